@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -19,13 +18,11 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
 // The same random calls go to awstest and to a server by other people, and each answer of one is compared with the other's. Where
 // they differ AWS's documentation decides: awstest is changed, or the difference is listed with its reason.
-
-// firstSeed begins the sequences; CLAIMONCE_SEED=n runs others, of which a new difference is a finding too.
-const firstSeed = 1
 
 // known are kinds of answers in which a server is known to differ from AWS, with the reason. A kind of which no difference is met is
 // reported, so that the list stays true; a reason that begins with "sometimes" may not show. With one that begins with "left out"
@@ -73,19 +70,6 @@ func configAt(url string) aws.Config {
 	}
 }
 
-func seed(t *testing.T) uint64 {
-	t.Helper()
-	text := os.Getenv("CLAIMONCE_SEED")
-	if text == "" {
-		return firstSeed
-	}
-	n, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("CLAIMONCE_SEED: %v", err)
-	}
-	return n
-}
-
 // pair compares the answers of awstest with those of the other server.
 type pair struct {
 	*testing.T
@@ -99,8 +83,8 @@ type pair struct {
 
 func newPair(t *testing.T, other string, known known) *pair {
 	t.Helper()
-	n := seed(t)
-	t.Logf("CLAIMONCE_SEED=%d, against %s", n, other)
+	n := 1 + seedtest.First(t)
+	t.Logf("against %s", other)
 	return &pair{T: t, Rand: rand.New(rand.NewPCG(n, 0)), other: other, known: known, met: map[string]bool{}}
 }
 

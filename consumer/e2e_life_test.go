@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
 // LIF-01: a worker dies between claim and completion. Its record keeps others off for the lease, not for the window, and the
@@ -163,7 +164,7 @@ func TestLIF15_CloudPanic(t *testing.T) {
 			return "done", nil
 		}
 		for i := range 5 {
-			r.cloud.keyed(fmt.Sprint("k", i+1), `{"amount":4242424}`)
+			r.cloud.keyed(fmt.Sprint("k", i+1), `{"amount":`+secretCard+`}`)
 		}
 		w := r.start()
 		elapse(time.Minute)
@@ -178,13 +179,13 @@ func TestLIF15_CloudPanic(t *testing.T) {
 			r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
 		}
 		r.wantRuns("k3", 2)
-		m := r.cloud.wantDead(consumer.ReasonExhausted, `{"amount":4242424}`)
+		m := r.cloud.wantDead(consumer.ReasonExhausted, `{"amount":`+secretCard+`}`)
 		for name, v := range m.Attributes {
-			if strings.HasPrefix(name, "Claimonce-") && strings.Contains(v, "4242424") {
+			if strings.HasPrefix(name, "Claimonce-") && strings.Contains(v, secretCard) {
 				t.Errorf("attribute %s quotes the payload: %q", name, v)
 			}
 		}
-		if s := log.String(); strings.Contains(s, "4242424") || !strings.Contains(s, "e2e_life_test.go") {
+		if s := log.String(); strings.Contains(s, secretCard) || !strings.Contains(s, "e2e_life_test.go") {
 			t.Errorf("want the stack in the log, and no payload: %s", s)
 		}
 		if got := r.cloud.left(); len(got) != 0 {
@@ -256,7 +257,7 @@ func TestLIF18_StalledWorkerWakesAfterATakeover(t *testing.T) {
 
 // Two operations that share a queue's fault of every kind, on the real adapter and store: three workers, each key effective once.
 func TestCloudRandomFaults(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range seedtest.Range(t, 4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				const keys = 30

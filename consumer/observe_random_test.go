@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/seedtest"
 	store "github.com/claimonce/claimonce/store/memory"
 )
 
@@ -29,7 +30,7 @@ func (s hangingStore) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Ex
 // queue decides what becomes of it. Messages have keys, none, and each other's.
 func TestObserveOnlyUnderRandomFaults(t *testing.T) {
 	for _, groups := range []int{0, 5} {
-		for seed := range uint64(8) {
+		for seed := range seedtest.Range(t, 8) {
 			t.Run(fmt.Sprintf("groups %d seed %d", groups, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { observeRandomFaults(t, seed, groups) })
 			})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
 // slow is a queue whose answers and hand-backs take their time.
@@ -34,7 +35,7 @@ func (s *slow) Nack(ctx context.Context, m *consumer.Message, delay time.Duratio
 // However long calls take, neither pauses nor heads that fail change the order of a group, nor do its messages go back again and again. An eager
 // source hands out what is behind a delayed message too, against the promise of Nack, so that there nothing fails.
 func TestRandomCallsKeepTheOrderOfGroups(t *testing.T) {
-	for seed := range uint64(200) {
+	for seed := range seedtest.Range(t, 200) {
 		eager := seed%2 == 0
 		t.Run(fmt.Sprintf("eager %v seed %d", eager, seed), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {

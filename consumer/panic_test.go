@@ -31,7 +31,7 @@ func TestLIF15_PanicCostsItsMessageOnly(t *testing.T) {
 					return "done", nil
 				}
 				for i := range 5 {
-					r.queue.send(message(fmt.Sprint("k", i+1), `{"amount":4242}`))
+					r.queue.send(message(fmt.Sprint("k", i+1), `{"amount":`+secretCard+`}`))
 				}
 				w := r.start()
 				elapse(time.Minute)
@@ -62,7 +62,7 @@ func TestLIF15_PanicCostsItsMessageOnly(t *testing.T) {
 				if mode == dedupe.Rerun && (r.queue.count("extend") != extends || r.store.callsFor("k3") != lease) {
 					t.Error("its heartbeats went on")
 				}
-				if s := log.String(); !strings.Contains(s, "panic_test.go") || !strings.Contains(s, "nil pointer") || strings.Contains(s, "4242") {
+				if s := log.String(); !strings.Contains(s, "panic_test.go") || !strings.Contains(s, "nil pointer") || strings.Contains(s, secretCard) {
 					t.Errorf("the log wants the stack and the fault without the payload: %s", s)
 				}
 			})
@@ -91,7 +91,7 @@ func faulty(how string) {
 	if how == "goexit" {
 		runtime.Goexit()
 	}
-	panic("card 4242424242424242")
+	panic("card " + secretCard)
 }
 
 func TestDecoderThatPanics(t *testing.T) {
@@ -114,7 +114,7 @@ func TestDecoderThatPanics(t *testing.T) {
 				elapse(time.Second)
 				w.stop()
 				r.wantRuns("k", 1)
-				if d := r.wantDead("m-bad", consumer.ReasonMalformedBody); strings.Contains(d.Detail, "4242") {
+				if d := r.wantDead("m-bad", consumer.ReasonMalformedBody); strings.Contains(d.Detail, secretCard) {
 					t.Errorf("the dead letter quotes the panic: %q", d.Detail)
 				}
 			})

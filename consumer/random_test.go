@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/seedtest"
 	store "github.com/claimonce/claimonce/store/memory"
 )
 
@@ -106,7 +107,7 @@ func (s flakySource) Extend(ctx context.Context, m *consumer.Message) error {
 // and the queue is empty in the end.
 func TestRandomFaults(t *testing.T) {
 	for _, groups := range []int{0, 5} {
-		for seed := range uint64(12) {
+		for seed := range seedtest.Range(t, 12) {
 			t.Run(fmt.Sprintf("groups %d seed %d", groups, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { randomFaults(t, seed, groups) })
 			})

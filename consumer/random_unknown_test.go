@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/seedtest"
 	store "github.com/claimonce/claimonce/store/memory"
 )
 
@@ -19,7 +20,7 @@ import (
 // is paid once, answers its customer once, and leaves neither a message nor an open record.
 func TestRandomFaultsOfAProvider(t *testing.T) {
 	for _, groups := range []int{0, 5} {
-		for seed := range uint64(6) {
+		for seed := range seedtest.Range(t, 6) {
 			t.Run(fmt.Sprintf("groups %d seed %d", groups, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { randomProvider(t, seed, groups) })
 			})

@@ -18,7 +18,7 @@ import (
 
 const (
 	secretKey  = "jane@example.com-4242"
-	secretCard = "4000056655665556"
+	secretCard = "4000056655665556" // too long for a goroutine number, an address or a hash to contain by chance
 )
 
 const secret = `{"amount":1,"card":"` + secretCard + `"}`

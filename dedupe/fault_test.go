@@ -32,7 +32,7 @@ func TestStoreThatPanics(t *testing.T) {
 					var broken atomic.Bool
 					ln.before = func(dedupe.Record) {
 						if broken.Load() {
-							panic("card 4111")
+							panic("card of Jane Roe")
 						}
 					}
 					a := claim(t, l, bodyA)
@@ -77,7 +77,7 @@ func wantPanicTold(t *testing.T, at string, s dedupe.Settlement, told []string, 
 	if len(told) == 0 || told[0] != at {
 		t.Errorf("told of failures at %q, want %s", told, at)
 	}
-	if !strings.Contains(log, "fault_test.go") || strings.Contains(log, "4111") {
+	if !strings.Contains(log, "fault_test.go") || strings.Contains(log, "Jane") {
 		t.Errorf("the log wants the stack without the value:\n%s", log)
 	}
 }

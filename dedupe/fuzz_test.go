@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
 // FuzzStep plays any sequence of events against one record, and holds what must be true of every single step.
@@ -20,7 +21,7 @@ func FuzzStep(f *testing.F) {
 // The same without the fuzzer, on every run.
 func TestStepInvariants(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(4000) {
+	for seed := range seedtest.Range(t, 4000) {
 		play(t, randomScript(seed))
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)

@@ -83,23 +83,6 @@ func TestS1_FileRaceOfGoroutines(t *testing.T) {
 	}
 }
 
-func TestS1_FileRaceOfProcesses(t *testing.T) {
-	t.Parallel()
-	for range 5 {
-		dir := filepath.Join(t.TempDir(), "made by the first of them")
-		want := ""
-		for _, lines := range children(t, 8, childMode+"=pending", childDir+"="+dir) {
-			if len(lines) != 1 || want != "" && lines[0] != want {
-				t.Fatalf("got %q, want the key %q", lines, want)
-			}
-			want = lines[0]
-		}
-		if got := keyFor(t, newFile(t, dir), childOp); got != want {
-			t.Errorf("afterwards: got key %q, want %q", got, want)
-		}
-	}
-}
-
 // What a crash leaves: the temporary file, half written, or complete but not
 // linked yet, or linked but not removed yet.
 func TestS1_FileCrashInTheMiddle(t *testing.T) {

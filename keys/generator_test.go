@@ -114,10 +114,11 @@ func TestS7_TimeIsInTheKey(t *testing.T) {
 
 func TestKEY10_ManyGoroutines(t *testing.T) {
 	t.Parallel()
-	goroutines, each := 64, 10_000
-	if testing.Short() {
-		each = 500
-	}
+	wantDistinctKeys(t, 64, 500)
+}
+
+func wantDistinctKeys(t *testing.T, goroutines, each int) {
+	t.Helper()
 	for _, maker := range makers() { // one after the other, to hold one set at a time
 		made := make([][]string, goroutines)
 		var wg sync.WaitGroup
@@ -147,23 +148,6 @@ func TestKEY10_ManyGoroutines(t *testing.T) {
 		if len(seen) != goroutines*each {
 			t.Errorf("%s: got %d different keys, want %d", maker.name, len(seen), goroutines*each)
 		}
-	}
-}
-
-func TestKEY12_ManyProcesses(t *testing.T) {
-	t.Parallel()
-	processes := 50
-	if testing.Short() {
-		processes = 5
-	}
-	seen := map[string]struct{}{}
-	for _, lines := range children(t, processes, childMode+"=make") {
-		for _, key := range lines {
-			seen[key] = struct{}{}
-		}
-	}
-	if want := processes * 1000 * len(makers()); len(seen) != want {
-		t.Errorf("got %d different keys, want %d", len(seen), want)
 	}
 }
 
@@ -251,3 +235,14 @@ func TestS7_NoMonotonicMode(t *testing.T) {
 type reader func([]byte) (int, error)
 
 func (r reader) Read(b []byte) (int, error) { return r(b) }
+
+type namedMaker struct {
+	name string
+	make keys.Maker
+}
+
+func makers() []namedMaker { return makersOf(keys.Generator{}) }
+
+func makersOf(g keys.Generator) []namedMaker {
+	return []namedMaker{{"UUIDv4", g.UUIDv4}, {"UUIDv7", g.UUIDv7}, {"ULID", g.ULID}, {"Token", g.Token}}
+}

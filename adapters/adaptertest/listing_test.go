@@ -1,3 +1,5 @@
+//go:build long
+
 package adaptertest_test
 
 import (

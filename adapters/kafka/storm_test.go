@@ -18,6 +18,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
 // A storm: members join, stop and die under load, partitions move all the time, brokers answer with errors, handlers fail, and there is little room.
@@ -27,7 +28,7 @@ func TestRebalanceStorm(t *testing.T) {
 	for name, options := range map[string][]kgo.Opt{
 		"cooperative": nil, "eager": {kgo.Balancers(kgo.RangeBalancer())}, "consumer protocol": {kgo.ServerSideBalancer()},
 	} {
-		for seed := range uint64(2) {
+		for seed := range seedtest.Range(t, 2) {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) { storm(t, seed, options) })

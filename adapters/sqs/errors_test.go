@@ -50,7 +50,7 @@ func TestOPS03_FailedReceive(t *testing.T) {
 
 const (
 	secretKey  = "jane@example.com-4242"
-	secretBody = `{"card":"4111-1111-1111-1111"}`
+	secretBody = `{"card":"of Jane Roe"}`
 )
 
 // OPS-08: nobody who reads errors and logs learns bodies, keys, or the handles by which messages can be deleted.
@@ -125,7 +125,7 @@ func TestOPS08_ErrorsTellNoSecrets(t *testing.T) {
 					t.Fatal("the receipt handle was not seen")
 				}
 				for _, text := range []string{err.Error(), r.log.String()} {
-					for _, secret := range []string{secretKey, "4111", *handle} {
+					for _, secret := range []string{secretKey, "Jane Roe", *handle} {
 						if strings.Contains(text, secret) {
 							t.Errorf("%q tells %q", text, secret)
 						}

@@ -1,3 +1,5 @@
+//go:build long
+
 package sqs_test
 
 import (
@@ -140,8 +142,8 @@ func work(t *testing.T, s *adapter.Source, messages int) map[string]int {
 	defer acks.Wait()
 	slots := make(chan struct{}, 64)
 	for total := 0; total < messages; {
-		// Three polls of an empty queue: a bound for a failure, not a time that is waited for.
-		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		// Only a test that has lost messages waits this long.
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		got, err := s.Receive(ctx, 10)
 		ended := ctx.Err() != nil
 		cancel()

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
 const fuzzDepth = 20
@@ -82,7 +83,7 @@ func agreePointers(t *testing.T, body []byte, selected string, volatile ...strin
 func TestOracle_RandomDocuments(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{MaxDepth: fuzzDepth})
-	rng := rand.New(rand.NewPCG(1, 2))
+	rng := rand.New(rand.NewPCG(1+seedtest.First(t), 2))
 	for range 6_000 {
 		body := randomValue(rng, 4)
 		for range rng.IntN(3) { // most bodies have a defect or two

@@ -21,7 +21,7 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
 		logger := slog.New(slog.NewTextHandler(&b, nil))
-		secret := errors.New("no such card 4111")
+		secret := errors.New("no such card of Jane Roe")
 		l := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile, Sender: dedupe.SendFunc(func(context.Context, dedupe.Dispatch) error {
 			return secret
 		})})
@@ -38,7 +38,7 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 			t.Fatalf("%+v, %v", c, err)
 		}
 		lines := strings.Split(strings.TrimSpace(b.String()), "\n")
-		if len(lines) != 3 || strings.Contains(b.String(), "4111") || strings.Contains(b.String(), "error=") || strings.Count(b.String(), " err=") != 2 {
+		if len(lines) != 3 || strings.Contains(b.String(), "Jane") || strings.Contains(b.String(), "error=") || strings.Count(b.String(), " err=") != 2 {
 			t.Errorf("logged\n%s", b.String())
 		}
 		for _, line := range lines {

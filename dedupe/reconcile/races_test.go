@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/seedtest"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -145,7 +146,7 @@ func TestFailedByAVoid(t *testing.T) {
 // operation is paid once and ends completed.
 func TestRandomDeathsAndPauses(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(30) {
+	for seed := range seedtest.Range(t, 30) {
 		synctest.Test(t, func(t *testing.T) { randomRun(t, seed) })
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/seedtest"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -31,7 +32,7 @@ func TestStorms(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for seed := range *storms {
+			for seed := range seedtest.Range(t, *storms) {
 				synctest.Test(t, func(t *testing.T) { newStorm(t, k, seed).blow(seed) })
 			}
 		})

@@ -7,7 +7,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"math/big"
+	mathrand "math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -29,6 +29,7 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/internal/seedtest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -79,6 +80,7 @@ type storm struct {
 	bank     *bank
 	members  []*exec.Cmd
 	sent     int
+	dice     *mathrand.Rand
 }
 
 func TestStorm(t *testing.T) {
@@ -91,7 +93,7 @@ func TestStorm(t *testing.T) {
 			s.join()
 			for end := time.Now().Add(lasts); time.Now().Before(end); {
 				s.change()
-				for pause := time.Now().Add(time.Duration(dice(3000)) * time.Millisecond); time.Now().Before(pause); {
+				for pause := time.Now().Add(time.Duration(s.dice.IntN(3000)) * time.Millisecond); time.Now().Before(pause); {
 					s.send(20)
 					<-time.After(200 * time.Millisecond)
 				}
@@ -99,14 +101,6 @@ func TestStorm(t *testing.T) {
 			s.settle()
 		})
 	}
-}
-
-func dice(n int64) int64 {
-	v, err := rand.Int(rand.Reader, big.NewInt(n))
-	if err != nil {
-		panic(err)
-	}
-	return v.Int64()
 }
 
 func newStorm(t *testing.T, protocol string) *storm {
@@ -120,6 +114,7 @@ func newStorm(t *testing.T, protocol string) *storm {
 		t.Skip("CLAIMONCE_KAFKA_BROKERS is not set: see tools/kafka/README.md")
 	}
 	s := &storm{t: t, protocol: protocol, name: "storm-" + rand.Text(), bank: &bank{runs: map[string][]string{}, paid: map[string]string{}, killed: map[string]bool{}}}
+	s.dice = mathrand.New(mathrand.NewPCG(seedtest.First(t), 1))
 	cloud, err := awstest.New(awstest.Config{}).Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -199,10 +194,10 @@ func (s *storm) signal(cmd *exec.Cmd, sig syscall.Signal) {
 // change makes one member join, stop, die or stand still.
 func (s *storm) change() {
 	s.t.Helper()
-	i := int(dice(int64(len(s.members))))
+	i := s.dice.IntN(len(s.members))
 	cmd := s.members[i]
 	gone := func() { s.members = append(s.members[:i], s.members[i+1:]...) }
-	switch dice(4) {
+	switch s.dice.IntN(4) {
 	case 0:
 		s.signal(cmd, syscall.SIGTERM)
 		gone()
@@ -214,9 +209,9 @@ func (s *storm) change() {
 		gone()
 	case 2:
 		s.signal(cmd, syscall.SIGSTOP)
-		time.AfterFunc(time.Duration(2000+dice(5000))*time.Millisecond, func() { _ = cmd.Process.Signal(syscall.SIGCONT) })
+		time.AfterFunc(time.Duration(2000+s.dice.IntN(5000))*time.Millisecond, func() { _ = cmd.Process.Signal(syscall.SIGCONT) })
 	}
-	for len(s.members) < 2 || len(s.members) < most && dice(3) == 0 {
+	for len(s.members) < 2 || len(s.members) < most && s.dice.IntN(3) == 0 {
 		s.join()
 	}
 }

@@ -91,10 +91,4 @@ func TestTable(t *testing.T) {
 			t.Errorf("no row has the fault %v", f)
 		}
 	}
-	for _, name := range sampled() {
-		if !names[name] {
-			t.Errorf("the sample names %s, which is no row", name)
-		}
-		delete(names, name) // nor is one named twice
-	}
 }

@@ -1,3 +1,5 @@
+//go:build kill
+
 package killtest_test
 
 import (

@@ -1,3 +1,5 @@
+//go:build kill
+
 package killtest_test
 
 import (
@@ -36,7 +38,7 @@ func TestMain(m *testing.M) {
 func TestKillPoints(t *testing.T) {
 	t.Parallel()
 	place := newPlace(t)
-	for _, r := range rows() {
+	for _, r := range table() {
 		t.Run(r.String(), func(t *testing.T) {
 			t.Parallel()
 			ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)

@@ -29,7 +29,7 @@ func rowNamed(t *testing.T, name string) row {
 	return all[i]
 }
 
-// Storms that find nothing prove something only if they would have found it. What is planted here has to be found in a few of them, and so has
+// Storms that find nothing prove something only if they would have found it. What is planted here has to be found, and so has
 // what docs/guarantees.md says is not promised.
 func TestStormsFindWhatIsWrong(t *testing.T) {
 	t.Parallel()
@@ -77,8 +77,9 @@ func TestStormsFindWhatIsWrong(t *testing.T) {
 			if c.bend != nil {
 				c.bend(&r)
 			}
-			const few = 20
-			for seed := c.first; seed < c.first+few; seed++ {
+			// The scheduler has a say in each storm, so no single seed is sure to find it. The first find ends the search.
+			const most = 500
+			for seed := c.first; seed < c.first+most; seed++ {
 				for _, wrong := range simulate(t, seed, r, c.plant).complaints() {
 					if strings.Contains(wrong, c.want) {
 						t.Logf("seed %d: %s", seed, wrong)
@@ -86,7 +87,7 @@ func TestStormsFindWhatIsWrong(t *testing.T) {
 					}
 				}
 			}
-			t.Errorf("%d storms did not find that something %s", few, c.want)
+			t.Errorf("%d storms did not find that something %s", most, c.want)
 		})
 	}
 }

@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
 var (
@@ -29,17 +32,19 @@ func TestStorms(t *testing.T) {
 	t.Parallel()
 	all := rows()
 	totals := make([]tally, len(all))
-	if *oneSeed < 0 {
+	chosen := seedtest.Range(t, *seeds)
+	if *oneSeed >= 0 {
+		chosen = slices.Values([]uint64{uint64(*oneSeed)})
+	} else {
 		t.Cleanup(func() { report(t, table(all, totals)) }) // when all of them are done
 	}
 	for i, r := range all {
 		t.Run(r.name, func(t *testing.T) {
 			t.Parallel()
-			for seed := uint64(i); seed < *seeds && *oneSeed < 0 && !t.Failed(); seed += uint64(len(all)) {
-				totals[i].add(blow(t, seed, r))
-			}
-			if *oneSeed >= 0 && uint64(*oneSeed)%uint64(len(all)) == uint64(i) {
-				blow(t, uint64(*oneSeed), r)
+			for seed := range chosen {
+				if seed%uint64(len(all)) == uint64(i) && !t.Failed() {
+					totals[i].add(blow(t, seed, r))
+				}
 			}
 		})
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws/ratelimit"
@@ -15,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/prooftest"
+	"github.com/claimonce/claimonce/internal/seedtest"
 	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -38,11 +40,11 @@ func writers() map[string]writer {
 
 // histories looks for an order of many concurrent calls that explains all their answers, while requests and answers are lost. Where answers are lost, nobody knows whether a
 // swap landed; but never does one land in part, twice, or against its condition.
-func histories(t *testing.T, e env, rig storetest.Rig, w writer, rounds int) {
+func histories(t *testing.T, e env, rig storetest.Rig, w writer, rounds uint64) {
 	t.Helper()
 	server := e.client
 	for attempts, lost := range map[int]int{1: 25, 2: 10} { // a call of several writes leaves all of them open
-		e.client = unreliable(server, lost)
+		e.client = unreliable(server, lost, seedtest.First(t))
 		rig.Repeats, rig.Artifacts = attempts > 1, t.ArtifactDir()
 		// Two processes, whose callers share a store each: only these meet in a call.
 		var opened atomic.Int64
@@ -54,7 +56,7 @@ func histories(t *testing.T, e env, rig storetest.Rig, w writer, rounds int) {
 			}
 		}
 		rig.Open = func() (dedupe.Store, error) { return stores[opened.Add(1)%2], nil }
-		for range rounds {
+		for rig.Seed = range seedtest.Range(t, rounds) {
 			if err := linearizable(t).Check(t.Context(), rig); err != nil {
 				t.Fatalf("%d tries a call: %v", attempts, err)
 			}
@@ -76,25 +78,29 @@ func TestHistoriesAreLinearizableWhereAnswersAreLost(t *testing.T) {
 	for name, w := range writers() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			server := awstest.New(awstest.Config{})
-			server.StaleReads(300 * time.Millisecond)
-			histories(t, newEnv(t, clientOf(server)), storetest.Rig{}, w, historyRounds)
+			synctest.Test(t, func(t *testing.T) {
+				server := awstest.New(awstest.Config{})
+				server.StaleReads(300 * time.Millisecond)
+				histories(t, newEnv(t, clientOf(server)), storetest.Rig{}, w, historyRounds)
+			})
 			proved(t, "awstest", name, historyRounds)
 		})
 	}
 }
 
 // unreliable loses one request in so many, and one answer. The others take as long as callers need to gather. What is repeated is repeated soon.
-func unreliable(c *dynamodb.Client, in int) *dynamodb.Client {
+func unreliable(c *dynamodb.Client, in int, seed uint64) *dynamodb.Client {
+	var calls atomic.Uint64
 	return dynamodb.New(c.Options(), func(o *dynamodb.Options) {
 		base := o.HTTPClient
 		o.Retryer = retry.NewStandard(func(o *retry.StandardOptions) { o.MaxBackoff, o.RateLimiter = time.Millisecond, ratelimit.None })
 		o.HTTPClient = way(func(req *http.Request) (*http.Response, error) {
-			lot := rand.IntN(in)
+			random := rand.New(rand.NewPCG(seed, calls.Add(1)))
+			lot := random.IntN(in)
 			if lot == 0 {
 				return nil, errReset
 			}
-			<-time.After(time.Duration(rand.IntN(500)) * time.Microsecond)
+			<-time.After(time.Duration(1+random.IntN(500)) * time.Microsecond)
 			resp, err := base.Do(req)
 			if err == nil && lot == 1 {
 				_ = resp.Body.Close()
@@ -114,7 +120,7 @@ func (*resetError) Error() string   { return "connection reset by peer" }
 func (*resetError) Temporary() bool { return true }
 
 // proved tells of a run in which all was linearizable.
-func proved(t *testing.T, server, writer string, rounds int) {
+func proved(t *testing.T, server, writer string, rounds uint64) {
 	t.Helper()
 	const each, keys, tries = 8, 2, 2 // of the rule; see histories
 	prooftest.Line(t, "histories on %s, %s: %d of one key each, with lost requests and answers; all linearizable", server, writer, each*keys*tries*rounds)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/seedtest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -18,7 +19,7 @@ func TestGroupCommitRunsEachOperationOnce(t *testing.T) {
 	t.Parallel()
 	for _, cfg := range []dynamo.Config{{}, {ReadFirst: true}} {
 		inCrowd(t, cfg, func(t *testing.T, c crowd) {
-			random := rand.New(rand.NewPCG(7, 7))
+			random := rand.New(rand.NewPCG(7+seedtest.First(t), 7))
 			for _, f := range []awstest.Fault{
 				awstest.DropAnswer(""), awstest.DropRequest(""), awstest.FailAfter("", 500, "InternalServerError"), awstest.Throttle(""),
 				awstest.FailStatements("ThrottlingError", 0, 3, 7), awstest.FailStatements("InternalServerError", 1, 2), awstest.Delay("", time.Millisecond, 4*time.Millisecond),

@@ -14,13 +14,14 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
 // Several workers write one record again and again, each time with a sale beside it, while answers and requests are lost and
 // repeats come late. Whatever was stored of the record, by its writer's or by others' word, has one sale, and nothing else has any.
 func TestEveryRecordHasTheWritesBesideItOnce(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(8) {
+	for seed := range seedtest.Range(t, 8) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/seedtest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -47,7 +48,7 @@ func TestWhatAnUpdateDoesNotNameIsAsItWas(t *testing.T) {
 		_, part := mustItems(t, all[name])
 		return part != nil // where a part lies is up to who wrote it first
 	})
-	random, key, expect := rand.New(rand.NewPCG(1, 2)), keyOf(t), dedupe.AbsentAt(noon)
+	random, key, expect := rand.New(rand.NewPCG(1+seedtest.First(t), 2)), keyOf(t), dedupe.AbsentAt(noon)
 	for i := range 500 {
 		name := names[random.IntN(len(names))]
 		next := all[name].Clone()
@@ -78,7 +79,7 @@ func TestRecordsMayShareARevision(t *testing.T) {
 // Writers of two processes that lose answers, give up and repeat: what is stored, and what a loser is told, is what the writer of its revision asked for.
 func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(3) {
+	for seed := range seedtest.Range(t, 3) {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t)
 			w := &authors{random: rand.New(rand.NewPCG(seed, 3)), asked: map[string]dedupe.Record{}}

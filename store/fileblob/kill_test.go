@@ -1,3 +1,5 @@
+//go:build long
+
 package fileblob_test
 
 import (

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store/fileblob"
@@ -115,16 +116,18 @@ func TestABlobThatIsGoneIsAResultThatIsUnavailable(t *testing.T) {
 
 func TestACompletionDoesNotFailWithTheBlobStore(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	if err := errors.Join(os.RemoveAll(w.dir), os.WriteFile(w.dir, nil, 0o600)); err != nil { // no folder can be made there
-		t.Fatal(err)
-	}
-	if rec := w.complete(t); rec.Result.Omitted != dedupe.OmittedNotKept {
-		t.Errorf("got %+v, want the body left out as not kept", rec.Result)
-	}
-	if res, err := w.duplicate(t); err != nil || res.Omitted != dedupe.OmittedNotKept {
-		t.Errorf("got %+v, %v, want the reason", res, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		if err := errors.Join(os.RemoveAll(w.dir), os.WriteFile(w.dir, nil, 0o600)); err != nil { // no folder can be made there
+			t.Fatal(err)
+		}
+		if rec := w.complete(t); rec.Result.Omitted != dedupe.OmittedNotKept {
+			t.Errorf("got %+v, want the body left out as not kept", rec.Result)
+		}
+		if res, err := w.duplicate(t); err != nil || res.Omitted != dedupe.OmittedNotKept {
+			t.Errorf("got %+v, %v, want the reason", res, err)
+		}
+	})
 }
 
 func TestAChangedFileIsNotHandedOut(t *testing.T) {

@@ -190,11 +190,11 @@ func (p *blobProbe) wantEndedBlob(what string, err, want error) {
 func endingBlobContext(p *blobProbe) {
 	a, b := p.open(), p.open()
 	const tries = 20
-	data := noise(300_000)
+	data, random := noise(300_000), p.random(0)
 	for i := range tries {
 		id := newBlobID()
 		ctx, cancel := context.WithCancel(p.ctx)
-		timer := time.AfterFunc(time.Duration(in(200*(i+1)))*time.Microsecond, cancel)
+		timer := time.AfterFunc(time.Duration(random.IntN(200*(i+1)))*time.Microsecond, cancel)
 		var err error
 		p.promptly("a context that ends during Put", func() { err = a.Put(ctx, id, data, soon()) })
 		timer.Stop()

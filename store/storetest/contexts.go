@@ -66,7 +66,7 @@ func (p *probe) promptly(what string, f func()) {
 // endingContext ends contexts at random while calls are under way. Whether a swap landed is unknown then, but not what may be there, whatever its
 // caller does with what it had given.
 func endingContext(p *probe) {
-	hs := p.handles(2)
+	hs, random := p.handles(2), p.random(0)
 	const tries = 30
 	for i := range tries {
 		before := claimed(newKey())
@@ -77,7 +77,7 @@ func endingContext(p *probe) {
 		}
 		given := after.Clone()
 		ctx, cancel := context.WithCancel(p.ctx)
-		timer := time.AfterFunc(time.Duration(in(100*(i+1)))*time.Microsecond, cancel)
+		timer := time.AfterFunc(time.Duration(random.IntN(100*(i+1)))*time.Microsecond, cancel)
 		var shown dedupe.Record
 		var err error
 		p.promptly("a context that ends during Swap", func() { shown, err = hs[0].Swap(ctx, after.Key, dedupe.AtRevision(before.Revision), given) })

@@ -14,6 +14,9 @@ import (
 // diff names the fields in which got differs from want, with both values; "" if there are none. Nil and empty differ, and so do two
 // times of one instant in different zones: records are compared as they are.
 func diff(got, want dedupe.Record) string {
+	if reflect.DeepEqual(got, want) {
+		return ""
+	}
 	if want.State == dedupe.StateAbsent && got.State != dedupe.StateAbsent {
 		return fmt.Sprintf("got a record of revision %q in state %v, want none", got.Revision, got.State)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,7 +45,7 @@ type history struct {
 
 func linearizable(p *probe) {
 	loads, failure := 0, error(nil)
-	for range histories {
+	for n := range histories {
 		h := &history{p: p, written: map[string]dedupe.Record{}, seen: map[string]int64{}, calls: map[dedupe.Key][]porcupine.Operation{}}
 		for range historyKeys {
 			h.keys = append(h.keys, newKey())
@@ -55,7 +56,7 @@ func linearizable(p *probe) {
 		for i := range workers {
 			wg.Go(func() {
 				start.wait()
-				h.work(i, hs[i%len(hs)])
+				h.work(i, hs[i%len(hs)], p.random(n*workers+i))
 			})
 		}
 		wg.Wait()
@@ -78,12 +79,12 @@ func linearizable(p *probe) {
 }
 
 // work makes random calls and remembers what it saw, as a worker does.
-func (h *history) work(worker int, store handle) {
+func (h *history) work(worker int, store handle, random *rand.Rand) {
 	seen := map[dedupe.Key][]string{}
 	for range callsEach {
-		key := h.keys[in(len(h.keys))]
-		c, rec := h.choose(key, seen[key])
-		ctx, cancel := h.context()
+		key := h.keys[random.IntN(len(h.keys))]
+		c, rec := h.choose(random, key, seen[key])
+		ctx, cancel := h.context(random)
 		called := h.ticks.Add(1)
 		a, shown, err := perform(ctx, store, key, c, rec)
 		returned := h.ticks.Add(1)
@@ -99,28 +100,28 @@ func (h *history) work(worker int, store handle) {
 }
 
 // context ends in the middle of some calls.
-func (h *history) context() (context.Context, context.CancelFunc) {
-	if in(20) > 0 {
+func (h *history) context(random *rand.Rand) (context.Context, context.CancelFunc) {
+	if random.IntN(20) > 0 {
 		return h.p.ctx, func() {}
 	}
-	return context.WithTimeout(h.p.ctx, time.Duration(in(1000))*time.Microsecond)
+	return context.WithTimeout(h.p.ctx, time.Duration(random.IntN(1000))*time.Microsecond)
 }
 
 // choose prefers what succeeds: a swap at the revision seen last.
-func (h *history) choose(key dedupe.Key, seen []string) (call, dedupe.Record) {
-	if in(10) < 3 {
+func (h *history) choose(random *rand.Rand, key dedupe.Key, seen []string) (call, dedupe.Record) {
+	if random.IntN(10) < 3 {
 		return call{}, dedupe.Record{}
 	}
 	rec := claimed(key)
-	if in(2) == 0 {
-		rec = completed(key, noon().Add(time.Duration(in(5)-2)*time.Hour))
+	if random.IntN(2) == 0 {
+		rec = completed(key, noon().Add(time.Duration(random.IntN(5)-2)*time.Hour))
 	}
-	c := call{swap: true, next: cell{revision: rec.Revision}, expect: dedupe.AbsentAt(noon().Add(time.Duration(in(5)-2) * time.Hour))}
+	c := call{swap: true, next: cell{revision: rec.Revision}, expect: dedupe.AbsentAt(noon().Add(time.Duration(random.IntN(5)-2) * time.Hour))}
 	if !rec.ExpiresAt.IsZero() {
 		c.next.expires = rec.ExpiresAt.Unix()
 	}
-	if n := len(seen); n > 0 && in(10) < 7 {
-		if revision := seen[max(n-1-in(2)*in(3), 0)]; revision != "" {
+	if n := len(seen); n > 0 && random.IntN(10) < 7 {
+		if revision := seen[max(n-1-random.IntN(2)*random.IntN(3), 0)]; revision != "" {
 			c.expect = dedupe.AtRevision(revision)
 		}
 	}

@@ -78,9 +78,10 @@ func ids(p *probe) { p.apart(lookalikes("k" + rand.Text() + "k")) }
 // randomIDs are all made from one text that is cut in two places, of characters that encodings use.
 func randomIDs(p *probe) {
 	const alphabet = "aA01:/#|,\\%._- \x00"
+	random := p.random(0)
 	var text strings.Builder
 	for range 14 {
-		text.WriteByte(alphabet[in(len(alphabet))])
+		text.WriteByte(alphabet[random.IntN(len(alphabet))])
 	}
 	var keys []dedupe.Key
 	own, s := rand.Text(), text.String()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -196,9 +197,11 @@ func TestEachBlobMutantFailsTheRuleThatItBreaks(t *testing.T) {
 		for name, m := range all[rule.Name] {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
-				if f, ok := errors.AsType[*storetest.Failure](rule.Check(t.Context(), blobRig(m))); !ok || f.Rule.Name != rule.Name {
-					t.Errorf("%q is kept, want it broken", rule.Name)
-				}
+				synctest.Test(t, func(t *testing.T) {
+					if f, ok := errors.AsType[*storetest.Failure](rule.Check(t.Context(), blobRig(m))); !ok || f.Rule.Name != rule.Name {
+						t.Errorf("%q is kept, want it broken", rule.Name)
+					}
+				})
 			})
 		}
 	}

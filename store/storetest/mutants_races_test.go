@@ -8,7 +8,6 @@ import (
 	"runtime"
 	"sync"
 	"testing"
-	"testing/synctest"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store/storetest"
@@ -116,14 +115,10 @@ func races() []string {
 	return []string{"one winner of a claim", "one winner at a revision", "one winner of an expired key"}
 }
 
-// In a bubble no clock says how long to go on.
-func TestRacesAreSeenInABubble(t *testing.T) {
+// Outside a bubble, the clock decides how many rounds a rule runs.
+func TestRacesAreSeenInRealTime(t *testing.T) {
 	t.Parallel()
-	for _, name := range races() {
-		synctest.Test(t, func(t *testing.T) {
-			if err := ruleNamed(t, name).Check(t.Context(), storetest.Rig{Open: raceMutants()["tests under one lock, writes under the next"].make()}); err == nil {
-				t.Errorf("%s: the rule is kept, want it broken", name)
-			}
-		})
+	for _, rule := range races() {
+		_ = wantBroken(t, rule, storetest.Rig{Open: shared(lockedTwice())})
 	}
 }

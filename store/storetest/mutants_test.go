@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store/memory"
@@ -67,15 +69,36 @@ func TestEachMutantFailsTheRuleThatItBreaks(t *testing.T) {
 	for name, b := range all() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			rig := storetest.Rig{Open: b.make(), Artifacts: t.TempDir()}
-			for _, name := range b.rules {
-				err := ruleNamed(t, name).Check(t.Context(), rig)
-				if f, ok := errors.AsType[*storetest.Failure](err); !ok || f.Rule.Name != name {
-					t.Errorf("got %v, want a failure of %q", err, name)
+			synctest.Test(t, func(t *testing.T) {
+				time.Sleep(27 * 365 * 24 * time.Hour) // Fake time starts in 2000, and some mutants read the clock.
+				rig := storetest.Rig{Open: b.make()}
+				for _, rule := range b.rules {
+					_ = wantBroken(t, rule, rig)
 				}
-			}
+			})
 		})
 	}
+}
+
+// wantBroken returns the failure of a rule on a broken store. Most rules must fail at once. A rule about concurrent
+// calls sees a race only if the scheduler lets it happen, so it runs until then.
+func wantBroken(t *testing.T, rule string, rig storetest.Rig) error {
+	t.Helper()
+	runs := uint64(1)
+	if slices.Contains(append(races(), "linearizable", "many keys at a time"), rule) {
+		runs = 100
+	}
+	rig.Artifacts = t.TempDir()
+	for rig.Seed = range runs {
+		if err := ruleNamed(t, rule).Check(t.Context(), rig); err != nil {
+			if f, ok := errors.AsType[*storetest.Failure](err); !ok || f.Rule.Name != rule {
+				t.Fatalf("got %v, want a failure of %q", err, rule)
+			}
+			return err
+		}
+	}
+	t.Fatalf("%q passed %d times, want it to fail", rule, runs)
+	return nil
 }
 
 func ruleNamed(t *testing.T, name string) storetest.Rule {

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	mathrand "math/rand/v2"
 	"runtime/debug"
 	"sync"
 	"time"
@@ -170,9 +171,7 @@ func newKey() dedupe.Key {
 
 func newRevision() string { return rand.Text() }
 
-// in gives random numbers below n, for choices that nobody guards.
-func in(n int) int {
-	var b [4]byte
-	_, _ = rand.Read(b[:])                                                                         // never fails: see its documentation
-	return int((uint64(b[0])<<24 | uint64(b[1])<<16 | uint64(b[2])<<8 | uint64(b[3])) % uint64(n)) //nolint:gosec // n is a small positive number
+// random returns one of the sequences that the rig's seed stands for. Each goroutine needs its own stream.
+func (p *probe) random(stream int) *mathrand.Rand {
+	return mathrand.New(mathrand.NewPCG(p.rig.Seed, uint64(stream))) //nolint:gosec // repeatable on purpose
 }

@@ -29,6 +29,9 @@ type Rig struct {
 	// Artifacts is the folder for pictures of histories that are not linearizable; it must exist. Default: the test's artifact folder
 	// if the test is run with -artifacts, else [os.TempDir].
 	Artifacts string
+	// Seed chooses the calls, ids and delays that rules pick at random. The default, 0, is a seed like any other.
+	// Keys are new on each run, and the order of concurrent calls is up to the scheduler.
+	Seed uint64
 }
 
 // Known says why a rule is broken. Such a rule is run all the same and must fail.

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/seedtest"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -24,7 +25,7 @@ func shared(s dedupe.Store) func() (dedupe.Store, error) {
 func TestCheckFindsNothingWrongWithMemory(t *testing.T) {
 	t.Parallel()
 	rig := storetest.Rig{Open: shared(memory.New())}
-	for range 2 {
+	for rig.Seed = range seedtest.Range(t, 2) {
 		if err := storetest.Check(t.Context(), rig); err != nil {
 			t.Error(err)
 		}
@@ -102,7 +103,8 @@ func TestKnownFailuresAreExcusedAndNothingElse(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			err := storetest.Check(t.Context(), storetest.Rig{Open: c.open, Known: c.known})
+			rig := storetest.Rig{Open: c.open, Known: c.known}
+			err := errors.Join(ruleNamed(t, "fields").Check(t.Context(), rig), ruleNamed(t, "numbers").Check(t.Context(), rig))
 			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("got %v, want an error that says %q", err, c.want)
 			}
@@ -165,51 +167,52 @@ func TestCheckEndsWithItsContext(t *testing.T) {
 // What is lost on the way is the caller's to find out, not a fault of the store.
 func TestLostAnswersAreNoFault(t *testing.T) {
 	t.Parallel()
-	for range 5 {
-		if err := ruleNamed(t, "linearizable").Check(t.Context(), storetest.Rig{Open: shared(&lossy{Store: memory.New()})}); err != nil {
-			t.Error(err)
+	synctest.Test(t, func(t *testing.T) {
+		for seed := range seedtest.Range(t, 5) {
+			rig := storetest.Rig{Open: shared(&lossy{Store: memory.New()}), Seed: seed}
+			if err := ruleNamed(t, "linearizable").Check(t.Context(), rig); err != nil {
+				t.Error(err)
+			}
 		}
-	}
+	})
 }
 
 // A store that asks what refused it may be told what came later: see ReadsAfterRefusal.
 func TestReadsAfterRefusals(t *testing.T) {
 	t.Parallel()
-	late := func() func() (dedupe.Store, error) {
-		m := mutant{Store: memory.New()}
-		m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
-			current, err := m.Store.Swap(ctx, key, expect, next)
-			if errors.Is(err, dedupe.ErrConflict) {
-				runtime.Gosched() // others write
-				if current, loadErr := m.Store.Load(ctx, key); loadErr == nil {
-					return current, err
+	synctest.Test(t, func(t *testing.T) {
+		late := func() func() (dedupe.Store, error) {
+			m := mutant{Store: memory.New()}
+			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+				current, err := m.Store.Swap(ctx, key, expect, next)
+				if errors.Is(err, dedupe.ErrConflict) {
+					runtime.Gosched() // others write
+					if current, loadErr := m.Store.Load(ctx, key); loadErr == nil {
+						return current, err
+					}
 				}
+				return current, err
 			}
-			return current, err
+			return shared(m)
 		}
-		return shared(m)
-	}
-	for range 5 {
-		if err := ruleNamed(t, "linearizable").Check(t.Context(), storetest.Rig{Open: late(), ReadsAfterRefusal: true}); err != nil {
-			t.Error(err)
+		for seed := range seedtest.Range(t, 5) {
+			rig := storetest.Rig{Open: late(), ReadsAfterRefusal: true, Seed: seed}
+			if err := ruleNamed(t, "linearizable").Check(t.Context(), rig); err != nil {
+				t.Error(err)
+			}
 		}
-	}
-	for _, name := range []string{"reads are eventually consistent", "test, then write", "writes that were given up land whatever is there"} {
-		rig := storetest.Rig{Open: workerMutants()[name].make(), ReadsAfterRefusal: true, Artifacts: t.TempDir()}
-		if err := ruleNamed(t, "linearizable").Check(t.Context(), rig); err == nil {
-			t.Errorf("%s: the rule passes where refusals are read afterwards, want it to fail all the same", name)
+		for _, name := range []string{"reads are eventually consistent", "test, then write", "writes that were given up land whatever is there"} {
+			t.Log(name)
+			_ = wantBroken(t, "linearizable", storetest.Rig{Open: workerMutants()[name].make(), ReadsAfterRefusal: true})
 		}
-	}
+	})
 }
 
 // The picture is for whoever looks for the race.
 func TestHistoriesThatAreNotLinearizableAreDrawn(t *testing.T) {
 	t.Parallel()
-	rig := storetest.Rig{Open: workerMutants()["reads are eventually consistent"].make(), Artifacts: t.TempDir()}
-	err := ruleNamed(t, "linearizable").Check(t.Context(), rig)
-	if err == nil {
-		t.Fatal("the rule passes on a store whose reads are old")
-	}
+	rig := storetest.Rig{Open: workerMutants()["reads are eventually consistent"].make()}
+	err := wantBroken(t, "linearizable", rig)
 	named := regexp.MustCompile(`its picture is (\S+\.html)`).FindStringSubmatch(err.Error())
 	if named == nil {
 		t.Fatalf("got %q, want it to name a picture", err)

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
 // model is a queue so simple that it is plainly right: a list, searched in full each time.
@@ -82,7 +84,7 @@ type walk struct {
 func TestQueueAgainstModel(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"q", "q.fifo"} {
-		for seed := range uint64(8) {
+		for seed := range seedtest.Range(t, 8) {
 			t.Run(fmt.Sprint(name, seed), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {

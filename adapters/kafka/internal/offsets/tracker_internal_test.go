@@ -3,6 +3,8 @@ package offsets
 import (
 	"math/rand/v2"
 	"testing"
+
+	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
 var topic = [16]byte{1, 2, 3}
@@ -23,7 +25,7 @@ func (m *model) advance() {
 // commit's metadata says is true.
 func TestTrackerAgainstAModel(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(300) {
+	for seed := range seedtest.Range(t, 300) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		start := rnd.Int64N(1 << 40)
 		tr, m := New(start, nil), &model{base: start, next: start, open: map[int64]bool{}}
@@ -101,7 +103,7 @@ func (m *model) wantRestored(t *testing.T, tr *Tracker, rnd *rand.Rand) {
 // However far the others run ahead of a stuck record, what is admitted fits into a commit's metadata.
 func TestMetadataNeverOverflows(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(60) {
+	for seed := range seedtest.Range(t, 60) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
 		tr := New(0, nil)
 		keep := rnd.IntN(100) + 1 // one of so many stays open

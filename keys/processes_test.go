@@ -1,3 +1,5 @@
+//go:build long
+
 package keys_test
 
 import (
@@ -8,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -106,13 +109,38 @@ func children(t *testing.T, n int, env ...string) [][]string {
 	return lines
 }
 
-type namedMaker struct {
-	name string
-	make keys.Maker
+func TestS1_FileRaceOfProcesses(t *testing.T) {
+	t.Parallel()
+	for range 5 {
+		dir := filepath.Join(t.TempDir(), "made by the first of them")
+		want := ""
+		for _, lines := range children(t, 8, childMode+"=pending", childDir+"="+dir) {
+			if len(lines) != 1 || want != "" && lines[0] != want {
+				t.Fatalf("got %q, want the key %q", lines, want)
+			}
+			want = lines[0]
+		}
+		if got := keyFor(t, newFile(t, dir), childOp); got != want {
+			t.Errorf("afterwards: got key %q, want %q", got, want)
+		}
+	}
 }
 
-func makers() []namedMaker { return makersOf(keys.Generator{}) }
+func TestKEY12_ManyProcesses(t *testing.T) {
+	t.Parallel()
+	const processes = 50
+	seen := map[string]struct{}{}
+	for _, lines := range children(t, processes, childMode+"=make") {
+		for _, key := range lines {
+			seen[key] = struct{}{}
+		}
+	}
+	if want := processes * 1000 * len(makers()); len(seen) != want {
+		t.Errorf("got %d different keys, want %d", len(seen), want)
+	}
+}
 
-func makersOf(g keys.Generator) []namedMaker {
-	return []namedMaker{{"UUIDv4", g.UUIDv4}, {"UUIDv7", g.UUIDv7}, {"ULID", g.ULID}, {"Token", g.Token}}
+func TestKEY10_ManyGoroutinesMakeMillionsOfKeys(t *testing.T) {
+	t.Parallel()
+	wantDistinctKeys(t, 64, 10_000)
 }

@@ -1,5 +1,0 @@
-//go:build kill
-
-package killtest_test
-
-func rows() []row { return table() }
