@@ -26,6 +26,15 @@ test: ## run the tests (PKG=./dedupe/... for a part)
 race: ## run the tests under the race detector, COUNT times
 	go test -race -count=$(COUNT) $(PKG)
 
+.PHONY: long
+long: ## run the tests that start processes or wait in real time, and the randomised tests with new seeds
+	bash .ci/run long
+
+.PHONY: stress
+stress: COUNT = 30
+stress: ## look for tests that fail by chance: each package of PKG, 30 times (COUNT), on an overloaded machine
+	bash .ci/stress.sh $(COUNT) $(PKG)
+
 .PHONY: lint
 lint: ## run the pinned linters and the format check, as CI does
 	bash .ci/run lint
@@ -140,6 +149,10 @@ kafka-up: ## start Apache Kafka on 127.0.0.1 (ARGS='--nodes 3' for three) and pr
 kafka-down: ## stop it and delete its data
 	@bash tools/kafka/kafka.sh down
 
-.PHONY: ci
-ci: ## run all that CI runs
+.PHONY: gate
+gate: ## run the checks that every change must pass
 	bash .ci/run
+
+.PHONY: ci
+ci: ## run the gate and the second tier
+	bash .ci/run all

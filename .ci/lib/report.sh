@@ -21,7 +21,7 @@ step() {
   local from=$SECONDS before=$FAILED used
   computed
   used=$COMPUTED
-  printf '\n=== %s\n' "$1"
+  printf '\n=== %s%s\n' "$1" "${CLAIMONCE_SEED:+ (CLAIMONCE_SEED=$CLAIMONCE_SEED)}"
   "step_$1"
   local took=$((SECONDS - from)) word=ok
   [ "$FAILED" -eq "$before" ] || word=FAILED
@@ -68,6 +68,10 @@ tests() {
   count "$title" "$counts"
 }
 
+# GO_TEST_RACE is go test -json under the race detector, guarded against the detector's own crash.
+# shellcheck disable=SC2034 # the steps use it
+GO_TEST_RACE=(go test -race -json -count=1 -exec "python3 '$ROOT/.ci/lib/racecrash.py' '$RUN_DIR/crashes'")
+
 # count TITLE FILE adds what gotests.py has counted.
 count() {
   local passed failed skipped
@@ -87,6 +91,8 @@ count() {
 summary() {
   printf '\n=== summary\n'
   printf '%s\n' "${TIMES[@]}"
+  printf '%-12s %4d s\n' total "$SECONDS"
+  [ ! -s "$RUN_DIR/crashes" ] || cat "$RUN_DIR/crashes"
   [ "$SKIPPED" -eq 0 ] || printf '%d tests were skipped\n' "$SKIPPED"
   [ "$FAILED" -eq 0 ] || printf 'failed: %s\n' "${FAILURES[@]}"
   [ "$((PASSED + FAILED))" -gt 0 ] || fail 'nothing was run'

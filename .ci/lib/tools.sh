@@ -45,7 +45,7 @@ need_dynalite() {
   local path
   path=$(dynalite_path)
   [ -e "$path/complete" ] && return 0
-  mkdir -p "$path" || return 1
+  have node npm && mkdir -p "$path" || return 1
   cp tools/dynalite/package.json tools/dynalite/package-lock.json "$path/" || return 1
   # Its native part ships built inside the package, so no script of any package has to run.
   retry npm ci --prefix "$path" --ignore-scripts --no-audit --no-fund --loglevel=error || return 1

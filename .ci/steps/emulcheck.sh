@@ -59,8 +59,9 @@ emulcheck() {
 }
 
 # differential sends the same random calls to awstest and to one server. The step integration does so with ministack.
+# The seed stays fixed: the lists of known differences are checked against its calls.
 differential() { # NAME PORT TESTS
-  CLAIMONCE_SQS_ENDPOINT="http://127.0.0.1:$2" CLAIMONCE_DYNAMO_ENDPOINT="http://127.0.0.1:$2" \
+  CLAIMONCE_SEED='' CLAIMONCE_SQS_ENDPOINT="http://127.0.0.1:$2" CLAIMONCE_DYNAMO_ENDPOINT="http://127.0.0.1:$2" \
     tests "awstest against $1" -- go test -json -count=1 -timeout 3m -tags integration -run "$3" ./awstest
 }
 

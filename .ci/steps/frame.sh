@@ -2,14 +2,17 @@
 # shellcheck shell=bash
 
 step_frame() {
-  check 'python3, node and npm are there' have python3 node npm go git curl
+  check 'python3, git and curl are there' have python3 go git curl
   check 'shell scripts parse' scripts_parse
+  check 'only a crash of the race detector earns a second run' python3 .ci/lib/racecrash_test.py
   check 'lock files name no registry' locks_neutral
   check 'modules download' need_modules
   check 'go.mod and go.sum are tidy' tidy
   check 'modules are what go.sum says' go mod verify
   check 'no Go file over 500 lines' short_files
   check 'tests sleep in fake time only' sleep_in_bubbles
+  check 'tests that start processes have a build tag' processes_tagged
+  check 'CONTRIBUTING.md says when to run each step' steps_listed
   check 'relative links in Markdown lead somewhere' python3 .ci/lib/links.py
   check 'every decision record is listed' decisions_listed
   check 'the compose file starts the versions that CI runs' compose_versions
@@ -66,6 +69,21 @@ sleep_in_bubbles() {
   local file
   git grep -l 'time\.Sleep(' -- '*_test.go' | while read -r file; do
     grep -qlE 'testing/synctest' "$(dirname "$file")"/*_test.go || { printf 'sleeps in real time: %s\n' "$file"; exit 1; }
+  done
+}
+
+# Benchmarks may start processes, since go test ./... does not run them.
+processes_tagged() {
+  local untagged
+  untagged=$(git grep -l '"os/exec"' -- '*_test.go' ':!*bench_test.go' |
+    xargs grep -LE '^//go:build (long|kill|integration)$' || true)
+  [ -z "$untagged" ] || { printf 'add //go:build long to:\n%s\n' "$untagged" && return 1; }
+}
+
+steps_listed() {
+  local name
+  for name in "${GATE[@]}" "${SECOND_TIER[@]}"; do
+    grep -q "^| \`$name\` |" CONTRIBUTING.md || { printf 'no table row for the step %s\n' "$name" && return 1; }
   done
 }
 

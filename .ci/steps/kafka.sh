@@ -1,20 +1,19 @@
-# The worker on Apache Kafka, three nodes: it makes its topics, which each node hears of by itself, and pays every refund once. Then the integration tests of
-# the adapter, and a storm of rebalances.
+# The worker and the adapter's integration tests on Apache Kafka.
 # shellcheck shell=bash
 
-step_kafka() {
+# The gate's short run: one node, and the tests that wait for no timeout.
+step_broker() { ONLY='TestServerTakes.*|TestServerAbortedRecordsAreNotRun' on_kafka 1; }
+
+# Three nodes, all integration tests, and a storm of rebalances.
+step_kafka() { on_kafka 3; }
+
+on_kafka() { # NODES
   check 'install Kafka' need_kafka || return
-  if check 'start Kafka' start_kafka 3; then
+  if check 'start Kafka' start_kafka "$1"; then
     eval "$(kafka_variables)"
-    if check 'examples/worker over Kafka' worker_on_kafka; then
-      check 'examples/worker over Kafka: every operation took effect once' python3 .ci/lib/worker.py "$RUN_DIR/kafka.out"
-    fi
+    check 'examples/worker over Kafka: every operation took effect once' \
+      worker_pays_once -source kafka -brokers "$CLAIMONCE_KAFKA_BROKERS"
     integration_tests 'Apache Kafka' '' '' adapters/kafka internal/kafkastorm
   fi
   stop_kafka
-}
-
-worker_on_kafka() {
-  timeout 300 go run ./examples/worker -json -source kafka -brokers "$CLAIMONCE_KAFKA_BROKERS" >"$RUN_DIR/kafka.out"
-  cat "$RUN_DIR/kafka.out"
 }

@@ -10,5 +10,5 @@ step_lint() {
   check 'formatting' "$(golangci_path)" fmt --diff ./...
 }
 
-# packages_with_tags are those that the other two tags of .golangci.yml change: all others are the same without them.
-packages_with_tags() { git grep --untracked -lE '^//go:build.*(kill|proof)' -- '*.go' | xargs -n 1 dirname | sort -u | sed 's|^|./|'; }
+# packages_with_tags are those that the other tags of .golangci.yml change: all others are the same without them.
+packages_with_tags() { git grep --untracked -lE '^//go:build.*(kill|long|proof)' -- '*.go' | xargs -n 1 dirname | sort -u | sed 's|^|./|'; }

@@ -13,7 +13,7 @@ step_proof() {
   histories_elsewhere
   # shellcheck disable=SC2046 # one word for each package
   CLAIMONCE_PROOF_TABLE=$PROOF_TABLE tests 'all reports' -- \
-    go test -json -count=1 -timeout 15m -run "^TestEveryReportHasItsTest\$|$REPORT" ./docs $(packages_of_reports)
+    go test -json -count=1 -timeout 15m -tags long -run "^TestEveryReportHasItsTest\$|$REPORT" ./docs $(packages_of_reports)
   CLAIMONCE_PROOF_TABLE=$PROOF_TABLE check 'fuzzing' bash .ci/fuzz.sh 2s
   printf '\n'
   cat "$PROOF_TABLE"
@@ -41,9 +41,9 @@ histories_elsewhere() {
   stop ministack
 }
 
-# Where the step `test` came before this one, it has run all of them, under the race detector.
+# Where the steps `test` and `long` came before this one, they have run all of them.
 packages_of_reports() {
-  if ! printf '%s\n' "${TIMES[@]}" | grep -q '^test '; then
+  if [ "$(printf '%s\n' "${TIMES[@]}" | grep -cE '^(test|long) ')" -lt 2 ]; then
     git grep -lE "^func Test[A-Za-z0-9_]*$REPORT" -- '*_test.go' | xargs -n 1 dirname | sort -u | sed 's|^|./|'
   fi
 }

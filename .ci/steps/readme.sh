@@ -4,4 +4,10 @@
 step_readme() {
   if ! check 'README.md is there' test -s README.md; then return; fi
   run_page README.md
+  check 'examples/worker: every operation took effect once' worker_pays_once
+}
+
+worker_pays_once() { # FLAG...
+  timeout 300 go run ./examples/worker -json "$@" | tee "$RUN_DIR/worker.out"
+  python3 .ci/lib/worker.py "$RUN_DIR/worker.out"
 }

@@ -1,9 +1,17 @@
 # The same integration tests against servers by other people still: dynalite is the strictest on validation and returns no
 # item with a failed condition, moto has another SQS, LocalStack the one that most people test with.
+# Against ministack, only the tests that the gate leaves out.
 # shellcheck shell=bash
 
 step_second() {
   local port
+  if check 'install ministack' need_venv ministack; then
+    port=$(free_port)
+    if check 'start ministack' start_ministack "$port"; then
+      ONLY=$TIMED integration_tests ministack "http://127.0.0.1:$port" "http://127.0.0.1:$port" adapters/sqs store/dynamo
+    fi
+    stop ministack
+  fi
   if check 'install dynalite' need_dynalite; then
     port=$(free_port)
     if check 'start dynalite' start_dynalite "$port"; then

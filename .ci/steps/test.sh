@@ -7,7 +7,7 @@ step_test() {
     internal/verifyaws internal/killtest internal/psp internal/killpoint internal/costs internal/modelcheck internal/simulation internal/campaign examples/worker examples/ledger examples/refund examples/payout examples/sealed; do
     check "$package has tests" has_tests "$package"
   done
-  tests 'go test -race' -- go test -race -json -timeout 20m ./... # the detector makes some packages ten times slower, on two processors for over five minutes
+  tests 'go test -race' -- "${GO_TEST_RACE[@]}" -timeout 20m ./...
 }
 
 has_tests() { compgen -G "$1/*_test.go" >/dev/null || { printf 'no test in %s\n' "$1" && return 1; }; }

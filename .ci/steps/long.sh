@@ -1,0 +1,10 @@
+# Tests that start processes or wait in real time, and the randomised tests with seeds that the gate never uses.
+# shellcheck shell=bash
+
+step_long() {
+  local packages
+  # TestRunInAnotherProcess is the child process of other tests.
+  EXCEPT=TestRunInAnotherProcess tagged_run 'processes and real time' long .
+  mapfile -t packages < <(git grep -l --untracked '/seedtest"' -- '*_test.go' | sed 's|^|./|; s|/[^/]*$||' | sort -u)
+  tests 'other seeds' -- go test -json -count=1 -timeout 20m "${packages[@]}"
+}
