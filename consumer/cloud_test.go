@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
@@ -50,7 +49,7 @@ func inCloud(t *testing.T, f func(t *testing.T, r *rig)) {
 func newCloud(t *testing.T, server *awstest.Server, name string) *cloud {
 	t.Helper()
 	cfg := aws.Config{
-		Region: "eu-west-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		Region: "eu-west-1", Credentials: aws.AnonymousCredentials{}, // Signing hours of idle polls would only cost time.
 		HTTPClient: server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
 	}
 	c := &cloud{t: t, server: server, cfg: cfg, sqs: sqs.NewFromConfig(cfg), dynamo: dynamodb.NewFromConfig(cfg)}

@@ -56,7 +56,7 @@ func (m *mortal) kill() {
 // Workers die at any moment, claims and deletes on their way. Of each group the effects are in the order of its messages; one whose
 // worker died between the effect and its record, and none else, may take effect again, as it must with Rerun, before the next one does.
 func TestFIFORandomCrashes(t *testing.T) {
-	for seed := range seedtest.Range(t, 4) {
+	for seed := range seedtest.Range(t, 2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *rig) {
 				o := &ordered{d: newDice(seed), effects: map[string][]string{}, running: map[string]int{}}

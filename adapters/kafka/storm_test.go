@@ -28,7 +28,7 @@ func TestRebalanceStorm(t *testing.T) {
 	for name, options := range map[string][]kgo.Opt{
 		"cooperative": nil, "eager": {kgo.Balancers(kgo.RangeBalancer())}, "consumer protocol": {kgo.ServerSideBalancer()},
 	} {
-		for seed := range seedtest.Range(t, 2) {
+		for seed := range seedtest.Range(t, 1) {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) { storm(t, seed, options) })

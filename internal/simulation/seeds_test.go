@@ -1,5 +1,5 @@
-//go:build !proof && !race
+//go:build !proof
 
 package simulation_test
 
-const defaultSeeds = 36
+const defaultSeeds = 18

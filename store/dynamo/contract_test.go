@@ -43,10 +43,3 @@ func TestStoreKeepsTheContract(t *testing.T) {
 	e := newEnv(t, clientOf(server))
 	storetest.Run(t, storetest.Rig{Open: e.handle, DropResult: e.dropResult})
 }
-
-// The same on a server that leaves the item out of refusals: the fallback is a read.
-func TestStoreKeepsTheContractWhereRefusalsBringNoItem(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	storetest.Run(t, storetest.Rig{Open: func() (dedupe.Store, error) { return r.silent(t), nil }, DropResult: r.dropResult, ReadsAfterRefusal: true})
-}

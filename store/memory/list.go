@@ -69,12 +69,14 @@ func (s *Store) Scan(ctx context.Context, q dedupe.ScanQuery) (dedupe.Listing, e
 
 // after gives the ids that come after a page's last one, in order. The lock is held.
 func (s *Store) after(page string) []string {
-	ids := slices.Sorted(maps.Keys(s.records))
-	i, known := slices.BinarySearch(ids, page)
+	if s.sorted == nil {
+		s.sorted = slices.Sorted(maps.Keys(s.records))
+	}
+	i, known := slices.BinarySearch(s.sorted, page)
 	if known {
 		i++
 	}
-	return ids[i:]
+	return s.sorted[i:]
 }
 
 func orDefault(limit int) int {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"maps"
 	"slices"
 	"sync"
 
@@ -16,6 +15,7 @@ import (
 type Store struct {
 	mu      sync.Mutex
 	records map[string]dedupe.Record
+	sorted  []string // the ids of records, kept from page to page of a listing; nil after one is added or deleted
 }
 
 // New makes an empty store.
@@ -54,6 +54,9 @@ func (s *Store) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, 
 	case !expect.Met(stored):
 		return stored.Clone(), fmt.Errorf("memory: swap: %w", dedupe.ErrConflict)
 	}
+	if _, exists := s.records[id]; !exists {
+		s.sorted = nil
+	}
 	s.records[id] = next.Clone()
 	return next, nil
 }
@@ -63,7 +66,7 @@ func (s *Store) All() iter.Seq[dedupe.Record] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := make([]dedupe.Record, 0, len(s.records))
-	for _, id := range slices.Sorted(maps.Keys(s.records)) {
+	for _, id := range s.after("") {
 		all = append(all, s.records[id].Clone())
 	}
 	return slices.Values(all)
@@ -74,4 +77,5 @@ func (s *Store) Delete(key dedupe.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.records, key.StoreID())
+	s.sorted = nil
 }

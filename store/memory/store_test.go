@@ -74,3 +74,21 @@ func TestDeleteForgetsOneRecord(t *testing.T) {
 		t.Errorf("left is %+v, want the other record", got)
 	}
 }
+
+func TestListingsFollowAddsAndDeletes(t *testing.T) {
+	t.Parallel()
+	s := memory.New()
+	listed := func() int { return len(slices.Collect(s.All())) }
+	key := dedupe.Key{Operation: "refund"}
+	for want := 1; want <= 2; want++ {
+		key.ID += "k"
+		rec := dedupe.Record{Key: key, State: dedupe.StateInProgress, Revision: "r"}
+		if _, err := s.Swap(t.Context(), key, dedupe.AbsentAt(time.Now()), rec); err != nil || listed() != want {
+			t.Fatalf("got %d records, %v, want %d", listed(), err, want)
+		}
+	}
+	s.Delete(key)
+	if got := listed(); got != 1 {
+		t.Errorf("got %d records after a delete, want 1", got)
+	}
+}

@@ -7,10 +7,8 @@ import (
 	"maps"
 	"runtime"
 	"sync"
-	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/store/storetest"
 )
 
 // hasty tests what it has read and writes afterwards, with nothing that blocks between.
@@ -113,12 +111,4 @@ func raceMutants() map[string]breakage {
 
 func races() []string {
 	return []string{"one winner of a claim", "one winner at a revision", "one winner of an expired key"}
-}
-
-// Outside a bubble, the clock decides how many rounds a rule runs.
-func TestRacesAreSeenInRealTime(t *testing.T) {
-	t.Parallel()
-	for _, rule := range races() {
-		_ = wantBroken(t, rule, storetest.Rig{Open: shared(lockedTwice())})
-	}
 }

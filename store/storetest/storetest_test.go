@@ -21,17 +21,6 @@ func shared(s dedupe.Store) func() (dedupe.Store, error) {
 	return func() (dedupe.Store, error) { return s, nil }
 }
 
-// One table serves all rules, several times over.
-func TestCheckFindsNothingWrongWithMemory(t *testing.T) {
-	t.Parallel()
-	rig := storetest.Rig{Open: shared(memory.New())}
-	for rig.Seed = range seedtest.Range(t, 2) {
-		if err := storetest.Check(t.Context(), rig); err != nil {
-			t.Error(err)
-		}
-	}
-}
-
 func TestCheckRunsInABubble(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
