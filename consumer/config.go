@@ -51,9 +51,9 @@ type Config struct {
 	// StallAfter is for how long nothing may move, although there is something to do, before [Health].Stalled says so. Default 5 min, at least 2 min; a minute more than
 	// Ledger.Lease if that is longer.
 	StallAfter time.Duration
-	// Backoff is how long an operation stays away after its first failed attempt; it doubles to BackoffMax, with
-	// full jitter, and at least half a second. Defaults 1 s and 5 min. With the default of five attempts an operation is
-	// given up some seconds after the first: raise Ledger.AttemptBound or Backoff to sit out longer outages of a provider.
+	// Backoff is the delay after an operation's first failed attempt. It doubles with each attempt, up to BackoffMax.
+	// Jitter shortens each delay by at most half. Defaults 1 s and 10 min: the default 25 attempts then take between
+	// 78 and 157 minutes. To give up sooner, lower Ledger.AttemptBound.
 	Backoff, BackoffMax time.Duration
 	// PendingBackoff is how long a message stays away whose operation's outcome is unknown; it grows with the time
 	// since then, to PendingBackoffMax, plus up to a tenth. Defaults 30 s and 1 h. With a Reconciler that is going to ask, it stays
@@ -130,7 +130,7 @@ func (c Config) withDefaults(src Source, h Handler) Config {
 	def(&c.Drain, 25*time.Second)
 	def(&c.StallAfter, 5*time.Minute)
 	def(&c.Backoff, time.Second)
-	def(&c.BackoffMax, max(5*time.Minute, c.Backoff))
+	def(&c.BackoffMax, max(10*time.Minute, c.Backoff))
 	def(&c.PendingBackoff, 30*time.Second)
 	def(&c.PendingBackoffMax, max(time.Hour, c.PendingBackoff))
 	if b, ok := src.(PendingBounder); ok {

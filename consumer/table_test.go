@@ -167,7 +167,7 @@ func TestPermanentWhileDoubtfulHasAReasonOfItsOwn(t *testing.T) {
 	})
 }
 
-// The back-off doubles up to its bound, with jitter over the whole of it: among fifty messages some come near to it, some early.
+// The back-off doubles up to its bound. Jitter spreads fifty messages over the upper half of each delay.
 func TestReleasedComesBackAfterABackoff(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.Backoff, r.cfg.BackoffMax = 8*time.Second, 20*time.Second
@@ -193,7 +193,7 @@ func TestReleasedComesBackAfterABackoff(t *testing.T) {
 			}
 		}
 		for n, most := range []time.Duration{8 * time.Second, 16 * time.Second, 20 * time.Second, 20 * time.Second} {
-			if longest[n] > most || longest[n] < most*2/3 || shortest[n] < 500*time.Millisecond || shortest[n] > most/3 {
+			if longest[n] > most || longest[n] < most*5/6 || shortest[n] < most/2 || shortest[n] > most*2/3 {
 				t.Errorf("delays after attempt %d are from %v to %v, want them spread up to %v", n+1, shortest[n], longest[n], most)
 			}
 		}

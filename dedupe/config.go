@@ -31,7 +31,7 @@ type Config struct {
 	OwnerMargin time.Duration
 	// SkewMargin is how far the clocks of two workers may differ; at least 2 s. Default 5 s.
 	SkewMargin time.Duration
-	// AttemptBound is how many attempts an operation has before it is exhausted. Default 5.
+	// AttemptBound is how many attempts an operation has before it is exhausted. Default 25.
 	AttemptBound int
 	// AttentionAfter is how long a released operation waits for its next attempt before it needs attention, which is written into its
 	// record; the scan of package reconcile lists it then. Default 24 h.
@@ -98,6 +98,10 @@ type Observation struct {
 	Err         error         // the store failed, so that it is open what was written; Outcome is 0 and To is From
 }
 
+// DefaultAttemptBound is the default of [Config].AttemptBound. With the consumer's default back-off, these attempts
+// outlast a provider outage of an hour.
+const DefaultAttemptBound = 25
+
 const (
 	minSkewMargin    = 2 * time.Second
 	defaultMaxResult = 256 << 10
@@ -117,7 +121,7 @@ func (c Config) withDefaults() Config {
 	set(&c.AttentionAfter, 24*time.Hour)
 	set(&c.SettleFor, 25*time.Second)
 	if c.AttemptBound == 0 {
-		c.AttemptBound = 5
+		c.AttemptBound = DefaultAttemptBound
 	}
 	if c.MaxResult == 0 {
 		c.MaxResult = defaultMaxResult

@@ -12,7 +12,7 @@ import (
 func TestConfigDefaults(t *testing.T) {
 	t.Parallel()
 	want := dedupe.Rules{
-		Window: 7 * 24 * time.Hour, Lease: time.Minute, SkewMargin: 5 * time.Second, AttemptBound: 5, AttentionAfter: 24 * time.Hour,
+		Window: 7 * 24 * time.Hour, Lease: time.Minute, SkewMargin: 5 * time.Second, AttemptBound: 25, AttentionAfter: 24 * time.Hour,
 	}
 	if got := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun}).Rules(); got != want {
 		t.Errorf("got %+v, want %+v", got, want)

@@ -91,6 +91,7 @@ func TestS29_UnknownOutcomesAreCounted(t *testing.T) {
 			}
 			return "", dedupe.NotCommitted(errors.New("down"))
 		}, consumer.Config{
+			Ledger: dedupe.Config{AttemptBound: 5},
 			Reconciler: reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 				return reconcile.StillUnknown(""), nil
 			}),

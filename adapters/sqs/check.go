@@ -3,6 +3,8 @@ package sqs
 import (
 	"context"
 	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
 )
 
 // Visibility implements [consumer.Extender]. Before the queue was asked it is 30 s, which is what SQS gives a queue.
@@ -36,7 +38,7 @@ func (s *Source) MaxRedelivery(ctx context.Context) (time.Duration, error) {
 }
 
 // fewReceives: a message of a busy key, and one that a stopping worker gives back, is received without an attempt.
-const fewReceives = 10
+const fewReceives = 2 * dedupe.DefaultAttemptBound
 
 // Check implements [consumer.Checker]: the queue and its dead-letter queue exist and can be asked.
 func (s *Source) Check(ctx context.Context) error {

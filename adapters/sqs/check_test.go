@@ -101,13 +101,13 @@ func TestCheckWarnsWithoutDeadLetters(t *testing.T) {
 }
 
 func TestCheckWarnsOfFewReceives(t *testing.T) {
-	for receives, want := range map[int]bool{9: true, 10: false} {
+	for receives, want := range map[int]bool{49: true, 50: false} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			s := r.openAt(r.makeQueue("own", map[string]string{"RedrivePolicy": r.policy(r.dead, receives)}))
 			if err := s.Check(t.Context()); err != nil {
 				t.Error(err)
 			}
-			if got := strings.Contains(r.log.String(), "max_receive_count=9"); got != want {
+			if got := strings.Contains(r.log.String(), "max_receive_count="); got != want {
 				t.Errorf("%d receives: got log %q, want a warning: %v", receives, r.log.String(), want)
 			}
 		})

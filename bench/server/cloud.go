@@ -79,7 +79,7 @@ func (c *cloud) fill(ctx context.Context, o Order) error {
 		return fmt.Errorf("the name of the queue for dead letters: %w", err)
 	}
 	made, err := client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: aws.String(queue), Attributes: map[string]string{
-		"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"10"}`, arn.Attributes["QueueArn"]),
+		"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`, arn.Attributes["QueueArn"]),
 	}})
 	if err != nil {
 		return fmt.Errorf("the queue: %w", err)

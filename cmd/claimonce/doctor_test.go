@@ -255,7 +255,7 @@ func TestDoctorAdvisesMoreReceivesThanAttempts(t *testing.T) {
 func TestDoctorTellsPeople(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		w := newWard(r)
-		w.receives, w.queue["VisibilityTimeout"] = "20", "3600"
+		w.receives, w.queue["VisibilityTimeout"] = "28", "3600"
 		w.open()
 		w.does("doctor -o refund --queue refunds", 0)
 		w.does("doctor -o refund --queue refunds --attempts 30 --window 3d", exitFailed)

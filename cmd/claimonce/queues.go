@@ -11,6 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/dedupe"
 )
 
 // settings are a queue's own.
@@ -67,7 +68,7 @@ const inFlight = 120_000
 func (c *checkup) queue(q settings) {
 	attempts := c.ledger.AttemptBound
 	if attempts == 0 {
-		attempts = 5
+		attempts = dedupe.DefaultAttemptBound
 	}
 	var policy struct {
 		Max json.Number `json:"maxReceiveCount"`

@@ -71,6 +71,7 @@ func (s *shop) work(d time.Duration) {
 	}
 	c, err := consumer.New("refund", source, store, consumer.JSON(s.refund), consumer.Config{
 		OnAbandoned: dedupe.RerunUnlessBegun, PendingBound: time.Minute, Tenant: consumer.FixedTenant("acme"),
+		Ledger: dedupe.Config{AttemptBound: 5},
 	})
 	if err != nil {
 		s.t.Fatal(err)

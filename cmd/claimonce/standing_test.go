@@ -24,7 +24,7 @@ func (r *rig) wantSays(line string, want ...string) {
 func TestWhatRunsAgainAsksForNothing(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		const underWay, list, inspect = "under way again", "list --attention", "inspect 4:acme6:refundorder-1"
-		for range 5 {
+		for range dedupe.DefaultAttemptBound {
 			r.leave("order-1", false, errors.New("the provider is down"))
 		}
 		r.wantSays(list, "the provider is down")

@@ -45,7 +45,7 @@ func run(ctx context.Context, o options, stdout, stderr io.Writer) (err error) {
 		Observe: watch.delivery,
 		Ledger: dedupe.Config{
 			Lease: lease, RenewEvery: lease / 3, OwnerMargin: lease / 6, SkewMargin: skewMargin,
-			Observe: watch.transition,
+			AttemptBound: 5, Observe: watch.transition,
 		},
 	}
 	var m *metrics

@@ -142,6 +142,7 @@ func (s *Stage) quick(cfg consumer.Config) consumer.Config {
 	cfg.PendingBackoff, cfg.PendingBackoffMax = 500*time.Millisecond, time.Second
 	l := &cfg.Ledger
 	l.Lease, l.RenewEvery, l.OwnerMargin, l.SkewMargin = 3*time.Second, time.Second, 500*time.Millisecond, 2*time.Second
+	l.AttemptBound = 5
 	l.DownstreamMemory = s.options.Memory
 	if cfg.Reconciler != nil {
 		r := &cfg.Reconcile
