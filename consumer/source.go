@@ -43,6 +43,7 @@ type (
 		// this worker's, [ErrHoldOver] that it will not be; any other error leaves that open.
 		Extend(ctx context.Context, m *Message) error
 		// Visibility is how long a message stays hidden after it was received or extended.
+		// The consumer starts no handler after nine tenths of that time, and waits for a redelivery.
 		Visibility() time.Duration
 	}
 
