@@ -67,9 +67,18 @@ func jsonFault(err error) error {
 	return errors.New("no JSON value of the type asked for")
 }
 
-// Decode makes a handler with a decoder of the application's. An error of decode dead-letters the message before anything is
-// claimed. The request's fingerprint is taken of the body's bytes, or of the JSON value in it if Fingerprint in [Config].Ledger names
-// Volatile members or a part to Select.
+// Decode makes a handler with your own decoder, which runs before the claim and must have no effects.
+//
+// An error from decode dead-letters the message as malformed. But if the operation is completed, running or unknown,
+// its record answers the message. So a duplicate does no harm after its payload was deleted.
+//
+// If the decoder calls a service (S3, KMS, a schema registry), give the call a timeout and mark passing failures:
+//
+//	return v, dedupe.RetryAfter(err, 0) // 0: the usual back-off
+//
+// This counts as a failed attempt without effect, in every mode. [dedupe.NotCommitted] does the same.
+//
+// The fingerprint covers the body's bytes, or its JSON value if Fingerprint in [Config].Ledger sets Volatile or Select.
 func Decode[T, R any](decode func(*Message) (T, error), f func(ctx context.Context, op *dedupe.Operation, v T) (R, error)) Handler {
 	if decode == nil || f == nil {
 		return Handler{} // which New refuses
@@ -79,6 +88,9 @@ func Decode[T, R any](decode func(*Message) (T, error), f func(ctx context.Conte
 		m.Body = bytes.Clone(sent) // a decoder may open what is sealed in place: the fingerprint is taken later, and after an outage it decodes again
 		v, err := decode(m)
 		m.Body = sent
+		if err != nil && dedupe.AsksForRetry(err) {
+			return failedDecoding(err), nil
+		}
 		if err != nil {
 			return nil, err
 		}

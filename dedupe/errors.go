@@ -156,6 +156,13 @@ func RetryAfter(err error, delay time.Duration) error {
 	return &retryError{err: err, delay: max(delay, 0)}
 }
 
+// AsksForRetry reports whether err is marked with [RetryAfter] or [NotCommitted], not with [Permanent] or [Unknown].
+func AsksForRetry(err error) bool {
+	v, _ := classify(err)
+	_, delayed := errors.AsType[*retryError](err)
+	return v == verdictNotCommitted || v == verdictPlain && delayed
+}
+
 // classify finds the verdicts and the delay anywhere in the tree of wrapped and joined errors. Where several verdicts
 // stand, the most cautious one counts: one branch that does not know outweighs another that does.
 //
