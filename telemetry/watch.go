@@ -17,7 +17,8 @@ import (
 
 // gauges are read when metrics are collected, and cost nothing in between.
 type gauges struct {
-	up, held, running, hungHandlers, unwritten, blocked, hung, listed, unknown, abandoned metric.Int64ObservableGauge
+	up, held, running, hungHandlers, unwritten, unusable metric.Int64ObservableGauge
+	blocked, hung, listed, unknown, abandoned            metric.Int64ObservableGauge
 
 	receiveAge, runningAge, pausedAge, unwrittenAge, blockedAge, listedAge, abandonedAge metric.Float64ObservableGauge
 
@@ -74,6 +75,7 @@ func (t *Telemetry) Watch(operation string, c *consumer.Consumer) error {
 		receiveAge:      m.seconds("claimonce.receive.age", "Time since the broker last answered."),
 		unwritten:       m.gauge("claimonce.outcomes.unwritten", "{outcome}", "Handlers that have returned and whose outcomes cannot be written."),
 		unwrittenAge:    m.seconds("claimonce.outcomes.unwritten.age", "Time since the oldest of them began."),
+		unusable:        m.gauge("claimonce.unusable.records", "{record}", "Records that this worker cannot use."),
 		blocked:         m.gauge("claimonce.groups.blocked", "{group}", "Groups that wait for their head."),
 		blockedAge:      m.seconds("claimonce.groups.blocked.age", "Time for which the oldest of them has waited."),
 		hung:            m.gauge("claimonce.reconcile.questions.hung", "{question}", "Questions to the provider that do not return."),
@@ -115,6 +117,7 @@ func (t *Telemetry) Watch(operation string, c *consumer.Consumer) error {
 		o.ObserveFloat64(g.runningAge, since(h.RunningSince), all)
 		o.ObserveFloat64(g.pausedAge, since(h.PausedSince), all)
 		o.ObserveInt64(g.unwritten, int64(h.Unwritten), all)
+		o.ObserveInt64(g.unusable, int64(h.UnusableRecords), all)
 		o.ObserveInt64(g.blocked, int64(h.BlockedGroups), all)
 		o.ObserveInt64(g.hung, h.HungQuestions, all)
 		o.ObserveInt64(g.extendFailures, h.ExtendFailures, all)
