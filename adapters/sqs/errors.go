@@ -3,8 +3,10 @@ package sqs
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/aws/smithy-go"
 
@@ -122,11 +124,24 @@ func advice(err error) string {
 	case "KmsAccessDenied", "KmsDisabled", "KmsInvalidKeyUsage", "KmsInvalidState", "KmsNotFound", "KmsOptInRequired":
 		return "the key of the queue's encryption cannot be used: allow kms:Decrypt, and kms:GenerateDataKey for dead letters"
 	}
+	if overloaded(err) {
+		return ""
+	}
 	text := err.Error()
 	if strings.Contains(text, "failed to retrieve credentials") || strings.Contains(text, "get identity") || strings.Contains(text, "get credentials") {
 		return "no credentials: set AWS_PROFILE or sign in as the AWS CLI does"
 	}
 	return ""
+}
+
+// overloaded reports whether a service, such as the one that issues credentials, is throttling or failing.
+func overloaded(err error) bool {
+	if _, throttled := retry.DefaultThrottleErrorCodes[codeOf(err)]; throttled {
+		return true
+	}
+	var res interface{ HTTPStatusCode() int }
+	return errors.As(err, &res) &&
+		(res.HTTPStatusCode() == http.StatusTooManyRequests || res.HTTPStatusCode() >= http.StatusInternalServerError)
 }
 
 // veil takes receipt handles out of what an error says: who reads one in a log could delete the message.

@@ -55,10 +55,22 @@ func (s *Store) statementsWork(ctx context.Context) error {
 		said := "it was accepted"
 		if len(answers) == 1 && answers[0].Error != nil {
 			said = string(answers[0].Error.Code) + ": " + aws.ToString(answers[0].Error.Message)
+			if transient(answers[0].Error.Code) {
+				return fmt.Errorf("GroupCommit cannot be checked now: %s", said)
+			}
 		}
 		return fmt.Errorf("%w: GroupCommit does not work here: an UPDATE of an item that does not exist should fail its condition, but: %s", dedupe.ErrSetup, said)
 	}
 	return nil
+}
+
+// transient reports whether a statement that failed with this code may succeed later.
+func transient(code types.BatchStatementErrorCodeEnum) bool {
+	return code == types.BatchStatementErrorCodeEnumThrottlingError ||
+		code == types.BatchStatementErrorCodeEnumProvisionedThroughputExceeded ||
+		code == types.BatchStatementErrorCodeEnumRequestLimitExceeded ||
+		code == types.BatchStatementErrorCodeEnumTransactionConflict ||
+		code == types.BatchStatementErrorCodeEnumInternalServerError
 }
 
 func (s *Store) unfit(problems []string) error {
@@ -81,6 +93,9 @@ func (s *Store) inspect(ctx context.Context) (Report, error) {
 	t, err := s.describe(ctx)
 	if err != nil {
 		return rep, err
+	}
+	if t.TableStatus == types.TableStatusCreating { // This passes without a person, so it is no ErrSetup.
+		return rep, fmt.Errorf("its status is %s: wait until it is ACTIVE", t.TableStatus)
 	}
 	rep.Problems = checkTable(t)
 	ttl, err := s.describeTTL(ctx)

@@ -1,0 +1,93 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+func TestUSR07_OnlyASetupFaultEndsTheStart(t *testing.T) {
+	for code, want := range map[string]error{
+		"ThrottlingError": nil, "ProvisionedThroughputExceeded": nil, "RequestLimitExceeded": nil,
+		"InternalServerError": nil, "TransactionConflict": nil,
+		"AccessDenied": consumer.ErrSetup, "ValidationError": consumer.ErrSetup,
+	} {
+		inCloud(t, func(t *testing.T, r *rig) {
+			r.cloud.server.Inject(awstest.FailStatements(code, 0).Once())
+			s, err := dynamo.New(r.cloud.dynamo, table, dynamo.Config{GroupCommit: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+			c, err := consumer.New(operation, r.cloud.source(), s, consumer.JSON(r.run), r.cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			r.cloud.keyed("k", `{"amount":1}`)
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			if err := c.Run(ctx); !errors.Is(err, want) {
+				t.Errorf("%s: got %v, want %v", code, err, want)
+			}
+			if want == nil {
+				r.wantRuns("k", 1)
+			}
+		})
+	}
+}
+
+func TestUSR07_BusyCredentialServiceIsNoSetupFault(t *testing.T) {
+	for cause, want := range map[error]bool{
+		&smithy.GenericAPIError{Code: "Throttling"}: false,
+		&smithyhttp.ResponseError{
+			Response: &smithyhttp.Response{Response: &http.Response{StatusCode: http.StatusServiceUnavailable}},
+		}: false,
+		errors.New("no such profile"): true,
+	} {
+		inCloud(t, func(t *testing.T, r *rig) {
+			r.cloud.cfg.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+				return aws.Credentials{}, cause
+			})
+			r.cloud.use(r.cloud.server.Client())
+			if err := r.consumer().Check(t.Context()); err == nil || errors.Is(err, consumer.ErrSetup) != want {
+				t.Errorf("got %v, want a set-up fault: %v", err, want)
+			}
+		})
+	}
+}
+
+// creating reports every table as being created.
+type creating struct{ base *http.Client }
+
+func (c creating) Do(r *http.Request) (*http.Response, error) {
+	res, err := c.base.Do(r)
+	if err != nil {
+		return nil, err
+	}
+	defer res.Body.Close()
+	body, err := io.ReadAll(res.Body)
+	res.Body = io.NopCloser(strings.NewReader(strings.ReplaceAll(string(body), "ACTIVE", "CREATING")))
+	res.Header.Del("X-Amz-Crc32")
+	return res, err
+}
+
+func TestUSR07_TableBeingCreatedIsNoSetupFault(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.cloud.use(creating{r.cloud.server.Client()})
+		err := r.consumer().Check(t.Context())
+		if err == nil || errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), "CREATING") {
+			t.Errorf("got %v, want a passing error that names the status", err)
+		}
+	})
+}
