@@ -87,3 +87,9 @@ func (t *drainTeller) end() {
 	t.log.Info("stopped", "took", time.Since(t.began).Round(time.Millisecond), "held", t.c.Health().Held,
 		"received", n.Received, "acked", n.Acked, "handed_back", n.Nacked, "left", n.Left, "dead_lettered", dead)
 }
+
+// cutShort reports whether this worker's own stop interrupted the handler or kept it from starting.
+// The handler's error cannot tell: it may wrap the ErrDraining of another component.
+func (r *run) cutShort(h *held) bool {
+	return r.work.Err() != nil || r.stop.Err() != nil && !h.started.Load()
+}

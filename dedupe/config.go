@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
@@ -126,6 +127,7 @@ func (c Config) withDefaults() Config {
 	if c.MaxResult == 0 {
 		c.MaxResult = defaultMaxResult
 	}
+	c.ReplayHeaders = slices.Clone(c.ReplayHeaders)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

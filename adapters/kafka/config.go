@@ -93,7 +93,8 @@ func (c Config) withDefaults() Config {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	c.Topics = slices.Clone(c.Topics)
+	c.Brokers, c.Topics = slices.Clone(c.Brokers), slices.Clone(c.Topics)
+	c.Options, c.Hooks = slices.Clone(c.Options), slices.Clone(c.Hooks)
 	return c
 }
 
