@@ -100,6 +100,7 @@ type Config struct {
 	Ledger dedupe.Config
 
 	// Logger gets what a person should hear of; keys are logged as hashes, payloads never. Default: none.
+	// The ledger, reconciler, source, store and sender use it too, unless they have their own: see [LogInheritor].
 	Logger *slog.Logger
 	// Start gives the context that a message's claim, handler and answer have, and Observe in the end: for example one with a span. It is called
 	// once for each delivery that is started, before its claim. Of what it returns only the values count. Default: none.

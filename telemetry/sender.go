@@ -2,11 +2,13 @@ package telemetry
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"slices"
 
 	"go.opentelemetry.io/otel/propagation"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -42,4 +44,11 @@ func (s sender) Send(ctx context.Context, d dedupe.Dispatch) error {
 		traced = d
 	}
 	return s.Sender.Send(ctx, traced)
+}
+
+// InheritLogger implements [consumer.LogInheritor] for the wrapped sender.
+func (s sender) InheritLogger(l *slog.Logger) {
+	if inner, ok := s.Sender.(consumer.LogInheritor); ok {
+		inner.InheritLogger(l)
+	}
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/internal/latelog"
 )
 
 // Order says which records of a partition wait for each other.
@@ -68,7 +70,7 @@ type Config struct {
 	Options []kgo.Opt
 	// Hooks are for the client that consumes, for example metrics.
 	Hooks []kgo.Hook
-	// Logger gets what a person should hear of, such as a partition that stands still; the consumer has one of its own. Default: none.
+	// Logger gets warnings and errors. Default: the consumer's logger.
 	Logger *slog.Logger
 }
 
@@ -91,7 +93,7 @@ func (c Config) withDefaults() Config {
 		c.OnStall = func(Partition) {}
 	}
 	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
+		c.Logger = latelog.New()
 	}
 	c.Brokers, c.Topics = slices.Clone(c.Brokers), slices.Clone(c.Topics)
 	c.Options, c.Hooks = slices.Clone(c.Options), slices.Clone(c.Hooks)
@@ -143,3 +145,6 @@ func (c Config) consumed() []string {
 func isTopic(name string) bool {
 	return name != "." && name != ".." && regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`).MatchString(name)
 }
+
+// InheritLogger implements [consumer.LogInheritor].
+func (s *Source) InheritLogger(l *slog.Logger) { latelog.Bind(s.cfg.Logger, l) }

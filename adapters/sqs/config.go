@@ -11,6 +11,8 @@ import (
 
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/internal/latelog"
 )
 
 // Config are the settings of a [Source]; the zero value of each field means its default.
@@ -33,7 +35,7 @@ type Config struct {
 	// CloseWait is how long Close waits for a poll that is under way before it cuts the connection. A message that the queue answers
 	// to a cut connection stays hidden for its visibility although nobody has it. Default 1 s; as long as WaitTime, none is.
 	CloseWait time.Duration
-	// Logger gets what a person should hear of. Default: none.
+	// Logger gets warnings and errors. Default: the consumer's logger.
 	Logger *slog.Logger
 }
 
@@ -54,7 +56,7 @@ func (c Config) withDefaults() Config {
 		c.CloseWait = time.Second
 	}
 	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
+		c.Logger = latelog.New()
 	}
 	return c
 }
@@ -139,3 +141,6 @@ func regionOf(queueURL string) string {
 	}
 	return ""
 }
+
+// InheritLogger implements [consumer.LogInheritor].
+func (s *Source) InheritLogger(l *slog.Logger) { latelog.Bind(s.cfg.Logger, l) }

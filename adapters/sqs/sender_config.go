@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/internal/latelog"
 )
 
 // Attributes of what a [Sender] sends, beside those of its settings.
@@ -25,7 +26,7 @@ type SenderConfig struct {
 	TenantAttribute string
 	// CreatedAtAttribute names the attribute of the time at which the handler gave the message, in RFC 3339. Default "Operation-Created-At".
 	CreatedAtAttribute string
-	// Logger gets what a person should hear of. Default: none.
+	// Logger gets warnings and errors. Default: the consumer's logger.
 	Logger *slog.Logger
 }
 
@@ -40,7 +41,7 @@ func (c SenderConfig) withDefaults() SenderConfig {
 		c.CreatedAtAttribute = consumer.DefaultCreatedAtAttribute
 	}
 	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
+		c.Logger = latelog.New()
 	}
 	return c
 }
@@ -88,3 +89,6 @@ func badName(name string) string {
 func isAlphanumeric(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
 }
+
+// InheritLogger implements [consumer.LogInheritor].
+func (s *Sender) InheritLogger(l *slog.Logger) { latelog.Bind(s.cfg.Logger, l) }

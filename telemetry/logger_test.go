@@ -1,0 +1,33 @@
+package telemetry_test
+
+import (
+	"log/slog"
+	"testing"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/telemetry"
+)
+
+type loggingSender struct {
+	dedupe.Sender
+
+	logger *slog.Logger
+}
+
+func (s *loggingSender) InheritLogger(l *slog.Logger) { s.logger = l }
+
+func TestUSR23_TracedSenderInheritsTheLogger(t *testing.T) {
+	t.Parallel()
+	tel, err := telemetry.New(telemetry.Config{System: telemetry.SQS})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var s loggingSender
+	if traced, ok := tel.Consumer(consumer.Config{Sender: &s}).Sender.(consumer.LogInheritor); ok {
+		traced.InheritLogger(slog.Default())
+	}
+	if s.logger == nil {
+		t.Error("got no logger, want the consumer's")
+	}
+}
