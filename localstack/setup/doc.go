@@ -12,7 +12,7 @@
 //
 // # The queue's settings
 //
-// The maximum receive count is 100 by default, far above the framework's own bound of 25 attempts, because receives are not
+// The maximum receive count is 100 by default, far above the default bound of 25 attempts, because receives are not
 // attempts: a message is also received when another worker holds its key, about 30 times while its outcome is pending for
 // 24 hours, and once for each worker that is stopped with it in hand. Reaching the count moves a message away without a
 // reason and without the record's knowledge, so it is only the last net, for messages that end every worker that takes them.
