@@ -40,6 +40,7 @@ func TestHistoriesShowMistakesOfTheGroupCommit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
+				defer time.Sleep(time.Minute) // A batch goes on after its callers have given up.
 				r := newRig(t)
 				client := clientWith(tampering(r.server.Client(), c.statements, c.answers))
 				store, err := dynamo.New(client, r.table, dynamo.Config{GroupCommit: true})

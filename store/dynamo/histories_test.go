@@ -79,6 +79,7 @@ func TestHistoriesAreLinearizableWhereAnswersAreLost(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
+				defer time.Sleep(time.Minute) // A batch goes on after its callers have given up.
 				server := awstest.New(awstest.Config{})
 				server.StaleReads(300 * time.Millisecond)
 				histories(t, newEnv(t, clientOf(server)), storetest.Rig{}, w, historyRounds)
