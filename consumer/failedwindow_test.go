@@ -31,7 +31,7 @@ func TestLIF07_FailuresAreForgottenSooner(t *testing.T) {
 		r.queue.redrive()
 		elapse(time.Minute)
 		r.wantRuns("declined", 1) // replayed as failed
-		r.wantDead("m-declined", consumer.ReasonFailed)
+		r.wantDead("m-declined-redriven", consumer.ReasonFailed)
 		elapse(time.Hour)
 		r.queue.redrive()
 		elapse(time.Minute)

@@ -11,7 +11,7 @@ import (
 
 // A Message is one delivery of one message.
 type Message struct {
-	ID         string // the broker's identity of the message, stable over redelivery where the broker has one
+	ID         string // the broker's id, if it has one: the same on each redelivery, and new after a redrive
 	Group      string // messages of one group run one at a time and in order; "" = no order
 	Attributes []Attribute
 	Body       []byte    // nil and empty differ where the broker can tell them apart

@@ -249,7 +249,9 @@ func (q *queue) redrive() {
 	var again []consumer.Message
 	for _, d := range dead {
 		i := slices.IndexFunc(q.entries, func(e *entry) bool { return e.m.ID == d.id })
-		again = append(again, q.entries[i].m)
+		m := q.entries[i].m
+		m.ID += "-redriven" // SQS and Kafka give it a new id too.
+		again = append(again, m)
 	}
 	q.mu.Unlock()
 	q.send(again...)

@@ -48,7 +48,7 @@ func newRig(t *testing.T) *rig {
 	t.Helper()
 	r := &rig{t: t, operation: operation, queue: newQueue(30 * time.Second), store: newRegister(), runs: map[string]int{}}
 	r.store.journal = r.queue.journal
-	r.cfg.OnAbandoned = dedupe.Rerun
+	r.cfg.OnAbandoned, r.cfg.Ledger.DownstreamMemory = dedupe.Rerun, dedupe.Forever
 	r.cfg.Ledger.AttemptBound = 5 // The default would keep a failing operation going for hours.
 	r.handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "done", nil }
 	return r

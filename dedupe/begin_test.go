@@ -91,8 +91,8 @@ func TestBeginInRerunCostsNoCall(t *testing.T) {
 			t.Errorf("%d calls, want none", loads+swaps)
 		}
 		time.Sleep(55 * time.Second)
-		if _, err := op.Begin(t.Context(), "charge"); !errors.Is(err, dedupe.ErrLeaseLost) {
-			t.Errorf("after the trust window: got %v, want %v", err, dedupe.ErrLeaseLost)
+		if _, err := op.Begin(t.Context(), "charge"); !errors.Is(err, dedupe.ErrLeaseExpired) {
+			t.Errorf("after the trust window: got %v, want %v", err, dedupe.ErrLeaseExpired)
 		}
 	})
 }

@@ -82,6 +82,8 @@ func changed(field string, before, after dedupe.Record, now time.Time) string {
 		return fmt.Sprintf("attempt %d", after.Attempt)
 	case "Generation":
 		return fmt.Sprintf("generation %d", after.Generation)
+	case "KeyEpoch":
+		return fmt.Sprintf("key epoch %d", after.KeyEpoch)
 	case "ReplyEpoch":
 		return fmt.Sprintf("reply epoch %d", after.ReplyEpoch)
 	case "Marks":

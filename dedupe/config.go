@@ -28,7 +28,7 @@ type Config struct {
 	Lease time.Duration
 	// RenewEvery is how often a running owner renews its lease; at most a third of Lease. Default Lease / 3.
 	RenewEvery time.Duration
-	// OwnerMargin is how long before its lease ends an owner stops trusting it. Default 5 s.
+	// OwnerMargin is how long before its lease ends an owner stops trusting it. Default Lease / 12.
 	OwnerMargin time.Duration
 	// SkewMargin is how far the clocks of two workers may differ; at least 2 s. Default 5 s.
 	SkewMargin time.Duration
@@ -37,8 +37,9 @@ type Config struct {
 	// AttentionAfter is how long a released operation waits for its next attempt before it needs attention, which is written into its
 	// record; the scan of package reconcile lists it then. Default 24 h.
 	AttentionAfter time.Duration
-	// DownstreamMemory is how long the provider recognises a downstream key. Set, an operation whose earlier
-	// attempt may have had an effect is not run later than that, but becomes unknown, and [Operation.Begin] is refused. Default: rule off.
+	// DownstreamMemory is how long the provider remembers an idempotency key, or [Forever]. If an attempt may have had
+	// an effect and this time has passed, the operation becomes unknown instead of running again.
+	// In mode Rerun, [Operation.Begin] requires it. In the other modes the default is Forever.
 	DownstreamMemory time.Duration
 	// Transactional declares that handlers have no effect but the writes that they give to [Together], which are committed with
 	// the completion or not at all: an attempt that ended leaves no doubt then. For mode Rerun only.
@@ -117,7 +118,7 @@ func (c Config) withDefaults() Config {
 	set(&c.Window, 7*24*time.Hour)
 	set(&c.Lease, time.Minute)
 	set(&c.RenewEvery, c.Lease/3)
-	set(&c.OwnerMargin, 5*time.Second)
+	set(&c.OwnerMargin, c.Lease/12)
 	set(&c.SkewMargin, 5*time.Second)
 	set(&c.AttentionAfter, 24*time.Hour)
 	set(&c.SettleFor, 25*time.Second)
@@ -139,6 +140,12 @@ var errNoMode = errors.New(`OnAbandoned is required, since a wrong guess either 
 	Rerun             the handler is idempotent by itself, or commits its write in the completion's transaction: run it again
 	RerunUnlessBegun  the handler calls Begin before each effect: run it again only if nothing was begun, else the outcome is unknown
 	Reconcile         the handler has effects and keeps no marks: never run it again by itself, the outcome is unknown`)
+
+var errNoMemory = fmt.Errorf("%w: mode Rerun relies on the provider to recognise step.Key(): "+
+	"set DownstreamMemory to how long it remembers a key, or to dedupe.Forever", ErrSetup)
+
+// Forever is the [Config].DownstreamMemory of a provider that never forgets an idempotency key.
+const Forever time.Duration = longest
 
 // longest is for any duration of a [Config]: three of them added to a date of today are still a date.
 const longest = 100 * 366 * 24 * time.Hour
@@ -191,7 +198,7 @@ func (c Config) validate() error {
 		c.RenewEvery, c.OwnerMargin, c.Lease)
 	bad(c.Window <= c.Lease+2*c.SkewMargin, "Window (%v) must be longer than Lease and twice SkewMargin (%v)", c.Window, c.Lease+2*c.SkewMargin)
 	bad(c.AttemptBound < 0, "AttemptBound is %d; it must be positive (0 means the default)", c.AttemptBound)
-	bad(c.DownstreamMemory < 0, "DownstreamMemory is %v; leave it 0 to switch the rule off", c.DownstreamMemory)
+	bad(c.DownstreamMemory < 0, "DownstreamMemory is %v; it must be positive", c.DownstreamMemory)
 	bad(c.Transactional && c.OnAbandoned != Rerun && c.OnAbandoned != 0,
 		"Transactional goes with OnAbandoned Rerun, which is exactly once then, not with %v", c.OnAbandoned)
 	bad(c.FailedWindow < 0, "FailedWindow is %v; leave it 0 to remember failures as long as results", c.FailedWindow)

@@ -14,7 +14,11 @@ func TestConfigDefaults(t *testing.T) {
 	want := dedupe.Rules{
 		Window: 7 * 24 * time.Hour, Lease: time.Minute, SkewMargin: 5 * time.Second, AttemptBound: 25, AttentionAfter: 24 * time.Hour,
 	}
-	if got := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun}).Rules(); got != want {
+	l, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := l.Rules(); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -69,7 +73,7 @@ func TestOPS11_ConfigRelations(t *testing.T) {
 		"renewal above a third":           {dedupe.Config{Lease: 90 * time.Second, RenewEvery: 30*time.Second + 1}, false},
 		"renewal at a third":              {dedupe.Config{Lease: 90 * time.Second, RenewEvery: 30 * time.Second}, true},
 		"renewal derived":                 {dedupe.Config{Lease: 90 * time.Second}, true},
-		"margin eats the lease":           {dedupe.Config{Lease: 6 * time.Second}, false},
+		"margin eats the lease":           {dedupe.Config{Lease: 6 * time.Second, OwnerMargin: 5 * time.Second}, false},
 		"small lease, small margin":       {dedupe.Config{Lease: 6 * time.Second, OwnerMargin: time.Second}, true},
 		"window not above the lease":      {dedupe.Config{Window: 70 * time.Second}, false},
 		"window above lease and margins":  {dedupe.Config{Window: 71 * time.Second}, true},

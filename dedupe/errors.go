@@ -37,9 +37,12 @@ var (
 	// ErrListed: nobody came to run it again, so that it was put on the operators' list.
 	ErrListed = errors.New("no message came to run it again, so it was listed for people")
 
-	// ErrLeaseLost is the cause of a handler's cancelled context, and Begin's error, when this worker may no
-	// longer assume that it owns the operation.
+	// ErrLeaseLost is the cause of a handler's cancelled context, and Begin's error, when the operation was taken
+	// from this worker: by another worker, a reconciler or an operator.
 	ErrLeaseLost = errors.New("lease lost")
+	// ErrLeaseExpired is like ErrLeaseLost, but says that the store was unreachable or slow until the lease ran out.
+	// The handler's outcome still counts unless another worker has claimed the operation.
+	ErrLeaseExpired = errors.New("lease expired: the store did not confirm it in time")
 	// ErrDraining is the cause of a handler's cancelled context when its worker stops.
 	ErrDraining = errors.New("worker is draining")
 
@@ -105,6 +108,7 @@ type verdict uint8
 
 const (
 	verdictPlain verdict = iota // proves nothing
+	verdictNewKey
 	verdictNotCommitted
 	verdictPermanent
 	verdictUnknown
@@ -129,6 +133,12 @@ func (e *retryError) Unwrap() error { return e.err }
 // NotCommitted says that the handler's last step had no effect and never will: the operation is released and may run
 // again. Do not use it for time-outs, resets or cancelled contexts: they prove nothing. nil stays nil.
 func NotCommitted(err error) error { return withVerdict(err, verdictNotCommitted) }
+
+// RetryWithNewKey is [NotCommitted] for a refusal that the provider stores under the idempotency key, and would repeat
+// to every retry. It says that no step of the operation has had an effect. The next attempt gets new downstream keys.
+//
+// The keys stay the same if an earlier attempt may have had an effect, or if another step is still open. nil stays nil.
+func RetryWithNewKey(err error) error { return withVerdict(err, verdictNewKey) }
 
 // Permanent says that this attempt had no effect and that no retry can help, for example since the provider declined it.
 // The operation fails for good, and duplicates are answered with the failure. But where an earlier attempt may have had, or may

@@ -21,6 +21,7 @@ type Claim struct {
 	Mode          Mode
 	Transactional bool
 	Trace         string // see [Record].Trace
+	MessageID     string // see [Request]
 }
 
 // Renew extends the owner's lease.
@@ -45,9 +46,10 @@ type Complete struct {
 
 // Fail records that the operation ended for good without an effect.
 type Fail struct {
-	Owner  string
-	Reason string
-	Undone []string
+	Owner     string
+	MessageID string // see [Request]
+	Reason    string
+	Undone    []string
 }
 
 // Cause says why a run is released; what it proves differs.
@@ -78,9 +80,11 @@ func (c Cause) String() string {
 
 // Release gives the operation back, if its cause and the record's mode and marks allow it.
 type Release struct {
-	Owner  string
-	Cause  Cause
-	Reason string
+	Owner     string
+	Cause     Cause
+	MessageID string // see [Request]
+	NewKey    bool   // for CauseNotCommitted: see [RetryWithNewKey]
+	Reason    string
 	// Draining: the worker was stopping. The attempt is given back, whatever the handler made of it: a deployment is no failure.
 	Draining bool
 	Delay    time.Duration // how long the message was asked to stay away
@@ -123,7 +127,7 @@ type Action uint8
 
 // Actions of an [Override].
 const (
-	ActionRelease Action = iota + 1 // may run again
+	ActionRelease Action = iota + 1 // may run again; if it was completed or failed, with new downstream keys
 	ActionForget                    // drops the fingerprint: a corrected request may use the key
 	ActionDismiss                   // takes a released record off the list and lets it expire; of a completed one, says that its messages need not be sent (any more)
 )

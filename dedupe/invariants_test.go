@@ -22,6 +22,7 @@ func violations(rules dedupe.Rules, rec dedupe.Record, ev dedupe.Event, d dedupe
 	must(d.Write || reflect.DeepEqual(rec, next), "nothing is written, but Next differs")
 	must(next.Fence >= rec.Fence, "the fence falls")
 	must(next.Generation >= rec.Generation, "the generation falls")
+	must(next.KeyEpoch <= rec.KeyEpoch || !rec.Doubtful, "the downstream keys change although an attempt is in doubt")
 	must(next.Key == rec.Key, "the key changes")
 	must(!d.Write || next.Schema == dedupe.SchemaVersion, "written without the schema version")
 	must(rec.State != dedupe.StateCompleted || next.State == dedupe.StateCompleted || expired || override, "completed is left")

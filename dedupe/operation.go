@@ -15,10 +15,11 @@ type Operation struct {
 	ledger  *Ledger
 	claimed time.Time
 	// Of the claim, which no later write changes: read without the lock, while a renewal replaces rec.
-	key     Key
-	owner   string
-	attempt int
-	fence   int64
+	key       Key
+	owner     string
+	attempt   int
+	fence     int64
+	messageID string
 	// write serialises all writes of the lease: a renewal on its way beside a completion would make one of the two
 	// lose against the other. A channel, so that waiting for it ends with the context.
 	write chan struct{}
@@ -88,20 +89,26 @@ const (
 // downstream key, so that the mark cannot be forgotten where a key is used. The same name again in one attempt
 // gives the same step. One write (none in mode Rerun), which renews the lease too.
 //
-// If the error is not nil the effect must not be performed: it wraps [ErrLeaseLost], or the context's or the store's error.
+// If the error is not nil the effect must not be performed: it wraps [ErrLeaseLost], [ErrLeaseExpired], or the
+// context's or the store's error. In mode Rerun, it wraps [ErrSetup] unless [Config].DownstreamMemory is set.
 func (op *Operation) Begin(ctx context.Context, step string) (Step, error) {
 	if err := validStep(step); err != nil {
 		return Step{}, &Error{Op: "begin", Key: op.Key(), Err: err}
 	}
+	op.began(step)
 	if op.shadow || op.beside > 0 {
 		return op.beginBeside(ctx, step), nil
+	}
+	if cfg := &op.ledger.cfg; cfg.OnAbandoned == Rerun && cfg.DownstreamMemory == 0 {
+		cfg.Logger.ErrorContext(ctx, "a step was refused", "operation", op.key.Operation, "err", errNoMemory)
+		return Step{}, &Error{Op: "begin", Key: op.Key(), Err: errNoMemory}
 	}
 	rec, err := op.do(ctx, func(undone []string) Event {
 		return Begin{Owner: op.owner, Step: step, Undone: undone}
 	}, retrying(ctx, claimTries))
 	if err == nil && !op.trust.holds() {
 		// Answered too late: another may have been told meanwhile that nothing was begun.
-		err = ErrLeaseLost
+		err = op.trust.cause()
 	}
 	if err != nil {
 		return Step{}, &Error{Op: "begin", Key: op.Key(), Err: err}

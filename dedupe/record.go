@@ -165,6 +165,8 @@ type Record struct {
 	Attempt       int    // claims counted so far, over released cycles too
 	Trace         string // of the run that claimed it last, as [Config].Trace named it: duplicates can be linked to it; decides nothing
 	Generation    int    // part of downstream keys; raised by a reconciler that voids the older ones
+	KeyEpoch      int    // part of downstream keys; raised for a new run after a known outcome
+	ExhaustedBy   string // the message that used up the attempts: its redelivery does not run again
 	ReplyEpoch    int    // part of deterministic ids of outgoing messages; raised by an override or a forget
 	Marks         []Mark
 	Result        *Result // of a completed operation

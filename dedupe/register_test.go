@@ -1,6 +1,7 @@
 package dedupe_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -187,6 +188,7 @@ func (l *line) arrive() []error {
 
 func newLedger(t testing.TB, s dedupe.Store, cfg dedupe.Config) *dedupe.Ledger {
 	t.Helper()
+	cfg.DownstreamMemory = cmp.Or(cfg.DownstreamMemory, dedupe.Forever)
 	l, err := dedupe.NewLedger(s, cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -85,8 +85,8 @@ func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 						}, dedupe.RunOptions{})
 					}()
 					set := <-s
-					if !errors.Is(cause, dedupe.ErrLeaseLost) || !errors.Is(set.HandlerErr, dedupe.ErrLeaseLost) {
-						t.Errorf("cause %v, want %v", cause, dedupe.ErrLeaseLost)
+					if !errors.Is(cause, dedupe.ErrLeaseExpired) || !errors.Is(set.HandlerErr, dedupe.ErrLeaseExpired) {
+						t.Errorf("cause %v, want %v", cause, dedupe.ErrLeaseExpired)
 					}
 					end := ln.get(key).ClaimedAt.Add(lease)
 					if late := stopped.Sub(end); late >= 0 {
@@ -209,7 +209,7 @@ func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
 			ln.set(neverArrives)
 			done <- first.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				<-release
-				if _, err := op.Begin(ctx, "charge"); !errors.Is(err, dedupe.ErrLeaseLost) && !errors.Is(err, context.Canceled) {
+				if _, err := op.Begin(ctx, "charge"); !errors.Is(err, dedupe.ErrLeaseExpired) && !errors.Is(err, context.Canceled) {
 					t.Errorf("begin of the stalled attempt: got %v, want it refused", err)
 				}
 				return dedupe.Result{Body: []byte("first")}, nil
@@ -324,7 +324,7 @@ func TestNeverStarted(t *testing.T) {
 			t.Error("the handler was started")
 			return dedupe.Result{}, nil
 		}, dedupe.RunOptions{})
-		if s.State != dedupe.StateReleased || ln.get(key).Attempt != 0 || !errors.Is(s.HandlerErr, dedupe.ErrLeaseLost) {
+		if s.State != dedupe.StateReleased || ln.get(key).Attempt != 0 || !errors.Is(s.HandlerErr, dedupe.ErrLeaseExpired) {
 			t.Errorf("got %v, attempt %d, %v; want released, uncounted", s.State, ln.get(key).Attempt, s.HandlerErr)
 		}
 	})
@@ -355,8 +355,8 @@ func TestInnerOperationNeverStarted(t *testing.T) {
 		s := inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 			begin(ctx, t, op, "charge")
 			_, err := dedupe.Do(ctx, innerLedger, inner, 1, func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
-			if !errors.Is(err, dedupe.ErrLeaseLost) {
-				t.Errorf("the inner operation: got %v, want %v", err, dedupe.ErrLeaseLost)
+			if !errors.Is(err, dedupe.ErrLeaseExpired) {
+				t.Errorf("the inner operation: got %v, want %v", err, dedupe.ErrLeaseExpired)
 			}
 			return err
 		})

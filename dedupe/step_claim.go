@@ -37,6 +37,8 @@ func (m *machine) fresh(e Claim) Record {
 
 func (m *machine) claimReleased(e Claim) Decision {
 	switch {
+	case e.MessageID != "" && e.MessageID == m.rec.ExhaustedBy:
+		return m.stay(OutcomeExhausted)
 	case m.forgotten(m.rec.Doubtful):
 		return m.write(m.toUnknown(m.rec.Clone(), reasonForgotten), OutcomePending)
 	case m.rec.Attempt >= m.AttemptBound:

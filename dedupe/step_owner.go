@@ -158,6 +158,9 @@ func (m *machine) release(e Release) Decision {
 		if len(next.OpenMarks()) > 1 {
 			return m.suspected(next, e.Reason, e.Draining)
 		}
+		if e.NewKey && !next.Doubtful {
+			next.KeyEpoch++
+		}
 	case CausePlainError:
 		fallthrough
 	default: // a cause that is none proves nothing either

@@ -107,7 +107,7 @@ func releasedCells() []row {
 				{"claim other", "claimed → in_progress: fingerprint v1:b, mode reconcile, owner new, fence, attempt 2, no reason, lease +1m, heard now, listed never, first attempt now, expires never"},
 				{"claim own", "claimed → in_progress: fingerprint v1:a, mode reconcile, fence, attempt 2, no reason, lease +1m, heard now, listed never, first attempt now, expires never"},
 				{"claim older", "claimed → in_progress: fingerprint v2:a, mode reconcile, owner new, fence, attempt 2, no reason, lease +1m, heard now, listed never, first attempt now, expires never"},
-				{"override release; override forget", "applied → released: owner ops, attempt 0, reply epoch 1, reason looked, listed +24h, expires +168h0m5s"},
+				{"override release; override forget", "applied → released: owner ops, attempt 0, reply epoch 2, reason looked, listed +24h, expires +168h0m5s"},
 			},
 		},
 		{

@@ -107,8 +107,8 @@ func settledCells() []row {
 				{"dispatched before", "repeated"},
 				{"given up, revision expected", "applied → completed"},
 				{"takes; answers; operator's answers; override dismiss", "refused"},
-				{"override release", "applied → released: owner ops, attempt 0, reply epoch 1, no result, reason looked, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
-				{"override forget", "applied → released: no fingerprint, owner ops, attempt 0, reply epoch 1, no result, reason looked, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
+				{"override release", "applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason looked, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
+				{"override forget", "applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason looked, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
 			},
 		},
 		{
@@ -120,8 +120,8 @@ func settledCells() []row {
 				{"dispatched", "applied → completed: sent now, expires +168h0m5s"},
 				{"dispatched before", "lost"},
 				{"override dismiss", "applied → completed: sent now, expires +168h0m5s"},
-				{"override release", "applied → released: owner ops, attempt 0, reply epoch 2, no result, reason looked, none to send, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
-				{"override forget", "applied → released: no fingerprint, owner ops, attempt 0, reply epoch 2, no result, reason looked, none to send, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
+				{"override release", "applied → released: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason looked, none to send, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
+				{"override forget", "applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason looked, none to send, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
 			},
 		},
 		{
@@ -129,8 +129,8 @@ func settledCells() []row {
 			cells: []cell{
 				{"dispatched", "repeated"},
 				{"override dismiss", "refused"},
-				{"override release", "applied → released: owner ops, attempt 0, reply epoch 2, no result, reason looked, none to send, sent never, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
-				{"override forget", "applied → released: no fingerprint, owner ops, attempt 0, reply epoch 2, no result, reason looked, none to send, sent never, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
+				{"override release", "applied → released: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason looked, none to send, sent never, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
+				{"override forget", "applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason looked, none to send, sent never, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
 			},
 		},
 		{
@@ -142,8 +142,8 @@ func settledCells() []row {
 		{
 			name: "completed, generation raised", like: "completed",
 			cells: []cell{
-				{"override release", "applied → released: owner ops, attempt 0, reply epoch 1, no result, reason looked, doubtful, listed +24h, first attempt never"},
-				{"override forget", "applied → released: no fingerprint, owner ops, attempt 0, reply epoch 1, no result, reason looked, doubtful, listed +24h, first attempt never"},
+				{"override release", "applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason looked, doubtful, listed +24h, first attempt never"},
+				{"override forget", "applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason looked, doubtful, listed +24h, first attempt never"},
 			},
 		},
 		{
@@ -154,8 +154,8 @@ func settledCells() []row {
 				{"failures", "repeated"},
 				{"dispatched before", "lost"},
 				{"given up, revision expected", "applied → failed"},
-				{"override release", "applied → released: owner ops, attempt 0, reply epoch 1, reason looked, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
-				{"override forget", "applied → released: no fingerprint, owner ops, attempt 0, reply epoch 1, reason looked, listed +24h, first attempt never, expires +168h0m5s"},
+				{"override release", "applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
+				{"override forget", "applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, listed +24h, first attempt never, expires +168h0m5s"},
 			},
 		},
 	}

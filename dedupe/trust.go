@@ -32,6 +32,16 @@ func (t *trust) end() {
 	t.ended = true
 }
 
+// cause says why the trust is over.
+func (t *trust) cause() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.ended {
+		return ErrLeaseLost
+	}
+	return ErrLeaseExpired
+}
+
 func (t *trust) holds() bool { return t.left() > 0 }
 
 func (t *trust) left() time.Duration {

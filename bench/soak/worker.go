@@ -99,7 +99,7 @@ func (w work) consumers(l *ledger) ([]*consumer.Consumer, error) {
 	}
 	second, err := consumer.New("payout", topic, grouped, consumer.JSON(func(_ context.Context, op *dedupe.Operation, r Request) (string, error) {
 		return l.run(op, r)
-	}), consumer.Config{OnAbandoned: dedupe.Rerun, Logger: logger})
+	}), consumer.Config{OnAbandoned: dedupe.Rerun, Logger: logger, Ledger: dedupe.Config{DownstreamMemory: dedupe.Forever}})
 	return []*consumer.Consumer{first, second}, err
 }
 

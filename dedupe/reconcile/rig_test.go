@@ -1,6 +1,7 @@
 package reconcile_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,7 @@ func newLedger(t *testing.T, store dedupe.Store, mode dedupe.Mode) *dedupe.Ledge
 
 func ledgerWith(t *testing.T, store dedupe.Store, cfg dedupe.Config) *dedupe.Ledger {
 	t.Helper()
+	cfg.DownstreamMemory = cmp.Or(cfg.DownstreamMemory, dedupe.Forever)
 	l, err := dedupe.NewLedger(store, cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -72,7 +72,7 @@ func live(t *testing.T, mode dedupe.Mode, psp modelcheck.Provider, c *chooser) *
 }
 
 func (l *life) ledger(p *process) *dedupe.Ledger {
-	ledger, err := dedupe.NewLedger(p, dedupe.Config{OnAbandoned: l.mode})
+	ledger, err := dedupe.NewLedger(p, dedupe.Config{OnAbandoned: l.mode, DownstreamMemory: dedupe.Forever})
 	if err != nil {
 		panic(err)
 	}

@@ -64,7 +64,7 @@ func (s *simulation) start() *process {
 func (s *simulation) settings(p *process) consumer.Config {
 	cfg := consumer.Config{
 		OnAbandoned: s.row.mode, Workers: 4, PendingBound: 30 * time.Minute, Sender: dedupe.SendFunc(s.reply(p)), Observe: s.observe(p),
-		Ledger: dedupe.Config{AttemptBound: s.bound, Transactional: s.row.kind == ""},
+		Ledger: dedupe.Config{AttemptBound: s.bound, Transactional: s.row.kind == "", DownstreamMemory: dedupe.Forever},
 	}
 	if s.row.kind == psp.Forgets {
 		cfg.Ledger.DownstreamMemory = memory / 2

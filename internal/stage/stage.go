@@ -39,7 +39,7 @@ func Parse(name string, mode dedupe.Mode, args []string, stderr io.Writer) (Opti
 	fs.StringVar(&o.Replies, "replies", "", "URL of the SQS queue for outgoing messages")
 	fs.StringVar(&o.Provider, "provider", "", "URL of the payment provider; see examples/provider")
 	fs.StringVar(&o.Mode, "on-abandoned", mode.String(), "rerun, rerun_unless_begun or reconcile: to see what the others would do")
-	fs.DurationVar(&o.Memory, "memory", 0, "how long the provider recognises a key; 0: for ever")
+	fs.DurationVar(&o.Memory, "memory", dedupe.Forever, "how long the provider recognises a key")
 	err := fs.Parse(args)
 	if err == nil && fs.NArg() > 0 {
 		err = fmt.Errorf("unexpected argument %q; all settings are flags, see -help", fs.Arg(0))

@@ -286,8 +286,8 @@ func lateOutcome(t *testing.T, r rig, size int) {
 	if set := <-settled; !errors.Is(set.Err, dedupe.ErrLeaseLost) || set.Outcome != dedupe.OutcomeLost {
 		t.Errorf("the late one settled as %v, %v, want lease lost", set.Outcome, set.Err)
 	}
-	if !errors.Is(cause, dedupe.ErrLeaseLost) {
-		t.Errorf("its handler was told %v, want lease lost", cause)
+	if !errors.Is(cause, dedupe.ErrLeaseExpired) {
+		t.Errorf("its handler was told %v, want lease expired", cause)
 	}
 	r.wantStored(t, key, before)
 	a := want(t, l, key, `{}`, dedupe.OutcomeReplay)

@@ -31,6 +31,8 @@ const (
 	attrAttempt       = "attempt"        // N
 	attrTrace         = "trace"          // S
 	attrGeneration    = "generation"     // N
+	attrKeyEpoch      = "key_epoch"      // N
+	attrExhaustedBy   = "exhausted_by"   // S
 	attrReplyEpoch    = "reply_epoch"    // N
 	attrMarks         = "marks"          // L of M: step S, at N, undone BOOL
 	attrResult        = "result"         // M: see result.go
@@ -140,6 +142,8 @@ func encode(rec dedupe.Record) (item, error) {
 	e.text(attrTrace, rec.Trace)
 	e.number(attrGeneration, int64(rec.Generation))
 	e.number(attrReplyEpoch, int64(rec.ReplyEpoch))
+	e.number(attrKeyEpoch, int64(rec.KeyEpoch))
+	e.text(attrExhaustedBy, rec.ExhaustedBy)
 	e.marks(rec.Marks)
 	e.text(attrReason, rec.Reason)
 	e.millis(attrLockedUntil, rec.LockedUntil)

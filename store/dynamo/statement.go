@@ -17,6 +17,7 @@ var recordAttributes = [...]string{ //nolint:gochecknoglobals // never written
 	attrSchema, attrFingerprint, attrState, attrMode, attrTransactional, attrRevision, attrOwner, attrFence, attrAttempt, attrTrace, attrGeneration,
 	attrReplyEpoch, attrMarks, attrResult, attrReason, attrLockedUntil, attrOwnerWroteAt, attrTakenBy, attrTakenUntil, attrAsks, attrOutgoing,
 	attrDispatchedAt, attrWindow, attrDoubtful, attrTroubled, attrAttentionAt, attrFirstAttempt, attrCreatedAt, attrClaimedAt, attrExpiresAt, attrShard,
+	attrKeyEpoch, attrExhaustedBy,
 }
 
 const unchanging = 3 // the first recordAttributes

@@ -77,7 +77,7 @@ func numbers(p *probe) {
 	}
 	for _, n := range []int{-1, 0, 1, 255, 256, 1<<31 - 1} { // counters of what people do: nobody gets beyond
 		rec := completed(newKey(), noon())
-		rec.Attempt, rec.Generation, rec.ReplyEpoch, rec.Result.Status = n, n, n, n
+		rec.Attempt, rec.Generation, rec.KeyEpoch, rec.ReplyEpoch, rec.Result.Status = n, n, n, n, n
 		p.trip(fmt.Sprint("counters are ", n), hs, rec)
 	}
 }

@@ -1,0 +1,57 @@
+package dedupe
+
+import (
+	"fmt"
+	"time"
+)
+
+// unusable returns an error if no decision may rest on the record. A missing field must never make it look free.
+func (r Record) unusable() error {
+	open := r.State == StateInProgress || r.State == StateUnknown
+	var missing string
+	switch {
+	case r.Schema > SchemaVersion:
+		return ErrNewerSchema
+	case r.State == StateAbsent:
+		return nil
+	case r.Revision == "":
+		missing = "revision"
+	case r.Fingerprint == "" && (open || r.ReplyEpoch == 0): // An operator's forget drops it and raises the epoch.
+		missing = "fingerprint"
+	case open && r.LockedUntil.IsZero():
+		missing = "locked_until"
+	case open && r.Owner == "":
+		missing = "owner"
+	case open && r.Mode == 0:
+		missing = "mode"
+	case r.State == StateInProgress && r.FirstAttemptAt.IsZero():
+		missing = "first_attempt_at"
+	default:
+		return nil
+	}
+	return fmt.Errorf("%w: it is %s but has no %s; restore that attribute", ErrDamaged, r.State, missing)
+}
+
+// restorable reports whether an owner may write its own copy of the record over the stored one. That is so if the store
+// has lost the owner's writes and nobody has claimed since: the record was deleted, or restored from a backup.
+func restorable(own, stored Record, ev Event, now time.Time) bool {
+	// After the window, a missing record may be a successor's that has expired.
+	until := own.LockedUntil.Add(own.Window)
+	_, renews := ev.(Renew)
+	if _, begins := ev.(Begin); renews || begins {
+		until = own.LockedUntil // These allow an effect, so they need a lease that nobody can have taken over.
+	}
+	switch {
+	case own.State != StateInProgress || !now.Before(until):
+		return false
+	case stored.State == StateAbsent:
+		return true
+	case stored.Owner == own.Owner:
+		return stored.State == StateInProgress && len(stored.Marks) <= len(own.Marks) &&
+			(stored.OwnerWroteAt.Before(own.OwnerWroteAt) || len(stored.Marks) < len(own.Marks))
+	}
+	earlierAttempt := stored.CreatedAt.Equal(own.CreatedAt) && stored.Fence < own.Fence
+	decidedSince := stored.Generation > own.Generation || stored.ReplyEpoch > own.ReplyEpoch ||
+		stored.ReplyEpoch == own.ReplyEpoch && stored.State == StateCompleted
+	return earlierAttempt && !decidedSince
+}

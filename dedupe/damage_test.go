@@ -1,0 +1,88 @@
+package dedupe_test
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+// replaceRecord stores rec as another program would.
+func replaceRecord(t *testing.T, s *records.Store, rec dedupe.Record) {
+	t.Helper()
+	s.Delete(key)
+	if _, err := s.Swap(t.Context(), key, dedupe.AbsentAt(time.Now()), rec); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestUSR05_RecordWithoutARequiredFieldIsDamaged(t *testing.T) {
+	t.Parallel()
+	for _, field := range []string{"LockedUntil", "Owner", "Fingerprint", "Mode", "Revision", "FirstAttemptAt"} {
+		store := records.New()
+		l := newLedger(t, store, dedupe.Config{OnAbandoned: dedupe.Rerun})
+		rec := claimKey(t, l, key, `{}`).Record
+		reflect.ValueOf(&rec).Elem().FieldByName(field).SetZero()
+		replaceRecord(t, store, rec)
+		if a, err := l.Claim(t.Context(), request(t, l, key, `{}`)); !errors.Is(err, dedupe.ErrDamaged) {
+			t.Errorf("claim without %s: got %v, %v, want ErrDamaged", field, a.Outcome, err)
+		}
+		if _, err := l.Take(t.Context(), key, dedupe.TakeOptions{}); !errors.Is(err, dedupe.ErrDamaged) {
+			t.Errorf("take without %s: got %v, want ErrDamaged", field, err)
+		}
+	}
+}
+
+func TestUSR18_OwnerRestoresALostRecord(t *testing.T) {
+	t.Parallel()
+	no := errors.New("no")
+	for _, loss := range []string{"deleted", "before its mark", "before its claim"} {
+		for herr, want := range map[error]dedupe.State{nil: dedupe.StateCompleted, no: dedupe.StateUnknown} {
+			for _, runs := range []time.Duration{0, 5 * time.Minute} {
+				synctest.Test(t, func(t *testing.T) {
+					store := records.New()
+					l := newLedger(t, store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+					_, first := attemptWith(t, l, no)
+					a := claimKey(t, l, key, `{}`)
+					backups := map[string]dedupe.Record{"before its mark": a.Record, "before its claim": first.Record}
+					a.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+						_, err := op.Begin(ctx, "pay")
+						store.Delete(key)
+						if backup, ok := backups[loss]; ok {
+							replaceRecord(t, store, backup)
+						}
+						time.Sleep(runs)
+						return dedupe.Result{}, errors.Join(err, ctx.Err(), herr)
+					}, dedupe.RunOptions{})
+					if got := lookedAt(t.Context(), l, key).State; got != want {
+						t.Errorf("%s, then %v more: got %v, want %v", loss, runs, got, want)
+					}
+				})
+			}
+		}
+	}
+}
+
+func TestUSR18_OwnerYieldsToAPossibleSuccessor(t *testing.T) {
+	t.Parallel()
+	for name, meanwhile := range map[string]func(*testing.T, *dedupe.Ledger){
+		"another worker claims": func(t *testing.T, l *dedupe.Ledger) { claimKey(t, l, key, `{}`) },
+		"the lease ends":        func(*testing.T, *dedupe.Ledger) { time.Sleep(2 * time.Minute) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			store := records.New()
+			l := newLedger(t, store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+			op := claimKey(t, l, key, `{}`).Operation
+			store.Delete(key)
+			meanwhile(t, l)
+			if _, err := op.Begin(t.Context(), "pay"); !errors.Is(err, dedupe.ErrLeaseLost) {
+				t.Errorf("%s: got %v, want ErrLeaseLost", name, err)
+			}
+		})
+	}
+}

@@ -1,0 +1,102 @@
+package dedupe_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// attemptWith runs one attempt that begins the steps and returns herr. It gives the downstream key of the last step.
+func attemptWith(t *testing.T, l *dedupe.Ledger, herr error, steps ...string) (string, dedupe.Settlement) {
+	t.Helper()
+	var step dedupe.Step
+	handler := func(ctx context.Context, op *dedupe.Operation) (res dedupe.Result, err error) {
+		for _, name := range steps {
+			if step, err = op.Begin(ctx, name); err != nil {
+				return res, err
+			}
+		}
+		return res, herr
+	}
+	s := claimKey(t, l, key, `{}`).Operation.Run(t.Context(), handler, dedupe.RunOptions{})
+	return step.Key(), s
+}
+
+func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
+	t.Parallel()
+	no := errors.New("no")
+	for name, c := range map[string]struct {
+		first  error
+		action dedupe.Action
+		newKey bool
+	}{
+		"completed, released":  {nil, dedupe.ActionRelease, true},
+		"completed, forgotten": {nil, dedupe.ActionForget, true},
+		"declined, released":   {dedupe.Permanent(no), dedupe.ActionRelease, true},
+		"declined, forgotten":  {dedupe.Permanent(no), dedupe.ActionForget, true},
+		"unknown, released":    {dedupe.Unknown(no), dedupe.ActionRelease, false},
+		"timed out, released":  {no, dedupe.ActionRelease, false},
+		"timed out, forgotten": {no, dedupe.ActionForget, false},
+	} {
+		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
+		first, s := attemptWith(t, l, c.first, "pay")
+		override := dedupe.Override{Action: c.action, Operator: "ann", Reason: "mended", Resend: "ann"}
+		if _, err := l.Override(t.Context(), s.Record, override); err != nil {
+			t.Fatal(err)
+		}
+		second, s := attemptWith(t, l, dedupe.Unknown(no), "pay")
+		if got := first != second; got != c.newKey {
+			t.Errorf("%s: new key: got %t, want %t", name, got, c.newKey)
+		}
+		// A reconciler must not take the first run's payment for the second run's.
+		if got := s.Record.DownstreamKeys("pay"); !slices.Equal(got, []string{second}) {
+			t.Errorf("%s: a reconciler would ask for %q, want only %q", name, got, second)
+		}
+	}
+}
+
+func TestUSR15_RetryWithNewKey(t *testing.T) {
+	t.Parallel()
+	no := errors.New("no")
+	stored := dedupe.RetryWithNewKey(no)
+	for name, c := range map[string]struct {
+		attempts []error
+		steps    string
+		keys     int
+	}{
+		"each refusal":          {[]error{stored, stored}, "pay", 3},
+		"not asked for":         {[]error{dedupe.NotCommitted(no)}, "pay", 1},
+		"after a doubt":         {[]error{no, stored}, "pay", 1},
+		"after another step":    {[]error{stored}, "reserve pay", 1},
+		"joined with a timeout": {[]error{errors.Join(stored, context.DeadlineExceeded)}, "pay", 1},
+	} {
+		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
+		keys := map[string]bool{}
+		for _, herr := range append(c.attempts, nil) {
+			downstream, _ := attemptWith(t, l, herr, strings.Fields(c.steps)...)
+			keys[downstream] = true
+		}
+		if len(keys) != c.keys {
+			t.Errorf("%s: got %d different keys, want %d", name, len(keys), c.keys)
+		}
+	}
+}
+
+func TestUSR29_RerunGivesNoKeyWithoutDownstreamMemory(t *testing.T) {
+	t.Parallel()
+	l, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
+	if err != nil {
+		t.Fatal(err)
+	}
+	downstream, s := attemptWith(t, l, nil, "pay")
+	if downstream != "" || s.State != dedupe.StateReleased {
+		t.Errorf("got the key %q and the state %v, want no key and released", downstream, s.State)
+	}
+	if !errors.Is(s.HandlerErr, dedupe.ErrSetup) || !strings.Contains(s.HandlerErr.Error(), "set DownstreamMemory") {
+		t.Errorf("got %v, want an error that names the setting", s.HandlerErr)
+	}
+}
