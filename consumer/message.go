@@ -3,7 +3,6 @@ package consumer
 import (
 	"bytes"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -81,7 +80,7 @@ func (m *Message) Attribute(name string) (value string, ok bool, err error) {
 	var found *Attribute
 	for i := range m.Attributes {
 		a := &m.Attributes[i]
-		if !strings.EqualFold(a.Name, name) {
+		if !equalFoldASCII(a.Name, name) {
 			continue
 		}
 		if a.Binary {
@@ -96,4 +95,18 @@ func (m *Message) Attribute(name string) (value string, ok bool, err error) {
 		return "", false, nil
 	}
 	return string(found.Value), true, nil
+}
+
+// equalFoldASCII differs from strings.EqualFold, which takes the Kelvin sign for a K.
+func equalFoldASCII(a, b string) bool {
+	if len(a) != len(b) {
+		return false
+	}
+	const caseBit = 'a' - 'A'
+	for i := range len(a) {
+		if lower := a[i] | caseBit; a[i] != b[i] && (lower != b[i]|caseBit || lower < 'a' || lower > 'z') {
+			return false
+		}
+	}
+	return true
 }

@@ -85,24 +85,39 @@ func (s *Source) spareMetadata(ctx context.Context, refused []position) {
 func (s *Source) positions(parts []*partition, last bool) (all []position) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	now := time.Now()
 	for _, p := range parts {
 		if p.tracker == nil || !p.dirty {
 			continue
 		}
 		offset, epoch, ok := p.tracker.Base()
 		above := p.tracker.Above()
-		withMap := above > 0 && (last || above >= worthAMap)
+		p.delays, p.inherited = p.delays.Pending(offset, now), p.inherited.Pending(offset, now)
+		withMap := above > 0 && last || above >= worthAMap || len(p.delays)+len(p.inherited) > 0
 		if !ok || offset == p.committed && !withMap {
 			continue
 		}
 		x := position{part: p, offset: offset, epoch: epoch}
 		if withMap {
-			x.metadata = p.tracker.Metadata(p.topicID, s.metadata)
+			x.metadata = p.metadata(offset, s.metadata)
 		}
 		p.dirty = false
 		all = append(all, x)
 	}
 	return all
+}
+
+// delaysFollow separates the two parts of a commit's metadata.
+const delaysFollow = "~"
+
+// metadata tells the next owner which records are done and which must wait, in at most limit characters.
+func (p *partition) metadata(base int64, limit int) string {
+	text := p.tracker.Metadata(p.topicID, limit)
+	room := limit - len(text) - len(delaysFollow)
+	if delays := slices.Concat(p.inherited, p.delays).Metadata(p.topicID, base, room); delays != "" {
+		text += delaysFollow + delays
+	}
+	return text
 }
 
 // send returns those whose metadata was refused, without it. It makes the request itself: the client's own commit waits until a rebalance is over, which

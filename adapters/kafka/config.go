@@ -55,9 +55,6 @@ type Config struct {
 	CommitEvery time.Duration
 	// Retention is how long the topics keep a record, for the check of the window; for brokers that do not tell it. Default: the topics' own.
 	Retention time.Duration
-	// StubTooLarge sends a dead letter without its value if the dead-letter topic refuses it as too large: its position says where the value
-	// is, for as long as its own topic keeps it. Default: the message is kept, and holds up its partition in the end.
-	StubTooLarge bool
 
 	// StallAfter is how long a partition's position may stand still while there is something to do, before that is logged and told to OnStall;
 	// it is told again after as long. Default 5 min.

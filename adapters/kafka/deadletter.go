@@ -2,13 +2,11 @@ package kafka
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"time"
 	"unicode/utf8"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/consumer"
@@ -26,29 +24,43 @@ func (s *Source) DeadLetter(ctx context.Context, m *consumer.Message, d consumer
 		return fmt.Errorf("kafka: %s message %s: %w", what, m.ID, err)
 	}
 	letter := s.copyOf(r, s.cfg.DeadLetter)
-	add := func(name, v string) { letter.Headers = appendHeader(letter.Headers, name, v) }
-	add(HeaderReason, d.Reason)
-	add(HeaderDetail, bounded(d.Detail))
-	add(HeaderKeyHash, d.KeyHash)
-	if d.Attempts > 0 {
-		add(HeaderAttempts, strconv.Itoa(d.Attempts))
-	}
-	add(HeaderHistory, d.History())
+	letter.Headers = appendReason(letter.Headers, d)
 	err = s.side.produce(ctx, letter)
-	if errors.Is(err, kerr.MessageTooLarge) {
-		if !s.cfg.StubTooLarge {
-			return fmt.Errorf("kafka: %s message %s: %w: the topic %s refuses it as too large, so it is kept and holds up its partition: "+
-				"raise the topic's max.message.bytes, or set Config.StubTooLarge", what, m.ID, consumer.ErrNoDeadLetter, s.cfg.DeadLetter)
-		}
-		add(HeaderStub, strconv.Itoa(len(letter.Value)))
-		letter.Value = nil
-		err = s.side.produce(ctx, letter)
+	if isTooLarge(err) {
+		err = s.side.produce(ctx, s.stubOf(r, d, r.key, r.originalHeaders()))
+	}
+	if isTooLarge(err) {
+		err = s.side.produce(ctx, s.stubOf(r, d, nil, nil))
+	}
+	if isTooLarge(err) {
+		err = fmt.Errorf("%w: even a stub is too large; raise the topic's max.message.bytes", consumer.ErrNoDeadLetter)
 	}
 	if err != nil {
 		return s.explain("write to the dead-letter topic "+s.cfg.DeadLetter, err)
 	}
+	if r.isBatch() {
+		s.skipBatch(r)
+	}
 	s.copied(r)
 	return nil
+}
+
+func appendReason(all []kgo.RecordHeader, d consumer.DeadLetter) []kgo.RecordHeader {
+	all = appendHeader(all, HeaderReason, d.Reason)
+	all = appendHeader(all, HeaderDetail, bounded(d.Detail))
+	all = appendHeader(all, HeaderKeyHash, d.KeyHash)
+	if d.Attempts > 0 {
+		all = appendHeader(all, HeaderAttempts, strconv.Itoa(d.Attempts))
+	}
+	return appendHeader(all, HeaderHistory, d.History())
+}
+
+// stubOf is a dead letter without the value. It names the record's real position, whatever its headers claim.
+func (s *Source) stubOf(r *record, d consumer.DeadLetter, key []byte, headers []kgo.RecordHeader) *kgo.Record {
+	rest := &content{offset: r.offset, sent: r.sentAt(), key: key, headers: headers}
+	stub := s.copyOf(&record{content: rest, part: r.part}, s.cfg.DeadLetter)
+	stub.Headers = appendReason(appendHeader(stub.Headers, HeaderStub, strconv.Itoa(len(r.value))), d)
+	return stub
 }
 
 func (s *Source) stillHeld(r *record) error {
@@ -84,6 +96,9 @@ func (s *Source) copyOf(r *record, topic string) *kgo.Record {
 	if t := r.sentAt(); !t.IsZero() {
 		c.Headers = appendHeader(c.Headers, HeaderSent, t.UTC().Format(timeLayout))
 	}
+	if r.past != nil && r.past.fault != nil { // The copy must be refused too.
+		c.Headers = append(c.Headers, r.past.faulty)
+	}
 	return c
 }
 
@@ -107,7 +122,7 @@ func bounded(s string) string {
 
 // goesToRetry: what waits for long, or one of too many that wait.
 func (s *Source) goesToRetry(r *record, delay time.Duration) bool {
-	if s.cfg.Retry == "" || delay < time.Second {
+	if s.cfg.Retry == "" || delay < time.Second || r.isBatch() {
 		return false
 	}
 	s.mu.Lock()

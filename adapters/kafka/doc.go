@@ -49,11 +49,26 @@
 // Without that topic, a message whose outcome is unknown is dead-lettered after
 // 15 minutes, not after a day, unless the consumer's PendingBound says otherwise.
 //
+// The delay after a failed attempt survives restarts and rebalances, because each commit carries the due times.
+// A crash loses the delays set since the last commit. About 600 due times fit for each partition, fewer beside a large
+// map. Beyond that, neighbouring records share their latest due time.
+//
 // # Dead letters
 //
 // A dead letter has key, value and headers of the record, a value that is null stays so, and beside them why it is there and where it was: see [HeaderReason]
 // and the others. The record counts as done when the copy is accepted. To run one again, use `claimonce redrive`, or copy it back to its topic with all its
 // headers: it is then as old as it is, not as young as its copy.
+//
+// # Stubs
+//
+// If the dead-letter topic refuses a copy as too large, it gets a stub: a dead letter with [HeaderStub] and no value.
+// The key and the producer's headers are left out too if they don't fit. A stub never runs. [HeaderSource] says where
+// the record is; fetch it before its topic's retention ends.
+//
+// A batch that is damaged, or larger than 64 MiB after decompression, gets one stub that names its offsets. None of its
+// records runs. Reading goes on once the stub is written. To change the limit, put [kgo.MaxDecompressBatchBytes] into
+// [Config].Options. Lower it if you don't trust your producers: a fetch can take several times the limit in memory for
+// each partition, on top of MaxBytes.
 //
 // # Window
 //

@@ -26,7 +26,7 @@ func FuzzDeadLetter(f *testing.F) {
 		if twice {
 			first.Headers = append(first.Headers, first.Headers[0])
 		}
-		ours := strings.HasPrefix(name, "Claimonce-") // which producers must not use
+		ours := strings.EqualFold(name[:min(len(name), 10)], "Claimonce-") // which producers must not use
 		r := first
 		for i := range 3 {
 			next := kafka.CopyOf(r, "workers", "dead")

@@ -4,6 +4,7 @@ import (
 	"container/heap"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -58,7 +59,11 @@ func (s *Source) takeIn(fetches kgo.Fetches) {
 }
 
 func (s *Source) fetchFailed(topic string, partition int32, err error) {
-	if errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) {
+	if errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) || errors.Is(err, errFetchAgain) {
+		return
+	}
+	if batch, ok := errors.AsType[*kgo.ErrDecompressTooLarge](err); ok {
+		s.admitUnreadable(batch)
 		return
 	}
 	if lost, ok := errors.AsType[*kgo.ErrDataLoss](err); ok { // reading goes on, from before the loss
@@ -66,19 +71,27 @@ func (s *Source) fetchFailed(topic string, partition int32, err error) {
 			"topic", lost.Topic, "partition", lost.Partition, "err", err)
 		return
 	}
-	what := "read " + topicPartition{topic, partition}.String()
-	if topic == "" {
-		what = "join the group " + s.cfg.Group
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if now := time.Now(); topic != "" {
-		if now.Sub(s.failedAt) > faultStands {
-			s.failingSince = now
-		}
-		s.failedAt = now
+	if topic == "" {
+		s.fault = s.explain("join the group "+s.cfg.Group, err)
+		signal(s.wake)
+		return
 	}
-	s.fault = s.explain(what, err)
+	tp := topicPartition{topic, partition}
+	if p := s.parts[tp]; p != nil && p.tracker == nil { // The client drops a partition whose offset it cannot get.
+		p.fault = fmt.Errorf("its committed offset is unknown; mend the cause and restart the worker: %w", err)
+	}
+	s.readFailed(tp, err)
+}
+
+// readFailed passes the error to Receive and holds LastPoll back. The caller holds mu.
+func (s *Source) readFailed(tp topicPartition, err error) {
+	now := time.Now()
+	if now.Sub(s.failedAt) > faultStands {
+		s.failingSince = now
+	}
+	s.failedAt, s.fault = now, s.explain("read "+tp.String(), err)
 	signal(s.wake)
 }
 
@@ -86,7 +99,7 @@ func (s *Source) fetchFailed(topic string, partition int32, err error) {
 // behind it. Other records may stand there now, so nothing that was known of them holds any more.
 func (s *Source) admit(p *partition, c *content) *partition {
 	if p.tracker == nil {
-		p.tracker = offsets.New(-1, nil)
+		p.tracker, p.fault = offsets.New(-1, nil), nil
 	}
 	if c.offset < p.next() {
 		s.cfg.Logger.Warn("the position of a partition was moved back; what is read again is answered from its record",
@@ -132,6 +145,7 @@ func (s *Source) track(r *record) bool {
 		}
 		r.due = r.past.due
 	}
+	r.due = p.inherited.Due(r.offset, r.due)
 	if r.line = p.lineOf(r); r.line != nil {
 		if r.line.queue = append(r.line.queue, r); len(r.line.queue) > 1 {
 			return true

@@ -3,7 +3,6 @@ package kafka_test
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,53 +49,6 @@ func TestMuteBrokerHoldsUpNothing(t *testing.T) {
 				w.stop()
 				if took := time.Since(start); took > 35*time.Second {
 					t.Errorf("the worker took %v to end, want at most 35 s", took)
-				}
-			})
-		})
-	}
-}
-
-// What is too large for the dead letters is kept, or its place is.
-func TestDeadLetterThatIsTooLarge(t *testing.T) {
-	t.Parallel()
-	for name, stub := range map[string]bool{"kept": false, "stub": true} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				x := newTeam(t, 1)
-				if err := x.CreateTopic("small", 1, map[string]string{"max.message.bytes": "2000"}); err != nil {
-					t.Fatal(err)
-				}
-				x.kafka.DeadLetter, x.kafka.StubTooLarge = "small", stub
-				var told string
-				x.handle = func(context.Context, *dedupe.Operation, *consumer.Message) error { return nil }
-				x.start()
-				large, small := job("a", "large", 0), job("b", "small", 0)
-				large.Headers, small.Headers, large.Value = nil, nil, noise(10_000)
-				x.produce(large, small, job("c", "good", 0))
-				time.Sleep(time.Minute)
-				x.once(1)
-				dead := x.dead()
-				x.mu.Lock()
-				defer x.mu.Unlock()
-				for _, e := range x.events {
-					if e.Err != nil && strings.Contains(e.Err.Error(), "too large") {
-						told = e.Err.Error()
-					}
-				}
-				if !stub {
-					if len(dead) != 1 || x.committed()[0] != 0 || !strings.Contains(told, "StubTooLarge") {
-						t.Errorf("got %d dead letters, position %d and %q, want one, 0 and what to do", len(dead), x.committed()[0], told)
-					}
-					return
-				}
-				if len(dead) != 2 || x.committed()[0] != 3 {
-					t.Fatalf("got %d dead letters and position %d, want 2 and 3", len(dead), x.committed()[0])
-				}
-				for _, r := range dead {
-					if at := header(r, kafka.HeaderSource); at == "jobs/0/0" && (r.Value != nil || header(r, kafka.HeaderStub) != "10000") {
-						t.Errorf("got a stub of %d bytes that says %q", len(r.Value), header(r, kafka.HeaderStub))
-					}
 				}
 			})
 		})

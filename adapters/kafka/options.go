@@ -105,7 +105,9 @@ func sameValue(a, b any) bool {
 // sideOptions are for the client that asks about topics and writes dead letters. A copy too many among those does no harm, a call that never
 // ends does: so a produce may be given up.
 func (c Config) sideOptions() []kgo.Opt {
-	return append(append([]kgo.Opt{kgo.ClientID("claimonce")}, c.Options...),
+	// The consuming client borrows this client's decompressor.
+	defaults := []kgo.Opt{kgo.ClientID("claimonce"), kgo.MaxDecompressBatchBytes(largestBatch)}
+	return append(append(defaults, c.Options...),
 		kgo.SeedBrokers(c.Brokers...), kgo.AllowIdempotentProduceCancellation(), kgo.ProducerLinger(0),
 		kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil)))
 }
@@ -122,11 +124,11 @@ func (s *Source) groupOptions() []kgo.Opt {
 	defaults := []kgo.Opt{
 		kgo.ClientID("claimonce"), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.FetchMaxWait(500 * time.Millisecond), // a partition that is resumed waits for the fetch under way
-		kgo.FetchMaxBytes(16 << 20), kgo.MaxDecompressBatchBytes(64 << 20),
+		kgo.FetchMaxBytes(16 << 20),
 	}
 	return append(append(defaults, s.cfg.Options...),
 		kgo.SeedBrokers(s.cfg.Brokers...), kgo.ConsumerGroup(s.cfg.Group), kgo.ConsumeTopics(s.cfg.consumed()...),
-		kgo.ConsumeResetOffset(kgo.RewindOffset(rewind)),
+		kgo.ConsumeResetOffset(kgo.RewindOffset(rewind)), kgo.WithDecompressor(newDecompressor(s.side.client)),
 		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.WithHooks(append(slices.Clone(s.cfg.Hooks), pollHook{&s.lastPoll})...),
 		kgo.OnPartitionsAssigned(s.assigned), kgo.OnOffsetsFetched(s.fetchedOffsets),
 		kgo.OnPartitionsRevoked(s.revoked), kgo.OnPartitionsLost(s.lost))

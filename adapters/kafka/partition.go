@@ -28,6 +28,10 @@ type partition struct {
 	gone    chan struct{} // closed when the partition is taken away: what has not started is no longer this worker's
 	left    bool          // the same, for those who hold the mutex
 	endedAt time.Time
+	fault   error // why the client has stopped reading the partition
+
+	delays    offsets.Delays // set by this assignment
+	inherited offsets.Delays // set by earlier owners
 
 	held load  // what is in memory of it
 	out  load  // of that, what is handed out

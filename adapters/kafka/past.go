@@ -10,7 +10,7 @@ import (
 )
 
 // Headers of a dead letter and of a record in the Retry topic, beside those that the record had. A record of other origin must not use names that
-// begin with Claimonce-: they are not handed to handlers.
+// begin with Claimonce-, in any ASCII case: they are not handed to handlers.
 const (
 	HeaderReason   = "Claimonce-Reason"
 	HeaderDetail   = "Claimonce-Detail" // for people; at most 500 bytes
@@ -21,7 +21,7 @@ const (
 	HeaderSent     = "Claimonce-Sent"    // its time there, as in 2026-01-31T12:00:00.000Z
 	HeaderGroup    = "Claimonce-Group"   // the consumer group that copied it
 	HeaderDue      = "Claimonce-Due"     // of the Retry topic: not to be run before
-	HeaderStub     = "Claimonce-Stub"    // of a dead letter without its value, since that was too large: how many bytes it had
+	HeaderStub     = "Claimonce-Stub"    // the missing value's size in bytes, or "offsets 7 to 9" for a batch
 )
 
 const (
@@ -39,6 +39,9 @@ type past struct {
 	due      time.Time
 	reason   string
 	fault    error // why it must not run: it cannot be told how old it is, or its value is not there
+
+	faulty   kgo.RecordHeader // the header that causes the fault
+	batchEnd int64            // the offset after the unreadable batch that this record stands for, or 0
 }
 
 // readPast takes our own headers out of the others. Without the time of its first sending, a record that is moved back from the dead letters
@@ -46,7 +49,7 @@ type past struct {
 func (c *content) readPast() {
 	own := 0
 	for _, h := range c.headers {
-		if strings.HasPrefix(h.Key, ownPrefix) {
+		if hasOwnPrefix(h.Key) {
 			own++
 		}
 	}
@@ -55,32 +58,45 @@ func (c *content) readPast() {
 	}
 	p := &past{original: make([]kgo.RecordHeader, 0, len(c.headers)-own)}
 	for _, h := range c.headers {
-		if !strings.HasPrefix(h.Key, ownPrefix) {
+		if !hasOwnPrefix(h.Key) {
 			p.original = append(p.original, h)
 			continue
 		}
-		switch v := string(h.Value); h.Key {
-		case HeaderSource:
-			p.source = v
-		case HeaderGroup:
-			p.group = v
-		case HeaderReason:
-			p.reason = v
-		case HeaderStub: // moved back as it is it would run with nothing in its value
-			p.fault = errors.New("its value of " + v + " bytes was too large for the dead-letter topic and is not here; " + HeaderSource + " says where it is, as long as that topic keeps it")
-		case HeaderSent:
-			p.sent = p.time(h.Key, v)
-		case HeaderDue:
-			p.due = p.time(h.Key, v)
-		}
+		p.read(h)
 	}
 	c.past = p
 }
 
-func (p *past) time(name, text string) time.Time {
-	t, err := time.Parse(timeLayout, text)
-	if err != nil || t.IsZero() { // zero would mean that it does not say
-		p.fault = fmt.Errorf("the header %s is no time such as 2026-01-31T12:00:00.000Z; correct it, or leave out all headers that begin with %s", name, ownPrefix)
+func (p *past) read(h kgo.RecordHeader) {
+	// With equal lengths, only ASCII letters can match an ASCII name.
+	is := func(name string) bool { return len(h.Key) == len(name) && strings.EqualFold(h.Key, name) }
+	switch {
+	case is(HeaderSource):
+		p.source = string(h.Value)
+	case is(HeaderGroup):
+		p.group = string(h.Value)
+	case is(HeaderReason):
+		p.reason = string(h.Value)
+	case is(HeaderStub):
+		p.fault, p.faulty = errStub, h
+	case is(HeaderSent):
+		if t := p.time(h); p.sent.IsZero() || !t.IsZero() && t.Before(p.sent) {
+			p.sent = t
+		}
+	case is(HeaderDue):
+		p.due = p.time(h)
+	}
+}
+
+var errStub = errors.New("it is a stub: the value was too large or unreadable; " + HeaderSource +
+	" says where the record is, as long as that topic keeps it")
+
+func (p *past) time(h kgo.RecordHeader) time.Time {
+	t, err := time.Parse(timeLayout, string(h.Value))
+	if (err != nil || t.IsZero()) && p.fault == nil { // A zero time would mean that the age is unknown.
+		p.faulty = h
+		p.fault = fmt.Errorf("the header %s is no time such as 2026-01-31T12:00:00.000Z; "+
+			"correct it, or leave out all headers that begin with %s", h.Key, ownPrefix)
 	}
 	return t
 }

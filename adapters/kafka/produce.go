@@ -112,7 +112,11 @@ func forget(ctx context.Context, client *kgo.Client, topic string) {
 
 // isOfRecord: the broker has something against one record of a batch at least, it does not say which.
 func isOfRecord(err error) bool {
-	return errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.InvalidTimestamp)
+	return isTooLarge(err) || errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.InvalidTimestamp)
+}
+
+func isTooLarge(err error) bool {
+	return errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge)
 }
 
 func produceOnce(ctx context.Context, client *kgo.Client, r *kgo.Record) error {

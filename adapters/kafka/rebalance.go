@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -35,13 +36,13 @@ func (s *Source) fetchedOffsets(_ context.Context, _ *kgo.Client, resp *kmsg.Off
 	defer s.mu.Unlock()
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			s.begin(topicPartition{t.Topic, p.Partition}, p.Offset, p.Metadata)
+			s.begin(topicPartition{t.Topic, p.Partition}, p.ErrorCode, p.Offset, p.Metadata)
 		}
 	}
 	for _, g := range resp.Groups {
 		for _, t := range g.Topics {
 			for _, p := range t.Partitions {
-				s.begin(topicPartition{t.Topic, p.Partition}, p.Offset, p.Metadata)
+				s.begin(topicPartition{t.Topic, p.Partition}, p.ErrorCode, p.Offset, p.Metadata)
 			}
 		}
 	}
@@ -50,14 +51,16 @@ func (s *Source) fetchedOffsets(_ context.Context, _ *kgo.Client, resp *kmsg.Off
 
 // begin starts a partition's tracker with what is known to be done above the committed offset: by the commit, and by this process if it had the
 // partition not long ago.
-func (s *Source) begin(tp topicPartition, committed int64, metadata *string) {
+func (s *Source) begin(tp topicPartition, errorCode int16, committed int64, metadata *string) {
 	p := s.parts[tp]
-	if p == nil || p.tracker != nil {
+	if p == nil || p.tracker != nil || errorCode != 0 {
 		return
 	}
 	var known *offsets.Map
 	if metadata != nil {
-		known, _ = offsets.Parse(*metadata, p.topicID, committed) // foreign: whoever committed before had no such map
+		done, delays, _ := strings.Cut(*metadata, delaysFollow)
+		p.inherited = offsets.ParseDelays(delays, p.topicID, committed)
+		known, _ = offsets.Parse(done, p.topicID, committed) // foreign: whoever committed before had no such map
 	}
 	if old := s.warm[tp]; old != nil {
 		if old.topicID == p.topicID && old.tracker != nil {
@@ -65,7 +68,7 @@ func (s *Source) begin(tp topicPartition, committed int64, metadata *string) {
 		}
 		delete(s.warm, tp)
 	}
-	p.tracker, p.committed = offsets.New(committed, known), committed
+	p.tracker, p.committed, p.fault = offsets.New(committed, known), committed, nil
 }
 
 // revoked gives partitions up: what has not started goes back at once, what runs gets some time to be done, and then the last position is

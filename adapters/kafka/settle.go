@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
 )
 
 // recordOf finds the delivery of a message, and refuses what this source did not hand out.
@@ -19,10 +20,13 @@ func (s *Source) recordOf(what string, m *consumer.Message) (*record, error) {
 
 // Ack implements [consumer.Source]. It makes no call: the position is committed soon, when all before it is done. An ack of a message whose
 // partition was taken away is remembered for some minutes, in case the partition comes back.
-func (s *Source) Ack(_ context.Context, m *consumer.Message) error {
+func (s *Source) Ack(ctx context.Context, m *consumer.Message) error {
 	r, err := s.recordOf("ack", m)
 	if err != nil {
 		return err
+	}
+	if r.isBatch() { // No handler has seen these records, so they must leave a trace.
+		return s.DeadLetter(ctx, m, consumer.DeadLetter{Reason: consumer.ReasonMalformedBody, Detail: r.past.fault.Error()})
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -111,11 +115,19 @@ func (s *Source) park(r *record, m *consumer.Message, delay time.Duration) error
 		return fmt.Errorf("kafka: hand back message %s: %w", m.ID, errClosed)
 	}
 	s.takeBack(r, returned)
+	due := time.Now().Add(max(delay, 0))
+	// Only the delay after a failed attempt is committed. Other early deliveries run no handler.
+	if delay > 0 && m.Back.Reason == dedupe.StateReleased.String() {
+		r.part.delays, r.part.dirty = r.part.delays.With(r.offset, due), true
+	}
+	if r.isBatch() {
+		r.part.fault = r.past.fault
+	}
 	if r.part.left { // its next owner has it
 		s.forget(r)
 		return nil
 	}
-	again := &record{content: r.content, receives: r.receives, part: r.part, line: r.line, due: time.Now().Add(max(delay, 0))}
+	again := &record{content: r.content, receives: r.receives, part: r.part, line: r.line, due: due}
 	if r.line != nil {
 		r.line.queue[0] = again
 	}

@@ -24,6 +24,7 @@ func (s *Source) tick(ctx context.Context) {
 		if now := time.Now(); now.Sub(measured) >= time.Second {
 			measured = now
 			s.measure()
+			s.repeatFaults()
 		}
 		s.balance()
 		for _, p := range s.standing(time.Now()) {

@@ -87,6 +87,9 @@ func (t *Tracker) wasDone(offset int64, epoch int32) bool {
 	return t.restored.has(offset)
 }
 
+// DropRestored forgets which records an earlier assignment has finished.
+func (t *Tracker) DropRestored() { t.restored = nil }
+
 // Done reports whether the base moved. An offset that is not open is ignored.
 func (t *Tracker) Done(offset int64) bool {
 	if offset < t.base || offset >= t.next || t.isSet(offset) {

@@ -1,0 +1,82 @@
+package offsets
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+	"time"
+)
+
+// A delay keeps the records from first to last waiting until due, in Unix seconds.
+type delay struct{ first, last, due int64 }
+
+// Delays are the due times of a partition's records. They reach the next owner in the metadata of a commit.
+type Delays []delay
+
+// With adds a record's due time, rounded up to a whole second.
+func (ds Delays) With(offset int64, due time.Time) Delays {
+	return append(ds, delay{offset, offset, due.Add(time.Second - 1).Unix()})
+}
+
+// Pending removes the delays that have ended or lie below base.
+func (ds Delays) Pending(base int64, now time.Time) Delays {
+	return slices.DeleteFunc(ds, func(d delay) bool { return d.last < base || d.due <= now.Unix() })
+}
+
+// Due returns the later of earliest and the record's due time.
+func (ds Delays) Due(offset int64, earliest time.Time) time.Time {
+	for _, d := range ds {
+		if d.first <= offset && offset <= d.last && d.due > earliest.Unix() {
+			earliest = time.Unix(d.due, 0)
+		}
+	}
+	return earliest
+}
+
+// Metadata encodes the delays in at most limit characters. If they don't fit, neighbours share their latest due
+// time: a late retry costs no attempt, an early one does.
+func (ds Delays) Metadata(topic [16]byte, base int64, limit int) string {
+	ds = slices.SortedFunc(slices.Values(ds), func(a, b delay) int { return cmp.Compare(a.first, b.first) })
+	for share := 1; share < 2*len(ds); share *= 2 {
+		var body []byte
+		var prev delay
+		for group := range slices.Chunk(ds, share) {
+			d := group[0]
+			for _, other := range group {
+				d.last, d.due = max(d.last, other.last), max(d.due, other.due)
+			}
+			for _, n := range []int64{d.first - prev.first, d.last - d.first, d.due - prev.due} {
+				body = binary.AppendVarint(body, n)
+			}
+			prev = d
+		}
+		body = binary.BigEndian.AppendUint32(body, sum(base, append(topic[:], body...)))
+		if encoding().EncodedLen(len(body)) <= limit {
+			return encoding().EncodeToString(body)
+		}
+	}
+	return ""
+}
+
+// ParseDelays reads the result of [Delays.Metadata]. It ignores text that is not for this topic and offset.
+func ParseDelays(text string, topic [16]byte, base int64) (ds Delays) {
+	data, err := encoding().DecodeString(text)
+	end := len(data) - 4
+	if err != nil || end < 0 || binary.BigEndian.Uint32(data[end:]) != sum(base, append(topic[:], data[:end]...)) {
+		return nil
+	}
+	var d delay
+	for body := data[:end]; len(body) > 0; {
+		var n [3]int64
+		for i := range n {
+			v, size := binary.Varint(body)
+			if size <= 0 {
+				return nil
+			}
+			n[i], body = v, body[size:]
+		}
+		d = delay{d.first + n[0], d.first + n[0] + n[1], d.due + n[2]}
+		ds = append(ds, d)
+	}
+	return ds
+}

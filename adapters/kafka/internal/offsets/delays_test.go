@@ -1,0 +1,38 @@
+package offsets_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/kafka/internal/offsets"
+)
+
+func TestUSR13_DelaysFitAndNeverEndEarly(t *testing.T) {
+	t.Parallel()
+	const base = 1 << 40
+	topic := [16]byte{1}
+	due := func(i int64) time.Time { return time.Unix(1_800_000_000+i*7919%3600, 5) }
+	for _, c := range []struct {
+		n     int64
+		limit int
+		late  time.Duration
+	}{{1, 40, time.Second}, {600, 4000, time.Second}, {4096, 4000, time.Hour}, {4095, 30, time.Hour}} {
+		var all offsets.Delays
+		for i := c.n - 1; i >= 0; i-- {
+			all = all.With(base+2*i, due(i))
+		}
+		text := all.Metadata(topic, base, c.limit)
+		got := offsets.ParseDelays(text, topic, base)
+		for i := range c.n {
+			if late := got.Due(base+2*i, time.Time{}).Sub(due(i)); late < 0 || late > c.late || len(text) > c.limit {
+				t.Fatalf("got record %d late by %v in %d characters, want %+v", i, late, len(text), c)
+			}
+		}
+		if offsets.ParseDelays(text, topic, base+1) != nil || offsets.ParseDelays(text, [16]byte{2}, base) != nil {
+			t.Error("got delays for another offset or topic, want none")
+		}
+		if left := got.Pending(base, due(0).Add(time.Hour)); len(left) > 0 {
+			t.Errorf("got %d delays after an hour, want none", len(left))
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package kafka
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// largestBatch is the default limit of a batch after decompression.
+const largestBatch = 64 << 20
+
+// usualRatio is the compression ratio up to which the size of a fetch bounds the memory well enough.
+const usualRatio = 64
+
+var errFetchAgain = errors.New("this fetch has grown too large in memory")
+
+// A decompressor guards the client's own decompressor against two kinds of input.
+type decompressor struct {
+	inner  kgo.Decompressor
+	budget int64
+	spent  atomic.Int64
+}
+
+func newDecompressor(from *kgo.Client) *decompressor {
+	inner, _ := from.OptValue(kgo.WithDecompressor).(kgo.Decompressor)
+	limit, _ := from.OptValue(kgo.MaxDecompressBatchBytes).(int)
+	return &decompressor{inner: inner, budget: 2 * int64(limit)}
+}
+
+// Decompress implements [kgo.Decompressor].
+func (d *decompressor) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
+	out, err := d.inner.Decompress(src, codec)
+	if err != nil {
+		// The checksum was right, so every retry would fail too. Only ErrMaxDecompress makes the client name the batch.
+		return nil, fmt.Errorf("%w: %w", kgo.ErrMaxDecompress, err)
+	}
+	// One fetch can hold hundreds of batches just below the limit. After any other error than ErrMaxDecompress,
+	// the client keeps the partition's earlier batches and fetches the rest again.
+	if n := int64(len(out)); len(out) > usualRatio*len(src) && d.spent.Add(n) > max(d.budget, n) {
+		d.spent.Store(0)
+		return nil, errFetchAgain
+	}
+	return out, nil
+}
+
+// admitUnreadable admits one faulty record in place of the batch, so that the consumer dead-letters and counts it.
+// The client has stopped reading the partition.
+func (s *Source) admitUnreadable(batch *kgo.ErrDecompressTooLarge) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := s.parts[topicPartition{batch.Topic, batch.Partition}]
+	if p == nil {
+		return
+	}
+	first := batch.Offset
+	if p.next() < batch.NextOffset {
+		first = max(first, p.next())
+	}
+	span := fmt.Sprintf("offsets %d to %d", first, batch.NextOffset-1)
+	fault := fmt.Errorf("the batch at %s of %s is damaged or too large to decompress; have its records sent again in "+
+		"smaller batches, or raise kgo.MaxDecompressBatchBytes in Config.Options and move the group back", span, p)
+	s.cfg.Logger.Error("a batch cannot be read; a stub goes to the dead-letter topic", "err", fault)
+	if p.tracker != nil {
+		p.tracker.DropRestored() // An earlier owner may have finished the first record, but not the others.
+	}
+	s.admit(p, &content{offset: first, epoch: batch.Epoch, size: perRecord, past: &past{
+		fault: fault, faulty: kgo.RecordHeader{Key: HeaderStub, Value: []byte(span)}, batchEnd: batch.NextOffset,
+	}})
+}
+
+// isBatch reports whether the record stands for an unreadable batch.
+func (c *content) isBatch() bool { return c.past != nil && c.past.batchEnd > 0 }
+
+// skipBatch reads on behind an unreadable batch. Its stub must be written first, or a crash could hide the loss.
+func (s *Source) skipBatch(r *record) {
+	s.toggling.take() // The partition must not change its owner meanwhile.
+	defer s.toggling.give()
+	p, end := r.part, r.past.batchEnd
+	s.mu.Lock()
+	p.tracker.Add(end-1, r.epoch) // If the tracker is full, the next record moves the position.
+	p.tracker.Done(end - 1)
+	p.last, p.dirty, p.fault = end-1, true, nil
+	left := p.left
+	s.mu.Unlock()
+	if !left {
+		s.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{p.topic: {p.partition: {Epoch: r.epoch, Offset: end}}})
+	}
+}
+
+// repeatFaults keeps the faults that the client reports only once in the worker's health.
+func (s *Source) repeatFaults() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, p := range s.parts {
+		if p.fault != nil {
+			s.readFailed(p.topicPartition, p.fault)
+		}
+	}
+}

@@ -1,0 +1,190 @@
+package kafka_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// smallLimit replaces the default of 64 MiB, to keep the tests cheap.
+const smallLimit = 64 << 10
+
+// sendBatch sends the records as one batch, compressed with gzip unless the options say otherwise.
+func (x *team) sendBatch(records []*kgo.Record, opts ...kgo.Opt) {
+	x.t.Helper()
+	client, err := kgo.NewClient(append(append([]kgo.Opt{
+		kgo.SeedBrokers(x.brokers...), kgo.ManualFlushing(), kgo.UnknownTopicRetries(-1),
+		kgo.ProducerBatchMaxBytes(90 << 20), kgo.ProducerBatchCompression(kgo.GzipCompression()),
+	}, x.options...), opts...)...)
+	if err != nil {
+		x.t.Fatal(err)
+	}
+	defer client.Close()
+	sent := kgo.AbortingFirstErrPromise(client)
+	for _, r := range records {
+		r.Topic = x.kafka.Topics[0]
+		client.Produce(x.t.Context(), r, sent.Promise())
+	}
+	if err := errors.Join(client.Flush(x.t.Context()), sent.Err()); err != nil {
+		x.t.Fatal(err)
+	}
+}
+
+// zeros are n valid jobs whose values compress very well.
+func zeros(n, size int) (all []*kgo.Record) {
+	for i := range n {
+		r := job("", "zeros-"+strconv.Itoa(i), 0)
+		r.Value = make([]byte, size)
+		all = append(all, r)
+	}
+	return all
+}
+
+// damaged writes invalid gzip. The zstd decoder cannot run in fake time, so the integration test covers zstd.
+type damaged struct{}
+
+// Compress implements [kgo.Compressor].
+func (damaged) Compress(*bytes.Buffer, []byte, ...kgo.CompressFlag) ([]byte, kgo.CompressionCodecType) {
+	return []byte("this is no gzip"), kgo.CodecGzip
+}
+
+// passesUnreadable sends two unreadable batches of three records, one between good jobs and one at the end.
+func (x *team) passesUnreadable(size int, opts ...kgo.Opt) {
+	x.t.Helper()
+	x.produce(job("a", "before", 0))
+	x.sendBatch(zeros(3, size), opts...)
+	x.produce(job("a", "after", 0))
+	x.sendBatch(zeros(3, size), opts...)
+	w := x.start()
+	x.await("the position passes both batches", time.Minute, func() bool { return x.committed()[0] == 8 })
+	w.stop()
+	x.start()
+	x.produce(job("a", "after-restart", 0))
+	x.await("the next worker reads on", time.Minute, func() bool { return x.committed()[0] == 9 })
+	x.once(3)
+	dead := x.dead()
+	if len(dead) != 2 {
+		x.t.Fatalf("got %d dead letters, want one for each batch", len(dead))
+	}
+	if r := dead[0]; header(r, kafka.HeaderStub) != "offsets 1 to 3" ||
+		header(r, kafka.HeaderSource) != x.kafka.Topics[0]+"/0/1" ||
+		!strings.Contains(header(r, kafka.HeaderDetail), "MaxDecompressBatchBytes") {
+		x.t.Errorf("got %q, want the offsets and what to do", r.Headers)
+	}
+}
+
+func TestSEC01_UnreadableBatchBecomesAStub(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.kafka.Options = append(x.kafka.Options, kgo.MaxDecompressBatchBytes(smallLimit))
+		x.passesUnreadable(smallLimit / 2)
+	})
+	synctest.Test(t, func(t *testing.T) { newTeam(t, 1).passesUnreadable(1000, kgo.WithCompressor(damaged{})) })
+}
+
+// Without its stub, a batch is not passed: a worker with a higher limit still runs all its records.
+func TestSEC01_BatchWaitsForItsStub(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		stalls := 0
+		x.kafka.Retry, x.kafka.StallAfter, x.kafka.OnStall = "retry", 20*time.Second, func(kafka.Partition) { stalls++ }
+		x.kafka.Options = append(x.kafka.Options, kgo.MaxDecompressBatchBytes(smallLimit))
+		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1})
+		x.sendBatch(zeros(3, smallLimit/2))
+		x.jobs(0, 1)
+		w := x.start()
+		time.Sleep(90 * time.Second)
+		h := w.worker.Health()
+		w.stop()
+		if h.Ready() || stalls == 0 {
+			t.Errorf("got ready %v and %d stalls, want the fault in both", h.Ready(), stalls)
+		}
+		x.kafka.Options = x.options
+		x.start()
+		x.await("all run", time.Minute, func() bool { return x.committed()[0] == 4 })
+		x.once(4)
+	})
+}
+
+// unpacked counts the bytes that a client has decompressed and kept.
+type unpacked struct{ atomic.Int64 }
+
+// OnFetchBatchRead implements [kgo.HookFetchBatchRead].
+func (u *unpacked) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
+	u.Add(int64(m.UncompressedBytes))
+}
+
+// One fetch can hold hundreds of batches that each stay just below the limit.
+func TestSEC01_ManyLargeBatchesDoNotFillTheMemory(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		var seen unpacked
+		x.kafka.Options = append(x.kafka.Options, kgo.MaxDecompressBatchBytes(smallLimit))
+		x.kafka.MaxBytes, x.kafka.Hooks = smallLimit, []kgo.Hook{&seen}
+		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *consumer.Message) error {
+			return first(ctx, nil, 10*time.Second)
+		}
+		x.sendBatch(zeros(12, smallLimit-1000), kgo.ProducerBatchMaxBytes(smallLimit))
+		x.start()
+		time.Sleep(9 * time.Second)
+		if got := seen.Load(); got == 0 || got > 5*smallLimit {
+			t.Errorf("got %d bytes in memory, want 1 to %d", got, 5*smallLimit)
+		}
+		x.await("all run", 5*time.Minute, func() bool { return x.committed()[0] == 12 })
+		x.once(12)
+	})
+}
+
+// The client reports only once that it got no committed offset, and never reads that partition.
+func TestSEC01_PartitionWithoutItsOffsetStaysInHealth(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 2)
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: "jobs", Partitions: []int32{1}, Err: kerr.UnknownServerError, Count: -1,
+		})
+		w := x.start()
+		time.Sleep(2 * time.Minute)
+		if h := w.worker.Health(); h.Ready() || !errors.Is(h.ReceiveErr, kerr.UnknownServerError) {
+			t.Errorf("got ready %v and %v, want the partition's fault", h.Ready(), h.ReceiveErr)
+		}
+	})
+}
+
+// A consumer that only observes refuses nothing, and may ack the record that stands for the batch.
+func TestSEC01_AckOfABatchWritesItsStub(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.sendBatch(zeros(3, 1000), kgo.WithCompressor(damaged{}))
+		s, err := kafka.Open(t.Context(), x.kafka)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := s.Receive(t.Context(), 1)
+		if err == nil {
+			err = s.Ack(t.Context(), got[0])
+		}
+		if err = errors.Join(err, s.Close(t.Context())); err != nil || len(x.dead()) != 1 || x.committed()[0] != 3 {
+			t.Errorf("got %v, %d dead letters and position %d, want one stub and 3", err, len(x.dead()), x.committed()[0])
+		}
+	})
+}
