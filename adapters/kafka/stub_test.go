@@ -16,7 +16,8 @@ func TestUSR11_LargestRecordBecomesAStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
-		x.sendBatch([]*kgo.Record{{Key: []byte("k"), Value: noise(1_048_400)}}, kgo.ProducerBatchCompression(kgo.NoCompression()))
+		x.sendBatch([]*kgo.Record{{Key: []byte("k"), Value: noise(1_048_400)}},
+			kgo.ProducerBatchCompression(kgo.NoCompression()))
 		x.start()
 		x.await("the position moves", time.Minute, func() bool { return x.committed()[0] == 1 })
 		if r := x.dead()[0]; r.Value != nil || string(r.Key) != "k" || header(r, kafka.HeaderStub) != "1048400" {

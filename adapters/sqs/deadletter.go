@@ -36,20 +36,35 @@ func (s *Source) DeadLetter(ctx context.Context, m *consumer.Message, letter con
 	if f.deadLetterURL == "" {
 		return s.explain(what, errNoDeadLetters)
 	}
-	attrs, err := sheet{letter, m.Needed, nameOf(s.url), d.sent, d.past.original}.attributes(f.deadLetterSize - len(d.body))
-	if err != nil {
-		return s.explain(what, fmt.Errorf("%w: %w", consumer.ErrNoDeadLetter, err))
-	}
-	in := &sqs.SendMessageInput{QueueUrl: &f.deadLetterURL, MessageBody: &d.body, MessageAttributes: attrs}
-	fifoFields(in, d.system[string(types.MessageSystemAttributeNameMessageGroupId)])
-	in.MessageSystemAttributes = d.trace()
-	if _, err = s.client.SendMessage(ctx, in); err != nil {
+	if err := s.sendLetter(ctx, f, m.ID, d, sheet{letter, m.Needed, nameOf(s.url), d.sent, d.past.original}); err != nil {
 		return s.explainOf("send to the dead-letter queue", nameOf(f.deadLetterURL), err)
 	}
 	if err := s.Ack(ctx, m); err != nil {
 		return fmt.Errorf("%w: %w", consumer.ErrCopied, err)
 	}
 	return nil
+}
+
+// sendLetter sends a copy, or stubs if no copy is possible. A message that stayed would hold up its FIFO group.
+func (s *Source) sendLetter(ctx context.Context, f facts, id string, d *delivery, letter sheet) error {
+	attrs, err := letter.attributes(f.deadLetterSize - len(d.body))
+	if err == nil {
+		in := d.input(f.deadLetterURL, d.body, attrs)
+		in.MessageSystemAttributes = d.trace()
+		if _, err = s.client.SendMessage(ctx, in); !refusesContent(err) {
+			return err
+		}
+	}
+	s.cfg.Logger.WarnContext(ctx, "a message cannot be copied to the dead-letter queue; sending it as stubs",
+		"queue", nameOf(s.url), "message_id", id)
+	return s.sendStubs(ctx, f, id, d, letter)
+}
+
+// input is a message in the delivery's group.
+func (d *delivery) input(url, body string, attrs map[string]types.MessageAttributeValue) *sqs.SendMessageInput {
+	in := &sqs.SendMessageInput{QueueUrl: &url, MessageBody: &body, MessageAttributes: attrs}
+	fifoFields(in, d.system[string(types.MessageSystemAttributeNameMessageGroupId)])
+	return in
 }
 
 // trace is the message's place in X-Ray's traces, for its copy; nil if it has none.

@@ -109,7 +109,7 @@ func TestDeadLetterInOneAttribute(t *testing.T) {
 func TestLargeDeadLetter(t *testing.T) {
 	for _, c := range []struct {
 		room int
-		want []string // of the own attributes; nil: refused
+		want []string // of the own attributes; nil: stubs
 	}{
 		{400, []string{
 			adapter.AttributeReason, adapter.AttributeSent, adapter.AttributeDetail, adapter.AttributeKeyHash, adapter.AttributeAttempts, adapter.AttributeSource,
@@ -129,12 +129,7 @@ func TestLargeDeadLetter(t *testing.T) {
 			m := r.sendWith(s, 0, strings.Repeat("x", limit-c.room))
 			err := s.DeadLetter(t.Context(), m, letter())
 			if c.want == nil {
-				for _, want := range []string{"24 bytes less", "MaximumMessageSize", consumer.ReasonExhausted, "the message is kept"} {
-					if err == nil || !strings.Contains(err.Error(), want) {
-						t.Errorf("got %v, want it to say %q", err, want)
-					}
-				}
-				r.wantKept(0)
+				r.wantStubs(err, m.Body)
 				return
 			}
 			if err != nil {
@@ -176,13 +171,7 @@ func TestMessageThatTheDeadLetterQueueDoesNotTake(t *testing.T) {
 				s := r.open(adapter.Config{})
 				m := r.sendWith(s, c.attributes, strings.Repeat("x", c.body))
 				err := s.DeadLetter(t.Context(), m, letter())
-				if err == nil || !strings.Contains(err.Error(), "MaximumMessageSize") || !strings.Contains(err.Error(), "the message is kept") {
-					t.Errorf("got %v, want what to do", err)
-				}
-				if n := r.server.Count("SendMessage"); n != 1 {
-					t.Errorf("%d sends, want the one of this test: it is known to be too large", n)
-				}
-				r.wantKept(0)
+				r.wantStubs(err, m.Body)
 			})
 		})
 	}

@@ -26,6 +26,7 @@ type delivery struct {
 	sent       time.Time // first, if it was a dead letter; zero if unknown
 	undated    bool      // nothing but the queue that it came from says when it was sent
 	system     map[string]string
+	attributes map[string]types.MessageAttributeValue // as received
 
 	// turn is taken by whoever changes the visibility, until that can change no more. An extension whose answer nobody waits for any
 	// longer would else arrive after the nack, and hide for a while what was handed back.
@@ -61,7 +62,7 @@ func (s state) over() error {
 func (s *Source) newDelivery(m *types.Message, asked, hidden time.Time) *delivery {
 	d := &delivery{
 		source: s, handle: aws.ToString(m.ReceiptHandle), received: asked, body: aws.ToString(m.Body), system: m.Attributes,
-		turn: make(chan struct{}, 1), until: hidden,
+		turn: make(chan struct{}, 1), until: hidden, attributes: m.MessageAttributes,
 	}
 	d.past, d.unreadable = readPast(m.MessageAttributes)
 	return d

@@ -64,12 +64,19 @@
 // back by SQS it looks new, and could run after its record has expired, unless its producer sent Operation-Created-At; with
 // [Config].KeptBefore, and so by claimonce redrive, it counts as older by the time that it can have been in its queue. Beside ten attributes there is room for one
 // more only if it takes in one of them, which it gives back when the message is moved back as it is, from the console or by any tool;
-// [Restore] does it for other programs. What of its past cannot be read stays as it is, and the message is refused until it is corrected;
-// where the reason has no place beside it, the message comes back every five minutes, its group waiting, until SQS's own redrive moves it.
+// [Restore] does it for other programs.
+// An unreadable Claimonce- attribute stays as it is, and the message is refused until you correct it.
 // A redrive must name this queue as its destination: SQS knows where a message came from only if it moved it itself (API reference,
 // StartMessageMoveTask), and these were sent.
 //
 // Of an operation that has a record it tells the history too, [AttributeHistory], unless other attributes leave no room for it.
+//
+// # Stubs
+//
+// Set the queue's MaximumMessageSize 8 KiB below the dead-letter queue's, so that the reason fits beside any body.
+// If a copy doesn't fit, or SQS refuses its attributes, the message is sent as up to 16 stubs, and its group goes on.
+// Each stub has the reason and [AttributeStub], and never runs. Join their bodies in order to get the whole message
+// as JSON, with the fields MessageBody and MessageAttributes.
 //
 // What is larger than the dead-letter queue takes is kept, and the error says so. SQS's own redrive stays the last net: let its
 // maxReceiveCount be far above the attempt bound, since a message of a busy key is received without an attempt.

@@ -36,7 +36,7 @@ func FuzzS34_NextDeadLetter(f *testing.F) {
 		was, unreadable := adapter.Past(received)
 		next, err := adapter.NextLetter(received, letter(), now)
 		if err != nil {
-			return // kept
+			return // It is sent as stubs.
 		}
 		is, still := adapter.Past(next)
 		if (unreadable == nil) != (still == nil) {

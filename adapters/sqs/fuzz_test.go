@@ -3,6 +3,7 @@ package sqs_test
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"testing"
 	"unicode/utf8"
 
@@ -65,7 +66,7 @@ func FuzzDeadLetter(f *testing.F) {
 		}
 		before := values{}
 		for name, v := range original {
-			if len(name) < 10 || name[:10] != "Claimonce-" {
+			if len(name) < 10 || !strings.EqualFold(name[:10], "Claimonce-") {
 				before[name] = v
 			}
 		}

@@ -1,7 +1,7 @@
 package sqs
 
 import (
-	"fmt"
+	"errors"
 	"maps"
 	"strconv"
 	"strings"
@@ -16,7 +16,7 @@ import (
 
 // Attributes of a dead letter, beside those that the message had. Where they do not fit beside those, all of them are in
 // AttributeAll, as a JSON object of the same names. It takes in one of the message's own too if there are ten already: see [Restore].
-// A message of other origin must not use names that begin with Claimonce-.
+// A message of other origin must not use names that begin with Claimonce-, in any case.
 const (
 	AttributeReason   = "Claimonce-Reason"
 	AttributeDetail   = "Claimonce-Detail" // for people; at most 500 bytes
@@ -26,6 +26,7 @@ const (
 	AttributeSent     = "Claimonce-Sent"    // when the message was first sent, as in 2026-01-31T12:00:00.000Z
 	AttributeHistory  = "Claimonce-History" // JSON: state, first_attempt_at, steps and redrive, which says what to do
 	AttributeAll      = "Claimonce-Dead-Letter"
+	AttributeStub     = "Claimonce-Stub" // marks a part of a message that could not be copied: "MESSAGE-ID 2/5"
 )
 
 const (
@@ -35,6 +36,12 @@ const (
 	maxDetail     = 500
 	sentLayout    = "2006-01-02T15:04:05.000Z07:00"
 )
+
+var errNoRoom = errors.New("the reason does not fit beside the message's attributes")
+
+func hasOwnPrefix(name string) bool {
+	return len(name) >= len(ownPrefix) && strings.EqualFold(name[:len(ownPrefix)], ownPrefix)
+}
 
 // A sheet is what a dead letter says beside its body.
 type sheet struct {
@@ -51,8 +58,6 @@ type sheet struct {
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html
 func (s sheet) attributes(room int) (map[string]types.MessageAttributeValue, error) {
 	own := s.own()
-	least := 0
-	var noPlace error
 	if n := len(s.original) + len(own); n == maxAttributes+1 { // not worth folding all in one: the record has it too
 		delete(own, AttributeHistory)
 	}
@@ -68,19 +73,11 @@ func (s sheet) attributes(room int) (map[string]types.MessageAttributeValue, err
 				chosen[name] = v
 			}
 		}
-		all, err := s.with(chosen)
-		if noPlace = err; err != nil {
-			continue
-		}
-		if least = sizeOf(all); least <= room {
+		if all, err := s.with(chosen); err == nil && sizeOf(all) <= room {
 			return all, nil
 		}
 	}
-	if noPlace != nil {
-		return nil, noPlace
-	}
-	return nil, fmt.Errorf("the dead-letter queue takes %d bytes less than the message needs with the reason (%s); the message is kept: "+
-		"raise the dead-letter queue's MaximumMessageSize to 1 MiB; a message of that size itself must be moved by hand", least-room, s.letter.Reason)
+	return nil, errNoRoom
 }
 
 func (s sheet) own() map[string]string {
@@ -102,8 +99,7 @@ func (s sheet) with(own map[string]string) (map[string]types.MessageAttributeVal
 	maps.Copy(all, s.original)
 	if _, unread := all[AttributeSent]; unread || len(all)+len(own) > maxAttributes {
 		if _, unread := all[AttributeAll]; unread {
-			return nil, fmt.Errorf("its attribute %s cannot be read and is not overwritten, and beside it there is no place for the reason; "+
-				"the message is kept: correct that attribute, or move the message by hand", AttributeAll)
+			return nil, errNoRoom
 		}
 		taken := ""
 		if len(all) >= maxAttributes {
@@ -117,7 +113,7 @@ func (s sheet) with(own map[string]string) (map[string]types.MessageAttributeVal
 		own = map[string]string{AttributeAll: text}
 	}
 	if len(all)+len(own) > maxAttributes {
-		return nil, fmt.Errorf("the message has more than %d attributes already, so that the reason has no place; the message is kept", maxAttributes)
+		return nil, errNoRoom
 	}
 	for name, v := range own {
 		all[name] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: aws.String(v)}
@@ -146,7 +142,7 @@ func (s sheet) leastNeeded() (found string) {
 		return a < b // the same one each time
 	}
 	for name := range s.original {
-		if !strings.HasPrefix(name, ownPrefix) && (found == "" || better(name, found)) {
+		if !hasOwnPrefix(name) && (found == "" || better(name, found)) {
 			found = name
 		}
 	}

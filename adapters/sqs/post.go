@@ -24,6 +24,9 @@ type post struct {
 // keys of 255 characters and a tenant of 128 bytes.
 const ownRoom = 2 << 10
 
+// letterRoom is how much less than 1 MiB a work queue should accept, so that the reason fits into a dead letter.
+const letterRoom = 8 << 10
+
 // Check implements [dedupe.Sender]: what SQS would refuse of a message, as a [consumer.ErrSetup]. Operation.Send asks it: what is wrong with a
 // message of a completed operation is found too late, since it is sent again and again and no handler is run to correct it.
 // It makes no call. It cannot know of a queue that takes less than 1 MiB, nor of one that does not exist.
@@ -57,8 +60,9 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 		bad(v == "", "the attribute %s is empty, which SQS refuses: leave it out", name)
 		bad(!textOK(v), "the attribute %s is no text of the characters that SQS takes", name)
 	}
-	bad(size > largestMessage-ownRoom, "body and attributes have %d bytes; SQS takes %d, of which %d are the sender's: keep the data elsewhere and send where it is",
-		size, largestMessage, ownRoom)
+	const limit = largestMessage - ownRoom - letterRoom
+	bad(size > limit, "body and attributes have %d bytes, the limit is %d: keep the data elsewhere and send where it is",
+		size, limit)
 	if len(errs) > 0 {
 		return fmt.Errorf("sqs: message to %s: %w: %w", nameOf(o.To), consumer.ErrSetup, errors.Join(errs...))
 	}
@@ -71,7 +75,7 @@ func (s *Sender) isReserved(name string) bool {
 			return true
 		}
 	}
-	return len(name) >= len(ownPrefix) && strings.EqualFold(name[:len(ownPrefix)], ownPrefix)
+	return hasOwnPrefix(name)
 }
 
 const stringType = "String"

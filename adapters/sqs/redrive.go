@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/consumer"
@@ -37,8 +36,8 @@ func (s *Source) Redrive(ctx context.Context, m *consumer.Message, queueURL stri
 	if err := s.stillHeld(ctx, m, d); err != nil {
 		return err
 	}
-	in := &sqs.SendMessageInput{QueueUrl: &queueURL, MessageBody: &d.body, MessageAttributes: d.first(s.sentAtEarliest(d), m.Needed), MessageSystemAttributes: d.trace()}
-	fifoFields(in, d.system[string(types.MessageSystemAttributeNameMessageGroupId)])
+	in := d.input(queueURL, d.body, d.first(s.sentAtEarliest(d), m.Needed))
+	in.MessageSystemAttributes = d.trace()
 	if _, err := s.client.SendMessage(ctx, in); err != nil {
 		return s.explainOf("redrive a message to", nameOf(queueURL), err)
 	}

@@ -2,11 +2,13 @@ package sqs
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -47,20 +49,35 @@ func readPast(attributes map[string]types.MessageAttributeValue) (p past, err er
 		return p, nil
 	}
 	p.original = maps.Clone(attributes)
-	maps.DeleteFunc(p.original, func(name string, _ types.MessageAttributeValue) bool { return strings.HasPrefix(name, ownPrefix) })
-	p.reason = aws.ToString(attributes[AttributeReason].StringValue)
-	if stamp, ok := attributes[AttributeSent]; ok {
-		if p.sent, err = readSent(aws.ToString(stamp.StringValue)); err != nil {
-			p.original[AttributeSent] = stamp
-		}
-	}
-	if folded, ok := attributes[AttributeAll]; ok {
-		if e := p.unfold(aws.ToString(folded.StringValue)); e != nil {
-			p.original[AttributeAll] = folded
-			err = fmt.Errorf("its attribute %s cannot be read: %w", AttributeAll, e)
-		}
+	maps.DeleteFunc(p.original, func(name string, _ types.MessageAttributeValue) bool { return hasOwnPrefix(name) })
+	for _, name := range slices.Sorted(maps.Keys(attributes)) {
+		err = cmp.Or(err, p.read(name, attributes[name]))
 	}
 	return p, err
+}
+
+// read takes in one attribute. It ignores the case of the name, because gateways change it.
+func (p *past) read(name string, v types.MessageAttributeValue) error {
+	switch text := aws.ToString(v.StringValue); {
+	case strings.EqualFold(name, AttributeReason):
+		p.reason = text
+	case strings.EqualFold(name, AttributeSent):
+		sent, err := readSent(text)
+		if err != nil {
+			p.original[AttributeSent] = v
+			return err
+		}
+		p.sent = earlier(p.sent, sent)
+	case strings.EqualFold(name, AttributeAll):
+		if err := p.unfold(text); err != nil {
+			p.original[AttributeAll] = v
+			return fmt.Errorf("its attribute %s cannot be read: %w", AttributeAll, err)
+		}
+	case strings.EqualFold(name, AttributeStub):
+		p.original[AttributeStub] = v
+		return errors.New("it is a stub; join the bodies in the order of " + AttributeStub + " to get the message as JSON")
+	}
+	return nil
 }
 
 func readSent(stamp string) (time.Time, error) {
@@ -74,7 +91,7 @@ func readSent(stamp string) (time.Time, error) {
 // marked: most messages never were dead letters.
 func marked(attributes map[string]types.MessageAttributeValue) bool {
 	for name := range attributes {
-		if strings.HasPrefix(name, ownPrefix) {
+		if hasOwnPrefix(name) {
 			return true
 		}
 	}
@@ -123,7 +140,7 @@ func (p *past) putBack(raw json.RawMessage) error {
 	if err != nil {
 		return err
 	}
-	if strings.HasPrefix(name, ownPrefix) { // none is ever taken in; a time of sending that came so would hide the true one
+	if hasOwnPrefix(name) { // none is ever taken in; a time of sending that came so would hide the true one
 		return errors.New("the attribute in it is a dead letter's own")
 	}
 	if have, ok := p.original[name]; ok && !sameValue(have, v) {
@@ -175,11 +192,5 @@ func foldIn(own map[string]string, name string, v types.MessageAttributeValue) (
 		}
 		folded[memberTaken] = map[string]any{name: map[string]string{"Type": aws.ToString(v.DataType), "Value": value}}
 	}
-	var out strings.Builder
-	e := json.NewEncoder(&out)
-	e.SetEscapeHTML(false) // each escape is five bytes more
-	if err := e.Encode(folded); err != nil {
-		return "", fmt.Errorf("the reason cannot be written as JSON: %w", err)
-	}
-	return strings.TrimSuffix(out.String(), "\n"), nil
+	return compactJSON(folded)
 }

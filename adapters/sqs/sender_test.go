@@ -199,6 +199,7 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 		"no body":            func(o *dedupe.Outgoing) { o.Body = nil },
 		"binary body":        func(o *dedupe.Outgoing) { o.Body = []byte{0xff} },
 		"control character":  func(o *dedupe.Outgoing) { o.Body = []byte("\x00") },
+		"no room to spare":   func(o *dedupe.Outgoing) { o.Body = []byte(strings.Repeat("x", 1<<20-8<<10)) },
 		"too large":          func(o *dedupe.Outgoing) { o.Body = make([]byte, 1<<20) },
 		"too many":           func(o *dedupe.Outgoing) { o.Attributes = six },
 		"reserved":           func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"idempotency-key": "v"} },

@@ -55,7 +55,7 @@ func TestS34_UnreadableTimeIsNotReplaced(t *testing.T) {
 	}
 }
 
-// S34: what cannot be read of a dead letter of ten attributes is not overwritten: where the reason has no place, the message is kept.
+// S34: what cannot be read of a dead letter of ten attributes is not overwritten.
 func TestS34_UnreadableFoldIsNotOverwritten(t *testing.T) {
 	for _, removed := range []int{1, 3} {
 		t.Run(fmt.Sprint(10-removed, " beside"), func(t *testing.T) {
@@ -80,10 +80,10 @@ func TestS34_UnreadableFoldIsNotOverwritten(t *testing.T) {
 				}
 				err := s.DeadLetter(t.Context(), m, letter())
 				if removed == 1 {
-					if err == nil || !strings.Contains(err.Error(), adapter.AttributeAll) || !strings.Contains(err.Error(), "the message is kept") {
-						t.Errorf("got %v, want what is to be done", err)
+					r.wantStubs(err, m.Body)
+					if got := told(r.joinStubs("work-dead").MessageAttributes); got != told(edited) {
+						t.Errorf("got %s, want %s", got, told(edited))
 					}
-					r.wantLeft(1)
 					return
 				}
 				if err != nil {

@@ -28,7 +28,9 @@ type ward struct {
 
 func newWard(r *rig) *ward {
 	return &ward{
-		rig: r, receives: "100", queue: map[string]string{"VisibilityTimeout": "60", "MessageRetentionPeriod": "345600"},
+		rig: r, receives: "100", queue: map[string]string{
+			"VisibilityTimeout": "60", "MessageRetentionPeriod": "345600", "MaximumMessageSize": "1040384",
+		},
 		dead: map[string]string{"MessageRetentionPeriod": "1209600"},
 	}
 }

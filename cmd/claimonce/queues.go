@@ -103,8 +103,16 @@ func (c *checkup) queue(q settings) {
 
 func (c *checkup) deadLetters(queue, dead settings) {
 	size, room := queue.number(types.QueueAttributeNameMaximumMessageSize), dead.number(types.QueueAttributeNameMaximumMessageSize)
-	c.wrong(room > 0 && room < size, fmt.Sprintf("the dead-letter queue takes %d bytes, the queue %d: a large message has no place there, and stays", room, size),
+	c.wrong(room > 0 && room < size,
+		fmt.Sprintf("the dead-letter queue takes %d bytes, the queue %d: a large message has no place there", room, size),
 		"raise the dead-letter queue's MaximumMessageSize to 1 MiB")
+	const reason = 8 << 10
+	fix := "raise the dead-letter queue's MaximumMessageSize to 1 MiB"
+	if size+reason > 1<<20 {
+		fix = fmt.Sprintf("set the queue's MaximumMessageSize to %d", room-reason)
+	}
+	c.note(size > 0 && room >= size && room < size+reason,
+		"the largest messages leave no room for a dead letter's reason: they become stubs, which cannot be redriven", fix)
 	kept, deadKept := queue.time(types.QueueAttributeNameMessageRetentionPeriod), dead.time(types.QueueAttributeNameMessageRetentionPeriod)
 	c.wrong(deadKept > 0 && deadKept <= kept, fmt.Sprintf("the dead-letter queue keeps messages for %v, the queue for %v: what SQS moves there counts from its first sending, and may vanish at once", deadKept, kept),
 		"set the dead-letter queue's MessageRetentionPeriod to 14 days")

@@ -23,6 +23,7 @@ resource "aws_sqs_queue" "work" {
 
   name                       = each.value
   fifo_queue                 = endswith(each.value, ".fifo")
+  max_message_size           = local.settings.queue.MaximumMessageSize
   message_retention_seconds  = local.settings.queue.MessageRetentionPeriod
   receive_wait_time_seconds  = local.settings.queue.ReceiveMessageWaitTimeSeconds
   visibility_timeout_seconds = local.settings.queue.VisibilityTimeout

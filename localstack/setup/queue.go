@@ -41,6 +41,7 @@ type redrive struct {
 // ensureQueues makes the dead-letter queue first, since the queue's redrive policy names it.
 func ensureQueues(ctx context.Context, api queueAPI, o options, found *report) (place, error) {
 	dead, err := ensureQueue(ctx, api, queue{role: "dead-letter queue", name: o.dlq, attributes: map[string]string{
+		"MaximumMessageSize":     "1048576",
 		"MessageRetentionPeriod": "1209600", // 14 days, the longest there is
 	}}, found)
 	if err != nil {
@@ -51,9 +52,10 @@ func ensureQueues(ctx context.Context, api queueAPI, o options, found *report) (
 		return place{}, err
 	}
 	return ensureQueue(ctx, api, queue{role: "queue", name: o.queue, attributes: map[string]string{
-		"MessageRetentionPeriod":        "345600", // 4 days
-		"ReceiveMessageWaitTimeSeconds": "20",     // long polling for whoever does not ask for it
-		"VisibilityTimeout":             "60",     // the framework's lease; it renews both together
+		"MaximumMessageSize":            "1040384", // leaves 8 KiB for the reason of a dead letter
+		"MessageRetentionPeriod":        "345600",  // 4 days
+		"ReceiveMessageWaitTimeSeconds": "20",      // long polling for whoever does not ask for it
+		"VisibilityTimeout":             "60",      // the framework's lease; it renews both together
 		"RedrivePolicy":                 string(policy),
 	}}, found)
 }

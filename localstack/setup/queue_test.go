@@ -117,10 +117,11 @@ func TestEveryDifferenceIsNamedAndNothingChanged(t *testing.T) {
 	found := ensured(t, api, "-queue", "pay")
 	err := found.err()
 	if err == nil {
-		t.Fatal("got no error for a queue that differs in four settings")
+		t.Fatal("got no error for a queue that differs in five settings")
 	}
 	for _, want := range []string{
 		"queue pay: ReceiveMessageWaitTimeSeconds is 0, wanted 20",
+		"queue pay: MaximumMessageSize is not set, wanted 1040384",
 		"queue pay: VisibilityTimeout is 30, wanted 60",
 		"queue pay: deadLetterTargetArn is arn:aws:sqs:us-east-1:000000000000:other, wanted arn:aws:sqs:us-east-1:000000000000:pay-dlq",
 		"queue pay: maxReceiveCount is 3, wanted 100",
