@@ -63,7 +63,7 @@ func refund(trail *audit.Trail) {
 		panic(err)
 	}
 	key := dedupe.Key{Operation: "refund", ID: "K1"}
-	if _, err := dedupe.Do(ctx, ledger, key, 1, func(context.Context, *dedupe.Operation) (int, error) { return 1, nil }); err != nil {
+	if _, err := dedupe.Do(ctx, ledger, key, []byte("1"), func(context.Context, *dedupe.Operation) (int, error) { return 1, nil }); err != nil {
 		panic(err)
 	}
 	if err := trail.Close(ctx); err != nil {

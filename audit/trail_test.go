@@ -57,7 +57,7 @@ func ledger(t *testing.T, trail *audit.Trail) *dedupe.Ledger {
 func run(t *testing.T, l *dedupe.Ledger, id string) {
 	t.Helper()
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: id}
-	if _, err := dedupe.Do(t.Context(), l, key, 1, func(context.Context, *dedupe.Operation) (int, error) { return 1, nil }); err != nil {
+	if _, err := dedupe.Do(t.Context(), l, key, []byte("1"), func(context.Context, *dedupe.Operation) (int, error) { return 1, nil }); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -139,7 +139,7 @@ func TestCountsOfBodiesWithoutDigest(t *testing.T) {
 			r.cfg.ObserveOnly = observe
 			const text = `{"amount":1,"amount":2}`
 			old := message("old", text)
-			sentAgo(8 * 24 * time.Hour)(&old)
+			sentAgo(30 * 24 * time.Hour)(&old)
 			r.queue.send(message("k", text), old)
 			w := r.start()
 			elapse(5 * time.Second)

@@ -13,7 +13,7 @@ import (
 // Where the body has no digest, the message's id tells requests apart.
 func TestObserveOnlyDownstreamKeysOfWhatIsRefusedForItsAge(t *testing.T) {
 	const one, two, none = `{"amount":1}`, `{"amount":2}`, `{"amount":1,"amount":2}`
-	old, undated := sentAgo(8*24*time.Hour), created("yesterday")
+	old, undated := sentAgo(30*24*time.Hour), created("yesterday")
 	key := func(id, text string, change func(*consumer.Message)) (got string) {
 		observing(t, func(t *testing.T, r *rig) {
 			m := message("k", text)

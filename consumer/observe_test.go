@@ -54,7 +54,7 @@ func TestObserveOnlyRunsEverything(t *testing.T) {
 		{"no key", attrs(), nil, consumer.DeadLettered, consumer.ReasonMissingKey},
 		{"malformed key", attrs(attr(key, `"k"`)), nil, consumer.DeadLettered, consumer.ReasonMalformedKey},
 		{"no tenant", nil, func(r *rig) { r.cfg.Tenant = consumer.TenantAttribute("Tenant") }, consumer.DeadLettered, consumer.ReasonMissingTenant},
-		{"too old", sentAgo(8 * 24 * time.Hour), nil, consumer.DeadLettered, consumer.ReasonOlderThanWindow},
+		{"too old", sentAgo(30 * 24 * time.Hour), nil, consumer.DeadLettered, consumer.ReasonOlderThanWindow},
 		{"no time", created("yesterday"), nil, consumer.DeadLettered, consumer.ReasonMalformedCreated},
 		{"no digest", body(`{"amount":1,"amount":2}`), nil, consumer.DeadLettered, consumer.ReasonMalformedBody},
 		{"not read by the source", func(m *consumer.Message) { m.Fault = errBroken }, nil, consumer.DeadLettered, consumer.ReasonMalformedBody},

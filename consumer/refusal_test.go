@@ -45,8 +45,8 @@ func TestRefusals(t *testing.T) {
 		{"created at nonsense", created("yesterday"), nil, consumer.ReasonMalformedCreated, nil},
 		{"created at empty", created(""), nil, consumer.ReasonMalformedCreated, nil},
 		{"created at a time never set", created("0001-01-01T00:00:00Z"), nil, consumer.ReasonMalformedCreated, nil},
-		{"created long ago", created(time.Date(1999, 12, 20, 0, 0, 0, 0, time.UTC).Format(time.RFC3339)), nil, consumer.ReasonOlderThanWindow, dedupe.ErrOlderThanWindow},
-		{"sent long ago", sentAgo(7 * 24 * time.Hour), nil, consumer.ReasonOlderThanWindow, dedupe.ErrOlderThanWindow},
+		{"created long ago", created(time.Date(1999, 11, 20, 0, 0, 0, 0, time.UTC).Format(time.RFC3339)), nil, consumer.ReasonOlderThanWindow, dedupe.ErrOlderThanWindow},
+		{"sent long ago", sentAgo(29 * 24 * time.Hour), nil, consumer.ReasonOlderThanWindow, dedupe.ErrOlderThanWindow},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -148,29 +148,29 @@ func TestEmptyCanonicalKeyDoesNotFallBack(t *testing.T) {
 }
 
 func TestAge(t *testing.T) {
-	week := 7 * 24 * time.Hour
+	window := 29 * 24 * time.Hour
 	for _, c := range []struct {
 		name   string
 		change func(*consumer.Message)
 		accept string
 		runs   int
 	}{
-		{"just young enough", sentAgo(week - 10*time.Second), "", 1},
-		{"just too old", sentAgo(week - 10*time.Second + time.Millisecond), "", 0},
+		{"just young enough", sentAgo(window - 10*time.Second), "", 1},
+		{"just too old", sentAgo(window - 10*time.Second + time.Millisecond), "", 0},
 		{"broker's time unknown", sentAgo(0), "", 1},
 		{"the producer's time counts, not the broker's of a redrive", func(m *consumer.Message) {
 			sentAgo(time.Minute)(m)
-			created(time.Now().Add(-week).Format(time.RFC3339))(m)
+			created(time.Now().Add(-window).Format(time.RFC3339))(m)
 		}, "", 0},
 		{"and it counts if it is younger", func(m *consumer.Message) {
-			sentAgo(week)(m)
+			sentAgo(window)(m)
 			created(time.Now().Add(-time.Hour).Format(time.RFC3339Nano))(m)
 		}, "", 1},
 		{"but not if it is in the future", func(m *consumer.Message) {
-			sentAgo(week)(m)
+			sentAgo(window)(m)
 			created(time.Now().Add(time.Hour).Format(time.RFC3339Nano))(m)
 		}, "", 0},
-		{"accepted by name", sentAgo(10 * week), "we know", 1},
+		{"accepted by name", sentAgo(10 * window), "we know", 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {

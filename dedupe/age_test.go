@@ -23,7 +23,7 @@ func TestDoRefusesWhatIsOlderThanTheWindow(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				reg := newRegister()
 				l := newLedger(t, reg, cfg)
-				_, err := dedupe.Do(t.Context(), l, key, refund{100}, give(receipt{"r1"}, nil), dedupe.CreatedAt(time.Now().Add(-c.age)))
+				_, err := dedupe.Do(t.Context(), l, key, hundred, give(receipt{"r1"}, nil), dedupe.CreatedAt(time.Now().Add(-c.age)))
 				if errors.Is(err, dedupe.ErrOlderThanWindow) != c.refused || !c.refused && err != nil {
 					t.Errorf("got %v; want it refused: %v", err, c.refused)
 				}
@@ -39,7 +39,7 @@ func TestDoRefusesWhatIsOlderThanTheWindow(t *testing.T) {
 func TestDoRefusesATimeThatWasNeverSet(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, newRegister(), byMode["rerun"])
-	if _, err := dedupe.Do(t.Context(), l, key, refund{100}, neverRun(t), dedupe.CreatedAt(time.Time{})); !errors.Is(err, dedupe.ErrOlderThanWindow) {
+	if _, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t), dedupe.CreatedAt(time.Time{})); !errors.Is(err, dedupe.ErrOlderThanWindow) {
 		t.Errorf("got %v, want %v", err, dedupe.ErrOlderThanWindow)
 	}
 }

@@ -92,7 +92,7 @@ func TestCallsPerClaim(t *testing.T) {
 		calls("completion", 0, 1)
 		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeReplay)
 		calls("duplicate", 0, 1)
-		time.Sleep(8 * 24 * time.Hour)
+		time.Sleep(30 * 24 * time.Hour)
 		claim(t, l, bodyA)
 		calls("expired key", 0, 1)
 		time.Sleep(66 * time.Second)

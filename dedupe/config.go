@@ -19,7 +19,8 @@ type Config struct {
 	OnAbandoned Mode
 
 	// Window is how long an outcome is remembered, counted from the outcome. It must be longer than the longest
-	// time after which a message can still come back. Default 7 days.
+	// time after which a message can still come back. Default 29 days: SQS can keep a message for 14 days, and a
+	// FIFO dead-letter queue for 14 more.
 	Window time.Duration
 	// FailedWindow is how long a failure is remembered. Shorter than the time after which a message can still come back, a late
 	// copy of one that failed runs again, which is no second effect: failed means that there was none. Default: Window.
@@ -115,7 +116,7 @@ func (c Config) withDefaults() Config {
 			*d = v
 		}
 	}
-	set(&c.Window, 7*24*time.Hour)
+	set(&c.Window, 29*24*time.Hour)
 	set(&c.Lease, time.Minute)
 	set(&c.RenewEvery, c.Lease/3)
 	set(&c.OwnerMargin, c.Lease/12)

@@ -12,7 +12,7 @@ import (
 func TestConfigDefaults(t *testing.T) {
 	t.Parallel()
 	want := dedupe.Rules{
-		Window: 7 * 24 * time.Hour, Lease: time.Minute, SkewMargin: 5 * time.Second, AttemptBound: 25, AttentionAfter: 24 * time.Hour,
+		Window: 29 * 24 * time.Hour, Lease: time.Minute, SkewMargin: 5 * time.Second, AttemptBound: 25, AttentionAfter: 24 * time.Hour,
 	}
 	l, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
 	if err != nil {

@@ -2,63 +2,59 @@ package dedupe
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 )
 
-// A Reply is what [DoReply] answers with.
-type Reply[R any] struct {
-	Value    R
-	Replayed bool // the handler was not run: the value is the stored one
-	// Omitted: the operation is completed, but its value is not available, for example since it was too large to
-	// store. Value is then the zero value, except in the run that made it.
-	Omitted bool
-}
-
-// Do runs fn once for a key, without any queue: for existing loops, HTTP, gRPC, or many operations in one message. request is
-// fingerprinted as JSON, and the value returned by fn is stored as JSON; a duplicate gets the stored one.
+// Do runs fn once for a key. Use it in a queue loop of your own, behind HTTP or gRPC, or for many operations in one
+// message. The value of fn is stored as JSON, and a duplicate gets the stored value.
 //
-// Errors that say what to do match [ErrInProgress] (an [*InProgressError] with RetryAfter), [ErrOutcomePending],
-// [ErrKeyReuse], [ErrNoResult], [ErrFailed] (a [*FailedError]), [ErrExhausted], [ErrLeaseLost], [ErrMissingKey], [ErrMalformedKey],
-// [ErrOlderThanWindow] (see [CreatedAt]); an error of fn that let it be released comes back wrapped in an [*Error]. Where fn sent messages that could
-// not be sent, the operation has taken effect all the same: the error says so, and the next call with the same key sends them again.
-func Do[Q, R any](ctx context.Context, l *Ledger, key Key, request Q, fn func(context.Context, *Operation) (R, error), opts ...Option) (R, error) {
-	reply, err := DoReply(ctx, l, key, request, fn, opts...)
-	if err == nil && reply.Replayed && reply.Omitted {
-		err = &Error{Op: "replay", Key: key, Err: ErrNoResult}
-	}
-	return reply.Value, err
-}
-
-// DoReply is [Do] for callers that must tell a replay from a first run.
-func DoReply[Q, R any](ctx context.Context, l *Ledger, key Key, request Q, fn func(context.Context, *Operation) (R, error), opts ...Option) (Reply[R], error) {
-	var reply Reply[R]
+// Pass the request exactly as you received it. Do not encode a struct for it: a new field would turn a retry into
+// another request, and encoding/json drops unexported fields and invalid text. The request must be JSON, unless
+// [Config].Fingerprint has the format Raw.
+//
+// In a queue loop, log the error and act on [Reply].Next; examples/sqsloop is a complete loop. Other callers can
+// match the error:
+//   - Retry later: [ErrInProgress], [ErrOutcomePending], [ErrLeaseLost], or an error of fn or of the store.
+//   - Do not retry: [ErrFailed], [ErrExhausted], [ErrKeyReuse], [ErrMissingKey], [ErrMalformedKey],
+//     [ErrOlderThanWindow] (see [CreatedAt]), fingerprint.ErrMalformed.
+//   - The operation took effect, but its stored value does not fit R, or its outgoing messages are lost: [ErrNoResult].
+//
+// If outgoing messages could not be sent, the operation has still taken effect. The next call sends them again.
+func Do[R any](
+	ctx context.Context, l *Ledger, key Key, request []byte,
+	fn func(context.Context, *Operation) (R, error), opts ...Option,
+) (Reply[R], error) {
 	var wish wishes
 	for _, opt := range opts {
 		opt(&wish)
 	}
 	if wish.created != nil {
 		if err := l.rules.CheckAge(*wish.created, l.now()); err != nil {
-			return reply, &Error{Op: "do", Key: key, Err: err}
+			return Reply[R]{Next: NextDeadLetter}, &Error{Op: "do", Key: key, Err: err}
 		}
 	}
-	body, err := json.Marshal(request)
+	req, err := l.Request(key, request)
 	if err != nil {
-		return reply, &Error{Op: "do", Key: key, Err: fmt.Errorf("the request cannot be encoded as JSON: %s", jsonFault(err))}
-	}
-	req, err := l.Request(key, body)
-	if err != nil {
-		return reply, err
+		return Reply[R]{Next: NextDeadLetter}, err
 	}
 	a, err := l.claimWithin(ctx, req, wish.wait)
-	if err != nil {
-		return reply, err
+	switch {
+	case err != nil:
+		return Reply[R]{Next: nextIf(err, ErrMissingKey, ErrMalformedKey), RetryAfter: shortestRetry}, err
+	case a.Outcome == OutcomeClaimed:
+		return runClaimed(ctx, a.Operation, fn)
+	case a.Outcome == OutcomeReplay:
+		return replayed[R](ctx, l, a.Record)
 	}
-	if a.Outcome != OutcomeClaimed {
-		return replayed[R](ctx, l, key, a)
-	}
-	set := a.Operation.Run(ctx, func(ctx context.Context, op *Operation) (Result, error) {
+	reply := Reply[R]{Replayed: a.Outcome == OutcomeFailed}
+	reply.Next, reply.RetryAfter = nextAfterClaim(a, l.now())
+	return reply, a.Err(key)
+}
+
+func runClaimed[R any](
+	ctx context.Context, op *Operation, fn func(context.Context, *Operation) (R, error),
+) (reply Reply[R], err error) {
+	s := op.Run(ctx, func(ctx context.Context, op *Operation) (Result, error) {
 		v, err := fn(ctx, op)
 		if err != nil {
 			return Result{}, err
@@ -66,76 +62,46 @@ func DoReply[Q, R any](ctx context.Context, l *Ledger, key Key, request Q, fn fu
 		reply.Value = v
 		return JSONResult(v), nil
 	}, RunOptions{})
-	if err := set.err(key); err != nil {
+	if err := s.err(op.Key()); err != nil {
+		reply.Next, reply.RetryAfter = nextAfterRun(s)
 		return reply, err
 	}
-	_, err = l.Dispatch(ctx, set.Record, false)
+	err = reply.dispatch(ctx, op.ledger, s.Record)
 	return reply, err
 }
 
-// OmittedNotEncodable means that the handler's value cannot be encoded; its effect has happened all the same.
-const OmittedNotEncodable = "not_encodable"
-
-// JSONResult encodes a handler's value. A value that cannot be encoded is left out: it must not make a completion fail.
-func JSONResult(v any) (res Result) {
-	if res, ok := v.(Result); ok {
-		return res
+// dispatch sends the outgoing messages of a completed operation. Only then may its own message be deleted.
+func (r *Reply[R]) dispatch(ctx context.Context, l *Ledger, rec Record) error {
+	if _, err := l.Dispatch(ctx, rec, r.Replayed); err != nil {
+		r.Next, r.RetryAfter = nextIf(err, ErrNoResult), shortestRetry
+		return err
 	}
-	defer func() {
-		if recover() != nil { // a MarshalJSON that panics: the effect has happened all the same
-			res = Result{Omitted: OmittedNotEncodable}
-		}
-	}()
-	body, err := json.Marshal(v)
-	if err != nil {
-		return Result{Omitted: OmittedNotEncodable}
-	}
-	return Result{ContentType: "application/json", Body: body}
+	r.Next = NextDelete
+	return nil
 }
 
-func replayed[R any](ctx context.Context, l *Ledger, key Key, a Answer) (Reply[R], error) {
-	reply := Reply[R]{Replayed: true}
-	if a.Outcome != OutcomeReplay {
-		return Reply[R]{}, a.Err(key)
-	}
-	if _, err := l.Dispatch(ctx, a.Record, true); err != nil {
-		return Reply[R]{}, err
-	}
-	res, err := l.Result(ctx, a.Record)
-	if err != nil {
+func replayed[R any](ctx context.Context, l *Ledger, rec Record) (Reply[R], error) {
+	reply := Reply[R]{Replayed: true, Omitted: true}
+	if err := reply.dispatch(ctx, l, rec); err != nil {
 		return reply, err
 	}
-	if res.Omitted != "" || res.Unavailable {
-		reply.Omitted = true
-		return reply, nil
+	res, err := l.Result(ctx, rec)
+	if err != nil { // The caller may need the value, and a later read may get it.
+		reply.Next, reply.RetryAfter = NextRetry, shortestRetry
+		return reply, err
 	}
-	if same, ok := any(&reply.Value).(*Result); ok {
-		*same = res
-		return reply, nil
-	}
-	if len(res.Body) == 0 { // settled by somebody who knew that it took effect, but not with what
-		reply.Omitted = true
-		return reply, nil
-	}
-	if err := json.Unmarshal(res.Body, &reply.Value); err != nil {
-		return reply, &Error{Op: "replay", Key: key, Err: fmt.Errorf("the stored result does not fit the type asked for: %s", jsonFault(err))}
+	whole, wantsWhole := any(&reply.Value).(*Result)
+	switch {
+	case res.Omitted != "" || res.Unavailable:
+	case wantsWhole:
+		*whole, reply.Omitted = res, false
+	case len(res.Body) > 0:
+		if reply.Value, err = decodeResult[R](res.Body); err != nil {
+			return reply, &Error{Op: "replay", Key: rec.Key, Err: err}
+		}
+		reply.Omitted = false
 	}
 	return reply, nil
-}
-
-// jsonFault says what is wrong without the texts of encoding/json, which quote values: requests and results may hold what must
-// not reach a log.
-func jsonFault(err error) string {
-	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Sprintf("the value at byte %d is no %s", e.Offset, e.Type)
-	}
-	if e, ok := errors.AsType[*json.UnsupportedTypeError](err); ok {
-		return fmt.Sprintf("it holds a %s", e.Type)
-	}
-	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return fmt.Sprintf("no valid JSON at byte %d", e.Offset)
-	}
-	return fmt.Sprintf("%T", err)
 }
 
 // Err is the answer as an error: nil where there is something to run or to replay.

@@ -2,9 +2,8 @@ package dedupe_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"math"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -14,9 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 )
 
-type refund struct {
-	Amount int `json:"amount"`
-}
+var hundred = []byte(`{"amount":100}`)
 
 type receipt struct {
 	ID string `json:"id"`
@@ -36,16 +33,16 @@ func neverRun(t *testing.T) func(context.Context, *dedupe.Operation) (receipt, e
 func TestDoRunsOnceAndReplays(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, newRegister(), byMode["rerun"])
-	first, err := dedupe.DoReply(t.Context(), l, key, refund{100}, give(receipt{"r1"}, nil))
+	first, err := dedupe.Do(t.Context(), l, key, hundred, give(receipt{"r1"}, nil))
 	if err != nil || first.Replayed || first.Value.ID != "r1" {
 		t.Fatalf("got %+v, %v", first, err)
 	}
-	again, err := dedupe.DoReply(t.Context(), l, key, refund{100}, neverRun(t))
+	again, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t))
 	if err != nil || !again.Replayed || again.Omitted || again.Value.ID != "r1" {
 		t.Fatalf("got %+v, %v; want the stored receipt", again, err)
 	}
-	v, err := dedupe.Do(t.Context(), l, key, refund{100}, neverRun(t))
-	if err != nil || v.ID != "r1" {
+	v, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t))
+	if err != nil || v.Value.ID != "r1" {
 		t.Fatalf("got %+v, %v; want the stored receipt", v, err)
 	}
 }
@@ -56,7 +53,7 @@ func TestDoErrors(t *testing.T) {
 	boom := errors.New("boom")
 	synctest.Test(t, func(t *testing.T) {
 		do := func(l *dedupe.Ledger, amount int, err error) error {
-			_, err = dedupe.Do(t.Context(), l, key, refund{amount}, give(receipt{"r1"}, err))
+			_, err = dedupe.Do(t.Context(), l, key, fmt.Appendf(nil, `{"amount":%d}`, amount), give(receipt{"r1"}, err))
 			return err
 		}
 		want := func(what string, err error, targets ...error) {
@@ -110,15 +107,15 @@ func TestDoErrors(t *testing.T) {
 
 		missing, malformed := key, key
 		missing.ID, malformed.ID = "", "a b"
-		_, err = dedupe.Do(t.Context(), l, missing, refund{}, neverRun(t))
+		_, err = dedupe.Do(t.Context(), l, missing, []byte(`{"amount":0}`), neverRun(t))
 		want("no key", err, dedupe.ErrMissingKey)
-		_, err = dedupe.Do(t.Context(), l, malformed, refund{}, neverRun(t))
+		_, err = dedupe.Do(t.Context(), l, malformed, []byte(`{"amount":0}`), neverRun(t))
 		want("bad key", err, dedupe.ErrMalformedKey)
-		_, err = dedupe.Do(t.Context(), l, key, make(chan int), neverRun(t))
-		want("request that is no JSON", err)
-		_, err = dedupe.Do(t.Context(), l, key, math.NaN(), neverRun(t))
-		want("request that is no JSON", err)
-		_, err = dedupe.Do(t.Context(), l, key, json.RawMessage(`{"a":1,"a":2}`), neverRun(t))
+		_, err = dedupe.Do(t.Context(), l, key, []byte("{"), neverRun(t))
+		want("request that is no JSON", err, fingerprint.ErrMalformed)
+		_, err = dedupe.Do(t.Context(), l, key, []byte("NaN"), neverRun(t))
+		want("request that is no JSON", err, fingerprint.ErrMalformed)
+		_, err = dedupe.Do(t.Context(), l, key, []byte(`{"a":1,"a":2}`), neverRun(t))
 		want("ambiguous request", err, fingerprint.ErrMalformed)
 	})
 }
@@ -130,7 +127,7 @@ func TestDoWithoutAnOutcome(t *testing.T) {
 		others := newLedger(t, ln.register, byMode["rerun"])
 		takenOver := func(err error) error {
 			ln.put(dedupe.Record{Key: key})
-			_, err = dedupe.Do(t.Context(), l, key, refund{100}, func(ctx context.Context, _ *dedupe.Operation) (receipt, error) {
+			_, err = dedupe.Do(t.Context(), l, key, hundred, func(ctx context.Context, _ *dedupe.Operation) (receipt, error) {
 				ln.set(neverArrives)
 				<-ctx.Done()
 				time.Sleep(11 * time.Second)
@@ -168,8 +165,8 @@ func TestDoOmitsWhatCannotBeStored(t *testing.T) {
 		k := key
 		k.ID += string(rune('a' + i))
 		f := func(context.Context, *dedupe.Operation) (any, error) { return v, nil }
-		first, err1 := dedupe.DoReply(t.Context(), l, k, refund{100}, f)
-		again, err2 := dedupe.DoReply(t.Context(), l, k, refund{100}, f)
+		first, err1 := dedupe.Do(t.Context(), l, k, hundred, f)
+		again, err2 := dedupe.Do(t.Context(), l, k, hundred, f)
 		check(first, again, err1, err2)
 	}
 }
@@ -184,7 +181,7 @@ func TestDoReplaysWithoutABody(t *testing.T) {
 		if _, err := l.ResolveBy(t.Context(), lookedAt(t.Context(), l, key), "ann", "looked", dedupe.StateCompleted, res); err != nil {
 			t.Fatal(err)
 		}
-		reply, err := dedupe.DoReply(t.Context(), l, key, json.RawMessage(bodyA), neverRun(t))
+		reply, err := dedupe.Do(t.Context(), l, key, []byte(bodyA), neverRun(t))
 		if err != nil || !reply.Replayed || !reply.Omitted {
 			t.Errorf("%s: got %+v, %v; want a replay without a value", name, reply, err)
 		}
@@ -199,7 +196,8 @@ func TestDoWithAResult(t *testing.T) {
 		return dedupe.Result{Status: 201, ContentType: "text/plain", Body: []byte("hi"), Headers: map[string]string{"Location": "/1"}}, nil
 	}
 	for range 2 {
-		res, err := dedupe.Do(t.Context(), l, key, refund{100}, f)
+		reply, err := dedupe.Do(t.Context(), l, key, hundred, f)
+		res := reply.Value
 		if err != nil || res.Status != 201 || string(res.Body) != "hi" || res.Headers["Location"] != "/1" || res.ContentType != "text/plain" {
 			t.Errorf("got %+v, %v", res, err)
 		}

@@ -5,9 +5,9 @@
 // same key with another request is refused. Where nobody can know whether the effect happened, the record says
 // unknown and is reconciled, never guessed.
 //
-// Without a queue, use [Do]:
+// In a loop of your own, or without a queue, give [Do] the body as you received it:
 //
-//	receipt, err := dedupe.Do(ctx, ledger, key, request, func(ctx context.Context, op *dedupe.Operation) (Receipt, error) {
+//	reply, err := dedupe.Do(ctx, ledger, key, body, func(ctx context.Context, op *dedupe.Operation) (Receipt, error) {
 //		step, err := op.Begin(ctx, "charge") // marks that the effect comes next
 //		if err != nil {
 //			return Receipt{}, err

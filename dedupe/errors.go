@@ -26,8 +26,8 @@ var (
 	// ErrExhausted: the attempt bound is reached and the record is on the operators' list. A later attempt
 	// with the same key runs again.
 	ErrExhausted = errors.New("attempts_exhausted")
-	// ErrNoResult: the operation took effect, but what it returned is not there to be replayed, for example since it
-	// was too large to be stored. A retry cannot help, and must not be made with a new key.
+	// ErrNoResult: the operation took effect, but its stored result does not fit the type asked for, or its outgoing
+	// messages are lost. A retry cannot help, and must not be made with a new key.
 	ErrNoResult = errors.New("completed_without_result")
 	// ErrOlderThanWindow: the message or request is older than what records still remember, so running it
 	// could repeat an effect. A retry cannot help.

@@ -11,7 +11,6 @@ import (
 
 // Without a queue: one call that takes effect once for a key, however often it is made.
 func ExampleDo() {
-	type order struct{ Amount int }
 	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
 	if err != nil {
 		fmt.Println(err)
@@ -26,8 +25,8 @@ func ExampleDo() {
 		return "po_1", nil
 	}
 	for _, amount := range []int{42, 42, 43} {
-		id, err := dedupe.Do(context.Background(), ledger, key, order{amount}, pay)
-		fmt.Println(amount, id, errors.Is(err, dedupe.ErrKeyReuse))
+		reply, err := dedupe.Do(context.Background(), ledger, key, fmt.Appendf(nil, `{"amount":%d}`, amount), pay)
+		fmt.Println(amount, reply.Value, errors.Is(err, dedupe.ErrKeyReuse))
 	}
 	// Output:
 	// paying

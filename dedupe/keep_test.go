@@ -335,7 +335,7 @@ func TestBlobTrouble(t *testing.T) {
 	if got := replayedResult(t, l, rec); !got.Unavailable || len(got.Body) > 0 {
 		t.Errorf("gone: got %+v, want unavailable", got)
 	}
-	reply, err := dedupe.DoReply(t.Context(), l, key, "x", func(context.Context, *dedupe.Operation) (string, error) { return "", nil })
+	reply, err := dedupe.Do(t.Context(), l, key, []byte(`"x"`), func(context.Context, *dedupe.Operation) (string, error) { return "", nil })
 	_ = reply
 	if !errors.Is(err, dedupe.ErrKeyReuse) {
 		t.Errorf("another request: got %v, want a mismatch whatever became of the blob", err)

@@ -239,7 +239,7 @@ func TestUnsentMessagesDoNotExpire(t *testing.T) {
 		a := claim(t, l, bodyA)
 		wantOutcome(t, a, dedupe.OutcomeReplay)
 		rec, err := l.Dispatch(t.Context(), rec, true)
-		if left := time.Until(rec.ExpiresAt); err != nil || len(office.sent) != 1 || left < 7*24*time.Hour || left > 8*24*time.Hour {
+		if left := time.Until(rec.ExpiresAt); err != nil || len(office.sent) != 1 || left < 29*24*time.Hour || left > 30*24*time.Hour {
 			t.Errorf("%v, sent %d times, remembered for %v; want a window from now", err, len(office.sent), left)
 		}
 	})
@@ -256,7 +256,7 @@ func TestIDsAfterTheWindowAreNew(t *testing.T) {
 			if _, err := l.Dispatch(t.Context(), rec, false); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(10 * 24 * time.Hour)
+			time.Sleep(30 * 24 * time.Hour)
 		}
 		if a, b := office.sent[0].Messages[0].ID, office.sent[1].Messages[0].ID; a == b {
 			t.Errorf("two operations sent with the id %s", a)

@@ -15,11 +15,11 @@ func TestVerdictOfAnInnerOperationIsNotTheOuters(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				inner := dedupe.Key{Operation: "mail", ID: "inner"}
-				_, err := dedupe.Do(t.Context(), l, key, refund{100}, func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
+				_, err := dedupe.Do(t.Context(), l, key, hundred, func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
 					if _, err := op.Begin(ctx, "charge"); err != nil {
 						return receipt{}, err
 					}
-					_, err := dedupe.Do(ctx, l, inner, refund{1}, func(context.Context, *dedupe.Operation) (receipt, error) {
+					_, err := dedupe.Do(ctx, l, inner, []byte(`{"amount":1}`), func(context.Context, *dedupe.Operation) (receipt, error) {
 						return receipt{}, verdict(errors.New("mail server says no"))
 					})
 					return receipt{}, err
@@ -43,12 +43,12 @@ func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
 			_, err := op.Begin(ctx, "charge")
 			return receipt{}, errors.Join(err, errors.New("no answer"))
 		}
-		_, _ = dedupe.Do(ctx, l, key, refund{100}, charge)
+		_, _ = dedupe.Do(ctx, l, key, hundred, charge)
 		old := lookedAt(ctx, l, key)
 		if _, err := l.ResolveBy(ctx, old, "ann", "looked", dedupe.StateReleased, nil); err != nil {
 			t.Fatal(err)
 		}
-		_, _ = dedupe.Do(ctx, l, key, refund{100}, charge) // unknown again, and this time it may have charged
+		_, _ = dedupe.Do(ctx, l, key, hundred, charge) // unknown again, and this time it may have charged
 		for name, err := range map[string]error{
 			"resolve":  second(l.ResolveBy(ctx, old, "bob", "looked yesterday", dedupe.StateReleased, nil)),
 			"override": second(l.Override(ctx, old, dedupe.Override{Action: dedupe.ActionRelease, Operator: "bob", Reason: "old", Resend: "bob"})),

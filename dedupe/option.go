@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// An Option is a wish for one call of [Do] or [DoReply].
+// An Option is a wish for one call of [Do].
 type Option func(*wishes)
 
 type wishes struct {

@@ -354,7 +354,7 @@ func TestInnerOperationNeverStarted(t *testing.T) {
 		innerLedger := newLedger(t, slow, byMode["marked"])
 		s := inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 			begin(ctx, t, op, "charge")
-			_, err := dedupe.Do(ctx, innerLedger, inner, 1, func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
+			_, err := dedupe.Do(ctx, innerLedger, inner, []byte("1"), func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
 			if !errors.Is(err, dedupe.ErrLeaseExpired) {
 				t.Errorf("the inner operation: got %v, want %v", err, dedupe.ErrLeaseExpired)
 			}

@@ -45,7 +45,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(err)
 		_, err = l.Request(secret, []byte(body+card))
 		add(err)
-		_, err = dedupe.Do(ctx, l, secret, failing{card}, func(context.Context, *dedupe.Operation) (int, error) { return 0, nil })
+		_, err = dedupe.Do(ctx, l, secret, []byte(body+card), func(context.Context, *dedupe.Operation) (int, error) { return 0, nil })
 		add(err)
 
 		// The store, a mismatch, another owner.
@@ -84,13 +84,13 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(err)
 		_, err = l.Override(ctx, lookedAt(ctx, l, secret), dedupe.Override{})
 		add(err)
-		_, err = dedupe.Do(ctx, l, secret, json.RawMessage(body), func(context.Context, *dedupe.Operation) (json.Number, error) { return card, nil })
+		_, err = dedupe.Do(ctx, l, secret, []byte(body), func(context.Context, *dedupe.Operation) (json.Number, error) { return card, nil })
 		if err != nil {
 			t.Error(err)
 		}
-		_, err = dedupe.Do(ctx, l, secret, json.RawMessage(body), func(context.Context, *dedupe.Operation) (int8, error) { return 0, nil })
+		_, err = dedupe.Do(ctx, l, secret, []byte(body), func(context.Context, *dedupe.Operation) (int8, error) { return 0, nil })
 		add(err)
-		_, err = dedupe.Do(ctx, l, secret, json.RawMessage(body), func(context.Context, *dedupe.Operation) ([]bool, error) { return nil, nil })
+		_, err = dedupe.Do(ctx, l, secret, []byte(body), func(context.Context, *dedupe.Operation) ([]bool, error) { return nil, nil })
 		add(err)
 		ln.skew = time.Hour
 		ln.set(neverArrives)
@@ -114,11 +114,6 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		t.Errorf("the test collected too little: %s", text)
 	}
 }
-
-// A request whose encoding fails with a text that quotes it.
-type failing struct{ card string }
-
-func (f failing) MarshalJSON() ([]byte, error) { return nil, errors.New("bad card " + f.card) }
 
 type collector struct {
 	mu sync.Mutex

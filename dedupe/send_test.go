@@ -260,8 +260,8 @@ func TestDoSends(t *testing.T) {
 	office := &postOffice{fail: []error{errStore}}
 	l := newLedger(t, newRegister(), office.config(dedupe.Rerun))
 	runs := 0
-	do := func() (string, error) {
-		return dedupe.Do(t.Context(), l, key, "pay", func(_ context.Context, op *dedupe.Operation) (string, error) {
+	do := func() (dedupe.Reply[string], error) {
+		return dedupe.Do(t.Context(), l, key, []byte(`"pay"`), func(_ context.Context, op *dedupe.Operation) (string, error) {
 			runs++
 			sendingTo(t, "mails")(op)
 			return "done", nil
@@ -270,8 +270,8 @@ func TestDoSends(t *testing.T) {
 	if _, err := do(); !errors.Is(err, errStore) {
 		t.Errorf("got %v, want what the sender says", err)
 	}
-	if got, err := do(); err != nil || got != "done" || runs != 1 || len(office.sent) != 2 || !office.sent[1].Replayed {
-		t.Errorf("got %q, %v after %d runs; sent %d", got, err, runs, len(office.sent))
+	if got, err := do(); err != nil || got.Value != "done" || runs != 1 || len(office.sent) != 2 || !office.sent[1].Replayed {
+		t.Errorf("got %q, %v after %d runs; sent %d", got.Value, err, runs, len(office.sent))
 	}
 	if _, err := do(); err != nil || len(office.sent) != 2 {
 		t.Errorf("%v, sent %d times", err, len(office.sent))

@@ -1,6 +1,7 @@
 package dedupe_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,6 +38,7 @@ func newWorker(w *world, name string) *worker {
 	p := &worker{world: w, name: name, line: &line{register: w.reg}}
 	p.line.before = func(next dedupe.Record) { w.call(next.TakenBy, name) }
 	cfg := w.cfg
+	cfg.Window = cmp.Or(cfg.Window, window)
 	cfg.Observe = func(_ context.Context, o dedupe.Observation) {
 		if n := notes(o.Note); n != "" {
 			w.say("people are told: %s", n)

@@ -131,7 +131,7 @@ func (w *world) duration(s string) time.Duration {
 
 // operator decides by the ledger's calls for people.
 func (w *world) operator(what string) {
-	ledger := newLedger(w.t, w.reg, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+	ledger := newLedger(w.t, w.reg, dedupe.Config{OnAbandoned: dedupe.Reconcile, Window: window})
 	ctx := context.Background()
 	var err error
 	if state, ok := dedupe.ParseState(what); ok {

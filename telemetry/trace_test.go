@@ -143,7 +143,7 @@ func TestDoIsLinkedToo(t *testing.T) {
 	for range 2 {
 		ctx, span := r.tracer.Start(t.Context(), "request")
 		ids = append(ids, span.SpanContext().SpanID())
-		if _, err := dedupe.Do(ctx, ledger, dedupe.Key{Operation: operation, ID: "k"}, refund{1}, func(context.Context, *dedupe.Operation) (string, error) {
+		if _, err := dedupe.Do(ctx, ledger, dedupe.Key{Operation: operation, ID: "k"}, []byte(`{"amount":1}`), func(context.Context, *dedupe.Operation) (string, error) {
 			return "done", nil
 		}); err != nil {
 			t.Fatal(err)

@@ -93,7 +93,7 @@ func work(t *testing.T, table *dynamo.Table, operations int) {
 		t.Fatal(err)
 	}
 	for i := range operations {
-		if _, err := dedupe.Do(t.Context(), l, keyOf(i), 1, func(context.Context, *dedupe.Operation) (int, error) { return 1, nil }); err != nil {
+		if _, err := dedupe.Do(t.Context(), l, keyOf(i), []byte("1"), func(context.Context, *dedupe.Operation) (int, error) { return 1, nil }); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
@@ -75,5 +76,7 @@ func (a *app) ledger(ctx context.Context, observe func(context.Context, dedupe.O
 	if err != nil {
 		return nil, err
 	}
-	return dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Reconcile, Observe: observe})
+	// Each record carries its own window. The default would lengthen most of them.
+	const leastWindow = 7 * 24 * time.Hour
+	return dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Reconcile, Window: leastWindow, Observe: observe})
 }

@@ -80,7 +80,7 @@ func TestPurgeTellsHowToGoOn(t *testing.T) {
 		for i := range 5 {
 			r.leave(fmt.Sprint("k", i), false, nil)
 		}
-		time.Sleep(8 * 24 * time.Hour)
+		time.Sleep(30 * 24 * time.Hour)
 		r.leave("young", false, nil)
 		items := func() int { return len(r.server.Table("claimonce").Items) }
 		if out := r.does("purge", 0); !strings.Contains(out, "5 expired") || items() != 6 {
@@ -100,11 +100,11 @@ func TestArchiveCopiesBeforeItRemoves(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "archive")
 	onCall(t, func(t *testing.T, r *rig) {
 		big := strings.Repeat("0123456789abcdef", 1000)
-		_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{}), keyOf("big"), 1, func(context.Context, *dedupe.Operation) (string, error) { return big, nil })
+		_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{}), keyOf("big"), []byte("1"), func(context.Context, *dedupe.Operation) (string, error) { return big, nil })
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(8 * 24 * time.Hour)
+		time.Sleep(30 * 24 * time.Hour)
 		r.leave("young", false, nil)
 		r.leave("lost", true, errReset)
 		r.does("archive", exitUsage)
@@ -261,7 +261,7 @@ func TestALongRunGoesOnWhereItStopped(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "archive")
 	onCall(t, func(t *testing.T, r *rig) {
 		for i := range 8 { // a page is a megabyte
-			_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{MaxResult: 350 << 10}), keyOf(fmt.Sprint("k", i)), 1,
+			_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{MaxResult: 350 << 10}), keyOf(fmt.Sprint("k", i)), []byte("1"),
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 					return dedupe.Result{Body: noise(300 << 10)}, nil
 				})
@@ -269,7 +269,7 @@ func TestALongRunGoesOnWhereItStopped(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(8 * 24 * time.Hour)
+		time.Sleep(30 * 24 * time.Hour)
 		for _, line := range []string{"archive --to " + file, "purge --yes"} {
 			second := awstest.FailBefore("Scan", 400, "AccessDeniedException")
 			second.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), "ExclusiveStartKey") }

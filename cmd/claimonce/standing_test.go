@@ -32,7 +32,7 @@ func TestWhatRunsAgainAsksForNothing(t *testing.T) {
 		r.leave("order-1", false, errors.New("still down"))
 		r.wantSays(list, underWay)
 		r.wantSays(inspect, "comes back for the next one by itself. There is nothing to do")
-		_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{}), keyOf("order-1"), 1, func(context.Context, *dedupe.Operation) (int, error) {
+		_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{}), keyOf("order-1"), []byte("1"), func(context.Context, *dedupe.Operation) (int, error) {
 			r.wantSays(list, underWay)
 			r.wantSays(list+" --json", `"under_way":true`)
 			r.wantSays(inspect, "There is nothing to do")

@@ -44,7 +44,7 @@ func TestS35_OldDuplicateIsRefused(t *testing.T) {
 		key := dedupe.Key{Operation: operation, ID: "entry-1"}
 		do := func() (dedupe.Reply[Booked], error) {
 			req := Entry{Account: "acc-1", Reference: "inv-1", Amount: "12.50"}
-			return dedupe.DoReply(t.Context(), ledger, key, req, func(ctx context.Context, op *dedupe.Operation) (Booked, error) {
+			return dedupe.Do(t.Context(), ledger, key, []byte("{}"), func(ctx context.Context, op *dedupe.Operation) (Booked, error) {
 				return books{table: "entries"}.book(ctx, op, req)
 			})
 		}

@@ -50,7 +50,7 @@ func TestS35_OldDuplicateIsFound(t *testing.T) {
 		do := func() dedupe.Reply[Receipt] {
 			t.Helper()
 			req := Payout{Reference: "inv-1", Amount: "12.50", Currency: "EUR"}
-			got, err := dedupe.DoReply(t.Context(), ledger, key, req, func(ctx context.Context, op *dedupe.Operation) (Receipt, error) {
+			got, err := dedupe.Do(t.Context(), ledger, key, []byte("{}"), func(ctx context.Context, op *dedupe.Operation) (Receipt, error) {
 				return work.handle(ctx, op, req)
 			})
 			if err != nil {

@@ -79,7 +79,7 @@ func ledger(store dedupe.Store, seal string, keys map[string][]byte) (*dedupe.Le
 }
 
 func answer(ctx context.Context, out io.Writer, what string, l *dedupe.Ledger, key dedupe.Key) error {
-	reply, err := dedupe.DoReply(ctx, l, key, key.ID, func(context.Context, *dedupe.Operation) (account, error) {
+	reply, err := dedupe.Do(ctx, l, key, []byte("{}"), func(context.Context, *dedupe.Operation) (account, error) {
 		return account{IBAN: secret}, nil
 	})
 	if err != nil {

@@ -53,7 +53,7 @@ func books(_ context.Context, op *dedupe.Operation) (string, error) {
 // taken makes an entry that refuses the next.
 func (r *rig) taken() {
 	key := dedupe.Key{Operation: "refund", ID: "another"}
-	_, err := dedupe.Do(r.t.Context(), r.ledger, key, 1, books)
+	_, err := dedupe.Do(r.t.Context(), r.ledger, key, []byte("1"), books)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func huge(context.Context, *dedupe.Operation) (string, error) { return incompres
 func settled(r *rig) {
 	for i := range 1000 {
 		key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprintf("01JH%022d", i)}
-		if _, err := dedupe.Do(r.t.Context(), r.ledger, key, i, small); err != nil {
+		if _, err := dedupe.Do(r.t.Context(), r.ledger, key, fmt.Append(nil, i), small); err != nil {
 			r.t.Fatal(err)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 func recovery() []path {
 	return []path{
 		{"operation that takes 25 s: claim, renewal, completion", nil, runs(slow), cost{requests: 3, write: 3}},
-		{"key whose record has expired: claim, completion", func(r *rig) { _ = r.do(1, small); time.Sleep(8 * 24 * time.Hour) }, runs(small), cost{requests: 2, write: 2}},
+		{"key whose record has expired: claim, completion", func(r *rig) { _ = r.do(1, small); time.Sleep(30 * 24 * time.Hour) }, runs(small), cost{requests: 2, write: 2}},
 		{"takeover of a worker that died: claim in two requests, completion", dies, runs(small), cost{requests: 3, write: 3}},
 		{"a reconciler's look at an empty list", runs(small), asks(reconcile.StillUnknown("")), cost{requests: 16, read: 8}},
 		{"the same with one record, still unknown", lostLongAgo, asks(reconcile.StillUnknown("")), cost{requests: 19, write: 1, read: 10}},

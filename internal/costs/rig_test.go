@@ -95,7 +95,7 @@ type handler func(context.Context, *dedupe.Operation) (string, error)
 func (r *rig) do(amount int, fn handler) error {
 	r.t.Helper()
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "01JH0000000000000000000000"}
-	_, err := dedupe.Do(r.t.Context(), r.ledger, key, map[string]int{"amount": amount}, fn)
+	_, err := dedupe.Do(r.t.Context(), r.ledger, key, fmt.Appendf(nil, `{"amount":%d}`, amount), fn)
 	return err
 }
 

@@ -61,7 +61,7 @@ func crowd(fn handler) func(*rig) {
 		for i := range atOnce {
 			all.Go(func() {
 				key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprintf("01JH%022d", i)}
-				if _, err := dedupe.Do(r.t.Context(), r.ledger, key, i, fn); err != nil {
+				if _, err := dedupe.Do(r.t.Context(), r.ledger, key, fmt.Append(nil, i), fn); err != nil {
 					r.t.Error(err)
 				}
 			})

@@ -182,7 +182,7 @@ func TestDDB13_ErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 					t.Errorf("Swap: got %v, want an error that is no conflict; of the set-up: %v", err, c.setup)
 				}
 				l, key, runs := newLedger(t, s, dedupe.Config{}), keyOf(t), 0
-				_, err = dedupe.Do(t.Context(), l, key, 1, func(context.Context, *dedupe.Operation) (int, error) {
+				_, err = dedupe.Do(t.Context(), l, key, []byte("1"), func(context.Context, *dedupe.Operation) (int, error) {
 					runs++
 					return 1, nil
 				})

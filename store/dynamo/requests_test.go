@@ -27,7 +27,7 @@ func TestRequestsOfEachPath(t *testing.T) {
 			r.requests(t, "completion", 1, func() { run(t, op, dedupe.Result{Body: []byte("ok")}, nil) })
 			r.requests(t, "replay", 1, func() { want(t, l, key, `{}`, dedupe.OutcomeReplay) })
 			r.requests(t, "mismatch", 1, func() { want(t, l, key, `[]`, dedupe.OutcomeMismatch) })
-			pass(8 * 24 * time.Hour)
+			pass(30 * 24 * time.Hour)
 			r.requests(t, "expired key", 1, func() { want(t, l, key, `[]`, dedupe.OutcomeClaimed) })
 		},
 		"large result": func(t *testing.T, r rig) {
@@ -37,7 +37,7 @@ func TestRequestsOfEachPath(t *testing.T) {
 			var a dedupe.Answer
 			r.requests(t, "duplicate", 1, func() { a = want(t, l, key, `{}`, dedupe.OutcomeReplay) })
 			r.requests(t, "its result", 1, func() { replayed(t, l, a) })
-			pass(8 * 24 * time.Hour)
+			pass(30 * 24 * time.Hour)
 			r.requests(t, "expired key", 1, func() { want(t, l, key, `{}`, dedupe.OutcomeClaimed) })
 		},
 		"failure": func(t *testing.T, r rig) {

@@ -190,7 +190,7 @@ func TestDDB22_MissingTableMidRunIsSaidAndOver(t *testing.T) {
 		r := newRig(t)
 		l, key, ran := newLedger(t, r.store, dedupe.Config{}), keyOf(t), 0
 		attempt := func() error {
-			_, err := dedupe.Do(t.Context(), l, key, 1, func(context.Context, *dedupe.Operation) (int, error) {
+			_, err := dedupe.Do(t.Context(), l, key, []byte("1"), func(context.Context, *dedupe.Operation) (int, error) {
 				ran++
 				return 1, nil
 			})

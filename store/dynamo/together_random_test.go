@@ -2,6 +2,7 @@ package dynamo_test
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -41,10 +42,10 @@ func TestGroupCommitRunsEachOperationOnce(t *testing.T) {
 						return i, nil
 					}
 					for try := 0; ; try++ { // the message comes back
-						got, err := dedupe.Do(t.Context(), l, claimOf(t, i).Key, i, handler)
+						got, err := dedupe.Do(t.Context(), l, claimOf(t, i).Key, fmt.Append(nil, i), handler)
 						switch {
-						case err == nil && got != i:
-							t.Errorf("operation %d was answered with %d", i, got)
+						case err == nil && got.Value != i:
+							t.Errorf("operation %d was answered with %d", i, got.Value)
 							return
 						case err == nil:
 							return
