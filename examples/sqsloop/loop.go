@@ -1,0 +1,118 @@
+package main
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+const (
+	callTimeout       = 30 * time.Second // for one refund, or one call to SQS
+	visibilitySeconds = 120              // covers the refund, the writing of its outcome, and the delete
+	longestDelay      = 11 * time.Hour   // SQS hides a message for at most 12 hours after the receive
+	giveUpAfter       = 24 * time.Hour   // keep it below the queue's retention, after which SQS drops the message
+	maxAttributes     = 10               // of one SQS message
+)
+
+type loop struct {
+	sqs                *sqs.Client
+	queue, deadLetters string // URLs
+	ledger             *dedupe.Ledger
+	pay                func(ctx context.Context, providerKey string, r refund) (string, error)
+	log                *slog.Logger
+}
+
+// run handles messages until ctx ends. For more throughput, call it from several goroutines.
+func (l *loop) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		messages, err := l.receive(ctx)
+		if err != nil && ctx.Err() == nil {
+			l.log.ErrorContext(ctx, "cannot receive", "err", err)
+			select {
+			case <-ctx.Done():
+			case <-time.After(5 * time.Second):
+			}
+		}
+		for _, m := range messages {
+			l.handle(context.WithoutCancel(ctx), m) // A shutdown in mid-refund would leave the outcome unknown.
+		}
+	}
+}
+
+// receive takes one message. In a batch, messages could outwait their visibility timeout or overtake a failed one.
+func (l *loop) receive(ctx context.Context) ([]types.Message, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	out, err := l.sqs.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
+		QueueUrl: &l.queue, MaxNumberOfMessages: 1, WaitTimeSeconds: 20, VisibilityTimeout: visibilitySeconds,
+		MessageAttributeNames:       []string{"All"},
+		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return out.Messages, nil
+}
+
+func (l *loop) handle(ctx context.Context, m types.Message) {
+	log := l.log.With("message_id", aws.ToString(m.MessageId))
+	reply, err := l.refund(ctx, m)
+	if reply.Next == dedupe.NextRetry && time.Since(timestamp(m, "ApproximateFirstReceiveTimestamp")) > giveUpAfter {
+		reply.Next = dedupe.NextDeadLetter
+	}
+	if err != nil {
+		log.WarnContext(ctx, "refund", "err", err, "dead_letter", reply.Next == dedupe.NextDeadLetter)
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	switch reply.Next {
+	case dedupe.NextDelete:
+		err = l.delete(ctx, m)
+	case dedupe.NextRetry:
+		err = l.delay(ctx, m, reply.RetryAfter)
+	case dedupe.NextDeadLetter:
+		err = l.deadLetter(ctx, m)
+	}
+	if err != nil {
+		log.ErrorContext(ctx, "the message will return after its visibility timeout", "err", err)
+	}
+}
+
+func (l *loop) delete(ctx context.Context, m types.Message) error {
+	_, err := l.sqs.DeleteMessage(ctx, &sqs.DeleteMessageInput{QueueUrl: &l.queue, ReceiptHandle: m.ReceiptHandle})
+	return err
+}
+
+func (l *loop) delay(ctx context.Context, m types.Message, d time.Duration) error {
+	_, err := l.sqs.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{
+		QueueUrl: &l.queue, ReceiptHandle: m.ReceiptHandle,
+		VisibilityTimeout: int32(min(d, longestDelay).Seconds()) + 1,
+	})
+	return err
+}
+
+// deadLetter sends the copy first, so a crash in between loses nothing.
+func (l *loop) deadLetter(ctx context.Context, m types.Message) error {
+	attributes := map[string]types.MessageAttributeValue{}
+	if len(m.MessageAttributes) < maxAttributes { // The copy keeps its age, so Do can refuse a late redrive.
+		sent := timestamp(m, "SentTimestamp").Format(time.RFC3339)
+		attributes[createdAttribute] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &sent}
+	}
+	maps.Copy(attributes, m.MessageAttributes)
+	in := &sqs.SendMessageInput{QueueUrl: &l.deadLetters, MessageBody: m.Body, MessageAttributes: attributes}
+	if strings.HasSuffix(l.deadLetters, ".fifo") {
+		in.MessageGroupId, in.MessageDeduplicationId = aws.String(m.Attributes["MessageGroupId"]), m.MessageId
+	}
+	if _, err := l.sqs.SendMessage(ctx, in); err != nil {
+		return err
+	}
+	return l.delete(ctx, m)
+}

@@ -1,0 +1,65 @@
+// Command sqsloop shows dedupe.Do in an SQS loop of your own. Copy the folder and replace payBack.
+//
+//	go run ./examples/sqsloop QUEUE_URL DEAD_LETTER_QUEUE_URL TABLE
+//
+// It works with standard and FIFO queues. docs/own-loop.md explains the set-up.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+func main() {
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+func run(args []string) error {
+	if len(args) != 3 {
+		return errors.New("usage: sqsloop QUEUE_URL DEAD_LETTER_QUEUE_URL TABLE")
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	cfg, err := config.LoadDefaultConfig(ctx)
+	if err != nil {
+		return err
+	}
+	store, err := dynamo.Open(ctx, args[2])
+	if err != nil {
+		return err
+	}
+	if err := store.Check(ctx); err != nil {
+		return err
+	}
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, Logger: log})
+	if err != nil {
+		return err
+	}
+	l := loop{sqs: sqs.NewFromConfig(cfg), queue: args[0], deadLetters: args[1], ledger: ledger, pay: payBack, log: log}
+	l.run(ctx)
+	return nil
+}
+
+// payBack stands for the call to your provider. Send providerKey as the provider's idempotency key.
+//
+// Return dedupe.Permanent(err) if the provider declines, and dedupe.NotCommitted(err) if it surely did nothing.
+// Any other error, such as a timeout, marks the refund unknown. It then waits for a person or a reconciler.
+func payBack(_ context.Context, providerKey string, r refund) (string, error) {
+	fmt.Printf("paying back %d cents of %q\n", r.Cents, r.Charge)
+	return "re_" + providerKey, nil
+}

@@ -1,0 +1,69 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// Package consumer reads the same attributes, so you can move to it later.
+const (
+	keyAttribute     = "Idempotency-Key"
+	createdAttribute = "Operation-Created-At"
+)
+
+type refund struct {
+	Charge string `json:"charge"`
+	Cents  int64  `json:"cents"`
+}
+
+// refund pays back what a message asks for, once for each key.
+func (l *loop) refund(ctx context.Context, m types.Message) (dedupe.Reply[string], error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	refused := dedupe.Reply[string]{Next: dedupe.NextDeadLetter}
+	created, err := createdAt(m)
+	if err != nil {
+		return refused, err
+	}
+	body := []byte(aws.ToString(m.Body))
+	var r refund
+	if json.Unmarshal(body, &r) != nil {
+		return refused, errors.New("the body is no refund") // The decoder's error could quote the body in the log.
+	}
+	key := dedupe.Key{Operation: "refund", ID: aws.ToString(m.MessageAttributes[keyAttribute].StringValue)}
+	return dedupe.Do(ctx, l.ledger, key, body, func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		step, err := op.Begin(ctx, "pay-back")
+		if err != nil {
+			return "", err
+		}
+		return l.pay(ctx, step.Key(), r)
+	}, dedupe.CreatedAt(created))
+}
+
+// createdAt is the earlier of the producer's time and the queue's. A redrive resets the queue's time.
+func createdAt(m types.Message) (time.Time, error) {
+	sent := timestamp(m, "SentTimestamp")
+	attribute, ok := m.MessageAttributes[createdAttribute]
+	if !ok {
+		return sent, nil
+	}
+	created, err := time.Parse(time.RFC3339, aws.ToString(attribute.StringValue))
+	if created.After(sent) {
+		created = sent
+	}
+	return created, err
+}
+
+// timestamp reads a system attribute. A missing one reads as 1970, so the message is dead-lettered.
+func timestamp(m types.Message, name string) time.Time {
+	millis, _ := strconv.ParseInt(m.Attributes[name], 10, 64)
+	return time.UnixMilli(millis).UTC()
+}
