@@ -139,6 +139,8 @@ func hint(r rune) string {
 		return "; send the key without quotes"
 	case isBlank(r):
 		return "; white space is never trimmed, since two producers could trim differently"
+	case !allowable(r):
+		return "; no key may hold this character, so correct the producer"
 	}
 	return "; widen the alphabet with KeyCharacters if your keys need it"
 }
@@ -146,10 +148,14 @@ func hint(r rune) string {
 // validateExtra refuses alphabets that would let two spellings of one key, or a forged log line, through.
 func validateExtra(extra string) error {
 	for _, r := range extra {
-		// Not graphic: controls, among them those of terminals, and what is not seen at all.
-		if !unicode.IsGraphic(r) || r == '"' || r == '\'' || isBlank(r) || r == utf8.RuneError {
+		if !allowable(r) {
 			return fmt.Errorf("KeyCharacters: %U cannot be allowed in keys: quotes, white space, control and invisible characters are refused on every queue", r)
 		}
 	}
 	return nil
+}
+
+// allowable says whether KeyCharacters may hold r. Control and invisible characters are not graphic.
+func allowable(r rune) bool {
+	return unicode.IsGraphic(r) && r != '"' && r != '\'' && !isBlank(r) && r != utf8.RuneError
 }

@@ -13,6 +13,7 @@ type Outgoing struct {
 	// To names where it goes, as the sender understands it: for SQS the queue's URL, for Kafka the topic.
 	To string
 	// Key is the idempotency key that it carries. Default: ID, so that an override's second run sends new ones.
+	// It may use Config.KeyCharacters; the receiver must then allow them too.
 	Key string
 	// Group keeps the order of messages where the destination has groups: the group of a FIFO queue, the key of a Kafka record.
 	Group      string
