@@ -25,7 +25,7 @@ type Event struct {
 	Group       string
 	Disposition Disposition
 	Outcome     dedupe.Outcome // what the claim said; 0 if none was made
-	Replayed    bool           // answered from the stored result
+	Replayed    bool           // answered with the stored result or the stored failure
 	Ran         bool           // the handler was run
 	Panicked    bool           // and panicked
 	Reason      string         // of a dead letter

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
@@ -24,20 +25,24 @@ type Handler struct {
 
 // JSON makes a handler for bodies that are one JSON value each. What f returns is stored as JSON and replayed to
 // duplicates. A body that is no such value, or does not fit T, is dead-lettered before anything is claimed.
+// Where T holds an interface, as map[string]any does, numbers arrive as [json.Number].
 func JSON[T, R any](f func(ctx context.Context, op *dedupe.Operation, v T) (R, error)) Handler {
 	if f == nil {
 		return Handler{} // which New refuses
 	}
+	// Only a Decoder keeps numbers exact inside an interface, but Unmarshal allocates less.
+	untyped := holdsInterface(reflect.TypeFor[T](), map[reflect.Type]bool{})
 	h := Decode(func(m *Message) (T, error) {
 		var v T
 		if len(m.Body) == 0 {
 			return v, errEmpty
 		}
-		if json.Unmarshal(m.Body, &v) == nil {
+		if !untyped && json.Unmarshal(m.Body, &v) == nil {
 			return v, nil
 		}
 		v = *new(T) // the decoder says better where the fault is
 		dec := json.NewDecoder(bytes.NewReader(m.Body))
+		dec.UseNumber()
 		if err := dec.Decode(&v); err != nil {
 			return v, jsonFault(err)
 		}
@@ -48,6 +53,24 @@ func JSON[T, R any](f func(ctx context.Context, op *dedupe.Operation, v T) (R, e
 	}, f)
 	h.format = fingerprint.JSON
 	return h
+}
+
+func holdsInterface(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] {
+		return false
+	}
+	seen[t] = true
+	switch t.Kind() { //nolint:exhaustive // Other kinds hold no further JSON values.
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		return holdsInterface(t.Elem(), seen)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if holdsInterface(f.Type, seen) {
+				return true
+			}
+		}
+	}
+	return t.Kind() == reflect.Interface
 }
 
 // errEmpty: a Kafka record without a value is often a tombstone, which means a deletion.

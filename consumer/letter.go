@@ -17,6 +17,7 @@ type DeadLetter struct {
 	Detail   string // for people
 	KeyHash  string // hash of the key, "" if it has none
 	Attempts int    // of the operation, as its record counts them
+	Replayed bool   // the failure comes from the record: the handler did not run for this delivery
 
 	// State of the record when the message was moved; StateAbsent if none was looked at.
 	State dedupe.State
@@ -34,6 +35,7 @@ const (
 	redriveFailed  = "moved back it fails again from its record; to run it, release the record first: claimonce redrive --failed does both"
 	redrivePending = "settle the record, then move the message back to its queue: completed it is replayed, released it runs"
 	redriveNewKey  = "moved back it is refused again; the producer must send the corrected request under a new key"
+	redriveScheme  = "list the record's settings in Fingerprint.Previous, deploy, then move the message back"
 	redriveRefused = "moved back it is refused again; correct what sends it"
 	redriveOld     = "moved back it is refused again, since a record may have expired that knew it; make sure that it did not take effect, then send it anew"
 	redriveUnsent  = "mend what keeps its outgoing messages from being sent, then move the message back to its queue: it is replayed and they are sent"
@@ -50,6 +52,8 @@ func howToRedrive(reason string) string {
 		return redrivePending
 	case ReasonKeyReuse:
 		return redriveNewKey
+	case ReasonUnknownScheme:
+		return redriveScheme
 	case ReasonOlderThanWindow:
 		return redriveOld
 	case ReasonOutgoingUnsent:
@@ -70,17 +74,18 @@ func letterOf(rec dedupe.Record) DeadLetter {
 }
 
 // History is what the operation has been through, as JSON, for a source that writes a letter down: state, first_attempt_at, steps and redrive.
-// Without state if no record was looked at.
+// Without state if no record was looked at. A replayed failure adds "replayed":true.
 func (l DeadLetter) History() string {
 	if l.State == dedupe.StateAbsent && l.Redrive == "" {
 		return ""
 	}
 	h := struct {
-		State   string `json:"state,omitempty"`
-		First   string `json:"first_attempt_at,omitempty"`
-		Steps   string `json:"steps,omitempty"`
-		Redrive string `json:"redrive,omitempty"`
-	}{Steps: l.Steps, Redrive: l.Redrive}
+		State    string `json:"state,omitempty"`
+		First    string `json:"first_attempt_at,omitempty"`
+		Steps    string `json:"steps,omitempty"`
+		Redrive  string `json:"redrive,omitempty"`
+		Replayed bool   `json:"replayed,omitempty"`
+	}{Replayed: l.Replayed, Steps: l.Steps, Redrive: l.Redrive}
 	if l.State != dedupe.StateAbsent {
 		h.State = l.State.String()
 	}
@@ -88,7 +93,7 @@ func (l DeadLetter) History() string {
 		h.First = l.FirstAttemptAt.UTC().Format("2006-01-02T15:04:05.000Z07:00")
 	}
 	text, err := json.Marshal(h)
-	if err != nil { // strings only
+	if err != nil { // These types always encode.
 		return ""
 	}
 	return string(text)

@@ -83,7 +83,8 @@ func fateOf(reason string, rec dedupe.Record) (Fate, string) {
 // hadRecord: what the dead letter says comes from a record.
 func hadRecord(reason string) bool {
 	switch reason {
-	case ReasonFailed, ReasonPermanent, ReasonExhausted, ReasonPending, ReasonKeyReuse, ReasonOutgoingUnsent, ReasonOutgoingLost:
+	case ReasonFailed, ReasonPermanent, ReasonExhausted, ReasonPending,
+		ReasonUnknownScheme, ReasonKeyReuse, ReasonOutgoingUnsent, ReasonOutgoingLost:
 		return true
 	}
 	return false

@@ -96,6 +96,7 @@ const (
 	ReasonKeyReuse         = "idempotency_key_reuse"
 	ReasonOlderThanWindow  = "older_than_window"
 	ReasonMalformedCreated = "created_at_malformed"
+	ReasonUnknownScheme    = "fingerprint_scheme_unknown"
 	ReasonFailed           = "operation_failed"
 	ReasonPermanent        = "permanent"
 	ReasonExhausted        = "attempts_exhausted"
@@ -109,6 +110,7 @@ func Reasons() []string {
 	return []string{
 		ReasonMissingKey, ReasonMalformedKey, ReasonMissingTenant, ReasonMalformedBody, ReasonKeyReuse, ReasonOlderThanWindow, ReasonMalformedCreated,
 		ReasonFailed, ReasonPermanent, ReasonExhausted, ReasonPending, ReasonOutgoingUnsent, ReasonOutgoingLost,
+		ReasonUnknownScheme,
 	}
 }
 

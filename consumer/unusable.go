@@ -1,8 +1,11 @@
 package consumer
 
 import (
+	"errors"
 	"maps"
 	"time"
+
+	"github.com/claimonce/claimonce/dedupe/fingerprint"
 )
 
 const (
@@ -10,10 +13,16 @@ const (
 	unusableMemory = 10 * time.Minute
 	// maxUnusable bounds the memory. Further records are not counted, and cause a warning on each delivery.
 	maxUnusable = 1000
+	// schemeDeliveries is how often a message looks for a worker that knows its record's fingerprint settings.
+	// Deliveries are a lease apart, so a rolling deploy has half an hour by default.
+	schemeDeliveries = 30
 )
 
 // unusableRecord hands back a message whose claim fails although the store works. It warns once for each record.
 func (r *run) unusableRecord(h *held, err error) decision {
+	if errors.Is(err, fingerprint.ErrUnknownScheme) && r.waitedForDeploy(h.m) {
+		return refuse(&refusal{ReasonUnknownScheme, err})
+	}
 	delay := busyDelay(r.c.ledger.Rules().Lease, 0)
 	if r.c.health.noteUnusable(h.id, time.Now().Add(delay+unusableMemory)) {
 		r.c.cfg.Logger.WarnContext(h.valued(r.work), "a record cannot be used, so its message keeps coming back; "+
@@ -21,6 +30,13 @@ func (r *run) unusableRecord(h *held, err error) decision {
 			"operation", r.c.operation, "message_id", h.m.ID, "key_hash", hashOf(h.key), "err", err)
 	}
 	return decision{disposition: Nacked, delay: delay, err: err}
+}
+
+func (r *run) waitedForDeploy(m *Message) bool {
+	if m.Receives == 0 { // The broker does not count deliveries.
+		return time.Since(m.SentAt)/schemeDeliveries >= r.c.ledger.Rules().Lease
+	}
+	return m.Receives >= schemeDeliveries
 }
 
 func (h *health) noteUnusable(id string, until time.Time) (first bool) {

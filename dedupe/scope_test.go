@@ -160,7 +160,7 @@ func TestOlderSchemesAreStillRecognised(t *testing.T) {
 		}
 		_, err = before.Claim(t.Context(), dedupe.Request{Key: other, Digest: request(t, before, other, bodyA).Digest})
 		if !errors.Is(err, dedupe.ErrNewerSchema) {
-			t.Errorf("without As: got %v, want %v", err, dedupe.ErrNewerSchema)
+			t.Errorf("without the body: got %v, want %v", err, dedupe.ErrNewerSchema)
 		}
 	})
 }

@@ -37,6 +37,9 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 			said.print(err, fmt.Sprintf("%+v", err))
 		}
 		// The key and the request.
+		if got := fmt.Sprintf("%s", request(t, l, secret, body)); strings.Contains(got, card) {
+			t.Errorf("got %s, want a request to print without its body", got)
+		}
 		strict := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Rerun})
 		add(strict.ValidateKey(secret))
 		_, err := strict.Claim(ctx, dedupe.Request{Key: secret, Digest: "x"})

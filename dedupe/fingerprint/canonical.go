@@ -203,6 +203,9 @@ func (p *parser) object(here place) error {
 		switch p.peek() {
 		case '}':
 			err := p.arrange(first, p.members[members:])
+			if err == nil {
+				err = p.checkCase(p.members[members:])
+			}
 			p.members, p.names = p.members[:members], p.names[:names]
 			return err
 		case ',':

@@ -44,7 +44,21 @@ func New(cfg Config) (*Digester, error) {
 	if len(problems) > 0 {
 		return nil, fmt.Errorf("fingerprint: %w", errors.Join(problems...))
 	}
+	d.addBothFormats(cfg)
 	return d, nil
+}
+
+// addBothFormats keeps records readable when only the format changes. A consumer picks the format by the kind of its
+// handler, so a Config does not always say which format its records have.
+func (d *Digester) addBothFormats(cfg Config) {
+	for _, cfg.Format = range []Format{JSON, Raw} {
+		if r, err := cfg.compile(""); err == nil && d.known[r.scheme] == nil {
+			d.known[r.scheme] = r
+		}
+	}
+	for _, previous := range cfg.Previous {
+		d.addBothFormats(previous)
+	}
 }
 
 func (d *Digester) add(cfg Config, where string, problems *[]error) *rules {

@@ -57,7 +57,8 @@
 //
 // What parsers disagree about is refused, because two readers of one message
 // must never see two different requests: a member name that occurs twice in an object (an
-// escaped spelling counts as the same name), bytes that are not UTF-8, half of a
+// escaped spelling counts as the same name), two names in an object that differ only
+// in case (by Unicode simple case folding, as in encoding/json), bytes that are not UTF-8, half of a
 // surrogate pair, a byte order mark, anything but white space after the value.
 // Refused, too, are numbers whose power of ten is beyond ±1,000, values nested
 // deeper than [Config.MaxDepth], and bodies larger than [Config.MaxBody]. All
@@ -111,4 +112,6 @@
 // two releases run side by side, the older one meets records of the newer one; to avoid
 // that, release the new rules as Previous first, and make them the current ones
 // in the release after.
+//
+// A change of Format alone needs no Previous: a Digester knows its rules in both formats.
 package fingerprint

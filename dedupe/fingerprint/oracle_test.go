@@ -74,8 +74,10 @@ func oracleObject(dec *json.Decoder, depth int) (string, error) {
 			return "", err
 		}
 		name := token.(string)
-		if _, ok := members[name]; ok {
-			return "", errors.New("duplicate")
+		for other := range members {
+			if strings.EqualFold(name, other) {
+				return "", errors.New("duplicate")
+			}
 		}
 		if members[name], err = oracleValue(dec, depth); err != nil {
 			return "", err

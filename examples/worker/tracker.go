@@ -47,7 +47,7 @@ func (t *tracker) delivery(_ context.Context, e consumer.Event) {
 	if e.Ran {
 		t.counts.runs++
 	}
-	if e.Replayed {
+	if e.Replayed && e.Outcome == dedupe.OutcomeReplay {
 		t.counts.replayed++
 	}
 	if e.Outcome == dedupe.OutcomeMismatch {

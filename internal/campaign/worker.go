@@ -134,7 +134,7 @@ func delivered(_ context.Context, e consumer.Event) {
 	switch {
 	case e.Ran:
 		what = "ran"
-	case e.Replayed:
+	case e.Outcome == dedupe.OutcomeReplay:
 		what = "replayed"
 	}
 	fmt.Fprintf(os.Stdout, "%s %s\n", saysDelivery, what)

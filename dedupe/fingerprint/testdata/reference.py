@@ -33,8 +33,13 @@ def scheme(cfg, secret):
     return s + ("." + cfg["version"] if cfg.get("version") else "")
 
 
+def fold(name):
+    """Simple case folding: one character stays one character."""
+    return "".join(next(f for f in (c.casefold(), c.lower(), c) if len(f) == 1) for c in name)
+
+
 def pairs(members):
-    if len({name for name, _ in members}) != len(members):
+    if len({fold(name) for name, _ in members}) != len(members):
         raise ValueError("duplicate member")
     return dict(members)
 

@@ -1,0 +1,49 @@
+package fingerprint
+
+import (
+	"cmp"
+	"slices"
+	"unicode"
+	"unicode/utf8"
+)
+
+// checkCase refuses names that differ only in case. encoding/json decodes them into one field and keeps the last,
+// while the canonical form ignores their order. checkCase reorders members.
+func (p *parser) checkCase(members []member) error {
+	byName := func(a, b member) int {
+		return compareFolded(p.names[a.nameFrom:a.nameTo], p.names[b.nameFrom:b.nameTo])
+	}
+	slices.SortFunc(members, byName)
+	for i, m := range members[1:] {
+		if byName(members[i], m) == 0 {
+			return p.fail(max(members[i].at, m.at), reasonCase)
+		}
+	}
+	return nil
+}
+
+// compareFolded is an order in which names are equal exactly if bytes.EqualFold says so.
+func compareFolded(a, b []byte) int {
+	for len(a) > 0 && len(b) > 0 {
+		x, n := utf8.DecodeRune(a)
+		y, m := utf8.DecodeRune(b)
+		if x != y {
+			if c := cmp.Compare(fold(x), fold(y)); c != 0 {
+				return c
+			}
+		}
+		a, b = a[n:], b[m:]
+	}
+	return len(a) - len(b)
+}
+
+// fold gives the smallest character that is r in any case.
+func fold(r rune) rune {
+	for {
+		next := unicode.SimpleFold(r)
+		if next <= r {
+			return next
+		}
+		r = next
+	}
+}
