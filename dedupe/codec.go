@@ -1,16 +1,55 @@
 package dedupe
 
-import "context"
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+)
 
-// A Codec seals what an application does not want to be read in its tables: bodies of results and of outgoing messages. Both methods are
-// safe for concurrent use. examples/sealed is one with AES-GCM that can be copied.
+// A Codec encrypts and authenticates the bodies of results and outgoing messages. Its methods must be safe for
+// concurrent use. examples/sealed has a codec with AES-GCM that you can copy.
 type Codec interface {
-	// Name is stored with what was sealed: 1 to 32 characters of a-z 0-9 _ -, not "gzip". It names the format and never changes; which
-	// key of several sealed something is to stand in the sealed bytes.
+	// Name is stored with each sealed body: 1 to 32 characters of a-z 0-9 _ -, not "gzip". It names the format and
+	// never changes. Put the id of the encryption key into the sealed bytes.
 	Name() string
-	// Seal gives the bytes to store. What was sealed for one key must not open for another: bind it, as additional data for example, to
-	// [Key.StoreID].
-	Seal(ctx context.Context, key Key, plain []byte) ([]byte, error)
-	// Open is the inverse of Seal. What was changed, or sealed for another key, is an error.
-	Open(ctx context.Context, key Key, sealed []byte) ([]byte, error)
+	// Seal returns the bytes to store. It must authenticate binding, for example as additional data of an AEAD.
+	// binding is a digest of the operation's key and of the body's purpose, position and destination.
+	// key lets a codec choose an encryption key for each tenant.
+	Seal(ctx context.Context, key Key, plain, binding []byte) ([]byte, error)
+	// Open is the inverse of Seal. It must fail if the sealed bytes or the binding differ.
+	Open(ctx context.Context, key Key, sealed, binding []byte) ([]byte, error)
+}
+
+// An envelope holds the fields that are stored in clear beside a body. The codec authenticates them, so that a writer
+// to the table cannot move a sealed body or send it elsewhere.
+type envelope struct {
+	purpose string
+	number  int // a result's status, or a message's position
+	millis  int64
+	texts   [4]string
+	pairs   map[string]string
+}
+
+func (r Result) envelope() envelope {
+	return envelope{"result", r.Status, r.ValidUntil.UnixMilli(), [4]string{r.ContentType}, r.Headers}
+}
+
+func (o Outgoing) envelope(position int) envelope {
+	return envelope{"message", position, o.CreatedAt.UnixMilli(), [4]string{o.To, o.Key, o.Group, o.ID}, o.Attributes}
+}
+
+// binding is part of the stored format: after a change, older bodies would no longer open.
+func (v envelope) binding(key Key, e encoded) []byte {
+	h := sha256.New()
+	fmt.Fprintf(h, "claimonce %s 1 %d %d %d ", v.purpose, v.number, v.millis, e.size)
+	texts := append([]string{key.StoreID(), e.encoding}, v.texts[:]...)
+	for _, name := range slices.Sorted(maps.Keys(v.pairs)) {
+		texts = append(texts, name, v.pairs[name])
+	}
+	for _, text := range texts {
+		fmt.Fprintf(h, "%d:%s", len(text), text)
+	}
+	return h.Sum(nil)
 }

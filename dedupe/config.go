@@ -58,8 +58,11 @@ type Config struct {
 	// the same. Default: none.
 	Blobs BlobStore
 	// Codec seals bodies of results and of outgoing messages before they are stored, for example by encryption. A body that it
-	// cannot seal is left out and never stored as it is. Default: none.
+	// cannot seal is left out and never stored as it is. A stored body that is not sealed is refused. Default: none.
 	Codec Codec
+	// AcceptUnsealed replays and sends unsealed bodies although Codec is set. Use it for one Window after you add a
+	// Codec. Meanwhile, anyone who can write to the store can forge results and messages.
+	AcceptUnsealed bool
 	// Regenerate makes the result of a completed operation anew, for those that are not to be replayed as they were: see
 	// [ReplayRegenerated] and [Operation.ValidUntil]. rec is the record; its key finds the business record. An error goes to whoever
 	// asked for the result. Default: such a result is answered without its body.
@@ -70,6 +73,7 @@ type Config struct {
 	// KeyCharacters are allowed in keys beside A-Z a-z 0-9 _ -.
 	KeyCharacters string
 	// Fingerprint is how requests are told apart. Default: strict JSON, every member counts.
+	// Set its Secret if requests hold card numbers or other data that can be guessed: see docs/security.md.
 	Fingerprint fingerprint.Config
 
 	// Logger gets incidents and refusals; keys are logged as hashes. Default: none.
@@ -85,7 +89,7 @@ type Config struct {
 // An Observation is one decision, for metrics and logs.
 type Observation struct {
 	Key         Key
-	Fingerprint string
+	Fingerprint string // empty unless it was made with a secret: see [fingerprint.Keyed]
 	Event       string
 	From, To    State
 	Outcome     Outcome

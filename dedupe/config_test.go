@@ -124,10 +124,10 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 	for c := dedupe.CausePlainError; c <= dedupe.CauseGivenUp; c++ {
 		seen[c.String()] = true
 	}
-	for a := dedupe.ActionRelease; a <= dedupe.ActionDismiss; a++ {
+	for a := dedupe.ActionRelease; a <= dedupe.ActionCorrect; a++ {
 		seen[a.String()] = true
 	}
-	if len(seen) != 11+4+3 {
+	if len(seen) != 11+4+4 {
 		t.Errorf("names are missing or given twice: %v", seen)
 	}
 }

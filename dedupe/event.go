@@ -130,6 +130,7 @@ const (
 	ActionRelease Action = iota + 1 // may run again; if it was completed or failed, with new downstream keys
 	ActionForget                    // drops the fingerprint: a corrected request may use the key
 	ActionDismiss                   // takes a released record off the list and lets it expire; of a completed one, says that its messages need not be sent (any more)
+	ActionCorrect                   // replaces the result of a completed record; nothing runs or is sent
 )
 
 // String gives the action's name as documented.
@@ -141,6 +142,8 @@ func (a Action) String() string {
 		return "forget"
 	case ActionDismiss:
 		return "dismiss"
+	case ActionCorrect:
+		return "correct"
 	}
 	return "invalid"
 }
@@ -150,8 +153,9 @@ type Override struct {
 	Action   Action
 	Operator string
 	Reason   string
-	Resend   string // who sends the message again
-	NewOwner string // replaces the owner token, so that the old owner's late report is refused
+	Resend   string  // who sends the message again
+	Result   *Result // the right result, for ActionCorrect
+	NewOwner string  // replaces the owner token, so that the old owner's late report is refused
 }
 
 // Dispatched records that the messages of a completed operation were sent.

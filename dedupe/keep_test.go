@@ -72,8 +72,8 @@ type xor struct{ fail error }
 
 func (xor) Name() string { return "xor" }
 
-func (x xor) Seal(_ context.Context, key dedupe.Key, plain []byte) ([]byte, error) {
-	sum := sha256.Sum256([]byte(key.StoreID()))
+func (x xor) Seal(_ context.Context, _ dedupe.Key, plain, binding []byte) ([]byte, error) {
+	sum := sha256.Sum256(binding)
 	out := bytes.Clone(sum[:4])
 	for _, b := range plain {
 		out = append(out, b^0x55)
@@ -81,8 +81,8 @@ func (x xor) Seal(_ context.Context, key dedupe.Key, plain []byte) ([]byte, erro
 	return out, x.fail
 }
 
-func (x xor) Open(_ context.Context, key dedupe.Key, sealed []byte) ([]byte, error) {
-	sum := sha256.Sum256([]byte(key.StoreID()))
+func (x xor) Open(_ context.Context, _ dedupe.Key, sealed, binding []byte) ([]byte, error) {
+	sum := sha256.Sum256(binding)
 	if len(sealed) < 4 || !bytes.Equal(sum[:4], sealed[:4]) {
 		return nil, errors.New("sealed for another key")
 	}
@@ -196,11 +196,11 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 
 type panicking struct{}
 
-func (panicking) Name() string                                             { return "panicking" }
-func (panicking) Seal(context.Context, dedupe.Key, []byte) ([]byte, error) { panic("seal") }
-func (panicking) Open(context.Context, dedupe.Key, []byte) ([]byte, error) { panic("open") }
-func (panicking) Put(context.Context, string, []byte, time.Time) error     { panic("put") }
-func (panicking) Get(context.Context, string) ([]byte, error)              { panic("get") }
+func (panicking) Name() string                                                     { return "panicking" }
+func (panicking) Seal(context.Context, dedupe.Key, []byte, []byte) ([]byte, error) { panic("seal") }
+func (panicking) Open(context.Context, dedupe.Key, []byte, []byte) ([]byte, error) { panic("open") }
+func (panicking) Put(context.Context, string, []byte, time.Time) error             { panic("put") }
+func (panicking) Get(context.Context, string) ([]byte, error)                      { panic("get") }
 
 // A put whose answer was lost is repeated under the same id; the lease is renewed meanwhile.
 func TestBlobPutIsRepeated(t *testing.T) {
@@ -372,9 +372,9 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 
 type named string
 
-func (n named) Name() string                                                 { return string(n) }
-func (named) Seal(_ context.Context, _ dedupe.Key, b []byte) ([]byte, error) { return b, nil }
-func (named) Open(_ context.Context, _ dedupe.Key, b []byte) ([]byte, error) { return b, nil }
+func (n named) Name() string                                                    { return string(n) }
+func (named) Seal(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) { return b, nil }
+func (named) Open(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) { return b, nil }
 
 // A result says itself what its duplicates get, and when it stops being true; the operation is recognised as completed all the same.
 func TestLIF22_ReplayPolicies(t *testing.T) {

@@ -21,6 +21,9 @@ const (
 
 // A Key names one operation: keys are unique inside a scope (tenant and operation name), never globally.
 //
+// Behind an API, set Tenant to the authenticated account, never to a value from the request. Otherwise a caller who
+// guesses another caller's ID can read that caller's result, or block the operation.
+//
 // The zero Key is invalid. Printing a Key with any verb and logging it show its scope and a hash of its ID: keys may hold personal
 // data and must not reach logs by accident. Encoding it, as JSON for example, keeps the ID, since keys are data too.
 type Key struct {
@@ -91,6 +94,8 @@ func (k Key) Validate(extra string) error {
 			errs = append(errs, fmt.Errorf("%w: the %s has %d bytes, at most %d are allowed", ErrMalformedKey, s.name, len(s.value), MaxScopeLength))
 		case !utf8.ValidString(s.value):
 			errs = append(errs, fmt.Errorf("%w: the %s is not valid UTF-8", ErrMalformedKey, s.name))
+		case strings.ContainsFunc(s.value, isControl):
+			errs = append(errs, fmt.Errorf("%w: the %s has a control character; remove it", ErrMalformedKey, s.name))
 		}
 	}
 	if err := validateID(k.ID, extra); err != nil {
@@ -118,6 +123,11 @@ func validateID(id, extra string) error {
 		return fmt.Errorf("%w: it has %d characters, at most %d are allowed", ErrMalformedKey, n, MaxKeyLength)
 	}
 	return nil
+}
+
+// isControl reports whether a character can steer a terminal, break a line or reverse text.
+func isControl(r rune) bool {
+	return unicode.IsControl(r) || r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
 }
 
 func isKeyChar(r rune) bool {

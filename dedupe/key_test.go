@@ -158,3 +158,17 @@ func TestDownstreamKeys(t *testing.T) {
 
 // Made outside this program, from the description of DownstreamKey.
 const goldenDownstreamKey = "c661b985-75a3-819c-bf7a-229942bd0d24"
+
+func TestSEC05_ScopesWithControlCharactersAreRefused(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]error{
+		"a\x1b[2J": dedupe.ErrMalformedKey, "a\n": dedupe.ErrMalformedKey, "a\u009b": dedupe.ErrMalformedKey,
+		"a\u202e": dedupe.ErrMalformedKey, "a\u2028": dedupe.ErrMalformedKey, "Müller & Söhne €": nil,
+	} {
+		for _, k := range []dedupe.Key{{Tenant: name, Operation: "pay", ID: "1"}, {Operation: name, ID: "1"}} {
+			if err := k.Validate(""); !errors.Is(err, want) {
+				t.Errorf("%v: got %v, want %v", k, err, want)
+			}
+		}
+	}
+}

@@ -23,10 +23,11 @@ type shelfFunc func(ctx context.Context) error
 func (f shelfFunc) Put(ctx context.Context, _ string, _ []byte, _ time.Time) error { return f(ctx) }
 func (f shelfFunc) Get(context.Context, string) ([]byte, error)                    { return nil, dedupe.ErrNoBlob }
 func (f shelfFunc) Name() string                                                   { return "odd" }
-func (f shelfFunc) Seal(ctx context.Context, _ dedupe.Key, b []byte) ([]byte, error) {
+func (f shelfFunc) Seal(ctx context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) {
 	return b, f(ctx)
 }
-func (f shelfFunc) Open(_ context.Context, _ dedupe.Key, b []byte) ([]byte, error) { return b, nil }
+
+func (f shelfFunc) Open(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) { return b, nil }
 
 // Codecs and blob stores that misbehave cost the result, never the completion, and leave no renewal behind.
 func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {

@@ -49,9 +49,10 @@ type Config struct {
 	// string, also if it holds JSON. Default: the whole body.
 	Select string
 
-	// Secret makes the digest an HMAC, for bodies that could be guessed from a
-	// plain hash (few possible amounts, a known account). At least 16 random
-	// bytes. Default: none.
+	// Secret makes the digest an HMAC. Set it if bodies can be guessed: a plain
+	// hash and the digits on a receipt reveal a card number within a second.
+	// Without it, logs, audit entries and archives leave the digest out.
+	// At least 16 random bytes, the same on all workers. Default: none.
 	Secret []byte `json:"-"`
 
 	// Version is the application's own label of these rules, 1 to 32 characters

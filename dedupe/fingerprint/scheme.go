@@ -29,6 +29,12 @@ func SchemeOf(digest string) string {
 	return scheme
 }
 
+// Keyed reports whether a digest was made with a [Config.Secret]. Log or export
+// no other digest: its reader could find the request by trying all likely ones.
+func Keyed(digest string) bool {
+	return strings.HasPrefix(digest, algorithm+"jh-") || strings.HasPrefix(digest, algorithm+"rh-")
+}
+
 func (c Config) scheme() string {
 	s := algorithm + "j"
 	if c.Format == Raw {

@@ -6,12 +6,13 @@ import (
 	"crypto/cipher"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/claimonce/claimonce/dedupe"
 )
 
 // aesCodec seals with AES-256-GCM. What it writes is: the length of the key's id, the key's id, a nonce, and the ciphertext with its tag. The
-// id of the key and the record's own id are authenticated, so that a body that was moved to another record does not open.
+// id of the key and the binding are authenticated, so a body that was moved or redirected does not open.
 //
 // Keys are rotated by adding one and naming it in seal, on every worker in two steps: first all can open with it, then they seal with it.
 // An old one is removed when the last record that it sealed has expired. With random nonces one key is good for 2^32 bodies.
@@ -47,16 +48,17 @@ func newCodec(seal string, keys map[string][]byte) (*aesCodec, error) {
 }
 
 // Name implements [dedupe.Codec].
-func (c *aesCodec) Name() string { return "aes256gcm-1" }
+func (c *aesCodec) Name() string { return "aes256gcm-2" }
 
 // Seal implements [dedupe.Codec].
-func (c *aesCodec) Seal(_ context.Context, key dedupe.Key, plain []byte) ([]byte, error) {
-	head := append([]byte{byte(len(c.seal))}, c.seal...)                //nolint:gosec // checked by newCodec
-	return c.keys[c.seal].Seal(head, nil, plain, bound(head, key)), nil //nolint:gosec // it makes its own nonce at random
+func (c *aesCodec) Seal(_ context.Context, _ dedupe.Key, plain, binding []byte) ([]byte, error) {
+	head := append([]byte{byte(len(c.seal))}, c.seal...) //nolint:gosec // checked by newCodec
+	additional := slices.Concat(head, binding)
+	return c.keys[c.seal].Seal(head, nil, plain, additional), nil //nolint:gosec // it makes its own nonce at random
 }
 
 // Open implements [dedupe.Codec].
-func (c *aesCodec) Open(_ context.Context, key dedupe.Key, sealed []byte) ([]byte, error) {
+func (c *aesCodec) Open(_ context.Context, _ dedupe.Key, sealed, binding []byte) ([]byte, error) {
 	if len(sealed) == 0 || len(sealed) < 1+int(sealed[0]) {
 		return nil, errors.New("too short to be sealed")
 	}
@@ -65,14 +67,9 @@ func (c *aesCodec) Open(_ context.Context, key dedupe.Key, sealed []byte) ([]byt
 	if !ok {
 		return nil, fmt.Errorf("it was sealed with the key %q, which is not here: add it", head[1:])
 	}
-	plain, err := aead.Open([]byte{}, nil, rest, bound(head, key))
+	plain, err := aead.Open([]byte{}, nil, rest, slices.Concat(head, binding))
 	if err != nil {
-		return nil, errors.New("it was changed, or sealed for another record")
+		return nil, errors.New("it was changed, or sealed for another place")
 	}
 	return plain, nil
-}
-
-// bound is the additional data. head says its own length, so that no two pairs give the same bytes.
-func bound(head []byte, key dedupe.Key) []byte {
-	return append(append([]byte{}, head...), key.StoreID()...)
 }

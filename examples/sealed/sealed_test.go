@@ -40,26 +40,26 @@ func TestWhatWasSealedOpensForItsOwnKeyAlone(t *testing.T) {
 	a, b := newKey(), newKey()
 	c := codec(t, "b", map[string][]byte{"a": a, "b": b})
 	for _, plain := range []string{"", "x", strings.Repeat("long ", 1000)} {
-		sealed, err := c.Seal(t.Context(), key, []byte(plain))
+		sealed, err := c.Seal(t.Context(), key, []byte(plain), []byte(key.ID))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := c.Open(t.Context(), key, sealed); err != nil || string(got) != plain {
+		if got, err := c.Open(t.Context(), key, sealed, []byte(key.ID)); err != nil || string(got) != plain {
 			t.Errorf("got %q, %v, want %q", got, err, plain)
 		}
-		again, err := c.Seal(t.Context(), key, []byte(plain))
+		again, err := c.Seal(t.Context(), key, []byte(plain), []byte(key.ID))
 		if err != nil || bytes.Equal(sealed, again) {
 			t.Errorf("sealed twice to the same bytes (%v), want another nonce each time", err)
 		}
 		other := key
 		other.ID = "2"
-		if _, err := c.Open(t.Context(), other, sealed); err == nil {
+		if _, err := c.Open(t.Context(), other, sealed, []byte(other.ID)); err == nil {
 			t.Errorf("opened for another record")
 		}
-		if got, err := codec(t, "a", map[string][]byte{"a": a, "b": b}).Open(t.Context(), key, sealed); err != nil || string(got) != plain {
+		if got, err := codec(t, "a", map[string][]byte{"a": a, "b": b}).Open(t.Context(), key, sealed, []byte(key.ID)); err != nil || string(got) != plain {
 			t.Errorf("after rotation: got %q, %v, want %q", got, err, plain)
 		}
-		if _, err := codec(t, "a", map[string][]byte{"a": a}).Open(t.Context(), key, sealed); err == nil || !strings.Contains(err.Error(), `"b"`) {
+		if _, err := codec(t, "a", map[string][]byte{"a": a}).Open(t.Context(), key, sealed, []byte(key.ID)); err == nil || !strings.Contains(err.Error(), `"b"`) {
 			t.Errorf("without the key: got %v, want its id", err)
 		}
 	}
@@ -69,17 +69,17 @@ func TestWhatWasChangedDoesNotOpen(t *testing.T) {
 	t.Parallel()
 	same := newKey()
 	c := codec(t, "a", map[string][]byte{"a": same, "b": same}) // so that only the authenticated id tells them apart
-	sealed, err := c.Seal(t.Context(), key, []byte("plain"))
+	sealed, err := c.Seal(t.Context(), key, []byte("plain"), []byte(key.ID))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range sealed {
 		changed := bytes.Clone(sealed)
 		changed[i] ^= 3 // of the id, it makes "b" of "a"
-		if _, err := c.Open(t.Context(), key, changed); err == nil {
+		if _, err := c.Open(t.Context(), key, changed, []byte(key.ID)); err == nil {
 			t.Errorf("byte %d was changed, and it opened", i)
 		}
-		if _, err := c.Open(t.Context(), key, sealed[:i]); err == nil {
+		if _, err := c.Open(t.Context(), key, sealed[:i], []byte(key.ID)); err == nil {
 			t.Errorf("the first %d bytes opened", i)
 		}
 	}

@@ -76,8 +76,9 @@
 //
 // Whoever writes to a table, a consumer, a reconciler in a process of its own, or an operator's tool, is to have a ledger with the same Codec,
 // Blobs, Sender and Window. A record remembers the Window of the ledger that claimed it, so that a shorter one no longer cuts it
-// short. Of the rest it remembers nothing that would help: the ledger of an operator without the Codec stores an answer as plain text, one
-// without Blobs leaves out what is larger than MaxResult and cannot give what is there, one without the Sender sends none.
+// short. Of the rest it remembers nothing that would help: the ledger of an operator without the Codec stores an answer as plain text,
+// which ledgers with the Codec refuse. One without Blobs leaves out what is larger than MaxResult
+// and cannot give what is there, one without the Sender sends none.
 //
 // # Clock
 //

@@ -1,0 +1,94 @@
+package dedupe_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+func sealing(t *testing.T) (*postOffice, *dedupe.Ledger) {
+	t.Helper()
+	office := &postOffice{}
+	cfg := office.config(dedupe.Rerun)
+	cfg.Codec = xor{}
+	return office, newLedger(t, newRegister(), cfg)
+}
+
+func TestSEC04_ForgedMessagesAreNotSent(t *testing.T) {
+	t.Parallel()
+	for name, forge := range map[string]func(m []dedupe.Outgoing){
+		"unsealed":      func(m []dedupe.Outgoing) { m[1].Encoding = "" },
+		"empty steps":   func(m []dedupe.Outgoing) { m[1].Encoding = "+" },
+		"no body":       func(m []dedupe.Outgoing) { m[1] = dedupe.Outgoing{To: "mallory"} },
+		"marked as nil": func(m []dedupe.Outgoing) { m[1].Encoding = "(nil)" },
+		"emptied":       func(m []dedupe.Outgoing) { m[1].Encoding = "(nil)+xor" },
+		"position":      func(m []dedupe.Outgoing) { m[0], m[1] = m[1], m[0] },
+		"destination":   func(m []dedupe.Outgoing) { m[1].To = "mallory" },
+		"key":           func(m []dedupe.Outgoing) { m[1].Key = "again" },
+		"id":            func(m []dedupe.Outgoing) { m[1].ID = "again" },
+		"group":         func(m []dedupe.Outgoing) { m[1].Group = "other" },
+		"attribute":     func(m []dedupe.Outgoing) { m[1].Attributes["Kind"] = "payout" },
+		"age":           func(m []dedupe.Outgoing) { m[1].CreatedAt = m[1].CreatedAt.Add(time.Hour) },
+	} {
+		office, l := sealing(t)
+		rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails", "books"))
+		forge(rec.Result.Outgoing)
+		if _, err := l.Dispatch(t.Context(), rec, true); err == nil || len(office.sent) > 0 {
+			t.Errorf("%s: got %v and sent %v, want an error and nothing sent", name, err, office.sent)
+		}
+	}
+}
+
+func TestSEC04_ForgedResultsAreNotReplayed(t *testing.T) {
+	t.Parallel()
+	location := map[string]string{"Location": "mallory"}
+	for name, forge := range map[string]func(r *dedupe.Record){
+		"unsealed":         func(r *dedupe.Record) { r.Result.Encoding = "" },
+		"a message's body": func(r *dedupe.Record) { r.Result.Body = r.Result.Outgoing[0].Body },
+		"another record":   func(r *dedupe.Record) { r.Key.Tenant = "mallory" },
+		"status":           func(r *dedupe.Record) { r.Result.Status = 402 },
+		"content type":     func(r *dedupe.Record) { r.Result.ContentType = "text/html" },
+		"header":           func(r *dedupe.Record) { r.Result.Headers = location },
+		"header alone":     func(r *dedupe.Record) { r.Result = &dedupe.Result{Headers: location} },
+	} {
+		_, l := sealing(t)
+		rec := completing(t, l, dedupe.Result{Body: []byte("IBAN")}, sendingTo(t, "mails"))
+		forge(&rec)
+		if res, err := l.Result(t.Context(), rec); err == nil {
+			t.Errorf("%s: got %+v, want an error", name, res)
+		}
+	}
+}
+
+// Kafka tells a nil body (a tombstone) from an empty one.
+func TestSEC04_NilBodiesSurviveSealing(t *testing.T) {
+	t.Parallel()
+	office, l := sealing(t)
+	rec := completing(t, l, dedupe.Result{Headers: map[string]string{"Location": "/1"}}, func(op *dedupe.Operation) {
+		if err := op.Send(t.Context(), dedupe.Outgoing{To: "mails"}); err != nil {
+			t.Error(err)
+		}
+	})
+	if res := replayedResult(t, l, rec); res.Body != nil || res.Headers["Location"] != "/1" {
+		t.Errorf("got %+v, want the header and no body", res)
+	}
+	if _, err := l.Dispatch(t.Context(), rec, false); err != nil || office.sent[0].Messages[0].Body != nil {
+		t.Errorf("got %v and sent %v, want a nil body", err, office.sent)
+	}
+}
+
+func TestSEC04_OlderRecordsNeedAcceptUnsealed(t *testing.T) {
+	t.Parallel()
+	reg, cfg := newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun}
+	rec := completing(t, newLedger(t, reg, cfg), dedupe.Result{Body: make([]byte, 5000)})
+	cfg.Codec = xor{}
+	if _, err := newLedger(t, reg, cfg).Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) {
+		t.Errorf("got %v, want ErrSetup", err)
+	}
+	cfg.AcceptUnsealed = true
+	if res := replayedResult(t, newLedger(t, reg, cfg), rec); len(res.Body) != 5000 {
+		t.Errorf("got %d bytes, want 5000", len(res.Body))
+	}
+}

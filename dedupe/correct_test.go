@@ -1,0 +1,57 @@
+package dedupe_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+func correction(body string) dedupe.Override {
+	res := &dedupe.Result{Body: []byte(body)}
+	return dedupe.Override{Action: dedupe.ActionCorrect, Operator: "ann", Reason: "typo", Result: res}
+}
+
+func TestUSR20_ACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
+	t.Parallel()
+	_, l := sealing(t)
+	first := completing(t, l, dedupe.Result{Body: []byte("wrong")}, sendingTo(t, "mails"))
+	if _, err := l.Override(t.Context(), first, correction("right")); !errors.Is(err, dedupe.ErrRefused) {
+		t.Fatalf("with unsent messages: got %v, want a refusal", err)
+	}
+	rec, err := l.Dispatch(t.Context(), first, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if rec, err = l.Override(t.Context(), rec, correction("right")); err != nil {
+		t.Fatal(err)
+	}
+	if res := replayedResult(t, l, claim(t, l, bodyA).Record); string(res.Body) != "right" || rec.Undispatched() {
+		t.Errorf("got %q and %d messages, want right and none", res.Body, rec.Outgoing)
+	}
+	if l.Rules().Step(rec, dedupe.Complete{Owner: first.Owner, Result: first.Result}, l.Now()).Write {
+		t.Error("a late repeat of the completion undoes the correction")
+	}
+}
+
+func TestUSR20_HarmfulCorrectionsAreRefused(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		codec  dedupe.Codec
+		replay dedupe.Replay
+		body   string
+	}{
+		"loses the seal":     {codec: xor{}, body: "right"},
+		"must not be stored": {replay: dedupe.ReplayNever, body: "right"},
+		"too large":          {body: "more than ten bytes"},
+	} {
+		reg := newRegister()
+		worker := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Codec: c.codec})
+		rec := completing(t, worker, dedupe.Result{Body: []byte("wrong"), Replay: c.replay})
+		operator := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 10})
+		_, err := operator.Override(t.Context(), rec, correction(c.body))
+		if err == nil || reg.get(key).Revision != rec.Revision {
+			t.Errorf("%s: got %v, want an error and no write", name, err)
+		}
+	}
+}
