@@ -12,6 +12,10 @@ import (
 
 // Config are the settings of a [Store]; the zero value of each field means its default.
 type Config struct {
+	// Owner is the id of the AWS account that owns the bucket: 12 digits. S3 refuses every call if another account
+	// holds the bucket's name. It is required unless the client has an endpoint of its own.
+	// https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-owner-condition.html
+	Owner string
 	// Prefix begins the key of each object; a slash follows it. Default "claimonce".
 	Prefix string
 	// Window is the longest window of any operation whose results are kept here; [Store.Check] compares the bucket's life-cycle rule
@@ -44,6 +48,8 @@ func (c Config) validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
+	bad(c.Owner != "" && (len(c.Owner) != 12 || strings.Trim(c.Owner, "0123456789") != ""),
+		"Owner is %q; it must be the 12 digits of an AWS account", c.Owner)
 	bad(c.MaxAttempts < 0, "MaxAttempts is %d; it must be positive (0 means the default)", c.MaxAttempts)
 	bad(c.CallTimeout < 0, "CallTimeout is %v; it must be positive (0 means the default)", c.CallTimeout)
 	bad(c.Window < 0, "Window is %v; it must be positive (0 means the default)", c.Window)

@@ -209,3 +209,25 @@ func TestNewNamesAllProblems(t *testing.T) {
 		}
 	}
 }
+
+func TestSEC08_EveryCallNamesTheBucketsOwner(t *testing.T) {
+	t.Parallel()
+	const owner = "123456789012"
+	b, s := double(t, s3blob.Config{Owner: owner})
+	for name, call := range map[string]func() error{
+		"Put":   func() error { return s.Put(t.Context(), blob, nil, time.Time{}) },
+		"Get":   func() error { _, err := s.Get(t.Context(), blob); return err },
+		"Check": func() error { return s.Check(t.Context()) },
+	} {
+		err := call()
+		if got := b.header.Get("X-Amz-Expected-Bucket-Owner"); got != owner {
+			t.Errorf("%s: got the owner %q (%v), want %s", name, got, err, owner)
+		}
+	}
+	for _, bad := range []string{"", "acme"} {
+		_, err := s3blob.New(s3.New(s3.Options{}), "results", s3blob.Config{Owner: bad})
+		if !strings.Contains(fmt.Sprint(err), "Owner") {
+			t.Errorf("Owner %q on AWS: got %v, want a refusal", bad, err)
+		}
+	}
+}

@@ -21,6 +21,7 @@ import (
 type Store struct {
 	client *s3.Client
 	bucket string
+	owner  *string // nil if Config.Owner is empty
 	cfg    Config
 }
 
@@ -30,6 +31,8 @@ func New(client *s3.Client, bucket string, cfg Config) (*Store, error) {
 	err := cfg.validate()
 	if client == nil {
 		err = errors.Join(errors.New("the client is nil: make one with s3.NewFromConfig, or use Open"), err)
+	} else if cfg.Owner == "" && client.Options().BaseEndpoint == nil {
+		err = errors.Join(errors.New("set Config.Owner to the id of the AWS account that owns the bucket"), err)
 	}
 	if bucket == "" {
 		err = errors.Join(errors.New("the bucket has no name"), err)
@@ -38,6 +41,9 @@ func New(client *s3.Client, bucket string, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("s3blob: the store cannot be built: %w", err)
 	}
 	s := &Store{bucket: bucket, cfg: cfg.withDefaults()}
+	if cfg.Owner != "" {
+		s.owner = &cfg.Owner
+	}
 	s.client = s3.New(client.Options(), func(o *s3.Options) {
 		o.HTTPClient = awshttp.Wrap(o.HTTPClient)
 		o.RetryMaxAttempts = s.cfg.MaxAttempts
@@ -52,6 +58,7 @@ func (s *Store) Put(ctx context.Context, id string, data []byte, expires time.Ti
 		Bucket: &s.bucket, Key: aws.String(s.object(id, !expires.IsZero())), Body: bytes.NewReader(data),
 		ContentLength: aws.Int64(int64(len(data))), ContentType: aws.String("application/octet-stream"),
 		ChecksumAlgorithm: types.ChecksumAlgorithmSha256, ServerSideEncryption: s.cfg.Encryption,
+		ExpectedBucketOwner: s.owner,
 	}
 	if s.cfg.KMSKey != "" {
 		in.SSEKMSKeyId = &s.cfg.KMSKey
@@ -80,7 +87,9 @@ func (s *Store) Get(ctx context.Context, id string) ([]byte, error) {
 
 func (s *Store) get(ctx context.Context, object string) (data []byte, err error) {
 	err = s.call(ctx, func(ctx context.Context) error {
-		out, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.bucket, Key: &object, ChecksumMode: types.ChecksumModeEnabled})
+		out, err := s.client.GetObject(ctx, &s3.GetObjectInput{
+			Bucket: &s.bucket, ExpectedBucketOwner: s.owner, Key: &object, ChecksumMode: types.ChecksumModeEnabled,
+		})
 		if err != nil {
 			return err
 		}
