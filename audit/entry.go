@@ -28,7 +28,7 @@ type Entry struct {
 	KeyHash   string `json:"key_hash,omitempty"` // as in logs: dedupe.Key.Hash
 	Key       string `json:"key,omitempty"`      // dedupe.Key.ID, with Config.RawKeys only
 
-	Fingerprint string        `json:"fingerprint,omitempty"`
+	Fingerprint string        `json:"fingerprint,omitempty"` // only if made with a secret
 	Event       string        `json:"event"`
 	From        string        `json:"from,omitempty"`
 	To          string        `json:"to,omitempty"`
@@ -39,6 +39,7 @@ type Entry struct {
 	Duration    time.Duration `json:"duration_ns,omitempty"` // since the claim, of an outcome
 
 	Operator string `json:"operator,omitempty"`
+	Caller   string `json:"caller,omitempty"` // the operator's ARN from AWS STS; set by the command line
 	Reason   string `json:"reason,omitempty"`
 	Resend   string `json:"resend,omitempty"`
 

@@ -48,6 +48,7 @@ func (e Entry) attrs() []slog.Attr {
 	as.number("status", int64(e.Status))
 	as.number("duration_ns", e.Duration.Nanoseconds())
 	as.text("operator", e.Operator)
+	as.text("caller", e.Caller)
 	as.text("reason", e.Reason)
 	as.text("resend", e.Resend)
 	as.text("error", e.Error)

@@ -21,7 +21,8 @@ import (
 type app struct {
 	in       io.Reader
 	out, err io.Writer
-	person   bool // somebody can answer a question
+	person   bool     // somebody can answer a question
+	terminal *os.File // standard error without the filter, for the progress bar alone
 	env      func(name string) string
 	aws      func(ctx context.Context, service string) (aws.Config, error)
 	kafka    []kgo.Opt // of all its clients
@@ -36,7 +37,7 @@ type app struct {
 
 func newApp() *app {
 	return &app{
-		in: os.Stdin, out: os.Stdout, err: os.Stderr, env: os.Getenv, who: whoami,
+		in: os.Stdin, out: os.Stdout, err: os.Stderr, terminal: os.Stderr, env: os.Getenv, who: whoami,
 		person: term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stderr.Fd())),
 		aws: func(ctx context.Context, service string) (aws.Config, error) {
 			cfg, _, err := awsenv.Load(ctx, service)
@@ -48,6 +49,7 @@ func newApp() *app {
 // run gives the exit code.
 func (a *app) run(ctx context.Context, args []string) int {
 	a.args, a.begun = args, false
+	a.out, a.err = filter{a.out}, filter{a.err}
 	root := a.root() //nolint:contextcheck // commands get it when they run
 	root.SetArgs(args)
 	root.SetIn(a.in)

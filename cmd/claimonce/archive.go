@@ -20,9 +20,8 @@ import (
 type archived struct {
 	view
 
-	Fingerprint string        `json:"fingerprint,omitempty"`
-	Stored      *storedResult `json:"stored_result,omitempty"`
-	ArchivedAt  time.Time     `json:"archived_at"`
+	Stored     *storedResult `json:"stored_result,omitempty"`
+	ArchivedAt time.Time     `json:"archived_at"`
 }
 
 type storedResult struct {
@@ -64,9 +63,15 @@ each 4 KiB of the table, and the reads of results that are kept apart.`,
 	f.Var(&r.older, "older-than", "those alone whose last claim is longer ago, as in 48h or 7d")
 	f.BoolVar(&r.remove, "remove", false, "delete from the table what has expired, once its copy is on the disk")
 	r.flags(cmd, 500, "copy so many")
+	w := a.witnessFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if r.file == "" {
 			return usage("name the file with --to")
+		}
+		if r.remove {
+			if err := w.announceTable(cmd.Context(), a); err != nil {
+				return err
+			}
 		}
 		return a.archiveAll(cmd.Context(), r)
 	}
@@ -145,7 +150,7 @@ func appendAll(ctx context.Context, file *os.File, store *dynamo.Store, pace *pa
 		if err := pace.wait(ctx); err != nil {
 			return err
 		}
-		line := archived{view: viewOf(rec), Fingerprint: rec.Fingerprint, ArchivedAt: now.UTC().Truncate(time.Millisecond)}
+		line := archived{view: viewOf(rec), ArchivedAt: now.UTC().Truncate(time.Millisecond)}
 		if rec.Result != nil {
 			res := *rec.Result
 			if res.Apart != "" {

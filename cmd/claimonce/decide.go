@@ -2,8 +2,8 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -23,33 +23,13 @@ type decision struct {
 
 // consent are the flags that all decisions have.
 type consent struct {
-	reason, by, revision string
-	apply, yes           bool
-}
-
-func (a *app) consentFlags(cmd *cobra.Command) *consent {
-	c := &consent{}
-	f := cmd.Flags()
-	f.StringVar(&c.reason, "reason", "", "`why`, for the audit trail and whoever looks at the record later; required")
-	f.StringVar(&c.by, "by", cmp.Or(a.env("CLAIMONCE_OPERATOR"), a.who()), "`who` decides, for the audit trail; CLAIMONCE_OPERATOR sets a default (else login name and machine)")
-	f.Lookup("by").DefValue = "" // the help is the same everywhere
-	a.applyFlags(cmd, c)
-	return c
+	revision   string
+	apply, yes bool
 }
 
 func (*app) applyFlags(cmd *cobra.Command, c *consent) {
 	cmd.Flags().BoolVar(&c.apply, "apply", false, "do it, after asking; without this or --yes it is only shown")
 	cmd.Flags().BoolVar(&c.yes, "yes", false, "do it without asking, for scripts")
-}
-
-func (c *consent) check() error {
-	if strings.TrimSpace(c.reason) == "" {
-		return usage("say why with --reason: it goes into the record and the audit trail")
-	}
-	if strings.TrimSpace(c.by) == "" {
-		return usage("say who decides with --by")
-	}
-	return nil
 }
 
 // given asks where --yes is not there.
@@ -84,13 +64,15 @@ func (a *app) decision(d decision) *cobra.Command {
 		Use: d.use + " KEY", Short: d.short, Example: d.example, Args: oneKey, ValidArgsFunction: a.completeKey,
 		Long: d.long + "\n\nWithout --apply or --yes it is only shown. The decision is made on the record as it was shown, or refused.",
 	}
-	s, c, w := a.scopeFlags(cmd), a.consentFlags(cmd), a.witnessFlags(cmd)
+	s, c, w := a.scopeFlags(cmd), &consent{}, a.witnessFlags(cmd)
+	a.applyFlags(cmd, c)
+	cmd.Flags().Lookup("reason").Usage += " and whoever looks at the record later; required"
 	cmd.Flags().StringVar(&c.revision, "if-revision", "", "decide only if the record still has this `revision`, as it was shown before")
 	if d.flags != nil {
 		d.flags(cmd)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		err := c.check()
+		err := w.check()
 		if err != nil {
 			return err
 		}
@@ -117,7 +99,7 @@ func (a *app) decide(ctx context.Context, key dedupe.Key, d decision, c *consent
 	case !strings.HasPrefix(rec.Revision, c.revision):
 		return refused("the record has changed since it was shown, so nothing was: look at it again with claimonce inspect %s", quoted([]string{key.StoreID()}))
 	}
-	ev, warn, err := d.event(rec, c.by, c.reason)
+	ev, warn, err := d.event(rec, w.by, w.reason)
 	if err != nil {
 		return err
 	}
@@ -145,15 +127,18 @@ func (a *app) decide(ctx context.Context, key dedupe.Key, d decision, c *consent
 	return a.printIfJSON(done)
 }
 
-// write opens the trail before it decides.
+// write stores an audit entry before the decision, and another with its outcome.
 func (a *app) write(ctx context.Context, rec dedupe.Record, ev dedupe.Event, w *witness) (dedupe.Record, error) {
 	t, err := w.open(ctx, a)
 	if err != nil {
 		return rec, err
 	}
 	ledger, err := a.ledger(ctx, t.Observe)
+	if err == nil {
+		err = t.announce(ctx, a, rec)
+	}
 	if err != nil {
-		return rec, err
+		return rec, errors.Join(err, t.end(ctx, a))
 	}
 	done, err := decideBy(ctx, ledger, rec, ev)
 	if terr := t.end(ctx, a); err == nil {

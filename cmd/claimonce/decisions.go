@@ -24,7 +24,9 @@ func (a *app) resolve() *cobra.Command {
 		use: "resolve", short: "Say that an operation took effect",
 		long: `resolve settles an operation as completed: you have seen at the provider that it took effect. Its messages are answered as done from then on.
 
-With --result its duplicates are answered with what it returned. The result is stored as it is: leave it out if your consumer seals results with a Codec.`,
+With --result its duplicates are answered with what it returned. If the operation is completed already, --result
+corrects the stored result, and nothing runs again. Leave --result out if your consumer has a Codec: this program
+cannot seal, and the consumer refuses an unsealed result.`,
 		example: `  claimonce resolve 4:acme6:refundorder-17 --reason 'refund re_91 is in their list'
   echo '{"id":"re_91"}' | claimonce resolve order-17 -o refund -t acme --reason 're_91' --result - --yes`,
 		flags: func(cmd *cobra.Command) {
@@ -32,7 +34,7 @@ With --result its duplicates are answered with what it returned. The result is s
 			cmd.Flags().StringVar(&kind, "content-type", jsonType, "`type` of the result")
 			cmd.Flags().IntVar(&status, "status", 0, "status `code` of the result, if it has one")
 		},
-		event: func(_ dedupe.Record, by, reason string) (dedupe.Event, string, error) {
+		event: func(rec dedupe.Record, by, reason string) (dedupe.Event, string, error) {
 			ev := dedupe.Resolve{To: dedupe.StateCompleted, Operator: by, Reason: reason}
 			if file == "" {
 				return ev, "", nil
@@ -42,6 +44,13 @@ With --result its duplicates are answered with what it returned. The result is s
 				err = usage("the result is no JSON: correct it, or say with --content-type what it is")
 			}
 			ev.Result = &dedupe.Result{Status: status, ContentType: kind, Body: body}
+			if rec.State == dedupe.StateCompleted {
+				if status == 0 && rec.Result != nil {
+					ev.Result.Status = rec.Result.Status
+				}
+				fix := dedupe.Override{Action: dedupe.ActionCorrect, Operator: by, Reason: reason, Result: ev.Result}
+				return fix, "The stored result is replaced, and its headers are dropped. Nothing runs again.", err
+			}
 			return ev, "", err
 		},
 	})

@@ -32,7 +32,8 @@ With --audit-table it shows what happened to the operation, too.`,
 		Args: oneKey, ValidArgsFunction: a.completeKey,
 	}
 	s := a.scopeFlags(cmd)
-	cmd.Flags().BoolVar(&result, "result", false, "show the stored result too, which may hold personal data")
+	cmd.Flags().BoolVar(&result, "result", false,
+		"also show the stored result, and a fingerprint made without a secret; both may reveal personal data")
 	cmd.Flags().BoolVar(&scan, "scan", false, "look for a hash in the whole table: half a read unit for each 4 KiB")
 	cmd.Flags().StringVar(&trail, "audit-table", a.env("CLAIMONCE_AUDIT_TABLE"), "DynamoDB `name` of the audit trail's table; CLAIMONCE_AUDIT_TABLE sets a default")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -53,6 +54,9 @@ With --audit-table it shows what happened to the operation, too.`,
 		}
 		v := viewOf(rec)
 		v.UnderWay = underWay(rec, ledger.Now())
+		if result {
+			v.Fingerprint = rec.Fingerprint
+		}
 		if result && rec.State == dedupe.StateCompleted {
 			res, err := ledger.Result(cmd.Context(), rec)
 			if err != nil {
@@ -98,6 +102,7 @@ func (a *app) show(v view, now time.Time) {
 		text("tenant", v.Tenant)
 		text("key", v.Key)
 		text("hash in logs", v.KeyHash)
+		text("fingerprint", v.Fingerprint)
 		text("state", v.State)
 		text("why", v.Reason)
 		if (v.Exhausted || v.WasUnknown) && !v.UnderWay {

@@ -62,8 +62,8 @@ func (j *journey) run(ctx context.Context, a *app, store *dynamo.Store, do page)
 type bar struct{ shown *progressbar.ProgressBar }
 
 func (a *app) progress(ctx context.Context, store *dynamo.Store) bar {
-	f, ok := a.err.(*os.File)
-	if !ok || a.asJSON || !term.IsTerminal(int(f.Fd())) {
+	f := a.terminal
+	if f == nil || a.asJSON || !term.IsTerminal(int(f.Fd())) {
 		return bar{}
 	}
 	size, err := store.Size(ctx)

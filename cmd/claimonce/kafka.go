@@ -2,7 +2,11 @@ package main
 
 import (
 	"context"
+	"errors"
+	"net"
+	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -26,7 +30,7 @@ func (k *kafkaFlags) flags(f *pflag.FlagSet) {
 	f.StringSliceVar(&k.brokers, "brokers", nil, "`addresses` of Kafka brokers, as in kafka-1.example.com:9092")
 	f.StringVar(&k.topic, "topic", "", "`name` of the Kafka topic that the consumer receives from")
 	f.StringVar(&k.group, "redrive-group", "", "consumer `group` that keeps which dead letters were sent back; default claimonce-redrive- and their topic")
-	f.BoolVar(&k.tls, "tls", false, "reach Kafka by TLS")
+	f.BoolVar(&k.tls, "tls", false, "reach Kafka by TLS; --sasl-user needs it unless all brokers are on localhost")
 	f.StringVar(&k.login, "sasl-user", "", "`name` to sign in to Kafka with; the password is taken from CLAIMONCE_KAFKA_PASSWORD")
 	f.StringVar(&k.mechanism, "sasl-mechanism", "PLAIN", "`name` of it: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
 }
@@ -39,6 +43,8 @@ func (k *kafkaFlags) check(dead string) error {
 		return usage("name the topic of the dead letters with --dead-letters")
 	case dead == k.topic:
 		return usage("--topic and --dead-letters are both %s", dead)
+	case k.login != "" && !k.tls && slices.ContainsFunc(k.brokers, remote):
+		return coded{exitUsage, errNeedsTLS}
 	}
 	return nil
 }
@@ -51,6 +57,9 @@ func (k *kafkaFlags) access(password string) ([]kgo.Opt, error) {
 	if k.login == "" {
 		return opts, nil
 	}
+	if !k.tls {
+		opts = append(opts, kgo.Dialer(dialLocal))
+	}
 	switch strings.ToUpper(k.mechanism) {
 	case "PLAIN":
 		return append(opts, kgo.SASL(plain.Auth{User: k.login, Pass: password}.AsMechanism())), nil
@@ -60,6 +69,27 @@ func (k *kafkaFlags) access(password string) ([]kgo.Opt, error) {
 		return append(opts, kgo.SASL(scram.Auth{User: k.login, Pass: password}.AsSha512Mechanism())), nil
 	}
 	return nil, usage("--sasl-mechanism is %q; it is PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512", k.mechanism)
+}
+
+var errNeedsTLS = errors.New("--sasl-user would expose the password on its way to another machine: add --tls")
+
+func remote(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil { // The port is optional.
+		host = strings.Trim(address, "[]")
+	}
+	return host != "localhost" && !net.ParseIP(host).IsLoopback()
+}
+
+// dialLocal checks every connection, because a local broker can name brokers on other machines.
+func dialLocal(ctx context.Context, network, address string) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: askTime, Control: func(_, resolved string, _ syscall.RawConn) error {
+		if remote(resolved) {
+			return errNeedsTLS
+		}
+		return nil
+	}}
+	return dialer.DialContext(ctx, network, address)
 }
 
 // joining is how long a new member of a group waits until it gets anything.

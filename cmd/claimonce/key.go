@@ -74,7 +74,9 @@ func (a *app) completeKey(cmd *cobra.Command, args []string, _ string) ([]string
 	found, _ := troubled(ctx, ledger, &scope{}) // some are better than none
 	ids := make([]string, 0, len(found))
 	for _, rec := range found {
-		ids = append(ids, rec.Key.StoreID())
+		if id := rec.Key.StoreID(); harmless(id) == id {
+			ids = append(ids, id)
+		}
 	}
 	slices.Sort(ids)
 	return ids, cobra.ShellCompDirectiveNoFileComp

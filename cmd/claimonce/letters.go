@@ -59,7 +59,7 @@ func (a *app) tell(letters []letter, now time.Time) (goes, stays int) {
 			if v.State == dedupe.StateAbsent.String() {
 				v.State = "-"
 			}
-			line(word, age(now, v.SentAt), orDash(v.DeadFor), v.State, orDash(harmless(v.ID)), harmless(v.Why))
+			line(word, age(now, v.SentAt), orDash(v.DeadFor), v.State, orDash(v.ID), v.Why)
 		}
 	})
 	fmt.Fprintf(a.out, "\n%d to send back, %d stay\n", goes, stays)

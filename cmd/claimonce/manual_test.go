@@ -30,6 +30,8 @@ person: ` + "`claimonce completion --help`" + `.
 It needs dynamodb:GetItem and Query on the table and its index; dynamodb:PutItem to decide; Scan to list by state, to purge and to archive, and DeleteItem for the latter two;
 and sqs:ReceiveMessage, DeleteMessage, ChangeMessageVisibility, GetQueueAttributes and GetQueueUrl on the dead-letter queue and SendMessage on the queue, to redrive.
 
+On AWS, every change needs an audit table: see [security.md](security.md#operators).
+
 A worker with a Codec, a Blobs store or a Sender has what this program has not: it neither opens sealed results nor sends outgoing messages, and a result given to
 ` + "`resolve`" + ` is stored as it is.
 `

@@ -83,8 +83,8 @@ func TestNoDecisionWithoutATrail(t *testing.T) {
 		r.wantState(keyOf("lost"), dedupe.StateUnknown)
 		r.does("table create --audit-table trail", 0)
 		r.does(line+" --audit-table trail", 0)
-		if items := r.server.Table("trail").Items; len(items) != 1 || !strings.Contains(items[0]["entry"].(string), `"operator":"ann"`) {
-			t.Errorf("the trail holds %v, want one entry with who", items)
+		if items := r.server.Table("trail").Items; len(items) != 2 || !strings.Contains(items[0]["entry"].(string), `"operator":"ann"`) {
+			t.Errorf("the trail holds %v, want intent and outcome, with who", items)
 		}
 	})
 }

@@ -34,6 +34,9 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		}
 		r.leave("settled", false, nil)
 
+		r.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
+		r.does("table create", 0)
+
 		var calls []awstest.Call
 		ran := setUp
 		root := (&app{env: func(string) string { return "" }, who: func() string { return "" }}).root()
@@ -81,6 +84,7 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		}
 		policytest.Compare(t, "operator", calls, map[string]policytest.Resource{
 			"claimonce": policytest.Table, "refunds": policytest.Queue, "refunds-dlq": policytest.DeadLetters,
+			"trail": policytest.Audit,
 		}, *rewrite)
 	})
 }

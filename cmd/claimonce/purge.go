@@ -22,8 +22,12 @@ Without --apply or --yes it only counts. It costs half a read unit for each 4 Ki
 	}
 	j.flags(cmd, 200, "delete so many")
 	a.applyFlags(cmd, c)
+	w := a.witnessFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ok, err := c.given(cmd.Context(), a, "Expired records are deleted.")
+		if ok {
+			err = w.announceTable(cmd.Context(), a)
+		}
 		if err != nil {
 			return err
 		}

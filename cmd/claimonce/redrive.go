@@ -45,7 +45,8 @@ SQS: --queue names the queue; its redrive policy tells where the dead letters ar
   claimonce redrive -o refund --queue refunds --failed --reason 'the account was opened' order-17 --apply
   claimonce redrive -o refund --brokers localhost:9092 --topic refunds --dead-letters refunds.dead --yes`,
 	}
-	r.consent, r.witness = a.consentFlags(cmd), a.witnessFlags(cmd)
+	r.consent, r.witness = &consent{}, a.witnessFlags(cmd)
+	a.applyFlags(cmd, r.consent)
 	cmd.Flags().Lookup("reason").Usage = "`why`, for the audit trail and whoever looks at the record later; required with --failed"
 	r.broker.flags(cmd)
 	r.rules.flags(a, cmd)
@@ -70,7 +71,7 @@ func (r *redrive) check() error {
 	switch {
 	case r.rules.scope.operation == "":
 		return usage("name the operation with --operation, as the consumer has it: its records say what came of it")
-	case r.failed && strings.TrimSpace(r.consent.reason) == "":
+	case r.failed && strings.TrimSpace(r.witness.reason) == "":
 		return usage("--failed releases records: say why with --reason")
 	case r.limit < 1 || r.limit > 100_000:
 		return usage("--limit is %d; it must be from 1 to 100,000", r.limit)
@@ -209,20 +210,18 @@ func (r *redrive) judge(ctx context.Context, look *consumer.Consumer, m *consume
 
 // move releases first what failed: sent back before, the message could meet the failure once more.
 func (a *app) move(ctx context.Context, r *redrive, ends *ends, letters []letter) error {
-	var ledger *dedupe.Ledger
-	if r.failed {
-		t, err := r.witness.open(ctx, a)
-		if err != nil {
-			return err
+	t, err := r.witness.open(ctx, a)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err := t.end(ctx, a); err != nil {
+			fmt.Fprintln(a.err, "claimonce:", err)
 		}
-		defer func() {
-			if err := t.end(ctx, a); err != nil {
-				fmt.Fprintln(a.err, "claimonce:", err)
-			}
-		}()
-		if ledger, err = a.ledger(ctx, t.Observe); err != nil {
-			return err
-		}
+	}()
+	ledger, err := a.ledger(ctx, t.Observe)
+	if err != nil {
+		return err
 	}
 	pace := newPace(r.rate)
 	moved := 0
@@ -234,9 +233,12 @@ func (a *app) move(ctx context.Context, r *redrive, ends *ends, letters []letter
 		if err := pace.wait(ctx); err != nil {
 			return err
 		}
+		if err := t.announce(ctx, a, l.ahead.Record); err != nil {
+			return err
+		}
 		if l.ahead.Fate == consumer.FateFailed {
 			_, err := ledger.Override(ctx, l.ahead.Record, dedupe.Override{
-				Action: dedupe.ActionRelease, Operator: r.consent.by, Reason: r.consent.reason, Resend: r.consent.by + ", by redrive",
+				Action: dedupe.ActionRelease, Operator: r.witness.by, Reason: r.witness.reason, Resend: r.witness.by + ", by redrive",
 			})
 			if err != nil && !errors.Is(err, dedupe.ErrConflict) { // settled or released meanwhile: the next delivery goes by that
 				return err

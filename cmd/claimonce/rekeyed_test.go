@@ -13,6 +13,7 @@ import (
 func TestOneRequestUnderTwoKeysShowsInTheArchive(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "archive")
 	onCall(t, func(t *testing.T, r *rig) {
+		r.secret = []byte("0123456789abcdef")
 		r.leave("first", false, nil)
 		r.leave("again", false, nil)
 		r.does("archive --to "+file, 0)

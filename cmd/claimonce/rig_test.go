@@ -38,6 +38,9 @@ type rig struct {
 	silent bool                             // nothing answers
 	bent   func(http.Header, []byte) []byte // makes another answer of each
 	input  string
+	secret []byte          // of the fingerprints
+	arn    string          // if set, the rig poses as AWS, and STS answers with this identity
+	denied string          // with arn: calls to this service or action fail
 	in     io.Reader       // in place of input
 	log    strings.Builder // all that was typed and printed
 }
@@ -74,6 +77,9 @@ func (r *rig) aws() aws.Config {
 			answer.Header.Set("Content-Length", strconv.Itoa(len(body)))
 			return answer, nil
 		})
+	}
+	if r.arn != "" {
+		cfg.BaseEndpoint, cfg.HTTPClient = nil, smithyhttp.ClientDoFunc(r.poseAsAWS)
 	}
 	if r.silent {
 		cfg.HTTPClient = smithyhttp.ClientDoFunc(func(*http.Request) (*http.Response, error) { return nil, errors.New("connection refused") })
@@ -134,6 +140,7 @@ func (r *rig) ledger(cfg dedupe.Config) *dedupe.Ledger {
 	if cfg.OnAbandoned == 0 {
 		cfg.OnAbandoned = dedupe.RerunUnlessBegun
 	}
+	cfg.Fingerprint.Secret = r.secret
 	l, err := dedupe.NewLedger(store, cfg)
 	if err != nil {
 		r.t.Fatal(err)

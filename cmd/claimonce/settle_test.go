@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -97,5 +98,26 @@ func TestAQuestionCanBeInterrupted(t *testing.T) {
 			t.Errorf("exit %d, %s; want %d", code, errs, exitStopped)
 		}
 		r.wantState(keyOf("k"), dedupe.StateUnknown)
+	})
+}
+
+func TestUSR20_ResolveCorrectsAStoredResult(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("k", true, nil)
+		r.does("table create --audit-table trail", 0)
+		digest := r.wantState(keyOf("k"), dedupe.StateCompleted).Fingerprint
+		var long strings.Builder // stored in an item of its own
+		for i := range 2000 {
+			fmt.Fprint(&long, i+1)
+		}
+		for _, r.input = range []string{long.String(), "7" + long.String(), `{"id":"right"}`} {
+			r.does("resolve k -o refund -t acme --reason typo --result - --audit-table trail --yes", 0)
+			out := r.does("inspect k -o refund -t acme --result --audit-table trail", 0)
+			for _, want := range []string{r.input, digest, "override  by ann:  typo"} {
+				if !strings.Contains(out, want) {
+					t.Errorf("got %s, want %s in it", out, want)
+				}
+			}
+		}
 	})
 }

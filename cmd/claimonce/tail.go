@@ -188,7 +188,11 @@ func entryLine(e audit.Entry) string {
 	if e.From != e.To {
 		words = append(words, e.From+" → "+e.To)
 	}
+	if e.Outcome == intended {
+		words = append(words, intended)
+	}
 	words = append(words, e.Notes...)
+	words = append(words, e.Caller)
 	if e.Operator != "" {
 		words = append(words, "by "+e.Operator+":", e.Reason)
 	}

@@ -3,11 +3,36 @@ package main
 import (
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
 	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
 )
+
+// A filter escapes every character that could steer a terminal. All output passes through it.
+// It uses JSON's escapes, so the output of --json keeps its meaning.
+type filter struct{ to io.Writer }
+
+// Write implements [io.Writer].
+func (f filter) Write(p []byte) (int, error) {
+	out := make([]byte, 0, len(p))
+	for _, r := range string(p) {
+		if unicode.IsGraphic(r) || r == '\n' || r == '\t' {
+			out = utf8.AppendRune(out, r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			out = fmt.Appendf(out, `\u%04x`, unit)
+		}
+	}
+	if _, err := f.to.Write(out); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
 
 // harmless keeps what a stranger wrote from moving the cursor or forging lines: errors of handlers and keys come from outside. Lines become one.
 func harmless(s string) string {
@@ -67,7 +92,12 @@ func moment(now, t time.Time) string {
 // columns aligns lines whose cells are parted by tabs.
 func columns(w io.Writer, lines func(line func(cells ...string))) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	lines(func(cells ...string) { fmt.Fprintln(t, strings.Join(cells, "\t")) })
+	lines(func(cells ...string) {
+		for i := range cells {
+			cells[i] = harmless(cells[i])
+		}
+		fmt.Fprintln(t, strings.Join(cells, "\t"))
+	})
 	_ = t.Flush() // as with all that is written for a person
 }
 
@@ -75,7 +105,10 @@ func columns(w io.Writer, lines func(line func(cells ...string))) {
 func quoted(words []string) string {
 	out := make([]string, len(words))
 	for i, w := range words {
-		if w == "" || strings.ContainsFunc(w, func(r rune) bool { return !isSafe(r) }) {
+		if harmless(w) != w {
+			escaped := strconv.Quote(w)
+			w = "$'" + strings.ReplaceAll(escaped[1:len(escaped)-1], "'", `\x27`) + "'"
+		} else if w == "" || strings.ContainsFunc(w, func(r rune) bool { return !isSafe(r) }) {
 			w = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
 		}
 		out[i] = w

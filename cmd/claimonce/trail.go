@@ -1,82 +1,51 @@
 package main
 
 import (
-	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"os/user"
-	"path/filepath"
+	"slices"
 	"sync"
-
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-	"github.com/spf13/cobra"
+	"time"
 
 	"github.com/claimonce/claimonce/audit"
-	auditdynamo "github.com/claimonce/claimonce/audit/dynamo"
+	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A witness says where the audit entry of a decision goes.
-type witness struct{ table, file string }
-
-func (a *app) witnessFlags(cmd *cobra.Command) *witness {
-	w := &witness{}
-	cmd.Flags().StringVar(&w.table, "audit-table", a.env("CLAIMONCE_AUDIT_TABLE"), "DynamoDB `name` of the audit trail's table; CLAIMONCE_AUDIT_TABLE sets a default")
-	cmd.Flags().StringVar(&w.file, "audit-file", a.env("CLAIMONCE_AUDIT_FILE"), "`path` of the audit trail where there is no table; CLAIMONCE_AUDIT_FILE sets a default (else $XDG_STATE_HOME/claimonce/audit.jsonl)")
-	return w
-}
-
-// open finds the place before anything is decided: a decision that nobody can trace must not be made by accident.
-func (w *witness) open(ctx context.Context, a *app) (*trail, error) {
-	sink, where, err := w.sink(ctx, a)
-	if err != nil {
-		return nil, fmt.Errorf("nothing was changed, since the audit trail cannot be opened: %w", err)
-	}
-	t := &trail{where: where, last: &last{Sink: sink}}
-	if t.Trail, err = audit.New(t.last, audit.Config{}); err != nil { //nolint:contextcheck // it outlives the decision
-		return nil, err
-	}
-	return t, nil
-}
-
-func (w *witness) sink(ctx context.Context, a *app) (audit.Sink, string, error) {
-	if w.table != "" {
-		cfg, err := a.aws(ctx, "DYNAMODB")
-		if err != nil {
-			return nil, "", err
-		}
-		t, err := auditdynamo.New(dynamodb.NewFromConfig(cfg), w.table, auditdynamo.Config{})
-		if err != nil {
-			return nil, "", err
-		}
-		return t, "table " + w.table, t.Check(ctx)
-	}
-	path := w.file
-	if path == "" {
-		state := a.env("XDG_STATE_HOME")
-		if home := a.env("HOME"); state == "" && home != "" {
-			state = filepath.Join(home, ".local", "state")
-		}
-		if state == "" {
-			return nil, "", errors.New("say where the entry goes, with --audit-table or --audit-file")
-		}
-		path = filepath.Join(state, "claimonce", "audit.jsonl")
-		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-			return nil, "", err
-		}
-	}
-	f, err := audit.OpenFile(path, audit.FileConfig{Sync: true})
-	return f, path, err
-}
+// intended is the outcome of an entry that is written before a command acts.
+const intended = "intended"
 
 // A trail takes the entries of one run of the program.
 type trail struct {
 	*audit.Trail
 
-	where string
-	last  *last
+	witness *witness
+	where   string
+	last    *last
+}
+
+// announce stores an entry before the command acts on rec. The zero Record stands for the whole table.
+func (t *trail) announce(ctx context.Context, a *app, rec dedupe.Record) error {
+	e := audit.Entry{
+		// The leading 0 sorts this entry before the outcome's entry if both have the same time.
+		ID: "0" + rand.Text(), Time: time.Now().UTC(), Event: t.witness.command, Outcome: intended,
+		Operation: "table " + a.table, Operator: short(t.witness.by, 256), Reason: short(t.witness.reason, 1024),
+	}
+	if key := rec.Key; key != (dedupe.Key{}) {
+		e.Tenant, e.Operation, e.KeyHash = key.Tenant, key.Operation, key.Hash()
+		if len(e.Tenant) > dedupe.MaxScopeLength { // A dead letter can name any tenant.
+			e.Tenant = short(e.Tenant, dedupe.MaxScopeLength)
+		}
+		e.From, e.To = rec.State.String(), rec.State.String()
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	if err := t.last.Append(ctx, []audit.Entry{e}); err != nil {
+		return fmt.Errorf("stopped before the change: the audit trail (%s) did not take its entry: %w", t.where, err)
+	}
+	return nil
 }
 
 // end waits until all is kept. What was decided cannot be taken back, so an entry that finds no place is printed.
@@ -93,9 +62,11 @@ func (t *trail) end(ctx context.Context, a *app) error {
 	return errors.Join(fmt.Errorf("the decision was made, but the audit trail (%s) did not take its entry", t.where), err)
 }
 
-// last remembers what the sink was given last and did not take.
+// last adds the caller to each entry, makes one call at a time, and remembers the entries that the sink refused last.
 type last struct {
 	audit.Sink
+
+	caller string
 
 	mu   sync.Mutex
 	open []audit.Entry
@@ -103,9 +74,13 @@ type last struct {
 
 // Append implements [audit.Sink].
 func (l *last) Append(ctx context.Context, entries []audit.Entry) error {
-	err := l.Sink.Append(ctx, entries)
+	entries = slices.Clone(entries)
+	for i := range entries {
+		entries[i].Caller = l.caller
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	err := l.Sink.Append(ctx, entries)
 	if l.open = nil; err != nil {
 		l.open = append(l.open, entries...)
 	}
@@ -116,14 +91,4 @@ func (l *last) entries() []audit.Entry {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.open
-}
-
-// whoami is the login name and the machine: what can be told without asking.
-func whoami() string {
-	name := "unknown"
-	if u, err := user.Current(); err == nil {
-		name = u.Username
-	}
-	host, _ := os.Hostname() // told as far as it is known
-	return name + "@" + cmp.Or(host, "unknown")
 }

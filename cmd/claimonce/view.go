@@ -6,6 +6,7 @@ import (
 
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/fingerprint"
 )
 
 // view is a record as --json prints it. Names that were released stay.
@@ -17,6 +18,8 @@ type view struct {
 	KeyHash   string `json:"key_hash"` // as in logs, metrics and dead letters
 	State     string `json:"state"`
 	Reason    string `json:"reason,omitempty"`
+
+	Fingerprint string `json:"fingerprint,omitempty"` // if it was made with a secret, or with inspect --result
 
 	Exhausted   bool      `json:"exhausted,omitempty"`   // on the list since its attempts were used up, or nobody came
 	WasUnknown  bool      `json:"was_unknown,omitempty"` // on the list since its outcome is or was unknown
@@ -67,6 +70,9 @@ func viewOf(rec dedupe.Record) view {
 		Attempt: rec.Attempt, Doubtful: rec.Doubtful, CreatedAt: rec.CreatedAt, FirstAttemptAt: rec.FirstAttemptAt, ClaimedAt: rec.ClaimedAt,
 		LockedUntil: rec.LockedUntil, TakenUntil: rec.TakenUntil, Asks: rec.Asks, ExpiresAt: rec.ExpiresAt,
 		Outgoing: rec.Outgoing, DispatchedAt: rec.DispatchedAt, Revision: rec.Revision,
+	}
+	if fingerprint.Keyed(rec.Fingerprint) {
+		v.Fingerprint = rec.Fingerprint
 	}
 	if rec.Mode != 0 {
 		v.Mode = rec.Mode.String()

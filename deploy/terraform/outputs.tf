@@ -9,6 +9,16 @@ output "queue_urls" {
 }
 
 output "policy_arns" {
-  description = "ARNs of the policies of worker, reconciler and operator, to be attached to their roles."
+  description = "ARNs of the policies of reconciler and operator, to be attached to their roles."
   value       = { for role, policy in aws_iam_policy.role : role => policy.arn }
+}
+
+output "worker_policy_arns" {
+  description = "ARNs of the workers' policies, by the names in var.workers."
+  value       = { for name, policy in aws_iam_policy.worker : name => policy.arn }
+}
+
+output "audit_table_name" {
+  description = "Name of the audit trail's table, for CLAIMONCE_AUDIT_TABLE."
+  value       = aws_dynamodb_table.audit.name
 }

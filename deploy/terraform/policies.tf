@@ -7,13 +7,14 @@ locals {
   resources = {
     table        = [aws_dynamodb_table.records.arn]
     index        = ["${aws_dynamodb_table.records.arn}/index/${local.table.index.name}"]
+    audit        = [aws_dynamodb_table.audit.arn]
     queue        = [for queue in aws_sqs_queue.work : queue.arn]
     dead_letters = [for queue in aws_sqs_queue.dead_letters : queue.arn]
   }
 }
 
 resource "aws_iam_policy" "role" {
-  for_each = local.roles
+  for_each = { reconciler = local.roles.reconciler, operator = local.roles.operator }
 
   name        = "${var.table_name}-${each.key}"
   description = "What the ${each.key} of claimonce calls, and nothing else"

@@ -10,6 +10,27 @@ variable "queues" {
   default     = []
 }
 
+variable "workers" {
+  description = "Workers by name. Each gets a policy for its queues and for the keys of its operations."
+  type = map(object({
+    operations = set(string)
+    queues     = optional(set(string), [])    # names from var.queues
+    tenants    = optional(set(string), ["*"]) # "*" is any tenant, "" is no tenant
+    reconciles = optional(bool, false)        # runs a Reconciler, which reads the whole table
+  }))
+  default = {}
+
+  # Ids count bytes, but Terraform counts characters. IAM gives * ? and $ a meaning.
+  validation {
+    condition = alltrue(flatten([
+      for worker in var.workers : [
+        for name in setunion(worker.operations, setsubtract(worker.tenants, ["*"])) : !can(regex("[^ -~]|[*?$]", name))
+      ]
+    ]))
+    error_message = "Use printable ASCII without * ? $ in operations and tenants, or write the policy yourself."
+  }
+}
+
 variable "kms_key_arn" {
   description = "A KMS key of your own for the table. Without it the table is encrypted with a key that AWS owns."
   type        = string

@@ -20,6 +20,7 @@ type Resource string
 const (
 	Table       Resource = "table"
 	Index       Resource = "index"
+	Audit       Resource = "audit"
 	Queue       Resource = "queue"
 	DeadLetters Resource = "dead_letters"
 	Others      Resource = "" // the application's own, whose policy is its own too

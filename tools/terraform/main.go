@@ -11,7 +11,7 @@ import (
 
 func main() {
 	resources := map[string]*schema.Resource{
-		"aws_dynamodb_table": resource("name! billing_mode hash_key deletion_protection_enabled:bool stream_enabled:bool stream_view_type arn=", map[string]block{
+		"aws_dynamodb_table": resource("name! billing_mode hash_key range_key deletion_protection_enabled:bool stream_enabled:bool stream_view_type arn=", map[string]block{
 			"attribute":              {many, "name! type!"},
 			"global_secondary_index": {many, "name! hash_key! range_key projection_type!"},
 			"ttl":                    {1, "attribute_name enabled:bool"},

@@ -2,12 +2,15 @@
 mock_provider "aws" {}
 
 run "table_alone" {
+  variables {
+    workers = { api = { operations = ["refund"] } }
+  }
   assert {
     condition     = length(aws_sqs_queue.work) == 0 && length(aws_cloudwatch_metric_alarm.throttled) == 3
     error_message = "Without queues there is a table with its alarms."
   }
   assert {
-    condition     = alltrue([for s in jsondecode(aws_iam_policy.role["worker"].policy).Statement : length(s.Resource) == 1])
+    condition     = alltrue([for s in jsondecode(aws_iam_policy.worker["api"].policy).Statement : length(s.Resource) == 1])
     error_message = "A policy names what there is, and nothing else: IAM refuses a statement without resources."
   }
 }
@@ -27,6 +30,36 @@ run "queues" {
   assert {
     condition     = sort(keys(output.queue_urls)) == tolist(["payouts.fifo", "refunds"])
     error_message = "The outputs name the queues."
+  }
+}
+
+run "SEC04_a_worker_gets_only_its_queues_and_keys" {
+  variables {
+    queues = ["refunds", "payouts.fifo"]
+    workers = {
+      refunds = { operations = ["refund"], tenants = ["acme"], queues = ["refunds"] }
+      payouts = { operations = ["payout"], reconciles = true }
+    }
+  }
+  assert {
+    condition = flatten(jsondecode(aws_iam_policy.worker["refunds"].policy).Statement[*].Resource) == [
+      aws_dynamodb_table.records.arn, aws_sqs_queue.work["refunds"].arn, aws_sqs_queue.dead_letters["refunds"].arn,
+    ]
+    error_message = "A worker must reach only its own queues."
+  }
+  assert {
+    condition = jsondecode(aws_iam_policy.worker["refunds"].policy).Statement[0].Condition == {
+      "ForAllValues:StringLike" = { "dynamodb:LeadingKeys" = [
+        "4:acme6:refund*", "r*4:acme6:refund*", "0:6:refund~probe", "~check", "0:20:claimonce-path-check*",
+      ] }
+    }
+    error_message = "A worker must reach only its own keys."
+  }
+  assert {
+    condition = flatten([
+      for s in jsondecode(aws_iam_policy.worker["payouts"].policy).Statement : s.Action if !can(s.Condition)
+    ]) == ["dynamodb:Scan", "dynamodb:Query"]
+    error_message = "A worker that reconciles may read other keys, but must not write them."
   }
 }
 

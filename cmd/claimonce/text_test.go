@@ -1,0 +1,57 @@
+package main
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+const hostile = "a'\x1b[2J\a\r\u009b\u202e\U000e0001\nforged"
+
+func wantHarmless(t *testing.T, out string) {
+	t.Helper()
+	if strings.ContainsAny(out, "\x1b\a\r\u009b\u202e\U000e0001") || strings.Contains(out, "\nforged") {
+		t.Errorf("got %q, want no control character and no forged line", out)
+	}
+}
+
+// A ledger refuses this tenant, but another program can write it to the table.
+func TestSEC05_ATenantCannotSteerTheTerminal(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("k", true, errReset)
+		rec := r.wantState(keyOf("k"), dedupe.StateUnknown)
+		rec.Key.Tenant, rec.Reason, rec.Marks[0].Step = hostile, hostile, hostile
+		store, err := dynamo.New(dynamodb.NewFromConfig(r.aws()), "claimonce", dynamo.Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := store.Swap(t.Context(), rec.Key, dedupe.AbsentAt(time.Now()), rec); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		id := " hash:" + rec.Key.Hash()
+		var v view
+		if err := json.Unmarshal([]byte(r.does("inspect --json"+id, 0)), &v); err != nil || v.Tenant != hostile {
+			t.Errorf("got %q, %v, want the exact tenant in JSON", v.Tenant, err)
+		}
+		for _, line := range []string{
+			"list --attention", "inspect" + id, "__complete inspect 2", "release --reason x --yes" + id, "inspect" + id,
+		} {
+			r.does(line, 0)
+		}
+		wantHarmless(t, r.log.String())
+	})
+}
+
+func TestSEC05_ADeadLetterCannotSteerTheTerminal(t *testing.T) {
+	var out strings.Builder
+	(&app{out: &out}).tell([]letter{{message: &consumer.Message{DeadFor: hostile}, why: hostile}}, time.Time{})
+	wantHarmless(t, out.String())
+}

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/audit"
+)
+
+func (r *rig) poseAsAWS(request *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	switch {
+	case r.denied != "" && strings.Contains(request.URL.Host+request.Header.Get("X-Amz-Target"), r.denied):
+		w.WriteHeader(http.StatusForbidden)
+	case strings.HasPrefix(request.URL.Host, "sts."):
+		fmt.Fprintf(w, "<R><GetCallerIdentityResult><Arn>%s</Arn></GetCallerIdentityResult></R>", r.arn)
+	default:
+		return r.server.Client().Do(request)
+	}
+	return w.Result(), nil
+}
+
+func TestSEC06_EveryChangeIsAuditedFirst(t *testing.T) {
+	archive := filepath.Join(t.TempDir(), "archive")
+	for command, args := range map[string]string{
+		"resolve": "lost -o refund -t acme --yes", "redrive": "-o refund -t acme --queue refunds --yes",
+		"purge": "--yes", "archive": "--remove --to " + archive,
+	} {
+		onCall(t, func(t *testing.T, r *rig) {
+			r.leave("expired", false, nil)
+			time.Sleep(60 * 24 * time.Hour)
+			r.leave("lost", true, errReset)
+			s := openShop(r)
+			s.down = true
+			s.send("order-1")
+			s.work(5 * time.Minute)
+			r.does("table create --audit-table trail", 0)
+			r.arn = "arn:aws:sts::123456789012:assumed-role/operator/mallory"
+			state := func() []any { return []any{r.server.Table("claimonce").Items, len(r.server.Messages("refunds"))} }
+			line, before := command+" "+args+" --reason why --by auditor", state()
+
+			r.does(line, exitUsage)
+			line += " --audit-table trail"
+			for _, r.denied = range []string{"sts.", "BatchWriteItem"} {
+				r.does(line, exitFailed)
+			}
+			if !reflect.DeepEqual(before, state()) {
+				t.Errorf("%s acted without an audit entry", command)
+			}
+			r.denied = ""
+			if r.does(line, 0); reflect.DeepEqual(before, state()) {
+				t.Errorf("%s changed nothing", command)
+			}
+			r.wantOneIntent(command)
+		})
+	}
+}
+
+func (r *rig) wantOneIntent(command string) {
+	r.t.Helper()
+	intents := 0
+	for _, item := range r.server.Table("trail").Items {
+		var e audit.Entry
+		err := json.Unmarshal([]byte(item["entry"].(string)), &e)
+		if err != nil || e.Caller != r.arn || e.Operator != "auditor" || e.Event != command || e.Reason != "why" {
+			r.t.Errorf("got %+v, %v, want %s with name, identity and reason", e, err, command)
+		}
+		if e.Outcome == intended {
+			intents++
+		}
+	}
+	if intents != 1 {
+		r.t.Errorf("%s: got %d entries before the change, want 1", command, intents)
+	}
+}

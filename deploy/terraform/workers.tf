@@ -1,0 +1,59 @@
+# Each worker gets a policy for its own queues and its own keys.
+locals {
+  # A record's id starts with tenant and operation, each after its length: 4:acme6:refund.
+  record_ids = {
+    for name, worker in var.workers : name => flatten([
+      for operation in worker.operations : [
+        for tenant in worker.tenants :
+        "${tenant == "*" ? "*" : "${length(tenant)}:${tenant}"}${length(operation)}:${operation}*"
+      ]
+    ])
+  }
+
+  leading_keys = {
+    for name, worker in var.workers : name => concat(
+      local.record_ids[name],
+      # Large results have items of their own.
+      [for id in local.record_ids[name] : "r*${id}"],
+      # Workers use these ids to check the table and to answer claimonce doctor.
+      [for operation in worker.operations : "0:${length(operation)}:${operation}~probe"],
+      ["~check", "0:20:claimonce-path-check*"],
+    )
+  }
+}
+
+resource "aws_iam_policy" "worker" {
+  for_each = var.workers
+
+  name        = "${var.table_name}-worker-${each.key}"
+  description = "The queues and keys of the claimonce worker ${each.key}"
+
+  policy = jsonencode({
+    Version = "2012-10-17"
+    Statement = [for statement in [
+      {
+        Action   = local.roles.worker.table
+        Resource = local.resources.table
+        # ForAllValues also admits calls that name no key, such as DescribeTable.
+        # https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/specifying-conditions.html
+        Condition = { "ForAllValues:StringLike" = { "dynamodb:LeadingKeys" = local.leading_keys[each.key] } }
+      },
+      {
+        Action   = local.roles.worker.queue
+        Resource = [for queue in each.value.queues : aws_sqs_queue.work[queue].arn]
+      },
+      {
+        Action   = local.roles.worker.dead_letters
+        Resource = [for queue in each.value.queues : aws_sqs_queue.dead_letters[queue].arn]
+      },
+      {
+        Action   = setsubtract(local.roles.reconciler.table, local.roles.worker.table)
+        Resource = each.value.reconciles ? local.resources.table : []
+      },
+      {
+        Action   = local.roles.reconciler.index
+        Resource = each.value.reconciles ? local.resources.index : []
+      },
+    ] : merge(statement, { Effect = "Allow" }) if length(statement.Resource) > 0]
+  })
+}
