@@ -5,7 +5,7 @@ SHELL := /bin/bash
 include tools/versions.env
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/claimonce
 GOLANGCI = $(CACHE)/golangci-lint/$(GOLANGCI_LINT_VERSION)-$(shell go env GOVERSION)/golangci-lint
-COMPOSE = docker compose -f localstack/docker-compose.yml
+COMPOSE = docker compose -f localstack/docker-compose.yml $(if $(LOCALSTACK_TAG),-f localstack/with-token.yml)
 FUZZTIME ?= 30s
 COUNT ?= 1
 PKG ?= ./...

@@ -10,8 +10,6 @@ services:
       - "127.0.0.1:${CLAIMONCE_EMULATOR_PORT:-4566}:4566"
     environment:
       SERVICES: sqs,sns,dynamodb
-      # Only LocalStack's newer images read it.
-      LOCALSTACK_AUTH_TOKEN: "${LOCALSTACK_AUTH_TOKEN:-}"
       # ministack: records outlive `make down`.
       PERSIST_STATE: "1"
       STATE_DIR: /var/lib/localstack/ministack

@@ -57,3 +57,8 @@ compose_versions() {
   grep -F ":\${CLAIMONCE_EMULATOR_TAG:-$ministack}\"" "$COMPOSE_FILE"
   grep -F "\`ministackorg/ministack:$ministack\` (default)" localstack/README.md
 }
+
+compose_token() {
+  [ "$(grep -l AUTH_TOKEN localstack/*.yml)" = localstack/with-token.yml ]
+  grep -F 'image: "localstack/localstack:' localstack/with-token.yml
+}

@@ -93,6 +93,7 @@ summary() {
   printf '%s\n' "${TIMES[@]}"
   printf '%-12s %4d s\n' total "$SECONDS"
   [ ! -s "$RUN_DIR/crashes" ] || cat "$RUN_DIR/crashes"
+  [ ! -s "$RUN_DIR/notices" ] || cat "$RUN_DIR/notices"
   [ "$SKIPPED" -eq 0 ] || printf '%d tests were skipped\n' "$SKIPPED"
   [ "$FAILED" -eq 0 ] || printf 'failed: %s\n' "${FAILURES[@]}"
   [ "$((PASSED + FAILED))" -gt 0 ] || fail 'nothing was run'
