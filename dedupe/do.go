@@ -14,7 +14,7 @@ import (
 //
 // In a queue loop, log the error and act on [Reply].Next; examples/sqsloop is a complete loop. Other callers can
 // match the error:
-//   - Retry later: [ErrInProgress], [ErrOutcomePending], [ErrLeaseLost], or an error of fn or of the store.
+//   - Retry later: [ErrInProgress], [ErrOutcomePending], [ErrLeaseLost], [ErrLeaseExpired], errors of fn or the store.
 //   - Do not retry: [ErrFailed], [ErrExhausted], [ErrKeyReuse], [ErrMissingKey], [ErrMalformedKey],
 //     [ErrOlderThanWindow] (see [CreatedAt]), fingerprint.ErrMalformed.
 //   - The operation took effect, but its stored value does not fit R, or its outgoing messages are lost: [ErrNoResult].
@@ -37,6 +37,7 @@ func Do[R any](
 	if err != nil {
 		return Reply[R]{Next: NextDeadLetter}, err
 	}
+	req.MessageID = wish.messageID
 	a, err := l.claimWithin(ctx, req, wish.wait)
 	switch {
 	case err != nil:
@@ -46,7 +47,7 @@ func Do[R any](
 	case a.Outcome == OutcomeReplay:
 		return replayed[R](ctx, l, a.Record)
 	}
-	reply := Reply[R]{Replayed: a.Outcome == OutcomeFailed}
+	reply := Reply[R]{Replayed: a.Replayed}
 	reply.Next, reply.RetryAfter = nextAfterClaim(a, l.now())
 	return reply, a.Err(key)
 }

@@ -9,9 +9,14 @@ import (
 type Option func(*wishes)
 
 type wishes struct {
-	created *time.Time
-	wait    time.Duration
+	created   *time.Time
+	wait      time.Duration
+	messageID string
 }
+
+// MessageID names the queue message that the call is for. If the message has used up its attempts and its delete is
+// lost, it gets [ErrExhausted] again instead of new attempts.
+func MessageID(id string) Option { return func(w *wishes) { w.messageID = id } }
 
 // CreatedAt says when the operation was decided on, which must be the same on every attempt: the time that was saved with its key. A retry or an
 // outbox entry that is older than records remember is refused with [ErrOlderThanWindow], since the record of its first run may be gone.

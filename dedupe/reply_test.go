@@ -153,3 +153,16 @@ func TestUSR17_DoTellsAReplayedFailure(t *testing.T) {
 		}
 	})
 }
+
+func TestUSR17_ExhaustedMessageIsAnsweredFromItsRecord(t *testing.T) {
+	t.Parallel()
+	bubble(t, dedupe.Config{OnAbandoned: dedupe.Rerun, AttemptBound: 1}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+		fail := give(receipt{}, errors.New("boom"))
+		for i, id := range []string{"first", "first", "redriven"} {
+			reply, err := dedupe.Do(t.Context(), l, key, hundred, fail, dedupe.MessageID(id))
+			if reply.Replayed != (i == 1) || reply.Next != dedupe.NextDeadLetter {
+				t.Errorf("call %d: got %+v, %v; want a dead letter, replayed only for the redelivery", i, reply, err)
+			}
+		}
+	})
+}

@@ -45,7 +45,7 @@ func (l *loop) refund(ctx context.Context, m types.Message) (dedupe.Reply[string
 			return "", err
 		}
 		return l.pay(ctx, step.Key(), r)
-	}, dedupe.CreatedAt(created))
+	}, dedupe.CreatedAt(created), dedupe.MessageID(aws.ToString(m.MessageId)))
 }
 
 // createdAt is the earlier of the producer's time and the queue's. A redrive resets the queue's time.
