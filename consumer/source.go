@@ -125,6 +125,9 @@ var (
 	ErrNoDeadLetter = errors.New("the message has no place among the dead letters")
 	// ErrCopied: the dead letter was made, but its message is still there. Each try more makes a copy more.
 	ErrCopied = errors.New("the dead letter is made, but its message could not be removed")
+	// ErrStub is the [Message].Fault of a message that only stands in for an oversized or unreadable one.
+	// It is dead-lettered even in observe-only mode.
+	ErrStub = errors.New("it is a stub")
 	// ErrSetup: only a person can mend it, for example a missing queue or missing credentials.
 	// It is dedupe.ErrSetup, which stores wrap too.
 	ErrSetup = dedupe.ErrSetup

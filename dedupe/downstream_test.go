@@ -100,3 +100,20 @@ func TestUSR29_RerunGivesNoKeyWithoutDownstreamMemory(t *testing.T) {
 		t.Errorf("got %v, want an error that names the setting", s.HandlerErr)
 	}
 }
+
+// The first step took effect and the second was refused. New keys would repeat the first.
+func TestUSR15_KeysStayAfterAPartialEffect(t *testing.T) {
+	t.Parallel()
+	no := errors.New("no")
+	for _, herr := range []error{dedupe.Permanent(no), dedupe.NotCommitted(no)} {
+		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
+		_, s := attemptWith(t, l, herr, "charge", "payout")
+		if s.State != dedupe.StateReleased {
+			t.Fatalf("got %v, want released: failed would mean that nothing took effect", s.State)
+		}
+		attemptWith(t, l, dedupe.RetryWithNewKey(no), "charge")
+		if got, _ := attemptWith(t, l, nil, "charge"); got != s.Record.DownstreamKey("charge", 0) {
+			t.Error("the charge has a new key, want the one under which it took effect")
+		}
+	}
+}

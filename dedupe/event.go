@@ -50,6 +50,7 @@ type Fail struct {
 	MessageID string // see [Request]
 	Reason    string
 	Undone    []string
+	Partial   bool // several steps are open: mode Rerun has no marks to show it
 }
 
 // Cause says why a run is released; what it proves differs.
@@ -83,6 +84,7 @@ type Release struct {
 	Owner     string
 	Cause     Cause
 	MessageID string // see [Request]
+	Partial   bool   // for CauseNotCommitted: see [Fail]
 	NewKey    bool   // for CauseNotCommitted: see [RetryWithNewKey]
 	Reason    string
 	// Draining: the worker was stopping. The attempt is given back, whatever the handler made of it: a deployment is no failure.

@@ -89,6 +89,7 @@ func (m *machine) fail(e Fail) Decision {
 		return m.stay(OutcomeLost)
 	}
 	next := m.owned(e.Undone)
+	next.Doubtful = next.Doubtful || e.Partial && doubts(next)
 	switch {
 	case len(next.OpenMarks()) > 1:
 		// The failure speaks of the last step; the earlier ones may have had their effect.
@@ -158,6 +159,7 @@ func (m *machine) release(e Release) Decision {
 		if len(next.OpenMarks()) > 1 {
 			return m.suspected(next, e.Reason, e.Draining)
 		}
+		next.Doubtful = next.Doubtful || e.Partial && doubts(next)
 		if e.NewKey && !next.Doubtful {
 			next.KeyEpoch++
 		}

@@ -154,7 +154,7 @@ func settledCells() []row {
 				{"failures", "repeated"},
 				{"dispatched before", "lost"},
 				{"given up, revision expected", "applied → failed"},
-				{"override release", "applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, doubtful, listed +24h, first attempt never, expires +168h0m5s"},
+				{"override release", "applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, listed +24h, first attempt never, expires +168h0m5s"},
 				{"override forget", "applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, listed +24h, first attempt never, expires +168h0m5s"},
 			},
 		},

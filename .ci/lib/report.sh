@@ -39,6 +39,7 @@ computed() {
 
 # check TITLE COMMAND... counts one. Its output is kept in a file and shown only where it fails.
 # The subshell stands alone on its line: as an operand of if or ||, bash would switch its set -e off.
+# So does a caller that tests the result of check. Its COMMAND must then return each failure itself.
 check() {
   local title=$1 log rc from=$SECONDS
   shift
@@ -70,7 +71,7 @@ tests() {
 
 # GO_TEST_RACE is go test -json under the race detector, guarded against the detector's own crash.
 # shellcheck disable=SC2034 # the steps use it
-GO_TEST_RACE=(go test -race -json -count=1 -exec "python3 '$ROOT/.ci/lib/racecrash.py' '$RUN_DIR/crashes'")
+GO_TEST_RACE=(go test -race -json -count=1 -exec "python3 '$ROOT/.ci/lib/racecrash.py' '$RUN_DIR/notices'")
 
 # count TITLE FILE adds what gotests.py has counted.
 count() {
@@ -92,7 +93,6 @@ summary() {
   printf '\n=== summary\n'
   printf '%s\n' "${TIMES[@]}"
   printf '%-12s %4d s\n' total "$SECONDS"
-  [ ! -s "$RUN_DIR/crashes" ] || cat "$RUN_DIR/crashes"
   [ ! -s "$RUN_DIR/notices" ] || cat "$RUN_DIR/notices"
   [ "$SKIPPED" -eq 0 ] || printf '%d tests were skipped\n' "$SKIPPED"
   [ "$FAILED" -eq 0 ] || printf 'failed: %s\n' "${FAILURES[@]}"

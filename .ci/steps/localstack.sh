@@ -58,7 +58,7 @@ start_awsserve() {
 }
 
 setup_local() {
-  AWS_ENDPOINT_URL=$LOCAL_ENDPOINT go run ./localstack/setup
+  AWS_ENDPOINT_URL=$LOCAL_ENDPOINT go run ./localstack/setup || return
   AWS_ENDPOINT_URL=$LOCAL_ENDPOINT go run ./localstack/setup -queue claimonce-refunds.fifo
 }
 
@@ -81,7 +81,7 @@ ready_hook() {
 # timeout signals the whole group, so that the program that go run started ends with it.
 run_worker() { # NAME
   AWS_ENDPOINT_URL=$LOCAL_ENDPOINT timeout 300 go run ./examples/worker -json -source sqs -store dynamo \
-    -queue-url "$LOCAL_QUEUE" -table claimonce -run ci -ledger "$RUN_DIR/ledger" >"$RUN_DIR/$1.out"
+    -queue-url "$LOCAL_QUEUE" -table claimonce -run ci -ledger "$RUN_DIR/ledger" >"$RUN_DIR/$1.out" || return
   cat "$RUN_DIR/$1.out"
   cp "$RUN_DIR/ledger" "$RUN_DIR/$1.ledger"
 }
@@ -89,15 +89,15 @@ run_worker() { # NAME
 # With fresh keys, on the queue that the flags ask for.
 run_worker_as() { # FLAGS
   # shellcheck disable=SC2086
-  AWS_ENDPOINT_URL=$LOCAL_ENDPOINT timeout 300 go run ./examples/worker -json $1 >"$RUN_DIR/kind.out"
+  AWS_ENDPOINT_URL=$LOCAL_ENDPOINT timeout 300 go run ./examples/worker -json $1 >"$RUN_DIR/kind.out" || return
   cat "$RUN_DIR/kind.out"
 }
 
 # Records are kept by ministack: LocalStack would have to download its DynamoDB.
 run_worker_on_localstack() { # PORT
   export AWS_ENDPOINT_URL=$LOCAL_ENDPOINT AWS_ENDPOINT_URL_SQS="http://127.0.0.1:$1"
-  go run ./localstack/setup
-  timeout 300 go run ./examples/worker -json >"$RUN_DIR/localstack.out"
+  go run ./localstack/setup || return
+  timeout 300 go run ./examples/worker -json >"$RUN_DIR/localstack.out" || return
   cat "$RUN_DIR/localstack.out"
 }
 

@@ -2,7 +2,7 @@
 # shellcheck shell=bash
 
 # REPORT is in the names of tests that show a line of docs/reports.md.
-REPORT='(SQS|DDB|KAF|FPR|KEY|LIF|OPS)[0-9][0-9]'
+REPORT='(SQS|DDB|KAF|FPR|KEY|LIF|OPS|USR|SEC)[0-9][0-9]'
 
 PROOF_TABLE=$RUN_DIR/proof.table
 

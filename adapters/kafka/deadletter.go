@@ -87,8 +87,8 @@ func (s *Source) copied(r *record) {
 // copyOf is a record as its producer made it, with its origin.
 func (s *Source) copyOf(r *record, topic string) *kgo.Record {
 	c := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: append([]kgo.RecordHeader{}, r.originalHeaders()...)}
-	source := r.position()
-	if r.past != nil && r.past.source != "" {
+	source := r.id() // A redriven record keeps its new id in the Retry topic.
+	if r.past != nil && r.past.source != "" && topic != s.cfg.Retry {
 		source = r.past.source
 	}
 	c.Headers = appendHeader(c.Headers, HeaderSource, source)

@@ -1,12 +1,13 @@
 package kafka
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/consumer"
 )
 
 // Headers of a dead letter and of a record in the Retry topic, beside those that the record had. A record of other origin must not use names that
@@ -88,8 +89,8 @@ func (p *past) read(h kgo.RecordHeader) {
 	}
 }
 
-var errStub = errors.New("it is a stub: the value was too large or unreadable; " + HeaderSource +
-	" says where the record is, as long as that topic keeps it")
+var errStub = fmt.Errorf("%w: the value was too large or unreadable; %s says where the record is, "+
+	"as long as that topic keeps it", consumer.ErrStub, HeaderSource)
 
 func (p *past) time(h kgo.RecordHeader) time.Time {
 	t, err := time.Parse(timeLayout, string(h.Value))

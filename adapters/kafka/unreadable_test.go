@@ -188,3 +188,16 @@ func TestSEC01_AckOfABatchWritesItsStub(t *testing.T) {
 		}
 	})
 }
+
+func TestSEC01_ObserveOnlyRunsNoStub(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		x.cfg.ObserveOnly = "trial"
+		x.handle = func(_ context.Context, _ *dedupe.Operation, m *consumer.Message) error { return m.Fault }
+		x.sendBatch(zeros(3, 1000), kgo.WithCompressor(damaged{}))
+		x.produce(job("a", "after", 0))
+		x.start()
+		x.await("the record after the batch has run", time.Minute, func() bool { return x.ran()["after"] == 1 })
+	})
+}

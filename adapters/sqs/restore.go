@@ -14,6 +14,8 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/consumer"
 )
 
 // memberTaken is the member of AttributeAll with the message's attribute that it took in: {"name": {"Type": "…", "Value": "…"}}, a
@@ -75,7 +77,8 @@ func (p *past) read(name string, v types.MessageAttributeValue) error {
 		}
 	case strings.EqualFold(name, AttributeStub):
 		p.original[AttributeStub] = v
-		return errors.New("it is a stub; join the bodies in the order of " + AttributeStub + " to get the message as JSON")
+		return fmt.Errorf("%w; join the bodies in the order of %s to get the message as JSON",
+			consumer.ErrStub, AttributeStub)
 	}
 	return nil
 }

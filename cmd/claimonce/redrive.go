@@ -53,7 +53,7 @@ SQS: --queue names the queue; its redrive policy tells where the dead letters ar
 	f := cmd.Flags()
 	f.StringSliceVar(&r.only, "only", nil, "`reasons` of those that are looked at, as in attempts_exhausted,outcome_pending")
 	_ = cmd.RegisterFlagCompletionFunc("only", cobra.FixedCompletions(consumer.Reasons(), cobra.ShellCompDirectiveNoFileComp)) // the flag is there
-	f.BoolVar(&r.failed, "failed", false, "send back too what failed for good, after releasing its record; needs --reason. What is declined once more then needs a person")
+	f.BoolVar(&r.failed, "failed", false, "send back too what failed for good, after releasing its record; needs --reason")
 	f.BoolVar(&r.mended, "mended", false, "send back too what its consumer could not read: it has changed since")
 	f.IntVar(&r.limit, "limit", 1000, "look at so many dead letters at most")
 	f.DurationVar(&r.idle, "idle", 5*time.Second, "how long nothing must come before it counts as all")
@@ -195,7 +195,7 @@ func (r *redrive) judge(ctx context.Context, look *consumer.Consumer, m *consume
 		l.goes = true
 	case consumer.FateFailed:
 		if l.goes = r.failed; l.goes {
-			l.why = "it failed without an effect: its record is released, then it runs again; declined once more, it needs a person, since the release leaves doubt"
+			l.why = "it failed without an effect: its record is released, then it runs again with new downstream keys"
 		} else {
 			l.why = "it failed for good (" + ahead.Record.Reason + "); to run it after all add --failed"
 		}

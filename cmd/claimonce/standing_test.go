@@ -57,7 +57,7 @@ func TestReleaseSaysWhenItRuns(t *testing.T) {
 	})
 }
 
-// Released by hand and declined once more, it is no clear failure any more: whoever looks is told why, and was told before.
+// A second decline is a clear failure again. A decline after an unknown outcome is not, and the operator is told why.
 func TestASecondDeclineIsExplained(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		s := openShop(r)
@@ -65,7 +65,13 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 		s.send("order-declined")
 		s.work(time.Minute)
 		s.wantSays("inspect order-declined -o refund -t acme", "claimonce redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue QUEUE --failed")
-		s.wantSays("redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue refunds --failed --reason open --yes", "declined once more, it needs a person")
+		s.wantSays("redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue refunds --failed --reason open --yes", "new downstream keys")
+		s.work(time.Minute)
+		s.wantState(keyOf("order-declined"), dedupe.StateFailed)
+		s.does("release order-declined -o refund -t acme --reason x --resend me --yes", 0)
+		s.leave("order-declined", true, errReset)
+		s.does("release order-declined -o refund -t acme --reason x --yes", 0)
+		s.send("order-declined")
 		s.work(time.Minute)
 		s.wantState(keyOf("order-declined"), dedupe.StateUnknown)
 		s.wantSays("list --attention", "the account is closed (declined")

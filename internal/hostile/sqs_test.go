@@ -122,7 +122,14 @@ func overSQS(t *testing.T, name string, part int, cfg sqs.Config, own map[string
 			t.Fatal(err)
 		}
 		j.work(t, name, source, c.store(t), func() int { return len(c.server.Messages("work")) })
-		if dead := len(c.server.Messages("dead")); dead != j.dead {
+		dead := 0
+		for _, m := range c.server.Messages("dead") {
+			// An oversized message becomes several stubs.
+			if part := m.Attributes[sqs.AttributeStub]; part == "" || strings.HasPrefix(part, "1/") {
+				dead++
+			}
+		}
+		if dead != j.dead {
 			t.Errorf("%d are dead letters, want %d", dead, j.dead)
 		}
 	})
