@@ -91,7 +91,7 @@ func TestUSR19_OnlyARedriveStartsAnew(t *testing.T) {
 		w, plug := r.startPlugged()
 		die := func(context.Context, awstest.Call) { plug.pull(); w.cancel() }
 		r.cloud.server.Inject(awstest.Fault{Operation: "SendMessage", Times: 1, After: die})
-		<-w.done
+		t.Log("the worker ended:", <-w.done)
 		r.work(5 * time.Minute)
 		r.wantRuns("k", 2)
 		r.cloud.wantDead(consumer.ReasonExhausted, `{"amount":1}`)

@@ -51,7 +51,7 @@ func (i *inheritor) InheritLogger(l *slog.Logger) { i.logger = l }
 func TestUSR23_StoreAndSenderInheritTheLogger(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var store, sender inheritor
-		r.cfg.Logger, r.cfg.Sender = slog.Default(), &sender
+		r.cfg.Logger, r.cfg.Sender = slog.New(slog.NewTextHandler(t.Output(), nil)), &sender
 		if _, err := consumer.New(operation, r.queue, &store, consumer.JSON(r.run), r.cfg); err != nil {
 			t.Fatal(err)
 		}

@@ -75,7 +75,7 @@ func (c creating) Do(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer res.Body.Close()
+	defer func() { _ = res.Body.Close() }()
 	body, err := io.ReadAll(res.Body)
 	res.Body = io.NopCloser(strings.NewReader(strings.ReplaceAll(string(body), "ACTIVE", "CREATING")))
 	res.Header.Del("X-Amz-Crc32")

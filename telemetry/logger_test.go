@@ -25,7 +25,7 @@ func TestUSR23_TracedSenderInheritsTheLogger(t *testing.T) {
 	}
 	var s loggingSender
 	if traced, ok := tel.Consumer(consumer.Config{Sender: &s}).Sender.(consumer.LogInheritor); ok {
-		traced.InheritLogger(slog.Default())
+		traced.InheritLogger(slog.New(slog.NewTextHandler(t.Output(), nil)))
 	}
 	if s.logger == nil {
 		t.Error("got no logger, want the consumer's")

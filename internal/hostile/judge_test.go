@@ -2,7 +2,6 @@ package hostile_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
 	"runtime/metrics"
@@ -55,11 +54,6 @@ func (j *judge) observe(_ context.Context, e consumer.Event) {
 	case !known:
 		j.wrong = append(j.wrong, "a message that nobody sent: "+e.MessageID)
 		return
-	case errors.Is(e.Err, consumer.ErrNoDeadLetter) && s.kept:
-		if s.kept = false; s.reason == "" { // counted once
-			j.wrong = append(j.wrong, s.kind+": a good message found no dead letters")
-		}
-		j.dead++ // by the queue's own policy
 	case e.Disposition == consumer.Nacked: // it comes again
 		return
 	case e.Disposition == consumer.DeadLettered && s.rival && e.Reason == consumer.ReasonKeyReuse:

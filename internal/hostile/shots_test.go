@@ -17,7 +17,6 @@ type shot struct {
 	reason string
 	key    string                       // "" if it is not known to the worker
 	rival  bool                         // another shot has its key and another body: one of the two takes effect, whichever
-	kept   bool                         // its dead letter has no room for the reason: the queue itself moves it in the end
 	copies int                          // beyond the first
 	bend   func(envelope string) string // nil: an envelope is as SNS makes it
 }

@@ -32,7 +32,7 @@ func ownOfSQS() map[string]func(*shot, int) {
 			s.body, s.reason = []byte(strings.Repeat("[", mib-2000)), consumer.ReasonMalformedBody
 		}),
 		"a whole mebibyte": rarely(func(s *shot, _ int) {
-			s.attrs, s.body, s.reason, s.kept = nil, []byte(strings.Repeat("x", mib)), consumer.ReasonMissingTenant, true
+			s.attrs, s.body, s.reason = nil, []byte(strings.Repeat("x", mib)), consumer.ReasonMissingTenant
 		}),
 		"an attribute of a long name": func(s *shot, _ int) {
 			s.attrs = append(s.attrs, text(strings.Repeat("a", 256), strings.Repeat("v", 100_000)))
@@ -125,7 +125,7 @@ func overSQS(t *testing.T, name string, part int, cfg sqs.Config, own map[string
 		dead := 0
 		for _, m := range c.server.Messages("dead") {
 			// An oversized message becomes several stubs.
-			if part := m.Attributes[sqs.AttributeStub]; part == "" || strings.HasPrefix(part, "1/") {
+			if part := m.Attributes[sqs.AttributeStub]; part == "" || strings.Contains(part, " 1/") {
 				dead++
 			}
 		}
