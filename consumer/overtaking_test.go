@@ -41,6 +41,7 @@ func TestRandomCallsKeepTheOrderOfGroups(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				d := newDice(seed)
 				r.queue.eager, r.src, r.cfg.Workers = eager, &slow{r.queue, d}, 1+int(seed%5)
+				r.cfg.Ledger.AttemptBound = 1000 // Five failures in a row do happen among 6,000 messages.
 				r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 					err := wait(ctx, d.upTo(5*time.Millisecond))
 					if !eager && d.roll(0.1) {
