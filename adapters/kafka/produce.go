@@ -21,6 +21,8 @@ type producer struct {
 
 // newProducer makes no call. more are options for the client that writes records alone.
 func newProducer(opts []kgo.Opt, more ...kgo.Opt) (*producer, error) {
+	// The client reports a missing topic after five lookups. Its default of 5 s between them would outlast produceTime.
+	opts = append([]kgo.Opt{kgo.MetadataMinAge(2 * time.Second)}, opts...)
 	client, err := kgo.NewClient(opts...)
 	if err != nil {
 		return nil, err

@@ -285,3 +285,23 @@ func TestSenderFindsATopicThatWasMadeAnew(t *testing.T) {
 		}
 	})
 }
+
+// The client makes only a few quick lookups in a row. The slower ones that follow must also end before Send does.
+func TestSenderNamesAMissingTopicEveryTime(t *testing.T) {
+	t.Parallel()
+	inOffice(t, func(t *testing.T, x *office) {
+		s, err := kafka.OpenSender(t.Context(), kafka.SenderConfig{
+			Brokers: x.brokers, Options: []kgo.Opt{kgo.Dialer(x.net.DialContext)},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = s.Close(t.Context()) }()
+		for i := range 10 {
+			time.Sleep(time.Duration(i) * 100 * time.Millisecond)
+			if err := s.Send(t.Context(), dispatch(outgoing("none", "", i))); !errors.Is(err, consumer.ErrSetup) {
+				t.Errorf("send %d: got %v, want ErrSetup", i, err)
+			}
+		}
+	})
+}
