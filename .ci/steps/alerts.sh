@@ -30,6 +30,7 @@ dashboard_queries() {
 worker_metrics() {
   local pid url='' try
   go build -o "$RUN_DIR/metrics-worker" ./examples/worker
+  : >"$RUN_DIR/metrics.err" # the loop below may read it before the worker has started
   env -u AWS_ENDPOINT_URL "$RUN_DIR/metrics-worker" -json -source memory -store memory -metrics 127.0.0.1:0 >/dev/null 2>"$RUN_DIR/metrics.err" &
   pid=$!
   for ((try = 0; try < 120; try++)); do

@@ -68,7 +68,8 @@ func member(ctx context.Context, protocol string) error {
 		return err
 	}
 	w, err := consumer.New("storm", src, store, consumer.Raw(pay), consumer.Config{
-		OnAbandoned: dedupe.Rerun, Logger: cfg.Logger, Ledger: dedupe.Config{Lease: lease, RenewEvery: lease / 3},
+		OnAbandoned: dedupe.Rerun, Logger: cfg.Logger,
+		Ledger: dedupe.Config{Lease: lease, RenewEvery: lease / 3, DownstreamMemory: dedupe.Forever},
 	})
 	if err != nil {
 		return err

@@ -22,7 +22,9 @@ func Compare(seed uint64, steps int) string {
 		var did string
 		if r.IntN(3) == 0 {
 			s := span(r.IntN(int(aWindow)))
-			if x := since(whole.ExpiresAt); before.ended() && x != unset && x > instant(day) && r.IntN(2) == 0 {
+			// The model passes a window in one piece, so single days must not add up to one.
+			x := since(whole.ExpiresAt)
+			if before.ended() && x != unset && x > instant(day) && (r.IntN(2) == 0 || x <= 2*instant(day)) {
 				s = aWindow
 				whole = earlier(whole, time.Duration(x)-margin)
 			} else {

@@ -106,7 +106,7 @@ func TestMetadataNeverOverflows(t *testing.T) {
 	for seed := range seedtest.Range(t, 60) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
 		tr := New(0, nil)
-		keep := rnd.IntN(100) + 1 // one of so many stays open
+		keep := rnd.IntN(100) + 2 // One of so many stays open. If all did, there would be no map.
 		for offset := int64(0); ; offset++ {
 			took := tr.Add(offset, 1)
 			if took == Full {
