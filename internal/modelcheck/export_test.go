@@ -44,7 +44,8 @@ func Compare(seed uint64, steps int) string {
 				return fmt.Sprintf("step %d, %s on %v: the shape says %v, the record %v", n, did, before, a.outcome, d.Outcome)
 			}
 			if d.Write {
-				whole, id, owned = d.Next, a.next, d.Next.Owner != nobody
+				whole, id = d.Next, a.next
+				owned = whole.Owner == mine || owned && whole.Owner != nobody // After an override, only a claim owns it again.
 			}
 		}
 		if want := b.shapes[b.number(shapeOf(whole))]; want.seen() != b.shapes[id].seen() {
