@@ -11,25 +11,28 @@ import (
 // generation, which the group's leader sends, says whose a partition is. One that belongs to nobody in it is still that of who gives it up.
 func (x *team) watchOwners() (seen func() int) {
 	var mu sync.Mutex
-	owners, commits := map[int32]map[int32]string{}, 0
+	// With kfake, two members sometimes both act as leader and send different plans. The broker may take either.
+	plans, commits := map[int32][]map[int32]string{}, 0
 	x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.SyncGroup, kmsg.OffsetCommit}, Observe: true, Count: -1, When: func(r kmsg.Request) bool {
 		mu.Lock()
 		defer mu.Unlock()
 		switch r := r.(type) {
 		case *kmsg.SyncGroupRequest:
+			plan := map[int32]string{}
 			for _, m := range r.GroupAssignment {
-				if owners[r.Generation] == nil {
-					owners[r.Generation] = map[int32]string{}
-				}
 				for _, p := range partitionsOf(m.MemberAssignment, x.kafka.Topics[0]) {
-					owners[r.Generation][p] = m.MemberID
+					plan[p] = m.MemberID
 				}
+			}
+			if len(r.GroupAssignment) > 0 {
+				plans[r.Generation] = append(plans[r.Generation], plan)
 			}
 		case *kmsg.OffsetCommitRequest:
 			for _, t := range r.Topics {
 				for _, p := range t.Partitions {
 					commits++
-					if owner := owners[r.Generation][p.Partition]; t.Topic == x.kafka.Topics[0] && owner != "" && owner != r.MemberID {
+					owner := otherOwner(plans[r.Generation], p.Partition, r.MemberID)
+					if t.Topic == x.kafka.Topics[0] && owner != "" {
 						x.t.Errorf("%s commits %d of partition %d, which is %s's", r.MemberID, p.Offset, p.Partition, owner)
 					}
 				}
@@ -42,6 +45,16 @@ func (x *team) watchOwners() (seen func() int) {
 		defer mu.Unlock()
 		return commits
 	}
+}
+
+// otherOwner returns the partition's owner if every plan gives it to another member, and "" otherwise.
+func otherOwner(plans []map[int32]string, partition int32, member string) (owner string) {
+	for _, plan := range plans {
+		if owner = plan[partition]; owner == "" || owner == member {
+			return ""
+		}
+	}
+	return owner
 }
 
 func partitionsOf(assignment []byte, topic string) []int32 {
