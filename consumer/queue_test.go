@@ -117,7 +117,8 @@ func (q *queue) Receive(ctx context.Context, limit int) ([]*consumer.Message, er
 		timer := time.NewTimer(next)
 		select {
 		case <-changed:
-			time.Sleep(time.Nanosecond) // in a bubble until all others rest: a stop that handed this back may not have reached ctx yet
+			// A stop that handed a message back may not have reached ctx yet. Wait until it has, or until all others rest.
+			_ = wait(ctx, time.Nanosecond)
 		case <-timer.C:
 		case <-ctx.Done():
 		}

@@ -102,6 +102,7 @@ func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
 				}
 			}
 			all.Wait()
+			time.Sleep(time.Minute) // A batch goes on after its callers have given up.
 			for _, f := range heal {
 				f()
 			}
