@@ -54,7 +54,7 @@ func (r *run) completeCheck(h *held, a dedupe.Answer) decision {
 	}
 	opts := dedupe.RunOptions{Abandon: r.abandon}
 	if r.c.observesOnly() {
-		opts.Beside = besideTime
+		opts.BestEffort = besideTime
 	}
 	s := a.Operation.Run(r.work, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 		body, err := json.Marshal(r.c.arrival(h.m, h.check, time.Now()))

@@ -96,7 +96,7 @@ type Config struct {
 	ObserveOnly string
 
 	// Ledger holds the other settings of the ledger. Its OnAbandoned may stay unset; its Window defaults to what
-	// the source recommends, its SettleFor to 5 s, its Fingerprint to what fits the handler.
+	// the source recommends, its OutcomeTimeout to 5 s, its Fingerprint to what fits the handler.
 	Ledger dedupe.Config
 
 	// Logger gets what a person should hear of; keys are logged as hashes, payloads never. Default: none.
@@ -138,7 +138,7 @@ func (c Config) withDefaults(src Source, h Handler) Config {
 		def(&c.PendingBound, b.DefaultPendingBound())
 	}
 	def(&c.PendingBound, 24*time.Hour)
-	def(&c.Ledger.SettleFor, 5*time.Second)
+	def(&c.Ledger.OutcomeTimeout, 5*time.Second)
 	if w, ok := src.(Windower); ok {
 		def(&c.Ledger.Window, w.DefaultWindow())
 	}

@@ -53,7 +53,7 @@ func TestNewRefuses(t *testing.T) {
 			c.Ledger.Fingerprint.Select = "/a"
 		}, "Raw"},
 		"skew margin too small":   {"pay", func(c *consumer.Config) { c.Ledger.SkewMargin = time.Second }, "SkewMargin"},
-		"negative settle time":    {"pay", func(c *consumer.Config) { c.Ledger.SettleFor = -1 }, "SettleFor"},
+		"negative settle time":    {"pay", func(c *consumer.Config) { c.Ledger.OutcomeTimeout = -1 }, "OutcomeTimeout"},
 		"volatile is no pointer":  {"pay", func(c *consumer.Config) { c.Ledger.Fingerprint.Volatile = []string{"sent_at"} }, "Volatile"},
 		"replaying set-cookie":    {"pay", func(c *consumer.Config) { c.Ledger.ReplayHeaders = []string{"Set-Cookie"} }, "Set-Cookie"},
 		"attempt bound below one": {"pay", func(c *consumer.Config) { c.Ledger.AttemptBound = -1 }, "AttemptBound"},

@@ -21,7 +21,7 @@ func (r *run) drain() {
 		close(done)
 	}()
 	told := r.tellDrain()
-	grace := r.c.cfg.Ledger.SettleFor + 2*time.Second
+	grace := r.c.cfg.Ledger.OutcomeTimeout + 2*time.Second
 	for _, step := range []struct {
 		name  string
 		after time.Duration

@@ -77,6 +77,6 @@ func (p *pathProbe) record(operation string) dedupe.Key {
 // a check has no effect, so none is the last: it would make the check an incident for operators, and never answered.
 func newCheckLedger(store dedupe.Store) (*dedupe.Ledger, error) {
 	return dedupe.NewLedger(store, dedupe.Config{
-		OnAbandoned: dedupe.Rerun, Window: 24 * time.Hour, SettleFor: 5 * time.Second, AttemptBound: math.MaxInt32,
+		OnAbandoned: dedupe.Rerun, Window: 24 * time.Hour, OutcomeTimeout: 5 * time.Second, AttemptBound: math.MaxInt32,
 	})
 }

@@ -129,7 +129,7 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 	w := &world{d: d, effects: map[string]int{}}
 	start := func() *worker {
 		c, err := consumer.New(operation, flakySource{queue.Source(), d}, flakyStore{records, d}, consumer.JSON(w.handle), consumer.Config{
-			OnAbandoned: dedupe.Rerun, Workers: 4, Drain: 5 * time.Second, Ledger: dedupe.Config{AttemptBound: 1000, SettleFor: longSettle},
+			OnAbandoned: dedupe.Rerun, Workers: 4, Drain: 5 * time.Second, Ledger: dedupe.Config{AttemptBound: 1000, OutcomeTimeout: longSettle},
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 )
 
 // inHandler claims and runs f as the handler.
-func inHandler(t *testing.T, l *dedupe.Ledger, f func(ctx context.Context, op *dedupe.Operation) error) dedupe.Settlement {
+func inHandler(t *testing.T, l *dedupe.Ledger, f func(ctx context.Context, op *dedupe.Operation) error) dedupe.Report {
 	t.Helper()
 	a := claim(t, l, bodyA)
 	wantOutcome(t, a, dedupe.OutcomeClaimed)

@@ -47,9 +47,9 @@ type Config struct {
 	Transactional bool
 	// Sender sends the messages of a completed operation: see [Operation.Send]. Default: none, and handlers cannot send.
 	Sender Sender
-	// SettleFor is how long an outcome is still tried to be written after the context of the run has ended.
+	// OutcomeTimeout is how long an outcome is still tried to be written after the context of the run has ended.
 	// Default 25 s.
-	SettleFor time.Duration
+	OutcomeTimeout time.Duration
 
 	// MaxResult is the largest Result.Body that a record holds, in bytes, after compression; a larger one goes to Blobs, or
 	// is left out if there is none, and the operation completed all the same. Default 256 KiB.
@@ -126,7 +126,7 @@ func (c Config) withDefaults() Config {
 	set(&c.OwnerMargin, c.Lease/12)
 	set(&c.SkewMargin, 5*time.Second)
 	set(&c.AttentionAfter, 24*time.Hour)
-	set(&c.SettleFor, 25*time.Second)
+	set(&c.OutcomeTimeout, 25*time.Second)
 	if c.AttemptBound == 0 {
 		c.AttemptBound = DefaultAttemptBound
 	}
@@ -177,7 +177,7 @@ func (c Config) validate() error {
 		{"RenewEvery", c.RenewEvery},
 		{"OwnerMargin", c.OwnerMargin},
 		{"AttentionAfter", c.AttentionAfter},
-		{"SettleFor", c.SettleFor},
+		{"OutcomeTimeout", c.OutcomeTimeout},
 	} {
 		bad(d.value <= 0, "%s is %v; it must be positive (0 means the default)", d.name, d.value)
 	}
@@ -193,7 +193,7 @@ func (c Config) validate() error {
 		{"SkewMargin", c.SkewMargin},
 		{"AttentionAfter", c.AttentionAfter},
 		{"DownstreamMemory", c.DownstreamMemory},
-		{"SettleFor", c.SettleFor},
+		{"OutcomeTimeout", c.OutcomeTimeout},
 	} {
 		bad(d.value > longest, "%s is %v; it must be at most a hundred years, since such times are added up", d.name, d.value)
 	}

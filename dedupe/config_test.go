@@ -45,7 +45,7 @@ func TestConfigReportsEveryProblem(t *testing.T) {
 	t.Parallel()
 	_, err := dedupe.NewLedger(nil, dedupe.Config{
 		Window: -1, Lease: -1, RenewEvery: -1, OwnerMargin: -1, SkewMargin: time.Second, AttemptBound: -1, AttentionAfter: -1,
-		DownstreamMemory: -1, SettleFor: -1, MaxResult: -1, ReplayHeaders: []string{"set-cookie", "Keep-Alive"}, KeyCharacters: "\n",
+		DownstreamMemory: -1, OutcomeTimeout: -1, MaxResult: -1, ReplayHeaders: []string{"set-cookie", "Keep-Alive"}, KeyCharacters: "\n",
 		Fingerprint: fingerprint.Config{Format: 9},
 	})
 	if err == nil {
@@ -53,7 +53,7 @@ func TestConfigReportsEveryProblem(t *testing.T) {
 	}
 	for _, name := range []string{
 		"store is nil", "OnAbandoned", "Window is", "Lease is", "RenewEvery is", "OwnerMargin is", "SkewMargin is", "AttemptBound", "AttentionAfter",
-		"DownstreamMemory", "SettleFor", "MaxResult", "set-cookie", "Keep-Alive", "KeyCharacters", "fingerprint",
+		"DownstreamMemory", "OutcomeTimeout", "MaxResult", "set-cookie", "Keep-Alive", "KeyCharacters", "fingerprint",
 	} {
 		if !strings.Contains(err.Error(), name) {
 			t.Errorf("the error does not mention %q: %v", name, err)

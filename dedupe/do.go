@@ -126,7 +126,7 @@ func (a Answer) Err(key Key) error {
 }
 
 // err is what a caller without a queue is told of a run.
-func (s Settlement) err(key Key) error {
+func (s Report) err(key Key) error {
 	wrap := func(err error) error { return &Error{Op: "run", Key: key, Err: err} }
 	switch {
 	case s.Err != nil && s.HandlerErr == nil:

@@ -11,7 +11,7 @@ import (
 )
 
 // attemptWith runs one attempt that begins the steps and returns herr. It gives the downstream key of the last step.
-func attemptWith(t *testing.T, l *dedupe.Ledger, herr error, steps ...string) (string, dedupe.Settlement) {
+func attemptWith(t *testing.T, l *dedupe.Ledger, herr error, steps ...string) (string, dedupe.Report) {
 	t.Helper()
 	var step dedupe.Step
 	handler := func(ctx context.Context, op *dedupe.Operation) (res dedupe.Result, err error) {

@@ -15,7 +15,7 @@ import (
 // A store that panics has failed, whatever is written: neither the process nor the handler's word is lost.
 func TestStoreThatPanics(t *testing.T) {
 	t.Parallel()
-	for name, opts := range map[string]dedupe.RunOptions{"usual": {}, "beside": {Beside: time.Second}} {
+	for name, opts := range map[string]dedupe.RunOptions{"usual": {}, "beside": {BestEffort: time.Second}} {
 		for _, at := range []string{"renew", "begin", "complete"} {
 			t.Run(name+" "+at, func(t *testing.T) {
 				t.Parallel()
@@ -49,7 +49,7 @@ func TestStoreThatPanics(t *testing.T) {
 						return dedupe.Result{}, nil
 					}, opts)
 					wantPanicTold(t, at, s, told, log.String())
-					if failed := beginErr != nil; at == "begin" && failed != (opts.Beside == 0) {
+					if failed := beginErr != nil; at == "begin" && failed != (opts.BestEffort == 0) {
 						t.Errorf("Begin gave %v", beginErr)
 					}
 					if rec := ln.get(key); rec.State != s.State {
@@ -61,7 +61,7 @@ func TestStoreThatPanics(t *testing.T) {
 	}
 }
 
-func wantPanicTold(t *testing.T, at string, s dedupe.Settlement, told []string, log string) {
+func wantPanicTold(t *testing.T, at string, s dedupe.Report, told []string, log string) {
 	t.Helper()
 	want := dedupe.StateCompleted
 	if at == "complete" {

@@ -221,7 +221,7 @@ func TestBlobPutIsRepeated(t *testing.T) {
 }
 
 // A large result may take a while, and credentials that are being replaced are refused like ones that lack a permission. Only a result that
-// stays unkept for half a lease is left out; of a worker that stops, for half of SettleFor: the record has the other half.
+// stays unkept for half a lease is left out; of a worker that stops, for half of OutcomeTimeout: the record has the other half.
 func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -245,8 +245,8 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 				b.setDown(c.err)
 				mended := time.AfterFunc(c.down, func() { b.setDown(nil) })
 				defer mended.Stop()
-				// SettleFor as a consumer has it.
-				l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Blobs: b, SettleFor: 5 * time.Second})
+				// OutcomeTimeout as a consumer has it.
+				l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Blobs: b, OutcomeTimeout: 5 * time.Second})
 				ctx, stop := context.WithCancel(t.Context())
 				defer stop()
 				started := time.Now()

@@ -297,7 +297,7 @@ func TestDurationsWithoutMeasure(t *testing.T) {
 	const huge = time.Duration(math.MaxInt64)
 	for name, cfg := range map[string]dedupe.Config{
 		"Window": {Window: huge}, "FailedWindow": {Window: huge, FailedWindow: huge - 1}, "Lease": {Lease: huge, Window: huge}, "OwnerMargin": {OwnerMargin: huge},
-		"SkewMargin": {SkewMargin: huge}, "AttentionAfter": {AttentionAfter: huge}, "DownstreamMemory": {DownstreamMemory: huge}, "SettleFor": {SettleFor: huge},
+		"SkewMargin": {SkewMargin: huge}, "AttentionAfter": {AttentionAfter: huge}, "DownstreamMemory": {DownstreamMemory: huge}, "OutcomeTimeout": {OutcomeTimeout: huge},
 		"RenewEvery": {RenewEvery: huge},
 	} {
 		cfg.OnAbandoned = dedupe.Rerun

@@ -22,7 +22,7 @@ func TestObserveThatEndsItsGoroutine(t *testing.T) {
 	cfg.Logger = slog.New(slog.NewTextHandler(said, nil))
 	cfg.Observe = func(context.Context, dedupe.Observation) { runtime.Goexit() }
 	bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		settled := make(chan dedupe.Settlement, 1)
+		settled := make(chan dedupe.Report, 1)
 		op := claim(t, l, bodyA).Operation
 		go func() { settled <- op.Run(t.Context(), lasting(5*time.Minute), dedupe.RunOptions{}) }()
 		for range 4 {
@@ -89,7 +89,7 @@ func TestDDB13_ErrorOfTheSetUpIsNotRepeatedAtOnce(t *testing.T) {
 		op := claim(t, l, bodyA).Operation
 		m.broken.Store(true)
 		m.calls.Store(0)
-		settled := make(chan dedupe.Settlement, 1)
+		settled := make(chan dedupe.Report, 1)
 		go func() { settled <- op.Run(t.Context(), returning(nil), dedupe.RunOptions{}) }()
 		time.Sleep(time.Minute)
 		if n := m.calls.Load(); n < 10 || n > 60 {

@@ -40,7 +40,7 @@ type Operation struct {
 	replay     Replay
 	validUntil time.Time
 
-	// Of runs beside what is decided otherwise: see Shadow and RunOptions.Beside.
+	// Of runs beside what is decided otherwise: see Unclaimed and RunOptions.BestEffort.
 	shadow   bool
 	beside   time.Duration // set before the handler starts
 	steps    Record        // what downstream keys are made of, where they do not depend on a write

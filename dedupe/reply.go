@@ -51,7 +51,7 @@ func nextIf(err error, final ...error) Next {
 }
 
 // nextAfterRun is for a run that did not complete.
-func nextAfterRun(s Settlement) (Next, time.Duration) {
+func nextAfterRun(s Report) (Next, time.Duration) {
 	switch {
 	case s.Err != nil:
 		return NextRetry, shortestRetry

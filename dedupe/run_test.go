@@ -42,7 +42,7 @@ func TestLeaseIsRenewedForTenMinutes(t *testing.T) {
 	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		other := newLedger(t, ln.register, byMode["reconcile"])
 		a := claim(t, l, bodyA)
-		done := make(chan dedupe.Settlement, 1)
+		done := make(chan dedupe.Report, 1)
 		go func() { done <- a.Operation.Run(t.Context(), lasting(10*time.Minute), dedupe.RunOptions{}) }()
 		for range 10*60 - 1 {
 			time.Sleep(time.Second)
@@ -75,7 +75,7 @@ func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 					ln.set(f)
 					var stopped time.Time
 					var cause error
-					s := make(chan dedupe.Settlement, 1)
+					s := make(chan dedupe.Report, 1)
 					go func() {
 						s <- a.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 							<-ctx.Done()
@@ -107,7 +107,7 @@ func TestTiedHandlerIsInterrupted(t *testing.T) {
 			bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				a := claim(t, l, bodyA)
 				s := a.Operation.Run(t.Context(), lasting(time.Minute), dedupe.RunOptions{
-					Tie: func(end context.CancelCauseFunc) { time.AfterFunc(time.Second, func() { end(reason) }) }, Beside: beside,
+					OnStart: func(end context.CancelCauseFunc) { time.AfterFunc(time.Second, func() { end(reason) }) }, BestEffort: beside,
 				})
 				if !errors.Is(s.HandlerErr, reason) || s.Err != nil || ln.get(key).State != dedupe.StateReleased {
 					t.Errorf("got %v, %v and %v, want it interrupted and released", s.HandlerErr, s.Err, ln.get(key).State)
@@ -141,7 +141,7 @@ func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
 		a := claim(t, l, bodyA)
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(time.Second, func() { cancel(dedupe.ErrDraining) })
-		done := make(chan dedupe.Settlement, 1)
+		done := make(chan dedupe.Report, 1)
 		go func() {
 			done <- a.Operation.Run(ctx, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				time.Sleep(3 * time.Minute)
@@ -168,7 +168,7 @@ func TestLIF18_LateWorkerCannotOverwrite(t *testing.T) {
 		}
 		slow := &line{register: ln.register}
 		first := claim(t, newLedger(t, slow, cfg), bodyA).Operation
-		release, done := make(chan struct{}), make(chan dedupe.Settlement, 1)
+		release, done := make(chan struct{}), make(chan dedupe.Report, 1)
 		go func() {
 			done <- first.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				<-release // ignores its context
@@ -204,7 +204,7 @@ func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		first := claim(t, l, bodyA).Operation
 		release := make(chan struct{})
-		done := make(chan dedupe.Settlement, 1)
+		done := make(chan dedupe.Report, 1)
 		go func() {
 			ln.set(neverArrives)
 			done <- first.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {

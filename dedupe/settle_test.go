@@ -16,8 +16,8 @@ import (
 )
 
 // finishing runs a handler that returns a result, beside what happens to the store meanwhile.
-func finishing(ctx context.Context, op *dedupe.Operation, res dedupe.Result, err error) <-chan dedupe.Settlement {
-	done := make(chan dedupe.Settlement, 1)
+func finishing(ctx context.Context, op *dedupe.Operation, res dedupe.Result, err error) <-chan dedupe.Report {
+	done := make(chan dedupe.Report, 1)
 	go func() {
 		done <- op.Run(ctx, func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return res, err }, dedupe.RunOptions{})
 	}()
@@ -55,9 +55,9 @@ func TestCompletionIsWrittenOnTheRuntimesContext(t *testing.T) {
 		settle, over := context.WithCancel(t.Context())
 		op := claim(t, l, bodyA).Operation
 		ln.set(neverArrives)
-		done := make(chan dedupe.Settlement, 1)
+		done := make(chan dedupe.Report, 1)
 		go func() {
-			done <- op.Run(work, func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, nil }, dedupe.RunOptions{Settle: settle})
+			done <- op.Run(work, func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, nil }, dedupe.RunOptions{OutcomeContext: settle})
 		}()
 		time.Sleep(time.Minute)
 		stop()

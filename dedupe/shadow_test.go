@@ -17,7 +17,7 @@ func shadow(t *testing.T, l *dedupe.Ledger, body string, rec dedupe.Record) *ded
 	if err != nil {
 		t.Fatal(err)
 	}
-	return l.Shadow(dedupe.Shadow{Request: req, Record: rec, Attempt: 3})
+	return l.Unclaimed(dedupe.Unclaimed{Request: req, Record: rec, Attempt: 3})
 }
 
 func begun(t *testing.T, op *dedupe.Operation) string {
@@ -27,7 +27,7 @@ func begun(t *testing.T, op *dedupe.Operation) string {
 		step, err := op.Begin(ctx, "charge")
 		got = step.Key()
 		return dedupe.Result{}, err
-	}, dedupe.RunOptions{Beside: time.Second})
+	}, dedupe.RunOptions{BestEffort: time.Second})
 	return got
 }
 
@@ -50,7 +50,7 @@ func TestShadowWritesNothing(t *testing.T) {
 		if want := begun(t, a.Operation); got != want || got == "" {
 			t.Errorf("downstream key %q, want the claimed run's, %q", got, want)
 		}
-		if s := op.Run(t.Context(), returning(dedupe.Permanent(errors.New("declined"))), dedupe.RunOptions{Beside: time.Second}); s.Event != "fail" || s.Record.Reason != "declined" || s.Err != nil {
+		if s := op.Run(t.Context(), returning(dedupe.Permanent(errors.New("declined"))), dedupe.RunOptions{BestEffort: time.Second}); s.Event != "fail" || s.Record.Reason != "declined" || s.Err != nil {
 			t.Errorf("settlement %+v, want what the handler says", s)
 		}
 		if rec := ln.get(key); rec.State != dedupe.StateCompleted {
@@ -74,8 +74,8 @@ func TestShadowFollowsTheRecord(t *testing.T) {
 		if got := begun(t, shadow(t, l, bodyA, rec)); got == want || got != rec.DownstreamKey("charge", 1) {
 			t.Errorf("downstream key %q, want that of the record's generation", got)
 		}
-		stand := l.Shadow(dedupe.Shadow{Request: dedupe.Request{Key: dedupe.Key{Operation: key.Operation}}, Stand: "message 1"})
-		other := l.Shadow(dedupe.Shadow{Request: dedupe.Request{Key: dedupe.Key{Operation: key.Operation}}, Stand: "message 2"})
+		stand := l.Unclaimed(dedupe.Unclaimed{Request: dedupe.Request{Key: dedupe.Key{Operation: key.Operation}}, KeyFallback: "message 1"})
+		other := l.Unclaimed(dedupe.Unclaimed{Request: dedupe.Request{Key: dedupe.Key{Operation: key.Operation}}, KeyFallback: "message 2"})
 		if stand.Key().ID != "" || stand.Attempt() != 1 || begun(t, stand) == begun(t, other) {
 			t.Error("what stands in for the key shows in the operation's key, or not in its downstream keys")
 		}
@@ -101,7 +101,7 @@ func TestBesideNothingWaitsForARenewal(t *testing.T) {
 			}
 			time.Sleep(10 * time.Minute)
 			return dedupe.Result{}, ctx.Err()
-		}, dedupe.RunOptions{Beside: time.Second})
+		}, dedupe.RunOptions{BestEffort: time.Second})
 		if s.HandlerErr != nil || s.Err == nil || s.Event != "complete" {
 			t.Errorf("settlement %+v, want the handler's nil, and an outcome that could not be written", s)
 		}
@@ -133,7 +133,7 @@ func TestUnwrittenMarkIsNotTakenForNoEffect(t *testing.T) {
 					t.Errorf("%s: three steps took %v, want one bound of a second", name, took)
 				}
 				return dedupe.Result{}, c.err
-			}, dedupe.RunOptions{Beside: time.Second})
+			}, dedupe.RunOptions{BestEffort: time.Second})
 			if s.State != c.want || !errors.Is(s.HandlerErr, c.err) {
 				t.Errorf("%s: settled as %s with %v, want %s", name, s.State, s.HandlerErr, c.want)
 			}
@@ -181,7 +181,7 @@ func TestBesideKeepsTheDoubtOfAnEarlierStep(t *testing.T) {
 						_, _ = op.Begin(ctx, "two")
 						ln.set(noFault)
 						return dedupe.Result{}, verdict(errors.New("two was declined"))
-					}, dedupe.RunOptions{Beside: time.Second})
+					}, dedupe.RunOptions{BestEffort: time.Second})
 					if unknown := s.State == dedupe.StateUnknown; unknown == undone {
 						t.Errorf("got %v with open marks %v, step one undone: %v", s.State, s.Record.OpenMarks(), undone)
 					}

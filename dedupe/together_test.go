@@ -233,7 +233,7 @@ func TestTogetherLostToAnotherIsNoRelease(t *testing.T) {
 		op := claim(t, l, bodyA).Operation
 		b.fail(loseAnswer)
 		b.before = func(dedupe.Record) {}
-		done := make(chan dedupe.Settlement)
+		done := make(chan dedupe.Report)
 		go func() { done <- op.Run(t.Context(), posting("cash"), dedupe.RunOptions{}) }()
 		// Between the lost answer and the next try, a person lets it run again.
 		for b.get(key).State != dedupe.StateCompleted {
@@ -299,7 +299,7 @@ func TestTogetherNeedsAStoreThatCan(t *testing.T) {
 	}
 	b := newBooks()
 	l := newLedger(t, b, byTransaction)
-	err := dedupe.Together(l.Shadow(dedupe.Shadow{Request: dedupe.Request{Key: key}}), entry{"cash"})
+	err := dedupe.Together(l.Unclaimed(dedupe.Unclaimed{Request: dedupe.Request{Key: key}}), entry{"cash"})
 	if !errors.Is(err, dedupe.ErrSetup) {
 		t.Errorf("a shadow: got %v, want that nothing is committed", err)
 	}
@@ -314,7 +314,7 @@ func TestTogetherWaitsForTheSetUp(t *testing.T) {
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 		op := claim(t, l, bodyA).Operation
 		b.setup = dedupe.ErrSetup
-		done := make(chan dedupe.Settlement)
+		done := make(chan dedupe.Report)
 		go func() { done <- op.Run(t.Context(), posting("cash"), dedupe.RunOptions{}) }()
 		time.Sleep(50 * time.Second)
 		b.mu.Lock()

@@ -103,7 +103,7 @@ func (b business) config(log *slog.Logger) consumer.Config {
 		OnAbandoned: dedupe.RerunUnlessBegun, Drain: 3 * time.Second, Workers: 16, Logger: log, Observe: delivered,
 		Backoff: 200 * time.Millisecond, BackoffMax: 2 * time.Second, PendingBackoff: time.Second, PendingBackoffMax: 5 * time.Second,
 		Ledger: dedupe.Config{
-			Lease: lease, RenewEvery: 1500 * time.Millisecond, OwnerMargin: time.Second, SkewMargin: skewMargin, SettleFor: 5 * time.Second,
+			Lease: lease, RenewEvery: 1500 * time.Millisecond, OwnerMargin: time.Second, SkewMargin: skewMargin, OutcomeTimeout: 5 * time.Second,
 			AttemptBound: 50, Observe: decided, // more attempts than kills that one operation is likely to meet
 		},
 	}

@@ -47,7 +47,7 @@ func TestDDB01_ARepeatRefusedByItsOwnFirstTryIsSuccess(t *testing.T) {
 			t.Fatalf("the claim is %v, want claimed: it met itself", a.Outcome)
 		}
 		drop("PutItem")
-		var set dedupe.Settlement
+		var set dedupe.Report
 		r.requests(t, "completion with a result apart", 1+2, func() { // and what was just written is not read back
 			set = a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				runs++
@@ -264,7 +264,7 @@ func lateOutcome(t *testing.T, r rig, size int) {
 	}
 	key := keyOf(t)
 	late := want(t, newLedger(t, stalled, dedupe.Config{}), key, `{}`, dedupe.OutcomeClaimed).Operation
-	resume, settled := make(chan struct{}), make(chan dedupe.Settlement, 1)
+	resume, settled := make(chan struct{}), make(chan dedupe.Report, 1)
 	var cause error
 	go func() {
 		settled <- late.Run(t.Context(), func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {

@@ -127,7 +127,7 @@ func TestDDB07_AFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 // contend runs the holder, which ignores that it is told to stop, and reports whether the contender took over.
 func contend(t *testing.T, holder, contender *dedupe.Ledger) (taken bool) {
 	t.Helper()
-	key, settled := keyOf(t), make(chan dedupe.Settlement, 1)
+	key, settled := keyOf(t), make(chan dedupe.Report, 1)
 	op := want(t, holder, key, `{}`, dedupe.OutcomeClaimed).Operation
 	var cause error
 	go func() {
@@ -226,7 +226,7 @@ func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
 		r.server.Inject(hang)
 		cfg := dedupe.Config{Lease: 10 * time.Second, RenewEvery: 2 * time.Second, OwnerMargin: 2 * time.Second, Observe: told.observe}
 		l, other, key := newLedger(t, r.store, cfg), newLedger(t, r.again(t), cfg), keyOf(t)
-		op, settled := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, make(chan dedupe.Settlement, 1)
+		op, settled := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, make(chan dedupe.Report, 1)
 		go func() {
 			settled <- op.Run(t.Context(), func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
 				runs++

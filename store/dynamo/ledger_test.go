@@ -52,7 +52,7 @@ func want(t *testing.T, l *dedupe.Ledger, key dedupe.Key, body string, outcome d
 	return a
 }
 
-func run(t *testing.T, op *dedupe.Operation, res dedupe.Result, herr error) dedupe.Settlement {
+func run(t *testing.T, op *dedupe.Operation, res dedupe.Result, herr error) dedupe.Report {
 	t.Helper()
 	return op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return res, herr }, dedupe.RunOptions{})
 }

@@ -98,7 +98,7 @@ func begun(t *testing.T, op *dedupe.Operation, step string) {
 }
 
 // settleOnly writes the outcome alone, without time for a renewal.
-func settleOnly(t *testing.T, op *dedupe.Operation, herr error) dedupe.Settlement {
+func settleOnly(t *testing.T, op *dedupe.Operation, herr error) dedupe.Report {
 	t.Helper()
 	return op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, herr }, dedupe.RunOptions{})
 }
