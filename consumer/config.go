@@ -23,6 +23,9 @@ type Config struct {
 	// OnAbandoned says what may be done with an operation whose worker vanished or whose handler returned a plain
 	// error. Required: see dedupe.Rerun, dedupe.RerunUnlessBegun and dedupe.Reconcile.
 	OnAbandoned dedupe.Mode
+	// DownstreamMemory is how long the provider remembers an idempotency key, or dedupe.Forever. After that time, an
+	// operation that may have taken effect becomes unknown and does not run again. In mode Rerun, Begin requires it.
+	DownstreamMemory time.Duration
 
 	// KeyAttribute is the name of the message attribute or header that holds the operation's key, compared without
 	// regard to ASCII case. Default "Idempotency-Key". Naming an attribute that holds a trace or request id makes
@@ -166,6 +169,7 @@ func (c Config) withDefaults(src Source, h Handler) Config {
 	if c.Ledger.OnAbandoned == 0 {
 		c.Ledger.OnAbandoned = c.OnAbandoned
 	}
+	def(&c.Ledger.DownstreamMemory, c.DownstreamMemory)
 	// Volatile and Select speak of JSON, whoever decodes it.
 	if f := c.Ledger.Fingerprint; h.format == fingerprint.Raw && len(f.Volatile) == 0 && f.Select == "" {
 		c.Ledger.Fingerprint.Format = fingerprint.Raw
@@ -215,6 +219,9 @@ func (c Config) validate() error {
 	bad(c.Sender != nil, "Sender and Ledger.Sender are both set; set the former only")
 	bad(c.Ledger.OnAbandoned != c.OnAbandoned && c.OnAbandoned != 0, "Ledger.OnAbandoned (%v) and OnAbandoned (%v) differ; set the latter only",
 		c.Ledger.OnAbandoned, c.OnAbandoned)
+	bad(c.Ledger.DownstreamMemory != c.DownstreamMemory && c.DownstreamMemory != 0,
+		"Ledger.DownstreamMemory (%v) and DownstreamMemory (%v) differ; set the latter only",
+		c.Ledger.DownstreamMemory, c.DownstreamMemory)
 	errs = append(errs, c.validateObserveOnly())
 	return errors.Join(errs...)
 }

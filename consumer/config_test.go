@@ -46,6 +46,7 @@ func TestNewRefuses(t *testing.T) {
 		"fixed tenant empty": {"pay", func(c *consumer.Config) { c.Tenant = consumer.FixedTenant("") }, "empty name"},
 		"no mode":            {"pay", func(c *consumer.Config) { c.OnAbandoned = 0 }, "RerunUnlessBegun"},
 		"two modes":          {"pay", func(c *consumer.Config) { c.Ledger.OnAbandoned = dedupe.Reconcile }, "differ"},
+		"two memories":       {"pay", func(c *consumer.Config) { c.DownstreamMemory, c.Ledger.DownstreamMemory = time.Hour, time.Minute }, "differ"},
 		"negative pending":   {"pay", func(c *consumer.Config) { c.PendingBackoff = -1 }, "PendingBackoff is"},
 		"renewal too rare":   {"pay", func(c *consumer.Config) { c.Ledger.RenewEvery = 50 * time.Second }, "RenewEvery"},
 		"select of a raw body": {"pay", func(c *consumer.Config) {
