@@ -14,6 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // full writes the first bytes of its first call only.
@@ -118,7 +119,7 @@ func TestAnOperatorsDecisionIsInTheTrailAndRawKeysOnlyIfWanted(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := dedupe.Override{Action: dedupe.ActionRelease, Operator: "kim", Reason: "paid back", Resend: "ops"}
-		if _, err := l.Override(t.Context(), rec, o); err != nil {
+		if _, err := operator.Override(t.Context(), l, rec, o); err != nil {
 			t.Fatal(err)
 		}
 		if err := trail.Close(t.Context()); err != nil {

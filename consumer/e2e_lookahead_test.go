@@ -10,6 +10,7 @@ import (
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // What is foreseen of each kind of dead letter is what happens when all of them are moved back.
@@ -57,7 +58,7 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 		r.cloud.keyed("reused", `{"amount":2}`)
 		elapse(3 * time.Hour)
 		w.stop()
-		if _, err := w.Ledger().ResolveBy(t.Context(), seen(t, w.Ledger(), keyOf("settled")), "ann", "paid", dedupe.StateCompleted, nil); err != nil {
+		if _, err := operator.Resolve(t.Context(), w.Ledger(), seen(t, w.Ledger(), keyOf("settled")), "ann", "paid", dedupe.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
 		if n := len(r.cloud.letters()); n != len(want) {

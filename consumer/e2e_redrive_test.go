@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // OPS-01, whole: dead letters of each kind are moved back inside the window when the fault is mended. What failed runs, what is completed is replayed,
@@ -65,7 +66,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		r.cloud.keyed("settled", `{"amount":1}`) // its producer sends it again before the redrive
 		elapse(5 * time.Second)
 		r.cloud.wantState(keyOf("settled"), dedupe.StateCompleted)
-		_, err := w.Ledger().Override(t.Context(), seen(t, w.Ledger(), keyOf("declined")), dedupe.Override{
+		_, err := operator.Override(t.Context(), w.Ledger(), seen(t, w.Ledger(), keyOf("declined")), dedupe.Override{
 			Action: dedupe.ActionRelease, Operator: "ops", Reason: "the account was opened", Resend: "ops",
 		})
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // redrive moves all dead letters back to the work queue, as the console's button does.
@@ -136,7 +137,7 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 		decide := func(o dedupe.Override) {
 			t.Helper()
 			o.Operator, o.Reason, o.Resend = "ops", "a test", "ops"
-			if _, err := w.Ledger().Override(t.Context(), seen(t, w.Ledger(), key), o); err != nil {
+			if _, err := operator.Override(t.Context(), w.Ledger(), seen(t, w.Ledger(), key), o); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -157,7 +158,7 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 		end(errPlain)
 		r.cloud.wantState(key, dedupe.StateUnknown)
 		step("unknown", dedupe.OutcomePending, consumer.Nacked, 1)
-		if _, err := w.Ledger().ResolveBy(t.Context(), seen(t, w.Ledger(), key), "ops", "asked the provider", dedupe.StateCompleted, nil); err != nil {
+		if _, err := operator.Resolve(t.Context(), w.Ledger(), seen(t, w.Ledger(), key), "ops", "asked the provider", dedupe.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
 		step("resolved", dedupe.OutcomeReplay, consumer.Acked, 1)
@@ -250,12 +251,12 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		}
 
 		l := w.Ledger()
-		if _, err := l.Override(t.Context(), seen(t, l, keyOf("declined")), dedupe.Override{
+		if _, err := operator.Override(t.Context(), l, seen(t, l, keyOf("declined")), dedupe.Override{
 			Action: dedupe.ActionRelease, Operator: "ops", Reason: "the account was opened", Resend: "ops",
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := l.ResolveBy(t.Context(), seen(t, l, keyOf("unknown")), "ops", "charged, says the provider", dedupe.StateCompleted, nil); err != nil {
+		if _, err := operator.Resolve(t.Context(), l, seen(t, l, keyOf("unknown")), "ops", "charged, says the provider", dedupe.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
 		r.cloud.redrive()

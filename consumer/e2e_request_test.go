@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // FPR-13: a fresh process gets the same key with the same request and with another one, in both orders, in every state.
@@ -147,7 +148,7 @@ func TestFPR19_CorrectedMessage(t *testing.T) {
 				r.cloud.wantDead(consumer.ReasonKeyReuse, fixed)
 				r.wantRuns("k", 1)
 				r.cloud.keyed("k-2", fixed) // a new key
-				_, err := w.Ledger().Override(t.Context(), seen(t, w.Ledger(), keyOf("k")), dedupe.Override{
+				_, err := operator.Override(t.Context(), w.Ledger(), seen(t, w.Ledger(), keyOf("k")), dedupe.Override{
 					Action: dedupe.ActionForget, Operator: "anna", Reason: "wrong amount", Resend: "the shop",
 				})
 				if err != nil {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/operator"
 )
 
 const bodyA, bodyB = `{"amount":100}`, `{"amount":900}`
@@ -269,9 +271,9 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 	reg.put(newer)
 	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun})
 	_, err := l.Claim(t.Context(), request(t, l, key, bodyA))
-	_, terr := l.Take(t.Context(), key, dedupe.TakeOptions{})
-	_, rerr := l.ResolveBy(t.Context(), lookedAt(t.Context(), l, key), "ann", "looked", dedupe.StateCompleted, nil)
-	_, oerr := l.Override(t.Context(), lookedAt(t.Context(), l, key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "looked", Resend: "ann"})
+	_, terr := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+	_, rerr := operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key), "ann", "looked", dedupe.StateCompleted, nil)
+	_, oerr := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "looked", Resend: "ann"})
 	for what, err := range map[string]error{"claim": err, "take": terr, "resolve": rerr, "override": oerr} {
 		if !errors.Is(err, dedupe.ErrNewerSchema) {
 			t.Errorf("%s: got %v, want %v", what, err, dedupe.ErrNewerSchema)
@@ -297,7 +299,7 @@ func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
 			if a.Outcome != dedupe.OutcomeBusy || a.RetryAfter <= 0 {
 				t.Errorf("clock ahead by %v: got %v after %v, want busy", ahead, a.Outcome, a.RetryAfter)
 			}
-			if _, err := bad.Take(t.Context(), key, dedupe.TakeOptions{}); !errors.Is(err, dedupe.ErrRefused) {
+			if _, err := reconcile.Take(t.Context(), bad, key, reconcile.TakeOptions{}); !errors.Is(err, dedupe.ErrRefused) {
 				t.Errorf("clock ahead by %v: take: got %v, want refused", ahead, err)
 			}
 			skewed.skew = 4 * time.Second // within the margin

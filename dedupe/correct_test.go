@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 func correction(body string) dedupe.Override {
@@ -16,14 +17,14 @@ func TestUSR20_ACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 	t.Parallel()
 	_, l := sealing(t)
 	first := completing(t, l, dedupe.Result{Body: []byte("wrong")}, sendingTo(t, "mails"))
-	if _, err := l.Override(t.Context(), first, correction("right")); !errors.Is(err, dedupe.ErrRefused) {
+	if _, err := operator.Override(t.Context(), l, first, correction("right")); !errors.Is(err, dedupe.ErrRefused) {
 		t.Fatalf("with unsent messages: got %v, want a refusal", err)
 	}
 	rec, err := l.Dispatch(t.Context(), first, false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if rec, err = l.Override(t.Context(), rec, correction("right")); err != nil {
+	if rec, err = operator.Override(t.Context(), l, rec, correction("right")); err != nil {
 		t.Fatal(err)
 	}
 	if res := replayedResult(t, l, claim(t, l, bodyA).Record); string(res.Body) != "right" || rec.Undispatched() {
@@ -48,8 +49,8 @@ func TestUSR20_HarmfulCorrectionsAreRefused(t *testing.T) {
 		reg := newRegister()
 		worker := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Codec: c.codec})
 		rec := completing(t, worker, dedupe.Result{Body: []byte("wrong"), Replay: c.replay})
-		operator := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 10})
-		_, err := operator.Override(t.Context(), rec, correction(c.body))
+		other := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 10})
+		_, err := operator.Override(t.Context(), other, rec, correction(c.body))
 		if err == nil || reg.get(key).Revision != rec.Revision {
 			t.Errorf("%s: got %v, want an error and no write", name, err)
 		}

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// unusable returns an error if no decision may rest on the record. A missing field must never make it look free.
-func (r Record) unusable() error {
+// Validate returns an error if no decision may rest on the record. A missing field must never make it look free.
+func (r Record) Validate() error {
 	open := r.State == StateInProgress || r.State == StateUnknown
 	var missing string
 	switch {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	records "github.com/claimonce/claimonce/store/memory"
 )
 
@@ -32,7 +33,7 @@ func TestUSR05_RecordWithoutARequiredFieldIsDamaged(t *testing.T) {
 		if a, err := l.Claim(t.Context(), request(t, l, key, `{}`)); !errors.Is(err, dedupe.ErrDamaged) {
 			t.Errorf("claim without %s: got %v, %v, want ErrDamaged", field, a.Outcome, err)
 		}
-		if _, err := l.Take(t.Context(), key, dedupe.TakeOptions{}); !errors.Is(err, dedupe.ErrDamaged) {
+		if _, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{}); !errors.Is(err, dedupe.ErrDamaged) {
 			t.Errorf("take without %s: got %v, want ErrDamaged", field, err)
 		}
 	}

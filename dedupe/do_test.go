@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/operator"
 )
 
 var hundred = []byte(`{"amount":100}`)
@@ -178,7 +179,7 @@ func TestDoReplaysWithoutABody(t *testing.T) {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["reconcile"])
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
-		if _, err := l.ResolveBy(t.Context(), lookedAt(t.Context(), l, key), "ann", "looked", dedupe.StateCompleted, res); err != nil {
+		if _, err := operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key), "ann", "looked", dedupe.StateCompleted, res); err != nil {
 			t.Fatal(err)
 		}
 		reply, err := dedupe.Do(t.Context(), l, key, []byte(bodyA), neverRun(t))

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // attemptWith runs one attempt that begins the steps and returns herr. It gives the downstream key of the last step.
@@ -45,7 +46,7 @@ func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
 		first, s := attemptWith(t, l, c.first, "pay")
 		override := dedupe.Override{Action: c.action, Operator: "ann", Reason: "mended", Resend: "ann"}
-		if _, err := l.Override(t.Context(), s.Record, override); err != nil {
+		if _, err := operator.Override(t.Context(), l, s.Record, override); err != nil {
 			t.Fatal(err)
 		}
 		second, s := attemptWith(t, l, dedupe.Unknown(no), "pay")

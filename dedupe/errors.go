@@ -34,8 +34,6 @@ var (
 	ErrOlderThanWindow = errors.New("older_than_window")
 	// ErrRefused: the record's state does not allow what was asked.
 	ErrRefused = errors.New("refused by the record's state")
-	// ErrListed: nobody came to run it again, so that it was put on the operators' list.
-	ErrListed = errors.New("no message came to run it again, so it was listed for people")
 
 	// ErrLeaseLost is the cause of a handler's cancelled context, and Begin's error, when the operation was taken
 	// from this worker: by another worker, a reconciler or an operator.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 	store "github.com/claimonce/claimonce/store/memory"
 )
 
@@ -35,16 +36,16 @@ func TestForeseeSaysWhatTheDecisionDoes(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				foreseen, ferr := l.Foresee(rec, ev)
+				foreseen, ferr := operator.Preview(l, rec, ev)
 				if now, err := reg.Load(t.Context(), rec.Key); err != nil || now.State != s.rec.State || now.Revision != "r1" && s.rec.State != dedupe.StateAbsent {
 					t.Fatalf("%s, %s: got %+v, %v after looking ahead, want nothing written", s.name, ev.Name(), now, err)
 				}
 				var done dedupe.Record
 				switch e := ev.(type) {
 				case dedupe.Resolve:
-					done, err = l.ResolveBy(t.Context(), rec, e.Operator, e.Reason, e.To, nil)
+					done, err = operator.Resolve(t.Context(), l, rec, e.Operator, e.Reason, e.To, nil)
 				case dedupe.Override:
-					done, err = l.Override(t.Context(), rec, e)
+					done, err = operator.Override(t.Context(), l, rec, e)
 				}
 				if (err == nil) != (ferr == nil) || err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, dedupe.ErrRefused)) {
 					t.Errorf("%s, %s: foreseen %v, done %v", s.name, ev.Name(), ferr, err)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
 // blobs keeps blobs in memory; err is what every call is answered with meanwhile.
@@ -481,7 +482,7 @@ func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
 		done := finishing(t.Context(), op, dedupe.Result{Body: random(1000)}, nil)
 		time.Sleep(2 * time.Minute)
 		other := newLedger(t, ln.register, dedupe.Config{OnAbandoned: dedupe.Reconcile, MaxResult: 100, Blobs: b})
-		c, err := other.Take(t.Context(), key, dedupe.TakeOptions{})
+		c, err := reconcile.Take(t.Context(), other, key, reconcile.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // shelfFunc is a blob store of one function, and a codec.
@@ -117,7 +119,7 @@ func TestAnswerSurvivesWhatKeepsResults(t *testing.T) {
 		reg := newRegister()
 		l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Reconcile, Blobs: hangs, MaxResult: 10, Logger: slog.New(slog.DiscardHandler)})
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-		c, err := l.Take(t.Context(), key, dedupe.TakeOptions{})
+		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -176,14 +178,14 @@ func TestReasonsOfAnswersAreCut(t *testing.T) {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["reconcile"])
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-		c, err := l.Take(t.Context(), key, dedupe.TakeOptions{})
+		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
 		if err == nil {
 			_, err = c.Resolve(t.Context(), dedupe.StateReleased, nil, long)
 		}
 		if n := len(reg.get(key).Reason); err != nil || n == 0 || n > 200 {
 			t.Errorf("%v, a reason of %d bytes", err, n)
 		}
-		if _, err = l.Override(t.Context(), reg.get(key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: long, Resend: "ann"}); err != nil {
+		if _, err = operator.Override(t.Context(), l, reg.get(key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: long, Resend: "ann"}); err != nil {
 			t.Error(err)
 		}
 		if n := len(reg.get(key).Reason); n == 0 || n > 200 {
@@ -276,7 +278,7 @@ func TestLateOwnersMessagesAreSent(t *testing.T) {
 			rec := reg.get(key)
 			rec.LockedUntil, rec.OwnerWroteAt = time.Now().Add(-time.Hour), time.Now().Add(-time.Hour)
 			reg.put(rec) // as if it had been paused
-			c, err := l.Take(t.Context(), key, dedupe.TakeOptions{})
+			c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
 			if err == nil {
 				_, err = c.Resolve(t.Context(), dedupe.StateCompleted, &dedupe.Result{Body: []byte("found")}, "found")
 			}

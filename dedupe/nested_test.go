@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // A handler that runs another operation inside and returns that one's error has proved nothing of its own effect: it must be neither
@@ -45,13 +46,13 @@ func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
 		}
 		_, _ = dedupe.Do(ctx, l, key, hundred, charge)
 		old := lookedAt(ctx, l, key)
-		if _, err := l.ResolveBy(ctx, old, "ann", "looked", dedupe.StateReleased, nil); err != nil {
+		if _, err := operator.Resolve(ctx, l, old, "ann", "looked", dedupe.StateReleased, nil); err != nil {
 			t.Fatal(err)
 		}
 		_, _ = dedupe.Do(ctx, l, key, hundred, charge) // unknown again, and this time it may have charged
 		for name, err := range map[string]error{
-			"resolve":  second(l.ResolveBy(ctx, old, "bob", "looked yesterday", dedupe.StateReleased, nil)),
-			"override": second(l.Override(ctx, old, dedupe.Override{Action: dedupe.ActionRelease, Operator: "bob", Reason: "old", Resend: "bob"})),
+			"resolve":  second(operator.Resolve(ctx, l, old, "bob", "looked yesterday", dedupe.StateReleased, nil)),
+			"override": second(operator.Override(ctx, l, old, dedupe.Override{Action: dedupe.ActionRelease, Operator: "bob", Reason: "old", Resend: "bob"})),
 		} {
 			if !errors.Is(err, dedupe.ErrConflict) {
 				t.Errorf("%s on an old view: got %v, want ErrConflict", name, err)

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/operator"
 )
 
 func TestTakeRefusesWhatIsNotToBeReconciled(t *testing.T) {
@@ -17,7 +19,7 @@ func TestTakeRefusesWhatIsNotToBeReconciled(t *testing.T) {
 		if s.rec.State != dedupe.StateAbsent {
 			reg.put(atNow(s.rec))
 		}
-		c, err := l.Take(t.Context(), key, dedupe.TakeOptions{For: time.Minute})
+		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{For: time.Minute})
 		switch taken := reg.get(key).TakenBy != s.rec.TakenBy; {
 		case taken && (err != nil || c == nil || c.Record.State != dedupe.StateUnknown):
 			t.Errorf("%s: taken, but got %v, %v", s.name, c, err)
@@ -32,7 +34,7 @@ func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
-		c, err := l.Take(t.Context(), key, dedupe.TakeOptions{})
+		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
 		if err != nil || c.Record.TakenUntil.Sub(c.Record.OwnerWroteAt) != time.Minute {
 			t.Fatalf("got %+v, %v; want it taken for the lease", c, err)
 		}
@@ -57,7 +59,7 @@ func TestAskFrom(t *testing.T) {
 		"doubted in its lease": {50 * time.Second, 10 * time.Second, 80 * time.Second},
 		"doubted late":         {50 * time.Second, 70 * time.Second, 100 * time.Second},
 	} {
-		taken := dedupe.Case{Record: with(unknown(dedupe.Reconcile), func(r *dedupe.Record) { r.LockedUntil, r.OwnerWroteAt = in(c.locked), in(c.wrote) })}
+		taken := reconcile.Case{Record: with(unknown(dedupe.Reconcile), func(r *dedupe.Record) { r.LockedUntil, r.OwnerWroteAt = in(c.locked), in(c.wrote) })}
 		if got := taken.AskFrom(30 * time.Second); !got.Equal(in(c.want)) {
 			t.Errorf("%s: got %v, want %v", name, got.Sub(noon), c.want)
 		}
@@ -70,7 +72,7 @@ func TestReconcileWithLostAnswers(t *testing.T) {
 	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 		ln.fail(loseAnswer)
-		c, err := l.Take(t.Context(), key, dedupe.TakeOptions{Voids: true})
+		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{Voids: true})
 		if err != nil || c.Record.Generation != 1 {
 			t.Fatalf("take: got %+v, %v; want generation 1", c, err)
 		}
@@ -92,11 +94,11 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	l := newLedger(t, reg, cfg)
 	ctx := t.Context()
 	for name, err := range map[string]error{
-		"resolve without who":     second(l.ResolveBy(ctx, lookedAt(ctx, l, key), "", "looked", dedupe.StateReleased, nil)),
-		"resolve without why":     second(l.ResolveBy(ctx, lookedAt(ctx, l, key), "ann", "", dedupe.StateReleased, nil)),
-		"override without who":    second(l.Override(ctx, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionRelease, Reason: "looked", Resend: "ann"})),
-		"override without why":    second(l.Override(ctx, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Resend: "ann"})),
-		"override without resend": second(l.Override(ctx, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "looked"})),
+		"resolve without who":     second(operator.Resolve(ctx, l, lookedAt(ctx, l, key), "", "looked", dedupe.StateReleased, nil)),
+		"resolve without why":     second(operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "", dedupe.StateReleased, nil)),
+		"override without who":    second(operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionRelease, Reason: "looked", Resend: "ann"})),
+		"override without why":    second(operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Resend: "ann"})),
+		"override without resend": second(operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "looked"})),
 	} {
 		if err == nil || errors.Is(err, dedupe.ErrRefused) {
 			t.Errorf("%s: got %v, want an error that asks for it", name, err)
@@ -105,19 +107,19 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	if _, swaps := reg.calls(); swaps+len(seen) > 0 {
 		t.Errorf("%d writes and %d observations of incomplete decisions", swaps, len(seen))
 	}
-	if _, err := l.ResolveBy(ctx, lookedAt(ctx, l, key), "ann", "phoned", dedupe.StateReleased, nil); err != nil {
+	if _, err := operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "phoned", dedupe.StateReleased, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.Override(ctx, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionDismiss, Operator: "bob", Reason: "purged"}); err != nil {
+	if _, err := operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionDismiss, Operator: "bob", Reason: "purged"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.Override(ctx, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionForget, Operator: "eve", Reason: "wrong", Resend: "eve"}); err != nil {
+	if _, err := operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionForget, Operator: "eve", Reason: "wrong", Resend: "eve"}); err != nil {
 		t.Fatal(err)
 	}
 	if len(seen) != 3 || seen[0].Operator != "ann" || seen[0].Reason != "phoned" || seen[1].Operator != "bob" || seen[2].Resend != "eve" {
 		t.Errorf("observed %+v; want who, why, and who sends again", seen)
 	}
-	err := second(l.ResolveBy(ctx, lookedAt(ctx, l, key), "ann", "again", dedupe.StateReleased, nil))
+	err := second(operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "again", dedupe.StateReleased, nil))
 	if !errors.Is(err, dedupe.ErrRefused) || seen[3].Outcome != dedupe.OutcomeRefused || seen[3].Err != nil {
 		t.Errorf("a refusal is an outcome, not a failure of the store: %+v", seen[3])
 	}

@@ -12,24 +12,26 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // decisions are what reconcilers and people ask for, by name.
 func decisions() map[string]func(context.Context, *dedupe.Ledger, dedupe.Record) error {
 	m := map[string]func(context.Context, *dedupe.Ledger, dedupe.Record) error{
 		"take": func(ctx context.Context, l *dedupe.Ledger, _ dedupe.Record) error {
-			_, err := l.Take(ctx, key, dedupe.TakeOptions{})
+			_, err := reconcile.Take(ctx, l, key, reconcile.TakeOptions{})
 			return err
 		},
 	}
 	for _, to := range []dedupe.State{dedupe.StateCompleted, dedupe.StateFailed, dedupe.StateReleased, dedupe.StateUnknown} {
 		m["resolve to "+to.String()] = func(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record) error {
-			return second(l.ResolveBy(ctx, seen, "ann", "looked", to, nil))
+			return second(operator.Resolve(ctx, l, seen, "ann", "looked", to, nil))
 		}
 	}
 	for _, action := range []dedupe.Action{dedupe.ActionRelease, dedupe.ActionForget, dedupe.ActionDismiss, dedupe.Action(9)} {
 		m["override: "+action.String()] = func(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record) error {
-			return second(l.Override(ctx, seen, dedupe.Override{Action: action, Operator: "ann", Reason: "looked", Resend: "ann"}))
+			return second(operator.Override(ctx, l, seen, dedupe.Override{Action: action, Operator: "ann", Reason: "looked", Resend: "ann"}))
 		}
 	}
 	return m
@@ -121,7 +123,7 @@ func TestTakeWithABadClockSaysSo(t *testing.T) {
 		claim(t, l, bodyA)
 		time.Sleep(time.Hour)
 		ln.skew = time.Minute
-		if _, err := l.Take(t.Context(), key, dedupe.TakeOptions{}); !errors.Is(err, dedupe.ErrRefused) || !strings.Contains(err.Error(), "clock is off") {
+		if _, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{}); !errors.Is(err, dedupe.ErrRefused) || !strings.Contains(err.Error(), "clock is off") {
 			t.Errorf("got %v, want that the clock is off", err)
 		}
 	})
@@ -133,7 +135,7 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 	for name, resolve := range map[string]func(*testing.T, *dedupe.Ledger, *dedupe.Result) (dedupe.Record, error){
 		"reconciler": func(t *testing.T, l *dedupe.Ledger, res *dedupe.Result) (dedupe.Record, error) {
 			t.Helper()
-			c, err := l.Take(t.Context(), key, dedupe.TakeOptions{})
+			c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -141,7 +143,7 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 		},
 		"operator": func(t *testing.T, l *dedupe.Ledger, res *dedupe.Result) (dedupe.Record, error) {
 			t.Helper()
-			return l.ResolveBy(t.Context(), lookedAt(t.Context(), l, key), "ann", "found", dedupe.StateCompleted, res)
+			return operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key), "ann", "found", dedupe.StateCompleted, res)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // wantNext calls Do with a handler that returns err.
@@ -102,7 +103,7 @@ func TestUSR24_PaidWithoutAUsableResultIsDeleted(t *testing.T) {
 		bubble(t, byMode["reconcile"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			wantNext(t, l, errors.New("timeout"), dedupe.NextRetry)
 			seen, res := lookedAt(t.Context(), l, key), &dedupe.Result{Body: []byte(body)}
-			if _, err := l.ResolveBy(t.Context(), seen, "ann", "paid", dedupe.StateCompleted, res); err != nil {
+			if _, err := operator.Resolve(t.Context(), l, seen, "ann", "paid", dedupe.StateCompleted, res); err != nil {
 				t.Fatal(err)
 			}
 			reply, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t))

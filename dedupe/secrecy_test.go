@@ -14,6 +14,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // OPS-08: whatever goes wrong, neither a raw key nor the payload is in an error or a log line.
@@ -81,11 +83,11 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(s.HandlerErr)
 
 		// Reconcilers, operators, a replay that does not fit.
-		_, err = l.Take(ctx, secret, dedupe.TakeOptions{})
+		_, err = reconcile.Take(ctx, l, secret, reconcile.TakeOptions{})
 		add(err)
-		_, err = l.ResolveBy(ctx, lookedAt(ctx, l, secret), "ann", "looked", dedupe.StateReleased, nil)
+		_, err = operator.Resolve(ctx, l, lookedAt(ctx, l, secret), "ann", "looked", dedupe.StateReleased, nil)
 		add(err)
-		_, err = l.Override(ctx, lookedAt(ctx, l, secret), dedupe.Override{})
+		_, err = operator.Override(ctx, l, lookedAt(ctx, l, secret), dedupe.Override{})
 		add(err)
 		_, err = dedupe.Do(ctx, l, secret, []byte(body), func(context.Context, *dedupe.Operation) (json.Number, error) { return card, nil })
 		if err != nil {

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // postOffice keeps what was sent; fail are the answers of the next calls, of which the messages went out all the same.
@@ -135,7 +137,7 @@ func TestMessagesOfAnOverrideAreNew(t *testing.T) {
 	office, reg := &postOffice{}, newRegister()
 	l := newLedger(t, reg, office.config(dedupe.Rerun))
 	before := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-	if _, err := l.Override(t.Context(), before, dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "lost", Resend: "ann"}); err != nil {
+	if _, err := operator.Override(t.Context(), l, before, dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "lost", Resend: "ann"}); err != nil {
 		t.Fatal(err)
 	}
 	if rec := reg.get(key); rec.Outgoing != 0 || rec.Result != nil {
@@ -285,7 +287,7 @@ func TestAReconcilersAnswerSends(t *testing.T) {
 		office, reg := &postOffice{}, newRegister()
 		l := newLedger(t, reg, office.config(dedupe.Reconcile))
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-		c, err := l.Take(t.Context(), key, dedupe.TakeOptions{})
+		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -322,7 +324,7 @@ func TestTakeOfASeenRecord(t *testing.T) {
 	inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 	seen := lookedAt(t.Context(), l, key)
 	reg.calls()
-	c, err := l.Take(t.Context(), key, dedupe.TakeOptions{Seen: &seen})
+	c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{Seen: &seen})
 	if loads, swaps := reg.calls(); err != nil || loads != 0 || swaps != 1 {
 		t.Errorf("%v after %d reads and %d writes, want one write", err, loads, swaps)
 	}
@@ -424,10 +426,10 @@ func TestOutgoingOfAnAnswersResult(t *testing.T) {
 	t.Parallel()
 	for name, settle := range map[string]func(context.Context, *dedupe.Ledger, *dedupe.Result) (dedupe.Record, error){
 		"a person": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (dedupe.Record, error) {
-			return l.ResolveBy(ctx, lookedAt(ctx, l, key), "ann", "found it", dedupe.StateCompleted, res)
+			return operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "found it", dedupe.StateCompleted, res)
 		},
 		"a reconciler": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (dedupe.Record, error) {
-			c, err := l.Take(ctx, key, dedupe.TakeOptions{For: time.Millisecond})
+			c, err := reconcile.Take(ctx, l, key, reconcile.TakeOptions{For: time.Millisecond})
 			if err != nil {
 				return dedupe.Record{}, err
 			}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // entry is a write of the business beside a record: it adds one to an account, and is refused where the account is closed.
@@ -239,7 +240,7 @@ func TestTogetherLostToAnotherIsNoRelease(t *testing.T) {
 		for b.get(key).State != dedupe.StateCompleted {
 			time.Sleep(time.Millisecond)
 		}
-		if _, err := l.Override(t.Context(), b.get(key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "test", Resend: "ann"}); err != nil {
+		if _, err := operator.Override(t.Context(), l, b.get(key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "test", Resend: "ann"}); err != nil {
 			t.Fatal(err)
 		}
 		s := <-done

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
 // A worker of a story is a process with a line to the register. Its handler does what it is told, step by step.
@@ -18,7 +19,7 @@ type worker struct {
 	name   string
 	line   *line
 	ledger *dedupe.Ledger
-	taken  *dedupe.Case
+	taken  *reconcile.Case
 
 	run  *handlerRun // of its latest claim
 	runs []*handlerRun
@@ -251,7 +252,7 @@ func (p *worker) reconcile(verb string, args []string) {
 	ctx := context.Background()
 	switch verb {
 	case "take":
-		c, err := p.ledger.Take(ctx, key, dedupe.TakeOptions{For: time.Minute, Voids: len(args) > 0 && args[0] == "voids"})
+		c, err := reconcile.Take(ctx, p.ledger, key, reconcile.TakeOptions{For: time.Minute, Voids: len(args) > 0 && args[0] == "voids"})
 		p.say("take: %s", result(err, "taken"))
 		if err == nil {
 			p.taken = c

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // A decision is what a person decides about one operation. It is shown first, and made only if that is said.
@@ -103,7 +104,7 @@ func (a *app) decide(ctx context.Context, key dedupe.Key, d decision, c *consent
 	if err != nil {
 		return err
 	}
-	next, err := ledger.Foresee(rec, ev)
+	next, err := operator.Preview(ledger, rec, ev)
 	if _, resolves := ev.(dedupe.Resolve); err != nil && resolves && (rec.State == dedupe.StateCompleted || rec.State == dedupe.StateFailed) {
 		return refused("it is settled already: it %s. To decide against that, see claimonce release --help and claimonce forget --help", rec.State)
 	}
@@ -149,10 +150,10 @@ func (a *app) write(ctx context.Context, rec dedupe.Record, ev dedupe.Event, w *
 
 func decideBy(ctx context.Context, ledger *dedupe.Ledger, rec dedupe.Record, ev dedupe.Event) (dedupe.Record, error) {
 	if e, ok := ev.(dedupe.Resolve); ok {
-		return ledger.ResolveBy(ctx, rec, e.Operator, e.Reason, e.To, e.Result)
+		return operator.Resolve(ctx, ledger, rec, e.Operator, e.Reason, e.To, e.Result)
 	}
 	e, _ := ev.(dedupe.Override) // there is no other decision
-	return ledger.Override(ctx, rec, e)
+	return operator.Override(ctx, ledger, rec, e)
 }
 
 // plan says what is about to change.

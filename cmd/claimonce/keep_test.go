@@ -13,6 +13,8 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/operator"
 )
 
 func TestTableIsMadeAndChecked(t *testing.T) {
@@ -140,7 +142,7 @@ func TestArchiveStripsWhatNeverExpires(t *testing.T) {
 		l := r.ledger(dedupe.Config{OnAbandoned: dedupe.Reconcile})
 		for id, size := range map[string]int{"small": 10, "large": 5000} {
 			r.leave(id, true, errReset)
-			c, err := l.Take(t.Context(), keyOf(id), dedupe.TakeOptions{For: time.Minute, Voids: true})
+			c, err := reconcile.Take(t.Context(), l, keyOf(id), reconcile.TakeOptions{For: time.Minute, Voids: true})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -178,7 +180,7 @@ func TestTailTellsWhatChanges(t *testing.T) {
 			over <- out
 		}()
 		time.Sleep(65 * time.Second)
-		if _, err := r.ledger(dedupe.Config{}).ResolveBy(t.Context(), r.wantState(keyOf("k"), dedupe.StateUnknown), "ann", "paid", dedupe.StateCompleted, nil); err != nil {
+		if _, err := operator.Resolve(t.Context(), r.ledger(dedupe.Config{}), r.wantState(keyOf("k"), dedupe.StateUnknown), "ann", "paid", dedupe.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)

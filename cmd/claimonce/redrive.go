@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // A redrive brings dead letters back to where they came from.
@@ -237,7 +238,7 @@ func (a *app) move(ctx context.Context, r *redrive, ends *ends, letters []letter
 			return err
 		}
 		if l.ahead.Fate == consumer.FateFailed {
-			_, err := ledger.Override(ctx, l.ahead.Record, dedupe.Override{
+			_, err := operator.Override(ctx, ledger, l.ahead.Record, dedupe.Override{
 				Action: dedupe.ActionRelease, Operator: r.witness.by, Reason: r.witness.reason, Resend: r.witness.by + ", by redrive",
 			})
 			if err != nil && !errors.Is(err, dedupe.ErrConflict) { // settled or released meanwhile: the next delivery goes by that

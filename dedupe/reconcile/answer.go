@@ -82,7 +82,7 @@ type Question struct {
 	Record dedupe.Record
 
 	voids bool
-	kase  *dedupe.Case
+	kase  *Case
 	steps *stepsAsked // shared by copies
 }
 

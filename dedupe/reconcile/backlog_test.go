@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/operator"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -71,7 +72,7 @@ func TestBacklogTellsUnknownOutcomesFromOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := l.ResolveBy(t.Context(), seen, "ann", "looked", dedupe.StateCompleted, nil); err != nil {
+		if _, err := operator.Resolve(t.Context(), l, seen, "ann", "looked", dedupe.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Minute)

@@ -18,7 +18,7 @@ func TestALastQuestionIsNotLostWithoutAWord(t *testing.T) {
 		l, b, w := newLedger(t, memory.New(), dedupe.Reconcile), newBank(), &watch{}
 		suspects(t, l, 1)
 		time.Sleep(5 * time.Minute)
-		if _, err := l.Take(t.Context(), keyOf(1), dedupe.TakeOptions{For: 10 * time.Minute}); err != nil {
+		if _, err := reconcile.Take(t.Context(), l, keyOf(1), reconcile.TakeOptions{For: 10 * time.Minute}); err != nil {
 			t.Fatal(err)
 		}
 		r := newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) { c.GiveUp, c.Observe = 1, w.observe }))

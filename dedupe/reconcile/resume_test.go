@@ -59,7 +59,7 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 		mine.failing(func(call string) error {
 			if call == "swap" && !taken { // between this runner's read and its take
 				taken = true
-				if _, err := l.Take(t.Context(), keyOf(1), dedupe.TakeOptions{For: time.Minute}); err != nil {
+				if _, err := reconcile.Take(t.Context(), l, keyOf(1), reconcile.TakeOptions{For: time.Minute}); err != nil {
 					t.Error(err)
 				}
 			}

@@ -17,9 +17,9 @@ const writeTime = 10 * time.Second
 func (r *Runner) settle(ctx context.Context, rec dedupe.Record) next {
 	margin := r.ledger.Rules().SkewMargin
 	lease := max(r.cfg.pause(rec.Asks), r.cfg.AskTimeout+hangGrace+writeTime+margin)
-	c, err := r.ledger.Take(ctx, rec.Key, dedupe.TakeOptions{For: lease, Voids: r.voids, Seen: &rec})
+	c, err := Take(ctx, r.ledger, rec.Key, TakeOptions{For: lease, Voids: r.voids, Seen: &rec})
 	switch {
-	case errors.Is(err, dedupe.ErrListed):
+	case errors.Is(err, ErrListed):
 		r.tell(ctx, Event{Kind: KindListed, Key: rec.Key, State: dedupe.StateReleased})
 		return next{}
 	case errors.Is(err, dedupe.ErrRefused): // settled meanwhile, taken by another, or it may run again by itself
@@ -44,7 +44,7 @@ func (r *Runner) settle(ctx context.Context, rec dedupe.Record) next {
 
 // returned settles what needs no question, since the handler's result is there. A store that does not say is asked again, within half the
 // time, since the take has been counted.
-func (r *Runner) returned(ctx, timed context.Context, c *dedupe.Case, again next) (then next, ok bool) {
+func (r *Runner) returned(ctx, timed context.Context, c *Case, again next) (then next, ok bool) {
 	timed, cancel := context.WithTimeout(timed, r.cfg.AskTimeout/2)
 	defer cancel()
 	var rec dedupe.Record
@@ -59,7 +59,7 @@ func (r *Runner) returned(ctx, timed context.Context, c *dedupe.Case, again next
 	return r.written(ctx, e, wrote{rec, dedupe.StateCompleted, tries, err}, again), true
 }
 
-func (r *Runner) answered(ctx context.Context, c *dedupe.Case, a Answer, err error, took time.Duration, again next) next {
+func (r *Runner) answered(ctx context.Context, c *Case, a Answer, err error, took time.Duration, again next) next {
 	e := Event{Kind: KindStillUnknown, Key: c.Record.Key, State: dedupe.StateUnknown, Asks: c.Record.Asks, Took: took, Err: err}
 	if err == nil && a.to != dedupe.StateUnknown {
 		return r.write(ctx, c, a, took, again)
@@ -76,7 +76,7 @@ func (r *Runner) answered(ctx context.Context, c *dedupe.Case, a Answer, err err
 }
 
 // write keeps trying: an answer that is lost costs a question, and may be the last one.
-func (r *Runner) write(ctx context.Context, c *dedupe.Case, a Answer, took time.Duration, again next) next {
+func (r *Runner) write(ctx context.Context, c *Case, a Answer, took time.Duration, again next) next {
 	kept, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTime)
 	defer cancel()
 	var rec dedupe.Record

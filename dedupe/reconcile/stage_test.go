@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/operator"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -32,7 +33,7 @@ func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
 			time.Sleep(6 * time.Hour)
 			rec, err := l.Load(t.Context(), keyOf(1))
 			if err == nil {
-				_, err = l.ResolveBy(t.Context(), rec, "ann", "the bank says no", dedupe.StateReleased, nil)
+				_, err = operator.Resolve(t.Context(), l, rec, "ann", "the bank says no", dedupe.StateReleased, nil)
 			}
 			if err != nil {
 				t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 const (
@@ -79,7 +80,7 @@ func TestUSR24_LoopNeverRepeatsAnUnknownRefund(t *testing.T) {
 
 		rec, err := r.ledger.Load(t.Context(), dedupe.Key{Operation: "refund", ID: "k"})
 		r.must(err)
-		_, err = r.ledger.ResolveBy(t.Context(), rec, "ann", "paid", dedupe.StateCompleted, nil)
+		_, err = operator.Resolve(t.Context(), r.ledger, rec, "ann", "paid", dedupe.StateCompleted, nil)
 		r.must(err)
 		r.send("k", body)
 		r.work(time.Minute)

@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
-// reconcile settles operations whose outcome is unknown: it takes the record, asks the provider by the downstream keys, and
+// reconcileUnknown settles operations whose outcome is unknown: it takes the record, asks the provider by the downstream keys, and
 // writes down the answer. Nothing is guessed. This provider can void a key: after its answer it never pays for that key, so that
 // "not paid" stays true, and the next attempt has a key of its own. With a provider that can only look up, the question would
 // have to wait for Case.AskFrom.
-func reconcile(ctx context.Context, ledger *dedupe.Ledger, watch *tracker, bank *provider) {
+func reconcileUnknown(ctx context.Context, ledger *dedupe.Ledger, watch *tracker, bank *provider) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	for {
@@ -39,7 +40,7 @@ func settleOne(ctx context.Context, ledger *dedupe.Ledger, key dedupe.Key, watch
 }
 
 func ask(ctx context.Context, ledger *dedupe.Ledger, key dedupe.Key, bank *provider) error {
-	c, err := ledger.Take(ctx, key, dedupe.TakeOptions{For: lease, Voids: true})
+	c, err := reconcile.Take(ctx, ledger, key, reconcile.TakeOptions{For: lease, Voids: true})
 	if err != nil {
 		return err
 	}

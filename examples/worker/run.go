@@ -107,7 +107,7 @@ func work(ctx context.Context, w *consumer.Consumer, p parts, reqs []request, wa
 	settled := make(chan struct{})
 	go func() {
 		defer close(settled)
-		reconcile(ctx, w.Ledger(), watch, bank)
+		reconcileUnknown(ctx, w.Ledger(), watch, bank)
 	}()
 	if err := send(ctx, p, reqs, watch); err != nil && ctx.Err() == nil {
 		stop(err)

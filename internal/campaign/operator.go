@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/psp"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // operate is the person who looks at the operators' list now and then. A refund whose outcome was unknown once and that is declined afterwards is left
@@ -25,7 +26,7 @@ func operate(ctx context.Context, ledger *dedupe.Ledger, b *book) {
 				if err != nil || rec.State != dedupe.StateUnknown || !strings.Contains(rec.Reason, psp.ErrDeclined.Error()) {
 					continue
 				}
-				if _, err := ledger.ResolveBy(ctx, rec, "the campaign's operator", "declined", dedupe.StateFailed, nil); err == nil {
+				if _, err := operator.Resolve(ctx, ledger, rec, "the campaign's operator", "declined", dedupe.StateFailed, nil); err == nil {
 					b.hear(fmt.Sprintf("%s %s operator failed", saysSettled, rec.Key.ID))
 				}
 			}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/modelcheck"
 )
 
@@ -166,7 +167,7 @@ func (l *life) pay(p *process, key string) bool {
 func (l *life) reconcile() {
 	ctx := context.Background()
 	ledger := l.ledger(&process{life: l, name: "reconciler", end: func() {}})
-	c, err := ledger.Take(ctx, key, dedupe.TakeOptions{Voids: l.psp == modelcheck.Voids})
+	c, err := reconcile.Take(ctx, ledger, key, reconcile.TakeOptions{Voids: l.psp == modelcheck.Voids})
 	if err != nil || ledger.Now().Before(c.AskFrom(settle)) {
 		return
 	}

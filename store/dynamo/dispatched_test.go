@@ -11,6 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
 // What an operation is to send keeps its record, and the item beside it, from expiring. Once it is sent both expire, and nothing else is
@@ -43,7 +44,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 		},
 		"by a reconciler": func(t *testing.T, _ till, l *dedupe.Ledger, key dedupe.Key) dedupe.Record {
 			run(t, want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, dedupe.Result{}, dedupe.Unknown(errPlain))
-			c, err := l.Take(t.Context(), key, dedupe.TakeOptions{})
+			c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
 			if err == nil {
 				err = c.Send(t.Context(), reply)
 			}

@@ -69,7 +69,7 @@
 //	aws dynamodb scan --table-name claimonce --index-name attention
 //
 // An id is length, tenant, length, operation and ID: "4:acme6:refundK1" is the key K1 of refund of acme. [dedupe.ParseStoreID] makes a key of
-// it; [dedupe.Ledger.Load] of that key and [dedupe.Ledger.ResolveBy] settle it. Records in progress whose worker and message are both gone are not in the index: [Store.Scan]
+// it; [dedupe.Ledger.Load] of that key and operator.Resolve settle it. Records in progress whose worker and message are both gone are not in the index: [Store.Scan]
 // finds them, which reads the whole table. Package reconcile does both.
 //
 // # Several ledgers on one table

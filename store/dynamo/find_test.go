@@ -14,6 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
 // A worker that dies between its large result and its completion had returned without an error: the reconciler settles the operation with
@@ -36,7 +37,7 @@ func TestResultOfADeadOwnerSettlesItsOperation(t *testing.T) {
 		}, dedupe.RunOptions{})
 		remove()
 		pass(3 * 24 * time.Hour)
-		c, err := l.Take(t.Context(), key, dedupe.TakeOptions{})
+		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -77,9 +78,9 @@ func TestRequestsOfEachPath(t *testing.T) {
 			pass(2 * time.Minute)
 			r.requests(t, "first sight of an abandoned record", 2, func() { want(t, l, key, `{}`, dedupe.OutcomePending) })
 			r.requests(t, "pending", 1, func() { want(t, l, key, `{}`, dedupe.OutcomePending) })
-			var c *dedupe.Case
+			var c *reconcile.Case
 			var err error
-			r.requests(t, "taking a case", 2, func() { c, err = l.Take(t.Context(), key, dedupe.TakeOptions{}) })
+			r.requests(t, "taking a case", 2, func() { c, err = reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{}) })
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -8,18 +8,20 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // An answer that came too late is void, whoever gave it. What is left of its large result proves nothing: the next reconciler asks the
 // provider, and does not take it for what the handler returned.
 func TestVoidAnswerIsNotTakenForTheHandlersResult(t *testing.T) {
 	t.Parallel()
-	for name, late := range map[string]func(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, first *dedupe.Case, res *dedupe.Result) error{
-		"operator": func(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, _ *dedupe.Case, res *dedupe.Result) error {
-			_, err := l.ResolveBy(ctx, seen, "ann", "the provider's page shows it", dedupe.StateCompleted, res)
+	for name, late := range map[string]func(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, first *reconcile.Case, res *dedupe.Result) error{
+		"operator": func(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, _ *reconcile.Case, res *dedupe.Result) error {
+			_, err := operator.Resolve(ctx, l, seen, "ann", "the provider's page shows it", dedupe.StateCompleted, res)
 			return err
 		},
-		"reconciler": func(ctx context.Context, _ *dedupe.Ledger, _ dedupe.Record, first *dedupe.Case, res *dedupe.Result) error {
+		"reconciler": func(ctx context.Context, _ *dedupe.Ledger, _ dedupe.Record, first *reconcile.Case, res *dedupe.Result) error {
 			_, err := first.Resolve(ctx, dedupe.StateCompleted, res, "")
 			return err
 		},
@@ -31,9 +33,9 @@ func TestVoidAnswerIsNotTakenForTheHandlersResult(t *testing.T) {
 				l, key := newLedger(t, r.store, dedupe.Config{OnAbandoned: dedupe.Reconcile}), keyOf(t)
 				run(t, want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, dedupe.Result{}, dedupe.Unknown(errors.New("no answer")))
 				seen := r.load(t, key)
-				take := func() *dedupe.Case {
+				take := func() *reconcile.Case {
 					t.Helper()
-					c, err := l.Take(t.Context(), key, dedupe.TakeOptions{For: time.Minute})
+					c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{For: time.Minute})
 					if err != nil {
 						t.Fatal(err)
 					}

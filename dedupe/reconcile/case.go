@@ -1,0 +1,117 @@
+package reconcile
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// ErrListed means that an operation could run again, but no message came for it. It is now on the attention list.
+var ErrListed = errors.New("no message came to run it again, so it was listed for people")
+
+// A Case is an operation with an unknown outcome that one reconciler has taken. No other reconciler asks about it
+// meanwhile. A [Runner] handles cases for you; use [Take] only in a loop of your own.
+type Case struct {
+	Record dedupe.Record
+
+	ledger *dedupe.Ledger
+	voids  bool
+
+	mu  sync.Mutex // guards out
+	out dedupe.Outbox
+}
+
+// TakeOptions are the options of [Take].
+type TakeOptions struct {
+	// For is how long the reconciler may take to answer. Default: the ledger's Lease.
+	For time.Duration
+	// Seen is the record, if the caller has loaded it already. It saves a read.
+	Seen *dedupe.Record
+	// Voids declares that the reconciler makes the provider refuse the downstream keys used so far.
+	// Take then raises the record's generation, and the reconciler must void the keys of every lower one.
+	Voids bool
+}
+
+// Take reserves a record whose outcome is unknown or whose lease has passed. Call it before you ask the provider:
+// after this write, a late owner can begin no effect. It costs a read and a write.
+//
+// The error wraps [dedupe.ErrRefused] if there is nothing to reconcile: the outcome is known, the owner is alive,
+// another reconciler has the record, or the operation may run again. In the last case it may wrap [ErrListed] too.
+func Take(ctx context.Context, l *dedupe.Ledger, key dedupe.Key, opts TakeOptions) (*Case, error) {
+	if opts.For <= 0 {
+		opts.For = l.Rules().Lease
+	}
+	var rec dedupe.Record
+	var err error
+	if opts.Seen != nil {
+		rec = *opts.Seen
+	} else if rec, err = l.Store().Load(ctx, key); err != nil {
+		return nil, &dedupe.Error{Op: "take", Key: key, Err: err}
+	}
+	rec.Key = key
+	if rec, err = l.Apply(ctx, rec, dedupe.Take{Token: rand.Text(), For: opts.For, Voids: opts.Voids}); err != nil {
+		return nil, err
+	}
+	if rec.State != dedupe.StateUnknown {
+		err = fmt.Errorf("%w %s: %w; send its message again", dedupe.ErrRefused, rec.State, ErrListed)
+		return nil, &dedupe.Error{Op: "take", Key: key, Err: err}
+	}
+	return &Case{Record: rec, ledger: l, voids: opts.Voids}, nil
+}
+
+// AskFrom returns the earliest time at which the provider's answer can be trusted: see [dedupe.Record.AskFrom].
+func (c *Case) AskFrom(wait time.Duration) time.Time { return c.Record.AskFrom(wait) }
+
+// Send adds an outgoing message, which is stored if the case is resolved as completed. It is safe for concurrent use.
+func (c *Case) Send(ctx context.Context, o dedupe.Outgoing) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err := c.out.Add(ctx, c.ledger, c.Record, o); err != nil {
+		return &dedupe.Error{Op: "send", Key: c.Record.Key, Err: err}
+	}
+	return nil
+}
+
+// Resolve records the provider's answer with one write: StateCompleted with a result, StateReleased for "not
+// committed", or StateFailed with a reason. Only a reconciler that voids may answer StateFailed.
+//
+// If the record has changed since [Take], the error wraps [dedupe.ErrConflict]. Discard the answer and ask again.
+func (c *Case) Resolve(ctx context.Context, to dedupe.State, res *dedupe.Result, reason string) (dedupe.Record, error) {
+	c.mu.Lock()
+	out := c.out
+	c.mu.Unlock()
+	kept, err := c.ledger.KeepAnswer(ctx, c.Record, c.Record.TakenBy, res, out)
+	if err != nil {
+		return c.Record, &dedupe.Error{Op: "resolve", Key: c.Record.Key, Err: err}
+	}
+	return c.apply(ctx, dedupe.Resolve{To: to, Result: kept, Reason: reason})
+}
+
+// ResolveReturned completes the operation if the owner had stored a large result and then died before it wrote the
+// record. ok is false if there is no such result. It costs a read and a write, or nothing if the store is no
+// [dedupe.ResultFinder].
+func (c *Case) ResolveReturned(ctx context.Context) (rec dedupe.Record, ok bool, err error) {
+	finder, ok := c.ledger.Store().(dedupe.ResultFinder)
+	if !ok {
+		return c.Record, false, nil
+	}
+	res, ok, err := finder.FindResult(ctx, c.Record)
+	if err != nil {
+		return c.Record, false, &dedupe.Error{Op: "resolve", Key: c.Record.Key, Err: err}
+	}
+	if !ok {
+		return c.Record, false, nil
+	}
+	rec, err = c.apply(ctx, dedupe.Resolve{To: dedupe.StateCompleted, Result: &res})
+	return rec, err == nil, err
+}
+
+func (c *Case) apply(ctx context.Context, e dedupe.Resolve) (dedupe.Record, error) {
+	e.Token, e.Voided = c.Record.TakenBy, c.voids
+	return c.ledger.Apply(ctx, c.Record, e)
+}
