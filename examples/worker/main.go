@@ -1,94 +1,88 @@
-// Command worker pays refunds that are asked for by messages, each of them once.
+// Command worker pays each requested refund once, through a provider that would pay twice if it were asked twice.
 //
-// Without flags everything runs in this process: an SQS queue, a DynamoDB table, a provider that can fail in every way, and a
-// bundled file of refund requests with retries, duplicates, reused keys and garbage among them. -source kafka takes a Kafka topic
-// instead of the queue. By flags, or by the AWS SDK's usual environment, the same program does the same on a LocalStack-like server,
-// on AWS, and on a real Kafka.
+// This file is the part that an application writes. Package demo supplies the rest: a queue, a table, the requests and
+// a summary. Everything runs in this process unless you name a server: see -help and README.md.
 package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
-	"io"
-	"os"
-	"os/signal"
-	"strings"
-	"syscall"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/examples/worker/internal/bank"
+	"github.com/claimonce/claimonce/examples/worker/internal/demo"
 )
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	err := mainE(ctx, os.Args[1:], os.Stdout, os.Stderr)
+// Your own main would call sqs.Open, dynamo.Open and the worker's Run, as examples/quickstart does.
+func main() { demo.Main(newWorker) }
+
+// Never change these names while records exist. They are part of the keys in the table and at the provider.
+const (
+	operation = "refund"
+	stepPay   = "pay-back"
+)
+
+func newWorker(env demo.Env) (*consumer.Consumer, error) {
+	r := refunds{bank: env.Bank}
+	cfg := consumer.Config{
+		OnAbandoned: dedupe.RerunUnlessBegun,
+		Tenant:      consumer.TenantAttribute("Tenant"),
+		Reconciler:  reconcile.Void(r.reconcile),
+		Reconcile:   reconcile.Config{ProviderTimeout: bank.Timeout, Settle: 2 * time.Minute},
+		Logger:      env.Logger,
+	}
+	cfg = env.Tune(cfg) // The demo shortens all waits and counts the deliveries.
+	return consumer.New(operation, env.Source, env.Store, consumer.JSON(r.handle), cfg)
+}
+
+// Refund is the body of a message.
+type Refund struct {
+	Charge   string      `json:"charge"`
+	Amount   json.Number `json:"amount"` // A float64 would round money.
+	Currency string      `json:"currency"`
+	Reason   string      `json:"reason,omitempty"`
+}
+
+// Receipt is the stored result. It answers every duplicate.
+type Receipt struct {
+	ID  string `json:"refund_id"`
+	Key string `json:"idempotency_key"`
+}
+
+type refunds struct{ bank *bank.Bank }
+
+// handle pays one refund. Its error tells claimonce whether money may have moved.
+func (r refunds) handle(ctx context.Context, op *dedupe.Operation, req Refund) (Receipt, error) {
+	if err := r.bank.Connect(req.Charge); err != nil {
+		return Receipt{}, dedupe.NotCommitted(err) // Nothing was sent, so a retry is safe.
+	}
+	step, err := op.Begin(ctx, stepPay) // From here on, a crash leaves the refund unknown.
+	if err != nil {
+		return Receipt{}, err
+	}
+	id, err := r.bank.Refund(ctx, bank.Request{Key: step.Key(), Reference: op.Key().StoreID(), Charge: req.Charge})
 	switch {
-	case errors.Is(err, flag.ErrHelp):
-		os.Exit(2)
+	case errors.Is(err, bank.ErrVoided):
+		return Receipt{}, dedupe.NotCommitted(err) // The reconciler was faster. The retry gets a new key.
+	case errors.Is(err, bank.ErrDeclined):
+		return Receipt{}, dedupe.Permanent(err) // No retry can help.
 	case err != nil:
-		fmt.Fprintln(os.Stderr, "worker:", err)
-		os.Exit(1)
+		return Receipt{}, fmt.Errorf("refund: %w", err) // The bank may have paid. The reconciler finds out.
 	}
+	return Receipt{ID: id, Key: op.Key().ID}, nil
 }
 
-// options are the command's flags.
-type options struct {
-	source, store   string
-	queueURL, table string
-	brokers         string
-	input           string
-	workers         int
-	json            bool
-	label           string
-	ledger          string
-	fifo, sns       bool
-	metrics         string
-	control         string
-}
-
-// validate names what cannot be meant.
-func (o options) validate() error {
-	switch {
-	case (o.fifo || o.sns) && o.source != "sqs":
-		return fmt.Errorf("-fifo and -sns ask for an SQS queue, but -source is %q; leave one out", o.source)
-	case o.brokers != "" && o.source != "kafka":
-		return fmt.Errorf("-brokers names a Kafka, but -source is %q; use -source kafka with it", o.source)
-	case o.queueURL != "" && o.source != "sqs":
-		return fmt.Errorf("-queue-url names an SQS queue, but -source is %q; leave one out", o.source)
-	case o.queueURL != "" && strings.HasSuffix(o.queueURL, fifoSuffix) != o.fifo:
-		return fmt.Errorf("-queue-url %s and -fifo do not agree: the name of a FIFO queue ends in %s, and no other does", o.queueURL, fifoSuffix)
-	case o.ledger != "" && (o.store == "memory" || o.table == "" && !endpointSet("DYNAMODB")):
-		return errors.New("-ledger keeps the provider's refunds over runs, but the records are in this process and end with it: " +
-			"a second run would pay again; use -table or AWS_ENDPOINT_URL with it")
-	case o.control != "":
-		return checkLoopback(o.control)
+// reconcile resolves an unknown refund. It voids the keys used so far, so that a late request cannot be paid.
+func (r refunds) reconcile(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
+	for _, key := range q.DownstreamKeys(stepPay) {
+		if id, paid := r.bank.Void(key); paid {
+			return reconcile.CommittedJSON(Receipt{ID: id, Key: q.Key().ID}), nil
+		}
 	}
-	return nil
-}
-
-func mainE(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	var o options
-	fs := flag.NewFlagSet("worker", flag.ContinueOnError)
-	fs.SetOutput(stderr)
-	fs.StringVar(&o.source, "source", "sqs", "where messages come from: sqs, kafka, or memory")
-	fs.StringVar(&o.store, "store", "dynamo", "where records are kept: dynamo, or memory")
-	fs.StringVar(&o.queueURL, "queue-url", "", "URL of the SQS queue; empty: the queue claimonce-refunds at AWS_ENDPOINT_URL, or one in this process if that is unset")
-	fs.StringVar(&o.brokers, "brokers", "", "addresses of Kafka brokers, as in host:9092,host:9092, where missing topics are made; empty: those in KAFKA_BROKERS, or one in this process if that is unset")
-	fs.StringVar(&o.table, "table", "", "DynamoDB table; empty: the table claimonce at AWS_ENDPOINT_URL, or one in this process if that is unset")
-	fs.StringVar(&o.input, "input", "", "file of requests, one JSON object a line; empty: the bundled one")
-	fs.IntVar(&o.workers, "workers", 0, "handlers at a time; 0: 16")
-	fs.BoolVar(&o.fifo, "fifo", false, "use an SQS FIFO queue, the refunds of one charge in order; its default name is claimonce-refunds.fifo")
-	fs.BoolVar(&o.sns, "sns", false, "wrap each message as an SNS topic does that has no raw delivery, key and tenant inside the body")
-	fs.BoolVar(&o.json, "json", false, "end with one line of JSON instead of a table")
-	fs.StringVar(&o.label, "run", "", "label added to every key of the input; empty: a random one, so that a server that keeps its records starts anew; give the same label again to see every request answered as a duplicate")
-	fs.StringVar(&o.ledger, "ledger", "", "file in which the provider keeps its refunds over runs; empty: in memory")
-	fs.StringVar(&o.metrics, "metrics", "", "address, as in 127.0.0.1:9464, at which a Prometheus finds metrics under /metrics, and Kubernetes its probes under /livez and /readyz, until the worker is interrupted; empty: none")
-	fs.StringVar(&o.control, "control", "", "address on this machine, as in 127.0.0.1:9465, at which POST /pause and POST /resume do that; the worker is paused at first; empty: none")
-	if err := fs.Parse(args); err != nil {
-		return err
-	}
-	if fs.NArg() > 0 {
-		return fmt.Errorf("unexpected argument %q; all settings are flags, see -help", fs.Arg(0))
-	}
-	return run(ctx, o, stdout, stderr)
+	return reconcile.NotCommitted("the provider has not paid, and voided the key"), nil
 }

@@ -1,4 +1,4 @@
-package main
+package demo
 
 import (
 	"fmt"
@@ -16,7 +16,7 @@ type progress struct {
 
 func newProgress(o options, stderr io.Writer, total int, where string) *progress {
 	f, ok := stderr.(*os.File)
-	if o.json || !ok || !term.IsTerminal(int(f.Fd())) {
+	if o.json || o.log || !ok || !term.IsTerminal(int(f.Fd())) {
 		return &progress{}
 	}
 	fmt.Fprintf(f, "%d messages, %s\n", total, where)

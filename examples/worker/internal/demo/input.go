@@ -1,4 +1,4 @@
-package main
+package demo
 
 import (
 	"bufio"
@@ -32,7 +32,7 @@ func (r request) payload() []byte {
 
 // charge is what the request is about: the refunds of one charge are to run in order. "" if it cannot be read.
 func (r request) charge() string {
-	var body Refund
+	var body struct{ Charge string }
 	_ = json.Unmarshal(r.payload(), &body) // what is no refund is sent all the same: the worker has to refuse it
 	return body.Charge
 }

@@ -1,4 +1,4 @@
-package main
+package demo
 
 import (
 	"context"
@@ -21,9 +21,8 @@ type tracker struct {
 	keys     map[dedupe.Key]bool
 	waiting  map[string]bool // messages sent and not done with
 	finished map[string]bool // done with, maybe before the sender heard of its id
-	open     map[dedupe.Key]bool
+	unknown  map[dedupe.Key]bool
 	sending  bool
-	unknown  chan dedupe.Key
 	done     chan struct{}
 	isDone   bool
 }
@@ -32,10 +31,11 @@ type counts struct {
 	deliveries, runs, replayed, mismatched, deadLettered int
 }
 
-func newTracker(label string, reqs []request, show *progress) *tracker {
+func newTracker(label string, show *progress) *tracker {
 	return &tracker{
-		show: show, label: label, keys: map[dedupe.Key]bool{}, waiting: map[string]bool{}, finished: map[string]bool{}, open: map[dedupe.Key]bool{},
-		sending: true, unknown: make(chan dedupe.Key, len(reqs)*8), done: make(chan struct{}),
+		show: show, label: label, sending: true, done: make(chan struct{}),
+		keys: map[dedupe.Key]bool{}, unknown: map[dedupe.Key]bool{},
+		waiting: map[string]bool{}, finished: map[string]bool{},
 	}
 }
 
@@ -68,26 +68,18 @@ func (t *tracker) delivery(_ context.Context, e consumer.Event) {
 	t.progressed()
 }
 
-// transition is told what became of each record. An unknown outcome can be one that an earlier run left behind.
+// transition counts the unknown operations for the progress bar.
 func (t *tracker) transition(_ context.Context, o dedupe.Observation) {
-	if o.Err != nil || o.To != dedupe.StateUnknown {
+	if o.Err != nil {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.open[o.Key] {
-		t.open[o.Key] = true
-		select {
-		case t.unknown <- o.Key:
-		default: // more than every message can cause; the summary would show it as unknown
-		}
+	if o.To == dedupe.StateUnknown {
+		t.unknown[o.Key] = true
+	} else {
+		delete(t.unknown, o.Key)
 	}
-}
-
-func (t *tracker) settled(key dedupe.Key) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.open, key)
 	t.progressed()
 }
 
@@ -110,8 +102,8 @@ func (t *tracker) allSent() {
 
 // progressed is called with mu held.
 func (t *tracker) progressed() {
-	t.show.set(len(t.finished), t.counts, len(t.open))
-	if !t.isDone && !t.sending && len(t.waiting) == 0 && len(t.open) == 0 {
+	t.show.set(len(t.finished), t.counts, len(t.unknown))
+	if !t.isDone && !t.sending && len(t.waiting) == 0 {
 		t.isDone = true
 		close(t.done)
 	}

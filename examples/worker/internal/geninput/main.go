@@ -1,4 +1,6 @@
-// Command geninput writes the bundled input of examples/worker: go run ./examples/worker/geninput > examples/worker/refunds.jsonl
+// Command geninput writes the bundled input of examples/worker:
+//
+//	go run ./examples/worker/internal/geninput > examples/worker/internal/demo/refunds.jsonl
 //
 // It is the same on every run. The ids of charges say how the example's provider treats them.
 package main

@@ -1,4 +1,4 @@
-package main
+package demo
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/examples/worker/internal/bank"
 )
 
 // summary proves the run: what the records say, beside what the provider's own ledger says.
@@ -27,7 +28,7 @@ type summary struct {
 }
 
 // summarise reads every record anew: what a worker believes is no proof.
-func summarise(ctx context.Context, ledger *dedupe.Ledger, watch *tracker, bank *provider) (summary, error) {
+func summarise(ctx context.Context, ledger *dedupe.Ledger, watch *tracker, provider *bank.Bank) (summary, error) {
 	c, keys, waiting := watch.snapshot()
 	s := summary{
 		Deliveries: c.deliveries, HandlerRuns: c.runs, Replayed: c.replayed, Mismatched: c.mismatched,
@@ -52,7 +53,7 @@ func summarise(ctx context.Context, ledger *dedupe.Ledger, watch *tracker, bank 
 		case dedupe.StateAbsent, dedupe.StateReleased:
 		}
 	}
-	s.Effects, s.DoubleEffects = bank.effects(ids)
+	s.Effects, s.DoubleEffects = provider.Effects(ids)
 	return s, nil
 }
 

@@ -1,4 +1,4 @@
-package main
+package demo
 
 import (
 	"context"
@@ -53,8 +53,10 @@ func awaitTopics(ctx context.Context, client *kgo.Client, names []string) error 
 			if !slices.ContainsFunc(resp.Topics, unknown) {
 				break
 			}
-			if err := wait(ctx, 50*time.Millisecond); err != nil {
-				return err
+			select {
+			case <-time.After(50 * time.Millisecond):
+			case <-ctx.Done():
+				return context.Cause(ctx)
 			}
 		}
 	}

@@ -1,0 +1,174 @@
+// Package bank simulates a payment provider that fails in every way. The prefix of a charge chooses the failure.
+package bank
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"time"
+)
+
+// The bank pays nothing when it returns one of these errors.
+var (
+	ErrDeclined = errors.New("declined: the charge was disputed")
+	ErrVoided   = errors.New("the key was voided")
+)
+
+var (
+	errTimeout     = errors.New("no answer in time")
+	errUnreachable = errors.New("connection refused")
+	errRejected    = errors.New("the provider's address is not configured")
+)
+
+// Timeout is the longest time that a request can take.
+const Timeout = 300 * time.Millisecond
+
+// A Request asks for one refund.
+type Request struct {
+	Key       string // for [Bank.Void]
+	Reference string // for [Bank.Effects]
+	Charge    string
+}
+
+// payment is one line of the provider's ledger: money that was paid back.
+type payment struct {
+	ID        string `json:"id"`
+	Key       string `json:"key"`       // the downstream key that came with the request
+	Operation string `json:"operation"` // the request's reference
+}
+
+// A Bank keeps its own ledger of refunds. It pays twice if it is asked twice, so the ledger shows what really
+// happened. It is safe for concurrent use.
+type Bank struct {
+	mu       sync.Mutex
+	paid     []payment
+	byKey    map[string]payment
+	voided   map[string]bool
+	attempts map[string]int // of a charge
+	file     *os.File       // nil: in memory
+}
+
+// Open continues the ledger in the file at path. With an empty path, the ledger stays in memory.
+func Open(path string) (*Bank, error) {
+	b := &Bank{byKey: map[string]payment{}, voided: map[string]bool{}, attempts: map[string]int{}}
+	if path == "" {
+		return b, nil
+	}
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("the provider's ledger: %w", err)
+	}
+	b.file = f
+	lines := bufio.NewScanner(f)
+	for n := 1; lines.Scan(); n++ {
+		var pay payment
+		if err := json.Unmarshal(lines.Bytes(), &pay); err != nil {
+			return nil, errors.Join(fmt.Errorf("ledger %s, line %d: %w", path, n, err), f.Close())
+		}
+		b.paid = append(b.paid, pay)
+		b.byKey[pay.Key] = pay
+	}
+	return b, lines.Err()
+}
+
+// Close closes the ledger's file.
+func (b *Bank) Close() error {
+	if b.file == nil {
+		return nil
+	}
+	return b.file.Close()
+}
+
+// Connect fails if no request can be sent for the charge.
+func (b *Bank) Connect(charge string) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.attempts[charge]++
+	switch {
+	case strings.HasPrefix(charge, "ch_flaky_") && b.attempts[charge] <= 2:
+		return errUnreachable
+	case strings.HasPrefix(charge, "ch_broken_"):
+		return errRejected
+	}
+	return nil
+}
+
+// tries is how often a charge's refund was tried.
+func (b *Bank) tries(charge string) int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.attempts[charge]
+}
+
+// Refund pays a refund. After a timeout, the caller cannot tell whether the bank has paid.
+func (b *Bank) Refund(ctx context.Context, r Request) (id string, err error) {
+	switch {
+	case strings.HasPrefix(r.Charge, "ch_disputed_"):
+		return "", ErrDeclined
+	case strings.HasPrefix(r.Charge, "ch_lost_") && b.tries(r.Charge) == 1:
+		return "", errTimeout // The request never arrived.
+	case strings.HasPrefix(r.Charge, "ch_slow_"):
+		select {
+		case <-time.After(Timeout):
+		case <-ctx.Done():
+			return "", context.Cause(ctx)
+		}
+	}
+	id, err = b.pay(r.Key, r.Reference)
+	if err == nil && strings.HasPrefix(r.Charge, "ch_late_") {
+		return "", errTimeout
+	}
+	return id, err
+}
+
+func (b *Bank) pay(key, reference string) (string, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.voided[key] {
+		return "", ErrVoided
+	}
+	pay := payment{ID: fmt.Sprintf("re_%06d", len(b.paid)+1), Key: key, Operation: reference}
+	if b.file != nil {
+		line, err := json.Marshal(pay)
+		if err != nil {
+			return "", err
+		}
+		if _, err := b.file.Write(append(line, '\n')); err != nil {
+			return "", err
+		}
+	}
+	b.paid = append(b.paid, pay)
+	b.byKey[key] = pay
+	return pay.ID, nil
+}
+
+// Void makes the bank refuse a key from now on. It returns the refund that was already paid for the key, if any.
+func (b *Bank) Void(key string) (id string, paid bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.voided[key] = true
+	pay, paid := b.byKey[key]
+	return pay.ID, paid
+}
+
+// Effects counts the refunds of a set of references, and how many of them repeat an earlier refund.
+func (b *Bank) Effects(of map[string]bool) (effects, double int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	times := map[string]int{}
+	for _, pay := range b.paid {
+		if of[pay.Operation] {
+			effects++
+			times[pay.Operation]++
+		}
+	}
+	for _, n := range times {
+		double += n - 1
+	}
+	return effects, double
+}
