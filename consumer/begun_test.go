@@ -30,7 +30,7 @@ func TestAWorkerSaysThatItReceives(t *testing.T) {
 			var log page
 			r.src, r.cfg.Logger, r.cfg.Reconciler = named{r.queue}, slog.New(slog.NewTextHandler(&log, nil)), reconciler
 			if reconciler != nil {
-				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: time.Second, Settle: time.Minute}
+				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute}
 			}
 			r.work(time.Minute)
 			want := `level=INFO msg=receiving operation=pay from="the queue refunds" workers=`

@@ -82,7 +82,7 @@ type Config struct {
 	Sender dedupe.Sender
 
 	// Reconciler finds out what became of operations whose outcome is unknown. With it Run settles them beside the messages, with the
-	// settings of Reconcile, of which ProviderTimeout and Settle are required; its Logger defaults to the consumer's.
+	// settings of Reconcile, of which ProviderTimeout and AskAfter are required; its Logger defaults to the consumer's.
 	// A message whose outcome is pending tells it at once. Default: none, and people settle them.
 	Reconciler reconcile.Reconciler
 	Reconcile  reconcile.Config
@@ -215,7 +215,7 @@ func (c Config) validate() error {
 	bad(c.Tenant.unnamed, "Tenant is set to an empty name; leave Tenant out for a system of one tenant")
 	bad(c.BackoffMax < c.Backoff, "BackoffMax (%v) is below Backoff (%v)", c.BackoffMax, c.Backoff)
 	bad(c.PendingBackoffMax < c.PendingBackoff, "PendingBackoffMax (%v) is below PendingBackoff (%v)", c.PendingBackoffMax, c.PendingBackoff)
-	bad(c.Reconciler == nil && (c.Reconcile.Settle != 0 || c.Reconcile.ProviderTimeout != 0), "Reconcile is set without a Reconciler")
+	bad(c.Reconciler == nil && (c.Reconcile.AskAfter != 0 || c.Reconcile.ProviderTimeout != 0), "Reconcile is set without a Reconciler")
 	bad(c.Sender != nil, "Sender and Ledger.Sender are both set; set the former only")
 	bad(c.Ledger.OnAbandoned != c.OnAbandoned && c.OnAbandoned != 0, "Ledger.OnAbandoned (%v) and OnAbandoned (%v) differ; set the latter only",
 		c.Ledger.OnAbandoned, c.OnAbandoned)

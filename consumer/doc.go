@@ -62,7 +62,7 @@
 //
 // With Config.Reconciler outcomes that nobody knows are found out and settled beside the messages: by asking the provider, or the application's own
 // records, under the keys that [dedupe.Operation.Begin] gave. Run starts it after the checks, and on a stop ends it with the drain. Package reconcile says what makes
-// an answer safe, what it costs and which settings there are; Reconcile.ProviderTimeout and Reconcile.Settle have no default.
+// an answer safe, what it costs and which settings there are; Reconcile.ProviderTimeout and Reconcile.AskAfter have no default.
 //
 //	the answer         the record     the waiting message
 //	committed          completed      replayed and acked; what the answer sends goes out first

@@ -31,7 +31,7 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 				r.cfg.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 					return reconcile.CommittedJSON("found"), nil
 				})
-				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, Settle: 30 * time.Second}
+				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
 				r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if c.begins {
 						if _, err := op.Begin(ctx, "charge"); err != nil {

@@ -229,7 +229,7 @@ func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
 				w.stop()
 				r.wantRuns("k", 0)
 				rec := r.store.record(keyOf("k"))
-				if rec.State != dedupe.StateReleased || rec.Attempt != 0 || rec.Doubtful {
+				if rec.State != dedupe.StateReleased || rec.Attempt != 0 || rec.MayHaveEffect {
 					t.Errorf("record %+v, want it released, uncounted and not doubtful", rec)
 				}
 				if e := r.first("m-k"); e.Disposition != consumer.Nacked || e.Delay != 0 || e.Ran {

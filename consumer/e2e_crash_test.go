@@ -35,7 +35,7 @@ func (r *rig) killed(at chan struct{}, handlers int, after time.Duration) (end f
 func listed(t *testing.T, l *dedupe.Ledger) (keys []dedupe.Key) {
 	t.Helper()
 	for page := ""; ; {
-		got, err := l.Troubled(t.Context(), page, 10)
+		got, err := l.List(t.Context(), dedupe.Query{Attention: true, Page: page, Limit: 10})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -173,7 +173,7 @@ func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 					r.cfg.OnAbandoned, r.cfg.Workers, r.cfg.Reconcile = mode, 3*c.n, reconciling()
 					r.cfg.Reconcile.Observe, r.cfg.Reconcile.Every, r.cfg.Reconcile.BackoffMax = told.observe, 30*time.Second, 5*time.Minute
 					// By the list both reconcilers know of a record before it is due; both read it before either has it, and one asks for a while.
-					r.cfg.Reconcile.Settle = time.Minute
+					r.cfg.Reconcile.AskAfter = time.Minute
 					r.cloud.server.Inject(awstest.Delay("GetItem", 0, 50*time.Millisecond))
 					c.bank.takes = 3 * time.Second
 					r.cfg.Reconciler = c.bank.lookUp()

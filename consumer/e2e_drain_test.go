@@ -105,7 +105,7 @@ func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 				w = r.start()
 				elapse(time.Minute)
 				if runs == 2 {
-					if rec := r.cloud.wantState(keyOf("k"), dedupe.StateReleased); rec.Attempt != 0 || rec.Troubled != 0 || len(r.cloud.letters()) != 1 {
+					if rec := r.cloud.wantState(keyOf("k"), dedupe.StateReleased); rec.Attempt != 0 || rec.NeedsAttention != 0 || len(r.cloud.letters()) != 1 {
 						t.Errorf("record %+v and %d dead letters, want no attempt counted and the queue's own letter", rec, len(r.cloud.letters()))
 					}
 					r.cloud.redrive()

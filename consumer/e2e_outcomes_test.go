@@ -55,7 +55,7 @@ func TestLIF05_WhatErrorsProveInTheCloud(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				b, all := newBank(), outcomes()
 				r.cfg.OnAbandoned, r.cfg.Reconciler, r.cfg.Reconcile = mode, b.lookUp(), reconciling()
-				r.cfg.Reconcile.Settle = 10 * time.Minute
+				r.cfg.Reconcile.AskAfter = 10 * time.Minute
 				r.cfg.Backoff, r.cfg.BackoffMax = time.Second, time.Second
 				r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 					o := all[op.Key().ID]

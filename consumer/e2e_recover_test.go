@@ -39,7 +39,7 @@ func TestLIF01_KilledWorkerIsReconciled(t *testing.T) {
 		r.cfg.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 			return reconcile.CommittedJSON("found"), nil
 		})
-		r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, Settle: 30 * time.Second}
+		r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
 		die(t, r, "k")
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.work(time.Hour)

@@ -76,8 +76,8 @@ func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
 					w.stop()
 					for i := range n {
 						rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), dedupe.StateReleased)
-						if rec.Attempt != 0 || rec.Troubled != 0 {
-							t.Errorf("record %s at attempt %d, troubled %b: want the attempt given back and nobody alarmed", rec.Key.ID, rec.Attempt, rec.Troubled)
+						if rec.Attempt != 0 || rec.NeedsAttention != 0 {
+							t.Errorf("record %s at attempt %d, troubled %b: want the attempt given back and nobody alarmed", rec.Key.ID, rec.Attempt, rec.NeedsAttention)
 						}
 					}
 					if len(r.cloud.letters()) != 0 || len(r.cloud.left()) != n {
@@ -213,7 +213,7 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		}
 		r.wantRuns("exhausted", 3)
 		rec := r.cloud.wantState(keyOf("exhausted"), dedupe.StateReleased)
-		if rec.Troubled&dedupe.TroubleExhausted == 0 {
+		if rec.NeedsAttention&dedupe.AttentionExhausted == 0 {
 			t.Error("the exhausted one is not on the operators' list")
 		}
 
@@ -229,7 +229,7 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		if e := last("exhausted"); e.Disposition != consumer.Acked || !e.Ran || e.Replayed {
 			t.Errorf("exhausted: told %+v, want it run and acked", e)
 		}
-		if rec := r.cloud.wantState(keyOf("exhausted"), dedupe.StateCompleted); rec.Troubled != 0 {
+		if rec := r.cloud.wantState(keyOf("exhausted"), dedupe.StateCompleted); rec.NeedsAttention != 0 {
 			t.Error("the completed one is still on the operators' list")
 		}
 		r.wantRuns("exhausted", 4)

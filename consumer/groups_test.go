@@ -433,7 +433,7 @@ func TestPendingSkipIsForGroupsOnly(t *testing.T) {
 		if !strings.Contains(d.Detail, "settle the record") || d.KeyHash == "" || d.Attempts != 1 {
 			t.Errorf("dead letter %+v, want what to do, the key and the attempts", d.DeadLetter)
 		}
-		if rec := r.store.record(keyOf("bad-head")); rec.State != dedupe.StateUnknown || rec.Troubled&dedupe.TroubleUnknown == 0 || rec.AttentionAt.IsZero() {
+		if rec := r.store.record(keyOf("bad-head")); rec.State != dedupe.StateUnknown || rec.NeedsAttention&dedupe.AttentionUnknown == 0 || rec.AttentionAt.IsZero() {
 			t.Errorf("record %+v, want it unknown and listed", rec)
 		}
 		r.wantRuns("next", 1)

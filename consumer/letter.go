@@ -67,7 +67,7 @@ func howToRedrive(reason string) string {
 // letterOf is what a record tells of its operation.
 func letterOf(rec dedupe.Record) DeadLetter {
 	l := DeadLetter{Attempts: rec.Attempt, State: rec.State, FirstAttemptAt: rec.FirstAttemptAt}
-	if rec.State != dedupe.StateReleased || rec.Doubtful { // else it was released since its steps had no effect
+	if rec.State != dedupe.StateReleased || rec.MayHaveEffect { // else it was released since its steps had no effect
 		l.Steps = strings.Join(rec.OpenMarks(), ",")
 	}
 	return l

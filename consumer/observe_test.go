@@ -33,7 +33,7 @@ func (r *rig) settledRecord(id string, state dedupe.State) dedupe.Record {
 		rec.ExpiresAt = now.Add(24 * time.Hour).Truncate(time.Second)
 	}
 	if state == dedupe.StateUnknown {
-		rec.Troubled, rec.AttentionAt = dedupe.TroubleUnknown, now
+		rec.NeedsAttention, rec.AttentionAt = dedupe.AttentionUnknown, now
 	}
 	return rec
 }

@@ -15,7 +15,7 @@ import (
 
 // reconciling are settings that are due soon: 30 s after the end of the lease.
 func reconciling() reconcile.Config {
-	return reconcile.Config{ProviderTimeout: 10 * time.Second, Settle: 30 * time.Second, Segments: 2} // the table is small
+	return reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second, Segments: 2} // the table is small
 }
 
 // A message that waits for its outcome is received once for each question, not more: it comes back when the answer is there, and soon after.
@@ -33,7 +33,7 @@ func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				var asked []time.Time
 				r.cfg.OnAbandoned, r.cfg.Ledger.Lease = dedupe.Reconcile, c.lease
-				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, Settle: c.settle}
+				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: c.settle}
 				r.cfg.Reconciler = reconcile.LookUp(func(ctx context.Context, _ reconcile.Question) (reconcile.Answer, error) {
 					asked = append(asked, time.Now())
 					if err := wait(ctx, c.takes); err != nil {

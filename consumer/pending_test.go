@@ -36,7 +36,7 @@ func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
 			t.Errorf("dead letter %+v, want the cause and what to do", d.DeadLetter)
 		}
 		rec := r.store.record(keyOf("k"))
-		if rec.Troubled&dedupe.TroubleUnknown == 0 || rec.AttentionAt.IsZero() || rec.State != dedupe.StateUnknown {
+		if rec.NeedsAttention&dedupe.AttentionUnknown == 0 || rec.AttentionAt.IsZero() || rec.State != dedupe.StateUnknown {
 			t.Errorf("record %+v, want it unknown and listed", rec)
 		}
 		r.pendingDelays()

@@ -43,7 +43,7 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 		c, err := consumer.New(operation, flakySource{queue.Source(), b.dice}, flakyStore{records, b.dice}, consumer.JSON(b.handle), consumer.Config{
 			OnAbandoned: dedupe.RerunUnlessBegun, Workers: 4, Drain: 5 * time.Second, Ledger: dedupe.Config{AttemptBound: 1000},
 			Sender: dedupe.SendFunc(b.send), Reconciler: reconcile.LookUp(b.find),
-			Reconcile: reconcile.Config{ProviderTimeout: mostMoody, Settle: 2 * mostMoody, ScanEvery: 10 * time.Minute, Segments: 4},
+			Reconcile: reconcile.Config{ProviderTimeout: mostMoody, AskAfter: 2 * mostMoody, ScanEvery: 10 * time.Minute, Segments: 4},
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -25,7 +25,7 @@ func TestLIF04_ReconcilerAnswersTheWaitingMessage(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.cfg.OnAbandoned = dedupe.Reconcile
 				r.cfg.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) { return c.answer, nil })
-				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, Settle: 30 * time.Second}
+				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
 				r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 					if r.ran("k") == 1 {
 						return "", errPlain
@@ -50,11 +50,11 @@ func TestLIF04_ReconcilerAnswersTheWaitingMessage(t *testing.T) {
 func TestReconcilerInTheConfiguration(t *testing.T) {
 	t.Parallel()
 	by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) { return reconcile.Answer{}, nil })
-	good := reconcile.Config{ProviderTimeout: 10 * time.Second, Settle: 30 * time.Second}
+	good := reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
 	for want, cfg := range map[string]consumer.Config{
 		"ObserveOnly excludes Reconciler": {Reconciler: by, Reconcile: good, ObserveOnly: "a trial"},
 		"without a Reconciler":            {Reconcile: good},
-		"Settle":                          {Reconciler: by},
+		"AskAfter":                        {Reconciler: by},
 	} {
 		cfg.OnAbandoned = dedupe.Reconcile
 		if _, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), cfg); err == nil || !strings.Contains(err.Error(), want) {

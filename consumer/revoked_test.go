@@ -48,8 +48,8 @@ func TestRevocationCostsNoAttempt(t *testing.T) {
 			t.Fatalf("%d runs, want more than the attempt bound", n)
 		}
 		rec := seen(t, r.consumer().Ledger(), keyOf("k"))
-		if rec.State != dedupe.StateReleased || rec.Attempt != 0 || rec.Troubled != 0 {
-			t.Errorf("the record is %v after attempt %d, troubled %d; want released with no attempt counted", rec.State, rec.Attempt, rec.Troubled)
+		if rec.State != dedupe.StateReleased || rec.Attempt != 0 || rec.NeedsAttention != 0 {
+			t.Errorf("the record is %v after attempt %d, troubled %d; want released with no attempt counted", rec.State, rec.Attempt, rec.NeedsAttention)
 		}
 		if n := int(src.left.Load()); n < 7 {
 			t.Errorf("the source heard of %d messages left alone, want all", n)

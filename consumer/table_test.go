@@ -90,7 +90,7 @@ func TestExhaustedAtTheReleaseIsDeadLettered(t *testing.T) {
 		if d.Attempts != 3 || !strings.Contains(d.Detail, errPlain.Error()) || !strings.Contains(d.Detail, "back to its queue") {
 			t.Errorf("dead letter %+v, want three attempts, the cause and how to redrive", d.DeadLetter)
 		}
-		if rec := r.store.record(keyOf("k")); rec.State != dedupe.StateReleased || rec.Troubled&dedupe.TroubleExhausted == 0 || rec.Attempt != 0 {
+		if rec := r.store.record(keyOf("k")); rec.State != dedupe.StateReleased || rec.NeedsAttention&dedupe.AttentionExhausted == 0 || rec.Attempt != 0 {
 			t.Errorf("record %+v, want it released, listed as exhausted, and at attempt 0", rec)
 		}
 		r.queue.redrive()

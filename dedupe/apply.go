@@ -33,8 +33,8 @@ func (l *Ledger) Apply(ctx context.Context, seen Record, ev Event) (Record, erro
 	return w.Next, nil
 }
 
-func (l *Ledger) apply(ctx context.Context, seen Record, ev Event) (written, error) {
-	var tried trying
+func (l *Ledger) apply(ctx context.Context, seen Record, ev Event) (applied, error) {
+	var tried casAttempts
 	switch e := ev.(type) {
 	case Resolve:
 		e.Reason = cutReason(e.Reason)
@@ -44,9 +44,9 @@ func (l *Ledger) apply(ctx context.Context, seen Record, ev Event) (written, err
 		ev, tried.once = e, true
 	case Take, Dispatched:
 	case Claim, Renew, Begin, Complete, Fail, Release, Suspect:
-		return written{}, errors.New("only an owner writes this event; use Ledger.Claim")
+		return applied{}, errors.New("only an owner writes this event; use Ledger.Claim")
 	}
-	w, err := l.advanceKnowing(ctx, seen, always(ev), retrying(ctx, claimTries), &tried)
+	w, err := l.advanceKnowing(ctx, seen, sameEvent(ev), retrying(ctx, claimTries), &tried)
 	l.observe(ctx, ev, w, err, 0)
 	return w, err
 }

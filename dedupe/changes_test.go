@@ -94,18 +94,18 @@ func changed(field string, before, after dedupe.Record, now time.Time) string {
 		return orNone("reason", after.Reason)
 	case "TakenBy":
 		return orNone("taken by", after.TakenBy)
-	case "Asks":
-		return map[bool]string{true: fmt.Sprintf("asked %d", after.Asks), false: "asked no more"}[after.Asks > 0]
+	case "Questions":
+		return map[bool]string{true: fmt.Sprintf("asked %d", after.Questions), false: "asked no more"}[after.Questions > 0]
 	case "Outgoing":
 		return map[bool]string{true: fmt.Sprintf("%d to send", after.Outgoing), false: "none to send"}[after.Outgoing > 0]
 	case "Window":
 		return "window " + short(after.Window)
 	case "Transactional":
 		return map[bool]string{true: "transactional", false: "not transactional"}[after.Transactional]
-	case "Doubtful":
-		return map[bool]string{true: "doubtful", false: "not doubtful"}[after.Doubtful]
-	case "Troubled":
-		return "troubled " + troubles(after.Troubled)
+	case "MayHaveEffect":
+		return map[bool]string{true: "doubtful", false: "not doubtful"}[after.MayHaveEffect]
+	case "NeedsAttention":
+		return "troubled " + troubles(after.NeedsAttention)
 	}
 	return changedTime(field, after, now)
 }
@@ -193,12 +193,12 @@ func orNone(name, value string) string {
 	return name + " " + value
 }
 
-func troubles(t dedupe.Trouble) string {
+func troubles(t dedupe.Attention) string {
 	var names []string
-	if t&dedupe.TroubleExhausted != 0 {
+	if t&dedupe.AttentionExhausted != 0 {
 		names = append(names, "exhausted")
 	}
-	if t&dedupe.TroubleUnknown != 0 {
+	if t&dedupe.AttentionUnknown != 0 {
 		names = append(names, "unknown")
 	}
 	if len(names) == 0 {

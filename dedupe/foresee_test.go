@@ -50,7 +50,7 @@ func TestForeseeSaysWhatTheDecisionDoes(t *testing.T) {
 				if (err == nil) != (ferr == nil) || err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, dedupe.ErrRefused)) {
 					t.Errorf("%s, %s: foreseen %v, done %v", s.name, ev.Name(), ferr, err)
 				}
-				if foreseen.State != done.State || !foreseen.ExpiresAt.Equal(done.ExpiresAt) || foreseen.Troubled != done.Troubled {
+				if foreseen.State != done.State || !foreseen.ExpiresAt.Equal(done.ExpiresAt) || foreseen.NeedsAttention != done.NeedsAttention {
 					t.Errorf("%s, %s: foreseen %+v, done %+v", s.name, ev.Name(), foreseen, done)
 				}
 			}

@@ -22,7 +22,7 @@ func violations(rules dedupe.Rules, rec dedupe.Record, ev dedupe.Event, d dedupe
 	must(d.Write || reflect.DeepEqual(rec, next), "nothing is written, but Next differs")
 	must(next.Fence >= rec.Fence, "the fence falls")
 	must(next.Generation >= rec.Generation, "the generation falls")
-	must(next.KeyEpoch <= rec.KeyEpoch || !rec.Doubtful, "the downstream keys change although an attempt is in doubt")
+	must(next.KeyEpoch <= rec.KeyEpoch || !rec.MayHaveEffect, "the downstream keys change although an attempt is in doubt")
 	must(next.Key == rec.Key, "the key changes")
 	must(!d.Write || next.Schema == dedupe.SchemaVersion, "written without the schema version")
 	must(rec.State != dedupe.StateCompleted || next.State == dedupe.StateCompleted || expired || override, "completed is left")
@@ -35,7 +35,7 @@ func violations(rules dedupe.Rules, rec dedupe.Record, ev dedupe.Event, d dedupe
 	must(next.ExpiresAt.Nanosecond() == 0, "expires_at is not in whole seconds")
 	must(!d.Write || next.ExpiresAt.IsZero() || next.ExpiresAt.Equal(rec.ExpiresAt) || !next.ExpiresAt.Before(now.Add(rules.Window)), "the window is cut short")
 	must(next.State != dedupe.StateInProgress || next.Attempt >= 1 && next.Attempt <= rules.AttemptBound, "it runs without or beyond the count of attempts")
-	must(next.State != dedupe.StateUnknown || next.Troubled&dedupe.TroubleUnknown != 0 && !next.AttentionAt.IsZero(), "unknown, and on no list")
+	must(next.State != dedupe.StateUnknown || next.NeedsAttention&dedupe.AttentionUnknown != 0 && !next.AttentionAt.IsZero(), "unknown, and on no list")
 	must(next.State != dedupe.StateReleased || !next.AttentionAt.IsZero() || isDismiss(ev) || !d.Write || isGivenUp(ev), "released, and on no list for ever")
 	must(!isStranger(rec, ev) || !d.Write, "a stranger writes")
 	messages := next.Result != nil && len(next.Result.Outgoing) > 0
@@ -43,7 +43,7 @@ func violations(rules dedupe.Rules, rec dedupe.Record, ev dedupe.Event, d dedupe
 	must(!messages || next.Outgoing == len(next.Result.Outgoing), "its messages are not counted")
 	must(next.DispatchedAt.IsZero() || next.Outgoing > 0, "sent, though there was nothing to send")
 	must(!isDispatched(ev) || !d.Write || rec.Undispatched() && !next.Undispatched(), "sent, though it was or is still to be sent")
-	must(next.Asks == 0 || next.State == dedupe.StateUnknown, "questions are counted of what is settled")
+	must(next.Questions == 0 || next.State == dedupe.StateUnknown, "questions are counted of what is settled")
 	for _, at := range []time.Time{
 		next.DispatchedAt, next.LockedUntil, next.OwnerWroteAt, next.TakenUntil, next.AttentionAt, next.FirstAttemptAt, next.CreatedAt, next.ClaimedAt,
 	} {
@@ -61,7 +61,7 @@ func mayExpire(r dedupe.Record) bool {
 	case dedupe.StateCompleted, dedupe.StateFailed:
 		return r.Generation == 0 && !r.Undispatched()
 	case dedupe.StateReleased:
-		return r.Generation == 0 && r.Troubled&dedupe.TroubleUnknown == 0
+		return r.Generation == 0 && r.NeedsAttention&dedupe.AttentionUnknown == 0
 	}
 	return false
 }
@@ -125,7 +125,7 @@ func naiveClaim(rules dedupe.Rules, rec dedupe.Record, c dedupe.Claim, now time.
 		return dedupe.OutcomeFailed, rec.State
 	case rec.State == dedupe.StateUnknown:
 		return dedupe.OutcomePending, rec.State
-	case rec.State == dedupe.StateReleased && rec.Doubtful && tooLate:
+	case rec.State == dedupe.StateReleased && rec.MayHaveEffect && tooLate:
 		return dedupe.OutcomePending, dedupe.StateUnknown
 	case rec.State == dedupe.StateReleased && rec.Attempt >= rules.AttemptBound:
 		return dedupe.OutcomeExhausted, dedupe.StateReleased
@@ -137,7 +137,7 @@ func naiveClaim(rules dedupe.Rules, rec dedupe.Record, c dedupe.Claim, now time.
 		return dedupe.OutcomeBusy, dedupe.StateInProgress
 	case rec.Mode == dedupe.Reconcile, rec.Mode == dedupe.RerunUnlessBegun && begun:
 		return dedupe.OutcomePending, dedupe.StateUnknown
-	case tooLate && (rec.Doubtful || rec.Mode == dedupe.Rerun && !rec.Transactional):
+	case tooLate && (rec.MayHaveEffect || rec.Mode == dedupe.Rerun && !rec.Transactional):
 		return dedupe.OutcomePending, dedupe.StateUnknown
 	case rec.Attempt >= rules.AttemptBound:
 		return dedupe.OutcomeExhausted, dedupe.StateReleased

@@ -2,47 +2,44 @@ package dedupe
 
 import (
 	"context"
+	"fmt"
 	"time"
 )
 
-// A Listing is one page of what a store found.
-type Listing struct {
-	// Records that were found. Of [TroubleLister] only Key and AttentionAt are set; of [Scanner] at least these two and State,
-	// LockedUntil, Troubled, Outgoing and DispatchedAt; results are not brought along.
-	Records []Record
-	// Next is the page after this one, "" if this is the last.
-	Next string
-	// Read is how many records were looked at, found or not: what the call cost.
-	Read int
+// A Lister is a [Store] that can find records without their keys. Reconcilers and operators need one.
+type Lister interface {
+	// List returns one page of the records that q finds, of all tenants and operations, in any order. Any page may be
+	// short or empty. A page may lag behind recent writes, so load a record before you act on it.
+	List(ctx context.Context, q Query) (Listing, error)
 }
 
-// TroubleLister is implemented by stores that can list the records that need attention without looking at any other.
-type TroubleLister interface {
-	// Troubled gives one page of the records whose Troubled is not 0, of all tenants and operations, in no order. page is "" for the
-	// first one, then a Listing's Next. A page may be short or empty before the last. What was written in the last moments
-	// may be missing or listed still.
-	Troubled(ctx context.Context, page string, limit int) (Listing, error)
-}
+// A Query asks for the attention list, which is cheap, or for a scan, which reads every record.
+type Query struct {
+	Page  string // "" for the first page, then the Next of the last Listing
+	Limit int    // the most records to read; 0 leaves it to the store
 
-// A ScanQuery asks for records that no index holds.
-type ScanQuery struct {
-	// Segment of Of divides the records, so that several can look at once: 0 ≤ Segment < Of. Of 0 counts as 1.
+	// Attention asks for the records whose NeedsAttention is set. The fields below are then ignored.
+	Attention bool
+
+	// A scan finds the records that meet any of these conditions. A zero value finds none.
+	LockedBefore time.Time // in progress, with LockedUntil before this time
+	WaitingSince time.Time // released, not on the attention list, with AttentionAt set and before this time
+	Undispatched bool      // see [Record.Undispatched]
+
+	// Segment limits a scan to one of Of parts of the store, counted from 0. An Of of 0 counts as 1.
 	Segment, Of int
-	Page        string // "" for the first one, then a Listing's Next
-	Limit       int    // how many records are looked at, at most; 0: as the store likes
-	// Of the records in progress those are found whose LockedUntil is before LockedBefore; of the released ones that are not
-	// troubled, those whose AttentionAt is set and before WaitingSince; and all that are [Record.Undispatched]. Zero: none of these.
-	LockedBefore, WaitingSince time.Time
-	Undispatched               bool
 }
 
-// Finds reports whether a record is one that is asked for. It is the test that stores, or their filter expressions, are held to.
-func (q ScanQuery) Finds(rec Record) bool {
+// Finds reports whether the query asks for a record. A store's filter must agree with it.
+func (q Query) Finds(rec Record) bool {
+	if q.Attention {
+		return rec.NeedsAttention != 0
+	}
 	switch rec.State {
 	case StateInProgress:
 		return rec.LockedUntil.Before(q.LockedBefore)
 	case StateReleased:
-		return rec.Troubled == 0 && !rec.AttentionAt.IsZero() && rec.AttentionAt.Before(q.WaitingSince)
+		return rec.NeedsAttention == 0 && !rec.AttentionAt.IsZero() && rec.AttentionAt.Before(q.WaitingSince)
 	case StateCompleted:
 		return q.Undispatched && rec.Undispatched()
 	case StateAbsent, StateFailed, StateUnknown:
@@ -50,25 +47,24 @@ func (q ScanQuery) Finds(rec Record) bool {
 	return false
 }
 
-// Scanner is implemented by stores that can look through all records, slowly and at a cost for each.
-type Scanner interface {
-	// Scan gives one page of what q finds. What changes meanwhile may be missed, or found as it was: a finding is asked about again
-	// before anything is done.
-	Scan(ctx context.Context, q ScanQuery) (Listing, error)
+// A Listing is one page of records.
+type Listing struct {
+	// Records are partial and never hold a result. The attention list sets only Key and AttentionAt.
+	// A scan also sets at least State, LockedUntil, NeedsAttention, Outgoing and DispatchedAt.
+	Records []Record
+	Next    string // the next page, or "" after the last
+	Read    int    // how many records the store read, found or not
 }
 
-// ResultFetcher is implemented by stores that do not bring large results along with their records: see [Result.Apart].
-type ResultFetcher interface {
-	// FetchResult gives the whole result of a record that was returned with Result.Apart set, with Apart still set; without a body, and
-	// with Unavailable, if the part is not there any more.
-	FetchResult(ctx context.Context, rec Record) (Result, error)
-}
-
-// ResultFinder is implemented by stores that write a large result before the record that completes it.
-type ResultFinder interface {
-	// FindResult gives the result that the owner of the record's last claim had written when it died before the completion; ok is false
-	// if there is none. It proves that the handler returned without an error, so that nothing is found but what a write with
-	// [Expect.FromOwner] had put: of an answer whose record was refused, since it had changed meanwhile, the result may be there as well, and
-	// proves nothing. Its Apart is set, so that a record with it is completed without writing the part again.
-	FindResult(ctx context.Context, rec Record) (res Result, ok bool, err error)
+// List returns one page of records. The error wraps [ErrSetup] if the store is no [Lister].
+func (l *Ledger) List(ctx context.Context, q Query) (Listing, error) {
+	lister, ok := l.store.(Lister)
+	if !ok {
+		return Listing{}, fmt.Errorf("dedupe: list: %w: the store %T cannot list its records", ErrSetup, l.store)
+	}
+	found, err := lister.List(ctx, q)
+	if err != nil {
+		return Listing{}, fmt.Errorf("dedupe: list: %w", err)
+	}
+	return found, nil
 }

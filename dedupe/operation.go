@@ -163,7 +163,7 @@ func (op *Operation) do(ctx context.Context, event func(undone []string) Event, 
 	}
 	started := time.Now()
 	ev := event(slices.Clone(op.undone))
-	w, err := op.advance(ctx, ev, again, &trying{})
+	w, err := op.advance(ctx, ev, again, &casAttempts{})
 	op.ledger.observe(ctx, ev, w, err, time.Since(op.claimed))
 	if err != nil {
 		return Record{}, err

@@ -82,14 +82,14 @@ func ParseMode(s string) (mode Mode, ok bool) {
 	return 0, false
 }
 
-// Trouble says why a record is on the operators' list (the sparse attention index). It is sticky: only completion,
+// Attention says why a record is on the operators' list (the sparse attention index). It is sticky: only completion,
 // failure or an operator's dismissal clears it, since a later claim and release must not hide it.
-type Trouble uint8
+type Attention uint8
 
 // Troubles, combined by or.
 const (
-	TroubleExhausted Trouble = 1 << iota // the attempt bound was reached, or nobody came to run it again
-	TroubleUnknown                       // the outcome is or was unknown
+	AttentionExhausted Attention = 1 << iota // the attempt bound was reached, or nobody came to run it again
+	AttentionUnknown                         // the outcome is or was unknown
 )
 
 // A Mark says that the owner was about to perform an effect: it is written before the effect.
@@ -153,35 +153,35 @@ const (
 // any bytes, of any length. Package encoding/json tells nil from empty, but replaces what is not valid UTF-8: give it such texts as bytes,
 // and refuse such keys with [ErrMalformedKey]. Package encoding/gob keeps every byte, but makes empty slices nil.
 type Record struct {
-	Schema        int
-	Key           Key
-	Fingerprint   string // digest of the first request, with its scheme; empty only after an operator's forget
-	State         State
-	Mode          Mode // of the run that claimed it last; decides what finds it abandoned
-	Transactional bool // that run commits its effect together with the completion
-	Revision      string
-	Owner         string // the token of the last claim; survives release and resolution
-	Fence         int64  // rises with every claim, over expiry and deletion too; for downstream systems, decides nothing
-	Attempt       int    // claims counted so far, over released cycles too
-	Trace         string // of the run that claimed it last, as [Config].Trace named it: duplicates can be linked to it; decides nothing
-	Generation    int    // part of downstream keys; raised by a reconciler that voids the older ones
-	KeyEpoch      int    // part of downstream keys; raised for a new run after a known outcome
-	ExhaustedBy   string // the message that used up the attempts: its redelivery does not run again
-	ReplyEpoch    int    // part of deterministic ids of outgoing messages; raised by an override or a forget
-	Marks         []Mark
-	Result        *Result // of a completed operation
-	Reason        string  // the stored failure, or why it was released or is unknown
-	LockedUntil   time.Time
-	OwnerWroteAt  time.Time // the owner's last write: settle times count from it
-	TakenBy       string    // the reconciler's token: a lease of its own, so that LockedUntil survives
-	TakenUntil    time.Time
-	Asks          int           // how often a reconciler took it since its outcome became unknown
-	Outgoing      int           // how many messages the result carries
-	DispatchedAt  time.Time     // when they were known to be sent; zero: not yet, or there are none
-	Window        time.Duration // of the ledger that claimed it, the longest so far: no other ledger's settlement is remembered for less
-	Doubtful      bool          // an earlier attempt may have had, or may still get, an effect
-	Troubled      Trouble       // on the operators' list
-	AttentionAt   time.Time
+	Schema         int
+	Key            Key
+	Fingerprint    string // digest of the first request, with its scheme; empty only after an operator's forget
+	State          State
+	Mode           Mode // of the run that claimed it last; decides what finds it abandoned
+	Transactional  bool // that run commits its effect together with the completion
+	Revision       string
+	Owner          string // the token of the last claim; survives release and resolution
+	Fence          int64  // rises with every claim, over expiry and deletion too; for downstream systems, decides nothing
+	Attempt        int    // claims counted so far, over released cycles too
+	Trace          string // of the run that claimed it last, as [Config].Trace named it: duplicates can be linked to it; decides nothing
+	Generation     int    // part of downstream keys; raised by a reconciler that voids the older ones
+	KeyEpoch       int    // part of downstream keys; raised for a new run after a known outcome
+	ExhaustedBy    string // the message that used up the attempts: its redelivery does not run again
+	ReplyEpoch     int    // part of deterministic ids of outgoing messages; raised by an override or a forget
+	Marks          []Mark
+	Result         *Result // of a completed operation
+	Reason         string  // the stored failure, or why it was released or is unknown
+	LockedUntil    time.Time
+	OwnerWroteAt   time.Time // the owner's last write: settle times count from it
+	TakenBy        string    // the reconciler's token: a lease of its own, so that LockedUntil survives
+	TakenUntil     time.Time
+	Questions      int           // how often a reconciler took it since its outcome became unknown
+	Outgoing       int           // how many messages the result carries
+	DispatchedAt   time.Time     // when they were known to be sent; zero: not yet, or there are none
+	Window         time.Duration // of the ledger that claimed it, the longest so far: no other ledger's settlement is remembered for less
+	MayHaveEffect  bool          // an earlier attempt may have had, or may still get, an effect
+	NeedsAttention Attention     // on the operators' list
+	AttentionAt    time.Time
 	// FirstAttemptAt is when the first attempt of the present series started: cleared by every settlement to
 	// released, set anew by the next claim.
 	FirstAttemptAt time.Time

@@ -75,7 +75,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 	over := func(r *dedupe.Record) { r.LockedUntil = ago(time.Minute) }
 	inProgress := func(changes ...change) dedupe.Record {
 		return with(unknown(dedupe.RerunUnlessBegun), append([]change{func(r *dedupe.Record) {
-			r.State, r.Marks, r.Troubled, r.AttentionAt, r.TakenBy, r.TakenUntil = dedupe.StateInProgress, nil, 0, time.Time{}, "", time.Time{}
+			r.State, r.Marks, r.NeedsAttention, r.AttentionAt, r.TakenBy, r.TakenUntil = dedupe.StateInProgress, nil, 0, time.Time{}, "", time.Time{}
 		}}, changes...)...)
 	}
 	taken := with(unknown(dedupe.Reconcile), func(r *dedupe.Record) { r.TakenBy, r.TakenUntil = "another", in(time.Minute) })

@@ -152,13 +152,13 @@ func released() dedupe.Record {
 func settledRelease() dedupe.Record {
 	return with(released(), func(r *dedupe.Record) {
 		r.Marks = []dedupe.Mark{{Step: "charge", At: ago(40 * time.Minute)}}
-		r.Mode, r.Troubled, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = dedupe.Reconcile, dedupe.TroubleUnknown, ago(time.Hour), time.Time{}, time.Time{}
+		r.Mode, r.NeedsAttention, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = dedupe.Reconcile, dedupe.AttentionUnknown, ago(time.Hour), time.Time{}, time.Time{}
 	})
 }
 
 func unknown(mode dedupe.Mode) dedupe.Record {
 	r := claimedBefore(mode)
-	r.State, r.Reason, r.Troubled, r.AttentionAt = dedupe.StateUnknown, "timed out", dedupe.TroubleUnknown, ago(20*time.Minute)
+	r.State, r.Reason, r.NeedsAttention, r.AttentionAt = dedupe.StateUnknown, "timed out", dedupe.AttentionUnknown, ago(20*time.Minute)
 	return r
 }
 
@@ -185,14 +185,16 @@ func failed() dedupe.Record {
 // expire gives the last moment at which the record counts as expired, margin included.
 func expire(r dedupe.Record) dedupe.Record { r.ExpiresAt = ago(skewMargin); return r }
 
-func doubtful(r *dedupe.Record)      { r.Doubtful = true }
+func doubtful(r *dedupe.Record)      { r.MayHaveEffect = true }
 func transactional(r *dedupe.Record) { r.Transactional = true }
 func forgotten(r *dedupe.Record) {
 	r.ReplyEpoch++
-	r.Fingerprint, r.Doubtful, r.FirstAttemptAt = "", true, time.Time{}
+	r.Fingerprint, r.MayHaveEffect, r.FirstAttemptAt = "", true, time.Time{}
 }
 
-func exhausted(r *dedupe.Record) { r.Troubled, r.AttentionAt = dedupe.TroubleExhausted, ago(time.Hour) }
+func exhausted(r *dedupe.Record) {
+	r.NeedsAttention, r.AttentionAt = dedupe.AttentionExhausted, ago(time.Hour)
+}
 
 func waitedUntil(before time.Duration) change {
 	return func(r *dedupe.Record) { r.AttentionAt = ago(before) }
@@ -217,5 +219,5 @@ func generation(n int) change {
 }
 
 func takenFor(left time.Duration) change {
-	return func(r *dedupe.Record) { r.TakenBy, r.TakenUntil, r.Asks = "rec", in(left), 1 }
+	return func(r *dedupe.Record) { r.TakenBy, r.TakenUntil, r.Questions = "rec", in(left), 1 }
 }

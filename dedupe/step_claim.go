@@ -39,7 +39,7 @@ func (m *machine) claimReleased(e Claim) Decision {
 	switch {
 	case e.MessageID != "" && e.MessageID == m.rec.ExhaustedBy:
 		return m.stay(OutcomeExhausted)
-	case m.forgotten(m.rec.Doubtful):
+	case m.forgotten(m.rec.MayHaveEffect):
 		return m.write(m.toUnknown(m.rec.Clone(), reasonForgotten), OutcomePending)
 	case m.rec.Attempt >= m.AttemptBound:
 		// A settlement gives no attempt back: without this, poison in a mode that reconciles would crash for ever.
@@ -68,15 +68,15 @@ func (m *machine) claimAbandoned(e Claim) Decision {
 		return m.write(m.toUnknown(m.rec.Clone(), reasonAbandoned), OutcomePending)
 	}
 	left := m.rec.Clone()
-	left.Doubtful = left.Doubtful || doubts(left)
+	left.MayHaveEffect = left.MayHaveEffect || doubts(left)
 	switch {
-	case m.forgotten(left.Doubtful):
+	case m.forgotten(left.MayHaveEffect):
 		return m.write(m.toUnknown(left, reasonForgotten), OutcomePending)
 	case left.Attempt >= m.AttemptBound:
 		return m.write(m.exhausted(left, reasonAbandoned), OutcomeExhausted)
 	}
 	next := m.again(e)
-	next.Doubtful = left.Doubtful
+	next.MayHaveEffect = left.MayHaveEffect
 	return m.write(next, OutcomeClaimed)
 }
 
@@ -98,7 +98,7 @@ func (m *machine) again(e Claim) Record {
 		next.FirstAttemptAt = m.now
 	}
 	next.ExpiresAt = time.Time{}
-	if next.Troubled == 0 {
+	if next.NeedsAttention == 0 {
 		next.AttentionAt = time.Time{}
 	}
 	return next

@@ -21,7 +21,7 @@ func (m *machine) begin(e Begin) Decision {
 	if m.absent() || m.rec.State != StateInProgress || !m.owns(e.Owner) {
 		return m.stay(OutcomeLost)
 	}
-	if m.forgotten(m.rec.Doubtful) {
+	if m.forgotten(m.rec.MayHaveEffect) {
 		// Its claim came in time, but not its effect: the provider would take it for a new one.
 		return m.stay(OutcomeLost)
 	}
@@ -89,12 +89,12 @@ func (m *machine) fail(e Fail) Decision {
 		return m.stay(OutcomeLost)
 	}
 	next := m.owned(e.Undone)
-	next.Doubtful = next.Doubtful || e.Partial && doubts(next)
+	next.MayHaveEffect = next.MayHaveEffect || e.Partial && doubts(next)
 	switch {
 	case len(next.OpenMarks()) > 1:
 		// The failure speaks of the last step; the earlier ones may have had their effect.
 		return m.suspected(next, declined(e.Reason, "step"), false)
-	case !next.Doubtful:
+	case !next.MayHaveEffect:
 		return m.write(m.toFailed(next, e.Reason), OutcomeApplied)
 	case next.Mode == Rerun:
 		// Failed must mean that no attempt had an effect, and here an earlier one may have. In this mode no
@@ -159,8 +159,8 @@ func (m *machine) release(e Release) Decision {
 		if len(next.OpenMarks()) > 1 {
 			return m.suspected(next, e.Reason, e.Draining)
 		}
-		next.Doubtful = next.Doubtful || e.Partial && doubts(next)
-		if e.NewKey && !next.Doubtful {
+		next.MayHaveEffect = next.MayHaveEffect || e.Partial && doubts(next)
+		if e.NewKey && !next.MayHaveEffect {
 			next.KeyEpoch++
 		}
 	case CausePlainError:
@@ -169,7 +169,7 @@ func (m *machine) release(e Release) Decision {
 		if !rerunAllowed(next) {
 			return m.suspected(next, e.Reason, e.Draining)
 		}
-		next.Doubtful = next.Doubtful || doubts(next)
+		next.MayHaveEffect = next.MayHaveEffect || doubts(next)
 	}
 	if uncounted {
 		return m.write(m.toReleased(giveBack(next), e.Reason, e.Delay), OutcomeApplied)

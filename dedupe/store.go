@@ -86,3 +86,19 @@ type SkewMeter interface {
 	// call, to about a second; ok is false before the first one.
 	ClockSkew() (skew time.Duration, ok bool)
 }
+
+// ResultFetcher is implemented by stores that do not bring large results along with their records: see [Result.Apart].
+type ResultFetcher interface {
+	// FetchResult gives the whole result of a record that was returned with Result.Apart set, with Apart still set; without a body, and
+	// with Unavailable, if the part is not there any more.
+	FetchResult(ctx context.Context, rec Record) (Result, error)
+}
+
+// ResultFinder is implemented by stores that write a large result before the record that completes it.
+type ResultFinder interface {
+	// FindResult gives the result that the owner of the record's last claim had written when it died before the completion; ok is false
+	// if there is none. It proves that the handler returned without an error, so that nothing is found but what a write with
+	// [Expect.FromOwner] had put: of an answer whose record was refused, since it had changed meanwhile, the result may be there as well, and
+	// proves nothing. Its Apart is set, so that a record with it is completed without writing the part again.
+	FindResult(ctx context.Context, rec Record) (res Result, ok bool, err error)
+}

@@ -151,8 +151,8 @@ func TestTogetherRejected(t *testing.T) {
 		b.closed["fees"] = true
 		s := claim(t, l, bodyA).Operation.Run(t.Context(), posting("cash", "fees"), dedupe.RunOptions{})
 		rec := b.get(key)
-		if s.State != dedupe.StateReleased || s.Event != "release" || !errors.Is(s.HandlerErr, dedupe.ErrRejected) || rec.Doubtful {
-			t.Fatalf("got %v by %s, %v, doubtful %v; want released without a doubt", s.State, s.Event, s.HandlerErr, rec.Doubtful)
+		if s.State != dedupe.StateReleased || s.Event != "release" || !errors.Is(s.HandlerErr, dedupe.ErrRejected) || rec.MayHaveEffect {
+			t.Fatalf("got %v by %s, %v, doubtful %v; want released without a doubt", s.State, s.Event, s.HandlerErr, rec.MayHaveEffect)
 		}
 		if b.balance("cash") != 0 || b.commits != 1 {
 			t.Fatalf("half of the transaction was written, or it was tried in vain: %d times", b.commits)
@@ -257,7 +257,7 @@ func TestTogetherAfterATakeover(t *testing.T) {
 		late := claim(t, l, bodyA).Operation
 		time.Sleep(2 * time.Minute)
 		s := claim(t, l, bodyA).Operation.Run(t.Context(), posting("cash"), dedupe.RunOptions{})
-		if s.State != dedupe.StateCompleted || s.Record.Doubtful {
+		if s.State != dedupe.StateCompleted || s.Record.MayHaveEffect {
 			t.Fatalf("got %v, want completed", s.State)
 		}
 		first := late.Run(t.Context(), posting("cash"), dedupe.RunOptions{})
@@ -337,7 +337,7 @@ func TestTogetherWhoseSetUpNeverComes(t *testing.T) {
 		began := time.Now()
 		op := claim(t, l, bodyA).Operation
 		s := op.Run(t.Context(), posting("cash"), dedupe.RunOptions{Unwritten: func(err error) { told = append(told, err) }})
-		if s.State != dedupe.StateReleased || !errors.Is(s.HandlerErr, dedupe.ErrRejected) || !errors.Is(s.HandlerErr, dedupe.ErrSetup) || s.Record.Doubtful {
+		if s.State != dedupe.StateReleased || !errors.Is(s.HandlerErr, dedupe.ErrRejected) || !errors.Is(s.HandlerErr, dedupe.ErrSetup) || s.Record.MayHaveEffect {
 			t.Errorf("got %v by %s, %v; want released, with the reason", s.State, s.Event, s.HandlerErr)
 		}
 		if took := time.Since(began); took < time.Minute || took > 2*time.Minute {

@@ -95,7 +95,7 @@ func TestS29_UnknownOutcomesAreCounted(t *testing.T) {
 			Reconciler: reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 				return reconcile.StillUnknown(""), nil
 			}),
-			Reconcile: reconcile.Config{ProviderTimeout: time.Second, Settle: time.Minute},
+			Reconcile: reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute},
 		})
 		if unknown, all := r.sum("claimonce.unknown.records"), r.sum("claimonce.attention.records"); unknown != 1 || all != 2 {
 			t.Errorf("%v unknown of %v that need attention, want 1 of 2", unknown, all)

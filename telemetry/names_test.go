@@ -110,7 +110,7 @@ func watched(t *testing.T, tel *telemetry.Telemetry, registry *prometheus.Regist
 		}
 		w, err := consumer.New(operation, memsource.New(memsource.Config{}).Source(), memory.New(), consumer.JSON(done), tel.Consumer(consumer.Config{
 			OnAbandoned: dedupe.Rerun, Reconciler: reconcile.LookUp(never),
-			Reconcile: reconcile.Config{ProviderTimeout: time.Second, Settle: time.Minute, ScanEvery: time.Minute, Segments: 1},
+			Reconcile: reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute, ScanEvery: time.Minute, Segments: 1},
 		}))
 		if err != nil {
 			t.Fatal(err)

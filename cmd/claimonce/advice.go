@@ -53,7 +53,7 @@ func redriveOf(key dedupe.Key) string {
 
 func unknownAdvice(rec dedupe.Record, id string) string {
 	how := "Nobody knows whether it took effect, so it never runs again by itself. "
-	if rec.Doubtful {
+	if rec.MayHaveEffect {
 		how += "It was released before and ran again, and an attempt from before that may still take effect, whatever the last one was told. "
 	}
 	how += "Ask the provider"
@@ -82,10 +82,10 @@ func releasedAdvice(rec dedupe.Record, id string, now time.Time) string {
 		return "Its last attempt failed, and its message comes back for the next one by itself. There is nothing to do."
 	case rec.Fingerprint == "":
 		return "An operator freed the key: the next message with it runs, whatever it asks for."
-	case rec.Troubled&dedupe.TroubleExhausted != 0:
+	case rec.NeedsAttention&dedupe.AttentionExhausted != 0:
 		return "It was given up, and may run again. If its message was brought back just now, wait. Else, when the cause is mended, bring it back from the dead letters or have it sent again:\n" +
 			"  " + redriveOf(rec.Key) + "\n" + onKafka + unwanted(id)
-	case rec.Troubled != 0:
+	case rec.NeedsAttention != 0:
 		return "It may run again, once its message comes. If it was released just now, wait: from the queue that can take an hour. Else the message is a dead letter, or its producer has to send it again:\n" +
 			"  " + redriveOf(rec.Key) + "\n" + onKafka + unwanted(id)
 	}

@@ -58,7 +58,7 @@ list --state shows those in one state. For unknown ones it costs the same; for a
 func troubled(ctx context.Context, ledger *dedupe.Ledger, s *scope) ([]dedupe.Record, error) {
 	var found []dedupe.Record
 	for page := ""; ; {
-		got, err := ledger.Troubled(ctx, page, 0)
+		got, err := ledger.List(ctx, dedupe.Query{Attention: true, Page: page})
 		if err != nil {
 			return found, err
 		}
@@ -113,7 +113,7 @@ func whyListed(rec dedupe.Record, now time.Time) string {
 }
 
 func waitsSince(rec dedupe.Record) time.Time {
-	if rec.Troubled != 0 {
+	if rec.NeedsAttention != 0 {
 		return rec.AttentionAt
 	}
 	return rec.ClaimedAt

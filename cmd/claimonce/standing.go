@@ -16,7 +16,7 @@ const (
 // whoever settled it now would do so beside its worker.
 func underWay(rec dedupe.Record, now time.Time) bool {
 	switch {
-	case rec.Troubled == 0:
+	case rec.NeedsAttention == 0:
 	case rec.State == dedupe.StateInProgress:
 		return !now.After(rec.LockedUntil.Add(skewMargin))
 	case rec.State == dedupe.StateReleased:

@@ -26,17 +26,17 @@ type view struct {
 	AttentionAt time.Time `json:"attention_at,omitzero"`
 	UnderWay    bool      `json:"under_way,omitempty"` // on the list still, but it runs again or is about to: nobody needs to do anything
 
-	Mode     string     `json:"on_abandoned,omitempty"`
-	Attempt  int        `json:"attempt,omitempty"`
-	Doubtful bool       `json:"doubtful,omitempty"`
-	Steps    []stepView `json:"steps,omitempty"`
+	Mode          string     `json:"on_abandoned,omitempty"`
+	Attempt       int        `json:"attempt,omitempty"`
+	MayHaveEffect bool       `json:"doubtful,omitempty"`
+	Steps         []stepView `json:"steps,omitempty"`
 
 	CreatedAt      time.Time `json:"created_at,omitzero"`
 	FirstAttemptAt time.Time `json:"first_attempt_at,omitzero"`
 	ClaimedAt      time.Time `json:"claimed_at,omitzero"`
 	LockedUntil    time.Time `json:"locked_until,omitzero"`
 	TakenUntil     time.Time `json:"taken_until,omitzero"` // by a reconciler
-	Asks           int       `json:"asks,omitempty"`
+	Questions      int       `json:"asks,omitempty"`
 	ExpiresAt      time.Time `json:"expires_at,omitzero"`
 
 	Outgoing     int         `json:"outgoing,omitempty"`
@@ -66,9 +66,9 @@ func viewOf(rec dedupe.Record) view {
 	v := view{
 		ID: rec.Key.StoreID(), Tenant: rec.Key.Tenant, Operation: rec.Key.Operation, Key: rec.Key.ID, KeyHash: rec.Key.Hash(),
 		State: rec.State.String(), Reason: rec.Reason,
-		Exhausted: rec.Troubled&dedupe.TroubleExhausted != 0, WasUnknown: rec.Troubled&dedupe.TroubleUnknown != 0, AttentionAt: rec.AttentionAt,
-		Attempt: rec.Attempt, Doubtful: rec.Doubtful, CreatedAt: rec.CreatedAt, FirstAttemptAt: rec.FirstAttemptAt, ClaimedAt: rec.ClaimedAt,
-		LockedUntil: rec.LockedUntil, TakenUntil: rec.TakenUntil, Asks: rec.Asks, ExpiresAt: rec.ExpiresAt,
+		Exhausted: rec.NeedsAttention&dedupe.AttentionExhausted != 0, WasUnknown: rec.NeedsAttention&dedupe.AttentionUnknown != 0, AttentionAt: rec.AttentionAt,
+		Attempt: rec.Attempt, MayHaveEffect: rec.MayHaveEffect, CreatedAt: rec.CreatedAt, FirstAttemptAt: rec.FirstAttemptAt, ClaimedAt: rec.ClaimedAt,
+		LockedUntil: rec.LockedUntil, TakenUntil: rec.TakenUntil, Questions: rec.Questions, ExpiresAt: rec.ExpiresAt,
 		Outgoing: rec.Outgoing, DispatchedAt: rec.DispatchedAt, Revision: rec.Revision,
 	}
 	if fingerprint.Keyed(rec.Fingerprint) {

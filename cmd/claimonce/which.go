@@ -58,7 +58,7 @@ func (w *which) load(ctx context.Context, ledger *dedupe.Ledger, found []dedupe.
 		if err != nil {
 			return nil, false, err
 		}
-		if rec.Troubled != 0 && (w.is == dedupe.StateAbsent || rec.State == w.is) && !rec.ClaimedAt.After(ledger.Now().Add(-time.Duration(w.older))) {
+		if rec.NeedsAttention != 0 && (w.is == dedupe.StateAbsent || rec.State == w.is) && !rec.ClaimedAt.After(ledger.Now().Add(-time.Duration(w.older))) {
 			recs = append(recs, rec)
 		}
 	}

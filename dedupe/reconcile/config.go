@@ -13,14 +13,14 @@ import (
 // NeverScan as [Config].ScanEvery switches the slow look through all records off, for processes beside one that does it.
 const NeverScan time.Duration = -1
 
-// Config are the settings of a [Runner]. ProviderTimeout and Settle are required; the zero value of every other field means its default.
+// Config are the settings of a [Runner]. ProviderTimeout and AskAfter are required; the zero value of every other field means its default.
 type Config struct {
 	// ProviderTimeout is how long a request of a handler to the provider can take until it has an effect or never will: the client's
 	// time-out plus what the provider may do after that. Required.
 	ProviderTimeout time.Duration
-	// Settle is how long the runner waits from the end of a lost owner's lease, or its last write if that was later, before it asks. It must
+	// AskAfter is how long the runner waits from the end of a lost owner's lease, or its last write if that was later, before it asks. It must
 	// exceed the ledger's SkewMargin plus ProviderTimeout, and is best longer than any pause of a process that is to be survived. Required.
-	Settle time.Duration
+	AskAfter time.Duration
 
 	// Every is how often the list of what needs attention is read. Default 1 min.
 	Every time.Duration
@@ -93,7 +93,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// longest keeps sums from overflowing: a ProviderTimeout that means "for ever" would else be shorter than any Settle.
+// longest keeps sums from overflowing: a ProviderTimeout that means "for ever" would else be shorter than any AskAfter.
 const longest = 100 * 366 * 24 * time.Hour
 
 // validate reports every problem at once, relations too.
@@ -105,9 +105,9 @@ func (c Config) validate(rules dedupe.Rules) error {
 		}
 	}
 	bad(c.ProviderTimeout <= 0, "ProviderTimeout is %v; say how long a request to the provider can take until it has an effect or never will", c.ProviderTimeout)
-	bad(c.Settle <= rules.SkewMargin+c.ProviderTimeout,
-		"Settle is %v; it must exceed SkewMargin (%v) plus ProviderTimeout (%v), else a request may still be on its way when its outcome is asked for",
-		c.Settle, rules.SkewMargin, c.ProviderTimeout)
+	bad(c.AskAfter <= rules.SkewMargin+c.ProviderTimeout,
+		"AskAfter is %v; it must exceed SkewMargin (%v) plus ProviderTimeout (%v), else a request may still be on its way when its outcome is asked for",
+		c.AskAfter, rules.SkewMargin, c.ProviderTimeout)
 	for _, d := range []struct {
 		name  string
 		value time.Duration
@@ -116,7 +116,7 @@ func (c Config) validate(rules dedupe.Rules) error {
 	} {
 		bad(d.value <= 0, "%s is %v; it must be positive (0 means the default)", d.name, d.value)
 	}
-	most := max(c.ProviderTimeout, c.Settle, c.Every, c.AskTimeout, c.Drain, c.Backoff, c.BackoffMax, c.ScanEvery)
+	most := max(c.ProviderTimeout, c.AskAfter, c.Every, c.AskTimeout, c.Drain, c.Backoff, c.BackoffMax, c.ScanEvery)
 	bad(most > longest, "a setting is %v; none may be longer than a hundred years, since such times are added up", most)
 	bad(c.BackoffMax < c.Backoff, "BackoffMax is %v; it must be at least Backoff, which is %v", c.BackoffMax, c.Backoff)
 	bad(c.ScanEvery <= 0 && c.ScanEvery != NeverScan, "ScanEvery is %v; it must be positive, 0 for the default, or NeverScan", c.ScanEvery)

@@ -78,7 +78,7 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 			asked = time.Now()
 			return b.lookUp(ctx, q)
 		})
-		r := newRunner(t, newLedger(t, mine, dedupe.Reconcile), by, with(func(c *reconcile.Config) { c.Settle = 2 * time.Minute }))
+		r := newRunner(t, newLedger(t, mine, dedupe.Reconcile), by, with(func(c *reconcile.Config) { c.AskAfter = 2 * time.Minute }))
 		time.Sleep(4 * time.Minute)
 		stop := running(t, r)
 		r.Hint(keyOf(1))

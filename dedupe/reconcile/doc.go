@@ -15,7 +15,7 @@
 //		}
 //		return reconcile.NotCommitted("the provider knows none of its keys"), nil
 //	})
-//	runner, err := reconcile.New(ledger, "refund", ask, reconcile.Config{ProviderTimeout: 30 * time.Second, Settle: 2 * time.Minute})
+//	runner, err := reconcile.New(ledger, "refund", ask, reconcile.Config{ProviderTimeout: 30 * time.Second, AskAfter: 2 * time.Minute})
 //	err = runner.Run(ctx)
 //
 // Package consumer starts one by itself: see its Config.Reconciler.

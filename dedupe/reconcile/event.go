@@ -35,12 +35,12 @@ func kinds() []Kind {
 
 // An Event is one thing that became of a record.
 type Event struct {
-	Kind  Kind
-	Key   dedupe.Key
-	State dedupe.State  // of the record afterwards, as far as it is known
-	Asks  int           // how often it was asked about, this time included
-	Took  time.Duration // of the question; of KindScanLate, of a look through all records
-	Err   error         // of KindStillUnknown it may be Ask's own, and quote what it likes: the runner's log does not
+	Kind      Kind
+	Key       dedupe.Key
+	State     dedupe.State  // of the record afterwards, as far as it is known
+	Questions int           // how often it was asked about, this time included
+	Took      time.Duration // of the question; of KindScanLate, of a look through all records
+	Err       error         // of KindStillUnknown it may be Ask's own, and quote what it likes: the runner's log does not
 }
 
 // Counts are a runner's totals since it was made.

@@ -27,10 +27,10 @@ func ExampleLookUp() {
 	}
 	_, err = reconcile.New(ledger, "refund", ask, reconcile.Config{
 		ProviderTimeout: 30 * time.Second,
-		Settle:          20 * time.Second, // too short: a request may still be on its way
+		AskAfter:        20 * time.Second, // too short: a request may still be on its way
 	})
 	fmt.Println(err)
-	// Output: reconcile: the runner cannot be built: Settle is 20s; it must exceed SkewMargin (5s) plus ProviderTimeout (30s), else a request may still be on its way when its outcome is asked for
+	// Output: reconcile: the runner cannot be built: AskAfter is 20s; it must exceed SkewMargin (5s) plus ProviderTimeout (30s), else a request may still be on its way when its outcome is asked for
 }
 
 // A provider that can be told never to execute a key: its "no" stays true, so that it may also say that an operation failed.

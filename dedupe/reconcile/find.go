@@ -26,7 +26,7 @@ func (r *Runner) list(ctx context.Context, page string, looks int, f found, t *t
 		*t = tally{}
 	}
 	for {
-		got, err := r.ledger.Troubled(ctx, page, listPage)
+		got, err := r.ledger.List(ctx, dedupe.Query{Attention: true, Page: page, Limit: listPage})
 		if err != nil {
 			return page, err
 		}

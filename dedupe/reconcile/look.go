@@ -38,7 +38,7 @@ func (r *Runner) look(ctx, begun context.Context, key dedupe.Key, known next) ne
 	case ctx.Err() != nil:
 		return next{}
 	case len(r.asking) == cap(r.asking): // before the take, which would count as a question
-		r.tell(begun, Event{Kind: KindStillUnknown, Key: key, State: rec.State, Asks: rec.Asks, Err: errAllHung})
+		r.tell(begun, Event{Kind: KindStillUnknown, Key: key, State: rec.State, Questions: rec.Questions, Err: errAllHung})
 		return r.soon()
 	}
 	return r.settle(begun, rec)
@@ -68,13 +68,13 @@ func (r *Runner) due(rec dedupe.Record) (from time.Time, what duty) {
 	switch rec.State {
 	case dedupe.StateUnknown:
 		from = r.AskFrom(rec)
-		if rec.Asks >= r.cfg.GiveUp {
+		if rec.Questions >= r.cfg.GiveUp {
 			what = giveUp
 		}
 	case dedupe.StateInProgress:
-		from = r.settled(rec) // and never before its lease is over, since Settle exceeds the margin
+		from = r.settled(rec) // and never before its lease is over, since AskAfter exceeds the margin
 	case dedupe.StateReleased:
-		if rec.Troubled != 0 || rec.AttentionAt.IsZero() {
+		if rec.NeedsAttention != 0 || rec.AttentionAt.IsZero() {
 			return time.Time{}, leave
 		}
 		from = rec.AttentionAt.Add(margin)
@@ -86,7 +86,7 @@ func (r *Runner) due(rec dedupe.Record) (from time.Time, what duty) {
 
 // leave keeps what stays on the list for people from being read at each pass.
 func (r *Runner) leave(rec dedupe.Record) {
-	if rec.Troubled != 0 {
+	if rec.NeedsAttention != 0 {
 		r.rest.add(listed(rec))
 	}
 }
@@ -95,11 +95,11 @@ func (r *Runner) leave(rec dedupe.Record) {
 func (r *Runner) givenUp(ctx context.Context, rec dedupe.Record) {
 	r.leave(rec)
 	if r.told.add(asked(rec)) {
-		r.tell(ctx, Event{Kind: KindGivenUp, Key: rec.Key, State: rec.State, Asks: rec.Asks})
+		r.tell(ctx, Event{Kind: KindGivenUp, Key: rec.Key, State: rec.State, Questions: rec.Questions})
 	}
 }
 
-func (r *Runner) settled(rec dedupe.Record) time.Time { return rec.AskFrom(r.cfg.Settle) }
+func (r *Runner) settled(rec dedupe.Record) time.Time { return rec.AskFrom(r.cfg.AskAfter) }
 
 // AskFrom is the earliest time of the next question about a record whose outcome is unknown: when the settle time has passed, and the
 // lease of whoever asked last. It is a time of records: compare it with [dedupe.Ledger.Now]. Whether the record is asked about at all, after

@@ -96,7 +96,7 @@ func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			asks += rec.Asks
+			asks += rec.Questions
 		}
 		if asks != 5 {
 			t.Errorf("taken %d times, want 5: as often as a question could be put", asks)

@@ -85,7 +85,7 @@ func TestLIF03_TheHandlersChoice(t *testing.T) {
 			}
 			time.Sleep(time.Hour)
 		}
-		if found, err := held.Troubled(t.Context(), "", 0); err != nil || len(found.Records) != 1 || b.payments() != 3 {
+		if found, err := held.List(t.Context(), dedupe.Query{Attention: true}); err != nil || len(found.Records) != 1 || b.payments() != 3 {
 			t.Errorf("listed %v, %v, %d payments; want one listed and 3 payments", found.Records, err, b.payments())
 		}
 		if w.of(reconcile.KindStillUnknown) == 0 || w.of(reconcile.KindSettled) != 0 {
@@ -126,9 +126,9 @@ func TestOPS11_SettingsThatCannotBeRight(t *testing.T) {
 		by  reconcile.Reconciler
 		cfg reconcile.Config
 	}{
-		"Settle is 0s":                {l, "pay", by, reconcile.Config{ProviderTimeout: time.Second}},
-		"must exceed SkewMargin (5s)": {l, "pay", by, reconcile.Config{ProviderTimeout: time.Minute, Settle: 65 * time.Second}},
-		"ProviderTimeout is 0s":       {l, "pay", by, reconcile.Config{Settle: time.Minute}},
+		"AskAfter is 0s":              {l, "pay", by, reconcile.Config{ProviderTimeout: time.Second}},
+		"must exceed SkewMargin (5s)": {l, "pay", by, reconcile.Config{ProviderTimeout: time.Minute, AskAfter: 65 * time.Second}},
+		"ProviderTimeout is 0s":       {l, "pay", by, reconcile.Config{AskAfter: time.Minute}},
 		"the ledger is nil":           {nil, "pay", by, settings},
 		"the operation has no name":   {l, "", by, settings},
 		"the reconciler is nil":       {l, "pay", nil, settings},

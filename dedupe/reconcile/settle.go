@@ -16,7 +16,7 @@ const writeTime = 10 * time.Second
 // nothing writes nothing, and the next question comes when the lease is over. A restart cannot lose it.
 func (r *Runner) settle(ctx context.Context, rec dedupe.Record) next {
 	margin := r.ledger.Rules().SkewMargin
-	lease := max(r.cfg.pause(rec.Asks), r.cfg.AskTimeout+hangGrace+writeTime+margin)
+	lease := max(r.cfg.pause(rec.Questions), r.cfg.AskTimeout+hangGrace+writeTime+margin)
 	c, err := Take(ctx, r.ledger, rec.Key, TakeOptions{For: lease, Voids: r.voids, Seen: &rec})
 	switch {
 	case errors.Is(err, ErrListed):
@@ -55,12 +55,12 @@ func (r *Runner) returned(ctx, timed context.Context, c *Case, again next) (then
 	if err == nil && !ok {
 		return next{}, false
 	}
-	e := Event{Kind: KindReturned, Key: c.Record.Key, Asks: c.Record.Asks}
+	e := Event{Kind: KindReturned, Key: c.Record.Key, Questions: c.Record.Questions}
 	return r.written(ctx, e, wrote{rec, dedupe.StateCompleted, tries, err}, again), true
 }
 
 func (r *Runner) answered(ctx context.Context, c *Case, a Answer, err error, took time.Duration, again next) next {
-	e := Event{Kind: KindStillUnknown, Key: c.Record.Key, State: dedupe.StateUnknown, Asks: c.Record.Asks, Took: took, Err: err}
+	e := Event{Kind: KindStillUnknown, Key: c.Record.Key, State: dedupe.StateUnknown, Questions: c.Record.Questions, Took: took, Err: err}
 	if err == nil && a.to != dedupe.StateUnknown {
 		return r.write(ctx, c, a, took, again)
 	}
@@ -68,7 +68,7 @@ func (r *Runner) answered(ctx context.Context, c *Case, a Answer, err error, too
 		e.Kind = KindHung
 	}
 	r.tell(ctx, e)
-	if c.Record.Asks < r.cfg.GiveUp {
+	if c.Record.Questions < r.cfg.GiveUp {
 		return again
 	}
 	r.givenUp(ctx, c.Record)
@@ -84,7 +84,7 @@ func (r *Runner) write(ctx context.Context, c *Case, a Answer, took time.Duratio
 		rec, err = c.Resolve(kept, a.to, a.result, a.reason)
 		return err
 	})
-	e := Event{Kind: KindSettled, Key: c.Record.Key, Asks: c.Record.Asks, Took: took}
+	e := Event{Kind: KindSettled, Key: c.Record.Key, Questions: c.Record.Questions, Took: took}
 	return r.written(context.WithoutCancel(ctx), e, wrote{rec, a.to, tries, err}, again)
 }
 

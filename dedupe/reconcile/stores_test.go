@@ -47,18 +47,15 @@ func (s *counted) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect
 	return cur, err
 }
 
-func (s *counted) Scan(ctx context.Context, q dedupe.ScanQuery) (dedupe.Listing, error) {
-	if err := s.err("scan"); err != nil {
+func (s *counted) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+	call := "scan"
+	if q.Attention {
+		call, q.Limit = "troubled", min(q.Limit, 3) // short pages
+	}
+	if err := s.err(call); err != nil {
 		return dedupe.Listing{}, err
 	}
-	return s.Store.Scan(ctx, q)
-}
-
-func (s *counted) Troubled(ctx context.Context, page string, limit int) (dedupe.Listing, error) {
-	if err := s.err("troubled"); err != nil {
-		return dedupe.Listing{}, err
-	}
-	return s.Store.Troubled(ctx, page, min(limit, 3)) // short pages
+	return s.Store.List(ctx, q)
 }
 
 var errDown = errors.New("the store is down")
@@ -84,17 +81,20 @@ const listedRecords = 12_500
 func (s longList) Load(_ context.Context, key dedupe.Key) (dedupe.Record, error) {
 	s.loads.Add(1)
 	return dedupe.Record{
-		Schema: dedupe.SchemaVersion, Key: key, State: dedupe.StateReleased, Troubled: dedupe.TroubleExhausted, AttentionAt: s.at,
+		Schema: dedupe.SchemaVersion, Key: key, State: dedupe.StateReleased, NeedsAttention: dedupe.AttentionExhausted, AttentionAt: s.at,
 	}, nil
 }
 
-func (s longList) Troubled(_ context.Context, page string, limit int) (got dedupe.Listing, err error) {
-	first, _ := strconv.Atoi(page)
-	for i := first; i < min(first+limit, listedRecords); i++ {
+func (s longList) List(ctx context.Context, q dedupe.Query) (got dedupe.Listing, err error) {
+	if !q.Attention {
+		return s.counted.List(ctx, q)
+	}
+	first, _ := strconv.Atoi(q.Page)
+	for i := first; i < min(first+q.Limit, listedRecords); i++ {
 		got.Records = append(got.Records, dedupe.Record{Key: keyOf(i), AttentionAt: s.at})
 	}
-	if first+limit < listedRecords {
-		got.Next = strconv.Itoa(first + limit)
+	if first+q.Limit < listedRecords {
+		got.Next = strconv.Itoa(first + q.Limit)
 	}
 	return got, nil
 }
@@ -126,9 +126,9 @@ type faultySegment struct {
 	segment int
 }
 
-func (s *faultySegment) Scan(ctx context.Context, q dedupe.ScanQuery) (dedupe.Listing, error) {
-	if q.Segment == s.segment {
+func (s *faultySegment) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+	if !q.Attention && q.Segment == s.segment {
 		panic("a fault of the store")
 	}
-	return s.Store.Scan(ctx, q)
+	return s.Store.List(ctx, q)
 }

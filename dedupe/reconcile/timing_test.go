@@ -94,7 +94,7 @@ func TestBackOffAndGivingUp(t *testing.T) {
 		if w.of(reconcile.KindGivenUp) != 3 || w.of(reconcile.KindStillUnknown) != 10 {
 			t.Errorf("told %d given up, %d still unknown; want 3, one by each runner, and 10", w.of(reconcile.KindGivenUp), w.of(reconcile.KindStillUnknown))
 		}
-		found, err := l.Troubled(t.Context(), "", 0)
+		found, err := l.List(t.Context(), dedupe.Query{Attention: true})
 		if err != nil || len(found.Records) != 1 {
 			t.Errorf("listed %v, %v; want it listed for people", found.Records, err)
 		}

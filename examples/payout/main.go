@@ -49,7 +49,7 @@ func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
 		OnAbandoned: dedupe.Reconcile,
 		Sender:      sender,
 		Reconciler:  reconcile.Void(p.ask),
-		Reconcile:   reconcile.Config{ProviderTimeout: stage.ProviderTimeout, Settle: 6 * time.Second},
+		Reconcile:   reconcile.Config{ProviderTimeout: stage.ProviderTimeout, AskAfter: 6 * time.Second},
 	}
 	parts := stage.Rehearse(s, queue, store, p.handle, cfg)
 	return consumer.New(operation, parts.Queue, parts.Store, consumer.JSON(parts.Handler), parts.Config)

@@ -44,7 +44,7 @@ func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
 	cfg := consumer.Config{
 		OnAbandoned: dedupe.RerunUnlessBegun,
 		Reconciler:  reconcile.LookUp(r.ask),
-		Reconcile:   reconcile.Config{ProviderTimeout: stage.ProviderTimeout, Settle: 6 * time.Second},
+		Reconcile:   reconcile.Config{ProviderTimeout: stage.ProviderTimeout, AskAfter: 6 * time.Second},
 	}
 	parts := stage.Rehearse(s, queue, store, r.handle, cfg)
 	return consumer.New(operation, parts.Queue, parts.Store, consumer.JSON(parts.Handler), parts.Config)

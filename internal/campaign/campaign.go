@@ -156,7 +156,7 @@ func (s *scene) drain(ctx context.Context) error {
 	for end := time.Now().Add(bound); time.Now().Before(end); {
 		queue, topic, _, err := s.backlog(ctx)
 		if err == nil && queue+topic == 0 {
-			troubled, err := s.store.Troubled(ctx, "", 1)
+			troubled, err := s.store.List(ctx, dedupe.Query{Attention: true, Limit: 1})
 			if err == nil && len(troubled.Records) == 0 {
 				return nil
 			}

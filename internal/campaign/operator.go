@@ -17,7 +17,7 @@ import (
 func operate(ctx context.Context, ledger *dedupe.Ledger, b *book) {
 	for wait(ctx, 5*time.Second) {
 		for page, first := "", true; first || page != ""; first = false {
-			list, err := ledger.Troubled(ctx, page, 100)
+			list, err := ledger.List(ctx, dedupe.Query{Attention: true, Page: page, Limit: 100})
 			if err != nil {
 				break
 			}

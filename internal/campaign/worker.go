@@ -116,7 +116,7 @@ func (b business) config(log *slog.Logger) consumer.Config {
 		cfg.Reconciler = reconcile.Void(b.void)
 	}
 	cfg.Reconcile = reconcile.Config{
-		ProviderTimeout: bankTimeout + bankHold, Settle: settle, Every: 8 * time.Second, AskTimeout: time.Second, Drain: time.Second,
+		ProviderTimeout: bankTimeout + bankHold, AskAfter: settle, Every: 8 * time.Second, AskTimeout: time.Second, Drain: time.Second,
 		Backoff: time.Second, BackoffMax: 30 * time.Second, ScanEvery: 5 * time.Minute, ScanRate: 200, Segments: 16,
 	}
 	return cfg

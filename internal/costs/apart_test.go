@@ -100,7 +100,7 @@ func scans(r *rig) {
 	by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 		return reconcile.StillUnknown(""), nil
 	})
-	runner, err := reconcile.New(r.ledger, "refund", by, reconcile.Config{ProviderTimeout: time.Second, Settle: time.Minute})
+	runner, err := reconcile.New(r.ledger, "refund", by, reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute})
 	if err == nil {
 		_, err = runner.RunOnce(r.t.Context())
 	}

@@ -49,7 +49,7 @@ func asks(answer reconcile.Answer) func(*rig) {
 	return func(r *rig) {
 		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) { return answer, nil })
 		runner, err := reconcile.New(r.ledger, "refund", by, reconcile.Config{
-			ProviderTimeout: time.Second, Settle: time.Minute, ScanEvery: reconcile.NeverScan,
+			ProviderTimeout: time.Second, AskAfter: time.Minute, ScanEvery: reconcile.NeverScan,
 		})
 		if err == nil {
 			_, err = runner.RunOnce(r.t.Context())

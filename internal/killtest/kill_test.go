@@ -86,7 +86,7 @@ func (w *world) settled(ctx context.Context, t *testing.T) dedupe.Record {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatalf("not settled: the record is %v, %q, troubled %v; %v", rec.State, rec.Reason, rec.Troubled, context.Cause(ctx))
+			t.Fatalf("not settled: the record is %v, %q, troubled %v; %v", rec.State, rec.Reason, rec.NeedsAttention, context.Cause(ctx))
 		}
 	}
 }
@@ -119,7 +119,7 @@ func endOf(rec dedupe.Record) ending {
 		return completed
 	case rec.State == dedupe.StateFailed:
 		return failed
-	case rec.State == dedupe.StateReleased && rec.Troubled&dedupe.TroubleExhausted != 0:
+	case rec.State == dedupe.StateReleased && rec.NeedsAttention&dedupe.AttentionExhausted != 0:
 		return exhausted
 	}
 	return ""
@@ -155,7 +155,7 @@ func (w *world) compare(ctx context.Context, t *testing.T, rec dedupe.Record) {
 	if end := endOf(rec); end != w.row.end {
 		t.Errorf("it ended %s, want %s", end, w.row.end)
 	}
-	if listed := rec.Troubled != 0; listed != (w.row.end == exhausted) {
+	if listed := rec.NeedsAttention != 0; listed != (w.row.end == exhausted) {
 		t.Errorf("the record is on the operators' list: %v", listed)
 	}
 	if dead := !w.empty(ctx, t, w.queue+"-dlq"); dead != (w.row.end != completed) {

@@ -83,13 +83,15 @@ func claimMutants() []mutant {
 			with: func(w *modelcheck.World) { w.Errors = 1 },
 			after: func(rec record, ev event, _ time.Time, d *dedupe.Decision) {
 				if is[dedupe.Claim](ev) {
-					d.Next.Doubtful = rec.Doubtful
+					d.Next.MayHaveEffect = rec.MayHaveEffect
 				}
 			},
 		},
 		{
 			name: "what is exhausted is on no list", breaks: modelcheck.NoneStranded, mode: dedupe.Rerun, psp: modelcheck.Recognises,
-			after: func(_ record, _ event, _ time.Time, d *dedupe.Decision) { d.Next.Troubled &^= dedupe.TroubleExhausted },
+			after: func(_ record, _ event, _ time.Time, d *dedupe.Decision) {
+				d.Next.NeedsAttention &^= dedupe.AttentionExhausted
+			},
 		},
 	}
 }

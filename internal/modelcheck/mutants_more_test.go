@@ -49,7 +49,7 @@ func ownerMutants() []mutant {
 			with: func(w *modelcheck.World) { w.Errors = 1 },
 			before: func(_ *rules, rec *record, ev *event, _ *time.Time) {
 				if is[dedupe.Fail](*ev) {
-					rec.Doubtful = false
+					rec.MayHaveEffect = false
 				}
 			},
 		},
@@ -122,7 +122,7 @@ func settlingMutants() []mutant {
 			with: func(w *modelcheck.World) { w.Pause, w.Errors = modelcheck.Any, 1 },
 			after: func(_ record, ev event, _ time.Time, d *dedupe.Decision) {
 				if is[dedupe.Resolve](ev) {
-					d.Next.Doubtful = false
+					d.Next.MayHaveEffect = false
 				}
 			},
 		},

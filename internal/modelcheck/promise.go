@@ -71,7 +71,7 @@ func (b *book) brokenBy(rec dedupe.Record, v verb, owns bool, s skew, d dedupe.D
 	add(d.Outcome == dedupe.OutcomeReplay && rec.State != dedupe.StateCompleted, AckedFinished)
 	add(v == complete && d.Outcome != dedupe.OutcomeLost && d.Next.State != dedupe.StateCompleted, AckedFinished)
 	must := d.Outcome == dedupe.OutcomeExhausted || d.Next.State == dedupe.StateUnknown
-	add(d.Write && must && (d.Next.Troubled == 0 || d.Next.AttentionAt.IsZero()), NoneStranded)
+	add(d.Write && must && (d.Next.NeedsAttention == 0 || d.Next.AttentionAt.IsZero()), NoneStranded)
 	add(d.Write && !b.fenceRises(rec, v, s, counts), FenceRises)
 	if v == claim && counts && rec.Fingerprint != "" && s != broken {
 		c, _ := b.events[claim].(dedupe.Claim)

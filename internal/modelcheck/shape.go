@@ -17,7 +17,7 @@ type shape struct {
 	unknownResult bool // completed by somebody who did not know the result
 	taken         bool
 	doubtful      bool
-	trouble       dedupe.Trouble
+	trouble       dedupe.Attention
 	attempt       uint8
 	generation    uint8
 	begun, undone bool
@@ -54,7 +54,7 @@ func (s shape) record(owner string) dedupe.Record {
 	if s.begun {
 		rec.Marks = []dedupe.Mark{{Step: step, At: now(), Undone: s.undone}}
 	}
-	rec.Doubtful, rec.Troubled = s.doubtful, s.trouble
+	rec.MayHaveEffect, rec.NeedsAttention = s.doubtful, s.trouble
 	rec.Attempt, rec.Generation, rec.Window, rec.Fence = int(s.attempt), int(s.generation), window, 1
 	rec.LockedUntil, rec.OwnerWroteAt, rec.TakenUntil = s.locked.time(), s.wrote.time(), s.takenUntil.time()
 	rec.AttentionAt, rec.FirstAttemptAt, rec.ExpiresAt = s.attention.time(), s.first.time(), s.expires.time()
@@ -65,7 +65,7 @@ func shapeOf(rec dedupe.Record) shape {
 	s := shape{
 		state: rec.State, mode: rec.Mode, transactional: rec.Transactional,
 		forgotten: rec.Fingerprint == "", unknownResult: rec.State == dedupe.StateCompleted && rec.Result == nil,
-		taken: rec.TakenBy != "", doubtful: rec.Doubtful, trouble: rec.Troubled,
+		taken: rec.TakenBy != "", doubtful: rec.MayHaveEffect, trouble: rec.NeedsAttention,
 		attempt: uint8(rec.Attempt), generation: uint8(rec.Generation), //nolint:gosec // both are bounded by what is tried
 		begun:  len(rec.Marks) > 0,
 		locked: since(rec.LockedUntil), wrote: since(rec.OwnerWroteAt), takenUntil: since(rec.TakenUntil),
@@ -123,5 +123,5 @@ func (s shape) plain() shape {
 
 // ended: nobody needs to know of it once its window has passed.
 func (s *shape) ended() bool {
-	return s.state == dedupe.StateCompleted || s.state == dedupe.StateFailed || s.state == dedupe.StateReleased && s.trouble&dedupe.TroubleUnknown == 0
+	return s.state == dedupe.StateCompleted || s.state == dedupe.StateFailed || s.state == dedupe.StateReleased && s.trouble&dedupe.AttentionUnknown == 0
 }

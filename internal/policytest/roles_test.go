@@ -159,7 +159,7 @@ func TestPolicyOfTheReconciler(t *testing.T) {
 			}
 			return reconcile.NotCommitted("the provider has none"), nil
 		})
-		runner, err := reconcile.New(ledger, "refund", by, reconcile.Config{ProviderTimeout: time.Second, Settle: time.Minute})
+		runner, err := reconcile.New(ledger, "refund", by, reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute})
 		if err != nil {
 			r.Fatal(err)
 		}

@@ -96,20 +96,14 @@ func (s *clocked) SwapWith(
 	return s.show(key, rec, err)
 }
 
-// Troubled implements [dedupe.TroubleLister].
-func (s *clocked) Troubled(ctx context.Context, page string, limit int) (dedupe.Listing, error) {
-	l, err := s.Store.Troubled(ctx, page, limit)
-	return s.list(l), err
-}
-
-// Scan implements [dedupe.Scanner].
-func (s *clocked) Scan(ctx context.Context, q dedupe.ScanQuery) (dedupe.Listing, error) {
+// List implements [dedupe.Lister].
+func (s *clocked) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
 	for _, t := range []*time.Time{&q.LockedBefore, &q.WaitingSince} {
 		if !t.IsZero() {
 			*t = t.Add(time.Duration(s.p.ahead.Load()))
 		}
 	}
-	l, err := s.Store.Scan(ctx, q)
+	l, err := s.Store.List(ctx, q)
 	return s.list(l), err
 }
 

@@ -85,7 +85,7 @@ func (s *simulation) moves(d demand) bool {
 	case dedupe.StateCompleted:
 		return rec.Undispatched()
 	case dedupe.StateUnknown:
-		return s.row.asks && rec.Asks < 30
+		return s.row.asks && rec.Questions < 30
 	default:
 		return false
 	}
@@ -143,7 +143,7 @@ func (s *simulation) check(all []demand, last bool) {
 func (s *simulation) listed() map[string]bool {
 	all := map[string]bool{}
 	for page := ""; ; {
-		got, err := s.records.Troubled(context.Background(), page, 100)
+		got, err := s.records.List(context.Background(), dedupe.Query{Attention: true, Page: page, Limit: 100})
 		if err != nil {
 			s.t.Fatal(err)
 		}

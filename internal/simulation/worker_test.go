@@ -71,7 +71,7 @@ func (s *simulation) settings(p *process) consumer.Config {
 	}
 	if s.row.asks {
 		cfg.Reconciler = s.reconciler(p)
-		cfg.Reconcile = reconcile.Config{ProviderTimeout: providerTimeout, Settle: settle, Every: 20 * time.Minute, ScanEvery: time.Hour, Segments: 2}
+		cfg.Reconcile = reconcile.Config{ProviderTimeout: providerTimeout, AskAfter: settle, Every: 20 * time.Minute, ScanEvery: time.Hour, Segments: 2}
 	}
 	return cfg
 }

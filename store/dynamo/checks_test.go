@@ -326,7 +326,7 @@ func checkIndexed(t *testing.T, e env) {
 		t.Errorf("a troubled record is not listed")
 	}
 	next := rec.Clone()
-	next.Troubled, next.Revision = 0, "rev-next"
+	next.NeedsAttention, next.Revision = 0, "rev-next"
 	e.put(t, dedupe.AtRevision(rec.Revision), next)
 	if listed() {
 		t.Errorf("a record without trouble is still listed")

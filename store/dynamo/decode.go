@@ -135,9 +135,9 @@ func decode(key dedupe.Key, it item) (rec dedupe.Record, err error) {
 		KeyEpoch: int(d.number(attrKeyEpoch)), ExhaustedBy: d.text(attrExhaustedBy),
 		ReplyEpoch: int(d.number(attrReplyEpoch)), Marks: d.marks(), Reason: d.text(attrReason),
 		LockedUntil: d.millis(attrLockedUntil), OwnerWroteAt: d.millis(attrOwnerWroteAt),
-		TakenBy: d.text(attrTakenBy), TakenUntil: d.millis(attrTakenUntil), Asks: int(d.number(attrAsks)),
+		TakenBy: d.text(attrTakenBy), TakenUntil: d.millis(attrTakenUntil), Questions: int(d.number(attrAsks)),
 		Outgoing: int(d.number(attrOutgoing)), DispatchedAt: d.millis(attrDispatchedAt),
-		Window: time.Duration(d.number(attrWindow)) * time.Millisecond, Doubtful: d.flag(attrDoubtful), Troubled: d.troubled(),
+		Window: time.Duration(d.number(attrWindow)) * time.Millisecond, MayHaveEffect: d.flag(attrDoubtful), NeedsAttention: d.troubled(),
 		AttentionAt: d.millis(attrAttentionAt), FirstAttemptAt: d.millis(attrFirstAttempt),
 		CreatedAt: d.millis(attrCreatedAt), ClaimedAt: d.millis(attrClaimedAt), ExpiresAt: d.expiry(),
 	}
@@ -173,12 +173,12 @@ func (d *decoder) mode() dedupe.Mode {
 	return m
 }
 
-func (d *decoder) troubled() dedupe.Trouble {
+func (d *decoder) troubled() dedupe.Attention {
 	n := d.number(attrTroubled)
 	if n != n&0xff {
 		d.fail(attrTroubled, "holds bits that are not known here")
 	}
-	return dedupe.Trouble(n & 0xff)
+	return dedupe.Attention(n & 0xff)
 }
 
 func (d *decoder) marks() []dedupe.Mark {

@@ -60,16 +60,16 @@
 // unit, as with very long keys, a result stays inside. [Store.FindResult] finds what a worker had written that died before its completion.
 // Results of answers, of a reconciler or an operator, have ids which it does not look at.
 //
-// # Troubled records
+// # Records that need attention
 //
 // The index named [AttentionIndex] holds the keys of troubled records only: the attribute attention_shard exists in those alone. A
 // write pays for the index when a record becomes troubled, when it ceases to be, and when its attention_at changes meanwhile. A scan of it
-// costs nothing else and shows the ids and since when each needs attention, as [Store.Troubled] does by sixteen queries:
+// costs nothing else and shows the ids and since when each needs attention, as [Store.List] does by sixteen queries:
 //
 //	aws dynamodb scan --table-name claimonce --index-name attention
 //
 // An id is length, tenant, length, operation and ID: "4:acme6:refundK1" is the key K1 of refund of acme. [dedupe.ParseStoreID] makes a key of
-// it; [dedupe.Ledger.Load] of that key and operator.Resolve settle it. Records in progress whose worker and message are both gone are not in the index: [Store.Scan]
+// it; [dedupe.Ledger.Load] of that key and operator.Resolve settle it. Records in progress whose worker and message are both gone are not in the index: [Store.List]
 // finds them, which reads the whole table. Package reconcile does both.
 //
 // # Several ledgers on one table

@@ -47,7 +47,7 @@ func FuzzRoundTrip(f *testing.F) {
 		rec := dedupe.Record{
 			Schema: 1, Key: dedupe.Key{Tenant: tenant, Operation: operation, ID: id}, Revision: revision, Owner: owner, Reason: reason,
 			Fingerprint: reason, TakenBy: owner, State: dedupe.State(state%5) + 1, Mode: dedupe.Mode(mode % 4), Fence: fence, Attempt: attempt,
-			Generation: attempt / 2, ReplyEpoch: -attempt / 2, Transactional: has, Doubtful: !has, Troubled: dedupe.Trouble(state),
+			Generation: attempt / 2, ReplyEpoch: -attempt / 2, Transactional: has, MayHaveEffect: !has, NeedsAttention: dedupe.Attention(state),
 			Marks: []dedupe.Mark{{Step: header, At: time.UnixMilli(millis).UTC(), Undone: has}, {Step: owner}},
 		}
 		for _, at := range []*time.Time{

@@ -46,7 +46,7 @@ const (
 	attrDispatchedAt  = "dispatched_at"  // N
 	attrWindow        = "window"         // N, milliseconds
 	attrDoubtful      = "doubtful"       // BOOL
-	attrTroubled      = "troubled"       // N, the bits of dedupe.Trouble
+	attrTroubled      = "troubled"       // N, the bits of dedupe.Attention
 	attrAttentionAt   = "attention_at"   // N, the sort key of the attention index
 	attrFirstAttempt  = "first_attempt_at"
 	attrCreatedAt     = "created_at"
@@ -150,17 +150,17 @@ func encode(rec dedupe.Record) (item, error) {
 	e.millis(attrOwnerWroteAt, rec.OwnerWroteAt)
 	e.text(attrTakenBy, rec.TakenBy)
 	e.millis(attrTakenUntil, rec.TakenUntil)
-	e.number(attrAsks, int64(rec.Asks))
+	e.number(attrAsks, int64(rec.Questions))
 	e.number(attrOutgoing, int64(rec.Outgoing))
 	e.millis(attrDispatchedAt, rec.DispatchedAt)
 	e.number(attrWindow, rec.Window.Milliseconds())
-	e.flag(attrDoubtful, rec.Doubtful)
-	e.number(attrTroubled, int64(rec.Troubled))
+	e.flag(attrDoubtful, rec.MayHaveEffect)
+	e.number(attrTroubled, int64(rec.NeedsAttention))
 	e.millis(attrAttentionAt, rec.AttentionAt)
 	e.millis(attrFirstAttempt, rec.FirstAttemptAt)
 	e.millis(attrCreatedAt, rec.CreatedAt)
 	e.millis(attrClaimedAt, rec.ClaimedAt)
-	if rec.Troubled != 0 {
+	if rec.NeedsAttention != 0 {
 		e.text(attrShard, shardOf(rec.Key))
 	}
 	return e.item, nil

@@ -99,7 +99,7 @@ func TestOnlyTroubledRecordsAreInTheIndex(t *testing.T) {
 	if record, _ := mustItems(t, rec); record["attention_shard"] == nil {
 		t.Errorf("a troubled record has no attention_shard, so that it is not listed")
 	}
-	rec.Troubled = 0
+	rec.NeedsAttention = 0
 	if record, _ := mustItems(t, rec); record["attention_shard"] != nil || record["attention_at"] == nil {
 		t.Errorf("got attention_shard %v and attention_at %v, want only the latter for a record without trouble", record["attention_shard"], record["attention_at"])
 	}

@@ -18,18 +18,28 @@ import (
 
 var errPage = errors.New("the page is none that this store gave: begin with \"\", then give Next as it is")
 
-// Troubled implements [dedupe.TroubleLister]: one Query of the attention index, which holds troubled records and nothing else. A page is of
-// one of its sixteen shards, so that a whole list takes at least sixteen calls, half a read unit each for what is empty. The index
-// is eventually consistent.
-func (s *Store) Troubled(ctx context.Context, page string, limit int) (dedupe.Listing, error) {
-	found, err := s.troubled(ctx, page, limit)
+// List implements [dedupe.Lister] with one eventually consistent call.
+//
+// The attention list is a Query of one of the index's sixteen shards. The whole list therefore takes at least sixteen
+// calls, and an empty shard costs half a read unit.
+//
+// Any other query is a Scan of at most a megabyte or Limit items, results that are stored apart included.
+// It costs half a read unit for each 4 KiB read.
+func (s *Store) List(ctx context.Context, q dedupe.Query) (found dedupe.Listing, err error) {
+	what := "scan"
+	if q.Attention {
+		what = "list " + AttentionIndex + " of"
+		found, err = s.attention(ctx, q.Page, q.Limit)
+	} else {
+		found, err = s.scan(ctx, q)
+	}
 	if err != nil {
-		return dedupe.Listing{}, s.failed("list "+AttentionIndex+" of", err)
+		return dedupe.Listing{}, s.failed(what, err)
 	}
 	return found, nil
 }
 
-func (s *Store) troubled(ctx context.Context, page string, limit int) (dedupe.Listing, error) {
+func (s *Store) attention(ctx context.Context, page string, limit int) (dedupe.Listing, error) {
 	shard, start, err := troublePage(page)
 	if err != nil {
 		return dedupe.Listing{}, err
@@ -97,17 +107,7 @@ func nextTrouble(shard uint32, last item) string {
 	return fmt.Sprintf("%s.%d.%s", shardName(shard), d.number(attrAttentionAt), base64.RawURLEncoding.EncodeToString([]byte(d.text(attrID))))
 }
 
-// Scan implements [dedupe.Scanner]: one Scan call, which reads at most a megabyte, or Limit items, and is billed for all of it: half a read
-// unit for each 4 KiB. Results that are kept apart are items too. It is eventually consistent.
-func (s *Store) Scan(ctx context.Context, q dedupe.ScanQuery) (dedupe.Listing, error) {
-	found, err := s.scan(ctx, q)
-	if err != nil {
-		return dedupe.Listing{}, s.failed("scan", err)
-	}
-	return found, nil
-}
-
-func (s *Store) scan(ctx context.Context, q dedupe.ScanQuery) (dedupe.Listing, error) {
+func (s *Store) scan(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
 	of := max(q.Of, 1)
 	start, err := base64.RawURLEncoding.DecodeString(q.Page)
 	switch {
@@ -151,8 +151,8 @@ func scanned() []string {
 	return []string{attrID, "#schema", "#state", attrLockedUntil, attrTroubled, attrAttentionAt, attrOutgoing, attrDispatchedAt}
 }
 
-// filterOf is [dedupe.ScanQuery.Finds] as an expression. It saves what goes over the line, not what is read.
-func filterOf(q dedupe.ScanQuery) condition {
+// filterOf is [dedupe.Query.Finds] as an expression. It saves what goes over the line, not what is read.
+func filterOf(q dedupe.Query) condition {
 	c := condition{names: map[string]string{"#schema": attrSchema, "#state": attrState}, values: item{}}
 	var clauses []string
 	add := func(state dedupe.State, name, expression string) {
@@ -183,13 +183,13 @@ func filterOf(q dedupe.ScanQuery) condition {
 	return c
 }
 
-func listed(q dedupe.ScanQuery, out *dynamodb.ScanOutput) dedupe.Listing {
+func listed(q dedupe.Query, out *dynamodb.ScanOutput) dedupe.Listing {
 	found := dedupe.Listing{Read: int(out.ScannedCount)}
 	for _, it := range out.Items {
 		d := &decoder{item: it}
 		key, err := dedupe.ParseStoreID(d.text(attrID))
 		rec := dedupe.Record{
-			Schema: int(d.number(attrSchema)), Key: key, State: d.state(), LockedUntil: d.millis(attrLockedUntil), Troubled: d.troubled(),
+			Schema: int(d.number(attrSchema)), Key: key, State: d.state(), LockedUntil: d.millis(attrLockedUntil), NeedsAttention: d.troubled(),
 			AttentionAt: d.millis(attrAttentionAt), Outgoing: int(d.number(attrOutgoing)), DispatchedAt: d.millis(attrDispatchedAt),
 		}
 		if err == nil && d.err == nil && q.Finds(rec) { // what cannot be read is told to whoever loads it

@@ -49,7 +49,7 @@ func many(rnd *rand.Rand, n int) []dedupe.Record {
 		rec.Key.ID = fmt.Sprintf("k-%04d", i)
 		rec.LockedUntil, rec.AttentionAt = some(noon), some(noon)
 		rec.Outgoing, rec.DispatchedAt = rnd.IntN(3), some(noon)
-		if rec.Troubled = dedupe.Trouble(rnd.IntN(4)); rec.Troubled != 0 {
+		if rec.NeedsAttention = dedupe.Attention(rnd.IntN(4)); rec.NeedsAttention != 0 {
 			rec.AttentionAt = noon.Add(time.Duration(i) * time.Second)
 		}
 		recs[i] = rec
@@ -65,12 +65,14 @@ func TestTroubledListsAllOfThem(t *testing.T) {
 		var want []string
 		for _, rec := range many(rand.New(rand.NewPCG(1, 1)), 300) {
 			r.put(t, dedupe.AbsentAt(noon), rec)
-			if rec.Troubled != 0 {
+			if rec.NeedsAttention != 0 {
 				want = append(want, rec.Key.ID)
 			}
 		}
 		for _, limit := range []int{0, 1, 7, 1000} {
-			got, calls, read := pages(t, func(page string) (dedupe.Listing, error) { return r.store.Troubled(t.Context(), page, limit) })
+			got, calls, read := pages(t, func(page string) (dedupe.Listing, error) {
+				return r.store.List(t.Context(), dedupe.Query{Attention: true, Page: page, Limit: limit})
+			})
 			if !slices.Equal(got, want) || read != len(want) {
 				t.Errorf("limit %d: listed %d of %d records, read %d", limit, len(got), len(want), read)
 			}
@@ -92,7 +94,7 @@ func TestScanFindsWhatFindsSays(t *testing.T) {
 			r.put(t, dedupe.AbsentAt(noon), rec)
 		}
 		for range 60 {
-			q := dedupe.ScanQuery{Of: rnd.IntN(4), Limit: rnd.IntN(50), Undispatched: rnd.IntN(2) == 0}
+			q := dedupe.Query{Of: rnd.IntN(4), Limit: rnd.IntN(50), Undispatched: rnd.IntN(2) == 0}
 			bound := func() time.Time {
 				return []time.Time{{}, noon, noon.Add(time.Millisecond), noon.Add(-time.Microsecond), noon.Add(time.Microsecond)}[rnd.IntN(5)]
 			}
@@ -106,7 +108,7 @@ func TestScanFindsWhatFindsSays(t *testing.T) {
 			for q.Segment = range max(q.Of, 1) {
 				ids, _, _ := pages(t, func(page string) (dedupe.Listing, error) {
 					q.Page = page
-					return r.store.Scan(t.Context(), q)
+					return r.store.List(t.Context(), q)
 				})
 				got = append(got, ids...)
 			}
@@ -123,16 +125,16 @@ func TestPagesOfOthersAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		for _, page := range []string{"x", "10", "0.", "0.x.", "0.1", "0.1.!", "!"} {
-			if _, err := r.store.Troubled(t.Context(), page, 0); err == nil || !strings.Contains(err.Error(), "Next") {
+			if _, err := r.store.List(t.Context(), dedupe.Query{Attention: true, Page: page}); err == nil || !strings.Contains(err.Error(), "Next") {
 				t.Errorf("troubled %q: got %v, want an error that says what to give", page, err)
 			}
 		}
-		for _, q := range []dedupe.ScanQuery{{Page: "!", Undispatched: true}, {Segment: 1, Undispatched: true}, {Segment: -1, Undispatched: true}, {Segment: 2, Of: 2, Undispatched: true}} {
-			if _, err := r.store.Scan(t.Context(), q); err == nil || errors.Is(err, dedupe.ErrSetup) {
+		for _, q := range []dedupe.Query{{Page: "!", Undispatched: true}, {Segment: 1, Undispatched: true}, {Segment: -1, Undispatched: true}, {Segment: 2, Of: 2, Undispatched: true}} {
+			if _, err := r.store.List(t.Context(), q); err == nil || errors.Is(err, dedupe.ErrSetup) {
 				t.Errorf("scan %+v: got %v, want an error", q, err)
 			}
 		}
-		if found, err := r.store.Scan(t.Context(), dedupe.ScanQuery{}); err != nil || found.Next != "" || r.server.Count("") != 0 {
+		if found, err := r.store.List(t.Context(), dedupe.Query{}); err != nil || found.Next != "" || r.server.Count("") != 0 {
 			t.Errorf("nothing asked for: got %+v, %v after %d calls; want nothing for nothing", found, err, r.server.Count(""))
 		}
 	})

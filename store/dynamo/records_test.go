@@ -24,8 +24,8 @@ func fullRecord() dedupe.Record {
 			Body: []byte(`{"id":1}`),
 		},
 		Reason: "lease passed without an outcome", LockedUntil: noon.Add(time.Minute), OwnerWroteAt: noon,
-		TakenBy: "tak-AAAAAAAAAAAAAAAAAA", TakenUntil: noon.Add(2 * time.Minute), Doubtful: true,
-		Troubled: dedupe.TroubleUnknown | dedupe.TroubleExhausted, AttentionAt: noon.Add(time.Hour),
+		TakenBy: "tak-AAAAAAAAAAAAAAAAAA", TakenUntil: noon.Add(2 * time.Minute), MayHaveEffect: true,
+		NeedsAttention: dedupe.AttentionUnknown | dedupe.AttentionExhausted, AttentionAt: noon.Add(time.Hour),
 		FirstAttemptAt: noon.Add(-time.Hour), CreatedAt: noon.Add(-2 * time.Hour), ClaimedAt: noon.Add(-time.Minute),
 		ExpiresAt: seconds(noon).Add(24 * time.Hour),
 	}
@@ -51,7 +51,7 @@ func samples() map[string]dedupe.Record {
 	large := completed.Clone()
 	large.Result = &dedupe.Result{Status: 200, ContentType: "text/plain", Headers: map[string]string{"ETag": "x"}, Body: []byte(strings.Repeat("0123456789", 120))}
 	sending := completed.Clone()
-	sending.Outgoing, sending.DispatchedAt, sending.Asks = 2, noon.Add(time.Second), 3
+	sending.Outgoing, sending.DispatchedAt, sending.Questions = 2, noon.Add(time.Second), 3
 	sending.Result = &dedupe.Result{
 		Status: 200, Body: []byte("sealed"), Encoding: "gzip+kms", Size: 4000, Blob: "ab/abcd", BlobDigest: []byte{1, 2, 3},
 		Replay: dedupe.ReplayNever, ValidUntil: noon.Add(time.Hour),

@@ -13,35 +13,38 @@ import (
 // defaultPage is how many records a page has where nobody says.
 const defaultPage = 100
 
-// Troubled implements [dedupe.TroubleLister]. A page costs a look at all records.
-func (s *Store) Troubled(ctx context.Context, page string, limit int) (dedupe.Listing, error) {
+// List implements [dedupe.Lister]. A page may look at all records.
+func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
 	if err := ctx.Err(); err != nil {
-		return dedupe.Listing{}, fmt.Errorf("memory: troubled: %w", err)
+		return dedupe.Listing{}, fmt.Errorf("memory: list: %w", err)
 	}
+	if q.Attention {
+		return s.attention(q.Page, q.Limit), nil
+	}
+	return s.scan(q)
+}
+
+func (s *Store) attention(page string, limit int) dedupe.Listing {
 	var found dedupe.Listing
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, id := range s.after(page) {
 		rec := s.records[id]
-		if rec.Troubled == 0 || rec.Schema > dedupe.SchemaVersion {
+		if rec.NeedsAttention == 0 || rec.Schema > dedupe.SchemaVersion {
 			continue
 		}
 		if len(found.Records) == orDefault(limit) {
-			return found, nil
+			return found
 		}
 		found.Records = append(found.Records, dedupe.Record{Key: rec.Key, AttentionAt: rec.AttentionAt})
 		found.Read++
 		found.Next = id
 	}
 	found.Next = ""
-	return found, nil
+	return found
 }
 
-// Scan implements [dedupe.Scanner].
-func (s *Store) Scan(ctx context.Context, q dedupe.ScanQuery) (dedupe.Listing, error) {
-	if err := ctx.Err(); err != nil {
-		return dedupe.Listing{}, fmt.Errorf("memory: scan: %w", err)
-	}
+func (s *Store) scan(q dedupe.Query) (dedupe.Listing, error) {
 	if q.Segment < 0 || q.Segment >= max(q.Of, 1) {
 		return dedupe.Listing{}, fmt.Errorf("memory: scan: segment %d of %d: count them from 0", q.Segment, max(q.Of, 1))
 	}

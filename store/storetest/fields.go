@@ -53,9 +53,9 @@ func states(p *probe) {
 		rec.Mode = mode
 		p.trip(mode.String(), hs, rec)
 	}
-	for trouble := range dedupe.Trouble(4) {
+	for trouble := range dedupe.Attention(4) {
 		rec := claimed(newKey())
-		rec.State, rec.Troubled, rec.AttentionAt = dedupe.StateReleased, trouble, noon().Add(time.Hour)
+		rec.State, rec.NeedsAttention, rec.AttentionAt = dedupe.StateReleased, trouble, noon().Add(time.Hour)
 		p.trip(fmt.Sprint("troubles ", trouble), hs, rec)
 		rec.Key = newKey()
 		rec.AttentionAt = time.Time{}

@@ -46,8 +46,8 @@ func (f *filler) fill(path string, v reflect.Value, only string) {
 	case dedupe.Mode:
 		v.Set(reflect.ValueOf(dedupe.RerunUnlessBegun))
 		return
-	case dedupe.Trouble:
-		v.Set(reflect.ValueOf(dedupe.TroubleExhausted | dedupe.TroubleUnknown))
+	case dedupe.Attention:
+		v.Set(reflect.ValueOf(dedupe.AttentionExhausted | dedupe.AttentionUnknown))
 		return
 	case []byte:
 		v.SetBytes([]byte(f.text(f.n)))

@@ -61,7 +61,7 @@ func TestFieldsOfUnknownKindsAreReported(t *testing.T) {
 func TestEachFieldIsFilledAlone(t *testing.T) {
 	t.Parallel()
 	got := storetest.FieldsOf[dedupe.Record]()
-	for _, want := range []string{"Fingerprint", "Marks.Step", "Marks.At", "Marks.Undone", "Result.Headers", "Result.Body", "ExpiresAt", "Troubled"} {
+	for _, want := range []string{"Fingerprint", "Marks.Step", "Marks.At", "Marks.Undone", "Result.Headers", "Result.Body", "ExpiresAt", "NeedsAttention"} {
 		if !slices.Contains(got, want) {
 			t.Errorf("%s is not among the fields %q", want, got)
 		}

@@ -17,8 +17,8 @@ const (
 
 func listingRules() []Rule {
 	return []Rule{
-		{ruleTroubled, "TroubleLister: the pages hold the records whose Troubled is not 0, each once, and no others.", listsTroubled},
-		{ruleScan, "Scanner: the pages of all segments hold what the query finds, each once, and no others, without results.", scans},
+		{ruleTroubled, "Lister, attention list: the pages hold the records whose NeedsAttention is not 0, each once, and no others.", listsTroubled},
+		{ruleScan, "Lister, scan: the pages of all segments hold what the query finds, each once, and no others, without results.", scans},
 		{ruleBack, "ResultFetcher: a record that is written back as it was read keeps what is apart.", writesBack},
 		{ruleFound, "ResultFinder: nothing is found but what a write of the owner itself had put before its record was refused.", findsResults},
 	}
@@ -76,7 +76,7 @@ func differ(what string, found []dedupe.Record, own map[dedupe.Key]dedupe.Record
 			n = 1
 		}
 		if times[key] != n {
-			return fmt.Sprintf("%s: a record in state %v, troubled %d, is there %d times, want %d", what, rec.State, rec.Troubled, times[key], n)
+			return fmt.Sprintf("%s: a record in state %v, troubled %d, is there %d times, want %d", what, rec.State, rec.NeedsAttention, times[key], n)
 		}
 	}
 	return ""
@@ -87,9 +87,9 @@ func several() map[dedupe.Key]dedupe.Record {
 	own := map[dedupe.Key]dedupe.Record{}
 	for _, by := range []time.Duration{-time.Millisecond, 0, time.Millisecond} {
 		for state := dedupe.StateInProgress; state <= dedupe.StateUnknown; state++ {
-			for trouble := range dedupe.Trouble(3) {
+			for trouble := range dedupe.Attention(3) {
 				rec := completed(newKey(), noon())
-				rec.State, rec.Troubled = state, trouble
+				rec.State, rec.NeedsAttention = state, trouble
 				rec.LockedUntil, rec.AttentionAt = noon().Add(by), noon().Add(by)
 				rec.Result.Body = noise(100 + 3000*int(trouble%2))
 				if rec.Outgoing = 1; by == 0 {
@@ -111,17 +111,19 @@ func (h handle) putAll(own map[dedupe.Key]dedupe.Record) {
 
 func listsTroubled(p *probe) {
 	hs := p.handles(2)
-	l, ok := ability[dedupe.TroubleLister](p, hs[1].Store)
+	l, ok := ability[dedupe.Lister](p, hs[1].Store)
 	if !ok {
 		return
 	}
 	own := several()
 	hs[0].putAll(own)
-	troubled := func(rec dedupe.Record) bool { return rec.Troubled != 0 }
+	troubled := func(rec dedupe.Record) bool { return rec.NeedsAttention != 0 }
 	for _, limit := range []int{0, 1, 5} {
-		what := fmt.Sprintf("Troubled, at most %d a page", limit)
+		what := fmt.Sprintf("the attention list, at most %d a page", limit)
 		look := func() string {
-			found := p.inPages(what, own, func(page string) (dedupe.Listing, error) { return l.Troubled(p.ctx, page, limit) })
+			found := p.inPages(what, own, func(page string) (dedupe.Listing, error) {
+				return l.List(p.ctx, dedupe.Query{Attention: true, Page: page, Limit: limit})
+			})
 			for _, rec := range found {
 				if !rec.AttentionAt.Equal(own[rec.Key].AttentionAt) {
 					return fmt.Sprintf("%s: AttentionAt is %v, want %v", what, rec.AttentionAt, own[rec.Key].AttentionAt)
@@ -133,25 +135,27 @@ func listsTroubled(p *probe) {
 	}
 	for key, rec := range own { // no more troubled
 		n := rec.Clone()
-		n.Revision, n.Troubled = newRevision(), 0
+		n.Revision, n.NeedsAttention = newRevision(), 0
 		hs[0].swap(dedupe.AtRevision(rec.Revision), n)
 		own[key] = n
 	}
 	p.settles(func() string {
-		found := p.inPages("Troubled", own, func(page string) (dedupe.Listing, error) { return l.Troubled(p.ctx, page, 0) })
-		return differ("Troubled, after all were settled", found, own, troubled)
+		found := p.inPages("the attention list", own, func(page string) (dedupe.Listing, error) {
+			return l.List(p.ctx, dedupe.Query{Attention: true, Page: page})
+		})
+		return differ("the attention list, after all were settled", found, own, troubled)
 	})
 }
 
 func scans(p *probe) {
 	hs := p.handles(2)
-	s, ok := ability[dedupe.Scanner](p, hs[1].Store)
+	s, ok := ability[dedupe.Lister](p, hs[1].Store)
 	if !ok {
 		return
 	}
 	own := several()
 	hs[0].putAll(own)
-	for i, q := range []dedupe.ScanQuery{
+	for i, q := range []dedupe.Query{
 		{LockedBefore: noon()},
 		{WaitingSince: noon(), Of: 3},
 		{Undispatched: true, Limit: 2},
@@ -164,7 +168,7 @@ func scans(p *probe) {
 			for segment := range max(q.Of, 1) {
 				found = append(found, p.inPages(what, own, func(page string) (dedupe.Listing, error) {
 					q.Segment, q.Page = segment, page
-					return s.Scan(p.ctx, q)
+					return s.List(p.ctx, q)
 				})...)
 			}
 			if slices.ContainsFunc(found, func(rec dedupe.Record) bool { return rec.Result != nil }) {

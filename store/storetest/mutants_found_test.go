@@ -100,9 +100,7 @@ func TestAFinderWithoutMistakesKeepsTheRules(t *testing.T) {
 // misspelt has every ability by its name, and none by its signature.
 type misspelt struct{ dedupe.Store }
 
-func (misspelt) Troubled(context.Context) (dedupe.Listing, error) { return dedupe.Listing{}, nil }
-
-func (misspelt) Scan(context.Context, *dedupe.ScanQuery) (dedupe.Listing, error) {
+func (misspelt) List(context.Context, *dedupe.Query) (dedupe.Listing, error) {
 	return dedupe.Listing{}, nil
 }
 
@@ -118,7 +116,7 @@ func (misspelt) FindResult(context.Context, dedupe.Record) (*dedupe.Result, erro
 func TestAbilitiesWithAnotherSignatureAreNoticed(t *testing.T) {
 	t.Parallel()
 	for name, method := range map[string]string{
-		"lists troubled": "Troubled", "scan": "Scan", "written back": "FetchResult", "found results": "FindResult",
+		"lists troubled": "List", "scan": "List", "written back": "FetchResult", "found results": "FindResult",
 	} {
 		err := ruleNamed(t, name).Check(t.Context(), storetest.Rig{Open: shared(misspelt{memory.New()})})
 		if err == nil || !strings.Contains(err.Error(), "a method "+method+", but is no dedupe.") {
@@ -133,7 +131,7 @@ func TestRulesOfAbilitiesSayWhatTheyDidNotAsk(t *testing.T) {
 	none := storetest.Rig{Open: shared(struct{ dedupe.Store }{memory.New()})}
 	all := storetest.Rig{Open: finds(func(*finder) {}).make()}
 	for name, ability := range map[string]string{
-		"lists troubled": "TroubleLister", "scan": "Scanner", "written back": "ResultFetcher", "found results": "ResultFinder",
+		"lists troubled": "Lister", "scan": "Lister", "written back": "ResultFetcher", "found results": "ResultFinder",
 	} {
 		rule := ruleNamed(t, name)
 		if got := storetest.Unasked(rule, none); got != "the store is no dedupe."+ability {

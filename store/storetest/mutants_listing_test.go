@@ -18,23 +18,22 @@ type lister struct {
 	*memory.Store
 
 	troubled func(l dedupe.Listing) dedupe.Listing
-	query    func(q dedupe.ScanQuery) dedupe.ScanQuery
+	query    func(q dedupe.Query) dedupe.Query
 	scanned  func(l dedupe.Listing) dedupe.Listing
 }
 
-func (s lister) Troubled(ctx context.Context, page string, limit int) (dedupe.Listing, error) {
-	l, err := s.Store.Troubled(ctx, page, limit)
-	if s.troubled != nil {
-		l = s.troubled(l)
+func (s lister) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+	if q.Attention {
+		l, err := s.Store.List(ctx, q)
+		if s.troubled != nil {
+			l = s.troubled(l)
+		}
+		return l, err
 	}
-	return l, err
-}
-
-func (s lister) Scan(ctx context.Context, q dedupe.ScanQuery) (dedupe.Listing, error) {
 	if s.query != nil {
 		q = s.query(q)
 	}
-	l, err := s.Store.Scan(ctx, q)
+	l, err := s.Store.List(ctx, q)
 	if s.scanned != nil {
 		l = s.scanned(l)
 	}
@@ -76,19 +75,19 @@ func listingMutants() map[string]breakage {
 		"the scan repeats itself":   lists("scan", func(s *lister) { s.scanned = twice }),
 		"the scan has no next page": lists("scan", func(s *lister) { s.scanned = func(l dedupe.Listing) dedupe.Listing { l.Next = ""; return l } }),
 		"the scan knows no segments": lists("scan", func(s *lister) {
-			s.query = func(q dedupe.ScanQuery) dedupe.ScanQuery { q.Segment, q.Of = 0, 1; return q }
+			s.query = func(q dedupe.Query) dedupe.Query { q.Segment, q.Of = 0, 1; return q }
 		}),
 		"the scan rounds times": lists("scan", func(s *lister) {
-			s.query = func(q dedupe.ScanQuery) dedupe.ScanQuery {
+			s.query = func(q dedupe.Query) dedupe.Query {
 				q.LockedBefore = q.LockedBefore.Truncate(time.Millisecond)
 				return q
 			}
 		}),
 		"the scan does not look for waiting ones": lists("scan", func(s *lister) {
-			s.query = func(q dedupe.ScanQuery) dedupe.ScanQuery { q.WaitingSince = time.Time{}; return q }
+			s.query = func(q dedupe.Query) dedupe.Query { q.WaitingSince = time.Time{}; return q }
 		}),
 		"the scan does not look for messages": lists("scan", func(s *lister) {
-			s.query = func(q dedupe.ScanQuery) dedupe.ScanQuery { q.Undispatched = false; return q }
+			s.query = func(q dedupe.Query) dedupe.Query { q.Undispatched = false; return q }
 		}),
 		"the scan brings results": lists("scan", func(s *lister) {
 			s.scanned = func(l dedupe.Listing) dedupe.Listing {

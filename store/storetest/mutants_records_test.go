@@ -22,10 +22,10 @@ func fieldMutants() map[string]breakage {
 				rec.Mode = 0
 			}
 		}),
-		"trouble is a flag": storing("states", func(rec *dedupe.Record) { rec.Troubled = min(rec.Troubled, 1) }),
+		"trouble is a flag": storing("states", func(rec *dedupe.Record) { rec.NeedsAttention = min(rec.NeedsAttention, 1) }),
 		"trouble needs a time": storing("states", func(rec *dedupe.Record) {
 			if rec.AttentionAt.IsZero() {
-				rec.Troubled = 0
+				rec.NeedsAttention = 0
 			}
 		}),
 		"unknown is stored as released": storing("states", func(rec *dedupe.Record) {

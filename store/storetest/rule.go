@@ -31,10 +31,8 @@ func (r Rule) unasked(rig Rig) string {
 		if rig.DropResult == nil {
 			return "the rig has no DropResult"
 		}
-	case ruleTroubled:
-		return lacks[dedupe.TroubleLister](rig)
-	case ruleScan:
-		return lacks[dedupe.Scanner](rig)
+	case ruleTroubled, ruleScan:
+		return lacks[dedupe.Lister](rig)
 	case ruleBack:
 		return lacks[dedupe.ResultFetcher](rig)
 	case ruleFound:
