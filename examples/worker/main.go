@@ -33,7 +33,7 @@ func newWorker(env demo.Env) (*consumer.Consumer, error) {
 		OnAbandoned: dedupe.RerunUnlessBegun,
 		Tenant:      consumer.TenantAttribute("Tenant"),
 		Reconciler:  reconcile.Void(r.reconcile),
-		Reconcile:   reconcile.Config{ProviderTimeout: bank.Timeout, Settle: 2 * time.Minute},
+		Reconcile:   reconcile.Config{ProviderTimeout: bank.Timeout, AskAfter: 2 * time.Minute},
 		Logger:      env.Logger,
 	}
 	cfg = env.Tune(cfg) // The demo shortens all waits and counts the deliveries.

@@ -33,7 +33,7 @@ func hurry(cfg *consumer.Config) {
 	cfg.PendingBackoff, cfg.PendingBackoffMax = 500*time.Millisecond, time.Second
 	cfg.Ledger.Lease, cfg.Ledger.OwnerMargin, cfg.Ledger.SkewMargin = lease, lease/6, skew
 	cfg.Ledger.AttemptBound = 5
-	cfg.Reconcile.Settle = skew + bank.Timeout + 100*time.Millisecond
+	cfg.Reconcile.AskAfter = skew + bank.Timeout + 100*time.Millisecond
 	cfg.Reconcile.AskTimeout, cfg.Reconcile.Backoff = 5*time.Second, time.Second
 }
 
