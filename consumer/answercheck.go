@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // answerCheck writes what arrived of a path check, as the outcome of an operation of its own. The handler is not run.
@@ -16,17 +17,17 @@ func (r *run) answerCheck(h *held) (d decision, again bool) {
 	case err == nil:
 		d = r.completeCheck(h, a)
 	case r.c.observesOnly():
-		d = decision{disposition: Nacked, delay: r.c.attemptDelay(max(h.m.Receives, 1)), err: err}
+		d = decision{disposition: queue.Nacked, delay: r.c.attemptDelay(max(h.m.Receives, 1)), err: err}
 	default:
 		d, again = r.claimFailed(h, err)
 	}
 	d.check = true
 	// Where claims are only observed no handler waits for the store, so not behind a check either. At a stop none does, and another
 	// worker may answer it.
-	if d.disposition != Acked && r.c.observesOnly() && h.m.Group != "" && r.stop.Err() == nil {
+	if d.disposition != queue.Acked && r.c.observesOnly() && h.m.Group != "" && r.stop.Err() == nil {
 		r.c.cfg.Logger.Error("a path check could not be answered and is dropped, so that its group does not wait for the store: send another",
 			"operation", r.c.operation, "message_id", h.m.ID, "err", d.err)
-		d.disposition, d.delay = Acked, 0
+		d.disposition, d.delay = queue.Acked, 0
 	}
 	return d, again
 }
@@ -48,9 +49,9 @@ var errCheckBusy = errors.New("a copy of the path check is being answered")
 func (r *run) completeCheck(h *held, a dedupe.Answer) decision {
 	switch {
 	case a.Outcome == dedupe.OutcomeReplay:
-		return decision{disposition: Acked}
+		return decision{disposition: queue.Acked}
 	case a.Operation == nil:
-		return decision{disposition: Nacked, delay: busyDelay(a.RetryAfter, 0), err: errCheckBusy}
+		return decision{disposition: queue.Nacked, delay: busyDelay(a.RetryAfter, 0), err: errCheckBusy}
 	}
 	opts := dedupe.RunOptions{Abandon: r.abandon}
 	if r.c.observesOnly() {
@@ -62,9 +63,9 @@ func (r *run) completeCheck(h *held, a dedupe.Answer) decision {
 	}, opts)
 	switch {
 	case s.Err != nil:
-		return decision{disposition: Left, err: s.Err}
+		return decision{disposition: queue.Abandoned, err: s.Err}
 	case s.State != dedupe.StateCompleted:
-		return decision{disposition: Nacked, delay: r.c.attemptDelay(1), err: s.HandlerErr}
+		return decision{disposition: queue.Nacked, delay: r.c.attemptDelay(1), err: s.HandlerErr}
 	}
-	return decision{disposition: Acked}
+	return decision{disposition: queue.Acked}
 }

@@ -9,7 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // An Arrival is what a worker saw of a [PathCheck]'s message. It holds names, no values.
@@ -107,7 +109,7 @@ func (p *PathCheck) read(ctx context.Context, store dedupe.Store, rec dedupe.Rec
 const maxNames = 100
 
 // arrival looks at a check's message as the worker would at any other.
-func (c *Consumer) arrival(m *Message, p *pathProbe, now time.Time) stored {
+func (c *Consumer) arrival(m *queue.Message, p *pathProbe, now time.Time) stored {
 	s := Arrival{
 		Operation: c.operation, Group: m.Group != "", SentAt: m.SentAt.UTC(), ReceivedAt: now.UTC(), Receives: m.Receives,
 		Key: c.keyArrival(m, p), Tenant: c.tenantArrival(m, p),
@@ -119,11 +121,11 @@ func (c *Consumer) arrival(m *Message, p *pathProbe, now time.Time) stored {
 	return stored{1, s}
 }
 
-func (c *Consumer) keyArrival(m *Message, p *pathProbe) Arrived {
+func (c *Consumer) keyArrival(m *queue.Message, p *pathProbe) Arrived {
 	if c.cfg.MessageIDAsKey {
 		return Arrived{State: ArrivedIgnored, Detail: "the worker takes the message's id as the key"}
 	}
-	a := arrived(m, c.cfg.KeyAttribute, p.Key, "messages are refused as "+ReasonMissingKey)
+	a := arrived(m, c.cfg.KeyAttribute, p.Key, "messages are refused as "+deadletter.MissingKey)
 	if old := c.cfg.OldKeyAttribute; a.State == ArrivedMissing && old != "" {
 		if b := arrived(m, old, p.Key, ""); b.State != ArrivedMissing {
 			return b
@@ -132,7 +134,7 @@ func (c *Consumer) keyArrival(m *Message, p *pathProbe) Arrived {
 	return a
 }
 
-func (c *Consumer) tenantArrival(m *Message, p *pathProbe) Arrived {
+func (c *Consumer) tenantArrival(m *queue.Message, p *pathProbe) Arrived {
 	switch name := c.cfg.Tenant.attribute; {
 	case name == "" && p.Tenant == "":
 		return Arrived{State: ArrivedUnused}
@@ -141,14 +143,14 @@ func (c *Consumer) tenantArrival(m *Message, p *pathProbe) Arrived {
 	case p.Tenant == "":
 		return Arrived{State: ArrivedMissing, Attribute: name, Detail: "the check sent none, but the worker asks for one: name TenantAttribute"}
 	default:
-		return arrived(m, name, p.Tenant, "messages are refused as "+ReasonMissingTenant)
+		return arrived(m, name, p.Tenant, "messages are refused as "+deadletter.MissingTenant)
 	}
 }
 
 // arrived compares one attribute with what was sent. The faults of Attribute quote no values.
-func arrived(m *Message, name, sent, ifMissing string) Arrived {
+func arrived(m *queue.Message, name, sent, ifMissing string) Arrived {
 	a := Arrived{State: ArrivedEqual, Attribute: name}
-	got, ok, err := m.Attribute(name)
+	got, ok, err := attribute(m, name)
 	switch {
 	case err != nil:
 		a.State, a.Detail = ArrivedChanged, err.Error()

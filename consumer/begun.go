@@ -11,8 +11,8 @@ func (c *Consumer) tellBegun(ctx context.Context) {
 		return
 	}
 	from := fmt.Sprintf("%T", c.source)
-	if s, ok := c.source.(fmt.Stringer); ok {
-		from = s.String()
+	if name := c.source.Describe().Name; name != "" {
+		from = name
 	}
 	by := "people: there is no Reconciler"
 	if c.reconcile != nil {

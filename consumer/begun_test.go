@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // named is a source that can say what it is.
-type named struct{ consumer.Source }
+type named struct{ queue.Source }
 
-func (named) String() string { return "the queue refunds" }
+func (named) Describe() queue.Traits { return queue.Traits{Name: "the queue refunds"} }
 
 func nobodyKnows(context.Context, reconcile.Question) (reconcile.Answer, error) {
 	return reconcile.StillUnknown("ask again"), nil

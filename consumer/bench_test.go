@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -22,36 +23,37 @@ type endless struct {
 	store    *memory.Store
 }
 
-// Receive implements [consumer.Source].
-func (s *endless) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
+// Receive implements [queue.Source].
+func (s *endless) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	if s.n == s.limit {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	all := make([]*consumer.Message, 0, limit)
+	all := make([]*queue.Message, 0, limit)
 	for range min(limit, s.limit-s.n) {
 		s.n++
 		id := strconv.Itoa(s.n)
-		all = append(all, &consumer.Message{
-			ID: id, Body: []byte(`{"amount":1}`), SentAt: time.Now(), Attributes: []consumer.Attribute{{Name: consumer.DefaultKeyAttribute, Value: []byte("key-" + id)}},
+		all = append(all, &queue.Message{
+			ID: id, Body: []byte(`{"amount":1}`), SentAt: time.Now(), Attributes: []queue.Attribute{{Name: consumer.DefaultKeyAttribute, Value: []byte("key-" + id)}},
 		})
 	}
 	return all, nil
 }
 
-// Ack implements [consumer.Source]. What is done is forgotten: a heap full of records would make the collector's work most of what is measured.
-func (s *endless) Ack(_ context.Context, m *consumer.Message) error {
+// Settle implements [queue.Source]. What is done is forgotten: a heap full of records would make the collector's work most of what is measured.
+func (s *endless) Settle(_ context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	if d.Disposition != queue.Acked {
+		return false, errors.New("no message of this benchmark comes back")
+	}
 	s.store.Delete(dedupe.Key{Operation: "pay", ID: string(m.Attributes[0].Value)})
 	s.acked <- struct{}{}
-	return nil
+	return false, nil
 }
 
-// Nack implements [consumer.Source].
-func (s *endless) Nack(context.Context, *consumer.Message, time.Duration) error {
-	return errors.New("no message of this benchmark comes back")
-}
+// Describe implements [queue.Source].
+func (*endless) Describe() queue.Traits { return queue.Traits{} }
 
-// Close implements [consumer.Source].
+// Close implements [queue.Source].
 func (s *endless) Close(context.Context) error { return nil }
 
 // What the same source, store, decoding and acks cost in a loop without claimonce: to be taken off what BenchmarkMessage says.
@@ -77,7 +79,7 @@ func BenchmarkByHand(b *testing.B) {
 	}
 }
 
-func byHand(ctx context.Context, src *endless, store dedupe.Store, m *consumer.Message) error {
+func byHand(ctx context.Context, src *endless, store dedupe.Store, m *queue.Message) error {
 	rec := dedupe.Record{Key: dedupe.Key{Operation: "pay", ID: string(m.Attributes[0].Value)}, State: dedupe.StateInProgress, Revision: rand.Text()}
 	if _, err := store.Swap(ctx, rec.Key, dedupe.AbsentAt(time.Now()), rec); err != nil {
 		return err
@@ -91,7 +93,8 @@ func byHand(ctx context.Context, src *endless, store dedupe.Store, m *consumer.M
 	if _, err := store.Swap(ctx, rec.Key, expect, rec); err != nil {
 		return err
 	}
-	return src.Ack(ctx, m)
+	_, ackErr := src.Settle(ctx, m, queue.Disposal{Disposition: queue.Acked})
+	return ackErr
 }
 
 // What a message costs beside its source and its store.

@@ -19,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -154,7 +155,7 @@ func (c *cloud) dropTable() {
 }
 
 // source is a worker's own access to the queue.
-func (c *cloud) source() consumer.Source {
+func (c *cloud) source() queue.Source {
 	c.t.Helper()
 	s, err := adapter.New(c.sqs, c.queue, c.access)
 	if err != nil {

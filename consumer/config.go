@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Names of attributes and headers.
@@ -107,7 +108,7 @@ type Config struct {
 	Logger *slog.Logger
 	// Start gives the context that a message's claim, handler and answer have, and Observe in the end: for example one with a span. It is called
 	// once for each delivery that is started, before its claim. Of what it returns only the values count. Default: none.
-	Start func(ctx context.Context, m *Message) context.Context
+	Start func(ctx context.Context, m *queue.Message) context.Context
 	// Observe is told what became of each delivery. It is called from many goroutines and must not block.
 	Observe func(context.Context, Event)
 }
@@ -125,7 +126,7 @@ func TenantAttribute(name string) Tenant { return Tenant{attribute: name, unname
 // FixedTenant gives all messages one tenant.
 func FixedTenant(tenant string) Tenant { return Tenant{fixed: tenant, unnamed: tenant == ""} }
 
-func (c Config) withDefaults(src Source, h Handler) Config {
+func (c Config) withDefaults(src queue.Source, h Handler) Config {
 	def := func(d *time.Duration, v time.Duration) {
 		if *d == 0 {
 			*d = v
@@ -137,13 +138,13 @@ func (c Config) withDefaults(src Source, h Handler) Config {
 	def(&c.BackoffMax, max(10*time.Minute, c.Backoff))
 	def(&c.PendingBackoff, 30*time.Second)
 	def(&c.PendingBackoffMax, max(time.Hour, c.PendingBackoff))
-	if b, ok := src.(PendingBounder); ok {
-		def(&c.PendingBound, b.DefaultPendingBound())
+	if src != nil {
+		def(&c.PendingBound, src.Describe().PendingBound)
 	}
 	def(&c.PendingBound, 24*time.Hour)
 	def(&c.Ledger.OutcomeTimeout, 5*time.Second)
-	if w, ok := src.(Windower); ok {
-		def(&c.Ledger.Window, w.DefaultWindow())
+	if src != nil {
+		def(&c.Ledger.Window, src.Describe().Window)
 	}
 	if c.Workers == 0 {
 		c.Workers = 16

@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func TestNewReportsAllProblemsAtOnce(t *testing.T) {
@@ -79,14 +80,18 @@ func noop() consumer.Handler {
 
 // redelivering is a source that knows its longest redelivery and recommends a window.
 type redelivering struct {
-	*queue
+	*fakeQueue
 
 	longest, window time.Duration
 	err             error
 }
 
-func (s redelivering) MaxRedelivery(context.Context) (time.Duration, error) { return s.longest, s.err }
-func (s redelivering) DefaultWindow() time.Duration                         { return s.window }
+func (s redelivering) Describe() queue.Traits {
+	t := s.fakeQueue.Describe()
+	t.Window = s.window
+	t.MaxRedelivery = func(context.Context) (time.Duration, error) { return s.longest, s.err }
+	return t
+}
 
 func TestWindowAgainstRedelivery(t *testing.T) {
 	day := 24 * time.Hour
@@ -102,13 +107,13 @@ func TestWindowAgainstRedelivery(t *testing.T) {
 		{"equal is too short", redelivering{longest: 4 * day}, 4*day + 10*time.Second, "", []string{"4 days and 10s"}},
 		{"just long enough", redelivering{longest: 4 * day}, 4*day + 11*time.Second, "", nil},
 		{"accepted by name", redelivering{longest: 14 * day}, day, "a test system", nil},
-		{"the broker refuses to say", redelivering{err: fmt.Errorf("%w: %w", consumer.ErrSetup, errBroken)}, 0, "", []string{errBroken.Error()}},
+		{"the broker refuses to say", redelivering{err: fmt.Errorf("%w: %w", queue.ErrSetup, errBroken)}, 0, "", []string{errBroken.Error()}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				var log page
 				r.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-				c.source.queue = r.queue
+				c.source.fakeQueue = r.queue
 				r.src, r.cfg.Ledger.Window, r.cfg.AcceptShortWindow = c.source, c.window, c.accept
 				if c.want == nil {
 					r.queue.send(message("k", `{"amount":1}`))
@@ -135,21 +140,31 @@ func TestWindowAgainstRedelivery(t *testing.T) {
 
 // checked is a source with a check.
 type checked struct {
-	*queue
+	*fakeQueue
 
 	err error
 }
 
-func (s checked) Check(context.Context) error { return s.err }
+func (s checked) Describe() queue.Traits {
+	t := s.fakeQueue.Describe()
+	t.Check = func(context.Context) error { return s.err }
+	return t
+}
 
 // recovering is a source whose check fails for a while, as in a rolling deploy.
 type recovering struct {
-	*queue
+	*fakeQueue
 
 	fails int
 }
 
-func (s *recovering) Check(context.Context) error {
+func (s *recovering) Describe() queue.Traits {
+	t := s.fakeQueue.Describe()
+	t.Check = s.check
+	return t
+}
+
+func (s *recovering) check(context.Context) error {
 	if s.fails--; s.fails >= 0 {
 		return errBroken
 	}
@@ -158,7 +173,7 @@ func (s *recovering) Check(context.Context) error {
 
 func TestTroubleAtTheStartPasses(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		src := &recovering{queue: r.queue, fails: 5}
+		src := &recovering{fakeQueue: r.queue, fails: 5}
 		r.src = src
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(time.Minute)
@@ -172,7 +187,7 @@ func TestTroubleAtTheStartPasses(t *testing.T) {
 
 func TestStoppedWhileTheStartIsInTrouble(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.src = &recovering{queue: r.queue, fails: 1000}
+		r.src = &recovering{fakeQueue: r.queue, fails: 1000}
 		r.work(time.Minute)
 		if n := r.queue.count("receive"); n != 0 {
 			t.Errorf("%d receives, want none", n)
@@ -182,12 +197,12 @@ func TestStoppedWhileTheStartIsInTrouble(t *testing.T) {
 
 func TestRunFailsFastOnWhatOnlyAPersonCanMend(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		queue := fmt.Errorf("%w: queue refunds does not exist", consumer.ErrSetup)
-		r.src = checked{r.queue, queue}
+		noQueue := fmt.Errorf("%w: queue refunds does not exist", queue.ErrSetup)
+		r.src = checked{r.queue, noQueue}
 		r.store.check = errors.New("table claimonce does not exist in eu-west-1")
 		r.queue.faults.closing = func() error { return errBroken }
 		err := r.consumer().Run(t.Context())
-		for _, want := range []error{queue, consumer.ErrSetup, r.store.check, errBroken} {
+		for _, want := range []error{noQueue, queue.ErrSetup, r.store.check, errBroken} {
 			if !errors.Is(err, want) {
 				t.Errorf("Run returned %v, want it to name %v too", err, want)
 			}
@@ -229,7 +244,7 @@ func TestFixedTenant(t *testing.T) {
 }
 
 func TestKindsOfHandlers(t *testing.T) {
-	decode := func(m *consumer.Message) (order, error) { return order{Amount: len(m.Body)}, nil }
+	decode := func(m *queue.Message) (order, error) { return order{Amount: len(m.Body)}, nil }
 	for _, c := range []struct {
 		name     string
 		handler  func(*rig) consumer.Handler
@@ -240,7 +255,7 @@ func TestKindsOfHandlers(t *testing.T) {
 		{"Decode", func(r *rig) consumer.Handler { return consumer.Decode(decode, r.run) }, nil, false},
 		{"Decode with volatile members", func(r *rig) consumer.Handler { return consumer.Decode(decode, r.run) }, []string{"/sent"}, true},
 		{"Raw", func(r *rig) consumer.Handler {
-			return consumer.Raw(func(ctx context.Context, op *dedupe.Operation, m *consumer.Message) (dedupe.Result, error) {
+			return consumer.Raw(func(ctx context.Context, op *dedupe.Operation, m *queue.Message) (dedupe.Result, error) {
 				if consumer.FromContext(ctx) != m {
 					r.t.Error("FromContext gives another message")
 				}
@@ -282,7 +297,7 @@ func TestFromContextOutsideAConsumer(t *testing.T) {
 
 func TestDispositionNames(t *testing.T) {
 	t.Parallel()
-	for d, want := range map[consumer.Disposition]string{consumer.Acked: "acked", consumer.Nacked: "nacked", consumer.DeadLettered: "dead-lettered", consumer.Left: "left", 99: "invalid"} {
+	for d, want := range map[queue.Disposition]string{queue.Acked: "acked", queue.Nacked: "nacked", queue.DeadLettered: "dead-lettered", queue.Abandoned: "abandoned", 99: "invalid"} {
 		if d.String() != want {
 			t.Errorf("%d is %q, want %q", d, d, want)
 		}

@@ -4,8 +4,10 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Counts say what became of a consumer's deliveries since it was built. All fields count deliveries: a message that comes back is
@@ -92,7 +94,7 @@ func (c *Consumer) Counts() Counts {
 		Claimed: n.answered(dedupe.OutcomeClaimed), Replayed: n.answered(dedupe.OutcomeReplay), Failed: n.answered(dedupe.OutcomeFailed),
 		Busy: n.answered(dedupe.OutcomeBusy), Pending: n.answered(dedupe.OutcomePending),
 		Exhausted: n.answered(dedupe.OutcomeExhausted), Mismatched: n.answered(dedupe.OutcomeMismatch),
-		MissingKeys: n.refused.of(ReasonMissingKey), Refused: n.refused.all(), PathChecks: n.checks.Load(),
+		MissingKeys: n.refused.of(deadletter.MissingKey), Refused: n.refused.all(), PathChecks: n.checks.Load(),
 		TooOld: n.tooOld.Load(), Limited: n.limited.Load(), Sent: n.sent.Load(), Unsent: n.unsent.Load(),
 		WouldHave: WouldHave{
 			Acked: n.would.acked.Load(), Nacked: n.would.nacked.Load(), Left: n.would.left.Load(), DeadLettered: n.would.dead.all(),
@@ -144,7 +146,7 @@ func (n *counts) decided(d decision) {
 		n.outcomes[int(d.outcome)%len(n.outcomes)].Add(1)
 	}
 	if d.unreadable {
-		n.refused.add(ReasonMalformedBody)
+		n.refused.add(deadletter.MalformedBody)
 	}
 	switch v := d.would; {
 	case v == nil:
@@ -162,15 +164,15 @@ type dispositions struct {
 	dead                         reasons
 }
 
-func (n *dispositions) add(d Disposition, reason string) {
+func (n *dispositions) add(d queue.Disposition, reason string) {
 	switch d {
-	case Acked:
+	case queue.Acked:
 		n.acked.Add(1)
-	case Nacked:
+	case queue.Nacked:
 		n.nacked.Add(1)
-	case Left:
+	case queue.Abandoned:
 		n.left.Add(1)
-	case DeadLettered:
+	case queue.DeadLettered:
 		n.dead.add(reason)
 	default:
 		n.neither.Add(1)

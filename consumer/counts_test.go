@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // S11: first runs, replays and refusals are told apart in events and counts, and both say the same.
@@ -40,7 +42,7 @@ func TestCountsAndEventsAgree(t *testing.T) {
 						r.queue.send(m)
 					}
 				}
-				r.queue.send(consumer.Message{ID: fmt.Sprint("keyless", i), Body: []byte(`{"amount":1}`)}, message(fmt.Sprint("fine", i), `{"amount":2}`))
+				r.queue.send(queue.Message{ID: fmt.Sprint("keyless", i), Body: []byte(`{"amount":1}`)}, message(fmt.Sprint("fine", i), `{"amount":2}`))
 			}
 			w := r.start()
 			elapse(20 * time.Minute)
@@ -58,7 +60,7 @@ func TestCountsAndEventsAgree(t *testing.T) {
 				got.Mismatched != want.Mismatched || got.Pending != want.Pending || got.Failed != want.Failed || got.Busy != want.Busy || got.HandedBack != want.HandedBack {
 				t.Errorf("counts and events differ\n%s\n%s", got, want)
 			}
-			if got.MissingKeys != 3 || got.Refused[consumer.ReasonMissingKey] != 3 || got.MissingKeyRatio() != 3/float64(got.Received) {
+			if got.MissingKeys != 3 || got.Refused[deadletter.MissingKey] != 3 || got.MissingKeyRatio() != 3/float64(got.Received) {
 				t.Errorf("%d missing keys of %d, a ratio of %v; want 3", got.MissingKeys, got.Received, got.MissingKeyRatio())
 			}
 			if observe == "" && (got.Replayed == 0 || got.Mismatched != 3 || got.Failed == 0 || got.Pending == 0 || got.Panicked != 3) {
@@ -85,10 +87,10 @@ func tally(n *consumer.Counts, e consumer.Event) {
 			*to++
 		}
 	}
-	one(e.Disposition == consumer.Acked, &n.Acked)
-	one(e.Disposition == consumer.Nacked, &n.Nacked)
-	one(e.Disposition == consumer.Left, &n.Left)
-	if e.Disposition == consumer.DeadLettered {
+	one(e.Disposition == queue.Acked, &n.Acked)
+	one(e.Disposition == queue.Nacked, &n.Nacked)
+	one(e.Disposition == queue.Abandoned, &n.Left)
+	if e.Disposition == queue.DeadLettered {
 		n.DeadLettered[e.Reason]++
 	}
 	one(e.Ran, &n.Ran)
@@ -107,15 +109,15 @@ func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		log := &page{}
 		r.cfg.Logger = slog.New(slog.NewTextHandler(log, nil))
-		r.queue.faults.deadLetter = func(*consumer.Message) error { return consumer.ErrNoDeadLetter }
-		r.queue.send(consumer.Message{ID: "m", Body: []byte(`{"amount":1}`)})
+		r.queue.faults.deadLetter = func(*queue.Message) error { return queue.ErrNoDeadLetter }
+		r.queue.send(queue.Message{ID: "m", Body: []byte(`{"amount":1}`)})
 		w := r.start()
 		elapse(time.Minute)
 		w.stop()
 		if n := w.Counts(); n.MissingKeys != 1 || n.Nacked != 1 || len(n.DeadLettered) != 0 {
 			t.Errorf("counts %+v, want a missing key, a nack, no dead letter", n)
 		}
-		if want := "could not be dead-lettered; it will come back"; !strings.Contains(log.String(), want) || !strings.Contains(log.String(), consumer.ReasonMissingKey) {
+		if want := "could not be dead-lettered; it will come back"; !strings.Contains(log.String(), want) || !strings.Contains(log.String(), deadletter.MissingKey) {
 			t.Errorf("the log does not say that it %s, and for what reason it was to be:\n%s", want, log)
 		}
 	})
@@ -144,7 +146,7 @@ func TestCountsOfBodiesWithoutDigest(t *testing.T) {
 			w := r.start()
 			elapse(5 * time.Second)
 			w.stop()
-			want := map[string]int64{consumer.ReasonMalformedBody: 1, consumer.ReasonOlderThanWindow: 1}
+			want := map[string]int64{deadletter.MalformedBody: 1, deadletter.OlderThanWindow: 1}
 			if n := w.Counts(); !maps.Equal(n.Refused, want) {
 				t.Errorf("observe only %q: refused %v, want %v", observe, n.Refused, want)
 			}
@@ -181,7 +183,7 @@ func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 					t.Errorf("busy %d of %d claims answered, want none, and four that were handed back\n%s", n.Busy, n.Claimed+n.Busy, n)
 				}
 				for _, e := range r.told("m-b")[:1] {
-					if !e.HandedBack || e.Outcome != 0 || e.Disposition != consumer.Nacked {
+					if !e.HandedBack || e.Outcome != 0 || e.Disposition != queue.Nacked {
 						t.Errorf("told %+v, want it handed back without a claim", e)
 					}
 				}

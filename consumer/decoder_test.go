@@ -9,13 +9,15 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // startFetching starts a worker whose decoder returns the error of fetch.
 func (r *rig) startFetching(fetch func() error) *worker {
 	r.t.Helper()
-	decode := func(*consumer.Message) (order, error) { return order{}, fetch() }
+	decode := func(*queue.Message) (order, error) { return order{}, fetch() }
 	c, err := consumer.New(operation, r.queue, r.store, consumer.Decode(decode, r.run), r.cfg)
 	if err != nil {
 		r.t.Fatal(err)
@@ -56,7 +58,7 @@ func TestUSR03_DecoderRetriesAreDelayedAndBounded(t *testing.T) {
 		w := r.startFetching(func() error { return dedupe.RetryAfter(errPlain, time.Minute) })
 		elapse(5 * time.Minute)
 		w.stop()
-		r.wantDead("m-k", consumer.ReasonExhausted)
+		r.wantDead("m-k", deadletter.Exhausted)
 		if got := r.queue.entry("m-k").delays; !slices.Equal(got, []time.Duration{time.Minute}) {
 			t.Errorf("got delays %v, want one minute", got)
 		}
@@ -87,8 +89,8 @@ func TestUSR03_DuplicateNeedsNoPayload(t *testing.T) {
 		elapse(time.Minute)
 		w.stop()
 		r.wantRuns("k", 1)
-		r.wantDead("other", consumer.ReasonKeyReuse)
-		r.wantDead("m-new", consumer.ReasonMalformedBody)
+		r.wantDead("other", deadletter.KeyReuse)
+		r.wantDead("m-new", deadletter.MalformedBody)
 		r.wantState("new", dedupe.StateAbsent)
 	})
 }

@@ -85,7 +85,7 @@ func (t *drainTeller) end() {
 		dead += letters
 	}
 	t.log.Info("stopped", "took", time.Since(t.began).Round(time.Millisecond), "held", t.c.Health().Held,
-		"received", n.Received, "acked", n.Acked, "handed_back", n.Nacked, "left", n.Left, "dead_lettered", dead)
+		"received", n.Received, "acked", n.Acked, "handed_back", n.Nacked, "abandoned", n.Left, "dead_lettered", dead)
 }
 
 // cutShort reports whether this worker's own stop interrupted the handler or kept it from starting.

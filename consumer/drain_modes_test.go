@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // LIF-12, in each mode: what a stop in mid-handler makes of the record and the message, and that the next worker ends it.
@@ -58,7 +58,7 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 				if rec := r.store.record(keyOf("k")); rec.Attempt != 0 {
 					t.Errorf("attempt %d, want it given back", rec.Attempt)
 				}
-				if e := r.first("m-k"); e.Disposition != consumer.Nacked || (e.Delay == 0) != (c.state == dedupe.StateReleased) {
+				if e := r.first("m-k"); e.Disposition != queue.Nacked || (e.Delay == 0) != (c.state == dedupe.StateReleased) {
 					t.Errorf("told %+v", e)
 				}
 				r.work(time.Hour)

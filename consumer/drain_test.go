@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func TestDrainLetsHandlersFinish(t *testing.T) {
@@ -34,9 +34,9 @@ func TestDrainLetsHandlersFinish(t *testing.T) {
 		acked, nacked := 0, 0
 		for _, e := range r.events {
 			switch {
-			case e.Disposition == consumer.Acked && e.Ran:
+			case e.Disposition == queue.Acked && e.Ran:
 				acked++
-			case e.Disposition == consumer.Nacked && e.Delay == 0 && !e.Ran:
+			case e.Disposition == queue.Nacked && e.Delay == 0 && !e.Ran:
 				nacked++
 			}
 		}
@@ -66,7 +66,7 @@ func TestDrainCancelsAndReleasesUncounted(t *testing.T) {
 		if rec.State != dedupe.StateReleased || rec.Attempt != 0 {
 			t.Errorf("record %s at attempt %d, want released and the attempt given back", rec.State, rec.Attempt)
 		}
-		if e := r.first("m-k"); e.Disposition != consumer.Nacked || e.Delay != 0 {
+		if e := r.first("m-k"); e.Disposition != queue.Nacked || e.Delay != 0 {
 			t.Errorf("told %+v, want it handed back at once", e)
 		}
 	})
@@ -113,7 +113,7 @@ func TestDrainLeavesHandlersBehindThatIgnoreIt(t *testing.T) {
 		if took := w.stop(); took > 25*time.Second+5*time.Second+10*time.Second {
 			t.Errorf("the stop took %v, want it bounded", took)
 		}
-		if e := r.first("m-k"); e.Disposition != consumer.Left {
+		if e := r.first("m-k"); e.Disposition != queue.Abandoned {
 			t.Errorf("told %+v, want it left alone", e)
 		}
 		r.wantState("k", dedupe.StateInProgress)
@@ -167,7 +167,7 @@ func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
 func TestLIF10_LateAnswerIsHandedBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.visibility = 10 * time.Minute
-		r.queue.faults.late = func() []*consumer.Message {
+		r.queue.faults.late = func() []*queue.Message {
 			elapse(200 * time.Millisecond)
 			for i := range 10 {
 				r.queue.send(message(fmt.Sprint("k", i), `{"amount":1}`))
@@ -232,7 +232,7 @@ func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
 				if rec.State != dedupe.StateReleased || rec.Attempt != 0 || rec.MayHaveEffect {
 					t.Errorf("record %+v, want it released, uncounted and not doubtful", rec)
 				}
-				if e := r.first("m-k"); e.Disposition != consumer.Nacked || e.Delay != 0 || e.Ran {
+				if e := r.first("m-k"); e.Disposition != queue.Nacked || e.Delay != 0 || e.Ran {
 					t.Errorf("told %+v, want it handed back at once, not run", e)
 				}
 			})

@@ -11,7 +11,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
@@ -80,7 +80,7 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 				}
 				r.wantRuns("k", 1)
 				r.cloud.wantState(keyOf("k"), dedupe.StateUnknown)
-				if d := r.cloud.wantDead(consumer.ReasonPending, `{"amount":1}`); !strings.Contains(d.Attributes[adapter.AttributeHistory], `"state":"unknown"`) {
+				if d := r.cloud.wantDead(deadletter.Pending, `{"amount":1}`); !strings.Contains(d.Attributes[adapter.AttributeHistory], `"state":"unknown"`) {
 					t.Errorf("the dead letter says %v, want the state", d.Attributes)
 				}
 				if got := listed(t, w.Ledger()); !slices.Equal(got, []dedupe.Key{keyOf("k")}) {

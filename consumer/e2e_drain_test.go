@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // LIF-12: twenty handlers that a shutdown cancels after their effect began, or may have. They are neither failed nor run again blindly: the next
@@ -71,7 +71,7 @@ func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 						r.wantRuns(id, runs)
 						b.wantEffects(t, id, 1)
 						es := r.told(ids[i])
-						if last := es[len(es)-1]; last.Disposition != consumer.Acked || last.Replayed != paid(i) {
+						if last := es[len(es)-1]; last.Disposition != queue.Acked || last.Replayed != paid(i) {
 							t.Errorf("%s: told %+v, want it acked, by replay if it was paid", id, last)
 						}
 					}

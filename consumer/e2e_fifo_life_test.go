@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -158,7 +159,7 @@ func TestFIFOPendingGroups(t *testing.T) {
 				if r.ran("a2") != 1 || r.ran("b2") != 1 || letters != 2 || h.BlockedGroups != 0 {
 					t.Errorf("ran %q, %d dead letters, %d groups blocked; want both groups to go on", r.order(), letters, h.BlockedGroups)
 				}
-				m := r.cloud.wantDead(consumer.ReasonPending, `{"amount":1}`)
+				m := r.cloud.wantDead(deadletter.Pending, `{"amount":1}`)
 				if m.Attributes["Claimonce-Key-Hash"] == "" {
 					t.Errorf("dead letter %+v, want its key named", m)
 				}

@@ -18,7 +18,9 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // inFIFOCloud runs a test with a rig between a FIFO queue and a table.
@@ -87,7 +89,7 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 		elapse(32 * time.Second)
 		r.cloud.wantState(keyOf("a1"), dedupe.StateCompleted)
 		ran := slices.IndexFunc(r.told(ids[0]), func(e consumer.Event) bool { return e.Ran })
-		if e := r.told(ids[0])[ran]; e.Disposition != consumer.Acked || !errors.Is(e.Err, consumer.ErrNotHeld) {
+		if e := r.told(ids[0])[ran]; e.Disposition != queue.Acked || !errors.Is(e.Err, queue.ErrNotHeld) {
 			t.Errorf("told %+v, want an ack that failed since the message was no longer held", e)
 		}
 		remove()
@@ -134,7 +136,7 @@ func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 				elapse(30 * time.Second)
 				r.cloud.wantState(keyOf("k"), dedupe.StateInProgress)
 				for _, e := range r.told(again) {
-					if e.Disposition != consumer.Nacked || e.Outcome != dedupe.OutcomeBusy {
+					if e.Disposition != queue.Nacked || e.Outcome != dedupe.OutcomeBusy {
 						t.Errorf("told %+v while the first runs, want it busy", e)
 					}
 				}
@@ -144,7 +146,7 @@ func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 				}
 				r.wantRuns("k", 1)
 				es := r.told(again)
-				if e := es[len(es)-1]; e.Disposition != consumer.Acked || !e.Replayed {
+				if e := es[len(es)-1]; e.Disposition != queue.Acked || !e.Replayed {
 					t.Errorf("told %+v of the second message at last, want a replay", e)
 				}
 				if rec := r.cloud.record(keyOf("k")); rec.Attempt != 1 {
@@ -190,7 +192,7 @@ func TestSQS12_FIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 		if stall := failed.Sub(began); stall > 45*time.Second {
 			t.Errorf("the group stood for %v, want two back-offs of 20 s", stall)
 		}
-		m := r.cloud.wantDead(consumer.ReasonExhausted, `{"amount":1}`)
+		m := r.cloud.wantDead(deadletter.Exhausted, `{"amount":1}`)
 		if m.Group != "A" {
 			t.Errorf("the dead letter is in group %q, want A", m.Group)
 		}
@@ -234,7 +236,7 @@ func TestSQS21_FIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
 			if rec := r.cloud.wantState(keyOf(id), dedupe.StateCompleted); rec.Attempt != map[bool]int{true: 2, false: 1}[i == 0] {
 				t.Errorf("%d attempts of %s", rec.Attempt, id)
 			}
-			if e := r.first(ids[i]); e.Disposition != consumer.Nacked {
+			if e := r.first(ids[i]); e.Disposition != queue.Nacked {
 				t.Errorf("told %+v of %s, want it handed back first", e, id)
 			}
 		}

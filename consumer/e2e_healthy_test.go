@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // OPS-11: handlers run for ten minutes, with a reconciler on that looks at everything all the time. Their leases run, so it touches none of them,
@@ -73,7 +73,7 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 						t.Errorf("%s: attempt %d, generation %d, want it untouched", id, rec.Attempt, rec.Generation)
 					}
 					for _, e := range r.toldOf(id) {
-						if e.Disposition == consumer.Left || e.Outcome == dedupe.OutcomePending {
+						if e.Disposition == queue.Abandoned || e.Outcome == dedupe.OutcomePending {
 							t.Errorf("told %+v, want its worker to keep it", e)
 						}
 					}

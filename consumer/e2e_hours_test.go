@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // SQS hides a message for twelve hours at most. A handler that runs longer goes on under the lease of its record, whoever gets
@@ -44,7 +45,7 @@ func TestHandlerOfThirteenHours(t *testing.T) {
 				busy++
 			case e.Replayed:
 				replayed++
-			case e.Disposition == consumer.DeadLettered || e.Disposition == consumer.Left:
+			case e.Disposition == queue.DeadLettered || e.Disposition == queue.Abandoned:
 				t.Errorf("told %+v", e)
 			}
 		}
@@ -132,8 +133,8 @@ func TestSQS08_ExpiredHandleAtTheDelete(t *testing.T) {
 		if len(es) == 3 && es[0].HandedBack { // received again while the handler ran
 			es = es[1:]
 		}
-		if len(es) != 2 || !es[0].Ran || es[0].Disposition != consumer.Acked || !errors.Is(es[0].Err, consumer.ErrNotHeld) ||
-			!es[1].Replayed || es[1].Disposition != consumer.Acked || es[1].Err != nil {
+		if len(es) != 2 || !es[0].Ran || es[0].Disposition != queue.Acked || !errors.Is(es[0].Err, queue.ErrNotHeld) ||
+			!es[1].Replayed || es[1].Disposition != queue.Acked || es[1].Err != nil {
 			t.Errorf("told %+v, want an ack that failed for an expired handle, then a replay", es)
 		}
 		c.wantEmpty()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -149,7 +150,7 @@ func TestKAF07_ForgottenPositionsAndAShortWindow(t *testing.T) {
 			r.wantRuns(old[i], 1)
 			r.wantRuns(young[i], 1)
 			es := r.toldOf(old[i])
-			if e := es[len(es)-1]; e.Reason != consumer.ReasonOlderThanWindow {
+			if e := es[len(es)-1]; e.Reason != deadletter.OlderThanWindow {
 				t.Errorf("%s: told %+v, want it too old", old[i], e)
 			}
 			es = r.toldOf(young[i])

@@ -16,6 +16,7 @@ import (
 	queues "github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -90,7 +91,7 @@ func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, recor
 }
 
 // workFor runs a worker for a minute and returns how many messages it acked.
-func workFor(t *testing.T, name string, source consumer.Source, records dedupe.Store, sender dedupe.Sender,
+func workFor(t *testing.T, name string, source queue.Source, records dedupe.Store, sender dedupe.Sender,
 	handle func(context.Context, *dedupe.Operation, string) (string, error),
 ) int {
 	t.Helper()
@@ -100,7 +101,7 @@ func workFor(t *testing.T, name string, source consumer.Source, records dedupe.S
 	c, err := consumer.New(name, source, records, consumer.JSON(handle), consumer.Config{
 		OnAbandoned: dedupe.Rerun, Tenant: consumer.TenantAttribute("Tenant"), Sender: sender,
 		Observe: func(_ context.Context, e consumer.Event) {
-			if e.Disposition == consumer.Acked {
+			if e.Disposition == queue.Acked {
 				acked.Add(1)
 			}
 		},

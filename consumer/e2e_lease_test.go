@@ -14,7 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -94,7 +94,7 @@ func TestUSR19_OnlyARedriveStartsAnew(t *testing.T) {
 		t.Log("the worker ended:", <-w.done)
 		r.work(5 * time.Minute)
 		r.wantRuns("k", 2)
-		r.cloud.wantDead(consumer.ReasonExhausted, `{"amount":1}`)
+		r.cloud.wantDead(deadletter.Exhausted, `{"amount":1}`)
 		if left := r.cloud.left(); len(left) != 0 {
 			t.Errorf("%d messages are left in the queue, want none", len(left))
 		}

@@ -12,6 +12,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -44,7 +45,7 @@ func TestSQS17_TenAttributesThroughAWorker(t *testing.T) {
 		r.work(time.Minute)
 		r.wantRuns("k", 1)
 		dead := r.cloud.takeDead(t)
-		if len(dead.MessageAttributes) != 10 || !strings.Contains(*dead.MessageAttributes[adapter.AttributeAll].StringValue, consumer.ReasonExhausted) {
+		if len(dead.MessageAttributes) != 10 || !strings.Contains(*dead.MessageAttributes[adapter.AttributeAll].StringValue, deadletter.Exhausted) {
 			t.Errorf("got attributes %v, want ten and the reason", dead.MessageAttributes)
 		}
 		for _, name := range []string{"K", "T", "C", "O"} {

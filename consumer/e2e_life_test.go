@@ -13,9 +13,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/seedtest"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // LIF-01: a worker dies between claim and completion. Its record keeps others off for the lease, not for the window, and the
@@ -179,7 +180,7 @@ func TestLIF15_CloudPanic(t *testing.T) {
 			r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
 		}
 		r.wantRuns("k3", 2)
-		m := r.cloud.wantDead(consumer.ReasonExhausted, `{"amount":`+secretCard+`}`)
+		m := r.cloud.wantDead(deadletter.Exhausted, `{"amount":`+secretCard+`}`)
 		for name, v := range m.Attributes {
 			if strings.HasPrefix(name, "Claimonce-") && strings.Contains(v, secretCard) {
 				t.Errorf("attribute %s quotes the payload: %q", name, v)
@@ -243,7 +244,7 @@ func TestLIF18_StalledWorkerWakesAfterATakeover(t *testing.T) {
 		for _, e := range r.told(id) {
 			if errors.Is(e.Err, dedupe.ErrLeaseLost) {
 				lost = true
-				if e.Disposition != consumer.Left {
+				if e.Disposition != queue.Abandoned {
 					t.Errorf("told %+v, want it left alone", e)
 				}
 			}

@@ -9,8 +9,10 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // What is foreseen of each kind of dead letter is what happens when all of them are moved back.
@@ -35,13 +37,13 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 			runs int // more
 			dead string
 		}{
-			"exhausted": {consumer.FateRuns, 2, consumer.ReasonExhausted},
-			"declined":  {consumer.FateFailed, 0, consumer.ReasonFailed},
-			"unknown":   {consumer.FateStays, 0, consumer.ReasonPending},
+			"exhausted": {consumer.FateRuns, 2, deadletter.Exhausted},
+			"declined":  {consumer.FateFailed, 0, deadletter.Failed},
+			"unknown":   {consumer.FateStays, 0, deadletter.Pending},
 			"settled":   {consumer.FateAnswered, 0, ""},
-			"reused":    {consumer.FateStays, 0, consumer.ReasonKeyReuse},
-			"garbled":   {consumer.FateRefused, 0, consumer.ReasonMalformedBody},
-			"no key":    {consumer.FateStays, 0, consumer.ReasonMissingKey},
+			"reused":    {consumer.FateStays, 0, deadletter.KeyReuse},
+			"garbled":   {consumer.FateRefused, 0, deadletter.MalformedBody},
+			"no key":    {consumer.FateStays, 0, deadletter.MissingKey},
 		}
 		for id := range want {
 			switch id {
@@ -87,7 +89,7 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 					t.Errorf("%s: got %+v, %v, want the fate %d", id, d, err, want[id].fate)
 				}
 				ran[id] = r.ran(id)
-				if err := dead.Redrive(t.Context(), m, r.cloud.queue); err != nil {
+				if err := dead.Redrive(t.Context(), m, r.cloud.queue, d.Keep...); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -121,14 +123,14 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 func TestRedriveRefusesWhatIsTooOld(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		c := r.consumer()
-		m := &consumer.Message{
-			Attributes: []consumer.Attribute{{Name: consumer.DefaultKeyAttribute, Value: []byte("k")}}, SentAt: time.Now(), DeadFor: consumer.ReasonExhausted,
+		m := &queue.Message{
+			Attributes: []queue.Attribute{{Name: consumer.DefaultKeyAttribute, Value: []byte("k")}}, SentAt: time.Now(), DeadFor: deadletter.Exhausted,
 		}
 		if d, err := c.Redrive(t.Context(), m); err != nil || d.Fate != consumer.FateRuns || !strings.Contains(d.Why, "another name") {
 			t.Errorf("got %+v, %v, want it to run, and a word about the record that is not there", d, err)
 		}
 		elapse(c.Ledger().Rules().Window)
-		if d, err := c.Redrive(t.Context(), m); err != nil || d.Fate != consumer.FateStays || d.Reason != consumer.ReasonOlderThanWindow {
+		if d, err := c.Redrive(t.Context(), m); err != nil || d.Fate != consumer.FateStays || d.Reason != deadletter.OlderThanWindow {
 			t.Errorf("got %+v, %v, want it refused for its age", d, err)
 		}
 	})

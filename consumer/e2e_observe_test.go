@@ -10,7 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -66,7 +66,7 @@ func TestObserveOnlyInTheCloud(t *testing.T) {
 			}
 		}
 		n := w.Counts()
-		if n.WouldHave.Withheld[consumer.ReasonMissingKey] != 3 || n.WouldHave.Withheld[consumer.ReasonKeyReuse] != 3 || n.Nacked != 6 {
+		if n.WouldHave.Withheld[deadletter.MissingKey] != 3 || n.WouldHave.Withheld[deadletter.KeyReuse] != 3 || n.Nacked != 6 {
 			t.Errorf("counts\n%s", n)
 		}
 		done := r.cloud.record(keyOf("k"))
@@ -82,7 +82,7 @@ func TestObserveOnlyInTheCloud(t *testing.T) {
 		if len(r.order()) != before {
 			t.Error("the usual mode ran what was completed while it was observed")
 		}
-		if a, b := r.first(one), r.first(other); a.Replayed == b.Replayed || a.Reason+b.Reason != consumer.ReasonKeyReuse {
+		if a, b := r.first(one), r.first(other); a.Replayed == b.Replayed || a.Reason+b.Reason != deadletter.KeyReuse {
 			t.Errorf("told %+v and %+v, want one replayed and the other refused", a, b)
 		}
 	})

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -150,7 +150,7 @@ func TestLIF07_TransientAndPermanentInTheCloud(t *testing.T) {
 		elapse(time.Minute)
 		r.wantRuns("declined", 1)
 		for _, m := range r.cloud.letters() {
-			r.cloud.wantDead(consumer.ReasonFailed, m.Body)
+			r.cloud.wantDead(deadletter.Failed, m.Body)
 		}
 		elapse(time.Hour)
 		r.cloud.redrive()

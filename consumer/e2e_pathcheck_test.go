@@ -10,6 +10,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 )
 
 // sendCheck sends a check as an application's producer does, but for the attributes that a bridge strips.
@@ -89,7 +90,7 @@ func TestPathCheckInAnEnvelope(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), "wrapped") {
 				t.Errorf("got %v, want an error that speaks of wrapping", err)
 			}
-			r.cloud.wantDead(consumer.ReasonMissingKey, wrapped)
+			r.cloud.wantDead(deadletter.MissingKey, wrapped)
 		})
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func TestCloudClaimedIsCompletedBeforeItIsDeleted(t *testing.T) {
@@ -24,7 +24,7 @@ func TestCloudClaimedIsCompletedBeforeItIsDeleted(t *testing.T) {
 		if got := strings.Join(names, " "); got != "PutItem PutItem DeleteMessageBatch" {
 			t.Errorf("calls %q, want the claim, the completion, the delete", got)
 		}
-		if e := r.first(id); e.Disposition != consumer.Acked || !e.Ran {
+		if e := r.first(id); e.Disposition != queue.Acked || !e.Ran {
 			t.Errorf("told %+v", e)
 		}
 		r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
@@ -51,7 +51,7 @@ func TestSQS02_RedeliveryWhileTheHandlerRuns(t *testing.T) {
 		one, two := r.start(), r.start()
 		elapse(45 * time.Second)
 		es := r.told(id)
-		if len(es) != 1 || es[0].Disposition != consumer.Nacked || es[0].Outcome != dedupe.OutcomeBusy || es[0].Delay < time.Second {
+		if len(es) != 1 || es[0].Disposition != queue.Nacked || es[0].Outcome != dedupe.OutcomeBusy || es[0].Delay < time.Second {
 			t.Errorf("told %+v of the second delivery, want it busy and handed back", es)
 		}
 		elapse(10 * time.Minute)
@@ -74,7 +74,7 @@ func TestSQS20_PendingRecordOfADeadWorker(t *testing.T) {
 				w := r.start()
 				elapse(50 * time.Second)
 				r.wantRuns("k", 0)
-				if e := r.first(id); e.Disposition != consumer.Nacked || e.Outcome != dedupe.OutcomeBusy {
+				if e := r.first(id); e.Disposition != queue.Nacked || e.Outcome != dedupe.OutcomeBusy {
 					t.Errorf("told %+v, want it busy", e)
 				}
 				if n := r.cloud.server.Count("DeleteMessageBatch"); n != 0 || len(r.cloud.left()) != 1 {

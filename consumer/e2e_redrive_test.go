@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // OPS-01, whole: dead letters of each kind are moved back inside the window when the fault is mended. What failed runs, what is completed is replayed,
@@ -48,10 +50,10 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		elapse(4 * time.Hour)
 		last := func(id string) consumer.Event { es := r.toldOf(id); return es[len(es)-1] }
 		for id, reason := range map[string]string{
-			"exhausted": consumer.ReasonExhausted, "settled": consumer.ReasonExhausted, "declined": consumer.ReasonFailed,
-			"paid": consumer.ReasonPending, "unpaid": consumer.ReasonPending,
+			"exhausted": deadletter.Exhausted, "settled": deadletter.Exhausted, "declined": deadletter.Failed,
+			"paid": deadletter.Pending, "unpaid": deadletter.Pending,
 		} {
-			if e := last(id); e.Disposition != consumer.DeadLettered || e.Reason != reason {
+			if e := last(id); e.Disposition != queue.DeadLettered || e.Reason != reason {
 				t.Errorf("%s: told %+v, want a dead letter with the reason %s", id, e, reason)
 			}
 		}
@@ -85,7 +87,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 			r.wantRuns(id, c.runs)
 			b.wantEffects(t, id, 1)
 			r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
-			if e := last(id); e.Disposition != consumer.Acked || e.Replayed != c.replayed {
+			if e := last(id); e.Disposition != queue.Acked || e.Replayed != c.replayed {
 				t.Errorf("%s: told %+v, want it acked, replayed %v", id, e, c.replayed)
 			}
 		}
@@ -108,12 +110,12 @@ func TestOPS01_RedriveOfWhatNobodyKnows(t *testing.T) {
 		w := r.start()
 		defer w.stop()
 		elapse(4 * time.Hour)
-		r.cloud.wantDead(consumer.ReasonPending, `{"amount":1}`)
+		r.cloud.wantDead(deadletter.Pending, `{"amount":1}`)
 		before, told := b.questions("k"), len(r.toldOf("k"))
 		r.cloud.redrive()
 		elapse(3 * time.Hour)
-		r.cloud.wantDead(consumer.ReasonPending, `{"amount":1}`)
-		if es := r.toldOf("k")[told:]; len(es) != 2 || es[0].Disposition != consumer.Nacked || es[1].Disposition != consumer.DeadLettered {
+		r.cloud.wantDead(deadletter.Pending, `{"amount":1}`)
+		if es := r.toldOf("k")[told:]; len(es) != 2 || es[0].Disposition != queue.Nacked || es[1].Disposition != queue.DeadLettered {
 			t.Errorf("told %+v, want it to wait once", es)
 		}
 		if b.questions("k") == before {

@@ -12,8 +12,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // redrive moves all dead letters back to the work queue, as the console's button does.
@@ -125,7 +127,7 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 		defer w.stop()
 		key := keyOf("k")
 		// step delivers a copy, and says what its first delivery is to come to.
-		step := func(when string, want dedupe.Outcome, disposition consumer.Disposition, runs int) {
+		step := func(when string, want dedupe.Outcome, disposition queue.Disposition, runs int) {
 			t.Helper()
 			id := r.cloud.keyed("k", `{"amount":1}`)
 			elapse(2 * time.Second)
@@ -143,34 +145,34 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 		}
 
 		end := r.elsewhere("k")
-		step("in progress elsewhere", dedupe.OutcomeBusy, consumer.Nacked, 0)
+		step("in progress elsewhere", dedupe.OutcomeBusy, queue.Nacked, 0)
 		end(nil)
-		step("completed elsewhere", dedupe.OutcomeReplay, consumer.Acked, 0)
+		step("completed elsewhere", dedupe.OutcomeReplay, queue.Acked, 0)
 		elapse(2 * time.Minute) // the copy that met it in progress comes back
 		r.cloud.wantEmpty()
 
 		decide(dedupe.Override{Action: dedupe.ActionRelease})
-		step("released by an operator", dedupe.OutcomeClaimed, consumer.Acked, 1)
-		step("completed here", dedupe.OutcomeReplay, consumer.Acked, 1)
+		step("released by an operator", dedupe.OutcomeClaimed, queue.Acked, 1)
+		step("completed here", dedupe.OutcomeReplay, queue.Acked, 1)
 
 		decide(dedupe.Override{Action: dedupe.ActionRelease})
 		end = r.elsewhere("k")
 		end(errPlain)
 		r.cloud.wantState(key, dedupe.StateUnknown)
-		step("unknown", dedupe.OutcomePending, consumer.Nacked, 1)
+		step("unknown", dedupe.OutcomePending, queue.Nacked, 1)
 		if _, err := operator.Resolve(t.Context(), w.Ledger(), seen(t, w.Ledger(), key), "ops", "asked the provider", dedupe.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
-		step("resolved", dedupe.OutcomeReplay, consumer.Acked, 1)
+		step("resolved", dedupe.OutcomeReplay, queue.Acked, 1)
 		elapse(2 * time.Minute)
 		r.cloud.wantEmpty()
 
 		// expires_at is obeyed when it is read, whatever was served before, and whether or not the table has deleted the record.
 		rec := r.cloud.record(key)
 		elapse(time.Until(rec.ExpiresAt) - time.Minute)
-		step("a minute before it expires", dedupe.OutcomeReplay, consumer.Acked, 1)
+		step("a minute before it expires", dedupe.OutcomeReplay, queue.Acked, 1)
 		elapse(time.Minute + 2*w.Ledger().Rules().SkewMargin)
-		step("after it expired", dedupe.OutcomeClaimed, consumer.Acked, 2)
+		step("after it expired", dedupe.OutcomeClaimed, queue.Acked, 2)
 		r.cloud.wantEmpty()
 	})
 }
@@ -208,7 +210,7 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 			es := r.toldOf(e)
 			reasons[es[len(es)-1].Reason]++
 		}
-		if reasons[consumer.ReasonExhausted] != 2 || reasons[consumer.ReasonFailed] != 1 || reasons[consumer.ReasonPending] != 1 || len(r.cloud.letters()) != 4 {
+		if reasons[deadletter.Exhausted] != 2 || reasons[deadletter.Failed] != 1 || reasons[deadletter.Pending] != 1 || len(r.cloud.letters()) != 4 {
 			t.Fatalf("dead letters %v, want two exhausted, one failed, one pending", reasons)
 		}
 		r.wantRuns("exhausted", 3)
@@ -226,23 +228,23 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		r.cloud.redrive()
 		elapse(time.Minute)
 		last := func(id string) consumer.Event { es := r.toldOf(id); return es[len(es)-1] }
-		if e := last("exhausted"); e.Disposition != consumer.Acked || !e.Ran || e.Replayed {
+		if e := last("exhausted"); e.Disposition != queue.Acked || !e.Ran || e.Replayed {
 			t.Errorf("exhausted: told %+v, want it run and acked", e)
 		}
 		if rec := r.cloud.wantState(keyOf("exhausted"), dedupe.StateCompleted); rec.NeedsAttention != 0 {
 			t.Error("the completed one is still on the operators' list")
 		}
 		r.wantRuns("exhausted", 4)
-		if e := last("settled"); e.Disposition != consumer.Acked || !e.Replayed || e.Ran {
+		if e := last("settled"); e.Disposition != queue.Acked || !e.Replayed || e.Ran {
 			t.Errorf("settled: told %+v, want it replayed and acked", e)
 		}
 		r.wantRuns("settled", 4)
 		// What failed for good says so again, until an operator decides otherwise.
-		if e := last("declined"); e.Disposition != consumer.DeadLettered || e.Reason != consumer.ReasonFailed || e.Ran {
+		if e := last("declined"); e.Disposition != queue.DeadLettered || e.Reason != deadletter.Failed || e.Ran {
 			t.Errorf("declined: told %+v, want its stored failure", e)
 		}
 		r.wantRuns("declined", 1)
-		if e := last("unknown"); e.Outcome != dedupe.OutcomePending || e.Disposition == consumer.Acked {
+		if e := last("unknown"); e.Outcome != dedupe.OutcomePending || e.Disposition == queue.Acked {
 			t.Errorf("unknown: told %+v, want it to wait for its outcome", e)
 		}
 		r.wantRuns("unknown", 1)
@@ -263,7 +265,7 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		elapse(2 * time.Hour)
 		r.wantRuns("declined", 2)
 		r.cloud.wantState(keyOf("declined"), dedupe.StateCompleted)
-		if e := last("unknown"); !e.Replayed || e.Disposition != consumer.Acked {
+		if e := last("unknown"); !e.Replayed || e.Disposition != queue.Acked {
 			t.Errorf("unknown: told %+v, want the outcome replayed", e)
 		}
 		r.wantRuns("unknown", 1)

@@ -14,6 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/operator"
 )
@@ -68,7 +69,7 @@ func TestFPR13_KeyReusedForAnotherRequest(t *testing.T) {
 					if after.Fingerprint != before.Fingerprint || after.State != before.State || after.Attempt != before.Attempt {
 						t.Errorf("the record was changed from %+v to %+v", before, after)
 					}
-					r.cloud.wantDead(consumer.ReasonKeyReuse, other)
+					r.cloud.wantDead(deadletter.KeyReuse, other)
 					r.wantRuns("k", runs)
 					if n := mismatches.Load(); n != 1 {
 						t.Errorf("%d mismatches observed, want 1", n)
@@ -110,7 +111,7 @@ func TestFPR16_VolatileFields(t *testing.T) {
 					t.Errorf("told %+v, want replayed %v", e, c.replayed)
 				}
 				if !c.replayed {
-					r.cloud.wantDead(consumer.ReasonKeyReuse, c.second)
+					r.cloud.wantDead(deadletter.KeyReuse, c.second)
 				}
 			})
 		})
@@ -123,7 +124,7 @@ func TestFPR16_ExcludingEverythingIsRefused(t *testing.T) {
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.work(time.Second)
 		r.wantRuns("k", 0)
-		r.cloud.wantDead(consumer.ReasonMalformedBody, `{"amount":1}`)
+		r.cloud.wantDead(deadletter.MalformedBody, `{"amount":1}`)
 	})
 }
 
@@ -145,7 +146,7 @@ func TestFPR19_CorrectedMessage(t *testing.T) {
 				r.cloud.wantState(keyOf("k"), state)
 				r.cloud.keyed("k", fixed)
 				elapse(time.Second)
-				r.cloud.wantDead(consumer.ReasonKeyReuse, fixed)
+				r.cloud.wantDead(deadletter.KeyReuse, fixed)
 				r.wantRuns("k", 1)
 				r.cloud.keyed("k-2", fixed) // a new key
 				_, err := operator.Override(t.Context(), w.Ledger(), seen(t, w.Ledger(), keyOf("k")), dedupe.Override{
@@ -183,9 +184,9 @@ func TestKEY01_NoKey(t *testing.T) {
 			t.Errorf("ran %q, want nothing", ids)
 		}
 		for i := range 3 {
-			r.cloud.wantDead(consumer.ReasonMissingKey, fmt.Sprintf(`{"amount":%d}`, i))
+			r.cloud.wantDead(deadletter.MissingKey, fmt.Sprintf(`{"amount":%d}`, i))
 		}
-		r.cloud.wantDead(consumer.ReasonMalformedKey, `{"amount":10}`)
+		r.cloud.wantDead(deadletter.MalformedKey, `{"amount":10}`)
 		if n := r.cloud.server.Count("PutItem"); n != 0 {
 			t.Errorf("%d writes to the table, want none", n)
 		}
@@ -211,10 +212,10 @@ func TestKEY02_KEY04_MalformedKeys(t *testing.T) {
 			t.Errorf("ran %q, want abc only", ids)
 		}
 		for i := range blank {
-			r.cloud.wantDead(consumer.ReasonMissingKey, fmt.Sprintf(`{"amount":%d}`, i))
+			r.cloud.wantDead(deadletter.MissingKey, fmt.Sprintf(`{"amount":%d}`, i))
 		}
 		for i, k := range bad {
-			m := r.cloud.wantDead(consumer.ReasonMalformedKey, fmt.Sprintf(`{"amount":%d}`, len(blank)+i))
+			m := r.cloud.wantDead(deadletter.MalformedKey, fmt.Sprintf(`{"amount":%d}`, len(blank)+i))
 			for name, v := range m.Attributes {
 				if name != consumer.DefaultKeyAttribute && strings.Contains(v, k) {
 					t.Errorf("attribute %s quotes the raw key %q: %q", name, k, v)
@@ -253,7 +254,7 @@ func TestKEY06_Tenants(t *testing.T) {
 				t.Errorf("record of tenant %s has the result %+v, want %s", tenant, rec.Result, want)
 			}
 		}
-		r.cloud.wantDead(consumer.ReasonMissingTenant, `{"amount":7}`)
+		r.cloud.wantDead(deadletter.MissingTenant, `{"amount":7}`)
 		if got := r.cloud.letters(); len(got) != 1 {
 			t.Errorf("%d dead letters, want only the one without a tenant", len(got))
 		}
@@ -305,6 +306,6 @@ func TestKEY14_RepublishedIntent(t *testing.T) {
 		if ids := r.order(); len(ids) != 1 {
 			t.Errorf("ran %q: a message id must not stand in for a key", ids)
 		}
-		r.cloud.wantDead(consumer.ReasonMissingKey, `{"amount":3}`)
+		r.cloud.wantDead(deadletter.MissingKey, `{"amount":3}`)
 	})
 }

@@ -10,13 +10,14 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // returns runs a worker whose handler returns a result's bytes, and gives it the same message twice.
 func (r *rig) returns(id string, body []byte) {
 	r.t.Helper()
 	runs := 0
-	h := consumer.Raw(func(context.Context, *dedupe.Operation, *consumer.Message) (dedupe.Result, error) {
+	h := consumer.Raw(func(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
 		runs++
 		return dedupe.Result{ContentType: "application/json", Body: body}, nil
 	})

@@ -8,7 +8,9 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // notification is a message as SNS delivers it without raw delivery.
@@ -47,10 +49,10 @@ func TestSQS14_NotificationAndRawMessageAreOne(t *testing.T) {
 				elapse(5 * time.Second)
 				w.stop()
 				r.wantRuns("k", 1)
-				if e := r.first(first); e.Disposition != consumer.Acked || !e.Ran {
+				if e := r.first(first); e.Disposition != queue.Acked || !e.Ran {
 					t.Errorf("told %+v of the first, want it run", e)
 				}
-				if e := r.first(second); e.Disposition != consumer.Acked || !e.Replayed || e.Outcome != dedupe.OutcomeReplay {
+				if e := r.first(second); e.Disposition != queue.Acked || !e.Replayed || e.Outcome != dedupe.OutcomeReplay {
 					t.Errorf("told %+v of the second, want it replayed", e)
 				}
 				if got := r.cloud.record(keyOf("k")).Fingerprint; got != digest {
@@ -74,7 +76,7 @@ func TestSQS14_OtherRequestInANotification(t *testing.T) {
 		elapse(5 * time.Second)
 		w.stop()
 		r.wantRuns("k", 1)
-		r.cloud.wantDead(consumer.ReasonKeyReuse, other)
+		r.cloud.wantDead(deadletter.KeyReuse, other)
 	})
 }
 
@@ -84,8 +86,8 @@ func TestSQS14_NotificationWithEnvelopesOff(t *testing.T) {
 		tenant consumer.Tenant
 		reason string
 	}{
-		"key":    {consumer.Tenant{}, consumer.ReasonMissingKey},
-		"tenant": {consumer.TenantAttribute("Tenant"), consumer.ReasonMissingTenant},
+		"key":    {consumer.Tenant{}, deadletter.MissingKey},
+		"tenant": {consumer.TenantAttribute("Tenant"), deadletter.MissingTenant},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
@@ -111,7 +113,7 @@ func TestAmbiguousNotificationIsNeverRun(t *testing.T) {
 		r.cloud.keyed("k", body)
 		r.work(5 * time.Second)
 		r.wantNothingRan()
-		r.cloud.wantDead(consumer.ReasonMalformedBody, body)
+		r.cloud.wantDead(deadletter.MalformedBody, body)
 	})
 }
 
@@ -124,6 +126,6 @@ func TestOldNotificationIsRefused(t *testing.T) {
 		r.cloud.send(body, nil)
 		r.work(5 * time.Second)
 		r.wantNothingRan()
-		r.cloud.wantDead(consumer.ReasonOlderThanWindow, body)
+		r.cloud.wantDead(deadletter.OlderThanWindow, body)
 	})
 }

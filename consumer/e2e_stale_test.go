@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // LIF-22: a result that holds a URL valid for 15 minutes, in a window of 24 hours. Duplicates over queue and table after 5, 16 and 60 minutes are
@@ -30,7 +30,7 @@ func TestLIF22_AResultThatExpiresBeforeItsRecordInTheCloud(t *testing.T) {
 					elapse(time.Until(began.Add(after)))
 					id := r.cloud.keyed("k", `{"amount":1}`)
 					elapse(30 * time.Second)
-					if e := r.first(id); !e.Replayed || e.Disposition != consumer.Acked {
+					if e := r.first(id); !e.Replayed || e.Disposition != queue.Acked {
 						t.Errorf("after %v: told %+v, want it answered by replay", after, e)
 					}
 					res, err := w.Ledger().Result(t.Context(), r.cloud.wantState(keyOf("k"), dedupe.StateCompleted))

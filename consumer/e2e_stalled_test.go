@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // wakings are what a worker may do that was stopped in its handler past its lease.
@@ -61,7 +61,7 @@ func (r *rig) wantLost(id string) {
 		if !errors.Is(e.Err, dedupe.ErrLeaseLost) {
 			continue
 		}
-		if lost++; e.Disposition != consumer.Left {
+		if lost++; e.Disposition != queue.Abandoned {
 			r.t.Errorf("told %+v, want it left alone", e)
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // DDB-01: the claim's put is applied and its answer lost; the SDK's own repeat fails its condition against it.
@@ -30,7 +30,7 @@ func TestDDB01_LostAnswerOfTheClaim(t *testing.T) {
 				r.work(30 * time.Second)
 				r.wantRuns("k", 1)
 				es := r.told(id)
-				if len(es) != 1 || es[0].Outcome != dedupe.OutcomeClaimed || es[0].Disposition != consumer.Acked {
+				if len(es) != 1 || es[0].Outcome != dedupe.OutcomeClaimed || es[0].Disposition != queue.Acked {
 					t.Errorf("told %+v, want one run, not a rival", es)
 				}
 				if rec := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted); rec.Attempt != 1 {
@@ -123,7 +123,7 @@ func TestDDB05_ForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 			r.wantRuns(fmt.Sprint("k", i), 1)
 		}
 		r.wantRuns("bad", 1)
-		if e := r.first(again); e.Disposition != consumer.Nacked || e.Err == nil || !strings.Contains(e.Err.Error(), "expires_at") {
+		if e := r.first(again); e.Disposition != queue.Nacked || e.Err == nil || !strings.Contains(e.Err.Error(), "expires_at") {
 			t.Errorf("told %+v, want it handed back for expires_at", e)
 		}
 		if h := w.Health(); !h.Ready() || len(r.cloud.left()) != 1 {
@@ -191,7 +191,7 @@ func TestDDB22_NoQueueAtTheStart(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cloud.queue += "-missing"
 		err := r.consumer().Run(t.Context())
-		if !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), "work-missing") {
+		if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), "work-missing") {
 			t.Errorf("Run returned %v, want it to name the queue", err)
 		}
 	})

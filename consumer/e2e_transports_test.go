@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 const overSQS, overKafka = "SQS", "Kafka"
@@ -66,7 +67,7 @@ func (b *both) start(h consumer.Handler) (stop func()) {
 	}
 }
 
-func (b *both) service(transport string, source consumer.Source, h consumer.Handler) *worker {
+func (b *both) service(transport string, source queue.Source, h consumer.Handler) *worker {
 	b.t.Helper()
 	c, err := consumer.New(operation, source, b.records(), h, consumer.Config{
 		OnAbandoned: dedupe.Reconcile,
@@ -78,7 +79,7 @@ func (b *both) service(transport string, source consumer.Source, h consumer.Hand
 				b.ran[e.Key.ID] = append(b.ran[e.Key.ID], transport)
 			case e.Replayed:
 				b.replayed[e.Key.ID] = append(b.replayed[e.Key.ID], transport)
-			case e.Disposition == consumer.DeadLettered:
+			case e.Disposition == queue.DeadLettered:
 				b.letters = append(b.letters, e)
 			}
 		},
@@ -167,7 +168,7 @@ func (b *both) wantFirst(transport string, keys ...string) {
 func TestOneRequestHasOneFingerprintOverTwoTransports(t *testing.T) {
 	for name, h := range map[string]consumer.Handler{
 		"JSON": consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) { return "done", nil }),
-		"bytes": consumer.Raw(func(context.Context, *dedupe.Operation, *consumer.Message) (dedupe.Result, error) {
+		"bytes": consumer.Raw(func(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
 			return dedupe.Result{}, nil
 		}),
 	} {

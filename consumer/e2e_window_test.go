@@ -13,7 +13,9 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // OPS-07: outcomes are remembered for 15 minutes, but a message can come back for 4 days, and from the dead-letter queue for 14: the worker
@@ -32,7 +34,7 @@ func TestOPS07_ShortWindowIsRefused(t *testing.T) {
 				r.cfg.Ledger.Window = 15 * time.Minute
 				r.cloud.keyed("k", `{"amount":1}`)
 				err := r.consumer().Run(t.Context())
-				if !errors.Is(err, consumer.ErrSetup) {
+				if !errors.Is(err, queue.ErrSetup) {
 					t.Errorf("got %v, want a set-up error", err)
 				}
 				for _, want := range append(c.want, "raise Ledger.Window", "shorten the queue's retention", "AcceptShortWindow") {
@@ -79,10 +81,10 @@ func TestOPS07_LateCopyWithTheOverride(t *testing.T) {
 		elapse(15 * time.Minute)
 		w.stop()
 		r.wantRuns("k", 1)
-		if e := r.first(late); e.Reason != consumer.ReasonOlderThanWindow || e.Disposition != consumer.DeadLettered || !errors.Is(e.Err, dedupe.ErrOlderThanWindow) {
+		if e := r.first(late); e.Reason != deadletter.OlderThanWindow || e.Disposition != queue.DeadLettered || !errors.Is(e.Err, dedupe.ErrOlderThanWindow) {
 			t.Errorf("told %+v of the late copy, want it too old", e)
 		}
-		detail := r.cloud.wantDead(consumer.ReasonOlderThanWindow, `{"amount":1}`).Attributes[adapter.AttributeDetail]
+		detail := r.cloud.wantDead(deadletter.OlderThanWindow, `{"amount":1}`).Attributes[adapter.AttributeDetail]
 		for _, want := range []string{"2000-01-01T00:00:00Z", "14m50s"} {
 			if !strings.Contains(detail, want) {
 				t.Errorf("got detail %q, want %q in it", detail, want)
@@ -153,7 +155,7 @@ func TestDelayedMessageIsAsOldAsItsSending(t *testing.T) {
 		elapse(16 * time.Minute)
 		w.stop()
 		r.wantNothingRan()
-		if e := r.first(id); e.Reason != consumer.ReasonOlderThanWindow {
+		if e := r.first(id); e.Reason != deadletter.OlderThanWindow {
 			t.Errorf("told %+v, want it too old: 15 minutes are more than the window less its margins", e)
 		}
 	})
@@ -191,7 +193,7 @@ func TestOldDeadLetterThatIsMovedBack(t *testing.T) {
 				r.wantRuns("k", c.runs)
 				r.wantTooOld(w, c.accept != "")
 				if c.runs == 0 {
-					r.cloud.wantDead(consumer.ReasonOlderThanWindow, `{"amount":1}`)
+					r.cloud.wantDead(deadletter.OlderThanWindow, `{"amount":1}`)
 				}
 			})
 		})

@@ -5,17 +5,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-)
-
-// Disposition is what became of a delivery.
-type Disposition uint8
-
-// Dispositions.
-const (
-	Acked        Disposition = iota + 1 // done; removed from the queue
-	Nacked                              // handed back, to come again after a delay
-	DeadLettered                        // moved out of the way for good
-	Left                                // neither: it is no longer this worker's, or its outcome could not be written
+	"github.com/claimonce/claimonce/queue"
 )
 
 // An Event says what became of a delivery. See dedupe.Observation for what became of the record.
@@ -23,7 +13,7 @@ type Event struct {
 	Key         dedupe.Key // its ID is empty if the message has no usable key
 	MessageID   string
 	Group       string
-	Disposition Disposition
+	Disposition queue.Disposition
 	Outcome     dedupe.Outcome // what the claim said; 0 if none was made
 	Replayed    bool           // answered with the stored result or the stored failure
 	Ran         bool           // the handler was run
@@ -78,7 +68,7 @@ func (e Event) LogValue() slog.Value {
 // that was not started.
 type Verdict struct {
 	// Disposition; 0 with the reason store_unavailable: it would have been kept until the store answers.
-	Disposition Disposition
+	Disposition queue.Disposition
 	// Reason of the dead letter, or why the handler would not have been run: a Reason or Withheld constant. Empty: neither.
 	Reason string
 	// Runs: the handler would have been run.
@@ -94,12 +84,3 @@ const (
 	WithheldNewerSchema = "newer_schema"        // left to a worker of the newer release
 	WithheldStore       = "store_unavailable"
 )
-
-// String gives the disposition's name as documented.
-func (d Disposition) String() string {
-	names := [...]string{"invalid", "acked", "nacked", "dead-lettered", "left"}
-	if int(d) < len(names) {
-		return names[d]
-	}
-	return names[0]
-}

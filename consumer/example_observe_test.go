@@ -7,6 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	store "github.com/claimonce/claimonce/store/memory"
 )
@@ -41,7 +42,7 @@ func ExampleConsumer_Counts() {
 		fmt.Println(err)
 	}
 	n := w.Counts()
-	fmt.Printf("%.0f %% without a key, %d withheld for it\n", 100*n.MissingKeyRatio(), n.WouldHave.Withheld[consumer.ReasonMissingKey])
+	fmt.Printf("%.0f %% without a key, %d withheld for it\n", 100*n.MissingKeyRatio(), n.WouldHave.Withheld[deadletter.MissingKey])
 	// Output:
 	// the handler runs
 	// acked; the usual mode: dead-lettered idempotency_key_missing

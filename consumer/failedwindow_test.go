@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -27,11 +27,11 @@ func TestLIF07_FailuresAreForgottenSooner(t *testing.T) {
 		elapse(30 * time.Minute)
 		r.wantRuns("transient", 2)
 		r.wantState("transient", dedupe.StateCompleted)
-		r.wantDead("m-declined", consumer.ReasonFailed)
+		r.wantDead("m-declined", deadletter.Failed)
 		r.queue.redrive()
 		elapse(time.Minute)
 		r.wantRuns("declined", 1) // replayed as failed
-		r.wantDead("m-declined-redriven", consumer.ReasonFailed)
+		r.wantDead("m-declined-redriven", deadletter.Failed)
 		elapse(time.Hour)
 		r.queue.redrive()
 		elapse(time.Minute)

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // deploy runs a worker with this handler for a second.
@@ -41,7 +43,7 @@ func TestUSR08_RecordsSurviveAChangeOfHandlerOrRules(t *testing.T) {
 				var h consumer.Handler
 				for _, rel := range releases {
 					if h = consumer.JSON(r.run); rel.decodes {
-						h = consumer.Decode(func(*consumer.Message) (order, error) { return order{}, nil }, r.run)
+						h = consumer.Decode(func(*queue.Message) (order, error) { return order{}, nil }, r.run)
 					}
 					r.cfg.Ledger.Fingerprint = rel.rules
 					r.queue.send(message("k", `{"amount":1}`))
@@ -50,7 +52,7 @@ func TestUSR08_RecordsSurviveAChangeOfHandlerOrRules(t *testing.T) {
 				}
 				r.queue.send(message("k", `{"amount":2}`))
 				r.deploy(h)
-				r.wantDead("m-k", consumer.ReasonKeyReuse)
+				r.wantDead("m-k", deadletter.KeyReuse)
 				r.wantRuns("k", 1)
 			})
 		})
@@ -70,7 +72,7 @@ func TestUSR08_UnknownSchemeIsDeadLetteredAfterAWait(t *testing.T) {
 			t.Fatalf("got %d queued messages, want 1 that waits for the end of a deploy", n)
 		}
 		r.work(time.Hour)
-		r.wantDead("m-k", consumer.ReasonUnknownScheme)
+		r.wantDead("m-k", deadletter.UnknownScheme)
 		r.wantRuns("k", 1)
 		if !strings.Contains(log.String(), "Previous") {
 			t.Errorf("got the log %s, want it to name Previous", log)
@@ -82,7 +84,7 @@ func TestUSR12_BodyWithTwoAmountsIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.send(message("k", `{"amount":1,"Amount":900}`))
 		r.work(time.Second)
-		r.wantDead("m-k", consumer.ReasonMalformedBody)
+		r.wantDead("m-k", deadletter.MalformedBody)
 		r.wantRuns("k", 0)
 	})
 }

@@ -11,21 +11,23 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
 // late answers a receive of one message only after a while, as over a slow connection.
 type late struct {
-	*queue
+	*fakeQueue
 
 	id    string
 	after time.Duration
 	was   atomic.Bool
 }
 
-func (l *late) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
-	msgs, err := l.queue.Receive(ctx, limit)
+func (l *late) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+	msgs, err := l.fakeQueue.Receive(ctx, limit)
 	if len(msgs) > 0 && msgs[0].ID == l.id && !l.was.Swap(true) {
 		elapse(l.after)
 	}
@@ -48,7 +50,7 @@ func (r *rig) failsOnce(id string, takes, again time.Duration) func(context.Cont
 func TestWhatWasGivenOutBehindAHeldHeadDoesNotOvertakeIt(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.eager = true
-		r.src = &late{queue: r.queue, id: "m-b", after: time.Second}
+		r.src = &late{fakeQueue: r.queue, id: "m-b", after: time.Second}
 		r.handle = r.failsOnce("a", 500*time.Millisecond, 10*time.Second)
 		r.queue.send(grouped("g", "a")...)
 		w := r.start()
@@ -72,8 +74,8 @@ func TestWhatWasGivenOutBehindAHeldHeadDoesNotOvertakeIt(t *testing.T) {
 func TestNothingOvertakesWhatCameTooEarly(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.eager = true
-		r.src = &late{queue: r.queue, id: "m-b", after: time.Second}
-		r.queue.faults.nack = func(m *consumer.Message) error {
+		r.src = &late{fakeQueue: r.queue, id: "m-b", after: time.Second}
+		r.queue.faults.nack = func(m *queue.Message) error {
 			if m.ID == "m-b" {
 				elapse(20 * time.Second)
 			}
@@ -126,7 +128,7 @@ func TestAHeadThatWasDoneElsewhereCostsNoReceives(t *testing.T) {
 // when all of them have gone back and come again.
 func TestAHeadThatComesBehindItselfStaysAhead(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.queue.faults.extend = func(m *consumer.Message) error {
+		r.queue.faults.extend = func(m *queue.Message) error {
 			if m.ID == "m-a" {
 				return errBroken
 			}
@@ -154,7 +156,7 @@ func TestAHeadThatComesBehindItselfStaysAhead(t *testing.T) {
 func TestWhatIsBehindAHeadThatCouldNotBeHandedBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.eager = true // this source does not keep it back
-		r.queue.faults.nack = func(m *consumer.Message) error {
+		r.queue.faults.nack = func(m *queue.Message) error {
 			if m.ID == "m-a" {
 				return errBroken
 			}
@@ -177,7 +179,7 @@ func TestWhatIsBehindAHeadThatCouldNotBeHandedBack(t *testing.T) {
 func TestWhatIsBehindOneThatCouldNotBeHandedBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.eager = true
-		r.queue.faults.nack = func(m *consumer.Message) error {
+		r.queue.faults.nack = func(m *queue.Message) error {
 			if m.ID == "m-b" {
 				return errBroken
 			}
@@ -378,7 +380,7 @@ func TestBlockedGroupsOfMessagesWithoutIDs(t *testing.T) {
 // manyGroups hands out one message of each of n groups, and takes them back for good.
 type manyGroups struct{ n, given int }
 
-func (s *manyGroups) Receive(ctx context.Context, limit int) (msgs []*consumer.Message, err error) {
+func (s *manyGroups) Receive(ctx context.Context, limit int) (msgs []*queue.Message, err error) {
 	for ; len(msgs) < limit && s.given < s.n; s.given++ {
 		m := inGroup(fmt.Sprint("g", s.given), message(fmt.Sprint("k", s.given), `{"amount":1}`))
 		msgs = append(msgs, &m)
@@ -390,9 +392,11 @@ func (s *manyGroups) Receive(ctx context.Context, limit int) (msgs []*consumer.M
 	return msgs, err
 }
 
-func (*manyGroups) Ack(context.Context, *consumer.Message) error                 { return nil }
-func (*manyGroups) Nack(context.Context, *consumer.Message, time.Duration) error { return nil }
-func (*manyGroups) Close(context.Context) error                                  { return nil }
+func (*manyGroups) Settle(context.Context, *queue.Message, queue.Disposal) (bool, error) {
+	return false, nil
+}
+func (*manyGroups) Describe() queue.Traits      { return queue.Traits{} }
+func (*manyGroups) Close(context.Context) error { return nil }
 
 func TestBlockedGroupsAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
@@ -426,12 +430,12 @@ func TestPendingSkipIsForGroupsOnly(t *testing.T) {
 		w := r.start()
 		elapse(time.Second)
 		w.stop()
-		if e := r.first("m-bad-alone"); e.Disposition != consumer.Nacked {
+		if e := r.first("m-bad-alone"); e.Disposition != queue.Nacked {
 			t.Errorf("told %+v, want what has no group to wait", e)
 		}
-		d := r.wantDead("m-bad-head", consumer.ReasonPending)
+		d := r.wantDead("m-bad-head", deadletter.Pending)
 		if !strings.Contains(d.Detail, "settle the record") || d.KeyHash == "" || d.Attempts != 1 {
-			t.Errorf("dead letter %+v, want what to do, the key and the attempts", d.DeadLetter)
+			t.Errorf("dead letter %+v, want what to do, the key and the attempts", d.Disposal)
 		}
 		if rec := r.store.record(keyOf("bad-head")); rec.State != dedupe.StateUnknown || rec.NeedsAttention&dedupe.AttentionUnknown == 0 || rec.AttentionAt.IsZero() {
 			t.Errorf("record %+v, want it unknown and listed", rec)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A Handler decodes a message and performs its operation. Make one with [JSON], [Decode] or [Raw].
@@ -20,7 +21,7 @@ import (
 // early, with the next attempt: on SQS after twelve hours.
 type Handler struct {
 	format  fingerprint.Format
-	prepare func(*Message) (dedupe.Handler, error)
+	prepare func(*queue.Message) (dedupe.Handler, error)
 }
 
 // JSON makes a handler for bodies that are one JSON value each. What f returns is stored as JSON and replayed to
@@ -32,7 +33,7 @@ func JSON[T, R any](f func(ctx context.Context, op *dedupe.Operation, v T) (R, e
 	}
 	// Only a Decoder keeps numbers exact inside an interface, but Unmarshal allocates less.
 	untyped := holdsInterface(reflect.TypeFor[T](), map[reflect.Type]bool{})
-	h := Decode(func(m *Message) (T, error) {
+	h := Decode(func(m *queue.Message) (T, error) {
 		var v T
 		if len(m.Body) == 0 {
 			return v, errEmpty
@@ -102,11 +103,11 @@ func jsonFault(err error) error {
 // This counts as a failed attempt without effect, in every mode. [dedupe.NotCommitted] does the same.
 //
 // The fingerprint covers the body's bytes, or its JSON value if Fingerprint in [Config].Ledger sets Volatile or Select.
-func Decode[T, R any](decode func(*Message) (T, error), f func(ctx context.Context, op *dedupe.Operation, v T) (R, error)) Handler {
+func Decode[T, R any](decode func(*queue.Message) (T, error), f func(ctx context.Context, op *dedupe.Operation, v T) (R, error)) Handler {
 	if decode == nil || f == nil {
 		return Handler{} // which New refuses
 	}
-	return Handler{format: fingerprint.Raw, prepare: func(m *Message) (dedupe.Handler, error) {
+	return Handler{format: fingerprint.Raw, prepare: func(m *queue.Message) (dedupe.Handler, error) {
 		sent := m.Body
 		m.Body = bytes.Clone(sent) // a decoder may open what is sealed in place: the fingerprint is taken later, and after an outage it decodes again
 		v, err := decode(m)
@@ -128,14 +129,14 @@ func Decode[T, R any](decode func(*Message) (T, error), f func(ctx context.Conte
 }
 
 // Raw makes a handler that gets the whole message. The request's fingerprint is taken of the body's bytes.
-func Raw(f func(ctx context.Context, op *dedupe.Operation, m *Message) (dedupe.Result, error)) Handler {
-	return Decode(func(m *Message) (*Message, error) { return m, nil }, f) // nil is refused there
+func Raw(f func(ctx context.Context, op *dedupe.Operation, m *queue.Message) (dedupe.Result, error)) Handler {
+	return Decode(func(m *queue.Message) (*queue.Message, error) { return m, nil }, f) // nil is refused there
 }
 
 type messageKey struct{}
 
 // FromContext gives the message that a handler runs for; nil outside a consumer.
-func FromContext(ctx context.Context) *Message {
-	m, _ := ctx.Value(messageKey{}).(*Message)
+func FromContext(ctx context.Context) *queue.Message {
+	m, _ := ctx.Value(messageKey{}).(*queue.Message)
 	return m
 }

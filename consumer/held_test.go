@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Visibility 30 s, handlers of ten minutes: nothing is delivered twice, neither what runs nor what waits.
@@ -52,7 +52,7 @@ func TestVisibilityIsKeptWhileMessagesRunAndWait(t *testing.T) {
 func TestVisibilitySurvivesFailedExtensions(t *testing.T) {
 	calls := 0
 	for name, faults := range map[string]queueFaults{
-		"OPS04 errors": {extend: func(*consumer.Message) error {
+		"OPS04 errors": {extend: func(*queue.Message) error {
 			if calls++; calls%3 != 0 {
 				return errBroken
 			}
@@ -116,14 +116,14 @@ func TestHandlerIsCancelledWhenItsMessageIsNoLongerHeld(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var cause reason
 		r.handle = losing(&cause)
-		r.queue.faults.extend = func(*consumer.Message) error { return consumer.ErrNotHeld }
+		r.queue.faults.extend = func(*queue.Message) error { return queue.ErrNotHeld }
 		r.queue.send(message("k", `{"amount":1}`))
 		w := r.start()
 		elapse(15 * time.Second)
-		if !errors.Is(cause.get(), consumer.ErrNotHeld) {
+		if !errors.Is(cause.get(), queue.ErrNotHeld) {
 			t.Errorf("the handler's context ended with %v, want ErrNotHeld", cause.get())
 		}
-		if e := r.first("m-k"); e.Disposition != consumer.Left || !errors.Is(e.Err, consumer.ErrNotHeld) || !e.Ran {
+		if e := r.first("m-k"); e.Disposition != queue.Abandoned || !errors.Is(e.Err, queue.ErrNotHeld) || !e.Ran {
 			t.Errorf("told %+v, want it left alone", e)
 		}
 		if n := r.queue.count("ack") + r.queue.count("nack") + r.queue.count("dead-letter"); n != 0 {
@@ -135,15 +135,15 @@ func TestHandlerIsCancelledWhenItsMessageIsNoLongerHeld(t *testing.T) {
 
 // revoking is a source whose messages can be taken back.
 type revoking struct {
-	*queue
+	*fakeQueue
 
 	revoked chan struct{}
 }
 
-func (s revoking) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
-	ms, err := s.queue.Receive(ctx, limit)
+func (s revoking) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+	ms, err := s.fakeQueue.Receive(ctx, limit)
 	for _, m := range ms {
-		m.SetRevoked(s.revoked)
+		m.Revoked = s.revoked
 	}
 	return ms, err
 }
@@ -166,11 +166,11 @@ func TestHandlerIsCancelledWhenItsMessageIsRevoked(t *testing.T) {
 				elapse(15 * time.Second)
 				close(revoked)
 				elapse(time.Millisecond)
-				if !errors.Is(cause.get(), consumer.ErrNotHeld) {
+				if !errors.Is(cause.get(), queue.ErrNotHeld) {
 					t.Errorf("the handler's context ended with %v, want ErrNotHeld", cause.get())
 				}
 				for _, id := range []string{"m-a", "m-b"} {
-					if e := r.first(id); e.Disposition != consumer.Left || !errors.Is(e.Err, consumer.ErrNotHeld) {
+					if e := r.first(id); e.Disposition != queue.Abandoned || !errors.Is(e.Err, queue.ErrNotHeld) {
 						t.Errorf("told %+v, want it left alone", e)
 					}
 				}
@@ -216,7 +216,7 @@ func TestCompletedIsAckedAlthoughTheMessageWasLost(t *testing.T) {
 		}
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(5 * time.Second)
-		if e := r.first("m-k"); e.Disposition != consumer.Acked {
+		if e := r.first("m-k"); e.Disposition != queue.Acked {
 			t.Errorf("told %+v, want it acked", e)
 		}
 		r.wantState("k", dedupe.StateCompleted)
@@ -238,7 +238,7 @@ func TestHandlerIsCancelledWhenItsLeaseIsLost(t *testing.T) {
 		if !errors.Is(cause.get(), dedupe.ErrLeaseLost) {
 			t.Errorf("the handler's context ended with %v, want ErrLeaseLost", cause.get())
 		}
-		if e := r.first("m-k"); e.Disposition != consumer.Left || !errors.Is(e.Err, dedupe.ErrLeaseLost) {
+		if e := r.first("m-k"); e.Disposition != queue.Abandoned || !errors.Is(e.Err, dedupe.ErrLeaseLost) {
 			t.Errorf("told %+v, want it left alone with the cause", e)
 		}
 		if n := r.queue.count("ack") + r.queue.count("nack"); n != 0 {
@@ -266,7 +266,7 @@ func TestLostCompletionIsLeft(t *testing.T) {
 		w := r.start()
 		elapse(5 * time.Second)
 		w.stop()
-		if e := r.first("m-k"); e.Disposition != consumer.Left || !errors.Is(e.Err, dedupe.ErrLeaseLost) {
+		if e := r.first("m-k"); e.Disposition != queue.Abandoned || !errors.Is(e.Err, dedupe.ErrLeaseLost) {
 			t.Errorf("told %+v, want it left alone", e)
 		}
 		if notes&dedupe.NoteEffectByLostOwner == 0 {
@@ -298,7 +298,7 @@ func TestNackWaitsForAnExtensionUnderWay(t *testing.T) {
 func TestHoldThatIsOver(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.Workers = 1
-		r.queue.faults.extend = func(*consumer.Message) error { return fmt.Errorf("the queue: %w", consumer.ErrHoldOver) }
+		r.queue.faults.extend = func(*queue.Message) error { return fmt.Errorf("the queue: %w", queue.ErrHandedOver) }
 		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "done", wait(ctx, 25*time.Second)
 		}
@@ -307,11 +307,11 @@ func TestHoldThatIsOver(t *testing.T) {
 		elapse(time.Millisecond)
 		r.queue.send(message("waits", `{"amount":1}`))
 		elapse(20 * time.Second) // the keepers' first calls were after ten
-		if e := r.first("m-waits"); e.Disposition != consumer.Left || e.Ran || !errors.Is(e.Err, consumer.ErrNotHeld) || !errors.Is(e.Err, consumer.ErrHoldOver) {
+		if e := r.first("m-waits"); e.Disposition != queue.Abandoned || e.Ran || !errors.Is(e.Err, queue.ErrNotHeld) || !errors.Is(e.Err, queue.ErrHandedOver) {
 			t.Errorf("told %+v, want it left, and why", e)
 		}
 		elapse(6 * time.Second)
-		if e := r.first("m-runs"); e.Disposition != consumer.Acked || e.Err != nil {
+		if e := r.first("m-runs"); e.Disposition != queue.Acked || e.Err != nil {
 			t.Errorf("told %+v, want it run to its end and acked", e)
 		}
 		if n := w.Health().ExtendFailures; n != 0 {

@@ -5,24 +5,29 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // departing tells a second after each delivery that another worker will have it, and says how long a pending message may wait.
-type departing struct{ *queue }
+type departing struct{ *fakeQueue }
 
-func (s departing) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
-	ms, err := s.queue.Receive(ctx, limit)
+func (s departing) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+	ms, err := s.fakeQueue.Receive(ctx, limit)
 	for _, m := range ms {
 		gone := make(chan struct{})
-		m.SetHoldOver(gone)
+		m.HandedOver = gone
 		time.AfterFunc(time.Second, func() { close(gone) })
 	}
 	return ms, err
 }
 
-func (departing) DefaultPendingBound() time.Duration { return 10 * time.Minute }
+func (s departing) Describe() queue.Traits {
+	t := s.fakeQueue.Describe()
+	t.PendingBound = 10 * time.Minute
+	return t
+}
 
 // A message that another worker will have: its handler goes on if it runs, and is not started if it waits.
 func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
@@ -37,13 +42,13 @@ func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
 		elapse(10 * time.Second)
 		w.stop()
 		runs, waits := "runs", "waits"
-		if r.first("m-runs").Disposition == consumer.Left {
+		if r.first("m-runs").Disposition == queue.Abandoned {
 			runs, waits = waits, runs // which of them comes first is open
 		}
-		if e := r.first("m-" + runs); e.Disposition != consumer.Acked || !e.Ran {
+		if e := r.first("m-" + runs); e.Disposition != queue.Acked || !e.Ran {
 			t.Errorf("got %+v of the one that ran, want it acked", e)
 		}
-		if e := r.first("m-" + waits); e.Disposition != consumer.Left || e.Ran || e.Duration > 2*time.Second {
+		if e := r.first("m-" + waits); e.Disposition != queue.Abandoned || e.Ran || e.Duration > 2*time.Second {
 			t.Errorf("got %+v of the one that waited, want it left after a second", e)
 		}
 	})
@@ -57,6 +62,6 @@ func TestSourceBoundsPending(t *testing.T) {
 		r.src = departing{r.queue}
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(time.Hour)
-		r.wantDead("m-k", consumer.ReasonPending)
+		r.wantDead("m-k", deadletter.Pending)
 	})
 }

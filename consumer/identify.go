@@ -7,7 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A refusal is why a message can never run. It is dead-lettered, never let through and never silently deleted.
@@ -26,35 +28,34 @@ func (r *refusal) Unwrap() error { return r.err }
 
 // identify takes the key from a message, without looking at its body. The key is set as far as it is known even if there is
 // a refusal.
-func (c *Consumer) identify(m *Message) (dedupe.Key, *refusal) {
-	m.Needed = c.needed
+func (c *Consumer) identify(m *queue.Message) (dedupe.Key, *refusal) {
 	key := dedupe.Key{Tenant: c.cfg.Tenant.fixed, Operation: c.operation}
 	if m.Fault != nil { // before the key: whatever is missing is missing because of it
-		return key, &refusal{ReasonMalformedBody, m.Fault}
+		return key, &refusal{deadletter.MalformedBody, m.Fault}
 	}
 	if name := c.cfg.Tenant.attribute; name != "" {
-		tenant, ok, err := m.Attribute(name)
+		tenant, ok, err := attribute(m, name)
 		switch {
 		case err != nil:
-			return key, &refusal{ReasonMissingTenant, err}
+			return key, &refusal{deadletter.MissingTenant, err}
 		case !ok || tenant == "":
-			return key, &refusal{ReasonMissingTenant, &noTenantError{missing(m, name, ", which names its tenant")}}
+			return key, &refusal{deadletter.MissingTenant, &noTenantError{missing(m, name, ", which names its tenant")}}
 		}
 		key.Tenant = tenant
 	}
 	id, ok, err := c.keyOf(m)
 	switch {
 	case err != nil:
-		return key, &refusal{ReasonMalformedKey, err}
+		return key, &refusal{deadletter.MalformedKey, err}
 	case !ok:
-		return key, &refusal{ReasonMissingKey, missing(m, c.cfg.KeyAttribute, "")}
+		return key, &refusal{deadletter.MissingKey, missing(m, c.cfg.KeyAttribute, "")}
 	}
 	key.ID = id
 	if err := c.ledger.ValidateKey(key); err != nil {
 		if errors.Is(err, dedupe.ErrMissingKey) {
-			return key, &refusal{ReasonMissingKey, err}
+			return key, &refusal{deadletter.MissingKey, err}
 		}
-		return key, &refusal{ReasonMalformedKey, err}
+		return key, &refusal{deadletter.MalformedKey, err}
 	}
 	return key, nil
 }
@@ -66,7 +67,7 @@ func (c Config) needed() []string {
 }
 
 // missing says more if the source knows more.
-func missing(m *Message, name, meaning string) error {
+func missing(m *queue.Message, name, meaning string) error {
 	err := fmt.Errorf("%w: the message has no attribute %s%s", dedupe.ErrMissingKey, name, meaning)
 	if m.Hint != "" {
 		err = fmt.Errorf("%w; %s", err, m.Hint)
@@ -82,22 +83,22 @@ func (e *noTenantError) Error() string {
 }
 func (e *noTenantError) Unwrap() error { return e.error }
 
-func (c *Consumer) keyOf(m *Message) (id string, ok bool, err error) {
+func (c *Consumer) keyOf(m *queue.Message) (id string, ok bool, err error) {
 	if c.cfg.MessageIDAsKey {
 		return m.ID, true, nil
 	}
-	id, ok, err = m.Attribute(c.cfg.KeyAttribute)
+	id, ok, err = attribute(m, c.cfg.KeyAttribute)
 	if err == nil && !ok && c.cfg.OldKeyAttribute != "" {
-		id, ok, err = m.Attribute(c.cfg.OldKeyAttribute)
+		id, ok, err = attribute(m, c.cfg.OldKeyAttribute)
 	}
 	return id, ok, err
 }
 
 // age refuses what is older than records remember: a record of its first run may be gone. accepted: it is, and is run all the same.
-func (c *Consumer) age(m *Message, now time.Time) (accepted bool, ref *refusal) {
+func (c *Consumer) age(m *queue.Message, now time.Time) (accepted bool, ref *refusal) {
 	made, err := c.createdAt(m)
 	if err != nil {
-		return false, &refusal{ReasonMalformedCreated, err}
+		return false, &refusal{deadletter.MalformedCreated, err}
 	}
 	rules := c.ledger.Rules()
 	if made.After(now.Add(rules.SkewMargin)) && !m.SentAt.IsZero() {
@@ -113,7 +114,7 @@ func (c *Consumer) age(m *Message, now time.Time) (accepted bool, ref *refusal) 
 	case c.cfg.AcceptOlderThanWindow != "":
 		return true, nil
 	}
-	return false, &refusal{ReasonOlderThanWindow, err}
+	return false, &refusal{deadletter.OlderThanWindow, err}
 }
 
 // agesAgain judges the age of a message that has waited since it came, for a handler or the store: the record of its first run may have expired by now.
@@ -126,8 +127,8 @@ func (c *Consumer) agesAgain(h *held) {
 	}
 }
 
-func (c *Consumer) createdAt(m *Message) (time.Time, error) {
-	text, ok, err := m.Attribute(c.cfg.CreatedAtAttribute)
+func (c *Consumer) createdAt(m *queue.Message) (time.Time, error) {
+	text, ok, err := attribute(m, c.cfg.CreatedAtAttribute)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -153,4 +154,11 @@ func (c *Consumer) prepare(h *held) (run dedupe.Handler, req dedupe.Request, err
 	run, err = c.handler.prepare(h.m)
 	h.decoding = false
 	return run, req, err
+}
+
+func attribute(m *queue.Message, name string) (value string, ok bool, err error) {
+	if value, ok, err = m.Attribute(name); err != nil {
+		err = fmt.Errorf("%w: %w", dedupe.ErrMalformedKey, err)
+	}
+	return value, ok, err
 }

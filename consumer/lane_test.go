@@ -11,11 +11,13 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
-func grouped(group string, ids ...string) []consumer.Message {
-	var ms []consumer.Message
+func grouped(group string, ids ...string) []queue.Message {
+	var ms []queue.Message
 	for _, id := range ids {
 		ms = append(ms, inGroup(group, message(id, `{"amount":1}`)))
 	}
@@ -61,7 +63,7 @@ func TestSQS21_GroupKeepsItsOrderOverAFailure(t *testing.T) {
 // A head that fails before the next of its batch was looked at must not be overtaken. In a batch of thousands it surely does.
 func TestNothingOvertakesAHeadThatFailsAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.src = &careless{queue: r.queue, more: 10_000}
+		r.src = &careless{fakeQueue: r.queue, more: 10_000}
 		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Key().ID == "a" && op.Attempt() == 1 {
 				return "", errPlain
@@ -121,7 +123,7 @@ func TestSQS12_PoisonStopsItsGroupForABoundedTime(t *testing.T) {
 		}
 		elapse(time.Minute)
 		w.stop()
-		r.wantDead("m-a1", consumer.ReasonExhausted)
+		r.wantDead("m-a1", deadletter.Exhausted)
 		if got := of(r.order(), "a"); !slices.Equal(got, []string{"a1", "a1", "a1", "a2"}) {
 			t.Errorf("the group ran %q, want three attempts, then the next", got)
 		}
@@ -132,14 +134,14 @@ func TestGroupWaitsWhileItsHeadCannotBeDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var broken atomic.Bool
 		broken.Store(true)
-		r.queue.faults.deadLetter = func(*consumer.Message) error {
+		r.queue.faults.deadLetter = func(*queue.Message) error {
 			if broken.Load() {
 				return errBroken
 			}
 			return nil
 		}
 		head := inGroup("g", message("", `{}`))
-		r.queue.send(append([]consumer.Message{head}, grouped("g", "b")...)...)
+		r.queue.send(append([]queue.Message{head}, grouped("g", "b")...)...)
 		w := r.start()
 		elapse(time.Minute)
 		r.wantRuns("b", 0)
@@ -147,7 +149,7 @@ func TestGroupWaitsWhileItsHeadCannotBeDeadLettered(t *testing.T) {
 		elapse(10 * time.Minute)
 		w.stop()
 		r.wantRuns("b", 1)
-		r.wantDead("m-", consumer.ReasonMissingKey)
+		r.wantDead("m-", deadletter.MissingKey)
 	})
 }
 
@@ -253,7 +255,7 @@ func TestCopyBehindALongHeadIsHandedBack(t *testing.T) {
 			t.Errorf("%d handed back after 9s, want it to wait", n)
 		}
 		elapse(2 * time.Second)
-		if got := r.first("early"); got.Disposition != consumer.Nacked || got.Outcome != dedupe.OutcomeBusy || got.Delay < 10*time.Second {
+		if got := r.first("early"); got.Disposition != queue.Nacked || got.Outcome != dedupe.OutcomeBusy || got.Delay < 10*time.Second {
 			t.Errorf("told %+v, want it busy and handed back for as long as the head has run", got)
 		}
 		elapse(10 * time.Minute)
@@ -333,7 +335,7 @@ func TestCopiesInDifferentGroups(t *testing.T) {
 		calls := r.store.callsFor("k")
 		r.queue.send(m2)
 		elapse(time.Millisecond)
-		if e := r.first("two"); e.Disposition != consumer.Nacked || e.Outcome != dedupe.OutcomeBusy || e.Delay < time.Second {
+		if e := r.first("two"); e.Disposition != queue.Nacked || e.Outcome != dedupe.OutcomeBusy || e.Delay < time.Second {
 			t.Errorf("told %+v, want it busy", e)
 		}
 		if got := r.store.callsFor("k"); got != calls {
@@ -356,9 +358,9 @@ func TestLeftHeadSendsBackWhatIsBehind(t *testing.T) {
 			}
 			return "done", nil
 		}
-		r.queue.faults.extend = func(m *consumer.Message) error {
+		r.queue.faults.extend = func(m *queue.Message) error {
 			if m.ID == "m-a" && m.Receives == 1 {
-				return consumer.ErrNotHeld
+				return queue.ErrNotHeld
 			}
 			return nil
 		}
@@ -367,7 +369,7 @@ func TestLeftHeadSendsBackWhatIsBehind(t *testing.T) {
 		if got := r.order(); !slices.Equal(got, []string{"a", "a", "b"}) {
 			t.Errorf("ran %q, want the head again before what is behind it", got)
 		}
-		if e := r.first("m-a"); e.Disposition != consumer.Left || !errors.Is(e.Err, consumer.ErrNotHeld) {
+		if e := r.first("m-a"); e.Disposition != queue.Abandoned || !errors.Is(e.Err, queue.ErrNotHeld) {
 			t.Errorf("told %+v, want it left alone since it is no longer held", e)
 		}
 		r.wantEmpty()

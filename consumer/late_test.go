@@ -9,6 +9,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // What takes long must not change what becomes of a message.
@@ -59,18 +60,16 @@ func TestClaimThatWasAnsweredLateKeepsItsLease(t *testing.T) {
 }
 
 // deaf has a dead-letter queue that does not answer, and as any client makes no call on a context that has ended.
-type deaf struct{ *queue }
+type deaf struct{ *fakeQueue }
 
-func (s deaf) DeadLetter(ctx context.Context, _ *consumer.Message, _ consumer.DeadLetter) error {
-	<-ctx.Done()
-	return ctx.Err()
-}
-
-func (s deaf) Nack(ctx context.Context, m *consumer.Message, d time.Duration) error {
-	if ctx.Err() != nil {
-		return ctx.Err()
+func (s deaf) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	if d.Disposition == queue.DeadLettered {
+		<-ctx.Done()
 	}
-	return s.queue.Nack(ctx, m, d)
+	if ctx.Err() != nil {
+		return false, ctx.Err()
+	}
+	return s.fakeQueue.Settle(ctx, m, d)
 }
 
 // Else it stays hidden for its whole visibility, and so does its group.
@@ -88,7 +87,7 @@ func TestMessageGoesBackAfterADeadLetterThatHung(t *testing.T) {
 }
 
 // openInPlace opens a sealed body as cipher.AEAD does where it may: into the same bytes.
-func openInPlace(m *consumer.Message) (string, error) {
+func openInPlace(m *queue.Message) (string, error) {
 	if m.Body[0] != 'S'^1 {
 		return "", errors.New("message authentication failed")
 	}

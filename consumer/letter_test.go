@@ -5,7 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A dead letter that fails keeps its group away only as long as that failure is worth: others of the group are healthy.
@@ -15,14 +16,14 @@ func TestFailedDeadLetterAndItsGroup(t *testing.T) {
 		err   error // of the first try
 		after time.Duration
 	}{
-		{"another worker has the message", consumer.ErrNotHeld, time.Minute},
+		{"another worker has the message", queue.ErrNotHeld, time.Minute},
 		{"one failed call", errBroken, time.Minute},
-		{"no place", fmt.Errorf("full: %w", consumer.ErrNoDeadLetter), 6 * time.Minute},
-		{"needs a person", fmt.Errorf("gone: %w", consumer.ErrSetup), 6 * time.Minute},
+		{"no place", fmt.Errorf("full: %w", queue.ErrNoDeadLetter), 6 * time.Minute},
+		{"needs a person", fmt.Errorf("gone: %w", queue.ErrSetup), 6 * time.Minute},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				first := func(m *consumer.Message) error {
+				first := func(m *queue.Message) error {
 					if m.ID == "m-" && m.Receives == 1 {
 						return c.err
 					}
@@ -30,10 +31,10 @@ func TestFailedDeadLetterAndItsGroup(t *testing.T) {
 				}
 				r.queue.visibility = 9 * time.Second
 				r.queue.faults.deadLetter = first
-				if c.err == consumer.ErrNotHeld { //nolint:errorlint // the case itself
+				if c.err == queue.ErrNotHeld { //nolint:errorlint // the case itself
 					r.queue.faults.nack = first
 				}
-				r.queue.send(append([]consumer.Message{inGroup("g", message("", `{}`))}, grouped("g", "b", "c")...)...)
+				r.queue.send(append([]queue.Message{inGroup("g", message("", `{}`))}, grouped("g", "b", "c")...)...)
 				w := r.start()
 				elapse(time.Minute)
 				if got, want := r.ran("b") == 1 && r.ran("c") == 1, c.after == time.Minute; got != want {
@@ -43,7 +44,7 @@ func TestFailedDeadLetterAndItsGroup(t *testing.T) {
 				w.stop()
 				r.wantRuns("b", 1)
 				r.wantRuns("c", 1)
-				r.wantDead("m-", consumer.ReasonMissingKey)
+				r.wantDead("m-", deadletter.MissingKey)
 			})
 		})
 	}

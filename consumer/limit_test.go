@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/limit"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func limited(t *testing.T, r *rig, perSecond float64) {
@@ -21,7 +22,7 @@ func limited(t *testing.T, r *rig, perSecond float64) {
 	r.cfg.KeyLimit, r.cfg.Tenant = keys, consumer.TenantAttribute("Tenant")
 }
 
-func ofTenant(tenant, key string) consumer.Message {
+func ofTenant(tenant, key string) queue.Message {
 	m := message(key, `{"amount":1}`)
 	m.Attributes = append(m.Attributes, attr("Tenant", tenant))
 	return m
@@ -91,7 +92,7 @@ func TestKnownKeysAreNotLimited(t *testing.T) {
 		if e := r.first("copy49"); !e.Replayed || e.Limited {
 			t.Errorf("told %+v, want a replay that did not wait", e)
 		}
-		if e := r.first("m-new"); e.Disposition != consumer.Nacked || !e.Limited || e.Delay < 15*time.Minute {
+		if e := r.first("m-new"); e.Disposition != queue.Nacked || !e.Limited || e.Delay < 15*time.Minute {
 			t.Errorf("told %+v, want it handed back until its tenant may make a key", e)
 		}
 		w.stop()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func TestFunctionsThatAreNil(t *testing.T) {
@@ -18,7 +19,7 @@ func TestFunctionsThatAreNil(t *testing.T) {
 	for name, h := range map[string]consumer.Handler{
 		"JSON": consumer.JSON(f), "Raw": consumer.Raw(nil),
 		"Decode, decoder": consumer.Decode(nil, func(context.Context, *dedupe.Operation, order) (string, error) { return "", nil }),
-		"Decode, handler": consumer.Decode(func(*consumer.Message) (order, error) { return order{}, nil }, f),
+		"Decode, handler": consumer.Decode(func(*queue.Message) (order, error) { return order{}, nil }, f),
 	} {
 		if _, err := consumer.New(operation, newQueue(time.Second), newRegister(), h, consumer.Config{OnAbandoned: dedupe.Rerun}); err == nil || !strings.Contains(err.Error(), "not nil") {
 			t.Errorf("%s: got %v, want the handler refused", name, err)

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A message has one downstream key while it is young and when it is refused for its age, and another request under its key has another.
@@ -14,7 +14,7 @@ import (
 func TestObserveOnlyDownstreamKeysOfWhatIsRefusedForItsAge(t *testing.T) {
 	const one, two, none = `{"amount":1}`, `{"amount":2}`, `{"amount":1,"amount":2}`
 	old, undated := sentAgo(30*24*time.Hour), created("yesterday")
-	key := func(id, text string, change func(*consumer.Message)) (got string) {
+	key := func(id, text string, change func(*queue.Message)) (got string) {
 		observing(t, func(t *testing.T, r *rig) {
 			m := message("k", text)
 			m.ID = id
@@ -33,7 +33,7 @@ func TestObserveOnlyDownstreamKeysOfWhatIsRefusedForItsAge(t *testing.T) {
 		return got
 	}
 	young := key("a", one, nil)
-	for name, change := range map[string]func(*consumer.Message){"old": old, "undated": undated} {
+	for name, change := range map[string]func(*queue.Message){"old": old, "undated": undated} {
 		if got := key("b", one, change); got != young || got == "" {
 			t.Errorf("%s: downstream key %q, want %q as while it was young", name, got, young)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A claim whose answer comes after its handler has started without it is given back: it leaves no record in progress.
@@ -89,7 +90,7 @@ func TestObserveOnlyLeavesALostMessage(t *testing.T) {
 				r.store.put(r.settledRecord(id, dedupe.StateCompleted))
 			}
 			revoked := make(chan struct{})
-			m.SetRevoked(revoked)
+			m.Revoked = revoked
 			r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 				close(revoked)
 				<-ctx.Done()
@@ -97,7 +98,7 @@ func TestObserveOnlyLeavesALostMessage(t *testing.T) {
 			}
 			r.queue.send(m)
 			r.work(time.Second)
-			if e := r.first(m.ID); e.Disposition != consumer.Left || !errors.Is(e.Err, consumer.ErrNotHeld) || !e.Ran {
+			if e := r.first(m.ID); e.Disposition != queue.Abandoned || !errors.Is(e.Err, queue.ErrNotHeld) || !e.Ran {
 				t.Errorf("%s: told %+v, want it left alone", id, e)
 			}
 			r.queue.entries = nil
@@ -122,7 +123,7 @@ func TestObserveOnlyLeavesHandlersBehind(t *testing.T) {
 			t.Errorf("the stop took %v, want it bounded", took)
 		}
 		for _, id := range []string{"m-k", "m-shadow"} {
-			if e := r.first(id); e.Disposition != consumer.Left || !e.Ran {
+			if e := r.first(id); e.Disposition != queue.Abandoned || !e.Ran {
 				t.Errorf("told %+v, want it left alone", e)
 			}
 		}
@@ -137,7 +138,7 @@ func TestObserveOnlyStartsNothingAfterTheStop(t *testing.T) {
 		w := r.start()
 		elapse(100 * time.Millisecond)
 		w.stop()
-		if e := r.first("m-k"); e.Disposition != consumer.Nacked || e.Delay != 0 || e.Ran || e.WouldHave != (consumer.Verdict{}) {
+		if e := r.first("m-k"); e.Disposition != queue.Nacked || e.Delay != 0 || e.Ran || e.WouldHave != (consumer.Verdict{}) {
 			t.Errorf("told %+v, want it handed back at once", e)
 		}
 		if rec := r.store.record(keyOf("k")); rec.State != dedupe.StateReleased || rec.Attempt != 0 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // refuses makes the store refuse one kind of call.
@@ -112,7 +113,7 @@ func TestObserveOnlyPathCheckHoldsNoGroup(t *testing.T) {
 				if got := strings.Count(log.String(), "path check could not be answered"); got != 1 {
 					t.Errorf("the log tells of it %d times, want once:\n%s", got, log)
 				}
-				if e := r.first("check"); !e.PathCheck || e.Disposition != consumer.Acked || e.Err == nil {
+				if e := r.first("check"); !e.PathCheck || e.Disposition != queue.Acked || e.Err == nil {
 					t.Errorf("told %+v, want a check that was acked, and why it was not answered", e)
 				}
 			})

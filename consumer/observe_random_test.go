@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/seedtest"
 	store "github.com/claimonce/claimonce/store/memory"
@@ -27,7 +28,7 @@ func (s hangingStore) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Ex
 }
 
 // Whatever the store does, each delivery that a worker starts runs its handler once, to its end, and nothing but the handler and the
-// queue decides what becomes of it. Messages have keys, none, and each other's.
+// fakeQueue decides what becomes of it. Messages have keys, none, and each other's.
 func TestObserveOnlyUnderRandomFaults(t *testing.T) {
 	for _, groups := range []int{0, 5} {
 		for seed := range seedtest.Range(t, 8) {
@@ -106,7 +107,7 @@ func observeRandomFaults(t *testing.T, seed uint64, groups int) {
 		total += n
 	}
 	n := w.Counts()
-	if int64(total) != n.Ran || n.WouldHave.Ran == 0 || n.WouldHave.Withheld[consumer.ReasonMissingKey] == 0 || n.WouldHave.Waited == 0 {
+	if int64(total) != n.Ran || n.WouldHave.Ran == 0 || n.WouldHave.Withheld[deadletter.MissingKey] == 0 || n.WouldHave.Waited == 0 {
 		t.Errorf("%d handlers ran; counts\n%s", total, n)
 	}
 	for _, e := range events {

@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // observing is a rig whose workers only watch.
@@ -46,30 +48,30 @@ func TestObserveOnlyRunsEverything(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name   string
-		change func(*consumer.Message)
+		change func(*queue.Message)
 		set    func(*rig)
-		would  consumer.Disposition
+		would  queue.Disposition
 		reason string
 	}{
-		{"no key", attrs(), nil, consumer.DeadLettered, consumer.ReasonMissingKey},
-		{"malformed key", attrs(attr(key, `"k"`)), nil, consumer.DeadLettered, consumer.ReasonMalformedKey},
-		{"no tenant", nil, func(r *rig) { r.cfg.Tenant = consumer.TenantAttribute("Tenant") }, consumer.DeadLettered, consumer.ReasonMissingTenant},
-		{"too old", sentAgo(30 * 24 * time.Hour), nil, consumer.DeadLettered, consumer.ReasonOlderThanWindow},
-		{"no time", created("yesterday"), nil, consumer.DeadLettered, consumer.ReasonMalformedCreated},
-		{"no digest", body(`{"amount":1,"amount":2}`), nil, consumer.DeadLettered, consumer.ReasonMalformedBody},
-		{"not read by the source", func(m *consumer.Message) { m.Fault = errBroken }, nil, consumer.DeadLettered, consumer.ReasonMalformedBody},
-		{"completed", nil, stored(dedupe.StateCompleted), consumer.Acked, consumer.WithheldReplay},
-		{"failed", nil, stored(dedupe.StateFailed), consumer.DeadLettered, consumer.ReasonFailed},
-		{"in progress", nil, stored(dedupe.StateInProgress), consumer.Nacked, consumer.WithheldBusy},
-		{"unknown", nil, stored(dedupe.StateUnknown), consumer.Nacked, consumer.ReasonPending},
+		{"no key", attrs(), nil, queue.DeadLettered, deadletter.MissingKey},
+		{"malformed key", attrs(attr(key, `"k"`)), nil, queue.DeadLettered, deadletter.MalformedKey},
+		{"no tenant", nil, func(r *rig) { r.cfg.Tenant = consumer.TenantAttribute("Tenant") }, queue.DeadLettered, deadletter.MissingTenant},
+		{"too old", sentAgo(30 * 24 * time.Hour), nil, queue.DeadLettered, deadletter.OlderThanWindow},
+		{"no time", created("yesterday"), nil, queue.DeadLettered, deadletter.MalformedCreated},
+		{"no digest", body(`{"amount":1,"amount":2}`), nil, queue.DeadLettered, deadletter.MalformedBody},
+		{"not read by the source", func(m *queue.Message) { m.Fault = errBroken }, nil, queue.DeadLettered, deadletter.MalformedBody},
+		{"completed", nil, stored(dedupe.StateCompleted), queue.Acked, consumer.WithheldReplay},
+		{"failed", nil, stored(dedupe.StateFailed), queue.DeadLettered, deadletter.Failed},
+		{"in progress", nil, stored(dedupe.StateInProgress), queue.Nacked, consumer.WithheldBusy},
+		{"unknown", nil, stored(dedupe.StateUnknown), queue.Nacked, deadletter.Pending},
 		{"unknown for days", nil, func(r *rig) {
 			rec := r.settledRecord("k", dedupe.StateUnknown)
 			rec.AttentionAt = time.Now().Add(-48 * time.Hour)
 			r.store.put(rec)
-		}, consumer.DeadLettered, consumer.ReasonPending},
-		{"another request", body(`{"amount":2}`), stored(dedupe.StateCompleted), consumer.DeadLettered, consumer.ReasonKeyReuse},
-		{"exhausted", nil, func(r *rig) { r.store.put(r.abandoned("k", dedupe.Rerun, 5)) }, consumer.DeadLettered, consumer.ReasonExhausted},
-		{"newer schema", nil, func(r *rig) { r.store.fail(dedupe.ErrNewerSchema) }, consumer.Nacked, consumer.WithheldNewerSchema},
+		}, queue.DeadLettered, deadletter.Pending},
+		{"another request", body(`{"amount":2}`), stored(dedupe.StateCompleted), queue.DeadLettered, deadletter.KeyReuse},
+		{"exhausted", nil, func(r *rig) { r.store.put(r.abandoned("k", dedupe.Rerun, 5)) }, queue.DeadLettered, deadletter.Exhausted},
+		{"newer schema", nil, func(r *rig) { r.store.fail(dedupe.ErrNewerSchema) }, queue.Nacked, consumer.WithheldNewerSchema},
 		{"store out", nil, func(r *rig) { r.store.fail(errBroken) }, 0, consumer.WithheldStore},
 		{"store broken", nil, func(r *rig) { r.store.script(func(string, string, dedupe.Record) error { panic("a nil map") }, nil) }, 0, consumer.WithheldStore},
 	} {
@@ -103,7 +105,7 @@ func TestObserveOnlyRunsEverything(t *testing.T) {
 					t.Error("the operation says that it is claimed")
 				}
 				e := r.first(m.ID)
-				if e.Disposition != consumer.Acked || !e.Ran || e.Replayed || e.Reason != "" {
+				if e.Disposition != queue.Acked || !e.Ran || e.Replayed || e.Reason != "" {
 					t.Errorf("told %+v, want it run and acked", e)
 				}
 				if v := e.WouldHave; v.Disposition != c.would || v.Reason != c.reason || v.Runs {
@@ -128,7 +130,7 @@ func TestObserveOnlyRecordsOutcomes(t *testing.T) {
 		w := r.start()
 		elapse(time.Second)
 		r.wantState("k", dedupe.StateCompleted)
-		if v := r.first("m-k").WouldHave; v.Disposition != consumer.Acked || !v.Runs || v.Reason != "" {
+		if v := r.first("m-k").WouldHave; v.Disposition != queue.Acked || !v.Runs || v.Reason != "" {
 			t.Errorf("would have: %+v, want run and acked", v)
 		}
 		again := message("k", `{"amount":1}`)
@@ -179,7 +181,7 @@ func TestObserveOnlyRetriesWithoutABound(t *testing.T) {
 						t.Errorf("nack %d for %v, want at most %v", i, d, most)
 					}
 				}
-				exhausted := slices.ContainsFunc(r.told("m-k"), func(e consumer.Event) bool { return e.WouldHave.Reason == consumer.ReasonExhausted })
+				exhausted := slices.ContainsFunc(r.told("m-k"), func(e consumer.Event) bool { return e.WouldHave.Reason == deadletter.Exhausted })
 				if exhausted != (mode == dedupe.Rerun) {
 					t.Errorf("told of an exhausted one: %v", exhausted)
 				}
@@ -201,11 +203,11 @@ func TestObserveOnlyObeysTheHandler(t *testing.T) {
 		r.queue.send(message("claimed", `{"amount":1}`), message("shadow", `{"amount":1}`), message("later", `{"amount":1}`))
 		r.work(time.Hour)
 		for _, id := range []string{"m-claimed", "m-shadow"} {
-			if d := r.wantDead(id, consumer.ReasonFailed); d.Detail != "card declined" {
+			if d := r.wantDead(id, deadletter.Failed); d.Detail != "card declined" {
 				t.Errorf("dead letter %+v, want the handler's words", d)
 			}
 		}
-		r.wantDead("m-later", consumer.ReasonPermanent) // an earlier attempt may have had an effect
+		r.wantDead("m-later", deadletter.Permanent) // an earlier attempt may have had an effect
 		if d := r.queue.entry("m-later").delays; !slices.Equal(d, []time.Duration{time.Minute}) {
 			t.Errorf("nacked for %v, want what the handler asked for", d)
 		}
@@ -247,10 +249,10 @@ func TestObserveOnlyHandsBackWhatCannotBeDecoded(t *testing.T) {
 		if n := len(r.queue.entry("m-k").receives); n < 3 || n > 60 {
 			t.Errorf("%d deliveries in a minute, want a back-off", n)
 		}
-		if v := r.first("m-k").WouldHave; v.Disposition != consumer.DeadLettered || v.Reason != consumer.ReasonMalformedBody {
+		if v := r.first("m-k").WouldHave; v.Disposition != queue.DeadLettered || v.Reason != deadletter.MalformedBody {
 			t.Errorf("would have: %+v", v)
 		}
-		if n := w.Counts(); n.Refused[consumer.ReasonMalformedBody] != n.Received || n.Received == 0 {
+		if n := w.Counts(); n.Refused[deadletter.MalformedBody] != n.Received || n.Received == 0 {
 			t.Errorf("counts %+v, want each delivery refused for its body", n)
 		}
 	})
@@ -319,7 +321,7 @@ func TestObserveOnlyOutlivesItsLease(t *testing.T) {
 		r.wantRuns("dark", 1)
 		r.wantEmpty()
 		for _, id := range []string{"m-stolen", "m-dark"} {
-			if e := r.first(id); e.Disposition != consumer.Acked || e.WouldHave.Disposition != consumer.Left || e.Err != nil {
+			if e := r.first(id); e.Disposition != queue.Acked || e.WouldHave.Disposition != queue.Abandoned || e.Err != nil {
 				t.Errorf("told %+v, want it acked where the usual mode would have left it", e)
 			}
 		}
@@ -384,7 +386,7 @@ func TestObserveOnlyDownstreamKeysWithoutAKey(t *testing.T) {
 			return "done", nil
 		}
 		for _, id := range []string{"a", "b"} {
-			r.queue.send(consumer.Message{ID: id, Body: []byte(`{"amount":1}`)})
+			r.queue.send(queue.Message{ID: id, Body: []byte(`{"amount":1}`)})
 		}
 		r.work(time.Minute)
 		for id, got := range keys {
@@ -430,7 +432,7 @@ func TestObserveOnlyStartsWhateverItsSetUp(t *testing.T) {
 		log := &page{}
 		r.cfg.Logger = slog.New(slog.NewTextHandler(log, nil))
 		r.store.check = fmt.Errorf("%w: no table", dedupe.ErrSetup)
-		r.src = redelivering{queue: r.queue, longest: 400 * 24 * time.Hour}
+		r.src = redelivering{fakeQueue: r.queue, longest: 400 * 24 * time.Hour}
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(time.Second)
 		r.wantRuns("k", 1)
@@ -457,7 +459,7 @@ func TestObserveOnlyDrains(t *testing.T) {
 			t.Errorf("the stop took %v, want the drain", took)
 		}
 		for _, id := range []string{"m-k", "m-shadow"} {
-			if e := r.first(id); e.Disposition != consumer.Nacked || e.Delay != 0 || !errors.Is(e.Err, dedupe.ErrDraining) {
+			if e := r.first(id); e.Disposition != queue.Nacked || e.Delay != 0 || !errors.Is(e.Err, dedupe.ErrDraining) {
 				t.Errorf("told %+v, want it handed back at once", e)
 			}
 		}
@@ -470,7 +472,7 @@ func TestObserveOnlyDrains(t *testing.T) {
 // The usual mode tells no verdicts.
 func TestVerdictsAreForObserveOnly(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.queue.send(message("k", `{"amount":1}`), consumer.Message{ID: "m", Body: []byte(`{"amount":1}`)})
+		r.queue.send(message("k", `{"amount":1}`), queue.Message{ID: "m", Body: []byte(`{"amount":1}`)})
 		w := r.start()
 		elapse(time.Second)
 		w.stop()

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // In observe-only mode a delivery succeeds whose claim found a record that somebody left open. After the switch a copy must not run.
@@ -72,12 +72,12 @@ func TestObserveOnlyLeavesALivingOwnerAlone(t *testing.T) {
 
 // The hold ends while the claim is on its way: the handler is not started on it, and nothing is unknown.
 func TestHoldThatEndsDuringTheClaim(t *testing.T) {
-	for _, e := range []error{consumer.ErrHoldOver, consumer.ErrNotHeld} {
+	for _, e := range []error{queue.ErrHandedOver, queue.ErrNotHeld} {
 		t.Run(e.Error(), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.cfg.OnAbandoned = dedupe.Reconcile
 				r.store.takes = 12 * time.Second
-				r.queue.faults.extend = func(*consumer.Message) error { return fmt.Errorf("the queue: %w", e) }
+				r.queue.faults.extend = func(*queue.Message) error { return fmt.Errorf("the queue: %w", e) }
 				r.queue.send(message("k", `{"amount":1}`))
 				w := r.start()
 				elapse(5 * time.Second)

@@ -5,9 +5,11 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/claimonce/claimonce/queue"
 )
 
-func inGroup(id string) *held { return &held{m: &Message{ID: id, Group: "g"}} }
+func inGroup(id string) *held { return &held{m: &queue.Message{ID: id, Group: "g"}} }
 
 // A long line forgets messages that are away. It must not forget one that has come back meanwhile.
 func TestLongLineKeepsHeldMessages(t *testing.T) {

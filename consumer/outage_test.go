@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Claims fail for ten minutes: nothing runs, nothing more is received, what is held stays hidden, and no receive count is burned.
@@ -130,9 +130,9 @@ func TestOutageDuringCompletion(t *testing.T) {
 func TestOutageDuringCompletionOutlivesTheLossOfTheMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var lost atomic.Bool
-		r.queue.faults.extend = func(*consumer.Message) error {
+		r.queue.faults.extend = func(*queue.Message) error {
 			if lost.Load() {
-				return consumer.ErrNotHeld
+				return queue.ErrNotHeld
 			}
 			return nil
 		}
@@ -273,7 +273,7 @@ func TestOutageEndsWithNacksAtShutdownOnly(t *testing.T) {
 			t.Errorf("the stop took %v", took)
 		}
 		for _, id := range []string{"m-a", "m-b"} {
-			if e := r.first(id); e.Disposition != consumer.Nacked || e.Delay != 0 {
+			if e := r.first(id); e.Disposition != queue.Nacked || e.Delay != 0 {
 				t.Errorf("told %+v, want it handed back at once", e)
 			}
 		}

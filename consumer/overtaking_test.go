@@ -7,29 +7,30 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/seedtest"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // slow is a queue whose answers and hand-backs take their time.
 type slow struct {
-	*queue
+	*fakeQueue
 
 	dice *dice
 }
 
-func (s *slow) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
-	msgs, err := s.queue.Receive(ctx, limit)
+func (s *slow) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+	msgs, err := s.fakeQueue.Receive(ctx, limit)
 	elapse(s.dice.upTo(20 * time.Millisecond))
 	return msgs, err
 }
 
-func (s *slow) Nack(ctx context.Context, m *consumer.Message, delay time.Duration) error {
-	elapse(s.dice.upTo(30 * time.Millisecond))
-	err := s.queue.Nack(ctx, m, delay)
-	elapse(s.dice.upTo(30 * time.Millisecond))
-	return err
+func (s *slow) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	if d.Disposition == queue.Nacked {
+		elapse(s.dice.upTo(30 * time.Millisecond))
+		defer func() { elapse(s.dice.upTo(30 * time.Millisecond)) }()
+	}
+	return s.fakeQueue.Settle(ctx, m, d)
 }
 
 // However long calls take, neither pauses nor heads that fail change the order of a group, nor do its messages go back again and again. An eager

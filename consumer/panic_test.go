@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // LIF-15: five messages, the third panics with a nil dereference.
@@ -42,7 +44,7 @@ func TestLIF15_PanicCostsItsMessageOnly(t *testing.T) {
 				}
 				if mode == dedupe.Rerun {
 					r.wantRuns("k3", 2)
-					r.wantDead("m-k3", consumer.ReasonExhausted)
+					r.wantDead("m-k3", deadletter.Exhausted)
 				} else {
 					r.wantRuns("k3", 1)
 					r.wantState("k3", dedupe.StateUnknown)
@@ -99,7 +101,7 @@ func TestDecoderThatPanics(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.cfg.Workers = 1
-				h := consumer.Decode(func(m *consumer.Message) (order, error) {
+				h := consumer.Decode(func(m *queue.Message) (order, error) {
 					if m.ID == "m-bad" {
 						faulty(how)
 					}
@@ -114,7 +116,7 @@ func TestDecoderThatPanics(t *testing.T) {
 				elapse(time.Second)
 				w.stop()
 				r.wantRuns("k", 1)
-				if d := r.wantDead("m-bad", consumer.ReasonMalformedBody); strings.Contains(d.Detail, secretCard) {
+				if d := r.wantDead("m-bad", deadletter.MalformedBody); strings.Contains(d.Detail, secretCard) {
 					t.Errorf("the dead letter quotes the panic: %q", d.Detail)
 				}
 			})

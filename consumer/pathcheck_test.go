@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	store "github.com/claimonce/claimonce/store/memory"
 )
 
@@ -27,8 +28,8 @@ func newCheck(t *testing.T, cfg consumer.PathCheckConfig) *consumer.PathCheck {
 }
 
 // checkMessage is what the application sends.
-func checkMessage(check *consumer.PathCheck) consumer.Message {
-	return consumer.Message{ID: "check", Attributes: check.Attributes(), Body: check.Body(), SentAt: time.Now()}
+func checkMessage(check *consumer.PathCheck) queue.Message {
+	return queue.Message{ID: "check", Attributes: check.Attributes(), Body: check.Body(), SentAt: time.Now()}
 }
 
 // await asks for a minute.
@@ -49,13 +50,13 @@ func (r *rig) wantNoHandler() {
 // What a path does to the message is told for key, tenant and time, whatever is left of them, and the handler is not run.
 func TestPathCheckTellsWhatArrived(t *testing.T) {
 	const equal, missing, changed = consumer.ArrivedEqual, consumer.ArrivedMissing, consumer.ArrivedChanged
-	strip := func(names ...string) func(*consumer.Message) {
-		return func(m *consumer.Message) {
-			m.Attributes = slices.DeleteFunc(m.Attributes, func(a consumer.Attribute) bool { return slices.Contains(names, a.Name) })
+	strip := func(names ...string) func(*queue.Message) {
+		return func(m *queue.Message) {
+			m.Attributes = slices.DeleteFunc(m.Attributes, func(a queue.Attribute) bool { return slices.Contains(names, a.Name) })
 		}
 	}
-	edit := func(f func(*consumer.Attribute)) func(*consumer.Message) {
-		return func(m *consumer.Message) {
+	edit := func(f func(*queue.Attribute)) func(*queue.Message) {
+		return func(m *queue.Message) {
 			for i := range m.Attributes {
 				f(&m.Attributes[i])
 			}
@@ -63,26 +64,26 @@ func TestPathCheckTellsWhatArrived(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name              string
-		bridge            func(*consumer.Message)
+		bridge            func(*queue.Message)
 		cfg               func(*consumer.Config)
 		key, tenant, time consumer.ArrivalState
 	}{
-		{"nothing", func(*consumer.Message) {}, nil, equal, equal, equal},
-		{"other case of names", edit(func(a *consumer.Attribute) { a.Name = strings.ToUpper(a.Name) }), nil, equal, equal, equal},
+		{"nothing", func(*queue.Message) {}, nil, equal, equal, equal},
+		{"other case of names", edit(func(a *queue.Attribute) { a.Name = strings.ToUpper(a.Name) }), nil, equal, equal, equal},
 		{"all stripped", attrs(), nil, missing, missing, missing},
 		{"key stripped", strip(consumer.DefaultKeyAttribute), nil, missing, equal, equal},
 		{"tenant stripped", strip("Tenant"), nil, equal, missing, equal},
 		{"time stripped", strip(consumer.DefaultCreatedAtAttribute), nil, equal, equal, missing},
-		{"values quoted", edit(func(a *consumer.Attribute) { a.Value = fmt.Appendf(nil, "%q", a.Value) }), nil, changed, changed, changed},
-		{"declared binary", edit(func(a *consumer.Attribute) { a.Binary = true }), nil, changed, changed, changed},
-		{"names changed", edit(func(a *consumer.Attribute) { a.Name = "X-" + a.Name }), nil, missing, missing, missing},
+		{"values quoted", edit(func(a *queue.Attribute) { a.Value = fmt.Appendf(nil, "%q", a.Value) }), nil, changed, changed, changed},
+		{"declared binary", edit(func(a *queue.Attribute) { a.Binary = true }), nil, changed, changed, changed},
+		{"names changed", edit(func(a *queue.Attribute) { a.Name = "X-" + a.Name }), nil, missing, missing, missing},
 		{
-			"old name", edit(func(a *consumer.Attribute) { a.Name = strings.Replace(a.Name, "Idempotency", "X-Idempotency", 1) }),
+			"old name", edit(func(a *queue.Attribute) { a.Name = strings.Replace(a.Name, "Idempotency", "X-Idempotency", 1) }),
 			func(c *consumer.Config) { c.OldKeyAttribute = "X-Idempotency-Key" }, equal, equal, equal,
 		},
-		{"message id as key", func(*consumer.Message) {}, func(c *consumer.Config) { c.MessageIDAsKey = true }, consumer.ArrivedIgnored, equal, equal},
-		{"fixed tenant", func(*consumer.Message) {}, func(c *consumer.Config) { c.Tenant = consumer.FixedTenant("acme") }, equal, consumer.ArrivedIgnored, equal},
-		{"body written anew", func(m *consumer.Message) {
+		{"message id as key", func(*queue.Message) {}, func(c *consumer.Config) { c.MessageIDAsKey = true }, consumer.ArrivedIgnored, equal, equal},
+		{"fixed tenant", func(*queue.Message) {}, func(c *consumer.Config) { c.Tenant = consumer.FixedTenant("acme") }, equal, consumer.ArrivedIgnored, equal},
+		{"body written anew", func(m *queue.Message) {
 			var v map[string]any
 			if err := json.Unmarshal(m.Body, &v); err != nil {
 				panic(err)
@@ -120,7 +121,7 @@ func TestPathCheckTellsWhatArrived(t *testing.T) {
 					}
 					r.wantNoHandler()
 					r.wantEmpty()
-					if e := r.first("check"); !e.PathCheck || e.Disposition != consumer.Acked || e.WouldHave != (consumer.Verdict{}) {
+					if e := r.first("check"); !e.PathCheck || e.Disposition != queue.Acked || e.WouldHave != (consumer.Verdict{}) {
 						t.Errorf("told %+v, want a path check that was acked", e)
 					}
 					if n := w.Counts(); n.PathChecks != 1 || n.MissingKeys != 0 || n.Ran != 0 {

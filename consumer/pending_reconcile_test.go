@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
@@ -114,7 +115,7 @@ func TestPendingBacksOffWhereNobodyAsks(t *testing.T) {
 		}
 		elapse(3 * time.Hour)
 		w.stop()
-		r.wantDead("m-k", consumer.ReasonPending)
+		r.wantDead("m-k", deadletter.Pending)
 		r.wantState("k", dedupe.StateUnknown)
 	})
 }

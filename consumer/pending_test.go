@@ -8,9 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
@@ -25,15 +26,15 @@ func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
 		if dead := r.queue.letters(); len(dead) != 0 {
 			t.Errorf("dead letters %+v within the bound", dead)
 		}
-		if e := r.told("m-k")[1]; e.Disposition != consumer.Nacked || e.Outcome != dedupe.OutcomePending {
+		if e := r.told("m-k")[1]; e.Disposition != queue.Nacked || e.Outcome != dedupe.OutcomePending {
 			t.Errorf("told %+v, want pending and handed back", e)
 		}
 		elapse(3 * time.Hour)
 		w.stop()
 		r.wantRuns("k", 1)
-		d := r.wantDead("m-k", consumer.ReasonPending)
+		d := r.wantDead("m-k", deadletter.Pending)
 		if !strings.Contains(d.Detail, "settle the record") || !strings.Contains(d.Detail, errPlain.Error()) || d.KeyHash == "" {
-			t.Errorf("dead letter %+v, want the cause and what to do", d.DeadLetter)
+			t.Errorf("dead letter %+v, want the cause and what to do", d.Disposal)
 		}
 		rec := r.store.record(keyOf("k"))
 		if rec.NeedsAttention&dedupe.AttentionUnknown == 0 || rec.AttentionAt.IsZero() || rec.State != dedupe.StateUnknown {

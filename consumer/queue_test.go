@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,11 +10,14 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
-// queue is a broker in memory with visibility timeouts, groups, delays and dead letters, whose calls can be made to fail by
+// fakeQueue is a broker in memory with visibility timeouts, groups, delays and dead letters, whose calls can be made to fail by
 // script. Its clock is the bubble's.
-type queue struct {
+type fakeQueue struct {
 	visibility time.Duration
 	eager      bool // hands out what is behind a held message of its group, as a log does
 	journal    *journal
@@ -32,16 +36,16 @@ type queue struct {
 // queueFaults are asked before a call does anything; nil: no fault.
 type queueFaults struct {
 	receive               func(call int) error
-	ack, nack, extend     func(m *consumer.Message) error
-	deadLetter            func(m *consumer.Message) error
+	ack, nack, extend     func(m *queue.Message) error
+	deadLetter            func(m *queue.Message) error
 	closing               func() error
-	late                  func() []*consumer.Message // what Receive still answers with after its context has ended
+	late                  func() []*queue.Message // what Receive still answers with after its context has ended
 	extendHangs           func() bool
 	extendTime, nackTakes time.Duration // before it does something, and after
 }
 
 type entry struct {
-	m         consumer.Message
+	m         queue.Message
 	visibleAt time.Time
 	receives  []time.Time
 	handle    int
@@ -53,7 +57,31 @@ type entry struct {
 type deadLetter struct {
 	id   string
 	body string
-	consumer.DeadLetter
+	queue.Disposal
+	history
+}
+
+type history = deadletter.History
+
+// parseHistory is the reverse of History.String.
+func parseHistory(text string) history {
+	var h struct {
+		history
+		State string
+		First time.Time `json:"first_attempt_at"`
+	}
+	if err := json.Unmarshal([]byte(text), &h); err != nil {
+		panic(err)
+	}
+	h.FirstAttemptAt = h.First
+	for _, s := range []dedupe.State{
+		dedupe.StateInProgress, dedupe.StateCompleted, dedupe.StateFailed, dedupe.StateReleased, dedupe.StateUnknown,
+	} {
+		if s.String() == h.State {
+			h.history.State = s
+		}
+	}
+	return h.history
 }
 
 type receipt struct {
@@ -62,30 +90,29 @@ type receipt struct {
 }
 
 var (
-	_ consumer.Source       = (*queue)(nil)
-	_ consumer.Extender     = (*queue)(nil)
-	_ consumer.DeadLetterer = (*queue)(nil)
+	_ queue.Source   = (*fakeQueue)(nil)
+	_ queue.Extender = (*fakeQueue)(nil)
 )
 
-func newQueue(visibility time.Duration) *queue {
-	return &queue{visibility: visibility, journal: &journal{}, changed: make(chan struct{}), calls: map[string]int{}}
+func newQueue(visibility time.Duration) *fakeQueue {
+	return &fakeQueue{visibility: visibility, journal: &journal{}, changed: make(chan struct{}), calls: map[string]int{}}
 }
 
 // message makes one with a key; body is JSON.
-func message(key, body string) consumer.Message {
-	return consumer.Message{ID: "m-" + key, Attributes: []consumer.Attribute{attr(consumer.DefaultKeyAttribute, key)}, Body: []byte(body)}
+func message(key, body string) queue.Message {
+	return queue.Message{ID: "m-" + key, Attributes: []queue.Attribute{attr(consumer.DefaultKeyAttribute, key)}, Body: []byte(body)}
 }
 
-func attr(name, value string) consumer.Attribute {
-	return consumer.Attribute{Name: name, Value: []byte(value)}
+func attr(name, value string) queue.Attribute {
+	return queue.Attribute{Name: name, Value: []byte(value)}
 }
 
-func inGroup(group string, m consumer.Message) consumer.Message {
+func inGroup(group string, m queue.Message) queue.Message {
 	m.Group = group
 	return m
 }
 
-func (q *queue) send(msgs ...consumer.Message) {
+func (q *fakeQueue) send(msgs ...queue.Message) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, m := range msgs {
@@ -94,12 +121,12 @@ func (q *queue) send(msgs ...consumer.Message) {
 	q.wake()
 }
 
-func (q *queue) wake() {
+func (q *fakeQueue) wake() {
 	close(q.changed)
 	q.changed = make(chan struct{})
 }
 
-func (q *queue) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
+func (q *fakeQueue) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	q.mu.Lock()
 	q.calls["receive"]++
 	call, fault := q.calls["receive"], q.faults.receive
@@ -133,7 +160,7 @@ func (q *queue) Receive(ctx context.Context, limit int) ([]*consumer.Message, er
 }
 
 // take hands out what is visible. A message of a group whose predecessor is in flight or delayed is not.
-func (q *queue) take(limit int) (msgs []*consumer.Message, changed <-chan struct{}, next time.Duration) {
+func (q *fakeQueue) take(limit int) (msgs []*queue.Message, changed <-chan struct{}, next time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now, blocked := time.Now(), map[string]bool{}
@@ -151,7 +178,7 @@ func (q *queue) take(limit int) (msgs []*consumer.Message, changed <-chan struct
 	return msgs, q.changed, next
 }
 
-func (q *queue) handOut(e *entry, now time.Time) *consumer.Message {
+func (q *fakeQueue) handOut(e *entry, now time.Time) *queue.Message {
 	if !e.inFlight {
 		q.held++
 	}
@@ -164,7 +191,7 @@ func (q *queue) handOut(e *entry, now time.Time) *consumer.Message {
 }
 
 // under runs f on the delivery's entry if it is still the current delivery.
-func (q *queue) under(call string, m *consumer.Message, fault func(*consumer.Message) error, f func(*entry)) error {
+func (q *fakeQueue) under(call string, m *queue.Message, fault func(*queue.Message) error, f func(*entry)) error {
 	q.mu.Lock()
 	q.calls[call]++
 	q.mu.Unlock()
@@ -177,26 +204,26 @@ func (q *queue) under(call string, m *consumer.Message, fault func(*consumer.Mes
 	defer q.mu.Unlock()
 	r, ok := m.Receipt.(receipt)
 	if !ok || r.handle != r.e.handle || r.e.gone || !time.Now().Before(r.e.visibleAt) {
-		return fmt.Errorf("%s of %s: %w", call, m.ID, consumer.ErrNotHeld)
+		return fmt.Errorf("%s of %s: %w", call, m.ID, queue.ErrNotHeld)
 	}
 	f(r.e)
 	return nil
 }
 
-func (q *queue) Ack(_ context.Context, m *consumer.Message) error {
+func (q *fakeQueue) ack(m *queue.Message) error {
 	return q.under("ack", m, q.faults.ack, func(e *entry) {
 		q.journal.add("ack %s", m.ID)
 		q.done(e)
 	})
 }
 
-func (q *queue) done(e *entry) {
+func (q *fakeQueue) done(e *entry) {
 	e.gone, e.inFlight = true, false
 	q.held--
 	q.wake()
 }
 
-func (q *queue) Nack(_ context.Context, m *consumer.Message, delay time.Duration) error {
+func (q *fakeQueue) nack(m *queue.Message, delay time.Duration) error {
 	defer func() { <-time.After(q.faults.nackTakes) }()
 	return q.under("nack", m, q.faults.nack, func(e *entry) {
 		q.journal.add("nack %s", m.ID)
@@ -206,7 +233,7 @@ func (q *queue) Nack(_ context.Context, m *consumer.Message, delay time.Duration
 	})
 }
 
-func (q *queue) Extend(ctx context.Context, m *consumer.Message) error {
+func (q *fakeQueue) Extend(ctx context.Context, m *queue.Message) error {
 	if q.faults.extendHangs != nil && q.faults.extendHangs() {
 		<-ctx.Done()
 		return ctx.Err()
@@ -221,17 +248,29 @@ func (q *queue) Extend(ctx context.Context, m *consumer.Message) error {
 	return q.under("extend", m, q.faults.extend, func(e *entry) { e.visibleAt = time.Now().Add(q.visibility) })
 }
 
-func (q *queue) Visibility() time.Duration { return q.visibility }
+func (q *fakeQueue) Describe() queue.Traits { return queue.Traits{Visibility: q.visibility} }
 
-func (q *queue) DeadLetter(_ context.Context, m *consumer.Message, d consumer.DeadLetter) error {
+func (q *fakeQueue) Settle(_ context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	switch d.Disposition {
+	case queue.Acked:
+		return false, q.ack(m)
+	case queue.Nacked:
+		return false, q.nack(m, d.Delay)
+	case queue.DeadLettered:
+		return false, q.deadLetter(m, d)
+	}
+	return false, nil
+}
+
+func (q *fakeQueue) deadLetter(m *queue.Message, d queue.Disposal) error {
 	return q.under("dead-letter", m, q.faults.deadLetter, func(e *entry) {
 		q.journal.add("dead %s %s", m.ID, d.Reason)
-		q.dead = append(q.dead, deadLetter{m.ID, string(m.Body), d})
+		q.dead = append(q.dead, deadLetter{m.ID, string(m.Body), d, parseHistory(d.History)})
 		q.done(e)
 	})
 }
 
-func (q *queue) Close(context.Context) error {
+func (q *fakeQueue) Close(context.Context) error {
 	q.mu.Lock()
 	q.closed = true
 	q.mu.Unlock()
@@ -243,11 +282,11 @@ func (q *queue) Close(context.Context) error {
 }
 
 // redrive sends dead letters again.
-func (q *queue) redrive() {
+func (q *fakeQueue) redrive() {
 	q.mu.Lock()
 	dead := q.dead
 	q.dead = nil
-	var again []consumer.Message
+	var again []queue.Message
 	for _, d := range dead {
 		i := slices.IndexFunc(q.entries, func(e *entry) bool { return e.m.ID == d.id })
 		m := q.entries[i].m
@@ -258,20 +297,20 @@ func (q *queue) redrive() {
 	q.send(again...)
 }
 
-func (q *queue) count(call string) int {
+func (q *fakeQueue) count(call string) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.calls[call]
 }
 
-func (q *queue) letters() []deadLetter {
+func (q *fakeQueue) letters() []deadLetter {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return slices.Clone(q.dead)
 }
 
 // left is how many messages are neither acked nor dead-lettered.
-func (q *queue) left() int {
+func (q *fakeQueue) left() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	n := 0
@@ -284,7 +323,7 @@ func (q *queue) left() int {
 }
 
 // entry finds a message by its id, the first one if there are several.
-func (q *queue) entry(id string) entry {
+func (q *fakeQueue) entry(id string) entry {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, e := range q.entries {
@@ -295,8 +334,17 @@ func (q *queue) entry(id string) entry {
 	return entry{}
 }
 
-// bare hides what a queue can do beside the four methods of a source.
-type bare struct{ consumer.Source }
+// bare is a source without traits, extensions and dead letters.
+type bare struct{ queue.Source }
+
+func (bare) Describe() queue.Traits { return queue.Traits{} }
+
+func (s bare) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	if d.Disposition == queue.DeadLettered {
+		return false, queue.ErrNoDeadLetter
+	}
+	return s.Source.Settle(ctx, m, d)
+}
 
 // journal is the order in which things happened.
 type journal struct {

@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/seedtest"
+	"github.com/claimonce/claimonce/queue"
 	store "github.com/claimonce/claimonce/store/memory"
 )
 
@@ -84,22 +85,24 @@ func (s flakySource) call(f func() error) error {
 	return nil
 }
 
-func (s flakySource) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
+func (s flakySource) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	if s.dice.roll(0.1) {
 		return nil, errBroken
 	}
 	return s.Source.Receive(ctx, limit)
 }
 
-func (s flakySource) Ack(ctx context.Context, m *consumer.Message) error {
-	return s.call(func() error { return s.Source.Ack(ctx, m) })
+func (s flakySource) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	if d.Disposition != queue.Acked && d.Disposition != queue.Nacked {
+		return s.Source.Settle(ctx, m, d)
+	}
+	return false, s.call(func() error {
+		_, err := s.Source.Settle(ctx, m, d)
+		return err
+	})
 }
 
-func (s flakySource) Nack(ctx context.Context, m *consumer.Message, d time.Duration) error {
-	return s.call(func() error { return s.Source.Nack(ctx, m, d) })
-}
-
-func (s flakySource) Extend(ctx context.Context, m *consumer.Message) error {
+func (s flakySource) Extend(ctx context.Context, m *queue.Message) error {
 	return s.call(func() error { return s.Source.Extend(ctx, m) })
 }
 

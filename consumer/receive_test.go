@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // OPS-03: a poller that fails at once does not spin, its log is bounded, health says why, and it recovers.
@@ -21,9 +21,9 @@ func TestOPS03_ReceiveThatFailsAtOnce(t *testing.T) {
 		name string
 		err  error
 	}{
-		{"queue missing", fmt.Errorf("%w: the queue does not exist", consumer.ErrSetup)},
-		{"credentials missing", fmt.Errorf("%w: no credentials", consumer.ErrSetup)},
-		{"access denied", fmt.Errorf("%w: access denied", consumer.ErrSetup)},
+		{"queue missing", fmt.Errorf("%w: the queue does not exist", queue.ErrSetup)},
+		{"credentials missing", fmt.Errorf("%w: no credentials", queue.ErrSetup)},
+		{"access denied", fmt.Errorf("%w: access denied", queue.ErrSetup)},
 		{"DNS", errors.New("no such host")},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -46,7 +46,7 @@ func TestOPS03_ReceiveThatFailsAtOnce(t *testing.T) {
 				if n := strings.Count(log.String(), "\n"); n > 20 {
 					t.Errorf("%d lines in the log, want it bounded", n)
 				}
-				if needs := strings.Contains(log.String(), "needs_a_person=true"); needs != errors.Is(c.err, consumer.ErrSetup) {
+				if needs := strings.Contains(log.String(), "needs_a_person=true"); needs != errors.Is(c.err, queue.ErrSetup) {
 					t.Errorf("the log says needs_a_person=%v", needs)
 				}
 				if h := w.Health(); h.Ready() || !errors.Is(h.ReceiveErr, c.err) {
@@ -145,12 +145,16 @@ func TestHealthOnAnEmptyQueue(t *testing.T) {
 
 // polling is a source that knows when its broker last answered.
 type polling struct {
-	*queue
+	*fakeQueue
 
 	at func() time.Time
 }
 
-func (p polling) LastPoll() time.Time { return p.at() }
+func (p polling) Describe() queue.Traits {
+	t := p.fakeQueue.Describe()
+	t.LastPoll = p.at
+	return t
+}
 
 func TestHealthOfAPoller(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
@@ -178,7 +182,7 @@ func TestHealthOfAPoller(t *testing.T) {
 // A failed ack is no failed handler: the message comes back and is answered from the record.
 func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.queue.faults.ack = func(m *consumer.Message) error {
+		r.queue.faults.ack = func(m *queue.Message) error {
 			if m.Receives == 1 {
 				return errBroken
 			}
@@ -206,7 +210,7 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 
 func TestNackFailureLeavesTheMessageToItsVisibility(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.queue.faults.nack = func(*consumer.Message) error { return errBroken }
+		r.queue.faults.nack = func(*queue.Message) error { return errBroken }
 		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 			if r.ran("k") == 1 {
 				return "", errPlain
@@ -257,24 +261,24 @@ func TestOPS06_WhatIsHeldIsBounded(t *testing.T) {
 
 // careless breaks the promises of a source: it returns nothing without an error, and more than it was asked for.
 type careless struct {
-	*queue
+	*fakeQueue
 
 	empty atomic.Bool
 	more  int
 	calls atomic.Int32
 }
 
-func (c *careless) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
+func (c *careless) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	c.calls.Add(1)
 	if c.empty.Load() {
 		return nil, ctx.Err()
 	}
-	return c.queue.Receive(ctx, limit+c.more)
+	return c.fakeQueue.Receive(ctx, limit+c.more)
 }
 
 func TestCarelessSource(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		src := &careless{queue: r.queue, more: 100}
+		src := &careless{fakeQueue: r.queue, more: 100}
 		src.empty.Store(true)
 		r.src = src
 		w := r.start()

@@ -3,7 +3,9 @@ package consumer
 import (
 	"context"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Fate is what comes of a dead letter that is moved back to its queue.
@@ -24,20 +26,21 @@ type Redrive struct {
 	Why    string        // for people: why, and what to do
 	Reason string        // why it would be refused, or why it is a dead letter; "" if the broker made it one by itself
 	Record dedupe.Record // as it is now; its Key is set as far as the message tells it
+	Keep   []string      // the attributes that the moved message needs, the most important first
 }
 
 // Redrive says what would come of a dead letter if it were moved back to this consumer's queue, by the rules that its next delivery meets: for
 // operators, before they do that. It writes nothing, and runs nothing; one read. m may come from a source of the dead letters.
 //
 // It does not decode the body nor compare the request: of those it believes what the dead letter says.
-func (c *Consumer) Redrive(ctx context.Context, m *Message) (Redrive, error) {
+func (c *Consumer) Redrive(ctx context.Context, m *queue.Message) (Redrive, error) {
 	key, ref := c.identify(m)
-	d := Redrive{Reason: m.DeadFor, Record: dedupe.Record{Key: key}}
+	d := Redrive{Reason: m.DeadFor, Keep: c.needed, Record: dedupe.Record{Key: key}}
 	if ref == nil {
 		_, ref = c.age(m, c.ledger.Now())
 	}
 	if ref != nil {
-		d.Reason, d.Why = ref.reason, ref.err.Error()+"; "+howToRedrive(ref.reason)
+		d.Reason, d.Why = ref.reason, ref.err.Error()+"; "+deadletter.Advice(ref.reason)
 		return d, nil //nolint:nilerr // that it would be refused is the answer
 	}
 	rec, err := c.ledger.Load(ctx, key)
@@ -52,18 +55,18 @@ func (c *Consumer) Redrive(ctx context.Context, m *Message) (Redrive, error) {
 // fateOf goes by the record first: since the letter was written, a person or a reconciler may have settled it.
 func fateOf(reason string, rec dedupe.Record) (Fate, string) {
 	switch {
-	case reason == ReasonKeyReuse && rec.State != dedupe.StateAbsent && rec.Fingerprint != "":
-		return FateStays, redriveNewKey
-	case reason == ReasonOutgoingLost && rec.Undispatched():
-		return FateStays, redriveLost
-	case reason == ReasonMalformedBody:
-		return FateRefused, redriveRefused
+	case reason == deadletter.KeyReuse && rec.State != dedupe.StateAbsent && rec.Fingerprint != "":
+		return FateStays, deadletter.Advice(deadletter.KeyReuse)
+	case reason == deadletter.OutgoingLost && rec.Undispatched():
+		return FateStays, deadletter.Advice(deadletter.OutgoingLost)
+	case reason == deadletter.MalformedBody:
+		return FateRefused, deadletter.Advice(deadletter.MalformedBody)
 	}
 	switch rec.State {
 	case dedupe.StateUnknown:
-		return FateStays, "nobody knows whether it took effect: " + redrivePending
+		return FateStays, "nobody knows whether it took effect: " + deadletter.Advice(deadletter.Pending)
 	case dedupe.StateFailed:
-		return FateFailed, "it failed for good: " + redriveFailed
+		return FateFailed, "it failed for good: " + deadletter.Advice(deadletter.Failed)
 	case dedupe.StateCompleted:
 		if rec.Undispatched() {
 			return FateAnswered, "it took effect; what it was to send is sent now"
@@ -83,8 +86,8 @@ func fateOf(reason string, rec dedupe.Record) (Fate, string) {
 // hadRecord: what the dead letter says comes from a record.
 func hadRecord(reason string) bool {
 	switch reason {
-	case ReasonFailed, ReasonPermanent, ReasonExhausted, ReasonPending,
-		ReasonUnknownScheme, ReasonKeyReuse, ReasonOutgoingUnsent, ReasonOutgoingLost:
+	case deadletter.Failed, deadletter.Permanent, deadletter.Exhausted, deadletter.Pending,
+		deadletter.UnknownScheme, deadletter.KeyReuse, deadletter.OutgoingUnsent, deadletter.OutgoingLost:
 		return true
 	}
 	return false

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // What can never run is dead-lettered with its reason: never let through, never deleted without a copy.
@@ -17,36 +19,36 @@ func TestRefusals(t *testing.T) {
 	key := consumer.DefaultKeyAttribute
 	for _, c := range []struct {
 		name   string
-		change func(*consumer.Message)
+		change func(*queue.Message)
 		cfg    func(*consumer.Config)
 		reason string
 		is     error
 	}{
-		{"KEY01 no key", attrs(), nil, consumer.ReasonMissingKey, dedupe.ErrMissingKey},
-		{"KEY01 empty key", attrs(attr(key, "")), nil, consumer.ReasonMissingKey, dedupe.ErrMissingKey},
-		{"KEY01 binary key", attrs(consumer.Attribute{Name: key, Value: []byte("k"), Binary: true}), nil, consumer.ReasonMalformedKey, dedupe.ErrMalformedKey},
-		{"KEY02 blank key", attrs(attr(key, " \t\n\u00a0\u200b")), nil, consumer.ReasonMissingKey, dedupe.ErrMissingKey},
-		{"KEY02 padded key", attrs(attr(key, " abc")), nil, consumer.ReasonMalformedKey, dedupe.ErrMalformedKey},
-		{"KEY02 quoted key", attrs(attr(key, `"abc"`)), nil, consumer.ReasonMalformedKey, dedupe.ErrMalformedKey},
-		{"KEY04 newline in key", attrs(attr(key, "abc\nlevel=INFO")), nil, consumer.ReasonMalformedKey, dedupe.ErrMalformedKey},
-		{"key too long", attrs(attr(key, strings.Repeat("k", 256))), nil, consumer.ReasonMalformedKey, dedupe.ErrMalformedKey},
-		{"two keys", attrs(attr(key, "a"), attr(strings.ToLower(key), "b")), nil, consumer.ReasonMalformedKey, dedupe.ErrMalformedKey},
-		{"old name not configured", attrs(attr("X-Idempotency-Key", "k")), nil, consumer.ReasonMissingKey, dedupe.ErrMissingKey},
-		{"KEY14 message id is no key", attrs(attr("MessageId", "k")), nil, consumer.ReasonMissingKey, dedupe.ErrMissingKey},
-		{"KEY06 no tenant", nil, tenant("Tenant"), consumer.ReasonMissingTenant, dedupe.ErrMissingKey},
-		{"KEY06 empty tenant", attrs(attr(key, "k"), attr("Tenant", "")), tenant("Tenant"), consumer.ReasonMissingTenant, dedupe.ErrMissingKey},
-		{"tenant twice", attrs(attr(key, "k"), attr("Tenant", "a"), attr("tenant", "b")), tenant("Tenant"), consumer.ReasonMissingTenant, dedupe.ErrMalformedKey},
-		{"tenant too long", attrs(attr(key, "k"), attr("Tenant", strings.Repeat("t", 129))), tenant("Tenant"), consumer.ReasonMalformedKey, dedupe.ErrMalformedKey},
-		{"no JSON", body("{"), nil, consumer.ReasonMalformedBody, fingerprint.ErrMalformed},
-		{"no body", body(""), nil, consumer.ReasonMalformedBody, nil},
-		{"data after the value", body(`{"amount":1}{"amount":2}`), nil, consumer.ReasonMalformedBody, fingerprint.ErrMalformed},
-		{"member twice", body(`{"amount":1,"amount":2}`), nil, consumer.ReasonMalformedBody, fingerprint.ErrMalformed},
-		{"another type", body(`{"amount":"much"}`), nil, consumer.ReasonMalformedBody, nil},
-		{"created at nonsense", created("yesterday"), nil, consumer.ReasonMalformedCreated, nil},
-		{"created at empty", created(""), nil, consumer.ReasonMalformedCreated, nil},
-		{"created at a time never set", created("0001-01-01T00:00:00Z"), nil, consumer.ReasonMalformedCreated, nil},
-		{"created long ago", created(time.Date(1999, 11, 20, 0, 0, 0, 0, time.UTC).Format(time.RFC3339)), nil, consumer.ReasonOlderThanWindow, dedupe.ErrOlderThanWindow},
-		{"sent long ago", sentAgo(29 * 24 * time.Hour), nil, consumer.ReasonOlderThanWindow, dedupe.ErrOlderThanWindow},
+		{"KEY01 no key", attrs(), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
+		{"KEY01 empty key", attrs(attr(key, "")), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
+		{"KEY01 binary key", attrs(queue.Attribute{Name: key, Value: []byte("k"), Binary: true}), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
+		{"KEY02 blank key", attrs(attr(key, " \t\n\u00a0\u200b")), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
+		{"KEY02 padded key", attrs(attr(key, " abc")), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
+		{"KEY02 quoted key", attrs(attr(key, `"abc"`)), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
+		{"KEY04 newline in key", attrs(attr(key, "abc\nlevel=INFO")), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
+		{"key too long", attrs(attr(key, strings.Repeat("k", 256))), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
+		{"two keys", attrs(attr(key, "a"), attr(strings.ToLower(key), "b")), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
+		{"old name not configured", attrs(attr("X-Idempotency-Key", "k")), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
+		{"KEY14 message id is no key", attrs(attr("MessageId", "k")), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
+		{"KEY06 no tenant", nil, tenant("Tenant"), deadletter.MissingTenant, dedupe.ErrMissingKey},
+		{"KEY06 empty tenant", attrs(attr(key, "k"), attr("Tenant", "")), tenant("Tenant"), deadletter.MissingTenant, dedupe.ErrMissingKey},
+		{"tenant twice", attrs(attr(key, "k"), attr("Tenant", "a"), attr("tenant", "b")), tenant("Tenant"), deadletter.MissingTenant, dedupe.ErrMalformedKey},
+		{"tenant too long", attrs(attr(key, "k"), attr("Tenant", strings.Repeat("t", 129))), tenant("Tenant"), deadletter.MalformedKey, dedupe.ErrMalformedKey},
+		{"no JSON", body("{"), nil, deadletter.MalformedBody, fingerprint.ErrMalformed},
+		{"no body", body(""), nil, deadletter.MalformedBody, nil},
+		{"data after the value", body(`{"amount":1}{"amount":2}`), nil, deadletter.MalformedBody, fingerprint.ErrMalformed},
+		{"member twice", body(`{"amount":1,"amount":2}`), nil, deadletter.MalformedBody, fingerprint.ErrMalformed},
+		{"another type", body(`{"amount":"much"}`), nil, deadletter.MalformedBody, nil},
+		{"created at nonsense", created("yesterday"), nil, deadletter.MalformedCreated, nil},
+		{"created at empty", created(""), nil, deadletter.MalformedCreated, nil},
+		{"created at a time never set", created("0001-01-01T00:00:00Z"), nil, deadletter.MalformedCreated, nil},
+		{"created long ago", created(time.Date(1999, 11, 20, 0, 0, 0, 0, time.UTC).Format(time.RFC3339)), nil, deadletter.OlderThanWindow, dedupe.ErrOlderThanWindow},
+		{"sent long ago", sentAgo(29 * 24 * time.Hour), nil, deadletter.OlderThanWindow, dedupe.ErrOlderThanWindow},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -65,7 +67,7 @@ func TestRefusals(t *testing.T) {
 					t.Errorf("dead letter %+v, want what is wrong and the whole body", d)
 				}
 				e := r.first(m.ID)
-				if e.Disposition != consumer.DeadLettered || e.Reason != c.reason || e.Outcome != 0 {
+				if e.Disposition != queue.DeadLettered || e.Reason != c.reason || e.Outcome != 0 {
 					t.Errorf("told %+v, want a dead letter and no claim", e)
 				}
 				if c.is != nil && !errors.Is(e.Err, c.is) {
@@ -86,22 +88,22 @@ func (r *rig) wantNothingRan() {
 	}
 }
 
-func attrs(as ...consumer.Attribute) func(*consumer.Message) {
-	return func(m *consumer.Message) { m.Attributes = as }
+func attrs(as ...queue.Attribute) func(*queue.Message) {
+	return func(m *queue.Message) { m.Attributes = as }
 }
 
-func body(s string) func(*consumer.Message) {
-	return func(m *consumer.Message) { m.Body = []byte(s) }
+func body(s string) func(*queue.Message) {
+	return func(m *queue.Message) { m.Body = []byte(s) }
 }
 
-func created(at string) func(*consumer.Message) {
-	return func(m *consumer.Message) {
+func created(at string) func(*queue.Message) {
+	return func(m *queue.Message) {
 		m.Attributes = append(m.Attributes, attr(consumer.DefaultCreatedAtAttribute, at))
 	}
 }
 
-func sentAgo(d time.Duration) func(*consumer.Message) {
-	return func(m *consumer.Message) { m.SentAt = time.Now().Add(-d) }
+func sentAgo(d time.Duration) func(*queue.Message) {
+	return func(m *queue.Message) { m.SentAt = time.Now().Add(-d) }
 }
 
 func tenant(name string) func(*consumer.Config) {
@@ -112,13 +114,13 @@ func tenant(name string) func(*consumer.Config) {
 func TestKeyAttribute(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		attrs []consumer.Attribute
+		attrs []queue.Attribute
 		want  string
 	}{
-		{"any case", []consumer.Attribute{attr("idempotency-KEY", "k")}, "k"},
-		{"the same twice", []consumer.Attribute{attr("Idempotency-Key", "k"), attr("idempotency-key", "k")}, "k"},
-		{"old name", []consumer.Attribute{attr("X-Idempotency-Key", "old")}, "old"},
-		{"canonical name wins", []consumer.Attribute{attr("X-Idempotency-Key", "old"), attr("Idempotency-Key", "k")}, "k"},
+		{"any case", []queue.Attribute{attr("idempotency-KEY", "k")}, "k"},
+		{"the same twice", []queue.Attribute{attr("Idempotency-Key", "k"), attr("idempotency-key", "k")}, "k"},
+		{"old name", []queue.Attribute{attr("X-Idempotency-Key", "old")}, "old"},
+		{"canonical name wins", []queue.Attribute{attr("X-Idempotency-Key", "old"), attr("Idempotency-Key", "k")}, "k"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -139,10 +141,10 @@ func TestEmptyCanonicalKeyDoesNotFallBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.OldKeyAttribute = "X-Idempotency-Key"
 		m := message("x", `{"amount":1}`)
-		m.Attributes = []consumer.Attribute{attr("X-Idempotency-Key", "old"), attr("Idempotency-Key", "")}
+		m.Attributes = []queue.Attribute{attr("X-Idempotency-Key", "old"), attr("Idempotency-Key", "")}
 		r.queue.send(m)
 		r.work(time.Second)
-		r.wantDead("m-x", consumer.ReasonMissingKey)
+		r.wantDead("m-x", deadletter.MissingKey)
 		r.wantNothingRan()
 	})
 }
@@ -151,22 +153,22 @@ func TestAge(t *testing.T) {
 	window := 29 * 24 * time.Hour
 	for _, c := range []struct {
 		name   string
-		change func(*consumer.Message)
+		change func(*queue.Message)
 		accept string
 		runs   int
 	}{
 		{"just young enough", sentAgo(window - 10*time.Second), "", 1},
 		{"just too old", sentAgo(window - 10*time.Second + time.Millisecond), "", 0},
 		{"broker's time unknown", sentAgo(0), "", 1},
-		{"the producer's time counts, not the broker's of a redrive", func(m *consumer.Message) {
+		{"the producer's time counts, not the broker's of a redrive", func(m *queue.Message) {
 			sentAgo(time.Minute)(m)
 			created(time.Now().Add(-window).Format(time.RFC3339))(m)
 		}, "", 0},
-		{"and it counts if it is younger", func(m *consumer.Message) {
+		{"and it counts if it is younger", func(m *queue.Message) {
 			sentAgo(window)(m)
 			created(time.Now().Add(-time.Hour).Format(time.RFC3339Nano))(m)
 		}, "", 1},
-		{"but not if it is in the future", func(m *consumer.Message) {
+		{"but not if it is in the future", func(m *queue.Message) {
 			sentAgo(window)(m)
 			created(time.Now().Add(time.Hour).Format(time.RFC3339Nano))(m)
 		}, "", 0},
@@ -200,7 +202,7 @@ func TestMismatchIsDeadLetteredAndChangesNothing(t *testing.T) {
 		elapse(time.Second)
 		w.stop()
 		r.wantRuns("k", 1)
-		r.wantDead("other", consumer.ReasonKeyReuse)
+		r.wantDead("other", deadletter.KeyReuse)
 		if after := r.store.record(keyOf("k")); after.Revision != before.Revision || after.Fingerprint != before.Fingerprint {
 			t.Errorf("record was changed from %+v to %+v", before, after)
 		}
@@ -217,7 +219,7 @@ func TestNoDeadLettererKeepsTheMessage(t *testing.T) {
 		if r.queue.entry("m-").gone {
 			t.Error("the message was removed without a copy")
 		}
-		if e := r.first("m-"); e.Disposition != consumer.Nacked || e.Delay < time.Minute || e.Err == nil {
+		if e := r.first("m-"); e.Disposition != queue.Nacked || e.Delay < time.Minute || e.Err == nil {
 			t.Errorf("told %+v, want it handed back for a while, with the cause", e)
 		}
 	})
@@ -227,7 +229,7 @@ func TestFailedDeadLetterKeepsTheMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var broken atomic.Bool
 		broken.Store(true)
-		r.queue.faults.deadLetter = func(*consumer.Message) error {
+		r.queue.faults.deadLetter = func(*queue.Message) error {
 			if broken.Load() {
 				return errBroken
 			}
@@ -236,7 +238,7 @@ func TestFailedDeadLetterKeepsTheMessage(t *testing.T) {
 		r.queue.send(message("", `{}`))
 		w := r.start()
 		elapse(time.Minute)
-		if e := r.first("m-"); e.Disposition != consumer.Nacked || !errors.Is(e.Err, errBroken) || e.Reason != "" {
+		if e := r.first("m-"); e.Disposition != queue.Nacked || !errors.Is(e.Err, errBroken) || e.Reason != "" {
 			t.Errorf("told %+v, want it handed back with the cause", e)
 		}
 		if n := w.Health().DisposeFailures; n == 0 {
@@ -245,13 +247,13 @@ func TestFailedDeadLetterKeepsTheMessage(t *testing.T) {
 		broken.Store(false)
 		elapse(10 * time.Minute)
 		w.stop()
-		r.wantDead("m-", consumer.ReasonMissingKey)
+		r.wantDead("m-", deadletter.MissingKey)
 	})
 }
 
 func TestAttribute(t *testing.T) {
 	t.Parallel()
-	m := &consumer.Message{Attributes: []consumer.Attribute{attr("A", "1"), attr("a", "1"), attr("B", ""), {Name: "C", Value: []byte{1}, Binary: true}}}
+	m := &queue.Message{Attributes: []queue.Attribute{attr("A", "1"), attr("a", "1"), attr("B", ""), {Name: "C", Value: []byte{1}, Binary: true}}}
 	for _, c := range []struct {
 		name, value string
 		ok, fails   bool

@@ -30,7 +30,7 @@ func (c Counts) String() string {
 		{"acked", c.Acked},
 		{"nacked", c.Nacked},
 		{"handed back unseen", c.HandedBack},
-		{"left", c.Left},
+		{"abandoned", c.Left},
 		{"handler ran", c.Ran},
 		{"handler panicked", c.Panicked},
 		{"outgoing messages sent", c.Sent},
@@ -61,7 +61,7 @@ func (c Counts) String() string {
 		byReason("withheld: ", w.Withheld, watched)
 		line("acked", w.Acked, watched)
 		line("nacked", w.Nacked, watched)
-		line("left", w.Left, watched)
+		line("abandoned", w.Left, watched)
 		line("waited for the store", w.Waited, watched)
 		byReason("dead-lettered: ", w.DeadLettered, watched)
 	}

@@ -6,30 +6,32 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // rebalancing takes every delivery back a second after it was received, and counts what it is told to leave.
 type rebalancing struct {
-	*queue
+	*fakeQueue
 
 	left atomic.Int32
 }
 
-func (s *rebalancing) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
-	ms, err := s.queue.Receive(ctx, limit)
+func (s *rebalancing) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+	ms, err := s.fakeQueue.Receive(ctx, limit)
 	for _, m := range ms {
 		gone := make(chan struct{})
-		m.SetRevoked(gone)
+		m.Revoked = gone
 		time.AfterFunc(time.Second, func() { close(gone) })
 	}
 	return ms, err
 }
 
-func (s *rebalancing) Leave(context.Context, *consumer.Message) error {
-	s.left.Add(1)
-	return nil
+func (s *rebalancing) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	if d.Disposition == queue.Abandoned {
+		s.left.Add(1)
+	}
+	return s.fakeQueue.Settle(ctx, m, d)
 }
 
 // A handler that is interrupted since its message was taken back has not failed: rebalances must not use up its attempts. A source that
@@ -40,7 +42,7 @@ func TestRevocationCostsNoAttempt(t *testing.T) {
 			<-ctx.Done()
 			return "", context.Cause(ctx)
 		}
-		src := &rebalancing{queue: r.queue}
+		src := &rebalancing{fakeQueue: r.queue}
 		r.src = src
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(10 * time.Minute)

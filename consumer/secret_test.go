@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
 )
 
 const (
@@ -81,7 +82,7 @@ func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 		}},
 		{"dead letter fails", func(r *rig) {
 			r.store.put(r.secretly(dedupe.Rerun, 9))
-			r.queue.faults.deadLetter = func(*consumer.Message) error { return errBroken }
+			r.queue.faults.deadLetter = func(*queue.Message) error { return errBroken }
 		}},
 		{"extend, ack and nack fail", func(r *rig) {
 			r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
@@ -90,7 +91,7 @@ func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 				}
 				return secretCard, wait(ctx, time.Minute)
 			}
-			fail := func(*consumer.Message) error { return errBroken }
+			fail := func(*queue.Message) error { return errBroken }
 			r.queue.faults.extend, r.queue.faults.ack, r.queue.faults.nack = fail, fail, fail
 		}},
 		{"malformed key", func(r *rig) { r.cfg.Ledger.KeyCharacters = "" }},
@@ -119,7 +120,7 @@ func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 				fmt.Fprintf(&out, "health %+v\n", w.Health())
 				w.stop()
 				for _, d := range r.queue.letters() {
-					fmt.Fprintf(&out, "dead letter %+v\n", d.DeadLetter)
+					fmt.Fprintf(&out, "dead letter %+v\n", d.Disposal)
 				}
 				if len(r.told("m")) == 0 && c.name != "store error" {
 					t.Error("nothing became of the message")

@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // outbox is a sender that can fail and keeps what it was given.
@@ -121,7 +123,7 @@ func TestOutgoingThatFailsHoldsUpTheAck(t *testing.T) {
 			t.Fatalf("%d deliveries, want %d", len(es), failures+1)
 		}
 		for i, e := range es[:failures] {
-			if e.Disposition != consumer.Nacked || !e.Unsent || e.Err == nil || e.Delay < 500*time.Millisecond || e.Delay > 8*time.Second<<i || e.Replayed != (i > 0) {
+			if e.Disposition != queue.Nacked || !e.Unsent || e.Err == nil || e.Delay < 500*time.Millisecond || e.Delay > 8*time.Second<<i || e.Replayed != (i > 0) {
 				t.Errorf("delivery %d: told %+v, want it handed back for its messages", i+1, e)
 			}
 		}
@@ -153,9 +155,9 @@ func TestOutgoingThatCannotBeSentForADay(t *testing.T) {
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(48 * time.Hour)
 		r.wantRuns("k", 1)
-		d := r.wantDead("m-k", consumer.ReasonOutgoingUnsent)
+		d := r.wantDead("m-k", deadletter.OutgoingUnsent)
 		if n := len(r.told("m-k")); n < 24 || n > 70 || d.State != dedupe.StateCompleted || !strings.Contains(d.Redrive, "replayed") {
-			t.Errorf("%d receives and the dead letter %+v; want about 35 of them, and what to do", n, d.DeadLetter)
+			t.Errorf("%d receives and the dead letter %+v; want about 35 of them, and what to do", n, d.Disposal)
 		}
 		again := message("k", `{"amount":1}`)
 		again.ID = "moved back"
@@ -180,7 +182,7 @@ func TestOutgoingOfALostMessage(t *testing.T) {
 		}), replies
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(5 * time.Second)
-		if e := r.first("m-k"); e.Disposition != consumer.Left || !e.Unsent || r.queue.count("nack") != 0 {
+		if e := r.first("m-k"); e.Disposition != queue.Abandoned || !e.Unsent || r.queue.count("nack") != 0 {
 			t.Errorf("told %+v after %d hand-backs, want it left alone", e, r.queue.count("nack"))
 		}
 	})
@@ -202,7 +204,7 @@ func TestOutgoingOfAWorkerThatDied(t *testing.T) {
 						out.sent = append(out.sent, d)
 					}
 					r.store.fail(errBroken)
-					r.queue.faults.nack = func(*consumer.Message) error { return errBroken }
+					r.queue.faults.nack = func(*queue.Message) error { return errBroken }
 					close(died)
 					return errBroken
 				})
@@ -262,9 +264,9 @@ func TestOutgoingThatIsLostIsADeadLetter(t *testing.T) {
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(time.Minute)
 		r.wantRuns("k", 0)
-		d := r.wantDead("m-k", consumer.ReasonOutgoingLost)
+		d := r.wantDead("m-k", deadletter.OutgoingLost)
 		if !strings.Contains(d.Redrive, "by hand") || d.State != dedupe.StateCompleted {
-			t.Errorf("dead letter %+v, want what to do", d.DeadLetter)
+			t.Errorf("dead letter %+v, want what to do", d.Disposal)
 		}
 	})
 }

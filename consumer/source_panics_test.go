@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A source may be anybody's code. Where one of its calls panics, that call has failed; the process goes on, with all that runs in it, and
@@ -19,7 +19,7 @@ func TestSourceThatPanics(t *testing.T) {
 	for _, call := range []string{"receive", "ack", "nack", "extend", "dead-letter", "close"} {
 		t.Run(call, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				fault := func(*consumer.Message) error {
+				fault := func(*queue.Message) error {
 					if r.queue.count(call) == 1 {
 						panic("no such broker: " + secret)
 					}
@@ -47,7 +47,7 @@ func TestSourceThatPanics(t *testing.T) {
 					}
 					return "done", wait(ctx, time.Minute)
 				}
-				r.queue.send(message("k", `{"amount":1}`), message("again", `{"amount":1}`), consumer.Message{ID: "m-none", Body: []byte(`{}`)})
+				r.queue.send(message("k", `{"amount":1}`), message("again", `{"amount":1}`), queue.Message{ID: "m-none", Body: []byte(`{}`)})
 				w := r.start()
 				elapse(time.Hour)
 				w.cancel()
@@ -66,10 +66,10 @@ func TestSourceThatPanics(t *testing.T) {
 }
 
 // nils is a source that hands out nothing among its messages.
-type nils struct{ *queue }
+type nils struct{ *fakeQueue }
 
-func (s nils) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
-	msgs, err := s.queue.Receive(ctx, limit)
+func (s nils) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+	msgs, err := s.fakeQueue.Receive(ctx, limit)
 	return slices.Insert(msgs, 0, nil), err
 }
 

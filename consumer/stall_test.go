@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // What a worker rightly does for hours is no stall: nothing, long handlers, and what waits for these.
@@ -40,7 +40,7 @@ func TestNoStall(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.src, r.cfg.Workers = &polled{queue: r.queue, answers: 20 * time.Second}, 4
+				r.src, r.cfg.Workers = &polled{fakeQueue: r.queue, answers: 20 * time.Second}, 4
 				if c.set != nil {
 					c.set(r)
 				}
@@ -66,9 +66,9 @@ func TestHungHandlersAreAStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.Workers = 3
 		var lost atomic.Bool
-		r.queue.faults.extend = func(*consumer.Message) error {
+		r.queue.faults.extend = func(*queue.Message) error {
 			if lost.Load() {
-				return consumer.ErrNotHeld
+				return queue.ErrNotHeld
 			}
 			return nil
 		}
@@ -111,7 +111,7 @@ func TestHungHandlersAreAStall(t *testing.T) {
 func TestHangingAckIsAStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		release := make(chan struct{})
-		r.queue.faults.ack = func(m *consumer.Message) error {
+		r.queue.faults.ack = func(m *queue.Message) error {
 			if m.ID == "m-k" {
 				<-release
 			}
@@ -135,7 +135,7 @@ func TestHangingAckIsAStall(t *testing.T) {
 // A client that neither hears of the broker nor fails: messages wait, and nobody says so.
 func TestSilentSourceIsAStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		src := &polled{queue: r.queue, answers: 20 * time.Second, silent: time.Now().Add(time.Hour)}
+		src := &polled{fakeQueue: r.queue, answers: 20 * time.Second, silent: time.Now().Add(time.Hour)}
 		r.src, r.cfg.StallAfter = src, 3*time.Minute
 		w := r.start()
 		elapse(time.Hour + 2*time.Minute)
@@ -179,7 +179,7 @@ func (c curious) Err() error {
 // A worker is live from its first moment: before its first call it has not stood still for five minutes.
 func TestLiveFromTheStart(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.src = &polled{queue: r.queue}
+		r.src = &polled{fakeQueue: r.queue}
 		c := r.consumer()
 		var looks atomic.Int32 // by several of its goroutines
 		ctx, cancel := context.WithCancel(t.Context())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 type spanKey struct{}
@@ -25,7 +26,7 @@ func TestStartReachesClaimHandlerAndObserve(t *testing.T) {
 			seen[id][where] = ctx.Value(spanKey{})
 		}
 		calls := map[string]int{}
-		r.cfg.Start = func(ctx context.Context, m *consumer.Message) context.Context {
+		r.cfg.Start = func(ctx context.Context, m *queue.Message) context.Context {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			calls[m.ID]++
@@ -58,14 +59,14 @@ func TestStartReachesClaimHandlerAndObserve(t *testing.T) {
 
 // A context that is over, none, or a panic: the message runs all the same, and hears why it is to stop.
 func TestStartEndsNothing(t *testing.T) {
-	for name, start := range map[string]func(context.Context, *consumer.Message) context.Context{
-		"cancelled": func(ctx context.Context, _ *consumer.Message) context.Context {
+	for name, start := range map[string]func(context.Context, *queue.Message) context.Context{
+		"cancelled": func(ctx context.Context, _ *queue.Message) context.Context {
 			ctx, cancel := context.WithCancel(ctx)
 			cancel()
 			return ctx
 		},
-		"nil":   func(context.Context, *consumer.Message) context.Context { return nil },
-		"panic": func(context.Context, *consumer.Message) context.Context { panic("boom") },
+		"nil":   func(context.Context, *queue.Message) context.Context { return nil },
+		"panic": func(context.Context, *queue.Message) context.Context { panic("boom") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -22,7 +23,7 @@ func TestUSR07_OnlyASetupFaultEndsTheStart(t *testing.T) {
 	for code, want := range map[string]error{
 		"ThrottlingError": nil, "ProvisionedThroughputExceeded": nil, "RequestLimitExceeded": nil,
 		"InternalServerError": nil, "TransactionConflict": nil,
-		"AccessDenied": consumer.ErrSetup, "ValidationError": consumer.ErrSetup,
+		"AccessDenied": queue.ErrSetup, "ValidationError": queue.ErrSetup,
 	} {
 		inCloud(t, func(t *testing.T, r *rig) {
 			r.cloud.server.Inject(awstest.FailStatements(code, 0).Once())
@@ -60,7 +61,7 @@ func TestUSR07_BusyCredentialServiceIsNoSetupFault(t *testing.T) {
 				return aws.Credentials{}, cause
 			})
 			r.cloud.use(r.cloud.server.Client())
-			if err := r.consumer().Check(t.Context()); err == nil || errors.Is(err, consumer.ErrSetup) != want {
+			if err := r.consumer().Check(t.Context()); err == nil || errors.Is(err, queue.ErrSetup) != want {
 				t.Errorf("got %v, want a set-up fault: %v", err, want)
 			}
 		})
@@ -86,7 +87,7 @@ func TestUSR07_TableBeingCreatedIsNoSetupFault(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cloud.use(creating{r.cloud.server.Client()})
 		err := r.consumer().Check(t.Context())
-		if err == nil || errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), "CREATING") {
+		if err == nil || errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), "CREATING") {
 			t.Errorf("got %v, want a passing error that names the status", err)
 		}
 	})

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // panics makes the store panic in what on says, and otherwise fail with an error, nil for none.
@@ -31,7 +31,7 @@ func TestObserveOnlyPanicOfTheStoreAtTheCompletion(t *testing.T) {
 		r.wantRuns("k", 1)
 		r.wantEmpty()
 		e := r.first("m-k")
-		if e.Disposition != consumer.Acked || !e.Ran || e.Panicked || e.WouldHave.Disposition != consumer.Left || e.WouldHave.Err == nil {
+		if e.Disposition != queue.Acked || !e.Ran || e.Panicked || e.WouldHave.Disposition != queue.Abandoned || e.WouldHave.Err == nil {
 			t.Errorf("told %+v, want a run that was acked where the usual mode would have left it", e)
 		}
 	})
@@ -62,7 +62,7 @@ func TestPanicOfTheStoreAtTheCompletion(t *testing.T) {
 		r.queue.send(message("k", `{"amount":1}`))
 		w := r.start()
 		elapse(time.Second)
-		if e := r.first("m-k"); e.Disposition != consumer.Left || !e.Ran || e.Panicked || e.Err == nil {
+		if e := r.first("m-k"); e.Disposition != queue.Abandoned || !e.Ran || e.Panicked || e.Err == nil {
 			t.Errorf("told %+v, want it run and left", e)
 		}
 		if h := w.Health(); h.Running != 0 {

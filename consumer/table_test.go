@@ -10,8 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // inBubble runs a test with a rig in a synctest bubble, which ends only when no goroutine is left.
@@ -29,7 +30,7 @@ func TestClaimedIsCompletedBeforeItIsAcked(t *testing.T) {
 			t.Errorf("order of calls %q, want %q", got, want)
 		}
 		e := r.first("m-k")
-		if e.Disposition != consumer.Acked || e.Outcome != dedupe.OutcomeClaimed || !e.Ran || e.Replayed || e.Err != nil || e.Key != keyOf("k") {
+		if e.Disposition != queue.Acked || e.Outcome != dedupe.OutcomeClaimed || !e.Ran || e.Replayed || e.Err != nil || e.Key != keyOf("k") {
 			t.Errorf("told %+v, want a run that was acked", e)
 		}
 		r.wantEmpty()
@@ -47,7 +48,7 @@ func TestReplayIsAckedWithoutARun(t *testing.T) {
 		elapse(time.Second)
 		w.stop()
 		r.wantRuns("k", 1)
-		if e := r.first("again"); e.Disposition != consumer.Acked || !e.Replayed || e.Ran || e.Outcome != dedupe.OutcomeReplay {
+		if e := r.first("again"); e.Disposition != queue.Acked || !e.Replayed || e.Ran || e.Outcome != dedupe.OutcomeReplay {
 			t.Errorf("told %+v, want a replay that was acked", e)
 		}
 		r.wantEmpty()
@@ -70,9 +71,9 @@ func TestFailedIsDeadLetteredWithTheStoredCause(t *testing.T) {
 		r.wantRuns("k", 1)
 		r.wantState("k", dedupe.StateFailed)
 		for _, id := range []string{"m-k", "copy"} {
-			d := r.wantDead(id, consumer.ReasonFailed)
+			d := r.wantDead(id, deadletter.Failed)
 			if d.Detail != "card declined" || d.KeyHash != keyOf("k").Hash() || d.Attempts != 1 {
-				t.Errorf("dead letter %+v, want the stored cause, the key's hash and one attempt", d.DeadLetter)
+				t.Errorf("dead letter %+v, want the stored cause, the key's hash and one attempt", d.Disposal)
 			}
 		}
 	})
@@ -86,9 +87,9 @@ func TestExhaustedAtTheReleaseIsDeadLettered(t *testing.T) {
 		w := r.start()
 		elapse(time.Hour)
 		r.wantRuns("k", 3)
-		d := r.wantDead("m-k", consumer.ReasonExhausted)
+		d := r.wantDead("m-k", deadletter.Exhausted)
 		if d.Attempts != 3 || !strings.Contains(d.Detail, errPlain.Error()) || !strings.Contains(d.Detail, "back to its queue") {
-			t.Errorf("dead letter %+v, want three attempts, the cause and how to redrive", d.DeadLetter)
+			t.Errorf("dead letter %+v, want three attempts, the cause and how to redrive", d.Disposal)
 		}
 		if rec := r.store.record(keyOf("k")); rec.State != dedupe.StateReleased || rec.NeedsAttention&dedupe.AttentionExhausted == 0 || rec.Attempt != 0 {
 			t.Errorf("record %+v, want it released, listed as exhausted, and at attempt 0", rec)
@@ -120,11 +121,11 @@ func TestExhaustedAtTheClaimIsDeadLettered(t *testing.T) {
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(time.Minute)
 		r.wantRuns("k", 0)
-		d := r.wantDead("m-k", consumer.ReasonExhausted)
+		d := r.wantDead("m-k", deadletter.Exhausted)
 		if d.Attempts != 5 || !strings.Contains(d.Detail, "back to its queue") {
-			t.Errorf("dead letter %+v, want five attempts and how to redrive", d.DeadLetter)
+			t.Errorf("dead letter %+v, want five attempts and how to redrive", d.Disposal)
 		}
-		if e := r.first("m-k"); e.Outcome != dedupe.OutcomeExhausted || e.Reason != consumer.ReasonExhausted {
+		if e := r.first("m-k"); e.Outcome != dedupe.OutcomeExhausted || e.Reason != deadletter.Exhausted {
 			t.Errorf("told %+v, want the outcome exhausted", e)
 		}
 	})
@@ -161,8 +162,8 @@ func TestPermanentWhileDoubtfulHasAReasonOfItsOwn(t *testing.T) {
 		r.work(time.Hour)
 		r.wantRuns("k", 2)
 		r.wantState("k", dedupe.StateReleased)
-		if d := r.wantDead("m-k", consumer.ReasonPermanent); !strings.Contains(d.Detail, "card declined") {
-			t.Errorf("dead letter %+v, want the cause", d.DeadLetter)
+		if d := r.wantDead("m-k", deadletter.Permanent); !strings.Contains(d.Detail, "card declined") {
+			t.Errorf("dead letter %+v, want the cause", d.Disposal)
 		}
 	})
 }
@@ -233,7 +234,7 @@ func TestNewerSchemaGoesBackAndStopsNothing(t *testing.T) {
 		w.stop()
 		r.wantRuns("k", 1)
 		r.wantRuns("newer", 0)
-		if e := r.first("m-newer"); e.Disposition != consumer.Nacked || !errors.Is(e.Err, dedupe.ErrNewerSchema) || e.Delay < time.Minute {
+		if e := r.first("m-newer"); e.Disposition != queue.Nacked || !errors.Is(e.Err, dedupe.ErrNewerSchema) || e.Delay < time.Minute {
 			t.Errorf("told %+v, want it handed back for a lease with the cause", e)
 		}
 		if got := r.store.record(keyOf("newer")); got.Revision != "r1" {

@@ -5,7 +5,9 @@ import (
 	"maps"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/queue"
 )
 
 const (
@@ -21,7 +23,7 @@ const (
 // unusableRecord hands back a message whose claim fails although the store works. It warns once for each record.
 func (r *run) unusableRecord(h *held, err error) decision {
 	if errors.Is(err, fingerprint.ErrUnknownScheme) && r.waitedForDeploy(h.m) {
-		return refuse(&refusal{ReasonUnknownScheme, err})
+		return refuse(&refusal{deadletter.UnknownScheme, err})
 	}
 	delay := busyDelay(r.c.ledger.Rules().Lease, 0)
 	if r.c.health.noteUnusable(h.id, time.Now().Add(delay+unusableMemory)) {
@@ -29,10 +31,10 @@ func (r *run) unusableRecord(h *held, err error) decision {
 			"repair the record, finish the upgrade, or list the old fingerprint settings in Fingerprint.Previous",
 			"operation", r.c.operation, "message_id", h.m.ID, "key_hash", hashOf(h.key), "err", err)
 	}
-	return decision{disposition: Nacked, delay: delay, err: err}
+	return decision{disposition: queue.Nacked, delay: delay, err: err}
 }
 
-func (r *run) waitedForDeploy(m *Message) bool {
+func (r *run) waitedForDeploy(m *queue.Message) bool {
 	if m.Receives == 0 { // The broker does not count deliveries.
 		return time.Since(m.SentAt)/schemeDeliveries >= r.c.ledger.Rules().Lease
 	}

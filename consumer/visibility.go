@@ -3,9 +3,11 @@ package consumer
 import (
 	"fmt"
 	"time"
+
+	"github.com/claimonce/claimonce/queue"
 )
 
-var errVisibilityEnded = fmt.Errorf("%w: its visibility timeout ended before its handler started", ErrNotHeld)
+var errVisibilityEnded = fmt.Errorf("%w: its visibility timeout ended before its handler started", queue.ErrNotHeld)
 
 // hidden notes that the broker hid the message at the given time, for three times the extension interval.
 // The last tenth is not trusted, because the broker's answer took time to arrive.

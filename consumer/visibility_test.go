@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // hole is a connection on which nothing comes back while it is out.
@@ -81,7 +82,7 @@ func TestUSR01_NothingStartsAfterItsVisibilityEnded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.queue.faults.extend = func(m *consumer.Message) error {
+				r.queue.faults.extend = func(m *queue.Message) error {
 					if m.Receives == 1 {
 						return errPlain
 					}

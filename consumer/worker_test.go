@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // operation is the name of the work in these tests.
@@ -27,11 +28,11 @@ type order struct {
 type rig struct {
 	t         *testing.T
 	operation string
-	queue     *queue
+	queue     *fakeQueue
 	store     *register
 	cfg       consumer.Config
-	src       consumer.Source // default: queue
-	cloud     *cloud          // if not nil, instead of queue and store
+	src       queue.Source // default: queue
+	cloud     *cloud       // if not nil, instead of queue and store
 
 	handle func(ctx context.Context, op *dedupe.Operation, o order) (string, error)
 

@@ -7,6 +7,8 @@ import (
 	"net"
 	"slices"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
 // Sentinels. Match them with [errors.Is].
@@ -42,10 +44,10 @@ var (
 	// The handler's outcome still counts unless another worker has claimed the operation.
 	ErrLeaseExpired = errors.New("lease expired: the store did not confirm it in time")
 	// ErrDraining is the cause of a handler's cancelled context when its worker stops.
-	ErrDraining = errors.New("worker is draining")
+	ErrDraining = sentinel.ErrDraining
 
 	// ErrSetup: only a person can mend it, for example a missing queue or table, or missing credentials.
-	ErrSetup = errors.New("set-up cannot work")
+	ErrSetup = sentinel.ErrSetup
 	// ErrConflict is returned by [Store.Swap] when what is stored is not what was expected.
 	ErrConflict = errors.New("record is not as expected")
 	// ErrTooLarge is returned by [Store.Swap] for a record that this store can never hold. No repeat helps.

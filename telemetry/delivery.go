@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // delivered is the end of a delivery.
@@ -14,7 +15,7 @@ func (t *Telemetry) delivered(ctx context.Context, e consumer.Event) {
 		operation: e.Key.Operation, tenant: t.tenant(e.Key.Tenant), disposition: e.Disposition.String(), outcome: outcomeOf(e),
 	}
 	t.count.deliveries.Add(ctx, 1, t.of(l).add...)
-	if e.Disposition == consumer.DeadLettered {
+	if e.Disposition == queue.DeadLettered {
 		t.count.deadLetters.Add(ctx, 1, t.of(labels{operation: l.operation, reason: e.Reason}).add...)
 	}
 	if e.Limited {

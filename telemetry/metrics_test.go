@@ -12,8 +12,10 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/telemetry"
 )
 
@@ -37,9 +39,9 @@ func TestS29_DeliveriesByWhatBecameOfThem(t *testing.T) {
 			{3, "claimonce.deliveries", []attribute.KeyValue{attribute.String("claimonce.outcome", "claimed"), attribute.String("claimonce.disposition", "acked")}},
 			{1, "claimonce.deliveries", []attribute.KeyValue{attribute.String("claimonce.outcome", "replay")}},
 			{1, "claimonce.deliveries", []attribute.KeyValue{attribute.String("claimonce.outcome", "mismatch")}},
-			{1, "claimonce.dead_letters", []attribute.KeyValue{attribute.String("claimonce.reason", consumer.ReasonKeyReuse)}},
-			{1, "claimonce.dead_letters", []attribute.KeyValue{attribute.String("claimonce.reason", consumer.ReasonMissingKey)}},
-			{1, "claimonce.dead_letters", []attribute.KeyValue{attribute.String("claimonce.reason", consumer.ReasonMalformedKey)}},
+			{1, "claimonce.dead_letters", []attribute.KeyValue{attribute.String("claimonce.reason", deadletter.KeyReuse)}},
+			{1, "claimonce.dead_letters", []attribute.KeyValue{attribute.String("claimonce.reason", deadletter.MissingKey)}},
+			{1, "claimonce.dead_letters", []attribute.KeyValue{attribute.String("claimonce.reason", deadletter.MalformedKey)}},
 			{7, "messaging.client.consumed.messages", []attribute.KeyValue{
 				attribute.String("messaging.system.name", "aws.sqs"), attribute.String("messaging.destination.name", "refunds"),
 				attribute.String("messaging.operation.name", "process"),
@@ -140,7 +142,7 @@ func TestCountingAllocatesLittle(t *testing.T) {
 	r := newRig(t, telemetry.Config{Tenants: 10})
 	cfg := r.Consumer(consumer.Config{})
 	key := dedupe.Key{Tenant: "t", Operation: operation, ID: "k"}
-	event := consumer.Event{Key: key, MessageID: "m", Disposition: consumer.Acked, Outcome: dedupe.OutcomeClaimed, Ran: true}
+	event := consumer.Event{Key: key, MessageID: "m", Disposition: queue.Acked, Outcome: dedupe.OutcomeClaimed, Ran: true}
 	decision := dedupe.Observation{Key: key, Event: "claim", To: dedupe.StateInProgress, Outcome: dedupe.OutcomeClaimed, StoreTime: time.Millisecond}
 	ctx := t.Context()
 	got := testing.AllocsPerRun(100, func() {

@@ -17,8 +17,10 @@ import (
 	memsource "github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/telemetry"
 )
@@ -90,11 +92,11 @@ func everything(t *testing.T) exported {
 func tellAll(ctx context.Context, cfg consumer.Config) {
 	key := dedupe.Key{Tenant: "acme", Operation: operation, ID: "k"}
 	for o := dedupe.Outcome(0); o <= dedupe.OutcomeMismatch; o++ {
-		started := cfg.Start(ctx, &consumer.Message{ID: "m"})
-		cfg.Observe(started, consumer.Event{Key: key, Outcome: o, Disposition: consumer.DeadLettered, Reason: consumer.ReasonFailed, Ran: true, Sent: 1, Limited: true})
+		started := cfg.Start(ctx, &queue.Message{ID: "m"})
+		cfg.Observe(started, consumer.Event{Key: key, Outcome: o, Disposition: queue.DeadLettered, Reason: deadletter.Failed, Ran: true, Sent: 1, Limited: true})
 	}
-	cfg.Observe(ctx, consumer.Event{Key: key, PathCheck: true, Disposition: consumer.Acked})
-	cfg.Observe(ctx, consumer.Event{Key: key, Disposition: consumer.Acked, WouldHave: consumer.Verdict{Disposition: consumer.Acked, Reason: consumer.WithheldReplay}})
+	cfg.Observe(ctx, consumer.Event{Key: key, PathCheck: true, Disposition: queue.Acked})
+	cfg.Observe(ctx, consumer.Event{Key: key, Disposition: queue.Acked, WouldHave: consumer.Verdict{Disposition: queue.Acked, Reason: consumer.WithheldReplay}})
 	for _, err := range []error{nil, context.DeadlineExceeded} {
 		cfg.Ledger.Observe(ctx, dedupe.Observation{Key: key, Event: "claim", Outcome: dedupe.OutcomeClaimed, StoreTime: time.Second, Err: err})
 	}

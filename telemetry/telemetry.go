@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A Telemetry counts and traces what consumers, ledgers and reconcilers tell. It is safe for concurrent use; several consumers of one source
@@ -52,7 +53,7 @@ func New(cfg Config) (*Telemetry, error) {
 // Consumer adds the callbacks to a consumer's settings, those of its ledger and its reconciler too. Callbacks that are there are called as before.
 func (t *Telemetry) Consumer(cfg consumer.Config) consumer.Config {
 	start, told := cfg.Start, cfg.Observe
-	cfg.Start = func(ctx context.Context, m *consumer.Message) context.Context {
+	cfg.Start = func(ctx context.Context, m *queue.Message) context.Context {
 		if start != nil {
 			if own := start(ctx, m); own != nil {
 				ctx = own

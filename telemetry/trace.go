@@ -12,6 +12,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 type deliveryKey struct{}
@@ -24,7 +25,7 @@ type delivery struct {
 
 // start begins the span of a delivery, in the trace of its message. That trace comes from attributes of its own: whatever they say, the
 // operation's key is another attribute.
-func (t *Telemetry) start(ctx context.Context, m *consumer.Message) context.Context {
+func (t *Telemetry) start(ctx context.Context, m *queue.Message) context.Context {
 	opts := []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(t.messaging...)}
 	message := t.cfg.Propagator.Extract(ctx, carrier{m})
 	from := trace.SpanContextFromContext(message)
@@ -105,7 +106,7 @@ func linkTo(name string) trace.SpanContext {
 }
 
 // carrier reads a message's attributes. Nothing is ever written into a message that was received.
-type carrier struct{ m *consumer.Message }
+type carrier struct{ m *queue.Message }
 
 // Get implements [propagation.TextMapCarrier].
 func (c carrier) Get(name string) string {

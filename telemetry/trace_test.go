@@ -13,6 +13,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/telemetry"
 )
@@ -78,7 +79,7 @@ func TestS9_ATraceIsNoKey(t *testing.T) {
 		r := newRig(t, telemetry.Config{})
 		r.queue.Send(message("", `{"amount":1}`, "traceparent", firstTrace))
 		r.work(time.Second, done, consumer.Config{})
-		if dead := r.queue.DeadLetters(); len(dead) != 1 || dead[0].Letter.Reason != consumer.ReasonMissingKey {
+		if dead := r.queue.DeadLetters(); len(dead) != 1 || dead[0].Letter.Reason != deadletter.MissingKey {
 			t.Errorf("got %+v, want one dead letter without a key", dead)
 		}
 	})
@@ -111,8 +112,8 @@ func TestSpansHoldNoSecrets(t *testing.T) {
 			return "", dedupe.Permanent(errors.New("secret-card"))
 		}, consumer.Config{OnAbandoned: dedupe.Reconcile})
 		s := r.spansOf("secret-key")
-		if len(s) == 0 || s[0].Status().Code != codes.Error || textOf(s[0], "error.type") != consumer.ReasonFailed {
-			t.Fatalf("got %v, want one with the error %s", s, consumer.ReasonFailed)
+		if len(s) == 0 || s[0].Status().Code != codes.Error || textOf(s[0], "error.type") != deadletter.Failed {
+			t.Fatalf("got %v, want one with the error %s", s, deadletter.Failed)
 		}
 		for _, span := range s {
 			text := span.Status().Description

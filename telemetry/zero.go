@@ -3,8 +3,9 @@ package telemetry
 import (
 	"context"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // beginAtZero makes the series of what is rare and matters, and those that ratios are made of. A Prometheus computes an increase between two readings:
@@ -16,20 +17,20 @@ func (t *Telemetry) beginAtZero(ctx context.Context, operation string) {
 	} {
 		t.count.incidents.Add(ctx, 0, t.of(labels{operation: operation, kind: kind}).add...)
 	}
-	for _, reason := range consumer.Reasons() {
+	for _, reason := range deadletter.Reasons() {
 		t.count.deadLetters.Add(ctx, 0, t.of(labels{operation: operation, reason: reason}).add...)
 	}
 	for _, usual := range []struct {
 		outcome     dedupe.Outcome
-		disposition consumer.Disposition
+		disposition queue.Disposition
 	}{
-		{dedupe.OutcomeClaimed, consumer.Acked},
-		{dedupe.OutcomeReplay, consumer.Acked},
-		{dedupe.OutcomeBusy, consumer.Nacked},
-		{dedupe.OutcomePending, consumer.Nacked},
-		{dedupe.OutcomeFailed, consumer.DeadLettered},
-		{dedupe.OutcomeMismatch, consumer.DeadLettered},
-		{dedupe.OutcomeExhausted, consumer.DeadLettered},
+		{dedupe.OutcomeClaimed, queue.Acked},
+		{dedupe.OutcomeReplay, queue.Acked},
+		{dedupe.OutcomeBusy, queue.Nacked},
+		{dedupe.OutcomePending, queue.Nacked},
+		{dedupe.OutcomeFailed, queue.DeadLettered},
+		{dedupe.OutcomeMismatch, queue.DeadLettered},
+		{dedupe.OutcomeExhausted, queue.DeadLettered},
 	} {
 		l := labels{operation: operation, outcome: usual.outcome.String(), disposition: usual.disposition.String()}
 		t.count.deliveries.Add(ctx, 0, t.of(l).add...)

@@ -8,6 +8,7 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/telemetry"
 )
 
@@ -19,7 +20,7 @@ func TestWhatIsRareBeginsAtZero(t *testing.T) {
 		r.work(time.Second, done, consumer.Config{})
 		for name, label := range map[string]attribute.KeyValue{
 			"claimonce.incidents":    attribute.String("claimonce.kind", telemetry.EffectByLostOwner),
-			"claimonce.dead_letters": attribute.String("claimonce.reason", consumer.ReasonMissingKey),
+			"claimonce.dead_letters": attribute.String("claimonce.reason", deadletter.MissingKey),
 			"claimonce.deliveries":   attribute.String("claimonce.outcome", "replay"),
 		} {
 			found := false

@@ -3,8 +3,6 @@ package adaptertest
 import (
 	"context"
 	"time"
-
-	"github.com/claimonce/claimonce/consumer"
 )
 
 func abilities() []Promise {
@@ -12,15 +10,15 @@ func abilities() []Promise {
 		{"max redelivery", "MaxRedelivery is how long after its sending a message can still come back", maxRedelivery},
 		{"check", "Check finds nothing wrong with a queue that works, and takes no message", checkPasses},
 		{"last poll", "LastPoll is when the broker last answered, be it with no message", lastPoll},
-		{"window", "DefaultWindow is positive, and needs no broker", defaultWindow},
-		{"leave", "a message that was left is not lost", leaveLosesNothing},
+		{"window", "a recommended Window is positive, and needs no broker", defaultWindow},
+		{"abandon", "a message that was abandoned is not lost", abandonLosesNothing},
 	}
 }
 
 func maxRedelivery(t *probe) {
 	w := t.worker()
-	r, ok := w.Source.(consumer.Redeliverer)
-	t.need(ok, "the source is no Redeliverer")
+	r := w.Describe()
+	t.need(r.MaxRedelivery != nil, "the source has no MaxRedelivery")
 	var got time.Duration
 	err := w.call("max redelivery", func(ctx context.Context) (err error) {
 		got, err = r.MaxRedelivery(ctx)
@@ -33,8 +31,8 @@ func maxRedelivery(t *probe) {
 
 func checkPasses(t *probe) {
 	w := t.worker()
-	c, ok := w.Source.(consumer.Checker)
-	t.need(ok, "the source is no Checker")
+	c := w.Describe()
+	t.need(c.Check != nil, "the source has no Check")
 	id := t.send("body")[0]
 	if err := w.call("check", c.Check); err != nil {
 		t.Errorf("check: %v", err)
@@ -47,8 +45,8 @@ func checkPasses(t *probe) {
 
 func lastPoll(t *probe) {
 	w := t.worker()
-	p, ok := w.Source.(consumer.Poller)
-	t.need(ok, "the source is no Poller")
+	p := w.Describe()
+	t.need(p.LastPoll != nil, "the source has no LastPoll")
 	if got := p.LastPoll(); !got.IsZero() {
 		t.Errorf("got %v before anything was received, want zero", got)
 	}
@@ -71,24 +69,22 @@ func lastPoll(t *probe) {
 }
 
 func defaultWindow(t *probe) {
-	w, ok := t.worker().Source.(consumer.Windower)
-	t.need(ok, "the source is no Windower")
-	if got := w.DefaultWindow(); got <= 0 {
+	got := t.worker().Describe().Window
+	t.need(got != 0, "the source recommends no window")
+	if got < 0 {
 		t.Errorf("got %v, want a positive window", got)
 	}
 }
 
-func leaveLosesNothing(t *probe) {
+func abandonLosesNothing(t *probe) {
 	w := t.worker()
-	l, ok := w.Source.(consumer.Leaver)
-	t.need(ok, "the source is no Leaver")
 	id := t.send("body")[0]
 	m := w.one()
-	if err := w.call("leave", func(ctx context.Context) error { return l.Leave(ctx, m) }); err != nil {
-		t.Errorf("leave: %v", err)
+	if err := w.call("abandon", func(ctx context.Context) error { return w.Abandon(ctx, m) }); err != nil {
+		t.Errorf("abandon: %v", err)
 	}
 	w.close()
 	if again := t.worker().one(); again.ID != id {
-		t.Errorf("got %s, want %s, which was left", again.ID, id)
+		t.Errorf("got %s, want %s, which was abandoned", again.ID, id)
 	}
 }

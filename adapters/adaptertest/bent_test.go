@@ -8,7 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 	"github.com/claimonce/claimonce/adapters/memory"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 const visibility = 30 * time.Second
@@ -16,7 +16,7 @@ const visibility = 30 * time.Second
 // A bed is a queue in memory whose sources are bent: each of their calls can be replaced.
 type bed struct {
 	q    *memory.Queue
-	end  context.Context //nolint:containedctx // of the bubble: what a mutant leaves running ends with it
+	end  context.Context //nolint:containedctx // of the bubble: what a mutant abandons running ends with it
 	bend func(*bent)
 
 	group      func(string) string // what the queue takes for a message's group
@@ -31,7 +31,7 @@ type bed struct {
 
 type handedOut struct {
 	by *bent
-	m  *consumer.Message
+	m  *queue.Message
 }
 
 // rig makes beds. bend changes their sources; nil: they are healthy.
@@ -54,13 +54,13 @@ func rig(end context.Context, bend func(*bent), beds ...func(*bed)) adaptertest.
 
 func (b *bed) queue() *adaptertest.Queue {
 	return &adaptertest.Queue{
-		Open: func(context.Context) (consumer.Source, error) { return b.open(), nil },
+		Open: func(context.Context) (queue.Source, error) { return b.open(), nil },
 		Send: b.send,
-		Crash: func(_ context.Context, s consumer.Source) error {
+		Crash: func(_ context.Context, s queue.Source) error {
 			s.(*bent).die() //nolint:forcetypeassert // opened above
 			return nil
 		},
-		Revoke: func(_ context.Context, m *consumer.Message) error {
+		Revoke: func(_ context.Context, m *queue.Message) error {
 			if b.noRevoke {
 				return nil
 			}
@@ -77,7 +77,7 @@ func (b *bed) queue() *adaptertest.Queue {
 	}
 }
 
-func (b *bed) send(_ context.Context, m consumer.Message) (string, error) {
+func (b *bed) send(_ context.Context, m queue.Message) (string, error) {
 	out := memory.Message{Group: b.group(m.Group), Body: m.Body, Attributes: map[string]string{}, Binary: map[string][]byte{}}
 	for _, a := range m.Attributes {
 		if a.Binary {
@@ -95,12 +95,12 @@ func (b *bed) send(_ context.Context, m consumer.Message) (string, error) {
 
 func (b *bed) dead() (out []adaptertest.Dead) {
 	for _, d := range b.q.DeadLetters() {
-		m := consumer.Message{ID: d.ID, Body: d.Body}
+		m := queue.Message{ID: d.ID, Body: d.Body}
 		for name, v := range d.Attributes {
-			m.Attributes = append(m.Attributes, consumer.Attribute{Name: name, Value: []byte(v)})
+			m.Attributes = append(m.Attributes, queue.Attribute{Name: name, Value: []byte(v)})
 		}
 		for name, v := range d.Binary {
-			m.Attributes = append(m.Attributes, consumer.Attribute{Name: name, Value: v, Binary: true})
+			m.Attributes = append(m.Attributes, queue.Attribute{Name: name, Value: v, Binary: true})
 		}
 		out = append(out, adaptertest.Dead{Message: m, Letter: d.Letter})
 	}
@@ -112,41 +112,34 @@ func (b *bed) dead() (out []adaptertest.Dead) {
 
 // A bent source is one of memory's, save for the calls that a mutant replaced. It has all abilities.
 type bent struct {
-	src   *memory.Source
+	src   healthy
 	bed   *bed
 	alive context.Context //nolint:containedctx // ends with the crash
 	die   context.CancelFunc
 
-	receive    func(ctx context.Context, limit int) ([]*consumer.Message, error)
-	ack        func(ctx context.Context, m *consumer.Message) error
-	nack       func(ctx context.Context, m *consumer.Message, delay time.Duration) error
+	receive    func(ctx context.Context, limit int) ([]*queue.Message, error)
+	ack        func(ctx context.Context, m *queue.Message) error
+	nack       func(ctx context.Context, m *queue.Message, delay time.Duration) error
 	shut       func(ctx context.Context) error
-	extend     func(ctx context.Context, m *consumer.Message) error
+	extend     func(ctx context.Context, m *queue.Message) error
 	hides      func() time.Duration
-	deadLetter func(ctx context.Context, m *consumer.Message, d consumer.DeadLetter) error
-	leave      func(ctx context.Context, m *consumer.Message) error
+	deadLetter func(ctx context.Context, m *queue.Message, d queue.Disposal) error
+	abandon    func(ctx context.Context, m *queue.Message) error
 	redelivery func(ctx context.Context) (time.Duration, error)
 	lastPoll   func() time.Time
 	check      func(ctx context.Context) error
 	window     func() time.Duration
 }
 
-var (
-	_ consumer.Extender     = (*bent)(nil)
-	_ consumer.DeadLetterer = (*bent)(nil)
-	_ consumer.Leaver       = (*bent)(nil)
-	_ consumer.Redeliverer  = (*bent)(nil)
-	_ consumer.Poller       = (*bent)(nil)
-	_ consumer.Checker      = (*bent)(nil)
-	_ consumer.Windower     = (*bent)(nil)
-)
+var _ queue.Extender = (*bent)(nil)
 
 func (b *bed) open() *bent {
-	src := b.q.Source()
+	src := healthy{b.q.Source()}
 	s := &bent{
-		src: src, bed: b, ack: src.Ack, nack: src.Nack, shut: src.Close, extend: src.Extend, hides: src.Visibility,
-		redelivery: src.MaxRedelivery,
-		leave:      func(context.Context, *consumer.Message) error { return nil },
+		src: src, bed: b, ack: src.Ack, nack: src.Nack, shut: src.Close, extend: src.Extend,
+		hides:      func() time.Duration { return src.Describe().Visibility },
+		redelivery: src.Describe().MaxRedelivery,
+		abandon:    func(context.Context, *queue.Message) error { return nil },
 		check:      func(context.Context) error { return nil },
 		window:     func() time.Duration { return time.Hour },
 	}
@@ -158,7 +151,7 @@ func (b *bed) open() *bent {
 		polled <- last
 		return last
 	}
-	s.receive = func(ctx context.Context, limit int) ([]*consumer.Message, error) {
+	s.receive = func(ctx context.Context, limit int) ([]*queue.Message, error) {
 		for {
 			msgs, err := s.poll(ctx, limit)
 			if err == nil {
@@ -170,7 +163,7 @@ func (b *bed) open() *bent {
 			}
 		}
 	}
-	s.deadLetter = func(ctx context.Context, m *consumer.Message, d consumer.DeadLetter) error {
+	s.deadLetter = func(ctx context.Context, m *queue.Message, d queue.Disposal) error {
 		if b.deadBroken {
 			return errors.New("there is no room for the copy")
 		}
@@ -183,7 +176,7 @@ func (b *bed) open() *bent {
 }
 
 // poll brings nothing if there is nothing for a while, as a broker's long poll does.
-func (s *bent) poll(ctx context.Context, limit int) ([]*consumer.Message, error) {
+func (s *bent) poll(ctx context.Context, limit int) ([]*queue.Message, error) {
 	short, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	msgs, err := s.fromMemory(short, limit)
@@ -194,7 +187,7 @@ func (s *bent) poll(ctx context.Context, limit int) ([]*consumer.Message, error)
 }
 
 // fromMemory ends with the process, too, and gives messages the groups that they were sent with.
-func (s *bent) fromMemory(ctx context.Context, limit int) ([]*consumer.Message, error) {
+func (s *bent) fromMemory(ctx context.Context, limit int) ([]*queue.Message, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.alive, cancel)()
@@ -208,23 +201,49 @@ func (s *bent) fromMemory(ctx context.Context, limit int) ([]*consumer.Message, 
 	return msgs, err
 }
 
-func (s *bent) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
+func (s *bent) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	return s.receive(ctx, limit)
 }
-func (s *bent) Ack(ctx context.Context, m *consumer.Message) error { return s.ack(ctx, m) }
-func (s *bent) Nack(ctx context.Context, m *consumer.Message, delay time.Duration) error {
-	return s.nack(ctx, m, delay)
+
+func (s *bent) Close(ctx context.Context) error                    { return s.shut(ctx) }
+func (s *bent) Extend(ctx context.Context, m *queue.Message) error { return s.extend(ctx, m) }
+
+func (s *bent) Describe() queue.Traits {
+	return queue.Traits{
+		Visibility: s.hides(), Window: s.window(), Check: s.check, MaxRedelivery: s.redelivery, LastPoll: s.lastPoll,
+	}
 }
-func (s *bent) Close(ctx context.Context) error                       { return s.shut(ctx) }
-func (s *bent) Extend(ctx context.Context, m *consumer.Message) error { return s.extend(ctx, m) }
-func (s *bent) Visibility() time.Duration                             { return s.hides() }
-func (s *bent) DeadLetter(ctx context.Context, m *consumer.Message, d consumer.DeadLetter) error {
-	return s.deadLetter(ctx, m, d)
+
+func (s *bent) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	switch d.Disposition {
+	case queue.Acked:
+		return false, s.ack(ctx, m)
+	case queue.Nacked:
+		return false, s.nack(ctx, m, d.Delay)
+	case queue.DeadLettered:
+		return false, s.deadLetter(ctx, m, d)
+	}
+	return false, s.abandon(ctx, m)
 }
-func (s *bent) Leave(ctx context.Context, m *consumer.Message) error { return s.leave(ctx, m) }
-func (s *bent) MaxRedelivery(ctx context.Context) (time.Duration, error) {
-	return s.redelivery(ctx)
+
+// healthy is the source underneath a bent one.
+type healthy struct{ *memory.Source }
+
+// Ack is short for Settle.
+func (s healthy) Ack(ctx context.Context, m *queue.Message) error {
+	_, err := s.Settle(ctx, m, queue.Disposal{Disposition: queue.Acked})
+	return err
 }
-func (s *bent) LastPoll() time.Time             { return s.lastPoll() }
-func (s *bent) Check(ctx context.Context) error { return s.check(ctx) }
-func (s *bent) DefaultWindow() time.Duration    { return s.window() }
+
+// Nack is short for Settle.
+func (s healthy) Nack(ctx context.Context, m *queue.Message, delay time.Duration) error {
+	_, err := s.Settle(ctx, m, queue.Disposal{Disposition: queue.Nacked, Delay: delay})
+	return err
+}
+
+// DeadLetter is short for Settle.
+func (s healthy) DeadLetter(ctx context.Context, m *queue.Message, d queue.Disposal) error {
+	d.Disposition = queue.DeadLettered
+	_, err := s.Settle(ctx, m, d)
+	return err
+}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func contents() []Promise {
@@ -62,7 +62,7 @@ func emptyBodies(t *probe) {
 	t.need(t.rig.AnyBytes, "the broker's bodies are text")
 	w := t.worker()
 	for _, body := range [][]byte{nil, {}} {
-		t.sendMessage(consumer.Message{Body: body})
+		t.sendMessage(queue.Message{Body: body})
 		m := w.one()
 		if len(m.Body) != 0 || (m.Body == nil) != (body == nil) {
 			t.Errorf("got body %#v, want %#v", m.Body, body)
@@ -72,7 +72,7 @@ func emptyBodies(t *probe) {
 }
 
 func exactAttributes(t *probe) {
-	t.attributes([]consumer.Attribute{
+	t.attributes([]queue.Attribute{
 		{Name: "Idempotency-Key", Value: []byte("k-1_A")},
 		{Name: "Unicode", Value: []byte("ключ 鍵 🔑 é e\u0301")},
 		{Name: "dotted.name_x", Value: []byte(` " \ <&> `)},
@@ -87,20 +87,20 @@ func exactAttributes(t *probe) {
 
 func emptyValues(t *probe) {
 	t.need(t.rig.EmptyValues, "the broker refuses empty values")
-	t.attributes([]consumer.Attribute{{Name: "Text", Value: []byte{}}, {Name: "Bytes", Value: []byte{}, Binary: true}})
+	t.attributes([]queue.Attribute{{Name: "Text", Value: []byte{}}, {Name: "Bytes", Value: []byte{}, Binary: true}})
 }
 
 func manyAttributes(t *probe) {
-	var attrs []consumer.Attribute
+	var attrs []queue.Attribute
 	for i := range t.rig.attributes() {
-		attrs = append(attrs, consumer.Attribute{Name: fmt.Sprint("Name-", i), Value: fmt.Append(nil, "value ", i)})
+		attrs = append(attrs, queue.Attribute{Name: fmt.Sprint("Name-", i), Value: fmt.Append(nil, "value ", i)})
 	}
 	t.attributes(attrs)
 }
 
-func (t *probe) attributes(attrs []consumer.Attribute) {
+func (t *probe) attributes(attrs []queue.Attribute) {
 	w := t.worker()
-	t.sendMessage(consumer.Message{Body: []byte("body"), Attributes: attrs})
+	t.sendMessage(queue.Message{Body: []byte("body"), Attributes: attrs})
 	m := w.one()
 	t.sameAttributes(m.Attributes, attrs)
 	w.ack(m)
@@ -108,7 +108,7 @@ func (t *probe) attributes(attrs []consumer.Attribute) {
 }
 
 // sameAttributes in any order: where a broker has none of its own, none is promised.
-func (t *probe) sameAttributes(got, want []consumer.Attribute) {
+func (t *probe) sameAttributes(got, want []queue.Attribute) {
 	if len(got) != len(want) {
 		t.Errorf("got %d attributes, want %d", len(got), len(want))
 	}
@@ -117,8 +117,8 @@ func (t *probe) sameAttributes(got, want []consumer.Attribute) {
 	}
 }
 
-func (t *probe) hasAttribute(attrs []consumer.Attribute, want consumer.Attribute) {
-	i := slices.IndexFunc(attrs, func(x consumer.Attribute) bool { return x.Name == want.Name })
+func (t *probe) hasAttribute(attrs []queue.Attribute, want queue.Attribute) {
+	i := slices.IndexFunc(attrs, func(x queue.Attribute) bool { return x.Name == want.Name })
 	if i < 0 {
 		t.Errorf("attribute %s is missing", want.Name)
 	} else if got := attrs[i]; !bytes.Equal(got.Value, want.Value) || got.Binary != want.Binary && !t.rig.Untyped {
@@ -129,7 +129,7 @@ func (t *probe) hasAttribute(attrs []consumer.Attribute, want consumer.Attribute
 func noAliases(t *probe) {
 	w := t.worker()
 	body, value := []byte("body"), []byte("value")
-	t.sendMessage(consumer.Message{Body: body, Attributes: []consumer.Attribute{{Name: "Bytes", Value: value, Binary: true}}})
+	t.sendMessage(queue.Message{Body: body, Attributes: []queue.Attribute{{Name: "Bytes", Value: value, Binary: true}}})
 	body[0], value[0] = 'X', 'X'
 	m := w.one()
 	t.wantUntouched(m, "the sender")
@@ -140,7 +140,7 @@ func noAliases(t *probe) {
 	w.ack(m)
 }
 
-func (t *probe) wantUntouched(m *consumer.Message, by string) {
+func (t *probe) wantUntouched(m *queue.Message, by string) {
 	if len(m.Attributes) != 1 || string(m.Body) != "body" || string(m.Attributes[0].Value) != "value" {
 		t.Fatalf("got %q with %+v after %s changed its own, want what was sent", m.Body, m.Attributes, by)
 	}

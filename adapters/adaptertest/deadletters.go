@@ -4,7 +4,8 @@ import (
 	"context"
 	"reflect"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func deadLetters() []Promise {
@@ -14,28 +15,27 @@ func deadLetters() []Promise {
 	}
 }
 
-func (t *probe) deadLetterer() (*worker, consumer.DeadLetterer) {
-	w := t.worker()
-	d, ok := w.Source.(consumer.DeadLetterer)
-	t.need(ok && t.queue.DeadLetters != nil, "the source has no dead letters")
-	return w, d
+func (t *probe) deadLetterer() *worker {
+	t.need(t.queue.DeadLetters != nil, "the source has no dead letters")
+	return t.worker()
 }
 
 func deadLetter(t *probe) {
-	w, d := t.deadLetterer()
-	attrs := []consumer.Attribute{
+	w := t.deadLetterer()
+	attrs := []queue.Attribute{
 		{Name: "Idempotency-Key", Value: []byte("k")}, {Name: "Bytes", Value: []byte{0, 0xff}, Binary: true},
 	}
-	t.sendMessage(consumer.Message{Body: []byte("ключ 鍵"), Attributes: attrs})
+	t.sendMessage(queue.Message{Body: []byte("ключ 鍵"), Attributes: attrs})
 	m := w.one()
-	letter := consumer.DeadLetter{Reason: consumer.ReasonMalformedBody, Detail: "why", KeyHash: "hash", Attempts: 3}
-	if err := w.call("dead letter", func(ctx context.Context) error { return d.DeadLetter(ctx, m, letter) }); err != nil {
+	letter := queue.Disposal{Reason: deadletter.MalformedBody, Detail: "why", KeyHash: "hash", Attempts: 3}
+	if err := w.call("dead letter", func(ctx context.Context) error { return w.DeadLetter(ctx, m, letter) }); err != nil {
 		t.Fatalf("dead letter: %v", err)
 	}
 	dead := t.deadNow()
 	if len(dead) != 1 {
 		t.Fatalf("got %d dead letters, want the one message", len(dead))
 	}
+	dead[0].Letter.Disposition = 0 // A copy need not say it.
 	if got := dead[0]; string(got.Message.Body) != "ключ 鍵" || !reflect.DeepEqual(got.Letter, letter) {
 		t.Errorf("got dead letter %q, %+v, want what was sent with %+v", got.Message.Body, got.Letter, letter)
 	}
@@ -54,7 +54,7 @@ func (t *probe) deadNow() []Dead {
 }
 
 func deadLetterFails(t *probe) {
-	w, d := t.deadLetterer()
+	w := t.deadLetterer()
 	t.need(t.queue.BreakDeadLetters != nil, "the rig cannot make a copy fail")
 	id := t.send("body")[0]
 	m := w.one()
@@ -62,7 +62,7 @@ func deadLetterFails(t *probe) {
 		t.Fatalf("the rig cannot make a copy fail: %v", err)
 	}
 	err := w.call("dead letter", func(ctx context.Context) error {
-		return d.DeadLetter(ctx, m, consumer.DeadLetter{Reason: consumer.ReasonMalformedBody})
+		return w.DeadLetter(ctx, m, queue.Disposal{Reason: deadletter.MalformedBody})
 	})
 	if err == nil {
 		t.Errorf("the dead letter succeeded, although it could not be copied")

@@ -1,4 +1,4 @@
-// Package adaptertest proves that a [consumer.Source] keeps what the contract promises, with the abilities that it has.
+// Package adaptertest proves that a [queue.Source] keeps what the contract promises, with the abilities that it has.
 //
 // The author of an adapter writes one test:
 //
@@ -14,7 +14,7 @@
 // Each [Promise] is a subtest on a queue of its own; where it fails, the failure begins with the sentence that is broken. [Check] does
 // the same without a test and returns an error.
 //
-// The suite finds out by itself which abilities a source has ([consumer.Extender] and the others) and asks for no promise of one that
+// The suite finds out by itself which abilities a source has ([queue.Extender] and the others) and asks for no promise of one that
 // it lacks. Only workers of an Extender are taken to compete for single messages; of any other source one worker does what two do
 // there, since a second one may have no part of the queue. What the broker can do the [Rig] says, and what only its side can show
 // the functions of a [Queue] do: a crash, a revocation, dead letters. Those that are nil leave promises out, which go test -v lists
@@ -35,7 +35,7 @@
 // A source that passes can still be wrong where the suite does not look:
 //
 //   - Brokers that fail. No call is answered with an error, late, or twice: that Receive goes on after an error, that a repeat of a
-//     call does no harm, and which errors wrap [consumer.ErrSetup] is for the adapter's own tests. So is a Check of a set-up that
+//     call does no harm, and which errors wrap [queue.ErrSetup] is for the adapter's own tests. So is a Check of a set-up that
 //     cannot work.
 //   - Calls that are under way when their context ends, save Receive: the others are made with a context that has ended before.
 //   - Death between the two steps of a dead letter, a dead letter of a message that is not held, and one that is too large for its

@@ -7,7 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func givingUp() []Promise {
@@ -21,17 +22,15 @@ func callsGivenUp(t *probe) {
 	w := t.worker()
 	msgs := w.sent(5) // one for each call
 	_ = w.giveUp("ack", msgs[0], w.Ack)
-	_ = w.giveUp("nack", msgs[1], func(ctx context.Context, m *consumer.Message) error { return w.Nack(ctx, m, 0) })
-	if x, ok := w.Source.(consumer.Extender); ok {
+	_ = w.giveUp("nack", msgs[1], func(ctx context.Context, m *queue.Message) error { return w.Nack(ctx, m, 0) })
+	if x, ok := w.Source.(queue.Extender); ok {
 		_ = w.giveUp("extend", msgs[2], x.Extend)
 	}
-	if l, ok := w.Source.(consumer.Leaver); ok {
-		_ = w.giveUp("leave", msgs[3], l.Leave)
-	}
+	_ = w.giveUp("abandon", msgs[3], w.Abandon)
 	copied := errors.New("there are no dead letters")
-	if d, ok := w.Source.(consumer.DeadLetterer); ok && t.queue.DeadLetters != nil {
-		copied = w.giveUp("dead letter", msgs[4], func(ctx context.Context, m *consumer.Message) error {
-			return d.DeadLetter(ctx, m, consumer.DeadLetter{Reason: consumer.ReasonPermanent})
+	if t.queue.DeadLetters != nil {
+		copied = w.giveUp("dead letter", msgs[4], func(ctx context.Context, m *queue.Message) error {
+			return w.DeadLetter(ctx, m, queue.Disposal{Reason: deadletter.Permanent})
 		})
 	}
 	w.close()
@@ -64,7 +63,7 @@ func (t *probe) comeBack(want map[string]bool) {
 }
 
 // giveUp makes a call whose context has ended: it can do its work all the same.
-func (w *worker) giveUp(what string, m *consumer.Message, call func(context.Context, *consumer.Message) error) error {
+func (w *worker) giveUp(what string, m *queue.Message, call func(context.Context, *queue.Message) error) error {
 	w.keep(m) // the calls before may have used the visibility up
 	ctx, cancel := context.WithCancel(w.t.ctx)
 	cancel()
@@ -75,7 +74,7 @@ func (w *worker) giveUp(what string, m *consumer.Message, call func(context.Cont
 	return err
 }
 
-func (t *probe) hasDead(m *consumer.Message) bool {
+func (t *probe) hasDead(m *queue.Message) bool {
 	for _, d := range t.deadNow() {
 		if string(d.Message.Body) == string(m.Body) {
 			return true
@@ -86,20 +85,20 @@ func (t *probe) hasDead(m *consumer.Message) bool {
 
 func askingGivenUp(t *probe) {
 	w := t.worker()
-	c, checks := w.Source.(consumer.Checker)
-	r, knows := w.Source.(consumer.Redeliverer)
-	t.need(checks || knows, "the source is neither a Checker nor a Redeliverer")
+	traits := w.Describe()
+	checks, knows := traits.Check != nil, traits.MaxRedelivery != nil
+	t.need(checks || knows, "the source has neither Check nor MaxRedelivery")
 	ctx, cancel := context.WithCancel(t.ctx)
 	cancel()
 	ask := func(what string, call func() error) { // it may know the answer by now
 		_ = inTime(t, what+" with a context that has ended", soon, call)
 	}
 	if checks {
-		ask("check", func() error { return c.Check(ctx) })
+		ask("check", func() error { return traits.Check(ctx) })
 	}
 	if knows {
 		ask("max redelivery", func() error {
-			_, err := r.MaxRedelivery(ctx)
+			_, err := traits.MaxRedelivery(ctx)
 			return err
 		})
 	}

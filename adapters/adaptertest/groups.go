@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func groups() []Promise {
@@ -21,7 +21,7 @@ func groups() []Promise {
 func (t *probe) needGroups() { t.need(t.rig.Groups, "the queue has no groups") }
 
 // ofGroup: what has lost its group at a redelivery runs beside what waits for it.
-func (t *probe) ofGroup(group string, msgs ...*consumer.Message) {
+func (t *probe) ofGroup(group string, msgs ...*queue.Message) {
 	if t.queue.GroupOf != nil {
 		group = t.queue.GroupOf(group)
 	}

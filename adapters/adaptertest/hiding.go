@@ -109,10 +109,10 @@ func extendHides(t *probe) {
 
 func visibilityHolds(t *probe) {
 	w := t.worker()
-	x := w.extender()
+	w.extender()
 	t.send("body")
 	m := w.one()
-	if got := x.Visibility(); got != t.rig.Visibility {
+	if got := w.Describe().Visibility; got != t.rig.Visibility {
 		t.Errorf("got visibility %v, want %v", got, t.rig.Visibility)
 	}
 	w.ack(m)

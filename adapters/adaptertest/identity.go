@@ -3,7 +3,7 @@ package adaptertest
 import (
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func identity() []Promise {
@@ -16,8 +16,8 @@ func identity() []Promise {
 
 func sameMessage(t *probe) {
 	w, other := t.pair()
-	attrs := []consumer.Attribute{{Name: "Idempotency-Key", Value: []byte("k")}, {Name: "Bytes", Value: []byte{0, 0xff}, Binary: true}}
-	sent := consumer.Message{Body: []byte("body"), Attributes: attrs}
+	attrs := []queue.Attribute{{Name: "Idempotency-Key", Value: []byte("k")}, {Name: "Bytes", Value: []byte{0, 0xff}, Binary: true}}
+	sent := queue.Message{Body: []byte("body"), Attributes: attrs}
 	if t.rig.Groups {
 		sent.Group = "g"
 	}

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // runVar names what another process of these tests plays: a test cannot see what became of its subtests' subtests.
@@ -31,7 +31,7 @@ func TestRunInAnotherProcess(t *testing.T) {
 	case "broken":
 		bend = func(s *bent) { s.check = func(context.Context) error { return errors.New("nothing there") } }
 	case "hangs":
-		bend = func(s *bent) { s.leave = hangsForGood }
+		bend = func(s *bent) { s.abandon = hangsForGood }
 	}
 	r := rig(t.Context(), bend)
 	r.New = func(ctx context.Context) (*adaptertest.Queue, error) { return rig(ctx, bend).New(ctx) } // of the bubble
@@ -39,7 +39,7 @@ func TestRunInAnotherProcess(t *testing.T) {
 	adaptertest.Run(t, r)
 }
 
-func hangsForGood(ctx context.Context, _ *consumer.Message) error {
+func hangsForGood(ctx context.Context, _ *queue.Message) error {
 	if ctx.Err() != nil {
 		select {}
 	}
@@ -84,7 +84,7 @@ func TestABrokenPromiseFailsItsSubtest(t *testing.T) {
 // What hangs for good ends the process, but not before it is said which promise that breaks.
 func TestACallThatNeverReturnsIsNamed(t *testing.T) {
 	t.Parallel()
-	if err := wantLines(t, "hangs", "calls given up: sources promise", "leave with a context that has ended has not returned"); err == nil {
+	if err := wantLines(t, "hangs", "calls given up: sources promise", "abandon with a context that has ended has not returned"); err == nil {
 		t.Error("it passes, want that it fails")
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func losing() []Promise {
@@ -17,8 +17,8 @@ func losing() []Promise {
 }
 
 func (t *probe) notHeld(what string, err error) {
-	if !errors.Is(err, consumer.ErrNotHeld) {
-		t.Errorf("%s: got %v, want consumer.ErrNotHeld", what, err)
+	if !errors.Is(err, queue.ErrNotHeld) {
+		t.Errorf("%s: got %v, want queue.ErrNotHeld", what, err)
 	}
 }
 
@@ -52,7 +52,7 @@ func ackedIsNotHeld(t *probe) {
 	t.send("body")
 	m := w.one()
 	w.ack(m)
-	if x, ok := w.Source.(consumer.Extender); ok {
+	if x, ok := w.Source.(queue.Extender); ok {
 		t.notHeld("extend", w.extend(x, m))
 	}
 	t.harmless("nack", w.Nack(t.ctx, m, 0))
@@ -65,7 +65,7 @@ func nackedIsNotHeld(t *probe) {
 	m := w.one()
 	before := time.Now()
 	w.nack(m, 2*time.Second)
-	if x, ok := w.Source.(consumer.Extender); ok {
+	if x, ok := w.Source.(queue.Extender); ok {
 		t.notHeld("extend", w.extend(x, m))
 	}
 	t.harmless("nack", w.Nack(t.ctx, m, 0))
@@ -80,11 +80,11 @@ func revoked(t *probe) {
 	w := t.worker()
 	id := t.send("body")[0]
 	m := w.one()
-	if m.Revoked() == nil {
+	if m.Revoked == nil {
 		t.Fatalf("Revoked is nil, although the broker can take messages back")
 	}
 	select {
-	case <-m.Revoked():
+	case <-m.Revoked:
 		t.Fatalf("Revoked is closed of a message that is held")
 	default:
 	}
@@ -92,7 +92,7 @@ func revoked(t *probe) {
 		t.Fatalf("the rig cannot revoke: %v", err)
 	}
 	select {
-	case <-m.Revoked():
+	case <-m.Revoked:
 	case <-time.After(soon):
 		t.Fatalf("Revoked is not closed %v after the broker took the message back", soon)
 	}

@@ -8,22 +8,22 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func otherMutants() []mutant {
-	type letter = consumer.DeadLetter
-	onDead := func(f func(s *bent, ctx context.Context, m *consumer.Message, d letter) error) func(*bent) {
+	type letter = queue.Disposal
+	onDead := func(f func(s *bent, ctx context.Context, m *queue.Message, d letter) error) func(*bent) {
 		return func(s *bent) {
-			s.deadLetter = func(ctx context.Context, m *consumer.Message, d letter) error { return f(s, ctx, m, d) }
+			s.deadLetter = func(ctx context.Context, m *queue.Message, d letter) error { return f(s, ctx, m, d) }
 		}
 	}
 	return []mutant{
-		{"a dead letter without a copy", "dead letter", onDead(func(s *bent, ctx context.Context, m *consumer.Message, _ letter) error {
+		{"a dead letter without a copy", "dead letter", onDead(func(s *bent, ctx context.Context, m *queue.Message, _ letter) error {
 			return s.src.Ack(ctx, m)
 		}), nil},
-		{"a dead letter that is not removed", "dead letter", onDead(func(s *bent, ctx context.Context, m *consumer.Message, d letter) error {
-			copied := s.bed.q.Source()
+		{"a dead letter that is not removed", "dead letter", onDead(func(s *bent, ctx context.Context, m *queue.Message, d letter) error {
+			copied := healthy{s.bed.q.Source()}
 			if err := s.src.Nack(ctx, m, 0); err != nil {
 				return err
 			}
@@ -38,7 +38,7 @@ func otherMutants() []mutant {
 			s.bed.q.Send(body)
 			return nil
 		}), nil},
-		{"a dead letter without its reason", "dead letter", onDead(func(s *bent, ctx context.Context, m *consumer.Message, _ letter) error {
+		{"a dead letter without its reason", "dead letter", onDead(func(s *bent, ctx context.Context, m *queue.Message, _ letter) error {
 			return s.src.DeadLetter(ctx, m, letter{})
 		}), nil},
 		{"a dead letter loses attributes", "dead letter", nil, func(b *bed) {
@@ -49,13 +49,13 @@ func otherMutants() []mutant {
 				return dead
 			}
 		}},
-		{"removed before it is copied", "dead letter fails", onDead(func(s *bent, ctx context.Context, m *consumer.Message, d letter) error {
+		{"removed before it is copied", "dead letter fails", onDead(func(s *bent, ctx context.Context, m *queue.Message, d letter) error {
 			if s.bed.deadBroken {
 				return errors.Join(s.src.Ack(ctx, m), errors.New("there is no room for the copy"))
 			}
 			return s.src.DeadLetter(ctx, m, d)
 		}), nil},
-		{"a copy that failed is no error", "dead letter fails", onDead(func(s *bent, ctx context.Context, m *consumer.Message, d letter) error {
+		{"a copy that failed is no error", "dead letter fails", onDead(func(s *bent, ctx context.Context, m *queue.Message, d letter) error {
 			if s.bed.deadBroken {
 				return nil
 			}
@@ -83,7 +83,7 @@ func otherMutants() []mutant {
 		{"polled from the start", "last poll", func(s *bent) { s.lastPoll = time.Now }, nil},
 		{"polled when something came", "last poll", func(s *bent) {
 			var last atomic.Pointer[time.Time]
-			onMessages(func(*consumer.Message) {
+			onMessages(func(*queue.Message) {
 				now := time.Now()
 				last.Store(&now)
 			})(s)
@@ -94,8 +94,8 @@ func otherMutants() []mutant {
 				return t
 			}
 		}, nil},
-		{"no window", "window", func(s *bent) { s.window = func() time.Duration { return 0 } }, nil},
-		{"what is left is acked", "leave", func(s *bent) { s.leave = s.src.Ack }, nil},
+		{"a negative window", "window", func(s *bent) { s.window = func() time.Duration { return -1 } }, nil},
+		{"what is left is acked", "abandon", func(s *bent) { s.abandon = s.src.Ack }, nil},
 		{"a panic", "check", func(s *bent) { s.check = func(context.Context) error { panic("oh") } }, nil},
 		{"a goroutine stays", "no goroutine", leaks, nil},
 		{"a goroutine stays after a cancelled receive", "no goroutine", leaksAfterCancel, nil},
@@ -104,13 +104,13 @@ func otherMutants() []mutant {
 
 func leaks(s *bent) {
 	var once sync.Once
-	onMessages(func(*consumer.Message) {
+	onMessages(func(*queue.Message) {
 		once.Do(func() { go func() { <-s.bed.end.Done() }() })
 	})(s)
 }
 
 func leaksAfterCancel(s *bent) {
-	onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+	onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 		msgs, err := receive(ctx, limit)
 		if err != nil {
 			go func() { <-s.bed.end.Done() }()

@@ -7,20 +7,20 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
-func onAck(f func(s *bent, ctx context.Context, m *consumer.Message) error) func(*bent) {
+func onAck(f func(s *bent, ctx context.Context, m *queue.Message) error) func(*bent) {
 	return func(s *bent) {
-		s.ack = func(ctx context.Context, m *consumer.Message) error { return f(s, ctx, m) }
+		s.ack = func(ctx context.Context, m *queue.Message) error { return f(s, ctx, m) }
 	}
 }
 
 func ackMutants() []mutant {
 	return []mutant{
-		{"an ack does nothing", "acked is gone|crash|many acks", onAck(func(*bent, context.Context, *consumer.Message) error { return nil }), nil},
+		{"an ack does nothing", "acked is gone|crash|many acks", onAck(func(*bent, context.Context, *queue.Message) error { return nil }), nil},
 		{"an ack of another message", "crash|many acks", acksAnother, nil},
-		{"an ack of all up to it", "crash", onAck(func(s *bent, ctx context.Context, m *consumer.Message) error {
+		{"an ack of all up to it", "crash", onAck(func(s *bent, ctx context.Context, m *queue.Message) error {
 			for _, h := range s.bed.handedOut() {
 				if h.by == s {
 					_ = s.src.Ack(ctx, h.m)
@@ -31,7 +31,7 @@ func ackMutants() []mutant {
 			}
 			return s.src.Ack(ctx, m)
 		}), nil},
-		{"an ack of all that is held", "crash|ack twice|many acks", onAck(func(s *bent, ctx context.Context, m *consumer.Message) error {
+		{"an ack of all that is held", "crash|ack twice|many acks", onAck(func(s *bent, ctx context.Context, m *queue.Message) error {
 			for _, h := range s.bed.handedOut() {
 				_ = s.src.Ack(ctx, h.m)
 			}
@@ -39,7 +39,7 @@ func ackMutants() []mutant {
 		}), nil},
 		{"a second ack is an error", "ack twice", func(s *bent) {
 			var acked sync.Map
-			s.ack = func(ctx context.Context, m *consumer.Message) error {
+			s.ack = func(ctx context.Context, m *queue.Message) error {
 				if _, again := acked.LoadOrStore(m, true); again {
 					return errors.New("it was acked before")
 				}
@@ -48,7 +48,7 @@ func ackMutants() []mutant {
 		}, nil},
 		{"one in ten acks is forgotten", "many acks", func(s *bent) {
 			var n atomic.Int64
-			s.ack = func(ctx context.Context, m *consumer.Message) error {
+			s.ack = func(ctx context.Context, m *queue.Message) error {
 				if n.Add(1)%10 == 0 {
 					return nil
 				}
@@ -57,7 +57,7 @@ func ackMutants() []mutant {
 		}, nil},
 		{"an ack that is given up takes another with it", "one gives up", func(s *bent) {
 			var given atomic.Bool
-			s.ack = func(ctx context.Context, m *consumer.Message) error {
+			s.ack = func(ctx context.Context, m *queue.Message) error {
 				if ctx.Err() != nil {
 					given.Store(true)
 					return ctx.Err()
@@ -69,20 +69,20 @@ func ackMutants() []mutant {
 				return s.src.Ack(ctx, m)
 			}
 		}, nil},
-		{"an ack works later", "group next", onAck(func(s *bent, _ context.Context, m *consumer.Message) error {
+		{"an ack works later", "group next", onAck(func(s *bent, _ context.Context, m *queue.Message) error {
 			time.AfterFunc(time.Second, func() { _ = s.src.Ack(s.bed.end, m) })
 			return nil
 		}), nil},
 		{"acks gather until close", "crash with acks", func(s *bent) { gathers(s, true) }, nil},
 		{"gathered acks are lost at close", "close loses nothing|crash with acks", func(s *bent) { gathers(s, false) }, nil},
 		{"anything can be acked", "foreign", func(s *bent) {
-			s.ack = func(ctx context.Context, m *consumer.Message) error {
+			s.ack = func(ctx context.Context, m *queue.Message) error {
 				_ = s.src.Ack(ctx, m)
 				return nil
 			}
 		}, nil},
 		{"anything can be nacked", "foreign", func(s *bent) {
-			s.nack = func(ctx context.Context, m *consumer.Message, delay time.Duration) error {
+			s.nack = func(ctx context.Context, m *queue.Message, delay time.Duration) error {
 				if m.Receipt == nil {
 					return nil
 				}
@@ -103,8 +103,8 @@ func (b *bed) handedOut() []handedOut {
 // acksAnother acks the first message that this source got and that is not acked, whichever is meant.
 func acksAnother(s *bent) {
 	var mu sync.Mutex
-	acked := map[*consumer.Message]bool{}
-	s.ack = func(ctx context.Context, m *consumer.Message) error {
+	acked := map[*queue.Message]bool{}
+	s.ack = func(ctx context.Context, m *queue.Message) error {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, h := range s.bed.handedOut() {
@@ -121,7 +121,7 @@ func acksAnother(s *bent) {
 // gathers keeps up to three acks back.
 func gathers(s *bent, flush bool) {
 	var mu sync.Mutex
-	var kept []*consumer.Message
+	var kept []*queue.Message
 	send := func(ctx context.Context) error {
 		var all []error
 		for _, m := range kept {
@@ -130,7 +130,7 @@ func gathers(s *bent, flush bool) {
 		kept = nil
 		return errors.Join(all...)
 	}
-	s.ack = func(ctx context.Context, m *consumer.Message) error {
+	s.ack = func(ctx context.Context, m *queue.Message) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if kept = append(kept, m); len(kept) > 3 {

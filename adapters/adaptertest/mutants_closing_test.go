@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/memory"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func onClose(f func(s *bent, ctx context.Context) error) func(*bent) {
 	return func(s *bent) { s.shut = func(ctx context.Context) error { return f(s, ctx) } }
 }
 
-func memoryOf(m *consumer.Message) memory.Message {
+func memoryOf(m *queue.Message) memory.Message {
 	return memory.Message{Group: m.Group, Body: m.Body}
 }
 
@@ -47,7 +47,7 @@ func closeMutants() []mutant {
 		{"receives after close", "closed", func(s *bent) {
 			s.shut = func(ctx context.Context) error {
 				err := s.src.Close(ctx)
-				s.src = s.bed.q.Source()
+				s.src.Source = s.bed.q.Source()
 				return err
 			}
 		}, nil},
@@ -57,7 +57,7 @@ func closeMutants() []mutant {
 				closed.Store(true)
 				return s.src.Close(ctx)
 			}
-			onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 				if closed.Load() {
 					<-ctx.Done()
 				}
@@ -84,7 +84,7 @@ func closeMutants() []mutant {
 				closed.Store(true)
 				return s.src.Close(ctx)
 			}
-			onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 				msgs, err := receive(ctx, limit)
 				if err != nil && closed.Load() {
 					<-ctx.Done()
@@ -102,12 +102,12 @@ func oneAtATime(s *bent) {
 	hangs(s)
 	free := make(chan struct{}, 1)
 	ack, receive := s.ack, s.receive
-	s.receive = func(ctx context.Context, limit int) ([]*consumer.Message, error) {
+	s.receive = func(ctx context.Context, limit int) ([]*queue.Message, error) {
 		free <- struct{}{}
 		defer func() { <-free }()
 		return receive(ctx, limit)
 	}
-	s.ack = func(ctx context.Context, m *consumer.Message) error {
+	s.ack = func(ctx context.Context, m *queue.Message) error {
 		free <- struct{}{}
 		defer func() { <-free }()
 		return ack(ctx, m)
@@ -117,7 +117,7 @@ func oneAtATime(s *bent) {
 // hangs lets one call at a time into the source. A channel, since a bubble cannot tell that a mutex will not be free.
 func hangs(s *bent) {
 	free := make(chan struct{}, 1)
-	onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+	onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 		free <- struct{}{}
 		defer func() { <-free }()
 		return receive(ctx, limit)

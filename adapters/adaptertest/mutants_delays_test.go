@@ -7,13 +7,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func delays(f func(time.Duration) time.Duration) func(*bent) {
 	return func(s *bent) {
 		nack := s.nack
-		s.nack = func(ctx context.Context, m *consumer.Message, delay time.Duration) error {
+		s.nack = func(ctx context.Context, m *queue.Message, delay time.Duration) error {
 			return nack(ctx, m, f(delay))
 		}
 	}
@@ -22,17 +22,17 @@ func delays(f func(time.Duration) time.Duration) func(*bent) {
 func delayMutants() []mutant {
 	return []mutant{
 		{"a nack drops", "nack delay|nack none|many nacks|receives", func(s *bent) {
-			s.nack = func(ctx context.Context, m *consumer.Message, _ time.Duration) error { return s.src.Ack(ctx, m) }
+			s.nack = func(ctx context.Context, m *queue.Message, _ time.Duration) error { return s.src.Ack(ctx, m) }
 		}, nil},
 		{"a nack does nothing", "nack none|nack negative|nack wakes|nacked not held", func(s *bent) {
-			s.nack = func(context.Context, *consumer.Message, time.Duration) error { return nil }
+			s.nack = func(context.Context, *queue.Message, time.Duration) error { return nil }
 		}, nil},
 		{"delays are ignored", "nack delay|nack long|due first", delays(func(time.Duration) time.Duration { return 0 }), nil},
 		{"delays are rounded down", "nack fraction", delays(func(d time.Duration) time.Duration { return d.Truncate(time.Second) }), nil},
 		{"delays end with the visibility", "nack long", delays(func(d time.Duration) time.Duration { return min(d, visibility) }), nil},
 		{"a second is added", "nack none|nack wakes", delays(func(d time.Duration) time.Duration { return d + time.Second }), nil},
 		{"a negative delay is an error", "nack negative", func(s *bent) {
-			s.nack = func(ctx context.Context, m *consumer.Message, delay time.Duration) error {
+			s.nack = func(ctx context.Context, m *queue.Message, delay time.Duration) error {
 				if delay < 0 {
 					return errors.New("delay is negative")
 				}
@@ -51,7 +51,7 @@ func delayMutants() []mutant {
 		{"one in ten nacks is forgotten", "many nacks", func(s *bent) {
 			var n atomic.Int64
 			nack := s.nack
-			s.nack = func(ctx context.Context, m *consumer.Message, delay time.Duration) error {
+			s.nack = func(ctx context.Context, m *queue.Message, delay time.Duration) error {
 				if n.Add(1)%10 == 0 {
 					return nil
 				}
@@ -60,7 +60,7 @@ func delayMutants() []mutant {
 		}, nil},
 		{"a second nack counts", "nacked not held", secondNackCounts, nil},
 		{"an extension does nothing", "extend", func(s *bent) {
-			s.extend = func(context.Context, *consumer.Message) error { return nil }
+			s.extend = func(context.Context, *queue.Message) error { return nil }
 		}, nil},
 		{"the fourth extension does nothing", "extend", func(s *bent) { extendsAtMost(s, 3) }, nil},
 		{"the thirtieth extension does nothing", "extend", func(s *bent) { extendsAtMost(s, 29) }, nil},
@@ -74,7 +74,7 @@ func delayMutants() []mutant {
 func extendsAtMost(s *bent, times int64) {
 	var mu sync.Mutex
 	done := map[string]int64{}
-	s.extend = func(ctx context.Context, m *consumer.Message) error {
+	s.extend = func(ctx context.Context, m *queue.Message) error {
 		mu.Lock()
 		done[m.ID]++
 		n := done[m.ID]
@@ -89,8 +89,8 @@ func extendsAtMost(s *bent, times int64) {
 // secondNackCounts makes a message visible at once when it is nacked a second time: by acking it and sending it anew.
 func secondNackCounts(s *bent) {
 	var mu sync.Mutex
-	nacked := map[*consumer.Message]*time.Timer{}
-	s.nack = func(ctx context.Context, m *consumer.Message, delay time.Duration) error {
+	nacked := map[*queue.Message]*time.Timer{}
+	s.nack = func(ctx context.Context, m *queue.Message, delay time.Duration) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if timer := nacked[m]; timer != nil && timer.Stop() {

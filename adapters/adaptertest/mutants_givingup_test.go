@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func givingUpMutants() []mutant {
@@ -16,36 +16,36 @@ func givingUpMutants() []mutant {
 	}
 	const calls, asking = "calls given up", "asking given up"
 	return []mutant{
-		{"an ack that is given up hangs", calls + "|one gives up", onAck(func(s *bent, ctx context.Context, m *consumer.Message) error {
+		{"an ack that is given up hangs", calls + "|one gives up", onAck(func(s *bent, ctx context.Context, m *queue.Message) error {
 			hangs(ctx)
 			return s.src.Ack(ctx, m)
 		}), nil},
 		{"a nack that is given up hangs", calls, func(s *bent) {
-			s.nack = func(ctx context.Context, m *consumer.Message, delay time.Duration) error {
+			s.nack = func(ctx context.Context, m *queue.Message, delay time.Duration) error {
 				hangs(ctx)
 				return s.src.Nack(ctx, m, delay)
 			}
 		}, nil},
 		{"an extension that is given up hangs", calls, func(s *bent) {
-			s.extend = func(ctx context.Context, m *consumer.Message) error {
+			s.extend = func(ctx context.Context, m *queue.Message) error {
 				hangs(ctx)
 				return s.src.Extend(ctx, m)
 			}
 		}, nil},
 		{"a leave that is given up hangs", calls, func(s *bent) {
-			s.leave = func(ctx context.Context, _ *consumer.Message) error {
+			s.abandon = func(ctx context.Context, _ *queue.Message) error {
 				hangs(ctx)
 				return nil
 			}
 		}, nil},
 		{"a dead letter that is given up hangs", calls, func(s *bent) {
-			s.deadLetter = func(ctx context.Context, m *consumer.Message, d consumer.DeadLetter) error {
+			s.deadLetter = func(ctx context.Context, m *queue.Message, d queue.Disposal) error {
 				hangs(ctx)
 				return s.src.DeadLetter(ctx, m, d)
 			}
 		}, nil},
 		{"a nack that is given up drops", calls, func(s *bent) {
-			s.nack = func(ctx context.Context, m *consumer.Message, delay time.Duration) error {
+			s.nack = func(ctx context.Context, m *queue.Message, delay time.Duration) error {
 				if ctx.Err() != nil {
 					_ = s.src.Ack(ctx, m)
 				}
@@ -53,7 +53,7 @@ func givingUpMutants() []mutant {
 			}
 		}, nil},
 		{"a dead letter that is given up drops", calls, func(s *bent) {
-			s.deadLetter = func(ctx context.Context, m *consumer.Message, d consumer.DeadLetter) error {
+			s.deadLetter = func(ctx context.Context, m *queue.Message, d queue.Disposal) error {
 				if ctx.Err() != nil {
 					_ = s.src.Ack(ctx, m)
 					return ctx.Err()
@@ -62,7 +62,7 @@ func givingUpMutants() []mutant {
 			}
 		}, nil},
 		{"a dead letter that is given up succeeds", calls, func(s *bent) {
-			s.deadLetter = func(ctx context.Context, m *consumer.Message, d consumer.DeadLetter) error {
+			s.deadLetter = func(ctx context.Context, m *queue.Message, d queue.Disposal) error {
 				if ctx.Err() == nil {
 					return s.src.DeadLetter(ctx, m, d)
 				}
@@ -78,7 +78,7 @@ func givingUpMutants() []mutant {
 		{"a question for the redelivery that is given up hangs", asking, func(s *bent) {
 			s.redelivery = func(ctx context.Context) (time.Duration, error) {
 				hangs(ctx)
-				return s.src.MaxRedelivery(ctx)
+				return s.src.Describe().MaxRedelivery(ctx)
 			}
 		}, nil},
 	}

@@ -7,31 +7,31 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // onReceive replaces Receive; next is the healthy one.
-func onReceive(f func(ctx context.Context, limit int, next func(context.Context, int) ([]*consumer.Message, error)) ([]*consumer.Message, error)) func(*bent) {
+func onReceive(f func(ctx context.Context, limit int, next func(context.Context, int) ([]*queue.Message, error)) ([]*queue.Message, error)) func(*bent) {
 	return func(s *bent) {
 		next := s.receive
-		s.receive = func(ctx context.Context, limit int) ([]*consumer.Message, error) { return f(ctx, limit, next) }
+		s.receive = func(ctx context.Context, limit int) ([]*queue.Message, error) { return f(ctx, limit, next) }
 	}
 }
 
-type next = func(context.Context, int) ([]*consumer.Message, error)
+type next = func(context.Context, int) ([]*queue.Message, error)
 
 func receiveMutants() []mutant {
 	return []mutant{
-		{"one more than the limit", "limit", onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+		{"one more than the limit", "limit", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 			return receive(ctx, limit+1)
 		}), nil},
-		{"a limit of none is none", "limit of none", onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+		{"a limit of none is none", "limit of none", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 			if limit <= 0 {
 				limit = 1000
 			}
 			return receive(ctx, limit)
 		}), nil},
-		{"none without an error", "waits|context", onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+		{"none without an error", "waits|context", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 			ctx, cancel := context.WithTimeout(ctx, time.Second/2)
 			defer cancel()
 			msgs, err := receive(ctx, limit)
@@ -40,22 +40,22 @@ func receiveMutants() []mutant {
 			}
 			return msgs, err
 		}), nil},
-		{"an error when there is nothing", "waits", onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+		{"an error when there is nothing", "waits", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 			short, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
 			return receive(short, limit)
 		}), nil},
-		{"the context is ignored", "context", onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+		{"the context is ignored", "context", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 			return receive(context.WithoutCancel(ctx), limit)
 		}), nil},
-		{"the context's error is hidden", "context|ended context", onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+		{"the context's error is hidden", "context|ended context", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 			msgs, err := receive(ctx, limit)
 			if err != nil {
 				err = errors.New("stopped")
 			}
 			return msgs, err
 		}), nil},
-		{"a context that has ended takes", "ended context", onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+		{"a context that has ended takes", "ended context", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 			if ctx.Err() != nil {
 				if _, err := receive(context.WithoutCancel(ctx), limit); err != nil {
 					return nil, err
@@ -66,26 +66,26 @@ func receiveMutants() []mutant {
 		{"delivers again what is held", "held once|held at home", deliversAgain, nil},
 		{"an answer to a cancelled receive is lost", "context|close after cancel|close and arrivals", losesAnswers, nil},
 		{"acks at receipt", "unacked|crash|crash in receive|close loses nothing", acksAtReceipt, nil},
-		{"a group's last first", "group nacked", onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+		{"a group's last first", "group nacked", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 			msgs, err := receive(ctx, limit)
 			slices.Reverse(msgs)
 			return msgs, err
 		}), nil},
-		{"the third and fourth of a batch change places", "group order|group crash|group nacked", onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+		{"the third and fourth of a batch change places", "group order|group crash|group nacked", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 			msgs, err := receive(ctx, limit)
 			if len(msgs) > 3 {
 				msgs[2], msgs[3] = msgs[3], msgs[2]
 			}
 			return msgs, err
 		}), nil},
-		{"what comes back changes places in its batch", "group crash", onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+		{"what comes back changes places in its batch", "group crash", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 			msgs, err := receive(ctx, limit)
 			if len(msgs) > 3 && msgs[3].Receives > 1 {
 				msgs[2], msgs[3] = msgs[3], msgs[2]
 			}
 			return msgs, err
 		}), nil},
-		{"a long batch ends in disorder", "group order", onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+		{"a long batch ends in disorder", "group order", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 			msgs, err := receive(ctx, limit)
 			if len(msgs) > 9 {
 				msgs[8], msgs[9] = msgs[9], msgs[8]
@@ -107,8 +107,8 @@ func receiveMutants() []mutant {
 // deliversAgain hands out each message twice, at the next receive.
 func deliversAgain(s *bent) {
 	var mu sync.Mutex
-	var again []*consumer.Message
-	onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+	var again []*queue.Message
+	onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 		mu.Lock()
 		msgs := again
 		again = nil
@@ -132,12 +132,12 @@ func losesAnswers(s *bent) {
 		elapse(time.Millisecond) // until what still asks has taken what was sent, before another worker can
 		return nil
 	}
-	onReceive(func(ctx context.Context, limit int, _ next) ([]*consumer.Message, error) {
+	onReceive(func(ctx context.Context, limit int, _ next) ([]*queue.Message, error) {
 		if err := errors.Join(ctx.Err(), closed.Err()); err != nil {
 			return nil, err
 		}
 		type answer struct {
-			msgs []*consumer.Message
+			msgs []*queue.Message
 			err  error
 		}
 		got := make(chan answer, 1)
@@ -157,7 +157,7 @@ func losesAnswers(s *bent) {
 }
 
 func acksAtReceipt(s *bent) {
-	onReceive(func(ctx context.Context, limit int, receive next) ([]*consumer.Message, error) {
+	onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
 		msgs, err := receive(ctx, limit)
 		for _, m := range msgs {
 			if err := s.src.Ack(ctx, m); err != nil {
@@ -166,6 +166,6 @@ func acksAtReceipt(s *bent) {
 		}
 		return msgs, err
 	})(s)
-	s.nack = func(context.Context, *consumer.Message, time.Duration) error { return nil }
-	s.extend = func(context.Context, *consumer.Message) error { return nil }
+	s.nack = func(context.Context, *queue.Message, time.Duration) error { return nil }
+	s.extend = func(context.Context, *queue.Message) error { return nil }
 }

@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A topic keeps messages for good and one position up to which they are done, as the partition of a log does: one reader has it at a
 // time, nothing is hidden by the broker, and what was acked behind the position is forgotten with its reader.
 type topic struct {
 	mu       sync.Mutex
-	records  []consumer.Message
+	records  []queue.Message
 	position int
 	owner    *reader
 	changed  chan struct{}
@@ -48,7 +48,7 @@ type place struct {
 
 var errNotOpen = errors.New("the reader is closed")
 
-func (r *reader) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
+func (r *reader) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	for ctx.Err() == nil {
 		msgs, changed, next, err := r.fetch(max(limit, 1))
 		if err != nil || len(msgs) > 0 {
@@ -65,7 +65,7 @@ func (r *reader) Receive(ctx context.Context, limit int) ([]*consumer.Message, e
 	return nil, ctx.Err()
 }
 
-func (r *reader) fetch(limit int) (msgs []*consumer.Message, changed <-chan struct{}, next time.Duration, err error) {
+func (r *reader) fetch(limit int) (msgs []*queue.Message, changed <-chan struct{}, next time.Duration, err error) {
 	r.p.mu.Lock()
 	defer r.p.mu.Unlock()
 	next = time.Hour
@@ -105,7 +105,7 @@ func (r *reader) fetch(limit int) (msgs []*consumer.Message, changed <-chan stru
 	return msgs, r.p.changed, next, nil
 }
 
-func cloned(attrs []consumer.Attribute) []consumer.Attribute {
+func cloned(attrs []queue.Attribute) []queue.Attribute {
 	out := slices.Clone(attrs)
 	for i := range out {
 		out[i].Value = slices.Clone(out[i].Value)
@@ -113,26 +113,40 @@ func cloned(attrs []consumer.Attribute) []consumer.Attribute {
 	return out
 }
 
-func (r *reader) settle(m *consumer.Message, f func(offset int, st *state)) error {
+func (r *reader) settle(m *queue.Message, f func(offset int, st *state)) error {
 	at, ok := m.Receipt.(place)
 	r.p.mu.Lock()
 	defer r.p.mu.Unlock()
 	if !ok || at.r != r || r.p.owner != r {
-		return consumer.ErrNotHeld
+		return queue.ErrNotHeld
 	}
 	st := r.states[at.offset]
 	if st.done {
 		return nil
 	}
 	if !st.held || st.delivery != at.delivery {
-		return consumer.ErrNotHeld
+		return queue.ErrNotHeld
 	}
 	f(at.offset, st)
 	r.p.wake()
 	return nil
 }
 
-func (r *reader) Ack(_ context.Context, m *consumer.Message) error {
+func (*reader) Describe() queue.Traits { return queue.Traits{} }
+
+func (r *reader) Settle(_ context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	switch d.Disposition {
+	case queue.Acked:
+		return false, r.ack(m)
+	case queue.Nacked:
+		return false, r.nack(m, d.Delay)
+	case queue.DeadLettered:
+		return false, queue.ErrNoDeadLetter
+	}
+	return false, r.nack(m, visibility)
+}
+
+func (r *reader) ack(m *queue.Message) error {
 	return r.settle(m, func(_ int, st *state) {
 		st.done = true
 		for r.states[r.p.position] != nil && r.states[r.p.position].done {
@@ -141,7 +155,7 @@ func (r *reader) Ack(_ context.Context, m *consumer.Message) error {
 	})
 }
 
-func (r *reader) Nack(_ context.Context, m *consumer.Message, delay time.Duration) error {
+func (r *reader) nack(m *queue.Message, delay time.Duration) error {
 	return r.settle(m, func(_ int, st *state) { st.held, st.due = false, time.Now().Add(max(delay, 0)) })
 }
 
@@ -173,8 +187,8 @@ func TestASourceThatKeepsAPosition(t *testing.T) {
 func newTopic() *adaptertest.Queue {
 	p := &topic{changed: make(chan struct{})}
 	return &adaptertest.Queue{
-		Open: func(context.Context) (consumer.Source, error) { return &reader{p: p, states: map[int]*state{}}, nil },
-		Send: func(_ context.Context, m consumer.Message) (string, error) {
+		Open: func(context.Context) (queue.Source, error) { return &reader{p: p, states: map[int]*state{}}, nil },
+		Send: func(_ context.Context, m queue.Message) (string, error) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			m.ID, m.Body, m.Attributes = fmt.Sprint("0-", len(p.records)), slices.Clone(m.Body), cloned(m.Attributes)
@@ -182,6 +196,6 @@ func newTopic() *adaptertest.Queue {
 			p.wake()
 			return m.ID, nil
 		},
-		Crash: func(ctx context.Context, s consumer.Source) error { return s.Close(ctx) }, // its session ends
+		Crash: func(ctx context.Context, s queue.Source) error { return s.Close(ctx) }, // its session ends
 	}
 }

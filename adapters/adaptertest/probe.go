@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A probe is one promise being checked on one queue. It records what it finds like a [testing.T], but fails no test: so a source that
@@ -147,7 +147,7 @@ func (t *probe) due(since time.Time, want time.Duration) {
 // send sends messages with these bodies.
 func (t *probe) send(bodies ...string) (ids []string) {
 	for _, b := range bodies {
-		ids = append(ids, t.sendMessage(consumer.Message{Body: []byte(b)}))
+		ids = append(ids, t.sendMessage(queue.Message{Body: []byte(b)}))
 	}
 	return ids
 }
@@ -155,12 +155,12 @@ func (t *probe) send(bodies ...string) (ids []string) {
 // sendTo sends n messages of a group.
 func (t *probe) sendTo(group string, n int) (ids []string) {
 	for i := range n {
-		ids = append(ids, t.sendMessage(consumer.Message{Group: group, Body: fmt.Append(nil, group, " ", i)}))
+		ids = append(ids, t.sendMessage(queue.Message{Group: group, Body: fmt.Append(nil, group, " ", i)}))
 	}
 	return ids
 }
 
-func (t *probe) sendMessage(m consumer.Message) string {
+func (t *probe) sendMessage(m queue.Message) string {
 	id, err := t.queue.Send(t.ctx, m)
 	if err != nil {
 		t.Fatalf("the rig cannot send %.60q with %d attributes: %v", m.Body, len(m.Attributes), err)

@@ -1,6 +1,6 @@
 package adaptertest
 
-// A Promise is one thing that [consumer.Source] or an ability beside it promises.
+// A Promise is one thing that [queue.Source] or an ability beside it promises.
 type Promise struct {
 	Name     string // short and stable: lists of known failures go by it
 	Sentence string // what holds, for people

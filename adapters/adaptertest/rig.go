@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A Rig makes queues for the checks, and says what its source and its broker can do.
@@ -63,16 +63,16 @@ type Known struct {
 // A Queue is an empty queue and the means to look at it from outside the source. Functions that may be nil are said to be so.
 type Queue struct {
 	// Open makes a source on the queue, as one more worker does. The checks close it.
-	Open func(ctx context.Context) (consumer.Source, error)
+	Open func(ctx context.Context) (queue.Source, error)
 	// Send sends a message as a producer does, without the source, and returns its id: of m it takes Group, Body and Attributes.
-	Send func(ctx context.Context, m consumer.Message) (id string, err error)
+	Send func(ctx context.Context, m queue.Message) (id string, err error)
 	// GroupOf is what a source calls a group to which Send sent. nil: the same.
 	GroupOf func(sent string) string
 	// Crash ends a source as the death of its process does: nothing that it does from now on reaches the broker. nil: the
 	// checks let go of it, and do not look at crashes in the middle of a call.
-	Crash func(ctx context.Context, s consumer.Source) error
+	Crash func(ctx context.Context, s queue.Source) error
 	// Revoke makes the broker take back a message that is held, without its visibility ending, as a rebalance does. nil: it cannot.
-	Revoke func(ctx context.Context, m *consumer.Message) error
+	Revoke func(ctx context.Context, m *queue.Message) error
 	// DeadLetters lists what lies in the dead-letter queue. nil: the source has none.
 	DeadLetters func(ctx context.Context) ([]Dead, error)
 	// BreakDeadLetters makes the dead-letter queue refuse everything from now on. nil: it cannot.
@@ -81,8 +81,8 @@ type Queue struct {
 
 // Dead is a message in the dead-letter queue, and why it is there as far as its copy says it.
 type Dead struct {
-	Message consumer.Message
-	Letter  consumer.DeadLetter
+	Message queue.Message
+	Letter  queue.Disposal
 }
 
 func (r *Rig) validate() error {

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func settling() []Promise {
@@ -50,7 +50,7 @@ const many = 25
 func manyAcks(t *probe) {
 	w, other := t.pair()
 	msgs := w.sent(many)
-	all(msgs[1:], func(m *consumer.Message) { w.ack(m) })
+	all(msgs[1:], func(m *queue.Message) { w.ack(m) })
 	if w == other {
 		w.nack(msgs[0], 0)
 	}
@@ -66,7 +66,7 @@ func manyNacks(t *probe) {
 	w, other := t.pair()
 	msgs := w.sent(many)
 	before := time.Now()
-	all(msgs, func(m *consumer.Message) { w.nack(m, 0) })
+	all(msgs, func(m *queue.Message) { w.nack(m, 0) })
 	seen := map[string]bool{}
 	for _, m := range other.take(many) {
 		seen[m.ID] = true
@@ -78,14 +78,14 @@ func manyNacks(t *probe) {
 	}
 }
 
-func (w *worker) sent(n int) []*consumer.Message {
+func (w *worker) sent(n int) []*queue.Message {
 	for i := range n {
 		w.t.send(fmt.Sprint("body ", i))
 	}
 	return w.take(n)
 }
 
-func all(msgs []*consumer.Message, f func(*consumer.Message)) {
+func all(msgs []*queue.Message, f func(*queue.Message)) {
 	var wg sync.WaitGroup
 	for _, m := range msgs {
 		wg.Go(func() { f(m) })
@@ -98,7 +98,7 @@ func oneGivesUp(t *probe) {
 	msgs := w.sent(5)
 	given, cancel := context.WithCancel(t.ctx)
 	cancel()
-	all(msgs, func(m *consumer.Message) {
+	all(msgs, func(m *queue.Message) {
 		if m == msgs[0] {
 			err := inTime(t, "ack with a context that has ended", soon, func() error { return w.Ack(given, m) })
 			if err != nil && !errors.Is(err, context.Canceled) {
@@ -137,7 +137,7 @@ func settlesBesideReceive(t *probe) {
 		}
 	}
 	beside("ack", func() error { return w.Ack(t.ctx, msgs[0]) })
-	if x, ok := w.Source.(consumer.Extender); ok {
+	if x, ok := w.Source.(queue.Extender); ok {
 		beside("extend", func() error { return x.Extend(t.ctx, msgs[2]) })
 	}
 	beside("nack", func() error { return w.Nack(t.ctx, msgs[1], 0) }) // last: it ends the wait
@@ -151,17 +151,17 @@ func settlesBesideReceive(t *probe) {
 func foreign(t *probe) {
 	w := t.worker()
 	id := t.send("body")[0]
-	for _, m := range []*consumer.Message{{ID: "nobody"}, {ID: id}, {ID: id, Receipt: 1}, {ID: id, Receipt: "receipt"}} {
+	for _, m := range []*queue.Message{{ID: "nobody"}, {ID: id}, {ID: id, Receipt: 1}, {ID: id, Receipt: "receipt"}} {
 		if err := w.Ack(t.ctx, m); err == nil {
 			t.Errorf("the ack of %s with receipt %v succeeded", m.ID, m.Receipt)
 		}
 		if err := w.Nack(t.ctx, m, 0); err == nil {
 			t.Errorf("the nack of %s with receipt %v succeeded", m.ID, m.Receipt)
 		}
-		if x, ok := w.Source.(consumer.Extender); ok && w.extend(x, m) == nil {
+		if x, ok := w.Source.(queue.Extender); ok && w.extend(x, m) == nil {
 			t.Errorf("the extension of %s with receipt %v succeeded", m.ID, m.Receipt)
 		}
-		if d, ok := w.Source.(consumer.DeadLetterer); ok && d.DeadLetter(t.ctx, m, consumer.DeadLetter{Reason: "x"}) == nil {
+		if w.DeadLetter(t.ctx, m, queue.Disposal{Reason: "x"}) == nil {
 			t.Errorf("the dead letter of %s with receipt %v succeeded", m.ID, m.Receipt)
 		}
 	}

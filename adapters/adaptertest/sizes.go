@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"strconv"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func sizes() []Promise {
@@ -17,7 +17,7 @@ func sizes() []Promise {
 func largeBody(t *probe) {
 	w := t.worker()
 	body := countUp(t.rig.bodyBytes())
-	t.sendMessage(consumer.Message{Body: body})
+	t.sendMessage(queue.Message{Body: body})
 	m := w.one()
 	t.whole("the body", m.Body, body)
 	w.ack(m)
@@ -26,8 +26,8 @@ func largeBody(t *probe) {
 func longValues(t *probe) {
 	w := t.worker()
 	value := countUp(t.rig.valueBytes())
-	sent := []consumer.Attribute{{Name: "Text", Value: value}, {Name: "Bytes", Value: value, Binary: true}}
-	t.sendMessage(consumer.Message{Body: []byte("body"), Attributes: sent})
+	sent := []queue.Attribute{{Name: "Text", Value: value}, {Name: "Bytes", Value: value, Binary: true}}
+	t.sendMessage(queue.Message{Body: []byte("body"), Attributes: sent})
 	m := w.one()
 	if len(m.Attributes) != len(sent) {
 		t.Errorf("got %d attributes, want %d", len(m.Attributes), len(sent))

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func stopping() []Promise {
@@ -124,7 +124,7 @@ func noGoroutineLeft(t *probe) {
 		msgs := w.sent(5)
 		w.ack(msgs[0], msgs[1])
 		w.nack(msgs[2], time.Second)
-		if x, ok := w.Source.(consumer.Extender); ok {
+		if x, ok := w.Source.(queue.Extender); ok {
 			if err := w.extend(x, msgs[3]); err != nil {
 				t.Errorf("extend: %v", err)
 			}

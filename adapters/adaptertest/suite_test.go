@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // check runs the suite on a source whose Check fails, and what is known of it.
@@ -127,7 +127,7 @@ func TestASourceWithoutAbilities(t *testing.T) {
 			q, err := withAll(ctx)
 			open := q.Open
 			q.Crash = nil
-			q.Open = func(ctx context.Context) (consumer.Source, error) {
+			q.Open = func(ctx context.Context) (queue.Source, error) {
 				s, err := open(ctx)
 				return bare{s}, err
 			}
@@ -147,4 +147,14 @@ func TestTheExample(t *testing.T) {
 	})
 }
 
-type bare struct{ consumer.Source }
+// bare is a source without traits, extensions and dead letters.
+type bare struct{ queue.Source }
+
+func (bare) Describe() queue.Traits { return queue.Traits{} }
+
+func (s bare) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	if d.Disposition == queue.DeadLettered {
+		return false, queue.ErrNoDeadLetter
+	}
+	return s.Source.Settle(ctx, m, d)
+}

@@ -6,12 +6,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A worker is a source with what checks do with it.
 type worker struct {
-	consumer.Source
+	queue.Source
 
 	t    *probe
 	gone bool // closed or crashed
@@ -30,11 +30,11 @@ func (t *probe) worker() *worker {
 	return w
 }
 
-// pair is two workers that compete for the messages, where the source is an [consumer.Extender]: only then does a broker hide single
+// pair is two workers that compete for the messages, where the source is an [queue.Extender]: only then does a broker hide single
 // messages from everybody. Else it is one worker twice, since another one may have no part of the queue.
 func (t *probe) pair() (w, other *worker) {
 	w = t.worker()
-	if _, ok := w.Source.(consumer.Extender); !ok {
+	if _, ok := w.Source.(queue.Extender); !ok {
 		return w, w
 	}
 	return w, t.worker()
@@ -56,12 +56,12 @@ func (t *probe) closeAll() {
 }
 
 type received struct {
-	msgs []*consumer.Message
+	msgs []*queue.Message
 	err  error
 }
 
 // receive calls Receive, which has to end with the time that it gets.
-func (w *worker) receive(ctx context.Context, limit int, d time.Duration) ([]*consumer.Message, error) {
+func (w *worker) receive(ctx context.Context, limit int, d time.Duration) ([]*queue.Message, error) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	r := inTime(w.t, "receive", d+soon, func() received {
@@ -75,15 +75,15 @@ func (w *worker) receive(ctx context.Context, limit int, d time.Duration) ([]*co
 }
 
 // take receives until it has n messages, or fails the check.
-func (w *worker) take(n int) []*consumer.Message {
+func (w *worker) take(n int) []*queue.Message {
 	return w.takeWithin(n, w.t.rig.Visibility+slack)
 }
 
-func (w *worker) one() *consumer.Message { return w.take(1)[0] }
+func (w *worker) one() *queue.Message { return w.take(1)[0] }
 
-func (w *worker) takeWithin(n int, d time.Duration) []*consumer.Message {
+func (w *worker) takeWithin(n int, d time.Duration) []*queue.Message {
 	end := time.Now().Add(d)
-	var got []*consumer.Message
+	var got []*queue.Message
 	for len(got) < n {
 		msgs, err := w.receive(w.t.ctx, n-len(got), time.Until(end))
 		if err != nil {
@@ -95,8 +95,8 @@ func (w *worker) takeWithin(n int, d time.Duration) []*consumer.Message {
 }
 
 // later receives one message while the check does something else; the channel brings none if the receive failed.
-func (w *worker) later() <-chan []*consumer.Message {
-	got := make(chan []*consumer.Message, 1)
+func (w *worker) later() <-chan []*queue.Message {
+	got := make(chan []*queue.Message, 1)
 	go func() {
 		defer close(got)
 		msgs, err := w.receive(w.t.ctx, 1, w.t.rig.Visibility+slack)
@@ -123,7 +123,7 @@ func (w *worker) nothingUntil(end time.Time) {
 	}
 }
 
-func (w *worker) ack(msgs ...*consumer.Message) {
+func (w *worker) ack(msgs ...*queue.Message) {
 	for _, m := range msgs {
 		if err := w.call("ack", func(ctx context.Context) error { return w.Ack(ctx, m) }); err != nil {
 			w.t.Errorf("ack: %v", err)
@@ -131,7 +131,7 @@ func (w *worker) ack(msgs ...*consumer.Message) {
 	}
 }
 
-func (w *worker) nack(m *consumer.Message, delay time.Duration) {
+func (w *worker) nack(m *queue.Message, delay time.Duration) {
 	if err := w.call("nack", func(ctx context.Context) error { return w.Nack(ctx, m, delay) }); err != nil {
 		w.t.Errorf("nack: %v", err)
 	}
@@ -143,15 +143,15 @@ func (w *worker) call(what string, f func(context.Context) error) error {
 }
 
 // extender skips the check if the source has no such ability.
-func (w *worker) extender() consumer.Extender {
-	x, ok := w.Source.(consumer.Extender)
+func (w *worker) extender() queue.Extender {
+	x, ok := w.Source.(queue.Extender)
 	w.t.need(ok, "the source is no Extender")
 	return x
 }
 
 // keep extends a message that the check holds for longer, if the source can.
-func (w *worker) keep(m *consumer.Message) {
-	if x, ok := w.Source.(consumer.Extender); ok {
+func (w *worker) keep(m *queue.Message) {
+	if x, ok := w.Source.(queue.Extender); ok {
 		if err := w.extend(x, m); err != nil {
 			w.t.Fatalf("extend: %v", err)
 		}
@@ -159,8 +159,8 @@ func (w *worker) keep(m *consumer.Message) {
 }
 
 // keeping keeps a message hidden until stop, as a consumer does: a broker that is slow may let it come back else.
-func (w *worker) keeping(m *consumer.Message) (stop func()) {
-	x, ok := w.Source.(consumer.Extender)
+func (w *worker) keeping(m *queue.Message) (stop func()) {
+	x, ok := w.Source.(queue.Extender)
 	if !ok {
 		return func() {}
 	}
@@ -194,7 +194,7 @@ func (w *worker) close() {
 	}
 }
 
-func ids(msgs []*consumer.Message) []string {
+func ids(msgs []*queue.Message) []string {
 	out := make([]string, 0, len(msgs))
 	for _, m := range msgs {
 		out = append(out, m.ID)
@@ -202,6 +202,31 @@ func ids(msgs []*consumer.Message) []string {
 	return out
 }
 
-func (w *worker) extend(x consumer.Extender, m *consumer.Message) error {
+func (w *worker) extend(x queue.Extender, m *queue.Message) error {
 	return w.call("extend", func(ctx context.Context) error { return x.Extend(ctx, m) })
+}
+
+// Ack is short for Settle.
+func (w *worker) Ack(ctx context.Context, m *queue.Message) error {
+	_, err := w.Settle(ctx, m, queue.Disposal{Disposition: queue.Acked})
+	return err
+}
+
+// Nack is short for Settle.
+func (w *worker) Nack(ctx context.Context, m *queue.Message, delay time.Duration) error {
+	_, err := w.Settle(ctx, m, queue.Disposal{Disposition: queue.Nacked, Delay: delay})
+	return err
+}
+
+// DeadLetter is short for Settle.
+func (w *worker) DeadLetter(ctx context.Context, m *queue.Message, d queue.Disposal) error {
+	d.Disposition = queue.DeadLettered
+	_, err := w.Settle(ctx, m, d)
+	return err
+}
+
+// Abandon is short for Settle.
+func (w *worker) Abandon(ctx context.Context, m *queue.Message) error {
+	_, err := w.Settle(ctx, m, queue.Disposal{Disposition: queue.Abandoned})
+	return err
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A topic is deleted and made anew under a worker that still has records of the old one to do. Brokers before Kafka 4.2 would take their position for
@@ -26,7 +26,7 @@ func TestTopicMadeAnewKeepsNoOldPosition(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				x := newTeam(t, 1, kfake.MaxVersions(version))
 				x.cfg.Workers = 1
-				x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *consumer.Message) error {
+				x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
 					return first(ctx, nil, 50*time.Millisecond)
 				}
 				w := x.start()

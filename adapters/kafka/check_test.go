@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // What cannot work is refused at the start, with what to do.
@@ -58,7 +58,7 @@ func TestOpenRefusesWhatCannotWork(t *testing.T) {
 				}
 				start := time.Now()
 				_, err = kafka.Open(ctx, cfg)
-				if !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), c.says) {
+				if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), c.says) {
 					t.Errorf("got %v, want ErrSetup that says %q", err, c.says)
 				}
 				if took := time.Since(start); took > 15*time.Second {
@@ -86,7 +86,7 @@ func TestOpenAsksForTheRightToWriteRetries(t *testing.T) {
 		}
 		cfg := b.config()
 		cfg.Retry, cfg.Options = "retry", append(cfg.Options, kgo.SASL(plain.Auth{User: "u", Pass: "p"}.AsMechanism()))
-		if _, err := kafka.Open(ctx, cfg); !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), "the topic retry: set-up cannot work: the worker may not WRITE") {
+		if _, err := kafka.Open(ctx, cfg); !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), "the topic retry: set-up cannot work: the worker may not WRITE") {
 			t.Errorf("got %v, want the right that is missing", err)
 		}
 	})
@@ -154,7 +154,7 @@ func TestOptionsThatAreTaken(t *testing.T) {
 func wantRefused(t *testing.T, name string, opts ...kgo.Opt) {
 	t.Helper()
 	_, err := kafka.New(kafka.Config{Brokers: []string{"a:1"}, Group: "g", Topics: []string{"t"}, DeadLetter: "d", Options: opts})
-	if !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), name) {
+	if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), name) {
 		t.Errorf("got %v, want %s refused by name", err, name)
 	}
 }
@@ -189,7 +189,7 @@ func TestReceiveSaysWhatToDo(t *testing.T) {
 				b.Fault(c.fault)
 				within, stop := context.WithTimeout(ctx, time.Minute)
 				defer stop()
-				if _, err := s.Receive(within, 1); !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), c.says) {
+				if _, err := s.Receive(within, 1); !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), c.says) {
 					t.Errorf("got %v, want ErrSetup that says %q", err, c.says)
 				}
 			})

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Where the machine's clock is set back, the last answer must not seem older than what came before: an idle worker would look as if it stood still, and be
@@ -21,13 +21,13 @@ func TestLastPollOutlivesTheWallClock(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = s.Close(t.Context()) }()
-	if _, err := b.send(t.Context(), "work", consumer.Message{Body: []byte("x")}); err != nil {
+	if _, err := b.send(t.Context(), "work", queue.Message{Body: []byte("x")}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Receive(t.Context(), 1); err != nil {
 		t.Fatal(err)
 	}
-	if at := s.LastPoll(); !strings.Contains(at.String(), " m=") {
+	if at := s.Describe().LastPoll(); !strings.Contains(at.String(), " m=") {
 		t.Errorf("the last answer was at %v, which has no monotonic reading", at)
 	}
 }

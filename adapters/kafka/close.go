@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Close implements [consumer.Source]: it commits what is done, and leaves the group, so that others have the rest at once. After it every call
+// Close implements [queue.Source]: it commits what is done, and leaves the group, so that others have the rest at once. After it every call
 // fails; calling it again does no harm. If ctx ends first, that goes on without the caller.
 func (s *Source) Close(ctx context.Context) error {
 	s.mu.Lock()

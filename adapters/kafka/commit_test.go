@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Whatever a commit is answered with, the position arrives in the end, by both protocols.
@@ -58,7 +58,7 @@ func TestMetadataThatIsRefusedIsLeftOut(t *testing.T) {
 			return false
 		}})
 		stuck := make(chan struct{})
-		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "p0-20" {
 				select {
 				case <-stuck:
@@ -103,7 +103,7 @@ func TestMapSavesDeliveries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
-		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "p0-3" && op.Attempt() == 1 {
 				<-ctx.Done()
 			}

@@ -9,23 +9,16 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
-// DeadLetter implements [consumer.DeadLetterer]: the record counts as done only when the dead-letter topic has its copy. If the process dies in
-// between there will be two copies.
-func (s *Source) DeadLetter(ctx context.Context, m *consumer.Message, d consumer.DeadLetter) error {
-	const what = "dead-letter"
-	r, err := s.recordOf(what, m)
-	if err != nil {
-		return err
-	}
+func (s *Source) deadLetter(ctx context.Context, r *record, m *queue.Message, d queue.Disposal) error {
 	if err := s.stillHeld(r); err != nil { // its next owner finds the same record and makes the copy
-		return fmt.Errorf("kafka: %s message %s: %w", what, m.ID, err)
+		return fmt.Errorf("kafka: dead-letter message %s: %w", m.ID, err)
 	}
 	letter := s.copyOf(r, s.cfg.DeadLetter)
 	letter.Headers = appendReason(letter.Headers, d)
-	err = s.side.produce(ctx, letter)
+	err := s.side.produce(ctx, letter)
 	if isTooLarge(err) {
 		err = s.side.produce(ctx, s.stubOf(r, d, r.key, r.originalHeaders()))
 	}
@@ -33,7 +26,7 @@ func (s *Source) DeadLetter(ctx context.Context, m *consumer.Message, d consumer
 		err = s.side.produce(ctx, s.stubOf(r, d, nil, nil))
 	}
 	if isTooLarge(err) {
-		err = fmt.Errorf("%w: even a stub is too large; raise the topic's max.message.bytes", consumer.ErrNoDeadLetter)
+		err = fmt.Errorf("%w: even a stub is too large; raise the topic's max.message.bytes", queue.ErrNoDeadLetter)
 	}
 	if err != nil {
 		return s.explain("write to the dead-letter topic "+s.cfg.DeadLetter, err)
@@ -45,18 +38,18 @@ func (s *Source) DeadLetter(ctx context.Context, m *consumer.Message, d consumer
 	return nil
 }
 
-func appendReason(all []kgo.RecordHeader, d consumer.DeadLetter) []kgo.RecordHeader {
+func appendReason(all []kgo.RecordHeader, d queue.Disposal) []kgo.RecordHeader {
 	all = appendHeader(all, HeaderReason, d.Reason)
 	all = appendHeader(all, HeaderDetail, bounded(d.Detail))
 	all = appendHeader(all, HeaderKeyHash, d.KeyHash)
 	if d.Attempts > 0 {
 		all = appendHeader(all, HeaderAttempts, strconv.Itoa(d.Attempts))
 	}
-	return appendHeader(all, HeaderHistory, d.History())
+	return appendHeader(all, HeaderHistory, d.History)
 }
 
 // stubOf is a dead letter without the value. It names the record's real position, whatever its headers claim.
-func (s *Source) stubOf(r *record, d consumer.DeadLetter, key []byte, headers []kgo.RecordHeader) *kgo.Record {
+func (s *Source) stubOf(r *record, d queue.Disposal, key []byte, headers []kgo.RecordHeader) *kgo.Record {
 	rest := &content{offset: r.offset, sent: r.sentAt(), key: key, headers: headers}
 	stub := s.copyOf(&record{content: rest, part: r.part}, s.cfg.DeadLetter)
 	stub.Headers = appendReason(appendHeader(stub.Headers, HeaderStub, strconv.Itoa(len(r.value))), d)
@@ -70,7 +63,7 @@ func (s *Source) stillHeld(r *record) error {
 	case s.closed:
 		return errClosed
 	case r.state != out || r.part.left:
-		return consumer.ErrNotHeld
+		return queue.ErrNotHeld
 	}
 	return nil
 }
@@ -140,18 +133,17 @@ func (s *Source) waitHere() (n int) {
 	return n
 }
 
-func (s *Source) copyToRetry(ctx context.Context, r *record, m *consumer.Message, delay time.Duration) error {
+func (s *Source) copyToRetry(ctx context.Context, r *record, d queue.Disposal) error {
 	c := s.copyOf(r, s.cfg.Retry)
-	c.Headers = appendHeader(c.Headers, HeaderDue, time.Now().Add(delay).UTC().Format(timeLayout))
-	c.Headers = appendHeader(c.Headers, HeaderReason, m.Back.Reason)
-	c.Headers = appendHeader(c.Headers, HeaderKeyHash, m.Back.KeyHash)
-	if m.Back.Attempts > 0 {
-		c.Headers = appendHeader(c.Headers, HeaderAttempts, strconv.Itoa(m.Back.Attempts))
+	c.Headers = appendHeader(c.Headers, HeaderDue, time.Now().Add(d.Delay).UTC().Format(timeLayout))
+	c.Headers = appendHeader(c.Headers, HeaderReason, d.Reason)
+	c.Headers = appendHeader(c.Headers, HeaderKeyHash, d.KeyHash)
+	if d.Attempts > 0 {
+		c.Headers = appendHeader(c.Headers, HeaderAttempts, strconv.Itoa(d.Attempts))
 	}
 	if err := s.side.produce(ctx, c); err != nil {
 		return s.explain("write to the Retry topic "+s.cfg.Retry, err)
 	}
-	m.Back.Moved = true
 	s.copied(r)
 	return nil
 }

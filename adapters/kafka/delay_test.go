@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func TestUSR13_DelaySurvivesItsWorker(t *testing.T) {
@@ -31,7 +31,7 @@ func TestUSR13_DelaySurvivesItsWorker(t *testing.T) {
 				x, opens := newTeam(t, 2), time.Now().Add(2*time.Minute)
 				x.kafka.Options = append(x.kafka.Options, kgo.SessionTimeout(6*time.Second))
 				var early atomic.Int32
-				x.handle = func(_ context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+				x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
 					if left := time.Until(opens); left > 0 && op.Key().ID != "other" {
 						early.Add(1)
 						return dedupe.RetryAfter(errors.New("closed"), left)

@@ -1,4 +1,4 @@
-// Package kafka is a [consumer.Source] on Kafka topics: a member of a consumer group.
+// Package kafka is a [queue.Source] on Kafka topics: a member of a consumer group.
 //
 //	queue, err := kafka.Open(ctx, kafka.Config{
 //		Brokers: []string{"localhost:9092"}, Group: "refunds", Topics: []string{"refunds"}, DeadLetter: "refunds.dead",

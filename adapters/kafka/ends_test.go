@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // The lag of a partition is known although its records are fetched long before they are run.
@@ -15,7 +15,7 @@ func TestLagOfASlowWorker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
-		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
 			return first(ctx, nil, time.Second)
 		}
 		w := x.start()

@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // explain says what was tried and, where only a person can mend it, what to do.
@@ -43,7 +43,7 @@ func explain(what string, err error, own ...remedy) error {
 		remedy{kerr.InvalidTopicException, "correct the topic's name"},
 	) {
 		if errors.Is(err, r.err) {
-			return fmt.Errorf("kafka: %s: %w: %w; %s", what, consumer.ErrSetup, err, r.text)
+			return fmt.Errorf("kafka: %s: %w: %w; %s", what, queue.ErrSetup, err, r.text)
 		}
 	}
 	return fmt.Errorf("kafka: %s: %w", what, err)

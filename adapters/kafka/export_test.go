@@ -1,9 +1,12 @@
 package kafka
 
 import (
+	"context"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Held is what the source counts as in its memory: nothing, when all is done or given up.
@@ -36,4 +39,23 @@ func ReadBack(r *kgo.Record) (original []kgo.RecordHeader, source string, sent t
 		return c.headers, "", c.sent, nil
 	}
 	return c.past.original, c.past.source, c.sentAt(), c.past.fault
+}
+
+// Ack is short for Settle.
+func (s *Source) Ack(ctx context.Context, m *queue.Message) error {
+	_, err := s.Settle(ctx, m, queue.Disposal{Disposition: queue.Acked})
+	return err
+}
+
+// Nack is short for Settle.
+func (s *Source) Nack(ctx context.Context, m *queue.Message, delay time.Duration) error {
+	_, err := s.Settle(ctx, m, queue.Disposal{Disposition: queue.Nacked, Delay: delay})
+	return err
+}
+
+// DeadLetter is short for Settle.
+func (s *Source) DeadLetter(ctx context.Context, m *queue.Message, d queue.Disposal) error {
+	d.Disposition = queue.DeadLettered
+	_, err := s.Settle(ctx, m, d)
+	return err
 }

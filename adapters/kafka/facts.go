@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // facts are what the broker says of the topics.
@@ -77,7 +77,7 @@ func (s *Source) ask(ctx context.Context) (*facts, error) {
 		}
 		for _, may := range s.needed(*t.Topic) {
 			if !allows(t.AuthorizedOperations, may) {
-				errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: the worker may not %s; grant it %[3]s on the topic", *t.Topic, consumer.ErrSetup, may))
+				errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: the worker may not %s; grant it %[3]s on the topic", *t.Topic, queue.ErrSetup, may))
 			}
 		}
 	}
@@ -101,7 +101,7 @@ func allows(field int32, op kmsg.ACLOperation) bool {
 	return field == -1<<31 || field == 0 || field>>op&1 == 1
 }
 
-// Check implements [consumer.Checker]: the topics are there, and the worker may use them.
+// Check verifies that the topics exist and that the worker may use them.
 func (s *Source) Check(ctx context.Context) error {
 	if _, err := s.known(ctx); err != nil {
 		return err

@@ -11,8 +11,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // LIF-10 and LIF-12: a worker is told to stop while it polls and handlers run that honour their context. No attempt is burnt, and the next worker has all at once.
@@ -22,7 +23,7 @@ func TestStopBurnsNoAttemptsLIF10LIF12(t *testing.T) {
 		x := newTeam(t, 1)
 		x.cfg.Ledger.AttemptBound, x.cfg.Drain, x.cfg.Workers = 1, time.Second, 20
 		var stopped atomic.Bool
-		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
 			if stopped.Load() {
 				return nil
 			}
@@ -49,7 +50,7 @@ func TestStopLetsHandlersEndLIF11(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
 		x.cfg.Drain = 10 * time.Second
-		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
 			return first(ctx, nil, 3*time.Second)
 		}
 		w := x.start()
@@ -69,7 +70,7 @@ func TestPanicsAreBoundedLIF15(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
 		x.cfg.Ledger.AttemptBound = 2
-		x.handle = func(_ context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "p0-2" {
 				panic("no such thing")
 			}
@@ -79,8 +80,8 @@ func TestPanicsAreBoundedLIF15(t *testing.T) {
 		x.jobs(0, 5)
 		x.await("the position is at the end", time.Minute, func() bool { return x.committed()[0] == 5 })
 		x.once(4)
-		if dead := x.dead(); len(dead) != 1 || header(dead[0], kafka.HeaderReason) != consumer.ReasonExhausted {
-			t.Errorf("got %d dead letters, want the one as %s", len(dead), consumer.ReasonExhausted)
+		if dead := x.dead(); len(dead) != 1 || header(dead[0], kafka.HeaderReason) != deadletter.Exhausted {
+			t.Errorf("got %d dead letters, want the one as %s", len(dead), deadletter.Exhausted)
 		}
 	})
 }
@@ -130,7 +131,7 @@ func TestOrder(t *testing.T) {
 				x.kafka.Order, x.kafka.Drain = c.order, time.Second
 				var mu sync.Mutex
 				last, running, most, mixed := map[string]int{}, 0, 0, 0
-				x.handle = func(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+				x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 					var p, n int
 					if _, err := fmt.Sscanf(op.Key().ID, "p%d-%d", &p, &n); err != nil {
 						return err

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // No restart mends a broker, and none is needed by a worker that rightly waits: whatever of these lasts for half an hour, liveness checks are content.
@@ -28,7 +28,7 @@ func TestLiveWhateverTheBrokerDoes(t *testing.T) {
 		},
 		"no partition left": func(x *team, _ *member) { x.start() },
 		"long handlers": func(x *team, _ *member) {
-			x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *consumer.Message) error {
+			x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
 				return first(ctx, nil, 40*time.Minute)
 			}
 			x.jobs(0, 100)

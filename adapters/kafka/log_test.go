@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A compacted topic has gaps, also wider ones than the source can count over while a record before them is not done.
@@ -39,7 +39,7 @@ func TestCompactedTopic(t *testing.T) {
 		x.produce(all[most-1])
 		x.Compact()
 		free := make(chan struct{})
-		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "0" {
 				return first(ctx, free, time.Hour)
 			}

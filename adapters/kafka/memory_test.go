@@ -13,8 +13,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A message that waits keeps its own bytes, not all that came with it from the broker. Not parallel: it measures the process.
@@ -24,7 +24,7 @@ func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size, of, each = 10 << 10, 4000, 40
 		x := newTeam(t, 1)
-		x.handle = func(_ context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if strings.HasPrefix(op.Key().ID, "late") && op.Attempt() == 1 {
 				return dedupe.RetryAfter(errors.New("later"), time.Hour)
 			}
@@ -76,7 +76,7 @@ func TestNothingIsFetchedTwiceUnderLoad(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				x, read := newTeam(t, 4), &fetched{}
 				x.kafka.MaxRecords, x.kafka.Hooks = 300, []kgo.Hook{read}
-				x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *consumer.Message) error {
+				x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
 					return first(ctx, nil, 10*time.Millisecond)
 				}
 				for p := range int32(4) {

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"unicode/utf8"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // id names a record: where it lies, or where it lay before it was copied to the Retry topic.
@@ -23,7 +23,7 @@ func (r *record) position() string {
 }
 
 // message is a copy: what a handler changes in it must not reach a later delivery.
-func (r *record) message() *consumer.Message {
+func (r *record) message() *queue.Message {
 	headers := r.originalHeaders()
 	n := len(r.value)
 	for _, h := range headers {
@@ -38,7 +38,7 @@ func (r *record) message() *consumer.Message {
 		bytes = append(bytes, b...)
 		return bytes[from:len(bytes):len(bytes)]
 	}
-	m := &consumer.Message{ID: r.id(), Body: keep(r.value), SentAt: r.sentAt(), Receives: r.receives, Receipt: r}
+	m := &queue.Message{ID: r.id(), Body: keep(r.value), SentAt: r.sentAt(), Receives: r.receives, Receipt: r}
 	if r.line != nil {
 		m.Group = r.line.group
 	}
@@ -49,11 +49,11 @@ func (r *record) message() *consumer.Message {
 		}
 	}
 	if len(headers) > 0 {
-		m.Attributes = make([]consumer.Attribute, len(headers))
+		m.Attributes = make([]queue.Attribute, len(headers))
 		for i, h := range headers {
-			m.Attributes[i] = consumer.Attribute{Name: h.Key, Value: keep(h.Value), Binary: !utf8.Valid(h.Value)}
+			m.Attributes[i] = queue.Attribute{Name: h.Key, Value: keep(h.Value), Binary: !utf8.Valid(h.Value)}
 		}
 	}
-	m.SetHoldOver(r.part.gone)
+	m.HandedOver = r.part.gone
 	return m
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // mute makes the broker read requests and never answer them, until the end of the test.
@@ -63,7 +63,7 @@ func TestPositionThatStandsStill(t *testing.T) {
 		var told []kafka.Partition
 		x.kafka.OnStall = func(p kafka.Partition) { told = append(told, p) }
 		free := make(chan struct{})
-		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "p1-3" {
 				return first(ctx, free, time.Hour)
 			}
@@ -107,7 +107,7 @@ func TestPositionThatStandsStillBesideAFault(t *testing.T) {
 		x := newTeam(t, 2)
 		told := 0
 		x.kafka.OnStall = func(kafka.Partition) { told++ }
-		x.handle = func(context.Context, *dedupe.Operation, *consumer.Message) error {
+		x.handle = func(context.Context, *dedupe.Operation, *queue.Message) error {
 			return dedupe.RetryAfter(errors.New("later"), 3*time.Hour)
 		}
 		w := x.start()

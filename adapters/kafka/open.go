@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Open is New and [Source.Check]. It fails at once if the topics are not as they have to be, and after half a minute if no broker answers: one that is
@@ -33,7 +33,7 @@ func patiently(ctx context.Context, log *slog.Logger, ask func(context.Context) 
 	start := time.Now()
 	for told := false; ; told = true {
 		err := ask(ctx)
-		if err == nil || errors.Is(err, consumer.ErrSetup) || time.Since(start) >= openTime {
+		if err == nil || errors.Is(err, queue.ErrSetup) || time.Since(start) >= openTime {
 			return err
 		}
 		if !told {

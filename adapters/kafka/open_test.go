@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A broker that is started again, or together with the worker, is waited for. One that stays out is told of.
@@ -55,7 +55,7 @@ func TestOpenWaitsForTheBroker(t *testing.T) {
 							return nil, &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 						}))
 						opened, err := open(ctx, cfg)
-						if stays := out == time.Hour; (err != nil) != stays || errors.Is(err, consumer.ErrSetup) || time.Since(start) > time.Minute {
+						if stays := out == time.Hour; (err != nil) != stays || errors.Is(err, queue.ErrSetup) || time.Since(start) > time.Minute {
 							t.Errorf("got %v after %v", err, time.Since(start))
 						}
 						if err == nil {
@@ -87,9 +87,9 @@ func TestCheckOfABrokerThatIsNotReady(t *testing.T) {
 				}
 				defer func() { _ = src.Close(ctx) }()
 				b.Fault(kfake.Fault{Keys: []kmsg.Key{key}, Err: kerr.RequestTimedOut, Count: -1})
-				_, window := src.MaxRedelivery(ctx)
+				_, window := src.Describe().MaxRedelivery(ctx)
 				for _, err := range []error{src.Check(ctx), window} {
-					if errors.Is(err, consumer.ErrSetup) {
+					if errors.Is(err, queue.ErrSetup) {
 						t.Errorf("got %v, want what passes", err)
 					}
 				}

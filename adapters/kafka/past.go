@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Headers of a dead letter and of a record in the Retry topic, beside those that the record had. A record of other origin must not use names that
@@ -90,7 +90,7 @@ func (p *past) read(h kgo.RecordHeader) {
 }
 
 var errStub = fmt.Errorf("%w: the value was too large or unreadable; %s says where the record is, "+
-	"as long as that topic keeps it", consumer.ErrStub, HeaderSource)
+	"as long as that topic keeps it", queue.ErrStub, HeaderSource)
 
 func (p *past) time(h kgo.RecordHeader) time.Time {
 	t, err := time.Parse(timeLayout, string(h.Value))

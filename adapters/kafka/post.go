@@ -10,11 +10,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
-// Check implements [dedupe.Sender]: what Kafka would refuse of a message, as a [consumer.ErrSetup]. Operation.Send asks it: what is wrong with
+// Check implements [dedupe.Sender]: what Kafka would refuse of a message, as a [queue.ErrSetup]. Operation.Send asks it: what is wrong with
 // a message of a completed operation is found too late, since it is sent again and again and no handler is run to correct it.
 // It makes no call. It cannot know of a topic that takes less than SenderConfig.MaxBytes, nor of one that does not exist.
 func (s *Sender) Check(d dedupe.Dispatch) error {
@@ -50,7 +50,7 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 	bad(size > s.cfg.MaxBytes-ownRoom, "body, group and headers have %d bytes; the sender takes %d, of which %d are its own: keep the data elsewhere and send "+
 		"where it is, or raise max.message.bytes of all topics that are sent to, and SenderConfig.MaxBytes", size, s.cfg.MaxBytes, ownRoom)
 	if len(errs) > 0 {
-		return fmt.Errorf("to the topic %s: %w: %w", o.To, consumer.ErrSetup, errors.Join(errs...))
+		return fmt.Errorf("to the topic %s: %w: %w", o.To, queue.ErrSetup, errors.Join(errs...))
 	}
 	return nil
 }

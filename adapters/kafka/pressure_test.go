@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // hot fills a partition with n records of some keys.
@@ -65,7 +65,7 @@ func TestStuckPartitionsLeaveRoomForOthers(t *testing.T) {
 				x.kafka.MaxRecords = most
 				x.cfg.Ledger.AttemptBound = 1000
 				free := make(chan struct{})
-				x.handle = func(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+				x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 					if id := op.Key().ID; id[:2] == "p3" {
 						return nil
 					}
@@ -100,7 +100,7 @@ func TestTenThousandKeysThatWait(t *testing.T) {
 		x := newTeam(t, 2)
 		x.cfg.Ledger.AttemptBound = 1000
 		free := make(chan struct{})
-		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID[:2] == "p1" {
 				return nil
 			}
@@ -144,7 +144,7 @@ func TestPausedPartitionsComeBack(t *testing.T) {
 		x.kafka.MaxRecords, x.kafka.Drain = 100, time.Second
 		x.kafka.Options = append(x.kafka.Options, kgo.Balancers(kgo.RangeBalancer())) // takes all away with each change
 		free := make(chan struct{})
-		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
 			return first(ctx, free, time.Hour)
 		}
 		paused := func(w *member) (n int) {

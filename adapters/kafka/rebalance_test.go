@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // KAF-02: what is done behind a record that is not must not be committed past it.
@@ -16,7 +16,7 @@ func TestPositionStopsAtWhatIsNotDoneKAF02(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
 		stuck := make(chan struct{})
-		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "p0-4" && op.Attempt() == 1 {
 				select {
 				case <-stuck:
@@ -46,7 +46,7 @@ func TestRebalanceWhileHandlersRunKAF01KAF04(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)
 		x.cfg.Workers = 2
-		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			switch op.Key().ID {
 			case "p0-3", "p1-3":
 				select {

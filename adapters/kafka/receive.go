@@ -8,11 +8,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
-// Receive implements [consumer.Source]. The first call joins the group. Of records that wait for each other it hands out one at a time.
-func (s *Source) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
+// Receive implements [queue.Source]. The first call joins the group. Of records that wait for each other it hands out one at a time.
+func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	s.asking.Add(1)
 	defer s.asking.Add(-1)
 	for {
@@ -27,7 +27,7 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*consumer.Message, e
 			return nil, err
 		}
 		if len(got) > 0 {
-			msgs := make([]*consumer.Message, len(got))
+			msgs := make([]*queue.Message, len(got))
 			for i, r := range got {
 				msgs[i] = r.message()
 			}
@@ -55,7 +55,7 @@ func (s *Source) join(ctx context.Context) error {
 	}
 	client, err := kgo.NewClient(s.groupOptions()...)
 	if err != nil {
-		return fmt.Errorf("kafka: group %s: %w: %w", s.cfg.Group, consumer.ErrSetup, err)
+		return fmt.Errorf("kafka: group %s: %w: %w", s.cfg.Group, queue.ErrSetup, err)
 	}
 	s.cfg.Logger.InfoContext(ctx, "joining the group; after a crash its partitions come when the session of the worker that died is over", "group", s.cfg.Group)
 	life, end := context.WithCancel(context.WithoutCancel(ctx))

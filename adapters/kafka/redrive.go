@@ -7,15 +7,15 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
-// Redrive implements [consumer.Redriver] for a source that consumes a dead-letter topic, in a group of its own and with [OrderNone]. topic is where
-// the record goes, to the partition of its key.
+// Redrive sends a dead letter to topic, into the partition of its key, and then acks it here.
+// The source must consume a dead-letter topic, in a group of its own and with [OrderNone].
 //
-// It goes there with the headers that it had at first, and with [HeaderSent] and [HeaderSource]: it is as old as it was. It stays in the dead-letter topic
-// too, and the group's position tells that it is done; what is not sent back comes again when the group consumes next.
-func (s *Source) Redrive(ctx context.Context, m *consumer.Message, topic string) error {
+// The record gets its original headers back, plus [HeaderSent] and [HeaderSource], so it keeps its age.
+// It also stays in the dead-letter topic. Records that are not redriven come again when the group next consumes.
+func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string) error {
 	const what = "redrive"
 	r, err := s.recordOf(what, m)
 	if err != nil {
@@ -25,7 +25,7 @@ func (s *Source) Redrive(ctx context.Context, m *consumer.Message, topic string)
 		return fmt.Errorf("kafka: %s message %s: %w", what, m.ID, err)
 	}
 	if r.past != nil && r.past.fault != nil {
-		return fmt.Errorf("kafka: %s message %s: %w: %w", what, m.ID, consumer.ErrSetup, r.past.fault)
+		return fmt.Errorf("kafka: %s message %s: %w: %w", what, m.ID, queue.ErrSetup, r.past.fault)
 	}
 	back := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: slices.Clone(r.originalHeaders())}
 	if r.past != nil {

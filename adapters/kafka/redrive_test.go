@@ -8,11 +8,12 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // takeAll receives until nothing comes for a while.
-func takeAll(t *testing.T, s consumer.Source) (all []*consumer.Message) {
+func takeAll(t *testing.T, s queue.Source) (all []*queue.Message) {
 	t.Helper()
 	for {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -38,7 +39,7 @@ func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, body := range []string{"a", "b", "c"} {
-			if _, err := b.send(t.Context(), "work", consumer.Message{Body: []byte(body), Group: "same", Attributes: []consumer.Attribute{{Name: "Idempotency-Key", Value: []byte(body)}}}); err != nil {
+			if _, err := b.send(t.Context(), "work", queue.Message{Body: []byte(body), Group: "same", Attributes: []queue.Attribute{{Name: "Idempotency-Key", Value: []byte(body)}}}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -55,7 +56,7 @@ func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := work.DeadLetter(t.Context(), ms[0], consumer.DeadLetter{Reason: consumer.ReasonExhausted}); err != nil {
+			if err := work.DeadLetter(t.Context(), ms[0], queue.Disposal{Reason: deadletter.Exhausted}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -67,7 +68,7 @@ func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
 			dead := open(cfg)
 			var got []string
 			for _, m := range takeAll(t, dead) {
-				if got = append(got, string(m.Body)); m.DeadFor != consumer.ReasonExhausted {
+				if got = append(got, string(m.Body)); m.DeadFor != deadletter.Exhausted {
 					t.Errorf("got the reason %q", m.DeadFor)
 				}
 				if string(m.Body) == "b" {

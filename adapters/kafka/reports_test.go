@@ -17,7 +17,9 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // header finds a header's value.
@@ -44,7 +46,7 @@ func TestWhatCannotBeRunIsDeadLetteredKAF05(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
-		x.handle = func(_ context.Context, _ *dedupe.Operation, m *consumer.Message) error {
+		x.handle = func(_ context.Context, _ *dedupe.Operation, m *queue.Message) error {
 			if string(m.Body) == "do bad" {
 				return dedupe.Permanent(errors.New("no such thing"))
 			}
@@ -62,8 +64,8 @@ func TestWhatCannotBeRunIsDeadLetteredKAF05(t *testing.T) {
 		x.await("the position is at the end", time.Minute, func() bool { return x.committed()[0] == 8 })
 		x.once(3) // first, twice and last
 		want := map[string]string{
-			"jobs/0/1": consumer.ReasonFailed, "jobs/0/2": consumer.ReasonMissingKey, "jobs/0/3": consumer.ReasonMissingKey,
-			"jobs/0/4": consumer.ReasonMissingKey, "jobs/0/6": consumer.ReasonMalformedKey,
+			"jobs/0/1": deadletter.Failed, "jobs/0/2": deadletter.MissingKey, "jobs/0/3": deadletter.MissingKey,
+			"jobs/0/4": deadletter.MissingKey, "jobs/0/6": deadletter.MalformedKey,
 		}
 		got := map[string]string{}
 		for _, r := range x.dead() {
@@ -142,7 +144,7 @@ func TestWindowMustOutliveTheTopicKAF07(t *testing.T) {
 				run, stop := context.WithTimeout(ctx, time.Second)
 				defer stop()
 				err = w.Run(run)
-				if c.says == "" && err != nil || c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says) || !errors.Is(err, consumer.ErrSetup)) {
+				if c.says == "" && err != nil || c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says) || !errors.Is(err, queue.ErrSetup)) {
 					t.Errorf("got %v, want %q", err, c.says)
 				}
 				_ = src.Close(ctx)
@@ -151,7 +153,7 @@ func TestWindowMustOutliveTheTopicKAF07(t *testing.T) {
 	}
 }
 
-func nothing(context.Context, *dedupe.Operation, *consumer.Message) (dedupe.Result, error) {
+func nothing(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
 	return dedupe.Result{}, nil
 }
 
@@ -160,7 +162,7 @@ func TestNullValuesKAF10(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
-		x.handle = func(_ context.Context, op *dedupe.Operation, m *consumer.Message) error {
+		x.handle = func(_ context.Context, op *dedupe.Operation, m *queue.Message) error {
 			if (m.Body == nil) != (op.Key().ID == "null") {
 				t.Errorf("%s: got body %#v", op.Key().ID, m.Body)
 			}
@@ -182,7 +184,7 @@ func TestNullValuesKAF10(t *testing.T) {
 			t.Fatalf("got %d dead letters, want 3: a value that was changed is another request", len(dead))
 		}
 		for _, r := range dead {
-			if header(r, kafka.HeaderReason) != consumer.ReasonKeyReuse || (r.Value == nil) != (header(r, keyHeader) == "text") {
+			if header(r, kafka.HeaderReason) != deadletter.KeyReuse || (r.Value == nil) != (header(r, keyHeader) == "text") {
 				t.Errorf("got a dead letter of %s with value %#v as %s", header(r, keyHeader), r.Value, header(r, kafka.HeaderReason))
 			}
 		}
@@ -223,7 +225,7 @@ func TestAttemptsAreBoundedKAF14(t *testing.T) {
 		x.cfg.Ledger.AttemptBound = 4
 		x.cfg.Backoff = 10 * time.Second
 		var attempts atomic.Int32
-		x.handle = func(_ context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "bad" {
 				attempts.Add(1)
 				return errors.New("try again")
@@ -236,7 +238,7 @@ func TestAttemptsAreBoundedKAF14(t *testing.T) {
 		w.stop()
 		x.start()
 		x.await("it is given up", 10*time.Minute, func() bool { c := x.committed(); return c[0] == 3 && c[1] == 1 })
-		if dead := x.dead(); attempts.Load() != 4 || len(dead) != 1 || header(dead[0], kafka.HeaderReason) != consumer.ReasonExhausted {
+		if dead := x.dead(); attempts.Load() != 4 || len(dead) != 1 || header(dead[0], kafka.HeaderReason) != deadletter.Exhausted {
 			t.Errorf("got %d attempts and %d dead letters, want 4 and 1", attempts.Load(), len(dead))
 		}
 		x.once(3)

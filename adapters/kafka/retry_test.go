@@ -12,8 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // What is to come again much later goes to the Retry topic: its key goes on at once, and it comes when it is due, also to another worker, and once.
@@ -28,7 +29,7 @@ func TestRetryTopic(t *testing.T) {
 				x.cfg.Workers = 1
 				wait := map[string]time.Duration{"p0-0": time.Hour, "p0-1": 10 * time.Minute, "p0-2": 10 * time.Second}
 				ids := map[string]string{}
-				x.handle = func(_ context.Context, op *dedupe.Operation, m *consumer.Message) error {
+				x.handle = func(_ context.Context, op *dedupe.Operation, m *queue.Message) error {
 					id := op.Key().ID
 					if was := ids[id]; was != "" && was != m.ID {
 						t.Errorf("%s comes again as %s, want %s", id, m.ID, was)
@@ -64,7 +65,7 @@ func TestRetryTopicKnowsWhoseAndWhence(t *testing.T) {
 		x := newTeam(t, 1)
 		x.kafka.Retry = "retry"
 		x.cfg.Ledger.AttemptBound = 2
-		x.handle = func(context.Context, *dedupe.Operation, *consumer.Message) error {
+		x.handle = func(context.Context, *dedupe.Operation, *queue.Message) error {
 			return dedupe.RetryAfter(errors.New("later"), 10*time.Minute)
 		}
 		x.start()
@@ -74,7 +75,7 @@ func TestRetryTopicKnowsWhoseAndWhence(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		x.await("both groups give it up", 10*time.Second, func() bool { return x.PartitionInfo("dead", 0).HighWatermark == 2 })
 		for _, r := range x.dead() {
-			if at := header(r, kafka.HeaderSource); at != "jobs/0/0" || header(r, kafka.HeaderReason) != consumer.ReasonExhausted {
+			if at := header(r, kafka.HeaderSource); at != "jobs/0/0" || header(r, kafka.HeaderReason) != deadletter.Exhausted {
 				t.Errorf("got a dead letter of %s as %s", at, header(r, kafka.HeaderReason))
 			}
 		}
@@ -104,7 +105,7 @@ func TestRetryTopicStandsStillWhenItIsDue(t *testing.T) {
 				t.Errorf("told of %+v after %v", p, time.Since(start))
 			}
 		}
-		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Attempt() == 1 {
 				return dedupe.RetryAfter(errors.New("later"), time.Hour)
 			}
@@ -143,7 +144,7 @@ func TestRetryTopicThatIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
 		x.kafka.Retry, x.kafka.MaxRecords = "retry", 100
-		x.handle = func(_ context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if strings.HasPrefix(op.Key().ID, "late") && op.Attempt() == 1 {
 				return dedupe.RetryAfter(errors.New("later"), time.Hour)
 			}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A site is a Kafka as tests reach it, real or not.
@@ -91,9 +91,9 @@ func (c *cable) Cut() {
 // queue is a broker as the contract suite looks at it.
 func (b *site) queue(cfg kafka.Config) *adaptertest.Queue {
 	var mu sync.Mutex
-	cables := map[consumer.Source]*cable{}
+	cables := map[queue.Source]*cable{}
 	return &adaptertest.Queue{
-		Open: func(ctx context.Context) (consumer.Source, error) {
+		Open: func(ctx context.Context) (queue.Source, error) {
 			c := &cable{dial: b.dial}
 			cfg := cfg
 			cfg.Options = append(append([]kgo.Opt{}, cfg.Options...), kgo.Dialer(c.DialContext))
@@ -107,14 +107,14 @@ func (b *site) queue(cfg kafka.Config) *adaptertest.Queue {
 			return s, nil
 		},
 		GroupOf: func(sent string) string { return cfg.Topics[0] + "/0/" + sent },
-		Crash: func(_ context.Context, s consumer.Source) error {
+		Crash: func(_ context.Context, s queue.Source) error {
 			mu.Lock()
 			defer mu.Unlock()
 			cables[s].Cut()
 			go func() { _ = s.Close(context.Background()) }() // for the goroutines
 			return nil
 		},
-		Send: func(ctx context.Context, m consumer.Message) (string, error) { return b.send(ctx, cfg.Topics[0], m) },
+		Send: func(ctx context.Context, m queue.Message) (string, error) { return b.send(ctx, cfg.Topics[0], m) },
 		DeadLetters: func(ctx context.Context) ([]adaptertest.Dead, error) {
 			return b.letters(ctx, cfg.DeadLetter)
 		},
@@ -122,7 +122,7 @@ func (b *site) queue(cfg kafka.Config) *adaptertest.Queue {
 }
 
 // send has a client for each record: one that lived as long as the broker could not be closed after it.
-func (b *site) send(ctx context.Context, topic string, m consumer.Message) (string, error) {
+func (b *site) send(ctx context.Context, topic string, m queue.Message) (string, error) {
 	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(b.brokers...), kgo.ProducerBatchMaxBytes(8 << 20), kgo.UnknownTopicRetries(-1)}, b.options...)...)
 	if err != nil {
 		return "", err
@@ -170,7 +170,7 @@ func (b *site) read(ctx context.Context, topic string) (all []*kgo.Record, err e
 func (b *site) letters(ctx context.Context, topic string) (all []adaptertest.Dead, err error) {
 	records, err := b.read(ctx, topic)
 	for _, r := range records {
-		d := adaptertest.Dead{Message: consumer.Message{Body: r.Value}}
+		d := adaptertest.Dead{Message: queue.Message{Body: r.Value}}
 		for _, h := range r.Headers {
 			v := string(h.Value)
 			switch h.Key {
@@ -184,7 +184,7 @@ func (b *site) letters(ctx context.Context, topic string) (all []adaptertest.Dea
 				d.Letter.Attempts, _ = strconv.Atoi(v)
 			default:
 				if !strings.HasPrefix(h.Key, "Claimonce-") {
-					d.Message.Attributes = append(d.Message.Attributes, consumer.Attribute{Name: h.Key, Value: h.Value})
+					d.Message.Attributes = append(d.Message.Attributes, queue.Attribute{Name: h.Key, Value: h.Value})
 				}
 			}
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A Sender sends what operations give to [dedupe.Operation.Send] to Kafka topics: [dedupe.Outgoing].To is the topic. It is a [dedupe.Sender],
@@ -67,7 +67,7 @@ func NewSender(cfg SenderConfig) (*Sender, error) {
 		s.producer, err = newProducer(cfg.options())
 	}
 	if err != nil {
-		return nil, fmt.Errorf("kafka: sender: %w: %w", consumer.ErrSetup, err)
+		return nil, fmt.Errorf("kafka: sender: %w: %w", queue.ErrSetup, err)
 	}
 	s.end = sync.OnceFunc(s.close)
 	return s, nil
@@ -103,7 +103,7 @@ func (s *Sender) Close(ctx context.Context) error {
 
 // Send sends all messages of an operation and returns when all replicas that are in sync have them: see [Sender]. What Kafka would refuse of any
 // of them is an error before the first is sent, as [Sender.Check] would have said. An error means that some may not have been sent; one of
-// [consumer.ErrSetup] says what a person has to do first. A topic that fails keeps no other topic's messages back.
+// [queue.ErrSetup] says what a person has to do first. A topic that fails keeps no other topic's messages back.
 //
 // It ends with ctx, also if a broker does not answer, and gives each message 20 s at most.
 func (s *Sender) Send(ctx context.Context, d dedupe.Dispatch) error {

@@ -7,8 +7,6 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/claimonce/claimonce/consumer"
 )
 
 // Headers of what a [Sender] sends, beside those of its settings.
@@ -45,13 +43,13 @@ const ownRoom = 4 << 10
 
 func (c SenderConfig) withDefaults() SenderConfig {
 	if c.KeyAttribute == "" {
-		c.KeyAttribute = consumer.DefaultKeyAttribute
+		c.KeyAttribute = "Idempotency-Key"
 	}
 	if c.TenantAttribute == "" {
 		c.TenantAttribute = DefaultTenant
 	}
 	if c.CreatedAtAttribute == "" {
-		c.CreatedAtAttribute = consumer.DefaultCreatedAtAttribute
+		c.CreatedAtAttribute = "Operation-Created-At"
 	}
 	if c.MaxBytes == 0 {
 		c.MaxBytes = 1_000_000

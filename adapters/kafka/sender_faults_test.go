@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // refuse makes the broker refuse what is produced to a topic if it contains a text.
@@ -39,7 +39,7 @@ func TestSenderKeepsOrderOfAGroup(t *testing.T) {
 	inOffice(t, func(t *testing.T, x *office) {
 		all := dispatch(outgoing("a", "g", 0), outgoing("a", "g", 1), outgoing("b", "g", 2), outgoing("a", "g", 3), outgoing("b", "g", 4))
 		fault := x.refuse("a", "body 1", kerr.PolicyViolation)
-		if err := x.Send(t.Context(), all); !errors.Is(err, consumer.ErrSetup) {
+		if err := x.Send(t.Context(), all); !errors.Is(err, queue.ErrSetup) {
 			t.Errorf("got %v of what was refused, want ErrSetup", err)
 		}
 		fault.Remove()
@@ -66,7 +66,7 @@ func TestSenderSaysWhatToDo(t *testing.T) {
 		inOffice(t, func(t *testing.T, x *office) {
 			prepare(x)
 			err := x.Send(t.Context(), dispatch(outgoing("a", "", 0)))
-			if !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), want) {
+			if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want ErrSetup that says %q", err, want)
 			}
 		})
@@ -264,7 +264,7 @@ func TestSenderTellsOfAWrongPassword(t *testing.T) {
 		defer func() { _ = s.Close(t.Context()) }()
 		later := s.Send(t.Context(), dispatch(outgoing("a", "", 0)))
 		for _, err := range []error{atStart, later} {
-			if !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), "password") {
+			if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), "password") {
 				t.Errorf("got %v, want ErrSetup that tells of the password", err)
 			}
 		}
@@ -299,7 +299,7 @@ func TestSenderNamesAMissingTopicEveryTime(t *testing.T) {
 		defer func() { _ = s.Close(t.Context()) }()
 		for i := range 10 {
 			time.Sleep(time.Duration(i) * 100 * time.Millisecond)
-			if err := s.Send(t.Context(), dispatch(outgoing("none", "", i))); !errors.Is(err, consumer.ErrSetup) {
+			if err := s.Send(t.Context(), dispatch(outgoing("none", "", i))); !errors.Is(err, queue.ErrSetup) {
 				t.Errorf("send %d: got %v, want ErrSetup", i, err)
 			}
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // addresses are those of a Kafka for tests: see tools/kafka.
@@ -90,7 +90,7 @@ func TestServerTakesOutgoingMessages(t *testing.T) {
 
 func wantSetup(t *testing.T, err error, text string) {
 	t.Helper()
-	if !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), text) {
+	if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), text) {
 		t.Errorf("got %v, want ErrSetup that says %q", err, text)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // An office is a sender and its broker, in fake time.
@@ -180,10 +181,10 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 		} {
 			bad := outgoing("a", "", 1)
 			change(&bad)
-			if err := x.Check(dispatch(bad)); !errors.Is(err, consumer.ErrSetup) {
+			if err := x.Check(dispatch(bad)); !errors.Is(err, queue.ErrSetup) {
 				t.Errorf("%s: got %v, want ErrSetup", name, err)
 			}
-			if err := x.Send(t.Context(), dispatch(outgoing("a", "", 0), bad)); !errors.Is(err, consumer.ErrSetup) {
+			if err := x.Send(t.Context(), dispatch(outgoing("a", "", 0), bad)); !errors.Is(err, queue.ErrSetup) {
 				t.Errorf("%s: send: got %v, want ErrSetup", name, err)
 			}
 		}
@@ -252,7 +253,7 @@ func TestSenderConfigIsChecked(t *testing.T) {
 		"TransactionalID":     {Brokers: brokers, Options: []kgo.Opt{kgo.TransactionalID("x")}},
 		"consumes nothing":    {Brokers: brokers, Options: []kgo.Opt{kgo.ConsumeTopics("a")}},
 	} {
-		if _, err := kafka.NewSender(cfg); !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), want) {
+		if _, err := kafka.NewSender(cfg); !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want ErrSetup that tells of %q", err, want)
 		}
 	}

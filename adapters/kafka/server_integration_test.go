@@ -18,8 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func serverTeam(t *testing.T, partitions int32, options []kgo.Opt) (*team, *server) {
@@ -35,7 +35,7 @@ func TestServerTakesTheMap(t *testing.T) {
 	x.cfg.Workers = 64
 	x.kafka.MaxRecords = 20_000
 	end := make(chan struct{})
-	x.handle = func(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+	x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 		if id := op.Key().ID; strings.HasSuffix(id, "-0") {
 			select {
 			case <-end:
@@ -119,7 +119,7 @@ func TestServerTopicMadeAnew(t *testing.T) {
 	newTopics(t, srv.admin, topic, 1, nil)
 	x.await("the worker says what happened", 2*time.Minute, func() bool {
 		err := w.worker.Health().ReceiveErr
-		return errors.Is(err, consumer.ErrSetup) && strings.Contains(err.Error(), "start the worker again")
+		return errors.Is(err, queue.ErrSetup) && strings.Contains(err.Error(), "start the worker again")
 	})
 	w.stop()
 	x.start()
@@ -163,7 +163,7 @@ func TestServerRights(t *testing.T) {
 			}
 			<-time.After(100 * time.Millisecond)
 		}
-		if !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), step.says) {
+		if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), step.says) {
 			t.Errorf("got %v, want it to say %q", err, step.says)
 		}
 		step.then()
@@ -203,7 +203,7 @@ func TestServerDiesAndComesBack(t *testing.T) {
 	for name, options := range protocols() {
 		t.Run(name, func(t *testing.T) {
 			x, _ := serverTeam(t, 4, options)
-			x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *consumer.Message) error {
+			x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
 				<-time.After(5 * time.Millisecond)
 				return ctx.Err()
 			}

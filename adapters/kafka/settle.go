@@ -5,28 +5,49 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // recordOf finds the delivery of a message, and refuses what this source did not hand out.
-func (s *Source) recordOf(what string, m *consumer.Message) (*record, error) {
+func (s *Source) recordOf(what string, m *queue.Message) (*record, error) {
 	r, ok := m.Receipt.(*record)
 	if !ok || r == nil || r.part.source != s {
-		return nil, fmt.Errorf("kafka: %s message %s: %w: this source did not hand it out", what, m.ID, consumer.ErrNotHeld)
+		return nil, fmt.Errorf("kafka: %s message %s: %w: this source did not hand it out", what, m.ID, queue.ErrNotHeld)
 	}
 	return r, nil
 }
 
-// Ack implements [consumer.Source]. It makes no call: the position is committed soon, when all before it is done. An ack of a message whose
-// partition was taken away is remembered for some minutes, in case the partition comes back.
-func (s *Source) Ack(ctx context.Context, m *consumer.Message) error {
-	r, err := s.recordOf("ack", m)
+// Settle implements [queue.Source].
+//
+//   - An ack makes no call. The offset is committed soon after all earlier records are done. If the partition was
+//     revoked, the source remembers the ack for some minutes, in case the partition comes back.
+//   - A nacked message waits in memory, and later messages of its key wait behind it. The source tries to move it to
+//     the Retry topic, if there is one, when the delay exceeds [Config].ParkFor or too many messages wait.
+//   - A dead letter is done once the dead-letter topic has its copy. A crash in between leads to a second copy.
+//   - An abandoned message comes again after 30 seconds, because the offset cannot pass it.
+func (s *Source) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (moved bool, err error) {
+	r, err := s.recordOf("settle", m)
 	if err != nil {
-		return err
+		return false, err
 	}
+	switch d.Disposition {
+	case queue.Acked:
+		return false, s.ack(ctx, r, m)
+	case queue.Nacked:
+		return s.nack(ctx, r, m, d)
+	case queue.DeadLettered:
+		return false, s.deadLetter(ctx, r, m, d)
+	case queue.Abandoned:
+		return false, s.park(r, m, queue.Disposal{Delay: abandonedFor})
+	}
+	return false, fmt.Errorf("kafka: settle message %s: invalid disposition %d", m.ID, d.Disposition)
+}
+
+func (s *Source) ack(ctx context.Context, r *record, m *queue.Message) error {
 	if r.isBatch() { // No handler has seen these records, so they must leave a trace.
-		return s.DeadLetter(ctx, m, consumer.DeadLetter{Reason: consumer.ReasonMalformedBody, Detail: r.past.fault.Error()})
+		return s.deadLetter(ctx, r, m, queue.Disposal{Reason: deadletter.MalformedBody, Detail: r.past.fault.Error()})
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -34,7 +55,7 @@ func (s *Source) Ack(ctx context.Context, m *consumer.Message) error {
 	case r.state == done:
 		return nil
 	case r.state != out:
-		return fmt.Errorf("kafka: ack message %s: %w: it was handed back", m.ID, consumer.ErrNotHeld)
+		return fmt.Errorf("kafka: ack message %s: %w: it was handed back", m.ID, queue.ErrNotHeld)
 	case s.closed:
 		return fmt.Errorf("kafka: ack message %s: %w", m.ID, errClosed)
 	}
@@ -76,48 +97,34 @@ func (s *Source) takeBack(r *record, to state) {
 	r.state = to
 }
 
-// Nack implements [consumer.Source]. The message waits in memory, and all of its key behind it. If it is to wait for longer than
-// Config.ParkFor, or if too many do, it goes to the Retry topic instead, if there is one; if that fails it waits in memory all the same.
-func (s *Source) Nack(ctx context.Context, m *consumer.Message, delay time.Duration) error {
-	r, err := s.recordOf("hand back", m)
-	if err != nil {
-		return err
-	}
-	if s.goesToRetry(r, delay) {
-		if err := s.copyToRetry(ctx, r, m, delay); err == nil {
-			return nil
+func (s *Source) nack(ctx context.Context, r *record, m *queue.Message, d queue.Disposal) (moved bool, err error) {
+	if s.goesToRetry(r, d.Delay) {
+		if err := s.copyToRetry(ctx, r, d); err == nil {
+			return true, nil
 		} else if ctx.Err() == nil {
-			s.cfg.Logger.WarnContext(ctx, "a message could not be copied to the Retry topic; it waits in memory", "topic", s.cfg.Retry, "message_id", m.ID, "err", err)
+			s.cfg.Logger.WarnContext(ctx, "a message could not be copied to the Retry topic; it waits in memory",
+				"topic", s.cfg.Retry, "message_id", m.ID, "err", err)
 		}
 	}
-	return s.park(r, m, delay)
+	return false, s.park(r, m, d)
 }
 
-// leftFor is how long a message stays away whose outcome could not be written, or belongs to somebody else.
-const leftFor = 30 * time.Second
+// abandonedFor is how long an abandoned message stays away.
+const abandonedFor = 30 * time.Second
 
-// Leave implements [consumer.Leaver]: a position cannot pass the message, so it comes again after half a minute.
-func (s *Source) Leave(_ context.Context, m *consumer.Message) error {
-	r, err := s.recordOf("leave", m)
-	if err != nil {
-		return err
-	}
-	return s.park(r, m, leftFor)
-}
-
-func (s *Source) park(r *record, m *consumer.Message, delay time.Duration) error {
+func (s *Source) park(r *record, m *queue.Message, d queue.Disposal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case r.state != out:
-		return fmt.Errorf("kafka: hand back message %s: %w: it was settled before", m.ID, consumer.ErrNotHeld)
+		return fmt.Errorf("kafka: hand back message %s: %w: it was settled before", m.ID, queue.ErrNotHeld)
 	case s.closed:
 		return fmt.Errorf("kafka: hand back message %s: %w", m.ID, errClosed)
 	}
 	s.takeBack(r, returned)
-	due := time.Now().Add(max(delay, 0))
+	due := time.Now().Add(max(d.Delay, 0))
 	// Only the delay after a failed attempt is committed. Other early deliveries run no handler.
-	if delay > 0 && m.Back.Reason == dedupe.StateReleased.String() {
+	if d.Delay > 0 && d.Reason == dedupe.StateReleased.String() {
 		r.part.delays, r.part.dirty = r.part.delays.With(r.offset, due), true
 	}
 	if r.isBatch() {

@@ -11,14 +11,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
-// Source is a member of a consumer group. It implements [consumer.Source], [consumer.DeadLetterer], [consumer.Leaver], [consumer.Redeliverer],
-// [consumer.Windower], [consumer.PendingBounder], [consumer.Poller] and [consumer.Checker].
+// Source is a member of a consumer group. It implements [queue.Source].
 type Source struct {
-	cfg  Config
-	side *producer // writes dead letters, asks about topics
+	cfg    Config
+	traits queue.Traits // those that never change
+	side   *producer    // writes dead letters, asks about topics
 
 	lastPoll atomic.Pointer[time.Time] // nil: never
 	asking   atomic.Int32              // calls of Receive under way
@@ -66,19 +66,29 @@ func New(cfg Config) (*Source, error) {
 		side, err = newProducer(cfg.sideOptions(), kgo.ProducerBatchMaxBytes(largestProduce))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("kafka: %w: %w", consumer.ErrSetup, err)
+		return nil, fmt.Errorf("kafka: %w: %w", queue.ErrSetup, err)
 	}
 	s := &Source{
 		cfg: cfg, side: side, parts: map[topicPartition]*partition{}, warm: map[topicPartition]*partition{}, metadata: metadataLimit,
 		committing: make(turn, 1), toggling: make(turn, 1), wake: make(chan struct{}, 1), room: make(chan struct{}, 1), settled: make(chan struct{}, 1),
 		closing: make(chan struct{}), isClosed: make(chan struct{}),
 	}
+	s.traits = queue.Traits{
+		Name:         "the topics " + strings.Join(cfg.Topics, ", ") + " in the group " + cfg.Group,
+		PendingBound: s.pendingBound(), Check: s.Check, MaxRedelivery: s.maxRedelivery, LastPoll: s.polledAt,
+	}
 	return s, nil
 }
 
-// String names topics and group in logs.
-func (s *Source) String() string {
-	return "the topics " + strings.Join(s.cfg.Topics, ", ") + " in the group " + s.cfg.Group
+// Describe implements [queue.Source].
+//
+//   - Window is one day more than the topics' retention. It assumes a week's retention until [Source.Check] has run.
+//   - PendingBound is 15 minutes, because a waiting message holds up its partition. With a Retry topic it is a day.
+//   - MaxRedelivery is the longest retention, or [queue.Forever] if a topic is compacted or keeps everything.
+func (s *Source) Describe() queue.Traits {
+	t := s.traits
+	t.Window = s.window()
+	return t
 }
 
 var errClosed = errors.New("the source is closed")
@@ -100,8 +110,8 @@ func signal(c chan struct{}) {
 // faultStands is how long a partition that cannot be read counts as such after the client has said so: it says so again every few seconds.
 const faultStands = 30 * time.Second
 
-// LastPoll implements [consumer.Poller]. It stands still while a partition cannot be read: answers about the others must not hide that.
-func (s *Source) LastPoll() time.Time {
+// polledAt stands still while a partition cannot be read, so that answers about other partitions do not hide the fault.
+func (s *Source) polledAt() time.Time {
 	at := s.lastPoll.Load()
 	if at == nil {
 		return time.Time{}

@@ -16,9 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/seedtest"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A storm: members join, stop and die under load, partitions move all the time, brokers answer with errors, handlers fail, and there is little room.
@@ -47,7 +47,7 @@ func storm(t *testing.T, seed uint64, options []kgo.Opt) {
 	x.kafka.MaxRecords, x.kafka.MaxBytes = []int{5, 50, 4096}[rnd.IntN(3)], []int64{5000, 1 << 20}[rnd.IntN(2)]
 	x.kafka.Retry = []string{"", "retry"}[rnd.IntN(2)]
 	x.cfg.Ledger.AttemptBound = 50
-	x.handle = func(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) error {
+	x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 		h := int(crc32.ChecksumIEEE([]byte(op.Key().ID)))
 		if err := first(ctx, nil, time.Duration(h%200)*time.Millisecond); err != nil {
 			return err

@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 const keyHeader = consumer.DefaultKeyAttribute
@@ -29,7 +30,7 @@ type team struct {
 	store  dedupe.Store
 	kafka  kafka.Config
 	cfg    consumer.Config
-	handle func(ctx context.Context, op *dedupe.Operation, m *consumer.Message) error
+	handle func(ctx context.Context, op *dedupe.Operation, m *queue.Message) error
 
 	mu      sync.Mutex
 	effects map[string]int // by the operation's key
@@ -58,7 +59,7 @@ func teamOn(t *testing.T, b *broker, cfg kafka.Config) *team {
 	t.Helper()
 	x := &team{broker: b, t: t, store: newRegister(), kafka: cfg, effects: map[string]int{}}
 	x.cfg.OnAbandoned = dedupe.Rerun
-	x.handle = func(context.Context, *dedupe.Operation, *consumer.Message) error { return nil }
+	x.handle = func(context.Context, *dedupe.Operation, *queue.Message) error { return nil }
 	t.Cleanup(func() {
 		for _, m := range x.members {
 			m.stop()
@@ -110,7 +111,7 @@ func (x *team) start() *member {
 		defer x.mu.Unlock()
 		x.events = append(x.events, e)
 	}
-	m.worker, err = consumer.New("job", m.source, mortal{x.store, m}, consumer.Raw(func(ctx context.Context, op *dedupe.Operation, msg *consumer.Message) (dedupe.Result, error) {
+	m.worker, err = consumer.New("job", m.source, mortal{x.store, m}, consumer.Raw(func(ctx context.Context, op *dedupe.Operation, msg *queue.Message) (dedupe.Result, error) {
 		if m.dead.Load() {
 			return dedupe.Result{}, errDead
 		}

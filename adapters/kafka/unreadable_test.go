@@ -17,8 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // smallLimit replaces the default of 64 MiB, to keep the tests cheap.
@@ -139,7 +139,7 @@ func TestSEC01_ManyLargeBatchesDoNotFillTheMemory(t *testing.T) {
 		var seen unpacked
 		x.kafka.Options = append(x.kafka.Options, kgo.MaxDecompressBatchBytes(smallLimit))
 		x.kafka.MaxBytes, x.kafka.Hooks = smallLimit, []kgo.Hook{&seen}
-		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *consumer.Message) error {
+		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
 			return first(ctx, nil, 10*time.Second)
 		}
 		x.sendBatch(zeros(12, smallLimit-1000), kgo.ProducerBatchMaxBytes(smallLimit))
@@ -194,7 +194,7 @@ func TestSEC01_ObserveOnlyRunsNoStub(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
 		x.cfg.ObserveOnly = "trial"
-		x.handle = func(_ context.Context, _ *dedupe.Operation, m *consumer.Message) error { return m.Fault }
+		x.handle = func(_ context.Context, _ *dedupe.Operation, m *queue.Message) error { return m.Fault }
 		x.sendBatch(zeros(3, 1000), kgo.WithCompressor(damaged{}))
 		x.produce(job("a", "after", 0))
 		x.start()

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // topicConfig is how long a topic keeps its records.
@@ -50,15 +50,14 @@ func (s *Source) configs(ctx context.Context, topics ...string) (map[string]topi
 
 func retentionOf(text string) time.Duration {
 	ms, err := strconv.ParseInt(text, 10, 64)
-	if err != nil || ms < 0 || ms > int64(consumer.Forever/time.Millisecond) {
-		return consumer.Forever
+	if err != nil || ms < 0 || ms > int64(queue.Forever/time.Millisecond) {
+		return queue.Forever
 	}
 	return time.Duration(ms) * time.Millisecond
 }
 
-// MaxRedelivery implements [consumer.Redeliverer]: as long as a topic keeps records; one in the Retry topic is as old as it was in its own.
-// [consumer.Forever] of one that is compacted or keeps all.
-func (s *Source) MaxRedelivery(ctx context.Context) (time.Duration, error) {
+// maxRedelivery ignores the Retry topic, because a record keeps its age there.
+func (s *Source) maxRedelivery(ctx context.Context) (time.Duration, error) {
 	if s.cfg.Retention > 0 {
 		return s.cfg.Retention, nil
 	}
@@ -76,9 +75,9 @@ func (s *Source) longestOf(configs map[string]topicConfig) (time.Duration, error
 		switch {
 		case !c.told:
 			return 0, fmt.Errorf("kafka: the topic %s: %w: the broker does not say how long it keeps records; grant the worker DESCRIBE_CONFIGS on the topic, or set Config.Retention",
-				topic, consumer.ErrSetup)
-		case c.compacted || c.retention == consumer.Forever:
-			return consumer.Forever, nil
+				topic, queue.ErrSetup)
+		case c.compacted || c.retention == queue.Forever:
+			return queue.Forever, nil
 		}
 		longest = max(longest, c.retention)
 	}
@@ -91,23 +90,19 @@ const (
 	usualRetention = 7 * day
 )
 
-// DefaultWindow implements [consumer.Windower]: a day more than the topics keep their records, once [Source.Check] has asked, else than they do by
-// Kafka's default of a week.
-func (s *Source) DefaultWindow() time.Duration {
+func (s *Source) window() time.Duration {
 	if s.cfg.Retention > 0 {
 		return s.cfg.Retention + day
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.longest > 0 && s.longest < consumer.Forever {
+	if s.longest > 0 && s.longest < queue.Forever {
 		return s.longest + day
 	}
 	return usualRetention + day
 }
 
-// DefaultPendingBound implements [consumer.PendingBounder]. A message whose outcome is unknown holds up its partition's position, unless it can wait in
-// the Retry topic.
-func (s *Source) DefaultPendingBound() time.Duration {
+func (s *Source) pendingBound() time.Duration {
 	if s.cfg.Retry != "" {
 		return day
 	}
@@ -124,7 +119,7 @@ func (s *Source) checkConfigs(ctx context.Context) error {
 	for _, topic := range []string{s.cfg.DeadLetter, s.cfg.Retry} {
 		if configs[topic].compacted {
 			errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: it is compacted, so of messages with one key all but the last would be lost; "+
-				"set its cleanup.policy to delete", topic, consumer.ErrSetup))
+				"set its cleanup.policy to delete", topic, queue.ErrSetup))
 		}
 	}
 	longest, err := s.longestOf(configs)
@@ -133,7 +128,7 @@ func (s *Source) checkConfigs(ctx context.Context) error {
 	}
 	if retry := configs[s.cfg.Retry]; retry.told && !retry.compacted && retry.retention < min(longest, usualRetention) {
 		errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: it keeps records for %v, so those that wait there could be lost; raise its retention.ms to that of "+
-			"the topics that are consumed, or a week", s.cfg.Retry, consumer.ErrSetup, retry.retention))
+			"the topics that are consumed, or a week", s.cfg.Retry, queue.ErrSetup, retry.retention))
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -27,7 +27,7 @@ func TestRetentionIsKnownWithoutADeadLetterTopic(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = s.Close(t.Context()) }()
-		if got, err := s.MaxRedelivery(t.Context()); got != time.Hour || err != nil {
+		if got, err := s.Describe().MaxRedelivery(t.Context()); got != time.Hour || err != nil {
 			t.Errorf("got %v, %v, want an hour", got, err)
 		}
 	})

@@ -8,7 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 	"github.com/claimonce/claimonce/adapters/memory"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func TestContract(t *testing.T) {
@@ -23,10 +23,10 @@ func TestContract(t *testing.T) {
 func contractQueue() *adaptertest.Queue {
 	q := memory.New(memory.Config{Visibility: 30 * time.Second, Retention: time.Hour})
 	return &adaptertest.Queue{
-		Open:        func(context.Context) (consumer.Source, error) { return q.Source(), nil },
-		Send:        func(_ context.Context, m consumer.Message) (string, error) { return send(q, m), nil },
+		Open:        func(context.Context) (queue.Source, error) { return q.Source(), nil },
+		Send:        func(_ context.Context, m queue.Message) (string, error) { return send(q, m), nil },
 		DeadLetters: func(context.Context) ([]adaptertest.Dead, error) { return dead(q), nil },
-		Revoke: func(_ context.Context, m *consumer.Message) error {
+		Revoke: func(_ context.Context, m *queue.Message) error {
 			if !q.Revoke(m.ID) {
 				return errors.New("nobody holds it")
 			}
@@ -35,7 +35,7 @@ func contractQueue() *adaptertest.Queue {
 	}
 }
 
-func send(q *memory.Queue, m consumer.Message) (id string) {
+func send(q *memory.Queue, m queue.Message) (id string) {
 	out := memory.Message{Group: m.Group, Body: m.Body, Attributes: map[string]string{}, Binary: map[string][]byte{}}
 	for _, a := range m.Attributes {
 		if a.Binary {
@@ -49,12 +49,12 @@ func send(q *memory.Queue, m consumer.Message) (id string) {
 
 func dead(q *memory.Queue) (out []adaptertest.Dead) {
 	for _, d := range q.DeadLetters() {
-		m := consumer.Message{ID: d.ID, Group: d.Group, Body: d.Body}
+		m := queue.Message{ID: d.ID, Group: d.Group, Body: d.Body}
 		for name, v := range d.Attributes {
-			m.Attributes = append(m.Attributes, consumer.Attribute{Name: name, Value: []byte(v)})
+			m.Attributes = append(m.Attributes, queue.Attribute{Name: name, Value: []byte(v)})
 		}
 		for name, v := range d.Binary {
-			m.Attributes = append(m.Attributes, consumer.Attribute{Name: name, Value: v, Binary: true})
+			m.Attributes = append(m.Attributes, queue.Attribute{Name: name, Value: v, Binary: true})
 		}
 		out = append(out, adaptertest.Dead{Message: m, Letter: d.Letter})
 	}

@@ -1,4 +1,4 @@
-// Package memory is a queue in memory, as a [consumer.Source]: for users' own tests and for trying things out.
+// Package memory is a queue in memory, as a [queue.Source]: for users' own tests and for trying things out.
 //
 //	q := memory.New(memory.Config{})
 //	q.Send(memory.Message{Body: body, Attributes: map[string]string{"Idempotency-Key": key}})

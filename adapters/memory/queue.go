@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Config are the settings of a [Queue]; the zero value is ready for use.
@@ -39,7 +39,7 @@ type Dead struct {
 	Message
 
 	ID     string
-	Letter consumer.DeadLetter
+	Letter queue.Disposal
 }
 
 // Queue is a queue that any number of sources share. It is safe for concurrent use.
@@ -104,7 +104,7 @@ func (q *Queue) DeadLetters() []Dead {
 	defer q.mu.Unlock()
 	out := make([]Dead, 0, len(q.dead))
 	for _, d := range q.dead {
-		d.Message = d.clone()
+		d.Message, d.Letter.Keep = d.clone(), slices.Clone(d.Letter.Keep)
 		out = append(out, d)
 	}
 	return out
@@ -120,7 +120,7 @@ func (q *Queue) Receives(id string) int {
 	return 0
 }
 
-// Revoke takes a message back from the worker that holds it, as a rebalance does: its [consumer.Message.Revoked] is closed, and the
+// Revoke takes a message back from the worker that holds it, as a rebalance does: its [queue.Message.Revoked] is closed, and the
 // message is visible at once. It reports false if nobody holds it.
 func (q *Queue) Revoke(id string) bool {
 	q.mu.Lock()

@@ -3,22 +3,20 @@ package memory_test
 import (
 	"context"
 	"errors"
+	"reflect"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/memory"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
 )
 
-var (
-	_ consumer.Extender     = (*memory.Source)(nil)
-	_ consumer.DeadLetterer = (*memory.Source)(nil)
-	_ consumer.Redeliverer  = (*memory.Source)(nil)
-)
+var _ queue.Extender = (*memory.Source)(nil)
 
-func take(t *testing.T, s *memory.Source, n int) []*consumer.Message {
+func take(t *testing.T, s *memory.Source, n int) []*queue.Message {
 	t.Helper()
 	msgs, err := s.Receive(t.Context(), n)
 	if err != nil || len(msgs) != n {
@@ -30,14 +28,14 @@ func take(t *testing.T, s *memory.Source, n int) []*consumer.Message {
 func TestDefaults(t *testing.T) {
 	t.Parallel()
 	s := memory.New(memory.Config{Visibility: -1, Retention: -1}).Source()
-	if got, want := s.Visibility(), 30*time.Second; got != want {
+	if got, want := s.Describe().Visibility, 30*time.Second; got != want {
 		t.Errorf("got visibility %v, want %v", got, want)
 	}
-	if got, err := s.MaxRedelivery(t.Context()); err != nil || got != 4*24*time.Hour {
+	if got, err := s.Describe().MaxRedelivery(t.Context()); err != nil || got != 4*24*time.Hour {
 		t.Errorf("got %v, %v, want four days", got, err)
 	}
 	s = memory.New(memory.Config{Retention: time.Hour}).Source()
-	if got, err := s.MaxRedelivery(t.Context()); err != nil || got != time.Hour {
+	if got, err := s.Describe().MaxRedelivery(t.Context()); err != nil || got != time.Hour {
 		t.Errorf("got %v, %v, want the configured hour", got, err)
 	}
 }
@@ -67,9 +65,9 @@ func TestAReceiptOfAnotherQueueSettlesNothing(t *testing.T) {
 	for _, m := range take(t, one.Source(), 2) { // of the first there is the same id here, of the second none
 		for what, err := range map[string]error{
 			"ack": b.Ack(t.Context(), m), "nack": b.Nack(t.Context(), m, 0), "extend": b.Extend(t.Context(), m),
-			"dead letter": b.DeadLetter(t.Context(), m, consumer.DeadLetter{}),
+			"dead letter": b.DeadLetter(t.Context(), m, queue.Disposal{}),
 		} {
-			if !errors.Is(err, consumer.ErrNotHeld) {
+			if !errors.Is(err, queue.ErrNotHeld) {
 				t.Errorf("%s of %s: got %v, want ErrNotHeld", what, m.ID, err)
 			}
 		}
@@ -114,7 +112,7 @@ func TestAnEndedVisibilityIsNotHeldThoughNobodyHasTheMessage(t *testing.T) {
 		for what, err := range map[string]error{
 			"extend": s.Extend(t.Context(), m), "ack": s.Ack(t.Context(), m), "nack": s.Nack(t.Context(), m, time.Hour),
 		} {
-			if !errors.Is(err, consumer.ErrNotHeld) {
+			if !errors.Is(err, queue.ErrNotHeld) {
 				t.Errorf("%s: got %v, want ErrNotHeld", what, err)
 			}
 		}
@@ -167,7 +165,7 @@ func TestWhatAQueueTells(t *testing.T) {
 	if got := q.Receives(ids[0]); got != 1 {
 		t.Errorf("got %d receives, want 1", got)
 	}
-	letter := consumer.DeadLetter{Reason: consumer.ReasonPermanent, Detail: "why", KeyHash: "hash", Attempts: 3}
+	letter := queue.Disposal{Disposition: queue.DeadLettered, Reason: deadletter.Permanent, Detail: "why", KeyHash: "hash", Attempts: 3}
 	if err := s.DeadLetter(t.Context(), m, letter); err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +173,7 @@ func TestWhatAQueueTells(t *testing.T) {
 		t.Errorf("got %d messages and %d receives, want one message left and none of the dead one", q.Len(), q.Receives(ids[0]))
 	}
 	dead := q.DeadLetters()
-	if len(dead) != 1 || dead[0].ID != ids[0] || dead[0].Letter != letter || string(dead[0].Body) != "one" || dead[0].Group != "g" {
+	if len(dead) != 1 || dead[0].ID != ids[0] || !reflect.DeepEqual(dead[0].Letter, letter) || string(dead[0].Body) != "one" || dead[0].Group != "g" {
 		t.Fatalf("got %+v, want the message with its letter", dead)
 	}
 	dead[0].Body[0] = 'X'
@@ -219,7 +217,7 @@ func TestOnlyWhatIsHeldCanBeRevoked(t *testing.T) {
 			t.Error("revoked what is visible anyway")
 		}
 		select {
-		case <-second.Revoked():
+		case <-second.Revoked:
 			t.Error("Revoked is closed, although nobody revoked it")
 		default:
 		}
@@ -227,8 +225,8 @@ func TestOnlyWhatIsHeldCanBeRevoked(t *testing.T) {
 		if !q.Revoke(ids[1]) {
 			t.Fatal("did not revoke what is held")
 		}
-		<-again.Revoked()
-		if err := s.Ack(t.Context(), again); !errors.Is(err, consumer.ErrNotHeld) {
+		<-again.Revoked
+		if err := s.Ack(t.Context(), again); !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("ack: got %v, want ErrNotHeld", err)
 		}
 		take(t, s, 1)

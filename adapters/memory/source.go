@@ -8,26 +8,32 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
-// Source is one worker's access to a [Queue]. It implements [consumer.Source], [consumer.Extender], [consumer.DeadLetterer] and
-// [consumer.Redeliverer].
+// Source is one worker's access to a [Queue]. It implements [queue.Source] and [queue.Extender].
 type Source struct {
 	q      *Queue
+	traits queue.Traits
 	closed bool // guarded by the queue's mutex
 }
 
 // Source makes an access for one worker.
-func (q *Queue) Source() *Source { return &Source{q: q} }
+func (q *Queue) Source() *Source {
+	return &Source{q: q, traits: queue.Traits{
+		Name:          "a queue in memory",
+		Visibility:    q.cfg.Visibility,
+		MaxRedelivery: func(context.Context) (time.Duration, error) { return q.cfg.Retention, nil },
+	}}
+}
 
-// String names it in logs.
-func (*Source) String() string { return "a queue in memory" }
+// Describe implements [queue.Source].
+func (s *Source) Describe() queue.Traits { return s.traits }
 
 var errClosed = errors.New("the source is closed")
 
-// Receive implements [consumer.Source].
-func (s *Source) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
+// Receive implements [queue.Source].
+func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	for {
 		if err := ctx.Err(); err != nil {
 			return nil, fmt.Errorf("memory: receive: %w", err)
@@ -69,20 +75,20 @@ type receipt struct {
 }
 
 // views are messages as the consumer sees them, with attributes in the order of their names: a map has none of its own.
-func (q *Queue) views(messages []*message) []*consumer.Message {
-	out := make([]*consumer.Message, 0, len(messages))
+func (q *Queue) views(messages []*message) []*queue.Message {
+	out := make([]*queue.Message, 0, len(messages))
 	for _, m := range messages {
-		v := &consumer.Message{
+		v := &queue.Message{
 			ID: m.id, Group: m.Group, Body: slices.Clone(m.Body), SentAt: m.sent, Receives: m.receives, Receipt: receipt{q, m.id, m.delivery},
 		}
-		v.SetRevoked(m.revoked)
+		v.Revoked = m.revoked
 		for name, value := range m.Attributes {
-			v.Attributes = append(v.Attributes, consumer.Attribute{Name: name, Value: []byte(value)})
+			v.Attributes = append(v.Attributes, queue.Attribute{Name: name, Value: []byte(value)})
 		}
 		for name, value := range m.Binary {
-			v.Attributes = append(v.Attributes, consumer.Attribute{Name: name, Value: slices.Clone(value), Binary: true})
+			v.Attributes = append(v.Attributes, queue.Attribute{Name: name, Value: slices.Clone(value), Binary: true})
 		}
-		slices.SortFunc(v.Attributes, func(a, b consumer.Attribute) int { return strings.Compare(a.Name, b.Name) })
+		slices.SortFunc(v.Attributes, func(a, b queue.Attribute) int { return strings.Compare(a.Name, b.Name) })
 		out = append(out, v)
 	}
 	return out
@@ -90,21 +96,38 @@ func (q *Queue) views(messages []*message) []*consumer.Message {
 
 // change applies f to the message at its place. It is not held if it was never received from this queue, if it was
 // handed back, or if its visibility ended, whoever has it now.
-func (s *Source) change(m *consumer.Message, f func(i int)) error {
+func (s *Source) change(m *queue.Message, f func(i int)) error {
 	r, _ := m.Receipt.(receipt)
 	s.q.mu.Lock()
 	defer s.q.mu.Unlock()
 	i := s.q.find(r.id)
 	if r.q != s.q || i < 0 || s.q.messages[i].delivery != r.delivery || !s.q.messages[i].visible.After(time.Now()) {
-		return fmt.Errorf("memory: message %s: %w", m.ID, consumer.ErrNotHeld)
+		return fmt.Errorf("memory: message %s: %w", m.ID, queue.ErrNotHeld)
 	}
 	f(i)
 	s.q.wake()
 	return nil
 }
 
-// Ack implements [consumer.Source].
-func (s *Source) Ack(_ context.Context, m *consumer.Message) error {
+// Settle implements [queue.Source].
+func (s *Source) Settle(_ context.Context, m *queue.Message, d queue.Disposal) (moved bool, err error) {
+	switch d.Disposition {
+	case queue.Acked:
+		return false, s.ack(m)
+	case queue.Nacked:
+		return false, s.nack(m, d.Delay)
+	case queue.DeadLettered:
+		return false, s.deadLetter(m, d)
+	case queue.Abandoned:
+		if r, _ := m.Receipt.(receipt); r.q != s.q {
+			return false, fmt.Errorf("memory: message %s: %w", m.ID, queue.ErrNotHeld)
+		}
+		return false, nil
+	}
+	return false, fmt.Errorf("memory: settle message %s: invalid disposition %d", m.ID, d.Disposition)
+}
+
+func (s *Source) ack(m *queue.Message) error {
 	if r, ok := m.Receipt.(receipt); ok && r.q == s.q && s.q.gone(r.id) {
 		return nil // acked before
 	}
@@ -119,34 +142,26 @@ func (q *Queue) gone(id string) bool {
 
 func (q *Queue) removeLocked(i int) { q.messages = slices.Delete(q.messages, i, i+1) }
 
-// Nack implements [consumer.Source].
-func (s *Source) Nack(_ context.Context, m *consumer.Message, delay time.Duration) error {
+func (s *Source) nack(m *queue.Message, delay time.Duration) error {
 	return s.change(m, func(i int) {
 		x := s.q.messages[i]
 		x.visible, x.holder, x.delivery = time.Now().Add(max(delay, 0)), nil, 0
 	})
 }
 
-// Extend implements [consumer.Extender].
-func (s *Source) Extend(_ context.Context, m *consumer.Message) error {
+// Extend implements [queue.Extender].
+func (s *Source) Extend(_ context.Context, m *queue.Message) error {
 	return s.change(m, func(i int) { s.q.messages[i].visible = time.Now().Add(s.q.cfg.Visibility) })
 }
 
-// Visibility implements [consumer.Extender].
-func (s *Source) Visibility() time.Duration { return s.q.cfg.Visibility }
-
-// DeadLetter implements [consumer.DeadLetterer].
-func (s *Source) DeadLetter(_ context.Context, m *consumer.Message, d consumer.DeadLetter) error {
+func (s *Source) deadLetter(m *queue.Message, d queue.Disposal) error {
 	return s.change(m, func(i int) {
 		s.q.dead = append(s.q.dead, Dead{Message: s.q.messages[i].Message, ID: s.q.messages[i].id, Letter: d})
 		s.q.removeLocked(i)
 	})
 }
 
-// MaxRedelivery implements [consumer.Redeliverer].
-func (s *Source) MaxRedelivery(context.Context) (time.Duration, error) { return s.q.cfg.Retention, nil }
-
-// Close implements [consumer.Source]: what this source still holds is given back, and it receives no more.
+// Close implements [queue.Source]: what this source still holds is given back, and it receives no more.
 func (s *Source) Close(context.Context) error {
 	s.q.mu.Lock()
 	defer s.q.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A stand stands between the SDK and the server and answers deletes by itself: what other servers, or AWS on a bad day, say.
@@ -43,7 +43,7 @@ func (a *stand) Do(r *http.Request) (*http.Response, error) {
 }
 
 // answered opens a source behind such a client and receives one message.
-func (r *rig) answered(a *stand) (*adapter.Source, *consumer.Message) {
+func (r *rig) answered(a *stand) (*adapter.Source, *queue.Message) {
 	r.t.Helper()
 	a.base = r.server.Client()
 	r.client = sqs.New(r.client.Options(), func(o *sqs.Options) { o.HTTPClient = a })

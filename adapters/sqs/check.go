@@ -7,8 +7,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// Visibility implements [consumer.Extender]. Before the queue was asked it is 30 s, which is what SQS gives a queue.
-func (s *Source) Visibility() time.Duration {
+func (s *Source) knownVisibility() time.Duration {
 	if s.cfg.Visibility > 0 {
 		return s.cfg.Visibility
 	}
@@ -20,19 +19,12 @@ func (s *Source) Visibility() time.Duration {
 	return s.facts.visibility
 }
 
-// DefaultWindow implements [consumer.Windower]: a day more than a message of a queue of this kind can last, which is the longest
-// retention that SQS has on a standard queue, and twice that on a FIFO queue.
-func (s *Source) DefaultWindow() time.Duration { return defaultWindow(s.url) }
-
-// MaxRedelivery implements [consumer.Redeliverer]: on a standard queue the longer one of the retentions of the queue and its dead-letter
-// queue, since SQS counts a message that it moves there from its first sending; on a FIFO queue their sum, since it counts anew.
+// maxRedelivery counts from the sending, like the retention, so it includes any delivery delay.
 //
-// It counts from the sending, as the retention does: a delay of the queue or of a message is part of it.
-//
-// A message that is moved back from a dead-letter queue begins a new retention. A dead letter that [Source.DeadLetter] sent carries the
-// time of its first sending, which counts then, so that the age of each message is checked through any number of such moves. One
-// that SQS's own redrive policy moved carries none: how old it is shows only in the time that its producer gave it, or in [Config].KeptBefore.
-func (s *Source) MaxRedelivery(ctx context.Context) (time.Duration, error) {
+// A redriven message starts a new retention. Our dead letters carry the time of their first sending, so the age check
+// still works. A message that SQS's redrive policy moved does not: only its producer's timestamp or Config.KeptBefore
+// can tell its age.
+func (s *Source) maxRedelivery(ctx context.Context) (time.Duration, error) {
 	f, err := s.known(ctx)
 	return f.maxRedelivery(s.url), err
 }
@@ -40,7 +32,7 @@ func (s *Source) MaxRedelivery(ctx context.Context) (time.Duration, error) {
 // fewReceives: a message of a busy key, and one that a stopping worker gives back, is received without an attempt.
 const fewReceives = 2 * dedupe.DefaultAttemptBound
 
-// Check implements [consumer.Checker]: the queue and its dead-letter queue exist and can be asked.
+// Check verifies that the queue and its dead-letter queue exist, and that the worker may read their attributes.
 func (s *Source) Check(ctx context.Context) error {
 	f, err := s.known(ctx)
 	if err == nil {

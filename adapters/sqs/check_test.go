@@ -16,13 +16,13 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // wantError fails unless err contains all texts, and wraps ErrSetup or not.
 func wantError(t *testing.T, err error, setup bool, texts ...string) {
 	t.Helper()
-	if err == nil || errors.Is(err, consumer.ErrSetup) != setup {
+	if err == nil || errors.Is(err, queue.ErrSetup) != setup {
 		t.Errorf("got %v, want an error; that it wraps ErrSetup: %v", err, setup)
 		return
 	}
@@ -73,7 +73,7 @@ func TestCheckOfAShortVisibility(t *testing.T) {
 	withAttributes(t, map[string]string{"VisibilityTimeout": "2"}, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
 		wantError(t, s.Check(t.Context()), true, "work hides a received message for 2s only", "Config.Visibility", "at least 3s")
-		if _, err := s.Receive(t.Context(), 1); !errors.Is(err, consumer.ErrSetup) {
+		if _, err := s.Receive(t.Context(), 1); !errors.Is(err, queue.ErrSetup) {
 			t.Errorf("got %v of a receive without a check, want the same error", err)
 		}
 		if err := r.open(adapter.Config{Visibility: 30 * time.Second}).Check(t.Context()); err != nil {
@@ -146,7 +146,7 @@ func TestOPS03_CheckTellsWhatAPersonMustMend(t *testing.T) {
 				s := r.open(adapter.Config{})
 				remove := r.server.Inject(awstest.FailBefore("GetQueueAttributes", status, code))
 				wantError(t, s.Check(t.Context()), want != "", "ask for the attributes of work", want)
-				_, err := s.MaxRedelivery(t.Context())
+				_, err := s.Describe().MaxRedelivery(t.Context())
 				wantError(t, err, want != "", want)
 				// A failed question is asked again.
 				remove()
@@ -167,7 +167,7 @@ func TestTheQueueIsAskedOnce(t *testing.T) {
 			if err := s.Check(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := s.MaxRedelivery(t.Context()); err != nil {
+			if _, err := s.Describe().MaxRedelivery(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -209,10 +209,10 @@ func TestMaxRedeliveryIsTheLongerRetention(t *testing.T) {
 				attributes["RedrivePolicy"] = r.policy(r.makeQueue("own-dead", map[string]string{"MessageRetentionPeriod": c.dead}), 1000)
 			}
 			s := r.openAt(r.makeQueue("own", attributes))
-			if got, err := s.MaxRedelivery(t.Context()); err != nil || got != c.want {
+			if got, err := s.Describe().MaxRedelivery(t.Context()); err != nil || got != c.want {
 				t.Errorf("%+v: got %v, %v", c, got, err)
 			}
-			if got := s.DefaultWindow(); got != 15*days {
+			if got := s.Describe().Window; got != 15*days {
 				t.Errorf("got window %v, want 15 days", got)
 			}
 		})
@@ -226,7 +226,7 @@ func TestADeadLetterQueueThatMayNotBeAsked(t *testing.T) {
 		deny.Match = func(c awstest.Call) bool { return bytes.Contains(c.Body, []byte("work-dead")) }
 		r.server.Inject(deny)
 		s := r.open(adapter.Config{})
-		if got, err := s.MaxRedelivery(t.Context()); err != nil || got != 14*24*time.Hour {
+		if got, err := s.Describe().MaxRedelivery(t.Context()); err != nil || got != 14*24*time.Hour {
 			t.Errorf("got %v, %v, want 14 days", got, err)
 		}
 		if got := r.log.String(); !strings.Contains(got, "WARN") || !strings.Contains(got, "sqs:GetQueueAttributes") {
@@ -271,10 +271,10 @@ func TestAServerThatSaysLittle(t *testing.T) {
 		if err := s.Check(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if got, err := s.MaxRedelivery(t.Context()); err != nil || got != 14*24*time.Hour {
+		if got, err := s.Describe().MaxRedelivery(t.Context()); err != nil || got != 14*24*time.Hour {
 			t.Errorf("got %v, %v, want the longest retention that SQS has", got, err)
 		}
-		if got := s.Visibility(); got != 30*time.Second {
+		if got := s.Describe().Visibility; got != 30*time.Second {
 			t.Errorf("got %v, want the 30 s that SQS gives a queue", got)
 		}
 	})

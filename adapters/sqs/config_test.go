@@ -13,7 +13,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 const goodURL = "http://aws.invalid/000000000000/work"
@@ -87,7 +87,7 @@ func TestBadSettingsAreRefusedWithWhatToDo(t *testing.T) {
 			}
 			c.options.Region = strings.TrimSpace(c.options.Region)
 			s, err := adapter.New(clientFor(c.options), url, c.cfg)
-			if s != nil || !errors.Is(err, consumer.ErrSetup) {
+			if s != nil || !errors.Is(err, queue.ErrSetup) {
 				t.Fatalf("got %v, %v, want no source and an error that wraps ErrSetup", s, err)
 			}
 			for _, w := range c.want {

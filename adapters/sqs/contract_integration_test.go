@@ -11,7 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func TestServerContract(t *testing.T) {
@@ -57,7 +57,7 @@ func knownOf(t *testing.T, fifo bool) map[string]adaptertest.Known {
 	return known
 }
 
-func drain(t *testing.T, client *sqs.Client, queue string) []consumer.Message {
+func drain(t *testing.T, client *sqs.Client, queue string) []queue.Message {
 	t.Helper()
 	all, err := drainQueue(t.Context(), client, queue)
 	if err != nil {

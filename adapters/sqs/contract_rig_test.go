@@ -18,7 +18,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // pollTime is the default of [adapter.Config.WaitTime].
@@ -53,7 +53,7 @@ type bench struct {
 	queue, dead string // URLs
 
 	mu   sync.Mutex
-	cuts map[consumer.Source]context.CancelFunc
+	cuts map[queue.Source]context.CancelFunc
 }
 
 func (b *bench) create(ctx context.Context, visibility time.Duration) error {
@@ -87,7 +87,7 @@ func (b *bench) createQueue(ctx context.Context, name string, attributes map[str
 	return aws.ToString(out.QueueUrl), nil
 }
 
-func (b *bench) open(context.Context) (consumer.Source, error) {
+func (b *bench) open(context.Context) (queue.Source, error) {
 	ctx, cut := context.WithCancel(context.Background())
 	s, err := adapter.New(sqs.New(b.client.Options(), func(o *sqs.Options) {
 		o.HTTPClient = severable{o.HTTPClient, ctx}
@@ -99,14 +99,14 @@ func (b *bench) open(context.Context) (consumer.Source, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.cuts == nil {
-		b.cuts = map[consumer.Source]context.CancelFunc{}
+		b.cuts = map[queue.Source]context.CancelFunc{}
 	}
 	b.cuts[s] = cut
 	return s, nil
 }
 
 // crash cuts the source's connections: calls that are under way, and all later ones.
-func (b *bench) crash(_ context.Context, s consumer.Source) error {
+func (b *bench) crash(_ context.Context, s queue.Source) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.cuts[s]()
@@ -133,7 +133,7 @@ func (c severable) Do(r *http.Request) (*http.Response, error) {
 	return resp, nil // cancel only with the crash: the body is still to be read
 }
 
-func (b *bench) send(ctx context.Context, m consumer.Message) (string, error) {
+func (b *bench) send(ctx context.Context, m queue.Message) (string, error) {
 	in := &sqs.SendMessageInput{
 		QueueUrl: &b.queue, MessageBody: aws.String(string(m.Body)), MessageAttributes: map[string]types.MessageAttributeValue{},
 	}
@@ -187,23 +187,23 @@ func (b *bench) breakDeadLetters(ctx context.Context) error {
 }
 
 // drainQueue takes everything out of a queue, without this adapter.
-func drainQueue(ctx context.Context, client *sqs.Client, queue string) (all []consumer.Message, err error) {
+func drainQueue(ctx context.Context, client *sqs.Client, url string) (all []queue.Message, err error) {
 	for {
 		out, err := client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
-			QueueUrl: &queue, MaxNumberOfMessages: 10, MessageAttributeNames: []string{"All"}, WaitTimeSeconds: 1,
+			QueueUrl: &url, MaxNumberOfMessages: 10, MessageAttributeNames: []string{"All"}, WaitTimeSeconds: 1,
 		})
 		if err != nil || len(out.Messages) == 0 {
 			return all, err
 		}
 		for _, m := range out.Messages {
-			v := consumer.Message{ID: aws.ToString(m.MessageId), Body: []byte(aws.ToString(m.Body))}
+			v := queue.Message{ID: aws.ToString(m.MessageId), Body: []byte(aws.ToString(m.Body))}
 			for name, a := range m.MessageAttributes {
-				v.Attributes = append(v.Attributes, consumer.Attribute{
+				v.Attributes = append(v.Attributes, queue.Attribute{
 					Name: name, Value: append([]byte(aws.ToString(a.StringValue)), a.BinaryValue...), Binary: a.StringValue == nil,
 				})
 			}
 			all = append(all, v)
-			if _, err := client.DeleteMessage(ctx, &sqs.DeleteMessageInput{QueueUrl: &queue, ReceiptHandle: m.ReceiptHandle}); err != nil {
+			if _, err := client.DeleteMessage(ctx, &sqs.DeleteMessageInput{QueueUrl: &url, ReceiptHandle: m.ReceiptHandle}); err != nil {
 				return nil, err
 			}
 		}

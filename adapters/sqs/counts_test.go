@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func TestBatchesAreCounted(t *testing.T) {
@@ -16,7 +16,7 @@ func TestBatchesAreCounted(t *testing.T) {
 			msgs := r.take(s, 25)
 			r.server.ResetCalls()
 			before, messages := s.Batches()
-			if err := errors.Join(each(msgs, func(m *consumer.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
+			if err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
 				t.Errorf("acks: %v", err)
 			}
 			if calls, now := s.Batches(); calls-before != 3 || now-messages != 25 {

@@ -13,7 +13,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // cutter breaks the connection in the middle of the next answer to an action.
@@ -64,7 +65,7 @@ func TestCutAnswersAreAskedForAgain(t *testing.T) {
 		}
 		r.sendTo("g", "second")
 		c.next("SendMessage")
-		if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], consumer.DeadLetter{Reason: consumer.ReasonFailed}); err != nil {
+		if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], queue.Disposal{Reason: deadletter.Failed}); err != nil {
 			t.Errorf("dead letter: %v", err)
 		}
 		if dead := r.letters(); len(dead) != 1 {

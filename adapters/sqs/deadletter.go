@@ -9,15 +9,13 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 var errNoDeadLetters = fmt.Errorf("%w: the queue has no dead-letter queue, so the message is kept: give it a redrive policy or set Config.DeadLetterURL",
-	consumer.ErrNoDeadLetter)
+	queue.ErrNoDeadLetter)
 
-// DeadLetter implements [consumer.DeadLetterer]: the copy first, then the delete. If the delete fails or the process dies in between,
-// there are two copies, and the original's next delivery makes a third: the reason is on each.
-func (s *Source) DeadLetter(ctx context.Context, m *consumer.Message, letter consumer.DeadLetter) error {
+func (s *Source) deadLetter(ctx context.Context, m *queue.Message, letter queue.Disposal) error {
 	const what = "dead-letter a message of"
 	d, err := s.deliveryOf(what, m)
 	if err != nil {
@@ -36,11 +34,11 @@ func (s *Source) DeadLetter(ctx context.Context, m *consumer.Message, letter con
 	if f.deadLetterURL == "" {
 		return s.explain(what, errNoDeadLetters)
 	}
-	if err := s.sendLetter(ctx, f, m.ID, d, sheet{letter, m.Needed, nameOf(s.url), d.sent, d.past.original}); err != nil {
+	if err := s.sendLetter(ctx, f, m.ID, d, sheet{letter, nameOf(s.url), d.sent, d.past.original}); err != nil {
 		return s.explainOf("send to the dead-letter queue", nameOf(f.deadLetterURL), err)
 	}
-	if err := s.Ack(ctx, m); err != nil {
-		return fmt.Errorf("%w: %w", consumer.ErrCopied, err)
+	if err := s.ack(ctx, m); err != nil {
+		return fmt.Errorf("%w: %w", queue.ErrCopied, err)
 	}
 	return nil
 }
@@ -80,7 +78,7 @@ func (d *delivery) trace() map[string]types.MessageSystemAttributeValue {
 
 // stillHeld asks SQS where the visibility may have ended: whoever has the message by now finds the same record and sends a copy
 // by itself, and two are one too many.
-func (s *Source) stillHeld(ctx context.Context, m *consumer.Message, d *delivery) error {
+func (s *Source) stillHeld(ctx context.Context, m *queue.Message, d *delivery) error {
 	switch {
 	case d.isHidden(time.Now()):
 		return nil

@@ -19,11 +19,12 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
 )
 
-func letter() consumer.DeadLetter {
-	return consumer.DeadLetter{Reason: consumer.ReasonExhausted, Detail: "the provider is away", KeyHash: "0f0f", Attempts: 5}
+func letter(keep ...string) queue.Disposal {
+	return queue.Disposal{Reason: deadletter.Exhausted, Detail: "the provider is away", KeyHash: "0f0f", Attempts: 5, Keep: keep}
 }
 
 // bubbleStart is when a bubble's time begins, and so when most messages here are sent.
@@ -31,17 +32,17 @@ const bubbleStart = "2000-01-01T00:00:00.000Z"
 
 func ownAttributes() map[string]string {
 	return map[string]string{
-		adapter.AttributeReason: consumer.ReasonExhausted, adapter.AttributeDetail: "the provider is away", adapter.AttributeKeyHash: "0f0f",
+		adapter.AttributeReason: deadletter.Exhausted, adapter.AttributeDetail: "the provider is away", adapter.AttributeKeyHash: "0f0f",
 		adapter.AttributeAttempts: "5", adapter.AttributeSource: "work", adapter.AttributeSent: bubbleStart,
 	}
 }
 
 // sendWith sends a message with n attributes and receives it.
-func (r *rig) sendWith(s *adapter.Source, n int, body string) *consumer.Message {
+func (r *rig) sendWith(s *adapter.Source, n int, body string) *queue.Message {
 	r.t.Helper()
-	m := consumer.Message{Body: []byte(body)}
+	m := queue.Message{Body: []byte(body)}
 	for i := range n {
-		m.Attributes = append(m.Attributes, consumer.Attribute{Name: fmt.Sprint("Name-", i), Value: fmt.Append(nil, "value ", i)})
+		m.Attributes = append(m.Attributes, queue.Attribute{Name: fmt.Sprint("Name-", i), Value: fmt.Append(nil, "value ", i)})
 	}
 	send(r.t, r.client, r.queue, m)
 	return r.take(s, 1)[0]
@@ -196,16 +197,16 @@ func TestDetailIsValidText(t *testing.T) {
 func TestSecondDeadLetter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
-		send(t, r.client, r.queue, consumer.Message{Body: []byte("body"), Attributes: []consumer.Attribute{
+		send(t, r.client, r.queue, queue.Message{Body: []byte("body"), Attributes: []queue.Attribute{
 			{Name: "Idempotency-Key", Value: []byte("k")},
 			{Name: adapter.AttributeReason, Value: []byte("old")},
 			{Name: adapter.AttributeAll, Value: []byte("{}")},
 		}})
-		if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], consumer.DeadLetter{Reason: consumer.ReasonKeyReuse}); err != nil {
+		if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], queue.Disposal{Reason: deadletter.KeyReuse}); err != nil {
 			t.Fatal(err)
 		}
 		want := map[string]string{
-			"Idempotency-Key": "k", adapter.AttributeReason: consumer.ReasonKeyReuse, adapter.AttributeSource: "work", adapter.AttributeSent: bubbleStart,
+			"Idempotency-Key": "k", adapter.AttributeReason: deadletter.KeyReuse, adapter.AttributeSource: "work", adapter.AttributeSent: bubbleStart,
 		}
 		if got := r.onlyDead().Attributes; !maps.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
@@ -296,7 +297,7 @@ func TestFailedDeadLetterDeletesNothing(t *testing.T) {
 		m := r.sendWith(s, 1, "body")
 		remove := r.server.Inject(awstest.FailBefore("SendMessage", http.StatusForbidden, "AccessDenied"))
 		err := s.DeadLetter(t.Context(), m, letter())
-		if !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), "work-dead") {
+		if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), "work-dead") {
 			t.Errorf("got %v, want the set-up error of the dead-letter queue", err)
 		}
 		r.wantKept(0)
@@ -321,7 +322,7 @@ func TestHandedBackIsNoDeadLetter(t *testing.T) {
 		if err := s.Nack(t.Context(), m, time.Minute); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.DeadLetter(t.Context(), m, letter()); !errors.Is(err, consumer.ErrNotHeld) {
+		if err := s.DeadLetter(t.Context(), m, letter()); !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("got %v, want ErrNotHeld", err)
 		}
 		r.wantKept(0)

@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A delivery is the receipt of a message.
@@ -123,7 +123,7 @@ func settledBy(err error) state {
 	return open
 }
 
-func (s *Source) deliveryOf(what string, m *consumer.Message) (*delivery, error) {
+func (s *Source) deliveryOf(what string, m *queue.Message) (*delivery, error) {
 	d, ok := m.Receipt.(*delivery)
 	if !ok || d.source != s {
 		return nil, fmt.Errorf("sqs: %s %s: %w", what, nameOf(s.url), errNoReceipt)
@@ -155,15 +155,15 @@ func (s *Source) takeHeld() []*delivery {
 
 // view is a message as the consumer sees it. Attributes come in the order of their names: SQS sends them as a map. A group id is no
 // order on a standard queue (it only spreads load among tenants), so it is not shown as one.
-func view(m *types.Message, d *delivery) *consumer.Message {
-	v := &consumer.Message{ID: aws.ToString(m.MessageId), Body: []byte(aws.ToString(m.Body)), Receipt: d}
+func view(m *types.Message, d *delivery) *queue.Message {
+	v := &queue.Message{ID: aws.ToString(m.MessageId), Body: []byte(aws.ToString(m.Body)), Receipt: d}
 	for name, a := range m.MessageAttributes {
 		v.Attributes = append(v.Attributes, attributeOf(name, a))
 	}
 	if _, beside := m.MessageAttributes[d.past.taken]; d.past.taken != "" && !beside {
 		v.Attributes = append(v.Attributes, attributeOf(d.past.taken, d.past.original[d.past.taken]))
 	}
-	slices.SortFunc(v.Attributes, func(a, b consumer.Attribute) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(v.Attributes, func(a, b queue.Attribute) int { return strings.Compare(a.Name, b.Name) })
 	if ms, err := strconv.ParseInt(m.Attributes[string(types.MessageSystemAttributeNameSentTimestamp)], 10, 64); err == nil {
 		v.SentAt = time.UnixMilli(ms).UTC()
 	}
@@ -182,11 +182,11 @@ func view(m *types.Message, d *delivery) *consumer.Message {
 	return v
 }
 
-func attributeOf(name string, v types.MessageAttributeValue) consumer.Attribute {
+func attributeOf(name string, v types.MessageAttributeValue) queue.Attribute {
 	if isBinary(aws.ToString(v.DataType)) {
-		return consumer.Attribute{Name: name, Value: slices.Clone(v.BinaryValue), Binary: true} // the copy for a dead letter stays as it came
+		return queue.Attribute{Name: name, Value: slices.Clone(v.BinaryValue), Binary: true} // the copy for a dead letter stays as it came
 	}
-	return consumer.Attribute{Name: name, Value: []byte(aws.ToString(v.StringValue))}
+	return queue.Attribute{Name: name, Value: []byte(aws.ToString(v.StringValue))}
 }
 
 // earlier: whoever claims a time can make a message older by it, never younger.

@@ -2,13 +2,34 @@ package sqs
 
 import (
 	"context"
+	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
-// Ack implements [consumer.Source]: it waits until the queue has confirmed the delete.
-func (s *Source) Ack(ctx context.Context, m *consumer.Message) error {
+// Settle implements [queue.Source].
+//
+//   - An ack waits until SQS has confirmed the delete.
+//   - A nack's delay is rounded up to whole seconds. It ends at most twelve hours after the message was received.
+//   - A dead letter is copied first and deleted then. After a failure in between, the next delivery adds another copy.
+//   - Abandoning a message makes no call.
+func (s *Source) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (moved bool, err error) {
+	switch d.Disposition {
+	case queue.Acked:
+		return false, s.ack(ctx, m)
+	case queue.Nacked:
+		return false, s.nack(ctx, m, d.Delay)
+	case queue.DeadLettered:
+		return false, s.deadLetter(ctx, m, d)
+	case queue.Abandoned:
+		_, err := s.deliveryOf("abandon a message of", m)
+		return false, err
+	}
+	return false, fmt.Errorf("sqs: settle message %s: invalid disposition %d", m.ID, d.Disposition)
+}
+
+func (s *Source) ack(ctx context.Context, m *queue.Message) error {
 	const what = "delete from"
 	d, err := s.deliveryOf(what, m)
 	if err != nil {
@@ -29,9 +50,7 @@ func (s *Source) Ack(ctx context.Context, m *consumer.Message) error {
 	}))
 }
 
-// Nack implements [consumer.Source]. The delay is rounded up to whole seconds, and ends at the latest twelve hours after the message was
-// received.
-func (s *Source) Nack(ctx context.Context, m *consumer.Message, delay time.Duration) error {
+func (s *Source) nack(ctx context.Context, m *queue.Message, delay time.Duration) error {
 	const what = "hand back to"
 	d, err := s.deliveryOf(what, m)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // size is how many entries a batch call has.
@@ -63,7 +63,7 @@ func TestSQS05_OnlyTheFailedEntryIsSentAgain(t *testing.T) {
 				return again
 			}())
 			before := time.Now()
-			if err := errors.Join(each(msgs, func(m *consumer.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
+			if err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
 				t.Errorf("acks: %v", err)
 			}
 			if time.Since(before) < 100*time.Millisecond {
@@ -118,7 +118,7 @@ func TestSQS05_NothingIsSentForEver(t *testing.T) {
 			m := r.take(s, 1)[0]
 			r.server.Inject(f)
 			before := time.Now()
-			if err := s.Ack(t.Context(), m); err == nil || errors.Is(err, consumer.ErrNotHeld) {
+			if err := s.Ack(t.Context(), m); err == nil || errors.Is(err, queue.ErrNotHeld) {
 				t.Errorf("got %v, want an error that says nothing of the hold", err)
 			}
 			if got := time.Since(before); got > time.Minute {
@@ -163,7 +163,7 @@ func TestSQS07_OneMessageTwiceInABatch(t *testing.T) {
 			wait := during(func() { _ = s.Ack(t.Context(), opener) })
 			synctest.Wait()
 			r.server.ResetCalls()
-			if err := errors.Join(each(msgs, func(m *consumer.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
+			if err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
 				t.Errorf("acks: %v", err)
 			}
 			wait()
@@ -189,7 +189,7 @@ func TestSQS07_FailuresMapBack(t *testing.T) {
 			f := awstest.FailEntries("DeleteMessageBatch", true, 2, 7)
 			f.Match = func(c awstest.Call) bool { return size(c) == 9 }
 			r.server.Inject(f)
-			errs := each(msgs, func(m *consumer.Message) error { return s.Ack(t.Context(), m) })
+			errs := each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })
 			var failed, left []string
 			for i, err := range errs {
 				if err != nil {
@@ -213,7 +213,7 @@ func TestBatchesAreOfTen(t *testing.T) {
 			r.sendMany(25)
 			msgs := r.take(s, 25)
 			r.server.ResetCalls()
-			if err := errors.Join(each(msgs, func(m *consumer.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
+			if err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
 				t.Errorf("acks: %v", err)
 			}
 		})
@@ -265,7 +265,7 @@ func TestGathering(t *testing.T) {
 				wait := during(func() { _ = s.Ack(t.Context(), msgs[0]) })
 				synctest.Wait()
 				before := time.Now()
-				if err := errors.Join(each(msgs[1:], func(m *consumer.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
+				if err := errors.Join(each(msgs[1:], func(m *queue.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
 					t.Errorf("acks: %v", err)
 				}
 				if got := time.Since(before); got != c.want {
@@ -349,11 +349,11 @@ func TestExpiredVisibilityIsNotHeld(t *testing.T) {
 		msgs := r.take(s, 2)
 		elapse(31 * time.Second)
 		for range 2 {
-			if err := s.Extend(t.Context(), msgs[0]); !errors.Is(err, consumer.ErrNotHeld) {
+			if err := s.Extend(t.Context(), msgs[0]); !errors.Is(err, queue.ErrNotHeld) {
 				t.Errorf("extend: got %v, want ErrNotHeld", err)
 			}
 		}
-		if err := s.Nack(t.Context(), msgs[1], time.Minute); !errors.Is(err, consumer.ErrNotHeld) {
+		if err := s.Nack(t.Context(), msgs[1], time.Minute); !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("nack: got %v, want ErrNotHeld", err)
 		}
 		// Nobody has it yet, and its outcome may be written: the delete is tried.
@@ -373,7 +373,7 @@ func TestAckAfterNackIsRefused(t *testing.T) {
 		if err := s.Nack(t.Context(), m, 0); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.Ack(t.Context(), m); !errors.Is(err, consumer.ErrNotHeld) {
+		if err := s.Ack(t.Context(), m); !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("got %v, want ErrNotHeld", err)
 		}
 		r.wantLeft(1)
@@ -400,7 +400,7 @@ func TestErrNotHeldByCode(t *testing.T) {
 			r.send("body")
 			m := r.take(s, 1)[0]
 			r.server.Inject(awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusBadRequest, code).Once())
-			if err := s.Extend(t.Context(), m); !errors.Is(err, consumer.ErrNotHeld) {
+			if err := s.Extend(t.Context(), m); !errors.Is(err, queue.ErrNotHeld) {
 				t.Errorf("%s: got %v, want ErrNotHeld", code, err)
 			}
 		})
@@ -427,7 +427,7 @@ func TestRefusedBatchIsSentSingly(t *testing.T) {
 			return true
 		}
 		r.server.Inject(f)
-		if err := errors.Join(each(msgs, func(m *consumer.Message) error { return s.Extend(t.Context(), m) })...); err != nil {
+		if err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Extend(t.Context(), m) })...); err != nil {
 			t.Errorf("extend: %v", err)
 		}
 		wait()
@@ -444,7 +444,7 @@ func TestOtherInvalidParameterIsNoLoss(t *testing.T) {
 		r.send("body")
 		m := r.take(s, 1)[0]
 		r.server.Inject(awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusBadRequest, "InvalidParameterValue").Once())
-		if err := s.Extend(t.Context(), m); err == nil || errors.Is(err, consumer.ErrNotHeld) {
+		if err := s.Extend(t.Context(), m); err == nil || errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("got %v, want an error that leaves the hold open", err)
 		}
 		if err := s.Extend(t.Context(), m); err != nil {

@@ -1,4 +1,4 @@
-// Package sqs is a [consumer.Source] on an SQS queue, standard or FIFO.
+// Package sqs is a [queue.Source] on an SQS queue, standard or FIFO.
 //
 //	queue, err := sqs.Open(ctx, queueURL) // the SDK's usual environment
 //	queue, err := sqs.OpenWith(ctx, queueURL, sqs.Config{Envelope: sqs.SNS})
@@ -17,7 +17,7 @@
 //
 // # FIFO queues
 //
-// A queue whose name ends with .fifo has groups: the MessageGroupId becomes [consumer.Message].Group, and the consumer runs the
+// A queue whose name ends with .fifo has groups: the MessageGroupId becomes [queue.Message].Group, and the consumer runs the
 // messages of a group one by one and in order, groups in parallel. The next of a group starts when the delete of the one before it
 // has been answered. A head that is to run later keeps its group waiting for as long, in the queue and not in the worker's memory; what
 // was received behind it goes back too, never to be visible before it. The group id of a standard queue spreads load among tenants
@@ -42,7 +42,7 @@
 // a message hidden for at most twelve hours after it was received (API reference, ChangeMessageVisibility). A handler that runs longer
 // goes on, with a warning: the message comes back, its deliveries wait for the record's lease, and in the end the record answers them.
 //
-// A handle that is stale, expired, or of a message that is gone means [consumer.ErrNotHeld], whatever code a server has for it.
+// A handle that is stale, expired, or of a message that is gone means [queue.ErrNotHeld], whatever code a server has for it.
 //
 // # Behind an SNS topic
 //

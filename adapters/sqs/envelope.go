@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Envelope says what a message's body is wrapped in. The zero value is nothing: the body is the request.
@@ -17,7 +17,7 @@ type Envelope int
 // delivery and back while messages are under way: either way a message has the same key, body and fingerprint. Only what is itself
 // a notification must not be published so: one layer is opened, and by raw delivery that is the payload's own. A notification that
 // can be read in two ways, or not wholly, is refused. An attribute that stands inside and outside with different values is
-// ambiguous, as in [consumer.Message.Attribute]. The signature is not verified: the queue's policy decides who may send to it.
+// ambiguous, as in [queue.Message.Attribute]. The signature is not verified: the queue's policy decides who may send to it.
 //
 // https://docs.aws.amazon.com/sns/latest/dg/sns-message-and-json-formats.html#http-notification-json
 const SNS Envelope = 1
@@ -34,7 +34,7 @@ func mayBeSNS(body string) bool {
 }
 
 // unwrap changes what the consumer sees of a message; a dead letter's copy stays as it was received.
-func (e Envelope) unwrap(m *consumer.Message, body string) {
+func (e Envelope) unwrap(m *queue.Message, body string) {
 	if !mayBeSNS(body) {
 		return
 	}
@@ -84,7 +84,7 @@ func snsKind(o object) string {
 
 type notification struct {
 	message    string
-	attributes []consumer.Attribute
+	attributes []queue.Attribute
 	sent       time.Time // zero if it does not say
 }
 
@@ -112,7 +112,7 @@ func readNotification(o object) (n notification, err error) {
 	return n, err
 }
 
-func readAttributes(o object) ([]consumer.Attribute, error) {
+func readAttributes(o object) ([]queue.Attribute, error) {
 	raw, err := o.one("MessageAttributes")
 	if err != nil {
 		return nil, err
@@ -122,7 +122,7 @@ func readAttributes(o object) ([]consumer.Attribute, error) {
 		return nil, fmt.Errorf("its MessageAttributes: %w", err)
 	}
 	seen := make(map[string]bool, len(list)) // there can be tens of thousands: to search the list for each would take seconds of each poll
-	var out []consumer.Attribute
+	var out []queue.Attribute
 	for _, m := range list {
 		a, err := readAttribute(m, seen[m.name])
 		if err != nil {
@@ -135,7 +135,7 @@ func readAttributes(o object) ([]consumer.Attribute, error) {
 }
 
 // readAttribute: a String.Array stays the JSON text that it is.
-func readAttribute(m member, twice bool) (a consumer.Attribute, err error) {
+func readAttribute(m member, twice bool) (a queue.Attribute, err error) {
 	if twice {
 		return a, errors.New("its name stands twice")
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 const topic = `"Type":"Notification","MessageId":"b2f1","TopicArn":"arn:aws:sns:eu-west-1:000000000000:refunds"`
@@ -24,14 +24,14 @@ func notification(members string) string {
 }
 
 // takeOf sends a body with attributes and receives it.
-func (r *rig) takeOf(s *adapter.Source, body string, attributes ...consumer.Attribute) *consumer.Message {
+func (r *rig) takeOf(s *adapter.Source, body string, attributes ...queue.Attribute) *queue.Message {
 	r.t.Helper()
-	send(r.t, r.client, r.queue, consumer.Message{Body: []byte(body), Attributes: attributes})
+	send(r.t, r.client, r.queue, queue.Message{Body: []byte(body), Attributes: attributes})
 	return r.take(s, 1)[0]
 }
 
-func text(name, value string) consumer.Attribute {
-	return consumer.Attribute{Name: name, Value: []byte(value)}
+func text(name, value string) queue.Attribute {
+	return queue.Attribute{Name: name, Value: []byte(value)}
 }
 
 func TestNotificationIsOpened(t *testing.T) {
@@ -239,7 +239,7 @@ func TestDeadLetterOfANotificationIsTheNotification(t *testing.T) {
 func TestUnknownEnvelopeIsRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		_, err := adapter.New(r.client, r.queue, adapter.Config{Envelope: 2})
-		if !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), "sqs.SNS") {
+		if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), "sqs.SNS") {
 			t.Errorf("got %v, want what to set", err)
 		}
 	})

@@ -10,14 +10,14 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/aws/smithy-go"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 var (
 	errClosed    = errors.New("the source is closed")
 	errNoReceipt = errors.New("the message was not received by this source")
-	errSettled   = fmt.Errorf("%w: it was handed back or deleted", consumer.ErrNotHeld)
-	errLost      = fmt.Errorf("%w: the queue said so of an earlier call", consumer.ErrNotHeld)
+	errSettled   = fmt.Errorf("%w: it was handed back or deleted", queue.ErrNotHeld)
+	errLost      = fmt.Errorf("%w: the queue said so of an earlier call", queue.ErrNotHeld)
 )
 
 // entryError is why one entry of a batch failed.
@@ -49,18 +49,18 @@ func codeOf(err error) string {
 // explain says what an error means to the consumer and what a person can do.
 func (s *Source) explain(what string, err error) error { return s.explainOf(what, nameOf(s.url), err) }
 
-func (s *Source) explainOf(what, queue string, err error) error {
+func (s *Source) explainOf(what, name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	where := fmt.Sprintf("sqs: %s %s in region %s", what, queue, s.client.Options().Region)
+	where := fmt.Sprintf("sqs: %s %s in region %s", what, name, s.client.Options().Region)
 	switch {
-	case errors.Is(err, consumer.ErrNotHeld):
+	case errors.Is(err, queue.ErrNotHeld):
 	case handleIsOver(err):
-		return fmt.Errorf("%s: %w: %s: %w", where, consumer.ErrNotHeld, lossOf(err), err)
+		return fmt.Errorf("%s: %w: %s: %w", where, queue.ErrNotHeld, lossOf(err), err)
 	default:
 		if hint := advice(err); hint != "" {
-			return fmt.Errorf("%s: %w: %s: %w", where, consumer.ErrSetup, hint, err)
+			return fmt.Errorf("%s: %w: %s: %w", where, queue.ErrSetup, hint, err)
 		}
 		if hint := quotaHint(err); hint != "" {
 			return fmt.Errorf("%s: %s: %w", where, hint, err)

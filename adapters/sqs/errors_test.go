@@ -11,6 +11,8 @@ import (
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // OPS-03, OPS-04: a receive that fails comes back at once, after one call, so that the consumer's back-off bounds the calls; and the
@@ -58,51 +60,51 @@ func TestOPS08_ErrorsTellNoSecrets(t *testing.T) {
 	const down = http.StatusInternalServerError
 	for name, c := range map[string]struct {
 		fault awstest.Fault
-		fail  func(t *testing.T, r *rig, s *adapter.Source, m *consumer.Message) error
+		fail  func(t *testing.T, r *rig, s *adapter.Source, m *queue.Message) error
 	}{
 		"ack": {
 			awstest.FailBefore("DeleteMessageBatch", down, "InternalError"),
-			func(t *testing.T, _ *rig, s *adapter.Source, m *consumer.Message) error { return s.Ack(t.Context(), m) },
+			func(t *testing.T, _ *rig, s *adapter.Source, m *queue.Message) error { return s.Ack(t.Context(), m) },
 		},
 		"ack entry": {
 			awstest.FailEntries("DeleteMessageBatch", true, 0),
-			func(t *testing.T, _ *rig, s *adapter.Source, m *consumer.Message) error { return s.Ack(t.Context(), m) },
+			func(t *testing.T, _ *rig, s *adapter.Source, m *queue.Message) error { return s.Ack(t.Context(), m) },
 		},
 		"nack entry": {
 			awstest.FailEntries("ChangeMessageVisibilityBatch", false, 0),
-			func(t *testing.T, _ *rig, s *adapter.Source, m *consumer.Message) error {
+			func(t *testing.T, _ *rig, s *adapter.Source, m *queue.Message) error {
 				return s.Nack(t.Context(), m, 0)
 			},
 		},
 		"nack of a message that is gone": { // SQS quotes the handle
 			awstest.Fault{Operation: "none"},
-			func(t *testing.T, r *rig, s *adapter.Source, m *consumer.Message) error {
+			func(t *testing.T, r *rig, s *adapter.Source, m *queue.Message) error {
 				r.purge()
 				return s.Nack(t.Context(), m, 0)
 			},
 		},
 		"extension of a message that is gone": {
 			awstest.Fault{Operation: "none"},
-			func(t *testing.T, r *rig, s *adapter.Source, m *consumer.Message) error {
+			func(t *testing.T, r *rig, s *adapter.Source, m *queue.Message) error {
 				r.purge()
 				return s.Extend(t.Context(), m)
 			},
 		},
 		"dead letter is not sent": {
 			awstest.FailBefore("SendMessage", http.StatusBadRequest, "InvalidMessageContents"),
-			func(t *testing.T, _ *rig, s *adapter.Source, m *consumer.Message) error {
-				return s.DeadLetter(t.Context(), m, consumer.DeadLetter{Reason: consumer.ReasonPermanent})
+			func(t *testing.T, _ *rig, s *adapter.Source, m *queue.Message) error {
+				return s.DeadLetter(t.Context(), m, queue.Disposal{Reason: deadletter.Permanent})
 			},
 		},
 		"original of a dead letter is not deleted": {
 			awstest.FailEntries("DeleteMessageBatch", false, 0),
-			func(t *testing.T, _ *rig, s *adapter.Source, m *consumer.Message) error {
-				return s.DeadLetter(t.Context(), m, consumer.DeadLetter{Reason: consumer.ReasonPermanent})
+			func(t *testing.T, _ *rig, s *adapter.Source, m *queue.Message) error {
+				return s.DeadLetter(t.Context(), m, queue.Disposal{Reason: deadletter.Permanent})
 			},
 		},
 		"receive": {
 			awstest.FailBefore("ReceiveMessage", down, "InternalError"),
-			func(t *testing.T, _ *rig, s *adapter.Source, _ *consumer.Message) error {
+			func(t *testing.T, _ *rig, s *adapter.Source, _ *queue.Message) error {
 				_, err := s.Receive(t.Context(), 1)
 				return err
 			},
@@ -112,7 +114,7 @@ func TestOPS08_ErrorsTellNoSecrets(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				handle := r.spyHandle()
 				s := r.open(adapter.Config{})
-				send(t, r.client, r.queue, consumer.Message{Body: []byte(secretBody), Attributes: []consumer.Attribute{
+				send(t, r.client, r.queue, queue.Message{Body: []byte(secretBody), Attributes: []queue.Attribute{
 					{Name: consumer.DefaultKeyAttribute, Value: []byte(secretKey)}, {Name: "Bytes", Value: []byte(secretKey), Binary: true},
 				}})
 				m := r.take(s, 1)[0]

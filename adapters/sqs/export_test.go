@@ -1,23 +1,24 @@
 package sqs
 
 import (
+	"context"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // What fuzzing calls without a queue.
 
-func Unwrap(e Envelope, body string) *consumer.Message {
-	m := &consumer.Message{Body: []byte(body)}
+func Unwrap(e Envelope, body string) *queue.Message {
+	m := &queue.Message{Body: []byte(body)}
 	e.unwrap(m, body)
 	return m
 }
 
 // Letter gives a dead letter's attributes.
-func Letter(original map[string]types.MessageAttributeValue, d consumer.DeadLetter, room int) (map[string]types.MessageAttributeValue, error) {
+func Letter(original map[string]types.MessageAttributeValue, d queue.Disposal, room int) (map[string]types.MessageAttributeValue, error) {
 	return sheet{letter: d, source: "work", original: original}.attributes(room)
 }
 
@@ -28,7 +29,26 @@ func Past(received map[string]types.MessageAttributeValue) (time.Time, error) {
 }
 
 // NextLetter gives the attributes of the dead letter that is made of a message which SQS says was sent then.
-func NextLetter(received map[string]types.MessageAttributeValue, d consumer.DeadLetter, sent time.Time) (map[string]types.MessageAttributeValue, error) {
+func NextLetter(received map[string]types.MessageAttributeValue, d queue.Disposal, sent time.Time) (map[string]types.MessageAttributeValue, error) {
 	p, _ := readPast(received)
 	return sheet{letter: d, source: "work", sent: earlier(sent, p.sent), original: p.original}.attributes(largestMessage)
+}
+
+// Ack is short for Settle.
+func (s *Source) Ack(ctx context.Context, m *queue.Message) error {
+	_, err := s.Settle(ctx, m, queue.Disposal{Disposition: queue.Acked})
+	return err
+}
+
+// Nack is short for Settle.
+func (s *Source) Nack(ctx context.Context, m *queue.Message, delay time.Duration) error {
+	_, err := s.Settle(ctx, m, queue.Disposal{Disposition: queue.Nacked, Delay: delay})
+	return err
+}
+
+// DeadLetter is short for Settle.
+func (s *Source) DeadLetter(ctx context.Context, m *queue.Message, d queue.Disposal) error {
+	d.Disposition = queue.DeadLettered
+	_, err := s.Settle(ctx, m, d)
+	return err
 }

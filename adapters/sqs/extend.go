@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
-// Extend implements [consumer.Extender]. SQS hides a message for at most twelve hours after it was received, so that the last calls ask
-// for what is left of them. After that Extend makes no call and returns [consumer.ErrHoldOver]: the message is hidden no longer, but its
+// Extend implements [queue.Extender]. SQS hides a message for at most twelve hours after it was received, so that the last calls ask
+// for what is left of them. After that Extend makes no call and returns [queue.ErrHandedOver]: the message is hidden no longer, but its
 // handler goes on, since the lease of its record keeps other deliveries from running. The logger is told once.
-func (s *Source) Extend(ctx context.Context, m *consumer.Message) error {
+func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
 	const what = "extend the visibility in"
 	d, err := s.deliveryOf(what, m)
 	if err != nil {
@@ -24,9 +24,9 @@ func (s *Source) Extend(ctx context.Context, m *consumer.Message) error {
 	if left < time.Second { // to ask for nothing would hand it back
 		d.leave(open)
 		s.tellOfTheLimit(ctx, m, d)
-		return s.explain(what, consumer.ErrHoldOver)
+		return s.explain(what, queue.ErrHandedOver)
 	}
-	n := wholeSeconds(min(s.Visibility(), left))
+	n := wholeSeconds(min(s.knownVisibility(), left))
 	return s.explain(what, s.hides.do(ctx, hide{d.handle, n}, func(err error) {
 		st := settledBy(err)
 		if err == nil {
@@ -40,7 +40,7 @@ func (s *Source) Extend(ctx context.Context, m *consumer.Message) error {
 	}))
 }
 
-func (s *Source) tellOfTheLimit(ctx context.Context, m *consumer.Message, d *delivery) {
+func (s *Source) tellOfTheLimit(ctx context.Context, m *queue.Message, d *delivery) {
 	d.mu.Lock()
 	told := d.told
 	d.told = true
@@ -51,7 +51,7 @@ func (s *Source) tellOfTheLimit(ctx context.Context, m *consumer.Message, d *del
 	}
 }
 
-var errTwelveHours = fmt.Errorf("%w: SQS hides a message for %v at most after it was received", consumer.ErrNotHeld, maxVisibility)
+var errTwelveHours = fmt.Errorf("%w: SQS hides a message for %v at most after it was received", queue.ErrNotHeld, maxVisibility)
 
 // hideable is for how long SQS can still hide the message.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html

@@ -13,14 +13,14 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // keepFor extends a message as a consumer does, until some time after its receipt.
-func (r *rig) keepFor(s *adapter.Source, m *consumer.Message, d time.Duration) {
+func (r *rig) keepFor(s *adapter.Source, m *queue.Message, d time.Duration) {
 	r.t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); {
-		elapse(min(s.Visibility()/3, time.Until(end)))
+		elapse(min(s.Describe().Visibility/3, time.Until(end)))
 		if err := s.Extend(r.t.Context(), m); err != nil {
 			r.t.Fatalf("%v before the end: %v", time.Until(end), err)
 		}
@@ -41,7 +41,7 @@ func TestExtensionsEndWithTwelveHours(t *testing.T) {
 		r.server.ResetCalls()
 		elapse(19*time.Minute + 59*time.Second)
 		for range 3 {
-			if err := s.Extend(t.Context(), m); !errors.Is(err, consumer.ErrHoldOver) || errors.Is(err, consumer.ErrNotHeld) {
+			if err := s.Extend(t.Context(), m); !errors.Is(err, queue.ErrHandedOver) || errors.Is(err, queue.ErrNotHeld) {
 				t.Errorf("got %v at the end, want ErrHoldOver: the handler goes on", err)
 			}
 			elapse(time.Hour)
@@ -54,10 +54,10 @@ func TestExtensionsEndWithTwelveHours(t *testing.T) {
 			t.Errorf("got log %q, want one warning of the message", log)
 		}
 		// Nobody had it meanwhile, so that its delete still counts; anything else must not disturb the next holder.
-		if err := s.Nack(t.Context(), m, time.Hour); !errors.Is(err, consumer.ErrNotHeld) {
+		if err := s.Nack(t.Context(), m, time.Hour); !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("nack: got %v, want ErrNotHeld", err)
 		}
-		if err := s.DeadLetter(t.Context(), m, letter()); !errors.Is(err, consumer.ErrNotHeld) {
+		if err := s.DeadLetter(t.Context(), m, letter()); !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("dead letter: got %v, want ErrNotHeld", err)
 		}
 		r.wantLeft(1)
@@ -77,7 +77,7 @@ func TestDeadLetterAfterTheVisibility(t *testing.T) {
 				m := r.take(s, 1)[0]
 				remove := r.server.Inject(awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusServiceUnavailable, "ServiceUnavailable"))
 				elapse(20 * time.Second)
-				if err := s.Extend(t.Context(), m); err == nil || errors.Is(err, consumer.ErrNotHeld) {
+				if err := s.Extend(t.Context(), m); err == nil || errors.Is(err, queue.ErrNotHeld) {
 					t.Errorf("got %v, want an error that leaves open whose it is", err)
 				}
 				elapse(time.Minute)
@@ -86,7 +86,7 @@ func TestDeadLetterAfterTheVisibility(t *testing.T) {
 					r.take(r.open(adapter.Config{}), 1)
 				}
 				err := s.DeadLetter(t.Context(), m, letter())
-				if err == nil || errors.Is(err, consumer.ErrNotHeld) != another {
+				if err == nil || errors.Is(err, queue.ErrNotHeld) != another {
 					t.Errorf("got %v, want an error; ErrNotHeld: %v", err, another)
 				}
 				r.wantKept(0)
@@ -110,11 +110,11 @@ func TestHandlesThatNoLongerCount(t *testing.T) {
 		{"InternalError", invalid, ""},
 	} {
 		for _, single := range []bool{false, true} {
-			for call, do := range map[string]func(t *testing.T, s *adapter.Source, m *consumer.Message) error{
-				"ack":    func(t *testing.T, s *adapter.Source, m *consumer.Message) error { return s.Ack(t.Context(), m) },
-				"nack":   func(t *testing.T, s *adapter.Source, m *consumer.Message) error { return s.Nack(t.Context(), m, 0) },
-				"extend": func(t *testing.T, s *adapter.Source, m *consumer.Message) error { return s.Extend(t.Context(), m) },
-				"dead letter": func(t *testing.T, s *adapter.Source, m *consumer.Message) error {
+			for call, do := range map[string]func(t *testing.T, s *adapter.Source, m *queue.Message) error{
+				"ack":    func(t *testing.T, s *adapter.Source, m *queue.Message) error { return s.Ack(t.Context(), m) },
+				"nack":   func(t *testing.T, s *adapter.Source, m *queue.Message) error { return s.Nack(t.Context(), m, 0) },
+				"extend": func(t *testing.T, s *adapter.Source, m *queue.Message) error { return s.Extend(t.Context(), m) },
+				"dead letter": func(t *testing.T, s *adapter.Source, m *queue.Message) error {
 					return s.DeadLetter(t.Context(), m, letter())
 				},
 			} {
@@ -134,13 +134,13 @@ func TestHandlesThatNoLongerCount(t *testing.T) {
 						r.send("body")
 						m := r.take(s, 1)[0]
 						err := do(t, s, m)
-						if err == nil || errors.Is(err, consumer.ErrNotHeld) != (c.want != "") || !strings.Contains(err.Error(), c.want) {
+						if err == nil || errors.Is(err, queue.ErrNotHeld) != (c.want != "") || !strings.Contains(err.Error(), c.want) {
 							t.Errorf("got %v, want ErrNotHeld with %q", err, c.want)
 						}
 						if c.want == "" || call != "nack" && call != "extend" {
 							return
 						}
-						if err := s.Extend(t.Context(), m); !errors.Is(err, consumer.ErrNotHeld) || !strings.Contains(err.Error(), "earlier call") {
+						if err := s.Extend(t.Context(), m); !errors.Is(err, queue.ErrNotHeld) || !strings.Contains(err.Error(), "earlier call") {
 							t.Errorf("after that: got %v, want ErrNotHeld again, and why", err)
 						}
 					})

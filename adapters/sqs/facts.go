@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // facts are a queue's own settings.
@@ -68,7 +68,7 @@ func (s *Source) ask(ctx context.Context) (facts, error) {
 	}
 	if f.visibility < minVisibility && s.cfg.Visibility == 0 {
 		return facts{}, fmt.Errorf("sqs: %w: %s hides a received message for %v only; set its visibility timeout, or Config.Visibility, to at least %v",
-			consumer.ErrSetup, nameOf(s.url), f.visibility, minVisibility)
+			queue.ErrSetup, nameOf(s.url), f.visibility, minVisibility)
 	}
 	err = s.askDeadLetters(ctx, &f, attrs[string(types.QueueAttributeNameRedrivePolicy)])
 	return f, err
@@ -134,7 +134,7 @@ func (s *Source) readPolicy(f *facts, policy string) (target string, err error) 
 		Max    json.Number `json:"maxReceiveCount"` // a number or its text
 	}
 	if err := json.Unmarshal([]byte(policy), &p); err != nil {
-		return "", fmt.Errorf("sqs: %w: the redrive policy of %s cannot be read; set Config.DeadLetterURL: %w", consumer.ErrSetup, nameOf(s.url), err)
+		return "", fmt.Errorf("sqs: %w: the redrive policy of %s cannot be read; set Config.DeadLetterURL: %w", queue.ErrSetup, nameOf(s.url), err)
 	}
 	f.maxReceives, _ = strconv.Atoi(p.Max.String())
 	return p.Target, nil
@@ -144,7 +144,7 @@ func (s *Source) readPolicy(f *facts, policy string) (target string, err error) 
 func (s *Source) urlOf(ctx context.Context, arn string) (string, error) {
 	parts := strings.Split(arn, ":")
 	if len(parts) != 6 {
-		return "", fmt.Errorf("sqs: %w: the redrive policy of %s names %q, which is no queue's ARN; set Config.DeadLetterURL", consumer.ErrSetup, nameOf(s.url), arn)
+		return "", fmt.Errorf("sqs: %w: the redrive policy of %s names %q, which is no queue's ARN; set Config.DeadLetterURL", queue.ErrSetup, nameOf(s.url), arn)
 	}
 	out, err := s.client.GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: &parts[5], QueueOwnerAWSAccountId: &parts[4]})
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 const fifoSuffix = ".fifo"
@@ -81,7 +81,7 @@ func defaultWindow(queueURL string) time.Duration {
 // checkKind refuses a dead-letter queue of the other kind that a redrive policy names.
 func (s *Source) checkKind(f *facts) error {
 	if err := sameKind(s.url, f.deadLetterURL); err != nil {
-		return fmt.Errorf("sqs: %w: %w", consumer.ErrSetup, err)
+		return fmt.Errorf("sqs: %w: %w", queue.ErrSetup, err)
 	}
 	return nil
 }

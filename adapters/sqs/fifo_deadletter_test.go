@@ -10,7 +10,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Two operations with equal bodies, on queues that take the deduplication id from the body: with SQS's id the second dead letter would
@@ -22,7 +22,7 @@ func TestFIFODeadLettersAreNeverDeduplicated(t *testing.T) {
 		s := r.open(adapter.Config{DeadLetterURL: r.dead})
 		r.sendTo("a", "same", "same")
 		for _, m := range r.take(s, 2) {
-			if err := s.DeadLetter(t.Context(), m, consumer.DeadLetter{Reason: "test"}); err != nil {
+			if err := s.DeadLetter(t.Context(), m, queue.Disposal{Reason: "test"}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -51,7 +51,7 @@ func TestFIFODeadLetterWhoseAnswerIsLost(t *testing.T) {
 		r.sendTo("a", "a0")
 		m := r.take(s, 1)[0]
 		r.server.Inject(awstest.DropAnswer("SendMessage").Once())
-		if err := s.DeadLetter(t.Context(), m, consumer.DeadLetter{Reason: "test"}); err != nil {
+		if err := s.DeadLetter(t.Context(), m, queue.Disposal{Reason: "test"}); err != nil {
 			t.Fatal(err)
 		}
 		if n := len(r.letters()); n != 1 {
@@ -69,7 +69,7 @@ func TestFIFODeadLetterAfterARedrive(t *testing.T) {
 		s := r.open(adapter.Config{})
 		r.sendTo("a", "a0")
 		for i := range 2 {
-			if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], consumer.DeadLetter{Reason: "test"}); err != nil {
+			if err := s.DeadLetter(t.Context(), r.take(s, 1)[0], queue.Disposal{Reason: "test"}); err != nil {
 				t.Fatal(err)
 			}
 			list := r.letters()
@@ -103,10 +103,10 @@ func TestFIFOLongestRedelivery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFIFORig(t, map[string]string{"MessageRetentionPeriod": "345600"})
 		s := r.open(adapter.Config{})
-		if got, err := s.MaxRedelivery(t.Context()); err != nil || got != 18*24*time.Hour {
+		if got, err := s.Describe().MaxRedelivery(t.Context()); err != nil || got != 18*24*time.Hour {
 			t.Errorf("got %v, %v, want 4 + 14 days", got, err)
 		}
-		if got := s.DefaultWindow(); got != 29*24*time.Hour {
+		if got := s.Describe().Window; got != 29*24*time.Hour {
 			t.Errorf("default window %v, want a day more than twice the longest retention", got)
 		}
 	})

@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // inFIFO runs a test on fake time with a FIFO queue in the process.
@@ -49,7 +49,7 @@ func (r *rig) sendTo(group string, bodies ...string) (ids []string) {
 
 func (r *rig) inFIFO() []awstest.Message { return r.server.Messages("work.fifo") }
 
-func bodiesOf(msgs []*consumer.Message) (all []string) {
+func bodiesOf(msgs []*queue.Message) (all []string) {
 	for _, m := range msgs {
 		all = append(all, string(m.Body))
 	}

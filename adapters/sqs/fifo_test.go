@@ -15,7 +15,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func TestFIFOGroupIsTheMessagesGroup(t *testing.T) {
@@ -125,8 +125,8 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 		r.sendTo("a", "a0", "a1")
 		msgs := r.take(s, 2)
 		elapse(31 * time.Second)
-		for i, err := range each(msgs, func(m *consumer.Message) error { return s.Ack(t.Context(), m) }) {
-			if !errors.Is(err, consumer.ErrNotHeld) {
+		for i, err := range each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) }) {
+			if !errors.Is(err, queue.ErrNotHeld) {
 				t.Errorf("ack %d: got %v, want ErrNotHeld", i, err)
 			}
 			for _, c := range r.calls("DeleteMessageBatch") {

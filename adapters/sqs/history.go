@@ -1,18 +1,16 @@
 package sqs
 
 import (
-	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe"
+	"encoding/json"
+
+	"github.com/claimonce/claimonce/queue"
 )
 
-// history is one attribute, since a message has room for few.
-func history(d consumer.DeadLetter) string {
-	if d.State == dedupe.StateAbsent {
+// history returns the value of AttributeHistory. Attributes are scarce, so a history without a state gets none.
+func history(d queue.Disposal) string {
+	var h struct{ State string }
+	if json.Unmarshal([]byte(d.History), &h) != nil || h.State == "" || !textOK(d.History) {
 		return ""
 	}
-	text := d.History()
-	if !textOK(text) { // told by the record then
-		return ""
-	}
-	return text
+	return d.History
 }

@@ -9,17 +9,19 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // The history is there where it has room, and never the reason why other attributes are put together.
 func TestDeadLetterTellsItsHistory(t *testing.T) {
 	t.Parallel()
-	letter := consumer.DeadLetter{
-		Reason: consumer.ReasonPending, Detail: "why", KeyHash: "hash", Attempts: 2, State: dedupe.StateUnknown,
+	past := deadletter.History{
+		State:          dedupe.StateUnknown,
 		FirstAttemptAt: time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC), Steps: "charge", Redrive: "settle the record",
 	}
+	letter := queue.Disposal{Reason: deadletter.Pending, Detail: "why", KeyHash: "hash", Attempts: 2, History: past.String()}
 	want := `{"state":"unknown","first_attempt_at":"2026-01-31T12:00:00.000Z","steps":"charge","redrive":"settle the record"}`
 	for own, history := range map[int]string{0: want, 4: want, 5: ""} { // five of the letter's without it; no time of sending here
 		original := map[string]types.MessageAttributeValue{}
@@ -34,7 +36,8 @@ func TestDeadLetterTellsItsHistory(t *testing.T) {
 			t.Errorf("beside %d attributes: got history %q in %d, want %q", own, h, len(got), history)
 		}
 	}
-	letter.State = dedupe.StateAbsent
+	past.State = dedupe.StateAbsent
+	letter.History = past.String()
 	if got, err := adapter.Letter(nil, letter, 4096); err != nil || got[adapter.AttributeHistory].StringValue != nil {
 		t.Errorf("got %v, %v, want no history where no record was looked at", got, err)
 	}

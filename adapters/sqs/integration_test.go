@@ -17,7 +17,9 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // serverVisibility: the least that the source takes, since the checks wait for its end in real time.
@@ -45,12 +47,12 @@ func TestServerBatchWithAnEntryThatFails(t *testing.T) {
 	if err := s.Ack(t.Context(), msgs[4]); err != nil {
 		t.Fatal(err)
 	}
-	for i, err := range each(msgs, func(m *consumer.Message) error { return s.Extend(t.Context(), m) }) {
-		if i != 4 && err != nil || i == 4 && !errors.Is(err, consumer.ErrNotHeld) {
+	for i, err := range each(msgs, func(m *queue.Message) error { return s.Extend(t.Context(), m) }) {
+		if i != 4 && err != nil || i == 4 && !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("extension %d: got %v, want ErrNotHeld of the deleted message alone", i, err)
 		}
 	}
-	for i, err := range each(msgs, func(m *consumer.Message) error { return s.Ack(t.Context(), m) }) {
+	for i, err := range each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) }) {
 		if err != nil {
 			t.Errorf("ack %d: %v", i, err)
 		}
@@ -77,8 +79,8 @@ func TestServerBatchWithAMessageThatIsGone(t *testing.T) {
 	if err := one.Ack(t.Context(), r.take(one, 1)[0]); err != nil {
 		t.Fatal(err)
 	}
-	for i, err := range each(msgs, func(m *consumer.Message) error { return s.Nack(t.Context(), m, 0) }) {
-		if i != 2 && err != nil || i == 2 && !errors.Is(err, consumer.ErrNotHeld) {
+	for i, err := range each(msgs, func(m *queue.Message) error { return s.Nack(t.Context(), m, 0) }) {
+		if i != 2 && err != nil || i == 2 && !errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("nack %d: got %v, want ErrNotHeld of the message that is gone alone", i, err)
 		}
 	}
@@ -114,7 +116,7 @@ func TestServerDeadLetterKeepsTypes(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := r.take(s, 1)[0]
-	letter := consumer.DeadLetter{Reason: consumer.ReasonExhausted, Detail: "bell \a and ключ", KeyHash: "hash", Attempts: 5}
+	letter := queue.Disposal{Reason: deadletter.Exhausted, Detail: "bell \a and ключ", KeyHash: "hash", Attempts: 5}
 	if err := s.DeadLetter(t.Context(), m, letter); err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +134,7 @@ func TestServerDeadLetterKeepsTypes(t *testing.T) {
 		}
 	}
 	for name, want := range map[string]string{
-		adapter.AttributeReason: consumer.ReasonExhausted, adapter.AttributeDetail: "bell ? and ключ",
+		adapter.AttributeReason: deadletter.Exhausted, adapter.AttributeDetail: "bell ? and ключ",
 		adapter.AttributeKeyHash: "hash", adapter.AttributeAttempts: "5",
 	} {
 		if a := aws.ToString(got[name].StringValue); a != want {
@@ -148,7 +150,7 @@ func TestServerCheck(t *testing.T) {
 	if err := s.Check(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if got, err := s.MaxRedelivery(t.Context()); err != nil || got != 14*24*time.Hour {
+	if got, err := s.Describe().MaxRedelivery(t.Context()); err != nil || got != 14*24*time.Hour {
 		t.Errorf("got %v, %v, want the dead-letter queue's 14 days", got, err)
 	}
 	r.queue += "-missing"

@@ -11,7 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Attributes of a dead letter, beside those that the message had. Where they do not fit beside those, all of them are in
@@ -45,8 +45,7 @@ func hasOwnPrefix(name string) bool {
 
 // A sheet is what a dead letter says beside its body.
 type sheet struct {
-	letter   consumer.DeadLetter
-	needed   []string // of the message's attributes
+	letter   queue.Disposal
 	source   string
 	sent     time.Time // zero if unknown
 	original map[string]types.MessageAttributeValue
@@ -125,9 +124,9 @@ func (s sheet) with(own map[string]string) (map[string]types.MessageAttributeVal
 // the one that takes the least room. Never one of this package: it is there because it cannot be read.
 func (s sheet) leastNeeded() (found string) {
 	rank := func(name string) int {
-		for i, kept := range s.needed {
+		for i, kept := range s.letter.Keep {
 			if strings.EqualFold(name, kept) {
-				return len(s.needed) - i
+				return len(s.letter.Keep) - i
 			}
 		}
 		return 0

@@ -8,8 +8,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Open uses a queue as the SDK's usual environment has it (profile, region, AWS_ENDPOINT_URL and so on), and checks it: an error
@@ -40,7 +40,7 @@ func environment(ctx context.Context, subject, region string) (aws.Config, error
 	if err != nil && ctx.Err() != nil { // told to stop: nothing is wrong with the set-up
 		return env, fmt.Errorf("sqs: open %s: %w", subject, err)
 	} else if err != nil {
-		return env, fmt.Errorf("sqs: open %s: %w: %w", subject, consumer.ErrSetup, err)
+		return env, fmt.Errorf("sqs: open %s: %w: %w", subject, queue.ErrSetup, err)
 	}
 	return env, nil
 }

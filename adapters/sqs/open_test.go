@@ -18,7 +18,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // environment is what Open sees: nothing of the machine's own, save what env names.
@@ -144,7 +144,7 @@ func TestOpenWithSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = s.Close(t.Context()) }()
-	if got := s.Visibility(); got != settings.Visibility {
+	if got := s.Describe().Visibility; got != settings.Visibility {
 		t.Errorf("got visibility %v, want the one that was set, %v", got, settings.Visibility)
 	}
 	if got := out.String(); !strings.Contains(got, "no dead-letter queue") {
@@ -164,7 +164,7 @@ func TestOpenThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := adapter.Open(ctx, "http://127.0.0.1:1/000000000000/work")
-	if !errors.Is(err, context.Canceled) || errors.Is(err, consumer.ErrSetup) || strings.Contains(err.Error(), "credentials") {
+	if !errors.Is(err, context.Canceled) || errors.Is(err, queue.ErrSetup) || strings.Contains(err.Error(), "credentials") {
 		t.Errorf("got %v, want the context's end and nothing else", err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A poll is one ReceiveMessage. It outlives a Receive that is cancelled: the queue may have answered it already, or answer it to a
@@ -19,12 +19,12 @@ type poll struct {
 	cut    context.CancelFunc
 	wanted bool          // a Receive waits for it
 	over   chan struct{} // closed when msgs and err are set
-	msgs   []*consumer.Message
+	msgs   []*queue.Message
 	err    error
 }
 
-// Receive implements [consumer.Source].
-func (s *Source) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
+// Receive implements [queue.Source].
+func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	limit = max(min(limit, batchLimit), 1)
 	if s.isClosed() { // before the queue is asked for its settings
 		return nil, s.explain("receive from", errClosed)
@@ -152,7 +152,7 @@ func (s *Source) receiveInput(limit int, visibility time.Duration) *sqs.ReceiveM
 // atMost gives back what is more than the caller has room for: a poll that was taken over may have asked for more. On a FIFO queue that
 // overtakes nothing: while what is ahead of it in its group is in flight, it is visible and not handed out.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/using-messagegroupid-property.html
-func (s *Source) atMost(ctx context.Context, limit int, msgs []*consumer.Message) []*consumer.Message {
+func (s *Source) atMost(ctx context.Context, limit int, msgs []*queue.Message) []*queue.Message {
 	if len(msgs) <= limit {
 		return msgs
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A post is an outgoing message as SQS takes it.
@@ -27,7 +27,7 @@ const ownRoom = 2 << 10
 // letterRoom is how much less than 1 MiB a work queue should accept, so that the reason fits into a dead letter.
 const letterRoom = 8 << 10
 
-// Check implements [dedupe.Sender]: what SQS would refuse of a message, as a [consumer.ErrSetup]. Operation.Send asks it: what is wrong with a
+// Check implements [dedupe.Sender]: what SQS would refuse of a message, as a [queue.ErrSetup]. Operation.Send asks it: what is wrong with a
 // message of a completed operation is found too late, since it is sent again and again and no handler is run to correct it.
 // It makes no call. It cannot know of a queue that takes less than 1 MiB, nor of one that does not exist.
 func (s *Sender) Check(d dedupe.Dispatch) error {
@@ -64,7 +64,7 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 	bad(size > limit, "body and attributes have %d bytes, the limit is %d: keep the data elsewhere and send where it is",
 		size, limit)
 	if len(errs) > 0 {
-		return fmt.Errorf("sqs: message to %s: %w: %w", nameOf(o.To), consumer.ErrSetup, errors.Join(errs...))
+		return fmt.Errorf("sqs: message to %s: %w: %w", nameOf(o.To), queue.ErrSetup, errors.Join(errs...))
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func (s *Sender) post(d dedupe.Dispatch, o dedupe.Outgoing) (post, error) {
 	}
 	if !textOK(d.Key.Tenant) {
 		return post{}, fmt.Errorf("%w: the operation's tenant is no text of the characters that SQS takes, and without it the message would be another tenant's",
-			consumer.ErrSetup)
+			queue.ErrSetup)
 	}
 	attrs := map[string]types.MessageAttributeValue{}
 	set := func(name, v string) {

@@ -13,7 +13,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // SQS-01: a queue's own visibility counts unless another is configured.
@@ -32,7 +32,7 @@ func TestSQS01_Visibility(t *testing.T) {
 				s := r.open(adapter.Config{Visibility: c.configured})
 				r.send("body")
 				m := r.take(s, 1)[0]
-				if got := s.Visibility(); got != c.want {
+				if got := s.Describe().Visibility; got != c.want {
 					t.Errorf("got visibility %v, want %v", got, c.want)
 				}
 				for _, call := range r.calls("ReceiveMessage") {
@@ -46,7 +46,7 @@ func TestSQS01_Visibility(t *testing.T) {
 				if got := time.Since(before); got != c.want {
 					t.Errorf("a second delivery after %v, want it after %v", got, c.want)
 				}
-				if err := s.Extend(t.Context(), m); !errors.Is(err, consumer.ErrNotHeld) {
+				if err := s.Extend(t.Context(), m); !errors.Is(err, queue.ErrNotHeld) {
 					t.Errorf("got %v, want ErrNotHeld", err)
 				}
 			})
@@ -58,7 +58,7 @@ func TestSQS01_Visibility(t *testing.T) {
 func TestSQS15_AllAttributesAreAskedFor(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
-		send(t, r.client, r.queue, consumer.Message{Body: []byte("body"), Attributes: []consumer.Attribute{{Name: "Operation-Key", Value: []byte("k")}}})
+		send(t, r.client, r.queue, queue.Message{Body: []byte("body"), Attributes: []queue.Attribute{{Name: "Operation-Key", Value: []byte("k")}}})
 		m := r.take(s, 1)[0]
 		if v, ok, err := m.Attribute("operation-key"); v != "k" || !ok || err != nil {
 			t.Errorf("got %q, %v, %v, want k", v, ok, err)
@@ -89,14 +89,14 @@ func TestIdlePollsAreLong(t *testing.T) {
 func TestLastPoll(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
-		if got := s.LastPoll(); !got.IsZero() {
+		if got := s.Describe().LastPoll(); !got.IsZero() {
 			t.Errorf("last poll at %v before the first one", got)
 		}
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Second)
 		defer cancel()
 		_, _ = s.Receive(ctx, 10) // brings nothing
-		if got := s.LastPoll().Sub(start); got != 40*time.Second {
+		if got := s.Describe().LastPoll().Sub(start); got != 40*time.Second {
 			t.Errorf("last poll after %v, want the second answer, after 40 s", got)
 		}
 	})
@@ -108,7 +108,7 @@ func TestLostAnswerIsNotRepeated(t *testing.T) {
 		s := r.open(adapter.Config{})
 		r.send("body")
 		r.server.Inject(awstest.DropAnswer("ReceiveMessage").Once())
-		if _, err := s.Receive(t.Context(), 10); err == nil || errors.Is(err, consumer.ErrSetup) {
+		if _, err := s.Receive(t.Context(), 10); err == nil || errors.Is(err, queue.ErrSetup) {
 			t.Errorf("got %v, want an error that time can mend", err)
 		}
 		if got := r.server.Count("ReceiveMessage"); got != 1 {

@@ -8,7 +8,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // DeadLetterURL gives the queue's dead-letter queue, "" if it has none.
@@ -17,11 +17,12 @@ func (s *Source) DeadLetterURL(ctx context.Context) (string, error) {
 	return f.deadLetterURL, err
 }
 
-// Redrive implements [consumer.Redriver] for a source that receives from a dead-letter queue. queueURL is where the message goes.
+// Redrive sends a dead letter to queueURL and then deletes it here. The source must receive from a dead-letter queue.
 //
-// It goes there with the attributes that it had at first, the one that [AttributeAll] took in among them, and with [AttributeSent], without
-// which it would look young. On a FIFO queue it is the last of its group; [Config].KeptBefore tells how old it can be there.
-func (s *Source) Redrive(ctx context.Context, m *consumer.Message, queueURL string) error {
+// The message gets its original attributes back, plus [AttributeSent], so that it does not look new. If that makes more
+// than ten, one is folded into [AttributeAll]. keep names the attributes to spare, as [queue.Disposal].Keep does.
+// On a FIFO queue the message becomes the last of its group. See also [Config].KeptBefore.
+func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string, keep ...string) error {
 	const what = "redrive a message of"
 	d, err := s.deliveryOf(what, m)
 	if err != nil {
@@ -36,12 +37,12 @@ func (s *Source) Redrive(ctx context.Context, m *consumer.Message, queueURL stri
 	if err := s.stillHeld(ctx, m, d); err != nil {
 		return err
 	}
-	in := d.input(queueURL, d.body, d.first(s.sentAtEarliest(d), m.Needed))
+	in := d.input(queueURL, d.body, d.first(s.sentAtEarliest(d), keep))
 	in.MessageSystemAttributes = d.trace()
 	if _, err := s.client.SendMessage(ctx, in); err != nil {
 		return s.explainOf("redrive a message to", nameOf(queueURL), err)
 	}
-	return s.Ack(ctx, m)
+	return s.ack(ctx, m)
 }
 
 // sentAtEarliest is when a dead letter was first sent, as far as that is known.
@@ -54,7 +55,7 @@ func (s *Source) sentAtEarliest(d *delivery) time.Time {
 
 // first are the message's attributes as they were before it became a dead letter, and the time of its sending. Where ten leave no room for that
 // one, it stays folded in: whoever receives it puts it back.
-func (d *delivery) first(sent time.Time, needed []string) map[string]types.MessageAttributeValue {
+func (d *delivery) first(sent time.Time, keep []string) map[string]types.MessageAttributeValue {
 	all := maps.Clone(d.past.original)
 	if all == nil {
 		all = map[string]types.MessageAttributeValue{}
@@ -70,7 +71,7 @@ func (d *delivery) first(sent time.Time, needed []string) map[string]types.Messa
 		all[AttributeSent] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &stamp}
 		return all
 	}
-	name := sheet{original: all, needed: needed}.leastNeeded()
+	name := sheet{original: all, letter: queue.Disposal{Keep: keep}}.leastNeeded()
 	text, err := foldIn(map[string]string{AttributeSent: stamp}, name, all[name])
 	if err != nil { // texts only
 		return all

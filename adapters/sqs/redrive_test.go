@@ -10,7 +10,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 )
 
 // A dead letter goes back with all attributes that it had, the tenth too, and is as old as it was.
@@ -41,7 +41,7 @@ func TestRedriveBringsBackWhatWasSent(t *testing.T) {
 				}
 				defer closed(t, dead)
 				d := r.take(dead, 1)[0]
-				if d.DeadFor != consumer.ReasonExhausted {
+				if d.DeadFor != deadletter.Exhausted {
 					t.Errorf("got the reason %q", d.DeadFor)
 				}
 				if err := dead.Redrive(t.Context(), d, r.queue); err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // memberTaken is the member of AttributeAll with the message's attribute that it took in: {"name": {"Type": "…", "Value": "…"}}, a
@@ -78,7 +78,7 @@ func (p *past) read(name string, v types.MessageAttributeValue) error {
 	case strings.EqualFold(name, AttributeStub):
 		p.original[AttributeStub] = v
 		return fmt.Errorf("%w; join the bodies in the order of %s to get the message as JSON",
-			consumer.ErrStub, AttributeStub)
+			queue.ErrStub, AttributeStub)
 	}
 	return nil
 }

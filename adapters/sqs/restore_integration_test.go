@@ -20,8 +20,7 @@ func TestServerSQS17_DeadLetterOfTenAttributes(t *testing.T) {
 	r.put(r.queue, "body", sent)
 	m := r.take(s, 1)[0]
 	first := m.SentAt
-	m.Needed = []string{consumer.DefaultKeyAttribute, "Tenant"}
-	if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+	if err := s.DeadLetter(t.Context(), m, letter(consumer.DefaultKeyAttribute, "Tenant")); err != nil {
 		t.Fatal(err)
 	}
 	out, err := r.client.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{

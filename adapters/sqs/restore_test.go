@@ -14,7 +14,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
 )
 
 type values = map[string]types.MessageAttributeValue
@@ -80,8 +81,7 @@ func TestSQS17_DeadLetterOfTenAttributes(t *testing.T) {
 				sent := ten("X", least)
 				r.put(r.queue, "body", sent)
 				m := r.take(s, 1)[0]
-				m.Needed = []string{"idempotency-key", "Tenant"}
-				if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+				if err := s.DeadLetter(t.Context(), m, letter("idempotency-key", "Tenant")); err != nil {
 					t.Fatal(err)
 				}
 				r.wantLeft(0)
@@ -105,14 +105,13 @@ func TestSQS17_DeadLetterOfTenAttributes(t *testing.T) {
 				// A redrive from the console moves it as it is.
 				r.put(r.queue, *dead.Body, dead.MessageAttributes)
 				m = r.take(s, 1)[0]
-				i := slices.IndexFunc(m.Attributes, func(a consumer.Attribute) bool { return a.Name == "X" })
+				i := slices.IndexFunc(m.Attributes, func(a queue.Attribute) bool { return a.Name == "X" })
 				want := string(least.BinaryValue) + aws.ToString(least.StringValue)
 				if i < 0 || string(m.Attributes[i].Value) != want || m.Attributes[i].Binary != (name == "binary") || m.Fault != nil {
 					t.Errorf("got %+v, want the attribute X back with %q", m, want)
 				}
 				// Which is taken in may be another one then.
-				m.Needed = []string{"X", "Idempotency-Key", "Tenant"}
-				if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+				if err := s.DeadLetter(t.Context(), m, letter("X", "Idempotency-Key", "Tenant")); err != nil {
 					t.Fatal(err)
 				}
 				dead = r.fetch(r.dead)
@@ -134,14 +133,14 @@ func TestSQS17_TheKeyIsTakenInLast(t *testing.T) {
 		sent := ten("X", value("String", strings.Repeat("x", 1000)))
 		r.put(r.queue, "body", sent)
 		m := r.take(s, 1)[0]
-		m.Needed = []string{"Idempotency-Key"}
+		keep := []string{"Idempotency-Key"}
 		for name := range sent {
 			if name != "Idempotency-Key" {
-				m.Needed = append(m.Needed, name)
+				keep = append(keep, name)
 			}
 		}
-		last := m.Needed[9]
-		if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+		last := keep[9]
+		if err := s.DeadLetter(t.Context(), m, letter(keep...)); err != nil {
 			t.Fatal(err)
 		}
 		got := r.fetch(r.dead).MessageAttributes
@@ -201,7 +200,7 @@ func TestDeadLetterThatCannotBeRead(t *testing.T) {
 		if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
 			t.Fatal(err)
 		}
-		if got := r.onlyDead().Attributes; got[adapter.AttributeAll] != `{"a":` || got[adapter.AttributeReason] != consumer.ReasonExhausted {
+		if got := r.onlyDead().Attributes; got[adapter.AttributeAll] != `{"a":` || got[adapter.AttributeReason] != deadletter.Exhausted {
 			t.Errorf("got %v, want the old attribute and the new reason", got)
 		}
 	})

@@ -20,17 +20,12 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 var (
-	_ consumer.Source       = (*adapter.Source)(nil)
-	_ consumer.Extender     = (*adapter.Source)(nil)
-	_ consumer.DeadLetterer = (*adapter.Source)(nil)
-	_ consumer.Redeliverer  = (*adapter.Source)(nil)
-	_ consumer.Windower     = (*adapter.Source)(nil)
-	_ consumer.Poller       = (*adapter.Source)(nil)
-	_ consumer.Checker      = (*adapter.Source)(nil)
+	_ queue.Source   = (*adapter.Source)(nil)
+	_ queue.Extender = (*adapter.Source)(nil)
 )
 
 // A rig is a queue with a dead-letter queue, reached through the AWS SDK.
@@ -109,7 +104,7 @@ func (r *rig) open(cfg adapter.Config) *adapter.Source {
 func (r *rig) send(bodies ...string) (ids []string) {
 	r.t.Helper()
 	for _, b := range bodies {
-		ids = append(ids, send(r.t, r.client, r.queue, consumer.Message{Body: []byte(b)}))
+		ids = append(ids, send(r.t, r.client, r.queue, queue.Message{Body: []byte(b)}))
 	}
 	return ids
 }
@@ -121,7 +116,7 @@ func (r *rig) sendMany(n int) {
 	}
 }
 
-func send(t *testing.T, client *sqs.Client, queue string, m consumer.Message) string {
+func send(t *testing.T, client *sqs.Client, queue string, m queue.Message) string {
 	t.Helper()
 	in := &sqs.SendMessageInput{QueueUrl: &queue, MessageBody: aws.String(string(m.Body)), MessageAttributes: map[string]types.MessageAttributeValue{}}
 	for _, a := range m.Attributes {
@@ -139,9 +134,9 @@ func send(t *testing.T, client *sqs.Client, queue string, m consumer.Message) st
 }
 
 // take receives n messages.
-func (r *rig) take(s *adapter.Source, n int) []*consumer.Message {
+func (r *rig) take(s *adapter.Source, n int) []*queue.Message {
 	r.t.Helper()
-	var got []*consumer.Message
+	var got []*queue.Message
 	for len(got) < n {
 		msgs, err := s.Receive(r.t.Context(), n-len(got))
 		if err != nil {
@@ -197,7 +192,7 @@ func entryIDs(call map[string]any) (ids []string) {
 }
 
 // each runs f for all messages at a time and returns what failed, by message.
-func each(msgs []*consumer.Message, f func(*consumer.Message) error) []error {
+func each(msgs []*queue.Message, f func(*queue.Message) error) []error {
 	errs := make([]error, len(msgs))
 	var wg sync.WaitGroup
 	for i, m := range msgs {

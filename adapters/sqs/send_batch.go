@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // sendBatch sends posts in one call, and again what failed through no fault of its own. It returns what became of each.
@@ -54,16 +54,16 @@ func (s *Sender) call(ctx context.Context, in *sqs.SendMessageBatchInput) (answe
 }
 
 // explain says what a person can do. What SQS refuses of a message, no repeat of it mends.
-func (s *Sender) explain(queue string, err error) error {
+func (s *Sender) explain(url string, err error) error {
 	if err == nil {
 		return nil
 	}
-	where := fmt.Sprintf("sqs: send to %s in region %s", nameOf(queue), s.client.Options().Region)
+	where := fmt.Sprintf("sqs: send to %s in region %s", nameOf(url), s.client.Options().Region)
 	hint := sendAdvice(err)
 	if hint == "" {
 		return fmt.Errorf("%s: %w", where, err)
 	}
-	return fmt.Errorf("%s: %w: %s: %w", where, consumer.ErrSetup, hint, err)
+	return fmt.Errorf("%s: %w: %s: %w", where, queue.ErrSetup, hint, err)
 }
 
 func sendAdvice(err error) string {

@@ -7,9 +7,9 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A Sender sends what operations give to [dedupe.Operation.Send] to SQS queues, standard and FIFO: [dedupe.Outgoing].To is the queue's URL.
@@ -67,7 +67,7 @@ func NewSender(client *sqs.Client, cfg SenderConfig) (*Sender, error) {
 		err = errors.Join(errors.New("the client is nil"), err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("sqs: sender: %w: %w", consumer.ErrSetup, err)
+		return nil, fmt.Errorf("sqs: sender: %w: %w", queue.ErrSetup, err)
 	}
 	own := sqs.New(client.Options(), func(o *sqs.Options) { o.HTTPClient = awshttp.Wrap(o.HTTPClient) })
 	return &Sender{own, cfg}, nil
@@ -75,7 +75,7 @@ func NewSender(client *sqs.Client, cfg SenderConfig) (*Sender, error) {
 
 // Send sends all messages of an operation and returns when SQS has accepted them: see [Sender]. What SQS would refuse of any of them is an
 // error before the first is sent, as [Sender.Check] would have said. An error means that some may not have been sent; one of
-// [consumer.ErrSetup] says what a person has to do first. A queue that fails keeps no other queue's messages back.
+// [queue.ErrSetup] says what a person has to do first. A queue that fails keeps no other queue's messages back.
 func (s *Sender) Send(ctx context.Context, d dedupe.Dispatch) error {
 	all, err := s.posts(d)
 	if err != nil {

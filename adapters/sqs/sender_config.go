@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"strings"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/latelog"
 )
 
@@ -32,13 +31,13 @@ type SenderConfig struct {
 
 func (c SenderConfig) withDefaults() SenderConfig {
 	if c.KeyAttribute == "" {
-		c.KeyAttribute = consumer.DefaultKeyAttribute
+		c.KeyAttribute = "Idempotency-Key"
 	}
 	if c.TenantAttribute == "" {
 		c.TenantAttribute = DefaultTenant
 	}
 	if c.CreatedAtAttribute == "" {
-		c.CreatedAtAttribute = consumer.DefaultCreatedAtAttribute
+		c.CreatedAtAttribute = "Operation-Created-At"
 	}
 	if c.Logger == nil {
 		c.Logger = latelog.New()

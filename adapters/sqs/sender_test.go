@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func (r *rig) sender() *adapter.Sender {
@@ -129,7 +130,7 @@ func TestSenderTellsOfEntriesThatStayRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.server.Inject(awstest.FailEntries("SendMessageBatch", true, 0))
 		err := r.sender().Send(t.Context(), dispatch(outgoing(r.queue, 0), outgoing(r.queue, 1)))
-		if !errors.Is(err, consumer.ErrSetup) || len(r.calls("SendMessageBatch")) != 1 {
+		if !errors.Is(err, queue.ErrSetup) || len(r.calls("SendMessageBatch")) != 1 {
 			t.Errorf("got %v after %d calls, want ErrSetup after one", err, len(r.calls("SendMessageBatch")))
 		}
 		r.wantLeft(1)
@@ -212,10 +213,10 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 	} {
 		bad := outgoing(r.queue, 1)
 		change(&bad)
-		if err := s.Check(dispatch(bad)); !errors.Is(err, consumer.ErrSetup) {
+		if err := s.Check(dispatch(bad)); !errors.Is(err, queue.ErrSetup) {
 			t.Errorf("%s: got %v, want ErrSetup", name, err)
 		}
-		if err := s.Send(t.Context(), dispatch(outgoing(r.queue, 0), bad)); !errors.Is(err, consumer.ErrSetup) {
+		if err := s.Send(t.Context(), dispatch(outgoing(r.queue, 0), bad)); !errors.Is(err, queue.ErrSetup) {
 			t.Errorf("%s: send: got %v, want ErrSetup", name, err)
 		}
 	}
@@ -235,7 +236,7 @@ func TestSenderSaysWhatToDo(t *testing.T) {
 		big.Body = []byte(strings.Repeat("x", 2000))
 		for want, o := range map[string]dedupe.Outgoing{"does not exist": outgoing(r.queue+"-none", 0), "MaximumMessageSize": big} {
 			err := r.sender().Send(t.Context(), dispatch(o, outgoing(r.queue, 1)))
-			if !errors.Is(err, consumer.ErrSetup) || !strings.Contains(err.Error(), want) {
+			if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want ErrSetup that tells of %q", err, want)
 			}
 		}
@@ -253,7 +254,7 @@ func TestSenderTellsAThrottledKeyFromOneThatIsRefused(t *testing.T) {
 		inBubble(t, func(t *testing.T, r *rig) {
 			r.server.Inject(awstest.FailBefore("SendMessageBatch", http.StatusBadRequest, code))
 			err := r.sender().Send(t.Context(), dispatch(outgoing(r.queue, 0)))
-			if err == nil || errors.Is(err, consumer.ErrSetup) != setup || strings.Contains(err.Error(), "kms:GenerateDataKey") != setup {
+			if err == nil || errors.Is(err, queue.ErrSetup) != setup || strings.Contains(err.Error(), "kms:GenerateDataKey") != setup {
 				t.Errorf("%s: got %v, want an error; that it is of the set-up: %v", code, err, setup)
 			}
 		})
@@ -266,11 +267,11 @@ func TestSenderConfigIsChecked(t *testing.T) {
 	for _, cfg := range []adapter.SenderConfig{
 		{KeyAttribute: "a b"}, {TenantAttribute: "AWS.x"}, {CreatedAtAttribute: "a..b"}, {KeyAttribute: "tenant"}, {TenantAttribute: "operation-key"},
 	} {
-		if _, err := adapter.NewSender(r.client, cfg); !errors.Is(err, consumer.ErrSetup) {
+		if _, err := adapter.NewSender(r.client, cfg); !errors.Is(err, queue.ErrSetup) {
 			t.Errorf("%+v: got %v, want ErrSetup", cfg, err)
 		}
 	}
-	if _, err := adapter.NewSender((*sqs.Client)(nil), adapter.SenderConfig{}); !errors.Is(err, consumer.ErrSetup) {
+	if _, err := adapter.NewSender((*sqs.Client)(nil), adapter.SenderConfig{}); !errors.Is(err, queue.ErrSetup) {
 		t.Errorf("no client: got %v, want ErrSetup", err)
 	}
 }

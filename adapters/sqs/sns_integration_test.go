@@ -17,6 +17,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 type snsResult struct {
@@ -74,7 +75,7 @@ func publish(t *testing.T, topic, body string, attributes values) {
 	sns(t, "Publish", fields)
 }
 
-func attributesOf(m *consumer.Message) string {
+func attributesOf(m *queue.Message) string {
 	var all []string
 	for _, a := range m.Attributes {
 		all = append(all, fmt.Sprintf("%s %q binary %v", a.Name, a.Value, a.Binary))
@@ -98,7 +99,7 @@ func TestServerSQS14_RawAndNotificationAreTheSame(t *testing.T) {
 	a := wrapped.take(wrapped.open(adapter.Config{Envelope: adapter.SNS}), 1)[0]
 	b := raw.take(raw.open(adapter.Config{Envelope: adapter.SNS}), 1)[0]
 	want := "Count \"7\" binary false\nIdempotency-Key \"key-1\" binary false"
-	for name, m := range map[string]*consumer.Message{"notification": a, "raw": b} {
+	for name, m := range map[string]*queue.Message{"notification": a, "raw": b} {
 		if string(m.Body) != body || m.Fault != nil || m.Hint != "" {
 			t.Errorf("%s: got body %q, fault %v, hint %q, want %q", name, m.Body, m.Fault, m.Hint, body)
 		}

@@ -9,16 +9,16 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/queue"
 )
 
-// Source receives from one queue. It implements [consumer.Source], [consumer.Extender], [consumer.DeadLetterer],
-// [consumer.Redeliverer], [consumer.Windower], [consumer.Poller] and [consumer.Checker].
+// Source receives from one queue. It implements [queue.Source] and [queue.Extender].
 type Source struct {
 	client *sqs.Client
 	url    string
 	cfg    Config
+	traits queue.Traits // those that never change
 
 	deletes *batcher[string]
 	hides   *batcher[hide]
@@ -46,9 +46,13 @@ func New(client *sqs.Client, queueURL string, cfg Config) (*Source, error) {
 		err = errors.Join(cfg.validateClient(client.Options(), queueURL), err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("sqs: %s: %w: %w", nameOf(queueURL), consumer.ErrSetup, err)
+		return nil, fmt.Errorf("sqs: %s: %w: %w", nameOf(queueURL), queue.ErrSetup, err)
 	}
 	s := &Source{url: queueURL, cfg: cfg}
+	s.traits = queue.Traits{
+		Name: "the queue " + nameOf(queueURL), Window: defaultWindow(queueURL),
+		Check: s.Check, MaxRedelivery: s.maxRedelivery, LastPoll: s.polledAt,
+	}
 	s.open, s.end = context.WithCancel(context.Background())
 	s.client = sqs.New(client.Options(), func(o *sqs.Options) { o.HTTPClient = awshttp.Wrap(o.HTTPClient) })
 	s.deletes = newBatcher(cfg.GatherTime, s.deleteBatch)
@@ -56,17 +60,24 @@ func New(client *sqs.Client, queueURL string, cfg Config) (*Source, error) {
 	return s, nil
 }
 
-// String names the queue in logs.
-func (s *Source) String() string { return "the queue " + nameOf(s.url) }
+// Describe implements [queue.Source].
+//
+//   - Visibility is that of the config, or else the queue's. It is 30 s until the source has asked the queue.
+//   - Window is one day more than SQS can keep a message: 15 days, or 29 on a FIFO queue.
+//   - MaxRedelivery is the longer retention of the queue and its dead-letter queue. On a FIFO queue it is their sum.
+func (s *Source) Describe() queue.Traits {
+	t := s.traits
+	t.Visibility = s.knownVisibility()
+	return t
+}
 
-// LastPoll implements [consumer.Poller].
-func (s *Source) LastPoll() time.Time {
+func (s *Source) polledAt() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.lastPoll
 }
 
-// Close implements [consumer.Source]. It gives back what a poll that is under way brings within CloseWait, and what was handed out
+// Close implements [queue.Source]. It gives back what a poll that is under way brings within CloseWait, and what was handed out
 // and neither acked nor nacked. After it every call fails; calling it again does no harm.
 func (s *Source) Close(ctx context.Context) error {
 	s.mu.Lock()

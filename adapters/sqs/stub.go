@@ -10,7 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 const (
@@ -38,7 +38,7 @@ func (s *Source) sendStubs(ctx context.Context, f facts, id string, d *delivery,
 	parts := splitText(text, max(min(f.deadLetterSize, largestStub)-stubRoom, utf8.UTFMax))
 	if len(parts) > maxStubs {
 		return fmt.Errorf("%w: the message is kept: raise the dead-letter queue's MaximumMessageSize from %d to 1 MiB",
-			consumer.ErrNoDeadLetter, f.deadLetterSize)
+			queue.ErrNoDeadLetter, f.deadLetterSize)
 	}
 	for i, part := range parts {
 		label := fmt.Sprintf("%s %d/%d", id, i+1, len(parts))

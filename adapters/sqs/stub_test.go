@@ -13,8 +13,8 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/policytest"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // joinStubs puts a message together from the stubs in a dead-letter queue.
@@ -132,7 +132,7 @@ func TestSEC02_TinyDeadLetterQueueIsNotFlooded(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{DeadLetterURL: r.makeQueue("tiny", map[string]string{"MaximumMessageSize": "1024"})})
 		err := s.DeadLetter(t.Context(), r.sendWith(s, 0, strings.Repeat("x", 10_000)), letter())
-		if !errors.Is(err, consumer.ErrNoDeadLetter) || !strings.Contains(err.Error(), "MaximumMessageSize") {
+		if !errors.Is(err, queue.ErrNoDeadLetter) || !strings.Contains(err.Error(), "MaximumMessageSize") {
 			t.Errorf("got %v, want what to do", err)
 		}
 		if n := len(r.server.Messages("tiny")); n != 0 {

@@ -63,8 +63,7 @@ func TestS34_UnreadableFoldIsNotOverwritten(t *testing.T) {
 				s := r.open(adapter.Config{})
 				r.put(r.queue, "body", ten("X", value("String", "1")))
 				m := r.take(s, 1)[0]
-				m.Needed = []string{"Idempotency-Key", "Tenant"}
-				if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
+				if err := s.DeadLetter(t.Context(), m, letter("Idempotency-Key", "Tenant")); err != nil {
 					t.Fatal(err)
 				}
 				edited := r.fetch(r.dead).MessageAttributes

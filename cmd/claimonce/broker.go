@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A broker says where messages and their dead letters lie.
@@ -46,11 +46,11 @@ func (b *broker) check() error {
 
 // ends are the two ends of a redrive.
 type ends struct {
-	name  string          // of where the messages go
-	home  consumer.Source // whose rules count; nothing is received from it
-	dead  consumer.Source
+	name  string       // of where the messages go
+	home  queue.Source // whose rules count; nothing is received from it
+	dead  queue.Source
 	joins time.Duration // until the first can come
-	back  func(ctx context.Context, m *consumer.Message) error
+	back  func(ctx context.Context, m *queue.Message, keep []string) error
 }
 
 func (e *ends) close(ctx context.Context) error {
@@ -96,8 +96,8 @@ func (b *broker) open(ctx context.Context, a *app) (*ends, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &ends{name: b.queue, home: home, dead: dead, back: func(ctx context.Context, m *consumer.Message) error {
-		return dead.Redrive(ctx, m, url)
+	return &ends{name: b.queue, home: home, dead: dead, back: func(ctx context.Context, m *queue.Message, keep []string) error {
+		return dead.Redrive(ctx, m, url, keep...)
 	}}, nil
 }
 

@@ -14,8 +14,8 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A finding is one thing that is not as it should be, with what to do.
@@ -146,7 +146,7 @@ func (a *app) examine(ctx context.Context, c *checkup) error {
 }
 
 // home is the source that the worker has; nil if there is none to look at, which is a finding.
-func (a *app) home(ctx context.Context, c *checkup) (consumer.Source, error) {
+func (a *app) home(ctx context.Context, c *checkup) (queue.Source, error) {
 	if c.broker.queue == "" {
 		opts, err := c.broker.kafka.access(a.env("CLAIMONCE_KAFKA_PASSWORD"))
 		if err != nil {

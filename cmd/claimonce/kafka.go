@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // kafkaFlags say where a Kafka is, and how to reach it.
@@ -114,7 +114,7 @@ func (k *kafkaFlags) open(ctx context.Context, a *app, deadTopic string) (*ends,
 	if err != nil {
 		return nil, err
 	}
-	return &ends{name: k.topic, home: home, dead: dead, joins: joining, back: func(ctx context.Context, m *consumer.Message) error {
+	return &ends{name: k.topic, home: home, dead: dead, joins: joining, back: func(ctx context.Context, m *queue.Message, _ []string) error {
 		return dead.Redrive(ctx, m, k.topic)
 	}}, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 )
 
 // openTopics starts a Kafka in the process. The client reads the first topic.
@@ -35,7 +36,7 @@ func openTopics(r *rig, topics ...string) (client *kgo.Client, brokers string) {
 func TestRedriveOnKafka(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		client, brokers := openTopics(r, "refunds", "refunds.dead")
-		for id, reason := range map[string]string{"order-1": consumer.ReasonExhausted, "order-2": consumer.ReasonMalformedBody} {
+		for id, reason := range map[string]string{"order-1": deadletter.Exhausted, "order-2": deadletter.MalformedBody} {
 			letter := &kgo.Record{Topic: "refunds.dead", Value: []byte("1"), Headers: []kgo.RecordHeader{
 				{Key: consumer.DefaultKeyAttribute, Value: []byte(id)}, {Key: kafka.HeaderReason, Value: []byte(reason)},
 			}}

@@ -11,8 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A redrive brings dead letters back to where they came from.
@@ -53,7 +55,7 @@ SQS: --queue names the queue; its redrive policy tells where the dead letters ar
 	r.rules.flags(a, cmd)
 	f := cmd.Flags()
 	f.StringSliceVar(&r.only, "only", nil, "`reasons` of those that are looked at, as in attempts_exhausted,outcome_pending")
-	_ = cmd.RegisterFlagCompletionFunc("only", cobra.FixedCompletions(consumer.Reasons(), cobra.ShellCompDirectiveNoFileComp)) // the flag is there
+	_ = cmd.RegisterFlagCompletionFunc("only", cobra.FixedCompletions(deadletter.Reasons(), cobra.ShellCompDirectiveNoFileComp)) // the flag is there
 	f.BoolVar(&r.failed, "failed", false, "send back too what failed for good, after releasing its record; needs --reason")
 	f.BoolVar(&r.mended, "mended", false, "send back too what its consumer could not read: it has changed since")
 	f.IntVar(&r.limit, "limit", 1000, "look at so many dead letters at most")
@@ -80,8 +82,8 @@ func (r *redrive) check() error {
 		return usage("--idle must be a second at least")
 	}
 	for _, reason := range r.only {
-		if !slices.Contains(consumer.Reasons(), reason) {
-			return usage("--only is %q; dead letters have the reasons %s", reason, strings.Join(consumer.Reasons(), ", "))
+		if !slices.Contains(deadletter.Reasons(), reason) {
+			return usage("--only is %q; dead letters have the reasons %s", reason, strings.Join(deadletter.Reasons(), ", "))
 		}
 	}
 	return r.broker.check()
@@ -89,7 +91,7 @@ func (r *redrive) check() error {
 
 // A letter is a dead letter with what would come of it.
 type letter struct {
-	message *consumer.Message
+	message *queue.Message
 	ahead   consumer.Redrive
 	goes    bool
 	why     string
@@ -188,7 +190,7 @@ func (r *redrive) wants(l letter, keys []string) bool {
 		(len(keys) == 0 || slices.Contains(keys, key.ID) || slices.Contains(keys, key.StoreID()))
 }
 
-func (r *redrive) judge(ctx context.Context, look *consumer.Consumer, m *consumer.Message) (letter, error) {
+func (r *redrive) judge(ctx context.Context, look *consumer.Consumer, m *queue.Message) (letter, error) {
 	ahead, err := look.Redrive(ctx, m)
 	l := letter{message: m, ahead: ahead, why: ahead.Why}
 	switch ahead.Fate {
@@ -245,9 +247,9 @@ func (a *app) move(ctx context.Context, r *redrive, ends *ends, letters []letter
 				return err
 			}
 		}
-		err := ends.back(ctx, l.message)
+		err := ends.back(ctx, l.message, l.ahead.Keep)
 		switch {
-		case errors.Is(err, consumer.ErrNotHeld): // it took too long to decide; whoever has it by now, it is not lost
+		case errors.Is(err, queue.ErrNotHeld): // it took too long to decide; whoever has it by now, it is not lost
 			fmt.Fprintf(a.err, "message %s was not sent back, since it was no longer held: run this again\n", harmless(l.message.ID))
 		case err != nil:
 			return err

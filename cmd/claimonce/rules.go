@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // rules are the settings of the consumer that a message meets, as far as they decide whether it runs.
@@ -32,12 +33,12 @@ func (r *rules) flags(a *app, cmd *cobra.Command) {
 }
 
 // consumer is one that is asked and never run.
-func (r *rules) consumer(home consumer.Source, store dedupe.Store) (*consumer.Consumer, error) {
+func (r *rules) consumer(home queue.Source, store dedupe.Store) (*consumer.Consumer, error) {
 	return r.with(home, store, dedupe.Config{})
 }
 
 // with has further settings of its ledger.
-func (r *rules) with(home consumer.Source, store dedupe.Store, ledger dedupe.Config) (*consumer.Consumer, error) {
+func (r *rules) with(home queue.Source, store dedupe.Store, ledger dedupe.Config) (*consumer.Consumer, error) {
 	ledger.Window, ledger.KeyCharacters = time.Duration(r.window), r.characters
 	cfg := consumer.Config{
 		OnAbandoned: dedupe.Reconcile, KeyAttribute: r.key, OldKeyAttribute: r.old, CreatedAtAttribute: r.created,
@@ -49,7 +50,7 @@ func (r *rules) with(home consumer.Source, store dedupe.Store, ledger dedupe.Con
 	case r.scope.tenant != "":
 		cfg.Tenant = consumer.FixedTenant(r.scope.tenant)
 	}
-	never := func(context.Context, *dedupe.Operation, *consumer.Message) (dedupe.Result, error) {
+	never := func(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
 		return dedupe.Result{}, nil
 	}
 	return consumer.New(r.scope.operation, home, store, consumer.Raw(never), cfg)

@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // lookAtMessages samples real messages: who sends them is the one who can be wrong about keys.
-func (a *app) lookAtMessages(ctx context.Context, c *checkup, home consumer.Source, worker *consumer.Consumer) error {
+func (a *app) lookAtMessages(ctx context.Context, c *checkup, home queue.Source, worker *consumer.Consumer) error {
 	if c.broker.queue == "" {
 		return a.lookAtTopic(ctx, c, worker)
 	}
@@ -37,7 +38,7 @@ func (a *app) lookAtMessages(ctx context.Context, c *checkup, home consumer.Sour
 }
 
 // judge finds what is wrong with messages, whose consumer would find it one by one.
-func (c *checkup) judge(ctx context.Context, worker *consumer.Consumer, got []*consumer.Message) {
+func (c *checkup) judge(ctx context.Context, worker *consumer.Consumer, got []*queue.Message) {
 	c.saw(fmt.Sprintf("%d of its messages", len(got)))
 	odd := map[finding]int{}
 	for _, m := range got {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -52,6 +52,6 @@ func TestSEC05_ATenantCannotSteerTheTerminal(t *testing.T) {
 
 func TestSEC05_ADeadLetterCannotSteerTheTerminal(t *testing.T) {
 	var out strings.Builder
-	(&app{out: &out}).tell([]letter{{message: &consumer.Message{DeadFor: hostile}, why: hostile}}, time.Time{})
+	(&app{out: &out}).tell([]letter{{message: &queue.Message{DeadFor: hostile}, why: hostile}}, time.Time{})
 	wantHarmless(t, out.String())
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // client is a plain one, in no group.
@@ -36,7 +37,7 @@ func (a *app) lookAtTopic(ctx context.Context, c *checkup, worker *consumer.Cons
 	waiting, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	ends, err := lastOf(waiting, client, c.broker.kafka.topic)
-	var got []*consumer.Message
+	var got []*queue.Message
 	if err == nil && len(ends) > 0 {
 		client.AddConsumePartitions(map[string]map[int32]kgo.Offset{c.broker.kafka.topic: ends})
 		fetches := client.PollRecords(waiting, latest)
@@ -82,10 +83,10 @@ func lastOf(ctx context.Context, client *kgo.Client, topic string) (map[int32]kg
 }
 
 // messageOf is a record as its consumer sees it, as far as its key and age go.
-func messageOf(r *kgo.Record) *consumer.Message {
-	m := &consumer.Message{ID: fmt.Sprintf("%s/%d/%d", r.Topic, r.Partition, r.Offset), Body: r.Value, SentAt: r.Timestamp}
+func messageOf(r *kgo.Record) *queue.Message {
+	m := &queue.Message{ID: fmt.Sprintf("%s/%d/%d", r.Topic, r.Partition, r.Offset), Body: r.Value, SentAt: r.Timestamp}
 	for _, h := range r.Headers {
-		m.Attributes = append(m.Attributes, consumer.Attribute{Name: h.Key, Value: h.Value, Binary: !utf8.Valid(h.Value)})
+		m.Attributes = append(m.Attributes, queue.Attribute{Name: h.Key, Value: h.Value, Binary: !utf8.Valid(h.Value)})
 	}
 	return m
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A lifetime is how long an id stays the same, as far as its name tells.
@@ -18,7 +18,7 @@ const (
 )
 
 // twin is what has the key in it too, and does not live longer than an attempt. own are the names of the key's attribute.
-func twin(m *consumer.Message, key string, own ...string) (name string, lives lifetime) {
+func twin(m *queue.Message, key string, own ...string) (name string, lives lifetime) {
 	if key == "" {
 		return "", longEnough
 	}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // An id that is another one at each attempt is told from what a producer copies its key to.
@@ -45,13 +46,13 @@ func TestTwinsOfTheKey(t *testing.T) {
 		{"traceparent", "00-" + trace + "-00f067aa0ba902b7-01", trace[:12], longEnough},
 		{"message_id", "", "", longEnough},
 	} {
-		m := &consumer.Message{ID: "m-1", Attributes: []consumer.Attribute{{Name: "Other", Value: []byte("x")}, {Name: c.name, Value: []byte(c.value)}}}
+		m := &queue.Message{ID: "m-1", Attributes: []queue.Attribute{{Name: "Other", Value: []byte("x")}, {Name: c.name, Value: []byte(c.value)}}}
 		name, got := twin(m, c.key, consumer.DefaultKeyAttribute, "X-Request-Key")
 		if got != c.want || (name == "") != (c.want == longEnough) {
 			t.Errorf("%s %s, key %s: got %q, %d, want %d", c.name, c.value, c.key, name, got, c.want)
 		}
 	}
-	if name, got := twin(&consumer.Message{ID: uuid}, uuid, "", ""); got != attemptLong || name != "the broker's id of the message" {
+	if name, got := twin(&queue.Message{ID: uuid}, uuid, "", ""); got != attemptLong || name != "the broker's id of the message" {
 		t.Errorf("the broker's own id: got %q, %d", name, got)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/stage"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -95,7 +96,7 @@ func (*night) orders() []string { return []string{"order-16", lost, refused} }
 
 // work starts the worker. It is as in a real one, but for times so short that the trouble comes in seconds.
 func (n *night) work(ctx context.Context, url string, trouble chan<- string) error {
-	queue, err := sqs.Open(ctx, url)
+	source, err := sqs.Open(ctx, url)
 	if err != nil {
 		return err
 	}
@@ -103,12 +104,12 @@ func (n *night) work(ctx context.Context, url string, trouble chan<- string) err
 	if err != nil {
 		return err
 	}
-	w, err := consumer.New("refund", queue, store, consumer.JSON(n.refund), consumer.Config{
+	w, err := consumer.New("refund", source, store, consumer.JSON(n.refund), consumer.Config{
 		OnAbandoned: dedupe.RerunUnlessBegun,
 		Backoff:     10 * time.Millisecond, BackoffMax: 10 * time.Millisecond, PendingBackoff: time.Second, PendingBackoffMax: time.Second,
 		Ledger: dedupe.Config{AttemptBound: 2},
 		Observe: func(_ context.Context, e consumer.Event) {
-			if e.Disposition != consumer.Nacked || e.Key.ID == lost {
+			if e.Disposition != queue.Nacked || e.Key.ID == lost {
 				select {
 				case trouble <- e.Key.ID:
 				default: // it is known

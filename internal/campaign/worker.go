@@ -21,6 +21,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/psp"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -76,7 +77,7 @@ func work(ctx context.Context, source string) error {
 	return w.Run(ctx)
 }
 
-func open(ctx context.Context, source string, log *slog.Logger) (consumer.Source, error) {
+func open(ctx context.Context, source string, log *slog.Logger) (queue.Source, error) {
 	if source == overSQS {
 		return sqs.OpenWith(ctx, os.Getenv(byQueue), sqs.Config{Visibility: 8 * time.Second, WaitTime: 2 * time.Second, Logger: log})
 	}

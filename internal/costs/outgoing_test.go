@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A worker's outgoing messages are another worker's operations: sent twice, each runs once, with key, tenant and time by default settings.
@@ -53,9 +54,9 @@ func TestS14_OutgoingMessagesAreNextWorkersOperations(t *testing.T) {
 }
 
 // receive runs a worker with default settings until it has disposed of that many deliveries, and returns the keys that it ran.
-func (r *rig) receive(queue string, deliveries int) (ran []string) {
+func (r *rig) receive(url string, deliveries int) (ran []string) {
 	r.t.Helper()
-	source, err := sqs.New(r.queues, queue, sqs.Config{})
+	source, err := sqs.New(r.queues, url, sqs.Config{})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -76,7 +77,7 @@ func (r *rig) receive(queue string, deliveries int) (ran []string) {
 		Observe: func(_ context.Context, e consumer.Event) {
 			mu.Lock()
 			defer mu.Unlock()
-			if e.Disposition != consumer.Acked {
+			if e.Disposition != queue.Acked {
 				r.t.Errorf("got %v, want each acked", e.Disposition)
 			}
 			if deliveries--; deliveries == 0 {

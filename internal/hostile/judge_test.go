@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/prooftest"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -54,13 +56,13 @@ func (j *judge) observe(_ context.Context, e consumer.Event) {
 	case !known:
 		j.wrong = append(j.wrong, "a message that nobody sent: "+e.MessageID)
 		return
-	case e.Disposition == consumer.Nacked: // it comes again
+	case e.Disposition == queue.Nacked: // it comes again
 		return
-	case e.Disposition == consumer.DeadLettered && s.rival && e.Reason == consumer.ReasonKeyReuse:
+	case e.Disposition == queue.DeadLettered && s.rival && e.Reason == deadletter.KeyReuse:
 		j.dead++
-	case e.Disposition == consumer.DeadLettered && s.reason != "" && e.Reason == s.reason:
+	case e.Disposition == queue.DeadLettered && s.reason != "" && e.Reason == s.reason:
 		j.dead++
-	case e.Disposition == consumer.Acked && s.reason == "":
+	case e.Disposition == queue.Acked && s.reason == "":
 	default:
 		j.wrong = append(j.wrong, fmt.Sprintf("%s: got %v, %q, %v, want %q", s.kind, e.Disposition, e.Reason, e.Err, s.reason))
 	}
@@ -72,7 +74,7 @@ func (j *judge) observe(_ context.Context, e consumer.Event) {
 }
 
 // work runs a worker until every message has come to its end, and the broker has none left.
-func (j *judge) work(t *testing.T, transport string, source consumer.Source, store *dynamo.Store, left func() int) {
+func (j *judge) work(t *testing.T, transport string, source queue.Source, store *dynamo.Store, left func() int) {
 	t.Helper()
 	handler := consumer.JSON(func(_ context.Context, op *dedupe.Operation, r struct{ N int }) (int, error) {
 		j.run(op)

@@ -12,11 +12,12 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 )
 
 func ownOfKafka() map[string]func(*shot, int) {
 	body := func(b []byte) func(*shot, int) {
-		return func(s *shot, _ int) { s.body, s.reason = b, consumer.ReasonMalformedBody }
+		return func(s *shot, _ int) { s.body, s.reason = b, deadletter.MalformedBody }
 	}
 	return map[string]func(*shot, int){
 		"a tombstone":                   body(nil),
@@ -24,11 +25,11 @@ func ownOfKafka() map[string]func(*shot, int) {
 		"control characters":            body([]byte("\x00\x01{}\x1b[2J")),
 		"no UTF-8":                      body([]byte(`{"n":1,"x":"` + "\xff\xfe" + `"}`)),
 		"another encoding":              body([]byte("\xff\xfe{\x00}\x00")),
-		"an empty key":                  func(s *shot, _ int) { s.attrs[0].Value, s.key, s.reason = []byte{}, "", consumer.ReasonMissingKey },
-		"a null as the key":             func(s *shot, _ int) { s.attrs[0].Value, s.key, s.reason = nil, "", consumer.ReasonMissingKey },
+		"an empty key":                  func(s *shot, _ int) { s.attrs[0].Value, s.key, s.reason = []byte{}, "", deadletter.MissingKey },
+		"a null as the key":             func(s *shot, _ int) { s.attrs[0].Value, s.key, s.reason = nil, "", deadletter.MissingKey },
 		"good, the key twice, the same": func(s *shot, _ int) { s.attrs = append(s.attrs, s.attrs[0]) },
 		"two keys": func(s *shot, _ int) {
-			s.attrs, s.key, s.reason = append(s.attrs, text(consumer.DefaultKeyAttribute, "other")), "", consumer.ReasonMalformedKey
+			s.attrs, s.key, s.reason = append(s.attrs, text(consumer.DefaultKeyAttribute, "other")), "", deadletter.MalformedKey
 		},
 		"good, a thousand headers": func(s *shot, _ int) { s.fill(1000, "") },
 		"good, long headers": func(s *shot, _ int) {
@@ -36,7 +37,7 @@ func ownOfKafka() map[string]func(*shot, int) {
 		},
 		"good, nearly a megabyte": rarely(func(s *shot, n int) { s.body = fmt.Appendf(nil, `{"n":%d,"x":%q}`, n, strings.Repeat("x", 980_000)) }),
 		"nearly a megabyte": rarely(func(s *shot, _ int) {
-			s.body, s.reason = []byte(strings.Repeat("[", 980_000)), consumer.ReasonMalformedBody
+			s.body, s.reason = []byte(strings.Repeat("[", 980_000)), deadletter.MalformedBody
 		}),
 	}
 }

@@ -7,12 +7,14 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A shot is one message. Without a reason it takes effect, else it is dead-lettered with that reason.
 type shot struct {
 	kind   string
-	attrs  []consumer.Attribute
+	attrs  []queue.Attribute
 	body   []byte
 	reason string
 	key    string                       // "" if it is not known to the worker
@@ -27,22 +29,22 @@ const tenantName = "Tenant"
 func good(n int) shot {
 	s := shot{kind: "good", key: fmt.Sprint("key-", n)}
 	s.body = fmt.Appendf(nil, `{"n":%d}`, n)
-	s.attrs = []consumer.Attribute{text(consumer.DefaultKeyAttribute, s.key), text(tenantName, "acme")}
+	s.attrs = []queue.Attribute{text(consumer.DefaultKeyAttribute, s.key), text(tenantName, "acme")}
 	return s
 }
 
-func text(name, value string) consumer.Attribute {
-	return consumer.Attribute{Name: name, Value: []byte(value)}
+func text(name, value string) queue.Attribute {
+	return queue.Attribute{Name: name, Value: []byte(value)}
 }
 
 // kinds are what both transports can carry. Each changes the good message number n.
 func kinds() map[string]func(s *shot, n int) {
 	key := func(v string) func(*shot, int) {
-		return func(s *shot, _ int) { s.attrs[0].Value, s.key, s.reason = []byte(v), "", consumer.ReasonMalformedKey }
+		return func(s *shot, _ int) { s.attrs[0].Value, s.key, s.reason = []byte(v), "", deadletter.MalformedKey }
 	}
 	body := func(format string) func(*shot, int) {
 		return func(s *shot, n int) {
-			s.body, s.reason = []byte(strings.ReplaceAll(format, "N", fmt.Sprint(n))), consumer.ReasonMalformedBody
+			s.body, s.reason = []byte(strings.ReplaceAll(format, "N", fmt.Sprint(n))), deadletter.MalformedBody
 		}
 	}
 	with := func(name, value, reason string) func(*shot, int) {
@@ -57,14 +59,14 @@ func kinds() map[string]func(s *shot, n int) {
 		"good, nearly too deep":         func(s *shot, n int) { s.body = fmt.Appendf(nil, `{"n":%d,"x":%s}`, n, deep(127)) },
 		"good, text of all planes":      func(s *shot, n int) { s.body = fmt.Appendf(nil, `{"n":%d,"x":"é€😀\u0000\ud83d\ude00"}`, n) },
 		"key reused":                    func(s *shot, n int) { s.setKey(fmt.Sprint("rival-", n/perKind)); s.rival = true },
-		"no attributes":                 func(s *shot, _ int) { s.attrs, s.key, s.reason = nil, "", consumer.ReasonMissingTenant },
-		"no key":                        func(s *shot, _ int) { s.attrs, s.key, s.reason = s.attrs[1:], "", consumer.ReasonMissingKey },
+		"no attributes":                 func(s *shot, _ int) { s.attrs, s.key, s.reason = nil, "", deadletter.MissingTenant },
+		"no key":                        func(s *shot, _ int) { s.attrs, s.key, s.reason = s.attrs[1:], "", deadletter.MissingKey },
 		"no key, ten attributes": func(s *shot, _ int) {
-			s.attrs, s.key, s.reason = s.attrs[1:], "", consumer.ReasonMissingKey
+			s.attrs, s.key, s.reason = s.attrs[1:], "", deadletter.MissingKey
 			s.fill(10, "v")
 		},
 		"a blank key": func(s *shot, _ int) {
-			s.attrs[0].Value, s.key, s.reason = []byte(" \t "), "", consumer.ReasonMissingKey
+			s.attrs[0].Value, s.key, s.reason = []byte(" \t "), "", deadletter.MissingKey
 		},
 		"a key too long":              key(strings.Repeat("k", 256)),
 		"a key of 100,000 characters": key(strings.Repeat("k", 100_000)),
@@ -73,21 +75,21 @@ func kinds() map[string]func(s *shot, n int) {
 		"a key outside ASCII":         key("kéy"),
 		"a key that looks like an id": key("0:6:refundkey-1"),
 		"a key of bytes": func(s *shot, _ int) {
-			s.attrs[0], s.key, s.reason = consumer.Attribute{Name: s.attrs[0].Name, Value: []byte("k\xff\x00"), Binary: true}, "", consumer.ReasonMalformedKey
+			s.attrs[0], s.key, s.reason = queue.Attribute{Name: s.attrs[0].Name, Value: []byte("k\xff\x00"), Binary: true}, "", deadletter.MalformedKey
 		},
 		"a key under two spellings": func(s *shot, _ int) {
-			s.attrs, s.key, s.reason = append(s.attrs, text("idempotency-key", "other")), "", consumer.ReasonMalformedKey
+			s.attrs, s.key, s.reason = append(s.attrs, text("idempotency-key", "other")), "", deadletter.MalformedKey
 		},
-		"no tenant": func(s *shot, _ int) { s.attrs, s.reason = s.attrs[:1], consumer.ReasonMissingTenant },
+		"no tenant": func(s *shot, _ int) { s.attrs, s.reason = s.attrs[:1], deadletter.MissingTenant },
 		"a tenant too long": func(s *shot, _ int) {
-			s.attrs[1].Value, s.reason = []byte(strings.Repeat("t", 129)), consumer.ReasonMalformedKey
+			s.attrs[1].Value, s.reason = []byte(strings.Repeat("t", 129)), deadletter.MalformedKey
 		},
-		"made some day":                  with(consumer.DefaultCreatedAtAttribute, "some day", consumer.ReasonMalformedCreated),
-		"made at a time never set":       with(consumer.DefaultCreatedAtAttribute, "0001-01-01T00:00:00Z", consumer.ReasonMalformedCreated),
-		"made long ago":                  with(consumer.DefaultCreatedAtAttribute, "0001-01-01T00:00:01Z", consumer.ReasonOlderThanWindow),
+		"made some day":                  with(consumer.DefaultCreatedAtAttribute, "some day", deadletter.MalformedCreated),
+		"made at a time never set":       with(consumer.DefaultCreatedAtAttribute, "0001-01-01T00:00:00Z", deadletter.MalformedCreated),
+		"made long ago":                  with(consumer.DefaultCreatedAtAttribute, "0001-01-01T00:00:01Z", deadletter.OlderThanWindow),
 		"made at the end of time":        with(consumer.DefaultCreatedAtAttribute, "9999-12-31T23:59:59Z", ""),
-		"a forged dead letter":           with("Claimonce-Sent", "soon", consumer.ReasonMalformedBody),
-		"a dead letter never sent":       with("Claimonce-Sent", "0001-01-01T00:00:00.000Z", consumer.ReasonMalformedBody),
+		"a forged dead letter":           with("Claimonce-Sent", "soon", deadletter.MalformedBody),
+		"a dead letter never sent":       with("Claimonce-Sent", "0001-01-01T00:00:00.000Z", deadletter.MalformedBody),
 		"no JSON":                        body("refund N please"),
 		"half of it":                     body(`{"n":N`),
 		"more than it":                   body(`{"n":N}{"n":N}`),

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 )
 
 // ownOfSNS are envelopes that SNS does not make.
@@ -15,7 +15,7 @@ func ownOfSNS() map[string]func(*shot, int) {
 		return func(s *shot, _ int) { s.reason, s.bend = reason, bend }
 	}
 	change := func(from, to string) func(*shot, int) {
-		return bent(consumer.ReasonMalformedBody, func(e string) string { return strings.Replace(e, from, to, 1) })
+		return bent(deadletter.MalformedBody, func(e string) string { return strings.Replace(e, from, to, 1) })
 	}
 	// Dead letters of ours say so beside the envelope. What stands in it is the publisher's.
 	marked := func(s *shot, _ int) { s.attrs = append(s.attrs, text("Claimonce-Sent", "soon")) }
@@ -29,9 +29,9 @@ func ownOfSNS() map[string]func(*shot, int) {
 		"attributes in a list":          change(`"MessageAttributes":`, `"MessageAttributes":[],"Were":`),
 		"an attribute without a type":   change(`"Type":"String"`, `"Tape":"String"`),
 		"an attribute that is deep":     change(`"MessageAttributes":{`, `"MessageAttributes":{"x":`+deep(5000)+`,`),
-		"half an envelope":              bent(consumer.ReasonMalformedBody, func(e string) string { return e[:len(e)-2] }),
-		"a subscription to confirm":     bent(consumer.ReasonMissingTenant, func(e string) string { return strings.Replace(e, `"Notification"`, `"SubscriptionConfirmation"`, 1) }),
-		"no envelope":                   bent(consumer.ReasonMissingTenant, func(string) string { return `{"TopicArn":"TopicArn"}` }),
+		"half an envelope":              bent(deadletter.MalformedBody, func(e string) string { return e[:len(e)-2] }),
+		"a subscription to confirm":     bent(deadletter.MissingTenant, func(e string) string { return strings.Replace(e, `"Notification"`, `"SubscriptionConfirmation"`, 1) }),
+		"no envelope":                   bent(deadletter.MissingTenant, func(string) string { return `{"TopicArn":"TopicArn"}` }),
 	}
 }
 

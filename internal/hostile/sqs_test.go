@@ -14,7 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -29,10 +29,10 @@ func ownOfSQS() map[string]func(*shot, int) {
 		"good, a number as the key": func(s *shot, n int) { s.setKey(fmt.Sprint(n)); s.attrs[0].Name = "Number " + s.attrs[0].Name },
 		"good, a mebibyte":          rarely(func(s *shot, n int) { s.body = fmt.Appendf(nil, `{"n":%d,"x":%q}`, n, strings.Repeat("x", mib-1000)) }),
 		"nearly a mebibyte": rarely(func(s *shot, _ int) {
-			s.body, s.reason = []byte(strings.Repeat("[", mib-2000)), consumer.ReasonMalformedBody
+			s.body, s.reason = []byte(strings.Repeat("[", mib-2000)), deadletter.MalformedBody
 		}),
 		"a whole mebibyte": rarely(func(s *shot, _ int) {
-			s.attrs, s.body, s.reason = nil, []byte(strings.Repeat("x", mib)), consumer.ReasonMissingTenant
+			s.attrs, s.body, s.reason = nil, []byte(strings.Repeat("x", mib)), deadletter.MissingTenant
 		}),
 		"an attribute of a long name": func(s *shot, _ int) {
 			s.attrs = append(s.attrs, text(strings.Repeat("a", 256), strings.Repeat("v", 100_000)))

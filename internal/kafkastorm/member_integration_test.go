@@ -21,6 +21,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -78,7 +79,7 @@ func member(ctx context.Context, protocol string) error {
 }
 
 // pay tells the bank when it begins and when it has paid.
-func pay(ctx context.Context, op *dedupe.Operation, _ *consumer.Message) (dedupe.Result, error) {
+func pay(ctx context.Context, op *dedupe.Operation, _ *queue.Message) (dedupe.Result, error) {
 	step, err := op.Begin(ctx, "pay")
 	if err != nil {
 		return dedupe.Result{}, err

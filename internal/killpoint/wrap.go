@@ -7,9 +7,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -72,7 +72,7 @@ func (k *Killer) points(next dedupe.Record) (before, after Point) {
 }
 
 // Source puts points around the ack.
-func (k *Killer) Source(s *sqs.Source) consumer.Source {
+func (k *Killer) Source(s *sqs.Source) queue.Source {
 	if k == nil {
 		return s
 	}
@@ -84,13 +84,16 @@ type source struct {
 	k *Killer
 }
 
-func (s *source) Ack(ctx context.Context, m *consumer.Message) error {
+func (s *source) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
+	if d.Disposition != queue.Acked {
+		return s.Source.Settle(ctx, m, d)
+	}
 	s.k.Here(BeforeAck)
-	err := s.Source.Ack(ctx, m)
+	moved, err := s.Source.Settle(ctx, m, d)
 	if err == nil {
 		s.k.Here(AckUnseen)
 	}
-	return err
+	return moved, err
 }
 
 // Transport puts points around each payment.

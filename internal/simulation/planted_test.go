@@ -9,14 +9,14 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // planted is a defect that all workers of a simulation have.
 type planted struct {
 	store  func(*clocked) dedupe.Store
-	source func(consumer.Source) consumer.Source
+	source func(queue.Source) queue.Source
 }
 
 func rowNamed(t *testing.T, name string) row {
@@ -46,15 +46,15 @@ func TestStormsFindWhatIsWrong(t *testing.T) {
 		},
 		"a consumer that acks what it has only received": {
 			row: "rerun, recognises", want: "was removed, though",
-			plant: planted{source: func(s consumer.Source) consumer.Source { return hasty{s.(*sqs.Source)} }}, //nolint:forcetypeassert // as the row says
+			plant: planted{source: func(s queue.Source) queue.Source { return hasty{s.(*sqs.Source)} }}, //nolint:forcetypeassert // as the row says
 		},
 		"the same over Kafka": {
 			row: "rerun, recognises, over Kafka", want: "the position passed",
-			plant: planted{source: func(s consumer.Source) consumer.Source { return hastier{s.(*kafka.Source)} }}, //nolint:forcetypeassert // as the row says
+			plant: planted{source: func(s queue.Source) queue.Source { return hastier{s.(*kafka.Source)} }}, //nolint:forcetypeassert // as the row says
 		},
 		"a consumer that knows of no groups": {
 			row: "rerun, recognises, over a FIFO queue", want: "was sent before it in group",
-			plant: planted{source: func(s consumer.Source) consumer.Source { return groupless{s.(*sqs.Source)} }}, //nolint:forcetypeassert // as the row says
+			plant: planted{source: func(s queue.Source) queue.Source { return groupless{s.(*sqs.Source)} }}, //nolint:forcetypeassert // as the row says
 		},
 		"a store that mixes up results": {
 			row: "rerun, recognises", want: "completed with a result that is not its effect's",
@@ -106,7 +106,7 @@ func (s unconditional) Swap(ctx context.Context, key dedupe.Key, expect dedupe.E
 // hasty deletes messages as they come.
 type hasty struct{ *sqs.Source }
 
-func (s hasty) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
+func (s hasty) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	all, err := s.Source.Receive(ctx, limit)
 	return ackAll(ctx, s, all), err
 }
@@ -114,14 +114,14 @@ func (s hasty) Receive(ctx context.Context, limit int) ([]*consumer.Message, err
 // hastier lets the position pass them.
 type hastier struct{ *kafka.Source }
 
-func (s hastier) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
+func (s hastier) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	all, err := s.Source.Receive(ctx, limit)
 	return ackAll(ctx, s, all), err
 }
 
-func ackAll(ctx context.Context, s consumer.Source, all []*consumer.Message) []*consumer.Message {
+func ackAll(ctx context.Context, s queue.Source, all []*queue.Message) []*queue.Message {
 	for _, m := range all {
-		_ = s.Ack(ctx, m) // a failure is the storm's
+		_, _ = s.Settle(ctx, m, queue.Disposal{Disposition: queue.Acked}) // a failure is the storm's
 	}
 	return all
 }
@@ -129,7 +129,7 @@ func ackAll(ctx context.Context, s consumer.Source, all []*consumer.Message) []*
 // groupless hands out messages as if nothing depended on their order.
 type groupless struct{ *sqs.Source }
 
-func (s groupless) Receive(ctx context.Context, limit int) ([]*consumer.Message, error) {
+func (s groupless) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	all, err := s.Source.Receive(ctx, limit)
 	for _, m := range all {
 		m.Group = ""

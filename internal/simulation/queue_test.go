@@ -18,12 +18,13 @@ import (
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 const workQueue, deadQueue, fifoSuffix = "work", "dead", ".fifo"
 
-// queue is the transport over SQS.
-type queue struct {
+// sqsQueue is the transport over SQS.
+type sqsQueue struct {
 	s          *simulation
 	work, dead string // names
 	url        string
@@ -32,8 +33,8 @@ type queue struct {
 	handed map[string]awstest.Message // by receipt handle
 }
 
-func newQueue(s *simulation) (*queue, error) {
-	q := &queue{s: s, work: workQueue, dead: deadQueue, handed: map[string]awstest.Message{}}
+func newQueue(s *simulation) (*sqsQueue, error) {
+	q := &sqsQueue{s: s, work: workQueue, dead: deadQueue, handed: map[string]awstest.Message{}}
 	if s.fifo != nil {
 		q.work, q.dead = workQueue+fifoSuffix, deadQueue+fifoSuffix
 	}
@@ -45,7 +46,7 @@ func newQueue(s *simulation) (*queue, error) {
 	return q, err
 }
 
-func (q *queue) make(name string, attributes map[string]string) (url string, err error) {
+func (q *sqsQueue) make(name string, attributes map[string]string) (url string, err error) {
 	if q.s.fifo != nil {
 		attributes["FifoQueue"] = "true"
 	}
@@ -58,11 +59,11 @@ func (q *queue) make(name string, attributes map[string]string) (url string, err
 
 func arn(name string) string { return "arn:aws:sqs:us-east-1:000000000000:" + name }
 
-func (q *queue) source(p *process) (consumer.Source, error) {
+func (q *sqsQueue) source(p *process) (queue.Source, error) {
 	return adapter.New(sqs.NewFromConfig(q.s.aws(link{p, q})), q.url, adapter.Config{})
 }
 
-func (q *queue) send(ctx context.Context, p *process, o order) error {
+func (q *sqsQueue) send(ctx context.Context, p *process, o order) error {
 	in := &sqs.SendMessageInput{
 		QueueUrl: &q.url, MessageBody: aws.String(o.body()),
 		MessageAttributes: map[string]types.MessageAttributeValue{
@@ -76,9 +77,9 @@ func (q *queue) send(ctx context.Context, p *process, o order) error {
 	return err
 }
 
-func (q *queue) left() int { return len(q.s.server.Messages(q.work)) }
+func (q *sqsQueue) left() int { return len(q.s.server.Messages(q.work)) }
 
-func (q *queue) letters() (all []letter) {
+func (q *sqsQueue) letters() (all []letter) {
 	for _, m := range q.s.server.Messages(q.dead) {
 		all = append(all, letter{orderOf(m.Attributes[consumer.DefaultKeyAttribute], m.Body), m.Attributes[adapter.AttributeReason]})
 	}
@@ -86,7 +87,7 @@ func (q *queue) letters() (all []letter) {
 }
 
 // redrive is what an operator does when all is well again.
-func (q *queue) redrive() error {
+func (q *sqsQueue) redrive() error {
 	_, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).StartMessageMoveTask(context.Background(), &sqs.StartMessageMoveTaskInput{
 		SourceArn: aws.String(arn(q.dead)), DestinationArn: aws.String(arn(q.work)),
 	})
@@ -95,7 +96,7 @@ func (q *queue) redrive() error {
 
 // RoundTrip implements [http.RoundTripper]: the server's side of all links. Here is seen what really happens to messages, whatever a worker is told, and here
 // SQS takes the liberty to deliver again what is being worked on.
-func (q *queue) RoundTrip(r *http.Request) (*http.Response, error) {
+func (q *sqsQueue) RoundTrip(r *http.Request) (*http.Response, error) {
 	_, call, _ := strings.Cut(r.Header.Get("X-Amz-Target"), ".")
 	ordered := q.s.fifo != nil && call == "SendMessage"
 	if call != "ReceiveMessage" && !strings.HasPrefix(call, "DeleteMessage") && !ordered {
@@ -128,7 +129,7 @@ func (q *queue) RoundTrip(r *http.Request) (*http.Response, error) {
 	return res, err
 }
 
-func (q *queue) present() map[string]awstest.Message {
+func (q *sqsQueue) present() map[string]awstest.Message {
 	all := map[string]awstest.Message{}
 	for _, m := range q.s.server.Messages(q.work) {
 		all[m.ID] = m
@@ -136,7 +137,7 @@ func (q *queue) present() map[string]awstest.Message {
 	return all
 }
 
-func (q *queue) handOut(answer []byte) error {
+func (q *sqsQueue) handOut(answer []byte) error {
 	var got struct {
 		Messages []struct{ MessageId, ReceiptHandle string }
 	}
@@ -156,7 +157,7 @@ func (q *queue) handOut(answer []byte) error {
 }
 
 // again makes a message visible that somebody has.
-func (q *queue) again(handle string, after time.Duration) {
+func (q *sqsQueue) again(handle string, after time.Duration) {
 	<-time.After(after)
 	_, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).ChangeMessageVisibility(context.Background(), &sqs.ChangeMessageVisibilityInput{
 		QueueUrl: &q.url, ReceiptHandle: &handle, VisibilityTimeout: 0,
@@ -169,7 +170,7 @@ func (q *queue) again(handle string, after time.Duration) {
 }
 
 // deleted looks at what a deletion removed.
-func (q *queue) deleted(request []byte, before map[string]awstest.Message) error {
+func (q *sqsQueue) deleted(request []byte, before map[string]awstest.Message) error {
 	var in struct {
 		ReceiptHandle string
 		Entries       []struct{ ReceiptHandle string }

@@ -13,9 +13,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/psp"
 	"github.com/claimonce/claimonce/internal/stage"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -30,7 +30,7 @@ const (
 
 // transport is where messages come from, with what is known of them beside claimonce.
 type transport interface {
-	source(p *process) (consumer.Source, error)
+	source(p *process) (queue.Source, error)
 	send(ctx context.Context, p *process, o order) error
 	left() int
 	letters() []letter

@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 const (
@@ -86,7 +87,7 @@ func (q *topic) options(p *process) []kgo.Opt {
 	}
 }
 
-func (q *topic) source(p *process) (consumer.Source, error) {
+func (q *topic) source(p *process) (queue.Source, error) {
 	opts := append(q.options(p), kgo.SessionTimeout(10*time.Second), kgo.RebalanceTimeout(10*time.Second), kgo.HeartbeatInterval(3*time.Second))
 	return kafka.Open(context.Background(), kafka.Config{
 		Brokers: q.broker.ListenAddrs(), Group: group, Topics: []string{workTopic}, DeadLetter: deadTopic, Options: opts,

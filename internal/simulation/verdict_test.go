@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -179,7 +179,7 @@ func (s *simulation) again(all []demand) {
 	}
 	refused := func(o order) (n int) {
 		for _, l := range s.transport.letters() {
-			if l.order == o && l.reason == consumer.ReasonKeyReuse {
+			if l.order == o && l.reason == deadletter.KeyReuse {
 				n++
 			}
 		}

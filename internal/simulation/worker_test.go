@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/psp"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -103,7 +104,7 @@ func (s *simulation) reply(p *process) func(context.Context, dedupe.Dispatch) er
 
 func (s *simulation) observe(p *process) func(context.Context, consumer.Event) {
 	return func(_ context.Context, e consumer.Event) {
-		if p.alive.Err() != nil || e.Disposition == consumer.Nacked && !e.Ran {
+		if p.alive.Err() != nil || e.Disposition == queue.Nacked && !e.Ran {
 			return
 		}
 		s.note(p.name, e.Key.ID, "the message is %v, outcome %v %s %v", e.Disposition, e.Outcome, e.Reason, e.Err)

@@ -23,6 +23,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/psp"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -109,7 +110,7 @@ func (l *local) close() error {
 
 // seen hears of every delivery.
 func (l *local) seen(e consumer.Event) {
-	if e.Disposition == consumer.Acked || e.Disposition == consumer.DeadLettered {
+	if e.Disposition == queue.Acked || e.Disposition == queue.DeadLettered {
 		l.done <- e
 	}
 }
@@ -128,7 +129,7 @@ func (l *local) show(ctx context.Context, demo []Message, stdout io.Writer) erro
 		select {
 		case e := <-l.done:
 			what := map[bool]string{true: "answered from its record", false: "done"}[e.Replayed]
-			if e.Disposition == consumer.DeadLettered {
+			if e.Disposition == queue.DeadLettered {
 				what = "dead letter: " + e.Reason
 			}
 			fmt.Fprintf(stdout, "%-12s %s\n", e.Key.ID, what)

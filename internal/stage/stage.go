@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/killpoint"
 	"github.com/claimonce/claimonce/internal/psp"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -113,7 +114,7 @@ func Open(ctx context.Context, o Options, kind psp.Kind) (*Stage, error) {
 
 // Parts are what a consumer is made of.
 type Parts[T, R any] struct {
-	Queue   consumer.Source
+	Queue   queue.Source
 	Store   dedupe.Store
 	Handler func(context.Context, *dedupe.Operation, T) (R, error)
 	Config  consumer.Config

@@ -14,6 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -103,7 +104,7 @@ func TestStoreIsKilled(t *testing.T) {
 // unchecked: this server says that its TTL is off, and cannot switch it on.
 type unchecked struct{ *dynamo.Store }
 
-// Check implements [consumer.Checker].
+// Check finds nothing wrong.
 func (unchecked) Check(context.Context) error { return nil }
 
 // runs counts what the handler did, and says when so many have begun.
@@ -114,7 +115,7 @@ type runs struct {
 	reached map[int]chan struct{}
 }
 
-func (r *runs) handle(_ context.Context, op *dedupe.Operation, _ *consumer.Message) (dedupe.Result, error) {
+func (r *runs) handle(_ context.Context, op *dedupe.Operation, _ *queue.Message) (dedupe.Result, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.of[op.Key().ID]++

@@ -17,21 +17,21 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 )
 
-// queue moves a message to its dead letters that is received a fourth time: an outage that burned receives would show there.
-type queue struct {
+// sqsQueue moves a message to its dead letters that is received a fourth time: an outage that burned receives would show there.
+type sqsQueue struct {
 	client    *awssqs.Client
 	source    *sqs.Source
 	url, dead string
 }
 
-func newQueue(ctx context.Context, t *testing.T) *queue {
+func newQueue(ctx context.Context, t *testing.T) *sqsQueue {
 	t.Helper()
 	l, err := awstest.New(awstest.Config{}).Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = l.Close() })
-	q := &queue{client: awssqs.NewFromConfig(config(l.URL()))}
+	q := &sqsQueue{client: awssqs.NewFromConfig(config(l.URL()))}
 	q.dead = q.create(ctx, t, "dead", nil)
 	q.url = q.create(ctx, t, "work", map[string]string{
 		"VisibilityTimeout": strconv.Itoa(int(visibility.Seconds())),
@@ -53,7 +53,7 @@ func newQueue(ctx context.Context, t *testing.T) *queue {
 	return q
 }
 
-func (q *queue) create(ctx context.Context, t *testing.T, name string, attributes map[string]string) string {
+func (q *sqsQueue) create(ctx context.Context, t *testing.T, name string, attributes map[string]string) string {
 	t.Helper()
 	out, err := q.client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
 	if err != nil {
@@ -63,7 +63,7 @@ func (q *queue) create(ctx context.Context, t *testing.T, name string, attribute
 }
 
 // left is how many messages a queue has, hidden ones too.
-func (q *queue) left(ctx context.Context, t *testing.T, url string) (n int) {
+func (q *sqsQueue) left(ctx context.Context, t *testing.T, url string) (n int) {
 	t.Helper()
 	names := []types.QueueAttributeName{
 		types.QueueAttributeNameApproximateNumberOfMessages, types.QueueAttributeNameApproximateNumberOfMessagesNotVisible,

@@ -7,7 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	contract "github.com/claimonce/claimonce/queue"
 )
 
 // TestSameRuleAsTheAdapter: the checks judge refusals by a copy of the adapter's rule, which must not fall behind it.
@@ -46,7 +46,7 @@ func TestSameRuleAsTheAdapter(t *testing.T) {
 						r.server.Inject(awstest.FailBefore(call, http.StatusBadRequest, code).With(map[string]any{"message": said}))
 					}
 					mine := handleIsOver(q.hide(r.Context(), message{ReceiptHandle: new("x")}, 10))
-					adapters := errors.Is(source.Extend(r.Context(), ms[0]), consumer.ErrNotHeld)
+					adapters := errors.Is(source.Extend(r.Context(), ms[0]), contract.ErrNotHeld)
 					if mine != adapters {
 						r.Errorf("the checks take it for a lost message: %v, the adapter does: %v", mine, adapters)
 					}

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 const (
@@ -20,7 +20,7 @@ const (
 )
 
 // kafkaTopic is a topic of the brokers that are named, or of one in this process.
-func kafkaTopic(ctx context.Context, brokers string) (consumer.Source, sender, string, error) {
+func kafkaTopic(ctx context.Context, brokers string) (queue.Source, sender, string, error) {
 	addresses, where := strings.Split(brokers, ","), "the Kafka topic "+defaultTopic+" at "+brokers
 	if brokers == "" {
 		broker, err := kfake.NewCluster(kfake.NumBrokers(1)) // listens on 127.0.0.1; a service has no need of this package

@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/telemetry"
 )
 
@@ -56,7 +57,7 @@ func serveMetrics(ctx context.Context, o options) (*metrics, error) {
 }
 
 // watch adds what the consumer and its source know of themselves.
-func (m *metrics) watch(w *consumer.Consumer, source consumer.Source) error {
+func (m *metrics) watch(w *consumer.Consumer, source queue.Source) error {
 	serveProbes(m.mux, w)
 	err := m.Watch(operation, w)
 	switch queue := source.(type) {

@@ -11,11 +11,12 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/examples/worker/internal/bank"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Env holds the parts that the demo gives to the application.
 type Env struct {
-	Source consumer.Source
+	Source queue.Source
 	Store  dedupe.Store
 	Bank   *bank.Bank
 	Logger *slog.Logger

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // tracker counts what the consumer reports, and knows when everything is done with.
@@ -53,8 +54,8 @@ func (t *tracker) delivery(_ context.Context, e consumer.Event) {
 	if e.Outcome == dedupe.OutcomeMismatch {
 		t.counts.mismatched++
 	}
-	final := e.Disposition == consumer.Acked && e.Err == nil
-	if e.Disposition == consumer.DeadLettered {
+	final := e.Disposition == queue.Acked && e.Err == nil
+	if e.Disposition == queue.DeadLettered {
 		t.counts.deadLettered++
 		final = true
 	}

@@ -20,15 +20,15 @@ import (
 	memsource "github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 	memstore "github.com/claimonce/claimonce/store/memory"
 )
 
 // parts are what a run is wired of.
 type parts struct {
-	source consumer.Source
+	source queue.Source
 	store  dedupe.Store
 	send   func(context.Context, []request) (ids []string, err error)
 	where  string // for people
@@ -90,7 +90,7 @@ func endpointSet(service string) bool {
 	return os.Getenv("AWS_ENDPOINT_URL") != "" || os.Getenv("AWS_ENDPOINT_URL_"+service) != ""
 }
 
-func sqsQueue(ctx context.Context, o options, local *embedded) (consumer.Source, sender, string, error) {
+func sqsQueue(ctx context.Context, o options, local *embedded) (queue.Source, sender, string, error) {
 	cfg := sqs.Config{}
 	suffix, kind := "", "SQS queue"
 	if o.fifo {
@@ -191,7 +191,7 @@ func kindOf(suffix string, attrs map[string]string) map[string]string {
 }
 
 // memoryQueue is the same without SQS.
-func memoryQueue() (consumer.Source, sender) {
+func memoryQueue() (queue.Source, sender) {
 	q := memsource.New(memsource.Config{})
 	return q.Source(), func(_ context.Context, reqs []request) ([]string, error) {
 		var msgs []memsource.Message

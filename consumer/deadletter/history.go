@@ -1,0 +1,57 @@
+package deadletter
+
+import (
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// A History says what happened to a dead letter's operation. It contains neither the key nor the payload.
+type History struct {
+	// State is the record's state when the message was moved. It is StateAbsent if no record was read.
+	State dedupe.State
+	// FirstAttemptAt is when this series of attempts began. It is zero if unknown.
+	FirstAttemptAt time.Time
+	// Steps lists the steps that may have taken effect, in order and separated by commas.
+	Steps string
+	// Redrive says what to do next. It is usually the [Advice] for the reason.
+	Redrive string
+	// Replayed means that the failure comes from the record. The handler did not run for this delivery.
+	Replayed bool
+}
+
+// HistoryOf returns the history in a record. The caller sets Redrive and Replayed.
+func HistoryOf(rec dedupe.Record) History {
+	h := History{State: rec.State, FirstAttemptAt: rec.FirstAttemptAt}
+	if rec.State != dedupe.StateReleased || rec.MayHaveEffect { // Otherwise the steps had no effect.
+		h.Steps = strings.Join(rec.OpenMarks(), ",")
+	}
+	return h
+}
+
+// String returns the JSON object that is stored with the dead letter, or "" if there is neither a state nor advice.
+func (h History) String() string {
+	if h.State == dedupe.StateAbsent && h.Redrive == "" {
+		return ""
+	}
+	out := struct {
+		State    string `json:"state,omitempty"`
+		First    string `json:"first_attempt_at,omitempty"`
+		Steps    string `json:"steps,omitempty"`
+		Redrive  string `json:"redrive,omitempty"`
+		Replayed bool   `json:"replayed,omitempty"`
+	}{Replayed: h.Replayed, Steps: h.Steps, Redrive: h.Redrive}
+	if h.State != dedupe.StateAbsent {
+		out.State = h.State.String()
+	}
+	if !h.FirstAttemptAt.IsZero() {
+		out.First = h.FirstAttemptAt.UTC().Format("2006-01-02T15:04:05.000Z07:00")
+	}
+	text, err := json.Marshal(out)
+	if err != nil { // These types always encode.
+		return ""
+	}
+	return string(text)
+}

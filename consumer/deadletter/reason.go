@@ -1,0 +1,54 @@
+// Package deadletter describes a consumer's dead letters: why a message became one, and what to do about it.
+package deadletter
+
+// Reason codes. They are stored with dead letters and label metrics.
+const (
+	MissingKey       = "idempotency_key_missing"
+	MalformedKey     = "idempotency_key_malformed"
+	MissingTenant    = "tenant_missing"
+	MalformedBody    = "body_malformed"
+	KeyReuse         = "idempotency_key_reuse"
+	OlderThanWindow  = "older_than_window"
+	MalformedCreated = "created_at_malformed"
+	UnknownScheme    = "fingerprint_scheme_unknown"
+	Failed           = "operation_failed"
+	Permanent        = "permanent"
+	Exhausted        = "attempts_exhausted"
+	Pending          = "outcome_pending"
+	OutgoingUnsent   = "outgoing_unsent" // the operation took effect, but its messages could not be sent in time
+	OutgoingLost     = "outgoing_lost"   // the operation took effect, but its unsent messages are gone
+)
+
+// Reasons returns all reason codes.
+func Reasons() []string {
+	return []string{
+		MissingKey, MalformedKey, MissingTenant, MalformedBody, KeyReuse, OlderThanWindow, MalformedCreated,
+		Failed, Permanent, Exhausted, Pending, OutgoingUnsent, OutgoingLost, UnknownScheme,
+	}
+}
+
+// Advice says what to do before a dead letter is moved back to its queue, and what happens then.
+func Advice(reason string) string {
+	switch reason {
+	case Exhausted, Permanent:
+		return "move the message back to its queue to run it again"
+	case Failed:
+		return "moved back it fails again from its record; to run it, release the record first: " +
+			"claimonce redrive --failed does both"
+	case Pending:
+		return "settle the record, then move the message back to its queue: completed it is replayed, released it runs"
+	case KeyReuse:
+		return "moved back it is refused again; the producer must send the corrected request under a new key"
+	case UnknownScheme:
+		return "list the record's settings in Fingerprint.Previous, deploy, then move the message back"
+	case OlderThanWindow:
+		return "moved back it is refused again, since a record may have expired that knew it; make " +
+			"sure that it did not take effect, then send it anew"
+	case OutgoingUnsent:
+		return "mend what keeps its outgoing messages from being sent, then move the message back " +
+			"to its queue: it is replayed and they are sent"
+	case OutgoingLost:
+		return "moved back it is replayed and comes here again; send by hand what it was to send"
+	}
+	return "moved back it is refused again; correct what sends it"
+}

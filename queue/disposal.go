@@ -1,0 +1,46 @@
+package queue
+
+import "time"
+
+// A Disposition is the way in which a delivery ends.
+type Disposition uint8
+
+const (
+	// Acked removes the message. A source may defer and batch acks. A second ack of one delivery does no harm.
+	Acked Disposition = iota + 1
+	// Nacked hands the message back. The messages of a group are nacked in order, and must come back in that order.
+	Nacked
+	// DeadLettered moves the message to the dead-letter queue. The source makes the copy durable before it removes the
+	// original. Its error wraps [ErrNotHeld], [ErrCopied], [ErrNoDeadLetter] or [ErrSetup] where one of them applies.
+	DeadLettered
+	// Abandoned gives the delivery up without an answer, so the message returns after its visibility timeout.
+	// A source without such a timeout must arrange the redelivery itself.
+	Abandoned
+)
+
+// String returns the name that logs and metrics use.
+func (d Disposition) String() string {
+	names := [...]string{"invalid", "acked", "nacked", "dead-lettered", "abandoned"}
+	if int(d) < len(names) {
+		return names[d]
+	}
+	return names[0]
+}
+
+// A Disposal tells a source how to end a delivery.
+type Disposal struct {
+	Disposition Disposition
+	// Delay is how long a nacked message stays away, at least.
+	Delay time.Duration
+
+	// The other fields explain a nack or a dead letter. A source that copies the message writes them beside the copy.
+	// Only Detail may quote the payload.
+
+	Reason   string // a short code
+	Detail   string // a sentence for people
+	KeyHash  string // empty if the message has no key
+	Attempts int    // 0 if unknown
+	History  string // a JSON object, or empty
+	// Keep names the attributes that a copy needs, the most important first. The source must not change the slice.
+	Keep []string
+}

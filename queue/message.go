@@ -1,0 +1,78 @@
+package queue
+
+import (
+	"bytes"
+	"fmt"
+	"time"
+)
+
+// A Message is one delivery of one message.
+type Message struct {
+	ID         string // the broker's id, if it has one: the same on each redelivery, and new after a redrive
+	Group      string // messages of one group run one at a time and in order; empty means no order
+	Attributes []Attribute
+	Body       []byte    // nil and empty differ where the broker can tell them apart
+	SentAt     time.Time // by the broker's clock; zero if unknown
+	Receives   int       // the number of deliveries, including this one; 0 if unknown
+
+	// Hint may explain why attributes are missing, and what to do about it. It never quotes the message.
+	Hint string
+	// Fault says why the source could not read the message. It never quotes the message.
+	Fault error
+	// DeadFor is the reason code of a message that is or was a dead letter. It is empty if unknown.
+	DeadFor string
+
+	// Revoked is closed when the delivery is no longer this worker's. The worker then cancels the handler.
+	// It may be nil.
+	Revoked <-chan struct{}
+	// HandedOver is closed when another worker will get the message. A running handler goes on, but no new one starts.
+	// It may be nil.
+	HandedOver <-chan struct{}
+
+	// Receipt belongs to the source. The worker never looks at it.
+	Receipt any
+}
+
+// An Attribute is a name and value beside the body: an SQS message attribute or a Kafka header.
+type Attribute struct {
+	Name   string
+	Value  []byte
+	Binary bool // the broker declares the value as bytes, not as text
+}
+
+// Attribute finds a text attribute by name. It ignores ASCII case, because gateways change it.
+// It returns an error if the attribute is binary, or appears several times with different values.
+func (m *Message) Attribute(name string) (value string, ok bool, err error) {
+	var found *Attribute
+	for i := range m.Attributes {
+		a := &m.Attributes[i]
+		if !equalFoldASCII(a.Name, name) {
+			continue
+		}
+		if a.Binary {
+			return "", true, fmt.Errorf("attribute %s is binary; send it as a string", name)
+		}
+		if found != nil && !bytes.Equal(found.Value, a.Value) {
+			return "", true, fmt.Errorf("attribute %s is ambiguous: it has several different values", name)
+		}
+		found = a
+	}
+	if found == nil {
+		return "", false, nil
+	}
+	return string(found.Value), true, nil
+}
+
+// equalFoldASCII differs from strings.EqualFold, which takes the Kelvin sign for a K.
+func equalFoldASCII(a, b string) bool {
+	if len(a) != len(b) {
+		return false
+	}
+	const caseBit = 'a' - 'A'
+	for i := range len(a) {
+		if lower := a[i] | caseBit; a[i] != b[i] && (lower != b[i]|caseBit || lower < 'a' || lower > 'z') {
+			return false
+		}
+	}
+	return true
+}

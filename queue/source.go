@@ -1,0 +1,79 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/sentinel"
+)
+
+// A Source delivers messages at least once. Package adaptertest checks these rules:
+//
+//   - A message that was not settled comes back after the source or its process dies.
+//   - A source never drops a message. It does not redeliver a held message, unless the broker took it back.
+//   - All methods but Receive are safe for concurrent use. They return soon after their context ends.
+//   - Every method refuses a message that came from another source.
+//   - A delivered message belongs to the caller and shares no memory with later ones.
+//   - A panic counts as a failed call, and the worker goes on using the source. So release locks in deferred calls,
+//     and redeliver the messages that a panicking Receive had taken.
+type Source interface {
+	// Describe returns the source's traits. It makes no call to the broker.
+	// The durations may change once the source has reached its broker, for example in [Traits].Check.
+	Describe() Traits
+	// Receive blocks until it can return 1 to limit messages. Messages of one group come in order.
+	// One goroutine calls it at a time, and calls it again after an error, with a back-off.
+	Receive(ctx context.Context, limit int) ([]*Message, error)
+	// Settle ends a delivery as d says. After an error the message may come back.
+	// moved reports that a nacked message now waits elsewhere, such as in a retry topic, so its group can go on.
+	Settle(ctx context.Context, m *Message, d Disposal) (moved bool, err error)
+	// Close flushes deferred acks, hands back held messages and ends a waiting Receive.
+	// Later calls fail soon, but a second Close does no harm.
+	Close(ctx context.Context) error
+}
+
+// An Extender is a [Source] whose messages have a visibility timeout.
+type Extender interface {
+	// Extend hides the message for another [Traits].Visibility from now.
+	// Only [ErrNotHeld] and [ErrHandedOver] prove that the message is no longer hidden.
+	Extend(ctx context.Context, m *Message) error
+}
+
+// Traits describe a source. Leave out those that do not apply.
+type Traits struct {
+	// Name identifies the queue or topic in logs.
+	Name string
+	// Visibility is how long a message stays hidden after Receive or Extend. An [Extender] must set it.
+	// The worker starts no handler in the last tenth of that time.
+	Visibility time.Duration
+	// Window recommends how long to remember that a message was handled.
+	Window time.Duration
+	// PendingBound recommends how long a message may wait for an unknown outcome, if it holds up others meanwhile.
+	PendingBound time.Duration
+
+	// Check asks the broker whether the set-up can work. It wraps [ErrSetup] if only a person can fix the problem.
+	Check func(context.Context) error
+	// MaxRedelivery asks the broker how long after its sending a message can still come back, or returns [Forever].
+	MaxRedelivery func(context.Context) (time.Duration, error)
+	// LastPoll returns when the broker last answered a poll, even with no messages. It is zero before the first answer.
+	LastPoll func() time.Time
+}
+
+// Forever is the longest redelivery of a source that never deletes messages.
+const Forever time.Duration = 1<<63 - 1
+
+// Errors that a source wraps.
+var (
+	// ErrNotHeld means that the delivery is no longer this worker's, for example because its receipt handle expired.
+	ErrNotHeld = errors.New("message is no longer held")
+	// ErrHandedOver means that the source cannot hide the message any longer: see [Message].HandedOver.
+	ErrHandedOver = errors.New("the message can be hidden no longer")
+	// ErrNoDeadLetter means that no dead-letter queue takes the message. A quick retry will not help.
+	ErrNoDeadLetter = errors.New("the message has no place among the dead letters")
+	// ErrCopied means that the dead letter was written, but the original is still there. Each retry adds a copy.
+	ErrCopied = errors.New("the dead letter is made, but its message could not be removed")
+	// ErrStub is the [Message].Fault of a placeholder for an oversized or unreadable message. No handler may get it.
+	ErrStub = errors.New("it is a stub")
+	// ErrSetup means that only a person can fix the problem, such as a missing queue. It equals dedupe.ErrSetup.
+	ErrSetup = sentinel.ErrSetup
+)
