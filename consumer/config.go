@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -76,11 +77,11 @@ type Config struct {
 	// it is received a few times only. No attempt is counted for that. Other tenants go on. Default: none.
 	KeyLimit KeyLimiter
 
-	// Sender sends what handlers give to [dedupe.Operation.Send], after the completion and before the ack, for example by adapters/sqs or adapters/kafka. An
+	// Sender sends what handlers give to [outbox.Send], after the completion and before the ack, for example by adapters/sqs or adapters/kafka. An
 	// error sends the message that asked for it back, from Backoff to PendingBackoffMax, and all are sent again on the next delivery, with the
-	// same ids, while the handler is not run; after PendingBound it is dead-lettered with the reason outgoing_unsent. It is given 30 s. It becomes Ledger.Sender. Default: none, and
+	// same ids, while the handler is not run; after PendingBound it is dead-lettered with the reason outgoing_unsent. It is given 30 s. It becomes Ledger.Outbox. Default: none, and
 	// handlers cannot send.
-	Sender dedupe.Sender
+	Sender outbox.Sender
 
 	// Reconciler finds out what became of operations whose outcome is unknown. With it Run settles them beside the messages, with the
 	// settings of Reconcile, of which ProviderTimeout and AskAfter are required; its Logger defaults to the consumer's.
@@ -164,8 +165,8 @@ func (c Config) withDefaults(src queue.Source, h Handler) Config {
 	if c.Reconcile.Logger == nil {
 		c.Reconcile.Logger = c.Logger
 	}
-	if c.Ledger.Sender == nil {
-		c.Ledger.Sender, c.Sender = c.Sender, nil
+	if c.Ledger.Outbox == nil {
+		c.Ledger.Outbox, c.Sender = outbox.New(c.Sender), nil
 	}
 	if c.Ledger.OnAbandoned == 0 {
 		c.Ledger.OnAbandoned = c.OnAbandoned
@@ -217,7 +218,7 @@ func (c Config) validate() error {
 	bad(c.BackoffMax < c.Backoff, "BackoffMax (%v) is below Backoff (%v)", c.BackoffMax, c.Backoff)
 	bad(c.PendingBackoffMax < c.PendingBackoff, "PendingBackoffMax (%v) is below PendingBackoff (%v)", c.PendingBackoffMax, c.PendingBackoff)
 	bad(c.Reconciler == nil && (c.Reconcile.AskAfter != 0 || c.Reconcile.ProviderTimeout != 0), "Reconcile is set without a Reconciler")
-	bad(c.Sender != nil, "Sender and Ledger.Sender are both set; set the former only")
+	bad(c.Sender != nil, "Sender and Ledger.Outbox are both set; set the former only")
 	bad(c.Ledger.OnAbandoned != c.OnAbandoned && c.OnAbandoned != 0, "Ledger.OnAbandoned (%v) and OnAbandoned (%v) differ; set the latter only",
 		c.Ledger.OnAbandoned, c.OnAbandoned)
 	bad(c.Ledger.DownstreamMemory != c.DownstreamMemory && c.DownstreamMemory != 0,
@@ -237,7 +238,7 @@ func (c Config) validateObserveOnly() error {
 		set  bool
 		what string
 	}{
-		{c.Ledger.Sender != nil, "Sender: messages wait for a completion, which may not be written; let the handler send as it does today"},
+		{c.Ledger.Outbox != nil, "Sender: messages wait for a completion, which may not be written; let the handler send as it does today"},
 		{c.KeyLimit != nil, "KeyLimit: it would keep handlers from running"},
 		{c.Reconciler != nil, "Reconciler: what a handler that runs on each delivery leaves open is not settled by asking once"},
 		{c.Ledger.Transactional, "Ledger.Transactional: a run that only watches commits nothing together with its record"},

@@ -28,7 +28,7 @@
 // The record is written first, then the message is disposed of: a crash in between costs one redelivery, which is replayed.
 // Attempts are counted in the record, not by the broker.
 //
-// Messages that a handler gives to op.Send are stored with the completion, sent by Config.Sender before the ack, and recorded as sent. While the
+// Messages that a handler gives to outbox.Send are stored with the completion, sent by Config.Sender before the ack, and recorded as sent. While the
 // sender fails, the message that asked for the operation comes back with a back-off and they are sent then, by whichever worker
 // gets it; [Counts].Unsent and Sent tell. Their ids are the same each time, so that who receives them can know them again.
 // A duplicate is acked from the record alone: its stored result is not read for that, and Regenerate not asked.

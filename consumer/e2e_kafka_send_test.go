@@ -16,18 +16,19 @@ import (
 	queues "github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
 // forgetful loses the first answer: the messages are there, and nobody knows.
 type forgetful struct {
-	dedupe.Sender
+	outbox.Sender
 
 	calls atomic.Int32
 }
 
-func (f *forgetful) Send(ctx context.Context, d dedupe.Dispatch) error {
+func (f *forgetful) Send(ctx context.Context, d outbox.Dispatch) error {
 	if err := f.Sender.Send(ctx, d); err != nil {
 		return err
 	}
@@ -83,7 +84,7 @@ func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, recor
 	var refunds atomic.Int32
 	workFor(t, "refund", queue.Source(), records, &forgetful{Sender: sender}, func(ctx context.Context, op *dedupe.Operation, amount string) (string, error) {
 		refunds.Add(1)
-		return "refunded", op.Send(ctx, dedupe.Outgoing{To: "receipts", Body: []byte(`"` + amount + `"`)})
+		return "refunded", outbox.Send(ctx, op, dedupe.Outgoing{To: "receipts", Body: []byte(`"` + amount + `"`)})
 	})
 	if n := produced.Hits(); refunds.Load() != 1 || n != 2 || queue.Len() != 0 {
 		t.Errorf("got %d refunds, their message sent %d times, %d left in the queue; want 1, 2 and 0", refunds.Load(), n, queue.Len())
@@ -91,7 +92,7 @@ func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, recor
 }
 
 // workFor runs a worker for a minute and returns how many messages it acked.
-func workFor(t *testing.T, name string, source queue.Source, records dedupe.Store, sender dedupe.Sender,
+func workFor(t *testing.T, name string, source queue.Source, records dedupe.Store, sender outbox.Sender,
 	handle func(context.Context, *dedupe.Operation, string) (string, error),
 ) int {
 	t.Helper()

@@ -8,14 +8,15 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
 // DDB-01 with messages to send: answers to completion and dispatch are lost; one run, and every message with one id.
 func TestDDB01_LostAnswersOfAnOperationThatSends(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		var out outbox
-		r.cfg.Sender, r.handle = dedupe.SendFunc(out.send), replies
+		var out postOffice
+		r.cfg.Sender, r.handle = outbox.SendFunc(out.send), replies
 		drop := awstest.DropAnswer("PutItem")
 		drop.Times = 8
 		drop.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), `"completed"`) }

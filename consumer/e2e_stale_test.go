@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -17,10 +18,10 @@ func TestLIF22_AResultThatExpiresBeforeItsRecordInTheCloud(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				r.cfg.Ledger.Window, r.cfg.AcceptShortWindow = 24*time.Hour, "as in the report"
 				if fresh {
-					r.cfg.Ledger.Regenerate = func(context.Context, dedupe.Record) (dedupe.Result, error) { return dedupe.JSONResult("fresh"), nil }
+					r.cfg.Ledger.Results = keeper(t, results.Config{Regenerate: func(context.Context, dedupe.Record) (dedupe.Result, error) { return dedupe.JSONResult("fresh"), nil }})
 				}
 				r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
-					op.ValidUntil(time.Now().Add(15 * time.Minute))
+					results.ValidUntil(op, time.Now().Add(15*time.Minute))
 					return "signed", nil
 				}
 				began := time.Now()
@@ -49,4 +50,13 @@ func TestLIF22_AResultThatExpiresBeforeItsRecordInTheCloud(t *testing.T) {
 			})
 		})
 	}
+}
+
+func keeper(t *testing.T, cfg results.Config) *results.Keeper {
+	t.Helper()
+	k, err := results.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return k
 }

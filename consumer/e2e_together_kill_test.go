@@ -15,6 +15,7 @@ import (
 	ddb "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // entries is a table of the application's own, to which the completion's transaction adds.
@@ -38,7 +39,7 @@ func entryKey() map[string]ddb.AttributeValue {
 
 // book adds 7 to anna's balance, together with the completion.
 func book(op *dedupe.Operation) error {
-	return dedupe.Together(op, ddb.TransactWriteItem{Update: &ddb.Update{
+	return dynamo.Together(op, ddb.TransactWriteItem{Update: &ddb.Update{
 		TableName: aws.String(entries), Key: entryKey(), UpdateExpression: aws.String("ADD amount :n"),
 		ExpressionAttributeValues: map[string]ddb.AttributeValue{":n": &ddb.AttributeValueMemberN{Value: "7"}},
 	}})

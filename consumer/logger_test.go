@@ -9,6 +9,7 @@ import (
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 )
 
 func TestUSR23_SourceInheritsTheLoggerUnlessItHasOne(t *testing.T) {
@@ -41,7 +42,7 @@ func TestUSR23_SourceInheritsTheLoggerUnlessItHasOne(t *testing.T) {
 
 type inheritor struct {
 	dedupe.Store
-	dedupe.Sender
+	outbox.Sender
 
 	logger *slog.Logger
 }

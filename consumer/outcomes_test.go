@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 )
 
 // LIF-05: what proves nothing is unknown and not run again; what was clearly not sent is; permanent is failed. Through all wrapping.
@@ -52,12 +53,12 @@ func TestLIF05_WhatErrorsProve(t *testing.T) {
 func TestLIF22_DuplicatesOfAResultThatIsNoLongerValid(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		made := 0
-		r.cfg.Ledger.Regenerate = func(context.Context, dedupe.Record) (dedupe.Result, error) {
+		r.cfg.Ledger.Results = keeper(t, results.Config{Regenerate: func(context.Context, dedupe.Record) (dedupe.Result, error) {
 			made++
 			return dedupe.JSONResult("fresh"), nil
-		}
+		}})
 		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
-			op.ValidUntil(time.Now().Add(15 * time.Minute))
+			results.ValidUntil(op, time.Now().Add(15*time.Minute))
 			return "signed", nil
 		}
 		r.queue.send(message("k", `{"amount":1}`))

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/seedtest"
 	store "github.com/claimonce/claimonce/store/memory"
@@ -42,7 +43,7 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 	start := func() *worker {
 		c, err := consumer.New(operation, flakySource{queue.Source(), b.dice}, flakyStore{records, b.dice}, consumer.JSON(b.handle), consumer.Config{
 			OnAbandoned: dedupe.RerunUnlessBegun, Workers: 4, Drain: 5 * time.Second, Ledger: dedupe.Config{AttemptBound: 1000},
-			Sender: dedupe.SendFunc(b.send), Reconciler: reconcile.LookUp(b.find),
+			Sender: outbox.SendFunc(b.send), Reconciler: reconcile.LookUp(b.find),
 			Reconcile: reconcile.Config{ProviderTimeout: mostMoody, AskAfter: 2 * mostMoody, ScanEvery: 10 * time.Minute, Segments: 4},
 		})
 		if err != nil {
@@ -90,7 +91,7 @@ const mostMoody = 30 * time.Second
 var reply = dedupe.Outgoing{To: "replies", Body: []byte("paid")}
 
 func (b *moody) handle(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-	if err := op.Send(ctx, reply); err != nil {
+	if err := outbox.Send(ctx, op, reply); err != nil {
 		return "", err
 	}
 	if b.dice.roll(0.2) {
@@ -133,7 +134,7 @@ func (b *moody) find(ctx context.Context, q reconcile.Question) (reconcile.Answe
 	return reconcile.NotCommitted("no payment"), nil
 }
 
-func (b *moody) send(_ context.Context, d dedupe.Dispatch) error {
+func (b *moody) send(_ context.Context, d outbox.Dispatch) error {
 	if b.dice.roll(0.3) {
 		return errBroken
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -163,7 +164,7 @@ func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
 		r.cfg.Reconcile.Observe = func(_ context.Context, e reconcile.Event) { fmt.Fprintf(&out, "reconciler %+v %#v\n", e, e) }
 		r.cfg.Observe = func(_ context.Context, e consumer.Event) { fmt.Fprintf(&out, "event %+v %#v\n", e, e) }
 		r.cfg.Ledger.Observe = func(_ context.Context, o dedupe.Observation) { fmt.Fprintf(&out, "observation %+v %#v\n", o, o) }
-		r.cfg.Sender = dedupe.SendFunc(func(context.Context, dedupe.Dispatch) error {
+		r.cfg.Sender = outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
 			if d.roll(0.5) {
 				return errBroken
 			}
@@ -176,7 +177,7 @@ func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
 			case d.roll(0.2):
 				return "", dedupe.Permanent(errPlain)
 			}
-			if err := op.Send(ctx, dedupe.Outgoing{To: "q", Body: []byte(secret)}); err != nil {
+			if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte(secret)}); err != nil {
 				return "", err
 			}
 			return secretCard, b.pay(ctx, op)

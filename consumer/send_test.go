@@ -13,18 +13,19 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
 )
 
-// outbox is a sender that can fail and keeps what it was given.
-type outbox struct {
+// postOffice is a sender that can fail and keeps what it was given.
+type postOffice struct {
 	mu    sync.Mutex
-	sent  []dedupe.Dispatch
+	sent  []outbox.Dispatch
 	calls int
 	fail  func(call int) error // before it does something
 }
 
-func (o *outbox) send(_ context.Context, d dedupe.Dispatch) error {
+func (o *postOffice) send(_ context.Context, d outbox.Dispatch) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.calls++
@@ -37,14 +38,14 @@ func (o *outbox) send(_ context.Context, d dedupe.Dispatch) error {
 	return nil
 }
 
-func (o *outbox) all() []dedupe.Dispatch {
+func (o *postOffice) all() []outbox.Dispatch {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Clone(o.sent)
 }
 
 // ids of all messages that went out, in order.
-func (o *outbox) ids() (ids []string) {
+func (o *postOffice) ids() (ids []string) {
 	for _, d := range o.all() {
 		for _, m := range d.Messages {
 			ids = append(ids, m.ID)
@@ -55,13 +56,13 @@ func (o *outbox) ids() (ids []string) {
 
 // replies is a handler that sends one message.
 func replies(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-	return "done", op.Send(ctx, dedupe.Outgoing{To: "replies", Body: []byte("paid")})
+	return "done", outbox.Send(ctx, op, dedupe.Outgoing{To: "replies", Body: []byte("paid")})
 }
 
 func TestOutgoingIsSentAfterTheCompletionAndBeforeTheAck(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		var out outbox
-		r.cfg.Sender = dedupe.SendFunc(func(ctx context.Context, d dedupe.Dispatch) error {
+		var out postOffice
+		r.cfg.Sender = outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
 			r.queue.journal.add("send %s", d.Messages[0].Body)
 			return out.send(ctx, d)
 		})
@@ -101,7 +102,7 @@ func TestOutgoingIsSentAfterTheCompletionAndBeforeTheAck(t *testing.T) {
 func TestOutgoingThatFailsHoldsUpTheAck(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		const failures = 6
-		out := outbox{fail: func(call int) error {
+		out := postOffice{fail: func(call int) error {
 			switch {
 			case call == 2:
 				panic("a bug in the sender")
@@ -110,7 +111,7 @@ func TestOutgoingThatFailsHoldsUpTheAck(t *testing.T) {
 			}
 			return nil
 		}}
-		r.cfg.Sender, r.handle = dedupe.SendFunc(out.send), replies
+		r.cfg.Sender, r.handle = outbox.SendFunc(out.send), replies
 		r.cfg.Backoff, r.cfg.BackoffMax = 8*time.Second, 16*time.Second
 		r.queue.send(message("k", `{"amount":1}`))
 		w := r.start()
@@ -145,13 +146,13 @@ func TestOutgoingThatFailsHoldsUpTheAck(t *testing.T) {
 func TestOutgoingThatCannotBeSentForADay(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var mended atomic.Bool
-		out := outbox{fail: func(int) error {
+		out := postOffice{fail: func(int) error {
 			if mended.Load() {
 				return nil
 			}
 			return errors.Join(errBroken, dedupe.ErrNoResult) // of a ledger of the sender's own
 		}}
-		r.cfg.Sender, r.handle = dedupe.SendFunc(out.send), replies
+		r.cfg.Sender, r.handle = outbox.SendFunc(out.send), replies
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(48 * time.Hour)
 		r.wantRuns("k", 1)
@@ -176,7 +177,7 @@ func TestOutgoingOfALostMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		revoked := make(chan struct{})
 		r.src = revoking{r.queue, revoked}
-		r.cfg.Sender, r.handle = dedupe.SendFunc(func(context.Context, dedupe.Dispatch) error {
+		r.cfg.Sender, r.handle = outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
 			close(revoked)
 			return errBroken
 		}), replies
@@ -193,9 +194,9 @@ func TestOutgoingOfAWorkerThatDied(t *testing.T) {
 	for _, sent := range []bool{false, true} {
 		t.Run(map[bool]string{false: "before it sent", true: "before it recorded that it sent"}[sent], func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				var out outbox
+				var out postOffice
 				died := make(chan struct{})
-				r.cfg.Sender = dedupe.SendFunc(func(ctx context.Context, d dedupe.Dispatch) error {
+				r.cfg.Sender = outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
 					if out.calls > 0 {
 						return out.send(ctx, d)
 					}
@@ -234,8 +235,8 @@ func TestOutgoingOfAWorkerThatDied(t *testing.T) {
 // What a stop meets after the completion is still said, within a bound.
 func TestOutgoingIsSentDuringTheStop(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		var out outbox
-		r.cfg.Sender = dedupe.SendFunc(func(ctx context.Context, d dedupe.Dispatch) error {
+		var out postOffice
+		r.cfg.Sender = outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
 			if err := wait(ctx, 28*time.Second); err != nil {
 				return err
 			}
@@ -256,8 +257,8 @@ func TestOutgoingIsSentDuringTheStop(t *testing.T) {
 // Nobody can find what was to be sent: the message must not come back for ever, nor vanish.
 func TestOutgoingThatIsLostIsADeadLetter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		var out outbox
-		r.cfg.Sender = dedupe.SendFunc(out.send)
+		var out postOffice
+		r.cfg.Sender = outbox.SendFunc(out.send)
 		rec := r.abandoned("k", dedupe.Rerun, 1)
 		rec.State, rec.Outgoing, rec.Result = dedupe.StateCompleted, 1, &dedupe.Result{}
 		r.store.put(rec)
@@ -273,14 +274,14 @@ func TestOutgoingThatIsLostIsADeadLetter(t *testing.T) {
 
 func TestSenderInTheConfiguration(t *testing.T) {
 	t.Parallel()
-	send := func(context.Context, dedupe.Dispatch) error { return nil }
+	send := func(context.Context, outbox.Dispatch) error { return nil }
 	for name, c := range map[string]struct {
 		cfg  consumer.Config
 		want string
 	}{
-		"two senders":       {consumer.Config{Sender: dedupe.SendFunc(send), Ledger: dedupe.Config{Sender: dedupe.SendFunc(send)}}, "Sender and Ledger.Sender"},
-		"observed":          {consumer.Config{Sender: dedupe.SendFunc(send), ObserveOnly: "a trial"}, "ObserveOnly excludes Sender"},
-		"observed, ledger":  {consumer.Config{Ledger: dedupe.Config{Sender: dedupe.SendFunc(send)}, ObserveOnly: "a trial"}, "ObserveOnly excludes Sender"},
+		"two senders":       {consumer.Config{Sender: outbox.SendFunc(send), Ledger: dedupe.Config{Outbox: outbox.New(outbox.SendFunc(send))}}, "Sender and Ledger.Outbox"},
+		"observed":          {consumer.Config{Sender: outbox.SendFunc(send), ObserveOnly: "a trial"}, "ObserveOnly excludes Sender"},
+		"observed, ledger":  {consumer.Config{Ledger: dedupe.Config{Outbox: outbox.New(outbox.SendFunc(send))}, ObserveOnly: "a trial"}, "ObserveOnly excludes Sender"},
 		"observed together": {consumer.Config{Ledger: dedupe.Config{Transactional: true}, ObserveOnly: "a trial"}, "ObserveOnly excludes Ledger.Transactional"},
 	} {
 		c.cfg.OnAbandoned = dedupe.Rerun

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 )
 
 func TestUSR10_OutgoingKeysFollowKeyCharacters(t *testing.T) {
@@ -15,7 +16,7 @@ func TestUSR10_OutgoingKeysFollowKeyCharacters(t *testing.T) {
 	cfg.KeyCharacters = ":"
 	inHandler(t, newLedger(t, newRegister(), cfg), func(ctx context.Context, op *dedupe.Operation) error {
 		for id, want := range map[string]error{"order:17": nil, "order/17": dedupe.ErrMalformedKey} {
-			if err := op.Send(ctx, dedupe.Outgoing{To: "mails", Key: id}); !errors.Is(err, want) {
+			if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "mails", Key: id}); !errors.Is(err, want) {
 				t.Errorf("%s: got %v, want %v", id, err, want)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 // Apply applies one event to a record that the caller has read, and returns the record as it is afterwards. It costs
-// one write. Packages reconcile, operator and outbox are built on it; applications use those.
+// one write. Packages reconcile and operator are built on it; applications use those.
 //
 //   - A [Resolve] or an [Override] holds only for the record that was seen. If the record has changed, the error wraps
 //     [ErrConflict]. The event's Result is stored as it is given.
@@ -20,8 +20,7 @@ func (l *Ledger) Apply(ctx context.Context, seen Record, ev Event) (Record, erro
 	w, err := l.apply(ctx, seen, ev)
 	if r, ok := ev.(Resolve); ok && r.Result != nil && errors.Is(err, ErrTooLarge) {
 		// The operation took effect. The record must say so even if the result does not fit.
-		l.tooLarge(ctx, seen, len(r.Result.Body), storeRefuses)
-		r.Result = new(withoutBody(*r.Result, OmittedTooLarge))
+		r.Result = new(l.dropBody(ctx, seen.Key, *r.Result, err))
 		w, err = l.apply(ctx, seen, r)
 	}
 	if err == nil {

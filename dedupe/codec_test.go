@@ -6,13 +6,15 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/results"
 )
 
 func sealing(t *testing.T) (*postOffice, *dedupe.Ledger) {
 	t.Helper()
 	office := &postOffice{}
 	cfg := office.config(dedupe.Rerun)
-	cfg.Codec = xor{}
+	cfg.Results = keeper(t, results.Config{Codec: xor{}})
 	return office, newLedger(t, newRegister(), cfg)
 }
 
@@ -67,7 +69,7 @@ func TestSEC04_NilBodiesSurviveSealing(t *testing.T) {
 	t.Parallel()
 	office, l := sealing(t)
 	rec := completing(t, l, dedupe.Result{Headers: map[string]string{"Location": "/1"}}, func(op *dedupe.Operation) {
-		if err := op.Send(t.Context(), dedupe.Outgoing{To: "mails"}); err != nil {
+		if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: "mails"}); err != nil {
 			t.Error(err)
 		}
 	})
@@ -81,13 +83,13 @@ func TestSEC04_NilBodiesSurviveSealing(t *testing.T) {
 
 func TestSEC04_OlderRecordsNeedAcceptUnsealed(t *testing.T) {
 	t.Parallel()
-	reg, cfg := newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun}
+	reg, cfg := newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{})}
 	rec := completing(t, newLedger(t, reg, cfg), dedupe.Result{Body: make([]byte, 5000)})
-	cfg.Codec = xor{}
+	cfg.Results = keeper(t, results.Config{Codec: xor{}})
 	if _, err := newLedger(t, reg, cfg).Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) {
 		t.Errorf("got %v, want ErrSetup", err)
 	}
-	cfg.AcceptUnsealed = true
+	cfg.Results = keeper(t, results.Config{Codec: xor{}, AcceptUnsealed: true})
 	if res := replayedResult(t, newLedger(t, reg, cfg), rec); len(res.Body) != 5000 {
 		t.Errorf("got %d bytes, want 5000", len(res.Body))
 	}

@@ -1,6 +1,7 @@
 package dedupe
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,80 +12,70 @@ import (
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 )
 
-// Config are the settings of a [Ledger]. The zero value of every field but OnAbandoned means its default.
+// Config holds the settings of a [Ledger]. You must set OnAbandoned. Every other zero value means the default.
 type Config struct {
-	// OnAbandoned says what may be done with an operation whose worker vanished or whose handler returned a
-	// plain error. Required: see [Rerun], [RerunUnlessBegun] and [Reconcile]. It is kept in the record by a claim, and what is
-	// found abandoned goes by its record: in a ledger that never claims, as an operator's, the value decides nothing.
+	// OnAbandoned decides what happens when a worker dies or a handler returns a plain error: see [Mode].
+	// Each claim stores it in the record, so it has no effect in a ledger that never claims.
 	OnAbandoned Mode
-
-	// Window is how long an outcome is remembered, counted from the outcome. It must be longer than the longest
-	// time after which a message can still come back. Default 29 days: SQS can keep a message for 14 days, and a
-	// FIFO dead-letter queue for 14 more.
+	// Window is how long an outcome is remembered. It must exceed the time in which a message can come back.
+	// Default 29 days: SQS can keep a message for 14 days, and a FIFO dead-letter queue for 14 more.
 	Window time.Duration
-	// FailedWindow is how long a failure is remembered. Shorter than the time after which a message can still come back, a late
-	// copy of one that failed runs again, which is no second effect: failed means that there was none. Default: Window.
-	FailedWindow time.Duration
-	// Lease is how long an owner is presumed alive after its last write. Default 60 s.
-	Lease time.Duration
-	// RenewEvery is how often a running owner renews its lease; at most a third of Lease. Default Lease / 3.
-	RenewEvery time.Duration
-	// OwnerMargin is how long before its lease ends an owner stops trusting it. Default Lease / 12.
-	OwnerMargin time.Duration
-	// SkewMargin is how far the clocks of two workers may differ; at least 2 s. Default 5 s.
-	SkewMargin time.Duration
-	// AttemptBound is how many attempts an operation has before it is exhausted. Default 25.
-	AttemptBound int
-	// AttentionAfter is how long a released operation waits for its next attempt before it needs attention, which is written into its
-	// record; the scan of package reconcile lists it then. Default 24 h.
-	AttentionAfter time.Duration
 	// DownstreamMemory is how long the provider remembers an idempotency key, or [Forever]. If an attempt may have had
 	// an effect and this time has passed, the operation becomes unknown instead of running again.
 	// In mode Rerun, [Operation.Begin] requires it. In the other modes the default is Forever.
 	DownstreamMemory time.Duration
-	// Transactional declares that handlers have no effect but the writes that they give to [Together], which are committed with
-	// the completion or not at all: an attempt that ended leaves no doubt then. For mode Rerun only.
-	Transactional bool
-	// Sender sends the messages of a completed operation: see [Operation.Send]. Default: none, and handlers cannot send.
-	Sender Sender
-	// OutcomeTimeout is how long an outcome is still tried to be written after the context of the run has ended.
-	// Default 25 s.
-	OutcomeTimeout time.Duration
-
-	// MaxResult is the largest Result.Body that a record holds, in bytes, after compression; a larger one goes to Blobs, or
-	// is left out if there is none, and the operation completed all the same. Default 256 KiB.
-	MaxResult int
-	// Blobs keeps bodies larger than MaxResult. One that it does not take within half a Lease is left out, and the operation completed all
-	// the same. Default: none.
-	Blobs BlobStore
-	// Codec seals bodies of results and of outgoing messages before they are stored, for example by encryption. A body that it
-	// cannot seal is left out and never stored as it is. A stored body that is not sealed is refused. Default: none.
-	Codec Codec
-	// AcceptUnsealed replays and sends unsealed bodies although Codec is set. Use it for one Window after you add a
-	// Codec. Meanwhile, anyone who can write to the store can forge results and messages.
-	AcceptUnsealed bool
-	// Regenerate makes the result of a completed operation anew, for those that are not to be replayed as they were: see
-	// [ReplayRegenerated] and [Operation.ValidUntil]. rec is the record; its key finds the business record. An error goes to whoever
-	// asked for the result. Default: such a result is answered without its body.
-	Regenerate func(ctx context.Context, rec Record) (Result, error)
-	// ReplayHeaders are the names of result headers that are stored and replayed, beside Content-Language,
-	// ETag, Last-Modified and Location. Set-Cookie, Date and hop-by-hop ones are refused.
-	ReplayHeaders []string
-	// KeyCharacters are allowed in keys beside A-Z a-z 0-9 _ -.
-	KeyCharacters string
+	// AttemptBound is how many attempts an operation has before it is exhausted. Default 25.
+	AttemptBound int
 	// Fingerprint is how requests are told apart. Default: strict JSON, every member counts.
 	// Set its Secret if requests hold card numbers or other data that can be guessed: see docs/security.md.
 	Fingerprint fingerprint.Config
-
-	// Logger gets incidents and refusals; keys are logged as hashes. Default: none.
+	// KeyCharacters are allowed in keys in addition to A-Z a-z 0-9 _ -.
+	KeyCharacters string
+	// Logger gets incidents and refusals. Keys are logged as hashes. Default: none.
 	Logger *slog.Logger
-	// Trace names the trace of whoever claims, as text of at most 128 bytes, "" for none. It is kept in the record, 55 bytes for a W3C traceparent,
-	// so that duplicates can be linked to the run that they repeat: see Observation.Trace. Never part of the key. Default: none.
+
+	// Results and optional features.
+
+	// MaxResult is the largest body that a record holds, in bytes as stored. An operation with a larger body completes
+	// without it, unless Results has a blob store. Default 256 KiB.
+	MaxResult int
+	// ReplayHeaders are stored with a result, in addition to Content-Language, ETag, Last-Modified and Location.
+	// Set-Cookie, Date and hop-by-hop headers are refused.
+	ReplayHeaders []string
+	// Results compresses, encrypts, offloads or regenerates results: see package results. Default: none.
+	Results Keeper
+	// Outbox lets handlers send messages: see package outbox. Default: none.
+	Outbox Outbox
+	// Transactional declares that handlers have no effect outside the completion's [Transaction].
+	// A failed attempt then leaves no doubt. It requires mode Rerun.
+	Transactional bool
+	// Trace returns the caller's trace, such as a W3C traceparent, in at most 128 bytes.
+	// A claim stores it, so that duplicates can be linked to the first run.
 	Trace func(context.Context) string
-	// Observe is told of every decision, renewals too: one that failed has the event "renew" and an Err. It is waited for, is
-	// called from many goroutines, each its own, and must not block. A panic in it is logged and goes no further.
+	// Observe gets every decision, including renewals. It is called concurrently and must not block. A panic is logged.
 	Observe func(context.Context, Observation)
+
+	// Timing. The defaults suit most applications.
+
+	// Lease is how long an owner is presumed alive after its last write. Default 60 s.
+	Lease time.Duration
+	// RenewEvery is how often an owner renews its lease. The default and maximum is Lease / 3.
+	RenewEvery time.Duration
+	// OwnerMargin is how long before its lease ends an owner stops trusting it. Default Lease / 12.
+	OwnerMargin time.Duration
+	// SkewMargin is how far the clocks of two workers may differ. At least 2 s, default 5 s.
+	SkewMargin time.Duration
+	// OutcomeTimeout is how long a run keeps trying to record its outcome after its context has ended. Default 25 s.
+	OutcomeTimeout time.Duration
+	// FailedWindow is how long a failure is remembered. A later duplicate runs again, which is safe because a failed
+	// operation had no effect. Default: Window.
+	FailedWindow time.Duration
+	// AttentionAfter is how long a released operation may wait for a retry before a reconciler lists it. Default 24 h.
+	AttentionAfter time.Duration
 }
+
+// Config returns the ledger's settings with the defaults filled in. Do not change the slices in it.
+func (l *Ledger) Config() Config { return l.cfg }
 
 // An Observation is one decision, for metrics and logs.
 type Observation struct {
@@ -109,53 +100,31 @@ type Observation struct {
 // outlast a provider outage of an hour.
 const DefaultAttemptBound = 25
 
-const (
-	minSkewMargin    = 2 * time.Second
-	defaultMaxResult = 256 << 10
-)
+// Forever is the [Config].DownstreamMemory of a provider that never forgets an idempotency key.
+// It is also the limit of every duration in a Config, so that their sums cannot overflow.
+const Forever time.Duration = 100 * 366 * 24 * time.Hour
 
 func (c Config) withDefaults() Config {
-	set := func(d *time.Duration, v time.Duration) {
-		if *d == 0 {
-			*d = v
-		}
-	}
-	set(&c.Window, 29*24*time.Hour)
-	set(&c.Lease, time.Minute)
-	set(&c.RenewEvery, c.Lease/3)
-	set(&c.OwnerMargin, c.Lease/12)
-	set(&c.SkewMargin, 5*time.Second)
-	set(&c.AttentionAfter, 24*time.Hour)
-	set(&c.OutcomeTimeout, 25*time.Second)
-	if c.AttemptBound == 0 {
-		c.AttemptBound = DefaultAttemptBound
-	}
-	if c.MaxResult == 0 {
-		c.MaxResult = defaultMaxResult
-	}
+	c.Window = cmp.Or(c.Window, 29*24*time.Hour)
+	c.AttemptBound = cmp.Or(c.AttemptBound, DefaultAttemptBound)
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	c.MaxResult = cmp.Or(c.MaxResult, 256<<10)
 	c.ReplayHeaders = slices.Clone(c.ReplayHeaders)
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Lease = cmp.Or(c.Lease, time.Minute)
+	c.RenewEvery = cmp.Or(c.RenewEvery, c.Lease/3)
+	c.OwnerMargin = cmp.Or(c.OwnerMargin, c.Lease/12)
+	c.SkewMargin = cmp.Or(c.SkewMargin, 5*time.Second)
+	c.OutcomeTimeout = cmp.Or(c.OutcomeTimeout, 25*time.Second)
+	c.AttentionAfter = cmp.Or(c.AttentionAfter, 24*time.Hour)
 	return c
 }
 
-// errNoMode explains the three modes where they must be chosen.
-var errNoMode = errors.New(`OnAbandoned is required, since a wrong guess either pays twice or strands work:
-	Rerun             the handler is idempotent by itself, or commits its write in the completion's transaction: run it again
-	RerunUnlessBegun  the handler calls Begin before each effect: run it again only if nothing was begun, else the outcome is unknown
-	Reconcile         the handler has effects and keeps no marks: never run it again by itself, the outcome is unknown`)
+const chooseMode = `OnAbandoned is required, since a wrong guess either pays twice or strands work. If a worker dies:
+	Rerun             run it again; for handlers that are idempotent, or write in the completion's transaction
+	RerunUnlessBegun  run it again only if nothing was begun; for handlers that call Begin before each effect
+	Reconcile         never run it again, and mark the outcome unknown; for handlers that do not call Begin`
 
-var errNoMemory = fmt.Errorf("%w: mode Rerun relies on the provider to recognise step.Key(): "+
-	"set DownstreamMemory to how long it remembers a key, or to dedupe.Forever", ErrSetup)
-
-// Forever is the [Config].DownstreamMemory of a provider that never forgets an idempotency key.
-const Forever time.Duration = longest
-
-// longest is for any duration of a [Config]: three of them added to a date of today are still a date.
-const longest = 100 * 366 * 24 * time.Hour
-
-// validate reports every problem at once, relations between settings too.
+// validate reports every problem at once.
 func (c Config) validate() error {
 	var errs []error
 	bad := func(wrong bool, format string, args ...any) {
@@ -163,53 +132,35 @@ func (c Config) validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	switch c.OnAbandoned {
-	case Rerun, RerunUnlessBegun, Reconcile:
-	default:
-		errs = append(errs, errNoMode)
+	duration := func(name string, d, least time.Duration) {
+		bad(d < least, "%s is %v; it must be positive (0 means the default)", name, d)
+		bad(d > Forever, "%s is %v; it must be at most a hundred years", name, d)
 	}
-	for _, d := range []struct {
-		name  string
-		value time.Duration
-	}{
-		{"Window", c.Window},
-		{"Lease", c.Lease},
-		{"RenewEvery", c.RenewEvery},
-		{"OwnerMargin", c.OwnerMargin},
-		{"AttentionAfter", c.AttentionAfter},
-		{"OutcomeTimeout", c.OutcomeTimeout},
-	} {
-		bad(d.value <= 0, "%s is %v; it must be positive (0 means the default)", d.name, d.value)
-	}
-	for _, d := range []struct {
-		name  string
-		value time.Duration
-	}{
-		{"Window", c.Window},
-		{"FailedWindow", c.FailedWindow},
-		{"Lease", c.Lease},
-		{"RenewEvery", c.RenewEvery},
-		{"OwnerMargin", c.OwnerMargin},
-		{"SkewMargin", c.SkewMargin},
-		{"AttentionAfter", c.AttentionAfter},
-		{"DownstreamMemory", c.DownstreamMemory},
-		{"OutcomeTimeout", c.OutcomeTimeout},
-	} {
-		bad(d.value > longest, "%s is %v; it must be at most a hundred years, since such times are added up", d.name, d.value)
-	}
-	bad(c.SkewMargin < minSkewMargin, "SkewMargin is %v; below %v two healthy clocks can differ by more", c.SkewMargin, minSkewMargin)
-	bad(c.RenewEvery > c.Lease/3, "RenewEvery is %v; it must be at most a third of Lease (%v), so that two renewals may fail", c.RenewEvery, c.Lease)
-	bad(c.RenewEvery+c.OwnerMargin >= c.Lease, "RenewEvery (%v) and OwnerMargin (%v) together must be below Lease (%v), else a healthy owner loses it",
-		c.RenewEvery, c.OwnerMargin, c.Lease)
-	bad(c.Window <= c.Lease+2*c.SkewMargin, "Window (%v) must be longer than Lease and twice SkewMargin (%v)", c.Window, c.Lease+2*c.SkewMargin)
+	bad(c.OnAbandoned < Rerun || c.OnAbandoned > Reconcile, chooseMode)
+	duration("Window", c.Window, 1)
+	duration("Lease", c.Lease, 1)
+	duration("RenewEvery", c.RenewEvery, 1)
+	duration("OwnerMargin", c.OwnerMargin, 1)
+	duration("SkewMargin", c.SkewMargin, 1)
+	duration("OutcomeTimeout", c.OutcomeTimeout, 1)
+	duration("AttentionAfter", c.AttentionAfter, 1)
+	duration("FailedWindow", c.FailedWindow, 0)
+	duration("DownstreamMemory", c.DownstreamMemory, 0)
 	bad(c.AttemptBound < 0, "AttemptBound is %d; it must be positive (0 means the default)", c.AttemptBound)
-	bad(c.DownstreamMemory < 0, "DownstreamMemory is %v; it must be positive", c.DownstreamMemory)
-	bad(c.Transactional && c.OnAbandoned != Rerun && c.OnAbandoned != 0,
-		"Transactional goes with OnAbandoned Rerun, which is exactly once then, not with %v", c.OnAbandoned)
-	bad(c.FailedWindow < 0, "FailedWindow is %v; leave it 0 to remember failures as long as results", c.FailedWindow)
-	bad(c.FailedWindow > c.Window, "FailedWindow (%v) is longer than Window (%v)", c.FailedWindow, c.Window)
-	bad(c.Codec != nil && !usableCodecName(c.Codec), "Codec.Name must be 1 to 32 characters of a-z 0-9 _ - and not gzip: it is stored with what was sealed")
 	bad(c.MaxResult < 0, "MaxResult is %d; it must be positive (0 means the default)", c.MaxResult)
-	errs = append(errs, validateExtra(c.KeyCharacters), validateHeaders(c.ReplayHeaders))
-	return errors.Join(errs...)
+	bad(c.SkewMargin < 2*time.Second, "SkewMargin is %v; two healthy clocks can differ by 2s", c.SkewMargin)
+	bad(c.RenewEvery > c.Lease/3,
+		"RenewEvery is %v; it must be at most a third of Lease (%v), so two renewals may fail", c.RenewEvery, c.Lease)
+	bad(c.RenewEvery+c.OwnerMargin >= c.Lease,
+		"RenewEvery (%v) and OwnerMargin (%v) together must be below Lease (%v), else a healthy owner loses it",
+		c.RenewEvery, c.OwnerMargin, c.Lease)
+	bad(c.Window <= c.Lease+2*c.SkewMargin,
+		"Window (%v) must be longer than Lease and twice SkewMargin (%v)", c.Window, c.Lease+2*c.SkewMargin)
+	bad(c.FailedWindow > c.Window, "FailedWindow (%v) is longer than Window (%v)", c.FailedWindow, c.Window)
+	bad(c.Transactional && c.OnAbandoned != Rerun && c.OnAbandoned != 0,
+		"Transactional requires OnAbandoned Rerun, not %v", c.OnAbandoned)
+	for _, name := range c.ReplayHeaders {
+		bad(neverReplayed(name), "ReplayHeaders: %s belongs to one response and is never replayed; leave it out", name)
+	}
+	return errors.Join(append(errs, validateExtra(c.KeyCharacters))...)
 }

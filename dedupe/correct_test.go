@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/operator"
 )
 
@@ -38,7 +39,7 @@ func TestUSR20_ACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 func TestUSR20_HarmfulCorrectionsAreRefused(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		codec  dedupe.Codec
+		codec  results.Codec
 		replay dedupe.Replay
 		body   string
 	}{
@@ -47,7 +48,7 @@ func TestUSR20_HarmfulCorrectionsAreRefused(t *testing.T) {
 		"too large":          {body: "more than ten bytes"},
 	} {
 		reg := newRegister()
-		worker := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Codec: c.codec})
+		worker := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: c.codec})})
 		rec := completing(t, worker, dedupe.Result{Body: []byte("wrong"), Replay: c.replay})
 		other := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 10})
 		_, err := operator.Override(t.Context(), other, rec, correction(c.body))

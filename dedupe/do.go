@@ -24,12 +24,12 @@ func Do[R any](
 	ctx context.Context, l *Ledger, key Key, request []byte,
 	fn func(context.Context, *Operation) (R, error), opts ...Option,
 ) (Reply[R], error) {
-	var wish wishes
+	var o callOptions
 	for _, opt := range opts {
-		opt(&wish)
+		opt(&o)
 	}
-	if wish.created != nil {
-		if err := l.rules.CheckAge(*wish.created, l.now()); err != nil {
+	if o.created != nil {
+		if err := l.rules.CheckAge(*o.created, l.now()); err != nil {
 			return Reply[R]{Next: NextDeadLetter}, &Error{Op: "do", Key: key, Err: err}
 		}
 	}
@@ -37,8 +37,8 @@ func Do[R any](
 	if err != nil {
 		return Reply[R]{Next: NextDeadLetter}, err
 	}
-	req.MessageID = wish.messageID
-	a, err := l.claimWithin(ctx, req, wish.wait)
+	req.MessageID = o.messageID
+	a, err := l.claimWithin(ctx, req, o.wait)
 	switch {
 	case err != nil:
 		return Reply[R]{Next: nextIf(err, ErrMissingKey, ErrMalformedKey), RetryAfter: shortestRetry}, err
@@ -105,7 +105,7 @@ func replayed[R any](ctx context.Context, l *Ledger, rec Record) (Reply[R], erro
 	return reply, nil
 }
 
-// Err is the answer as an error: nil where there is something to run or to replay.
+// Err returns the answer as an error, or nil if there is an operation to run or a result to replay.
 func (a Answer) Err(key Key) error {
 	var err error
 	switch a.Outcome {
@@ -125,12 +125,12 @@ func (a Answer) Err(key Key) error {
 	return &Error{Op: "claim", Key: key, Err: err}
 }
 
-// err is what a caller without a queue is told of a run.
+// err is the error that Do returns for a run.
 func (s Report) err(key Key) error {
 	wrap := func(err error) error { return &Error{Op: "run", Key: key, Err: err} }
 	switch {
 	case s.Err != nil && s.HandlerErr == nil:
-		// The effect happened, but nobody could write it down: a retry with the same key tells.
+		// The effect happened, but was not recorded. A retry with the same key will find out more.
 		return wrap(fmt.Errorf("%w: %w", ErrOutcomePending, s.Err))
 	case s.Err != nil:
 		return wrap(fmt.Errorf("%w: %w", s.Err, s.HandlerErr))

@@ -8,16 +8,13 @@ import (
 	"io"
 )
 
-// OmittedNotEncodable means that the handler's value cannot be encoded; its effect has happened all the same.
-const OmittedNotEncodable = "not_encodable"
-
-// JSONResult encodes a handler's value. A value that cannot be encoded is left out: it must not make a completion fail.
+// JSONResult encodes a handler's value. If that fails, the body is left out, so the operation can still complete.
 func JSONResult(v any) (res Result) {
 	if res, ok := v.(Result); ok {
 		return res
 	}
 	defer func() {
-		if recover() != nil { // a MarshalJSON that panics: the effect has happened all the same
+		if recover() != nil { // A MarshalJSON method panicked.
 			res = Result{Omitted: OmittedNotEncodable}
 		}
 	}()
@@ -42,8 +39,7 @@ func decodeResult[R any](body []byte) (R, error) {
 	return v, nil
 }
 
-// jsonFault says what is wrong without the texts of encoding/json, which quote values: requests and results may hold what must
-// not reach a log.
+// jsonFault describes an error of encoding/json without its text, which may quote secret values.
 func jsonFault(err error) string {
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		return fmt.Sprintf("the value at byte %d is no %s", e.Offset, e.Type)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/dedupe/results"
 )
 
 // blobs keeps blobs in memory; err is what every call is answered with meanwhile.
@@ -63,7 +64,7 @@ func (b *blobs) Get(_ context.Context, id string) ([]byte, error) {
 	}
 	data, ok := b.data[id]
 	if !ok {
-		return nil, dedupe.ErrNoBlob
+		return nil, results.ErrNoBlob
 	}
 	return data, nil
 }
@@ -136,9 +137,9 @@ func TestResultsComeBackAsTheyWere(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, sealed %v", name, sealed), func(t *testing.T) {
 				t.Parallel()
 				b, reg := newBlobs(), newRegister()
-				cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 2000, Blobs: b}
+				cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 2000, Results: keeper(t, results.Config{Blobs: b})}
 				if sealed {
-					cfg.Codec = xor{}
+					cfg.Results = keeper(t, results.Config{Blobs: b, Codec: xor{}})
 				}
 				l := newLedger(t, reg, cfg)
 				rec := completing(t, l, dedupe.Result{Status: 201, ContentType: "text/plain", Headers: map[string]string{"Location": "/1"}, Body: body})
@@ -175,10 +176,10 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 		want string
 	}{
 		"no blob store":     {dedupe.Config{}, big, dedupe.OmittedTooLarge},
-		"blob store down":   {dedupe.Config{Blobs: &blobs{down: broken}}, big, dedupe.OmittedNotKept},
-		"blob store panics": {dedupe.Config{Blobs: panicking{}}, big, dedupe.OmittedNotKept},
-		"codec fails":       {dedupe.Config{Codec: xor{fail: broken}}, []byte("secret"), dedupe.OmittedNotSealed},
-		"codec panics":      {dedupe.Config{Codec: panicking{}}, []byte("secret"), dedupe.OmittedNotSealed},
+		"blob store down":   {dedupe.Config{Results: keeper(t, results.Config{Blobs: &blobs{down: broken}})}, big, dedupe.OmittedNotKept},
+		"blob store panics": {dedupe.Config{Results: keeper(t, results.Config{Blobs: panicking{}})}, big, dedupe.OmittedNotKept},
+		"codec fails":       {dedupe.Config{Results: keeper(t, results.Config{Codec: xor{fail: broken}})}, []byte("secret"), results.OmittedNotSealed},
+		"codec panics":      {dedupe.Config{Results: keeper(t, results.Config{Codec: panicking{}})}, []byte("secret"), results.OmittedNotSealed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -209,7 +210,7 @@ func TestBlobPutIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBlobs()
 		b.fail = []error{errStore, errStore}
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Blobs: b})
+		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})})
 		body := []byte(incompressible(1000))
 		rec := completing(t, l, dedupe.Result{Body: body})
 		if got := replayedResult(t, l, rec); !bytes.Equal(got.Body, body) || b.puts != 3 || len(b.data) != 1 {
@@ -247,7 +248,7 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 				mended := time.AfterFunc(c.down, func() { b.setDown(nil) })
 				defer mended.Stop()
 				// OutcomeTimeout as a consumer has it.
-				l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Blobs: b, OutcomeTimeout: 5 * time.Second})
+				l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}), OutcomeTimeout: 5 * time.Second})
 				ctx, stop := context.WithCancel(t.Context())
 				defer stop()
 				started := time.Now()
@@ -278,7 +279,7 @@ func TestResultsLeftOutAreLogged(t *testing.T) {
 		want string
 	}{
 		"too large, no blob store": {dedupe.Config{MaxResult: 100}, incompressible(1000), "level=WARN"},
-		"not kept":                 {dedupe.Config{MaxResult: 100, Blobs: panicking{}}, incompressible(1000), "level=ERROR"},
+		"not kept":                 {dedupe.Config{MaxResult: 100, Results: keeper(t, results.Config{Blobs: panicking{}})}, incompressible(1000), "level=ERROR"},
 		"refused by the store":     {dedupe.Config{}, incompressible(1000), "level=WARN"},
 		"kept":                     {dedupe.Config{MaxResult: 100}, "small", ""},
 	} {
@@ -298,7 +299,7 @@ func TestResultsLeftOutAreLogged(t *testing.T) {
 func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 	t.Parallel()
 	b, reg := newBlobs(), newRegister()
-	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Blobs: b})
+	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})})
 	claim(t, l, bodyA).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 		return dedupe.Result{Body: random(1000)}, errors.New("boom")
 	}, dedupe.RunOptions{})
@@ -316,7 +317,7 @@ func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 func TestBlobTrouble(t *testing.T) {
 	t.Parallel()
 	b := newBlobs()
-	cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Blobs: b}
+	cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})}
 	reg := newRegister()
 	l := newLedger(t, reg, cfg)
 	rec := completing(t, l, dedupe.Result{Status: 201, Body: []byte(incompressible(1000))})
@@ -347,21 +348,22 @@ func TestBlobTrouble(t *testing.T) {
 func TestSealedNeedsItsCodec(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
-	rec := completing(t, newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Codec: xor{}}), dedupe.Result{Body: []byte("secret")})
-	for name, codec := range map[string]dedupe.Codec{"none": nil, "another": panicking{}} {
-		l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Codec: codec})
+	rec := completing(t, newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: xor{}})}), dedupe.Result{Body: []byte("secret")})
+	for name, codec := range map[string]results.Codec{"none": nil, "another": panicking{}} {
+		l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: codec})})
 		if _, err := l.Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(fmt.Sprint(err), `"xor"`) {
 			t.Errorf("%s: got %v, want that the codec xor is missing", name, err)
 		}
 	}
-	if _, err := dedupe.NewLedger(reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Codec: named("gzip")}); err == nil {
+	if _, err := results.New(results.Config{Codec: named("gzip")}); err == nil {
 		t.Error("a codec called gzip is accepted")
 	}
 	rec.Result.Encoding, rec.Result.Size = "gzip", 4
-	if _, err := newLedger(t, reg, byMode["rerun"]).Result(t.Context(), rec); err == nil {
+	compressing := dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{})}
+	if _, err := newLedger(t, reg, compressing).Result(t.Context(), rec); err == nil {
 		t.Error("what is no gzip is replayed")
 	}
-	l := newLedger(t, newRegister(), byMode["rerun"])
+	l := newLedger(t, newRegister(), compressing)
 	rec = completing(t, l, dedupe.Result{Body: make([]byte, 5000)})
 	for _, size := range []int{4999, 5001} {
 		rec.Result.Size = size
@@ -401,7 +403,7 @@ func TestLIF22_ReplayPolicies(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				reg := newRegister()
-				l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Regenerate: c.regenerate})
+				l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Regenerate: c.regenerate})})
 				completing(t, l, dedupe.Result{Status: 201, Body: []byte("url")}, c.set)
 				if stored := len(reg.get(key).Result.Body) > 0; stored != c.stored {
 					t.Errorf("stored %v, want %v", stored, c.stored)
@@ -430,11 +432,11 @@ func TestLIF22_ReplayPolicies(t *testing.T) {
 }
 
 func validFor(d time.Duration) func(*dedupe.Operation) {
-	return func(op *dedupe.Operation) { op.ValidUntil(time.Now().Add(d)) }
+	return func(op *dedupe.Operation) { results.ValidUntil(op, time.Now().Add(d)) }
 }
 
 func replay(r dedupe.Replay) func(*dedupe.Operation) {
-	return func(op *dedupe.Operation) { op.Replay(r) }
+	return func(op *dedupe.Operation) { results.Replay(op, r) }
 }
 
 // An error in making it anew goes to whoever asked, and changes nothing.
@@ -444,7 +446,7 @@ func TestRegenerateFails(t *testing.T) {
 		"error": func(context.Context, dedupe.Record) (dedupe.Result, error) { return dedupe.Result{}, errStore },
 		"panic": func(context.Context, dedupe.Record) (dedupe.Result, error) { panic("boom") },
 	} {
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Regenerate: f})
+		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Regenerate: f})})
 		rec := completing(t, l, dedupe.Result{Body: []byte("url")}, replay(dedupe.ReplayRegenerated))
 		if _, err := l.Result(t.Context(), rec); err == nil {
 			t.Errorf("%s: no error", name)
@@ -476,12 +478,12 @@ func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b, ln := newBlobs(), &line{register: newRegister()}
-		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Reconcile, MaxResult: 100, Blobs: b})
+		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Reconcile, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})})
 		op := claim(t, l, bodyA).Operation
 		ln.set(neverArrives)
 		done := finishing(t.Context(), op, dedupe.Result{Body: random(1000)}, nil)
 		time.Sleep(2 * time.Minute)
-		other := newLedger(t, ln.register, dedupe.Config{OnAbandoned: dedupe.Reconcile, MaxResult: 100, Blobs: b})
+		other := newLedger(t, ln.register, dedupe.Config{OnAbandoned: dedupe.Reconcile, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})})
 		c, err := reconcile.Take(t.Context(), other, key, reconcile.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
@@ -494,4 +496,13 @@ func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
 		ln.set(noFault)
 		<-done
 	})
+}
+
+func keeper(t *testing.T, cfg results.Config) *results.Keeper {
+	t.Helper()
+	k, err := results.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return k
 }

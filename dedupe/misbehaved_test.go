@@ -15,7 +15,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/operator"
 )
 
@@ -23,7 +25,7 @@ import (
 type shelfFunc func(ctx context.Context) error
 
 func (f shelfFunc) Put(ctx context.Context, _ string, _ []byte, _ time.Time) error { return f(ctx) }
-func (f shelfFunc) Get(context.Context, string) ([]byte, error)                    { return nil, dedupe.ErrNoBlob }
+func (f shelfFunc) Get(context.Context, string) ([]byte, error)                    { return nil, results.ErrNoBlob }
 func (f shelfFunc) Name() string                                                   { return "odd" }
 func (f shelfFunc) Seal(ctx context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) {
 	return b, f(ctx)
@@ -41,7 +43,7 @@ func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
 		"ends its goroutine":    func(context.Context) error { runtime.Goexit(); return nil },
 		"fails":                 func(context.Context) error { return errors.New("no disk") },
 	} {
-		for what, cfg := range map[string]dedupe.Config{"blobs": {Blobs: f, MaxResult: 10}, "codec": {Codec: f}} {
+		for what, cfg := range map[string]dedupe.Config{"blobs": {Results: keeper(t, results.Config{Blobs: f}), MaxResult: 10}, "codec": {Results: keeper(t, results.Config{Codec: f})}} {
 			t.Run(what+" "+name, func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
@@ -77,7 +79,7 @@ func TestWhatHangsIsBounded(t *testing.T) {
 			<-answers
 			return nil
 		})
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Blobs: hangs, MaxResult: 10, Logger: slog.New(slog.DiscardHandler)})
+		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Blobs: hangs}), MaxResult: 10, Logger: slog.New(slog.DiscardHandler)})
 		omitted := func(id, body string) string {
 			reply, err := l.Request(dedupe.Key{Operation: "refund", ID: id}, []byte("1"))
 			if err != nil {
@@ -117,7 +119,7 @@ func TestAnswerSurvivesWhatKeepsResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hangs := shelfFunc(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 		reg := newRegister()
-		l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Reconcile, Blobs: hangs, MaxResult: 10, Logger: slog.New(slog.DiscardHandler)})
+		l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Reconcile, Results: keeper(t, results.Config{Blobs: hangs}), MaxResult: 10, Logger: slog.New(slog.DiscardHandler)})
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
 		if err != nil {
@@ -155,7 +157,7 @@ func TestHandlerReturnsATypedNil(t *testing.T) {
 func TestTypedNilThatWraps(t *testing.T) {
 	t.Parallel()
 	var none *url.Error
-	cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: dedupe.SendFunc(func(context.Context, dedupe.Dispatch) error { return none })}
+	cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return none }))}
 	reg := newRegister()
 	l := newLedger(t, reg, cfg)
 	s := inHandler(t, l, func(context.Context, *dedupe.Operation) error { return none })
@@ -163,7 +165,7 @@ func TestTypedNilThatWraps(t *testing.T) {
 		t.Errorf("got %v, reason %q; want released, with the error's type", s.State, reg.get(key).Reason)
 	}
 	s = inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-		return op.Send(ctx, dedupe.Outgoing{To: "replies"})
+		return outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
 	})
 	if _, err := l.Dispatch(t.Context(), s.Record, false); err == nil || !strings.Contains(err.Error(), "url.Error") {
 		t.Errorf("sending: got %v, want an error with the type", err)

@@ -2,76 +2,72 @@ package dedupe
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/guard"
 )
 
-// An Operation is one claimed operation while its handler runs. Its methods are safe for concurrent use; after the handler
-// returned they do nothing of use.
+// An Operation is a handler's view of its claim. It is safe for concurrent use until the handler returns.
 type Operation struct {
-	ledger  *Ledger
-	claimed time.Time
-	// Of the claim, which no later write changes: read without the lock, while a renewal replaces rec.
-	key       Key
-	owner     string
-	attempt   int
-	fence     int64
-	messageID string
-	// write serialises all writes of the lease: a renewal on its way beside a completion would make one of the two
-	// lose against the other. A channel, so that waiting for it ends with the context.
-	write chan struct{}
-	// The rest is guarded by write.
+	// These fields do not change once the handler has started.
+	ledger      *Ledger
+	key         Key
+	owner       string
+	messageID   string
+	claim       Record // the record at the time of the claim
+	claimedAt   time.Time
+	unclaimed   bool
+	bestEffort  time.Duration
+	onUnwritten func(error)
+	outcomeCtx  context.Context //nolint:containedctx // see RunOptions.OutcomeContext
+
+	trust    trust
+	unmarked atomic.Bool // a best-effort Begin could not write its mark
+
+	// writing allows one write at a time, so that a renewal cannot conflict with the completion.
+	// It is a channel, so that a context can end the wait. It guards the fields below it.
+	writing chan struct{}
 	rec     Record
 	undone  []string
-	wroteAt time.Time // when the last write that landed was first sent, by this machine's clock
+	wroteAt time.Time // when the last successful write was first sent, by this machine's clock
 
-	trust trust
-
-	with joins // writes beside the completion
-
-	// See RunOptions; set before the handler starts.
-	onUnwritten func(error)
-	outlives    context.Context //nolint:containedctx // the run's
-	// What the handler said beside its result, guarded by stepsMu.
-	out        outbox
-	replay     Replay
-	validUntil time.Time
-
-	// Of runs beside what is decided otherwise: see Unclaimed and RunOptions.BestEffort.
-	shadow   bool
-	beside   time.Duration // set before the handler starts
-	steps    Record        // what downstream keys are made of, where they do not depend on a write
-	unmarked atomic.Bool
-	stepsMu  sync.Mutex
-	begun    []string // names of steps, marked or not
+	mu         sync.Mutex // guards the fields below it
+	begun      []string   // all steps, whether or not their marks were written
+	additions  *Result
+	tx         Transaction
+	onRejected func(error) error
 }
 
 func newOperation(l *Ledger, rec Record, started time.Time) *Operation {
 	op := &Operation{
-		ledger: l, claimed: started, key: rec.Key, owner: rec.Owner, attempt: rec.Attempt, fence: rec.Fence,
-		write: make(chan struct{}, 1), rec: rec, wroteAt: started, steps: rec,
+		ledger: l, key: rec.Key, owner: rec.Owner, claim: rec, claimedAt: started,
+		writing: make(chan struct{}, 1), rec: rec, wroteAt: started,
 	}
 	op.trust.extend(started, l.cfg.Lease-l.cfg.OwnerMargin)
 	return op
 }
 
-// Key is the operation's key. Store it with the business record: old duplicates stay findable after the record expired.
+// Key is the operation's key. Store it with your business record, to recognise duplicates after the window has ended.
 func (op *Operation) Key() Key { return op.key }
 
 // Attempt is the number of this attempt, from 1.
-func (op *Operation) Attempt() int { return op.attempt }
+func (op *Operation) Attempt() int { return op.claim.Attempt }
 
-// Fence rises with every claim of the key. A downstream system that refuses smaller ones than it has seen is safe from a
-// worker that wakes up late.
-func (op *Operation) Fence() int64 { return op.fence }
+// Fence rises with every claim of the key. A downstream system can stop a stale worker by refusing lower fences.
+func (op *Operation) Fence() int64 { return op.claim.Fence }
 
-// A Step is one effect of an operation that was marked before it is performed.
-type Step struct {
-	name, key string
-}
+// Ledger is the ledger that runs the operation.
+func (op *Operation) Ledger() *Ledger { return op.ledger }
+
+// A Step is one effect of an operation: see [Operation.Begin].
+type Step struct{ name, key string }
 
 // Name is the name given to Begin.
 func (s Step) Name() string { return s.name }
@@ -79,114 +75,137 @@ func (s Step) Name() string { return s.name }
 // Key is the idempotency key for the provider: see [Record.DownstreamKey].
 func (s Step) Key() string { return s.key }
 
-// Limits of marks, so that a record stays small.
+// These limits keep a record small.
 const (
 	maxStepName = 64
 	maxSteps    = 32
 )
 
-// Begin marks that the effect called step comes next: call it right before the effect. It is the only source of the step's
-// downstream key, so that the mark cannot be forgotten where a key is used. The same name again in one attempt
-// gives the same step. One write (none in mode Rerun), which renews the lease too.
+var errNoMemory = fmt.Errorf("%w: mode Rerun relies on the provider to recognise step.Key(): "+
+	"set DownstreamMemory to how long it remembers a key, or to dedupe.Forever", ErrSetup)
+
+// Begin marks in the record that an effect comes next. Call it right before the effect, and pass the step's key to the
+// provider. The same name gives the same step. Begin costs one write (none in mode Rerun), which also renews the lease.
 //
-// If the error is not nil the effect must not be performed: it wraps [ErrLeaseLost], [ErrLeaseExpired], or the
-// context's or the store's error. In mode Rerun, it wraps [ErrSetup] unless [Config].DownstreamMemory is set.
+// After an error, do not perform the effect. The error wraps [ErrLeaseLost], [ErrLeaseExpired], or the context's or the
+// store's error. In mode Rerun, it wraps [ErrSetup] unless [Config].DownstreamMemory is set.
 func (op *Operation) Begin(ctx context.Context, step string) (Step, error) {
-	if err := validStep(step); err != nil {
-		return Step{}, &Error{Op: "begin", Key: op.Key(), Err: err}
+	if !validStep(step) {
+		return Step{}, op.wrap("begin", fmt.Errorf("step name %q: use 1 to %d characters of A-Z a-z 0-9 _ - . "+
+			"and the same name on every attempt", step, maxStepName))
 	}
-	op.began(step)
-	if op.shadow || op.beside > 0 {
-		return op.beginBeside(ctx, step), nil
+	op.mu.Lock()
+	op.begun = addOnce(op.begun, step)
+	op.mu.Unlock()
+	if op.observesOnly() {
+		return op.beginBestEffort(ctx, step), nil
 	}
 	if cfg := &op.ledger.cfg; cfg.OnAbandoned == Rerun && cfg.DownstreamMemory == 0 {
-		cfg.Logger.ErrorContext(ctx, "a step was refused", "operation", op.key.Operation, "err", errNoMemory)
-		return Step{}, &Error{Op: "begin", Key: op.Key(), Err: errNoMemory}
+		op.log().ErrorContext(ctx, "a step was refused", "err", errNoMemory)
+		return Step{}, op.wrap("begin", errNoMemory)
 	}
-	rec, err := op.do(ctx, func(undone []string) Event {
-		return Begin{Owner: op.owner, Step: step, Undone: undone}
-	}, retrying(ctx, claimTries))
-	if err == nil && !op.trust.holds() {
-		// Answered too late: another may have been told meanwhile that nothing was begun.
+	rec, err := op.mark(ctx, step)
+	if err == nil && op.trust.left() == 0 {
+		// The store answered too late. Another worker may already have concluded that nothing was begun.
 		err = op.trust.cause()
 	}
 	if err != nil {
-		return Step{}, &Error{Op: "begin", Key: op.Key(), Err: err}
+		return Step{}, op.wrap("begin", err)
 	}
 	return Step{name: step, key: rec.DownstreamKey(step, rec.Generation)}, nil
 }
 
-func validStep(step string) error {
+func validStep(step string) bool {
 	ok := step != "" && len(step) <= maxStepName
 	for _, r := range step {
 		ok = ok && (isKeyChar(r) || r == '.')
 	}
-	if !ok {
-		return fmt.Errorf("step name %q: use 1 to %d characters of A-Z a-z 0-9 _ - . and the same name on every attempt", step, maxStepName)
-	}
-	return nil
+	return ok
 }
 
-// Undone says that a step has had no effect and never will, for example since the provider refused it. It costs no call: the next
-// write carries it. A step that was compensated must be begun under another name: under its own it has the same downstream
-// key, and a provider that recognises it would answer with what was compensated.
-func (op *Operation) Undone(step Step) {
-	op.write <- struct{}{}
-	defer op.unlock()
-	if !slices.Contains(op.undone, step.name) {
-		op.undone = append(op.undone, step.name)
+func (op *Operation) mark(ctx context.Context, step string) (Record, error) {
+	if err := op.lock(ctx); err != nil {
+		return Record{}, err
 	}
+	defer op.unlock()
+	if len(op.rec.Marks) >= maxSteps && op.rec.mark(step) < 0 {
+		return Record{}, fmt.Errorf("an attempt has at most %d steps", maxSteps)
+	}
+	ev := Begin{Owner: op.owner, Step: step, Undone: slices.Clone(op.undone)}
+	if err := op.extendLease(ctx, ev, retrying(ctx, claimTries)); err != nil {
+		return Record{}, err
+	}
+	// If the step was undone earlier, the next write must not close its new mark.
+	op.undone = slices.DeleteFunc(op.undone, func(s string) bool { return s == step })
+	return op.rec, nil
+}
+
+// Undone says that a step had no effect and never will, for example because the provider refused it.
+// It costs no call: the next write carries it.
+//
+// If you compensated a step, begin its retry under another name. The same name has the same downstream key, so the
+// provider would only repeat its old answer.
+func (op *Operation) Undone(step Step) {
+	op.writing <- struct{}{}
+	defer op.unlock()
+	op.undone = addOnce(op.undone, step.name)
+}
+
+func addOnce(steps []string, step string) []string {
+	if slices.Contains(steps, step) {
+		return steps
+	}
+	return append(steps, step)
+}
+
+// openSteps counts the steps that were begun and not undone.
+func (op *Operation) openSteps() (n int) {
+	op.writing <- struct{}{}
+	defer op.unlock()
+	op.mu.Lock()
+	defer op.mu.Unlock()
+	for _, step := range op.begun {
+		if !slices.Contains(op.undone, step) {
+			n++
+		}
+	}
+	return n
 }
 
 func (op *Operation) lock(ctx context.Context) error {
 	select {
-	case op.write <- struct{}{}:
+	case op.writing <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-func (op *Operation) unlock() { <-op.write }
+func (op *Operation) unlock() { <-op.writing }
 
-// do writes one event of the owner. The trust window is counted from the start of the first try, however often the call
-// was repeated: an answer that took long proves nothing about the time since.
-func (op *Operation) do(ctx context.Context, event func(undone []string) Event, again func(int) bool) (Record, error) {
-	if err := op.lock(ctx); err != nil {
-		return Record{}, err
-	}
-	defer op.unlock()
-	if len(op.rec.Marks) >= maxSteps {
-		if b, ok := event(nil).(Begin); ok && op.rec.mark(b.Step) < 0 {
-			return Record{}, fmt.Errorf("an attempt has at most %d steps", maxSteps)
+// errStorePanicked is not retried: the same call would panic again.
+var errStorePanicked = errors.New("the store panicked")
+
+// write applies one of the owner's events. It turns a panic of the store into an error. Otherwise the panic would end
+// the process during a renewal, or lose the handler's outcome.
+func (op *Operation) write(ctx context.Context, ev Event, again func(int) bool, tried *casAttempts) (w applied, err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			op.log().ErrorContext(ctx, "the store panicked",
+				"event", ev.Name(), "panic", guard.Text(v), "stack", string(debug.Stack()))
+			w, err = unchanged(op.rec), fmt.Errorf("%w with %s", errStorePanicked, guard.Text(v))
 		}
-	}
-	started := time.Now()
-	ev := event(slices.Clone(op.undone))
-	w, err := op.advance(ctx, ev, again, &casAttempts{})
-	op.ledger.observe(ctx, ev, w, err, time.Since(op.claimed))
-	if err != nil {
-		return Record{}, err
-	}
-	if w.Outcome != OutcomeApplied && w.Outcome != OutcomeRepeated {
-		op.trust.end()
-		return Record{}, ErrLeaseLost
-	}
-	if w.Write {
-		op.rec, op.wroteAt = w.Next, started
-		op.trust.extend(started, op.ledger.cfg.Lease-op.ledger.cfg.OwnerMargin)
-	}
-	if b, ok := ev.(Begin); ok {
-		// Begun again after it was undone: the next write must not close the mark of this second try.
-		op.undone = slices.DeleteFunc(op.undone, func(step string) bool { return step == b.Step })
-	}
-	return op.rec, nil
+	}()
+	tried.own = &op.rec
+	return op.ledger.advanceKnowing(ctx, op.rec, sameEvent(ev), again, tried)
 }
 
-// renew extends the lease. An error other than ErrLeaseLost leaves it open.
-func (op *Operation) renew(ctx context.Context) error {
-	_, err := op.do(ctx, func(undone []string) Event {
-		return Renew{Owner: op.owner, Undone: undone}
-	}, func(int) bool { return false })
-	return err
+func (op *Operation) wrap(call string, err error) error {
+	return &Error{Op: call, Key: op.key, Err: err}
+}
+
+func (op *Operation) log() *slog.Logger { return op.ledger.logFor(op.key) }
+
+func (l *Ledger) logFor(key Key) *slog.Logger {
+	return l.cfg.Logger.With("operation", key.Operation, "key_hash", key.Hash())
 }

@@ -2,63 +2,63 @@ package dedupe
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
 )
 
-// An Outgoing is a message that an operation sends because it took effect: a reply, or the next piece of work. It is stored with the
-// completion and sent after it, so that a crash in between loses nothing: see [Operation.Send].
+// An Outgoing is a message that is stored with an operation's completion and sent afterwards: see package outbox.
 type Outgoing struct {
-	// To names where it goes, as the sender understands it: for SQS the queue's URL, for Kafka the topic.
+	// To is the destination: a queue's URL for SQS, a topic for Kafka.
 	To string
-	// Key is the idempotency key that it carries. Default: ID, so that an override's second run sends new ones.
-	// It may use Config.KeyCharacters; the receiver must then allow them too.
+	// Key is the message's idempotency key. If it uses Config.KeyCharacters, the receiver must allow them too.
+	// Default: ID, so a second run after an override sends new keys.
 	Key string
-	// Group keeps the order of messages where the destination has groups: the group of a FIFO queue, the key of a Kafka record.
+	// Group keeps messages in order: the group of a FIFO queue, or the key of a Kafka record.
 	Group      string
 	Attributes map[string]string
 	Body       []byte
 
-	// ID is made of the operation's key, its reply epoch and the message's place: the same whoever sends it, and how often. Set by the
-	// ledger.
-	ID string
-	// Encoding names what was done to Body: see [Result]. Set by the ledger; a sender never sees it.
-	Encoding string
-	// Size is what Body had before that. Set by the ledger.
-	Size int
-	// CreatedAt is when the handler gave it. Set by the ledger.
-	CreatedAt time.Time
+	// Package outbox sets the other fields.
+
+	ID        string    // the same each time this message is sent
+	Encoding  string    // as in [Result]; a sender never sees it
+	Size      int       // of Body before encoding
+	CreatedAt time.Time // when the handler added the message
 }
 
 func (o Outgoing) clone() Outgoing {
-	o.Attributes = maps.Clone(o.Attributes)
-	o.Body = slices.Clone(o.Body)
+	o.Attributes, o.Body = maps.Clone(o.Attributes), slices.Clone(o.Body)
 	return o
 }
 
-// A Sender sends messages of completed operations. It is safe for concurrent use.
-type Sender interface {
-	// Check says what the destination would refuse of the messages, as far as can be told without a call. It is asked for each message
-	// before that becomes part of an operation, without ID and CreatedAt: the handler can still correct it then, while what is found
-	// wrong with a message of a completed operation stays unsent until a person comes.
-	Check(d Dispatch) error
-	// Send returns when all messages are accepted for good; an error means that all may be sent again, with the same ids.
-	Send(ctx context.Context, d Dispatch) error
+// An Outbox publishes stored messages. Make one with outbox.New.
+type Outbox interface {
+	// Publish returns nil once the destinations have accepted all messages. See [Ledger.Dispatch] for replayed.
+	Publish(ctx context.Context, l *Ledger, key Key, stored []Outgoing, replayed bool) error
 }
 
-// A SendFunc is a [Sender] that has nothing to check.
-type SendFunc func(ctx context.Context, d Dispatch) error
-
-// Check implements [Sender].
-func (SendFunc) Check(Dispatch) error { return nil }
-
-// Send implements [Sender].
-func (f SendFunc) Send(ctx context.Context, d Dispatch) error { return f(ctx, d) }
-
-// A Dispatch is what a sender is given: all messages of one operation, in order.
-type Dispatch struct {
-	Key      Key  // of the operation that sends them
-	Replayed bool // whoever sends them is not the run that made them; they may have been sent before
-	Messages []Outgoing
+// Dispatch sends the unsent messages of a completed operation, marks them as sent, and returns the new record.
+// replayed says that the caller is not the run that made the messages.
+// After an error, the next duplicate or a reconciler sends them again. [ErrNoResult] means that they are lost.
+func (l *Ledger) Dispatch(ctx context.Context, rec Record, replayed bool) (Record, error) {
+	if !rec.Undispatched() {
+		return rec, nil
+	}
+	res, err := l.wholeResult(ctx, rec)
+	switch {
+	case err != nil:
+	case len(res.Outgoing) != rec.Outgoing:
+		err = fmt.Errorf("%w: only %d of %d messages are stored: send them by hand, then dismiss the record",
+			ErrNoResult, len(res.Outgoing), rec.Outgoing)
+	case l.cfg.Outbox == nil:
+		err = fmt.Errorf("%w: the operation has messages to send: set Config.Outbox, or a consumer's Sender", ErrSetup)
+	default:
+		err = l.cfg.Outbox.Publish(ctx, l, rec.Key, res.Outgoing, replayed)
+	}
+	if err != nil {
+		return rec, &Error{Op: "dispatch", Key: rec.Key, Err: err}
+	}
+	return l.Apply(ctx, rec, Dispatched{Owner: rec.Owner, Epoch: rec.ReplyEpoch})
 }

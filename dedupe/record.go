@@ -115,7 +115,7 @@ type Result struct {
 	Replay Replay
 	// ValidUntil is when Body stops being true, for example since it holds a signed URL. Zero: never.
 	ValidUntil time.Time
-	// Outgoing are messages that the operation sends because it took effect. A handler gives them to [Operation.Send] and not here; of a
+	// Outgoing are messages that the operation sends because it took effect. A handler gives them to [outbox.Send] and not here; of a
 	// reconciler's or an operator's answer they are taken from here too.
 	Outgoing []Outgoing
 

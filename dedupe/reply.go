@@ -1,7 +1,6 @@
 package dedupe
 
 import (
-	"errors"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/retry"
@@ -42,10 +41,8 @@ const (
 // nextIf dead-letters a message if err is one of the final errors. Never pass it a handler's error: that may wrap
 // the refusal of another operation.
 func nextIf(err error, final ...error) Next {
-	for _, f := range final {
-		if errors.Is(err, f) {
-			return NextDeadLetter
-		}
+	if isAny(err, final...) {
+		return NextDeadLetter
 	}
 	return NextRetry
 }

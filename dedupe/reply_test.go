@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/operator"
 )
 
@@ -72,10 +73,10 @@ func TestUSR24_DoSaysHowLongToWait(t *testing.T) {
 func TestUSR24_MessageStaysUntilItsRepliesAreSent(t *testing.T) {
 	t.Parallel()
 	down := errors.New("down")
-	sender := dedupe.SendFunc(func(context.Context, dedupe.Dispatch) error { return down })
-	bubble(t, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: sender}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+	sender := outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return down })
+	bubble(t, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(sender)}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 		send := func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
-			return receipt{}, op.Send(ctx, dedupe.Outgoing{To: "replies"})
+			return receipt{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
 		}
 		if reply, err := dedupe.Do(t.Context(), l, key, hundred, send); reply.Next != dedupe.NextRetry {
 			t.Errorf("got %+v, %v; want a retry", reply, err)

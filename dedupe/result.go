@@ -1,81 +1,175 @@
 package dedupe
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/guard"
 )
 
-// Why a result's body is missing although the operation is completed.
+// Values of [Result].Omitted: why a completed operation has no stored body. [Ledger.Result] names three more.
 const (
-	OmittedTooLarge       = "too_large"
-	OmittedNotSealed      = "not_sealed"      // the codec failed, and it must not be stored as it is
-	OmittedNotKept        = "not_kept"        // it was to go to the blob store, which failed
-	OmittedNotReplayable  = "not_replayable"  // the operation said so: see ReplayNever
-	OmittedNotRegenerated = "not_regenerated" // it is to be made anew, and no Config.Regenerate is there
-	OmittedNoLongerValid  = "no_longer_valid" // Result.ValidUntil has passed
-	OmittedNotKnown       = "not_known"       // settled by somebody who knew that it took effect, but not with what
-	OmittedArchived       = "archived"        // an archive has it: see Strip in store/dynamo
+	OmittedTooLarge     = "too_large"     // the body exceeds Config.MaxResult or the store's limit
+	OmittedNotEncodable = "not_encodable" // the handler's value cannot be encoded as JSON
+	OmittedNotKept      = "not_kept"      // the Keeper failed
+	OmittedNotKnown     = "not_known"     // a reconciler or an operator resolved the operation without a result
 )
 
-// neverReplayed are headers of one connection or one moment: replayed they would set a cookie for another client or lie
-// about the time. Hop-by-hop: RFC 9110 section 7.6.1.
-func neverReplayed(name string) bool {
-	switch strings.ToLower(name) {
-	case "set-cookie", "set-cookie2", "date", "connection", "keep-alive", "proxy-authenticate", "proxy-authorization",
-		"proxy-connection", "te", "trailer", "transfer-encoding", "upgrade", "content-length":
-		return true
-	}
-	return false
+// A Keeper transforms results on their way to and from the store. Package results has one that compresses, encrypts
+// and uses a blob store. A Keeper must be safe for concurrent use.
+type Keeper interface {
+	// Keep returns res as it is to be stored in rec. writer is the unique token of whoever made the result.
+	// Keep must limit its own duration, and return within a second after ctx ends.
+	// After an error the operation completes without a body; the returned Omitted may name the reason.
+	Keep(ctx context.Context, l *Ledger, rec Record, writer string, res Result) (Result, error)
+	// Fetch is the inverse of Keep. res is the stored result of rec, without its body if that must not be replayed.
+	Fetch(ctx context.Context, l *Ledger, rec Record, res Result) (Result, error)
 }
 
-func validateHeaders(names []string) error {
-	var errs []error
-	for _, n := range names {
-		if neverReplayed(n) {
-			errs = append(errs, fmt.Errorf("ReplayHeaders: %s belongs to one response and is never replayed; leave it out", n))
-		}
+// Keep prepares a reconciler's or an operator's result for the store; [Operation.Run] does so for handlers.
+// writer is the caller's unique token. Keep never fails: if the body cannot be stored, Omitted says why.
+func (l *Ledger) Keep(ctx context.Context, rec Record, writer string, res Result) Result {
+	if end, ok := ctx.Deadline(); ok { // Leave half of the time for the write that follows.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/2-time.Second)
+		defer cancel()
 	}
-	return errors.Join(errs...)
+	return l.keep(ctx, rec, writer, res)
 }
 
-// presentable is the result as it will be replayed: only allowed headers, and no body that must not be.
-func (c Config) presentable(res Result) Result {
+func (l *Ledger) keep(ctx context.Context, rec Record, writer string, res Result) Result {
+	kept, err := l.callKeeper(ctx, rec, writer, l.replayable(res))
+	if err == nil && len(kept.Body) > l.cfg.MaxResult {
+		err = fmt.Errorf("%w: MaxResult is %d bytes", ErrTooLarge, l.cfg.MaxResult)
+	}
+	if err != nil {
+		res = l.replayable(res)
+		res.Omitted = kept.Omitted
+		return l.dropBody(ctx, rec.Key, res, err)
+	}
+	return kept
+}
+
+func (l *Ledger) callKeeper(ctx context.Context, rec Record, writer string, res Result) (_ Result, err error) {
+	if l.cfg.Results == nil {
+		return res, nil
+	}
+	defer guard.Recover(&err, "the Keeper")
+	return l.cfg.Results.Keep(ctx, l, rec, writer, res)
+}
+
+// dropBody logs why a body cannot be stored, and returns a result that fits any store.
+// Outgoing messages stay, because they are effects. Package outbox limits their size.
+func (l *Ledger) dropBody(ctx context.Context, key Key, res Result, err error) Result {
+	log, why := l.logFor(key).ErrorContext, cmp.Or(res.Omitted, OmittedNotKept)
+	if errors.Is(err, ErrTooLarge) {
+		log, why = l.logFor(key).WarnContext, OmittedTooLarge
+		err = fmt.Errorf("%w; adjust Config.MaxResult, or give Config.Results a blob store", err)
+	}
+	// A logger that panics must not cost the completion.
+	_ = guard.Call(func() {
+		log(ctx, "a result is left out; the operation still completes", "why", why, "size", len(res.Body), "err", err)
+	})
+	small := withoutBody(res, why)
+	small.Outgoing = res.Outgoing
+	return small
+}
+
+func withoutBody(res Result, why string) Result {
+	return Result{Status: res.Status, Omitted: why, Replay: res.Replay, ValidUntil: res.ValidUntil}
+}
+
+// replayable copies the parts of a result that duplicates may see.
+func (l *Ledger) replayable(res Result) Result {
 	res = res.clone()
-	for name := range res.Headers {
-		if !c.replays(name) {
-			delete(res.Headers, name)
-		}
-	}
+	res.ValidUntil = res.ValidUntil.UTC().Truncate(time.Millisecond)
+	res.Encoding, res.Size, res.Blob, res.BlobDigest, res.Apart, res.Unavailable = "", 0, "", nil, "", false
+	maps.DeleteFunc(res.Headers, func(name, _ string) bool {
+		return !oneOf(name, "Content-Language", "ETag", "Last-Modified", "Location") &&
+			!oneOf(name, l.cfg.ReplayHeaders...)
+	})
 	if len(res.Headers) == 0 {
 		res.Headers = nil
 	}
-	res.ValidUntil = res.ValidUntil.UTC().Truncate(time.Millisecond)
-	res.Encoding, res.Size, res.Blob, res.BlobDigest, res.Apart, res.Unavailable = "", 0, "", nil, "", false
-	switch res.Replay {
-	case ReplayStored:
-	case ReplayRegenerated:
+	if res.Replay != ReplayStored {
 		res.Body, res.Headers = nil, nil
-	case ReplayNever:
-		res.Body, res.Headers = nil, nil
-	default:
-		res.Replay = ReplayNever // whatever a typing error meant, it was not to be stored
-		res.Body, res.Headers = nil, nil
+		if res.Replay != ReplayRegenerated {
+			res.Replay = ReplayNever // This is the safe reading of a misspelt value.
+		}
 	}
 	return res
 }
 
-func (c Config) replays(name string) bool {
-	for _, allowed := range append([]string{"Content-Language", "ETag", "Last-Modified", "Location"}, c.ReplayHeaders...) {
-		if strings.EqualFold(name, allowed) {
-			return true
-		}
-	}
-	return false
+// neverReplayed reports whether a header belongs to one client, moment or connection (RFC 9110, section 7.6.1).
+func neverReplayed(header string) bool {
+	return oneOf(header, "Set-Cookie", "Set-Cookie2", "Date", "Connection", "Keep-Alive", "Proxy-Authenticate",
+		"Proxy-Authorization", "Proxy-Connection", "TE", "Trailer", "Transfer-Encoding", "Upgrade", "Content-Length")
 }
 
-// withoutBody always fits: of what it keeps, [Operation.Send] bounds the size. The messages are effects and no result.
-func withoutBody(res Result, why string) Result {
-	return Result{Status: res.Status, Omitted: why, Replay: res.Replay, ValidUntil: res.ValidUntil, Outgoing: res.Outgoing}
+func oneOf(header string, names ...string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(header, name) })
+}
+
+// Result returns the answer for a duplicate of a completed operation. A large result costs an extra read or two.
+//
+// Omitted and Unavailable say why a body is missing. If the handler restricted the replay, Omitted is
+// "not_replayable", "not_regenerated" or "no_longer_valid".
+//
+// The error wraps [ErrRefused] if the record is not completed, and [ErrSetup] if [Config].Results cannot decode it.
+// After any other error, a later call may succeed.
+func (l *Ledger) Result(ctx context.Context, rec Record) (Result, error) {
+	res, err := l.storedResult(ctx, rec)
+	switch {
+	case err != nil, rec.Result == nil, res.Unavailable:
+	case l.cfg.Results != nil:
+		res, err = l.cfg.Results.Fetch(ctx, l, rec, res)
+	case res.Blob != "":
+		err = fmt.Errorf("%w: the result is in a blob store: set Config.Results as its writer did", ErrSetup)
+	case res.Encoding != "" && res.Body != nil:
+		err = fmt.Errorf("%w: the result is encoded as %q: set Config.Results as its writer did", ErrSetup, res.Encoding)
+	}
+	if err != nil {
+		return Result{}, &Error{Op: "result", Key: rec.Key, Err: err}
+	}
+	res.Encoding, res.Size, res.Outgoing, res.Apart = "", 0, nil, ""
+	return res, nil
+}
+
+// storedResult withholds a body that must not be replayed.
+func (l *Ledger) storedResult(ctx context.Context, rec Record) (Result, error) {
+	switch res := rec.Result; {
+	case rec.State != StateCompleted:
+		return Result{}, fmt.Errorf("%w %s: only a completed operation has a result", ErrRefused, rec.State)
+	case res == nil:
+		return Result{Omitted: OmittedNotKnown}, nil
+	case res.Replay == ReplayRegenerated:
+		return withoutBody(*res, "not_regenerated"), nil
+	case res.Replay != ReplayStored:
+		return withoutBody(*res, "not_replayable"), nil
+	case !res.ValidUntil.IsZero() && !l.Now().Before(res.ValidUntil):
+		return withoutBody(*res, "no_longer_valid"), nil
+	}
+	return l.wholeResult(ctx, rec)
+}
+
+// wholeResult includes the part that the store keeps outside the record.
+func (l *Ledger) wholeResult(ctx context.Context, rec Record) (Result, error) {
+	if rec.Result.Apart == "" {
+		return rec.Result.clone(), nil
+	}
+	f, ok := l.store.(ResultFetcher)
+	if !ok {
+		return Result{}, fmt.Errorf("%w: the result is kept apart, and this store cannot fetch it", ErrSetup)
+	}
+	res, err := f.FetchResult(ctx, rec)
+	if err != nil {
+		return Result{}, fmt.Errorf("fetching the result: %w", err)
+	}
+	return res, nil
 }

@@ -13,18 +13,20 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/operator"
 )
 
 // postOffice keeps what was sent; fail are the answers of the next calls, of which the messages went out all the same.
 type postOffice struct {
 	mu   sync.Mutex
-	sent []dedupe.Dispatch
+	sent []outbox.Dispatch
 	fail []error
 }
 
-func (p *postOffice) send(_ context.Context, d dedupe.Dispatch) error {
+func (p *postOffice) send(_ context.Context, d outbox.Dispatch) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.sent = append(p.sent, d)
@@ -37,14 +39,14 @@ func (p *postOffice) send(_ context.Context, d dedupe.Dispatch) error {
 }
 
 func (p *postOffice) config(mode dedupe.Mode) dedupe.Config {
-	return dedupe.Config{OnAbandoned: mode, Sender: dedupe.SendFunc(p.send)}
+	return dedupe.Config{OnAbandoned: mode, Outbox: outbox.New(outbox.SendFunc(p.send))}
 }
 
 func sendingTo(t *testing.T, to ...string) func(*dedupe.Operation) {
 	t.Helper()
 	return func(op *dedupe.Operation) {
 		for _, q := range to {
-			if err := op.Send(t.Context(), dedupe.Outgoing{To: q, Attributes: map[string]string{"Kind": "receipt"}, Body: []byte("paid")}); err != nil {
+			if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: q, Attributes: map[string]string{"Kind": "receipt"}, Body: []byte("paid")}); err != nil {
 				t.Errorf("send: %v", err)
 			}
 		}
@@ -186,12 +188,12 @@ func TestMalformedMessages(t *testing.T) {
 	}{
 		"nowhere":      {dedupe.Outgoing{}, "no destination"},
 		"bad key":      {dedupe.Outgoing{To: "q", Key: "a b"}, "own key"},
-		"too large":    {dedupe.Outgoing{To: "q", Body: []byte(incompressible(dedupe.MaxOutgoingBytes * 2))}, "send where it is"},
-		"large values": {dedupe.Outgoing{To: "q", Attributes: map[string]string{"a": strings.Repeat("x", dedupe.MaxOutgoingBytes)}}, "send where it is"},
+		"too large":    {dedupe.Outgoing{To: "q", Body: []byte(incompressible(outbox.MaxBytes * 2))}, "send where it is"},
+		"large values": {dedupe.Outgoing{To: "q", Attributes: map[string]string{"a": strings.Repeat("x", outbox.MaxBytes)}}, "send where it is"},
 	} {
 		l := newLedger(t, newRegister(), (&postOffice{}).config(dedupe.Rerun))
 		inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-			if err := op.Send(ctx, c.o); err == nil || !strings.Contains(err.Error(), c.want) {
+			if err := outbox.Send(ctx, op, c.o); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%s: got %v, want %q", name, err, c.want)
 			}
 			return nil
@@ -199,26 +201,26 @@ func TestMalformedMessages(t *testing.T) {
 	}
 	l := newLedger(t, newRegister(), (&postOffice{}).config(dedupe.Rerun))
 	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-		half := dedupe.Outgoing{To: "q", Body: random(dedupe.MaxOutgoingBytes * 3 / 5)}
-		if err := errors.Join(op.Send(ctx, half), op.Send(ctx, half)); err == nil || !strings.Contains(err.Error(), "send where it is") {
+		half := dedupe.Outgoing{To: "q", Body: random(outbox.MaxBytes * 3 / 5)}
+		if err := errors.Join(outbox.Send(ctx, op, half), outbox.Send(ctx, op, half)); err == nil || !strings.Contains(err.Error(), "send where it is") {
 			t.Errorf("two that are too large together: got %v", err)
 		}
 		return errors.New("again")
 	})
 	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-		for range dedupe.MaxOutgoing {
-			if err := op.Send(ctx, dedupe.Outgoing{To: "q"}); err != nil {
+		for range outbox.MaxMessages {
+			if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "q"}); err != nil {
 				t.Error(err)
 			}
 		}
-		if err := op.Send(ctx, dedupe.Outgoing{To: "q"}); err == nil {
+		if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "q"}); err == nil {
 			t.Error("one more than allowed is accepted")
 		}
 		return nil
 	})
 	nobody := newLedger(t, newRegister(), byMode["rerun"])
 	inHandler(t, nobody, func(ctx context.Context, op *dedupe.Operation) error {
-		if err := op.Send(ctx, dedupe.Outgoing{To: "q"}); !errors.Is(err, dedupe.ErrSetup) {
+		if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "q"}); !errors.Is(err, dedupe.ErrSetup) {
 			t.Errorf("without a sender: got %v", err)
 		}
 		return nil
@@ -230,7 +232,7 @@ func TestMessagesAreSealed(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
 	cfg := office.config(dedupe.Rerun)
-	cfg.Codec = xor{}
+	cfg.Results = keeper(t, results.Config{Codec: xor{}})
 	l := newLedger(t, reg, cfg)
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	if strings.Contains(string(reg.get(key).Result.Outgoing[0].Body), "paid") {
@@ -336,12 +338,12 @@ func TestTakeOfASeenRecord(t *testing.T) {
 // picky is a sender that refuses what its destination would.
 type picky struct {
 	postOffice
-	asked []dedupe.Dispatch
+	asked []outbox.Dispatch
 }
 
-func (p *picky) Send(ctx context.Context, d dedupe.Dispatch) error { return p.send(ctx, d) }
+func (p *picky) Send(ctx context.Context, d outbox.Dispatch) error { return p.send(ctx, d) }
 
-func (p *picky) Check(d dedupe.Dispatch) error {
+func (p *picky) Check(d outbox.Dispatch) error {
 	p.asked = append(p.asked, d)
 	switch d.Messages[0].To {
 	case "nowhere":
@@ -357,10 +359,10 @@ func (p *picky) Check(d dedupe.Dispatch) error {
 func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 	t.Parallel()
 	p, reg := &picky{}, newRegister()
-	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: p})
+	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(p)})
 	rec := completing(t, l, dedupe.Result{}, func(op *dedupe.Operation) {
 		for _, to := range []string{"nowhere", "panics"} {
-			if err := op.Send(t.Context(), dedupe.Outgoing{To: to, Body: []byte("paid")}); err == nil {
+			if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: to, Body: []byte("paid")}); err == nil {
 				t.Errorf("a message to %q was taken", to)
 			}
 		}
@@ -378,7 +380,7 @@ func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 func TestSenderPanics(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
-	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: dedupe.SendFunc(func(context.Context, dedupe.Dispatch) error { panic("boom") })})
+	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { panic("boom") }))})
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	if _, err := l.Dispatch(t.Context(), rec, false); err == nil || !reg.get(key).Undispatched() {
 		t.Errorf("got %v, unsent %v", err, reg.get(key).Undispatched())
@@ -467,7 +469,7 @@ func TestOutgoingInAHandlersResultIsTold(t *testing.T) {
 	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	l := newLedger(t, reg, cfg)
 	rec := completing(t, l, dedupe.Result{Outgoing: []dedupe.Outgoing{{To: "mails"}}}, sendingTo(t, "books"))
-	if rec.Outgoing != 1 || !strings.Contains(log.String(), "Operation.Send") {
+	if rec.Outgoing != 1 || !strings.Contains(log.String(), "outbox.Send") {
 		t.Errorf("%d to send, logged %q; want the one that was given to Send, and the other told", rec.Outgoing, log.String())
 	}
 }

@@ -86,13 +86,35 @@ func (b *books) balance(account string) int {
 	return b.accounts[account]
 }
 
+// booking is a transaction of the books.
+type booking struct {
+	books   *books
+	entries []entry
+}
+
+func (b booking) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+	return b.books.SwapWith(ctx, key, expect, next, b.entries)
+}
+
+// together is the function that a store's package offers to handlers.
+func together(op *dedupe.Operation, e entry) error {
+	return op.CompleteWith(func(store dedupe.Store, sofar dedupe.Transaction) (dedupe.Transaction, error) {
+		b, ok := store.(*books)
+		if !ok {
+			return nil, dedupe.ErrSetup
+		}
+		earlier, _ := sofar.(booking)
+		return booking{b, append(earlier.entries, e)}, nil
+	})
+}
+
 var byTransaction = dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true}
 
 // posting is a handler that books one entry with its completion.
 func posting(accounts ...string) dedupe.Handler {
 	return func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 		for _, a := range accounts {
-			if err := dedupe.Together(op, entry{a}); err != nil {
+			if err := together(op, entry{a}); err != nil {
 				return dedupe.Result{}, err
 			}
 		}
@@ -290,7 +312,7 @@ func TestTogetherNeedsAStoreThatCan(t *testing.T) {
 	t.Parallel()
 	try := func(l *dedupe.Ledger) (err error) {
 		claim(t, l, bodyA).Operation.Run(t.Context(), func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			err = dedupe.Together(op, entry{"cash"})
+			err = together(op, entry{"cash"})
 			return dedupe.Result{}, err
 		}, dedupe.RunOptions{})
 		return err
@@ -300,7 +322,7 @@ func TestTogetherNeedsAStoreThatCan(t *testing.T) {
 	}
 	b := newBooks()
 	l := newLedger(t, b, byTransaction)
-	err := dedupe.Together(l.Unclaimed(dedupe.Unclaimed{Request: dedupe.Request{Key: key}}), entry{"cash"})
+	err := together(l.Unclaimed(dedupe.Unclaimed{Request: dedupe.Request{Key: key}}), entry{"cash"})
 	if !errors.Is(err, dedupe.ErrSetup) {
 		t.Errorf("a shadow: got %v, want that nothing is committed", err)
 	}

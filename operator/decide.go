@@ -4,8 +4,11 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/results"
 )
 
 var (
@@ -21,7 +24,7 @@ func Resolve(
 	e := dedupe.Resolve{To: to, Reason: reason, Operator: who, NewOwner: rand.Text()}
 	err := errAnonymous
 	if who != "" && reason != "" {
-		e.Result, err = l.KeepAnswer(ctx, seen, e.NewOwner, res, dedupe.Outbox{})
+		e.Result, err = keepAnswer(ctx, l, seen, e.NewOwner, res)
 	}
 	if err != nil {
 		return dedupe.Record{}, &dedupe.Error{Op: e.Name(), Key: seen.Key, Err: err}
@@ -40,7 +43,7 @@ func Override(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, o dedup
 	case o.Operator == "" || o.Reason == "":
 		err = errAnonymous
 	case o.Action == dedupe.ActionCorrect && o.Result != nil:
-		o.Result, err = l.KeepCorrection(ctx, seen, o)
+		o.Result, err = keepCorrection(ctx, l, seen, o)
 	}
 	if err != nil {
 		return dedupe.Record{}, &dedupe.Error{Op: o.Name(), Key: seen.Key, Err: err}
@@ -59,4 +62,33 @@ func Preview(l *dedupe.Ledger, seen dedupe.Record, ev dedupe.Event) (dedupe.Reco
 		return seen, &dedupe.Error{Op: ev.Name(), Key: seen.Key, Err: err}
 	}
 	return d.Next, nil
+}
+
+// keepAnswer prepares a result and its messages for the store.
+func keepAnswer(
+	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, writer string, res *dedupe.Result,
+) (_ *dedupe.Result, err error) {
+	if res == nil {
+		return nil, nil
+	}
+	given := *res
+	if given.Outgoing, err = outbox.Append(ctx, l, rec, nil, res.Outgoing...); err != nil {
+		return nil, err
+	}
+	return new(l.Keep(ctx, rec, writer, given)), nil
+}
+
+// keepCorrection prepares the new result for the store. It fails if the body would be lost or lose its seal.
+func keepCorrection(
+	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, o dedupe.Override,
+) (*dedupe.Result, error) {
+	if results.LosesSeal(l, rec) {
+		return nil, fmt.Errorf("%w %s: its result is sealed; correct it from a program that has the Codec",
+			dedupe.ErrRefused, rec.State)
+	}
+	kept := l.Keep(ctx, rec, o.NewOwner, *o.Result)
+	if kept.Omitted != o.Result.Omitted {
+		return nil, fmt.Errorf("the new result cannot be stored (%s); check MaxResult, Blobs and Codec", kept.Omitted)
+	}
+	return &kept, nil
 }

@@ -5,12 +5,12 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/telemetry"
 )
 
 type loggingSender struct {
-	dedupe.Sender
+	outbox.Sender
 
 	logger *slog.Logger
 }

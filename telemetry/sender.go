@@ -9,25 +9,25 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 )
 
 // sender gives outgoing messages the trace of the delivery that sends them. Their keys are what they were.
 type sender struct {
-	dedupe.Sender
+	outbox.Sender
 
 	trace propagation.TextMapPropagator
 }
 
-func (t *Telemetry) sender(s dedupe.Sender) dedupe.Sender {
+func (t *Telemetry) sender(s outbox.Sender) outbox.Sender {
 	if s == nil {
 		return nil
 	}
 	return sender{s, t.cfg.Propagator}
 }
 
-// Send implements [dedupe.Sender]. What the destination would refuse for its trace, as SQS does an eleventh attribute, goes without one.
-func (s sender) Send(ctx context.Context, d dedupe.Dispatch) error {
+// Send implements [outbox.Sender]. What the destination would refuse for its trace, as SQS does an eleventh attribute, goes without one.
+func (s sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	found := propagation.MapCarrier{}
 	s.trace.Inject(ctx, found)
 	if len(found) == 0 {

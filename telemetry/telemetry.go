@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -75,7 +76,9 @@ func (t *Telemetry) Consumer(cfg consumer.Config) consumer.Config {
 
 // Ledger adds the callbacks to a ledger's settings, for [dedupe.Do] and others who use one without a consumer.
 func (t *Telemetry) Ledger(cfg dedupe.Config) dedupe.Config {
-	cfg.Sender = t.sender(cfg.Sender)
+	if box, ok := cfg.Outbox.(outbox.Outbox); ok {
+		cfg.Outbox = outbox.New(t.sender(box.Sender))
+	}
 	if cfg.Trace == nil {
 		cfg.Trace = traceOf
 	}

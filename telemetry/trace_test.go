@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/telemetry"
 )
 
@@ -160,7 +161,7 @@ func TestDoIsLinkedToo(t *testing.T) {
 // ten refuses an eleventh attribute, as SQS does.
 type ten struct{ sent *[]dedupe.Outgoing }
 
-func (ten) Check(d dedupe.Dispatch) error {
+func (ten) Check(d outbox.Dispatch) error {
 	for _, m := range d.Messages {
 		if len(m.Attributes) > 10 {
 			return errors.New("too many attributes")
@@ -169,7 +170,7 @@ func (ten) Check(d dedupe.Dispatch) error {
 	return nil
 }
 
-func (s ten) Send(_ context.Context, d dedupe.Dispatch) error {
+func (s ten) Send(_ context.Context, d outbox.Dispatch) error {
 	*s.sent = append(*s.sent, d.Messages...)
 	return nil
 }
@@ -186,11 +187,11 @@ func TestOutgoingMessagesCarryTheTrace(t *testing.T) {
 		var sent []dedupe.Outgoing
 		r.queue.Send(message("k", `{"amount":1}`, "traceparent", firstTrace))
 		r.work(time.Second, func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
-			return "done", errors.Join(op.Send(ctx, dedupe.Outgoing{To: "a"}), op.Send(ctx, dedupe.Outgoing{To: "b", Attributes: map[string]string{"traceparent": "mine"}}))
+			return "done", errors.Join(outbox.Send(ctx, op, dedupe.Outgoing{To: "a"}), outbox.Send(ctx, op, dedupe.Outgoing{To: "b", Attributes: map[string]string{"traceparent": "mine"}}))
 		}, consumer.Config{Sender: ten{&sent}})
 		r.queue.Send(message("full", `{"amount":1}`, "traceparent", firstTrace))
 		r.work(time.Second, func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
-			return "done", op.Send(ctx, dedupe.Outgoing{To: "c", Attributes: full})
+			return "done", outbox.Send(ctx, op, dedupe.Outgoing{To: "c", Attributes: full})
 		}, consumer.Config{Sender: ten{&sent}})
 		if len(sent) != 3 {
 			t.Fatalf("%d messages were sent, want 3", len(sent))

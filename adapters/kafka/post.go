@@ -11,18 +11,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Check implements [dedupe.Sender]: what Kafka would refuse of a message, as a [queue.ErrSetup]. Operation.Send asks it: what is wrong with
+// Check implements [outbox.Sender]: what Kafka would refuse of a message, as a [queue.ErrSetup]. outbox.Send asks it: what is wrong with
 // a message of a completed operation is found too late, since it is sent again and again and no handler is run to correct it.
 // It makes no call. It cannot know of a topic that takes less than SenderConfig.MaxBytes, nor of one that does not exist.
-func (s *Sender) Check(d dedupe.Dispatch) error {
+func (s *Sender) Check(d outbox.Dispatch) error {
 	_, err := s.records(d)
 	return err
 }
 
-func (s *Sender) records(d dedupe.Dispatch) (all []*kgo.Record, err error) {
+func (s *Sender) records(d outbox.Dispatch) (all []*kgo.Record, err error) {
 	for i, o := range d.Messages {
 		if err := s.check(o); err != nil {
 			return nil, fmt.Errorf("kafka: outgoing message %d of %d: %w", i+1, len(d.Messages), err)
@@ -81,7 +82,7 @@ func (s *Sender) isReserved(name string) bool {
 
 // record is a message as Kafka takes it. Without a group its own key says to which partition it goes, so that all its copies meet in one, and a
 // consumer takes them one after the other.
-func (s *Sender) record(d dedupe.Dispatch, o dedupe.Outgoing) *kgo.Record {
+func (s *Sender) record(d outbox.Dispatch, o dedupe.Outgoing) *kgo.Record {
 	r := &kgo.Record{Topic: o.To, Key: []byte(o.Group), Value: o.Body}
 	if o.Group == "" {
 		r.Key = []byte(o.Key)

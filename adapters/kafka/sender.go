@@ -11,11 +11,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Sender sends what operations give to [dedupe.Operation.Send] to Kafka topics: [dedupe.Outgoing].To is the topic. It is a [dedupe.Sender],
+// A Sender sends what operations give to [outbox.Send] to Kafka topics: [dedupe.Outgoing].To is the topic. It is a [outbox.Sender],
 // for the Config of a consumer or of a ledger:
 //
 //	sender, err := kafka.OpenSender(ctx, kafka.SenderConfig{Brokers: []string{"localhost:9092"}})
@@ -106,7 +106,7 @@ func (s *Sender) Close(ctx context.Context) error {
 // [queue.ErrSetup] says what a person has to do first. A topic that fails keeps no other topic's messages back.
 //
 // It ends with ctx, also if a broker does not answer, and gives each message 20 s at most.
-func (s *Sender) Send(ctx context.Context, d dedupe.Dispatch) error {
+func (s *Sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	all, err := s.records(d)
 	if err != nil {
 		return err

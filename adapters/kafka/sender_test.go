@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -79,8 +80,8 @@ func outgoing(to, group string, n int) dedupe.Outgoing {
 	}
 }
 
-func dispatch(messages ...dedupe.Outgoing) dedupe.Dispatch {
-	return dedupe.Dispatch{Key: dedupe.Key{Tenant: "acme", Operation: "refund", ID: "request-1"}, Messages: messages}
+func dispatch(messages ...dedupe.Outgoing) outbox.Dispatch {
+	return outbox.Dispatch{Key: dedupe.Key{Tenant: "acme", Operation: "refund", ID: "request-1"}, Messages: messages}
 }
 
 func TestS14_OutgoingMessageCarriesKeyTenantAndTime(t *testing.T) {

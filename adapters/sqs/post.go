@@ -10,6 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -27,10 +28,10 @@ const ownRoom = 2 << 10
 // letterRoom is how much less than 1 MiB a work queue should accept, so that the reason fits into a dead letter.
 const letterRoom = 8 << 10
 
-// Check implements [dedupe.Sender]: what SQS would refuse of a message, as a [queue.ErrSetup]. Operation.Send asks it: what is wrong with a
+// Check implements [outbox.Sender]: what SQS would refuse of a message, as a [queue.ErrSetup]. outbox.Send asks it: what is wrong with a
 // message of a completed operation is found too late, since it is sent again and again and no handler is run to correct it.
 // It makes no call. It cannot know of a queue that takes less than 1 MiB, nor of one that does not exist.
-func (s *Sender) Check(d dedupe.Dispatch) error {
+func (s *Sender) Check(d outbox.Dispatch) error {
 	_, err := s.posts(d)
 	return err
 }
@@ -80,7 +81,7 @@ func (s *Sender) isReserved(name string) bool {
 
 const stringType = "String"
 
-func (s *Sender) post(d dedupe.Dispatch, o dedupe.Outgoing) (post, error) {
+func (s *Sender) post(d outbox.Dispatch, o dedupe.Outgoing) (post, error) {
 	if err := s.check(o); err != nil {
 		return post{}, err
 	}

@@ -7,13 +7,13 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/awshttp"
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Sender sends what operations give to [dedupe.Operation.Send] to SQS queues, standard and FIFO: [dedupe.Outgoing].To is the queue's URL.
-// It is a [dedupe.Sender], for the Config of a consumer or of a ledger:
+// A Sender sends what operations give to [outbox.Send] to SQS queues, standard and FIFO: [dedupe.Outgoing].To is the queue's URL.
+// It is a [outbox.Sender], for the Config of a consumer or of a ledger:
 //
 //	sender, err := sqs.OpenSender(ctx, sqs.SenderConfig{})
 //	cfg := consumer.Config{OnAbandoned: …, Sender: sender}
@@ -76,7 +76,7 @@ func NewSender(client *sqs.Client, cfg SenderConfig) (*Sender, error) {
 // Send sends all messages of an operation and returns when SQS has accepted them: see [Sender]. What SQS would refuse of any of them is an
 // error before the first is sent, as [Sender.Check] would have said. An error means that some may not have been sent; one of
 // [queue.ErrSetup] says what a person has to do first. A queue that fails keeps no other queue's messages back.
-func (s *Sender) Send(ctx context.Context, d dedupe.Dispatch) error {
+func (s *Sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	all, err := s.posts(d)
 	if err != nil {
 		return err
@@ -96,7 +96,7 @@ func (s *Sender) Send(ctx context.Context, d dedupe.Dispatch) error {
 	return errors.Join(errs...)
 }
 
-func (s *Sender) posts(d dedupe.Dispatch) (all []post, err error) {
+func (s *Sender) posts(d outbox.Dispatch) (all []post, err error) {
 	for i, o := range d.Messages {
 		p, err := s.post(d, o)
 		if err != nil {

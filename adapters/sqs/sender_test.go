@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -35,8 +36,8 @@ func outgoing(to string, n int) dedupe.Outgoing {
 	}
 }
 
-func dispatch(messages ...dedupe.Outgoing) dedupe.Dispatch {
-	return dedupe.Dispatch{Key: dedupe.Key{Tenant: "acme", Operation: "refund", ID: "request-1"}, Messages: messages}
+func dispatch(messages ...dedupe.Outgoing) outbox.Dispatch {
+	return outbox.Dispatch{Key: dedupe.Key{Tenant: "acme", Operation: "refund", ID: "request-1"}, Messages: messages}
 }
 
 func bodies(msgs []awstest.Message) (all []string) {

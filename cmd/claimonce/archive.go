@@ -103,7 +103,7 @@ func (a *app) archiveAll(ctx context.Context, r *archiving) (err error) {
 		if err != nil {
 			return from, 0, err
 		}
-		found.Records = slices.DeleteFunc(found.Records, func(rec dedupe.Record) bool { return rec.Result != nil && rec.Result.Omitted == dedupe.OmittedArchived })
+		found.Records = slices.DeleteFunc(found.Records, func(rec dedupe.Record) bool { return rec.Result != nil && rec.Result.Omitted == dynamo.OmittedArchived })
 		if err := appendAll(ctx, file, store, pace, found.Records, now); err != nil {
 			return from, found.Read, err
 		}

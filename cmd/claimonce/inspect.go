@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 )
 
 var errNothing = errors.New("nothing is stored under this key: it was never claimed in this table, or its window has passed. Check --table, --operation and --tenant")
@@ -58,7 +60,7 @@ With --audit-table it shows what happened to the operation, too.`,
 			v.Fingerprint = rec.Fingerprint
 		}
 		if result && rec.State == dedupe.StateCompleted {
-			res, err := ledger.Result(cmd.Context(), rec)
+			res, err := readResult(cmd.Context(), ledger, rec)
 			if err != nil {
 				return err
 			}
@@ -144,4 +146,16 @@ func (a *app) show(v view, now time.Time) {
 		at("remembered until", v.ExpiresAt)
 		text("id", v.ID)
 	})
+}
+
+// readResult also reads compressed results. The ledger that writes has no Keeper, because the workers may have none.
+func readResult(ctx context.Context, l *dedupe.Ledger, rec dedupe.Record) (_ dedupe.Result, err error) {
+	cfg := l.Config()
+	if cfg.Results, err = results.New(results.Config{}); err != nil {
+		return dedupe.Result{}, err
+	}
+	if l, err = dedupe.NewLedger(l.Store(), cfg); err != nil {
+		return dedupe.Result{}, err
+	}
+	return l.Result(ctx, rec)
 }

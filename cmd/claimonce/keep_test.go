@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 func TestTableIsMadeAndChecked(t *testing.T) {
@@ -163,7 +164,7 @@ func TestArchiveStripsWhatNeverExpires(t *testing.T) {
 		}
 		for _, id := range []string{"small", "large"} {
 			rec := r.wantState(keyOf(id), dedupe.StateCompleted)
-			if res, err := l.Result(t.Context(), rec); err != nil || res.Omitted != dedupe.OmittedArchived || res.Status != 200 || rec.Generation != 1 {
+			if res, err := l.Result(t.Context(), rec); err != nil || res.Omitted != dynamo.OmittedArchived || res.Status != 200 || rec.Generation != 1 {
 				t.Errorf("%s: generation %d, result %+v, %v", id, rec.Generation, res, err)
 			}
 		}

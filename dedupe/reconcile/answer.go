@@ -147,5 +147,5 @@ func (s *stepsAsked) all() []string {
 	return slices.Clone(s.steps)
 }
 
-// Send gives a message that goes out if the answer is "committed", as the handler's own would have: see [dedupe.Operation.Send].
+// Send gives a message that goes out if the answer is "committed", as the handler's own would have: see [outbox.Send].
 func (q Question) Send(ctx context.Context, o dedupe.Outgoing) error { return q.kase.Send(ctx, o) }

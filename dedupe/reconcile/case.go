@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 )
 
 // ErrListed means that an operation could run again, but no message came for it. It is now on the attention list.
@@ -23,7 +24,7 @@ type Case struct {
 	voids  bool
 
 	mu  sync.Mutex // guards out
-	out dedupe.Outbox
+	out []dedupe.Outgoing
 }
 
 // TakeOptions are the options of [Take].
@@ -68,10 +69,10 @@ func Take(ctx context.Context, l *dedupe.Ledger, key dedupe.Key, opts TakeOption
 func (c *Case) AskFrom(wait time.Duration) time.Time { return c.Record.AskFrom(wait) }
 
 // Send adds an outgoing message, which is stored if the case is resolved as completed. It is safe for concurrent use.
-func (c *Case) Send(ctx context.Context, o dedupe.Outgoing) error {
+func (c *Case) Send(ctx context.Context, o dedupe.Outgoing) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.out.Add(ctx, c.ledger, c.Record, o); err != nil {
+	if c.out, err = outbox.Append(ctx, c.ledger, c.Record, c.out, o); err != nil {
 		return &dedupe.Error{Op: "send", Key: c.Record.Key, Err: err}
 	}
 	return nil
@@ -85,11 +86,18 @@ func (c *Case) Resolve(ctx context.Context, to dedupe.State, res *dedupe.Result,
 	c.mu.Lock()
 	out := c.out
 	c.mu.Unlock()
-	kept, err := c.ledger.KeepAnswer(ctx, c.Record, c.Record.TakenBy, res, out)
-	if err != nil {
-		return c.Record, &dedupe.Error{Op: "resolve", Key: c.Record.Key, Err: err}
+	if res == nil && len(out) > 0 {
+		res = &dedupe.Result{Omitted: dedupe.OmittedNotKnown}
 	}
-	return c.apply(ctx, dedupe.Resolve{To: to, Result: kept, Reason: reason})
+	if res != nil {
+		all, err := outbox.Append(ctx, c.ledger, c.Record, out, res.Outgoing...)
+		if err != nil {
+			return c.Record, &dedupe.Error{Op: "resolve", Key: c.Record.Key, Err: err}
+		}
+		res = new(c.ledger.Keep(ctx, c.Record, c.Record.TakenBy, *res))
+		res.Outgoing = all
+	}
+	return c.apply(ctx, dedupe.Resolve{To: to, Result: res, Reason: reason})
 }
 
 // ResolveReturned completes the operation if the owner had stored a large result and then died before it wrote the

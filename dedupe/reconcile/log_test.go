@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -22,12 +23,12 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 		var b bytes.Buffer
 		logger := slog.New(slog.NewTextHandler(&b, nil))
 		secret := errors.New("no such card of Jane Roe")
-		l := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile, Sender: dedupe.SendFunc(func(context.Context, dedupe.Dispatch) error {
+		l := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile, Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
 			return secret
-		})})
+		}))})
 		suspects(t, l, 1)
 		claim(t, l, 2).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.Result{}, op.Send(ctx, dedupe.Outgoing{To: "q", Body: []byte("one")})
+			return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
 		}, dedupe.RunOptions{})
 		time.Sleep(5 * time.Minute)
 		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) { return reconcile.Answer{}, secret })

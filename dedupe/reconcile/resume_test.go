@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -108,12 +109,12 @@ func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 func TestSendingEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile, Sender: dedupe.SendFunc(func(ctx context.Context, _ dedupe.Dispatch) error {
+		l, b := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile, Outbox: outbox.New(outbox.SendFunc(func(ctx context.Context, _ outbox.Dispatch) error {
 			<-ctx.Done()
 			return ctx.Err()
-		})}), newBank()
+		}))}), newBank()
 		claim(t, l, 1).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.Result{}, op.Send(ctx, dedupe.Outgoing{To: "q", Body: []byte("one")})
+			return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
 		}, dedupe.RunOptions{})
 		cfg := with(func(c *reconcile.Config) {
 			c.Workers, c.ScanEvery, c.Segments = 1, time.Second, 1

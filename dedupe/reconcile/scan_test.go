@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -77,7 +78,7 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sent, down atomic.Int64
 		down.Store(1)
-		send := func(_ context.Context, d dedupe.Dispatch) error {
+		send := func(_ context.Context, d outbox.Dispatch) error {
 			if down.Load() > 0 {
 				return errors.New("no queue")
 			}
@@ -87,9 +88,9 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 			sent.Add(1)
 			return nil
 		}
-		l, w := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: dedupe.SendFunc(send)}), &watch{}
+		l, w := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(send))}), &watch{}
 		claim(t, l, 1).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.Result{}, errors.Join(op.Send(ctx, dedupe.Outgoing{To: "q", Body: []byte("one")}), op.Send(ctx, dedupe.Outgoing{To: "q", Body: []byte("two")}))
+			return dedupe.Result{}, errors.Join(outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")}), outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("two")}))
 		}, dedupe.RunOptions{})
 		defer running(t, newRunner(t, l, reconcile.LookUp(newBank().lookUp), with(func(c *reconcile.Config) {
 			c.ScanEvery, c.Segments, c.Observe = 10*time.Second, 1, w.observe
@@ -116,10 +117,10 @@ func TestMessagesOfAnAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var got []dedupe.Outgoing
 		cfg := with(func(*reconcile.Config) {})
-		l := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile, Sender: dedupe.SendFunc(func(_ context.Context, d dedupe.Dispatch) error {
+		l := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile, Outbox: outbox.New(outbox.SendFunc(func(_ context.Context, d outbox.Dispatch) error {
 			got = append(got, d.Messages...)
 			return nil
-		})})
+		}))})
 		dies(t, l, 1, begins(t, newBank(), true))
 		by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
 			return reconcile.CommittedUnseen(), q.Send(ctx, dedupe.Outgoing{To: "q", Body: []byte("paid")})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/seedtest"
 	"github.com/claimonce/claimonce/store/memory"
@@ -111,7 +112,7 @@ func (s *storm) check(seed uint64) {
 }
 
 func (s *storm) ledger() *dedupe.Ledger {
-	return ledgerWith(s.t, s.store, dedupe.Config{OnAbandoned: s.mode, Sender: dedupe.SendFunc(s.send)})
+	return ledgerWith(s.t, s.store, dedupe.Config{OnAbandoned: s.mode, Outbox: outbox.New(outbox.SendFunc(s.send))})
 }
 
 // sentOf is what was sent for an operation, while runners still send for others.
@@ -123,7 +124,7 @@ func (s *storm) sentOf(id int) map[string]int {
 
 var receipt = dedupe.Outgoing{To: "replies", Body: []byte("done")}
 
-func (s *storm) send(_ context.Context, d dedupe.Dispatch) error {
+func (s *storm) send(_ context.Context, d outbox.Dispatch) error {
 	if !s.store.isFair() && s.dice.n(5) == 0 {
 		return errDown
 	}
@@ -186,7 +187,7 @@ func (s *storm) handler(die func()) dedupe.Handler {
 		fate = well
 	}
 	return func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-		if err := op.Send(ctx, receipt); err != nil {
+		if err := outbox.Send(ctx, op, receipt); err != nil {
 			return dedupe.Result{}, err
 		}
 		if fate == beforeMark {

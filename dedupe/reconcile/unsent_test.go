@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -29,11 +30,11 @@ func TestWhatCannotBeSent(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				w, store := &watch{}, memory.New()
-				l := ledgerWith(t, store, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: dedupe.SendFunc(func(context.Context, dedupe.Dispatch) error {
+				l := ledgerWith(t, store, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
 					return c.err
-				})})
+				}))})
 				claim(t, l, 1).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-					return dedupe.Result{}, op.Send(ctx, dedupe.Outgoing{To: "q", Body: []byte("one")})
+					return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
 				}, dedupe.RunOptions{})
 				if c.lost {
 					loseOutgoing(t, store, keyOf(1))

@@ -9,6 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // Entry is a request to book an amount.
@@ -50,5 +51,5 @@ func (b books) book(_ context.Context, op *dedupe.Operation, req Entry) (Booked,
 		UpdateExpression: aws.String("ADD balance :amount"), ExpressionAttributeValues: map[string]types.AttributeValue{":amount": amount},
 	}}
 	op.OnRejected(dedupe.Permanent) // a refused entry is one that is there already, and stays refused
-	return Booked{Entry: id, Key: op.Key().ID}, dedupe.Together(op, entry, balance)
+	return Booked{Entry: id, Key: op.Key().ID}, dynamo.Together(op, entry, balance)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/psp"
 	"github.com/claimonce/claimonce/internal/stage"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -41,7 +42,7 @@ func TestS35_OldDuplicateIsFound(t *testing.T) {
 			t.Fatal(err)
 		}
 		const window = 24 * time.Hour
-		ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Reconcile, Window: window, Sender: told{}})
+		ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Reconcile, Window: window, Outbox: outbox.New(told{})})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -81,6 +82,6 @@ func TestS35_OldDuplicateIsFound(t *testing.T) {
 // told is whoever hears of payouts.
 type told struct{}
 
-func (told) Check(dedupe.Dispatch) error { return nil }
+func (told) Check(outbox.Dispatch) error { return nil }
 
-func (told) Send(context.Context, dedupe.Dispatch) error { return nil }
+func (told) Send(context.Context, outbox.Dispatch) error { return nil }

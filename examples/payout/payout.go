@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/psp"
 )
@@ -37,10 +38,11 @@ type payouts struct {
 }
 
 func (p payouts) handle(ctx context.Context, op *dedupe.Operation, req Payout) (Receipt, error) {
+	send := func(ctx context.Context, o dedupe.Outgoing) error { return outbox.Send(ctx, op, o) }
 	if old, found, err := p.rows.find(ctx, op.Key()); err != nil {
 		return Receipt{}, dedupe.NotCommitted(err)
 	} else if found {
-		return old, p.tell(ctx, op.Send, old) // a duplicate that is older than its record
+		return old, p.tell(ctx, send, old) // a duplicate that is older than its record
 	}
 	step, err := op.Begin(ctx, stepPay)
 	if err != nil {
@@ -57,7 +59,7 @@ func (p payouts) handle(ctx context.Context, op *dedupe.Operation, req Payout) (
 	case err != nil:
 		return Receipt{}, fmt.Errorf("payout: %w", err) // nobody knows: the reconciler finds out
 	}
-	return p.done(ctx, op.Send, op.Key(), paid)
+	return p.done(ctx, send, op.Key(), paid)
 }
 
 // ask finds out what became of a payout: it voids every key under which the provider may have been asked, so that its answer "not

@@ -47,17 +47,17 @@ func newCodec(seal string, keys map[string][]byte) (*aesCodec, error) {
 	return c, nil
 }
 
-// Name implements [dedupe.Codec].
+// Name implements [results.Codec].
 func (c *aesCodec) Name() string { return "aes256gcm-2" }
 
-// Seal implements [dedupe.Codec].
+// Seal implements [results.Codec].
 func (c *aesCodec) Seal(_ context.Context, _ dedupe.Key, plain, binding []byte) ([]byte, error) {
 	head := append([]byte{byte(len(c.seal))}, c.seal...) //nolint:gosec // checked by newCodec
 	additional := slices.Concat(head, binding)
 	return c.keys[c.seal].Seal(head, nil, plain, additional), nil //nolint:gosec // it makes its own nonce at random
 }
 
-// Open implements [dedupe.Codec].
+// Open implements [results.Codec].
 func (c *aesCodec) Open(_ context.Context, _ dedupe.Key, sealed, binding []byte) ([]byte, error) {
 	if len(sealed) == 0 || len(sealed) < 1+int(sealed[0]) {
 		return nil, errors.New("too short to be sealed")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -75,7 +76,11 @@ func ledger(store dedupe.Store, seal string, keys map[string][]byte) (*dedupe.Le
 	if err != nil {
 		return nil, err
 	}
-	return dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, Codec: codec})
+	keeper, err := results.New(results.Config{Codec: codec})
+	if err != nil {
+		return nil, err
+	}
+	return dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, Results: keeper})
 }
 
 func answer(ctx context.Context, out io.Writer, what string, l *dedupe.Ledger, key dedupe.Key) error {

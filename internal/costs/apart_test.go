@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // apart are the paths that write beside a record, or read beside the list.
@@ -47,7 +50,7 @@ func entry(id string) types.TransactWriteItem {
 
 func books(_ context.Context, op *dedupe.Operation) (string, error) {
 	op.OnRejected(dedupe.Permanent)
-	return "booked", dedupe.Together(op, entry("entry"), entry("balance"))
+	return "booked", dynamo.Together(op, entry("entry"), entry("balance"))
 }
 
 // taken makes an entry that refuses the next.
@@ -78,11 +81,11 @@ func (s *shelf) Get(_ context.Context, id string) ([]byte, error) {
 	if b, ok := s.blobs[id]; ok {
 		return b, nil
 	}
-	return nil, dedupe.ErrNoBlob
+	return nil, results.ErrNoBlob
 }
 
 func toBlobs(r *rig) {
-	r.withLedger(dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, Blobs: &shelf{blobs: map[string][]byte{}}})
+	r.withLedger(dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, Results: keeper(r.t, results.Config{Blobs: &shelf{blobs: map[string][]byte{}}})})
 }
 
 func huge(context.Context, *dedupe.Operation) (string, error) { return incompressible(300 << 10), nil }
@@ -107,4 +110,13 @@ func scans(r *rig) {
 	if err != nil {
 		r.t.Error(err)
 	}
+}
+
+func keeper(t *testing.T, cfg results.Config) *results.Keeper {
+	t.Helper()
+	k, err := results.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return k
 }

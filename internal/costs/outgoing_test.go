@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -26,8 +27,8 @@ func TestS14_OutgoingMessagesAreNextWorkersOperations(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var sent dedupe.Dispatch
-			r.send = func(ctx context.Context, d dedupe.Dispatch) error {
+			var sent outbox.Dispatch
+			r.send = func(ctx context.Context, d outbox.Dispatch) error {
 				sent = d
 				return sender.Send(ctx, d)
 			}

@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -31,7 +32,7 @@ type rig struct {
 	store          *dynamo.Store
 	ledger         *dedupe.Ledger
 	standard, fifo string // URLs
-	send           func(context.Context, dedupe.Dispatch) error
+	send           func(context.Context, outbox.Dispatch) error
 }
 
 // inBubble runs a test on fake time.
@@ -71,7 +72,7 @@ func newRig(t *testing.T) *rig {
 	}
 	r.send = sender.Send
 	r.ledger, err = dedupe.NewLedger(r.store, dedupe.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun, Sender: dedupe.SendFunc(func(ctx context.Context, d dedupe.Dispatch) error { return r.send(ctx, d) }),
+		OnAbandoned: dedupe.RerunUnlessBegun, Outbox: outbox.New(outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error { return r.send(ctx, d) })),
 	})
 	if err != nil {
 		t.Fatal(err)

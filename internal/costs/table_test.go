@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 )
 
 // A path is one way through the module. before is not counted.
@@ -76,7 +77,7 @@ func (r *rig) busy() {
 func sends(to string) handler {
 	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
 		for range 3 {
-			if err := op.Send(ctx, dedupe.Outgoing{To: to, Group: "g", Body: []byte(`"paid"`)}); err != nil {
+			if err := outbox.Send(ctx, op, dedupe.Outgoing{To: to, Group: "g", Body: []byte(`"paid"`)}); err != nil {
 				return "", err
 			}
 		}
@@ -91,7 +92,7 @@ func large(context.Context, *dedupe.Operation) (string, error) {
 
 func largeAndSends(to string) handler {
 	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
-		return incompressible(10 << 10), op.Send(ctx, dedupe.Outgoing{To: to, Body: []byte(`"paid"`)})
+		return incompressible(10 << 10), outbox.Send(ctx, op, dedupe.Outgoing{To: to, Body: []byte(`"paid"`)})
 	}
 }
 

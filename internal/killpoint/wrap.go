@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -120,14 +121,14 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // Sender puts points around the sending of messages.
-func (k *Killer) Sender(by dedupe.Sender) dedupe.Sender { return sender{by, k} }
+func (k *Killer) Sender(by outbox.Sender) outbox.Sender { return sender{by, k} }
 
 type sender struct {
-	dedupe.Sender
+	outbox.Sender
 	k *Killer
 }
 
-func (s sender) Send(ctx context.Context, d dedupe.Dispatch) error {
+func (s sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	s.k.Here(BeforeOutgoing)
 	err := s.Sender.Send(ctx, d)
 	s.k.Here(OutgoingUnseen)

@@ -96,7 +96,7 @@ func noise(n int) string {
 // book commits an entry of the application's together with the completion. There can be one only: the second is refused.
 func book(_ context.Context, op *dedupe.Operation, _ int) (string, error) {
 	op.OnRejected(dedupe.Permanent)
-	return "booked", dedupe.Together(op, types.TransactWriteItem{Put: &types.Put{
+	return "booked", dynamo.Together(op, types.TransactWriteItem{Put: &types.Put{
 		TableName: aws.String(books), Item: map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "entry"}},
 		ConditionExpression: aws.String("attribute_not_exists(id)"),
 	}})

@@ -12,8 +12,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/psp"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 const step = "pay"
@@ -62,7 +64,7 @@ func (s *simulation) handle(p *process) func(context.Context, *dedupe.Operation,
 		h := &run{p, key, s.dice.about("run " + key)}
 		defer s.runs(key)()
 		s.note(p.name, key, "runs, attempt %d", op.Attempt())
-		if err := op.Send(ctx, dedupe.Outgoing{To: "replies", Body: []byte(key)}); err != nil {
+		if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "replies", Body: []byte(key)}); err != nil {
 			return receipt{}, err
 		}
 		if err := h.meets("before it begins"); err != nil {
@@ -99,7 +101,7 @@ func (s *simulation) handle(p *process) func(context.Context, *dedupe.Operation,
 // write is the handler whose only effect is in the completion's transaction.
 func (s *simulation) write(h *run, op *dedupe.Operation, req content) (receipt, error) {
 	id := fmt.Sprintf("%s-%d-%d", h.key, op.Fence(), s.ran(h.key)) // another one each time, so that a second effect is seen
-	err := dedupe.Together(op, types.TransactWriteItem{Put: &types.Put{TableName: aws.String(paymentTable), Item: map[string]types.AttributeValue{
+	err := dynamo.Together(op, types.TransactWriteItem{Put: &types.Put{TableName: aws.String(paymentTable), Item: map[string]types.AttributeValue{
 		"id": &types.AttributeValueMemberS{Value: id}, "operation": &types.AttributeValueMemberS{Value: h.key},
 		"amount": &types.AttributeValueMemberN{Value: strconv.Itoa(req.Amount)},
 	}}})

@@ -88,7 +88,7 @@ func (s *clocked) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect
 	return s.show(key, rec, err)
 }
 
-// SwapWith implements [dedupe.Transactor].
+// SwapWith implements [dynamo.Transactor].
 func (s *clocked) SwapWith(
 	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []types.TransactWriteItem,
 ) (dedupe.Record, error) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/psp"
 	"github.com/claimonce/claimonce/queue"
@@ -64,7 +65,7 @@ func (s *simulation) start() *process {
 
 func (s *simulation) settings(p *process) consumer.Config {
 	cfg := consumer.Config{
-		OnAbandoned: s.row.mode, Workers: 4, PendingBound: 30 * time.Minute, Sender: dedupe.SendFunc(s.reply(p)), Observe: s.observe(p),
+		OnAbandoned: s.row.mode, Workers: 4, PendingBound: 30 * time.Minute, Sender: outbox.SendFunc(s.reply(p)), Observe: s.observe(p),
 		Ledger: dedupe.Config{AttemptBound: s.bound, Transactional: s.row.kind == "", DownstreamMemory: dedupe.Forever},
 	}
 	if s.row.kind == psp.Forgets {
@@ -78,8 +79,8 @@ func (s *simulation) settings(p *process) consumer.Config {
 }
 
 // reply is where operations send that they took effect.
-func (s *simulation) reply(p *process) func(context.Context, dedupe.Dispatch) error {
-	return func(_ context.Context, d dedupe.Dispatch) error {
+func (s *simulation) reply(p *process) func(context.Context, outbox.Dispatch) error {
+	return func(_ context.Context, d outbox.Dispatch) error {
 		if err := p.awake(); err != nil {
 			return err
 		}

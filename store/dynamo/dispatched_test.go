@@ -11,7 +11,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // What an operation is to send keeps its record, and the item beside it, from expiring. Once it is sent both expire, and nothing else is
@@ -23,7 +25,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 	runs := func(t *testing.T, l *dedupe.Ledger, key dedupe.Key, before func(*dedupe.Operation) error) dedupe.Record {
 		t.Helper()
 		set := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			return large, errors.Join(op.Send(ctx, reply), before(op))
+			return large, errors.Join(outbox.Send(ctx, op, reply), before(op))
 		}, dedupe.RunOptions{})
 		if set.Err != nil || !set.Record.Undispatched() {
 			t.Fatalf("settled as %v, %v; want it completed with a message to send", set.State, set.Err)
@@ -40,7 +42,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 			return want(t, l, key, `{}`, dedupe.OutcomeReplay).Record
 		},
 		"in a transaction": func(t *testing.T, r till, l *dedupe.Ledger, key dedupe.Key) dedupe.Record {
-			return runs(t, l, key, func(op *dedupe.Operation) error { return dedupe.Together(op, r.add("s-1")) })
+			return runs(t, l, key, func(op *dedupe.Operation) error { return dynamo.Together(op, r.add("s-1")) })
 		},
 		"by a reconciler": func(t *testing.T, _ till, l *dedupe.Ledger, key dedupe.Key) dedupe.Record {
 			run(t, want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, dedupe.Result{}, dedupe.Unknown(errPlain))
@@ -62,8 +64,8 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				r := newTill(t)
-				sender := dedupe.SendFunc(func(context.Context, dedupe.Dispatch) error { return nil })
-				l, key := newLedger(t, r.store, dedupe.Config{Sender: sender}), keyOf(t)
+				sender := outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return nil })
+				l, key := newLedger(t, r.store, dedupe.Config{Outbox: outbox.New(sender)}), keyOf(t)
 				rec := completed(t, r, l, key)
 				if kept, all := r.lasting(t); kept != all {
 					t.Errorf("%d of %d items expire before the message is sent, want none", all-kept, all)
@@ -86,12 +88,12 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 
 // checkSent is the same for two ways, and every server: its own item of the result expires with the record.
 func checkSent(t *testing.T, e env) {
-	sender := dedupe.SendFunc(func(context.Context, dedupe.Dispatch) error { return nil })
+	sender := outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return nil })
 	for _, replay := range []bool{false, true} {
-		l, key := newLedger(t, e.store, dedupe.Config{Sender: sender}), keyOf(t)
+		l, key := newLedger(t, e.store, dedupe.Config{Outbox: outbox.New(sender)}), keyOf(t)
 		key.ID += fmt.Sprint(replay)
 		set := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.Result{Body: []byte(noise(1, 5000))}, op.Send(ctx, dedupe.Outgoing{To: "replies"})
+			return dedupe.Result{Body: []byte(noise(1, 5000))}, outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
 		}, dedupe.RunOptions{})
 		rec := set.Record
 		if replay {

@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // A worker that dies between its large result and its completion had returned without an error: the reconciler settles the operation with
@@ -127,7 +128,7 @@ func TestDDB13_MalformedWriteIsRejected(t *testing.T) {
 				op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
 				start := time.Now()
 				set := op.Run(t.Context(), func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-					return dedupe.Result{}, dedupe.Together(op, w)
+					return dedupe.Result{}, dynamo.Together(op, w)
 				}, dedupe.RunOptions{})
 				if set.State != dedupe.StateReleased || set.Err != nil || set.HandlerErr == nil || !strings.Contains(set.HandlerErr.Error(), "write") {
 					t.Errorf("got %v, %v, %v; want it released with the reason", set.State, set.Err, set.HandlerErr)

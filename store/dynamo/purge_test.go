@@ -205,7 +205,7 @@ func TestStripLeavesTheRecord(t *testing.T) {
 			}
 		}
 		left := r.load(t, rec.Key)
-		if n := len(r.server.Table(r.table).Items); n != 1 || left.Generation != 2 || left.State != dedupe.StateCompleted || left.Result.Omitted != dedupe.OmittedArchived {
+		if n := len(r.server.Table(r.table).Items); n != 1 || left.Generation != 2 || left.State != dedupe.StateCompleted || left.Result.Omitted != dynamo.OmittedArchived {
 			t.Errorf("left are %d items and %+v, want the record alone, without its result", n, left)
 		}
 	})

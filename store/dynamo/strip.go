@@ -10,11 +10,14 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
+// OmittedArchived is the [dedupe.Result].Omitted of a body that [Store.Strip] has removed.
+const OmittedArchived = "archived"
+
 // Strip takes the result out of a completed record that never expires, since a reconciler voided keys of it, unless it has changed since: for archives, once
-// they have their copy. What is left answers duplicates with [dedupe.OmittedArchived], and keeps the generation: a new record would begin at keys that are void for ever.
+// they have their copy. What is left answers duplicates with [OmittedArchived], and keeps the generation: a new record would begin at keys that are void for ever.
 // done is false if there is nothing to take out, if it may still be needed, or if the record has changed.
 func (s *Store) Strip(ctx context.Context, rec dedupe.Record) (done bool, err error) {
-	if rec.State != dedupe.StateCompleted || !rec.ExpiresAt.IsZero() || rec.Result == nil || rec.Result.Omitted == dedupe.OmittedArchived || rec.Undispatched() {
+	if rec.State != dedupe.StateCompleted || !rec.ExpiresAt.IsZero() || rec.Result == nil || rec.Result.Omitted == OmittedArchived || rec.Undispatched() {
 		return false, nil
 	}
 	if now, err := s.Load(ctx, rec.Key); err != nil || now.Revision != rec.Revision {
@@ -34,7 +37,7 @@ func (s *Store) Strip(ctx context.Context, rec dedupe.Record) (done bool, err er
 	}
 	next := rec.Clone()
 	next.Revision, next.Outgoing = rand.Text(), 0
-	next.Result = &dedupe.Result{Status: rec.Result.Status, Omitted: dedupe.OmittedArchived}
+	next.Result = &dedupe.Result{Status: rec.Result.Status, Omitted: OmittedArchived}
 	_, err = s.Swap(ctx, rec.Key, dedupe.AtRevision(rec.Revision), next)
 	if errors.Is(err, dedupe.ErrConflict) {
 		return false, nil

@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-var _ dedupe.Transactor[types.TransactWriteItem] = (*dynamo.Store)(nil)
+var _ dynamo.Transactor = (*dynamo.Store)(nil)
 
 // A till is a rig with a table of the application's.
 type till struct {

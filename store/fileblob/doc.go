@@ -1,4 +1,4 @@
-// Package fileblob keeps large results as files in a folder, as a [dedupe.BlobStore].
+// Package fileblob keeps large results as files in a folder, as a [results.BlobStore].
 //
 // It is for one machine, or for several that share one file system on which renaming is atomic: a worker on another machine would not
 // find what a duplicate asks for. Use store/s3blob otherwise.

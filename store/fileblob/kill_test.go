@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/store/fileblob"
 )
 
@@ -78,7 +78,7 @@ func TestProcessKilledInAPut(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if data, err := s.Get(t.Context(), id("a")); !errors.Is(err, dedupe.ErrNoBlob) {
+			if data, err := s.Get(t.Context(), id("a")); !errors.Is(err, results.ErrNoBlob) {
 				t.Errorf("got %d bytes, %v, want no blob", len(data), err)
 			}
 			left := remains(t, dir)

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/store/fileblob"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -33,7 +34,7 @@ func newWorld(t *testing.T) world {
 		t.Fatal(err)
 	}
 	w.ledger, err = dedupe.NewLedger(memory.New(), dedupe.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun, MaxResult: 1 << 10, Blobs: blobs, Logger: slog.New(slog.DiscardHandler),
+		OnAbandoned: dedupe.RerunUnlessBegun, MaxResult: 1 << 10, Results: keeper(t, results.Config{Blobs: blobs}), Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -146,4 +147,13 @@ func TestAChangedFileIsNotHandedOut(t *testing.T) {
 	if res, err := w.duplicate(t); err != nil || !res.Unavailable || res.Body != nil {
 		t.Errorf("got %d bytes, unavailable %t, %v, want none of it", len(res.Body), res.Unavailable, err)
 	}
+}
+
+func keeper(t *testing.T, cfg results.Config) *results.Keeper {
+	t.Helper()
+	k, err := results.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return k
 }

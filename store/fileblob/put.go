@@ -14,7 +14,7 @@ import (
 // tempPrefix begins the names of files that are being written. No id begins with a dot.
 const tempPrefix = ".tmp-"
 
-// Put implements [dedupe.BlobStore]. The blob is on the disk when it returns: the file is synchronised before it gets its name, and
+// Put implements [results.BlobStore]. The blob is on the disk when it returns: the file is synchronised before it gets its name, and
 // the folder after it.
 func (s *Store) Put(ctx context.Context, id string, data []byte, expires time.Time) error {
 	if err := s.put(ctx, id, data, expires); err != nil {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 )
 
 // Config are the settings of a [Store]; the zero value of each field means its default.
@@ -80,7 +81,7 @@ func expiry(head []byte) (at time.Time, ok bool) {
 	return at, true
 }
 
-// Get implements [dedupe.BlobStore].
+// Get implements [results.BlobStore].
 func (s *Store) Get(ctx context.Context, id string) ([]byte, error) {
 	data, err := s.get(ctx, id)
 	if err != nil {
@@ -123,7 +124,7 @@ func (s *Store) absent() error {
 	if _, err := os.Stat(s.dir); err != nil {
 		return fmt.Errorf("%w: the folder of the blobs is not there: %w", dedupe.ErrSetup, err)
 	}
-	return dedupe.ErrNoBlob
+	return results.ErrNoBlob
 }
 
 // path refuses what could leave the folder.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/store/fileblob"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -18,7 +19,7 @@ import (
 func TestStoreKeepsTheContract(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "blobs")
-	storetest.RunBlobs(t, storetest.BlobRig{Open: func() (dedupe.BlobStore, error) { return fileblob.Open(dir, fileblob.Config{}) }})
+	storetest.RunBlobs(t, storetest.BlobRig{Open: func() (results.BlobStore, error) { return fileblob.Open(dir, fileblob.Config{}) }})
 	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			t.Fatal(err)
@@ -71,7 +72,7 @@ func TestPurgeDeletesOnlyWhatHasExpired(t *testing.T) {
 	if n, err := s.Purge(t.Context()); n != 2 || err != nil {
 		t.Errorf("got %d deleted, %v, want 2: the expired blob, and what a crash left", n, err)
 	}
-	if _, err := s.Get(t.Context(), id("a")); !errors.Is(err, dedupe.ErrNoBlob) {
+	if _, err := s.Get(t.Context(), id("a")); !errors.Is(err, results.ErrNoBlob) {
 		t.Errorf("the expired blob: got %v, want ErrNoBlob", err)
 	}
 	for _, digit := range []string{"b", "c"} {
@@ -96,7 +97,7 @@ func TestNoIDLeavesTheFolder(t *testing.T) {
 		if err := s.Put(t.Context(), id, []byte("x"), time.Time{}); err == nil {
 			t.Errorf("Put %q: got no error", id)
 		}
-		if _, err := s.Get(t.Context(), id); err == nil || errors.Is(err, dedupe.ErrNoBlob) {
+		if _, err := s.Get(t.Context(), id); err == nil || errors.Is(err, results.ErrNoBlob) {
 			t.Errorf("Get %q: got %v, want an error that is not ErrNoBlob", id, err)
 		}
 	}
@@ -109,7 +110,7 @@ func TestAFolderThatIsGoneIsNoMissingBlob(t *testing.T) {
 	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Get(t.Context(), id("a")); !errors.Is(err, dedupe.ErrSetup) || errors.Is(err, dedupe.ErrNoBlob) {
+	if _, err := s.Get(t.Context(), id("a")); !errors.Is(err, dedupe.ErrSetup) || errors.Is(err, results.ErrNoBlob) {
 		t.Errorf("got %v, want ErrSetup", err)
 	}
 }

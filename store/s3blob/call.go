@@ -8,6 +8,7 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 )
 
 func (s *Store) call(ctx context.Context, do func(context.Context) error) error {
@@ -34,7 +35,7 @@ func explained(err error) error {
 	}
 	switch coded.ErrorCode() {
 	case "NoSuchKey":
-		return fmt.Errorf("%w: %w", dedupe.ErrNoBlob, err)
+		return fmt.Errorf("%w: %w", results.ErrNoBlob, err)
 	case "NoSuchBucket":
 		return fmt.Errorf("%w: there is no such bucket: check the name and the region, or make it: %w", dedupe.ErrSetup, err)
 	case "PermanentRedirect", "AuthorizationHeaderMalformed":

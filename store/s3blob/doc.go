@@ -1,4 +1,4 @@
-// Package s3blob keeps large results in an S3 bucket, or in one of a service with S3's API, as a [dedupe.BlobStore].
+// Package s3blob keeps large results in an S3 bucket, or in one of a service with S3's API, as a [results.BlobStore].
 //
 // # Expiry
 //

@@ -18,6 +18,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/store/s3blob"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -110,7 +111,7 @@ var blob = "aa/" + strings.Repeat("a", 64)
 func TestStoreKeepsTheContract(t *testing.T) {
 	t.Parallel()
 	_, s := double(t, s3blob.Config{})
-	storetest.RunBlobs(t, storetest.BlobRig{Open: func() (dedupe.BlobStore, error) { return s, nil }})
+	storetest.RunBlobs(t, storetest.BlobRig{Open: func() (results.BlobStore, error) { return s, nil }})
 }
 
 func TestCallsAreRepeatedWhereTheAnswerDidNotCome(t *testing.T) {
@@ -151,7 +152,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 		status int
 		want   error
 	}{
-		"NoSuchBucket": {404, dedupe.ErrSetup}, "AccessDenied": {403, dedupe.ErrSetup}, "NoSuchKey": {404, dedupe.ErrNoBlob},
+		"NoSuchBucket": {404, dedupe.ErrSetup}, "AccessDenied": {403, dedupe.ErrSetup}, "NoSuchKey": {404, results.ErrNoBlob},
 		"InvalidAccessKeyId": {403, dedupe.ErrSetup}, "EntityTooLarge": {400, dedupe.ErrTooLarge},
 		"InvalidObjectState": {403, dedupe.ErrSetup},
 	} {
@@ -160,7 +161,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 			b, s := double(t, s3blob.Config{})
 			b.faults = append(b.faults, answers(c.status, code), answers(c.status, code))
 			_, err := s.Get(t.Context(), blob)
-			if !errors.Is(err, c.want) || errors.Is(err, dedupe.ErrNoBlob) != (code == "NoSuchKey") {
+			if !errors.Is(err, c.want) || errors.Is(err, results.ErrNoBlob) != (code == "NoSuchKey") {
 				t.Errorf("got %v, want %v", err, c.want)
 			}
 		})
@@ -192,7 +193,7 @@ func TestAServerThatDoesNotAnswerIsGivenUp(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
 	b.faults = append(b.faults, func(http.ResponseWriter, func()) { <-release })
-	if _, err := s.Get(t.Context(), blob); err == nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, dedupe.ErrNoBlob) {
+	if _, err := s.Get(t.Context(), blob); err == nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, results.ErrNoBlob) {
 		t.Errorf("got %v, want an error that is not the caller's deadline", err)
 	}
 }

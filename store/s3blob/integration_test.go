@@ -15,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/store/s3blob"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -40,7 +41,7 @@ func TestIntegrationStoreKeepsTheContract(t *testing.T) {
 	t.Parallel()
 	client, name := bucket(t)
 	storetest.RunBlobs(t, storetest.BlobRig{
-		Open: func() (dedupe.BlobStore, error) { return s3blob.New(client, name, s3blob.Config{}) },
+		Open: func() (results.BlobStore, error) { return s3blob.New(client, name, s3blob.Config{}) },
 	})
 }
 
@@ -79,7 +80,7 @@ func TestIntegrationABucketThatIsNotThereIsSetup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Get(t.Context(), "aa/"+strings.Repeat("a", 64)); !errors.Is(err, dedupe.ErrSetup) || errors.Is(err, dedupe.ErrNoBlob) {
+	if _, err := s.Get(t.Context(), "aa/"+strings.Repeat("a", 64)); !errors.Is(err, dedupe.ErrSetup) || errors.Is(err, results.ErrNoBlob) {
 		t.Errorf("got %v, want ErrSetup", err)
 	}
 }

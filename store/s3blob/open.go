@@ -9,6 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/awsenv"
 )
 
@@ -28,7 +29,7 @@ func Open(ctx context.Context, bucket string, cfg Config, opts ...func(*config.L
 	if err != nil {
 		return nil, err
 	}
-	if _, err := s.get(ctx, s.keeping()+"~check"); err != nil && !errors.Is(err, dedupe.ErrNoBlob) {
+	if _, err := s.get(ctx, s.keeping()+"~check"); err != nil && !errors.Is(err, results.ErrNoBlob) {
 		return nil, s.failed("open", err)
 	}
 	return s, nil

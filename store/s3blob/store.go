@@ -13,7 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/awshttp"
 )
 
@@ -52,7 +52,7 @@ func New(client *s3.Client, bucket string, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// Put implements [dedupe.BlobStore]: one PutObject, with a checksum that S3 verifies.
+// Put implements [results.BlobStore]: one PutObject, with a checksum that S3 verifies.
 func (s *Store) Put(ctx context.Context, id string, data []byte, expires time.Time) error {
 	in := &s3.PutObjectInput{
 		Bucket: &s.bucket, Key: aws.String(s.object(id, !expires.IsZero())), Body: bytes.NewReader(data),
@@ -73,10 +73,10 @@ func (s *Store) Put(ctx context.Context, id string, data []byte, expires time.Ti
 	return nil
 }
 
-// Get implements [dedupe.BlobStore]: one GetObject, and a second one where a blob is kept for ever or is gone.
+// Get implements [results.BlobStore]: one GetObject, and a second one where a blob is kept for ever or is gone.
 func (s *Store) Get(ctx context.Context, id string) ([]byte, error) {
 	data, err := s.get(ctx, s.object(id, true))
-	if errors.Is(err, dedupe.ErrNoBlob) {
+	if errors.Is(err, results.ErrNoBlob) {
 		data, err = s.get(ctx, s.object(id, false))
 	}
 	if err != nil {

@@ -8,14 +8,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 )
 
 // A BlobRig says how to reach the blob store under test.
 type BlobRig struct {
 	// Open makes a handle on the blob store, as one more worker does: all handles are on the same data. It is called several times, also
 	// at the same time, and never after RunBlobs or CheckBlobs has returned. Handles are not closed.
-	Open func() (dedupe.BlobStore, error)
+	Open func() (results.BlobStore, error)
 	// Known are rules that this store or its server is known to break, by the name of the rule.
 	Known map[string]Known
 }
@@ -39,10 +39,10 @@ func (r BlobRig) validate() error {
 	return nil
 }
 
-// A BlobRule is one thing that every [dedupe.BlobStore] must do.
+// A BlobRule is one thing that every [results.BlobStore] must do.
 type BlobRule struct {
 	Name     string // of its subtest, and in [BlobRig.Known]
-	Sentence string // what the contract of [dedupe.BlobStore] says
+	Sentence string // what the contract of [results.BlobStore] says
 
 	run func(*blobProbe)
 }

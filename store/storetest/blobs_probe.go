@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 )
 
 // A blobProbe runs one rule and records what is wrong.
@@ -20,7 +20,7 @@ type blobProbe struct {
 
 // A blobHandle is a blob store with what rules do with it.
 type blobHandle struct {
-	dedupe.BlobStore
+	results.BlobStore
 
 	p *blobProbe
 }
@@ -53,7 +53,7 @@ func (h blobHandle) holds(what, id string, want []byte) {
 
 // lacks wants that nothing is there.
 func (h blobHandle) lacks(what, id string) {
-	if got, err := h.Get(h.p.ctx, id); !errors.Is(err, dedupe.ErrNoBlob) {
+	if got, err := h.Get(h.p.ctx, id); !errors.Is(err, results.ErrNoBlob) {
 		h.p.errorf("%s: Get: got %d bytes and error %v, want an error that wraps ErrNoBlob", what, len(got), err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 )
 
 // BlobRules lists all rules for blob stores in the order in which they are run.
@@ -150,7 +150,7 @@ func concurrentBlobs(p *blobProbe) {
 			h.holds("after a Put beside others", ids[i], data[i])
 		})
 		all.Go(func() {
-			if got, err := h.Get(p.ctx, ids[i]); !errors.Is(err, dedupe.ErrNoBlob) && (err != nil || !bytes.Equal(got, data[i])) {
+			if got, err := h.Get(p.ctx, ids[i]); !errors.Is(err, results.ErrNoBlob) && (err != nil || !bytes.Equal(got, data[i])) {
 				p.errorf("Get beside others: got %s and error %v, want it whole, or ErrNoBlob", unlike(got, data[i]), err)
 			}
 		})
@@ -181,7 +181,7 @@ func endedBlobContext(p *blobProbe) {
 
 // wantEndedBlob: an end that is ErrNoBlob too would be taken for an answer: that the result is gone for good.
 func (p *blobProbe) wantEndedBlob(what string, err, want error) {
-	if !errors.Is(err, want) || errors.Is(err, dedupe.ErrNoBlob) {
+	if !errors.Is(err, want) || errors.Is(err, results.ErrNoBlob) {
 		p.errorf("%s: got error %v, want one that wraps %q and is not ErrNoBlob", what, err, want)
 	}
 }
@@ -203,7 +203,7 @@ func endingBlobContext(p *blobProbe) {
 			p.wantEndedBlob("a context that ends during Put", err, context.Canceled)
 		}
 		got, gone := b.Get(p.ctx, id)
-		switch absent := errors.Is(gone, dedupe.ErrNoBlob); {
+		switch absent := errors.Is(gone, results.ErrNoBlob); {
 		case gone != nil && !absent:
 			p.errorf("after a context that ended during Put: Get: got error %q, want the blob or ErrNoBlob", gone)
 		case err == nil && absent:

@@ -27,7 +27,7 @@
 //   - [dedupe.Result].Unavailable, without [Rig.DropResult].
 //   - Races that did not happen during the run. Several processes never take part: handles are all in this one.
 //   - That nothing is deleted before its ExpiresAt, over more time than the run takes.
-//   - [dedupe.SkewMeter] and [dedupe.Transactor]. Of the abilities to list, to scan, to fetch results and to find them those are asked about
+//   - [dedupe.SkewMeter] and [dynamo.Transactor]. Of the abilities to list, to scan, to fetch results and to find them those are asked about
 //     that a store has: it says so by its methods, and a rule for which it has none is skipped, with the reason. A method of that name with
 //     another signature breaks the rule: nobody would ever call it.
 //   - What only one kind of store has: an index, a limit of its items, how it is set up.

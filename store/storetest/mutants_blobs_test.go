@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
@@ -39,7 +39,7 @@ func (h *heap) Get(ctx context.Context, id string) ([]byte, error) {
 	}
 	data, ok := h.data[id]
 	if !ok {
-		return nil, dedupe.ErrNoBlob
+		return nil, results.ErrNoBlob
 	}
 	return bytes.Clone(data), nil
 }
@@ -68,7 +68,7 @@ func (m blobMutant) Get(ctx context.Context, id string) ([]byte, error) {
 
 func blobRig(m blobMutant) storetest.BlobRig {
 	m.heap = &heap{data: map[string][]byte{}}
-	return storetest.BlobRig{Open: func() (dedupe.BlobStore, error) { return m, nil }}
+	return storetest.BlobRig{Open: func() (results.BlobStore, error) { return m, nil }}
 }
 
 // blobMutants are by the rule that must notice, then by what is wrong.
@@ -82,13 +82,13 @@ func blobMutants() map[string]map[string]blobMutant {
 		"an empty blob is a blob": {"empty is absent": {get: func(h *heap, ctx context.Context, id string) ([]byte, error) {
 			data, err := h.Get(ctx, id)
 			if err == nil && len(data) == 0 {
-				err = dedupe.ErrNoBlob
+				err = results.ErrNoBlob
 			}
 			return data, err
 		}}},
 		"no such blob": {"absent is empty": {get: func(h *heap, ctx context.Context, id string) ([]byte, error) {
 			data, err := h.Get(ctx, id)
-			if errors.Is(err, dedupe.ErrNoBlob) {
+			if errors.Is(err, results.ErrNoBlob) {
 				err = nil
 			}
 			return data, err
@@ -150,7 +150,7 @@ func blobMutants() map[string]map[string]blobMutant {
 		}, "an end is an absence": {get: func(h *heap, ctx context.Context, id string) ([]byte, error) {
 			data, err := h.Get(ctx, id)
 			if ctx.Err() != nil {
-				err = fmt.Errorf("%w: %w", dedupe.ErrNoBlob, ctx.Err())
+				err = fmt.Errorf("%w: %w", results.ErrNoBlob, ctx.Err())
 			}
 			return data, err
 		}}},

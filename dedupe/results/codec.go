@@ -1,4 +1,4 @@
-package dedupe
+package results
 
 import (
 	"context"
@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/claimonce/claimonce/dedupe"
 )
 
 // A Codec encrypts and authenticates the bodies of results and outgoing messages. Its methods must be safe for
@@ -17,9 +19,9 @@ type Codec interface {
 	// Seal returns the bytes to store. It must authenticate binding, for example as additional data of an AEAD.
 	// binding is a digest of the operation's key and of the body's purpose, position and destination.
 	// key lets a codec choose an encryption key for each tenant.
-	Seal(ctx context.Context, key Key, plain, binding []byte) ([]byte, error)
+	Seal(ctx context.Context, key dedupe.Key, plain, binding []byte) ([]byte, error)
 	// Open is the inverse of Seal. It must fail if the sealed bytes or the binding differ.
-	Open(ctx context.Context, key Key, sealed, binding []byte) ([]byte, error)
+	Open(ctx context.Context, key dedupe.Key, sealed, binding []byte) ([]byte, error)
 }
 
 // An envelope holds the fields that are stored in clear beside a body. The codec authenticates them, so that a writer
@@ -32,16 +34,16 @@ type envelope struct {
 	pairs   map[string]string
 }
 
-func (r Result) envelope() envelope {
+func resultEnvelope(r dedupe.Result) envelope {
 	return envelope{"result", r.Status, r.ValidUntil.UnixMilli(), [4]string{r.ContentType}, r.Headers}
 }
 
-func (o Outgoing) envelope(position int) envelope {
+func messageEnvelope(o dedupe.Outgoing, position int) envelope {
 	return envelope{"message", position, o.CreatedAt.UnixMilli(), [4]string{o.To, o.Key, o.Group, o.ID}, o.Attributes}
 }
 
 // binding is part of the stored format: after a change, older bodies would no longer open.
-func (v envelope) binding(key Key, e encoded) []byte {
+func (v envelope) binding(key dedupe.Key, e encoded) []byte {
 	h := sha256.New()
 	fmt.Fprintf(h, "claimonce %s 1 %d %d %d ", v.purpose, v.number, v.millis, e.size)
 	texts := append([]string{key.StoreID(), e.encoding}, v.texts[:]...)
@@ -52,4 +54,24 @@ func (v envelope) binding(key Key, e encoded) []byte {
 		fmt.Fprintf(h, "%d:%s", len(text), text)
 	}
 	return h.Sum(nil)
+}
+
+// EncodeMessage compresses and seals an operation's nth outgoing message, counted from 0. Package outbox calls it.
+func (k *Keeper) EncodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.Outgoing) error {
+	e, err := k.encode(ctx, key, o.Body, messageEnvelope(*o, n))
+	o.Body, o.Encoding, o.Size = e.body, e.encoding, e.size
+	return err
+}
+
+// DecodeMessage is the inverse of [Keeper.EncodeMessage].
+func (k *Keeper) DecodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.Outgoing) error {
+	body, err := k.decode(ctx, key, encoded{o.Body, o.Encoding, o.Size}, messageEnvelope(*o, n))
+	o.Body, o.Encoding, o.Size = body, "", 0
+	return err
+}
+
+// LosesSeal reports whether rec has a sealed result, and l has no [Keeper] with a Codec to seal a replacement.
+func LosesSeal(l *dedupe.Ledger, rec dedupe.Record) bool {
+	k, ok := l.Config().Results.(*Keeper)
+	return rec.Result != nil && sealed(rec.Result.Encoding) && (!ok || k.cfg.Codec == nil)
 }

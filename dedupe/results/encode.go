@@ -1,4 +1,4 @@
-package dedupe
+package results
 
 import (
 	"bytes"
@@ -10,19 +10,20 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/guard"
 )
 
-// gzipName is what [Result.Encoding] says of a compressed body.
+// gzipName is what [dedupe.Result].Encoding says of a compressed body.
 const gzipName = "gzip"
 
 // nilName marks a nil body that was sealed for the sake of its envelope. No codec can have this name.
 const nilName = "(nil)"
 
 var errUnsealed = fmt.Errorf("%w: the stored body is not sealed, so it may be forged: find out who wrote it; "+
-	"if the record is older than Config.Codec, set AcceptUnsealed", ErrSetup)
+	"if the record is older than Config.Codec, set AcceptUnsealed", dedupe.ErrSetup)
 
-// minCompressed: below it, gzip saves nothing that a store bills.
+// minCompressed is the size below which gzip saves nothing that a store bills.
 const minCompressed = 512
 
 func usableCodecName(c Codec) bool {
@@ -38,7 +39,7 @@ func usableCodecName(c Codec) bool {
 type encoded struct {
 	body     []byte
 	encoding string
-	size     int // before; 0 if nothing was done
+	size     int // before encoding; 0 if the body is not encoded
 }
 
 // sealed reports whether a codec took the last step of an encoding.
@@ -48,12 +49,12 @@ func sealed(encoding string) bool {
 }
 
 // encode compresses before it seals, because sealed bytes do not compress.
-func (l *Ledger) encode(ctx context.Context, key Key, plain []byte, v envelope) (encoded, error) {
+func (k *Keeper) encode(ctx context.Context, key dedupe.Key, plain []byte, v envelope) (encoded, error) {
 	e := encoded{body: plain}
 	if small := compressed(plain); small != nil {
 		e = encoded{small, gzipName, len(plain)}
 	}
-	c := l.cfg.Codec
+	c := k.cfg.Codec
 	if c == nil {
 		return e, nil
 	}
@@ -68,14 +69,14 @@ func (l *Ledger) encode(ctx context.Context, key Key, plain []byte, v envelope) 
 	return encoded{body, e.encoding, e.size}, nil
 }
 
-type codecMethod func(ctx context.Context, key Key, body, binding []byte) ([]byte, error)
+type codecMethod func(ctx context.Context, key dedupe.Key, body, binding []byte) ([]byte, error)
 
-func callCodec(ctx context.Context, method codecMethod, key Key, body, binding []byte) (out []byte, err error) {
+func callCodec(ctx context.Context, method codecMethod, key dedupe.Key, body, binding []byte) (out []byte, err error) {
 	err = guard.Err(func() (err error) { out, err = method(ctx, key, body, binding); return err })
 	return out, err
 }
 
-// compressed gives nil where it is no smaller by at least an eighth.
+// compressed returns nil unless gzip saves at least an eighth.
 func compressed(plain []byte) []byte {
 	if len(plain) < minCompressed {
 		return nil
@@ -90,22 +91,22 @@ func compressed(plain []byte) []byte {
 }
 
 // decode is the inverse of encode.
-func (l *Ledger) decode(ctx context.Context, key Key, e encoded, v envelope) ([]byte, error) {
-	if l.cfg.Codec != nil && !l.cfg.AcceptUnsealed && !sealed(e.encoding) {
+func (k *Keeper) decode(ctx context.Context, key dedupe.Key, e encoded, v envelope) ([]byte, error) {
+	if k.cfg.Codec != nil && !k.cfg.AcceptUnsealed && !sealed(e.encoding) {
 		return nil, errUnsealed
 	}
 	body := e.body
 	steps := strings.Split(e.encoding, "+")
 	for _, step := range slices.Backward(steps) {
 		var err error
-		switch c := l.cfg.Codec; {
+		switch c := k.cfg.Codec; {
 		case step == "":
 		case step == nilName:
 			body = nil
 		case step == gzipName:
 			body, err = decompressed(body, e.size)
 		case c == nil || c.Name() != step:
-			err = fmt.Errorf("%w: it was sealed by the codec %q: set Config.Codec to that one", ErrSetup, step)
+			err = fmt.Errorf("%w: the body is sealed by the codec %q: set results.Config.Codec", dedupe.ErrSetup, step)
 		default:
 			if body, err = callCodec(ctx, c.Open, key, body, v.binding(key, e)); err != nil {
 				err = fmt.Errorf("codec %s cannot open: %w", step, err)
@@ -118,7 +119,7 @@ func (l *Ledger) decode(ctx context.Context, key Key, e encoded, v envelope) ([]
 	return body, nil
 }
 
-// decompressed never makes more of it than was compressed.
+// decompressed stops at the recorded size, so a damaged body cannot fill the memory.
 func decompressed(body []byte, size int) ([]byte, error) {
 	r, err := gzip.NewReader(bytes.NewReader(body))
 	if err != nil {

@@ -1,0 +1,98 @@
+package dedupe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/retry"
+)
+
+// Finish adds to the result that is stored if the handler succeeds. Packages outbox and results are built on it.
+//
+// It calls edit at once with the claimed record and the additions so far. edit may set Outgoing, Replay and ValidUntil.
+// It runs under a lock, so it must not call Begin, Finish, CompleteWith or OnRejected.
+func (op *Operation) Finish(edit func(rec Record, additions *Result)) {
+	op.mu.Lock()
+	defer op.mu.Unlock()
+	if op.additions == nil {
+		op.additions = &Result{}
+	}
+	edit(op.claim, op.additions)
+}
+
+// finalResult merges the additions into the handler's result, and prepares it for the store.
+func (op *Operation) finalResult(ctx context.Context, res Result) Result {
+	if len(res.Outgoing) > 0 { // The effect has happened, so it is too late to check these messages and refuse them.
+		op.log().ErrorContext(ctx, "messages in a handler's Result.Outgoing are not sent: use outbox.Send",
+			"messages", len(res.Outgoing))
+	}
+	res.Outgoing = nil
+	op.mu.Lock()
+	if a := op.additions; a != nil {
+		res.Outgoing, res.Replay = a.Outgoing, cmp.Or(a.Replay, res.Replay)
+		if !a.ValidUntil.IsZero() {
+			res.ValidUntil = a.ValidUntil
+		}
+	}
+	op.mu.Unlock()
+	cancel := func() {}
+	switch {
+	case op.ledger.cfg.Results == nil: // Nothing can block.
+	case op.bestEffort > 0:
+		ctx, cancel = op.outcomeContext(ctx)
+	default: // A worker that stops needs the other half of the time for the record.
+		ctx, cancel = retry.Outlive(ctx, op.ledger.cfg.OutcomeTimeout/2)
+	}
+	defer cancel()
+	return op.ledger.keep(ctx, op.claim, op.owner, res)
+}
+
+// A Transaction writes a completed record together with the application's own writes: all of them or none.
+type Transaction interface {
+	// Swap follows the rules of [Store.Swap]. If the record is as expected but another write is refused, the error
+	// wraps [ErrRejected]. [ErrConflict] speaks only of the record: an earlier try may still have been committed.
+	Swap(ctx context.Context, key Key, expect Expect, next Record) (current Record, err error)
+}
+
+// CompleteWith makes the completion part of a transaction. It is for stores: handlers call dynamo.Together or its like.
+//
+// It calls join at once, under the same lock as [Operation.Finish]. join gets the ledger's store and the transaction
+// so far (nil at first), and returns the transaction to use. If the handler fails, the transaction is never called.
+func (op *Operation) CompleteWith(join func(Store, Transaction) (Transaction, error)) error {
+	if op.observesOnly() {
+		return op.wrap("together", fmt.Errorf("%w: observe-only mode cannot commit a transaction", ErrSetup))
+	}
+	op.mu.Lock()
+	defer op.mu.Unlock()
+	tx, err := join(op.ledger.store, op.tx)
+	if err != nil {
+		return op.wrap("together", err)
+	}
+	op.tx = tx
+	return nil
+}
+
+// OnRejected decides what happens if the store refuses one of the application's writes in the completion's transaction.
+// f gets an error that wraps [ErrRejected]. It returns the error that counts as the handler's, such as Permanent(err).
+//
+// Without f, or if f returns nil, the rejection is a plain error, and mode [Rerun] retries the operation.
+// If an existing item should count as success, use a write without a condition.
+func (op *Operation) OnRejected(f func(err error) error) {
+	op.mu.Lock()
+	defer op.mu.Unlock()
+	op.onRejected = f
+}
+
+// rejection never returns nil: nothing was committed, so the operation must not count as done.
+func rejection(err error, onRejected func(error) error) (out error) {
+	if onRejected == nil {
+		return err
+	}
+	if fault := guard.Call(func() { out = guard.Readable(onRejected(err)) }); fault != nil {
+		return errors.Join(err, fault)
+	}
+	return cmp.Or(out, err)
+}

@@ -1,0 +1,189 @@
+package dedupe
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/retry"
+)
+
+// trust says how long an owner may rely on its lease. It counts from when the last successful write was first sent,
+// minus a margin, so it always ends before the stored lease.
+//
+// It uses two clocks, and the earlier end counts. The monotonic clock ignores corrections of the time.
+// The wall clock keeps running while a virtual machine is suspended.
+type trust struct {
+	mu    sync.Mutex
+	until time.Time
+	lost  bool // somebody else owns the operation; this is final
+}
+
+func (t *trust) extend(from time.Time, d time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if until := from.Add(d); until.After(t.until) {
+		t.until = until
+	}
+}
+
+func (t *trust) lose() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.lost = true
+}
+
+func (t *trust) left() time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.lost {
+		return 0
+	}
+	now := time.Now()
+	return max(min(t.until.Sub(now), t.until.Round(0).Sub(now)), 0) // Round(0) strips the monotonic reading.
+}
+
+// cause says why no time is left.
+func (t *trust) cause() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.lost {
+		return ErrLeaseLost
+	}
+	return ErrLeaseExpired
+}
+
+// extendLease writes a Begin or a Renew. The caller holds the write lock.
+func (op *Operation) extendLease(ctx context.Context, ev Event, again func(int) bool) error {
+	started := time.Now()
+	w, err := op.write(ctx, ev, again, &casAttempts{})
+	op.ledger.observe(ctx, ev, w, err, time.Since(op.claimedAt))
+	switch {
+	case err != nil:
+		return err
+	case w.Outcome != OutcomeApplied && w.Outcome != OutcomeRepeated:
+		op.trust.lose()
+		return ErrLeaseLost
+	case w.Write:
+		op.rec, op.wroteAt = w.Next, started
+		op.trust.extend(started, op.ledger.cfg.Lease-op.ledger.cfg.OwnerMargin)
+	}
+	return nil
+}
+
+// renew has a timeout, because a hanging call must not hide the end of the trust.
+func (op *Operation) renew(ctx context.Context, timeout time.Duration) error {
+	if op.bestEffort > 0 {
+		timeout = min(timeout, op.bestEffort) // The handler may be waiting for the lock in Undone.
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if err := op.lock(ctx); err != nil {
+		return err
+	}
+	defer op.unlock()
+	return op.extendLease(ctx, Renew{Owner: op.owner, Undone: slices.Clone(op.undone)}, noRetry)
+}
+
+// renewOnce tries to renew the lease before or after the handler, when no heartbeat runs.
+func (op *Operation) renewOnce(ctx context.Context) (renewed bool) {
+	started := time.Now()
+	w, err := op.write(ctx, Renew{Owner: op.owner}, noRetry, &casAttempts{})
+	if err != nil || !w.Write {
+		return false
+	}
+	op.rec, op.wroteAt = w.Next, started
+	return true
+}
+
+func noRetry(int) bool { return false }
+
+// A heartbeat renews the lease of one run, and interrupts the handler when the trust ends.
+type heartbeat struct {
+	op     *Operation
+	ctx    context.Context //nolint:containedctx // the handler's, for its values
+	cancel context.CancelCauseFunc
+	first  *time.Timer // nil if the run has no claim
+	logged error
+
+	mu      sync.Mutex
+	stopped bool
+	end     context.CancelFunc // ends run; nil until the first renewal is due
+	ended   chan struct{}
+}
+
+// startHeartbeat starts no goroutine yet, because most handlers return before the first renewal is due.
+func (op *Operation) startHeartbeat(ctx context.Context, cancel context.CancelCauseFunc) *heartbeat {
+	h := &heartbeat{op: op, ctx: ctx, cancel: cancel}
+	if !op.unclaimed {
+		h.first = time.AfterFunc(h.withinTrust(op.ledger.cfg.RenewEvery-time.Since(op.wroteAt)), h.run)
+	}
+	return h
+}
+
+// run keeps renewing after errors, and after the trust has expired. That keeps other workers away while the
+// interrupted handler winds down.
+func (h *heartbeat) run() {
+	h.mu.Lock()
+	if h.stopped {
+		h.mu.Unlock()
+		return
+	}
+	ctx, end := context.WithCancel(context.WithoutCancel(h.ctx))
+	defer end()
+	h.end, h.ended = end, make(chan struct{})
+	h.mu.Unlock()
+	defer close(h.ended)
+	every := h.op.ledger.cfg.RenewEvery
+	for {
+		began := time.Now()
+		err := h.op.renew(ctx, h.withinTrust(every))
+		if errors.Is(err, ErrLeaseLost) {
+			h.interrupt(ErrLeaseLost)
+			return
+		}
+		wait := max(every-time.Since(began), 0) // A lease counts from the start of its write, however slow the answer.
+		if err != nil {
+			wait = retry.Jitter(every / 10)
+		}
+		if !retry.Sleep(ctx, h.withinTrust(wait)) {
+			return
+		}
+	}
+}
+
+// withinTrust shortens a wait so that it ends with the trust. If the trust has ended, it interrupts the handler.
+func (h *heartbeat) withinTrust(wait time.Duration) time.Duration {
+	if left := h.op.trust.left(); left > 0 {
+		return min(wait, left)
+	}
+	h.interrupt(h.op.trust.cause())
+	return wait
+}
+
+func (h *heartbeat) interrupt(cause error) {
+	if !h.op.observesOnly() {
+		h.cancel(cause)
+	}
+	if !errors.Is(cause, h.logged) {
+		h.logged = cause
+		h.op.log().WarnContext(context.WithoutCancel(h.ctx), "a running handler no longer has its lease", "err", cause)
+	}
+}
+
+// stop waits for a renewal that is under way, and ends the handler's context. It may be called twice.
+func (h *heartbeat) stop() {
+	if h.first != nil {
+		h.first.Stop()
+	}
+	h.mu.Lock()
+	h.stopped = true
+	h.mu.Unlock()
+	if h.end != nil {
+		h.end()
+		<-h.ended
+	}
+	h.cancel(context.Canceled)
+}

@@ -1,0 +1,139 @@
+package dedupe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/retry"
+)
+
+// recordOutcome writes the handler's result or error into the record.
+func (op *Operation) recordOutcome(ctx context.Context, res Result, herr error) Report {
+	ev, delay := op.outcomeEvent(&res, herr)
+	if op.unclaimed {
+		rec := op.rec
+		rec.Reason = reason(herr)
+		if herr == nil {
+			rec.Result, rec.Outgoing = &res, len(res.Outgoing)
+		}
+		return Report{State: rec.State, Event: ev.Name(), Record: rec, Delay: delay, HandlerErr: herr}
+	}
+	ctx, cancel := op.outcomeContext(ctx)
+	defer cancel()
+	op.mu.Lock()
+	tx, onRejected := op.tx, op.onRejected
+	op.mu.Unlock()
+	tried := &casAttempts{}
+	if tx != nil {
+		tried.swap = tx.Swap
+	}
+	w, err := op.writeOutcome(ctx, ev, tried)
+	if herr == nil && errors.Is(err, ErrRejected) {
+		// The transaction was refused, so the handler has failed after all.
+		herr = rejection(err, onRejected)
+		ev, delay = op.outcomeEvent(nil, herr)
+		w, err = op.writeOutcome(ctx, ev, tried)
+		if err == nil && w.Next.State == StateCompleted && w.Outcome != OutcomeLost {
+			ev, herr, delay = Complete{}, nil, 0 // An earlier try, whose answer was lost, was committed meanwhile.
+		}
+	}
+	r := Report{State: w.Next.State, Event: ev.Name(), Outcome: w.Outcome, Record: w.Next, Delay: delay, HandlerErr: herr}
+	switch {
+	case err != nil:
+		r.State, r.Outcome, r.Record, r.Err = StateInProgress, OutcomeLost, op.rec, op.wrap(r.Event, err)
+	case w.Outcome == OutcomeLost:
+		r.State, r.Err = StateInProgress, op.wrap(r.Event, ErrLeaseLost)
+	}
+	return r
+}
+
+// outcomeEvent translates the handler's return. [Rules.Step] decides what the event means in the record's mode.
+func (op *Operation) outcomeEvent(res *Result, herr error) (Event, time.Duration) {
+	v, delay := classify(herr)
+	owner, why := op.owner, reason(herr)
+	// Only the outermost error speaks of this run. It may wrap the error of another operation that the handler ran.
+	_, interrupted := herr.(*interruptedError) //nolint:errorlint // see above
+	_, unstarted := herr.(*neverStartedError)  //nolint:errorlint // see above
+	cause := CausePlainError
+	switch {
+	case herr == nil:
+		return Complete{Owner: owner, Result: res}, 0
+	case v == verdictPermanent:
+		return Fail{Owner: owner, Reason: why, MessageID: op.messageID, Partial: op.openSteps() > 1}, delay
+	case v == verdictUnknown:
+		return Suspect{Owner: owner, Reason: why, Draining: interrupted}, delay
+	case v == verdictNotCommitted, v == verdictNewKey:
+		cause = CauseNotCommitted
+	case unstarted:
+		cause = CauseNeverStarted
+	}
+	return Release{
+		Owner: owner, Cause: cause, Reason: why, Draining: interrupted, Delay: delay, MessageID: op.messageID,
+		NewKey: v == verdictNewKey, Partial: cause == CauseNotCommitted && op.openSteps() > 1,
+	}, delay
+}
+
+// withUndone makes an outcome close the marks of the undone steps.
+func withUndone(ev Event, steps []string) Event {
+	if len(steps) == 0 {
+		return ev
+	}
+	switch e := ev.(type) {
+	case Complete:
+		e.Undone = steps
+		return e
+	case Fail:
+		e.Undone = steps
+		return e
+	case Suspect:
+		e.Undone = steps
+		return e
+	case Release:
+		e.Undone = steps
+		return e
+	case Begin, Claim, Dispatched, Override, Renew, Resolve, Take: // These are not outcomes.
+	}
+	return ev
+}
+
+// outcomeContext outlives ctx, because a worker that stops must still record its outcomes.
+func (op *Operation) outcomeContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	switch {
+	case op.bestEffort > 0:
+		return context.WithTimeout(context.WithoutCancel(ctx), op.bestEffort)
+	case op.outcomeCtx != nil && ctx.Err() == nil: // Once ctx has ended, the shared context may have no time left.
+		return op.outcomeCtx, func() {}
+	}
+	return retry.Outlive(ctx, op.ledger.cfg.OutcomeTimeout)
+}
+
+// reason is the text that the record keeps of a handler's error.
+func reason(err error) string {
+	if err == nil {
+		return ""
+	}
+	var text string
+	if fault := guard.Call(func() { text = err.Error() }); fault != nil {
+		text = fmt.Sprintf("an error of type %T whose Error method panics", err)
+	}
+	return cutReason(text)
+}
+
+// maxReason keeps the record small, even if an error quotes a whole response.
+const maxReason = 200
+
+func cutReason(s string) string {
+	cut := maxReason
+	if s = strings.ToValidUTF8(s, "?"); len(s) <= cut {
+		return s
+	}
+	for !utf8.RuneStart(s[cut]) {
+		cut--
+	}
+	return s[:cut]
+}

@@ -1,0 +1,27 @@
+// Package results stores results that are large, secret or short-lived.
+//
+// By itself, a ledger stores a result as it is, and leaves out a body above [dedupe.Config].MaxResult. A [Keeper]
+// does more:
+//
+//	keeper, err := results.New(results.Config{Blobs: bucket, Codec: codec})
+//	ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper})
+//
+// # The way of a body
+//
+//  1. The keeper compresses it with gzip, if that saves at least an eighth.
+//  2. The [Codec], if there is one, seals it: it encrypts and authenticates the body.
+//  3. If the body still exceeds MaxResult, it goes to the [BlobStore]. The record holds its id and digest.
+//
+// [dedupe.Ledger.Result] undoes these steps. The bodies of outgoing messages take the first two steps as well.
+//
+// A result never makes a completion fail, because the effect has already happened. If the codec or the blob store
+// fails, panics or hangs, the operation completes without the body. [dedupe.Result].Omitted and the log say why.
+//
+// Give the same settings to all ledgers of an operation, including a reconciler's. A ledger that cannot decode a
+// result still recognises duplicates, but returns [dedupe.ErrSetup] when asked for the result.
+//
+// # Results that must not be replayed
+//
+// Call [ValidUntil] for a result that expires, such as a signed URL. Call [Replay] for one that must not be stored,
+// such as a one-time token. Both work without a Keeper. With [Config].Regenerate, duplicates get a fresh result.
+package results

@@ -1,0 +1,119 @@
+package results
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/guard"
+)
+
+// OmittedNotSealed is the [dedupe.Result].Omitted of a body that the codec failed to seal.
+const OmittedNotSealed = "not_sealed"
+
+// Config holds the settings of a [Keeper]. With the zero value, it only compresses.
+type Config struct {
+	// Blobs stores bodies above the ledger's MaxResult. If it takes more than half a Lease, the body is left out.
+	Blobs BlobStore
+	// Codec seals the bodies of results and outgoing messages. No body is then stored or accepted unsealed.
+	Codec Codec
+	// AcceptUnsealed replays and sends unsealed bodies although Codec is set. Use it for one Window after you add a
+	// Codec. Meanwhile, anyone who can write to the store can forge results and messages.
+	AcceptUnsealed bool
+	// Regenerate makes a fresh result for a duplicate: see [Replay] and [ValidUntil]. Use rec.Key to find your business
+	// record. An error goes to the caller that asked for the result. Default: the duplicate gets no body.
+	Regenerate func(ctx context.Context, rec dedupe.Record) (dedupe.Result, error)
+}
+
+// A Keeper is the value for [dedupe.Config].Results. It is safe for concurrent use.
+type Keeper struct {
+	cfg     Config
+	hanging atomic.Int64 // calls of the codec or the blob store that timed out and have not returned
+}
+
+// New checks the settings and returns a Keeper.
+func New(cfg Config) (*Keeper, error) {
+	if cfg.Codec != nil && !usableCodecName(cfg.Codec) {
+		return nil, errors.New("results: Codec.Name must be 1 to 32 characters of a-z 0-9 _ - and not gzip")
+	}
+	return &Keeper{cfg: cfg}, nil
+}
+
+// Keep implements [dedupe.Keeper].
+func (k *Keeper) Keep(
+	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, writer string, res dedupe.Result,
+) (dedupe.Result, error) {
+	cfg := l.Config()
+	if k.cfg.Codec == nil && (k.cfg.Blobs == nil || len(res.Body) <= cfg.MaxResult) {
+		return k.encodeResult(ctx, rec.Key, res) // Compression cannot hang, so it needs no goroutine and no timeout.
+	}
+	// The timeout is generous: the lease is renewed meanwhile, and a dropped body is lost for good.
+	ctx, cancel := context.WithTimeout(ctx, max(cfg.Lease, cfg.OutcomeTimeout)/2)
+	defer cancel()
+	key, id, expires, limit, plain := rec.Key, blobID(rec.Key, writer), blobExpiry(l, rec), cfg.MaxResult, res
+	return k.inTime(ctx, func() (dedupe.Result, error) {
+		res, err := k.encodeResult(ctx, key, plain)
+		if err != nil || k.cfg.Blobs == nil || len(res.Body) <= limit {
+			return res, err
+		}
+		err = k.putBlob(ctx, id, res.Body, expires)
+		res.Blob, res.BlobDigest, res.Body = id, digestOf(res.Body), nil
+		return res, err
+	})
+}
+
+func (k *Keeper) encodeResult(ctx context.Context, key dedupe.Key, res dedupe.Result) (dedupe.Result, error) {
+	if !k.encodes(res) {
+		return res, nil
+	}
+	e, err := k.encode(ctx, key, res.Body, resultEnvelope(res))
+	if err != nil {
+		return dedupe.Result{Omitted: OmittedNotSealed}, err
+	}
+	res.Body, res.Encoding, res.Size = e.body, e.encoding, e.size
+	return res, nil
+}
+
+// encodes reports whether a result has a body, or headers that the codec must authenticate.
+func (k *Keeper) encodes(res dedupe.Result) bool {
+	return res.Body != nil || k.cfg.Codec != nil && len(res.Headers) > 0
+}
+
+// Fetch implements [dedupe.Keeper].
+func (k *Keeper) Fetch(
+	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, res dedupe.Result,
+) (_ dedupe.Result, err error) {
+	expired := !res.ValidUntil.IsZero() && !l.Now().Before(res.ValidUntil)
+	if k.cfg.Regenerate != nil && (expired || res.Replay == dedupe.ReplayRegenerated) {
+		return k.regenerate(ctx, rec.Clone())
+	}
+	if res.Blob != "" {
+		if res, err = k.getBlob(ctx, l, rec.Key, res); err != nil || res.Unavailable {
+			return res, err
+		}
+	}
+	if k.encodes(res) {
+		res.Body, err = k.decode(ctx, rec.Key, encoded{res.Body, res.Encoding, res.Size}, resultEnvelope(res))
+	}
+	return res, err
+}
+
+func (k *Keeper) regenerate(ctx context.Context, rec dedupe.Record) (res dedupe.Result, err error) {
+	if err = guard.Err(func() (err error) { res, err = k.cfg.Regenerate(ctx, rec); return err }); err != nil {
+		return dedupe.Result{}, fmt.Errorf("regenerating the result: %w", err)
+	}
+	return res, nil
+}
+
+// Replay sets what duplicates of the operation get. It is for handlers that do not return a [dedupe.Result].
+func Replay(op *dedupe.Operation, r dedupe.Replay) {
+	op.Finish(func(_ dedupe.Record, res *dedupe.Result) { res.Replay = r })
+}
+
+// ValidUntil sets when the operation's result expires. Later duplicates get a regenerated result, or no body.
+func ValidUntil(op *dedupe.Operation, t time.Time) {
+	op.Finish(func(_ dedupe.Record, res *dedupe.Result) { res.ValidUntil = t })
+}

@@ -1,0 +1,134 @@
+package dedupe
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"time"
+)
+
+// verdict is what a handler's error says about its effect, from the least to the most cautious.
+type verdict uint8
+
+const (
+	verdictPlain verdict = iota // proves nothing
+	verdictNewKey
+	verdictNotCommitted
+	verdictPermanent
+	verdictUnknown
+)
+
+type verdictError struct {
+	err     error
+	verdict verdict
+}
+
+func (e *verdictError) Error() string { return e.err.Error() }
+func (e *verdictError) Unwrap() error { return e.err }
+
+type retryError struct {
+	err   error
+	delay time.Duration
+}
+
+func (e *retryError) Error() string { return e.err.Error() }
+func (e *retryError) Unwrap() error { return e.err }
+
+// NotCommitted says that the handler's last step had no effect and never will: the operation is released and may run
+// again. Do not use it for time-outs, resets or cancelled contexts: they prove nothing. nil stays nil.
+func NotCommitted(err error) error { return withVerdict(err, verdictNotCommitted) }
+
+// RetryWithNewKey is [NotCommitted] for a refusal that the provider stores under the idempotency key, and would repeat
+// to every retry. It says that no step of the operation has had an effect. The next attempt gets new downstream keys.
+//
+// The keys stay the same if an earlier attempt may have had an effect, or if another step is still open. nil stays nil.
+func RetryWithNewKey(err error) error { return withVerdict(err, verdictNewKey) }
+
+// Permanent says that this attempt had no effect and that no retry can help, for example after a declined card.
+// The operation fails for good, and duplicates get the same failure. nil stays nil.
+//
+// If an earlier attempt may have had an effect, the operation cannot count as failed. In mode Rerun it is dead-lettered
+// and needs attention. In the other modes it is unknown until an operator or a voiding reconciler resolves it.
+func Permanent(err error) error { return withVerdict(err, verdictPermanent) }
+
+// Unknown says that nobody can know whether the effect happened: the operation becomes unknown and is reconciled,
+// never run again blindly. nil stays nil.
+func Unknown(err error) error { return withVerdict(err, verdictUnknown) }
+
+func withVerdict(err error, v verdict) error {
+	if err == nil {
+		return nil
+	}
+	return &verdictError{err: err, verdict: v}
+}
+
+// RetryAfter only asks for a delay before the next attempt and proves nothing: it counts as the error that it wraps.
+// nil stays nil.
+func RetryAfter(err error, delay time.Duration) error {
+	if err == nil {
+		return nil
+	}
+	return &retryError{err: err, delay: max(delay, 0)}
+}
+
+// AsksForRetry reports whether err is marked with [RetryAfter] or [NotCommitted], not with [Permanent] or [Unknown].
+func AsksForRetry(err error) bool {
+	v, _ := classify(err)
+	_, delayed := errors.AsType[*retryError](err)
+	return v == verdictNotCommitted || v == verdictPlain && delayed
+}
+
+// classify searches all wrapped and joined errors. The most cautious verdict and the longest delay win.
+// It skips an [*Error], which speaks of another operation that the handler ran.
+func classify(err error) (v verdict, delay time.Duration) {
+	switch e := err.(type) { //nolint:errorlint // walks the tree itself, node by node
+	case *Error:
+		return verdictPlain, 0
+	case *verdictError:
+		v = e.verdict
+	case *retryError:
+		delay = e.delay
+	}
+	switch e := err.(type) { //nolint:errorlint // as above
+	case interface{ Unwrap() error }:
+		cv, cd := classify(e.Unwrap())
+		return max(v, cv), max(delay, cd)
+	case interface{ Unwrap() []error }:
+		cv, cd := classifyAll(e.Unwrap())
+		return max(v, cv), max(delay, cd)
+	}
+	return v, delay
+}
+
+// classifyAll classifies joined errors. If one of them may have reached the provider (a timeout, say), it ignores
+// NotCommitted and Permanent in the others: they describe another try.
+func classifyAll(errs []error) (v verdict, delay time.Duration) {
+	open := false
+	for _, err := range errs {
+		cv, cd := classify(err)
+		v, delay = max(v, cv), max(delay, cd)
+		open = open || cv == verdictPlain && mayHaveArrived(err)
+	}
+	if open && v != verdictUnknown {
+		v = verdictPlain
+	}
+	return v, delay
+}
+
+// mayHaveArrived reports whether err is a timeout, a cancellation, or a network error after connecting.
+func mayHaveArrived(err error) bool {
+	switch e := err.(type) { //nolint:errorlint // as in classify
+	case *Error:
+		return false
+	case *net.OpError:
+		return e.Op != "dial"
+	case interface{ Unwrap() error }:
+		if inner := e.Unwrap(); inner != nil {
+			return mayHaveArrived(inner)
+		}
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(e.Unwrap(), mayHaveArrived)
+	}
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
+}

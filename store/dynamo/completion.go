@@ -1,0 +1,51 @@
+package dynamo
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// Together commits the application's writes in one transaction with the operation's completion. Call it in the
+// handler, once or several times. If the handler returns an error, nothing is written.
+//
+// If these writes are the handler's only effect, set [dedupe.Config].Transactional. Mode [dedupe.Rerun] is then
+// exactly once, whatever the timing.
+//
+// The error wraps [dedupe.ErrSetup] in observe-only mode, or if the ledger's store is no [Transactor].
+// DynamoDB judges the writes only after the handler has returned: see [dedupe.Operation.OnRejected].
+func Together(op *dedupe.Operation, writes ...types.TransactWriteItem) error {
+	return op.CompleteWith(func(store dedupe.Store, sofar dedupe.Transaction) (dedupe.Transaction, error) {
+		t, ok := store.(Transactor)
+		if !ok {
+			return nil, fmt.Errorf("%w: the store %T cannot commit DynamoDB writes", dedupe.ErrSetup, store)
+		}
+		earlier, ok := sofar.(transaction)
+		if !ok && sofar != nil {
+			return nil, fmt.Errorf("%w: the operation already has a transaction of type %T", dedupe.ErrSetup, sofar)
+		}
+		return transaction{t, slices.Concat(earlier.writes, writes)}, nil
+	})
+}
+
+// A Transactor is a [Store], or a wrapper that passes [Store.SwapWith] on.
+type Transactor interface {
+	SwapWith(
+		ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []types.TransactWriteItem,
+	) (current dedupe.Record, err error)
+}
+
+type transaction struct {
+	store  Transactor
+	writes []types.TransactWriteItem
+}
+
+func (t transaction) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
+	return t.store.SwapWith(ctx, key, expect, next, t.writes)
+}
