@@ -126,7 +126,7 @@ func TestASourceWithoutAbilities(t *testing.T) {
 		r.New = func(ctx context.Context) (*adaptertest.Queue, error) {
 			q, err := withAll(ctx)
 			open := q.Open
-			q.Crash = nil
+			q.Crash, q.DeadLetters = nil, nil
 			q.Open = func(ctx context.Context) (queue.Source, error) {
 				s, err := open(ctx)
 				return bare{s}, err
