@@ -30,7 +30,8 @@ func (s *Server) answer(w http.ResponseWriter, service string, out any, refusal 
 	if out != nil {
 		var err error
 		if body, err = json.Marshal(out); err != nil {
-			status, body = http.StatusInternalServerError, []byte(`{"__type":"InternalFailure","message":"the answer cannot be encoded"}`)
+			status = http.StatusInternalServerError
+			body = []byte(`{"__type":"InternalFailure","message":"the answer cannot be encoded"}`)
 		}
 	}
 	h := w.Header()

@@ -9,8 +9,8 @@ import (
 	"github.com/claimonce/claimonce/awstest/internal/wire"
 )
 
-// partlyStatements applies a BatchExecuteStatement without some of its statements. Its answers are by position, so those of the
-// failed ones are put between the others.
+// partlyStatements applies a BatchExecuteStatement without some of its statements. Responses are matched by position,
+// so it inserts the failures among the others.
 func partlyStatements(ctx context.Context, svc wire.Service, c Call, f Fault) (any, *wire.Error) {
 	var in map[string]json.RawMessage
 	var statements []json.RawMessage
@@ -44,7 +44,10 @@ func partlyStatements(ctx context.Context, svc wire.Service, c Call, f Fault) (a
 }
 
 // callWith performs a call with other statements than it came with.
-func callWith(ctx context.Context, svc wire.Service, c Call, in map[string]json.RawMessage, statements []json.RawMessage, out *map[string]any) *wire.Error {
+func callWith(
+	ctx context.Context, svc wire.Service, c Call, in map[string]json.RawMessage,
+	statements []json.RawMessage, out *map[string]any,
+) *wire.Error {
 	rest, err := json.Marshal(statements)
 	if err == nil {
 		in["Statements"] = rest

@@ -46,8 +46,7 @@ func (c *calls) add(call Call) {
 	}
 }
 
-// Calls lists the requests since the start or the last ResetCalls in their order: the first ten thousand of them, or the first
-// 64 MiB.
+// Calls lists the requests since the start or the last ResetCalls, in order. It keeps the first 10,000, up to 64 MiB.
 func (s *Server) Calls() []Call {
 	s.calls.mu.Lock()
 	defer s.calls.mu.Unlock()

@@ -1,4 +1,5 @@
-// Package awstest is SQS and DynamoDB in the process: for tests of workers, and for programs that must run with nothing installed.
+// Package awstest runs SQS and DynamoDB in your process. Use it to test workers, or in programs that must run with
+// nothing installed.
 //
 //	server := awstest.New(awstest.Config{})
 //	cfg := aws.Config{
@@ -9,36 +10,47 @@
 //	}
 //	queue, table := sqs.NewFromConfig(cfg), dynamodb.NewFromConfig(cfg)
 //
-// Inside a testing/synctest bubble the in-memory client makes time fake for the whole stack: a visibility timeout of an hour passes in
-// no time. Make the server inside the bubble too: its clock is another one, and what waits there cannot be woken from outside. For
-// other processes there is [Server.Listen].
+// Inside a testing/synctest bubble, the in-memory client runs the whole stack on fake time: a one-hour visibility
+// timeout passes at once. Create the server inside the bubble too, because a bubble has its own clock and its
+// goroutines cannot be woken from outside. To serve other processes, use [Server.Listen].
 //
 // # Faults
 //
-// [Server.Inject] makes calls fail before they are applied or after, lose their request or their answer, take long, be
-// throttled, or fail for some entries or statements of a batch; its hooks stop a call at a chosen moment. A lost answer to a write that was
-// applied is the fault that a deduplicator must survive above all.
+// [Server.Inject] adds faults. A call can fail before or after it is applied, lose its request or response, be slow, be
+// throttled, or fail for part of a batch. Hooks pause a call at a chosen moment. For deduplication, the most important
+// fault is a lost response to a write that was applied.
 //
 // # Looking
 //
-// [Server.Queue] and [Server.Table] show what a queue or table holds without receiving or reading it, [Server.Calls] and
-// [Server.Count] what was asked of the server, and [Server.Usage] what DynamoDB would have billed.
+// [Server.Queue] and [Server.Table] show the contents of a queue or table without receiving or reading them.
+// [Server.Calls] and [Server.Count] show the requests. [Server.Usage] shows what DynamoDB would have billed.
 //
 // # What there is
 //
-// The JSON protocols of the current SDKs. SQS: standard and FIFO queues with both scopes of deduplication, attempt ids, delays, dead
-// letters, moves, all rules of attributes, sizes and batches. DynamoDB: condition, update, key-condition, filter and projection
-// expressions, global secondary indexes, transactions with tokens and cancellation reasons, batches, parallel scans, exact numbers of
-// 38 digits, TTL calls, billed capacity, and PartiQL statements on one item, alone or in a BatchExecuteStatement.
+// The server speaks the JSON protocols of the current SDKs.
+//
+// Its SQS has standard and FIFO queues, both deduplication scopes, attempt ids, delays, dead-letter queues and move
+// tasks. It enforces all rules for attributes, sizes and batches.
+//
+// Its DynamoDB has:
+//   - condition, update, key-condition, filter and projection expressions
+//   - global secondary indexes, batches and parallel scans
+//   - transactions with tokens and cancellation reasons
+//   - exact 38-digit numbers, TTL calls and billed capacity
+//   - PartiQL statements on one item, alone or in a BatchExecuteStatement
 //
 // # Limits
 //
-// SQS lacks permissions (policies are kept, not enforced), its counts are exact, a standard queue's order is that of arrival, and
-// purges and moves take effect at once. DynamoDB lacks local secondary indexes, streams, backups, ExecuteTransaction and PartiQL over
-// more than one item; its PartiQL knows no reserved words. Expired items stay until a test deletes them ([Server.DeleteExpired]), as
-// they may for days on AWS. One Server is one account in one region, in memory; it checks no signature. It is no load simulator:
-// there are no partitions and no throughput limits but those that a fault makes.
+// SQS stores policies but does not enforce them. Counts are exact, standard queues deliver in arrival order, and purges
+// and moves take effect at once.
 //
-// What it answers is compared with AWS's documentation, and with other servers, by tools/emulcheck and by random sequences of calls
-// (test tag integration). Documentation decides where they differ.
+// DynamoDB lacks local secondary indexes, streams, backups, ExecuteTransaction and PartiQL on more than one item. Its
+// PartiQL has no reserved words. Expired items stay until a test calls [Server.DeleteExpired]; on AWS they may stay for
+// days.
+//
+// A Server is one account in one region, in memory. It checks no signatures. It does not simulate load: there are no
+// partitions, and only injected faults limit throughput.
+//
+// tools/emulcheck and random call sequences (test tag integration) compare this server with AWS's documentation and
+// with other servers. Where they differ, the documentation decides.
 package awstest

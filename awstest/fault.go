@@ -13,13 +13,13 @@ import (
 type Fault struct {
 	// Operation is the name of the calls, for example PutItem; "": all of both services.
 	Operation string
-	// Match, if not nil, picks among the calls of that operation. It is called for one call at a time, and must neither wait
-	// nor call the server.
+	// Match, if not nil, selects among the calls of that operation. It is never called concurrently. It must not block
+	// or call the server.
 	Match func(Call) bool
 	// Times is how many calls it hits; 0: all, until it is removed.
 	Times int
-	// Before, if not nil, is called before the call is applied or refused. It may wait; then it has to end with the context, which
-	// ends with the client's.
+	// Before, if not nil, runs before the call is applied or refused. It may block, but must return when its context
+	// ends. That context ends with the client's.
 	Before func(context.Context, Call)
 	// After, if not nil, is called when the call was applied, before it is answered. It may wait like Before.
 	After func(context.Context, Call)
@@ -34,8 +34,8 @@ type Fault struct {
 	code          string        // of the statements among entries
 }
 
-// FailBefore refuses calls without applying them, as a service does: with an HTTP status and an error code, for example 500 and
-// InternalServerError. The SDK repeats calls that fail with a status of 500 and above.
+// FailBefore refuses calls without applying them. It responds with an HTTP status and an error code, such as 500 and
+// InternalServerError. The SDK retries calls that fail with status 500 or above.
 func FailBefore(operation string, status int, code string) Fault {
 	return Fault{Operation: operation, refuse: &wire.Error{Status: status, Code: code, Message: "injected: " + code}}
 }
@@ -56,21 +56,21 @@ func DropRequest(operation string) Fault { return Fault{Operation: operation, dr
 // DropAnswer applies calls and cuts the connection instead of answering.
 func DropAnswer(operation string) Fault { return Fault{Operation: operation, drop: true, apply: true} }
 
-// Delay makes calls wait: before they are applied, and after that before they are answered. A client that gives up in the first wait
-// leaves nothing applied.
+// Delay makes calls wait before they are applied, and again before the response. If the client gives up during the
+// first wait, nothing is applied.
 func Delay(operation string, before, after time.Duration) Fault {
 	return Fault{Operation: operation, before: before, after: after}
 }
 
-// FailEntries reports entries of an SQS batch call, by their position, as failed, without applying them. sender says whose fault
-// it is: the sender's is InvalidParameterValue, the service's InternalError, which may be sent again. A call that is no batch is
+// FailEntries fails the entries at these positions of an SQS batch call, without applying them. If sender is true, the
+// code is InvalidParameterValue. Otherwise it is InternalError, which may be retried. A call that is not a batch is
 // refused with InvalidFault.
 func FailEntries(operation string, sender bool, positions ...int) Fault {
 	return Fault{Operation: operation, sender: sender, entries: positions}
 }
 
-// FailStatements reports statements of a BatchExecuteStatement, by their position, as failed with a code such as ThrottlingError,
-// InternalServerError or TransactionConflict, without applying them; the others are applied.
+// FailStatements fails the statements at these positions of a BatchExecuteStatement, and applies only the others. Use a
+// code such as ThrottlingError, InternalServerError or TransactionConflict.
 func FailStatements(code string, positions ...int) Fault {
 	return Fault{Operation: "BatchExecuteStatement", entries: positions, code: code}
 }
@@ -91,8 +91,8 @@ func (f Fault) With(fields map[string]any) Fault {
 	return f
 }
 
-// Inject adds a fault, and returns what removes it; a call that it has hit already is not spared. Of several that match a call the
-// oldest hits it.
+// Inject adds a fault and returns a function that removes it. Removal does not affect calls that were already hit. If
+// several faults match a call, the oldest applies.
 func (s *Server) Inject(f Fault) (remove func()) { return s.faults.add(f) }
 
 // refusal is what the fault answers to a call of a service; nil: the call's own answer.
@@ -102,10 +102,13 @@ func (f Fault) refusal(service string) *wire.Error {
 		return f.refuse
 	case service == serviceDynamo:
 		return &wire.Error{
-			Status: http.StatusBadRequest, Code: "com.amazonaws.dynamodb.v20120810#ProvisionedThroughputExceededException",
+			Status:  http.StatusBadRequest,
+			Code:    "com.amazonaws.dynamodb.v20120810#ProvisionedThroughputExceededException",
 			Message: "injected: the level of configured provisioned throughput for the table was exceeded",
 		}
 	default:
-		return &wire.Error{Status: http.StatusBadRequest, Code: "ThrottlingException", Message: "injected: rate exceeded"}
+		return &wire.Error{
+			Status: http.StatusBadRequest, Code: "ThrottlingException", Message: "injected: rate exceeded",
+		}
 	}
 }

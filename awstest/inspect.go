@@ -44,8 +44,8 @@ func (s *Server) Messages(queue string) []Message { return s.Queue(queue).Messag
 // Table is what a DynamoDB table holds, looked at without a call; it does not change afterwards.
 type Table struct {
 	Exists bool
-	// Items are in the order of a scan, which is not that of their keys. A value is a string, [json.Number], []byte, bool, nil,
-	// []string, []json.Number, [][]byte, []any or map[string]any.
+	// Items are in scan order, not key order. A value is a string, [json.Number], []byte, bool, nil, []string,
+	// []json.Number, [][]byte, []any or map[string]any.
 	Items []map[string]any
 }
 
@@ -58,7 +58,7 @@ func (s *Server) Table(name string) Table {
 // StaleReads makes DynamoDB reads without ConsistentRead see the tables as they were d ago; 0 ends it.
 func (s *Server) StaleReads(d time.Duration) { s.dynamo.StaleReads(d) }
 
-// DeleteExpired deletes DynamoDB items whose TTL attribute is past at a time, as TTL does on AWS some day, and says how many.
+// DeleteExpired deletes the DynamoDB items whose TTL has passed at now, as AWS eventually does, and counts them.
 func (s *Server) DeleteExpired(now time.Time) int { return s.dynamo.DeleteExpired(now) }
 
 // Usage is what the calls for a table have cost so far: refused conditional writes are billed too.

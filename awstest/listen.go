@@ -15,8 +15,8 @@ type Listener struct {
 	done   chan struct{}
 }
 
-// Listen serves on an address, for example 127.0.0.1:0 for any free port. Without a host, as in :4566, it listens on the loopback
-// interface only, since there is no access control; other interfaces have to be named. Several listeners can serve one server.
+// Listen serves on an address, such as 127.0.0.1:0 for any free port. An address without a host, such as :4566, means
+// loopback only, because there is no access control. A server can have several listeners.
 func (s *Server) Listen(addr string) (*Listener, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {

@@ -84,7 +84,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequest))
 	if err != nil {
-		s.answer(w, service, nil, &wire.Error{Status: http.StatusRequestEntityTooLarge, Code: "RequestEntityTooLarge", Message: "the request cannot be read: " + err.Error()})
+		s.answer(w, service, nil, &wire.Error{
+			Status:  http.StatusRequestEntityTooLarge,
+			Code:    "RequestEntityTooLarge",
+			Message: "the request cannot be read: " + err.Error(),
+		})
 		return
 	}
 	call := Call{Service: service, Operation: op, Body: body, Time: time.Now()}

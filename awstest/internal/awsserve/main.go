@@ -32,7 +32,8 @@ func serve(addr string) error {
 		return fmt.Errorf("address: %w; give host and port, for example 127.0.0.1:0", err)
 	}
 	if ip := net.ParseIP(host); host != "" && (ip == nil || !ip.IsLoopback()) {
-		return fmt.Errorf("address: %s is not of the loopback interface; there is no access control, so give 127.0.0.1", addr)
+		return fmt.Errorf("address: %s is not of the loopback interface; there is no access control, so give 127.0.0.1",
+			addr)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -66,7 +66,8 @@ func (in *batchGetInput) check() error {
 	n := 0
 	for name, r := range in.RequestItems {
 		if r == nil || len(r.Keys) == 0 {
-			return badValue("'[]'", "requestItems."+name+".member.keys", "Member must have length greater than or equal to 1")
+			return badValue("'[]'", "requestItems."+name+".member.keys",
+				"Member must have length greater than or equal to 1")
 		}
 		n += len(r.Keys)
 	}

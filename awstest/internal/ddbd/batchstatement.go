@@ -57,14 +57,15 @@ func (s *Server) batchExecuteStatement(in *batchStatementInput) (any, error) {
 	return out, nil
 }
 
-// prepareStatements refuses what makes the whole batch invalid; what is wrong with one statement waits until its turn. That two on
-// one item are refused is what the batch calls without PartiQL do; the page on BatchExecuteStatement does not say it.
+// prepareStatements refuses a batch that is invalid as a whole. A single statement's error waits until its turn. Two
+// statements on one item are refused, as in the other batch calls; the BatchExecuteStatement page does not say so.
 func (s *Server) prepareStatements(in []statementInput) ([]*statement, error) {
 	switch {
 	case len(in) == 0:
 		return nil, badValue("'[]'", "statements", "Member must have length greater than or equal to 1")
 	case len(in) > maxStatements:
-		return nil, badValue(fmt.Sprintf("'[%d statements]'", len(in)), "statements", fmt.Sprintf("Member must have length less than or equal to %d", maxStatements))
+		return nil, badValue(fmt.Sprintf("'[%d statements]'", len(in)),
+			"statements", fmt.Sprintf("Member must have length less than or equal to %d", maxStatements))
 	}
 	var out []*statement
 	reads, writes := 0, 0
@@ -110,7 +111,8 @@ func (s *Server) respond(st *statement, all *bills) statementResponse {
 	return out
 }
 
-// statementFailure has the codes of the page API_BatchStatementError: an exception's name without its ending, and ValidationError.
+// statementFailure uses the codes of the page API_BatchStatementError: ValidationError, or an exception's name without
+// its suffix.
 func statementFailure(err error) *statementError {
 	e := wireError(err)
 	_, code, _ := strings.Cut(e.Code, "#")

@@ -79,7 +79,8 @@ func (in *batchWriteInput) check() error {
 	for _, requests := range in.RequestItems {
 		if len(requests) == 0 || len(requests) > maxBatchWrite {
 			return badValue(fmt.Sprintf("'{%d requests}'", len(requests)), "requestItems",
-				"Map value must satisfy constraint: [Member must have length less than or equal to 25, Member must have length greater than or equal to 1]")
+				"Map value must satisfy constraint: [Member must have length less than or equal to 25, "+
+					"Member must have length greater than or equal to 1]")
 		}
 		n += len(requests)
 		for _, r := range requests {
@@ -101,7 +102,8 @@ func (s *Server) prepareBatchWrite(table string, r writeRequest) (*mutation, err
 	kind, in := kindPut, &writeInput{TableName: table}
 	switch {
 	case (r.PutRequest == nil) == (r.DeleteRequest == nil):
-		return nil, invalid("Supplied AttributeValue has more than one datatypes set, must contain exactly one of the supported datatypes")
+		return nil, invalid("Supplied AttributeValue has more than one datatypes set, " +
+			"must contain exactly one of the supported datatypes")
 	case r.PutRequest != nil:
 		in.Item = r.PutRequest.Item
 	default:

@@ -37,7 +37,8 @@ func (s *Server) createTable(in *createTableInput) (any, error) {
 		return nil, refuse(codeInUse, "Table already exists: %s", in.TableName)
 	}
 	t := &table{
-		name: in.TableName, id: newID(), arn: s.arn + in.TableName, created: time.Now(), definitions: in.AttributeDefinitions,
+		name: in.TableName, id: newID(), arn: s.arn + in.TableName,
+		created: time.Now(), definitions: in.AttributeDefinitions,
 		onDemand: in.BillingMode == onDemand, protected: in.DeletionProtectionEnabled,
 	}
 	if in.ProvisionedThroughput != nil {
@@ -77,7 +78,8 @@ func (in *createTableInput) check() error {
 	case in.GlobalSecondaryIndexes != nil && len(in.GlobalSecondaryIndexes) == 0:
 		return invalid("One or more parameter values were invalid: List of GlobalSecondaryIndexes is empty")
 	case len(in.GlobalSecondaryIndexes) > maxIndexes:
-		return invalid("One or more parameter values were invalid: GlobalSecondaryIndex count exceeds the per-table limit of %d", maxIndexes)
+		return invalid("One or more parameter values were invalid: "+
+			"GlobalSecondaryIndex count exceeds the per-table limit of %d", maxIndexes)
 	}
 	return nil
 }
@@ -101,9 +103,11 @@ func (u *throughput) check(member string) error {
 	if u == nil {
 		return nil
 	}
-	for name, n := range map[string]int64{"readCapacityUnits": u.ReadCapacityUnits, "writeCapacityUnits": u.WriteCapacityUnits} {
+	units := map[string]int64{"readCapacityUnits": u.ReadCapacityUnits, "writeCapacityUnits": u.WriteCapacityUnits}
+	for name, n := range units {
 		if n < 1 {
-			return badValue(fmt.Sprintf("'%d'", n), member+"provisionedThroughput."+name, "Member must have value greater than or equal to 1")
+			return badValue(fmt.Sprintf("'%d'", n), member+"provisionedThroughput."+name,
+				"Member must have value greater than or equal to 1")
 		}
 	}
 	return nil
@@ -142,9 +146,12 @@ func (t *table) addIndex(in *indexInput) error {
 func (in *indexInput) checkThroughput(onDemand bool) error {
 	switch {
 	case onDemand && in.ProvisionedThroughput != nil:
-		return invalid("One or more parameter values were invalid: ProvisionedThroughput should not be specified for index: %s when BillingMode is PAY_PER_REQUEST", in.IndexName)
+		return invalid("One or more parameter values were invalid: "+
+			"ProvisionedThroughput should not be specified for index: %s when BillingMode is PAY_PER_REQUEST",
+			in.IndexName)
 	case !onDemand && in.ProvisionedThroughput == nil:
-		return invalid("One or more parameter values were invalid: ProvisionedThroughput must be specified for index: %s", in.IndexName)
+		return invalid("One or more parameter values were invalid: "+
+			"ProvisionedThroughput must be specified for index: %s", in.IndexName)
 	}
 	return in.ProvisionedThroughput.check("globalSecondaryIndexes.member.")
 }
@@ -158,9 +165,11 @@ func (t *table) checkDefinitionsUsed() error {
 	})
 	switch {
 	case unused && len(t.indexes) == 0:
-		return invalid("One or more parameter values were invalid: Number of attributes in KeySchema does not exactly match number of attributes defined in AttributeDefinitions")
+		return invalid("One or more parameter values were invalid: Number of attributes in KeySchema does not " +
+			"exactly match number of attributes defined in AttributeDefinitions")
 	case unused:
-		return invalid("One or more parameter values were invalid: Some AttributeDefinitions are not used. AttributeDefinitions: %s, keys used: %s",
+		return invalid("One or more parameter values were invalid: Some AttributeDefinitions are not used. "+
+			"AttributeDefinitions: %s, keys used: %s",
 			definitionNames(t.definitions), keyNames(t.usedKeys()))
 	}
 	return nil

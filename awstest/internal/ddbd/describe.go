@@ -88,7 +88,8 @@ func (s *Server) deleteTable(in *tableInput) (any, error) {
 		return nil, err
 	}
 	if t.protected {
-		return nil, invalid("Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection first.")
+		return nil, invalid("Resource cannot be deleted as it is currently protected against deletion. " +
+			"Disable deletion protection first.")
 	}
 	delete(s.tables, t.name)
 	return map[string]any{"TableDescription": t.describe("DELETING")}, nil

@@ -36,7 +36,8 @@ func invalid(format string, args ...any) *wire.Error {
 
 // badValue words the fault of one parameter as the service's request validation does.
 func badValue(value, member, constraint string) *wire.Error {
-	return invalid("1 validation error detected: Value %s at '%s' failed to satisfy constraint: %s", value, member, constraint)
+	return invalid("1 validation error detected: Value %s at '%s' failed to satisfy constraint: %s",
+		value, member, constraint)
 }
 
 func missingMember(member string) *wire.Error {
@@ -66,7 +67,9 @@ func wireError(err error) *wire.Error {
 	if e, ok := errors.AsType[*expr.Error](err); ok {
 		return invalid("%s", e.Message)
 	}
-	return &wire.Error{Status: http.StatusInternalServerError, Code: codePrefix + "InternalServerError", Message: err.Error()}
+	return &wire.Error{
+		Status: http.StatusInternalServerError, Code: codePrefix + "InternalServerError", Message: err.Error(),
+	}
 }
 
 // decodeError tells invalid values, which the service validates, from JSON of another

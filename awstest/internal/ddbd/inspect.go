@@ -1,7 +1,6 @@
 package ddbd
 
-// Items is what a table holds, in the order of a scan and in Go's own types; nil for a table that does not exist. Nobody is
-// billed for it.
+// Items returns a table's items as plain Go values in scan order, or nil if there is no such table. It is not billed.
 func (s *Server) Items(table string) []map[string]any {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -35,7 +35,8 @@ func (k keySchema) check(key attr.Item) error {
 func emptyKey(v attr.Value) bool { return v.Kind != attr.KindN && v.Str == "" }
 
 func emptyKeyError(a keyAttr, v attr.Value) error {
-	return invalid("One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty %s value. Key: %s", kindWord(v.Kind), a.name)
+	return invalid("One or more parameter values are not valid. "+
+		"The AttributeValue for a key attribute cannot contain an empty %s value. Key: %s", kindWord(v.Kind), a.name)
 }
 
 func kindWord(k attr.Kind) string {
@@ -51,9 +52,11 @@ func checkKeySize(v attr.Value, hash bool) error {
 		return nil
 	case hash && len(v.Str) > maxHashKey:
 		// The service's message lacks the blank too.
-		return invalid("One or more parameter values were invalid: Size of hashkey has exceeded the maximum size limit of%d bytes", maxHashKey)
+		return invalid("One or more parameter values were invalid: "+
+			"Size of hashkey has exceeded the maximum size limit of%d bytes", maxHashKey)
 	case !hash && len(v.Str) > maxSortKey:
-		return invalid("One or more parameter values were invalid: Aggregated size of all range keys has exceeded the size limit of %d bytes", maxSortKey)
+		return invalid("One or more parameter values were invalid: "+
+			"Aggregated size of all range keys has exceeded the size limit of %d bytes", maxSortKey)
 	}
 	return nil
 }
@@ -66,7 +69,8 @@ func (t *table) checkItem(item attr.Item) error {
 		case !ok:
 			return invalid("One or more parameter values were invalid: Missing the key %s in the item", a.name)
 		case v.Kind != a.kind:
-			return invalid("One or more parameter values were invalid: Type mismatch for key %s expected: %s actual: %s", a.name, a.kind, v.Kind)
+			return invalid("One or more parameter values were invalid: "+
+				"Type mismatch for key %s expected: %s actual: %s", a.name, a.kind, v.Kind)
 		}
 		if err := checkKeySize(v, i == 0); err != nil {
 			return err
@@ -86,10 +90,14 @@ func (t *table) checkIndexKeys(old, item attr.Item) error {
 			case !ok || v.Equal(old[a.name]):
 				continue
 			case v.Kind != a.kind:
-				return invalid("One or more parameter values were invalid: Type mismatch for Index Key %s Expected: %s Actual: %s IndexName: %s", a.name, a.kind, v.Kind, x.name)
+				return invalid("One or more parameter values were invalid: "+
+					"Type mismatch for Index Key %s Expected: %s Actual: %s IndexName: %s",
+					a.name, a.kind, v.Kind, x.name)
 			case emptyKey(v):
-				return invalid("One or more parameter values are not valid. A value specified for a secondary index key is not supported. "+
-					"The AttributeValue for a key attribute cannot contain an empty %s value. IndexName: %s, IndexKey: %s", kindWord(v.Kind), x.name, a.name)
+				return invalid("One or more parameter values are not valid. "+
+					"A value specified for a secondary index key is not supported. "+
+					"The AttributeValue for a key attribute cannot contain an empty %s value. "+
+					"IndexName: %s, IndexKey: %s", kindWord(v.Kind), x.name, a.name)
 			}
 			if err := checkKeySize(v, i == 0); err != nil {
 				return err

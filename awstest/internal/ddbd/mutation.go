@@ -86,7 +86,8 @@ func (in *writeInput) check(kind mutationKind) error {
 	if err := oneOf(in.ReturnItemCollectionMetrics, "returnItemCollectionMetrics", "SIZE", "NONE"); err != nil {
 		return err
 	}
-	if err := oneOf(in.ReturnValuesOnConditionCheckFailure, "returnValuesOnConditionCheckFailure", "ALL_OLD", "NONE"); err != nil {
+	err := oneOf(in.ReturnValuesOnConditionCheckFailure, "returnValuesOnConditionCheckFailure", "ALL_OLD", "NONE")
+	if err != nil {
 		return err
 	}
 	switch {
@@ -100,8 +101,8 @@ func (in *writeInput) check(kind mutationKind) error {
 	return nil
 }
 
-// faulty finds what the request alone shows: a transaction with it is refused as a whole, while any other fault of an item cancels it. No page
-// says so; the recorded answers of paritysuite/dynamodb-conformance on GitHub do.
+// faulty finds errors that show in the request alone. They make DynamoDB refuse a whole transaction, while other item
+// errors cancel it. This is undocumented; see the recorded responses of paritysuite/dynamodb-conformance on GitHub.
 func (m *mutation) faulty() error {
 	if m.kind == kindPut && m.item.Size() > attr.MaxItemSize {
 		return invalid("Item size has exceeded the maximum allowed size")
@@ -139,7 +140,8 @@ func (m *mutation) checkUpdatePaths() error {
 	}
 	for _, path := range m.update.Paths() {
 		if m.table.keys.has(path[0].Name) {
-			return invalid("One or more parameter values were invalid: Cannot update attribute %s. This attribute is part of the key", path[0].Name)
+			return invalid("One or more parameter values were invalid: Cannot update attribute %s. "+
+				"This attribute is part of the key", path[0].Name)
 		}
 	}
 	return nil

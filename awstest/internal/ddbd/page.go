@@ -41,7 +41,8 @@ func (in *pageInput) check() error {
 	if err := checkCapacityMode(in.ReturnConsumedCapacity); err != nil {
 		return err
 	}
-	if err := oneOf(in.Select, "select", "SPECIFIC_ATTRIBUTES", "COUNT", "ALL_ATTRIBUTES", "ALL_PROJECTED_ATTRIBUTES"); err != nil {
+	err := oneOf(in.Select, "select", "SPECIFIC_ATTRIBUTES", "COUNT", "ALL_ATTRIBUTES", "ALL_PROJECTED_ATTRIBUTES")
+	if err != nil {
 		return err
 	}
 	if in.Limit != nil {
@@ -53,7 +54,8 @@ func (in *pageInput) check() error {
 	case in.TableName == "":
 		return missingMember("tableName")
 	case in.Select == "SPECIFIC_ATTRIBUTES" && in.ProjectionExpression == nil:
-		return invalid("Must specify the AttributesToGet or ProjectionExpression when choosing to get SPECIFIC_ATTRIBUTES")
+		return invalid(
+			"Must specify the AttributesToGet or ProjectionExpression when choosing to get SPECIFIC_ATTRIBUTES")
 	case in.Select == "COUNT" && in.ProjectionExpression != nil:
 		return invalid("Cannot specify the ProjectionExpression when choosing to get only the Count")
 	case strings.HasPrefix(in.Select, "ALL_") && in.ProjectionExpression != nil:
@@ -131,7 +133,10 @@ func (in *pageInput) finish(t *table, p pager, projection *expr.Projection, seq 
 
 // parse reads filter and projection with the key condition, which is nil for Scan.
 func (in *pageInput) parse(v view, keyCondition *string) (p parsedPage, err error) {
-	expressions := []expression{{"ProjectionExpression", in.ProjectionExpression}, {"FilterExpression", in.FilterExpression}}
+	expressions := []expression{
+		{"ProjectionExpression", in.ProjectionExpression},
+		{"FilterExpression", in.FilterExpression},
+	}
 	if keyCondition != nil {
 		expressions = append(expressions, expression{"KeyConditionExpression", keyCondition})
 	}

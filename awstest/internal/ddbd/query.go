@@ -22,7 +22,8 @@ func (s *Server) query(in *queryInput) (any, error) {
 		return nil, err
 	}
 	if in.KeyConditionExpression == nil {
-		return nil, invalid("Either the KeyConditions or KeyConditionExpression parameter must be specified in the request.")
+		return nil, invalid(
+			"Either the KeyConditions or KeyConditionExpression parameter must be specified in the request.")
 	}
 	t, v, err := s.view(&in.pageInput)
 	if err != nil {
@@ -34,7 +35,8 @@ func (s *Server) query(in *queryInput) (any, error) {
 	}
 	for _, name := range expr.Names(parsed.filter) {
 		if v.keys.has(name) {
-			return nil, invalid("Filter Expression can only contain non-primary key attributes: Primary key attribute: %s", name)
+			return nil, invalid(
+				"Filter Expression can only contain non-primary key attributes: Primary key attribute: %s", name)
 		}
 	}
 	q := partition{key: parsed.key, forward: in.ScanIndexForward == nil || *in.ScanIndexForward}

@@ -24,7 +24,9 @@ func (m *valueMap) UnmarshalJSON(b []byte) error {
 		var v attr.Value
 		if err := v.UnmarshalJSON(raw[key]); err != nil {
 			if e, ok := err.(*attr.Error); ok {
-				return &attr.Error{Message: "ExpressionAttributeValues contains invalid value: " + e.Message + " for key " + key}
+				return &attr.Error{
+					Message: "ExpressionAttributeValues contains invalid value: " + e.Message + " for key " + key,
+				}
 			}
 			return err
 		}
@@ -67,7 +69,8 @@ func (p placeholders) params(expressions ...expression) (*expr.Params, error) {
 		if len(withValues) > 1 {
 			verb = " are null"
 		}
-		return nil, invalid("ExpressionAttributeValues can only be specified when using expressions: %s%s", strings.Join(withValues, " and "), verb)
+		return nil, invalid("ExpressionAttributeValues can only be specified when using expressions: %s%s",
+			strings.Join(withValues, " and "), verb)
 	}
 	return expr.NewParams(p.ExpressionAttributeNames, p.ExpressionAttributeValues)
 }

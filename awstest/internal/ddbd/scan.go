@@ -62,9 +62,11 @@ func (in *scanInput) checkSegments() error {
 	case in.Segment == nil && in.TotalSegments == nil:
 		return nil
 	case in.TotalSegments == nil:
-		return invalid("The TotalSegments parameter is required but was not present in the request when Segment parameter is present")
+		return invalid("The TotalSegments parameter is required but was not present in the request when Segment " +
+			"parameter is present")
 	case in.Segment == nil:
-		return invalid("The Segment parameter is required but was not present in the request when parameter TotalSegments is present")
+		return invalid("The Segment parameter is required but was not present in the request when parameter " +
+			"TotalSegments is present")
 	}
 	if err := checkRange(*in.TotalSegments, "totalSegments", 1, maxSegments); err != nil {
 		return err

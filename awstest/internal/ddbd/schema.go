@@ -60,10 +60,13 @@ func checkDefinitions(definitions []attributeDefinition) error {
 			return missingMember("attributeDefinitions.member.attributeName")
 		}
 		if !slices.Contains([]string{"S", "N", "B"}, d.AttributeType) {
-			return badValue("'"+d.AttributeType+"'", "attributeDefinitions.1.member.attributeType", "Member must satisfy enum value set: [B, N, S]")
+			return badValue("'"+d.AttributeType+"'", "attributeDefinitions.1.member.attributeType",
+				"Member must satisfy enum value set: [B, N, S]")
 		}
-		if slices.ContainsFunc(definitions[:i], func(o attributeDefinition) bool { return o.AttributeName == d.AttributeName }) {
-			return invalid("One or more parameter values were invalid: Duplicate AttributeName in AttributeDefinitions: %s", d.AttributeName)
+		sameName := func(o attributeDefinition) bool { return o.AttributeName == d.AttributeName }
+		if slices.ContainsFunc(definitions[:i], sameName) {
+			return invalid("One or more parameter values were invalid: "+
+				"Duplicate AttributeName in AttributeDefinitions: %s", d.AttributeName)
 		}
 	}
 	return nil
@@ -85,9 +88,12 @@ func newKeySchema(elements []keyElement, definitions []attributeDefinition) (key
 		return k, invalid("Both the Hash Key and the Range Key element in the KeySchema have the same name")
 	}
 	for i, target := range []*keyAttr{&k.hash, &k.sort}[:len(elements)] {
-		d := slices.IndexFunc(definitions, func(d attributeDefinition) bool { return d.AttributeName == elements[i].AttributeName })
+		d := slices.IndexFunc(definitions, func(d attributeDefinition) bool {
+			return d.AttributeName == elements[i].AttributeName
+		})
 		if d < 0 {
-			return k, invalid("One or more parameter values were invalid: Some index key attributes are not defined in AttributeDefinitions. "+
+			return k, invalid("One or more parameter values were invalid: "+
+				"Some index key attributes are not defined in AttributeDefinitions. "+
 				"Keys: %s, AttributeDefinitions: %s", keyNames(elements), definitionNames(definitions))
 		}
 		*target = keyAttr{elements[i].AttributeName, attr.KindOf(definitions[d].AttributeType)}
@@ -127,10 +133,12 @@ func (p *projection) check() error {
 		return err
 	}
 	if p.ProjectionType == projectSome && len(p.NonKeyAttributes) == 0 {
-		return invalid("One or more parameter values were invalid: ProjectionType is INCLUDE, but NonKeyAttributes is not specified")
+		return invalid("One or more parameter values were invalid: ProjectionType is INCLUDE, " +
+			"but NonKeyAttributes is not specified")
 	}
 	if p.ProjectionType != projectSome && p.NonKeyAttributes != nil {
-		return invalid("One or more parameter values were invalid: ProjectionType is %s, but NonKeyAttributes is specified", p.ProjectionType)
+		return invalid("One or more parameter values were invalid: "+
+			"ProjectionType is %s, but NonKeyAttributes is specified", p.ProjectionType)
 	}
 	return nil
 }

@@ -27,7 +27,11 @@ func New() *Server { return NewAt("us-east-1", "000000000000") }
 
 // NewAt is New in another region and account; both show in ARNs only.
 func NewAt(region, account string) *Server {
-	return &Server{arn: "arn:aws:dynamodb:" + region + ":" + account + ":table/", tables: map[string]*table{}, tokens: receipts{byToken: map[string]receipt{}}}
+	return &Server{
+		arn:    "arn:aws:dynamodb:" + region + ":" + account + ":table/",
+		tables: map[string]*table{},
+		tokens: receipts{byToken: map[string]receipt{}},
+	}
 }
 
 // StaleReads makes GetItem, BatchGetItem, Query and Scan without ConsistentRead see the

@@ -32,7 +32,7 @@ type executeOutput struct {
 	ConsumedCapacity *consumedCapacity `json:",omitempty"`
 }
 
-// statement is a parsed statement on its way. What is wrong with it alone is in err: in a batch that fails only this one.
+// statement is a parsed statement waiting to run. In a batch, its err fails only this statement.
 type statement struct {
 	*partiql.Statement
 	in    *statementInput
@@ -80,7 +80,8 @@ func (st *statement) prepare(s *Server) (err error) {
 	if st.in.Parameters != nil && len(st.in.Parameters) == 0 {
 		return badValue("'[]'", "parameters", "Member must have length greater than or equal to 1")
 	}
-	if err := oneOf(st.in.ReturnValuesOnConditionCheckFailure, "returnValuesOnConditionCheckFailure", "ALL_OLD", "NONE"); err != nil {
+	if err := oneOf(st.in.ReturnValuesOnConditionCheckFailure,
+		"returnValuesOnConditionCheckFailure", "ALL_OLD", "NONE"); err != nil {
 		return err
 	}
 	if st.Statement, err = partiql.Parse(st.in.Statement, st.in.Parameters); err != nil {
@@ -134,8 +135,8 @@ type absent struct{}
 
 func (absent) Eval(item attr.Item) bool { return item == nil }
 
-// ifThere is a DELETE's: the page ql-reference.delete.html has success for an item that does not exist, whatever the condition, while
-// an UPDATE of one fails its condition (ql-reference.update.html).
+// ifThere is the condition of a DELETE. Deleting a missing item always succeeds (ql-reference.delete.html), while
+// updating one fails the condition (ql-reference.update.html).
 type ifThere struct{ expr.Condition }
 
 func (c ifThere) Eval(item attr.Item) bool { return item == nil || c.Condition.Eval(item) }

@@ -45,7 +45,8 @@ func (in *transactWriteInput) check() error {
 		return err
 	}
 	if len(in.ClientRequestToken) > maxToken {
-		return badValue("'"+in.ClientRequestToken+"'", "clientRequestToken", "Member must have length less than or equal to 36")
+		return badValue("'"+in.ClientRequestToken+"'", "clientRequestToken",
+			"Member must have length less than or equal to 36")
 	}
 	if err := oneOf(in.ReturnItemCollectionMetrics, "returnItemCollectionMetrics", "SIZE", "NONE"); err != nil {
 		return err
@@ -89,7 +90,8 @@ func (s *Server) replay(in *transactWriteInput) (any, error) {
 		return nil, nil
 	}
 	if r.digest != in.digest {
-		return nil, refuse(codeMismatch, "The provided request parameters do not match the parameters of the previous request with the same client token")
+		return nil, refuse(codeMismatch, "The provided request parameters do not match the parameters of the "+
+			"previous request with the same client token")
 	}
 	// The service answers the repeat from a read of the items and bills it so.
 	var all bills

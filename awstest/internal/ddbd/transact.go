@@ -75,7 +75,8 @@ func checkTransactCount(n int) error {
 	case n == 0:
 		return badValue("'[]'", "transactItems", "Member must have length greater than or equal to 1")
 	case n > maxTransactItems:
-		return badValue(fmt.Sprintf("'[%d items]'", n), "transactItems", fmt.Sprintf("Member must have length less than or equal to %d", maxTransactItems))
+		return badValue(fmt.Sprintf("'[%d items]'", n),
+			"transactItems", fmt.Sprintf("Member must have length less than or equal to %d", maxTransactItems))
 	}
 	return nil
 }
@@ -182,7 +183,8 @@ func cancelled(reasons []cancellation) error {
 	if !failed {
 		return nil
 	}
-	e := refuse(codeCancelled, "Transaction cancelled, please refer cancellation reasons for specific reasons [%s]", strings.Join(codes, ", "))
+	e := refuse(codeCancelled, "Transaction cancelled, please refer cancellation reasons for specific reasons [%s]",
+		strings.Join(codes, ", "))
 	e.Fields = map[string]any{"CancellationReasons": reasons}
 	return e
 }

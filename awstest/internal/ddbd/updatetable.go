@@ -60,14 +60,17 @@ func (s *Server) updateTable(in *updateTableInput) (any, error) {
 }
 
 func (in *updateTableInput) check() error {
-	nothing := in.BillingMode == "" && in.ProvisionedThroughput == nil && in.GlobalSecondaryIndexUpdates == nil && in.DeletionProtectionEnabled == nil
+	nothing := in.BillingMode == "" && in.ProvisionedThroughput == nil &&
+		in.GlobalSecondaryIndexUpdates == nil && in.DeletionProtectionEnabled == nil
 	switch {
 	case in.StreamSpecification != nil || in.ReplicaUpdates != nil:
 		return unsupported("UpdateTable with StreamSpecification or ReplicaUpdates")
 	case nothing:
-		return invalid("At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, GlobalSecondaryIndexUpdates or SSESpecification or ReplicaUpdates is required")
+		return invalid("At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, " +
+			"GlobalSecondaryIndexUpdates or SSESpecification or ReplicaUpdates is required")
 	case in.BillingMode == provisioned && in.ProvisionedThroughput == nil:
-		return invalid("One or more parameter values were invalid: ProvisionedThroughput must be specified when BillingMode is PROVISIONED")
+		return invalid("One or more parameter values were invalid: " +
+			"ProvisionedThroughput must be specified when BillingMode is PROVISIONED")
 	}
 	if in.BillingMode != "" {
 		if err := checkBilling(in.BillingMode, in.ProvisionedThroughput); err != nil {
@@ -87,7 +90,8 @@ func (in *updateTableInput) check() error {
 		}
 	}
 	if builds > 1 {
-		return refuse(codeLimit, "Subscriber limit exceeded: Only 1 online index can be created or deleted simultaneously per table")
+		return refuse(codeLimit,
+			"Subscriber limit exceeded: Only 1 online index can be created or deleted simultaneously per table")
 	}
 	return nil
 }
@@ -95,7 +99,8 @@ func (in *updateTableInput) check() error {
 func (t *table) updateIndex(u *indexUpdate) error {
 	switch {
 	case u.Create != nil && len(t.indexes) == maxIndexes:
-		return invalid("One or more parameter values were invalid: GlobalSecondaryIndex count exceeds the per-table limit of %d", maxIndexes)
+		return invalid("One or more parameter values were invalid: "+
+			"GlobalSecondaryIndex count exceeds the per-table limit of %d", maxIndexes)
 	case u.Create != nil && t.index(u.Create.IndexName) != nil:
 		return invalid("Attempting to create an index which already exists")
 	case u.Create != nil:

@@ -34,7 +34,8 @@ func (s *Server) view(in *pageInput) (*table, view, error) {
 	case in.ConsistentRead:
 		return nil, view{}, invalid("Consistent reads are not supported on global secondary indexes")
 	case in.Select == "ALL_ATTRIBUTES" && x.projection.ProjectionType != projectAll:
-		return nil, view{}, invalid("One or more parameter values were invalid: Select type ALL_ATTRIBUTES is not supported for global secondary index %s because its projection type is not ALL", x.name)
+		return nil, view{}, invalid("One or more parameter values were invalid: Select type ALL_ATTRIBUTES is not "+
+			"supported for global secondary index %s because its projection type is not ALL", x.name)
 	}
 	return t, view{past, x, x.keys, &x.rows}, nil
 }
@@ -53,7 +54,8 @@ func (v view) checkProjection(p *expr.Projection) error {
 		}
 	}
 	if absent != nil {
-		return invalid("One or more parameter values were invalid: Global secondary index %s does not project [%s]", v.index.name, strings.Join(absent, ", "))
+		return invalid("One or more parameter values were invalid: Global secondary index %s does not project [%s]",
+			v.index.name, strings.Join(absent, ", "))
 	}
 	return nil
 }

@@ -32,13 +32,15 @@ func (in createInput) check() (fifo bool, refusal *wire.Error) {
 	name, suffix := strings.CutSuffix(in.QueueName, fifoSuffix)
 	switch v, given := in.Attributes["FifoQueue"]; {
 	case v == "true" && (!suffix || !madeOf(name, 80-len(fifoSuffix), "_-")):
-		return false, refuse("InvalidParameterValue", "The name of a FIFO queue can only include alphanumeric characters, hyphens, or underscores, must end with .fifo suffix and be 1 to 80 in length.")
+		return false, refuse("InvalidParameterValue", "The name of a FIFO queue can only include alphanumeric "+
+			"characters, hyphens, or underscores, must end with .fifo suffix and be 1 to 80 in length.")
 	case v == "true":
 		return true, nil
 	case given:
 		return false, refuse("InvalidAttributeName", "Unknown Attribute FifoQueue.")
 	case !madeOf(in.QueueName, 80, "_-"):
-		return false, refuse("InvalidParameterValue", "Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length")
+		return false, refuse("InvalidParameterValue",
+			"Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length")
 	}
 	return false, nil
 }
@@ -57,7 +59,8 @@ func (s at) createQueue(in createInput) (any, *wire.Error) {
 	if old := s.queues[in.QueueName]; old != nil {
 		for _, name := range slices.Sorted(maps.Keys(in.Attributes)) {
 			if old.attributes[name] != q.attributes[name] {
-				return nil, refuse("QueueNameExists", "A queue already exists with the same name and a different value for attribute %s", name)
+				return nil, refuse("QueueNameExists",
+					"A queue already exists with the same name and a different value for attribute %s", name)
 			}
 		}
 		return urlOutput{s.url(old.name)}, nil

@@ -18,7 +18,8 @@ type taken struct {
 	visible time.Time // as the answer left it: another value says that somebody changed it
 }
 
-// checkAttempt: https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html#API_ReceiveMessage_RequestSyntax
+// checkAttempt validates the receive attempt id.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html#API_ReceiveMessage_RequestSyntax
 func (in receiveInput) checkAttempt() *wire.Error {
 	if len(in.ReceiveRequestAttemptID) > 128 {
 		return badValue(in.ReceiveRequestAttemptID, "ReceiveRequestAttemptId", "It can have at most 128 characters.")
@@ -26,8 +27,8 @@ func (in receiveInput) checkAttempt() *wire.Error {
 	return nil
 }
 
-// repeated gives a call that is sent again what the first one was given, with the same handles, and starts their visibility anew. That
-// holds for five minutes, while all of them are in flight and none was changed; else the call is like a new one.
+// repeated gives a retried call the same messages and handles as the first, and restarts their visibility timeout. This
+// works for five minutes, while all of them are in flight and unchanged. Otherwise the call counts as new.
 func (q *queue) repeated(p *poll, now time.Time) []*message {
 	a, known := q.attempts[p.in.ReceiveRequestAttemptID]
 	if !known || now.Sub(a.at) >= dedupInterval {

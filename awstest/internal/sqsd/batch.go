@@ -16,12 +16,14 @@ func checkBatch(ids []string) *wire.Error {
 		return refuse("EmptyBatchRequest", "There should be at least one entry in the request.")
 	}
 	if len(ids) > 10 {
-		return refuse("TooManyEntriesInBatchRequest", "Maximum number of entries per request are 10. You have sent %d.", len(ids))
+		return refuse("TooManyEntriesInBatchRequest", "Maximum number of entries per request are 10. You have sent %d.",
+			len(ids))
 	}
 	seen := map[string]bool{}
 	for _, id := range ids {
 		if !madeOf(id, 80, "_-") {
-			return refuse("InvalidBatchEntryId", "A batch entry id can only contain alphanumeric characters, hyphens and underscores. It can be at most 80 letters long.")
+			return refuse("InvalidBatchEntryId", "A batch entry id can only contain alphanumeric characters, "+
+				"hyphens and underscores. It can be at most 80 letters long.")
 		}
 		if seen[id] {
 			return refuse("BatchEntryIdsNotDistinct", "Id %s repeated.", id)

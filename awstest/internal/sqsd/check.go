@@ -36,7 +36,8 @@ func (in sendInput) check(limit int) *wire.Error {
 		return refuse("InvalidMessageContents", "Invalid characters in the message body.")
 	}
 	if len(in.MessageAttributes) > 10 {
-		return refuse("InvalidParameterValue", "Number of message attributes [%d] exceeds the allowed maximum [10].", len(in.MessageAttributes))
+		return refuse("InvalidParameterValue", "Number of message attributes [%d] exceeds the allowed maximum [10].",
+			len(in.MessageAttributes))
 	}
 	for _, name := range slices.Sorted(maps.Keys(in.MessageAttributes)) {
 		if err := checkAttribute(name, in.MessageAttributes[name]); err != nil {
@@ -45,11 +46,13 @@ func (in sendInput) check(limit int) *wire.Error {
 	}
 	for name, a := range in.MessageSystemAttributes {
 		if name != "AWSTraceHeader" || a.DataType != "String" || a.StringValue == nil || *a.StringValue == "" {
-			return refuse("InvalidParameterValue", "Message system attribute '%s' is invalid: only AWSTraceHeader can be set, as a String that is not empty.", name)
+			return refuse("InvalidParameterValue", "Message system attribute '%s' is invalid: "+
+				"only AWSTraceHeader can be set, as a String that is not empty.", name)
 		}
 	}
 	if in.size() > limit {
-		return refuse("InvalidParameterValue", "One or more parameters are invalid. Reason: Message must be shorter than %d bytes.", limit)
+		return refuse("InvalidParameterValue",
+			"One or more parameters are invalid. Reason: Message must be shorter than %d bytes.", limit)
 	}
 	return nil
 }
@@ -63,15 +66,20 @@ func checkAttribute(name string, a attribute) *wire.Error {
 	kind, _, _ := strings.Cut(a.DataType, ".")
 	switch {
 	case kind != "String" && kind != "Number" && kind != "Binary" || len(a.DataType) > 256:
-		return refuse("InvalidParameterValue", "The type of message (user) attribute '%s' is invalid. You must use only the following supported type prefixes: Binary, Number, String.", name)
-	case kind == "Binary" && len(a.BinaryValue) == 0, kind != "Binary" && (a.StringValue == nil || *a.StringValue == ""):
-		return refuse("InvalidParameterValue", "Message (user) attribute '%s' must contain a non-empty value of type '%s'.", name, kind)
+		return refuse("InvalidParameterValue", "The type of message (user) attribute '%s' is invalid. "+
+			"You must use only the following supported type prefixes: Binary, Number, String.", name)
+	case kind == "Binary" && len(a.BinaryValue) == 0,
+		kind != "Binary" && (a.StringValue == nil || *a.StringValue == ""):
+		return refuse("InvalidParameterValue",
+			"Message (user) attribute '%s' must contain a non-empty value of type '%s'.", name, kind)
 	case kind == "Binary" && a.StringValue != nil, kind != "Binary" && a.BinaryValue != nil:
-		return refuse("InvalidParameterValue", "Message (user) attribute '%s' has a value that is not of its type.", name)
+		return refuse("InvalidParameterValue", "Message (user) attribute '%s' has a value that is not of its type.",
+			name)
 	case kind != "Binary" && !textOK(*a.StringValue):
 		return refuse("InvalidParameterValue", "Invalid characters in the value of message attribute '%s'.", name)
 	case kind == "Number" && !isNumber(*a.StringValue):
-		return refuse("InvalidParameterValue", "Can't cast the value of message (user) attribute '%s' to a number.", name)
+		return refuse("InvalidParameterValue", "Can't cast the value of message (user) attribute '%s' to a number.",
+			name)
 	}
 	return nil
 }
@@ -98,7 +106,8 @@ func isNumber(s string) bool {
 			digits, started = digits+1, true
 		}
 	}
-	return len(exact)-len(unsigned) <= 1 && strings.ContainsAny(exact, "0123456789") && digits <= 38 && exponent >= -128 && exponent <= 126
+	return len(exact)-len(unsigned) <= 1 && strings.ContainsAny(exact, "0123456789") &&
+		digits <= 38 && exponent >= -128 && exponent <= 126
 }
 
 // madeOf: 1 to limit ASCII letters, digits and extra characters.

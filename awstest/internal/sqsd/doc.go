@@ -1,11 +1,11 @@
-// Package sqsd is SQS in the process: standard and FIFO queues with long polls, visibility, delays, dead letters, moves of messages,
-// batches and limits.
+// Package sqsd is an in-process SQS. It has standard and FIFO queues, long polls, visibility timeouts, delays,
+// dead-letter queues, move tasks, batches and limits.
 //
-// It holds no goroutine: what time does to messages is worked out from the clock when a call looks. A long poll waits on a channel
-// that every change of its queue closes, and on a timer for the next moment at which a message becomes visible; both are
-// made by the poll itself, so that a poll inside a testing/synctest bubble counts as blocked wherever the queue was made.
+// It runs no goroutine: each call works out from the clock what has expired. A long poll waits on a channel that any
+// change to its queue closes, and on a timer for the next message to become visible. The poll creates both itself, so
+// testing/synctest counts it as blocked wherever the queue was created.
 //
-// Where AWS leaves the outcome open, it does what a careful client must be ready for: a standard queue accepts a delete with an
-// older receipt handle and keeps the message. Where AWS is slow or rations, it is not: counts are exact, a purge and the re-use of
-// a deleted queue's name work at once, and a move task has ended when its start is answered.
+// Where AWS leaves an outcome open, sqsd picks the harder case for a client. For example, a standard queue accepts a
+// delete with an old receipt handle but keeps the message. AWS's delays and quotas are not copied: counts are exact,
+// purges and move tasks finish at once, and a deleted queue's name is free at once.
 package sqsd

@@ -21,15 +21,16 @@ func queryCode(code string) string {
 	case "MessageNotInflight", "TooManyEntriesInBatchRequest", "EmptyBatchRequest", "BatchEntryIdsNotDistinct",
 		"InvalidBatchEntryId", "BatchRequestTooLong", "UnsupportedOperation":
 		return "AWS.SimpleQueueService." + code
-	case "ReceiptHandleIsInvalid", "OverLimit", "InvalidMessageContents", "InvalidAttributeName", "InvalidAttributeValue",
+	case "ReceiptHandleIsInvalid", "OverLimit", "InvalidMessageContents",
+		"InvalidAttributeName", "InvalidAttributeValue",
 		"InvalidAddress", "ResourceNotFoundException", "RequestThrottled":
 		return code
 	}
 	return ""
 }
 
-// QueryError is the value of the header x-amzn-query-error for an error code; ok is false if it has none. SDKs report the
-// code of the header in place of the one in the body.
+// QueryError returns the x-amzn-query-error header for an error code. ok is false if the code has none. SDKs report the
+// header's code instead of the body's.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-json-faqs.html
 func QueryError(code string) (value string, ok bool) {
 	q := queryCode(plain(code))
@@ -51,7 +52,8 @@ func missing(parameter string) *wire.Error {
 
 // badValue words the fault of one parameter as SQS does.
 func badValue(value any, parameter, reason string, args ...any) *wire.Error {
-	return refuse("InvalidParameterValue", "Value %v for parameter %s is invalid. Reason: %s", value, parameter, fmt.Sprintf(reason, args...))
+	return refuse("InvalidParameterValue", "Value %v for parameter %s is invalid. Reason: %s",
+		value, parameter, fmt.Sprintf(reason, args...))
 }
 
 func noQueue() *wire.Error {

@@ -30,12 +30,12 @@ func (q *queue) leave(m *message) {
 	}
 }
 
-// open lists the groups of which a message can be handed out, the one whose first message is oldest first: nothing of a group is
-// handed out past a message of it that is hidden.
+// open lists the groups that can deliver a message, ordered by their first message, oldest first. A hidden message
+// blocks the later messages of its group.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/using-messagegroupid-property.html
 //
-// The page can be read as if a first message that was handed back had to wait for those behind it that are still in flight. Answers
-// recorded of SQS hand it out at once, which is also the harder case for a consumer.
+// The page suggests that a returned first message waits for later messages that are still in flight. Recorded SQS
+// responses show it is delivered at once, which is also the harder case for a consumer.
 func (q *queue) open(now time.Time) []*group {
 	var out []*group
 	for _, g := range q.groups {

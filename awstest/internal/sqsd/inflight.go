@@ -29,9 +29,9 @@ func (q *queue) byHandle(handle string, now time.Time) (m *message, refusal *wir
 	return nil, nil
 }
 
-// erase deletes by the handle of the last receive, expired or not. Of an older handle the API reference says that the request
-// succeeds but the message might not be deleted: here it never is, the case that a client can notice. A FIFO queue
-// refuses a handle that has expired, which an older one has.
+// erase deletes a message by its latest handle, expired or not. With an older handle, AWS says the request succeeds but
+// might not delete the message. Here it never does, because a client can notice that case. A FIFO queue refuses expired
+// handles, which include all older ones.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_DeleteMessage.html
 func (q *queue) erase(e handleInput, now time.Time) *wire.Error {
 	m, err := q.byHandle(e.ReceiptHandle, now)
@@ -74,14 +74,16 @@ func (q *queue) hide(e handleInput, now time.Time) *wire.Error {
 		return err
 	}
 	if m == nil {
-		return badValue(handle, "ReceiptHandle", "Message does not exist or is not available for visibility timeout change.")
+		return badValue(handle, "ReceiptHandle",
+			"Message does not exist or is not available for visibility timeout change.")
 	}
 	if m.handle != handle || !m.flying {
 		return refuse("MessageNotInflight", "The specified message isn't in flight.")
 	}
 	until := now.Add(time.Duration(*timeout) * time.Second)
 	if until.After(m.received.Add(maxVisibility)) {
-		return badValue(*timeout, "VisibilityTimeout", "Total VisibilityTimeout for the message is beyond the limit [43200 seconds].")
+		return badValue(*timeout, "VisibilityTimeout",
+			"Total VisibilityTimeout for the message is beyond the limit [43200 seconds].")
 	}
 	m.visible = until
 	q.place(m, now)

@@ -63,7 +63,8 @@ func (s *Server) ends(in moveInput) (source, target *queue, refusal *wire.Error)
 		return nil, nil, missing("SourceArn")
 	}
 	if source = s.byARN(in.SourceArn); source == nil {
-		return nil, nil, refuse("ResourceNotFoundException", "The resource that you specified for the SourceArn parameter doesn't exist.")
+		return nil, nil, refuse("ResourceNotFoundException",
+			"The resource that you specified for the SourceArn parameter doesn't exist.")
 	}
 	isTarget := false
 	for _, q := range s.queues {
@@ -76,7 +77,8 @@ func (s *Server) ends(in moveInput) (source, target *queue, refusal *wire.Error)
 		return source, nil, nil
 	}
 	if target = s.byARN(in.DestinationArn); target == nil {
-		return nil, nil, refuse("ResourceNotFoundException", "The resource that you specified for the DestinationArn parameter doesn't exist.")
+		return nil, nil, refuse("ResourceNotFoundException",
+			"The resource that you specified for the DestinationArn parameter doesn't exist.")
 	}
 	if target == source || target.fifo != source.fifo {
 		return nil, nil, badValue(in.DestinationArn, "DestinationArn", "It must be another queue of the same type.")
@@ -118,7 +120,8 @@ func (s at) listMoves(in moveInput) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byARN(in.SourceArn) == nil {
-		return nil, refuse("ResourceNotFoundException", "The resource that you specified for the SourceArn parameter doesn't exist.")
+		return nil, refuse("ResourceNotFoundException",
+			"The resource that you specified for the SourceArn parameter doesn't exist.")
 	}
 	limit := 1
 	if in.MaxResults != nil {
@@ -132,7 +135,8 @@ func (s at) listMoves(in moveInput) (any, *wire.Error) {
 			out = append(out, moveEntry{
 				Status: "COMPLETED", SourceArn: t.in.SourceArn, DestinationArn: t.in.DestinationArn,
 				MaxNumberOfMessagesPerSecond:     t.in.MaxNumberOfMessagesPerSecond,
-				ApproximateNumberOfMessagesMoved: t.moved, ApproximateNumberOfMessagesToMove: t.moved, StartedTimestamp: t.start.UnixMilli(),
+				ApproximateNumberOfMessagesMoved: t.moved, ApproximateNumberOfMessagesToMove: t.moved,
+				StartedTimestamp: t.start.UnixMilli(),
 			})
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// queue is one queue; all is guarded by the server's mu. Each message is in byID. A hidden one lies in the pile hidden as well; a
-// visible one in ready if the queue is standard, and in the list of its group if it is FIFO, hidden or not.
+// queue is guarded by the server's mu. byID holds every message, and hidden holds the hidden ones. A standard queue
+// keeps its visible messages in ready. A FIFO queue keeps all messages in the lists of their groups.
 type queue struct {
 	name              string
 	fifo              bool

@@ -91,7 +91,8 @@ func (s at) look(p *poll) (got []received, changed <-chan struct{}, next time.Ti
 	q.settle(now)
 	limit := min(p.limit, s.maxInFlight-q.flying)
 	if limit <= 0 && !q.fifo && !p.long {
-		return nil, nil, time.Time{}, refuse("OverLimit", "Too many messages are in flight: at most %d can be.", s.maxInFlight)
+		return nil, nil, time.Time{}, refuse("OverLimit", "Too many messages are in flight: at most %d can be.",
+			s.maxInFlight)
 	}
 	list := q.repeated(p, now)
 	if len(list) == 0 {

@@ -43,7 +43,8 @@ func (s *Server) checkRedrive(q *queue, policy string) (string, *wire.Error) {
 	bad := func(reason string) *wire.Error { return badValue(policy, "RedrivePolicy", "%s", reason) }
 	r, err := parseRedrive(policy)
 	if err != nil || r.Count < 1 || r.Count > 1000 {
-		return "", bad("It must be JSON with deadLetterTargetArn and maxReceiveCount; valid values of maxReceiveCount are from 1 to 1000 both inclusive.")
+		return "", bad("It must be JSON with deadLetterTargetArn and maxReceiveCount; " +
+			"valid values of maxReceiveCount are from 1 to 1000 both inclusive.")
 	}
 	target := s.byARN(r.Target)
 	switch {
@@ -72,8 +73,10 @@ func checkAllow(policy string) (string, *wire.Error) {
 	var p allowPolicy
 	err := json.Unmarshal([]byte(policy), &p)
 	byQueue := p.Permission == "byQueue"
-	if err != nil || !byQueue && p.Permission != "allowAll" && p.Permission != "denyAll" || byQueue != (len(p.Sources) > 0) || len(p.Sources) > 10 {
-		return "", badValue(policy, "RedriveAllowPolicy", "redrivePermission must be allowAll, denyAll, or byQueue with 1 to 10 sourceQueueArns.")
+	if err != nil || !byQueue && p.Permission != "allowAll" && p.Permission != "denyAll" ||
+		byQueue != (len(p.Sources) > 0) || len(p.Sources) > 10 {
+		return "", badValue(policy, "RedriveAllowPolicy",
+			"redrivePermission must be allowAll, denyAll, or byQueue with 1 to 10 sourceQueueArns.")
 	}
 	canonical, err := json.Marshal(p)
 	if err != nil {
@@ -85,12 +88,13 @@ func checkAllow(policy string) (string, *wire.Error) {
 func (q *queue) allows(arn string) bool {
 	var p allowPolicy
 	_ = json.Unmarshal([]byte(q.attributes["RedriveAllowPolicy"]), &p) // checked when it was set; none allows all
-	return p.Permission == "" || p.Permission == "allowAll" || p.Permission == "byQueue" && slices.Contains(p.Sources, arn)
+	return p.Permission == "" || p.Permission == "allowAll" ||
+		p.Permission == "byQueue" && slices.Contains(p.Sources, arn)
 }
 
-// bury moves a message that would be received once too often to the dead-letter queue. It keeps its id, attributes and
-// receive count; of when it was sent, a standard queue keeps the time, so that it expires as if it had never moved. On FIFO queues its id
-// takes the place of its deduplication id, so that two messages which shared one, at different times, are both kept.
+// bury moves a message that has used up its receives to the dead-letter queue. The message keeps its id, attributes and
+// receive count. On a standard queue it also keeps its send time, so it expires as if it had never moved. On a FIFO
+// queue its id replaces its deduplication id, so two messages that once shared one are both kept.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/setting-up-dead-letter-queue-retention.html
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-configure-dead-letter-queue-redrive.html
 func (s *Server) bury(q *queue, m *message, now time.Time) bool {

@@ -70,7 +70,8 @@ func (s *Server) put(q *queue, in sendInput) (sent, *wire.Error) {
 	}
 	out := sent{
 		ID: in.ID, MessageID: first.id, MD5OfMessageBody: md5Hex(in.MessageBody),
-		MD5OfMessageAttributes: attributesMD5(in.MessageAttributes), MD5OfMessageSystemAttributes: attributesMD5(in.MessageSystemAttributes),
+		MD5OfMessageAttributes:       attributesMD5(in.MessageAttributes),
+		MD5OfMessageSystemAttributes: attributesMD5(in.MessageSystemAttributes),
 	}
 	if q.fifo {
 		out.SequenceNumber = first.sequence()
@@ -78,8 +79,8 @@ func (s *Server) put(q *queue, in sendInput) (sent, *wire.Error) {
 	return out, nil
 }
 
-// firstSend is the message that a FIFO queue recognises in m: it was sent less than five minutes ago. nil: m is new, and from now
-// on will be recognised.
+// firstSend returns the message of the last five minutes that m duplicates on a FIFO queue. If there is none, it
+// remembers m and returns nil.
 func (s *Server) firstSend(q *queue, m *message, now time.Time) *message {
 	if !q.fifo {
 		return nil
@@ -99,18 +100,22 @@ func (s *Server) firstSend(q *queue, m *message, now time.Time) *message {
 // checkIDs: a standard queue takes a group for fairness, but no deduplication.
 func (q *queue) checkIDs(in sendInput) *wire.Error {
 	if !idOK(in.MessageGroupID) {
-		return badValue(in.MessageGroupID, "MessageGroupId", "MessageGroupId can only include alphanumeric and punctuation characters. 1 to 128 in length.")
+		return badValue(in.MessageGroupID, "MessageGroupId",
+			"MessageGroupId can only include alphanumeric and punctuation characters. 1 to 128 in length.")
 	}
 	if !idOK(in.MessageDeduplicationID) {
-		return badValue(in.MessageDeduplicationID, "MessageDeduplicationId", "MessageDeduplicationId can only include alphanumeric and punctuation characters. 1 to 128 in length.")
+		return badValue(in.MessageDeduplicationID, "MessageDeduplicationId",
+			"MessageDeduplicationId can only include alphanumeric and punctuation characters. 1 to 128 in length.")
 	}
 	switch {
 	case !q.fifo && in.MessageDeduplicationID != "":
-		return badValue(in.MessageDeduplicationID, "MessageDeduplicationId", "The request include parameter that is not valid for this queue type.")
+		return badValue(in.MessageDeduplicationID, "MessageDeduplicationId",
+			"The request include parameter that is not valid for this queue type.")
 	case q.fifo && in.MessageGroupID == "":
 		return missing("MessageGroupId")
 	case q.fifo && in.MessageDeduplicationID == "" && q.attributes["ContentBasedDeduplication"] != "true":
-		return refuse("InvalidParameterValue", "The queue should either have ContentBasedDeduplication enabled or MessageDeduplicationId provided explicitly.")
+		return refuse("InvalidParameterValue", "The queue should either have ContentBasedDeduplication enabled or "+
+			"MessageDeduplicationId provided explicitly.")
 	}
 	return nil
 }
@@ -148,7 +153,8 @@ func (s at) sendMessageBatch(in batchInput[sendInput]) (any, *wire.Error) {
 		return nil, err
 	}
 	if total > maxMessage {
-		return nil, refuse("BatchRequestTooLong", "Batch requests cannot be longer than %d bytes. You have sent %d bytes.", maxMessage, total)
+		return nil, refuse("BatchRequestTooLong",
+			"Batch requests cannot be longer than %d bytes. You have sent %d bytes.", maxMessage, total)
 	}
 	var res results
 	for _, e := range in.Entries {

@@ -35,7 +35,10 @@ func fifoChoices() map[string][]string {
 
 // otherSettings are kept as given, or checked elsewhere.
 func otherSettings() []string {
-	return []string{"Policy", "RedrivePolicy", "RedriveAllowPolicy", "KmsMasterKeyId", "KmsDataKeyReusePeriodSeconds", "SqsManagedSseEnabled"}
+	return []string{
+		"Policy", "RedrivePolicy", "RedriveAllowPolicy", "KmsMasterKeyId",
+		"KmsDataKeyReusePeriodSeconds", "SqsManagedSseEnabled",
+	}
 }
 
 func defaults(fifo bool) map[string]string {
@@ -64,7 +67,8 @@ func (s *Server) apply(q *queue, attributes map[string]string) *wire.Error {
 		}
 	}
 	if next["FifoThroughputLimit"] == "perMessageGroupId" && next["DeduplicationScope"] != "messageGroup" {
-		return refuse("InvalidAttributeValue", "The perMessageGroupId value is allowed only when the value for DeduplicationScope is messageGroup.")
+		return refuse("InvalidAttributeValue",
+			"The perMessageGroupId value is allowed only when the value for DeduplicationScope is messageGroup.")
 	}
 	q.attributes = next
 	q.redrive, _ = parseRedrive(next["RedrivePolicy"]) // checked by canonical

@@ -26,7 +26,13 @@ type received struct {
 
 // view is the message as a receive answers it: attributes only if they were asked for.
 func (m *message) view(q *queue, in receiveInput, account string) received {
-	out := received{MessageID: m.id, ReceiptHandle: m.handle, Body: m.body, MD5OfBody: md5Hex(m.body), MessageAttributes: map[string]attribute{}}
+	out := received{
+		MessageID:         m.id,
+		ReceiptHandle:     m.handle,
+		Body:              m.body,
+		MD5OfBody:         md5Hex(m.body),
+		MessageAttributes: map[string]attribute{},
+	}
 	for name, a := range m.attributes {
 		if asked(in.MessageAttributeNames, name) {
 			out.MessageAttributes[name] = a
@@ -35,7 +41,9 @@ func (m *message) view(q *queue, in receiveInput, account string) received {
 	out.MD5OfMessageAttributes = attributesMD5(out.MessageAttributes)
 	names := slices.Concat(in.AttributeNames, in.MessageSystemAttributeNames)
 	out.Attributes = m.systemAttributes(q, account)
-	maps.DeleteFunc(out.Attributes, func(name, _ string) bool { return !slices.Contains(names, name) && !slices.Contains(names, "All") })
+	maps.DeleteFunc(out.Attributes, func(name, _ string) bool {
+		return !slices.Contains(names, name) && !slices.Contains(names, "All")
+	})
 	return out
 }
 
@@ -59,10 +67,11 @@ func (m *message) systemAttributes(q *queue, account string) map[string]string {
 	return all
 }
 
-// checkNames refuses names that no message has. AttributeNames, the older parameter, may also be names of a queue's attributes.
+// checkNames refuses unknown attribute names. The older parameter AttributeNames may also name queue attributes.
 func (in receiveInput) checkNames() *wire.Error {
 	known := []string{
-		"All", "SenderId", "SentTimestamp", "ApproximateReceiveCount", "ApproximateFirstReceiveTimestamp", "SequenceNumber",
+		"All", "SenderId", "SentTimestamp", "ApproximateReceiveCount",
+		"ApproximateFirstReceiveTimestamp", "SequenceNumber",
 		"MessageDeduplicationId", "MessageGroupId", "AWSTraceHeader", "DeadLetterQueueSourceArn",
 	}
 	for _, name := range in.MessageSystemAttributeNames {
@@ -73,7 +82,7 @@ func (in receiveInput) checkNames() *wire.Error {
 	return nil
 }
 
-// asked: by name, by the beginning with .* after it, or all.
+// asked reports whether names select an attribute: by its name, by a prefix followed by .*, or by asking for all.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html#SQS-ReceiveMessage-request-MessageAttributeNames
 func asked(names []string, name string) bool {
 	return slices.ContainsFunc(names, func(n string) bool {

@@ -25,7 +25,8 @@ func (v *Value) read(b []byte, depth int) error {
 			continue
 		}
 		if kind != KindNone {
-			return errorf("Supplied AttributeValue has more than one datatypes set, must contain exactly one of the supported datatypes")
+			return errorf("Supplied AttributeValue has more than one datatypes set, " +
+				"must contain exactly one of the supported datatypes")
 		}
 		kind = k
 	}
@@ -117,7 +118,8 @@ func decodeNull(raw []byte) error {
 		return err
 	}
 	if !yes {
-		return errorf("One or more parameter values were invalid: Null attribute value types must have the value of true")
+		return errorf(
+			"One or more parameter values were invalid: Null attribute value types must have the value of true")
 	}
 	return nil
 }
@@ -183,7 +185,8 @@ func (v *Value) duplicates(members []json.RawMessage) error {
 	}
 	list := "[" + strings.Join(shown, ", ") + "]"
 	if v.Kind == KindBS {
-		return errorf("One or more parameter values were invalid: Input collection %sof type BS contains duplicates.", list)
+		return errorf("One or more parameter values were invalid: Input collection %sof type BS contains duplicates.",
+			list)
 	}
 	return errorf("One or more parameter values were invalid: Input collection %s contains duplicates.", list)
 }

@@ -95,7 +95,8 @@ func newNumber(neg bool, digits string, exp int) (Number, error) {
 	case exp-1 > maxExponent:
 		return Number{}, overflow()
 	case exp-1 < minExponent:
-		return Number{}, errorf("Number underflow. Attempting to store a number with magnitude smaller than supported range")
+		return Number{}, errorf(
+			"Number underflow. Attempting to store a number with magnitude smaller than supported range")
 	case len(trimmed) > maxDigits:
 		return Number{}, errorf("Attempting to store more than 38 significant digits in a Number")
 	}

@@ -2,7 +2,7 @@ package attr
 
 import "encoding/json"
 
-// Plain is the value in Go's own types: string, [json.Number], []byte, bool, nil, []string, []json.Number, [][]byte, []any and
+// Plain returns the value as a string, [json.Number], []byte, bool, nil, []string, []json.Number, [][]byte, []any or
 // map[string]any.
 func (v Value) Plain() any {
 	switch v.Kind {

@@ -54,7 +54,8 @@ func (p *parser) checkFunction(name string, args []Operand) bool {
 }
 
 func operandCount(name string, n int) error {
-	return errorf("Incorrect number of operands for operator or function; operator or function: %s, number of operands: %d", name, n)
+	return errorf("Incorrect number of operands for operator or function; operator or function: %s, "+
+		"number of operands: %d", name, n)
 }
 
 func (p *parser) checkArguments(name string, args []Operand) {
@@ -87,7 +88,8 @@ func (p *parser) checkTypeName(arg Operand) {
 	case l.Val.Exists() && l.Val.Kind != attr.KindS:
 		p.note(rankTypes, wrongType(fnType, l.Val.Kind.String()))
 	case l.Val.Exists() && attr.KindOf(l.Val.Str) == attr.KindNone:
-		p.note(rankTypes, errorf("Invalid attribute type name found; type: %s, valid types: {B,NULL,SS,BOOL,L,BS,N,NS,S,M}", l.Val.Str))
+		p.note(rankTypes, errorf(
+			"Invalid attribute type name found; type: %s, valid types: {B,NULL,SS,BOOL,L,BS,N,NS,S,M}", l.Val.Str))
 	}
 }
 
@@ -96,7 +98,8 @@ func requiresPath(name string) error {
 }
 
 func wrongType(name, kind string) error {
-	return errorf("Incorrect operand type for operator or function; operator or function: %s, operand type: %s", name, kind)
+	return errorf("Incorrect operand type for operator or function; operator or function: %s, operand type: %s",
+		name, kind)
 }
 
 // staticKind is an operand's type where it is known without an item.
@@ -119,7 +122,8 @@ func (p *parser) checkOrdered(op string, operands ...Operand) {
 		switch k := staticKind(o); k {
 		case attr.KindNone, attr.KindS, attr.KindN, attr.KindB:
 		default:
-			p.note(rankTypes, errorf("Incorrect operand type for operator or function; operator: %s, operand type: %s", op, k))
+			p.note(rankTypes, errorf("Incorrect operand type for operator or function; operator: %s, operand type: %s",
+				op, k))
 		}
 	}
 }
@@ -128,8 +132,9 @@ func (p *parser) checkDistinct(op string, x, y Operand) {
 	a, okA := x.(Path)
 	b, okB := y.(Path)
 	if okA && okB && p.err == nil && slices.Equal(a, b) {
-		p.note(rankDistinct, errorf("The first operand must be distinct from the remaining operands for this operator or function; "+
-			"operator: %s, first operand: %s", op, a))
+		p.note(rankDistinct, errorf(
+			"The first operand must be distinct from the remaining operands for this operator or function; "+
+				"operator: %s, first operand: %s", op, a))
 	}
 }
 
@@ -146,7 +151,8 @@ func (p *parser) checkBounds(lo, hi Operand) {
 		problem = "upper bound to be greater than or equal to lower bound"
 	}
 	if problem != "" {
-		p.note(rankTypes, errorf("The BETWEEN operator requires %s; lower bound operand: AttributeValue: %s, upper bound operand: AttributeValue: %s",
+		p.note(rankTypes, errorf("The BETWEEN operator requires %s; lower bound operand: "+
+			"AttributeValue: %s, upper bound operand: AttributeValue: %s",
 			problem, shown(a.Val), shown(b.Val)))
 	}
 }

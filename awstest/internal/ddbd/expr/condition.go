@@ -136,7 +136,8 @@ func (p *parser) in(n node) node {
 	list := p.arguments()
 	p.operators++
 	if len(list) > maxIn {
-		p.note(rankLimits, errorf("The IN operator is provided with too many operands; number of operands: %d", len(list)))
+		p.note(rankLimits, errorf("The IN operator is provided with too many operands; number of operands: %d",
+			len(list)))
 	}
 	return node{cond: In{x, list}}
 }

@@ -126,10 +126,12 @@ func (p *Params) KeyCondition(text string, hash, sort KeyAttr) (KeyCondition, er
 func (t keyTerm) checkKind(kind attr.Kind) error {
 	for _, v := range t.Values {
 		if v.Kind != kind {
-			return errorf("One or more parameter values were invalid: Condition parameter type does not match schema type")
+			return errorf(
+				"One or more parameter values were invalid: Condition parameter type does not match schema type")
 		}
 		if v.Kind != attr.KindN && v.Str == "" && t.Op != fnBeginsWith {
-			return errorf("One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty %s value. Key: %s",
+			return errorf("One or more parameter values are not valid. "+
+				"The AttributeValue for a key attribute cannot contain an empty %s value. Key: %s",
 				strings.ToLower(typeWord(v.Kind)), t.name)
 		}
 	}
@@ -195,7 +197,8 @@ func appendTerm(terms []keyTerm, op string, key Operand, values ...Operand) ([]k
 		l, ok := v.(Literal)
 		if !ok {
 			if _, isPath := v.(Path); isPath {
-				return nil, errorf("Invalid condition in KeyConditionExpression: Multiple attribute names used in one condition")
+				return nil, errorf(
+					"Invalid condition in KeyConditionExpression: Multiple attribute names used in one condition")
 			}
 			return nil, errorf("KeyConditionExpressions cannot contain nested operations")
 		}

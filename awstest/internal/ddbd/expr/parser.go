@@ -147,7 +147,8 @@ func (p *parser) path() Path {
 			p.expect("]")
 		default:
 			if len(path) > maxPathDepth {
-				p.note(rankLimits, errorf("The document path has too many nesting elements; nesting levels: %d", len(path)))
+				p.note(rankLimits, errorf("The document path has too many nesting elements; nesting levels: %d",
+					len(path)))
 			}
 			return path
 		}
@@ -161,7 +162,8 @@ func (p *parser) name() Step {
 		p.next()
 		name, ok := p.params.names[t.text]
 		if !ok {
-			p.note(rankUndefined, errorf("An expression attribute name used in the document path is not defined; attribute name: %s", t.text))
+			p.note(rankUndefined, errorf(
+				"An expression attribute name used in the document path is not defined; attribute name: %s", t.text))
 		}
 		p.params.usedNames[t.text] = true
 		return Step{Name: name}
@@ -196,7 +198,8 @@ func (p *parser) literal() Literal {
 	t := p.next()
 	v, ok := p.params.values[t.text]
 	if !ok {
-		p.note(rankUndefined, errorf("An expression attribute value used in expression is not defined; attribute value: %s", t.text))
+		p.note(rankUndefined,
+			errorf("An expression attribute value used in expression is not defined; attribute value: %s", t.text))
 	}
 	p.params.usedValues[t.text] = true
 	return Literal{Val: v}

@@ -178,7 +178,8 @@ func (p *parser) change(section string) Action {
 	p.operators++
 	l := p.literal()
 	if l.Val.Exists() && !l.Val.IsSet() && (section != "ADD" || l.Val.Kind.String() != "N") {
-		p.note(rankOperands, errorf("Incorrect operand type for operator or function; operator: %s, operand type: %s, typeSet: ALLOWED_FOR_%s_OPERAND",
+		p.note(rankOperands, errorf("Incorrect operand type for operator or function; "+
+			"operator: %s, operand type: %s, typeSet: ALLOWED_FOR_%s_OPERAND",
 			section, typeWord(l.Val.Kind), section))
 	}
 	return Action{Path: path, Value: l}

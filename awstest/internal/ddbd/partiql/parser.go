@@ -16,7 +16,7 @@ func errCount() error {
 	return errorf("Number of parameters in request and statement don't match.")
 }
 
-// parser is a recursive-descent parser. The first error ends it: it moves to the end of the text, where every rule stops.
+// parser is a recursive-descent parser. On the first error it jumps to the end of the text, where every rule stops.
 type parser struct {
 	tokens []token
 	pos    int
@@ -166,7 +166,8 @@ func (p *parser) returning(s *Statement) {
 	case s.Returning == "":
 		p.unexpected(part)
 	case s.Verb == Delete && s.Returning != "ALL_OLD": // ql-reference.delete.html has no other
-		p.stop(errorf("Invalid returning clause: RETURNING %s %s *. Only RETURNING ALL OLD * is allowed in DELETE statements.", part.text, age.text))
+		p.stop(errorf("Invalid returning clause: RETURNING %s %s *. "+
+			"Only RETURNING ALL OLD * is allowed in DELETE statements.", part.text, age.text))
 	}
 }
 

@@ -34,7 +34,8 @@ type Statement struct {
 // Parse reads a statement; each ? is the next of params, and all of them must be used.
 func Parse(text string, params []attr.Value) (*Statement, error) {
 	if len(text) > maxStatement {
-		return nil, errorf("1 validation error detected: Value at 'statement' failed to satisfy constraint: Member must have length less than or equal to %d", maxStatement)
+		return nil, errorf("1 validation error detected: Value at 'statement' failed to satisfy constraint: "+
+			"Member must have length less than or equal to %d", maxStatement)
 	}
 	p := &parser{tokens: tokenize(text), params: params}
 	s := p.statement()
@@ -56,8 +57,8 @@ func Parse(text string, params []attr.Value) (*Statement, error) {
 	return s, nil
 }
 
-// Key picks the named attributes out of the equalities that the WHERE clause demands; ok is false where one is missing. An equality
-// below OR or NOT demands nothing.
+// Key returns the values that the WHERE clause requires the named attributes to equal. ok is false if one is missing.
+// Equalities under OR or NOT do not count.
 func (s *Statement) Key(names []string) (key attr.Item, ok bool) {
 	if s.Verb == Insert {
 		key = s.Item

@@ -6,8 +6,8 @@ import (
 	"github.com/claimonce/claimonce/awstest/internal/ddbd/expr"
 )
 
-// update parses SET and REMOVE in any order, as often as wanted: the documentation's examples have one SET for each attribute, the
-// language itself has lists with commas.
+// update parses any number of SET and REMOVE clauses, in any order. The documentation's examples use one SET per
+// attribute, while the language itself has comma-separated lists.
 func (p *parser) update() *Statement {
 	s := &Statement{Verb: Update, Table: p.table(), Update: &expr.Update{}}
 	for p.err == nil && !p.peek().keyword("WHERE") && p.peek().kind != tokEOF {
@@ -34,7 +34,7 @@ func (p *parser) update() *Statement {
 	return s
 }
 
-// assign parses path = value, where set_add and set_delete of the same path are what ADD and DELETE are to an update expression.
+// assign parses path = value. set_add and set_delete on the same path become an update expression's ADD and DELETE.
 func (p *parser) assign(u *expr.Update) {
 	path := p.path()
 	p.expect("=")
@@ -48,7 +48,8 @@ func (p *parser) assign(u *expr.Update) {
 	p.next()
 	p.next()
 	if !slices.Equal(p.path(), path) {
-		p.stop(errorf("Statement wasn't well formed, can't be processed: %s has to change the attribute that it is assigned to", name.text))
+		p.stop(errorf("Statement wasn't well formed, can't be processed: %s has to change the attribute that it "+
+			"is assigned to", name.text))
 	}
 	p.expect(",")
 	a := expr.Action{Path: path, Value: expr.Literal{Val: p.value()}}
@@ -77,7 +78,8 @@ func (p *parser) assignedOperand() expr.Operand {
 		return p.operand()
 	}
 	if !name.keyword("list_append") {
-		p.stop(errorf("Statement wasn't well formed, can't be processed: %s cannot be assigned; there are LIST_APPEND, SET_ADD and SET_DELETE", name.text))
+		p.stop(errorf("Statement wasn't well formed, can't be processed: %s cannot be assigned; "+
+			"there are LIST_APPEND, SET_ADD and SET_DELETE", name.text))
 		return expr.Literal{}
 	}
 	p.next()

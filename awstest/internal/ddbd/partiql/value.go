@@ -14,8 +14,8 @@ func startsValue(t token) bool {
 	}
 }
 
-// value is a literal as https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/ql-reference.data-types.html writes it, or
-// the next parameter; parameters may stand inside lists and tuples too.
+// value parses a literal or the next parameter. Parameters may also appear inside lists and tuples.
+// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/ql-reference.data-types.html
 func (p *parser) value() attr.Value {
 	t := p.next()
 	switch {

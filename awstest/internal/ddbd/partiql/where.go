@@ -118,7 +118,8 @@ func (p *parser) function() expr.Condition {
 		p.expect(")")
 		return expr.Function{Name: lower, Args: []expr.Operand{x, y}}
 	default:
-		p.stop(errorf("Statement wasn't well formed, can't be processed: there is no function %s in PartiQL for DynamoDB; for presence use IS MISSING", name.text))
+		p.stop(errorf("Statement wasn't well formed, can't be processed: "+
+			"there is no function %s in PartiQL for DynamoDB; for presence use IS MISSING", name.text))
 		return expr.Not{}
 	}
 }
