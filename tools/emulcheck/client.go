@@ -19,13 +19,14 @@ func config(url string) aws.Config {
 	tr.MaxIdleConnsPerHost = 128
 	tr.MaxIdleConns = 256
 	return aws.Config{
-		Region: "us-east-1", BaseEndpoint: &url, HTTPClient: &http.Client{Transport: onlyReads{tr}}, RetryMaxAttempts: 1,
+		Region: "us-east-1", BaseEndpoint: &url,
+		HTTPClient: &http.Client{Transport: onlyReads{tr}}, RetryMaxAttempts: 1,
 		Credentials: credentials.NewStaticCredentialsProvider("AKIATEST", "test", ""),
 	}
 }
 
-// onlyReads hides all but Read and Close of the request's body. The SDK closes it when the answer's headers are there, and its WriteTo
-// then ends in a way that net/http takes for a failed write: it cuts the connection while the answer is read.
+// onlyReads exposes only Read and Close of the request body. The SDK closes the body when the response headers arrive.
+// net/http would take the result of WriteTo for a failed write, and cut the connection in mid-response.
 type onlyReads struct{ base http.RoundTripper }
 
 func (o onlyReads) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -36,8 +37,8 @@ func (o onlyReads) RoundTrip(r *http.Request) (*http.Response, error) {
 	return o.base.RoundTrip(r)
 }
 
-// wantCode passes an API error with one of the codes. Names differ in prefix and suffix between the query and the JSON protocol;
-// what is between is compared.
+// wantCode accepts an API error with one of the codes. It ignores the prefixes and suffixes in which the query and JSON
+// protocols differ.
 func wantCode(err error, codes ...string) error {
 	if err == nil {
 		return fmt.Errorf("want error %v, got success", codes)

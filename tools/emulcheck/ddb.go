@@ -45,7 +45,11 @@ type tables struct {
 }
 
 func newTables(url string) *tables {
-	return &tables{client: dynamodb.NewFromConfig(config(url)), table: fmt.Sprintf("dedup-%d", time.Now().UnixNano()), now: time.Now().Unix()}
+	return &tables{
+		client: dynamodb.NewFromConfig(config(url)),
+		table:  fmt.Sprintf("dedup-%d", time.Now().UnixNano()),
+		now:    time.Now().Unix(),
+	}
 }
 
 func (w *tables) cases() []testCase {
@@ -58,7 +62,9 @@ func (w *tables) cases() []testCase {
 func (w *tables) name() *string { return &w.table }
 
 func (w *tables) get(ctx context.Context, pk string) (item, error) {
-	out, err := w.client.GetItem(ctx, &dynamodb.GetItemInput{TableName: w.name(), Key: item{"pk": str(pk)}, ConsistentRead: aws.Bool(true)})
+	out, err := w.client.GetItem(ctx, &dynamodb.GetItemInput{
+		TableName: w.name(), Key: item{"pk": str(pk)}, ConsistentRead: aws.Bool(true),
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +105,8 @@ func (w *tables) claim(pk, owner string, now, locked, expires int64) *dynamodb.P
 			"pk": str(pk), "status": str("ip"), "owner": str(owner), "locked_until": num(locked),
 			"expires_at": num(expires), "attempts": num(1),
 		},
-		ConditionExpression:                 aws.String("attribute_not_exists(pk) OR expires_at <= :now OR (#s = :ip AND locked_until <= :now)"),
+		ConditionExpression: aws.String(
+			"attribute_not_exists(pk) OR expires_at <= :now OR (#s = :ip AND locked_until <= :now)"),
 		ExpressionAttributeNames:            map[string]string{"#s": "status"},
 		ExpressionAttributeValues:           item{":now": num(now), ":ip": str("ip")},
 		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
@@ -110,11 +117,13 @@ func (w *tables) claim(pk, owner string, now, locked, expires int64) *dynamodb.P
 func (w *tables) completion(pk, owner string) *dynamodb.UpdateItemInput {
 	return &dynamodb.UpdateItemInput{
 		TableName: w.name(), Key: item{"pk": str(pk)},
-		ConditionExpression:      aws.String("#o = :o AND #s = :ip"),
-		UpdateExpression:         aws.String("SET #s = :done, hist = list_append(if_not_exists(hist, :empty), :h), fin = :t REMOVE locked_until ADD attempts :one"),
+		ConditionExpression: aws.String("#o = :o AND #s = :ip"),
+		UpdateExpression: aws.String("SET #s = :done, hist = list_append(if_not_exists(hist, :empty), :h), " +
+			"fin = :t REMOVE locked_until ADD attempts :one"),
 		ExpressionAttributeNames: map[string]string{"#s": "status", "#o": "owner"},
 		ExpressionAttributeValues: item{
-			":o": str(owner), ":ip": str("ip"), ":done": str("done"), ":empty": list(), ":h": list(str("e1")), ":t": num(w.now), ":one": num(1),
+			":o": str(owner), ":ip": str("ip"), ":done": str("done"), ":empty": list(),
+			":h": list(str("e1")), ":t": num(w.now), ":one": num(1),
 		},
 		ReturnValues:                        types.ReturnValueAllNew,
 		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
@@ -123,7 +132,11 @@ func (w *tables) completion(pk, owner string) *dynamodb.UpdateItemInput {
 
 // counted adds to a counter in a transaction with a token.
 func (w *tables) counted(token string, n int64) *dynamodb.TransactWriteItemsInput {
-	return &dynamodb.TransactWriteItemsInput{ClientRequestToken: &token, TransactItems: []types.TransactWriteItem{{Update: &types.Update{
-		TableName: w.name(), Key: item{"pk": str("t3")}, UpdateExpression: aws.String("ADD n :one"), ExpressionAttributeValues: item{":one": num(n)},
-	}}}}
+	return &dynamodb.TransactWriteItemsInput{
+		ClientRequestToken: &token,
+		TransactItems: []types.TransactWriteItem{{Update: &types.Update{
+			TableName: w.name(), Key: item{"pk": str("t3")}, UpdateExpression: aws.String("ADD n :one"),
+			ExpressionAttributeValues: item{":one": num(n)},
+		}}},
+	}
 }

@@ -27,16 +27,25 @@ func (w *tables) batchWrite25AndGet(ctx context.Context) error {
 			"gpk": str("G"), "gsk": num(int64(i)), "odd": num(int64(i % 2)),
 		}}})
 	}
-	o, err := w.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{RequestItems: map[string][]types.WriteRequest{w.table: wr}})
+	o, err := w.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{
+		RequestItems: map[string][]types.WriteRequest{w.table: wr},
+	})
 	if err != nil {
 		return err
 	}
 	if len(o.UnprocessedItems) != 0 {
 		return errors.New("unprocessed items")
 	}
-	g, err := w.client.BatchGetItem(ctx, &dynamodb.BatchGetItemInput{RequestItems: map[string]types.KeysAndAttributes{w.table: {
-		ConsistentRead: aws.Bool(true), Keys: []map[string]types.AttributeValue{{"pk": str("b00")}, {"pk": str("b24")}, {"pk": str("zz")}},
-	}}})
+	g, err := w.client.BatchGetItem(ctx, &dynamodb.BatchGetItemInput{
+		RequestItems: map[string]types.KeysAndAttributes{w.table: {
+			ConsistentRead: aws.Bool(true),
+			Keys: []map[string]types.AttributeValue{
+				{"pk": str("b00")},
+				{"pk": str("b24")},
+				{"pk": str("zz")},
+			},
+		}},
+	})
 	if err != nil {
 		return err
 	}
@@ -49,14 +58,20 @@ func (w *tables) batchWrite25AndGet(ctx context.Context) error {
 func (w *tables) batchWrite26Rejected(ctx context.Context) error {
 	var wr []types.WriteRequest
 	for i := range 26 {
-		wr = append(wr, types.WriteRequest{PutRequest: &types.PutRequest{Item: item{"pk": str(fmt.Sprintf("bb%02d", i))}}})
+		wr = append(wr, types.WriteRequest{
+			PutRequest: &types.PutRequest{Item: item{"pk": str(fmt.Sprintf("bb%02d", i))}},
+		})
 	}
-	_, err := w.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{RequestItems: map[string][]types.WriteRequest{w.table: wr}})
+	_, err := w.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{
+		RequestItems: map[string][]types.WriteRequest{w.table: wr},
+	})
 	return wantCode(err, "ValidationException")
 }
 
 func (w *tables) batchWriteDuplicateRejected(ctx context.Context) error {
 	p := types.WriteRequest{PutRequest: &types.PutRequest{Item: item{"pk": str("dup")}}}
-	_, err := w.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{RequestItems: map[string][]types.WriteRequest{w.table: {p, p}}})
+	_, err := w.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{
+		RequestItems: map[string][]types.WriteRequest{w.table: {p, p}},
+	})
 	return wantCode(err, "ValidationException")
 }

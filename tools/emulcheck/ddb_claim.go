@@ -79,7 +79,8 @@ func (w *tables) claimPutTakeoverLockExpired(ctx context.Context) error {
 }
 
 func (w *tables) claimPutTakeoverRecordExpired(ctx context.Context) error {
-	if err := w.put(ctx, item{"pk": str("c3"), "status": str("done"), "expires_at": num(w.now - 1), "owner": str("w1")}); err != nil {
+	stored := item{"pk": str("c3"), "status": str("done"), "expires_at": num(w.now - 1), "owner": str("w1")}
+	if err := w.put(ctx, stored); err != nil {
 		return err
 	}
 	if _, err := w.client.PutItem(ctx, w.claim("c3", "w2", w.now, w.now+30, w.now+3600)); err != nil {
@@ -93,7 +94,10 @@ func (w *tables) claimPutTakeoverRecordExpired(ctx context.Context) error {
 }
 
 func (w *tables) claimPutDoneNotExpiredFails(ctx context.Context) error {
-	if err := w.put(ctx, item{"pk": str("c4"), "status": str("done"), "locked_until": num(w.now - 100), "expires_at": num(w.now + 500)}); err != nil {
+	stored := item{
+		"pk": str("c4"), "status": str("done"), "locked_until": num(w.now - 100), "expires_at": num(w.now + 500),
+	}
+	if err := w.put(ctx, stored); err != nil {
 		return err
 	}
 	_, err := w.client.PutItem(ctx, w.claim("c4", "w2", w.now, w.now+30, w.now+3600))
@@ -102,7 +106,8 @@ func (w *tables) claimPutDoneNotExpiredFails(ctx context.Context) error {
 
 func (w *tables) numberCompareIsNumeric(ctx context.Context) error {
 	// "9" <= "10" must hold numerically (string compare would say no).
-	if err := w.put(ctx, item{"pk": str("c5"), "status": str("ip"), "locked_until": num(9), "expires_at": num(99999999999)}); err != nil {
+	stored := item{"pk": str("c5"), "status": str("ip"), "locked_until": num(9), "expires_at": num(99999999999)}
+	if err := w.put(ctx, stored); err != nil {
 		return err
 	}
 	_, err := w.client.PutItem(ctx, w.claim("c5", "w2", 10, 20, w.now))

@@ -21,9 +21,12 @@ func (w *tables) edgesCases() []testCase {
 	}
 }
 
-func (w *tables) updateOf(ctx context.Context, pk, expression, condition string, values item, returned types.ReturnValue) (item, error) {
+func (w *tables) updateOf(
+	ctx context.Context, pk, expression, condition string, values item, returned types.ReturnValue,
+) (item, error) {
 	in := &dynamodb.UpdateItemInput{
-		TableName: w.name(), Key: item{"pk": str(pk)}, UpdateExpression: &expression, ExpressionAttributeValues: values, ReturnValues: returned,
+		TableName: w.name(), Key: item{"pk": str(pk)}, UpdateExpression: &expression,
+		ExpressionAttributeValues: values, ReturnValues: returned,
 	}
 	if condition != "" {
 		in.ConditionExpression = &condition
@@ -41,8 +44,8 @@ func (w *tables) absentAreNotEqual(ctx context.Context) error {
 	return wantCode(err, "ConditionalCheckFailedException")
 }
 
-// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/LegacyConditionalParameters.AttributeUpdates.html says of a deletion
-// from an item that is not found that nothing happens.
+// removeMakesNoItem checks that deleting an attribute from a missing item does nothing.
+// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/LegacyConditionalParameters.AttributeUpdates.html
 func (w *tables) removeMakesNoItem(ctx context.Context) error {
 	if _, err := w.updateOf(ctx, "edge2", "REMOVE a", "", nil, ""); err != nil {
 		return err
@@ -81,8 +84,8 @@ func (w *tables) updatedNewShowsParts(ctx context.Context) error {
 	return nil
 }
 
-// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/HowItWorks.NamingRulesDataTypes.html: more than 38 digits are an
-// exception.
+// sumOver38Digits checks that more than 38 digits cause an exception.
+// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/HowItWorks.NamingRulesDataTypes.html
 func (w *tables) sumOver38Digits(ctx context.Context) error {
 	if err := w.put(ctx, item{"pk": str("edge5"), "n": digits(strings.Repeat("1", 38))}); err != nil {
 		return err
@@ -95,6 +98,7 @@ func (w *tables) listsAreEqual(ctx context.Context) error {
 	if err := w.put(ctx, item{"pk": str("edge6"), "l": list(num(1), str("e"))}); err != nil {
 		return err
 	}
-	_, err := w.updateOf(ctx, "edge6", "SET a = :a", "l = :l", item{":a": num(1), ":l": list(digits("1.0"), str("e"))}, "")
+	_, err := w.updateOf(ctx, "edge6", "SET a = :a", "l = :l",
+		item{":a": num(1), ":l": list(digits("1.0"), str("e"))}, "")
 	return err
 }

@@ -30,7 +30,9 @@ func (w *tables) statement(text string, params ...value) types.BatchStatementReq
 	}
 }
 
-func (w *tables) batch(ctx context.Context, statements ...types.BatchStatementRequest) ([]types.BatchStatementResponse, error) {
+func (w *tables) batch(
+	ctx context.Context, statements ...types.BatchStatementRequest,
+) ([]types.BatchStatementResponse, error) {
 	out, err := w.client.BatchExecuteStatement(ctx, &dynamodb.BatchExecuteStatementInput{Statements: statements})
 	if err != nil {
 		return nil, err
@@ -49,7 +51,9 @@ func code(r types.BatchStatementResponse) types.BatchStatementErrorCodeEnum {
 }
 
 // wantCodes runs a batch and compares the codes, "" being success.
-func (w *tables) wantCodes(ctx context.Context, want []types.BatchStatementErrorCodeEnum, statements ...types.BatchStatementRequest) error {
+func (w *tables) wantCodes(
+	ctx context.Context, want []types.BatchStatementErrorCodeEnum, statements ...types.BatchStatementRequest,
+) error {
 	responses, err := w.batch(ctx, statements...)
 	if err != nil {
 		return err
@@ -70,11 +74,13 @@ func (w *tables) partiqlInsertOnce(ctx context.Context) error {
 		return err
 	}
 	other := w.statement(`INSERT INTO %s VALUE {'pk': ?}`, str("pq2"))
-	return w.wantCodes(ctx, []types.BatchStatementErrorCodeEnum{types.BatchStatementErrorCodeEnumDuplicateItem, ""}, insert, other)
+	want := []types.BatchStatementErrorCodeEnum{types.BatchStatementErrorCodeEnumDuplicateItem, ""}
+	return w.wantCodes(ctx, want, insert, other)
 }
 
 func (w *tables) partiqlUpdateOfRevision(ctx context.Context) error {
-	update := w.statement(`UPDATE %s SET revision = ? SET done = ? WHERE pk = ? AND revision = ?`, str("r2"), num(1), str("pq1"), str("r1"))
+	update := w.statement(`UPDATE %s SET revision = ? SET done = ? WHERE pk = ? AND revision = ?`,
+		str("r2"), num(1), str("pq1"), str("r1"))
 	if err := w.wantCodes(ctx, []types.BatchStatementErrorCodeEnum{""}, update); err != nil {
 		return err
 	}
@@ -86,7 +92,8 @@ func (w *tables) partiqlUpdateOfRevision(ctx context.Context) error {
 }
 
 func (w *tables) partiqlLostUpdateHasItem(ctx context.Context) error {
-	responses, err := w.batch(ctx, w.statement(`UPDATE %s SET revision = ? WHERE pk = ? AND revision = ?`, str("r3"), str("pq1"), str("r1")))
+	responses, err := w.batch(ctx, w.statement(`UPDATE %s SET revision = ? WHERE pk = ? AND revision = ?`,
+		str("r3"), str("pq1"), str("r1")))
 	if err != nil {
 		return err
 	}
@@ -101,7 +108,8 @@ func (w *tables) partiqlLostUpdateHasItem(ctx context.Context) error {
 
 func (w *tables) partiqlUpdateMakesNoItem(ctx context.Context) error {
 	update := w.statement(`UPDATE %s SET a = 1 WHERE pk = ?`, str("pq-absent"))
-	if err := w.wantCodes(ctx, []types.BatchStatementErrorCodeEnum{types.BatchStatementErrorCodeEnumConditionalCheckFailed}, update); err != nil {
+	want := []types.BatchStatementErrorCodeEnum{types.BatchStatementErrorCodeEnumConditionalCheckFailed}
+	if err := w.wantCodes(ctx, want, update); err != nil {
 		return err
 	}
 	i, err := w.get(ctx, "pq-absent")
@@ -116,16 +124,19 @@ func (w *tables) partiqlTakesExpired(ctx context.Context) error {
 		return err
 	}
 	take := func(pk string) types.BatchStatementRequest {
-		return w.statement(`UPDATE %s SET expires_at = ? WHERE pk = ? AND (expires_at IS MISSING OR expires_at <= ?)`, num(900), str(pk), num(500))
+		return w.statement(`UPDATE %s SET expires_at = ? WHERE pk = ? AND (expires_at IS MISSING OR expires_at <= ?)`,
+			num(900), str(pk), num(500))
 	}
 	if err := w.wantCodes(ctx, []types.BatchStatementErrorCodeEnum{"", ""}, take("pq3"), take("pq2")); err != nil {
 		return err
 	}
-	return w.wantCodes(ctx, []types.BatchStatementErrorCodeEnum{types.BatchStatementErrorCodeEnumConditionalCheckFailed}, take("pq3"))
+	want := []types.BatchStatementErrorCodeEnum{types.BatchStatementErrorCodeEnumConditionalCheckFailed}
+	return w.wantCodes(ctx, want, take("pq3"))
 }
 
 func (w *tables) partiqlMixed(ctx context.Context) error {
-	_, err := w.batch(ctx, w.statement(`SELECT * FROM %s WHERE pk = 'pq1'`), w.statement(`INSERT INTO %s VALUE {'pk': 'pq4'}`))
+	_, err := w.batch(ctx, w.statement(`SELECT * FROM %s WHERE pk = 'pq1'`),
+		w.statement(`INSERT INTO %s VALUE {'pk': 'pq4'}`))
 	return wantCode(err, "ValidationException")
 }
 

@@ -36,7 +36,8 @@ func (w *tables) gsiConsistentReadRejected(ctx context.Context) error {
 func (w *tables) queryGsiRangeFilterPaginate(ctx context.Context) error {
 	p := dynamodb.NewQueryPaginator(w.client, &dynamodb.QueryInput{
 		TableName: w.name(), IndexName: aws.String("gsi1"), Limit: aws.Int32(4),
-		KeyConditionExpression: aws.String("gpk = :g AND gsk BETWEEN :lo AND :hi"), FilterExpression: aws.String("odd = :one"),
+		KeyConditionExpression:    aws.String("gpk = :g AND gsk BETWEEN :lo AND :hi"),
+		FilterExpression:          aws.String("odd = :one"),
 		ExpressionAttributeValues: item{":g": str("G"), ":lo": num(3), ":hi": num(20), ":one": num(1)},
 	})
 	n, pages, scanned := 0, 0, 0
@@ -69,19 +70,23 @@ func (w *tables) queryGsiRangeFilterPaginate(ctx context.Context) error {
 func (w *tables) queryGsiDescending(ctx context.Context) error {
 	o, err := w.client.Query(ctx, &dynamodb.QueryInput{
 		TableName: w.name(), IndexName: aws.String("gsi1"), Limit: aws.Int32(2), ScanIndexForward: aws.Bool(false),
-		KeyConditionExpression: aws.String("gpk = :g AND gsk < :x"), ExpressionAttributeValues: item{":g": str("G"), ":x": num(11)},
+		KeyConditionExpression:    aws.String("gpk = :g AND gsk < :x"),
+		ExpressionAttributeValues: item{":g": str("G"), ":x": num(11)},
 	})
 	if err != nil {
 		return err
 	}
-	if len(o.Items) != 2 || number(o.Items[0], "gsk") != "10" || number(o.Items[1], "gsk") != "9" || o.LastEvaluatedKey == nil {
+	if len(o.Items) != 2 || number(o.Items[0], "gsk") != "10" ||
+		number(o.Items[1], "gsk") != "9" || o.LastEvaluatedKey == nil {
 		return fmt.Errorf("items %v lek %v", o.Items, o.LastEvaluatedKey)
 	}
 	return nil
 }
 
 func (w *tables) gsiSparseItemsAbsent(ctx context.Context) error {
-	o, err := w.client.Scan(ctx, &dynamodb.ScanInput{TableName: w.name(), IndexName: aws.String("gsi1"), Select: types.SelectCount})
+	o, err := w.client.Scan(ctx, &dynamodb.ScanInput{
+		TableName: w.name(), IndexName: aws.String("gsi1"), Select: types.SelectCount,
+	})
 	if err != nil {
 		return err
 	}
@@ -92,10 +97,18 @@ func (w *tables) gsiSparseItemsAbsent(ctx context.Context) error {
 }
 
 func (w *tables) gsiFollowsUpdateAndDelete(ctx context.Context) error {
-	if _, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{TableName: w.name(), Key: item{"pk": str("b01")}, UpdateExpression: aws.String("SET gpk = :h"), ExpressionAttributeValues: item{":h": str("H")}}); err != nil {
+	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
+		TableName:                 w.name(),
+		Key:                       item{"pk": str("b01")},
+		UpdateExpression:          aws.String("SET gpk = :h"),
+		ExpressionAttributeValues: item{":h": str("H")},
+	})
+	if err != nil {
 		return err
 	}
-	if _, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{TableName: w.name(), Key: item{"pk": str("b02")}, UpdateExpression: aws.String("REMOVE gpk")}); err != nil {
+	if _, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
+		TableName: w.name(), Key: item{"pk": str("b02")}, UpdateExpression: aws.String("REMOVE gpk"),
+	}); err != nil {
 		return err
 	}
 	for g, want := range map[string]int32{"G": 23, "H": 1} {
@@ -117,9 +130,14 @@ func (w *tables) scanParallelSegments(ctx context.Context) error {
 	for i := range 8 {
 		var wr []types.WriteRequest
 		for j := range 25 {
-			wr = append(wr, types.WriteRequest{PutRequest: &types.PutRequest{Item: item{"pk": str(fmt.Sprintf("scan-%d-%d", i, j)), "sc": num(1)}}})
+			wr = append(wr, types.WriteRequest{
+				PutRequest: &types.PutRequest{Item: item{"pk": str(fmt.Sprintf("scan-%d-%d", i, j)), "sc": num(1)}},
+			})
 		}
-		if _, err := w.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{RequestItems: map[string][]types.WriteRequest{w.table: wr}}); err != nil {
+		_, err := w.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{
+			RequestItems: map[string][]types.WriteRequest{w.table: wr},
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -177,7 +195,9 @@ func (w *tables) scan1MBPageLimit(ctx context.Context) error {
 		n++
 	}
 	for i := range 5 {
-		_, _ = w.client.DeleteItem(ctx, &dynamodb.DeleteItemInput{TableName: w.name(), Key: item{"pk": str(fmt.Sprintf("big%d", i))}})
+		_, _ = w.client.DeleteItem(ctx, &dynamodb.DeleteItemInput{
+			TableName: w.name(), Key: item{"pk": str(fmt.Sprintf("big%d", i))},
+		})
 	}
 	if n < 2 {
 		return fmt.Errorf("1.5 MB w.table came in %d page", n)

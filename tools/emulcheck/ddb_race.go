@@ -43,7 +43,8 @@ func (w *tables) race32ClaimsOneWinner(ctx context.Context) error {
 		}
 		wg.Wait()
 		if wins.Load() != 1 || other.Load() != 0 {
-			return fmt.Errorf("round %d: %d winners, %d losers, %d other errors", round, wins.Load(), lost.Load(), other.Load())
+			return fmt.Errorf("round %d: %d winners, %d losers, %d other errors",
+				round, wins.Load(), lost.Load(), other.Load())
 		}
 	}
 	return nil
@@ -55,7 +56,13 @@ func (w *tables) raceAtomicCounter(ctx context.Context) error {
 	for range 32 {
 		wg.Go(func() {
 			for range 30 {
-				if _, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{TableName: w.name(), Key: item{"pk": str("ctr")}, UpdateExpression: aws.String("ADD n :one"), ExpressionAttributeValues: item{":one": num(1)}}); err != nil {
+				_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
+					TableName:                 w.name(),
+					Key:                       item{"pk": str("ctr")},
+					UpdateExpression:          aws.String("ADD n :one"),
+					ExpressionAttributeValues: item{":one": num(1)},
+				})
+				if err != nil {
 					bad.Add(1)
 				}
 			}
@@ -76,10 +83,22 @@ func (w *tables) raceTransactionsExact(ctx context.Context) error {
 	for range 16 {
 		wg.Go(func() {
 			for range 20 {
-				_, err := w.client.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{TransactItems: []types.TransactWriteItem{
-					{Update: &types.Update{TableName: w.name(), Key: item{"pk": str("tc1")}, UpdateExpression: aws.String("ADD n :one"), ExpressionAttributeValues: item{":one": num(1)}}},
-					{Update: &types.Update{TableName: w.name(), Key: item{"pk": str("tc2")}, UpdateExpression: aws.String("ADD n :one"), ExpressionAttributeValues: item{":one": num(1)}}},
-				}})
+				_, err := w.client.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{
+					TransactItems: []types.TransactWriteItem{
+						{Update: &types.Update{
+							TableName:                 w.name(),
+							Key:                       item{"pk": str("tc1")},
+							UpdateExpression:          aws.String("ADD n :one"),
+							ExpressionAttributeValues: item{":one": num(1)},
+						}},
+						{Update: &types.Update{
+							TableName:                 w.name(),
+							Key:                       item{"pk": str("tc2")},
+							UpdateExpression:          aws.String("ADD n :one"),
+							ExpressionAttributeValues: item{":one": num(1)},
+						}},
+					},
+				})
 				_, failed := errors.AsType[*types.TransactionCanceledException](err)
 				switch {
 				case err == nil:
@@ -105,7 +124,8 @@ func (w *tables) raceTransactionsExact(ctx context.Context) error {
 		return err
 	}
 	if number(a, "n") != number(b, "n") || number(a, "n") != strconv.Itoa(int(ok.Load())) {
-		return fmt.Errorf("tc1=%s tc2=%s ok=%d conflicts=%d", number(a, "n"), number(b, "n"), ok.Load(), conflict.Load())
+		return fmt.Errorf("tc1=%s tc2=%s ok=%d conflicts=%d",
+			number(a, "n"), number(b, "n"), ok.Load(), conflict.Load())
 	}
 	return nil
 }

@@ -29,7 +29,12 @@ func (w *tables) refusalsCases() []testCase {
 }
 
 func (w *tables) reservedWordRejected(ctx context.Context) error {
-	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{TableName: w.name(), Key: item{"pk": str("rw")}, UpdateExpression: aws.String("SET status = :x"), ExpressionAttributeValues: item{":x": str("y")}})
+	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
+		TableName:                 w.name(),
+		Key:                       item{"pk": str("rw")},
+		UpdateExpression:          aws.String("SET status = :x"),
+		ExpressionAttributeValues: item{":x": str("y")},
+	})
 	if e := wantCode(err, "ValidationException"); e != nil {
 		return e
 	}
@@ -40,17 +45,32 @@ func (w *tables) reservedWordRejected(ctx context.Context) error {
 }
 
 func (w *tables) unusedValueRejected(ctx context.Context) error {
-	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{TableName: w.name(), Key: item{"pk": str("uv")}, UpdateExpression: aws.String("SET a = :x"), ExpressionAttributeValues: item{":x": str("y"), ":unused": str("z")}})
+	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
+		TableName:                 w.name(),
+		Key:                       item{"pk": str("uv")},
+		UpdateExpression:          aws.String("SET a = :x"),
+		ExpressionAttributeValues: item{":x": str("y"), ":unused": str("z")},
+	})
 	return wantCode(err, "ValidationException")
 }
 
 func (w *tables) undefinedValueRejected(ctx context.Context) error {
-	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{TableName: w.name(), Key: item{"pk": str("uv")}, UpdateExpression: aws.String("SET a = :x, b = :y"), ExpressionAttributeValues: item{":x": str("y")}})
+	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
+		TableName:                 w.name(),
+		Key:                       item{"pk": str("uv")},
+		UpdateExpression:          aws.String("SET a = :x, b = :y"),
+		ExpressionAttributeValues: item{":x": str("y")},
+	})
 	return wantCode(err, "ValidationException")
 }
 
 func (w *tables) syntaxErrorRejected(ctx context.Context) error {
-	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{TableName: w.name(), Key: item{"pk": str("uv")}, UpdateExpression: aws.String("SET a = = :x"), ExpressionAttributeValues: item{":x": str("y")}})
+	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
+		TableName:                 w.name(),
+		Key:                       item{"pk": str("uv")},
+		UpdateExpression:          aws.String("SET a = = :x"),
+		ExpressionAttributeValues: item{":x": str("y")},
+	})
 	return wantCode(err, "ValidationException")
 }
 
@@ -71,7 +91,12 @@ func (w *tables) gsiKeyWrongTypeRejected(ctx context.Context) error {
 }
 
 func (w *tables) updateOfKeyAttrRejected(ctx context.Context) error {
-	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{TableName: w.name(), Key: item{"pk": str("uk")}, UpdateExpression: aws.String("SET pk = :x"), ExpressionAttributeValues: item{":x": str("y")}})
+	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
+		TableName:                 w.name(),
+		Key:                       item{"pk": str("uk")},
+		UpdateExpression:          aws.String("SET pk = :x"),
+		ExpressionAttributeValues: item{":x": str("y")},
+	})
 	return wantCode(err, "ValidationException")
 }
 
@@ -79,12 +104,21 @@ func (w *tables) addToStringRejected(ctx context.Context) error {
 	if err := w.put(ctx, item{"pk": str("as"), "a": str("x")}); err != nil {
 		return err
 	}
-	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{TableName: w.name(), Key: item{"pk": str("as")}, UpdateExpression: aws.String("ADD a :x"), ExpressionAttributeValues: item{":x": num(1)}})
+	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
+		TableName:                 w.name(),
+		Key:                       item{"pk": str("as")},
+		UpdateExpression:          aws.String("ADD a :x"),
+		ExpressionAttributeValues: item{":x": num(1)},
+	})
 	return wantCode(err, "ValidationException")
 }
 
 func (w *tables) consumedCapacityTOTAL(ctx context.Context) error {
-	o, err := w.client.PutItem(ctx, &dynamodb.PutItemInput{TableName: w.name(), Item: item{"pk": str("cc"), "d": str(strings.Repeat("x", 2500))}, ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal})
+	o, err := w.client.PutItem(ctx, &dynamodb.PutItemInput{
+		TableName:              w.name(),
+		Item:                   item{"pk": str("cc"), "d": str(strings.Repeat("x", 2500))},
+		ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal,
+	})
 	if err != nil {
 		return err
 	}
@@ -94,7 +128,12 @@ func (w *tables) consumedCapacityTOTAL(ctx context.Context) error {
 	if *o.ConsumedCapacity.CapacityUnits != 3 {
 		return fmt.Errorf("2.5 KB put = %v WCU, want 3", *o.ConsumedCapacity.CapacityUnits)
 	}
-	g, err := w.client.GetItem(ctx, &dynamodb.GetItemInput{TableName: w.name(), Key: item{"pk": str("cc")}, ConsistentRead: aws.Bool(true), ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal})
+	g, err := w.client.GetItem(ctx, &dynamodb.GetItemInput{
+		TableName:              w.name(),
+		Key:                    item{"pk": str("cc")},
+		ConsistentRead:         aws.Bool(true),
+		ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal,
+	})
 	if err != nil {
 		return err
 	}

@@ -63,7 +63,9 @@ func (w *tables) createTableTwiceResourceInUse(ctx context.Context) error {
 }
 
 func (w *tables) missingTableResourceNotFound(ctx context.Context) error {
-	_, err := w.client.GetItem(ctx, &dynamodb.GetItemInput{TableName: aws.String("nope-nope"), Key: item{"pk": str("x")}})
+	_, err := w.client.GetItem(ctx, &dynamodb.GetItemInput{
+		TableName: aws.String("nope-nope"), Key: item{"pk": str("x")},
+	})
 	if _, ok := errors.AsType[*types.ResourceNotFoundException](err); !ok {
 		return fmt.Errorf("want ResourceNotFoundException, got %v", err)
 	}

@@ -27,12 +27,28 @@ func (w *tables) transactWriteOk(ctx context.Context) error {
 	if err := w.put(ctx, item{"pk": str("t-guard"), "v": num(1)}); err != nil {
 		return err
 	}
-	_, err := w.client.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{TransactItems: []types.TransactWriteItem{
-		{Put: &types.Put{TableName: w.name(), Item: item{"pk": str("t1")}, ConditionExpression: aws.String("attribute_not_exists(pk)")}},
-		{Update: &types.Update{TableName: w.name(), Key: item{"pk": str("t2")}, UpdateExpression: aws.String("ADD n :one"), ExpressionAttributeValues: item{":one": num(1)}}},
-		{ConditionCheck: &types.ConditionCheck{TableName: w.name(), Key: item{"pk": str("t-guard")}, ConditionExpression: aws.String("v = :one"), ExpressionAttributeValues: item{":one": num(1)}}},
-		{Delete: &types.Delete{TableName: w.name(), Key: item{"pk": str("t-none")}}},
-	}})
+	_, err := w.client.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{
+		TransactItems: []types.TransactWriteItem{
+			{Put: &types.Put{
+				TableName:           w.name(),
+				Item:                item{"pk": str("t1")},
+				ConditionExpression: aws.String("attribute_not_exists(pk)"),
+			}},
+			{Update: &types.Update{
+				TableName:                 w.name(),
+				Key:                       item{"pk": str("t2")},
+				UpdateExpression:          aws.String("ADD n :one"),
+				ExpressionAttributeValues: item{":one": num(1)},
+			}},
+			{ConditionCheck: &types.ConditionCheck{
+				TableName:                 w.name(),
+				Key:                       item{"pk": str("t-guard")},
+				ConditionExpression:       aws.String("v = :one"),
+				ExpressionAttributeValues: item{":one": num(1)},
+			}},
+			{Delete: &types.Delete{TableName: w.name(), Key: item{"pk": str("t-none")}}},
+		},
+	})
 	if err != nil {
 		return err
 	}
@@ -66,13 +82,16 @@ func (w *tables) transactTokenOtherPayloadMismatch(ctx context.Context) error {
 }
 
 func (w *tables) transactCancelReasonsWithItem(ctx context.Context) error {
-	_, err := w.client.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{TransactItems: []types.TransactWriteItem{
-		{Put: &types.Put{TableName: w.name(), Item: item{"pk": str("t9")}}},
-		{Put: &types.Put{
-			TableName: w.name(), Item: item{"pk": str("t-guard")}, ConditionExpression: aws.String("attribute_not_exists(pk)"),
-			ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
-		}},
-	}})
+	_, err := w.client.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{
+		TransactItems: []types.TransactWriteItem{
+			{Put: &types.Put{TableName: w.name(), Item: item{"pk": str("t9")}}},
+			{Put: &types.Put{
+				TableName: w.name(), Item: item{"pk": str("t-guard")},
+				ConditionExpression:                 aws.String("attribute_not_exists(pk)"),
+				ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
+			}},
+		},
+	})
 	e, ok := errors.AsType[*types.TransactionCanceledException](err)
 	if !ok {
 		return fmt.Errorf("want TransactionCanceledException, got %v", err)
@@ -95,17 +114,21 @@ func (w *tables) transactCancelReasonsWithItem(ctx context.Context) error {
 }
 
 func (w *tables) transactSameItemTwiceRejected(ctx context.Context) error {
-	_, err := w.client.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{TransactItems: []types.TransactWriteItem{
-		{Put: &types.Put{TableName: w.name(), Item: item{"pk": str("t10")}}},
-		{Delete: &types.Delete{TableName: w.name(), Key: item{"pk": str("t10")}}},
-	}})
+	_, err := w.client.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{
+		TransactItems: []types.TransactWriteItem{
+			{Put: &types.Put{TableName: w.name(), Item: item{"pk": str("t10")}}},
+			{Delete: &types.Delete{TableName: w.name(), Key: item{"pk": str("t10")}}},
+		},
+	})
 	return wantCode(err, "ValidationException")
 }
 
 func (w *tables) transact101ItemsRejected(ctx context.Context) error {
 	var ti []types.TransactWriteItem
 	for i := range 101 {
-		ti = append(ti, types.TransactWriteItem{Put: &types.Put{TableName: w.name(), Item: item{"pk": str(fmt.Sprintf("tt%d", i))}}})
+		ti = append(ti, types.TransactWriteItem{
+			Put: &types.Put{TableName: w.name(), Item: item{"pk": str(fmt.Sprintf("tt%d", i))}},
+		})
 	}
 	_, err := w.client.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{TransactItems: ti})
 	return wantCode(err, "ValidationException")
@@ -113,7 +136,8 @@ func (w *tables) transact101ItemsRejected(ctx context.Context) error {
 
 func (w *tables) transactGet(ctx context.Context) error {
 	o, err := w.client.TransactGetItems(ctx, &dynamodb.TransactGetItemsInput{TransactItems: []types.TransactGetItem{
-		{Get: &types.Get{TableName: w.name(), Key: item{"pk": str("t-guard")}}}, {Get: &types.Get{TableName: w.name(), Key: item{"pk": str("absent")}}},
+		{Get: &types.Get{TableName: w.name(), Key: item{"pk": str("t-guard")}}},
+		{Get: &types.Get{TableName: w.name(), Key: item{"pk": str("absent")}}},
 	}})
 	if err != nil {
 		return err

@@ -27,7 +27,12 @@ func (w *tables) typesCases() []testCase {
 }
 
 func (w *tables) ttlUpdateDescribe(ctx context.Context) error {
-	_, err := w.client.UpdateTimeToLive(ctx, &dynamodb.UpdateTimeToLiveInput{TableName: w.name(), TimeToLiveSpecification: &types.TimeToLiveSpecification{AttributeName: aws.String("expires_at"), Enabled: aws.Bool(true)}})
+	_, err := w.client.UpdateTimeToLive(ctx, &dynamodb.UpdateTimeToLiveInput{
+		TableName: w.name(),
+		TimeToLiveSpecification: &types.TimeToLiveSpecification{
+			AttributeName: aws.String("expires_at"), Enabled: aws.Bool(true),
+		},
+	})
 	if err != nil {
 		return err
 	}
@@ -36,7 +41,8 @@ func (w *tables) ttlUpdateDescribe(ctx context.Context) error {
 		return err
 	}
 	d := o.TimeToLiveDescription
-	if d == nil || aws.ToString(d.AttributeName) != "expires_at" || (d.TimeToLiveStatus != types.TimeToLiveStatusEnabled && d.TimeToLiveStatus != types.TimeToLiveStatusEnabling) {
+	if d == nil || aws.ToString(d.AttributeName) != "expires_at" ||
+		(d.TimeToLiveStatus != types.TimeToLiveStatusEnabled && d.TimeToLiveStatus != types.TimeToLiveStatusEnabling) {
 		return fmt.Errorf("description %+v", d)
 	}
 	return nil
@@ -55,7 +61,8 @@ func (w *tables) ttlExpiredItemStillReadable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return note{fmt.Sprintf("expired item readable: at once %v, after 2.5s %v (AWS: yes, for up to days)", len(i1) > 0, len(i2) > 0)}
+	return note{fmt.Sprintf("expired item readable: at once %v, after 2.5s %v (AWS: yes, for up to days)",
+		len(i1) > 0, len(i2) > 0)}
 }
 
 func (w *tables) item390KBOk410KBRejected(ctx context.Context) error {
@@ -73,7 +80,12 @@ func (w *tables) item390KBOk410KBRejected(ctx context.Context) error {
 }
 
 func (w *tables) updateGrowingPast400KBRejected(ctx context.Context) error {
-	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{TableName: w.name(), Key: item{"pk": str("sz1")}, UpdateExpression: aws.String("SET e = :d"), ExpressionAttributeValues: item{":d": str(strings.Repeat("y", 20<<10))}})
+	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
+		TableName:                 w.name(),
+		Key:                       item{"pk": str("sz1")},
+		UpdateExpression:          aws.String("SET e = :d"),
+		ExpressionAttributeValues: item{":d": str(strings.Repeat("y", 20<<10))},
+	})
 	return wantCode(err, "ValidationException")
 }
 
@@ -83,8 +95,10 @@ func (w *tables) typesRoundtripBinarySetsNullBool(ctx context.Context) error {
 		raw[i] = byte(i)
 	}
 	in := item{
-		"pk": str("bin1"), "b": bin(raw), "bs": &types.AttributeValueMemberBS{Value: [][]byte{{1}, {2, 0}}}, "ns": &types.AttributeValueMemberNS{Value: []string{"1", "2"}},
-		"nul": &types.AttributeValueMemberNULL{Value: true}, "bo": &types.AttributeValueMemberBOOL{Value: false}, "es": str(""), "eb": bin([]byte{}), "u": str("日本\u0000é"),
+		"pk": str("bin1"), "b": bin(raw), "bs": &types.AttributeValueMemberBS{Value: [][]byte{{1}, {2, 0}}},
+		"ns":  &types.AttributeValueMemberNS{Value: []string{"1", "2"}},
+		"nul": &types.AttributeValueMemberNULL{Value: true}, "bo": &types.AttributeValueMemberBOOL{Value: false},
+		"es": str(""), "eb": bin([]byte{}), "u": str("日本\u0000é"),
 	}
 	if err := w.put(ctx, in); err != nil {
 		return err
@@ -98,14 +112,20 @@ func (w *tables) typesRoundtripBinarySetsNullBool(ctx context.Context) error {
 	bo, okBo := i["bo"].(*types.AttributeValueMemberBOOL)
 	_, okN := i["nul"].(*types.AttributeValueMemberNULL)
 	_, okE := i["es"].(*types.AttributeValueMemberS)
-	if b == nil || !bytes.Equal(b.Value, raw) || bs == nil || len(bs.Value) != 2 || !okBo || bo.Value || !okN || !okE || text(i, "u") != "日本\u0000é" {
+	if b == nil || !bytes.Equal(b.Value, raw) || bs == nil || len(bs.Value) != 2 ||
+		!okBo || bo.Value || !okN || !okE || text(i, "u") != "日本\u0000é" {
 		return fmt.Errorf("got %v", i)
 	}
 	return nil
 }
 
 func (w *tables) number38DigitsAndNormalised(ctx context.Context) error {
-	if err := w.put(ctx, item{"pk": str("num1"), "a": digits("12345678901234567890123456789012345678"), "b": digits("1.500"), "c": digits("-0.0000001")}); err != nil {
+	if err := w.put(ctx, item{
+		"pk": str("num1"),
+		"a":  digits("12345678901234567890123456789012345678"),
+		"b":  digits("1.500"),
+		"c":  digits("-0.0000001"),
+	}); err != nil {
 		return err
 	}
 	i, err := w.get(ctx, "num1")
@@ -119,7 +139,8 @@ func (w *tables) number38DigitsAndNormalised(ctx context.Context) error {
 }
 
 func (w *tables) number39DigitsRejected(ctx context.Context) error {
-	return wantCode(w.put(ctx, item{"pk": str("num2"), "a": digits("123456789012345678901234567890123456789")}), "ValidationException")
+	tooLong := item{"pk": str("num2"), "a": digits("123456789012345678901234567890123456789")}
+	return wantCode(w.put(ctx, tooLong), "ValidationException")
 }
 
 func (w *tables) bigIntAddExact(ctx context.Context) error {
@@ -128,7 +149,9 @@ func (w *tables) bigIntAddExact(ctx context.Context) error {
 	}
 	o, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
 		TableName: w.name(), Key: item{"pk": str("num3")}, UpdateExpression: aws.String("ADD a :one"),
-		ConditionExpression: aws.String("a = :v"), ExpressionAttributeValues: item{":one": num(2), ":v": digits("9007199254740993")}, ReturnValues: types.ReturnValueAllNew,
+		ConditionExpression:       aws.String("a = :v"),
+		ExpressionAttributeValues: item{":one": num(2), ":v": digits("9007199254740993")},
+		ReturnValues:              types.ReturnValueAllNew,
 	})
 	if err != nil {
 		return err

@@ -34,7 +34,8 @@ func (w *tables) updateOwnerSETREMOVEADDALLNEW(ctx context.Context) error {
 	a := o.Attributes
 	_, locked := a["locked_until"]
 	l, _ := a["hist"].(*types.AttributeValueMemberL)
-	if text(a, "status") != "done" || locked || number(a, "attempts") != "2" || l == nil || len(l.Value) != 1 || text(a, "pk") != "c1" {
+	if text(a, "status") != "done" || locked || number(a, "attempts") != "2" ||
+		l == nil || len(l.Value) != 1 || text(a, "pk") != "c1" {
 		return fmt.Errorf("ALL_NEW = %v", a)
 	}
 	return nil
@@ -56,7 +57,8 @@ func (w *tables) updateListAppendGrows(ctx context.Context) error {
 	for i := range 3 {
 		_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
 			TableName: w.name(), Key: item{"pk": str("u1")},
-			UpdateExpression:          aws.String("SET hist = list_append(if_not_exists(hist, :e), :h), #n = if_not_exists(#n, :z) + :one"),
+			UpdateExpression: aws.String(
+				"SET hist = list_append(if_not_exists(hist, :e), :h), #n = if_not_exists(#n, :z) + :one"),
 			ExpressionAttributeNames:  map[string]string{"#n": "n"},
 			ExpressionAttributeValues: item{":e": list(), ":h": list(num(int64(i))), ":z": num(0), ":one": num(1)},
 		})
@@ -106,7 +108,9 @@ func (w *tables) updateReturnValuesVariants(ctx context.Context) error {
 }
 
 func (w *tables) updateNestedMapPath(ctx context.Context) error {
-	if err := w.put(ctx, item{"pk": str("u3"), "m": &types.AttributeValueMemberM{Value: item{"k": num(1), "l": list(str("a"), str("b"))}}}); err != nil {
+	if err := w.put(ctx, item{
+		"pk": str("u3"), "m": &types.AttributeValueMemberM{Value: item{"k": num(1), "l": list(str("a"), str("b"))}},
+	}); err != nil {
 		return err
 	}
 	_, err := w.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
@@ -132,7 +136,10 @@ func (w *tables) updateNestedMapPath(ctx context.Context) error {
 }
 
 func (w *tables) conditionFunctions(ctx context.Context) error {
-	if err := w.put(ctx, item{"pk": str("f1"), "a": str("hello"), "n": num(5), "ss": &types.AttributeValueMemberSS{Value: []string{"x", "y"}}}); err != nil {
+	err := w.put(ctx, item{
+		"pk": str("f1"), "a": str("hello"), "n": num(5), "ss": &types.AttributeValueMemberSS{Value: []string{"x", "y"}},
+	})
+	if err != nil {
 		return err
 	}
 	var bad []string
@@ -174,7 +181,8 @@ func (w *tables) deleteConditional(ctx context.Context) error {
 	in := &dynamodb.DeleteItemInput{
 		TableName: w.name(), Key: item{"pk": str("d1")}, ConditionExpression: aws.String("#o = :o"),
 		ExpressionAttributeNames: map[string]string{"#o": "owner"}, ExpressionAttributeValues: item{":o": str("w2")},
-		ReturnValues: types.ReturnValueAllOld, ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
+		ReturnValues:                        types.ReturnValueAllOld,
+		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 	}
 	_, err := w.client.DeleteItem(ctx, in)
 	e, ok := errors.AsType[*types.ConditionalCheckFailedException](err)
@@ -199,7 +207,8 @@ func (w *tables) deleteConditional(ctx context.Context) error {
 func (w *tables) getProjectionConsistent(ctx context.Context) error {
 	o, err := w.client.GetItem(ctx, &dynamodb.GetItemInput{
 		TableName: w.name(), Key: item{"pk": str("c2")}, ConsistentRead: aws.Bool(true),
-		ProjectionExpression: aws.String("#s, locked_until"), ExpressionAttributeNames: map[string]string{"#s": "status"},
+		ProjectionExpression:     aws.String("#s, locked_until"),
+		ExpressionAttributeNames: map[string]string{"#s": "status"},
 	})
 	if err != nil {
 		return err

@@ -76,7 +76,8 @@ func (w *queues) arn(ctx context.Context, queue string) (string, error) {
 // counters are what is visible, in flight and delayed.
 func (w *queues) counters(ctx context.Context, queue string) (string, error) {
 	a, err := w.attributes(ctx, queue)
-	return a["ApproximateNumberOfMessages"] + "/" + a["ApproximateNumberOfMessagesNotVisible"] + "/" + a["ApproximateNumberOfMessagesDelayed"], err
+	return a["ApproximateNumberOfMessages"] + "/" + a["ApproximateNumberOfMessagesNotVisible"] +
+		"/" + a["ApproximateNumberOfMessagesDelayed"], err
 }
 
 func (w *queues) receive(ctx context.Context, queue string, limit, wait int32) ([]types.Message, error) {

@@ -107,7 +107,9 @@ func (w *queues) countersTell(ctx context.Context) error {
 			return err
 		}
 	}
-	if _, err := w.client.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: &q, MessageBody: aws.String("d"), DelaySeconds: 60}); err != nil {
+	if _, err := w.client.SendMessage(ctx, &sqs.SendMessageInput{
+		QueueUrl: &q, MessageBody: aws.String("d"), DelaySeconds: 60,
+	}); err != nil {
 		return err
 	}
 	if _, err := w.receive(ctx, q, 2, 1); err != nil {
@@ -145,7 +147,8 @@ func (w *queues) tagsAndList(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := w.client.TagQueue(ctx, &sqs.TagQueueInput{QueueUrl: &q, Tags: map[string]string{"a": "b"}}); err != nil {
+	tag := &sqs.TagQueueInput{QueueUrl: &q, Tags: map[string]string{"a": "b"}}
+	if _, err := w.client.TagQueue(ctx, tag); err != nil {
 		return err
 	}
 	o, err := w.client.ListQueueTags(ctx, &sqs.ListQueueTagsInput{QueueUrl: &q})
@@ -170,10 +173,14 @@ func (w *queues) setAttributes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := w.client.SetQueueAttributes(ctx, &sqs.SetQueueAttributesInput{QueueUrl: &q, Attributes: map[string]string{"VisibilityTimeout": "11", "ReceiveMessageWaitTimeSeconds": "1"}}); err != nil {
+	if _, err := w.client.SetQueueAttributes(ctx, &sqs.SetQueueAttributesInput{
+		QueueUrl: &q, Attributes: map[string]string{"VisibilityTimeout": "11", "ReceiveMessageWaitTimeSeconds": "1"},
+	}); err != nil {
 		return err
 	}
-	o, err := w.client.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{QueueUrl: &q, AttributeNames: []types.QueueAttributeName{"VisibilityTimeout"}})
+	o, err := w.client.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{
+		QueueUrl: &q, AttributeNames: []types.QueueAttributeName{"VisibilityTimeout"},
+	})
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,11 @@ func (w *queues) sendBatch10AttrsMd5(ctx context.Context) error {
 	}
 	var es []types.SendMessageBatchRequestEntry
 	for i := range 10 {
-		es = append(es, types.SendMessageBatchRequestEntry{Id: aws.String(fmt.Sprint("e", i)), MessageBody: aws.String(fmt.Sprint("body é ", i)), MessageAttributes: w.attrs})
+		es = append(es, types.SendMessageBatchRequestEntry{
+			Id:                aws.String(fmt.Sprint("e", i)),
+			MessageBody:       aws.String(fmt.Sprint("body é ", i)),
+			MessageAttributes: w.attrs,
+		})
 	}
 	o, err := w.client.SendMessageBatch(ctx, &sqs.SendMessageBatchInput{QueueUrl: &w.first, Entries: es})
 	if err != nil {
@@ -64,7 +68,8 @@ func (w *queues) receive10AllAttrs(ctx context.Context) error {
 			seen[aws.ToString(m.MessageId)] = true
 			w.received = append(w.received, m)
 			a := m.MessageAttributes
-			if aws.ToString(a["attempt"].StringValue) != "42" || aws.ToString(a["attempt"].DataType) != "Number" || string(a["sig"].BinaryValue) != string(w.attrs["sig"].BinaryValue) ||
+			if aws.ToString(a["attempt"].StringValue) != "42" || aws.ToString(a["attempt"].DataType) != "Number" ||
+				string(a["sig"].BinaryValue) != string(w.attrs["sig"].BinaryValue) ||
 				aws.ToString(a["trace.id"].DataType) != "String.custom" || len(a) != 4 {
 				return fmt.Errorf("attributes %v", a)
 			}
@@ -85,7 +90,8 @@ func (w *queues) systemAttributes(_ context.Context) error {
 	}
 	a := w.received[0].Attributes
 	var miss []string
-	for _, k := range []string{"SenderId", "SentTimestamp", "ApproximateReceiveCount", "ApproximateFirstReceiveTimestamp"} {
+	names := []string{"SenderId", "SentTimestamp", "ApproximateReceiveCount", "ApproximateFirstReceiveTimestamp"}
+	for _, k := range names {
 		if a[k] == "" {
 			miss = append(miss, k)
 		}
@@ -104,7 +110,10 @@ func (w *queues) namesNotAskedNotReturned(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err = w.client.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: &q, MessageBody: aws.String("x"), MessageAttributes: w.attrs}); err != nil {
+	_, err = w.client.SendMessage(ctx, &sqs.SendMessageInput{
+		QueueUrl: &q, MessageBody: aws.String("x"), MessageAttributes: w.attrs,
+	})
+	if err != nil {
 		return err
 	}
 	o, err := w.client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: &q})
@@ -122,12 +131,17 @@ func (w *queues) attrNameFilterAndPrefix(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err = w.client.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: &q, MessageBody: aws.String("x"), MessageAttributes: w.attrs}); err != nil {
+	_, err = w.client.SendMessage(ctx, &sqs.SendMessageInput{
+		QueueUrl: &q, MessageBody: aws.String("x"), MessageAttributes: w.attrs,
+	})
+	if err != nil {
 		return err
 	}
 	o, err := w.client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
 		QueueUrl: &q, MessageAttributeNames: []string{"idempotency-key", "trace.*"},
-		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameApproximateReceiveCount},
+		MessageSystemAttributeNames: []types.MessageSystemAttributeName{
+			types.MessageSystemAttributeNameApproximateReceiveCount,
+		},
 	})
 	if err != nil {
 		return err
@@ -145,7 +159,9 @@ func (w *queues) traceHeaderSystemAttribute(ctx context.Context) error {
 	}
 	if _, err = w.client.SendMessage(ctx, &sqs.SendMessageInput{
 		QueueUrl: &q, MessageBody: aws.String("x"),
-		MessageSystemAttributes: map[string]types.MessageSystemAttributeValue{"AWSTraceHeader": {DataType: aws.String("String"), StringValue: aws.String("Root=1-5e3d83c1-e6a0db584850d61342823d4c")}},
+		MessageSystemAttributes: map[string]types.MessageSystemAttributeValue{"AWSTraceHeader": {
+			DataType: aws.String("String"), StringValue: aws.String("Root=1-5e3d83c1-e6a0db584850d61342823d4c"),
+		}},
 	}); err != nil {
 		return err
 	}
@@ -164,7 +180,9 @@ func (w *queues) standardGroupIDFairQueue(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := w.client.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: &q, MessageBody: aws.String("x"), MessageGroupId: aws.String("tenant-1")}); err != nil {
+	if _, err := w.client.SendMessage(ctx, &sqs.SendMessageInput{
+		QueueUrl: &q, MessageBody: aws.String("x"), MessageGroupId: aws.String("tenant-1"),
+	}); err != nil {
 		return err
 	}
 	ms, err := w.receive(ctx, q, 1, 1)

@@ -35,7 +35,9 @@ func (w *queues) dlqMoveKeepsAttributes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o, err := w.client.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: &q, MessageBody: aws.String("poison"), MessageAttributes: w.attrs})
+	o, err := w.client.SendMessage(ctx, &sqs.SendMessageInput{
+		QueueUrl: &q, MessageBody: aws.String("poison"), MessageAttributes: w.attrs,
+	})
 	if err != nil {
 		return err
 	}
@@ -61,7 +63,8 @@ func (w *queues) dlqMoveKeepsAttributes(ctx context.Context) error {
 	}
 	m := ms[0]
 	if len(m.MessageAttributes) != 4 || aws.ToString(m.MessageId) != aws.ToString(o.MessageId) {
-		return fmt.Errorf("attributes %d, id kept %v", len(m.MessageAttributes), aws.ToString(m.MessageId) == aws.ToString(o.MessageId))
+		return fmt.Errorf("attributes %d, id kept %v",
+			len(m.MessageAttributes), aws.ToString(m.MessageId) == aws.ToString(o.MessageId))
 	}
 	return nil
 }
@@ -75,7 +78,9 @@ func (w *queues) dlqSourceArnAttribute(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	q, err := w.fresh(ctx, map[string]string{"VisibilityTimeout": "0", "RedrivePolicy": `{"deadLetterTargetArn":"` + da + `","maxReceiveCount":"1"}`})
+	q, err := w.fresh(ctx, map[string]string{
+		"VisibilityTimeout": "0", "RedrivePolicy": `{"deadLetterTargetArn":"` + da + `","maxReceiveCount":"1"}`,
+	})
 	if err != nil {
 		return err
 	}
@@ -115,7 +120,9 @@ func (w *queues) dlqRedriveTaskAPI(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	q, err := w.fresh(ctx, map[string]string{"RedrivePolicy": `{"deadLetterTargetArn":"` + da + `","maxReceiveCount":"1"}`})
+	q, err := w.fresh(ctx, map[string]string{
+		"RedrivePolicy": `{"deadLetterTargetArn":"` + da + `","maxReceiveCount":"1"}`,
+	})
 	if err != nil {
 		return err
 	}
@@ -139,7 +146,11 @@ func (w *queues) fifoDlq(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	q, err := w.fresh(ctx, map[string]string{"FifoQueue": "true", "VisibilityTimeout": "1", "RedrivePolicy": `{"deadLetterTargetArn":"` + da + `","maxReceiveCount":1}`})
+	q, err := w.fresh(ctx, map[string]string{
+		"FifoQueue":         "true",
+		"VisibilityTimeout": "1",
+		"RedrivePolicy":     `{"deadLetterTargetArn":"` + da + `","maxReceiveCount":1}`,
+	})
 	if err != nil {
 		return err
 	}

@@ -65,12 +65,16 @@ func (w *queues) fifoOrderAndSequence(ctx context.Context) error {
 		var es []types.DeleteMessageBatchRequestEntry
 		for i, m := range ms {
 			bodies = append(bodies, *m.Body)
-			if m.Attributes["MessageGroupId"] != "g" || m.Attributes["MessageDeduplicationId"] == "" || m.Attributes["SequenceNumber"] == "" {
+			if m.Attributes["MessageGroupId"] != "g" || m.Attributes["MessageDeduplicationId"] == "" ||
+				m.Attributes["SequenceNumber"] == "" {
 				return fmt.Errorf("system attributes %v", m.Attributes)
 			}
-			es = append(es, types.DeleteMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), ReceiptHandle: m.ReceiptHandle})
+			es = append(es, types.DeleteMessageBatchRequestEntry{
+				Id: aws.String(strconv.Itoa(i)), ReceiptHandle: m.ReceiptHandle,
+			})
 		}
-		if _, err := w.client.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{QueueUrl: &q, Entries: es}); err != nil {
+		in := &sqs.DeleteMessageBatchInput{QueueUrl: &q, Entries: es}
+		if _, err := w.client.DeleteMessageBatch(ctx, in); err != nil {
 			return err
 		}
 	}
@@ -161,7 +165,8 @@ func (w *queues) fifoRedeliveryKeepsOrder(ctx context.Context) error {
 	if err != nil || len(m1) != 1 {
 		return fmt.Errorf("receive %d %v", len(m1), err)
 	}
-	if _, err := w.client.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{QueueUrl: &q, ReceiptHandle: m1[0].ReceiptHandle, VisibilityTimeout: 0}); err != nil {
+	in := &sqs.ChangeMessageVisibilityInput{QueueUrl: &q, ReceiptHandle: m1[0].ReceiptHandle, VisibilityTimeout: 0}
+	if _, err := w.client.ChangeMessageVisibility(ctx, in); err != nil {
 		return err
 	}
 	m2, err := w.receive(ctx, q, 1, 2)

@@ -63,7 +63,8 @@ func (w *queues) staleHandleDelete(ctx context.Context) error {
 	if e1 != nil {
 		r = "refused (" + short(e1) + ")"
 	}
-	return note{fmt.Sprintf("delete with the 1st receive's handle while re-received: %s; message gone: %v (AWS: may succeed or not on standard queues)", r, len(m3) == 0)}
+	return note{fmt.Sprintf("delete with the 1st receive's handle while re-received: %s; message gone: %v "+
+		"(AWS: may succeed or not on standard queues)", r, len(m3) == 0)}
 }
 
 func (w *queues) staleHandleExpiredNotRereceived(ctx context.Context) error {
@@ -74,7 +75,8 @@ func (w *queues) staleHandleExpiredNotRereceived(ctx context.Context) error {
 	wait(ctx, 1300*time.Millisecond)
 	e1 := w.remove(ctx, q, m1.ReceiptHandle)
 	m3, _ := w.receive(ctx, q, 1, 1)
-	return note{fmt.Sprintf("delete after expiry, nobody re-received: err=%v; message gone: %v (AWS: works, gone)", e1 != nil, len(m3) == 0)}
+	return note{fmt.Sprintf("delete after expiry, nobody re-received: err=%v; message gone: %v (AWS: works, gone)",
+		e1 != nil, len(m3) == 0)}
 }
 
 func (w *queues) deleteBatchPartialFailure(ctx context.Context) error {
@@ -82,13 +84,18 @@ func (w *queues) deleteBatchPartialFailure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o, err := w.client.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{QueueUrl: &q, Entries: []types.DeleteMessageBatchRequestEntry{
-		{Id: aws.String("a"), ReceiptHandle: m.ReceiptHandle}, {Id: aws.String("b"), ReceiptHandle: aws.String("garbage")},
-	}})
+	o, err := w.client.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{
+		QueueUrl: &q,
+		Entries: []types.DeleteMessageBatchRequestEntry{
+			{Id: aws.String("a"), ReceiptHandle: m.ReceiptHandle},
+			{Id: aws.String("b"), ReceiptHandle: aws.String("garbage")},
+		},
+	})
 	if err != nil {
 		return err
 	}
-	if len(o.Successful) != 1 || len(o.Failed) != 1 || aws.ToString(o.Failed[0].Code) != "ReceiptHandleIsInvalid" || !o.Failed[0].SenderFault {
+	if len(o.Successful) != 1 || len(o.Failed) != 1 ||
+		aws.ToString(o.Failed[0].Code) != "ReceiptHandleIsInvalid" || !o.Failed[0].SenderFault {
 		return fmt.Errorf("ok %d failed %+v", len(o.Successful), o.Failed)
 	}
 	return nil

@@ -49,8 +49,10 @@ func (w *queues) batchIDRules(ctx context.Context) error {
 			bad = append(bad, what+": "+err.Error())
 		}
 	}
-	add("11 entries", wantCode(e("1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11"), "AWS.SimpleQueueService.TooManyEntriesInBatchRequest", "TooManyEntriesInBatchRequest"))
-	add("duplicate ids", wantCode(e("1", "1"), "AWS.SimpleQueueService.BatchEntryIdsNotDistinct", "BatchEntryIdsNotDistinct"))
+	add("11 entries", wantCode(e("1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11"),
+		"AWS.SimpleQueueService.TooManyEntriesInBatchRequest", "TooManyEntriesInBatchRequest"))
+	add("duplicate ids",
+		wantCode(e("1", "1"), "AWS.SimpleQueueService.BatchEntryIdsNotDistinct", "BatchEntryIdsNotDistinct"))
 	add("empty", wantCode(e(), "AWS.SimpleQueueService.EmptyBatchRequest", "EmptyBatchRequest"))
 	add("bad id", wantCode(e("a b"), "AWS.SimpleQueueService.InvalidBatchEntryId", "InvalidBatchEntryId"))
 	if len(bad) > 0 {
@@ -65,7 +67,8 @@ func (w *queues) receiveLimits(ctx context.Context) error {
 		return err
 	}
 	_, err = w.receive(ctx, q, 11, 0)
-	if e := wantCode(err, "InvalidParameterValue", "AWS.SimpleQueueService.ReadCountOutOfRange", "ReadCountOutOfRange"); e != nil {
+	e := wantCode(err, "InvalidParameterValue", "AWS.SimpleQueueService.ReadCountOutOfRange", "ReadCountOutOfRange")
+	if e != nil {
 		return fmt.Errorf("max 11: %w", e)
 	}
 	_, err = w.receive(ctx, q, 1, 21)
@@ -112,7 +115,9 @@ func (w *queues) batchTotalSizeLimit(ctx context.Context) error {
 	}
 	var es []types.SendMessageBatchRequestEntry
 	for i := range 10 {
-		es = append(es, types.SendMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), MessageBody: aws.String(strings.Repeat("x", 150<<10))})
+		es = append(es, types.SendMessageBatchRequestEntry{
+			Id: aws.String(strconv.Itoa(i)), MessageBody: aws.String(strings.Repeat("x", 150<<10)),
+		})
 	}
 	_, err = w.client.SendMessageBatch(ctx, &sqs.SendMessageBatchInput{QueueUrl: &q, Entries: es})
 	return wantCode(err, "AWS.SimpleQueueService.BatchRequestTooLong", "BatchRequestTooLong")
@@ -123,7 +128,9 @@ func (w *queues) sizeCountsAttributes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = w.client.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: &q, MessageBody: aws.String(strings.Repeat("x", 1000)), MessageAttributes: w.attrs})
+	_, err = w.client.SendMessage(ctx, &sqs.SendMessageInput{
+		QueueUrl: &q, MessageBody: aws.String(strings.Repeat("x", 1000)), MessageAttributes: w.attrs,
+	})
 	return wantCode(err, "InvalidParameterValue")
 }
 
@@ -144,6 +151,8 @@ func (w *queues) moreThan10AttributesRejected(ctx context.Context) error {
 	for i := range 11 {
 		m[fmt.Sprint("a", i)] = attribute{DataType: aws.String("String"), StringValue: aws.String("x")}
 	}
-	_, err = w.client.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: &q, MessageBody: aws.String("x"), MessageAttributes: m})
+	_, err = w.client.SendMessage(ctx, &sqs.SendMessageInput{
+		QueueUrl: &q, MessageBody: aws.String("x"), MessageAttributes: m,
+	})
 	return wantCode(err, "InvalidParameterValue")
 }

@@ -70,7 +70,9 @@ func each(n int, f func(i int) error) error {
 func (w *queues) sendTen(ctx context.Context, queue string, batch int) error {
 	var entries []types.SendMessageBatchRequestEntry
 	for i := range 10 {
-		entries = append(entries, types.SendMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), MessageBody: aws.String(fmt.Sprintf("%d-%d", batch, i))})
+		entries = append(entries, types.SendMessageBatchRequestEntry{
+			Id: aws.String(strconv.Itoa(i)), MessageBody: aws.String(fmt.Sprintf("%d-%d", batch, i)),
+		})
 	}
 	_, err := w.client.SendMessageBatch(ctx, &sqs.SendMessageBatchInput{QueueUrl: &queue, Entries: entries})
 	return err
@@ -86,9 +88,12 @@ func (w *queues) drain(ctx context.Context, queue string, see func(body string))
 		var entries []types.DeleteMessageBatchRequestEntry
 		for i, m := range messages {
 			see(*m.Body)
-			entries = append(entries, types.DeleteMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), ReceiptHandle: m.ReceiptHandle})
+			entries = append(entries, types.DeleteMessageBatchRequestEntry{
+				Id: aws.String(strconv.Itoa(i)), ReceiptHandle: m.ReceiptHandle,
+			})
 		}
-		if _, err := w.client.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{QueueUrl: &queue, Entries: entries}); err != nil {
+		in := &sqs.DeleteMessageBatchInput{QueueUrl: &queue, Entries: entries}
+		if _, err := w.client.DeleteMessageBatch(ctx, in); err != nil {
 			return err
 		}
 	}

@@ -14,11 +14,19 @@ func (w *queues) rulesCases() []testCase {
 	}
 	body := aws.String("x")
 	return []testCase{
-		w.refused("sqs.empty_body_rejected", sqs.SendMessageInput{MessageBody: aws.String("")}, "MissingParameter", "InvalidParameterValue"),
-		w.refused("sqs.delay_over_900_rejected", sqs.SendMessageInput{MessageBody: body, DelaySeconds: 901}, "InvalidParameterValue"),
-		w.refused("sqs.unknown_attribute_type_rejected", sqs.SendMessageInput{MessageBody: body, MessageAttributes: one("Text", "v")}, "InvalidParameterValue"),
-		w.refused("sqs.empty_attribute_rejected", sqs.SendMessageInput{MessageBody: body, MessageAttributes: one("String", "")}, "InvalidParameterValue"),
-		w.refused("sqs.number_that_is_none_rejected", sqs.SendMessageInput{MessageBody: body, MessageAttributes: one("Number", "one")}, "InvalidParameterValue"),
+		w.refused("sqs.empty_body_rejected", sqs.SendMessageInput{MessageBody: aws.String("")},
+			"MissingParameter", "InvalidParameterValue"),
+		w.refused("sqs.delay_over_900_rejected", sqs.SendMessageInput{MessageBody: body, DelaySeconds: 901},
+			"InvalidParameterValue"),
+		w.refused("sqs.unknown_attribute_type_rejected", sqs.SendMessageInput{
+			MessageBody: body, MessageAttributes: one("Text", "v"),
+		}, "InvalidParameterValue"),
+		w.refused("sqs.empty_attribute_rejected", sqs.SendMessageInput{
+			MessageBody: body, MessageAttributes: one("String", ""),
+		}, "InvalidParameterValue"),
+		w.refused("sqs.number_that_is_none_rejected", sqs.SendMessageInput{
+			MessageBody: body, MessageAttributes: one("Number", "one"),
+		}, "InvalidParameterValue"),
 	}
 }
 

@@ -86,7 +86,8 @@ func (w *queues) changeVisibilityExtends(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := w.client.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{QueueUrl: &q, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 4}); err != nil {
+	in := &sqs.ChangeMessageVisibilityInput{QueueUrl: &q, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 4}
+	if _, err := w.client.ChangeMessageVisibility(ctx, in); err != nil {
 		return err
 	}
 	if m2, err := w.receive(ctx, q, 1, 2); err != nil || len(m2) != 0 {
@@ -107,7 +108,8 @@ func (w *queues) changeVisibilityZeroReleases(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := w.client.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{QueueUrl: &q, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 0}); err != nil {
+	in := &sqs.ChangeMessageVisibilityInput{QueueUrl: &q, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 0}
+	if _, err := w.client.ChangeMessageVisibility(ctx, in); err != nil {
 		return err
 	}
 	m2, err := w.receive(ctx, q, 1, 2)
@@ -125,14 +127,18 @@ func (w *queues) changeVisibilityBatchPartial(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o, err := w.client.ChangeMessageVisibilityBatch(ctx, &sqs.ChangeMessageVisibilityBatchInput{QueueUrl: &q, Entries: []types.ChangeMessageVisibilityBatchRequestEntry{
-		{Id: aws.String("good"), ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 0},
-		{Id: aws.String("bad"), ReceiptHandle: aws.String("garbage"), VisibilityTimeout: 0},
-	}})
+	o, err := w.client.ChangeMessageVisibilityBatch(ctx, &sqs.ChangeMessageVisibilityBatchInput{
+		QueueUrl: &q,
+		Entries: []types.ChangeMessageVisibilityBatchRequestEntry{
+			{Id: aws.String("good"), ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 0},
+			{Id: aws.String("bad"), ReceiptHandle: aws.String("garbage"), VisibilityTimeout: 0},
+		},
+	})
 	if err != nil {
 		return err
 	}
-	if len(o.Successful) != 1 || len(o.Failed) != 1 || aws.ToString(o.Failed[0].Id) != "bad" || aws.ToString(o.Failed[0].Code) != "ReceiptHandleIsInvalid" {
+	if len(o.Successful) != 1 || len(o.Failed) != 1 || aws.ToString(o.Failed[0].Id) != "bad" ||
+		aws.ToString(o.Failed[0].Code) != "ReceiptHandleIsInvalid" {
 		return fmt.Errorf("ok %d failed %+v", len(o.Successful), o.Failed)
 	}
 	m2, err := w.receive(ctx, q, 1, 2)
@@ -147,7 +153,8 @@ func (w *queues) changeVisibilityOver12hRejected(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = w.client.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{QueueUrl: &q, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 43201})
+	in := &sqs.ChangeMessageVisibilityInput{QueueUrl: &q, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 43201}
+	_, err = w.client.ChangeMessageVisibility(ctx, in)
 	return wantCode(err, "InvalidParameterValue")
 }
 
@@ -159,8 +166,10 @@ func (w *queues) changeVisibilityAfterDeleteFails(ctx context.Context) error {
 	if err := w.remove(ctx, q, m.ReceiptHandle); err != nil {
 		return err
 	}
-	_, err = w.client.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{QueueUrl: &q, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 5})
-	return wantCode(err, "InvalidParameterValue", "AWS.SimpleQueueService.MessageNotInflight", "MessageNotInflight", "ReceiptHandleIsInvalid")
+	in := &sqs.ChangeMessageVisibilityInput{QueueUrl: &q, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 5}
+	_, err = w.client.ChangeMessageVisibility(ctx, in)
+	return wantCode(err, "InvalidParameterValue", "AWS.SimpleQueueService.MessageNotInflight",
+		"MessageNotInflight", "ReceiptHandleIsInvalid")
 }
 
 func (w *queues) changeVisibilityExpiredMessageNotInflight(ctx context.Context) error {
@@ -169,7 +178,8 @@ func (w *queues) changeVisibilityExpiredMessageNotInflight(ctx context.Context) 
 		return err
 	}
 	wait(ctx, 1400*time.Millisecond)
-	_, err = w.client.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{QueueUrl: &q, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 30})
+	in := &sqs.ChangeMessageVisibilityInput{QueueUrl: &q, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 30}
+	_, err = w.client.ChangeMessageVisibility(ctx, in)
 	if _, ok := errors.AsType[*types.MessageNotInflight](err); !ok {
 		return fmt.Errorf("want MessageNotInflight, got %v", err)
 	}
@@ -181,7 +191,9 @@ func (w *queues) delaySeconds(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := w.client.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: &q, MessageBody: aws.String("x"), DelaySeconds: 2}); err != nil {
+	if _, err := w.client.SendMessage(ctx, &sqs.SendMessageInput{
+		QueueUrl: &q, MessageBody: aws.String("x"), DelaySeconds: 2,
+	}); err != nil {
 		return err
 	}
 	if ms, err := w.receive(ctx, q, 1, 1); err != nil || len(ms) != 0 {

@@ -111,7 +111,8 @@ func (s *suite) report(word, name string, from time.Time, detail string) {
 	}
 	s.asked[name] = true
 	s.count[word]++
-	fmt.Fprintln(os.Stdout, strings.TrimSpace(fmt.Sprintf("%-6s %-45s %7.0f ms  %s", word, name, float64(time.Since(from).Microseconds())/1000, detail)))
+	fmt.Fprintln(os.Stdout, strings.TrimSpace(fmt.Sprintf("%-6s %-45s %7.0f ms  %s",
+		word, name, float64(time.Since(from).Microseconds())/1000, detail)))
 }
 
 // unasked reports lines of the known list that name no case.

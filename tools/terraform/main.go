@@ -1,5 +1,6 @@
-// Command terraform-provider-aws stands in for the provider of that name when CI runs the tests of deploy/terraform: Terraform asks a provider for its schema even where
-// all resources are mocked. It knows the arguments that the module gives, as version 6.25 has them, and can do nothing.
+// Command terraform-provider-aws replaces the real provider when CI tests deploy/terraform. Terraform needs a
+// provider's schema even if all resources are mocked. This one only declares the module's arguments, as of version
+// 6.25.
 package main
 
 import (
@@ -11,7 +12,8 @@ import (
 
 func main() {
 	resources := map[string]*schema.Resource{
-		"aws_dynamodb_table": resource("name! billing_mode hash_key range_key deletion_protection_enabled:bool stream_enabled:bool stream_view_type arn=", map[string]block{
+		"aws_dynamodb_table": resource("name! billing_mode hash_key range_key deletion_protection_enabled:bool "+
+			"stream_enabled:bool stream_view_type arn=", map[string]block{
 			"attribute":              {many, "name! type!"},
 			"global_secondary_index": {many, "name! hash_key! range_key projection_type!"},
 			"ttl":                    {1, "attribute_name enabled:bool"},
@@ -19,13 +21,17 @@ func main() {
 			"server_side_encryption": {1, "enabled:bool! kms_key_arn"},
 			"replica":                {many, "region_name! point_in_time_recovery:bool"},
 		}),
-		"aws_sqs_queue": resource(`name fifo_queue:bool max_message_size:int message_retention_seconds:int receive_wait_time_seconds:int visibility_timeout_seconds:int
+		"aws_sqs_queue": resource(`name fifo_queue:bool max_message_size:int message_retention_seconds:int
+			receive_wait_time_seconds:int visibility_timeout_seconds:int
 			sqs_managed_sse_enabled:bool redrive_policy arn= url=`, nil),
-		"aws_cloudwatch_metric_alarm": resource(`alarm_name! alarm_description namespace metric_name dimensions:map statistic period:int evaluation_periods:int!
+		"aws_cloudwatch_metric_alarm": resource(`alarm_name! alarm_description namespace metric_name dimensions:map
+			statistic period:int evaluation_periods:int!
 			comparison_operator! threshold:float treat_missing_data alarm_actions:set ok_actions:set`, nil),
 		"aws_iam_policy": resource("name description policy! arn=", nil),
 	}
-	plugin.Serve(&plugin.ServeOpts{ProviderFunc: func() *schema.Provider { return &schema.Provider{ResourcesMap: resources} }})
+	plugin.Serve(&plugin.ServeOpts{ProviderFunc: func() *schema.Provider {
+		return &schema.Provider{ResourcesMap: resources}
+	}})
 }
 
 // block is one inside a resource.
@@ -39,15 +45,21 @@ const many = 0
 func resource(arguments string, blocks map[string]block) *schema.Resource {
 	all := schemaOf(arguments)
 	for name, b := range blocks {
-		all[name] = &schema.Schema{Type: schema.TypeSet, Optional: true, MaxItems: b.most, Elem: &schema.Resource{Schema: schemaOf(b.arguments)}}
+		all[name] = &schema.Schema{
+			Type:     schema.TypeSet,
+			Optional: true,
+			MaxItems: b.most,
+			Elem:     &schema.Resource{Schema: schemaOf(b.arguments)},
+		}
 	}
 	return &schema.Resource{Schema: all}
 }
 
-// schemaOf reads arguments such as "name! period:int arn=": one that is required, one of a type, and one that AWS makes.
+// schemaOf parses arguments such as "name! period:int arn=": a required one, a typed one, and one that AWS computes.
 func schemaOf(arguments string) map[string]*schema.Schema {
 	types := map[string]schema.ValueType{
-		"": schema.TypeString, "bool": schema.TypeBool, "int": schema.TypeInt, "float": schema.TypeFloat, "map": schema.TypeMap, "set": schema.TypeSet,
+		"": schema.TypeString, "bool": schema.TypeBool, "int": schema.TypeInt,
+		"float": schema.TypeFloat, "map": schema.TypeMap, "set": schema.TypeSet,
 	}
 	all := map[string]*schema.Schema{}
 	for a := range strings.FieldsSeq(arguments) {
