@@ -1,4 +1,4 @@
-// Package awsenv reads the AWS SDK's usual environment for those who open something by name, and says early what the SDK says late.
+// Package awsenv reads the AWS SDK's usual environment for the Open functions. It reports problems before the SDK does.
 package awsenv
 
 import (
@@ -17,13 +17,17 @@ import (
 var errNoCredentials = errors.New("no credentials: set AWS_PROFILE or sign in as the AWS CLI does; " +
 	"a local server takes any, so export AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test")
 
-// Load reads profile, region, credentials and endpoint, and makes sure of region and credentials. service is as in the variable
-// AWS_ENDPOINT_URL_<service>. emulated says that the endpoint is no AWS one: those, of a VPC for example, speak TLS. The error says what a
-// person has to do, or, if ctx has ended, is its cause alone: nothing is wrong with the environment then.
-func Load(ctx context.Context, service string, opts ...func(*config.LoadOptions) error) (env aws.Config, emulated bool, err error) {
-	emulated = strings.HasPrefix(cmp.Or(os.Getenv("AWS_ENDPOINT_URL_"+service), os.Getenv("AWS_ENDPOINT_URL")), "http://")
+// Load reads the profile, region, credentials and endpoint, and checks the region and credentials. service is spelled
+// as in AWS_ENDPOINT_URL_<service>. emulated means the endpoint has no TLS; AWS endpoints do, even in a VPC. The error
+// says what to fix. If ctx has ended, the error is only its cause, because the environment is not at fault.
+func Load(
+	ctx context.Context, service string, opts ...func(*config.LoadOptions) error,
+) (env aws.Config, emulated bool, err error) {
+	endpoint := cmp.Or(os.Getenv("AWS_ENDPOINT_URL_"+service), os.Getenv("AWS_ENDPOINT_URL"))
+	emulated = strings.HasPrefix(endpoint, "http://")
 	if emulated { // do not ask the network for an EC2 instance's role: where there is none, that takes seconds
-		opts = append([]func(*config.LoadOptions) error{config.WithEC2IMDSClientEnableState(imds.ClientDisabled)}, opts...)
+		noIMDS := config.WithEC2IMDSClientEnableState(imds.ClientDisabled)
+		opts = append([]func(*config.LoadOptions) error{noIMDS}, opts...)
 	}
 	if env, err = config.LoadDefaultConfig(ctx, opts...); err != nil {
 		return env, emulated, fmt.Errorf("the AWS configuration does not load: %w", err)
@@ -41,7 +45,7 @@ func usable(ctx context.Context, env aws.Config) error {
 	if env.Credentials == nil {
 		return errNoCredentials
 	}
-	if _, err := env.Credentials.Retrieve(ctx); err != nil && ctx.Err() != nil { // told to stop: nothing is wrong with them
+	if _, err := env.Credentials.Retrieve(ctx); err != nil && ctx.Err() != nil { // not the credentials' fault
 		return context.Cause(ctx)
 	} else if err != nil {
 		return fmt.Errorf("%w (region %s): %w", errNoCredentials, env.Region, err)

@@ -11,8 +11,8 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 )
 
-// Wrap makes a client safe. base is the client that a user configured; nil, or the SDK's own default, is replaced by one whose idle
-// connections suffice for concurrent calls.
+// Wrap makes the user's client safe. If base is nil or the SDK's default, Wrap replaces it with a client that keeps
+// enough idle connections for concurrent calls.
 func Wrap(base aws.HTTPClient) aws.HTTPClient {
 	switch c := base.(type) {
 	case nil:
@@ -45,11 +45,12 @@ func (c Client) Do(r *http.Request) (*http.Response, error) {
 	return whole(resp)
 }
 
-// smallRequest is more than nearly all calls send, a batch of 25 records too, and less to copy than net/http would need to send it in parts.
+// smallRequest covers nearly all calls, even a batch of 25 records. Copying this much is cheaper than letting net/http
+// send it in parts.
 const smallRequest = 64 << 10
 
-// bodyOf copies a small body to where net/http knows that reading it cannot block: of any other it sends the headers ahead, by a system call and a
-// packet of their own.
+// bodyOf copies a small body into a reader that net/http knows cannot block. For any other reader, net/http sends the
+// headers first, which costs a system call and a packet.
 func bodyOf(r *http.Request) (io.ReadCloser, error) {
 	if r.ContentLength <= 0 || r.ContentLength > smallRequest {
 		return reader{r.Body}, nil
@@ -65,9 +66,8 @@ func bodyOf(r *http.Request) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(b)), nil
 }
 
-// whole reads the answer to its end. If the connection breaks in the middle of it, the SDK is told by an error of the call, as of a
-// connection that brought no answer, and sends the call again. Left to find out by itself it takes half an answer for one that
-// cannot be decoded, which it never repeats.
+// whole reads the entire response. A connection that breaks midway then fails the call, and the SDK retries it.
+// Otherwise the SDK would treat half a response as a decoding error, which it never retries.
 func whole(resp *http.Response) (*http.Response, error) {
 	if resp.Body == nil || resp.Body == http.NoBody {
 		return resp, nil
@@ -101,6 +101,7 @@ const idleConnections = 256
 func own() aws.HTTPClient { return awshttp.NewBuildableClient().WithTransportOptions(idle) }
 
 func idle(t *http.Transport) {
-	t.MaxIdleConns, t.MaxIdleConnsPerHost = max(t.MaxIdleConns, idleConnections), max(t.MaxIdleConnsPerHost, idleConnections)
+	t.MaxIdleConns = max(t.MaxIdleConns, idleConnections)
+	t.MaxIdleConnsPerHost = max(t.MaxIdleConnsPerHost, idleConnections)
 	t.IdleConnTimeout = max(t.IdleConnTimeout, 90*time.Second)
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A book holds what workers told. A worker that is killed between a write and its word leaves a gap, so the book explains and proves nothing:
-// what counts is read from the records and from the provider's journal.
+// A book holds the workers' reports. A worker killed between a write and its report leaves a gap, so the book is no
+// proof. The verdict uses the records and the provider's journal.
 type book struct {
 	mu         sync.Mutex
 	deliveries map[string]int   // by what came of them

@@ -18,7 +18,7 @@ type request struct {
 	Reference string      `json:"reference"`
 	Amount    json.Number `json:"amount"`
 	Currency  string      `json:"currency"`
-	Before    int         `json:"before"` // ms of other work before the provider is asked, and after: where kills and pauses hurt most
+	Before    int         `json:"before"` // ms of work before and after the provider call, where faults hurt most
 	After     int         `json:"after"`
 }
 

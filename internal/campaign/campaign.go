@@ -29,7 +29,8 @@ func campaign(ctx context.Context, o options) (result, error) {
 		o.dir = dir
 	}
 	began := time.Now()
-	fmt.Fprintf(os.Stdout, "seed %d: %d operations, %d workers, provider %s\n", o.seed, o.operations, o.workers, o.provider)
+	fmt.Fprintf(os.Stdout, "seed %d: %d operations, %d workers, provider %s\n",
+		o.seed, o.operations, o.workers, o.provider)
 	s, err := newScene(ctx, o)
 	if err != nil {
 		return result{}, err
@@ -48,7 +49,9 @@ func campaign(ctx context.Context, o options) (result, error) {
 	}
 	defer p.kafka.Close()
 
-	ledger, err := dedupe.NewLedger(s.store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, Lease: lease, SkewMargin: skewMargin, OwnerMargin: time.Second})
+	ledger, err := dedupe.NewLedger(s.store, dedupe.Config{
+		OnAbandoned: dedupe.RerunUnlessBegun, Lease: lease, SkewMargin: skewMargin, OwnerMargin: time.Second,
+	})
 	if err != nil {
 		return result{}, err
 	}
@@ -58,7 +61,8 @@ func campaign(ctx context.Context, o options) (result, error) {
 	if err := s.trouble(ctx, c, func() error { return s.produce(ctx, p) }); err != nil {
 		return result{}, err
 	}
-	fmt.Fprintf(os.Stdout, "%v: all %d operations were asked for, and nothing more goes wrong\n", time.Since(began).Round(time.Second), p.made)
+	fmt.Fprintf(os.Stdout, "%v: all %d operations were asked for, and nothing more goes wrong\n",
+		time.Since(began).Round(time.Second), p.made)
 	if err := s.drain(ctx); err != nil {
 		return result{}, err
 	}
@@ -85,7 +89,8 @@ func (s *scene) trouble(ctx context.Context, c *crew, f func() error) error {
 func (s *scene) producer(ctx context.Context) (*producer, error) {
 	cfg := local(s.sqsURL)
 	cfg.Retryer = func() aws.Retryer { return aws.NopRetryer{} } // it counts its own
-	opts := append(through(s.kafka.listener.Addr().String()), kgo.SeedBrokers(s.brokers...), kgo.DefaultProduceTopic(s.name),
+	opts := append(through(s.kafka.listener.Addr().String()),
+		kgo.SeedBrokers(s.brokers...), kgo.DefaultProduceTopic(s.name),
 		kgo.DisableIdempotentWrite(), // as producers that send again what Kafka had accepted
 		kgo.RecordDeliveryTimeout(5*time.Second))
 	client, err := kgo.NewClient(opts...)
@@ -93,7 +98,8 @@ func (s *scene) producer(ctx context.Context) (*producer, error) {
 		return nil, err
 	}
 	return &producer{
-		name: fmt.Sprintf("s%d", s.seed), queue: s.queue, sqs: awssqs.NewFromConfig(cfg), kafka: client, rng: s.draw(5), declined: map[string]bool{},
+		name: fmt.Sprintf("s%d", s.seed), queue: s.queue, sqs: awssqs.NewFromConfig(cfg),
+		kafka: client, rng: s.draw(5), declined: map[string]bool{},
 	}, context.Cause(ctx)
 }
 
@@ -119,14 +125,17 @@ func (s *scene) produce(ctx context.Context, p *producer) error {
 		}
 		if now.Sub(told) > 20*time.Second {
 			told = now
-			fmt.Fprintf(os.Stdout, "%v: %d operations, %d messages in the queue and %d in the topic\n", now.Sub(began).Round(time.Second), p.made, queue, topic)
+			fmt.Fprintf(os.Stdout, "%v: %d operations, %d messages in the queue and %d in the topic\n",
+				now.Sub(began).Round(time.Second), p.made, queue, topic)
 		}
 		if now.Sub(began) > 2*s.duration {
-			fmt.Fprintf(os.Stdout, "servers and machine are slower than asked for: it ends with %d operations\n", p.made)
+			fmt.Fprintf(os.Stdout, "servers and machine are slower than asked for: it ends with %d operations\n",
+				p.made)
 			break
 		}
 		due := int(float64(s.operations) * now.Sub(began).Seconds() / s.duration.Seconds())
-		if n := min(due-p.made, s.operations-p.made); n < min(round, s.operations-p.made) || queue > most || topic > 4*most {
+		n := min(due-p.made, s.operations-p.made)
+		if n < min(round, s.operations-p.made) || queue > most || topic > 4*most {
 			wait(ctx, 100*time.Millisecond)
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
@@ -166,6 +175,7 @@ func (s *scene) drain(ctx context.Context) error {
 		}
 	}
 	queue, topic, _, err := s.backlog(ctx)
-	fmt.Fprintf(os.Stdout, "not drained after %v: %d messages in the queue, %d in the topic; %v\n", bound, queue, topic, err)
+	fmt.Fprintf(os.Stdout, "not drained after %v: %d messages in the queue, %d in the topic; %v\n",
+		bound, queue, topic, err)
 	return nil
 }

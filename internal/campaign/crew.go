@@ -46,7 +46,8 @@ func (c *crew) start(place int) error {
 		return nil
 	}
 	m := &member{place: place, source: []string{overSQS, overKafka}[place%2]}
-	log, err := os.OpenFile(filepath.Join(c.dir, fmt.Sprintf("worker%d.log", place)), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	path := filepath.Join(c.dir, fmt.Sprintf("worker%d.log", place))
+	log, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
@@ -102,14 +103,15 @@ func (c *crew) follow(m *member, out io.Reader) {
 // upset kills, pauses or stops members until ctx ends.
 func (c *crew) upset(ctx context.Context, rng *rand.Rand, mean, longest time.Duration) {
 	for wait(ctx, time.Duration(rng.Int64N(int64(2*mean)))) {
-		place, what, long := rng.IntN(len(c.members)), rng.IntN(20), shortest+time.Duration(rng.Int64N(int64(longest-shortest)))
+		place, what := rng.IntN(len(c.members)), rng.IntN(20)
+		long := shortest + time.Duration(rng.Int64N(int64(longest-shortest)))
 		c.mu.Lock()
 		c.hit(place, what, long)
 		c.mu.Unlock()
 	}
 }
 
-// hit takes the first member from a place on that is at work. Of those who stand still few are killed, so that most go on.
+// hit strikes the first working member from place on. It rarely kills a paused member, so most of those resume.
 func (c *crew) hit(place, what int, long time.Duration) {
 	still := 0
 	for _, m := range c.members {

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// A cutter stands before Kafka and cuts connections; before half of the cuts it swallows the broker's answers for a while, so that what
-// it has accepted is not seen by whoever sent it.
+// A cutter is a Kafka proxy that cuts connections. Before half of the cuts it drops the broker's responses for a while,
+// so senders miss that their requests were accepted.
 type cutter struct {
 	listener net.Listener
 	target   string

@@ -26,7 +26,8 @@ type Verdict struct {
 	Strange      int `json:"strange"`        // effects that nobody asked for
 }
 
-// judge compares. made are the keys that were asked for and whether the provider declines each; paid counts payments by key.
+// judge compares requests, payments and records. made maps each requested key to whether the provider declines it. paid
+// counts payments by key.
 func judge(made map[string]bool, paid map[string]int, records map[string]dedupe.State) (v Verdict, wrong []string) {
 	v.Operations = len(made)
 	note := func(n *int, by int, key, what string) {
@@ -88,7 +89,8 @@ func (s *scene) judge(ctx context.Context, began time.Time, p *producer, c *crew
 	v, wrong := judge(made, paid, records)
 	if len(wrong) > 0 {
 		file := filepath.Join(s.dir, s.name+".wrong")
-		fmt.Fprintf(os.Stdout, "what is wrong, also in %s:\n%s\n", file, strings.Join(wrong[:min(len(wrong), 20)], "\n"))
+		fmt.Fprintf(os.Stdout, "what is wrong, also in %s:\n%s\n",
+			file, strings.Join(wrong[:min(len(wrong), 20)], "\n"))
 		if err := os.WriteFile(file, []byte(strings.Join(wrong, "\n")+"\n"), 0o600); err != nil {
 			return result{}, err
 		}

@@ -11,9 +11,9 @@ import (
 	"github.com/claimonce/claimonce/operator"
 )
 
-// operate is the person who looks at the operators' list now and then. A refund whose outcome was unknown once and that is declined afterwards is left
-// to people, where the provider cannot void keys: an earlier request might still be paid, as far as a program can know. This person
-// knows the customer's account: it settles them as failed.
+// operate plays an operator who checks the list now and then. If the provider cannot void keys, a refund that was once
+// unknown and is later declined needs a person, because an earlier request might still be paid. This operator knows the
+// customer's account and resolves such refunds as failed.
 func operate(ctx context.Context, ledger *dedupe.Ledger, b *book) {
 	for wait(ctx, 5*time.Second) {
 		for page, first := "", true; first || page != ""; first = false {
@@ -23,7 +23,8 @@ func operate(ctx context.Context, ledger *dedupe.Ledger, b *book) {
 			}
 			for _, r := range list.Records {
 				rec, err := ledger.Load(ctx, r.Key)
-				if err != nil || rec.State != dedupe.StateUnknown || !strings.Contains(rec.Reason, psp.ErrDeclined.Error()) {
+				if err != nil || rec.State != dedupe.StateUnknown ||
+					!strings.Contains(rec.Reason, psp.ErrDeclined.Error()) {
 					continue
 				}
 				if _, err := operator.Resolve(ctx, ledger, rec, "the campaign's operator", "declined", dedupe.StateFailed, nil); err == nil {

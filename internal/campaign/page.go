@@ -35,12 +35,16 @@ func lines(all []result) []line {
 	add("messages that asked for them", func(r result) int { return r.Messages })
 	add("operations asked for over SQS and Kafka", func(r result) int { return r.Both })
 	add("calls of producers without an answer, sent again", func(r result) int { return r.Retried })
-	add("records that Kafka got twice, since a producer did not see them accepted", func(r result) int { return r.Twice })
+	add("records that Kafka got twice, since a producer did not see them accepted", func(r result) int {
+		return r.Twice
+	})
 	add("deliveries answered from the record", func(r result) int { return r.Deliveries["replayed"] })
 	add("workers killed", func(r result) int { return r.Kills })
 	add("workers paused beyond their lease, and continued", func(r result) int { return r.Pauses })
 	add("workers told to stop", func(r result) int { return r.Stops })
-	add("workers that ended by themselves, as where no server answered at their start", func(r result) int { return r.Crashes })
+	add("workers that ended by themselves, as where no server answered at their start", func(r result) int {
+		return r.Crashes
+	})
 	add("calls to SQS and DynamoDB", func(r result) int { return r.Calls })
 	for m := fine + 1; m < mishaps; m++ {
 		add("… "+m.String(), func(r result) int { return r.Mishaps[m.String()] })
@@ -83,7 +87,8 @@ func (o options) addToProof(r result) error {
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(f, "campaign, seed %d: %d operations, %d kills, %d pauses; %d double effects, %d lost\n", r.Seed, r.Operations, r.Kills, r.Pauses, r.Double, r.Lost)
+	_, err = fmt.Fprintf(f, "campaign, seed %d: %d operations, %d kills, %d pauses; %d double effects, %d lost\n",
+		r.Seed, r.Operations, r.Kills, r.Pauses, r.Double, r.Lost)
 	if cerr := f.Close(); err == nil {
 		err = cerr
 	}
@@ -105,14 +110,17 @@ func (o options) writePage(all []result) error {
 	}
 	var b bytes.Buffer
 	err = page.Execute(&b, map[string]any{
-		"Day": all[0].Began.Format("2 January 2006"), "Lines": lines(all), "Runs": all, "Unknown": settlements(all), "List": filepath.Base(list), "Servers": o.servers,
-		"Own":     slices.ContainsFunc(all, func(r result) bool { return r.Own }),
-		"Machine": fmt.Sprintf("%s on %s, %d processors shared with other work, %s", runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version()),
+		"Day": all[0].Began.Format("2 January 2006"), "Lines": lines(all), "Runs": all,
+		"Unknown": settlements(all), "List": filepath.Base(list), "Servers": o.servers,
+		"Own": slices.ContainsFunc(all, func(r result) bool { return r.Own }),
+		"Machine": fmt.Sprintf("%s on %s, %d processors shared with other work, %s",
+			runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version()),
 	})
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.WriteFile(list, []byte(stories(all)), 0o644), os.WriteFile(o.page, b.Bytes(), 0o644)) //nolint:gosec // for everybody to read
+	//nolint:gosec // for everybody to read
+	return errors.Join(os.WriteFile(list, []byte(stories(all)), 0o644), os.WriteFile(o.page, b.Bytes(), 0o644))
 }
 
 // Repeat is the arguments of a run, with its seed.

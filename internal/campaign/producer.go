@@ -69,7 +69,8 @@ func (p *producer) next(now time.Time) []message {
 	if p.rng.IntN(4) == 0 {
 		before, after = p.rng.IntN(400), p.rng.IntN(400)
 	}
-	m.body = fmt.Sprintf(`{"reference":"%s-%s","amount":"%d.50","currency":"EUR","before":%d,"after":%d}`, m.key, word, 1+p.rng.IntN(500), before, after)
+	m.body = fmt.Sprintf(`{"reference":"%s-%s","amount":"%d.50","currency":"EUR","before":%d,"after":%d}`,
+		m.key, word, 1+p.rng.IntN(500), before, after)
 	all := []message{m}
 	twin := m
 	switch n := p.rng.IntN(100); {
@@ -112,9 +113,14 @@ func (p *producer) send(ctx context.Context, all []message) error {
 	created := time.Now().UTC().Format(time.RFC3339)
 	for i, m := range all {
 		if m.kafka {
-			records = append(records, &kgo.Record{Key: []byte(m.key), Value: []byte(m.body), Headers: []kgo.RecordHeader{
-				{Key: consumer.DefaultKeyAttribute, Value: []byte(m.key)}, {Key: consumer.DefaultCreatedAtAttribute, Value: []byte(created)},
-			}})
+			records = append(records, &kgo.Record{
+				Key:   []byte(m.key),
+				Value: []byte(m.body),
+				Headers: []kgo.RecordHeader{
+					{Key: consumer.DefaultKeyAttribute, Value: []byte(m.key)},
+					{Key: consumer.DefaultCreatedAtAttribute, Value: []byte(created)},
+				},
+			})
 			continue
 		}
 		text := func(s string) types.MessageAttributeValue {
@@ -122,7 +128,9 @@ func (p *producer) send(ctx context.Context, all []message) error {
 		}
 		entry = append(entry, types.SendMessageBatchRequestEntry{
 			Id: aws.String(strconv.Itoa(i)), MessageBody: &m.body,
-			MessageAttributes: map[string]types.MessageAttributeValue{consumer.DefaultKeyAttribute: text(m.key), consumer.DefaultCreatedAtAttribute: text(created)},
+			MessageAttributes: map[string]types.MessageAttributeValue{
+				consumer.DefaultKeyAttribute: text(m.key), consumer.DefaultCreatedAtAttribute: text(created),
+			},
 		})
 	}
 	p.records += len(records)
@@ -137,7 +145,9 @@ func (p *producer) send(ctx context.Context, all []message) error {
 		var failed []*kgo.Record
 		for _, r := range p.kafka.ProduceSync(ctx, records...) {
 			if r.Err != nil {
-				failed = append(failed, &kgo.Record{Key: r.Record.Key, Value: r.Record.Value, Headers: r.Record.Headers})
+				failed = append(failed, &kgo.Record{
+					Key: r.Record.Key, Value: r.Record.Value, Headers: r.Record.Headers,
+				})
 			}
 		}
 		p.failed(len(failed))

@@ -30,7 +30,10 @@ const (
 )
 
 func (m mishap) String() string {
-	return [mishaps]string{"", "answers dropped", "answers cut in the middle", "connections cut before the call", "calls applied after the caller gave up", "calls delayed", "calls throttled"}[m]
+	return [mishaps]string{
+		"", "answers dropped", "answers cut in the middle", "connections cut before the call",
+		"calls applied after the caller gave up", "calls delayed", "calls throttled",
+	}[m]
 }
 
 // inAThousand is how often each happens.
@@ -90,7 +93,8 @@ func (p *proxy) answer(w http.ResponseWriter, r *http.Request, body []byte, m mi
 	case throttled:
 		refusal := fmt.Appendf(nil, `{"__type":%q,"message":"the campaign allows no more calls"}`, p.limit)
 		w.Header().Set("Content-Type", r.Header.Get("Content-Type"))
-		w.Header().Set("X-Amz-Crc32", strconv.FormatUint(uint64(crc32.ChecksumIEEE(refusal)), 10)) // the SDK complains of an answer without
+		// The SDK complains about a response without a checksum.
+		w.Header().Set("X-Amz-Crc32", strconv.FormatUint(uint64(crc32.ChecksumIEEE(refusal)), 10))
 		w.WriteHeader(http.StatusBadRequest)
 		_, _ = w.Write(refusal)
 		return
@@ -122,7 +126,8 @@ type answer struct {
 
 // forward makes the call whether or not its caller is still there: a real network does not call back what it carries.
 func (p *proxy) forward(r *http.Request, body []byte) (answer, error) {
-	req, err := http.NewRequestWithContext(context.WithoutCancel(r.Context()), r.Method, p.target+r.URL.RequestURI(), bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(context.WithoutCancel(r.Context()),
+		r.Method, p.target+r.URL.RequestURI(), bytes.NewReader(body))
 	if err != nil {
 		return answer{}, err
 	}

@@ -32,7 +32,7 @@ type result struct {
 	Crashes    int            `json:"crashes"` // workers that ended by themselves
 	Cuts       int            `json:"kafka_cuts"`
 	Mutes      int            `json:"kafka_answers_swallowed"`
-	Twice      int            `json:"kafka_records_twice"` // written again by a producer that had not seen them accepted
+	Twice      int            `json:"kafka_records_twice"` // resent by a producer that missed the acknowledgement
 	Calls      int            `json:"calls"`
 	Mishaps    map[string]int `json:"mishaps"`
 	Deliveries map[string]int `json:"deliveries"`
@@ -40,11 +40,15 @@ type result struct {
 	Stories    string         `json:"stories"` // of these, a line each
 }
 
-func (s *scene) count(began time.Time, v Verdict, p *producer, c *crew, records map[string]dedupe.State, written int64) result {
+func (s *scene) count(
+	began time.Time, v Verdict, p *producer, c *crew, records map[string]dedupe.State, written int64,
+) result {
 	r := result{
-		Seed: s.seed, Duration: s.duration, Trouble: s.options.trouble, Pause: s.pause, Own: s.own, Began: began.UTC(), Seconds: int(time.Since(began).Seconds()), Provider: string(s.provider), Workers: s.workers,
+		Seed: s.seed, Duration: s.duration, Trouble: s.options.trouble, Pause: s.pause, Own: s.own, Began: began.UTC(),
+		Seconds: int(time.Since(began).Seconds()), Provider: string(s.provider), Workers: s.workers,
 		Verdict: v, Messages: p.messages, Both: p.both, Copies: p.again, Retried: p.retried,
-		Kills: c.kills, Pauses: c.pauses, Stops: c.stops, Crashes: c.crashes, Cuts: s.kafka.cuts, Mutes: s.kafka.mutes, Twice: int(written) - p.records,
+		Kills: c.kills, Pauses: c.pauses, Stops: c.stops, Crashes: c.crashes,
+		Cuts: s.kafka.cuts, Mutes: s.kafka.mutes, Twice: int(written) - p.records,
 		Mishaps: map[string]int{}, Deliveries: c.book.deliveries,
 	}
 	for _, p := range []*proxy{s.sqs, s.dynamo} {
@@ -64,7 +68,8 @@ func (r result) verdict() error {
 	if r.Double+r.Lost+r.Contradicted+r.Strange == 0 {
 		return nil
 	}
-	return fmt.Errorf("%d double effects, %d lost operations, %d records that contradict the provider, %d effects that nobody asked for; seed %d",
+	return fmt.Errorf("%d double effects, %d lost operations, %d records that contradict the provider, %d effects "+
+		"that nobody asked for; seed %d",
 		r.Double, r.Lost, r.Contradicted, r.Strange, r.Seed)
 }
 

@@ -47,7 +47,11 @@ type scene struct {
 func (o options) draw(part uint64) *rand.Rand { return rand.New(rand.NewPCG(o.seed, part)) }
 
 func local(endpoint string) aws.Config {
-	return aws.Config{Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), BaseEndpoint: &endpoint}
+	return aws.Config{
+		Region:       "us-east-1",
+		Credentials:  credentials.NewStaticCredentialsProvider("test", "test", ""),
+		BaseEndpoint: &endpoint,
+	}
 }
 
 func newScene(ctx context.Context, o options) (*scene, error) {
@@ -80,7 +84,8 @@ func (s *scene) open(ctx context.Context) (err error) {
 		return err
 	}
 	s.sqs = newProxy(s.options.sqs, "ThrottlingException", s.draw(1))
-	s.dynamo = newProxy(s.options.dynamo, "com.amazonaws.dynamodb.v20120810#ProvisionedThroughputExceededException", s.draw(2))
+	s.dynamo = newProxy(s.options.dynamo,
+		"com.amazonaws.dynamodb.v20120810#ProvisionedThroughputExceededException", s.draw(2))
 	if s.sqsURL, err = s.serve(ctx, s.sqs); err != nil {
 		return err
 	}
@@ -116,7 +121,8 @@ func (s *scene) serve(ctx context.Context, h http.Handler) (url string, err erro
 func (s *scene) journal() string { return filepath.Join(s.dir, s.name+".journal") }
 
 func (s *scene) openBank(ctx context.Context) error {
-	s.bank = exec.CommandContext(context.WithoutCancel(ctx), s.options.bank, "-kind", string(s.provider), "-journal", s.journal(), "-hold", bankHold.String())
+	s.bank = exec.CommandContext(context.WithoutCancel(ctx), s.options.bank,
+		"-kind", string(s.provider), "-journal", s.journal(), "-hold", bankHold.String())
 	s.bank.Stderr = os.Stderr
 	out, err := s.bank.StdoutPipe()
 	if err != nil {
@@ -150,7 +156,8 @@ func (s *scene) close() {
 // env is what a worker gets.
 func (s *scene) env() []string {
 	env := []string{
-		"HOME=" + s.dir, "AWS_REGION=us-east-1", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_EC2_METADATA_DISABLED=true",
+		"HOME=" + s.dir, "AWS_REGION=us-east-1", "AWS_ACCESS_KEY_ID=test",
+		"AWS_SECRET_ACCESS_KEY=test", "AWS_EC2_METADATA_DISABLED=true",
 		"AWS_ENDPOINT_URL_SQS=" + s.sqsURL, "AWS_ENDPOINT_URL_DYNAMODB=" + s.dynamoURL, "GOMAXPROCS=2",
 		byQueue + "=" + s.queue, byName + "=" + s.name, byBrokers + "=" + s.kafka.listener.Addr().String(),
 		byBank + "=" + s.bankURL, byProvider + "=" + string(s.provider),

@@ -15,7 +15,7 @@ import (
 
 const partitions = 12
 
-// makeTopics makes them, and the group's session short, so that the partitions of a worker that was killed are soon another's.
+// makeTopics creates the topics and shortens the group's session, so a killed worker's partitions soon move on.
 func (s *scene) makeTopics(ctx context.Context) error {
 	admin := kadm.NewClient(s.admin)
 	for topic, n := range map[string]int32{s.name: partitions, s.name + ".dead": 1} {
@@ -24,7 +24,8 @@ func (s *scene) makeTopics(ctx context.Context) error {
 			if err == nil || errors.Is(err, kerr.TopicAlreadyExists) {
 				break
 			}
-			if !errors.Is(err, kerr.InvalidReplicationFactor) || !wait(ctx, time.Second) { // a node that has just started
+			// A node that has just started refuses the replication factor.
+			if !errors.Is(err, kerr.InvalidReplicationFactor) || !wait(ctx, time.Second) {
 				return err
 			}
 		}
@@ -32,7 +33,8 @@ func (s *scene) makeTopics(ctx context.Context) error {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	r := kmsg.NewIncrementalAlterConfigsRequestResource()
 	r.ResourceType, r.ResourceName = kmsg.ConfigResourceTypeGroupConfig, s.name
-	for name, v := range map[string]string{"consumer.session.timeout.ms": "3000", "consumer.heartbeat.interval.ms": "500"} {
+	timeouts := map[string]string{"consumer.session.timeout.ms": "3000", "consumer.heartbeat.interval.ms": "500"}
+	for name, v := range timeouts {
 		c := kmsg.NewIncrementalAlterConfigsRequestResourceConfig()
 		c.Name, c.Value = name, &v
 		r.Configs = append(r.Configs, c)
@@ -42,8 +44,8 @@ func (s *scene) makeTopics(ctx context.Context) error {
 	return err
 }
 
-// backlog is what the workers have not done with: messages of the queue, hidden ones too, and records whose positions are not committed. written
-// is how many the topic got.
+// backlog counts the unfinished work: the queue's messages, hidden ones included, and the topic's uncommitted records.
+// written is the number of records in the topic.
 func (s *scene) backlog(ctx context.Context) (queue, topic, written int64, err error) {
 	out, err := s.messages.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{
 		QueueUrl: &s.queue, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll},
@@ -52,7 +54,8 @@ func (s *scene) backlog(ctx context.Context) (queue, topic, written int64, err e
 		return 0, 0, 0, err
 	}
 	for _, name := range []types.QueueAttributeName{
-		types.QueueAttributeNameApproximateNumberOfMessages, types.QueueAttributeNameApproximateNumberOfMessagesNotVisible,
+		types.QueueAttributeNameApproximateNumberOfMessages,
+		types.QueueAttributeNameApproximateNumberOfMessagesNotVisible,
 		types.QueueAttributeNameApproximateNumberOfMessagesDelayed,
 	} {
 		n, _ := strconv.ParseInt(out.Attributes[string(name)], 10, 64) // absent is none

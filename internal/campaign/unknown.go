@@ -17,7 +17,8 @@ func settlements(all []result) []line {
 		}
 	}
 	var lines []line
-	for _, how := range slices.SortedFunc(maps.Keys(sum), func(a, b string) int { return cmp.Or(sum[b]-sum[a], strings.Compare(a, b)) }) {
+	commonFirst := func(a, b string) int { return cmp.Or(sum[b]-sum[a], strings.Compare(a, b)) }
+	for _, how := range slices.SortedFunc(maps.Keys(sum), commonFirst) {
 		lines = append(lines, line{how, sum[how]})
 	}
 	return lines
@@ -33,7 +34,8 @@ func stories(all []result) string {
 		}
 	}
 	var b strings.Builder
-	for _, story := range slices.SortedFunc(maps.Keys(keys), func(a, b string) int { return cmp.Or(len(keys[b])-len(keys[a]), strings.Compare(a, b)) }) {
+	commonFirst := func(a, b string) int { return cmp.Or(len(keys[b])-len(keys[a]), strings.Compare(a, b)) }
+	for _, story := range slices.SortedFunc(maps.Keys(keys), commonFirst) {
 		fmt.Fprintf(&b, "%s: %d\n", inWords(story), len(keys[story]))
 		last := ""
 		for _, key := range keys[story] {
@@ -52,10 +54,13 @@ func stories(all []result) string {
 // inWords is for people what [decided] and the operator say.
 func inWords(told string) string {
 	return strings.NewReplacer(
-		"unknown by claim", "abandoned, as another delivery found", "unknown by take", "abandoned, as a reconciler found",
+		"unknown by claim", "abandoned, as another delivery found",
+		"unknown by take", "abandoned, as a reconciler found",
 		"unknown by release", "its handler ended in doubt", "unknown by fail", "declined after a doubt",
-		"resolve released", "a reconciler asked: not paid, so it ran again", "resolve completed", "a reconciler asked: paid",
-		"complete completed", "its own worker reported the effect late", "operator failed", "a person settled it as declined",
+		"resolve released", "a reconciler asked: not paid, so it ran again",
+		"resolve completed", "a reconciler asked: paid",
+		"complete completed", "its own worker reported the effect late",
+		"operator failed", "a person settled it as declined",
 		"untold ", "nobody told, as when the worker was killed just then; its record says ",
 	).Replace(told)
 }

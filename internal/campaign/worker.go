@@ -79,11 +79,14 @@ func work(ctx context.Context, source string) error {
 
 func open(ctx context.Context, source string, log *slog.Logger) (queue.Source, error) {
 	if source == overSQS {
-		return sqs.OpenWith(ctx, os.Getenv(byQueue), sqs.Config{Visibility: 8 * time.Second, WaitTime: 2 * time.Second, Logger: log})
+		return sqs.OpenWith(ctx, os.Getenv(byQueue), sqs.Config{
+			Visibility: 8 * time.Second, WaitTime: 2 * time.Second, Logger: log,
+		})
 	}
 	name := os.Getenv(byName)
 	return kafka.Open(ctx, kafka.Config{
-		Brokers: strings.Split(os.Getenv(byBrokers), ","), Group: name, Topics: []string{name}, DeadLetter: name + ".dead", Drain: time.Second, Logger: log,
+		Brokers: strings.Split(os.Getenv(byBrokers), ","), Group: name, Topics: []string{name},
+		DeadLetter: name + ".dead", Drain: time.Second, Logger: log,
 		Options: append(through(os.Getenv(byBrokers)), kgo.ServerSideBalancer()),
 	})
 }
@@ -102,7 +105,8 @@ func through(cutter string) []kgo.Opt {
 func (b business) config(log *slog.Logger) consumer.Config {
 	cfg := consumer.Config{
 		OnAbandoned: dedupe.RerunUnlessBegun, Drain: 3 * time.Second, Workers: 16, Logger: log, Observe: delivered,
-		Backoff: 200 * time.Millisecond, BackoffMax: 2 * time.Second, PendingBackoff: time.Second, PendingBackoffMax: 5 * time.Second,
+		Backoff: 200 * time.Millisecond, BackoffMax: 2 * time.Second,
+		PendingBackoff: time.Second, PendingBackoffMax: 5 * time.Second,
 		Ledger: dedupe.Config{
 			Lease: lease, RenewEvery: 1500 * time.Millisecond, OwnerMargin: time.Second, SkewMargin: skewMargin, OutcomeTimeout: 5 * time.Second,
 			AttemptBound: 50, Observe: decided, // more attempts than kills that one operation is likely to meet

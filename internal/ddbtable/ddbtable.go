@@ -1,5 +1,5 @@
-// Package ddbtable is what looks at a DynamoDB table that others may have made: whether its keys are the right ones, whether it can be used
-// yet, and what a refusal of the question means.
+// Package ddbtable inspects a DynamoDB table that others may have created. It checks the keys, waits until the table is
+// usable, and explains refused calls.
 package ddbtable
 
 import (
@@ -22,7 +22,8 @@ func Problems(t *types.TableDescription, schema []types.KeySchemaElement, defs [
 		problems = append(problems, fmt.Sprintf("its status is %s: wait until it is ACTIVE", s))
 	}
 	if got, want := KeysOf(t.KeySchema, t.AttributeDefinitions), KeysOf(schema, defs); got != want {
-		problems = append(problems, fmt.Sprintf("its key is %s, not %s, which cannot be changed: use another table", got, want))
+		problems = append(problems, fmt.Sprintf("its key is %s, not %s, which cannot be changed: use another table",
+			got, want))
 	}
 	return problems
 }
@@ -42,10 +43,11 @@ func KeysOf(schema []types.KeySchemaElement, defs []types.AttributeDefinition) s
 	return strings.Join(parts, " and ")
 }
 
-// Active waits until a table, and whatever else ready asks for, can be used. One just created may not be found for a moment:
-// DescribeTable is eventually consistent (see its API reference). ctx bounds the wait.
+// Active waits until a table is usable and ready agrees, or until ctx ends. A new table may briefly not be found,
+// because DescribeTable is eventually consistent (see its API reference).
 func Active(
-	ctx context.Context, describe func(context.Context) (*types.TableDescription, error), ready func(*types.TableDescription) bool,
+	ctx context.Context, describe func(context.Context) (*types.TableDescription, error),
+	ready func(*types.TableDescription) bool,
 ) (*types.TableDescription, error) {
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 5*time.Second) {
 		t, err := describe(ctx)

@@ -1,3 +1,3 @@
-// Package hostile sends malformed messages of all kinds, mixed with good ones, to a worker over each transport. Its tests hold that every bad one is dead-lettered with its
-// reason, that every good one takes effect once, and that the memory which this takes is bounded by what was sent.
+// Package hostile sends a worker a mix of malformed and good messages over each transport. Every bad message must be
+// dead-lettered with its reason, and every good one must take effect once. Memory use must be bounded by what was sent.
 package hostile

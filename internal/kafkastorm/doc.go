@@ -1,3 +1,4 @@
-// Package kafkastorm holds a test: workers on Apache Kafka, each a process, join, stop, are killed and are paused every few seconds for two
-// minutes under load, and every operation takes effect once. go test -tags integration runs it; tools/kafka starts a Kafka.
+// Package kafkastorm tests that every operation takes effect once on Apache Kafka. For two minutes under load, worker
+// processes join, stop, are killed or are paused every few seconds. Start Kafka with tools/kafka, then run go test
+// -tags integration.
 package kafkastorm

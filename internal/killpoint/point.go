@@ -1,4 +1,4 @@
-// Package killpoint kills its process with SIGKILL at a chosen point of a worker's flow, for tests of what is left behind.
+// Package killpoint kills its process with SIGKILL at a chosen point of a worker's flow, to test recovery.
 //
 // The points lie in wrappers around what a worker is made of; nothing in the library knows of them. Name one in the
 // environment variable CLAIMONCE_KILL_AT, or its third occurrence as name:3.
@@ -18,8 +18,8 @@ const Env = "CLAIMONCE_KILL_AT"
 // Point is a point of the flow of one message.
 type Point int
 
-// The points, in the order of the flow; the last two are a reconciler's. "Unseen" means that a call took effect and that its caller dies
-// before it knows.
+// The points are in flow order; the last two belong to the reconciler. "Unseen" means that a call took effect but its
+// caller dies before it learns so.
 const (
 	BeforeClaim Point = iota + 1
 	ClaimUnseen
@@ -39,8 +39,10 @@ const (
 )
 
 var names = [none]string{ //nolint:gochecknoglobals // a table
-	"none", "before-claim", "claim-unseen", "before-handler", "before-mark", "before-effect", "effect-unseen", "before-completion",
-	"completion-unseen", "before-outgoing", "outgoing-unseen", "before-ack", "ack-unseen", "before-question", "before-settlement",
+	"none", "before-claim", "claim-unseen", "before-handler", "before-mark",
+	"before-effect", "effect-unseen", "before-completion",
+	"completion-unseen", "before-outgoing", "outgoing-unseen", "before-ack",
+	"ack-unseen", "before-question", "before-settlement",
 }
 
 // String is the point's name.

@@ -27,7 +27,9 @@ type store struct {
 	k *Killer
 }
 
-func (s *store) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s *store) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	before, after := s.k.points(next)
 	s.k.Here(before)
 	current, err := s.Store.Swap(ctx, key, expect, next)
@@ -158,7 +160,9 @@ func (r reconciler) Ask(ctx context.Context, q reconcile.Question) (reconcile.An
 }
 
 // Handler puts a point before the handler.
-func Handler[T, R any](k *Killer, f func(context.Context, *dedupe.Operation, T) (R, error)) func(context.Context, *dedupe.Operation, T) (R, error) {
+func Handler[T, R any](
+	k *Killer, f func(context.Context, *dedupe.Operation, T) (R, error),
+) func(context.Context, *dedupe.Operation, T) (R, error) {
 	return func(ctx context.Context, op *dedupe.Operation, v T) (R, error) {
 		k.Here(BeforeHandler)
 		return f(ctx, op, v)

@@ -1,5 +1,5 @@
-// Package killtest kills workers with SIGKILL at each numbered point of their flow, starts them again, and counts what really happened.
+// Package killtest kills workers with SIGKILL at each numbered point of their flow, restarts them, and counts effects.
 //
-// What is expected is the table here; docs/killpoints.md is made from it. The workers are the examples themselves, as processes, with
-// a payment provider as another process, whose journal is the witness. Run them with go test -tags kill.
+// A table here lists the expected outcomes, and docs/killpoints.md is generated from it. The workers are the examples,
+// run as processes. The evidence is the journal of a separate payment provider process. Run go test -tags kill.
 package killtest

@@ -76,7 +76,9 @@ func usesOf(c awstest.Call) ([]use, error) {
 	case c.Service == "sqs":
 		// SQS has no permissions for batches: those for single messages count.
 		// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-batch-api-actions.html
-		uses = append(uses, use{action: strings.TrimSuffix(c.Operation, "Batch"), name: path.Base(in.QueueUrl + in.QueueName)})
+		uses = append(uses, use{
+			action: strings.TrimSuffix(c.Operation, "Batch"), name: path.Base(in.QueueUrl + in.QueueName),
+		})
 	case in.TableName != "":
 		uses = append(uses, use{action: c.Operation, name: in.TableName, index: in.IndexName != ""})
 	}
@@ -115,7 +117,9 @@ func statement(text string) (use, error) {
 	verb, rest, _ := strings.Cut(text, " ")
 	_, rest, _ = strings.Cut(rest, `"`)
 	table, _, quoted := strings.Cut(rest, `"`)
-	actions := map[string]string{"INSERT": "PartiQLInsert", "UPDATE": "PartiQLUpdate", "DELETE": "PartiQLDelete", "SELECT": "PartiQLSelect"}
+	actions := map[string]string{
+		"INSERT": "PartiQLInsert", "UPDATE": "PartiQLUpdate", "DELETE": "PartiQLDelete", "SELECT": "PartiQLSelect",
+	}
 	if actions[verb] == "" || !quoted {
 		return use{}, fmt.Errorf("a statement that is not understood: %s", text)
 	}

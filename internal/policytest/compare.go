@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 )
 
-// Compare fails the test if the policy of a role is not what these calls take: no action less, and none more. With rewrite it writes the
-// policy first.
+// Compare fails the test unless the role's policy allows exactly the actions that these calls need. With rewrite it
+// writes the policy first.
 func Compare(t *testing.T, role string, calls []awstest.Call, named map[string]Resource, rewrite bool) {
 	t.Helper()
 	policy, err := Needed(calls, named)
@@ -35,6 +35,7 @@ func Compare(t *testing.T, role string, calls []awstest.Call, named map[string]R
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got, want) {
-		t.Errorf("%s is not what a %s calls (make golden writes it anew; tell in docs/infrastructure.md why): got\n%swant\n%s", file, role, got, want)
+		t.Errorf("%s is not what a %s calls (make golden writes it anew; tell in docs/infrastructure.md why): "+
+			"got\n%swant\n%s", file, role, got, want)
 	}
 }

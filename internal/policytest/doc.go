@@ -1,3 +1,3 @@
-// Package policytest writes the IAM policies of deploy/terraform from calls that were really made, and compares them: a call that the policy
-// of its role lacks would be refused on AWS, and an action that nobody needs is one that a thief can use.
+// Package policytest generates and checks the IAM policies of deploy/terraform from recorded calls. A missing action
+// would make a call fail on AWS, and an unneeded one could help an attacker.
 package policytest

@@ -45,12 +45,15 @@ func MakeQueues(t *testing.T, client *sqs.Client, name string) string {
 		more["FifoQueue"] = "true"
 	}
 	out, err := client.GetQueueAttributes(t.Context(), &sqs.GetQueueAttributesInput{
-		QueueUrl: makeQueue(t, client, dead, s.DeadLetters, more), AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameQueueArn},
+		QueueUrl:       makeQueue(t, client, dead, s.DeadLetters, more),
+		AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameQueueArn},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	policy, err := json.Marshal(map[string]any{"deadLetterTargetArn": out.Attributes["QueueArn"], "maxReceiveCount": s.MaxReceiveCount})
+	policy, err := json.Marshal(map[string]any{
+		"deadLetterTargetArn": out.Attributes["QueueArn"], "maxReceiveCount": s.MaxReceiveCount,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

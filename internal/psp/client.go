@@ -25,7 +25,8 @@ func NewClient(endpoint string, timeout time.Duration, transport http.RoundTripp
 	return &Client{strings.TrimSuffix(endpoint, "/"), &http.Client{Timeout: timeout, Transport: transport}}
 }
 
-// Pay asks for a payment. ErrDown, ErrDeclined and ErrVoided say that this request moved no money; any other error leaves that open.
+// Pay requests a payment. ErrDown, ErrDeclined and ErrVoided mean this request moved no money. After any other error it
+// may have.
 func (c *Client) Pay(ctx context.Context, p Payment) (Receipt, error) {
 	var got Receipt
 	err := c.call(ctx, http.MethodPost, "/payments", p, &got)
@@ -46,7 +47,7 @@ func (c *Client) Void(ctx context.Context, key string) ([]Receipt, error) {
 	return got, err
 }
 
-// OnTheirWay says how many requests have been sent and not arrived, for those who want to see the end of it: no real provider knows.
+// OnTheirWay counts the requests still in transit, so that callers can wait for them. No real provider knows this.
 func (c *Client) OnTheirWay(ctx context.Context) (n int, err error) {
 	err = c.call(ctx, http.MethodGet, "/late", nil, &n)
 	return n, err

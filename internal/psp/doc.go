@@ -1,7 +1,7 @@
-// Package psp is a payment provider for the examples and for tests: a [Provider] with an HTTP interface, and a [Client] for it.
+// Package psp is a payment provider for examples and tests: a [Provider] served over HTTP, and its [Client].
 //
-// It can go wrong as real ones do, told by the payment's reference: see [Payment]. What it did is in a journal on disk, which
-// survives its own death, so that what really happened can be counted whatever a worker believes.
+// A payment's reference can make it fail as real providers do: see [Payment]. Its journal on disk survives a crash, so
+// tests can count the real payments whatever a worker believes.
 package psp
 
 import (
@@ -35,7 +35,7 @@ func ParseKind(s string) (Kind, error) {
 //	down      the first two requests are refused before anything happens
 //	lost      the first request gets lost on its way, and no answer comes
 //	timeout   it is paid, and the answer takes longer than a client waits
-//	late      the first request is on its way for longer than a client waits, and is paid then, unless its key was voided meanwhile
+//	late      the first request arrives after the client's timeout and is paid, unless its key was voided meanwhile
 //	poor      the first one is declined; the next succeeds, if it comes under another key or keys are not recognised
 //	declined  each is declined
 type Payment struct {

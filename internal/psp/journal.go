@@ -26,13 +26,14 @@ const (
 // journal is a file that holds what was promised before it is answered. Without a file it keeps nothing.
 type journal struct{ file *os.File }
 
-// openJournal reads what an earlier process wrote, and appends to it. A last line that was cut off by the death of that process was
-// never answered, so it is dropped.
+// openJournal reads an earlier process's journal and opens it for appending. It drops a last line that a crash cut off,
+// because that request was never answered.
 func openJournal(path string) (j journal, entries []entry, err error) {
 	if path == "" {
 		return journal{}, nil, nil
 	}
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600) //nolint:gosec // the file that whoever starts the provider names
+	//nolint:gosec // the file that whoever starts the provider names
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return journal{}, nil, fmt.Errorf("the provider's journal: %w", err)
 	}
@@ -44,7 +45,8 @@ func openJournal(path string) (j journal, entries []entry, err error) {
 		}
 		var e entry
 		if err := json.Unmarshal(line, &e); err != nil {
-			return journal{}, nil, errors.Join(fmt.Errorf("the provider's journal %s, at byte %d: %w", path, end, err), f.Close())
+			damaged := fmt.Errorf("the provider's journal %s, at byte %d: %w", path, end, err)
+			return journal{}, nil, errors.Join(damaged, f.Close())
 		}
 		entries, end = append(entries, e), end+int64(len(line))
 	}
@@ -63,7 +65,8 @@ func (j journal) append(e entry) error {
 	if err != nil {
 		return err
 	}
-	_, err = j.file.Write(append(line, '\n')) // no Sync: what was written outlives the process, and a busy disk would take longer than clients wait
+	// No Sync is needed to survive a process crash, and on a busy disk it would outlast the clients' timeout.
+	_, err = j.file.Write(append(line, '\n'))
 	return err
 }
 

@@ -25,7 +25,7 @@ type Config struct {
 	Kind    Kind          // required
 	Journal string        // file of what it did; empty: in memory only
 	Memory  time.Duration // how long a provider of the kind Forgets knows a key. Default 24 h.
-	Hold    time.Duration // for how long what is to come late is held back: more than a client waits. Default DefaultHold.
+	Hold    time.Duration // the delay of anything late; longer than a client waits, DefaultHold by default
 }
 
 // DefaultHold is how long what is to come late is held back.
@@ -59,7 +59,9 @@ func Open(cfg Config) (*Provider, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Provider{cfg: cfg, journal: j, answers: map[string]entry{}, voided: map[string]bool{}, requests: map[string]int{}}
+	p := &Provider{
+		cfg: cfg, journal: j, answers: map[string]entry{}, voided: map[string]bool{}, requests: map[string]int{},
+	}
 	for _, e := range entries {
 		p.apply(e)
 	}

@@ -11,7 +11,7 @@ import (
 //	POST /payments          a Payment          200 a Receipt, 402 declined, 410 voided, 503 down
 //	GET  /payments?key=K                       200 a list of Receipts; without a key, of all
 //	POST /voids             {"key": "…"}       200 a list of Receipts: what was paid before; 501 if it cannot void
-//	GET  /late                                 200 a number: how many requests are on their way for longer than a client waits
+//	GET  /late                                 200 the number of late requests still in transit
 func (p *Provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.Method + " " + r.URL.Path {
 	case "POST /payments":

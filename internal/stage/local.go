@@ -75,8 +75,15 @@ func openLocal(ctx context.Context, o Options, kind psp.Kind) (_ *local, err err
 // environment makes the SDK of this process find the server, and nothing else.
 func environment(ctx context.Context, url string) (aws.Config, error) {
 	for name, value := range map[string]string{
-		"AWS_ENDPOINT_URL": url, "AWS_ENDPOINT_URL_SQS": url, "AWS_ENDPOINT_URL_DYNAMODB": url, "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "",
-		"AWS_REGION": "us-east-1", "AWS_PROFILE": "", "AWS_ACCESS_KEY_ID": "embedded", "AWS_SECRET_ACCESS_KEY": "embedded", "AWS_SESSION_TOKEN": "",
+		"AWS_ENDPOINT_URL":                    url,
+		"AWS_ENDPOINT_URL_SQS":                url,
+		"AWS_ENDPOINT_URL_DYNAMODB":           url,
+		"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "",
+		"AWS_REGION":                          "us-east-1",
+		"AWS_PROFILE":                         "",
+		"AWS_ACCESS_KEY_ID":                   "embedded",
+		"AWS_SECRET_ACCESS_KEY":               "embedded",
+		"AWS_SESSION_TOKEN":                   "",
 	} {
 		if err := os.Setenv(name, value); err != nil {
 			return aws.Config{}, err

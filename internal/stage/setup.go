@@ -12,7 +12,9 @@ import (
 )
 
 // MakeQueues makes a queue with dead letters and short visibility, and one for outgoing messages.
-func MakeQueues(ctx context.Context, client *awssqs.Client, name, replies string) (queueURL, repliesURL string, err error) {
+func MakeQueues(
+	ctx context.Context, client *awssqs.Client, name, replies string,
+) (queueURL, repliesURL string, err error) {
 	make1 := func(name string, attrs map[string]string) (string, error) {
 		out, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: &name, Attributes: attrs})
 		if err != nil {
@@ -32,7 +34,8 @@ func MakeQueues(ctx context.Context, client *awssqs.Client, name, replies string
 	}
 	queueURL, err = make1(name, map[string]string{
 		"VisibilityTimeout": "4",
-		"RedrivePolicy":     fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`, arn.Attributes["QueueArn"]),
+		"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`,
+			arn.Attributes["QueueArn"]),
 	})
 	if err != nil {
 		return "", "", err
@@ -45,8 +48,10 @@ func MakeQueues(ctx context.Context, client *awssqs.Client, name, replies string
 func MakeTable(ctx context.Context, client *dynamodb.Client, name string) error {
 	_, err := client.CreateTable(ctx, &dynamodb.CreateTableInput{
 		TableName: &name, BillingMode: ddb.BillingModePayPerRequest,
-		AttributeDefinitions: []ddb.AttributeDefinition{{AttributeName: aws.String("id"), AttributeType: ddb.ScalarAttributeTypeS}},
-		KeySchema:            []ddb.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: ddb.KeyTypeHash}},
+		AttributeDefinitions: []ddb.AttributeDefinition{
+			{AttributeName: aws.String("id"), AttributeType: ddb.ScalarAttributeTypeS},
+		},
+		KeySchema: []ddb.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: ddb.KeyTypeHash}},
 	})
 	if err != nil {
 		return fmt.Errorf("making the table %s: %w", name, err)

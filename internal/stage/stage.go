@@ -1,4 +1,4 @@
-// Package stage is what the examples stand on: a queue, a table and a payment provider, in this process unless flags name others.
+// Package stage gives the examples a queue, a table and a payment provider: in-process, unless flags name others.
 package stage
 
 import (
@@ -34,12 +34,14 @@ func Parse(name string, mode dedupe.Mode, args []string, stderr io.Writer) (Opti
 	var o Options
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(stderr)
-	fs.StringVar(&o.Queue, "queue", "", "URL of the SQS queue; empty: everything is in this process, with some messages to show it. Endpoint and credentials are the AWS SDK's usual ones")
+	fs.StringVar(&o.Queue, "queue", "", "URL of the SQS queue; empty: everything is in this process, "+
+		"with some messages to show it. Endpoint and credentials are the AWS SDK's usual ones")
 	fs.StringVar(&o.Table, "table", "claimonce", "DynamoDB table of the records")
 	fs.StringVar(&o.Own, "own", "entries", "DynamoDB table of the application's own, with a row for each effect")
 	fs.StringVar(&o.Replies, "replies", "", "URL of the SQS queue for outgoing messages")
 	fs.StringVar(&o.Provider, "provider", "", "URL of the payment provider; see examples/provider")
-	fs.StringVar(&o.Mode, "on-abandoned", mode.String(), "rerun, rerun_unless_begun or reconcile: to see what the others would do")
+	fs.StringVar(&o.Mode, "on-abandoned", mode.String(),
+		"rerun, rerun_unless_begun or reconcile: to see what the others would do")
 	fs.DurationVar(&o.Memory, "memory", dedupe.Forever, "how long the provider recognises a key")
 	err := fs.Parse(args)
 	if err == nil && fs.NArg() > 0 {
@@ -87,15 +89,15 @@ type Stage struct {
 	local   *local // nil: elsewhere
 }
 
-// clientTimeout is how long a worker waits for the provider's answer: long enough for a machine that does much else, and as much shorter than what is held back.
+// clientTimeout is how long a worker waits for the provider. It is long enough for a busy machine, and well below the
+// delay of a late request.
 const clientTimeout = time.Second
 
-// ProviderTimeout is how long a request to the provider can be on its way: what its client waits, and what the provider may do with it
-// after that.
+// ProviderTimeout is how long a request can be in flight: the client's timeout plus the provider's longest delay.
 const ProviderTimeout = clientTimeout + psp.DefaultHold
 
-// Open finds the parts. Without the flag of a queue it makes them in this process, and tells the SDK's environment where they are, so that
-// [sqs.Open] and [dynamo.Open] find them as they find AWS. kind "": there is no provider.
+// Open finds the parts. If no flag names a queue, it creates them in this process and points the SDK's environment at
+// them, so [sqs.Open] and [dynamo.Open] work as on AWS. An empty kind means no provider.
 func Open(ctx context.Context, o Options, kind psp.Kind) (*Stage, error) {
 	kill, err := killpoint.FromEnv()
 	if err != nil {
@@ -120,10 +122,11 @@ type Parts[T, R any] struct {
 	Config  consumer.Config
 }
 
-// Rehearse is for the stage only, and to be left out in a worker of your own: times so short that the example shows in seconds what else
-// takes minutes, points where a test can kill the worker, and an ear that hears when the demonstration is done.
+// Rehearse adapts a worker to the demonstration; leave it out of your own. It shortens minutes to seconds, adds points
+// where a test can kill the worker, and detects when the demonstration is done.
 func Rehearse[T, R any](
-	s *Stage, queue *sqs.Source, store *dynamo.Store, handler func(context.Context, *dedupe.Operation, T) (R, error), cfg consumer.Config,
+	s *Stage, queue *sqs.Source, store *dynamo.Store,
+	handler func(context.Context, *dedupe.Operation, T) (R, error), cfg consumer.Config,
 ) Parts[T, R] {
 	if cfg.Sender != nil {
 		cfg.Sender = s.kill.Sender(cfg.Sender)

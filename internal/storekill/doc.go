@@ -1,2 +1,2 @@
-// Package storekill kills the process of the store with SIGKILL while a worker runs, and looks at what the worker does: go test -tags kill.
+// Package storekill tests a running worker whose store is killed with SIGKILL. Run go test -tags kill.
 package storekill

@@ -38,5 +38,6 @@ func badCredentialsForSQS(ctx context.Context, w *world) error {
 	client := sqs.New(w.sqs.Options(), func(o *sqs.Options) { o.Credentials = nobody() })
 	_, err = client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: &q.url})
 	return refused("a call with unknown credentials", err,
-		"InvalidClientTokenId", "UnrecognizedClientException", "SignatureDoesNotMatch", "InvalidAccessKeyId", "InvalidSecurity")
+		"InvalidClientTokenId", "UnrecognizedClientException",
+		"SignatureDoesNotMatch", "InvalidAccessKeyId", "InvalidSecurity")
 }

@@ -52,7 +52,8 @@ func refusalChangesNothing(ctx context.Context, w *world) error {
 	if err := w.put(ctx, item{"id": text(id), "revision": text("first")}); err != nil {
 		return err
 	}
-	if _, err := lost("a claim of an existing id", w.putIf(ctx, item{"id": text(id), "revision": text("second")}, absent, nil)); err != nil {
+	second := item{"id": text(id), "revision": text("second")}
+	if _, err := lost("a claim of an existing id", w.putIf(ctx, second, absent, nil)); err != nil {
 		return err
 	}
 	it, err := w.get(ctx, id)
@@ -65,7 +66,13 @@ func refusalChangesNothing(ctx context.Context, w *world) error {
 // refusalBringsItem: with ALL_OLD the refusal holds the whole item that refused.
 func refusalBringsItem(ctx context.Context, w *world) error {
 	id := w.next()
-	stored := item{"id": text(id), "revision": text("r"), "n": number("12"), "body": bytesOf([]byte{0, 255}), "list": &types.AttributeValueMemberL{Value: []types.AttributeValue{text("a")}}}
+	stored := item{
+		"id":       text(id),
+		"revision": text("r"),
+		"n":        number("12"),
+		"body":     bytesOf([]byte{0, 255}),
+		"list":     &types.AttributeValueMemberL{Value: []types.AttributeValue{text("a")}},
+	}
 	if err := w.put(ctx, stored); err != nil {
 		return err
 	}
@@ -148,7 +155,7 @@ func numericOrder(ctx context.Context, w *world) error {
 	return err
 }
 
-// claimCondition: the very condition of a claim takes absent and expired ids, and no others; the words in it may stand there as they do.
+// claimCondition: a claim's exact condition is valid as written, and accepts only absent and expired ids.
 func claimCondition(ctx context.Context, w *world) error {
 	const now = 1_700_000_000
 	for _, c := range []struct {
@@ -158,7 +165,11 @@ func claimCondition(ctx context.Context, w *world) error {
 	}{
 		{"an absent id", nil, true},
 		{"an expired item", item{"expires_at": number(strconv.Itoa(now)), "schema": number("1")}, true},
-		{"an item that expires in a second", item{"expires_at": number(strconv.Itoa(now + 1)), "schema": number("1")}, false},
+		{
+			"an item that expires in a second",
+			item{"expires_at": number(strconv.Itoa(now + 1)), "schema": number("1")},
+			false,
+		},
 		{"an item without expiry", item{"schema": number("1")}, false},
 		{"an expired item of a newer schema", item{"expires_at": number("1"), "schema": number("2")}, false},
 	} {
@@ -204,12 +215,13 @@ func putReplaces(ctx context.Context, w *world) error {
 	return err
 }
 
-// repeatMeetsItself: a write whose answer was lost, repeated by the SDK, is refused, and the refusal shows the write's own revision.
+// repeatMeetsItself: the SDK's retry after a lost response is refused, and the refusal shows the write's own revision.
 func repeatMeetsItself(ctx context.Context, w *world) error {
 	client := w.through(func(base aws.HTTPClient) aws.HTTPClient { return &loser{base: base} })
 	id := w.next()
 	_, err := client.PutItem(ctx, &dynamodb.PutItemInput{
-		TableName: &w.table.name, Item: item{"id": text(id), "revision": text("own")}, ConditionExpression: aws.String(absent),
+		TableName: &w.table.name, Item: item{"id": text(id), "revision": text("own")},
+		ConditionExpression:                 aws.String(absent),
 		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 	})
 	it, err := lost("the repeat of a write whose answer was lost", err)
@@ -226,7 +238,9 @@ func repeatMeetsItself(ctx context.Context, w *world) error {
 func datedAnswers(ctx context.Context, w *world) error {
 	rec := &recorder{}
 	client := w.through(func(base aws.HTTPClient) aws.HTTPClient { rec.base = base; return rec })
-	in := &dynamodb.PutItemInput{TableName: &w.table.name, Item: item{"id": text(w.next())}, ConditionExpression: aws.String(absent)}
+	in := &dynamodb.PutItemInput{
+		TableName: &w.table.name, Item: item{"id": text(w.next())}, ConditionExpression: aws.String(absent),
+	}
 	if _, err := client.PutItem(ctx, in); err != nil {
 		return err
 	}

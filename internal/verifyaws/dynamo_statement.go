@@ -27,11 +27,14 @@ func (w *world) insert(id, revision string) types.BatchStatementRequest {
 }
 
 func (w *world) update(id, from, to string) types.BatchStatementRequest {
-	return w.statement(`UPDATE %s SET "revision"=? WHERE "id"=? AND "revision"=? AND "schema"<=?`, text(to), text(id), text(from), number("1"))
+	return w.statement(`UPDATE %s SET "revision"=? WHERE "id"=? AND "revision"=? AND "schema"<=?`,
+		text(to), text(id), text(from), number("1"))
 }
 
 // fates are the codes of a batch's answers, ok for success, and the revisions of the items that came with refusals.
-func fates(ctx context.Context, c *dynamodb.Client, batch ...types.BatchStatementRequest) (codes, revisions []string, err error) {
+func fates(
+	ctx context.Context, c *dynamodb.Client, batch ...types.BatchStatementRequest,
+) (codes, revisions []string, err error) {
 	out, err := c.BatchExecuteStatement(ctx, &dynamodb.BatchExecuteStatementInput{Statements: batch})
 	if err != nil {
 		return nil, nil, err
@@ -67,7 +70,7 @@ func (w *world) wantRevision(ctx context.Context, id, want string) error {
 	return err
 }
 
-// statementsAlone: in a batch of 25 each statement wins or loses alone, and the answers have the order of the statements.
+// statementsAlone: each statement in a batch of 25 succeeds or fails alone, and the responses keep their order.
 func statementsAlone(ctx context.Context, w *world) error {
 	a, b := w.next(), w.next()
 	if err := w.wantFates(ctx, []string{"ok", "ok"}, w.insert(a, "a1"), w.insert(b, "b1")); err != nil {
@@ -100,8 +103,8 @@ func insertOnce(ctx context.Context, w *world) error {
 	return w.wantRevision(ctx, id, "old")
 }
 
-// updateInWhole: one UPDATE sets and removes many attributes, those with reserved names and those that are not there too, and every
-// kind of value comes back as it was given.
+// updateInWhole: one UPDATE sets and removes many attributes, even missing ones and those with reserved names. Every
+// kind of value comes back unchanged.
 func updateInWhole(ctx context.Context, w *world) error {
 	id := w.next()
 	before := item{"id": text(id), "schema": number("1"), "revision": text("r1")}
@@ -113,9 +116,11 @@ func updateInWhole(ctx context.Context, w *world) error {
 		return err
 	}
 	after := item{
-		"schema": number("1"), "revision": text("r2"), "key": text("é\x00'\"?"), "fence": number("9007199254740993"), "doubtful": &types.AttributeValueMemberBOOL{Value: true},
+		"schema": number("1"), "revision": text("r2"), "key": text("é\x00'\"?"),
+		"fence": number("9007199254740993"), "doubtful": &types.AttributeValueMemberBOOL{Value: true},
 		"marks": &types.AttributeValueMemberL{Value: []types.AttributeValue{
-			&types.AttributeValueMemberM{Value: item{"step": text(""), "body": bytesOf([]byte{0, 255})}}, &types.AttributeValueMemberL{Value: []types.AttributeValue{}},
+			&types.AttributeValueMemberM{Value: item{"step": text(""), "body": bytesOf([]byte{0, 255})}},
+			&types.AttributeValueMemberL{Value: []types.AttributeValue{}},
 		}},
 	}
 	var change strings.Builder
@@ -127,19 +132,21 @@ func updateInWhole(ctx context.Context, w *world) error {
 	for _, name := range removed {
 		change.WriteString(` REMOVE "` + name + `"`)
 	}
-	update := w.statement(`UPDATE %s`+change.String()+` WHERE "id"=? AND "revision"=? AND "schema"<=?`, append(values, text(id), text("r1"), number("1"))...)
+	update := w.statement(`UPDATE %s`+change.String()+` WHERE "id"=? AND "revision"=? AND "schema"<=?`,
+		append(values, text(id), text("r1"), number("1"))...)
 	if err := w.wantFates(ctx, []string{"ok"}, update); err != nil {
 		return err
 	}
 	after["id"] = text(id)
 	it, err := w.get(ctx, id)
 	if err == nil && !reflect.DeepEqual(it, after) {
-		return seen("the item has %d attributes and revision %q, and is not the one that was to be written, of %d", len(it), value(it, "revision"), len(after))
+		return seen("the item has %d attributes and revision %q, and is not the one that was to be written, of %d",
+			len(it), value(it, "revision"), len(after))
 	}
 	return err
 }
 
-// updateRefused: an UPDATE at another revision changes nothing, and its answer brings the item; one of an absent id makes none.
+// updateRefused: an UPDATE at another revision changes nothing and returns the item. It never creates a missing item.
 func updateRefused(ctx context.Context, w *world) error {
 	id, none := w.next(), w.next()
 	if err := w.put(ctx, item{"id": text(id), "schema": number("1"), "revision": text("r2")}); err != nil {
@@ -165,7 +172,8 @@ func errorOr(err error, what string) error {
 	return seen("%s", what)
 }
 
-// batchMeetsItself: of a batch whose answer was lost, the SDK's repeat is refused statement by statement, and what is stored is its own.
+// batchMeetsItself: when the SDK retries a batch after a lost response, each statement is refused and the batch's own
+// writes are stored.
 func batchMeetsItself(ctx context.Context, w *world) error {
 	client := w.through(func(base aws.HTTPClient) aws.HTTPClient { return &loser{base: base} })
 	claimed, completed := w.next(), w.next()
@@ -219,7 +227,9 @@ func statementUnits(ctx context.Context, w *world) error {
 		}
 		out, err := w.dynamo.BatchExecuteStatement(ctx, &dynamodb.BatchExecuteStatementInput{
 			ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal,
-			Statements:             []types.BatchStatementRequest{w.statement(`INSERT INTO %s VALUE {`+strings.Join(names, ",")+`}`, values...)},
+			Statements: []types.BatchStatementRequest{
+				w.statement(`INSERT INTO %s VALUE {`+strings.Join(names, ",")+`}`, values...),
+			},
 		})
 		if err != nil {
 			return err

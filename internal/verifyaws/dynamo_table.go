@@ -22,7 +22,8 @@ func tableAsCreated(ctx context.Context, w *world) error {
 	switch {
 	case t.BillingModeSummary == nil || t.BillingModeSummary.BillingMode != types.BillingModePayPerRequest:
 		return seen("the table's billing is %+v, not on demand", t.BillingModeSummary)
-	case len(t.KeySchema) != 1 || aws.ToString(t.KeySchema[0].AttributeName) != "id" || len(t.AttributeDefinitions) != 3:
+	case len(t.KeySchema) != 1 || aws.ToString(t.KeySchema[0].AttributeName) != "id" ||
+		len(t.AttributeDefinitions) != 3:
 		return seen("the table's key is %+v", t.KeySchema)
 	case len(t.GlobalSecondaryIndexes) != 1:
 		return seen("the table has %d indexes, not 1", len(t.GlobalSecondaryIndexes))
@@ -66,8 +67,10 @@ func ttlIsTold(ctx context.Context, w *world) error {
 		return seen("the TTL of a new table is %q", d.TimeToLiveStatus)
 	}
 	_, err = w.dynamo.UpdateTimeToLive(ctx, &dynamodb.UpdateTimeToLiveInput{
-		TableName:               &w.table.name,
-		TimeToLiveSpecification: &types.TimeToLiveSpecification{AttributeName: aws.String("expires_at"), Enabled: aws.Bool(true)},
+		TableName: &w.table.name,
+		TimeToLiveSpecification: &types.TimeToLiveSpecification{
+			AttributeName: aws.String("expires_at"), Enabled: aws.Bool(true),
+		},
 	})
 	if err != nil {
 		return err
@@ -98,7 +101,8 @@ func expiredIsThere(ctx context.Context, w *world) error {
 	if len(got) == 0 {
 		return seen("an item that expired an hour ago is not there right after it was written")
 	}
-	if err := w.putIf(ctx, it, "expires_at <= :t", item{":t": number(strconv.FormatInt(time.Now().Unix(), 10))}); err != nil {
+	now := number(strconv.FormatInt(time.Now().Unix(), 10))
+	if err := w.putIf(ctx, it, "expires_at <= :t", item{":t": now}); err != nil {
 		_, e := lost("", err)
 		return errors.Join(e, seen("the condition of a write did not see the expired item"))
 	}
@@ -111,7 +115,8 @@ func sparseIndex(ctx context.Context, w *world) error {
 	if err := w.put(ctx, item{"id": text(plain), attrAt: number("5")}); err != nil {
 		return err
 	}
-	if err := w.put(ctx, item{"id": text(listed), attrShard: text(shard), attrAt: number("7"), "revision": text("r")}); err != nil {
+	err := w.put(ctx, item{"id": text(listed), attrShard: text(shard), attrAt: number("7"), "revision": text("r")})
+	if err != nil {
 		return err
 	}
 	if err := within(ctx, indexTime, func() error { return w.indexed(ctx, shard, listed) }); err != nil {
@@ -128,7 +133,8 @@ const indexTime = 20 * time.Second
 
 func (w *world) query(ctx context.Context, shard string) ([]item, error) {
 	out, err := w.dynamo.Query(ctx, &dynamodb.QueryInput{
-		TableName: &w.table.name, IndexName: aws.String(indexName), KeyConditionExpression: aws.String(attrShard + " = :s"),
+		TableName: &w.table.name, IndexName: aws.String(indexName),
+		KeyConditionExpression:    aws.String(attrShard + " = :s"),
 		ExpressionAttributeValues: item{":s": text(shard)},
 	})
 	if err != nil {
@@ -159,7 +165,10 @@ func keysOnly(ctx context.Context, w *world) error {
 	for _, at := range []int{9, 10, 200} { // as text, 10 would come first
 		id := w.next()
 		want = append(want, id)
-		if err := w.put(ctx, item{"id": text(id), attrShard: text(shard), attrAt: number(strconv.Itoa(at)), "revision": text("r")}); err != nil {
+		err := w.put(ctx, item{
+			"id": text(id), attrShard: text(shard), attrAt: number(strconv.Itoa(at)), "revision": text("r"),
+		})
+		if err != nil {
 			return err
 		}
 	}

@@ -43,7 +43,7 @@ func cancelled(err error) ([]types.CancellationReason, error) {
 	return c.CancellationReasons, nil
 }
 
-// reasonsInOrder: a cancelled transaction has a reason for each action in its order; that of a failed condition brings the item.
+// reasonsInOrder: a cancelled transaction gives one reason per action, in order. A failed condition returns the item.
 func reasonsInOrder(ctx context.Context, w *world) error {
 	taken := w.next()
 	if err := w.put(ctx, item{"id": text(taken), "revision": text("old")}); err != nil {
@@ -56,7 +56,8 @@ func reasonsInOrder(ctx context.Context, w *world) error {
 	if len(reasons) != 2 {
 		return seen("%d reasons for 2 actions", len(reasons))
 	}
-	if a, b := aws.ToString(reasons[0].Code), aws.ToString(reasons[1].Code); a != "None" || b != "ConditionalCheckFailed" {
+	a, b := aws.ToString(reasons[0].Code), aws.ToString(reasons[1].Code)
+	if a != "None" || b != "ConditionalCheckFailed" {
 		return seen("the reasons are %q and %q", a, b)
 	}
 	if got := value(reasons[1].Item, "revision"); got != "old" {
@@ -102,13 +103,15 @@ func tokenMismatch(ctx context.Context, w *world) error {
 	if err := w.transact(ctx, token, claimOf(w.next())); err != nil {
 		return err
 	}
-	return refused("another transaction with the same token", w.transact(ctx, token, claimOf(w.next())), "IdempotentParameterMismatchException")
+	return refused("another transaction with the same token",
+		w.transact(ctx, token, claimOf(w.next())), "IdempotentParameterMismatchException")
 }
 
 // oneActionAnItem: two actions on one item are refused as a whole.
 func oneActionAnItem(ctx context.Context, w *world) error {
 	id := w.next()
-	return refused("a transaction with two actions on one item", w.transact(ctx, "", claimOf(id), claimOf(id)), "ValidationException")
+	return refused("a transaction with two actions on one item",
+		w.transact(ctx, "", claimOf(id), claimOf(id)), "ValidationException")
 }
 
 // hundredActions: a transaction has up to 100 actions.
@@ -124,8 +127,8 @@ func hundredActions(ctx context.Context, w *world) error {
 	return refused("a transaction of 101 actions", w.transact(ctx, "", puts...), "ValidationException")
 }
 
-// eachReasonIsTold: where several conditions are false, each action has its own reason: that of the record decides, and another must not
-// hide it.
+// eachReasonIsTold: if several conditions fail, each action has its own reason. The record's reason decides the
+// outcome, so no other may hide it.
 func eachReasonIsTold(ctx context.Context, w *world) error {
 	var puts []types.Put
 	for range 3 {
@@ -152,7 +155,9 @@ func doubleUnits(ctx context.Context, w *world) error {
 	for size, want := range map[int]float64{unit: 2, unit + 1: 4} {
 		out, err := w.dynamo.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{
 			ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal,
-			TransactItems:          []types.TransactWriteItem{{Put: &types.Put{TableName: &w.table.name, Item: sized(w.next(), size)}}},
+			TransactItems: []types.TransactWriteItem{
+				{Put: &types.Put{TableName: &w.table.name, Item: sized(w.next(), size)}},
+			},
 		})
 		if err != nil {
 			return err

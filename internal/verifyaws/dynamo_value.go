@@ -23,14 +23,16 @@ func dated(h http.Header) error {
 		return fmt.Errorf("came from a cache: its Age is %q", h.Get("Age"))
 	}
 	if off := time.Since(at); off < -time.Minute || off > time.Minute {
-		return fmt.Errorf("has a Date that is %v from this machine's clock: one of the two is wrong", off.Round(time.Second))
+		return fmt.Errorf("has a Date that is %v from this machine's clock: one of the two is wrong",
+			off.Round(time.Second))
 	}
 	return nil
 }
 
 // exactNumbers: whole numbers of 64 bits come back digit for digit.
 func exactNumbers(ctx context.Context, w *world) error {
-	for _, want := range []string{"0", "9007199254740993", "9223372036854775807", "-9223372036854775808", "1700000000000"} {
+	numbers := []string{"0", "9007199254740993", "9223372036854775807", "-9223372036854775808", "1700000000000"}
+	for _, want := range numbers {
 		it, err := w.roundTrip(ctx, number(want))
 		if err != nil {
 			return err
@@ -76,7 +78,8 @@ func exactTexts(ctx context.Context, w *world) error {
 func emptyValues(ctx context.Context, w *world) error {
 	for name, v := range map[string]types.AttributeValue{
 		"text": text(""), "bytes": bytesOf([]byte{}),
-		"a list": &types.AttributeValueMemberL{Value: []types.AttributeValue{}}, "a map": &types.AttributeValueMemberM{Value: item{}},
+		"a list":         &types.AttributeValueMemberL{Value: []types.AttributeValue{}},
+		"a map":          &types.AttributeValueMemberM{Value: item{}},
 		"bytes in a map": &types.AttributeValueMemberM{Value: item{"body": bytesOf([]byte{})}},
 	} {
 		it, err := w.roundTrip(ctx, v)
@@ -162,7 +165,8 @@ func nestedSizes(ctx context.Context, w *world) error {
 				return err
 			}
 			if got != want {
-				return seen("an item with a %s, by the rules %d bytes, was billed %g units, not %g", kind, unit+over, got, want)
+				return seen("an item with a %s, by the rules %d bytes, was billed %g units, not %g",
+					kind, unit+over, got, want)
 			}
 		}
 	}

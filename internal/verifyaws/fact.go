@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// A fact is a behaviour of AWS that some code of this module relies on. Its sentence is in docs/aws-facts.md under the same id.
+// A fact is an AWS behaviour that this module relies on. docs/aws-facts.md describes it under the same id.
 type fact struct {
 	id    string
 	name  string // of the check
@@ -15,8 +15,8 @@ type fact struct {
 	table bool   // the check uses the run's table
 }
 
-// A check says nil where the fact holds, a [contradiction] where it does not, a [skipped] where this server cannot show it, and any other
-// error where nothing was found out.
+// A check returns nil if the fact holds, a [contradiction] if it does not, and [skipped] if this server cannot show it.
+// Any other error means the check was inconclusive.
 type check func(context.Context, *world) error
 
 // A contradiction is what was seen of a fact that does not hold.

@@ -28,7 +28,8 @@ func dynamoFacts() []fact {
 		{id: "A17", name: "item-too-large", check: itemTooLarge},
 		{id: "A18", name: "units-by-kilobyte", check: unitsByKilobyte},
 		{id: "A19", name: "nested-sizes", check: nestedSizes},
-		{id: "A20", why: "an answer that refuses does not say what was billed; the metric ConsumedWriteCapacityUnits does, minutes later"},
+		{id: "A20", why: "an answer that refuses does not say what was billed; " +
+			"the metric ConsumedWriteCapacityUnits does, minutes later"},
 		{id: "A21", name: "long-ids", check: longIDs},
 		{id: "A22", name: "table-as-created", check: tableAsCreated},
 		{id: "A23", name: "create-twice", check: createTwice},

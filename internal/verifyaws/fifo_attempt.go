@@ -13,7 +13,8 @@ import (
 // attempt is a receive under an id, as the adapter does it on FIFO queues.
 func (q *queue) attempt(ctx context.Context, id string) ([]message, error) {
 	out, err := q.w.sqs.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
-		QueueUrl: &q.url, MaxNumberOfMessages: 10, VisibilityTimeout: 60, WaitTimeSeconds: 5, ReceiveRequestAttemptId: &id,
+		QueueUrl: &q.url, MaxNumberOfMessages: 10, VisibilityTimeout: 60,
+		WaitTimeSeconds: 5, ReceiveRequestAttemptId: &id,
 		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
 	})
 	if err != nil {
@@ -22,8 +23,8 @@ func (q *queue) attempt(ctx context.Context, id string) ([]message, error) {
 	return out.Messages, nil
 }
 
-// attemptRepeated: a receive that is sent again under the same id brings the same messages with the same handles, although they are hidden;
-// one under another id brings none of them.
+// attemptRepeated: a receive retried under the same id returns the same messages and handles, although they are hidden.
+// A receive under another id returns none of them.
 func attemptRepeated(ctx context.Context, w *world) error {
 	q, err := w.fifo(ctx)
 	if err != nil {

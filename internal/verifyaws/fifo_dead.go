@@ -12,7 +12,8 @@ func (w *world) buried(ctx context.Context, dedup string) (q, dead *queue, befor
 	if q, dead, err = w.pair(ctx, w.fifo); err != nil {
 		return nil, nil, before, after, err
 	}
-	if _, err = q.send(ctx, "x", group("a", dedup), attributes(map[string]types.MessageAttributeValue{"Idempotency-Key": stringValue("k")})); err != nil {
+	withKey := attributes(map[string]types.MessageAttributeValue{"Idempotency-Key": stringValue("k")})
+	if _, err = q.send(ctx, "x", group("a", dedup), withKey); err != nil {
 		return nil, nil, before, after, err
 	}
 	before, after, err = q.bury(ctx, dead)
@@ -25,7 +26,8 @@ func movedInGroup(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	if system(after, types.MessageSystemAttributeNameMessageGroupId) != "a" || aws.ToString(after.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
+	if system(after, types.MessageSystemAttributeNameMessageGroupId) != "a" ||
+		aws.ToString(after.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
 		return seen("it came with %v and %v", after.Attributes, after.MessageAttributes)
 	}
 	if _, err := q.send(ctx, "next", group("a")); err != nil {
@@ -41,8 +43,10 @@ func movedByOwnID(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	if got := system(after, types.MessageSystemAttributeNameMessageDeduplicationId); got != aws.ToString(before.MessageId) {
-		return seen("its deduplication id was d1, and is %q after the move; its message id was %s", got, aws.ToString(before.MessageId))
+	got := system(after, types.MessageSystemAttributeNameMessageDeduplicationId)
+	if got != aws.ToString(before.MessageId) {
+		return seen("its deduplication id was d1, and is %q after the move; its message id was %s",
+			got, aws.ToString(before.MessageId))
 	}
 	return nil
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// sentOnce: within five minutes a message of the same deduplication id is accepted and not delivered, be the first one deleted or not.
+// sentOnce: for five minutes, a message with the same deduplication id is accepted but not delivered, even if the first
+// was deleted.
 func sentOnce(ctx context.Context, w *world) error {
 	q, err := w.fifo(ctx)
 	if err != nil {
@@ -71,7 +72,8 @@ func dedupByContent(ctx context.Context, w *world) error {
 	}
 	without := func(in *sqs.SendMessageInput) { in.MessageDeduplicationId = nil }
 	for _, c := range []struct{ body, key string }{{"x", "1"}, {"x", "2"}, {"y", "1"}} {
-		if _, err := q.send(ctx, c.body, group("a"), without, attributes(map[string]types.MessageAttributeValue{"k": stringValue(c.key)})); err != nil {
+		withKey := attributes(map[string]types.MessageAttributeValue{"k": stringValue(c.key)})
+		if _, err := q.send(ctx, c.body, group("a"), without, withKey); err != nil {
 			return err
 		}
 	}

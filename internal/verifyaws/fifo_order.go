@@ -134,8 +134,8 @@ func delayedHead(ctx context.Context, w *world) error {
 	return err
 }
 
-// staleOnFIFO: after its visibility has ended a handle of a FIFO queue is accepted or refused as over; once the message was received
-// again, the older handle cannot delete it.
+// staleOnFIFO: after the visibility timeout, a FIFO handle is either accepted or refused as expired. After a
+// redelivery, the old handle cannot delete the message.
 func staleOnFIFO(ctx context.Context, w *world) error {
 	q, err := w.fifo(ctx)
 	if err != nil {
@@ -171,7 +171,7 @@ func staleOnFIFO(ctx context.Context, w *world) error {
 	return q.remove(ctx, again)
 }
 
-// expiredOnFIFO: deleting after the visibility has ended, and before anybody received the message again, is accepted or refused as over.
+// expiredOnFIFO: a delete between the visibility timeout and the redelivery is either accepted or refused as expired.
 func expiredOnFIFO(ctx context.Context, w *world) error {
 	q, err := w.fifo(ctx)
 	if err != nil {
@@ -209,7 +209,8 @@ func fifoAttributes(ctx context.Context, w *world) error {
 	last := ""
 	for i, m := range ms {
 		n := system(m, types.MessageSystemAttributeNameSequenceNumber)
-		if system(m, types.MessageSystemAttributeNameMessageGroupId) != "a" || system(m, types.MessageSystemAttributeNameMessageDeduplicationId) != "d"+strconv.Itoa(i) {
+		if system(m, types.MessageSystemAttributeNameMessageGroupId) != "a" ||
+			system(m, types.MessageSystemAttributeNameMessageDeduplicationId) != "d"+strconv.Itoa(i) {
 			return seen("message %d has %v", i, m.Attributes)
 		}
 		if n == "" || len(n) < len(last) || (len(n) == len(last) && n <= last) {

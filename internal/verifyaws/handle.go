@@ -2,8 +2,8 @@ package main
 
 import "strings"
 
-// handleIsOver is the adapter's own rule for what a refused receipt handle means, in adapters/sqs/errors.go: InvalidParameterValue says it
-// of a handle, and of much else whose message is still held, so that the text decides.
+// handleIsOver copies the rule in adapters/sqs/errors.go for an expired receipt handle. InvalidParameterValue also
+// covers errors that leave the message held, so the error's text decides.
 func handleIsOver(err error) bool {
 	switch codeOf(err) {
 	case "ReceiptHandleIsInvalid", "MessageNotInflight":

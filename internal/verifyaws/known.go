@@ -55,7 +55,8 @@ func readKnown(r io.Reader, all []fact) (differences, error) {
 		case twice:
 			errs = append(errs, fmt.Errorf("line %d: %s is listed twice", n, id))
 		case reason == "":
-			errs = append(errs, fmt.Errorf("line %d: %s has no reason; say after the id what this server does instead", n, id))
+			errs = append(errs, fmt.Errorf("line %d: %s has no reason; say after the id what this server does instead",
+				n, id))
 		default:
 			list[id] = reason
 		}

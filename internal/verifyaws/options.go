@@ -27,10 +27,13 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	var o options
 	fs := flag.NewFlagSet("verifyaws", flag.ContinueOnError)
 	fs.SetOutput(stderr)
-	fs.StringVar(&o.endpoint, "endpoint", "", "`URL` of a server to use instead of AWS; empty: AWS_ENDPOINT_URL, if that is set")
-	fs.StringVar(&o.region, "region", "", "AWS `region`; empty: as the environment says, or us-east-1 where an endpoint is given")
+	fs.StringVar(&o.endpoint, "endpoint", "",
+		"`URL` of a server to use instead of AWS; empty: AWS_ENDPOINT_URL, if that is set")
+	fs.StringVar(&o.region, "region", "",
+		"AWS `region`; empty: as the environment says, or us-east-1 where an endpoint is given")
 	fs.StringVar(&o.prefix, "prefix", "claimonce-verify-", "`beginning` of the names of all that is created")
-	fs.StringVar(&o.known, "known", "", "`file` of facts that this server is known to fail: lines of an id and the reason")
+	fs.StringVar(&o.known, "known", "",
+		"`file` of facts that this server is known to fail: lines of an id and the reason")
 	fs.BoolVar(&o.keep, "keep", false, "do not delete the table and the queues at the end")
 	fs.BoolVar(&o.yes, "yes", false, "do not ask")
 	if err := fs.Parse(args); err != nil {
@@ -91,8 +94,8 @@ func (o options) aws(ctx context.Context) (aws.Config, error) {
 // patience is how often a call is sent: many queues are created at once, more quickly than a new account may.
 const patience = 6
 
-// clients set the flag's endpoint on each client: on the configuration, AWS_ENDPOINT_URL_SQS would win over the flag. Their HTTP
-// clients are those of the adapter and the store.
+// clients sets the flag's endpoint on each client, because AWS_ENDPOINT_URL_SQS would override it in the configuration.
+// They use the same HTTP clients as the adapter and the store.
 func (o options) clients(cfg aws.Config) (*sqs.Client, *dynamodb.Client) {
 	s := sqs.NewFromConfig(cfg, func(client *sqs.Options) {
 		client.HTTPClient, client.RetryMaxAttempts = awshttp.Wrap(client.HTTPClient), patience

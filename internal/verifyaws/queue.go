@@ -78,7 +78,8 @@ func (q *queue) send(ctx context.Context, body string, with ...func(*sqs.SendMes
 func (q *queue) poll(ctx context.Context, most, visibility, wait int32) ([]types.Message, error) {
 	out, err := q.w.sqs.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
 		QueueUrl: &q.url, MaxNumberOfMessages: most, VisibilityTimeout: visibility, WaitTimeSeconds: wait,
-		MessageAttributeNames: []string{"All"}, MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
+		MessageAttributeNames:       []string{"All"},
+		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
 	}, func(o *sqs.Options) { o.Retryer = aws.NopRetryer{} })
 	if err != nil {
 		return nil, fmt.Errorf("receiving: %w", err)
@@ -149,7 +150,9 @@ func (q *queue) attributes(ctx context.Context) (map[string]string, error) {
 }
 
 // pair is a queue with a dead-letter queue that takes a message at its second receive.
-func (w *world) pair(ctx context.Context, create func(context.Context, ...string) (*queue, error)) (q, dead *queue, err error) {
+func (w *world) pair(
+	ctx context.Context, create func(context.Context, ...string) (*queue, error),
+) (q, dead *queue, err error) {
 	if dead, err = create(ctx, "MessageRetentionPeriod", "1209600"); err != nil {
 		return nil, nil, err
 	}
@@ -165,7 +168,8 @@ func (w *world) pair(ctx context.Context, create func(context.Context, ...string
 	return q, dead, err
 }
 
-// bury receives a message, gives it back, and receives again, which moves it to the dead-letter queue. It gives what it was before.
+// bury moves a message to the dead-letter queue by receiving it, releasing it and receiving again. It returns the
+// message before and after the move.
 func (q *queue) bury(ctx context.Context, dead *queue) (before, after types.Message, err error) {
 	if before, err = q.one(ctx, 30); err != nil {
 		return before, after, err
@@ -204,7 +208,7 @@ func bodies(ms []types.Message) (list []string) {
 	return list
 }
 
-// overOrDone finds that a call with an old handle was either accepted or refused in a way that the adapter takes for a lost message.
+// overOrDone checks that a call with an old handle succeeded, or failed in a way the adapter treats as a lost message.
 func overOrDone(what string, err error) error {
 	if err == nil || handleIsOver(err) {
 		return nil

@@ -14,8 +14,8 @@ import (
 // reachTime: an address where nothing answers should not hang.
 const reachTime = 20 * time.Second
 
-// reachable asks both services for what is not there, before anything is created: a wrong endpoint, bad credentials and missing permissions
-// are told once, not by each check.
+// reachable asks both services for a missing resource before anything is created. That way a wrong endpoint, bad
+// credentials or missing permissions are reported once, not by every check.
 func (w *world) reachable(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, reachTime)
 	defer cancel()

@@ -27,7 +27,8 @@ func tally(verdicts []verdict) string {
 	for _, v := range verdicts {
 		n[v.kind]++
 	}
-	text := fmt.Sprintf("%d facts: %d hold, %d do not hold, %d gave no answer, %d not checked", len(verdicts), n[holds], n[fails], n[broken], n[unchecked])
+	text := fmt.Sprintf("%d facts: %d hold, %d do not hold, %d gave no answer, %d not checked",
+		len(verdicts), n[holds], n[fails], n[broken], n[unchecked])
 	if n[known] > 0 {
 		text += fmt.Sprintf(", %d known differences", n[known])
 	}

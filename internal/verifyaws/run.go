@@ -17,9 +17,8 @@ const (
 	atOnce = 16
 )
 
-// runAll gives the verdicts in the order of the facts. Checks of SQS mostly wait, so they run side by side. Those of the table do not
-// wait, and run one by one: some servers undo a cancelled transaction by putting all tables back as they were before it, and
-// with it what others wrote meanwhile.
+// runAll returns the verdicts in the order of the facts. SQS checks mostly wait, so they run in parallel. Table checks
+// run one by one: some servers undo a cancelled transaction by restoring all tables, which loses concurrent writes.
 func runAll(ctx context.Context, w *world, p plan) []verdict {
 	var running sync.WaitGroup
 	running.Go(func() { w.table.create(ctx, w) }) // what it may create must be known before the clean-up
@@ -50,7 +49,8 @@ func one(ctx context.Context, w *world, f fact, list differences) verdict {
 	if f.check == nil {
 		return verdict{fact: f, kind: unchecked, seen: f.why}
 	}
-	limited, cancel := context.WithTimeoutCause(ctx, checkTime, fmt.Errorf("the check was not over after %v", checkTime))
+	tooSlow := fmt.Errorf("the check was not over after %v", checkTime)
+	limited, cancel := context.WithTimeoutCause(ctx, checkTime, tooSlow)
 	defer cancel()
 	reason, listed := list[f.id]
 	err := protect(limited, w, f.check)

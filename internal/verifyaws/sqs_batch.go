@@ -13,7 +13,9 @@ import (
 func (q *queue) removeBatch(ctx context.Context, ms ...message) ([]types.BatchResultErrorEntry, error) {
 	in := &sqs.DeleteMessageBatchInput{QueueUrl: &q.url}
 	for i, m := range ms {
-		in.Entries = append(in.Entries, types.DeleteMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), ReceiptHandle: m.ReceiptHandle})
+		in.Entries = append(in.Entries, types.DeleteMessageBatchRequestEntry{
+			Id: aws.String(strconv.Itoa(i)), ReceiptHandle: m.ReceiptHandle,
+		})
 	}
 	out, err := q.w.sqs.DeleteMessageBatch(ctx, in)
 	if err != nil {
@@ -25,7 +27,7 @@ func (q *queue) removeBatch(ctx context.Context, ms ...message) ([]types.BatchRe
 	return out.Failed, nil
 }
 
-// deletesInPart: a batch of deletes is answered entry by entry, by their ids; a bad handle fails alone, as its sender's fault.
+// deletesInPart: a batch of deletes gets one result per entry id. A bad handle fails alone, as the sender's fault.
 func deletesInPart(ctx context.Context, w *world) error {
 	q, m, err := w.received(ctx, 30)
 	if err != nil {
@@ -39,7 +41,8 @@ func deletesInPart(ctx context.Context, w *world) error {
 }
 
 func failedAlone(failed []types.BatchResultErrorEntry) error {
-	if len(failed) != 1 || aws.ToString(failed[0].Id) != "0" || aws.ToString(failed[0].Code) != "ReceiptHandleIsInvalid" || !failed[0].SenderFault {
+	if len(failed) != 1 || aws.ToString(failed[0].Id) != "0" ||
+		aws.ToString(failed[0].Code) != "ReceiptHandleIsInvalid" || !failed[0].SenderFault {
 		return seen("of a bad entry 0 and a good entry 1 failed: %+v", failed)
 	}
 	return nil
@@ -51,10 +54,13 @@ func hidesInPart(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	out, err := w.sqs.ChangeMessageVisibilityBatch(ctx, &sqs.ChangeMessageVisibilityBatchInput{QueueUrl: &q.url, Entries: []types.ChangeMessageVisibilityBatchRequestEntry{
-		{Id: aws.String("0"), ReceiptHandle: aws.String("this is no handle"), VisibilityTimeout: 0},
-		{Id: aws.String("1"), ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 0},
-	}})
+	out, err := w.sqs.ChangeMessageVisibilityBatch(ctx, &sqs.ChangeMessageVisibilityBatchInput{
+		QueueUrl: &q.url,
+		Entries: []types.ChangeMessageVisibilityBatchRequestEntry{
+			{Id: aws.String("0"), ReceiptHandle: aws.String("this is no handle"), VisibilityTimeout: 0},
+			{Id: aws.String("1"), ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: 0},
+		},
+	})
 	if err != nil {
 		return err
 	}
@@ -79,8 +85,12 @@ func batchRules(ctx context.Context, w *world) error {
 	if err := refused("a batch of 11", err, "TooManyEntriesInBatchRequest"); err != nil {
 		return err
 	}
-	_, err = w.sqs.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{QueueUrl: &q.url, Entries: []types.DeleteMessageBatchRequestEntry{
-		{Id: aws.String("a"), ReceiptHandle: aws.String("x")}, {Id: aws.String("a"), ReceiptHandle: aws.String("y")},
-	}})
+	_, err = w.sqs.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{
+		QueueUrl: &q.url,
+		Entries: []types.DeleteMessageBatchRequestEntry{
+			{Id: aws.String("a"), ReceiptHandle: aws.String("x")},
+			{Id: aws.String("a"), ReceiptHandle: aws.String("y")},
+		},
+	})
 	return refused("a batch with one id twice", err, "BatchEntryIdsNotDistinct")
 }

@@ -47,7 +47,8 @@ func movedAsItWas(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	if _, err := q.send(ctx, "x", attributes(map[string]types.MessageAttributeValue{"Idempotency-Key": stringValue("k")})); err != nil {
+	withKey := attributes(map[string]types.MessageAttributeValue{"Idempotency-Key": stringValue("k")})
+	if _, err := q.send(ctx, "x", withKey); err != nil {
 		return err
 	}
 	_, after, err := q.bury(ctx, dead)
@@ -93,7 +94,8 @@ func (q *queue) redriven(ctx context.Context, dead *queue) (message, error) {
 	if err != nil {
 		return message{}, err
 	}
-	if _, err := q.w.sqs.StartMessageMoveTask(ctx, &sqs.StartMessageMoveTaskInput{SourceArn: aws.String(attrs["QueueArn"])}); err != nil {
+	move := &sqs.StartMessageMoveTaskInput{SourceArn: aws.String(attrs["QueueArn"])}
+	if _, err := q.w.sqs.StartMessageMoveTask(ctx, move); err != nil {
 		return message{}, err
 	}
 	for range 3 { // on AWS a move begins after some seconds
@@ -112,7 +114,7 @@ func first(ms []message) message {
 	return ms[0]
 }
 
-// redriveIsNew: what a redrive moves back is a new message, with an id and a SentTimestamp of its own, and the same body and attributes.
+// redriveIsNew: a redriven message gets a new id and SentTimestamp, and keeps its body and attributes.
 func redriveIsNew(ctx context.Context, w *world) error {
 	q, dead, err := w.pair(ctx, w.queue)
 	if err != nil {
@@ -141,8 +143,10 @@ func redriveIsNew(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	if aws.ToString(again.MessageId) == id || b <= a || aws.ToString(again.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
-		return seen("id %s (sent as %s), SentTimestamp %d (sent %d), attributes %v", aws.ToString(again.MessageId), id, b, a, again.MessageAttributes)
+	if aws.ToString(again.MessageId) == id || b <= a ||
+		aws.ToString(again.MessageAttributes["Idempotency-Key"].StringValue) != "k" {
+		return seen("id %s (sent as %s), SentTimestamp %d (sent %d), attributes %v",
+			aws.ToString(again.MessageId), id, b, a, again.MessageAttributes)
 	}
 	return nil
 }

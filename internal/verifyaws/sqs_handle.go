@@ -37,12 +37,13 @@ func deletedTwice(ctx context.Context, w *world) error {
 	}
 	failed, err := q.removeBatch(ctx, m)
 	if err == nil && len(failed) > 0 {
-		return seen("the third delete, in a batch: %s %s", aws.ToString(failed[0].Code), aws.ToString(failed[0].Message))
+		return seen("the third delete, in a batch: %s %s",
+			aws.ToString(failed[0].Code), aws.ToString(failed[0].Message))
 	}
 	return err
 }
 
-// hiddenAfterDelete: the visibility of a deleted message cannot be changed, and the refusal says that the handle is over.
+// hiddenAfterDelete: changing a deleted message's visibility is refused because the handle has expired.
 func hiddenAfterDelete(ctx context.Context, w *world) error {
 	q, m, err := w.received(ctx, 30)
 	if err != nil {
@@ -54,8 +55,7 @@ func hiddenAfterDelete(ctx context.Context, w *world) error {
 	return over("hiding a deleted message", q.hide(ctx, m, 10))
 }
 
-// hiddenAfterExpiry: after the visibility has ended, and before anybody received the message again, a change of it is either made or refused
-// as over.
+// hiddenAfterExpiry: a visibility change between the timeout and the redelivery is either made or refused as expired.
 func hiddenAfterExpiry(ctx context.Context, w *world) error {
 	q, m, err := w.received(ctx, 1)
 	if err != nil {
@@ -67,8 +67,8 @@ func hiddenAfterExpiry(ctx context.Context, w *world) error {
 	return overOrDone("hiding a message whose visibility has ended", q.hide(ctx, m, 10))
 }
 
-// deletedAfterExpiry: on a standard queue a message whose visibility has ended, and that nobody has received again, is deleted, or the call
-// is refused as over.
+// deletedAfterExpiry: on a standard queue, a delete between the visibility timeout and the redelivery either works or
+// is refused as expired.
 func deletedAfterExpiry(ctx context.Context, w *world) error {
 	q, m, err := w.received(ctx, 1)
 	if err != nil {
@@ -83,7 +83,7 @@ func deletedAfterExpiry(ctx context.Context, w *world) error {
 	return q.none(ctx, "after it was deleted", 3)
 }
 
-// staleHandle: once a message was received again, calls with the older handle are accepted or refused as over, and are never another error.
+// staleHandle: after a redelivery, calls with the old handle are either accepted or refused as expired.
 func staleHandle(ctx context.Context, w *world) error {
 	q, older, err := w.received(ctx, 1)
 	if err != nil {

@@ -86,7 +86,8 @@ func allowedCharacters(ctx context.Context, w *world) error {
 		return err
 	}
 	good := "\t\n\r \u007f\u0085\ud7ff\ue000\ufffd\U00010000\U0010ffff"
-	if _, err := q.send(ctx, good, attributes(map[string]types.MessageAttributeValue{"a": stringValue(good)})); codeOf(err) != "" {
+	withGood := attributes(map[string]types.MessageAttributeValue{"a": stringValue(good)})
+	if _, err := q.send(ctx, good, withGood); codeOf(err) != "" {
 		return seen("allowed characters were refused: %v", err)
 	} else if err != nil {
 		return err
@@ -96,13 +97,14 @@ func allowedCharacters(ctx context.Context, w *world) error {
 		_, err := q.send(ctx, "x"+bad)
 		errs = append(errs, refused("a body with "+strconv.QuoteToASCII(bad), err, "InvalidMessageContents"))
 		_, err = q.send(ctx, "x", attributes(map[string]types.MessageAttributeValue{"a": stringValue("x" + bad)}))
-		errs = append(errs, refused("an attribute with "+strconv.QuoteToASCII(bad), err, "InvalidParameterValue", "InvalidMessageContents"))
+		errs = append(errs, refused("an attribute with "+strconv.QuoteToASCII(bad),
+			err, "InvalidParameterValue", "InvalidMessageContents"))
 	}
 	return errors.Join(errs...)
 }
 
-// addressOfQueue: the ARN has six parts, of which the last two are account and name, and these give the URL back; on AWS the URL's host
-// names the region.
+// addressOfQueue: the last two of the ARN's six parts are the account and the name, which lead back to the URL. On AWS
+// the URL's host names the region.
 func addressOfQueue(ctx context.Context, w *world) error {
 	q, err := w.queue(ctx)
 	if err != nil {

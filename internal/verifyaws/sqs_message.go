@@ -25,10 +25,13 @@ func onlyWhatIsAsked(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	if _, err := q.send(ctx, "x", attributes(map[string]types.MessageAttributeValue{"Idempotency-Key": stringValue("k"), "Tenant": stringValue("t")})); err != nil {
+	attrs := map[string]types.MessageAttributeValue{"Idempotency-Key": stringValue("k"), "Tenant": stringValue("t")}
+	if _, err := q.send(ctx, "x", attributes(attrs)); err != nil {
 		return err
 	}
-	out, err := w.sqs.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: &q.url, VisibilityTimeout: 30, WaitTimeSeconds: pollTime})
+	out, err := w.sqs.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
+		QueueUrl: &q.url, VisibilityTimeout: 30, WaitTimeSeconds: pollTime,
+	})
 	if err != nil {
 		return err
 	}
@@ -45,7 +48,8 @@ func onlyWhatIsAsked(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	if len(m.MessageAttributes) != 2 || m.Attributes["SentTimestamp"] == "" || m.Attributes["ApproximateReceiveCount"] == "" {
+	if len(m.MessageAttributes) != 2 || m.Attributes["SentTimestamp"] == "" ||
+		m.Attributes["ApproximateReceiveCount"] == "" {
 		return seen("All brought %v and %v", m.MessageAttributes, m.Attributes)
 	}
 	return nil
@@ -59,8 +63,10 @@ func exactMessages(ctx context.Context, w *world) error {
 	}
 	body := " é 日本 😀\t\r\n \"'<&>\\u0000 "
 	sent := map[string]types.MessageAttributeValue{
-		"Idempotency-Key": stringValue("é 😀\t"), "a.b-c_D": {DataType: aws.String("String.label"), StringValue: aws.String(" ")},
-		"n": {DataType: aws.String("Number"), StringValue: aws.String("4200")}, "b": {DataType: aws.String("Binary.gz"), BinaryValue: []byte{0, 1, 255}},
+		"Idempotency-Key": stringValue("é 😀\t"),
+		"a.b-c_D":         {DataType: aws.String("String.label"), StringValue: aws.String(" ")},
+		"n":               {DataType: aws.String("Number"), StringValue: aws.String("4200")},
+		"b":               {DataType: aws.String("Binary.gz"), BinaryValue: []byte{0, 1, 255}},
 	}
 	if _, err := q.send(ctx, body, attributes(sent)); err != nil {
 		return err
@@ -77,15 +83,17 @@ func exactMessages(ctx context.Context, w *world) error {
 	}
 	for name, want := range sent {
 		got := m.MessageAttributes[name]
-		if aws.ToString(got.DataType) != aws.ToString(want.DataType) || aws.ToString(got.StringValue) != aws.ToString(want.StringValue) ||
+		if aws.ToString(got.DataType) != aws.ToString(want.DataType) ||
+			aws.ToString(got.StringValue) != aws.ToString(want.StringValue) ||
 			!bytes.Equal(got.BinaryValue, want.BinaryValue) {
-			return seen("the attribute %s came as %s %q %v", name, aws.ToString(got.DataType), aws.ToString(got.StringValue), got.BinaryValue)
+			return seen("the attribute %s came as %s %q %v",
+				name, aws.ToString(got.DataType), aws.ToString(got.StringValue), got.BinaryValue)
 		}
 	}
 	return nil
 }
 
-// stableIdentity: id and SentTimestamp are the same at every delivery, the receive count rises by one, the handle is new.
+// stableIdentity: a redelivery keeps the id and SentTimestamp, raises the receive count by one, and has a new handle.
 func stableIdentity(ctx context.Context, w *world) error {
 	q, err := w.queue(ctx)
 	if err != nil {
@@ -110,7 +118,8 @@ func stableIdentity(ctx context.Context, w *world) error {
 			sent = at
 		}
 		handles[aws.ToString(m.ReceiptHandle)] = true
-		if aws.ToString(m.MessageId) != id || at != sent || receives(m) != strconv.Itoa(receive) || len(handles) != receive {
+		if aws.ToString(m.MessageId) != id || at != sent ||
+			receives(m) != strconv.Itoa(receive) || len(handles) != receive {
 			return seen("at receive %d: id %s (sent as %s), SentTimestamp %d (first %d), count %s, %d handles in all",
 				receive, aws.ToString(m.MessageId), id, at, sent, receives(m), len(handles))
 		}
@@ -137,7 +146,9 @@ func traceHeader(ctx context.Context, w *world) error {
 	}
 	_, err = q.send(ctx, string(bytes.Repeat([]byte("x"), 1024)), func(in *sqs.SendMessageInput) {
 		in.MessageSystemAttributes = map[string]types.MessageSystemAttributeValue{
-			string(types.MessageSystemAttributeNameForSendsAWSTraceHeader): {DataType: aws.String("String"), StringValue: aws.String(trace)},
+			string(types.MessageSystemAttributeNameForSendsAWSTraceHeader): {
+				DataType: aws.String("String"), StringValue: aws.String(trace),
+			},
 		}
 	})
 	if codeOf(err) == "InvalidParameterValue" {
@@ -152,7 +163,7 @@ func traceHeader(ctx context.Context, w *world) error {
 	return err
 }
 
-// groupOnStandard: a standard queue takes a group id and gives it back, and lets another message of the group be received meanwhile.
+// groupOnStandard: a standard queue accepts and returns a group id, but does not block the group's other messages.
 func groupOnStandard(ctx context.Context, w *world) error {
 	q, err := w.queue(ctx)
 	if err != nil {

@@ -70,8 +70,8 @@ func givenBack(ctx context.Context, w *world) error {
 
 const twelveHours = 43200
 
-// twelveHoursInAll: what would end later than 12 hours after the receipt is refused, with a code and a text that do not say that the handle
-// is over, and the message stays held.
+// twelveHoursInAll: an extension beyond 12 hours after the receive is refused, and the message stays held. Neither the
+// code nor the text says that the handle has expired.
 func twelveHoursInAll(ctx context.Context, w *world) error {
 	q, m, err := w.received(ctx, 60)
 	if err != nil {
@@ -124,7 +124,9 @@ func wakesForExpired(ctx context.Context, w *world) error {
 
 // settingsAreTold: GetQueueAttributes gives the settings as they were made, as text.
 func settingsAreTold(ctx context.Context, w *world) error {
-	want := map[string]string{"VisibilityTimeout": "77", "MessageRetentionPeriod": "1209600", "MaximumMessageSize": "2048"}
+	want := map[string]string{
+		"VisibilityTimeout": "77", "MessageRetentionPeriod": "1209600", "MaximumMessageSize": "2048",
+	}
 	var list []string
 	for name, v := range want {
 		list = append(list, name, v)
@@ -149,7 +151,10 @@ func settingsAreTold(ctx context.Context, w *world) error {
 	if got, err = plain.attributes(ctx); err != nil {
 		return err
 	}
-	for name, v := range map[string]string{"VisibilityTimeout": "30", "MessageRetentionPeriod": "345600", "MaximumMessageSize": strconv.Itoa(largest)} {
+	defaults := map[string]string{
+		"VisibilityTimeout": "30", "MessageRetentionPeriod": "345600", "MaximumMessageSize": strconv.Itoa(largest),
+	}
+	for name, v := range defaults {
 		if got[name] != v {
 			return seen("%s of a new queue is %q, not %s", name, got[name], v)
 		}

@@ -118,7 +118,9 @@ func (w *world) putIf(ctx context.Context, it item, condition string, values ite
 }
 
 func (w *world) get(ctx context.Context, id string) (item, error) {
-	out, err := w.dynamo.GetItem(ctx, &dynamodb.GetItemInput{TableName: &w.table.name, Key: item{"id": text(id)}, ConsistentRead: aws.Bool(true)})
+	out, err := w.dynamo.GetItem(ctx, &dynamodb.GetItemInput{
+		TableName: &w.table.name, Key: item{"id": text(id)}, ConsistentRead: aws.Bool(true),
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 )
 
-// world is what the checks of one run share: the clients, and the names of all that was created. It is safe for concurrent use.
+// world holds a run's clients and the names of everything it created. It is safe for concurrent use.
 type world struct {
 	sqs    *sqs.Client
 	dynamo *dynamodb.Client
