@@ -12,29 +12,30 @@ const NoWait time.Duration = -1
 
 // Config are the settings of a [Trail]; the zero value of each field means its default.
 type Config struct {
-	// Wait is how long a caller of Observe may be held while the buffer is full; [NoWait] for not at all. Once a caller has
-	// waited in vain, none waits until entries have been appended. Default 10 ms.
+	// Wait is how long Observe may block while the buffer is full. Use [NoWait] to never block. After one wait has
+	// timed out, no caller waits until entries have been appended. Default 10 ms.
 	Wait time.Duration
-	// Buffer is how many entries wait in memory, beside those on their way to the sink; one takes less than 4 KiB. Default 1,024.
+	// Buffer is how many entries can wait in memory, not counting those being appended. An entry takes less than 4 KiB.
+	// Default 1,024.
 	Buffer int
 	// Batch is how many entries are appended at most in one call of the sink. Default 100.
 	Batch int
 	// Linger is how long the first entry of a batch waits for others. Default 100 ms.
 	Linger time.Duration
-	// AppendTimeout is after how long the context of a call of the sink ends. A call that goes on is waited for, and no other is made
-	// meanwhile. Default 10 s.
+	// AppendTimeout is the timeout on the context of each call to the sink. If a call ignores it, the trail waits for
+	// that call and starts no other. Default 10 s.
 	AppendTimeout time.Duration
-	// MinBackoff and MaxBackoff are the pauses between calls that failed: the first, doubled up to the second. Default 100 ms and 30 s.
+	// MinBackoff and MaxBackoff bound the back-off, which doubles after each failed call. Default 100 ms and 30 s.
 	MinBackoff, MaxBackoff time.Duration
-	// LogEvery is how often at most it is logged that entries are dropped or that the sink fails. What comes within it after a report is in
-	// the next one, which is made when the trail next has something to do, at the latest when it ends: of the drops before a quiet
-	// spell [Trail.Counts] tells at once, the log perhaps only after [Trail.Close]. Default 1 min.
+	// LogEvery is the shortest time between two log lines about dropped entries or sink failures. Problems in between
+	// are logged when the trail is next active, so an idle trail may not log them until [Trail.Close]. [Trail.Counts]
+	// shows them at once. Default 1 min.
 	LogEvery time.Duration
 
 	// RawKeys puts the keys' IDs into the trail, which may be personal data. Default: hashes only.
 	RawKeys bool
-	// Everything puts every observation into the trail: renewals, marks of steps, duplicates that were answered. Default: what changes a
-	// state, what an operator decides, and incidents.
+	// Everything also records renewals, step marks and answered duplicates. By default the trail records only state
+	// changes, operators' decisions and incidents.
 	Everything bool
 
 	// Logger is told of drops and of a sink that fails. Default: none.
@@ -83,7 +84,8 @@ func (c Config) validate() error {
 	positive("MinBackoff", c.MinBackoff > 0, c.MinBackoff)
 	positive("LogEvery", c.LogEvery > 0, c.LogEvery)
 	if c.MaxBackoff < c.MinBackoff {
-		errs = append(errs, fmt.Errorf("MaxBackoff is %v; it must be at least MinBackoff, which is %v", c.MaxBackoff, c.MinBackoff))
+		errs = append(errs, fmt.Errorf("MaxBackoff is %v; it must be at least MinBackoff, which is %v",
+			c.MaxBackoff, c.MinBackoff))
 	}
 	return errors.Join(errs...)
 }

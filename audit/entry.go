@@ -9,16 +9,16 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// EventDropped is the Event of an entry that stands where others are missing: they were dropped since the buffer was full, or it is one that
-// the sink refuses for ever (see [ErrRefused]).
+// EventDropped is the Event of an entry that marks missing entries. Either the buffer was full, or the sink refused an
+// entry permanently (see [ErrRefused]).
 const EventDropped = "dropped"
 
-// An Entry is one line of a trail. Names of states, outcomes and events are those of package dedupe; an empty field says that there was
-// nothing to say. Its JSON is the format of [JSONLines] and [File].
+// An Entry is one line of a trail. States, outcomes and events have the names that package dedupe gives them. Fields
+// that do not apply are empty. [JSONLines] and [File] write entries as JSON.
 type Entry struct {
-	// ID is the trail's random name and a number that counts its entries: unique, the same whenever the entry is appended again, and
-	// in text order the order of one process. An entry in the place of one that was refused keeps its ID and time; one in the place of
-	// those that were dropped has an ID of its own, since they never had one.
+	// ID is the trail's random name plus a sequence number. It is unique and stays the same when an append is retried.
+	// Sorted as text, the IDs of one process are in order. The marker for a refused entry keeps that entry's ID and
+	// time. A marker for dropped entries gets a new ID, because they never had one.
 	ID string `json:"id"`
 	// Time is when the ledger told of it, after the record's write, by this machine's clock, in UTC.
 	Time time.Time `json:"time"`
@@ -43,8 +43,9 @@ type Entry struct {
 	Reason   string `json:"reason,omitempty"`
 	Resend   string `json:"resend,omitempty"`
 
-	// Error says why it is open whether something was written, and To is From then: conflict, setup, too_large, rejected, newer_schema,
-	// timeout, canceled, or store for any other. A word, not the error's text, which might quote a payload.
+	// Error says why a write may or may not have been stored. To then equals From. The values are conflict, setup,
+	// too_large, rejected, newer_schema, timeout, canceled, and store for any other cause. The error's text is left out
+	// because it might quote a payload.
 	Error string `json:"error,omitempty"`
 
 	// Of the event EventDropped: how many entries are missing here, and since when.
@@ -72,7 +73,8 @@ func entryOf(o dedupe.Observation, now time.Time, rawKeys bool) Entry {
 	return e
 }
 
-// matters: see the package's documentation. A claim whose write failed ran nothing, and in an outage there is one for every delivery.
+// matters reports whether o is recorded by default; see the package documentation. A claim whose write failed is left
+// out: it ran nothing, and an outage causes one per delivery.
 func matters(o dedupe.Observation) bool {
 	if o.From != o.To || o.Note != 0 || o.Operator != "" {
 		return true

@@ -10,8 +10,8 @@ import (
 	"sync"
 )
 
-// JSONLines is a sink that writes one line of JSON for each entry, a batch in one call of Write. After a Write that failed midway the
-// next line begins on a line of its own: a reader skips lines that are no JSON.
+// JSONLines returns a sink that writes one JSON line per entry, with one Write call per batch. After a partial Write,
+// the next entry starts on a new line. Readers should skip lines that are not valid JSON.
 func JSONLines(w io.Writer) Sink { return &lines{w: w} }
 
 type lines struct {
@@ -50,7 +50,8 @@ func (l *lines) Append(_ context.Context, entries []Entry) error {
 
 // FileConfig are the settings of a [File].
 type FileConfig struct {
-	// Sync makes each append wait until it is on the disk, so that it outlives the machine. Default: it outlives the process.
+	// Sync makes each append wait for the disk, so entries survive a machine crash. By default they survive only a
+	// process crash.
 	Sync bool
 	// Mode of a file that is made. Default 0600.
 	Mode os.FileMode
@@ -78,7 +79,7 @@ func OpenFile(path string, cfg FileConfig) (*File, error) {
 	return f, nil
 }
 
-// Reopen opens the path anew, after something else has renamed the file. If it cannot be opened the old one stays in use.
+// Reopen opens the path again after the file was renamed. If that fails, the old file stays in use.
 func (f *File) Reopen() error {
 	file, torn, err := openTorn(f.path, f.cfg.Mode)
 	if err != nil {
@@ -94,7 +95,8 @@ func (f *File) Reopen() error {
 }
 
 func openTorn(path string, mode os.FileMode) (file *os.File, torn bool, err error) {
-	file, err = os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_RDWR, mode) //nolint:gosec // the path is the application's own setting
+	//nolint:gosec // the path is the application's own setting
+	file, err = os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_RDWR, mode)
 	if err != nil {
 		return nil, false, err
 	}

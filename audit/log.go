@@ -5,9 +5,9 @@ import (
 	"log/slog"
 )
 
-// Log is a sink that writes each entry as one record of the level Info, also where the logger leaves that level out. It has the entry's
-// time, the message "audit", and each of the entry's other JSON fields as an attribute of its own, with the same name, empty ones left
-// out; the logger's own attributes and groups come first. nil writes nothing.
+// Log returns a sink that logs each entry at level Info, even if the logger disables that level. The log record has the
+// entry's time and the message "audit". Every other non-empty JSON field becomes an attribute of the same name, after
+// the logger's own attributes and groups. A nil logger writes nothing.
 func Log(logger *slog.Logger) Sink {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)

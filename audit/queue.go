@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// queue is the buffer between the callers of Observe and the one goroutine that appends. It is a slice under a mutex and no channel, since
-// an entry about dropped ones has to stand where they would have been.
+// queue is the buffer between Observe and the appending goroutine. It is a locked slice rather than a channel, because
+// a marker for dropped entries must take their place in the order.
 type queue struct {
 	name  string // of the trail, random
 	limit int
@@ -66,7 +66,7 @@ func (q *queue) drop(at time.Time, waited bool) {
 	q.signal()
 }
 
-// note puts what is missing into its place. The entry about it may exceed the limit: there is one at most between two others.
+// note adds the marker for dropped entries. It may exceed the limit: at most one marker lies between two entries.
 func (q *queue) note() {
 	if q.missing.Dropped > 0 {
 		q.add(q.missing)
@@ -123,7 +123,7 @@ func (q *queue) settle(n int) {
 	q.taken -= n
 }
 
-// count says what waits or is on its way, an entry about dropped ones that has no place yet included, and how many were dropped.
+// count returns how many entries are buffered or being appended, including a pending marker, and how many were dropped.
 func (q *queue) count() (waiting int, dropped int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

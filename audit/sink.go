@@ -5,15 +5,15 @@ import (
 	"errors"
 )
 
-// ErrRefused is wrapped by a sink's error that no repeat can mend: these entries can never be appended, for example since one is too
-// large. They are then tried one by one; in the place of each that is refused alone there is an entry of the event [EventDropped] with
-// its ID and time and nothing else of it.
+// ErrRefused marks a sink error that no retry can fix, for example because an entry is too large. When a sink's error
+// wraps it, the trail appends the entries one by one. Each entry that is still refused is replaced by an [EventDropped]
+// entry that keeps only its ID and time.
 var ErrRefused = errors.New("the entries can never be appended")
 
 // A Sink keeps entries. A trail calls it from one goroutine at a time, in order.
 type Sink interface {
-	// Append keeps all entries durably, in their order, or returns an error. After an error that does not wrap [ErrRefused] the same
-	// entries are given again, so that some may be kept twice, with the same ID; the error's text is logged and must not quote
-	// them. It ends promptly when ctx ends, and neither changes entries nor keeps the slice.
+	// Append stores all entries durably and in order, or returns an error. Unless the error wraps [ErrRefused], the
+	// trail retries the same entries, so some may be stored twice under one ID. The error is logged and must not quote
+	// entries. Append must return promptly when ctx ends, and must not change entries or keep the slice.
 	Append(ctx context.Context, entries []Entry) error
 }

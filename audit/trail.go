@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A Trail takes observations and appends them to a sink. It is safe for concurrent use, and has one goroutine, and another one while
-// the sink is called, until [Trail.Close].
+// A Trail appends observations to a sink. It is safe for concurrent use. It runs one goroutine until [Trail.Close], and
+// a second one during each call to the sink.
 type Trail struct {
 	sink Sink
 	cfg  Config
@@ -48,8 +48,8 @@ func New(sink Sink, cfg Config) (*Trail, error) {
 	return t, nil
 }
 
-// Observe is for [dedupe.Config.Observe]. It returns at once while there is room in the buffer and within [Config.Wait] else, whatever
-// the sink does and whether or not ctx has ended: an outcome is worth its entry although its worker is told to stop.
+// Observe is the callback for [dedupe.Config.Observe]. It returns at once if the buffer has room, and otherwise within
+// [Config.Wait], whatever the sink does. It ignores the context, so a stopping worker's outcomes still get entries.
 func (t *Trail) Observe(_ context.Context, o dedupe.Observation) {
 	if !t.cfg.Everything && !matters(o) {
 		return
@@ -86,9 +86,11 @@ func (t *Trail) pushWithin(e Entry, room <-chan struct{}) (ok, waited bool) {
 	return false, false
 }
 
-// Close appends what is in the buffer and ends the trail; observations after it are dropped and counted. It waits until ctx ends, or
-// without a deadline for [Config.AppendTimeout], and the error then says how much was not appended. It may be called again. The sink
-// stays the caller's, and may be closed after it; after an error one that does not end with its context may still be at work.
+// Close appends the buffered entries and ends the trail. Later observations are dropped and counted. Close waits until
+// ctx ends, or for [Config.AppendTimeout] if ctx has no deadline. Its error then says how many entries were not
+// appended. It is safe to call again.
+//
+// Close the sink yourself afterwards. If Close failed, a sink that ignores its context may still be running.
 func (t *Trail) Close(ctx context.Context) error {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
@@ -128,6 +130,7 @@ type Counts struct {
 func (t *Trail) Counts() Counts {
 	waiting, dropped := t.q.count()
 	return Counts{
-		Appended: t.appended.Load(), Dropped: dropped, Refused: t.refused.Load(), Failures: t.failures.Load(), Waiting: waiting,
+		Appended: t.appended.Load(), Dropped: dropped, Refused: t.refused.Load(),
+		Failures: t.failures.Load(), Waiting: waiting,
 	}
 }

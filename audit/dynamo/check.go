@@ -13,9 +13,9 @@ import (
 	"github.com/claimonce/claimonce/internal/ddbtable"
 )
 
-// Check compares the table's keys and, unless entries are kept for ever, its TTL with what the sink needs, and names everything that is
-// wrong, in one error that wraps [dedupe.ErrSetup]. It takes the permissions dynamodb:DescribeTable and dynamodb:DescribeTimeToLive, and
-// makes one call with each. Of a server that has no TTL at all nothing is said.
+// Check verifies the table's keys and TTL, and lists all problems in one error that wraps [dedupe.ErrSetup]. It ignores
+// TTL if entries are kept forever or the server does not support TTL. It calls dynamodb:DescribeTable and
+// dynamodb:DescribeTimeToLive once each and needs both permissions.
 func (t *Table) Check(ctx context.Context) error {
 	d, err := t.describe(ctx)
 	if err != nil {
@@ -39,7 +39,8 @@ func (t *Table) unfit(problems []string) error {
 	if len(problems) == 0 {
 		return nil
 	}
-	return t.failed("check", fmt.Errorf("%w: it cannot be used as it is:\n\t%s", dedupe.ErrSetup, strings.Join(problems, "\n\t")))
+	return t.failed("check", fmt.Errorf("%w: it cannot be used as it is:\n\t%s",
+		dedupe.ErrSetup, strings.Join(problems, "\n\t")))
 }
 
 func (t *Table) describe(ctx context.Context) (*types.TableDescription, error) {
@@ -66,9 +67,11 @@ func checkTable(d *types.TableDescription) []string {
 func checkTTL(d *types.TimeToLiveDescription) []string {
 	switch {
 	case ttlOff(d) || d.TimeToLiveStatus == types.TimeToLiveStatusDisabling:
-		return []string{"its TTL is off, so that expired entries stay for ever: Setup switches it on for the attribute " + attrExpiresAt}
+		return []string{"its TTL is off, so that expired entries stay for ever: " +
+			"Setup switches it on for the attribute " + attrExpiresAt}
 	case aws.ToString(d.AttributeName) != attrExpiresAt:
-		return []string{fmt.Sprintf("its TTL is on the attribute %s, not %s, so that expired entries stay for ever", aws.ToString(d.AttributeName), attrExpiresAt)}
+		return []string{fmt.Sprintf("its TTL is on the attribute %s, not %s, so that expired entries stay for ever",
+			aws.ToString(d.AttributeName), attrExpiresAt)}
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-// Package dynamo keeps an audit trail in a DynamoDB table of its own, in which the history of one operation is one query.
+// Package dynamo keeps an audit trail in its own DynamoDB table. One query returns the history of an operation.
 //
 //	report, err := dynamo.Setup(ctx, client, "claimonce-audit") // once
 //	table, err := dynamo.Open(ctx, "claimonce-audit", dynamo.Config{Retention: dynamo.KeepForEver})
@@ -6,10 +6,14 @@
 //	…
 //	entries, err := table.History(ctx, key)
 //
-// The partition key named operation holds tenant, operation and the key's hash, never the key; the sort key named entry_at holds time and ID,
-// so that an entry that is written again replaces itself. expires_at, in whole seconds, is the TTL attribute; entries that are kept
-// for ever have none. Entries about dropped ones belong to no operation: [Table.Dropped] reads them.
+// The partition key, operation, holds the tenant, the operation and the key's hash, never the key itself. The sort key,
+// entry_at, holds the time and the ID, so an entry that is written twice replaces itself. The TTL attribute is
+// expires_at, in whole seconds. Entries that are kept forever lack it. Markers for dropped entries belong to no
+// operation: read them with [Table.Dropped].
 //
-// A worker needs dynamodb:BatchWriteItem and had better have dynamodb:DescribeTable, which [Open] asks; a reader needs dynamodb:Query;
-// [Table.Check] needs DescribeTable and DescribeTimeToLive, and [Setup] CreateTable and UpdateTimeToLive beside them.
+// Grant these permissions:
+//   - A worker needs dynamodb:BatchWriteItem. It should also have dynamodb:DescribeTable, which [Open] calls.
+//   - A reader needs dynamodb:Query.
+//   - [Table.Check] needs DescribeTable and DescribeTimeToLive.
+//   - [Setup] needs those two, CreateTable and UpdateTimeToLive.
 package dynamo

@@ -15,7 +15,7 @@ func (t *Table) failed(what string, err error) error {
 	return fmt.Errorf("audit/dynamo: %s table %s in region %s: %w", what, t.table, t.client.Options().Region, err)
 }
 
-// causeOf says what an error of writing or reading entries means: a set-up that cannot work, entries that can never be kept, or neither.
+// causeOf classifies a read or write error: a broken setup, entries that can never be stored, or neither.
 func causeOf(err error) error {
 	coded, ok := errors.AsType[smithy.APIError](err)
 	if !ok {
@@ -30,7 +30,8 @@ func causeOf(err error) error {
 		if strings.Contains(coded.ErrorMessage(), "size") {
 			return fmt.Errorf("%w: %w", audit.ErrRefused, err)
 		}
-		return fmt.Errorf("%w: perhaps the table has other keys than Setup gives it, see Check: %w", dedupe.ErrSetup, err)
+		return fmt.Errorf("%w: perhaps the table has other keys than Setup gives it, see Check: %w",
+			dedupe.ErrSetup, err)
 	}
 	return err
 }

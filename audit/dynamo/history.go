@@ -16,7 +16,8 @@ import (
 
 // History gives what is kept of one operation, in order of time: one consistent query for each MB.
 func (t *Table) History(ctx context.Context, key dedupe.Key) ([]audit.Entry, error) {
-	return t.query(ctx, partition(audit.Entry{Tenant: key.Tenant, Operation: key.Operation, KeyHash: key.Hash()}), time.Time{})
+	id := partition(audit.Entry{Tenant: key.Tenant, Operation: key.Operation, KeyHash: key.Hash()})
+	return t.query(ctx, id, time.Time{})
 }
 
 // Dropped gives the entries that say where others are missing, of all operations since a time.
@@ -28,9 +29,11 @@ func (t *Table) query(ctx context.Context, id string, since time.Time) ([]audit.
 	var entries []audit.Entry
 	pages := dynamodb.NewQueryPaginator(t.client, &dynamodb.QueryInput{
 		TableName: &t.table, ConsistentRead: aws.Bool(true),
-		KeyConditionExpression:    aws.String("#o = :o AND #a >= :a"),
-		ExpressionAttributeNames:  map[string]string{"#o": attrOperation, "#a": attrEntryAt},
-		ExpressionAttributeValues: map[string]types.AttributeValue{":o": text(id), ":a": text(since.UTC().Format(layout))},
+		KeyConditionExpression:   aws.String("#o = :o AND #a >= :a"),
+		ExpressionAttributeNames: map[string]string{"#o": attrOperation, "#a": attrEntryAt},
+		ExpressionAttributeValues: map[string]types.AttributeValue{
+			":o": text(id), ":a": text(since.UTC().Format(layout)),
+		},
 	})
 	for pages.HasMorePages() {
 		page, err := pages.NextPage(ctx)

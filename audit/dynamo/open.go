@@ -12,9 +12,12 @@ import (
 	"github.com/claimonce/claimonce/internal/ddbtable"
 )
 
-// Open uses a table with the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on) and looks at its keys once, by
-// DescribeTable: an error says what is wrong and what to do. Where that call is not allowed, nothing is looked at, since a worker needs no
-// more than to write; its first append tells. It does not look at TTL: see [Table.Check]. opts change how the environment is read.
+// Open opens a table using the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on). opts change how
+// the environment is read.
+//
+// Open checks the table's keys with one DescribeTable call, and its error says how to fix a problem. If that call is
+// denied, Open skips the check, because a worker only needs to write. The first append then reveals any problem. To
+// check TTL too, use [Table.Check].
 func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.LoadOptions) error) (*Table, error) {
 	env, _, err := awsenv.Load(ctx, "DYNAMODB", opts...)
 	if err != nil && ctx.Err() == nil {

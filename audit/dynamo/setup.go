@@ -20,9 +20,10 @@ type Report struct {
 	Warnings []string // what the server cannot do: some have no TTL
 }
 
-// Setup makes the table, billed on demand, waits until it can be used, and switches its TTL on. It may be run again at any time: of a table
-// that exists only a TTL that is off is changed, and what differs is reported in Problems and left alone. ctx bounds the wait, which
-// takes some seconds on AWS.
+// Setup creates the table with on-demand billing, waits until it is usable, and enables TTL. ctx bounds the wait, which
+// takes a few seconds on AWS.
+//
+// Setup is safe to run again. On an existing table it only enables TTL, and reports other differences in Problems.
 func Setup(ctx context.Context, client *dynamodb.Client, table string) (Report, error) {
 	t, err := New(client, table, Config{})
 	if err != nil {
@@ -42,7 +43,9 @@ func (t *Table) setup(ctx context.Context) (Report, error) {
 		return rep, fmt.Errorf("creating it: %w", err)
 	}
 	rep.Created = err == nil
-	d, err := ddbtable.Active(ctx, t.describe, func(d *types.TableDescription) bool { return d.TableStatus == types.TableStatusActive })
+	d, err := ddbtable.Active(ctx, t.describe, func(d *types.TableDescription) bool {
+		return d.TableStatus == types.TableStatusActive
+	})
 	if err != nil {
 		return rep, err
 	}
@@ -71,8 +74,10 @@ func (t *Table) addTTL(ctx context.Context, rep *Report) error {
 	d, err := t.describeTTL(ctx)
 	if err == nil && ttlOff(d) {
 		_, err = t.client.UpdateTimeToLive(ctx, &dynamodb.UpdateTimeToLiveInput{
-			TableName:               &t.table,
-			TimeToLiveSpecification: &types.TimeToLiveSpecification{AttributeName: aws.String(attrExpiresAt), Enabled: aws.Bool(true)},
+			TableName: &t.table,
+			TimeToLiveSpecification: &types.TimeToLiveSpecification{
+				AttributeName: aws.String(attrExpiresAt), Enabled: aws.Bool(true),
+			},
 		})
 		if err == nil && !rep.Created {
 			rep.Added = append(rep.Added, "TTL on "+attrExpiresAt)

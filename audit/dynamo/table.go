@@ -31,8 +31,8 @@ const (
 
 // Config are the settings of a [Table]; the zero value of each field means its default.
 type Config struct {
-	// Retention is how long an entry is kept at least, counted from its time; TTL, which counts whole seconds, deletes it up to some
-	// days later. [KeepForEver] for no end. Default 400 days.
+	// Retention is the minimum time an entry is kept, counted from the entry's time. TTL works in whole seconds and may
+	// delete the entry days later. Use [KeepForEver] to never delete. Default 400 days.
 	Retention time.Duration
 }
 
@@ -55,7 +55,8 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 		errs = append(errs, errors.New("the table has no name"))
 	}
 	if cfg.Retention < 0 && cfg.Retention != KeepForEver {
-		errs = append(errs, fmt.Errorf("%s is %v; it must be positive, 0 for the default, or KeepForEver", "Retention", cfg.Retention))
+		errs = append(errs, fmt.Errorf("%s is %v; it must be positive, 0 for the default, or KeepForEver",
+			"Retention", cfg.Retention))
 	}
 	if len(errs) > 0 {
 		return nil, fmt.Errorf("audit/dynamo: the sink cannot be built: %w", errors.Join(errs...))
@@ -67,8 +68,8 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 	return &Table{client: own, table: table, cfg: cfg}, nil
 }
 
-// Append implements [audit.Sink]: one BatchWriteItem for each 25 entries, and more, with pauses, for what the server leaves unprocessed,
-// until ctx ends. One write unit for each KB of each entry, begun ones included; most entries have less than one KB.
+// Append implements [audit.Sink]. It makes one BatchWriteItem call per 25 entries, and retries unprocessed entries with
+// back-off until ctx ends. An entry costs one write unit per KB, rounded up. Most entries are under 1 KB.
 func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 	for len(entries) > 0 {
 		n := min(maxPuts, len(entries))
@@ -113,10 +114,11 @@ func (t *Table) item(e audit.Entry) (map[string]types.AttributeValue, error) {
 		return nil, err
 	}
 	it := map[string]types.AttributeValue{
-		attrOperation: text(partition(e)), attrEntryAt: text(e.Time.UTC().Format(layout) + " " + e.ID), attrEntry: text(string(data)),
+		attrOperation: text(partition(e)), attrEntryAt: text(e.Time.UTC().Format(layout) + " " + e.ID),
+		attrEntry: text(string(data)),
 	}
 	if t.cfg.Retention != KeepForEver {
-		end := e.Time.Add(t.cfg.Retention).Add(time.Second - 1) // TTL knows whole seconds: the first one that is not too early
+		end := e.Time.Add(t.cfg.Retention).Add(time.Second - 1) // TTL counts whole seconds, so round up
 		it[attrExpiresAt] = &types.AttributeValueMemberN{Value: strconv.FormatInt(end.Unix(), 10)}
 	}
 	return it, nil
