@@ -150,7 +150,8 @@ func read(path string) (string, error) {
 	}
 	key, rest, ok := strings.Cut(string(data), "\n")
 	if key == "" || rest != "" || !ok {
-		return "", fmt.Errorf("%s is damaged; restore its key, or remove it once it is sure that nothing was sent with it", path)
+		return "", fmt.Errorf(
+			"%s is damaged; restore its key, or remove it once it is sure that nothing was sent with it", path)
 	}
 	return key, nil
 }
