@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/bench/guard"
 )
 
-// check compares what a message costs in allocations and calls with the committed figures. Times are not looked at: they are the machine's.
+// check compares allocations and calls per message with the committed figures. It ignores times, which vary by machine.
 func check(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("check", flag.ContinueOnError)
 	file := flags.String("figures", "figures.txt", "the committed figures")
@@ -45,7 +45,8 @@ func check(ctx context.Context, args []string) error {
 		fmt.Fprintln(os.Stdout, line)
 	}
 	if len(problems) > 0 {
-		return fmt.Errorf("a message costs more than %s says; if that has to be, write it anew with: make bench-check ARGS=-rewrite\n%s", *file, strings.Join(problems, "\n"))
+		return fmt.Errorf("a message costs more than %s says; if that has to be, write it anew with: "+
+			"make bench-check ARGS=-rewrite\n%s", *file, strings.Join(problems, "\n"))
 	}
 	fmt.Fprintf(os.Stdout, "%d figures are as %s says\n", len(want), *file)
 	return nil
@@ -58,7 +59,8 @@ func least(ctx context.Context, hall *contest.Hall, c contest.Contender, into gu
 	}
 	p := contest.Plan{Workers: 50}
 	p.Messages = 2000
-	p.Latency, p.Deletes = 10*time.Millisecond, 10*time.Millisecond // calls that take a while fill the batches alike on every machine
+	// Slow calls fill the batches equally on every machine.
+	p.Latency, p.Deletes = 10*time.Millisecond, 10*time.Millisecond
 	for range 3 {
 		r, err := hall.Run(ctx, c, p)
 		if err != nil {

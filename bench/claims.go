@@ -21,8 +21,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// claims measures what an operation costs in tables that hold more and more records, on any server: those of the tests keep them in memory, and
-// do not take ten million.
+// claims measures the cost of an operation as the table grows. It works on any server, because the in-memory test
+// servers cannot hold ten million records.
 func claims(ctx context.Context, args []string, w io.Writer) error {
 	flags := flag.NewFlagSet("claims", flag.ContinueOnError)
 	endpoint := flags.String("endpoint", "http://127.0.0.1:8000", "of DynamoDB")
@@ -40,7 +40,12 @@ func claims(ctx context.Context, args []string, w io.Writer) error {
 	client := dynamodb.NewFromConfig(task.Task{Endpoint: *endpoint}.AWS())
 	tables := make([]*filled, 0, len(sizes))
 	for _, n := range sizes {
-		t := &filled{client: client, name: "claims-" + strconv.Itoa(n), records: n, run: strconv.FormatInt(time.Now().UnixNano(), 36)}
+		t := &filled{
+			client:  client,
+			name:    "claims-" + strconv.Itoa(n),
+			records: n,
+			run:     strconv.FormatInt(time.Now().UnixNano(), 36),
+		}
 		if err := t.fill(ctx, *workers); err != nil {
 			return err
 		}
@@ -55,7 +60,8 @@ func claims(ctx context.Context, args []string, w io.Writer) error {
 	}
 	fmt.Fprintf(w, "| records | client's CPU µs an operation | µs until an operation is done |\n|--:|--:|--:|\n")
 	for _, t := range tables {
-		fmt.Fprintf(w, "| %d | %.0f (%.0f to %.0f) | %.0f (%.0f to %.0f) |\n", t.records, median(t.cpu), slices.Min(t.cpu), slices.Max(t.cpu),
+		fmt.Fprintf(w, "| %d | %.0f (%.0f to %.0f) | %.0f (%.0f to %.0f) |\n",
+			t.records, median(t.cpu), slices.Min(t.cpu), slices.Max(t.cpu),
 			median(t.wall), slices.Min(t.wall), slices.Max(t.wall))
 	}
 	return nil
@@ -102,7 +108,9 @@ func (t *filled) put(ctx context.Context, from, to int) error {
 			"id": old(i), "expires_at": &types.AttributeValueMemberN{Value: "4102444800"},
 		}}})
 	}
-	out, err := t.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{RequestItems: map[string][]types.WriteRequest{t.name: puts}})
+	out, err := t.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{
+		RequestItems: map[string][]types.WriteRequest{t.name: puts},
+	})
 	if err == nil && len(out.UnprocessedItems) > 0 {
 		err = errors.New("the server did not take them all")
 	}
@@ -118,7 +126,9 @@ func old(i int) types.AttributeValue {
 
 // firstMissing goes by the last record alone: without it the table is filled from the start.
 func (t *filled) firstMissing(ctx context.Context) (int, error) {
-	out, err := t.client.GetItem(ctx, &dynamodb.GetItemInput{TableName: &t.name, Key: map[string]types.AttributeValue{"id": old(t.records - 1)}})
+	out, err := t.client.GetItem(ctx, &dynamodb.GetItemInput{
+		TableName: &t.name, Key: map[string]types.AttributeValue{"id": old(t.records - 1)},
+	})
 	if err != nil || len(out.Item) == 0 {
 		return 0, err
 	}

@@ -20,11 +20,15 @@ func compare(ctx context.Context, args []string) error {
 	messages := flags.Int("messages", 10_000, "of each run over SQS")
 	records := flags.Int("records", 100_000, "of each run over Kafka")
 	workers := flags.Int("workers", 64, "handlers at a time")
-	latency := flags.Duration("latency", 0, "of calls of DynamoDB, and of deletes of SQS, beside what they take here; AWS's take some milliseconds")
-	only := flags.String("only", "", "contenders whose transport and name hold this, or one of several parts with commas between them")
-	brokers := flags.String("brokers", os.Getenv("CLAIMONCE_KAFKA_BROKERS"), "an Apache Kafka to use, host:port with commas; default: one in the server process")
+	latency := flags.Duration("latency", 0,
+		"of calls of DynamoDB, and of deletes of SQS, beside what they take here; AWS's take some milliseconds")
+	only := flags.String("only", "",
+		"contenders whose transport and name hold this, or one of several parts with commas between them")
+	brokers := flags.String("brokers", os.Getenv("CLAIMONCE_KAFKA_BROKERS"),
+		"an Apache Kafka to use, host:port with commas; default: one in the server process")
 	out := flags.String("out", "", "folder for the table in Markdown and the plots; default: none are written")
-	profiles := flags.String("profiles", "", "folder for a profile of the CPU of each contender; a profile costs a little itself")
+	profiles := flags.String("profiles", "",
+		"folder for a profile of the CPU of each contender; a profile costs a little itself")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -57,7 +61,8 @@ func compare(ctx context.Context, args []string) error {
 		return p
 	}, os.Stderr)
 	page := report.Page{
-		Machine: report.ThisMachine(), Rounds: *rounds, Messages: *messages, Records: *records, Workers: *workers, OwnKafka: *brokers != "", Figures: figures,
+		Machine: report.ThisMachine(), Rounds: *rounds, Messages: *messages, Records: *records,
+		Workers: *workers, OwnKafka: *brokers != "", Figures: figures,
 	}
 	errs = append(errs, hall.Close(), page.Table(os.Stdout))
 	if *out != "" {

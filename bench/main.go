@@ -1,4 +1,4 @@
-// Command bench compares claimonce with a hand-written loop and with its peers, and guards what its own paths cost. See README.md.
+// Command bench compares claimonce with a hand-written loop and with peers, and guards its own costs. See README.md.
 package main
 
 import (

@@ -22,12 +22,15 @@ func scale(ctx context.Context, args []string) error {
 	workers := flags.String("workers", "1,4,16,64,256", "handlers at a time")
 	latencies := flags.String("latencies", "0,5,20", "milliseconds that each DynamoDB call takes longer")
 	processes := flags.String("processes", "1,2,4", "that share a queue, with 16 handlers each")
-	records := flags.String("records", "10000,1000000", "in the table before; a million take some 2 GB in the server process")
+	records := flags.String("records", "10000,1000000",
+		"in the table before; a million take some 2 GB in the server process")
 	out := flags.String("out", "", "folder for the tables in Markdown and the plot; default: none are written")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	lists := map[string]string{"workers": *workers, "latencies": *latencies, "processes": *processes, "records": *records}
+	lists := map[string]string{
+		"workers": *workers, "latencies": *latencies, "processes": *processes, "records": *records,
+	}
 	numbers := map[string][]int{}
 	for name, list := range lists {
 		var err error
@@ -41,16 +44,19 @@ func scale(ctx context.Context, args []string) error {
 		return err
 	}
 	for _, ms := range numbers["latencies"] {
-		s.series(ctx, report.Series{Title: fmt.Sprintf("DynamoDB takes %d ms longer", ms), Of: "handlers", Plot: true}, numbers["workers"], func(n int) contest.Plan {
+		byHandlers := report.Series{Title: fmt.Sprintf("DynamoDB takes %d ms longer", ms), Of: "handlers", Plot: true}
+		s.series(ctx, byHandlers, numbers["workers"], func(n int) contest.Plan {
 			return s.plan(n, time.Duration(ms)*time.Millisecond)
 		})
 	}
-	s.series(ctx, report.Series{Title: "Several processes with 16 handlers each", Of: "processes"}, numbers["processes"], func(n int) contest.Plan {
+	byProcesses := report.Series{Title: "Several processes with 16 handlers each", Of: "processes"}
+	s.series(ctx, byProcesses, numbers["processes"], func(n int) contest.Plan {
 		p := s.plan(16, 0)
 		p.Processes = n
 		return p
 	})
-	s.series(ctx, report.Series{Title: "A table that is not empty", Of: "records before"}, numbers["records"], func(n int) contest.Plan {
+	byRecords := report.Series{Title: "A table that is not empty", Of: "records before"}
+	s.series(ctx, byRecords, numbers["records"], func(n int) contest.Plan {
 		p := s.plan(64, 0)
 		p.Records = n
 		return p
@@ -81,7 +87,10 @@ func (s *scaling) plan(workers int, latency time.Duration) contest.Plan {
 
 func (s *scaling) series(ctx context.Context, of report.Series, xs []int, plan func(int) contest.Plan) {
 	for _, x := range xs {
-		figures, failed := s.hall.Rounds(ctx, contest.Select(contest.Own(), "sqs claimonce"), s.Rounds, func(contest.Contender) contest.Plan { return plan(x) }, os.Stderr)
+		own := contest.Select(contest.Own(), "sqs claimonce")
+		figures, failed := s.hall.Rounds(ctx, own, s.Rounds, func(contest.Contender) contest.Plan {
+			return plan(x)
+		}, os.Stderr)
 		s.errs = append(s.errs, failed...)
 		of.Points = append(of.Points, report.Point{X: x, Figures: figures})
 	}

@@ -31,7 +31,8 @@ func soakFor(ctx context.Context, args []string) error {
 	}
 	r, err := soak.Run(ctx, p)
 	for _, m := range r.Measures() {
-		fmt.Fprintf(os.Stdout, "%-30s %8.2f %-3s  %+.2f over the run, half of the samples within %.2f\n", m.Name, m.Trend.Level, m.Unit, m.Trend.Growth, m.Trend.Noise)
+		fmt.Fprintf(os.Stdout, "%-30s %8.2f %-3s  %+.2f over the run, half of the samples within %.2f\n",
+			m.Name, m.Trend.Level, m.Unit, m.Trend.Growth, m.Trend.Noise)
 	}
 	if err != nil || len(r.Samples) == 0 {
 		return errors.Join(err, r.Verdict())

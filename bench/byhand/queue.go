@@ -36,7 +36,8 @@ func OpenQueue(cfg aws.Config, url string) *Queue {
 // Receive waits for messages, as long as the context lasts.
 func (q *Queue) Receive(ctx context.Context) ([]types.Message, error) {
 	out, err := q.client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
-		QueueUrl: &q.url, MaxNumberOfMessages: batch, WaitTimeSeconds: 20, MessageAttributeNames: []string{task.KeyAttribute},
+		QueueUrl: &q.url, MaxNumberOfMessages: batch, WaitTimeSeconds: 20,
+		MessageAttributeNames: []string{task.KeyAttribute},
 	})
 	if err != nil && ctx.Err() != nil {
 		return nil, ctx.Err()
@@ -73,7 +74,9 @@ func (q *Queue) deleteAll() {
 				q.delete(waiting)
 				return
 			}
-			waiting = append(waiting, types.DeleteMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(len(waiting))), ReceiptHandle: &handle})
+			waiting = append(waiting, types.DeleteMessageBatchRequestEntry{
+				Id: aws.String(strconv.Itoa(len(waiting))), ReceiptHandle: &handle,
+			})
 			if len(waiting) < batch {
 				continue
 			}
@@ -87,6 +90,7 @@ func (q *Queue) deleteAll() {
 // delete: what it does not achieve is delivered again, and found done.
 func (q *Queue) delete(entries []types.DeleteMessageBatchRequestEntry) {
 	if len(entries) > 0 {
-		_, _ = q.client.DeleteMessageBatch(context.Background(), &sqs.DeleteMessageBatchInput{QueueUrl: &q.url, Entries: entries})
+		_, _ = q.client.DeleteMessageBatch(context.Background(),
+			&sqs.DeleteMessageBatchInput{QueueUrl: &q.url, Entries: entries})
 	}
 }

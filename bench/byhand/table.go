@@ -1,5 +1,5 @@
-// Package byhand is what a careful team writes on the SDK to run an operation once: a conditional put before the handler, a conditional update after
-// it. The hand-written loop has both, and the peers' plug-ins for DynamoDB make the same calls.
+// Package byhand runs an operation once, as a careful team would with the bare SDK: a conditional put before the
+// handler and a conditional update after it. The hand-written loop and the peers' DynamoDB plug-ins make these calls.
 package byhand
 
 import (
@@ -47,7 +47,8 @@ func (t Table) Claim(ctx context.Context, key string, body []byte) (Claim, error
 			"fingerprint": &types.AttributeValueMemberB{Value: digest[:]},
 			"created_at":  number(now.UnixMilli()), "locked_until": number(now.Add(lease).UnixMilli()),
 		},
-		ConditionExpression:      aws.String("attribute_not_exists(id) OR expires_at <= :seconds OR (#state = :running AND locked_until <= :now)"),
+		ConditionExpression: aws.String(
+			"attribute_not_exists(id) OR expires_at <= :seconds OR (#state = :running AND locked_until <= :now)"),
 		ExpressionAttributeNames: map[string]string{"#state": "state"},
 		ExpressionAttributeValues: map[string]types.AttributeValue{
 			":seconds": number(now.Unix()), ":now": number(now.UnixMilli()), ":running": text("running"),
@@ -64,12 +65,14 @@ func (t Table) Claim(ctx context.Context, key string, body []byte) (Claim, error
 	return Claim{Owner: owner}, nil
 }
 
-// Once says whether this call is the first for a key within the window. Nobody can tell afterwards whether the work was done.
+// Once reports whether this is the first call for a key in the window. It does not record whether the work was done.
 func (t Table) Once(ctx context.Context, key string) (bool, error) {
 	now := time.Now()
 	_, err := t.client.PutItem(ctx, &dynamodb.PutItemInput{
-		TableName:                 &t.name,
-		Item:                      map[string]types.AttributeValue{"id": text(key), "expires_at": number(now.Add(window).Unix())},
+		TableName: &t.name,
+		Item: map[string]types.AttributeValue{
+			"id": text(key), "expires_at": number(now.Add(window).Unix()),
+		},
 		ConditionExpression:       aws.String("attribute_not_exists(id) OR expires_at <= :seconds"),
 		ExpressionAttributeValues: map[string]types.AttributeValue{":seconds": number(now.Unix())},
 	})
@@ -90,7 +93,8 @@ func (t Table) Complete(ctx context.Context, key, owner string, result any) erro
 	}
 	_, err = t.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
 		TableName: &t.name, Key: map[string]types.AttributeValue{"id": text(key)},
-		UpdateExpression:         aws.String("SET #state = :done, #result = :result, expires_at = :expires REMOVE locked_until"),
+		UpdateExpression: aws.String(
+			"SET #state = :done, #result = :result, expires_at = :expires REMOVE locked_until"),
 		ConditionExpression:      aws.String("#owner = :owner"),
 		ExpressionAttributeNames: map[string]string{"#state": "state", "#result": "result", "#owner": "owner"},
 		ExpressionAttributeValues: map[string]types.AttributeValue{

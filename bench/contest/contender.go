@@ -23,17 +23,25 @@ type Contender struct {
 const (
 	sqs, kafka = "SQS", "Kafka"
 
-	lost   = "a message whose handler fails, or whose process dies, is taken for a duplicate when it comes again, and is lost"
+	lost = "a message whose handler fails, or whose process dies, " +
+		"is taken for a duplicate when it comes again, and is lost"
 	leased = "a message whose handler fails, or whose process dies, is lost if it comes again while its lease runs"
 )
 
-// Own are the programs that need the module and its own dependencies only. The first of a transport is what the others are compared with.
+// Own lists the programs that need only this module and its dependencies. The first of each transport is the baseline.
 func Own() []Contender {
 	return []Contender{
-		{"loop by hand", sqs, "contenders/loop", "", "no renewal of lease or visibility, no unknown outcomes, no answer to a reused key, no bound of attempts", false},
+		{
+			"loop by hand", sqs, "contenders/loop", "",
+			"no renewal of lease or visibility, no unknown outcomes, no answer to a reused key, no bound of attempts",
+			false,
+		},
 		{"claimonce", sqs, claimonce, "", "", false},
 		{"claimonce, group commit", sqs, claimonce, task.GroupCommit, "", false},
-		{"franz-go by hand", kafka, "contenders/kafkaloop", "", "recognises no duplicate; a slow record holds up its partition", false},
+		{
+			"franz-go by hand", kafka, "contenders/kafkaloop", "",
+			"recognises no duplicate; a slow record holds up its partition", false,
+		},
 		{"claimonce, order by key", kafka, claimonceKafka, task.OrderByKey, "", false},
 		{"claimonce, order by partition", kafka, claimonceKafka, task.OrderByPartition, "", false},
 		{"claimonce, no order", kafka, claimonceKafka, task.NoOrder, "", false},
@@ -49,12 +57,19 @@ func Peers() []Contender {
 		{"Watermill, completion by hand", sqs, "peers/watermill", task.CompletionByHand, leased, false},
 		{"Benthos, dedupe", sqs, "peers/benthos", "", lost, false},
 		{"Benthos, completion by hand", sqs, "peers/benthos", task.CompletionByHand, leased, false},
-		{"Watermill, Deduplicator", kafka, "peers/watermillkafka", "", lost + "; what it has seen is forgotten with the process; one record of a partition at a time", false},
-		{"Confluent parallel-consumer, by key", kafka, "peers/parallelconsumer", "", "recognises no duplicate but what its committed positions tell; what runs while a partition is taken away runs twice", true},
+		{
+			"Watermill, Deduplicator", kafka, "peers/watermillkafka", "",
+			lost + "; what it has seen is forgotten with the process; one record of a partition at a time", false,
+		},
+		{
+			"Confluent parallel-consumer, by key", kafka, "peers/parallelconsumer", "",
+			"recognises no duplicate but what its committed positions tell; " +
+				"what runs while a partition is taken away runs twice", true,
+		},
 	}
 }
 
-// Select keeps those whose transport and name hold one of the parts that are asked for, with commas between them; "" is in every one.
+// Select keeps the contenders whose transport and name contain a comma-separated part of wanted. "" matches all.
 func Select(all []Contender, wanted string) []Contender {
 	parts := strings.Split(strings.ToLower(wanted), ",")
 	return slices.DeleteFunc(slices.Clone(all), func(c Contender) bool {

@@ -62,7 +62,8 @@ func (h *Hall) Close() error {
 
 // Build compiles a contender's program. The error says why it cannot take part.
 func (h *Hall) Build(ctx context.Context, c Contender) error {
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", h.program(c), "./"+c.Program) //nolint:gosec // a folder of this module
+	//nolint:gosec // a folder of this module
+	cmd := exec.CommandContext(ctx, "go", "build", "-o", h.program(c), "./"+c.Program)
 	if script := filepath.Join(c.Program, "build.sh"); exists(script) {
 		cmd = exec.CommandContext(ctx, "bash", script, h.program(c)) //nolint:gosec // a file of this module
 	}
@@ -119,7 +120,8 @@ func (h *Hall) Run(ctx context.Context, c Contender, p Plan) (Run, error) {
 	t := *prepared.Task
 	t.Messages, t.Workers, t.Variant = p.Messages, p.Workers, c.Variant
 	if p.Profiles != "" {
-		t.Profile = filepath.Join(p.Profiles, strings.ToLower(strings.NewReplacer(" ", "-", ",", "").Replace(c.Transport+" "+c.Name))+".pprof")
+		name := strings.ToLower(strings.NewReplacer(" ", "-", ",", "").Replace(c.Transport + " " + c.Name))
+		t.Profile = filepath.Join(p.Profiles, name+".pprof")
 	}
 	r := Run{Plan: p}
 	if p.Processes > 1 {
@@ -136,7 +138,8 @@ func (h *Hall) Run(ctx context.Context, c Contender, p Plan) (Run, error) {
 	}
 	r.Tally = *a.Tally
 	if r.Tally.Left > 0 || r.Handled < p.Messages || c.Transport == sqs && r.Tally.Records != p.Messages {
-		return r, fmt.Errorf("%s has not done the work: of %d messages it handled %d, left %d, and wrote %d records", c.Name, p.Messages, r.Handled, r.Tally.Left, r.Tally.Records)
+		return r, fmt.Errorf("%s has not done the work: of %d messages it handled %d, left %d, and wrote %d records",
+			c.Name, p.Messages, r.Handled, r.Tally.Left, r.Tally.Records)
 	}
 	return r, nil
 }
@@ -155,7 +158,7 @@ func start(ctx context.Context, program string, t task.Task, stdin io.Reader) (t
 	if err := cmd.Run(); err != nil {
 		return r, fmt.Errorf("%w\n%s", err, problems.Bytes()[:min(2000, problems.Len())])
 	}
-	_, _ = os.Stderr.Write(problems.Bytes()) // who complains and gets there all the same has lost time, and somebody should know
+	_, _ = os.Stderr.Write(problems.Bytes()) // errors cost time even in a successful run, so show them
 	if err := json.Unmarshal(out.Bytes(), &r); err != nil {
 		return r, fmt.Errorf("its report: %w", err)
 	}

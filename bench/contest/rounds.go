@@ -6,9 +6,11 @@ import (
 	"io"
 )
 
-// Rounds has the contenders run one after another, several times over, so that what else the machine does meets all of them. Each round begins with
-// another one. Who fails is out, and the reason is among the errors.
-func (h *Hall) Rounds(ctx context.Context, all []Contender, rounds int, plan func(Contender) Plan, progress io.Writer) ([]Figures, []error) {
+// Rounds runs the contenders in turn, several times, so that other load on the machine affects them all. Each round
+// starts with a different contender. A contender that fails is dropped, and its error is returned.
+func (h *Hall) Rounds(
+	ctx context.Context, all []Contender, rounds int, plan func(Contender) Plan, progress io.Writer,
+) ([]Figures, []error) {
 	runs, out := make([][]Run, len(all)), make([]error, len(all))
 	for i, c := range all {
 		out[i] = h.Build(ctx, c)
@@ -25,7 +27,8 @@ func (h *Hall) Rounds(ctx context.Context, all []Contender, rounds int, plan fun
 				continue
 			}
 			runs[i] = append(runs[i], r)
-			fmt.Fprintf(progress, "round %d of %d: %-5s %-32s %7.1f µs CPU a message\n", round+1, rounds, all[i].Transport, all[i].Name, r.CPU*1e6/float64(r.Plan.Messages))
+			fmt.Fprintf(progress, "round %d of %d: %-5s %-32s %7.1f µs CPU a message\n",
+				round+1, rounds, all[i].Transport, all[i].Name, r.CPU*1e6/float64(r.Plan.Messages))
 		}
 	}
 	var figures []Figures

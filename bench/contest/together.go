@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/bench/task"
 )
 
-// together has several processes share the messages. The server is asked now and then whether any are left: it answers without a call that counts.
+// together lets several processes share the messages. It polls the server for the backlog; these polls are not counted.
 func (h *Hall) together(ctx context.Context, c Contender, t task.Task, processes int) (task.Report, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -66,7 +66,8 @@ func (h *Hall) emptied(ctx context.Context) error {
 // add: of times that pass side by side the longest counts.
 func add(a, b task.Report) task.Report {
 	return task.Report{
-		CPU: a.CPU + b.CPU, Mallocs: a.Mallocs + b.Mallocs, Bytes: a.Bytes + b.Bytes, Peak: a.Peak + b.Peak, Handled: a.Handled + b.Handled,
+		CPU: a.CPU + b.CPU, Mallocs: a.Mallocs + b.Mallocs, Bytes: a.Bytes + b.Bytes,
+		Peak: a.Peak + b.Peak, Handled: a.Handled + b.Handled,
 		Wall: max(a.Wall, b.Wall), StartUp: max(a.StartUp, b.StartUp),
 	}
 }

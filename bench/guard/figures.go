@@ -13,7 +13,7 @@ import (
 // Figures by name, each for one message.
 type Figures map[string]float64
 
-// slackOf is what a figure may be above its committed one. How many writes share a call depends on how busy the machine is.
+// slackOf is how far a figure may exceed the committed one. Batching of writes depends on how busy the machine is.
 func slackOf(name string) float64 {
 	switch {
 	case strings.HasSuffix(name, "group commit: calls"):
@@ -31,7 +31,8 @@ func (f Figures) Least(name string, v float64) {
 	}
 }
 
-// Compare says which figures of got are higher than those of f, or are missing on one side, and which are so much lower that f should be written anew.
+// Compare lists as problems the figures of got that exceed those of f or are missing on one side. It lists as better
+// those that are so much lower that f should be updated.
 func (f Figures) Compare(got Figures) (problems, better []string) {
 	for _, name := range slices.Sorted(maps.Keys(f)) {
 		is, ok := got[name]
@@ -42,7 +43,8 @@ func (f Figures) Compare(got Figures) (problems, better []string) {
 		case is > want*(1+slack):
 			problems = append(problems, fmt.Sprintf("%s: %.3f, committed are %.3f", name, is, want))
 		case is < want*(1-slack):
-			better = append(better, fmt.Sprintf("%s: only %.3f, committed are %.3f: write the figures anew", name, is, want))
+			better = append(better, fmt.Sprintf("%s: only %.3f, committed are %.3f: write the figures anew",
+				name, is, want))
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(got)) {
@@ -53,7 +55,8 @@ func (f Figures) Compare(got Figures) (problems, better []string) {
 	return problems, better
 }
 
-const comment = "# What a message costs at the least, by make bench-check; up to 5 % more pass, of group commit's allocations 15 % and of its calls 25 %. Rewritten by make bench-check ARGS=-rewrite\n"
+const comment = "# What a message costs at the least, by make bench-check; up to 5 % more pass, " +
+	"of group commit's allocations 15 % and of its calls 25 %. Rewritten by make bench-check ARGS=-rewrite\n"
 
 // Write makes the file.
 func (f Figures) Write(file string) error {

@@ -12,7 +12,8 @@ const (
 	panelLeft, panelTop     = 62, 60
 )
 
-// panels draws messages a second of each series, a line for each contender. Both axes are logarithmic: what scales is a straight line.
+// panels plots messages per second for each series, one line per contender. Both axes are logarithmic, so linear
+// scaling shows as a straight line.
 func panels(title string, all []Series) []byte {
 	most, least := 1.0, math.Inf(1)
 	for _, s := range all {
@@ -25,13 +26,17 @@ func panels(title string, all []Series) []byte {
 	low, high := math.Floor(math.Log10(least)), math.Ceil(math.Log10(most))
 	width, height := panelLeft+len(all)*(panelWidth+20)+20, panelTop+panelHeight+50
 	var b bytes.Buffer
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12" role="img">`+"\n",
+	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %d %d" `+
+		`font-family="sans-serif" font-size="12" role="img">`+"\n",
 		width, height, width, height)
-	fmt.Fprintf(&b, "<title>%s</title>\n<rect width=\"100%%\" height=\"100%%\" fill=\"#fff\"/>\n", html.EscapeString(title))
-	fmt.Fprintf(&b, "<text x=\"10\" y=\"20\" font-size=\"13\" font-weight=\"bold\" fill=\"#222\">%s</text>\n", html.EscapeString(title))
+	fmt.Fprintf(&b, "<title>%s</title>\n<rect width=\"100%%\" height=\"100%%\" fill=\"#fff\"/>\n",
+		html.EscapeString(title))
+	fmt.Fprintf(&b, "<text x=\"10\" y=\"20\" font-size=\"13\" font-weight=\"bold\" fill=\"#222\">%s</text>\n",
+		html.EscapeString(title))
 	y := func(v float64) float64 { return panelTop + panelHeight*(high-math.Log10(v))/(high-low) }
 	for v := low; v <= high; v++ {
-		fmt.Fprintf(&b, "<text x=\"%d\" y=\"%.1f\" text-anchor=\"end\" fill=\"#222\">%.0f</text>\n", panelLeft-6, y(math.Pow(10, v))+4, math.Pow(10, v))
+		fmt.Fprintf(&b, "<text x=\"%d\" y=\"%.1f\" text-anchor=\"end\" fill=\"#222\">%.0f</text>\n",
+			panelLeft-6, y(math.Pow(10, v))+4, math.Pow(10, v))
 	}
 	for i, s := range all {
 		s.panel(&b, panelLeft+i*(panelWidth+20), y, low, high)
@@ -47,9 +52,11 @@ func (s Series) panel(b *bytes.Buffer, left int, y func(float64) float64, low, h
 	}
 	x := func(i int) int { return left + 10 + i*(panelWidth-20)/max(len(s.Points)-1, 1) }
 	for i, p := range s.Points {
-		fmt.Fprintf(b, "<text x=\"%d\" y=\"%d\" text-anchor=\"middle\" fill=\"#222\">%d</text>\n", x(i), panelTop+panelHeight+18, p.X)
+		fmt.Fprintf(b, "<text x=\"%d\" y=\"%d\" text-anchor=\"middle\" fill=\"#222\">%d</text>\n",
+			x(i), panelTop+panelHeight+18, p.X)
 	}
-	fmt.Fprintf(b, "<text x=\"%d\" y=\"%d\" text-anchor=\"middle\" fill=\"#222\">%s</text>\n", left+panelWidth/2, panelTop+panelHeight+36, s.Of)
+	fmt.Fprintf(b, "<text x=\"%d\" y=\"%d\" text-anchor=\"middle\" fill=\"#222\">%s</text>\n",
+		left+panelWidth/2, panelTop+panelHeight+36, s.Of)
 	for k, colour := range []string{"#9aa5b1", "#1f77b4"} {
 		fmt.Fprintf(b, "<path fill=\"none\" stroke-width=\"2\" stroke=\"%s\" d=\"", colour)
 		name, move := "", 'M'
@@ -59,6 +66,7 @@ func (s Series) panel(b *bytes.Buffer, left int, y func(float64) float64, low, h
 				name, move = p.Figures[k].Name, 'L'
 			}
 		}
-		fmt.Fprintf(b, "\"/>\n<text x=\"%d\" y=\"%d\" fill=\"%s\">%s</text>\n", left+panelWidth-150, panelTop+panelHeight-26+16*k, colour, html.EscapeString(name))
+		fmt.Fprintf(b, "\"/>\n<text x=\"%d\" y=\"%d\" fill=\"%s\">%s</text>\n",
+			left+panelWidth-150, panelTop+panelHeight-26+16*k, colour, html.EscapeString(name))
 	}
 }

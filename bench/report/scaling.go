@@ -33,7 +33,8 @@ type Scaling struct {
 
 const scalingHead = `# How claimonce scales
 
-Written by ` + "`make bench-scale`" + `; how it measures, and what each figure means, is in [bench/README.md](../bench/README.md), what follows from it in [performance.md](performance.md).
+Written by ` + "`make bench-scale`" + `; how it measures, and what each figure means, is in
+[bench/README.md](../bench/README.md), what follows from it in [performance.md](performance.md).
 Server and workers share the processors, so that messages a second have a bound that is this machine's.
 
 %s. Medians of %d rounds of up to %d messages over SQS.
@@ -55,7 +56,8 @@ func (s Scaling) Write(folder string) error {
 		}
 	}
 	return errors.Join(
-		save(filepath.Join(folder, "scaling.svg"), panels("Messages a second, by the number of handlers and the time that DynamoDB takes", drawn)),
+		save(filepath.Join(folder, "scaling.svg"),
+			panels("Messages a second, by the number of handlers and the time that DynamoDB takes", drawn)),
 		save(filepath.Join(folder, "scaling.md"), b.Bytes()),
 	)
 }
@@ -64,11 +66,14 @@ func (s Scaling) Write(folder string) error {
 func (s Scaling) Tables(w io.Writer) error {
 	var b bytes.Buffer
 	for _, one := range s.Series {
-		fmt.Fprintf(&b, "\n## %s\n\n| %s | | messages/s | CPU µs a message | calls of DynamoDB a message | peak MiB | start-up ms |\n|---|---|---|---|---|---|---|\n", one.Title, one.Of)
+		fmt.Fprintf(&b, "\n## %s\n\n| %s | | messages/s | CPU µs a message | calls of DynamoDB a message | "+
+			"peak MiB | start-up ms |\n|---|---|---|---|---|---|---|\n", one.Title, one.Of)
 		for _, p := range one.Points {
 			for _, f := range p.Figures {
-				calls := f.Calls["PutItem"] + f.Calls["BatchExecuteStatement"] + f.Calls["GetItem"] + f.Calls["BatchGetItem"]
-				fmt.Fprintf(&b, "| %d | %s | %.0f | %.0f | %.2f | %.1f | %.0f |\n", p.X, f.Name, f.Throughput, f.CPU, calls, f.Peak, f.StartUp)
+				calls := f.Calls["PutItem"] + f.Calls["BatchExecuteStatement"] +
+					f.Calls["GetItem"] + f.Calls["BatchGetItem"]
+				fmt.Fprintf(&b, "| %d | %s | %.0f | %.0f | %.2f | %.1f | %.0f |\n",
+					p.X, f.Name, f.Throughput, f.CPU, calls, f.Peak, f.StartUp)
 			}
 		}
 	}

@@ -13,11 +13,13 @@ import (
 // table: the first contender is what the others are compared with.
 func table(w io.Writer, figures []contest.Figures) error {
 	var b strings.Builder
-	b.WriteString("| | CPU µs a message (range) | of the first | messages/s | allocations | peak MiB | calls for 1,000 messages | write units | does not guarantee |\n" +
+	b.WriteString("| | CPU µs a message (range) | of the first | messages/s | allocations | peak MiB | " +
+		"calls for 1,000 messages | write units | does not guarantee |\n" +
 		"|---|---|---|---|---|---|---|---|---|\n")
 	for _, f := range figures {
 		fmt.Fprintf(&b, "| %s | %.1f (%.1f to %.1f) | %.2f | %.0f | %s | %.0f | %s | %s | %s |\n",
-			f.Name, f.CPU, f.CPUMin, f.CPUMax, f.CPU/figures[0].CPU, f.Throughput, known("%.0f", f.Mallocs), f.Peak, calls(f), known("%.2f", f.Units), f.Lacks)
+			f.Name, f.CPU, f.CPUMin, f.CPUMax, f.CPU/figures[0].CPU, f.Throughput,
+			known("%.0f", f.Mallocs), f.Peak, calls(f), known("%.2f", f.Units), f.Lacks)
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

@@ -30,7 +30,12 @@ type broker struct {
 }
 
 func newBroker(ctx context.Context, o Order) (*broker, error) {
-	b := &broker{addrs: o.Brokers, topic: "refunds-" + strconv.FormatInt(time.Now().UnixNano(), 36), records: o.Messages, asked: map[string]*kfake.FaultHandle{}}
+	b := &broker{
+		addrs:   o.Brokers,
+		topic:   "refunds-" + strconv.FormatInt(time.Now().UnixNano(), 36),
+		records: o.Messages,
+		asked:   map[string]*kfake.FaultHandle{},
+	}
 	if len(o.Brokers) == 0 {
 		var err error
 		if b.own, err = kfake.NewCluster(kfake.NumBrokers(1)); err != nil {
@@ -56,7 +61,8 @@ func (b *broker) fill(ctx context.Context, records int) error {
 		return fmt.Errorf("the client: %w", err)
 	}
 	retention := "604800000" // a week
-	made, err := kadm.NewClient(b.client).CreateTopics(ctx, partitions, -1, map[string]*string{"retention.ms": &retention}, b.topic, b.topic+"-dead")
+	made, err := kadm.NewClient(b.client).CreateTopics(ctx, partitions, -1,
+		map[string]*string{"retention.ms": &retention}, b.topic, b.topic+"-dead")
 	if err == nil {
 		err = made.Error()
 	}
@@ -66,7 +72,8 @@ func (b *broker) fill(ctx context.Context, records int) error {
 	first := kgo.FirstErrPromise{}
 	for i := range records {
 		b.client.Produce(ctx, &kgo.Record{
-			Key: []byte(strconv.Itoa(i % keys)), Value: []byte(body(i)), Headers: []kgo.RecordHeader{{Key: task.KeyAttribute, Value: []byte(key(i))}},
+			Key: []byte(strconv.Itoa(i % keys)), Value: []byte(body(i)),
+			Headers: []kgo.RecordHeader{{Key: task.KeyAttribute, Value: []byte(key(i))}},
 		}, first.Promise())
 	}
 	if err := first.Err(); err != nil {

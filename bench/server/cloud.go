@@ -42,7 +42,9 @@ func newCloud(ctx context.Context, o Order) (*cloud, error) {
 		return nil, err
 	}
 	c.delay(o.Latency, func(call awstest.Call) bool { return call.Service == "dynamodb" })
-	c.delay(o.Deletes, func(call awstest.Call) bool { return call.Service == "sqs" && call.Operation != "ReceiveMessage" })
+	c.delay(o.Deletes, func(call awstest.Call) bool {
+		return call.Service == "sqs" && call.Operation != "ReceiveMessage"
+	})
 	u := c.server.Usage(table)
 	c.units, c.requests = u.Write, u.Requests
 	c.server.ResetCalls()
@@ -78,9 +80,11 @@ func (c *cloud) fill(ctx context.Context, o Order) error {
 	if err != nil {
 		return fmt.Errorf("the name of the queue for dead letters: %w", err)
 	}
-	made, err := client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: aws.String(queue), Attributes: map[string]string{
-		"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`, arn.Attributes["QueueArn"]),
-	}})
+	made, err := client.CreateQueue(ctx,
+		&sqs.CreateQueueInput{QueueName: aws.String(queue), Attributes: map[string]string{
+			"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`,
+				arn.Attributes["QueueArn"]),
+		}})
 	if err != nil {
 		return fmt.Errorf("the queue: %w", err)
 	}
@@ -120,11 +124,13 @@ func (c *cloud) left(context.Context) (int, error) { return len(c.server.Queue(q
 func (c *cloud) tally(context.Context) (Tally, error) {
 	q, u := c.server.Queue(queue), c.server.Usage(table)
 	t := Tally{
-		Left: len(q.Messages), Records: len(c.server.Table(table).Items) - c.before, Units: u.Write - c.units, Requests: u.Requests - c.requests, Calls: map[string]int{},
+		Left: len(q.Messages), Records: len(c.server.Table(table).Items) - c.before,
+		Units: u.Write - c.units, Requests: u.Requests - c.requests, Calls: map[string]int{},
 	}
 	named := 0
 	for _, op := range []string{
-		"ReceiveMessage", "DeleteMessage", "DeleteMessageBatch", "ChangeMessageVisibility", "ChangeMessageVisibilityBatch",
+		"ReceiveMessage", "DeleteMessage", "DeleteMessageBatch",
+		"ChangeMessageVisibility", "ChangeMessageVisibilityBatch",
 		"PutItem", "UpdateItem", "GetItem", "BatchGetItem", "BatchExecuteStatement", "TransactWriteItems",
 	} {
 		if n := c.server.Count(op); n > 0 {

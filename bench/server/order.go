@@ -1,5 +1,6 @@
-// Package server is the process that the contenders talk to: SQS and DynamoDB by awstest over loopback HTTP, and a Kafka broker. What it costs is not
-// on the contenders' account. It takes one [Order] a line on standard input and answers each with a line: a task, then what was asked of it.
+// Package server serves the contenders a Kafka broker, and awstest's SQS and DynamoDB over loopback HTTP. It is a
+// separate process, so its cost is not charged to them. It reads one [Order] per line from standard input and answers
+// each with a line: first a task, then a tally of the requests.
 package server
 
 import (
@@ -15,8 +16,9 @@ import (
 
 // An Order asks for a fresh queue or topic with messages, or with Tally for what became of the last one.
 type Order struct {
-	Tally     bool
-	Left      bool   // of a tally, Left alone: to count records the server copies its table, and answers nobody meanwhile
+	Tally bool
+	// Left asks for only the tally's Left field. Counting records copies the table and blocks the server.
+	Left      bool
 	Transport string // SQS or Kafka
 	Messages  int
 	Records   int           // that are in the table before

@@ -22,7 +22,9 @@ func (c *cloud) addRecords(ctx context.Context, client *dynamodb.Client, n int) 
 				"body":       &types.AttributeValueMemberB{Value: make([]byte, 300)},
 			}}})
 		}
-		out, err := client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{RequestItems: map[string][]types.WriteRequest{table: puts}})
+		out, err := client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{
+			RequestItems: map[string][]types.WriteRequest{table: puts},
+		})
 		if err != nil || len(out.UnprocessedItems) > 0 {
 			return fmt.Errorf("filling the table: %w, %d left", err, len(out.UnprocessedItems))
 		}

@@ -1,7 +1,7 @@
-// Package soak runs a steady load through one worker process for long, and says whether its memory or its goroutines grow.
+// Package soak runs a long, steady load through one worker process and reports whether its memory or goroutines grow.
 //
-// The worker consumes a queue and a topic at once, with records in one table. What it talks to, and who sends the messages, are other processes, so that
-// what is measured is the worker alone.
+// The worker consumes a queue and a topic at once, with records in one table. The servers and the sender are separate
+// processes, so only the worker is measured.
 package soak
 
 import "time"
@@ -34,7 +34,7 @@ func (s *Sum) add(n int) {
 	s.Check += digest(n)
 }
 
-// digest spreads numbers over 64 bits, so that no two different sets of operations are likely to have one sum. It is the finaliser of splitmix64.
+// digest is the finaliser of splitmix64. It makes different sets of operations unlikely to have the same sum.
 func digest(n int) uint64 {
 	x := uint64(n) + 0x9e3779b97f4a7c15 //nolint:gosec // numbers of messages are not negative
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9

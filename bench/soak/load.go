@@ -20,7 +20,8 @@ const (
 	doLarge   = "large"   // has a result that needs an item of its own
 )
 
-// A message is one of the load's. Even numbers go to the queue, odd ones to the topic. Of a hundred of each, ten are sent twice, and one each is refused once, declined, has a large result, has no key.
+// A message is part of the load. Even numbers go to the queue, odd ones to the topic. On each, ten in a hundred are
+// sent twice, one is refused once, one is declined, one has a large result and one has no key.
 type message struct {
 	request Request
 	key     string // "" for none

@@ -9,12 +9,14 @@ type Measure struct {
 	Trend      Trend
 }
 
-// Measures are those of a run. Each may grow by a twentieth of its level, since the allocator and the kernel round: over half an hour at 200 messages a second that is
-// about one byte of each message.
+// Measures returns the measures of a run. Each may grow by 5%, because the allocator and the kernel round up. Over half
+// an hour at 200 messages a second, that is about one byte per message.
 func (r Result) Measures() []Measure {
 	const mib = 1 << 20
 	all := []Measure{
-		{Name: "live heap after a collection", Unit: "MiB"}, {Name: "resident memory", Unit: "MiB"}, {Name: "goroutines"},
+		{Name: "live heap after a collection", Unit: "MiB"},
+		{Name: "resident memory", Unit: "MiB"},
+		{Name: "goroutines"},
 	}
 	for _, s := range r.Samples {
 		for i, v := range []float64{float64(s.Heap) / mib, float64(s.Resident) / mib, float64(s.Goroutines)} {
@@ -28,7 +30,8 @@ func (r Result) Measures() []Measure {
 }
 
 // ErrGrows says that the run found a leak, or what looks like one.
-var ErrGrows = errors.New("what the worker needs grows with the messages it has seen; a longer run tells a leak from a late rise")
+var ErrGrows = errors.New(
+	"what the worker needs grows with the messages it has seen; a longer run tells a leak from a late rise")
 
 // Verdict is nil where nothing grows. A run of few samples proves nothing.
 func (r Result) Verdict() error {

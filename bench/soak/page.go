@@ -15,8 +15,9 @@ const head = `# Does a worker grow?
 
 Written by ` + "`make soak`" + ` on %s: %v of steady load, %.0f messages a second, on %s.
 
-One worker process consumes an SQS queue and a Kafka topic at once, with its records in one DynamoDB table; servers and senders are other processes. Of a hundred messages ten
-are sent twice, one fails before its effect and is run again, one fails for good, one has a result of six thousand bytes, and one has no key.
+One worker process consumes an SQS queue and a Kafka topic at once, with its records in one DynamoDB table;
+servers and senders are other processes. Of a hundred messages ten are sent twice, one fails before its effect and
+is run again, one fails for good, one has a result of six thousand bytes, and one has no key.
 
 %d operations were asked for and took effect, each once. No message and no record was left.
 
@@ -27,29 +28,33 @@ are sent twice, one fails before its effect and is run again, one fails for good
 `
 
 const foot = `
-The first fifth of a run is left out: buffers, pools and connections reach their size. What rises by more than chance explains, and by more than a twentieth of its level, fails
-the run; [bench/soak](../../bench/soak/trend.go) says how that is told, and is tested with leaks of many shapes. To see the whole run find one:
+The first fifth of a run is left out: buffers, pools and connections reach their size.
+What rises by more than chance explains, and by more than a twentieth of its level, fails the run;
+[bench/soak](../../bench/soak/trend.go) says how that is told, and is tested with leaks of many shapes.
+To see the whole run find one:
 ` + "`make soak ARGS='-for 3m -plant 64 -out /tmp'`" + ` has the handler keep 64 bytes of each message.
 `
 
 // Write makes soak.md and soak.svg in a folder.
 func (r Result) Write(folder string, at time.Time) error {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, head, at.UTC().Format("2 January 2006"), r.Plan.For, float64(r.Sent)/r.Plan.For.Seconds(), report.ThisMachine(), r.Sum.Effects,
+	fmt.Fprintf(&b, head, at.UTC().Format("2 January 2006"), r.Plan.For,
+		float64(r.Sent)/r.Plan.For.Seconds(), report.ThisMachine(), r.Sum.Effects,
 		r.Samples[int(warmUp*float64(len(r.Samples)))].After.Round(time.Second))
 	for _, m := range r.Measures() {
 		verdict := "flat"
 		if m.Trend.Grows {
 			verdict = "**grows**"
 		}
-		fmt.Fprintf(&b, "| %s | %s | %+.2f | %.2f | %s |\n", m.Name, strings.TrimSpace(fmt.Sprintf("%.2f %s", m.Trend.Level, m.Unit)), m.Trend.Growth, m.Trend.Noise, verdict)
+		fmt.Fprintf(&b, "| %s | %s | %+.2f | %.2f | %s |\n", m.Name,
+			strings.TrimSpace(fmt.Sprintf("%.2f %s", m.Trend.Level, m.Unit)), m.Trend.Growth, m.Trend.Noise, verdict)
 	}
 	b.WriteString(foot)
 	if err := os.MkdirAll(folder, 0o755); err != nil { //nolint:gosec // pages for everybody
 		return fmt.Errorf("the page's folder: %w", err)
 	}
 	for name, text := range map[string][]byte{"soak.md": b.Bytes(), "soak.svg": r.plot()} {
-		if err := os.WriteFile(filepath.Join(folder, name), text, 0o644); err != nil { //nolint:gosec // a page for everybody
+		if err := os.WriteFile(filepath.Join(folder, name), text, 0o644); err != nil { //nolint:gosec // a public page
 			return fmt.Errorf("writing the page: %w", err)
 		}
 	}

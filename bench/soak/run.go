@@ -80,7 +80,8 @@ func (r *Result) run(ctx context.Context, queue, topic *contest.Hall) error {
 		return err
 	}
 	if r.Sum != s.want {
-		return fmt.Errorf("%d operations took effect, and %d should have, once each (check sums %x and %x)", r.Sum.Effects, s.want.Effects, r.Sum.Check, s.want.Check)
+		return fmt.Errorf("%d operations took effect, and %d should have, once each (check sums %x and %x)",
+			r.Sum.Effects, s.want.Effects, r.Sum.Check, s.want.Check)
 	}
 	return nil
 }
@@ -100,14 +101,16 @@ func emptied(ctx context.Context, queue, topic *contest.Hall, s *sender) error {
 		if err != nil {
 			return err
 		}
-		records := s.records + t.Tally.Left // the server was told of no record: its own count is what was committed, below zero
+		// The server was not told of any records, so its Left is minus the number committed.
+		records := s.records + t.Tally.Left
 		if q.Tally.Left == 0 && records == 0 {
 			return nil
 		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return fmt.Errorf("%d messages and %d records are left %v after the last was sent", q.Tally.Left, records, settle)
+			return fmt.Errorf("%d messages and %d records are left %v after the last was sent",
+				q.Tally.Left, records, settle)
 		}
 	}
 }

@@ -34,7 +34,8 @@ func newSender(queue, topic task.Task) (*sender, error) {
 
 // steadily sends at a rate until the context ends. What was meant to be sent while a call took long is sent afterwards.
 func (s *sender) steadily(ctx context.Context, rate int) error {
-	start, tick := time.Now(), time.NewTicker(97*time.Millisecond) // in no step with the samples, which would else always find the worker busy, or idle
+	// The odd interval avoids running in step with the samples, which would always find the worker busy or always idle.
+	start, tick := time.Now(), time.NewTicker(97*time.Millisecond)
 	defer tick.Stop()
 	for sent := 0; ; {
 		select {
@@ -85,7 +86,9 @@ func (s *sender) ten(ctx context.Context) error {
 func (m message) entry(id int) types.SendMessageBatchRequestEntry {
 	e := types.SendMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(id)), MessageBody: aws.String(m.body())}
 	if m.key != "" {
-		e.MessageAttributes = map[string]types.MessageAttributeValue{task.KeyAttribute: {DataType: aws.String("String"), StringValue: &m.key}}
+		e.MessageAttributes = map[string]types.MessageAttributeValue{
+			task.KeyAttribute: {DataType: aws.String("String"), StringValue: &m.key},
+		}
 	}
 	return e
 }

@@ -17,13 +17,14 @@ type Trend struct {
 const (
 	// Buffers, pools and connections reach their size first: so much of a run does not count.
 	warmUp = 0.2
-	// Neighbouring samples resemble each other, and a test that took each for a witness of its own would see trends everywhere. So medians of blocks are compared.
+	// Neighbouring samples are correlated, and treating them as independent would show false trends. So the test
+	// compares the medians of blocks.
 	blocks = 12
 	// Kendall's test, one-sided: one flat run in a hundred looks as if it rose.
 	deviations = 2.326
 )
 
-// Of compares the last samples with the first: flat is what does not rise beyond its noise, or by no more than tolerated.
+// Of compares the last samples with the first. A trend is flat if its rise is within the noise or within tolerated.
 func Of(samples []float64, tolerated float64) Trend {
 	samples = samples[int(warmUp*float64(len(samples))):]
 	t := Trend{Level: median(samples)}

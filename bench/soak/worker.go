@@ -69,7 +69,8 @@ func Worker(ctx context.Context, arg string, in io.Reader, out io.Writer) error 
 // consumers: one for each transport, each with a mode and a way to write records of its own.
 func (w work) consumers(l *ledger) ([]*consumer.Consumer, error) {
 	cfg := w.Queue.AWS()
-	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})) // what is dead-lettered is warned of, and is part of the load
+	// Dead letters are part of the load, so hide the warnings about them.
+	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	one, err := dynamo.New(dynamodb.NewFromConfig(cfg), w.Queue.Table, dynamo.Config{})
 	if err != nil {
 		return nil, err
@@ -83,23 +84,30 @@ func (w work) consumers(l *ledger) ([]*consumer.Consumer, error) {
 		return nil, err
 	}
 	topic, err := kafka.New(kafka.Config{
-		Brokers: w.Topic.Brokers, Group: w.Topic.Topic, Topics: []string{w.Topic.Topic}, DeadLetter: w.Topic.DeadLetter, Logger: logger,
+		Brokers: w.Topic.Brokers, Group: w.Topic.Topic, Topics: []string{w.Topic.Topic},
+		DeadLetter: w.Topic.DeadLetter, Logger: logger,
 	})
 	if err != nil {
 		return nil, err
 	}
-	first, err := consumer.New("refund", queue, one, consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r Request) (string, error) {
+	refund := consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r Request) (string, error) {
 		if _, err := op.Begin(ctx, "pay"); err != nil {
 			return "", err
 		}
 		return l.run(op, r)
-	}), consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun, Logger: logger})
+	})
+	first, err := consumer.New("refund", queue, one, refund, consumer.Config{
+		OnAbandoned: dedupe.RerunUnlessBegun, Logger: logger,
+	})
 	if err != nil {
 		return nil, err
 	}
-	second, err := consumer.New("payout", topic, grouped, consumer.JSON(func(_ context.Context, op *dedupe.Operation, r Request) (string, error) {
+	payout := consumer.JSON(func(_ context.Context, op *dedupe.Operation, r Request) (string, error) {
 		return l.run(op, r)
-	}), consumer.Config{OnAbandoned: dedupe.Rerun, Logger: logger, Ledger: dedupe.Config{DownstreamMemory: dedupe.Forever}})
+	})
+	second, err := consumer.New("payout", topic, grouped, payout, consumer.Config{
+		OnAbandoned: dedupe.Rerun, Logger: logger, Ledger: dedupe.Config{DownstreamMemory: dedupe.Forever},
+	})
 	return []*consumer.Consumer{first, second}, err
 }
 

@@ -28,7 +28,7 @@ type Lap struct {
 	last    atomic.Int64 // and of the last that counts
 }
 
-// Main runs a contender. Its context ends when enough messages were handled: then what is done must be acknowledged, and run returns.
+// Main runs a contender. The context ends once enough messages are handled. run must then acknowledge them and return.
 func Main(run func(context.Context, Task, *Lap) error) {
 	if err := lap(run); err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -1,5 +1,5 @@
-// Package task is what the driver of the comparison and its contenders agree on: a contender is a process that gets a [Task] as its only
-// argument, handles that many messages, and prints a [Report].
+// Package task is the contract between the comparison's driver and its contenders. A contender is a process that gets a
+// [Task] as its only argument, handles that many messages, and prints a [Report].
 package task
 
 import (
@@ -27,8 +27,8 @@ type Task struct {
 	Topic, DeadLetter string
 }
 
-// A Report is what a run took the contender's process, from [Lap.Begin] to its end; what it did before, such as loading its configuration, is
-// in StartUp alone.
+// A Report is what a run cost the contender's process, from [Lap.Begin] to the end. Earlier work, such as loading the
+// configuration, counts only in StartUp.
 type Report struct {
 	CPU     float64 // seconds, user and system
 	Wall    float64 // seconds until the last message was handled
@@ -71,8 +71,8 @@ func Decode(body []byte) (Refund, error) {
 	return r, nil
 }
 
-// AWS is the configuration of every contender's clients. They all get the HTTP client that claimonce gives to its own: with enough idle
-// connections, and without the fault that makes the SDK's default lose answers of fast servers.
+// AWS configures every contender's clients. All get claimonce's HTTP client, which keeps enough idle connections and,
+// unlike the SDK's default, loses no responses from fast servers.
 func (t Task) AWS() aws.Config {
 	return aws.Config{
 		Region: "eu-west-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),

@@ -21,7 +21,9 @@ func main() { task.Main(run) }
 func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 	cfg := t.AWS()
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	store, err := dynamo.New(dynamodb.NewFromConfig(cfg), t.Table, dynamo.Config{GroupCommit: t.Variant == task.GroupCommit})
+	store, err := dynamo.New(dynamodb.NewFromConfig(cfg), t.Table, dynamo.Config{
+		GroupCommit: t.Variant == task.GroupCommit,
+	})
 	if err != nil {
 		return err
 	}

@@ -17,13 +17,17 @@ import (
 func main() { task.Main(run) }
 
 func run(ctx context.Context, t task.Task, lap *task.Lap) error {
-	order, ok := map[string]kafka.Order{task.OrderByKey: kafka.OrderKey, task.OrderByPartition: kafka.OrderPartition, task.NoOrder: kafka.OrderNone}[t.Variant]
+	orders := map[string]kafka.Order{
+		task.OrderByKey: kafka.OrderKey, task.OrderByPartition: kafka.OrderPartition, task.NoOrder: kafka.OrderNone,
+	}
+	order, ok := orders[t.Variant]
 	if !ok {
 		return fmt.Errorf("the variant %q is none", t.Variant)
 	}
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	topic, err := kafka.New(kafka.Config{
-		Brokers: t.Brokers, Group: t.Topic, Topics: []string{t.Topic}, DeadLetter: t.DeadLetter, Order: order, Logger: logger,
+		Brokers: t.Brokers, Group: t.Topic, Topics: []string{t.Topic},
+		DeadLetter: t.DeadLetter, Order: order, Logger: logger,
 	})
 	if err != nil {
 		return err

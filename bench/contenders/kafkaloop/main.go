@@ -1,4 +1,5 @@
-// Command kafkaloop is the bare client: partitions in parallel, each in order, positions committed after the handler. It recognises no duplicate.
+// Command kafkaloop is the bare client, without deduplication. It runs partitions in parallel, each in order, and
+// commits offsets after the handler.
 package main
 
 import (
@@ -17,7 +18,8 @@ func main() { task.Main(run) }
 
 func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 	client, err := kgo.NewClient(
-		kgo.SeedBrokers(t.Brokers...), kgo.ConsumerGroup(t.Topic), kgo.ConsumeTopics(t.Topic), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()),
+		kgo.SeedBrokers(t.Brokers...), kgo.ConsumerGroup(t.Topic), kgo.ConsumeTopics(t.Topic),
+		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()),
 		kgo.AutoCommitMarks(), kgo.BlockRebalanceOnPoll(),
 	)
 	if err != nil {

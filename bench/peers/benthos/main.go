@@ -1,5 +1,5 @@
-// Command benthos is the core of Benthos (Redpanda Connect) with its dedupe processor and a cache in DynamoDB. Input and cache are plug-ins of this
-// program's own: the project's for AWS are in another module, with another licence.
+// Command benthos runs the core of Benthos (Redpanda Connect) with its dedupe processor and a DynamoDB cache. It brings
+// its own input and cache, because the project's AWS plug-ins are in another module with another licence.
 package main
 
 import (
@@ -16,7 +16,8 @@ import (
 
 func main() { task.Main(run) }
 
-// drop_on_err is off, else a cache that fails for a moment would lose messages; the rest is as in the example of the processor's documentation.
+// config follows the example in the processor's documentation, except that drop_on_err is off. Otherwise a brief cache
+// failure would lose messages.
 const config = `
 input:
   refunds: {}
@@ -47,13 +48,16 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 	if err != nil {
 		return fmt.Errorf("the input: %w", err)
 	}
-	err = env.RegisterCache("operations", none, func(*service.ParsedConfig, *service.Resources) (service.Cache, error) { return table, nil })
+	err = env.RegisterCache("operations", none, func(*service.ParsedConfig, *service.Resources) (service.Cache, error) {
+		return table, nil
+	})
 	if err != nil {
 		return fmt.Errorf("the cache: %w", err)
 	}
-	err = env.RegisterProcessor("refund", none, func(*service.ParsedConfig, *service.Resources) (service.Processor, error) {
+	newHandler := func(*service.ParsedConfig, *service.Resources) (service.Processor, error) {
 		return &handler{lap, table}, nil
-	})
+	}
+	err = env.RegisterProcessor("refund", none, newHandler)
 	if err != nil {
 		return fmt.Errorf("the handler: %w", err)
 	}

@@ -47,8 +47,8 @@ func (i *input) Close(context.Context) error {
 	return nil
 }
 
-// A cache whose Add is one conditional put. The processor calls nothing else: whether a message was handled is never written, unless the handler does
-// so.
+// cache implements Add as one conditional put. The processor calls nothing else, so only the handler can record that a
+// message was handled.
 type cache struct {
 	table     byhand.Table
 	completes bool

@@ -1,5 +1,5 @@
-// Command watermill is Watermill's router with its Deduplicator on a repository in DynamoDB. Its subscriber for SQS is one of this program's own:
-// the project's is not published where this module's dependencies come from.
+// Command watermill runs Watermill's router and Deduplicator on a DynamoDB repository. It brings its own SQS
+// subscriber, because the project's is not published where this module gets its dependencies.
 package main
 
 import (
@@ -26,7 +26,8 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 	cfg := t.AWS()
 	repo := &repository{table: byhand.Open(cfg, t.Table), completes: t.Variant == task.CompletionByHand}
 	router.AddMiddleware((&middleware.Deduplicator{
-		KeyFactory: middleware.NewMessageHasherFromMetadataField(task.KeyAttribute), Repository: repo, Timeout: 10 * time.Second,
+		KeyFactory: middleware.NewMessageHasherFromMetadataField(task.KeyAttribute),
+		Repository: repo, Timeout: 10 * time.Second,
 	}).Middleware)
 	router.AddConsumerHandler("refund", t.QueueURL, newSubscriber(cfg, t.Workers), func(m *message.Message) error {
 		receipt, err := lap.HandleBody(m.Payload)

@@ -8,8 +8,8 @@ import (
 	"github.com/claimonce/claimonce/bench/byhand"
 )
 
-// A repository makes one conditional put for each message. The Deduplicator's interface has no place for more: whether the handler succeeded is
-// never written, unless the handler does so.
+// A repository makes one conditional put per message. The Deduplicator's interface allows no more, so only the handler
+// can record that it succeeded.
 type repository struct {
 	table     byhand.Table
 	completes bool

@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/bench/task"
 )
 
-// A subscriber works as the project's own documents its settings: as many workers as are to run at a time, each of which receives by itself, runs
-// one message after another, and deletes each by one call. It receives ten at a time, where the project's default is one.
+// A subscriber follows the documented settings of the project's own. Each concurrent worker receives its own messages,
+// runs them in turn, and deletes each with one call. It receives ten at a time; the project's default is one.
 type subscriber struct {
 	client  *sqs.Client
 	workers int
@@ -89,7 +89,10 @@ func (s *subscriber) pass(ctx context.Context, url string, m types.Message, out 
 	case <-msg.Nacked():
 		return false
 	}
-	if _, err := s.client.DeleteMessage(context.WithoutCancel(ctx), &sqs.DeleteMessageInput{QueueUrl: &url, ReceiptHandle: m.ReceiptHandle}); err != nil {
+	_, err := s.client.DeleteMessage(context.WithoutCancel(ctx), &sqs.DeleteMessageInput{
+		QueueUrl: &url, ReceiptHandle: m.ReceiptHandle,
+	})
+	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return false
 	}

@@ -26,7 +26,8 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 	settings := kafka.DefaultSaramaSubscriberConfig()
 	settings.Consumer.Offsets.Initial = sarama.OffsetOldest
 	sub, err := kafka.NewSubscriber(kafka.SubscriberConfig{
-		Brokers: t.Brokers, Unmarshaler: kafka.DefaultMarshaler{}, OverwriteSaramaConfig: settings, ConsumerGroup: t.Topic,
+		Brokers: t.Brokers, Unmarshaler: kafka.DefaultMarshaler{},
+		OverwriteSaramaConfig: settings, ConsumerGroup: t.Topic,
 	}, watermill.NopLogger{})
 	if err != nil {
 		return fmt.Errorf("the subscriber: %w", err)
@@ -36,7 +37,8 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 		return fmt.Errorf("the repository: %w", err)
 	}
 	router.AddMiddleware((&middleware.Deduplicator{
-		KeyFactory: middleware.NewMessageHasherFromMetadataField(task.KeyAttribute), Repository: seen, Timeout: time.Second,
+		KeyFactory: middleware.NewMessageHasherFromMetadataField(task.KeyAttribute),
+		Repository: seen, Timeout: time.Second,
 	}).Middleware)
 	router.AddConsumerHandler("refund", t.Topic, sub, func(m *message.Message) error {
 		_, err := lap.HandleBody(m.Payload)
