@@ -27,7 +27,8 @@ func operate(ctx context.Context, ledger *dedupe.Ledger, b *book) {
 					!strings.Contains(rec.Reason, psp.ErrDeclined.Error()) {
 					continue
 				}
-				if _, err := operator.Resolve(ctx, ledger, rec, "the campaign's operator", "declined", dedupe.StateFailed, nil); err == nil {
+				if _, err := operator.Resolve(ctx, ledger, rec, "the campaign's operator",
+					"declined", dedupe.StateFailed, nil); err == nil {
 					b.hear(fmt.Sprintf("%s %s operator failed", saysSettled, rec.Key.ID))
 				}
 			}

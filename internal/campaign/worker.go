@@ -108,7 +108,8 @@ func (b business) config(log *slog.Logger) consumer.Config {
 		Backoff: 200 * time.Millisecond, BackoffMax: 2 * time.Second,
 		PendingBackoff: time.Second, PendingBackoffMax: 5 * time.Second,
 		Ledger: dedupe.Config{
-			Lease: lease, RenewEvery: 1500 * time.Millisecond, OwnerMargin: time.Second, SkewMargin: skewMargin, OutcomeTimeout: 5 * time.Second,
+			Lease: lease, RenewEvery: 1500 * time.Millisecond, OwnerMargin: time.Second,
+			SkewMargin: skewMargin, OutcomeTimeout: 5 * time.Second,
 			AttemptBound: 50, Observe: decided, // more attempts than kills that one operation is likely to meet
 		},
 	}
@@ -121,7 +122,8 @@ func (b business) config(log *slog.Logger) consumer.Config {
 		cfg.Reconciler = reconcile.Void(b.void)
 	}
 	cfg.Reconcile = reconcile.Config{
-		ProviderTimeout: bankTimeout + bankHold, AskAfter: settle, Every: 8 * time.Second, AskTimeout: time.Second, Drain: time.Second,
+		ProviderTimeout: bankTimeout + bankHold, AskAfter: settle,
+		Every: 8 * time.Second, AskTimeout: time.Second, Drain: time.Second,
 		Backoff: time.Second, BackoffMax: 30 * time.Second, ScanEvery: 5 * time.Minute, ScanRate: 200, Segments: 16,
 	}
 	return cfg
