@@ -1,10 +1,45 @@
 #!/usr/bin/env bash
-# The shell of a reader who pastes one block after another; used by lib/page.sh. A block that worked leaves a file beside it.
+# The shell of a reader who pastes one block after another; used by lib/page.sh.
+# Arguments: the folder that lib/blocks.py wrote, and the file that receives this shell's output.
+# A block that worked leaves a file beside it.
 set -euo pipefail
 
+output=$2
+parallel=()
+
+# await FILE OFFSET waits until each line of FILE has appeared in the output after OFFSET.
+await() {
+  local line deadline=$((SECONDS + 300))
+  while IFS= read -r line; do
+    until [[ $(tail -c "+$(($2 + 1))" "$output") == *"$line"* ]]; do
+      [ "$SECONDS" -lt "$deadline" ] || { printf 'the output never showed: %s\n' "$line" && return 1; }
+      sleep 0.1
+    done
+  done <"$1"
+}
+
+# A failed block must not leave the page's servers running.
+finish() {
+  local pid
+  for pid in "${parallel[@]}"; do wait "$pid" || true; done
+  for pid in $(jobs -p); do kill -9 "$pid" 2>/dev/null || true; done
+}
+trap finish EXIT
+
 for block in "$1"/*.sh; do
+  if [ -e "$block.parallel" ]; then
+    (bash -euo pipefail "$block" && : >"$block.ok") >"$block.log" 2>&1 &
+    parallel+=("$!")
+    continue
+  fi
   printf '\n== %s\n' "${block##*/}"
+  offset=$(wc -c <"$output")
   # shellcheck source=/dev/null
   . "$block"
+  if [ -e "$block.want" ]; then await "$block.want" "$offset"; fi
   : >"$block.ok"
+done
+
+for pid in "${parallel[@]}"; do
+  wait "$pid" || { cat "$1"/*.log && exit 1; }
 done

@@ -3,9 +3,6 @@ package consumer_test
 import (
 	"context"
 	"fmt"
-	"os"
-	"strings"
-	"testing"
 
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
@@ -41,22 +38,4 @@ func Example_inProcess() {
 	// refunding 4200
 	// ended: <nil>
 	// dead letter: idempotency_key_malformed
-}
-
-// What a reader copies first is what is compiled and run here.
-func TestReadmeShowsTheExample(t *testing.T) {
-	t.Parallel()
-	own, err := os.ReadFile("example_inprocess_test.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	readme, err := os.ReadFile("../README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, body, _ := strings.Cut(string(own), "func Example_inProcess() {\n")
-	body, _, _ = strings.Cut(body, "\t// Output:")
-	if body = strings.ReplaceAll("\n"+body, "\n\t", "\n"); !strings.Contains(string(readme), "```go"+body+"```") {
-		t.Errorf("README.md does not show this example as it is:\n%s", body)
-	}
 }

@@ -1,6 +1,8 @@
 """Writes the shell blocks of a Markdown page that CI is to run, one file each, in order.
 
 A block counts when the line `<!-- ci: run -->` stands before its ```sh fence with at most empty lines between.
+A ```text block directly below it holds the output to wait for, and goes to a file ending in .want.
+The marker `<!-- ci: run in parallel -->` adds a file ending in .parallel.
 Prints how many there are; none, a marker without a block, or an open fence is an error.
 """
 
@@ -8,32 +10,38 @@ import pathlib
 import sys
 
 MARK = "<!-- ci: run -->"
+PARALLEL = "<!-- ci: run in parallel -->"
 
 
 def blocks(lines):
-    found, current, marked, other = [], None, 0, False
+    """Returns a dictionary for each block, from file suffix to lines."""
+    found, current, marked, other, closed = [], None, 0, False, -1
     for number, line in enumerate(lines, 1):
         text = line.strip()
         if current is not None:
             if text == "```":
-                found.append(current)
-                current = None
+                current, closed = None, number
             else:
                 current.append(line)
         elif other:
             other = text != "```"
-        elif text == MARK:
+        elif text == "```text" and number == closed + 1:
+            current = found[-1][".sh.want"] = []
+        elif text in (MARK, PARALLEL):
             if marked:
                 raise SystemExit("line %d: marker without a block" % marked)
             marked = number
+            found.append({".sh.parallel": []} if text == PARALLEL else {})
         elif text.startswith("```"):
             if marked and text != "```sh":
                 raise SystemExit("line %d: the block after %s must open with ```sh" % (number, MARK))
-            current = [] if marked else None
+            current = found[-1].setdefault(".sh", []) if marked else None
             other = not marked
             marked = 0
         elif text and marked:
             raise SystemExit("line %d: marker without a block" % marked)
+    if marked:
+        raise SystemExit("line %d: marker without a block" % marked)
     if current is not None or other:
         raise SystemExit("a code fence is left open")
     return found
@@ -45,7 +53,8 @@ def main():
     if not found:
         raise SystemExit("%s: no block is marked with %s" % (page, MARK))
     for number, block in enumerate(found, 1):
-        (folder / ("block-%02d.sh" % number)).write_text("\n".join(block) + "\n", encoding="utf-8")
+        for suffix, lines in block.items():
+            (folder / ("block-%02d%s" % (number, suffix))).write_text("\n".join(lines) + "\n", encoding="utf-8")
     print(len(found))
 
 

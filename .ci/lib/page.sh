@@ -15,7 +15,7 @@ run_page() {
   if grep -q '^ *git clone ' "$blocks"/*.sh; then start="$work/empty"; fi
 
   reader_env "$work" "$@"
-  (cd "$start" && exec env -i "${READER_ENV[@]}" timeout 900 bash "$ROOT/.ci/reader.sh" "$blocks") \
+  (cd "$start" && exec env -i "${READER_ENV[@]}" timeout 900 bash "$ROOT/.ci/reader.sh" "$blocks" "$work/output") \
     >"$work/output" 2>&1 </dev/null || rc=$?
   count=0
   local block title

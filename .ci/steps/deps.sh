@@ -7,6 +7,7 @@ step_deps() {
   check 'SQS and DynamoDB compile the AWS SDK and nothing else' only_from aws ./dedupe ./consumer ./adapters/sqs ./store/dynamo ./store/s3blob ./audit/dynamo
   check 'Kafka and DynamoDB compile franz-go with its compression, the AWS SDK and nothing else' only_from kafka ./consumer ./adapters/kafka ./store/dynamo
   check 'the Kafka for tests is compiled by tests and examples alone' without_kfake
+  check 'the command line and a worker compile no test server' without_awstest ./cmd/claimonce ./examples/quickstart
   check 'the library of the command line is compiled by that alone' without_cobra
   check 'OpenTelemetry is compiled by who imports telemetry, and its SDK by examples alone' only_telemetry
   check 'a program without S3 does not compile it' without_s3 ./consumer ./adapters/sqs ./store/dynamo ./audit/dynamo
@@ -22,6 +23,12 @@ only_telemetry() {
 
 without_s3() { # PACKAGE...
   ! go list -deps "$@" | grep '^github.com/aws/aws-sdk-go-v2/service/s3'
+}
+
+without_awstest() { # PACKAGE...
+  local compiled
+  compiled=$(go list -deps "$@")
+  ! grep '/awstest$' <<<"$compiled"
 }
 
 without_kfake() {

@@ -14,6 +14,7 @@ step_frame() {
   check 'tests that start processes have a build tag' processes_tagged
   check 'CONTRIBUTING.md says when to run each step' steps_listed
   check 'relative links in Markdown lead somewhere' python3 .ci/lib/links.py
+  check 'nothing tells users to download the unregistered module path' no_download
   check 'every decision record is listed' decisions_listed
   check 'the compose file starts the versions that CI runs' compose_versions
   check "SEC-08: only LocalStack's image gets its token" compose_token
@@ -59,6 +60,9 @@ locks_neutral() {
     return 1
   fi
 }
+
+# Anybody could register this address before the first release.
+no_download() { ! git grep -nE '(go (get|install)|git clone) .*github\.com[/]claimonce'; }
 
 short_files() {
   local long

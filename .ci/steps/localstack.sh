@@ -6,13 +6,13 @@ LOCAL_QUEUE=$LOCAL_ENDPOINT/000000000000/claimonce-refunds
 
 step_localstack() {
   local kind port
-  if check 'localstack/README.md: the server that needs Go alone' start_awsserve; then
+  if check 'localstack/README.md: the server that needs Go alone' start_local; then
     check 'localstack/setup on it' setup_local
     if check 'examples/worker on it' run_worker_as ''; then
       check 'examples/worker on it: every operation took effect once' python3 .ci/lib/worker.py "$RUN_DIR/kind.out"
     fi
   fi
-  stop awsserve
+  stop local
   check 'install ministack' need_venv ministack || return
   if check 'start ministack on 4566' start_ministack 4566; then
     check 'localstack/setup creates queue, dead-letter queue and table' setup_local
@@ -51,10 +51,12 @@ step_localstack() {
 }
 
 # The page's own command, but built before: go run would leave the server behind when it is stopped.
-start_awsserve() {
-  grep -qx '    go run ./awstest/internal/awsserve -addr 127.0.0.1:4566' localstack/README.md || return
-  go build -o "$RUN_DIR/awsserve" ./awstest/internal/awsserve || return
-  start_server awsserve 4566 "$LOCAL_ENDPOINT/_localstack/health" "$RUN_DIR/awsserve" -addr 127.0.0.1:4566
+start_local() {
+  grep -qx '    go run ./localstack/setup -local -port 4566' localstack/README.md || return
+  go build -o "$RUN_DIR/local" ./localstack/setup || return
+  cd "$RUN_DIR" || return
+  start_server local 4566 "$LOCAL_ENDPOINT/_localstack/health" ./local -local -port 4566 || return
+  wait_ready local "file://$RUN_DIR/claimonce.env" # written when the queue and the table exist
 }
 
 setup_local() {

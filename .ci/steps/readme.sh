@@ -5,6 +5,7 @@ step_readme() {
   if ! check 'README.md is there' test -s README.md; then return; fi
   run_page README.md
   check 'examples/worker: every operation took effect once' worker_pays_once
+  check 'examples/worker -source kafka: every operation took effect once' worker_pays_once -source kafka
 }
 
 worker_pays_once() { # FLAG...

@@ -20,9 +20,9 @@ const preface = `# The command line
 
 Made of the commands' own help; ` + "`make golden`" + ` writes it anew.
 
-    go install github.com/claimonce/claimonce/cmd/claimonce@latest
+Install it from your clone:
 
-From a clone, installed or not: ` + "`go install ./cmd/claimonce`, or `go run ./cmd/claimonce list --attention`" + ` and so on.
+    go install ./cmd/claimonce
 
 At night, in this order: ` + "`list --attention`, `inspect`, then `resolve`, `release` or `fail`, and `redrive`" + `. Shell completion, which offers the operations that need a
 person: ` + "`claimonce completion --help`" + `.

@@ -35,6 +35,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
+	if opts.local {
+		return serveLocal(ctx, opts, stdout)
+	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 
@@ -58,6 +61,7 @@ func ensure(ctx context.Context, cfg aws.Config, opts options, found *report) er
 		if err != nil {
 			return err
 		}
+		found.queueURL = queue.url
 		if opts.topic != "" {
 			if err := ensureTopic(ctx, opts.sns(cfg), queues, opts, queue, found); err != nil {
 				return err

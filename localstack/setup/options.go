@@ -22,7 +22,8 @@ const fifo = ".fifo"
 type options struct {
 	queue, dlq, table string
 	topic             string
-	raw               bool
+	raw, local        bool
+	port              int
 	region, endpoint  string
 	maxReceives       int
 }
@@ -31,14 +32,17 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	var o options
 	fs := flag.NewFlagSet("setup", flag.ContinueOnError)
 	fs.SetOutput(stderr)
-	fs.StringVar(&o.queue, "queue", "claimonce-refunds", "name of the `queue`; one that ends in .fifo becomes a FIFO queue; empty: no queue")
-	fs.StringVar(&o.dlq, "dlq", "", "name of the dead-letter `queue`; empty: the queue's name with -dlq")
-	fs.StringVar(&o.table, "table", "claimonce", "name of the `table` of records; empty: no table")
-	fs.StringVar(&o.topic, "topic", "", "name of an SNS `topic` whose messages come to the queue; empty: no topic")
-	fs.BoolVar(&o.raw, "raw", false, "have the topic's messages delivered raw: what was published and its attributes, without SNS's envelope")
-	fs.StringVar(&o.region, "region", "", "AWS `region`; empty: as the environment says, or us-east-1 where an endpoint is given")
-	fs.StringVar(&o.endpoint, "endpoint", "", "`URL` of a server to use instead of AWS; empty: AWS_ENDPOINT_URL, if that is set")
-	fs.IntVar(&o.maxReceives, "max-receive-count", 100, "receives after which SQS itself moves a message to the dead-letter queue, 1 to 1000")
+	fs.BoolVar(&o.local, "local", false, "serve SQS and DynamoDB from memory until interrupted, and write "+envFile)
+	fs.IntVar(&o.port, "port", 0, "`port` for -local (default: any free port)")
+	fs.StringVar(&o.queue, "queue", "claimonce-refunds", "`name` of the queue; FIFO if it ends in .fifo, none if empty")
+	fs.StringVar(&o.dlq, "dlq", "", "`name` of the dead-letter queue (default: the queue's name with -dlq)")
+	fs.StringVar(&o.table, "table", "claimonce", "`name` of the table; none if empty")
+	fs.StringVar(&o.topic, "topic", "", "`name` of an SNS topic that delivers to the queue")
+	fs.BoolVar(&o.raw, "raw", false, "deliver the topic's messages without an SNS envelope")
+	fs.StringVar(&o.region, "region", "", "AWS `region` (default: from the environment, or us-east-1 with an endpoint)")
+	fs.StringVar(&o.endpoint, "endpoint", "", "`URL` of a server to use instead of AWS (default: AWS_ENDPOINT_URL)")
+	fs.IntVar(&o.maxReceives, "max-receive-count", 100,
+		"receives after which SQS moves a message to the dead-letter queue, 1 to 1000")
 	if err := fs.Parse(args); err != nil {
 		return options{}, err
 	}
@@ -58,25 +62,32 @@ func parse(args []string, stderr io.Writer) (options, error) {
 // validate joins all problems, so that a person mends them in one go.
 func (o options) validate() error {
 	var problems []error
+	bad := func(format string, args ...any) { problems = append(problems, fmt.Errorf(format, args...)) }
+	if o.local && (o.endpoint != "" || o.region != "" || o.topic != "") {
+		bad("-local starts its own server, without SNS: leave out -endpoint, -region and -topic")
+	}
+	if o.port != 0 && !o.local {
+		bad("-port needs -local")
+	}
 	if o.queue == "" && o.table == "" {
-		problems = append(problems, errors.New("nothing to do: give -queue, -table or both a name"))
+		bad("nothing to do: give -queue, -table or both a name")
 	}
 	if o.queue != "" && o.queue == o.dlq {
-		problems = append(problems, fmt.Errorf("-queue and -dlq are both %q: a queue cannot be its own dead-letter queue", o.queue))
+		bad("-queue and -dlq are both %q: a queue cannot be its own dead-letter queue", o.queue)
 	}
 	if o.queue != "" && strings.HasSuffix(o.queue, fifo) != strings.HasSuffix(o.dlq, fifo) {
-		problems = append(problems, fmt.Errorf("-queue %q and -dlq %q: SQS wants both or neither to end in %s", o.queue, o.dlq, fifo))
+		bad("-queue %q and -dlq %q: SQS wants both or neither to end in %s", o.queue, o.dlq, fifo)
 	}
 	switch {
 	case o.topic == "" && o.raw:
-		problems = append(problems, errors.New("-raw says how a topic delivers: give -topic a name with it"))
+		bad("-raw says how a topic delivers: give -topic a name with it")
 	case o.topic != "" && o.queue == "":
-		problems = append(problems, fmt.Errorf("-topic %q delivers to the queue: give -queue a name with it", o.topic))
+		bad("-topic %q delivers to the queue: give -queue a name with it", o.topic)
 	case o.topic != "" && strings.HasSuffix(o.topic, fifo) != strings.HasSuffix(o.queue, fifo):
-		problems = append(problems, fmt.Errorf("-topic %q and -queue %q: let both or neither end in %s, or order is lost on the way", o.topic, o.queue, fifo))
+		bad("-topic %q and -queue %q: let both or neither end in %s, or order is lost", o.topic, o.queue, fifo)
 	}
 	if o.maxReceives < 1 || o.maxReceives > 1000 {
-		problems = append(problems, fmt.Errorf("-max-receive-count %d: SQS accepts 1 to 1000", o.maxReceives))
+		bad("-max-receive-count %d: SQS accepts 1 to 1000", o.maxReceives)
 	}
 	return errors.Join(problems...)
 }

@@ -9,6 +9,7 @@ import (
 
 // report collects what was found or made, and every setting that is not as asked for.
 type report struct {
+	queueURL    string
 	lines       []string
 	differences []string
 }

@@ -67,3 +67,13 @@ func serve(t *testing.T) string {
 	})
 	return listener.URL()
 }
+
+func TestLocalRefusesFlagsThatItWouldIgnore(t *testing.T) {
+	t.Parallel()
+	for _, args := range []string{"-local -endpoint http://other", "-local -region eu-west-1", "-local -topic orders", "-port 4566"} {
+		_, err := parse(strings.Fields(args), &bytes.Buffer{})
+		if err == nil || !strings.Contains(err.Error(), "-local") {
+			t.Errorf("%s: got error %v, want one that names -local", args, err)
+		}
+	}
+}

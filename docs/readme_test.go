@@ -1,0 +1,121 @@
+package docs_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+// Every Go block of the README is compiled, here or in the quick start.
+func TestReadmeShowsTheExample(t *testing.T) {
+	t.Parallel()
+	read := func(path string) string {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.ReplaceAll(string(text), "\t", "")
+	}
+	compiled := read("readme_test.go") + read("../examples/quickstart/main.go")
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read("../README.md"), -1)
+	if len(blocks) == 0 {
+		t.Error("got no Go block in README.md, want some")
+	}
+	for _, block := range blocks {
+		if !strings.Contains(compiled, block[1]) {
+			t.Errorf("no compiled file has this block of README.md:\n%s", block[1])
+		}
+	}
+}
+
+func TestReadmeReconcilerPaysOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		provider := &silentProvider{paid: map[string]string{}}
+		config := consumer.Config{
+			OnAbandoned: dedupe.RerunUnlessBegun,
+			Reconciler: reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
+				for _, key := range q.DownstreamKeys("pay-back") {
+					id, err := provider.FindRefund(ctx, key)
+					if err != nil {
+						return reconcile.Answer{}, err // Ask again later.
+					}
+					if id != "" {
+						return reconcile.CommittedJSON(id), nil // It was paid.
+					}
+				}
+				return reconcile.NotCommitted("no such refund"), nil // Run it again.
+			}),
+			Reconcile: reconcile.Config{
+				ProviderTimeout: 30 * time.Second, // No request takes effect later than this.
+				Settle:          2 * time.Minute,  // Wait this long before asking.
+			},
+			Logger: slog.Default(),
+		}
+		config.Logger = nil
+		q := memory.New(memory.Config{})
+		m := memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")}
+		q.Send(m, m)
+		worker, err := consumer.New("refund", q.Source(), records.New(), consumer.JSON(provider.refund), config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		if err := worker.Run(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if left := q.Len() + len(q.DeadLetters()); provider.requests != 2 || left != 0 {
+			t.Errorf("got %d requests and %d unacked messages, want 2 (one lost, one paid) and 0", provider.requests, left)
+		}
+	})
+}
+
+// silentProvider loses the first request, pays all others, and never answers.
+type silentProvider struct {
+	mu       sync.Mutex
+	requests int
+	paid     map[string]string
+}
+
+func (p *silentProvider) refund(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
+	step, err := op.Begin(ctx, "pay-back")
+	if err != nil {
+		return "", err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.requests++; p.requests > 1 {
+		p.paid[step.Key()] = "re_1"
+	}
+	return "", errors.New("timeout")
+}
+
+func (p *silentProvider) FindRefund(_ context.Context, key string) (string, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.paid[key], nil
+}
+
+// The Kafka block needs a broker, so it is only compiled.
+func _(ctx context.Context) (*kafka.Source, error) {
+	source, err := kafka.Open(ctx, kafka.Config{
+		Brokers: []string{"localhost:9092"}, Group: "refunds",
+		Topics: []string{"refunds"}, DeadLetter: "refunds.dead",
+	})
+	return source, err
+}

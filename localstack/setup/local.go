@@ -1,0 +1,46 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+
+	"github.com/claimonce/claimonce/awstest"
+)
+
+const envFile = "claimonce.env"
+
+// envScript points a shell to the local server. It unsets the variables that could lead to another server.
+const envScript = `unset AWS_PROFILE AWS_SESSION_TOKEN AWS_ENDPOINT_URL_SQS AWS_ENDPOINT_URL_DYNAMODB
+export AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test AWS_REGION=us-east-1
+export AWS_ENDPOINT_URL=%s
+export QUEUE_URL=%s
+`
+
+// serveLocal serves SQS and DynamoDB from memory, with the queue and the table in place, until ctx ends.
+func serveLocal(ctx context.Context, o options, stdout io.Writer) (err error) {
+	server, err := awstest.New(awstest.Config{}).Listen(fmt.Sprintf("127.0.0.1:%d", o.port))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, server.Close()) }()
+
+	o.endpoint = server.URL()
+	cfg := aws.Config{Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")}
+	var found report
+	if err := ensure(ctx, cfg, o, &found); err != nil {
+		return err
+	}
+	found.print(stdout)
+	if err := os.WriteFile(envFile, fmt.Appendf(nil, envScript, o.endpoint, found.queueURL), 0o600); err != nil {
+		return err
+	}
+	fmt.Fprintf(stdout, "SQS and DynamoDB are ready at %s. To use them: source ./%s\n", o.endpoint, envFile)
+	<-ctx.Done()
+	return nil
+}
