@@ -62,7 +62,7 @@ func TestReadmeReconcilerPaysOnce(t *testing.T) {
 			}),
 			Reconcile: reconcile.Config{
 				ProviderTimeout: 30 * time.Second, // No request takes effect later than this.
-				Settle:          2 * time.Minute,  // Wait this long before asking.
+				AskAfter:        2 * time.Minute,  // Wait this long before asking.
 			},
 			Logger: slog.Default(),
 		}

@@ -1,6 +1,6 @@
-# SQS, SNS and DynamoDB, and Kafka, on this machine, reachable from it alone: make up, make down. One of them: make up ARGS=kafka
+# SQS, SNS, DynamoDB and Kafka, reachable only from this machine. Use make up, make up ARGS=kafka, and make down.
 #
-# The first image is a choice, see README.md. The default needs no account; LocalStack's own image does from 2026.03 on.
+# README.md lists other AWS emulators. The default needs no account; LocalStack needs one from 2026.03 on.
 name: claimonce
 
 services:
@@ -60,7 +60,7 @@ services:
     volumes:
       - kafka:/var/lib/kafka/data
     healthcheck:
-      # Asks for the API versions, which a broker answers once it can serve. The image's own tools would start a Java each time.
+      # A broker answers ApiVersions once it can serve. The image's own tools would start a JVM each time.
       test:
         - CMD
         - bash

@@ -16,7 +16,7 @@ import (
 type Entry struct {
 	Account   string      `json:"account"`
 	Reference string      `json:"reference"`
-	Amount    json.Number `json:"amount"` // as written: an amount of money is no binary fraction
+	Amount    json.Number `json:"amount"` // A float64 would round money.
 }
 
 // Booked is the stored result: duplicates are answered with it.
@@ -25,13 +25,13 @@ type Booked struct {
 	Key   string `json:"idempotency_key"`
 }
 
-// books is the business of this worker: the code that an application would write.
+// books holds the application's code.
 type books struct {
 	table string // the application's own
 }
 
-// book does nothing but say what is to be written: the entry, the balance and the completion are one transaction, so that an attempt
-// which ended early left nothing behind, and running it again is exactly once.
+// book only describes the writes. The entry, the balance and the completion form one transaction, so a failed attempt
+// leaves nothing behind and a retry is safe.
 func (b books) book(_ context.Context, op *dedupe.Operation, req Entry) (Booked, error) {
 	if _, err := req.Amount.Float64(); err != nil {
 		return Booked{}, dedupe.Permanent(fmt.Errorf("the amount %q is no number", req.Amount))
@@ -44,12 +44,14 @@ func (b books) book(_ context.Context, op *dedupe.Operation, req Entry) (Booked,
 		Item: map[string]types.AttributeValue{
 			"id": text(id), "account": text(req.Account), "reference": text(req.Reference), "amount": amount,
 		},
-		ConditionExpression: aws.String("attribute_not_exists(id)"), // refuses duplicates that come when the record has expired, too
+		// The condition refuses a duplicate even after its record has expired.
+		ConditionExpression: aws.String("attribute_not_exists(id)"),
 	}}
 	balance := types.TransactWriteItem{Update: &types.Update{
 		TableName: &b.table, Key: map[string]types.AttributeValue{"id": text("account#" + req.Account)},
-		UpdateExpression: aws.String("ADD balance :amount"), ExpressionAttributeValues: map[string]types.AttributeValue{":amount": amount},
+		UpdateExpression:          aws.String("ADD balance :amount"),
+		ExpressionAttributeValues: map[string]types.AttributeValue{":amount": amount},
 	}}
-	op.OnRejected(dedupe.Permanent) // a refused entry is one that is there already, and stays refused
+	op.OnRejected(dedupe.Permanent) // The entry already exists, so no retry can help.
 	return Booked{Entry: id, Key: op.Key().ID}, dynamo.Together(op, entry, balance)
 }

@@ -1,5 +1,5 @@
-// Command ledger books what messages ask for into a table of its own, each entry once, in recovery mode Rerun: the entry is written in
-// one transaction with the completion, so that no provider has to be asked.
+// Command ledger books each requested entry once, in mode Rerun. It writes the entry to its own table in one
+// transaction with the completion, so it needs no reconciler.
 //
 // Without flags everything runs in this process.
 package main
@@ -18,12 +18,12 @@ import (
 
 func main() { stage.Main(operation, run) }
 
-// operation names the work. It is part of every record's key: never derived from a queue's name.
+// operation is part of every record's key. Never derive it from a queue's name.
 const operation = "ledger"
 
-// worker is what a program of your own would have: without the stage, which says where things are, and its rehearsal.
+// worker builds the consumer, as your own program would. The stage supplies the addresses and the demo's settings.
 func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
-	queue, err := sqs.OpenWith(ctx, s.Queue, sqs.Config{WaitTime: time.Second}) // so that the example ends soon: sqs.Open waits for longer
+	queue, err := sqs.OpenWith(ctx, s.Queue, sqs.Config{WaitTime: time.Second}) // A short poll lets the demo end soon.
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +55,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	return s.Run(ctx, w, demo(), stdout)
 }
 
-// demo are requests that show what happens.
+// demo returns the sample requests.
 func demo() []stage.Message {
 	return []stage.Message{
 		{Key: "entry-1", Body: `{"account":"acc-1","reference":"inv-1","amount":"120.00"}`},

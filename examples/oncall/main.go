@@ -1,9 +1,9 @@
-// Oncall is a night on call, to be tried: a queue, a table and a worker in this process, an operation whose outcome nobody knows, a dead letter, and a shell
-// in which the operator's command line, claimonce, reaches them.
+// Command oncall stages an incident to practise on: one unknown refund and one dead letter. It runs a queue, a table
+// and a worker in this process, and opens a shell that has the claimonce command.
 //
 //	go run ./examples/oncall
 //
-// In a pipe it takes commands from standard input. When the shell ends it says what the provider paid.
+// In a pipe, it reads commands from standard input. When the shell exits, it prints the provider's refunds.
 package main
 
 import (
@@ -34,7 +34,9 @@ func run(ctx context.Context, in *os.File, stdout, stderr io.Writer) (err error)
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(bin)) }()
-	build := exec.CommandContext(ctx, "go", "build", "-o", bin+string(filepath.Separator), "github.com/claimonce/claimonce/cmd/claimonce") //nolint:gosec // a folder of our own
+	//nolint:gosec // The folder is our own.
+	build := exec.CommandContext(ctx, "go", "build", "-o", bin+string(filepath.Separator),
+		"github.com/claimonce/claimonce/cmd/claimonce")
 	if build.Stdout, build.Stderr = stderr, stderr; build.Run() != nil {
 		return errors.New("the command line cannot be built: run this inside the repository")
 	}
@@ -42,21 +44,24 @@ func run(ctx context.Context, in *os.File, stdout, stderr io.Writer) (err error)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(stdout, "order-16 is refunded. Of order-17 nobody knows, since the provider did not answer. Order-18 is a dead letter, since the provider was down; now it is back.\n")
+	fmt.Fprintln(stdout, "order-16 is refunded.")
+	fmt.Fprintln(stdout, "order-17 is unknown, because the provider did not answer.")
+	fmt.Fprintln(stdout, "order-18 is a dead letter, because the provider was down. It is back now.")
 	shell, args := "sh", []string{"-e"}
 	if term.IsTerminal(int(in.Fd())) {
 		shell, args = cmp.Or(os.Getenv("SHELL"), "sh"), nil
 		fmt.Fprintf(stdout, "This shell has the command claimonce. Begin with: claimonce list --attention\n")
 	}
 	sh := exec.CommandContext(ctx, shell, args...) //nolint:gosec // the person's own shell
-	sh.Env = append(os.Environ(), "PATH="+bin+string(filepath.ListSeparator)+os.Getenv("PATH"), "XDG_STATE_HOME="+filepath.Join(bin, "state"))
+	sh.Env = append(os.Environ(),
+		"PATH="+bin+string(filepath.ListSeparator)+os.Getenv("PATH"), "XDG_STATE_HOME="+filepath.Join(bin, "state"))
 	sh.Stdin, sh.Stdout, sh.Stderr = in, stdout, stderr
 	err = sh.Run()
 	n.quiet(5 * time.Second)
 	fmt.Fprintln(stdout)
 	for _, id := range n.orders() {
 		fmt.Fprintf(stdout, "%s: refunds made: %d\n", id, n.paid(id))
-		if n.paid(id) > 1 { // nothing that was done in the shell may bring that about, but a second effect by name
+		if n.paid(id) > 1 { // Only an operator's explicit decision can cause a second refund.
 			err = errors.Join(err, fmt.Errorf("%s was paid back twice", id))
 		}
 	}

@@ -35,11 +35,11 @@ type night struct {
 	over   chan error
 
 	mu    sync.Mutex
-	up    bool           // the provider
-	books map[string]int // what it paid
+	up    bool           // The provider is available.
+	books map[string]int // refunds per order
 }
 
-// begin returns when the trouble is there.
+// begin starts the worker and waits until the incident has happened.
 func begin(ctx context.Context) (*night, error) {
 	n := &night{server: awstest.New(awstest.Config{}), over: make(chan error, 1), books: map[string]int{}}
 	socket, err := n.server.Listen("127.0.0.1:0") //nolint:contextcheck // it serves until it is closed
@@ -48,8 +48,10 @@ func begin(ctx context.Context) (*night, error) {
 	}
 	n.socket = socket
 	for name, value := range map[string]string{ // for the SDK here and in the shell
-		"AWS_ENDPOINT_URL": socket.URL(), "AWS_ENDPOINT_URL_SQS": socket.URL(), "AWS_ENDPOINT_URL_DYNAMODB": socket.URL(), "AWS_REGION": "us-east-1",
-		"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "", "AWS_PROFILE": "", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_SESSION_TOKEN": "", "CLAIMONCE_TABLE": table,
+		"AWS_ENDPOINT_URL": socket.URL(), "AWS_ENDPOINT_URL_SQS": socket.URL(),
+		"AWS_ENDPOINT_URL_DYNAMODB": socket.URL(), "AWS_REGION": "us-east-1",
+		"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "", "AWS_PROFILE": "",
+		"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_SESSION_TOKEN": "", "CLAIMONCE_TABLE": table,
 	} {
 		if err := os.Setenv(name, value); err != nil {
 			return nil, err
@@ -94,7 +96,7 @@ func begin(ctx context.Context) (*night, error) {
 
 func (*night) orders() []string { return []string{"order-16", lost, refused} }
 
-// work starts the worker. It is as in a real one, but for times so short that the trouble comes in seconds.
+// work starts the worker with very short delays, so that the incident happens within seconds.
 func (n *night) work(ctx context.Context, url string, trouble chan<- string) error {
 	source, err := sqs.Open(ctx, url)
 	if err != nil {
@@ -106,7 +108,8 @@ func (n *night) work(ctx context.Context, url string, trouble chan<- string) err
 	}
 	w, err := consumer.New("refund", source, store, consumer.JSON(n.refund), consumer.Config{
 		OnAbandoned: dedupe.RerunUnlessBegun,
-		Backoff:     10 * time.Millisecond, BackoffMax: 10 * time.Millisecond, PendingBackoff: time.Second, PendingBackoffMax: time.Second,
+		Backoff:     10 * time.Millisecond, BackoffMax: 10 * time.Millisecond,
+		PendingBackoff: time.Second, PendingBackoffMax: time.Second,
 		Ledger: dedupe.Config{AttemptBound: 2},
 		Observe: func(_ context.Context, e consumer.Event) {
 			if e.Disposition != queue.Nacked || e.Key.ID == lost {
@@ -129,7 +132,7 @@ type refund struct {
 	Amount string `json:"amount"`
 }
 
-// refund pays back, by a provider that did pay order-17 and did not say so.
+// refund is the handler. The provider pays order-17 but does not answer.
 func (n *night) refund(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -153,7 +156,7 @@ func (n *night) paid(id string) int {
 	return n.books[id]
 }
 
-// quiet waits until the worker is done with its queue, or for a while.
+// quiet waits, for a limited time, until the queue is empty.
 func (n *night) quiet(most time.Duration) {
 	end := time.After(most)
 	for len(n.server.Messages(queueName)) > 0 {

@@ -1,7 +1,7 @@
-// Command payout pays what messages ask for, each of them once, in recovery mode Reconcile: whenever a worker vanishes or a call fails,
-// the provider is asked, and its keys are voided, before anything is run again. Each payout sends a message when it is made.
+// Command payout pays each requested payout once, in mode Reconcile. After a crash or a failed call, the reconciler
+// voids the provider's keys before anything runs again. Each completed payout sends a message.
 //
-// Without flags everything runs in this process. See examples/provider for a provider of its own.
+// Without flags, everything runs in this process. examples/provider runs the provider separately.
 package main
 
 import (
@@ -23,12 +23,12 @@ import (
 
 func main() { stage.Main(operation, run) }
 
-// operation names the work. It is part of every record's key: never derived from a queue's name.
+// operation is part of every record's key. Never derive it from a queue's name.
 const operation = "payout"
 
-// worker is what a program of your own would have: without the stage, which says where things are, and its rehearsal.
+// worker builds the consumer, as your own program would. The stage supplies the addresses and the demo's settings.
 func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
-	queue, err := sqs.OpenWith(ctx, s.Queue, sqs.Config{WaitTime: time.Second}) // so that the example ends soon: sqs.Open waits for longer
+	queue, err := sqs.OpenWith(ctx, s.Queue, sqs.Config{WaitTime: time.Second}) // A short poll lets the demo end soon.
 	if err != nil {
 		return nil, err
 	}

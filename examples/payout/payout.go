@@ -15,22 +15,22 @@ import (
 // Payout is a request to pay somebody.
 type Payout struct {
 	Reference string      `json:"reference"`
-	Amount    json.Number `json:"amount"` // as written: an amount of money is no binary fraction
+	Amount    json.Number `json:"amount"` // A float64 would round money.
 	Currency  string      `json:"currency"`
 }
 
-// Receipt is the stored result: duplicates are answered with it. Both keys are kept with the application's own row, too, so that the
-// payout is still found by them when its record has expired.
+// Receipt is the stored result, which answers duplicates. The application's own row keeps both keys too, so they still
+// find the payout after its record has expired.
 type Receipt struct {
 	Payment     string `json:"payment_id"`
 	Key         string `json:"idempotency_key"`
 	ProviderKey string `json:"provider_key"`
 }
 
-// stepPay is the name of the handler's one effect. It is part of the provider's key: never rename it while records live.
+// stepPay names the handler's effect. It is part of the provider's key, so never rename it while records exist.
 const stepPay = "pay"
 
-// payouts is the business of this worker: the code that an application would write.
+// payouts holds the application's code.
 type payouts struct {
 	provider *psp.Client
 	replies  string
@@ -62,8 +62,8 @@ func (p payouts) handle(ctx context.Context, op *dedupe.Operation, req Payout) (
 	return p.done(ctx, send, op.Key(), paid)
 }
 
-// ask finds out what became of a payout: it voids every key under which the provider may have been asked, so that its answer "not
-// paid" stays true whatever comes late, and the next attempt has another key.
+// ask resolves an unknown payout. It voids every key used so far, so that a late request cannot be paid. The next
+// attempt gets a new key.
 func (p payouts) ask(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
 	var paid []psp.Receipt
 	for _, key := range q.DownstreamKeys(stepPay) {
@@ -80,9 +80,11 @@ func (p payouts) ask(ctx context.Context, q reconcile.Question) (reconcile.Answe
 	return reconcile.CommittedJSON(receipt), err
 }
 
-// done keeps the books and tells the world: the message is stored with the receipt, and goes out before the request is acked, whoever finds out that the
-// payout was made.
-func (p payouts) done(ctx context.Context, send func(context.Context, dedupe.Outgoing) error, key dedupe.Key, paid psp.Receipt) (Receipt, error) {
+// done writes the application's row and the outgoing message, for both the handler and the reconciler. The message is
+// stored with the receipt and sent before the ack.
+func (p payouts) done(
+	ctx context.Context, send func(context.Context, dedupe.Outgoing) error, key dedupe.Key, paid psp.Receipt,
+) (Receipt, error) {
 	receipt := Receipt{Payment: paid.ID, Key: key.ID, ProviderKey: paid.Key}
 	if err := p.rows.add(ctx, key, receipt); err != nil {
 		return receipt, err

@@ -2,8 +2,8 @@
 //
 //	go run ./examples/provider -kind voids -addr 127.0.0.1:4600 -journal payments.jsonl
 //
-// It prints its URL. What it did is in the journal, which a later run with the same file goes on with. How a payment fails is told by its
-// reference: see psp.Payment. Anybody on this machine can ask it, so it listens on the loopback interface only.
+// It prints its URL and records its payments in the journal, which a later run continues. A payment's reference chooses
+// the failure: see psp.Payment. It has no access control, so it listens only on the loopback interface.
 package main
 
 import (
@@ -35,7 +35,7 @@ func serve(ctx context.Context) error {
 	addr := flag.String("addr", "127.0.0.1:0", "address to listen on; port 0 is any free one")
 	file := flag.String("journal", "", "file of what it did; empty: in memory")
 	memory := flag.Duration("memory", 24*time.Hour, "how long the kind forgets knows a key")
-	hold := flag.Duration("hold", psp.DefaultHold, "for how long what is to come late is held back: more than a client waits")
+	hold := flag.Duration("hold", psp.DefaultHold, "delay of late requests and answers; exceed the client's timeout")
 	flag.Parse()
 	host, _, err := net.SplitHostPort(*addr)
 	if ip := net.ParseIP(host); err != nil || ip == nil || !ip.IsLoopback() {

@@ -1,7 +1,7 @@
-// Command refund pays back what messages ask for, each of them once, in recovery mode RerunUnlessBegun: what had not begun is simply run
-// again; what had is looked up at the provider before anything else happens.
+// Command refund pays each requested refund once, in mode RerunUnlessBegun. A refund that failed before Begin runs
+// again. After Begin, the reconciler first looks it up at the provider.
 //
-// Without flags everything runs in this process. See examples/provider for a provider of its own.
+// Without flags, everything runs in this process. examples/provider runs the provider separately.
 package main
 
 import (
@@ -23,12 +23,12 @@ import (
 
 func main() { stage.Main(operation, run) }
 
-// operation names the work. It is part of every record's key: never derived from a queue's name.
+// operation is part of every record's key. Never derive it from a queue's name.
 const operation = "refund"
 
-// worker is what a program of your own would have: without the stage, which says where things are, and its rehearsal.
+// worker builds the consumer, as your own program would. The stage supplies the addresses and the demo's settings.
 func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
-	queue, err := sqs.OpenWith(ctx, s.Queue, sqs.Config{WaitTime: time.Second}) // so that the example ends soon: sqs.Open waits for longer
+	queue, err := sqs.OpenWith(ctx, s.Queue, sqs.Config{WaitTime: time.Second}) // A short poll lets the demo end soon.
 	if err != nil {
 		return nil, err
 	}

@@ -14,22 +14,22 @@ import (
 // Refund is a request to pay an amount back.
 type Refund struct {
 	Reference string      `json:"reference"`
-	Amount    json.Number `json:"amount"` // as written: an amount of money is no binary fraction
+	Amount    json.Number `json:"amount"` // A float64 would round money.
 	Currency  string      `json:"currency"`
 }
 
-// Receipt is the stored result: duplicates are answered with it. Both keys are kept with the application's own row, too, so that the
-// refund is still found by them when its record has expired.
+// Receipt is the stored result, which answers duplicates. The application's own row keeps both keys too, so they still
+// find the refund after its record has expired.
 type Receipt struct {
 	Refund      string `json:"refund_id"`
 	Key         string `json:"idempotency_key"`
 	ProviderKey string `json:"provider_key"`
 }
 
-// stepPay is the name of the handler's one effect. It is part of the provider's key: never rename it while records live.
+// stepPay names the handler's effect. It is part of the provider's key, so never rename it while records exist.
 const stepPay = "pay-back"
 
-// refunds is the business of this worker: the code that an application would write.
+// refunds holds the application's code.
 type refunds struct {
 	provider *psp.Client
 	rows     rows
@@ -54,12 +54,12 @@ func (r refunds) handle(ctx context.Context, op *dedupe.Operation, req Refund) (
 	case errors.Is(err, psp.ErrDeclined):
 		return Receipt{}, dedupe.Permanent(err)
 	case err != nil:
-		return Receipt{}, fmt.Errorf("refund: %w", err) // begun: the outcome is unknown, and looked up
+		return Receipt{}, fmt.Errorf("refund: %w", err) // The provider may have paid. The reconciler finds out.
 	}
 	return r.done(ctx, op.Key(), paid)
 }
 
-// ask looks up what became of a refund. It is asked only when no request can be on its way any more, so that "not paid" stays true.
+// ask looks up an unknown refund. It runs only when no request can still arrive, so "not paid" stays true.
 func (r refunds) ask(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
 	for _, key := range q.DownstreamKeys(stepPay) {
 		paid, err := r.provider.Find(ctx, key)
@@ -74,7 +74,7 @@ func (r refunds) ask(ctx context.Context, q reconcile.Question) (reconcile.Answe
 	return reconcile.NotCommitted("the provider has not paid"), nil
 }
 
-// done keeps the books, whoever finds out that the refund was made.
+// done writes the application's row, for both the handler and the reconciler.
 func (r refunds) done(ctx context.Context, key dedupe.Key, paid psp.Receipt) (Receipt, error) {
 	receipt := Receipt{Refund: paid.ID, Key: key.ID, ProviderKey: paid.Key}
 	return receipt, r.rows.add(ctx, key, receipt)

@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// rows are the application's own books: one row for each refund that was made, in a table of its own that never forgets. A duplicate that
-// comes when claimonce's record has expired is found by it, by its own key or, with an index, by the provider's.
+// rows is the application's own table, with one row per refund. Rows never expire, so they reveal a duplicate even
+// after its record has expired.
 type rows struct {
 	client *dynamodb.Client
 	table  string
@@ -20,20 +20,26 @@ type rows struct {
 // add writes the row. Writing it twice is the same as once.
 func (r rows) add(ctx context.Context, key dedupe.Key, got Receipt) error {
 	_, err := r.client.PutItem(ctx, &dynamodb.PutItemInput{TableName: &r.table, Item: map[string]types.AttributeValue{
-		"id": text(rowID(key)), "refund_id": text(got.Refund), "idempotency_key": text(got.Key), "provider_key": text(got.ProviderKey),
+		"id": text(rowID(key)), "refund_id": text(got.Refund),
+		"idempotency_key": text(got.Key), "provider_key": text(got.ProviderKey),
 	}})
 	return err
 }
 
-// find looks whether an operation has a row.
+// find returns the operation's row, if it has one.
 func (r rows) find(ctx context.Context, key dedupe.Key) (got Receipt, found bool, err error) {
 	out, err := r.client.GetItem(ctx, &dynamodb.GetItemInput{
-		TableName: &r.table, ConsistentRead: aws.Bool(true), Key: map[string]types.AttributeValue{"id": text(rowID(key))},
+		TableName: &r.table, ConsistentRead: aws.Bool(true),
+		Key: map[string]types.AttributeValue{"id": text(rowID(key))},
 	})
 	if err != nil || len(out.Item) == 0 {
 		return Receipt{}, false, err
 	}
-	return Receipt{Refund: read(out.Item["refund_id"]), Key: read(out.Item["idempotency_key"]), ProviderKey: read(out.Item["provider_key"])}, true, nil
+	return Receipt{
+		Refund:      read(out.Item["refund_id"]),
+		Key:         read(out.Item["idempotency_key"]),
+		ProviderKey: read(out.Item["provider_key"]),
+	}, true, nil
 }
 
 func rowID(key dedupe.Key) string { return "refund#" + key.StoreID() }

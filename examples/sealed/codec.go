@@ -11,11 +11,11 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// aesCodec seals with AES-256-GCM. What it writes is: the length of the key's id, the key's id, a nonce, and the ciphertext with its tag. The
-// id of the key and the binding are authenticated, so a body that was moved or redirected does not open.
+// aesCodec seals with AES-256-GCM. It writes the length of the key id, the key id, a nonce, and the ciphertext with its
+// tag. The key id and the binding are authenticated, so a moved or redirected body does not open.
 //
-// Keys are rotated by adding one and naming it in seal, on every worker in two steps: first all can open with it, then they seal with it.
-// An old one is removed when the last record that it sealed has expired. With random nonces one key is good for 2^32 bodies.
+// To rotate keys, first give the new key to every worker, and then name it in seal. Remove the old key when its last
+// record has expired. With random nonces, one key can seal 2^32 bodies.
 type aesCodec struct {
 	seal string // id of the key that seals
 	keys map[string]cipher.AEAD

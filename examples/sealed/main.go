@@ -1,5 +1,5 @@
-// Command sealed shows results that nobody reads in the table: they are sealed with AES-256-GCM before they are stored, and a
-// duplicate is answered with the opened one, also after the key was rotated. DynamoDB is in this process; nothing is installed.
+// Command sealed encrypts results with AES-256-GCM before they are stored. A duplicate gets the decrypted result, even
+// after a key rotation. DynamoDB runs in this process.
 package main
 
 import (
@@ -70,7 +70,7 @@ func run(ctx context.Context, out io.Writer) error {
 	return show(ctx, out, store, second)
 }
 
-// ledger has a codec for its results; everything else is as without one.
+// ledger returns a ledger that seals its results.
 func ledger(store dedupe.Store, seal string, keys map[string][]byte) (*dedupe.Ledger, error) {
 	codec, err := newCodec(seal, keys)
 	if err != nil {
@@ -94,7 +94,7 @@ func answer(ctx context.Context, out io.Writer, what string, l *dedupe.Ledger, k
 	return nil
 }
 
-// show says what the table holds.
+// show prints the stored data.
 func show(ctx context.Context, out io.Writer, store dedupe.Store, key dedupe.Key) error {
 	rec, err := store.Load(ctx, key)
 	if err != nil {

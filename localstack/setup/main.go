@@ -14,7 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 )
 
-// patience bounds the whole run: a table on AWS takes seconds to appear, an endpoint that is not there should not hang.
+// patience limits the whole setup. AWS needs seconds to create a table, but a dead endpoint must not hang.
 const patience = 3 * time.Minute
 
 func main() {
@@ -47,7 +47,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	var found report
 	err = ensure(ctx, cfg, opts, &found)
-	found.print(stdout) // what was made before a failure, too
+	found.print(stdout) // Show the created resources even after a failure.
 	if err != nil {
 		return err
 	}

@@ -59,7 +59,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	return o, o.validate()
 }
 
-// validate joins all problems, so that a person mends them in one go.
+// validate reports all problems at once.
 func (o options) validate() error {
 	var problems []error
 	bad := func(format string, args ...any) { problems = append(problems, fmt.Errorf(format, args...)) }
@@ -92,14 +92,14 @@ func (o options) validate() error {
 	return errors.Join(problems...)
 }
 
-// aws loads the SDK's configuration and makes sure of region and credentials, whose absence the SDK reports late and darkly.
+// aws loads the SDK's configuration. It checks region and credentials, because the SDK's own errors are unclear.
 func (o options) aws(ctx context.Context) (aws.Config, error) {
 	var load []func(*config.LoadOptions) error
 	if o.region != "" {
 		load = append(load, config.WithRegion(o.region))
 	}
 	emulated := o.endpoint != "" || os.Getenv("AWS_ENDPOINT_URL") != ""
-	if emulated { // do not ask the network for an EC2 instance's role: where there is none, that hangs for seconds
+	if emulated { // Asking for an EC2 role hangs for seconds outside EC2.
 		load = append(load, config.WithEC2IMDSClientEnableState(imds.ClientDisabled))
 	}
 	cfg, err := config.LoadDefaultConfig(ctx, load...)
@@ -114,7 +114,8 @@ func (o options) aws(ctx context.Context) (aws.Config, error) {
 	}
 	if _, err := cfg.Credentials.Retrieve(ctx); err != nil {
 		if emulated {
-			return aws.Config{}, fmt.Errorf("no credentials: an emulator takes any, so export AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test: %w", err)
+			return aws.Config{}, fmt.Errorf("no credentials: an emulator takes any, "+
+				"so export AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test: %w", err)
 		}
 		return aws.Config{}, fmt.Errorf("no credentials: set AWS_PROFILE, or sign in as the AWS CLI does: %w", err)
 	}

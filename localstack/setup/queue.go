@@ -19,17 +19,19 @@ import (
 type queueAPI interface {
 	GetQueueUrl(context.Context, *sqs.GetQueueUrlInput, ...func(*sqs.Options)) (*sqs.GetQueueUrlOutput, error)
 	CreateQueue(context.Context, *sqs.CreateQueueInput, ...func(*sqs.Options)) (*sqs.CreateQueueOutput, error)
-	GetQueueAttributes(context.Context, *sqs.GetQueueAttributesInput, ...func(*sqs.Options)) (*sqs.GetQueueAttributesOutput, error)
-	SetQueueAttributes(context.Context, *sqs.SetQueueAttributesInput, ...func(*sqs.Options)) (*sqs.SetQueueAttributesOutput, error)
+	GetQueueAttributes(context.Context, *sqs.GetQueueAttributesInput,
+		...func(*sqs.Options)) (*sqs.GetQueueAttributesOutput, error)
+	SetQueueAttributes(context.Context, *sqs.SetQueueAttributesInput,
+		...func(*sqs.Options)) (*sqs.SetQueueAttributesOutput, error)
 }
 
-// queue is one queue as it is wanted.
+// queue holds the wanted settings of a queue.
 type queue struct {
 	role, name string
 	attributes map[string]string
 }
 
-// place is where a queue was found or made, and who may use it.
+// place holds the address and the access policy of an existing queue.
 type place struct{ url, arn, policy string }
 
 // redrive is the RedrivePolicy attribute. SQS takes the count as a number or a string and gives back either.
@@ -54,13 +56,13 @@ func ensureQueues(ctx context.Context, api queueAPI, o options, found *report) (
 	return ensureQueue(ctx, api, queue{role: "queue", name: o.queue, attributes: map[string]string{
 		"MaximumMessageSize":            "1040384", // leaves 8 KiB for the reason of a dead letter
 		"MessageRetentionPeriod":        "345600",  // 4 days
-		"ReceiveMessageWaitTimeSeconds": "20",      // long polling for whoever does not ask for it
-		"VisibilityTimeout":             "60",      // the framework's lease; it renews both together
+		"ReceiveMessageWaitTimeSeconds": "20",      // long polling by default
+		"VisibilityTimeout":             "60",      // matches the worker's lease
 		"RedrivePolicy":                 string(policy),
 	}}, found)
 }
 
-// ensureQueue creates a queue that is not there, compares one that is, and says where it is.
+// ensureQueue creates a missing queue, or compares the settings of an existing queue.
 func ensureQueue(ctx context.Context, api queueAPI, want queue, found *report) (place, error) {
 	if strings.HasSuffix(want.name, fifo) {
 		want.attributes["FifoQueue"] = "true"
@@ -81,14 +83,14 @@ func ensureQueue(ctx context.Context, api queueAPI, want queue, found *report) (
 		return place{}, fmt.Errorf("%s %s: the server names no QueueArn for %s", want.role, want.name, url)
 	}
 	var differences []string
-	if !created { // on AWS, what a new queue was created with may take a minute to be read back
+	if !created { // AWS may take a minute to show a new queue's attributes.
 		differences = compare(want.attributes, got.Attributes)
 	}
 	found.add(want.role+" "+want.name, url, created, differences)
 	return place{url: url, arn: arn, policy: got.Attributes["Policy"]}, nil
 }
 
-// urlOrCreate looks before it creates: CreateQueue refuses an existing queue whose attributes differ without naming them.
+// urlOrCreate looks for the queue first. If attributes differ, CreateQueue fails without naming them.
 func urlOrCreate(ctx context.Context, api queueAPI, want queue) (url string, created bool, err error) {
 	url, err = queueURL(ctx, api, want.name)
 	if err == nil || !missing(err) {
@@ -113,7 +115,7 @@ func queueURL(ctx context.Context, api queueAPI, name string) (string, error) {
 	return value(out.QueueUrl), nil
 }
 
-// missing tells by type and by code: some servers still answer with the code of the older protocol, without the type.
+// missing checks the error's type and code, because some servers send only the code of the older protocol.
 func missing(err error) bool {
 	if _, ok := errors.AsType[*types.QueueDoesNotExist](err); ok {
 		return true
@@ -122,7 +124,7 @@ func missing(err error) bool {
 	return ok && strings.HasSuffix(coded.ErrorCode(), "NonExistentQueue")
 }
 
-// compare names every wanted attribute that is not what is there, in a fixed order.
+// compare lists the attributes that differ, in a fixed order.
 func compare(want, got map[string]string) []string {
 	var differences []string
 	for _, name := range slices.Sorted(maps.Keys(want)) {
@@ -150,10 +152,12 @@ func compareRedrive(wantJSON, gotJSON string) []string {
 	}
 	var differences []string
 	if got.Target != want.Target {
-		differences = append(differences, fmt.Sprintf("deadLetterTargetArn is %s, wanted %s", shown(got.Target), want.Target))
+		differences = append(differences,
+			fmt.Sprintf("deadLetterTargetArn is %s, wanted %s", shown(got.Target), want.Target))
 	}
 	if got.Count != want.Count {
-		differences = append(differences, fmt.Sprintf("maxReceiveCount is %s, wanted %s", shown(got.Count.String()), want.Count))
+		differences = append(differences,
+			fmt.Sprintf("maxReceiveCount is %s, wanted %s", shown(got.Count.String()), want.Count))
 	}
 	return differences
 }

@@ -7,14 +7,14 @@ import (
 	"strings"
 )
 
-// report collects what was found or made, and every setting that is not as asked for.
+// report collects the state of each resource and the settings that differ.
 type report struct {
 	queueURL    string
 	lines       []string
 	differences []string
 }
 
-// add says what became of one resource; differences are those of an existing one.
+// add reports one resource.
 func (r *report) add(resource, where string, created bool, differences []string) {
 	state := "exists as wanted"
 	switch {
@@ -37,7 +37,7 @@ func (r *report) differ(resource string, differences ...string) {
 	}
 }
 
-// warn says what a server cannot do; the run goes on.
+// warn reports features that the server lacks. They do not fail the run.
 func (r *report) warn(resource string, warnings []string) {
 	for _, warning := range warnings {
 		r.lines = append(r.lines, resource+": warning: "+warning)
@@ -54,7 +54,7 @@ func (r *report) err() error {
 	if len(r.differences) == 0 {
 		return nil
 	}
-	return errors.New("what exists is not as asked for, and nothing of it was changed:\n  " +
+	return errors.New("existing resources have other settings, and were not changed:\n  " +
 		strings.Join(r.differences, "\n  ") +
-		"\nchange it yourself if that is meant, or ask for other names or values by flags")
+		"\nchange them yourself, or choose other names or values with flags")
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// ensureTable leaves what a table is to the store that uses it.
+// ensureTable lets the store create or check its table.
 func ensureTable(ctx context.Context, client *dynamodb.Client, table string, found *report) error {
 	got, err := dynamo.Setup(ctx, client, table)
 	if err != nil {

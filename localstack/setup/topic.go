@@ -15,15 +15,18 @@ import (
 
 // topicAPI is the part of the SNS client that is used.
 type topicAPI interface {
-	GetTopicAttributes(context.Context, *sns.GetTopicAttributesInput, ...func(*sns.Options)) (*sns.GetTopicAttributesOutput, error)
+	GetTopicAttributes(context.Context, *sns.GetTopicAttributesInput,
+		...func(*sns.Options)) (*sns.GetTopicAttributesOutput, error)
 	CreateTopic(context.Context, *sns.CreateTopicInput, ...func(*sns.Options)) (*sns.CreateTopicOutput, error)
-	ListSubscriptionsByTopic(context.Context, *sns.ListSubscriptionsByTopicInput, ...func(*sns.Options)) (*sns.ListSubscriptionsByTopicOutput, error)
-	GetSubscriptionAttributes(context.Context, *sns.GetSubscriptionAttributesInput, ...func(*sns.Options)) (*sns.GetSubscriptionAttributesOutput, error)
+	ListSubscriptionsByTopic(context.Context, *sns.ListSubscriptionsByTopicInput,
+		...func(*sns.Options)) (*sns.ListSubscriptionsByTopicOutput, error)
+	GetSubscriptionAttributes(context.Context, *sns.GetSubscriptionAttributesInput,
+		...func(*sns.Options)) (*sns.GetSubscriptionAttributesOutput, error)
 	Subscribe(context.Context, *sns.SubscribeInput, ...func(*sns.Options)) (*sns.SubscribeOutput, error)
 }
 
-// ensureTopic makes a topic whose messages come to the queue. The queue must let the topic in before it is subscribed, or what is
-// published between the two is lost.
+// ensureTopic creates a topic that delivers to the queue. It sets the queue's policy before it subscribes the queue.
+// Otherwise messages published in between would be lost.
 func ensureTopic(ctx context.Context, topics topicAPI, queues queueAPI, o options, to place, found *report) error {
 	arn, err := topicARN(to.arn, o.topic)
 	if err != nil {
@@ -45,7 +48,7 @@ func ensureTopic(ctx context.Context, topics topicAPI, queues queueAPI, o option
 	return nil
 }
 
-// topicARN is that of a topic in the queue's account and region.
+// topicARN returns the ARN of a topic in the queue's account and region.
 func topicARN(queue, topic string) (string, error) {
 	parts := strings.Split(queue, ":") // arn, partition, service, region, account, name
 	if len(parts) != 6 {
@@ -80,18 +83,23 @@ func admit(ctx context.Context, api queueAPI, name string, to place, topic strin
 	}
 	type object = map[string]any
 	policy, err := json.Marshal(object{"Version": "2012-10-17", "Statement": []object{{
-		"Effect": "Allow", "Principal": object{"Service": "sns.amazonaws.com"}, "Action": "sqs:SendMessage", "Resource": to.arn,
+		"Effect": "Allow", "Principal": object{"Service": "sns.amazonaws.com"},
+		"Action": "sqs:SendMessage", "Resource": to.arn,
 		"Condition": object{"ArnEquals": object{"aws:SourceArn": topic}},
 	}}})
 	if err != nil {
 		return err
 	}
-	_, err = api.SetQueueAttributes(ctx, &sqs.SetQueueAttributesInput{QueueUrl: &to.url, Attributes: map[string]string{"Policy": string(policy)}})
+	_, err = api.SetQueueAttributes(ctx, &sqs.SetQueueAttributesInput{
+		QueueUrl: &to.url, Attributes: map[string]string{"Policy": string(policy)},
+	})
 	return err
 }
 
 // subscribe makes the subscription, or compares one that is there.
-func subscribe(ctx context.Context, api topicAPI, topic, queue, raw string) (created bool, differences []string, err error) {
+func subscribe(
+	ctx context.Context, api topicAPI, topic, queue, raw string,
+) (created bool, differences []string, err error) {
 	const delivery = "RawMessageDelivery"
 	pages := sns.NewListSubscriptionsByTopicPaginator(api, &sns.ListSubscriptionsByTopicInput{TopicArn: &topic})
 	for pages.HasMorePages() {
@@ -103,7 +111,8 @@ func subscribe(ctx context.Context, api topicAPI, topic, queue, raw string) (cre
 			if value(s.Endpoint) != queue {
 				continue
 			}
-			got, err := api.GetSubscriptionAttributes(ctx, &sns.GetSubscriptionAttributesInput{SubscriptionArn: s.SubscriptionArn})
+			got, err := api.GetSubscriptionAttributes(ctx,
+				&sns.GetSubscriptionAttributesInput{SubscriptionArn: s.SubscriptionArn})
 			if err != nil {
 				return false, nil, err
 			}

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 )
 
-// serveControl lets people on this machine pause and resume the worker, which is paused at first: this example would be done before anybody could.
+// serveControl lets local users pause and resume the worker. It starts paused, because a run is over in seconds.
 func serveControl(ctx context.Context, address string, w *consumer.Consumer, stderr io.Writer) (*http.Server, error) {
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", address)
@@ -26,14 +26,15 @@ func serveControl(ctx context.Context, address string, w *consumer.Consumer, std
 			_, _ = io.WriteString(rw, state(w.Health())+"\n")
 		})
 	}
-	server := &http.Server{Handler: http.NewCrossOriginProtection().Handler(mux), ReadHeaderTimeout: 5 * time.Second} // no web page may do it
+	handler := http.NewCrossOriginProtection().Handler(mux) // A web page must not be able to pause the worker.
+	server := &http.Server{Handler: handler, ReadHeaderTimeout: 5 * time.Second}
 	w.Pause()
 	go func() { _ = server.Serve(l) }() // ends with Close
 	fmt.Fprintf(stderr, "paused; to go on: curl -X POST http://%s/resume\n", l.Addr())
 	return server, nil
 }
 
-// checkLoopback: whoever reaches the address can stop all work.
+// checkLoopback refuses public addresses, because anybody who reaches the address can stop all work.
 func checkLoopback(address string) error {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {

@@ -43,7 +43,7 @@ type options struct {
 	control         string
 }
 
-// validate names what cannot be meant.
+// validate refuses flags that contradict each other.
 func (o options) validate() error {
 	switch {
 	case (o.fifo || o.sns) && o.source != "sqs":
@@ -53,9 +53,9 @@ func (o options) validate() error {
 	case o.queueURL != "" && o.source != "sqs":
 		return fmt.Errorf("-queue-url names an SQS queue, but -source is %q; leave one out", o.source)
 	case o.queueURL != "" && strings.HasSuffix(o.queueURL, fifoSuffix) != o.fifo:
-		return fmt.Errorf("-queue-url %s and -fifo do not agree: the name of a FIFO queue ends in %s, and no other does", o.queueURL, fifoSuffix)
+		return fmt.Errorf("-queue-url %s: use -fifo if and only if the name ends in %s", o.queueURL, fifoSuffix)
 	case o.ledger != "" && (o.store == "memory" || o.table == "" && !endpointSet("DYNAMODB")):
-		return errors.New("-ledger keeps the provider's refunds over runs, but the records are in this process and end with it: " +
+		return errors.New("-ledger keeps the provider's refunds between runs, but the records end with this process: " +
 			"a second run would pay again; use -table or AWS_ENDPOINT_URL with it")
 	case o.control != "":
 		return checkLoopback(o.control)

@@ -20,7 +20,7 @@ var bundled []byte
 type request struct {
 	Attributes map[string]string `json:"attributes"`
 	Body       json.RawMessage   `json:"body"` // sent as it stands
-	Text       string            `json:"text"` // instead of Body: for bodies that are no JSON
+	Text       string            `json:"text"` // replaces Body if the body is not JSON
 }
 
 func (r request) payload() []byte {
@@ -30,10 +30,10 @@ func (r request) payload() []byte {
 	return r.Body
 }
 
-// charge is what the request is about: the refunds of one charge are to run in order. "" if it cannot be read.
+// charge returns the request's charge, or "" if the body is malformed.
 func (r request) charge() string {
 	var body struct{ Charge string }
-	_ = json.Unmarshal(r.payload(), &body) // what is no refund is sent all the same: the worker has to refuse it
+	_ = json.Unmarshal(r.payload(), &body) // Malformed requests are sent too. The worker must refuse them.
 	return body.Charge
 }
 

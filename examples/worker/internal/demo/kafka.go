@@ -19,19 +19,19 @@ const (
 	partitions   = 6
 )
 
-// kafkaTopic is a topic of the brokers that are named, or of one in this process.
+// kafkaTopic opens the topic at the given brokers. Without brokers, it starts one in this process.
 func kafkaTopic(ctx context.Context, brokers string) (queue.Source, sender, string, error) {
 	addresses, where := strings.Split(brokers, ","), "the Kafka topic "+defaultTopic+" at "+brokers
 	if brokers == "" {
-		broker, err := kfake.NewCluster(kfake.NumBrokers(1)) // listens on 127.0.0.1; a service has no need of this package
+		broker, err := kfake.NewCluster(kfake.NumBrokers(1)) // It listens on 127.0.0.1.
 		if err != nil {
 			return nil, nil, "", err
 		}
 		addresses, where = broker.ListenAddrs(), "a Kafka topic in this process"
 	}
-	// Brokers that ask for TLS or a password are told here: kgo.DialTLS(), kgo.SASL(…).
+	// Add kgo.DialTLS() or kgo.SASL(…) here if your brokers need them.
 	options := []kgo.Opt{
-		// What a killed worker had is free when its session ends. Like the other times of this example it is short; Kafka's default is 45 s.
+		// A short session frees a killed worker's partitions sooner. Kafka's default is 45 s.
 		kgo.SessionTimeout(6 * time.Second), kgo.HeartbeatInterval(2 * time.Second),
 	}
 	producer, err := kgo.NewClient(append(options, kgo.SeedBrokers(addresses...))...)
@@ -47,8 +47,7 @@ func kafkaTopic(ctx context.Context, brokers string) (queue.Source, sender, stri
 	return src, sendKafka(producer), where, err
 }
 
-// sendKafka sends as a producer would: key and tenant as headers, and when the operation was made. The record's own key is the charge, so
-// that the refunds of one charge run in order.
+// sendKafka sends the attributes as headers. The charge is the Kafka key, so that its refunds run in order.
 func sendKafka(producer *kgo.Client) sender {
 	return func(ctx context.Context, reqs []request) (ids []string, err error) {
 		var records []*kgo.Record

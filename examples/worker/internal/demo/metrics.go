@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/telemetry"
 )
 
-// metrics serves what the worker counts to a Prometheus.
+// metrics serves the worker's metrics to Prometheus.
 type metrics struct {
 	*telemetry.Telemetry
 
@@ -30,7 +30,7 @@ type metrics struct {
 	url    string
 }
 
-// serveMetrics listens before the worker starts, so that an address that is taken is told at once.
+// serveMetrics listens before the worker starts, so that a busy port fails at once.
 func serveMetrics(ctx context.Context, o options) (*metrics, error) {
 	registry := prometheus.NewRegistry()
 	reader, err := exporter.New(exporter.WithRegisterer(registry), exporter.WithoutScopeInfo())
@@ -39,7 +39,8 @@ func serveMetrics(ctx context.Context, o options) (*metrics, error) {
 	}
 	names := map[string]string{"sqs": telemetry.SQS, "kafka": telemetry.Kafka, "memory": "memory"}
 	tel, err := telemetry.New(telemetry.Config{
-		System: names[o.source], Destination: defaultQueue, MeterProvider: metric.NewMeterProvider(metric.WithReader(reader)),
+		System: names[o.source], Destination: defaultQueue,
+		MeterProvider: metric.NewMeterProvider(metric.WithReader(reader)),
 	})
 	if err != nil {
 		return nil, err
@@ -51,12 +52,13 @@ func serveMetrics(ctx context.Context, o options) (*metrics, error) {
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
-	m := &metrics{Telemetry: tel, mux: mux, server: &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}, url: "http://" + l.Addr().String() + "/metrics"}
+	m := &metrics{Telemetry: tel, mux: mux, url: "http://" + l.Addr().String() + "/metrics"}
+	m.server = &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}
 	go func() { _ = m.server.Serve(l) }() // ends with close
 	return m, nil
 }
 
-// watch adds what the consumer and its source know of themselves.
+// watch adds the probes, and the gauges of the consumer and its source.
 func (m *metrics) watch(w *consumer.Consumer, source queue.Source) error {
 	serveProbes(m.mux, w)
 	err := m.Watch(operation, w)
@@ -69,7 +71,7 @@ func (m *metrics) watch(w *consumer.Consumer, source queue.Source) error {
 	return err
 }
 
-// linger leaves time to look: this worker ends with its input, others do not.
+// linger keeps the metrics available after the input is done.
 func (m *metrics) linger(ctx context.Context, stderr io.Writer) {
 	fmt.Fprintf(stderr, "metrics: %s until interrupted\n", m.url)
 	<-ctx.Done()

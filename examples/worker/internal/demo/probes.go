@@ -7,8 +7,8 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 )
 
-// serveProbes answers liveness and readiness checks, such as those of Kubernetes. A worker that is not live can be mended by a restart; one that is
-// not ready waits for its broker or its store, and a restart would only lose what it holds.
+// serveProbes answers liveness and readiness checks. Restart a worker that is not live. A worker that is not ready
+// waits for its broker or its store, and a restart would not help.
 func serveProbes(mux *http.ServeMux, w *consumer.Consumer) {
 	answer := func(rw http.ResponseWriter, ok bool, text string) {
 		if !ok {
@@ -26,7 +26,7 @@ func serveProbes(mux *http.ServeMux, w *consumer.Consumer) {
 	})
 }
 
-// state says in a word what is wrong. The errors are in the log: others than operators may ask here.
+// state names the problem briefly. It leaves out error texts, because anybody may call a probe.
 func state(h consumer.Health) string {
 	switch {
 	case !h.Live():

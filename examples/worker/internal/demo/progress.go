@@ -29,7 +29,8 @@ func (p *progress) set(finished int, c counts, unknown int) {
 	if p.bar == nil {
 		return
 	}
-	p.bar.Describe(fmt.Sprintf("%d runs, %d replayed, %d dead letters, %d unknown", c.runs, c.replayed, c.deadLettered, unknown))
+	p.bar.Describe(fmt.Sprintf("%d runs, %d replayed, %d dead letters, %d unknown",
+		c.runs, c.replayed, c.deadLettered, unknown))
 	_ = p.bar.Set(finished)
 }
 

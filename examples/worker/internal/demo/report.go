@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/examples/worker/internal/bank"
 )
 
-// summary proves the run: what the records say, beside what the provider's own ledger says.
+// summary compares the records with the provider's ledger.
 type summary struct {
 	Operations    int     `json:"operations"`
 	Failed        int     `json:"failed"`
@@ -27,7 +27,7 @@ type summary struct {
 	Seconds       float64 `json:"seconds"`
 }
 
-// summarise reads every record anew: what a worker believes is no proof.
+// summarise reads every record from the store, so that the result does not rest on the worker's own counts.
 func summarise(ctx context.Context, ledger *dedupe.Ledger, watch *tracker, provider *bank.Bank) (summary, error) {
 	c, keys, waiting := watch.snapshot()
 	s := summary{
@@ -57,7 +57,7 @@ func summarise(ctx context.Context, ledger *dedupe.Ledger, watch *tracker, provi
 	return s, nil
 }
 
-// print ends with an error if the run did not keep the promise.
+// print returns an error unless every refund took effect once.
 func (s summary) print(w io.Writer, asJSON bool) error {
 	if asJSON {
 		line, err := json.Marshal(s)
@@ -69,7 +69,8 @@ func (s summary) print(w io.Writer, asJSON bool) error {
 		s.table(w)
 	}
 	if s.DoubleEffects != 0 || s.Effects != s.Operations || s.InFlight != 0 || s.Unknown != 0 {
-		return fmt.Errorf("%d effects for %d completed operations, %d double, %d unknown, %d in flight: not every refund took effect once",
+		return fmt.Errorf("not every refund took effect once: "+
+			"%d effects for %d completed operations, %d double, %d unknown, %d in flight",
 			s.Effects, s.Operations, s.DoubleEffects, s.Unknown, s.InFlight)
 	}
 	return nil
@@ -92,6 +93,7 @@ func (s summary) table(w io.Writer) {
 	_ = tw.Flush()
 	fmt.Fprintf(w, "in %.1f seconds\n", s.Seconds)
 	if s.DoubleEffects == 0 && s.Effects == s.Operations {
-		fmt.Fprintf(w, "\nEvery refund took effect once: %d completed, %d in the provider's ledger.\n", s.Operations, s.Effects)
+		fmt.Fprintf(w, "\nEvery refund took effect once: %d completed, %d in the provider's ledger.\n",
+			s.Operations, s.Effects)
 	}
 }

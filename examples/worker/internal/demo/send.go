@@ -16,7 +16,7 @@ import (
 
 type sender = func(context.Context, []request) ([]string, error)
 
-// sendSQS sends as a producer would: key and tenant as attributes, and when the operation was made.
+// sendSQS sends requests as a producer would.
 func sendSQS(client *awssqs.Client, url string, o options) sender {
 	return func(ctx context.Context, reqs []request) ([]string, error) {
 		in := &awssqs.SendMessageBatchInput{QueueUrl: &url}
@@ -26,7 +26,7 @@ func sendSQS(client *awssqs.Client, url string, o options) sender {
 				MessageAttributes: map[string]types.MessageAttributeValue{},
 			}
 			for name, v := range r.Attributes {
-				e.MessageAttributes[name] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: aws.String(v)}
+				e.MessageAttributes[name] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &v}
 			}
 			if o.sns {
 				if err := notified(&e, r); err != nil {
@@ -43,7 +43,8 @@ func sendSQS(client *awssqs.Client, url string, o options) sender {
 			return nil, err
 		}
 		if len(out.Failed) > 0 {
-			return nil, fmt.Errorf("%d of %d messages were refused: %s", len(out.Failed), len(reqs), aws.ToString(out.Failed[0].Message))
+			return nil, fmt.Errorf("%d of %d messages were refused: %s",
+				len(out.Failed), len(reqs), aws.ToString(out.Failed[0].Message))
 		}
 		var ids []string
 		for _, s := range out.Successful {
@@ -53,14 +54,14 @@ func sendSQS(client *awssqs.Client, url string, o options) sender {
 	}
 }
 
-// ordered: the refunds of one charge run in order. Every message has a deduplication id of its own, so that the duplicates of the
-// input arrive: a FIFO queue itself would drop those of five minutes, and let all later ones through.
+// ordered puts the refunds of one charge into one group. Each message gets its own deduplication id. Otherwise SQS
+// would drop the input's duplicates for five minutes.
 func ordered(e *types.SendMessageBatchRequestEntry, r request) {
 	group := cmp.Or(r.charge(), "unreadable")
 	e.MessageGroupId, e.MessageDeduplicationId = &group, aws.String(rand.Text())
 }
 
-// notified makes of a message what SNS delivers of it to a queue without raw delivery: the attributes are then in the body.
+// notified wraps a message as SNS does without raw delivery. The attributes move into the body.
 // https://docs.aws.amazon.com/sns/latest/dg/sns-message-and-json-formats.html#http-notification-json
 func notified(e *types.SendMessageBatchRequestEntry, r request) error {
 	type attribute struct{ Type, Value string }
@@ -70,7 +71,8 @@ func notified(e *types.SendMessageBatchRequestEntry, r request) error {
 		MessageAttributes                  map[string]attribute
 	}{
 		Type: "Notification", MessageId: rand.Text(), TopicArn: "arn:aws:sns:us-east-1:000000000000:refunds",
-		Message: string(r.payload()), Timestamp: time.Now().UTC().Truncate(time.Millisecond), MessageAttributes: map[string]attribute{},
+		Message: string(r.payload()), Timestamp: time.Now().UTC().Truncate(time.Millisecond),
+		MessageAttributes: map[string]attribute{},
 	}
 	for name, v := range r.Attributes {
 		envelope.MessageAttributes[name] = attribute{"String", v}

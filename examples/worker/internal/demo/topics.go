@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// makeTopics makes those that are missing, with the brokers' own replication and retention.
+// makeTopics creates missing topics with the brokers' default replication and retention.
 func makeTopics(ctx context.Context, client *kgo.Client, names ...string) error {
 	admin := kadm.NewClient(client)
 	there, err := admin.ListTopics(ctx, names...)
@@ -35,7 +35,7 @@ func makeTopics(ctx context.Context, client *kgo.Client, names ...string) error 
 	return awaitTopics(ctx, client, missing)
 }
 
-// awaitTopics returns when every broker knows the topics. Each hears of them by itself, a moment later, and says until then that there are none.
+// awaitTopics waits until every broker knows the topics. Brokers learn of a new topic with a delay.
 func awaitTopics(ctx context.Context, client *kgo.Client, names []string) error {
 	req := kmsg.NewPtrMetadataRequest()
 	for _, name := range names {

@@ -12,16 +12,16 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// tracker counts what the consumer reports, and knows when everything is done with.
+// tracker counts the consumer's events and detects the end of the run.
 type tracker struct {
 	show  *progress
-	label string // of this run's keys: a server may hold messages of others
+	label string // ends this run's keys; a server may hold messages of other runs
 
 	mu       sync.Mutex
 	counts   counts
 	keys     map[dedupe.Key]bool
-	waiting  map[string]bool // messages sent and not done with
-	finished map[string]bool // done with, maybe before the sender heard of its id
+	waiting  map[string]bool // sent, but not finished
+	finished map[string]bool // A message can finish before the sender learns its id.
 	unknown  map[dedupe.Key]bool
 	sending  bool
 	done     chan struct{}
@@ -40,7 +40,7 @@ func newTracker(label string, show *progress) *tracker {
 	}
 }
 
-// delivery is told what became of each message.
+// delivery counts the end of one delivery.
 func (t *tracker) delivery(_ context.Context, e consumer.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -26,12 +26,12 @@ import (
 	memstore "github.com/claimonce/claimonce/store/memory"
 )
 
-// parts are what a run is wired of.
+// parts are the source, the store and the producer of a run.
 type parts struct {
 	source queue.Source
 	store  dedupe.Store
 	send   func(context.Context, []request) (ids []string, err error)
-	where  string // for people
+	where  string // describes the source and the store
 }
 
 func newLabel() string { return strings.ToLower(rand.Text()[:8]) }
@@ -84,8 +84,8 @@ func (e *embedded) config() aws.Config {
 	}
 }
 
-// endpointSet: the environment names a server for a service, so the example may use its default names there. Without one it
-// never touches an AWS account unless a flag names what to use.
+// endpointSet reports whether the environment names a server for a service. The example uses its default names only
+// on such a server. It never touches an AWS account unless a flag names the queue or the table.
 func endpointSet(service string) bool {
 	return os.Getenv("AWS_ENDPOINT_URL") != "" || os.Getenv("AWS_ENDPOINT_URL_"+service) != ""
 }
@@ -119,12 +119,13 @@ func sqsQueue(ctx context.Context, o options, local *embedded) (queue.Source, se
 		name := defaultQueue + suffix
 		out, err := client.GetQueueUrl(ctx, &awssqs.GetQueueUrlInput{QueueName: &name})
 		if err != nil {
-			return nil, nil, "", fmt.Errorf("the queue %s: %w; make it with go run ./localstack/setup -queue %s", name, err, name)
+			return nil, nil, "", fmt.Errorf("the queue %s: %w; make it with go run ./localstack/setup -queue %s",
+				name, err, name)
 		}
 		url = aws.ToString(out.QueueUrl)
 	}
-	// A worker of its own would say sqs.Open(ctx, url). This one ends as soon as its input is done, and some local servers hand
-	// the next run's messages to the poll that it leaves behind: a short poll leaves none.
+	// Some local servers hand the next run's messages to a poll that this run left behind. A short poll avoids that.
+	// A long-running worker can simply call sqs.Open.
 	cfg.WaitTime = time.Second
 	src, err := sqs.New(client, url, cfg)
 	return src, sendSQS(client, url, o), "the " + kind + " " + url, err
@@ -171,7 +172,8 @@ func makeQueue(ctx context.Context, client *awssqs.Client, suffix string) (url s
 	out, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{
 		QueueName: aws.String(defaultQueue + suffix), Attributes: kindOf(suffix, map[string]string{
 			"VisibilityTimeout": "60",
-			"RedrivePolicy":     fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`, attrs.Attributes["QueueArn"]),
+			"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`,
+				attrs.Attributes["QueueArn"]),
 		}),
 	})
 	if err != nil {
@@ -180,7 +182,7 @@ func makeQueue(ctx context.Context, client *awssqs.Client, suffix string) (url s
 	return aws.ToString(out.QueueUrl), nil
 }
 
-// kindOf adds what makes a queue FIFO. It cannot be asked of a standard queue, not even with the value false.
+// kindOf adds the FIFO attribute. A standard queue refuses this attribute, even with the value false.
 func kindOf(suffix string, attrs map[string]string) map[string]string {
 	all := map[string]string{}
 	maps.Copy(all, attrs)
@@ -190,7 +192,7 @@ func kindOf(suffix string, attrs map[string]string) map[string]string {
 	return all
 }
 
-// memoryQueue is the same without SQS.
+// memoryQueue returns an in-memory source and its producer.
 func memoryQueue() (queue.Source, sender) {
 	q := memsource.New(memsource.Config{})
 	return q.Source(), func(_ context.Context, reqs []request) ([]string, error) {

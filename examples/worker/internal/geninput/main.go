@@ -28,10 +28,11 @@ func pick(rnd *rand.Rand, from ...string) string { return from[rnd.IntN(len(from
 
 func (g *generator) tenant() string { return pick(g.rnd, "acme", "globex", "initech") }
 
-// key has the form of a UUIDv4, as a producer makes it; a real one comes from a cryptographic source.
+// key looks like a UUIDv4. A real key needs a cryptographic random source.
 func (g *generator) key() string {
 	a, b := g.rnd.Uint64(), g.rnd.Uint64()
-	return fmt.Sprintf("%08x-%04x-4%03x-%x%03x-%012x", a>>32, a>>16&0xffff, a&0xfff, 8+b>>62, b>>48&0xfff, b&0xffffffffffff)
+	return fmt.Sprintf("%08x-%04x-4%03x-%x%03x-%012x",
+		a>>32, a>>16&0xffff, a&0xfff, 8+b>>62, b>>48&0xfff, b&0xffffffffffff)
 }
 
 func (g *generator) body(charge string) string {
@@ -94,7 +95,10 @@ func write(w *bufio.Writer) error {
 func (g *generator) sameKeyTwoTenants(n int) {
 	for range n {
 		a := g.request("")
-		b := line{Attributes: map[string]string{"Idempotency-Key": a.Attributes["Idempotency-Key"]}, Body: json.RawMessage(g.body(g.charge("")))}
+		b := line{
+			Attributes: map[string]string{"Idempotency-Key": a.Attributes["Idempotency-Key"]},
+			Body:       json.RawMessage(g.body(g.charge(""))),
+		}
 		a.Attributes["Tenant"], b.Attributes["Tenant"] = "acme", "globex"
 		g.out = append(g.out, a, b)
 	}
@@ -118,7 +122,7 @@ func (g *generator) plain(n int) []line {
 	var found []line
 	for _, i := range g.rnd.Perm(len(g.out)) {
 		l := g.out[i]
-		// {"charge":"ch_ and twelve hexadecimal digits: one that the provider treats as any other
+		// An ordinary charge is {"charge":"ch_ followed by twelve hexadecimal digits.
 		if len(found) < n && len(l.Body) > 26 && isHex(l.Body[14:26]) {
 			found = append(found, l)
 		}
@@ -147,8 +151,10 @@ func (g *generator) reusedKeys(n int) {
 func (g *generator) otherSpelling() {
 	attrs := map[string]string{"Idempotency-Key": g.key(), "Tenant": "acme"}
 	g.out = append(g.out,
-		line{Attributes: attrs, Body: json.RawMessage(`{"charge":"ch_7d1f00c0ffee","amount":4200,"currency":"EUR","reason":"damaged"}`)},
-		line{Attributes: attrs, Body: json.RawMessage(`{"reason":"damaged","currency":"EUR","amount":4200.0,"charge":"ch_7d1f00c0ffee"}`)})
+		line{Attributes: attrs, Body: json.RawMessage(
+			`{"charge":"ch_7d1f00c0ffee","amount":4200,"currency":"EUR","reason":"damaged"}`)},
+		line{Attributes: attrs, Body: json.RawMessage(
+			`{"reason":"damaged","currency":"EUR","amount":4200.0,"charge":"ch_7d1f00c0ffee"}`)})
 }
 
 func (g *generator) garbage() {
