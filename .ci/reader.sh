@@ -7,15 +7,15 @@ set -euo pipefail
 output=$2
 parallel=()
 
-# await FILE OFFSET waits until each line of FILE has appeared in the output after OFFSET.
+# await FILE OFFSET waits until each line of FILE has appeared in the output after OFFSET. It ignores repeated spaces.
 await() {
   local line deadline=$((SECONDS + 300))
   while IFS= read -r line; do
-    until [[ $(tail -c "+$(($2 + 1))" "$output") == *"$line"* ]]; do
+    until [[ $(tail -c "+$(($2 + 1))" "$output" | tr -s ' ') == *"$line"* ]]; do
       [ "$SECONDS" -lt "$deadline" ] || { printf 'the output never showed: %s\n' "$line" && return 1; }
       sleep 0.1
     done
-  done <"$1"
+  done < <(tr -s ' ' <"$1")
 }
 
 # A failed block must not leave the page's servers running.
