@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// app is what the commands share. Tests replace all that leads out of the process.
+// app holds what the commands share. Tests replace its connections to the outside.
 type app struct {
 	in       io.Reader
 	out, err io.Writer
@@ -29,7 +29,7 @@ type app struct {
 	who      func() string
 
 	args  []string // as given, to be shown again
-	begun bool     // a command runs: what fails now is no misuse
+	begun bool     // a command has started, so an error is no usage error
 
 	table  string
 	asJSON bool
@@ -58,7 +58,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 	return a.exit(ctx, root.ExecuteContext(ctx))
 }
 
-// logger is for what a person should hear of beside the answer.
+// logger returns the logger for warnings beside a command's output.
 func (a *app) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(a.err, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
@@ -71,8 +71,7 @@ func (a *app) store(ctx context.Context) (*dynamo.Store, error) {
 	return dynamo.New(dynamodb.NewFromConfig(cfg), a.table, dynamo.Config{})
 }
 
-// ledger reads, and decides where observe is told of it. It never claims, so that its mode decides nothing; how long an outcome is
-// remembered the records say themselves.
+// ledger returns a ledger that reports decisions to observe. It never claims, so its mode does not matter.
 func (a *app) ledger(ctx context.Context, observe func(context.Context, dedupe.Observation)) (*dedupe.Ledger, error) {
 	store, err := a.store(ctx)
 	if err != nil {

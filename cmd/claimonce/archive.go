@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// archived is a line of an archive: the record, and its result as it is stored. What a Codec sealed stays sealed.
+// archived is one line of an archive: a record and its stored result. A sealed result stays sealed.
 type archived struct {
 	view
 
@@ -46,22 +46,24 @@ type archiving struct {
 func (a *app) archive() *cobra.Command {
 	r := &archiving{}
 	cmd := &cobra.Command{
-		Use: "archive --to FILE", Short: "Copy settled records to a file, and take expired ones out of the table", Args: noKey,
-		Long: `archive appends completed and failed records to a file, with their results as they are stored: one JSON object a line. With --remove those that have expired are
-then deleted from the table; the others still answer duplicates, and stay until they expire. A record that is archived twice has the same id and revision.
+		Use: "archive --to FILE", Short: "Copy finished records to a file, and remove expired ones", Args: noKey,
+		Long: `archive appends completed and failed records to a file, with their stored results, as one JSON
+object a line. --remove then deletes the expired ones from the table. The others stay, because they
+still answer duplicates. A record that is archived twice has the same id and revision.
 
-Records whose keys were voided at the provider never expire, since a new one would begin at void keys. --remove takes the results out of them once the last claim is longer ago than the window;
-duplicates are then answered without one.
+A record whose keys were voided at the provider never expires. Once its last claim is older than the
+window, --remove deletes only its result. Duplicates are then answered without one.
 
-A table's TTL deletes within days of the expiry: archive more often than your window is long. It may be interrupted, and says then how to go on. It costs half a read unit for
-each 4 KiB of the table, and the reads of results that are kept apart.`,
+A table's TTL deletes records within days of their expiry, so archive at least once per window. If
+you interrupt archive, it says how to continue. It costs half a read unit for each 4 KiB of the
+table, plus the reads of results that are stored apart.`,
 		Example: `  claimonce archive --to refunds-2026.jsonl --older-than 7d
   claimonce archive --to refunds-2026.jsonl --remove`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&r.file, "to", "", "`file` that the records are appended to; required")
-	f.Var(&r.older, "older-than", "those alone whose last claim is longer ago, as in 48h or 7d")
-	f.BoolVar(&r.remove, "remove", false, "delete from the table what has expired, once its copy is on the disk")
+	f.Var(&r.older, "older-than", "only records whose last claim is older than this, as in 48h or 7d")
+	f.BoolVar(&r.remove, "remove", false, "delete expired records once their copies are on disk")
 	r.flags(cmd, 500, "copy so many")
 	w := a.witnessFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -103,7 +105,9 @@ func (a *app) archiveAll(ctx context.Context, r *archiving) (err error) {
 		if err != nil {
 			return from, 0, err
 		}
-		found.Records = slices.DeleteFunc(found.Records, func(rec dedupe.Record) bool { return rec.Result != nil && rec.Result.Omitted == dynamo.OmittedArchived })
+		found.Records = slices.DeleteFunc(found.Records, func(rec dedupe.Record) bool {
+			return rec.Result != nil && rec.Result.Omitted == dynamo.OmittedArchived
+		})
 		if err := appendAll(ctx, file, store, pace, found.Records, now); err != nil {
 			return from, found.Read, err
 		}
@@ -116,7 +120,7 @@ func (a *app) archiveAll(ctx context.Context, r *archiving) (err error) {
 		return found.Next, found.Read, nil
 	})
 	if a.asJSON {
-		_ = a.print(map[string]int{"copied": r.copied, "removed": r.removed, "stripped": r.stripped}) // what is known of it
+		_ = a.print(map[string]int{"copied": r.copied, "removed": r.removed, "stripped": r.stripped})
 	} else {
 		fmt.Fprintf(a.out, "%d records copied to %s, %d removed from the table\n", r.copied, r.file, r.removed)
 		if r.stripped > 0 {
@@ -126,8 +130,10 @@ func (a *app) archiveAll(ctx context.Context, r *archiving) (err error) {
 	return err
 }
 
-// shed takes out of the table what is not needed there any more.
-func (r *archiving) shed(ctx context.Context, store *dynamo.Store, rules dedupe.Rules, rec dedupe.Record, now time.Time) (err error) {
+// shed deletes an archived record or its result, if the table no longer needs it.
+func (r *archiving) shed(
+	ctx context.Context, store *dynamo.Store, rules dedupe.Rules, rec dedupe.Record, now time.Time,
+) (err error) {
 	done, n := false, &r.removed
 	switch {
 	case !r.remove:
@@ -143,8 +149,10 @@ func (r *archiving) shed(ctx context.Context, store *dynamo.Store, rules dedupe.
 	return err
 }
 
-// appendAll returns when the lines are on the disk: what follows may delete the records.
-func appendAll(ctx context.Context, file *os.File, store *dynamo.Store, pace *pace, recs []dedupe.Record, now time.Time) error {
+// appendAll returns only when the lines are on disk, because the caller may then delete the records.
+func appendAll(
+	ctx context.Context, file *os.File, store *dynamo.Store, pace *pace, recs []dedupe.Record, now time.Time,
+) error {
 	w := bufio.NewWriter(file)
 	for _, rec := range recs {
 		if err := pace.wait(ctx); err != nil {

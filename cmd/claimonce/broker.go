@@ -27,7 +27,8 @@ type broker struct {
 func (b *broker) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&b.queue, "queue", "", "`name` or URL of the SQS queue that the consumer receives from")
-	f.StringVar(&b.dead, "dead-letters", "", "`name` of the dead-letter queue (SQS; default: the one of the queue's redrive policy) or topic (Kafka)")
+	f.StringVar(&b.dead, "dead-letters", "",
+		"`name` of the dead-letter queue or topic; on SQS the default comes from the redrive policy")
 	f.BoolVar(&b.sns, "sns", false, "the queue's messages come from an SNS topic without raw delivery")
 	b.kafka.flags(f)
 }
@@ -35,7 +36,8 @@ func (b *broker) flags(cmd *cobra.Command) {
 func (b *broker) check() error {
 	switch {
 	case b.queue == "" && b.kafka.topic == "":
-		return usage("say where the messages belong: --queue for SQS, or --brokers, --topic and --dead-letters for Kafka")
+		return usage("say where the messages belong: " +
+			"--queue for SQS, or --brokers, --topic and --dead-letters for Kafka")
 	case b.queue != "" && (b.kafka.topic != "" || len(b.kafka.brokers) > 0):
 		return usage("--queue is of SQS, --brokers and --topic of Kafka: name one of them")
 	case b.queue == "":
@@ -46,10 +48,10 @@ func (b *broker) check() error {
 
 // ends are the two ends of a redrive.
 type ends struct {
-	name  string       // of where the messages go
-	home  queue.Source // whose rules count; nothing is received from it
+	name  string       // the destination's name
+	home  queue.Source // the destination; only its settings are read
 	dead  queue.Source
-	joins time.Duration // until the first can come
+	joins time.Duration // how long the first dead letter may take to arrive
 	back  func(ctx context.Context, m *queue.Message, keep []string) error
 }
 
@@ -90,15 +92,16 @@ func (b *broker) open(ctx context.Context, a *app) (*ends, error) {
 		settings.KeptBefore = cmp.Or(queue.time(types.QueueAttributeNameMessageRetentionPeriod), longestRetention)
 	}
 	settings.WaitTime, settings.Visibility = 2*time.Second, 15*time.Minute // time to read and to answer
-	// A poll that is cut off would take what is handed back at the end, and hide it for all that time.
+	// A cancelled poll could still receive the messages that we hand back at the end, and hide them again.
 	settings.CloseWait = settings.WaitTime
 	dead, err := sqs.New(client, deadURL, settings)
 	if err != nil {
 		return nil, err
 	}
-	return &ends{name: b.queue, home: home, dead: dead, back: func(ctx context.Context, m *queue.Message, keep []string) error {
+	back := func(ctx context.Context, m *queue.Message, keep []string) error {
 		return dead.Redrive(ctx, m, url, keep...)
-	}}, nil
+	}
+	return &ends{name: b.queue, home: home, dead: dead, back: back}, nil
 }
 
 func (b *broker) deadURL(ctx context.Context, client *awssqs.Client, home *sqs.Source) (string, error) {
@@ -107,12 +110,14 @@ func (b *broker) deadURL(ctx context.Context, client *awssqs.Client, home *sqs.S
 	}
 	url, err := home.DeadLetterURL(ctx)
 	if err == nil && url == "" {
-		err = usage("the queue %s has no redrive policy that tells where its dead letters are: name their queue with --dead-letters", b.queue)
+		err = usage("the queue %s has no redrive policy that tells where its dead letters are: "+
+			"name their queue with --dead-letters", b.queue)
 	}
 	return url, err
 }
 
-// longestRetention is for a queue that may not be asked: https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html
+// longestRetention is assumed if the queue's settings cannot be read:
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html
 const longestRetention = 14 * 24 * time.Hour
 
 func isFIFO(name string) bool { return strings.HasSuffix(name, ".fifo") }
@@ -128,7 +133,7 @@ func queueURL(ctx context.Context, client *awssqs.Client, name string) (string, 
 	return *out.QueueUrl, nil
 }
 
-// queueError tells a server that does not answer from one that does not know the queue: what is to be mended differs.
+// queueError tells an unreachable server from an unknown queue, because their fixes differ.
 func queueError(client *awssqs.Client, name string, err error) error {
 	api, answered := errors.AsType[smithy.APIError](err)
 	at := "in region " + client.Options().Region
@@ -139,7 +144,9 @@ func queueError(client *awssqs.Client, name string, err error) error {
 	case !answered:
 		return fmt.Errorf("SQS %s does not answer; check the network, and AWS_ENDPOINT_URL if it is set: %w", at, err)
 	case strings.Contains(api.ErrorCode(), "NonExistentQueue"), strings.Contains(api.ErrorCode(), "QueueDoesNotExist"):
-		return fmt.Errorf("there is no queue %s %s, or these credentials may not see it; check name, region and account: %w", name, at, err)
+		return fmt.Errorf("there is no queue %s %s, or these credentials may not see it; "+
+			"check name, region and account: %w", name, at, err)
 	}
-	return fmt.Errorf("SQS %s answers, but not about the queue %s; check credentials, and that they allow sqs:GetQueueUrl and sqs:GetQueueAttributes: %w", at, name, err)
+	return fmt.Errorf("SQS %s answers, but not about the queue %s; "+
+		"check credentials, and that they allow sqs:GetQueueUrl and sqs:GetQueueAttributes: %w", at, name, err)
 }

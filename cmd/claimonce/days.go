@@ -45,7 +45,7 @@ func (s *span) String() string {
 	return d.String()
 }
 
-// number is a rate, a price or a count on average. A flag of floats takes -1, NaN and Inf too: a pace that never waits, and a bill of nothing.
+// number is a flag for a rate, a price or an average. Unlike a float flag, it refuses -1, NaN and Inf.
 type number float64
 
 // Set implements pflag.Value.

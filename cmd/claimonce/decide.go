@@ -14,11 +14,11 @@ import (
 	"github.com/claimonce/claimonce/operator"
 )
 
-// A decision is what a person decides about one operation. It is shown first, and made only if that is said.
+// A decision is a command that changes one record. It shows a preview, and acts only with consent.
 type decision struct {
 	use, short, long, example string
 	flags                     func(cmd *cobra.Command)
-	// event is the decision about a record as it is now. warn is what to think of before.
+	// event returns the event for the current record, and a warning to show first.
 	event func(rec dedupe.Record, by, reason string) (ev dedupe.Event, warn string, err error)
 }
 
@@ -33,7 +33,7 @@ func (*app) applyFlags(cmd *cobra.Command, c *consent) {
 	cmd.Flags().BoolVar(&c.yes, "yes", false, "do it without asking, for scripts")
 }
 
-// given asks where --yes is not there.
+// given reports whether the user consents. With --apply it asks.
 func (c *consent) given(ctx context.Context, a *app, question string) (bool, error) {
 	switch {
 	case c.yes:
@@ -63,12 +63,14 @@ func (c *consent) given(ctx context.Context, a *app, question string) (bool, err
 func (a *app) decision(d decision) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: d.use + " KEY", Short: d.short, Example: d.example, Args: oneKey, ValidArgsFunction: a.completeKey,
-		Long: d.long + "\n\nWithout --apply or --yes it is only shown. The decision is made on the record as it was shown, or refused.",
+		Long: d.long + "\n\nWithout --apply or --yes, this is only a preview.\n" +
+			"The decision is refused if the record has changed since it was shown.",
 	}
 	s, c, w := a.scopeFlags(cmd), &consent{}, a.witnessFlags(cmd)
 	a.applyFlags(cmd, c)
 	cmd.Flags().Lookup("reason").Usage += " and whoever looks at the record later; required"
-	cmd.Flags().StringVar(&c.revision, "if-revision", "", "decide only if the record still has this `revision`, as it was shown before")
+	cmd.Flags().StringVar(&c.revision, "if-revision", "",
+		"decide only if the record still has this `revision`, as it was shown before")
 	if d.flags != nil {
 		d.flags(cmd)
 	}
@@ -98,15 +100,18 @@ func (a *app) decide(ctx context.Context, key dedupe.Key, d decision, c *consent
 	case rec.State == dedupe.StateAbsent:
 		return coded{exitNothing, errNothing}
 	case !strings.HasPrefix(rec.Revision, c.revision):
-		return refused("the record has changed since it was shown, so nothing was: look at it again with claimonce inspect %s", quoted([]string{key.StoreID()}))
+		return refused("the record has changed since it was shown, so nothing was: "+
+			"look at it again with claimonce inspect %s", quoted([]string{key.StoreID()}))
 	}
 	ev, warn, err := d.event(rec, w.by, w.reason)
 	if err != nil {
 		return err
 	}
 	next, err := operator.Preview(ledger, rec, ev)
-	if _, resolves := ev.(dedupe.Resolve); err != nil && resolves && (rec.State == dedupe.StateCompleted || rec.State == dedupe.StateFailed) {
-		return refused("it is settled already: it %s. To decide against that, see claimonce release --help and claimonce forget --help", rec.State)
+	if _, resolves := ev.(dedupe.Resolve); err != nil && resolves &&
+		(rec.State == dedupe.StateCompleted || rec.State == dedupe.StateFailed) {
+		return refused("its outcome is known: it %s. "+
+			"To overrule that, see claimonce release --help and claimonce forget --help", rec.State)
 	}
 	if err != nil {
 		return err
@@ -117,7 +122,8 @@ func (a *app) decide(ctx context.Context, key dedupe.Key, d decision, c *consent
 		return err
 	}
 	if !ok {
-		fmt.Fprintf(a.err, "\nNothing was changed. To do it:\n  claimonce %s --if-revision %.8s --apply\n", quoted(withoutConsent(a.args)), rec.Revision)
+		fmt.Fprintf(a.err, "\nNothing was changed. To do it:\n  claimonce %s --if-revision %.8s --apply\n",
+			quoted(withoutConsent(a.args)), rec.Revision)
 		return a.printIfJSON(next)
 	}
 	done, err := a.write(ctx, rec, ev, w)
@@ -170,8 +176,11 @@ func (a *app) plan(rec, next dedupe.Record, warn string, now time.Time) {
 			line("  begun", harmless(step))
 		}
 		line("  after it", after(next))
-		if next.State == dedupe.StateReleased && (rec.State == dedupe.StateUnknown || rec.State == dedupe.StateInProgress) {
-			line("  its message", fmt.Sprintf("comes back by itself within about %s, unless it is a dead letter by now: then %s", rough(comesBack(rec, now)), redriveOf(rec.Key)))
+		if next.State == dedupe.StateReleased &&
+			(rec.State == dedupe.StateUnknown || rec.State == dedupe.StateInProgress) {
+			line("  its message",
+				fmt.Sprintf("comes back by itself within about %s, unless it is a dead letter by now: then %s",
+					rough(comesBack(rec, now)), redriveOf(rec.Key)))
 		}
 		if !next.ExpiresAt.IsZero() {
 			line("  remembered until", moment(now, next.ExpiresAt))
@@ -206,7 +215,7 @@ func (a *app) printIfJSON(rec dedupe.Record) error {
 	return a.print(viewOf(rec))
 }
 
-// withoutConsent are the arguments of a first look, for the second one.
+// withoutConsent returns a preview's arguments, ready for the command that applies it.
 func withoutConsent(args []string) []string {
 	var kept []string
 	skip := false

@@ -22,11 +22,12 @@ func (a *app) resolve() *cobra.Command {
 	var status int
 	return a.decision(decision{
 		use: "resolve", short: "Say that an operation took effect",
-		long: `resolve settles an operation as completed: you have seen at the provider that it took effect. Its messages are answered as done from then on.
+		long: `resolve marks an operation as completed. Use it when the provider shows that it took effect. Its
+messages then count as duplicates.
 
-With --result its duplicates are answered with what it returned. If the operation is completed already, --result
-corrects the stored result, and nothing runs again. Leave --result out if your consumer has a Codec: this program
-cannot seal, and the consumer refuses an unsealed result.`,
+--result sets the result that duplicates get. If the operation is completed already, --result
+corrects the stored result, and nothing runs again. Leave --result out if your consumer has a Codec:
+this program cannot seal, and the consumer refuses an unsealed result.`,
 		example: `  claimonce resolve 4:acme6:refundorder-17 --reason 'refund re_91 is in their list'
   echo '{"id":"re_91"}' | claimonce resolve order-17 -o refund -t acme --reason 're_91' --result - --yes`,
 		flags: func(cmd *cobra.Command) {
@@ -40,7 +41,7 @@ cannot seal, and the consumer refuses an unsealed result.`,
 				return ev, "", nil
 			}
 			body, err := a.read(file)
-			if err == nil && kind == jsonType && !json.Valid(body) { // it cannot be taken back, and each duplicate would fail to read it
+			if err == nil && kind == jsonType && !json.Valid(body) { // Every duplicate would fail to read it.
 				err = usage("the result is no JSON: correct it, or say with --content-type what it is")
 			}
 			ev.Result = &dedupe.Result{Status: status, ContentType: kind, Body: body}
@@ -68,22 +69,27 @@ func (a *app) release() *cobra.Command {
 	var again bool
 	return a.decision(decision{
 		use: "release", short: "Say that an operation did not take effect, and may run again",
-		long: `release lets an operation run again: you have seen at the provider that it did not take effect, and that no request is on its way that still could.
-Its message runs it when it is delivered next, from the queue, the dead letters (see redrive) or its producer.`,
+		long: `release lets an operation run again. First check at the provider that it did not take effect and
+that no request is still in flight. It runs when its message next arrives: from the queue, from a
+redrive or from its producer.`,
 		example: `  claimonce release 4:acme6:refundorder-17 --reason 'not in their list, an hour after the time-out'`,
 		flags: func(cmd *cobra.Command) {
-			cmd.Flags().StringVar(&resend, "resend", "", "`who` sends the message again; required for an operation that was settled, since nothing else will run it")
-			cmd.Flags().BoolVar(&again, "second-effect", false, "release it although it took effect, to make the effect a second time")
+			cmd.Flags().StringVar(&resend, "resend", "",
+				"`who` sends the message again; required if it completed or failed")
+			cmd.Flags().BoolVar(&again, "second-effect", false,
+				"release it although it took effect, to make the effect a second time")
 		},
 		event: func(rec dedupe.Record, by, reason string) (dedupe.Event, string, error) {
-			settled := rec.State == dedupe.StateCompleted || rec.State == dedupe.StateFailed
+			finished := rec.State == dedupe.StateCompleted || rec.State == dedupe.StateFailed
 			switch {
-			case !settled:
+			case !finished:
 				return dedupe.Resolve{To: dedupe.StateReleased, Operator: by, Reason: reason}, lateWarning, nil
 			case rec.State == dedupe.StateCompleted && !again:
-				return nil, "", refused("it took effect (%s): released, it would do so a second time. If that is what you want, add --second-effect", rec.ClaimedAt.UTC().Format("2006-01-02 15:04"))
+				return nil, "", refused("it took effect (%s): released, it would do so a second time. "+
+					"If that is what you want, add --second-effect", rec.ClaimedAt.UTC().Format("2006-01-02 15:04"))
 			case resend == "":
-				return nil, "", usage("it is settled, so its message is gone: say with --resend who sends it again, for example --resend 'me, by redrive'")
+				return nil, "", usage("it has finished, so its message is gone: " +
+					"say with --resend who sends it again, for example --resend 'me, by redrive'")
 			}
 			ev := dedupe.Override{Action: dedupe.ActionRelease, Operator: by, Reason: reason, Resend: resend}
 			if rec.State == dedupe.StateCompleted {
@@ -94,13 +100,15 @@ Its message runs it when it is delivered next, from the queue, the dead letters 
 	})
 }
 
-const lateWarning = "Make sure that no request to the provider is still on its way: it would take effect beside the next run."
+const lateWarning = "Make sure that no request to the provider is still on its way: " +
+	"it would take effect beside the next run."
 
 func (a *app) fail() *cobra.Command {
 	return a.decision(decision{
 		use: "fail", short: "Say that an operation did not take effect, and never shall",
-		long: `fail settles an operation as failed: it did not take effect, no request is on its way that still could, and it is not to run again. Its messages
-go to the dead letters with your reason.`,
+		long: `fail marks an operation as failed, so that it never runs again. First check at the provider that it
+did not take effect and that no request is still in flight. Its messages go to the dead-letter queue
+with your reason.`,
 		example: `  claimonce fail 4:acme6:refundorder-17 --reason 'the account is closed; paid by cheque'`,
 		event: func(_ dedupe.Record, by, reason string) (dedupe.Event, string, error) {
 			return dedupe.Resolve{To: dedupe.StateFailed, Operator: by, Reason: reason}, "", nil
@@ -112,11 +120,12 @@ func (a *app) forget() *cobra.Command {
 	var resend string
 	return a.decision(decision{
 		use: "forget", short: "Free a key for a corrected request",
-		long: `forget drops what a settled or released operation was asked for, so that a corrected request may use its key. Without it such a request is refused,
-since one key must not stand for two requests. What is unknown has to be settled first.`,
+		long: `forget lets a corrected request use the key of a completed, failed or released operation. Normally a
+different request with the same key is refused. If the outcome is unknown, use resolve, release or
+fail first.`,
 		example: `  claimonce forget 4:acme6:refundorder-17 --reason 'wrong amount' --resend 'the shop, corrected'`,
 		flags: func(cmd *cobra.Command) {
-			cmd.Flags().StringVar(&resend, "resend", "", "`who` sends the corrected request; required, since nothing else will run it")
+			cmd.Flags().StringVar(&resend, "resend", "", "`who` sends the corrected request; required")
 		},
 		event: func(rec dedupe.Record, by, reason string) (dedupe.Event, string, error) {
 			if resend == "" {
@@ -134,8 +143,9 @@ since one key must not stand for two requests. What is unknown has to be settled
 func (a *app) dismiss() *cobra.Command {
 	return a.decision(decision{
 		use: "dismiss", short: "Take an operation off the list that nobody needs to run any more",
-		long: `dismiss takes a released operation off the list of what needs a person, and lets its record expire. Of a completed one whose messages are not sent it
-says that they need not be (any more). What is unknown has to be settled first.`,
+		long: `dismiss takes a released operation off the attention list and lets its record expire. For a
+completed operation, it drops the unsent outgoing messages. If the outcome is unknown, use resolve,
+release or fail first.`,
 		example: `  claimonce dismiss 4:acme6:refundorder-17 --reason 'the customer withdrew the order'`,
 		event: func(rec dedupe.Record, by, reason string) (dedupe.Event, string, error) {
 			warn := ""

@@ -18,9 +18,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A finding is one thing that is not as it should be, with what to do.
+// A finding is a problem and its fix.
 type finding struct {
-	Wrong bool   `json:"wrong"` // else it is worth knowing
+	Wrong bool   `json:"wrong"` // false for a mere note
 	What  string `json:"what"`
 	Fix   string `json:"fix,omitempty"`
 }
@@ -32,14 +32,14 @@ type checkup struct {
 	ledger dedupe.Config
 	table  string
 	sample bool
-	// asWorker: these credentials are the worker's own. An operator's need not do all that a worker does.
+	// asWorker means that the credentials are the worker's. An operator needs fewer permissions.
 	asWorker bool
 
 	probeFor span
 	probeTo  string
 
 	found  []finding
-	looked []string // at what
+	looked []string // the things that were checked
 }
 
 func (c *checkup) wrong(bad bool, what, fix string) {
@@ -59,18 +59,19 @@ func (a *app) doctor() *cobra.Command {
 	var lease, renew, skew span
 	cmd := &cobra.Command{
 		Use: "doctor", Short: "Find mistakes in queue, table and worker settings", Args: noKey,
-		Long: `doctor looks at the queue or topic, its dead letters, the table and this machine's clock, compares them with the settings of your worker, and names what is wrong with the fix.
-It changes nothing, and ends with 1 if something is wrong.
+		Long: `doctor compares your worker's settings with the queue or topic, its dead letters, the table and this
+machine's clock. It names each problem and its fix. It changes nothing, and exits with 1 if
+something is wrong.
 
-Permissions are those of the credentials that it runs with, so run it with the worker's: with --as-worker, and with the queue's URL in place of its name, which a worker need not
-look up. To learn of them it makes calls that are refused whatever they allow: one write whose condition is never true, and calls of SQS with values that it does not take. A
-permission that is said to be missing is missing; only --sample and --probe show that messages can be received.
+To check the worker's permissions, use its credentials, --as-worker and the queue's URL instead of
+its name. doctor then makes calls that can never succeed, and looks at why they are refused. This
+proves that a permission is missing. Only --sample and --probe prove that messages can be received.
 
---sample receives up to ten messages of the SQS queue, looks whether and how they are keyed, and hands them back at once; that counts as a receive of each. Of a Kafka topic it
-reads up to ten of the latest records, in no consumer group.
+--sample checks the keys of up to ten messages. On SQS it receives them and hands them back at once,
+which raises their receive count. On Kafka it reads the latest records without a consumer group.
 
---probe sends one message, which no handler is run for, and waits until a running worker of yours has answered what of key, tenant and time arrived: bridges and topics on the
-way can strip attributes without a word.`,
+--probe sends one message and waits for a running worker to report whether key, tenant and time
+arrived. No handler runs for it. Use it if a bridge or a topic on the way might strip attributes.`,
 		Example: `  claimonce doctor --operation refund --queue refunds
   claimonce doctor -o refund --queue refunds --window 15d --lease 2m --attempts 10 --sample
   claimonce doctor -o refund --queue refunds --probe 1m --probe-to orders
@@ -85,9 +86,10 @@ way can strip attributes without a word.`,
 	f.Var(&skew, "skew-margin", "the worker's Ledger.SkewMargin, if it is set")
 	f.IntVar(&c.ledger.AttemptBound, "attempts", 0, "the worker's Ledger.AttemptBound, if it is set")
 	f.BoolVar(&c.sample, "sample", false, "look at some messages, too")
-	f.BoolVar(&c.asWorker, "as-worker", false, "these credentials are the worker's: look at all that it needs of them on SQS")
-	f.Var(&c.probeFor, "probe", "send one message over the real path, and wait so long for a worker's answer")
-	f.StringVar(&c.probeTo, "probe-to", "", "`name` of the queue or topic that producers send to, if the path begins elsewhere")
+	f.BoolVar(&c.asWorker, "as-worker", false, "these are the worker's credentials: check its SQS permissions too")
+	f.Var(&c.probeFor, "probe", "send one message over the real path, and wait this long for a worker's answer")
+	f.StringVar(&c.probeTo, "probe-to", "",
+		"`name` of the queue or topic that producers send to, if the path begins elsewhere")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if c.rules.scope.operation == "" {
 			return usage("name the operation with --operation, as the consumer has it")
@@ -95,7 +97,8 @@ way can strip attributes without a word.`,
 		if err := c.broker.check(); err != nil {
 			return err
 		}
-		c.ledger.Lease, c.ledger.RenewEvery, c.ledger.SkewMargin = time.Duration(lease), time.Duration(renew), time.Duration(skew)
+		c.ledger.Lease, c.ledger.RenewEvery = time.Duration(lease), time.Duration(renew)
+		c.ledger.SkewMargin = time.Duration(skew)
 		c.table = a.table
 		if err := a.examine(cmd.Context(), c); err != nil {
 			return err
@@ -105,7 +108,7 @@ way can strip attributes without a word.`,
 	return cmd
 }
 
-// examine goes on where something is missing: all that is wrong is to be said at once.
+// examine carries on after a problem, so that one run reports them all.
 func (a *app) examine(ctx context.Context, c *checkup) error {
 	home, err := a.home(ctx, c)
 	if err != nil || home == nil {
@@ -145,7 +148,7 @@ func (a *app) examine(ctx context.Context, c *checkup) error {
 	return nil
 }
 
-// home is the source that the worker has; nil if there is none to look at, which is a finding.
+// home opens the worker's source. If there is none, it adds a finding and returns nil.
 func (a *app) home(ctx context.Context, c *checkup) (queue.Source, error) {
 	if c.broker.queue == "" {
 		opts, err := c.broker.kafka.access(a.env("CLAIMONCE_KAFKA_PASSWORD"))
@@ -154,7 +157,10 @@ func (a *app) home(ctx context.Context, c *checkup) (queue.Source, error) {
 		}
 		k := c.broker.kafka
 		c.saw("the topic " + k.topic + " and its dead letters")
-		return kafka.New(kafka.Config{Brokers: k.brokers, Group: "claimonce-doctor", Topics: []string{k.topic}, DeadLetter: c.broker.dead, Options: append(opts, a.kafka...)})
+		return kafka.New(kafka.Config{
+			Brokers: k.brokers, Group: "claimonce-doctor", Topics: []string{k.topic}, DeadLetter: c.broker.dead,
+			Options: append(opts, a.kafka...),
+		})
 	}
 	cfg, err := a.aws(ctx, "SQS")
 	if err != nil {
@@ -221,7 +227,9 @@ func (c *checkup) clock(ahead time.Duration, known bool) {
 	if margin == 0 {
 		margin = 5 * time.Second
 	}
-	c.wrong(known && ahead.Abs() > margin, fmt.Sprintf("this machine's clock is off by %v: a worker here would take nothing over", ahead), "set the clock, by NTP for example")
+	c.wrong(known && ahead.Abs() > margin,
+		fmt.Sprintf("this machine's clock is off by %v: a worker here would take nothing over", ahead),
+		"set the clock, by NTP for example")
 }
 
 func (a *app) diagnosis(c *checkup) error {

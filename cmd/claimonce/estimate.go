@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// load is what an estimate is made of. docs/costs.md counts the same paths on a server that bills as DynamoDB does.
+// load is the input of an estimate. docs/costs.md has the measured counts behind it.
 type load struct {
 	rate       float64 // operations a second
 	duplicates float64 // for each operation
@@ -25,7 +25,7 @@ type load struct {
 type prices struct{ write, read, storage, sqs, fifo float64 }
 
 const (
-	recordBytes = 600 // of a settled record with a short key and no result, with its names and what DynamoDB adds to each item
+	recordBytes = 600 // a finished record with a short key and no result, DynamoDB's overhead included
 	inlineBytes = 450 // of a result that still fits into the record's unit
 	partBytes   = 230 // of an item with a result beside the result itself
 	month       = 30 * 24 * time.Hour
@@ -50,7 +50,7 @@ func (l load) writes() float64 {
 		part = math.Ceil(float64(l.result+partBytes) / 1024)
 	}
 	if n += part; l.messages > 0 {
-		n += 1 + part // that they were sent; the result's item is written again, to expire with its record
+		n += 1 + part // Record the sending, and rewrite the result's item with its expiry.
 	}
 	return n
 }
@@ -59,20 +59,22 @@ func (l load) bill() bill {
 	b := bill{Operations: l.rate * month.Seconds()}
 	deliveries := b.Operations * (1 + l.duplicates)
 	b.WriteUnits = b.Operations * (l.writes() + l.duplicates)
-	// A reconciler's look at its list each minute, and its scan each hour.
+	// A reconciler reads the attention list every minute and scans every hour.
 	b.Items = l.rate * time.Duration(l.window).Seconds()
 	size := float64(recordBytes + l.result)
 	if l.result > inlineBytes {
 		b.Items, size = 2*b.Items, (recordBytes+partBytes+float64(l.result))/2
 	}
-	b.ReadUnits = 8*month.Minutes() + min(month.Hours(), month.Seconds()*100/max(b.Items, 1))*max(128, b.Items*size/8192)
+	scans := min(month.Hours(), month.Seconds()*100/max(b.Items, 1))
+	b.ReadUnits = 8*month.Minutes() + scans*max(128, b.Items*size/8192)
 	b.SQSRequests = deliveries*2/l.batch + b.Operations*float64(l.messages)
 	b.StorageGB = b.Items * size / 1e9
 	sqs := l.prices.sqs
 	if l.fifo {
 		sqs = l.prices.fifo
 	}
-	b.Money = (b.WriteUnits*l.prices.write+b.ReadUnits*l.prices.read+b.SQSRequests*sqs)/1e6 + b.StorageGB*l.prices.storage
+	b.Money = (b.WriteUnits*l.prices.write+b.ReadUnits*l.prices.read+b.SQSRequests*sqs)/1e6 +
+		b.StorageGB*l.prices.storage
 	return b
 }
 
@@ -80,9 +82,11 @@ func (a *app) estimate() *cobra.Command {
 	l := load{window: span(15 * 24 * time.Hour)}
 	cmd := &cobra.Command{
 		Use: "estimate --rate N", Short: "Estimate storage, requests and money for a month", Args: noKey,
-		Long: `estimate computes what a month of 30 days takes of DynamoDB (a table on demand) and SQS, with one reconciler, by the counts of docs/costs.md. It makes no call.
+		Long: `estimate computes the cost of 30 days of SQS and on-demand DynamoDB, with one reconciler. It uses
+the counts in docs/costs.md and makes no call.
 
-The prices are those of us-east-1 in dollars as of 2025, without free tiers, taxes and data transfer. They differ by region and change: look yours up.`,
+The default prices are in dollars, for us-east-1 in 2025, without free tiers, taxes and data
+transfer. Prices vary, so look yours up.`,
 		Example: `  claimonce estimate --rate 20
   claimonce estimate --rate 20 --result-size 10240 --window 29d --fifo --price-write 0.7`,
 	}
@@ -107,7 +111,8 @@ The prices are those of us-east-1 in dollars as of 2025, without free tiers, tax
 		case l.batch < 1 || l.batch > 10:
 			return usage("--batch is %v; a batch has 1 to 10 messages", l.batch)
 		case l.result < 0 || l.result > 390<<10 || l.steps < 0 || l.messages < 0:
-			return usage("sizes and numbers must not be negative, and a result of more than 390 KiB goes to a blob store: estimate it with --result-size 0")
+			return usage("sizes and numbers must not be negative, " +
+				"and a result of more than 390 KiB goes to a blob store: estimate it with --result-size 0")
 		}
 		return a.tellBill(l.bill())
 	}
@@ -130,7 +135,7 @@ func (a *app) tellBill(b bill) error {
 	return nil
 }
 
-// count is a number with its thousands apart.
+// count formats a number with thousands separators.
 func count(n float64) string {
 	s := fmt.Sprintf("%.0f", n)
 	for i := len(s) - 3; i > 0; i -= 3 {

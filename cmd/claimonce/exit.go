@@ -13,7 +13,7 @@ const (
 	exitDone    = 0
 	exitFailed  = 1   // a server or file failed, or the set-up is wrong
 	exitUsage   = 2   // the command was not understood; nothing was done
-	exitRefused = 3   // the record does not allow it, or has changed meanwhile; or dead letters that were to go back stay
+	exitRefused = 3   // the record forbids it or has changed, or some dead letters were not sent back
 	exitNothing = 4   // nothing is stored under this key
 	exitStopped = 130 // interrupted, as shells have it
 )

@@ -14,10 +14,10 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// hashPrefix marks what logs, metrics and dead letters have of a key.
+// hashPrefix marks an argument as a key's hash, as logs and dead letters show it.
 const hashPrefix = "hash:"
 
-// find is the key that is meant, by itself or by its hash.
+// find returns the key that an argument names, directly or by its hash.
 func (a *app) find(cmd *cobra.Command, s *scope, arg string, scan bool) (dedupe.Key, error) {
 	hash, ok := strings.CutPrefix(arg, hashPrefix)
 	if !ok {
@@ -28,7 +28,7 @@ func (a *app) find(cmd *cobra.Command, s *scope, arg string, scan bool) (dedupe.
 	if err != nil {
 		return dedupe.Key{}, err
 	}
-	found, err := troubled(ctx, ledger, s)
+	found, err := attentionList(ctx, ledger, s)
 	if err != nil {
 		return dedupe.Key{}, err
 	}
@@ -38,7 +38,9 @@ func (a *app) find(cmd *cobra.Command, s *scope, arg string, scan bool) (dedupe.
 		}
 	}
 	if !scan {
-		return dedupe.Key{}, coded{exitNothing, fmt.Errorf("nothing that needs a person has the hash %s; claimonce inspect %s --scan looks through the whole table", hash, arg)}
+		return dedupe.Key{}, coded{exitNothing,
+			fmt.Errorf("nothing that needs a person has the hash %s; "+
+				"claimonce inspect %s --scan looks through the whole table", hash, arg)}
 	}
 	return a.search(ctx, hash)
 }

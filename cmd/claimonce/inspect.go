@@ -14,20 +14,23 @@ import (
 	"github.com/claimonce/claimonce/dedupe/results"
 )
 
-var errNothing = errors.New("nothing is stored under this key: it was never claimed in this table, or its window has passed. Check --table, --operation and --tenant")
+var errNothing = errors.New("nothing is stored under this key: " +
+	"it was never claimed in this table, or its window has passed. Check --table, --operation and --tenant")
 
 func (a *app) inspect() *cobra.Command {
 	var result, scan bool
 	var trail string
 	cmd := &cobra.Command{
 		Use:   "inspect KEY",
-		Short: "Show what is known of one operation, and what can be done",
-		Long: `inspect shows the record of one operation, by what keys a provider knows its effects, and what a person can do about it.
+		Short: "Show one operation and what you can do about it",
+		Long: `inspect shows an operation's record, the keys that the provider knows it by, and what you can do. It
+costs one read.
 
-KEY is the operation's key with --operation and --tenant, or the whole id that "list" shows. It costs one read. Of a log line, a metric or a dead letter, which have
-the key's hash only, take hash:af23161d126f788c: it is looked for among what needs a person, and with --scan in the whole table.
+KEY is the whole id that "list" shows, or the operation's key with --operation and --tenant. If you
+have only a hash from a log or a dead letter, write hash:af23161d126f788c. inspect looks for it on
+the attention list, or with --scan in the whole table.
 
-With --audit-table it shows what happened to the operation, too.`,
+With --audit-table it also shows the operation's history.`,
 		Example: `  claimonce inspect 4:acme6:refundorder-17
   claimonce inspect order-17 --operation refund --tenant acme --result
   claimonce inspect hash:af23161d126f788c --scan`,
@@ -37,7 +40,8 @@ With --audit-table it shows what happened to the operation, too.`,
 	cmd.Flags().BoolVar(&result, "result", false,
 		"also show the stored result, and a fingerprint made without a secret; both may reveal personal data")
 	cmd.Flags().BoolVar(&scan, "scan", false, "look for a hash in the whole table: half a read unit for each 4 KiB")
-	cmd.Flags().StringVar(&trail, "audit-table", a.env("CLAIMONCE_AUDIT_TABLE"), "DynamoDB `name` of the audit trail's table; CLAIMONCE_AUDIT_TABLE sets a default")
+	cmd.Flags().StringVar(&trail, "audit-table", a.env("CLAIMONCE_AUDIT_TABLE"),
+		"DynamoDB `name` of the audit trail's table; CLAIMONCE_AUDIT_TABLE sets a default")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		key, err := a.find(cmd, s, args[0], scan)
 		if err != nil {
@@ -64,7 +68,9 @@ With --audit-table it shows what happened to the operation, too.`,
 			if err != nil {
 				return err
 			}
-			v.Result = &resultView{Status: res.Status, ContentType: res.ContentType, Missing: res.Omitted, Body: res.Body}
+			v.Result = &resultView{
+				Status: res.Status, ContentType: res.ContentType, Missing: res.Omitted, Body: res.Body,
+			}
 		}
 		if trail != "" {
 			if v.History, err = a.history(cmd.Context(), trail, key); err != nil {
@@ -87,7 +93,7 @@ With --audit-table it shows what happened to the operation, too.`,
 	return cmd
 }
 
-// show prints what is set, the most telling first.
+// show prints the fields that are set, the most useful first.
 func (a *app) show(v view, now time.Time) {
 	columns(a.out, func(line func(...string)) {
 		text := func(name, value string) {

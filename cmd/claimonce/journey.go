@@ -12,18 +12,18 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A journey goes through the whole table a page at a time. It can be ended anywhere and gone on with.
+// A journey reads the whole table, page by page. It can be interrupted and continued.
 type journey struct {
 	from string
 	rate float64
 }
 
 func (j *journey) flags(cmd *cobra.Command, rate float64, what string) {
-	cmd.Flags().StringVar(&j.from, "from", "", "go on from this `place`, as an interrupted run told it")
-	numberVar(cmd.Flags(), &j.rate, "rate", rate, what+" a `second` at most; 0: as fast as it goes")
+	cmd.Flags().StringVar(&j.from, "from", "", "continue from this `place`, which an interrupted run printed")
+	numberVar(cmd.Flags(), &j.rate, "rate", rate, what+" a `second` at most; 0 means no limit")
 }
 
-// A stoppedError is told with the place to go on from.
+// A stoppedError carries the place to continue from.
 type stoppedError struct {
 	from string
 	err  error
@@ -48,7 +48,7 @@ func (j *journey) run(ctx context.Context, a *app, store *dynamo.Store, do page)
 			at = next
 		}
 		switch {
-		case err != nil && at != j.from: // else nothing is done yet: the same command says it all
+		case err != nil && at != j.from: // Without progress, the same command continues.
 			return &stoppedError{at, err}
 		case err != nil:
 			return err
@@ -68,15 +68,16 @@ func (a *app) progress(ctx context.Context, store *dynamo.Store) bar {
 	}
 	size, err := store.Size(ctx)
 	if err != nil || size == 0 {
-		size = -1 // it is counted twice a day: a spinner then
+		size = -1 // DynamoDB's count lags by hours, so show a spinner.
 	}
-	return bar{progressbar.NewOptions64(size, progressbar.OptionSetWriter(f), progressbar.OptionSetDescription("items read"),
+	return bar{progressbar.NewOptions64(size, progressbar.OptionSetWriter(f),
+		progressbar.OptionSetDescription("items read"),
 		progressbar.OptionShowCount(), progressbar.OptionSetWidth(30), progressbar.OptionThrottle(100e6))}
 }
 
 func (b bar) add(n int) {
 	if b.shown != nil {
-		_ = b.shown.Add(n) // more than it was told there are
+		_ = b.shown.Add(n) // It fails only if the table's count was too low.
 	}
 }
 

@@ -29,10 +29,12 @@ type kafkaFlags struct {
 func (k *kafkaFlags) flags(f *pflag.FlagSet) {
 	f.StringSliceVar(&k.brokers, "brokers", nil, "`addresses` of Kafka brokers, as in kafka-1.example.com:9092")
 	f.StringVar(&k.topic, "topic", "", "`name` of the Kafka topic that the consumer receives from")
-	f.StringVar(&k.group, "redrive-group", "", "consumer `group` that keeps which dead letters were sent back; default claimonce-redrive- and their topic")
+	f.StringVar(&k.group, "redrive-group", "",
+		"consumer `group` that tracks the redrive; default claimonce-redrive-<dead-letter topic>")
 	f.BoolVar(&k.tls, "tls", false, "reach Kafka by TLS; --sasl-user needs it unless all brokers are on localhost")
-	f.StringVar(&k.login, "sasl-user", "", "`name` to sign in to Kafka with; the password is taken from CLAIMONCE_KAFKA_PASSWORD")
-	f.StringVar(&k.mechanism, "sasl-mechanism", "PLAIN", "`name` of it: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
+	f.StringVar(&k.login, "sasl-user", "",
+		"`name` to sign in to Kafka with; the password is taken from CLAIMONCE_KAFKA_PASSWORD")
+	f.StringVar(&k.mechanism, "sasl-mechanism", "PLAIN", "SASL `name`: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
 }
 
 func (k *kafkaFlags) check(dead string) error {
@@ -104,8 +106,11 @@ func (k *kafkaFlags) open(ctx context.Context, a *app, deadTopic string) (*ends,
 	if group == "" {
 		group = "claimonce-redrive-" + deadTopic
 	}
-	cfg := kafka.Config{Brokers: k.brokers, Group: group, Topics: []string{k.topic}, DeadLetter: deadTopic, Options: append(opts, a.kafka...), Logger: a.logger()}
-	home, err := kafka.Open(ctx, cfg) // which asks how long the topic keeps its records: the window goes by that
+	cfg := kafka.Config{
+		Brokers: k.brokers, Group: group, Topics: []string{k.topic}, DeadLetter: deadTopic,
+		Options: append(opts, a.kafka...), Logger: a.logger(),
+	}
+	home, err := kafka.Open(ctx, cfg) // Open reads the topic's retention, which sets the window.
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +119,8 @@ func (k *kafkaFlags) open(ctx context.Context, a *app, deadTopic string) (*ends,
 	if err != nil {
 		return nil, err
 	}
-	return &ends{name: k.topic, home: home, dead: dead, joins: joining, back: func(ctx context.Context, m *queue.Message, _ []string) error {
+	back := func(ctx context.Context, m *queue.Message, _ []string) error {
 		return dead.Redrive(ctx, m, k.topic)
-	}}, nil
+	}
+	return &ends{name: k.topic, home: home, dead: dead, joins: joining, back: back}, nil
 }

@@ -15,17 +15,19 @@ import (
 // aHash is what logs call key_hash.
 var aHash = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
-// A scope is what names an operation beside its key.
+// A scope is the tenant and operation given by flags.
 type scope struct{ tenant, operation string }
 
 func (a *app) scopeFlags(cmd *cobra.Command) *scope {
 	s := &scope{}
-	cmd.Flags().StringVarP(&s.operation, "operation", "o", a.env("CLAIMONCE_OPERATION"), "`name` of the operation, as the consumer has it; CLAIMONCE_OPERATION sets a default")
-	cmd.Flags().StringVarP(&s.tenant, "tenant", "t", a.env("CLAIMONCE_TENANT"), "`name` of the tenant, if there are several; CLAIMONCE_TENANT sets a default")
+	cmd.Flags().StringVarP(&s.operation, "operation", "o", a.env("CLAIMONCE_OPERATION"),
+		"`name` of the operation, as the consumer has it; CLAIMONCE_OPERATION sets a default")
+	cmd.Flags().StringVarP(&s.tenant, "tenant", "t", a.env("CLAIMONCE_TENANT"),
+		"`name` of the tenant, if there are several; CLAIMONCE_TENANT sets a default")
 	return s
 }
 
-// key takes both forms: the whole id, as lists and the table show it, and the bare key with its scope in flags.
+// key parses a whole id, or a bare key whose scope is in the flags.
 func (s *scope) key(cmd *cobra.Command, arg string) (dedupe.Key, error) {
 	whole, err := dedupe.ParseStoreID(arg)
 	named := cmd.Flags().Changed("operation") || cmd.Flags().Changed("tenant")
@@ -33,15 +35,17 @@ func (s *scope) key(cmd *cobra.Command, arg string) (dedupe.Key, error) {
 	case err == nil && !named:
 		return whole, nil
 	case s.operation == "" && aHash.MatchString(arg):
-		return dedupe.Key{}, usage("%[1]q alone names no operation: add --operation (and --tenant), or write %[2]s%[1]s if it is a key's hash out of a log", arg, hashPrefix)
+		return dedupe.Key{}, usage("%[1]q alone names no operation: "+
+			"add --operation (and --tenant), or write %[2]s%[1]s if it is a key's hash out of a log", arg, hashPrefix)
 	case s.operation == "":
-		return dedupe.Key{}, usage("%q alone names no operation: add --operation (and --tenant), or give the whole id as \"claimonce list\" shows it, "+
+		return dedupe.Key{}, usage("%q alone names no operation: "+
+			"add --operation (and --tenant), or give the whole id as \"claimonce list\" shows it, "+
 			"such as 4:acme6:refundorder-17", arg)
 	}
 	return dedupe.Key{Tenant: s.tenant, Operation: s.operation, ID: arg}, nil
 }
 
-// has reports whether a key is of the scope, as far as that is named.
+// has reports whether a key matches the parts of the scope that are set.
 func (s *scope) has(k dedupe.Key) bool {
 	return (s.operation == "" || k.Operation == s.operation) && (s.tenant == "" || k.Tenant == s.tenant)
 }
@@ -60,7 +64,7 @@ func noKey(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// completeKey offers what needs a person: that is what is asked about at night.
+// completeKey offers the keys on the attention list to the shell.
 func (a *app) completeKey(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
@@ -71,7 +75,7 @@ func (a *app) completeKey(cmd *cobra.Command, args []string, _ string) ([]string
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	found, _ := troubled(ctx, ledger, &scope{}) // some are better than none
+	found, _ := attentionList(ctx, ledger, &scope{}) // some are better than none
 	ids := make([]string, 0, len(found))
 	for _, rec := range found {
 		if id := rec.Key.StoreID(); harmless(id) == id {

@@ -22,7 +22,8 @@ type letterView struct {
 
 func viewOfLetter(l letter) letterView {
 	v := letterView{
-		Message: l.message.ID, DeadFor: l.message.DeadFor, State: l.ahead.Record.State.String(), SentAt: l.message.SentAt, Goes: l.goes, Why: l.why,
+		Message: l.message.ID, DeadFor: l.message.DeadFor, State: l.ahead.Record.State.String(),
+		SentAt: l.message.SentAt, Goes: l.goes, Why: l.why,
 	}
 	if key := l.ahead.Record.Key; key.ID != "" {
 		v.ID, v.KeyHash = key.StoreID(), key.Hash()
@@ -30,7 +31,7 @@ func viewOfLetter(l letter) letterView {
 	return v
 }
 
-// tell says what would come of each, and counts.
+// tell prints what would happen to each dead letter, and counts them.
 func (a *app) tell(letters []letter, now time.Time) (goes, stays int) {
 	for _, l := range letters {
 		if l.goes {
@@ -39,7 +40,7 @@ func (a *app) tell(letters []letter, now time.Time) (goes, stays int) {
 			stays++
 		}
 		if a.asJSON {
-			_ = a.print(viewOfLetter(l)) // as with all that is shown on the way
+			_ = a.print(viewOfLetter(l))
 		}
 	}
 	if a.asJSON {

@@ -17,18 +17,20 @@ func (a *app) list() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list --attention | --state STATE",
 		Short: "List operations that need a person, or that are in a state",
-		Long: `list --attention shows the operations that need a person, the longest waiting first: their outcome is or was unknown, their attempts are used up, or
-nobody came to run them. Those that run again meanwhile say so, until they end. It costs sixteen queries of the table's index, half a read unit each, and one read for each operation shown.
+		Long: `list --attention shows the operations that need a person, the longest waiting first. Their outcome
+is or was unknown, their attempts are used up, or no message came to retry them. An operation that
+runs again is marked, and stays listed until it ends. This costs sixteen index queries of half a
+read unit each, and one read for each operation shown.
 
-list --state shows those in one state. For unknown ones it costs the same; for any other it reads the whole table, half a read unit for each 4 KiB, until
---limit are found.`,
+list --state shows the operations in one state. For unknown, the cost is the same. For any other
+state it scans the table until it has found --limit operations, at half a read unit for each 4 KiB.`,
 		Example: `  claimonce list --attention
   claimonce list --attention --operation refund --json
   claimonce list --state in_progress --older-than 1h`,
 		Args: noKey,
 	}
 	s := a.scopeFlags(cmd)
-	cmd.Flags().BoolVar(&attention, "attention", false, "those that need a person")
+	cmd.Flags().BoolVar(&attention, "attention", false, "list the operations that need a person")
 	w.flags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := w.check(attention); err != nil {
@@ -41,7 +43,7 @@ list --state shows those in one state. For unknown ones it costs the same; for a
 		if w.scans() {
 			return a.browse(cmd.Context(), s, w, ledger.Now())
 		}
-		found, err := troubled(cmd.Context(), ledger, s)
+		found, err := attentionList(cmd.Context(), ledger, s)
 		if err != nil {
 			return err
 		}
@@ -54,8 +56,8 @@ list --state shows those in one state. For unknown ones it costs the same; for a
 	return cmd
 }
 
-// troubled are the keys on the list, with the time from which each waits, the longest waiting first.
-func troubled(ctx context.Context, ledger *dedupe.Ledger, s *scope) ([]dedupe.Record, error) {
+// attentionList returns the keys on the attention list, the longest waiting first.
+func attentionList(ctx context.Context, ledger *dedupe.Ledger, s *scope) ([]dedupe.Record, error) {
 	var found []dedupe.Record
 	for page := ""; ; {
 		got, err := ledger.List(ctx, dedupe.Query{Attention: true, Page: page})
@@ -92,7 +94,8 @@ func (a *app) printList(recs []dedupe.Record, more bool, now time.Time) error {
 	columns(a.out, func(line func(...string)) {
 		line("WAITS", "STATE", "OPERATION", "TENANT", "WHY", "ID")
 		for _, rec := range recs {
-			line(age(now, waitsSince(rec)), rec.State.String(), harmless(rec.Key.Operation), harmless(rec.Key.Tenant), short(whyListed(rec, now), 50), quoted([]string{harmless(rec.Key.StoreID())}))
+			line(age(now, waitsSince(rec)), rec.State.String(), harmless(rec.Key.Operation), harmless(rec.Key.Tenant),
+				short(whyListed(rec, now), 50), quoted([]string{harmless(rec.Key.StoreID())}))
 		}
 	})
 	if more {

@@ -1,5 +1,5 @@
-// Claimonce is the operator's command line: it shows which operations need a person, says what is known of one, settles it, and brings dead
-// letters back to their queue.
+// Claimonce is the operator's command line. It lists the operations that need a person, inspects and resolves them, and
+// sends dead letters back to their queue.
 //
 //	claimonce list --attention
 //	claimonce inspect 4:acme6:refundorder-17

@@ -35,7 +35,7 @@ func TestMistakesAreExplained(t *testing.T) {
 			{"resolve lost -o refund -t acme", exitUsage, "--reason"},
 			{"resolve lost -o refund -t acme --reason x --if-revision zz --yes", exitRefused, "changed"},
 			{"resolve lost -o refund -t acme --reason x --result - --yes", exitUsage, "no JSON"},
-			{"resolve done -o refund -t acme --reason x --yes", exitRefused, "it is settled already: it completed"},
+			{"resolve done -o refund -t acme --reason x --yes", exitRefused, "its outcome is known: it completed"},
 			{"forget lost -o refund -t acme --reason x --resend me --yes", exitRefused, "settle"},
 			{"forget lost -o refund -t acme --reason x --yes", exitUsage, "--resend"},
 			{"dismiss lost -o refund -t acme --reason x --yes", exitRefused, "settle"},

@@ -16,10 +16,10 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// askTime bounds some calls: the SDK waits for ever for an answer on a connection that is dead.
+// askTime is a timeout for calls, because the SDK waits for ever on a dead connection.
 const askTime = 10 * time.Second
 
-// lacking is the permission for want of which a call failed, as policies name it; "" if it failed for something else.
+// lacking returns the missing permission that made a call fail, or "".
 func lacking(err error) string {
 	answer, answered := errors.AsType[smithy.APIError](err)
 	call, made := errors.AsType[*smithy.OperationError](err)
@@ -29,7 +29,7 @@ func lacking(err error) string {
 	return strings.ToLower(call.ServiceID) + ":" + call.OperationName
 }
 
-// denied reports whether a call failed for want of a permission, and makes a finding of that. Several calls can lack the same one.
+// denied reports whether a call lacked a permission, and adds one finding per permission.
 func (c *checkup) denied(err error, wrong bool, on, so string) bool {
 	permission := lacking(err)
 	what := fmt.Sprintf("%s is denied on %s: %s", permission, on, so)
@@ -44,13 +44,12 @@ func (c *checkup) denied(err error, wrong bool, on, so string) bool {
 	return true
 }
 
-// deniedRecords is of what every worker does with the table.
+// deniedRecords is denied for the table calls that every worker makes.
 func (c *checkup) deniedRecords(err error) bool {
 	return c.denied(err, true, "the table "+c.table, "a worker runs nothing without it")
 }
 
-// records does to the table what a worker does, whose own check at the start only asks for settings. It changes nothing: what it writes would replace a
-// revision that no record has.
+// records tries a worker's calls on the table. Its write changes nothing, because it expects an impossible revision.
 func (c *checkup) records(ctx context.Context, client *dynamodb.Client, store *dynamo.Store, ledger *dedupe.Ledger) {
 	key := dedupe.Key{Tenant: c.rules.scope.tenant, Operation: c.rules.scope.operation, ID: "claimonce-doctor"}
 	if _, err := store.Load(ctx, key); err != nil && !c.deniedRecords(err) {
@@ -59,15 +58,18 @@ func (c *checkup) records(ctx context.Context, client *dynamodb.Client, store *d
 		}
 		return
 	}
-	never := dedupe.Record{Schema: dedupe.SchemaVersion, Key: key, State: dedupe.StateReleased, Revision: "claimonce-doctor"}
-	if _, err := store.Swap(ctx, key, dedupe.AtRevision("none"), never); !c.deniedRecords(err) && !errors.Is(err, dedupe.ErrConflict) {
+	never := dedupe.Record{
+		Schema: dedupe.SchemaVersion, Key: key, State: dedupe.StateReleased, Revision: "claimonce-doctor",
+	}
+	_, err := store.Swap(ctx, key, dedupe.AtRevision("none"), never)
+	if !c.deniedRecords(err) && !errors.Is(err, dedupe.ErrConflict) {
 		c.errors(err)
 	}
 	c.waiting(ctx, ledger, c.described(ctx, client))
 	c.stored(ctx, store)
 }
 
-// described asks what a worker's check asks, too. To a worker both permissions are optional, so that its check passes over what it cannot see.
+// described checks the two optional permissions to describe the table. A worker's own check is silent about them.
 func (c *checkup) described(ctx context.Context, client *dynamodb.Client) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
@@ -82,10 +84,11 @@ func (c *checkup) described(ctx context.Context, client *dynamodb.Client) bool {
 	return true
 }
 
-// waiting tells of what needs a person.
+// waiting reports the operations that need a person.
 func (c *checkup) waiting(ctx context.Context, ledger *dedupe.Ledger, described bool) {
-	found, err := troubled(ctx, ledger, &scope{})
-	if !c.denied(err, false, "the table's index", "what needs a person was not looked for, and a worker with a Reconciler could not look for it either") &&
+	found, err := attentionList(ctx, ledger, &scope{})
+	if !c.denied(err, false, "the table's index",
+		"what needs a person was not looked for, and a worker with a Reconciler could not look for it either") &&
 		(!described || !errors.Is(err, dedupe.ErrSetup)) { // the worker's own check has said that
 		c.errors(err)
 	}
@@ -95,17 +98,20 @@ func (c *checkup) waiting(ctx context.Context, ledger *dedupe.Ledger, described 
 
 const neededOfSQS = "a worker does not work without it"
 
-// messages asks the queues for what SQS has to refuse: more messages than it gives at once, calls with a receipt that is none, and a dead letter with a
-// delay that is too long. That it is refused for want of a permission is certain then; that it is not proves little, since nobody says that SQS looks at
-// permissions first.
+// messages makes calls with values that SQS must refuse. If SQS denies access, the permission is missing. Any other
+// error proves little, because SQS may check the values first.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html
 func (c *checkup) messages(ctx context.Context, client *awssqs.Client, url, deadURL string) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
 	on, none := "the queue "+c.broker.queue, aws.String("claimonce-doctor")
-	_, err := client.ReceiveMessage(ctx, &awssqs.ReceiveMessageInput{QueueUrl: &url, MaxNumberOfMessages: 11, VisibilityTimeout: 1, WaitTimeSeconds: 1})
+	_, err := client.ReceiveMessage(ctx, &awssqs.ReceiveMessageInput{
+		QueueUrl: &url, MaxNumberOfMessages: 11, VisibilityTimeout: 1, WaitTimeSeconds: 1,
+	})
 	c.denied(err, true, on, neededOfSQS)
-	_, err = client.ChangeMessageVisibility(ctx, &awssqs.ChangeMessageVisibilityInput{QueueUrl: &url, ReceiptHandle: none, VisibilityTimeout: 1})
+	_, err = client.ChangeMessageVisibility(ctx, &awssqs.ChangeMessageVisibilityInput{
+		QueueUrl: &url, ReceiptHandle: none, VisibilityTimeout: 1,
+	})
 	c.denied(err, true, on, neededOfSQS)
 	if !c.asWorker {
 		return
@@ -115,6 +121,8 @@ func (c *checkup) messages(ctx context.Context, client *awssqs.Client, url, dead
 	if deadURL == "" {
 		return
 	}
-	_, err = client.SendMessage(ctx, &awssqs.SendMessageInput{QueueUrl: &deadURL, MessageBody: aws.String("\x01"), DelaySeconds: 901})
+	_, err = client.SendMessage(ctx, &awssqs.SendMessageInput{
+		QueueUrl: &deadURL, MessageBody: aws.String("\x01"), DelaySeconds: 901,
+	})
 	c.denied(err, true, "its dead-letter queue", "what can never run has no place to go")
 }

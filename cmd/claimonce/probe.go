@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// probe sends one message over the real path, which no handler is run for, and says what of it arrived at a worker.
+// probe sends one message over the real path and reports which attributes reached a worker. No handler runs.
 func (c *checkup) probe(ctx context.Context, a *app, store dedupe.Store) error {
 	check, err := consumer.NewPathCheck(c.rules.scope.operation, consumer.PathCheckConfig{
 		KeyAttribute: c.rules.key, TenantAttribute: c.rules.tenantFrom, CreatedAtAttribute: c.rules.created,
@@ -59,9 +59,14 @@ func (a *app) probeQueue(ctx context.Context, c *checkup, check *consumer.PathCh
 	if err != nil {
 		return err
 	}
-	in := &awssqs.SendMessageInput{QueueUrl: &url, MessageBody: aws.String(string(check.Body())), MessageAttributes: map[string]types.MessageAttributeValue{}}
+	in := &awssqs.SendMessageInput{
+		QueueUrl: &url, MessageBody: aws.String(string(check.Body())),
+		MessageAttributes: map[string]types.MessageAttributeValue{},
+	}
 	for _, at := range check.Attributes() {
-		in.MessageAttributes[at.Name] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: aws.String(string(at.Value))}
+		in.MessageAttributes[at.Name] = types.MessageAttributeValue{
+			DataType: aws.String("String"), StringValue: aws.String(string(at.Value)),
+		}
 	}
 	if isFIFO(url) {
 		id := string(check.Attributes()[0].Value)

@@ -13,10 +13,12 @@ func (a *app) purge() *cobra.Command {
 	j, c := &journey{}, &consent{}
 	cmd := &cobra.Command{
 		Use: "purge", Short: "Delete expired records where the table has no TTL", Args: noKey,
-		Long: `purge reads the whole table and deletes what has expired, records and their results. A table with TTL does that by itself: "table check" says whether it is on.
-Nothing that still counts is deleted, also if its key is claimed anew at that moment. It may be interrupted, and says then how to go on.
+		Long: `purge scans the table and deletes expired records and their results. You do not need it if the table
+has TTL; "table check" tells you. It never deletes a live record, even if the key is claimed again
+at that moment. If you interrupt purge, it says how to continue.
 
-Without --apply or --yes it only counts. It costs half a read unit for each 4 KiB of the table, and a write unit for each KiB that is deleted.`,
+Without --apply or --yes it only counts. It costs half a read unit for each 4 KiB of the table, and
+a write unit for each KiB deleted.`,
 		Example: `  claimonce purge
   claimonce purge --yes --rate 500`,
 	}
@@ -47,7 +49,9 @@ func (a *app) purgeAll(ctx context.Context, j *journey, ok bool) error {
 	}
 	read, deleted, pace := 0, 0, newPace(j.rate)
 	err = j.run(ctx, a, store, func(ctx context.Context, from string) (string, int, error) {
-		done, err := store.Purge(ctx, dynamo.Purge{Page: from, ExpiredBy: ledger.Rules().AbsenceTime(ledger.Now()), Look: !ok, Wait: pace.wait})
+		done, err := store.Purge(ctx, dynamo.Purge{
+			Page: from, ExpiredBy: ledger.Rules().AbsenceTime(ledger.Now()), Look: !ok, Wait: pace.wait,
+		})
 		read, deleted = read+done.Read, deleted+done.Deleted
 		return done.Next, done.Read, err
 	})
@@ -56,7 +60,7 @@ func (a *app) purgeAll(ctx context.Context, j *journey, ok bool) error {
 		word = "expired"
 	}
 	if a.asJSON {
-		_ = a.print(map[string]int{"read": read, word: deleted}) // what is known of it
+		_ = a.print(map[string]int{"read": read, word: deleted})
 	} else {
 		fmt.Fprintf(a.out, "%d items read, %d %s\n", read, deleted, word)
 	}

@@ -36,13 +36,18 @@ func (a *app) redrive() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "redrive [KEY...]",
 		Short: "Bring dead letters back to their queue, where that is safe",
-		Long: `redrive looks at each dead letter and at the record of its operation, says what would come of it if it were sent back, and with --apply or --yes sends back
-those that are worth it: as they were before, with all their attributes and the time of their first sending. What runs then runs once.
+		Long: `redrive checks each dead letter against its record and shows what would happen if it were sent back.
+With --apply or --yes it sends back those that are worth it, with their original attributes and
+time. Each operation still runs only once.
 
-These stay where they are, with the reason: what nobody knows the outcome of (settle it first), what is older than the window, and what would be refused again.
-Keys restrict it to these operations. It may be interrupted and run again at any time. Of a group of a FIFO queue it sees at most ten at a time.
+A dead letter stays if its outcome is unknown (resolve it first), if it is older than the window, or
+if it would be refused again. redrive shows the reason.
 
-SQS: --queue names the queue; its redrive policy tells where the dead letters are. Kafka: --brokers, --topic and --dead-letters.`,
+Give keys to redrive only those operations. You can interrupt redrive and run it again at any time.
+On a FIFO queue it sees at most ten messages of a group at a time.
+
+On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, give --brokers,
+--topic and --dead-letters.`,
 		Example: `  claimonce redrive --operation refund --queue refunds
   claimonce redrive -o refund --queue refunds --only attempts_exhausted --yes
   claimonce redrive -o refund --queue refunds --failed --reason 'the account was opened' order-17 --apply
@@ -50,17 +55,18 @@ SQS: --queue names the queue; its redrive policy tells where the dead letters ar
 	}
 	r.consent, r.witness = &consent{}, a.witnessFlags(cmd)
 	a.applyFlags(cmd, r.consent)
-	cmd.Flags().Lookup("reason").Usage = "`why`, for the audit trail and whoever looks at the record later; required with --failed"
+	cmd.Flags().Lookup("reason").Usage = "`why`, for the audit trail and the record; required with --failed"
 	r.broker.flags(cmd)
 	r.rules.flags(a, cmd)
 	f := cmd.Flags()
-	f.StringSliceVar(&r.only, "only", nil, "`reasons` of those that are looked at, as in attempts_exhausted,outcome_pending")
-	_ = cmd.RegisterFlagCompletionFunc("only", cobra.FixedCompletions(deadletter.Reasons(), cobra.ShellCompDirectiveNoFileComp)) // the flag is there
-	f.BoolVar(&r.failed, "failed", false, "send back too what failed for good, after releasing its record; needs --reason")
-	f.BoolVar(&r.mended, "mended", false, "send back too what its consumer could not read: it has changed since")
-	f.IntVar(&r.limit, "limit", 1000, "look at so many dead letters at most")
-	f.DurationVar(&r.idle, "idle", 5*time.Second, "how long nothing must come before it counts as all")
-	numberVar(f, &r.rate, "rate", 0, "send back so many a `second` at most; 0: as fast as it goes")
+	f.StringSliceVar(&r.only, "only", nil, "only these `reasons`, as in attempts_exhausted,outcome_pending")
+	_ = cmd.RegisterFlagCompletionFunc("only",
+		cobra.FixedCompletions(deadletter.Reasons(), cobra.ShellCompDirectiveNoFileComp))
+	f.BoolVar(&r.failed, "failed", false, "also release and send back failed operations; needs --reason")
+	f.BoolVar(&r.mended, "mended", false, "also send back unreadable messages, because the consumer is fixed")
+	f.IntVar(&r.limit, "limit", 1000, "look at no more than this many dead letters")
+	f.DurationVar(&r.idle, "idle", 5*time.Second, "stop looking when no dead letter has come for this long")
+	numberVar(f, &r.rate, "rate", 0, "send back at most this many a `second`; 0 means no limit")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := r.check(); err != nil {
 			return err
@@ -83,7 +89,8 @@ func (r *redrive) check() error {
 	}
 	for _, reason := range r.only {
 		if !slices.Contains(deadletter.Reasons(), reason) {
-			return usage("--only is %q; dead letters have the reasons %s", reason, strings.Join(deadletter.Reasons(), ", "))
+			return usage("--only is %q; dead letters have the reasons %s", reason,
+				strings.Join(deadletter.Reasons(), ", "))
 		}
 	}
 	return r.broker.check()
@@ -119,8 +126,10 @@ func (a *app) bringBack(ctx context.Context, r *redrive, keys []string) (err err
 	if err != nil {
 		return err
 	}
-	if !isFIFO(r.broker.queue) { // whose dead letters come in each group's order, while what SQS moved there has another kind of time than the rest
-		slices.SortStableFunc(letters, func(x, y letter) int { return x.message.SentAt.Compare(y.message.SentAt) }) // a group's order, too
+	// Sorting by time restores each group's order. A FIFO queue is in order already, and its times cannot be compared,
+	// because SQS resets them when it moves a message.
+	if !isFIFO(r.broker.queue) {
+		slices.SortStableFunc(letters, func(x, y letter) int { return x.message.SentAt.Compare(y.message.SentAt) })
 	}
 	goes, stays := a.tell(letters, look.Ledger().Now())
 	if goes == 0 && !r.consent.apply && !r.consent.yes {
@@ -150,8 +159,10 @@ func (a *app) left(stays int) error {
 	return nil
 }
 
-// look receives until nothing new comes for a while. What is looked at stays hidden from others until the end.
-func (a *app) look(ctx context.Context, r *redrive, ends *ends, look *consumer.Consumer, keys []string) ([]letter, error) {
+// look receives until the queue is idle. The messages stay hidden from others until the command ends.
+func (a *app) look(
+	ctx context.Context, r *redrive, ends *ends, look *consumer.Consumer, keys []string,
+) ([]letter, error) {
 	var letters []letter
 	seen := map[string]bool{}
 	for last := time.Now().Add(ends.joins); len(letters) < r.limit && time.Since(last) < r.idle; {
@@ -211,7 +222,7 @@ func (r *redrive) judge(ctx context.Context, look *consumer.Consumer, m *queue.M
 	return l, err
 }
 
-// move releases first what failed: sent back before, the message could meet the failure once more.
+// move sends the dead letters back. It releases a failed record first, or the message would meet the failure again.
 func (a *app) move(ctx context.Context, r *redrive, ends *ends, letters []letter) error {
 	t, err := r.witness.open(ctx, a)
 	if err != nil {
@@ -241,16 +252,19 @@ func (a *app) move(ctx context.Context, r *redrive, ends *ends, letters []letter
 		}
 		if l.ahead.Fate == consumer.FateFailed {
 			_, err := operator.Override(ctx, ledger, l.ahead.Record, dedupe.Override{
-				Action: dedupe.ActionRelease, Operator: r.witness.by, Reason: r.witness.reason, Resend: r.witness.by + ", by redrive",
+				Action: dedupe.ActionRelease, Operator: r.witness.by, Reason: r.witness.reason,
+				Resend: r.witness.by + ", by redrive",
 			})
-			if err != nil && !errors.Is(err, dedupe.ErrConflict) { // settled or released meanwhile: the next delivery goes by that
+			// After a conflict, the next delivery follows the changed record.
+			if err != nil && !errors.Is(err, dedupe.ErrConflict) {
 				return err
 			}
 		}
 		err := ends.back(ctx, l.message, l.ahead.Keep)
 		switch {
-		case errors.Is(err, queue.ErrNotHeld): // it took too long to decide; whoever has it by now, it is not lost
-			fmt.Fprintf(a.err, "message %s was not sent back, since it was no longer held: run this again\n", harmless(l.message.ID))
+		case errors.Is(err, queue.ErrNotHeld): // The decision took too long. The message is not lost.
+			fmt.Fprintf(a.err, "message %s was not sent back, since it was no longer held: run this again\n",
+				harmless(l.message.ID))
 		case err != nil:
 			return err
 		default:

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// version is that of the module, which people report faults of.
+// version returns the module's version, for bug reports.
 func version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok || info.Main.Version == "" {
@@ -20,11 +20,12 @@ func version() string {
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "claimonce",
-		Short: "Look after operations that are to take effect once",
-		Long: `claimonce shows which operations need a person, what is known of one, settles it, and brings dead letters back to their queue.
+		Short: "Inspect and resolve operations, and redrive dead letters",
+		Long: `claimonce lists the operations that need a person, inspects and resolves them, and sends dead
+letters back to their queue.
 
 Region, credentials and endpoint are the AWS SDK's usual ones: AWS_PROFILE, AWS_REGION, AWS_ENDPOINT_URL and so on.
-What decides about operations, moves messages or purges only shows what it would do, until --apply or --yes is given.
+Commands that decide, redrive or purge show only a preview unless you add --apply or --yes.
 
 Exit codes:
 ` + exitCodes,
@@ -34,7 +35,8 @@ Exit codes:
 		PersistentPreRun: func(*cobra.Command, []string) { a.begun = true },
 	}
 	f := root.PersistentFlags()
-	f.StringVar(&a.table, "table", cmp.Or(a.env("CLAIMONCE_TABLE"), "claimonce"), "DynamoDB `name` of the table of records; CLAIMONCE_TABLE sets another default")
+	f.StringVar(&a.table, "table", cmp.Or(a.env("CLAIMONCE_TABLE"), "claimonce"),
+		"DynamoDB `name` of the table of records; CLAIMONCE_TABLE sets another default")
 	f.BoolVar(&a.asJSON, "json", false, "print JSON, one object a line, for programs")
 	for _, g := range []struct {
 		title    string

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// rules are the settings of the consumer that a message meets, as far as they decide whether it runs.
+// rules are the consumer's settings that decide whether a message runs.
 type rules struct {
 	scope      *scope
 	tenantFrom string
@@ -24,20 +24,24 @@ type rules struct {
 func (r *rules) flags(a *app, cmd *cobra.Command) {
 	r.scope = a.scopeFlags(cmd)
 	f := cmd.Flags()
-	f.StringVar(&r.tenantFrom, "tenant-attribute", "", "`name` of the attribute that holds the tenant, if the consumer takes it from there")
-	f.StringVar(&r.key, "key-attribute", consumer.DefaultKeyAttribute, "`name` of the attribute that holds the key, as the consumer has it")
-	f.StringVar(&r.old, "old-key-attribute", "", "`name` of an older one, if the consumer has it")
-	f.StringVar(&r.created, "created-at-attribute", consumer.DefaultCreatedAtAttribute, "`name` of the attribute with the operation's time")
-	f.StringVar(&r.characters, "key-characters", "", "`characters` that the consumer allows in keys beside A-Z a-z 0-9 _ -")
+	f.StringVar(&r.tenantFrom, "tenant-attribute", "",
+		"`name` of the attribute that holds the tenant, if the consumer takes it from there")
+	f.StringVar(&r.key, "key-attribute", consumer.DefaultKeyAttribute,
+		"`name` of the attribute that holds the key, as the consumer has it")
+	f.StringVar(&r.old, "old-key-attribute", "", "`name` of the consumer's older key attribute, if any")
+	f.StringVar(&r.created, "created-at-attribute", consumer.DefaultCreatedAtAttribute,
+		"`name` of the attribute with the operation's time")
+	f.StringVar(&r.characters, "key-characters", "",
+		"`characters` that the consumer allows in keys beside A-Z a-z 0-9 _ -")
 	f.Var(&r.window, "window", "the consumer's window, if it is not the default of its queue or topic")
 }
 
-// consumer is one that is asked and never run.
+// consumer builds a consumer that only answers questions and never runs.
 func (r *rules) consumer(home queue.Source, store dedupe.Store) (*consumer.Consumer, error) {
 	return r.with(home, store, dedupe.Config{})
 }
 
-// with has further settings of its ledger.
+// with is consumer with more ledger settings.
 func (r *rules) with(home queue.Source, store dedupe.Store, ledger dedupe.Config) (*consumer.Consumer, error) {
 	ledger.Window, ledger.KeyCharacters = time.Duration(r.window), r.characters
 	cfg := consumer.Config{

@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// lookAtMessages samples real messages: who sends them is the one who can be wrong about keys.
+// lookAtMessages samples real messages, to find the producers' mistakes with keys.
 func (a *app) lookAtMessages(ctx context.Context, c *checkup, home queue.Source, worker *consumer.Consumer) error {
 	if c.broker.queue == "" {
 		return a.lookAtTopic(ctx, c, worker)
@@ -37,7 +37,7 @@ func (a *app) lookAtMessages(ctx context.Context, c *checkup, home queue.Source,
 	return nil
 }
 
-// judge finds what is wrong with messages, whose consumer would find it one by one.
+// judge adds one finding for each kind of mistake in the messages.
 func (c *checkup) judge(ctx context.Context, worker *consumer.Consumer, got []*queue.Message) {
 	c.saw(fmt.Sprintf("%d of its messages", len(got)))
 	odd := map[finding]int{}
@@ -57,16 +57,23 @@ func (c *checkup) judge(ctx context.Context, worker *consumer.Consumer, got []*q
 		const fix = "make the key where the work is decided, and save it with the pending operation: package keys"
 		switch name, lives := twin(m, ahead.Record.Key.ID, c.rules.key, c.rules.old); lives {
 		case attemptLong:
-			odd[finding{true, "have a key that is the same as " + name + ": an id of a request, a message or a trace is another one at each attempt, so that retries take effect again", fix}]++
+			what := "have a key that is the same as " + name +
+				": an id of a request, a message or a trace changes with each attempt, so retries take effect again"
+			odd[finding{true, what, fix}]++
 		case perhapsLonger:
-			odd[finding{false, "have a key that is the same as " + name + ": if a producer that tries again makes a new one, retries take effect again", fix}]++
+			what := "have a key that is the same as " + name +
+				": if a producer that tries again makes a new one, retries take effect again"
+			odd[finding{false, what, fix}]++
 		case longEnough:
 		}
 		if _, dated, _ := m.Attribute(c.rules.created); !dated { // ambiguous: refused above
-			odd[finding{false, "have no attribute " + c.rules.created + ": their age is told by the queue, and a copy looks young", "send the operation's time, in RFC 3339"}]++
+			what := "have no attribute " + c.rules.created + ": their age is told by the queue, and a copy looks young"
+			odd[finding{false, what, "send the operation's time, in RFC 3339"}]++
 		}
 	}
-	for _, f := range slices.SortedFunc(maps.Keys(odd), func(a, b finding) int { return strings.Compare(a.What, b.What) }) {
-		c.found = append(c.found, finding{f.Wrong, fmt.Sprintf("%d of %d messages %s", odd[f], len(got), f.What), f.Fix})
+	byText := func(a, b finding) int { return strings.Compare(a.What, b.What) }
+	for _, f := range slices.SortedFunc(maps.Keys(odd), byText) {
+		what := fmt.Sprintf("%d of %d messages %s", odd[f], len(got), f.What)
+		c.found = append(c.found, finding{f.Wrong, what, f.Fix})
 	}
 }

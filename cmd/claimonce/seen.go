@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// saw keeps what was looked at: that nothing is wrong says little where nobody knows with what.
+// saw notes that something was checked, so that a clean report can list it.
 func (c *checkup) saw(what string) { c.looked = append(c.looked, what) }
 
 func (c *checkup) unseen() string {
@@ -25,7 +25,7 @@ func (c *checkup) unseen() string {
 	return strings.Join(open, ", ")
 }
 
-// spelling: a misspelt operation is a scope of its own, in which all is well since there is nothing.
+// spelling warns if the operation has no records. A misspelt name would otherwise pass every check.
 func (c *checkup) spelling(looked []dedupe.Record) {
 	if len(looked) == 0 {
 		return // a new table is no fault
@@ -41,6 +41,7 @@ func (c *checkup) spelling(looked []dedupe.Record) {
 		}
 	}
 	slices.Sort(names)
-	c.note(true, fmt.Sprintf("none of the %d records looked at is of the operation %q, but of %s", len(looked), c.rules.scope.operation, strings.Join(names, ", ")),
+	c.note(true, fmt.Sprintf("none of the %d records looked at is of the operation %q, but of %s", len(looked),
+		c.rules.scope.operation, strings.Join(names, ", ")),
 		"if it is not a new one, give --operation the name that the consumer has")
 }

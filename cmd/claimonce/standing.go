@@ -6,14 +6,14 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// The defaults of a worker's ledger: its own settings nobody here knows.
+// These are a ledger's defaults. The command line does not know the worker's real settings.
 const (
 	skewMargin = 5 * time.Second
-	patience   = 24 * time.Hour // for a next attempt: after it nobody seems to come
+	patience   = 24 * time.Hour // how long a released record waits for its next attempt
 )
 
-// underWay reports whether an operation that once needed a person runs again, or is about to: that it is on the list is cleared only when it ends, and
-// whoever settled it now would do so beside its worker.
+// underWay reports whether a listed operation is running again, or is about to. It stays on the attention list until it
+// ends, but a person should leave it to its worker.
 func underWay(rec dedupe.Record, now time.Time) bool {
 	switch {
 	case rec.NeedsAttention == 0:
@@ -25,13 +25,13 @@ func underWay(rec dedupe.Record, now time.Time) bool {
 	return false
 }
 
-// betweenAttempts: its own worker released it and counted the attempt. One that is given up counts anew, and one that a person or a reconciler released was
-// last written by them.
+// betweenAttempts reports whether the record's own worker released it for a retry. An exhausted record has no counted
+// attempts, and a resolved one was last written by somebody else.
 func betweenAttempts(rec dedupe.Record) bool {
 	return rec.Attempt > 0 && !rec.FirstAttemptAt.IsZero() && rec.AttentionAt.Equal(rec.OwnerWroteAt)
 }
 
-// comesBack is about how long the message of an operation stays away at most, with a worker's defaults: as long again as it has waited.
+// comesBack estimates the longest wait for the next delivery. By default, a message waits as long again as it has.
 func comesBack(rec dedupe.Record, now time.Time) time.Duration {
 	since := rec.AttentionAt
 	if rec.State != dedupe.StateUnknown || since.IsZero() {

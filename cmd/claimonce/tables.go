@@ -17,24 +17,26 @@ import (
 func (a *app) tables() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "table", Short: "Make or check the DynamoDB table of records", Args: noKey,
-		Long: "table makes the DynamoDB table of records (--table), and the one of the audit trail if --audit-table names it, or says what is wrong with them.",
+		Long: `table makes or checks the DynamoDB table of records (--table). With --audit-table it does the same
+for the audit trail's table.`,
 		RunE: func(*cobra.Command, []string) error {
 			return usage("say what to do with the table: create or check")
 		},
 	}
 	var audit string
-	cmd.PersistentFlags().StringVar(&audit, "audit-table", a.env("CLAIMONCE_AUDIT_TABLE"), "DynamoDB `name` of the audit trail's table, too; CLAIMONCE_AUDIT_TABLE sets a default")
+	cmd.PersistentFlags().StringVar(&audit, "audit-table", a.env("CLAIMONCE_AUDIT_TABLE"),
+		"DynamoDB `name` of the audit trail's table, too; CLAIMONCE_AUDIT_TABLE sets a default")
 	cmd.AddCommand(&cobra.Command{
 		Use: "create", Short: "Make the table, or add what is missing from it", Args: noKey,
-		Long: `create makes the table, billed on demand, with its index and TTL, and waits until it can be used. It may be run again at any time: of a table that exists what
-is missing is added, and what differs is named and left alone.`,
+		Long: `create makes an on-demand table with its index and TTL, and waits until it is ready. You can run it
+again at any time. It adds missing parts to an existing table, and only reports other differences.`,
 		Example: "  claimonce table create --table claimonce --audit-table claimonce-audit",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.createTables(cmd.Context(), audit)
 		},
 	}, &cobra.Command{
-		Use: "check", Short: "Say all that is wrong with the table", Args: noKey,
-		Long:    "check compares the table with what is needed, changes nothing, and ends with 1 if something is wrong.",
+		Use: "check", Short: "List the table's problems", Args: noKey,
+		Long:    "check lists the table's problems, and exits with 1 if there are any. It changes nothing.",
 		Example: "  claimonce table check",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.checkTables(cmd.Context(), audit)
@@ -43,7 +45,7 @@ is missing is added, and what differs is named and left alone.`,
 	return cmd
 }
 
-// setupTime is for an index that is added to a large table, which takes longest.
+// setupTime allows for the slowest case: adding an index to a large table.
 const setupTime = 30 * time.Minute
 
 type tableView struct {

@@ -23,11 +23,14 @@ func (a *app) tail() *cobra.Command {
 	var whole bool
 	cmd := &cobra.Command{
 		Use: "tail [FILE]", Short: "Follow what happens, until interrupted",
-		Long: `tail without a file tells when an operation begins to need a person, and when it no longer does. It asks the table's index each time: sixteen queries.
+		Long: `Without a file, tail reports when an operation joins or leaves the attention list. Each poll costs
+sixteen index queries.
 
-With a file it follows an audit trail of JSON lines, as package audit's File writes it, also over a rotation: every change of an operation's state. - is standard input.
+With a file, tail follows an audit trail written by audit.File, also across rotations, and shows
+every change of state. Use - for standard input.
 
-It does not follow an audit trail in DynamoDB: that keeps entries by operation, not by time, and claimonce inspect with --audit-table shows those of one.`,
+tail cannot follow an audit trail in DynamoDB, which is ordered by operation. Use claimonce inspect
+with --audit-table instead.`,
 		Example: `  claimonce tail --operation refund
   claimonce tail /var/log/refunds/audit.jsonl`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -38,7 +41,7 @@ It does not follow an audit trail in DynamoDB: that keeps entries by operation, 
 		},
 	}
 	s := a.scopeFlags(cmd)
-	cmd.Flags().DurationVar(&every, "every", 10*time.Second, "how often the list is asked for")
+	cmd.Flags().DurationVar(&every, "every", 10*time.Second, "how often to read the attention list")
 	cmd.Flags().BoolVar(&whole, "all", false, "begin at the file's beginning")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var err error
@@ -60,7 +63,7 @@ It does not follow an audit trail in DynamoDB: that keeps entries by operation, 
 	return cmd
 }
 
-// watch compares the list with what it was. One failed call is told, and the next tried.
+// watch polls the attention list and prints the changes. It reports a failed call and carries on.
 func (a *app) watch(ctx context.Context, s *scope, every time.Duration) error {
 	ledger, err := a.ledger(ctx, nil)
 	if err != nil {
@@ -68,7 +71,7 @@ func (a *app) watch(ctx context.Context, s *scope, every time.Duration) error {
 	}
 	known := map[dedupe.Key]bool{}
 	for first := true; ; first = false {
-		found, err := troubled(ctx, ledger, s)
+		found, err := attentionList(ctx, ledger, s)
 		if err != nil && (first || ctx.Err() != nil) {
 			return err
 		}
@@ -83,7 +86,9 @@ func (a *app) watch(ctx context.Context, s *scope, every time.Duration) error {
 	}
 }
 
-func (a *app) changes(ctx context.Context, ledger *dedupe.Ledger, before map[dedupe.Key]bool, found []dedupe.Record) map[dedupe.Key]bool {
+func (a *app) changes(
+	ctx context.Context, ledger *dedupe.Ledger, before map[dedupe.Key]bool, found []dedupe.Record,
+) map[dedupe.Key]bool {
 	now := map[dedupe.Key]bool{}
 	for _, rec := range found {
 		now[rec.Key] = true
@@ -109,7 +114,8 @@ func (a *app) change(ctx context.Context, ledger *dedupe.Ledger, key dedupe.Key,
 		_ = a.print(viewOf(rec)) // whoever reads has gone
 		return
 	}
-	fmt.Fprintf(a.out, "%s  %s %s: %s %s\n", ledger.Now().UTC().Format(time.TimeOnly), harmless(key.StoreID()), what, rec.State, short(rec.Reason, 80))
+	fmt.Fprintf(a.out, "%s  %s %s: %s %s\n", ledger.Now().UTC().Format(time.TimeOnly), harmless(key.StoreID()), what,
+		rec.State, short(rec.Reason, 80))
 }
 
 // follow reads what is appended, and goes on with the new file when the old one was renamed.
@@ -162,13 +168,14 @@ func renamed(file *os.File, path string) *os.File {
 	return next
 }
 
-// entries prints an audit trail. Lines that are none, as one that a crash tore, are passed over.
+// entries prints an audit trail. It skips invalid lines, such as one torn by a crash.
 func (a *app) entries(r io.Reader, s *scope) error {
 	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
 		var e audit.Entry
-		if json.Unmarshal(lines.Bytes(), &e) != nil || e.Event != audit.EventDropped && !s.has(dedupe.Key{Tenant: e.Tenant, Operation: e.Operation}) {
+		if json.Unmarshal(lines.Bytes(), &e) != nil ||
+			e.Event != audit.EventDropped && !s.has(dedupe.Key{Tenant: e.Tenant, Operation: e.Operation}) {
 			continue
 		}
 		if a.asJSON {

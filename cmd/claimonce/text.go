@@ -34,7 +34,7 @@ func (f filter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// harmless keeps what a stranger wrote from moving the cursor or forging lines: errors of handlers and keys come from outside. Lines become one.
+// harmless turns untrusted text, such as a key or a handler's error, into one line that cannot steer a terminal.
 func harmless(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -101,7 +101,7 @@ func columns(w io.Writer, lines func(line func(cells ...string))) {
 	_ = t.Flush() // as with all that is written for a person
 }
 
-// quoted makes words that a shell takes as they are.
+// quoted quotes words for a shell.
 func quoted(words []string) string {
 	out := make([]string, len(words))
 	for i, w := range words {

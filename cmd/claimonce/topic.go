@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// client is a plain one, in no group.
+// client returns a Kafka client without a consumer group.
 func (k *kafkaFlags) client(a *app, more ...kgo.Opt) (*kgo.Client, error) {
 	opts, err := k.access(a.env("CLAIMONCE_KAFKA_PASSWORD"))
 	if err != nil {
@@ -27,7 +27,7 @@ func (k *kafkaFlags) client(a *app, more ...kgo.Opt) (*kgo.Client, error) {
 // latest is how many records of a partition are looked at, at most.
 const latest = 10
 
-// lookAtTopic reads the latest records without a group, so that no worker's partitions move and no position is written.
+// lookAtTopic reads the latest records without a group, so it causes no rebalance and commits no offset.
 func (a *app) lookAtTopic(ctx context.Context, c *checkup, worker *consumer.Consumer) error {
 	client, err := c.broker.kafka.client(a, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	if err != nil {
@@ -62,7 +62,7 @@ func (a *app) lookAtTopic(ctx context.Context, c *checkup, worker *consumer.Cons
 	return nil
 }
 
-// lastOf are the positions of the latest records, of partitions that have any.
+// lastOf returns the offsets of the latest records in each non-empty partition.
 func lastOf(ctx context.Context, client *kgo.Client, topic string) (map[int32]kgo.Offset, error) {
 	admin := kadm.NewClient(client)
 	starts, err := admin.ListStartOffsets(ctx, topic)

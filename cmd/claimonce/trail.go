@@ -48,7 +48,7 @@ func (t *trail) announce(ctx context.Context, a *app, rec dedupe.Record) error {
 	return nil
 }
 
-// end waits until all is kept. What was decided cannot be taken back, so an entry that finds no place is printed.
+// end waits until all entries are stored. It prints any that the trail refused, since the decision stands.
 func (t *trail) end(ctx context.Context, a *app) error {
 	err := t.Close(context.WithoutCancel(ctx))
 	if err == nil && t.Counts().Refused == 0 {
@@ -59,7 +59,8 @@ func (t *trail) end(ctx context.Context, a *app) error {
 		line, _ := json.Marshal(e) // texts, numbers and times
 		fmt.Fprintln(a.err, string(line))
 	}
-	return errors.Join(fmt.Errorf("the decision was made, but the audit trail (%s) did not take its entry", t.where), err)
+	lost := fmt.Errorf("the decision was made, but the audit trail (%s) did not take its entry", t.where)
+	return errors.Join(lost, err)
 }
 
 // last adds the caller to each entry, makes one call at a time, and remembers the entries that the sink refused last.

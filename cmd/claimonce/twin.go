@@ -17,7 +17,7 @@ const (
 	attemptLong                   // a producer that sends again has another one
 )
 
-// twin is what has the key in it too, and does not live longer than an attempt. own are the names of the key's attribute.
+// twin finds a short-lived id, such as a trace id, that contains the key. own names the key's own attributes.
 func twin(m *queue.Message, key string, own ...string) (name string, lives lifetime) {
 	if key == "" {
 		return "", longEnough
@@ -26,7 +26,8 @@ func twin(m *queue.Message, key string, own ...string) (name string, lives lifet
 		return "the broker's id of the message", attemptLong
 	}
 	for _, a := range m.Attributes {
-		if slices.ContainsFunc(own, func(o string) bool { return strings.EqualFold(o, a.Name) }) || !holds(string(a.Value), key) {
+		if slices.ContainsFunc(own, func(o string) bool { return strings.EqualFold(o, a.Name) }) ||
+			!holds(string(a.Value), key) {
 			continue
 		}
 		if is := lifetimeOf(a.Name); is > lives {
@@ -36,8 +37,7 @@ func twin(m *queue.Message, key string, own ...string) (name string, lives lifet
 	return name, lives
 }
 
-// lifetimeOf goes by names that libraries and brokers give. A name with a word of the business in it, as refund_request_id, is that of something that
-// was decided once.
+// lifetimeOf knows the names that libraries and brokers use. A business name, such as refund_request_id, is stable.
 func lifetimeOf(name string) lifetime {
 	name = strings.Map(func(r rune) rune {
 		if unicode.IsLetter(r) || unicode.IsDigit(r) {
@@ -66,12 +66,13 @@ func lifetimeOf(name string) lifetime {
 	return longEnough
 }
 
-// holds also looks for a part between marks, as in 00-TRACE-SPAN-01. There a short key would be found by chance.
+// holds reports whether value is the key or has it as a part, as in 00-TRACE-SPAN-01. A short key must match whole.
 func holds(value, key string) bool {
 	if value == key {
 		return true
 	}
 	before, after, found := strings.Cut(value, key)
 	inWord := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
-	return found && len(key) >= 8 && !strings.ContainsFunc(before[max(0, len(before)-1):], inWord) && !strings.ContainsFunc(after[:min(1, len(after))], inWord)
+	return found && len(key) >= 8 && !strings.ContainsFunc(before[max(0, len(before)-1):], inWord) &&
+		!strings.ContainsFunc(after[:min(1, len(after))], inWord)
 }

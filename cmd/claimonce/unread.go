@@ -10,10 +10,10 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// itemsLookedAt bounds what a look at what is stored costs: some read units.
+// itemsLookedAt limits the sample of stored items to a few read units.
 const itemsLookedAt = 100
 
-// unread are the items of one fault.
+// unread counts the items that are unreadable for the same reason.
 type unread struct {
 	count   int
 	first   string // its id
@@ -36,14 +36,18 @@ func (c *checkup) stored(ctx context.Context, store *dynamo.Store) {
 		u.count++
 		faults[fault] = u
 	}})
-	if err != nil && !c.denied(err, false, "the table "+c.table, "what is stored was not looked at, and a worker with a Reconciler could not look through it either") {
+	if err != nil && !c.denied(err, false, "the table "+c.table,
+		"what is stored was not looked at, and a worker with a Reconciler could not look through it either") {
 		c.errors(err)
 	}
 	for _, fault := range slices.Sorted(maps.Keys(faults)) {
 		u := faults[fault]
-		what := fmt.Sprintf("%d of %d items looked at cannot be read, such as %s: %s", u.count, page.Read, u.first, fault)
+		what := fmt.Sprintf("%d of %d items looked at cannot be read, such as %s: %s",
+			u.count, page.Read, u.first, fault)
 		c.note(u.foreign, what, "give that program a table of its own")
-		c.wrong(!u.foreign, what, "mend what writes them, then mend or delete them: an operation whose record cannot be read does not run, and TTL deletes by seconds alone")
+		c.wrong(!u.foreign, what,
+			"mend what writes them, then mend or delete them: "+
+				"an operation whose record cannot be read does not run, and TTL deletes by seconds alone")
 	}
 	c.spelling(page.Records)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 )
 
-// view is a record as --json prints it. Names that were released stay.
+// view is a record as --json prints it. Scripts depend on the JSON names.
 type view struct {
 	ID        string `json:"id"` // what every command takes
 	Tenant    string `json:"tenant,omitempty"`
@@ -24,7 +24,7 @@ type view struct {
 	Exhausted   bool      `json:"exhausted,omitempty"`   // on the list since its attempts were used up, or nobody came
 	WasUnknown  bool      `json:"was_unknown,omitempty"` // on the list since its outcome is or was unknown
 	AttentionAt time.Time `json:"attention_at,omitzero"`
-	UnderWay    bool      `json:"under_way,omitempty"` // on the list still, but it runs again or is about to: nobody needs to do anything
+	UnderWay    bool      `json:"under_way,omitempty"` // still listed, but running again or about to
 
 	Mode          string     `json:"on_abandoned,omitempty"`
 	Attempt       int        `json:"attempt,omitempty"`
@@ -64,10 +64,13 @@ type resultView struct {
 
 func viewOf(rec dedupe.Record) view {
 	v := view{
-		ID: rec.Key.StoreID(), Tenant: rec.Key.Tenant, Operation: rec.Key.Operation, Key: rec.Key.ID, KeyHash: rec.Key.Hash(),
-		State: rec.State.String(), Reason: rec.Reason,
-		Exhausted: rec.NeedsAttention&dedupe.AttentionExhausted != 0, WasUnknown: rec.NeedsAttention&dedupe.AttentionUnknown != 0, AttentionAt: rec.AttentionAt,
-		Attempt: rec.Attempt, MayHaveEffect: rec.MayHaveEffect, CreatedAt: rec.CreatedAt, FirstAttemptAt: rec.FirstAttemptAt, ClaimedAt: rec.ClaimedAt,
+		ID: rec.Key.StoreID(), Tenant: rec.Key.Tenant, Operation: rec.Key.Operation, Key: rec.Key.ID,
+		KeyHash: rec.Key.Hash(),
+		State:   rec.State.String(), Reason: rec.Reason,
+		Exhausted:  rec.NeedsAttention&dedupe.AttentionExhausted != 0,
+		WasUnknown: rec.NeedsAttention&dedupe.AttentionUnknown != 0, AttentionAt: rec.AttentionAt,
+		Attempt: rec.Attempt, MayHaveEffect: rec.MayHaveEffect, CreatedAt: rec.CreatedAt,
+		FirstAttemptAt: rec.FirstAttemptAt, ClaimedAt: rec.ClaimedAt,
 		LockedUntil: rec.LockedUntil, TakenUntil: rec.TakenUntil, Questions: rec.Questions, ExpiresAt: rec.ExpiresAt,
 		Outgoing: rec.Outgoing, DispatchedAt: rec.DispatchedAt, Revision: rec.Revision,
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// which says what is listed, beside its scope.
+// which holds the filters of the list command.
 type which struct {
 	state string
 	is    dedupe.State
@@ -25,10 +25,11 @@ func stateNames() []string {
 
 func (w *which) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&w.state, "state", "", "those in this `state`: "+strings.Join(stateNames(), ", "))
-	f.Var(&w.older, "older-than", "those alone whose last claim is longer ago, as in 90m or 2d")
-	f.IntVar(&w.limit, "limit", 100, "show at most so many")
-	_ = cmd.RegisterFlagCompletionFunc("state", cobra.FixedCompletions(stateNames(), cobra.ShellCompDirectiveNoFileComp)) // the flag is there
+	f.StringVar(&w.state, "state", "", "only operations in this `state`: "+strings.Join(stateNames(), ", "))
+	f.Var(&w.older, "older-than", "only operations whose last claim is older than this, as in 90m or 2d")
+	f.IntVar(&w.limit, "limit", 100, "show at most this many")
+	_ = cmd.RegisterFlagCompletionFunc("state",
+		cobra.FixedCompletions(stateNames(), cobra.ShellCompDirectiveNoFileComp))
 }
 
 func (w *which) check(attention bool) error {
@@ -45,11 +46,13 @@ func (w *which) check(attention bool) error {
 	return nil
 }
 
-// scans: the index holds all that is unknown, and nothing that is in order.
+// scans reports whether the state needs a scan. Only unknown records are all in the index.
 func (w *which) scans() bool { return w.is != dedupe.StateAbsent && w.is != dedupe.StateUnknown }
 
-// load reads the whole records until there are enough. The list lags behind them: what was settled meanwhile is left out.
-func (w *which) load(ctx context.Context, ledger *dedupe.Ledger, found []dedupe.Record) (recs []dedupe.Record, more bool, err error) {
+// load reads the listed records up to the limit. The list lags, so it skips those that no longer need attention.
+func (w *which) load(
+	ctx context.Context, ledger *dedupe.Ledger, found []dedupe.Record,
+) (recs []dedupe.Record, more bool, err error) {
 	for _, f := range found {
 		if len(recs) == w.limit {
 			return recs, true, nil
@@ -58,7 +61,8 @@ func (w *which) load(ctx context.Context, ledger *dedupe.Ledger, found []dedupe.
 		if err != nil {
 			return nil, false, err
 		}
-		if rec.NeedsAttention != 0 && (w.is == dedupe.StateAbsent || rec.State == w.is) && !rec.ClaimedAt.After(ledger.Now().Add(-time.Duration(w.older))) {
+		if rec.NeedsAttention != 0 && (w.is == dedupe.StateAbsent || rec.State == w.is) &&
+			!rec.ClaimedAt.After(ledger.Now().Add(-time.Duration(w.older))) {
 			recs = append(recs, rec)
 		}
 	}

@@ -18,7 +18,7 @@ const (
 const (
 	defaultMaxDepth = 128
 	defaultMaxBody  = 16 << 20
-	// The deepest levels are recursion; the bound keeps the stack small.
+	// The parser recurses, so this limit keeps the stack small.
 	limitMaxDepth = 1_000
 	// Offsets and exponents are computed in int; this keeps them far from overflow.
 	limitMaxBody = 1 << 30

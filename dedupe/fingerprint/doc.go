@@ -55,14 +55,15 @@
 //   - There is no Unicode normalisation: composed and decomposed letters are
 //     different strings, and may both be members of one object.
 //
-// What parsers disagree about is refused, because two readers of one message
-// must never see two different requests: a member name that occurs twice in an object (an
-// escaped spelling counts as the same name), two names in an object that differ only
-// in case (by Unicode simple case folding, as in encoding/json), bytes that are not UTF-8, half of a
-// surrogate pair, a byte order mark, anything but white space after the value.
-// Refused, too, are numbers whose power of ten is beyond ±1,000, values nested
-// deeper than [Config.MaxDepth], and bodies larger than [Config.MaxBody]. All
-// these errors are an [*Error] and match [ErrMalformed].
+// Two readers of one message must never see different requests. So input that parsers disagree about is refused:
+//
+//   - a member name that occurs twice in an object, however it is escaped;
+//   - two names in an object that differ only in case (by Unicode simple case folding, as in encoding/json);
+//   - invalid UTF-8, half a surrogate pair, or a byte order mark;
+//   - anything but white space after the value.
+//
+// The limits are ±1,000 for a number's power of ten, [Config.MaxDepth] and [Config.MaxBody]. Every refusal is an
+// [*Error] and matches [ErrMalformed].
 //
 // Time is linear in the body's size but for the sorting of members, which also
 // copies what an unsorted object holds, at most once for each level that it is

@@ -7,8 +7,8 @@ import (
 
 const (
 	maxExponent = 1_000
-	// Where the reading of an exponent stops counting. Above limitMaxBody, so that
-	// no fraction that fits a body brings such a number back into range.
+	// Exponents are capped here. The cap exceeds limitMaxBody, so no fraction can bring a capped number back into
+	// range.
 	hugeExponent = 1 << 40
 )
 

@@ -69,8 +69,7 @@ func parseSelect(pointer string) ([]string, error) {
 	return tokens, err
 }
 
-// parseVolatile also refuses what can only be a mistake: what would leave out
-// everything, and what lies outside the part that counts.
+// parseVolatile also refuses pointers that would leave out everything or that lie outside Select.
 func parseVolatile(pointer string, selected []string) ([]string, error) {
 	tokens, err := parsePointer(pointer)
 	if err != nil {

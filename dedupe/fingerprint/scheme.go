@@ -52,9 +52,8 @@ func (c Config) scheme() string {
 	return s
 }
 
-// tag makes rules that differ carry different schemes even where the
-// application forgot to change Version: what would be a false mismatch for every
-// older record is then an unknown scheme, which is no verdict.
+// tag gives different rules different schemes, even if the application forgot to change Version. Older records then
+// have an unknown scheme instead of a false mismatch.
 func (c Config) tag() string {
 	pointers := slices.Clone(c.Volatile)
 	slices.Sort(pointers) // their order and repetition mean nothing
@@ -84,4 +83,6 @@ func appendField(b []byte, field string) []byte {
 	return append(appendSize(b, len(field)), field...)
 }
 
-func appendSize(b []byte, n int) []byte { return binary.BigEndian.AppendUint64(b, uint64(n)) } //nolint:gosec // no length is negative
+func appendSize(b []byte, n int) []byte {
+	return binary.BigEndian.AppendUint64(b, uint64(n)) //nolint:gosec // no length is negative
+}

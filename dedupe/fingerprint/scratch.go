@@ -2,8 +2,7 @@ package fingerprint
 
 import "hash"
 
-// scratch is what one digest needs and the next can use again. Its parts are of a fixed size, so that a large body leaves nothing behind: what
-// does not fit is allocated.
+// scratch holds buffers that digests reuse. They have a fixed size, so a large body leaves no large buffer behind.
 type scratch struct {
 	hash    hash.Hash
 	head    [256]byte
@@ -18,7 +17,7 @@ func (r *rules) scratch() *scratch {
 	return &scratch{hash: r.newHash()}
 }
 
-// putBack keeps nothing of a request.
+// putBack clears the buffers and returns them to the pool.
 func (r *rules) putBack(s *scratch) {
 	clear(s.head[:])
 	clear(s.space[:])

@@ -6,11 +6,11 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A Step is [dedupe.Rules.Step], or something like it that is to be found out.
+// A Step is [dedupe.Rules.Step], or a faulty variant that the search must catch.
 type Step func(r dedupe.Rules, rec dedupe.Record, ev dedupe.Event, now time.Time) dedupe.Decision
 
-// A book knows each shape of record that was reached by a number, and what Step said about it. Step is a pure function, so that asking once is
-// enough: that is what makes millions of states cheap.
+// A book numbers the shapes of records and caches Step's decisions about them. Step is pure, so one call per case is
+// enough. That makes millions of states cheap.
 type book struct {
 	step   Step
 	rules  dedupe.Rules
@@ -33,7 +33,7 @@ type answer struct {
 	broken  Promise
 }
 
-// A party is whose the record is after a write.
+// A party says who owns the record after a write.
 type party uint8
 
 const (
@@ -146,7 +146,7 @@ func (b *book) later(id uint16, s span) uint16 {
 	return b.laters[id][s]
 }
 
-// settledFor says whether a reconciler whose clock is s may ask about it.
-func (b *book) settledFor(id uint16, s skew) bool {
-	return !now().Add(s.ahead()).Before(b.shapes[id].record(theirs).AskFrom(settle))
+// mayAsk reports whether a reconciler with clock s may ask the provider about the record.
+func (b *book) mayAsk(id uint16, s skew) bool {
+	return !now().Add(s.ahead()).Before(b.shapes[id].record(theirs).AskFrom(askAfter))
 }

@@ -2,7 +2,7 @@ package modelcheck
 
 import "github.com/claimonce/claimonce/dedupe"
 
-// call is a call of the store that worker i waits for. One that is not made for a while is one that was slow, or failed and was repeated.
+// call makes the store call that worker i waits for. Delaying it models a slow or retried call.
 func (m *model) call(s *state, i int) {
 	w := &s.workers[i]
 	if w.wrote { // the identical call again finds its own revision
@@ -41,18 +41,19 @@ func (m *model) call(s *state, i int) {
 			late.spent.calls++
 			l := &late.workers[i]
 			l.claimed, l.expected = a.next, m.counts(&late)
-			m.tell(deed{who: int8(i), does: "gets no answer to its claim, which is still on its way", clock: c}, late) //nolint:gosec // one of three
+			const does = "gets no answer to its claim, which is still on its way"
+			m.tell(deed{who: int8(i), does: does, clock: c}, late) //nolint:gosec // one of three
 		}
 	}
 }
 
-// counts: something is stored that has not expired.
+// counts reports whether an unexpired record is stored.
 func (m *model) counts(s *state) bool {
 	x := m.shape(s).expires
 	return s.record != absent && (x == unset || x > 0)
 }
 
-// outcomeOf is what a call that landed had come to.
+// outcomeOf returns the outcome of a call that landed.
 func (m *model) outcomeOf(s *state, v verb) dedupe.Outcome {
 	state := m.shape(s).state
 	switch {
@@ -66,7 +67,7 @@ func (m *model) outcomeOf(s *state, v verb) dedupe.Outcome {
 	return dedupe.OutcomeExhausted
 }
 
-// notAnswered is a claim that is given up: by one more call, which may fail too.
+// notAnswered gives up a claim. That takes one more call, which may fail too.
 func (m *model) notAnswered(s *state, i int) {
 	w := &s.workers[i]
 	switch {
@@ -123,7 +124,7 @@ func (m *model) begun(s *state, i int, a answer, applied bool) {
 	w.generation = m.shape(s).generation
 }
 
-// arrivals are what was on its way when worker i stopped waiting.
+// arrivals delivers the calls that were in flight when worker i stopped waiting.
 func (m *model) arrivals(s *state, i int) {
 	w := &s.workers[i]
 	if w.claimed != 0 {

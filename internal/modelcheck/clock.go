@@ -6,16 +6,16 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// Time passes in ticks, a day at once, or a window at once: enough to stand before, at and after each instant that a rule compares with now.
+// Time passes by a tick, a day or a window. That reaches the moments before, at and after each time that a rule checks.
 //
-// The lease ends a moment before its second tick. An owner trusts it at the first and not at the second; another with a clock that is right
-// believes that it is over at the fourth, and one whose clock is fast by the margin at the third.
+// A lease ends just before its second tick, so its owner trusts it only at the first. Another worker sees it as over at
+// the fourth tick, or at the third if its clock is fast by the margin.
 const (
 	tick   = 10 * time.Second
 	margin = tick
 	lease  = 2*tick - time.Millisecond
-	// A pause after the last check and a request on its way are each over within a tick, where timing is promised to hold.
-	settle    = margin + 2*tick
+	// Where timing is assumed to hold, a worker's pause and a request in flight each last at most a tick.
+	askAfter  = margin + 2*tick
 	answering = tick // a reconciler's lease
 	attention = 24 * time.Hour
 	memory    = 12 * time.Hour // of a provider that forgets
@@ -23,7 +23,7 @@ const (
 	day       = attention + 10*tick
 )
 
-// trusted is for how many ticks after it was first sent an owner's write lets it act.
+// trusted is the number of ticks for which an owner may act after it first sent a write.
 const trusted = 2
 
 // now is any whole second. All records are put to Step as if it were this time.
@@ -65,10 +65,10 @@ func (i instant) after(d time.Duration) instant {
 	return i - instant(d)
 }
 
-// notBefore makes one of all instants that lie so far back that no rule tells them apart.
+// notBefore merges all instants that are too old for any rule to tell apart.
 func (i instant) notBefore(earliest instant) instant { return max(i, earliest) }
 
-// eitherOr is for instants that only a day or a window brings near: ticks do not add up to one.
+// eitherOr rounds an instant that is a day or a window away. Ticks never add up to that much.
 func (i instant) eitherOr(near, ahead, past instant) instant {
 	switch {
 	case i == unset:

@@ -20,7 +20,7 @@ func Real(r dedupe.Rules, rec dedupe.Record, ev dedupe.Event, now time.Time) ded
 	return r.Step(rec, ev, now)
 }
 
-// Search tries everything, in the order of the number of steps. It ends early when all of these promises are broken, if there are any.
+// Search explores all states, breadth first. If until is not 0, it stops once all those promises are broken.
 func Search(w World, step Step, until Promise) Result {
 	m := newModel(w, step)
 	r := Result{Broken: make(map[Promise]int)}

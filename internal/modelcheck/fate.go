@@ -12,7 +12,8 @@ func (m *model) broken(s *state) (p Promise) {
 		p |= Once
 	}
 	nothingRuns := x.state == dedupe.StateAbsent || x.state == dedupe.StateReleased
-	if s.psp.effects >= s.psp.wanted && !s.over && (x.state == dedupe.StateFailed || nothingRuns && claimable && !recognised) {
+	if s.psp.effects >= s.psp.wanted && !s.over &&
+		(x.state == dedupe.StateFailed || nothingRuns && claimable && !recognised) {
 		p |= NoFalseNothing
 	}
 	if nothingRuns && s.psp.void&key != 0 {
@@ -31,7 +32,8 @@ func (m *model) broken(s *state) (p Promise) {
 	return p
 }
 
-// stranded looks at a record that nobody comes for any more: two days later the slow scan must list it, and a person be able to settle it.
+// stranded reports whether a record without a message stays unseen. After two days the scan must list it, and a person
+// must be able to resolve it.
 func (b *book) stranded(id uint16) bool {
 	if b.fates[id] == 0 {
 		b.fates[id] = 1
@@ -46,7 +48,8 @@ func (b *book) isStranded(id uint16) bool {
 	s := b.shapes[id]
 	dismissed := s.state == dedupe.StateReleased && s.attention == unset
 	expires := s.expires < instant(window) // nothing that could run it is left
-	if s.state == dedupe.StateAbsent || s.state == dedupe.StateCompleted || s.state == dedupe.StateFailed || dismissed || expires && s.ended() {
+	if s.state == dedupe.StateAbsent || s.state == dedupe.StateCompleted || s.state == dedupe.StateFailed ||
+		dismissed || expires && s.ended() {
 		return false
 	}
 	then := b.later(b.later(id, aDay), aDay)

@@ -14,25 +14,26 @@ type Promise uint16
 const (
 	// Once: an operation has at most one effect.
 	Once Promise = 1 << iota
-	// NoFalseNothing: no record says that nothing happened after an effect that the provider would not recognise, and none says failed after any.
+	// NoFalseNothing: after an effect, the record never says failed. It allows another run only if the provider would
+	// recognise the repeat.
 	NoFalseNothing
 	// CompletedStays: nothing but an operator's override overwrites what is completed, until its window has passed.
 	CompletedStays
 	// FenceRises: no claim gets a fence that is not above all earlier ones.
 	FenceRises
-	// NoneStranded: from every record a way leads to its settlement, and if nobody comes it is listed all the same.
+	// NoneStranded: every record can be resolved, and is listed if no message comes for it.
 	NoneStranded
 	// AckedFinished: a message is acked only when its operation took effect.
 	AckedFinished
-	// OwnersOnly: what a former owner reports changes nothing of a successor's claim.
+	// OwnersOnly: a former owner's report never changes its successor's claim.
 	OwnersOnly
 	// OwnerHeard: what the owner reports is not thrown away while nobody else has claimed.
 	OwnerHeard
 	// OneRequest: another request under the same key neither runs nor changes the record.
 	OneRequest
-	// LiveKey: what may run again does not run under a key that the provider will refuse for ever.
+	// LiveKey: no new attempt uses a voided downstream key.
 	LiveKey
-	// OneRuns: two workers never trust their leases at the same time, as far as clocks differ by no more than the margin.
+	// OneRuns: two workers never trust their leases at once, if their clocks differ by at most the margin.
 	OneRuns
 	promises
 )
@@ -43,8 +44,10 @@ const Everything = promises - 1
 // String names them.
 func (p Promise) String() string {
 	names := []string{
-		"at most one effect", "no record says that nothing happened after an effect", "completed stays", "the fence rises", "none is stranded unseen",
-		"acked only when finished", "former owners change nothing", "the owner is heard", "one request per key", "no dead key runs again",
+		"at most one effect", "no record says that nothing happened after an effect", "completed stays",
+		"the fence rises", "none is stranded unseen",
+		"acked only when finished", "former owners change nothing", "the owner is heard", "one request per key",
+		"no dead key runs again",
 		"one worker at a time",
 	}
 	var broken []string
@@ -56,18 +59,21 @@ func (p Promise) String() string {
 	return strings.Join(broken, ", ")
 }
 
-// brokenBy looks at one decision alone. What needs the world around it is in [model.broken].
+// brokenBy checks a single decision. [model.broken] checks the promises that need the whole state.
 func (b *book) brokenBy(rec dedupe.Record, v verb, owns bool, s skew, d dedupe.Decision) (p Promise) {
-	counts := rec.State != dedupe.StateAbsent && (rec.ExpiresAt.IsZero() || rec.ExpiresAt.After(now())) // by a clock that is right
+	// Expiry is judged by a correct clock.
+	counts := rec.State != dedupe.StateAbsent && (rec.ExpiresAt.IsZero() || rec.ExpiresAt.After(now()))
 	byOwner := v > claim && v < lastOfOwner && v != giveUp && v != giveUpKnown && v != giveUpBefore
 	add := func(broken bool, which Promise) {
 		if broken {
 			p |= which
 		}
 	}
-	add(counts && s != broken && rec.State == dedupe.StateCompleted && !v.byPeople() && d.Write && d.Next.State != dedupe.StateCompleted, CompletedStays)
+	add(counts && s != broken && rec.State == dedupe.StateCompleted && !v.byPeople() && d.Write &&
+		d.Next.State != dedupe.StateCompleted, CompletedStays)
 	add(byOwner && !owns && d.Write, OwnersOnly)
-	add(owns && counts && d.Outcome == dedupe.OutcomeLost && (v == complete || v == suspect && openOrReleased(rec.State)), OwnerHeard)
+	add(owns && counts && d.Outcome == dedupe.OutcomeLost &&
+		(v == complete || v == suspect && openOrReleased(rec.State)), OwnerHeard)
 	add(d.Outcome == dedupe.OutcomeReplay && rec.State != dedupe.StateCompleted, AckedFinished)
 	add(v == complete && d.Outcome != dedupe.OutcomeLost && d.Next.State != dedupe.StateCompleted, AckedFinished)
 	must := d.Outcome == dedupe.OutcomeExhausted || d.Next.State == dedupe.StateUnknown
@@ -86,8 +92,8 @@ func openOrReleased(s dedupe.State) bool {
 	return s == dedupe.StateInProgress || s == dedupe.StateUnknown || s == dedupe.StateReleased
 }
 
-// fenceRises tries the fences that the record can have. They are not part of a shape, since nothing else may depend on them; that is looked
-// at too.
+// fenceRises tries the fences that the record can have. Shapes omit the fence, so it also checks that nothing else
+// depends on it.
 func (b *book) fenceRises(rec dedupe.Record, v verb, s skew, counts bool) bool {
 	latest := now()
 	if !counts {

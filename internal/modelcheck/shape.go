@@ -6,9 +6,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A shape is what a record is to the rules: two records of one shape have the same future. Left out is what no rule reads (times kept for
-// people, the reason, how often it was asked about), and what makes no difference any more. Who owns it is kept by the workers, since only
-// "is it the caller" counts. TestShapesKeepWhatCounts compares shapes with whole records along random histories.
+// A shape is the part of a record that the rules depend on: two records of one shape have the same future. The workers
+// track who owns the record. TestShapesKeepWhatCounts compares shapes with whole records along random histories.
 type shape struct {
 	state         dedupe.State
 	mode          dedupe.Mode
@@ -66,7 +65,7 @@ func shapeOf(rec dedupe.Record) shape {
 		state: rec.State, mode: rec.Mode, transactional: rec.Transactional,
 		forgotten: rec.Fingerprint == "", unknownResult: rec.State == dedupe.StateCompleted && rec.Result == nil,
 		taken: rec.TakenBy != "", doubtful: rec.MayHaveEffect, trouble: rec.NeedsAttention,
-		attempt: uint8(rec.Attempt), generation: uint8(rec.Generation), //nolint:gosec // both are bounded by what is tried
+		attempt: uint8(rec.Attempt), generation: uint8(rec.Generation), //nolint:gosec // the search bounds both
 		begun:  len(rec.Marks) > 0,
 		locked: since(rec.LockedUntil), wrote: since(rec.OwnerWroteAt), takenUntil: since(rec.TakenUntil),
 		attention: since(rec.AttentionAt), first: since(rec.FirstAttemptAt), expires: since(rec.ExpiresAt),
@@ -82,7 +81,7 @@ func (s shape) later(d time.Duration) shape {
 	return s.plain()
 }
 
-// plain drops what makes no difference any more.
+// plain drops the details that no longer affect any rule.
 func (s shape) plain() shape {
 	if s.state == dedupe.StateAbsent {
 		return shape{locked: unset, wrote: unset, takenUntil: unset, attention: unset, first: unset, expires: unset}
@@ -103,25 +102,27 @@ func (s shape) plain() shape {
 	case s.state == dedupe.StateUnknown:
 		s.locked = unset
 	}
-	const settled, tomorrow = instant(settle), instant(attention)
+	const waited, tomorrow = instant(askAfter), instant(attention)
 	switch {
 	case s.locked <= -tomorrow:
-		s.locked = -tomorrow - settled
-	case s.locked < -settled:
-		s.locked = -settled
+		s.locked = -tomorrow - waited
+	case s.locked < -waited:
+		s.locked = -waited
 	}
-	s.wrote, s.takenUntil = s.wrote.notBefore(-settled), s.takenUntil.notBefore(-2*instant(tick))
-	s.attention = s.attention.eitherOr(0, tomorrow, -settled)
+	s.wrote, s.takenUntil = s.wrote.notBefore(-waited), s.takenUntil.notBefore(-2*instant(tick))
+	s.attention = s.attention.eitherOr(0, tomorrow, -waited)
 	if s.trouble != 0 && s.attention != unset {
-		s.attention = -settled // it is listed: since when is for people
+		s.attention = -waited // it is listed: since when is for people
 	}
 	s.first = s.first.eitherOr(-instant(memory), 0, -instant(day))
-	s.expires = s.expires.eitherOr(2*instant(margin), instant(window+margin), s.expires) // the window is let pass as from the outcome
+	// The window is counted from the outcome.
+	s.expires = s.expires.eitherOr(2*instant(margin), instant(window+margin), s.expires)
 	s.expires = s.expires.notBefore(-2 * instant(tick))
 	return s
 }
 
-// ended: nobody needs to know of it once its window has passed.
+// ended reports whether the record may be forgotten after its window.
 func (s *shape) ended() bool {
-	return s.state == dedupe.StateCompleted || s.state == dedupe.StateFailed || s.state == dedupe.StateReleased && s.trouble&dedupe.AttentionUnknown == 0
+	return s.state == dedupe.StateCompleted || s.state == dedupe.StateFailed ||
+		s.state == dedupe.StateReleased && s.trouble&dedupe.AttentionUnknown == 0
 }

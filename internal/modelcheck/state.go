@@ -9,7 +9,7 @@ type state struct {
 	asking  [2]asker
 	psp     provider
 	spent   budget
-	over    bool // the window has passed since the outcome: only the instant is left in which clocks differ about it
+	over    bool // the window has just passed, and skewed clocks may still disagree about that
 }
 
 // A place is how far a delivery has come at a worker.
@@ -36,7 +36,7 @@ type worker struct {
 	late       uint8 // a request that the provider may still execute: 1 + the generation of its key
 	lateFor    uint8 // ticks that it has been on its way
 
-	claimed  uint16 // a claim that may still arrive: the record that it writes. It does as long as nothing else is written
+	claimed  uint16 // the record that a claim in flight will write, unless another write comes first
 	expected bool   // that claim expects the record as it is, and not its absence
 	orphaned bool   // nobody waits for it any more
 }
@@ -66,7 +66,7 @@ type provider struct {
 // A budget is how often each kind of trouble has come.
 type budget struct{ crashes, calls, requests, errors, takes, people, windows, clocks, giveUps uint8 }
 
-// sorted makes one of all states that differ only in which worker is which, and tells where each has gone.
+// sorted merges states that differ only in the order of workers, and returns the new order.
 func (s *state) sorted() (order [3]uint8) {
 	order = [3]uint8{0, 1, 2}
 	swap := func(i, j int) {
@@ -134,7 +134,7 @@ func word(parts ...uint8) (w uint64) {
 	return w
 }
 
-// rewritten: the record has a new revision, so that every write that expected another loses.
+// rewritten gives the record a new revision, so that writes in flight fail.
 func (s *state) rewritten() {
 	for i := range s.workers {
 		w := &s.workers[i]
@@ -146,14 +146,14 @@ func (s *state) rewritten() {
 
 func (w *worker) dropClaim() { w.claimed, w.expected, w.orphaned = 0, false, false }
 
-// ownedBy notes whose the record is: worker i's, or with -1 nobody's who is still there.
+// ownedBy makes worker i the owner. -1 means no live worker.
 func (s *state) ownedBy(i int) {
 	for j := range s.workers {
 		s.workers[j].owns = i == j
 	}
 }
 
-// ends is a delivery that is done with, or a process that died. What is on the way stays on it.
+// ends finishes a delivery or kills the process. Calls in flight stay in flight.
 func (w *worker) ends() {
 	rest := worker{left: w.left, late: w.late, lateFor: w.lateFor}
 	if w.claimed != 0 {
@@ -163,6 +163,7 @@ func (w *worker) ends() {
 }
 
 func (s *state) quiet() bool {
-	return !slices.ContainsFunc(s.workers[:], func(w worker) bool { return w.at != idle || w.claimed != 0 || w.late != 0 }) &&
+	busy := func(w worker) bool { return w.at != idle || w.claimed != 0 || w.late != 0 }
+	return !slices.ContainsFunc(s.workers[:], busy) &&
 		s.asking[0].at == free && s.asking[1].at == free
 }

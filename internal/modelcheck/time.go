@@ -6,7 +6,8 @@ import "slices"
 func (m *model) pass(s *state) {
 	if m.mayTick(s) {
 		n := *s
-		if n.over = false; s.over && m.shape(s).ended() { // its messages are refused for their age now: whatever comes is a new operation
+		// After the window, old messages are refused, so any message is a new operation.
+		if n.over = false; s.over && m.shape(s).ended() {
 			n.psp = provider{wanted: 1}
 		}
 		m.lapse(&n, aTick, 1)
@@ -56,7 +57,7 @@ func (m *model) lapse(s *state, p span, ticks uint8) {
 	}
 }
 
-// mayTick: where timing is promised to hold, nobody is late by more than that.
+// mayTick reports whether a tick can pass without making anybody later than the world allows.
 func (m *model) mayTick(s *state) bool {
 	latest := [...]uint8{Timely: trusted - 1, Short: trusted}
 	return m.Pause == Any || !slices.ContainsFunc(s.workers[:], func(w worker) bool {
@@ -64,7 +65,9 @@ func (m *model) mayTick(s *state) bool {
 	})
 }
 
-// underWay: something may still happen to the provider or the record by itself.
+// underWay reports whether an effect or a claim may still land.
 func (s *state) underWay() bool {
-	return slices.ContainsFunc(s.workers[:], func(w worker) bool { return w.at == acting || w.late != 0 || w.claimed != 0 })
+	return slices.ContainsFunc(s.workers[:], func(w worker) bool {
+		return w.at == acting || w.late != 0 || w.claimed != 0
+	})
 }

@@ -33,7 +33,7 @@ func (m *model) work(s *state, i int) {
 	m.renewal(s, i)
 }
 
-// calls is the next call of the store. Whether a lease can be trusted is asked after a claim and a Begin alone.
+// calls sets the worker's next store call. The lease is checked only after a claim or a Begin.
 func (w *worker) calls(v verb) {
 	w.at, w.doing, w.tried, w.wrote = calling, v, 0, false
 	if !w.needsTrust() {
@@ -43,7 +43,7 @@ func (w *worker) calls(v verb) {
 
 func (w *worker) needsTrust() bool { return w.at != calling || w.doing == claim || w.doing == begin }
 
-// callsNow is for a call that might as well have been made later: what others do meanwhile they can do before.
+// callsNow makes a call at once. Delaying it would reach no new state.
 func (m *model) callsNow(s *state, i int, v verb) {
 	s.workers[i].calls(v)
 	m.call(s, i)
@@ -56,7 +56,7 @@ func (m *model) goesOn(s *state, i int, v verb, does string) {
 	m.tell(deed{who: int8(i), does: does}, n) //nolint:gosec // one of three
 }
 
-// renewal keeps the lease while the handler runs and while its outcome cannot be written. That it can fail needs no word: it need not come.
+// renewal renews the lease until the outcome is written. A failed renewal is the same as none.
 func (m *model) renewal(s *state, i int) {
 	w := &s.workers[i]
 	old := m.shape(s).locked < instant(lease)

@@ -2,7 +2,7 @@ package modelcheck
 
 import "github.com/claimonce/claimonce/dedupe"
 
-// A Provider is what the effect's other side can do with a downstream key.
+// A Provider says how the provider treats a downstream key.
 type Provider uint8
 
 // Kinds of providers, as in docs/guarantees.md.
@@ -20,7 +20,7 @@ type Pause uint8
 // Pauses.
 const (
 	Timely Pause = iota // it acts while it may trust its lease, or is dead
-	Short               // it may be late, by less than a reconciler's settle time
+	Short               // it may be late, by less than a reconciler's AskAfter
 	Any
 )
 
@@ -31,9 +31,10 @@ type World struct {
 	Pause    Pause
 	FastOnes bool // clocks may be fast by the margin
 
-	Workers, Deliveries                                             uint8
-	Attempts                                                        int   // the bound
-	Crashes, LostCalls, BadRequests, Errors, People, Windows, Clock uint8 // Clock: decisions by a clock that is wrong by far more than the margin
+	Workers, Deliveries uint8
+	Attempts            int // the bound
+	// Clock counts decisions made by a clock that is wrong by far more than the margin.
+	Crashes, LostCalls, BadRequests, Errors, People, Windows, Clock uint8
 	Reconcilers, Takes                                              uint8
 
 	Steps int // how many are tried; 0: until nothing new comes
@@ -47,7 +48,8 @@ type model struct {
 }
 
 func newModel(w World, step Step) *model {
-	return &model{World: w, book: newBook(step, rules(w.Attempts, w.Provider == Forgets), w.Mode, w.Provider == Transaction)}
+	b := newBook(step, rules(w.Attempts, w.Provider == Forgets), w.Mode, w.Provider == Transaction)
+	return &model{World: w, book: b}
 }
 
 func (m *model) start() state {
@@ -111,7 +113,8 @@ func (m *model) put(s *state, v verb, i int, c skew) answer {
 
 func (m *model) store(s *state, record uint16, owner party, i int) {
 	s.record = record
-	s.over = s.over && m.shape(s).expires <= instant(2*margin) // a write that lets it expire as before changes nothing of that
+	// The window stays over unless the write moves the expiry.
+	s.over = s.over && m.shape(s).expires <= instant(2*margin)
 	s.rewritten()
 	switch owner {
 	case callers:

@@ -2,7 +2,7 @@ package modelcheck
 
 import "github.com/claimonce/claimonce/dedupe"
 
-// reconcile is what a reconciler can do next: take the record, ask the provider, write down the answer. It may stop at any point.
+// reconcile tries a reconciler's next moves: take the record, ask the provider, write the answer, or stop.
 func (m *model) reconcile(s *state, j int) {
 	a := &s.asking[j]
 	if a.at != free {
@@ -60,7 +60,7 @@ func (m *model) takes(s *state, j int) {
 func (m *model) asks(s *state, j int) {
 	a := &s.asking[j]
 	for _, c := range m.clocks(s) {
-		if a.current && !m.book.settledFor(s.record, c) {
+		if a.current && !m.book.mayAsk(s.record, c) {
 			continue
 		}
 		n := *s
@@ -82,7 +82,7 @@ func (m *model) asks(s *state, j int) {
 	}
 }
 
-// operate is a person who looks at the provider, waits as a reconciler does, and tells the truth; or who overrides.
+// operate tries an operator's moves: an override, or a truthful answer after waiting as a reconciler does.
 func (m *model) operate(s *state) {
 	if s.spent.people == m.People {
 		return
@@ -99,14 +99,14 @@ func (m *model) operate(s *state) {
 			}
 		}
 	}
-	waited := m.book.settledFor(s.record, right) && (shape.state != dedupe.StateReleased || !s.underWay())
+	waited := m.book.mayAsk(s.record, right) && (shape.state != dedupe.StateReleased || !s.underWay())
 	switch {
 	case waited && done:
 		decides(s.psp.wanted, operatorCompleted)
 	case waited:
 		decides(s.psp.wanted, operatorReleased, operatorFailed)
 	}
-	if s.quiet() { // what an override runs again beside a worker that is still at it is its own risk
+	if s.quiet() { // An override beside a running worker is at the operator's own risk.
 		decides(s.psp.effects+1, overrideRelease, overrideForget)
 		decides(s.psp.wanted, dismiss)
 	}
