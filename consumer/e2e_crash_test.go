@@ -151,7 +151,7 @@ type settlements struct {
 func (s *settlements) observe(_ context.Context, e reconcile.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e.Kind == reconcile.KindSettled {
+	if e.Kind == reconcile.KindResolved {
 		s.by[e.Key.ID]++
 	}
 }

@@ -45,7 +45,7 @@ func (l *Ledger) apply(ctx context.Context, seen Record, ev Event) (applied, err
 	case Claim, Renew, Begin, Complete, Fail, Release, Suspect:
 		return applied{}, errors.New("only an owner writes this event; use Ledger.Claim")
 	}
-	w, err := l.advanceKnowing(ctx, seen, sameEvent(ev), retrying(ctx, claimTries), &tried)
+	w, err := l.advance(ctx, seen, sameEvent(ev), retrying(ctx, claimTries), &tried)
 	l.observe(ctx, ev, w, err, 0)
 	return w, err
 }

@@ -77,25 +77,6 @@ type Config struct {
 // Config returns the ledger's settings with the defaults filled in. Do not change the slices in it.
 func (l *Ledger) Config() Config { return l.cfg }
 
-// An Observation is one decision, for metrics and logs.
-type Observation struct {
-	Key         Key
-	Fingerprint string // empty unless it was made with a secret: see [fingerprint.Keyed]
-	Event       string
-	From, To    State
-	Outcome     Outcome
-	Note        Note
-	Attempt     int
-	Status      int           // of a completed operation's result
-	Trace       string        // of the run that the record is of, as [Config].Trace named it: of a duplicate, the run that it repeats
-	Duration    time.Duration // since the claim, for outcomes of a run
-	StoreTime   time.Duration // for which the store was waited for, repeats and the pauses between them included; 0 if it was not asked
-	Operator    string        // who decided, for an operator's resolve or override
-	Reason      string        // of a resolve or an override
-	Resend      string        // of an override: who sends the message again
-	Err         error         // the store failed, so that it is open what was written; Outcome is 0 and To is From
-}
-
 // DefaultAttemptBound is the default of [Config].AttemptBound. With the consumer's default back-off, these attempts
 // outlast a provider outage of an hour.
 const DefaultAttemptBound = 25

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// Validate returns an error if no decision may rest on the record. A missing field must never make it look free.
+// Validate returns [ErrNewerSchema] or [ErrDamaged] if no decision may rest on the record.
+// A missing field must never make a key look free.
 func (r Record) Validate() error {
 	open := r.State == StateInProgress || r.State == StateUnknown
 	var missing string

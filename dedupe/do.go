@@ -29,7 +29,7 @@ func Do[R any](
 		opt(&o)
 	}
 	if o.created != nil {
-		if err := l.rules.CheckAge(*o.created, l.now()); err != nil {
+		if err := l.rules.CheckAge(*o.created, l.Now()); err != nil {
 			return Reply[R]{Next: NextDeadLetter}, &Error{Op: "do", Key: key, Err: err}
 		}
 	}
@@ -48,7 +48,7 @@ func Do[R any](
 		return replayed[R](ctx, l, a.Record)
 	}
 	reply := Reply[R]{Replayed: a.Replayed}
-	reply.Next, reply.RetryAfter = nextAfterClaim(a, l.now())
+	reply.Next, reply.RetryAfter = nextAfterClaim(a, l.Now())
 	return reply, a.Err(key)
 }
 

@@ -1,33 +1,69 @@
-// Package dedupe makes an operation take effect once, however often it is asked for.
-//
-// An operation is named by a [Key] and kept as a [Record] in a [Store]. A worker claims the key with one conditional write,
-// runs its handler while it renews its lease, and records the outcome; a duplicate is answered from the record. The
-// same key with another request is refused. Where nobody can know whether the effect happened, the record says
-// unknown and is reconciled, never guessed.
-//
-// In a loop of your own, or without a queue, give [Do] the body as you received it:
+// Package dedupe makes an operation, such as a refund, take effect once however often it is requested.
 //
 //	reply, err := dedupe.Do(ctx, ledger, key, body, func(ctx context.Context, op *dedupe.Operation) (Receipt, error) {
-//		step, err := op.Begin(ctx, "charge") // marks that the effect comes next
+//		step, err := op.Begin(ctx, "refund") // marks that the effect comes next
 //		if err != nil {
 //			return Receipt{}, err
 //		}
-//		return provider.Charge(ctx, request, step.Key())
+//		return provider.Refund(ctx, request, step.Key())
 //	})
 //
-// Package consumer runs messages of a queue through the same [Ledger].
+// Package consumer does the same for each message of a queue.
 //
-// # How it is built
+// # One operation
 //
-// All rules are in one pure function, [Rules.Step]: record, event and time in, next record and outcome out. A store does no
-// more than write a whole record if what is stored is still what was expected. The [Ledger] is the loop between the two,
-// the [Operation] what a handler sees. Begin reading at step.go; docs/state-machine.md shows every cell.
+// A [Key] names the operation, and a [Store] keeps one [Record] for it. The [Ledger] does three things:
 //
-// # What is promised
+//  1. It claims the key with a conditional write. One worker wins, and becomes the owner with a lease.
+//  2. It runs the owner's handler and renews the lease meanwhile.
+//  3. It records the outcome, retrying if the store is down.
 //
-// One owner at a time by the clocks of the workers, which may differ by the skew margin; whoever lost a lease cannot write over
-// its successor. Whether the effect itself happens at most once depends on the recovery [Mode] and on the provider:
-// docs/guarantees.md says what holds for each, and what no record can promise.
+// The record's [State] decides what the next request with that key gets:
 //
-// Everything here is safe for concurrent use unless said otherwise. Keys are never printed: see [Key].
+//	state        reached when                             the next request
+//	absent       the key is new, or its record expired    runs
+//	in_progress  a worker has claimed the key             must come back later
+//	completed    the handler succeeded                    gets the stored result
+//	failed       the handler returned Permanent(err)      gets the stored failure
+//	released     the attempt ended and may be repeated    runs, up to the attempt bound
+//	unknown      the effect may or may not have happened  must wait for a reconciler or a person
+//
+// The record also holds the request's fingerprint. A different request with the same key is refused.
+//
+// # Why a crash after the effect does not pay twice
+//
+// Suppose the provider pays, and the worker dies before it records that. The lease passes and the request comes again.
+// The record's [Mode] decides what happens next. In mode [RerunUnlessBegun]:
+//
+//  1. [Operation.Begin] stored a mark before the handler called the provider.
+//  2. The next claim finds that mark. It makes the record unknown and does not run the handler.
+//  3. A reconciler asks the provider about step.Key(), hears "paid", and completes the record.
+//
+// Without a mark, no effect was begun, so the handler runs again. If the first worker was only paused, its Begin now
+// fails, because it is no longer the owner.
+//
+// Mode [Reconcile] needs no marks and always asks. Mode [Rerun] runs the handler again with the same step.Key(), and
+// relies on the provider to recognise that key. docs/guarantees.md says what each mode assumes about providers,
+// clocks and long pauses.
+//
+// # Where a rule is changed
+//
+// [Rules.Step] holds the rules. It is a pure function from a record, an [Event] and the time to a [Decision].
+// The ledger writes the decision if the record is unchanged, and otherwise asks Step again. Stores know no rules.
+//
+// To change a rule, edit a step*.go file and the matching row in a table_*_test.go file. "make golden" then rewrites
+// docs/state-machine.md. The tests of internal/modelcheck search for crashes and races that break the new rule.
+//
+// # Reading order
+//
+//  1. record.go and event.go: what is stored, and what can happen to it.
+//  2. step.go, step_claim.go, step_owner.go and step_resolve.go: the rules.
+//  3. store.go, ledger.go and claim.go: how a decision is written.
+//  4. run.go, operation.go, lease.go, verdict.go and outcome.go: from the handler's start to its recorded outcome.
+//  5. do.go: all of it in one call.
+//
+// Other packages add to this core: reconcile asks providers, operator carries out people's decisions, results stores
+// large or encrypted results, and outbox sends messages after a completion.
+//
+// Everything here is safe for concurrent use unless it says otherwise.
 package dedupe

@@ -15,8 +15,7 @@ type Event interface {
 type Claim struct {
 	Owner       string // made fresh for each claim
 	Fingerprint string
-	// Equivalent holds digests of the same request under older schemes, so that a change of rules makes no
-	// false mismatch. The stored digest is kept: downstream keys contain it.
+	// Equivalent holds digests of the same request under older schemes, so that new settings cause no false mismatch.
 	Equivalent    []string
 	Mode          Mode
 	Transactional bool
@@ -24,7 +23,7 @@ type Claim struct {
 	MessageID     string // see [Request]
 }
 
-// Renew extends the owner's lease.
+// Renew extends the owner's lease. In all events of an owner, Undone names the steps given to [Operation.Undone].
 type Renew struct {
 	Owner  string
 	Undone []string
@@ -53,7 +52,7 @@ type Fail struct {
 	Partial   bool // several steps are open: mode Rerun has no marks to show it
 }
 
-// Cause says why a run is released; what it proves differs.
+// Cause says why a run is released.
 type Cause uint8
 
 // Causes of a [Release].
@@ -66,17 +65,7 @@ const (
 
 // String gives the cause's name as documented.
 func (c Cause) String() string {
-	switch c {
-	case CausePlainError:
-		return "plain_error"
-	case CauseNotCommitted:
-		return "not_committed"
-	case CauseNeverStarted:
-		return "never_started"
-	case CauseGivenUp:
-		return "given_up"
-	}
-	return "invalid"
+	return nameOf(c-1, "plain_error", "not_committed", "never_started", "given_up")
 }
 
 // Release gives the operation back, if its cause and the record's mode and marks allow it.
@@ -87,12 +76,12 @@ type Release struct {
 	Partial   bool   // for CauseNotCommitted: see [Fail]
 	NewKey    bool   // for CauseNotCommitted: see [RetryWithNewKey]
 	Reason    string
-	// Draining: the worker was stopping. The attempt is given back, whatever the handler made of it: a deployment is no failure.
+	// Draining means that the worker was stopping. The attempt is not counted, because a deployment is no failure.
 	Draining bool
 	Delay    time.Duration // how long the message was asked to stay away
 	Undone   []string
-	// For CauseGivenUp: the claim that may still be on its way, and the revision that it expected ("" if it
-	// expected none), so that the release can invalidate what it expects.
+	// For CauseGivenUp, Claim is the claim that may still be in flight. Expected is the revision that it expects, or ""
+	// if it expects no record.
 	Claim    *Claim
 	Expected string
 }
@@ -105,23 +94,23 @@ type Suspect struct {
 	Undone   []string
 }
 
-// Take is a reconciler's lease, in fields of its own. It is written before the provider is asked,
-// so that an owner's late Begin is refused. What nobody came to run again it puts on the operators' list.
+// Take gives a reconciler its own lease on an unknown or abandoned record, before it asks the provider. If the
+// operation may run again but no message has come for AttentionAfter, Take puts it on the attention list instead.
 type Take struct {
 	Token string
 	For   time.Duration
-	Voids bool // after its answer the provider never executes keys of an older generation
+	Voids bool // the reconciler makes the provider refuse the keys of older generations
 }
 
-// Resolve settles a record whose outcome was unknown, by the reconciler that took it or by an operator.
+// Resolve supplies a missing outcome. It comes from the reconciler that took the record, or from an operator.
 type Resolve struct {
 	Token    string // of the Take; not needed by an operator
 	To       State  // StateCompleted, StateReleased or StateFailed
 	Result   *Result
 	Reason   string
-	Voided   bool   // the reconciler voided: the older keys are dead at the provider
+	Voided   bool   // the provider now refuses the older downstream keys
 	Operator string // who, if a person decides
-	NewOwner string // replaces the owner token where an operator settles a released record
+	NewOwner string // replaces the owner token if an operator resolves a released record
 }
 
 // Action is what an operator's [Override] does.
@@ -131,24 +120,12 @@ type Action uint8
 const (
 	ActionRelease Action = iota + 1 // may run again; if it was completed or failed, with new downstream keys
 	ActionForget                    // drops the fingerprint: a corrected request may use the key
-	ActionDismiss                   // takes a released record off the list and lets it expire; of a completed one, says that its messages need not be sent (any more)
+	ActionDismiss                   // takes a released record off the attention list, or drops unsent messages
 	ActionCorrect                   // replaces the result of a completed record; nothing runs or is sent
 )
 
 // String gives the action's name as documented.
-func (a Action) String() string {
-	switch a {
-	case ActionRelease:
-		return "release"
-	case ActionForget:
-		return "forget"
-	case ActionDismiss:
-		return "dismiss"
-	case ActionCorrect:
-		return "correct"
-	}
-	return "invalid"
-}
+func (a Action) String() string { return nameOf(a-1, "release", "forget", "dismiss", "correct") }
 
 // Override is an operator's decision against what the record says. It is audited.
 type Override struct {
@@ -211,7 +188,7 @@ func (Override) Name() string { return "override" }
 // Name implements [Event].
 func (Dispatched) Name() string { return "dispatched" }
 
-// Outcome is what an event came to.
+// Outcome is the rules' answer to an event.
 type Outcome uint8
 
 // Outcomes.
@@ -231,29 +208,23 @@ const (
 
 // String gives the outcome's name as documented.
 func (o Outcome) String() string {
-	names := [...]string{
-		"invalid", "claimed", "replay", "failed", "busy", "pending", "exhausted", "mismatch",
-		"applied", "repeated", "lost", "refused",
-	}
-	if int(o) < len(names) {
-		return names[o]
-	}
-	return "invalid"
+	return nameOf(o-1, "claimed", "replay", "failed", "busy", "pending", "exhausted", "mismatch",
+		"applied", "repeated", "lost", "refused")
 }
 
-// Note is something that people should hear of, beside the outcome.
+// A Note reports an incident, in addition to the outcome.
 type Note uint8
 
-// Notes, combined by or.
+// Notes are bit flags.
 const (
-	// NoteAbandoned: a lease passed without an outcome. An incident, never a made-up success.
+	// NoteAbandoned means that a lease passed without an outcome.
 	NoteAbandoned Note = 1 << iota
-	// NoteContradicted: the owner reported an outcome after the record had been settled otherwise.
+	// NoteContradicted means that the owner's late outcome differs from how the record was resolved.
 	NoteContradicted
-	// NoteEffectByLostOwner: a worker reports an effect of an operation that is no longer its own.
+	// NoteEffectByLostOwner means that a worker reports an effect of an operation that it no longer owns.
 	NoteEffectByLostOwner
-	// NoteNothingBegun: completed in RerunUnlessBegun without any Begin: the handler's effects have no marks.
+	// NoteNothingBegun means that a handler in mode RerunUnlessBegun completed without calling Begin.
 	NoteNothingBegun
-	// NoteForsaken: a released operation was to run again, and nobody came; its message may be gone.
+	// NoteForsaken means that no message came to run a released operation again.
 	NoteForsaken
 )

@@ -24,16 +24,15 @@ const (
 // Behind an API, set Tenant to the authenticated account, never to a value from the request. Otherwise a caller who
 // guesses another caller's ID can read that caller's result, or block the operation.
 //
-// The zero Key is invalid. Printing a Key with any verb and logging it show its scope and a hash of its ID: keys may hold personal
-// data and must not reach logs by accident. Encoding it, as JSON for example, keeps the ID, since keys are data too.
+// The zero Key is invalid. IDs may hold personal data, so printing or logging a Key shows only its scope and a hash.
+// Encoding it, as JSON for example, keeps the ID.
 type Key struct {
 	Tenant    string // whose operation it is; may be empty in a system of one tenant
 	Operation string // the application's name of the operation, for example "refund"; required
 	ID        string // the caller's idempotency key, the same on every retry
 }
 
-// StoreID encodes the key as one string for stores: no two different keys have the same one, whatever
-// characters they hold, since both parts of the scope are preceded by their length in bytes.
+// StoreID encodes the key as one string. Tenant and operation are prefixed with their lengths, so no two keys collide.
 func (k Key) StoreID() string {
 	return strconv.Itoa(len(k.Tenant)) + ":" + k.Tenant + strconv.Itoa(len(k.Operation)) + ":" + k.Operation + k.ID
 }
@@ -43,13 +42,13 @@ func ParseStoreID(id string) (Key, error) {
 	tenant, rest, ok := cutCounted(id)
 	operation, rest, also := cutCounted(rest)
 	key := Key{Tenant: tenant, Operation: operation, ID: rest}
-	if !ok || !also || key.StoreID() != id { // the last: 03:abc is no length that StoreID writes
-		return Key{}, errors.New("it is no id of a record")
+	if !ok || !also || key.StoreID() != id { // The comparison refuses other spellings, such as 03:abc.
+		return Key{}, errors.New("it is not a record id")
 	}
 	return key, nil
 }
 
-// cutCounted cuts off what is preceded by its length.
+// cutCounted cuts off a length-prefixed part.
 func cutCounted(s string) (part, rest string, ok bool) {
 	digits, s, ok := strings.Cut(s, ":")
 	n, err := strconv.Atoi(digits)
@@ -91,7 +90,8 @@ func (k Key) Validate(extra string) error {
 	for _, s := range []struct{ name, value string }{{"tenant", k.Tenant}, {"operation", k.Operation}} {
 		switch {
 		case len(s.value) > MaxScopeLength:
-			errs = append(errs, fmt.Errorf("%w: the %s has %d bytes, at most %d are allowed", ErrMalformedKey, s.name, len(s.value), MaxScopeLength))
+			errs = append(errs, fmt.Errorf("%w: the %s has %d bytes, at most %d are allowed",
+				ErrMalformedKey, s.name, len(s.value), MaxScopeLength))
 		case !utf8.ValidString(s.value):
 			errs = append(errs, fmt.Errorf("%w: the %s is not valid UTF-8", ErrMalformedKey, s.name))
 		case strings.ContainsFunc(s.value, isControl):
@@ -134,7 +134,7 @@ func isKeyChar(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '_' || r == '-'
 }
 
-// isBlank counts the invisible characters too that a producer may send in place of a key.
+// isBlank reports whether r is white space or invisible.
 func isBlank(r rune) bool {
 	switch r {
 	case ' ', '\t', '\n', '\r', '\v', '\f', 0x85, 0xA0, 0x1680, 0x2028, 0x2029, 0x202F, 0x205F, 0x3000, 0xFEFF:
@@ -159,7 +159,8 @@ func hint(r rune) string {
 func validateExtra(extra string) error {
 	for _, r := range extra {
 		if !allowable(r) {
-			return fmt.Errorf("KeyCharacters: %U cannot be allowed in keys: quotes, white space, control and invisible characters are refused on every queue", r)
+			return fmt.Errorf("KeyCharacters: %U cannot be allowed in keys: "+
+				"quotes, white space, control and invisible characters are refused on every queue", r)
 		}
 	}
 	return nil

@@ -197,7 +197,7 @@ func (op *Operation) write(ctx context.Context, ev Event, again func(int) bool, 
 		}
 	}()
 	tried.own = &op.rec
-	return op.ledger.advanceKnowing(ctx, op.rec, sameEvent(ev), again, tried)
+	return op.ledger.advance(ctx, op.rec, sameEvent(ev), again, tried)
 }
 
 func (op *Operation) wrap(call string, err error) error {

@@ -1,6 +1,7 @@
 package dedupe
 
 import (
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -10,24 +11,28 @@ import (
 // see [ErrNewerSchema].
 const SchemaVersion = 1
 
-// State is what a record says of its operation. "Expired" is not a state but a question about now: see [Rules].
+// State says where an operation stands. Expiry is no state, because it depends on the time: see [Rules.ExpiredAt].
 type State uint8
 
-// The states. Their numbers are not stored; stores keep the names that String gives.
+// The states. Stores keep their names, not their numbers.
 const (
 	StateAbsent     State = iota // nothing stored: the zero value
 	StateInProgress              // claimed; the owner is presumed alive until LockedUntil
-	StateReleased                // no run under way, may be claimed again by the same fingerprint
+	StateReleased                // not running; the same request may claim it again
 	StateCompleted               // took effect; the result is replayed
 	StateFailed                  // ended for good without an effect; the failure is replayed
-	StateUnknown                 // nobody can know whether the effect happened; to be reconciled
+	StateUnknown                 // the effect may have happened; a reconciler or a person must find out
 )
 
 // String gives the state's name as documented and stored.
 func (s State) String() string {
-	names := [...]string{"absent", "in_progress", "released", "completed", "failed", "unknown"}
-	if int(s) < len(names) {
-		return names[s]
+	return nameOf(s, "absent", "in_progress", "released", "completed", "failed", "unknown")
+}
+
+// nameOf returns names[i], or "invalid" if there is none.
+func nameOf[T ~uint8](i T, names ...string) string {
+	if int(i) < len(names) {
+		return names[i]
 	}
 	return "invalid"
 }
@@ -42,35 +47,24 @@ func ParseState(s string) (state State, ok bool) {
 	return StateAbsent, false
 }
 
-// Mode says what may be done with an operation whose owner vanished or whose handler returned a plain error.
-// It is the one setting without a default: a wrong guess either pays twice or strands work.
+// Mode decides what happens when a worker dies or a handler returns a plain error.
+// It has no default, because a wrong guess either pays twice or strands work.
 type Mode uint8
 
 // The recovery modes.
 const (
-	// Rerun runs the handler again. For handlers that are idempotent by themselves, or that commit their
-	// write in the completion's transaction.
+	// Rerun runs the handler again. Use it if the handler is idempotent, or writes only in the completion's
+	// transaction.
 	Rerun Mode = iota + 1
-	// RerunUnlessBegun runs the handler again if it had begun no effect; else the outcome is unknown. For
-	// handlers that call [Operation.Begin] before each effect.
+	// RerunUnlessBegun runs the handler again if it had begun no effect. Otherwise the outcome is unknown. Use it if
+	// the handler calls [Operation.Begin] before each effect.
 	RerunUnlessBegun
-	// Reconcile never runs it again by itself: the outcome is unknown. For handlers that have effects and
-	// keep no marks.
+	// Reconcile always treats the outcome as unknown. Use it if the handler has effects and does not call Begin.
 	Reconcile
 )
 
 // String gives the mode's name as documented and stored.
-func (m Mode) String() string {
-	switch m {
-	case Rerun:
-		return "rerun"
-	case RerunUnlessBegun:
-		return "rerun_unless_begun"
-	case Reconcile:
-		return "reconcile"
-	}
-	return "invalid"
-}
+func (m Mode) String() string { return nameOf(m-1, "rerun", "rerun_unless_begun", "reconcile") }
 
 // ParseMode is the inverse of [Mode.String]; ok is false for anything else.
 func ParseMode(s string) (mode Mode, ok bool) {
@@ -82,13 +76,13 @@ func ParseMode(s string) (mode Mode, ok bool) {
 	return 0, false
 }
 
-// Attention says why a record is on the operators' list (the sparse attention index). It is sticky: only completion,
-// failure or an operator's dismissal clears it, since a later claim and release must not hide it.
+// Attention says why a record is on the attention list, which reconcilers and operators read.
+// Only a completion, a failure or an operator's dismissal clears it, so that a retry cannot hide the problem.
 type Attention uint8
 
-// Troubles, combined by or.
+// The reasons for attention are bit flags.
 const (
-	AttentionExhausted Attention = 1 << iota // the attempt bound was reached, or nobody came to run it again
+	AttentionExhausted Attention = 1 << iota // the attempts are used up, or no message came for the next one
 	AttentionUnknown                         // the outcome is or was unknown
 )
 
@@ -99,98 +93,96 @@ type Mark struct {
 	Undone bool      // the handler declared that this step has no effect (any more)
 }
 
-// A Result is what a completed operation returned and what its duplicates are answered with.
+// A Result is what a completed operation returned. Duplicates are answered with it.
 //
-// In a [Record] it is as it is stored: Body may be compressed or sealed (Encoding), kept elsewhere (Blob), or not brought along by the
-// store (Apart). [Ledger.Result] makes of it what a duplicate is answered with.
+// A [Record] holds the stored form, whose Body may be encoded or kept elsewhere. Read it with [Ledger.Result].
 type Result struct {
 	Status      int // an application or HTTP status; 0 if there is none
 	ContentType string
 	Headers     map[string]string // by allow list; never Set-Cookie, Date or hop-by-hop ones
 	Body        []byte            // kept byte for byte
-	// Omitted says why Body is missing although the operation returned one, for example "too_large"; the
-	// operation is completed all the same. Empty: Body is what was returned.
+	// Omitted says why Body was not stored, for example "too_large". The operation is completed anyway.
 	Omitted string
-	// Replay says what duplicates are answered with: see [Replay].
+	// Replay says whether duplicates get this Body.
 	Replay Replay
-	// ValidUntil is when Body stops being true, for example since it holds a signed URL. Zero: never.
+	// ValidUntil is when Body goes stale, as a signed URL does. Zero means never.
 	ValidUntil time.Time
-	// Outgoing are messages that the operation sends because it took effect. A handler gives them to [outbox.Send] and not here; of a
-	// reconciler's or an operator's answer they are taken from here too.
+	// Outgoing are the messages to send once the operation has completed. Handlers add them with package outbox. Only
+	// reconcilers and operators set this field themselves.
 	Outgoing []Outgoing
 
 	// Encoding names what was done to Body, in that order, joined by "+": "gzip", the codec's name, or both.
 	Encoding string
-	// Size is what Body had before that, in bytes; 0 where nothing was done to it.
+	// Size is the length of Body before encoding, or 0 without an Encoding.
 	Size int
-	// Blob is the id under which Body, as encoded, is in the [BlobStore]; BlobDigest is its SHA-256.
+	// Blob is the encoded Body's id in a blob store: see package results. BlobDigest is its SHA-256.
 	Blob       string
 	BlobDigest []byte
 
-	// Apart is a store's own note of where it keeps Headers, Body and Outgoing, which are then absent here: see [ResultFetcher]. In a
-	// record that is written it says that this part is to stay as it is.
+	// Apart is the store's note of where it keeps Headers, Body and Outgoing, which are then empty here: see
+	// [ResultFetcher]. Writing a record with Apart set leaves that part unchanged.
 	Apart string
-	// Unavailable is set by a store that kept a part of the result apart and no longer finds it. It is
-	// never stored.
+	// Unavailable means that the store no longer finds the part that it kept apart. It is never stored.
 	Unavailable bool
 }
 
-// Replay says what the duplicates of a completed operation are answered with. That it completed is kept in any case: no
-// duplicate runs.
+// Replay says how the duplicates of a completed operation are answered. They never run the handler.
 type Replay string
 
-// What duplicates are answered with. The names are stored.
+// The ways to replay. Their values are stored.
 const (
-	ReplayStored      Replay = ""           // what was returned
-	ReplayRegenerated Replay = "regenerate" // what Config.Regenerate makes anew: the body is not stored
-	ReplayNever       Replay = "never"      // nothing but that it took effect: the body is not stored, for example a one-time token
+	ReplayStored      Replay = ""           // with the stored body
+	ReplayRegenerated Replay = "regenerate" // with a body that package results makes again; none is stored
+	ReplayNever       Replay = "never"      // without a body, which is not stored; for a one-time token, say
 )
 
-// A Record is everything that is stored of one operation. Times are in UTC to the millisecond; zero means unset.
-// ExpiresAt alone is in whole seconds, rounded up, since a DynamoDB table's TTL attribute is.
+// A Record is everything that is stored about one operation. Times are in UTC, to the millisecond; zero means unset.
 //
-// A store may encode it as it likes, as long as it comes back equal: a nil slice or map differs from an empty one, and every text may hold
-// any bytes, of any length. Package encoding/json tells nil from empty, but replaces what is not valid UTF-8: give it such texts as bytes,
-// and refuse such keys with [ErrMalformedKey]. Package encoding/gob keeps every byte, but makes empty slices nil.
+// A store may use any encoding that returns an equal record. Nil slices and maps differ from empty ones, which
+// encoding/gob loses. Strings may hold any bytes, which encoding/json loses: encode them as bytes, and refuse keys that
+// are not UTF-8 with [ErrMalformedKey].
 type Record struct {
-	Schema         int
-	Key            Key
-	Fingerprint    string // digest of the first request, with its scheme; empty only after an operator's forget
-	State          State
-	Mode           Mode // of the run that claimed it last; decides what finds it abandoned
-	Transactional  bool // that run commits its effect together with the completion
-	Revision       string
-	Owner          string // the token of the last claim; survives release and resolution
-	Fence          int64  // rises with every claim, over expiry and deletion too; for downstream systems, decides nothing
-	Attempt        int    // claims counted so far, over released cycles too
-	Trace          string // of the run that claimed it last, as [Config].Trace named it: duplicates can be linked to it; decides nothing
-	Generation     int    // part of downstream keys; raised by a reconciler that voids the older ones
-	KeyEpoch       int    // part of downstream keys; raised for a new run after a known outcome
-	ExhaustedBy    string // the message that used up the attempts: its redelivery does not run again
-	ReplyEpoch     int    // part of deterministic ids of outgoing messages; raised by an override or a forget
-	Marks          []Mark
-	Result         *Result // of a completed operation
-	Reason         string  // the stored failure, or why it was released or is unknown
-	LockedUntil    time.Time
-	OwnerWroteAt   time.Time // the owner's last write: settle times count from it
-	TakenBy        string    // the reconciler's token: a lease of its own, so that LockedUntil survives
-	TakenUntil     time.Time
-	Questions      int           // how often a reconciler took it since its outcome became unknown
-	Outgoing       int           // how many messages the result carries
-	DispatchedAt   time.Time     // when they were known to be sent; zero: not yet, or there are none
-	Window         time.Duration // of the ledger that claimed it, the longest so far: no other ledger's settlement is remembered for less
+	Schema        int
+	Key           Key
+	Fingerprint   string // digest of the first request; empty only after an operator's forget
+	State         State
+	Mode          Mode   // of the last claim; it decides whether an abandoned run is repeated
+	Transactional bool   // the last run commits its effect together with the completion
+	Revision      string // random and new with every write
+	Owner         string // the token of the last claim; survives release and resolution
+	Fence         int64  // rises with every claim, even after expiry; for downstream systems
+	Attempt       int    // the number of claims that count towards the attempt bound
+	Trace         string // the trace of the last claim, so that duplicates can link to it
+	Generation    int    // part of downstream keys; raised by a reconciler that voids the older ones
+	KeyEpoch      int    // part of downstream keys; raised for a new run after a known outcome
+	ExhaustedBy   string // the message that used up the attempts: its redelivery does not run again
+	ReplyEpoch    int    // part of the ids of outgoing messages; raised by an operator's release or forget
+	Marks         []Mark
+	Result        *Result // of a completed operation
+	Reason        string  // the stored failure, or why it was released or is unknown
+
+	LockedUntil  time.Time // the end of the owner's lease
+	OwnerWroteAt time.Time // the owner's last write: see [Record.AskFrom]
+	TakenBy      string    // the token of the reconciler that has taken the record
+	TakenUntil   time.Time // the end of that reconciler's lease
+	Questions    int       // how often a reconciler took it since its outcome became unknown
+
+	Outgoing     int       // how many messages the result carries
+	DispatchedAt time.Time // when they were sent; zero until then
+
+	Window         time.Duration // the longest window of any ledger that claimed it
 	MayHaveEffect  bool          // an earlier attempt may have had, or may still get, an effect
-	NeedsAttention Attention     // on the operators' list
-	AttentionAt    time.Time
-	// FirstAttemptAt is when the first attempt of the present series started: cleared by every settlement to
-	// released, set anew by the next claim.
+	NeedsAttention Attention     // not 0 while the record is on the attention list
+	AttentionAt    time.Time     // when it began, or will begin, to need attention
+
+	// FirstAttemptAt is when the current series of attempts began. A reconciler's or operator's release ends a series.
 	FirstAttemptAt time.Time
 	CreatedAt      time.Time
 	ClaimedAt      time.Time
-	ExpiresAt      time.Time
+	ExpiresAt      time.Time // rounded up to whole seconds, as DynamoDB's TTL needs
 }
 
-// Clone copies the record deeply: what is done to the copy is not seen in the original.
+// Clone returns a deep copy.
 func (r Record) Clone() Record {
 	r.Marks = slices.Clone(r.Marks)
 	if r.Result != nil {
@@ -211,13 +203,15 @@ func (r Result) clone() Result {
 	return r
 }
 
-// AskFrom is [Case.AskFrom] for a record that is not taken (yet).
-func (r Record) AskFrom(settle time.Duration) time.Time {
+// AskFrom returns the earliest time at which the provider's answer can be trusted. That is wait after the end of the
+// lease or after the owner's last write, whichever is later. wait must exceed the skew margin plus the provider's
+// timeout, so that no request is still in flight.
+func (r Record) AskFrom(wait time.Duration) time.Time {
 	from := r.LockedUntil
 	if r.OwnerWroteAt.After(from) {
 		from = r.OwnerWroteAt
 	}
-	return from.Add(settle)
+	return from.Add(wait)
 }
 
 // Undispatched reports whether the operation took effect and its messages are still to be sent.
@@ -225,8 +219,8 @@ func (r Record) Undispatched() bool {
 	return r.State == StateCompleted && r.Outgoing > 0 && r.DispatchedAt.IsZero()
 }
 
-// outside is what may be told to a caller with another request: nothing of what was asked or answered.
-func (r Record) outside() Record {
+// redacted returns the fields that a caller with a different request may see.
+func (r Record) redacted() Record {
 	return Record{
 		Schema: r.Schema, Key: r.Key, State: r.State, Attempt: r.Attempt,
 		LockedUntil: r.LockedUntil, CreatedAt: r.CreatedAt, ClaimedAt: r.ClaimedAt, ExpiresAt: r.ExpiresAt,
@@ -247,4 +241,12 @@ func (r Record) OpenMarks() []string {
 // mark gives the index of a step's mark, or -1.
 func (r Record) mark(step string) int {
 	return slices.IndexFunc(r.Marks, func(m Mark) bool { return m.Step == step })
+}
+
+// LogValue implements [slog.LogValuer]. It keeps the key's ID and the result out of logs.
+func (r Record) LogValue() slog.Value {
+	return slog.GroupValue(
+		slog.Any("key", r.Key), slog.String("state", r.State.String()), slog.String("mode", r.Mode.String()),
+		slog.String("revision", r.Revision), slog.Int("attempt", r.Attempt), slog.String("reason", r.Reason),
+	)
 }

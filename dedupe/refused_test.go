@@ -92,10 +92,10 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 		"released":                  {released(), "take", "waits for its message until"},
 		"released, listed":          {with(released(), exhausted), "take", "send its message again"},
 		"released again":            {released(), "resolve to released", "released already"},
-		"settled":                   {completed(), "take", "it is settled"},
+		"settled":                   {completed(), "take", "its outcome is known"},
 		"settled, answered":         {completed(), "resolve to failed", "with Override, as claimonce release does"},
 		"no answer":                 {unknown(dedupe.Reconcile), "resolve to unknown", "completed, failed or released, not unknown"},
-		"forgotten before settled":  {unknown(dedupe.Reconcile), "override: forget", "settle it with ResolveBy"},
+		"forgotten before settled":  {unknown(dedupe.Reconcile), "override: forget", "resolve it first"},
 		"dismissed before released": {unknown(dedupe.Reconcile), "override: dismiss", "only a released record"},
 		"no action":                 {released(), "override: invalid", "no such action"},
 	} {

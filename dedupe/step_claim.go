@@ -23,8 +23,7 @@ func (m *machine) claim(e Claim) Decision {
 	return m.claimInProgress(e)
 }
 
-// fresh replaces whatever is stored. Its fence is the time, so that it rises over expiry and deletion although one write
-// cannot know the fence before.
+// fresh returns the record of a first attempt. Its fence is the time, so it exceeds that of any expired record.
 func (m *machine) fresh(e Claim) Record {
 	return Record{
 		Key: m.rec.Key, Fingerprint: e.Fingerprint, State: StateInProgress,
@@ -39,18 +38,18 @@ func (m *machine) claimReleased(e Claim) Decision {
 	switch {
 	case e.MessageID != "" && e.MessageID == m.rec.ExhaustedBy:
 		return m.stay(OutcomeExhausted)
-	case m.forgotten(m.rec.MayHaveEffect):
+	case m.providerForgot(m.rec.MayHaveEffect):
 		return m.write(m.toUnknown(m.rec.Clone(), reasonForgotten), OutcomePending)
 	case m.rec.Attempt >= m.AttemptBound:
-		// A settlement gives no attempt back: without this, poison in a mode that reconciles would crash for ever.
+		// Resolving gives no attempt back. Otherwise a poisoned message could crash workers for ever.
 		return m.write(m.exhausted(m.rec.Clone(), m.rec.Reason), OutcomeExhausted)
 	}
-	return m.write(m.again(e), OutcomeClaimed)
+	return m.write(m.nextAttempt(e), OutcomeClaimed)
 }
 
 func (m *machine) claimInProgress(e Claim) Decision {
 	if m.owns(e.Owner) {
-		// Its own claim, whose answer was lost or which it has renewed since: never taken for a rival's.
+		// The caller meets its own claim, for example because the store's answer was lost.
 		return m.stay(OutcomeClaimed)
 	}
 	if !m.leaseOver() {
@@ -68,22 +67,22 @@ func (m *machine) claimAbandoned(e Claim) Decision {
 		return m.write(m.toUnknown(m.rec.Clone(), reasonAbandoned), OutcomePending)
 	}
 	left := m.rec.Clone()
-	left.MayHaveEffect = left.MayHaveEffect || doubts(left)
+	left.MayHaveEffect = left.MayHaveEffect || hidesEffects(left)
 	switch {
-	case m.forgotten(left.MayHaveEffect):
+	case m.providerForgot(left.MayHaveEffect):
 		return m.write(m.toUnknown(left, reasonForgotten), OutcomePending)
 	case left.Attempt >= m.AttemptBound:
 		return m.write(m.exhausted(left, reasonAbandoned), OutcomeExhausted)
 	}
-	next := m.again(e)
+	next := m.nextAttempt(e)
 	next.MayHaveEffect = left.MayHaveEffect
 	return m.write(next, OutcomeClaimed)
 }
 
-// again is a further attempt: counted here and not when it ends, so that a handler that kills its process is counted too.
-// It takes the claimer's mode; the stored fingerprint stays, since downstream keys contain it.
-func (m *machine) again(e Claim) Record {
-	next := withoutResult(settled(m.rec.Clone()))
+// nextAttempt counts the attempt at its start, so that a handler that kills its process is counted too.
+// The stored fingerprint stays, because downstream keys contain it.
+func (m *machine) nextAttempt(e Claim) Record {
+	next := withoutResult(leaveState(m.rec.Clone()))
 	if next.Fingerprint == "" {
 		next.Fingerprint = e.Fingerprint
 	}

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// What the owner of a run reports. An owner is whoever holds the token of the last claim; a lease that passed does not end
-// ownership, another claim does: a late report is better evidence than any guess.
+// This file has the rules for the owner, who holds the token of the last claim. Ownership outlasts the lease and ends
+// when the token is replaced, because a late report is better evidence than any guess.
 
 func (m *machine) renew(e Renew) Decision {
 	if m.absent() || m.rec.State != StateInProgress || !m.owns(e.Owner) {
@@ -21,12 +21,12 @@ func (m *machine) begin(e Begin) Decision {
 	if m.absent() || m.rec.State != StateInProgress || !m.owns(e.Owner) {
 		return m.stay(OutcomeLost)
 	}
-	if m.forgotten(m.rec.MayHaveEffect) {
-		// Its claim came in time, but not its effect: the provider would take it for a new one.
+	if m.providerForgot(m.rec.MayHaveEffect) {
+		// The claim came in time, but by now the provider would treat the effect as a new one.
 		return m.stay(OutcomeLost)
 	}
 	if m.rec.Mode == Rerun {
-		return m.stay(OutcomeApplied) // no mark decides anything in this mode
+		return m.stay(OutcomeApplied) // This mode needs no marks.
 	}
 	next := m.owned(e.Undone)
 	next.LockedUntil = m.after(m.Lease)
@@ -42,7 +42,7 @@ func (m *machine) complete(e Complete) Decision {
 	if m.rec.State == StateCompleted && m.owns(e.Owner) {
 		if m.knowsMore(e.Result) {
 			d := m.write(m.toCompleted(m.owned(e.Undone), e.Result), OutcomeApplied)
-			if d.Next.Outgoing > 0 { // its reply comes late
+			if d.Next.Outgoing > 0 { // Its messages will go out late.
 				d.Note = NoteContradicted
 			}
 			return d
@@ -58,7 +58,7 @@ func (m *machine) complete(e Complete) Decision {
 	var note Note
 	switch m.rec.State {
 	case StateReleased, StateFailed:
-		// It was settled otherwise, and nobody has claimed it since: its own word is better evidence.
+		// Somebody resolved it differently, but nobody has claimed it since. The owner knows better.
 		note = NoteContradicted
 	case StateInProgress, StateUnknown:
 		if next.Mode == RerunUnlessBegun && len(next.Marks) == 0 {
@@ -71,7 +71,7 @@ func (m *machine) complete(e Complete) Decision {
 	return d
 }
 
-// knowsMore: somebody else settled it, who did not know what it had to say, or what duplicates are to be answered with. Only the owner does.
+// knowsMore reports whether the owner brings a result or messages that whoever resolved the record did not have.
 func (m *machine) knowsMore(res *Result) bool {
 	if m.rec.Outgoing > 0 || res == nil {
 		return false
@@ -89,37 +89,37 @@ func (m *machine) fail(e Fail) Decision {
 		return m.stay(OutcomeLost)
 	}
 	next := m.owned(e.Undone)
-	next.MayHaveEffect = next.MayHaveEffect || e.Partial && doubts(next)
+	next.MayHaveEffect = next.MayHaveEffect || e.Partial && hidesEffects(next)
 	switch {
 	case len(next.OpenMarks()) > 1:
-		// The failure speaks of the last step; the earlier ones may have had their effect.
+		// The failure concerns only the last step. Earlier steps may have taken effect.
 		return m.suspected(next, declined(e.Reason, "step"), false)
 	case !next.MayHaveEffect:
 		return m.write(m.toFailed(next, e.Reason), OutcomeApplied)
 	case next.Mode == Rerun:
-		// Failed must mean that no attempt had an effect, and here an earlier one may have. In this mode no
-		// reconciler need exist, so it is handed to people like an exhausted one.
+		// "Failed" promises that no attempt had an effect, but an earlier one may have had one. This mode may run
+		// without a reconciler, so a person must look.
 		return m.write(m.exhausted(next, declined(e.Reason, "attempt")), OutcomeExhausted)
 	}
 	return m.suspected(next, declined(e.Reason, "attempt"), false)
 }
 
-// declined tells a person why a clear answer did not settle it.
+// declined explains why a permanent error did not make the record failed.
 func declined(reason, earlier string) string {
 	tail := " (declined, but an earlier " + earlier + " may have taken effect)"
-	if len(reason)+len(tail) > maxReason { // what a person reads is the beginning of one and the end of the other
+	if len(reason)+len(tail) > maxReason {
 		reason = strings.ToValidUTF8(reason[:maxReason-len(tail)], "")
 	}
 	return reason + tail
 }
 
-// reportable: a run of this owner is open, or its outcome is unknown.
+// reportable reports whether this owner may still record an outcome.
 func (m *machine) reportable(owner string) bool {
 	return !m.absent() && m.owns(owner) && (m.rec.State == StateInProgress || m.rec.State == StateUnknown)
 }
 
-// suspected makes it unknown; one that is unknown already stays as it is, without a write. Of a worker that stops no attempt is counted:
-// with a bound of one, what is found not to be committed would be dead-lettered for a deployment.
+// suspected makes the outcome unknown. A draining worker's attempt is not counted, or a deployment could use up the
+// last attempt.
 func (m *machine) suspected(next Record, reason string, draining bool) Decision {
 	if m.rec.State == StateUnknown {
 		return m.stay(OutcomeRepeated)
@@ -131,7 +131,7 @@ func (m *machine) suspected(next Record, reason string, draining bool) Decision 
 }
 
 func (m *machine) suspect(e Suspect) Decision {
-	// Also after a settlement to released: its doubt came later and nobody has claimed since.
+	// The owner's doubt also overrules a release, as long as nobody has claimed the record since.
 	late := !m.absent() && m.owns(e.Owner) && m.rec.State == StateReleased
 	if !late && !m.reportable(e.Owner) {
 		return m.stay(OutcomeLost)
@@ -159,17 +159,17 @@ func (m *machine) release(e Release) Decision {
 		if len(next.OpenMarks()) > 1 {
 			return m.suspected(next, e.Reason, e.Draining)
 		}
-		next.MayHaveEffect = next.MayHaveEffect || e.Partial && doubts(next)
+		next.MayHaveEffect = next.MayHaveEffect || e.Partial && hidesEffects(next)
 		if e.NewKey && !next.MayHaveEffect {
 			next.KeyEpoch++
 		}
 	case CausePlainError:
 		fallthrough
-	default: // a cause that is none proves nothing either
+	default: // An invalid cause proves nothing either.
 		if !rerunAllowed(next) {
 			return m.suspected(next, e.Reason, e.Draining)
 		}
-		next.MayHaveEffect = next.MayHaveEffect || doubts(next)
+		next.MayHaveEffect = next.MayHaveEffect || hidesEffects(next)
 	}
 	if uncounted {
 		return m.write(m.toReleased(giveBack(next), e.Reason, e.Delay), OutcomeApplied)
@@ -177,18 +177,18 @@ func (m *machine) release(e Release) Decision {
 	return m.countedRelease(next, e.Reason, e.Delay)
 }
 
-// giveBack takes the attempt off again that the claim's write counted.
+// giveBack uncounts the attempt.
 func giveBack(next Record) Record {
 	next.Attempt = max(next.Attempt-1, 0)
 	return next
 }
 
-// giveUp invalidates what a claim that may still be on its way expects, so that it loses when it arrives: else the record
-// would say in_progress with no handler ever started.
+// giveUp changes the record so that a claim still in flight fails when it arrives. Otherwise the record would be in
+// progress without a handler.
 func (m *machine) giveUp(e Release) Decision {
 	switch {
 	case e.Expected != "" && m.rec.Revision == e.Expected:
-		return m.write(m.rec.Clone(), OutcomeApplied) // unchanged but for its new revision
+		return m.write(m.rec.Clone(), OutcomeApplied) // Only the revision changes.
 	case e.Expected == "" && e.Claim != nil && m.absent():
 		return m.write(m.tombstone(*e.Claim, e.Reason), OutcomeApplied)
 	}

@@ -96,7 +96,7 @@ func incidentsOf(o dedupe.Observation) (kinds []string) {
 // reconciled is one thing that became of a record by a reconciler.
 func (t *Telemetry) reconciled(ctx context.Context, e reconcile.Event) {
 	l := labels{operation: e.Key.Operation, kind: string(e.Kind)}
-	if e.Kind == reconcile.KindSettled {
+	if e.Kind == reconcile.KindResolved {
 		l.to = e.State.String()
 	}
 	t.count.reconciled.Add(ctx, 1, t.of(l).add...)

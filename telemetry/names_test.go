@@ -100,7 +100,7 @@ func tellAll(ctx context.Context, cfg consumer.Config) {
 	for _, err := range []error{nil, context.DeadlineExceeded} {
 		cfg.Ledger.Observe(ctx, dedupe.Observation{Key: key, Event: "claim", Outcome: dedupe.OutcomeClaimed, StoreTime: time.Second, Err: err})
 	}
-	cfg.Reconcile.Observe(ctx, reconcile.Event{Kind: reconcile.KindSettled, Key: key, State: dedupe.StateCompleted, Took: time.Second})
+	cfg.Reconcile.Observe(ctx, reconcile.Event{Kind: reconcile.KindResolved, Key: key, State: dedupe.StateCompleted, Took: time.Second})
 }
 
 // watched adds a consumer whose reconciler has looked at everything once.

@@ -38,9 +38,11 @@ func (a *app) find(cmd *cobra.Command, s *scope, arg string, scan bool) (dedupe.
 		}
 	}
 	if !scan {
-		return dedupe.Key{}, coded{exitNothing,
+		return dedupe.Key{}, coded{
+			exitNothing,
 			fmt.Errorf("nothing that needs a person has the hash %s; "+
-				"claimonce inspect %s --scan looks through the whole table", hash, arg)}
+				"claimonce inspect %s --scan looks through the whole table", hash, arg),
+		}
 	}
 	return a.search(ctx, hash)
 }

@@ -39,7 +39,7 @@ func TestMistakesAreExplained(t *testing.T) {
 			{"forget lost -o refund -t acme --reason x --resend me --yes", exitRefused, "settle"},
 			{"forget lost -o refund -t acme --reason x --yes", exitUsage, "--resend"},
 			{"dismiss lost -o refund -t acme --reason x --yes", exitRefused, "settle"},
-			{"fail done -o refund -t acme --reason x --yes", exitRefused, "settled"},
+			{"fail done -o refund -t acme --reason x --yes", exitRefused, "its outcome is known"},
 			{"release done -o refund -t acme --reason x --yes", exitRefused, "--second-effect"},
 			{"release done -o refund -t acme --reason x --second-effect --yes", exitUsage, "--resend"},
 			{"redrive", exitUsage, "--operation"},

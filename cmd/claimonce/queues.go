@@ -107,8 +107,8 @@ func (c *checkup) queue(q settings) {
 			"the worker renews that all the time, and a short pause of it makes duplicates", hidden),
 		"set VisibilityTimeout to 30 s or more")
 	c.wrong(q[string(types.QueueAttributeNameContentBasedDeduplication)] == "true",
-		"the FIFO queue deduplicates by content: of two operations with equal bodies within five minutes the second "+
-			"vanishes, whatever its key",
+		"the FIFO queue deduplicates by content: "+
+			"of two operations with equal bodies within five minutes the second vanishes, whatever its key",
 		"switch ContentBasedDeduplication off and send the operation's key as MessageDeduplicationId")
 	busy := q.number(types.QueueAttributeNameApproximateNumberOfMessagesNotVisible)
 	c.wrong(busy > inFlight*8/10,

@@ -8,22 +8,22 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// maxAgenda bounds what a runner remembers. What finds no room is found again by the list or the scan.
+// maxAgenda limits the agenda. The list or the scan finds dropped records again.
 const maxAgenda = 10_000
 
-// agenda is what a runner knows of records that it is at, or will look at later. It saves reads and nothing else: losing it costs
-// time, and no promise rests on it. Its times are of this machine's clock, since timers are.
+// agenda holds the records that a runner works on or will look at later. It only saves reads and time; no guarantee
+// depends on it. It uses this machine's clock, as timers do.
 type agenda struct {
 	mu      sync.Mutex
 	entries map[dedupe.Key]*entry
 	waiting byTime
-	wake    chan struct{} // holds one token while something new is due first
+	wake    chan struct{} // signals that a new entry is due first
 }
 
 type entry struct {
 	key   dedupe.Key
 	then  next
-	place int // in waiting; running if somebody is at it
+	place int // the index in waiting, or running
 }
 
 const running = -1
@@ -32,8 +32,7 @@ const running = -1
 type next struct {
 	at     time.Time
 	unsent int // how often in a row its messages could not be sent
-	// stage is the AttentionAt of the record that this was planned for, if it matters. One that needs attention anew has another, and is not
-	// to wait for what was planned before: that may be a day.
+	// stage is the record's AttentionAt when this was planned, or zero. If AttentionAt changes, the plan is obsolete.
 	stage time.Time
 }
 
@@ -41,7 +40,7 @@ func newAgenda() *agenda {
 	return &agenda{entries: map[dedupe.Key]*entry{}, wake: make(chan struct{}, 1)}
 }
 
-// hint adds a record that is not known. One that is known has its time: each redelivery of its message would only cost a read.
+// hint adds a record. A known record keeps its time, or every redelivery would cost a read.
 func (a *agenda) hint(key dedupe.Key, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -50,7 +49,7 @@ func (a *agenda) hint(key dedupe.Key, now time.Time) {
 	}
 }
 
-// first is the record that is due first, if one is; else next is when one will be, zero if none is known.
+// first returns the earliest record, whether it is due, and when. The time is zero if the agenda is empty.
 func (a *agenda) first(now time.Time) (key dedupe.Key, due bool, next time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -61,7 +60,7 @@ func (a *agenda) first(now time.Time) (key dedupe.Key, due bool, next time.Time)
 	return e.key, !e.then.at.After(now), e.then.at
 }
 
-// later reports whether a record, as it was found, is known to have nothing due now, so that it need not be read.
+// later reports whether a record is being worked on or is not due yet, so that it need not be read.
 func (a *agenda) later(rec dedupe.Record, now time.Time) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -75,7 +74,7 @@ func (a *agenda) later(rec dedupe.Record, now time.Time) bool {
 	return e.then.at.After(now) && (e.then.stage.IsZero() || e.then.stage.Equal(rec.AttentionAt))
 }
 
-// begin is false if somebody is at it. Then holds what was kept with the record.
+// begin marks a record as running and returns its plan. ok is false if it is running already.
 func (a *agenda) begin(key dedupe.Key) (then next, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -111,7 +110,7 @@ func (a *agenda) add(key dedupe.Key, then next) {
 	a.entries[key] = e
 	heap.Push(&a.waiting, e)
 	if e.place != 0 {
-		return // what is due before it wakes in time
+		return // An earlier entry will wake the runner.
 	}
 	select {
 	case a.wake <- struct{}{}:

@@ -11,16 +11,16 @@ import (
 
 // A Reconciler knows, or can ask, whether an operation took effect. It is safe for concurrent use.
 type Reconciler interface {
-	// Voids declares that an answer other than "committed" or "still unknown" is given only after the provider has promised never to
-	// execute any of the Question's downstream keys. It is called once, by New.
+	// Voids reports whether Ask makes the provider refuse all of the Question's downstream keys before it answers "not
+	// committed" or "failed". New calls it once.
 	Voids() bool
-	// Ask is called with a record that nobody else asks about. It must return soon after ctx ends. An error means that nobody knows yet:
-	// it is asked again after a back-off.
+	// Ask finds out what happened. It must return soon after ctx ends. After an error, the runner backs off and asks
+	// again.
 	Ask(ctx context.Context, q Question) (Answer, error)
 }
 
-// LookUp is a [Reconciler] that looks whether the effect is there, at the provider or among the application's own business records, and
-// changes nothing. Its answer "not committed" is safe only as far as the settle time is longer than any request can take.
+// LookUp is a [Reconciler] that looks for the effect, at the provider or in your own data, and changes nothing. Its
+// "not committed" is safe only if [Config].AskAfter is longer than any request can take.
 type LookUp func(ctx context.Context, q Question) (Answer, error)
 
 // Voids implements [Reconciler].
@@ -29,8 +29,8 @@ func (LookUp) Voids() bool { return false }
 // Ask implements [Reconciler].
 func (f LookUp) Ask(ctx context.Context, q Question) (Answer, error) { return f(ctx, q) }
 
-// Void is a [Reconciler] that first makes the provider refuse the operation's downstream keys for ever, and then says whether one of
-// them had taken effect. Its answer "not committed" stays true whatever comes late.
+// Void is a [Reconciler] that first makes the provider refuse the operation's downstream keys for ever. Then it reports
+// whether one of them took effect. Its "not committed" stays true even if a request arrives late.
 type Void func(ctx context.Context, q Question) (Answer, error)
 
 // Voids implements [Reconciler].
@@ -46,7 +46,7 @@ type Answer struct {
 	reason string
 }
 
-// Committed says that the operation took effect, with what duplicates are answered with.
+// Committed says that the operation took effect. Duplicates are answered with res.
 func Committed(res dedupe.Result) Answer {
 	return Answer{to: dedupe.StateCompleted, result: &res}
 }
@@ -54,15 +54,15 @@ func Committed(res dedupe.Result) Answer {
 // CommittedJSON is [Committed] with a value as JSON.
 func CommittedJSON(v any) Answer { return Committed(dedupe.JSONResult(v)) }
 
-// CommittedUnseen says that the operation took effect, but not with what: duplicates are answered without a result.
+// CommittedUnseen says that the operation took effect with an unknown result. Duplicates are answered without one.
 func CommittedUnseen() Answer { return Answer{to: dedupe.StateCompleted} }
 
-// NotCommitted says that it had no effect and will have none: it is released, and the next delivery of its message runs it.
+// NotCommitted says that the operation had no effect and will have none. The next delivery runs it again.
 func NotCommitted(reason string) Answer {
 	return Answer{to: dedupe.StateReleased, reason: reason}
 }
 
-// Failed says that it had no effect and never will, and must not run again. Only a [Reconciler] that voids may say so.
+// Failed is like [NotCommitted], but the operation must not run again. Only a [Reconciler] that voids may say so.
 func Failed(reason string) Answer { return Answer{to: dedupe.StateFailed, reason: reason} }
 
 // StillUnknown says that the provider does not know yet: it is asked again after a back-off.
@@ -70,10 +70,10 @@ func StillUnknown(reason string) Answer {
 	return Answer{to: dedupe.StateUnknown, reason: reason}
 }
 
-// State is what the answer makes of the record: completed, released, failed, or still unknown; absent for the zero Answer.
+// State returns the state that the answer gives the record, or StateAbsent for the zero Answer.
 func (a Answer) State() dedupe.State { return a.to }
 
-// Reason is what was given with it.
+// Reason returns the reason given with the answer.
 func (a Answer) Reason() string { return a.reason }
 
 // A Question is one operation whose outcome is to be found out.
@@ -82,22 +82,22 @@ type Question struct {
 	Record dedupe.Record
 
 	voids bool
-	kase  *Case
+	taken *Case
 	steps *stepsAsked // shared by copies
 }
 
-// Key is the operation's.
+// Key returns the operation's key.
 func (q Question) Key() dedupe.Key { return q.Record.Key }
 
-// Steps are the effects that were begun and not declared undone, in their order; empty for handlers that keep no marks.
+// Steps returns the steps that were begun and not undone, in order. It is empty if the handler keeps no marks.
 func (q Question) Steps() []string { return q.Record.OpenMarks() }
 
-// DownstreamKeys are all keys under which the provider may have been asked for a step so far, the newest first. A [Void] voids
-// every one of them; the next attempt has a key that is not among them.
+// DownstreamKeys returns every key that the provider may have seen for a step, newest first. A [Void] must void them
+// all; the next attempt then gets a new key. It is safe for concurrent use.
 //
-// It takes any name, since handlers may keep no marks, but a misspelt one gives keys that no provider knows. So an answer that the operation
-// had no effect is refused, and told as still unknown, if keys of some step were asked for, but not those of each step in Steps. That holds for
-// all records but those of mode Rerun, and not for a question that asked for no keys at all. It is safe for concurrent use.
+// A misspelt step name gives keys that no provider knows, which looks like "not committed". So if you call
+// DownstreamKeys at all, call it for each of [Question.Steps]. Otherwise "not committed" and "failed" count as "still
+// unknown". Mode Rerun has no marks and is not checked.
 func (q Question) DownstreamKeys(step string) []string {
 	q.steps.add(step)
 	keys := q.Record.DownstreamKeys(step)
@@ -117,7 +117,8 @@ func (q Question) unasked() error {
 	if len(open) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the answer says that there was no effect, but the keys of the open steps %q were not asked for, only those of %q: "+
+	return fmt.Errorf("the answer says that there was no effect, "+
+		"but the keys of the open steps %q were not asked for, only those of %q: "+
 		"call DownstreamKeys for each of Question.Steps", open, asked)
 }
 
@@ -128,7 +129,7 @@ type stepsAsked struct {
 }
 
 func (s *stepsAsked) add(step string) {
-	if s == nil { // a Question that an application's test has made
+	if s == nil { // An application's test made this Question.
 		return
 	}
 	s.mu.Lock()
@@ -148,4 +149,4 @@ func (s *stepsAsked) all() []string {
 }
 
 // Send gives a message that goes out if the answer is "committed", as the handler's own would have: see [outbox.Send].
-func (q Question) Send(ctx context.Context, o dedupe.Outgoing) error { return q.kase.Send(ctx, o) }
+func (q Question) Send(ctx context.Context, o dedupe.Outgoing) error { return q.taken.Send(ctx, o) }

@@ -7,20 +7,20 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A Backlog is what a runner found of its operation when it last read the list, and in its last look through all records. It is for metrics:
-// some of it may be settled by now. Each runner over a table finds the same.
+// A Backlog counts the operation's records in the last reading of the attention list and the last scan. It is meant for
+// metrics and may be stale. All runners of a table count the same records.
 type Backlog struct {
-	// Listed are the records that need attention: unknown ones, exhausted ones, and those that nobody came to run again. People are those of them
-	// that this runner leaves to people.
+	// Listed counts the records on the attention list. People counts those that this runner leaves to people.
 	Listed, People int
-	// Unknown are those of them whose outcome is unknown. The list does not say so: each counts once it was looked at, soon after it is listed.
+	// Unknown counts the listed records with an unknown outcome, once the runner has loaded them.
 	Unknown     int
 	ListedSince time.Time // since when the oldest of them needs attention; zero if there is none
 	ListedAt    time.Time // when the list was last read to its end; zero: not yet
-	// Abandoned were in progress although their lease was over. InProgressSince is when the lease of the oldest ended; zero if there was none.
+	// Abandoned counts the records in progress whose lease was over. InProgressSince is when the oldest of those leases
+	// ended, or zero.
 	Abandoned       int
 	InProgressSince time.Time
-	ScannedAt       time.Time // when the last look through all records ended; zero: not yet
+	ScannedAt       time.Time // when the last scan ended; zero: not yet
 }
 
 // backlog is what Backlog reads.
@@ -35,7 +35,7 @@ func (b *backlog) change(f func(*Backlog)) {
 	f(&b.now)
 }
 
-// Backlog may be called at any time, from any goroutine.
+// Backlog returns the latest backlog.
 func (r *Runner) Backlog() Backlog {
 	r.backlog.mu.Lock()
 	defer r.backlog.mu.Unlock()
@@ -63,17 +63,19 @@ func (t *tally) add(since time.Time, people, unknown bool) {
 
 func (r *Runner) listRead(t *tally) {
 	r.backlog.change(func(b *Backlog) {
-		b.Listed, b.People, b.Unknown, b.ListedSince, b.ListedAt = t.found, t.people, t.unknown, t.oldest, r.ledger.Now()
+		b.Listed, b.People, b.Unknown = t.found, t.people, t.unknown
+		b.ListedSince, b.ListedAt = t.oldest, r.ledger.Now()
 	})
 	*t = tally{}
 }
 
 func (r *Runner) scanned(t *tally) {
-	r.backlog.change(func(b *Backlog) { b.Abandoned, b.InProgressSince, b.ScannedAt = t.found, t.oldest, r.ledger.Now() })
+	r.backlog.change(func(b *Backlog) {
+		b.Abandoned, b.InProgressSince, b.ScannedAt = t.found, t.oldest, r.ledger.Now()
+	})
 	*t = tally{}
 }
 
-// countAbandoned is told of each record that the scan finds.
 func (t *tally) countAbandoned(rec dedupe.Record) {
 	if rec.State == dedupe.StateInProgress {
 		t.add(rec.LockedUntil, false, false)

@@ -75,8 +75,8 @@ func TestLIF04_ThreeRunnersOverOneTable(t *testing.T) {
 				t.Errorf("operation %d is %v, want %v", i, got, want)
 			}
 		}
-		if b.questions() != 40 || w.of(reconcile.KindSettled) != 40 {
-			t.Errorf("%d questions and %d settled, want 40 of each", b.questions(), w.of(reconcile.KindSettled))
+		if b.questions() != 40 || w.of(reconcile.KindResolved) != 40 {
+			t.Errorf("%d questions and %d settled, want 40 of each", b.questions(), w.of(reconcile.KindResolved))
 		}
 	})
 }

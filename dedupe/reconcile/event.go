@@ -12,41 +12,42 @@ type Kind string
 
 // Kinds of an [Event].
 const (
-	KindSettled      Kind = "settled"       // an answer was written: see State
-	KindReturned     Kind = "returned"      // settled without a question: the handler's result was there, so it had returned without an error
+	KindResolved     Kind = "resolved"      // an answer was written: see State
+	KindReturned     Kind = "returned"      // completed without a question, from the handler's stored result
 	KindStillUnknown Kind = "still_unknown" // asked, and nobody knows yet; Err if the question failed
-	KindHung         Kind = "hung"          // the question did not return when its context ended; its answer will be thrown away
-	KindDiscarded    Kind = "discarded"     // the record changed while it was asked about, so that the answer was thrown away
-	KindGivenUp      Kind = "given_up"      // asked for the last time: left to people, on the operators' list; each runner that meets it tells once
-	KindListed       Kind = "listed"        // nobody came to run it again: put on the operators' list
+	KindHung         Kind = "hung"          // the question ignored its timeout; its answer will be discarded
+	KindDiscarded    Kind = "discarded"     // the record changed during the question, so the answer was discarded
+	KindGivenUp      Kind = "given_up"      // left to people after the last question; each runner reports it once
+	KindListed       Kind = "listed"        // no message came to run it again; it is now on the attention list
 	KindDispatched   Kind = "dispatched"    // messages of a completed operation were sent
-	// KindNotSent: they could not be sent. Tried again, after a pause that doubles up to [Config].BackoffMax; but where Err wraps
-	// [dedupe.ErrNoResult] or [dedupe.ErrSetup] this runner leaves them to people: a redelivery, or the next start, tries again.
+	// KindNotSent means that outgoing messages could not be sent. The runner backs off and retries, unless Err wraps
+	// [dedupe.ErrNoResult] or [dedupe.ErrSetup]. Then only a redelivery or a restart tries again.
 	KindNotSent  Kind = "not_sent"
 	KindError    Kind = "error"     // the store failed; tried again
-	KindScanLate Kind = "scan_late" // all records cannot be looked through within [Config].ScanEvery: it takes about Took; at most once in a pass
+	KindScanLate Kind = "scan_late" // the scan takes about Took, longer than ScanEvery; at most once per scan
 )
 
 func kinds() []Kind {
 	return []Kind{
-		KindSettled, KindReturned, KindStillUnknown, KindHung, KindDiscarded, KindGivenUp, KindListed, KindDispatched, KindNotSent, KindError, KindScanLate,
+		KindResolved, KindReturned, KindStillUnknown, KindHung, KindDiscarded, KindGivenUp,
+		KindListed, KindDispatched, KindNotSent, KindError, KindScanLate,
 	}
 }
 
-// An Event is one thing that became of a record.
+// An Event reports what happened to a record.
 type Event struct {
 	Kind      Kind
 	Key       dedupe.Key
 	State     dedupe.State  // of the record afterwards, as far as it is known
 	Questions int           // how often it was asked about, this time included
-	Took      time.Duration // of the question; of KindScanLate, of a look through all records
-	Err       error         // of KindStillUnknown it may be Ask's own, and quote what it likes: the runner's log does not
+	Took      time.Duration // how long the question or the scan took
+	Err       error         // may come from Ask and quote a payload
 }
 
 // Counts are a runner's totals since it was made.
 type Counts struct {
-	Completed, Released, Failed int64 // settled, by what the answer was
-	Returned                    int64 // settled as completed without a question
+	Completed, Released, Failed int64 // resolved, by answer
+	Returned                    int64 // completed without a question
 	StillUnknown                int64
 	Hung                        int64 // questions that did not return in time; a part of StillUnknown
 	HungNow                     int64 // of these, those that have not returned yet
@@ -72,7 +73,7 @@ func newCounters() *counters {
 
 func (c *counters) add(e Event) {
 	c.byKind[e.Kind].Add(1)
-	if e.Kind != KindSettled {
+	if e.Kind != KindResolved {
 		return
 	}
 	switch e.State {
@@ -90,8 +91,10 @@ func (c *counters) of(kind Kind) int64 { return c.byKind[kind].Load() }
 
 func (c *counters) counts() Counts {
 	return Counts{
-		Completed: c.completed.Load(), Released: c.released.Load(), Failed: c.failed.Load(), Returned: c.of(KindReturned),
-		StillUnknown: c.of(KindStillUnknown) + c.of(KindHung), Hung: c.of(KindHung), Discarded: c.of(KindDiscarded), GivenUp: c.of(KindGivenUp),
+		Completed: c.completed.Load(), Released: c.released.Load(), Failed: c.failed.Load(),
+		Returned:     c.of(KindReturned),
+		StillUnknown: c.of(KindStillUnknown) + c.of(KindHung), Hung: c.of(KindHung),
+		Discarded: c.of(KindDiscarded), GivenUp: c.of(KindGivenUp),
 		Listed: c.of(KindListed), Dispatched: c.of(KindDispatched), NotSent: c.of(KindNotSent), Errors: c.of(KindError),
 	}
 }

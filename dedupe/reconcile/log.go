@@ -9,14 +9,13 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// log says what a person should know: what failed, what was thrown away, and what is left to people.
 func (r *Runner) log(ctx context.Context, e Event) {
 	level, text := slog.LevelInfo, ""
 	switch e.Kind {
-	case KindSettled:
-		text = "an unknown outcome was settled"
+	case KindResolved:
+		text = "an unknown outcome was resolved"
 	case KindReturned:
-		text = "an unknown outcome was settled: its handler had returned without an error"
+		text = "an unknown outcome was resolved: its handler had returned without an error"
 	case KindDispatched:
 		text = "messages of a completed operation were sent by the reconciler"
 	case KindStillUnknown:
@@ -27,20 +26,20 @@ func (r *Runner) log(ctx context.Context, e Event) {
 	case KindDiscarded:
 		level, text = slog.LevelWarn, "a record changed while it was asked about; the answer was thrown away"
 	case KindNotSent:
-		level, text = slog.LevelWarn, "messages of a completed operation could not be sent; tried again"
+		level, text = slog.LevelWarn, "messages of a completed operation could not be sent; retrying"
 		if errors.Is(e.Err, dedupe.ErrNoResult) || errors.Is(e.Err, dedupe.ErrSetup) {
-			level, text = slog.LevelError, "messages of a completed operation can never be sent as things are; a person must look"
+			level, text = slog.LevelError, "a completed operation's messages can never be sent; a person must look"
 		}
 	case KindScanLate:
-		level, text = slog.LevelWarn, "all records cannot be looked through within ScanEvery: raise ScanRate or ScanEvery, or let fewer processes look"
+		level, text = slog.LevelWarn, "the scan takes longer than ScanEvery: raise ScanRate or ScanEvery"
 	case KindError:
-		level, text = slog.LevelWarn, "the store failed the reconciler; tried again"
+		level, text = slog.LevelWarn, "the reconciler's call to the store failed; retrying"
 	case KindHung:
 		level, text = slog.LevelError, "a question did not return when its context ended; it is left behind"
 	case KindGivenUp:
-		level, text = slog.LevelError, "an outcome is still unknown after the last question; a person must settle it"
+		level, text = slog.LevelError, "an outcome is still unknown after the last question; a person must resolve it"
 	case KindListed:
-		level, text = slog.LevelError, "an operation was to run again and nobody came; send its message again, or dismiss it"
+		level, text = slog.LevelError, "no message came to retry an operation; send it again, or dismiss it"
 	}
 	attrs := []slog.Attr{slog.String("operation", e.Key.Operation)}
 	if e.Key.ID != "" {
@@ -68,7 +67,7 @@ func errText(e Event) string {
 	return e.Err.Error()
 }
 
-// withheld says what kind of error it is, as far as a type and the known ones tell.
+// withheld describes an error without quoting it.
 func withheld(what string, err error) string {
 	for _, known := range []error{context.DeadlineExceeded, context.Canceled, dedupe.ErrSetup} {
 		if errors.Is(err, known) {

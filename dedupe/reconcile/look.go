@@ -7,10 +7,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// look does with one record what is to be done now, and says when to look again. When ctx has ended nothing is begun; begun is for
-// what has.
+// look does the work that is due for one record and returns when to look again. It starts nothing after ctx has ended.
+// Work that has started runs on begun, which lasts for Drain longer.
 func (r *Runner) look(ctx, begun context.Context, key dedupe.Key, known next) next {
-	if r.open.has(key) { // a take would count, and leave one more goroutine behind with the same question
+	if r.open.has(key) { // The last question still hangs. Another would probably hang too.
 		return r.soon()
 	}
 	rec, err := r.ledger.Load(ctx, key)
@@ -38,13 +38,15 @@ func (r *Runner) look(ctx, begun context.Context, key dedupe.Key, known next) ne
 	case ctx.Err() != nil:
 		return next{}
 	case len(r.asking) == cap(r.asking): // before the take, which would count as a question
-		r.tell(begun, Event{Kind: KindStillUnknown, Key: key, State: rec.State, Questions: rec.Questions, Err: errAllHung})
+		r.report(begun, Event{
+			Kind: KindStillUnknown, Key: key, State: rec.State, Questions: rec.Questions, Err: errAllHung,
+		})
 		return r.soon()
 	}
-	return r.settle(begun, rec)
+	return r.resolve(begun, rec)
 }
 
-// local is a record's time on this machine's clock, which timers go by.
+// local converts the ledger's time to this machine's, which timers use.
 func local(l *dedupe.Ledger, at time.Time) time.Time { return time.Now().Add(at.Sub(l.Now())) }
 
 func (r *Runner) soon() next { return next{at: time.Now().Add(r.cfg.Backoff)} }
@@ -52,16 +54,16 @@ func (r *Runner) soon() next { return next{at: time.Now().Add(r.cfg.Backoff)} }
 // now looks again at once.
 func now() next { return next{at: time.Now()} }
 
-// duty is what there is to be done about a record.
+// duty is the work that a record needs.
 type duty uint8
 
 const (
-	leave  duty = iota // nothing, as it is
-	take               // a take, by which it is asked about, or put on the list
+	leave  duty = iota // none
+	take               // take it, to ask about it or to put it on the attention list
 	giveUp             // the last question is over: it is left to people
 )
 
-// due says what is to be done about a record as it is, and from when on.
+// due returns the work that a record needs, and from when.
 func (r *Runner) due(rec dedupe.Record) (from time.Time, what duty) {
 	margin := r.ledger.Rules().SkewMargin
 	what = take
@@ -72,7 +74,7 @@ func (r *Runner) due(rec dedupe.Record) (from time.Time, what duty) {
 			what = giveUp
 		}
 	case dedupe.StateInProgress:
-		from = r.settled(rec) // and never before its lease is over, since AskAfter exceeds the margin
+		from = rec.AskFrom(r.cfg.AskAfter) // The lease is over by then, because AskAfter exceeds the margin.
 	case dedupe.StateReleased:
 		if rec.NeedsAttention != 0 || rec.AttentionAt.IsZero() {
 			return time.Time{}, leave
@@ -84,28 +86,25 @@ func (r *Runner) due(rec dedupe.Record) (from time.Time, what duty) {
 	return from.Add(time.Millisecond), what // the rules ask for "after", and times are kept to the millisecond
 }
 
-// leave keeps what stays on the list for people from being read at each pass.
+// leave remembers that a record waits for a person, so that later passes do not load it.
 func (r *Runner) leave(rec dedupe.Record) {
 	if rec.NeedsAttention != 0 {
 		r.rest.add(listed(rec))
 	}
 }
 
-// givenUp leaves to people what was asked about for the last time, and says so once: whoever asked may have died, or been stopped, before it could.
+// givenUp leaves a record to people. Every runner reports that once, because the one that asked last may have died.
 func (r *Runner) givenUp(ctx context.Context, rec dedupe.Record) {
 	r.leave(rec)
 	if r.told.add(asked(rec)) {
-		r.tell(ctx, Event{Kind: KindGivenUp, Key: rec.Key, State: rec.State, Questions: rec.Questions})
+		r.report(ctx, Event{Kind: KindGivenUp, Key: rec.Key, State: rec.State, Questions: rec.Questions})
 	}
 }
 
-func (r *Runner) settled(rec dedupe.Record) time.Time { return rec.AskFrom(r.cfg.AskAfter) }
-
-// AskFrom is the earliest time of the next question about a record whose outcome is unknown: when the settle time has passed, and the
-// lease of whoever asked last. It is a time of records: compare it with [dedupe.Ledger.Now]. Whether the record is asked about at all, after
-// [Config].GiveUp questions, is not looked at.
+// AskFrom returns the earliest time for the next question about an unknown record: after [Config].AskAfter and after
+// the last reconciler's lease. Compare it with [dedupe.Ledger.Now]. It ignores [Config].GiveUp.
 func (r *Runner) AskFrom(rec dedupe.Record) time.Time {
-	from := r.settled(rec)
+	from := rec.AskFrom(r.cfg.AskAfter)
 	if rec.TakenBy != "" {
 		if again := rec.TakenUntil.Add(r.ledger.Rules().SkewMargin); again.After(from) {
 			return again
@@ -114,11 +113,11 @@ func (r *Runner) AskFrom(rec dedupe.Record) time.Time {
 	return from
 }
 
-// failed is a store that did not answer: what was to be written may have landed, and the next look tells.
+// failed reports a store error and plans another look, which will show whether a write landed.
 func (r *Runner) failed(ctx context.Context, key dedupe.Key, state dedupe.State, err error) next {
 	if ctx.Err() != nil { // not the store's fault
 		return next{}
 	}
-	r.tell(ctx, Event{Kind: KindError, Key: key, State: state, Err: err})
+	r.report(ctx, Event{Kind: KindError, Key: key, State: state, Err: err})
 	return r.soon()
 }

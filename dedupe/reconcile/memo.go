@@ -12,14 +12,14 @@ import (
 // maxMemo bounds a memo: some 10 MB.
 const maxMemo = 250_000
 
-// memo remembers much in little room: what was left to people, or told. When it is full it forgets everything, which costs a read or
-// repeats a word for each.
+// memo is a compact set of facts about records. When it is full it forgets them all, which costs one more read or
+// report per record.
 type memo struct {
 	mu    sync.Mutex
 	known map[mark]struct{}
 }
 
-// mark names one stage of a record, so that whatever happens to the record next has another.
+// A mark identifies one stage of a record. The next stage has another mark.
 type mark [16]byte
 
 func newMark(what string, key dedupe.Key, at time.Time, by string) mark {
@@ -27,11 +27,11 @@ func newMark(what string, key dedupe.Key, at time.Time, by string) mark {
 	return mark(sum[:16])
 }
 
-// listed is a record as it is on the list of what needs attention: each time that it needs attention anew, the time is another.
+// listed marks one stay of a record on the attention list.
 func listed(rec dedupe.Record) mark { return newMark("listed", rec.Key, rec.AttentionAt, "") }
 
-// unknown is a record on that list whose outcome is unknown. It is kept in the same memo as what is left to people, which nobody reads any more:
-// both are forgotten at once, and learnt anew.
+// unknown marks a listed record with an unknown outcome. It shares a memo with listed, which stops a record from being
+// loaded, so both are forgotten and learnt again together.
 func unknown(rec dedupe.Record) mark { return newMark("unknown", rec.Key, rec.AttentionAt, "") }
 
 // unsent is a completion whose messages are to be sent.

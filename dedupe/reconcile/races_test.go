@@ -46,7 +46,7 @@ func TestAnswerIsDiscardedWhenTheOwnerReports(t *testing.T) {
 		if err != nil || rec.State != dedupe.StateCompleted || string(rec.Result.Body) != `"its own"` {
 			t.Errorf("%+v, %v; want completed by its owner", rec, err)
 		}
-		if w.of(reconcile.KindDiscarded) != 1 || w.of(reconcile.KindSettled) != 0 || b.questions() != 1 {
+		if w.of(reconcile.KindDiscarded) != 1 || w.of(reconcile.KindResolved) != 0 || b.questions() != 1 {
 			t.Errorf("told %+v, want one answer thrown away", w.told())
 		}
 	})

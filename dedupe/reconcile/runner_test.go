@@ -88,7 +88,7 @@ func TestLIF03_TheHandlersChoice(t *testing.T) {
 		if found, err := held.List(t.Context(), dedupe.Query{Attention: true}); err != nil || len(found.Records) != 1 || b.payments() != 3 {
 			t.Errorf("listed %v, %v, %d payments; want one listed and 3 payments", found.Records, err, b.payments())
 		}
-		if w.of(reconcile.KindStillUnknown) == 0 || w.of(reconcile.KindSettled) != 0 {
+		if w.of(reconcile.KindStillUnknown) == 0 || w.of(reconcile.KindResolved) != 0 {
 			t.Errorf("told %v; want that it is still unknown", w.told())
 		}
 	})

@@ -179,12 +179,12 @@ func TestStoreOutage(t *testing.T) {
 				})
 				defer running(t, newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) { c.Observe = w.observe })))()
 				time.Sleep(10 * time.Minute)
-				if w.of(reconcile.KindError) == 0 || w.of(reconcile.KindSettled) != 0 {
-					t.Errorf("told %d errors and %d settled, want errors only", w.of(reconcile.KindError), w.of(reconcile.KindSettled))
+				if w.of(reconcile.KindError) == 0 || w.of(reconcile.KindResolved) != 0 {
+					t.Errorf("told %d errors and %d settled, want errors only", w.of(reconcile.KindError), w.of(reconcile.KindResolved))
 				}
 				store.failing(func(string) error { return nil })
 				time.Sleep(10 * time.Minute)
-				if n := w.of(reconcile.KindSettled); n != 10 || b.questions() != 10 {
+				if n := w.of(reconcile.KindResolved); n != 10 || b.questions() != 10 {
 					t.Errorf("%d settled with %d questions, want 10 and 10", n, b.questions())
 				}
 			})

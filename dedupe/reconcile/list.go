@@ -10,17 +10,17 @@ import (
 const (
 	// listPage is how many keys of the list are asked for at a time.
 	listPage = 100
-	// listLooks is how many records of the list are looked at in one pass, about: a longer list is gone through in several.
+	// listLooks is roughly how many listed records one pass loads. A longer list takes several passes.
 	listLooks = 1000
-	// samePage is how often a page that fails is tried again before it is passed over.
+	// samePage is how often a failing page is tried before it is skipped.
 	samePage = 3
 )
 
-// found is called with each record that may have to be worked on; an error of it ends the search.
+// found is called for each record that may need work. An error ends the search.
 type found func(key dedupe.Key) error
 
-// list reads the list of what needs attention, of all operations, and picks this one's. It begins at a page and gives the one to go on
-// with: "" at the end of the list. Of what is left to people, nothing is read.
+// list reads the attention list from page on, and passes this operation's due records to f. It returns the page to
+// continue with, or "" at the end.
 func (r *Runner) list(ctx context.Context, page string, looks int, f found, t *tally) (string, error) {
 	if page == "" {
 		*t = tally{}
@@ -54,9 +54,9 @@ func (r *Runner) list(ctx context.Context, page string, looks int, f found, t *t
 	}
 }
 
-func (r *Runner) listAlways(ctx context.Context, f found) {
+func (r *Runner) listLoop(ctx context.Context, f found) {
 	page, failed, count := "", 0, tally{}
-	r.always(ctx, 0, func() (time.Duration, error) {
+	r.repeat(ctx, 0, func() (time.Duration, error) {
 		err := contained(func() (err error) {
 			page, err = r.list(ctx, page, listLooks, f, &count)
 			return err
@@ -71,9 +71,8 @@ func (r *Runner) listAlways(ctx context.Context, f found) {
 	})
 }
 
-// always searches now and again, with the pauses that search gives. What goes wrong is told each time: hints still work, and a set-up may
-// be mended.
-func (r *Runner) always(ctx context.Context, first time.Duration, search func() (time.Duration, error)) {
+// repeat calls search until ctx ends, with the pauses that search returns. It reports errors and carries on.
+func (r *Runner) repeat(ctx context.Context, first time.Duration, search func() (time.Duration, error)) {
 	t := time.NewTimer(first)
 	defer t.Stop()
 	for {
@@ -84,7 +83,7 @@ func (r *Runner) always(ctx context.Context, first time.Duration, search func() 
 		}
 		pause, err := search()
 		if err != nil && ctx.Err() == nil {
-			r.tell(ctx, Event{Kind: KindError, Key: dedupe.Key{Operation: r.operation}, Err: err})
+			r.report(ctx, Event{Kind: KindError, Key: dedupe.Key{Operation: r.operation}, Err: err})
 		}
 		t.Reset(pause)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/internal/retry"
 )
 
-// contained is f: a store that panics has failed, and must not end the process.
+// contained calls f and turns a panic of the store into an error.
 func contained(f func() error) (err error) {
 	defer guard.Recover(&err, "the store")
 	return f()
@@ -29,10 +29,11 @@ func retried(ctx context.Context, f func() error) (tries int, err error) {
 	}
 }
 
-// final is what the store would answer again.
+// final reports whether a retry would get the same error.
 func final(err error) bool {
 	for _, answer := range []error{
-		dedupe.ErrConflict, dedupe.ErrRefused, dedupe.ErrTooLarge, dedupe.ErrRejected, dedupe.ErrSetup, dedupe.ErrNewerSchema,
+		dedupe.ErrConflict, dedupe.ErrRefused, dedupe.ErrTooLarge, dedupe.ErrRejected,
+		dedupe.ErrSetup, dedupe.ErrNewerSchema,
 	} {
 		if errors.Is(err, answer) {
 			return true

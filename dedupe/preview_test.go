@@ -11,8 +11,8 @@ import (
 	store "github.com/claimonce/claimonce/store/memory"
 )
 
-// What is foreseen is what the decision then does, and what is refused is refused with the same words; nothing is written before.
-func TestForeseeSaysWhatTheDecisionDoes(t *testing.T) {
+// What is previewed is what the decision then does, and what is refused is refused with the same words; nothing is written before.
+func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(noon))
@@ -36,7 +36,7 @@ func TestForeseeSaysWhatTheDecisionDoes(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				foreseen, ferr := operator.Preview(l, rec, ev)
+				previewed, ferr := operator.Preview(l, rec, ev)
 				if now, err := reg.Load(t.Context(), rec.Key); err != nil || now.State != s.rec.State || now.Revision != "r1" && s.rec.State != dedupe.StateAbsent {
 					t.Fatalf("%s, %s: got %+v, %v after looking ahead, want nothing written", s.name, ev.Name(), now, err)
 				}
@@ -48,10 +48,10 @@ func TestForeseeSaysWhatTheDecisionDoes(t *testing.T) {
 					done, err = operator.Override(t.Context(), l, rec, e)
 				}
 				if (err == nil) != (ferr == nil) || err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, dedupe.ErrRefused)) {
-					t.Errorf("%s, %s: foreseen %v, done %v", s.name, ev.Name(), ferr, err)
+					t.Errorf("%s, %s: previewed %v, done %v", s.name, ev.Name(), ferr, err)
 				}
-				if foreseen.State != done.State || !foreseen.ExpiresAt.Equal(done.ExpiresAt) || foreseen.NeedsAttention != done.NeedsAttention {
-					t.Errorf("%s, %s: foreseen %+v, done %+v", s.name, ev.Name(), foreseen, done)
+				if previewed.State != done.State || !previewed.ExpiresAt.Equal(done.ExpiresAt) || previewed.NeedsAttention != done.NeedsAttention {
+					t.Errorf("%s, %s: previewed %+v, done %+v", s.name, ev.Name(), previewed, done)
 				}
 			}
 		}

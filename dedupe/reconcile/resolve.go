@@ -8,42 +8,41 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// writeTime is how long an answer is tried to be written, and its messages to be sent, although the runner is to stop: it was paid for with a
-// question.
+// writeTime is the time allowed for writing an answer, and again for sending its messages, even during a stop.
 const writeTime = 10 * time.Second
 
-// settle takes the record, asks, and writes down the answer. The lease of the take doubles as the back-off: an answer that settles
-// nothing writes nothing, and the next question comes when the lease is over. A restart cannot lose it.
-func (r *Runner) settle(ctx context.Context, rec dedupe.Record) next {
+// resolve takes the record, asks and writes the answer. The reconciler's lease doubles as the back-off, which therefore
+// survives a restart: "still unknown" writes nothing, and the next question waits for the lease to end.
+func (r *Runner) resolve(ctx context.Context, rec dedupe.Record) next {
 	margin := r.ledger.Rules().SkewMargin
 	lease := max(r.cfg.pause(rec.Questions), r.cfg.AskTimeout+hangGrace+writeTime+margin)
 	c, err := Take(ctx, r.ledger, rec.Key, TakeOptions{For: lease, Voids: r.voids, Seen: &rec})
 	switch {
 	case errors.Is(err, ErrListed):
-		r.tell(ctx, Event{Kind: KindListed, Key: rec.Key, State: dedupe.StateReleased})
+		r.report(ctx, Event{Kind: KindListed, Key: rec.Key, State: dedupe.StateReleased})
 		return next{}
-	case errors.Is(err, dedupe.ErrRefused): // settled meanwhile, taken by another, or it may run again by itself
+	case errors.Is(err, dedupe.ErrRefused): // There is nothing to ask: see Take.
 		return next{}
 	case err != nil:
 		return r.failed(ctx, rec.Key, rec.State, err)
 	}
-	r.rest.add(unknown(c.Record)) // a run whose worker vanished is one only now
+	r.rest.add(unknown(c.Record)) // An abandoned run has only now become unknown.
 	again := next{at: local(r.ledger, c.Record.TakenUntil.Add(margin+time.Millisecond)), stage: c.Record.AttentionAt}
-	timed, cancel := context.WithTimeout(ctx, r.cfg.AskTimeout) // of all that follows, so that it fits into the lease
+	timed, cancel := context.WithTimeout(ctx, r.cfg.AskTimeout) // All that follows must fit into the lease.
 	defer cancel()
 	if then, ok := r.returned(ctx, timed, c, again); ok {
 		return then
 	}
-	if r.ledger.Now().Before(r.settled(c.Record)) { // its owner wrote between the read and the take
+	if r.ledger.Now().Before(c.Record.AskFrom(r.cfg.AskAfter)) { // its owner wrote between the read and the take
 		return again
 	}
 	began := time.Now()
-	answer, err := r.ask(timed, Question{Record: c.Record, voids: r.voids, kase: c, steps: &stepsAsked{}})
+	answer, err := r.ask(timed, Question{Record: c.Record, voids: r.voids, taken: c, steps: &stepsAsked{}})
 	return r.answered(ctx, c, answer, err, time.Since(began), again)
 }
 
-// returned settles what needs no question, since the handler's result is there. A store that does not say is asked again, within half the
-// time, since the take has been counted.
+// returned resolves the case without a question if the store has the handler's result. It retries store errors for half
+// of AskTimeout, because the take already counts towards GiveUp.
 func (r *Runner) returned(ctx, timed context.Context, c *Case, again next) (then next, ok bool) {
 	timed, cancel := context.WithTimeout(timed, r.cfg.AskTimeout/2)
 	defer cancel()
@@ -60,14 +59,17 @@ func (r *Runner) returned(ctx, timed context.Context, c *Case, again next) (then
 }
 
 func (r *Runner) answered(ctx context.Context, c *Case, a Answer, err error, took time.Duration, again next) next {
-	e := Event{Kind: KindStillUnknown, Key: c.Record.Key, State: dedupe.StateUnknown, Questions: c.Record.Questions, Took: took, Err: err}
+	e := Event{
+		Kind: KindStillUnknown, Key: c.Record.Key, State: dedupe.StateUnknown, Questions: c.Record.Questions,
+		Took: took, Err: err,
+	}
 	if err == nil && a.to != dedupe.StateUnknown {
 		return r.write(ctx, c, a, took, again)
 	}
 	if errors.Is(err, errHung) {
 		e.Kind = KindHung
 	}
-	r.tell(ctx, e)
+	r.report(ctx, e)
 	if c.Record.Questions < r.cfg.GiveUp {
 		return again
 	}
@@ -75,7 +77,7 @@ func (r *Runner) answered(ctx context.Context, c *Case, a Answer, err error, too
 	return next{}
 }
 
-// write keeps trying: an answer that is lost costs a question, and may be the last one.
+// write retries, because a lost answer costs another question, and this may have been the last.
 func (r *Runner) write(ctx context.Context, c *Case, a Answer, took time.Duration, again next) next {
 	kept, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTime)
 	defer cancel()
@@ -84,11 +86,11 @@ func (r *Runner) write(ctx context.Context, c *Case, a Answer, took time.Duratio
 		rec, err = c.Resolve(kept, a.to, a.result, a.reason)
 		return err
 	})
-	e := Event{Kind: KindSettled, Key: c.Record.Key, Questions: c.Record.Questions, Took: took}
+	e := Event{Kind: KindResolved, Key: c.Record.Key, Questions: c.Record.Questions, Took: took}
 	return r.written(context.WithoutCancel(ctx), e, wrote{rec, a.to, tries, err}, again)
 }
 
-// wrote is what became of writing a state.
+// wrote is the result of writing an answer.
 type wrote struct {
 	rec   dedupe.Record
 	to    dedupe.State
@@ -96,9 +98,9 @@ type wrote struct {
 	err   error
 }
 
-// written tells e if the record was settled, and sends its messages.
+// written reports how the write ended. After a success it sends the record's messages.
 func (r *Runner) written(ctx context.Context, e Event, w wrote, again next) next {
-	if errors.Is(w.err, dedupe.ErrConflict) && w.tries > 1 { // with a try of our own, perhaps, whose answer was lost
+	if errors.Is(w.err, dedupe.ErrConflict) && w.tries > 1 { // The conflict may be with our own earlier try.
 		reading, cancel := context.WithTimeout(ctx, writeTime)
 		if rec, err := r.ledger.Load(reading, e.Key); err == nil && rec.State == w.to {
 			w.rec, w.err = rec, nil
@@ -108,18 +110,18 @@ func (r *Runner) written(ctx context.Context, e Event, w wrote, again next) next
 	switch {
 	case errors.Is(w.err, dedupe.ErrConflict):
 		e.Kind, e.State, e.Err = KindDiscarded, dedupe.StateUnknown, w.err
-		r.tell(ctx, e)
-		return now() // whoever changed it may have settled it, or left it to be asked about anew
+		r.report(ctx, e)
+		return now() // The changed record may need a new question.
 	case w.err != nil:
 		r.failed(ctx, e.Key, dedupe.StateUnknown, w.err)
 		return again
 	}
 	e.State = w.rec.State
-	r.tell(ctx, e)
+	r.report(ctx, e)
 	return r.dispatch(context.WithoutCancel(ctx), w.rec, 0, min(r.cfg.AskTimeout, writeTime))
 }
 
-// dispatch sends what a completed operation has not sent yet. failed is how often in a row that was tried in vain.
+// dispatch sends a completed operation's unsent messages. failed counts the failures in a row so far.
 func (r *Runner) dispatch(ctx context.Context, rec dedupe.Record, failed int, limit time.Duration) next {
 	if !rec.Undispatched() {
 		return next{}
@@ -129,12 +131,12 @@ func (r *Runner) dispatch(ctx context.Context, rec dedupe.Record, failed int, li
 	done, err := r.ledger.Dispatch(sending, rec, true)
 	switch {
 	case err == nil:
-		r.tell(ctx, Event{Kind: KindDispatched, Key: rec.Key, State: done.State})
+		r.report(ctx, Event{Kind: KindDispatched, Key: rec.Key, State: done.State})
 		return next{}
 	case ctx.Err() != nil: // cut off by the stop
 		return next{}
 	}
-	r.tell(ctx, Event{Kind: KindNotSent, Key: rec.Key, State: rec.State, Err: err})
+	r.report(ctx, Event{Kind: KindNotSent, Key: rec.Key, State: rec.State, Err: err})
 	if errors.Is(err, dedupe.ErrNoResult) || errors.Is(err, dedupe.ErrSetup) {
 		r.rest.add(unsent(rec))
 		return next{}

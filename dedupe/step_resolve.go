@@ -2,8 +2,8 @@ package dedupe
 
 import "time"
 
-// What reconcilers and operators decide. All risk that no record can close enters with the answer "not committed", so
-// these rules are tied to a lease taken before the question was asked.
+// This file has the rules for reconcilers and operators. A wrong "not committed" would repeat an effect, so a
+// reconciler must take the record before it asks the provider.
 
 const (
 	whyAbsent = "nothing is stored under this key (any more), so there is nothing to decide"
@@ -26,14 +26,14 @@ func (m *machine) take(e Take) Decision {
 		return m.takeForsaken()
 	case StateAbsent, StateCompleted, StateFailed:
 	}
-	return m.refuse("it is settled")
+	return m.refuse("its outcome is known")
 }
 
-// takeForsaken lists what was released to run again and was not: its message may be gone. It may still run.
+// takeForsaken puts a released record on the attention list if no message came for it. It may still run.
 func (m *machine) takeForsaken() Decision {
 	switch {
 	case m.rec.NeedsAttention != 0 || m.rec.AttentionAt.IsZero():
-		return m.refuse("it may run again, so send its message again; a person may settle it with ResolveBy or Override")
+		return m.refuse("it may run again, so send its message again; a person may also resolve or override it")
 	case !m.now.After(m.rec.AttentionAt.Add(m.SkewMargin)):
 		return m.refuseUntil(m.rec.AttentionAt, "it may run again, and waits for its message")
 	}
@@ -52,21 +52,21 @@ func (m *machine) takeAbandoned(e Take) Decision {
 	var d Decision
 	switch {
 	case !rerunAllowed(next):
-		// The write that turns it unknown also refuses a late Begin, before the provider is asked.
+		// Once the record is unknown, the owner's late Begin is refused.
 		d = m.write(m.taken(m.toUnknown(next, reasonAbandoned), e), OutcomeApplied)
 	case m.now.After(next.LockedUntil.Add(m.SkewMargin + m.AttentionAfter)):
-		// It may run again, but no redelivery came: its message is gone. People are to look.
-		next.MayHaveEffect = next.MayHaveEffect || doubts(next)
+		// The operation may run again, but its message seems to be gone. A person must look.
+		next.MayHaveEffect = next.MayHaveEffect || hidesEffects(next)
 		d = m.write(m.exhausted(next, reasonAbandoned), OutcomeApplied)
 	default:
-		return m.refuse("its lease is over and it may run again by itself: the next delivery of its message does that")
+		return m.refuse("its lease is over, and the next delivery of its message will run it again")
 	}
 	d.Note = NoteAbandoned
 	return d
 }
 
-// taken raises the generation in the lease write itself: raised by the answer it would come too late, since the owner's
-// late release in between would leave a record whose next attempt uses a dead key.
+// taken raises the generation now, not with the answer. The owner could release the record in between, and the next
+// attempt would then use a voided key.
 func (m *machine) taken(next Record, e Take) Record {
 	if next.TakenBy != e.Token {
 		next.Questions++
@@ -88,13 +88,14 @@ func (m *machine) resolve(e Resolve) Decision {
 	case m.rec.State == StateInProgress && !m.leaseOver():
 		return m.refuseUntil(m.rec.LockedUntil, whyAlive)
 	case m.rec.State == StateCompleted || m.rec.State == StateFailed:
-		return m.refuse("it is settled; a person may decide against that with Override, as claimonce release does")
+		return m.refuse("its outcome is known; a person may overrule it with Override, as claimonce release does")
 	case !byOperator && (m.rec.State != StateUnknown || e.Token == "" || e.Token != m.rec.TakenBy):
 		return m.refuse("it is not taken by this reconciler; take it first")
 	case m.rec.State == StateReleased && e.To == StateReleased:
 		return m.refuse("it is released already")
 	case e.To == StateFailed && !e.Voided && !byOperator:
-		return m.refuse("a request on its way may still take effect, so that only a person or a reconciler that voids may answer failed; answer released")
+		return m.refuse("a request in flight may still take effect, so answer released; " +
+			"only a person or a reconciler that voids may answer failed")
 	}
 	next := m.rec.Clone()
 	if m.rec.State == StateReleased {
@@ -119,23 +120,23 @@ func (m *machine) override(e Override) Decision {
 	case m.absent():
 		return m.refuse(whyAbsent)
 	case m.rec.State == StateInProgress && !m.leaseOver():
-		return m.refuseUntil(m.rec.LockedUntil, whyAlive) // never against a live owner
+		return m.refuseUntil(m.rec.LockedUntil, whyAlive)
 	case e.Action == ActionRelease:
 		return m.overridden(next, e)
 	case e.Action == ActionCorrect:
 		return m.correct(e)
 	case e.Action == ActionForget && open:
-		return m.refuse("what may have happened comes first: settle it with ResolveBy, then forget it")
+		return m.refuse("it may have had an effect: resolve it first, then forget it")
 	case e.Action == ActionForget:
 		next.Fingerprint = ""
 		return m.overridden(next, e)
-	case e.Action == ActionDismiss && m.rec.Undispatched(): // they were sent by hand, or are not to be
+	case e.Action == ActionDismiss && m.rec.Undispatched(): // The messages were sent by hand, or are unwanted.
 		return m.write(m.sent(next), OutcomeApplied)
 	case e.Action == ActionDismiss && m.rec.State == StateReleased:
 		next.NeedsAttention, next.AttentionAt, next.ExpiresAt = 0, time.Time{}, m.expiry(next)
 		return m.write(next, OutcomeApplied)
 	case e.Action == ActionDismiss:
-		return m.refuse("only a released record is dismissed, and a completed one whose messages are not sent; settle what is unknown with ResolveBy")
+		return m.refuse("only a released record or unsent messages can be dismissed; resolve an unknown outcome")
 	}
 	return m.refuse("there is no such action")
 }
@@ -160,13 +161,14 @@ func (m *machine) correct(e Override) Decision {
 	return m.write(m.toCompleted(next, e.Result), OutcomeApplied)
 }
 
-// overridden may run again as a new series: the old owner's report is refused, outgoing messages get new ids.
+// overridden starts a new series of attempts. The old owner can no longer report, and outgoing messages get new ids.
 func (m *machine) overridden(next Record, e Override) Decision {
 	if m.rec.State == StateUnknown || m.rec.State == StateInProgress {
 		next.NeedsAttention |= AttentionUnknown
 	}
 	if m.rec.State == StateCompleted || m.rec.State == StateFailed {
-		// The provider would answer the old keys from memory. After a doubtful outcome, that memory is the protection.
+		// The provider would answer the old keys from memory. In the other states, that memory prevents a second
+		// effect.
 		next.KeyEpoch++
 	}
 	next.MayHaveEffect = m.rec.State != StateFailed
@@ -184,8 +186,7 @@ func (m *machine) sent(next Record) Record {
 	return next
 }
 
-// dispatched is told by whoever sent the messages: the run that made them, a replay, or a reconciler. What an override or another run
-// has replaced since is not theirs any more.
+// dispatched records that the messages were sent, unless an override or another run has replaced them since.
 func (m *machine) dispatched(e Dispatched) Decision {
 	switch {
 	case m.absent() || m.rec.State != StateCompleted || !m.owns(e.Owner) || m.rec.ReplyEpoch != e.Epoch:
