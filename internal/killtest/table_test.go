@@ -100,7 +100,7 @@ const (
 	declinedNo  = "unknown; its key is voided, so the next delivery runs it under another key, and is declined for good"
 	doubtful    = "unknown; a look-up cannot exclude a late payment, so no refusal ends it: at the attempt bound it is listed"
 	tooLateOnce = "unknown; looked up too early, so that the next delivery runs it again, under the same key: the late request is recognised"
-	tooLatePaid = "unknown; looked up too early, so that the next delivery runs it again, and the late request pays once more: settle times are to exceed it"
+	tooLatePaid = "unknown; looked up too early, so that the next delivery runs it again, and the late request pays once more: AskAfter must be longer"
 	tooLateVoid = "unknown; its key is voided, so the next delivery runs it under another key, and the late request is refused"
 	askedTwice  = "asked once more when the reconciler's lease is over, with the same end"
 )
