@@ -31,7 +31,8 @@ func decodeResult[R any](body []byte) (R, error) {
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.UseNumber()
 	if err := dec.Decode(&v); err != nil {
-		return zero, fmt.Errorf("%w: the stored result does not fit the type asked for: %s", ErrNoResult, jsonFault(err))
+		return zero, fmt.Errorf("%w: the stored result does not fit the type asked for: %s",
+			ErrNoResult, jsonFault(err))
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return zero, fmt.Errorf("%w: the stored result has data after its JSON value", ErrNoResult)

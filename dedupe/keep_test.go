@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"log/slog"
 	"strings"
 	"sync"
@@ -30,12 +29,6 @@ type blobs struct {
 }
 
 func newBlobs() *blobs { return &blobs{data: map[string][]byte{}, expires: map[string]time.Time{}} }
-
-func (b *blobs) setDown(err error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.down = err
-}
 
 func (b *blobs) Put(_ context.Context, id string, data []byte, expires time.Time) error {
 	b.mu.Lock()
@@ -125,77 +118,6 @@ func replayedResult(t *testing.T, l *dedupe.Ledger, rec dedupe.Record) dedupe.Re
 	return res
 }
 
-// Whatever is done to a body on its way, a duplicate gets back what was returned.
-func TestResultsComeBackAsTheyWere(t *testing.T) {
-	t.Parallel()
-	zeros := make([]byte, 5000)
-	for name, body := range map[string][]byte{
-		"none": nil, "empty": {}, "small": []byte(`{"id":1}`), "random": random(900), "compressible": zeros, "not compressible": []byte(incompressible(1500)),
-		"larger than a record holds": []byte(incompressible(9000)),
-	} {
-		for _, sealed := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%s, sealed %v", name, sealed), func(t *testing.T) {
-				t.Parallel()
-				b, reg := newBlobs(), newRegister()
-				cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 2000, Results: keeper(t, results.Config{Blobs: b})}
-				if sealed {
-					cfg.Results = keeper(t, results.Config{Blobs: b, Codec: xor{}})
-				}
-				l := newLedger(t, reg, cfg)
-				rec := completing(t, l, dedupe.Result{Status: 201, ContentType: "text/plain", Headers: map[string]string{"Location": "/1"}, Body: body})
-				got := replayedResult(t, l, rec)
-				if !bytes.Equal(got.Body, body) || (got.Body == nil) != (body == nil) || got.Status != 201 || got.Headers["Location"] != "/1" || got.Encoding != "" {
-					t.Errorf("got %d bytes, %+v, want the %d that were returned", len(got.Body), got, len(body))
-				}
-				stored := reg.get(key).Result
-				if len(stored.Body) > 2000 || (stored.Blob != "") != (len(body) == 9000) {
-					t.Errorf("the record holds %d bytes, blob %q", len(stored.Body), stored.Blob)
-				}
-				if name == "compressible" && len(stored.Body) > 100 {
-					t.Errorf("stored %d bytes of 5,000 zeros", len(stored.Body))
-				}
-				if name == "random" && strings.Contains(stored.Encoding, "gzip") {
-					t.Error("compressed although that makes it no smaller")
-				}
-				if sealed && len(body) > 0 && (bytes.Equal(stored.Body, body) || !strings.HasSuffix(stored.Encoding, "xor")) {
-					t.Errorf("the record holds it as it was: %q", stored.Encoding)
-				}
-			})
-		}
-	}
-}
-
-// No result makes a completion fail, whatever fails that keeps it: it is left out, with the reason, and never stored as it must not be.
-func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
-	t.Parallel()
-	broken := errors.New("out of order")
-	big := []byte(incompressible(5000))
-	for name, c := range map[string]struct {
-		cfg  dedupe.Config
-		body []byte
-		want string
-	}{
-		"no blob store":     {dedupe.Config{}, big, dedupe.OmittedTooLarge},
-		"blob store down":   {dedupe.Config{Results: keeper(t, results.Config{Blobs: &blobs{down: broken}})}, big, dedupe.OmittedNotKept},
-		"blob store panics": {dedupe.Config{Results: keeper(t, results.Config{Blobs: panicking{}})}, big, dedupe.OmittedNotKept},
-		"codec fails":       {dedupe.Config{Results: keeper(t, results.Config{Codec: xor{fail: broken}})}, []byte("secret"), results.OmittedNotSealed},
-		"codec panics":      {dedupe.Config{Results: keeper(t, results.Config{Codec: panicking{}})}, []byte("secret"), results.OmittedNotSealed},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				c.cfg.OnAbandoned, c.cfg.MaxResult = dedupe.Rerun, 2000
-				reg := newRegister()
-				l := newLedger(t, reg, c.cfg)
-				rec := completing(t, l, dedupe.Result{Status: 201, Body: c.body})
-				if got := replayedResult(t, l, rec); got.Omitted != c.want || got.Status != 201 || len(got.Body) > 0 || len(reg.get(key).Result.Body) > 0 {
-					t.Errorf("got %+v, want it left out as %s", got, c.want)
-				}
-			})
-		})
-	}
-}
-
 type panicking struct{}
 
 func (panicking) Name() string                                                     { return "panicking" }
@@ -203,72 +125,6 @@ func (panicking) Seal(context.Context, dedupe.Key, []byte, []byte) ([]byte, erro
 func (panicking) Open(context.Context, dedupe.Key, []byte, []byte) ([]byte, error) { panic("open") }
 func (panicking) Put(context.Context, string, []byte, time.Time) error             { panic("put") }
 func (panicking) Get(context.Context, string) ([]byte, error)                      { panic("get") }
-
-// A put whose answer was lost is repeated under the same id; the lease is renewed meanwhile.
-func TestBlobPutIsRepeated(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		b := newBlobs()
-		b.fail = []error{errStore, errStore}
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})})
-		body := []byte(incompressible(1000))
-		rec := completing(t, l, dedupe.Result{Body: body})
-		if got := replayedResult(t, l, rec); !bytes.Equal(got.Body, body) || b.puts != 3 || len(b.data) != 1 {
-			t.Errorf("%d puts of %d blobs, got back %d bytes", b.puts, len(b.data), len(got.Body))
-		}
-		if expires := b.expires[rec.Result.Blob]; !expires.After(rec.ExpiresAt) {
-			t.Errorf("the blob expires %v, its record %v", expires, rec.ExpiresAt)
-		}
-	})
-}
-
-// A large result may take a while, and credentials that are being replaced are refused like ones that lack a permission. Only a result that
-// stays unkept for half a lease is left out; of a worker that stops, for half of OutcomeTimeout: the record has the other half.
-func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		down  time.Duration
-		err   error
-		stops bool
-		want  string
-		most  time.Duration
-	}{
-		"a rotation":                  {20 * time.Second, fmt.Errorf("%w: ExpiredToken", dedupe.ErrSetup), false, "", 30 * time.Second},
-		"throttled for a time":        {20 * time.Second, errStore, false, "", 30 * time.Second},
-		"refused for good":            {time.Hour, fmt.Errorf("%w: AccessDenied", dedupe.ErrSetup), false, dedupe.OmittedNotKept, 30 * time.Second},
-		"throttled while it stops":    {300 * time.Millisecond, errStore, true, "", 2500 * time.Millisecond},
-		"throttled, and the end came": {20 * time.Second, errStore, true, dedupe.OmittedNotKept, 2500 * time.Millisecond},
-		"too large for it":            {time.Hour, fmt.Errorf("%w: EntityTooLarge", dedupe.ErrTooLarge), false, dedupe.OmittedTooLarge, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				b := newBlobs()
-				b.setDown(c.err)
-				mended := time.AfterFunc(c.down, func() { b.setDown(nil) })
-				defer mended.Stop()
-				// OutcomeTimeout as a consumer has it.
-				l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}), OutcomeTimeout: 5 * time.Second})
-				ctx, stop := context.WithCancel(t.Context())
-				defer stop()
-				started := time.Now()
-				s := claim(t, l, bodyA).Operation.Run(ctx, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-					if c.stops {
-						stop()
-					}
-					return dedupe.Result{Body: []byte(incompressible(1000))}, nil
-				}, dedupe.RunOptions{})
-				took := time.Since(started)
-				if s.State != dedupe.StateCompleted || s.Record.Result.Omitted != c.want || (s.Record.Result.Blob != "") != (c.want == "") {
-					t.Errorf("after %v: %v, stored %+v, want it omitted as %q", took, s.State, s.Record.Result, c.want)
-				}
-				if took > c.most {
-					t.Errorf("took %v, want at most %v", took, c.most)
-				}
-			})
-		})
-	}
-}
 
 // A result that is left out since it is too large is told to whoever will look for it, once.
 func TestResultsLeftOutAreLogged(t *testing.T) {
@@ -313,146 +169,14 @@ func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 	}
 }
 
-// A blob that is gone, or not what was written, is a replay without a body; one that cannot be read now is an error.
-func TestBlobTrouble(t *testing.T) {
-	t.Parallel()
-	b := newBlobs()
-	cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})}
-	reg := newRegister()
-	l := newLedger(t, reg, cfg)
-	rec := completing(t, l, dedupe.Result{Status: 201, Body: []byte(incompressible(1000))})
-	if _, err := newLedger(t, reg, byMode["rerun"]).Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) {
-		t.Errorf("without a blob store: got %v, want that it is missing", err)
-	}
-	b.down = errStore
-	if _, err := l.Result(t.Context(), rec); !errors.Is(err, errStore) {
-		t.Errorf("blob store down: got %v, want its error", err)
-	}
-	b.down = nil
-	b.data[rec.Result.Blob][7] ^= 1
-	if got := replayedResult(t, l, rec); !got.Unavailable || len(got.Body) > 0 || got.Status != 201 {
-		t.Errorf("corrupt: got %+v, want unavailable", got)
-	}
-	delete(b.data, rec.Result.Blob)
-	if got := replayedResult(t, l, rec); !got.Unavailable || len(got.Body) > 0 {
-		t.Errorf("gone: got %+v, want unavailable", got)
-	}
-	reply, err := dedupe.Do(t.Context(), l, key, []byte(`"x"`), func(context.Context, *dedupe.Operation) (string, error) { return "", nil })
-	_ = reply
-	if !errors.Is(err, dedupe.ErrKeyReuse) {
-		t.Errorf("another request: got %v, want a mismatch whatever became of the blob", err)
-	}
-}
-
-// What one codec sealed is opened by no other, and by none at all where none is set.
-func TestSealedNeedsItsCodec(t *testing.T) {
-	t.Parallel()
-	reg := newRegister()
-	rec := completing(t, newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: xor{}})}), dedupe.Result{Body: []byte("secret")})
-	for name, codec := range map[string]results.Codec{"none": nil, "another": panicking{}} {
-		l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: codec})})
-		if _, err := l.Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(fmt.Sprint(err), `"xor"`) {
-			t.Errorf("%s: got %v, want that the codec xor is missing", name, err)
-		}
-	}
-	if _, err := results.New(results.Config{Codec: named("gzip")}); err == nil {
-		t.Error("a codec called gzip is accepted")
-	}
-	rec.Result.Encoding, rec.Result.Size = "gzip", 4
-	compressing := dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{})}
-	if _, err := newLedger(t, reg, compressing).Result(t.Context(), rec); err == nil {
-		t.Error("what is no gzip is replayed")
-	}
-	l := newLedger(t, newRegister(), compressing)
-	rec = completing(t, l, dedupe.Result{Body: make([]byte, 5000)})
-	for _, size := range []int{4999, 5001} {
-		rec.Result.Size = size
-		if _, err := l.Result(t.Context(), rec); err == nil {
-			t.Errorf("5,000 bytes are replayed as %d", size)
-		}
-	}
-}
-
 type named string
 
 func (n named) Name() string                                                    { return string(n) }
 func (named) Seal(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) { return b, nil }
 func (named) Open(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) { return b, nil }
 
-// A result says itself what its duplicates get, and when it stops being true; the operation is recognised as completed all the same.
-func TestLIF22_ReplayPolicies(t *testing.T) {
-	t.Parallel()
-	fresh := func(_ context.Context, rec dedupe.Record) (dedupe.Result, error) {
-		return dedupe.Result{Status: rec.Result.Status, Body: []byte("anew for " + rec.Key.ID)}, nil
-	}
-	for name, c := range map[string]struct {
-		set        func(*dedupe.Operation)
-		regenerate func(context.Context, dedupe.Record) (dedupe.Result, error)
-		at         map[time.Duration]string // what a duplicate gets then; in brackets: why nothing
-		stored     bool
-	}{
-		"as stored":              {func(*dedupe.Operation) {}, nil, map[time.Duration]string{time.Hour: "url"}, true},
-		"valid until":            {validFor(15 * time.Minute), nil, map[time.Duration]string{5 * time.Minute: "url", 15 * time.Minute: "(no_longer_valid)", 16 * time.Minute: "(no_longer_valid)", time.Hour: "(no_longer_valid)"}, true},
-		"valid until, with hook": {validFor(15 * time.Minute), fresh, map[time.Duration]string{5 * time.Minute: "url", 16 * time.Minute: "anew for refund-4711", time.Hour: "anew for refund-4711"}, true},
-		"regenerated":            {replay(dedupe.ReplayRegenerated), fresh, map[time.Duration]string{0: "anew for refund-4711"}, false},
-		"regenerated, no hook":   {replay(dedupe.ReplayRegenerated), nil, map[time.Duration]string{0: "(not_regenerated)"}, false},
-		"never":                  {replay(dedupe.ReplayNever), fresh, map[time.Duration]string{0: "(not_replayable)"}, false},
-		"a policy that is none":  {replay("nevr"), fresh, map[time.Duration]string{0: "(not_replayable)"}, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				reg := newRegister()
-				l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Regenerate: c.regenerate})})
-				completing(t, l, dedupe.Result{Status: 201, Body: []byte("url")}, c.set)
-				if stored := len(reg.get(key).Result.Body) > 0; stored != c.stored {
-					t.Errorf("stored %v, want %v", stored, c.stored)
-				}
-				start := time.Now()
-				for _, d := range []time.Duration{0, 5 * time.Minute, 15 * time.Minute, 16 * time.Minute, time.Hour} {
-					want, ok := c.at[d]
-					if !ok {
-						continue
-					}
-					time.Sleep(d - time.Since(start))
-					a := claim(t, l, bodyA)
-					wantOutcome(t, a, dedupe.OutcomeReplay)
-					res := replayedResult(t, l, a.Record)
-					got := string(res.Body)
-					if res.Omitted != "" {
-						got = "(" + res.Omitted + ")" + got
-					}
-					if got != want || res.Status != 201 {
-						t.Errorf("after %v: got %s, status %d; want %s", d, got, res.Status, want)
-					}
-				}
-			})
-		})
-	}
-}
-
-func validFor(d time.Duration) func(*dedupe.Operation) {
-	return func(op *dedupe.Operation) { results.ValidUntil(op, time.Now().Add(d)) }
-}
-
 func replay(r dedupe.Replay) func(*dedupe.Operation) {
 	return func(op *dedupe.Operation) { results.Replay(op, r) }
-}
-
-// An error in making it anew goes to whoever asked, and changes nothing.
-func TestRegenerateFails(t *testing.T) {
-	t.Parallel()
-	for name, f := range map[string]func(context.Context, dedupe.Record) (dedupe.Result, error){
-		"error": func(context.Context, dedupe.Record) (dedupe.Result, error) { return dedupe.Result{}, errStore },
-		"panic": func(context.Context, dedupe.Record) (dedupe.Result, error) { panic("boom") },
-	} {
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Regenerate: f})})
-		rec := completing(t, l, dedupe.Result{Body: []byte("url")}, replay(dedupe.ReplayRegenerated))
-		if _, err := l.Result(t.Context(), rec); err == nil {
-			t.Errorf("%s: no error", name)
-		}
-		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeReplay)
-	}
 }
 
 // Failures may be remembered for a shorter time than results.

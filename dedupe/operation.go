@@ -188,7 +188,9 @@ var errStorePanicked = errors.New("the store panicked")
 
 // write applies one of the owner's events. It turns a panic of the store into an error. Otherwise the panic would end
 // the process during a renewal, or lose the handler's outcome.
-func (op *Operation) write(ctx context.Context, ev Event, again func(int) bool, tried *casAttempts) (w applied, err error) {
+func (op *Operation) write(
+	ctx context.Context, ev Event, again func(int) bool, tried *casAttempts,
+) (w applied, err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			op.log().ErrorContext(ctx, "the store panicked",

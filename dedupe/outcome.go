@@ -42,12 +42,14 @@ func (op *Operation) recordOutcome(ctx context.Context, res Result, herr error) 
 			ev, herr, delay = Complete{}, nil, 0 // An earlier try, whose answer was lost, was committed meanwhile.
 		}
 	}
-	r := Report{State: w.Next.State, Event: ev.Name(), Outcome: w.Outcome, Record: w.Next, Delay: delay, HandlerErr: herr}
+	r := Report{State: StateInProgress, Event: ev.Name(), Outcome: OutcomeLost, Delay: delay, HandlerErr: herr}
 	switch {
 	case err != nil:
-		r.State, r.Outcome, r.Record, r.Err = StateInProgress, OutcomeLost, op.rec, op.wrap(r.Event, err)
+		r.Record, r.Err = op.rec, op.wrap(r.Event, err)
 	case w.Outcome == OutcomeLost:
-		r.State, r.Err = StateInProgress, op.wrap(r.Event, ErrLeaseLost)
+		r.Record, r.Err = w.Next, op.wrap(r.Event, ErrLeaseLost)
+	default:
+		r.Record, r.State, r.Outcome = w.Next, w.Next.State, w.Outcome
 	}
 	return r
 }

@@ -132,7 +132,7 @@ func (l *Ledger) Result(ctx context.Context, rec Record) (Result, error) {
 	case res.Blob != "":
 		err = fmt.Errorf("%w: the result is in a blob store: set Config.Results as its writer did", ErrSetup)
 	case res.Encoding != "" && res.Body != nil:
-		err = fmt.Errorf("%w: the result is encoded as %q: set Config.Results as its writer did", ErrSetup, res.Encoding)
+		err = fmt.Errorf("%w: the body is encoded as %q: set Config.Results as its writer did", ErrSetup, res.Encoding)
 	}
 	if err != nil {
 		return Result{}, &Error{Op: "result", Key: rec.Key, Err: err}

@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/operator"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -103,10 +104,15 @@ func TestArchiveCopiesBeforeItRemoves(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "archive")
 	onCall(t, func(t *testing.T, r *rig) {
 		big := strings.Repeat("0123456789abcdef", 1000)
-		_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{}), keyOf("big"), []byte("1"), func(context.Context, *dedupe.Operation) (string, error) { return big, nil })
+		compressing, err := results.New(results.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}
+		_, err = dedupe.Do(t.Context(), r.ledger(dedupe.Config{Results: compressing}), keyOf("big"), []byte("1"), func(context.Context, *dedupe.Operation) (string, error) { return big, nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.wantSays("inspect big -o refund -t acme --result", big[:64])
 		time.Sleep(30 * 24 * time.Hour)
 		r.leave("young", false, nil)
 		r.leave("lost", true, errReset)

@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -72,6 +73,7 @@ func newRig(t *testing.T) *rig {
 	}
 	r.send = sender.Send
 	r.ledger, err = dedupe.NewLedger(r.store, dedupe.Config{
+		Results:     keeper(t, results.Config{}),
 		OnAbandoned: dedupe.RerunUnlessBegun, Outbox: outbox.New(outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error { return r.send(ctx, d) })),
 	})
 	if err != nil {

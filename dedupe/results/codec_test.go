@@ -1,4 +1,4 @@
-package dedupe_test
+package results_test
 
 import (
 	"errors"
@@ -9,14 +9,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/results"
 )
-
-func sealing(t *testing.T) (*postOffice, *dedupe.Ledger) {
-	t.Helper()
-	office := &postOffice{}
-	cfg := office.config(dedupe.Rerun)
-	cfg.Results = keeper(t, results.Config{Codec: xor{}})
-	return office, newLedger(t, newRegister(), cfg)
-}
 
 func TestSEC04_ForgedMessagesAreNotSent(t *testing.T) {
 	t.Parallel()
@@ -92,5 +84,43 @@ func TestSEC04_OlderRecordsNeedAcceptUnsealed(t *testing.T) {
 	cfg.Results = keeper(t, results.Config{Codec: xor{}, AcceptUnsealed: true})
 	if res := replayedResult(t, newLedger(t, reg, cfg), rec); len(res.Body) != 5000 {
 		t.Errorf("got %d bytes, want 5000", len(res.Body))
+	}
+}
+
+func TestLedgerWithoutKeeperHandsOutNothingEncoded(t *testing.T) {
+	t.Parallel()
+	for name, settings := range map[string]results.Config{"compressed": {}, "sealed": {Codec: xor{}}} {
+		office, reg, body := &postOffice{}, newRegister(), make([]byte, 5000)
+		cfg := office.config(dedupe.Rerun)
+		bare := newLedger(t, reg, cfg)
+		cfg.Results = keeper(t, settings)
+		rec := completing(t, newLedger(t, reg, cfg), dedupe.Result{Body: body}, func(op *dedupe.Operation) {
+			if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: "mails", Body: body}); err != nil {
+				t.Error(err)
+			}
+		})
+		wantOutcome(t, claim(t, bare, bodyA), dedupe.OutcomeReplay)
+		if res, err := bare.Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) || res.Body != nil {
+			t.Errorf("%s result: got %d bytes and %v, want only ErrSetup", name, len(res.Body), err)
+		}
+		if _, err := bare.Dispatch(t.Context(), rec, true); !errors.Is(err, dedupe.ErrSetup) || len(office.sent) > 0 {
+			t.Errorf("%s message: got %d sent and %v, want only ErrSetup", name, len(office.sent), err)
+		}
+	}
+}
+
+// This Keeper cannot seal messages, and its Keep panics.
+func TestFaultyKeeperStoresNothingInClear(t *testing.T) {
+	t.Parallel()
+	cfg := (&postOffice{}).config(dedupe.Rerun)
+	cfg.Results = struct{ dedupe.Keeper }{}
+	l := newLedger(t, newRegister(), cfg)
+	rec := completing(t, l, dedupe.Result{Body: []byte("secret")}, func(op *dedupe.Operation) {
+		if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: "mails"}); !errors.Is(err, dedupe.ErrSetup) {
+			t.Errorf("send: got %v, want ErrSetup", err)
+		}
+	})
+	if rec.Result.Omitted != dedupe.OmittedNotKept || rec.Result.Body != nil {
+		t.Errorf("got %+v, want the body left out", rec.Result)
 	}
 }

@@ -1,0 +1,73 @@
+package outbox_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+)
+
+// What is to be sent does not vanish with the window, and is remembered for a window once it is sent.
+func TestUnsentMessagesDoNotExpire(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		office, reg := &postOffice{}, newRegister()
+		l := newLedger(t, reg, office.config(dedupe.Rerun))
+		rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
+		time.Sleep(30 * 24 * time.Hour)
+		a := claim(t, l, bodyA)
+		wantOutcome(t, a, dedupe.OutcomeReplay)
+		rec, err := l.Dispatch(t.Context(), rec, true)
+		if left := time.Until(rec.ExpiresAt); err != nil || len(office.sent) != 1 || left < 29*24*time.Hour || left > 30*24*time.Hour {
+			t.Errorf("%v, sent %d times, remembered for %v; want a window from now", err, len(office.sent), left)
+		}
+	})
+}
+
+// A key whose record expired is new, and so are its messages.
+func TestIDsAfterTheWindowAreNew(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		office, reg := &postOffice{}, newRegister()
+		l := newLedger(t, reg, office.config(dedupe.Rerun))
+		for range 2 {
+			rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
+			if _, err := l.Dispatch(t.Context(), rec, false); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(30 * 24 * time.Hour)
+		}
+		if a, b := office.sent[0].Messages[0].ID, office.sent[1].Messages[0].ID; a == b {
+			t.Errorf("two operations sent with the id %s", a)
+		}
+	})
+}
+
+// A late owner is the only one who knows what it had to say: settled as completed meanwhile, its messages still go out.
+func TestLateOwnersMessagesAreSent(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		office, reg := &postOffice{}, newRegister()
+		l := newLedger(t, reg, office.config(dedupe.Reconcile))
+		s := claim(t, l, bodyA).Operation.Run(t.Context(), func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+			sendingTo(t, "mails")(op)
+			rec := reg.get(key)
+			rec.LockedUntil, rec.OwnerWroteAt = time.Now().Add(-time.Hour), time.Now().Add(-time.Hour)
+			reg.put(rec) // as if it had been paused
+			c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+			if err == nil {
+				_, err = c.Resolve(t.Context(), dedupe.StateCompleted, &dedupe.Result{Body: []byte("found")}, "found")
+			}
+			return dedupe.Result{Body: []byte("own")}, err
+		}, dedupe.RunOptions{})
+		if s.State != dedupe.StateCompleted || !s.Record.Undispatched() || string(reg.get(key).Result.Body) != "own" {
+			t.Fatalf("got %v, %v, unsent %v", s.State, s.Err, s.Record.Undispatched())
+		}
+		if _, err := l.Dispatch(t.Context(), s.Record, false); err != nil || len(office.sent) != 1 {
+			t.Errorf("%v, sent %d times", err, len(office.sent))
+		}
+	})
+}

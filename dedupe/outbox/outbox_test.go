@@ -1,0 +1,327 @@
+package outbox_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/operator"
+)
+
+// Messages go out once the completion is written, in order, and are recorded; nobody sends them again.
+func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
+	t.Parallel()
+	office, reg := &postOffice{}, newRegister()
+	l := newLedger(t, reg, office.config(dedupe.Rerun))
+	rec := completing(t, l, dedupe.Result{Status: 201}, sendingTo(t, "mails", "books"))
+	if len(office.sent) != 0 || !rec.Undispatched() || rec.Outgoing != 2 {
+		t.Fatalf("sent %d before anybody asked; the record says %d to send", len(office.sent), rec.Outgoing)
+	}
+	rec, err := l.Dispatch(t.Context(), rec, false)
+	if err != nil || rec.Undispatched() || reg.get(key).Undispatched() || len(office.sent) != 1 {
+		t.Fatalf("%v, still to send: %v, sent %d", err, rec.Undispatched(), len(office.sent))
+	}
+	d := office.sent[0]
+	if d.Key != key || d.Replayed || len(d.Messages) != 2 || d.Messages[0].To != "mails" || d.Messages[1].To != "books" ||
+		string(d.Messages[0].Body) != "paid" || d.Messages[0].Attributes["Kind"] != "receipt" || d.Messages[0].CreatedAt.IsZero() {
+		t.Errorf("got %+v", d)
+	}
+	for _, m := range d.Messages {
+		if m.ID == "" || m.Key != m.ID {
+			t.Errorf("id %q, key %q: want an id, and it for the key", m.ID, m.Key)
+		}
+	}
+	if d.Messages[0].ID == d.Messages[1].ID {
+		t.Error("two messages have one id")
+	}
+	reg.calls()
+	if again, err := l.Dispatch(t.Context(), claim(t, l, bodyA).Record, true); err != nil || again.Undispatched() || len(office.sent) != 1 {
+		t.Errorf("%v, sent %d times", err, len(office.sent))
+	}
+	if loads, swaps := reg.calls(); loads != 0 || swaps != 1 {
+		t.Errorf("a duplicate costs %d reads and %d writes, want one write", loads, swaps)
+	}
+}
+
+// Whoever finds them unsent sends them again, with the same ids, and says so.
+func TestMessagesAreSentAgainWithTheSameIDs(t *testing.T) {
+	t.Parallel()
+	office, reg := &postOffice{fail: []error{errStore}}, newRegister()
+	l := newLedger(t, reg, office.config(dedupe.Rerun))
+	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
+	if _, err := l.Dispatch(t.Context(), rec, false); !errors.Is(err, errStore) || !reg.get(key).Undispatched() {
+		t.Fatalf("got %v, unsent %v; want the sender's error, and unsent still", err, reg.get(key).Undispatched())
+	}
+	if _, err := l.Dispatch(t.Context(), claim(t, l, bodyA).Record, true); err != nil {
+		t.Fatal(err)
+	}
+	first, second := office.sent[0], office.sent[1]
+	if first.Messages[0].ID != second.Messages[0].ID || first.Replayed || !second.Replayed {
+		t.Errorf("first %+v, then %+v", first, second)
+	}
+	if reg.get(key).Undispatched() {
+		t.Error("unsent still")
+	}
+}
+
+// An override runs it again as another series: its messages have other ids, and what the first run sent is not taken for them.
+func TestMessagesOfAnOverrideAreNew(t *testing.T) {
+	t.Parallel()
+	office, reg := &postOffice{}, newRegister()
+	l := newLedger(t, reg, office.config(dedupe.Rerun))
+	before := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
+	if _, err := operator.Override(t.Context(), l, before, dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "lost", Resend: "ann"}); err != nil {
+		t.Fatal(err)
+	}
+	if rec := reg.get(key); rec.Outgoing != 0 || rec.Result != nil {
+		t.Errorf("released with %d messages", rec.Outgoing)
+	}
+	after := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
+	if _, err := l.Dispatch(t.Context(), before, true); err != nil {
+		t.Fatal(err)
+	}
+	if !reg.get(key).Undispatched() {
+		t.Error("the messages of the second run pass for sent, since those of the first were")
+	}
+	if _, err := l.Dispatch(t.Context(), after, false); err != nil {
+		t.Fatal(err)
+	}
+	if reg.get(key).Undispatched() {
+		t.Error("the messages of the second run were sent, and are still to be sent")
+	}
+	if a, b := office.sent[0].Messages[0].ID, office.sent[1].Messages[0].ID; a == b {
+		t.Errorf("both have the id %s: whoever recognises it drops the second", a)
+	}
+}
+
+// Of a handler that fails nothing is sent, whatever it said before.
+func TestNothingIsSentOfAFailedHandler(t *testing.T) {
+	t.Parallel()
+	office, reg := &postOffice{}, newRegister()
+	l := newLedger(t, reg, office.config(dedupe.Rerun))
+	for _, herr := range []error{errors.New("boom"), dedupe.Permanent(errors.New("no"))} {
+		s := inHandler(t, l, func(_ context.Context, op *dedupe.Operation) error {
+			sendingTo(t, "mails")(op)
+			return herr
+		})
+		if _, err := l.Dispatch(t.Context(), s.Record, false); err != nil || len(office.sent) != 0 || reg.get(key).Outgoing != 0 {
+			t.Errorf("%v: sent %d, %d stored, %v", herr, len(office.sent), reg.get(key).Outgoing, err)
+		}
+	}
+}
+
+// A message that cannot go out is refused while the handler can still act on it.
+func TestMalformedMessages(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		o    dedupe.Outgoing
+		want string
+	}{
+		"nowhere":      {dedupe.Outgoing{}, "no destination"},
+		"bad key":      {dedupe.Outgoing{To: "q", Key: "a b"}, "own key"},
+		"too large":    {dedupe.Outgoing{To: "q", Body: []byte(incompressible(outbox.MaxBytes * 2))}, "send where it is"},
+		"large values": {dedupe.Outgoing{To: "q", Attributes: map[string]string{"a": strings.Repeat("x", outbox.MaxBytes)}}, "send where it is"},
+	} {
+		l := newLedger(t, newRegister(), (&postOffice{}).config(dedupe.Rerun))
+		inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+			if err := outbox.Send(ctx, op, c.o); err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("%s: got %v, want %q", name, err, c.want)
+			}
+			return nil
+		})
+	}
+	l := newLedger(t, newRegister(), (&postOffice{}).config(dedupe.Rerun))
+	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+		half := dedupe.Outgoing{To: "q", Body: random(outbox.MaxBytes * 3 / 5)}
+		if err := errors.Join(outbox.Send(ctx, op, half), outbox.Send(ctx, op, half)); err == nil || !strings.Contains(err.Error(), "send where it is") {
+			t.Errorf("two that are too large together: got %v", err)
+		}
+		return errors.New("again")
+	})
+	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+		for range outbox.MaxMessages {
+			if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "q"}); err != nil {
+				t.Error(err)
+			}
+		}
+		if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "q"}); err == nil {
+			t.Error("one more than allowed is accepted")
+		}
+		return nil
+	})
+	nobody := newLedger(t, newRegister(), byMode["rerun"])
+	inHandler(t, nobody, func(ctx context.Context, op *dedupe.Operation) error {
+		if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "q"}); !errors.Is(err, dedupe.ErrSetup) {
+			t.Errorf("without a sender: got %v", err)
+		}
+		return nil
+	})
+}
+
+// Bodies are sealed in the record, and sent as they were.
+func TestMessagesAreSealed(t *testing.T) {
+	t.Parallel()
+	office, reg := &postOffice{}, newRegister()
+	cfg := office.config(dedupe.Rerun)
+	cfg.Results = keeper(t, results.Config{Codec: xor{}})
+	l := newLedger(t, reg, cfg)
+	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
+	if strings.Contains(string(reg.get(key).Result.Outgoing[0].Body), "paid") {
+		t.Error("the record holds the body as it is")
+	}
+	if _, err := l.Dispatch(t.Context(), rec, false); err != nil || string(office.sent[0].Messages[0].Body) != "paid" || office.sent[0].Messages[0].Encoding != "" {
+		t.Errorf("%v, sent %+v", err, office.sent)
+	}
+}
+
+// Without a queue the caller sends: after its own run, and where it finds an earlier one's unsent.
+func TestDoSends(t *testing.T) {
+	t.Parallel()
+	office := &postOffice{fail: []error{errStore}}
+	l := newLedger(t, newRegister(), office.config(dedupe.Rerun))
+	runs := 0
+	do := func() (dedupe.Reply[string], error) {
+		return dedupe.Do(t.Context(), l, key, []byte(`"pay"`), func(_ context.Context, op *dedupe.Operation) (string, error) {
+			runs++
+			sendingTo(t, "mails")(op)
+			return "done", nil
+		})
+	}
+	if _, err := do(); !errors.Is(err, errStore) {
+		t.Errorf("got %v, want what the sender says", err)
+	}
+	if got, err := do(); err != nil || got.Value != "done" || runs != 1 || len(office.sent) != 2 || !office.sent[1].Replayed {
+		t.Errorf("got %q, %v after %d runs; sent %d", got.Value, err, runs, len(office.sent))
+	}
+	if _, err := do(); err != nil || len(office.sent) != 2 {
+		t.Errorf("%v, sent %d times", err, len(office.sent))
+	}
+}
+
+// What a reconciler finds to have happened may send too.
+func TestAReconcilersAnswerSends(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		office, reg := &postOffice{}, newRegister()
+		l := newLedger(t, reg, office.config(dedupe.Reconcile))
+		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
+		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := c.Send(t.Context(), dedupe.Outgoing{To: "mails", Body: []byte("paid")}); err != nil {
+			t.Fatal(err)
+		}
+		rec, err := c.Resolve(t.Context(), dedupe.StateCompleted, nil, "found")
+		if err != nil || !rec.Undispatched() {
+			t.Fatalf("%v, unsent %v", err, rec.Undispatched())
+		}
+		if _, err := l.Dispatch(t.Context(), rec, true); err != nil || len(office.sent) != 1 {
+			t.Errorf("%v, sent %d", err, len(office.sent))
+		}
+	})
+}
+
+// Messages that the store no longer finds were not sent, and nobody may believe so.
+func TestMessagesThatAreGoneAreNotSent(t *testing.T) {
+	t.Parallel()
+	office, reg := &postOffice{}, newRegister()
+	l := newLedger(t, reg, office.config(dedupe.Rerun))
+	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
+	rec.Result.Outgoing = nil
+	if _, err := l.Dispatch(t.Context(), rec, true); !errors.Is(err, dedupe.ErrNoResult) || !reg.get(key).Undispatched() || len(office.sent) != 0 {
+		t.Errorf("got %v, unsent %v", err, reg.get(key).Undispatched())
+	}
+}
+
+// What the destination would refuse is told while the handler can still do something about it.
+func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
+	t.Parallel()
+	p, reg := &picky{}, newRegister()
+	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(p)})
+	rec := completing(t, l, dedupe.Result{}, func(op *dedupe.Operation) {
+		for _, to := range []string{"nowhere", "panics"} {
+			if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: to, Body: []byte("paid")}); err == nil {
+				t.Errorf("a message to %q was taken", to)
+			}
+		}
+		sendingTo(t, "mails")(op)
+	})
+	if last := p.asked[len(p.asked)-1]; len(p.asked) != 3 || last.Key != key || len(last.Messages) != 1 || last.Messages[0].Attributes["Kind"] != "receipt" {
+		t.Errorf("the sender was asked about %+v", p.asked)
+	}
+	if _, err := l.Dispatch(t.Context(), rec, false); err != nil || len(p.sent) != 1 || len(p.sent[0].Messages) != 1 || string(p.sent[0].Messages[0].Body) != "paid" {
+		t.Errorf("%v; sent %+v, want the message that was taken, as it was given", err, p.sent)
+	}
+}
+
+// A sender that panics is a sender that failed.
+func TestSenderPanics(t *testing.T) {
+	t.Parallel()
+	reg := newRegister()
+	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { panic("boom") }))})
+	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
+	if _, err := l.Dispatch(t.Context(), rec, false); err == nil || !reg.get(key).Undispatched() {
+		t.Errorf("got %v, unsent %v", err, reg.get(key).Undispatched())
+	}
+}
+
+// A person's or a reconciler's answer may bring messages in its result: they are stored to be sent, and malformed ones refused.
+func TestOutgoingOfAnAnswersResult(t *testing.T) {
+	t.Parallel()
+	for name, settle := range map[string]func(context.Context, *dedupe.Ledger, *dedupe.Result) (dedupe.Record, error){
+		"a person": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (dedupe.Record, error) {
+			return operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "found it", dedupe.StateCompleted, res)
+		},
+		"a reconciler": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (dedupe.Record, error) {
+			c, err := reconcile.Take(ctx, l, key, reconcile.TakeOptions{For: time.Millisecond})
+			if err != nil {
+				return dedupe.Record{}, err
+			}
+			return c.Resolve(ctx, dedupe.StateCompleted, res, "found it")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				office, reg := &postOffice{}, newRegister()
+				l := newLedger(t, reg, office.config(dedupe.Reconcile))
+				inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
+				if _, err := settle(t.Context(), l, &dedupe.Result{Outgoing: []dedupe.Outgoing{{Body: []byte("to nobody")}}}); err == nil || reg.get(key).State != dedupe.StateUnknown {
+					t.Errorf("a message to nobody was taken: %v, %v", err, reg.get(key).State)
+				}
+				time.Sleep(time.Minute)
+				rec, err := settle(t.Context(), l, &dedupe.Result{Body: []byte("1"), Outgoing: []dedupe.Outgoing{{To: "mails", Body: []byte("paid")}}})
+				if err != nil || !rec.Undispatched() {
+					t.Fatalf("%v, unsent %v", err, rec.Undispatched())
+				}
+				if _, err := l.Dispatch(t.Context(), rec, true); err != nil || len(office.sent) != 1 || string(office.sent[0].Messages[0].Body) != "paid" || office.sent[0].Messages[0].ID == "" {
+					t.Errorf("%v, sent %+v", err, office.sent)
+				}
+			})
+		})
+	}
+}
+
+// Given in its result, a handler's messages come too late to be refused: they are not sent, and somebody hears of it.
+func TestOutgoingInAHandlersResultIsTold(t *testing.T) {
+	t.Parallel()
+	var log bytes.Buffer
+	office, reg := &postOffice{}, newRegister()
+	cfg := office.config(dedupe.Rerun)
+	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	l := newLedger(t, reg, cfg)
+	rec := completing(t, l, dedupe.Result{Outgoing: []dedupe.Outgoing{{To: "mails"}}}, sendingTo(t, "books"))
+	if rec.Outgoing != 1 || !strings.Contains(log.String(), "outbox.Send") {
+		t.Errorf("%d to send, logged %q; want the one that was given to Send, and the other told", rec.Outgoing, log.String())
+	}
+}

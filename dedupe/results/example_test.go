@@ -1,0 +1,39 @@
+package results_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// An export runs once. Its download link is never stored, so a duplicate gets a fresh one.
+func Example() {
+	keeper, err := results.New(results.Config{
+		Regenerate: func(_ context.Context, rec dedupe.Record) (dedupe.Result, error) {
+			return dedupe.JSONResult("a fresh link to " + rec.Key.ID), nil
+		},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper})
+	if err != nil {
+		log.Fatal(err)
+	}
+	export := func(_ context.Context, op *dedupe.Operation) (string, error) {
+		results.Replay(op, dedupe.ReplayRegenerated)
+		return "the first link to " + op.Key().ID, nil
+	}
+	key := dedupe.Key{Operation: "export", ID: "report-17"}
+	for range 2 {
+		reply, err := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), export)
+		fmt.Println(reply.Value, err)
+	}
+	// Output:
+	// the first link to report-17 <nil>
+	// a fresh link to report-17 <nil>
+}
