@@ -6,6 +6,8 @@ step_deps() {
     ./dedupe/... ./operator ./queue ./consumer ./awstest ./audit ./store/fileblob
   check 'SQS and DynamoDB compile the AWS SDK and nothing else' only_from aws ./dedupe ./consumer ./adapters/sqs ./store/dynamo ./store/s3blob ./audit/dynamo
   check 'Kafka and DynamoDB compile franz-go with its compression, the AWS SDK and nothing else' only_from kafka ./consumer ./adapters/kafka ./store/dynamo
+  check 'queue does not compile dedupe' without dedupe ./queue ./adapters/memory
+  check 'adapters do not compile consumer' without consumer ./adapters/...
   check 'the Kafka for tests is compiled by tests and examples alone' without_kfake
   check 'the command line and a worker compile no test server' without_awstest ./cmd/claimonce ./examples/quickstart
   check 'the library of the command line is compiled by that alone' without_cobra
@@ -19,6 +21,12 @@ only_telemetry() {
   compiled=$(go list -deps "${packages[@]}")
   if grep -E '^go.opentelemetry.io/|^github.com/prometheus/' <<<"$compiled"; then return 1; fi
   ! go list -deps ./telemetry | grep -E '^go.opentelemetry.io/otel/(sdk|exporters)(/|$)|^github.com/prometheus/|^github.com/(aws|twmb)/'
+}
+
+without() { # OWN_PACKAGE PACKAGE...
+  local compiled
+  compiled=$(go list -deps "${@:2}") || return 1
+  ! grep -x "github.com/claimonce/claimonce/$1" <<<"$compiled"
 }
 
 without_s3() { # PACKAGE...

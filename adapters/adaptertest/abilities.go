@@ -64,7 +64,8 @@ func lastPoll(t *probe) {
 	before = time.Now()
 	w.nothingFor(idle + soon)
 	if got := p.LastPoll(); !got.After(before) {
-		t.Errorf("got %v after the queue was empty since %v, want it to go on: an idle queue would look like a broker that does not answer", got, before)
+		t.Errorf("got %v after the queue was empty since %v, want it to go on: "+
+			"an idle queue would look like a broker that does not answer", got, before)
 	}
 }
 

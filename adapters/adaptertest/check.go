@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 )
 
-// Check asks for every promise, one after the other, and returns what is broken, joined: see [Failures]. It is for programs, and for
-// sources that are broken on purpose; tests use [Run]. It ends early with the context's error if that ends. With [Rig.FakeTime] it is
-// called in a testing/synctest bubble.
+// Check tests every promise in turn and joins the failures: see [Failures]. It ends early with the context's error.
+// Use it in programs and for deliberately broken sources; tests use [Run].
+// With [Rig.FakeTime], call it inside a testing/synctest bubble.
 func Check(ctx context.Context, rig Rig) error {
 	if err := rig.validate(); err != nil {
 		return err
@@ -30,7 +30,7 @@ func Check(ctx context.Context, rig Rig) error {
 	return errors.Join(all...)
 }
 
-// atOnce: the checks wait far more than they work, but a broker on a small machine must still answer within a visibility.
+// atOnce limits parallel checks, so that a broker on a small machine still answers within a visibility timeout.
 const atOnce = 8
 
 // Run asks for every promise in a subtest of its name. They run beside each other.
@@ -54,8 +54,8 @@ func Run(t *testing.T, rig Rig) {
 	wg.Wait()
 }
 
-// runOne fails within the bubble, since what hangs there for good ends the process with a panic, but skips outside of it: a skip within
-// ends the bubble's own test and counts as a pass.
+// runOne fails inside the bubble, because a hanging call would panic before the bubble returns.
+// It skips outside the bubble, because a skip inside counts as a pass.
 func runOne(t *testing.T, p Promise, rig *Rig) {
 	t.Helper()
 	var o outcome
@@ -84,11 +84,13 @@ func (p Promise) verdict(o outcome, rig *Rig) error {
 	known, isKnown := rig.Known[p.Name]
 	switch {
 	case o.skipped != "" && isKnown:
-		return &Failure{p, []string{fmt.Sprintf("the rig says that it is broken (%s), but it is not asked for: %s; remove it from Known", known.Why, o.skipped)}}
+		const stale = "the rig says that it is broken (%s), but it is not asked for: %s; remove it from Known"
+		return &Failure{p, []string{fmt.Sprintf(stale, known.Why, o.skipped)}}
 	case len(o.problems) > 0 && !isKnown:
 		return &Failure{p, o.problems}
 	case len(o.problems) == 0 && isKnown && !known.Flaky:
-		return &Failure{p, []string{fmt.Sprintf("unexpected pass: the rig says that it is broken (%s); remove it from Known", known.Why)}}
+		const passed = "unexpected pass: the rig says that it is broken (%s); remove it from Known"
+		return &Failure{p, []string{fmt.Sprintf(passed, known.Why)}}
 	}
 	return nil
 }

@@ -8,7 +8,11 @@ import (
 
 func closing() []Promise {
 	return []Promise{
-		{"close loses nothing", "what is held when a source closes comes at once to others, and what was acked does not", closeLosesNothing},
+		{
+			"close loses nothing",
+			"after Close, other workers get the held messages at once, but not the acked ones",
+			closeLosesNothing,
+		},
 		{"close leaves others", "close takes nothing from other workers", closeLeavesOthers},
 		{"close twice", "a second close does no harm", closeTwice},
 		{"closed", "a source that was closed gives nothing any more, and says so", receiveAfterClose},

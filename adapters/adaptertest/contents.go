@@ -14,18 +14,29 @@ func contents() []Promise {
 		{"body exact", "a body comes as it was sent, whatever text it is", exactText},
 		{"bytes exact", "a body of any bytes comes as it was sent", exactBytes},
 		{"empty bodies", "a body that is empty and one that is nil come as they were sent", emptyBodies},
-		{"attributes exact", "attributes come as they were sent: names, text, bytes, and which of them are bytes", exactAttributes},
+		{
+			"attributes exact",
+			"attributes come as they were sent: names, text, bytes, and which of them are bytes",
+			exactAttributes,
+		},
 		{"empty values", "the value of an attribute may be empty", emptyValues},
 		{"many attributes", "as many attributes come as the broker allows", manyAttributes},
-		{"no aliases", "what the sender or a handler changes in its slices reaches neither the queue nor a later delivery", noAliases},
+		{
+			"no aliases",
+			"changes to the slices of a sender or handler reach neither the queue nor a later delivery",
+			noAliases,
+		},
 	}
 }
 
 func exactText(t *probe) {
 	bodies := []string{
-		`{"amount":4200}`, " ", "\t line one\r\n line two\n", "  spaces around  ", `quotes " and ' and \ and <&> and ]]> and %41+`, "ключ 鍵 🔑",
-		"composed é, decomposed e\u0301, ligature \ufb01", "\ufeffafter a mark of byte order", "\u007f\u0085\u00a0\u2028",
-		"edges \u0080\u07ff\u0800\ud7ff\ue000\ufffd\U00010000\U0010ffff", "null", "true", "0042", "Zm9v", strings.Repeat("long ", 20_000),
+		`{"amount":4200}`, " ", "\t line one\r\n line two\n", "  spaces around  ",
+		`quotes " and ' and \ and <&> and ]]> and %41+`, "ключ 鍵 🔑",
+		"composed é, decomposed e\u0301, ligature \ufb01",
+		"\ufeffafter a mark of byte order", "\u007f\u0085\u00a0\u2028",
+		"edges \u0080\u07ff\u0800\ud7ff\ue000\ufffd\U00010000\U0010ffff",
+		"null", "true", "0042", "Zm9v", strings.Repeat("long ", 20_000),
 	}
 	t.exact(bodies...)
 }
@@ -122,7 +133,8 @@ func (t *probe) hasAttribute(attrs []queue.Attribute, want queue.Attribute) {
 	if i < 0 {
 		t.Errorf("attribute %s is missing", want.Name)
 	} else if got := attrs[i]; !bytes.Equal(got.Value, want.Value) || got.Binary != want.Binary && !t.rig.Untyped {
-		t.Errorf("got attribute %s = %q, binary %v, want %q, %v", want.Name, got.Value, got.Binary, want.Value, want.Binary)
+		t.Errorf("got attribute %s = %q, binary %v, want %q, %v",
+			want.Name, got.Value, got.Binary, want.Value, want.Binary)
 	}
 }
 

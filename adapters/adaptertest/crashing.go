@@ -7,9 +7,17 @@ import (
 
 func crashing() []Promise {
 	return []Promise{
-		{"crash", "after a crash exactly the unacked messages come back, whatever the order of the acks", crashLosesNothing},
+		{
+			"crash",
+			"after a crash exactly the unacked messages come back, whatever the order of the acks",
+			crashLosesNothing,
+		},
 		{"crash with acks", "an ack that succeeded holds although the process dies right after it", crashAfterAcks},
-		{"crash in receive", "what a Receive may bring whose process dies comes to others within a visibility", crashInReceive},
+		{
+			"crash in receive",
+			"if a process dies in Receive, others get its messages within the visibility timeout",
+			crashInReceive,
+		},
 	}
 }
 

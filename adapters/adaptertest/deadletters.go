@@ -10,8 +10,16 @@ import (
 
 func deadLetters() []Promise {
 	return []Promise{
-		{"dead letter", "a dead letter has body and attributes of the message and the reason, and the message is gone", deadLetter},
-		{"dead letter fails", "a message stays if it cannot be copied to the dead letters, and the error says so", deadLetterFails},
+		{
+			"dead letter",
+			"a dead letter has body and attributes of the message and the reason, and the message is gone",
+			deadLetter,
+		},
+		{
+			"dead letter fails",
+			"a message stays if it cannot be copied to the dead letters, and the error says so",
+			deadLetterFails,
+		},
 	}
 }
 
@@ -28,7 +36,8 @@ func deadLetter(t *probe) {
 	t.sendMessage(queue.Message{Body: []byte("ключ 鍵"), Attributes: attrs})
 	m := w.one()
 	letter := queue.Disposal{Reason: deadletter.MalformedBody, Detail: "why", KeyHash: "hash", Attempts: 3}
-	if err := w.call("dead letter", func(ctx context.Context) error { return w.DeadLetter(ctx, m, letter) }); err != nil {
+	err := w.call("dead letter", func(ctx context.Context) error { return w.DeadLetter(ctx, m, letter) })
+	if err != nil {
 		t.Fatalf("dead letter: %v", err)
 	}
 	dead := t.deadNow()

@@ -18,7 +18,7 @@ func (f *Failure) Error() string {
 
 // Failures takes the error of [Check] apart. It gives none for any other error.
 func Failures(err error) []*Failure {
-	if f, ok := errors.AsType[*Failure](err); ok && error(f) == err { //nolint:errorlint // the failure itself, not what wraps it
+	if f, ok := errors.AsType[*Failure](err); ok && error(f) == err { //nolint:errorlint // A wrapper must not match.
 		return []*Failure{f}
 	}
 	var all []*Failure

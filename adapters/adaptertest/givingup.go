@@ -13,7 +13,11 @@ import (
 
 func givingUp() []Promise {
 	return []Promise{
-		{"calls given up", "every call returns soon after its context ended, and what it was about is not lost", callsGivenUp},
+		{
+			"calls given up",
+			"every call returns soon after its context ended, and its message is not lost",
+			callsGivenUp,
+		},
 		{"asking given up", "Check and MaxRedelivery return soon after their context ended", askingGivenUp},
 	}
 }

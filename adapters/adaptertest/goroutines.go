@@ -9,8 +9,7 @@ import (
 
 const markLabel = "adaptertest"
 
-// A mark finds goroutines again: they inherit labels from the one that starts them, so that those of one check are told from
-// all others of the process, which may run other checks at the same time.
+// A mark is a profiler label. Goroutines inherit it, so it tells one check's goroutines from all others.
 type mark string
 
 func newMark() mark { return mark(rand.Text()) }
@@ -20,8 +19,7 @@ func (m mark) on(ctx context.Context, f func()) {
 	pprof.Do(ctx, pprof.Labels(markLabel, string(m)), func(context.Context) { f() })
 }
 
-// left is the stacks of the marked goroutines, save those of idle HTTP connections: they belong to the client, which the
-// application made and keeps.
+// left returns the stacks of the marked goroutines. It skips idle HTTP connections, which the application owns.
 func (m mark) left() (stacks []string) {
 	var all strings.Builder
 	if err := pprof.Lookup("goroutine").WriteTo(&all, 1); err != nil {

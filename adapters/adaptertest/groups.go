@@ -10,7 +10,11 @@ import (
 func groups() []Promise {
 	return []Promise{
 		{"group order", "messages of a group come in the order of sending, and name their group", groupOrder},
-		{"group waits", "nothing of a group comes while its head is hidden, and the redelivered head comes first", groupBlocked},
+		{
+			"group waits",
+			"nothing of a group comes while its head is hidden, and the redelivered head comes first",
+			groupBlocked,
+		},
 		{"group nacked", "nacks of a group's messages, head first, keep its order", groupNacked},
 		{"group next", "the next of a group comes when its head is done", groupNext},
 		{"group crash", "what a dead worker held of a group comes back in order, before what is behind it", groupCrash},
@@ -41,8 +45,7 @@ func groupOrder(t *probe) {
 	}
 }
 
-// inOrder takes n messages of a group, alone and in batches, and acks each batch in its order: the order within a batch is the one
-// in which its messages run.
+// inOrder receives n messages of a group, singly and in batches, and acks them in order.
 func (w *worker) inOrder(group string, n int) (got []string) {
 	limits := []int{10, 1, 4}
 	for len(got) < n {
@@ -82,7 +85,8 @@ func groupNacked(t *probe) {
 	t.needGroups()
 	w, other := t.pair()
 	sent := t.sendTo("g", 6)
-	msgs, err := w.receive(t.ctx, len(sent), slack) // once: a source may keep the rest of a group back until its head is done
+	// Receive only once: a source may hold the rest of a group back until its head is done.
+	msgs, err := w.receive(t.ctx, len(sent), slack)
 	if got := ids(msgs); err != nil || !slices.Equal(got, sent[:len(got)]) {
 		t.Fatalf("got %v and %v, want the first of %v", got, err, sent)
 	}
@@ -161,7 +165,8 @@ func groupsApart(t *probe) {
 	for _, id := range sent[free] {
 		m := other.one()
 		if m.ID != id {
-			t.Fatalf("got %s while the head %s of another group is held, want %s, which waits for nothing", m.ID, head.ID, id)
+			t.Fatalf("got %s while the head %s of another group is held, want %s, which waits for nothing",
+				m.ID, head.ID, id)
 		}
 		other.ack(m)
 	}

@@ -16,7 +16,9 @@ func identity() []Promise {
 
 func sameMessage(t *probe) {
 	w, other := t.pair()
-	attrs := []queue.Attribute{{Name: "Idempotency-Key", Value: []byte("k")}, {Name: "Bytes", Value: []byte{0, 0xff}, Binary: true}}
+	attrs := []queue.Attribute{
+		{Name: "Idempotency-Key", Value: []byte("k")}, {Name: "Bytes", Value: []byte{0, 0xff}, Binary: true},
+	}
 	sent := queue.Message{Body: []byte("body"), Attributes: attrs}
 	if t.rig.Groups {
 		sent.Group = "g"
@@ -32,7 +34,8 @@ func sameMessage(t *probe) {
 		t.Errorf("got ids %q and %q, want %q twice", first.ID, second.ID, id)
 	}
 	if first.Group != second.Group || !first.SentAt.Equal(second.SentAt) {
-		t.Errorf("got group %q and time %v, then %q and %v, want the same again", first.Group, first.SentAt, second.Group, second.SentAt)
+		t.Errorf("got group %q and time %v, then %q and %v, want the same again",
+			first.Group, first.SentAt, second.Group, second.SentAt)
 	}
 	if string(second.Body) != "body" {
 		t.Errorf("got body %q the second time", second.Body)

@@ -9,9 +9,21 @@ import (
 
 func losing() []Promise {
 	return []Promise{
-		{"taken away", "a delivery whose message another worker has now is not held, and cannot disturb that worker", takenAway},
-		{"acked not held", "a delivery that was acked is not held, and a nack of it brings nothing back", ackedIsNotHeld},
-		{"nacked not held", "a delivery that was nacked is not held: a second nack and an ack of it change nothing", nackedIsNotHeld},
+		{
+			"taken away",
+			"a delivery whose message another worker has now is not held, and cannot disturb that worker",
+			takenAway,
+		},
+		{
+			"acked not held",
+			"a delivery that was acked is not held, and a nack of it brings nothing back",
+			ackedIsNotHeld,
+		},
+		{
+			"nacked not held",
+			"a delivery that was nacked is not held: a second nack and an ack of it change nothing",
+			nackedIsNotHeld,
+		},
 		{"revoked", "Revoked is closed soon after the broker took a message back", revoked},
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A probe is one promise being checked on one queue. It records what it finds like a [testing.T], but fails no test: so a source that
-// is meant to be broken can be checked, in a bubble too.
+// A probe checks one promise on one queue.
+// It records problems like a [testing.T] but fails no test, so it can check deliberately broken sources.
 type probe struct {
 	rig   *Rig
 	queue *Queue
@@ -52,8 +52,7 @@ func (p Promise) ask(ctx context.Context, rig *Rig) outcome {
 	return outcome{slices.Clone(t.problems), t.skipped}
 }
 
-// aDay lets calls end that hang for long: a bubble's clock stands still when its test is over, and what hangs then is a panic that
-// hides what was found.
+// aDay gives hanging calls time to end. A call that outlives its bubble causes a panic, which hides the findings.
 const aDay = 24 * time.Hour
 
 func (t *probe) found() bool {
@@ -107,13 +106,13 @@ func (t *probe) need(ok bool, what string) {
 	}
 }
 
-// soon is what a call may take that has nothing to wait for, and what one may take to notice that its context has ended.
+// soon limits a call that has nothing to wait for, or whose context has ended.
 const soon = 5 * time.Second
 
 // slack is how much longer than due a broker may take on real time.
 const slack = 20 * time.Second
 
-// inTime runs a call of the source and fails the check if it does not return within d: a source that hangs must not hang the suite.
+// inTime fails the check if a call does not return within d. A hanging source must not hang the suite.
 func inTime[R any](t *probe, what string, d time.Duration, call func() R) R {
 	done := make(chan R, 1)
 	go func() {

@@ -8,13 +8,13 @@ type Promise struct {
 	check func(t *probe)
 }
 
-// Promises lists all of them, in the order in which they are checked. Which of them a source is asked for its abilities and
-// the [Rig] decide.
+// Promises lists all promises in the order of checking. The source's traits and the [Rig] decide which ones apply.
 func Promises() []Promise {
 	var all []Promise
 	for _, part := range [][]Promise{
 		abilities(), // first: on real time the longest wait of all is among them
-		contents(), sizes(), identity(), receiving(), hiding(), settling(), givingUp(), losing(), crashing(), closing(), stopping(),
+		contents(), sizes(), identity(), receiving(), hiding(), settling(),
+		givingUp(), losing(), crashing(), closing(), stopping(),
 		groups(), deadLetters(),
 	} {
 		all = append(all, part...)

@@ -101,7 +101,8 @@ func endedContext(t *probe) {
 		}
 		msgs = w.take(1)
 		if msgs[0].Receives > 1 {
-			t.Errorf("it was received %d times, want it untouched by a receive that had ended before it began", msgs[0].Receives)
+			t.Errorf("it was received %d times, want it untouched by a receive that had ended before it began",
+				msgs[0].Receives)
 		}
 	}
 	w.ack(msgs...)

@@ -39,39 +39,38 @@ type Rig struct {
 	BodyBytes int
 	// ValueBytes is how long the value of an attribute can be where a message has two of that length; 0: 1 KiB.
 	ValueBytes int
-	// ByPosition: the broker keeps a position, which is committed now and then, and not the acks, so that a crash may also bring back
-	// what was acked.
+	// ByPosition means that the broker stores an offset instead of acks. A crash may then bring acked messages back.
 	ByPosition bool
-	// PollTime is how long the broker keeps a source waiting at most before it says that there is nothing, for a [consumer.Poller].
-	// 0: thirty seconds on fake time; on real time it is not asked for, since the check waits so long.
+	// PollTime is the longest time that the broker takes to answer a poll of an empty queue.
+	// Zero means 30 seconds on fake time. On real time, zero skips the check of an idle queue's LastPoll.
 	PollTime time.Duration
-	// MaxRedelivery is what the source must say of these queues, if it is a [consumer.Redeliverer]; 0: anything positive.
+	// MaxRedelivery is the expected result of [queue.Traits].MaxRedelivery. Zero accepts any positive result.
 	MaxRedelivery time.Duration
 
-	// Known are promises that this source or its broker is known to break, by the name of the promise. They are asked for all
-	// the same, and it is a failure if they hold: the list would outlive what it excuses.
+	// Known names the promises that this source or its broker is known to break.
+	// The suite still checks them and fails if they hold, so the list cannot go stale.
 	Known map[string]Known
 }
 
 // Known says why a promise is broken.
 type Known struct {
 	Why string // required; printed
-	// Flaky: it is broken by chance, so that it says nothing if it holds. Anything else that is known must fail each time.
+	// Flaky means that the promise breaks only sometimes, so a pass is accepted too.
 	Flaky bool
 }
 
-// A Queue is an empty queue and the means to look at it from outside the source. Functions that may be nil are said to be so.
+// A Queue gives the suite access to an empty queue from outside the source. Open and Send are required.
 type Queue struct {
 	// Open makes a source on the queue, as one more worker does. The checks close it.
 	Open func(ctx context.Context) (queue.Source, error)
-	// Send sends a message as a producer does, without the source, and returns its id: of m it takes Group, Body and Attributes.
+	// Send publishes m's Group, Body and Attributes as a producer would, and returns the message's id.
 	Send func(ctx context.Context, m queue.Message) (id string, err error)
 	// GroupOf is what a source calls a group to which Send sent. nil: the same.
 	GroupOf func(sent string) string
-	// Crash ends a source as the death of its process does: nothing that it does from now on reaches the broker. nil: the
-	// checks let go of it, and do not look at crashes in the middle of a call.
+	// Crash cuts a source off from the broker, as if its process had died.
+	// If Crash is nil, the suite just stops using the source, and skips crashes in the middle of a call.
 	Crash func(ctx context.Context, s queue.Source) error
-	// Revoke makes the broker take back a message that is held, without its visibility ending, as a rebalance does. nil: it cannot.
+	// Revoke makes the broker take a held message back early, as a rebalance does. It may be nil.
 	Revoke func(ctx context.Context, m *queue.Message) error
 	// DeadLetters lists what lies in the dead-letter queue. nil: the source has none.
 	DeadLetters func(ctx context.Context) ([]Dead, error)
@@ -98,7 +97,8 @@ func (r *Rig) validate() error {
 		bad("Grain is %v; name the unit in which the broker counts delays", r.Grain)
 	}
 	if r.Attributes < 0 || r.BodyBytes < 0 || r.ValueBytes < 0 {
-		bad("Attributes, BodyBytes and ValueBytes are %d, %d and %d; they must be positive (0 means the default)", r.Attributes, r.BodyBytes, r.ValueBytes)
+		bad("Attributes, BodyBytes and ValueBytes are %d, %d and %d; they must be positive (0 means the default)",
+			r.Attributes, r.BodyBytes, r.ValueBytes)
 	}
 	if r.PollTime < 0 {
 		bad("PollTime is %v; it must be positive (0 means the default)", r.PollTime)

@@ -11,9 +11,21 @@ import (
 func stopping() []Promise {
 	return []Promise{
 		{"close in receive", "a close ends a Receive that waits, soon", closeEndsReceive},
-		{"close and arrivals", "what arrives while a source closes comes to others within seconds", closeLosesNoArrival},
-		{"close in a hurry", "Close returns soon after its context ended, and what is held comes back after its visibility at the latest", closeInAHurry},
-		{"close after cancel", "what the broker answers to a Receive that was given up comes to others soon after the close", closeAfterCancel},
+		{
+			"close and arrivals",
+			"messages that arrive during Close reach other workers within seconds",
+			closeLosesNoArrival,
+		},
+		{
+			"close in a hurry",
+			"Close returns soon after its context ended, and held messages return within the visibility timeout",
+			closeInAHurry,
+		},
+		{
+			"close after cancel",
+			"messages sent to a cancelled Receive reach other workers soon after Close",
+			closeAfterCancel,
+		},
 		{"no goroutine", "no goroutine of a source is left after its close", noGoroutineLeft},
 	}
 }

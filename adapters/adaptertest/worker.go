@@ -30,8 +30,8 @@ func (t *probe) worker() *worker {
 	return w
 }
 
-// pair is two workers that compete for the messages, where the source is an [queue.Extender]: only then does a broker hide single
-// messages from everybody. Else it is one worker twice, since another one may have no part of the queue.
+// pair returns two competing workers if the source is a [queue.Extender].
+// Otherwise it returns one worker twice, because a second one might get no share of the queue.
 func (t *probe) pair() (w, other *worker) {
 	w = t.worker()
 	if _, ok := w.Source.(queue.Extender); !ok {
@@ -116,7 +116,7 @@ func (w *worker) nothingFor(d time.Duration) {
 	}
 }
 
-// nothingUntil is nothingFor where only the time since an earlier moment counts: on a slow machine the calls in between may have used it.
+// nothingUntil is nothingFor with a deadline, which may have passed already on a slow machine.
 func (w *worker) nothingUntil(end time.Time) {
 	if d := time.Until(end); d > 0 {
 		w.nothingFor(d)

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Close implements [queue.Source]: it commits what is done, and leaves the group, so that others have the rest at once. After it every call
-// fails; calling it again does no harm. If ctx ends first, that goes on without the caller.
+// Close implements [queue.Source]. It commits finished records and leaves the group, so that other members get the rest
+// at once. If ctx ends first, this work goes on in the background.
 func (s *Source) Close(ctx context.Context) error {
 	s.mu.Lock()
 	first := !s.closed
@@ -29,7 +29,7 @@ func (s *Source) Close(ctx context.Context) error {
 }
 
 const (
-	// leaveTime bounds a last commit and the farewell to a broker that does not answer: then the partitions are free when the session ends.
+	// leaveTime limits the last commit and the leave request. After a timeout, the session's end frees the partitions.
 	leaveTime = 8 * time.Second
 	// quickLeave is what leaving takes if no rebalance is under way.
 	quickLeave = time.Second
@@ -51,7 +51,7 @@ func (s *Source) closeNow(ctx context.Context) {
 	s.side.close()
 }
 
-// giveUpAll commits what is done, before the group is told: the client would let that wait for a rebalance that is under way.
+// giveUpAll commits before the source leaves the group. The client would wait for a running rebalance first.
 func (s *Source) giveUpAll(ctx context.Context) {
 	s.committing.take()
 	defer s.committing.give()
@@ -65,8 +65,8 @@ func (s *Source) giveUpAll(ctx context.Context) {
 	s.end(parts)
 }
 
-// leaveGroup: while a rebalance waits for a member that died, the client's own farewell does too, for as long as that member's session. So the broker
-// is told directly, which frees the partitions, and the client ends when it can.
+// leaveGroup tells the broker directly, which frees the partitions at once.
+// The client's own request would wait for a running rebalance, and that can last as long as a dead member's session.
 func (s *Source) leaveGroup(ctx context.Context, client *kgo.Client) {
 	ended := make(chan struct{})
 	go func() {

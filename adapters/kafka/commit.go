@@ -8,15 +8,17 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/claimonce/claimonce/internal/retry"
 )
 
 const (
 	commitTime = 5 * time.Second
 	// metadataLimit is the default of the broker's offset.metadata.max.bytes.
 	metadataLimit = 4096
-	// worthAMap: fewer records that are done above the position are cheaper delivered again than written down with each commit.
+	// worthAMap is the number of finished records above the position from which a map is cheaper than redelivery.
 	worthAMap = 32
-	// mostInACommit: a broker keeps what one request says as one batch of 1 MiB at most, and refuses all of it if the maps make it larger.
+	// mostInACommit keeps a request below 1 MiB. The broker stores it as one batch and refuses a larger one.
 	mostInACommit = 200
 )
 
@@ -28,8 +30,8 @@ type position struct {
 	metadata string
 }
 
-// commit commits the positions of partitions: what is done without a gap, and in the metadata what is done above. Called with committing held,
-// and never for a partition that another member may have.
+// commit commits each partition's position, with a map of the finished records above it.
+// The caller holds committing, and never passes a partition that another member may own.
 func (s *Source) commit(ctx context.Context, parts []*partition, last bool) {
 	all := s.positions(parts, last)
 	if len(all) == 0 {
@@ -46,7 +48,7 @@ func (s *Source) commit(ctx context.Context, parts []*partition, last bool) {
 		if !last || try == lastTries {
 			return
 		}
-		if all = s.positions(parts, last); len(all) == 0 || !pause(ctx, betweenTries) {
+		if all = s.positions(parts, last); len(all) == 0 || !retry.Sleep(ctx, betweenTries) {
 			return
 		}
 	}
@@ -57,18 +59,6 @@ const (
 	betweenTries = 300 * time.Millisecond
 )
 
-// pause waits; false if ctx ended first.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // spareMetadata writes less from now on.
 func (s *Source) spareMetadata(ctx context.Context, refused []position) {
 	s.mu.Lock()
@@ -76,7 +66,8 @@ func (s *Source) spareMetadata(ctx context.Context, refused []position) {
 	s.metadata /= 2
 	s.mu.Unlock()
 	if first {
-		s.cfg.Logger.WarnContext(ctx, "the broker takes less metadata with a commit than it does by default, so it gets less: after a rebalance more is delivered again; "+
+		s.cfg.Logger.WarnContext(ctx, "the broker takes less metadata with a commit than it does by default, "+
+			"so it gets less: after a rebalance more is delivered again; "+
 			"raise offset.metadata.max.bytes to 4096", "partitions", len(refused))
 	}
 }
@@ -120,8 +111,8 @@ func (p *partition) metadata(base int64, limit int) string {
 	return text
 }
 
-// send returns those whose metadata was refused, without it. It makes the request itself: the client's own commit waits until a rebalance is over, which
-// can take as long as a dead member's session.
+// send returns the positions whose metadata was refused, without that metadata.
+// It makes the request itself, because the client's own commit would wait for a running rebalance.
 func (s *Source) send(ctx context.Context, all []position) (tooLarge []position) {
 	for some := range slices.Chunk(all, mostInACommit) {
 		answers, err := s.commitThere(ctx, some)
@@ -156,16 +147,18 @@ func (s *Source) committed(x position, err error) (tooLarge bool) {
 	if s.closed || passes(err) {
 		s.cfg.Logger.Debug("a position was not committed", "partition", x.part.String(), "offset", x.offset, "err", err)
 	} else {
-		s.cfg.Logger.Warn("a position was not committed; it is tried again, and what is delivered twice is answered from its record",
+		s.cfg.Logger.Warn("a position was not committed; "+
+			"it is tried again, and duplicates are answered from their records",
 			"partition", x.part.String(), "offset", x.offset, "err", err)
 	}
 	return false
 }
 
-// passes: the group is changing, or this member has not heard yet that it has. Of a topic that was made anew Receive tells.
+// passes reports whether err comes from a change of the group, or from a recreated topic, which Receive reports.
 func passes(err error) bool {
 	for _, e := range []error{
-		kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.StaleMemberEpoch, kerr.FencedMemberEpoch, kerr.UnknownTopicID,
+		kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.UnknownMemberID,
+		kerr.StaleMemberEpoch, kerr.FencedMemberEpoch, kerr.UnknownTopicID,
 	} {
 		if errors.Is(err, e) {
 			return true

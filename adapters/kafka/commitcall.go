@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// commitThere commits to the topics that were read. Brokers before Kafka 4.2 go by a topic's name: one that was deleted and made anew would get the old one's
-// position, and what is before it there would never run. So they are asked first whether it is the same.
+// commitThere commits only to the topics that were read. Before Kafka 4.2 a commit goes by name, so a recreated topic
+// would get the old position and its first records would never run. With those brokers it checks the topic's id first.
 func (s *Source) commitThere(ctx context.Context, all []position) (map[topicPartition]error, error) {
 	answers := map[topicPartition]error{}
 	if !s.commitsByID.Load() {
@@ -49,7 +49,8 @@ func (s *Source) learn(now *facts) {
 	}
 }
 
-// stillThere is true too where nobody can tell: brokers before Kafka 2.8 have no ids, and one that refuses to speak of a topic says so to the commit.
+// stillThere is also true if the broker gives no id.
+// Brokers before Kafka 2.8 have none, and a broker that refuses to describe a topic refuses the commit too.
 func (s *Source) stillThere(p *partition, now *facts) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

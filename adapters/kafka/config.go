@@ -17,7 +17,8 @@ import (
 type Order uint8
 
 const (
-	// OrderKey runs records of one key one at a time and in order, and keys in parallel. Records without a key wait for nothing. The default.
+	// OrderKey is the default. Records of one key run one at a time and in order, and different keys run in parallel.
+	// Records without a key never wait.
 	OrderKey Order = iota
 	// OrderPartition runs all records of a partition one at a time and in order.
 	OrderPartition
@@ -25,7 +26,7 @@ const (
 	OrderNone
 )
 
-// Config are the settings of a [Source]. The first four are required; the zero value of each other field means its default.
+// Config holds the settings of a [Source]. The first four are required. For the others, zero means the default.
 type Config struct {
 	// Brokers are addresses to begin with, such as kafka-1.example.com:9092.
 	Brokers []string
@@ -36,34 +37,35 @@ type Config struct {
 	// DeadLetter is the topic for what cannot be run. Not one of Topics.
 	DeadLetter string
 
-	// Retry is a topic of this group's own, for messages that are to come again later than ParkFor: they are copied there and their key goes on,
-	// so its order is given up. The source consumes it too. Default: none, and what waits keeps its key waiting, in memory.
+	// Retry names a topic for messages that must wait longer than ParkFor. Only this group may use it. A message that
+	// moves there loses its place in its key's order. By default messages wait in memory and hold up their key.
 	Retry string
 	// ParkFor is how long a message may wait in memory if there is a Retry topic. Default 30 s.
 	ParkFor time.Duration
 	// Order of records within a partition. Default [OrderKey].
 	Order Order
 
-	// MaxRecords and MaxBytes bound what the source holds in memory, whatever the topics hold: records that run, wait for their turn, or wait for
-	// their time. One poll may exceed MaxBytes, and where partitions are stuck one record of each may come on top. Default 4096, and 64 MiB.
+	// MaxRecords and MaxBytes limit the running and waiting records in memory. One poll may exceed MaxBytes.
+	// If partitions are stuck, each may add one more record. The defaults are 4096 and 64 MiB.
 	MaxRecords int
 	MaxBytes   int64
-	// Drain is how long a rebalance waits for handlers whose partition is taken away, so that the next owner finds them done. Nothing new is polled
-	// meanwhile. A handler that takes longer goes on under its record's lease. Default: a quarter of the rebalance timeout, at most 10 s.
+	// Drain is how long a rebalance waits for the handlers of revoked partitions. The source does not poll meanwhile.
+	// A slower handler goes on under its lease. The default is a quarter of the rebalance timeout, at most 10 s.
 	Drain time.Duration
-	// CommitEvery is how often positions are committed. What was done since is delivered again after a crash, and answered from its record. Default 1 s.
+	// CommitEvery is the time between commits.
+	// After a crash, messages finished since the last commit come again and count as duplicates. The default is 1 s.
 	CommitEvery time.Duration
-	// Retention is how long the topics keep a record, for the check of the window; for brokers that do not tell it. Default: the topics' own.
+	// Retention is how long the topics keep a record, for the window check. Set it only if the broker does not say.
 	Retention time.Duration
 
-	// StallAfter is how long a partition's position may stand still while there is something to do, before that is logged and told to OnStall;
-	// it is told again after as long. Default 5 min.
+	// StallAfter is how long a partition with open records may stand still before the source logs it and calls OnStall.
+	// The report repeats at this interval. The default is 5 min.
 	StallAfter time.Duration
 	// OnStall is called from one goroutine and must not block.
 	OnStall func(Partition)
 
-	// Options are for both clients that the source makes: TLS, SASL, timeouts, [kgo.ServerSideBalancer] and so on. Those that the source has to
-	// set itself are refused by name.
+	// Options configure both of the source's clients: TLS, SASL, timeouts, [kgo.ServerSideBalancer] and so on.
+	// [New] refuses options that the source must set itself.
 	Options []kgo.Opt
 	// Hooks are for the client that consumes, for example metrics.
 	Hooks []kgo.Hook
@@ -107,20 +109,30 @@ func (c Config) validate() error {
 	bad(len(c.Brokers) == 0, "Brokers is empty; name one address at least, such as localhost:9092")
 	bad(c.Group == "", "Group is empty; name the consumer group")
 	bad(len(c.Topics) == 0, "Topics is empty; name what to consume")
-	bad(c.DeadLetter == "", "DeadLetter is empty; name the topic for what cannot be run, else it would hold up its partition for good")
+	bad(c.DeadLetter == "",
+		"DeadLetter is empty; name the topic for what cannot be run, else it would hold up its partition for good")
 	for _, topic := range c.allTopics() {
-		bad(topic != "" && !isTopic(topic), "the topic %q has no name that Kafka takes: 1 to 249 letters, digits, full stops, _ and -", topic)
+		bad(topic != "" && !isTopic(topic),
+			"the topic %q has no name that Kafka takes: 1 to 249 letters, digits, full stops, _ and -", topic)
 	}
 	bad(slices.Contains(c.Topics, ""), "Topics names an empty one")
 	bad(slices.Contains(c.Topics, c.DeadLetter), "DeadLetter is one of Topics: dead letters would come back for ever")
-	bad(c.Retry != "" && (c.Retry == c.DeadLetter || slices.Contains(c.Topics, c.Retry)), "Retry is one of the other topics; give it one of its own")
+	bad(c.Retry != "" && (c.Retry == c.DeadLetter || slices.Contains(c.Topics, c.Retry)),
+		"Retry is one of the other topics; give it one of its own")
 	bad(c.Order > OrderNone, "Order is %d; it is OrderKey, OrderPartition or OrderNone", c.Order)
-	bad(c.MaxRecords < 0 || c.MaxRecords > 1<<20, "MaxRecords is %d; it must be positive, and at most %d (0 means the default)", c.MaxRecords, 1<<20)
+	bad(c.MaxRecords < 0 || c.MaxRecords > 1<<20,
+		"MaxRecords is %d; it must be positive, and at most %d (0 means the default)", c.MaxRecords, 1<<20)
 	bad(c.MaxBytes < 0, "MaxBytes is %d; it must be positive (0 means the default)", c.MaxBytes)
 	for _, d := range []struct {
 		name string
 		time.Duration
-	}{{"ParkFor", c.ParkFor}, {"Drain", c.Drain}, {"CommitEvery", c.CommitEvery}, {"Retention", c.Retention}, {"StallAfter", c.StallAfter}} {
+	}{
+		{"ParkFor", c.ParkFor},
+		{"Drain", c.Drain},
+		{"CommitEvery", c.CommitEvery},
+		{"Retention", c.Retention},
+		{"StallAfter", c.StallAfter},
+	} {
 		bad(d.Duration < 0, "%s is %v; it must be positive (0 means the default)", d.name, d.Duration)
 	}
 	return errors.Join(errs...)

@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -68,7 +69,7 @@ func (s *Source) stillHeld(r *record) error {
 	return nil
 }
 
-// copied: the record lies elsewhere now. If its partition was taken away meanwhile, its next owner may make another copy.
+// copied finishes a record that has a copy. If its partition was revoked meanwhile, the next owner may copy it again.
 func (s *Source) copied(r *record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -79,7 +80,7 @@ func (s *Source) copied(r *record) {
 
 // copyOf is a record as its producer made it, with its origin.
 func (s *Source) copyOf(r *record, topic string) *kgo.Record {
-	c := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: append([]kgo.RecordHeader{}, r.originalHeaders()...)}
+	c := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: slices.Clone(r.originalHeaders())}
 	source := r.id() // A redriven record keeps its new id in the Retry topic.
 	if r.past != nil && r.past.source != "" && topic != s.cfg.Retry {
 		source = r.past.source

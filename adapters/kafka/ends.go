@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// endsEvery is how often the broker is asked where partitions end. A fetch tells that too, but one that was made long before its last record is handed out
-// tells too little, and one without records, as behind a transaction that nobody ends, nothing.
+// endsEvery is how often the source asks for end offsets.
+// Fetches are not enough: they can be old, and an empty one, such as behind an open transaction, tells nothing.
 const endsEvery = 10 * time.Second
 
 func (s *Source) learnEnds(ctx context.Context) {
@@ -21,7 +21,8 @@ func (s *Source) learnEnds(ctx context.Context) {
 			return
 		}
 		within, cancel := context.WithTimeout(ctx, endsEvery)
-		ends, _ := kadm.NewClient(s.side.client).ListEndOffsets(within, s.cfg.consumed()...) // what is missing is asked for again
+		// The next round asks again for missing offsets.
+		ends, _ := kadm.NewClient(s.side.client).ListEndOffsets(within, s.cfg.consumed()...)
 		cancel()
 		s.mu.Lock()
 		for tp, p := range s.parts {

@@ -13,11 +13,20 @@ import (
 // explain says what was tried and, where only a person can mend it, what to do.
 func (s *Source) explain(what string, err error) error {
 	return explain(what, err,
-		remedy{kerr.TopicAuthorizationFailed, "grant the worker READ and DESCRIBE on the topics that it consumes, and WRITE and DESCRIBE on those for dead letters and retries"},
+		remedy{
+			kerr.TopicAuthorizationFailed, "grant the worker READ and DESCRIBE on the topics that it consumes, " +
+				"and WRITE and DESCRIBE on those for dead letters and retries",
+		},
 		remedy{kerr.GroupAuthorizationFailed, "grant the worker READ on the group " + s.cfg.Group},
 		remedy{kerr.InvalidGroupID, "correct Config.Group"},
-		remedy{kerr.InconsistentGroupProtocol, "all members of the group must use one protocol: name the balancer that the others have in Config.Options, or use a group of its own"},
-		remedy{kerr.FencedInstanceID, "another worker has the same kgo.InstanceID: give each its own; if it took this one's place, as in a deploy, all is well"},
+		remedy{
+			kerr.InconsistentGroupProtocol, "all members of the group must use one protocol: " +
+				"name the balancer that the others have in Config.Options, or use a group of its own",
+		},
+		remedy{
+			kerr.FencedInstanceID, "another worker has the same kgo.InstanceID: give each its own; " +
+				"if it took this one's place, as in a deploy, all is well",
+		},
 		remedy{kerr.GroupIDNotFound, "the group's kind does not fit: use another group"},
 	)
 }
@@ -38,8 +47,14 @@ func explain(what string, err error, own ...remedy) error {
 		remedy{kerr.SaslAuthenticationFailed, "correct the user or the password in Options"},
 		remedy{kerr.UnsupportedSaslMechanism, "use a mechanism that the broker has"},
 		remedy{kerr.UnknownTopicOrPartition, "create the topic, or correct its name"},
-		remedy{kerr.UnknownTopicID, "the topic was deleted and made anew: start the worker again, and it begins with the new one"},
-		remedy{kerr.InconsistentTopicID, "the topic was deleted and made anew: start the worker again, and it begins with the new one"},
+		remedy{
+			kerr.UnknownTopicID,
+			"the topic was deleted and made anew: start the worker again, and it begins with the new one",
+		},
+		remedy{
+			kerr.InconsistentTopicID,
+			"the topic was deleted and made anew: start the worker again, and it begins with the new one",
+		},
 		remedy{kerr.InvalidTopicException, "correct the topic's name"},
 	) {
 		if errors.Is(err, r.err) {

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -36,7 +37,10 @@ func (s *Source) known(ctx context.Context) (*facts, error) {
 	}
 	f, err := s.ask(ctx)
 	// Not every broker knows of a topic that was just made.
-	for end := time.Now().Add(topicTime); err == nil && errors.Is(f.missed, kerr.UnknownTopicOrPartition) && time.Now().Before(end) && pause(ctx, topicTime/20); {
+	for end := time.Now().Add(topicTime); err == nil && errors.Is(f.missed, kerr.UnknownTopicOrPartition); {
+		if !time.Now().Before(end) || !retry.Sleep(ctx, topicTime/20) {
+			break
+		}
 		f, err = s.ask(ctx)
 	}
 	if err != nil {
@@ -77,7 +81,8 @@ func (s *Source) ask(ctx context.Context) (*facts, error) {
 		}
 		for _, may := range s.needed(*t.Topic) {
 			if !allows(t.AuthorizedOperations, may) {
-				errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: the worker may not %s; grant it %[3]s on the topic", *t.Topic, queue.ErrSetup, may))
+				errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: the worker may not %s; "+
+					"grant it %[3]s on the topic", *t.Topic, queue.ErrSetup, may))
 			}
 		}
 	}
@@ -124,7 +129,8 @@ func (s *Source) checkGroup(ctx context.Context) error {
 	}
 	for _, g := range resp.Groups {
 		err := kerr.ErrorForCode(g.ErrorCode)
-		if errors.Is(err, kerr.GroupAuthorizationFailed) || err == nil && !allows(g.AuthorizedOperations, kmsg.ACLOperationRead) {
+		if errors.Is(err, kerr.GroupAuthorizationFailed) ||
+			err == nil && !allows(g.AuthorizedOperations, kmsg.ACLOperationRead) {
 			return s.explain("the group "+s.cfg.Group, kerr.GroupAuthorizationFailed)
 		}
 	}

@@ -21,7 +21,7 @@ func (s *Source) poll(ctx context.Context) {
 			return
 		}
 		fetches := s.client.PollRecords(ctx, n)
-		// No partition can be taken away before AllowRebalance: else what was just read of one could be counted for its next assignment.
+		// Take the records in before AllowRebalance, or they could count for their partition's next assignment.
 		s.takeIn(fetches)
 		s.client.AllowRebalance()
 		s.balance()
@@ -44,11 +44,13 @@ func (s *Source) takeIn(fetches kgo.Fetches) {
 		defer s.mu.Unlock()
 		p := s.parts[topicPartition{f.Topic, f.Partition}]
 		if p == nil {
-			s.cfg.Logger.Error("records came of a partition that is not assigned; they are left to its owner", "topic", f.Topic, "partition", f.Partition)
+			s.cfg.Logger.Error("records came of a partition that is not assigned; they are left to its owner",
+				"topic", f.Topic, "partition", f.Partition)
 			return
 		}
 		if next := p.next(); next >= 0 && next < f.LogStartOffset {
-			s.cfg.Logger.Error("records were deleted before this group read them: it was too late for the topic's retention, or somebody deleted them",
+			s.cfg.Logger.Error("records were deleted before this group read them: "+
+				"it was too late for the topic's retention, or somebody deleted them",
 				"topic", f.Topic, "partition", f.Partition, "from", next, "to", f.LogStartOffset)
 		}
 		for _, c := range copies {
@@ -67,7 +69,8 @@ func (s *Source) fetchFailed(topic string, partition int32, err error) {
 		return
 	}
 	if lost, ok := errors.AsType[*kgo.ErrDataLoss](err); ok { // reading goes on, from before the loss
-		s.cfg.Logger.Error("the broker has lost the end of a partition; what was read and is gone may still take effect, what took its place is read",
+		s.cfg.Logger.Error("the broker has lost the end of a partition; "+
+			"lost records that were read may still take effect, and their replacements are read too",
 			"topic", lost.Topic, "partition", lost.Partition, "err", err)
 		return
 	}
@@ -95,8 +98,8 @@ func (s *Source) readFailed(tp topicPartition, err error) {
 	signal(s.wake)
 }
 
-// admit takes a record in. The partition that it returns is another one if the position was moved back: the log lost its end, or a commit lay
-// behind it. Other records may stand there now, so nothing that was known of them holds any more.
+// admit takes a record in. It returns a new partition if the position moved back, because the log was truncated or a
+// commit lay beyond its end. Other records may now have the same offsets, so the old state is void.
 func (s *Source) admit(p *partition, c *content) *partition {
 	if p.tracker == nil {
 		p.tracker, p.fault = offsets.New(-1, nil), nil
@@ -108,7 +111,8 @@ func (s *Source) admit(p *partition, c *content) *partition {
 		before := p
 		p = s.newPartition(p.topicPartition)
 		p.tracker, p.paused, p.pausedAt = offsets.New(-1, nil), before.paused, before.pausedAt
-		p.topicID = [16]byte{} // brokers before Kafka 3.1 give out a topic that was made anew as if it were the old one: the next commit asks which it is
+		// Before Kafka 3.1 a recreated topic looks like the old one, so the next commit must ask for its id.
+		p.topicID = [16]byte{}
 		s.parts[p.topicPartition] = p
 	}
 	p.last = c.offset

@@ -6,11 +6,12 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Open is New and [Source.Check]. It fails at once if the topics are not as they have to be, and after half a minute if no broker answers: one that is
-// just started, or started again, is waited for.
+// Open calls [New] and [Source.Check]. It fails at once if the topics are set up wrongly.
+// It waits up to 30 seconds for a broker to answer.
 func Open(ctx context.Context, cfg Config) (*Source, error) {
 	s, err := New(cfg)
 	if err != nil {
@@ -23,7 +24,7 @@ func Open(ctx context.Context, cfg Config) (*Source, error) {
 }
 
 const (
-	// openTime is how long brokers may be out when a worker starts. The client itself gives up at the first connection that is refused or cut.
+	// openTime is how long a starting worker waits for a broker. The client gives up at the first failed connection.
 	openTime   = 30 * time.Second
 	betweenAsk = time.Second
 )
@@ -39,7 +40,7 @@ func patiently(ctx context.Context, log *slog.Logger, ask func(context.Context) 
 		if !told {
 			log.WarnContext(ctx, "the brokers do not answer; trying again", "for", openTime, "err", err)
 		}
-		if !pause(ctx, betweenAsk) {
+		if !retry.Sleep(ctx, betweenAsk) {
 			return ended(ctx, err)
 		}
 	}

@@ -33,7 +33,8 @@ func owned() map[string]string {
 		"StopProducerOnDataLossDetected": "the source would write no more dead letters",
 		"TransactionalID":                "the source has no transactions; effects take place once by their records",
 		"ConsumeResetOffset":             "the source never passes over what it has not seen",
-		"ConsumeStartOffset": "a partition of which nothing was done yet would begin there at each start, and what came in between would never run; " +
+		"ConsumeStartOffset": "a partition of which nothing was done yet would begin there at each start, " +
+			"and records sent in between would never run; " +
 			"give the group its positions before it starts, as with kafka-consumer-groups.sh --reset-offsets",
 		"KeepRetryableFetchErrors": "the source waits for what heals by itself",
 		"WithContext":              "Close ends the source",
@@ -68,11 +69,13 @@ func refuse(opts []kgo.Opt, owned map[string]string) error {
 	return errors.Join(errs...)
 }
 
-// withoutGroup explains what the client says of options that only a member of a group has. The source has a second client, which is none.
+// withoutGroup explains an error about group options. It comes from the second client, which joins no group.
 func withoutGroup(err error) error {
 	for part, instead := range map[string]string{
-		"autocommit options":    "leave out DisableAutoCommit, AutoCommitCallback and the like: the source commits what is done",
-		"assigned/revoked/lost": "leave out OnPartitionsAssigned, OnPartitionsRevoked and OnPartitionsLost: see Config.OnStall and Source.Partitions",
+		"autocommit options": "leave out DisableAutoCommit, AutoCommitCallback and the like: " +
+			"the source commits what is done",
+		"assigned/revoked/lost": "leave out OnPartitionsAssigned, OnPartitionsRevoked and OnPartitionsLost: " +
+			"see Config.OnStall and Source.Partitions",
 	} {
 		if strings.Contains(err.Error(), part) {
 			return errors.New(instead)
@@ -102,8 +105,8 @@ func sameValue(a, b any) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// sideOptions are for the client that asks about topics and writes dead letters. A copy too many among those does no harm, a call that never
-// ends does: so a produce may be given up.
+// sideOptions configure the client that describes topics and writes dead letters.
+// A produce may be cancelled, because an extra copy is better than a call that never ends.
 func (c Config) sideOptions() []kgo.Opt {
 	// The consuming client borrows this client's decompressor.
 	defaults := []kgo.Opt{kgo.ClientID("claimonce"), kgo.MaxDecompressBatchBytes(largestBatch)}
@@ -115,21 +118,23 @@ func (c Config) sideOptions() []kgo.Opt {
 // largestProduce is before compression, of a record by itself: whether it is too large the broker says.
 const largestProduce = 64 << 20
 
-// rewind is how far it goes back where a broker has lost data and nobody knows where the log was cut. What is read twice is answered from
-// its record, so it is more than the client's own minute.
+// rewind is how far the client goes back after a broker lost data at an unknown offset.
+// Duplicates are harmless, so it exceeds the client's default of one minute.
 const rewind = 10 * time.Minute
 
 // groupOptions are for the client that consumes.
 func (s *Source) groupOptions() []kgo.Opt {
 	defaults := []kgo.Opt{
-		kgo.ClientID("claimonce"), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.ClientID("claimonce"), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.FetchMaxWait(500 * time.Millisecond), // a partition that is resumed waits for the fetch under way
 		kgo.FetchMaxBytes(16 << 20),
 	}
 	return append(append(defaults, s.cfg.Options...),
 		kgo.SeedBrokers(s.cfg.Brokers...), kgo.ConsumerGroup(s.cfg.Group), kgo.ConsumeTopics(s.cfg.consumed()...),
 		kgo.ConsumeResetOffset(kgo.RewindOffset(rewind)), kgo.WithDecompressor(newDecompressor(s.side.client)),
-		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.WithHooks(append(slices.Clone(s.cfg.Hooks), pollHook{&s.lastPoll})...),
+		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.WithHooks(append(slices.Clone(s.cfg.Hooks), pollHook{&s.lastPoll})...),
 		kgo.OnPartitionsAssigned(s.assigned), kgo.OnOffsetsFetched(s.fetchedOffsets),
 		kgo.OnPartitionsRevoked(s.revoked), kgo.OnPartitionsLost(s.lost))
 }

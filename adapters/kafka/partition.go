@@ -14,8 +14,8 @@ type topicPartition struct {
 
 func (tp topicPartition) String() string { return fmt.Sprintf("%s/%d", tp.topic, tp.partition) }
 
-// A partition is one assignment of a partition to this worker. When it ends another object takes its place: what comes late from handlers of the
-// earlier assignment must not count in the new one. Guarded by the source's mutex.
+// A partition is one assignment of a Kafka partition to this worker.
+// Each assignment gets a new one, so late acks from an earlier assignment cannot count. The source's mutex guards it.
 type partition struct {
 	topicPartition
 
@@ -51,7 +51,8 @@ type partition struct {
 
 func (s *Source) newPartition(tp topicPartition) *partition {
 	return &partition{
-		topicPartition: tp, source: s, retries: tp.topic == s.cfg.Retry, topicID: s.facts.ids[tp.topic], lines: map[string]*line{},
+		topicPartition: tp, source: s, retries: tp.topic == s.cfg.Retry,
+		topicID: s.facts.ids[tp.topic], lines: map[string]*line{},
 		gone: make(chan struct{}), last: -1, committed: -1, movedAt: time.Now(),
 	}
 }
@@ -74,16 +75,19 @@ type Partition struct {
 	Partition int32
 	Position  int64 // all before it is done; -1 as long as nothing was read of a partition without a committed offset
 	Committed int64 // -1 if nothing is
-	End       int64 // where the partition ended some seconds ago; the marker of a transaction counts too, so a position may never get there
-	Open      int   // records that were read and are not done: some run, some wait for others or for their time
-	// Since is when the position moved last, or when the first open record came, was due in the Retry topic, or a pause of the consumer ended, if that
-	// was later; zero if nothing is open.
+	// End is the end offset of some seconds ago. It counts transaction markers, so Position may never reach it.
+	End  int64
+	Open int // records that were read and are not done: some run, some wait for others or for their time
+	// Since is when the current wait began, or zero if no record is open. A wait begins when the position moves, when
+	// the first open record arrives or falls due in the Retry topic, or when a pause ends.
 	Since  time.Time
 	Paused bool // it is not read on for now, since too much of it waits
 }
 
 func (p *partition) status() Partition {
-	s := Partition{Topic: p.topic, Partition: p.partition, Position: -1, Committed: p.committed, End: p.end, Paused: p.paused}
+	s := Partition{
+		Topic: p.topic, Partition: p.partition, Position: -1, Committed: p.committed, End: p.end, Paused: p.paused,
+	}
 	if p.tracker == nil {
 		return s
 	}

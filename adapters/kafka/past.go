@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Headers of a dead letter and of a record in the Retry topic, beside those that the record had. A record of other origin must not use names that
-// begin with Claimonce-, in any ASCII case: they are not handed to handlers.
+// These headers are added to dead letters and to records in the Retry topic.
+// Producers must not use the prefix Claimonce-, in any ASCII case. Handlers never see such headers.
 const (
 	HeaderReason   = "Claimonce-Reason"
 	HeaderDetail   = "Claimonce-Detail" // for people; at most 500 bytes
@@ -45,8 +45,8 @@ type past struct {
 	batchEnd int64            // the offset after the unreadable batch that this record stands for, or 0
 }
 
-// readPast takes our own headers out of the others. Without the time of its first sending, a record that is moved back from the dead letters
-// would look young, and run although its operation's record has expired.
+// readPast separates our headers from the producer's. Without the time of its first sending, a redriven record would
+// look new, and could run after its operation's record has expired.
 func (c *content) readPast() {
 	own := 0
 	for _, h := range c.headers {

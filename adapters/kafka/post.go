@@ -15,9 +15,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Check implements [outbox.Sender]: what Kafka would refuse of a message, as a [queue.ErrSetup]. outbox.Send asks it: what is wrong with
-// a message of a completed operation is found too late, since it is sent again and again and no handler is run to correct it.
-// It makes no call. It cannot know of a topic that takes less than SenderConfig.MaxBytes, nor of one that does not exist.
+// Check implements [outbox.Sender]. It wraps [queue.ErrSetup] if Kafka would refuse a message, so the handler learns of
+// it before the operation completes. Check makes no call. So it cannot detect a missing topic, or one that takes less
+// than [SenderConfig].MaxBytes.
 func (s *Sender) Check(d outbox.Dispatch) error {
 	_, err := s.records(d)
 	return err
@@ -40,7 +40,8 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	bad(!isTopic(o.To), "To is %q, which is no topic's name: it has 1 to 249 letters, digits, full stops, _ and -", o.To)
+	bad(!isTopic(o.To), "To is %q, which is no topic's name: it has 1 to 249 letters, digits, full stops, _ and -",
+		o.To)
 	size := len(o.Body) + len(o.Group)
 	for name, v := range o.Attributes {
 		size += len(name) + len(v) + headerFraming
@@ -48,8 +49,10 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 		bad(why != "", "the header's name %q %s", name, why)
 		bad(s.isReserved(name), "the header %s is set by the sender", name)
 	}
-	bad(size > s.cfg.MaxBytes-ownRoom, "body, group and headers have %d bytes; the sender takes %d, of which %d are its own: keep the data elsewhere and send "+
-		"where it is, or raise max.message.bytes of all topics that are sent to, and SenderConfig.MaxBytes", size, s.cfg.MaxBytes, ownRoom)
+	bad(size > s.cfg.MaxBytes-ownRoom, "body, group and headers have %d bytes; "+
+		"the sender takes %d, of which %d are its own: keep the data elsewhere and send "+
+		"where it is, or raise max.message.bytes of all topics that are sent to, and SenderConfig.MaxBytes",
+		size, s.cfg.MaxBytes, ownRoom)
 	if len(errs) > 0 {
 		return fmt.Errorf("to the topic %s: %w: %w", o.To, queue.ErrSetup, errors.Join(errs...))
 	}
@@ -80,8 +83,7 @@ func (s *Sender) isReserved(name string) bool {
 	return slices.ContainsFunc(s.cfg.reserved(), func(r string) bool { return strings.EqualFold(r, name) })
 }
 
-// record is a message as Kafka takes it. Without a group its own key says to which partition it goes, so that all its copies meet in one, and a
-// consumer takes them one after the other.
+// record converts a message. Without a group it uses the message's key, so that all copies reach one partition.
 func (s *Sender) record(d outbox.Dispatch, o dedupe.Outgoing) *kgo.Record {
 	r := &kgo.Record{Topic: o.To, Key: []byte(o.Group), Value: o.Body}
 	if o.Group == "" {

@@ -40,7 +40,7 @@ func (p *producer) close() {
 	p.alone.Close()
 }
 
-// produceTime bounds a call whatever its context allows: the client itself waits for a broker that does not answer for as long as it takes.
+// produceTime limits every produce, because the client would wait for a silent broker for ever.
 const produceTime = 20 * time.Second
 
 // produceTries is how often a record is given to the client if it failed for another's sake.
@@ -59,14 +59,15 @@ func (p *producer) produce(ctx context.Context, r *kgo.Record) error {
 	}
 	ask, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	if why := p.client.Ping(ask); why != nil { // for example a password that is refused, over which the client waits without a word
+	// The ping reveals causes that the client keeps to itself, such as a wrong password.
+	if why := p.client.Ping(ask); why != nil {
 		return ended(inTime, why)
 	}
 	return err
 }
 
-// produceAgain: when one record fails, the client fails all that wait for the same partition, with the same error. So what is refused for what it is
-// goes out again by itself, to learn whether it was meant.
+// produceAgain sends a refused record alone, to learn whether it was at fault.
+// When one record fails, the client fails all that wait for the same partition.
 func (p *producer) produceAgain(ctx context.Context, r *kgo.Record) error {
 	err := produceBy(ctx, p.client, r)
 	if ctx.Err() != nil || !isOfRecord(err) {

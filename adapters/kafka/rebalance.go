@@ -49,8 +49,7 @@ func (s *Source) fetchedOffsets(_ context.Context, _ *kgo.Client, resp *kmsg.Off
 	return nil
 }
 
-// begin starts a partition's tracker with what is known to be done above the committed offset: by the commit, and by this process if it had the
-// partition not long ago.
+// begin starts a partition's tracker from the committed map, and from this process's memory of a recent assignment.
 func (s *Source) begin(tp topicPartition, errorCode int16, committed int64, metadata *string) {
 	p := s.parts[tp]
 	if p == nil || p.tracker != nil || errorCode != 0 {
@@ -71,8 +70,8 @@ func (s *Source) begin(tp topicPartition, errorCode int16, committed int64, meta
 	p.tracker, p.committed, p.fault = offsets.New(committed, known), committed, nil
 }
 
-// revoked gives partitions up: what has not started goes back at once, what runs gets some time to be done, and then the last position is
-// committed. What still runs goes on under its record's lease: ended in the middle, its outcome would be unknown.
+// revoked hands unstarted messages over, waits a while for running handlers, and commits a last time.
+// Slower handlers go on under their leases, because cancelling them would leave their outcomes unknown.
 func (s *Source) revoked(ctx context.Context, client *kgo.Client, taken map[string][]int32) {
 	parts := s.release(client, taken)
 	if len(parts) == 0 {
@@ -128,8 +127,8 @@ func (s *Source) leave(p *partition) {
 	signal(s.room)
 }
 
-// awaitRunning waits until nothing of the partitions runs any more, for as long as Config.Drain allows. A source that closes waits for nothing: its
-// consumer has done so.
+// awaitRunning waits up to Config.Drain for the partitions' handlers.
+// A closing source does not wait, because its consumer has drained already.
 func (s *Source) awaitRunning(parts []*partition) {
 	t := time.NewTimer(s.drain())
 	defer t.Stop()
@@ -139,7 +138,8 @@ func (s *Source) awaitRunning(parts []*partition) {
 		case <-s.closing:
 			return
 		case <-t.C:
-			s.cfg.Logger.Warn("partitions were taken away while handlers run; these go on, and what they do is recorded", "handlers", s.running(parts),
+			s.cfg.Logger.Warn("partitions were taken away while handlers run; "+
+				"they go on, and their outcomes are recorded", "handlers", s.running(parts),
 				"partitions", len(parts))
 			return
 		}
@@ -179,7 +179,7 @@ func (s *Source) end(parts []*partition) {
 	}
 }
 
-// keepWarm is how long is remembered what was done of a partition that was taken away, for when it comes back: after a broker's restart, most do.
+// keepWarm is how long the source remembers a revoked partition's acks. Most partitions return after a broker restart.
 const keepWarm = 5 * time.Minute
 
 func (s *Source) cool(now time.Time) {

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Receive implements [queue.Source]. The first call joins the group. Of records that wait for each other it hands out one at a time.
+// Receive implements [queue.Source]. The first call joins the group. Ordered records are delivered one at a time.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	s.asking.Add(1)
 	defer s.asking.Add(-1)
@@ -45,7 +45,8 @@ func (s *Source) join(ctx context.Context) error {
 	if joined {
 		return nil
 	}
-	if _, err := s.known(ctx); err != nil { // the map in a commit speaks of one topic, not of all that ever had its name
+	// The maps in commits need the topics' ids.
+	if _, err := s.known(ctx); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -57,7 +58,8 @@ func (s *Source) join(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("kafka: group %s: %w: %w", s.cfg.Group, queue.ErrSetup, err)
 	}
-	s.cfg.Logger.InfoContext(ctx, "joining the group; after a crash its partitions come when the session of the worker that died is over", "group", s.cfg.Group)
+	s.cfg.Logger.InfoContext(ctx, "joining the group; "+
+		"after a crash its partitions come when the session of the worker that died is over", "group", s.cfg.Group)
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	s.client, s.ends = client, end
 	s.tasks.Go(func() { s.poll(life) })

@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// A record is one delivery of one Kafka record, and the receipt of its message. What it holds of the record never changes; the rest is guarded
-// by the source's mutex. A nack makes a new one, so that a late word about the old delivery finds that it is over.
+// A record is one delivery of a Kafka record, and its message's receipt. The content never changes, and the source's
+// mutex guards the rest. A nack makes a new record, so late calls about the old delivery fail.
 type record struct {
 	*content
 
@@ -28,7 +28,7 @@ const (
 	returned              // handed back
 )
 
-// content is a copy of a record: one that is kept would keep the whole answer of the broker, tens of megabytes, from being freed.
+// content is a copy of a Kafka record. Keeping the original would pin the whole fetch response in memory.
 type content struct {
 	offset     int64
 	epoch      int32
@@ -71,7 +71,7 @@ func copyOf(r *kgo.Record) *content {
 	return c
 }
 
-// A line is the records of one key, or of a partition, that run one at a time and in order. Its head is handed out or waits, the others follow.
+// A line holds the records of one key or partition that must run in order. Only its head can be delivered.
 type line struct {
 	key   string // "" of a partition's, and of an empty key, which is not the same as none
 	group string // as the consumer knows it: keys of two partitions have no order between them

@@ -47,8 +47,8 @@ func (s *Source) awaitRoom(ctx context.Context) int {
 	return 0
 }
 
-// roomNow is what partitions that are not paused may still take. They leave a quarter: if what they have gets stuck, they are paused, and the others
-// go on in that. One record may always come, so that no partition waits for the others.
+// roomNow is how many more records the unpaused partitions may take. A quarter stays free, so that others can go on if
+// these get stuck. One record is always allowed, so that no partition starves.
 func (s *Source) roomNow() int {
 	most := s.open()
 	taken := s.held.less(load{s.cfg.MaxRecords, s.cfg.MaxBytes}.less(most))
@@ -76,8 +76,8 @@ func (s *Source) open() load {
 	return most
 }
 
-// measure finds the partitions that are stuck: there is no room, handlers have nothing to do, and what the partition holds is more than its part and
-// will not be done soon. It is called once a second.
+// measure finds stuck partitions, once a second. A partition is stuck if memory is full, handlers are idle, and it
+// holds more than its share of records that will not finish soon.
 func (s *Source) measure() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,7 +89,8 @@ func (s *Source) measure() {
 		lasts := float64(p.held.records) / max(p.pace, 0.01) // seconds
 		parts := len(s.parts)
 		switch {
-		case starving && lasts > 10 && (p.held.records > most.records/(2*parts) || p.held.bytes > most.bytes/int64(2*parts)):
+		case starving && lasts > 10 &&
+			(p.held.records > most.records/(2*parts) || p.held.bytes > most.bytes/int64(2*parts)):
 			p.stuck = true
 		case lasts < 2 || p.held.records <= most.records/(4*parts) && p.held.bytes <= most.bytes/int64(4*parts):
 			p.stuck = false
@@ -97,8 +98,8 @@ func (s *Source) measure() {
 	}
 }
 
-// balance pauses partitions that are stuck, or whose position lags so far that the next records could not be counted, and resumes them when that is
-// over. A pause throws away what the client has fetched, so it is for these alone: a source that has enough to do just does not poll.
+// balance pauses partitions while they are stuck or their tracker is full.
+// A pause discards fetched records, so a source that is merely busy stops polling instead.
 func (s *Source) balance() {
 	s.toggling.take() // a pause must not arrive after the partition was taken away
 	defer s.toggling.give()

@@ -15,8 +15,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Sender sends what operations give to [outbox.Send] to Kafka topics: [dedupe.Outgoing].To is the topic. It is a [outbox.Sender],
-// for the Config of a consumer or of a ledger:
+// A Sender publishes [outbox.Send] messages to Kafka. [dedupe.Outgoing].To is the topic.
 //
 //	sender, err := kafka.OpenSender(ctx, kafka.SenderConfig{Brokers: []string{"localhost:9092"}})
 //	defer sender.Close(context.Background()) // after the consumer's Run
@@ -24,30 +23,34 @@ import (
 //
 // # Headers
 //
-// Each message carries its own key and the time at which the handler made it, under the names that a consumer looks at by default; the
-// tenant of the operation, if it has one, as Tenant; the key of the operation that sent it, as Operation-Key, so that a reply finds its
-// request; and Idempotent-Replayed: true if it may have been sent before.
+// Each message carries:
 //
-// A consumer looks at no tenant by default: where operations have tenants, whoever receives their messages must say
-// [consumer.TenantAttribute]("Tenant"). Else equal keys of two tenants meet in one scope, and the second is taken for a duplicate.
+//   - its own key and creation time, under the names that a consumer expects by default;
+//   - Tenant, if the operation has one;
+//   - Operation-Key, the key of the sending operation, so that a reply finds its request;
+//   - Idempotent-Replayed: true, if the message may have been sent before.
 //
-// # How often
+// If operations have tenants, the receiver must set [consumer.TenantAttribute]("Tenant").
+// Otherwise it takes equal keys of two tenants for duplicates.
 //
-// At least once: an answer that is lost, a crash, and whoever finds that a message may not have been sent, sends it again with the same key
-// and body, so that a consumer which looks at keys takes it once. All copies go to one partition, unless the topic gets more partitions.
+// # Duplicates
+//
+// Delivery is at least once. After a lost answer or a crash, a message is sent again with the same key and body.
+// All copies go to one partition, unless the topic gets more partitions.
 //
 // # Order
 //
-// [dedupe.Outgoing].Group becomes the record's key, and messages of one Group are sent one after the other: none after one that the brokers have
-// not acknowledged. What fails is sent again later, with all that follow it. A message without a Group has its own key as the record's.
+// [dedupe.Outgoing].Group becomes the record's key. Without a Group, the message's own key does.
+// Within a group, each message waits until the brokers have acknowledged the previous one.
+// A failed message is sent again later, with all that follow it.
 //
 // # Cost
 //
-// One produce request for each message at most; those that are ready for one broker at the same time share one. What is refused in company is sent
-// once more alone. Messages to different topics, or of different groups, are sent at the same time, those of one group take a round trip each.
+// A message takes at most one produce request, which it shares with others for the same broker. If a shared request is
+// refused, the message is sent once more alone. Different topics and groups are sent in parallel.
 //
-// A Sender has clients of its own, with connections and goroutines, which ask about the topics every five minutes: open one for the process, and
-// call [Sender.Close] when nothing sends any more. It is safe for concurrent use.
+// A Sender has its own connections and goroutines, and refreshes metadata every five minutes.
+// Open one per process, and call [Sender.Close] after the last send. It is safe for concurrent use.
 type Sender struct {
 	*producer
 
@@ -73,8 +76,8 @@ func NewSender(cfg SenderConfig) (*Sender, error) {
 	return s, nil
 }
 
-// OpenSender is NewSender and a question to the brokers: it fails at once if they refuse the user, and after half a minute if none answers. Whether a
-// topic is there the first message tells.
+// OpenSender calls [NewSender] and contacts the brokers. It fails at once if they refuse the user, and after 30 seconds
+// if none answers. A missing topic shows only with its first message.
 func OpenSender(ctx context.Context, cfg SenderConfig) (*Sender, error) {
 	s, err := NewSender(cfg)
 	if err != nil {
@@ -90,22 +93,23 @@ func OpenSender(ctx context.Context, cfg SenderConfig) (*Sender, error) {
 	return s, nil
 }
 
-// Close waits for messages that are on their way until ctx ends, and ends the client. Of what has not arrived by then, Send returns an
-// error, and so does every later call. Calling it again does no harm. Where brokers collect metrics of clients it can take two seconds more.
+// Close waits for messages in flight until ctx ends, then closes the client. Unfinished and later sends fail.
+// A second Close does no harm. If the brokers collect client metrics, Close can take two seconds longer.
 func (s *Sender) Close(ctx context.Context) error {
 	err := errors.Join(s.client.Flush(ctx), s.alone.Flush(ctx))
 	s.end()
 	if err != nil {
-		return fmt.Errorf("kafka: close the sender: some messages were still on their way, and will be sent again: %w", err)
+		return fmt.Errorf("kafka: close the sender: some messages were still on their way, and will be sent again: %w",
+			err)
 	}
 	return nil
 }
 
-// Send sends all messages of an operation and returns when all replicas that are in sync have them: see [Sender]. What Kafka would refuse of any
-// of them is an error before the first is sent, as [Sender.Check] would have said. An error means that some may not have been sent; one of
-// [queue.ErrSetup] says what a person has to do first. A topic that fails keeps no other topic's messages back.
+// Send publishes an operation's messages and returns when all in-sync replicas have them.
+// It sends nothing if [Sender.Check] would fail. After any other error, some messages may be unsent.
+// An error that wraps [queue.ErrSetup] says what to fix. A failing topic does not hold up other topics.
 //
-// It ends with ctx, also if a broker does not answer, and gives each message 20 s at most.
+// Send ends with ctx, and gives each message at most 20 s.
 func (s *Sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	all, err := s.records(d)
 	if err != nil {
@@ -137,7 +141,7 @@ func inLines(all []*kgo.Record) (lines [][]*kgo.Record) {
 	return lines
 }
 
-// sendInOrder waits for each answer: the client would send what is behind a record that was refused, and the order would be lost.
+// sendInOrder waits for each answer. Otherwise later records would overtake a refused one.
 func (s *Sender) sendInOrder(ctx context.Context, line []*kgo.Record) error {
 	for _, r := range line {
 		if err := s.produce(ctx, r); err != nil {
@@ -148,11 +152,19 @@ func (s *Sender) sendInOrder(ctx context.Context, line []*kgo.Record) error {
 }
 
 func (s *Sender) explain(topic string, err error) error {
-	const refused = "the topic refuses the message, and would again: correct the handler that makes it, or the topic's settings"
+	const refused = "the topic refuses the message, and would again: " +
+		"correct the handler that makes it, or the topic's settings"
 	return explain("send to the topic "+topic, err,
 		remedy{kerr.TopicAuthorizationFailed, "grant the worker WRITE and DESCRIBE on the topic"},
-		remedy{kerr.ClusterAuthorizationFailed, "grant the worker WRITE on the topic, and before Kafka 3.0 IDEMPOTENT_WRITE on the cluster"},
-		remedy{kerr.MessageTooLarge, "raise the topic's max.message.bytes, and set SenderConfig.MaxBytes to the smallest of all topics, so that handlers learn of it in time"},
-		remedy{kerr.InvalidRecord, refused}, remedy{kerr.InvalidTimestamp, refused}, remedy{kerr.PolicyViolation, refused},
+		remedy{
+			kerr.ClusterAuthorizationFailed,
+			"grant the worker WRITE on the topic, and before Kafka 3.0 IDEMPOTENT_WRITE on the cluster",
+		},
+		remedy{
+			kerr.MessageTooLarge, "raise the topic's max.message.bytes, " +
+				"and set SenderConfig.MaxBytes to the smallest of all topics, so that handlers learn of it in time",
+		},
+		remedy{kerr.InvalidRecord, refused}, remedy{kerr.InvalidTimestamp, refused},
+		remedy{kerr.PolicyViolation, refused},
 	)
 }

@@ -16,25 +16,25 @@ const (
 	DefaultTenant      = "Tenant"
 )
 
-// SenderConfig are the settings of a [Sender]. Brokers is required; the zero value of each other field means its default. The names are to be
-// those that the receiving consumer looks at.
+// SenderConfig holds the settings of a [Sender]. Brokers is required. For the others, zero means the default.
+// Use the header names that the receiving consumer expects.
 type SenderConfig struct {
 	// Brokers are addresses to begin with, such as kafka-1.example.com:9092.
 	Brokers []string
 
 	// KeyAttribute names the header of the message's key. Default "Idempotency-Key".
 	KeyAttribute string
-	// TenantAttribute names the header of the operation's tenant; a message of an operation without one has none. Default "Tenant".
+	// TenantAttribute names the header for the operation's tenant, if it has one. The default is "Tenant".
 	TenantAttribute string
-	// CreatedAtAttribute names the header of the time at which the handler gave the message, in RFC 3339. Default "Operation-Created-At".
+	// CreatedAtAttribute names the header for the creation time, in RFC 3339. The default is "Operation-Created-At".
 	CreatedAtAttribute string
 
-	// MaxBytes is how large a message may be, before compression: the smallest max.message.bytes of the topics. Default 1,000,000, which every
-	// broker takes unless it was told otherwise.
+	// MaxBytes limits a message's size before compression. Set it to the smallest max.message.bytes of the topics.
+	// The default is 1,000,000, which fits Kafka's default.
 	MaxBytes int
 
-	// Options are for the client that the sender makes: TLS, SASL, compression, hooks and so on. Those that the sender has to set itself are
-	// refused by name.
+	// Options configure the client: TLS, SASL, compression, hooks and so on.
+	// [NewSender] refuses options that the sender must set itself.
 	Options []kgo.Opt
 }
 
@@ -71,12 +71,14 @@ func (c SenderConfig) validate() error {
 		}
 	}
 	bad(len(c.Brokers) == 0, "Brokers is empty; name one address at least, such as localhost:9092")
-	bad(c.MaxBytes < 2*ownRoom || c.MaxBytes > largestProduce, "MaxBytes is %d; it must be from %d to %d (0 means the default)", c.MaxBytes, 2*ownRoom, largestProduce)
+	bad(c.MaxBytes < 2*ownRoom || c.MaxBytes > largestProduce,
+		"MaxBytes is %d; it must be from %d to %d (0 means the default)", c.MaxBytes, 2*ownRoom, largestProduce)
 	seen := map[string]bool{}
 	for _, name := range c.reserved() {
 		why, low := badName(name), strings.ToLower(name)
 		bad(why != "", "the header's name %q %s", name, why)
-		bad(seen[low], "%q names two headers; KeyAttribute, TenantAttribute and CreatedAtAttribute must differ from each other, from %s and from %s",
+		bad(seen[low], "%q names two headers; "+
+			"KeyAttribute, TenantAttribute and CreatedAtAttribute must differ from each other, from %s and from %s",
 			name, HeaderOperationKey, HeaderReplayed)
 		seen[low] = true
 	}
@@ -100,12 +102,14 @@ func senderOwns() map[string]string {
 		"ManualFlushing":                 "messages leave at once",
 		"StopProducerOnDataLossDetected": "the sender would send nothing more",
 		"TransactionalID":                "the sender has no transactions; its messages take effect once by their keys",
-		"ConsumerGroup":                  consumes, "ShareGroup": consumes, "ConsumeTopics": consumes, "ConsumeRegex": consumes, "ConsumePartitions": consumes,
+		"ConsumerGroup":                  consumes, "ShareGroup": consumes, "ConsumeTopics": consumes,
+		"ConsumeRegex": consumes, "ConsumePartitions": consumes,
 	}
 }
 
-// options let a produce be given up: a message that is there twice does no harm, since its key is the same, and a call that never ends does.
+// options allow cancelling a produce. A duplicate with the same key is better than a call that never ends.
 func (c SenderConfig) options() []kgo.Opt {
 	return append(append([]kgo.Opt{kgo.ClientID("claimonce"), kgo.ProducerLinger(0)}, c.Options...),
-		kgo.SeedBrokers(c.Brokers...), kgo.AllowIdempotentProduceCancellation(), kgo.ProducerBatchMaxBytes(int32(c.MaxBytes))) //nolint:gosec // validate bounds it
+		kgo.SeedBrokers(c.Brokers...), kgo.AllowIdempotentProduceCancellation(),
+		kgo.ProducerBatchMaxBytes(int32(c.MaxBytes))) //nolint:gosec // validate bounds it
 }

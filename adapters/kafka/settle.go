@@ -14,7 +14,8 @@ import (
 func (s *Source) recordOf(what string, m *queue.Message) (*record, error) {
 	r, ok := m.Receipt.(*record)
 	if !ok || r == nil || r.part.source != s {
-		return nil, fmt.Errorf("kafka: %s message %s: %w: this source did not hand it out", what, m.ID, queue.ErrNotHeld)
+		return nil, fmt.Errorf("kafka: %s message %s: %w: this source did not hand it out",
+			what, m.ID, queue.ErrNotHeld)
 	}
 	return r, nil
 }

@@ -23,8 +23,8 @@ type Source struct {
 	lastPoll atomic.Pointer[time.Time] // nil: never
 	asking   atomic.Int32              // calls of Receive under way
 
-	// committing is held while positions are committed, and while partitions are given up: a broker takes a commit of any member for any
-	// partition, so one that arrives late would move the next owner back.
+	// committing is held during commits and while partitions are given up.
+	// A broker accepts any member's commit for any partition, so a late commit would move the next owner back.
 	committing  turn
 	commitsByID atomic.Bool // the broker is known to tell a topic from another of its name
 
@@ -54,7 +54,7 @@ type Source struct {
 	toggling turn // held while partitions are paused and resumed
 }
 
-// New makes no call; what is wrong with the topics [Source.Check] says. The source joins its group with the first Receive.
+// New makes no call, so use [Source.Check] to verify the topics. The source joins its group with the first Receive.
 func New(cfg Config) (*Source, error) {
 	cfg = cfg.withDefaults()
 	err := cfg.validate()
@@ -69,8 +69,10 @@ func New(cfg Config) (*Source, error) {
 		return nil, fmt.Errorf("kafka: %w: %w", queue.ErrSetup, err)
 	}
 	s := &Source{
-		cfg: cfg, side: side, parts: map[topicPartition]*partition{}, warm: map[topicPartition]*partition{}, metadata: metadataLimit,
-		committing: make(turn, 1), toggling: make(turn, 1), wake: make(chan struct{}, 1), room: make(chan struct{}, 1), settled: make(chan struct{}, 1),
+		cfg: cfg, side: side, parts: map[topicPartition]*partition{},
+		warm: map[topicPartition]*partition{}, metadata: metadataLimit,
+		committing: make(turn, 1), toggling: make(turn, 1), wake: make(chan struct{}, 1),
+		room: make(chan struct{}, 1), settled: make(chan struct{}, 1),
 		closing: make(chan struct{}), isClosed: make(chan struct{}),
 	}
 	s.traits = queue.Traits{
@@ -107,7 +109,7 @@ func signal(c chan struct{}) {
 	}
 }
 
-// faultStands is how long a partition that cannot be read counts as such after the client has said so: it says so again every few seconds.
+// faultStands is how long a partition counts as unreadable after an error. A lasting error repeats every few seconds.
 const faultStands = 30 * time.Second
 
 // polledAt stands still while a partition cannot be read, so that answers about other partitions do not hide the fault.
@@ -125,14 +127,15 @@ func (s *Source) polledAt() time.Time {
 	return last
 }
 
-// pollHook notes answers of fetches and heartbeats. A source that has enough to do does not fetch, and is a member all the same.
+// pollHook notes answers to fetches and heartbeats. Heartbeats count because a busy source does not fetch.
 type pollHook struct{ at *atomic.Pointer[time.Time] }
 
 // OnBrokerRead implements [kgo.HookBrokerRead].
 func (h pollHook) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, err error) {
 	const fetch, heartbeat, consumerGroupHeartbeat = 1, 12, 68
 	if err == nil && (key == fetch || key == heartbeat || key == consumerGroupHeartbeat) {
-		now := time.Now() // with its monotonic reading: a clock that is set back must not make this answer older than what came before it
+		// Keep the monotonic reading, in case the clock is set back.
+		now := time.Now()
 		h.at.Store(&now)
 	}
 }

@@ -28,7 +28,9 @@ func (s *Source) tick(ctx context.Context) {
 		}
 		s.balance()
 		for _, p := range s.standing(time.Now()) {
-			s.cfg.Logger.Warn("a partition stands still: its oldest record is not done; look at what its operation waits for: a handler, its next attempt, or an outcome that nobody knows", "topic", p.Topic, "partition", p.Partition, "offset", p.Position,
+			s.cfg.Logger.Warn("a partition stands still: its oldest record is not done; "+
+				"look at what its operation waits for: a handler, its next attempt, or an outcome that nobody knows",
+				"topic", p.Topic, "partition", p.Partition, "offset", p.Position,
 				"since", p.Since, "open", p.Open, "lag", p.End-p.Position)
 			s.cfg.OnStall(p)
 		}
@@ -54,7 +56,8 @@ func (s *Source) owned() (all []*partition) {
 // breathes is more than a consumer waits by itself after a failed Receive.
 const breathes = time.Minute
 
-// standing are the partitions that have not moved for Config.StallAfter since they moved or were told of. In a pause of the consumer none does.
+// standing returns the partitions that have neither moved nor been reported for Config.StallAfter.
+// It returns none while the consumer pauses.
 func (s *Source) standing(now time.Time) (all []Partition) {
 	paused := s.asking.Load() == 0 && s.running(s.owned()) == 0 // nobody asks for a record, or has one
 	s.mu.Lock()

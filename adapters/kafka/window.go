@@ -74,7 +74,8 @@ func (s *Source) longestOf(configs map[string]topicConfig) (time.Duration, error
 		c := configs[topic]
 		switch {
 		case !c.told:
-			return 0, fmt.Errorf("kafka: the topic %s: %w: the broker does not say how long it keeps records; grant the worker DESCRIBE_CONFIGS on the topic, or set Config.Retention",
+			return 0, fmt.Errorf("kafka: the topic %s: %w: the broker does not say how long it keeps records; "+
+				"grant the worker DESCRIBE_CONFIGS on the topic, or set Config.Retention",
 				topic, queue.ErrSetup)
 		case c.compacted || c.retention == queue.Forever:
 			return queue.Forever, nil
@@ -118,7 +119,8 @@ func (s *Source) checkConfigs(ctx context.Context) error {
 	var errs []error
 	for _, topic := range []string{s.cfg.DeadLetter, s.cfg.Retry} {
 		if configs[topic].compacted {
-			errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: it is compacted, so of messages with one key all but the last would be lost; "+
+			errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: "+
+				"it is compacted, so of messages with one key all but the last would be lost; "+
 				"set its cleanup.policy to delete", topic, queue.ErrSetup))
 		}
 	}
@@ -127,7 +129,8 @@ func (s *Source) checkConfigs(ctx context.Context) error {
 		longest = 0 // MaxRedelivery says it
 	}
 	if retry := configs[s.cfg.Retry]; retry.told && !retry.compacted && retry.retention < min(longest, usualRetention) {
-		errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: it keeps records for %v, so those that wait there could be lost; raise its retention.ms to that of "+
+		errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: "+
+			"it keeps records for %v, so those that wait there could be lost; raise its retention.ms to that of "+
 			"the topics that are consumed, or a week", s.cfg.Retry, queue.ErrSetup, retry.retention))
 	}
 	s.mu.Lock()

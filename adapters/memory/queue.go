@@ -120,8 +120,8 @@ func (q *Queue) Receives(id string) int {
 	return 0
 }
 
-// Revoke takes a message back from the worker that holds it, as a rebalance does: its [queue.Message.Revoked] is closed, and the
-// message is visible at once. It reports false if nobody holds it.
+// Revoke takes a message back from its worker, as a rebalance does. It closes [queue.Message].Revoked and makes the
+// message visible at once. It reports false if nobody holds the message.
 func (q *Queue) Revoke(id string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -142,8 +142,7 @@ func (q *Queue) wake() {
 	q.changed = make(chan struct{})
 }
 
-// take hands out what is visible, else says what to wait for. Of a group nothing is handed out while an earlier message of it is
-// hidden: its order would be lost.
+// take returns visible messages, or else what to wait for. A hidden message blocks the rest of its group.
 func (q *Queue) take(s *Source, limit int) (got []*message, changed <-chan struct{}, next time.Time, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -79,7 +79,8 @@ func (q *Queue) views(messages []*message) []*queue.Message {
 	out := make([]*queue.Message, 0, len(messages))
 	for _, m := range messages {
 		v := &queue.Message{
-			ID: m.id, Group: m.Group, Body: slices.Clone(m.Body), SentAt: m.sent, Receives: m.receives, Receipt: receipt{q, m.id, m.delivery},
+			ID: m.id, Group: m.Group, Body: slices.Clone(m.Body), SentAt: m.sent,
+			Receives: m.receives, Receipt: receipt{q, m.id, m.delivery},
 		}
 		v.Revoked = m.revoked
 		for name, value := range m.Attributes {

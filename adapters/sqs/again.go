@@ -4,14 +4,15 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math/rand/v2"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/aws/retry"
+	awsretry "github.com/aws/aws-sdk-go-v2/aws/retry"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/internal/retry"
 )
 
 // answer is what a batch call says of its entries, by their ids.
@@ -31,8 +32,8 @@ func (s *Source) eachUntilDone(ctx context.Context, handles []string, report fun
 	repeatEntries(ctx, s.cfg.Logger.With("queue", nameOf(s.url)), handles, report, call)
 }
 
-// repeatEntries sends the entries that failed through no fault of theirs again, and no others. A batch can be answered with status
-// 200 and failed entries in it. secrets has for each entry what no error may show, or "".
+// repeatEntries retries only the entries that failed through no fault of their own. A batch can have failed entries
+// despite status 200. secrets holds, for each entry, a text that errors must not show, or "".
 func repeatEntries(ctx context.Context, log *slog.Logger, secrets []string, report func(int, error), call batchCall) {
 	errs := make([]error, len(secrets))
 	open := make([]int, len(secrets))
@@ -67,7 +68,7 @@ func repeatEntries(ctx context.Context, log *slog.Logger, secrets []string, repo
 func tryBatch(ctx context.Context, secrets []string, open []int, errs []error, call batchCall) {
 	a, err := call(ctx, open)
 	if err != nil && len(open) > 1 && handleIsOver(err) {
-		// A server that refuses a batch for one handle's sake. The others are held, and to take them for lost would end their handlers.
+		// Some servers refuse a whole batch for one bad handle. The other messages must not count as lost.
 		for _, i := range open {
 			tryBatch(ctx, secrets, []int{i}, errs, call)
 		}
@@ -106,18 +107,12 @@ func worthAgain(err error) bool {
 	if e, ok := errors.AsType[*entryError](err); ok {
 		return e.again
 	}
-	return errors.Is(err, errUnconfirmed) || retry.IsErrorRetryables(retry.DefaultRetryables).IsErrorRetryable(err).Bool()
+	return errors.Is(err, errUnconfirmed) ||
+		awsretry.IsErrorRetryables(awsretry.DefaultRetryables).IsErrorRetryable(err).Bool()
 }
 
 // pause doubles with each try, give or take a half, so that workers which failed together do not come back together.
 func pause(ctx context.Context, try int) bool {
 	d := 100 * time.Millisecond << (try - 1)
-	t := time.NewTimer(d/2 + rand.N(d)) //nolint:gosec // spreads load, guards nothing
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return retry.Sleep(ctx, d/2+retry.UpTo(d))
 }

@@ -19,7 +19,8 @@ func (s *Source) deleteBatch(ctx context.Context, handles []string, report func(
 	s.eachUntilDone(ctx, handles, report, func(ctx context.Context, open []int) (answer, error) {
 		in := &sqs.DeleteMessageBatchInput{QueueUrl: &s.url}
 		for p, i := range open {
-			in.Entries = append(in.Entries, types.DeleteMessageBatchRequestEntry{Id: position(p), ReceiptHandle: &handles[i]})
+			in.Entries = append(in.Entries,
+				types.DeleteMessageBatchRequestEntry{Id: position(p), ReceiptHandle: &handles[i]})
 		}
 		out, err := s.client.DeleteMessageBatch(ctx, in)
 		if err != nil {
@@ -57,6 +58,5 @@ func (s *Source) hideBatch(ctx context.Context, hides []hide, report func(int, e
 	})
 }
 
-// position makes entry ids. A message id would not do: SQS can deliver a message twice into one batch, and refuses a batch
-// with equal ids as a whole.
+// position makes entry ids. Message ids would not do: SQS can deliver a message twice, and refuses duplicate ids.
 func position(i int) *string { return aws.String(strconv.Itoa(i)) }

@@ -10,9 +10,9 @@ import (
 // batchLimit: https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-batch-api-actions.html
 const batchLimit = 10
 
-// A batcher gathers entries of concurrent callers into calls of up to ten. A call leaves at once when none is under way, so that an
-// idle worker waits for nothing; while one is, entries gather until there are ten, it is answered, or the gather time is over.
-// It has no goroutine while there is nothing to do.
+// A batcher gathers entries of concurrent callers into calls of up to ten. If no call is running, an entry leaves at
+// once. Otherwise entries wait until there are ten, the running call returns, or the gather time ends. An idle batcher
+// has no goroutine.
 type batcher[T any] struct {
 	gather time.Duration
 	send   sender[T]
@@ -45,8 +45,8 @@ func newBatcher[T any](gather time.Duration, send sender[T]) *batcher[T] {
 	return &batcher[T]{gather: gather, send: send}
 }
 
-// do waits for the entry's own result. If ctx ends first, an entry that was not sent yet is withdrawn; one that was goes on without
-// its caller. ended is called once in any case, before do returns or after: when the entry can no longer change anything.
+// do waits for the entry's result. If ctx ends first, an unsent entry is withdrawn, and a sent one goes on.
+// ended is called exactly once, when the entry can no longer change anything. That may be after do returns.
 func (b *batcher[T]) do(ctx context.Context, v T, ended func(error)) error {
 	e := &entry[T]{v, ended, make(chan error, 1)}
 	if !b.add(e) {
@@ -115,7 +115,7 @@ func (b *batcher[T]) flushLocked() {
 	}
 }
 
-// callTime bounds a batch, its repeats included. It is on a context of its own: one caller's end must not fail the others' entries.
+// callTime limits a batch and its retries. A batch has its own context, so one caller cannot cancel the others.
 const callTime = 30 * time.Second
 
 func (b *batcher[T]) call(batch []*entry[T]) {

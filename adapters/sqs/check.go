@@ -43,11 +43,14 @@ func (s *Source) Check(ctx context.Context) error {
 
 func (s *Source) warn(ctx context.Context, f facts) {
 	if f.deadLetterURL == "" {
-		s.cfg.Logger.WarnContext(ctx, "the queue has no dead-letter queue: messages that can never run stay until they expire; "+
-			"give it a redrive policy or set Config.DeadLetterURL", "queue", nameOf(s.url))
+		s.cfg.Logger.WarnContext(ctx,
+			"the queue has no dead-letter queue: messages that can never run stay until they expire; "+
+				"give it a redrive policy or set Config.DeadLetterURL", "queue", nameOf(s.url))
 	}
 	if f.maxReceives > 0 && f.maxReceives < fewReceives {
-		s.cfg.Logger.WarnContext(ctx, "the queue's redrive policy moves messages away after few receives, be they only waiting for a busy key; "+
-			"raise its maxReceiveCount to 100 or more, since attempts are counted in the records", "queue", nameOf(s.url), "max_receive_count", f.maxReceives)
+		s.cfg.Logger.WarnContext(ctx,
+			"the queue's redrive policy moves messages away after few receives, even those waiting for a busy key; "+
+				"raise its maxReceiveCount to 100 or more, since attempts are counted in the records",
+			"queue", nameOf(s.url), "max_receive_count", f.maxReceives)
 	}
 }

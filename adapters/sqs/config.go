@@ -17,23 +17,23 @@ import (
 
 // Config are the settings of a [Source]; the zero value of each field means its default.
 type Config struct {
-	// DeadLetterURL is the queue for dead letters, FIFO if the queue itself is and standard else. Default: the one of the queue's
-	// redrive policy.
+	// DeadLetterURL names the dead-letter queue, which must be of the same kind, FIFO or standard.
+	// The default comes from the queue's redrive policy.
 	DeadLetterURL string
 	// Envelope is what bodies are wrapped in, for example [SNS]. Default: nothing.
 	Envelope Envelope
-	// KeptBefore is for a source of dead letters that are to be moved back: the retention of the FIFO queue that they were in. SQS moves a message
-	// between FIFO queues with a new time, so one that nothing else tells the age of counts as older by that, else it would look new. By default it
-	// does so only once [Source.Redrive] moves it back, and by the longest retention, 14 days.
+	// KeptBefore is for a source on a FIFO dead-letter queue. Set it to the retention of the original queue.
+	// SQS resets a message's time when it moves it, so a message with no other timestamp counts as this much older.
+	// By default only [Source.Redrive] corrects the age, by the longest retention of 14 days.
 	KeptBefore time.Duration
-	// Visibility is how long a received message stays hidden; whole seconds, 3 s to 12 h. Default: the queue's own, read once.
+	// Visibility is the visibility timeout, in whole seconds from 3 s to 12 h. The default is the queue's, read once.
 	Visibility time.Duration
 	// WaitTime is how long a poll waits for a message; whole seconds, at most 20 s. Default 20 s.
 	WaitTime time.Duration
-	// GatherTime is how long deletes and visibility changes are gathered while another batch is under way. Default 200 ms.
+	// GatherTime is how long deletes and visibility changes wait while another batch runs. The default is 200 ms.
 	GatherTime time.Duration
-	// CloseWait is how long Close waits for a poll that is under way before it cuts the connection. A message that the queue answers
-	// to a cut connection stays hidden for its visibility although nobody has it. Default 1 s; as long as WaitTime, none is.
+	// CloseWait is how long Close waits for a running poll before it cuts the connection. Messages sent to a cut
+	// connection stay hidden until their visibility timeout ends. Set it to WaitTime to avoid that. The default is 1 s.
 	CloseWait time.Duration
 	// Logger gets warnings and errors. Default: the consumer's logger.
 	Logger *slog.Logger
@@ -68,17 +68,24 @@ func (c Config) validate(queueURL string) error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	bad(!isURL(queueURL), "the queue's URL %q names no queue; it looks like https://sqs.eu-west-1.amazonaws.com/123456789012/refunds", queueURL)
-	bad(c.DeadLetterURL != "" && !isURL(c.DeadLetterURL), "DeadLetterURL %q names no queue; it looks like the queue's own URL", c.DeadLetterURL)
+	bad(!isURL(queueURL), "the queue's URL %q names no queue; "+
+		"it looks like https://sqs.eu-west-1.amazonaws.com/123456789012/refunds", queueURL)
+	bad(c.DeadLetterURL != "" && !isURL(c.DeadLetterURL),
+		"DeadLetterURL %q names no queue; it looks like the queue's own URL", c.DeadLetterURL)
 	if err := sameKind(queueURL, c.DeadLetterURL); err != nil {
 		errs = append(errs, fmt.Errorf("DeadLetterURL: %w", err))
 	}
-	bad(c.DeadLetterURL != "" && c.DeadLetterURL == queueURL, "DeadLetterURL is the queue itself: dead letters would come back for ever")
-	bad(c.Envelope != 0 && c.Envelope != SNS, "Envelope is %d, which is none; leave it out, or set it to sqs.SNS", c.Envelope)
-	bad(c.Visibility != 0 && (c.Visibility < minVisibility || c.Visibility > maxVisibility || c.Visibility%time.Second != 0),
+	bad(c.DeadLetterURL != "" && c.DeadLetterURL == queueURL,
+		"DeadLetterURL is the queue itself: dead letters would come back for ever")
+	bad(c.Envelope != 0 && c.Envelope != SNS, "Envelope is %d, which is none; leave it out, or set it to sqs.SNS",
+		c.Envelope)
+	bad(c.Visibility != 0 &&
+		(c.Visibility < minVisibility || c.Visibility > maxVisibility || c.Visibility%time.Second != 0),
 		"Visibility is %v; SQS takes whole seconds, here from %v to %v", c.Visibility, minVisibility, maxVisibility)
-	bad(c.KeptBefore < 0 || c.KeptBefore > longestRetention, "KeptBefore is %v; SQS keeps messages for up to %v", c.KeptBefore, longestRetention)
-	bad(c.WaitTime < 0 || c.WaitTime > maxWait || c.WaitTime%time.Second != 0, "WaitTime is %v; SQS takes whole seconds up to %v", c.WaitTime, maxWait)
+	bad(c.KeptBefore < 0 || c.KeptBefore > longestRetention, "KeptBefore is %v; SQS keeps messages for up to %v",
+		c.KeptBefore, longestRetention)
+	bad(c.WaitTime < 0 || c.WaitTime > maxWait || c.WaitTime%time.Second != 0,
+		"WaitTime is %v; SQS takes whole seconds up to %v", c.WaitTime, maxWait)
 	bad(c.GatherTime < 0, "GatherTime is %v; it must be positive (0 means the default)", c.GatherTime)
 	bad(c.CloseWait < 0, "CloseWait is %v; it must be positive (0 means the default)", c.CloseWait)
 	return errors.Join(errs...)
@@ -93,10 +100,12 @@ func (c Config) validateClient(o sqs.Options, queueURL string) error {
 		errs = append(errs, errors.New("the client has no region; set AWS_REGION or the client's Region"))
 	case o.BaseEndpoint == nil && region != "" && region != o.Region:
 		// The SDK would ask the client's region for this name, and at best be told that there is no such queue.
-		errs = append(errs, fmt.Errorf("the queue is in region %s, but the client is set to %q; set AWS_REGION or the client's Region", region, o.Region))
+		errs = append(errs, fmt.Errorf("the queue is in region %s, but the client is set to %q; "+
+			"set AWS_REGION or the client's Region", region, o.Region))
 	}
 	if limit := timeoutOf(o.HTTPClient); limit > 0 && limit <= c.WaitTime {
-		errs = append(errs, fmt.Errorf("the HTTP client ends calls after %v, but a poll waits %v for messages; raise its timeout or lower WaitTime", limit, c.WaitTime))
+		errs = append(errs, fmt.Errorf("the HTTP client ends calls after %v, but a poll waits %v for messages; "+
+			"raise its timeout or lower WaitTime", limit, c.WaitTime))
 	}
 	return errors.Join(errs...)
 }
@@ -117,7 +126,8 @@ func timeoutOf(client sqs.HTTPClient) time.Duration {
 
 func isURL(s string) bool {
 	u, err := url.Parse(s)
-	return err == nil && (u.Scheme == "https" || u.Scheme == "http") && u.Host != "" && nameOf(s) != "" && nameOf(s) != u.Host
+	return err == nil && (u.Scheme == "https" || u.Scheme == "http") &&
+		u.Host != "" && nameOf(s) != "" && nameOf(s) != u.Host
 }
 
 // nameOf is the queue's name: the last part of its URL.

@@ -12,7 +12,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-var errNoDeadLetters = fmt.Errorf("%w: the queue has no dead-letter queue, so the message is kept: give it a redrive policy or set Config.DeadLetterURL",
+var errNoDeadLetters = fmt.Errorf("%w: the queue has no dead-letter queue, so the message is kept: "+
+	"give it a redrive policy or set Config.DeadLetterURL",
 	queue.ErrNoDeadLetter)
 
 func (s *Source) deadLetter(ctx context.Context, m *queue.Message, letter queue.Disposal) error {
@@ -21,7 +22,8 @@ func (s *Source) deadLetter(ctx context.Context, m *queue.Message, letter queue.
 	if err != nil {
 		return err
 	}
-	if err := d.now().over(); err != nil { // lost too: another worker has the message, and sends a copy if there is to be one
+	// If the delivery is lost, the worker that has the message now makes the copy.
+	if err := d.now().over(); err != nil {
 		return s.explain(what, err)
 	}
 	if err := s.stillHeld(ctx, m, d); err != nil {
@@ -72,12 +74,13 @@ func (d *delivery) trace() map[string]types.MessageSystemAttributeValue {
 		return nil
 	}
 	return map[string]types.MessageSystemAttributeValue{
-		string(types.MessageSystemAttributeNameForSendsAWSTraceHeader): {DataType: aws.String("String"), StringValue: &trace},
+		string(types.MessageSystemAttributeNameForSendsAWSTraceHeader): {
+			DataType: aws.String("String"), StringValue: &trace,
+		},
 	}
 }
 
-// stillHeld asks SQS where the visibility may have ended: whoever has the message by now finds the same record and sends a copy
-// by itself, and two are one too many.
+// stillHeld asks SQS if the visibility timeout may have ended. Otherwise two workers could each send a copy.
 func (s *Source) stillHeld(ctx context.Context, m *queue.Message, d *delivery) error {
 	switch {
 	case d.isHidden(time.Now()):

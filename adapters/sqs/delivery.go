@@ -28,8 +28,8 @@ type delivery struct {
 	system     map[string]string
 	attributes map[string]types.MessageAttributeValue // as received
 
-	// turn is taken by whoever changes the visibility, until that can change no more. An extension whose answer nobody waits for any
-	// longer would else arrive after the nack, and hide for a while what was handed back.
+	// turn serializes visibility changes.
+	// Without it, a cancelled extension could arrive after the nack and hide the message again.
 	turn chan struct{}
 
 	mu    sync.Mutex
@@ -61,7 +61,8 @@ func (s state) over() error {
 
 func (s *Source) newDelivery(m *types.Message, asked, hidden time.Time) *delivery {
 	d := &delivery{
-		source: s, handle: aws.ToString(m.ReceiptHandle), received: asked, body: aws.ToString(m.Body), system: m.Attributes,
+		source: s, handle: aws.ToString(m.ReceiptHandle), received: asked,
+		body: aws.ToString(m.Body), system: m.Attributes,
 		turn: make(chan struct{}, 1), until: hidden, attributes: m.MessageAttributes,
 	}
 	d.past, d.unreadable = readPast(m.MessageAttributes)
@@ -153,8 +154,7 @@ func (s *Source) takeHeld() []*delivery {
 	return held
 }
 
-// view is a message as the consumer sees it. Attributes come in the order of their names: SQS sends them as a map. A group id is no
-// order on a standard queue (it only spreads load among tenants), so it is not shown as one.
+// view converts a message for the consumer. It sorts the attributes by name, because SQS sends them as a map.
 func view(m *types.Message, d *delivery) *queue.Message {
 	v := &queue.Message{ID: aws.ToString(m.MessageId), Body: []byte(aws.ToString(m.Body)), Receipt: d}
 	for name, a := range m.MessageAttributes {
@@ -164,7 +164,8 @@ func view(m *types.Message, d *delivery) *queue.Message {
 		v.Attributes = append(v.Attributes, attributeOf(d.past.taken, d.past.original[d.past.taken]))
 	}
 	slices.SortFunc(v.Attributes, func(a, b queue.Attribute) int { return strings.Compare(a.Name, b.Name) })
-	if ms, err := strconv.ParseInt(m.Attributes[string(types.MessageSystemAttributeNameSentTimestamp)], 10, 64); err == nil {
+	sent := m.Attributes[string(types.MessageSystemAttributeNameSentTimestamp)]
+	if ms, err := strconv.ParseInt(sent, 10, 64); err == nil {
 		v.SentAt = time.UnixMilli(ms).UTC()
 	}
 	v.Receives, _ = strconv.Atoi(m.Attributes[string(types.MessageSystemAttributeNameApproximateReceiveCount)])
@@ -184,7 +185,8 @@ func view(m *types.Message, d *delivery) *queue.Message {
 
 func attributeOf(name string, v types.MessageAttributeValue) queue.Attribute {
 	if isBinary(aws.ToString(v.DataType)) {
-		return queue.Attribute{Name: name, Value: slices.Clone(v.BinaryValue), Binary: true} // the copy for a dead letter stays as it came
+		// Clone the value, so that a handler cannot change the dead letter.
+		return queue.Attribute{Name: name, Value: slices.Clone(v.BinaryValue), Binary: true}
 	}
 	return queue.Attribute{Name: name, Value: []byte(aws.ToString(v.StringValue))}
 }

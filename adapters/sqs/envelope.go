@@ -12,20 +12,23 @@ import (
 // Envelope says what a message's body is wrapped in. The zero value is nothing: the body is the request.
 type Envelope int
 
-// SNS opens notifications of an SNS topic: Message is then the body, MessageAttributes are the attributes, and Timestamp is the time
-// of sending if it is the earlier one. A body that is no notification is taken as it is, so that a subscription can change to raw
-// delivery and back while messages are under way: either way a message has the same key, body and fingerprint. Only what is itself
-// a notification must not be published so: one layer is opened, and by raw delivery that is the payload's own. A notification that
-// can be read in two ways, or not wholly, is refused. An attribute that stands inside and outside with different values is
-// ambiguous, as in [queue.Message.Attribute]. The signature is not verified: the queue's policy decides who may send to it.
+// SNS unwraps notifications from an SNS topic. Message becomes the body, and MessageAttributes become the attributes.
+// Timestamp becomes the time of sending if it is earlier.
 //
+// Any other body is taken as it is. So you can switch raw delivery on or off at any time, and a message keeps its key,
+// body and fingerprint. The exception is a payload that is itself a notification: raw delivery would unwrap it.
+//
+// An ambiguous or partly unreadable notification is refused. An attribute with different values inside and outside is
+// ambiguous, as in [queue.Message.Attribute]. The signature is not verified: the queue's policy decides who may send.
 // https://docs.aws.amazon.com/sns/latest/dg/sns-message-and-json-formats.html#http-notification-json
 const SNS Envelope = 1
 
 // What a missing key of such a message most likely means.
 const (
-	hintNotification = "the message looks like an SNS envelope: set sqs.Config.Envelope to sqs.SNS, or switch raw message delivery of the subscription on"
-	hintSubscription = "the message looks like SNS asking to confirm a subscription of this queue: confirm it as SNS documents, then delete the message"
+	hintNotification = "the message looks like an SNS envelope: " +
+		"set sqs.Config.Envelope to sqs.SNS, or switch raw message delivery of the subscription on"
+	hintSubscription = "the message looks like SNS asking to confirm a subscription of this queue: " +
+		"confirm it as SNS documents, then delete the message"
 )
 
 // mayBeSNS is quick, since most messages are none.
@@ -68,8 +71,8 @@ const (
 	kindSubscription = "SubscriptionConfirmation"
 )
 
-// snsKind is the kind of an SNS message, "" if it is none. Of a member that stands twice each value counts: what looks like a notification
-// in any reading must not run as something else.
+// snsKind returns the kind of an SNS message, or "".
+// Every value of a repeated member counts, so a body that could be read as a notification never runs as something else.
 func snsKind(o object) string {
 	if !o.anyText("TopicArn", "") || !o.anyText("MessageId", "") {
 		return ""
@@ -121,12 +124,14 @@ func readAttributes(o object) ([]queue.Attribute, error) {
 	if err != nil {
 		return nil, fmt.Errorf("its MessageAttributes: %w", err)
 	}
-	seen := make(map[string]bool, len(list)) // there can be tens of thousands: to search the list for each would take seconds of each poll
+	// There can be tens of thousands, so searching the list would take seconds.
+	seen := make(map[string]bool, len(list))
 	var out []queue.Attribute
 	for _, m := range list {
 		a, err := readAttribute(m, seen[m.name])
 		if err != nil {
-			return nil, fmt.Errorf("an attribute in it: %w", err) // unnamed: its name can be anything that a sender wrote
+			// Leave the name out, because a sender can put anything into it.
+			return nil, fmt.Errorf("an attribute in it: %w", err)
 		}
 		seen[m.name] = true
 		out = append(out, a)

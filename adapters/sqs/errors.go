@@ -72,10 +72,10 @@ func (s *Source) explainOf(what, name string, err error) error {
 // handleIsOver: whatever a handle is refused for, the delivery is no longer this worker's.
 func handleIsOver(err error) bool { return lossOf(err) != "" }
 
-// lossOf says why a handle no longer counts, "" if err says nothing of it. SQS says InvalidParameterValue of such a handle, and of a
-// visibility beyond twelve hours too, whose message is still held; only the text tells them apart. Errors are told by type and by
-// code, since servers other than AWS bring no types, and a batch's entries none either.
-// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html#API_ChangeMessageVisibility_Errors
+// lossOf says why a receipt handle is no longer valid, or returns "".
+// SQS answers InvalidParameterValue both for such a handle and for a visibility beyond twelve hours, and only the text
+// tells them apart. It checks codes as well as types, because batch entries and other servers give no typed errors.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html
 func lossOf(err error) string {
 	const (
 		noLonger  = "its receipt handle no longer counts"
@@ -87,7 +87,8 @@ func lossOf(err error) string {
 	case code == "MessageNotInflight" || isType[*types.MessageNotInflight](err):
 		return notFlying
 	case code == "ReceiptHandleIsInvalid" || isType[*types.ReceiptHandleIsInvalid](err):
-	case code != "InvalidParameterValue" || !strings.Contains(text, "receipthandle") && !strings.Contains(text, "receipt handle"):
+	case code != "InvalidParameterValue" ||
+		!strings.Contains(text, "receipthandle") && !strings.Contains(text, "receipt handle"):
 		return ""
 	}
 	switch {
@@ -110,25 +111,30 @@ func advice(err error) string {
 	case "QueueDoesNotExist", "NonExistentQueue":
 		// SQS also says so to a caller without permission:
 		// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/troubleshooting-api-errors.html
-		return "the queue does not exist, or these credentials may not see it: check its URL, the account, the region and the permissions"
+		return "the queue does not exist, or these credentials may not see it: " +
+			"check its URL, the account, the region and the permissions"
 	case "InvalidAddress":
 		return "the queue's URL is not one of this region or endpoint"
 	case "AccessDenied", "AccessDeniedException":
-		return "access is denied: allow sqs:ReceiveMessage, sqs:DeleteMessage, sqs:ChangeMessageVisibility and sqs:GetQueueAttributes on the queue, " +
+		return "access is denied: allow sqs:ReceiveMessage, sqs:DeleteMessage, " +
+			"sqs:ChangeMessageVisibility and sqs:GetQueueAttributes on the queue, " +
 			"and sqs:SendMessage, sqs:GetQueueAttributes and sqs:GetQueueUrl on the dead-letter queue"
-	case "InvalidClientTokenId", "UnrecognizedClientException", "SignatureDoesNotMatch", "InvalidAccessKeyId", "InvalidSecurity",
+	case "InvalidClientTokenId", "UnrecognizedClientException",
+		"SignatureDoesNotMatch", "InvalidAccessKeyId", "InvalidSecurity",
 		"MissingAuthenticationToken", "MissingAuthenticationTokenException", "IncompleteSignature", "OptInRequired":
 		return "the credentials are not accepted: check AWS_PROFILE or the keys"
 	case "ExpiredToken", "ExpiredTokenException":
 		return "the session has expired: sign in again"
 	case "KmsAccessDenied", "KmsDisabled", "KmsInvalidKeyUsage", "KmsInvalidState", "KmsNotFound", "KmsOptInRequired":
-		return "the key of the queue's encryption cannot be used: allow kms:Decrypt, and kms:GenerateDataKey for dead letters"
+		return "the key of the queue's encryption cannot be used: " +
+			"allow kms:Decrypt, and kms:GenerateDataKey for dead letters"
 	}
 	if overloaded(err) {
 		return ""
 	}
 	text := err.Error()
-	if strings.Contains(text, "failed to retrieve credentials") || strings.Contains(text, "get identity") || strings.Contains(text, "get credentials") {
+	if strings.Contains(text, "failed to retrieve credentials") ||
+		strings.Contains(text, "get identity") || strings.Contains(text, "get credentials") {
 		return "no credentials: set AWS_PROFILE or sign in as the AWS CLI does"
 	}
 	return ""

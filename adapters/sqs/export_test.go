@@ -52,3 +52,12 @@ func (s *Source) DeadLetter(ctx context.Context, m *queue.Message, d queue.Dispo
 	_, err := s.Settle(ctx, m, d)
 	return err
 }
+
+// Restore returns the attributes that a message had before it became a dead letter.
+func Restore(received map[string]types.MessageAttributeValue) (map[string]types.MessageAttributeValue, error) {
+	p, err := readPast(received)
+	if err != nil {
+		return nil, err
+	}
+	return p.original, nil
+}

@@ -8,9 +8,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Extend implements [queue.Extender]. SQS hides a message for at most twelve hours after it was received, so that the last calls ask
-// for what is left of them. After that Extend makes no call and returns [queue.ErrHandedOver]: the message is hidden no longer, but its
-// handler goes on, since the lease of its record keeps other deliveries from running. The logger is told once.
+// Extend implements [queue.Extender]. SQS hides a message for at most twelve hours after its receipt.
+// After that, Extend warns once, makes no call and returns [queue.ErrHandedOver].
+// The handler goes on, and its lease keeps other deliveries from running.
 func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
 	const what = "extend the visibility in"
 	d, err := s.deliveryOf(what, m)
@@ -46,12 +46,15 @@ func (s *Source) tellOfTheLimit(ctx context.Context, m *queue.Message, d *delive
 	d.told = true
 	d.mu.Unlock()
 	if !told {
-		s.cfg.Logger.WarnContext(ctx, "a message can be hidden no longer: SQS hides it for twelve hours after its receipt at most; its handler, if it runs, goes on; "+
-			"the message comes back, waits for the record's lease, and is answered from the record", "queue", nameOf(s.url), "message_id", m.ID)
+		s.cfg.Logger.WarnContext(ctx, "a message can be hidden no longer: "+
+			"SQS hides it for twelve hours after its receipt at most; its handler, if it runs, goes on; "+
+			"the message comes back, waits for the record's lease, and is answered from the record",
+			"queue", nameOf(s.url), "message_id", m.ID)
 	}
 }
 
-var errTwelveHours = fmt.Errorf("%w: SQS hides a message for %v at most after it was received", queue.ErrNotHeld, maxVisibility)
+var errTwelveHours = fmt.Errorf("%w: SQS hides a message for %v at most after it was received",
+	queue.ErrNotHeld, maxVisibility)
 
 // hideable is for how long SQS can still hide the message.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html

@@ -24,7 +24,7 @@ type facts struct {
 	deadLetterSize        int // bytes that a message may have there
 }
 
-// What counts where a queue cannot be asked, or a server does not say: the longest retention and the largest message that SQS has.
+// The source assumes these limits of SQS if it cannot read a queue's settings.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html
 const (
 	defaultVisibility = 30 * time.Second
@@ -32,8 +32,8 @@ const (
 	largestMessage    = 1 << 20
 )
 
-// known asks for the facts once; a failed try is repeated by the next caller. A close ends it: whoever waits in Receive waits for this
-// first, and a server that is slow to answer must not hold up a worker that stops.
+// known reads the facts once. After a failure the next caller tries again.
+// Close cancels the call, so that a slow server cannot hold up a stopping worker.
 func (s *Source) known(ctx context.Context) (facts, error) {
 	s.mu.Lock()
 	f := s.facts
@@ -67,7 +67,8 @@ func (s *Source) ask(ctx context.Context) (facts, error) {
 		retention:  seconds(attrs, types.QueueAttributeNameMessageRetentionPeriod, longestRetention),
 	}
 	if f.visibility < minVisibility && s.cfg.Visibility == 0 {
-		return facts{}, fmt.Errorf("sqs: %w: %s hides a received message for %v only; set its visibility timeout, or Config.Visibility, to at least %v",
+		return facts{}, fmt.Errorf("sqs: %w: %s hides a received message for %v only; "+
+			"set its visibility timeout, or Config.Visibility, to at least %v",
 			queue.ErrSetup, nameOf(s.url), f.visibility, minVisibility)
 	}
 	err = s.askDeadLetters(ctx, &f, attrs[string(types.QueueAttributeNameRedrivePolicy)])
@@ -93,7 +94,7 @@ func seconds(attrs map[string]string, name types.QueueAttributeName, unknown tim
 	return time.Duration(n) * time.Second
 }
 
-// askDeadLetters finds the dead-letter queue. One that does not exist is an error; one that only cannot be asked is not.
+// askDeadLetters finds the dead-letter queue. A missing queue is an error, but unreadable settings are not.
 func (s *Source) askDeadLetters(ctx context.Context, f *facts, policy string) error {
 	target, err := s.readPolicy(f, policy)
 	if f.deadLetterURL = s.cfg.DeadLetterURL; f.deadLetterURL == "" {
@@ -109,7 +110,8 @@ func (s *Source) askDeadLetters(ctx context.Context, f *facts, policy string) er
 	}
 	dead, err := s.attributes(ctx, f.deadLetterURL)
 	if strings.HasPrefix(codeOf(err), "AccessDenied") {
-		s.cfg.Logger.WarnContext(ctx, "the dead-letter queue's settings cannot be read, so the longest retention is assumed; allow sqs:GetQueueAttributes on it",
+		s.cfg.Logger.WarnContext(ctx, "the dead-letter queue's settings cannot be read, "+
+			"so the longest retention is assumed; allow sqs:GetQueueAttributes on it",
 			"queue", nameOf(f.deadLetterURL), "err", err)
 		dead, err = nil, nil
 	}
@@ -134,7 +136,8 @@ func (s *Source) readPolicy(f *facts, policy string) (target string, err error) 
 		Max    json.Number `json:"maxReceiveCount"` // a number or its text
 	}
 	if err := json.Unmarshal([]byte(policy), &p); err != nil {
-		return "", fmt.Errorf("sqs: %w: the redrive policy of %s cannot be read; set Config.DeadLetterURL: %w", queue.ErrSetup, nameOf(s.url), err)
+		return "", fmt.Errorf("sqs: %w: the redrive policy of %s cannot be read; set Config.DeadLetterURL: %w",
+			queue.ErrSetup, nameOf(s.url), err)
 	}
 	f.maxReceives, _ = strconv.Atoi(p.Max.String())
 	return p.Target, nil
@@ -144,9 +147,11 @@ func (s *Source) readPolicy(f *facts, policy string) (target string, err error) 
 func (s *Source) urlOf(ctx context.Context, arn string) (string, error) {
 	parts := strings.Split(arn, ":")
 	if len(parts) != 6 {
-		return "", fmt.Errorf("sqs: %w: the redrive policy of %s names %q, which is no queue's ARN; set Config.DeadLetterURL", queue.ErrSetup, nameOf(s.url), arn)
+		return "", fmt.Errorf("sqs: %w: the redrive policy of %s names %q, which is no queue's ARN; "+
+			"set Config.DeadLetterURL", queue.ErrSetup, nameOf(s.url), arn)
 	}
-	out, err := s.client.GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: &parts[5], QueueOwnerAWSAccountId: &parts[4]})
+	in := &sqs.GetQueueUrlInput{QueueName: &parts[5], QueueOwnerAWSAccountId: &parts[4]}
+	out, err := s.client.GetQueueUrl(ctx, in)
 	if err != nil {
 		return "", s.explainOf("look for the dead-letter queue of "+nameOf(s.url)+",", parts[5], err)
 	}

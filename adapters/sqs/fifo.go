@@ -19,22 +19,24 @@ const fifoSuffix = ".fifo"
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_CreateQueue.html
 func isFIFO(queueURL string) bool { return strings.HasSuffix(queueURL, fifoSuffix) }
 
-// sameKind: SQS itself refuses such a redrive policy, other servers do not, and a copy sent to a queue of the other kind is refused
-// only when the first message has to go there.
+// sameKind checks that both queues are FIFO or both are standard. SQS checks this for a redrive policy, but other
+// servers do not. The mistake would otherwise show only with the first dead letter.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-dead-letter-queues.html
 func sameKind(queueURL, deadLetterURL string) error {
 	switch {
 	case deadLetterURL == "" || isFIFO(queueURL) == isFIFO(deadLetterURL):
 		return nil
 	case isFIFO(queueURL):
-		return fmt.Errorf("%s is a FIFO queue, but its dead-letter queue %s is not; name a FIFO queue, whose name ends with %s",
+		return fmt.Errorf("%s is a FIFO queue, but its dead-letter queue %s is not; "+
+			"name a FIFO queue, whose name ends with %s",
 			nameOf(queueURL), nameOf(deadLetterURL), fifoSuffix)
 	}
-	return fmt.Errorf("%s is a standard queue, but its dead-letter queue %s is a FIFO queue; name a standard queue", nameOf(queueURL), nameOf(deadLetterURL))
+	return fmt.Errorf("%s is a standard queue, but its dead-letter queue %s is a FIFO queue; name a standard queue",
+		nameOf(queueURL), nameOf(deadLetterURL))
 }
 
-// groupOf is the order that a message is part of. Only a FIFO queue's group is one: on a standard queue it spreads load among tenants
-// and orders nothing, so to run its messages one by one would slow them for no gain.
+// groupOf returns a message's group on a FIFO queue.
+// On a standard queue a group id only spreads load among tenants, so its messages can run in parallel.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-fair-queues.html
 func groupOf(queueURL string, m *types.Message) string {
 	if !isFIFO(queueURL) {
@@ -43,9 +45,9 @@ func groupOf(queueURL string, m *types.Message) string {
 	return m.Attributes[string(types.MessageSystemAttributeNameMessageGroupId)]
 }
 
-// fifoFields puts a dead letter into its message's group. To a FIFO queue it gives a deduplication id of its own: with the message's, or
-// with one that SQS takes from the body, the second dead letter of a redriven message, or of two operations with equal bodies, would
-// be swallowed within five minutes of the first, and the original then be deleted. What the SDK sends again keeps the id.
+// fifoFields puts a dead letter into its message's group. On a FIFO queue it sets a fresh deduplication id, which the
+// SDK's retries keep. With a reused or content-based id, SQS would drop a second dead letter within five minutes, and
+// the source would still delete the original.
 func fifoFields(in *sqs.SendMessageInput, group string) {
 	if group != "" {
 		in.MessageGroupId = &group
@@ -55,14 +57,14 @@ func fifoFields(in *sqs.SendMessageInput, group string) {
 	}
 }
 
-// nameAttempt gives a poll of a FIFO queue an id, so that the SDK may send it again after a lost answer: it gets the same messages with
-// the same handles. Without one their groups would stand until the visibility ends.
-// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html (ReceiveRequestAttemptId)
+// nameAttempt gives a FIFO poll an id, so that a retry after a lost answer gets the same messages and handles.
+// Otherwise their groups would stand still until the visibility timeout ends.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html
 func nameAttempt(in *sqs.ReceiveMessageInput) { in.ReceiveRequestAttemptId = aws.String(rand.Text()) }
 
-// maxRedelivery is how long after its sending a message can come back from the queue or from its dead-letter queue. A message that SQS
-// moves to a dead-letter queue keeps its time on standard queues, and gets a new one on FIFO queues, where the retentions therefore add up.
-// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-dead-letter-queues.html#understanding-message-retention-periods-for-dead-letter-queues
+// maxRedelivery is how long after its sending a message can come back from the queue or its dead-letter queue.
+// On FIFO queues the retentions add up, because SQS resets a message's time when it moves it.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-dead-letter-queues.html
 func (f facts) maxRedelivery(queueURL string) time.Duration {
 	if isFIFO(queueURL) {
 		return f.retention + f.deadLetterRetention

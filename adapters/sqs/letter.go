@@ -14,9 +14,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Attributes of a dead letter, beside those that the message had. Where they do not fit beside those, all of them are in
-// AttributeAll, as a JSON object of the same names. It takes in one of the message's own too if there are ten already: see [Restore].
-// A message of other origin must not use names that begin with Claimonce-, in any case.
+// These attributes are added to a dead letter. If they do not fit, AttributeAll holds them as one JSON object.
+// If the message has ten attributes already, one of them moves into that object too, under "Attributes".
+// Producers must not use the prefix Claimonce-, in any case.
 const (
 	AttributeReason   = "Claimonce-Reason"
 	AttributeDetail   = "Claimonce-Detail" // for people; at most 500 bytes
@@ -51,9 +51,9 @@ type sheet struct {
 	original map[string]types.MessageAttributeValue
 }
 
-// attributes are the message's own ones and the reason's, in no more bytes than there is room for. Where room is short the detail goes
-// first, then what else a record or a log can tell; never the reason, nor the time of sending, without which a message that is
-// moved back would look young. SQS counts attributes into a message's size.
+// attributes returns the message's attributes and ours in at most room bytes.
+// If room is short, it drops those that a record or log can replace.
+// It always keeps the reason, and the time of sending, which gives a redriven message its age.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html
 func (s sheet) attributes(room int) (map[string]types.MessageAttributeValue, error) {
 	own := s.own()
@@ -61,7 +61,10 @@ func (s sheet) attributes(room int) (map[string]types.MessageAttributeValue, err
 		delete(own, AttributeHistory)
 	}
 	for _, names := range [][]string{
-		{AttributeReason, AttributeSent, AttributeSource, AttributeAttempts, AttributeKeyHash, AttributeDetail, AttributeHistory},
+		{
+			AttributeReason, AttributeSent, AttributeSource, AttributeAttempts,
+			AttributeKeyHash, AttributeDetail, AttributeHistory,
+		},
 		{AttributeReason, AttributeSent, AttributeSource, AttributeAttempts, AttributeKeyHash, AttributeDetail},
 		{AttributeReason, AttributeSent, AttributeSource, AttributeAttempts, AttributeKeyHash},
 		{AttributeReason, AttributeSent},
@@ -81,7 +84,10 @@ func (s sheet) attributes(room int) (map[string]types.MessageAttributeValue, err
 
 func (s sheet) own() map[string]string {
 	d := s.letter
-	own := map[string]string{AttributeReason: d.Reason, AttributeDetail: clean(d.Detail), AttributeKeyHash: d.KeyHash, AttributeSource: s.source, AttributeHistory: history(d)}
+	own := map[string]string{
+		AttributeReason: d.Reason, AttributeDetail: clean(d.Detail), AttributeKeyHash: d.KeyHash,
+		AttributeSource: s.source, AttributeHistory: history(d),
+	}
 	if d.Attempts > 0 {
 		own[AttributeAttempts] = strconv.Itoa(d.Attempts)
 	}
@@ -92,7 +98,7 @@ func (s sheet) own() map[string]string {
 	return own
 }
 
-// with adds own attributes to the message's, as one if there is no place for each. What readPast could not read is replaced by none.
+// with adds our attributes to the message's, folded into one if necessary. It never replaces an unreadable one.
 func (s sheet) with(own map[string]string) (map[string]types.MessageAttributeValue, error) {
 	all := map[string]types.MessageAttributeValue{}
 	maps.Copy(all, s.original)
@@ -120,8 +126,8 @@ func (s sheet) with(own map[string]string) (map[string]types.MessageAttributeVal
 	return all, nil
 }
 
-// leastNeeded is the attribute that is missed least: not one that tells which operation is asked for if there is another, and then
-// the one that takes the least room. Never one of this package: it is there because it cannot be read.
+// leastNeeded picks the attribute to fold in: the least important by Keep, and then the smallest.
+// It never picks one of ours, which is among the originals only if it is unreadable.
 func (s sheet) leastNeeded() (found string) {
 	rank := func(name string) int {
 		for i, kept := range s.letter.Keep {

@@ -93,8 +93,8 @@ func (o object) text(name string) (s string, err error) {
 	return s, nil
 }
 
-// replacements is how many U+FFFD a JSON string asks for. Go makes one of each half of a surrogate pair too, and so reads different
-// messages as one. Escaped backslashes are taken out first: what follows one is no escape.
+// replacements counts the U+FFFD characters that a JSON string really contains. Go also decodes a lone surrogate as
+// U+FFFD, which would make different messages equal. Escaped backslashes are removed first, as they start no escape.
 func replacements(raw string) int {
 	escapes := strings.ToLower(strings.ReplaceAll(raw, `\\`, "  "))
 	return strings.Count(raw, "\ufffd") + strings.Count(escapes, `\ufffd`)

@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Open uses a queue as the SDK's usual environment has it (profile, region, AWS_ENDPOINT_URL and so on), and checks it: an error
-// names what is missing and what to do. The region is the one of the queue's URL where nothing else names one.
+// Open makes a source from the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on) and checks it.
+// An error says what to fix. If the environment names no region, Open takes it from the queue's URL.
 func Open(ctx context.Context, queueURL string) (*Source, error) {
 	return OpenWith(ctx, queueURL, Config{})
 }

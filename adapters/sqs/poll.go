@@ -12,9 +12,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A poll is one ReceiveMessage. It outlives a Receive that is cancelled: the queue may have answered it already, or answer it to a
-// connection that is gone, and those messages would stay hidden although nobody has them. The next Receive takes it over; if there
-// is none when it is answered, what it brought is given back.
+// A poll is one ReceiveMessage call. It outlives a cancelled Receive, because SQS may still hand it messages, which
+// would then stay hidden. The next Receive takes the poll over. If none does, its messages are handed back.
 type poll struct {
 	cut    context.CancelFunc
 	wanted bool          // a Receive waits for it
@@ -137,7 +136,7 @@ func (s *Source) receive(ctx context.Context, limit int, visibility time.Duratio
 // once: a repeat after a lost answer would hide the messages of the first one.
 func once(o *sqs.Options) { o.Retryer = aws.NopRetryer{} }
 
-// receiveInput names the visibility always: so Extend goes by what SQS goes by, even if somebody changes the queue's own meanwhile.
+// receiveInput always sets the visibility timeout, so that Extend stays right if somebody changes the queue's.
 func (s *Source) receiveInput(limit int, visibility time.Duration) *sqs.ReceiveMessageInput {
 	return &sqs.ReceiveMessageInput{
 		QueueUrl: &s.url, MaxNumberOfMessages: int32(limit), //nolint:gosec // at most ten
@@ -149,8 +148,8 @@ func (s *Source) receiveInput(limit int, visibility time.Duration) *sqs.ReceiveM
 	}
 }
 
-// atMost gives back what is more than the caller has room for: a poll that was taken over may have asked for more. On a FIFO queue that
-// overtakes nothing: while what is ahead of it in its group is in flight, it is visible and not handed out.
+// atMost hands back the messages beyond the caller's limit, since an inherited poll may have asked for more.
+// This keeps FIFO order: SQS delivers nothing of a group while an earlier message is in flight.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/using-messagegroupid-property.html
 func (s *Source) atMost(ctx context.Context, limit int, msgs []*queue.Message) []*queue.Message {
 	if len(msgs) <= limit {

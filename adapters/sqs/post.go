@@ -21,16 +21,15 @@ type post struct {
 	entry types.SendMessageBatchRequestEntry
 }
 
-// ownRoom is what the attributes of the sender's own may need at most, besides the bytes of a message: names, values and types of five, with
-// keys of 255 characters and a tenant of 128 bytes.
+// ownRoom is the largest size of the sender's five attributes, with keys of 255 characters and a tenant of 128 bytes.
 const ownRoom = 2 << 10
 
 // letterRoom is how much less than 1 MiB a work queue should accept, so that the reason fits into a dead letter.
 const letterRoom = 8 << 10
 
-// Check implements [outbox.Sender]: what SQS would refuse of a message, as a [queue.ErrSetup]. outbox.Send asks it: what is wrong with a
-// message of a completed operation is found too late, since it is sent again and again and no handler is run to correct it.
-// It makes no call. It cannot know of a queue that takes less than 1 MiB, nor of one that does not exist.
+// Check implements [outbox.Sender].
+// It wraps [queue.ErrSetup] if SQS would refuse a message, so the handler learns of it before the operation completes.
+// Check makes no call. So it cannot detect a missing queue, or one that takes less than 1 MiB.
 func (s *Sender) Check(d outbox.Dispatch) error {
 	_, err := s.posts(d)
 	return err
@@ -44,13 +43,17 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 		}
 	}
 	region := regionOf(o.To)
-	bad(!isURL(o.To), "To is %q, which is no queue's URL; it looks like https://sqs.eu-west-1.amazonaws.com/123456789012/replies", o.To)
-	bad(region != "" && region != s.client.Options().Region, "the queue is in region %s, but the sender's client is set to %q; give that region a sender of its own",
+	bad(!isURL(o.To), "To is %q, which is no queue's URL; "+
+		"it looks like https://sqs.eu-west-1.amazonaws.com/123456789012/replies", o.To)
+	bad(region != "" && region != s.client.Options().Region,
+		"the queue is in region %s, but the sender's client is set to %q; give that region a sender of its own",
 		region, s.client.Options().Region)
 	bad(len(o.Body) == 0, "the body is empty, which SQS refuses")
-	bad(!textOK(string(o.Body)), "the body is no text of the characters that SQS takes; encode it, for example as base64")
+	bad(!textOK(string(o.Body)),
+		"the body is no text of the characters that SQS takes; encode it, for example as base64")
 	bad(o.Group != "" && !isGroup(o.Group), "Group must have up to 128 letters, digits and ASCII marks, without spaces")
-	bad(len(o.Attributes) > maxAttributes-len(s.cfg.reserved()), "it has %d attributes; SQS takes %d, of which %d are the sender's: put them into the body",
+	bad(len(o.Attributes) > maxAttributes-len(s.cfg.reserved()),
+		"it has %d attributes; SQS takes %d, of which %d are the sender's: put them into the body",
 		len(o.Attributes), maxAttributes, len(s.cfg.reserved()))
 	size := len(o.Body)
 	for name, v := range o.Attributes {
@@ -62,7 +65,8 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 		bad(!textOK(v), "the attribute %s is no text of the characters that SQS takes", name)
 	}
 	const limit = largestMessage - ownRoom - letterRoom
-	bad(size > limit, "body and attributes have %d bytes, the limit is %d: keep the data elsewhere and send where it is",
+	bad(size > limit,
+		"body and attributes have %d bytes, the limit is %d: keep the data elsewhere and send where it is",
 		size, limit)
 	if len(errs) > 0 {
 		return fmt.Errorf("sqs: message to %s: %w: %w", nameOf(o.To), queue.ErrSetup, errors.Join(errs...))
@@ -86,7 +90,8 @@ func (s *Sender) post(d outbox.Dispatch, o dedupe.Outgoing) (post, error) {
 		return post{}, err
 	}
 	if !textOK(d.Key.Tenant) {
-		return post{}, fmt.Errorf("%w: the operation's tenant is no text of the characters that SQS takes, and without it the message would be another tenant's",
+		return post{}, fmt.Errorf("%w: the operation's tenant is no text of the characters that SQS takes, "+
+			"and without it the message would be another tenant's",
 			queue.ErrSetup)
 	}
 	attrs := map[string]types.MessageAttributeValue{}
@@ -109,12 +114,15 @@ func (s *Sender) post(d outbox.Dispatch, o dedupe.Outgoing) (post, error) {
 	if d.Replayed {
 		set(AttributeReplayed, "true")
 	}
-	p := post{size: len(o.Body) + sizeOf(attrs), entry: types.SendMessageBatchRequestEntry{MessageBody: aws.String(string(o.Body)), MessageAttributes: attrs}}
+	p := post{
+		size:  len(o.Body) + sizeOf(attrs),
+		entry: types.SendMessageBatchRequestEntry{MessageBody: aws.String(string(o.Body)), MessageAttributes: attrs},
+	}
 	p.address(o)
 	return p, nil
 }
 
-// address sets group and deduplication id. A FIFO queue needs a group: a message that names none is ordered with nothing but its own key.
+// address sets the group and deduplication id. A FIFO queue needs a group, so by default each key gets its own.
 func (p *post) address(o dedupe.Outgoing) {
 	p.group = o.Group
 	if isFIFO(o.To) {
@@ -131,7 +139,8 @@ func (p *post) address(o dedupe.Outgoing) {
 	}
 }
 
-// isGroup goes by https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessage.html (MessageGroupId).
+// isGroup reports whether s is a valid MessageGroupId.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessage.html
 func isGroup(s string) bool {
 	return s != "" && len(s) <= 128 && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' })
 }

@@ -6,6 +6,7 @@ func quotaHint(err error) string {
 	if codeOf(err) != "OverLimit" {
 		return ""
 	}
-	return "too many messages of the queue are in flight: received by some worker, neither deleted nor back; receiving goes on when there are fewer: " +
+	return "too many messages of the queue are in flight: received by some worker, neither deleted nor back; " +
+		"receiving goes on when there are fewer: " +
 		"look for consumers that hold messages for long, or ask AWS for a higher quota"
 }

@@ -53,8 +53,8 @@ func (s *Source) sentAtEarliest(d *delivery) time.Time {
 	return d.sent
 }
 
-// first are the message's attributes as they were before it became a dead letter, and the time of its sending. Where ten leave no room for that
-// one, it stays folded in: whoever receives it puts it back.
+// first returns the message's original attributes plus the time of its sending.
+// If there are ten already, it folds the time and one attribute together. The receiving source unfolds them.
 func (d *delivery) first(sent time.Time, keep []string) map[string]types.MessageAttributeValue {
 	all := maps.Clone(d.past.original)
 	if all == nil {

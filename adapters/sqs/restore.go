@@ -18,22 +18,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// memberTaken is the member of AttributeAll with the message's attribute that it took in: {"name": {"Type": "…", "Value": "…"}}, a
-// binary value in base64, as SNS writes attributes.
+// memberTaken is the member of AttributeAll that holds a folded attribute.
+// It has the format that SNS uses: {"name": {"Type": "…", "Value": "…"}}, with binary values in base64.
 const memberTaken = "Attributes"
-
-// Restore gives the attributes that a message had before it became a dead letter of this package, with their types: none of those that
-// say why it is one, and again the one that [AttributeAll] took in. It is for programs that pass messages on to others: a [Source]
-// puts back by itself, of what is moved back to its queue, the one that was taken in, and shows those that say why beside it. Such a
-// message is best moved as it is, since it keeps the time of its sending ([AttributeSent]) so. What was no dead letter is returned itself. An error says that the attributes contradict each other or
-// cannot be read.
-func Restore(attributes map[string]types.MessageAttributeValue) (map[string]types.MessageAttributeValue, error) {
-	p, err := readPast(attributes)
-	if err != nil {
-		return nil, fmt.Errorf("sqs: restore the attributes of a dead letter: %w", err)
-	}
-	return p.original, nil
-}
 
 // past is what a message was before it became a dead letter.
 type past struct {
@@ -43,8 +30,8 @@ type past struct {
 	sent     time.Time // zero if it does not say
 }
 
-// readPast leaves what it cannot read among the original. A dead letter that is made of such a message still has it, and so is refused
-// again when it is moved back: else it would have forgotten how old it is, and run.
+// readPast leaves unreadable attributes among the originals, so the message is refused again after a redrive.
+// Otherwise it would lose its age and run.
 func readPast(attributes map[string]types.MessageAttributeValue) (p past, err error) {
 	p.original = attributes
 	if !marked(attributes) {
@@ -101,7 +88,7 @@ func marked(attributes map[string]types.MessageAttributeValue) bool {
 	return false
 }
 
-// unfold puts back what foldIn took in, all or nothing. The time in it and one beside it count by the same rule as any two.
+// unfold reverses foldIn, completely or not at all. If there are two times of sending, the earlier one counts.
 func (p *past) unfold(text string) error {
 	o, err := readObject(text)
 	if err != nil {
@@ -178,7 +165,8 @@ func readValue(raw json.RawMessage) (v types.MessageAttributeValue, err error) {
 }
 
 func sameValue(a, b types.MessageAttributeValue) bool {
-	return aws.ToString(a.DataType) == aws.ToString(b.DataType) && aws.ToString(a.StringValue) == aws.ToString(b.StringValue) &&
+	return aws.ToString(a.DataType) == aws.ToString(b.DataType) &&
+		aws.ToString(a.StringValue) == aws.ToString(b.StringValue) &&
 		bytes.Equal(a.BinaryValue, b.BinaryValue)
 }
 

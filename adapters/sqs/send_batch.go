@@ -77,10 +77,12 @@ func sendAdvice(err error) string {
 		if strings.Contains(err.Error(), "must be shorter than") {
 			return tooLarge
 		}
-		return "the queue refuses the message, and would again: correct the handler that makes it; what is stored already must be sent by hand"
+		return "the queue refuses the message, and would again: correct the handler that makes it; " +
+			"stored messages must be sent by hand"
 	}
 	hint := advice(err)
-	if hint != "" && strings.HasPrefix(code, "Kms") { // the right that senders need besides; what only passes, like throttling, has no advice
+	// Senders need one more permission. Passing faults, such as throttling, get no advice.
+	if hint != "" && strings.HasPrefix(code, "Kms") {
 		return "the key of the queue's encryption cannot be used: allow kms:GenerateDataKey and kms:Decrypt"
 	}
 	return hint

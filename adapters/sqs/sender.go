@@ -12,36 +12,39 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Sender sends what operations give to [outbox.Send] to SQS queues, standard and FIFO: [dedupe.Outgoing].To is the queue's URL.
-// It is a [outbox.Sender], for the Config of a consumer or of a ledger:
+// A Sender publishes [outbox.Send] messages to standard and FIFO queues. [dedupe.Outgoing].To is the queue's URL.
 //
 //	sender, err := sqs.OpenSender(ctx, sqs.SenderConfig{})
 //	cfg := consumer.Config{OnAbandoned: …, Sender: sender}
 //
 // # Attributes
 //
-// Each message carries its own key and the time at which the handler made it, under the names that a consumer looks at by default; the
-// tenant of the operation, if it has one, as Tenant; the key of the operation that sent it, as Operation-Key, so that a reply finds its
-// request; and Idempotent-Replayed: true if it may have been sent before. Beside them there is room for five attributes of its own.
+// Each message carries:
 //
-// A consumer looks at no tenant by default: where operations have tenants, whoever receives their messages must say
-// [consumer.TenantAttribute]("Tenant"). Else equal keys of two tenants meet in one scope, and the second is taken for a duplicate.
+//   - its own key and creation time, under the names that a consumer expects by default;
+//   - Tenant, if the operation has one;
+//   - Operation-Key, the key of the sending operation, so that a reply finds its request;
+//   - Idempotent-Replayed: true, if the message may have been sent before.
 //
-// # How often
+// If operations have tenants, the receiver must set [consumer.TenantAttribute]("Tenant").
+// Otherwise it takes equal keys of two tenants for duplicates.
 //
-// At least once: an answer that is lost, a crash, and whoever finds that a message may not have been sent, sends it again with the same key,
-// body and ID, so that a consumer which looks at keys takes it once. A FIFO queue drops a repeat within five minutes by itself,
-// since the ID is its deduplication id.
+// That leaves room for five attributes of your own.
+//
+// # Duplicates
+//
+// Delivery is at least once. After a lost answer or a crash, a message is sent again with the same key, body and ID.
+// A FIFO queue drops such a repeat within five minutes, because the ID is its deduplication id.
 //
 // # Order
 //
-// To a standard queue messages go in batches. Of a FIFO queue's group each is sent when the one before it was accepted, and none after one
-// that was not: what fails is sent again later, with all that follow it.
+// Messages go to a standard queue in batches. Within a FIFO group, each message waits until SQS has accepted the
+// previous one. A failed message is sent again later, with all that follow it.
 //
 // # Cost
 //
-// One SendMessageBatch for up to ten messages of a queue, which SQS bills as one request for each 64 KiB begun; a FIFO queue takes as many
-// as its largest group has messages. What fails through no fault of its own is sent up to five times, alone. No other calls are made.
+// Up to ten messages for one queue take one SendMessageBatch, which SQS bills per 64 KiB. A FIFO queue takes as many
+// calls as its largest group has messages. After a passing fault, a message is sent up to five times.
 //
 // A Sender has no state, starts no goroutine and needs no closing. It is safe for concurrent use.
 type Sender struct {
@@ -49,8 +52,8 @@ type Sender struct {
 	cfg    SenderConfig
 }
 
-// OpenSender uses the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on). It makes no call to SQS: whether a queue is
-// there the first message tells.
+// OpenSender uses the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on).
+// It makes no call to SQS, so a missing queue shows only with its first message.
 func OpenSender(ctx context.Context, cfg SenderConfig) (*Sender, error) {
 	env, err := environment(ctx, "the sender", "")
 	if err != nil {
@@ -73,9 +76,9 @@ func NewSender(client *sqs.Client, cfg SenderConfig) (*Sender, error) {
 	return &Sender{own, cfg}, nil
 }
 
-// Send sends all messages of an operation and returns when SQS has accepted them: see [Sender]. What SQS would refuse of any of them is an
-// error before the first is sent, as [Sender.Check] would have said. An error means that some may not have been sent; one of
-// [queue.ErrSetup] says what a person has to do first. A queue that fails keeps no other queue's messages back.
+// Send publishes an operation's messages and returns when SQS has accepted them.
+// It sends nothing if [Sender.Check] would fail. After any other error, some messages may be unsent.
+// An error that wraps [queue.ErrSetup] says what to fix. A failing queue does not hold up other queues.
 func (s *Sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	all, err := s.posts(d)
 	if err != nil {
@@ -118,8 +121,8 @@ func (s *Sender) sendTo(ctx context.Context, queue string, posts []post) error {
 	return s.sendInOrder(ctx, queue, posts)
 }
 
-// sendInOrder sends the first of each group, then the second, and so on. Two of a group never share a batch: SQS may accept the second and
-// not the first, and the order would be lost.
+// sendInOrder sends the first message of each group, then the second, and so on.
+// Two messages of a group never share a batch, because SQS may accept the second and refuse the first.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-batch-api-actions.html
 func (s *Sender) sendInOrder(ctx context.Context, queue string, posts []post) error {
 	var failed []error

@@ -16,14 +16,14 @@ const (
 	DefaultTenant         = "Tenant"
 )
 
-// SenderConfig are the settings of a [Sender]; the zero value of each field means its default. The names are to be those that the
-// receiving consumer looks at.
+// SenderConfig holds the settings of a [Sender]. Zero means the default.
+// Use the attribute names that the receiving consumer expects.
 type SenderConfig struct {
 	// KeyAttribute names the attribute of the message's key. Default "Idempotency-Key".
 	KeyAttribute string
-	// TenantAttribute names the attribute of the operation's tenant; a message of an operation without one has none. Default "Tenant".
+	// TenantAttribute names the attribute for the operation's tenant, if it has one. The default is "Tenant".
 	TenantAttribute string
-	// CreatedAtAttribute names the attribute of the time at which the handler gave the message, in RFC 3339. Default "Operation-Created-At".
+	// CreatedAtAttribute names the attribute for the RFC 3339 creation time. The default is "Operation-Created-At".
 	CreatedAtAttribute string
 	// Logger gets warnings and errors. Default: the consumer's logger.
 	Logger *slog.Logger
@@ -58,7 +58,8 @@ func (c SenderConfig) validate() error {
 			errs = append(errs, fmt.Errorf("the attribute's name %q %s", name, why))
 		}
 		if low := strings.ToLower(name); seen[low] {
-			errs = append(errs, fmt.Errorf("%q names two attributes; KeyAttribute, TenantAttribute and CreatedAtAttribute must differ from each other, "+
+			errs = append(errs, fmt.Errorf("%q names two attributes; "+
+				"KeyAttribute, TenantAttribute and CreatedAtAttribute must differ from each other, "+
 				"from %s and from %s", name, AttributeOperationKey, AttributeReplayed))
 		} else {
 			seen[low] = true

@@ -35,8 +35,8 @@ type Source struct {
 	polls    sync.WaitGroup
 }
 
-// New uses a client's configuration for a queue. The client itself is not used and stays the caller's: the source's own copy has an
-// HTTP client that the SDK cannot make lose messages. New makes no call; what is wrong with the queue [Source.Check] says.
+// New makes a source with a copy of the client, whose HTTP layer is hardened against losing messages.
+// The original stays the caller's. New makes no call, so use [Source.Check] to verify the queue.
 func New(client *sqs.Client, queueURL string, cfg Config) (*Source, error) {
 	cfg = cfg.withDefaults()
 	err := cfg.validate(queueURL)
@@ -77,8 +77,8 @@ func (s *Source) polledAt() time.Time {
 	return s.lastPoll
 }
 
-// Close implements [queue.Source]. It gives back what a poll that is under way brings within CloseWait, and what was handed out
-// and neither acked nor nacked. After it every call fails; calling it again does no harm.
+// Close implements [queue.Source].
+// It hands back all held messages, and any that a running poll brings within [Config].CloseWait.
 func (s *Source) Close(ctx context.Context) error {
 	s.mu.Lock()
 	s.closed = true

@@ -41,7 +41,7 @@ func reach(raw []byte) int {
 	return len(raw)*8 - bits.LeadingZeros8(raw[len(raw)-1])
 }
 
-// runsOf are the lengths of runs, of open and of done offsets in turn, as varints: those that fit into room, the last of them done.
+// runsOf encodes the lengths of alternating open and done runs as varints. It writes as many pairs as fit into room.
 func runsOf(words []uint64, room int) []byte {
 	var out []byte
 	end := len(words) * 64
@@ -51,7 +51,8 @@ func runsOf(words []uint64, room int) []byte {
 			break
 		}
 		to := nextBit(words, from, false)
-		pair := binary.AppendUvarint(binary.AppendUvarint(nil, uint64(from-at)), uint64(to-from)) //nolint:gosec // positive
+		//nolint:gosec // Both lengths are positive.
+		pair := binary.AppendUvarint(binary.AppendUvarint(nil, uint64(from-at)), uint64(to-from))
 		if len(out)+len(pair) > room {
 			break
 		}

@@ -11,8 +11,9 @@ import (
 
 // A Map says what was done above a base.
 type Map struct {
-	Base  int64
-	Epoch int32    // the highest leader epoch of the records it speaks of; a later one may have put other records in their place
+	Base int64
+	// Epoch is the highest leader epoch of the mapped records. A later leader may have replaced them.
+	Epoch int32
 	words []uint64 // bit i of all: base+i is done
 }
 
@@ -34,7 +35,7 @@ func (m *Map) Count() (n int) {
 	return n
 }
 
-// Merge joins what two maps of one partition say: either may know of what the other does not. nil is a map that says nothing.
+// Merge returns the union of two maps of one partition. A nil map is empty.
 func Merge(a, b *Map) *Map {
 	switch {
 	case a == nil:
@@ -48,7 +49,8 @@ func Merge(a, b *Map) *Map {
 	if len(a.words) == 0 { // it knows of nothing above the other's base
 		return b
 	}
-	out := &Map{Base: a.Base, Epoch: min(a.Epoch, b.Epoch)} // the lower: of records of a later one, one of the two knows nothing
+	// Take the lower epoch, because one of the maps knows nothing about later records.
+	out := &Map{Base: a.Base, Epoch: min(a.Epoch, b.Epoch)}
 	end := max(a.end(), b.end())
 	if end-out.Base > 2*window { // one of them is long outdated
 		return b
@@ -71,8 +73,8 @@ func (t *Tracker) Kept() *Map {
 	return &Map{Base: t.base, Epoch: epoch, words: words}
 }
 
-// known is what is done from the base on, and the highest leader epoch of the records that this speaks of. What an earlier owner said of records that
-// have not come again is a part of it: else an owner that had the partition for a moment would lose that.
+// known returns the done offsets from the base on, and their highest leader epoch.
+// It includes the previous owner's map, which a short ownership would otherwise lose.
 func (t *Tracker) known() (words []uint64, epoch int32) {
 	words = t.words()
 	if t.restored == nil {
@@ -120,8 +122,8 @@ func encoding() *base64.Encoding { return base64.RawURLEncoding.Strict() }
 // head is a checksum, the topic's identity, how the rest is written, and the epoch.
 const head = 4 + 4 + 1 + 4
 
-// Metadata is the map for a commit, of at most limit characters: "" if nothing is done above the base. If it does not fit, it speaks of as much
-// from the base on as does: any part of the truth is true. topic is the topic's identity, which changes when a topic is made anew under its name.
+// Metadata encodes the map for a commit in at most limit characters, or returns "" if nothing is done above the base.
+// It cuts off the end of a map that does not fit, which is safe. topic is the id, which changes on recreation.
 func (t *Tracker) Metadata(topic [16]byte, limit int) string {
 	words, epoch := t.known()
 	room := encoding().DecodedLen(limit-len(prefix)) - head
@@ -129,7 +131,8 @@ func (t *Tracker) Metadata(topic [16]byte, limit int) string {
 		return ""
 	}
 	kind, body := asRuns, runsOf(words, room)
-	if raw := bytesOf(words, room); reach(raw) > reachOfRuns(body) || reach(raw) == reachOfRuns(body) && len(raw) < len(body) {
+	raw := bytesOf(words, room)
+	if reach(raw) > reachOfRuns(body) || reach(raw) == reachOfRuns(body) && len(raw) < len(body) {
 		kind, body = asBits, raw
 	}
 	if len(body) == 0 {
@@ -144,7 +147,7 @@ func (t *Tracker) Metadata(topic [16]byte, limit int) string {
 	return prefix + encoding().EncodeToString(out)
 }
 
-// sum covers the base too: a tool that commits another offset and keeps the metadata must not make it speak of other records.
+// sum covers the base too, so the map becomes invalid if a tool moves the offset and keeps the metadata.
 func sum(base int64, data []byte) uint32 {
 	var b [8]byte
 	binary.BigEndian.PutUint64(b[:], uint64(base)) //nolint:gosec // as it is
@@ -153,7 +156,7 @@ func sum(base int64, data []byte) uint32 {
 
 func checksum(data []byte) uint32 { return crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) }
 
-// ErrForeign is what Parse says of metadata that is not ours, or not of this topic and offset: it is ignored, and what was done is replayed.
+// ErrForeign means that the metadata belongs to another client, topic or offset. The caller ignores such metadata.
 var ErrForeign = errors.New("the commit's metadata is no map of this topic and offset")
 
 // Parse reads a commit's metadata.
@@ -161,7 +164,8 @@ func Parse(metadata string, topic [16]byte, base int64) (*Map, error) {
 	text, ours := strings.CutPrefix(metadata, prefix)
 	data, err := encoding().DecodeString(text)
 	if !ours || err != nil || len(data) < head || base < 0 ||
-		binary.BigEndian.Uint32(data) != sum(base, data[4:]) || binary.BigEndian.Uint32(data[4:]) != checksum(topic[:]) {
+		binary.BigEndian.Uint32(data) != sum(base, data[4:]) ||
+		binary.BigEndian.Uint32(data[4:]) != checksum(topic[:]) {
 		return nil, ErrForeign
 	}
 	m := &Map{Base: base, Epoch: int32(binary.BigEndian.Uint32(data[9:]))} //nolint:gosec // as it was

@@ -2,16 +2,16 @@ package offsets
 
 import "math/bits"
 
-// How far above the base an offset is taken. Any pattern of done and open ones within dense fits into the metadata of a commit; so does any
-// with few open ones within the window. So a map never has to be left out, and intake never stops for its size.
+// These limits say how far above the base an offset may be. A commit's metadata can hold any pattern within dense, and
+// any pattern with few open offsets within the window. So the map always fits.
 const (
 	window = 1 << 16
 	dense  = 1 << 14
 	few    = 900
 )
 
-// A Tracker belongs to one assignment of one partition, and is never used for another: what comes late from an earlier assignment must
-// not count in this one. It is not safe for concurrent use.
+// A Tracker serves one assignment of one partition.
+// It is never reused, so late acks from an earlier assignment cannot count. It is not safe for concurrent use.
 type Tracker struct {
 	base, next int64 // all below base is done; next is one above the highest offset that was added
 	open       int   // added and not done
@@ -29,7 +29,7 @@ type epochFrom struct {
 	epoch  int32
 }
 
-// New begins at the committed offset, or with the first record if that is negative. What restored says is done is passed over.
+// New starts at committed, or at the first record if committed is negative. It skips offsets that restored marks done.
 func New(committed int64, restored *Map) *Tracker {
 	t := &Tracker{epoch: -1, baseEpoch: -1, restored: restored}
 	if committed >= 0 {
@@ -48,8 +48,8 @@ const (
 	Full                  // it is too far above the base: it is to be added again when the base has moved
 )
 
-// Add is called with each record in the order of the partition. Offsets that are passed over hold no record: they were compacted away, or are
-// markers or parts of aborted transactions, so they count as done.
+// Add takes each record in the partition's order.
+// Gaps count as done: they come from compaction, transaction markers or aborted transactions.
 func (t *Tracker) Add(offset int64, epoch int32) Admission {
 	switch {
 	case !t.started:
@@ -74,8 +74,8 @@ func (t *Tracker) Add(offset int64, epoch int32) Admission {
 	return Take
 }
 
-// wasDone asks the map of an earlier assignment. A record of a later leader epoch than the map knows of may have taken the place of one that
-// was done and then lost with its leader: from there on the map says nothing.
+// wasDone asks the map of an earlier assignment. The map is void from the first record with a later leader epoch,
+// because that record may have replaced a finished one.
 func (t *Tracker) wasDone(offset int64, epoch int32) bool {
 	if t.restored == nil {
 		return false
@@ -100,12 +100,12 @@ func (t *Tracker) Done(offset int64) bool {
 	return t.advance()
 }
 
-// Base is the offset to commit, with the leader epoch of the record before it, -1 if that is not known. ok is false as long as there is nothing
-// to go by.
+// Base returns the offset to commit and the leader epoch of the record before it, or -1 for an unknown epoch.
+// ok is false until the tracker knows an offset.
 func (t *Tracker) Base() (offset int64, epoch int32, ok bool) { return t.base, t.baseEpoch, t.started }
 
-// Next is one above the highest offset that was added, -1 before the first. A record below it comes after the position was moved back, or
-// after the log lost its end: it may not be the one that was there, and the tracker is of no more use.
+// Next returns the highest added offset plus one, or -1 before the first.
+// A record below it means that the position moved back or the log was truncated. The caller then needs a new tracker.
 func (t *Tracker) Next() int64 {
 	if !t.started {
 		return -1
@@ -154,7 +154,7 @@ func (t *Tracker) fill(from, to int64) {
 	}
 }
 
-// advance moves the base over what is done, a word at a time, and clears its bits. It ends at next, since no bit is set from there on.
+// advance moves the base past done offsets and clears their bits. It stops at next, because no later bit is set.
 func (t *Tracker) advance() bool {
 	from := t.base
 	for t.base < t.next {
