@@ -24,7 +24,7 @@ func nobodyKnows(context.Context, reconcile.Question) (reconcile.Answer, error) 
 func TestAWorkerSaysThatItReceives(t *testing.T) {
 	t.Parallel()
 	for by, reconciler := range map[string]reconcile.Reconciler{
-		"people: there is no Reconciler": nil, "the Reconciler": reconcile.LookUp(nobodyKnows),
+		"reconciler=false": nil, "reconciler=true": reconcile.LookUp(nobodyKnows),
 	} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			var log page

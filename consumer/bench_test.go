@@ -34,7 +34,7 @@ func (s *endless) Receive(ctx context.Context, limit int) ([]*queue.Message, err
 		s.n++
 		id := strconv.Itoa(s.n)
 		all = append(all, &queue.Message{
-			ID: id, Body: []byte(`{"amount":1}`), SentAt: time.Now(), Attributes: []queue.Attribute{{Name: consumer.DefaultKeyAttribute, Value: []byte("key-" + id)}},
+			ID: id, Body: []byte(`{"amount":1}`), SentAt: time.Now(), Attributes: []queue.Attribute{{Name: queue.DefaultKeyAttribute, Value: []byte("key-" + id)}},
 		})
 	}
 	return all, nil

@@ -17,7 +17,6 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -187,7 +186,7 @@ func (c *cloud) send(body string, attributes map[string]types.MessageAttributeVa
 func (c *cloud) keyed(key, body string, pairs ...string) string {
 	c.t.Helper()
 	attrs := map[string]types.MessageAttributeValue{}
-	for p := range slices.Chunk(append([]string{consumer.DefaultKeyAttribute, key}, pairs...), 2) {
+	for p := range slices.Chunk(append([]string{queue.DefaultKeyAttribute, key}, pairs...), 2) {
 		attrs[p[0]] = stringValue(p[1])
 	}
 	return c.send(body, attrs)

@@ -18,8 +18,11 @@ import (
 func TestNewReportsAllProblemsAtOnce(t *testing.T) {
 	t.Parallel()
 	_, err := consumer.New("", nil, nil, consumer.Handler{}, consumer.Config{
-		Workers: -1, Drain: -1, Backoff: time.Hour, BackoffMax: time.Minute, PendingBackoff: 3 * time.Hour, PendingBackoffMax: time.Hour,
-		PendingBound: -1, Tenant: consumer.TenantAttribute(""), Ledger: dedupe.Config{Lease: -1, KeyCharacters: " "},
+		Workers: -1, Drain: -1,
+		Tenant: consumer.TenantAttribute(""), Ledger: dedupe.Config{Lease: -1, KeyCharacters: " "},
+		Advanced: consumer.Advanced{
+			Backoff: time.Hour, BackoffMax: time.Minute, PendingBackoff: 3 * time.Hour, PendingBackoffMax: time.Hour, PendingBound: -1,
+		},
 	})
 	if err == nil {
 		t.Fatal("everything was accepted")

@@ -12,15 +12,16 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
 
 // S11: first runs, replays and refusals are told apart in events and counts, and both say the same.
 func TestCountsAndEventsAgree(t *testing.T) {
-	for _, observe := range []string{"", "a trial"} {
+	for _, trial := range []string{"", "a trial"} {
 		inBubble(t, func(t *testing.T, r *rig) {
-			r.cfg.ObserveOnly, r.cfg.OnAbandoned, r.cfg.PendingBound = observe, dedupe.RerunUnlessBegun, time.Minute
+			r.cfg.ObserveOnly, r.cfg.OnAbandoned, r.cfg.PendingBound = observe.Only(trial), dedupe.RerunUnlessBegun, time.Minute
 			r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 				switch id := op.Key().ID; {
 				case strings.HasPrefix(id, "declined"):
@@ -47,7 +48,7 @@ func TestCountsAndEventsAgree(t *testing.T) {
 			w := r.start()
 			elapse(20 * time.Minute)
 			w.stop()
-			want := consumer.Counts{DeadLettered: map[string]int64{}}
+			want := observe.Counts{DeadLettered: map[string]int64{}}
 			for _, e := range r.events {
 				tally(&want, e)
 			}
@@ -55,21 +56,21 @@ func TestCountsAndEventsAgree(t *testing.T) {
 			if got.Received != int64(len(r.events)) {
 				t.Errorf("%d received, want %d", got.Received, len(r.events))
 			}
-			if got.Acked != want.Acked || got.Nacked != want.Nacked || got.Left != want.Left || !maps.Equal(got.DeadLettered, want.DeadLettered) ||
+			if got.Acked != want.Acked || got.Nacked != want.Nacked || got.Abandoned != want.Abandoned || !maps.Equal(got.DeadLettered, want.DeadLettered) ||
 				got.Ran != want.Ran || got.Panicked != want.Panicked || got.Claimed != want.Claimed || got.Replayed != want.Replayed ||
 				got.Mismatched != want.Mismatched || got.Pending != want.Pending || got.Failed != want.Failed || got.Busy != want.Busy || got.HandedBack != want.HandedBack {
 				t.Errorf("counts and events differ\n%s\n%s", got, want)
 			}
-			if got.MissingKeys != 3 || got.Refused[deadletter.MissingKey] != 3 || got.MissingKeyRatio() != 3/float64(got.Received) {
-				t.Errorf("%d missing keys of %d, a ratio of %v; want 3", got.MissingKeys, got.Received, got.MissingKeyRatio())
+			if got.Refused[deadletter.MissingKey] != 3 || got.Refused[deadletter.MissingKey] != 3 || got.MissingKeyRatio() != 3/float64(got.Received) {
+				t.Errorf("%d missing keys of %d, a ratio of %v; want 3", got.Refused[deadletter.MissingKey], got.Received, got.MissingKeyRatio())
 			}
-			if observe == "" && (got.Replayed == 0 || got.Mismatched != 3 || got.Failed == 0 || got.Pending == 0 || got.Panicked != 3) {
+			if trial == "" && (got.Replayed == 0 || got.Mismatched != 3 || got.Failed == 0 || got.Pending == 0 || got.Panicked != 3) {
 				t.Errorf("the run was too poor for this test:\n%s", got)
 			}
 			if claims := got.Claimed + got.Replayed + got.Failed + got.Busy + got.Pending + got.Exhausted + got.Mismatched; got.MismatchRatio() != float64(got.Mismatched)/float64(claims) {
 				t.Errorf("mismatch ratio %v, want %d of %d", got.MismatchRatio(), got.Mismatched, claims)
 			}
-			if observe != "" {
+			if trial != "" {
 				return
 			}
 			for _, want := range []string{"replayed", "dead letter: idempotency_key_missing", "dead letter: idempotency_key_reuse", "%"} {
@@ -81,7 +82,7 @@ func TestCountsAndEventsAgree(t *testing.T) {
 	}
 }
 
-func tally(n *consumer.Counts, e consumer.Event) {
+func tally(n *observe.Counts, e consumer.Event) {
 	one := func(is bool, to *int64) {
 		if is {
 			*to++
@@ -89,7 +90,7 @@ func tally(n *consumer.Counts, e consumer.Event) {
 	}
 	one(e.Disposition == queue.Acked, &n.Acked)
 	one(e.Disposition == queue.Nacked, &n.Nacked)
-	one(e.Disposition == queue.Abandoned, &n.Left)
+	one(e.Disposition == queue.Abandoned, &n.Abandoned)
 	if e.Disposition == queue.DeadLettered {
 		n.DeadLettered[e.Reason]++
 	}
@@ -114,7 +115,7 @@ func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
 		w := r.start()
 		elapse(time.Minute)
 		w.stop()
-		if n := w.Counts(); n.MissingKeys != 1 || n.Nacked != 1 || len(n.DeadLettered) != 0 {
+		if n := w.Counts(); n.Refused[deadletter.MissingKey] != 1 || n.Nacked != 1 || len(n.DeadLettered) != 0 {
 			t.Errorf("counts %+v, want a missing key, a nack, no dead letter", n)
 		}
 		if want := "could not be dead-lettered; it will come back"; !strings.Contains(log.String(), want) || !strings.Contains(log.String(), deadletter.MissingKey) {
@@ -125,7 +126,7 @@ func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
 
 func TestRatiosOfNothing(t *testing.T) {
 	t.Parallel()
-	var n consumer.Counts
+	var n observe.Counts
 	if n.MissingKeyRatio() != 0 || n.ReplayRatio() != 0 || n.BusyRatio() != 0 || n.MismatchRatio() != 0 {
 		t.Error("a ratio of nothing is not 0")
 	}
@@ -136,9 +137,9 @@ func TestRatiosOfNothing(t *testing.T) {
 
 // A body that decodes and has no digest is refused as one that does not decode, once, whatever else is wrong with its message.
 func TestCountsOfBodiesWithoutDigest(t *testing.T) {
-	for _, observe := range []string{"", "a trial"} {
+	for _, trial := range []string{"", "a trial"} {
 		inBubble(t, func(t *testing.T, r *rig) {
-			r.cfg.ObserveOnly = observe
+			r.cfg.ObserveOnly = observe.Only(trial)
 			const text = `{"amount":1,"amount":2}`
 			old := message("old", text)
 			sentAgo(30 * 24 * time.Hour)(&old)
@@ -148,7 +149,7 @@ func TestCountsOfBodiesWithoutDigest(t *testing.T) {
 			w.stop()
 			want := map[string]int64{deadletter.MalformedBody: 1, deadletter.OlderThanWindow: 1}
 			if n := w.Counts(); !maps.Equal(n.Refused, want) {
-				t.Errorf("observe only %q: refused %v, want %v", observe, n.Refused, want)
+				t.Errorf("observe only %q: refused %v, want %v", trial, n.Refused, want)
 			}
 		})
 	}

@@ -34,7 +34,7 @@ func TestDrainTellsItsProgress(t *testing.T) {
 			`running=2 held=2 left=13s`,
 			`running=1 held=1 left=8s`,
 			`running=1 held=1 left=3s`,
-			`msg=stopped operation=pay took=23s held=0 received=5 acked=2 handed_back=3 abandoned=0 dead_lettered=0`,
+			`msg=stopped operation=pay took=23s held=0 received=5 acked=2 nacked=3 abandoned=0 dead_lettered=0`,
 		} {
 			if !strings.Contains(text, want) {
 				t.Errorf("the log does not say %s:\n%s", want, text)
@@ -59,7 +59,7 @@ func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
 		w := r.start()
 		elapse(time.Second)
 		w.stop()
-		for _, want := range []string{`left=2s then="they are left behind"`, `msg=stopped operation=pay took=32s held=0 received=1 acked=0 handed_back=0 abandoned=1 dead_lettered=0`} {
+		for _, want := range []string{`left=2s then="they are left behind"`, `msg=stopped operation=pay took=32s held=0 received=1 acked=0 nacked=0 abandoned=1 dead_lettered=0`} {
 			if !strings.Contains(log.String(), want) {
 				t.Errorf("the log does not say %s:\n%s", want, log.String())
 			}

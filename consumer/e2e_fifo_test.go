@@ -58,7 +58,7 @@ func (c *cloud) deduplicated(group, key, id string) string {
 	c.t.Helper()
 	out, err := c.sqs.SendMessage(c.t.Context(), &sqs.SendMessageInput{
 		QueueUrl: &c.queue, MessageBody: aws.String(`{"amount":1}`), MessageGroupId: &group, MessageDeduplicationId: &id,
-		MessageAttributes: map[string]types.MessageAttributeValue{consumer.DefaultKeyAttribute: stringValue(key)},
+		MessageAttributes: map[string]types.MessageAttributeValue{queue.DefaultKeyAttribute: stringValue(key)},
 	})
 	if err != nil {
 		c.t.Fatal(err)
@@ -94,7 +94,7 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 		}
 		remove()
 		elapse(2 * time.Minute)
-		if h := w.Health(); h.DisposeFailures == 0 {
+		if h := w.Health(); h.SettleFailures == 0 {
 			t.Errorf("health %+v, want the failed ack counted", h)
 		}
 		w.stop()

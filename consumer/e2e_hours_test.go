@@ -14,7 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -117,7 +117,7 @@ func TestSQS08_ExpiredHandleAtTheDelete(t *testing.T) {
 		}
 		out, err := c.sqs.SendMessage(t.Context(), &sqs.SendMessageInput{
 			QueueUrl: &c.queue, MessageBody: aws.String(`{"amount":1}`), MessageGroupId: aws.String("g"), MessageDeduplicationId: aws.String("d"),
-			MessageAttributes: map[string]types.MessageAttributeValue{consumer.DefaultKeyAttribute: stringValue("k")},
+			MessageAttributes: map[string]types.MessageAttributeValue{queue.DefaultKeyAttribute: stringValue("k")},
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -144,10 +144,10 @@ func TestSQS08_ExpiredHandleAtTheDelete(t *testing.T) {
 // What waits behind a handler of thirteen hours in its group comes to another worker after twelve. It is not started on the delivery
 // that is over, be the handler observed only or not.
 func TestNothingStartsAfterTwelveHoursBehindAHead(t *testing.T) {
-	for _, observe := range []string{"", "a trial"} {
-		t.Run(observe, func(t *testing.T) {
+	for _, trial := range []string{"", "a trial"} {
+		t.Run(trial, func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *rig) {
-				r.cfg.ObserveOnly = observe
+				r.cfg.ObserveOnly = observe.Only(trial)
 				r.cloud.access.Visibility = 10 * time.Minute // for fewer calls
 				r.cfg.Ledger.Lease = 10 * time.Minute
 				r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {

@@ -14,9 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // topic is a Kafka topic of two partitions, which a rig's workers consume as one group.
@@ -70,7 +70,7 @@ func (k *topic) fill(name string, each int) (keys []string) {
 		keys = append(keys, key)
 		records = append(records, &kgo.Record{
 			Topic: "work", Partition: int32(i % 2), Key: []byte(key), Value: []byte(`{"amount":1}`),
-			Headers: []kgo.RecordHeader{{Key: consumer.DefaultKeyAttribute, Value: []byte(key)}},
+			Headers: []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte(key)}},
 		})
 	}
 	if err := k.client.ProduceSync(k.t.Context(), records...).FirstErr(); err != nil {
@@ -229,7 +229,7 @@ func (r *rig) claimed(id string) *dedupe.Operation {
 func (k *topic) produce(kafkaKey string, ids ...string) {
 	k.t.Helper()
 	for _, id := range ids {
-		r := &kgo.Record{Topic: "work", Key: []byte(kafkaKey), Value: []byte(`{"amount":1}`), Headers: []kgo.RecordHeader{{Key: consumer.DefaultKeyAttribute, Value: []byte(id)}}}
+		r := &kgo.Record{Topic: "work", Key: []byte(kafkaKey), Value: []byte(`{"amount":1}`), Headers: []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte(id)}}}
 		if err := k.client.ProduceSync(k.t.Context(), r).FirstErr(); err != nil {
 			k.t.Fatal(err)
 		}

@@ -80,7 +80,7 @@ func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, recor
 	defer func() { _ = sender.Close(t.Context()) }()
 	produced := broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Observe: true, Count: -1})
 	queue := queues.New(queues.Config{})
-	queue.Send(queues.Message{Attributes: map[string]string{consumer.DefaultKeyAttribute: "refund-1", "Tenant": "acme"}, Body: []byte(`"10 EUR"`)})
+	queue.Send(queues.Message{Attributes: map[string]string{"Idempotency-Key": "refund-1", "Tenant": "acme"}, Body: []byte(`"10 EUR"`)})
 	var refunds atomic.Int32
 	workFor(t, "refund", queue.Source(), records, &forgetful{Sender: sender}, func(ctx context.Context, op *dedupe.Operation, amount string) (string, error) {
 		refunds.Add(1)
@@ -100,12 +100,13 @@ func workFor(t *testing.T, name string, source queue.Source, records dedupe.Stor
 	defer stop()
 	var acked atomic.Int32
 	c, err := consumer.New(name, source, records, consumer.JSON(handle), consumer.Config{
-		OnAbandoned: dedupe.Rerun, Tenant: consumer.TenantAttribute("Tenant"), Sender: sender,
+		OnAbandoned: dedupe.Rerun, Tenant: consumer.TenantAttribute("Tenant"),
 		Observe: func(_ context.Context, e consumer.Event) {
 			if e.Disposition == queue.Acked {
 				acked.Add(1)
 			}
 		},
+		Advanced: consumer.Advanced{Sender: sender},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/operator"
@@ -33,17 +32,17 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 			return "", errPlain
 		}
 		want := map[string]struct {
-			fate consumer.Fate
+			fate operator.Fate
 			runs int // more
 			dead string
 		}{
-			"exhausted": {consumer.FateRuns, 2, deadletter.Exhausted},
-			"declined":  {consumer.FateFailed, 0, deadletter.Failed},
-			"unknown":   {consumer.FateStays, 0, deadletter.Pending},
-			"settled":   {consumer.FateAnswered, 0, ""},
-			"reused":    {consumer.FateStays, 0, deadletter.KeyReuse},
-			"garbled":   {consumer.FateRefused, 0, deadletter.MalformedBody},
-			"no key":    {consumer.FateStays, 0, deadletter.MissingKey},
+			"exhausted": {operator.FateRuns, 2, deadletter.Exhausted},
+			"declined":  {operator.FateFailed, 0, deadletter.Failed},
+			"unknown":   {operator.FateStays, 0, deadletter.Pending},
+			"settled":   {operator.FateAnswered, 0, ""},
+			"reused":    {operator.FateStays, 0, deadletter.KeyReuse},
+			"garbled":   {operator.FateRefused, 0, deadletter.MalformedBody},
+			"no key":    {operator.FateStays, 0, deadletter.MissingKey},
 		}
 		for id := range want {
 			switch id {
@@ -80,11 +79,11 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 			}
 			for _, m := range ms {
 				left--
-				id, ok, _ := m.Attribute(consumer.DefaultKeyAttribute)
+				id, ok, _ := m.Attribute(queue.DefaultKeyAttribute)
 				if !ok {
 					id = "no key"
 				}
-				d, err := next.Redrive(t.Context(), m)
+				d, err := operator.PreviewRedrive(t.Context(), next, m)
 				if err != nil || d.Fate != want[id].fate || d.Why == "" {
 					t.Errorf("%s: got %+v, %v, want the fate %d", id, d, err, want[id].fate)
 				}
@@ -102,7 +101,7 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 		w.stop()
 		still := map[string]bool{}
 		for _, m := range r.cloud.letters() {
-			id := m.Attributes[consumer.DefaultKeyAttribute]
+			id := m.Attributes[queue.DefaultKeyAttribute]
 			if id == "" {
 				id = "no key"
 			}
@@ -124,13 +123,13 @@ func TestRedriveRefusesWhatIsTooOld(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		c := r.consumer()
 		m := &queue.Message{
-			Attributes: []queue.Attribute{{Name: consumer.DefaultKeyAttribute, Value: []byte("k")}}, SentAt: time.Now(), DeadFor: deadletter.Exhausted,
+			Attributes: []queue.Attribute{{Name: queue.DefaultKeyAttribute, Value: []byte("k")}}, SentAt: time.Now(), DeadFor: deadletter.Exhausted,
 		}
-		if d, err := c.Redrive(t.Context(), m); err != nil || d.Fate != consumer.FateRuns || !strings.Contains(d.Why, "another name") {
+		if d, err := operator.PreviewRedrive(t.Context(), c, m); err != nil || d.Fate != operator.FateRuns || !strings.Contains(d.Why, "another name") {
 			t.Errorf("got %+v, %v, want it to run, and a word about the record that is not there", d, err)
 		}
 		elapse(c.Ledger().Rules().Window)
-		if d, err := c.Redrive(t.Context(), m); err != nil || d.Fate != consumer.FateStays || d.Reason != deadletter.OlderThanWindow {
+		if d, err := operator.PreviewRedrive(t.Context(), c, m); err != nil || d.Fate != operator.FateStays || d.Reason != deadletter.OlderThanWindow {
 			t.Errorf("got %+v, %v, want it refused for its age", d, err)
 		}
 	})

@@ -11,6 +11,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -34,7 +35,7 @@ func (c *cloud) maxReceives(n int) {
 func TestObserveOnlyInTheCloud(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cloud.maxReceives(3)
-		r.cfg.OnAbandoned, r.cfg.ObserveOnly = dedupe.RerunUnlessBegun, "a trial"
+		r.cfg.OnAbandoned, r.cfg.ObserveOnly = dedupe.RerunUnlessBegun, observe.Only("a trial")
 		r.handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
 			if _, err := op.Begin(ctx, "charge"); err != nil {
 				return "", err
@@ -74,7 +75,7 @@ func TestObserveOnlyInTheCloud(t *testing.T) {
 			t.Fatalf("the record is %s, want it completed", done.State)
 		}
 
-		r.cfg.ObserveOnly = ""
+		r.cfg.ObserveOnly = nil
 		r.cloud.maxReceives(100)
 		before := len(r.order())
 		one, other := r.cloud.keyed("k", `{"amount":1}`), r.cloud.keyed("k", `{"amount":2}`)

@@ -11,10 +11,13 @@ import (
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/consumer/observe"
+	"github.com/claimonce/claimonce/consumer/pathcheck"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // sendCheck sends a check as an application's producer does, but for the attributes that a bridge strips.
-func (c *cloud) sendCheck(check *consumer.PathCheck, stripped ...string) {
+func (c *cloud) sendCheck(check *pathcheck.Check, stripped ...string) {
 	c.t.Helper()
 	attrs := map[string]types.MessageAttributeValue{}
 	for _, a := range check.Attributes() {
@@ -27,23 +30,23 @@ func (c *cloud) sendCheck(check *consumer.PathCheck, stripped ...string) {
 
 // S37: over a real queue and a real table it is seen what a bridge strips, although the key itself is among it.
 func TestPathCheckInTheCloud(t *testing.T) {
-	for _, observe := range []string{"", "a trial"} {
+	for _, trial := range []string{"", "a trial"} {
 		inCloud(t, func(t *testing.T, r *rig) {
-			r.cfg.Tenant, r.cfg.ObserveOnly = consumer.TenantAttribute("Tenant"), observe
+			r.cfg.Tenant, r.cfg.ObserveOnly = consumer.TenantAttribute("Tenant"), observe.Only(trial)
 			w := r.start()
-			for _, stripped := range [][]string{nil, {"Tenant"}, {consumer.DefaultKeyAttribute}, {consumer.DefaultKeyAttribute, "Tenant", consumer.DefaultCreatedAtAttribute}} {
-				check := newCheck(t, consumer.PathCheckConfig{TenantAttribute: "Tenant"})
+			for _, stripped := range [][]string{nil, {"Tenant"}, {queue.DefaultKeyAttribute}, {queue.DefaultKeyAttribute, "Tenant", queue.DefaultCreatedAtAttribute}} {
+				check := newCheck(t, pathcheck.Config{TenantAttribute: "Tenant"})
 				r.cloud.sendCheck(check, stripped...)
 				a, err := await(t, check, r.cloud.records())
 				if err != nil {
 					t.Fatal(err)
 				}
-				for name, part := range map[string]consumer.Arrived{
-					consumer.DefaultKeyAttribute: a.Key, "Tenant": a.Tenant, consumer.DefaultCreatedAtAttribute: a.CreatedAt,
+				for name, part := range map[string]pathcheck.Value{
+					queue.DefaultKeyAttribute: a.Key, "Tenant": a.Tenant, queue.DefaultCreatedAtAttribute: a.CreatedAt,
 				} {
-					want := consumer.ArrivedEqual
+					want := pathcheck.Equal
 					if slices.Contains(stripped, name) {
-						want = consumer.ArrivedMissing
+						want = pathcheck.Missing
 					}
 					if part.State != want || part.Attribute != name {
 						t.Errorf("stripped %q: %s is told as %+v, want %s", stripped, name, part, want)
@@ -72,7 +75,7 @@ func TestPathCheckInAnEnvelope(t *testing.T) {
 			if opens {
 				r.cloud.access.Envelope = adapter.SNS
 			}
-			check := newCheck(t, consumer.PathCheckConfig{})
+			check := newCheck(t, pathcheck.Config{})
 			key := string(check.Attributes()[0].Value)
 			wrapped := notification(t, key, string(check.Body())) // its time is not among the attributes of the notification
 			w := r.start()
@@ -81,7 +84,7 @@ func TestPathCheckInAnEnvelope(t *testing.T) {
 			w.stop()
 			r.wantNoHandler()
 			if opens {
-				if err != nil || a.Key.State != consumer.ArrivedEqual || a.CreatedAt.State != consumer.ArrivedMissing {
+				if err != nil || a.Key.State != pathcheck.Equal || a.CreatedAt.State != pathcheck.Missing {
 					t.Errorf("got %v and %v, want the key and no time", a, err)
 				}
 				r.cloud.wantEmpty()

@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // FPR-13: a fresh process gets the same key with the same request and with another one, in both orders, in every state.
@@ -177,7 +178,7 @@ func TestKEY01_NoKey(t *testing.T) {
 		}
 		// SQS itself refuses a message attribute with an empty string.
 		r.cloud.send(`{"amount":10}`, map[string]types.MessageAttributeValue{
-			consumer.DefaultKeyAttribute: {DataType: aws.String("Binary"), BinaryValue: []byte("k")},
+			queue.DefaultKeyAttribute: {DataType: aws.String("Binary"), BinaryValue: []byte("k")},
 		})
 		r.work(5 * time.Second)
 		if ids := r.order(); len(ids) != 0 {
@@ -217,7 +218,7 @@ func TestKEY02_KEY04_MalformedKeys(t *testing.T) {
 		for i, k := range bad {
 			m := r.cloud.wantDead(deadletter.MalformedKey, fmt.Sprintf(`{"amount":%d}`, len(blank)+i))
 			for name, v := range m.Attributes {
-				if name != consumer.DefaultKeyAttribute && strings.Contains(v, k) {
+				if name != queue.DefaultKeyAttribute && strings.Contains(v, k) {
 					t.Errorf("attribute %s quotes the raw key %q: %q", name, k, v)
 				}
 			}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -21,6 +22,8 @@ func (r *rig) returns(id string, body []byte) {
 		runs++
 		return dedupe.Result{ContentType: "application/json", Body: body}, nil
 	})
+	var tally observe.Tally
+	r.cfg.Observe = tally.Observe
 	c, err := consumer.New(operation, r.cloud.source(), r.cloud.records(), h, r.cfg)
 	if err != nil {
 		r.t.Fatal(err)
@@ -31,7 +34,7 @@ func (r *rig) returns(id string, body []byte) {
 		elapse(time.Minute)
 	}
 	w.stop()
-	if counts := w.Counts(); runs != 1 || counts.Replayed != 1 {
+	if counts := tally.Counts(); runs != 1 || counts.Replayed != 1 {
 		r.t.Errorf("%d runs, %d replays, want one of each", runs, counts.Replayed)
 	}
 	r.cloud.wantEmpty()

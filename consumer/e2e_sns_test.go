@@ -19,7 +19,7 @@ func notification(t *testing.T, key, body string) string {
 	text, err := json.Marshal(map[string]any{
 		"Type": "Notification", "MessageId": "b2f1", "TopicArn": "arn:aws:sns:eu-west-1:000000000000:work", "Message": body,
 		"Timestamp": time.Now().UTC().Format("2006-01-02T15:04:05.000Z"), "SignatureVersion": "1", "Signature": "EXAMPLE",
-		"MessageAttributes": map[string]any{consumer.DefaultKeyAttribute: map[string]string{"Type": "String", "Value": key}},
+		"MessageAttributes": map[string]any{queue.DefaultKeyAttribute: map[string]string{"Type": "String", "Value": key}},
 	})
 	if err != nil {
 		t.Fatal(err)

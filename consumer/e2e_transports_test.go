@@ -102,7 +102,7 @@ func (b *both) toTopic(body string, keys ...string) {
 	for _, key := range keys {
 		records = append(records, &kgo.Record{
 			Topic: "work", Key: []byte(key), Value: []byte(body),
-			Headers: []kgo.RecordHeader{{Key: consumer.DefaultKeyAttribute, Value: []byte(key)}},
+			Headers: []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte(key)}},
 		})
 	}
 	if err := producer.ProduceSync(b.t.Context(), records...).FirstErr(); err != nil {

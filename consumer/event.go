@@ -8,79 +8,61 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// An Event says what became of a delivery. See dedupe.Observation for what became of the record.
+// An Event says how a delivery ended. For changes to the record, see [dedupe.Observation].
 type Event struct {
-	Key         dedupe.Key // its ID is empty if the message has no usable key
+	Key         dedupe.Key // its ID is empty if the message has no key
 	MessageID   string
 	Group       string
 	Disposition queue.Disposition
-	Outcome     dedupe.Outcome // what the claim said; 0 if none was made
-	Replayed    bool           // answered with the stored result or the stored failure
-	Ran         bool           // the handler was run
-	Panicked    bool           // and panicked
-	Reason      string         // of a dead letter
-	Delay       time.Duration  // of a nack
-	Duration    time.Duration  // since it was received
-	HandedBack  bool           // no claim was made: what is ahead of it in its group or lane went back, or takes long
-	PathCheck   bool           // it was a message of a PathCheck, answered without the handler
-	TooOld      bool           // it is older than the window, and was accepted by AcceptOlderThanWindow
-	Limited     bool           // its tenant makes too many keys: it waited for that, or went back; see Config.KeyLimit
-	Sent        int            // outgoing messages that were sent before the ack
-	Unsent      bool           // they were to be sent, and that failed or could not be recorded: see Err; they are sent on another delivery
-	WouldHave   Verdict        // in observe-only mode: see Verdict; else zero
-	Err         error          // the handler's, the store's, or the source's that failed to dispose of it
+	Outcome     dedupe.Outcome // the claim's answer; 0 if there was no claim
+	Reason      string         // why it was dead-lettered: see package deadletter
+	Refused     string         // why it can never run, even if it was not dead-lettered
+	Delay       time.Duration  // how long a nacked message stays away
+	Duration    time.Duration  // the time since it was received
+	Err         error          // from the handler, the store or the source
+
+	Ran        bool // The handler was called.
+	Panicked   bool // The handler or another callback panicked.
+	Replayed   bool // The stored result or failure answered the message.
+	HandedBack bool // It was nacked without a claim, because an earlier message of its group failed or is slow.
+	TooOld     bool // It is older than the window, and AcceptOlderThanWindow let it pass.
+	Limited    bool // KeyLimit delayed it.
+	PathCheck  bool // It was a test message of package pathcheck.
+	Unsent     bool // Its outgoing messages could not be sent, or the sending could not be recorded.
+	Sent       int  // the number of outgoing messages that were sent
+
+	WouldHave Verdict // set only in observe-only mode, and only if the delivery had its turn
 }
 
-// LogValue implements [slog.LogValuer]: a handler would else encode the key with its ID.
+// A Verdict says what a consumer in observe-only mode would otherwise have done.
+type Verdict struct {
+	Disposition queue.Disposition // 0: it would have waited for the store
+	Reason      string            // a code of package deadletter or observe, or empty
+	Runs        bool              // The handler would have run.
+	Err         error             // the refusal or the store's error
+}
+
+// LogValue implements [slog.LogValuer]. It hides the raw key and leaves out what did not happen.
 func (e Event) LogValue() slog.Value {
 	attrs := []slog.Attr{
-		slog.Any("key", e.Key), slog.String("message_id", e.MessageID), slog.String("disposition", e.Disposition.String()),
-		slog.Bool("ran", e.Ran), slog.Bool("replayed", e.Replayed), slog.Duration("duration", e.Duration),
+		slog.Any("key", e.Key), slog.String("message_id", e.MessageID),
+		slog.String("disposition", e.Disposition.String()), slog.Bool("ran", e.Ran),
+		slog.Bool("replayed", e.Replayed), slog.Duration("duration", e.Duration),
 	}
-	if e.Outcome != 0 {
-		attrs = append(attrs, slog.String("outcome", e.Outcome.String()))
+	add := func(happened bool, a slog.Attr) {
+		if happened {
+			attrs = append(attrs, a)
+		}
 	}
-	if e.HandedBack {
-		attrs = append(attrs, slog.Bool("handed_back", true))
-	}
-	if e.Limited {
-		attrs = append(attrs, slog.Bool("limited", true))
-	}
-	if e.Sent > 0 {
-		attrs = append(attrs, slog.Int("sent", e.Sent))
-	}
-	if e.Unsent {
-		attrs = append(attrs, slog.Bool("unsent", true))
-	}
-	if e.Reason != "" {
-		attrs = append(attrs, slog.String("reason", e.Reason))
-	}
-	if e.WouldHave != (Verdict{}) {
-		attrs = append(attrs, slog.Group("would_have", "disposition", e.WouldHave.Disposition.String(), "reason", e.WouldHave.Reason, "runs", e.WouldHave.Runs))
-	}
-	if e.Err != nil {
-		attrs = append(attrs, slog.Any("err", e.Err))
-	}
+	add(e.Outcome != 0, slog.String("outcome", e.Outcome.String()))
+	add(e.HandedBack, slog.Bool("handed_back", true))
+	add(e.Limited, slog.Bool("limited", true))
+	add(e.Sent > 0, slog.Int("sent", e.Sent))
+	add(e.Unsent, slog.Bool("unsent", true))
+	add(e.Reason != "", slog.String("reason", e.Reason))
+	v := e.WouldHave
+	add(v != Verdict{},
+		slog.Group("would_have", "disposition", v.Disposition.String(), "reason", v.Reason, "runs", v.Runs))
+	add(e.Err != nil, slog.Any("err", e.Err))
 	return slog.GroupValue(attrs...)
 }
-
-// A Verdict is what the usual mode would have done with a delivery of a consumer in observe-only mode. It is zero for a delivery
-// that was not started.
-type Verdict struct {
-	// Disposition; 0 with the reason store_unavailable: it would have been kept until the store answers.
-	Disposition queue.Disposition
-	// Reason of the dead letter, or why the handler would not have been run: a Reason or Withheld constant. Empty: neither.
-	Reason string
-	// Runs: the handler would have been run.
-	Runs bool
-	// Err is the refusal's or the store's, if there is one.
-	Err error
-}
-
-// Reasons of a [Verdict] beside those of a [DeadLetter].
-const (
-	WithheldReplay      = "replayed"            // answered from the stored result
-	WithheldBusy        = "request_in_progress" // another run of the key goes on
-	WithheldNewerSchema = "newer_schema"        // left to a worker of the newer release
-	WithheldStore       = "store_unavailable"
-)

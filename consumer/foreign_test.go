@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
 func TestUSR21_ForeignDrainingErrorHasABackoff(t *testing.T) {
 	for _, observeOnly := range []string{"", "a trial"} {
 		inBubble(t, func(t *testing.T, r *rig) {
-			r.cfg.ObserveOnly = observeOnly
+			r.cfg.ObserveOnly = observe.Only(observeOnly)
 			r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 				if r.ran("k") > 1 {
 					return "done", nil

@@ -453,7 +453,7 @@ func TestPendingGroupsNames(t *testing.T) {
 			t.Errorf("got %q, want %q", p.String(), want)
 		}
 	}
-	_, err := consumer.New(operation, newQueue(time.Minute), memory.New(), consumer.Raw(nil), consumer.Config{OnAbandoned: dedupe.Rerun, PendingGroups: 7})
+	_, err := consumer.New(operation, newQueue(time.Minute), memory.New(), consumer.Raw(nil), consumer.Config{OnAbandoned: dedupe.Rerun, Advanced: consumer.Advanced{PendingGroups: 7}})
 	if err == nil || !strings.Contains(err.Error(), "PendingBlock or PendingSkip") {
 		t.Errorf("got %v, want the choices named", err)
 	}

@@ -16,20 +16,19 @@ import (
 
 // A Handler decodes a message and performs its operation. Make one with [JSON], [Decode] or [Raw].
 //
-// What the handler's error says of the effect decides what becomes of the operation: see dedupe.NotCommitted,
-// dedupe.Permanent, dedupe.Unknown and dedupe.RetryAfter. A delay that is longer than the source can keep a message away ends
-// early, with the next attempt: on SQS after twelve hours.
+// Mark an error to say what happened to the effect: see [dedupe.NotCommitted], [dedupe.Permanent], [dedupe.Unknown]
+// and [dedupe.RetryAfter]. A source may cap the delay of a retry. SQS allows 12 hours.
 type Handler struct {
-	format  fingerprint.Format
-	prepare func(*queue.Message) (dedupe.Handler, error)
+	format fingerprint.Format
+	decode func(*queue.Message) (dedupe.Handler, error)
 }
 
-// JSON makes a handler for bodies that are one JSON value each. What f returns is stored as JSON and replayed to
-// duplicates. A body that is no such value, or does not fit T, is dead-lettered before anything is claimed.
+// JSON makes a handler for bodies that are one JSON value each. The result of f is stored as JSON.
+// A body that does not fit T is dead-lettered before anything is claimed.
 // Where T holds an interface, as map[string]any does, numbers arrive as [json.Number].
 func JSON[T, R any](f func(ctx context.Context, op *dedupe.Operation, v T) (R, error)) Handler {
 	if f == nil {
-		return Handler{} // which New refuses
+		return Handler{} // New reports it.
 	}
 	// Only a Decoder keeps numbers exact inside an interface, but Unmarshal allocates less.
 	untyped := holdsInterface(reflect.TypeFor[T](), map[reflect.Type]bool{})
@@ -41,7 +40,7 @@ func JSON[T, R any](f func(ctx context.Context, op *dedupe.Operation, v T) (R, e
 		if !untyped && json.Unmarshal(m.Body, &v) == nil {
 			return v, nil
 		}
-		v = *new(T) // the decoder says better where the fault is
+		v = *new(T) // Unmarshal may have filled in a part.
 		dec := json.NewDecoder(bytes.NewReader(m.Body))
 		dec.UseNumber()
 		if err := dec.Decode(&v); err != nil {
@@ -74,10 +73,10 @@ func holdsInterface(t reflect.Type, seen map[reflect.Type]bool) bool {
 	return t.Kind() == reflect.Interface
 }
 
-// errEmpty: a Kafka record without a value is often a tombstone, which means a deletion.
+// errEmpty gives advice, because an empty Kafka record is often a tombstone.
 var errEmpty = errors.New("the message has no body, or an empty one; where that has a meaning, use Decode or Raw")
 
-// jsonFault says what is wrong without quoting the body, which the texts of encoding/json do in part.
+// jsonFault says what is wrong without quoting the body, as the errors of encoding/json can.
 func jsonFault(err error) error {
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		return fmt.Errorf("the value at byte %d does not fit the type %s asked for", e.Offset, e.Type)
@@ -103,13 +102,15 @@ func jsonFault(err error) error {
 // This counts as a failed attempt without effect, in every mode. [dedupe.NotCommitted] does the same.
 //
 // The fingerprint covers the body's bytes, or its JSON value if Fingerprint in [Config].Ledger sets Volatile or Select.
-func Decode[T, R any](decode func(*queue.Message) (T, error), f func(ctx context.Context, op *dedupe.Operation, v T) (R, error)) Handler {
+func Decode[T, R any](
+	decode func(*queue.Message) (T, error), f func(ctx context.Context, op *dedupe.Operation, v T) (R, error),
+) Handler {
 	if decode == nil || f == nil {
-		return Handler{} // which New refuses
+		return Handler{} // New reports it.
 	}
-	return Handler{format: fingerprint.Raw, prepare: func(m *queue.Message) (dedupe.Handler, error) {
+	return Handler{format: fingerprint.Raw, decode: func(m *queue.Message) (dedupe.Handler, error) {
 		sent := m.Body
-		m.Body = bytes.Clone(sent) // a decoder may open what is sealed in place: the fingerprint is taken later, and after an outage it decodes again
+		m.Body = bytes.Clone(sent) // The decoder may decrypt in place, but the original is needed again.
 		v, err := decode(m)
 		m.Body = sent
 		if err != nil && dedupe.AsksForRetry(err) {
@@ -128,14 +129,22 @@ func Decode[T, R any](decode func(*queue.Message) (T, error), f func(ctx context
 	}}
 }
 
+// failedDecoding stands in for the handler of a message that could not be decoded.
+// The record then counts and bounds the attempts, as for any other failure.
+func failedDecoding(err error) dedupe.Handler {
+	return func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+		return dedupe.Result{}, dedupe.NotCommitted(fmt.Errorf("decoding the message: %w", err))
+	}
+}
+
 // Raw makes a handler that gets the whole message. The request's fingerprint is taken of the body's bytes.
 func Raw(f func(ctx context.Context, op *dedupe.Operation, m *queue.Message) (dedupe.Result, error)) Handler {
-	return Decode(func(m *queue.Message) (*queue.Message, error) { return m, nil }, f) // nil is refused there
+	return Decode(func(m *queue.Message) (*queue.Message, error) { return m, nil }, f)
 }
 
 type messageKey struct{}
 
-// FromContext gives the message that a handler runs for; nil outside a consumer.
+// FromContext returns the message that a handler runs for, or nil outside a consumer.
 func FromContext(ctx context.Context) *queue.Message {
 	m, _ := ctx.Value(messageKey{}).(*queue.Message)
 	return m

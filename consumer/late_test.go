@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/queue"
@@ -101,10 +102,10 @@ func openInPlace(m *queue.Message) (string, error) {
 func TestDecoderMayWorkInPlace(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		rules := fingerprint.Config{Format: fingerprint.Raw}
-		work := func(id, observe string, during func()) {
+		work := func(id, trial string, during func()) {
 			c, err := consumer.New(operation, r.queue, r.store, consumer.Decode(openInPlace, func(ctx context.Context, op *dedupe.Operation, _ string) (string, error) {
 				return r.run(ctx, op, order{})
-			}), consumer.Config{OnAbandoned: dedupe.Rerun, ObserveOnly: observe, Ledger: dedupe.Config{Fingerprint: rules}})
+			}), consumer.Config{OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Fingerprint: rules}, Advanced: consumer.Advanced{ObserveOnly: observe.Only(trial)}})
 			if err != nil {
 				t.Fatal(err)
 			}

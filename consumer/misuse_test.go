@@ -31,8 +31,10 @@ func TestSettingsWithoutMeasure(t *testing.T) {
 	t.Parallel()
 	const huge = time.Duration(math.MaxInt64)
 	for name, cfg := range map[string]consumer.Config{
-		"Workers": {Workers: math.MaxInt}, "Drain": {Drain: huge}, "BackoffMax": {BackoffMax: huge}, "PendingBackoffMax": {PendingBackoffMax: huge},
-		"PendingBound": {PendingBound: huge},
+		"Workers": {Workers: math.MaxInt}, "Drain": {Drain: huge},
+		"BackoffMax":        {Advanced: consumer.Advanced{BackoffMax: huge}},
+		"PendingBackoffMax": {Advanced: consumer.Advanced{PendingBackoffMax: huge}},
+		"PendingBound":      {Advanced: consumer.Advanced{PendingBound: huge}},
 	} {
 		cfg.OnAbandoned = dedupe.Rerun
 		if _, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), cfg); err == nil || !strings.Contains(err.Error(), name+" is") {

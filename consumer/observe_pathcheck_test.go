@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/pathcheck"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -27,7 +27,7 @@ func TestObserveOnlyPathCheckHoldsNoSlot(t *testing.T) {
 	observing(t, func(t *testing.T, r *rig) {
 		r.cfg.Workers = 1
 		r.refuses("swap completed")
-		check := newCheck(t, consumer.PathCheckConfig{})
+		check := newCheck(t, pathcheck.Config{})
 		r.queue.send(checkMessage(check))
 		w := r.start()
 		elapse(time.Second / 2)
@@ -52,7 +52,7 @@ func TestObserveOnlyPathChecksPassAStoreThatHangs(t *testing.T) {
 		r.cfg.Workers = 1
 		r.store.takes = time.Hour
 		for i := range 10 {
-			m := checkMessage(newCheck(t, consumer.PathCheckConfig{}))
+			m := checkMessage(newCheck(t, pathcheck.Config{}))
 			m.ID = fmt.Sprint("check", i)
 			r.queue.send(m)
 		}
@@ -76,7 +76,7 @@ func TestObserveOnlyPathCheckGivesALateClaimBack(t *testing.T) {
 			}
 			return nil
 		})
-		check := newCheck(t, consumer.PathCheckConfig{})
+		check := newCheck(t, pathcheck.Config{})
 		r.queue.send(checkMessage(check))
 		w := r.start()
 		elapse(10 * time.Second) // a lease is a minute
@@ -100,7 +100,7 @@ func TestObserveOnlyPathCheckHoldsNoGroup(t *testing.T) {
 				if refused == "" {
 					r.store.fail(errBroken)
 				}
-				check := newCheck(t, consumer.PathCheckConfig{})
+				check := newCheck(t, pathcheck.Config{})
 				r.queue.send(inGroup("g", checkMessage(check)), inGroup("g", message("k", `{"amount":1}`)))
 				w := r.start()
 				elapse(5 * time.Second)
@@ -125,7 +125,7 @@ func TestObserveOnlyPathCheckHoldsNoGroup(t *testing.T) {
 func TestObserveOnlyPathCheckGoesBackAtAStop(t *testing.T) {
 	observing(t, func(t *testing.T, r *rig) {
 		r.store.takes = time.Hour
-		check := newCheck(t, consumer.PathCheckConfig{})
+		check := newCheck(t, pathcheck.Config{})
 		r.queue.send(inGroup("g", checkMessage(check)))
 		w := r.start()
 		elapse(time.Second / 2)

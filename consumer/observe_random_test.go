@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/seedtest"
 	store "github.com/claimonce/claimonce/store/memory"
@@ -46,7 +47,7 @@ func observeRandomFaults(t *testing.T, seed uint64, groups int) {
 	for i := range messages {
 		m := memory.Message{Body: fmt.Appendf(nil, `{"amount":%d}`, i%3), Attributes: map[string]string{}}
 		if i%4 > 0 {
-			m.Attributes[consumer.DefaultKeyAttribute] = fmt.Sprint("k", i%20)
+			m.Attributes["Idempotency-Key"] = fmt.Sprint("k", i%20)
 		}
 		if groups > 0 {
 			m.Group = fmt.Sprint("g", i%groups)
@@ -82,13 +83,16 @@ func observeRandomFaults(t *testing.T, seed uint64, groups int) {
 		done[id] = true
 		return "done", nil
 	}
+	var tally observe.Tally
 	w, err := consumer.New(operation, queue.Source(), hangingStore{flakyStore{records, d}}, consumer.JSON(handle), consumer.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun, Workers: 8, ObserveOnly: "a trial", Ledger: dedupe.Config{AttemptBound: 1, Lease: 30 * time.Second},
-		Observe: func(_ context.Context, e consumer.Event) {
+		OnAbandoned: dedupe.RerunUnlessBegun, Workers: 8, Ledger: dedupe.Config{AttemptBound: 1, Lease: 30 * time.Second},
+		Observe: func(ctx context.Context, e consumer.Event) {
+			tally.Observe(ctx, e)
 			mu.Lock()
 			defer mu.Unlock()
 			events = append(events, e)
 		},
+		Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -106,7 +110,7 @@ func observeRandomFaults(t *testing.T, seed uint64, groups int) {
 	for _, n := range runs {
 		total += n
 	}
-	n := w.Counts()
+	n := tally.Counts()
 	if int64(total) != n.Ran || n.WouldHave.Ran == 0 || n.WouldHave.Withheld[deadletter.MissingKey] == 0 || n.WouldHave.Waited == 0 {
 		t.Errorf("%d handlers ran; counts\n%s", total, n)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -21,7 +22,7 @@ import (
 func observing(t *testing.T, f func(t *testing.T, r *rig)) {
 	t.Helper()
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.ObserveOnly = "a trial"
+		r.cfg.ObserveOnly = observe.Only("a trial")
 		f(t, r)
 	})
 }
@@ -42,7 +43,7 @@ func (r *rig) settledRecord(id string, state dedupe.State) dedupe.Record {
 
 // Whatever the usual mode would refuse, withhold or answer itself runs, once for each delivery, and is acked.
 func TestObserveOnlyRunsEverything(t *testing.T) {
-	key := consumer.DefaultKeyAttribute
+	key := queue.DefaultKeyAttribute
 	stored := func(state dedupe.State) func(*rig) {
 		return func(r *rig) { r.store.put(r.settledRecord("k", state)) }
 	}
@@ -60,9 +61,9 @@ func TestObserveOnlyRunsEverything(t *testing.T) {
 		{"no time", created("yesterday"), nil, queue.DeadLettered, deadletter.MalformedCreated},
 		{"no digest", body(`{"amount":1,"amount":2}`), nil, queue.DeadLettered, deadletter.MalformedBody},
 		{"not read by the source", func(m *queue.Message) { m.Fault = errBroken }, nil, queue.DeadLettered, deadletter.MalformedBody},
-		{"completed", nil, stored(dedupe.StateCompleted), queue.Acked, consumer.WithheldReplay},
+		{"completed", nil, stored(dedupe.StateCompleted), queue.Acked, observe.Replayed},
 		{"failed", nil, stored(dedupe.StateFailed), queue.DeadLettered, deadletter.Failed},
-		{"in progress", nil, stored(dedupe.StateInProgress), queue.Nacked, consumer.WithheldBusy},
+		{"in progress", nil, stored(dedupe.StateInProgress), queue.Nacked, observe.Busy},
 		{"unknown", nil, stored(dedupe.StateUnknown), queue.Nacked, deadletter.Pending},
 		{"unknown for days", nil, func(r *rig) {
 			rec := r.settledRecord("k", dedupe.StateUnknown)
@@ -71,9 +72,9 @@ func TestObserveOnlyRunsEverything(t *testing.T) {
 		}, queue.DeadLettered, deadletter.Pending},
 		{"another request", body(`{"amount":2}`), stored(dedupe.StateCompleted), queue.DeadLettered, deadletter.KeyReuse},
 		{"exhausted", nil, func(r *rig) { r.store.put(r.abandoned("k", dedupe.Rerun, 5)) }, queue.DeadLettered, deadletter.Exhausted},
-		{"newer schema", nil, func(r *rig) { r.store.fail(dedupe.ErrNewerSchema) }, queue.Nacked, consumer.WithheldNewerSchema},
-		{"store out", nil, func(r *rig) { r.store.fail(errBroken) }, 0, consumer.WithheldStore},
-		{"store broken", nil, func(r *rig) { r.store.script(func(string, string, dedupe.Record) error { panic("a nil map") }, nil) }, 0, consumer.WithheldStore},
+		{"newer schema", nil, func(r *rig) { r.store.fail(dedupe.ErrNewerSchema) }, queue.Nacked, observe.NewerSchema},
+		{"store out", nil, func(r *rig) { r.store.fail(errBroken) }, 0, observe.StoreUnavailable},
+		{"store broken", nil, func(r *rig) { r.store.script(func(string, string, dedupe.Record) error { panic("a nil map") }, nil) }, 0, observe.StoreUnavailable},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			observing(t, func(t *testing.T, r *rig) {
@@ -139,7 +140,7 @@ func TestObserveOnlyRecordsOutcomes(t *testing.T) {
 		elapse(time.Second)
 		w.stop()
 		r.wantRuns("k", 2)
-		if e := r.first("again"); e.WouldHave.Reason != consumer.WithheldReplay || e.Outcome != dedupe.OutcomeReplay || e.Replayed {
+		if e := r.first("again"); e.WouldHave.Reason != observe.Replayed || e.Outcome != dedupe.OutcomeReplay || e.Replayed {
 			t.Errorf("told %+v, want a claim that was answered with a replay, and a run", e)
 		}
 		r.wantEmpty()
@@ -343,7 +344,7 @@ func TestObserveOnlyLetsCopiesRunTogether(t *testing.T) {
 		elapse(time.Minute)
 		w.stop()
 		r.wantEmpty()
-		if n := w.Counts(); n.Nacked != 0 || n.WouldHave.Withheld[consumer.WithheldBusy] != 1 || n.WouldHave.Ran != 1 {
+		if n := w.Counts(); n.Nacked != 0 || n.WouldHave.Withheld[observe.Busy] != 1 || n.WouldHave.Ran != 1 {
 			t.Errorf("counts %+v, want one that would have run and one that would have waited", n)
 		}
 	})
@@ -482,7 +483,7 @@ func TestVerdictsAreForObserveOnly(t *testing.T) {
 			}
 		}
 		n := w.Counts()
-		if w := n.WouldHave; w.Ran+w.Acked+w.Nacked+w.Left+w.Waited != 0 || len(w.Withheld)+len(w.DeadLettered) != 0 {
+		if w := n.WouldHave; w.Ran+w.Acked+w.Nacked+w.Abandoned+w.Waited != 0 || len(w.Withheld)+len(w.DeadLettered) != 0 {
 			t.Errorf("would have %+v in the usual mode", w)
 		}
 		if strings.Contains(n.String(), "would have") {

@@ -31,7 +31,7 @@ func TestObserveOnlySuccessSettlesWhatWasLeftOpen(t *testing.T) {
 					r.wantRuns("k", 1)
 					r.wantEmpty()
 					r.wantState("k", dedupe.StateCompleted)
-					r.cfg.ObserveOnly = ""
+					r.cfg.ObserveOnly = nil
 					again := message("k", `{"amount":1}`)
 					again.ID = "again"
 					r.queue.send(again)

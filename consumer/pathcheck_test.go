@@ -13,14 +13,17 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/consumer/observe"
+	"github.com/claimonce/claimonce/consumer/pathcheck"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 	store "github.com/claimonce/claimonce/store/memory"
 )
 
-func newCheck(t *testing.T, cfg consumer.PathCheckConfig) *consumer.PathCheck {
+func newCheck(t *testing.T, cfg pathcheck.Config) *pathcheck.Check {
 	t.Helper()
-	check, err := consumer.NewPathCheck(operation, cfg)
+	check, err := pathcheck.New(operation, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,12 +31,12 @@ func newCheck(t *testing.T, cfg consumer.PathCheckConfig) *consumer.PathCheck {
 }
 
 // checkMessage is what the application sends.
-func checkMessage(check *consumer.PathCheck) queue.Message {
+func checkMessage(check *pathcheck.Check) queue.Message {
 	return queue.Message{ID: "check", Attributes: check.Attributes(), Body: check.Body(), SentAt: time.Now()}
 }
 
 // await asks for a minute.
-func await(t *testing.T, check *consumer.PathCheck, s dedupe.Store) (consumer.Arrival, error) {
+func await(t *testing.T, check *pathcheck.Check, s dedupe.Store) (pathcheck.Arrival, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -49,7 +52,7 @@ func (r *rig) wantNoHandler() {
 
 // What a path does to the message is told for key, tenant and time, whatever is left of them, and the handler is not run.
 func TestPathCheckTellsWhatArrived(t *testing.T) {
-	const equal, missing, changed = consumer.ArrivedEqual, consumer.ArrivedMissing, consumer.ArrivedChanged
+	const equal, missing, changed = pathcheck.Equal, pathcheck.Missing, pathcheck.Changed
 	strip := func(names ...string) func(*queue.Message) {
 		return func(m *queue.Message) {
 			m.Attributes = slices.DeleteFunc(m.Attributes, func(a queue.Attribute) bool { return slices.Contains(names, a.Name) })
@@ -66,14 +69,14 @@ func TestPathCheckTellsWhatArrived(t *testing.T) {
 		name              string
 		bridge            func(*queue.Message)
 		cfg               func(*consumer.Config)
-		key, tenant, time consumer.ArrivalState
+		key, tenant, time pathcheck.State
 	}{
 		{"nothing", func(*queue.Message) {}, nil, equal, equal, equal},
 		{"other case of names", edit(func(a *queue.Attribute) { a.Name = strings.ToUpper(a.Name) }), nil, equal, equal, equal},
 		{"all stripped", attrs(), nil, missing, missing, missing},
-		{"key stripped", strip(consumer.DefaultKeyAttribute), nil, missing, equal, equal},
+		{"key stripped", strip(queue.DefaultKeyAttribute), nil, missing, equal, equal},
 		{"tenant stripped", strip("Tenant"), nil, equal, missing, equal},
-		{"time stripped", strip(consumer.DefaultCreatedAtAttribute), nil, equal, equal, missing},
+		{"time stripped", strip(queue.DefaultCreatedAtAttribute), nil, equal, equal, missing},
 		{"values quoted", edit(func(a *queue.Attribute) { a.Value = fmt.Appendf(nil, "%q", a.Value) }), nil, changed, changed, changed},
 		{"declared binary", edit(func(a *queue.Attribute) { a.Binary = true }), nil, changed, changed, changed},
 		{"names changed", edit(func(a *queue.Attribute) { a.Name = "X-" + a.Name }), nil, missing, missing, missing},
@@ -81,8 +84,8 @@ func TestPathCheckTellsWhatArrived(t *testing.T) {
 			"old name", edit(func(a *queue.Attribute) { a.Name = strings.Replace(a.Name, "Idempotency", "X-Idempotency", 1) }),
 			func(c *consumer.Config) { c.OldKeyAttribute = "X-Idempotency-Key" }, equal, equal, equal,
 		},
-		{"message id as key", func(*queue.Message) {}, func(c *consumer.Config) { c.MessageIDAsKey = true }, consumer.ArrivedIgnored, equal, equal},
-		{"fixed tenant", func(*queue.Message) {}, func(c *consumer.Config) { c.Tenant = consumer.FixedTenant("acme") }, equal, consumer.ArrivedIgnored, equal},
+		{"message id as key", func(*queue.Message) {}, func(c *consumer.Config) { c.MessageIDAsKey = true }, pathcheck.Ignored, equal, equal},
+		{"fixed tenant", func(*queue.Message) {}, func(c *consumer.Config) { c.Tenant = consumer.FixedTenant("acme") }, equal, pathcheck.Ignored, equal},
 		{"body written anew", func(m *queue.Message) {
 			var v map[string]any
 			if err := json.Unmarshal(m.Body, &v); err != nil {
@@ -91,16 +94,16 @@ func TestPathCheckTellsWhatArrived(t *testing.T) {
 			m.Body, _ = json.MarshalIndent(v, "", "\t") // sorted names, other white space
 		}, nil, equal, equal, equal},
 	} {
-		for _, observe := range []string{"", "a trial"} {
-			t.Run(c.name+" "+observe, func(t *testing.T) {
+		for _, trial := range []string{"", "a trial"} {
+			t.Run(c.name+" "+trial, func(t *testing.T) {
 				inBubble(t, func(t *testing.T, r *rig) {
 					log := &page{}
 					r.cfg.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-					r.cfg.Tenant, r.cfg.ObserveOnly = consumer.TenantAttribute("Tenant"), observe
+					r.cfg.Tenant, r.cfg.ObserveOnly = consumer.TenantAttribute("Tenant"), observe.Only(trial)
 					if c.cfg != nil {
 						c.cfg(&r.cfg)
 					}
-					check := newCheck(t, consumer.PathCheckConfig{TenantAttribute: "Tenant"})
+					check := newCheck(t, pathcheck.Config{TenantAttribute: "Tenant"})
 					m := checkMessage(check)
 					c.bridge(&m)
 					r.queue.send(m)
@@ -124,7 +127,7 @@ func TestPathCheckTellsWhatArrived(t *testing.T) {
 					if e := r.first("check"); !e.PathCheck || e.Disposition != queue.Acked || e.WouldHave != (consumer.Verdict{}) {
 						t.Errorf("told %+v, want a path check that was acked", e)
 					}
-					if n := w.Counts(); n.PathChecks != 1 || n.MissingKeys != 0 || n.Ran != 0 {
+					if n := w.Counts(); n.PathChecks != 1 || n.Refused[deadletter.MissingKey] != 0 || n.Ran != 0 {
 						t.Errorf("counts %+v, want one path check and nothing else", n)
 					}
 					for _, secret := range m.Attributes {
@@ -141,7 +144,7 @@ func TestPathCheckTellsWhatArrived(t *testing.T) {
 // Another delivery of it is acked, and the first answer stands.
 func TestPathCheckIsAnsweredOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		check := newCheck(t, consumer.PathCheckConfig{})
+		check := newCheck(t, pathcheck.Config{})
 		again := checkMessage(check)
 		again.ID, again.Attributes = "again", nil
 		w := r.start()
@@ -151,7 +154,7 @@ func TestPathCheckIsAnsweredOnce(t *testing.T) {
 		elapse(time.Second)
 		w.stop()
 		r.wantEmpty()
-		if a, err := await(t, check, r.store); err != nil || !a.OK() || a.Tenant.State != consumer.ArrivedUnused {
+		if a, err := await(t, check, r.store); err != nil || !a.OK() || a.Tenant.State != pathcheck.Unused {
 			t.Errorf("got %v and %v, want the first answer", a, err)
 		}
 	})
@@ -159,11 +162,11 @@ func TestPathCheckIsAnsweredOnce(t *testing.T) {
 
 // A store that is out for a while delays the answer; the message is kept meanwhile.
 func TestPathCheckWaitsForTheStore(t *testing.T) {
-	for _, observe := range []string{"", "a trial"} {
+	for _, trial := range []string{"", "a trial"} {
 		inBubble(t, func(t *testing.T, r *rig) {
-			r.cfg.ObserveOnly = observe
+			r.cfg.ObserveOnly = observe.Only(trial)
 			r.store.fail(errBroken)
-			check := newCheck(t, consumer.PathCheckConfig{})
+			check := newCheck(t, pathcheck.Config{})
 			r.queue.send(checkMessage(check))
 			w := r.start()
 			elapse(20 * time.Second)
@@ -184,12 +187,12 @@ func TestPathCheckWaitsForTheStore(t *testing.T) {
 func TestPathCheckWithoutTheTenantThatIsAskedFor(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.Tenant = consumer.TenantAttribute("Tenant")
-		check := newCheck(t, consumer.PathCheckConfig{})
+		check := newCheck(t, pathcheck.Config{})
 		r.queue.send(checkMessage(check))
 		w := r.start()
 		a, err := await(t, check, r.store)
 		w.stop()
-		if err != nil || a.Tenant.State != consumer.ArrivedMissing || !strings.Contains(a.String(), "TenantAttribute") {
+		if err != nil || a.Tenant.State != pathcheck.Missing || !strings.Contains(a.String(), "TenantAttribute") {
 			t.Errorf("got %v and %v, want what to set", a, err)
 		}
 	})
@@ -198,9 +201,9 @@ func TestPathCheckWithoutTheTenantThatIsAskedFor(t *testing.T) {
 // Where no worker answers, the error says where to look, and a later try may succeed.
 func TestPathCheckSaysWhereToLook(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		check := newCheck(t, consumer.PathCheckConfig{})
+		check := newCheck(t, pathcheck.Config{})
 		_, err := await(t, check, r.store)
-		if !errors.Is(err, consumer.ErrNotArrived) || !errors.Is(err, context.DeadlineExceeded) {
+		if !errors.Is(err, pathcheck.ErrNotArrived) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("got %v, want not arrived in time", err)
 		}
 		for _, want := range []string{`"pay"`, "1m0s", "dead letters", "filter policies", "workers of this operation run", "this store"} {
@@ -212,11 +215,11 @@ func TestPathCheckSaysWhereToLook(t *testing.T) {
 			t.Errorf("the store was asked %d times in a minute, want a back-off to two seconds", n)
 		}
 		r.store.fail(errBroken)
-		if _, err := await(t, check, r.store); !errors.Is(err, errBroken) || !errors.Is(err, consumer.ErrNotArrived) {
+		if _, err := await(t, check, r.store); !errors.Is(err, errBroken) || !errors.Is(err, pathcheck.ErrNotArrived) {
 			t.Errorf("got %v, want the store's own error in it", err)
 		}
 		r.store.fail(dedupe.ErrSetup)
-		if _, err := await(t, check, r.store); !errors.Is(err, dedupe.ErrSetup) || errors.Is(err, consumer.ErrNotArrived) {
+		if _, err := await(t, check, r.store); !errors.Is(err, dedupe.ErrSetup) || errors.Is(err, pathcheck.ErrNotArrived) {
 			t.Errorf("got %v, want it to end at once with what only a person can mend", err)
 		}
 		r.store.script(nil, nil)
@@ -238,11 +241,11 @@ func TestPathCheckTellsOfAnAnswerOnItsWay(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		check := newCheck(t, consumer.PathCheckConfig{})
+		check := newCheck(t, pathcheck.Config{})
 		r.queue.send(checkMessage(check))
 		w := r.start()
 		_, err := await(t, check, r.store)
-		if !errors.Is(err, consumer.ErrNotArrived) || !strings.Contains(err.Error(), "the message arrived") {
+		if !errors.Is(err, pathcheck.ErrNotArrived) || !strings.Contains(err.Error(), "the message arrived") {
 			t.Errorf("got %v, want that it arrived", err)
 		}
 		r.store.script(nil, nil)
@@ -257,7 +260,7 @@ func TestPathCheckTellsOfAnAnswerOnItsWay(t *testing.T) {
 // Only the strict form is a check: what an application sends is never swallowed.
 func TestPathCheckSwallowsNothingElse(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		form := string(newCheck(t, consumer.PathCheckConfig{}).Body())
+		form := string(newCheck(t, pathcheck.Config{}).Body())
 		for i, body := range []string{
 			`{"amount":1,"claimonce-path-check":"AAAAAAAAAAAAAAAAAAAAAA"}`,
 			`{"claimonce-path-check":"AAAAAAAAAAAAAAAAAAAAAA"}`,
@@ -289,18 +292,18 @@ func TestPathCheckRefusesWhatCannotBeSent(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		operation string
-		cfg       consumer.PathCheckConfig
+		cfg       pathcheck.Config
 		want      string
 	}{
-		{"", consumer.PathCheckConfig{}, "operation"},
-		{"pay", consumer.PathCheckConfig{Tenant: "acme"}, "TenantAttribute"},
-		{"pay", consumer.PathCheckConfig{TenantAttribute: "T", Tenant: strings.Repeat("t", 129)}, "tenant"},
+		{"", pathcheck.Config{}, "operation"},
+		{"pay", pathcheck.Config{Tenant: "acme"}, "TenantAttribute"},
+		{"pay", pathcheck.Config{TenantAttribute: "T", Tenant: strings.Repeat("t", 129)}, "tenant"},
 	} {
-		if _, err := consumer.NewPathCheck(c.operation, c.cfg); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := pathcheck.New(c.operation, c.cfg); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%q %+v: got %v, want an error that names %s", c.operation, c.cfg, err, c.want)
 		}
 	}
-	a, b := newCheck(t, consumer.PathCheckConfig{}), newCheck(t, consumer.PathCheckConfig{})
+	a, b := newCheck(t, pathcheck.Config{}), newCheck(t, pathcheck.Config{})
 	if string(a.Body()) == string(b.Body()) {
 		t.Error("two checks have one body")
 	}
@@ -318,7 +321,7 @@ func TestPathCheckInMemory(t *testing.T) {
 		}
 		running := startWorker(t, w)
 		for _, stripped := range []bool{false, true} {
-			check := newCheck(t, consumer.PathCheckConfig{TenantAttribute: "Tenant", Tenant: "acme"})
+			check := newCheck(t, pathcheck.Config{TenantAttribute: "Tenant", Tenant: "acme"})
 			m := memory.Message{Body: check.Body(), Attributes: map[string]string{}}
 			for _, a := range check.Attributes() {
 				if !stripped || a.Name != "Tenant" {

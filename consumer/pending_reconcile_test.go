@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
@@ -138,16 +138,16 @@ func TestReconcilerInCountsAndHealth(t *testing.T) {
 		}
 		w := r.start()
 		elapse(3 * time.Minute)
-		if h := w.Health(); !h.Reconciling || h.HungQuestions != 1 || !h.Ready() {
+		if h := w.Health(); !h.Reconciling || h.Reconciled.HungNow != 1 || !h.Ready() {
 			t.Errorf("health %+v, want it reconciling, with one question that hangs", h)
 		}
-		if n := w.Counts().Reconciled; n.Completed != 1 || n.Hung != 1 {
+		if n := w.Health().Reconciled; n.Completed != 1 || n.Hung != 1 {
 			t.Errorf("counts %+v, want one completed and one that hangs", n)
 		}
 		close(release)
 		elapse(time.Minute)
-		if h := w.Health(); h.HungQuestions != 0 {
-			t.Errorf("%d questions hang, want none", h.HungQuestions)
+		if h := w.Health(); h.Reconciled.HungNow != 0 {
+			t.Errorf("%d questions hang, want none", h.Reconciled.HungNow)
 		}
 		w.stop()
 		if w.Health().Reconciling {
@@ -156,19 +156,16 @@ func TestReconcilerInCountsAndHealth(t *testing.T) {
 	})
 }
 
-func TestReportOfCountsTellsOfReconcilerAndSender(t *testing.T) {
+func TestReportOfCountsTellsOfTheSender(t *testing.T) {
 	t.Parallel()
-	c := consumer.Counts{Sent: 4711, Unsent: 4712, Reconciled: reconcile.Counts{
-		Completed: 4713, Released: 4714, Failed: 4715, Returned: 4716, StillUnknown: 4717, Hung: 4718, Discarded: 4719, GivenUp: 4720,
-		Listed: 4721, Dispatched: 4722, NotSent: 4723, Errors: 4724,
-	}}
-	for n := 4711; n <= 4724; n++ {
+	c := observe.Counts{Sent: 4711, Unsent: 4712}
+	for n := 4711; n <= 4712; n++ {
 		wantInReport(t, c, fmt.Sprint(n), true)
 	}
-	wantInReport(t, consumer.Counts{}, "reconciler", false)
+	wantInReport(t, observe.Counts{}, "outgoing", false)
 }
 
-func wantInReport(t *testing.T, c consumer.Counts, what string, want bool) {
+func wantInReport(t *testing.T, c observe.Counts, what string, want bool) {
 	t.Helper()
 	if strings.Contains(c.String(), what) != want {
 		t.Errorf("%q in the report is not %v:\n%s", what, want, c)

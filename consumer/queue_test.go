@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
@@ -100,7 +99,7 @@ func newQueue(visibility time.Duration) *fakeQueue {
 
 // message makes one with a key; body is JSON.
 func message(key, body string) queue.Message {
-	return queue.Message{ID: "m-" + key, Attributes: []queue.Attribute{attr(consumer.DefaultKeyAttribute, key)}, Body: []byte(body)}
+	return queue.Message{ID: "m-" + key, Attributes: []queue.Attribute{attr(queue.DefaultKeyAttribute, key)}, Body: []byte(body)}
 }
 
 func attr(name, value string) queue.Attribute {

@@ -123,7 +123,7 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 	d := newDice(seed)
 	queue, records := memory.New(memory.Config{}), store.New()
 	for i := range keys * 3 {
-		m := memory.Message{Body: []byte(`{"amount":1}`), Attributes: map[string]string{consumer.DefaultKeyAttribute: fmt.Sprint("k", i%keys)}}
+		m := memory.Message{Body: []byte(`{"amount":1}`), Attributes: map[string]string{"Idempotency-Key": fmt.Sprint("k", i%keys)}}
 		if groups > 0 {
 			m.Group = fmt.Sprint("g", i%keys%groups)
 		}

@@ -34,7 +34,7 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 	b := &moody{dice: newDice(seed), paid: map[string]int{}, replies: map[string]map[string]bool{}}
 	queue, records := memory.New(memory.Config{}), store.New()
 	for i := range keys * 3 {
-		m := memory.Message{Body: []byte(`{"amount":1}`), Attributes: map[string]string{consumer.DefaultKeyAttribute: fmt.Sprint("k", i%keys)}}
+		m := memory.Message{Body: []byte(`{"amount":1}`), Attributes: map[string]string{"Idempotency-Key": fmt.Sprint("k", i%keys)}}
 		if groups > 0 {
 			m.Group = fmt.Sprint("g", i%keys%groups)
 		}
@@ -43,8 +43,9 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 	start := func() *worker {
 		c, err := consumer.New(operation, flakySource{queue.Source(), b.dice}, flakyStore{records, b.dice}, consumer.JSON(b.handle), consumer.Config{
 			OnAbandoned: dedupe.RerunUnlessBegun, Workers: 4, Drain: 5 * time.Second, Ledger: dedupe.Config{AttemptBound: 1000},
-			Sender: outbox.SendFunc(b.send), Reconciler: reconcile.LookUp(b.find),
-			Reconcile: reconcile.Config{ProviderTimeout: mostMoody, AskAfter: 2 * mostMoody, ScanEvery: 10 * time.Minute, Segments: 4},
+			Reconciler: reconcile.LookUp(b.find),
+			Reconcile:  reconcile.Config{ProviderTimeout: mostMoody, AskAfter: 2 * mostMoody, ScanEvery: 10 * time.Minute, Segments: 4},
+			Advanced:   consumer.Advanced{Sender: outbox.SendFunc(b.send)},
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -191,8 +191,8 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 		r.queue.send(message("k", `{"amount":1}`))
 		w := r.start()
 		elapse(time.Minute)
-		if h := w.Health(); h.DisposeFailures != 1 {
-			t.Errorf("%d failures to dispose of messages, want 1", h.DisposeFailures)
+		if h := w.Health(); h.SettleFailures != 1 {
+			t.Errorf("%d failures to dispose of messages, want 1", h.SettleFailures)
 		}
 		w.stop()
 		r.wantRuns("k", 1)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
@@ -39,7 +40,7 @@ func TestLIF04_ReconcilerAnswersTheWaitingMessage(t *testing.T) {
 				r.wantRuns("k", c.runs)
 				r.wantState("k", dedupe.StateCompleted)
 				r.wantEmpty()
-				if n := w.Counts().Reconciled; n.Completed+n.Released != 1 {
+				if n := w.Health().Reconciled; n.Completed+n.Released != 1 {
 					t.Errorf("reconciled %+v, want one settled", n)
 				}
 			})
@@ -52,7 +53,7 @@ func TestReconcilerInTheConfiguration(t *testing.T) {
 	by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) { return reconcile.Answer{}, nil })
 	good := reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
 	for want, cfg := range map[string]consumer.Config{
-		"ObserveOnly excludes Reconciler": {Reconciler: by, Reconcile: good, ObserveOnly: "a trial"},
+		"ObserveOnly excludes Reconciler": {Reconciler: by, Reconcile: good, Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")}},
 		"without a Reconciler":            {Reconcile: good},
 		"AskAfter":                        {Reconciler: by},
 	} {

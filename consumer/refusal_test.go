@@ -16,7 +16,7 @@ import (
 
 // What can never run is dead-lettered with its reason: never let through, never deleted without a copy.
 func TestRefusals(t *testing.T) {
-	key := consumer.DefaultKeyAttribute
+	key := queue.DefaultKeyAttribute
 	for _, c := range []struct {
 		name   string
 		change func(*queue.Message)
@@ -98,7 +98,7 @@ func body(s string) func(*queue.Message) {
 
 func created(at string) func(*queue.Message) {
 	return func(m *queue.Message) {
-		m.Attributes = append(m.Attributes, attr(consumer.DefaultCreatedAtAttribute, at))
+		m.Attributes = append(m.Attributes, attr(queue.DefaultCreatedAtAttribute, at))
 	}
 }
 
@@ -241,7 +241,7 @@ func TestFailedDeadLetterKeepsTheMessage(t *testing.T) {
 		if e := r.first("m-"); e.Disposition != queue.Nacked || !errors.Is(e.Err, errBroken) || e.Reason != "" {
 			t.Errorf("told %+v, want it handed back with the cause", e)
 		}
-		if n := w.Health().DisposeFailures; n == 0 {
+		if n := w.Health().SettleFailures; n == 0 {
 			t.Error("health counts no failure")
 		}
 		broken.Store(false)

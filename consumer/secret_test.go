@@ -201,7 +201,7 @@ func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
 		w.stop()
 		for _, m := range r.cloud.letters() {
 			for name, v := range m.Attributes {
-				if name != consumer.DefaultKeyAttribute {
+				if name != queue.DefaultKeyAttribute {
 					fmt.Fprintf(&out, "dead letter %s %s\n", name, v)
 				}
 			}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
@@ -279,10 +280,10 @@ func TestSenderInTheConfiguration(t *testing.T) {
 		cfg  consumer.Config
 		want string
 	}{
-		"two senders":       {consumer.Config{Sender: outbox.SendFunc(send), Ledger: dedupe.Config{Outbox: outbox.New(outbox.SendFunc(send))}}, "Sender and Ledger.Outbox"},
-		"observed":          {consumer.Config{Sender: outbox.SendFunc(send), ObserveOnly: "a trial"}, "ObserveOnly excludes Sender"},
-		"observed, ledger":  {consumer.Config{Ledger: dedupe.Config{Outbox: outbox.New(outbox.SendFunc(send))}, ObserveOnly: "a trial"}, "ObserveOnly excludes Sender"},
-		"observed together": {consumer.Config{Ledger: dedupe.Config{Transactional: true}, ObserveOnly: "a trial"}, "ObserveOnly excludes Ledger.Transactional"},
+		"two senders":       {consumer.Config{Ledger: dedupe.Config{Outbox: outbox.New(outbox.SendFunc(send))}, Advanced: consumer.Advanced{Sender: outbox.SendFunc(send)}}, "Sender and Ledger.Outbox"},
+		"observed":          {consumer.Config{Advanced: consumer.Advanced{Sender: outbox.SendFunc(send), ObserveOnly: observe.Only("a trial")}}, "ObserveOnly excludes Sender"},
+		"observed, ledger":  {consumer.Config{Ledger: dedupe.Config{Outbox: outbox.New(outbox.SendFunc(send))}, Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")}}, "ObserveOnly excludes Sender"},
+		"observed together": {consumer.Config{Ledger: dedupe.Config{Transactional: true}, Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")}}, "ObserveOnly excludes Ledger.Transactional"},
 	} {
 		c.cfg.OnAbandoned = dedupe.Rerun
 		_, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), c.cfg)

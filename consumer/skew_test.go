@@ -9,6 +9,7 @@ import (
 	memqueue "github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -39,7 +40,7 @@ func TestSlowClockRunsNothingOlderThanTheWindow(t *testing.T) {
 			}
 		}
 		m := memqueue.Message{Body: []byte(`{"amount":1}`), Attributes: map[string]string{
-			consumer.DefaultKeyAttribute: "k", consumer.DefaultCreatedAtAttribute: time.Now().UTC().Format(time.RFC3339),
+			queue.DefaultKeyAttribute: "k", queue.DefaultCreatedAtAttribute: time.Now().UTC().Format(time.RFC3339),
 		}}
 		q.Send(m)
 		work(store)

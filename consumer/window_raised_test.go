@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // Why docs/upgrading.md has the window raised before the queue's retention: a record expires by the window that it was written with, and a copy
@@ -19,7 +19,7 @@ func TestRaisedWindowMakesNoRecordLastLonger(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.cfg.Ledger.Window = time.Hour
 				m := message("k", `{"amount":1}`)
-				m.Attributes = append(m.Attributes, attr(consumer.DefaultCreatedAtAttribute, time.Now().UTC().Format(time.RFC3339)))
+				m.Attributes = append(m.Attributes, attr(queue.DefaultCreatedAtAttribute, time.Now().UTC().Format(time.RFC3339)))
 				r.queue.send(m)
 				r.work(time.Second)
 				r.wantState("k", dedupe.StateCompleted)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -43,11 +44,13 @@ type rig struct {
 	events  []consumer.Event
 	running int
 	maxRun  int
+	tallies map[*consumer.Consumer]*observe.Tally
 }
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
 	r := &rig{t: t, operation: operation, queue: newQueue(30 * time.Second), store: newRegister(), runs: map[string]int{}}
+	r.tallies = map[*consumer.Consumer]*observe.Tally{}
 	r.store.journal = r.queue.journal
 	r.cfg.OnAbandoned, r.cfg.Ledger.DownstreamMemory = dedupe.Rerun, dedupe.Forever
 	r.cfg.Ledger.AttemptBound = 5 // The default would keep a failing operation going for hours.
@@ -66,11 +69,12 @@ func (r *rig) consumer() *consumer.Consumer {
 		src = r.queue
 	}
 	cfg := r.cfg
-	told := cfg.Observe
+	told, tally := cfg.Observe, &observe.Tally{}
 	cfg.Observe = func(ctx context.Context, e consumer.Event) {
 		r.mu.Lock()
 		r.events = append(r.events, e)
 		r.mu.Unlock()
+		tally.Observe(ctx, e)
 		if told != nil {
 			told(ctx, e)
 		}
@@ -79,6 +83,9 @@ func (r *rig) consumer() *consumer.Consumer {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.tallies[w] = tally
 	return w
 }
 
@@ -103,6 +110,7 @@ func (r *rig) run(ctx context.Context, op *dedupe.Operation, o order) (string, e
 // worker is a running consumer.
 type worker struct {
 	*consumer.Consumer
+	*observe.Tally // set by rig.start
 
 	t      *testing.T
 	cancel context.CancelFunc
@@ -113,7 +121,11 @@ type worker struct {
 // start runs a worker until stop, or else until the test ends.
 func (r *rig) start() *worker {
 	r.t.Helper()
-	return startWorker(r.t, r.consumer())
+	w := startWorker(r.t, r.consumer())
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	w.Tally = r.tallies[w.Consumer]
+	return w
 }
 
 func startWorker(t *testing.T, c *consumer.Consumer) *worker {

@@ -1,8 +1,11 @@
-// Package limit slows down tenants that make many new keys, so that one that floods a queue leaves the others their share:
+// Package limit slows down tenants that create many new keys, so that one flood cannot starve the other tenants.
 //
 //	keys, err := limit.New(limit.Config{PerSecond: 50})
-//	w, err := consumer.New("refund", queue, store, handler, consumer.Config{KeyLimit: keys, …})
+//	cfg.KeyLimit = keys // a consumer.Config
 //
-// On a queue the limit is a delay, never a refusal. It holds for each process by itself: ten workers let through ten times as much. Duplicates are not
-// counted. Without tenants there is one limit for all.
+// A message with a new key waits in the worker for up to 10 s, or goes back to the queue until it is its tenant's turn.
+// It is never refused, and the wait counts as no attempt. Duplicates and retries pass at once. They cost one extra read
+// while their tenant is over its limit.
+//
+// Each process has its own limit, so ten workers let through ten times as much. Without tenants, all keys share one.
 package limit

@@ -8,19 +8,21 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/claimonce/claimonce/internal/setting"
 )
 
 // Config are the settings of [New].
 type Config struct {
-	// PerSecond is how many new keys a tenant may make in the long run, in this process. Required.
+	// PerSecond is the steady rate of new keys for each tenant in this process. Required.
 	PerSecond float64
 	// Burst is how many it may make at once after a rest. Default PerSecond, at least 1.
 	Burst int
-	// Of gives a tenant a limit of its own; a perSecond of zero or less means the one above. It is asked now and then, and must not block. Default: none.
+	// Of returns a tenant's own limit, or zero for the limit above. It must not block. Default: none.
 	Of func(tenant string) (perSecond float64, burst int)
 }
 
-// mostTenants bounds the memory. Beyond it tenants are forgotten that have rested, which changes nothing for them, then others, which begin anew.
+// mostTenants bounds the memory. Idle tenants are forgotten first. A forgotten tenant gets a full burst again.
 const mostTenants = 10_000
 
 // Keys is a consumer.KeyLimiter. It is safe for concurrent use.
@@ -31,7 +33,7 @@ type Keys struct {
 	all map[string]tenant
 }
 
-// tenant has what one may make, and the line of those that were refused: they are told to come again one after the other, as fast as the tenant may make keys.
+// A tenant has a limiter for its keys, and another that spaces out the return of its nacked messages.
 type tenant struct{ keys, line *rate.Limiter }
 
 func (t tenant) rested() bool {
@@ -40,21 +42,18 @@ func (t tenant) rested() bool {
 
 // New makes a limit. The error names all settings that are wrong.
 func New(cfg Config) (*Keys, error) {
-	var errs []error
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	bad(!(cfg.PerSecond > 0) || math.IsInf(cfg.PerSecond, 1), "PerSecond is %v; it must be a positive number", cfg.PerSecond)
-	bad(cfg.Burst < 0, "Burst is %d; it must be positive (0 means the default)", cfg.Burst)
-	if err := errors.Join(errs...); err != nil {
+	var p setting.Problems
+	p.If(!(cfg.PerSecond > 0) || math.IsInf(cfg.PerSecond, 1),
+		"PerSecond is %v; it must be a positive number", cfg.PerSecond)
+	p.If(cfg.Burst < 0, "Burst is %d; it must be positive (0 means the default)", cfg.Burst)
+	if err := errors.Join(p...); err != nil {
 		return nil, fmt.Errorf("limit: %w", err)
 	}
 	return &Keys{cfg: cfg, all: map[string]tenant{}}, nil
 }
 
-// Free reports whether the tenant may make a key now. It takes nothing, so that some more may be made at the same moment; these count against the next ones.
+// Free reports whether the tenant may make a key now. It reserves nothing, so concurrent callers can overshoot.
+// The excess delays later keys.
 func (k *Keys) Free(name string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -68,9 +67,10 @@ func (k *Keys) Made(name string) {
 	k.ofLocked(name).keys.Reserve()
 }
 
-// Reserve counts a key that the tenant is to make after wait, if that is not longer than most. Else ok is false, and whoever asks is to come again after wait.
+// Reserve books a key that the tenant may make after wait.
+// If wait would exceed most, it books nothing: ok is false, and the caller should try again after wait.
 func (k *Keys) Reserve(name string, most time.Duration) (wait time.Duration, ok bool) {
-	k.mu.Lock() // over both calls: a reservation is given back in full only while none is made after it
+	k.mu.Lock() // Only the latest reservation can be cancelled in full.
 	defer k.mu.Unlock()
 	now := time.Now()
 	t := k.ofLocked(name)

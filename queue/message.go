@@ -6,6 +6,12 @@ import (
 	"time"
 )
 
+// The attributes in which producers usually send an operation's key and its creation time.
+const (
+	DefaultKeyAttribute       = "Idempotency-Key"
+	DefaultCreatedAtAttribute = "Operation-Created-At"
+)
+
 // A Message is one delivery of one message.
 type Message struct {
 	ID         string // the broker's id, if it has one: the same on each redelivery, and new after a redrive

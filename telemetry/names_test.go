@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
@@ -96,7 +97,7 @@ func tellAll(ctx context.Context, cfg consumer.Config) {
 		cfg.Observe(started, consumer.Event{Key: key, Outcome: o, Disposition: queue.DeadLettered, Reason: deadletter.Failed, Ran: true, Sent: 1, Limited: true})
 	}
 	cfg.Observe(ctx, consumer.Event{Key: key, PathCheck: true, Disposition: queue.Acked})
-	cfg.Observe(ctx, consumer.Event{Key: key, Disposition: queue.Acked, WouldHave: consumer.Verdict{Disposition: queue.Acked, Reason: consumer.WithheldReplay}})
+	cfg.Observe(ctx, consumer.Event{Key: key, Disposition: queue.Acked, WouldHave: consumer.Verdict{Disposition: queue.Acked, Reason: observe.Replayed}})
 	for _, err := range []error{nil, context.DeadlineExceeded} {
 		cfg.Ledger.Observe(ctx, dedupe.Observation{Key: key, Event: "claim", Outcome: dedupe.OutcomeClaimed, StoreTime: time.Second, Err: err})
 	}

@@ -15,6 +15,7 @@ import (
 	memsource "github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/telemetry"
 )
@@ -89,7 +90,7 @@ func (r *rig) work(d time.Duration, h handler, cfg consumer.Config) {
 func message(key, body string, more ...string) memsource.Message {
 	m := memsource.Message{Attributes: map[string]string{}, Body: []byte(body)}
 	if key != "" {
-		m.Attributes[consumer.DefaultKeyAttribute] = key
+		m.Attributes[queue.DefaultKeyAttribute] = key
 	}
 	for i := 0; i < len(more); i += 2 {
 		m.Attributes[more[i]] = more[i+1]

@@ -188,11 +188,11 @@ func TestOutgoingMessagesCarryTheTrace(t *testing.T) {
 		r.queue.Send(message("k", `{"amount":1}`, "traceparent", firstTrace))
 		r.work(time.Second, func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
 			return "done", errors.Join(outbox.Send(ctx, op, dedupe.Outgoing{To: "a"}), outbox.Send(ctx, op, dedupe.Outgoing{To: "b", Attributes: map[string]string{"traceparent": "mine"}}))
-		}, consumer.Config{Sender: ten{&sent}})
+		}, consumer.Config{Advanced: consumer.Advanced{Sender: ten{&sent}}})
 		r.queue.Send(message("full", `{"amount":1}`, "traceparent", firstTrace))
 		r.work(time.Second, func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
 			return "done", outbox.Send(ctx, op, dedupe.Outgoing{To: "c", Attributes: full})
-		}, consumer.Config{Sender: ten{&sent}})
+		}, consumer.Config{Advanced: consumer.Advanced{Sender: ten{&sent}}})
 		if len(sent) != 3 {
 			t.Fatalf("%d messages were sent, want 3", len(sent))
 		}

@@ -206,7 +206,7 @@ func TestDeadLettersThatFailKAF12(t *testing.T) {
 		if got := x.committed()[0]; got != 0 {
 			t.Errorf("%d is committed, although the dead letter was not written", got)
 		}
-		if h := w.worker.Health(); h.DisposeFailures == 0 {
+		if h := w.worker.Health(); h.SettleFailures == 0 {
 			t.Errorf("the worker's health does not tell of it: %+v", h)
 		}
 		fault.Remove()

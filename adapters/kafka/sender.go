@@ -19,7 +19,7 @@ import (
 //
 //	sender, err := kafka.OpenSender(ctx, kafka.SenderConfig{Brokers: []string{"localhost:9092"}})
 //	defer sender.Close(context.Background()) // after the consumer's Run
-//	cfg := consumer.Config{OnAbandoned: …, Sender: sender}
+//	cfg := consumer.Config{OnAbandoned: …, Advanced: consumer.Advanced{Sender: sender}}
 //
 // # Headers
 //

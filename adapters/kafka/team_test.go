@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-const keyHeader = consumer.DefaultKeyAttribute
+const keyHeader = queue.DefaultKeyAttribute
 
 // A team is some workers of one service on one broker and one store, in fake time.
 type team struct {

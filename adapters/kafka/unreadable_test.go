@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -193,7 +194,7 @@ func TestSEC01_ObserveOnlyRunsNoStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
-		x.cfg.ObserveOnly = "trial"
+		x.cfg.ObserveOnly = observe.Only("trial")
 		x.handle = func(_ context.Context, _ *dedupe.Operation, m *queue.Message) error { return m.Fault }
 		x.sendBatch(zeros(3, 1000), kgo.WithCompressor(damaged{}))
 		x.produce(job("a", "after", 0))

@@ -5,12 +5,12 @@ import (
 	"fmt"
 
 	"github.com/claimonce/claimonce/adapters/memory"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func Example() {
 	q := memory.New(memory.Config{})
-	q.Send(memory.Message{Body: []byte(`{"amount":4200}`), Attributes: map[string]string{consumer.DefaultKeyAttribute: "refund-17"}})
+	q.Send(memory.Message{Body: []byte(`{"amount":4200}`), Attributes: map[string]string{queue.DefaultKeyAttribute: "refund-17"}})
 
 	src := q.Source() // what consumer.New takes; here its calls are made by hand
 	msgs, err := src.Receive(context.Background(), 10)

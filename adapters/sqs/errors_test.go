@@ -10,7 +10,6 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -115,7 +114,7 @@ func TestOPS08_ErrorsTellNoSecrets(t *testing.T) {
 				handle := r.spyHandle()
 				s := r.open(adapter.Config{})
 				send(t, r.client, r.queue, queue.Message{Body: []byte(secretBody), Attributes: []queue.Attribute{
-					{Name: consumer.DefaultKeyAttribute, Value: []byte(secretKey)}, {Name: "Bytes", Value: []byte(secretKey), Binary: true},
+					{Name: queue.DefaultKeyAttribute, Value: []byte(secretKey)}, {Name: "Bytes", Value: []byte(secretKey), Binary: true},
 				}})
 				m := r.take(s, 1)[0]
 				r.server.Inject(c.fault)

@@ -16,7 +16,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/internal/awshttp"
 	"github.com/claimonce/claimonce/queue"
@@ -106,9 +105,9 @@ func TestServerDeadLetterKeepsTypes(t *testing.T) {
 	r := onServer(t)
 	s := r.open(adapter.Config{})
 	sent := map[string]types.MessageAttributeValue{
-		consumer.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: aws.String("k")},
-		"Count":                      {DataType: aws.String("Number.int"), StringValue: aws.String("42")},
-		"Picture":                    {DataType: aws.String("Binary.png"), BinaryValue: []byte{0, 0xff, 0x89}},
+		queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: aws.String("k")},
+		"Count":                   {DataType: aws.String("Number.int"), StringValue: aws.String("42")},
+		"Picture":                 {DataType: aws.String("Binary.png"), BinaryValue: []byte{0, 0xff, 0x89}},
 	}
 	if _, err := r.client.SendMessage(t.Context(), &sqs.SendMessageInput{
 		QueueUrl: &r.queue, MessageBody: aws.String("body ключ"), MessageAttributes: sent,

@@ -15,7 +15,7 @@ import (
 // A Sender publishes [outbox.Send] messages to standard and FIFO queues. [dedupe.Outgoing].To is the queue's URL.
 //
 //	sender, err := sqs.OpenSender(ctx, sqs.SenderConfig{})
-//	cfg := consumer.Config{OnAbandoned: …, Sender: sender}
+//	cfg := consumer.Config{OnAbandoned: …, Advanced: consumer.Advanced{Sender: sender}}
 //
 // # Attributes
 //

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -34,7 +33,7 @@ func TestServerTakesOutgoingMessages(t *testing.T) {
 		var got []string
 		for _, m := range drain(t, r.client, queue) {
 			got = append(got, string(m.Body))
-			if key, ok, err := m.Attribute(consumer.DefaultKeyAttribute); !ok || err != nil || key == "" {
+			if key, ok, err := m.Attribute("Idempotency-Key"); !ok || err != nil || key == "" {
 				t.Errorf("%s has no key", m.Body)
 			}
 		}

@@ -13,7 +13,6 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
@@ -59,7 +58,7 @@ func TestS14_OutgoingMessageCarriesKeyTenantAndTime(t *testing.T) {
 				t.Fatal(err)
 			}
 			want := map[string]string{
-				consumer.DefaultKeyAttribute: "key1", "Tenant": "acme", consumer.DefaultCreatedAtAttribute: "2026-01-31T12:00:00.005Z",
+				queue.DefaultKeyAttribute: "key1", "Tenant": "acme", queue.DefaultCreatedAtAttribute: "2026-01-31T12:00:00.005Z",
 				"Operation-Key": "request-1", "Kind": "receipt",
 			}
 			if replayed {

@@ -16,7 +16,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -92,7 +91,7 @@ func TestServerSQS14_RawAndNotificationAreTheSame(t *testing.T) {
 	raw.subscribe(topic, true)
 	const body = "{\"amount\": 42.50, \"note\": \"ключ <&> \\u00e9 \\\"quoted\\\"\"}\n"
 	// No binary attribute: in ministack's notification its value is empty, and moto cannot deliver one raw. Both keep the rest.
-	sent := values{consumer.DefaultKeyAttribute: value("String", "key-1"), "Count": value("Number", "7")}
+	sent := values{queue.DefaultKeyAttribute: value("String", "key-1"), "Count": value("Number", "7")}
 	before := time.Now().Add(-5 * time.Second)
 	publish(t, topic, body, sent)
 
@@ -118,9 +117,9 @@ func TestServerSQS14_EnvelopesOff(t *testing.T) {
 	r := onServer(t)
 	topic := sns(t, "CreateTopic", url.Values{"Name": {nameOf(r.queue)}}).Topic
 	r.subscribe(topic, false)
-	publish(t, topic, `{"amount":1}`, values{consumer.DefaultKeyAttribute: value("String", "key-1")})
+	publish(t, topic, `{"amount":1}`, values{queue.DefaultKeyAttribute: value("String", "key-1")})
 	m := r.take(r.open(adapter.Config{}), 1)[0]
-	if _, ok, err := m.Attribute(consumer.DefaultKeyAttribute); ok || err != nil || !strings.Contains(m.Hint, "sqs.SNS") {
+	if _, ok, err := m.Attribute(queue.DefaultKeyAttribute); ok || err != nil || !strings.Contains(m.Hint, "sqs.SNS") {
 		t.Errorf("got key %v, %v, hint %q, want none and what to set", ok, err, m.Hint)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A ward is a queue with dead letters, as it should be but for what a test changes.
@@ -99,7 +99,7 @@ func inFlightAre(n int) func(http.Header, []byte) []byte {
 
 // Each mistake is planted alone, and is the only thing that is found wrong.
 func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
-	const key = consumer.DefaultKeyAttribute
+	const key = queue.DefaultKeyAttribute
 	for name, c := range map[string]struct {
 		plant func(w *ward) // before the queues are made
 		after func(w *ward)
@@ -152,10 +152,10 @@ func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
 		"key is a trace":      {after: func(w *ward) { w.send(key, "4bf92f35", "traceparent", "00-4bf92f35-00f067aa-01") }, flags: "--sample", says: "the same as the attribute traceparent"},
 		"key is a message id": {after: func(w *ward) { w.send(key, "01JGFJJZ008H7ZJ5M0C3V4T6QX", "message_id", "01JGFJJZ008H7ZJ5M0C3V4T6QX") }, flags: "--sample", says: "the same as the attribute message_id"},
 		"key is an order's": {after: func(w *ward) {
-			w.send(key, "01JGFJJZ008H7ZJ5M0C3V4T6QX", "order_id", "01JGFJJZ008H7ZJ5M0C3V4T6QX", "idempotency_key", "01JGFJJZ008H7ZJ5M0C3V4T6QX", consumer.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z")
+			w.send(key, "01JGFJJZ008H7ZJ5M0C3V4T6QX", "order_id", "01JGFJJZ008H7ZJ5M0C3V4T6QX", "idempotency_key", "01JGFJJZ008H7ZJ5M0C3V4T6QX", queue.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z")
 		}, flags: "--sample"},
-		"messages so old": {after: func(w *ward) { w.send(key, "k", consumer.DefaultCreatedAtAttribute, "1999-12-01T00:00:00Z") }, flags: "--sample", says: "older_than_window"},
-		"good messages":   {after: func(w *ward) { w.send(key, "k", consumer.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z") }, flags: "--sample"},
+		"messages so old": {after: func(w *ward) { w.send(key, "k", queue.DefaultCreatedAtAttribute, "1999-12-01T00:00:00Z") }, flags: "--sample", says: "older_than_window"},
+		"good messages":   {after: func(w *ward) { w.send(key, "k", queue.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z") }, flags: "--sample"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onCall(t, func(t *testing.T, r *rig) {

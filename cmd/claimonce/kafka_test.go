@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // openTopics starts a Kafka in the process. The client reads the first topic.
@@ -38,7 +38,7 @@ func TestRedriveOnKafka(t *testing.T) {
 		client, brokers := openTopics(r, "refunds", "refunds.dead")
 		for id, reason := range map[string]string{"order-1": deadletter.Exhausted, "order-2": deadletter.MalformedBody} {
 			letter := &kgo.Record{Topic: "refunds.dead", Value: []byte("1"), Headers: []kgo.RecordHeader{
-				{Key: consumer.DefaultKeyAttribute, Value: []byte(id)}, {Key: kafka.HeaderReason, Value: []byte(reason)},
+				{Key: queue.DefaultKeyAttribute, Value: []byte(id)}, {Key: kafka.HeaderReason, Value: []byte(reason)},
 			}}
 			if err := client.ProduceSync(t.Context(), letter).FirstErr(); err != nil {
 				t.Fatal(err)

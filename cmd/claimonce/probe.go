@@ -10,13 +10,13 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/pathcheck"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
 // probe sends one message over the real path and reports which attributes reached a worker. No handler runs.
 func (c *checkup) probe(ctx context.Context, a *app, store dedupe.Store) error {
-	check, err := consumer.NewPathCheck(c.rules.scope.operation, consumer.PathCheckConfig{
+	check, err := pathcheck.New(c.rules.scope.operation, pathcheck.Config{
 		KeyAttribute: c.rules.key, TenantAttribute: c.rules.tenantFrom, CreatedAtAttribute: c.rules.created,
 	})
 	if err != nil {
@@ -45,7 +45,7 @@ func (c *checkup) probe(ctx context.Context, a *app, store dedupe.Store) error {
 	return nil
 }
 
-func (a *app) probeQueue(ctx context.Context, c *checkup, check *consumer.PathCheck) error {
+func (a *app) probeQueue(ctx context.Context, c *checkup, check *pathcheck.Check) error {
 	cfg, err := a.aws(ctx, "SQS")
 	if err != nil {
 		return err
@@ -76,7 +76,7 @@ func (a *app) probeQueue(ctx context.Context, c *checkup, check *consumer.PathCh
 	return err
 }
 
-func (a *app) probeTopic(ctx context.Context, c *checkup, check *consumer.PathCheck) error {
+func (a *app) probeTopic(ctx context.Context, c *checkup, check *pathcheck.Check) error {
 	client, err := c.broker.kafka.client(a)
 	if err != nil {
 		return err

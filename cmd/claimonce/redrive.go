@@ -99,7 +99,7 @@ func (r *redrive) check() error {
 // A letter is a dead letter with what would come of it.
 type letter struct {
 	message *queue.Message
-	ahead   consumer.Redrive
+	ahead   operator.Redrive
 	goes    bool
 	why     string
 }
@@ -202,22 +202,22 @@ func (r *redrive) wants(l letter, keys []string) bool {
 }
 
 func (r *redrive) judge(ctx context.Context, look *consumer.Consumer, m *queue.Message) (letter, error) {
-	ahead, err := look.Redrive(ctx, m)
+	ahead, err := operator.PreviewRedrive(ctx, look, m)
 	l := letter{message: m, ahead: ahead, why: ahead.Why}
 	switch ahead.Fate {
-	case consumer.FateRuns, consumer.FateAnswered:
+	case operator.FateRuns, operator.FateAnswered:
 		l.goes = true
-	case consumer.FateFailed:
+	case operator.FateFailed:
 		if l.goes = r.failed; l.goes {
 			l.why = "it failed without an effect: its record is released, then it runs again with new downstream keys"
 		} else {
 			l.why = "it failed for good (" + ahead.Record.Reason + "); to run it after all add --failed"
 		}
-	case consumer.FateRefused:
+	case operator.FateRefused:
 		if l.goes = r.mended; !l.goes {
 			l.why += "; if its consumer was corrected meanwhile, add --mended"
 		}
-	case consumer.FateStays:
+	case operator.FateStays:
 	}
 	return l, err
 }
@@ -250,7 +250,7 @@ func (a *app) move(ctx context.Context, r *redrive, ends *ends, letters []letter
 		if err := t.announce(ctx, a, l.ahead.Record); err != nil {
 			return err
 		}
-		if l.ahead.Fate == consumer.FateFailed {
+		if l.ahead.Fate == operator.FateFailed {
 			_, err := operator.Override(ctx, ledger, l.ahead.Record, dedupe.Override{
 				Action: dedupe.ActionRelease, Operator: r.witness.by, Reason: r.witness.reason,
 				Resend: r.witness.by + ", by redrive",

@@ -19,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/stage"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -45,7 +46,7 @@ func openShop(r *rig) *shop {
 func (s *shop) send(id string, more ...string) {
 	s.t.Helper()
 	attrs := map[string]types.MessageAttributeValue{}
-	for _, name := range append([]string{consumer.DefaultKeyAttribute}, more...) {
+	for _, name := range append([]string{queue.DefaultKeyAttribute}, more...) {
 		attrs[name] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &id}
 	}
 	if id == "" {
@@ -70,8 +71,9 @@ func (s *shop) work(d time.Duration) {
 		s.t.Fatal(err)
 	}
 	c, err := consumer.New("refund", source, store, consumer.JSON(s.refund), consumer.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun, PendingBound: time.Minute, Tenant: consumer.FixedTenant("acme"),
-		Ledger: dedupe.Config{AttemptBound: 5},
+		OnAbandoned: dedupe.RerunUnlessBegun, Tenant: consumer.FixedTenant("acme"),
+		Ledger:   dedupe.Config{AttemptBound: 5},
+		Advanced: consumer.Advanced{PendingBound: time.Minute},
 	})
 	if err != nil {
 		s.t.Fatal(err)
@@ -172,7 +174,7 @@ func TestRedriveOfAGroup(t *testing.T) {
 		client := awssqs.NewFromConfig(r.aws())
 		for i := range 12 {
 			id := fmt.Sprintf("k-%02d", i)
-			attributes := map[string]types.MessageAttributeValue{consumer.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &id}}
+			attributes := map[string]types.MessageAttributeValue{queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &id}}
 			if i < 5 { // a worker wrote these, and says when they were sent; the others SQS moved
 				attributes[sqs.AttributeSent] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: aws.String(time.Now().UTC().Format(time.RFC3339Nano))}
 			}

@@ -26,10 +26,10 @@ func (r *rules) flags(a *app, cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&r.tenantFrom, "tenant-attribute", "",
 		"`name` of the attribute that holds the tenant, if the consumer takes it from there")
-	f.StringVar(&r.key, "key-attribute", consumer.DefaultKeyAttribute,
+	f.StringVar(&r.key, "key-attribute", queue.DefaultKeyAttribute,
 		"`name` of the attribute that holds the key, as the consumer has it")
 	f.StringVar(&r.old, "old-key-attribute", "", "`name` of the consumer's older key attribute, if any")
-	f.StringVar(&r.created, "created-at-attribute", consumer.DefaultCreatedAtAttribute,
+	f.StringVar(&r.created, "created-at-attribute", queue.DefaultCreatedAtAttribute,
 		"`name` of the attribute with the operation's time")
 	f.StringVar(&r.characters, "key-characters", "",
 		"`characters` that the consumer allows in keys beside A-Z a-z 0-9 _ -")
@@ -45,8 +45,9 @@ func (r *rules) consumer(home queue.Source, store dedupe.Store) (*consumer.Consu
 func (r *rules) with(home queue.Source, store dedupe.Store, ledger dedupe.Config) (*consumer.Consumer, error) {
 	ledger.Window, ledger.KeyCharacters = time.Duration(r.window), r.characters
 	cfg := consumer.Config{
-		OnAbandoned: dedupe.Reconcile, KeyAttribute: r.key, OldKeyAttribute: r.old, CreatedAtAttribute: r.created,
-		Ledger: ledger,
+		OnAbandoned: dedupe.Reconcile, KeyAttribute: r.key,
+		Ledger:   ledger,
+		Advanced: consumer.Advanced{OldKeyAttribute: r.old, CreatedAtAttribute: r.created},
 	}
 	switch {
 	case r.tenantFrom != "":

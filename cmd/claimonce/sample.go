@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/operator"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -42,14 +43,14 @@ func (c *checkup) judge(ctx context.Context, worker *consumer.Consumer, got []*q
 	c.saw(fmt.Sprintf("%d of its messages", len(got)))
 	odd := map[finding]int{}
 	for _, m := range got {
-		ahead, err := worker.Redrive(ctx, m)
+		ahead, err := operator.PreviewRedrive(ctx, worker, m)
 		if err != nil {
 			if !c.deniedRecords(err) {
 				c.errors(err)
 			}
 			continue
 		}
-		if ahead.Fate == consumer.FateStays && ahead.Reason != "" && ahead.Record.State == 0 {
+		if ahead.Fate == operator.FateStays && ahead.Reason != "" && ahead.Record.State == 0 {
 			why, _, _ := strings.Cut(ahead.Why, "; moved back")
 			odd[finding{true, "would be refused: " + why, ""}]++
 			continue

@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // The latest records of a topic are looked at as a queue's messages are, and no group is told.
@@ -30,14 +30,14 @@ func TestDoctorSamplesATopic(t *testing.T) {
 				}
 			}
 		}
-		const key, uuid = consumer.DefaultKeyAttribute, "0b7e3c2a-5c0f-4c8e-9a50-2f6f0a7f1c11"
+		const key, uuid = queue.DefaultKeyAttribute, "0b7e3c2a-5c0f-4c8e-9a50-2f6f0a7f1c11"
 		send(30) // long ago
-		send(10, key, uuid, "order_id", uuid, consumer.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z")
+		send(10, key, uuid, "order_id", uuid, queue.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z")
 		if out := r.does(line, 0); out != "" {
 			t.Errorf("good records: got %s", out)
 		}
 		send(1)
-		send(1, key, uuid, "message_id", uuid, consumer.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z")
+		send(1, key, uuid, "message_id", uuid, queue.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z")
 		code, out, _ := r.run(line)
 		got := findings(t, out)
 		if code != exitFailed || len(got) != 2 || !strings.HasPrefix(got[0].What, "1 of 10 messages have a key that is the same as the attribute message_id") ||

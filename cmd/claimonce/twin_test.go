@@ -3,7 +3,6 @@ package main
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -47,7 +46,7 @@ func TestTwinsOfTheKey(t *testing.T) {
 		{"message_id", "", "", longEnough},
 	} {
 		m := &queue.Message{ID: "m-1", Attributes: []queue.Attribute{{Name: "Other", Value: []byte("x")}, {Name: c.name, Value: []byte(c.value)}}}
-		name, got := twin(m, c.key, consumer.DefaultKeyAttribute, "X-Request-Key")
+		name, got := twin(m, c.key, queue.DefaultKeyAttribute, "X-Request-Key")
 		if got != c.want || (name == "") != (c.want == longEnough) {
 			t.Errorf("%s %s, key %s: got %q, %d, want %d", c.name, c.value, c.key, name, got, c.want)
 		}

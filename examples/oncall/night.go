@@ -108,9 +108,7 @@ func (n *night) work(ctx context.Context, url string, trouble chan<- string) err
 	}
 	w, err := consumer.New("refund", source, store, consumer.JSON(n.refund), consumer.Config{
 		OnAbandoned: dedupe.RerunUnlessBegun,
-		Backoff:     10 * time.Millisecond, BackoffMax: 10 * time.Millisecond,
-		PendingBackoff: time.Second, PendingBackoffMax: time.Second,
-		Ledger: dedupe.Config{AttemptBound: 2},
+		Ledger:      dedupe.Config{AttemptBound: 2},
 		Observe: func(_ context.Context, e consumer.Event) {
 			if e.Disposition != queue.Nacked || e.Key.ID == lost {
 				select {
@@ -118,6 +116,9 @@ func (n *night) work(ctx context.Context, url string, trouble chan<- string) err
 				default: // it is known
 				}
 			}
+		},
+		Advanced: consumer.Advanced{
+			Backoff: 10 * time.Millisecond, BackoffMax: 10 * time.Millisecond, PendingBackoff: time.Second, PendingBackoffMax: time.Second,
 		},
 	})
 	if err != nil {

@@ -47,9 +47,9 @@ func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
 	p := payouts{provider: s.Provider, replies: s.Replies, rows: rows{dynamodb.NewFromConfig(env), s.Own}}
 	cfg := consumer.Config{
 		OnAbandoned: dedupe.Reconcile,
-		Sender:      sender,
 		Reconciler:  reconcile.Void(p.ask),
 		Reconcile:   reconcile.Config{ProviderTimeout: stage.ProviderTimeout, AskAfter: 6 * time.Second},
+		Advanced:    consumer.Advanced{Sender: sender},
 	}
 	parts := stage.Rehearse(s, queue, store, p.handle, cfg)
 	return consumer.New(operation, parts.Queue, parts.Store, consumer.JSON(parts.Handler), parts.Config)

@@ -13,7 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A message asks for an operation, on one transport.
@@ -117,8 +117,8 @@ func (p *producer) send(ctx context.Context, all []message) error {
 				Key:   []byte(m.key),
 				Value: []byte(m.body),
 				Headers: []kgo.RecordHeader{
-					{Key: consumer.DefaultKeyAttribute, Value: []byte(m.key)},
-					{Key: consumer.DefaultCreatedAtAttribute, Value: []byte(created)},
+					{Key: queue.DefaultKeyAttribute, Value: []byte(m.key)},
+					{Key: queue.DefaultCreatedAtAttribute, Value: []byte(created)},
 				},
 			})
 			continue
@@ -129,7 +129,7 @@ func (p *producer) send(ctx context.Context, all []message) error {
 		entry = append(entry, types.SendMessageBatchRequestEntry{
 			Id: aws.String(strconv.Itoa(i)), MessageBody: &m.body,
 			MessageAttributes: map[string]types.MessageAttributeValue{
-				consumer.DefaultKeyAttribute: text(m.key), consumer.DefaultCreatedAtAttribute: text(created),
+				queue.DefaultKeyAttribute: text(m.key), queue.DefaultCreatedAtAttribute: text(created),
 			},
 		})
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/psp"
@@ -105,16 +106,17 @@ func through(cutter string) []kgo.Opt {
 func (b business) config(log *slog.Logger) consumer.Config {
 	cfg := consumer.Config{
 		OnAbandoned: dedupe.RerunUnlessBegun, Drain: 3 * time.Second, Workers: 16, Logger: log, Observe: delivered,
-		Backoff: 200 * time.Millisecond, BackoffMax: 2 * time.Second,
-		PendingBackoff: time.Second, PendingBackoffMax: 5 * time.Second,
 		Ledger: dedupe.Config{
 			Lease: lease, RenewEvery: 1500 * time.Millisecond, OwnerMargin: time.Second,
 			SkewMargin: skewMargin, OutcomeTimeout: 5 * time.Second,
 			AttemptBound: 50, Observe: decided, // more attempts than kills that one operation is likely to meet
 		},
+		Advanced: consumer.Advanced{
+			Backoff: 200 * time.Millisecond, BackoffMax: 2 * time.Second, PendingBackoff: time.Second, PendingBackoffMax: 5 * time.Second,
+		},
 	}
 	if os.Getenv(byPlanted) != "" {
-		cfg.ObserveOnly = "the campaign is to find double effects"
+		cfg.ObserveOnly = observe.Only("the campaign is to find double effects")
 		return cfg
 	}
 	cfg.Reconciler = reconcile.LookUp(b.lookUp)

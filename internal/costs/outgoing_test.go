@@ -74,7 +74,7 @@ func (r *rig) receive(url string, deliveries int) (ran []string) {
 		return "ok", nil
 	}
 	c, err := consumer.New("book", source, r.store, consumer.JSON(handle), consumer.Config{
-		OnAbandoned: dedupe.Rerun, Tenant: consumer.TenantAttribute("Tenant"), AcceptShortWindow: "the queue has no dead-letter queue",
+		OnAbandoned: dedupe.Rerun, Tenant: consumer.TenantAttribute("Tenant"),
 		Observe: func(_ context.Context, e consumer.Event) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -85,6 +85,7 @@ func (r *rig) receive(url string, deliveries int) (ran []string) {
 				stop()
 			}
 		},
+		Advanced: consumer.Advanced{AcceptShortWindow: "the queue has no dead-letter queue"},
 	})
 	if err != nil {
 		r.t.Fatal(err)

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func ownOfKafka() map[string]func(*shot, int) {
@@ -29,7 +29,7 @@ func ownOfKafka() map[string]func(*shot, int) {
 		"a null as the key":             func(s *shot, _ int) { s.attrs[0].Value, s.key, s.reason = nil, "", deadletter.MissingKey },
 		"good, the key twice, the same": func(s *shot, _ int) { s.attrs = append(s.attrs, s.attrs[0]) },
 		"two keys": func(s *shot, _ int) {
-			s.attrs, s.key, s.reason = append(s.attrs, text(consumer.DefaultKeyAttribute, "other")), "", deadletter.MalformedKey
+			s.attrs, s.key, s.reason = append(s.attrs, text(queue.DefaultKeyAttribute, "other")), "", deadletter.MalformedKey
 		},
 		"good, a thousand headers": func(s *shot, _ int) { s.fill(1000, "") },
 		"good, long headers": func(s *shot, _ int) {

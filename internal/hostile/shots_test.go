@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -29,7 +28,7 @@ const tenantName = "Tenant"
 func good(n int) shot {
 	s := shot{kind: "good", key: fmt.Sprint("key-", n)}
 	s.body = fmt.Appendf(nil, `{"n":%d}`, n)
-	s.attrs = []queue.Attribute{text(consumer.DefaultKeyAttribute, s.key), text(tenantName, "acme")}
+	s.attrs = []queue.Attribute{text(queue.DefaultKeyAttribute, s.key), text(tenantName, "acme")}
 	return s
 }
 
@@ -84,10 +83,10 @@ func kinds() map[string]func(s *shot, n int) {
 		"a tenant too long": func(s *shot, _ int) {
 			s.attrs[1].Value, s.reason = []byte(strings.Repeat("t", 129)), deadletter.MalformedKey
 		},
-		"made some day":                  with(consumer.DefaultCreatedAtAttribute, "some day", deadletter.MalformedCreated),
-		"made at a time never set":       with(consumer.DefaultCreatedAtAttribute, "0001-01-01T00:00:00Z", deadletter.MalformedCreated),
-		"made long ago":                  with(consumer.DefaultCreatedAtAttribute, "0001-01-01T00:00:01Z", deadletter.OlderThanWindow),
-		"made at the end of time":        with(consumer.DefaultCreatedAtAttribute, "9999-12-31T23:59:59Z", ""),
+		"made some day":                  with(queue.DefaultCreatedAtAttribute, "some day", deadletter.MalformedCreated),
+		"made at a time never set":       with(queue.DefaultCreatedAtAttribute, "0001-01-01T00:00:00Z", deadletter.MalformedCreated),
+		"made long ago":                  with(queue.DefaultCreatedAtAttribute, "0001-01-01T00:00:01Z", deadletter.OlderThanWindow),
+		"made at the end of time":        with(queue.DefaultCreatedAtAttribute, "9999-12-31T23:59:59Z", ""),
 		"a forged dead letter":           with("Claimonce-Sent", "soon", deadletter.MalformedBody),
 		"a dead letter never sent":       with("Claimonce-Sent", "0001-01-01T00:00:00.000Z", deadletter.MalformedBody),
 		"no JSON":                        body("refund N please"),

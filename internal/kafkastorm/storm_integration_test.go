@@ -28,8 +28,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/seedtest"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -224,7 +224,7 @@ func (s *storm) send(n int) {
 		s.sent++
 		r := kgo.Record{
 			Topic: s.name, Key: strconv.AppendInt(nil, int64(s.sent%50), 10), Value: []byte("pay"),
-			Headers: []kgo.RecordHeader{{Key: consumer.DefaultKeyAttribute, Value: fmt.Appendf(nil, "op-%d", s.sent)}},
+			Headers: []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: fmt.Appendf(nil, "op-%d", s.sent)}},
 		}
 		all = append(all, &r)
 		if s.sent%10 == 0 {

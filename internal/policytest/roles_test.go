@@ -20,6 +20,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/policytest"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -29,7 +30,7 @@ func (r *rig) send(url string, keys ...string) {
 	for i, key := range keys {
 		in := &awssqs.SendMessageInput{QueueUrl: &url, MessageBody: aws.String("1")}
 		if key != "" {
-			in.MessageAttributes = map[string]sqstypes.MessageAttributeValue{consumer.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &key}}
+			in.MessageAttributes = map[string]sqstypes.MessageAttributeValue{queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &key}}
 		}
 		if strings.HasSuffix(url, ".fifo") {
 			in.MessageGroupId, in.MessageDeduplicationId = aws.String(fmt.Sprint("group-", i)), aws.String(fmt.Sprint(time.Now().UnixNano(), "-", i))
@@ -120,7 +121,7 @@ func TestPolicyOfTheWorker(t *testing.T) {
 			r.work(url, r.store(cfg), c, handle)
 			calls = append(calls, r.server.Calls()...)
 		}
-		marks := consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun, PendingBound: time.Minute}
+		marks := consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun, Advanced: consumer.Advanced{PendingBound: time.Minute}}
 		// Calls that take time let others gather behind them, as on a network.
 		r.server.Inject(awstest.Delay("", 5*time.Millisecond, 0))
 		for i, url := range []string{standard, fifo, standard, standard} {
@@ -143,7 +144,7 @@ func TestPolicyOfTheReconciler(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		url := policytest.MakeQueues(r.T, r.queues, "refunds")
 		r.send(url, "lost-1", "lost-2", "large-1", "plain-1")
-		r.work(url, r.store(dynamo.Config{}), consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun, PendingBound: time.Minute}, refund)
+		r.work(url, r.store(dynamo.Config{}), consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun, Advanced: consumer.Advanced{PendingBound: time.Minute}}, refund)
 		r.server.ResetCalls()
 		store := r.store(dynamo.Config{})
 		if err := store.Check(r.Context()); err != nil {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // groupsInAll is few, so that much waits behind what has trouble.
@@ -44,7 +44,7 @@ func (f *fifo) send(r *http.Request, body []byte) (*http.Response, error) {
 	if err := json.Unmarshal(body, &in); err != nil {
 		return nil, err
 	}
-	o := orderOf(in.MessageAttributes[consumer.DefaultKeyAttribute].StringValue, in.MessageBody)
+	o := orderOf(in.MessageAttributes[queue.DefaultKeyAttribute].StringValue, in.MessageBody)
 	_, dead := f.dead[o]
 	all := f.sent[in.MessageGroupId]
 	switch {

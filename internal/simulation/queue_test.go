@@ -17,7 +17,6 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -67,7 +66,7 @@ func (q *sqsQueue) send(ctx context.Context, p *process, o order) error {
 	in := &sqs.SendMessageInput{
 		QueueUrl: &q.url, MessageBody: aws.String(o.body()),
 		MessageAttributes: map[string]types.MessageAttributeValue{
-			consumer.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: aws.String(o.key)},
+			queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: aws.String(o.key)},
 		},
 	}
 	if q.s.fifo != nil {
@@ -81,7 +80,7 @@ func (q *sqsQueue) left() int { return len(q.s.server.Messages(q.work)) }
 
 func (q *sqsQueue) letters() (all []letter) {
 	for _, m := range q.s.server.Messages(q.dead) {
-		all = append(all, letter{orderOf(m.Attributes[consumer.DefaultKeyAttribute], m.Body), m.Attributes[adapter.AttributeReason]})
+		all = append(all, letter{orderOf(m.Attributes[queue.DefaultKeyAttribute], m.Body), m.Attributes[adapter.AttributeReason]})
 	}
 	return all
 }
@@ -149,7 +148,7 @@ func (q *sqsQueue) handOut(answer []byte) error {
 		q.mu.Lock()
 		q.handed[m.ReceiptHandle] = present[m.MessageId]
 		q.mu.Unlock()
-		if c := q.s.dice.about("redelivery " + present[m.MessageId].Attributes[consumer.DefaultKeyAttribute]); q.s.stormy.Load() && c.one(8) {
+		if c := q.s.dice.about("redelivery " + present[m.MessageId].Attributes[queue.DefaultKeyAttribute]); q.s.stormy.Load() && c.one(8) {
 			q.s.all.Go(func() { q.again(m.ReceiptHandle, c.upTo(20*time.Second)) })
 		}
 	}
@@ -165,7 +164,7 @@ func (q *sqsQueue) again(handle string, after time.Duration) {
 	if err == nil { // else it is gone, or somebody else's by now
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		q.s.note("queue", q.handed[handle].Attributes[consumer.DefaultKeyAttribute], "delivers the message again")
+		q.s.note("queue", q.handed[handle].Attributes[queue.DefaultKeyAttribute], "delivers the message again")
 	}
 }
 
@@ -185,7 +184,7 @@ func (q *sqsQueue) deleted(request []byte, before map[string]awstest.Message) er
 		q.mu.Unlock()
 		_, was := before[m.ID]
 		if _, is := after[m.ID]; ok && was && !is {
-			q.s.gone(orderOf(m.Attributes[consumer.DefaultKeyAttribute], m.Body))
+			q.s.gone(orderOf(m.Attributes[queue.DefaultKeyAttribute], m.Body))
 		}
 	}
 	return nil

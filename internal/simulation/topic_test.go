@@ -14,7 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -101,7 +100,7 @@ func (q *topic) client(opts ...kgo.Opt) (*kgo.Client, error) {
 func (q *topic) send(ctx context.Context, _ *process, o order) error {
 	c := q.s.dice.about("send " + o.key)
 	err := q.produce(ctx, &kgo.Record{
-		Topic: workTopic, Key: []byte(o.key), Value: []byte(o.body()), Headers: []kgo.RecordHeader{{Key: consumer.DefaultKeyAttribute, Value: []byte(o.key)}},
+		Topic: workTopic, Key: []byte(o.key), Value: []byte(o.body()), Headers: []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte(o.key)}},
 	})
 	if err == nil && q.s.stormy.Load() && c.one(8) {
 		return errReset // it is there, and its producer does not know

@@ -65,8 +65,9 @@ func (s *simulation) start() *process {
 
 func (s *simulation) settings(p *process) consumer.Config {
 	cfg := consumer.Config{
-		OnAbandoned: s.row.mode, Workers: 4, PendingBound: 30 * time.Minute, Sender: outbox.SendFunc(s.reply(p)), Observe: s.observe(p),
-		Ledger: dedupe.Config{AttemptBound: s.bound, Transactional: s.row.kind == "", DownstreamMemory: dedupe.Forever},
+		OnAbandoned: s.row.mode, Workers: 4, Observe: s.observe(p),
+		Ledger:   dedupe.Config{AttemptBound: s.bound, Transactional: s.row.kind == "", DownstreamMemory: dedupe.Forever},
+		Advanced: consumer.Advanced{PendingBound: 30 * time.Minute, Sender: outbox.SendFunc(s.reply(p))},
 	}
 	if s.row.kind == psp.Forgets {
 		cfg.Ledger.DownstreamMemory = memory / 2

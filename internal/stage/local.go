@@ -181,8 +181,8 @@ func Send(ctx context.Context, client *awssqs.Client, url string, m Message) err
 	_, err := client.SendMessage(ctx, &awssqs.SendMessageInput{
 		QueueUrl: &url, MessageBody: &m.Body,
 		MessageAttributes: map[string]types.MessageAttributeValue{
-			consumer.DefaultKeyAttribute:       text(m.Key),
-			consumer.DefaultCreatedAtAttribute: text(time.Now().UTC().Format(time.RFC3339)),
+			queue.DefaultKeyAttribute:       text(m.Key),
+			queue.DefaultCreatedAtAttribute: text(time.Now().UTC().Format(time.RFC3339)),
 		},
 	})
 	return err

@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -41,8 +42,9 @@ func TestStoreIsKilled(t *testing.T) {
 	}
 	queue := newQueue(ctx, t)
 	ran := &runs{of: map[string]int{}, reached: map[int]chan struct{}{100: make(chan struct{}), 200: make(chan struct{})}}
+	var tally observe.Tally
 	cfg := consumer.Config{
-		OnAbandoned: dedupe.Rerun, Workers: 8, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		Observe: tally.Observe, OnAbandoned: dedupe.Rerun, Workers: 8, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		// A claim that was written, and whose answer was lost with the server, holds its key for so long.
 		Ledger: dedupe.Config{Lease: 15 * time.Second, RenewEvery: 5 * time.Second, OwnerMargin: 3 * time.Second, SkewMargin: 2 * time.Second},
 	}
@@ -81,7 +83,7 @@ func TestStoreIsKilled(t *testing.T) {
 		server.start(ctx, t)
 		until(ctx, t, func() bool { return w.Health().Ready() })
 	}
-	until(ctx, t, func() bool { return w.Counts().Acked >= messages })
+	until(ctx, t, func() bool { return tally.Counts().Acked >= messages })
 	stop()
 	if err := <-ended; err != nil {
 		t.Error(err)
@@ -89,7 +91,7 @@ func TestStoreIsKilled(t *testing.T) {
 	if n := queue.left(ctx, t, queue.url) + queue.left(ctx, t, queue.dead); n != 0 {
 		t.Errorf("%d messages are left, or are dead letters", n)
 	}
-	if c := w.Counts(); len(c.DeadLettered) != 0 {
+	if c := tally.Counts(); len(c.DeadLettered) != 0 {
 		t.Errorf("dead letters: %v", c.DeadLettered)
 	}
 	for i := range messages {

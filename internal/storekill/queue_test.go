@@ -14,7 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // sqsQueue moves a message to its dead letters that is received a fourth time: an outage that burned receives would show there.
@@ -40,7 +40,7 @@ func newQueue(ctx context.Context, t *testing.T) *sqsQueue {
 	for i := range messages {
 		_, err := q.client.SendMessage(ctx, &awssqs.SendMessageInput{
 			QueueUrl: &q.url, MessageBody: aws.String("{}"), MessageAttributes: map[string]types.MessageAttributeValue{
-				consumer.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: aws.String(fmt.Sprint("k", i))},
+				queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: aws.String(fmt.Sprint("k", i))},
 			},
 		})
 		if err != nil {

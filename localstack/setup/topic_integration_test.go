@@ -13,7 +13,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sns/types"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
 )
 
 // What is published to the topic that the program made comes to a worker's source with its key, in an envelope and raw. Not parallel:
@@ -74,7 +73,7 @@ func publish(t *testing.T, out, topic string) {
 	arn, body, text, key := after(t, out, "topic "+topic), "{}", "String", "order-17"
 	_, err = sns.NewFromConfig(cfg).Publish(t.Context(), &sns.PublishInput{
 		TopicArn: &arn, Message: &body,
-		MessageAttributes: map[string]types.MessageAttributeValue{consumer.DefaultKeyAttribute: {DataType: &text, StringValue: &key}},
+		MessageAttributes: map[string]types.MessageAttributeValue{"Idempotency-Key": {DataType: &text, StringValue: &key}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -97,7 +96,7 @@ func receive(t *testing.T, out, queue string, cfg sqs.Config) {
 		t.Fatal(err)
 	}
 	for _, a := range msgs[0].Attributes {
-		if a.Name == consumer.DefaultKeyAttribute && string(a.Value) == "order-17" && string(msgs[0].Body) == "{}" {
+		if a.Name == "Idempotency-Key" && string(a.Value) == "order-17" && string(msgs[0].Body) == "{}" {
 			return
 		}
 	}

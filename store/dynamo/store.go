@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"sync/atomic"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -123,4 +125,14 @@ func (s *Store) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, 
 
 func (s *Store) failed(what string, err error) error {
 	return fmt.Errorf("dynamo: %s table %s in region %s: %w", what, s.table, s.client.Options().Region, err)
+}
+
+// String names the table, its region and any custom endpoint, for logs.
+func (s *Store) String() string {
+	o := s.client.Options()
+	name := "DynamoDB table " + s.table + " in " + o.Region
+	if u, err := url.Parse(aws.ToString(o.BaseEndpoint)); err == nil && u.Host != "" {
+		name += " at " + u.Host // The rest of a URL may hold a password.
+	}
+	return name
 }

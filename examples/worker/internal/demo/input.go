@@ -10,7 +10,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
 )
 
 //go:embed refunds.jsonl
@@ -61,14 +61,14 @@ func readInput(path, label string) ([]request, error) {
 		if len(r.payload()) == 0 {
 			return nil, fmt.Errorf("the input, line %d has neither body nor text", n)
 		}
-		if key, ok := r.Attributes[consumer.DefaultKeyAttribute]; ok {
-			r.Attributes[consumer.DefaultKeyAttribute] = key + "-" + label
+		if key, ok := r.Attributes[queue.DefaultKeyAttribute]; ok {
+			r.Attributes[queue.DefaultKeyAttribute] = key + "-" + label
 		}
 		if r.Attributes == nil {
 			r.Attributes = map[string]string{}
 		}
-		if _, ok := r.Attributes[consumer.DefaultCreatedAtAttribute]; !ok {
-			r.Attributes[consumer.DefaultCreatedAtAttribute] = made // once, before the first attempt to send
+		if _, ok := r.Attributes[queue.DefaultCreatedAtAttribute]; !ok {
+			r.Attributes[queue.DefaultCreatedAtAttribute] = made // once, before the first attempt to send
 		}
 		reqs = append(reqs, r)
 	}

@@ -1,0 +1,52 @@
+package consumer
+
+import (
+	"context"
+
+	"github.com/claimonce/claimonce/queue"
+)
+
+// Handle runs one batch that you have received from the consumer's source, and settles each message there.
+// It returns one event for each message, in the same order. A failed message shows in its event.
+// An error means that the batch or the set-up is unusable, and that no message was touched.
+//
+// Groups keep their order, and each call runs at most Workers handlers at a time. If the store is down, messages are
+// nacked. When ctx ends, so do the handlers' contexts, and their outcomes get Ledger.OutcomeTimeout to be recorded.
+// No goroutine outlives the call, unless it ignores its context.
+//
+// The first call runs [Consumer.Check]. Handle runs no reconciler, ignores Pause and leaves the source open.
+func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Event, error) {
+	if !c.checked.Load() {
+		if err := c.Check(ctx); err != nil {
+			return nil, err
+		}
+	}
+	b := &batch{processor: processor{c}}
+	if err := queue.Handle(ctx, c.source, b, c.worker.Config(), messages); err != nil {
+		return nil, c.wrap(err)
+	}
+	events := make([]Event, len(b.jobs))
+	for i, j := range b.jobs {
+		events[i] = Event{
+			Key: j.Event.Key, MessageID: j.Event.MessageID, Group: j.Event.Group,
+			Disposition: queue.Abandoned, Err: context.Cause(ctx),
+		}
+		if j.settled.Load() { // Otherwise a call still hangs, and the job's event may change.
+			events[i] = j.Event
+		}
+	}
+	return events, nil
+}
+
+// A batch is a processor that remembers its jobs.
+type batch struct {
+	processor
+
+	jobs []*Job
+}
+
+func (b *batch) Accept(d *queue.Delivery) queue.Job {
+	j := b.c.newJob(d)
+	b.jobs = append(b.jobs, j)
+	return queueJob{j}
+}

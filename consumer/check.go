@@ -1,0 +1,93 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// Check reports every problem that would keep [Consumer.Run] from starting. It receives nothing.
+// The error wraps [queue.ErrSetup] if only a person can fix it.
+func (c *Consumer) Check(ctx context.Context) error { return c.wrap(c.check(ctx)) }
+
+func (c *Consumer) check(ctx context.Context) (err error) {
+	if check := c.source.Describe().Check; check != nil {
+		err = check(ctx)
+	}
+	if c.cfg.ObserveOnly != nil {
+		c.checkAndOnlyLog(ctx)
+	} else {
+		err = errors.Join(err, c.checkStore(ctx), c.checkWindow(ctx))
+	}
+	if reason := c.cfg.AcceptOlderThanWindow; reason != "" {
+		c.log.WarnContext(ctx, "messages older than the window are run: an effect may be repeated", "reason", reason)
+	}
+	c.checked.Store(err == nil)
+	return err
+}
+
+// checkAndOnlyLog is for observe-only mode, in which a problem with the records must not keep handlers from running.
+func (c *Consumer) checkAndOnlyLog(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	for _, check := range []func(context.Context) error{c.checkStore, c.checkWindow} {
+		if err := guard.Err(func() error { return check(ctx) }); err != nil {
+			c.log.ErrorContext(ctx, "the usual mode would not start", "err", err)
+		}
+	}
+}
+
+func (c *Consumer) checkStore(ctx context.Context) error {
+	if store, ok := c.ledger.Store().(interface{ Check(context.Context) error }); ok {
+		return store.Check(ctx)
+	}
+	return nil
+}
+
+// checkWindow makes sure that records outlive their messages. Otherwise a late duplicate would run again.
+func (c *Consumer) checkWindow(ctx context.Context) error {
+	ask := c.source.Describe().MaxRedelivery
+	if ask == nil {
+		return nil
+	}
+	longest, err := ask(ctx)
+	if err != nil {
+		return fmt.Errorf("asking how long messages can come back: %w", err)
+	}
+	window, skew := c.ledger.Rules().Window, c.ledger.Rules().SkewMargin
+	need := min(longest, queue.Forever-2*skew) + 2*skew
+	const orAccept = "or give a reason in Advanced.AcceptShortWindow"
+	switch {
+	case window > need:
+		return nil
+	case c.cfg.AcceptShortWindow != "":
+		c.log.WarnContext(ctx, "the window is shorter than the longest redelivery: late copies run again",
+			"window", inDays(window), "longest_redelivery", inDays(longest), "reason", c.cfg.AcceptShortWindow)
+		return nil
+	case longest == queue.Forever:
+		return fmt.Errorf("%w: messages can come back for ever, because the topic is compacted or keeps everything; "+
+			"after the window of %s a late copy would run again; "+
+			"let the broker delete older messages (Kafka: cleanup.policy=delete and retention.ms), "+orAccept,
+			queue.ErrSetup, inDays(window))
+	}
+	return fmt.Errorf("%w: the window of %s must exceed the longest redelivery of %s + 2 × skew margin of %v = %s, "+
+		"or a late copy runs again; raise Ledger.Window, shorten the queue's retention, "+orAccept,
+		queue.ErrSetup, inDays(window), inDays(longest), skew, inDays(need))
+}
+
+func inDays(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d == queue.Forever:
+		return "for ever"
+	case d < 2*day:
+		return d.String()
+	case d%day == 0:
+		return fmt.Sprintf("%d days", d/day)
+	}
+	return fmt.Sprintf("%d days and %v", d/day, d%day)
+}

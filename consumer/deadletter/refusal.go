@@ -1,0 +1,31 @@
+package deadletter
+
+import "strings"
+
+// A Refusal says why a message can never run.
+type Refusal struct { //nolint:errname // It is a verdict that also serves as an error.
+	Reason string // one of the reason codes
+	Err    error
+}
+
+// Error begins with the reason.
+func (r *Refusal) Error() string {
+	if text := r.Err.Error(); strings.HasPrefix(text, r.Reason) {
+		return text
+	}
+	return r.Reason + ": " + r.Err.Error()
+}
+
+// Unwrap returns Err.
+func (r *Refusal) Unwrap() error { return r.Err }
+
+// MayQuotePayload reports whether a dead letter's detail can come from the application's handler or decoder.
+// Such a detail must not be logged.
+func MayQuotePayload(reason string) bool {
+	switch reason {
+	case MissingKey, MalformedKey, MissingTenant, OlderThanWindow, MalformedCreated, UnknownScheme, KeyReuse,
+		OutgoingLost, OutgoingUnsent:
+		return false
+	}
+	return true
+}

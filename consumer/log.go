@@ -1,0 +1,86 @@
+package consumer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A LogInheritor is a source, store or sender that can use the consumer's logger.
+type LogInheritor interface {
+	// InheritLogger is called by [New] if [Config].Logger is set. A part that has a logger already keeps it.
+	// Consumers may share a store or sender, so the call may come while the part is in use.
+	InheritLogger(l *slog.Logger)
+}
+
+func shareLogger(l *slog.Logger, parts ...any) {
+	for _, part := range parts {
+		if p, ok := part.(LogInheritor); ok && l.Handler() != slog.DiscardHandler {
+			p.InheritLogger(l)
+		}
+	}
+}
+
+// logStart says what the worker is connected to, and starts the summaries. A silent worker would look dead.
+func (c *Consumer) logStart(ctx context.Context) {
+	if c.log.Handler() == slog.DiscardHandler {
+		return
+	}
+	store := fmt.Sprintf("%T", c.ledger.Store())
+	if s, ok := c.ledger.Store().(fmt.Stringer); ok {
+		store = s.String()
+	}
+	c.log.InfoContext(ctx, "receiving", "from", cmp.Or(c.source.Describe().Name, fmt.Sprintf("%T", c.source)),
+		"workers", c.worker.Config().Workers, "store", store, "reconciler", c.reconciler != nil)
+	c.worker.Go(func(stop context.Context) {
+		for s := &c.summary; retry.Sleep(stop, time.Minute); {
+			c.log.InfoContext(stop, "summary of the last minute",
+				"completed", s.completed.Swap(0), "duplicates", s.duplicates.Swap(0), "unknown", s.unknown.Swap(0),
+				"returned", s.returned.Swap(0), "dead_lettered", s.deadLettered.Swap(0))
+		}
+	})
+}
+
+// summary counts each delivery once, until the next summary line.
+type summary struct {
+	completed, duplicates, unknown, returned, deadLettered atomic.Int64
+
+	first sync.Once
+}
+
+func (j *Job) addToSummary(ctx context.Context) {
+	switch e, s := &j.Event, &j.c.summary; {
+	case e.PathCheck:
+	case e.Disposition == queue.Acked && e.Ran:
+		s.completed.Add(1)
+		s.first.Do(func() { j.c.log.InfoContext(ctx, "completed the first operation", "key_hash", j.KeyHash()) })
+	case e.Disposition == queue.Acked:
+		s.duplicates.Add(1)
+	case e.Disposition == queue.DeadLettered:
+		s.deadLettered.Add(1)
+	case j.history.State == dedupe.StateUnknown:
+		s.unknown.Add(1)
+	default:
+		s.returned.Add(1)
+	}
+}
+
+func (j *Job) logDeadLetter(ctx context.Context, d queue.Disposal) {
+	args := []any{
+		"message_id", j.Message.ID, "key_hash", d.KeyHash, "reason", d.Reason, "attempts", d.Attempts,
+		"state", j.history.State.String(), "steps", j.history.Steps, "redrive", j.history.Redrive,
+	}
+	if !deadletter.MayQuotePayload(d.Reason) {
+		args = append(args, "detail", d.Detail)
+	}
+	j.c.log.WarnContext(ctx, "dead letter", args...)
+}

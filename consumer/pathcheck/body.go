@@ -1,0 +1,67 @@
+package pathcheck
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"math"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// marker is the first member of a check's body. It also names the operation of a check's record.
+const marker = "claimonce-path-check"
+
+// body has its members in alphabetical order, so the marker stays first if a bridge sorts them.
+type body struct {
+	Token     string `json:"claimonce-path-check"`
+	CreatedAt string `json:"created-at"`
+	Key       string `json:"key"`
+	Operation string `json:"operation"`
+	Tenant    string `json:"tenant"`
+}
+
+// parseBody accepts only a body with exactly the members of a check, each well formed.
+// It sees every message, so it rejects ordinary ones by their first bytes.
+func parseBody(text []byte) (body, bool) {
+	rest, ok := bytes.CutPrefix(text, []byte("{"))
+	if !ok || !bytes.HasPrefix(bytes.TrimLeft(rest[:min(len(rest), 128)], " \t\r\n"), []byte(`"`+marker+`"`)) {
+		return body{}, false
+	}
+	var m map[string]string // A struct would not notice missing or extra members.
+	if json.Unmarshal(text, &m) != nil || len(m) != 5 {
+		return body{}, false
+	}
+	b := body{Token: m[marker], CreatedAt: m["created-at"], Key: m["key"], Operation: m["operation"]}
+	b.Tenant, ok = m["tenant"]
+	_, err := time.Parse(time.RFC3339, b.CreatedAt)
+	return b, ok && err == nil && isToken(b.Token) && isToken(b.Key) && b.Operation != ""
+}
+
+// recordKey depends only on the body, because attributes may not arrive. In a fan-out, each operation has its own.
+func (b body) recordKey(operation string) dedupe.Key {
+	sum := sha256.Sum256([]byte(operation))
+	return dedupe.Key{Operation: marker, ID: b.Token + "_" + hex.EncodeToString(sum[:8])}
+}
+
+func newToken() string {
+	var b [16]byte
+	_, _ = rand.Read(b[:]) // It never fails.
+	return base64.RawURLEncoding.EncodeToString(b[:])
+}
+
+func isToken(s string) bool {
+	b, err := base64.RawURLEncoding.Strict().DecodeString(s)
+	return err == nil && len(b) == 16
+}
+
+// newLedger returns a silent ledger without a limit on attempts, so that a check never becomes an incident.
+func newLedger(store dedupe.Store) (*dedupe.Ledger, error) {
+	return dedupe.NewLedger(store, dedupe.Config{
+		OnAbandoned: dedupe.Rerun, Window: 24 * time.Hour, OutcomeTimeout: 5 * time.Second, AttemptBound: math.MaxInt32,
+	})
+}

@@ -1,0 +1,114 @@
+package pathcheck
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A Check is one test message. Make a new one for each try.
+type Check struct {
+	body body
+	cfg  Config
+}
+
+// Config names the attributes as the workers know them. The zero value matches their defaults.
+type Config struct {
+	KeyAttribute       string // default "Idempotency-Key"
+	TenantAttribute    string // default: no tenant is sent
+	Tenant             string // default: a random one; a filter policy may need a real one
+	CreatedAtAttribute string // default "Operation-Created-At"
+}
+
+// New makes a check with random values. If the path fans out, only the workers of operation are heard.
+func New(operation string, cfg Config) (*Check, error) {
+	cfg.KeyAttribute = cmp.Or(cfg.KeyAttribute, queue.DefaultKeyAttribute)
+	cfg.CreatedAtAttribute = cmp.Or(cfg.CreatedAtAttribute, queue.DefaultCreatedAtAttribute)
+	if cfg.TenantAttribute != "" {
+		cfg.Tenant = cmp.Or(cfg.Tenant, "path-check-"+newToken())
+	} else if cfg.Tenant != "" {
+		return nil, errors.New("pathcheck: Tenant is set without TenantAttribute; name the attribute that carries it")
+	}
+	b := body{
+		Token: newToken(), CreatedAt: time.Now().UTC().Format(time.RFC3339), Key: newToken(),
+		Operation: operation, Tenant: cfg.Tenant,
+	}
+	if err := (dedupe.Key{Tenant: b.Tenant, Operation: operation, ID: b.Key}).Validate(""); err != nil {
+		return nil, fmt.Errorf("pathcheck: no message can have this operation and tenant: %w", err)
+	}
+	return &Check{body: b, cfg: cfg}, nil
+}
+
+// Body returns the JSON object to send. Don't change it.
+func (c *Check) Body() []byte {
+	text, _ := json.Marshal(c.body) // A struct of strings always encodes.
+	return text
+}
+
+// Attributes returns the attributes to send with the body, as strings.
+func (c *Check) Attributes() []queue.Attribute {
+	all := []queue.Attribute{
+		{Name: c.cfg.KeyAttribute, Value: []byte(c.body.Key)},
+		{Name: c.cfg.CreatedAtAttribute, Value: []byte(c.body.CreatedAt)},
+	}
+	if c.cfg.TenantAttribute != "" {
+		all = append(all, queue.Attribute{Name: c.cfg.TenantAttribute, Value: []byte(c.body.Tenant)})
+	}
+	return all
+}
+
+// ErrNotArrived means that no worker has answered the check yet.
+var ErrNotArrived = errors.New("no worker has answered the path check")
+
+// Await polls the workers' store until the answer is there. Give ctx a deadline beyond the path's usual delay.
+// If ctx ends first, the error wraps [ErrNotArrived] and says where to look. You may then call Await again.
+func (c *Check) Await(ctx context.Context, store dedupe.Store) (Arrival, error) {
+	started, backoff := time.Now(), retry.Backoff{Base: 100 * time.Millisecond, Top: 2 * time.Second}
+	advice := "look among the dead letters, where a wrapped or changed body ends up; " +
+		"check the filter policies of subscriptions and pipes, whether the message still waits in a queue, " +
+		"whether workers of this operation run, and whether they use this store"
+	var storeErr error
+	for again := true; again; again = retry.Sleep(ctx, backoff.Next()) {
+		rec, err := store.Load(ctx, c.body.recordKey(c.body.Operation))
+		switch {
+		case errors.Is(err, dedupe.ErrSetup), errors.Is(err, dedupe.ErrNewerSchema):
+			return Arrival{}, fmt.Errorf("pathcheck: %w", err)
+		case err == nil && rec.State == dedupe.StateCompleted:
+			return readArrival(ctx, store, rec)
+		case err == nil && rec.State != dedupe.StateAbsent:
+			advice = "the message arrived, but the worker could not write its answer yet: wait again, and read its log"
+		}
+		if err == nil || ctx.Err() == nil {
+			storeErr = err
+		}
+	}
+	err := fmt.Errorf("pathcheck: %q: %w after %v: %w; %s",
+		c.body.Operation, ErrNotArrived, time.Since(started).Round(time.Second), context.Cause(ctx), advice)
+	if storeErr != nil {
+		err = fmt.Errorf("%w; the store failed last with: %w", err, storeErr)
+	}
+	return Arrival{}, err
+}
+
+func readArrival(ctx context.Context, store dedupe.Store, rec dedupe.Record) (Arrival, error) {
+	l, err := newLedger(store)
+	if err != nil {
+		return Arrival{}, fmt.Errorf("pathcheck: %w", err)
+	}
+	res, err := l.Result(ctx, rec)
+	if err != nil {
+		return Arrival{}, fmt.Errorf("pathcheck: reading the answer: %w", err)
+	}
+	var s storedArrival
+	if json.Unmarshal(res.Body, &s) != nil {
+		return Arrival{}, errors.New("pathcheck: it arrived, but the answer cannot be read; use the workers' release")
+	}
+	return s.Arrival, nil
+}

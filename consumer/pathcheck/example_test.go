@@ -1,0 +1,46 @@
+package pathcheck_test
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/pathcheck"
+	"github.com/claimonce/claimonce/dedupe"
+	store "github.com/claimonce/claimonce/store/memory"
+)
+
+// A bridge that forwards the body alone is found out.
+func Example() {
+	queue, records := memory.New(memory.Config{}), store.New()
+	refund := func(context.Context, *dedupe.Operation, map[string]int) (string, error) { return "", nil }
+	w, err := consumer.New("refund", queue.Source(), records, consumer.JSON(refund), consumer.Config{OnAbandoned: dedupe.Reconcile})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	ended := make(chan error, 1)
+	go func() { ended <- w.Run(ctx) }()
+
+	check, err := pathcheck.New("refund", pathcheck.Config{})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	queue.Send(memory.Message{Body: check.Body()}) // what the bridge left of it
+	waiting, cancel := context.WithTimeout(ctx, time.Minute)
+	arrival, err := check.Await(waiting, records)
+	cancel()
+	fmt.Println(arrival.OK(), err)
+	fmt.Println("key:", arrival.Key.State)
+	stop()
+	fmt.Println(<-ended)
+	// Output:
+	// false <nil>
+	// key: missing
+	// <nil>
+}

@@ -1,0 +1,115 @@
+package consumer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// processor implements [queue.Processor] without adding its methods to the API of Consumer.
+type processor struct{ c *Consumer }
+
+func (p processor) Check(ctx context.Context) error    { return p.c.check(ctx) }
+func (p processor) Accept(d *queue.Delivery) queue.Job { return queueJob{p.c.newJob(d)} }
+
+func (p processor) Start(ctx context.Context) {
+	p.c.logStart(ctx)
+	if p.c.reconciler != nil {
+		p.c.worker.Go(p.c.runReconciler)
+	}
+}
+
+// Ping reads a record that nobody writes. With a message's own key, one damaged record would look like an outage.
+func (p processor) Ping(ctx context.Context) error {
+	_, err := p.c.ledger.Load(ctx, dedupe.Key{Operation: p.c.operation, ID: "~probe"})
+	if errors.Is(err, dedupe.ErrNewerSchema) {
+		return nil
+	}
+	return err
+}
+
+func (c *Consumer) runReconciler(stop context.Context) {
+	backoff := retry.Backoff{Base: time.Second, Top: time.Minute}
+	for stop.Err() == nil {
+		c.reconciling.Store(true)
+		err := guard.Err(func() error { return c.reconciler.Run(stop) })
+		c.reconciling.Store(false)
+		if stop.Err() == nil {
+			wait := backoff.Next()
+			c.log.Error("the reconciler ended; starting it again", "err", err, "in", wait)
+			retry.Sleep(stop, wait)
+		}
+	}
+}
+
+// queueJob implements [queue.Job] without adding its methods to the API of Job.
+type queueJob struct{ *Job }
+
+func (j queueJob) Run() queue.Disposal {
+	if start := j.c.cfg.Start; start != nil && !j.hasValues {
+		j.hasValues = true
+		if err := guard.Call(func() { j.SetValues(cmp.Or(start(j.Context(), j.Message), j.Context())) }); err != nil {
+			j.c.log.Error("the Start callback failed; the message goes on without its values", "err", err)
+		}
+	}
+	return j.c.process(j.Job)
+}
+
+func (j queueJob) Recover(fault error) queue.Disposal {
+	if j.decoding {
+		return j.Refuse(deadletter.MalformedBody, fmt.Errorf("the decoder %w", fault))
+	}
+	j.c.log.Error("a message could not be processed", "err", fault)
+	j.Event.Err, j.Event.Panicked = fmt.Errorf("processing the message %w", fault), true
+	return queue.Disposal{Disposition: queue.Abandoned}
+}
+
+func (j queueJob) Explain(d queue.Disposal) queue.Disposal {
+	e := &j.Event
+	if j.Skipped() && e.Group == "" { // It waited behind a duplicate, so a claim would have said "busy".
+		e.Outcome = dedupe.OutcomeBusy
+	}
+	d.KeyHash, d.Keep = j.KeyHash(), j.c.Attributes()
+	switch {
+	case d.Disposition == queue.DeadLettered:
+		j.history.Redrive = deadletter.Advice(d.Reason)
+		j.history.Replayed = e.Replayed && !e.Unsent
+		d.History = j.history.String()
+	case e.Ran:
+		d.Reason = j.history.State.String()
+	case e.Outcome != 0:
+		d.Reason = e.Outcome.String()
+	}
+	return d
+}
+
+func (j queueJob) Settled(ctx context.Context, d queue.Disposal, err error) {
+	e := &j.Event
+	e.Disposition, e.Delay, e.Duration = d.Disposition, d.Delay, time.Since(j.Received)
+	e.HandedBack = j.Skipped() && e.Group != ""
+	if err != nil {
+		e.Err = errors.Join(e.Err, err)
+	}
+	if j.Refusal != nil {
+		e.Refused = j.Refusal.Reason
+	}
+	if d.Disposition == queue.DeadLettered {
+		e.Reason = d.Reason
+		j.logDeadLetter(ctx, d)
+	}
+	j.settled.Store(true)
+	j.addToSummary(ctx)
+	if observe := j.c.cfg.Observe; observe != nil {
+		if err := guard.Call(func() { observe(ctx, *e) }); err != nil {
+			j.c.log.ErrorContext(ctx, "the Observe callback failed", "err", err)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package operator
+
+import (
+	"context"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A Fate is what would happen to a dead letter if it were moved back to its queue.
+type Fate uint8
+
+// Fates of a dead letter.
+const (
+	FateStays    Fate = iota // Moving it back would not help. Why says what to do first.
+	FateRuns                 // Its operation would run again.
+	FateAnswered             // Its operation is done or under way, so the record would answer it.
+	FateFailed               // It would fail again from its record, unless the record is released first.
+	FateRefused              // Its body would be refused again, unless the consumer has changed. That is harmless.
+)
+
+// A Redrive is the result of [PreviewRedrive].
+type Redrive struct {
+	Fate   Fate
+	Why    string        // the explanation, and what to do
+	Reason string        // why it would be refused, or why it is a dead letter; empty if the broker moved it
+	Record dedupe.Record // the current record, with as much of the key as the message gives
+	Keep   []string      // the attributes that the redriven copy needs
+}
+
+// A Consumer is the part of a consumer.Consumer that [PreviewRedrive] needs.
+type Consumer interface {
+	Identify(m *queue.Message) (dedupe.Key, *deadletter.Refusal)
+	Attributes() []string
+	Ledger() *dedupe.Ledger
+}
+
+// PreviewRedrive says what c would do with a dead letter. It costs one read and writes nothing.
+// It does not decode or compare the body, but believes the dead letter's reason.
+func PreviewRedrive(ctx context.Context, c Consumer, m *queue.Message) (Redrive, error) {
+	key, refusal := c.Identify(m)
+	r := Redrive{Reason: m.DeadFor, Record: dedupe.Record{Key: key}, Keep: c.Attributes()}
+	if refusal != nil {
+		r.Reason, r.Why = refusal.Reason, refusal.Err.Error()+"; "+deadletter.Advice(refusal.Reason)
+		return r, nil //nolint:nilerr // The refusal is the answer.
+	}
+	rec, err := c.Ledger().Load(ctx, key)
+	if err != nil {
+		return r, err
+	}
+	r.Record = rec
+	r.Fate, r.Why = fateOf(m.DeadFor, rec)
+	return r, nil
+}
+
+// fateOf trusts the record over the reason, because somebody may have resolved the record since.
+func fateOf(reason string, rec dedupe.Record) (Fate, string) {
+	switch {
+	case reason == deadletter.KeyReuse && rec.State != dedupe.StateAbsent && rec.Fingerprint != "",
+		reason == deadletter.OutgoingLost && rec.Undispatched():
+		return FateStays, deadletter.Advice(reason)
+	case reason == deadletter.MalformedBody:
+		return FateRefused, deadletter.Advice(reason)
+	case rec.State == dedupe.StateUnknown:
+		return FateStays, "nobody knows whether it took effect: " + deadletter.Advice(deadletter.Pending)
+	case rec.State == dedupe.StateFailed:
+		return FateFailed, "it failed for good: " + deadletter.Advice(deadletter.Failed)
+	case rec.State == dedupe.StateCompleted && rec.Undispatched():
+		return FateAnswered, "it took effect; its outgoing messages are sent now"
+	case rec.State == dedupe.StateCompleted:
+		return FateAnswered, "it took effect: answered from its record"
+	case rec.State == dedupe.StateInProgress:
+		return FateAnswered, "its last run is not over, or was abandoned: the record decides"
+	case rec.State == dedupe.StateAbsent && hadRecord(reason):
+		return FateRuns, "it runs again: its record has expired or was removed, unless its operation has another name"
+	}
+	return FateRuns, "it runs again"
+}
+
+func hadRecord(reason string) bool {
+	switch reason {
+	case deadletter.Failed, deadletter.Permanent, deadletter.Exhausted, deadletter.Pending,
+		deadletter.UnknownScheme, deadletter.KeyReuse, deadletter.OutgoingUnsent, deadletter.OutgoingLost:
+		return true
+	}
+	return false
+}

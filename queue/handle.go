@@ -1,0 +1,37 @@
+package queue
+
+import (
+	"context"
+	"fmt"
+	"slices"
+)
+
+// Handle runs and settles one batch that the caller has received from source. It differs from [Worker.Run] as follows:
+//
+//   - It neither receives from the source nor closes it. Of the processor it calls only Accept.
+//   - It does not wait for a store that is down. It nacks the message with a back-off.
+//   - When ctx ends, the handlers' contexts end at once. Drain does not apply.
+//
+// No goroutine outlives the call, unless a handler, store or source still hangs after ctx has ended and Grace is over.
+// After an error, no message was touched.
+func Handle(ctx context.Context, source Source, p Processor, cfg Config, messages []*Message) error {
+	if i := slices.Index(messages, nil); i >= 0 {
+		return fmt.Errorf("message %d of the batch is nil", i)
+	}
+	w, err := New(source, p, cfg)
+	if err != nil {
+		return err
+	}
+	w.finite, w.cfg.KeepWaiting = true, true
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	w.begin(ctx)
+	w.accept(messages, 0)
+	w.background.Go(func() {
+		w.lanes.Wait()
+		stop()
+	})
+	<-ctx.Done()
+	w.drain(0)
+	return nil
+}

@@ -1,0 +1,43 @@
+package queue
+
+import (
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+)
+
+func inGroup(id string) *Delivery { return &Delivery{Message: &Message{ID: id, Group: "g"}} }
+
+// A long line forgets messages that are away. It must not forget one that has come back meanwhile.
+func TestLongLineKeepsHeldMessages(t *testing.T) {
+	t.Parallel()
+	var o order
+	l := o.join(inGroup("head"))
+	for i := 1; i <= maxLine; i++ {
+		o.join(inGroup(strconv.Itoa(i)))
+	}
+	all := l.heldLocked()
+	for _, h := range all[1:maxLine] {
+		o.back(l, h, false, 0, time.Time{})
+	}
+	again := inGroup(all[maxLine-1].Message.ID)
+	o.join(again)
+	o.back(l, all[maxLine], false, 0, time.Time{})
+	if !slices.Contains(l.heldLocked(), again) {
+		t.Error("the redelivered message left its lane, so nobody would ever ack it")
+	}
+}
+
+func TestMessageWithoutIDDoesNotJumpTheLine(t *testing.T) {
+	t.Parallel()
+	var o order
+	a, b, c := inGroup(""), inGroup(""), inGroup("")
+	l := o.join(a)
+	o.join(b)
+	o.back(l, a, true, 0, time.Time{})
+	o.join(c)
+	if !slices.Equal(l.heldLocked(), []*Delivery{b, c}) {
+		t.Error("the newest message is not last in its lane")
+	}
+}

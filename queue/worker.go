@@ -1,0 +1,116 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/retry"
+)
+
+// A Worker runs the messages of one source through a [Processor]. Its methods are safe for concurrent use.
+type Worker struct {
+	source    safeSource
+	processor Processor
+	cfg       Config
+	log       *slog.Logger
+	finite    bool // It serves one call of Handle.
+	used      atomic.Bool
+
+	order    order    // Which delivery may start next?
+	activity activity // Is the worker paused or stopping?
+	circuit  *circuit // Is the store down?
+	progress progress // What does Health report?
+
+	room       chan struct{} // holds a token for each held message
+	slots      chan struct{} // holds a token for each running job
+	pool       *pool
+	lanes      sync.WaitGroup
+	background sync.WaitGroup
+
+	// begin sets the rest.
+	stages
+	visibility    time.Duration // 0 if the source is no Extender
+	storeTimeout  sharedTimeout
+	settleTimeout sharedTimeout
+}
+
+// New builds a worker. Its error names every wrong setting.
+func New(source Source, p Processor, cfg Config) (*Worker, error) {
+	cfg = cfg.withDefaults()
+	problems := cfg.problems()
+	problems.If(source == nil, "the source is nil")
+	problems.If(p == nil, "the processor is nil")
+	if len(problems) > 0 {
+		return nil, errors.Join(problems...)
+	}
+	return &Worker{
+		source: safeSource{source}, processor: p, cfg: cfg, log: cfg.Logger,
+		circuit: newCircuit(), pool: newPool(cfg.Workers),
+		room: make(chan struct{}, cfg.Workers+receiveBatch), slots: make(chan struct{}, cfg.Workers),
+	}, nil
+}
+
+// Config returns the settings with their defaults filled in.
+func (w *Worker) Config() Config { return w.cfg }
+
+// Run receives and runs messages until ctx ends. Then it drains and closes the source. Call it once.
+// It fails only if the set-up cannot work or the source cannot be closed.
+func (w *Worker) Run(ctx context.Context) error {
+	if w.used.Swap(true) {
+		return errors.New("this worker's Run was called before; build a new one")
+	}
+	err := w.check(ctx)
+	if err == nil {
+		w.begin(ctx)
+		if ctx.Err() == nil {
+			w.processor.Start(ctx)
+		}
+		w.receive(ctx)
+		w.drainAndLog()
+	}
+	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+	if closeErr := w.source.close(closing); closeErr != nil {
+		err = errors.Join(err, fmt.Errorf("closing the source: %w", closeErr))
+	}
+	return err
+}
+
+// Go runs f in the background. f must return when stop ends, because the drain waits for it.
+// Only [Processor.Start], a running job or another such f may call Go.
+func (w *Worker) Go(f func(stop context.Context)) { w.background.Go(func() { f(w.stop) }) }
+
+// check waits out passing failures, so that a deploy survives a bad moment of the broker or the store.
+func (w *Worker) check(ctx context.Context) error {
+	backoff := brokerBackoff()
+	for {
+		err := w.processor.Check(ctx)
+		if err == nil || errors.Is(err, ErrSetup) {
+			return err
+		}
+		if ctx.Err() != nil {
+			return nil //nolint:nilerr // A stop during the wait is a clean end.
+		}
+		wait := backoff.Next()
+		w.progress.receiveFailed(err)
+		w.log.ErrorContext(ctx, "the set-up cannot be checked; trying again", "err", err, "in", wait)
+		retry.Sleep(ctx, wait)
+	}
+}
+
+func (w *Worker) begin(stop context.Context) {
+	traits := w.source.inner.Describe()
+	if _, extends := w.source.inner.(Extender); extends {
+		w.visibility = max(traits.Visibility, 750*time.Millisecond) // at most four extensions a second
+	}
+	w.stages = newStages(stop)
+	w.storeTimeout = sharedTimeout{parent: w.work, limit: w.cfg.StoreTimeout}
+	w.settleTimeout = sharedTimeout{parent: context.WithoutCancel(stop), limit: 30 * time.Second}
+	w.progress.begin(traits.LastPoll)
+	w.activity.begin(stop)
+}
