@@ -23,7 +23,8 @@ import (
 // https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_TransactWriteItems.html
 const MaxWith = 98
 
-// SwapWith implements [Transactor]: one TransactWriteItems, which costs twice the units of single writes. A result that is kept
+// SwapWith is [Store.Swap] with other writes, which must be the same in every repeat: see [dedupe.Transaction].
+// It is one TransactWriteItems, which costs twice the units of single writes. A result that is kept
 // apart is in it too. Without other writes it is a [Store.Swap].
 //
 // An error wraps [dedupe.ErrRejected] and has a [*CancelledError] in it where one of the other writes was refused; it wraps
