@@ -434,7 +434,7 @@ func TestPendingSkipIsForGroupsOnly(t *testing.T) {
 			t.Errorf("told %+v, want what has no group to wait", e)
 		}
 		d := r.wantDead("m-bad-head", deadletter.Pending)
-		if !strings.Contains(d.Detail, "settle the record") || d.KeyHash == "" || d.Attempts != 1 {
+		if !strings.Contains(d.Detail, "resolve the record") || d.KeyHash == "" || d.Attempts != 1 {
 			t.Errorf("dead letter %+v, want what to do, the key and the attempts", d.Disposal)
 		}
 		if rec := r.store.record(keyOf("bad-head")); rec.State != dedupe.StateUnknown || rec.NeedsAttention&dedupe.AttentionUnknown == 0 || rec.AttentionAt.IsZero() {

@@ -33,7 +33,7 @@ func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
 		w.stop()
 		r.wantRuns("k", 1)
 		d := r.wantDead("m-k", deadletter.Pending)
-		if !strings.Contains(d.Detail, "settle the record") || !strings.Contains(d.Detail, errPlain.Error()) || d.KeyHash == "" {
+		if !strings.Contains(d.Detail, "resolve the record") || !strings.Contains(d.Detail, errPlain.Error()) || d.KeyHash == "" {
 			t.Errorf("dead letter %+v, want the cause and what to do", d.Disposal)
 		}
 		rec := r.store.record(keyOf("k"))

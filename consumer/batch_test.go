@@ -1,0 +1,136 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// handleAll passes all visible messages to Handle. The bubble fails the test if a goroutine is left.
+func (r *rig) handleAll(ctx context.Context, c *consumer.Consumer) []consumer.Event {
+	r.t.Helper()
+	msgs, _, _ := r.queue.take(1000)
+	events, err := c.Handle(ctx, msgs)
+	if err != nil || len(events) != len(msgs) {
+		r.t.Fatalf("got %d events and %v, want %d", len(events), err, len(msgs))
+	}
+	for i, e := range events {
+		if e.MessageID != msgs[i].ID {
+			r.t.Errorf("event %d is about %s, want %s", i, e.MessageID, msgs[i].ID)
+		}
+	}
+	return events
+}
+
+func wantDispositions(t *testing.T, events []consumer.Event, want string) {
+	t.Helper()
+	var got []string
+	for _, e := range events {
+		got = append(got, e.Disposition.String())
+	}
+	if strings.Join(got, " ") != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestHandleSettlesEachMessageAndKeepsGroupsInOrder(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			if op.Key().ID == "b" && op.Attempt() == 1 {
+				return "", errPlain
+			}
+			return "done", wait(ctx, 2*time.Minute) // longer than the visibility timeout and the lease
+		}
+		c := r.consumer()
+		r.handleAll(t.Context(), c) // an empty batch
+		r.queue.send(message("k", `{}`), message("k", `{}`), message("bad", `{`))
+		r.queue.send(grouped("g", "a", "b", "c")...)
+		wantDispositions(t, r.handleAll(t.Context(), c), "acked acked dead-lettered acked nacked nacked")
+		r.wantRuns("k", 1)
+		r.wantRuns("c", 0)
+		elapse(time.Minute)
+		wantDispositions(t, r.handleAll(t.Context(), c), "acked acked")
+		if r.queue.left() != 0 || r.queue.closed {
+			t.Error("want the queue empty and the source open")
+		}
+	})
+}
+
+func TestHandleRunsAtMostWorkersHandlers(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.cfg.Workers = 3
+		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			return "done", wait(ctx, 5*time.Second)
+		}
+		for i := range 50 {
+			r.queue.send(message(fmt.Sprint("k", i), `{}`))
+		}
+		r.handleAll(t.Context(), r.consumer())
+		r.wantEmpty()
+		if r.maxRun != 3 {
+			t.Errorf("got %d handlers at a time, want 3", r.maxRun)
+		}
+	})
+}
+
+func TestHandleDoesNotWaitForTheStore(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.store.fail(errBroken)
+		r.queue.send(message("k", `{}`))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		e := r.handleAll(ctx, r.consumer())[0]
+		if e.Disposition != queue.Nacked || e.Delay == 0 || !errors.Is(e.Err, errBroken) || ctx.Err() != nil {
+			t.Errorf("got %+v, want a prompt nack with a delay and the store's error", e)
+		}
+	})
+}
+
+func TestHandleRecordsOutcomesAfterItsContextEnds(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		stuck := make(chan struct{})
+		defer close(stuck)
+		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			<-ctx.Done()
+			switch op.Key().ID {
+			case "paid":
+				return "done", nil
+			case "deaf":
+				<-stuck
+			}
+			return "", ctx.Err()
+		}
+		r.queue.send(message("paid", `{}`), message("cut", `{}`), message("deaf", `{}`))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		wantDispositions(t, r.handleAll(ctx, r.consumer()), "acked nacked abandoned")
+		r.wantState("paid", dedupe.StateCompleted)
+		if got := r.store.record(keyOf("cut")).Attempt; got != 0 {
+			t.Errorf("got %d attempts, want the interrupted one given back", got)
+		}
+	})
+}
+
+func TestHandleTouchesNothingAfterAnError(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.queue.send(message("k", `{}`))
+		msgs, _, _ := r.queue.take(1)
+		if _, err := r.consumer().Handle(t.Context(), append(msgs, nil)); err == nil {
+			t.Error("a nil message was accepted")
+		}
+		r.store.check = dedupe.ErrSetup
+		if _, err := r.consumer().Handle(t.Context(), msgs); !errors.Is(err, dedupe.ErrSetup) {
+			t.Errorf("got %v, want the failed check", err)
+		}
+		if got := r.queue.journal.all(); len(got) != 0 {
+			t.Errorf("got %q, want nothing done", got)
+		}
+	})
+}
