@@ -89,7 +89,15 @@ func (j *Job) RunHandler(op *dedupe.Operation, handler dedupe.Handler, bestEffor
 	}
 	j.Supervise(func(s queue.Signals) {
 		r = op.Run(s.Context, call, dedupe.RunOptions{
-			Abandon: s.Abandon, Revoked: s.Lost, OutcomeContext: s.Grace, OnStart: j.CancelOnLoss,
+			Abandon: s.Abandon, OutcomeContext: s.Grace, OnStart: j.CancelOnLoss,
+			Revoked: func() bool {
+				select {
+				case <-s.Lost:
+					return true
+				default:
+					return false
+				}
+			},
 			BestEffort: bestEffort, Unwritten: j.noteUnwritten,
 		})
 	})

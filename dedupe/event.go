@@ -78,8 +78,10 @@ type Release struct {
 	Reason    string
 	// Draining means that the worker was stopping. The attempt is not counted, because a deployment is no failure.
 	Draining bool
-	Delay    time.Duration // how long the message was asked to stay away
-	Undone   []string
+	// Uncounted gives the attempt back too, but not if the outcome becomes unknown: see [Unavailable].
+	Uncounted bool
+	Delay     time.Duration // how long the message was asked to stay away
+	Undone    []string
 	// For CauseGivenUp, Claim is the claim that may still be in flight. Expected is the revision that it expects, or ""
 	// if it expects no record.
 	Claim    *Claim

@@ -102,11 +102,12 @@ func noRetry(int) bool { return false }
 
 // A heartbeat renews the lease of one run, and interrupts the handler when the trust ends.
 type heartbeat struct {
-	op     *Operation
-	ctx    context.Context //nolint:containedctx // the handler's, for its values
-	cancel context.CancelCauseFunc
-	first  *time.Timer // nil if the run has no claim
-	logged error
+	op      *Operation
+	ctx     context.Context //nolint:containedctx // the handler's, for its values
+	cancel  context.CancelCauseFunc
+	first   *time.Timer // nil if the run has no claim
+	abandon <-chan struct{}
+	logged  error
 
 	mu      sync.Mutex
 	stopped bool
@@ -115,8 +116,10 @@ type heartbeat struct {
 }
 
 // startHeartbeat starts no goroutine yet, because most handlers return before the first renewal is due.
-func (op *Operation) startHeartbeat(ctx context.Context, cancel context.CancelCauseFunc) *heartbeat {
-	h := &heartbeat{op: op, ctx: ctx, cancel: cancel}
+func (op *Operation) startHeartbeat(
+	ctx context.Context, cancel context.CancelCauseFunc, abandon <-chan struct{},
+) *heartbeat {
+	h := &heartbeat{op: op, ctx: ctx, cancel: cancel, abandon: abandon}
 	if !op.unclaimed {
 		h.first = time.AfterFunc(h.withinTrust(op.ledger.cfg.RenewEvery-time.Since(op.wroteAt)), h.run)
 	}
@@ -137,7 +140,7 @@ func (h *heartbeat) run() {
 	h.mu.Unlock()
 	defer close(h.ended)
 	every := h.op.ledger.cfg.RenewEvery
-	for {
+	for !isClosed(h.abandon) {
 		began := time.Now()
 		err := h.op.renew(ctx, h.withinTrust(every))
 		if errors.Is(err, ErrLeaseLost) {
@@ -151,6 +154,9 @@ func (h *heartbeat) run() {
 		if !retry.Sleep(ctx, h.withinTrust(wait)) {
 			return
 		}
+	}
+	if retry.Sleep(ctx, h.op.trust.left()) {
+		h.interrupt(h.op.trust.cause())
 	}
 }
 

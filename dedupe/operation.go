@@ -24,6 +24,8 @@ type Operation struct {
 	claim       Record // the record at the time of the claim
 	claimedAt   time.Time
 	unclaimed   bool
+	probe       bool
+	providerUp  bool
 	bestEffort  time.Duration
 	onUnwritten func(error)
 	outcomeCtx  context.Context //nolint:containedctx // see RunOptions.OutcomeContext

@@ -21,7 +21,10 @@ func (op *Operation) recordOutcome(ctx context.Context, res Result, herr error) 
 		if herr == nil {
 			rec.Result, rec.Outgoing = &res, len(res.Outgoing)
 		}
-		return Report{State: rec.State, Event: ev.Name(), Record: rec, Delay: delay, HandlerErr: herr}
+		return Report{
+			State: rec.State, Event: ev.Name(), Record: rec,
+			Delay: delay, HandlerErr: herr, Unavailable: isUnavailable(herr),
+		}
 	}
 	ctx, cancel := op.outcomeContext(ctx)
 	defer cancel()
@@ -43,6 +46,7 @@ func (op *Operation) recordOutcome(ctx context.Context, res Result, herr error) 
 		}
 	}
 	r := Report{State: StateInProgress, Event: ev.Name(), Outcome: OutcomeLost, Delay: delay, HandlerErr: herr}
+	r.Unavailable = isUnavailable(herr)
 	switch {
 	case err != nil:
 		r.Record, r.Err = op.rec, op.wrap(r.Event, err)
@@ -77,6 +81,7 @@ func (op *Operation) outcomeEvent(res *Result, herr error) (Event, time.Duration
 	return Release{
 		Owner: owner, Cause: cause, Reason: why, Draining: interrupted, Delay: delay, MessageID: op.messageID,
 		NewKey: v == verdictNewKey, Partial: cause == CauseNotCommitted && op.openSteps() > 1,
+		Uncounted: op.probe || !op.providerUp && isUnavailable(herr),
 	}, delay
 }
 

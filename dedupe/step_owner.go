@@ -151,7 +151,7 @@ func (m *machine) release(e Release) Decision {
 		return m.stay(OutcomeLost)
 	}
 	next := m.owned(e.Undone)
-	uncounted := e.Draining
+	uncounted := e.Draining || e.Uncounted
 	switch e.Cause {
 	case CauseNeverStarted, CauseGivenUp:
 		uncounted = true

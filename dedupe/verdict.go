@@ -3,6 +3,7 @@ package dedupe
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"slices"
 	"time"
@@ -39,6 +40,42 @@ func (e *retryError) Unwrap() error { return e.err }
 // again. Do not use it for time-outs, resets or cancelled contexts: they prove nothing. nil stays nil.
 func NotCommitted(err error) error { return withVerdict(err, verdictNotCommitted) }
 
+// Unavailable is [NotCommitted] for a provider that is out: it refuses connections, say. The attempt is not counted,
+// and a consumer waits until the provider is back. nil stays nil.
+//
+// A call that timed out may have had its effect. So if err wraps a timeout or a broken connection, or is joined with
+// one, the [Mode] treats it as a plain error. If the mode allows a retry, the attempt is still not counted. Only the
+// standard library's errors are recognised: join any other, such as a status 504, with [context.DeadlineExceeded].
+func Unavailable(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case mayHaveArrived(err):
+		return &unavailableError{err}
+	}
+	return &unavailableError{NotCommitted(err)}
+}
+
+type unavailableError struct{ error }
+
+func (e *unavailableError) Unwrap() error { return e.error }
+
+// isUnavailable reports whether err is marked with [Unavailable], and not with [Permanent] or [Unknown].
+func isUnavailable(err error) bool {
+	if v, _ := classify(err); v > verdictNotCommitted {
+		return false
+	}
+	switch e := err.(type) { //nolint:errorlint // as in classify
+	case *Error:
+		return false
+	case *unavailableError:
+		return true
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(e.Unwrap(), isUnavailable)
+	}
+	return err != nil && isUnavailable(errors.Unwrap(err))
+}
+
 // RetryWithNewKey is [NotCommitted] for a refusal that the provider stores under the idempotency key, and would repeat
 // to every retry. It says that no step of the operation has had an effect. The next attempt gets new downstream keys.
 //
@@ -72,11 +109,12 @@ func RetryAfter(err error, delay time.Duration) error {
 	return &retryError{err: err, delay: max(delay, 0)}
 }
 
-// AsksForRetry reports whether err is marked with [RetryAfter] or [NotCommitted], not with [Permanent] or [Unknown].
+// AsksForRetry reports whether err is marked with [RetryAfter], [NotCommitted] or [Unavailable],
+// and not with [Permanent] or [Unknown].
 func AsksForRetry(err error) bool {
 	v, _ := classify(err)
 	_, delayed := errors.AsType[*retryError](err)
-	return v == verdictNotCommitted || v == verdictPlain && delayed
+	return v == verdictNotCommitted || v == verdictPlain && delayed || isUnavailable(err)
 }
 
 // classify searches all wrapped and joined errors. The most cautious verdict and the longest delay win.
@@ -130,5 +168,6 @@ func mayHaveArrived(err error) bool {
 	case interface{ Unwrap() []error }:
 		return slices.ContainsFunc(e.Unwrap(), mayHaveArrived)
 	}
-	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
+	return isAny(err, context.DeadlineExceeded, context.Canceled, io.EOF, io.ErrUnexpectedEOF,
+		ErrDraining, ErrLeaseLost, ErrLeaseExpired) // net/http returns the cause of a cancelled context.
 }
