@@ -30,7 +30,7 @@ func (j *Job) AfterClaim(a dedupe.Answer) (d queue.Disposal) {
 }
 
 // AfterRun decides what happens to a message after its handler's outcome was recorded, or not. It changes nothing.
-func (j *Job) AfterRun(op *dedupe.Operation, r dedupe.Report) queue.Disposal {
+func (j *Job) AfterRun(op *dedupe.Operation, r *dedupe.Report) queue.Disposal {
 	d := queue.Disposal{Disposition: queue.Abandoned}
 	switch {
 	case r.Err != nil: // The outcome is not recorded, or another worker owns the operation now.

@@ -33,13 +33,14 @@ type Job struct {
 	PathCheck *pathcheck.Probe    // nil for an ordinary message
 	OnClaimed func(dedupe.Record) // if set, called between a successful claim and the handler
 
-	c         *Consumer
-	request   dedupe.Request
-	handler   dedupe.Handler
-	history   deadletter.History
-	hasValues bool // Config.Start was called.
-	decoding  bool // A panic now would be the decoder's.
-	settled   atomic.Bool
+	c           *Consumer
+	request     dedupe.Request
+	handler     dedupe.Handler
+	history     deadletter.History
+	afterGoexit func() queue.Disposal // finishes a run whose handler ended the goroutine
+	hasValues   bool                  // Config.Start was called.
+	decoding    bool                  // A panic now would be the decoder's.
+	settled     atomic.Bool
 }
 
 func (c *Consumer) newJob(d *queue.Delivery) *Job {
@@ -51,6 +52,9 @@ func (c *Consumer) newJob(d *queue.Delivery) *Job {
 	}
 	if j.Refusal == nil && c.cfg.ObserveOnly == nil {
 		d.Key = j.Event.Key.StoreID()
+	}
+	if j.Refusal == nil && c.cfg.Tenant.attribute != "" {
+		d.Tenant = j.Event.Key.Tenant
 	}
 	if j.PathCheck != nil { // It is answered even if its attributes were stripped.
 		j.Refusal = nil
@@ -88,24 +92,30 @@ func (j *Job) RunHandler(op *dedupe.Operation, handler dedupe.Handler, bestEffor
 		return res, err
 	}
 	j.Supervise(func(s queue.Signals) {
-		r = op.Run(s.Context, call, dedupe.RunOptions{
-			Abandon: s.Abandon, OutcomeContext: s.Grace, OnStart: j.CancelOnLoss,
-			Revoked: func() bool {
-				select {
-				case <-s.Lost:
-					return true
-				default:
-					return false
+		opts := dedupe.RunOptions{
+			Abandon: s.Abandon, OutcomeContext: s.Grace, OnStart: j.CancelOnLoss, Unwritten: j.noteUnwritten,
+			Revoked: func() bool { return j.Lost() != nil }, Probe: j.Probing(), ProviderUp: j.ProviderUp(),
+			BestEffort: bestEffort,
+		}
+		if bestEffort == 0 {
+			opts.OnGoexit = func(r dedupe.Report) {
+				j.afterGoexit = func() queue.Disposal {
+					j.noteRun(r.HandlerErr)
+					return j.conclude(op, &r)
 				}
-			},
-			BestEffort: bestEffort, Unwritten: j.noteUnwritten,
-		})
+			}
+		}
+		r = op.Run(s.Context, call, opts)
 	})
-	j.Event.Ran, j.Event.Err = j.Started(), r.HandlerErr
-	if p, ok := errors.AsType[*dedupe.PanicError](r.HandlerErr); ok {
+	j.noteRun(r.HandlerErr)
+	return r
+}
+
+func (j *Job) noteRun(err error) {
+	j.Event.Ran, j.Event.Err = j.Event.Ran || j.Started(), err
+	if p, ok := errors.AsType[*dedupe.PanicError](err); ok {
 		j.Event.Panicked = true
 		j.c.log.Error("handler panicked",
 			"key_hash", j.KeyHash(), "panic", guard.Text(p.Value), "stack", string(p.Stack))
 	}
-	return r
 }

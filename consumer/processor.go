@@ -64,6 +64,10 @@ func (j queueJob) Run() queue.Disposal {
 }
 
 func (j queueJob) Recover(fault error) queue.Disposal {
+	if finish := j.afterGoexit; finish != nil {
+		j.afterGoexit = nil
+		return finish()
+	}
 	if j.decoding {
 		return j.Refuse(deadletter.MalformedBody, fmt.Errorf("the decoder %w", fault))
 	}
@@ -94,7 +98,7 @@ func (j queueJob) Explain(d queue.Disposal) queue.Disposal {
 func (j queueJob) Settled(ctx context.Context, d queue.Disposal, err error) {
 	e := &j.Event
 	e.Disposition, e.Delay, e.Duration = d.Disposition, d.Delay, time.Since(j.Received)
-	e.HandedBack = j.Skipped() && e.Group != ""
+	e.Ran, e.HandedBack = e.Ran || j.Started(), j.Skipped() && e.Group != ""
 	if err != nil {
 		e.Err = errors.Join(e.Err, err)
 	}
@@ -108,8 +112,6 @@ func (j queueJob) Settled(ctx context.Context, d queue.Disposal, err error) {
 	j.settled.Store(true)
 	j.addToSummary(ctx)
 	if observe := j.c.cfg.Observe; observe != nil {
-		if err := guard.Call(func() { observe(ctx, *e) }); err != nil {
-			j.c.log.ErrorContext(ctx, "the Observe callback failed", "err", err)
-		}
+		observe(ctx, *e)
 	}
 }

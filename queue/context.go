@@ -56,10 +56,10 @@ type sharedTimeout struct {
 func (s *sharedTimeout) context() context.Context {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if now := time.Now(); s.latest == nil || now.Sub(s.made) > s.limit/16 {
+	if s.latest == nil || time.Since(s.made) > s.limit/16 {
 		ctx, cancel := context.WithTimeout(s.parent, s.limit)
 		_ = cancel // Other calls may still use ctx, so only its timeout or its parent may end it.
-		s.latest, s.made = ctx, now
+		s.latest, s.made = ctx, time.Now()
 	}
 	return s.latest
 }

@@ -14,14 +14,15 @@ type stages struct {
 	stop    context.Context // When it ends, nothing new starts.
 	work    context.Context // When it ends, handlers should return.
 	grace   context.Context // When it ends, jobs give up recording outcomes.
-	abandon chan struct{}   // When it is closed, jobs no longer wait for their handlers.
+	abandon chan struct{}   // When it is closed, the worker no longer waits for handlers.
 
+	stopped  <-chan struct{} // stop.Done()
 	endWork  context.CancelCauseFunc
 	endGrace context.CancelFunc
 }
 
 func newStages(stop context.Context) stages {
-	s := stages{stop: stop, abandon: make(chan struct{})}
+	s := stages{stop: stop, stopped: stop.Done(), abandon: make(chan struct{})}
 	s.work, s.endWork = context.WithCancelCause(context.WithoutCancel(stop))
 	s.grace, s.endGrace = context.WithCancel(context.WithoutCancel(stop))
 	return s
@@ -31,8 +32,9 @@ func newStages(stop context.Context) stages {
 func (w *Worker) drain(patience time.Duration) {
 	done := make(chan struct{})
 	go func() { // A call that ignores its context must not hold up the stop.
-		w.lanes.Wait()
-		w.pool.close()
+		w.unsettled.Wait()
+		w.locked(w.stopMonitorLocked)
+		w.closePool()
 		w.background.Wait()
 		close(done)
 	}()
@@ -48,6 +50,7 @@ func (w *Worker) drain(patience time.Duration) {
 	if w.awaitDrained(done, report, w.cfg.Grace+2*time.Second, "they are left behind") {
 		return
 	}
+	w.locked(w.detachLocked)
 	close(w.abandon)
 	w.awaitDrained(done, report, time.Second, "the stop is over")
 }
@@ -62,7 +65,7 @@ func (w *Worker) awaitDrained(done <-chan struct{}, report <-chan time.Time, lim
 		case <-timeout:
 			return false
 		case now := <-report:
-			h, oldest := w.health()
+			h, oldest := w.snapshot()
 			left := deadline.Sub(now).Round(time.Second)
 			args := []any{"running", h.Running, "held", h.Held, "left", left, "then", then}
 			if oldest != nil {
@@ -79,7 +82,9 @@ func (w *Worker) drainAndLog() {
 	w.log.Info("stopping: nothing more is received or started",
 		"held", h.Held, "running", h.Running, "drain", w.cfg.Drain)
 	w.drain(w.cfg.Drain)
-	held, n := w.progress.totals()
+	w.mu.Lock()
+	held, n := len(w.held), w.ended
+	w.mu.Unlock()
 	w.log.Info("stopped", "took", time.Since(began).Round(time.Millisecond), "held", held,
 		"received", int64(held)+n[Acked]+n[Nacked]+n[Abandoned]+n[DeadLettered],
 		"acked", n[Acked], "nacked", n[Nacked], "abandoned", n[Abandoned], "dead_lettered", n[DeadLettered])

@@ -9,7 +9,7 @@ import (
 // Handle runs and settles one batch that the caller has received from source. It differs from [Worker.Run] as follows:
 //
 //   - It neither receives from the source nor closes it. Of the processor it calls only Accept.
-//   - It does not wait for a store that is down. It nacks the message with a back-off.
+//   - It does not wait for a store or provider that is down. It nacks the message with a back-off.
 //   - When ctx ends, the handlers' contexts end at once. Drain does not apply.
 //
 // No goroutine outlives the call, unless a handler, store or source still hangs after ctx has ended and Grace is over.
@@ -28,7 +28,7 @@ func Handle(ctx context.Context, source Source, p Processor, cfg Config, message
 	w.begin(ctx)
 	w.accept(messages, 0)
 	w.background.Go(func() {
-		w.lanes.Wait()
+		w.unsettled.Wait()
 		stop()
 	})
 	<-ctx.Done()

@@ -4,126 +4,78 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
-	"sync/atomic"
 	"time"
 )
 
-// A heartbeat keeps a delivery hidden from other workers, and notices when it is lost.
-type heartbeat struct {
-	first       *time.Timer  // starts the goroutine, which most messages never need
-	startWithin atomic.Int64 // nanoseconds after Received; 0 if there is no visibility timeout
-
-	mu      sync.Mutex
-	stopped bool
-	cancel  context.CancelFunc // nil until the goroutine runs
-	done    chan struct{}
+// An extension is a call of Extend that is under way.
+type extension struct {
+	cancel context.CancelFunc
+	done   chan struct{}
 }
 
 // extendEvery is a third of the visibility timeout, so that two extensions may fail.
-func (w *Worker) extendEvery() time.Duration {
-	if w.visibility == 0 {
-		return Forever
-	}
-	return w.visibility / 3
-}
+func (w *Worker) extendEvery() time.Duration { return w.visibility / 3 }
 
-func (d *Delivery) startHeartbeat() {
-	every := d.w.extendEvery()
-	if d.w.visibility > 0 {
-		d.hiddenAt(d.Received)
-	}
-	switch {
-	case d.Message.Revoked != nil:
-		go d.beat(d.heartbeat.begin(d.w.stop), every)
-	case d.w.visibility > 0:
-		d.heartbeat.first = time.AfterFunc(every, func() {
-			if ctx := d.heartbeat.begin(d.w.stop); ctx != nil {
-				d.beat(ctx, 0)
+func (d *Delivery) startExtensionLocked() {
+	w, asked := d.w, time.Now()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.stop), w.extendEvery())
+	e := &extension{cancel: cancel, done: make(chan struct{})}
+	d.extension = e
+	w.background.Go(func() {
+		defer close(e.done)
+		defer cancel()
+		err := w.source.extend(ctx, d.Message)
+		w.locked(func() {
+			if d.extension = nil; !d.extendAt.IsZero() {
+				d.extendedLocked(asked, err)
+				w.checkAtLocked(d.extendAt) // If the delivery is lost, that means at once.
 			}
 		})
-	}
+	})
 }
 
-// begin returns the context of the goroutine, or nil if the heartbeat was stopped while its timer fired.
-func (h *heartbeat) begin(values context.Context) context.Context {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.stopped {
-		return nil
-	}
-	ctx, cancel := context.WithCancel(context.WithoutCancel(values))
-	h.cancel, h.done = cancel, make(chan struct{})
-	return ctx
-}
-
-// stop returns when no extension is under way any more. It may be called again.
-func (h *heartbeat) stop() {
-	if h.first != nil {
-		h.first.Stop()
-	}
-	h.mu.Lock()
-	h.stopped = true
-	h.mu.Unlock()
-	if h.cancel != nil {
-		h.cancel()
-		<-h.done
-	}
-}
-
-func (d *Delivery) beat(ctx context.Context, wait time.Duration) {
-	defer close(d.heartbeat.done)
-	var lost error
-	for lost == nil {
-		select {
-		case <-ctx.Done():
-			return
-		case <-d.Message.Revoked:
-			lost = errRevoked
-		case <-time.After(wait):
-			wait, lost = d.extend(ctx)
-		}
-	}
-	d.lose(lost)
-}
-
-// extend returns when to extend next, or why the delivery is lost.
+// extendedLocked plans the next extension, or loses the delivery.
 // A failed call does not prove that the message is visible, so only a clear answer interrupts a running handler.
-func (d *Delivery) extend(ctx context.Context) (next time.Duration, lost error) {
-	asked, next := time.Now(), d.w.extendEvery()
-	ctx, cancel := context.WithTimeout(ctx, next)
-	defer cancel()
-	err := d.w.source.extend(ctx, d.Message)
+func (d *Delivery) extendedLocked(asked time.Time, err error) {
+	every := d.w.extendEvery()
+	if d.extendAt = time.Now().Add(every); d.aside {
+		d.extendAt = d.extendAt.Truncate(every) // There may be many for a long time, so let them share batches.
+	}
 	switch {
 	case errors.Is(err, ErrHandedOver) && d.Started():
-		return next, nil
 	case errors.Is(err, ErrHandedOver):
-		return 0, fmt.Errorf("%w: %w", ErrNotHeld, err)
+		d.loseLocked(fmt.Errorf("%w: %w", ErrNotHeld, err))
 	case errors.Is(err, ErrNotHeld):
-		return 0, err
+		d.loseLocked(err)
 	case err != nil:
-		d.w.progress.update(func(h *Health) { h.ExtendFailures++ })
-		next /= 4
+		d.w.health.ExtendFailures++
+		d.extendAt = time.Now().Add(every / 4)
 	}
 	if d.overdue() { // Even a successful extension comes too late now.
-		return 0, errVisibilityEnded
-	}
-	if err == nil {
+		d.loseLocked(errVisibilityEnded)
+	} else if err == nil {
 		d.hiddenAt(asked)
 	}
-	return next, nil
+}
+
+// stopExtendingLocked returns a channel that is closed when the last extension has returned, or nil if none runs.
+func (d *Delivery) stopExtendingLocked() <-chan struct{} {
+	if d.extendAt = (time.Time{}); d.extension == nil {
+		return nil
+	}
+	d.extension.cancel()
+	return d.extension.done
 }
 
 // hiddenAt notes when the broker hid the message.
 // The last tenth of the visibility timeout is not trusted, because the broker's answer took time to arrive.
 func (d *Delivery) hiddenAt(t time.Time) {
-	trusted := d.w.extendEvery() / 10 * 3 * 9
-	d.heartbeat.startWithin.Store(int64(t.Sub(d.Received) + trusted))
+	d.startWithin.Store(int64(t.Sub(d.Received) + d.w.visibility/10*9))
 }
 
 // overdue reports whether it is too late to start the handler.
 // Once the message is visible, another worker may finish it and the later messages of its group.
 func (d *Delivery) overdue() bool {
-	within := time.Duration(d.heartbeat.startWithin.Load())
+	within := time.Duration(d.startWithin.Load())
 	return within > 0 && !d.Started() && time.Since(d.Received) >= within
 }

@@ -4,85 +4,115 @@ import (
 	"errors"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
 )
 
-// laneWait is how long messages wait behind a running head. After that, other lanes need their room.
+// laneWait is how long messages wait behind a head. After that, other lanes need their room.
 const laneWait = 10 * time.Second
 
-// runLane runs the lane's deliveries until it is empty. If the head goes back to the queue, the others follow in order.
-// A later message of a group must not overtake it, and a duplicate must not cut its back-off short.
-func (w *Worker) runLane(l *lane) {
-	defer w.lanes.Done()
-	for {
-		head, wait, early := w.order.next(l, time.Now())
-		if head == nil {
-			return
-		}
-		if early {
-			w.skip(l, []*Delivery{head}, wait)
-			continue
-		}
-		s := head.settle(w.runHead(l, head))
-		if s.Disposition == Acked || s.Disposition == DeadLettered || s.moved && head.Message.Group != "" {
-			w.order.done(l, head)
-			continue
-		}
-		wait = head.returnsAfter(s)
-		w.keepPlace(l, head, wait)
-		w.skip(l, w.order.behind(l, head), wait)
+// advanceLocked gives the lane its next head, if it has a delivery.
+func (w *Worker) advanceLocked(l *lane, now time.Time) {
+	head, wait, early := w.order.next(l, now)
+	l.head, l.since = head, now
+	switch {
+	case head == nil:
+	case early:
+		head.skipped = true
+		w.endLocked(head, settlement{Disposal: Nack(wait)})
+	default:
+		w.readyLocked(head)
+		w.callLocked()
 	}
 }
 
-// runHead runs the head's job in the pool. Meanwhile it skips the deliveries that have waited too long behind it.
-// Only the lane's goroutine settles deliveries, so they are settled in order.
-func (w *Worker) runHead(l *lane, head *Delivery) settlement {
-	var s settlement
-	done, started := make(chan struct{}), time.Now()
-	w.pool.run(func() {
+// finish settles the head of a lane as d.end says, and lets the lane go on.
+func (d *Delivery) finish() {
+	if d.skipping != nil { // Only one goroutine at a time settles a lane's deliveries, so they keep their order.
+		<-d.skipping
+	}
+	guard.Finally(d.settle, d.afterSettle)
+}
+
+// afterSettle makes the rest of the lane follow a head that went back to the queue.
+// A later message of a group must not overtake it, and a duplicate must not cut its back-off short.
+func (d *Delivery) afterSettle(fault error) {
+	w, l, s := d.w, d.lane, &d.end
+	defer w.unsettled.Done()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := w.releaseLocked(d, fault)
+	if s.Disposition == Acked || s.Disposition == DeadLettered || s.moved && d.Message.Group != "" && !d.skipped {
+		w.order.done(l, d)
+	} else if wait := w.keepPlaceLocked(d); !d.skipped {
+		rest := l.takeBehindLocked()
+		w.mu.Unlock()
+		w.skip(rest, wait)
+		w.mu.Lock()
+		now = time.Now()
+	}
+	w.advanceLocked(l, now)
+}
+
+// skipIfSlowLocked nacks the deliveries that have waited too long behind the head.
+// An outage does not count as waiting, because the nacks would use up their deliveries.
+func (w *Worker) skipIfSlowLocked(l *lane, now time.Time) {
+	outage := w.circuit.reasons&(storeDown|providerDown) != 0 || l.head.state == parked || l.head.probing
+	since := latest(l.since, w.circuit.clearedAt)
+	if outage || w.cfg.KeepWaiting || l.skipping != nil || l.head.state == settling {
+		return
+	}
+	if !w.dueLocked(since.Add(laneWait), now) {
+		return
+	}
+	rest, done := l.takeBehindLocked(), make(chan struct{})
+	l.skipping = done
+	w.background.Go(func() {
 		defer close(done)
-		head.runJob(&s)
+		w.skip(rest, retry.Spread(min(now.Sub(since), time.Hour)))
+		w.locked(func() {
+			l.skipping = nil
+			w.checkAtLocked(time.Now())
+		})
 	})
-	var due <-chan time.Time // Most heads have nothing behind them and need no timer.
-	for {
-		select {
-		case <-done:
-			return s
-		case <-due:
-			due = time.After(laneWait)
-		case <-l.joined:
-			if due == nil {
-				due = time.After(laneWait - time.Since(started)%laneWait)
-			}
-		}
-		// An outage of the store does not count as waiting: nacks would use up the messages' receive counts.
-		store := w.circuit.state()
-		if ran := time.Since(latest(started, store.upSince)); ran >= laneWait && !store.down && !w.cfg.KeepWaiting {
-			w.skip(l, w.order.behind(l, head), retry.Spread(min(ran, time.Hour)))
+}
+
+func (l *lane) takeBehindLocked() (rest []*Delivery) {
+	for _, d := range l.deliveries() {
+		if d.state == behind {
+			d.state, d.skipped = settling, true
+			rest = append(rest, d)
 		}
 	}
+	return rest
 }
 
 // skip nacks deliveries in order, without running them. None returns earlier than the one before it.
-func (w *Worker) skip(l *lane, deliveries []*Delivery, delay time.Duration) {
+func (w *Worker) skip(deliveries []*Delivery, delay time.Duration) {
 	for _, d := range deliveries {
-		d.skipped = true
-		s := d.settle(settlement{Disposal: Nack(delay)})
-		delay = max(delay, d.returnsAfter(s))
-		w.keepPlace(l, d, delay)
+		d.end.Disposal = Nack(delay)
+		fault := guard.Call(d.settle)
+		w.locked(func() {
+			w.releaseLocked(d, fault)
+			delay = w.keepPlaceLocked(d)
+		})
+		w.unsettled.Done()
 	}
 }
 
-func (w *Worker) keepPlace(l *lane, d *Delivery, wait time.Duration) {
+// keepPlaceLocked notes that a message went back to the queue, and returns how long it may stay away.
+func (w *Worker) keepPlaceLocked(d *Delivery) time.Duration {
+	wait := d.returnsAfter()
 	if d.Stopping() { // The message will not return to this worker.
-		w.order.done(l, d)
-		return
+		w.order.done(d.lane, d)
+	} else {
+		w.order.back(d.lane, d, !d.skipped, wait, time.Now())
 	}
-	w.order.back(l, d, !d.skipped, wait, time.Now())
+	return wait
 }
 
-// returnsAfter says how long a message that went back may stay away.
-func (d *Delivery) returnsAfter(s settlement) time.Duration {
+func (d *Delivery) returnsAfter() time.Duration {
+	s := &d.end
 	if d.Message.Group == "" || s.Disposition == Nacked && s.err == nil {
 		return s.Delay
 	}

@@ -2,14 +2,12 @@ package queue
 
 import (
 	"slices"
-	"sync"
 	"time"
 )
 
 // order decides which message may start next. It tracks held messages, and handed-back ones that may still return.
 // It makes no calls and starts no goroutines.
 type order struct {
-	mu    sync.Mutex
 	lanes map[laneName]*lane
 	idle  int    // lanes whose messages are all away
 	backs uint64 // how often a message went back
@@ -21,11 +19,16 @@ type laneName struct{ group, key string }
 
 // A lane runs its messages one at a time. The first held message is its head. Lanes run in parallel.
 type lane struct {
-	name    laneName
-	line    []place
-	first   [1]place      // backs line while it is short, which saves most messages an allocation
-	running bool          // A goroutine is in runLane.
-	joined  chan struct{} // holds a token if a delivery has joined behind the head
+	name     laneName
+	line     []place
+	running  bool // It holds a delivery, or has not been advanced since the last one left.
+	head     *Delivery
+	since    time.Time     // when it became the head
+	skipping chan struct{} // closed when the deliveries behind a slow head are nacked; usually nil
+
+	// These back the slices of a lane with one message, which saves most messages two allocations.
+	firstPlace [1]place
+	firstHere  [1]*Delivery
 }
 
 // A place is a message's position in its lane. The message keeps it after it is handed back.
@@ -53,25 +56,16 @@ func laneOf(d *Delivery) laneName {
 	return laneName{key: d.Key}
 }
 
-// backsSoFar is read before a receive. The source may not know of later nacks when it answers.
-func (o *order) backsSoFar() uint64 {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.backs
-}
-
-// join puts a delivery into its lane, in its old place if it has one. It returns the lane if the caller must run it.
+// join puts a delivery into its lane, in its old place if it has one.
 func (o *order) join(d *Delivery) *lane {
-	o.mu.Lock()
-	defer o.mu.Unlock()
 	name := laneOf(d)
 	if o.lanes == nil {
 		o.lanes = map[laneName]*lane{}
 	}
 	l := o.lanes[name]
 	if l == nil {
-		l = &lane{name: name, joined: make(chan struct{}, 1)}
-		l.line = l.first[:0]
+		l = &lane{name: name}
+		l.line = append(l.firstPlace[:0], place{id: d.Message.ID, here: l.firstHere[:0]})
 		if name != (laneName{}) {
 			o.lanes[name] = l
 		}
@@ -84,22 +78,11 @@ func (o *order) join(d *Delivery) *lane {
 		i, l.line = len(l.line), append(l.line, place{id: d.Message.ID})
 	}
 	l.line[i].here = append(l.line[i].here, d)
-	if l.running {
-		l.signalJoined()
-		return nil
-	}
 	l.running = true
 	return l
 }
 
 func (p place) away() bool { return len(p.here) == 0 }
-
-func (l *lane) signalJoined() {
-	select {
-	case l.joined <- struct{}{}:
-	default:
-	}
-}
 
 // next returns the lane's head. If there is none, it returns nil and the lane becomes idle.
 //
@@ -107,11 +90,9 @@ func (l *lane) signalJoined() {
 // brought the head, so the head may have overtaken it. A later receive is trusted to keep the order, and so is an
 // answer that came long after the earlier message was due.
 func (o *order) next(l *lane, now time.Time) (d *Delivery, wait time.Duration, early bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
 	i := slices.IndexFunc(l.line, func(p place) bool { return !p.away() })
 	if i < 0 {
-		o.idleLocked(l)
+		o.retire(l)
 		return nil, 0, false
 	}
 	d = l.line[i].here[0]
@@ -121,14 +102,11 @@ func (o *order) next(l *lane, now time.Time) (d *Delivery, wait time.Duration, e
 	}
 	if !early {
 		l.line = l.line[i:]
-		if len(l.line) > 1 || len(l.line[0].here) > 1 {
-			l.signalJoined()
-		}
 	}
 	return d, wait, early
 }
 
-func (o *order) idleLocked(l *lane) {
+func (o *order) retire(l *lane) {
 	l.running = false
 	if len(l.line) == 0 {
 		delete(o.lanes, l.name)
@@ -146,32 +124,23 @@ func (o *order) idleLocked(l *lane) {
 	}
 }
 
-// heldLocked returns the lane's deliveries, the head first.
-func (l *lane) heldLocked() (here []*Delivery) {
+// deliveries returns the lane's deliveries, the head first.
+func (l *lane) deliveries() (here []*Delivery) {
 	for _, p := range l.line {
 		here = append(here, p.here...)
 	}
 	return here
 }
 
-// behind returns the deliveries that wait behind head.
-func (o *order) behind(l *lane, head *Delivery) []*Delivery {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return slices.DeleteFunc(l.heldLocked(), func(d *Delivery) bool { return d == head })
-}
-
 // done takes a message out of its lane.
 func (o *order) done(l *lane, d *Delivery) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if i := l.vacateLocked(d); l.line[i].away() {
+	if i := l.vacate(d); l.line[i].away() {
 		l.line = slices.Delete(l.line, i, i+1)
 	}
 }
 
-// vacateLocked takes a delivery out of its place and returns the place's index.
-func (l *lane) vacateLocked(d *Delivery) int {
+// vacate takes a delivery out of its place and returns the place's index.
+func (l *lane) vacate(d *Delivery) int {
 	i := slices.IndexFunc(l.line, func(p place) bool { return slices.Contains(p.here, d) })
 	l.line[i].here = slices.DeleteFunc(l.line[i].here, func(other *Delivery) bool { return other == d })
 	return i
@@ -179,9 +148,7 @@ func (l *lane) vacateLocked(d *Delivery) int {
 
 // back notes that a message went back to the queue for wait. In a group, the message keeps its place.
 func (o *order) back(l *lane, d *Delivery, head bool, wait time.Duration, now time.Time) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	i := l.vacateLocked(d)
+	i := l.vacate(d)
 	o.backs++
 	p := &l.line[i]
 	p.nth, p.due = o.backs, now.Add(wait)
@@ -198,8 +165,6 @@ func (o *order) back(l *lane, d *Delivery, head bool, wait time.Duration, now ti
 
 // blocked counts the groups whose head went back and is not done yet, and says since when the oldest waits.
 func (o *order) blocked(now time.Time) (n int, since time.Time) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
 	for name, l := range o.lanes {
 		l.line = slices.DeleteFunc(l.line, func(p place) bool { return p.away() && now.Sub(p.due) > awayMemory })
 		if len(l.line) == 0 && !l.running {

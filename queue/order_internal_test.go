@@ -17,14 +17,14 @@ func TestLongLineKeepsHeldMessages(t *testing.T) {
 	for i := 1; i <= maxLine; i++ {
 		o.join(inGroup(strconv.Itoa(i)))
 	}
-	all := l.heldLocked()
+	all := l.deliveries()
 	for _, h := range all[1:maxLine] {
 		o.back(l, h, false, 0, time.Time{})
 	}
 	again := inGroup(all[maxLine-1].Message.ID)
 	o.join(again)
 	o.back(l, all[maxLine], false, 0, time.Time{})
-	if !slices.Contains(l.heldLocked(), again) {
+	if !slices.Contains(l.deliveries(), again) {
 		t.Error("the redelivered message left its lane, so nobody would ever ack it")
 	}
 }
@@ -37,7 +37,7 @@ func TestMessageWithoutIDDoesNotJumpTheLine(t *testing.T) {
 	o.join(b)
 	o.back(l, a, true, 0, time.Time{})
 	o.join(c)
-	if !slices.Equal(l.heldLocked(), []*Delivery{b, c}) {
+	if !slices.Equal(l.deliveries(), []*Delivery{b, c}) {
 		t.Error("the newest message is not last in its lane")
 	}
 }

@@ -1,44 +1,138 @@
 package queue
 
-import "sync"
+import (
+	"sync"
+	"time"
 
-// A pool reuses goroutines. A job needs about 16 KB of stack, which a new goroutine would have to grow each time.
+	"github.com/claimonce/claimonce/internal/guard"
+)
+
+// A pool is the set of goroutines that run jobs. Each one runs a job, settles its message and takes the next.
+// Only running a job takes one of the Workers slots, so a slow ack holds up no other message.
 type pool struct {
-	next    chan func()
-	idle    chan struct{} // holds a token for each waiting goroutine, so that a burst leaves only a few behind
-	running sync.WaitGroup
+	busy    int  // slots in use
+	idle    int  // goroutines waiting for work
+	calling bool // A goroutine is on its way to take work.
+	closed  bool
+	work    sync.Cond
+	alive   sync.WaitGroup
 }
 
-func newPool(maxIdle int) *pool {
-	return &pool{next: make(chan func()), idle: make(chan struct{}, maxIdle)}
-}
-
-// run never blocks. f may end its goroutine.
-func (p *pool) run(f func()) {
-	select {
-	case p.next <- f:
-	default:
-		p.running.Add(1)
-		go p.work(f)
+// callLocked gets a goroutine if a job may be able to start. It calls only one, which calls the next in turn.
+// So quick jobs run one after the other on the same goroutine, and wake nobody in vain.
+func (w *Worker) callLocked() {
+	p := &w.pool
+	if p.calling || !w.hasWorkLocked() {
+		return
 	}
+	p.calling = true
+	if p.idle > 0 {
+		p.idle--
+		p.work.Signal()
+		return
+	}
+	p.alive.Add(1)
+	go w.serve()
 }
 
-func (p *pool) work(f func()) {
-	defer p.running.Done()
-	for f != nil {
-		f()
-		select {
-		case p.idle <- struct{}{}:
-			f = <-p.next
-			<-p.idle
-		default:
-			return
+// serve is the life of one goroutine. If a handler ends it, callLocked starts another when there is work.
+func (w *Worker) serve() {
+	var d *Delivery
+	defer func() {
+		if d == nil || d.supervision.Load() != detached { // Otherwise the drain has stopped waiting for it.
+			w.pool.alive.Done()
 		}
+	}()
+	for d = w.take(true); d != nil; d = w.take(false) {
+		d.run()
 	}
 }
 
-// close waits for the goroutines to end. Nobody may call run any more.
-func (p *pool) close() {
-	close(p.next)
-	p.running.Wait()
+// take waits for a delivery and a slot. It returns nil when the pool is closed.
+func (w *Worker) take(called bool) *Delivery {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for p := &w.pool; !p.closed; called = true {
+		p.calling = p.calling && !called
+		if d := w.nextLocked(); d != nil {
+			p.busy++
+			d.state, d.failuresBefore = running, w.provider.failures
+			w.callLocked()
+			return d
+		}
+		p.idle++
+		p.work.Wait()
+	}
+	return nil
+}
+
+// run runs the job and acts on its decision, even if the job panics or ends the goroutine.
+func (d *Delivery) run() {
+	guard.Finally(func() {
+		if lost := d.Lost(); lost != nil {
+			d.end.Disposition, d.end.err = Abandoned, lost
+		} else {
+			d.end.Disposal = d.job.Run()
+		}
+	}, d.afterRun)
+}
+
+func (d *Delivery) afterRun(fault error) {
+	if d.supervision.Load() == detached {
+		return
+	}
+	if fault != nil {
+		d.end.Disposal = Disposal{Disposition: Abandoned} // in case Recover fails too
+		_ = guard.Call(func() { d.end.Disposal = d.job.Recover(fault) })
+	}
+	if d.w.freeSlot(d) {
+		d.finish()
+	}
+}
+
+// freeSlot reports whether the delivery is to be settled now. Otherwise its job will run again.
+func (w *Worker) freeSlot(d *Delivery) (settle bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	defer w.callLocked()
+	if d.hungSince = (time.Time{}); d.leftBehind {
+		w.setLeftBehindLocked(d, false)
+	}
+	w.pool.busy--
+	w.movedAt = time.Now()
+	w.judgeProviderLocked(d)
+	if d.end.Disposition != postponed {
+		d.state, d.skipping = settling, d.lane.skipping
+		return true
+	}
+	d.started.Store(false) // No lease protects the message any more.
+	d.notBefore = w.movedAt.Add(d.end.Delay)
+	if d.state == running {
+		d.state = delayed
+	}
+	if !w.dismissLocked(d) {
+		w.checkAtLocked(d.notBefore)
+	}
+	return false
+}
+
+// setLeftBehindLocked gives the slot and the room of a hung handler to other messages, or takes them back.
+// The handler's lane stays closed, and its job goes on if it ever returns.
+func (w *Worker) setLeftBehindLocked(d *Delivery, left bool) {
+	change := -1
+	if d.leftBehind = left; left {
+		change = 1
+	}
+	w.health.LeftBehind += change
+	w.pool.busy -= change
+	w.movedAt = time.Now()
+	w.blockLocked(tooManyHung, w.health.LeftBehind >= w.cfg.Workers)
+}
+
+func (w *Worker) closePool() {
+	w.mu.Lock()
+	w.pool.closed = true
+	w.pool.work.Broadcast()
+	w.mu.Unlock()
+	w.pool.alive.Wait()
 }

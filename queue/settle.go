@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -14,53 +15,55 @@ type settlement struct {
 	err   error
 }
 
-// settle carries out a decision, tells the job how it turned out, and frees the message's room.
-func (d *Delivery) settle(decided settlement) settlement {
-	s := d.tellSource(decided.Disposal)
+// settle carries out d.end, and tells the job how it turned out.
+func (d *Delivery) settle() {
+	s := &d.end
+	wanted, cause := s.Disposition, s.err
+	ctx := d.tellSource()
 	if s.Disposition == DeadLettered && s.err != nil {
-		s = d.deadLetterFailed(s)
+		d.deadLetterFailed()
 	}
-	d.heartbeat.stop()
-	ctx := d.withValues(d.w.settleTimeout.context())
 	if s.err != nil {
-		d.w.progress.update(func(h *Health) { h.SettleFailures++ })
-		d.w.log.WarnContext(ctx, "a message could not be "+decided.Disposition.String()+"; it will come back",
+		d.w.log.WarnContext(ctx, "a message could not be "+wanted.String()+"; it will come back",
 			"message_id", d.Message.ID, "key_hash", d.job.KeyHash(), "err", s.err)
 	}
-	d.job.Settled(ctx, s.Disposal, errors.Join(decided.err, s.err))
-	d.w.progress.settled(s.Disposition)
-	d.w.giveRoom(1)
-	return s
+	d.job.Settled(ctx, s.Disposal, errors.Join(cause, s.err))
 }
 
-func (d *Delivery) tellSource(how Disposal) settlement {
-	if how.Disposition < Acked || how.Disposition > Abandoned { // A job that decides nothing must not lose the message.
-		how.Disposition = Abandoned
+// tellSource returns the context that it used.
+func (d *Delivery) tellSource() context.Context {
+	s := &d.end
+	if s.Disposition < Acked || s.Disposition > Abandoned { // A job that decides nothing must not lose the message.
+		s.Disposition = Abandoned
 	}
-	if how.Disposition == Nacked || how.Disposition == Abandoned {
-		d.heartbeat.stop() // A late extension would hide the message again.
+	if s.Disposition == Nacked || s.Disposition == Abandoned { // A late extension would hide the message again.
+		var extending <-chan struct{}
+		if d.w.locked(func() { extending = d.stopExtendingLocked() }); extending != nil {
+			<-extending
+		}
 	}
-	if how.Disposition == Nacked || how.Disposition == DeadLettered {
-		how = d.job.Explain(how)
+	if s.Disposition == Nacked || s.Disposition == DeadLettered {
+		s.Disposal = d.job.Explain(s.Disposal)
 	}
-	moved, err := d.w.source.settle(d.withValues(d.w.settleTimeout.context()), d.Message, how)
-	return settlement{Disposal: how, moved: moved, err: err}
+	ctx := d.withValues(d.w.settleTimeout.context())
+	s.moved, s.err = d.w.source.settle(ctx, d.Message, s.Disposal)
+	return ctx
 }
 
 // deadLetterFailed keeps a message that the dead-letter queue did not take.
-func (d *Delivery) deadLetterFailed(letter settlement) settlement {
-	err := fmt.Errorf("%s: %w", letter.Reason, letter.err)
+func (d *Delivery) deadLetterFailed() {
+	s := &d.end
+	err := fmt.Errorf("%s: %w", s.Reason, s.err)
 	if errors.Is(err, ErrNotHeld) { // Another worker has the message now.
-		return settlement{Disposal: Disposal{Disposition: Abandoned}, err: err}
+		s.Disposal, s.err = Disposal{Disposition: Abandoned}, err
+		return
 	}
-	nack := d.Retry()
-	nack.Attempts = letter.Attempts
+	s.Disposal = Disposal{Disposition: Nacked, Delay: d.Retry().Delay, Attempts: s.Attempts}
 	if errors.Is(err, ErrNoDeadLetter) || errors.Is(err, ErrCopied) || errors.Is(err, ErrSetup) {
-		nack.Delay = 5 * time.Minute // A quick retry would not help.
+		s.Delay = 5 * time.Minute // A quick retry would not help.
 	}
-	s := d.tellSource(nack)
+	d.tellSource()
 	s.err = errors.Join(err, s.err)
-	return s
 }
 
 // Retry returns a nack whose delay grows with the number of deliveries: see [Config].Backoff.

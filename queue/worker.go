@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
 )
 
@@ -21,16 +22,22 @@ type Worker struct {
 	finite    bool // It serves one call of Handle.
 	used      atomic.Bool
 
-	order    order    // Which delivery may start next?
-	activity activity // Is the worker paused or stopping?
-	circuit  *circuit // Is the store down?
-	progress progress // What does Health report?
-
-	room       chan struct{} // holds a token for each held message
-	slots      chan struct{} // holds a token for each running job
-	pool       *pool
-	lanes      sync.WaitGroup
+	room       chan struct{} // holds a token if there may be more room than before
+	unsettled  sync.WaitGroup
 	background sync.WaitGroup
+
+	// mu guards this block. No call to the source, the store or the application is made under it.
+	mu       sync.Mutex
+	held     []*Delivery
+	aside    aside
+	order    order    // Which delivery of each lane is next?
+	schedule schedule // Which lane is next?
+	circuit  circuit  // May anything start?
+	store    store
+	provider provider
+	pool     pool
+	monitor  monitor
+	progress
 
 	// begin sets the rest.
 	stages
@@ -48,11 +55,9 @@ func New(source Source, p Processor, cfg Config) (*Worker, error) {
 	if len(problems) > 0 {
 		return nil, errors.Join(problems...)
 	}
-	return &Worker{
-		source: safeSource{source}, processor: p, cfg: cfg, log: cfg.Logger,
-		circuit: newCircuit(), pool: newPool(cfg.Workers),
-		room: make(chan struct{}, cfg.Workers+receiveBatch), slots: make(chan struct{}, cfg.Workers),
-	}, nil
+	w := &Worker{source: safeSource{source}, processor: p, cfg: cfg, log: cfg.Logger, room: make(chan struct{}, 1)}
+	w.pool.work.L = &w.mu
+	return w, nil
 }
 
 // Config returns the settings with their defaults filled in.
@@ -97,7 +102,7 @@ func (w *Worker) check(ctx context.Context) error {
 			return nil //nolint:nilerr // A stop during the wait is a clean end.
 		}
 		wait := backoff.Next()
-		w.progress.receiveFailed(err)
+		w.receiveFailed(err)
 		w.log.ErrorContext(ctx, "the set-up cannot be checked; trying again", "err", err, "in", wait)
 		retry.Sleep(ctx, wait)
 	}
@@ -111,6 +116,20 @@ func (w *Worker) begin(stop context.Context) {
 	w.stages = newStages(stop)
 	w.storeTimeout = sharedTimeout{parent: w.work, limit: w.cfg.StoreTimeout}
 	w.settleTimeout = sharedTimeout{parent: context.WithoutCancel(stop), limit: 30 * time.Second}
-	w.progress.begin(traits.LastPoll)
-	w.activity.begin(stop)
+	w.locked(func() { w.health.Receiving, w.lastPoll, w.movedAt = true, traits.LastPoll, time.Now() })
+	w.background.Go(func() {
+		<-w.stopped
+		w.locked(func() { w.blockLocked(stopping, true) })
+	})
+}
+
+func (w *Worker) locked(f func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f()
+}
+
+// logLater is for callers that hold mu. The application's logger may be slow, panic or call Health.
+func (w *Worker) logLater(level slog.Level, text string, args ...any) {
+	w.background.Go(func() { _ = guard.Call(func() { w.log.Log(w.work, level, text, args...) }) })
 }

@@ -32,7 +32,7 @@ func (o *observer) claim(j *consumer.Job) (op *dedupe.Operation, a dedupe.Answer
 	case err != nil:
 		a, v = dedupe.Answer{}, consumer.Verdict{Reason: StoreUnavailable, Err: err}
 	case a.Outcome == dedupe.OutcomeClaimed:
-		return a.Operation, a, v
+		return a.Operation, a, consumer.Verdict{Disposition: queue.Abandoned, Runs: true} // until the handler returns
 	default:
 		usual := j.AfterClaim(a)
 		withheld := map[dedupe.Outcome]string{dedupe.OutcomeReplay: Replayed, dedupe.OutcomePending: deadletter.Pending}

@@ -71,6 +71,7 @@ func (o *observer) process(j *consumer.Job) queue.Disposal {
 		return j.Retry()
 	}
 	op, answer, verdict := o.claim(j)
+	j.Event.Outcome, j.Event.WouldHave = answer.Outcome, verdict
 	var result dedupe.Result
 	report := j.RunHandler(op, func(ctx context.Context, op *dedupe.Operation) (_ dedupe.Result, err error) {
 		result, err = handler(ctx, op)
@@ -78,12 +79,13 @@ func (o *observer) process(j *consumer.Job) queue.Disposal {
 	}, storeTimeout)
 
 	if answer.Outcome == dedupe.OutcomeClaimed {
-		usual := j.AfterRun(op, report)
-		verdict = consumer.Verdict{Disposition: usual.Disposition, Reason: usual.Reason, Runs: true, Err: report.Err}
+		usual := j.AfterRun(op, &report)
+		j.Event.WouldHave = consumer.Verdict{
+			Disposition: usual.Disposition, Reason: usual.Reason, Runs: true, Err: report.Err,
+		}
 	}
-	j.Event.Outcome = answer.Outcome
-	if j.Started() {
-		j.Event.WouldHave = verdict
+	if !j.Started() {
+		j.Event.WouldHave = consumer.Verdict{}
 	}
 	d := byHandler(j, op, report)
 	if d.Disposition == queue.Acked {
