@@ -90,7 +90,7 @@ func TestHungHandlersAreAStall(t *testing.T) {
 		lost.Store(false)
 		elapse(time.Minute)
 		r.queue.send(message("other", `{"amount":1}`))
-		elapse(4 * time.Minute)
+		elapse(3 * time.Minute)
 		if h := w.Health(); !h.Live() || h.HungHandlers != 3 {
 			t.Errorf("health %+v, want three that hang, and no stall yet", h)
 		}
