@@ -235,3 +235,18 @@ func TestAlertsHaveRunbooks(t *testing.T) {
 		}
 	}
 }
+
+func TestAlertsLinkToTheirRunbooks(t *testing.T) {
+	t.Parallel()
+	text := read(t, rules)
+	bodies := alert.Split(text, -1)[1:]
+	if len(bodies) == 0 {
+		t.Fatalf("%s has no alerts", rules)
+	}
+	for i, m := range alert.FindAllStringSubmatch(text, -1) {
+		want := "runbook_url: " + strings.TrimPrefix(runbooks, "../") + "#" + strings.ToLower(m[1]) + "\n"
+		if !strings.Contains(bodies[i], want) {
+			t.Errorf("%s lacks the line %q", m[1], want)
+		}
+	}
+}

@@ -1,4 +1,5 @@
 # Alerts and ratios for Prometheus. Each alert has a section in docs/operations.md; claimonce.test.yml says when each fires, and when not.
+# Each runbook_url is a path from the repository's root. For clickable links, put the address of your copy in front.
 groups:
   - name: claimonce-ratios
     rules:
@@ -28,7 +29,7 @@ groups:
         annotations:
           summary: A worker reports an effect that its record denies
           description: "Operation {{ $labels.claimonce_operation }}: {{ $labels.claimonce_kind }}. An effect may have happened twice."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimonceeffectcontradicted
+          runbook_url: docs/operations.md#claimonceeffectcontradicted
       - alert: ClaimonceNeedsAPerson
         expr: |
           max by (job, claimonce_operation) (claimonce_attention_records{claimonce_left_to="people"}) > 0
@@ -37,7 +38,7 @@ groups:
         annotations:
           summary: Operations wait for a person
           description: "{{ $value }} records of {{ $labels.claimonce_operation }} are settled by nobody else."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimonceneedsaperson
+          runbook_url: docs/operations.md#claimonceneedsaperson
       - alert: ClaimonceOutcomeUnknown # workers without a Reconciler look at no list, so that the alerts around this one cannot fire
         expr: |
           sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind="outcome_unknown"}[1h])) > 0
@@ -47,7 +48,7 @@ groups:
         annotations:
           summary: An outcome is unknown, and there is no reconciler
           description: "Nobody but a person settles what {{ $labels.claimonce_operation }} has left open in the last hour."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimonceoutcomeunknown
+          runbook_url: docs/operations.md#claimonceoutcomeunknown
       - alert: ClaimonceOutcomeUnsettled
         expr: |
           max by (job, claimonce_operation) (claimonce_attention_age_seconds) > 3600
@@ -56,7 +57,7 @@ groups:
         annotations:
           summary: An outcome has been open for over an hour
           description: "The oldest record of {{ $labels.claimonce_operation }} has needed attention for {{ $value | humanizeDuration }}."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimonceoutcomeunsettled
+          runbook_url: docs/operations.md#claimonceoutcomeunsettled
       - alert: ClaimonceAbandonedNotSettled
         expr: |
           max by (job, claimonce_operation) (claimonce_abandoned_age_seconds) > 3 * 3600
@@ -64,7 +65,7 @@ groups:
         annotations:
           summary: Runs that died long ago are still in progress
           description: "Of {{ $labels.claimonce_operation }} one has been without a worker for {{ $value | humanizeDuration }}."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimonceabandonednotsettled
+          runbook_url: docs/operations.md#claimonceabandonednotsettled
       - alert: ClaimonceStoreUnreachable
         expr: |
           min by (job, claimonce_operation) (claimonce_up{claimonce_part="store"}) == 0
@@ -73,7 +74,7 @@ groups:
         annotations:
           summary: A worker cannot reach its table
           description: "Workers of {{ $labels.claimonce_operation }} start nothing and keep what they hold."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncestoreunreachable
+          runbook_url: docs/operations.md#claimoncestoreunreachable
       - alert: ClaimonceNotReceiving
         expr: |
           min by (job, claimonce_operation) (claimonce_up{claimonce_part=~"receiving|source"}) == 0
@@ -82,7 +83,7 @@ groups:
         annotations:
           summary: A worker receives no messages
           description: "Receiving fails or has not begun for a worker of {{ $labels.claimonce_operation }}."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncenotreceiving
+          runbook_url: docs/operations.md#claimoncenotreceiving
       - alert: ClaimonceNothingMoves
         expr: |
           min by (job, claimonce_operation) (claimonce_up{claimonce_part="progress"}) == 0
@@ -91,7 +92,7 @@ groups:
         annotations:
           summary: A worker stands still although there is something to do
           description: "Nothing has become of what a worker of {{ $labels.claimonce_operation }} holds, or its source hears nothing of the broker."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncenothingmoves
+          runbook_url: docs/operations.md#claimoncenothingmoves
       - alert: ClaimonceHandlersHang
         expr: |
           max by (job, claimonce_operation) (claimonce_handlers_hung) > 0
@@ -100,7 +101,7 @@ groups:
         annotations:
           summary: Handlers go on although they were told to end
           description: "{{ $value }} of {{ $labels.claimonce_operation }}: each holds a place, and another worker may run its operation."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncehandlershang
+          runbook_url: docs/operations.md#claimoncehandlershang
       - alert: ClaimonceHandlerRunsLong # raise it where handlers rightly run for longer
         expr: |
           max by (job, claimonce_operation) (claimonce_handlers_running_age_seconds) > 3600
@@ -108,7 +109,7 @@ groups:
         annotations:
           summary: A handler has run for over an hour
           description: "One of {{ $labels.claimonce_operation }}, for {{ $value | humanizeDuration }}: its lease is renewed, so that no probe can tell whether it works or hangs."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncehandlerrunslong
+          runbook_url: docs/operations.md#claimoncehandlerrunslong
       - alert: ClaimoncePaused
         expr: |
           max by (job, claimonce_operation) (claimonce_paused_age_seconds) > 3600
@@ -116,7 +117,7 @@ groups:
         annotations:
           summary: A worker has been paused for over an hour
           description: "Of {{ $labels.claimonce_operation }}, for {{ $value | humanizeDuration }}."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncepaused
+          runbook_url: docs/operations.md#claimoncepaused
       - alert: ClaimonceTenantLimited
         expr: |
           sum by (job, claimonce_operation, claimonce_tenant) (rate(claimonce_deliveries_limited_total[5m])) > 0
@@ -125,7 +126,7 @@ groups:
         annotations:
           summary: A tenant makes more new keys than it may
           description: "Of {{ $labels.claimonce_operation }}, tenant {{ $labels.claimonce_tenant }}: its messages wait."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncetenantlimited
+          runbook_url: docs/operations.md#claimoncetenantlimited
       - alert: ClaimonceStoreSlow
         expr: |
           histogram_quantile(0.99, sum by (job, claimonce_operation, le) (rate(claimonce_store_duration_seconds_bucket[5m]))) > 1
@@ -134,7 +135,7 @@ groups:
         annotations:
           summary: The table answers slowly
           description: "One decision in a hundred of {{ $labels.claimonce_operation }} waits for {{ $value | humanizeDuration }} or longer."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncestoreslow
+          runbook_url: docs/operations.md#claimoncestoreslow
       - alert: ClaimonceOutcomeUnwritten
         expr: |
           max by (job, claimonce_operation) (claimonce_outcomes_unwritten_age_seconds) > 120
@@ -143,7 +144,7 @@ groups:
         annotations:
           summary: A handler has returned and its outcome cannot be written
           description: "Of {{ $labels.claimonce_operation }}, for {{ $value | humanizeDuration }}."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimonceoutcomeunwritten
+          runbook_url: docs/operations.md#claimonceoutcomeunwritten
       - alert: ClaimonceDeadLetters
         expr: |
           sum by (job, claimonce_operation, claimonce_reason) (increase(claimonce_dead_letters_total[15m])) > 0
@@ -151,7 +152,7 @@ groups:
         annotations:
           summary: Messages were dead-lettered
           description: "{{ $labels.claimonce_operation }}: {{ $labels.claimonce_reason }}."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncedeadletters
+          runbook_url: docs/operations.md#claimoncedeadletters
       - alert: ClaimonceKeysMissing
         expr: |
           claimonce:keys_missing:ratio_rate15m > 0.01 and on (job, claimonce_operation) sum by (job, claimonce_operation) (increase(claimonce_dead_letters_total{claimonce_reason="idempotency_key_missing"}[15m])) > 5
@@ -159,7 +160,7 @@ groups:
         annotations:
           summary: Messages come without their key
           description: "{{ $value | humanizePercentage }} of the deliveries of {{ $labels.claimonce_operation }} have none, and none of them runs."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncekeysmissing
+          runbook_url: docs/operations.md#claimoncekeysmissing
       - alert: ClaimonceKeysReused
         expr: |
           claimonce:mismatch:ratio_rate15m > 0.01 and on (job, claimonce_operation) sum by (job, claimonce_operation) (increase(claimonce_dead_letters_total{claimonce_reason="idempotency_key_reuse"}[15m])) > 5
@@ -167,7 +168,7 @@ groups:
         annotations:
           summary: Producers use one key for several requests
           description: "{{ $value | humanizePercentage }} of the claims of {{ $labels.claimonce_operation }} are refused for it."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncekeysreused
+          runbook_url: docs/operations.md#claimoncekeysreused
       - alert: ClaimonceConflicts
         expr: |
           claimonce:busy:ratio_rate15m > 0.2
@@ -176,7 +177,7 @@ groups:
         annotations:
           summary: Many deliveries meet a run that goes on
           description: "{{ $value | humanizePercentage }} of the claims of {{ $labels.claimonce_operation }} find the key busy."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimonceconflicts
+          runbook_url: docs/operations.md#claimonceconflicts
       - alert: ClaimonceReplays
         expr: |
           claimonce:replay:ratio_rate15m > 0.5
@@ -185,7 +186,7 @@ groups:
         annotations:
           summary: Most deliveries are duplicates
           description: "{{ $value | humanizePercentage }} of the claims of {{ $labels.claimonce_operation }} are answered from the stored result."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncereplays
+          runbook_url: docs/operations.md#claimoncereplays
       - alert: ClaimonceWorkersDie
         expr: |
           sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind=~"lease_abandoned|lease_lost"}[30m])) > 5
@@ -193,7 +194,7 @@ groups:
         annotations:
           summary: Workers lose what they run
           description: "Leases of {{ $labels.claimonce_operation }} ended without an outcome."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimonceworkersdie
+          runbook_url: docs/operations.md#claimonceworkersdie
       - alert: ClaimonceHandlerPanics
         expr: |
           sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind="handler_panicked"}[15m])) > 0
@@ -201,7 +202,7 @@ groups:
         annotations:
           summary: A handler panics
           description: "Operation {{ $labels.claimonce_operation }}."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncehandlerpanics
+          runbook_url: docs/operations.md#claimoncehandlerpanics
       - alert: ClaimonceEffectsWithoutMarks
         expr: |
           sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind="nothing_begun"}[1h])) > 0
@@ -209,7 +210,7 @@ groups:
         annotations:
           summary: A handler completes without Begin
           description: "A crash of {{ $labels.claimonce_operation }} can repeat effects that have no mark."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimonceeffectswithoutmarks
+          runbook_url: docs/operations.md#claimonceeffectswithoutmarks
       - alert: ClaimonceGroupBlocked
         expr: |
           max by (job, claimonce_operation) (claimonce_groups_blocked_age_seconds) > 900
@@ -218,7 +219,7 @@ groups:
         annotations:
           summary: A group waits for its head
           description: "A group of {{ $labels.claimonce_operation }} has waited for {{ $value | humanizeDuration }}."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncegroupblocked
+          runbook_url: docs/operations.md#claimoncegroupblocked
       - alert: ClaimoncePartitionStalled
         expr: |
           max by (job, messaging_destination_name, messaging_destination_partition_id) (claimonce_partition_stalled_age_seconds) > 900
@@ -227,7 +228,7 @@ groups:
         annotations:
           summary: A partition stands still
           description: "{{ $labels.messaging_destination_name }}/{{ $labels.messaging_destination_partition_id }} has not moved for {{ $value | humanizeDuration }}."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncepartitionstalled
+          runbook_url: docs/operations.md#claimoncepartitionstalled
       - alert: ClaimonceReconcilerHangs
         expr: |
           max by (job, claimonce_operation) (claimonce_reconcile_questions_hung) > 0
@@ -236,7 +237,7 @@ groups:
         annotations:
           summary: Questions to the provider do not return
           description: "{{ $value }} of {{ $labels.claimonce_operation }}; after five for each worker nothing more is asked."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimoncereconcilerhangs
+          runbook_url: docs/operations.md#claimoncereconcilerhangs
       - alert: ClaimonceOutgoingUnsent
         expr: |
           sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind="outgoing_unsent"}[15m])) > 0
@@ -245,7 +246,7 @@ groups:
         annotations:
           summary: Outgoing messages cannot be sent
           description: "Operations of {{ $labels.claimonce_operation }} took effect, and what they are to send is not sent."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimonceoutgoingunsent
+          runbook_url: docs/operations.md#claimonceoutgoingunsent
       - alert: ClaimonceAuditDropped
         expr: |
           sum by (job) (increase(claimonce_audit_entries_total{claimonce_kind=~"dropped|refused"}[15m])) > 0
@@ -253,4 +254,4 @@ groups:
         annotations:
           summary: The audit trail has holes
           description: "Entries found no room, or the sink refused them."
-          runbook_url: https://github.com/claimonce/claimonce/blob/main/docs/operations.md#claimonceauditdropped
+          runbook_url: docs/operations.md#claimonceauditdropped
