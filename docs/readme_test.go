@@ -61,8 +61,8 @@ func TestReadmeReconcilerPaysOnce(t *testing.T) {
 				return reconcile.NotCommitted("no such refund"), nil // Run it again.
 			}),
 			Reconcile: reconcile.Config{
-				ProviderTimeout: 30 * time.Second, // No request takes effect later than this.
-				AskAfter:        2 * time.Minute,  // Wait this long before asking.
+				ProviderTimeout: 30 * time.Second, // The longest a request can need to take effect.
+				AskAfter:        2 * time.Minute,  // Counted from the end of the worker's claim.
 			},
 			Logger: slog.Default(),
 		}

@@ -15,8 +15,9 @@ func advice(rec dedupe.Record, rules dedupe.Rules, now time.Time) string {
 		return unknownAdvice(rec, id)
 	case dedupe.StateInProgress:
 		if end := rec.LockedUntil.Add(rules.SkewMargin); !now.After(end) {
-			return "Its worker is presumed alive until " + moment(now, end) +
-				" and renews that while it runs. There is nothing to do."
+			return "A worker has claimed it. There is nothing to do.\n" +
+				"If that worker has died, another can take over after " +
+				moment(now, end) + ": the lease plus a margin for clock skew."
 		}
 		return "Its worker is gone. The next delivery of its message, or a reconciler, decides what happens next. " +
 			"If neither comes, ask the provider and decide:\n" + choices(id)
@@ -56,19 +57,21 @@ func redriveOf(key dedupe.Key) string {
 }
 
 func unknownAdvice(rec dedupe.Record, id string) string {
-	how := "Nobody knows whether it took effect, so it never runs again by itself. "
+	how := "Nobody knows whether it took effect, so it waits until a reconciler or a person resolves it.\n"
 	if rec.MayHaveEffect {
 		how += "It was released before and ran again, and an attempt from before that may still take effect, " +
-			"whatever the last one was told. "
-	}
-	how += "Ask the provider"
-	if len(rec.OpenMarks()) > 0 {
-		how += " by its keys above"
+			"whatever the last one was told.\n"
 	}
 	if rec.TakenUntil.IsZero() {
-		return how + ", then:\n" + choices(id)
+		how += "If your worker has a reconciler, it asks the provider once AskAfter has passed.\n"
+	} else {
+		how += "A reconciler has taken it up, and may resolve it before you do.\n"
 	}
-	return how + ", unless the reconciler, which asks too, is faster. Then:\n" + choices(id)
+	how += "To resolve it yourself, ask the provider"
+	if len(rec.OpenMarks()) > 0 {
+		how += " about the keys above"
+	}
+	return how + ", then:\n" + choices(id)
 }
 
 func choices(id string) string {

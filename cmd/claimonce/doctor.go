@@ -255,9 +255,9 @@ func (a *app) diagnosis(c *checkup) error {
 		return errors.New("something is wrong: see above")
 	}
 	if !a.asJSON {
-		fmt.Fprintln(a.out, "nothing is wrong with", strings.Join(c.looked, ", "))
+		fmt.Fprintln(a.out, "checks passed:", strings.Join(c.looked, ", "))
 		if open := c.unseen(); open != "" {
-			fmt.Fprintln(a.out, "not looked at:", open)
+			fmt.Fprintln(a.out, "optional checks not run:", open)
 		}
 	}
 	return nil

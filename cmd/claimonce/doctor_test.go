@@ -226,7 +226,7 @@ func TestDoctorDoubtsTheOperationsName(t *testing.T) {
 		if out := r.does("doctor -o refnud --queue refunds", 0); !strings.Contains(out, `of the operation "refnud", but of refund`) {
 			t.Errorf("got %s, want a doubt about the name", out)
 		}
-		want := "nothing is wrong with the queue refunds, its dead letters, this machine's clock, the table claimonce, the operation's name\nnot looked at: messages (--sample)"
+		want := "checks passed: the queue refunds, its dead letters, this machine's clock, the table claimonce, the operation's name\noptional checks not run: messages (--sample)"
 		if out := r.does("doctor -o refund --queue refunds", 0); !strings.HasPrefix(out, want) {
 			t.Errorf("got %s, want %s", out, want)
 		}

@@ -114,7 +114,7 @@ func (a *app) show(v view, now time.Time) {
 		text("state", v.State)
 		text("why", v.Reason)
 		if (v.Exhausted || v.WasUnknown) && !v.UnderWay {
-			at("needs a person since", v.AttentionAt)
+			at("awaits action since", v.AttentionAt)
 		}
 		if v.Attempt > 0 {
 			text("attempts", strconv.Itoa(v.Attempt))

@@ -35,12 +35,12 @@ func (s *scope) key(cmd *cobra.Command, arg string) (dedupe.Key, error) {
 	case err == nil && !named:
 		return whole, nil
 	case s.operation == "" && aHash.MatchString(arg):
-		return dedupe.Key{}, usage("%[1]q alone names no operation: "+
+		return dedupe.Key{}, usage("the key %[1]q needs an operation: "+
 			"add --operation (and --tenant), or write %[2]s%[1]s if it is a key's hash out of a log", arg, hashPrefix)
 	case s.operation == "":
-		return dedupe.Key{}, usage("%q alone names no operation: "+
-			"add --operation (and --tenant), or give the whole id as \"claimonce list\" shows it, "+
-			"such as 4:acme6:refundorder-17", arg)
+		return dedupe.Key{}, usage("the key %q needs an operation: "+
+			"add --operation with the name given to consumer.New (and --tenant, if you use tenants), "+
+			"or copy the whole id from \"claimonce list\"", arg)
 	}
 	return dedupe.Key{Tenant: s.tenant, Operation: s.operation, ID: arg}, nil
 }
