@@ -125,6 +125,7 @@ type bent struct {
 	hides      func() time.Duration
 	deadLetter func(ctx context.Context, m *queue.Message, d queue.Disposal) error
 	abandon    func(ctx context.Context, m *queue.Message) error
+	invalid    error // the answer to an invalid disposition
 	redelivery func(ctx context.Context) (time.Duration, error)
 	lastPoll   func() time.Time
 	check      func(ctx context.Context) error
@@ -139,9 +140,13 @@ func (b *bed) open() *bent {
 		src: src, bed: b, ack: src.Ack, nack: src.Nack, shut: src.Close, extend: src.Extend,
 		hides:      func() time.Duration { return src.Describe().Visibility },
 		redelivery: src.Describe().MaxRedelivery,
-		abandon:    func(context.Context, *queue.Message) error { return nil },
-		check:      func(context.Context) error { return nil },
-		window:     func() time.Duration { return time.Hour },
+		abandon: func(ctx context.Context, m *queue.Message) error {
+			_, err := src.Settle(ctx, m, queue.Disposal{Disposition: queue.Abandoned})
+			return err
+		},
+		invalid: errors.New("invalid disposition"),
+		check:   func(context.Context) error { return nil },
+		window:  func() time.Duration { return time.Hour },
 	}
 	s.alive, s.die = context.WithCancel(b.end)
 	polled := make(chan time.Time, 1)
@@ -222,8 +227,10 @@ func (s *bent) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (
 		return false, s.nack(ctx, m, d.Delay)
 	case queue.DeadLettered:
 		return false, s.deadLetter(ctx, m, d)
+	case queue.Abandoned:
+		return false, s.abandon(ctx, m)
 	}
-	return false, s.abandon(ctx, m)
+	return false, s.invalid
 }
 
 // healthy is the source underneath a bent one.

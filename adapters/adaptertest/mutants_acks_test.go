@@ -81,6 +81,10 @@ func ackMutants() []mutant {
 				return nil
 			}
 		}, nil},
+		{"any disposition is accepted", "invalid disposition", func(s *bent) { s.invalid = nil }, nil},
+		{"anything can be abandoned", "foreign", func(s *bent) {
+			s.abandon = func(context.Context, *queue.Message) error { return nil }
+		}, nil},
 		{"anything can be nacked", "foreign", func(s *bent) {
 			s.nack = func(ctx context.Context, m *queue.Message, delay time.Duration) error {
 				if m.Receipt == nil {

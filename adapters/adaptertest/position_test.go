@@ -142,8 +142,10 @@ func (r *reader) Settle(_ context.Context, m *queue.Message, d queue.Disposal) (
 		return false, r.nack(m, d.Delay)
 	case queue.DeadLettered:
 		return false, queue.ErrNoDeadLetter
+	case queue.Abandoned:
+		return false, r.nack(m, visibility)
 	}
-	return false, r.nack(m, visibility)
+	return false, errors.New("invalid disposition")
 }
 
 func (r *reader) ack(m *queue.Message) error {

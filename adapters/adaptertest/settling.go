@@ -19,6 +19,7 @@ func settling() []Promise {
 		{"one gives up", "a caller that gives up does not fail the others", oneGivesUp},
 		{"beside receive", "Ack, Nack and Extend work while a Receive waits", settlesBesideReceive},
 		{"foreign", "a message that was not received from this source is refused", foreign},
+		{"invalid disposition", "Settle refuses an unknown disposition and keeps the message", invalidDisposition},
 	}
 }
 
@@ -164,6 +165,21 @@ func foreign(t *probe) {
 		if w.DeadLetter(t.ctx, m, queue.Disposal{Reason: "x"}) == nil {
 			t.Errorf("the dead letter of %s with receipt %v succeeded", m.ID, m.Receipt)
 		}
+		if _, err := w.Settle(t.ctx, m, queue.Disposal{Disposition: queue.Abandoned}); err == nil {
+			t.Errorf("abandoning %s with receipt %v succeeded", m.ID, m.Receipt)
+		}
 	}
 	w.ack(w.one())
+}
+
+func invalidDisposition(t *probe) {
+	w, other := t.pair()
+	m := w.sent(1)[0]
+	for _, d := range []queue.Disposition{0, queue.Abandoned + 1} {
+		if _, err := w.Settle(t.ctx, m, queue.Disposal{Disposition: d}); err == nil {
+			t.Errorf("Settle accepted the disposition %d", d)
+		}
+	}
+	w.nack(m, 0)
+	other.ack(other.one())
 }

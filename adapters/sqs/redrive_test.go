@@ -130,3 +130,18 @@ func TestRedriveLosesNothingWhenTheDeleteFails(t *testing.T) {
 		}
 	})
 }
+
+func TestRedriveSparesTheAttributesToKeep(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		s, target := r.open(adapter.Config{}), r.makeQueue("target", nil)
+		for _, keep := range [][]string{nil, {"X"}} {
+			r.put(r.queue, "body", ten("X", value("String", "x"))) // X is the smallest, so it is folded first.
+			if err := s.Redrive(t.Context(), r.take(s, 1)[0], target, keep...); err != nil {
+				t.Fatal(err)
+			}
+			if _, kept := r.fetch(target).MessageAttributes["X"]; kept != (keep != nil) {
+				t.Errorf("with keep %v, X was kept: %v", keep, kept)
+			}
+		}
+	})
+}
