@@ -60,7 +60,7 @@ func least(ctx context.Context, hall *contest.Hall, c contest.Contender, into gu
 	p := contest.Plan{Workers: 50}
 	p.Messages = 2000
 	// Slow calls fill the batches equally on every machine.
-	p.Latency, p.Deletes = 10*time.Millisecond, 10*time.Millisecond
+	p.Latency, p.Deletes, p.Receives = 10*time.Millisecond, 10*time.Millisecond, 10*time.Millisecond
 	for range 3 {
 		r, err := hall.Run(ctx, c, p)
 		if err != nil {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -20,8 +21,8 @@ func compare(ctx context.Context, args []string) error {
 	messages := flags.Int("messages", 10_000, "of each run over SQS")
 	records := flags.Int("records", 100_000, "of each run over Kafka")
 	workers := flags.Int("workers", 64, "handlers at a time")
-	latency := flags.Duration("latency", 0,
-		"of calls of DynamoDB, and of deletes of SQS, beside what they take here; AWS's take some milliseconds")
+	latency := flags.Duration("latency", 0, "added to each call of DynamoDB and SQS; AWS's take some milliseconds")
+	receives := flags.Duration("receives", 0, "added to each ReceiveMessage; default: the same as -latency")
 	only := flags.String("only", "",
 		"contenders whose transport and name hold this, or one of several parts with commas between them")
 	brokers := flags.String("brokers", os.Getenv("CLAIMONCE_KAFKA_BROKERS"),
@@ -33,6 +34,9 @@ func compare(ctx context.Context, args []string) error {
 		return err
 	}
 	all := slices.Concat(contest.Own(), contest.Peers())
+	if *receives > 0 {
+		all = slices.Insert(all, 0, contest.OneReceive())
+	}
 	slices.SortStableFunc(all, contest.Contender.Compare)
 	if *brokers == "" {
 		all = slices.DeleteFunc(all, func(c contest.Contender) bool {
@@ -51,7 +55,7 @@ func compare(ctx context.Context, args []string) error {
 	}
 	figures, errs := hall.Rounds(ctx, all, *rounds, func(c contest.Contender) contest.Plan {
 		p := contest.Plan{Workers: *workers, Profiles: *profiles}
-		p.Latency, p.Deletes = *latency, *latency
+		p.Latency, p.Deletes, p.Receives = *latency, *latency, cmp.Or(*receives, *latency)
 		if p.Messages = *messages; c.Transport == "Kafka" {
 			p.Messages = *records
 			if *brokers != "" {

@@ -20,7 +20,7 @@ func scale(ctx context.Context, args []string) error {
 	rounds := flags.Int("rounds", 3, "how often each runs; the medians count")
 	messages := flags.Int("messages", 2000, "of each run at most; where calls take long there are fewer")
 	workers := flags.String("workers", "1,4,16,64,256", "handlers at a time")
-	latencies := flags.String("latencies", "0,5,20", "milliseconds that each DynamoDB call takes longer")
+	latencies := flags.String("latencies", "0,5,20", "milliseconds that each call of DynamoDB and SQS takes longer")
 	processes := flags.String("processes", "1,2,4", "that share a queue, with 16 handlers each")
 	records := flags.String("records", "10000,1000000",
 		"in the table before; a million take some 2 GB in the server process")
@@ -44,7 +44,7 @@ func scale(ctx context.Context, args []string) error {
 		return err
 	}
 	for _, ms := range numbers["latencies"] {
-		byHandlers := report.Series{Title: fmt.Sprintf("DynamoDB takes %d ms longer", ms), Of: "handlers", Plot: true}
+		byHandlers := report.Series{Title: fmt.Sprintf("Each call takes %d ms longer", ms), Of: "handlers", Plot: true}
 		s.series(ctx, byHandlers, numbers["workers"], func(n int) contest.Plan {
 			return s.plan(n, time.Duration(ms)*time.Millisecond)
 		})
@@ -78,7 +78,7 @@ type scaling struct {
 // plan: a run is to take some two seconds, also where one handler waits twice for each message.
 func (s *scaling) plan(workers int, latency time.Duration) contest.Plan {
 	p := contest.Plan{Workers: workers}
-	p.Messages, p.Latency = s.Messages, latency
+	p.Messages, p.Latency, p.Deletes, p.Receives = s.Messages, latency, latency, latency
 	if latency > 0 {
 		p.Messages = min(s.Messages, workers*int(time.Second/latency))
 	}

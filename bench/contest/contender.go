@@ -48,6 +48,11 @@ func Own() []Contender {
 	}
 }
 
+// OneReceive is claimonce held to one ReceiveMessage at a time. It is the baseline when receives are slow.
+func OneReceive() Contender {
+	return Contender{Name: "claimonce, one receive", Transport: sqs, Program: claimonce, Variant: task.OneReceive}
+}
+
 const claimonce, claimonceKafka = "contenders/claimonce", "contenders/claimoncekafka"
 
 // Peers need modules that nothing else here needs.

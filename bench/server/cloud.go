@@ -42,6 +42,7 @@ func newCloud(ctx context.Context, o Order) (*cloud, error) {
 		return nil, err
 	}
 	c.delay(o.Latency, func(call awstest.Call) bool { return call.Service == "dynamodb" })
+	c.delay(o.Receives, func(call awstest.Call) bool { return call.Operation == "ReceiveMessage" })
 	c.delay(o.Deletes, func(call awstest.Call) bool {
 		return call.Service == "sqs" && call.Operation != "ReceiveMessage"
 	})

@@ -23,7 +23,8 @@ type Order struct {
 	Messages  int
 	Records   int           // that are in the table before
 	Latency   time.Duration // of each DynamoDB call, on top of what it takes here
-	Deletes   time.Duration // the same of what the queue is told, which a receive is not
+	Receives  time.Duration // the same for each ReceiveMessage
+	Deletes   time.Duration // the same for all other SQS calls
 	Brokers   []string      // of a Kafka to use instead of the one in this process
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/bench/task"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -27,14 +28,18 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 	if err != nil {
 		return err
 	}
-	queue, err := sqs.New(awssqs.NewFromConfig(cfg), t.QueueURL, sqs.Config{Logger: logger})
+	polled, err := sqs.New(awssqs.NewFromConfig(cfg), t.QueueURL, sqs.Config{Logger: logger})
 	if err != nil {
 		return err
+	}
+	var source queue.Source = polled
+	if t.Variant == task.OneReceive {
+		source = oneReceive{polled}
 	}
 	handler := consumer.JSON(func(_ context.Context, _ *dedupe.Operation, r task.Refund) (task.Receipt, error) {
 		return lap.Handle(r)
 	})
-	c, err := consumer.New("refund", queue, store, handler, consumer.Config{
+	c, err := consumer.New("refund", source, store, handler, consumer.Config{
 		OnAbandoned: dedupe.Rerun, Workers: t.Workers, Logger: logger,
 	})
 	if err != nil {
@@ -42,4 +47,12 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 	}
 	lap.Begin()
 	return c.Run(ctx)
+}
+
+// oneReceive leaves the source no room for a second poll.
+type oneReceive struct{ *sqs.Source }
+
+// Receive implements [queue.Source].
+func (s oneReceive) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+	return s.Source.Receive(ctx, min(limit, 10))
 }
