@@ -10,6 +10,11 @@
 // batches deletes and visibility changes. A batch leaves at once if no other is running. Otherwise it leaves when it
 // has ten entries, when the other returns, or after 200 ms. Only a batch's failed entries are retried.
 //
+// While a standard queue answers promptly with full batches, the source runs up to 32 polls at a time. Together they
+// ask for no more than the worker has room for. The extra polls wait only a second, so they end with the backlog.
+// Messages that no Receive collects go back after a second, or a twentieth of the visibility timeout if that is less.
+// A FIFO queue gets one poll at a time, to protect the order. Add processes to receive faster from it.
+//
 // The SDK does not retry a poll of a standard queue, because the messages of a lost answer would stay hidden. Receive
 // counts can still jump, so attempts are never counted by them. If too many messages are in flight, a standard queue
 // may answer OverLimit and a FIFO queue returns nothing. The consumer then asks again later.

@@ -2,7 +2,7 @@ package sqs
 
 import (
 	"context"
-	"fmt"
+	"slices"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -12,120 +12,85 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A poll is one ReceiveMessage call. It outlives a cancelled Receive, because SQS may still hand it messages, which
-// would then stay hidden. The next Receive takes the poll over. If none does, its messages are handed back.
+// A poll is one ReceiveMessage call. It outlives the Receive that started it, because SQS may still hand it messages,
+// which would then stay hidden. A later Receive collects its answer. If none does, its messages are handed back.
 type poll struct {
-	cut    context.CancelFunc
-	wanted bool          // a Receive waits for it
-	over   chan struct{} // closed when msgs and err are set
-	msgs   []*queue.Message
-	err    error
+	size             int
+	wait, visibility time.Duration
+	cut              context.CancelFunc
+
+	msgs    []*queue.Message
+	err     error
+	expires time.Time // when the answer is too old to collect
 }
 
-// Receive implements [queue.Source].
-func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
-	limit = max(min(limit, batchLimit), 1)
-	if s.isClosed() { // before the queue is asked for its settings
-		return nil, s.explain("receive from", errClosed)
-	}
-	visibility, err := s.visibility(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for ctx.Err() == nil {
-		p, err := s.join(ctx, limit, visibility)
-		if err != nil {
-			return nil, s.explain("receive from", err)
-		}
-		select {
-		case <-p.over:
-		case <-ctx.Done():
-			if s.leave(p) {
-				continue
-			}
-			<-p.over
-		}
-		if p.err != nil {
-			return nil, s.explain("receive from", p.err)
-		}
-		if msgs := s.atMost(ctx, limit, p.msgs); len(msgs) > 0 {
-			return msgs, nil // after a cancellation too: the consumer hands back what it does not start
-		}
-	}
-	return nil, fmt.Errorf("sqs: receive from %s: %w", nameOf(s.url), ctx.Err())
+func (s *Source) startLocked(ctx context.Context, p *poll) {
+	// A broken network that neither answers nor refuses must not end receiving for good.
+	ctx, cut := context.WithTimeout(context.WithoutCancel(ctx), p.wait+callTime)
+	p.cut = cut
+	s.polls = append(s.polls, p)
+	s.tasks.Go(func() { s.run(ctx, p) })
 }
 
-// join starts a poll or takes over the one that is under way.
-func (s *Source) join(ctx context.Context, limit int, visibility time.Duration) (*poll, error) {
+// forget removes a poll and returns how many are left.
+func (s *Source) forget(p *poll) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed {
-		return nil, errClosed
-	}
-	if s.poll == nil {
-		// A broken network that neither answers nor refuses must not end receiving for good.
-		ctx, cut := context.WithTimeout(context.WithoutCancel(ctx), s.cfg.WaitTime+callTime)
-		p := &poll{cut: cut, over: make(chan struct{})}
-		s.poll = p
-		s.polls.Go(func() { s.run(ctx, p, limit, visibility) })
-	}
-	s.poll.wanted = true
-	return s.poll, nil
+	s.polls = slices.DeleteFunc(s.polls, func(other *poll) bool { return other == p })
+	return len(s.polls)
 }
 
-func (s *Source) isClosed() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.closed
-}
-
-// leave reports false if the poll has just been answered: then it is still the caller's.
-func (s *Source) leave(p *poll) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.poll != p {
-		return false
-	}
-	p.wanted = false
-	return true
-}
-
-func (s *Source) run(ctx context.Context, p *poll, limit int, visibility time.Duration) {
+func (s *Source) run(ctx context.Context, p *poll) {
 	defer p.cut()
-	defer close(p.over)
 	asked := time.Now()
-	out, err := s.receive(ctx, limit, visibility)
-	hidden := time.Now().Add(visibility) // before any is read, which takes time too
+	out, err := s.receive(ctx, p)
+	answered := time.Now()
 	var got []*delivery
 	if p.err = err; err == nil {
+		got, p.msgs = make([]*delivery, len(out.Messages)), make([]*queue.Message, len(out.Messages))
 		for i := range out.Messages { // not under the lock: an envelope can be a megabyte of JSON
-			d := s.newDelivery(&out.Messages[i], asked, hidden)
-			got = append(got, d)
-			m := view(&out.Messages[i], d)
-			m.Group = groupOf(s.url, &out.Messages[i])
-			p.msgs = append(p.msgs, m)
+			m := &out.Messages[i]
+			got[i] = s.newDelivery(m, asked, answered.Add(p.visibility))
+			p.msgs[i] = view(m, got[i])
+			p.msgs[i].Group = groupOf(s.url, m)
 		}
 	}
 	s.mu.Lock()
-	s.poll = nil
-	wanted := p.wanted
 	if err == nil {
 		s.lastPoll = time.Now()
-	} else if s.closed {
-		p.err = errClosed // it was cut
 	}
-	if wanted {
-		s.holdLocked(got)
-	}
+	s.adaptLocked(p, answered.Sub(asked))
+	s.holdLocked(got)
+	receiving := s.receiving
 	s.mu.Unlock()
-	if !wanted {
-		s.giveBack(context.WithoutCancel(ctx), got)
+	if receiving != nil && s.offer(p, receiving) {
+		return
 	}
+	s.forget(p)
+	select {
+	case s.pollGone <- struct{}{}:
+	default:
+	}
+	s.giveBack(context.WithoutCancel(ctx), got)
+}
+
+// offer reports whether a Receive took the answer in time. The worker counts the visibility timeout from Receive's
+// return and keeps a tenth in reserve, so an answer may wait for half of that.
+func (s *Source) offer(p *poll, stopped <-chan struct{}) bool {
+	keep := min(p.visibility/20, time.Second)
+	p.expires = time.Now().Add(keep)
+	select {
+	case s.answers <- p:
+		return true
+	case <-time.After(keep):
+	case <-stopped:
+	}
+	return false
 }
 
 // receive lets the SDK send the call again on a FIFO queue only, where the repeat gets what the first one was to get.
-func (s *Source) receive(ctx context.Context, limit int, visibility time.Duration) (*sqs.ReceiveMessageOutput, error) {
-	in := s.receiveInput(limit, visibility)
+func (s *Source) receive(ctx context.Context, p *poll) (*sqs.ReceiveMessageOutput, error) {
+	in := s.receiveInput(p)
 	if isFIFO(s.url) {
 		nameAttempt(in)
 		return s.client.ReceiveMessage(ctx, in)
@@ -137,11 +102,11 @@ func (s *Source) receive(ctx context.Context, limit int, visibility time.Duratio
 func once(o *sqs.Options) { o.Retryer = aws.NopRetryer{} }
 
 // receiveInput always sets the visibility timeout, so that Extend stays right if somebody changes the queue's.
-func (s *Source) receiveInput(limit int, visibility time.Duration) *sqs.ReceiveMessageInput {
+func (s *Source) receiveInput(p *poll) *sqs.ReceiveMessageInput {
 	return &sqs.ReceiveMessageInput{
-		QueueUrl: &s.url, MaxNumberOfMessages: int32(limit), //nolint:gosec // at most ten
-		WaitTimeSeconds:   int32(s.cfg.WaitTime / time.Second), //nolint:gosec // at most twenty
-		VisibilityTimeout: int32(visibility / time.Second),     //nolint:gosec // at most twelve hours
+		QueueUrl: &s.url, MaxNumberOfMessages: int32(p.size), //nolint:gosec // at most ten
+		WaitTimeSeconds:   int32(p.wait / time.Second),       //nolint:gosec // at most twenty
+		VisibilityTimeout: int32(p.visibility / time.Second), //nolint:gosec // at most twelve hours
 		// SQS sends only what is asked for: a key in another attribute would seem to be missing.
 		MessageAttributeNames:       []string{"All"},
 		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
@@ -162,7 +127,7 @@ func (s *Source) atMost(ctx context.Context, limit int, msgs []*queue.Message) [
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.closed { // else Close does it
-		s.polls.Go(func() { s.giveBack(context.WithoutCancel(ctx), more) })
+		s.tasks.Go(func() { s.giveBack(context.WithoutCancel(ctx), more) })
 	}
 	return msgs[:limit]
 }

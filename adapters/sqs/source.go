@@ -26,13 +26,18 @@ type Source struct {
 	warned   sync.Once // of what is odd with the queue
 	mu       sync.Mutex
 	facts    *facts // of the queue; nil until they were asked for
-	poll     *poll  // under way; nil: none
 	lastPoll time.Time
 	held     []*delivery // handed out and not settled, in the order of receipt
 	closed   bool
 	open     context.Context //nolint:containedctx // ends with Close, for calls that nobody is to wait for then
 	end      context.CancelFunc
-	polls    sync.WaitGroup
+	tasks    sync.WaitGroup
+
+	polls      []*poll       // under way, or answered and not yet collected
+	extraPolls int           // how many may run beside the first
+	receiving  chan struct{} // closed and set to nil by a cancelled Receive or by Close
+	answers    chan *poll
+	pollGone   chan struct{} // holds a token if a poll has ended uncollected
 }
 
 // New makes a source with a copy of the client, whose HTTP layer is hardened against losing messages.
@@ -48,7 +53,7 @@ func New(client *sqs.Client, queueURL string, cfg Config) (*Source, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sqs: %s: %w: %w", nameOf(queueURL), queue.ErrSetup, err)
 	}
-	s := &Source{url: queueURL, cfg: cfg}
+	s := &Source{url: queueURL, cfg: cfg, answers: make(chan *poll), pollGone: make(chan struct{}, 1)}
 	s.traits = queue.Traits{
 		Name: "the queue " + nameOf(queueURL), Window: defaultWindow(queueURL),
 		Check: s.Check, MaxRedelivery: s.maxRedelivery, LastPoll: s.polledAt,
@@ -78,18 +83,18 @@ func (s *Source) polledAt() time.Time {
 }
 
 // Close implements [queue.Source].
-// It hands back all held messages, and any that a running poll brings within [Config].CloseWait.
+// It hands back all held messages, and any that running polls bring within [Config].CloseWait.
 func (s *Source) Close(ctx context.Context) error {
 	s.mu.Lock()
 	s.closed = true
-	p := s.poll
 	s.mu.Unlock()
+	s.stopReceiving()
 	s.end()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		var ends sync.WaitGroup
-		ends.Go(func() { s.endPoll(ctx, p) })
+		ends.Go(func() { s.endPolls(ctx) })
 		ends.Go(s.deletes.close) // before anything is given back: a message whose delete is under way must not be
 		ends.Wait()
 		s.giveBack(ctx, s.takeHeld())
@@ -103,17 +108,17 @@ func (s *Source) Close(ctx context.Context) error {
 	}
 }
 
-// endPoll waits for a poll, then cuts it, then waits for what it leaves behind.
-func (s *Source) endPoll(ctx context.Context, p *poll) {
-	if p != nil {
-		t := time.NewTimer(s.cfg.CloseWait)
-		defer t.Stop()
-		select {
-		case <-p.over:
-		case <-t.C:
-		case <-ctx.Done():
+// endPolls waits until the polls have handed their messages back. It cuts those that take longer than CloseWait.
+func (s *Source) endPolls(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.CloseWait)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for _, p := range s.polls {
+			p.cut()
 		}
-		p.cut()
-	}
-	s.polls.Wait()
+	})
+	defer stop()
+	s.tasks.Wait()
 }

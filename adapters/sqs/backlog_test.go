@@ -1,0 +1,203 @@
+package sqs_test
+
+import (
+	"context"
+	"log/slog"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	adapter "github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+const receiveTime = 10 * time.Millisecond
+
+func (r *rig) slowReceives() { r.server.Inject(awstest.Delay("ReceiveMessage", 0, receiveTime)) }
+
+// throughput returns the messages a second of a consumer that works off a backlog.
+func throughput(t *testing.T, workers int) (rate float64) {
+	t.Helper()
+	const messages = 1500
+	inBubble(t, func(t *testing.T, r *rig) {
+		for i := range messages {
+			r.put(r.queue, "{}", values{"Idempotency-Key": value("String", "refund-of-order-"+strconv.Itoa(i))})
+		}
+		r.slowReceives()
+		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+		defer stop()
+		var handled atomic.Int64
+		start := time.Now()
+		handler := consumer.JSON(func(context.Context, *dedupe.Operation, struct{}) (bool, error) {
+			elapse(time.Millisecond)
+			if handled.Add(1) == messages {
+				rate = messages / time.Since(start).Seconds()
+				stop()
+			}
+			return true, nil
+		})
+		c, err := consumer.New("refund", r.open(adapter.Config{}), memory.New(), handler, consumer.Config{
+			OnAbandoned: dedupe.Rerun, Workers: workers, Logger: slog.New(slog.DiscardHandler),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := c.Run(ctx); err != nil {
+			t.Fatal(err)
+		}
+		r.wantLeft(0)
+		if n := r.server.Count("ChangeMessageVisibilityBatch"); n > 0 {
+			t.Errorf("%d calls handed messages back, want none", n)
+		}
+		t.Logf("%d workers: %.0f messages a second, %d receives", workers, rate, r.server.Count("ReceiveMessage"))
+	})
+	return rate
+}
+
+func TestUSR28_ThroughputGrowsWithWorkers(t *testing.T) {
+	oneAtATime := 10 / receiveTime.Seconds() // at best
+	few, some, many := throughput(t, 16), throughput(t, 64), throughput(t, 256)
+	if some < 2.5*oneAtATime || some <= few || many <= some {
+		t.Errorf("got %.0f, %.0f and %.0f messages a second, want growth and at least %.0f with 64 workers",
+			few, some, many, 2.5*oneAtATime)
+	}
+}
+
+// receiveTimes calls Receive n times with the same limit, and returns how many messages came.
+func (r *rig) receiveTimes(s *adapter.Source, n, limit int) (got int) {
+	r.t.Helper()
+	for range n {
+		msgs, err := s.Receive(r.t.Context(), limit)
+		if err != nil || len(msgs) > limit {
+			r.t.Fatalf("got %d messages and %v, want at most %d", len(msgs), err, limit)
+		}
+		got += len(msgs)
+		synctest.Wait()
+	}
+	return got
+}
+
+func (r *rig) hidden() (n int) {
+	synctest.Wait()
+	for _, m := range r.left() {
+		if m.InFlight {
+			n++
+		}
+	}
+	return n
+}
+
+// ahead returns a source that has delivered 20 messages of a backlog and keeps ten for the next Receive.
+func (r *rig) ahead(cfg adapter.Config) *adapter.Source {
+	r.t.Helper()
+	r.sendMany(100)
+	r.slowReceives()
+	s := r.open(cfg)
+	if got := r.receiveTimes(s, 2, 74); got != 20 || r.hidden() != 30 {
+		r.t.Fatalf("got %d messages while %d are hidden, want 20 and 30", got, r.hidden())
+	}
+	return s
+}
+
+func TestPollsStayWithinTheLimit(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		s, got, most := r.ahead(adapter.Config{}), 20, 0
+		for got < 100 {
+			n := r.receiveTimes(s, 1, 25)
+			most = max(most, r.hidden()-got)
+			got += n
+		}
+		if most != 20 {
+			t.Errorf("up to %d messages were asked for at a time, want the two full batches that fit into 25", most)
+		}
+	})
+}
+
+func TestUncollectedMessagesGoBack(t *testing.T) {
+	for visibility, kept := range map[time.Duration]time.Duration{3 * time.Second: 150 * time.Millisecond, time.Hour: time.Second} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.ahead(adapter.Config{Visibility: visibility})
+			elapse(kept - 1)
+			before := r.hidden()
+			elapse(1)
+			if after := r.hidden(); before != 30 || after != 20 {
+				t.Errorf("%d messages are hidden just before %v and %d then, want 30 and 20", before, kept, after)
+			}
+		})
+	}
+}
+
+func TestCloseHandsUncollectedMessagesBackAtOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		s := r.ahead(adapter.Config{})
+		start := time.Now()
+		closed(t, s)
+		if took := time.Since(start); took != 0 || r.hidden() != 0 {
+			t.Errorf("Close took %v and left %d messages hidden", took, r.hidden())
+		}
+	})
+}
+
+func TestCloseWaitsOnceForAllPolls(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		const wait = 100 * time.Millisecond
+		s := r.ahead(adapter.Config{CloseWait: wait})
+		r.receiveTimes(s, 8, 74)
+		start := time.Now()
+		closed(t, s)
+		if took := time.Since(start); took != wait {
+			t.Errorf("Close took %v, want %v", took, wait)
+		}
+	})
+}
+
+func TestOneLongPollAfterABurst(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		s := r.ahead(adapter.Config{Visibility: time.Hour})
+		r.receiveTimes(s, 8, 74)
+		time.AfterFunc(2*time.Second, func() { r.send("body") })
+		r.receiveTimes(s, 1, 74)
+		for _, n := range []int{1, 10, 10, 1} {
+			r.server.ResetCalls()
+			time.AfterFunc(2*time.Second, func() { r.sendAtOnce(n) })
+			r.receiveTimes(s, 1, 74)
+			if calls := r.calls("ReceiveMessage"); len(calls) != 1 || calls[0]["WaitTimeSeconds"] != 20.0 {
+				t.Errorf("got the polls %v for %d messages, want one long poll", calls, n)
+			}
+		}
+	})
+}
+
+// An error would make the worker back off, and the other polls' messages would go back meanwhile.
+func TestOneFailedPollAmongOthersIsOnlyLogged(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.sendMany(20)
+		s := r.open(adapter.Config{})
+		r.receiveTimes(s, 1, 74)
+		r.server.Inject(awstest.FailBefore("ReceiveMessage", 500, "InternalError").Once())
+		r.slowReceives()
+		r.receiveTimes(s, 1, 74)
+		if !strings.Contains(r.log.String(), "InternalError") {
+			t.Errorf("got the log %q, want the error", r.log.String())
+		}
+	})
+}
+
+func TestFIFOPollsNeverOverlap(t *testing.T) {
+	inFIFO(t, func(t *testing.T, r *rig) {
+		for _, group := range numbered("g", 50) {
+			r.sendTo(group, "body")
+		}
+		r.slowReceives()
+		r.receiveTimes(r.open(adapter.Config{}), 3, 74)
+		if n := r.server.Count("ReceiveMessage"); n != 3 {
+			t.Errorf("got %d polls, want one for each of 3 receives", n)
+		}
+	})
+}
