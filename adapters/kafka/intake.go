@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -172,7 +173,8 @@ func (p *partition) lineOf(r *record) *line {
 	}
 	l := p.lines[string(key)] // allocates nothing
 	if l == nil {
-		l = &line{key: string(key), group: p.String() + "/" + string(key)}
+		group := p.topic + "/" + strconv.Itoa(int(p.partition)) + "/" + string(key)
+		l = &line{key: group[len(group)-len(key):], group: group}
 		p.lines[l.key] = l
 	}
 	return l
@@ -180,7 +182,7 @@ func (p *partition) lineOf(r *record) *line {
 
 // place lets a record be handed out when its time has come.
 func (s *Source) place(r *record) {
-	if r.due.After(time.Now()) {
+	if !r.due.IsZero() && r.due.After(time.Now()) {
 		heap.Push(&s.parked, r)
 	} else {
 		s.ready.push(r)

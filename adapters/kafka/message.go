@@ -16,7 +16,7 @@ func (r *record) id() string {
 }
 
 func (r *record) position() string {
-	b := make([]byte, 0, len(r.part.topic)+32)
+	b := make([]byte, 0, 128) // A constant size stays on the stack.
 	b = append(append(b, r.part.topic...), '/')
 	b = append(strconv.AppendInt(b, int64(r.part.partition), 10), '/')
 	return string(strconv.AppendInt(b, r.offset, 10))

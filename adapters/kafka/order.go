@@ -14,13 +14,12 @@ type fifo struct {
 
 func (f *fifo) empty() bool { return f.head == len(f.all) }
 
+func (f *fifo) size() int { return len(f.all) - f.head }
+
 func (f *fifo) push(r *record) { f.all = append(f.all, r) }
 
-// pop is nil if there is none.
+// pop removes the first record. There must be one.
 func (f *fifo) pop() *record {
-	if f.empty() {
-		return nil
-	}
 	r := f.all[f.head]
 	f.all[f.head] = nil
 	if f.head++; f.empty() {

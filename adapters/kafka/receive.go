@@ -80,15 +80,13 @@ func (s *Source) take(limit int) (got []*record, next time.Time, err error) {
 	for len(s.parked) > 0 && !s.parked[0].due.After(now) {
 		s.ready.push(heap.Pop(&s.parked).(*record)) //nolint:forcetypeassert // nothing else is pushed
 	}
-	for len(got) < limit {
+	got = make([]*record, min(limit, s.ready.size()))
+	for i := range got {
 		r := s.ready.pop()
-		if r == nil {
-			break
-		}
 		r.state = out
 		r.receives++
 		r.part.out = r.part.out.with(r)
-		got = append(got, r)
+		got[i] = r
 	}
 	if len(got) == 0 {
 		err, s.fault = s.fault, nil

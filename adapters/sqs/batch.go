@@ -18,6 +18,7 @@ type hide struct {
 func (s *Source) deleteBatch(ctx context.Context, handles []string, report func(int, error)) {
 	s.eachUntilDone(ctx, handles, report, func(ctx context.Context, open []int) (answer, error) {
 		in := &sqs.DeleteMessageBatchInput{QueueUrl: &s.url}
+		in.Entries = make([]types.DeleteMessageBatchRequestEntry, 0, len(open))
 		for p, i := range open {
 			in.Entries = append(in.Entries,
 				types.DeleteMessageBatchRequestEntry{Id: position(p), ReceiptHandle: &handles[i]})
@@ -26,7 +27,7 @@ func (s *Source) deleteBatch(ctx context.Context, handles []string, report func(
 		if err != nil {
 			return answer{}, err
 		}
-		a := answer{failed: out.Failed}
+		a := answer{failed: out.Failed, done: make([]string, 0, len(open))}
 		for _, e := range out.Successful {
 			a.done = append(a.done, aws.ToString(e.Id))
 		}
@@ -50,7 +51,7 @@ func (s *Source) hideBatch(ctx context.Context, hides []hide, report func(int, e
 		if err != nil {
 			return answer{}, err
 		}
-		a := answer{failed: out.Failed}
+		a := answer{failed: out.Failed, done: make([]string, 0, len(open))}
 		for _, e := range out.Successful {
 			a.done = append(a.done, aws.ToString(e.Id))
 		}
