@@ -24,12 +24,12 @@ func (l *Ledger) Apply(ctx context.Context, seen Record, ev Event) (Record, erro
 		w, err = l.apply(ctx, seen, r)
 	}
 	if err == nil {
-		err = w.Refusal()
+		err = w.exported().Refusal()
 	}
 	if err != nil {
 		return seen, &Error{Op: ev.Name(), Key: seen.Key, Err: err}
 	}
-	return w.Next, nil
+	return *w.Next, nil
 }
 
 func (l *Ledger) apply(ctx context.Context, seen Record, ev Event) (applied, error) {
@@ -45,9 +45,9 @@ func (l *Ledger) apply(ctx context.Context, seen Record, ev Event) (applied, err
 	case Claim, Renew, Begin, Complete, Fail, Release, Suspect:
 		return applied{}, errors.New("only an owner writes this event; use Ledger.Claim")
 	}
-	w, err := l.advance(ctx, seen, sameEvent(ev), retrying(ctx, claimTries), &tried)
-	l.observe(ctx, ev, w, err, 0)
-	return w, err
+	w, err := l.advance(ctx, &seen, sameEvent(ev), retrying(ctx, claimTries), &tried)
+	l.observe(ctx, ev, w, err, time.Time{})
+	return *w, err
 }
 
 // Refusal returns an error that wraps [ErrRefused] and says why the event was refused, or nil if it was not.

@@ -20,11 +20,11 @@ func (op *Operation) Finish(edit func(rec Record, additions *Result)) {
 	if op.additions == nil {
 		op.additions = &Result{}
 	}
-	edit(op.claim, op.additions)
+	edit(*op.claim, op.additions)
 }
 
-// finalResult merges the additions into the handler's result, and prepares it for the store.
-func (op *Operation) finalResult(ctx context.Context, res Result) Result {
+// finishResult merges the additions into the handler's result, and prepares it for the store.
+func (op *Operation) finishResult(ctx context.Context, res *Result) {
 	if len(res.Outgoing) > 0 { // The effect has happened, so it is too late to check these messages and refuse them.
 		op.log().ErrorContext(ctx, "messages in a handler's Result.Outgoing are not sent: use outbox.Send",
 			"messages", len(res.Outgoing))
@@ -47,7 +47,7 @@ func (op *Operation) finalResult(ctx context.Context, res Result) Result {
 		ctx, cancel = retry.Outlive(ctx, op.ledger.cfg.OutcomeTimeout/2)
 	}
 	defer cancel()
-	return op.ledger.keep(ctx, op.claim, op.owner, res)
+	*res = op.ledger.keep(ctx, op.claim, op.owner, *res)
 }
 
 // A Transaction writes a completed record together with the application's own writes: all of them or none.

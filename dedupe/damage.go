@@ -7,7 +7,9 @@ import (
 
 // Validate returns [ErrNewerSchema] or [ErrDamaged] if no decision may rest on the record.
 // A missing field must never make a key look free.
-func (r Record) Validate() error {
+func (r Record) Validate() error { return validate(&r) }
+
+func validate(r *Record) error {
 	open := r.State == StateInProgress || r.State == StateUnknown
 	var missing string
 	switch {
@@ -35,7 +37,7 @@ func (r Record) Validate() error {
 
 // restorable reports whether an owner may write its own copy of the record over the stored one. That is so if the store
 // has lost the owner's writes and nobody has claimed since: the record was deleted, or restored from a backup.
-func restorable(own, stored Record, ev Event, now time.Time) bool {
+func restorable(own, stored *Record, ev Event, now time.Time) bool {
 	// After the window, a missing record may be a successor's that has expired.
 	until := own.LockedUntil.Add(own.Window)
 	_, renews := ev.(Renew)

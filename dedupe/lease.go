@@ -59,7 +59,7 @@ func (t *trust) cause() error {
 func (op *Operation) extendLease(ctx context.Context, ev Event, again func(int) bool) error {
 	started := time.Now()
 	w, err := op.write(ctx, ev, again, &casAttempts{})
-	op.ledger.observe(ctx, ev, w, err, time.Since(op.claimedAt))
+	op.ledger.observe(ctx, ev, w, err, op.claimedAt)
 	switch {
 	case err != nil:
 		return err
@@ -80,10 +80,10 @@ func (op *Operation) renew(ctx context.Context, timeout time.Duration) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if err := op.lock(ctx); err != nil {
+	if err := op.writing.lock(ctx); err != nil {
 		return err
 	}
-	defer op.unlock()
+	defer op.writing.unlock()
 	return op.extendLease(ctx, Renew{Owner: op.owner, Undone: slices.Clone(op.undone)}, noRetry)
 }
 

@@ -72,15 +72,22 @@ func Observers(all ...func(context.Context, Observation)) func(context.Context, 
 	}
 }
 
-func (l *Ledger) observe(ctx context.Context, ev Event, w applied, err error, took time.Duration) {
+// observe reports and logs a decision. claimedAt is zero unless the event is an owner's.
+func (l *Ledger) observe(ctx context.Context, ev Event, w *applied, err error, claimedAt time.Time) {
+	if l.cfg.Observe == nil && w.Note == 0 && w.Next.State != StateUnknown {
+		return // There is nothing to report or to log.
+	}
 	if err != nil {
 		// The write may not have landed, so the decision must not be counted.
-		w.Decision = Decision{Next: w.Before}
+		w = &applied{decision: decision{Next: w.Before}, Before: w.Before, Waited: w.Waited}
 	}
 	o := Observation{
 		Key: w.Before.Key, Event: ev.Name(), From: w.Before.State, To: w.Next.State,
 		Outcome: w.Outcome, Note: w.Note, Attempt: w.Next.Attempt, Trace: w.Next.Trace,
-		Duration: took, StoreTime: w.Waited, Err: err,
+		StoreTime: w.Waited, Err: err,
+	}
+	if !claimedAt.IsZero() {
+		o.Duration = time.Since(claimedAt)
 	}
 	if fingerprint.Keyed(w.Next.Fingerprint) {
 		o.Fingerprint = w.Next.Fingerprint

@@ -21,7 +21,7 @@ type Operation struct {
 	key         Key
 	owner       string
 	messageID   string
-	claim       Record // the record at the time of the claim
+	claim       *Record // the record at the time of the claim
 	claimedAt   time.Time
 	unclaimed   bool
 	probe       bool
@@ -34,9 +34,10 @@ type Operation struct {
 	unmarked atomic.Bool // a best-effort Begin could not write its mark
 
 	// writing allows one write at a time, so that a renewal cannot conflict with the completion.
-	// It is a channel, so that a context can end the wait. It guards the fields below it.
-	writing chan struct{}
-	rec     Record
+	// It guards the fields below it.
+	writing writeLock
+	rec     *Record
+	tokens  tokens // left over from the claim
 	undone  []string
 	wroteAt time.Time // when the last successful write was first sent, by this machine's clock
 
@@ -47,10 +48,10 @@ type Operation struct {
 	onRejected func(error) error
 }
 
-func newOperation(l *Ledger, rec Record, started time.Time) *Operation {
+func newOperation(l *Ledger, rec *Record, started time.Time) *Operation {
 	op := &Operation{
 		ledger: l, key: rec.Key, owner: rec.Owner, claim: rec, claimedAt: started,
-		writing: make(chan struct{}, 1), rec: rec, wroteAt: started,
+		rec: rec, wroteAt: started,
 	}
 	op.trust.extend(started, l.cfg.Lease-l.cfg.OwnerMargin)
 	return op
@@ -114,7 +115,7 @@ func (op *Operation) Begin(ctx context.Context, step string) (Step, error) {
 	if err != nil {
 		return Step{}, op.wrap("begin", err)
 	}
-	return Step{name: step, key: rec.DownstreamKey(step, rec.Generation)}, nil
+	return Step{name: step, key: downstreamKey(rec, step, rec.Generation)}, nil
 }
 
 func validStep(step string) bool {
@@ -125,17 +126,20 @@ func validStep(step string) bool {
 	return ok
 }
 
-func (op *Operation) mark(ctx context.Context, step string) (Record, error) {
-	if err := op.lock(ctx); err != nil {
-		return Record{}, err
+func (op *Operation) mark(ctx context.Context, step string) (*Record, error) {
+	if ctx.Err() != nil { // Mode Rerun makes no call that would notice.
+		return nil, context.Cause(ctx)
 	}
-	defer op.unlock()
-	if len(op.rec.Marks) >= maxSteps && op.rec.mark(step) < 0 {
-		return Record{}, fmt.Errorf("an attempt has at most %d steps", maxSteps)
+	if err := op.writing.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer op.writing.unlock()
+	if len(op.rec.Marks) >= maxSteps && markIndex(op.rec.Marks, step) < 0 {
+		return nil, fmt.Errorf("an attempt has at most %d steps", maxSteps)
 	}
 	ev := Begin{Owner: op.owner, Step: step, Undone: slices.Clone(op.undone)}
 	if err := op.extendLease(ctx, ev, retrying(ctx, claimTries)); err != nil {
-		return Record{}, err
+		return nil, err
 	}
 	// If the step was undone earlier, the next write must not close its new mark.
 	op.undone = slices.DeleteFunc(op.undone, func(s string) bool { return s == step })
@@ -148,8 +152,8 @@ func (op *Operation) mark(ctx context.Context, step string) (Record, error) {
 // If you compensated a step, begin its retry under another name. The same name has the same downstream key, so the
 // provider would only repeat its old answer.
 func (op *Operation) Undone(step Step) {
-	op.writing <- struct{}{}
-	defer op.unlock()
+	op.writing.mustLock()
+	defer op.writing.unlock()
 	op.undone = addOnce(op.undone, step.name)
 }
 
@@ -162,8 +166,8 @@ func addOnce(steps []string, step string) []string {
 
 // openSteps counts the steps that were begun and not undone.
 func (op *Operation) openSteps() (n int) {
-	op.writing <- struct{}{}
-	defer op.unlock()
+	op.writing.mustLock()
+	defer op.writing.unlock()
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	for _, step := range op.begun {
@@ -174,17 +178,6 @@ func (op *Operation) openSteps() (n int) {
 	return n
 }
 
-func (op *Operation) lock(ctx context.Context) error {
-	select {
-	case op.writing <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
-func (op *Operation) unlock() { <-op.writing }
-
 // errStorePanicked is not retried: the same call would panic again.
 var errStorePanicked = errors.New("the store panicked")
 
@@ -192,15 +185,16 @@ var errStorePanicked = errors.New("the store panicked")
 // the process during a renewal, or lose the handler's outcome.
 func (op *Operation) write(
 	ctx context.Context, ev Event, again func(int) bool, tried *casAttempts,
-) (w applied, err error) {
+) (w *applied, err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			op.log().ErrorContext(ctx, "the store panicked",
 				"event", ev.Name(), "panic", guard.Text(v), "stack", string(debug.Stack()))
-			w, err = unchanged(op.rec), fmt.Errorf("%w with %s", errStorePanicked, guard.Text(v))
+			w, err = tried.last.unchanged(op.rec), fmt.Errorf("%w with %s", errStorePanicked, guard.Text(v))
 		}
 	}()
-	tried.own = &op.rec
+	tried.own, tried.tokens = op.rec, op.tokens
+	defer func() { op.tokens = tried.tokens }()
 	return op.ledger.advance(ctx, op.rec, sameEvent(ev), again, tried)
 }
 

@@ -5,61 +5,62 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
 )
 
-// recordOutcome writes the handler's result or error into the record.
-func (op *Operation) recordOutcome(ctx context.Context, res Result, herr error) Report {
-	ev, delay := op.outcomeEvent(&res, herr)
+// recordOutcome writes the handler's result or error into the record, and fills r.
+func (op *Operation) recordOutcome(ctx context.Context, res *Result, herr error, r *Report) {
+	ev := op.outcomeEvent(res, herr)
 	if op.unclaimed {
-		rec := op.rec
-		rec.Reason = reason(herr)
+		describe(r, ev, herr)
+		r.Record = *op.rec
+		r.State = r.Record.State
+		r.Record.Reason = reason(herr)
 		if herr == nil {
-			rec.Result, rec.Outgoing = &res, len(res.Outgoing)
+			r.Record.Result, r.Record.Outgoing = res, len(res.Outgoing)
 		}
-		return Report{
-			State: rec.State, Event: ev.Name(), Record: rec,
-			Delay: delay, HandlerErr: herr, Unavailable: isUnavailable(herr),
-		}
+		return
 	}
 	ctx, cancel := op.outcomeContext(ctx)
 	defer cancel()
 	op.mu.Lock()
 	tx, onRejected := op.tx, op.onRejected
 	op.mu.Unlock()
-	tried := &casAttempts{}
-	if tx != nil {
-		tried.swap = tx.Swap
-	}
+	tried := &casAttempts{tx: tx}
 	w, err := op.writeOutcome(ctx, ev, tried)
 	if herr == nil && errors.Is(err, ErrRejected) {
 		// The transaction was refused, so the handler has failed after all.
 		herr = rejection(err, onRejected)
-		ev, delay = op.outcomeEvent(nil, herr)
+		ev = op.outcomeEvent(nil, herr)
 		w, err = op.writeOutcome(ctx, ev, tried)
 		if err == nil && w.Next.State == StateCompleted && w.Outcome != OutcomeLost {
-			ev, herr, delay = Complete{}, nil, 0 // An earlier try, whose answer was lost, was committed meanwhile.
+			ev, herr = Complete{}, nil // An earlier try, whose answer was lost, was committed meanwhile.
 		}
 	}
-	r := Report{State: StateInProgress, Event: ev.Name(), Outcome: OutcomeLost, Delay: delay, HandlerErr: herr}
-	r.Unavailable = isUnavailable(herr)
+	describe(r, ev, herr)
+	r.State, r.Outcome = StateInProgress, OutcomeLost
 	switch {
 	case err != nil:
-		r.Record, r.Err = op.rec, op.wrap(r.Event, err)
+		w.Next, r.Err = op.rec, op.wrap(r.Event, err)
 	case w.Outcome == OutcomeLost:
-		r.Record, r.Err = w.Next, op.wrap(r.Event, ErrLeaseLost)
+		r.Err = op.wrap(r.Event, ErrLeaseLost)
 	default:
-		r.Record, r.State, r.Outcome = w.Next, w.Next.State, w.Outcome
+		r.State, r.Outcome = w.Next.State, w.Outcome
 	}
-	return r
+	r.Record = *w.Next
+}
+
+// describe puts what the handler said into the report.
+func describe(r *Report, ev Event, herr error) {
+	r.Event, r.HandlerErr, r.Unavailable = ev.Name(), herr, isUnavailable(herr)
+	_, r.Delay = classify(herr)
 }
 
 // outcomeEvent translates the handler's return. [Rules.Step] decides what the event means in the record's mode.
-func (op *Operation) outcomeEvent(res *Result, herr error) (Event, time.Duration) {
+func (op *Operation) outcomeEvent(res *Result, herr error) Event {
 	v, delay := classify(herr)
 	owner, why := op.owner, reason(herr)
 	// Only the outermost error speaks of this run. It may wrap the error of another operation that the handler ran.
@@ -68,11 +69,11 @@ func (op *Operation) outcomeEvent(res *Result, herr error) (Event, time.Duration
 	cause := CausePlainError
 	switch {
 	case herr == nil:
-		return Complete{Owner: owner, Result: res}, 0
+		return Complete{Owner: owner, Result: res}
 	case v == verdictPermanent:
-		return Fail{Owner: owner, Reason: why, MessageID: op.messageID, Partial: op.openSteps() > 1}, delay
+		return Fail{Owner: owner, Reason: why, MessageID: op.messageID, Partial: op.openSteps() > 1}
 	case v == verdictUnknown:
-		return Suspect{Owner: owner, Reason: why, Draining: interrupted}, delay
+		return Suspect{Owner: owner, Reason: why, Draining: interrupted}
 	case v == verdictNotCommitted, v == verdictNewKey:
 		cause = CauseNotCommitted
 	case unstarted:
@@ -82,7 +83,7 @@ func (op *Operation) outcomeEvent(res *Result, herr error) (Event, time.Duration
 		Owner: owner, Cause: cause, Reason: why, Draining: interrupted, Delay: delay, MessageID: op.messageID,
 		NewKey: v == verdictNewKey, Partial: cause == CauseNotCommitted && op.openSteps() > 1,
 		Uncounted: op.probe || !op.providerUp && isUnavailable(herr),
-	}, delay
+	}
 }
 
 // withUndone makes an outcome close the marks of the undone steps.

@@ -12,11 +12,11 @@ import (
 
 // writeOutcome retries until the outcome is written or refused. Between tries it renews the lease, so that nobody takes
 // over an operation that is already done.
-func (op *Operation) writeOutcome(ctx context.Context, ev Event, tried *casAttempts) (applied, error) {
-	if err := op.lock(ctx); err != nil {
-		return applied{}, err
+func (op *Operation) writeOutcome(ctx context.Context, ev Event, tried *casAttempts) (*applied, error) {
+	if err := op.writing.lock(ctx); err != nil {
+		return tried.last.unchanged(op.rec), err
 	}
-	defer op.unlock()
+	defer op.writing.unlock()
 	ev = withUndone(ev, op.undone)
 	backoff := newBackoff()
 	untilRenewal := func(int) bool {
@@ -26,8 +26,8 @@ func (op *Operation) writeOutcome(ctx context.Context, ev Event, tried *casAttem
 	defer failures.notify(ctx, nil)
 	for {
 		w, err := op.write(ctx, ev, untilRenewal, tried)
-		op.ledger.observe(ctx, ev, w, err, time.Since(op.claimedAt))
-		c, completes := ev.(Complete)
+		op.ledger.observe(ctx, ev, w, err, op.claimedAt)
+		_, completes := ev.(Complete)
 		switch {
 		case err == nil:
 			if w.Write {
@@ -35,8 +35,7 @@ func (op *Operation) writeOutcome(ctx context.Context, ev Event, tried *casAttem
 			}
 			return w, nil
 		case completes && errors.Is(err, ErrTooLarge) && !bodyDropped:
-			c.Result = new(op.ledger.dropBody(ctx, op.key, *c.Result, err))
-			ev, bodyDropped = c, true
+			ev, bodyDropped = op.withoutBody(ctx, ev, err), true
 			continue
 		case ctx.Err() != nil, isAny(err, ErrNewerSchema, ErrDamaged, ErrTooLarge, ErrRejected, errStorePanicked):
 			return w, err
@@ -47,10 +46,19 @@ func (op *Operation) writeOutcome(ctx context.Context, ev Event, tried *casAttem
 			return w, err
 		}
 		renewed := op.renewOnce(ctx)
-		if completes && tried.swap != nil && failures.setupRejected(err, renewed) {
+		if completes && tried.tx != nil && failures.setupRejected(err, renewed) {
 			return w, fmt.Errorf("%w: %w", ErrRejected, err)
 		}
 	}
+}
+
+// withoutBody is rarely needed. Inlined, it would enlarge the stack of every completion.
+//
+//go:noinline
+func (op *Operation) withoutBody(ctx context.Context, ev Event, why error) Event {
+	c, _ := ev.(Complete)
+	c.Result = new(op.ledger.dropBody(ctx, op.key, *c.Result, why))
+	return c
 }
 
 func newBackoff() retry.Backoff {

@@ -3,8 +3,6 @@ package dedupe
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 )
 
@@ -26,11 +24,6 @@ type Outgoing struct {
 	Encoding  string    // as in [Result]; a sender never sees it
 	Size      int       // of Body before encoding
 	CreatedAt time.Time // when the handler added the message
-}
-
-func (o Outgoing) clone() Outgoing {
-	o.Attributes, o.Body = maps.Clone(o.Attributes), slices.Clone(o.Body)
-	return o
 }
 
 // An Outbox publishes stored messages. Make one with outbox.New.

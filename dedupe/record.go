@@ -183,24 +183,42 @@ type Record struct {
 }
 
 // Clone returns a deep copy.
-func (r Record) Clone() Record {
-	r.Marks = slices.Clone(r.Marks)
-	if r.Result != nil {
-		res := r.Result.clone()
-		r.Result = &res
-	}
-	return r
+func (r Record) Clone() (c Record) {
+	CopyRecord(&c, &r)
+	return c
 }
 
-func (r Result) clone() Result {
+// CopyRecord is [Record.Clone] for a store's hot path: it puts no record on the stack.
+func CopyRecord(to, from *Record) {
+	*to = *from
+	to.Marks, to.Result = slices.Clone(from.Marks), cloneResult(from.Result)
+}
+
+func clone(r *Record) *Record {
+	c := new(Record)
+	CopyRecord(c, r)
+	return c
+}
+
+func cloneResult(r *Result) *Result {
+	if r == nil {
+		return nil
+	}
+	c := *r
+	unshare(&c)
+	return &c
+}
+
+// unshare gives a result its own slices and maps.
+func unshare(r *Result) {
 	r.Body = slices.Clone(r.Body)
 	r.Headers = maps.Clone(r.Headers)
 	r.BlobDigest = slices.Clone(r.BlobDigest)
 	r.Outgoing = slices.Clone(r.Outgoing)
 	for i := range r.Outgoing {
-		r.Outgoing[i] = r.Outgoing[i].clone()
+		o := &r.Outgoing[i]
+		o.Attributes, o.Body = maps.Clone(o.Attributes), slices.Clone(o.Body)
 	}
-	return r
 }
 
 // AskFrom returns the earliest time at which the provider's answer can be trusted. That is wait after the end of the
@@ -220,8 +238,8 @@ func (r Record) Undispatched() bool {
 }
 
 // redacted returns the fields that a caller with a different request may see.
-func (r Record) redacted() Record {
-	return Record{
+func redacted(r *Record) *Record {
+	return &Record{
 		Schema: r.Schema, Key: r.Key, State: r.State, Attempt: r.Attempt,
 		LockedUntil: r.LockedUntil, CreatedAt: r.CreatedAt, ClaimedAt: r.ClaimedAt, ExpiresAt: r.ExpiresAt,
 	}
@@ -238,9 +256,17 @@ func (r Record) OpenMarks() []string {
 	return open
 }
 
-// mark gives the index of a step's mark, or -1.
-func (r Record) mark(step string) int {
-	return slices.IndexFunc(r.Marks, func(m Mark) bool { return m.Step == step })
+func countOpen(marks []Mark) (n int) {
+	for _, m := range marks {
+		if !m.Undone {
+			n++
+		}
+	}
+	return n
+}
+
+func markIndex(marks []Mark, step string) int {
+	return slices.IndexFunc(marks, func(m Mark) bool { return m.Step == step })
 }
 
 // LogValue implements [slog.LogValuer]. It keeps the key's ID and the result out of logs.

@@ -40,10 +40,10 @@ func (l *Ledger) Keep(ctx context.Context, rec Record, writer string, res Result
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/2-time.Second)
 		defer cancel()
 	}
-	return l.keep(ctx, rec, writer, res)
+	return l.keep(ctx, &rec, writer, res)
 }
 
-func (l *Ledger) keep(ctx context.Context, rec Record, writer string, res Result) Result {
+func (l *Ledger) keep(ctx context.Context, rec *Record, writer string, res Result) Result {
 	kept, err := l.callKeeper(ctx, rec, writer, l.replayable(res))
 	if err == nil && len(kept.Body) > l.cfg.MaxResult {
 		err = fmt.Errorf("%w: MaxResult is %d bytes", ErrTooLarge, l.cfg.MaxResult)
@@ -56,12 +56,12 @@ func (l *Ledger) keep(ctx context.Context, rec Record, writer string, res Result
 	return kept
 }
 
-func (l *Ledger) callKeeper(ctx context.Context, rec Record, writer string, res Result) (_ Result, err error) {
+func (l *Ledger) callKeeper(ctx context.Context, rec *Record, writer string, res Result) (_ Result, err error) {
 	if l.cfg.Results == nil {
 		return res, nil
 	}
 	defer guard.Recover(&err, "the Keeper")
-	return l.cfg.Results.Keep(ctx, l, rec, writer, res)
+	return l.cfg.Results.Keep(ctx, l, *rec, writer, res)
 }
 
 // dropBody logs why a body cannot be stored, and returns a result that fits any store.
@@ -87,7 +87,7 @@ func withoutBody(res Result, why string) Result {
 
 // replayable copies the parts of a result that duplicates may see.
 func (l *Ledger) replayable(res Result) Result {
-	res = res.clone()
+	unshare(&res)
 	res.ValidUntil = res.ValidUntil.UTC().Truncate(time.Millisecond)
 	res.Encoding, res.Size, res.Blob, res.BlobDigest, res.Apart, res.Unavailable = "", 0, "", nil, "", false
 	maps.DeleteFunc(res.Headers, func(name, _ string) bool {
@@ -161,7 +161,7 @@ func (l *Ledger) storedResult(ctx context.Context, rec Record) (Result, error) {
 // wholeResult includes the part that the store keeps outside the record.
 func (l *Ledger) wholeResult(ctx context.Context, rec Record) (Result, error) {
 	if rec.Result.Apart == "" {
-		return rec.Result.clone(), nil
+		return *cloneResult(rec.Result), nil
 	}
 	f, ok := l.store.(ResultFetcher)
 	if !ok {

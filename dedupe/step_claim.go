@@ -2,7 +2,7 @@ package dedupe
 
 import "time"
 
-func (m *machine) claim(e Claim) Decision {
+func (m *machine) claim(e Claim) decision {
 	if m.absent() {
 		return m.write(m.fresh(e), OutcomeClaimed)
 	}
@@ -24,8 +24,8 @@ func (m *machine) claim(e Claim) Decision {
 }
 
 // fresh returns the record of a first attempt. Its fence is the time, so it exceeds that of any expired record.
-func (m *machine) fresh(e Claim) Record {
-	return Record{
+func (m *machine) fresh(e Claim) *Record {
+	return &Record{
 		Key: m.rec.Key, Fingerprint: e.Fingerprint, State: StateInProgress,
 		Mode: e.Mode, Transactional: e.Transactional, Trace: e.Trace,
 		Owner: e.Owner, Fence: m.now.UnixMilli(), Attempt: 1, Window: m.Window.Truncate(time.Millisecond),
@@ -34,20 +34,20 @@ func (m *machine) fresh(e Claim) Record {
 	}
 }
 
-func (m *machine) claimReleased(e Claim) Decision {
+func (m *machine) claimReleased(e Claim) decision {
 	switch {
 	case e.MessageID != "" && e.MessageID == m.rec.ExhaustedBy:
 		return m.stay(OutcomeExhausted)
 	case m.providerForgot(m.rec.MayHaveEffect):
-		return m.write(m.toUnknown(m.rec.Clone(), reasonForgotten), OutcomePending)
+		return m.write(m.toUnknown(clone(m.rec), reasonForgotten), OutcomePending)
 	case m.rec.Attempt >= m.AttemptBound:
 		// Resolving gives no attempt back. Otherwise a poisoned message could crash workers for ever.
-		return m.write(m.exhausted(m.rec.Clone(), m.rec.Reason), OutcomeExhausted)
+		return m.write(m.exhausted(clone(m.rec), m.rec.Reason), OutcomeExhausted)
 	}
 	return m.write(m.nextAttempt(e), OutcomeClaimed)
 }
 
-func (m *machine) claimInProgress(e Claim) Decision {
+func (m *machine) claimInProgress(e Claim) decision {
 	if m.owns(e.Owner) {
 		// The caller meets its own claim, for example because the store's answer was lost.
 		return m.stay(OutcomeClaimed)
@@ -62,11 +62,11 @@ func (m *machine) claimInProgress(e Claim) Decision {
 	return d
 }
 
-func (m *machine) claimAbandoned(e Claim) Decision {
+func (m *machine) claimAbandoned(e Claim) decision {
 	if !rerunAllowed(m.rec) {
-		return m.write(m.toUnknown(m.rec.Clone(), reasonAbandoned), OutcomePending)
+		return m.write(m.toUnknown(clone(m.rec), reasonAbandoned), OutcomePending)
 	}
-	left := m.rec.Clone()
+	left := clone(m.rec)
 	left.MayHaveEffect = left.MayHaveEffect || hidesEffects(left)
 	switch {
 	case m.providerForgot(left.MayHaveEffect):
@@ -81,8 +81,8 @@ func (m *machine) claimAbandoned(e Claim) Decision {
 
 // nextAttempt counts the attempt at its start, so that a handler that kills its process is counted too.
 // The stored fingerprint stays, because downstream keys contain it.
-func (m *machine) nextAttempt(e Claim) Record {
-	next := withoutResult(leaveState(m.rec.Clone()))
+func (m *machine) nextAttempt(e Claim) *Record {
+	next := withoutResult(leaveState(clone(m.rec)))
 	if next.Fingerprint == "" {
 		next.Fingerprint = e.Fingerprint
 	}

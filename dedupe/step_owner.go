@@ -8,7 +8,7 @@ import (
 // This file has the rules for the owner, who holds the token of the last claim. Ownership outlasts the lease and ends
 // when the token is replaced, because a late report is better evidence than any guess.
 
-func (m *machine) renew(e Renew) Decision {
+func (m *machine) renew(e Renew) decision {
 	if m.absent() || m.rec.State != StateInProgress || !m.owns(e.Owner) {
 		return m.stay(OutcomeLost)
 	}
@@ -17,7 +17,7 @@ func (m *machine) renew(e Renew) Decision {
 	return m.write(next, OutcomeApplied)
 }
 
-func (m *machine) begin(e Begin) Decision {
+func (m *machine) begin(e Begin) decision {
 	if m.absent() || m.rec.State != StateInProgress || !m.owns(e.Owner) {
 		return m.stay(OutcomeLost)
 	}
@@ -30,7 +30,7 @@ func (m *machine) begin(e Begin) Decision {
 	}
 	next := m.owned(e.Undone)
 	next.LockedUntil = m.after(m.Lease)
-	if i := next.mark(e.Step); i >= 0 {
+	if i := markIndex(next.Marks, e.Step); i >= 0 {
 		next.Marks[i].Undone = false
 		return m.write(next, OutcomeRepeated)
 	}
@@ -38,7 +38,7 @@ func (m *machine) begin(e Begin) Decision {
 	return m.write(next, OutcomeApplied)
 }
 
-func (m *machine) complete(e Complete) Decision {
+func (m *machine) complete(e Complete) decision {
 	if m.rec.State == StateCompleted && m.owns(e.Owner) {
 		if m.knowsMore(e.Result) {
 			d := m.write(m.toCompleted(m.owned(e.Undone), e.Result), OutcomeApplied)
@@ -81,7 +81,7 @@ func (m *machine) knowsMore(res *Result) bool {
 
 func notKnown(res *Result) bool { return res == nil || res.Omitted == OmittedNotKnown }
 
-func (m *machine) fail(e Fail) Decision {
+func (m *machine) fail(e Fail) decision {
 	if m.rec.State == StateFailed && m.owns(e.Owner) {
 		return m.stay(OutcomeRepeated)
 	}
@@ -91,7 +91,7 @@ func (m *machine) fail(e Fail) Decision {
 	next := m.owned(e.Undone)
 	next.MayHaveEffect = next.MayHaveEffect || e.Partial && hidesEffects(next)
 	switch {
-	case len(next.OpenMarks()) > 1:
+	case countOpen(next.Marks) > 1:
 		// The failure concerns only the last step. Earlier steps may have taken effect.
 		return m.suspected(next, declined(e.Reason, "step"), false)
 	case !next.MayHaveEffect:
@@ -120,7 +120,7 @@ func (m *machine) reportable(owner string) bool {
 
 // suspected makes the outcome unknown. A draining worker's attempt is not counted, or a deployment could use up the
 // last attempt.
-func (m *machine) suspected(next Record, reason string, draining bool) Decision {
+func (m *machine) suspected(next *Record, reason string, draining bool) decision {
 	if m.rec.State == StateUnknown {
 		return m.stay(OutcomeRepeated)
 	}
@@ -130,7 +130,7 @@ func (m *machine) suspected(next Record, reason string, draining bool) Decision 
 	return m.write(m.toUnknown(next, reason), OutcomeApplied)
 }
 
-func (m *machine) suspect(e Suspect) Decision {
+func (m *machine) suspect(e Suspect) decision {
 	// The owner's doubt also overrules a release, as long as nobody has claimed the record since.
 	late := !m.absent() && m.owns(e.Owner) && m.rec.State == StateReleased
 	if !late && !m.reportable(e.Owner) {
@@ -143,7 +143,7 @@ func (m *machine) suspect(e Suspect) Decision {
 	return d
 }
 
-func (m *machine) release(e Release) Decision {
+func (m *machine) release(e Release) decision {
 	if !m.reportable(e.Owner) {
 		if e.Cause == CauseGivenUp {
 			return m.giveUp(e)
@@ -156,7 +156,7 @@ func (m *machine) release(e Release) Decision {
 	case CauseNeverStarted, CauseGivenUp:
 		uncounted = true
 	case CauseNotCommitted:
-		if len(next.OpenMarks()) > 1 {
+		if countOpen(next.Marks) > 1 {
 			return m.suspected(next, e.Reason, e.Draining)
 		}
 		next.MayHaveEffect = next.MayHaveEffect || e.Partial && hidesEffects(next)
@@ -178,17 +178,17 @@ func (m *machine) release(e Release) Decision {
 }
 
 // giveBack uncounts the attempt.
-func giveBack(next Record) Record {
+func giveBack(next *Record) *Record {
 	next.Attempt = max(next.Attempt-1, 0)
 	return next
 }
 
 // giveUp changes the record so that a claim still in flight fails when it arrives. Otherwise the record would be in
 // progress without a handler.
-func (m *machine) giveUp(e Release) Decision {
+func (m *machine) giveUp(e Release) decision {
 	switch {
 	case e.Expected != "" && m.rec.Revision == e.Expected:
-		return m.write(m.rec.Clone(), OutcomeApplied) // Only the revision changes.
+		return m.write(clone(m.rec), OutcomeApplied) // Only the revision changes.
 	case e.Expected == "" && e.Claim != nil && m.absent():
 		return m.write(m.tombstone(*e.Claim, e.Reason), OutcomeApplied)
 	}
@@ -196,7 +196,7 @@ func (m *machine) giveUp(e Release) Decision {
 }
 
 // tombstone is a released record in place of a claim that never ran.
-func (m *machine) tombstone(e Claim, reason string) Record {
+func (m *machine) tombstone(e Claim, reason string) *Record {
 	next := m.fresh(e)
 	next.Attempt = 0
 	next.FirstAttemptAt, next.LockedUntil = time.Time{}, time.Time{}

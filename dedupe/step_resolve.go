@@ -10,7 +10,7 @@ const (
 	whyAlive  = "its owner is presumed alive"
 )
 
-func (m *machine) take(e Take) Decision {
+func (m *machine) take(e Take) decision {
 	if m.absent() {
 		return m.refuse(whyAbsent)
 	}
@@ -19,7 +19,7 @@ func (m *machine) take(e Take) Decision {
 		if m.rec.TakenBy != "" && m.rec.TakenBy != e.Token && !m.now.After(m.rec.TakenUntil.Add(m.SkewMargin)) {
 			return m.refuseUntil(m.rec.TakenUntil, "another reconciler has it")
 		}
-		return m.write(m.taken(m.rec.Clone(), e), OutcomeApplied)
+		return m.write(m.taken(clone(m.rec), e), OutcomeApplied)
 	case StateInProgress:
 		return m.takeAbandoned(e)
 	case StateReleased:
@@ -30,26 +30,26 @@ func (m *machine) take(e Take) Decision {
 }
 
 // takeForsaken puts a released record on the attention list if no message came for it. It may still run.
-func (m *machine) takeForsaken() Decision {
+func (m *machine) takeForsaken() decision {
 	switch {
 	case m.rec.NeedsAttention != 0 || m.rec.AttentionAt.IsZero():
 		return m.refuse("it may run again, so send its message again; a person may also resolve or override it")
 	case !m.now.After(m.rec.AttentionAt.Add(m.SkewMargin)):
 		return m.refuseUntil(m.rec.AttentionAt, "it may run again, and waits for its message")
 	}
-	next := m.rec.Clone()
+	next := clone(m.rec)
 	next.NeedsAttention, next.AttentionAt = AttentionExhausted, m.now
 	d := m.write(next, OutcomeApplied)
 	d.Note = NoteForsaken
 	return d
 }
 
-func (m *machine) takeAbandoned(e Take) Decision {
+func (m *machine) takeAbandoned(e Take) decision {
 	if !m.leaseOver() {
 		return m.refuseUntil(m.rec.LockedUntil, whyAlive)
 	}
-	next := m.rec.Clone()
-	var d Decision
+	next := clone(m.rec)
+	var d decision
 	switch {
 	case !rerunAllowed(next):
 		// Once the record is unknown, the owner's late Begin is refused.
@@ -67,7 +67,7 @@ func (m *machine) takeAbandoned(e Take) Decision {
 
 // taken raises the generation now, not with the answer. The owner could release the record in between, and the next
 // attempt would then use a voided key.
-func (m *machine) taken(next Record, e Take) Record {
+func (m *machine) taken(next *Record, e Take) *Record {
 	if next.TakenBy != e.Token {
 		next.Questions++
 		if e.Voids {
@@ -78,7 +78,7 @@ func (m *machine) taken(next Record, e Take) Record {
 	return next
 }
 
-func (m *machine) resolve(e Resolve) Decision {
+func (m *machine) resolve(e Resolve) decision {
 	byOperator := e.Operator != ""
 	switch {
 	case m.absent():
@@ -97,7 +97,7 @@ func (m *machine) resolve(e Resolve) Decision {
 		return m.refuse("a request in flight may still take effect, so answer released; " +
 			"only a person or a reconciler that voids may answer failed")
 	}
-	next := m.rec.Clone()
+	next := clone(m.rec)
 	if m.rec.State == StateReleased {
 		next.Owner = e.NewOwner
 	}
@@ -113,9 +113,9 @@ func (m *machine) resolve(e Resolve) Decision {
 	return m.write(m.toReleased(next, e.Reason, 0), OutcomeApplied)
 }
 
-func (m *machine) override(e Override) Decision {
+func (m *machine) override(e Override) decision {
 	open := m.rec.State == StateUnknown || m.rec.State == StateInProgress
-	next := m.rec.Clone()
+	next := clone(m.rec)
 	switch {
 	case m.absent():
 		return m.refuse(whyAbsent)
@@ -142,7 +142,7 @@ func (m *machine) override(e Override) Decision {
 }
 
 // correct replaces a stored result. The record stays completed throughout, so no duplicate can run.
-func (m *machine) correct(e Override) Decision {
+func (m *machine) correct(e Override) decision {
 	switch {
 	case m.rec.State != StateCompleted:
 		return m.refuse("only a completed operation has a result to correct")
@@ -153,7 +153,7 @@ func (m *machine) correct(e Override) Decision {
 	case m.rec.Result != nil && m.rec.Result.Replay != ReplayStored:
 		return m.refuse("its handler forbids storing the result")
 	}
-	next := withoutResult(m.rec.Clone())
+	next := withoutResult(clone(m.rec))
 	if m.rec.Outgoing > 0 {
 		// The sent messages go with the old result. A late repeat of the owner's completion must not bring them back.
 		next.Owner = e.NewOwner
@@ -162,7 +162,7 @@ func (m *machine) correct(e Override) Decision {
 }
 
 // overridden starts a new series of attempts. The old owner can no longer report, and outgoing messages get new ids.
-func (m *machine) overridden(next Record, e Override) Decision {
+func (m *machine) overridden(next *Record, e Override) decision {
 	if m.rec.State == StateUnknown || m.rec.State == StateInProgress {
 		next.NeedsAttention |= AttentionUnknown
 	}
@@ -178,7 +178,7 @@ func (m *machine) overridden(next Record, e Override) Decision {
 	return m.write(m.toReleased(next, e.Reason, 0), OutcomeApplied)
 }
 
-func (m *machine) sent(next Record) Record {
+func (m *machine) sent(next *Record) *Record {
 	next.DispatchedAt = m.now
 	if next.ExpiresAt.IsZero() {
 		next.ExpiresAt = m.expiry(next)
@@ -187,12 +187,12 @@ func (m *machine) sent(next Record) Record {
 }
 
 // dispatched records that the messages were sent, unless an override or another run has replaced them since.
-func (m *machine) dispatched(e Dispatched) Decision {
+func (m *machine) dispatched(e Dispatched) decision {
 	switch {
 	case m.absent() || m.rec.State != StateCompleted || !m.owns(e.Owner) || m.rec.ReplyEpoch != e.Epoch:
 		return m.stay(OutcomeLost)
 	case !m.rec.Undispatched():
 		return m.stay(OutcomeRepeated)
 	}
-	return m.write(m.sent(m.rec.Clone()), OutcomeApplied)
+	return m.write(m.sent(clone(m.rec)), OutcomeApplied)
 }

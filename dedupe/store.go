@@ -63,9 +63,11 @@ func (e Expect) ByOwner() Expect {
 func (e Expect) FromOwner() bool { return e.byOwner }
 
 // Met reports whether a stored record meets the expectation. A store's own condition must agree with it.
-func (e Expect) Met(stored Record) bool {
-	if revision, ok := e.Revision(); ok {
-		return stored.Revision == revision
+func (e Expect) Met(stored Record) bool { return e.met(&stored) }
+
+func (e Expect) met(stored *Record) bool {
+	if e.revision != "" {
+		return stored.Revision == e.revision
 	}
 	return stored.State == StateAbsent || !stored.ExpiresAt.IsZero() && stored.ExpiresAt.Unix() <= e.absentAt
 }

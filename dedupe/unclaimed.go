@@ -26,7 +26,8 @@ func (l *Ledger) Unclaimed(u Unclaimed) *Operation {
 	rec.Key, rec.Owner, rec.Attempt = u.Request.Key, "", max(u.Attempt, 1)
 	rec.Fingerprint = cmp.Or(rec.Fingerprint, u.Request.Digest)
 	rec.Fence = max(rec.Fence, now.UnixMilli()) // Fences are times. A downstream system must not refuse this one.
-	op := newOperation(l, rec, now)
+	op := newOperation(l, &rec, now)
+	op.claim = clone(&rec)
 	op.unclaimed, op.claim.Key.ID = true, cmp.Or(u.KeyFallback, rec.Key.ID)
 	return op
 }
@@ -45,7 +46,7 @@ func (op *Operation) beginBestEffort(ctx context.Context, step string) Step {
 			op.unmarked.Store(true)
 		}
 	}
-	return Step{name: step, key: op.claim.DownstreamKey(step, op.claim.Generation)}
+	return Step{name: step, key: downstreamKey(op.claim, step, op.claim.Generation)}
 }
 
 // unknownIfUnmarked corrects a handler's error if a mark is missing from the record. The rules would otherwise assume

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
-	"maps"
 	"slices"
+	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
 )
@@ -28,8 +28,8 @@ func (s *Store) attention(page string, limit int) dedupe.Listing {
 	var found dedupe.Listing
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, id := range s.after(page) {
-		rec := s.records[id]
+	for _, e := range s.after(page) {
+		rec := e.rec
 		if rec.NeedsAttention == 0 || rec.Schema > dedupe.SchemaVersion {
 			continue
 		}
@@ -38,7 +38,7 @@ func (s *Store) attention(page string, limit int) dedupe.Listing {
 		}
 		found.Records = append(found.Records, dedupe.Record{Key: rec.Key, AttentionAt: rec.AttentionAt})
 		found.Read++
-		found.Next = id
+		found.Next = e.id
 	}
 	found.Next = ""
 	return found
@@ -51,16 +51,16 @@ func (s *Store) scan(q dedupe.Query) (dedupe.Listing, error) {
 	var found dedupe.Listing
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, id := range s.after(q.Page) {
-		if segment(id, q.Of) != q.Segment {
+	for _, e := range s.after(q.Page) {
+		if segment(e.id, q.Of) != q.Segment {
 			continue
 		}
 		if found.Read == orDefault(q.Limit) {
 			return found, nil
 		}
 		found.Read++
-		found.Next = id
-		if rec := s.records[id]; rec.Schema <= dedupe.SchemaVersion && q.Finds(rec) {
+		found.Next = e.id
+		if rec := *e.rec; rec.Schema <= dedupe.SchemaVersion && q.Finds(rec) {
 			rec = rec.Clone()
 			rec.Result = nil
 			found.Records = append(found.Records, rec)
@@ -70,12 +70,21 @@ func (s *Store) scan(q dedupe.Query) (dedupe.Listing, error) {
 	return found, nil
 }
 
-// after gives the ids that come after a page's last one, in order. The lock is held.
-func (s *Store) after(page string) []string {
+type entry struct {
+	id  string
+	rec *dedupe.Record
+}
+
+// after returns the records that follow a page, in the order of their ids. The caller holds the lock.
+func (s *Store) after(page string) []entry {
 	if s.sorted == nil {
-		s.sorted = slices.Sorted(maps.Keys(s.records))
+		for key, rec := range s.records {
+			s.sorted = append(s.sorted, entry{key.StoreID(), rec})
+		}
+		slices.SortFunc(s.sorted, func(a, b entry) int { return strings.Compare(a.id, b.id) })
 	}
-	i, known := slices.BinarySearch(s.sorted, page)
+	byID := func(e entry, id string) int { return strings.Compare(e.id, id) }
+	i, known := slices.BinarySearchFunc(s.sorted, page, byID)
 	if known {
 		i++
 	}

@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,12 +15,15 @@ import (
 // Store holds records in memory. It is safe for concurrent use.
 type Store struct {
 	mu      sync.Mutex
-	records map[string]dedupe.Record
-	sorted  []string // the ids of records, kept from page to page of a listing; nil after one is added or deleted
+	records map[dedupe.Key]*dedupe.Record
+	sorted  []entry // kept from page to page of a listing; nil after a record is added or deleted
 }
 
+// absent stands for a missing record. It is never changed.
+var absent dedupe.Record
+
 // New makes an empty store.
-func New() *Store { return &Store{records: map[string]dedupe.Record{}} }
+func New() *Store { return &Store{records: map[dedupe.Key]*dedupe.Record{}} }
 
 // Load implements [dedupe.Store].
 func (s *Store) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
@@ -28,7 +32,7 @@ func (s *Store) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stored := s.records[key.StoreID()]
+	stored := cmp.Or(s.records[key], &absent)
 	if stored.Schema > dedupe.SchemaVersion {
 		return dedupe.Record{}, fmt.Errorf("memory: load: %w", dedupe.ErrNewerSchema)
 	}
@@ -36,29 +40,40 @@ func (s *Store) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error)
 }
 
 // Swap implements [dedupe.Store].
-func (s *Store) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s *Store) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (current dedupe.Record, err error) {
+	err = s.swap(ctx, key, expect, &next, &current)
+	if err != nil {
+		err = fmt.Errorf("memory: swap: %w", err)
+	}
+	return current, err
+}
+
+// swap takes pointers, because each copy of a record adds half a kilobyte to every worker's stack.
+func (s *Store) swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next, current *dedupe.Record) error {
 	if err := ctx.Err(); err != nil {
-		return dedupe.Record{}, fmt.Errorf("memory: swap: %w", err)
+		return err
 	}
 	if next.Key != key {
-		return dedupe.Record{}, errors.New("memory: swap: the record has another key than the one to be written")
+		return errors.New("the record has another key than the one to be written")
 	}
-	id := key.StoreID()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stored := s.records[id]
+	stored := cmp.Or(s.records[key], &absent)
 	switch {
-	case stored.Schema > dedupe.SchemaVersion:
-		// Even where it has expired: what a newer release means by that is not known here.
-		return dedupe.Record{}, fmt.Errorf("memory: swap: %w", dedupe.ErrNewerSchema)
-	case !expect.Met(stored):
-		return stored.Clone(), fmt.Errorf("memory: swap: %w", dedupe.ErrConflict)
+	case stored.Schema > dedupe.SchemaVersion: // Even if it has expired: its release may define that differently.
+		return dedupe.ErrNewerSchema
+	case !expect.Met(*stored):
+		dedupe.CopyRecord(current, stored)
+		return dedupe.ErrConflict
+	case stored == &absent:
+		stored = new(dedupe.Record)
+		s.records[key], s.sorted = stored, nil
 	}
-	if _, exists := s.records[id]; !exists {
-		s.sorted = nil
-	}
-	s.records[id] = next.Clone()
-	return next, nil
+	dedupe.CopyRecord(stored, next)
+	*current = *next
+	return nil
 }
 
 // All gives copies of every record, expired ones too, in the order of their ids, as they are when it is called.
@@ -66,8 +81,8 @@ func (s *Store) All() iter.Seq[dedupe.Record] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := make([]dedupe.Record, 0, len(s.records))
-	for _, id := range s.after("") {
-		all = append(all, s.records[id].Clone())
+	for _, e := range s.after("") {
+		all = append(all, e.rec.Clone())
 	}
 	return slices.Values(all)
 }
@@ -76,6 +91,6 @@ func (s *Store) All() iter.Seq[dedupe.Record] {
 func (s *Store) Delete(key dedupe.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.records, key.StoreID())
+	delete(s.records, key)
 	s.sorted = nil
 }
