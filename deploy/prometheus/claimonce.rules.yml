@@ -37,7 +37,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: Operations wait for a person
-          description: "{{ $value }} records of {{ $labels.claimonce_operation }} are settled by nobody else."
+          description: "{{ $value }} records of {{ $labels.claimonce_operation }} are resolved by nobody else."
           runbook_url: docs/operations.md#claimonceneedsaperson
       - alert: ClaimonceOutcomeUnknown # workers without a Reconciler look at no list, so that the alerts around this one cannot fire
         expr: |
@@ -47,7 +47,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: An outcome is unknown, and there is no reconciler
-          description: "Nobody but a person settles what {{ $labels.claimonce_operation }} has left open in the last hour."
+          description: "Nobody but a person resolves what {{ $labels.claimonce_operation }} has left open in the last hour."
           runbook_url: docs/operations.md#claimonceoutcomeunknown
       - alert: ClaimonceOutcomeUnsettled
         expr: |
@@ -75,6 +75,14 @@ groups:
           summary: A worker cannot reach its table
           description: "Workers of {{ $labels.claimonce_operation }} start nothing and keep what they hold."
           runbook_url: docs/operations.md#claimoncestoreunreachable
+      - alert: ClaimonceProviderUnavailable # The alerts on its side effects stay silent from the same age on.
+        expr: |
+          max by (job, claimonce_operation) (claimonce_provider_outage_age_seconds) > 300
+        labels: {severity: page}
+        annotations:
+          summary: A worker waits for the provider
+          description: "Handlers of {{ $labels.claimonce_operation }} have found it unavailable for {{ $value | humanizeDuration }}. Don't restart the worker."
+          runbook_url: docs/operations.md#claimonceproviderunavailable
       - alert: ClaimonceNotReceiving
         expr: |
           min by (job, claimonce_operation) (claimonce_up{claimonce_part=~"receiving|source"}) == 0
@@ -82,7 +90,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: A worker receives no messages
-          description: "Receiving fails or has not begun for a worker of {{ $labels.claimonce_operation }}."
+          description: "A worker of {{ $labels.claimonce_operation }} cannot receive, has not started, or has too many hung handlers."
           runbook_url: docs/operations.md#claimoncenotreceiving
       - alert: ClaimonceNothingMoves
         expr: |
@@ -100,7 +108,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Handlers go on although they were told to end
-          description: "{{ $value }} of {{ $labels.claimonce_operation }}: each holds a place, and another worker may run its operation."
+          description: "{{ $value }} of {{ $labels.claimonce_operation }}: the worker has left them behind, and another worker may run their operations."
           runbook_url: docs/operations.md#claimoncehandlershang
       - alert: ClaimonceHandlerRunsLong # raise it where handlers rightly run for longer
         expr: |
@@ -172,6 +180,7 @@ groups:
       - alert: ClaimonceConflicts
         expr: |
           claimonce:busy:ratio_rate15m > 0.2
+            unless on (job, claimonce_operation) claimonce_provider_outage_age_seconds > 300
         for: 30m
         labels: {severity: ticket}
         annotations:
@@ -181,6 +190,7 @@ groups:
       - alert: ClaimonceReplays
         expr: |
           claimonce:replay:ratio_rate15m > 0.5
+            unless on (job, claimonce_operation) claimonce_provider_outage_age_seconds > 300
         for: 1h
         labels: {severity: ticket}
         annotations:
@@ -214,6 +224,7 @@ groups:
       - alert: ClaimonceGroupBlocked
         expr: |
           max by (job, claimonce_operation) (claimonce_groups_blocked_age_seconds) > 900
+            unless on (job, claimonce_operation) claimonce_provider_outage_age_seconds > 300
         for: 10m
         labels: {severity: ticket}
         annotations:
@@ -222,7 +233,9 @@ groups:
           runbook_url: docs/operations.md#claimoncegroupblocked
       - alert: ClaimoncePartitionStalled
         expr: |
-          max by (job, messaging_destination_name, messaging_destination_partition_id) (claimonce_partition_stalled_age_seconds) > 900
+          max by (job, messaging_destination_name, messaging_destination_partition_id) (
+            claimonce_partition_stalled_age_seconds unless on (job, instance) claimonce_provider_outage_age_seconds > 300
+          ) > 900
         for: 5m
         labels: {severity: page}
         annotations:

@@ -48,7 +48,7 @@ resource "aws_cloudwatch_metric_alarm" "oldest_message" {
   for_each = aws_sqs_queue.work
 
   alarm_name          = "${var.table_name}-oldest-message-${each.key}"
-  alarm_description   = "Messages wait for longer than they should: no worker runs, or too few, or an outcome is unknown."
+  alarm_description   = "Messages wait too long: too few workers run, the provider is unavailable, or an outcome is unknown."
   namespace           = "AWS/SQS"
   metric_name         = "ApproximateAgeOfOldestMessage"
   dimensions          = { QueueName = each.value.name }

@@ -39,6 +39,8 @@ func state(h consumer.Health) string {
 		return "not receiving"
 	case !h.PausedSince.IsZero():
 		return "paused"
+	case h.ProviderErr != nil:
+		return "waiting for the provider"
 	}
 	return "ok"
 }
