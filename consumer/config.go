@@ -31,7 +31,8 @@ type Config struct {
 	// Tenant says where a message's tenant comes from. Default: all keys share one scope.
 	Tenant Tenant
 
-	// Workers is how many handlers run at a time. At most 10 more messages than that are held. Default 16.
+	// Workers is how many handlers run at a time. Default 16. The worker holds up to 10 more messages than that.
+	// While the provider is unavailable or retries keep failing, it holds up to 256 more, or 32 MiB.
 	Workers int
 	// Drain is how long handlers may go on after a stop. Default 25 s.
 	// The rest of a stop can take 20 s more, so give the process 45 s before you kill it.

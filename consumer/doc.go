@@ -8,12 +8,13 @@
 //
 // It joins two packages. Package [queue] receives messages, keeps their order and stops cleanly.
 // Package [dedupe] keeps a record for each key and decides whether the handler may run.
+// If you receive batches yourself, call [Consumer.Handle] instead of Run.
 //
 // # The way of one message
 //
 //  1. Read the key from the attribute "Idempotency-Key" (identify.go).
 //  2. Decode the body (handler.go).
-//  3. Claim the key. If the claim succeeds, run the handler and record its outcome (process.go).
+//  3. Claim the key. If the claim succeeds, run the handler and record its outcome (enforce in process.go).
 //  4. Decide from the record what happens to the message (decide.go).
 //
 // The record is written before the message is acked. A crash in between costs one redelivery, which finds the record.
@@ -26,14 +27,14 @@
 //	failed or exhausted     dead-lettered
 //	another request         dead-lettered
 //	(the store is down)     kept hidden until the store answers
+//	(the provider is down)  kept hidden until it is back, if the handler returns dedupe.Unavailable
 //
 // A message without a usable key or body is dead-lettered too. Package [deadletter] lists all reasons.
 //
 // # Unknown outcomes
 //
-// If a worker dies mid-refund, the refund may or may not have happened. Unless [Config].OnAbandoned allows a rerun, the
-// record becomes unknown. The [Config].Reconciler then asks the provider, and resolves the record as completed,
-// released or failed. Every worker may run one. Without a reconciler, a person decides.
+// If a worker dies mid-refund and [Config].OnAbandoned allows no rerun, the record becomes unknown.
+// The [Config].Reconciler then asks the provider what happened. Without a reconciler, a person decides.
 //
 // # Stopping
 //

@@ -62,6 +62,7 @@ func (m *machine) claimInProgress(e Claim) decision {
 	return d
 }
 
+// claimAbandoned decides what follows a crash. Unless a rerun is safe, the record becomes unknown and nothing runs.
 func (m *machine) claimAbandoned(e Claim) decision {
 	if !rerunAllowed(m.rec) {
 		return m.write(m.toUnknown(clone(m.rec), reasonAbandoned), OutcomePending)

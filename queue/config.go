@@ -11,7 +11,7 @@ import (
 
 // Config holds the settings of a [Worker]. A zero value means the default.
 type Config struct {
-	// Workers is how many jobs run at a time. The worker holds at most 10 more messages than that. Default 16.
+	// Workers is how many jobs run at a time. Default 16. "Room" in the package comment says how many more may wait.
 	Workers int
 	// Drain is how long handlers may go on after a stop, before their contexts end. Default 25 s.
 	Drain time.Duration

@@ -5,14 +5,22 @@
 //
 // # The way of one message
 //
-//  1. The [Worker] receives from the [Source] while it has room for more messages (receive.go).
+//  1. The [Worker] receives from the [Source] while it has room (receive.go, room.go).
 //  2. Each message becomes a [Delivery], and the [Processor] makes a [Job] for it (processor.go).
-//  3. From now on a heartbeat extends the message's visibility timeout, whether it waits or runs (heartbeat.go).
-//  4. The delivery joins a lane: that of its group, or else that of its key (order.go).
-//  5. At the head of its lane, the delivery waits for one of [Config].Workers slots. Then its job runs (slot.go).
-//  6. The job returns a [Disposal], and the worker settles the message with the source (settle.go).
+//  3. The delivery joins a lane: that of its group, or else that of its key (order.go).
+//  4. At the head of its lane, it waits for one of [Config].Workers slots (schedule.go).
+//  5. A goroutine of the pool runs the job, which returns a [Disposal] (pool.go).
+//  6. The same goroutine frees the slot and settles the message with the source (settle.go).
 //
 // [Handle] does steps 2 to 6 for one batch that the caller has received.
+//
+// One timer watches all held messages and has their visibility timeouts extended (monitor.go, heartbeat.go).
+// One mutex guards all scheduling. Callers of a method named ...Locked must hold it.
+//
+// # Room
+//
+// A worker holds up to Workers + 10 messages. Beyond that, it sets aside up to 256 messages or 32 MiB, so that new work
+// can pass them. These are messages that wait for the provider, and retries while retries keep failing.
 //
 // # Order
 //
@@ -25,9 +33,11 @@
 // No failure ends a running worker. [Worker.Health] reports the current problems.
 //
 //   - If Receive fails, the worker retries with a back-off.
-//   - If a job reports that its store is down, a circuit breaker stops all receiving and starting. Held messages stay
-//     hidden, so the outage doesn't push them towards the dead-letter queue (circuit.go).
+//   - If the store is down, nothing is received or started. Held messages stay hidden, so the outage doesn't push them
+//     towards the dead-letter queue (store.go, circuit.go).
+//   - If the provider is unavailable, messages stay hidden too, until a probe succeeds (provider.go, probe.go).
 //   - If the broker takes a message back, the handler's context ends (delivery.go).
+//   - A handler that ignores its ended context is left behind. Other messages get its slot and its room (pool.go).
 //   - A panic in a job or a source costs only that call.
 //   - A message that cannot be dead-lettered is nacked. It is never deleted.
 //

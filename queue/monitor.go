@@ -12,7 +12,7 @@ type monitor struct {
 	timer   *time.Timer
 	at      time.Time // when it fires; zero if it is not set
 	restsTo time.Time // It does not fire before this, so that checking many deliveries stays cheap.
-	// watchers has a goroutine for each Revoked or HandedOver channel. Many messages share one, as those of a partition.
+	// watchers has a goroutine for each Revoked or HandedOver channel. A partition's messages share one.
 	watchers map[<-chan struct{}]context.CancelFunc
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/claimonce/claimonce/internal/retry"
 )
 
-// provider is the circuit breaker for the service that handlers call. docs/adr/0025-provider-outages.md has the reasons.
+// provider is the circuit breaker for the service that handlers call. docs/adr/0025-provider-outages.md says why.
 //
 // A message that finds the provider unavailable is parked: it stays hidden, so it uses up no deliveries.
 // Probes find out when the provider is back. Any success ends the outage and lets all parked messages run again.

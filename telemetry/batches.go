@@ -8,7 +8,7 @@ import (
 
 // WatchBatches adds how many calls were made and what was in them, from which follows the size of a batch. what names them:
 //
-//	err = tel.WatchBatches("sqs", queue.Batches)
+//	err = tel.WatchBatches("sqs", source.Batches)
 //	err = tel.WatchBatches("dynamodb", store.Batches)
 func (t *Telemetry) WatchBatches(what string, from func() (calls, entries int64)) error {
 	m := &making{meter: t.meter}

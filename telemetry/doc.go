@@ -1,7 +1,7 @@
 // Package telemetry tells OpenTelemetry what consumers, ledgers and reconcilers do. Programs that do not import it compile none of OpenTelemetry.
 //
 //	tel, err := telemetry.New(telemetry.Config{System: telemetry.SQS, Destination: "refunds"})
-//	w, err := consumer.New("refund", queue, store, consumer.JSON(refund), tel.Consumer(consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun}))
+//	w, err := consumer.New("refund", source, store, consumer.JSON(refund), tel.Consumer(consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun}))
 //	err = tel.Watch("refund", w)
 //
 // Without a consumer, [Telemetry.Ledger] and [Telemetry.Reconciler] do the same for their settings.

@@ -37,7 +37,7 @@ type partition interface {
 
 // WatchPartitions adds the lag of each partition that a Kafka source consumes, and for how long its position has stood still:
 //
-//	err = telemetry.WatchPartitions(tel, queue.Partitions)
+//	err = telemetry.WatchPartitions(tel, source.Partitions)
 //
 // Of SQS, CloudWatch has the same: ApproximateNumberOfMessagesVisible and ApproximateAgeOfOldestMessage.
 func WatchPartitions[P partition](t *Telemetry, from func() []P) error {

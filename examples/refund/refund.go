@@ -50,7 +50,7 @@ func (r refunds) handle(ctx context.Context, op *dedupe.Operation, req Refund) (
 	})
 	switch {
 	case errors.Is(err, psp.ErrDown):
-		return Receipt{}, dedupe.NotCommitted(err) // run again later
+		return Receipt{}, dedupe.Unavailable(err) // The worker waits until the provider is back.
 	case errors.Is(err, psp.ErrDeclined):
 		return Receipt{}, dedupe.Permanent(err)
 	case err != nil:
