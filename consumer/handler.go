@@ -139,12 +139,21 @@ func failedDecoding(err error) dedupe.Handler {
 
 // Raw makes a handler that gets the whole message. The request's fingerprint is taken of the body's bytes.
 func Raw(f func(ctx context.Context, op *dedupe.Operation, m *queue.Message) (dedupe.Result, error)) Handler {
-	return Decode(func(m *queue.Message) (*queue.Message, error) { return m, nil }, f)
+	if f == nil {
+		return Handler{} // New reports it.
+	}
+	return Handler{format: fingerprint.Raw, decode: func(m *queue.Message) (dedupe.Handler, error) {
+		return func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+			defer func(sent []byte) { m.Body = sent }(m.Body)
+			m.Body = bytes.Clone(m.Body) // f may change it, but the message runs again after an outage.
+			return f(ctx, op, m)
+		}, nil
+	}}
 }
 
 type messageKey struct{}
 
-// FromContext returns the message that a handler runs for, or nil outside a consumer.
+// FromContext returns the message that a handler runs for, or nil outside a consumer. Do not change it.
 func FromContext(ctx context.Context) *queue.Message {
 	m, _ := ctx.Value(messageKey{}).(*queue.Message)
 	return m

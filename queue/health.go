@@ -2,6 +2,7 @@ package queue
 
 import (
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -58,7 +59,7 @@ type progress struct {
 	health   Health
 	ended    [Abandoned + 1]int64 // deliveries by disposition
 	lastPoll func() time.Time     // may be nil
-	movedAt  time.Time            // when a delivery last arrived, finished or was settled
+	movedAt  time.Time            // when a delivery last arrived, became due, finished or was settled
 	askedAt  time.Time            // when the last receive began
 	failedAt time.Time            // when a receive last failed
 }
@@ -112,7 +113,7 @@ func (w *Worker) stalledLocked(h Health, movedAt time.Time) error {
 	patience := max(w.cfg.StallAfter, w.cfg.StoreTimeout+time.Minute)
 	// Messages may wait for a healthy handler as long as it takes: for its slot, or behind it in its lane.
 	busy := h.Running > h.HungHandlers && (h.Running >= w.cfg.Workers || w.cfg.KeepWaiting)
-	waits := h.Held-w.aside.messages > h.Running && w.provider.err == nil
+	waits := slices.ContainsFunc(w.held, w.shouldMoveLocked)
 	if still := time.Since(movedAt); still >= patience && (waits && !busy || h.LeftBehind >= w.cfg.Workers) {
 		return fmt.Errorf("nothing has moved for %v: %d messages are held, %d handlers run, "+
 			"and %d of these go on although they were told to end",
@@ -124,6 +125,14 @@ func (w *Worker) stalledLocked(h Health, movedAt time.Time) error {
 			silent.Round(time.Second))
 	}
 	return nil
+}
+
+// shouldMoveLocked reports whether a delivery waits for something else than its handler, its time or the provider.
+func (w *Worker) shouldMoveLocked(d *Delivery) bool {
+	if d.state == ready || d.state == behind && !d.aside {
+		return w.circuit.reasons&providerDown == 0
+	}
+	return d.state == settling || d.state == running && d.supervision.Load() == 0
 }
 
 func latest(a, b time.Time) time.Time {

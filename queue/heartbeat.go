@@ -39,7 +39,8 @@ func (d *Delivery) startExtensionLocked() {
 func (d *Delivery) extendedLocked(asked time.Time, err error) {
 	every := d.w.extendEvery()
 	if d.extendAt = time.Now().Add(every); d.aside {
-		d.extendAt = d.extendAt.Truncate(every) // There may be many for a long time, so let them share batches.
+		// There may be many for a long time, so let them share batches. Truncate alone would drop the monotonic clock.
+		d.extendAt = d.extendAt.Add(d.extendAt.Truncate(every).Sub(d.extendAt))
 	}
 	switch {
 	case errors.Is(err, ErrHandedOver) && d.Started():
@@ -53,7 +54,7 @@ func (d *Delivery) extendedLocked(asked time.Time, err error) {
 	}
 	if d.overdue() { // Even a successful extension comes too late now.
 		d.loseLocked(errVisibilityEnded)
-	} else if err == nil {
+	} else if err == nil && !d.lapsed() { // After a gap the running handler goes on, but it must not start again.
 		d.hiddenAt(asked)
 	}
 }
@@ -75,7 +76,10 @@ func (d *Delivery) hiddenAt(t time.Time) {
 
 // overdue reports whether it is too late to start the handler.
 // Once the message is visible, another worker may finish it and the later messages of its group.
-func (d *Delivery) overdue() bool {
+func (d *Delivery) overdue() bool { return !d.Started() && d.lapsed() }
+
+// lapsed reports whether the message may have been visible since it was received.
+func (d *Delivery) lapsed() bool {
 	within := time.Duration(d.startWithin.Load())
-	return within > 0 && !d.Started() && time.Since(d.Received) >= within
+	return within > 0 && time.Since(d.Received) >= within
 }

@@ -56,8 +56,10 @@ func (d *Delivery) afterSettle(fault error) {
 
 // skipIfSlowLocked nacks the deliveries that have waited too long behind the head.
 // An outage does not count as waiting, because the nacks would use up their deliveries.
-func (w *Worker) skipIfSlowLocked(l *lane, now time.Time) {
-	outage := w.circuit.reasons&(storeDown|providerDown) != 0 || l.head.state == parked || l.head.probing
+// A delivery that an outage has set aside takes up no room, so it may wait as long as the worker goes on.
+func (w *Worker) skipIfSlowLocked(d *Delivery, now time.Time) {
+	l, reasons := d.lane, w.circuit.reasons
+	outage := reasons&storeDown != 0 || reasons&handBack == 0 && (reasons&providerDown != 0 || d.aside)
 	since := latest(l.since, w.circuit.clearedAt)
 	if outage || w.cfg.KeepWaiting || l.skipping != nil || l.head.state == settling {
 		return

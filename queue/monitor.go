@@ -46,6 +46,9 @@ func (w *Worker) dueLocked(t, now time.Time) bool {
 }
 
 func (w *Worker) checkAll() {
+	if isClosed(w.abandon) { // What is still held hangs in a call, and must become visible for other workers.
+		return
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
@@ -68,11 +71,12 @@ func (w *Worker) checkLocked(d *Delivery, now time.Time) {
 	}
 	switch d.state {
 	case behind:
-		w.skipIfSlowLocked(d.lane, now)
+		w.skipIfSlowLocked(d, now)
 	case ready, parked:
 		w.dismissLocked(d)
 	case delayed:
 		if !w.dismissLocked(d) && w.dueLocked(d.notBefore, now) {
+			w.movedAt = now
 			w.readyLocked(d)
 		}
 	case running:

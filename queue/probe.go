@@ -16,7 +16,10 @@ func (w *Worker) probeLocked() (d *Delivery) {
 	p.probes++
 	p.nextProbe = now.Add(retry.Doubled(time.Second, probeEvery, p.probes))
 	w.checkAtLocked(p.nextProbe)
-	i := slices.IndexFunc(p.parked, func(d *Delivery) bool { return !now.Before(d.notBefore) })
+	i := slices.IndexFunc(p.parked, func(d *Delivery) bool { return d.failedAt == 0 })
+	if i < 0 {
+		i = slices.IndexFunc(p.parked, func(d *Delivery) bool { return !now.Before(d.notBefore) })
+	}
 	switch {
 	case w.circuit.reasons&providerDown != 0 && !w.schedule.empty():
 		d = w.schedule.pop()
@@ -27,7 +30,7 @@ func (w *Worker) probeLocked() (d *Delivery) {
 	default:
 		return nil
 	}
-	d.probing = true
+	d.probing, w.movedAt = true, now
 	return d
 }
 
@@ -53,6 +56,9 @@ func (w *Worker) parkLocked(d *Delivery) {
 		w.setAsideLocked(inLane)
 	}
 }
+
+// metOutage reports whether the delivery waits for the provider, or has found it unavailable before.
+func (d *Delivery) metOutage() bool { return d.state == parked || d.failedAt != 0 }
 
 func (p *provider) unpark(d *Delivery) {
 	if d.state == parked {

@@ -63,15 +63,16 @@ func (d *Delivery) outageNack(least time.Duration) Disposal {
 // judgeProviderLocked learns from a job that has just run.
 func (w *Worker) judgeProviderLocked(d *Delivery) {
 	if d.Message.Receives > 1 && d.Started() {
-		w.schedule.retriesFail = !d.succeeded
+		w.schedule.retriesFail = d.end.Disposition != Acked && d.providerErr == nil
 	}
 	switch p := &w.provider; {
-	case d.providerErr != nil:
+	case d.providerErr != nil && d.end.Disposition == postponed: // The job may have panicked after its report.
 		w.providerFailedLocked(d)
 	case p.err == nil:
 	case d.succeeded:
 		w.endOutageLocked(d.failuresBefore)
-	case d.probing && !d.Started(): // A duplicate, say, tells nothing about the provider.
+	case d.probing && (!d.Started() || d.end.Disposition == DeadLettered):
+		// A duplicate or an invalid request tells nothing about the provider.
 		p.nextProbe = time.Now()
 	}
 	d.probing, d.providerErr = false, nil
@@ -91,7 +92,7 @@ func (w *Worker) providerFailedLocked(d *Delivery) {
 	if d.Tenant != p.tenant {
 		p.tenant = ""
 	}
-	if w.aside.full() {
+	if w.aside.full() && len(p.parked) >= openAfter {
 		p.keys = max(p.keys, openAfter)
 	}
 	if d.probing && w.aside.full() { // Make room for a new message, in case the parked ones are all poisoned.
@@ -115,7 +116,7 @@ func (w *Worker) endOutageLocked(proved uint64) {
 	}
 	for _, d := range p.parked {
 		d.state, d.providerUp = delayed, d.failedAt != 0 && d.failedAt <= proved
-		d.lane.since = latest(time.Now(), d.notBefore)
+		d.lane.since = time.Now()
 		w.checkAtLocked(d.notBefore)
 	}
 	p.parked, p.outage = nil, outage{}

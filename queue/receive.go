@@ -78,7 +78,7 @@ func (w *Worker) accept(msgs []*Message, backsBefore uint64) {
 		switch l := d.lane; {
 		case l.head == nil:
 			w.advanceLocked(l, now)
-		case l.head.state == parked:
+		case l.head.metOutage():
 			w.setAsideLocked(d)
 		default:
 			w.checkAtLocked(l.since.Add(laneWait))

@@ -31,7 +31,7 @@ func (w *Worker) roomLocked() int {
 	switch {
 	case w.circuit.reasons == 0:
 		return room
-	case w.circuit.reasons == providerDown && w.schedule.empty() && !w.aside.full():
+	case w.circuit.reasons == providerDown && w.schedule.fresh.first() == nil && !w.aside.full():
 		return min(room, 1) // The held messages may all be poisoned, so the next probe needs a new one.
 	}
 	return 0

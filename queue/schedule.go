@@ -1,5 +1,7 @@
 package queue
 
+import "time"
+
 // state says where a held delivery is. In all states but behind and settling, it is the head of its lane.
 type state uint8
 
@@ -108,6 +110,7 @@ func (w *Worker) dismissLocked(d *Delivery) bool {
 // endLocked settles the head of a lane without asking its job.
 func (w *Worker) endLocked(d *Delivery, s settlement) {
 	w.provider.unpark(d)
+	w.movedAt = time.Now()
 	d.state, d.end, d.skipping = settling, s, d.lane.skipping
 	w.background.Go(d.finish)
 }

@@ -33,6 +33,7 @@ const maxOwnFailures = 10
 func (d *Delivery) StoreAnswered() {
 	w := d.w
 	w.store.answers.Add(1)
+	d.failures = storeFailures{} // A parked job runs many times.
 	if !w.store.halfOpen.Load() {
 		return
 	}
