@@ -131,7 +131,7 @@ func TestOutageKeepsFIFOGroupsInOrder(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		o := r.outage(time.Hour)
 		r.cloud.useFIFO("300", 1) // One nack would make a dead letter.
-		for _, g := range strings.Split("abcdefghijkl", "") {
+		for g := range strings.SplitSeq("abcdefghijkl", "") {
 			r.cloud.toGroup(g, g+"1", g+"2", g+"3")
 		}
 		defer r.start().stop()

@@ -61,7 +61,7 @@ func TestCountsAndEventsAgree(t *testing.T) {
 				got.Mismatched != want.Mismatched || got.Pending != want.Pending || got.Failed != want.Failed || got.Busy != want.Busy || got.HandedBack != want.HandedBack {
 				t.Errorf("counts and events differ\n%s\n%s", got, want)
 			}
-			if got.Refused[deadletter.MissingKey] != 3 || got.Refused[deadletter.MissingKey] != 3 || got.MissingKeyRatio() != 3/float64(got.Received) {
+			if got.Refused[deadletter.MissingKey] != 3 || got.MissingKeyRatio() != 3/float64(got.Received) {
 				t.Errorf("%d missing keys of %d, a ratio of %v; want 3", got.Refused[deadletter.MissingKey], got.Received, got.MissingKeyRatio())
 			}
 			if trial == "" && (got.Replayed == 0 || got.Mismatched != 3 || got.Failed == 0 || got.Pending == 0 || got.Panicked != 3) {

@@ -26,7 +26,7 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 		"failed":        {dedupe.Permanent(errPlain), nil, deadletter.Failed, dedupe.StateFailed, "", 1, "release the record first"},
 		"exhausted":     {errPlain, nil, deadletter.Exhausted, dedupe.StateReleased, "", 3, "back to its queue to run it again"},
 		"not committed": {dedupe.NotCommitted(errPlain), []string{"charge"}, deadletter.Exhausted, dedupe.StateReleased, "", 3, "to run it again"},
-		"unknown":       {errPlain, []string{"reserve", "charge"}, deadletter.Pending, dedupe.StateUnknown, "reserve,charge", 1, "settle the record"},
+		"unknown":       {errPlain, []string{"reserve", "charge"}, deadletter.Pending, dedupe.StateUnknown, "reserve,charge", 1, "resolve the record"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {

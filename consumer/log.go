@@ -62,7 +62,9 @@ func (j *Job) addToSummary(ctx context.Context) {
 	case e.PathCheck:
 	case e.Disposition == queue.Acked && e.Ran:
 		s.completed.Add(1)
-		s.first.Do(func() { j.c.log.InfoContext(ctx, "completed the first operation", "key_hash", j.KeyHash()) })
+		s.first.Do(func() {
+			j.c.log.InfoContext(ctx, "completed the first operation since the start", "key_hash", j.KeyHash())
+		})
 	case e.Disposition == queue.Acked:
 		s.duplicates.Add(1)
 	case e.Disposition == queue.DeadLettered:

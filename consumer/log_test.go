@@ -24,7 +24,7 @@ func TestAWorkerSumsUpEachMinute(t *testing.T) {
 		r.work(150 * time.Second)
 		for _, want := range []string{
 			`store="DynamoDB table `,
-			"completed the first operation",
+			"completed the first operation since the start",
 			"completed=3 duplicates=2 unknown=1 returned=1 dead_lettered=1",
 			"completed=0 duplicates=0 unknown=0 returned=0 dead_lettered=0",
 		} {

@@ -169,16 +169,6 @@ func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 	}
 }
 
-type named string
-
-func (n named) Name() string                                                    { return string(n) }
-func (named) Seal(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) { return b, nil }
-func (named) Open(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) { return b, nil }
-
-func replay(r dedupe.Replay) func(*dedupe.Operation) {
-	return func(op *dedupe.Operation) { results.Replay(op, r) }
-}
-
 // Failures may be remembered for a shorter time than results.
 func TestLIF07_FailedWindow(t *testing.T) {
 	t.Parallel()

@@ -57,7 +57,8 @@ func (s *sharedTimeout) context() context.Context {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.latest == nil || time.Since(s.made) > s.limit/16 {
-		ctx, cancel := context.WithTimeout(s.parent, s.limit)
+		ctx, cancel := context.WithTimeout(s.parent, s.limit) //nolint:gosec // See the next line.
+
 		_ = cancel // Other calls may still use ctx, so only its timeout or its parent may end it.
 		s.latest, s.made = ctx, time.Now()
 	}

@@ -70,7 +70,8 @@ func (w *Worker) storeDown(err error) {
 		return
 	}
 	if w.store.readOnly = w.store.halfOpen.Swap(false); !w.store.readOnly {
-		w.logLater(slog.LevelError, "the store cannot be reached: nothing is run or received until it answers", "err", err)
+		w.logLater(slog.LevelError, "the store cannot be reached: nothing is run or received until it answers",
+			"err", err)
 	}
 	w.Go(w.pingUntilUp)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/operator"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -51,7 +52,7 @@ func (c *checkup) judge(ctx context.Context, worker *consumer.Consumer, got []*q
 			continue
 		}
 		if ahead.Fate == operator.FateStays && ahead.Reason != "" && ahead.Record.State == 0 {
-			why, _, _ := strings.Cut(ahead.Why, "; moved back")
+			why := strings.TrimSuffix(ahead.Why, "; "+deadletter.Advice(ahead.Reason))
 			odd[finding{true, "would be refused: " + why, ""}]++
 			continue
 		}

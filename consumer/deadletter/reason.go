@@ -33,22 +33,22 @@ func Advice(reason string) string {
 	case Exhausted, Permanent:
 		return "move the message back to its queue to run it again"
 	case Failed:
-		return "moved back it fails again from its record; to run it, release the record first: " +
+		return "release the record before you move the message back, or it fails again: " +
 			"claimonce redrive --failed does both"
 	case Pending:
-		return "settle the record, then move the message back to its queue: completed it is replayed, released it runs"
+		return "resolve the record, then move the message back to its queue"
 	case KeyReuse:
-		return "moved back it is refused again; the producer must send the corrected request under a new key"
+		return "a redrive is refused again; the producer must send the corrected request under a new key"
 	case UnknownScheme:
 		return "list the record's settings in Fingerprint.Previous, deploy, then move the message back"
 	case OlderThanWindow:
-		return "moved back it is refused again, since a record may have expired that knew it; make " +
+		return "a redrive is refused again, because its record may have expired; make " +
 			"sure that it did not take effect, then send it anew"
 	case OutgoingUnsent:
 		return "mend what keeps its outgoing messages from being sent, then move the message back " +
 			"to its queue: it is replayed and they are sent"
 	case OutgoingLost:
-		return "moved back it is replayed and comes here again; send by hand what it was to send"
+		return "a redrive does not help; send the outgoing messages by hand"
 	}
-	return "moved back it is refused again; correct what sends it"
+	return "a redrive is refused again; correct the producer"
 }

@@ -35,11 +35,21 @@ func (o *observer) claim(j *consumer.Job) (op *dedupe.Operation, a dedupe.Answer
 		return a.Operation, a, consumer.Verdict{Disposition: queue.Abandoned, Runs: true} // until the handler returns
 	default:
 		usual := j.AfterClaim(a)
-		withheld := map[dedupe.Outcome]string{dedupe.OutcomeReplay: Replayed, dedupe.OutcomePending: deadletter.Pending}
-		v = consumer.Verdict{Disposition: usual.Disposition, Reason: cmp.Or(usual.Reason, withheld[a.Outcome], Busy)}
+		v = consumer.Verdict{Disposition: usual.Disposition, Reason: cmp.Or(usual.Reason, withheld(a.Outcome))}
 	}
 	run.Record = a.Record
 	return j.Ledger.Unclaimed(run), a, v
+}
+
+// withheld names the outcomes that neither run the handler nor make a dead letter.
+func withheld(o dedupe.Outcome) string {
+	if o == dedupe.OutcomeReplay {
+		return Replayed
+	}
+	if o == dedupe.OutcomePending {
+		return deadletter.Pending
+	}
+	return Busy
 }
 
 // unclaimed describes a run without a claim. Its steps get the same keys as those of a claimed run, if possible.

@@ -47,7 +47,7 @@ func (c *crew) start(place int) error {
 	}
 	m := &member{place: place, source: []string{overSQS, overKafka}[place%2]}
 	path := filepath.Join(c.dir, fmt.Sprintf("worker%d.log", place))
-	log, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	log, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600) //nolint:gosec // in its own folder
 	if err != nil {
 		return err
 	}
