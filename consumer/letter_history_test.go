@@ -61,7 +61,7 @@ func TestDeadLetterOfARefusalSaysWhatToDo(t *testing.T) {
 		r.store.put(r.abandoned("k", dedupe.Rerun, 1))
 		r.queue.send(queue.Message{ID: "keyless", Body: []byte(`{}`)}, message("k", `{"amount":2}`))
 		r.work(time.Minute)
-		if d := r.wantDead("keyless", deadletter.MissingKey); d.State != dedupe.StateAbsent || !strings.Contains(d.Redrive, "correct what sends it") {
+		if d := r.wantDead("keyless", deadletter.MissingKey); d.State != dedupe.StateAbsent || !strings.Contains(d.Redrive, "correct the producer") {
 			t.Errorf("dead letter %+v", d.Disposal)
 		}
 		// Of another request's record nothing is told but its state.

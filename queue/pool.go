@@ -37,14 +37,15 @@ func (w *Worker) callLocked() {
 
 // serve is the life of one goroutine. If a handler ends it, callLocked starts another when there is work.
 func (w *Worker) serve() {
-	var d *Delivery
+	var current *Delivery // nil while idle, so that a settled message can be collected
 	defer func() {
-		if d == nil || d.supervision.Load() != detached { // Otherwise the drain has stopped waiting for it.
+		if current == nil || current.supervision.Load() != detached { // Otherwise the drain no longer waits for it.
 			w.pool.alive.Done()
 		}
 	}()
-	for d = w.take(true); d != nil; d = w.take(false) {
-		d.run()
+	for current = w.take(true); current != nil; current = w.take(false) {
+		current.run() // It does not return if the delivery was detached.
+		current = nil
 	}
 }
 

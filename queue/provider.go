@@ -112,7 +112,8 @@ func (w *Worker) providerFailedLocked(d *Delivery) {
 func (w *Worker) endOutageLocked(proved uint64) {
 	p := &w.provider
 	if p.announced {
-		w.logLater(slog.LevelInfo, "no longer waiting for the provider", "after", time.Since(p.since).Round(time.Second))
+		w.logLater(slog.LevelInfo, "no longer waiting for the provider",
+			"after", time.Since(p.since).Round(time.Second))
 	}
 	for _, d := range p.parked {
 		d.state, d.providerUp = delayed, d.failedAt != 0 && d.failedAt <= proved

@@ -33,7 +33,7 @@ func Advice(reason string) string {
 	case Exhausted, Permanent:
 		return "move the message back to its queue to run it again"
 	case Failed:
-		return "release the record before you move the message back, or it fails again: " +
+		return "release the record first, then move the message back: " +
 			"claimonce redrive --failed does both"
 	case Pending:
 		return "resolve the record, then move the message back to its queue"

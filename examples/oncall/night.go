@@ -118,7 +118,8 @@ func (n *night) work(ctx context.Context, url string, trouble chan<- string) err
 			}
 		},
 		Advanced: consumer.Advanced{
-			Backoff: 10 * time.Millisecond, BackoffMax: 10 * time.Millisecond, PendingBackoff: time.Second, PendingBackoffMax: time.Second,
+			Backoff: 10 * time.Millisecond, BackoffMax: 10 * time.Millisecond,
+			PendingBackoff: time.Second, PendingBackoffMax: time.Second,
 		},
 	})
 	if err != nil {

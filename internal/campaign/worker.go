@@ -112,7 +112,8 @@ func (b business) config(log *slog.Logger) consumer.Config {
 			AttemptBound: 50, Observe: decided, // more attempts than kills that one operation is likely to meet
 		},
 		Advanced: consumer.Advanced{
-			Backoff: 200 * time.Millisecond, BackoffMax: 2 * time.Second, PendingBackoff: time.Second, PendingBackoffMax: 5 * time.Second,
+			Backoff: 200 * time.Millisecond, BackoffMax: 2 * time.Second,
+			PendingBackoff: time.Second, PendingBackoffMax: 5 * time.Second,
 		},
 	}
 	if os.Getenv(byPlanted) != "" {
