@@ -6,7 +6,7 @@ import (
 	"go.opentelemetry.io/otel/metric"
 )
 
-// WatchBatches adds how many calls were made and what was in them, from which follows the size of a batch. what names them:
+// WatchBatches counts batch calls and their entries, under the label what:
 //
 //	err = tel.WatchBatches("sqs", source.Batches)
 //	err = tel.WatchBatches("dynamodb", store.Batches)

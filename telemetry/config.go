@@ -24,24 +24,23 @@ const (
 type Config struct {
 	// System names where messages come from: [SQS], [Kafka], or another name. Required.
 	System string
-	// Destination is the name of the queue or topic. Give none where it is made anew for each process or tenant. Default: none.
+	// Destination names the queue or topic. Leave it empty if each process or tenant has its own.
 	Destination string
 
-	// Tenants is how many tenants have metrics of their own: the first ones that are met. All others are counted as "other". Each
-	// multiplies the number of series. Default 0: tenants are not told apart.
+	// Tenants is how many tenants get their own series, in order of arrival. The rest count as "other".
+	// Default 0: tenants are not told apart.
 	Tenants int
-	// NewTraces begins a new trace for each delivery, which is linked to the message's, in place of going on with that one. For queues whose
-	// messages wait for long.
+	// NewTraces starts a trace for each delivery and links it to the message's. Use it if messages wait long.
 	NewTraces bool
 
-	// Logger gets one event of the level Info for each change of an operation's state, and for each duplicate that is answered, with the fields that
-	// docs/operations.md lists. Default: none.
+	// Logger gets an Info event for each change of state and each answered duplicate. Default: none.
+	// docs/operations.md lists the fields.
 	Logger *slog.Logger
 
 	// MeterProvider and TracerProvider default to OpenTelemetry's global ones.
 	MeterProvider  metric.MeterProvider
 	TracerProvider trace.TracerProvider
-	// Propagator reads the trace of a message from its attributes. Default: traceparent and tracestate, as W3C has them.
+	// Propagator reads a message's trace from its attributes. Default: W3C's traceparent and tracestate.
 	Propagator propagation.TextMapPropagator
 }
 

@@ -10,12 +10,12 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
-// Kinds of incidents, values of the attribute claimonce.kind of claimonce.incidents. What each means and what to do is in docs/operations.md.
+// Kinds of incidents: the values of claimonce.kind in claimonce.incidents. docs/operations.md has their runbooks.
 const (
 	LeaseAbandoned     = "lease_abandoned"      // a lease passed without an outcome: its worker is gone
 	LeaseLost          = "lease_lost"           // a running handler's operation is no longer its own
 	OutcomeUnknown     = "outcome_unknown"      // nobody knows whether it took effect
-	Contradicted       = "contradicted"         // an owner reported another outcome than the one that was settled
+	Contradicted       = "contradicted"         // an owner reported another outcome than the one that was resolved
 	EffectByLostOwner  = "effect_by_lost_owner" // a worker reports an effect of an operation that is no longer its own
 	NothingBegun       = "nothing_begun"        // completed without Begin, in a mode that relies on it
 	Forsaken           = "forsaken"             // it was to run again, and nobody came
@@ -42,7 +42,8 @@ func (t *Telemetry) decided(ctx context.Context, o dedupe.Observation) {
 	}
 	outcome := o.Outcome.String()
 	t.count.decisions.Add(ctx, 1, t.of(labels{
-		operation: operation, tenant: t.tenant(o.Key.Tenant), event: o.Event, from: o.From.String(), to: o.To.String(), outcome: outcome,
+		operation: operation, tenant: t.tenant(o.Key.Tenant),
+		event: o.Event, from: o.From.String(), to: o.To.String(), outcome: outcome,
 	}).add...)
 	for _, kind := range incidentsOf(o) {
 		t.incident(ctx, operation, kind)
@@ -53,10 +54,12 @@ func (t *Telemetry) decided(ctx context.Context, o dedupe.Observation) {
 		return
 	}
 	span.AddEvent("claimonce."+o.Event, trace.WithAttributes(
-		fromKey.String(o.From.String()), toKey.String(o.To.String()), outcomeKey.String(outcome), attribute.Int("claimonce.attempt", o.Attempt),
+		fromKey.String(o.From.String()), toKey.String(o.To.String()), outcomeKey.String(outcome),
+		attribute.Int("claimonce.attempt", o.Attempt),
 	))
 	if first := linkTo(o.Trace); repeats(o) && first.IsValid() && first.SpanID() != span.SpanContext().SpanID() {
-		span.AddLink(trace.Link{SpanContext: first, Attributes: []attribute.KeyValue{attribute.String("claimonce.link", "first_run")}})
+		kind := attribute.String("claimonce.link", "first_run")
+		span.AddLink(trace.Link{SpanContext: first, Attributes: []attribute.KeyValue{kind}})
 	}
 }
 

@@ -23,7 +23,7 @@ type instruments struct {
 	storeErrors metric.Int64Counter
 }
 
-// Bounds of histograms, in seconds. The first ones are those of OpenTelemetry's conventions; handlers can run for longer than these reach.
+// processBounds extends the histogram bounds of OpenTelemetry's conventions for slow handlers. They are in seconds.
 func processBounds() []float64 {
 	return []float64{0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10, 30, 60, 300, 1800}
 }
@@ -40,24 +40,38 @@ func newInstruments(m metric.Meter) (i instruments, err error) {
 		return c
 	}
 	histogram := func(name, text string, bounds []float64) metric.Float64Histogram {
-		h, err := m.Float64Histogram(name, metric.WithUnit("s"), metric.WithDescription(text), metric.WithExplicitBucketBoundaries(bounds...))
+		h, err := m.Float64Histogram(name, metric.WithUnit("s"), metric.WithDescription(text),
+			metric.WithExplicitBucketBoundaries(bounds...))
 		errs = append(errs, err)
 		return h
 	}
 	i = instruments{
-		consumed:    counter("messaging.client.consumed.messages", "{message}", "Number of messages that were delivered to the application."),
-		process:     histogram("messaging.process.duration", "Duration of processing operation.", processBounds()),
-		deliveries:  counter("claimonce.deliveries", "{delivery}", "Deliveries by what the claim said and what became of them."),
-		deadLetters: counter("claimonce.dead_letters", "{message}", "Messages that were moved out of the way for good, by reason."),
-		limited:     counter("claimonce.deliveries.limited", "{delivery}", "Deliveries that waited, or went back, since their tenant makes too many keys."),
-		verdicts:    counter("claimonce.verdicts", "{delivery}", "In observe-only mode: what the usual one would have done with a delivery."),
-		decisions:   counter("claimonce.decisions", "{decision}", "Decisions about records, by event, states before and after, and outcome."),
-		incidents:   counter("claimonce.incidents", "{incident}", "What people should hear of, by kind."),
-		store:       histogram("claimonce.store.duration", "Time for which one decision waited for the store, repeats included.", storeBounds()),
-		storeErrors: counter("claimonce.store.failures", "{decision}", "Decisions of which nobody knows whether they were written, since the store failed."),
-		sent:        counter("claimonce.outgoing.messages", "{message}", "Outgoing messages of operations that were sent before the ack."),
-		reconciled:  counter("claimonce.reconcile.records", "{record}", "What became of records that the reconciler worked on, by kind."),
-		questions:   histogram("claimonce.reconcile.question.duration", "Duration of questions to the provider.", processBounds()),
+		consumed: counter("messaging.client.consumed.messages", "{message}",
+			"Number of messages that were delivered to the application."),
+		process: histogram("messaging.process.duration",
+			"Duration of processing operation.", processBounds()),
+		deliveries: counter("claimonce.deliveries", "{delivery}",
+			"Deliveries by what the claim said and what became of them."),
+		deadLetters: counter("claimonce.dead_letters", "{message}",
+			"Messages that were moved out of the way for good, by reason."),
+		limited: counter("claimonce.deliveries.limited", "{delivery}",
+			"Deliveries that waited, or went back, since their tenant makes too many keys."),
+		verdicts: counter("claimonce.verdicts", "{delivery}",
+			"In observe-only mode: what the usual one would have done with a delivery."),
+		decisions: counter("claimonce.decisions", "{decision}",
+			"Decisions about records, by event, states before and after, and outcome."),
+		incidents: counter("claimonce.incidents", "{incident}",
+			"What people should hear of, by kind."),
+		store: histogram("claimonce.store.duration",
+			"Time for which one decision waited for the store, repeats included.", storeBounds()),
+		storeErrors: counter("claimonce.store.failures", "{decision}",
+			"Decisions of which nobody knows whether they were written, since the store failed."),
+		sent: counter("claimonce.outgoing.messages", "{message}",
+			"Outgoing messages of operations that were sent before the ack."),
+		reconciled: counter("claimonce.reconcile.records", "{record}",
+			"What became of records that the reconciler worked on, by kind."),
+		questions: histogram("claimonce.reconcile.question.duration",
+			"Duration of questions to the provider.", processBounds()),
 	}
 	return i, errors.Join(errs...)
 }

@@ -8,7 +8,7 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 )
 
-// Attributes of metrics, beside those of OpenTelemetry's conventions. Each has few values; keys and message ids are never among them.
+// These attributes have few values each, and never hold keys or message ids.
 const (
 	operationKey   = attribute.Key("claimonce.operation")
 	tenantKey      = attribute.Key("claimonce.tenant")
@@ -69,8 +69,9 @@ func (t *Telemetry) attributes(l labels) []attribute.KeyValue {
 		all = append(all, t.messaging...)
 	}
 	for _, a := range []attribute.KeyValue{
-		operationKey.String(l.operation), tenantKey.String(l.tenant), outcomeKey.String(l.outcome), dispositionKey.String(l.disposition),
-		reasonKey.String(l.reason), eventKey.String(l.event), fromKey.String(l.from), toKey.String(l.to), kindKey.String(l.kind),
+		operationKey.String(l.operation), tenantKey.String(l.tenant), outcomeKey.String(l.outcome),
+		dispositionKey.String(l.disposition), reasonKey.String(l.reason), eventKey.String(l.event),
+		fromKey.String(l.from), toKey.String(l.to), kindKey.String(l.kind),
 		semconv.ErrorTypeKey.String(l.errorType),
 	} {
 		if a.Value.AsString() != "" {
@@ -83,7 +84,7 @@ func (t *Telemetry) attributes(l labels) []attribute.KeyValue {
 // otherTenants is what those beyond Config.Tenants are counted as.
 const otherTenants = "other"
 
-// tenant is what a tenant is counted as. Whoever sends messages can invent tenants without end, so that the first ones alone have a name.
+// tenant returns a tenant's label. Only the first tenants get their own, because producers can invent any number.
 func (t *Telemetry) tenant(name string) string {
 	if t.cfg.Tenants == 0 || name == "" {
 		return ""

@@ -9,8 +9,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// log writes one event for each change of an operation's state, and for each duplicate that is answered. The names of its fields are those of
-// package audit, and documented in docs/operations.md: change neither alone.
+// log writes an event for each change of state and each answered duplicate.
+// Its field names must match package audit and docs/operations.md.
 func (t *Telemetry) log(ctx context.Context, o dedupe.Observation) {
 	replayed := o.Outcome == dedupe.OutcomeReplay || o.Outcome == dedupe.OutcomeFailed
 	if t.cfg.Logger == nil || o.From == o.To && !replayed || !t.cfg.Logger.Enabled(ctx, slog.LevelInfo) {
@@ -38,7 +38,8 @@ func (t *Telemetry) log(ctx context.Context, o dedupe.Observation) {
 		attrs = append(attrs, slog.Int64("duration_ns", o.Duration.Nanoseconds()))
 	}
 	if s := trace.SpanContextFromContext(ctx); s.IsValid() {
-		attrs = append(attrs, slog.String("trace_id", s.TraceID().String()), slog.String("span_id", s.SpanID().String()))
+		attrs = append(attrs,
+			slog.String("trace_id", s.TraceID().String()), slog.String("span_id", s.SpanID().String()))
 	}
 	t.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "operation", attrs...)
 }

@@ -9,7 +9,7 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 )
 
-// A Partition is what the source in adapters/kafka tells of one: its type there has the same fields, so that neither package needs the other.
+// A Partition mirrors the type in adapters/kafka, so that neither package imports the other.
 type Partition struct {
 	Topic     string
 	Partition int32
@@ -35,7 +35,7 @@ type partition interface {
 	}
 }
 
-// WatchPartitions adds the lag of each partition that a Kafka source consumes, and for how long its position has stood still:
+// WatchPartitions exports the lag of each Kafka partition, and how long its offset has stood still:
 //
 //	err = telemetry.WatchPartitions(tel, source.Partitions)
 //
@@ -44,12 +44,13 @@ func WatchPartitions[P partition](t *Telemetry, from func() []P) error {
 	m := &making{meter: t.meter}
 	lag := m.gauge("claimonce.partition.lag", "{message}", "Messages of the partition that are not done.")
 	open := m.gauge("claimonce.partition.open", "{message}", "Messages that were read and are not done.")
-	still := m.seconds("claimonce.partition.stalled.age", "Time for which the position has stood still although there is something to do.")
+	still := m.seconds("claimonce.partition.stalled.age", "Time that the offset has stood still despite open work.")
 	return m.register(func(_ context.Context, o metric.Observer) error {
 		for _, one := range from() {
 			p := Partition(one)
 			of := metric.WithAttributes(
-				semconv.MessagingDestinationName(p.Topic), semconv.MessagingDestinationPartitionID(strconv.Itoa(int(p.Partition))),
+				semconv.MessagingDestinationName(p.Topic),
+				semconv.MessagingDestinationPartitionID(strconv.Itoa(int(p.Partition))),
 			)
 			if p.Position >= 0 {
 				o.ObserveInt64(lag, max(p.End-p.Position, 0), of)

@@ -26,7 +26,7 @@ func (t *Telemetry) sender(s outbox.Sender) outbox.Sender {
 	return sender{s, t.cfg.Propagator}
 }
 
-// Send implements [outbox.Sender]. What the destination would refuse for its trace, as SQS does an eleventh attribute, goes without one.
+// Send implements [outbox.Sender]. It omits the trace if that would break a limit, such as the ten attributes of SQS.
 func (s sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	found := propagation.MapCarrier{}
 	s.trace.Inject(ctx, found)

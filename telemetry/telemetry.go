@@ -16,8 +16,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Telemetry counts and traces what consumers, ledgers and reconcilers tell. It is safe for concurrent use; several consumers of one source
-// can share one.
+// A Telemetry records metrics and traces. It is safe for concurrent use, and consumers of one source can share it.
 type Telemetry struct {
 	cfg       Config
 	meter     metric.Meter
@@ -51,7 +50,7 @@ func New(cfg Config) (*Telemetry, error) {
 	return t, nil
 }
 
-// Consumer adds the callbacks to a consumer's settings, those of its ledger and its reconciler too. Callbacks that are there are called as before.
+// Consumer adds callbacks for a consumer, its ledger and its reconciler. Existing callbacks are still called.
 func (t *Telemetry) Consumer(cfg consumer.Config) consumer.Config {
 	start, told := cfg.Start, cfg.Observe
 	cfg.Start = func(ctx context.Context, m *queue.Message) context.Context {

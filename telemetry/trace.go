@@ -23,8 +23,7 @@ type delivery struct {
 	span  trace.Span
 }
 
-// start begins the span of a delivery, in the trace of its message. That trace comes from attributes of its own: whatever they say, the
-// operation's key is another attribute.
+// start begins a delivery's span in the trace of its message.
 func (t *Telemetry) start(ctx context.Context, m *queue.Message) context.Context {
 	opts := []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(t.messaging...)}
 	message := t.cfg.Propagator.Extract(ctx, carrier{m})
@@ -45,7 +44,8 @@ func (t *Telemetry) start(ctx context.Context, m *queue.Message) context.Context
 	}
 	ctx, d.span = t.tracer.Start(ctx, name, opts...)
 	if d.span.IsRecording() {
-		d.span.SetAttributes(semconv.MessagingOperationTypeProcess, semconv.MessagingMessageID(m.ID), attribute.Int("claimonce.receives", m.Receives))
+		d.span.SetAttributes(semconv.MessagingOperationTypeProcess, semconv.MessagingMessageID(m.ID),
+			attribute.Int("claimonce.receives", m.Receives))
 	}
 	return context.WithValue(ctx, deliveryKey{}, d)
 }
@@ -75,7 +75,7 @@ func (d *delivery) end(e consumer.Event, l labels) {
 	}
 }
 
-// traceOf names the trace of whoever claims, as a W3C traceparent. One that is not recorded cannot be looked at, so that no room is taken for it.
+// traceOf returns the W3C traceparent of ctx. It omits an unsampled trace, which would only take up room in the record.
 func traceOf(ctx context.Context) string {
 	s := trace.SpanContextFromContext(ctx)
 	if !s.IsValid() || !s.IsSampled() {
@@ -102,7 +102,9 @@ func linkTo(name string) trace.SpanContext {
 	if err != nil || len(flags) != 1 {
 		return trace.SpanContext{}
 	}
-	return trace.NewSpanContext(trace.SpanContextConfig{TraceID: id, SpanID: span, TraceFlags: trace.TraceFlags(flags[0]), Remote: true})
+	return trace.NewSpanContext(trace.SpanContextConfig{
+		TraceID: id, SpanID: span, TraceFlags: trace.TraceFlags(flags[0]), Remote: true,
+	})
 }
 
 // carrier reads a message's attributes. Nothing is ever written into a message that was received.

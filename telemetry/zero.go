@@ -8,12 +8,12 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// beginAtZero makes the series of what is rare and matters, and those that ratios are made of. A Prometheus computes an increase between two readings:
-// of a counter that appears with its first incident it would never see that one.
+// beginAtZero creates the series of rare events and of ratios in advance.
+// Prometheus needs two readings for an increase, so it would miss the event that creates a counter.
 func (t *Telemetry) beginAtZero(ctx context.Context, operation string) {
 	for _, kind := range []string{
-		LeaseAbandoned, LeaseLost, OutcomeUnknown, Contradicted, EffectByLostOwner, NothingBegun, Forsaken, HandlerPanicked, OutgoingUnsent,
-		ReconcilerGaveUp, ReconcilerHangs, ReconcilerScanLate,
+		LeaseAbandoned, LeaseLost, OutcomeUnknown, Contradicted, EffectByLostOwner, NothingBegun, Forsaken,
+		HandlerPanicked, OutgoingUnsent, ReconcilerGaveUp, ReconcilerHangs, ReconcilerScanLate,
 	} {
 		t.count.incidents.Add(ctx, 0, t.of(labels{operation: operation, kind: kind}).add...)
 	}
