@@ -77,9 +77,22 @@ func (o *order) join(d *Delivery) *lane {
 	if i < 0 {
 		i, l.line = len(l.line), append(l.line, place{id: d.Message.ID})
 	}
+	for k := i + 1; k < len(l.line) && l.line[i].away(); k++ {
+		if p := l.line[k]; !p.away() && p.here[0].precedes(d, l.line[i].nth) {
+			l.line = slices.Insert(slices.Delete(l.line, k, k+1), i, p)
+			i++
+		}
+	}
 	l.line[i].here = append(l.line[i].here, d)
 	l.running = true
 	return l
+}
+
+// precedes reports whether the source has put d before a message that returns after it was the nth to go back.
+// That counts for more than their places: d may have lost its own, for example because its ack failed.
+func (d *Delivery) precedes(returning *Delivery, nth uint64) bool {
+	sameAnswer := d.Received.Equal(returning.Received) && d.backsBefore == returning.backsBefore
+	return sameAnswer || d.Message.Receives > 1 && d.backsBefore >= nth
 }
 
 func (p place) away() bool { return len(p.here) == 0 }

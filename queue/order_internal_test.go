@@ -41,3 +41,22 @@ func TestMessageWithoutIDDoesNotJumpTheLine(t *testing.T) {
 		t.Error("the newest message is not last in its lane")
 	}
 }
+
+// A message loses its place after a failed ack, or when another worker had it. The source still knows the order.
+func TestMessageThatLostItsPlaceIsNotOvertaken(t *testing.T) {
+	t.Parallel()
+	for _, sameAnswer := range []bool{true, false} {
+		var o order
+		gone, first, second := inGroup("second"), inGroup("first"), inGroup("second")
+		l := o.join(gone)
+		o.back(l, gone, false, 0, time.Time{})
+		if !sameAnswer {
+			first.backsBefore, first.Message.Receives, second.Received = o.backs, 2, time.Unix(1, 0)
+		}
+		o.join(first)
+		o.join(second)
+		if !slices.Equal(l.deliveries(), []*Delivery{first, second}) {
+			t.Errorf("same answer: %v: the second message overtakes the first", sameAnswer)
+		}
+	}
+}
