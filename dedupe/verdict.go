@@ -50,7 +50,7 @@ func Unavailable(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case mayHaveArrived(err):
+	case mayHaveArrived(&unavailableError{err}):
 		return &unavailableError{err}
 	}
 	return &unavailableError{NotCommitted(err)}
@@ -159,6 +159,10 @@ func mayHaveArrived(err error) bool {
 	switch e := err.(type) { //nolint:errorlint // as in classify
 	case *Error:
 		return false
+	case *unavailableError:
+		// This is the error of a call. net/http reports a cut answer as EOF, and a cancellation by its cause.
+		return mayHaveArrived(e.error) ||
+			isAny(e, io.EOF, io.ErrUnexpectedEOF, ErrDraining, ErrLeaseLost, ErrLeaseExpired)
 	case *net.OpError:
 		return e.Op != "dial"
 	case interface{ Unwrap() error }:
@@ -168,6 +172,5 @@ func mayHaveArrived(err error) bool {
 	case interface{ Unwrap() []error }:
 		return slices.ContainsFunc(e.Unwrap(), mayHaveArrived)
 	}
-	return isAny(err, context.DeadlineExceeded, context.Canceled, io.EOF, io.ErrUnexpectedEOF,
-		ErrDraining, ErrLeaseLost, ErrLeaseExpired) // net/http returns the cause of a cancelled context.
+	return isAny(err, context.DeadlineExceeded, context.Canceled)
 }

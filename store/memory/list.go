@@ -46,7 +46,8 @@ func (s *Store) attention(page string, limit int) dedupe.Listing {
 
 func (s *Store) scan(q dedupe.Query) (dedupe.Listing, error) {
 	if q.Segment < 0 || q.Segment >= max(q.Of, 1) {
-		return dedupe.Listing{}, fmt.Errorf("memory: scan: segment %d of %d: count them from 0", q.Segment, max(q.Of, 1))
+		return dedupe.Listing{}, fmt.Errorf("memory: scan: segment %d of %d: count them from 0",
+			q.Segment, max(q.Of, 1))
 	}
 	var found dedupe.Listing
 	s.mu.Lock()
