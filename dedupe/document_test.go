@@ -86,7 +86,7 @@ func TestGuaranteesNameWhatExists(t *testing.T) {
 		t.Fatal(err)
 	}
 	var files []string
-	for _, folder := range []string{".", "reconcile", filepath.Join("..", "adapters", "sqs")} {
+	for _, folder := range []string{".", "reconcile", filepath.Join("..", "consumer"), filepath.Join("..", "adapters", "sqs")} {
 		some, err := filepath.Glob(filepath.Join(folder, "*_test.go"))
 		if err != nil {
 			t.Fatal(err)
