@@ -80,6 +80,10 @@ func (s *simulation) handle(p *process) func(context.Context, *dedupe.Operation,
 		if err := h.meets("between its check and its effect"); err != nil {
 			return receipt{}, err
 		}
+		if s.providerIsOut() {
+			s.note(p.name, key, "finds the provider unavailable")
+			return receipt{}, dedupe.Unavailable(psp.ErrDown)
+		}
 		// A process that was stopped after its last check does not look again.
 		got, err := client.Pay(context.WithoutCancel(ctx), psp.Payment{
 			Key: mark.Key(), Operation: key, Reference: key + " " + req.Fate, Amount: json.Number(strconv.Itoa(req.Amount)),
@@ -96,6 +100,11 @@ func (s *simulation) handle(p *process) func(context.Context, *dedupe.Operation,
 		}
 		return receipt{got.ID}, h.meets("after its effect")
 	}
+}
+
+func (s *simulation) providerIsOut() bool {
+	into := time.Since(s.began) - s.outageAt
+	return s.stormy.Load() && into >= 0 && into < s.outageFor
 }
 
 // write is the handler whose only effect is in the completion's transaction.

@@ -55,6 +55,8 @@ type simulation struct {
 	fifo      *fifo         // what is known of its order, if it is a FIFO queue
 	records   *dynamo.Store // a way to the table on which nothing goes wrong
 
+	outageAt, outageFor time.Duration // of the provider, in every second storm
+
 	stormy atomic.Bool
 	all    sync.WaitGroup // whatever must end before the bubble does
 
@@ -71,7 +73,10 @@ func simulate(t *testing.T, seed uint64, r row, p planted) (h *history) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSimulation(t, seed, r, p)
 		h = s.history
-		defer s.all.Wait()
+		defer func() {
+			s.all.Wait()
+			<-time.After(time.Minute) // The outcome of a handler that outlived its worker is still being written.
+		}()
 		s.run()
 	})
 	return h
@@ -85,6 +90,9 @@ func newSimulation(t *testing.T, seed uint64, r row, plant planted) *simulation 
 	}
 	c := s.dice.about("the weather")
 	s.chance, s.bound = []int{3, 10, 25}[c.IntN(3)], []int{5, 8}[c.IntN(2)]
+	if c.one(2) {
+		s.outageAt, s.outageFor = c.upTo(stormFor/2), c.upTo(stormFor/2)
+	}
 	kind := r.kind
 	if kind == "" {
 		kind = psp.Plain // nobody asks it
