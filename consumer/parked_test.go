@@ -218,3 +218,79 @@ func TestRawHandlerMayWipeTheBodyOfAMessageThatRunsAgain(t *testing.T) {
 		r.wantEmpty()
 	})
 }
+
+func TestSuccessThatBeganBeforeTheOutageCostsOthersNoAttempt(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		o := r.outage(5 * time.Minute)
+		r.answer("slow", 50*time.Second, nil)
+		r.sendMany("slow", 1)
+		defer r.start().stop()
+		elapse(time.Second)
+		r.sendMany("k", 5)
+		o.wantRecovery(5, 50)
+	})
+}
+
+func TestProbesRespectRetryAfter(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.answer("k", 0, dedupe.RetryAfter(dedupe.Unavailable(errPlain), 10*time.Minute))
+		r.sendMany("k", 1)
+		r.work(15 * time.Minute)
+		r.wantRuns("k0", 2)
+	})
+}
+
+func TestDuplicatesDoNotUseUpTheProbes(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.sendMany("done", 5)
+		r.work(time.Second)
+		o := r.outage(61 * time.Second)
+		r.sendMany("k", 10)
+		defer r.start().stop()
+		elapse(61 * time.Second)
+		r.sendMany("done", 5)
+		o.wantRecovery(10, 20)
+	})
+}
+
+func TestProbeWithAnotherErrorCostsNoDelivery(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.outage(time.Hour)
+		r.answer("other", 0, errPlain)
+		r.sendMany("k", 10)
+		w := r.start()
+		defer w.stop()
+		elapse(time.Minute)
+		r.sendMany("other", 1)
+		if elapse(5 * time.Minute); r.ran("other0") == 0 || r.queue.count("nack") != 0 {
+			t.Errorf("got %d runs and %d nacks, want it probed and kept", r.ran("other0"), r.queue.count("nack"))
+		}
+		w.Pause()
+		if elapse(time.Second); w.Health().ProviderErr != nil {
+			t.Error("the worker still reports an outage, although it holds nothing to probe with")
+		}
+	})
+}
+
+func TestOnePoisonedMessageNeverOpensTheBreaker(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.outage(0)
+		r.sendMany("bad", 1)
+		defer r.start().stop()
+		elapse(10*time.Minute + time.Second)
+		r.sendMany("good", 1)
+		elapse(time.Second)
+		r.wantRuns("good0", 1)
+	})
+}
+
+func TestBreakerGetsPastMorePoisonThanItCanSetAside(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.outage(0)
+		r.queue.visibility = time.Hour
+		r.sendMany("bad", 260)
+		r.sendMany("good", 1)
+		r.work(5 * time.Hour)
+		r.wantRuns("good0", 1)
+	})
+}
