@@ -21,14 +21,14 @@ type Browse struct {
 	States []dedupe.State
 	// ClaimedBefore finds those whose last claim was before it. Zero: all.
 	ClaimedBefore time.Time
-	// Unreadable, if not nil, is told of each item that is no record as this package writes it, and so is none that is found: a damaged one, and
-	// what another program wrote. The error is an [ItemError], whose Attribute is "id" of an item that is no operation's. Items of a newer schema are none
-	// of them.
+	// Unreadable, if not nil, is called for each item that Browse skips because it is damaged or another program wrote
+	// it. The error is an [ItemError]; its Attribute is "id" if the item belongs to no operation. Items of a newer
+	// schema are not reported.
 	Unreadable func(id string, err error)
 }
 
-// Browse gives one page of whole records, those that have expired included, without results that are kept apart. It is one Scan call, billed for all that is
-// looked at: half a read unit for each 4 KiB. What changes meanwhile may be missed, or found as it was.
+// Browse returns one page of whole records, including expired ones, without separately stored results. It makes one
+// Scan call, billed at half a read unit per 4 KiB scanned. Records that change meanwhile may be missed or out of date.
 func (s *Store) Browse(ctx context.Context, q Browse) (dedupe.Listing, error) {
 	found, err := s.browse(ctx, q)
 	if err != nil {
@@ -88,7 +88,9 @@ func browsed(it item) (dedupe.Record, error) {
 }
 
 // page is one Scan call of the whole table.
-func (s *Store) page(ctx context.Context, page string, limit int, c condition) (out *dynamodb.ScanOutput, next string, err error) {
+func (s *Store) page(
+	ctx context.Context, page string, limit int, c condition,
+) (out *dynamodb.ScanOutput, next string, err error) {
 	start, err := base64.RawURLEncoding.DecodeString(page)
 	if err != nil {
 		return nil, "", errPage
@@ -113,8 +115,8 @@ func (s *Store) page(ctx context.Context, page string, limit int, c condition) (
 	return out, next, nil
 }
 
-// Size is about how many items the table has, results that are kept apart included: DynamoDB counts them every six hours or so. It takes the permission
-// dynamodb:DescribeTable.
+// Size returns the approximate number of items in the table, including separately stored results. DynamoDB updates the
+// count about every six hours. Size needs the permission dynamodb:DescribeTable.
 func (s *Store) Size(ctx context.Context) (int64, error) {
 	t, err := s.describe(ctx)
 	if err != nil {

@@ -20,7 +20,8 @@ func (s *Store) put(ctx context.Context, in *dynamodb.PutItemInput) error {
 			_, err := s.client.PutItem(ctx, in)
 			return err
 		})
-		if _, met := errors.AsType[*types.TransactionConflictException](err); !met || try == conflictTries || !pause(ctx, try) {
+		_, met := errors.AsType[*types.TransactionConflictException](err)
+		if !met || try == conflictTries || !pause(ctx, try) {
 			return err
 		}
 	}
@@ -78,9 +79,11 @@ func (s *Store) explained(err error) error {
 	case "ResourceNotFoundException":
 		return fmt.Errorf("%w: there is no such table: %s: %w", dedupe.ErrSetup, s.howToSetUp(), err)
 	case "AccessDeniedException", "UnrecognizedClientException", "InvalidSignatureException", "ExpiredTokenException":
-		return fmt.Errorf("the credentials are not accepted, or lack a permission (a store needs dynamodb:GetItem and PutItem, "+
-			"with GroupCommit PartiQLInsert, PartiQLUpdate and BatchGetItem too, a reconciler's Query on the index and Scan on the table; "+
-			"with DescribeTable and DescribeTimeToLive the table is checked at the start): %w", err)
+		return fmt.Errorf(
+			"the credentials are not accepted, or lack a permission (a store needs dynamodb:GetItem and PutItem, "+
+				"with GroupCommit PartiQLInsert, PartiQLUpdate and BatchGetItem too, "+
+				"a reconciler's Query on the index and Scan on the table; "+
+				"with DescribeTable and DescribeTimeToLive the table is checked at the start): %w", err)
 	}
 	return err
 }

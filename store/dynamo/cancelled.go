@@ -21,17 +21,17 @@ const (
 	reasonValidation = "ValidationError"
 )
 
-// CancelledError is a transaction of which nothing was written, and the reason that counts most. It wraps the SDK's error.
+// CancelledError reports a transaction that wrote nothing, with the most important reason. It wraps the SDK's error.
 //
-// It matches [dedupe.ErrRejected] where one of the other writes was refused for good, [dedupe.ErrSetup] where a write can never be
-// accepted as it is made, and neither where the same again may succeed: after a moment for TransactionConflict, after backing off
-// for ThrottlingError and ProvisionedThroughputExceeded.
+// It matches [dedupe.ErrRejected] if one of the application's writes was refused permanently, and [dedupe.ErrSetup] if
+// a write can never be accepted in its present form. It matches neither if a retry may succeed. Retry a
+// TransactionConflict after a moment, and ThrottlingError or ProvisionedThroughputExceeded after a back-off.
 type CancelledError struct {
 	Index   int    // of the write in what was given to SwapWith; -1: the record's own
 	Code    string // as DynamoDB gives it, for example ConditionalCheckFailed
 	Message string
-	// Item is what was stored where a condition failed, if the write asked for it (ReturnValuesOnConditionCheckFailure). It is in
-	// no text: it may be anybody's data.
+	// Item is the stored item that failed a condition, if the write set ReturnValuesOnConditionCheckFailure. The error
+	// text leaves it out, because it may hold private data.
 	Item map[string]types.AttributeValue
 
 	err error

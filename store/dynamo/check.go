@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/internal/ddbtable"
 )
 
-// Check compares the table with what the store needs and names everything that is wrong with it, in one error. Two calls, which take
-// the permissions dynamodb:DescribeTable and dynamodb:DescribeTimeToLive; with GroupCommit a third, which takes dynamodb:PartiQLUpdate.
+// Check verifies that the table suits the store, and lists all problems in one error. It makes two calls, which need
+// dynamodb:DescribeTable and dynamodb:DescribeTimeToLive. With GroupCommit a third call needs dynamodb:PartiQLUpdate.
 func (s *Store) Check(ctx context.Context) error {
 	rep, err := s.inspect(ctx)
 	if ddbtable.Forbidden(err) {
@@ -33,16 +33,20 @@ func (s *Store) Check(ctx context.Context) error {
 	return nil
 }
 
-// statementsWork tries an UPDATE that no item can meet, where updates will be made. An idle worker makes none, so that a server without PartiQL,
-// or a missing permission, would be noticed under load only.
+// statementsWork tries an UPDATE that matches no item, if the store will use PartiQL. An idle worker sends no
+// statements, so a server without PartiQL or a missing permission would otherwise show only under load.
 func (s *Store) statementsWork(ctx context.Context) error {
 	if !s.cfg.GroupCommit {
 		return nil
 	}
-	never := s.statements.of(dedupe.AtRevision("~check"), nil, item{attrID: textValue("~check"), attrSchema: numberValue(dedupe.SchemaVersion)})
+	never := s.statements.of(dedupe.AtRevision("~check"), nil, item{
+		attrID: textValue("~check"), attrSchema: numberValue(dedupe.SchemaVersion),
+	})
 	var answers []types.BatchStatementResponse
 	err := s.call(ctx, func(ctx context.Context) error {
-		out, err := s.client.BatchExecuteStatement(ctx, &dynamodb.BatchExecuteStatementInput{Statements: []types.BatchStatementRequest{never}})
+		out, err := s.client.BatchExecuteStatement(ctx, &dynamodb.BatchExecuteStatementInput{
+			Statements: []types.BatchStatementRequest{never},
+		})
 		if err == nil {
 			answers = out.Responses
 		}
@@ -51,7 +55,8 @@ func (s *Store) statementsWork(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("GroupCommit takes statements of PartiQL: %w", err)
 	}
-	if len(answers) != 1 || answers[0].Error == nil || answers[0].Error.Code != types.BatchStatementErrorCodeEnumConditionalCheckFailed {
+	if len(answers) != 1 || answers[0].Error == nil ||
+		answers[0].Error.Code != types.BatchStatementErrorCodeEnumConditionalCheckFailed {
 		said := "it was accepted"
 		if len(answers) == 1 && answers[0].Error != nil {
 			said = string(answers[0].Error.Code) + ": " + aws.ToString(answers[0].Error.Message)
@@ -59,7 +64,8 @@ func (s *Store) statementsWork(ctx context.Context) error {
 				return fmt.Errorf("GroupCommit cannot be checked now: %s", said)
 			}
 		}
-		return fmt.Errorf("%w: GroupCommit does not work here: an UPDATE of an item that does not exist should fail its condition, but: %s", dedupe.ErrSetup, said)
+		return fmt.Errorf("%w: GroupCommit does not work here: "+
+			"an UPDATE of an item that does not exist should fail its condition, but: %s", dedupe.ErrSetup, said)
 	}
 	return nil
 }
@@ -74,11 +80,12 @@ func transient(code types.BatchStatementErrorCodeEnum) bool {
 }
 
 func (s *Store) unfit(problems []string) error {
-	return s.failed("check", fmt.Errorf("%w: it cannot be used as it is:\n\t%s", dedupe.ErrSetup, strings.Join(problems, "\n\t")))
+	return s.failed("check", fmt.Errorf("%w: it cannot be used as it is:\n\t%s",
+		dedupe.ErrSetup, strings.Join(problems, "\n\t")))
 }
 
-// readable is for a role that may not describe the table: a worker needs to read and write items only, and whoever set the table up
-// has checked it. One that may not even read is told at once, not when the first message comes.
+// readable is the check for a role that may not describe the table. A worker only needs to read and write items, and
+// the table was checked at setup. A role that cannot even read fails now instead of at the first message.
 func (s *Store) readable(ctx context.Context) error {
 	_, err := s.get(ctx, "~check") // no record has this id: those begin with a digit
 	if ddbtable.Forbidden(err) {
@@ -112,7 +119,8 @@ func (s *Store) inspect(ctx context.Context) (Report, error) {
 
 const (
 	warnNoTTL     = "this server has no TTL: expired items stay"
-	problemTTLOff = "its TTL is off, so that expired records stay for ever: Setup switches it on for the attribute " + attrExpiresAt
+	problemTTLOff = "its TTL is off, so that expired records stay for ever: Setup switches it on for the attribute " +
+		attrExpiresAt
 )
 
 func (s *Store) describe(ctx context.Context) (t *types.TableDescription, err error) {
@@ -146,19 +154,22 @@ func checkIndex(t *types.TableDescription, want *dynamodb.CreateTableInput) []st
 	keys := ddbtable.KeysOf(want.GlobalSecondaryIndexes[0].KeySchema, want.AttributeDefinitions)
 	x, ok := attentionIndex(t)
 	if !ok {
-		return []string{fmt.Sprintf("it has no index %s, which lists what needs a person: Setup adds it (keys %s, projection KEYS_ONLY)", AttentionIndex, keys)}
+		return []string{fmt.Sprintf("it has no index %s, which lists what needs a person: "+
+			"Setup adds it (keys %s, projection KEYS_ONLY)", AttentionIndex, keys)}
 	}
 	var problems []string
 	if got := ddbtable.KeysOf(x.KeySchema, t.AttributeDefinitions); got != keys {
-		problems = append(problems, fmt.Sprintf("the keys of its index %s are %s, not %s: delete the index, then Setup adds it", AttentionIndex, got, keys))
+		problems = append(problems, fmt.Sprintf(
+			"the keys of its index %s are %s, not %s: delete the index, then Setup adds it", AttentionIndex, got, keys))
 	}
 	if x.Projection == nil || x.Projection.ProjectionType != types.ProjectionTypeKeysOnly {
 		got := types.ProjectionType("unknown")
 		if x.Projection != nil {
 			got = x.Projection.ProjectionType
 		}
-		problems = append(problems, fmt.Sprintf("the projection of its index %s is %s, not KEYS_ONLY, so that every write of a listed record pays for it: "+
-			"delete the index, then Setup adds it", AttentionIndex, got))
+		problems = append(problems, fmt.Sprintf(
+			"the projection of its index %s is %s, not KEYS_ONLY, so that every write of a listed record pays for it: "+
+				"delete the index, then Setup adds it", AttentionIndex, got))
 	}
 	return problems
 }
@@ -178,7 +189,8 @@ func checkTTL(d *types.TimeToLiveDescription) []string {
 	case ttlIs(d, types.TimeToLiveStatusDisabled, types.TimeToLiveStatusDisabling):
 		return []string{problemTTLOff}
 	case aws.ToString(d.AttributeName) != attrExpiresAt:
-		return []string{fmt.Sprintf("its TTL is on the attribute %s, not %s: what that says would be deleted, and expired records not",
+		return []string{fmt.Sprintf(
+			"its TTL is on the attribute %s, not %s: what that says would be deleted, and expired records not",
 			aws.ToString(d.AttributeName), attrExpiresAt)}
 	}
 	return nil

@@ -8,9 +8,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 )
 
-// clock compares this machine's clock with the Date header of answers. One answer gives bounds: it was made during the call, and
-// somewhere in the second that Date names. The estimate is moved into the bounds of each answer and no further, so that
-// answers in a row narrow it down, and a slow one, of which little is known, never makes a good clock look bad.
+// clock compares this machine's clock with the Date header of responses. Each response bounds the offset: it was made
+// during the call, within the second that Date names. The estimate moves only as far as these bounds require. So
+// successive responses narrow it down, and a slow response never makes a good clock look bad.
 type clock struct {
 	mu    sync.Mutex
 	ahead time.Duration

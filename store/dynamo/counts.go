@@ -1,7 +1,7 @@
 package dynamo
 
-// Batches counts the calls that write records together, and the records in them, since the store was made; none where each write is a call of its
-// own. It may be called at any time, from any goroutine.
+// Batches counts the batched write calls and the records in them since the store was created. Both are zero if every
+// write is its own call. It is safe for concurrent use.
 func (s *Store) Batches() (calls, writes int64) {
 	if s.writes == nil {
 		return 0, 0

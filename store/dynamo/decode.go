@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// ItemError is returned for an item that is not as this package writes it. Such an item is never taken for absent and never handed
-// out in part. It names the attribute, not its value: that may be anybody's data.
+// ItemError reports an item that is not in this package's format. The store never treats such an item as absent and
+// never returns part of it. The error names the attribute but not its value, which may be private.
 type ItemError struct {
 	Attribute string
 	Problem   string
@@ -110,8 +110,8 @@ func (d *decoder) expiry() time.Time {
 	return time.Unix(n, 0).UTC()
 }
 
-// decode reads an item back. If its result is apart, Result has what the record itself says of it, and the note of where the rest is. A
-// newer schema comes first: nothing else of such an item can be judged.
+// decode turns an item into a record. For a separately stored result, Result holds only the record's own fields and the
+// pointer. The schema is checked first, because nothing else in an item of a newer schema can be interpreted.
 func decode(key dedupe.Key, it item) (rec dedupe.Record, err error) {
 	d := &decoder{item: it}
 	schema := int(d.number(attrSchema))
@@ -119,7 +119,8 @@ func decode(key dedupe.Key, it item) (rec dedupe.Record, err error) {
 	case d.err != nil:
 		return dedupe.Record{}, d.err
 	case schema > dedupe.SchemaVersion:
-		return dedupe.Record{}, fmt.Errorf("%w: it has schema %d, this program knows %d", dedupe.ErrNewerSchema, schema, dedupe.SchemaVersion)
+		return dedupe.Record{}, fmt.Errorf("%w: it has schema %d, this program knows %d",
+			dedupe.ErrNewerSchema, schema, dedupe.SchemaVersion)
 	}
 	if _, ok := it[attrSchema]; !ok {
 		d.fail(attrSchema, "is missing: it was not written by this library")
@@ -131,13 +132,15 @@ func decode(key dedupe.Key, it item) (rec dedupe.Record, err error) {
 	rec = dedupe.Record{
 		Schema: schema, Key: key, Fingerprint: d.text(attrFingerprint), State: d.state(), Mode: d.mode(),
 		Transactional: d.flag(attrTransactional), Revision: d.text(attrRevision), Owner: d.text(attrOwner),
-		Fence: d.number(attrFence), Attempt: int(d.number(attrAttempt)), Trace: d.text(attrTrace), Generation: int(d.number(attrGeneration)),
+		Fence: d.number(attrFence), Attempt: int(d.number(attrAttempt)),
+		Trace: d.text(attrTrace), Generation: int(d.number(attrGeneration)),
 		KeyEpoch: int(d.number(attrKeyEpoch)), ExhaustedBy: d.text(attrExhaustedBy),
 		ReplyEpoch: int(d.number(attrReplyEpoch)), Marks: d.marks(), Reason: d.text(attrReason),
 		LockedUntil: d.millis(attrLockedUntil), OwnerWroteAt: d.millis(attrOwnerWroteAt),
 		TakenBy: d.text(attrTakenBy), TakenUntil: d.millis(attrTakenUntil), Questions: int(d.number(attrAsks)),
 		Outgoing: int(d.number(attrOutgoing)), DispatchedAt: d.millis(attrDispatchedAt),
-		Window: time.Duration(d.number(attrWindow)) * time.Millisecond, MayHaveEffect: d.flag(attrDoubtful), NeedsAttention: d.troubled(),
+		Window:        time.Duration(d.number(attrWindow)) * time.Millisecond,
+		MayHaveEffect: d.flag(attrDoubtful), NeedsAttention: d.troubled(),
 		AttentionAt: d.millis(attrAttentionAt), FirstAttemptAt: d.millis(attrFirstAttempt),
 		CreatedAt: d.millis(attrCreatedAt), ClaimedAt: d.millis(attrClaimedAt), ExpiresAt: d.expiry(),
 	}
@@ -199,7 +202,9 @@ func (d *decoder) marks() []dedupe.Mark {
 			return nil
 		}
 		one := &decoder{item: m.Value}
-		marks = append(marks, dedupe.Mark{Step: one.text(markStep), At: one.millis(markAt), Undone: one.flag(markUndone)})
+		marks = append(marks, dedupe.Mark{
+			Step: one.text(markStep), At: one.millis(markAt), Undone: one.flag(markUndone),
+		})
 		if one.err != nil {
 			d.fail(attrMarks, "holds a mark that cannot be read")
 		}

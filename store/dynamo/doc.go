@@ -7,78 +7,92 @@
 //
 // # Calls
 //
-// A Swap is one PutItem with a condition: the revision is the expected one, or the item does not exist or has expired
-// (attribute_not_exists(id) OR expires_at <= :t). A refused one brings the item with it
-// (ReturnValuesOnConditionCheckFailure); where a server brings none, and has not brought any before, one consistent GetItem
-// follows. A Load is one consistent GetItem.
+// A Load is one consistent GetItem. A Swap is one conditional PutItem. It requires either the expected revision, or a
+// missing or expired item (attribute_not_exists(id) OR expires_at <= :t). A refusal returns the stored item
+// (ReturnValuesOnConditionCheckFailure). On a server that has never returned one, a consistent GetItem follows.
 //
-// The SDK repeats failed calls, three tries in all by default (see [Config]). Of a put whose first try landed although its answer was
-// lost, the repeat is refused by that first try: the store returns it as the conflict that it is, with the caller's own revision
-// in it, by which the ledger recognises its success.
+// The SDK retries failed calls, up to three attempts by default (see [Config]). If a put was stored but its response
+// was lost, the retry is refused. The store returns a conflict that holds the caller's own revision, and the ledger
+// recognises this as success.
 //
 // # Group commit
 //
-// With [Config].GroupCommit the writes of concurrent callers share calls: one BatchExecuteStatement takes up to 25 records. A write that finds fewer
-// than four others under way leaves at once, as without; beyond that writes wait for company, for two milliseconds at most, or longer while sixteen calls are
-// under way. The contract, the units and the items are the same, but that a duplicate which lost in a batch costs a read unit beside its write unit: a refused INSERT does not
-// bring the item. What a batch leaves open is decided by the plain put. [Config].ReadFirst is for messages that are mostly duplicates, with or without it.
+// With [Config].GroupCommit, concurrent writes share a BatchExecuteStatement call of up to 25 records. A write is sent
+// at once if fewer than four others are in flight. Otherwise it waits up to two milliseconds for more writes, or longer
+// while sixteen calls are in flight. If a batch leaves a write's outcome unclear, a plain put decides it.
 //
-// What is proved where: the suite of package storetest, linearizability included, passes on awstest and on ministack, and on awstest also with lost
-// answers, throttled statements and refusals in part. On AWS nothing is proved until you run make verify-aws in your region: docs/aws-facts.md lists what is relied on, A141 to A151.
-// moto's PartiQL is not sufficient, and dynalite has none.
+// The contract, the items and the billed units stay the same, with one exception. A duplicate that loses in a batch
+// also costs a read unit, because a refused INSERT does not return the item. If most messages are duplicates, set
+// [Config].ReadFirst, with or without GroupCommit.
+//
+// The storetest suite, including linearizability, passes on awstest and ministack. On awstest it also passes with lost
+// responses, throttled statements and partial refusals. Nothing is proved on AWS until you run make verify-aws in your
+// region; docs/aws-facts.md lists the assumptions as A141 to A151. moto's PartiQL is not sufficient, and dynalite has
+// none.
 //
 // # Transactions
 //
-// [Store.SwapWith] writes a record together with writes of the application's own, to other tables, in one TransactWriteItems: for
-// handlers whose effect is a write to DynamoDB. Its ClientRequestToken is made from the record's revision, so that every repeat
-// of one write has the same; DynamoDB remembers it for ten minutes, and a repeat after that is refused by its own revision.
+// [Store.SwapWith] is for handlers whose effect is a write to DynamoDB. One TransactWriteItems call stores the record
+// and the application's writes to other tables. The ClientRequestToken comes from the record's revision, so all retries
+// share it. DynamoDB remembers the token for ten minutes. A later retry conflicts with its own revision.
 //
-// Of a cancelled one the record's own entry is looked at first: only if its condition failed is it a conflict. That another write
-// was refused is believed when the record, read consistently, still is as expected: an earlier try may have landed, and
-// its effect be what refuses the repeat. The rest is told apart by code: see [CancelledError]. A write of a record that meets a
-// transaction is tried again a few times, within a second.
+// A cancelled transaction is a conflict only if the record's own condition failed. If another write was refused, an
+// earlier attempt may have succeeded and caused that refusal. So the store reports it only if a consistent read shows
+// the record unchanged. For other reasons see [CancelledError]. A record write that collides with a transaction is
+// retried a few times within a second.
 //
 // # Errors
 //
-// Only a condition of the record's own that failed is a conflict. Throttling, and a server that fails or does not answer, come back
-// as they are once the SDK's tries are over: the ledger and package consumer back off. What only a person can mend wraps
-// [dedupe.ErrSetup]: a missing table, or one with other keys. An item that can never be stored wraps [dedupe.ErrTooLarge].
+// Only a failed condition on the record is a conflict. Throttling, server errors and timeouts are returned as they are
+// after the SDK's last attempt; the ledger and package consumer then back off. Errors that need a person, such as a
+// missing table or wrong table keys, wrap [dedupe.ErrSetup]. An item that can never be stored gives
+// [dedupe.ErrTooLarge].
 //
 // # Items
 //
-// One item for each operation, whose partition key is different for every operation: no tenant or handler is a hot partition.
-// item.go lists the attributes. Times are milliseconds since 1970, but for expires_at: seconds, so that it can be the table's TTL
-// attribute. TTL deletes hours or days late and only tidies up; the condition decides. An item that this package would not have
-// written, for example with an expires_at in milliseconds, is an error that names the attribute (an [*ItemError]) for whoever
-// claims its key or reads it, until somebody mends it. An item of a newer schema is left alone, even after it has expired.
+// Each operation has one item with its own partition key, so no tenant or handler becomes a hot partition. item.go
+// lists the attributes. Times are milliseconds since 1970. Only expires_at is in seconds, because it is the TTL
+// attribute. TTL deletes hours or days late and only cleans up; the write condition decides whether a record has
+// expired.
 //
-// Duplicates are billed by the size of the item that refuses them, so that one stays small: a result is inside only while the whole
-// item is within 1,024 bytes by DynamoDB's size rules. Of a larger one headers, body and messages go to an item of their own, one put before the
-// completion's. It is read by [Store.FetchResult] alone, so that a duplicate costs the same whatever the result's size. Its id begins with r,
-// where a record's begins with a digit, and holds the owner's token; the record holds that id and a digest. Both have one expires_at. If the
-// other item is missing, or is not the one that was written, what is fetched is marked Unavailable. Where the pointer to it would save no
-// unit, as with very long keys, a result stays inside. [Store.FindResult] finds what a worker had written that died before its completion.
-// Results of answers, of a reconciler or an operator, have ids which it does not look at.
+// A malformed item, for example with expires_at in milliseconds, fails every claim and read of its key until someone
+// repairs it. The [*ItemError] names the attribute. An item of a newer schema is left alone, even after it has expired.
+//
+// A duplicate is billed by the size of the item that refuses it, so the store keeps that item small. A result stays in
+// the record only if the whole item fits in 1,024 bytes by DynamoDB's size rules, or if a pointer would save no unit,
+// as with very long keys. Otherwise the headers, body and messages go to a separate item, which is put before the
+// completion. Only [Store.FetchResult] reads it, so a duplicate costs the same for any result size.
+//
+// The separate item's id begins with r and holds the owner's token; a record's id begins with a digit. The record holds
+// that id and a digest, and both items share one expires_at. If the separate item is missing or does not match the
+// digest, the fetched result is marked Unavailable.
+//
+// [Store.FindResult] finds the result of a worker that died before it completed the record. It ignores results from
+// reconcilers and operators, which have other ids.
 //
 // # Records that need attention
 //
-// The index named [AttentionIndex] holds the keys of troubled records only: the attribute attention_shard exists in those alone. A
-// write pays for the index when a record becomes troubled, when it ceases to be, and when its attention_at changes meanwhile. A scan of it
-// costs nothing else and shows the ids and since when each needs attention, as [Store.List] does by sixteen queries:
+// The index [AttentionIndex] holds only the keys of records that need attention, because only they have the attribute
+// attention_shard. A write pays for the index when a record enters it, leaves it, or changes its attention_at while in
+// it. [Store.List] reads the index with sixteen queries. You can also scan just the index, to see the ids and since
+// when each has needed attention:
 //
 //	aws dynamodb scan --table-name claimonce --index-name attention
 //
-// An id is length, tenant, length, operation and ID: "4:acme6:refundK1" is the key K1 of refund of acme. [dedupe.ParseStoreID] makes a key of
-// it; [dedupe.Ledger.Load] of that key and operator.Resolve settle it. Records in progress whose worker and message are both gone are not in the index: [Store.List]
-// finds them, which reads the whole table. Package reconcile does both.
+// An id is length, tenant, length, operation and ID: "4:acme6:refundK1" is key K1 of operation refund for tenant acme.
+// To resolve a record, pass its id to [dedupe.ParseStoreID], then call [dedupe.Ledger.Load] and operator.Resolve.
+//
+// The index lacks in-progress records whose worker and message are both gone. [Store.List] finds those by reading the
+// whole table. Package reconcile searches both ways.
 //
 // # Several ledgers on one table
 //
-// Whoever writes to a table, a consumer, a reconciler in a process of its own, or an operator's tool, is to have a ledger with the same Codec,
-// Blobs, Sender and Window. A record remembers the Window of the ledger that claimed it, so that a shorter one no longer cuts it
-// short. Of the rest it remembers nothing that would help: the ledger of an operator without the Codec stores an answer as plain text,
-// which ledgers with the Codec refuse. One without Blobs leaves out what is larger than MaxResult
-// and cannot give what is there, one without the Sender sends none.
+// Give every ledger that writes to a table the same Codec, Blobs, Sender and Window. That includes consumers, separate
+// reconcilers and operators' tools. A record remembers the Window it was claimed with, so a shorter one cannot cut it
+// short. The other settings have no such protection:
+//   - A ledger without the Codec stores results as plain text, which ledgers with the Codec refuse.
+//   - A ledger without Blobs omits results larger than MaxResult and cannot read existing blobs.
+//   - A ledger without the Sender sends no messages.
 //
 // # Clock
 //
@@ -86,9 +100,11 @@
 //
 // # Permissions
 //
-// A worker needs dynamodb:GetItem and dynamodb:PutItem on the table, for transactions too; each write beside the record needs its own
-// permission, for example dynamodb:UpdateItem or dynamodb:ConditionCheckItem. GroupCommit takes dynamodb:PartiQLInsert, dynamodb:PartiQLUpdate and
-// dynamodb:BatchGetItem besides. A reconciler needs dynamodb:Query on the table's index and
-// dynamodb:Scan on the table besides. With dynamodb:DescribeTable and dynamodb:DescribeTimeToLive the
-// table is checked when a worker starts; [Setup] needs dynamodb:CreateTable, UpdateTable and UpdateTimeToLive besides.
+// Grant these permissions:
+//   - A worker needs dynamodb:GetItem and dynamodb:PutItem on the table, also for transactions.
+//   - Each other write in a transaction needs its own, such as dynamodb:UpdateItem or dynamodb:ConditionCheckItem.
+//   - GroupCommit also needs dynamodb:PartiQLInsert, dynamodb:PartiQLUpdate and dynamodb:BatchGetItem.
+//   - A reconciler also needs dynamodb:Query on the index and dynamodb:Scan on the table.
+//   - With dynamodb:DescribeTable and dynamodb:DescribeTimeToLive, a worker checks the table when it starts.
+//   - [Setup] also needs dynamodb:CreateTable, UpdateTable and UpdateTimeToLive.
 package dynamo

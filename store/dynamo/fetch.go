@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// FetchResult implements [dedupe.ResultFetcher]: one consistent read of the part, which costs by its size. One that is gone, or is not the one
-// that was written, is said to be unavailable: the operation is completed all the same.
+// FetchResult implements [dedupe.ResultFetcher] with one consistent read, billed by the result's size. A result that is
+// missing or has changed is marked unavailable. The operation stays completed.
 func (s *Store) FetchResult(ctx context.Context, rec dedupe.Record) (dedupe.Result, error) {
 	res, err := s.fetch(ctx, rec)
 	if err != nil {
@@ -43,11 +43,11 @@ func (s *Store) fetch(ctx context.Context, rec dedupe.Record) (dedupe.Result, er
 	return res, nil
 }
 
-// FindResult implements [dedupe.ResultFinder]: one consistent read. It finds what a plain Swap had put before its record. A result that was
-// in one transaction with its record proves nothing alone and is never found: it was written with the record, or not at all.
+// FindResult implements [dedupe.ResultFinder] with one consistent read. It finds a result that a plain Swap stored
+// before its record. It never finds a transaction's result, which is written with the record or not at all.
 //
-// Nor is that of an answer which a reconciler or an operator gave: where its record was refused, the answer is void, and what is left of it
-// must not settle the operation after all. It is under an id of its own: see putPart.
+// It never finds a reconciler's or an operator's result either. If their record write was refused, the leftover result
+// must not resolve the operation, so it is stored under another id.
 func (s *Store) FindResult(ctx context.Context, rec dedupe.Record) (dedupe.Result, bool, error) {
 	if err := storable(rec.Key); err != nil {
 		return dedupe.Result{}, false, s.failed("look for a result in", err)
@@ -86,8 +86,8 @@ func resultOf(it item) (res dedupe.Result, ok bool) {
 	return *r, true
 }
 
-// ready puts what the record points to before the record itself, which must never point to a result that is not there. After a crash in
-// between, the part alone shows that the handler returned without an error.
+// ready stores a separate result before its record, so that a record never points to a missing result. After a crash in
+// between, the part alone shows that the handler succeeded.
 func (s *Store) ready(ctx context.Context, expect dedupe.Expect, next dedupe.Record, record, part item) error {
 	switch {
 	case part != nil:
@@ -98,18 +98,24 @@ func (s *Store) ready(ctx context.Context, expect dedupe.Expect, next dedupe.Rec
 	return nil
 }
 
-// putPart writes a part under its owner's id if its owner writes it, and under one of its own otherwise, or if the owner's has another
-// result already.
+// putPart writes a part under the owner's id. It uses the part's own id instead if the writer is not the owner, or if
+// the owner's id already holds another result.
 //
-// The race that this is for: the owner, whose lease is over, reports its result, while a reconciler settles the same record with what the
-// provider told. Both put a part under one owner token, then one of the two records wins. Were the second part to replace the first, the
-// winner's record could point to the loser's result. So the put takes the place only if nothing stands there, or the same result does,
-// as it does when a try is repeated: which result a pointer means is never changed.
+// This guards against a race. An owner whose lease has ended reports its result while a reconciler resolves the same
+// record. Both put a part under one owner token, and then one record write wins. If one part could replace the other,
+// the winner's record could point to the loser's result. So a put succeeds only if the id is free or, on a retry, holds
+// the same result.
 func (s *Store) putPart(ctx context.Context, expect dedupe.Expect, next dedupe.Record, record, part item) error {
 	digest := digestOf(*next.Result)
-	w := placing{part: part, digest: digest, sent: !next.DispatchedAt.IsZero(), unsent: next.Undispatched() && next.Generation == 0}
+	w := placing{
+		part:   part,
+		digest: digest,
+		sent:   !next.DispatchedAt.IsZero(),
+		unsent: next.Undispatched() && next.Generation == 0,
+	}
 	if expect.FromOwner() || w.sent {
-		w.stands = !expect.FromOwner() // what was sent had been put before: where the owner put it, or else under the other id
+		// A part with sent messages already exists, under the owner's id or its own.
+		w.stands = !expect.FromOwner()
 		if done, err := s.take(ctx, w); err != nil || done {
 			return err
 		}
@@ -128,13 +134,13 @@ type placing struct {
 	part   item
 	digest []byte
 	stands bool // only in the place of the same result, not where nothing is
-	// sent: the messages in it were sent. Until then, while it is unsent, neither record nor part expires; from then on both do, or the part
-	// would stay for ever.
+	// sent means that the part's messages were sent. While they are unsent, neither record nor part expires. Afterwards
+	// both must, or the part would stay forever.
 	sent, unsent bool
 }
 
-// take is one put. done is false if another result is there, and then nothing is written. A repeat may move the expiry, but never to an
-// earlier time: an older try of the same completion, late on its way, must not make the part expire before its record.
+// take makes one put. If another result is there, it writes nothing and done is false. A retry may only extend the
+// expiry, so that a delayed older attempt cannot make the part expire before its record.
 func (s *Store) take(ctx context.Context, w placing) (done bool, err error) {
 	c := condition{
 		expression: "#digest = :digest",
@@ -175,8 +181,8 @@ func (s *Store) take(ctx context.Context, w placing) (done bool, err error) {
 	return bytes.Equal(there, w.digest), nil
 }
 
-// prolong lets a part live as long as the record that keeps it: one that is settled long after its owner died, with what the owner had
-// written, expires later than that, and one whose messages are sent expires at last. A part that is gone is left so; whoever fetches it is told.
+// prolong gives a part its record's expiry. That expiry changes when a record is resolved with its long-dead owner's
+// result, or when its messages have been sent. A missing part stays missing; FetchResult reports it.
 func (s *Store) prolong(ctx context.Context, next dedupe.Record) error {
 	where, err := pointerOf(next.Result.Apart)
 	if err != nil {

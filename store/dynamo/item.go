@@ -12,9 +12,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// Attributes of a record's item. What is unset is left out, so that items stay small. Times are N, milliseconds since 1970, but for
-// expires_at. Once released, a name is never given another meaning: two versions of the program read each other's items during
-// every rolling deploy. testdata/schema1 holds items of this version for ever.
+// Attributes of a record's item. Unset ones are left out to keep items small. Times are N, in milliseconds since 1970,
+// except for expires_at. Never change the meaning of a released name: two versions read each other's items during every
+// rolling deploy. testdata/schema1 keeps items of this version forever.
 const (
 	attrID            = "id"     // S, the partition key: dedupe.Key.StoreID, which begins with a digit
 	attrSchema        = "schema" // N, always there: the conditions of writes compare it
@@ -59,15 +59,16 @@ const (
 	markStep, markAt, markUndone = "step", "at", "undone"
 )
 
-// shards: few values of an index's partition key would throttle the table's own writes when many records become troubled at once.
+// shards spreads the index's partition key. Too few values would throttle the table's own writes when many records need
+// attention at once.
 const shards = 16
 
-// latestExpiry is the year 5138. A larger number of seconds is a time in milliseconds: honoured, it would keep the key for millennia.
+// latestExpiry is the year 5138. A larger value must be in milliseconds, and would keep the key for millennia.
 const latestExpiry = 100_000_000_000
 
 type item = map[string]types.AttributeValue
 
-// encoder leaves out what is unset. Its values lie side by side, since one by one they were most of what a write allocates here.
+// encoder leaves out unset values. It allocates values together, because singly they dominated a write's allocations.
 type encoder struct {
 	item
 
@@ -86,8 +87,8 @@ func (e *encoder) text(name, v string) {
 	}
 }
 
-// textValue keeps what is no UTF-8 as bytes: the SDK would write U+FFFD in their place without a word, and a header or the text of
-// an error may hold anything.
+// textValue stores invalid UTF-8 as bytes, because the SDK would silently replace it with U+FFFD. Headers and error
+// texts may hold anything.
 func textValue(v string) types.AttributeValue {
 	if !utf8.ValidString(v) {
 		return &types.AttributeValueMemberB{Value: []byte(v)}
@@ -125,7 +126,8 @@ func (e *encoder) millis(name string, t time.Time) {
 // encode makes the item of a record, without its result.
 func encode(rec dedupe.Record) (item, error) {
 	e := encoder{ // what grows costs more than the call's own bookkeeping
-		item: make(item, 24), texts: make([]types.AttributeValueMemberS, 0, 12), numbers: make([]types.AttributeValueMemberN, 0, 12),
+		item: make(item, 24), texts: make([]types.AttributeValueMemberS, 0, 12),
+		numbers: make([]types.AttributeValueMemberN, 0, 12),
 	}
 	if err := e.identity(rec); err != nil {
 		return nil, err

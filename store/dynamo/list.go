@@ -92,7 +92,9 @@ func troublePage(page string) (shard uint32, start item, err error) {
 	if !ok || err != nil || derr != nil {
 		return 0, nil, errPage
 	}
-	return uint32(n), item{attrShard: textValue(name), attrAttentionAt: numberValue(millis), attrID: textValue(string(raw))}, nil
+	return uint32(n), item{
+		attrShard: textValue(name), attrAttentionAt: numberValue(millis), attrID: textValue(string(raw)),
+	}, nil
 }
 
 // nextTrouble goes on in the same shard, else with the next one.
@@ -104,7 +106,8 @@ func nextTrouble(shard uint32, last item) string {
 		return shardName(shard + 1)
 	}
 	d := &decoder{item: last}
-	return fmt.Sprintf("%s.%d.%s", shardName(shard), d.number(attrAttentionAt), base64.RawURLEncoding.EncodeToString([]byte(d.text(attrID))))
+	return fmt.Sprintf("%s.%d.%s", shardName(shard), d.number(attrAttentionAt),
+		base64.RawURLEncoding.EncodeToString([]byte(d.text(attrID))))
 }
 
 func (s *Store) scan(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
@@ -114,14 +117,16 @@ func (s *Store) scan(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 	case err != nil:
 		return dedupe.Listing{}, errPage
 	case q.Segment < 0 || q.Segment >= of || of > 1_000_000:
-		return dedupe.Listing{}, fmt.Errorf("segment %d of %d: count them from 0, and take at most 1,000,000", q.Segment, of)
+		return dedupe.Listing{}, fmt.Errorf("segment %d of %d: count them from 0, and take at most 1,000,000",
+			q.Segment, of)
 	}
 	f := filterOf(q)
 	if f.expression == "" {
 		return dedupe.Listing{}, nil // nothing is asked for
 	}
 	in := &dynamodb.ScanInput{
-		TableName: &s.table, Segment: aws.Int32(int32(q.Segment)), TotalSegments: aws.Int32(int32(of)), Limit: limitOf(q.Limit), //nolint:gosec // bounded above
+		TableName: &s.table, Limit: limitOf(q.Limit),
+		Segment: aws.Int32(int32(q.Segment)), TotalSegments: aws.Int32(int32(of)), //nolint:gosec // bounded above
 		FilterExpression: &f.expression, ExpressionAttributeNames: f.names, ExpressionAttributeValues: f.values,
 		ProjectionExpression: aws.String(strings.Join(scanned(), ", ")),
 	}
@@ -146,9 +151,11 @@ func limitOf(n int) *int32 {
 	return aws.Int32(int32(min(n, 1_000_000)))
 }
 
-// scanned are the attributes that [dedupe.Listing] promises, and what tells an item of ours. "state" is a reserved word.
+// scanned lists the attributes that [dedupe.Listing] promises or that identify our items. "state" is a reserved word.
 func scanned() []string {
-	return []string{attrID, "#schema", "#state", attrLockedUntil, attrTroubled, attrAttentionAt, attrOutgoing, attrDispatchedAt}
+	return []string{
+		attrID, "#schema", "#state", attrLockedUntil, attrTroubled, attrAttentionAt, attrOutgoing, attrDispatchedAt,
+	}
 }
 
 // filterOf is [dedupe.Query.Finds] as an expression. It saves what goes over the line, not what is read.
@@ -160,11 +167,13 @@ func filterOf(q dedupe.Query) condition {
 		c.values[":"+name] = textValue(state.String())
 	}
 	if !q.LockedBefore.IsZero() {
-		add(dedupe.StateInProgress, "running", "(attribute_not_exists("+attrLockedUntil+") OR "+attrLockedUntil+" < :locked)")
+		add(dedupe.StateInProgress, "running",
+			"(attribute_not_exists("+attrLockedUntil+") OR "+attrLockedUntil+" < :locked)")
 		c.values[":locked"] = numberValue(millisUp(q.LockedBefore))
 	}
 	if !q.WaitingSince.IsZero() {
-		add(dedupe.StateReleased, "released", "attribute_not_exists("+attrTroubled+") AND "+attrAttentionAt+" < :waiting")
+		add(dedupe.StateReleased, "released",
+			"attribute_not_exists("+attrTroubled+") AND "+attrAttentionAt+" < :waiting")
 		c.values[":waiting"] = numberValue(millisUp(q.WaitingSince))
 	}
 	if q.Undispatched {
@@ -189,8 +198,10 @@ func listed(q dedupe.Query, out *dynamodb.ScanOutput) dedupe.Listing {
 		d := &decoder{item: it}
 		key, err := dedupe.ParseStoreID(d.text(attrID))
 		rec := dedupe.Record{
-			Schema: int(d.number(attrSchema)), Key: key, State: d.state(), LockedUntil: d.millis(attrLockedUntil), NeedsAttention: d.troubled(),
-			AttentionAt: d.millis(attrAttentionAt), Outgoing: int(d.number(attrOutgoing)), DispatchedAt: d.millis(attrDispatchedAt),
+			Schema: int(d.number(attrSchema)), Key: key, State: d.state(),
+			LockedUntil: d.millis(attrLockedUntil), NeedsAttention: d.troubled(),
+			AttentionAt: d.millis(attrAttentionAt), Outgoing: int(d.number(attrOutgoing)),
+			DispatchedAt: d.millis(attrDispatchedAt),
 		}
 		if err == nil && d.err == nil && q.Finds(rec) { // what cannot be read is told to whoever loads it
 			found.Records = append(found.Records, rec)

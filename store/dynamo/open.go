@@ -12,9 +12,11 @@ import (
 	"github.com/claimonce/claimonce/internal/ddbtable"
 )
 
-// Open uses a table with the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on) and looks at it once, by
-// DescribeTable, or where that is not allowed by reading an item: an error says what is missing and what to do, and wraps [dedupe.ErrSetup] where only a person can mend it. opts change how that
-// environment is read. For other settings see [New].
+// Open opens a table using the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on). opts change how
+// the environment is read. For other settings see [New].
+//
+// Open checks the table once with DescribeTable, or by reading an item if that is denied. Its error says what is
+// missing and what to do, and wraps [dedupe.ErrSetup] if only a person can fix it.
 func Open(ctx context.Context, table string, opts ...func(*config.LoadOptions) error) (*Store, error) {
 	cfg, _, err := awsenv.Load(ctx, "DYNAMODB", opts...)
 	if err != nil && ctx.Err() == nil {

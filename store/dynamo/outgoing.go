@@ -25,7 +25,8 @@ const (
 
 // outMembers are all that are known here.
 var outMembers = map[string]bool{ //nolint:gochecknoglobals // never written
-	outTo: true, outKey: true, outGroup: true, outAttributes: true, outBody: true, outID: true, outEncoding: true, outSize: true, outCreatedAt: true,
+	outTo: true, outKey: true, outGroup: true, outAttributes: true, outBody: true,
+	outID: true, outEncoding: true, outSize: true, outCreatedAt: true,
 }
 
 func (e *encoder) outgoing(name string, messages []dedupe.Outgoing) {
@@ -69,8 +70,10 @@ func (d *decoder) outgoing(name string) []dedupe.Outgoing {
 		in := &decoder{item: m.Value}
 		in.onlyKnown("message", outMembers)
 		messages = append(messages, dedupe.Outgoing{
-			To: in.text(outTo), Key: in.text(outKey), Group: in.text(outGroup), Attributes: in.pairs(outAttributes), Body: in.bytes(outBody),
-			ID: in.text(outID), Encoding: in.text(outEncoding), Size: int(in.number(outSize)), CreatedAt: in.millis(outCreatedAt),
+			To: in.text(outTo), Key: in.text(outKey), Group: in.text(outGroup),
+			Attributes: in.pairs(outAttributes), Body: in.bytes(outBody),
+			ID: in.text(outID), Encoding: in.text(outEncoding),
+			Size: int(in.number(outSize)), CreatedAt: in.millis(outCreatedAt),
 		})
 		if d.under(name, in) {
 			return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// attrDigest is B, of a part: the same as the member digest of the record's result. It is what a put of a part compares.
+// attrDigest (type B) holds a part's digest, the same as in the record's result. The put of a part compares it.
 const attrDigest = "digest"
 
 const (
@@ -64,14 +64,14 @@ func (d *decoder) pointer() *pointer {
 	return &pointer{id: id, digest: d.bytes(resDigest)}
 }
 
-// ownerID is the id of a result apart. No record's id begins with r or q, and the owner's token is delimited. It can be made of a record that
-// points to nothing yet: that is how [Store.FindResult] finds what its owner had written.
+// ownerID is the id of the owner's separate result. It cannot collide: no record's id begins with r or q, and the
+// owner's token is delimited. It needs no pointer in the record, so [Store.FindResult] can find a dead owner's result.
 //
 // With the owner's token a former owner who wakes up late cannot replace what its successor's completion points to.
 func ownerID(rec dedupe.Record) string { return ownerText(rec) + rec.Key.StoreID() }
 
-// ownerText is the token with its length. An id is text: a token that is no UTF-8, which the ledger never makes, is written otherwise, under
-// another first letter.
+// ownerText is the token with its length. An id must be text, so a token that is not UTF-8 is encoded and gets another
+// first letter. The ledger never makes such tokens.
 func ownerText(rec dedupe.Record) string {
 	kind, owner := "r", rec.Owner
 	if !utf8.ValidString(owner) {
@@ -80,8 +80,9 @@ func ownerText(rec dedupe.Record) string {
 	return kind + strconv.Itoa(len(owner)) + ":" + owner
 }
 
-// partID is the id of a result that somebody else than the owner wrote, a reconciler or an operator, or of another one of the same owner. With
-// the digest neither replaces the other, and what was written so is never taken for what a handler returned. It never is an [ownerID]: base64 has no colon, and a record's id has one within its first four characters.
+// partID is the id of a reconciler's or an operator's result, or of an owner's second one. The digest keeps them from
+// replacing each other or being mistaken for the handler's result. It never equals an [ownerID]: base64 has no colon,
+// and a record's id has one in its first four characters.
 func partID(rec dedupe.Record, digest []byte) string {
 	return ownerText(rec) + base64.RawURLEncoding.EncodeToString(digest[:16]) + rec.Key.StoreID()
 }
@@ -107,14 +108,15 @@ func items(rec dedupe.Record) (record, part item, err error) {
 	}
 	for _, it := range []item{record, part} {
 		if n := itemSize(it); n > itemLimit {
-			return nil, nil, fmt.Errorf("%w: an item of %d bytes with its names, where DynamoDB holds %d", dedupe.ErrTooLarge, n, itemLimit)
+			return nil, nil, fmt.Errorf("%w: an item of %d bytes with its names, where DynamoDB holds %d",
+				dedupe.ErrTooLarge, n, itemLimit)
 		}
 	}
 	return record, part, nil
 }
 
-// moveApart takes the result out of a record's item that is larger than a unit, unless that would make it no cheaper: with a long
-// key the pointer may be larger than what it points to.
+// moveApart takes the result out of an item that is larger than one unit, if that makes the item cheaper. With a long
+// key the pointer may be larger than the result.
 func moveApart(record item, rec dedupe.Record) (part item, err error) {
 	inline := itemSize(record)
 	if inline <= inlineLimit || len(rec.Result.Body)+len(rec.Result.Headers)+len(rec.Result.Outgoing) == 0 {
@@ -131,7 +133,7 @@ func moveApart(record item, rec dedupe.Record) (part item, err error) {
 		return nil, fmt.Errorf("the id of the result's item has %d bytes, DynamoDB allows %d", n, idLimit)
 	}
 	e := encoder{item: item{}}
-	if err := e.identity(rec); err != nil { // the record's own expiry, computed once for both: neither outlives the other
+	if err := e.identity(rec); err != nil { // the part gets the record's expiry, so neither outlives the other
 		return nil, err
 	}
 	e.text(attrID, ownerID(rec))

@@ -33,8 +33,8 @@ type Purged struct {
 // purgers is how many deletes are under way at a time.
 const purgers = 8
 
-// Purge deletes the items of one page that have expired, records and results that were kept apart. Each delete says again, in its condition, that the item has
-// expired: a key that is claimed anew meanwhile keeps its new record. It needs dynamodb:Scan and dynamodb:DeleteItem.
+// Purge deletes the expired records and separate results of one page. Each delete is conditional on expiry, so a key
+// that was claimed again keeps its new record. Purge needs dynamodb:Scan and dynamodb:DeleteItem.
 //
 // It may be ended and begun again anywhere.
 func (s *Store) Purge(ctx context.Context, p Purge) (Purged, error) {
@@ -97,8 +97,8 @@ func (s *Store) purge(ctx context.Context, p Purge) (Purged, error) {
 	return done, failed
 }
 
-// Remove deletes one record that has expired by a time, and its result if that is kept apart, unless it has changed since: for archives, once they have
-// their copy. done is false if it has not expired, or has changed, or was deleted before.
+// Remove deletes a record that has expired by the given time, along with any separate result. Call it after archiving
+// the record. done is false if the record has not expired, has changed, or is already gone.
 func (s *Store) Remove(ctx context.Context, rec dedupe.Record, expiredBy time.Time) (done bool, err error) {
 	c := condition{
 		expression: attrExpiresAt + " <= :by AND " + attrRevision + " = :revision",
@@ -108,7 +108,9 @@ func (s *Store) Remove(ctx context.Context, rec dedupe.Record, expiredBy time.Ti
 	if err == nil && done && rec.Result != nil && rec.Result.Apart != "" {
 		var where pointer
 		if where, err = pointerOf(rec.Result.Apart); err == nil {
-			_, err = s.deleteIf(ctx, textValue(where.id), condition{expression: attrExpiresAt + " <= :by", values: item{":by": numberValue(expiredBy.Unix())}})
+			_, err = s.deleteIf(ctx, textValue(where.id), condition{
+				expression: attrExpiresAt + " <= :by", values: item{":by": numberValue(expiredBy.Unix())},
+			})
 		}
 	}
 	if err != nil {

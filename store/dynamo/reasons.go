@@ -17,7 +17,7 @@ func (s *Store) cancelled(
 	reasons := err.CancellationReasons
 	if len(reasons) > 0 && aws.ToString(reasons[0].Code) == reasonCondition {
 		it := reasons[0].Item
-		if len(it) == 0 { // nothing is stored, or this server brings none here, though it may with a single write's refusal
+		if len(it) == 0 { // nothing is stored, or this server returns items only for single writes
 			var gerr error
 			if it, gerr = s.get(ctx, next.Key.StoreID()); gerr != nil {
 				return dedupe.Record{}, gerr
@@ -30,11 +30,12 @@ func (s *Store) cancelled(
 		return s.byRecord(ctx, expect, next, fmt.Errorf("nothing was written, the server does not say why: %w", err))
 	}
 	c := &CancelledError{
-		Index: max(i-own, -1), Code: aws.ToString(reasons[i].Code), Message: aws.ToString(reasons[i].Message), Item: reasons[i].Item, err: err,
+		Index: max(i-own, -1), Code: aws.ToString(reasons[i].Code),
+		Message: aws.ToString(reasons[i].Message), Item: reasons[i].Item, err: err,
 	}
 	if c.Is(dedupe.ErrRejected) {
-		// An earlier try of this very write may have landed, and its own effect be what refuses the repeat. That its own entry
-		// was looked at is not said where another one is at fault.
+		// An earlier attempt may have succeeded, and its effect may be what refuses this retry. When another write is
+		// at fault, the response does not say whether the record's condition was checked.
 		return s.byRecord(ctx, expect, next, c)
 	}
 	return dedupe.Record{}, c

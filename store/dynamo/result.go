@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// Members of the attribute result. A result apart is kept whole in an item of its own; the record then holds all but headers, body and
-// messages, and the last two.
+// Members of the attribute result. A separate result is stored whole in its own item. The record then omits headers,
+// body and messages, and gains the last two members of this list.
 const (
 	resStatus      = "status"       // N
 	resContentType = "content_type" // S
@@ -35,8 +35,10 @@ const (
 
 // resMembers are all that are known here.
 var resMembers = map[string]bool{ //nolint:gochecknoglobals // never written
-	resStatus: true, resContentType: true, resOmitted: true, resHeaders: true, resBody: true, resReplay: true, resValidUntil: true,
-	resOutgoing: true, resEncoding: true, resSize: true, resBlob: true, resBlobDigest: true, resApart: true, resDigest: true,
+	resStatus: true, resContentType: true, resOmitted: true, resHeaders: true,
+	resBody: true, resReplay: true, resValidUntil: true,
+	resOutgoing: true, resEncoding: true, resSize: true, resBlob: true,
+	resBlobDigest: true, resApart: true, resDigest: true,
 }
 
 // encodeResult leaves out what is apart: the part holds it.
@@ -104,7 +106,7 @@ func (d *decoder) result() (*dedupe.Result, *pointer) {
 	return res, where
 }
 
-// onlyKnown: what a later release keeps besides, for example a body in another form, would make a result without it wrong.
+// onlyKnown refuses unknown members. A later release may add one that the result needs, such as a body in another form.
 func (d *decoder) onlyKnown(what string, members map[string]bool) {
 	for name := range d.item {
 		if !members[name] {
@@ -166,13 +168,14 @@ func (d *decoder) bytes(name string) []byte {
 	return b.Value
 }
 
-// digestOf covers every part of a result, each with its length, so that no two results have one digest. It is made from the result
-// and not from its attributes: servers may write one number in several ways. Apart is where it is, and not what.
+// digestOf hashes every field of a result with its length, so that different results get different digests. It does not
+// hash the attributes, because servers may format a number in several ways. It skips Apart, which is only a location.
 func digestOf(res dedupe.Result) []byte {
 	h := sha256.New()
 	plain := isPlain(res)
 	if !plain { // the first release kept nothing else, and its digests stand in tables
-		put(h, "claimonce result 2", string(res.Replay), millisText(res.ValidUntil), res.Encoding, strconv.Itoa(res.Size), res.Blob)
+		put(h, "claimonce result 2",
+			string(res.Replay), millisText(res.ValidUntil), res.Encoding, strconv.Itoa(res.Size), res.Blob)
 		put(h, strconv.FormatBool(res.BlobDigest == nil), string(res.BlobDigest))
 		putOutgoing(h, res.Outgoing)
 	}
@@ -187,7 +190,8 @@ func digestOf(res dedupe.Result) []byte {
 
 // isPlain: it has only what results had in the first release.
 func isPlain(res dedupe.Result) bool {
-	return res.Replay == "" && res.ValidUntil.IsZero() && res.Outgoing == nil && res.Encoding == "" && res.Size == 0 && res.Blob == "" &&
+	return res.Replay == "" && res.ValidUntil.IsZero() && res.Outgoing == nil &&
+		res.Encoding == "" && res.Size == 0 && res.Blob == "" &&
 		res.BlobDigest == nil
 }
 

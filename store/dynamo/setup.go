@@ -21,10 +21,11 @@ type Report struct {
 	Warnings []string // what the server cannot do, for example TTL
 }
 
-// Setup makes the table (billed on demand) with its index and TTL, and waits until it can be used. It may be run again at any time: of a
-// table that exists, what is missing is added, so that an interrupted run is finished by the next one, and what differs is reported
-// in Problems and left alone. ctx bounds the wait, which takes some seconds on AWS and longer where an index is added to a
-// large table.
+// Setup creates the table with on-demand billing, its index and TTL, and waits until it is usable. ctx bounds the wait.
+// On AWS that takes a few seconds, or longer when an index is added to a large table.
+//
+// Setup is safe to run again, for example after an interruption. It adds whatever an existing table lacks. It reports
+// other differences in Problems and does not change them.
 func Setup(ctx context.Context, client *dynamodb.Client, table string) (Report, error) {
 	s, err := New(client, table, Config{})
 	if err != nil {
@@ -48,7 +49,9 @@ func (s *Store) setup(ctx context.Context) (Report, error) {
 	if err != nil {
 		return rep, err
 	}
-	if ours := tableInput(""); ddbtable.KeysOf(t.KeySchema, t.AttributeDefinitions) != ddbtable.KeysOf(ours.KeySchema, ours.AttributeDefinitions) {
+	ours := tableInput("")
+	ourKeys := ddbtable.KeysOf(ours.KeySchema, ours.AttributeDefinitions)
+	if ddbtable.KeysOf(t.KeySchema, t.AttributeDefinitions) != ourKeys {
 		rep.Problems = checkTable(t)
 		return rep, nil // somebody else's table: nothing is added to it
 	}
@@ -80,7 +83,7 @@ func (s *Store) addIndex(ctx context.Context, t *types.TableDescription, rep *Re
 	return err
 }
 
-// addTTL switches TTL on where it is off; able is false where the server has none. Some know only the question, not the switch.
+// addTTL enables TTL if it is off. able is false if the server lacks TTL; some can describe it but not enable it.
 func (s *Store) addTTL(ctx context.Context, rep *Report) (able bool, err error) {
 	d, err := s.describeTTL(ctx)
 	if ddbtable.Incapable(err) {
@@ -91,8 +94,10 @@ func (s *Store) addTTL(ctx context.Context, rep *Report) (able bool, err error) 
 	}
 	err = s.call(ctx, func(ctx context.Context) error {
 		_, err := s.client.UpdateTimeToLive(ctx, &dynamodb.UpdateTimeToLiveInput{
-			TableName:               &s.table,
-			TimeToLiveSpecification: &types.TimeToLiveSpecification{AttributeName: aws.String(attrExpiresAt), Enabled: aws.Bool(true)},
+			TableName: &s.table,
+			TimeToLiveSpecification: &types.TimeToLiveSpecification{
+				AttributeName: aws.String(attrExpiresAt), Enabled: aws.Bool(true),
+			},
 		})
 		return err
 	})

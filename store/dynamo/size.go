@@ -46,9 +46,9 @@ func valueSize(v types.AttributeValue) int {
 	return 1 // BOOL and NULL; sets are never written here
 }
 
-// numberSize is of whole numbers: one byte for two significant digits, and one more. The documentation says "approximately": pairs
-// of digits are counted from the decimal point, so that an even number of them may take part in one pair more, and a sign takes
-// a byte.
+// numberSize is the size of a whole number: one byte per two significant digits, plus one. The documentation says
+// "approximately". Digits are paired from the decimal point, so an even count may span an extra pair. A sign takes a
+// byte.
 func numberSize(s string) int {
 	digits, negative := strings.CutPrefix(s, "-")
 	digits = strings.TrimLeft(digits, "0")

@@ -9,27 +9,29 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// recordAttributes are all that an item of a record can have beside its id: first those that the id is made of, which never change. An UPDATE
-// sets the others that the record has and removes the rest, but for what is known to be so already: what is stored is then the record and nothing of an
-// older one. One that is missing here would be lost; the rule "fields" of package storetest sees it.
+// recordAttributes lists every attribute of a record's item except id. The first ones make up the id and never change.
+// An UPDATE sets or removes each of the others, unless it is known to be right already, so nothing of an older record
+// remains. An attribute missing from this list would be lost; storetest's rule "fields" detects that.
 var recordAttributes = [...]string{ //nolint:gochecknoglobals // never written
 	attrTenant, attrOperation, attrKey,
-	attrSchema, attrFingerprint, attrState, attrMode, attrTransactional, attrRevision, attrOwner, attrFence, attrAttempt, attrTrace, attrGeneration,
-	attrReplyEpoch, attrMarks, attrResult, attrReason, attrLockedUntil, attrOwnerWroteAt, attrTakenBy, attrTakenUntil, attrAsks, attrOutgoing,
-	attrDispatchedAt, attrWindow, attrDoubtful, attrTroubled, attrAttentionAt, attrFirstAttempt, attrCreatedAt, attrClaimedAt, attrExpiresAt, attrShard,
+	attrSchema, attrFingerprint, attrState, attrMode, attrTransactional, attrRevision,
+	attrOwner, attrFence, attrAttempt, attrTrace, attrGeneration,
+	attrReplyEpoch, attrMarks, attrResult, attrReason, attrLockedUntil,
+	attrOwnerWroteAt, attrTakenBy, attrTakenUntil, attrAsks, attrOutgoing,
+	attrDispatchedAt, attrWindow, attrDoubtful, attrTroubled, attrAttentionAt,
+	attrFirstAttempt, attrCreatedAt, attrClaimedAt, attrExpiresAt, attrShard,
 	attrKeyEpoch, attrExhaustedBy,
 }
 
 const unchanging = 3 // the first recordAttributes
 
-// A shape says which recordAttributes a write sets and removes, a bit for each. All writes of one shape have the same text.
+// A shape has a bit for each of recordAttributes that a write sets or removes. Writes of one shape share their text.
 type shape struct {
 	updates       bool
 	sets, removes uint64
 }
 
-// statements writes records in PartiQL. An INSERT is refused by any item, an expired one too: PartiQL has no write that takes the place of an
-// item or makes one.
+// statements writes records in PartiQL. PartiQL has no upsert, so even an expired item refuses an INSERT.
 type statements struct {
 	table string
 
@@ -62,7 +64,8 @@ func (s *statements) of(expect dedupe.Expect, known, record item) types.BatchSta
 		values = append(values, record[attrID], textValue(revision), numberValue(dedupe.SchemaVersion))
 	}
 	return types.BatchStatementRequest{
-		Statement: s.text(form), Parameters: values, ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
+		Statement: s.text(form), Parameters: values,
+		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 	}
 }
 

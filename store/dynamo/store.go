@@ -17,16 +17,16 @@ import (
 
 // Config are the settings of a [Store]; the zero value of each field means its default.
 type Config struct {
-	// MaxAttempts is how often the SDK sends one call, its repeats included. Default 3, or fewer if the client has fewer.
+	// MaxAttempts is how many times the SDK may send a call in total. Default 3, or the client's limit if lower.
 	MaxAttempts int
-	// CallTimeout is how long one call may take, the SDK's repeats included: the SDK itself waits for ever for an answer on a
-	// connection that is dead. Default 10 s.
+	// CallTimeout limits one call, including the SDK's retries. By itself the SDK would wait forever on a dead
+	// connection. Default 10 s.
 	CallTimeout time.Duration
-	// GroupCommit writes records of concurrent callers in one call of up to 25, as soon as some others are being written: it takes a busy worker a
-	// fraction of the CPU, and an idle one writes as without. See the package documentation for what it needs, and for where it was proved.
+	// GroupCommit batches concurrent writes, up to 25 records per call. A busy worker then needs a fraction of the CPU,
+	// and an idle one writes as before. The package documentation says what it requires and where it was tested.
 	GroupCommit bool
-	// ReadFirst looks for a record before it claims. For messages that are mostly duplicates: one then costs a read, and no write. A new
-	// operation costs the read on top.
+	// ReadFirst reads the record before claiming it. Use it if most messages are duplicates. A duplicate then costs a
+	// read instead of a write, and a new operation costs an extra read.
 	ReadFirst bool
 }
 
@@ -70,12 +70,13 @@ type Store struct {
 	statements    statements
 	written       written
 
-	// bringsItems: this server has brought an item with a refusal, so that a refusal without one says that there is none.
+	// bringsItems is set once a refusal has returned an item. From then on, a refusal without one means there is none.
 	bringsItems atomic.Bool
 }
 
-// New uses a client's options for a table. The client itself is not used and stays the caller's: the store's own copy has an HTTP
-// client that the SDK cannot make lose answers, and that reads the server's clock. New makes no call; see [Store.Check].
+// New returns a store for a table. It copies the client's options and leaves the client itself to the caller. The copy
+// has an HTTP client that keeps the SDK from losing responses and reads the server's clock. New makes no call; see
+// [Store.Check].
 func New(client *dynamodb.Client, table string, cfg Config) (*Store, error) {
 	err := cfg.validate()
 	if client == nil {
@@ -112,10 +113,12 @@ func (s *Store) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error)
 	return rec, nil
 }
 
-// Swap implements [dedupe.Store]: one conditional put, after another one for a result that is kept apart (two if
-// the owner had written another result). Of a record that is written back with Result.Apart the part stays as it is; only where it would expire
-// before the record it is first read and put again.
-func (s *Store) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+// Swap implements [dedupe.Store] with one conditional put. A separately stored result takes one put before that, or two
+// if the owner had already written another result. Writing back a record with Result.Apart leaves the separate item
+// alone, unless it would expire before the record. Then Swap first reads it and puts it again.
+func (s *Store) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	current, err := s.swap(ctx, key, expect, next)
 	if err != nil {
 		return current, s.failed("write to", err)

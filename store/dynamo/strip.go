@@ -13,11 +13,13 @@ import (
 // OmittedArchived is the [dedupe.Result].Omitted of a body that [Store.Strip] has removed.
 const OmittedArchived = "archived"
 
-// Strip takes the result out of a completed record that never expires, since a reconciler voided keys of it, unless it has changed since: for archives, once
-// they have their copy. What is left answers duplicates with [OmittedArchived], and keeps the generation: a new record would begin at keys that are void for ever.
-// done is false if there is nothing to take out, if it may still be needed, or if the record has changed.
+// Strip removes the result from a completed record that never expires because a reconciler voided some of its keys.
+// Call it after archiving the record. Duplicates then get [OmittedArchived]. The record keeps its generation, because a
+// new record would start with the voided keys. done is false if there is no result to remove, the result may still be
+// needed, or the record has changed.
 func (s *Store) Strip(ctx context.Context, rec dedupe.Record) (done bool, err error) {
-	if rec.State != dedupe.StateCompleted || !rec.ExpiresAt.IsZero() || rec.Result == nil || rec.Result.Omitted == OmittedArchived || rec.Undispatched() {
+	if rec.State != dedupe.StateCompleted || !rec.ExpiresAt.IsZero() || rec.Result == nil ||
+		rec.Result.Omitted == OmittedArchived || rec.Undispatched() {
 		return false, nil
 	}
 	if now, err := s.Load(ctx, rec.Key); err != nil || now.Revision != rec.Revision {
@@ -28,7 +30,8 @@ func (s *Store) Strip(ctx context.Context, rec dedupe.Record) (done bool, err er
 		where, err := pointerOf(rec.Result.Apart)
 		if err == nil {
 			_, err = s.deleteIf(ctx, textValue(where.id), condition{
-				expression: "#digest = :digest", names: map[string]string{"#digest": attrDigest}, values: item{":digest": &types.AttributeValueMemberB{Value: where.digest}},
+				expression: "#digest = :digest", names: map[string]string{"#digest": attrDigest},
+				values: item{":digest": &types.AttributeValueMemberB{Value: where.digest}},
 			})
 		}
 		if err != nil {

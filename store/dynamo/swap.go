@@ -12,7 +12,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-func (s *Store) swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s *Store) swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if s.writes != nil {
 		next = next.Clone() // a caller may leave before its write does, and then use its slices for something else
 	}
@@ -36,7 +38,9 @@ func (s *Store) swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, 
 	return s.swapAlone(ctx, expect, next, record)
 }
 
-func (s *Store) swapAlone(ctx context.Context, expect dedupe.Expect, next dedupe.Record, record item) (dedupe.Record, error) {
+func (s *Store) swapAlone(
+	ctx context.Context, expect dedupe.Expect, next dedupe.Record, record item,
+) (dedupe.Record, error) {
 	c := conditionOf(expect)
 	err := s.put(ctx, &dynamodb.PutItemInput{
 		TableName: &s.table, Item: record,
@@ -60,14 +64,15 @@ func encodeFor(key dedupe.Key, next dedupe.Record) (record, part item, err error
 	return items(next)
 }
 
-// storable refuses what the SDK would change without a word: two keys that differ only in bytes that are no UTF-8 would be one.
+// storable refuses keys with invalid UTF-8. The SDK would silently replace those bytes and could merge two keys.
 func storable(key dedupe.Key) error {
 	id := key.StoreID()
 	switch {
 	case !utf8.ValidString(id):
 		return fmt.Errorf("%w: it is not valid UTF-8", dedupe.ErrMalformedKey)
 	case len(id) > idLimit:
-		return fmt.Errorf("%w: with its scope it has %d bytes, DynamoDB allows %d", dedupe.ErrMalformedKey, len(id), idLimit)
+		return fmt.Errorf("%w: with its scope it has %d bytes, DynamoDB allows %d",
+			dedupe.ErrMalformedKey, len(id), idLimit)
 	}
 	return nil
 }
@@ -79,8 +84,8 @@ type condition struct {
 	values     item
 }
 
-// conditionOf filters expires_at itself, since TTL deletes hours late. An item of a newer schema is never replaced, not even an
-// expired one: what a newer release means by expires_at is not known here.
+// conditionOf checks expires_at itself, because TTL deletes hours late. It never replaces an item of a newer schema,
+// even an expired one, because expires_at may mean something else there.
 func conditionOf(expect dedupe.Expect) condition {
 	c := condition{
 		names:  map[string]string{"#schema": attrSchema}, // a reserved word
@@ -96,8 +101,8 @@ func conditionOf(expect dedupe.Expect) condition {
 	return c
 }
 
-// conflict gives what is stored. It does not judge whose it is: a repeat by the SDK that lost against its own first try ends here too,
-// and the ledger knows its own revision.
+// conflict returns the stored record, whoever wrote it. An SDK retry that lost to its own first attempt also ends here,
+// and the ledger recognises its own revision.
 func (s *Store) conflict(
 	ctx context.Context, expect dedupe.Expect, next dedupe.Record, refused *types.ConditionalCheckFailedException,
 ) (dedupe.Record, error) {
@@ -123,8 +128,9 @@ func conflictWith(next dedupe.Record, it item) (dedupe.Record, error) {
 	return rec, dedupe.ErrConflict
 }
 
-// refusing is the item that refused a write. A server that brings none with the refusal is asked for it, consistently: an older state
-// could say that nothing is there. One that is known to bring items has none where it brings none and a revision was expected.
+// refusing returns the item that refused a write. If the refusal lacks it, a consistent read fetches it; a stale read
+// could find nothing. The read is skipped if a revision was expected and the server is known to return items, because
+// then no item exists.
 func (s *Store) refusing(
 	ctx context.Context, expect dedupe.Expect, key dedupe.Key, refused *types.ConditionalCheckFailedException,
 ) (item, error) {

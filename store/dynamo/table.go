@@ -6,8 +6,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// AttentionIndex is the name of the index that holds troubled records only. Its partition key is one of sixteen shards, its sort key
-// the time from which a record waits for a person.
+// AttentionIndex names the index of records that need attention. Its partition key is one of sixteen shards. Its sort
+// key is the time since which a record has needed a person.
 const AttentionIndex = "attention"
 
 // tableInput is the one definition of the table: Setup makes it, Check compares with it.
@@ -38,7 +38,9 @@ func addIndexInput(table string) *dynamodb.UpdateTableInput {
 	return &dynamodb.UpdateTableInput{
 		TableName: &table, AttributeDefinitions: want.AttributeDefinitions,
 		GlobalSecondaryIndexUpdates: []types.GlobalSecondaryIndexUpdate{{
-			Create: &types.CreateGlobalSecondaryIndexAction{IndexName: x.IndexName, KeySchema: x.KeySchema, Projection: x.Projection},
+			Create: &types.CreateGlobalSecondaryIndexAction{
+				IndexName: x.IndexName, KeySchema: x.KeySchema, Projection: x.Projection,
+			},
 		}},
 	}
 }

@@ -21,7 +21,9 @@ const (
 )
 
 // swapTogether is swapAlone in one call with other callers' writes, where there are any.
-func (s *Store) swapTogether(ctx context.Context, expect dedupe.Expect, next dedupe.Record, record item) (dedupe.Record, error) {
+func (s *Store) swapTogether(
+	ctx context.Context, expect dedupe.Expect, next dedupe.Record, record item,
+) (dedupe.Record, error) {
 	current, err := s.swapGathered(ctx, expect, next, record)
 	if err == nil {
 		s.written.note(expect, next, record)
@@ -29,9 +31,11 @@ func (s *Store) swapTogether(ctx context.Context, expect dedupe.Expect, next ded
 	return current, err
 }
 
-// swapGathered: whatever a batch leaves open is decided by the single conditional put, so that there is one place that knows what refusals and
-// errors mean.
-func (s *Store) swapGathered(ctx context.Context, expect dedupe.Expect, next dedupe.Record, record item) (dedupe.Record, error) {
+// swapGathered writes through a batch. Any unclear outcome falls back to the single conditional put, so only one place
+// interprets refusals and errors.
+func (s *Store) swapGathered(
+	ctx context.Context, expect dedupe.Expect, next dedupe.Record, record item,
+) (dedupe.Record, error) {
 	id, _ := textOf(record[attrID])
 	a := s.writes.do(ctx, &entry{id: id, expect: expect, record: record})
 	if a.counted {
@@ -50,7 +54,7 @@ func (s *Store) swapGathered(ctx context.Context, expect dedupe.Expect, next ded
 	return s.swapAlone(ctx, expect, next, record)
 }
 
-// refuses: an item that does not, but was there or missing when a statement was refused, has expired, or was changed since.
+// refuses reports whether an item explains a refused statement. If not, the item has expired or has changed since.
 func refuses(it item, expect dedupe.Expect) bool {
 	d := &decoder{item: it}
 	if revision, ok := expect.Revision(); ok {
@@ -60,8 +64,8 @@ func refuses(it item, expect dedupe.Expect) bool {
 	return len(it) > 0 && (d.err != nil || at <= 0 || at > expect.ExpiredBy())
 }
 
-// writeTogether runs on a context of its own. The SDK repeats a call whose answer was lost: a statement that had landed is then refused by its
-// own revision, which the ledger knows.
+// writeTogether runs on its own context. If the SDK retries after a lost response, a stored statement conflicts with
+// its own revision, which the ledger recognises.
 func (s *Store) writeTogether(batch []*entry) (rest func()) {
 	in := &dynamodb.BatchExecuteStatementInput{Statements: make([]types.BatchStatementRequest, 0, len(batch))}
 	for _, e := range batch {
@@ -80,7 +84,8 @@ func (s *Store) writeTogether(batch []*entry) (rest func()) {
 	}
 	if err != nil {
 		coded, ok := errors.AsType[smithy.APIError](err)
-		malformed := ok && coded.ErrorCode() == "ValidationException" // nothing was written; one write's fault must not fail the others
+		// A malformed batch wrote nothing, and one bad write must not fail the others.
+		malformed := ok && coded.ErrorCode() == "ValidationException"
 		for _, e := range batch {
 			if malformed {
 				e.end(answer{alone: true})
@@ -103,7 +108,7 @@ func (s *Store) writeTogether(batch []*entry) (rest func()) {
 	return func() { s.readAll(lost) }
 }
 
-// failedStatement is what one statement's error means; known is false if it lost against an item that the answer does not bring.
+// failedStatement interprets one statement's error. known is false if the response lacks the item that refused it.
 func (s *Store) failedStatement(failed *types.BatchStatementError) (a answer, known bool) {
 	switch failed.Code {
 	case types.BatchStatementErrorCodeEnumConditionalCheckFailed, types.BatchStatementErrorCodeEnumDuplicateItem:
@@ -113,11 +118,14 @@ func (s *Store) failedStatement(failed *types.BatchStatementError) (a answer, kn
 			return answer{err: fmt.Errorf("a statement failed: %s", aws.ToString(failed.Message))}, true
 		}
 		return answer{alone: true, pause: true}, true
-	case types.BatchStatementErrorCodeEnumThrottlingError, types.BatchStatementErrorCodeEnumProvisionedThroughputExceeded,
+	case types.BatchStatementErrorCodeEnumThrottlingError,
+		types.BatchStatementErrorCodeEnumProvisionedThroughputExceeded,
 		types.BatchStatementErrorCodeEnumRequestLimitExceeded, types.BatchStatementErrorCodeEnumTransactionConflict:
 		return answer{alone: true, pause: true}, true
-	case types.BatchStatementErrorCodeEnumAccessDenied: // alone it might pass, and nobody would learn why the batches are in vain
-		return answer{err: s.explained(&smithy.GenericAPIError{Code: "AccessDeniedException", Message: aws.ToString(failed.Message)})}, true
+	case types.BatchStatementErrorCodeEnumAccessDenied:
+		// A single put might succeed, which would hide why every batch fails.
+		denied := &smithy.GenericAPIError{Code: "AccessDeniedException", Message: aws.ToString(failed.Message)}
+		return answer{err: s.explained(denied)}, true
 	case types.BatchStatementErrorCodeEnumValidationError, types.BatchStatementErrorCodeEnumResourceNotFound,
 		types.BatchStatementErrorCodeEnumItemCollectionSizeLimitExceeded:
 	}

@@ -19,17 +19,17 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// MaxWith is how many writes [Store.SwapWith] takes: a transaction has at most 100, and the record and a result apart need two. See
-// https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_TransactWriteItems.html
+// MaxWith is the most writes that [Store.SwapWith] accepts. A transaction holds 100, and the record and a separate
+// result need two. See https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_TransactWriteItems.html
 const MaxWith = 98
 
 // SwapWith is [Store.Swap] with other writes, which must be the same in every repeat: see [dedupe.Transaction].
 // It is one TransactWriteItems, which costs twice the units of single writes. A result that is kept
 // apart is in it too. Without other writes it is a [Store.Swap].
 //
-// An error wraps [dedupe.ErrRejected] and has a [*CancelledError] in it where one of the other writes was refused; it wraps
-// [dedupe.ErrSetup] where no repeat can help, for example since a write goes to the records' own table, which is refused before any
-// call. A transaction that only met another one is tried a few times, within a second; what is throttled is not.
+// If one of the other writes is refused, the error wraps [dedupe.ErrRejected] and a [*CancelledError]. If no retry can
+// help, it wraps [dedupe.ErrSetup]. For example, a write to the records' own table is refused before any call. SwapWith
+// retries a collision with another transaction a few times within a second. It does not retry throttling.
 func (s *Store) SwapWith(
 	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []types.TransactWriteItem,
 ) (dedupe.Record, error) {
@@ -59,7 +59,9 @@ func (s *Store) swapWith(
 		return dedupe.Record{}, err
 	}
 	own := s.ownWrites(expect, record, part)
-	in := &dynamodb.TransactWriteItemsInput{ClientRequestToken: aws.String(tokenOf(next)), TransactItems: append(own, with...)}
+	in := &dynamodb.TransactWriteItemsInput{
+		ClientRequestToken: aws.String(tokenOf(next)), TransactItems: append(own, with...),
+	}
 	for try := 1; ; try++ {
 		err := s.transact(ctx, in)
 		cancelled, ok := errors.AsType[*types.TransactionCanceledException](err)
@@ -67,15 +69,16 @@ func (s *Store) swapWith(
 			return s.uncancelled(ctx, expect, next, err)
 		}
 		current, err := s.cancelled(ctx, expect, next, cancelled, len(own))
-		if c, ok := errors.AsType[*CancelledError](err); !ok || c.Code != reasonConflict || try == conflictTries || !pause(ctx, try) {
+		if c, ok := errors.AsType[*CancelledError](err); !ok || c.Code != reasonConflict ||
+			try == conflictTries || !pause(ctx, try) {
 			return current, err
 		}
 	}
 }
 
-// ownWrites are the record, first, and a result apart. The result is in the transaction and not before it: alone it would show that
-// the handler returned, and here that proves nothing. It is under the id that no [Store.FindResult] looks at, so that its put needs no
-// condition, which could not be told from the record's own.
+// ownWrites returns the record's write, then that of a separate result. The result belongs inside the transaction,
+// because here a handler's return proves no effect. It uses the id that [Store.FindResult] ignores, so its put needs no
+// condition. A failure of such a condition could not be told from the record's.
 func (s *Store) ownWrites(expect dedupe.Expect, record, part item) []types.TransactWriteItem {
 	c := conditionOf(expect)
 	own := []types.TransactWriteItem{{Put: &types.Put{
@@ -89,8 +92,8 @@ func (s *Store) ownWrites(expect dedupe.Expect, record, part item) []types.Trans
 	return own
 }
 
-// tokenOf is the same for every repeat of one write. DynamoDB remembers it for ten minutes (API reference of TransactWriteItems); a
-// repeat that comes later meets its own revision.
+// tokenOf is the same for every retry of a write. DynamoDB remembers it for ten minutes (API reference of
+// TransactWriteItems). A later retry conflicts with its own revision.
 func tokenOf(next dedupe.Record) string {
 	sum := sha256.Sum256([]byte("claimonce transaction 1\x00" + next.Revision + "\x00" + next.Key.StoreID()))
 	return base64.RawURLEncoding.EncodeToString(sum[:24]) // 32 characters, of 36 allowed
@@ -108,11 +111,14 @@ func (s *Store) transact(ctx context.Context, in *dynamodb.TransactWriteItemsInp
 	// Of which write they speak is not said.
 	switch coded.ErrorCode() {
 	case "ValidationException":
-		return fmt.Errorf("%w: a write beside the record is malformed, or the table is not as it should be, which Check explains: %w", dedupe.ErrSetup, err)
+		return fmt.Errorf("%w: a write beside the record is malformed, or the table is not as it should be, "+
+			"which Check explains: %w", dedupe.ErrSetup, err)
 	case "ResourceNotFoundException":
-		return fmt.Errorf("%w: one of its tables is not there (%s): %w", dedupe.ErrSetup, strings.Join(tablesOf(in.TransactItems), ", "), err)
+		return fmt.Errorf("%w: one of its tables is not there (%s): %w",
+			dedupe.ErrSetup, strings.Join(tablesOf(in.TransactItems), ", "), err)
 	case "AccessDeniedException":
-		return fmt.Errorf("%w: the credentials lack a permission: a transaction needs dynamodb:PutItem on the records' table, and for each "+
+		return fmt.Errorf("%w: the credentials lack a permission: "+
+			"a transaction needs dynamodb:PutItem on the records' table, and for each "+
 			"other write its own, for example UpdateItem or ConditionCheckItem: %w", dedupe.ErrSetup, err)
 	}
 	return s.explained(err)
@@ -129,20 +135,25 @@ func tablesOf(writes []types.TransactWriteItem) []string {
 }
 
 // uncancelled is for every other answer. All but one leave it open whether the transaction landed.
-func (s *Store) uncancelled(ctx context.Context, expect dedupe.Expect, next dedupe.Record, err error) (dedupe.Record, error) {
+func (s *Store) uncancelled(
+	ctx context.Context, expect dedupe.Expect, next dedupe.Record, err error,
+) (dedupe.Record, error) {
 	if _, mismatch := errors.AsType[*types.IdempotentParameterMismatchException](err); mismatch {
-		return s.byRecord(ctx, expect, next, fmt.Errorf("%w: this write of the record was sent before with other writes beside it: "+
-			"give the same ones in every repeat: %w", dedupe.ErrSetup, err))
+		return s.byRecord(ctx, expect, next, fmt.Errorf(
+			"%w: this write of the record was sent before with other writes beside it: "+
+				"give the same ones in every repeat: %w", dedupe.ErrSetup, err))
 	}
 	if coded, ok := errors.AsType[smithy.APIError](err); ok && coded.ErrorCode() == "ValidationException" {
-		// Malformed writes are refused before anything is looked at, each time they come: no repeat of this completion helps.
+		// DynamoDB always refuses malformed writes before it checks any condition, so no retry can help.
 		return s.byRecord(ctx, expect, next, fmt.Errorf("%w: %w", dedupe.ErrRejected, err))
 	}
 	return dedupe.Record{}, err
 }
 
-// byRecord lets the record say what happened: only if it still is as expected, nothing was written, and the error counts.
-func (s *Store) byRecord(ctx context.Context, expect dedupe.Expect, next dedupe.Record, unwritten error) (dedupe.Record, error) {
+// byRecord reads the record to learn the outcome. The error stands only if the record is still as expected.
+func (s *Store) byRecord(
+	ctx context.Context, expect dedupe.Expect, next dedupe.Record, unwritten error,
+) (dedupe.Record, error) {
 	it, err := s.get(ctx, next.Key.StoreID())
 	if err != nil {
 		return dedupe.Record{}, fmt.Errorf("%v; whether it was written cannot be read: %w", unwritten, err)

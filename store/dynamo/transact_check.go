@@ -11,8 +11,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// checkWith refuses what DynamoDB would refuse with a text that does not help, and what must not be written beside a record. Nothing is sent
-// then, and the same writes come with every repeat, so that it is a rejection: waiting for a better set-up would keep the lease for nothing.
+// checkWith refuses writes that must not accompany a record, or that DynamoDB would refuse with an unhelpful message.
+// Nothing is sent. It counts as a rejection because every retry brings the same writes, so waiting would only hold the
+// lease.
 func (s *Store) checkWith(with []types.TransactWriteItem, own ...item) error {
 	if len(with) > MaxWith {
 		return fmt.Errorf("%w: %w: %d writes beside the record, at most %d are possible in one transaction: "+
@@ -67,8 +68,8 @@ func target(w types.TransactWriteItem) (table string, n int) {
 	return table, n
 }
 
-// isOwn compares by the last part, since a table may be named by its ARN. Of a table of the same name in another account it
-// cannot be told apart, and it is refused too.
+// isOwn compares only the last part, because a table may be named by its ARN. So a table of the same name in another
+// account is refused too.
 func (s *Store) isOwn(table string) bool { return lastPart(table) == lastPart(s.table) }
 
 func lastPart(table string) string {

@@ -8,8 +8,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// written remembers the items of operations that go on, by their revision: the next UPDATE then says only what changes, a third of them for a
-// completion. A revision of a record stands for one content for ever, so that nothing in here can be out of date. What is missing is written whole.
+// written caches the items of running operations by revision, so that the next UPDATE sends only the changes: a third
+// of the attributes for a completion. A revision's content never changes, so the cache cannot be stale. On a miss the
+// item is written whole.
 type written struct {
 	mu  sync.Mutex
 	all map[version]item

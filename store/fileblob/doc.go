@@ -1,8 +1,8 @@
 // Package fileblob keeps large results as files in a folder, as a [results.BlobStore].
 //
-// It is for one machine, or for several that share one file system on which renaming is atomic: a worker on another machine would not
-// find what a duplicate asks for. Use store/s3blob otherwise.
+// Use it on one machine, or on several that share a file system with atomic renames. Otherwise use store/s3blob,
+// because a worker on another machine would not find a duplicate's result.
 //
-// A blob is a file of its own under its id, readable by its owner alone, with a header of 16 bytes that says until when it is kept. Nothing
-// is deleted but by [Store.Purge], which a worker calls once a day or so.
+// Each blob is a file named by its id and readable only by its owner. A 16-byte header holds its expiry. Only
+// [Store.Purge] deletes files, so call it about once a day.
 package fileblob

@@ -15,8 +15,8 @@ import (
 // abandonedAfter: a file that is being written is younger.
 const abandonedAfter = 24 * time.Hour
 
-// Purge deletes what has expired, and what a crash in the middle of a Put left behind more than a day ago; n counts both. It opens every
-// file, and leaves alone what it does not know. What cannot be deleted is skipped and in the error.
+// Purge deletes expired blobs, and files that a crashed Put left more than a day ago. n counts both. It opens every
+// file and ignores those it does not recognise. It skips files that it cannot delete and reports them in the error.
 func (s *Store) Purge(ctx context.Context) (n int, err error) {
 	now := time.Now()
 	var errs []error

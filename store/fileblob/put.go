@@ -14,8 +14,8 @@ import (
 // tempPrefix begins the names of files that are being written. No id begins with a dot.
 const tempPrefix = ".tmp-"
 
-// Put implements [results.BlobStore]. The blob is on the disk when it returns: the file is synchronised before it gets its name, and
-// the folder after it.
+// Put implements [results.BlobStore]. The blob is on disk when Put returns: it syncs the file, renames it, and then
+// syncs the folder.
 func (s *Store) Put(ctx context.Context, id string, data []byte, expires time.Time) error {
 	if err := s.put(ctx, id, data, expires); err != nil {
 		return fmt.Errorf("fileblob: put: %w", err)
@@ -50,7 +50,7 @@ func (s *Store) put(ctx context.Context, id string, data []byte, expires time.Ti
 	return syncFolder(folder)
 }
 
-// folder makes one of the 256, and sees to it that it stays there. Whoever finds it made by another may be faster than the other's sync.
+// folder durably creates one of the 256 folders. If another caller created it, that caller's sync may not be done yet.
 func (s *Store) folder(path string) error {
 	err := os.Mkdir(path, folderMode)
 	if err != nil && !errors.Is(err, os.ErrExist) {

@@ -15,10 +15,12 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// Check compares the bucket's life-cycle rules with what the blobs need, in one call that takes the permission
-// s3:GetLifecycleConfiguration, and names everything that is wrong in one error. What would be deleted too early, or moved to an archive from
-// which nothing can be read, wraps [dedupe.ErrSetup]; where only nothing deletes what has expired, the error wraps [ErrNeverDeleted], and
-// results are safe. Archive tiers of S3 Intelligent-Tiering are another setting of the bucket, which it does not look at.
+// Check verifies the bucket's life-cycle rules and lists all problems in one error. It makes one call, which needs
+// s3:GetLifecycleConfiguration.
+//
+// The error wraps [dedupe.ErrSetup] if blobs would be deleted too early or moved to an unreadable archive. It wraps
+// [ErrNeverDeleted] if the only problem is that expired blobs stay; results are safe then. Check does not cover the
+// archive tiers of S3 Intelligent-Tiering, which are a separate bucket setting.
 func (s *Store) Check(ctx context.Context) error {
 	var rules []types.LifecycleRule
 	err := s.call(ctx, func(ctx context.Context) error {
@@ -61,7 +63,8 @@ func (s *Store) judge(rules []types.LifecycleRule) error {
 	case len(problems) > 0:
 		return fmt.Errorf("%w: it cannot be used as it is:\n\t%s", dedupe.ErrSetup, strings.Join(problems, "\n\t"))
 	case !deletes:
-		return fmt.Errorf("%w: set one with the prefix %s and Expiration of %d days, as the documentation of s3blob shows", ErrNeverDeleted, s.expiring(), s.days())
+		return fmt.Errorf("%w: set one with the prefix %s and Expiration of %d days, "+
+			"as the documentation of s3blob shows", ErrNeverDeleted, s.expiring(), s.days())
 	}
 	return nil
 }
@@ -73,24 +76,27 @@ func (s *Store) deletions(r types.LifecycleRule) (problems []string, needed bool
 	}
 	name, prefix, days := aws.ToString(r.ID), prefixOf(r), aws.ToInt32(r.Expiration.Days)
 	if meet(prefix, s.keeping()) {
-		problems = append(problems, fmt.Sprintf("the rule %q deletes objects under %s, which are to be kept for ever: narrow its prefix to %s",
+		problems = append(problems, fmt.Sprintf(
+			"the rule %q deletes objects under %s, which are to be kept for ever: narrow its prefix to %s",
 			name, s.keeping(), s.expiring()))
 	}
 	if !meet(prefix, s.expiring()) {
 		return problems, false
 	}
 	if int(days) < s.days() { // a rule with a date has 0
-		problems = append(problems, fmt.Sprintf("the rule %q deletes objects under %s after %d days, which is too early: %d are needed for a window of %v",
+		problems = append(problems, fmt.Sprintf(
+			"the rule %q deletes objects under %s after %d days, which is too early: %d are needed for a window of %v",
 			name, s.expiring(), days, s.days(), s.cfg.Window))
 	}
 	return problems, narrowedByPrefixOnly(r) && strings.HasPrefix(s.expiring(), prefix)
 }
 
-// archivings are what a rule moves to a class whose objects cannot be read before somebody restores them. What has expired may be there.
+// archivings lists a rule's moves of unexpired blobs to a storage class that needs a restore before reading.
 func (s *Store) archivings(r types.LifecycleRule) (problems []string) {
 	prefix := prefixOf(r)
 	for _, t := range r.Transitions {
-		if t.StorageClass != types.TransitionStorageClassGlacier && t.StorageClass != types.TransitionStorageClassDeepArchive {
+		if t.StorageClass != types.TransitionStorageClassGlacier &&
+			t.StorageClass != types.TransitionStorageClassDeepArchive {
 			continue
 		}
 		var under string
@@ -102,19 +108,21 @@ func (s *Store) archivings(r types.LifecycleRule) (problems []string) {
 		default:
 			continue
 		}
-		problems = append(problems, fmt.Sprintf("the rule %q moves objects under %s to %s, where no result can be read: narrow its prefix, or move them "+
-			"to GLACIER_IR or STANDARD_IA, which can be read at once", aws.ToString(r.ID), under, t.StorageClass))
+		problems = append(problems, fmt.Sprintf(
+			"the rule %q moves objects under %s to %s, where no result can be read: narrow its prefix, or move them "+
+				"to GLACIER_IR or STANDARD_IA, which can be read at once", aws.ToString(r.ID), under, t.StorageClass))
 	}
 	return problems
 }
 
-// days is how long S3 must keep an object: a ledger lets a blob expire one day after its window, and S3 counts whole days.
+// days is how long S3 must keep an object. A blob expires one day after its window, and S3 counts whole days.
 func (s *Store) days() int {
 	const day = 24 * time.Hour
 	return int((s.cfg.Window+day-1)/day) + 2
 }
 
-// meet: some object can be under both. A rule that also asks for a tag or a size counts: which objects have those is not known here.
+// meet reports whether an object can be under both prefixes. A rule that also filters by tag or size still counts,
+// because the store cannot tell which objects match.
 func meet(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 
 func prefixOf(r types.LifecycleRule) string {

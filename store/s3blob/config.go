@@ -18,14 +18,14 @@ type Config struct {
 	Owner string
 	// Prefix begins the key of each object; a slash follows it. Default "claimonce".
 	Prefix string
-	// Window is the longest window of any operation whose results are kept here; [Store.Check] compares the bucket's life-cycle rule
-	// with it. Default 15 days.
+	// Window is the longest window of any operation that stores results here. [Store.Check] compares the bucket's
+	// life-cycle rule with it. Default 15 days.
 	Window time.Duration
 	// Encryption is how S3 encrypts the objects. Default: as the bucket says, which is AES256 at least.
 	Encryption types.ServerSideEncryption
 	// KMSKey is the key's id or ARN, for an Encryption by aws:kms. Default: the account's own key.
 	KMSKey string
-	// PathStyle puts the bucket's name into the path instead of the host's name, as most services that are not AWS need it.
+	// PathStyle puts the bucket name in the path instead of the host name. Most services other than AWS need it.
 	PathStyle bool
 	// MaxAttempts is how often the SDK sends one call, its repeats included. Default 3.
 	MaxAttempts int
@@ -55,6 +55,7 @@ func (c Config) validate() error {
 	bad(c.Window < 0, "Window is %v; it must be positive (0 means the default)", c.Window)
 	bad(strings.HasPrefix(c.Prefix, "/"), "Prefix is %q; it must not begin with a slash", c.Prefix)
 	bad(len(c.Prefix) > 512, "Prefix has %d bytes; at most 512 are possible", len(c.Prefix))
-	bad(c.KMSKey != "" && !strings.HasPrefix(string(c.Encryption), "aws:kms"), "KMSKey is set, but Encryption is %q: set it to aws:kms", c.Encryption)
+	bad(c.KMSKey != "" && !strings.HasPrefix(string(c.Encryption), "aws:kms"),
+		"KMSKey is set, but Encryption is %q: set it to aws:kms", c.Encryption)
 	return errors.Join(errs...)
 }

@@ -13,9 +13,11 @@ import (
 	"github.com/claimonce/claimonce/internal/awsenv"
 )
 
-// Open uses a bucket with the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on) and looks for a blob in it once, which
-// shows whether it can be reached: an error says what is missing and what to do. It does not look at life-cycle rules: see
-// [Store.Check]. opts change how the environment is read.
+// Open opens a bucket using the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on). opts change how
+// the environment is read.
+//
+// Open looks up one blob to test access. Its error says what is missing and what to do. To check the life-cycle rules
+// too, use [Store.Check].
 func Open(ctx context.Context, bucket string, cfg Config, opts ...func(*config.LoadOptions) error) (*Store, error) {
 	env, emulated, err := awsenv.Load(ctx, "S3", opts...)
 	if err != nil && ctx.Err() == nil {

@@ -25,8 +25,8 @@ type Store struct {
 	cfg    Config
 }
 
-// New uses a client's options for a bucket. The client itself is not used and stays the caller's: the store's own copy has an HTTP
-// client that hands over no half answers. New makes no call; see [Store.Check].
+// New returns a store for a bucket. It copies the client's options and leaves the client itself to the caller. The copy
+// has an HTTP client that never returns a partial response. New makes no call; see [Store.Check].
 func New(client *s3.Client, bucket string, cfg Config) (*Store, error) {
 	err := cfg.validate()
 	if client == nil {
@@ -102,7 +102,7 @@ func (s *Store) get(ctx context.Context, object string) (data []byte, err error)
 	return data, nil
 }
 
-// object is the key of a blob's object: what expires is under a prefix of its own, since life-cycle rules go by prefixes.
+// object returns a blob's S3 key. Expiring blobs have their own prefix, because life-cycle rules match prefixes.
 func (s *Store) object(id string, expires bool) string {
 	if expires {
 		return s.expiring() + id

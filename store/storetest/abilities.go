@@ -6,8 +6,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// ability gives what a store can do beyond the contract, by its methods; ok is false if it cannot. A method of that name that is not the
-// interface's would be looked for in vain, without a word, so it is a mistake here.
+// ability returns the store as the optional interface T, if it implements it. A method with the right name but the
+// wrong signature is a failure, because callers would silently ignore it.
 func ability[T any](p *probe, s dedupe.Store) (able T, ok bool) {
 	if able, ok = s.(T); ok {
 		return able, true

@@ -10,7 +10,12 @@ const ruleUnavailable = "unavailable results"
 
 func apartRules() []Rule {
 	return []Rule{
-		{ruleUnavailable, "If the part is missing that holds a large Result.Body, the store sets Result.Unavailable; it never answers with an empty body.", unavailable},
+		{
+			ruleUnavailable,
+			"If the part is missing that holds a large Result.Body, the store sets Result.Unavailable; " +
+				"it never answers with an empty body.",
+			unavailable,
+		},
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A barrier lets workers go on at one moment. A channel that is closed wakes them one after the other, further apart than a store's test
-// and its write are. Workers must do nothing that blocks before they wait.
+// A barrier releases workers at the same moment. Closing a channel would wake them one by one, too far apart to hit the
+// gap between a store's check and its write. Workers must not block before they wait.
 type barrier struct {
 	workers, spins int
 	arrived        atomic.Int64
@@ -32,12 +32,11 @@ func (b *barrier) wait() {
 	}
 }
 
-// storm loads a large record all the time, from all handles. A store in this process that locks for its test, and again for its write, is
-// kept from the second lock by those that wait for it: on one processor too, where nothing else would come between. The storm ends with
-// stop.
+// storm keeps loading a large record through all handles until stop is called. If an in-process store locks once to
+// check and again to write, the waiting loads widen the gap, even on one processor.
 func (p *probe) storm(hs []handle) (stop func()) {
 	rec := completed(newKey(), noon())
-	rec.Result.Body = noise(64 << 10) // copied under the lock: those that wait must be more than a few, or wait for long
+	rec.Result.Body = noise(64 << 10) // copying this under the lock makes others queue up
 	hs[0].swap(dedupe.AbsentAt(noon()), rec)
 	var over atomic.Bool
 	var wg sync.WaitGroup

@@ -13,8 +13,8 @@ import (
 
 // A BlobRig says how to reach the blob store under test.
 type BlobRig struct {
-	// Open makes a handle on the blob store, as one more worker does: all handles are on the same data. It is called several times, also
-	// at the same time, and never after RunBlobs or CheckBlobs has returned. Handles are not closed.
+	// Open returns a new handle on the same blobs, as another worker would get. It is called several times, even
+	// concurrently, but never after RunBlobs or CheckBlobs returns. Handles are not closed.
 	Open func() (results.BlobStore, error)
 	// Known are rules that this store or its server is known to break, by the name of the rule.
 	Known map[string]Known
@@ -27,7 +27,8 @@ func (r BlobRig) validate() error {
 	}
 	for name, k := range r.Known {
 		if !slices.ContainsFunc(BlobRules(), func(rule BlobRule) bool { return rule.Name == name }) {
-			errs = append(errs, fmt.Errorf("the rig knows of %q, which is not a rule: see BlobRules for their names", name))
+			errs = append(errs, fmt.Errorf("the rig knows of %q, which is not a rule: see BlobRules for their names",
+				name))
 		}
 		if k.Why == "" {
 			errs = append(errs, fmt.Errorf("the rig does not say why %q is broken: set Why", name))
@@ -65,8 +66,8 @@ func (r BlobRule) verdict(problems []string, rig BlobRig) error {
 	return Rule{Name: r.Name, Sentence: r.Sentence}.verdict(problems, Rig{Known: rig.Known})
 }
 
-// RunBlobs runs each rule as a subtest, as [Run] does for a store. The rules use ids of their own at random and delete nothing; some 60
-// blobs of together 15 MiB are left behind.
+// RunBlobs runs each rule as a subtest, as [Run] does for a store. The rules use random ids and delete nothing. They
+// leave about 60 blobs, 15 MiB in total.
 func RunBlobs(t *testing.T, rig BlobRig) {
 	t.Helper()
 	if err := rig.validate(); err != nil {
@@ -86,8 +87,8 @@ func RunBlobs(t *testing.T, rig BlobRig) {
 	}
 }
 
-// CheckBlobs runs all rules without a test and returns what is broken, joined: see [Failures]. It ends early with the context's error if
-// that ends.
+// CheckBlobs runs all rules outside a test and returns the joined failures; see [Failures]. If ctx ends, it returns
+// early with the context's error.
 func CheckBlobs(ctx context.Context, rig BlobRig) error {
 	if err := rig.validate(); err != nil {
 		return err

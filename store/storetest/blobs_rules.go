@@ -15,16 +15,44 @@ import (
 // BlobRules lists all rules for blob stores in the order in which they are run.
 func BlobRules() []BlobRule {
 	return []BlobRule{
-		{"blobs come back", "Get gives what was put, whole, whatever the bytes are and however many, to every worker.", blobsComeBack},
-		{"an empty blob is a blob", "Nothing but bytes that were never put is ErrNoBlob: an empty blob comes back empty.", emptyBlob},
+		{
+			"blobs come back",
+			"Get gives what was put, whole, whatever the bytes are and however many, to every worker.",
+			blobsComeBack,
+		},
+		{
+			"an empty blob is a blob",
+			"Nothing but bytes that were never put is ErrNoBlob: an empty blob comes back empty.",
+			emptyBlob,
+		},
 		{"no such blob", "Where nothing is (any more) the error wraps ErrNoBlob.", noSuchBlob},
-		{"the same blob again", "The same id and data again does no harm: a Put whose answer was lost is repeated.", sameBlobAgain},
+		{
+			"the same blob again",
+			"The same id and data again does no harm: a Put whose answer was lost is repeated.",
+			sameBlobAgain,
+		},
 		{"ids are told apart", "A blob is under its whole id, with the slash in it, and under no other.", blobIDs},
-		{"blobs are kept", "After expires a blob may be deleted, never before; zero means that it is kept for ever.", blobsAreKept},
-		{"keeps no slice of a blob", "Put keeps no slice of the caller's, and what Get gives is the caller's own.", blobCopies},
+		{
+			"blobs are kept",
+			"After expires a blob may be deleted, never before; zero means that it is kept for ever.",
+			blobsAreKept,
+		},
+		{
+			"keeps no slice of a blob",
+			"Put keeps no slice of the caller's, and what Get gives is the caller's own.",
+			blobCopies,
+		},
 		{"concurrent blobs", "Both methods are safe for concurrent use.", concurrentBlobs},
-		{"ended context of a blob", "Both methods end promptly with an error when the context has ended.", endedBlobContext},
-		{"context ends during a blob", "Put keeps data whole or not at all, and both methods end promptly when the context ends.", endingBlobContext},
+		{
+			"ended context of a blob",
+			"Both methods end promptly with an error when the context has ended.",
+			endedBlobContext,
+		},
+		{
+			"context ends during a blob",
+			"Put keeps data whole or not at all, and both methods end promptly when the context ends.",
+			endingBlobContext,
+		},
 	}
 }
 
@@ -38,7 +66,8 @@ func blobsComeBack(p *blobProbe) {
 		every[i] = byte(i)
 	}
 	for what, data := range map[string][]byte{
-		"one byte": {0}, "every byte": every, "lines": []byte("a\r\nb\n\n\r"), "what is gzip": {0x1f, 0x8b, 0x08, 0}, "text": []byte("zwölf Euro"),
+		"one byte": {0}, "every byte": every, "lines": []byte("a\r\nb\n\n\r"),
+		"what is gzip": {0x1f, 0x8b, 0x08, 0}, "text": []byte("zwölf Euro"),
 		"some KiB": noise(70_000), "5 MiB and a byte": noise(largeBlob + 1),
 	} {
 		id := newBlobID()
@@ -105,7 +134,8 @@ func blobsAreKept(p *blobProbe) {
 	h := p.open()
 	data := noise(1000)
 	for what, expires := range map[string]time.Time{
-		"no expiry": {}, "in an hour": soon(), "in 16 days": soon().Add(16 * 24 * time.Hour), "in 90 years": soon().AddDate(90, 0, 0),
+		"no expiry": {}, "in an hour": soon(), "in 16 days": soon().Add(16 * 24 * time.Hour),
+		"in 90 years": soon().AddDate(90, 0, 0),
 	} {
 		id := newBlobID()
 		h.put(id, data, expires)
@@ -150,8 +180,10 @@ func concurrentBlobs(p *blobProbe) {
 			h.holds("after a Put beside others", ids[i], data[i])
 		})
 		all.Go(func() {
-			if got, err := h.Get(p.ctx, ids[i]); !errors.Is(err, results.ErrNoBlob) && (err != nil || !bytes.Equal(got, data[i])) {
-				p.errorf("Get beside others: got %s and error %v, want it whole, or ErrNoBlob", unlike(got, data[i]), err)
+			got, err := h.Get(p.ctx, ids[i])
+			if !errors.Is(err, results.ErrNoBlob) && (err != nil || !bytes.Equal(got, data[i])) {
+				p.errorf("Get beside others: got %s and error %v, want it whole, or ErrNoBlob",
+					unlike(got, data[i]), err)
 			}
 		})
 	}
@@ -186,7 +218,7 @@ func (p *blobProbe) wantEndedBlob(what string, err, want error) {
 	}
 }
 
-// endingBlobContext ends contexts while puts are under way. Whether one landed is unknown then, but not what may be there.
+// endingBlobContext cancels puts in flight. Each may or may not be stored, but never in part.
 func endingBlobContext(p *blobProbe) {
 	a, b := p.open(), p.open()
 	const tries = 20

@@ -11,7 +11,11 @@ import (
 func contextRules() []Rule {
 	return []Rule{
 		{"ended context", "All methods end promptly with an error wrapping the context's when it ends.", endedContext},
-		{"context ends during a call", "All methods end promptly when the context ends, and what was written was written whole.", endingContext},
+		{
+			"context ends during a call",
+			"All methods end promptly when the context ends, and what was written was written whole.",
+			endingContext,
+		},
 	}
 }
 
@@ -24,7 +28,10 @@ func endedContext(p *probe) {
 	for what, c := range map[string]struct {
 		ctx  context.Context //nolint:containedctx // a case of a table
 		want error
-	}{"a canceled context": {canceled, context.Canceled}, "a deadline that has passed": {late, context.DeadlineExceeded}} {
+	}{
+		"a canceled context":         {canceled, context.Canceled},
+		"a deadline that has passed": {late, context.DeadlineExceeded},
+	} {
 		rec := completed(newKey(), noon())
 		p.promptly(what, func() {
 			_, err := h.Swap(c.ctx, rec.Key, dedupe.AbsentAt(noon()), rec)
@@ -63,8 +70,8 @@ func (p *probe) promptly(what string, f func()) {
 	}
 }
 
-// endingContext ends contexts at random while calls are under way. Whether a swap landed is unknown then, but not what may be there, whatever its
-// caller does with what it had given.
+// endingContext cancels calls in flight at random. A cancelled swap may or may not be stored. If it is, it must be
+// intact, whatever the caller later does with its record.
 func endingContext(p *probe) {
 	hs, random := p.handles(2), p.random(0)
 	const tries = 30
@@ -80,7 +87,9 @@ func endingContext(p *probe) {
 		timer := time.AfterFunc(time.Duration(random.IntN(100*(i+1)))*time.Microsecond, cancel)
 		var shown dedupe.Record
 		var err error
-		p.promptly("a context that ends during Swap", func() { shown, err = hs[0].Swap(ctx, after.Key, dedupe.AtRevision(before.Revision), given) })
+		p.promptly("a context that ends during Swap", func() {
+			shown, err = hs[0].Swap(ctx, after.Key, dedupe.AtRevision(before.Revision), given)
+		})
 		timer.Stop()
 		cancel()
 		spoil(given)

@@ -8,7 +8,11 @@ import (
 
 func copyRules() []Rule {
 	return []Rule{
-		{"leaves what it is given", "Swap writes next whole, as it is, and leaves it so: a caller repeats the identical call.", leavesGiven},
+		{
+			"leaves what it is given",
+			"Swap writes next whole, as it is, and leaves it so: a caller repeats the identical call.",
+			leavesGiven,
+		},
 		{"copies what it is given", "A store keeps no slice or map that it was given.", copiesIn},
 		{"copies what it returns", "A store keeps no slice or map that it returned.", copiesOut},
 	}

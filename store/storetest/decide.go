@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// resolve tells of calls that nobody knew the end of what others saw: what was shown had landed by then. Each call that stays open can
-// double what has to be searched.
+// resolve closes calls with an unknown outcome: a write that another call saw was stored by then. Each call left open
+// can double the search.
 func (h *history) resolve(ops []porcupine.Operation) (open int) {
 	for i, op := range ops {
 		c, isCall := op.Input.(call)
@@ -34,7 +34,8 @@ func (h *history) decide(key dedupe.Key) {
 		repeated = h.earlier(h.calls[key])
 	}
 	if open := h.resolve(h.calls[key]); open > bearable {
-		h.p.errorf("%d of %d calls ended so that nobody knows whether they landed, which is too many to decide anything; one error is: %v",
+		h.p.errorf("%d of %d calls ended so that nobody knows whether they landed, "+
+			"which is too many to decide anything; one error is: %v",
 			open, len(h.calls[key]), h.failure)
 		return
 	}
@@ -53,8 +54,8 @@ func (h *history) decide(key dedupe.Key) {
 	}
 }
 
-// earlier are the first tries of calls that were repeated, as far as anybody can know of them. One that landed may even be followed by a second that lands: what replaced it
-// may have expired.
+// earlier returns the observable first attempts of retried calls. Both attempts may have been stored, if the record
+// that replaced the first one expired.
 func (h *history) earlier(ops []porcupine.Operation) (tries []porcupine.Operation) {
 	for _, op := range ops {
 		c, isCall := op.Input.(call)

@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// diff names the fields in which got differs from want, with both values; "" if there are none. Nil and empty differ, and so do two
-// times of one instant in different zones: records are compared as they are.
+// diff names the fields in which got differs from want, with both values, or returns "". The comparison is strict: nil
+// differs from empty, and the same instant differs between time zones.
 func diff(got, want dedupe.Record) string {
 	if reflect.DeepEqual(got, want) {
 		return ""
@@ -32,12 +32,14 @@ func differences(path string, got, want reflect.Value) []string {
 	case got.Kind() == reflect.Struct:
 		var all []string
 		for _, f := range reflect.VisibleFields(got.Type()) {
-			all = append(all, differences(strings.TrimPrefix(path+"."+f.Name, "."), got.FieldByIndex(f.Index), want.FieldByIndex(f.Index))...)
+			all = append(all, differences(strings.TrimPrefix(path+"."+f.Name, "."),
+				got.FieldByIndex(f.Index), want.FieldByIndex(f.Index))...)
 		}
 		return all
 	case got.Kind() == reflect.Pointer && !got.IsNil() && !want.IsNil():
 		return differences(path, got.Elem(), want.Elem())
-	case got.Kind() == reflect.Slice && got.Type().Elem().Kind() == reflect.Struct && got.Len() == want.Len() && got.Len() > 0:
+	case got.Kind() == reflect.Slice && got.Type().Elem().Kind() == reflect.Struct &&
+		got.Len() == want.Len() && got.Len() > 0:
 		var all []string
 		for i := range got.Len() {
 			all = append(all, differences(fmt.Sprintf("%s[%d]", path, i), got.Index(i), want.Index(i))...)

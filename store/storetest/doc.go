@@ -9,33 +9,33 @@
 //		})
 //	}
 //
-// Each [Rule] is a subtest; where it fails, the failure begins with the sentence of the contract that is broken. [Check] does the same
-// without a test and returns an error: for programs that look at a server before they trust it, and for testing the rules
-// themselves on stores that are broken on purpose.
+// Each [Rule] is a subtest, and its failure begins with the broken sentence of the contract. [Check] runs the same
+// rules outside a test and returns an error. Use it to examine a server before trusting it, or to test the rules on
+// deliberately broken stores.
 //
-// Every rule makes keys of its own at random and deletes nothing (but [Rig.DropResult] does), so that one table serves all of them, twice
-// and at the same time too. A run makes some 5,000 calls where each takes some milliseconds, and up to 20,000 where they take less: the races
-// go on for a while. No rule waits for a clock, stores read none; but
-// listings, which may be a little old, are looked at again for a second.
+// Rules use random keys and delete nothing, except through [Rig.DropResult]. So one table serves all rules, even in
+// repeated or concurrent runs. A run makes about 5,000 calls if each takes a few milliseconds. Faster stores get up to
+// 20,000, because the races run for a set time. Stores read no clock, so no rule waits for one. Listings may lag, so
+// they are retried for a second.
 //
 // # What no rule shows
 //
 //   - Durability: nothing is killed here. A store that keeps everything in memory passes.
 //   - That a store closes no client that it was given: the rig makes both, and shows no client.
-//   - That it starts no goroutine at all: one at its first call, or when it is opened, is taken for the client's. One left behind by each call
-//     is noticed.
+//   - That it starts no goroutine at all. One started on opening or at the first call is assumed to be the client's.
+//     A leak on every call is detected.
 //   - [dedupe.Result].Unavailable, without [Rig.DropResult].
 //   - Races that did not happen during the run. Several processes never take part: handles are all in this one.
 //   - That nothing is deleted before its ExpiresAt, over more time than the run takes.
-//   - [dedupe.SkewMeter] and [dynamo.Transactor]. Of the abilities to list, to scan, to fetch results and to find them those are asked about
-//     that a store has: it says so by its methods, and a rule for which it has none is skipped, with the reason. A method of that name with
-//     another signature breaks the rule: nobody would ever call it.
+//   - [dedupe.SkewMeter] and [dynamo.Transactor]. Listing, scanning, and fetching and finding results are checked if
+//     the store has the methods. Otherwise their rules are skipped, with the reason. A method with the right name but
+//     the wrong signature breaks its rule, because nothing would call it.
 //   - What only one kind of store has: an index, a limit of its items, how it is set up.
 //
 // These are for the store's own tests.
 //
-// A server that is known to break a rule is listed in [Rig.Known] with the reason. The rule still runs, and passing it is a failure: the
-// list would otherwise outlive what it excuses. What is broken by chance is marked so:
+// If a server is known to break a rule, list the rule and the reason in [Rig.Known]. The rule still runs and fails if
+// it passes, which keeps the list up to date. Mark a rule that breaks only sometimes like this:
 //
 //	Known: map[string]storetest.Known{
 //		"one winner of a claim": {Why: "this server tests the condition and writes in two steps", Flaky: true},

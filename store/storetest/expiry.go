@@ -8,10 +8,19 @@ import (
 
 func expiryRules() []Rule {
 	return []Rule{
-		{"expiry", "AbsentAt expects that the record stored has an ExpiresAt that is set and is not after t. t is cut to the whole second.", expiry},
+		{
+			"expiry",
+			"AbsentAt expects that the record stored has an ExpiresAt that is set and is not after t. " +
+				"t is cut to the whole second.",
+			expiry,
+		},
 		{"no expiry", "A record without ExpiresAt is never replaced by AbsentAt, whatever its time is.", noExpiry},
 		{"no clock", "A store reads no clock: expired is what expect says, whatever the time is.", noClock},
-		{"expired is shown", "An expired record is still returned by Load and by a conflict until it is replaced or deleted.", expiredIsShown},
+		{
+			"expired is shown",
+			"An expired record is still returned by Load and by a conflict until it is replaced or deleted.",
+			expiredIsShown,
+		},
 	}
 }
 
@@ -30,7 +39,8 @@ func expiry(p *probe) {
 		"a second after":           {time.Second, true},
 		"ten years after":          {87600 * time.Hour, true},
 	} {
-		for _, expires := range []time.Time{noon(), time.Date(2001, 9, 9, 1, 46, 40, 0, time.UTC)} { // also where a number of seconds gets a digit
+		// At the second time, the number of seconds since 1970 gains a digit.
+		for _, expires := range []time.Time{noon(), time.Date(2001, 9, 9, 1, 46, 40, 0, time.UTC)} {
 			stored := completed(newKey(), expires)
 			h.swap(dedupe.AbsentAt(expires), stored)
 			rec, expect := next(stored), dedupe.AbsentAt(expires.Add(c.at))
@@ -66,7 +76,8 @@ func noClock(p *probe) {
 	h := p.open()
 	past, future := completed(newKey(), longAgo()), completed(newKey(), noon())
 	h.swap(dedupe.AbsentAt(longAgo()), past)
-	h.conflict("long expired by any clock, but not at the time given", dedupe.AbsentAt(longAgo().Add(-time.Second)), next(past), past)
+	h.conflict("long expired by any clock, but not at the time given",
+		dedupe.AbsentAt(longAgo().Add(-time.Second)), next(past), past)
 	h.swap(dedupe.AbsentAt(noon()), future)
 	replaced := next(future)
 	h.swap(dedupe.AbsentAt(noon()), replaced) // by no clock, but at the time given

@@ -86,7 +86,8 @@ func times(p *probe) {
 	hs := p.handles(2)
 	for _, at := range []time.Time{
 		time.Date(1970, 1, 1, 0, 0, 1, 0, time.UTC), time.Date(2016, 12, 31, 23, 59, 59, 999_000_000, time.UTC),
-		time.Date(2038, 1, 19, 3, 14, 8, 1_000_000, time.UTC), time.Date(2286, 11, 20, 17, 46, 40, 10_000_000, time.UTC),
+		time.Date(2038, 1, 19, 3, 14, 8, 1_000_000, time.UTC),
+		time.Date(2286, 11, 20, 17, 46, 40, 10_000_000, time.UTC),
 	} {
 		rec := completed(newKey(), at.Truncate(time.Second))
 		rec.LockedUntil, rec.OwnerWroteAt, rec.TakenUntil, rec.AttentionAt = at, at, at, at
@@ -95,12 +96,13 @@ func times(p *probe) {
 	}
 }
 
-// oddTexts are those that encodings, collations and text columns change, and those that short columns cut: by characters or by bytes. A
-// reason may have 200 bytes; what an application names its steps and content types has no bound at all.
+// oddTexts are texts that encodings, collations or text columns change, or that short columns cut by characters or
+// bytes. A reason may have 200 bytes. Step names and content types have no limit.
 func oddTexts() []string {
 	return []string{
 		strings.Repeat("é", 200), strings.Repeat("0123456789abcdef", 64),
-		"é", "e\u0301", "日本語", "\U0001F600", "\ufffd", "\ufeff", "\u2028", "a\x00b", "\x00", " blanks ", "\t\r\n", `"quoted"`, `\u0041`, "<&>", "%00",
+		"é", "e\u0301", "日本語", "\U0001F600", "\ufffd", "\ufeff", "\u2028", "a\x00b", "\x00", " blanks ",
+		"\t\r\n", `"quoted"`, `\u0041`, "<&>", "%00",
 		"null", "1e3", "007", "true", "{}", "\xff", "caf\xe9", "\xed\xa0\x80", "\xc0\xaf",
 	}
 }
@@ -126,7 +128,9 @@ func marks(p *probe) {
 		rec := claimed(newKey())
 		rec.Marks = make([]dedupe.Mark, n)
 		for i := range rec.Marks {
-			rec.Marks[i] = dedupe.Mark{Step: fmt.Sprint("step ", 100-i/2), At: noon().Add(-time.Duration(i) * time.Minute), Undone: i%3 == 1}
+			rec.Marks[i] = dedupe.Mark{
+				Step: fmt.Sprint("step ", 100-i/2), At: noon().Add(-time.Duration(i) * time.Minute), Undone: i%3 == 1,
+			}
 		}
 		p.trip("marks: "+what, hs, rec)
 	}

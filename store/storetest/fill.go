@@ -8,16 +8,16 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A filler gives every field of a record a value of its own, by reflection: a field that the record gets one day is checked from that day
-// on, and a kind of field that the filler does not know is an error.
+// A filler gives every field of a record a distinct value. It uses reflection, so new fields are checked automatically.
+// A field of an unknown kind is an error.
 type filler struct {
 	n    int
 	text func(n int) string
 	errs []error
 }
 
-// leave is what a rule cannot choose freely: identity and condition, what names itself, what is the store's own, and what is never
-// stored.
+// leave reports whether a rule cannot choose a field freely. Such a field is part of the identity or the condition,
+// names itself, belongs to the store, or is never stored.
 func leave(path string) bool {
 	switch path {
 	case "Schema", "Key", "State", "Revision", "Result.Apart", "Result.Unavailable":
@@ -129,7 +129,9 @@ func fieldsOf(path string, t reflect.Type) []string {
 
 // filled is a completed record with all fields set, or only the one at a path beside what every record has.
 func (p *probe) filled(only string, text func(n int) string) dedupe.Record {
-	rec := dedupe.Record{Schema: dedupe.SchemaVersion, Key: newKey(), State: dedupe.StateCompleted, Revision: newRevision()}
+	rec := dedupe.Record{
+		Schema: dedupe.SchemaVersion, Key: newKey(), State: dedupe.StateCompleted, Revision: newRevision(),
+	}
 	f := &filler{text: text}
 	f.fill("", reflect.ValueOf(&rec).Elem(), only)
 	for _, err := range f.errs {

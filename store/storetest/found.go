@@ -49,7 +49,8 @@ func settling(before dedupe.Record, size int) dedupe.Record {
 
 func (h handle) findsNothing(f dedupe.ResultFinder, what string, rec dedupe.Record) {
 	if res, ok, err := f.FindResult(h.p.ctx, rec); ok || err != nil {
-		h.p.errorf("%s: FindResult: got a body of %d bytes, %t and error %v, want nothing found", what, len(res.Body), ok, err)
+		h.p.errorf("%s: FindResult: got a body of %d bytes, %t and error %v, want nothing found",
+			what, len(res.Body), ok, err)
 	}
 }
 

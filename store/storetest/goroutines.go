@@ -17,14 +17,14 @@ func goroutineRules() []Rule {
 	}
 }
 
-// goroutines cannot tell one of the store from one that keeps a connection of the client below it. But a client keeps few for calls that
-// are made one after the other, and a store that leaves one behind at each call has as many as calls.
+// goroutines looks for leaks. It cannot tell the store's goroutines from those of its client's connections. But a
+// client keeps only a few for sequential calls, while a leaking store has one per call.
 func goroutines(p *probe) {
 	const calls, patience, step = 24, 2 * time.Second, 20 * time.Millisecond
 	h, label := p.open(), rand.Text()
 	rec := completed(newKey(), noon())
 	h.swap(dedupe.AbsentAt(noon()), rec)
-	pprof.Do(p.ctx, pprof.Labels("storetest", label), func(context.Context) { // those that are started here inherit the label
+	pprof.Do(p.ctx, pprof.Labels("storetest", label), func(context.Context) { // new goroutines inherit the label
 		for range calls {
 			changed := completed(rec.Key, noon())
 			h.swap(dedupe.AtRevision(rec.Revision), changed)
@@ -34,7 +34,8 @@ func goroutines(p *probe) {
 		}
 	})
 	n, stack := left(label)
-	for waited := time.Duration(0); n >= calls && waited < patience; waited += step { // those that are about to end may need a moment
+	// Goroutines that are about to end may need a moment.
+	for waited := time.Duration(0); n >= calls && waited < patience; waited += step {
 		select {
 		case <-p.ctx.Done():
 		case <-time.After(step):
@@ -42,7 +43,8 @@ func goroutines(p *probe) {
 		n, stack = left(label)
 	}
 	if n >= calls {
-		p.errorf("%d goroutines are left %v after %d swaps, as many refusals and loads; one kind of them:\n%s", n, patience, calls, stack)
+		p.errorf("%d goroutines are left %v after %d swaps, as many refusals and loads; one kind of them:\n%s",
+			n, patience, calls, stack)
 	}
 }
 

@@ -16,7 +16,11 @@ import (
 
 func historyRules() []Rule {
 	return []Rule{
-		{"linearizable", "Per key, Swap and Load are linearizable: each takes effect at one moment between its call and its answer.", linearizable},
+		{
+			"linearizable",
+			"Per key, Swap and Load are linearizable: each takes effect at one moment between its call and its answer.",
+			linearizable,
+		},
 	}
 }
 
@@ -31,8 +35,8 @@ const (
 type history struct {
 	p    *probe
 	keys []dedupe.Key
-	// ticks put the beginnings and ends of calls into an order. A clock could give many of them one time, in a bubble all of them, and
-	// each pair that may be in either order doubles what has to be searched.
+	// ticks orders the starts and ends of calls. A clock could give many the same time, and in a bubble all of them.
+	// Each unordered pair doubles the search.
 	ticks atomic.Int64
 
 	mu      sync.Mutex
@@ -46,7 +50,12 @@ type history struct {
 func linearizable(p *probe) {
 	loads, failure := 0, error(nil)
 	for n := range histories {
-		h := &history{p: p, written: map[string]dedupe.Record{}, seen: map[string]int64{}, calls: map[dedupe.Key][]porcupine.Operation{}}
+		h := &history{
+			p:       p,
+			written: map[string]dedupe.Record{},
+			seen:    map[string]int64{},
+			calls:   map[dedupe.Key][]porcupine.Operation{},
+		}
 		for range historyKeys {
 			h.keys = append(h.keys, newKey())
 		}
@@ -74,7 +83,8 @@ func linearizable(p *probe) {
 		}
 	}
 	if loads == 0 { // a load that fails contradicts nothing
-		p.errorf("no Load succeeded in %d histories, so that they say nothing of it; an error of a call is: %v", histories, failure)
+		p.errorf("no Load succeeded in %d histories, so that they say nothing of it; an error of a call is: %v",
+			histories, failure)
 	}
 }
 
@@ -116,7 +126,11 @@ func (h *history) choose(random *rand.Rand, key dedupe.Key, seen []string) (call
 	if random.IntN(2) == 0 {
 		rec = completed(key, noon().Add(time.Duration(random.IntN(5)-2)*time.Hour))
 	}
-	c := call{swap: true, next: cell{revision: rec.Revision}, expect: dedupe.AbsentAt(noon().Add(time.Duration(random.IntN(5)-2) * time.Hour))}
+	c := call{
+		swap:   true,
+		next:   cell{revision: rec.Revision},
+		expect: dedupe.AbsentAt(noon().Add(time.Duration(random.IntN(5)-2) * time.Hour)),
+	}
 	if !rec.ExpiresAt.IsZero() {
 		c.next.expires = rec.ExpiresAt.Unix()
 	}
@@ -131,7 +145,9 @@ func (h *history) choose(random *rand.Rand, key dedupe.Key, seen []string) (call
 	return c, rec
 }
 
-func perform(ctx context.Context, store handle, key dedupe.Key, c call, rec dedupe.Record) (answer, dedupe.Record, error) {
+func perform(
+	ctx context.Context, store handle, key dedupe.Key, c call, rec dedupe.Record,
+) (answer, dedupe.Record, error) {
 	if !c.swap {
 		shown, err := store.Load(ctx, key)
 		if err != nil {
@@ -183,7 +199,9 @@ func (h *history) record(worker int, key dedupe.Key, c call, a answer, called, r
 	}
 	if a.kind == refused && h.p.rig.ReadsAfterRefusal && a.revision != c.next.revision {
 		op.Output = answer{kind: refusedUnseen}
-		read := porcupine.Operation{ClientId: worker, Input: call{}, Call: op.Call, Output: answer{loaded, a.revision}, Return: op.Return}
+		read := porcupine.Operation{
+			ClientId: worker, Input: call{}, Call: op.Call, Output: answer{loaded, a.revision}, Return: op.Return,
+		}
 		h.calls[key] = append(h.calls[key], read)
 	}
 	h.calls[key] = append(h.calls[key], op)

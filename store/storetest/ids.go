@@ -12,9 +12,22 @@ import (
 func idRules() []Rule {
 	return []Rule{
 		{"ids", "The id of a record encodes tenant, operation and key without ambiguity.", ids},
-		{"ids at random", "The id of a record encodes tenant, operation and key without ambiguity, wherever one part ends and the next begins.", randomIDs},
-		{"keys that are no UTF-8", "Any UTF-8 key is stored as it is; any other one too, or it is refused with ErrMalformedKey.", noUTF8},
-		{"key of another", "Swap is one conditional write of next under next.Key: under any other key it is refused.", keyOfAnother},
+		{
+			"ids at random",
+			"The id of a record encodes tenant, operation and key without ambiguity, " +
+				"wherever one part ends and the next begins.",
+			randomIDs,
+		},
+		{
+			"keys that are no UTF-8",
+			"Any UTF-8 key is stored as it is; any other one too, or it is refused with ErrMalformedKey.",
+			noUTF8,
+		},
+		{
+			"key of another",
+			"Swap is one conditional write of next under next.Key: under any other key it is refused.",
+			keyOfAnother,
+		},
 	}
 }
 
@@ -45,29 +58,48 @@ func lookalikes(k string) []dedupe.Key {
 	for _, sep := range []string{"/", ":", "#", "|", ",", "\x00", "\x1f", "%", "_", "-", ".", " "} {
 		keys = append(
 			keys,
-			dedupe.Key{Tenant: "a" + sep + "b", Operation: "c", ID: k}, dedupe.Key{Tenant: "a", Operation: "b" + sep + "c", ID: k},
-			dedupe.Key{Tenant: "a", Operation: "b", ID: "c" + sep + k}, dedupe.Key{Operation: "a", ID: "b" + sep + "c" + sep + k},
+			dedupe.Key{Tenant: "a" + sep + "b", Operation: "c", ID: k},
+			dedupe.Key{Tenant: "a", Operation: "b" + sep + "c", ID: k},
+			dedupe.Key{Tenant: "a", Operation: "b", ID: "c" + sep + k},
+			dedupe.Key{Operation: "a", ID: "b" + sep + "c" + sep + k},
 		)
 	}
 	// What separators are escaped to.
-	for _, escaped := range []string{"%2F", "%2f", "%3A", "%23", "%7C", "%2C", "%00", "%25", `\/`, `\:`, `\\`, "//", "::", "##", "__", "/:", "%%"} {
-		keys = append(keys, dedupe.Key{Tenant: "a" + escaped + "b", Operation: "c", ID: k}, dedupe.Key{Tenant: "a", Operation: "b", ID: "c" + escaped + k})
+	escapes := []string{
+		"%2F", "%2f", "%3A", "%23", "%7C", "%2C", "%00", "%25", `\/`, `\:`, `\\`, "//", "::", "##", "__", "/:", "%%",
+	}
+	for _, escaped := range escapes {
+		keys = append(
+			keys,
+			dedupe.Key{Tenant: "a" + escaped + "b", Operation: "c", ID: k},
+			dedupe.Key{Tenant: "a", Operation: "b", ID: "c" + escaped + k},
+		)
 	}
 	for _, id := range []string{
-		strings.ToUpper(k), strings.ToLower(k), " " + k, k + " ", k + "\t", k + "\x00", "\ufeff" + k, k[1:], k[:len(k)-1], k + "0", "0" + k,
-		"é" + k, "e\u0301" + k, "É" + k, "%41" + k, "A" + k, `\u0041` + k, "ß" + k, "ss" + k, "i" + k, "ı" + k, "Ａ" + k, "\ufffd" + k,
+		strings.ToUpper(k), strings.ToLower(k), " " + k, k + " ",
+		k + "\t", k + "\x00", "\ufeff" + k, k[1:], k[:len(k)-1], k + "0", "0" + k,
+		"é" + k, "e\u0301" + k, "É" + k, "%41" + k, "A" + k, `\u0041` + k,
+		"ß" + k, "ss" + k, "i" + k, "ı" + k, "Ａ" + k, "\ufffd" + k,
 	} {
 		keys = append(keys, dedupe.Key{Tenant: "acme", Operation: "refund", ID: id})
 	}
 	for _, scope := range []string{"Acme", "ACME", "acme ", " acme", "acme\x00", "ácme", "a\u0301cme"} {
-		keys = append(keys, dedupe.Key{Tenant: scope, Operation: "refund", ID: k}, dedupe.Key{Tenant: "acme", Operation: scope, ID: k})
+		keys = append(
+			keys,
+			dedupe.Key{Tenant: scope, Operation: "refund", ID: k},
+			dedupe.Key{Tenant: "acme", Operation: scope, ID: k},
+		)
 	}
 	// Different only past where a column may end.
 	long := strings.Repeat("x", dedupe.MaxScopeLength-1)
 	for _, end := range []string{"y", "z"} {
 		keys = append(
-			keys, dedupe.Key{Tenant: long + end, Operation: "refund", ID: k}, dedupe.Key{Tenant: "acme", Operation: long + end, ID: k},
-			dedupe.Key{Tenant: "acme", Operation: "refund", ID: k + strings.Repeat("x", dedupe.MaxKeyLength-1-len(k)) + end},
+			keys,
+			dedupe.Key{Tenant: long + end, Operation: "refund", ID: k},
+			dedupe.Key{Tenant: "acme", Operation: long + end, ID: k},
+			dedupe.Key{
+				Tenant: "acme", Operation: "refund", ID: k + strings.Repeat("x", dedupe.MaxKeyLength-1-len(k)) + end,
+			},
 		)
 	}
 	return keys
@@ -128,7 +160,9 @@ func noUTF8(p *probe) {
 	own := rand.Text()
 	for _, bad := range []string{"\xff", "\xfe", "caf\xe9", "\xed\xa0\x80", "\xc0\xaf", "\xf0\x9f"} {
 		for _, key := range []dedupe.Key{
-			{Tenant: "acme", Operation: "refund", ID: bad + own}, {Tenant: bad, Operation: "refund", ID: own}, {Tenant: "acme", Operation: bad, ID: own},
+			{Tenant: "acme", Operation: "refund", ID: bad + own},
+			{Tenant: bad, Operation: "refund", ID: own},
+			{Tenant: "acme", Operation: bad, ID: own},
 		} {
 			rec := claimed(key)
 			_, err := h.Swap(p.ctx, key, dedupe.AbsentAt(noon()), rec)
@@ -139,7 +173,8 @@ func noUTF8(p *probe) {
 					p.errorf("key %s was stored as another: %s", written(key), d)
 				}
 			case !errors.Is(err, dedupe.ErrMalformedKey) || !errors.Is(loadErr, dedupe.ErrMalformedKey):
-				p.errorf("key %s: got error %v of Swap and %v of Load, want success of both or ErrMalformedKey of both", written(key), err, loadErr)
+				p.errorf("key %s: got error %v of Swap and %v of Load, want success of both or ErrMalformedKey of both",
+					written(key), err, loadErr)
 			}
 		}
 	}
@@ -149,10 +184,13 @@ func keyOfAnother(p *probe) {
 	h := p.open()
 	one, another := newKey(), newKey()
 	for what, key := range map[string]dedupe.Key{
-		"another ID": another, "another tenant": {Tenant: "evil", Operation: one.Operation, ID: one.ID}, "no tenant": {Operation: one.Operation, ID: one.ID},
+		"another ID": another, "another tenant": {Tenant: "evil", Operation: one.Operation, ID: one.ID},
+		"no tenant": {Operation: one.Operation, ID: one.ID},
 	} {
-		if _, err := h.Swap(p.ctx, key, dedupe.AbsentAt(noon()), claimed(one)); err == nil || errors.Is(err, dedupe.ErrConflict) {
-			p.errorf("Swap under a key with %s than the record's: got error %v, want one that is no conflict", what, err)
+		_, err := h.Swap(p.ctx, key, dedupe.AbsentAt(noon()), claimed(one))
+		if err == nil || errors.Is(err, dedupe.ErrConflict) {
+			p.errorf("Swap under a key with %s than the record's: got error %v, want one that is no conflict",
+				what, err)
 		}
 		h.stored("a record of another key was refused", key, dedupe.Record{})
 		h.stored("a record was refused under another key", one, dedupe.Record{})

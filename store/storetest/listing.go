@@ -17,15 +17,32 @@ const (
 
 func listingRules() []Rule {
 	return []Rule{
-		{ruleTroubled, "Lister, attention list: the pages hold the records whose NeedsAttention is not 0, each once, and no others.", listsTroubled},
-		{ruleScan, "Lister, scan: the pages of all segments hold what the query finds, each once, and no others, without results.", scans},
+		{
+			ruleTroubled,
+			"Lister, attention list: the pages hold the records whose NeedsAttention is not 0, each once, " +
+				"and no others.",
+			listsTroubled,
+		},
+		{
+			ruleScan,
+			"Lister, scan: the pages of all segments hold what the query finds, each once, and no others, " +
+				"without results.",
+			scans,
+		},
 		{ruleBack, "ResultFetcher: a record that is written back as it was read keeps what is apart.", writesBack},
-		{ruleFound, "ResultFinder: nothing is found but what a write of the owner itself had put before its record was refused.", findsResults},
+		{
+			ruleFound,
+			"ResultFinder: nothing is found but what a write of the owner itself had put before its " +
+				"record was refused.",
+			findsResults,
+		},
 	}
 }
 
 // inPages collects the records of this rule's own keys; others may be in the table.
-func (p *probe) inPages(what string, own map[dedupe.Key]dedupe.Record, page func(page string) (dedupe.Listing, error)) (found []dedupe.Record) {
+func (p *probe) inPages(
+	what string, own map[dedupe.Key]dedupe.Record, page func(page string) (dedupe.Listing, error),
+) (found []dedupe.Record) {
 	const most = 100_000
 	for next, n := "", 0; ; n++ {
 		got, err := page(next)
@@ -65,7 +82,9 @@ func (p *probe) settles(look func() string) {
 }
 
 // differ compares what was found with what was to be: each once.
-func differ(what string, found []dedupe.Record, own map[dedupe.Key]dedupe.Record, want func(dedupe.Record) bool) string {
+func differ(
+	what string, found []dedupe.Record, own map[dedupe.Key]dedupe.Record, want func(dedupe.Record) bool,
+) string {
 	times := map[dedupe.Key]int{}
 	for _, rec := range found {
 		times[rec.Key]++
@@ -76,7 +95,8 @@ func differ(what string, found []dedupe.Record, own map[dedupe.Key]dedupe.Record
 			n = 1
 		}
 		if times[key] != n {
-			return fmt.Sprintf("%s: a record in state %v, troubled %d, is there %d times, want %d", what, rec.State, rec.NeedsAttention, times[key], n)
+			return fmt.Sprintf("%s: a record in state %v, troubled %d, is there %d times, want %d",
+				what, rec.State, rec.NeedsAttention, times[key], n)
 		}
 	}
 	return ""
@@ -126,7 +146,8 @@ func listsTroubled(p *probe) {
 			})
 			for _, rec := range found {
 				if !rec.AttentionAt.Equal(own[rec.Key].AttentionAt) {
-					return fmt.Sprintf("%s: AttentionAt is %v, want %v", what, rec.AttentionAt, own[rec.Key].AttentionAt)
+					return fmt.Sprintf("%s: AttentionAt is %v, want %v",
+						what, rec.AttentionAt, own[rec.Key].AttentionAt)
 				}
 			}
 			return differ(what, found, own, troubled)
@@ -159,7 +180,13 @@ func scans(p *probe) {
 		{LockedBefore: noon()},
 		{WaitingSince: noon(), Of: 3},
 		{Undispatched: true, Limit: 2},
-		{LockedBefore: noon().Add(time.Microsecond), WaitingSince: noon().Add(-time.Microsecond), Undispatched: true, Of: 2, Limit: 7},
+		{
+			LockedBefore: noon().Add(time.Microsecond),
+			WaitingSince: noon().Add(-time.Microsecond),
+			Undispatched: true,
+			Of:           2,
+			Limit:        7,
+		},
 		{LockedBefore: noon().Add(time.Hour)},
 	} {
 		what := fmt.Sprintf("Scan %d, %d segments, at most %d a page", i, max(q.Of, 1), q.Limit)

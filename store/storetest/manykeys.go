@@ -6,8 +6,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// manyKeys has workers write keys of their own, all of them at a time, and then again at the revisions. Stores that write what they read
-// of a page, a file or a cache together with the key's neighbours lose some of them.
+// manyKeys has concurrent workers create their own keys and then update them. It catches stores that lose writes by
+// rewriting a whole page, file or cache along with one key.
 func manyKeys(p *probe) {
 	const workers, each = 16, 12
 	hs := p.handles(4)
@@ -32,7 +32,8 @@ func (p *probe) atOnce(hs []handle, workers int, recs []dedupe.Record, expect []
 			start.wait()
 			for i := worker; i < len(recs); i += workers {
 				if _, err := hs[worker%len(hs)].Swap(p.ctx, recs[i].Key, expect[i], recs[i]); err != nil {
-					p.errorf("Swap expecting %s, one of many keys at a time: got error %q, want success", expectation(expect[i]), err)
+					p.errorf("Swap expecting %s, one of many keys at a time: got error %q, want success",
+						expectation(expect[i]), err)
 				}
 			}
 		})

@@ -37,8 +37,8 @@ const (
 	nobodyKnows               // any other error: it landed, or not, now or later
 )
 
-// model is a register with Expect's own test. A swap that nobody knows of lands where its condition is met. One that never landed is no
-// other case: its end is open, so that it can come after everything else.
+// model is a register that uses Expect's own test. A swap with an unknown outcome is stored if its condition holds. One
+// that was never stored needs no special case: it has no end, so it can be ordered after everything else.
 func model() porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return cell{} },

@@ -149,7 +149,8 @@ func (h handle) stored(what string, key dedupe.Key, want dedupe.Record) {
 func (h handle) conflict(what string, expect dedupe.Expect, next, want dedupe.Record) {
 	current, err := h.Swap(h.p.ctx, next.Key, expect, next)
 	if !errors.Is(err, dedupe.ErrConflict) {
-		h.p.errorf("%s: Swap expecting %s: got error %v, want one that wraps ErrConflict", what, expectation(expect), err)
+		h.p.errorf("%s: Swap expecting %s: got error %v, want one that wraps ErrConflict",
+			what, expectation(expect), err)
 		return
 	}
 	if d := h.differs(current, want); d != "" {

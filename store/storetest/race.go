@@ -16,9 +16,9 @@ type contest struct {
 	errs        []error
 }
 
-// race has many workers swap one key, as on a server. Then a few workers swap a few keys, over and over: in a store that tests and writes
-// in one process, the moment between is shorter than a microsecond. Where it holds no lock for long, two processors hit it once in a hundred
-// rounds; where it does, a storm makes the moment long.
+// race first has many workers swap one key, as on a server. Then a few workers swap a few keys repeatedly, because an
+// in-process store has under a microsecond between its check and its write. If the store holds no lock for long, two
+// processors hit that gap once in a hundred rounds. If it does, a storm widens the gap.
 func (p *probe) race(before func(handle, dedupe.Key) dedupe.Expect) {
 	const rounds, workers = 6, 16
 	hs := p.handles(4)
@@ -31,7 +31,7 @@ func (p *probe) race(before func(handle, dedupe.Key) dedupe.Expect) {
 	p.repeat(6, 6, func() { p.round(hs, 2*len(hs), keys, before) })
 }
 
-// repeat runs rounds for a while, and so many at least. In a bubble the time may stand still: it is another number of rounds then.
+// repeat runs rounds for a while, but no fewer than least. If time stands still, as in a bubble, it runs still rounds.
 func (p *probe) repeat(least, still int, round func()) {
 	const patience, most = 40 * time.Millisecond, 5000
 	begun := time.Now()
@@ -47,7 +47,12 @@ func (p *probe) repeat(least, still int, round func()) {
 func (p *probe) round(hs []handle, workers, keys int, before func(handle, dedupe.Key) dedupe.Expect) {
 	contests := make([]contest, keys)
 	for i := range contests {
-		c := contest{key: newKey(), tries: make([]dedupe.Record, workers), seen: make([]dedupe.Record, workers), errs: make([]error, workers)}
+		c := contest{
+			key:   newKey(),
+			tries: make([]dedupe.Record, workers),
+			seen:  make([]dedupe.Record, workers),
+			errs:  make([]error, workers),
+		}
 		c.expect = before(hs[0], c.key)
 		for worker := range workers {
 			c.tries[worker] = claimed(c.key)

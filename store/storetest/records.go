@@ -13,7 +13,8 @@ func noon() time.Time { return time.Date(2087, 12, 1, 12, 0, 0, 0, time.UTC) }
 func claimed(key dedupe.Key) dedupe.Record {
 	now := noon()
 	return dedupe.Record{
-		Schema: dedupe.SchemaVersion, Key: key, Fingerprint: "j1:0123456789abcdef", State: dedupe.StateInProgress, Mode: dedupe.Reconcile,
+		Schema: dedupe.SchemaVersion, Key: key, Fingerprint: "j1:0123456789abcdef",
+		State: dedupe.StateInProgress, Mode: dedupe.Reconcile,
 		Revision: newRevision(), Owner: newRevision(), Fence: now.UnixMilli(), Attempt: 1,
 		LockedUntil: now.Add(time.Minute), OwnerWroteAt: now, FirstAttemptAt: now, CreatedAt: now, ClaimedAt: now,
 	}
@@ -23,10 +24,14 @@ func claimed(key dedupe.Key) dedupe.Record {
 func completed(key dedupe.Key, expires time.Time) dedupe.Record {
 	rec := claimed(key)
 	rec.State, rec.ExpiresAt, rec.LockedUntil = dedupe.StateCompleted, expires, time.Time{}
-	rec.Marks = []dedupe.Mark{{Step: "charge", At: noon()}, {Step: "mail", At: noon().Add(time.Millisecond), Undone: true}}
+	rec.Marks = []dedupe.Mark{
+		{Step: "charge", At: noon()},
+		{Step: "mail", At: noon().Add(time.Millisecond), Undone: true},
+	}
 	rec.Result = &dedupe.Result{
-		Status: 201, ContentType: "application/json", Headers: map[string]string{"ETag": `"1"`, "Location": "/refunds/1"},
-		Body: []byte(`{"id":9007199254740993}`),
+		Status: 201, ContentType: "application/json",
+		Headers: map[string]string{"ETag": `"1"`, "Location": "/refunds/1"},
+		Body:    []byte(`{"id":9007199254740993}`),
 	}
 	return rec
 }

@@ -11,12 +11,33 @@ import (
 func registerRules() []Rule {
 	return []Rule{
 		{"absent", "Load returns the record, or the zero Record and nil if nothing is stored.", absent},
-		{"write", "Swap writes next whole, atomically and durably, if what is stored is what expect says, and returns nil.", write},
-		{"refusal writes nothing", "Else it writes nothing and returns what is stored with an error wrapping ErrConflict.", refusalWrites},
-		{"refusal shows what is stored", "A refused Swap returns what is stored, whole (the zero Record if nothing is).", refusalShows},
+		{
+			"write",
+			"Swap writes next whole, atomically and durably, if what is stored is what expect says, and returns nil.",
+			write,
+		},
+		{
+			"refusal writes nothing",
+			"Else it writes nothing and returns what is stored with an error wrapping ErrConflict.",
+			refusalWrites,
+		},
+		{
+			"refusal shows what is stored",
+			"A refused Swap returns what is stored, whole (the zero Record if nothing is).",
+			refusalShows,
+		},
 		{"revision", "AtRevision expects the stored record to have this revision: this very one.", revision},
-		{"own write", "The conflict of a second try against its first must be returned like any other: it shows its own revision.", ownWrite},
-		{"former revision", "AtRevision of a record that is there no more is refused, even where its successor is equal otherwise.", formerRevision},
+		{
+			"own write",
+			"The conflict of a second try against its first must be returned like any other: " +
+				"it shows its own revision.",
+			ownWrite,
+		},
+		{
+			"former revision",
+			"AtRevision of a record that is there no more is refused, even where its successor is equal otherwise.",
+			formerRevision,
+		},
 	}
 }
 
@@ -67,7 +88,8 @@ func refusalShows(p *probe) {
 func eachRefusal(p *probe, check func(h handle, what string, expect dedupe.Expect, rec, stored dedupe.Record)) {
 	hs := p.handles(2)
 	for _, key := range []dedupe.Key{newKey(), newKey(), newKey()} {
-		check(hs[0], "nothing is stored, a revision is expected", dedupe.AtRevision(newRevision()), claimed(key), dedupe.Record{})
+		check(hs[0], "nothing is stored, a revision is expected",
+			dedupe.AtRevision(newRevision()), claimed(key), dedupe.Record{})
 	}
 	large := completed(newKey(), noon())
 	large.Result.Body = noise(5000)
@@ -93,8 +115,10 @@ func revision(p *probe) {
 	h.swap(dedupe.AbsentAt(noon()), stored)
 	r := stored.Revision
 	for what, other := range map[string]string{
-		"in lower case": strings.ToLower(r), "in upper case": strings.ToUpper(r), "without its end": r[:len(r)-1], "its end": r[1:], "longer": r + "c",
-		"with a blank": r + " ", "with a blank before": " " + r, "a pattern": "Revision-%", "another pattern": "Revision-*", "the owner's token": stored.Owner,
+		"in lower case": strings.ToLower(r), "in upper case": strings.ToUpper(r),
+		"without its end": r[:len(r)-1], "its end": r[1:], "longer": r + "c",
+		"with a blank": r + " ", "with a blank before": " " + r, "a pattern": "Revision-%",
+		"another pattern": "Revision-*", "the owner's token": stored.Owner,
 		"its fingerprint": stored.Fingerprint,
 	} {
 		h.conflict("the revision "+what, dedupe.AtRevision(other), next(stored), stored)
@@ -116,7 +140,8 @@ func ownWrite(p *probe) {
 		second.Result.Body = noise(size)
 		hs[0].swap(dedupe.AtRevision(first.Revision), second)
 		hs[0].conflict("a write at a revision is repeated", dedupe.AtRevision(first.Revision), second, second)
-		hs[1].conflict("a write at a revision is repeated by another handle", dedupe.AtRevision(first.Revision), second, second)
+		hs[1].conflict("a write at a revision is repeated by another handle",
+			dedupe.AtRevision(first.Revision), second, second)
 		hs[1].stored("after the repeats", first.Key, second)
 	}
 }
@@ -128,7 +153,8 @@ func formerRevision(p *probe) {
 	second := first.Clone()
 	second.Revision = newRevision()
 	hs[1].swap(dedupe.AtRevision(first.Revision), second)
-	hs[0].conflict("its successor differs by the revision alone", dedupe.AtRevision(first.Revision), next(first), second)
+	hs[0].conflict("its successor differs by the revision alone",
+		dedupe.AtRevision(first.Revision), next(first), second)
 	third := first.Clone()
 	third.Revision = newRevision()
 	hs[1].swap(dedupe.AbsentAt(noon()), third) // the second one has expired

@@ -12,8 +12,16 @@ import (
 
 func resultRules() []Rule {
 	return []Rule{
-		{"bodies", "Records round-trip exactly: a body is any bytes; none, empty and omitted are three things.", bodies},
-		{"large results", "A store may keep a large Result.Body apart; it never answers with an empty body, or with a part of one.", largeResults},
+		{
+			"bodies",
+			"Records round-trip exactly: a body is any bytes; none, empty and omitted are three things.",
+			bodies,
+		},
+		{
+			"large results",
+			"A store may keep a large Result.Body apart; it never answers with an empty body, or with a part of one.",
+			largeResults,
+		},
 		{"too large", "An error that no repeat can mend since the record is too large wraps ErrTooLarge.", tooLarge},
 		{"longest key", "A key within MaxKeyLength and MaxScopeLength is stored, with a large result too.", longestKey},
 	}
@@ -43,7 +51,9 @@ func bodies(p *probe) {
 		"an omitted body":      {Status: 200, Omitted: dedupe.OmittedTooLarge},
 		"a content type alone": {ContentType: "text/plain"},
 		"names that differ by case, are empty, or have an empty value": {
-			Headers: map[string]string{"ETag": "1", "etag": "2", "": "no name", "X-Empty": "", "X-Comma": "a, b", "X-Lines": "a\r\nb"},
+			Headers: map[string]string{
+				"ETag": "1", "etag": "2", "": "no name", "X-Empty": "", "X-Comma": "a, b", "X-Lines": "a\r\nb",
+			},
 		},
 	} {
 		rec := completed(newKey(), noon())
@@ -55,7 +65,10 @@ func bodies(p *probe) {
 // largeResults has sizes on both sides of the bounds that stores have, the unit of DynamoDB's writes among them.
 func largeResults(p *probe) {
 	hs := p.handles(2)
-	for _, size := range []int{300, 400, 500, 600, 700, 800, 900, 1000, 1023, 1024, 1025, 2048, 4095, 4097, 32 << 10, 64<<10 + 1, 256 << 10} {
+	sizes := []int{
+		300, 400, 500, 600, 700, 800, 900, 1000, 1023, 1024, 1025, 2048, 4095, 4097, 32 << 10, 64<<10 + 1, 256 << 10,
+	}
+	for _, size := range sizes {
 		rec := completed(newKey(), noon())
 		rec.Result.Body = noise(size)
 		p.trip(fmt.Sprintf("a body of %d bytes", size), hs, rec)

@@ -12,22 +12,23 @@ import (
 
 // A Rig says how to reach the store under test.
 type Rig struct {
-	// Open makes a handle on the store, as one more worker does: all handles are on the same data. It is called several times, also
-	// at the same time, and never after Run or Check has returned. Handles are not closed: see the contract.
+	// Open returns a new handle on the same data, as another worker would get. It is called several times, even
+	// concurrently, but never after Run or Check returns. Handles are not closed: see the contract.
 	Open func() (dedupe.Store, error)
 	// Known are rules that this store or its server is known to break, by the name of the rule.
 	Known map[string]Known
-	// ReadsAfterRefusal: the server does not say what refused a Swap, so that the store learns it by a consistent read of its own. What
-	// that finds may have been written after the refusal, and may be what was expected; callers try again then.
+	// ReadsAfterRefusal means that the server does not return the record that refused a Swap, so the store makes a
+	// consistent read. That read may find a later record, even the expected one. Callers then retry.
 	ReadsAfterRefusal bool
-	// Repeats: the store repeats calls whose answers were lost. A try that landed may then be replaced, by somebody who saw it or since it had expired, before the next one is
-	// answered, and the caller is only told of the last. Without lost answers it changes nothing.
+	// Repeats means that the store retries calls whose responses were lost. A stored attempt may be replaced before the
+	// retry is answered, because another caller saw it or it expired. The caller learns only of the last attempt. The
+	// setting has no effect unless responses are lost.
 	Repeats bool
-	// DropResult removes the part of what is stored under the key that holds its Result.Body, as a deletion in the wrong order or an
-	// operator does. Only for stores that keep a large body (of 32 KiB here) apart; for others it is nil and the rule asks nothing.
+	// DropResult deletes the separately stored Result.Body of a key, as an operator or an out-of-order deletion might.
+	// Set it only if the store keeps a large body (32 KiB here) separately. If it is nil, its rule checks nothing.
 	DropResult func(ctx context.Context, key dedupe.Key) error
-	// Artifacts is the folder for pictures of histories that are not linearizable; it must exist. Default: the test's artifact folder
-	// if the test is run with -artifacts, else [os.TempDir].
+	// Artifacts is an existing folder for pictures of histories that are not linearizable. The default is the test's
+	// artifact folder under -artifacts, and otherwise [os.TempDir].
 	Artifacts string
 	// Seed chooses the calls, ids and delays that rules pick at random. The default, 0, is a seed like any other.
 	// Keys are new on each run, and the order of concurrent calls is up to the scheduler.

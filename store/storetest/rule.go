@@ -19,7 +19,8 @@ type Rule struct {
 // Rules lists all rules in the order in which they are run: what others build on comes first.
 func Rules() []Rule {
 	return slices.Concat(
-		registerRules(), expiryRules(), fieldRules(), resultRules(), apartRules(), listingRules(), copyRules(), idRules(), schemaRules(), contextRules(),
+		registerRules(), expiryRules(), fieldRules(), resultRules(), apartRules(),
+		listingRules(), copyRules(), idRules(), schemaRules(), contextRules(),
 		goroutineRules(), workerRules(), historyRules(),
 	)
 }

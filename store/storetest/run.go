@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Run runs each rule as a subtest. One that is known to be broken and is, is skipped with the reason; one for which the rig lacks something
-// too.
+// Run runs each rule as a subtest. It skips a rule, with the reason, if it fails as listed in [Rig.Known] or needs
+// something that the rig lacks.
 func Run(t *testing.T, rig Rig) {
 	t.Helper()
 	if err := rig.validate(); err != nil {
@@ -42,7 +42,8 @@ func keepsArtifacts() bool {
 	return f != nil && f.Value.String() == "true"
 }
 
-// Check runs all rules and returns what is broken, joined: see [Failures]. It ends early with the context's error if that ends.
+// Check runs all rules and returns the joined failures; see [Failures]. If ctx ends, it returns early with the
+// context's error.
 func Check(ctx context.Context, rig Rig) error {
 	if err := rig.validate(); err != nil {
 		return err
@@ -60,7 +61,7 @@ func Check(ctx context.Context, rig Rig) error {
 
 // Failures takes the error of [Check] apart. It gives none for any other error.
 func Failures(err error) []*Failure {
-	if f, ok := errors.AsType[*Failure](err); ok && error(f) == err { //nolint:errorlint // the failure itself, not what wraps it
+	if f, ok := errors.AsType[*Failure](err); ok && error(f) == err { //nolint:errorlint // only an unwrapped failure
 		return []*Failure{f}
 	}
 	var all []*Failure

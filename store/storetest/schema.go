@@ -8,8 +8,16 @@ import (
 
 func schemaRules() []Rule {
 	return []Rule{
-		{"newer schema is not read", "A record of a newer SchemaVersion is returned as an error wrapping ErrNewerSchema.", newerIsNotRead},
-		{"newer schema is not overwritten", "A record of a newer SchemaVersion is never overwritten, expired or not.", newerStays},
+		{
+			"newer schema is not read",
+			"A record of a newer SchemaVersion is returned as an error wrapping ErrNewerSchema.",
+			newerIsNotRead,
+		},
+		{
+			"newer schema is not overwritten",
+			"A record of a newer SchemaVersion is never overwritten, expired or not.",
+			newerStays,
+		},
 	}
 }
 
@@ -78,10 +86,12 @@ func newerStays(p *probe) {
 			failure = err
 		}
 		if err == nil && rec.Schema <= dedupe.SchemaVersion {
-			p.errorf("Swap expecting %s: the newer record is gone; stored is revision %q of schema %d", what, rec.Revision, rec.Schema)
+			p.errorf("Swap expecting %s: the newer record is gone; stored is revision %q of schema %d",
+				what, rec.Revision, rec.Schema)
 		}
 	}
 	if !seen {
-		p.errorf("no Load tells whether the newer record is still there: got error %v, want one that wraps ErrNewerSchema", failure)
+		p.errorf("no Load tells whether the newer record is still there: "+
+			"got error %v, want one that wraps ErrNewerSchema", failure)
 	}
 }
