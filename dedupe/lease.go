@@ -121,6 +121,7 @@ func (op *Operation) startHeartbeat(
 ) *heartbeat {
 	h := &heartbeat{op: op, ctx: ctx, cancel: cancel, abandon: abandon}
 	if !op.unclaimed {
+		//nolint:contextcheck // h holds ctx.
 		h.first = time.AfterFunc(h.withinTrust(op.ledger.cfg.RenewEvery-time.Since(op.wroteAt)), h.run)
 	}
 	return h

@@ -16,11 +16,9 @@ import (
 type Store struct {
 	mu      sync.Mutex
 	records map[dedupe.Key]*dedupe.Record
-	sorted  []entry // kept from page to page of a listing; nil after a record is added or deleted
+	sorted  []entry       // kept from page to page of a listing; nil after a record is added or deleted
+	absent  dedupe.Record // stands for a missing record; never changed
 }
-
-// absent stands for a missing record. It is never changed.
-var absent dedupe.Record
 
 // New makes an empty store.
 func New() *Store { return &Store{records: map[dedupe.Key]*dedupe.Record{}} }
@@ -32,7 +30,7 @@ func (s *Store) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stored := cmp.Or(s.records[key], &absent)
+	stored := cmp.Or(s.records[key], &s.absent)
 	if stored.Schema > dedupe.SchemaVersion {
 		return dedupe.Record{}, fmt.Errorf("memory: load: %w", dedupe.ErrNewerSchema)
 	}
@@ -60,14 +58,14 @@ func (s *Store) swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stored := cmp.Or(s.records[key], &absent)
+	stored := cmp.Or(s.records[key], &s.absent)
 	switch {
 	case stored.Schema > dedupe.SchemaVersion: // Even if it has expired: its release may define that differently.
 		return dedupe.ErrNewerSchema
 	case !expect.Met(*stored):
 		dedupe.CopyRecord(current, stored)
 		return dedupe.ErrConflict
-	case stored == &absent:
+	case stored == &s.absent:
 		stored = new(dedupe.Record)
 		s.records[key], s.sorted = stored, nil
 	}
