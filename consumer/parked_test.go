@@ -20,7 +20,7 @@ func (r *rig) answer(prefix string, takes time.Duration, err error) {
 		if !strings.HasPrefix(op.Key().ID, prefix) {
 			return others(ctx, op, o)
 		}
-		_ = wait(ctx, takes)
+		elapse(takes)
 		return "done", err
 	}
 }

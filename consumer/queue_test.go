@@ -223,7 +223,7 @@ func (q *fakeQueue) done(e *entry) {
 }
 
 func (q *fakeQueue) nack(m *queue.Message, delay time.Duration) error {
-	defer func() { <-time.After(q.faults.nackTakes) }()
+	defer elapse(q.faults.nackTakes)
 	return q.under("nack", m, q.faults.nack, func(e *entry) {
 		q.journal.add("nack %s", m.ID)
 		e.inFlight, e.visibleAt, e.delays = false, time.Now().Add(delay), append(e.delays, delay)

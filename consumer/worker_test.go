@@ -246,7 +246,11 @@ func wait(ctx context.Context, d time.Duration) error {
 var errPlain = errors.New("connection reset")
 
 // elapse lets the bubble's time pass.
-func elapse(d time.Duration) { <-time.After(d) }
+func elapse(d time.Duration) {
+	if d > 0 { // In a bubble, timers that are due at once can crash the race detector.
+		<-time.After(d)
+	}
+}
 
 // page is a buffer for what many goroutines write.
 type page struct {

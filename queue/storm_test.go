@@ -62,7 +62,9 @@ func (s *storm) chance(about string, percent int) bool {
 
 // linger takes one of a few durations, so that many things happen at the same moment.
 func (s *storm) linger(about string, most time.Duration) {
-	<-time.After(most / 2 * time.Duration(s.roll(about, 3)))
+	if n := s.roll(about, 3); n > 0 { // In a bubble, timers that are due at once can crash the race detector.
+		<-time.After(most / 2 * time.Duration(n))
+	}
 }
 
 func (s *storm) mayCrash(about string, mayExit bool) {
