@@ -29,10 +29,14 @@ func (w *Worker) checkAtLocked(t time.Time) {
 	if t = latest(t, m.restsTo); len(w.held) == 0 || !m.at.IsZero() && !t.Before(m.at) {
 		return
 	}
-	if m.at = t; m.timer == nil {
-		m.timer = time.AfterFunc(time.Until(t), w.checkAll)
-	} else {
-		m.timer.Reset(time.Until(t))
+	m.at = t
+	switch wait := time.Until(t); {
+	case wait <= 0:
+		w.background.Go(w.checkAll)
+	case m.timer == nil:
+		m.timer = time.AfterFunc(wait, w.checkAll)
+	default:
+		m.timer.Reset(wait)
 	}
 }
 
