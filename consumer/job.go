@@ -106,6 +106,7 @@ func (j *Job) RunHandler(op *dedupe.Operation, handler dedupe.Handler, bestEffor
 			}
 		}
 		r = op.Run(s.Context, call, opts)
+		j.sendIfAbandoned(s, &r)
 	})
 	j.noteRun(r.HandlerErr)
 	return r

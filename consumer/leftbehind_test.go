@@ -3,10 +3,12 @@ package consumer_test
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -83,6 +85,29 @@ func TestOutcomeIsWrittenEvenAfterRunHasReturned(t *testing.T) {
 		r.wantState("deaf0", dedupe.StateCompleted)
 		if events := r.told("m-deaf0"); len(events) != 1 || events[0].Disposition != queue.Abandoned {
 			t.Errorf("got %+v, want one event: abandoned", events)
+		}
+	})
+}
+
+func TestLateOutcomeStillSendsItsMessages(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var calls atomic.Int32
+		r.cfg.Sender = outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
+			if calls.Add(1) == 1 {
+				return errBroken
+			}
+			return nil
+		})
+		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			err := outbox.Send(ctx, op, dedupe.Outgoing{To: "replies", Body: []byte("paid")})
+			elapse(5 * time.Minute)
+			return "late", err
+		}
+		r.sendMany("k", 1)
+		r.work(time.Second)
+		elapse(10 * time.Minute)
+		if r.store.record(keyOf("k0")).DispatchedAt.IsZero() || calls.Load() != 2 {
+			t.Errorf("got %d calls of the sender, want the second to succeed and be recorded", calls.Load())
 		}
 	})
 }
