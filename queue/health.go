@@ -127,7 +127,7 @@ func (w *Worker) stalledLocked(h Health, movedAt time.Time) error {
 	return nil
 }
 
-// shouldMoveLocked reports whether a delivery waits for something else than its handler, its time or the provider.
+// shouldMoveLocked reports whether a delivery waits for anything but its handler, its delay or the provider.
 func (w *Worker) shouldMoveLocked(d *Delivery) bool {
 	if d.state == ready || d.state == behind && !d.aside {
 		return w.circuit.reasons&providerDown == 0

@@ -50,7 +50,7 @@ func (w *Worker) dueLocked(t, now time.Time) bool {
 }
 
 func (w *Worker) checkAll() {
-	if isClosed(w.abandon) { // What is still held hangs in a call, and must become visible for other workers.
+	if isClosed(w.abandon) { // The remaining deliveries are stuck, and must become visible to other workers.
 		return
 	}
 	w.mu.Lock()

@@ -88,8 +88,8 @@ func (o *order) join(d *Delivery) *lane {
 	return l
 }
 
-// precedes reports whether the source has put d before a message that returns after it was the nth to go back.
-// That counts for more than their places: d may have lost its own, for example because its ack failed.
+// precedes reports whether the source has put d before a returning message, which was the nth to go back.
+// The source's order beats their remembered places, because d may have lost its place after a failed ack.
 func (d *Delivery) precedes(returning *Delivery, nth uint64) bool {
 	sameAnswer := d.Received.Equal(returning.Received) && d.backsBefore == returning.backsBefore
 	return sameAnswer || d.Message.Receives > 1 && d.backsBefore >= nth
