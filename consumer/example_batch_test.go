@@ -1,0 +1,45 @@
+package consumer_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+// Handle runs one batch and returns. That also makes it the simplest way to test your handler.
+func ExampleConsumer_Handle() {
+	refund := func(_ context.Context, _ *dedupe.Operation, cents int) (string, error) {
+		fmt.Println("refunding", cents)
+		return "re_1", nil
+	}
+	queue := memory.New(memory.Config{})
+	for _, key := range []string{"order-17", "order-17", "order 18"} { // A key must not contain a space.
+		queue.Send(memory.Message{Attributes: map[string]string{"Idempotency-Key": key}, Body: []byte("4200")})
+	}
+	ctx, source := context.Background(), queue.Source()
+	worker, err := consumer.New("refund", source, records.New(), consumer.JSON(refund), consumer.Config{
+		OnAbandoned: dedupe.Rerun,
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	batch, err := source.Receive(ctx, 10)
+	if err != nil {
+		log.Fatal(err)
+	}
+	events, err := worker.Handle(ctx, batch)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("the second message is a duplicate:", events[1].Replayed)
+	fmt.Println("dead letter:", queue.DeadLetters()[0].Letter.Reason)
+	// Output:
+	// refunding 4200
+	// the second message is a duplicate: true
+	// dead letter: idempotency_key_malformed
+}

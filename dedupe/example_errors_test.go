@@ -1,0 +1,73 @@
+package dedupe_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+
+	"github.com/claimonce/claimonce/dedupe"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+// The error that a handler returns after Begin decides whether a retry calls the provider again.
+func Example_errors() {
+	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	if err != nil {
+		log.Fatal(err)
+	}
+	payTwice := func(order string, failure error) {
+		key, calls := dedupe.Key{Tenant: "acme", Operation: "charge", ID: order}, 0
+		charge := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			if _, err := op.Begin(ctx, "charge"); err != nil {
+				return "", err
+			}
+			calls++
+			return "", failure
+		}
+		for range 2 {
+			_, err = dedupe.Do(context.Background(), ledger, key, []byte(`{"cents":4200}`), charge)
+		}
+		fmt.Printf("%s: calls=%d failed=%t unknown=%t\n",
+			order, calls, errors.Is(err, dedupe.ErrFailed), errors.Is(err, dedupe.ErrOutcomePending))
+	}
+
+	payTwice("order-1", dedupe.Permanent(errors.New("card declined")))   // The failure is stored.
+	payTwice("order-2", dedupe.NotCommitted(errors.New("rate limited"))) // Nothing happened, so it runs again.
+	payTwice("order-3", errors.New("timeout"))                           // The card may have been charged.
+	// Output:
+	// order-1: calls=1 failed=true unknown=false
+	// order-2: calls=2 failed=false unknown=false
+	// order-3: calls=1 failed=false unknown=true
+}
+
+// Every attempt gets the same key for the provider, which can then recognise the retry.
+func ExampleOperation_Begin() {
+	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{
+		OnAbandoned:      dedupe.Rerun,
+		DownstreamMemory: dedupe.Forever, // how long your provider remembers a key
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	paid := map[string]bool{} // the provider's books
+	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		step, err := op.Begin(ctx, "pay-back")
+		if err != nil {
+			return "", err
+		}
+		if paid[step.Key()] {
+			return "re_1", nil
+		}
+		paid[step.Key()] = true
+		return "", errors.New("the provider paid, but its answer was lost")
+	}
+	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "order-17"}
+	for range 2 {
+		reply, err := dedupe.Do(context.Background(), ledger, key, []byte(`{"cents":4200}`), refund)
+		fmt.Printf("receipt=%q ok=%t payments=%d\n", reply.Value, err == nil, len(paid))
+	}
+	// Output:
+	// receipt="" ok=false payments=1
+	// receipt="re_1" ok=true payments=1
+}
