@@ -87,7 +87,7 @@ soak: ## half an hour of steady load through one worker; fails if memory or goro
 	cd bench && GOFLAGS=-mod=mod go run . soak $(ARGS)
 
 .PHONY: kill
-kill: ## kill workers at every point of docs/killpoints.md, on awstest and on ministack
+kill: ## kill workers at every point of docs/internals/killpoints.md, on awstest and on ministack
 	bash .ci/run kill
 
 .PHONY: proof
@@ -107,11 +107,11 @@ emulcheck: ## ask awstest and servers by other people what AWS documents; each h
 	bash .ci/run emulcheck
 
 .PHONY: awsfacts
-awsfacts: ## check docs/aws-facts.md against awstest, ministack, LocalStack's SQS, moto and dynalite
+awsfacts: ## check docs/internals/aws-facts.md against awstest, ministack, LocalStack's SQS, moto and dynalite
 	bash .ci/run awsfacts
 
 .PHONY: verify-aws
-verify-aws: ## check docs/aws-facts.md against your AWS account: makes a table and queues of its own, deletes them (ARGS=-yes asks nothing)
+verify-aws: ## check docs/internals/aws-facts.md against your AWS account: makes a table and queues of its own, deletes them (ARGS=-yes asks nothing)
 	go run ./internal/verifyaws $(ARGS)
 
 .PHONY: localstack

@@ -75,7 +75,7 @@ func TestStateMachineDocument(t *testing.T) {
 			fmt.Fprintf(&b, "| %s | %s |\n", c.events, c.want)
 		}
 	}
-	golden(t, filepath.Join("..", "docs", "state-machine.md"), b.String())
+	golden(t, filepath.Join("..", "docs", "internals", "state-machine.md"), b.String())
 }
 
 // The page of guarantees names what shows each of them: a name that stands for nothing shows nothing.

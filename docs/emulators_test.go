@@ -25,7 +25,7 @@ type difference struct{ id, does, instead string }
 // The page lists what CI knows of each server, and CI fails where a server does anything else, or no longer does it.
 func TestEmulatorsPageSaysWhatCIKnows(t *testing.T) {
 	t.Parallel()
-	page := read(t, "emulators.md")
+	page := read(t, "internals/emulators.md")
 	head, rest, ok := strings.Cut(page, emulatorsBegin)
 	_, tail, closed := strings.Cut(rest, emulatorsEnd)
 	if !ok || !closed {
@@ -45,7 +45,7 @@ func TestEmulatorsPageSaysWhatCIKnows(t *testing.T) {
 	switch {
 	case want == page:
 	case *rewrite:
-		if err := os.WriteFile("emulators.md", []byte(want), 0o644); err != nil {
+		if err := os.WriteFile("internals/emulators.md", []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	default:
@@ -56,7 +56,7 @@ func TestEmulatorsPageSaysWhatCIKnows(t *testing.T) {
 // What the page warns of in words names the line of a list that says it.
 func TestEmulatorsWarningsAreKnownToCI(t *testing.T) {
 	t.Parallel()
-	head, _, _ := strings.Cut(read(t, "emulators.md"), emulatorsBegin)
+	head, _, _ := strings.Cut(read(t, "internals/emulators.md"), emulatorsBegin)
 	warnings := regexp.MustCompile(`(?m)^\| (\w+) \| .+ \| (.+) \|$`).FindAllStringSubmatch(head, -1)
 	found := 0
 	for _, w := range warnings {
@@ -153,7 +153,7 @@ func races(t *testing.T, server string) (all []difference) {
 func wrongFacts(t *testing.T, server string) (all []difference) {
 	t.Helper()
 	facts := map[string]string{}
-	for _, row := range regexp.MustCompile(`(?m)^\| (A\d+) \| (.+?) \| `).FindAllStringSubmatch(read(t, "aws-facts.md"), -1) {
+	for _, row := range regexp.MustCompile(`(?m)^\| (A\d+) \| (.+?) \| `).FindAllStringSubmatch(read(t, "internals/aws-facts.md"), -1) {
 		facts[row[1]] = row[2]
 	}
 	listed("../internal/verifyaws/known/"+server+".txt", " ", 2, func(c []string) {

@@ -37,7 +37,7 @@ func tests(t *testing.T) map[string]bool {
 // A report is a line of a table of reports.md. Its test carries its id, or the line says why it does not apply.
 func TestEveryReportHasItsTest(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("reports.md")
+	page, err := os.ReadFile("internals/reports.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func TestEveryReportHasItsTest(t *testing.T) {
 func TestTestsThatPagesNameAreThere(t *testing.T) {
 	t.Parallel()
 	pages, err := filepath.Glob("*.md")
-	records, err2 := filepath.Glob("adr/*.md")
+	records, err2 := filepath.Glob("*/*.md")
 	if err != nil || err2 != nil || len(records) == 0 {
 		t.Fatal(err, err2, len(records))
 	}

@@ -1,4 +1,4 @@
-# The facts of docs/aws-facts.md, checked by the program that a person runs on an account of AWS: on awstest, which has no known
+# The facts of docs/internals/aws-facts.md, checked by the program that a person runs on an account of AWS: on awstest, which has no known
 # difference, and on servers by other people, whose differences are listed in internal/verifyaws/known. A server that is only one of
 # SQS and DynamoDB has awstest beside it.
 # shellcheck shell=bash
@@ -35,7 +35,7 @@ step_awsfacts() {
   fi
   if [ -n "$beside" ]; then
     wait "$beside"
-    check 'what localstack does of docs/aws-facts.md' ended "$?" "$RUN_DIR/beside"
+    check 'what localstack does of docs/internals/aws-facts.md' ended "$?" "$RUN_DIR/beside"
     tail -n 1 "$RUN_DIR/localstack.facts"
   fi
   stop localstack
@@ -46,7 +46,7 @@ ended() { cat "$2" && return "$1"; } # STATUS OUTPUT
 
 # aws_facts NAME PORT-OF-SQS PORT-OF-DYNAMODB checks one server and prints the counts.
 aws_facts() {
-  check "what $1 does of docs/aws-facts.md" aws_facts_hold "$@"
+  check "what $1 does of docs/internals/aws-facts.md" aws_facts_hold "$@"
   tail -n 1 "$RUN_DIR/$1.facts"
 }
 

@@ -1,4 +1,4 @@
-# Workers killed with SIGKILL at each numbered point of their flow: docs/killpoints.md, line by line, on our own servers and on
+# Workers killed with SIGKILL at each numbered point of their flow: docs/internals/killpoints.md, line by line, on our own servers and on
 # one by other people. And a store killed under its worker, by one that keeps its tables on the disk.
 # shellcheck shell=bash
 

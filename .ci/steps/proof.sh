@@ -1,7 +1,7 @@
 # What is proved by trying everything up to a bound. Each part adds its lines to the table that is printed at the end.
 # shellcheck shell=bash
 
-# REPORT is in the names of tests that show a line of docs/reports.md.
+# REPORT is in the names of tests that show a line of docs/internals/reports.md.
 REPORT='(SQS|DDB|KAF|FPR|KEY|LIF|OPS|USR|SEC)[0-9][0-9]'
 
 PROOF_TABLE=$RUN_DIR/proof.table

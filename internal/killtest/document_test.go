@@ -24,7 +24,7 @@ const (
 // The page says what the tests expect, line by line.
 func TestDocument(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join("..", "..", "docs", "killpoints.md")
+	path := filepath.Join("..", "..", "docs", "internals", "killpoints.md")
 	page, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

@@ -3,7 +3,8 @@
 //
 // A seed decides the requests and their timing, each call's faults, and which worker dies, pauses or has its clock
 // changed. After the storm the system must come to rest. Books that claimonce never sees then show whether each
-// operation took effect as docs/guarantees.md promises. docs/simulation.md says how, and how exactly, a seed repeats.
+// operation took effect as docs/guarantees.md promises. docs/internals/simulation.md says how, and how exactly, a seed
+// repeats.
 //
 // Read rows_test.go (the promises), then simulation_test.go (one seed), link_test.go (the faults) and verdict_test.go.
 package simulation

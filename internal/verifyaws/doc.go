@@ -1,5 +1,5 @@
 // Command verifyaws checks, on an account of SQS and DynamoDB, the behaviour that this module relies on: the facts of
-// docs/aws-facts.md, each by its id.
+// docs/internals/aws-facts.md, each by its id.
 //
 //	go run ./internal/verifyaws [-endpoint URL] [-region REGION] [-prefix PREFIX] [-known FILE] [-keep] [-yes]
 //

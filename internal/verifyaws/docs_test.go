@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-// row is a line of a table of docs/aws-facts.md.
+// row is a line of a table of docs/internals/aws-facts.md.
 type row struct{ id, says, relied, claimed, check string }
 
-const factsPage = "../../docs/aws-facts.md"
+const factsPage = "../../docs/internals/aws-facts.md"
 
 func readPage(t *testing.T) (text string, rows []row) {
 	t.Helper()

@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// A fact is an AWS behaviour that this module relies on. docs/aws-facts.md describes it under the same id.
+// A fact is an AWS behaviour that this module relies on. docs/internals/aws-facts.md describes it under the same id.
 type fact struct {
 	id    string
 	name  string // of the check

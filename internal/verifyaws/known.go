@@ -49,7 +49,7 @@ func readKnown(r io.Reader, all []fact) (differences, error) {
 		_, twice := list[id]
 		switch {
 		case !exists:
-			errs = append(errs, fmt.Errorf("line %d: there is no fact %q; the ids are in docs/aws-facts.md", n, id))
+			errs = append(errs, fmt.Errorf("line %d: there is no fact %q in docs/internals/aws-facts.md", n, id))
 		case !is:
 			errs = append(errs, fmt.Errorf("line %d: %s is not checked, so that it cannot fail; take it off", n, id))
 		case twice:

@@ -99,7 +99,7 @@ func verify(ctx context.Context, o options, p plan, s *sqs.Client, d *dynamodb.C
 	case ctx.Err() != nil:
 		return errors.New("interrupted; what was created is deleted")
 	case !acceptable(verdicts):
-		return errors.New("not every fact holds here: see docs/aws-facts.md for what relies on those that do not")
+		return errors.New("not every fact holds here: docs/internals/aws-facts.md says what relies on each")
 	}
 	return nil
 }
