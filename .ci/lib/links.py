@@ -1,4 +1,4 @@
-"""Fails where a Markdown page of the repository links to a file that is not there. Links to other sites are not followed."""
+"""Fails if a Markdown page links to a missing file or heading. Links to other sites are not followed."""
 
 import pathlib
 import re
@@ -22,16 +22,22 @@ def text_outside_fences(page):
     return "\n".join(kept)
 
 
+def anchors(page):
+    headings = re.findall(r"(?m)^#+ (.+)$", text_outside_fences(page))
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
 def main():
     broken = []
     for page in pages():
         if not page.exists():
             continue
         for target in LINK.findall(text_outside_fences(page)):
-            path = target.split("#")[0]
-            if not path or "://" in path or path.startswith("mailto:"):
+            path, _, anchor = target.partition("#")
+            if "://" in path or path.startswith("mailto:"):
                 continue
-            if not (page.parent / path).exists():
+            linked = page.parent / path if path else page
+            if not linked.exists() or (anchor and linked.suffix == ".md" and anchor not in anchors(linked)):
                 broken.append("%s: %s" % (page, target))
     if broken:
         raise SystemExit("\n".join(broken))
