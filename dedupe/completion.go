@@ -55,24 +55,44 @@ type Transaction interface {
 	// Swap follows the rules of [Store.Swap]. If the record is as expected but another write is refused, the error
 	// wraps [ErrRejected]. [ErrConflict] speaks only of the record: an earlier try may still have been committed.
 	Swap(ctx context.Context, key Key, expect Expect, next Record) (current Record, err error)
+	// Discard rolls back whatever Swap has not committed, even if ctx has ended. It is called once, however the run
+	// ends, and Swap is not called afterwards.
+	Discard(ctx context.Context)
 }
 
 // CompleteWith makes the completion part of a transaction. It is for stores: handlers call dynamo.Together or its like.
 //
 // It calls join at once, under the same lock as [Operation.Finish]. join gets the ledger's store and the transaction
-// so far (nil at first), and returns the transaction to use. If the handler fails, the transaction is never called.
+// so far (nil at first), and returns the transaction to use. If the handler fails, the transaction is discarded.
 func (op *Operation) CompleteWith(join func(Store, Transaction) (Transaction, error)) error {
 	if op.observesOnly() {
 		return op.wrap("together", fmt.Errorf("%w: observe-only mode cannot commit a transaction", ErrSetup))
 	}
 	op.mu.Lock()
 	defer op.mu.Unlock()
+	if op.txClosed {
+		return op.wrap("together", errors.New("the run has ended: join a transaction before the handler returns"))
+	}
 	tx, err := join(op.ledger.store, op.tx)
 	if err != nil {
 		return op.wrap("together", err)
 	}
 	op.tx = tx
 	return nil
+}
+
+// discard frees the transaction's connection and locks. An abandoned handler cannot join another one later.
+func (op *Operation) discard(ctx context.Context) {
+	op.mu.Lock()
+	tx := op.tx
+	op.tx, op.txClosed = nil, true
+	op.mu.Unlock()
+	if tx == nil {
+		return
+	}
+	if fault := guard.Call(func() { tx.Discard(ctx) }); fault != nil {
+		op.log().ErrorContext(ctx, "a transaction could not be discarded", "err", fault)
+	}
 }
 
 // OnRejected decides what happens if the store refuses one of the application's writes in the completion's transaction.

@@ -45,6 +45,7 @@ type Operation struct {
 	begun      []string   // all steps, whether or not their marks were written
 	additions  *Result
 	tx         Transaction
+	txClosed   bool
 	onRejected func(error) error
 }
 

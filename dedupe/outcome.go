@@ -13,6 +13,11 @@ import (
 
 // recordOutcome writes the handler's result or error into the record, and fills r.
 func (op *Operation) recordOutcome(ctx context.Context, res *Result, herr error, r *Report) {
+	if herr == nil {
+		defer op.discard(ctx)
+	} else {
+		op.discard(ctx) // The next attempt must not meet this one's locks.
+	}
 	ev := op.outcomeEvent(res, herr)
 	if op.unclaimed {
 		describe(r, ev, herr)

@@ -96,6 +96,8 @@ func (b booking) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect,
 	return b.books.SwapWith(ctx, key, expect, next, b.entries)
 }
 
+func (booking) Discard(context.Context) {}
+
 // together is the function that a store's package offers to handlers.
 func together(op *dedupe.Operation, e entry) error {
 	return op.CompleteWith(func(store dedupe.Store, sofar dedupe.Transaction) (dedupe.Transaction, error) {

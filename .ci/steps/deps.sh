@@ -6,6 +6,7 @@ step_deps() {
     ./dedupe/... ./operator ./queue ./consumer ./awstest ./audit ./store/fileblob
   check 'SQS and DynamoDB compile the AWS SDK and nothing else' only_from aws ./dedupe ./consumer ./adapters/sqs ./store/dynamo ./store/s3blob ./audit/dynamo
   check 'Kafka and DynamoDB compile franz-go with its compression, the AWS SDK and nothing else' only_from kafka ./consumer ./adapters/kafka ./store/dynamo
+  check 'PostgreSQL compiles pgx and nothing else' only_from pgx ./consumer ./store/postgres
   check 'queue does not compile dedupe' without dedupe ./queue ./adapters/memory
   check 'adapters do not compile consumer' without consumer ./adapters/...
   check 'the Kafka for tests is compiled by tests and examples alone' without_kfake
@@ -53,9 +54,10 @@ without_cobra() {
   ! grep '^github.com/spf13/' <<<"$compiled"
 }
 
-only_from() { # std|aws|kafka PACKAGE...
+only_from() { # std|aws|kafka|pgx PACKAGE...
   local allow='^github.com/claimonce/claimonce(/|$)' found
-  [ "$1" = std ] || allow="$allow|^github.com/aws/(aws-sdk-go-v2|smithy-go)(/|\$)"
+  [ "$1" != pgx ] || allow="$allow|^github.com/jackc/|^golang.org/x/(sync|text)/"
+  [[ $1 != aws && $1 != kafka ]] || allow="$allow|^github.com/aws/(aws-sdk-go-v2|smithy-go)(/|\$)"
   [ "$1" != kafka ] || allow="$allow|^github.com/twmb/franz-go/pkg/(kadm|kbin|kerr|kgo|kmsg|kversion|sasl)(/|\$)|^github.com/(klauspost/compress|pierrec/lz4/v4)(/|\$)"
   shift
   found=$(go list -deps -f '{{if not .Standard}}{{.ImportPath}}{{end}}' "$@")

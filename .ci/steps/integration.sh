@@ -21,5 +21,6 @@ step_integration() {
 }
 
 integration_tests() { # TITLE SQS-AND-S3 DYNAMO FOLDER...
-  CLAIMONCE_SQS_ENDPOINT=$2 CLAIMONCE_S3_ENDPOINT=$2 CLAIMONCE_DYNAMO_ENDPOINT=$3 tagged_run "$1" integration "${@:4}"
+  CLAIMONCE_SQS_ENDPOINT=$2 CLAIMONCE_S3_ENDPOINT=$2 CLAIMONCE_DYNAMO_ENDPOINT=$3 tagged_run "$1" integration "${@:4}" \
+    ':!*postgres*'
 }

@@ -49,3 +49,6 @@ func (t transaction) Swap(
 ) (dedupe.Record, error) {
 	return t.store.SwapWith(ctx, key, expect, next, t.writes)
 }
+
+// Discard has nothing to do, because only Swap calls DynamoDB.
+func (transaction) Discard(context.Context) {}

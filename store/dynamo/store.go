@@ -101,7 +101,7 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Store, error) {
 }
 
 // ClockSkew implements [dedupe.SkewMeter]: how far this machine's clock is ahead of the server's, to about a second.
-func (s *Store) ClockSkew() (time.Duration, bool) { return s.clock.skew() }
+func (s *Store) ClockSkew() (time.Duration, bool) { return s.clock.Ahead() }
 
 // Load implements [dedupe.Store]: one consistent read. A result that is kept apart is not read: see
 // [Store.FetchResult].

@@ -1,0 +1,87 @@
+package pgtable
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// CallTimeout ends a call on a connection that went silent, in time for a retry within the default lease.
+const CallTimeout = 10 * time.Second
+
+// Create runs a schema in one transaction. It takes a lock first, because concurrent runs of CREATE TABLE IF NOT EXISTS
+// can fail. It leaves an existing table alone, because even CREATE INDEX IF NOT EXISTS would block its writers.
+func Create(ctx context.Context, pool *pgxpool.Pool, table, schema string) error {
+	return Explain(ctx, pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+		const claimonce = 0x636c61696d // any number that other programs are unlikely to lock
+		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock($1)`, int64(claimonce)); err != nil {
+			return err
+		}
+		var exists bool
+		if err := tx.QueryRow(ctx, `SELECT to_regclass($1) IS NOT NULL`, table).Scan(&exists); err != nil || exists {
+			return err
+		}
+		_, err := tx.Exec(ctx, schema)
+		return err
+	}))
+}
+
+// Explain adds [dedupe.ErrSetup] and advice to an error that only a person can fix. The codes are listed at
+// https://www.postgresql.org/docs/current/errcodes-appendix.html
+func Explain(ctx context.Context, err error) error {
+	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+		return fmt.Errorf("%w: %w", ctx.Err(), err)
+	}
+	refusal, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok {
+		return err
+	}
+	var advice string
+	switch refusal.Code {
+	case "42P01": // undefined_table
+		advice = `run "claimonce table create --postgres URL", or correct the search_path`
+	case "42703": // undefined_column
+		advice = "the table differs from schema.sql"
+	case "3F000": // invalid_schema_name
+		advice = "create the schema that the search_path names"
+	case "42501": // insufficient_privilege
+		advice = "grant the privileges that docs/postgres.md lists"
+	case "28000", "28P01", "3D000": // invalid authorization, password or database
+		advice = "correct the user, password or database of the connection"
+	case "54000": // program_limit_exceeded
+		return fmt.Errorf("%w: %w", dedupe.ErrTooLarge, err)
+	default:
+		return err
+	}
+	return fmt.Errorf("%w: %w: %s", dedupe.ErrSetup, err, advice)
+}
+
+const escaped = "base64:"
+
+// Escape makes any bytes fit into text and jsonb, which refuse NUL and invalid UTF-8. Ordinary text stays readable.
+func Escape(s string) string {
+	if utf8.ValidString(s) && !strings.Contains(s, "\x00") && !strings.HasPrefix(s, escaped) {
+		return s
+	}
+	return escaped + base64.StdEncoding.EncodeToString([]byte(s))
+}
+
+// Unescape is the inverse of [Escape].
+func Unescape(s string) (string, error) {
+	encoded, ok := strings.CutPrefix(s, escaped)
+	if !ok {
+		return s, nil
+	}
+	raw, err := base64.StdEncoding.DecodeString(encoded)
+	return string(raw), err
+}

@@ -1,0 +1,77 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtable"
+)
+
+// A transaction is a pgx.Tx or an sqlTx.
+type transaction interface {
+	querier
+	Commit(ctx context.Context) error
+	Rollback(ctx context.Context) error
+}
+
+// A completion is a [dedupe.Transaction]: a handler's open transaction that waits for the record.
+type completion struct {
+	store *Store
+	tx    transaction // nil once it has ended
+	cause error       // why it may not be committed
+}
+
+// Swap writes the record last, so that the lease can be renewed on another connection until then.
+func (c *completion) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
+	if c.tx != nil {
+		current, err := c.commit(ctx, key, expect, next)
+		if err == nil || errors.Is(err, dedupe.ErrConflict) { // After a conflict, the ledger may decide again.
+			return current, wrap("commit", err)
+		}
+		c.cause = err
+		c.Discard(ctx)
+	}
+	// A COMMIT may still be under way. It holds the record's lock, so this read waits and then shows the outcome.
+	_, current, err := c.store.run(ctx, c.store.pool, awaitRecord, idOf(key))
+	switch {
+	case err != nil:
+		return current, wrap("find the outcome of a commit", err)
+	case expect.Met(current):
+		return dedupe.Record{}, fmt.Errorf("postgres: rolled back: %w: %w", dedupe.ErrRejected, c.cause)
+	}
+	return current, wrap("commit", dedupe.ErrConflict)
+}
+
+// limitIdle makes the server roll back if the worker freezes or is cut off before its COMMIT. Otherwise the record
+// would stay locked until TCP gives up, which takes hours.
+const limitIdle = `SELECT set_config('idle_in_transaction_session_timeout', '10s', true)`
+
+func (c *completion) commit(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
+	if err := query(ctx, c.tx, limitIdle, nil, new(string)); err != nil {
+		return dedupe.Record{}, err
+	}
+	if current, err := c.store.swap(ctx, c.tx, key, expect, next); err != nil {
+		return current, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, pgtable.CallTimeout)
+	defer cancel()
+	return next, c.tx.Commit(ctx)
+}
+
+func (c *completion) Discard(ctx context.Context) {
+	if c.tx == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = c.tx.Rollback(ctx) // If it fails, the driver closes the connection, and the server rolls back.
+	c.tx = nil
+	<-c.store.slots
+}

@@ -1,0 +1,123 @@
+package postgres
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtable"
+)
+
+// decode reads the column record. Its errors name a field, never a value, because values may be personal data.
+func decode(stored []byte) (dedupe.Record, error) {
+	var document any
+	d := json.NewDecoder(bytes.NewReader(stored))
+	d.UseNumber()
+	if err := d.Decode(&document); err != nil {
+		return dedupe.Record{}, fmt.Errorf("%w: it is not JSON", dedupe.ErrDamaged)
+	}
+	var rec dedupe.Record
+	err := fromJSON(document, reflect.ValueOf(&rec).Elem())
+	switch {
+	case rec.Schema > dedupe.SchemaVersion: // Schema is the first field, so it is set even after an error.
+		return dedupe.Record{}, dedupe.ErrNewerSchema
+	case err != nil:
+		return dedupe.Record{}, fmt.Errorf("%w: %w", dedupe.ErrDamaged, err)
+	case rec.Schema == 0 || rec.State == dedupe.StateAbsent || rec.Revision == "":
+		return dedupe.Record{}, fmt.Errorf("%w: restore its schema, state and revision", dedupe.ErrDamaged)
+	}
+	return rec, nil
+}
+
+var errValue = errors.New("invalid value")
+
+// fromJSON is the inverse of toJSON. It ignores members that it does not know.
+func fromJSON(from any, to reflect.Value) error {
+	if to.Kind() == reflect.Pointer {
+		to.Set(reflect.New(to.Type().Elem()))
+		to = to.Elem()
+	}
+	switch from := from.(type) {
+	case string:
+		if text, err := pgtable.Unescape(from); err == nil && fromText(text, to) {
+			return nil
+		}
+	case json.Number, bool:
+		if json.Unmarshal(fmt.Append(nil, from), to.Addr().Interface()) == nil {
+			return nil
+		}
+	case []any:
+		if to.Kind() == reflect.Slice {
+			return toSlice(from, to)
+		}
+	case map[string]any:
+		if to.Kind() == reflect.Map {
+			return toMap(from, to)
+		}
+		if to.Kind() == reflect.Struct && to.Type() != reflect.TypeFor[time.Time]() {
+			return toStruct(from, to)
+		}
+	}
+	return errValue
+}
+
+func fromText(text string, to reflect.Value) bool {
+	var err error
+	ok := true
+	switch p := to.Addr().Interface().(type) {
+	case *time.Time:
+		*p, err = time.Parse(time.RFC3339Nano, text)
+	case *time.Duration:
+		*p, err = time.ParseDuration(text)
+	case *dedupe.State:
+		*p, ok = dedupe.ParseState(text)
+	case *dedupe.Mode:
+		*p, ok = dedupe.ParseMode(text)
+	case *[]byte:
+		*p = []byte(text)
+	default:
+		if ok = to.Kind() == reflect.String; ok {
+			to.SetString(text)
+		}
+	}
+	return ok && err == nil
+}
+
+func toSlice(from []any, to reflect.Value) error {
+	to.Set(reflect.MakeSlice(to.Type(), len(from), len(from)))
+	for i, element := range from {
+		if err := fromJSON(element, to.Index(i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func toMap(from map[string]any, to reflect.Value) error {
+	to.Set(reflect.MakeMap(to.Type()))
+	for name, member := range from {
+		key, value := reflect.New(to.Type().Key()).Elem(), reflect.New(to.Type().Elem()).Elem()
+		if err := cmp.Or(fromJSON(name, key), fromJSON(member, value)); err != nil {
+			return err
+		}
+		to.SetMapIndex(key, value)
+	}
+	return nil
+}
+
+func toStruct(from map[string]any, to reflect.Value) error {
+	for field, value := range to.Fields() {
+		name := snakeCase(field.Name)
+		if member, ok := from[name]; ok {
+			if err := fromJSON(member, value); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,23 @@
+// Package postgres keeps records in PostgreSQL, and commits them together with the application's own writes.
+//
+// Create the table once, with [CreateTable], with "claimonce table create", or with [Schema] in your migrations.
+// Then open the store, and let it delete expired records:
+//
+//	store, err := postgres.Open(ctx, pool)
+//	go store.RunSweeper(ctx, logger)
+//
+// The table is named claimonce_records. The connection's search_path chooses its schema.
+//
+// # Transactions
+//
+// In a handler, [Tx] and [SQLTx] commit your writes, the result and the outgoing messages at once.
+//
+// # Costs and limits
+//
+// A claim, a duplicate, a renewal and a completion cost one statement each. A lost race or an expired key costs a
+// second one. Each call of the store has a timeout of 10 s.
+//
+// A record is only as durable as the database's commits. After a failover to an asynchronous replica, the last records
+// may be gone, and effects outside the database can then be repeated.
+// See https://www.postgresql.org/docs/current/warm-standby.html#SYNCHRONOUS-REPLICATION
+package postgres

@@ -1,0 +1,93 @@
+package postgres
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtable"
+)
+
+// List implements [dedupe.Lister] with one query. A page has up to 1,000 rows by default. It leaves out records that
+// are damaged or of a newer schema.
+func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+	p := page{after: q.Page, limit: q.Limit, where: "true", record: "record - 'result'"}
+	switch {
+	case q.Attention:
+		p.where = "needs_attention"
+	case q.Segment < 0 || q.Segment >= max(q.Of, 1):
+		return dedupe.Listing{}, fmt.Errorf("postgres: list: segment %d of %d: count them from 0", q.Segment, q.Of)
+	default:
+		p.segment, p.of = q.Segment, q.Of
+		p.record = "CASE WHEN unsent OR state IN ('in_progress', 'released') THEN record - 'result' END"
+	}
+	found, err := s.read(ctx, p)
+	found.Records = slices.DeleteFunc(found.Records, func(rec dedupe.Record) bool { return !q.Finds(rec) })
+	return found, wrap("list", err)
+}
+
+// batchSize is how many rows a statement handles by default.
+const batchSize = 1000
+
+// A page is a run of rows in the order of their ids.
+type page struct {
+	after       string // the last id of the page before, in hexadecimal
+	limit       int
+	segment, of int
+	where       string // SQL: the rows to read; it needs an index, so that limit bounds the work
+	record      string // SQL: what to return of a row, or NULL to skip it
+	args        []any  // from $4 on
+	damaged     func(id string, err error)
+}
+
+func (s *Store) read(ctx context.Context, p page) (found dedupe.Listing, err error) {
+	from, to := segmentStart(p.segment, p.of), segmentStart(p.segment+1, p.of)
+	if p.after != "" {
+		if from, err = hex.DecodeString(p.after); err != nil || len(from) != sha256.Size {
+			return found, errors.New("the page is not the Next of a listing")
+		}
+	}
+	limit := cmp.Or(max(p.limit, 0), batchSize)
+	ctx, cancel := context.WithTimeout(ctx, pgtable.CallTimeout)
+	defer cancel()
+	statement := `SELECT id, ` + p.record + ` FROM claimonce_records
+		WHERE id > $1 AND id < $2 AND ` + p.where + ` ORDER BY id LIMIT $3`
+	rows, _ := s.pool.Query(ctx, statement, append([]any{from, to, limit}, p.args...)...) // The rows carry the error.
+	var id, stored []byte
+	_, err = pgx.ForEachRow(rows, []any{&id, &stored}, func() error {
+		if found.Read++; stored == nil {
+			return nil
+		}
+		if rec, err := decode(stored); err == nil {
+			found.Records = append(found.Records, rec)
+		} else if p.damaged != nil && errors.Is(err, dedupe.ErrDamaged) {
+			p.damaged(hex.EncodeToString(id), err)
+		}
+		return nil
+	})
+	if err != nil {
+		return dedupe.Listing{}, pgtable.Explain(ctx, err)
+	}
+	if found.Read == limit {
+		found.Next = hex.EncodeToString(id)
+	}
+	return found, nil
+}
+
+// segmentStart returns a value between the ids of a segment and those of the one before. It never equals an id.
+func segmentStart(segment, of int) []byte {
+	if of = max(of, 1); segment == of {
+		return bytes.Repeat([]byte{0xff}, sha256.Size+1)
+	}
+	return binary.BigEndian.AppendUint64(nil, math.MaxUint64/uint64(of)*uint64(segment)) //nolint:gosec // not negative
+}

@@ -1,0 +1,19 @@
+-- The records of claimonce. Copy this file into your migrations, or run "claimonce table create --postgres URL".
+CREATE TABLE IF NOT EXISTS claimonce_records (
+    id              bytea PRIMARY KEY, -- SHA-256 of tenant, operation and key; logs show 8 bytes of it as key_hash
+    tenant          text GENERATED ALWAYS AS (coalesce(record #>> '{key,tenant}', '')) STORED,
+    operation       text GENERATED ALWAYS AS (record #>> '{key,operation}') STORED,
+    key             text GENERATED ALWAYS AS (record #>> '{key,id}') STORED,
+    state           text GENERATED ALWAYS AS (record ->> 'state') STORED,
+    needs_attention boolean NOT NULL,
+    unsent          boolean NOT NULL,
+    claimed_at      timestamptz,
+    expires_at      timestamptz,
+    sweep_after     timestamptz NOT NULL, -- when the sweeper looks at the row next
+    record          jsonb NOT NULL        -- the whole record; the columns above are for queries
+) WITH (fillfactor = 50);
+
+-- Do not index state or expires_at. They change with every completion, which would then write to every index.
+CREATE INDEX IF NOT EXISTS claimonce_records_sweep ON claimonce_records (sweep_after);
+CREATE INDEX IF NOT EXISTS claimonce_records_attention ON claimonce_records (id) WHERE needs_attention;
+CREATE INDEX IF NOT EXISTS claimonce_records_unsent ON claimonce_records (id) WHERE unsent;

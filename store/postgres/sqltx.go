@@ -1,0 +1,63 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// SQLTx is [Tx] for database/sql and the libraries built on it. db must reach the same database and schema as the
+// store's pool; stdlib.OpenDBFromPool of pgx makes such a one. It costs one more round trip than Tx.
+//
+// If f commits or rolls back by itself, the store cannot tell which. The operation's outcome is then unknown.
+func SQLTx[R any](ctx context.Context, op *dedupe.Operation, db *sql.DB, f func(tx *sql.Tx) (R, error)) (R, error) {
+	begin := func(ctx context.Context, _ *Store) (sqlTx, error) { return beginSQL(ctx, db) }
+	return join(ctx, op, begin, func(t sqlTx) (R, error) {
+		result, err := f(t.tx)
+		if err != nil {
+			return result, err
+		}
+		err = query(context.WithoutCancel(ctx), t, "SELECT 1", nil, new(int))
+		if errors.Is(err, sql.ErrTxDone) {
+			return result, dedupe.Unknown(errBorrowed)
+		}
+		return result, wrap("transaction", err)
+	})
+}
+
+// sqlTx gives an *sql.Tx the methods of a pgx.Tx.
+type sqlTx struct {
+	tx     *sql.Tx
+	cancel context.CancelFunc
+}
+
+// beginSQL gives the transaction a context of its own. database/sql rolls back when that context ends, and the
+// handler's context ends before the commit.
+func beginSQL(ctx context.Context, db *sql.DB) (sqlTx, error) {
+	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, cancel)
+	tx, err := db.BeginTx(own, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	if !stop() || err != nil {
+		cancel()
+		return sqlTx{}, cmp.Or(err, ctx.Err())
+	}
+	return sqlTx{tx, cancel}, nil
+}
+
+func (t sqlTx) QueryRow(ctx context.Context, statement string, args ...any) pgx.Row {
+	return t.tx.QueryRowContext(ctx, statement, args...)
+}
+
+func (t sqlTx) Commit(ctx context.Context) error   { return t.end(ctx, t.tx.Commit) }
+func (t sqlTx) Rollback(ctx context.Context) error { return t.end(ctx, t.tx.Rollback) }
+
+func (t sqlTx) end(ctx context.Context, how func() error) error {
+	defer t.cancel()
+	defer context.AfterFunc(ctx, t.cancel)()
+	return how()
+}

@@ -1,0 +1,78 @@
+package postgres
+
+import (
+	"context"
+	_ "embed" // for schema.sql
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtable"
+	"github.com/claimonce/claimonce/internal/skew"
+)
+
+// Schema is the SQL that creates the table and its indexes.
+//
+//go:embed schema.sql
+var Schema string
+
+// CreateTable runs [Schema] unless the table exists. Several processes may call it at once.
+func CreateTable(ctx context.Context, pool *pgxpool.Pool) error {
+	return wrap("create the table", pgtable.Create(ctx, pool, "claimonce_records", Schema))
+}
+
+// A Store is a [dedupe.Store] in PostgreSQL. It is safe for concurrent use. Make only one for each pool.
+type Store struct {
+	pool  *pgxpool.Pool
+	clock skew.Meter
+	// slots limits the handlers' transactions. If they held every connection, no lease could be renewed.
+	slots chan struct{}
+}
+
+// New returns a store without calling the database. The store never closes the pool.
+func New(pool *pgxpool.Pool) *Store {
+	return &Store{pool: pool, slots: make(chan struct{}, pool.Stat().MaxConns()-1)}
+}
+
+// Open is [New] followed by [Store.Check].
+func Open(ctx context.Context, pool *pgxpool.Pool) (*Store, error) {
+	s := New(pool)
+	if err := s.Check(ctx); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+const selectProblems = `
+SELECT coalesce(string_agg(advice, '; '), '') FROM (VALUES
+	(current_setting('transaction_read_only')::boolean, 'the connection is read-only: connect to the primary'),
+	(current_setting('synchronous_commit') = 'off', 'a crash would lose claims: set synchronous_commit to on'),
+	(current_setting('server_encoding') <> 'UTF8', 'use a database with the encoding UTF8'),
+	((SELECT relpersistence <> 'p' FROM pg_class WHERE oid = 'claimonce_records'::regclass),
+		'a crash would empty the table: run ALTER TABLE claimonce_records SET LOGGED'),
+	(NOT (SELECT bool_and(has_table_privilege('claimonce_records', p)) FROM unnest('{SELECT,INSERT,UPDATE}'::text[]) p),
+		'grant SELECT, INSERT and UPDATE on claimonce_records')
+) AS checks (wrong, advice) WHERE wrong`
+
+// Check verifies with one query that the table exists and can be written durably. Otherwise the error wraps
+// [dedupe.ErrSetup] and says what to do.
+func (s *Store) Check(ctx context.Context) error {
+	var problems string
+	err := query(ctx, s.pool, selectProblems, nil, &problems)
+	if problems != "" {
+		err = fmt.Errorf("%w: %s", dedupe.ErrSetup, problems)
+	}
+	return wrap("check", err)
+}
+
+// ClockSkew implements [dedupe.SkewMeter].
+func (s *Store) ClockSkew() (time.Duration, bool) { return s.clock.Ahead() }
+
+func wrap(what string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("postgres: %s: %w", what, err)
+}

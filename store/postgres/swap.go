@@ -1,0 +1,112 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtable"
+)
+
+// These statements all return the server's time, whether they wrote, and otherwise the stored record.
+const (
+	selectRecord = `SELECT clock_timestamp(), false, (SELECT record FROM claimonce_records WHERE id = $1)`
+
+	// awaitRecord waits for a transaction that has written the record.
+	awaitRecord = `SELECT clock_timestamp(), false, (SELECT record FROM claimonce_records WHERE id = $1 FOR SHARE)`
+
+	// With DO UPDATE, every duplicate would lock the row and write to the log.
+	insertRecord = `WITH written AS (
+		INSERT INTO claimonce_records (id, record, needs_attention, unsent, claimed_at, expires_at, sweep_after)
+		VALUES ($1, $2, $3, $4, $5, $6, $7) ON CONFLICT (id) DO NOTHING RETURNING 1)` + selectOutcome
+
+	updateRecord = `WITH written AS (
+		UPDATE claimonce_records SET record = $2, needs_attention = $3, unsent = $4, claimed_at = $5, expires_at = $6
+		WHERE id = $1 AND record ->> 'revision' = $7 AND record -> 'schema' <= to_jsonb($8::int)
+		RETURNING 1)` + selectOutcome
+
+	selectOutcome = `
+		SELECT clock_timestamp(), EXISTS (TABLE written),
+			(SELECT record FROM claimonce_records WHERE id = $1 AND NOT EXISTS (TABLE written))`
+)
+
+// Load implements [dedupe.Store].
+func (s *Store) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+	_, rec, err := s.run(ctx, s.pool, selectRecord, idOf(key))
+	return rec, wrap("load", err)
+}
+
+// Swap implements [dedupe.Store].
+func (s *Store) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
+	current, err := s.swap(ctx, s.pool, key, expect, next)
+	return current, wrap("swap", err)
+}
+
+// maxWrites ends the tries if a trigger or a row security policy silently drops the write.
+const maxWrites = 100
+
+func (s *Store) swap(
+	ctx context.Context, db querier, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
+	if key != next.Key {
+		return dedupe.Record{}, errors.New("the record has another key")
+	}
+	columns, err := columnsOf(next)
+	if err != nil {
+		return dedupe.Record{}, err
+	}
+	revision, _ := expect.Revision()
+	for range maxWrites {
+		statement, more := updateRecord, []any{pgtable.Escape(revision), dedupe.SchemaVersion}
+		if revision == "" {
+			statement, more = insertRecord, []any{sweepAfter(next)}
+		}
+		written, current, err := s.run(ctx, db, statement, slices.Concat(columns, more)...)
+		switch {
+		case err != nil:
+			return dedupe.Record{}, err
+		case written:
+			return next, nil
+		case !expect.Met(current):
+			return current, dedupe.ErrConflict
+		}
+		// The record has expired, or the statement lost a race and its snapshot does not show the winner yet.
+		// See https://www.postgresql.org/docs/current/transaction-iso.html#XACT-READ-COMMITTED
+		revision = current.Revision
+	}
+	return dedupe.Record{}, errors.New("the table ignores a write: check its triggers and row security policies")
+}
+
+func (s *Store) run(
+	ctx context.Context, db querier, statement string, args ...any,
+) (written bool, current dedupe.Record, err error) {
+	var serverTime time.Time
+	var stored []byte
+	start := time.Now()
+	if err := query(ctx, db, statement, args, &serverTime, &written, &stored); err != nil {
+		return false, current, err
+	}
+	s.clock.Sample(start, time.Now(), serverTime, time.Microsecond)
+	if stored != nil {
+		current, err = decode(stored)
+	}
+	return written, current, err
+}
+
+// A querier is the pool or a transaction.
+type querier interface {
+	QueryRow(ctx context.Context, statement string, args ...any) pgx.Row
+}
+
+// query runs a statement that returns one row.
+func query(ctx context.Context, db querier, statement string, args []any, into ...any) error {
+	ctx, cancel := context.WithTimeout(ctx, pgtable.CallTimeout)
+	defer cancel()
+	return pgtable.Explain(ctx, db.QueryRow(ctx, statement, args...).Scan(into...))
+}
