@@ -36,7 +36,9 @@ func TestEverythingAddsWhatChangesNothing(t *testing.T) {
 	t.Parallel()
 	down := errors.New("down")
 	still := func(event string, outcome dedupe.Outcome, err error) dedupe.Observation {
-		return dedupe.Observation{Event: event, From: dedupe.StateInProgress, To: dedupe.StateInProgress, Outcome: outcome, Err: err}
+		return dedupe.Observation{
+			Event: event, From: dedupe.StateInProgress, To: dedupe.StateInProgress, Outcome: outcome, Err: err,
+		}
 	}
 	with := func(change func(*dedupe.Observation)) dedupe.Observation {
 		o := still("claim", dedupe.OutcomeBusy, nil)
@@ -62,7 +64,9 @@ func TestEverythingAddsWhatChangesNothing(t *testing.T) {
 		"mark that had landed":    {still("begin", dedupe.OutcomeRepeated, nil), false},
 		"lost":                    {still("complete", dedupe.OutcomeLost, nil), false},
 		"incident":                {with(func(o *dedupe.Observation) { o.Note = dedupe.NoteAbandoned }), true},
-		"refused decision":        {with(func(o *dedupe.Observation) { o.Operator, o.Outcome = "kim", dedupe.OutcomeRefused }), true},
+		"refused decision": {
+			with(func(o *dedupe.Observation) { o.Operator, o.Outcome = "kim", dedupe.OutcomeRefused }), true,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -88,7 +92,8 @@ func TestEverythingShowsAnsweredDuplicates(t *testing.T) {
 		if err := trail.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if n := len(sink.entries); n != 3 || sink.entries[2].Outcome != "replay" || sink.entries[2].From != sink.entries[2].To {
+		n := len(sink.entries)
+		if n != 3 || sink.entries[2].Outcome != "replay" || sink.entries[2].From != sink.entries[2].To {
 			t.Errorf("got %+v", sink.entries)
 		}
 	})
@@ -97,7 +102,8 @@ func TestEverythingShowsAnsweredDuplicates(t *testing.T) {
 func TestEntrySaysWhyTheWriteIsOpenInOneWord(t *testing.T) {
 	t.Parallel()
 	for err, want := range map[error]string{
-		dedupe.ErrConflict: "conflict", dedupe.ErrSetup: "setup", dedupe.ErrTooLarge: "too_large", dedupe.ErrRejected: "rejected",
+		dedupe.ErrConflict: "conflict", dedupe.ErrSetup: "setup",
+		dedupe.ErrTooLarge: "too_large", dedupe.ErrRejected: "rejected",
 		dedupe.ErrNewerSchema: "newer_schema", context.DeadlineExceeded: "timeout", context.Canceled: "canceled",
 		errors.New("result {iban: DE00} is bad"): "store",
 	} {
@@ -118,7 +124,8 @@ func TestEntryNamesEachNoteAlsoOneThatItDoesNotKnow(t *testing.T) {
 	}
 	want := []string{"abandoned", "contradicted", "effect_by_lost_owner", "nothing_begun", "forsaken", "other"}
 	for note, want := range map[dedupe.Note][]string{
-		all: want, dedupe.NoteForsaken: {"forsaken"}, dedupe.NoteContradicted | dedupe.NoteNothingBegun: {"contradicted", "nothing_begun"}, 0: nil,
+		all: want, dedupe.NoteForsaken: {"forsaken"},
+		dedupe.NoteContradicted | dedupe.NoteNothingBegun: {"contradicted", "nothing_begun"}, 0: nil,
 	} {
 		o := settled("k")
 		o.Note = note
@@ -146,8 +153,10 @@ func TestEntryHasTheTimeInUTCAndWhatTheRecordSays(t *testing.T) {
 	o := settled("k")
 	o.Fingerprint, o.Attempt, o.Status, o.Duration = "f", 3, 201, 5*time.Second
 	e := seen(t, audit.Config{}, o)[0]
-	if e.Time.Location() != time.UTC || e.Time.IsZero() || e.Fingerprint != "f" || e.Attempt != 3 || e.Status != 201 || e.Duration != 5*time.Second ||
-		e.KeyHash != o.Key.Hash() || e.Tenant != "acme" || e.Operation != "refund" || e.Key != "" || e.From != "in_progress" || e.To != "completed" {
+	if e.Time.Location() != time.UTC || e.Time.IsZero() || e.Fingerprint != "f" ||
+		e.Attempt != 3 || e.Status != 201 || e.Duration != 5*time.Second ||
+		e.KeyHash != o.Key.Hash() || e.Tenant != "acme" || e.Operation != "refund" ||
+		e.Key != "" || e.From != "in_progress" || e.To != "completed" {
 		t.Errorf("got %+v", e)
 	}
 }

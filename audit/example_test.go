@@ -14,13 +14,15 @@ import (
 
 // A trail in the program's log, without what differs from run to run.
 func ExampleLog() {
-	handler := slog.NewTextHandler(os.Stdout, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
-		switch a.Key {
-		case slog.TimeKey, "id", "key_hash", "fingerprint", "duration_ns":
-			return slog.Attr{}
-		}
-		return a
-	}})
+	handler := slog.NewTextHandler(os.Stdout, &slog.HandlerOptions{
+		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+			switch a.Key {
+			case slog.TimeKey, "id", "key_hash", "fingerprint", "duration_ns":
+				return slog.Attr{}
+			}
+			return a
+		},
+	})
 	trail, err := audit.New(audit.Log(slog.New(handler)), audit.Config{})
 	if err != nil {
 		fmt.Println(err)
@@ -63,7 +65,9 @@ func refund(trail *audit.Trail) {
 		panic(err)
 	}
 	key := dedupe.Key{Operation: "refund", ID: "K1"}
-	if _, err := dedupe.Do(ctx, ledger, key, []byte("1"), func(context.Context, *dedupe.Operation) (int, error) { return 1, nil }); err != nil {
+	_, err = dedupe.Do(ctx, ledger, key, []byte("1"),
+		func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
+	if err != nil {
 		panic(err)
 	}
 	if err := trail.Close(ctx); err != nil {

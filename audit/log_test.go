@@ -45,7 +45,9 @@ func fieldsOf(t *testing.T, line []byte) map[string]any {
 
 func TestLogHasEachFieldOfTheJSONAsAnAttribute(t *testing.T) {
 	t.Parallel()
-	for name, e := range map[string]audit.Entry{"all": whole(t), "none": {ID: "i", Event: "claim", Time: time.Unix(1, 0).UTC()}} {
+	for name, e := range map[string]audit.Entry{
+		"all": whole(t), "none": {ID: "i", Event: "claim", Time: time.Unix(1, 0).UTC()},
+	} {
 		var logged, lines bytes.Buffer
 		logger := slog.New(slog.NewJSONHandler(&logged, nil)).With("service", "payouts")
 		for _, sink := range []audit.Sink{audit.Log(logger), audit.JSONLines(&lines)} {
@@ -83,7 +85,8 @@ func (fullHandler) Handle(context.Context, slog.Record) error { return errFull }
 func TestLogTellsOfAHandlerThatFails(t *testing.T) {
 	t.Parallel()
 	sink := audit.Log(slog.New(fullHandler{slog.DiscardHandler}))
-	if err := sink.Append(t.Context(), []audit.Entry{{Event: "claim"}}); !errors.Is(err, errFull) || errors.Is(err, audit.ErrRefused) {
+	err := sink.Append(t.Context(), []audit.Entry{{Event: "claim"}})
+	if !errors.Is(err, errFull) || errors.Is(err, audit.ErrRefused) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/claimonce/claimonce/audit"
 )
 
-// The last drops before a quiet spell come within LogEvery of the report before: no later entry brings them into the log, so Close does.
+// The last drops before a quiet spell come within LogEvery of the report before: no later entry brings them into the
+// log, so Close does.
 func TestLastDropsAreLoggedAtClose(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -24,7 +25,8 @@ func TestLastDropsAreLoggedAtClose(t *testing.T) {
 			Buffer: 1, Batch: 1, Wait: audit.NoWait, Logger: slog.New(slog.NewTextHandler(said, nil)),
 		})
 		burst := func() {
-			for range 5 { // one at the sink, one in the buffer, three dropped; in the second burst, the buffer also takes the gap
+			// One at the sink, one in the buffer, three dropped; in the second burst, the buffer also takes the gap.
+			for range 5 {
 				trail.Observe(t.Context(), settled("k"))
 				synctest.Wait()
 			}
@@ -46,7 +48,8 @@ func TestLastDropsAreLoggedAtClose(t *testing.T) {
 		if err := trail.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if lines := strings.Split(said.String(), "\n"); len(lines) != 3 || !strings.Contains(lines[1], "dropped=3 dropped_in_all=6 failures=0 waiting=0") {
+		lines := strings.Split(said.String(), "\n")
+		if len(lines) != 3 || !strings.Contains(lines[1], "dropped=3 dropped_in_all=6 failures=0 waiting=0") {
 			t.Errorf("logged %q", said)
 		}
 	})
@@ -72,7 +75,9 @@ func TestASinkThatHangsIsLoggedOnceItIsLateAndThenEachLogEvery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		said := &log{}
 		sink, release := stuck()
-		trail := start(t, sink, audit.Config{Linger: time.Nanosecond, AppendTimeout: 5 * time.Second, Logger: slog.New(slog.NewTextHandler(said, nil))})
+		trail := start(t, sink, audit.Config{
+			Linger: time.Nanosecond, AppendTimeout: 5 * time.Second, Logger: slog.New(slog.NewTextHandler(said, nil)),
+		})
 		trail.Observe(t.Context(), settled("k"))
 		time.Sleep(6 * time.Second)
 		if !strings.Contains(said.String(), "not answered within 5s") {

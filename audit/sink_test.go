@@ -21,7 +21,8 @@ import (
 func settled(id string) dedupe.Observation {
 	return dedupe.Observation{
 		Key:   dedupe.Key{Tenant: "acme", Operation: "refund", ID: id},
-		Event: "complete", From: dedupe.StateInProgress, To: dedupe.StateCompleted, Outcome: dedupe.OutcomeApplied, Attempt: 1,
+		Event: "complete", From: dedupe.StateInProgress,
+		To: dedupe.StateCompleted, Outcome: dedupe.OutcomeApplied, Attempt: 1,
 	}
 }
 
@@ -83,7 +84,8 @@ func TestCloseDoesNotWaitForASinkThatIgnoresItsContext(t *testing.T) {
 				}
 				began := time.Now()
 				err := trail.Close(ctx)
-				if took := time.Since(began); took != c.want || err == nil || !strings.Contains(err.Error(), "5 entries were not appended") {
+				took := time.Since(began)
+				if took != c.want || err == nil || !strings.Contains(err.Error(), "5 entries were not appended") {
 					t.Errorf("got %v after %v", err, took)
 				}
 				if !errors.Is(err, context.DeadlineExceeded) && c.bound > 0 {
@@ -142,7 +144,8 @@ func TestDropsDuringCloseAreInTheTrail(t *testing.T) {
 		if err := <-closed; err != nil {
 			t.Fatal(err)
 		}
-		if n := len(sink.entries); n != 3 || sink.entries[2].Event != audit.EventDropped || sink.entries[2].Dropped != 1 {
+		n := len(sink.entries)
+		if n != 3 || sink.entries[2].Event != audit.EventDropped || sink.entries[2].Dropped != 1 {
 			t.Errorf("got %+v", sink.entries)
 		}
 	})
@@ -158,7 +161,9 @@ func TestSinkIsToldToEnd(t *testing.T) {
 			ended = append(ended, time.Since(began))
 			return ctx.Err()
 		})
-		trail := start(t, sink, audit.Config{Linger: time.Nanosecond, AppendTimeout: 10 * time.Second, MinBackoff: time.Second})
+		trail := start(t, sink, audit.Config{
+			Linger: time.Nanosecond, AppendTimeout: 10 * time.Second, MinBackoff: time.Second,
+		})
 		trail.Observe(t.Context(), settled("k"))
 		time.Sleep(12 * time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -209,7 +214,9 @@ func TestGapOfARefusedEntryKeepsItsIDAndTime(t *testing.T) {
 		if len(sink.entries) != 3 || sink.entries[0].Event != "complete" || sink.entries[2].Event != "complete" {
 			t.Fatalf("got %+v", sink.entries)
 		}
-		gap, want := sink.entries[1], audit.Entry{ID: refused.ID, Time: refused.Time, Event: audit.EventDropped, Dropped: 1, DroppedSince: refused.Time}
+		gap, want := sink.entries[1], audit.Entry{
+			ID: refused.ID, Time: refused.Time, Event: audit.EventDropped, Dropped: 1, DroppedSince: refused.Time,
+		}
 		if fmt.Sprint(gap) != fmt.Sprint(want) {
 			t.Errorf("got %+v\nwant %+v", gap, want)
 		}
@@ -224,7 +231,10 @@ func TestASinkThatRefusesEverythingIsPausedFor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int32
-		trail := start(t, sinkFunc(func(context.Context, []audit.Entry) error { calls.Add(1); return audit.ErrRefused }), audit.Config{
+		trail := start(t, sinkFunc(func(context.Context, []audit.Entry) error {
+			calls.Add(1)
+			return audit.ErrRefused
+		}), audit.Config{
 			MinBackoff: time.Second, MaxBackoff: 4 * time.Second,
 		})
 		trail.Observe(t.Context(), settled("k"))

@@ -76,7 +76,9 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 func TestJSONLinesRefuseWhatIsNoJSON(t *testing.T) {
 	t.Parallel()
 	var w bytes.Buffer
-	err := audit.JSONLines(&w).Append(t.Context(), []audit.Entry{{ID: "a"}, {Time: time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)}})
+	err := audit.JSONLines(&w).Append(t.Context(), []audit.Entry{
+		{ID: "a"}, {Time: time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)},
+	})
 	if !errors.Is(err, audit.ErrRefused) || w.Len() > 0 {
 		t.Errorf("got %q, %v", w.String(), err)
 	}
@@ -126,7 +128,8 @@ func TestAnOperatorsDecisionIsInTheTrailAndRawKeysOnlyIfWanted(t *testing.T) {
 			t.Fatal(err)
 		}
 		last := sink.entries[len(sink.entries)-1]
-		if last.Operator != "kim" || last.Reason != "paid back" || last.From != "completed" || last.To != "released" || last.Key != "K1" {
+		if last.Operator != "kim" || last.Reason != "paid back" ||
+			last.From != "completed" || last.To != "released" || last.Key != "K1" {
 			t.Errorf("got %+v", last)
 		}
 	})

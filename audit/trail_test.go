@@ -57,7 +57,9 @@ func ledger(t *testing.T, trail *audit.Trail) *dedupe.Ledger {
 func run(t *testing.T, l *dedupe.Ledger, id string) {
 	t.Helper()
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: id}
-	if _, err := dedupe.Do(t.Context(), l, key, []byte("1"), func(context.Context, *dedupe.Operation) (int, error) { return 1, nil }); err != nil {
+	_, err := dedupe.Do(t.Context(), l, key, []byte("1"),
+		func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -154,7 +156,8 @@ func TestRefusedEntryBecomesAGap(t *testing.T) {
 		if err := trail.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if len(sink.entries) != 2 || sink.entries[0].Event != audit.EventDropped || sink.entries[0].Dropped != 1 || sink.entries[1].Event != "complete" {
+		if len(sink.entries) != 2 || sink.entries[0].Event != audit.EventDropped ||
+			sink.entries[0].Dropped != 1 || sink.entries[1].Event != "complete" {
 			t.Errorf("got %+v", sink.entries)
 		}
 	})
@@ -190,7 +193,8 @@ func TestFileEndsATornLine(t *testing.T) {
 		t.Fatal(err)
 	}
 	data, err := os.ReadFile(path)
-	if lines := strings.Split(string(data), "\n"); err != nil || len(lines) != 3 || !strings.HasPrefix(lines[1], `{"id":"a"`) {
+	lines := strings.Split(string(data), "\n")
+	if err != nil || len(lines) != 3 || !strings.HasPrefix(lines[1], `{"id":"a"`) {
 		t.Errorf("got %q, %v", data, err)
 	}
 }

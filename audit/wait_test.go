@@ -53,10 +53,12 @@ func TestOneCallerWaitsInVainAndTheNextOnlyOnceThereWasRoom(t *testing.T) {
 		})
 		next := func() time.Duration { synctest.Wait(); return held(t, trail) }
 		first := []time.Duration{next(), next(), next(), next()}
-		gate <- struct{}{} // one entry is appended, another one leaves the buffer, and the gap comes into it with what fills it
+		// One entry is appended, another one leaves the buffer, and the gap comes into it with what fills it.
+		gate <- struct{}{}
 		second := []time.Duration{next(), next(), next()}
 		ms := time.Millisecond
-		if !slices.Equal(first, []time.Duration{0, 0, 7 * ms, 0}) || !slices.Equal(second, []time.Duration{0, 7 * ms, 0}) {
+		if !slices.Equal(first, []time.Duration{0, 0, 7 * ms, 0}) ||
+			!slices.Equal(second, []time.Duration{0, 7 * ms, 0}) {
 			t.Errorf("held for %v, and then for %v", first, second)
 		}
 		close(gate)
@@ -98,7 +100,8 @@ func TestGapStandsWhereTheDroppedOnesWouldHave(t *testing.T) {
 			t.Fatalf("got %v, want %s", got, want)
 		}
 		gap := sink.entries[3]
-		if gap.Dropped != 2 || !gap.DroppedSince.Equal(began.Add(3*time.Second)) || !gap.Time.Equal(began.Add(4*time.Second)) {
+		if gap.Dropped != 2 || !gap.DroppedSince.Equal(began.Add(3*time.Second)) ||
+			!gap.Time.Equal(began.Add(4*time.Second)) {
 			t.Errorf("got %+v", gap)
 		}
 	})
@@ -155,7 +158,8 @@ func TestCloseLetsWaitersGo(t *testing.T) {
 	})
 }
 
-// However many observe at once, before and while it is closed: each entry is appended or counted, and the numbers have no hole.
+// However many observe at once, before and while it is closed: each entry is appended or counted, and the numbers have
+// no hole.
 func TestManyObserveAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -168,7 +172,9 @@ func TestManyObserveAtOnce(t *testing.T) {
 			}
 			return nil
 		}}
-		trail := start(t, sink, audit.Config{Buffer: 20, Batch: 5, Linger: time.Millisecond, Wait: 3 * time.Millisecond, MinBackoff: time.Millisecond})
+		trail := start(t, sink, audit.Config{
+			Buffer: 20, Batch: 5, Linger: time.Millisecond, Wait: 3 * time.Millisecond, MinBackoff: time.Millisecond,
+		})
 		var all sync.WaitGroup
 		for w := range workers {
 			all.Go(func() {
@@ -198,7 +204,8 @@ func TestManyObserveAtOnce(t *testing.T) {
 				entries++
 			}
 		}
-		if int64(entries)+c.Dropped != workers*each || c.Appended != int64(len(sink.entries)) || missing == 0 || missing > c.Dropped || c.Waiting != 0 {
+		if int64(entries)+c.Dropped != workers*each || c.Appended != int64(len(sink.entries)) ||
+			missing == 0 || missing > c.Dropped || c.Waiting != 0 {
 			t.Errorf("%d entries, %d missing by the trail, %+v", entries, missing, c)
 		}
 	})

@@ -54,14 +54,17 @@ func newTable(t *testing.T, client *dynamodb.Client, name string) *dynamodb.Clie
 		},
 		KeySchema: []types.KeySchemaElement{key("pk", types.KeyTypeHash), key("sk", types.KeyTypeRange)},
 		GlobalSecondaryIndexes: []types.GlobalSecondaryIndex{{
-			IndexName: aws.String("by-n"), KeySchema: []types.KeySchemaElement{key("pk", types.KeyTypeHash), key("n", types.KeyTypeRange)},
+			IndexName:  aws.String("by-n"),
+			KeySchema:  []types.KeySchemaElement{key("pk", types.KeyTypeHash), key("n", types.KeyTypeRange)},
 			Projection: &types.Projection{ProjectionType: types.ProjectionTypeAll},
 		}},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	exists := dynamodb.NewTableExistsWaiter(client, func(o *dynamodb.TableExistsWaiterOptions) { o.MinDelay, o.MaxDelay = 50*time.Millisecond, time.Second })
+	exists := dynamodb.NewTableExistsWaiter(client, func(o *dynamodb.TableExistsWaiterOptions) {
+		o.MinDelay, o.MaxDelay = 50*time.Millisecond, time.Second
+	})
 	if err := exists.Wait(t.Context(), &dynamodb.DescribeTableInput{TableName: &name}, time.Minute); err != nil {
 		t.Fatal(err)
 	}
@@ -99,8 +102,8 @@ func (w *tableWalk) step() {
 
 func keyOf(it fields) fields { return fields{"pk": it["pk"], "sk": it["sk"]} }
 
-// call runs one call on both servers and compares how it ended, and apart from that what it brought: items, or the item that a
-// refusal brings.
+// call runs one call on both servers and compares how it ended, and apart from that what it brought: items, or the item
+// that a refusal brings.
 func (w *tableWalk) call(kind, answer, text string, keys []fields, do func(*dynamodb.Client) (string, error)) {
 	w.Helper()
 	ours, errOurs := do(w.ours)
@@ -138,7 +141,9 @@ func (w *tableWalk) align(kind string, keys []fields) {
 
 func (w *tableWalk) read(c *dynamodb.Client, key fields) fields {
 	w.Helper()
-	out, err := c.GetItem(w.Context(), &dynamodb.GetItemInput{TableName: &w.table, Key: key, ConsistentRead: aws.Bool(true)})
+	out, err := c.GetItem(w.Context(), &dynamodb.GetItemInput{
+		TableName: &w.table, Key: key, ConsistentRead: aws.Bool(true),
+	})
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -162,7 +167,9 @@ func refusal(err error) string {
 
 func (w *tableWalk) put() {
 	in := &dynamodb.PutItemInput{
-		TableName: &w.table, Item: w.item(), ReturnValues: choose(w.pair, []types.ReturnValue{types.ReturnValueNone, types.ReturnValueAllOld}),
+		TableName: &w.table, Item: w.item(),
+		ReturnValues: choose(w.pair,
+			[]types.ReturnValue{types.ReturnValueNone, types.ReturnValueAllOld}),
 		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 	}
 	in.ConditionExpression, in.ExpressionAttributeNames, in.ExpressionAttributeValues = w.condition()
@@ -199,7 +206,9 @@ func (w *tableWalk) update() {
 	maps.Copy(given, others)
 	in := &dynamodb.UpdateItemInput{
 		TableName: &w.table, Key: w.key(), UpdateExpression: &expression, ConditionExpression: condition,
-		ReturnValues:                        choose(w.pair, []types.ReturnValue{types.ReturnValueAllNew, types.ReturnValueAllOld, types.ReturnValueUpdatedNew, types.ReturnValueUpdatedOld}),
+		ReturnValues: choose(w.pair, []types.ReturnValue{
+			types.ReturnValueAllNew, types.ReturnValueAllOld, types.ReturnValueUpdatedNew, types.ReturnValueUpdatedOld,
+		}),
 		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 	}
 	if len(names) > 0 {
@@ -230,13 +239,14 @@ func (w *tableWalk) get() {
 	if w.IntN(2) == 0 {
 		in.ProjectionExpression = aws.String("pk, m.a, l[1], n")
 	}
-	w.call("get", "answer", "get "+written(in.Key)+" "+aws.ToString(in.ProjectionExpression), nil, func(c *dynamodb.Client) (string, error) {
-		out, err := c.GetItem(w.Context(), in)
-		if err != nil {
-			return "", err
-		}
-		return written(out.Item), nil
-	})
+	w.call("get", "answer", "get "+written(in.Key)+" "+aws.ToString(in.ProjectionExpression), nil,
+		func(c *dynamodb.Client) (string, error) {
+			out, err := c.GetItem(w.Context(), in)
+			if err != nil {
+				return "", err
+			}
+			return written(out.Item), nil
+		})
 }
 
 // transact writes one or two items, which may be the same by chance.
@@ -252,7 +262,8 @@ func (w *tableWalk) transact() {
 		switch it := w.item(); {
 		case w.IntN(3) > 0 || condition == nil:
 			items = append(items, types.TransactWriteItem{Put: &types.Put{
-				TableName: &w.table, Item: it, ConditionExpression: condition, ExpressionAttributeNames: names, ExpressionAttributeValues: given,
+				TableName: &w.table, Item: it, ConditionExpression: condition,
+				ExpressionAttributeNames: names, ExpressionAttributeValues: given,
 				ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 			}})
 			keys = append(keys, keyOf(it))
@@ -260,7 +271,8 @@ func (w *tableWalk) transact() {
 		default:
 			key := w.key()
 			items = append(items, types.TransactWriteItem{ConditionCheck: &types.ConditionCheck{
-				TableName: &w.table, Key: key, ConditionExpression: condition, ExpressionAttributeNames: names, ExpressionAttributeValues: given,
+				TableName: &w.table, Key: key, ConditionExpression: condition,
+				ExpressionAttributeNames: names, ExpressionAttributeValues: given,
 				ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 			}})
 			call = append(call, "check "+written(key)+w.under(condition, given))
@@ -272,18 +284,21 @@ func (w *tableWalk) transact() {
 	})
 }
 
-// query pages through a partition of the table or of its index. Items of one key in an index come in no order that is promised, so that
-// only the order of the keys is compared there.
+// query pages through a partition of the table or of its index. Items of one key in an index come in no order that is
+// promised, so that only the order of the keys is compared there.
 func (w *tableWalk) query() {
 	sort := "sk"
 	in := dynamodb.QueryInput{
 		TableName: &w.table, ScanIndexForward: aws.Bool(w.IntN(2) == 0), Limit: aws.Int32(int32(1 + w.IntN(3))),
-		ExpressionAttributeValues: fields{":pk": str(choose(w.pair, []string{"a", "b", "c", "none"})), ":x": num(w.IntN(6))},
+		ExpressionAttributeValues: fields{
+			":pk": str(choose(w.pair, []string{"a", "b", "c", "none"})), ":x": num(w.IntN(6)),
+		},
 	}
 	if w.IntN(2) == 0 {
 		sort, in.IndexName = "n", aws.String("by-n")
 	}
-	in.KeyConditionExpression = aws.String("pk = :pk AND " + sort + choose(w.pair, []string{" = :x", " < :x", " >= :x", " BETWEEN :x AND :y"}))
+	in.KeyConditionExpression = aws.String("pk = :pk AND " + sort +
+		choose(w.pair, []string{" = :x", " < :x", " >= :x", " BETWEEN :x AND :y"}))
 	if strings.Contains(*in.KeyConditionExpression, ":y") {
 		in.ExpressionAttributeValues[":y"] = num(9)
 	}
@@ -294,7 +309,8 @@ func (w *tableWalk) query() {
 	if in.IndexName != nil {
 		kind = "query-index"
 	}
-	call := fmt.Sprintf("query %s by %d%s, forward %t, filter %s", aws.ToString(in.IndexName), *in.Limit, w.under(in.KeyConditionExpression, in.ExpressionAttributeValues),
+	call := fmt.Sprintf("query %s by %d%s, forward %t, filter %s",
+		aws.ToString(in.IndexName), *in.Limit, w.under(in.KeyConditionExpression, in.ExpressionAttributeValues),
 		*in.ScanIndexForward, aws.ToString(in.FilterExpression))
 	w.call(kind, "answer", call, nil, func(c *dynamodb.Client) (string, error) { return w.pages(c, in) })
 }
@@ -330,17 +346,18 @@ func (w *tableWalk) scan() {
 	if filter, names, given := w.condition(); filter != nil {
 		in.FilterExpression, in.ExpressionAttributeNames, in.ExpressionAttributeValues = filter, names, given
 	}
-	w.call("scan", "answer", "scan"+w.under(in.FilterExpression, in.ExpressionAttributeValues), nil, func(c *dynamodb.Client) (string, error) {
-		out, err := c.Scan(w.Context(), in)
-		if err != nil {
-			return "", err
-		}
-		var items []string
-		for _, it := range out.Items {
-			items = append(items, written(it))
-		}
-		return fmt.Sprintf("%s of %d", sorted(items), out.ScannedCount), nil
-	})
+	w.call("scan", "answer", "scan"+w.under(in.FilterExpression, in.ExpressionAttributeValues), nil,
+		func(c *dynamodb.Client) (string, error) {
+			out, err := c.Scan(w.Context(), in)
+			if err != nil {
+				return "", err
+			}
+			var items []string
+			for _, it := range out.Items {
+				items = append(items, written(it))
+			}
+			return fmt.Sprintf("%s of %d", sorted(items), out.ScannedCount), nil
+		})
 }
 
 // under shows an expression with its values.

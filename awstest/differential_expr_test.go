@@ -55,12 +55,15 @@ func (w *tableWalk) condition() (*string, map[string]string, fields) {
 	}
 	expression := strings.Join(terms, " ")
 	all := fields{
-		":zero": num(0), ":one": num(1), ":big": num("9007199254740993"), ":x": str("x"), ":p": str("p"), ":type": str("S"),
-		":list": &types.AttributeValueMemberL{Value: []datum{num(1), str("e")}}, ":yes": &types.AttributeValueMemberBOOL{Value: true},
+		":zero": num(0), ":one": num(1), ":big": num("9007199254740993"),
+		":x": str("x"), ":p": str("p"), ":type": str("S"),
+		":list": &types.AttributeValueMemberL{Value: []datum{num(1), str("e")}},
+		":yes":  &types.AttributeValueMemberBOOL{Value: true},
 	}
 	given := fields{}
 	for name, v := range all {
-		if slices.Contains(strings.FieldsFunc(expression, func(r rune) bool { return strings.ContainsRune(" (),", r) }), name) {
+		if slices.Contains(strings.FieldsFunc(expression, func(r rune) bool { return strings.ContainsRune(" (),", r) }),
+			name) {
 			given[name] = v
 		}
 	}
@@ -72,9 +75,12 @@ func (w *tableWalk) condition() (*string, map[string]string, fields) {
 
 func (w *tableWalk) term() string {
 	terms := []string{
-		"attribute_exists(pk)", "attribute_not_exists(pk)", "attribute_not_exists(n)", "attribute_exists(m.a)", "attribute_type(s, :type)",
-		"n = :one", "n <> :one", "n < :one", "n <= :zero", "n > :big", "n >= :big", "n BETWEEN :zero AND :big", "n IN (:zero, :one)",
-		"s = :x", "s > :x", "begins_with(s, :x)", "contains(s, :x)", "contains(t, :p)", "contains(l, :one)", "size(s) > :one", "size(l) > :one",
+		"attribute_exists(pk)", "attribute_not_exists(pk)", "attribute_not_exists(n)",
+		"attribute_exists(m.a)", "attribute_type(s, :type)",
+		"n = :one", "n <> :one", "n < :one", "n <= :zero", "n > :big",
+		"n >= :big", "n BETWEEN :zero AND :big", "n IN (:zero, :one)",
+		"s = :x", "s > :x", "begins_with(s, :x)", "contains(s, :x)",
+		"contains(t, :p)", "contains(l, :one)", "size(s) > :one", "size(l) > :one",
 		"l = :list", "l[0] = :one", "m.a = :one", "y = :yes", "s = n", "(n = :one OR s = :x)",
 	}
 	for {
@@ -122,7 +128,9 @@ func (w *tableWalk) action(attribute string, given fields) (section, action stri
 	case "l":
 		switch w.IntN(3) {
 		case 0:
-			return "SET", "l = list_append(if_not_exists(l, " + use(":empty", &types.AttributeValueMemberL{Value: []datum{}}) + "), " + use(":more", &types.AttributeValueMemberL{Value: []datum{str("f")}}) + ")"
+			return "SET", "l = list_append(if_not_exists(l, " +
+				use(":empty", &types.AttributeValueMemberL{Value: []datum{}}) + "), " +
+				use(":more", &types.AttributeValueMemberL{Value: []datum{str("f")}}) + ")"
 		case 1:
 			return "SET", "l[1] = " + use(":element", num(3))
 		}

@@ -4,9 +4,10 @@ package awstest_test
 
 import "maps"
 
-// knownSQS is what servers are known to answer otherwise than the SQS API reference has it; queue is standard or fifo. For attributes
-// see https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html, for errors the page of
-// each call under https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/.
+// knownSQS is what servers are known to answer otherwise than the SQS API reference has it; queue is standard or fifo.
+// For attributes see
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html, for errors the
+// page of each call under https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/.
 func knownSQS(server, queue string) known {
 	both := known{
 		"invalid-eleven-attributes": "it takes more than ten attributes",
@@ -16,7 +17,8 @@ func knownSQS(server, queue string) known {
 	}
 	if queue == "fifo" {
 		// The page using-messagegroupid-property.html can be read so; answers recorded of SQS are those of awstest.
-		both["release-of-several"] = "left out: a first message that is handed back waits for those of its group that are in flight"
+		both["release-of-several"] = "left out: a first message that is handed back waits for those of its group " +
+			"that are in flight"
 	}
 	switch server {
 	case "ministack":
@@ -43,9 +45,9 @@ func knownSQS(server, queue string) known {
 }
 
 // knownDynamo is what servers are known to answer otherwise than DynamoDB does; see
-// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/Expressions.OperatorsAndFunctions.html for conditions, and
-// Expressions.UpdateExpressions.html and API_UpdateItem.html for updates. That page says of size that it is a string's length, and not
-// whether in bytes, as awstest counts, or in characters.
+// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/Expressions.OperatorsAndFunctions.html for
+// conditions, and Expressions.UpdateExpressions.html and API_UpdateItem.html for updates. That page says of size that
+// it is a string's length, and not whether in bytes, as awstest counts, or in characters.
 func knownDynamo(server string) known {
 	const (
 		absent     = "left out: it takes two absent attributes for equal; an absent one equals nothing"
@@ -73,10 +75,11 @@ func knownDynamo(server string) known {
 		}
 	case "moto":
 		return known{
-			"s = n":                   absent,
-			"size(s) > :one":          "left out: status 500 where the attribute is absent",
-			"size(l) > :one":          "left out: status 500 where the attribute is absent",
-			"partiql":                 "left out: an UPDATE whose condition fails succeeds, and of an item that is not there has status 500",
+			"s = n":          absent,
+			"size(s) > :one": "left out: status 500 where the attribute is absent",
+			"size(l) > :one": "left out: status 500 where the attribute is absent",
+			"partiql": "left out: an UPDATE whose condition fails succeeds, " +
+				"and of an item that is not there has status 500",
 			"update-UPDATED_NEW":      "it shows the key too",
 			"update-UPDATED_OLD":      "it does not show what ADD and DELETE changed",
 			"update-path-UPDATED_NEW": whole,

@@ -22,7 +22,8 @@ func (w *tableWalk) statements() {
 		key := fields{"pk": str(pk), "sk": num(w.IntN(4))}
 		text, params := w.statement(key)
 		batch = append(batch, types.BatchStatementRequest{
-			Statement: &text, Parameters: params, ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
+			Statement: &text, Parameters: params,
+			ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 		})
 		keys = append(keys, key)
 		shown := []string{}
@@ -63,7 +64,13 @@ func (w *tableWalk) statement(key fields) (string, []datum) {
 			text  string
 			param datum
 		}{
-			{"s = ?", str("x")}, {"s <> ?", str("x")}, {"n <= ?", num(1)}, {"n > ?", num(0)}, {"begins_with(s, ?)", str("x")}, {"s IS MISSING", nil}, {"n IS NOT MISSING", nil},
+			{"s = ?", str("x")},
+			{"s <> ?", str("x")},
+			{"n <= ?", num(1)},
+			{"n > ?", num(0)},
+			{"begins_with(s, ?)", str("x")},
+			{"s IS MISSING", nil},
+			{"n IS NOT MISSING", nil},
 		})
 		if condition.param == nil && w.known.leavesOut("IS MISSING") {
 			continue

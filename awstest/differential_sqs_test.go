@@ -46,8 +46,8 @@ func TestSQSAnswersAsOthersDo(t *testing.T) {
 	}
 }
 
-// queueWalk chooses calls by what awstest's side holds. Never more than ten messages lie in the queue, so that one receive has to bring
-// all that can be received, in whatever order a server looks for them.
+// queueWalk chooses calls by what awstest's side holds. Never more than ten messages lie in the queue, so that one
+// receive has to bring all that can be received, in whatever order a server looks for them.
 type queueWalk struct {
 	*pair
 
@@ -88,7 +88,9 @@ func (w *queueWalk) step() {
 		w.both("delete-again", fmt.Sprintf("delete m%d again", m), func(s *side) string { return s.remove(m, s.gone) })
 	case n < 18 && len(released) > 0:
 		m := choose(w.pair, released)
-		w.both("extend-released", fmt.Sprintf("extend released m%d", m), func(s *side) string { return s.hide(m, s.released, hidden) })
+		w.both("extend-released", fmt.Sprintf("extend released m%d", m), func(s *side) string {
+			return s.hide(m, s.released, hidden)
+		})
 		w.theirs.hide(m, w.theirs.released, 0) // a server that hid it again must not go its own way from here
 	case n < 19:
 		w.invalid()
@@ -105,9 +107,12 @@ func (w *queueWalk) both(kind, call string, do func(*side) string) {
 func (w *queueWalk) send() {
 	w.sent++
 	number := w.sent
-	in := &sqs.SendMessageInput{MessageBody: aws.String(fmt.Sprintf("m%d", number)), MessageAttributes: map[string]types.MessageAttributeValue{
-		"number": {DataType: aws.String("Number"), StringValue: aws.String(fmt.Sprint(number))},
-	}}
+	in := &sqs.SendMessageInput{
+		MessageBody: aws.String(fmt.Sprintf("m%d", number)),
+		MessageAttributes: map[string]types.MessageAttributeValue{
+			"number": {DataType: aws.String("Number"), StringValue: aws.String(fmt.Sprint(number))},
+		},
+	}
 	kind := "send"
 	if w.fifo {
 		in.MessageGroupId = aws.String(choose(w.pair, []string{"a", "b", "c"}))
@@ -119,7 +124,8 @@ func (w *queueWalk) send() {
 		}
 		in.MessageDeduplicationId = aws.String(fmt.Sprint("d", id))
 	}
-	w.both(kind, fmt.Sprintf("%s m%d %s/%s", kind, number, aws.ToString(in.MessageGroupId), aws.ToString(in.MessageDeduplicationId)),
+	w.both(kind, fmt.Sprintf("%s m%d %s/%s",
+		kind, number, aws.ToString(in.MessageGroupId), aws.ToString(in.MessageDeduplicationId)),
 		func(s *side) string { return s.send(number, in) })
 }
 
@@ -224,7 +230,8 @@ func (s *side) receive(fifo bool) string {
 		}
 		delete(s.released, number)
 		s.held[number] = m.ReceiptHandle
-		text := fmt.Sprintf("%s#%s/%s", *m.Body, m.Attributes["ApproximateReceiveCount"], aws.ToString(m.MessageAttributes["number"].StringValue))
+		text := fmt.Sprintf("%s#%s/%s",
+			*m.Body, m.Attributes["ApproximateReceiveCount"], aws.ToString(m.MessageAttributes["number"].StringValue))
 		group := m.Attributes["MessageGroupId"]
 		groups[group] = append(groups[group], text)
 		all = append(all, text)
@@ -236,7 +243,8 @@ func (s *side) receive(fifo bool) string {
 }
 
 func (s *side) remove(number int, from map[int]*string) string {
-	_, err := s.client.DeleteMessage(s.t.Context(), &sqs.DeleteMessageInput{QueueUrl: &s.url, ReceiptHandle: from[number]})
+	_, err := s.client.DeleteMessage(s.t.Context(),
+		&sqs.DeleteMessageInput{QueueUrl: &s.url, ReceiptHandle: from[number]})
 	if err == nil {
 		handle := from[number]
 		delete(from, number)
@@ -259,11 +267,14 @@ func (s *side) hide(number int, of map[int]*string, seconds int32) string {
 }
 
 func (s *side) counts() string {
-	out, err := s.client.GetQueueAttributes(s.t.Context(), &sqs.GetQueueAttributesInput{QueueUrl: &s.url, AttributeNames: []types.QueueAttributeName{"All"}})
+	out, err := s.client.GetQueueAttributes(s.t.Context(), &sqs.GetQueueAttributesInput{
+		QueueUrl: &s.url, AttributeNames: []types.QueueAttributeName{"All"},
+	})
 	if err != nil {
 		return refused(err)
 	}
-	return out.Attributes["ApproximateNumberOfMessages"] + " visible, " + out.Attributes["ApproximateNumberOfMessagesNotVisible"] + " in flight"
+	return out.Attributes["ApproximateNumberOfMessages"] + " visible, " +
+		out.Attributes["ApproximateNumberOfMessagesNotVisible"] + " in flight"
 }
 
 func (s *side) numbers(of map[int]*string) []int {

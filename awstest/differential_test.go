@@ -21,12 +21,13 @@ import (
 	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
-// The same random calls go to awstest and to a server by other people, and each answer of one is compared with the other's. Where
-// they differ AWS's documentation decides: awstest is changed, or the difference is listed with its reason.
+// The same random calls go to awstest and to a server by other people, and each answer of one is compared with the
+// other's. Where they differ AWS's documentation decides: awstest is changed, or the difference is listed with its
+// reason.
 
-// known are kinds of answers in which a server is known to differ from AWS, with the reason. A kind of which no difference is met is
-// reported, so that the list stays true; a reason that begins with "sometimes" may not show. With one that begins with "left out"
-// such calls are not made, since the server would go its own way after them.
+// known are kinds of answers in which a server is known to differ from AWS, with the reason. A kind of which no
+// difference is met is reported, so that the list stays true; a reason that begins with "sometimes" may not show. With
+// one that begins with "left out" such calls are not made, since the server would go its own way after them.
 type known map[string]string
 
 func (k known) leavesOut(kind string) bool { return strings.HasPrefix(k[kind], "left out") }
@@ -65,7 +66,8 @@ func endpointOf(t *testing.T, variable string) (url, name string) {
 
 func configAt(url string) aws.Config {
 	return aws.Config{
-		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), BaseEndpoint: &url, RetryMaxAttempts: 1,
+		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		BaseEndpoint: &url, RetryMaxAttempts: 1,
 		HTTPClient: awshttp.Wrap(nil), // the SDK's own loses answers now and then
 	}
 }

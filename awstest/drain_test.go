@@ -17,7 +17,8 @@ func (r *rig) fill(q string, n, groups int) {
 		for i := range list {
 			list[i].MessageBody = aws.String(strconv.Itoa(at + i))
 			if groups > 0 {
-				list[i].MessageGroupId, list[i].MessageDeduplicationId = aws.String(strconv.Itoa((at+i)%groups)), list[i].MessageBody
+				list[i].MessageGroupId, list[i].MessageDeduplicationId = aws.String(strconv.Itoa((at+i)%groups)),
+					list[i].MessageBody
 			}
 		}
 		_, err := r.sendBatch(q, list...)

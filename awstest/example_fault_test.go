@@ -25,14 +25,16 @@ func clientsOf(server *awstest.Server) (*sqs.Client, *dynamodb.Client) {
 func makeTable(ctx context.Context, client *dynamodb.Client, name string) error {
 	_, err := client.CreateTable(ctx, &dynamodb.CreateTableInput{
 		TableName: &name, BillingMode: types.BillingModePayPerRequest,
-		AttributeDefinitions: []types.AttributeDefinition{{AttributeName: aws.String("id"), AttributeType: types.ScalarAttributeTypeS}},
-		KeySchema:            []types.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: types.KeyTypeHash}},
+		AttributeDefinitions: []types.AttributeDefinition{
+			{AttributeName: aws.String("id"), AttributeType: types.ScalarAttributeTypeS},
+		},
+		KeySchema: []types.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: types.KeyTypeHash}},
 	})
 	return err
 }
 
-// A claim is written and its answer lost. The SDK repeats the call and loses against its own first try: whoever takes that for
-// another worker never runs the operation. The item that comes with the refusal tells.
+// A claim is written and its answer lost. The SDK repeats the call and loses against its own first try: whoever takes
+// that for another worker never runs the operation. The item that comes with the refusal tells.
 func ExampleDropAnswer() {
 	ctx, server := context.Background(), awstest.New(awstest.Config{})
 	_, client := clientsOf(server)
@@ -42,8 +44,10 @@ func ExampleDropAnswer() {
 	}
 	server.Inject(awstest.DropAnswer("PutItem").Once())
 	_, err := client.PutItem(ctx, &dynamodb.PutItemInput{
-		TableName:                           aws.String("claims"),
-		Item:                                map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "refund 42"}, "owner": &types.AttributeValueMemberS{Value: "me"}},
+		TableName: aws.String("claims"),
+		Item: map[string]types.AttributeValue{
+			"id": &types.AttributeValueMemberS{Value: "refund 42"}, "owner": &types.AttributeValueMemberS{Value: "me"},
+		},
 		ConditionExpression:                 aws.String("attribute_not_exists(id)"),
 		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 	})
@@ -65,7 +69,10 @@ func ExampleFault() {
 		fmt.Println(err)
 		return
 	}
-	if _, err := client.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: queue.QueueUrl, MessageBody: aws.String("refund 1")}); err != nil {
+	_, err = client.SendMessage(ctx, &sqs.SendMessageInput{
+		QueueUrl: queue.QueueUrl, MessageBody: aws.String("refund 1"),
+	})
+	if err != nil {
 		fmt.Println(err)
 		return
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 )
 
-// A worker that deletes what it has handled. Here a delete is applied and its answer lost; the SDK repeats it, and nothing is
-// delivered twice.
+// A worker that deletes what it has handled. Here a delete is applied and its answer lost; the SDK repeats it, and
+// nothing is delivered twice.
 func ExampleServer() {
 	server := awstest.New(awstest.Config{})
 	client := sqs.NewFromConfig(aws.Config{
@@ -33,7 +33,8 @@ func ExampleServer() {
 		return
 	}
 	for _, body := range []string{"refund 1", "refund 2"} {
-		if _, err := client.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: queue.QueueUrl, MessageBody: &body}); err != nil {
+		_, err := client.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: queue.QueueUrl, MessageBody: &body})
+		if err != nil {
 			fmt.Println(err)
 			return
 		}
@@ -56,7 +57,9 @@ func work(ctx context.Context, client *sqs.Client, queue string, handle func(bod
 		}
 		for _, m := range out.Messages {
 			handle(*m.Body)
-			if _, err := client.DeleteMessage(ctx, &sqs.DeleteMessageInput{QueueUrl: &queue, ReceiptHandle: m.ReceiptHandle}); err != nil {
+			_, err := client.DeleteMessage(ctx,
+				&sqs.DeleteMessageInput{QueueUrl: &queue, ReceiptHandle: m.ReceiptHandle})
+			if err != nil {
 				return
 			}
 		}

@@ -24,8 +24,9 @@ type refund struct {
 	Charge string `json:"charge"`
 }
 
-// A whole worker on fake time: one refund is asked for twice, the provider takes longer than the visibility timeout, and the answer to
-// the completion is lost on the way. The provider is asked once, and nothing is left in the queue. Two minutes pass in no time.
+// A whole worker on fake time: one refund is asked for twice, the provider takes longer than the visibility timeout,
+// and the answer to the completion is lost on the way. The provider is asked once, and nothing is left in the queue.
+// Two minutes pass in no time.
 func TestRefundWorker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -46,7 +47,9 @@ func TestRefundWorker(t *testing.T) {
 			_, err := queueClient.SendMessage(t.Context(), &sqs.SendMessageInput{
 				QueueUrl: queue.QueueUrl, MessageBody: aws.String(`{"charge":"ch_42"}`),
 				MessageAttributes: map[string]types.MessageAttributeValue{
-					"Idempotency-Key": {DataType: aws.String("String"), StringValue: aws.String("7d1f00c0-ffee-4bad-8bad-c0ffee0ddba1")},
+					"Idempotency-Key": {
+						DataType: aws.String("String"), StringValue: aws.String("7d1f00c0-ffee-4bad-8bad-c0ffee0ddba1"),
+					},
 				},
 			})
 			if err != nil {
@@ -71,7 +74,8 @@ func TestRefundWorker(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		worker, err := consumer.New("refund", source, store, consumer.JSON(pay), consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+		worker, err := consumer.New("refund", source, store, consumer.JSON(pay),
+			consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun})
 		if err != nil {
 			t.Fatal(err)
 		}

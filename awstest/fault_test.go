@@ -226,14 +226,17 @@ func TestHooksRunAroundACall(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.table("tbl")
 		var seen []bool
-		look := func(context.Context, awstest.Call) { seen = append(seen, r.has("tbl", "k", true)) } // a hook may call the server
+		// A hook may call the server.
+		look := func(context.Context, awstest.Call) { seen = append(seen, r.has("tbl", "k", true)) }
 		r.server.Inject(awstest.Fault{Operation: "PutItem", Before: look, After: look})
 		r.must(r.put(r.Context(), "tbl", "k"))
 		if len(seen) != 2 || seen[0] || !seen[1] {
 			r.Errorf("the item was there before and after: %v, want after", seen)
 		}
 		ctx, cancel := context.WithCancel(r.Context())
-		r.server.Inject(awstest.Fault{Operation: "DeleteItem", Before: func(context.Context, awstest.Call) { cancel() }})
+		r.server.Inject(awstest.Fault{
+			Operation: "DeleteItem", Before: func(context.Context, awstest.Call) { cancel() },
+		})
 		_, err := r.dynamo.DeleteItem(ctx, &dynamodb.DeleteItemInput{TableName: aws.String("tbl"), Key: item("k")})
 		if !errors.Is(err, context.Canceled) || !r.has("tbl", "k", true) {
 			r.Errorf("got %v, want the context's error and the item", err)
@@ -266,7 +269,9 @@ func TestFailEntries(t *testing.T) {
 	r.server.Inject(awstest.FailEntries("SendMessageBatch", false, 0).Once())
 	out, err = r.sendBatch(q, entry("a", "1"), entry("b", "\x01"), entry("c", "3"))
 	r.must(err)
-	if got := failures(out.Failed); !strings.Contains(got, "a:InternalError:false") || !strings.Contains(got, "b:InvalidMessageContents:true") || len(out.Failed) != 2 {
+	got := failures(out.Failed)
+	if !strings.Contains(got, "a:InternalError:false") ||
+		!strings.Contains(got, "b:InvalidMessageContents:true") || len(out.Failed) != 2 {
 		t.Errorf("got failures %s, want a's and b's", got)
 	}
 	r.wantBodies(r.receive(q), "3")

@@ -168,7 +168,8 @@ func TestHealth(t *testing.T) {
 		}
 		return resp.StatusCode, read(t, resp)
 	}
-	if status, body := get(http.MethodGet, "/_localstack/health"); status != 200 || !strings.Contains(body, `"sqs":"running"`) || !strings.Contains(body, `"dynamodb":"running"`) {
+	status, body := get(http.MethodGet, "/_localstack/health")
+	if status != 200 || !strings.Contains(body, `"sqs":"running"`) || !strings.Contains(body, `"dynamodb":"running"`) {
 		t.Errorf("got %d %s, want 200 and both services running", status, body)
 	}
 	if n := server.Count(""); n != 0 {
@@ -230,10 +231,12 @@ func TestHugeBody(t *testing.T) {
 			return post(t, server.Client(), "http://aws.invalid", "AmazonSQS.SendMessage", bytes.NewReader(huge))
 		},
 		"handler": func() (int, string) {
-			return post(t, server.Client(), "http://aws.invalid", "AmazonSQS.SendMessage", io.LimitReader(endless{}, 1<<25))
+			return post(t, server.Client(), "http://aws.invalid",
+				"AmazonSQS.SendMessage", io.LimitReader(endless{}, 1<<25))
 		},
 	} {
-		if status, body := do(); status != http.StatusRequestEntityTooLarge || !strings.Contains(body, "RequestEntityTooLarge") {
+		status, body := do()
+		if status != http.StatusRequestEntityTooLarge || !strings.Contains(body, "RequestEntityTooLarge") {
 			t.Errorf("%s: got %d %s, want 413", name, status, body)
 		}
 	}

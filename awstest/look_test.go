@@ -26,7 +26,9 @@ func TestQueueIsLookedAtWithoutReceiving(t *testing.T) {
 			r.Errorf("got %v for an empty queue", q)
 		}
 		start := time.Now()
-		r.send(url, "flying", with(values{"k": text("v"), "b": binary([]byte{1, 2})}), func(in *sqs.SendMessageInput) { in.MessageGroupId = aws.String("g") })
+		r.send(url, "flying", with(values{"k": text("v"), "b": binary([]byte{1, 2})}), func(in *sqs.SendMessageInput) {
+			in.MessageGroupId = aws.String("g")
+		})
 		id := *r.one(url, hiddenFor(60)).MessageId
 		time.Sleep(time.Second)
 		r.send(url, "visible")
@@ -36,13 +38,15 @@ func TestQueueIsLookedAtWithoutReceiving(t *testing.T) {
 			r.Fatalf("got %+v, want one of each", q)
 		}
 		want := awstest.Message{
-			ID: id, Body: "flying", Attributes: pairs("k", "v", "b", "AQI="), SentAt: start, VisibleAt: start.Add(time.Minute),
+			ID: id, Body: "flying", Attributes: pairs("k", "v", "b", "AQI="),
+			SentAt: start, VisibleAt: start.Add(time.Minute),
 			Receives: 1, InFlight: true, Group: "g",
 		}
 		if !reflect.DeepEqual(q.Messages[0], want) {
 			r.Errorf("got %+v\nwant %+v", q.Messages[0], want)
 		}
-		if m := q.Messages[2]; m.Body != "delayed" || !m.VisibleAt.Equal(start.Add(10*time.Second)) || m.InFlight || m.Receives != 0 {
+		m := q.Messages[2]
+		if m.Body != "delayed" || !m.VisibleAt.Equal(start.Add(10*time.Second)) || m.InFlight || m.Receives != 0 {
 			r.Errorf("got %+v, want the delayed one", m)
 		}
 		time.Sleep(10 * time.Second)
@@ -72,11 +76,13 @@ func TestCalls(t *testing.T) {
 		for _, c := range r.server.Calls() {
 			got = append(got, c.Service+"."+c.Operation)
 		}
-		if want := "sqs.SendMessage dynamodb.PutItem dynamodb.PutItem dynamodb.PutItem"; strings.Join(got, " ") != want {
+		want := "sqs.SendMessage dynamodb.PutItem dynamodb.PutItem dynamodb.PutItem"
+		if strings.Join(got, " ") != want {
 			r.Errorf("got calls %q, want %s", got, want)
 		}
 		if r.server.Count("PutItem") != 3 || r.server.Count("") != 4 || r.server.Count("DeleteItem") != 0 {
-			r.Errorf("got counts %d, %d, %d, want 3, 4, 0", r.server.Count("PutItem"), r.server.Count(""), r.server.Count("DeleteItem"))
+			r.Errorf("got counts %d, %d, %d, want 3, 4, 0",
+				r.server.Count("PutItem"), r.server.Count(""), r.server.Count("DeleteItem"))
 		}
 		calls := r.server.Calls()
 		var in struct{ MessageBody string }
@@ -157,9 +163,12 @@ func TestStaleReads(t *testing.T) {
 func TestDeleteExpired(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.table("tbl")
-		_, err := r.dynamo.UpdateTimeToLive(r.Context(), &dynamodb.UpdateTimeToLiveInput{TableName: aws.String("tbl"), TimeToLiveSpecification: &ddbtypes.TimeToLiveSpecification{
-			AttributeName: aws.String("ttl"), Enabled: aws.Bool(true),
-		}})
+		_, err := r.dynamo.UpdateTimeToLive(r.Context(), &dynamodb.UpdateTimeToLiveInput{
+			TableName: aws.String("tbl"),
+			TimeToLiveSpecification: &ddbtypes.TimeToLiveSpecification{
+				AttributeName: aws.String("ttl"), Enabled: aws.Bool(true),
+			},
+		})
 		r.must(err)
 		for i, after := range []time.Duration{time.Minute, time.Hour} {
 			it := item(fmt.Sprint("k", i))
@@ -182,7 +191,8 @@ func TestConfig(t *testing.T) {
 	server := awstest.New(awstest.Config{Region: "eu-central-1", AccountID: "123456789012"})
 	r := rigOf(t, server, configOf(server))
 	q := r.queue("q")
-	if got, want := r.arn(q), "arn:aws:sqs:eu-central-1:123456789012:q"; got != want || !strings.Contains(q, "/123456789012/") {
+	got, want := r.arn(q), "arn:aws:sqs:eu-central-1:123456789012:q"
+	if got != want || !strings.Contains(q, "/123456789012/") {
 		t.Errorf("got %s at %s, want %s", got, q, want)
 	}
 	r.table("tbl")

@@ -64,7 +64,8 @@ func pairs(list ...string) map[string]string {
 
 func (r *rig) queue(name string, attributes ...string) (url string) {
 	r.Helper()
-	out, err := r.sqs.CreateQueue(r.Context(), &sqs.CreateQueueInput{QueueName: &name, Attributes: pairs(attributes...)})
+	out, err := r.sqs.CreateQueue(r.Context(),
+		&sqs.CreateQueueInput{QueueName: &name, Attributes: pairs(attributes...)})
 	if err != nil {
 		r.Fatalf("CreateQueue %s %v: %v", name, attributes, err)
 	}
@@ -77,7 +78,8 @@ func (r *rig) attributes(url string, names ...types.QueueAttributeName) map[stri
 	if len(names) == 0 {
 		names = []types.QueueAttributeName{types.QueueAttributeNameAll}
 	}
-	out, err := r.sqs.GetQueueAttributes(r.Context(), &sqs.GetQueueAttributesInput{QueueUrl: &url, AttributeNames: names})
+	out, err := r.sqs.GetQueueAttributes(r.Context(),
+		&sqs.GetQueueAttributesInput{QueueUrl: &url, AttributeNames: names})
 	if err != nil {
 		r.Fatalf("GetQueueAttributes %v: %v", names, err)
 	}
@@ -85,7 +87,8 @@ func (r *rig) attributes(url string, names ...types.QueueAttributeName) map[stri
 }
 
 func (r *rig) setAttributes(url string, attributes ...string) error {
-	_, err := r.sqs.SetQueueAttributes(r.Context(), &sqs.SetQueueAttributesInput{QueueUrl: &url, Attributes: pairs(attributes...)})
+	_, err := r.sqs.SetQueueAttributes(r.Context(),
+		&sqs.SetQueueAttributesInput{QueueUrl: &url, Attributes: pairs(attributes...)})
 	return err
 }
 
@@ -219,8 +222,12 @@ func (r *rig) table(name string) {
 	r.Helper()
 	_, err := r.dynamo.CreateTable(r.Context(), &dynamodb.CreateTableInput{
 		TableName: &name, BillingMode: ddbtypes.BillingModePayPerRequest,
-		AttributeDefinitions: []ddbtypes.AttributeDefinition{{AttributeName: aws.String("pk"), AttributeType: ddbtypes.ScalarAttributeTypeS}},
-		KeySchema:            []ddbtypes.KeySchemaElement{{AttributeName: aws.String("pk"), KeyType: ddbtypes.KeyTypeHash}},
+		AttributeDefinitions: []ddbtypes.AttributeDefinition{
+			{AttributeName: aws.String("pk"), AttributeType: ddbtypes.ScalarAttributeTypeS},
+		},
+		KeySchema: []ddbtypes.KeySchemaElement{
+			{AttributeName: aws.String("pk"), KeyType: ddbtypes.KeyTypeHash},
+		},
 	})
 	r.must(err)
 }
@@ -236,7 +243,9 @@ func (r *rig) put(ctx context.Context, table, pk string) error {
 
 func (r *rig) has(table, pk string, consistent bool) bool {
 	r.Helper()
-	out, err := r.dynamo.GetItem(r.Context(), &dynamodb.GetItemInput{TableName: &table, Key: item(pk), ConsistentRead: &consistent})
+	out, err := r.dynamo.GetItem(r.Context(), &dynamodb.GetItemInput{
+		TableName: &table, Key: item(pk), ConsistentRead: &consistent,
+	})
 	r.must(err)
 	return out.Item != nil
 }

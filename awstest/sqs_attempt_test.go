@@ -13,7 +13,8 @@ func attempt(id string) receiving {
 	return func(in *sqs.ReceiveMessageInput) { in.ReceiveRequestAttemptId = &id }
 }
 
-// A receive that is sent again with its id gets the same messages by the same handles, and their visibility starts anew.
+// A receive that is sent again with its id gets the same messages by the same handles, and their visibility starts
+// anew.
 func TestFIFOReceiveIsRepeatedByItsAttemptID(t *testing.T) {
 	bubble(t, func(r *rig) {
 		q := r.fifo("q", "VisibilityTimeout", "10")
@@ -32,7 +33,8 @@ func TestFIFOReceiveIsRepeatedByItsAttemptID(t *testing.T) {
 		r.wantBodies(r.receive(q)) // hidden for 10 s from the repeat
 		r.must(r.delete(q, first[0].ReceiptHandle))
 		time.Sleep(4 * time.Second)
-		r.wantBodies(r.receive(q, attempt("x")), "a2", "a3") // what was deleted or came back ends it: a receive like any other
+		// What was deleted or came back ends it: a receive like any other.
+		r.wantBodies(r.receive(q, attempt("x")), "a2", "a3")
 	})
 }
 

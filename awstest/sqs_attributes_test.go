@@ -39,8 +39,11 @@ func TestMessageAttributesComeAsTheyWereSent(t *testing.T) {
 	}
 	sent := r.send(q, "body é", with(attributes))
 	m := r.one(q)
-	if len(m.MessageAttributes) != len(attributes) || aws.ToString(m.MD5OfMessageAttributes) != aws.ToString(sent.MD5OfMessageAttributes) || aws.ToString(m.MD5OfMessageAttributes) == "" {
-		t.Errorf("got %d attributes with digest %q, want %d with %q", len(m.MessageAttributes), aws.ToString(m.MD5OfMessageAttributes), len(attributes), aws.ToString(sent.MD5OfMessageAttributes))
+	if len(m.MessageAttributes) != len(attributes) ||
+		aws.ToString(m.MD5OfMessageAttributes) != aws.ToString(sent.MD5OfMessageAttributes) ||
+		aws.ToString(m.MD5OfMessageAttributes) == "" {
+		t.Errorf("got %d attributes with digest %q, want %d with %q", len(m.MessageAttributes),
+			aws.ToString(m.MD5OfMessageAttributes), len(attributes), aws.ToString(sent.MD5OfMessageAttributes))
 	}
 	show := func(v types.MessageAttributeValue) string {
 		return fmt.Sprintf("%s %s %x", aws.ToString(v.DataType), aws.ToString(v.StringValue), v.BinaryValue)
@@ -52,18 +55,20 @@ func TestMessageAttributesComeAsTheyWereSent(t *testing.T) {
 	}
 }
 
-// The digest of AWS's documented algorithm for one attribute {a: String "b"}, worked out by hand: length and bytes of name and
-// type, 1, length and bytes of the value.
+// The digest of AWS's documented algorithm for one attribute {a: String "b"}, worked out by hand: length and bytes of
+// name and type, 1, length and bytes of the value.
 func TestDigestOfAttributesIsAWSs(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	q := r.queue("q")
 	sent := r.send(q, "m", with(values{"a": text("b")}))
-	if got, want := aws.ToString(sent.MD5OfMessageAttributes), md5Of("\x00\x00\x00\x01a\x00\x00\x00\x06String\x01\x00\x00\x00\x01b"); got != want {
+	if got, want := aws.ToString(sent.MD5OfMessageAttributes),
+		md5Of("\x00\x00\x00\x01a\x00\x00\x00\x06String\x01\x00\x00\x00\x01b"); got != want {
 		t.Errorf("got digest %s, want %s", got, want)
 	}
 	sent = r.send(q, "m", with(values{"b": binary([]byte("x")), "a": value("Number.n", "7")}))
-	want := md5Of("\x00\x00\x00\x01a\x00\x00\x00\x08Number.n\x01\x00\x00\x00\x017\x00\x00\x00\x01b\x00\x00\x00\x06Binary\x02\x00\x00\x00\x01x")
+	want := md5Of(
+		"\x00\x00\x00\x01a\x00\x00\x00\x08Number.n\x01\x00\x00\x00\x017\x00\x00\x00\x01b\x00\x00\x00\x06Binary\x02\x00\x00\x00\x01x")
 	if got := aws.ToString(sent.MD5OfMessageAttributes); got != want {
 		t.Errorf("got digest %s, want %s", got, want)
 	}
@@ -72,14 +77,16 @@ func TestDigestOfAttributesIsAWSs(t *testing.T) {
 func TestAttributesAreReturnedWhenAskedFor(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]string{
-		"": "", "All": "key kind trace.id trace.span", ".*": "key kind trace.id trace.span", "key": "key", "trace.*": "trace.id trace.span",
+		"": "", "All": "key kind trace.id trace.span", ".*": "key kind trace.id trace.span",
+		"key": "key", "trace.*": "trace.id trace.span",
 		"trace": "", "ke": "", "key,trace.id": "key trace.id", "none": "",
 	} {
 		t.Run("names "+name, func(t *testing.T) {
 			t.Parallel()
 			r := newRig(t)
 			q := r.queue("q")
-			r.send(q, "m", with(values{"key": text("1"), "kind": text("2"), "trace.id": text("3"), "trace.span": text("4")}))
+			r.send(q, "m",
+				with(values{"key": text("1"), "kind": text("2"), "trace.id": text("3"), "trace.span": text("4")}))
 			var names []string
 			if name != "" {
 				names = strings.Split(name, ",")
@@ -111,7 +118,8 @@ func TestSystemAttributes(t *testing.T) {
 		// The bubble's clock starts at midnight UTC 2000-01-01.
 		want := map[string]string{
 			"SenderId": "000000000000", "SentTimestamp": "946684800000", "ApproximateReceiveCount": "1",
-			"ApproximateFirstReceiveTimestamp": "946684800000", "AWSTraceHeader": "Root=1", "MessageGroupId": "tenant-1",
+			"ApproximateFirstReceiveTimestamp": "946684800000",
+			"AWSTraceHeader":                   "Root=1", "MessageGroupId": "tenant-1",
 		}
 		if !maps.Equal(all, want) {
 			r.Errorf("got %v, want %v", all, want)

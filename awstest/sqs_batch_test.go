@@ -11,7 +11,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-func (r *rig) sendBatch(url string, entries ...types.SendMessageBatchRequestEntry) (*sqs.SendMessageBatchOutput, error) {
+func (r *rig) sendBatch(
+	url string, entries ...types.SendMessageBatchRequestEntry,
+) (*sqs.SendMessageBatchOutput, error) {
 	return r.sqs.SendMessageBatch(r.Context(), &sqs.SendMessageBatchInput{QueueUrl: &url, Entries: entries})
 }
 
@@ -110,9 +112,13 @@ func TestDeleteBatchFailsInPart(t *testing.T) {
 	del := func(id string, handle *string) types.DeleteMessageBatchRequestEntry {
 		return types.DeleteMessageBatchRequestEntry{Id: &id, ReceiptHandle: handle}
 	}
-	out, err := r.sqs.DeleteMessageBatch(t.Context(), &sqs.DeleteMessageBatchInput{QueueUrl: &q, Entries: []types.DeleteMessageBatchRequestEntry{
-		del("a", got[0].ReceiptHandle), del("b", aws.String("garbage")), del("c", got[2].ReceiptHandle), del("d", got[2].ReceiptHandle),
-	}})
+	out, err := r.sqs.DeleteMessageBatch(t.Context(), &sqs.DeleteMessageBatchInput{
+		QueueUrl: &q,
+		Entries: []types.DeleteMessageBatchRequestEntry{
+			del("a", got[0].ReceiptHandle), del("b", aws.String("garbage")),
+			del("c", got[2].ReceiptHandle), del("d", got[2].ReceiptHandle),
+		},
+	})
 	r.must(err)
 	if got, want := failures(out.Failed), "b:ReceiptHandleIsInvalid:true"; got != want {
 		t.Errorf("got failures %s, want %s", got, want)
@@ -121,9 +127,12 @@ func TestDeleteBatchFailsInPart(t *testing.T) {
 		t.Errorf("got successes %v, want a, c and d", out.Successful)
 	}
 	r.wantCounts(q, "0/1/0")
-	_, err = r.sqs.DeleteMessageBatch(t.Context(), &sqs.DeleteMessageBatchInput{QueueUrl: &q, Entries: []types.DeleteMessageBatchRequestEntry{
-		del("a", got[1].ReceiptHandle), del("a", got[1].ReceiptHandle),
-	}})
+	_, err = r.sqs.DeleteMessageBatch(t.Context(), &sqs.DeleteMessageBatchInput{
+		QueueUrl: &q,
+		Entries: []types.DeleteMessageBatchRequestEntry{
+			del("a", got[1].ReceiptHandle), del("a", got[1].ReceiptHandle),
+		},
+	})
 	typed[*types.BatchEntryIdsNotDistinct](t, err)
 	r.wantCounts(q, "0/1/0")
 }
@@ -136,11 +145,14 @@ func TestChangeVisibilityBatchFailsInPart(t *testing.T) {
 		got := r.receive(q, hiddenFor(10))
 		r.must(r.delete(q, got[1].ReceiptHandle))
 		change := func(id string, handle *string, seconds int32) types.ChangeMessageVisibilityBatchRequestEntry {
-			return types.ChangeMessageVisibilityBatchRequestEntry{Id: &id, ReceiptHandle: handle, VisibilityTimeout: seconds}
+			return types.ChangeMessageVisibilityBatchRequestEntry{
+				Id: &id, ReceiptHandle: handle, VisibilityTimeout: seconds,
+			}
 		}
 		time.Sleep(time.Second)
 		out, err := r.sqs.ChangeMessageVisibilityBatch(r.Context(), &sqs.ChangeMessageVisibilityBatchInput{
-			QueueUrl: &q, Entries: []types.ChangeMessageVisibilityBatchRequestEntry{
+			QueueUrl: &q,
+			Entries: []types.ChangeMessageVisibilityBatchRequestEntry{
 				change("a", got[0].ReceiptHandle, 100), change("b", got[1].ReceiptHandle, 100),
 				change("c", aws.String("garbage"), 100), change("d", got[2].ReceiptHandle, 43200),
 			},

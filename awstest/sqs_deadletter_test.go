@@ -41,11 +41,14 @@ func TestDeadLetterAfterTooManyReceives(t *testing.T) {
 		r.wantCounts(work, "0/0/1")
 		m := r.one(dead)
 		a := m.Attributes
-		if *m.MessageId != *sent.MessageId || *m.MessageAttributes["k"].StringValue != "v" || a["DeadLetterQueueSourceArn"] != r.arn(work) {
-			r.Errorf("got id %s, attributes %v, %v, want id %s, its attribute and the source", *m.MessageId, m.MessageAttributes, a, *sent.MessageId)
+		if *m.MessageId != *sent.MessageId || *m.MessageAttributes["k"].StringValue != "v" ||
+			a["DeadLetterQueueSourceArn"] != r.arn(work) {
+			r.Errorf("got id %s, attributes %v, %v, want id %s, its attribute and the source",
+				*m.MessageId, m.MessageAttributes, a, *sent.MessageId)
 		}
 		// It keeps when it was sent and first received, and its count goes on.
-		if a["SentTimestamp"] != "946684800000" || a["ApproximateFirstReceiveTimestamp"] != "946684800000" || receives(m) != 3 {
+		if a["SentTimestamp"] != "946684800000" ||
+			a["ApproximateFirstReceiveTimestamp"] != "946684800000" || receives(m) != 3 {
 			r.Errorf("got %v, want the first times and a count of 3", a)
 		}
 	})
@@ -164,7 +167,10 @@ func TestRedriveAllowPolicy(t *testing.T) {
 			}
 		}
 	}
-	for _, policy := range []string{"x", `{}`, `{"redrivePermission":"byQueue"}`, `{"redrivePermission":"allowAll","sourceQueueArns":["` + r.arn(a) + `"]}`} {
+	for _, policy := range []string{
+		"x", `{}`, `{"redrivePermission":"byQueue"}`,
+		`{"redrivePermission":"allowAll","sourceQueueArns":["` + r.arn(a) + `"]}`,
+	} {
 		if err := r.setAttributes(dead, "RedriveAllowPolicy", policy); err == nil {
 			t.Errorf("policy %s: accepted", policy)
 		}
@@ -180,7 +186,8 @@ func TestListDeadLetterSourceQueues(t *testing.T) {
 		want = append(want, r.queue(name, "RedrivePolicy", redriveTo(r.arn(dead), 1)))
 	}
 	r.queue("d", "RedrivePolicy", redriveTo(r.arn(other), 1))
-	pages := sqs.NewListDeadLetterSourceQueuesPaginator(r.sqs, &sqs.ListDeadLetterSourceQueuesInput{QueueUrl: &dead, MaxResults: aws.Int32(2)})
+	pages := sqs.NewListDeadLetterSourceQueuesPaginator(r.sqs,
+		&sqs.ListDeadLetterSourceQueuesInput{QueueUrl: &dead, MaxResults: aws.Int32(2)})
 	var got []string
 	for pages.HasMorePages() {
 		out, err := pages.NextPage(t.Context())
@@ -210,12 +217,15 @@ func TestMoveTaskBringsDeadLettersBack(t *testing.T) {
 		r.wantCounts(dead, "0/0/0")
 		m := r.one(work)
 		// A new message to SQS: what a consumer may rely on is in its attributes.
-		if *m.MessageId == *sent.MessageId || receives(m) != 1 || m.Attributes["SentTimestamp"] != "946684820000" || *m.MessageAttributes["k"].StringValue != "v" {
+		if *m.MessageId == *sent.MessageId || receives(m) != 1 ||
+			m.Attributes["SentTimestamp"] != "946684820000" || *m.MessageAttributes["k"].StringValue != "v" {
 			r.Errorf("got %v %v, want a new id and time, a count of 1, and the attribute", *m.MessageId, m.Attributes)
 		}
-		list, err := r.sqs.ListMessageMoveTasks(r.Context(), &sqs.ListMessageMoveTasksInput{SourceArn: aws.String(r.arn(dead))})
+		list, err := r.sqs.ListMessageMoveTasks(r.Context(),
+			&sqs.ListMessageMoveTasksInput{SourceArn: aws.String(r.arn(dead))})
 		r.must(err)
-		if len(list.Results) != 1 || *list.Results[0].Status != "COMPLETED" || list.Results[0].ApproximateNumberOfMessagesMoved != 1 {
+		if len(list.Results) != 1 || *list.Results[0].Status != "COMPLETED" ||
+			list.Results[0].ApproximateNumberOfMessagesMoved != 1 {
 			r.Errorf("got %v, want one completed task of one message", list.Results)
 		}
 	})
@@ -235,9 +245,12 @@ func TestMoveTaskLeavesWhatItCannotMove(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		r.must(r.move(r.arn(dead), "")) // it came from no queue
 		r.wantCounts(dead, "1/0/0")
-		list, err := r.sqs.ListMessageMoveTasks(r.Context(), &sqs.ListMessageMoveTasksInput{SourceArn: aws.String(r.arn(dead)), MaxResults: aws.Int32(10)})
+		list, err := r.sqs.ListMessageMoveTasks(r.Context(), &sqs.ListMessageMoveTasksInput{
+			SourceArn: aws.String(r.arn(dead)), MaxResults: aws.Int32(10),
+		})
 		r.must(err)
-		if len(list.Results) != 2 || list.Results[0].ApproximateNumberOfMessagesMoved != 0 || list.Results[1].ApproximateNumberOfMessagesMoved != 1 {
+		if len(list.Results) != 2 || list.Results[0].ApproximateNumberOfMessagesMoved != 0 ||
+			list.Results[1].ApproximateNumberOfMessagesMoved != 1 {
 			r.Errorf("got %v, want the newest task first", list.Results)
 		}
 	})
@@ -252,9 +265,11 @@ func TestMoveTaskRefused(t *testing.T) {
 		coded(r.T, r.move(r.arn(work), ""), "InvalidParameterValue", "Dead Letter Queue")
 		coded(r.T, r.move(r.arn(dead), r.arn(dead)), "InvalidParameterValue", "another queue")
 		coded(r.T, r.move(r.arn(dead), r.arn(dead)+".fifo"), "InvalidParameterValue", "same type")
-		_, err := r.sqs.CancelMessageMoveTask(r.Context(), &sqs.CancelMessageMoveTaskInput{TaskHandle: aws.String("none")})
+		_, err := r.sqs.CancelMessageMoveTask(r.Context(),
+			&sqs.CancelMessageMoveTaskInput{TaskHandle: aws.String("none")})
 		typed[*types.ResourceNotFoundException](r.T, err)
-		out, err := r.sqs.StartMessageMoveTask(r.Context(), &sqs.StartMessageMoveTaskInput{SourceArn: aws.String(r.arn(dead))})
+		out, err := r.sqs.StartMessageMoveTask(r.Context(),
+			&sqs.StartMessageMoveTaskInput{SourceArn: aws.String(r.arn(dead))})
 		r.must(err)
 		_, err = r.sqs.CancelMessageMoveTask(r.Context(), &sqs.CancelMessageMoveTaskInput{TaskHandle: out.TaskHandle})
 		coded(r.T, err, "InvalidParameterValue", "active")

@@ -54,7 +54,9 @@ func TestFIFOKeepsTheOrderOfAGroup(t *testing.T) {
 			}
 			for _, m := range list {
 				got = append(got, *m.Body)
-				if a := m.Attributes; a["MessageGroupId"] != "g" || a["MessageDeduplicationId"] != *m.Body || len(a["SequenceNumber"]) != 20 {
+				a := m.Attributes
+				if a["MessageGroupId"] != "g" || a["MessageDeduplicationId"] != *m.Body ||
+					len(a["SequenceNumber"]) != 20 {
 					r.Errorf("got system attributes %v", a)
 				}
 				r.must(r.delete(q, m.ReceiptHandle))
@@ -163,7 +165,9 @@ func TestFIFOContentBasedDeduplication(t *testing.T) {
 	list := r.receive(q)
 	r.wantBodies(list, "m", "n", "m")
 	// sha256 of "m".
-	if got, want := list[0].Attributes["MessageDeduplicationId"], "62c66a7a5dd70c3146618063c344e531e6d4b59e379808443ce962b3abd63c5a"; got != want {
+	got, want := list[0].Attributes["MessageDeduplicationId"],
+		"62c66a7a5dd70c3146618063c344e531e6d4b59e379808443ce962b3abd63c5a"
+	if got != want {
 		t.Errorf("got deduplication id %s, want %s", got, want)
 	}
 }
@@ -192,7 +196,8 @@ func TestFIFORules(t *testing.T) {
 	coded(t, r.create(".fifo", "FifoQueue", "true"), "InvalidParameterValue", ".fifo")
 	typed[*types.InvalidAttributeName](t, r.create("q", "FifoQueue", "false"))
 	typed[*types.InvalidAttributeName](t, r.create("q", "ContentBasedDeduplication", "true"))
-	typed[*types.InvalidAttributeValue](t, r.create("x.fifo", "FifoQueue", "true", "FifoThroughputLimit", "perMessageGroupId"))
+	typed[*types.InvalidAttributeValue](t,
+		r.create("x.fifo", "FifoQueue", "true", "FifoThroughputLimit", "perMessageGroupId"))
 	typed[*types.InvalidAttributeValue](t, r.create("x.fifo", "FifoQueue", "true", "ContentBasedDeduplication", "yes"))
 }
 

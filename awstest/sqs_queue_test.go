@@ -24,7 +24,9 @@ func TestCreateQueue(t *testing.T) {
 	if want := "http://aws.invalid/000000000000/q"; q != want {
 		t.Errorf("got URL %s, want %s", q, want)
 	}
-	for _, again := range []string{r.queue("q"), r.queue("q", "VisibilityTimeout", "7"), r.queue("q", "DelaySeconds", "0")} {
+	for _, again := range []string{
+		r.queue("q"), r.queue("q", "VisibilityTimeout", "7"), r.queue("q", "DelaySeconds", "0"),
+	} {
 		if again != q {
 			t.Errorf("created again: got URL %s, want %s", again, q)
 		}
@@ -78,10 +80,13 @@ func TestQueueAttributes(t *testing.T) {
 		r.must(r.setAttributes(q, "DelaySeconds", "3"))
 		r.send(q, "m")
 		want := map[string]string{
-			"ApproximateNumberOfMessages": "0", "ApproximateNumberOfMessagesDelayed": "1", "ApproximateNumberOfMessagesNotVisible": "0",
-			"CreatedTimestamp": "946684800", "LastModifiedTimestamp": "946684860", "DelaySeconds": "3", "MaximumMessageSize": "1048576",
-			"MessageRetentionPeriod": "345600", "QueueArn": "arn:aws:sqs:us-east-1:000000000000:q", "ReceiveMessageWaitTimeSeconds": "0",
-			"SqsManagedSseEnabled": "true", "VisibilityTimeout": "11",
+			"ApproximateNumberOfMessages": "0", "ApproximateNumberOfMessagesDelayed": "1",
+			"ApproximateNumberOfMessagesNotVisible": "0",
+			"CreatedTimestamp":                      "946684800", "LastModifiedTimestamp": "946684860",
+			"DelaySeconds": "3", "MaximumMessageSize": "1048576",
+			"MessageRetentionPeriod": "345600", "QueueArn": "arn:aws:sqs:us-east-1:000000000000:q",
+			"ReceiveMessageWaitTimeSeconds": "0",
+			"SqsManagedSseEnabled":          "true", "VisibilityTimeout": "11",
 		}
 		if got := r.attributes(q); !maps.Equal(got, want) {
 			r.Errorf("got %v\nwant %v", got, want)
@@ -89,7 +94,9 @@ func TestQueueAttributes(t *testing.T) {
 		if got := r.attributes(q, "VisibilityTimeout", "QueueArn"); len(got) != 2 || got["VisibilityTimeout"] != "11" {
 			r.Errorf("got %v, want the two that were asked for", got)
 		}
-		_, err := r.sqs.GetQueueAttributes(r.Context(), &sqs.GetQueueAttributesInput{QueueUrl: &q, AttributeNames: []types.QueueAttributeName{"Nope"}})
+		_, err := r.sqs.GetQueueAttributes(r.Context(), &sqs.GetQueueAttributesInput{
+			QueueUrl: &q, AttributeNames: []types.QueueAttributeName{"Nope"},
+		})
 		typed[*types.InvalidAttributeName](r.T, err)
 	})
 }
@@ -111,11 +118,16 @@ func TestQueueThatDoesNotExist(t *testing.T) {
 			return r.hide(*u, handle, 1)
 		},
 		"DeleteMessageBatch": func(u *string) error {
-			_, err := r.sqs.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{QueueUrl: u, Entries: []types.DeleteMessageBatchRequestEntry{{Id: handle, ReceiptHandle: handle}}})
+			_, err := r.sqs.DeleteMessageBatch(ctx, &sqs.DeleteMessageBatchInput{
+				QueueUrl: u, Entries: []types.DeleteMessageBatchRequestEntry{{Id: handle, ReceiptHandle: handle}},
+			})
 			return err
 		},
 		"ChangeMessageVisibilityBatch": func(u *string) error {
-			_, err := r.sqs.ChangeMessageVisibilityBatch(ctx, &sqs.ChangeMessageVisibilityBatchInput{QueueUrl: u, Entries: []types.ChangeMessageVisibilityBatchRequestEntry{{Id: handle, ReceiptHandle: handle}}})
+			_, err := r.sqs.ChangeMessageVisibilityBatch(ctx, &sqs.ChangeMessageVisibilityBatchInput{
+				QueueUrl: u,
+				Entries:  []types.ChangeMessageVisibilityBatchRequestEntry{{Id: handle, ReceiptHandle: handle}},
+			})
 			return err
 		},
 		"GetQueueUrl": func(*string) error {
@@ -154,7 +166,8 @@ func TestQueueThatDoesNotExist(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { typed[*types.QueueDoesNotExist](t, call(&q)) })
 	}
-	typed[*types.QueueDoesNotExist](t, r.delete("http://aws.invalid/111111111111/"+queueName(r.queue("q")), handle)) // another account's
+	// Another account's.
+	typed[*types.QueueDoesNotExist](t, r.delete("http://aws.invalid/111111111111/"+queueName(r.queue("q")), handle))
 	r.wantCounts(r.queue("q"), "0/0/0")
 }
 
@@ -177,7 +190,8 @@ func TestPurgeQueue(t *testing.T) {
 func TestTags(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	out, err := r.sqs.CreateQueue(t.Context(), &sqs.CreateQueueInput{QueueName: aws.String("q"), Tags: pairs("a", "1", "b", "2")})
+	out, err := r.sqs.CreateQueue(t.Context(),
+		&sqs.CreateQueueInput{QueueName: aws.String("q"), Tags: pairs("a", "1", "b", "2")})
 	r.must(err)
 	_, err = r.sqs.TagQueue(t.Context(), &sqs.TagQueueInput{QueueUrl: out.QueueUrl, Tags: pairs("b", "3", "c", "4")})
 	r.must(err)

@@ -60,7 +60,8 @@ func TestEachReceiveCountsAndGivesANewHandle(t *testing.T) {
 				first = seen
 			}
 			if receives(m) != i+1 || *m.MessageId != sentID || seen != first {
-				t.Errorf("receive %d: got id %s, count %d, first received %s, want %s, %d, %s", i+1, *m.MessageId, receives(m), seen, sentID, i+1, first)
+				t.Errorf("receive %d: got id %s, count %d, first received %s, want %s, %d, %s",
+					i+1, *m.MessageId, receives(m), seen, sentID, i+1, first)
 			}
 			time.Sleep(10 * time.Second)
 		}
@@ -109,7 +110,8 @@ func TestChangeVisibilityNeedsAMessageInFlight(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		typed[*types.MessageNotInflight](r.T, r.hide(q, old.ReceiptHandle, 10))
 		last := r.one(q)
-		typed[*types.MessageNotInflight](r.T, r.hide(q, old.ReceiptHandle, 0)) // must not release what another receive holds
+		// Must not release what another receive holds.
+		typed[*types.MessageNotInflight](r.T, r.hide(q, old.ReceiptHandle, 0))
 		r.wantBodies(r.receive(q))
 		typed[*types.ReceiptHandleIsInvalid](r.T, r.hide(q, aws.String("garbage"), 10))
 		coded(r.T, r.hide(q, aws.String(""), 10), "MissingParameter", "ReceiptHandle")
@@ -161,7 +163,8 @@ func TestInFlightMessageCannotBeReceivedByMany(t *testing.T) {
 		go func() {
 			defer func() { done <- struct{}{} }()
 			for {
-				out, err := r.sqs.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{QueueUrl: &q, MaxNumberOfMessages: 3})
+				out, err := r.sqs.ReceiveMessage(t.Context(),
+					&sqs.ReceiveMessageInput{QueueUrl: &q, MaxNumberOfMessages: 3})
 				if err != nil {
 					t.Errorf("receive: %v", err)
 					return

@@ -31,15 +31,19 @@ func TestTableIsLookedAtWithoutACall(t *testing.T) {
 	it["ss"] = &ddbtypes.AttributeValueMemberSS{Value: []string{"b", "a"}}
 	it["ns"] = &ddbtypes.AttributeValueMemberNS{Value: []string{"2", "1"}}
 	it["bs"] = &ddbtypes.AttributeValueMemberBS{Value: [][]byte{{3}}}
-	it["l"] = &ddbtypes.AttributeValueMemberL{Value: []ddbtypes.AttributeValue{&ddbtypes.AttributeValueMemberM{Value: item("in")}}}
+	it["l"] = &ddbtypes.AttributeValueMemberL{
+		Value: []ddbtypes.AttributeValue{&ddbtypes.AttributeValueMemberM{Value: item("in")}},
+	}
 	_, err := r.dynamo.PutItem(t.Context(), &dynamodb.PutItemInput{TableName: aws.String("tbl"), Item: it})
 	r.must(err)
 	r.server.ResetCalls()
 	before := r.server.Usage("tbl")
 	got := r.server.Table("tbl").Items
 	want := []map[string]any{{
-		"pk": "k", "n": json.Number("12345678901234567890123456789012345678"), "b": []byte{1, 2}, "yes": true, "none": nil,
-		"ss": []string{"a", "b"}, "ns": []json.Number{"1", "2"}, "bs": [][]byte{{3}}, "l": []any{map[string]any{"pk": "in"}},
+		"pk": "k", "n": json.Number("12345678901234567890123456789012345678"),
+		"b": []byte{1, 2}, "yes": true, "none": nil,
+		"ss": []string{"a", "b"}, "ns": []json.Number{"1", "2"},
+		"bs": [][]byte{{3}}, "l": []any{map[string]any{"pk": "in"}},
 	}}
 	if fmt.Sprintf("%#v", got) != fmt.Sprintf("%#v", want) {
 		t.Errorf("\n got %#v\nwant %#v", got, want)
@@ -61,9 +65,12 @@ func TestFailStatements(t *testing.T) {
 	run := func(n int) string {
 		var statements []ddbtypes.BatchStatementRequest
 		for i := range n {
-			statements = append(statements, ddbtypes.BatchStatementRequest{Statement: aws.String(fmt.Sprintf(`INSERT INTO tbl VALUE {'pk': 'k%d'}`, i))})
+			statements = append(statements, ddbtypes.BatchStatementRequest{
+				Statement: aws.String(fmt.Sprintf(`INSERT INTO tbl VALUE {'pk': 'k%d'}`, i)),
+			})
 		}
-		out, err := r.dynamo.BatchExecuteStatement(t.Context(), &dynamodb.BatchExecuteStatementInput{Statements: statements})
+		out, err := r.dynamo.BatchExecuteStatement(t.Context(),
+			&dynamodb.BatchExecuteStatementInput{Statements: statements})
 		r.must(err)
 		var codes []string
 		for _, answer := range out.Responses {
@@ -91,11 +98,13 @@ func TestFailStatements(t *testing.T) {
 	}
 	remove := r.server.Inject(awstest.FailStatements("ThrottlingError", 0))
 	defer remove()
-	_, err := r.dynamo.BatchExecuteStatement(t.Context(), &dynamodb.BatchExecuteStatementInput{Statements: []ddbtypes.BatchStatementRequest{
-		{Statement: aws.String(`INSERT INTO tbl VALUE {'pk': 'x'}`)},
-		{Statement: aws.String(`SELECT * FROM tbl WHERE pk = 'y'`)},
-		{Statement: aws.String(`INSERT INTO tbl VALUE {'pk': 'z'}`)},
-	}})
+	_, err := r.dynamo.BatchExecuteStatement(t.Context(), &dynamodb.BatchExecuteStatementInput{
+		Statements: []ddbtypes.BatchStatementRequest{
+			{Statement: aws.String(`INSERT INTO tbl VALUE {'pk': 'x'}`)},
+			{Statement: aws.String(`SELECT * FROM tbl WHERE pk = 'y'`)},
+			{Statement: aws.String(`INSERT INTO tbl VALUE {'pk': 'z'}`)},
+		},
+	})
 	if err == nil || !strings.Contains(err.Error(), "ValidationException") {
 		t.Errorf("a batch that is refused as a whole: got %v, want a ValidationException", err)
 	}

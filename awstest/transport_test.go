@@ -28,7 +28,8 @@ func (b *body) Close() error {
 	return nil
 }
 
-func createQueue(t *testing.T, ctx context.Context, b io.ReadCloser) *http.Request { //nolint:revive // the test comes first
+//nolint:revive // the test comes first
+func createQueue(t *testing.T, ctx context.Context, b io.ReadCloser) *http.Request {
 	t.Helper()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://aws.invalid/", b)
 	if err != nil {
@@ -49,7 +50,8 @@ func TestMemoryTransportReadsAndClosesTheBody(t *testing.T) {
 		t.Fatal(err)
 	}
 	data := read(t, resp)
-	if resp.StatusCode != http.StatusOK || resp.ContentLength != int64(len(data)) || !strings.Contains(data, "QueueUrl") || resp.Request != req {
+	if resp.StatusCode != http.StatusOK || resp.ContentLength != int64(len(data)) ||
+		!strings.Contains(data, "QueueUrl") || resp.Request != req {
 		t.Errorf("got %v of %s, want the answer with its length", resp, data)
 	}
 	if b.closed != 1 || len(req.Header) != len(before) {
@@ -97,7 +99,8 @@ func TestMemoryTransportWithAContextThatEndsMeanwhile(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	server.Inject(awstest.Fault{After: func(context.Context, awstest.Call) { cancel() }})
-	resp, err := server.Client().Transport.RoundTrip(createQueue(t, ctx, &body{Reader: strings.NewReader(`{"QueueName":"q"}`)}))
+	resp, err := server.Client().Transport.RoundTrip(createQueue(t,
+		ctx, &body{Reader: strings.NewReader(`{"QueueName":"q"}`)}))
 	if !errors.Is(err, context.Canceled) || resp != nil {
 		t.Errorf("got %v, %v, want the context's error", resp, err)
 	}
@@ -111,7 +114,8 @@ func TestMemoryTransportWithAContextThatEndsAfterwards(t *testing.T) {
 	t.Parallel()
 	server := awstest.New(awstest.Config{})
 	ctx, cancel := context.WithCancel(t.Context())
-	resp, err := server.Client().Transport.RoundTrip(createQueue(t, ctx, &body{Reader: strings.NewReader(`{"QueueName":"q"}`)}))
+	resp, err := server.Client().Transport.RoundTrip(createQueue(t,
+		ctx, &body{Reader: strings.NewReader(`{"QueueName":"q"}`)}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +130,8 @@ func TestMemoryTransportObeysTheClientsTimeout(t *testing.T) {
 		client := r.server.Client()
 		client.Timeout = 3 * time.Second
 		q := r.queue("q")
-		req := createQueue(r.T, r.Context(), io.NopCloser(strings.NewReader(`{"QueueUrl":"`+q+`","WaitTimeSeconds":20}`)))
+		req := createQueue(r.T, r.Context(),
+			io.NopCloser(strings.NewReader(`{"QueueUrl":"`+q+`","WaitTimeSeconds":20}`)))
 		req.Header.Set("X-Amz-Target", "AmazonSQS.ReceiveMessage")
 		start := time.Now()
 		_, err := client.Do(req)
@@ -147,7 +152,8 @@ func TestMemoryTransportLetsPanicsThrough(t *testing.T) {
 			t.Errorf("got panic %v, want the hook's", v)
 		}
 	}()
-	resp, err := server.Client().Transport.RoundTrip(createQueue(t, t.Context(), &body{Reader: strings.NewReader(`{}`)}))
+	resp, err := server.Client().Transport.RoundTrip(createQueue(t,
+		t.Context(), &body{Reader: strings.NewReader(`{}`)}))
 	t.Errorf("got %v, %v, want a panic", resp, err)
 }
 
@@ -171,7 +177,9 @@ func TestQueryErrorHeaderIsOfSQSOnly(t *testing.T) {
 	t.Parallel()
 	server := awstest.New(awstest.Config{})
 	server.Inject(awstest.FailBefore("", 400, "ResourceNotFoundException"))
-	for target, want := range map[string]string{"AmazonSQS.ListQueues": "ResourceNotFoundException;Sender", "DynamoDB_20120810.ListTables": ""} {
+	for target, want := range map[string]string{
+		"AmazonSQS.ListQueues": "ResourceNotFoundException;Sender", "DynamoDB_20120810.ListTables": "",
+	} {
 		req := createQueue(t, t.Context(), io.NopCloser(strings.NewReader("{}")))
 		req.Header.Set("X-Amz-Target", target)
 		resp, err := server.Client().Do(req)

@@ -11,7 +11,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
-// bank is a provider that recognises no key by itself: each request pays, unless its key is void. It answers look-ups and voids by key.
+// bank is a provider that recognises no key by itself: each request pays, unless its key is void. It answers look-ups
+// and voids by key.
 type bank struct {
 	mu      sync.Mutex
 	paid    map[string]bool // by downstream key
@@ -23,7 +24,10 @@ type bank struct {
 }
 
 func newBank() *bank {
-	return &bank{paid: map[string]bool{}, void: map[string]bool{}, effects: map[string]int{}, asked: map[string]int{}, silent: map[string]bool{}}
+	return &bank{
+		paid: map[string]bool{}, void: map[string]bool{}, effects: map[string]int{},
+		asked: map[string]int{}, silent: map[string]bool{},
+	}
 }
 
 const charge = "charge"

@@ -34,7 +34,8 @@ func TestAWorkerSaysThatItReceives(t *testing.T) {
 			}
 			r.work(time.Minute)
 			want := `level=INFO msg=receiving operation=pay from="the queue refunds" workers=`
-			if got := log.String(); strings.Count(got, "msg=receiving") != 1 || !strings.Contains(got, want) || !strings.Contains(got, by) {
+			got := log.String()
+			if strings.Count(got, "msg=receiving") != 1 || !strings.Contains(got, want) || !strings.Contains(got, by) {
 				t.Errorf("got %s, want once %s and %q", got, want, by)
 			}
 		})

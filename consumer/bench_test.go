@@ -34,13 +34,15 @@ func (s *endless) Receive(ctx context.Context, limit int) ([]*queue.Message, err
 		s.n++
 		id := strconv.Itoa(s.n)
 		all = append(all, &queue.Message{
-			ID: id, Body: []byte(`{"amount":1}`), SentAt: time.Now(), Attributes: []queue.Attribute{{Name: queue.DefaultKeyAttribute, Value: []byte("key-" + id)}},
+			ID: id, Body: []byte(`{"amount":1}`), SentAt: time.Now(),
+			Attributes: []queue.Attribute{{Name: queue.DefaultKeyAttribute, Value: []byte("key-" + id)}},
 		})
 	}
 	return all, nil
 }
 
-// Settle implements [queue.Source]. What is done is forgotten: a heap full of records would make the collector's work most of what is measured.
+// Settle implements [queue.Source]. What is done is forgotten: a heap full of records would make the collector's work
+// most of what is measured.
 func (s *endless) Settle(_ context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
 	if d.Disposition != queue.Acked {
 		return false, errors.New("no message of this benchmark comes back")
@@ -56,7 +58,8 @@ func (*endless) Describe() queue.Traits { return queue.Traits{} }
 // Close implements [queue.Source].
 func (s *endless) Close(context.Context) error { return nil }
 
-// What the same source, store, decoding and acks cost in a loop without claimonce: to be taken off what BenchmarkMessage says.
+// What the same source, store, decoding and acks cost in a loop without claimonce: to be taken off what
+// BenchmarkMessage says.
 func BenchmarkByHand(b *testing.B) {
 	store := memory.New()
 	src := &endless{limit: b.N, acked: make(chan struct{}, 100), store: store}
@@ -80,7 +83,10 @@ func BenchmarkByHand(b *testing.B) {
 }
 
 func byHand(ctx context.Context, src *endless, store dedupe.Store, m *queue.Message) error {
-	rec := dedupe.Record{Key: dedupe.Key{Operation: "pay", ID: string(m.Attributes[0].Value)}, State: dedupe.StateInProgress, Revision: rand.Text()}
+	rec := dedupe.Record{
+		Key:   dedupe.Key{Operation: "pay", ID: string(m.Attributes[0].Value)},
+		State: dedupe.StateInProgress, Revision: rand.Text(),
+	}
 	if _, err := store.Swap(ctx, rec.Key, dedupe.AbsentAt(time.Now()), rec); err != nil {
 		return err
 	}
@@ -101,8 +107,10 @@ func byHand(ctx context.Context, src *endless, store dedupe.Store, m *queue.Mess
 func BenchmarkMessage(b *testing.B) {
 	store := memory.New()
 	src := &endless{limit: b.N, acked: make(chan struct{}, 100), store: store}
-	w, err := consumer.New("pay", src, store, consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) { return "ok", nil }),
-		consumer.Config{OnAbandoned: dedupe.Rerun, Workers: 64}) // in RerunUnlessBegun it would warn each time that nothing was begun
+	w, err := consumer.New("pay", src, store,
+		consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) { return "ok", nil }),
+		// In RerunUnlessBegun it would warn each time that nothing was begun.
+		consumer.Config{OnAbandoned: dedupe.Rerun, Workers: 64})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -128,11 +136,12 @@ func BenchmarkInFlight(b *testing.B) {
 		store := memory.New()
 		src := &endless{limit: messages, acked: make(chan struct{}, messages), store: store}
 		running, release := make(chan struct{}), make(chan struct{})
-		w, err := consumer.New("pay", src, store, consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) {
-			running <- struct{}{}
-			<-release
-			return "ok", nil
-		}), consumer.Config{OnAbandoned: dedupe.Rerun, Workers: messages})
+		w, err := consumer.New("pay", src, store,
+			consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) {
+				running <- struct{}{}
+				<-release
+				return "ok", nil
+			}), consumer.Config{OnAbandoned: dedupe.Rerun, Workers: messages})
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -59,7 +59,8 @@ func (o *outage) wantRecovery(payments, mostCalls int) {
 	}
 	elapse(time.Minute)
 	if paid, refused := o.counts(); paid != payments || refused > mostCalls {
-		o.r.t.Errorf("got %d payments after %d refused calls, want %d after at most %d", paid, refused, payments, mostCalls)
+		o.r.t.Errorf("got %d payments after %d refused calls, want %d after at most %d",
+			paid, refused, payments, mostCalls)
 	}
 }
 

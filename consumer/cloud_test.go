@@ -24,7 +24,8 @@ import (
 
 const table = "claimonce"
 
-// cloud is SQS and DynamoDB in the process, reached by the real adapter, the real store and the AWS SDK, on the bubble's clock.
+// cloud is SQS and DynamoDB in the process, reached by the real adapter, the real store and the AWS SDK, on the
+// bubble's clock.
 type cloud struct {
 	t      *testing.T
 	server *awstest.Server
@@ -49,7 +50,8 @@ func inCloud(t *testing.T, f func(t *testing.T, r *rig)) {
 func newCloud(t *testing.T, server *awstest.Server, name string) *cloud {
 	t.Helper()
 	cfg := aws.Config{
-		Region: "eu-west-1", Credentials: aws.AnonymousCredentials{}, // Signing hours of idle polls would only cost time.
+		// Signing hours of idle polls would only cost time.
+		Region: "eu-west-1", Credentials: aws.AnonymousCredentials{},
 		HTTPClient: server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
 	}
 	c := &cloud{t: t, server: server, cfg: cfg, sqs: sqs.NewFromConfig(cfg), dynamo: dynamodb.NewFromConfig(cfg)}
@@ -148,7 +150,8 @@ func (c *cloud) makeTable() {
 
 func (c *cloud) dropTable() {
 	c.t.Helper()
-	if _, err := c.dynamo.DeleteTable(c.t.Context(), &dynamodb.DeleteTableInput{TableName: aws.String(table)}); err != nil {
+	_, err := c.dynamo.DeleteTable(c.t.Context(), &dynamodb.DeleteTableInput{TableName: aws.String(table)})
+	if err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -175,7 +178,9 @@ func (c *cloud) records() *dynamo.Store {
 // send sends a message and returns its id.
 func (c *cloud) send(body string, attributes map[string]types.MessageAttributeValue) string {
 	c.t.Helper()
-	out, err := c.sqs.SendMessage(c.t.Context(), &sqs.SendMessageInput{QueueUrl: &c.queue, MessageBody: &body, MessageAttributes: attributes})
+	out, err := c.sqs.SendMessage(c.t.Context(), &sqs.SendMessageInput{
+		QueueUrl: &c.queue, MessageBody: &body, MessageAttributes: attributes,
+	})
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -21,15 +21,18 @@ func TestNewReportsAllProblemsAtOnce(t *testing.T) {
 		Workers: -1, Drain: -1,
 		Tenant: consumer.TenantAttribute(""), Ledger: dedupe.Config{Lease: -1, KeyCharacters: " "},
 		Advanced: consumer.Advanced{
-			Backoff: time.Hour, BackoffMax: time.Minute, PendingBackoff: 3 * time.Hour, PendingBackoffMax: time.Hour, PendingBound: -1,
+			Backoff: time.Hour, BackoffMax: time.Minute, PendingBackoff: 3 * time.Hour,
+			PendingBackoffMax: time.Hour, PendingBound: -1,
 		},
 	})
 	if err == nil {
 		t.Fatal("everything was accepted")
 	}
 	for _, want := range []string{
-		"the operation name is empty", "the source is nil", "the store is nil", "the handler is empty", "Workers is -1", "Drain is", "BackoffMax (1m0s) is below Backoff (1h0m0s)",
-		"PendingBackoffMax (1h0m0s) is below", "PendingBound is", "Tenant is set to an empty name", "OnAbandoned is required", "Lease is", "KeyCharacters",
+		"the operation name is empty", "the source is nil", "the store is nil", "the handler is empty",
+		"Workers is -1", "Drain is", "BackoffMax (1m0s) is below Backoff (1h0m0s)",
+		"PendingBackoffMax (1h0m0s) is below", "PendingBound is", "Tenant is set to an empty name",
+		"OnAbandoned is required", "Lease is", "KeyCharacters",
 	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not say %q:\n%v", want, err)
@@ -45,22 +48,36 @@ func TestNewRefuses(t *testing.T) {
 		want      string
 	}{
 		"operation too long": {strings.Repeat("o", 129), nil, "129 bytes, at most 128"},
-		"tenant too long":    {"pay", func(c *consumer.Config) { c.Tenant = consumer.FixedTenant(strings.Repeat("t", 129)) }, "129 bytes, at most 128"},
+		"tenant too long": {
+			"pay", func(c *consumer.Config) { c.Tenant = consumer.FixedTenant(strings.Repeat("t", 129)) },
+			"129 bytes, at most 128",
+		},
 		"operation no UTF-8": {"pay\xff", nil, "not valid UTF-8"},
 		"fixed tenant empty": {"pay", func(c *consumer.Config) { c.Tenant = consumer.FixedTenant("") }, "empty name"},
 		"no mode":            {"pay", func(c *consumer.Config) { c.OnAbandoned = 0 }, "RerunUnlessBegun"},
 		"two modes":          {"pay", func(c *consumer.Config) { c.Ledger.OnAbandoned = dedupe.Reconcile }, "differ"},
-		"two memories":       {"pay", func(c *consumer.Config) { c.DownstreamMemory, c.Ledger.DownstreamMemory = time.Hour, time.Minute }, "differ"},
-		"negative pending":   {"pay", func(c *consumer.Config) { c.PendingBackoff = -1 }, "PendingBackoff is"},
-		"renewal too rare":   {"pay", func(c *consumer.Config) { c.Ledger.RenewEvery = 50 * time.Second }, "RenewEvery"},
+		"two memories": {
+			"pay", func(c *consumer.Config) { c.DownstreamMemory, c.Ledger.DownstreamMemory = time.Hour, time.Minute },
+			"differ",
+		},
+		"negative pending": {"pay", func(c *consumer.Config) { c.PendingBackoff = -1 }, "PendingBackoff is"},
+		"renewal too rare": {
+			"pay", func(c *consumer.Config) { c.Ledger.RenewEvery = 50 * time.Second }, "RenewEvery",
+		},
 		"select of a raw body": {"pay", func(c *consumer.Config) {
 			c.Ledger.Fingerprint.Format = fingerprint.Raw
 			c.Ledger.Fingerprint.Select = "/a"
 		}, "Raw"},
-		"skew margin too small":   {"pay", func(c *consumer.Config) { c.Ledger.SkewMargin = time.Second }, "SkewMargin"},
-		"negative settle time":    {"pay", func(c *consumer.Config) { c.Ledger.OutcomeTimeout = -1 }, "OutcomeTimeout"},
-		"volatile is no pointer":  {"pay", func(c *consumer.Config) { c.Ledger.Fingerprint.Volatile = []string{"sent_at"} }, "Volatile"},
-		"replaying set-cookie":    {"pay", func(c *consumer.Config) { c.Ledger.ReplayHeaders = []string{"Set-Cookie"} }, "Set-Cookie"},
+		"skew margin too small": {
+			"pay", func(c *consumer.Config) { c.Ledger.SkewMargin = time.Second }, "SkewMargin",
+		},
+		"negative settle time": {"pay", func(c *consumer.Config) { c.Ledger.OutcomeTimeout = -1 }, "OutcomeTimeout"},
+		"volatile is no pointer": {
+			"pay", func(c *consumer.Config) { c.Ledger.Fingerprint.Volatile = []string{"sent_at"} }, "Volatile",
+		},
+		"replaying set-cookie": {
+			"pay", func(c *consumer.Config) { c.Ledger.ReplayHeaders = []string{"Set-Cookie"} }, "Set-Cookie",
+		},
 		"attempt bound below one": {"pay", func(c *consumer.Config) { c.Ledger.AttemptBound = -1 }, "AttemptBound"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -106,11 +123,21 @@ func TestWindowAgainstRedelivery(t *testing.T) {
 		want   []string // parts of the error; nil: it starts
 	}{
 		{"recommended", redelivering{longest: 14 * day, window: 15 * day}, 0, "", nil},
-		{"too short", redelivering{longest: 14 * day, window: 15 * day}, 10 * day, "", []string{"10 days", "14 days", "5s", "14 days and 10s", "AcceptShortWindow"}},
+		{
+			"too short",
+			redelivering{longest: 14 * day, window: 15 * day},
+			10 * day, "",
+			[]string{"10 days", "14 days", "5s", "14 days and 10s", "AcceptShortWindow"},
+		},
 		{"equal is too short", redelivering{longest: 4 * day}, 4*day + 10*time.Second, "", []string{"4 days and 10s"}},
 		{"just long enough", redelivering{longest: 4 * day}, 4*day + 11*time.Second, "", nil},
 		{"accepted by name", redelivering{longest: 14 * day}, day, "a test system", nil},
-		{"the broker refuses to say", redelivering{err: fmt.Errorf("%w: %w", queue.ErrSetup, errBroken)}, 0, "", []string{errBroken.Error()}},
+		{
+			"the broker refuses to say",
+			redelivering{err: fmt.Errorf("%w: %w", queue.ErrSetup, errBroken)},
+			0, "",
+			[]string{errBroken.Error()},
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -228,7 +255,8 @@ func TestTenants(t *testing.T) {
 		r.work(time.Second)
 		r.wantRuns("k", 2)
 		for _, who := range []string{"a", "b"} {
-			if got := r.store.record(dedupe.Key{Tenant: who, Operation: operation, ID: "k"}); got.State != dedupe.StateCompleted {
+			got := r.store.record(dedupe.Key{Tenant: who, Operation: operation, ID: "k"})
+			if got.State != dedupe.StateCompleted {
 				t.Errorf("record of tenant %s is %s", who, got.State)
 			}
 		}
@@ -240,7 +268,8 @@ func TestFixedTenant(t *testing.T) {
 		r.cfg.Tenant = consumer.FixedTenant("acme")
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(time.Second)
-		if got := r.store.record(dedupe.Key{Tenant: "acme", Operation: operation, ID: "k"}); got.State != dedupe.StateCompleted {
+		got := r.store.record(dedupe.Key{Tenant: "acme", Operation: operation, ID: "k"})
+		if got.State != dedupe.StateCompleted {
 			t.Errorf("record of the tenant is %s", got.State)
 		}
 	})
@@ -256,15 +285,21 @@ func TestKindsOfHandlers(t *testing.T) {
 	}{
 		{"JSON", func(r *rig) consumer.Handler { return consumer.JSON(r.run) }, nil, true},
 		{"Decode", func(r *rig) consumer.Handler { return consumer.Decode(decode, r.run) }, nil, false},
-		{"Decode with volatile members", func(r *rig) consumer.Handler { return consumer.Decode(decode, r.run) }, []string{"/sent"}, true},
+		{
+			"Decode with volatile members",
+			func(r *rig) consumer.Handler { return consumer.Decode(decode, r.run) },
+			[]string{"/sent"},
+			true,
+		},
 		{"Raw", func(r *rig) consumer.Handler {
-			return consumer.Raw(func(ctx context.Context, op *dedupe.Operation, m *queue.Message) (dedupe.Result, error) {
-				if consumer.FromContext(ctx) != m {
-					r.t.Error("FromContext gives another message")
-				}
-				s, err := r.run(ctx, op, order{})
-				return dedupe.Result{Body: []byte(s)}, err
-			})
+			return consumer.Raw(
+				func(ctx context.Context, op *dedupe.Operation, m *queue.Message) (dedupe.Result, error) {
+					if consumer.FromContext(ctx) != m {
+						r.t.Error("FromContext gives another message")
+					}
+					s, err := r.run(ctx, op, order{})
+					return dedupe.Result{Body: []byte(s)}, err
+				})
 		}, nil, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -300,7 +335,10 @@ func TestFromContextOutsideAConsumer(t *testing.T) {
 
 func TestDispositionNames(t *testing.T) {
 	t.Parallel()
-	for d, want := range map[queue.Disposition]string{queue.Acked: "acked", queue.Nacked: "nacked", queue.DeadLettered: "dead-lettered", queue.Abandoned: "abandoned", 99: "invalid"} {
+	for d, want := range map[queue.Disposition]string{
+		queue.Acked: "acked", queue.Nacked: "nacked", queue.DeadLettered: "dead-lettered",
+		queue.Abandoned: "abandoned", 99: "invalid",
+	} {
 		if d.String() != want {
 			t.Errorf("%d is %q, want %q", d, d, want)
 		}

@@ -21,7 +21,8 @@ import (
 func TestCountsAndEventsAgree(t *testing.T) {
 	for _, trial := range []string{"", "a trial"} {
 		inBubble(t, func(t *testing.T, r *rig) {
-			r.cfg.ObserveOnly, r.cfg.OnAbandoned, r.cfg.PendingBound = observe.Only(trial), dedupe.RerunUnlessBegun, time.Minute
+			r.cfg.ObserveOnly, r.cfg.OnAbandoned, r.cfg.PendingBound = observe.Only(trial),
+				dedupe.RerunUnlessBegun, time.Minute
 			r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 				switch id := op.Key().ID; {
 				case strings.HasPrefix(id, "declined"):
@@ -43,7 +44,8 @@ func TestCountsAndEventsAgree(t *testing.T) {
 						r.queue.send(m)
 					}
 				}
-				r.queue.send(queue.Message{ID: fmt.Sprint("keyless", i), Body: []byte(`{"amount":1}`)}, message(fmt.Sprint("fine", i), `{"amount":2}`))
+				r.queue.send(queue.Message{ID: fmt.Sprint("keyless", i), Body: []byte(`{"amount":1}`)},
+					message(fmt.Sprint("fine", i), `{"amount":2}`))
 			}
 			w := r.start()
 			elapse(20 * time.Minute)
@@ -56,24 +58,32 @@ func TestCountsAndEventsAgree(t *testing.T) {
 			if got.Received != int64(len(r.events)) {
 				t.Errorf("%d received, want %d", got.Received, len(r.events))
 			}
-			if got.Acked != want.Acked || got.Nacked != want.Nacked || got.Abandoned != want.Abandoned || !maps.Equal(got.DeadLettered, want.DeadLettered) ||
-				got.Ran != want.Ran || got.Panicked != want.Panicked || got.Claimed != want.Claimed || got.Replayed != want.Replayed ||
-				got.Mismatched != want.Mismatched || got.Pending != want.Pending || got.Failed != want.Failed || got.Busy != want.Busy || got.HandedBack != want.HandedBack {
+			if got.Acked != want.Acked || got.Nacked != want.Nacked ||
+				got.Abandoned != want.Abandoned || !maps.Equal(got.DeadLettered, want.DeadLettered) ||
+				got.Ran != want.Ran || got.Panicked != want.Panicked ||
+				got.Claimed != want.Claimed || got.Replayed != want.Replayed ||
+				got.Mismatched != want.Mismatched || got.Pending != want.Pending ||
+				got.Failed != want.Failed || got.Busy != want.Busy || got.HandedBack != want.HandedBack {
 				t.Errorf("counts and events differ\n%s\n%s", got, want)
 			}
 			if got.Refused[deadletter.MissingKey] != 3 || got.MissingKeyRatio() != 3/float64(got.Received) {
-				t.Errorf("%d missing keys of %d, a ratio of %v; want 3", got.Refused[deadletter.MissingKey], got.Received, got.MissingKeyRatio())
+				t.Errorf("%d missing keys of %d, a ratio of %v; want 3",
+					got.Refused[deadletter.MissingKey], got.Received, got.MissingKeyRatio())
 			}
-			if trial == "" && (got.Replayed == 0 || got.Mismatched != 3 || got.Failed == 0 || got.Pending == 0 || got.Panicked != 3) {
+			if trial == "" &&
+				(got.Replayed == 0 || got.Mismatched != 3 || got.Failed == 0 || got.Pending == 0 || got.Panicked != 3) {
 				t.Errorf("the run was too poor for this test:\n%s", got)
 			}
-			if claims := got.Claimed + got.Replayed + got.Failed + got.Busy + got.Pending + got.Exhausted + got.Mismatched; got.MismatchRatio() != float64(got.Mismatched)/float64(claims) {
+			claims := got.Claimed + got.Replayed + got.Failed + got.Busy + got.Pending + got.Exhausted + got.Mismatched
+			if got.MismatchRatio() != float64(got.Mismatched)/float64(claims) {
 				t.Errorf("mismatch ratio %v, want %d of %d", got.MismatchRatio(), got.Mismatched, claims)
 			}
 			if trial != "" {
 				return
 			}
-			for _, want := range []string{"replayed", "dead letter: idempotency_key_missing", "dead letter: idempotency_key_reuse", "%"} {
+			for _, want := range []string{
+				"replayed", "dead letter: idempotency_key_missing", "dead letter: idempotency_key_reuse", "%",
+			} {
 				if !strings.Contains(got.String(), want) {
 					t.Errorf("the report lacks %q:\n%s", want, got)
 				}
@@ -118,7 +128,8 @@ func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
 		if n := w.Counts(); n.Refused[deadletter.MissingKey] != 1 || n.Nacked != 1 || len(n.DeadLettered) != 0 {
 			t.Errorf("counts %+v, want a missing key, a nack, no dead letter", n)
 		}
-		if want := "could not be dead-lettered; it will come back"; !strings.Contains(log.String(), want) || !strings.Contains(log.String(), deadletter.MissingKey) {
+		want := "could not be dead-lettered; it will come back"
+		if !strings.Contains(log.String(), want) || !strings.Contains(log.String(), deadletter.MissingKey) {
 			t.Errorf("the log does not say that it %s, and for what reason it was to be:\n%s", want, log)
 		}
 	})
@@ -135,7 +146,8 @@ func TestRatiosOfNothing(t *testing.T) {
 	}
 }
 
-// A body that decodes and has no digest is refused as one that does not decode, once, whatever else is wrong with its message.
+// A body that decodes and has no digest is refused as one that does not decode, once, whatever else is wrong with its
+// message.
 func TestCountsOfBodiesWithoutDigest(t *testing.T) {
 	for _, trial := range []string{"", "a trial"} {
 		inBubble(t, func(t *testing.T, r *rig) {
@@ -155,7 +167,8 @@ func TestCountsOfBodiesWithoutDigest(t *testing.T) {
 	}
 }
 
-// What goes back behind the head of a group, since that failed or takes long, made no claim: no share of claims changes by it.
+// What goes back behind the head of a group, since that failed or takes long, made no claim: no share of claims changes
+// by it.
 func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 	for name, head := range map[string]func(context.Context, int) error{
 		"fails once": func(_ context.Context, run int) error {
@@ -181,7 +194,8 @@ func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 				r.wantEmpty()
 				n := w.Counts()
 				if n.BusyRatio() != 0 || n.HandedBack < 4 || n.Claimed != n.Ran {
-					t.Errorf("busy %d of %d claims answered, want none, and four that were handed back\n%s", n.Busy, n.Claimed+n.Busy, n)
+					t.Errorf("busy %d of %d claims answered, want none, and four that were handed back\n%s",
+						n.Busy, n.Claimed+n.Busy, n)
 				}
 				for _, e := range r.told("m-b")[:1] {
 					if !e.HandedBack || e.Outcome != 0 || e.Disposition != queue.Nacked {

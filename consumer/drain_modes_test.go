@@ -10,7 +10,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// LIF-12, in each mode: what a stop in mid-handler makes of the record and the message, and that the next worker ends it.
+// LIF-12, in each mode: what a stop in mid-handler makes of the record and the message, and that the next worker ends
+// it.
 func TestLIF12_StopInEachMode(t *testing.T) {
 	for name, c := range map[string]struct {
 		mode   dedupe.Mode
@@ -28,9 +29,10 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.cfg.OnAbandoned, r.cfg.Ledger.AttemptBound = c.mode, 1
-				r.cfg.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-					return reconcile.CommittedJSON("found"), nil
-				})
+				r.cfg.Reconciler = reconcile.LookUp(
+					func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+						return reconcile.CommittedJSON("found"), nil
+					})
 				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
 				r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if c.begins {
@@ -58,7 +60,8 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 				if rec := r.store.record(keyOf("k")); rec.Attempt != 0 {
 					t.Errorf("attempt %d, want it given back", rec.Attempt)
 				}
-				if e := r.first("m-k"); e.Disposition != queue.Nacked || (e.Delay == 0) != (c.state == dedupe.StateReleased) {
+				e := r.first("m-k")
+				if e.Disposition != queue.Nacked || (e.Delay == 0) != (c.state == dedupe.StateReleased) {
 					t.Errorf("told %+v", e)
 				}
 				r.work(time.Hour)

@@ -30,7 +30,8 @@ func TestDrainTellsItsProgress(t *testing.T) {
 		text := log.String()
 		for _, want := range []string{
 			`msg="stopping: nothing more is received or started" operation=pay`,
-			`msg="stopping: waiting for handlers" operation=pay running=3 held=3 left=18s then="their contexts end" oldest_runs_for=6s oldest_key_hash=`,
+			`msg="stopping: waiting for handlers" operation=pay running=3 held=3 left=18s then="their contexts end" ` +
+				`oldest_runs_for=6s oldest_key_hash=`,
 			`running=2 held=2 left=13s`,
 			`running=1 held=1 left=8s`,
 			`running=1 held=1 left=3s`,
@@ -59,7 +60,10 @@ func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
 		w := r.start()
 		elapse(time.Second)
 		w.stop()
-		for _, want := range []string{`left=2s then="they are left behind"`, `msg=stopped operation=pay took=32s held=0 received=1 acked=0 nacked=0 abandoned=1 dead_lettered=0`} {
+		for _, want := range []string{
+			`left=2s then="they are left behind"`,
+			`msg=stopped operation=pay took=32s held=0 received=1 acked=0 nacked=0 abandoned=1 dead_lettered=0`,
+		} {
 			if !strings.Contains(log.String(), want) {
 				t.Errorf("the log does not say %s:\n%s", want, log.String())
 			}

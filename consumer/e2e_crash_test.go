@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
-// killed runs a worker for a while, by whose end so many handlers are at the place where they wait for the channel, and kills it there: from then on
-// it gets no call through. end must be called before the bubble ends.
+// killed runs a worker for a while, by whose end so many handlers are at the place where they wait for the channel, and
+// kills it there: from then on it gets no call through. end must be called before the bubble ends.
 func (r *rig) killed(at chan struct{}, handlers int, after time.Duration) (end func()) {
 	r.t.Helper()
 	dead, plug := r.startPlugged()
@@ -48,8 +48,9 @@ func listed(t *testing.T, l *dedupe.Ledger) (keys []dedupe.Key) {
 	}
 }
 
-// LIF-03: a handler asks its bank, exceeds its deadline and is killed. Whether it may run again is each handler's own choice. Where it may not, its
-// message is put aside with the reason, its record is listed, and after a redrive the answer of the bank is its outcome.
+// LIF-03: a handler asks its bank, exceeds its deadline and is killed. Whether it may run again is each handler's own
+// choice. Where it may not, its message is put aside with the reason, its record is listed, and after a redrive the
+// answer of the bank is its outcome.
 func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile} {
 		t.Run(mode.String(), func(t *testing.T) {
@@ -80,7 +81,8 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 				}
 				r.wantRuns("k", 1)
 				r.cloud.wantState(keyOf("k"), dedupe.StateUnknown)
-				if d := r.cloud.wantDead(deadletter.Pending, `{"amount":1}`); !strings.Contains(d.Attributes[adapter.AttributeHistory], `"state":"unknown"`) {
+				d := r.cloud.wantDead(deadletter.Pending, `{"amount":1}`)
+				if !strings.Contains(d.Attributes[adapter.AttributeHistory], `"state":"unknown"`) {
 					t.Errorf("the dead letter says %v, want the state", d.Attributes)
 				}
 				if got := listed(t, w.Ledger()); !slices.Equal(got, []dedupe.Key{keyOf("k")}) {
@@ -105,7 +107,8 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 	}
 }
 
-// crashes are operations whose worker is killed before the effect (A), after it (B), and after it while the bank does not know yet (C).
+// crashes are operations whose worker is killed before the effect (A), after it (B), and after it while the bank does
+// not know yet (C).
 type crashes struct {
 	bank *bank
 	at   chan struct{}
@@ -162,7 +165,8 @@ func (s *settlements) of(id string) int {
 	return s.by[id]
 }
 
-// LIF-04: crash points before and after the effect leave the same record. Two workers, each with a reconciler, meet them at once, and later again.
+// LIF-04: crash points before and after the effect leave the same record. Two workers, each with a reconciler, meet
+// them at once, and later again.
 func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
 		for _, voids := range []bool{false, true} {
@@ -171,8 +175,10 @@ func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 					c := &crashes{bank: newBank(), at: make(chan struct{}), n: 5}
 					told := &settlements{by: map[string]int{}}
 					r.cfg.OnAbandoned, r.cfg.Workers, r.cfg.Reconcile = mode, 3*c.n, reconciling()
-					r.cfg.Reconcile.Observe, r.cfg.Reconcile.Every, r.cfg.Reconcile.BackoffMax = told.observe, 30*time.Second, 5*time.Minute
-					// By the list both reconcilers know of a record before it is due; both read it before either has it, and one asks for a while.
+					r.cfg.Reconcile.Observe, r.cfg.Reconcile.Every, r.cfg.Reconcile.BackoffMax = told.observe,
+						30*time.Second, 5*time.Minute
+					// By the list both reconcilers know of a record before it is due; both read it before either has
+					// it, and one asks for a while.
 					r.cfg.Reconcile.AskAfter = time.Minute
 					r.cloud.server.Inject(awstest.Delay("GetItem", 0, 50*time.Millisecond))
 					c.bank.takes = 3 * time.Second

@@ -12,8 +12,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// LIF-12: twenty handlers that a shutdown cancels after their effect began, or may have. They are neither failed nor run again blindly: the next
-// worker's reconciler asks, and each message is answered, with no dead letter and no attempt burned.
+// LIF-12: twenty handlers that a shutdown cancels after their effect began, or may have. They are neither failed nor
+// run again blindly: the next worker's reconciler asks, and each message is answered, with no dead letter and no
+// attempt burned.
 func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
 		for name, paid := range map[string]func(i int) bool{
@@ -57,7 +58,8 @@ func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 						}
 					}
 					if len(r.cloud.letters()) != 0 || len(r.cloud.left()) != n {
-						t.Errorf("%d dead letters and %d messages after the stop, want none and %d", len(r.cloud.letters()), len(r.cloud.left()), n)
+						t.Errorf("%d dead letters and %d messages after the stop, want none and %d",
+							len(r.cloud.letters()), len(r.cloud.left()), n)
 					}
 					r.work(time.Hour)
 					for i := range n {
@@ -82,8 +84,9 @@ func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 	}
 }
 
-// LIF-11: a queue whose redrive policy allows one receive, and a stop in mid-handler. With time to finish, it does. Without, the queue itself puts the message
-// aside at its next receive, which no worker can prevent but each warns of at its start: nothing counts as failed, and when it is moved back it runs.
+// LIF-11: a queue whose redrive policy allows one receive, and a stop in mid-handler. With time to finish, it does.
+// Without, the queue itself puts the message aside at its next receive, which no worker can prevent but each warns of
+// at its start: nothing counts as failed, and when it is moved back it runs.
 func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 	for grace, runs := range map[time.Duration]int{10 * time.Second: 1, time.Second: 2} {
 		t.Run(grace.String(), func(t *testing.T) {
@@ -105,8 +108,10 @@ func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 				w = r.start()
 				elapse(time.Minute)
 				if runs == 2 {
-					if rec := r.cloud.wantState(keyOf("k"), dedupe.StateReleased); rec.Attempt != 0 || rec.NeedsAttention != 0 || len(r.cloud.letters()) != 1 {
-						t.Errorf("record %+v and %d dead letters, want no attempt counted and the queue's own letter", rec, len(r.cloud.letters()))
+					rec := r.cloud.wantState(keyOf("k"), dedupe.StateReleased)
+					if rec.Attempt != 0 || rec.NeedsAttention != 0 || len(r.cloud.letters()) != 1 {
+						t.Errorf("record %+v and %d dead letters, want no attempt counted and the queue's own letter",
+							rec, len(r.cloud.letters()))
 					}
 					r.cloud.redrive()
 					elapse(time.Minute)

@@ -15,7 +15,8 @@ import (
 
 var errKilled = errors.New("killed by the test")
 
-// mortal is a worker that can die like a process does: no call of it gets through any more, and its handlers do nothing more.
+// mortal is a worker that can die like a process does: no call of it gets through any more, and its handlers do nothing
+// more.
 type mortal struct {
 	*worker
 
@@ -53,8 +54,9 @@ func (m *mortal) kill() {
 	m.cancel()
 }
 
-// Workers die at any moment, claims and deletes on their way. Of each group the effects are in the order of its messages; one whose
-// worker died between the effect and its record, and none else, may take effect again, as it must with Rerun, before the next one does.
+// Workers die at any moment, claims and deletes on their way. Of each group the effects are in the order of its
+// messages; one whose worker died between the effect and its record, and none else, may take effect again, as it must
+// with Rerun, before the next one does.
 func TestFIFORandomCrashes(t *testing.T) {
 	for seed := range seedtest.Range(t, 2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -15,7 +15,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// LIF-10: a long poll is answered with ten messages 200 ms after the stop began. They go back at once, in order and without a record.
+// LIF-10: a long poll is answered with ten messages 200 ms after the stop began. They go back at once, in order and
+// without a record.
 func TestLIF10_FIFOPollAnsweredAfterTheStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -52,7 +53,8 @@ func TestLIF10_FIFOPollAnsweredAfterTheStop(t *testing.T) {
 	})
 }
 
-// LIF-11: a stop while a handler of three seconds runs, on a queue whose redrive policy allows one receive. With time to finish, it does.
+// LIF-11: a stop while a handler of three seconds runs, on a queue whose redrive policy allows one receive. With time
+// to finish, it does.
 func TestLIF11_FIFOStopWithTimeToFinish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -79,8 +81,8 @@ func TestLIF11_FIFOStopWithTimeToFinish(t *testing.T) {
 	})
 }
 
-// LIF-11: with a grace shorter than the handler, its context ends, the claim is given back by the mode, and the message goes back at
-// once: another worker has it within seconds, and what is behind it comes after it.
+// LIF-11: with a grace shorter than the handler, its context ends, the claim is given back by the mode, and the message
+// goes back at once: another worker has it within seconds, and what is behind it comes after it.
 func TestLIF11_FIFOStopWithoutTimeToFinish(t *testing.T) {
 	for _, c := range []struct {
 		mode  dedupe.Mode
@@ -152,12 +154,14 @@ func TestFIFOPendingGroups(t *testing.T) {
 				w.stop()
 				if choice == consumer.PendingBlock {
 					if r.ran("a2") != 0 || r.ran("b2") != 0 || letters != 0 || h.BlockedGroups != 2 {
-						t.Errorf("ran %q, %d dead letters, %d groups blocked; want both groups to wait", r.order(), letters, h.BlockedGroups)
+						t.Errorf("ran %q, %d dead letters, %d groups blocked; want both groups to wait",
+							r.order(), letters, h.BlockedGroups)
 					}
 					return
 				}
 				if r.ran("a2") != 1 || r.ran("b2") != 1 || letters != 2 || h.BlockedGroups != 0 {
-					t.Errorf("ran %q, %d dead letters, %d groups blocked; want both groups to go on", r.order(), letters, h.BlockedGroups)
+					t.Errorf("ran %q, %d dead letters, %d groups blocked; want both groups to go on",
+						r.order(), letters, h.BlockedGroups)
 				}
 				m := r.cloud.wantDead(deadletter.Pending, `{"amount":1}`)
 				if m.Attributes["Claimonce-Key-Hash"] == "" {

@@ -54,8 +54,8 @@ func (o *ordered) handle(ctx context.Context, op *dedupe.Operation, _ order) (st
 	return "done", nil
 }
 
-// Groups, faults of every call, handlers that fail, and deployments, on the real adapter and store: the effects of each group are in the
-// order of its messages, each once, and only what can never succeed is a dead letter.
+// Groups, faults of every call, handlers that fail, and deployments, on the real adapter and store: the effects of each
+// group are in the order of its messages, each once, and only what can never succeed is a dead letter.
 func TestFIFORandomFaults(t *testing.T) {
 	for seed := range seedtest.Range(t, 3) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -67,11 +67,14 @@ func TestFIFORandomFaults(t *testing.T) {
 func fifoRandomFaults(t *testing.T, r *rig, seed uint64) {
 	o := &ordered{d: newDice(seed), effects: map[string][]string{}, running: map[string]int{}}
 	r.handle = o.handle
-	r.cfg.Workers, r.cfg.Drain, r.cfg.Ledger.AttemptBound, r.cfg.Ledger.OutcomeTimeout = 4, 5*time.Second, 1000, longSettle
+	r.cfg.Workers, r.cfg.Drain, r.cfg.Ledger.AttemptBound, r.cfg.Ledger.OutcomeTimeout = 4,
+		5*time.Second, 1000, longSettle
 	want, poison := sendOrdered(r)
 	workers := []*worker{r.start(), r.start(), r.start()}
 	elapse(time.Second)
-	for _, op := range []string{"PutItem", "GetItem", "ReceiveMessage", "DeleteMessageBatch", "ChangeMessageVisibilityBatch", "SendMessage"} {
+	for _, op := range []string{
+		"PutItem", "GetItem", "ReceiveMessage", "DeleteMessageBatch", "ChangeMessageVisibilityBatch", "SendMessage",
+	} {
 		for _, f := range []awstest.Fault{
 			awstest.FailBefore(op, 500, "InternalServerError"), awstest.DropAnswer(op), awstest.Throttle(op),
 			awstest.Delay(op, 50*time.Millisecond, 50*time.Millisecond),

@@ -42,7 +42,9 @@ func (c *cloud) useFIFO(visibility string, maxReceives int) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.queue = c.makeQueue("work.fifo", map[string]string{"FifoQueue": "true", "VisibilityTimeout": visibility, "RedrivePolicy": string(policy)})
+	c.queue = c.makeQueue("work.fifo", map[string]string{
+		"FifoQueue": "true", "VisibilityTimeout": visibility, "RedrivePolicy": string(policy),
+	})
 }
 
 // toGroup sends messages to a group in order, each with the key that is named, under deduplication ids of their own.
@@ -57,7 +59,8 @@ func (c *cloud) toGroup(group string, keys ...string) (ids []string) {
 func (c *cloud) deduplicated(group, key, id string) string {
 	c.t.Helper()
 	out, err := c.sqs.SendMessage(c.t.Context(), &sqs.SendMessageInput{
-		QueueUrl: &c.queue, MessageBody: aws.String(`{"amount":1}`), MessageGroupId: &group, MessageDeduplicationId: &id,
+		QueueUrl: &c.queue, MessageBody: aws.String(`{"amount":1}`),
+		MessageGroupId: &group, MessageDeduplicationId: &id,
 		MessageAttributes: map[string]types.MessageAttributeValue{queue.DefaultKeyAttribute: stringValue(key)},
 	})
 	if err != nil {
@@ -73,8 +76,8 @@ func (c *cloud) extensionsFail() (remove func()) {
 	return c.server.Inject(f)
 }
 
-// SQS-08: the handler ends a second after the visibility did, and the FIFO queue refuses the delete. The record was completed before:
-// a failed ack, no failed handler. No attempt is burned, and the redelivery is replayed.
+// SQS-08: the handler ends a second after the visibility did, and the FIFO queue refuses the delete. The record was
+// completed before: a failed ack, no failed handler. No attempt is burned, and the redelivery is replayed.
 func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, r *rig) {
 		remove := r.cloud.extensionsFail()
@@ -112,8 +115,8 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 	})
 }
 
-// SQS-11: a job of seven minutes whose key is sent again after six, when the queue no longer recognises even the same deduplication
-// id. Two workers; the key alone keeps the second from running.
+// SQS-11: a job of seven minutes whose key is sent again after six, when the queue no longer recognises even the same
+// deduplication id. Two workers; the key alone keeps the second from running.
 func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 	for name, second := range map[string]struct{ group, id string }{
 		"same group, same id":   {"a", "id"},
@@ -158,7 +161,8 @@ func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 	}
 }
 
-// SQS-12: a head that fails for good stands in the way of its own group only, for as long as its attempts last, and that shows.
+// SQS-12: a head that fails for good stands in the way of its own group only, for as long as its attempts last, and
+// that shows.
 func TestSQS12_FIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, r *rig) {
 		r.cfg.Ledger.AttemptBound, r.cfg.Backoff, r.cfg.BackoffMax = 3, 20*time.Second, 20*time.Second
@@ -217,7 +221,8 @@ func TestSQS21_FIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
 		r.cloud.server.ResetCalls()
 		w := r.start()
 		elapse(2 * time.Second)
-		if got := r.order(); len(got) != 3 || !slices.Contains(got, "a") || !slices.Contains(got, "d") || !slices.Contains(got, "e") {
+		if got := r.order(); len(got) != 3 || !slices.Contains(got, "a") ||
+			!slices.Contains(got, "d") || !slices.Contains(got, "e") {
 			t.Errorf("ran %q at first, want a, d and e", got)
 		}
 		head := r.cloud.left()[0].VisibleAt
@@ -233,7 +238,8 @@ func TestSQS21_FIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
 			t.Errorf("the group ran %q, want a again, then b and c", got)
 		}
 		for i, id := range []string{"a", "b", "c"} {
-			if rec := r.cloud.wantState(keyOf(id), dedupe.StateCompleted); rec.Attempt != map[bool]int{true: 2, false: 1}[i == 0] {
+			rec := r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
+			if rec.Attempt != map[bool]int{true: 2, false: 1}[i == 0] {
 				t.Errorf("%d attempts of %s", rec.Attempt, id)
 			}
 			if e := r.first(ids[i]); e.Disposition != queue.Nacked {
@@ -264,7 +270,8 @@ func TestFIFODeleteIsAnsweredBeforeTheNextStarts(t *testing.T) {
 	})
 }
 
-// SQS-24: a retry in five minutes on a visibility of a minute. The queue waits, not the worker: no slot and no memory is held.
+// SQS-24: a retry in five minutes on a visibility of a minute. The queue waits, not the worker: no slot and no memory
+// is held.
 func TestSQS24_FIFODelayIsTheQueues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)

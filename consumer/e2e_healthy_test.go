@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// OPS-11: handlers run for ten minutes, with a reconciler on that looks at everything all the time. Their leases run, so it touches none of them,
-// also where the worker is cut off for as long as its lease allows.
+// OPS-11: handlers run for ten minutes, with a reconciler on that looks at everything all the time. Their leases run,
+// so it touches none of them, also where the worker is cut off for as long as its lease allows.
 func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 	for _, c := range []struct {
 		mode  dedupe.Mode
@@ -33,7 +33,8 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 				r.cfg.OnAbandoned, r.cfg.Reconciler, r.cfg.Reconcile = c.mode, b.voids(), reconciling()
 				r.cloud.access.Visibility = 2 * time.Minute // longer than the pauses too
 				r.cfg.Reconcile.AskAfter = 16 * time.Second // hardly above what it must exceed
-				r.cfg.Reconcile.Every, r.cfg.Reconcile.ScanEvery, r.cfg.Reconcile.Segments = 15*time.Second, 15*time.Second, 1
+				r.cfg.Reconcile.Every, r.cfg.Reconcile.ScanEvery, r.cfg.Reconcile.Segments = 15*time.Second,
+					15*time.Second, 1
 				r.cfg.Reconcile.Observe = func(_ context.Context, e reconcile.Event) {
 					if e.Kind != reconcile.KindError { // what is cut off may say so
 						t.Errorf("the reconciler did %+v", e)
@@ -51,7 +52,8 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 				busy, plug := r.startPlugged()
 				elapse(5 * time.Second)
 				for i := range n {
-					r.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`) // copies, for the other worker to tell its reconciler of
+					// Copies, for the other worker to tell its reconciler of.
+					r.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
 				}
 				idle := r.start()
 				for range 9 {
@@ -69,7 +71,8 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 					id := fmt.Sprint("k", i)
 					r.wantRuns(id, 1)
 					b.wantEffects(t, id, 1)
-					if rec := r.cloud.wantState(keyOf(id), dedupe.StateCompleted); rec.Attempt != 1 || rec.Generation != 0 {
+					rec := r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
+					if rec.Attempt != 1 || rec.Generation != 0 {
 						t.Errorf("%s: attempt %d, generation %d, want it untouched", id, rec.Attempt, rec.Generation)
 					}
 					for _, e := range r.toldOf(id) {

@@ -19,8 +19,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// SQS hides a message for twelve hours at most. A handler that runs longer goes on under the lease of its record, whoever gets
-// the message meanwhile.
+// SQS hides a message for twelve hours at most. A handler that runs longer goes on under the lease of its record,
+// whoever gets the message meanwhile.
 func TestHandlerOfThirteenHours(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		var log page
@@ -58,10 +58,12 @@ func TestHandlerOfThirteenHours(t *testing.T) {
 	})
 }
 
-// SQS-24 on a standard queue: the queue waits for the next attempt, not the worker, which holds nothing meanwhile and runs others. It waits for twelve hours at
-// most: a longer delay ends then, and the attempt is made early.
+// SQS-24 on a standard queue: the queue waits for the next attempt, not the worker, which holds nothing meanwhile and
+// runs others. It waits for twelve hours at most: a longer delay ends then, and the attempt is made early.
 func TestSQS24_DelayIsTheQueuesAndHasAnEnd(t *testing.T) {
-	for asked, want := range map[time.Duration]time.Duration{5 * time.Minute: 5 * time.Minute, 24 * time.Hour: 12 * time.Hour} {
+	for asked, want := range map[time.Duration]time.Duration{
+		5 * time.Minute: 5 * time.Minute, 24 * time.Hour: 12 * time.Hour,
+	} {
 		t.Run(asked.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				r.cfg.Workers = 1
@@ -99,8 +101,8 @@ func TestSQS24_DelayIsTheQueuesAndHasAnEnd(t *testing.T) {
 	}
 }
 
-// SQS-08: a FIFO queue refuses the delete, since the handle has expired, after the work was done: an ack that failed, no attempt,
-// and the redelivery is answered from the record.
+// SQS-08: a FIFO queue refuses the delete, since the handle has expired, after the work was done: an ack that failed,
+// no attempt, and the redelivery is answered from the record.
 func TestSQS08_ExpiredHandleAtTheDelete(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		c := r.cloud
@@ -116,7 +118,8 @@ func TestSQS08_ExpiredHandleAtTheDelete(t *testing.T) {
 			return "done", nil
 		}
 		out, err := c.sqs.SendMessage(t.Context(), &sqs.SendMessageInput{
-			QueueUrl: &c.queue, MessageBody: aws.String(`{"amount":1}`), MessageGroupId: aws.String("g"), MessageDeduplicationId: aws.String("d"),
+			QueueUrl: &c.queue, MessageBody: aws.String(`{"amount":1}`),
+			MessageGroupId: aws.String("g"), MessageDeduplicationId: aws.String("d"),
 			MessageAttributes: map[string]types.MessageAttributeValue{queue.DefaultKeyAttribute: stringValue("k")},
 		})
 		if err != nil {
@@ -141,8 +144,8 @@ func TestSQS08_ExpiredHandleAtTheDelete(t *testing.T) {
 	})
 }
 
-// What waits behind a handler of thirteen hours in its group comes to another worker after twelve. It is not started on the delivery
-// that is over, be the handler observed only or not.
+// What waits behind a handler of thirteen hours in its group comes to another worker after twelve. It is not started on
+// the delivery that is over, be the handler observed only or not.
 func TestNothingStartsAfterTwelveHoursBehindAHead(t *testing.T) {
 	for _, trial := range []string{"", "a trial"} {
 		t.Run(trial, func(t *testing.T) {

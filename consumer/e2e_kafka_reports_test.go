@@ -39,7 +39,9 @@ func onTopic(t *testing.T, f func(t *testing.T, r *rig, k *topic)) {
 		}
 		defer broker.Close()
 		options := []kgo.Opt{kgo.Dialer(network.DialContext), kgo.DisableClientMetrics()}
-		client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(broker.ListenAddrs()...), kgo.RecordPartitioner(kgo.ManualPartitioner())}, options...)...)
+		client, err := kgo.NewClient(append([]kgo.Opt{
+			kgo.SeedBrokers(broker.ListenAddrs()...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		}, options...)...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -88,8 +90,8 @@ func (k *topic) wantCommitted(offset int64) {
 	}
 }
 
-// KAF-01: a partition moves to another worker while its fourth record runs, for longer than the rebalance waits, and those behind it are done. The new owner
-// gets all from the fourth on again, and runs none of them.
+// KAF-01: a partition moves to another worker while its fourth record runs, for longer than the rebalance waits, and
+// those behind it are done. The new owner gets all from the fourth on again, and runs none of them.
 func TestKAF01_RebalanceBehindARecordThatRuns(t *testing.T) {
 	onTopic(t, func(t *testing.T, r *rig, k *topic) {
 		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -124,8 +126,8 @@ func TestKAF01_RebalanceBehindARecordThatRuns(t *testing.T) {
 	})
 }
 
-// KAF-07: the group's positions are gone, and outcomes are remembered for a shorter time than the topic keeps records, which somebody accepted by name.
-// What is younger is replayed, and what is older refused: none of it runs again.
+// KAF-07: the group's positions are gone, and outcomes are remembered for a shorter time than the topic keeps records,
+// which somebody accepted by name. What is younger is replayed, and what is older refused: none of it runs again.
 func TestKAF07_ForgottenPositionsAndAShortWindow(t *testing.T) {
 	onTopic(t, func(t *testing.T, r *rig, k *topic) {
 		r.cfg.Ledger.Window, r.cfg.AcceptShortWindow = 24*time.Hour, "a test"
@@ -161,8 +163,9 @@ func TestKAF07_ForgottenPositionsAndAShortWindow(t *testing.T) {
 	})
 }
 
-// LIF-04 over Kafka: a worker died before some effects and after others. What was paid is answered by the bank, what was not runs once, and what is behind
-// in the same Kafka key waits for that, over a deployment in between too. Other keys go on meanwhile.
+// LIF-04 over Kafka: a worker died before some effects and after others. What was paid is answered by the bank, what
+// was not runs once, and what is behind in the same Kafka key waits for that, over a deployment in between too. Other
+// keys go on meanwhile.
 func TestLIF04_CrashPointsOverKafka(t *testing.T) {
 	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
 		t.Run(mode.String(), func(t *testing.T) {
@@ -194,7 +197,9 @@ func TestLIF04_CrashPointsOverKafka(t *testing.T) {
 				w = k.start(r)
 				elapse(30 * time.Minute)
 				w.stop()
-				for id, runs := range map[string]int{"unpaid": 1, "paid": 0, "after-unpaid": 1, "after-paid": 1, "other": 1} {
+				for id, runs := range map[string]int{
+					"unpaid": 1, "paid": 0, "after-unpaid": 1, "after-paid": 1, "other": 1,
+				} {
 					r.wantRuns(id, runs)
 					b.wantEffects(t, id, 1)
 					r.wantState(id, dedupe.StateCompleted)
@@ -229,7 +234,10 @@ func (r *rig) claimed(id string) *dedupe.Operation {
 func (k *topic) produce(kafkaKey string, ids ...string) {
 	k.t.Helper()
 	for _, id := range ids {
-		r := &kgo.Record{Topic: "work", Key: []byte(kafkaKey), Value: []byte(`{"amount":1}`), Headers: []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte(id)}}}
+		r := &kgo.Record{
+			Topic: "work", Key: []byte(kafkaKey), Value: []byte(`{"amount":1}`),
+			Headers: []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte(id)}},
+		}
 		if err := k.client.ProduceSync(k.t.Context(), r).FirstErr(); err != nil {
 			k.t.Fatal(err)
 		}

@@ -38,12 +38,14 @@ func (f *forgetful) Send(ctx context.Context, d outbox.Dispatch) error {
 	return nil
 }
 
-// An operation's message to a Kafka topic is the next worker's operation: sent twice, it runs once, for the tenant that asked.
+// An operation's message to a Kafka topic is the next worker's operation: sent twice, it runs once, for the tenant that
+// asked.
 func TestS14_MessageSentTwiceToKafkaRunsOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var network kfake.VirtualNetwork
-		broker, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092), kfake.ListenFn(network.Listen), kfake.SeedTopics(4, "receipts"), kfake.SeedTopics(1, "dead"))
+		broker, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092),
+			kfake.ListenFn(network.Listen), kfake.SeedTopics(4, "receipts"), kfake.SeedTopics(1, "dead"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,18 +54,22 @@ func TestS14_MessageSentTwiceToKafkaRunsOnce(t *testing.T) {
 		records := memory.New()
 		refundAndTell(t, broker, options, records)
 
-		topic, err := kafka.Open(t.Context(), kafka.Config{Brokers: broker.ListenAddrs(), Group: "g", Topics: []string{"receipts"}, DeadLetter: "dead", Options: options})
+		topic, err := kafka.Open(t.Context(), kafka.Config{
+			Brokers: broker.ListenAddrs(), Group: "g",
+			Topics: []string{"receipts"}, DeadLetter: "dead", Options: options,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		var receipts atomic.Int32
-		acked := workFor(t, "receipt", topic, records, nil, func(_ context.Context, op *dedupe.Operation, amount string) (string, error) {
-			receipts.Add(1)
-			if op.Key().Tenant != "acme" || amount != "10 EUR" {
-				t.Errorf("got %q for the tenant %q", amount, op.Key().Tenant)
-			}
-			return "written", nil
-		})
+		acked := workFor(t, "receipt", topic, records, nil,
+			func(_ context.Context, op *dedupe.Operation, amount string) (string, error) {
+				receipts.Add(1)
+				if op.Key().Tenant != "acme" || amount != "10 EUR" {
+					t.Errorf("got %q for the tenant %q", amount, op.Key().Tenant)
+				}
+				return "written", nil
+			})
 		if receipts.Load() != 1 || acked != 2 {
 			t.Errorf("got %d receipts of %d messages, want one of 2", receipts.Load(), acked)
 		}
@@ -80,14 +86,18 @@ func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, recor
 	defer func() { _ = sender.Close(t.Context()) }()
 	produced := broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Observe: true, Count: -1})
 	queue := queues.New(queues.Config{})
-	queue.Send(queues.Message{Attributes: map[string]string{"Idempotency-Key": "refund-1", "Tenant": "acme"}, Body: []byte(`"10 EUR"`)})
-	var refunds atomic.Int32
-	workFor(t, "refund", queue.Source(), records, &forgetful{Sender: sender}, func(ctx context.Context, op *dedupe.Operation, amount string) (string, error) {
-		refunds.Add(1)
-		return "refunded", outbox.Send(ctx, op, dedupe.Outgoing{To: "receipts", Body: []byte(`"` + amount + `"`)})
+	queue.Send(queues.Message{
+		Attributes: map[string]string{"Idempotency-Key": "refund-1", "Tenant": "acme"}, Body: []byte(`"10 EUR"`),
 	})
+	var refunds atomic.Int32
+	workFor(t, "refund", queue.Source(), records, &forgetful{Sender: sender},
+		func(ctx context.Context, op *dedupe.Operation, amount string) (string, error) {
+			refunds.Add(1)
+			return "refunded", outbox.Send(ctx, op, dedupe.Outgoing{To: "receipts", Body: []byte(`"` + amount + `"`)})
+		})
 	if n := produced.Hits(); refunds.Load() != 1 || n != 2 || queue.Len() != 0 {
-		t.Errorf("got %d refunds, their message sent %d times, %d left in the queue; want 1, 2 and 0", refunds.Load(), n, queue.Len())
+		t.Errorf("got %d refunds, their message sent %d times, %d left in the queue; want 1, 2 and 0",
+			refunds.Load(), n, queue.Len())
 	}
 }
 

@@ -22,7 +22,8 @@ import (
 func TestUSR04_HandlerLearnsWhyItsLeaseEnded(t *testing.T) {
 	outage := func(d time.Duration) func(*rig) {
 		return func(r *rig) {
-			defer r.cloud.server.Inject(awstest.FailBefore("PutItem", http.StatusInternalServerError, "InternalServerError"))()
+			defer r.cloud.server.Inject(awstest.FailBefore("PutItem",
+				http.StatusInternalServerError, "InternalServerError"))()
 			elapse(d)
 		}
 	}

@@ -16,14 +16,16 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// SQS-17: a message with exactly ten attributes whose handler fails for good is dead-lettered with its key, under whatever short names
-// key and tenant are; moved back as it is it runs, with all ten.
+// SQS-17: a message with exactly ten attributes whose handler fails for good is dead-lettered with its key, under
+// whatever short names key and tenant are; moved back as it is it runs, with all ten.
 func TestSQS17_TenAttributesThroughAWorker(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		r.cfg.KeyAttribute, r.cfg.Tenant, r.cfg.CreatedAtAttribute, r.cfg.OldKeyAttribute = "K", consumer.TenantAttribute("T"), "C", "O"
+		r.cfg.KeyAttribute, r.cfg.Tenant, r.cfg.CreatedAtAttribute, r.cfg.OldKeyAttribute = "K",
+			consumer.TenantAttribute("T"), "C", "O"
 		r.cfg.Ledger.AttemptBound = 1
 		attrs := map[string]types.MessageAttributeValue{
-			"K": stringValue("k"), "T": stringValue("t"), "C": stringValue(time.Now().UTC().Format(time.RFC3339)), "O": stringValue("k"),
+			"K": stringValue("k"), "T": stringValue("t"),
+			"C": stringValue(time.Now().UTC().Format(time.RFC3339)), "O": stringValue("k"),
 		}
 		for i := range 6 {
 			attrs[fmt.Sprint("Another-attribute-", i)] = stringValue(strings.Repeat("v", 50))
@@ -45,7 +47,8 @@ func TestSQS17_TenAttributesThroughAWorker(t *testing.T) {
 		r.work(time.Minute)
 		r.wantRuns("k", 1)
 		dead := r.cloud.takeDead(t)
-		if len(dead.MessageAttributes) != 10 || !strings.Contains(*dead.MessageAttributes[adapter.AttributeAll].StringValue, deadletter.Exhausted) {
+		if len(dead.MessageAttributes) != 10 ||
+			!strings.Contains(*dead.MessageAttributes[adapter.AttributeAll].StringValue, deadletter.Exhausted) {
 			t.Errorf("got attributes %v, want ten and the reason", dead.MessageAttributes)
 		}
 		for _, name := range []string{"K", "T", "C", "O"} {
@@ -53,7 +56,9 @@ func TestSQS17_TenAttributesThroughAWorker(t *testing.T) {
 				t.Errorf("%s was taken in although another would do", name)
 			}
 		}
-		in := &sqs.SendMessageInput{QueueUrl: &r.cloud.queue, MessageBody: dead.Body, MessageAttributes: dead.MessageAttributes}
+		in := &sqs.SendMessageInput{
+			QueueUrl: &r.cloud.queue, MessageBody: dead.Body, MessageAttributes: dead.MessageAttributes,
+		}
 		if _, err := r.cloud.sqs.SendMessage(t.Context(), in); err != nil {
 			t.Fatal(err)
 		}
@@ -64,8 +69,8 @@ func TestSQS17_TenAttributesThroughAWorker(t *testing.T) {
 	})
 }
 
-// LIF-10: the queue answers a long poll with ten messages 200 ms after the stop. They are given back at once, whatever the visibility, so
-// that another worker has them within seconds, and no record is left behind.
+// LIF-10: the queue answers a long poll with ten messages 200 ms after the stop. They are given back at once, whatever
+// the visibility, so that another worker has them within seconds, and no record is left behind.
 func TestLIF10_PollThatIsAnsweredAfterTheStop(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cloud.access.Visibility = 10 * time.Minute

@@ -19,8 +19,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// LIF-01: a worker dies between claim and completion. Its record keeps others off for the lease, not for the window, and the
-// message is neither lost nor deleted meanwhile.
+// LIF-01: a worker dies between claim and completion. Its record keeps others off for the lease, not for the window,
+// and the message is neither lost nor deleted meanwhile.
 func TestLIF01_KilledWorker(t *testing.T) {
 	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.Reconcile} {
 		t.Run(mode.String(), func(t *testing.T) {
@@ -68,7 +68,9 @@ func TestKilledWorkerAfterALongRun(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				attributes := map[string]string{"VisibilityTimeout": c.visibility}
-				if _, err := r.cloud.sqs.SetQueueAttributes(t.Context(), &sqs.SetQueueAttributesInput{QueueUrl: &r.cloud.queue, Attributes: attributes}); err != nil {
+				_, err := r.cloud.sqs.SetQueueAttributes(t.Context(),
+					&sqs.SetQueueAttributesInput{QueueUrl: &r.cloud.queue, Attributes: attributes})
+				if err != nil {
 					t.Fatal(err)
 				}
 				r.cfg.OnAbandoned, r.cfg.Ledger.Lease = dedupe.Rerun, c.lease
@@ -112,7 +114,8 @@ func (r *rig) startPlugged() (*worker, *plug) {
 	return r.start(), p
 }
 
-// LIF-02: a plain error after a possible effect follows the mode and keeps the record; only "nothing happened" frees the claim.
+// LIF-02: a plain error after a possible effect follows the mode and keeps the record; only "nothing happened" frees
+// the claim.
 func TestLIF02_PlainErrorAndNotCommitted(t *testing.T) {
 	for _, c := range []struct {
 		mode  dedupe.Mode
@@ -151,7 +154,8 @@ func TestLIF02_PlainErrorAndNotCommitted(t *testing.T) {
 	}
 }
 
-// LIF-15 on the real queue: the stack is logged without the payload, and the heartbeat of the message that panics stops.
+// LIF-15 on the real queue: the stack is logged without the payload, and the heartbeat of the message that panics
+// stops.
 func TestLIF15_CloudPanic(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		var log page
@@ -256,7 +260,8 @@ func TestLIF18_StalledWorkerWakesAfterATakeover(t *testing.T) {
 	})
 }
 
-// Two operations that share a queue's fault of every kind, on the real adapter and store: three workers, each key effective once.
+// Two operations that share a queue's fault of every kind, on the real adapter and store: three workers, each key
+// effective once.
 func TestCloudRandomFaults(t *testing.T) {
 	for seed := range seedtest.Range(t, 4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -264,7 +269,8 @@ func TestCloudRandomFaults(t *testing.T) {
 				const keys = 30
 				w := &world{d: newDice(seed), effects: map[string]int{}}
 				r.handle = w.handle
-				r.cfg.Workers, r.cfg.Drain, r.cfg.Ledger.AttemptBound, r.cfg.Ledger.OutcomeTimeout = 4, 5*time.Second, 1000, longSettle
+				r.cfg.Workers, r.cfg.Drain, r.cfg.Ledger.AttemptBound, r.cfg.Ledger.OutcomeTimeout = 4,
+					5*time.Second, 1000, longSettle
 				for i := range keys * 3 {
 					r.cloud.keyed(fmt.Sprint("k", i%keys), `{"amount":1}`)
 				}
@@ -274,7 +280,9 @@ func TestCloudRandomFaults(t *testing.T) {
 				}
 				workers := []*worker{r.start(), r.start(), r.start()}
 				elapse(time.Second)
-				for _, op := range []string{"PutItem", "GetItem", "ReceiveMessage", "DeleteMessageBatch", "ChangeMessageVisibilityBatch"} {
+				for _, op := range []string{
+					"PutItem", "GetItem", "ReceiveMessage", "DeleteMessageBatch", "ChangeMessageVisibilityBatch",
+				} {
 					chance(awstest.FailBefore(op, 500, "InternalServerError"), 0.1)
 					chance(awstest.DropAnswer(op), 0.1)
 					chance(awstest.Throttle(op), 0.1)

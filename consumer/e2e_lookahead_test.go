@@ -59,7 +59,8 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 		r.cloud.keyed("reused", `{"amount":2}`)
 		elapse(3 * time.Hour)
 		w.stop()
-		if _, err := operator.Resolve(t.Context(), w.Ledger(), seen(t, w.Ledger(), keyOf("settled")), "ann", "paid", dedupe.StateCompleted, nil); err != nil {
+		if _, err := operator.Resolve(t.Context(), w.Ledger(), seen(t, w.Ledger(), keyOf("settled")),
+			"ann", "paid", dedupe.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
 		if n := len(r.cloud.letters()); n != len(want) {
@@ -123,13 +124,16 @@ func TestRedriveRefusesWhatIsTooOld(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		c := r.consumer()
 		m := &queue.Message{
-			Attributes: []queue.Attribute{{Name: queue.DefaultKeyAttribute, Value: []byte("k")}}, SentAt: time.Now(), DeadFor: deadletter.Exhausted,
+			Attributes: []queue.Attribute{{Name: queue.DefaultKeyAttribute, Value: []byte("k")}},
+			SentAt:     time.Now(), DeadFor: deadletter.Exhausted,
 		}
-		if d, err := operator.PreviewRedrive(t.Context(), c, m); err != nil || d.Fate != operator.FateRuns || !strings.Contains(d.Why, "another name") {
+		d, err := operator.PreviewRedrive(t.Context(), c, m)
+		if err != nil || d.Fate != operator.FateRuns || !strings.Contains(d.Why, "another name") {
 			t.Errorf("got %+v, %v, want it to run, and a word about the record that is not there", d, err)
 		}
 		elapse(c.Ledger().Rules().Window)
-		if d, err := operator.PreviewRedrive(t.Context(), c, m); err != nil || d.Fate != operator.FateStays || d.Reason != deadletter.OlderThanWindow {
+		if d, err := operator.PreviewRedrive(t.Context(), c, m); err != nil ||
+			d.Fate != operator.FateStays || d.Reason != deadletter.OlderThanWindow {
 			t.Errorf("got %+v, %v, want it refused for its age", d, err)
 		}
 	})

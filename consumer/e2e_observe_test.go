@@ -30,8 +30,8 @@ func (c *cloud) maxReceives(n int) {
 	}
 }
 
-// On a queue as teams have it, whose policy moves a message away after three receives, only what fails three times is moved, by the queue
-// itself. Then the usual mode is switched on, and knows what was completed.
+// On a queue as teams have it, whose policy moves a message away after three receives, only what fails three times is
+// moved, by the queue itself. Then the usual mode is switched on, and knows what was completed.
 func TestObserveOnlyInTheCloud(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cloud.maxReceives(3)
@@ -67,7 +67,8 @@ func TestObserveOnlyInTheCloud(t *testing.T) {
 			}
 		}
 		n := w.Counts()
-		if n.WouldHave.Withheld[deadletter.MissingKey] != 3 || n.WouldHave.Withheld[deadletter.KeyReuse] != 3 || n.Nacked != 6 {
+		if n.WouldHave.Withheld[deadletter.MissingKey] != 3 ||
+			n.WouldHave.Withheld[deadletter.KeyReuse] != 3 || n.Nacked != 6 {
 			t.Errorf("counts\n%s", n)
 		}
 		done := r.cloud.record(keyOf("k"))

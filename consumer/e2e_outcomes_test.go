@@ -31,24 +31,36 @@ func outcomes() map[string]outcome {
 	reset := &net.OpError{Op: "write", Net: "tcp", Err: os.NewSyscallError("write", syscall.ECONNRESET)}
 	noHost := &net.DNSError{Err: "no such host", Name: "bank.invalid", IsNotFound: true}
 	return map[string]outcome{
-		"deadline":                 {fmt.Errorf("charge: %w", context.DeadlineExceeded), true, dedupe.StateUnknown, 1},
-		"deadline-unpaid":          {fmt.Errorf("charge: %w", context.DeadlineExceeded), false, dedupe.StateUnknown, 1},
-		"reset":                    {fmt.Errorf("charge: %w", reset), true, dedupe.StateUnknown, 1},
-		"reset-joined":             {errors.Join(io.ErrUnexpectedEOF, reset), false, dedupe.StateUnknown, 1},
-		"status-504":               {errors.New("status 504"), true, dedupe.StateUnknown, 1},
-		"status-500":               {errors.New("status 500"), false, dedupe.StateUnknown, 1},
-		"refused-but-undeclared":   {dial(syscall.ECONNREFUSED), false, dedupe.StateUnknown, 1},
-		"refused":                  {fmt.Errorf("charge: %w", dedupe.NotCommitted(dial(syscall.ECONNREFUSED))), false, dedupe.StateCompleted, 2},
-		"refused-joined":           {errors.Join(io.EOF, dedupe.NotCommitted(dial(syscall.ECONNREFUSED))), false, dedupe.StateCompleted, 2},
-		"no-such-host":             {dedupe.NotCommitted(noHost), false, dedupe.StateCompleted, 2},
-		"permanent":                {fmt.Errorf("charge: %w", dedupe.Permanent(errPlain)), false, dedupe.StateFailed, 1},
-		"permanent-joined":         {errors.Join(errPlain, fmt.Errorf("charge: %w", dedupe.Permanent(errPlain))), false, dedupe.StateFailed, 1},
-		"unknown":                  {dedupe.Unknown(errPlain), true, dedupe.StateUnknown, 1},
-		"unknown-with-a-rejection": {fmt.Errorf("two: %w", errors.Join(dedupe.NotCommitted(errPlain), dedupe.Unknown(errPlain))), true, dedupe.StateUnknown, 1},
+		"deadline":               {fmt.Errorf("charge: %w", context.DeadlineExceeded), true, dedupe.StateUnknown, 1},
+		"deadline-unpaid":        {fmt.Errorf("charge: %w", context.DeadlineExceeded), false, dedupe.StateUnknown, 1},
+		"reset":                  {fmt.Errorf("charge: %w", reset), true, dedupe.StateUnknown, 1},
+		"reset-joined":           {errors.Join(io.ErrUnexpectedEOF, reset), false, dedupe.StateUnknown, 1},
+		"status-504":             {errors.New("status 504"), true, dedupe.StateUnknown, 1},
+		"status-500":             {errors.New("status 500"), false, dedupe.StateUnknown, 1},
+		"refused-but-undeclared": {dial(syscall.ECONNREFUSED), false, dedupe.StateUnknown, 1},
+		"refused": {
+			fmt.Errorf("charge: %w", dedupe.NotCommitted(dial(syscall.ECONNREFUSED))), false, dedupe.StateCompleted, 2,
+		},
+		"refused-joined": {
+			errors.Join(io.EOF, dedupe.NotCommitted(dial(syscall.ECONNREFUSED))), false, dedupe.StateCompleted, 2,
+		},
+		"no-such-host": {dedupe.NotCommitted(noHost), false, dedupe.StateCompleted, 2},
+		"permanent": {
+			fmt.Errorf("charge: %w", dedupe.Permanent(errPlain)), false, dedupe.StateFailed, 1,
+		},
+		"permanent-joined": {
+			errors.Join(errPlain, fmt.Errorf("charge: %w", dedupe.Permanent(errPlain))), false, dedupe.StateFailed, 1,
+		},
+		"unknown": {dedupe.Unknown(errPlain), true, dedupe.StateUnknown, 1},
+		"unknown-with-a-rejection": {
+			fmt.Errorf("two: %w", errors.Join(dedupe.NotCommitted(errPlain), dedupe.Unknown(errPlain))),
+			true, dedupe.StateUnknown, 1,
+		},
 	}
 }
 
-// LIF-05 on queue and table: what an error proves, and that what it does not prove is asked for; each payment that was to be is there once.
+// LIF-05 on queue and table: what an error proves, and that what it does not prove is asked for; each payment that was
+// to be is there once.
 func TestLIF05_WhatErrorsProveInTheCloud(t *testing.T) {
 	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
 		t.Run(mode.String(), func(t *testing.T) {
@@ -116,8 +128,8 @@ func TestLIF05_WhatErrorsProveInTheCloud(t *testing.T) {
 	}
 }
 
-// LIF-07 on queue and table: each is delivered three times. What failed for a moment runs again; what failed for good is replayed as failed,
-// for as long as failures are remembered.
+// LIF-07 on queue and table: each is delivered three times. What failed for a moment runs again; what failed for good
+// is replayed as failed, for as long as failures are remembered.
 func TestLIF07_TransientAndPermanentInTheCloud(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cfg.OnAbandoned, r.cfg.Ledger.FailedWindow = dedupe.RerunUnlessBegun, time.Hour

@@ -34,7 +34,12 @@ func TestPathCheckInTheCloud(t *testing.T) {
 		inCloud(t, func(t *testing.T, r *rig) {
 			r.cfg.Tenant, r.cfg.ObserveOnly = consumer.TenantAttribute("Tenant"), observe.Only(trial)
 			w := r.start()
-			for _, stripped := range [][]string{nil, {"Tenant"}, {queue.DefaultKeyAttribute}, {queue.DefaultKeyAttribute, "Tenant", queue.DefaultCreatedAtAttribute}} {
+			for _, stripped := range [][]string{
+				nil,
+				{"Tenant"},
+				{queue.DefaultKeyAttribute},
+				{queue.DefaultKeyAttribute, "Tenant", queue.DefaultCreatedAtAttribute},
+			} {
 				check := newCheck(t, pathcheck.Config{TenantAttribute: "Tenant"})
 				r.cloud.sendCheck(check, stripped...)
 				a, err := await(t, check, r.cloud.records())
@@ -67,8 +72,8 @@ func TestPathCheckInTheCloud(t *testing.T) {
 	}
 }
 
-// A topic without raw delivery wraps the message. A worker that opens envelopes answers; for one that does not the check is what any
-// message of that path is: a dead letter without a key, and the error says to look there.
+// A topic without raw delivery wraps the message. A worker that opens envelopes answers; for one that does not the
+// check is what any message of that path is: a dead letter without a key, and the error says to look there.
 func TestPathCheckInAnEnvelope(t *testing.T) {
 	for _, opens := range []bool{true, false} {
 		inCloud(t, func(t *testing.T, r *rig) {
@@ -77,7 +82,8 @@ func TestPathCheckInAnEnvelope(t *testing.T) {
 			}
 			check := newCheck(t, pathcheck.Config{})
 			key := string(check.Attributes()[0].Value)
-			wrapped := notification(t, key, string(check.Body())) // its time is not among the attributes of the notification
+			// Its time is not among the attributes of the notification.
+			wrapped := notification(t, key, string(check.Body()))
 			w := r.start()
 			r.cloud.send(wrapped, nil)
 			a, err := await(t, check, r.cloud.records())

@@ -51,7 +51,8 @@ func TestSQS02_RedeliveryWhileTheHandlerRuns(t *testing.T) {
 		one, two := r.start(), r.start()
 		elapse(45 * time.Second)
 		es := r.told(id)
-		if len(es) != 1 || es[0].Disposition != queue.Nacked || es[0].Outcome != dedupe.OutcomeBusy || es[0].Delay < time.Second {
+		if len(es) != 1 || es[0].Disposition != queue.Nacked ||
+			es[0].Outcome != dedupe.OutcomeBusy || es[0].Delay < time.Second {
 			t.Errorf("told %+v of the second delivery, want it busy and handed back", es)
 		}
 		elapse(10 * time.Minute)
@@ -62,8 +63,8 @@ func TestSQS02_RedeliveryWhileTheHandlerRuns(t *testing.T) {
 	})
 }
 
-// SQS-20: a record in progress of a worker that died: while its lease runs the message is put back; then it is run again, or its
-// outcome is unknown. It is never deleted while its operation is unfinished.
+// SQS-20: a record in progress of a worker that died: while its lease runs the message is put back; then it is run
+// again, or its outcome is unknown. It is never deleted while its operation is unfinished.
 func TestSQS20_PendingRecordOfADeadWorker(t *testing.T) {
 	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile} {
 		t.Run(mode.String(), func(t *testing.T) {
@@ -114,7 +115,8 @@ func die(t *testing.T, r *rig, id string) {
 // SQS-22: the delete fails for long: the outcome was recorded before it, so the redelivery is replayed.
 func TestSQS22_DeleteFails(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		remove := r.cloud.server.Inject(awstest.FailBefore("DeleteMessageBatch", http.StatusServiceUnavailable, "ServiceUnavailable"))
+		remove := r.cloud.server.Inject(awstest.FailBefore("DeleteMessageBatch",
+			http.StatusServiceUnavailable, "ServiceUnavailable"))
 		id := r.cloud.keyed("k", `{"amount":1}`)
 		w := r.start()
 		elapse(10 * time.Second)

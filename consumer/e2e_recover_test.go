@@ -33,7 +33,8 @@ func TestDDB01_LostAnswersOfAnOperationThatSends(t *testing.T) {
 	})
 }
 
-// LIF-01 with a reconciler: a worker that is killed in mid-handler leaves an outcome that is asked for, and the message is answered by it.
+// LIF-01 with a reconciler: a worker that is killed in mid-handler leaves an outcome that is asked for, and the message
+// is answered by it.
 func TestLIF01_KilledWorkerIsReconciled(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cfg.OnAbandoned = dedupe.Reconcile

@@ -14,8 +14,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// OPS-01, whole: dead letters of each kind are moved back inside the window when the fault is mended. What failed runs, what is completed is replayed,
-// what nobody knows is asked for and answered by that. Nothing vanishes, and nothing is paid twice.
+// OPS-01, whole: dead letters of each kind are moved back inside the window when the fault is mended. What failed runs,
+// what is completed is replayed, what nobody knows is asked for and answered by that. Nothing vanishes, and nothing is
+// paid twice.
 func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		b := newBank()
@@ -83,7 +84,10 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		for id, c := range map[string]struct {
 			runs     int
 			replayed bool
-		}{"exhausted": {4, false}, "settled": {4, true}, "declined": {2, false}, "paid": {1, true}, "unpaid": {2, false}} {
+		}{
+			"exhausted": {4, false}, "settled": {4, true},
+			"declined": {2, false}, "paid": {1, true}, "unpaid": {2, false},
+		} {
 			r.wantRuns(id, c.runs)
 			b.wantEffects(t, id, 1)
 			r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
@@ -115,7 +119,8 @@ func TestOPS01_RedriveOfWhatNobodyKnows(t *testing.T) {
 		r.cloud.redrive()
 		elapse(3 * time.Hour)
 		r.cloud.wantDead(deadletter.Pending, `{"amount":1}`)
-		if es := r.toldOf("k")[told:]; len(es) != 2 || es[0].Disposition != queue.Nacked || es[1].Disposition != queue.DeadLettered {
+		es := r.toldOf("k")[told:]
+		if len(es) != 2 || es[0].Disposition != queue.Nacked || es[1].Disposition != queue.DeadLettered {
 			t.Errorf("told %+v, want it to wait once", es)
 		}
 		if b.questions("k") == before {

@@ -42,8 +42,8 @@ func (r *rig) toldOf(key string) []consumer.Event {
 	return es
 }
 
-// LIF-12: twenty handlers that a shutdown cancels are no failures, with one attempt allowed, in each mode in which nothing says that
-// there was an effect: the next worker runs and completes all of them.
+// LIF-12: twenty handlers that a shutdown cancels are no failures, with one attempt allowed, in each mode in which
+// nothing says that there was an effect: the next worker runs and completes all of them.
 func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
 	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun} {
 		for name, answer := range map[string]func(context.Context) error{
@@ -79,11 +79,14 @@ func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
 					for i := range n {
 						rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), dedupe.StateReleased)
 						if rec.Attempt != 0 || rec.NeedsAttention != 0 {
-							t.Errorf("record %s at attempt %d, troubled %b: want the attempt given back and nobody alarmed", rec.Key.ID, rec.Attempt, rec.NeedsAttention)
+							t.Errorf(
+								"record %s at attempt %d, troubled %b: want the attempt given back and nobody alarmed",
+								rec.Key.ID, rec.Attempt, rec.NeedsAttention)
 						}
 					}
 					if len(r.cloud.letters()) != 0 || len(r.cloud.left()) != n {
-						t.Errorf("%d dead letters and %d messages after the stop, want none and %d", len(r.cloud.letters()), len(r.cloud.left()), n)
+						t.Errorf("%d dead letters and %d messages after the stop, want none and %d",
+							len(r.cloud.letters()), len(r.cloud.left()), n)
 					}
 					again.Store(true)
 					r.work(10 * time.Second)
@@ -118,8 +121,9 @@ func (r *rig) elsewhere(id string) (end func(error)) {
 	}
 }
 
-// LIF-20: nothing is kept in a worker of what it saw of a record. One that met an operation in progress, or of unknown outcome, goes
-// by what the table says at the next delivery; so it does after an operator's decision and after the window.
+// LIF-20: nothing is kept in a worker of what it saw of a record. One that met an operation in progress, or of unknown
+// outcome, goes by what the table says at the next delivery; so it does after an operator's decision and after the
+// window.
 func TestLIF20_NothingStaleIsServed(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cfg.OnAbandoned, r.cfg.Ledger.Window, r.cfg.AcceptShortWindow = dedupe.Reconcile, time.Hour, "a test"
@@ -160,14 +164,17 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 		end(errPlain)
 		r.cloud.wantState(key, dedupe.StateUnknown)
 		step("unknown", dedupe.OutcomePending, queue.Nacked, 1)
-		if _, err := operator.Resolve(t.Context(), w.Ledger(), seen(t, w.Ledger(), key), "ops", "asked the provider", dedupe.StateCompleted, nil); err != nil {
+		_, err := operator.Resolve(t.Context(), w.Ledger(), seen(t, w.Ledger(), key),
+			"ops", "asked the provider", dedupe.StateCompleted, nil)
+		if err != nil {
 			t.Fatal(err)
 		}
 		step("resolved", dedupe.OutcomeReplay, queue.Acked, 1)
 		elapse(2 * time.Minute)
 		r.cloud.wantEmpty()
 
-		// expires_at is obeyed when it is read, whatever was served before, and whether or not the table has deleted the record.
+		// expires_at is obeyed when it is read, whatever was served before, and whether or not the table has deleted
+		// the record.
 		rec := r.cloud.record(key)
 		elapse(time.Until(rec.ExpiresAt) - time.Minute)
 		step("a minute before it expires", dedupe.OutcomeReplay, queue.Acked, 1)
@@ -177,8 +184,8 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 	})
 }
 
-// OPS-01: what a redrive of dead letters comes to after the fault is mended. Nothing is swallowed as a duplicate of its own failed
-// attempt, and nothing vanishes.
+// OPS-01: what a redrive of dead letters comes to after the fault is mended. Nothing is swallowed as a duplicate of its
+// own failed attempt, and nothing vanishes.
 func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cfg.OnAbandoned, r.cfg.Ledger.AttemptBound = dedupe.RerunUnlessBegun, 3
@@ -210,7 +217,8 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 			es := r.toldOf(e)
 			reasons[es[len(es)-1].Reason]++
 		}
-		if reasons[deadletter.Exhausted] != 2 || reasons[deadletter.Failed] != 1 || reasons[deadletter.Pending] != 1 || len(r.cloud.letters()) != 4 {
+		if reasons[deadletter.Exhausted] != 2 || reasons[deadletter.Failed] != 1 ||
+			reasons[deadletter.Pending] != 1 || len(r.cloud.letters()) != 4 {
 			t.Fatalf("dead letters %v, want two exhausted, one failed, one pending", reasons)
 		}
 		r.wantRuns("exhausted", 3)
@@ -258,7 +266,9 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := operator.Resolve(t.Context(), l, seen(t, l, keyOf("unknown")), "ops", "charged, says the provider", dedupe.StateCompleted, nil); err != nil {
+		_, err := operator.Resolve(t.Context(), l, seen(t, l, keyOf("unknown")),
+			"ops", "charged, says the provider", dedupe.StateCompleted, nil)
+		if err != nil {
 			t.Fatal(err)
 		}
 		r.cloud.redrive()

@@ -67,7 +67,8 @@ func TestFPR13_KeyReusedForAnotherRequest(t *testing.T) {
 						elapse(time.Second)
 					}
 					after := r.cloud.record(keyOf("k"))
-					if after.Fingerprint != before.Fingerprint || after.State != before.State || after.Attempt != before.Attempt {
+					if after.Fingerprint != before.Fingerprint ||
+						after.State != before.State || after.Attempt != before.Attempt {
 						t.Errorf("the record was changed from %+v to %+v", before, after)
 					}
 					r.cloud.wantDead(deadletter.KeyReuse, other)
@@ -129,7 +130,8 @@ func TestFPR16_ExcludingEverythingIsRefused(t *testing.T) {
 	})
 }
 
-// FPR-19: a corrected message under the same key is refused loudly; forgetting the record, or a new key, lets it run once.
+// FPR-19: a corrected message under the same key is refused loudly; forgetting the record, or a new key, lets it run
+// once.
 func TestFPR19_CorrectedMessage(t *testing.T) {
 	bad, fixed := `{"amount":0}`, `{"amount":5}`
 	for _, state := range []dedupe.State{dedupe.StateCompleted, dedupe.StateFailed} {
@@ -162,7 +164,8 @@ func TestFPR19_CorrectedMessage(t *testing.T) {
 				w.stop()
 				r.wantRuns("k", 2)
 				r.wantRuns("k-2", 1)
-				if rec := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted); rec.Result == nil || string(rec.Result.Body) != `"paid 5"` {
+				rec := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+				if rec.Result == nil || string(rec.Result.Body) != `"paid 5"` {
 					t.Errorf("record %+v, want the corrected result", rec)
 				}
 			})
@@ -202,7 +205,8 @@ func TestKEY02_KEY04_MalformedKeys(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		blank := []string{" ", "\t", "\n", "\u00a0", "\u200b"}
 		bad := []string{
-			" abc", "abc ", "\u00a0abc", `"abc"`, "'abc'", "abc\nlevel=ERROR msg=forged", "abc#1", "abc:1", "abc/1", "../abc", "abc%00", "abc\U0001F600",
+			" abc", "abc ", "\u00a0abc", `"abc"`, "'abc'", "abc\nlevel=ERROR msg=forged",
+			"abc#1", "abc:1", "abc/1", "../abc", "abc%00", "abc\U0001F600",
 		}
 		for i, k := range append(append([]string{}, blank...), bad...) {
 			r.cloud.keyed(k, fmt.Sprintf(`{"amount":%d}`, i))
@@ -251,7 +255,8 @@ func TestKEY06_Tenants(t *testing.T) {
 				t.Errorf("the handler ran %d times for tenant %s, want once", results[tenant], tenant)
 			}
 			rec := r.cloud.record(dedupe.Key{Tenant: tenant, Operation: operation, ID: "1"})
-			if want := fmt.Sprintf("%q", fmt.Sprint("secret of ", tenant, amount)); rec.Result == nil || string(rec.Result.Body) != want {
+			want := fmt.Sprintf("%q", fmt.Sprint("secret of ", tenant, amount))
+			if rec.Result == nil || string(rec.Result.Body) != want {
 				t.Errorf("record of tenant %s has the result %+v, want %s", tenant, rec.Result, want)
 			}
 		}
@@ -262,7 +267,8 @@ func TestKEY06_Tenants(t *testing.T) {
 	})
 }
 
-// KEY-08: one event for two consumers, over two queues and one table: each runs it once, and one's failure does not touch the other.
+// KEY-08: one event for two consumers, over two queues and one table: each runs it once, and one's failure does not
+// touch the other.
 func TestKEY08_OneEventForTwoConsumers(t *testing.T) {
 	inCloud(t, func(t *testing.T, charge *rig) {
 		email := newRig(t)

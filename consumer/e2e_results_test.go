@@ -40,9 +40,11 @@ func (r *rig) returns(id string, body []byte) {
 	r.cloud.wantEmpty()
 }
 
-// DDB-15: the numbers of a result come back in another process spelled as the handler spelled them, wherever the result is kept.
+// DDB-15: the numbers of a result come back in another process spelled as the handler spelled them, wherever the result
+// is kept.
 func TestDDB15_NumbersOfAResultComeBackAsTheyWere(t *testing.T) {
-	const numbers = `{"at": 1556893286484340854, "id": 9007199254740993, "rate": 0.1, "far": 1e22, "sum": 100.00, "pad": "%s"}`
+	const numbers = `{"at": 1556893286484340854, "id": 9007199254740993, "rate": 0.1, "far": 1e22, "sum": 100.00, ` +
+		`"pad": "%s"}`
 	for name, pad := range map[string]int{"in the record": 0, "apart": 5000} {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
@@ -54,7 +56,8 @@ func TestDDB15_NumbersOfAResultComeBackAsTheyWere(t *testing.T) {
 					t.Fatal(err)
 				}
 				if (rec.Result.Apart != "") != (pad > 0) {
-					t.Fatalf("the result is apart: %v, want %v: this test is of nothing", rec.Result.Apart != "", pad > 0)
+					t.Fatalf("the result is apart: %v, want %v: this test is of nothing",
+						rec.Result.Apart != "", pad > 0)
 				}
 				if got, err := another.Result(t.Context(), rec); err != nil || string(got.Body) != want {
 					t.Errorf("got %.200q, %v, want %.200q", got.Body, err, want)
@@ -71,7 +74,8 @@ func noise(n int) []byte {
 	return b
 }
 
-// DDB-12: a result that no item of the table can hold costs the operation nothing but the result: it is completed, says so, and is not run again.
+// DDB-12: a result that no item of the table can hold costs the operation nothing but the result: it is completed, says
+// so, and is not run again.
 func TestDDB12_ResultThatNoItemHolds(t *testing.T) {
 	for name, c := range map[string]struct {
 		size, bound int
@@ -90,7 +94,8 @@ func TestDDB12_ResultThatNoItemHolds(t *testing.T) {
 				rec := r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
 				got, err := r.consumer().Ledger().Result(t.Context(), rec)
 				if err != nil || (got.Omitted == "") != c.kept || c.kept != (string(got.Body) == string(body)) {
-					t.Errorf("got %d bytes, left out for %q, %v; want them kept: %v", len(got.Body), got.Omitted, err, c.kept)
+					t.Errorf("got %d bytes, left out for %q, %v; want them kept: %v",
+						len(got.Body), got.Omitted, err, c.kept)
 				}
 			})
 		})

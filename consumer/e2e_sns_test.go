@@ -17,9 +17,13 @@ import (
 func notification(t *testing.T, key, body string) string {
 	t.Helper()
 	text, err := json.Marshal(map[string]any{
-		"Type": "Notification", "MessageId": "b2f1", "TopicArn": "arn:aws:sns:eu-west-1:000000000000:work", "Message": body,
-		"Timestamp": time.Now().UTC().Format("2006-01-02T15:04:05.000Z"), "SignatureVersion": "1", "Signature": "EXAMPLE",
-		"MessageAttributes": map[string]any{queue.DefaultKeyAttribute: map[string]string{"Type": "String", "Value": key}},
+		"Type": "Notification", "MessageId": "b2f1",
+		"TopicArn": "arn:aws:sns:eu-west-1:000000000000:work", "Message": body,
+		"Timestamp":        time.Now().UTC().Format("2006-01-02T15:04:05.000Z"),
+		"SignatureVersion": "1", "Signature": "EXAMPLE",
+		"MessageAttributes": map[string]any{
+			queue.DefaultKeyAttribute: map[string]string{"Type": "String", "Value": key},
+		},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -27,7 +31,8 @@ func notification(t *testing.T, key, body string) string {
 	return string(text)
 }
 
-// SQS-14: one publish as a notification and as a raw message: the second one is a duplicate of the first, whichever comes first.
+// SQS-14: one publish as a notification and as a raw message: the second one is a duplicate of the first, whichever
+// comes first.
 func TestSQS14_NotificationAndRawMessageAreOne(t *testing.T) {
 	const body = "{\"amount\": 1, \"note\": \"<\u00e9>\"}"
 	for name, rawFirst := range map[string]bool{"notification first": false, "raw first": true} {
@@ -52,7 +57,8 @@ func TestSQS14_NotificationAndRawMessageAreOne(t *testing.T) {
 				if e := r.first(first); e.Disposition != queue.Acked || !e.Ran {
 					t.Errorf("told %+v of the first, want it run", e)
 				}
-				if e := r.first(second); e.Disposition != queue.Acked || !e.Replayed || e.Outcome != dedupe.OutcomeReplay {
+				e := r.first(second)
+				if e.Disposition != queue.Acked || !e.Replayed || e.Outcome != dedupe.OutcomeReplay {
 					t.Errorf("told %+v of the second, want it replayed", e)
 				}
 				if got := r.cloud.record(keyOf("k")).Fingerprint; got != digest {
@@ -97,7 +103,8 @@ func TestSQS14_NotificationWithEnvelopesOff(t *testing.T) {
 				r.work(5 * time.Second)
 				r.wantNothingRan()
 				detail := r.cloud.wantDead(c.reason, body).Attributes[adapter.AttributeDetail]
-				if !strings.Contains(detail, "looks like an SNS envelope: set sqs.Config.Envelope to sqs.SNS, or switch raw message delivery") {
+				if !strings.Contains(detail,
+					"looks like an SNS envelope: set sqs.Config.Envelope to sqs.SNS, or switch raw message delivery") {
 					t.Errorf("got detail %q, want the hint", detail)
 				}
 			})

@@ -10,15 +10,20 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// LIF-22: a result that holds a URL valid for 15 minutes, in a window of 24 hours. Duplicates over queue and table after 5, 16 and 60 minutes are
-// all known as completed; whoever asks for the result is given it while it is true, and later what the hook makes, or is told that it is withheld.
+// LIF-22: a result that holds a URL valid for 15 minutes, in a window of 24 hours. Duplicates over queue and table
+// after 5, 16 and 60 minutes are all known as completed; whoever asks for the result is given it while it is true, and
+// later what the hook makes, or is told that it is withheld.
 func TestLIF22_AResultThatExpiresBeforeItsRecordInTheCloud(t *testing.T) {
 	for name, fresh := range map[string]bool{"refreshed": true, "withheld": false} {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				r.cfg.Ledger.Window, r.cfg.AcceptShortWindow = 24*time.Hour, "as in the report"
 				if fresh {
-					r.cfg.Ledger.Results = keeper(t, results.Config{Regenerate: func(context.Context, dedupe.Record) (dedupe.Result, error) { return dedupe.JSONResult("fresh"), nil }})
+					r.cfg.Ledger.Results = keeper(t, results.Config{
+						Regenerate: func(context.Context, dedupe.Record) (dedupe.Result, error) {
+							return dedupe.JSONResult("fresh"), nil
+						},
+					})
 				}
 				r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 					results.ValidUntil(op, time.Now().Add(15*time.Minute))

@@ -30,7 +30,8 @@ func wakings(t *testing.T) map[string]func(context.Context, *dedupe.Operation) (
 	}
 }
 
-// stalled is a run of A that is stopped after its mark and before its effect, until woken; the reconciler finds nothing, and B runs.
+// stalled is a run of A that is stopped after its mark and before its effect, until woken; the reconciler finds
+// nothing, and B runs.
 type stalled struct {
 	bank  *bank
 	woken chan struct{}
@@ -70,7 +71,8 @@ func (r *rig) wantLost(id string) {
 	}
 }
 
-// LIF-18 with a reconciler: A is cut off past its lease, the bank has nothing, B runs and completes; then A wakes and does its bookkeeping.
+// LIF-18 with a reconciler: A is cut off past its lease, the bank has nothing, B runs and completes; then A wakes and
+// does its bookkeeping.
 func TestLIF18_StalledWorkerWakesAfterAReconciliation(t *testing.T) {
 	for name, wakes := range wakings(t) {
 		for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
@@ -105,14 +107,16 @@ func TestLIF18_StalledWorkerWakesAfterAReconciliation(t *testing.T) {
 	}
 }
 
-// DDB-20 with a reconciler: the same worker, by name, has claimed the operation again when its first attempt wakes. All that this one says is
-// refused, since its token is another; the second attempt's lease and result stay as they are, and nobody asks about it.
+// DDB-20 with a reconciler: the same worker, by name, has claimed the operation again when its first attempt wakes. All
+// that this one says is refused, since its token is another; the second attempt's lease and result stay as they are,
+// and nobody asks about it.
 func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
 	for name, wakes := range wakings(t) {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				s := &stalled{newBank(), make(chan struct{}), wakes, 20 * time.Minute}
-				r.cfg.OnAbandoned, r.cfg.Reconciler, r.cfg.Reconcile = dedupe.RerunUnlessBegun, s.bank.voids(), reconciling()
+				r.cfg.OnAbandoned, r.cfg.Reconciler, r.cfg.Reconcile = dedupe.RerunUnlessBegun,
+					s.bank.voids(), reconciling()
 				r.cfg.Reconcile.Every, r.cfg.Reconcile.ScanEvery, r.cfg.Reconcile.Segments = time.Minute, time.Minute, 1
 				r.handle = s.handle(r)
 				id := r.cloud.keyed("k", `{"amount":1}`)
@@ -129,7 +133,8 @@ func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
 				close(s.woken)
 				elapse(2 * time.Minute)
 				after := r.cloud.wantState(keyOf("k"), dedupe.StateInProgress)
-				if after.Owner != before.Owner || after.Attempt != 2 || after.Fence != before.Fence || after.LockedUntil.Before(time.Now()) {
+				if after.Owner != before.Owner || after.Attempt != 2 ||
+					after.Fence != before.Fence || after.LockedUntil.Before(time.Now()) {
 					t.Errorf("record %+v, want the second attempt's with its lease running", after)
 				}
 				elapse(20 * time.Minute)

@@ -57,14 +57,16 @@ func TestDDB01_LostAnswerOfTheCompletion(t *testing.T) {
 	})
 }
 
-// DDB-04: an expired item that TTL has not deleted does not count: it is replaced in one write, by one of two contenders.
+// DDB-04: an expired item that TTL has not deleted does not count: it is replaced in one write, by one of two
+// contenders.
 func TestDDB04_ExpiredItemStillThere(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		day := 24 * time.Hour
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.work(time.Second)
 		elapse(15*day + time.Minute) // the window, its margins and the rounding up
-		if rec, err := r.consumer().Ledger().Load(t.Context(), keyOf("k")); err != nil || rec.State != dedupe.StateAbsent {
+		if rec, err := r.consumer().Ledger().Load(t.Context(), keyOf("k")); err != nil ||
+			rec.State != dedupe.StateAbsent {
 			t.Errorf("the lookup says %s, %v, want not found", rec.State, err)
 		}
 		if rec := r.cloud.record(keyOf("k")); rec.State != dedupe.StateCompleted {
@@ -101,16 +103,19 @@ func TestDDB04_ItemThatIsNotExpiredYet(t *testing.T) {
 	})
 }
 
-// DDB-05: another program has written an expiry in milliseconds, 50,000 years ahead. It is not believed: the message is kept, its event names the attribute,
-// and everything else goes on. Once the item is gone it runs.
+// DDB-05: another program has written an expiry in milliseconds, 50,000 years ahead. It is not believed: the message is
+// kept, its event names the attribute, and everything else goes on. Once the item is gone it runs.
 func TestDDB05_ForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cloud.keyed("bad", `{"amount":1}`)
 		r.work(time.Second)
 		table, id := aws.String(table), &types.AttributeValueMemberS{Value: keyOf("bad").StoreID()}
 		_, err := r.cloud.dynamo.UpdateItem(t.Context(), &dynamodb.UpdateItemInput{
-			TableName: table, Key: map[string]types.AttributeValue{"id": id}, UpdateExpression: aws.String("SET expires_at = :ms"),
-			ExpressionAttributeValues: map[string]types.AttributeValue{":ms": &types.AttributeValueMemberN{Value: "1796126400123"}},
+			TableName: table, Key: map[string]types.AttributeValue{"id": id},
+			UpdateExpression: aws.String("SET expires_at = :ms"),
+			ExpressionAttributeValues: map[string]types.AttributeValue{
+				":ms": &types.AttributeValueMemberN{Value: "1796126400123"},
+			},
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -123,13 +128,17 @@ func TestDDB05_ForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 			r.wantRuns(fmt.Sprint("k", i), 1)
 		}
 		r.wantRuns("bad", 1)
-		if e := r.first(again); e.Disposition != queue.Nacked || e.Err == nil || !strings.Contains(e.Err.Error(), "expires_at") {
+		e := r.first(again)
+		if e.Disposition != queue.Nacked || e.Err == nil || !strings.Contains(e.Err.Error(), "expires_at") {
 			t.Errorf("told %+v, want it handed back for expires_at", e)
 		}
 		if h := w.Health(); !h.Ready() || len(r.cloud.left()) != 1 {
 			t.Errorf("health %+v and %d messages left, want it ready and the one kept", h, len(r.cloud.left()))
 		}
-		if _, err := r.cloud.dynamo.DeleteItem(t.Context(), &dynamodb.DeleteItemInput{TableName: table, Key: map[string]types.AttributeValue{"id": id}}); err != nil {
+		_, err = r.cloud.dynamo.DeleteItem(t.Context(), &dynamodb.DeleteItemInput{
+			TableName: table, Key: map[string]types.AttributeValue{"id": id},
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		elapse(time.Hour)
@@ -139,7 +148,8 @@ func TestDDB05_ForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 	})
 }
 
-// DDB-19: each operation has a partition key of its own; three of ten claims are throttled beyond the SDK's own repeats.
+// DDB-19: each operation has a partition key of its own; three of ten claims are throttled beyond the SDK's own
+// repeats.
 func TestDDB19_ThrottledTable(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		const messages = 300
@@ -230,7 +240,8 @@ func TestDDB22_TableGoneMidRun(t *testing.T) {
 					}
 				}
 				if len(r.cloud.left()) != 12 || len(r.cloud.letters()) != 0 {
-					t.Errorf("%d messages left and %d dead letters, want all kept", len(r.cloud.left()), len(r.cloud.letters()))
+					t.Errorf("%d messages left and %d dead letters, want all kept",
+						len(r.cloud.left()), len(r.cloud.letters()))
 				}
 				mend()
 				elapse(5 * time.Minute)

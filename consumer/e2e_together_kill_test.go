@@ -25,8 +25,10 @@ func (c *cloud) makeEntries() {
 	c.t.Helper()
 	_, err := c.dynamo.CreateTable(c.t.Context(), &dynamodb.CreateTableInput{
 		TableName: aws.String(entries), BillingMode: ddb.BillingModePayPerRequest,
-		KeySchema:            []ddb.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: ddb.KeyTypeHash}},
-		AttributeDefinitions: []ddb.AttributeDefinition{{AttributeName: aws.String("id"), AttributeType: ddb.ScalarAttributeTypeS}},
+		KeySchema: []ddb.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: ddb.KeyTypeHash}},
+		AttributeDefinitions: []ddb.AttributeDefinition{
+			{AttributeName: aws.String("id"), AttributeType: ddb.ScalarAttributeTypeS},
+		},
 	})
 	if err != nil {
 		c.t.Fatal(err)
@@ -47,7 +49,9 @@ func book(op *dedupe.Operation) error {
 
 func (c *cloud) wantBalance(want string) {
 	c.t.Helper()
-	out, err := c.dynamo.GetItem(c.t.Context(), &dynamodb.GetItemInput{TableName: aws.String(entries), Key: entryKey(), ConsistentRead: aws.Bool(true)})
+	out, err := c.dynamo.GetItem(c.t.Context(), &dynamodb.GetItemInput{
+		TableName: aws.String(entries), Key: entryKey(), ConsistentRead: aws.Bool(true),
+	})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -60,8 +64,8 @@ func (c *cloud) wantBalance(want string) {
 	}
 }
 
-// deathbed is the connection of a worker that dies when it sends its first transaction: nothing comes back from then on. What becomes of
-// the transaction is the network's choice.
+// deathbed is the connection of a worker that dies when it sends its first transaction: nothing comes back from then
+// on. What becomes of the transaction is the network's choice.
 type deathbed struct {
 	plug
 	lands  bool          // the transaction arrives
@@ -116,8 +120,8 @@ func (r *rig) startDying(d *deathbed) *worker {
 	return r.start()
 }
 
-// S15: a worker is killed between the handler's return and its completion. Whether the transaction is lost, has landed unseen, or lands while
-// another worker has the operation or has completed it: the entry is there once.
+// S15: a worker is killed between the handler's return and its completion. Whether the transaction is lost, has landed
+// unseen, or lands while another worker has the operation or has completed it: the entry is there once.
 func TestTogetherOfAKilledWorker(t *testing.T) {
 	for name, c := range map[string]struct {
 		lands bool

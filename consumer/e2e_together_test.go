@@ -9,13 +9,16 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// S15, DDB-01: the handler's only effect is a write in the completion's transaction. However often answers are lost it counts once.
+// S15, DDB-01: the handler's only effect is a write in the completion's transaction. However often answers are lost it
+// counts once.
 func TestDDB01_TogetherWhoseAnswersAreLost(t *testing.T) {
 	for _, lost := range []int{0, 1, 4, 10} {
 		inCloud(t, func(t *testing.T, r *rig) {
 			r.cfg.Ledger.Transactional = true
 			r.cloud.makeEntries()
-			r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) { return "booked", book(op) }
+			r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+				return "booked", book(op)
+			}
 			drop := awstest.DropAnswer("TransactWriteItems")
 			drop.Times = lost
 			if lost > 0 {

@@ -55,7 +55,9 @@ func onBoth(t *testing.T, f func(t *testing.T, b *both)) {
 // start starts both services.
 func (b *both) start(h consumer.Handler) (stop func()) {
 	b.t.Helper()
-	topic, err := kafka.Open(b.t.Context(), kafka.Config{Brokers: b.brokers, Group: "g", Topics: []string{"work"}, DeadLetter: "dead", Options: b.options})
+	topic, err := kafka.Open(b.t.Context(), kafka.Config{
+		Brokers: b.brokers, Group: "g", Topics: []string{"work"}, DeadLetter: "dead", Options: b.options,
+	})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -117,7 +119,8 @@ func (b *both) toQueue(body string, keys ...string) {
 	}
 }
 
-// An operation that is asked for over SQS and over Kafka takes effect once, whichever comes first; the other is answered from the record.
+// An operation that is asked for over SQS and over Kafka takes effect once, whichever comes first; the other is
+// answered from the record.
 func TestOneOperationOverTwoTransportsRunsOnce(t *testing.T) {
 	onBoth(t, func(t *testing.T, b *both) {
 		const each = 100
@@ -157,8 +160,10 @@ func (b *both) wantFirst(transport string, keys ...string) {
 	b.t.Helper()
 	for _, key := range keys {
 		all := slices.Sorted(slices.Values(slices.Concat(b.ran[key], b.replayed[key])))
-		if len(b.ran[key]) != 1 || !slices.Equal(all, []string{overKafka, overSQS}) || transport != "" && b.ran[key][0] != transport {
-			b.t.Errorf("%s ran over %q and was replayed over %q, want one of each; first %q", key, b.ran[key], b.replayed[key], transport)
+		if len(b.ran[key]) != 1 || !slices.Equal(all, []string{overKafka, overSQS}) ||
+			transport != "" && b.ran[key][0] != transport {
+			b.t.Errorf("%s ran over %q and was replayed over %q, want one of each; first %q",
+				key, b.ran[key], b.replayed[key], transport)
 		}
 		b.wantState(keyOf(key), dedupe.StateCompleted)
 	}
@@ -180,9 +185,11 @@ func TestOneRequestHasOneFingerprintOverTwoTransports(t *testing.T) {
 				b.toTopic(body, "two")
 				elapse(time.Minute)
 				stop()
-				one, two := b.wantState(keyOf("one"), dedupe.StateCompleted), b.wantState(keyOf("two"), dedupe.StateCompleted)
+				one, two := b.wantState(keyOf("one"), dedupe.StateCompleted),
+					b.wantState(keyOf("two"), dedupe.StateCompleted)
 				if one.Fingerprint == "" || one.Fingerprint != two.Fingerprint {
-					t.Errorf("got the fingerprint %q over SQS and %q over Kafka, want the same", one.Fingerprint, two.Fingerprint)
+					t.Errorf("got the fingerprint %q over SQS and %q over Kafka, want the same",
+						one.Fingerprint, two.Fingerprint)
 				}
 			})
 		})

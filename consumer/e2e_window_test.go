@@ -18,15 +18,20 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// OPS-07: outcomes are remembered for 15 minutes, but a message can come back for 4 days, and from the dead-letter queue for 14: the worker
-// does not start, and says why.
+// OPS-07: outcomes are remembered for 15 minutes, but a message can come back for 4 days, and from the dead-letter
+// queue for 14: the worker does not start, and says why.
 func TestOPS07_ShortWindowIsRefused(t *testing.T) {
 	for name, c := range map[string]struct {
 		dead string // retention of the dead-letter queue in seconds
 		want []string
 	}{
-		"dead-letter queue keeps longer": {"1209600", []string{"window of 15m0s", "longest redelivery of 14 days", "margin of 5s", "= 14 days and 10s"}},
-		"queue keeps longer":             {"60", []string{"window of 15m0s", "longest redelivery of 4 days", "= 4 days and 10s"}},
+		"dead-letter queue keeps longer": {
+			"1209600",
+			[]string{"window of 15m0s", "longest redelivery of 14 days", "margin of 5s", "= 14 days and 10s"},
+		},
+		"queue keeps longer": {
+			"60", []string{"window of 15m0s", "longest redelivery of 4 days", "= 4 days and 10s"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
@@ -37,7 +42,8 @@ func TestOPS07_ShortWindowIsRefused(t *testing.T) {
 				if !errors.Is(err, queue.ErrSetup) {
 					t.Errorf("got %v, want a set-up error", err)
 				}
-				for _, want := range append(c.want, "raise Ledger.Window", "shorten the queue's retention", "AcceptShortWindow") {
+				for _, want := range append(c.want, "raise Ledger.Window",
+					"shorten the queue's retention", "AcceptShortWindow") {
 					if err == nil || !strings.Contains(err.Error(), want) {
 						t.Errorf("got %v, want it to say %q", err, want)
 					}
@@ -67,8 +73,8 @@ func (r *rig) shortWindow() *page {
 	return log
 }
 
-// OPS-07 with the override: the reason is logged, and the copy that comes at 20 minutes is told and dead-lettered as too old, by its
-// time of sending, not run again.
+// OPS-07 with the override: the reason is logged, and the copy that comes at 20 minutes is told and dead-lettered as
+// too old, by its time of sending, not run again.
 func TestOPS07_LateCopyWithTheOverride(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		log := r.shortWindow()
@@ -81,7 +87,9 @@ func TestOPS07_LateCopyWithTheOverride(t *testing.T) {
 		elapse(15 * time.Minute)
 		w.stop()
 		r.wantRuns("k", 1)
-		if e := r.first(late); e.Reason != deadletter.OlderThanWindow || e.Disposition != queue.DeadLettered || !errors.Is(e.Err, dedupe.ErrOlderThanWindow) {
+		e := r.first(late)
+		if e.Reason != deadletter.OlderThanWindow || e.Disposition != queue.DeadLettered ||
+			!errors.Is(e.Err, dedupe.ErrOlderThanWindow) {
 			t.Errorf("told %+v of the late copy, want it too old", e)
 		}
 		detail := r.cloud.wantDead(deadletter.OlderThanWindow, `{"amount":1}`).Attributes[adapter.AttributeDetail]
@@ -90,7 +98,9 @@ func TestOPS07_LateCopyWithTheOverride(t *testing.T) {
 				t.Errorf("got detail %q, want %q in it", detail, want)
 			}
 		}
-		if got := log.String(); !strings.Contains(got, `reason="copies are harmless here"`) || !strings.Contains(got, "longest_redelivery=\"14 days\"") {
+		got := log.String()
+		if !strings.Contains(got, `reason="copies are harmless here"`) ||
+			!strings.Contains(got, "longest_redelivery=\"14 days\"") {
 			t.Errorf("the override is not logged with its reason: %s", got)
 		}
 	})
@@ -100,7 +110,9 @@ func TestOPS07_LateCopyWithTheOverride(t *testing.T) {
 func (c *cloud) hide(t *testing.T, id string, d time.Duration) {
 	t.Helper()
 	for {
-		out, err := c.sqs.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{QueueUrl: &c.queue, MaxNumberOfMessages: 10, VisibilityTimeout: 1})
+		out, err := c.sqs.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{
+			QueueUrl: &c.queue, MaxNumberOfMessages: 10, VisibilityTimeout: 1,
+		})
 		if err != nil || len(out.Messages) == 0 {
 			t.Fatalf("message %s does not come: %v", id, err)
 		}
@@ -109,7 +121,9 @@ func (c *cloud) hide(t *testing.T, id string, d time.Duration) {
 			if *m.MessageId == id {
 				timeout = int32(d / time.Second)
 			}
-			in := &sqs.ChangeMessageVisibilityInput{QueueUrl: &c.queue, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: timeout}
+			in := &sqs.ChangeMessageVisibilityInput{
+				QueueUrl: &c.queue, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: timeout,
+			}
 			if _, err := c.sqs.ChangeMessageVisibility(t.Context(), in); err != nil {
 				t.Fatal(err)
 			}
@@ -120,8 +134,8 @@ func (c *cloud) hide(t *testing.T, id string, d time.Duration) {
 	}
 }
 
-// OPS-07: the window begins with the completion, not with the claim: a copy sent while the handler ran is still known 20 minutes after
-// the claim.
+// OPS-07: the window begins with the completion, not with the claim: a copy sent while the handler ran is still known
+// 20 minutes after the claim.
 func TestOPS07_ExpiryCountsFromTheCompletion(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.shortWindow()
@@ -132,8 +146,10 @@ func TestOPS07_ExpiryCountsFromTheCompletion(t *testing.T) {
 		r.cloud.keyed("k", `{"amount":1}`)
 		w := r.start()
 		elapse(20 * time.Minute)
-		if rec := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted); rec.ExpiresAt.Before(began.Add(25 * time.Minute)) {
-			t.Errorf("the record expires %v after the claim, want 15 minutes after its completion at 10", rec.ExpiresAt.Sub(began))
+		rec := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+		if rec.ExpiresAt.Before(began.Add(25 * time.Minute)) {
+			t.Errorf("the record expires %v after the claim, want 15 minutes after its completion at 10",
+				rec.ExpiresAt.Sub(began))
 		}
 		copied := r.cloud.keyed("k", `{"amount":1}`)
 		elapse(time.Minute)
@@ -216,7 +232,8 @@ func (r *rig) wantTooOld(w *worker, want bool) {
 // takeDead takes the only dead letter away.
 func (c *cloud) takeDead(t *testing.T) types.Message {
 	t.Helper()
-	out, err := c.sqs.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{QueueUrl: &c.dead, MessageAttributeNames: []string{"All"}})
+	out, err := c.sqs.ReceiveMessage(t.Context(),
+		&sqs.ReceiveMessageInput{QueueUrl: &c.dead, MessageAttributeNames: []string{"All"}})
 	if err != nil || len(out.Messages) != 1 {
 		t.Fatalf("got %+v, %v, want one dead letter", out, err)
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// LIF-07: a failure is replayed for as long as failures are remembered and not longer; what may be retried was never stored as one.
+// LIF-07: a failure is replayed for as long as failures are remembered and not longer; what may be retried was never
+// stored as one.
 func TestLIF07_FailuresAreForgottenSooner(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.Ledger.FailedWindow = time.Hour

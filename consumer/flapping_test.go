@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A store that reads and refuses to write is one fault from its beginning to its end, although each probe succeeds: said once, ended
-// once, and the worker is not ready in between.
+// A store that reads and refuses to write is one fault from its beginning to its end, although each probe succeeds:
+// said once, ended once, and the worker is not ready in between.
 func TestWritesAloneFailingIsOneFault(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var log page
@@ -41,7 +41,8 @@ func TestWritesAloneFailingIsOneFault(t *testing.T) {
 		w.stop()
 		r.wantEmpty()
 		for _, text := range []string{"the store cannot be reached", "the store answers again"} {
-			// Once for the outage as it is met first, before it is known that the probe proves nothing, and once for the rest.
+			// Once for the outage as it is met first, before it is known that the probe proves nothing, and once for
+			// the rest.
 			if n := strings.Count(log.String(), text); n < 1 || n > 2 {
 				t.Errorf("%q is said %d times, want once or twice", text, n)
 			}

@@ -35,7 +35,9 @@ func (l *late) Receive(ctx context.Context, limit int) ([]*queue.Message, error)
 }
 
 // failsOnce gives a handler whose first run of a key takes so long, and fails with a retry after a while.
-func (r *rig) failsOnce(id string, takes, again time.Duration) func(context.Context, *dedupe.Operation, order) (string, error) {
+func (r *rig) failsOnce(
+	id string, takes, again time.Duration,
+) func(context.Context, *dedupe.Operation, order) (string, error) {
 	return func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 		if op.Key().ID == id && r.ran(id) == 1 {
 			elapse(takes)
@@ -45,8 +47,8 @@ func (r *rig) failsOnce(id string, takes, again time.Duration) func(context.Cont
 	}
 }
 
-// A source that hands out what is behind a held head: the head fails while that answer is on its way. It must not run before the head,
-// although nothing of its group is held any more when it arrives.
+// A source that hands out what is behind a held head: the head fails while that answer is on its way. It must not run
+// before the head, although nothing of its group is held any more when it arrives.
 func TestWhatWasGivenOutBehindAHeldHeadDoesNotOvertakeIt(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.eager = true
@@ -97,8 +99,8 @@ func TestNothingOvertakesWhatCameTooEarly(t *testing.T) {
 	})
 }
 
-// A worker may wait for an answer for hours. What comes then is not taken for given out before the head went back: each worker that once had the
-// head would hand it back, and the queue's count of receives is short.
+// A worker may wait for an answer for hours. What comes then is not taken for given out before the head went back: each
+// worker that once had the head would hand it back, and the queue's count of receives is short.
 func TestAHeadThatWasDoneElsewhereCostsNoReceives(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -124,8 +126,8 @@ func TestAHeadThatWasDoneElsewhereCostsNoReceives(t *testing.T) {
 	})
 }
 
-// A head whose visibility ends while it runs comes to its own worker once more, behind itself, and what is behind it too. It is still ahead of them
-// when all of them have gone back and come again.
+// A head whose visibility ends while it runs comes to its own worker once more, behind itself, and what is behind it
+// too. It is still ahead of them when all of them have gone back and come again.
 func TestAHeadThatComesBehindItselfStaysAhead(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.faults.extend = func(m *queue.Message) error {
@@ -300,7 +302,8 @@ func TestBlockedGroups(t *testing.T) {
 	})
 }
 
-// What another worker has done meanwhile is not told to this one: it forgets, at the latest when it sees a later message of the group.
+// What another worker has done meanwhile is not told to this one: it forgets, at the latest when it sees a later
+// message of the group.
 func TestBlockedGroupsAreForgotten(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var f failures
@@ -403,7 +406,8 @@ func TestBlockedGroupsAreBounded(t *testing.T) {
 		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 			return "", dedupe.RetryAfter(errPlain, time.Hour)
 		}
-		c, err := consumer.New(operation, &manyGroups{n: 10_200}, memory.New(), consumer.JSON(r.run), consumer.Config{OnAbandoned: dedupe.Rerun})
+		c, err := consumer.New(operation, &manyGroups{n: 10_200}, memory.New(),
+			consumer.JSON(r.run), consumer.Config{OnAbandoned: dedupe.Rerun})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -437,7 +441,9 @@ func TestPendingSkipIsForGroupsOnly(t *testing.T) {
 		if !strings.Contains(d.Detail, "resolve the record") || d.KeyHash == "" || d.Attempts != 1 {
 			t.Errorf("dead letter %+v, want what to do, the key and the attempts", d.Disposal)
 		}
-		if rec := r.store.record(keyOf("bad-head")); rec.State != dedupe.StateUnknown || rec.NeedsAttention&dedupe.AttentionUnknown == 0 || rec.AttentionAt.IsZero() {
+		rec := r.store.record(keyOf("bad-head"))
+		if rec.State != dedupe.StateUnknown ||
+			rec.NeedsAttention&dedupe.AttentionUnknown == 0 || rec.AttentionAt.IsZero() {
 			t.Errorf("record %+v, want it unknown and listed", rec)
 		}
 		r.wantRuns("next", 1)
@@ -453,7 +459,9 @@ func TestPendingGroupsNames(t *testing.T) {
 			t.Errorf("got %q, want %q", p.String(), want)
 		}
 	}
-	_, err := consumer.New(operation, newQueue(time.Minute), memory.New(), consumer.Raw(nil), consumer.Config{OnAbandoned: dedupe.Rerun, Advanced: consumer.Advanced{PendingGroups: 7}})
+	_, err := consumer.New(operation, newQueue(time.Minute), memory.New(), consumer.Raw(nil), consumer.Config{
+		OnAbandoned: dedupe.Rerun, Advanced: consumer.Advanced{PendingGroups: 7},
+	})
 	if err == nil || !strings.Contains(err.Error(), "PendingBlock or PendingSkip") {
 		t.Errorf("got %v, want the choices named", err)
 	}

@@ -289,7 +289,8 @@ func TestNackWaitsForAnExtensionUnderWay(t *testing.T) {
 		r.work(time.Minute)
 		e := r.queue.entry("m-k")
 		if len(e.receives) != 2 || e.receives[1].Sub(e.receives[0]) > 18*time.Second {
-			t.Errorf("received at %v, want the second five seconds after the nack: no extension may follow it", e.receives)
+			t.Errorf("received at %v, want the second five seconds after the nack: no extension may follow it",
+				e.receives)
 		}
 	})
 }
@@ -307,7 +308,9 @@ func TestHoldThatIsOver(t *testing.T) {
 		elapse(time.Millisecond)
 		r.queue.send(message("waits", `{"amount":1}`))
 		elapse(20 * time.Second) // the keepers' first calls were after ten
-		if e := r.first("m-waits"); e.Disposition != queue.Abandoned || e.Ran || !errors.Is(e.Err, queue.ErrNotHeld) || !errors.Is(e.Err, queue.ErrHandedOver) {
+		e := r.first("m-waits")
+		if e.Disposition != queue.Abandoned || e.Ran ||
+			!errors.Is(e.Err, queue.ErrNotHeld) || !errors.Is(e.Err, queue.ErrHandedOver) {
 			t.Errorf("told %+v, want it left, and why", e)
 		}
 		elapse(6 * time.Second)

@@ -21,9 +21,13 @@ func TestHintOfAMissingKeyOrTenant(t *testing.T) {
 		reason     string
 		told       bool
 	}{
-		"no key":        {nil, nil, deadletter.MissingKey, true},
-		"no tenant":     {[]queue.Attribute{attr(queue.DefaultKeyAttribute, "k")}, tenant("Tenant"), deadletter.MissingTenant, true},
-		"malformed key": {[]queue.Attribute{attr(queue.DefaultKeyAttribute, " k")}, nil, deadletter.MalformedKey, false},
+		"no key": {nil, nil, deadletter.MissingKey, true},
+		"no tenant": {
+			[]queue.Attribute{attr(queue.DefaultKeyAttribute, "k")}, tenant("Tenant"), deadletter.MissingTenant, true,
+		},
+		"malformed key": {
+			[]queue.Attribute{attr(queue.DefaultKeyAttribute, " k")}, nil, deadletter.MalformedKey, false,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -43,7 +47,9 @@ func TestHintOfAMissingKeyOrTenant(t *testing.T) {
 
 // A message that its source could not read is refused for that, whatever seems to be there or missing.
 func TestFaultOfAMessageIsARefusal(t *testing.T) {
-	for name, attributes := range map[string][]queue.Attribute{"with a key": {attr(queue.DefaultKeyAttribute, "k")}, "without": nil} {
+	for name, attributes := range map[string][]queue.Attribute{
+		"with a key": {attr(queue.DefaultKeyAttribute, "k")}, "without": nil,
+	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				fault := errors.New("two bodies in one")

@@ -10,7 +10,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// departing tells a second after each delivery that another worker will have it, and says how long a pending message may wait.
+// departing tells a second after each delivery that another worker will have it, and says how long a pending message
+// may wait.
 type departing struct{ *fakeQueue }
 
 func (s departing) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
@@ -58,7 +59,9 @@ func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
 func TestSourceBoundsPending(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.OnAbandoned = dedupe.Reconcile
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", context.DeadlineExceeded }
+		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			return "", context.DeadlineExceeded
+		}
 		r.src = departing{r.queue}
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(time.Hour)

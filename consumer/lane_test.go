@@ -26,7 +26,9 @@ func grouped(group string, ids ...string) []queue.Message {
 
 // of gives what of a list begins with a prefix.
 func of(all []string, prefix string) []string {
-	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return len(s) < len(prefix) || s[:len(prefix)] != prefix })
+	return slices.DeleteFunc(slices.Clone(all), func(s string) bool {
+		return len(s) < len(prefix) || s[:len(prefix)] != prefix
+	})
 }
 
 // SQS-21: what is behind a failed message of its group goes back and runs after it; other groups go on.
@@ -51,7 +53,8 @@ func TestSQS21_GroupKeepsItsOrderOverAFailure(t *testing.T) {
 			t.Errorf("the group ran %q, want the head again first, then the rest in order", got)
 		}
 		r.wantEmpty()
-		if got := of(r.queue.journal.all(), "nack"); !slices.Equal(got, []string{"nack m-g1a", "nack m-g1b", "nack m-g1c"}) {
+		got := of(r.queue.journal.all(), "nack")
+		if !slices.Equal(got, []string{"nack m-g1a", "nack m-g1b", "nack m-g1c"}) {
 			t.Errorf("handed back %q, want all in order, head first", got)
 		}
 		if d := r.queue.entry("m-g1a").delays[0]; !slices.Equal(r.queue.entry("m-g1b").delays, []time.Duration{d}) {
@@ -60,7 +63,8 @@ func TestSQS21_GroupKeepsItsOrderOverAFailure(t *testing.T) {
 	})
 }
 
-// A head that fails before the next of its batch was looked at must not be overtaken. In a batch of thousands it surely does.
+// A head that fails before the next of its batch was looked at must not be overtaken. In a batch of thousands it surely
+// does.
 func TestNothingOvertakesAHeadThatFailsAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.src = &careless{fakeQueue: r.queue, more: 10_000}
@@ -255,7 +259,8 @@ func TestCopyBehindALongHeadIsHandedBack(t *testing.T) {
 			t.Errorf("%d handed back after 9s, want it to wait", n)
 		}
 		elapse(2 * time.Second)
-		if got := r.first("early"); got.Disposition != queue.Nacked || got.Outcome != dedupe.OutcomeBusy || got.Delay < 10*time.Second {
+		got := r.first("early")
+		if got.Disposition != queue.Nacked || got.Outcome != dedupe.OutcomeBusy || got.Delay < 10*time.Second {
 			t.Errorf("told %+v, want it busy and handed back for as long as the head has run", got)
 		}
 		elapse(10 * time.Minute)
@@ -291,13 +296,15 @@ func TestGroupBehindALongHeadGoesBackInOrderAndRunsInOrder(t *testing.T) {
 			t.Errorf("ran %q, want the order kept", got)
 		}
 		r.wantEmpty()
-		if got := of(r.queue.journal.all(), "nack"); !slices.Equal(got[:3], []string{"nack m-b", "nack m-c", "nack m-d"}) {
+		got := of(r.queue.journal.all(), "nack")
+		if !slices.Equal(got[:3], []string{"nack m-b", "nack m-c", "nack m-d"}) {
 			t.Errorf("handed back %q, want them in order", got)
 		}
 	})
 }
 
-// Nothing joins after the first head here: what waits behind a later one that takes long goes back all the same, and in time.
+// Nothing joins after the first head here: what waits behind a later one that takes long goes back all the same, and in
+// time.
 func TestWhatIsLeftBehindALongSecondHeadIsHandedBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -335,7 +342,8 @@ func TestCopiesInDifferentGroups(t *testing.T) {
 		calls := r.store.callsFor("k")
 		r.queue.send(m2)
 		elapse(time.Millisecond)
-		if e := r.first("two"); e.Disposition != queue.Nacked || e.Outcome != dedupe.OutcomeBusy || e.Delay < time.Second {
+		e := r.first("two")
+		if e.Disposition != queue.Nacked || e.Outcome != dedupe.OutcomeBusy || e.Delay < time.Second {
 			t.Errorf("told %+v, want it busy", e)
 		}
 		if got := r.store.callsFor("k"); got != calls {

@@ -15,7 +15,8 @@ import (
 
 // What takes long must not change what becomes of a message.
 
-// A copy is young enough when it is received, waits for a free handler, and comes to its claim after the record of its first run has expired.
+// A copy is young enough when it is received, waits for a free handler, and comes to its claim after the record of its
+// first run has expired.
 func TestAgeIsJudgedAgainAfterAWait(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		const window = 7 * 24 * time.Hour
@@ -78,7 +79,9 @@ func TestMessageGoesBackAfterADeadLetterThatHung(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.visibility = time.Hour
 		r.src = deaf{r.queue}
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", dedupe.Permanent(errPlain) }
+		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			return "", dedupe.Permanent(errPlain)
+		}
 		r.queue.send(message("a", `{"amount":1}`))
 		r.work(time.Minute)
 		if len(r.queue.entry("m-a").delays) == 0 {
@@ -98,14 +101,19 @@ func openInPlace(m *queue.Message) (string, error) {
 	return string(m.Body), nil
 }
 
-// It decodes anew after an outage of the store. The fingerprint is taken after it where claims are only observed, and of a duplicate that older rules knew.
+// It decodes anew after an outage of the store. The fingerprint is taken after it where claims are only observed, and
+// of a duplicate that older rules knew.
 func TestDecoderMayWorkInPlace(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		rules := fingerprint.Config{Format: fingerprint.Raw}
 		work := func(id, trial string, during func()) {
-			c, err := consumer.New(operation, r.queue, r.store, consumer.Decode(openInPlace, func(ctx context.Context, op *dedupe.Operation, _ string) (string, error) {
-				return r.run(ctx, op, order{})
-			}), consumer.Config{OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Fingerprint: rules}, Advanced: consumer.Advanced{ObserveOnly: observe.Only(trial)}})
+			c, err := consumer.New(operation, r.queue, r.store,
+				consumer.Decode(openInPlace, func(ctx context.Context, op *dedupe.Operation, _ string) (string, error) {
+					return r.run(ctx, op, order{})
+				}), consumer.Config{
+					OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Fingerprint: rules},
+					Advanced: consumer.Advanced{ObserveOnly: observe.Only(trial)},
+				})
 			if err != nil {
 				t.Fatal(err)
 			}

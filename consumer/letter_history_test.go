@@ -23,10 +23,24 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 		tries   int
 		redrive string
 	}{
-		"failed":        {dedupe.Permanent(errPlain), nil, deadletter.Failed, dedupe.StateFailed, "", 1, "release the record first"},
-		"exhausted":     {errPlain, nil, deadletter.Exhausted, dedupe.StateReleased, "", 3, "back to its queue to run it again"},
-		"not committed": {dedupe.NotCommitted(errPlain), []string{"charge"}, deadletter.Exhausted, dedupe.StateReleased, "", 3, "to run it again"},
-		"unknown":       {errPlain, []string{"reserve", "charge"}, deadletter.Pending, dedupe.StateUnknown, "reserve,charge", 1, "resolve the record"},
+		"failed": {
+			dedupe.Permanent(errPlain), nil, deadletter.Failed, dedupe.StateFailed, "", 1, "release the record first",
+		},
+		"exhausted": {
+			errPlain, nil, deadletter.Exhausted, dedupe.StateReleased, "", 3, "back to its queue to run it again",
+		},
+		"not committed": {
+			dedupe.NotCommitted(errPlain),
+			[]string{"charge"},
+			deadletter.Exhausted,
+			dedupe.StateReleased, "", 3, "to run it again",
+		},
+		"unknown": {
+			errPlain,
+			[]string{"reserve", "charge"},
+			deadletter.Pending,
+			dedupe.StateUnknown, "reserve,charge", 1, "resolve the record",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -43,8 +57,10 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 				r.queue.send(message("k", `{"amount":1}`))
 				r.work(3 * time.Hour)
 				d := r.wantDead("m-k", c.reason)
-				if d.State != c.state || !d.FirstAttemptAt.Equal(began) || d.Steps != c.open || d.Attempts != c.tries || d.KeyHash != keyOf("k").Hash() {
-					t.Errorf("dead letter %+v, want state %s, first attempt at %s, steps %q, %d attempts", d.Disposal, c.state, began, c.open, c.tries)
+				if d.State != c.state || !d.FirstAttemptAt.Equal(began) || d.Steps != c.open ||
+					d.Attempts != c.tries || d.KeyHash != keyOf("k").Hash() {
+					t.Errorf("dead letter %+v, want state %s, first attempt at %s, steps %q, %d attempts",
+						d.Disposal, c.state, began, c.open, c.tries)
 				}
 				if !strings.Contains(d.Redrive, c.redrive) || !strings.Contains(d.Detail, errPlain.Error()) {
 					t.Errorf("dead letter %+v, want %q and the cause", d.Disposal, c.redrive)
@@ -57,16 +73,20 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 // What was refused without a look at a record has no history, but says what to do.
 func TestDeadLetterOfARefusalSaysWhatToDo(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errors.New("not reached") }
+		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			return "", errors.New("not reached")
+		}
 		r.store.put(r.abandoned("k", dedupe.Rerun, 1))
 		r.queue.send(queue.Message{ID: "keyless", Body: []byte(`{}`)}, message("k", `{"amount":2}`))
 		r.work(time.Minute)
-		if d := r.wantDead("keyless", deadletter.MissingKey); d.State != dedupe.StateAbsent || !strings.Contains(d.Redrive, "correct the producer") {
+		if d := r.wantDead("keyless", deadletter.MissingKey); d.State != dedupe.StateAbsent ||
+			!strings.Contains(d.Redrive, "correct the producer") {
 			t.Errorf("dead letter %+v", d.Disposal)
 		}
 		// Of another request's record nothing is told but its state.
 		d := r.wantDead("m-k", deadletter.KeyReuse)
-		if d.State != dedupe.StateInProgress || d.Steps != "" || !d.FirstAttemptAt.IsZero() || !strings.Contains(d.Redrive, "new key") {
+		if d.State != dedupe.StateInProgress || d.Steps != "" ||
+			!d.FirstAttemptAt.IsZero() || !strings.Contains(d.Redrive, "new key") {
 			t.Errorf("dead letter %+v", d.Disposal)
 		}
 	})

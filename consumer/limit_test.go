@@ -28,7 +28,8 @@ func ofTenant(tenant, key string) queue.Message {
 	return m
 }
 
-// S31: one tenant floods the queue with new keys. It is slowed down, others go on, and nothing is dead-lettered or counted as an attempt.
+// S31: one tenant floods the queue with new keys. It is slowed down, others go on, and nothing is dead-lettered or
+// counted as an attempt.
 func TestS31_FloodingTenantIsSlowedDown(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		limited(t, r, 10)

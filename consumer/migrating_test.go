@@ -39,15 +39,16 @@ func TestHandlerAsksTheFormerTable(t *testing.T) {
 		}
 		r.wantState("new", dedupe.StateCompleted)
 		r.wantState("lost", dedupe.StateUnknown)
-		if rec := r.store.record(keyOf("done")); rec.State != dedupe.StateCompleted || rec.Result == nil || string(rec.Result.Body) != `"former receipt"` {
+		rec := r.store.record(keyOf("done"))
+		if rec.State != dedupe.StateCompleted || rec.Result == nil || string(rec.Result.Body) != `"former receipt"` {
 			t.Errorf("got %+v, want it completed with the former result", rec)
 		}
 		r.wantRuns("done", 1)
 	})
 }
 
-// Why docs/migrating.md has a mark taken out that is set before the work: the next attempt takes its own mark for a duplicate's, and what was
-// never done is recorded as done.
+// Why docs/migrating.md has a mark taken out that is set before the work: the next attempt takes its own mark for a
+// duplicate's, and what was never done is recorded as done.
 func TestFormerMarkBeforeTheWorkLosesIt(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		seen, worked := false, 0

@@ -18,10 +18,13 @@ func TestFunctionsThatAreNil(t *testing.T) {
 	var f func(context.Context, *dedupe.Operation, order) (string, error)
 	for name, h := range map[string]consumer.Handler{
 		"JSON": consumer.JSON(f), "Raw": consumer.Raw(nil),
-		"Decode, decoder": consumer.Decode(nil, func(context.Context, *dedupe.Operation, order) (string, error) { return "", nil }),
+		"Decode, decoder": consumer.Decode(nil,
+			func(context.Context, *dedupe.Operation, order) (string, error) { return "", nil }),
 		"Decode, handler": consumer.Decode(func(*queue.Message) (order, error) { return order{}, nil }, f),
 	} {
-		if _, err := consumer.New(operation, newQueue(time.Second), newRegister(), h, consumer.Config{OnAbandoned: dedupe.Rerun}); err == nil || !strings.Contains(err.Error(), "not nil") {
+		_, err := consumer.New(operation, newQueue(time.Second),
+			newRegister(), h, consumer.Config{OnAbandoned: dedupe.Rerun})
+		if err == nil || !strings.Contains(err.Error(), "not nil") {
 			t.Errorf("%s: got %v, want the handler refused", name, err)
 		}
 	}
@@ -37,13 +40,15 @@ func TestSettingsWithoutMeasure(t *testing.T) {
 		"PendingBound":      {Advanced: consumer.Advanced{PendingBound: huge}},
 	} {
 		cfg.OnAbandoned = dedupe.Rerun
-		if _, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), cfg); err == nil || !strings.Contains(err.Error(), name+" is") {
+		_, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), cfg)
+		if err == nil || !strings.Contains(err.Error(), name+" is") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }
 
-// A handler whose outcome cannot be written holds its place: the worker's health says so, with the reason, until it is written.
+// A handler whose outcome cannot be written holds its place: the worker's health says so, with the reason, until it is
+// written.
 func TestHealthTellsOfUnwrittenOutcomes(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
@@ -54,7 +59,8 @@ func TestHealthTellsOfUnwrittenOutcomes(t *testing.T) {
 		w := r.start()
 		elapse(time.Minute)
 		h := w.Health()
-		if since := time.Since(h.UnwrittenSince); h.Unwritten != 1 || !errors.Is(h.UnwrittenErr, errBroken) || since < 30*time.Second || since > time.Minute {
+		since := time.Since(h.UnwrittenSince)
+		if h.Unwritten != 1 || !errors.Is(h.UnwrittenErr, errBroken) || since < 30*time.Second || since > time.Minute {
 			t.Errorf("health %+v, want one outcome that cannot be written for most of a minute", h)
 		}
 		r.store.fail(nil)

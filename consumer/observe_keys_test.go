@@ -9,8 +9,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A message has one downstream key while it is young and when it is refused for its age, and another request under its key has another.
-// Where the body has no digest, the message's id tells requests apart.
+// A message has one downstream key while it is young and when it is refused for its age, and another request under its
+// key has another. Where the body has no digest, the message's id tells requests apart.
 func TestObserveOnlyDownstreamKeysOfWhatIsRefusedForItsAge(t *testing.T) {
 	const one, two, none = `{"amount":1}`, `{"amount":2}`, `{"amount":1,"amount":2}`
 	old, undated := sentAgo(30*24*time.Hour), created("yesterday")

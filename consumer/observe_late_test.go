@@ -138,7 +138,8 @@ func TestObserveOnlyStartsNothingAfterTheStop(t *testing.T) {
 		w := r.start()
 		elapse(100 * time.Millisecond)
 		w.stop()
-		if e := r.first("m-k"); e.Disposition != queue.Nacked || e.Delay != 0 || e.Ran || e.WouldHave != (consumer.Verdict{}) {
+		e := r.first("m-k")
+		if e.Disposition != queue.Nacked || e.Delay != 0 || e.Ran || e.WouldHave != (consumer.Verdict{}) {
 			t.Errorf("told %+v, want it handed back at once", e)
 		}
 		if rec := r.store.record(keyOf("k")); rec.State != dedupe.StateReleased || rec.Attempt != 0 {

@@ -22,7 +22,8 @@ func (r *rig) refuses(refused string) {
 	}, nil)
 }
 
-// A path check whose answer cannot be written gives its slot to handlers, and is answered when the store takes writes again.
+// A path check whose answer cannot be written gives its slot to handlers, and is answered when the store takes writes
+// again.
 func TestObserveOnlyPathCheckHoldsNoSlot(t *testing.T) {
 	observing(t, func(t *testing.T, r *rig) {
 		r.cfg.Workers = 1
@@ -88,8 +89,8 @@ func TestObserveOnlyPathCheckGivesALateClaimBack(t *testing.T) {
 	})
 }
 
-// A check that cannot be answered is dropped for the sake of what is behind it in its group, whatever the store refuses, and the
-// log says so.
+// A check that cannot be answered is dropped for the sake of what is behind it in its group, whatever the store
+// refuses, and the log says so.
 func TestObserveOnlyPathCheckHoldsNoGroup(t *testing.T) {
 	for _, refused := range []string{"", "swap in_progress", "swap completed"} {
 		t.Run(refused, func(t *testing.T) {

@@ -20,7 +20,9 @@ import (
 // hangingStore hangs now and then until its caller has had enough, beside what else fails.
 type hangingStore struct{ flakyStore }
 
-func (s hangingStore) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s hangingStore) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if s.dice.roll(0.1) {
 		<-ctx.Done()
 		return dedupe.Record{}, ctx.Err()
@@ -28,8 +30,8 @@ func (s hangingStore) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Ex
 	return s.flakyStore.Swap(ctx, key, expect, next)
 }
 
-// Whatever the store does, each delivery that a worker starts runs its handler once, to its end, and nothing but the handler and the
-// fakeQueue decides what becomes of it. Messages have keys, none, and each other's.
+// Whatever the store does, each delivery that a worker starts runs its handler once, to its end, and nothing but the
+// handler and the fakeQueue decides what becomes of it. Messages have keys, none, and each other's.
 func TestObserveOnlyUnderRandomFaults(t *testing.T) {
 	for _, groups := range []int{0, 5} {
 		for seed := range seedtest.Range(t, 8) {
@@ -84,16 +86,18 @@ func observeRandomFaults(t *testing.T, seed uint64, groups int) {
 		return "done", nil
 	}
 	var tally observe.Tally
-	w, err := consumer.New(operation, queue.Source(), hangingStore{flakyStore{records, d}}, consumer.JSON(handle), consumer.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun, Workers: 8, Ledger: dedupe.Config{AttemptBound: 1, Lease: 30 * time.Second},
-		Observe: func(ctx context.Context, e consumer.Event) {
-			tally.Observe(ctx, e)
-			mu.Lock()
-			defer mu.Unlock()
-			events = append(events, e)
-		},
-		Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")},
-	})
+	w, err := consumer.New(operation, queue.Source(),
+		hangingStore{flakyStore{records, d}}, consumer.JSON(handle), consumer.Config{
+			OnAbandoned: dedupe.RerunUnlessBegun, Workers: 8,
+			Ledger: dedupe.Config{AttemptBound: 1, Lease: 30 * time.Second},
+			Observe: func(ctx context.Context, e consumer.Event) {
+				tally.Observe(ctx, e)
+				mu.Lock()
+				defer mu.Unlock()
+				events = append(events, e)
+			},
+			Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")},
+		})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +115,8 @@ func observeRandomFaults(t *testing.T, seed uint64, groups int) {
 		total += n
 	}
 	n := tally.Counts()
-	if int64(total) != n.Ran || n.WouldHave.Ran == 0 || n.WouldHave.Withheld[deadletter.MissingKey] == 0 || n.WouldHave.Waited == 0 {
+	if int64(total) != n.Ran || n.WouldHave.Ran == 0 ||
+		n.WouldHave.Withheld[deadletter.MissingKey] == 0 || n.WouldHave.Waited == 0 {
 		t.Errorf("%d handlers ran; counts\n%s", total, n)
 	}
 	for _, e := range events {

@@ -56,11 +56,17 @@ func TestObserveOnlyRunsEverything(t *testing.T) {
 	}{
 		{"no key", attrs(), nil, queue.DeadLettered, deadletter.MissingKey},
 		{"malformed key", attrs(attr(key, `"k"`)), nil, queue.DeadLettered, deadletter.MalformedKey},
-		{"no tenant", nil, func(r *rig) { r.cfg.Tenant = consumer.TenantAttribute("Tenant") }, queue.DeadLettered, deadletter.MissingTenant},
+		{
+			"no tenant", nil, func(r *rig) { r.cfg.Tenant = consumer.TenantAttribute("Tenant") },
+			queue.DeadLettered, deadletter.MissingTenant,
+		},
 		{"too old", sentAgo(30 * 24 * time.Hour), nil, queue.DeadLettered, deadletter.OlderThanWindow},
 		{"no time", created("yesterday"), nil, queue.DeadLettered, deadletter.MalformedCreated},
 		{"no digest", body(`{"amount":1,"amount":2}`), nil, queue.DeadLettered, deadletter.MalformedBody},
-		{"not read by the source", func(m *queue.Message) { m.Fault = errBroken }, nil, queue.DeadLettered, deadletter.MalformedBody},
+		{
+			"not read by the source", func(m *queue.Message) { m.Fault = errBroken },
+			nil, queue.DeadLettered, deadletter.MalformedBody,
+		},
 		{"completed", nil, stored(dedupe.StateCompleted), queue.Acked, observe.Replayed},
 		{"failed", nil, stored(dedupe.StateFailed), queue.DeadLettered, deadletter.Failed},
 		{"in progress", nil, stored(dedupe.StateInProgress), queue.Nacked, observe.Busy},
@@ -70,11 +76,21 @@ func TestObserveOnlyRunsEverything(t *testing.T) {
 			rec.AttentionAt = time.Now().Add(-48 * time.Hour)
 			r.store.put(rec)
 		}, queue.DeadLettered, deadletter.Pending},
-		{"another request", body(`{"amount":2}`), stored(dedupe.StateCompleted), queue.DeadLettered, deadletter.KeyReuse},
-		{"exhausted", nil, func(r *rig) { r.store.put(r.abandoned("k", dedupe.Rerun, 5)) }, queue.DeadLettered, deadletter.Exhausted},
+		{
+			"another request", body(`{"amount":2}`), stored(dedupe.StateCompleted),
+			queue.DeadLettered, deadletter.KeyReuse,
+		},
+		{
+			"exhausted", nil, func(r *rig) { r.store.put(r.abandoned("k", dedupe.Rerun, 5)) },
+			queue.DeadLettered, deadletter.Exhausted,
+		},
 		{"newer schema", nil, func(r *rig) { r.store.fail(dedupe.ErrNewerSchema) }, queue.Nacked, observe.NewerSchema},
 		{"store out", nil, func(r *rig) { r.store.fail(errBroken) }, 0, observe.StoreUnavailable},
-		{"store broken", nil, func(r *rig) { r.store.script(func(string, string, dedupe.Record) error { panic("a nil map") }, nil) }, 0, observe.StoreUnavailable},
+		{
+			"store broken", nil,
+			func(r *rig) { r.store.script(func(string, string, dedupe.Record) error { panic("a nil map") }, nil) },
+			0, observe.StoreUnavailable,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			observing(t, func(t *testing.T, r *rig) {
@@ -90,7 +106,8 @@ func TestObserveOnlyRunsEverything(t *testing.T) {
 					claimed.Store(op.Claimed())
 					step, err := op.Begin(ctx, "charge")
 					if err != nil || step.Key() == "" || op.Attempt() != 1 {
-						t.Errorf("Begin gave %q and %v in attempt %d, want a key in the first attempt", step.Key(), err, op.Attempt())
+						t.Errorf("Begin gave %q and %v in attempt %d, want a key in the first attempt",
+							step.Key(), err, op.Attempt())
 					}
 					return "done", nil
 				}
@@ -140,7 +157,8 @@ func TestObserveOnlyRecordsOutcomes(t *testing.T) {
 		elapse(time.Second)
 		w.stop()
 		r.wantRuns("k", 2)
-		if e := r.first("again"); e.WouldHave.Reason != observe.Replayed || e.Outcome != dedupe.OutcomeReplay || e.Replayed {
+		e := r.first("again")
+		if e.WouldHave.Reason != observe.Replayed || e.Outcome != dedupe.OutcomeReplay || e.Replayed {
 			t.Errorf("told %+v, want a claim that was answered with a replay, and a run", e)
 		}
 		r.wantEmpty()
@@ -182,7 +200,9 @@ func TestObserveOnlyRetriesWithoutABound(t *testing.T) {
 						t.Errorf("nack %d for %v, want at most %v", i, d, most)
 					}
 				}
-				exhausted := slices.ContainsFunc(r.told("m-k"), func(e consumer.Event) bool { return e.WouldHave.Reason == deadletter.Exhausted })
+				exhausted := slices.ContainsFunc(r.told("m-k"), func(e consumer.Event) bool {
+					return e.WouldHave.Reason == deadletter.Exhausted
+				})
 				if exhausted != (mode == dedupe.Rerun) {
 					t.Errorf("told of an exhausted one: %v", exhausted)
 				}
@@ -201,7 +221,8 @@ func TestObserveOnlyObeysTheHandler(t *testing.T) {
 			}
 			return "", dedupe.Permanent(errors.New("card declined"))
 		}
-		r.queue.send(message("claimed", `{"amount":1}`), message("shadow", `{"amount":1}`), message("later", `{"amount":1}`))
+		r.queue.send(message("claimed", `{"amount":1}`),
+			message("shadow", `{"amount":1}`), message("later", `{"amount":1}`))
 		r.work(time.Hour)
 		for _, id := range []string{"m-claimed", "m-shadow"} {
 			if d := r.wantDead(id, deadletter.Failed); d.Detail != "card declined" {
@@ -322,7 +343,8 @@ func TestObserveOnlyOutlivesItsLease(t *testing.T) {
 		r.wantRuns("dark", 1)
 		r.wantEmpty()
 		for _, id := range []string{"m-stolen", "m-dark"} {
-			if e := r.first(id); e.Disposition != queue.Acked || e.WouldHave.Disposition != queue.Abandoned || e.Err != nil {
+			e := r.first(id)
+			if e.Disposition != queue.Acked || e.WouldHave.Disposition != queue.Abandoned || e.Err != nil {
 				t.Errorf("told %+v, want it acked where the usual mode would have left it", e)
 			}
 		}
@@ -460,7 +482,8 @@ func TestObserveOnlyDrains(t *testing.T) {
 			t.Errorf("the stop took %v, want the drain", took)
 		}
 		for _, id := range []string{"m-k", "m-shadow"} {
-			if e := r.first(id); e.Disposition != queue.Nacked || e.Delay != 0 || !errors.Is(e.Err, dedupe.ErrDraining) {
+			e := r.first(id)
+			if e.Disposition != queue.Nacked || e.Delay != 0 || !errors.Is(e.Err, dedupe.ErrDraining) {
 				t.Errorf("told %+v, want it handed back at once", e)
 			}
 		}
@@ -483,7 +506,8 @@ func TestVerdictsAreForObserveOnly(t *testing.T) {
 			}
 		}
 		n := w.Counts()
-		if w := n.WouldHave; w.Ran+w.Acked+w.Nacked+w.Abandoned+w.Waited != 0 || len(w.Withheld)+len(w.DeadLettered) != 0 {
+		if w := n.WouldHave; w.Ran+w.Acked+w.Nacked+w.Abandoned+w.Waited != 0 ||
+			len(w.Withheld)+len(w.DeadLettered) != 0 {
 			t.Errorf("would have %+v in the usual mode", w)
 		}
 		if strings.Contains(n.String(), "would have") {

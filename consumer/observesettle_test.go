@@ -10,7 +10,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// In observe-only mode a delivery succeeds whose claim found a record that somebody left open. After the switch a copy must not run.
+// In observe-only mode a delivery succeeds whose claim found a record that somebody left open. After the switch a copy
+// must not run.
 func TestObserveOnlySuccessSettlesWhatWasLeftOpen(t *testing.T) {
 	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.Reconcile} {
 		for name, left := range map[string]func(*rig) dedupe.Record{
@@ -64,7 +65,8 @@ func TestObserveOnlyLeavesALivingOwnerAlone(t *testing.T) {
 		r.wantState("k", dedupe.StateInProgress)
 		elapse(2 * time.Minute)
 		w.stop()
-		if rec := r.store.record(keyOf("k")); rec.State != dedupe.StateCompleted || string(rec.Result.Body) != `"the owner's"` {
+		rec := r.store.record(keyOf("k"))
+		if rec.State != dedupe.StateCompleted || string(rec.Result.Body) != `"the owner's"` {
 			t.Errorf("got %s with %+v, want what the owner says", rec.State, rec.Result)
 		}
 	})

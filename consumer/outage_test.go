@@ -13,7 +13,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Claims fail for ten minutes: nothing runs, nothing more is received, what is held stays hidden, and no receive count is burned.
+// Claims fail for ten minutes: nothing runs, nothing more is received, what is held stays hidden, and no receive count
+// is burned.
 func TestStoreOutageBurnsNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.Workers = 2
@@ -47,7 +48,8 @@ func TestStoreOutageBurnsNothing(t *testing.T) {
 		r.wantEmpty()
 		for _, e := range r.queue.entries {
 			if len(e.receives) != 1 || r.ran(strings.TrimPrefix(e.m.ID, "m-")) != 1 {
-				t.Errorf("message %s was received %d times and ran %d times, want once each", e.m.ID, len(e.receives), r.ran(strings.TrimPrefix(e.m.ID, "m-")))
+				t.Errorf("message %s was received %d times and ran %d times, want once each",
+					e.m.ID, len(e.receives), r.ran(strings.TrimPrefix(e.m.ID, "m-")))
 			}
 		}
 	})
@@ -226,7 +228,8 @@ func TestUnreadableRecordStopsNothing(t *testing.T) {
 		}
 		for i := range 20 {
 			if e := r.queue.entry(fmt.Sprint("m-bad", i)); e.gone || len(e.delays) == 0 || e.delays[0] < time.Minute {
-				t.Errorf("message bad%d: gone %v, handed back for %v, want it kept and handed back", i, e.gone, e.delays)
+				t.Errorf("message bad%d: gone %v, handed back for %v, want it kept and handed back",
+					i, e.gone, e.delays)
 			}
 		}
 	})

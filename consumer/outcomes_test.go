@@ -13,7 +13,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/results"
 )
 
-// LIF-05: what proves nothing is unknown and not run again; what was clearly not sent is; permanent is failed. Through all wrapping.
+// LIF-05: what proves nothing is unknown and not run again; what was clearly not sent is; permanent is failed. Through
+// all wrapping.
 func TestLIF05_WhatErrorsProve(t *testing.T) {
 	for name, c := range map[string]struct {
 		err   error
@@ -24,10 +25,12 @@ func TestLIF05_WhatErrorsProve(t *testing.T) {
 		"reset after a write": {fmt.Errorf("charge: %w", syscall.ECONNRESET), dedupe.StateUnknown, 1},
 		"504":                 {errors.New("status 504"), dedupe.StateUnknown, 1},
 		"500":                 {errors.New("status 500"), dedupe.StateUnknown, 1},
-		"refused":             {fmt.Errorf("dial: %w", dedupe.NotCommitted(syscall.ECONNREFUSED)), dedupe.StateCompleted, 2},
-		"refused, joined":     {errors.Join(io.EOF, dedupe.NotCommitted(errPlain)), dedupe.StateCompleted, 2},
-		"permanent, wrapped":  {fmt.Errorf("charge: %w", dedupe.Permanent(errPlain)), dedupe.StateFailed, 1},
-		"unknown, joined":     {errors.Join(io.EOF, dedupe.Unknown(errPlain)), dedupe.StateUnknown, 1},
+		"refused": {
+			fmt.Errorf("dial: %w", dedupe.NotCommitted(syscall.ECONNREFUSED)), dedupe.StateCompleted, 2,
+		},
+		"refused, joined":    {errors.Join(io.EOF, dedupe.NotCommitted(errPlain)), dedupe.StateCompleted, 2},
+		"permanent, wrapped": {fmt.Errorf("charge: %w", dedupe.Permanent(errPlain)), dedupe.StateFailed, 1},
+		"unknown, joined":    {errors.Join(io.EOF, dedupe.Unknown(errPlain)), dedupe.StateUnknown, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -49,14 +52,17 @@ func TestLIF05_WhatErrorsProve(t *testing.T) {
 	}
 }
 
-// LIF-22: a result that is valid for a while is known as completed for the whole window, and no duplicate's ack makes it anew.
+// LIF-22: a result that is valid for a while is known as completed for the whole window, and no duplicate's ack makes
+// it anew.
 func TestLIF22_DuplicatesOfAResultThatIsNoLongerValid(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		made := 0
-		r.cfg.Ledger.Results = keeper(t, results.Config{Regenerate: func(context.Context, dedupe.Record) (dedupe.Result, error) {
-			made++
-			return dedupe.JSONResult("fresh"), nil
-		}})
+		r.cfg.Ledger.Results = keeper(t, results.Config{
+			Regenerate: func(context.Context, dedupe.Record) (dedupe.Result, error) {
+				made++
+				return dedupe.JSONResult("fresh"), nil
+			},
+		})
 		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			results.ValidUntil(op, time.Now().Add(15*time.Minute))
 			return "signed", nil

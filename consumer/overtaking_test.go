@@ -33,8 +33,9 @@ func (s *slow) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (
 	return s.fakeQueue.Settle(ctx, m, d)
 }
 
-// However long calls take, neither pauses nor heads that fail change the order of a group, nor do its messages go back again and again. An eager
-// source hands out what is behind a delayed message too, against the promise of Nack, so that there nothing fails.
+// However long calls take, neither pauses nor heads that fail change the order of a group, nor do its messages go back
+// again and again. An eager source hands out what is behind a delayed message too, against the promise of Nack, so that
+// there nothing fails.
 func TestRandomCallsKeepTheOrderOfGroups(t *testing.T) {
 	for seed := range seedtest.Range(t, 200) {
 		eager := seed%2 == 0

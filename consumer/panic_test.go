@@ -55,7 +55,8 @@ func TestLIF15_PanicCostsItsMessageOnly(t *testing.T) {
 				if h := w.Health(); h.Running != 0 {
 					t.Errorf("%d handlers count as running", h.Running)
 				}
-				r.queue.send(message("k6", `{"amount":1}`), message("k7", `{"amount":1}`), message("k8", `{"amount":1}`))
+				r.queue.send(message("k6", `{"amount":1}`),
+					message("k7", `{"amount":1}`), message("k8", `{"amount":1}`))
 				elapse(time.Second)
 				w.stop()
 				for _, id := range []string{"k6", "k7", "k8"} { // every slot is free
@@ -64,7 +65,9 @@ func TestLIF15_PanicCostsItsMessageOnly(t *testing.T) {
 				if mode == dedupe.Rerun && (r.queue.count("extend") != extends || r.store.callsFor("k3") != lease) {
 					t.Error("its heartbeats went on")
 				}
-				if s := log.String(); !strings.Contains(s, "panic_test.go") || !strings.Contains(s, "nil pointer") || strings.Contains(s, secretCard) {
+				s := log.String()
+				if !strings.Contains(s, "panic_test.go") ||
+					!strings.Contains(s, "nil pointer") || strings.Contains(s, secretCard) {
 					t.Errorf("the log wants the stack and the fault without the payload: %s", s)
 				}
 			})

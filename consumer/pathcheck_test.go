@@ -50,12 +50,15 @@ func (r *rig) wantNoHandler() {
 	}
 }
 
-// What a path does to the message is told for key, tenant and time, whatever is left of them, and the handler is not run.
+// What a path does to the message is told for key, tenant and time, whatever is left of them, and the handler is not
+// run.
 func TestPathCheckTellsWhatArrived(t *testing.T) {
 	const equal, missing, changed = pathcheck.Equal, pathcheck.Missing, pathcheck.Changed
 	strip := func(names ...string) func(*queue.Message) {
 		return func(m *queue.Message) {
-			m.Attributes = slices.DeleteFunc(m.Attributes, func(a queue.Attribute) bool { return slices.Contains(names, a.Name) })
+			m.Attributes = slices.DeleteFunc(m.Attributes, func(a queue.Attribute) bool {
+				return slices.Contains(names, a.Name)
+			})
 		}
 	}
 	edit := func(f func(*queue.Attribute)) func(*queue.Message) {
@@ -72,20 +75,33 @@ func TestPathCheckTellsWhatArrived(t *testing.T) {
 		key, tenant, time pathcheck.State
 	}{
 		{"nothing", func(*queue.Message) {}, nil, equal, equal, equal},
-		{"other case of names", edit(func(a *queue.Attribute) { a.Name = strings.ToUpper(a.Name) }), nil, equal, equal, equal},
+		{
+			"other case of names", edit(func(a *queue.Attribute) { a.Name = strings.ToUpper(a.Name) }),
+			nil, equal, equal, equal,
+		},
 		{"all stripped", attrs(), nil, missing, missing, missing},
 		{"key stripped", strip(queue.DefaultKeyAttribute), nil, missing, equal, equal},
 		{"tenant stripped", strip("Tenant"), nil, equal, missing, equal},
 		{"time stripped", strip(queue.DefaultCreatedAtAttribute), nil, equal, equal, missing},
-		{"values quoted", edit(func(a *queue.Attribute) { a.Value = fmt.Appendf(nil, "%q", a.Value) }), nil, changed, changed, changed},
+		{
+			"values quoted", edit(func(a *queue.Attribute) { a.Value = fmt.Appendf(nil, "%q", a.Value) }),
+			nil, changed, changed, changed,
+		},
 		{"declared binary", edit(func(a *queue.Attribute) { a.Binary = true }), nil, changed, changed, changed},
 		{"names changed", edit(func(a *queue.Attribute) { a.Name = "X-" + a.Name }), nil, missing, missing, missing},
 		{
-			"old name", edit(func(a *queue.Attribute) { a.Name = strings.Replace(a.Name, "Idempotency", "X-Idempotency", 1) }),
+			"old name",
+			edit(func(a *queue.Attribute) { a.Name = strings.Replace(a.Name, "Idempotency", "X-Idempotency", 1) }),
 			func(c *consumer.Config) { c.OldKeyAttribute = "X-Idempotency-Key" }, equal, equal, equal,
 		},
-		{"message id as key", func(*queue.Message) {}, func(c *consumer.Config) { c.MessageIDAsKey = true }, pathcheck.Ignored, equal, equal},
-		{"fixed tenant", func(*queue.Message) {}, func(c *consumer.Config) { c.Tenant = consumer.FixedTenant("acme") }, equal, pathcheck.Ignored, equal},
+		{
+			"message id as key", func(*queue.Message) {},
+			func(c *consumer.Config) { c.MessageIDAsKey = true }, pathcheck.Ignored, equal, equal,
+		},
+		{
+			"fixed tenant", func(*queue.Message) {},
+			func(c *consumer.Config) { c.Tenant = consumer.FixedTenant("acme") }, equal, pathcheck.Ignored, equal,
+		},
 		{"body written anew", func(m *queue.Message) {
 			var v map[string]any
 			if err := json.Unmarshal(m.Body, &v); err != nil {
@@ -114,17 +130,21 @@ func TestPathCheckTellsWhatArrived(t *testing.T) {
 						t.Fatal(err)
 					}
 					if a.Key.State != c.key || a.Tenant.State != c.tenant || a.CreatedAt.State != c.time {
-						t.Errorf("got key %+v, tenant %+v, time %+v; want %s, %s, %s", a.Key, a.Tenant, a.CreatedAt, c.key, c.tenant, c.time)
+						t.Errorf("got key %+v, tenant %+v, time %+v; want %s, %s, %s",
+							a.Key, a.Tenant, a.CreatedAt, c.key, c.tenant, c.time)
 					}
-					if want := c.key == equal && c.tenant == equal && c.time == equal; a.OK() != want || strings.Contains(a.String(), "not all arrived") == want {
+					want := c.key == equal && c.tenant == equal && c.time == equal
+					if a.OK() != want || strings.Contains(a.String(), "not all arrived") == want {
 						t.Errorf("OK is %v, want %v:\n%s", a.OK(), want, a)
 					}
-					if a.Operation != operation || len(a.Attributes) != len(m.Attributes) || a.Receives != 1 || a.SentAt.IsZero() {
+					if a.Operation != operation || len(a.Attributes) != len(m.Attributes) ||
+						a.Receives != 1 || a.SentAt.IsZero() {
 						t.Errorf("arrival %+v, want the operation, the names of attributes and the broker's word", a)
 					}
 					r.wantNoHandler()
 					r.wantEmpty()
-					if e := r.first("check"); !e.PathCheck || e.Disposition != queue.Acked || e.WouldHave != (consumer.Verdict{}) {
+					e := r.first("check")
+					if !e.PathCheck || e.Disposition != queue.Acked || e.WouldHave != (consumer.Verdict{}) {
 						t.Errorf("told %+v, want a path check that was acked", e)
 					}
 					if n := w.Counts(); n.PathChecks != 1 || n.Refused[deadletter.MissingKey] != 0 || n.Ran != 0 {
@@ -172,7 +192,8 @@ func TestPathCheckWaitsForTheStore(t *testing.T) {
 			elapse(20 * time.Second)
 			r.wantNoHandler()
 			r.store.script(nil, nil)
-			elapse(2 * time.Minute) // in observe-only mode each try of the outage was a receive, and lengthened the next wait
+			// In observe-only mode each try of the outage was a receive, and lengthened the next wait.
+			elapse(2 * time.Minute)
 			if a, err := await(t, check, r.store); err != nil || !a.OK() {
 				t.Errorf("got %v and %v, want the answer after the outage", a, err)
 			}
@@ -206,7 +227,9 @@ func TestPathCheckSaysWhereToLook(t *testing.T) {
 		if !errors.Is(err, pathcheck.ErrNotArrived) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("got %v, want not arrived in time", err)
 		}
-		for _, want := range []string{`"pay"`, "1m0s", "dead letters", "filter policies", "workers of this operation run", "this store"} {
+		for _, want := range []string{
+			`"pay"`, "1m0s", "dead letters", "filter policies", "workers of this operation run", "this store",
+		} {
 			if !strings.Contains(err.Error(), want) {
 				t.Errorf("the error does not say %q: %v", want, err)
 			}
@@ -219,7 +242,8 @@ func TestPathCheckSaysWhereToLook(t *testing.T) {
 			t.Errorf("got %v, want the store's own error in it", err)
 		}
 		r.store.fail(dedupe.ErrSetup)
-		if _, err := await(t, check, r.store); !errors.Is(err, dedupe.ErrSetup) || errors.Is(err, pathcheck.ErrNotArrived) {
+		_, err = await(t, check, r.store)
+		if !errors.Is(err, dedupe.ErrSetup) || errors.Is(err, pathcheck.ErrNotArrived) {
 			t.Errorf("got %v, want it to end at once with what only a person can mend", err)
 		}
 		r.store.script(nil, nil)

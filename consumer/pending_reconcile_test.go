@@ -16,10 +16,12 @@ import (
 
 // reconciling are settings that are due soon: 30 s after the end of the lease.
 func reconciling() reconcile.Config {
-	return reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second, Segments: 2} // the table is small
+	// The table is small.
+	return reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second, Segments: 2}
 }
 
-// A message that waits for its outcome is received once for each question, not more: it comes back when the answer is there, and soon after.
+// A message that waits for its outcome is received once for each question, not more: it comes back when the answer is
+// there, and soon after.
 func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
 	for _, c := range []struct {
 		lease, settle, takes time.Duration // takes: each question
@@ -35,16 +37,17 @@ func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
 				var asked []time.Time
 				r.cfg.OnAbandoned, r.cfg.Ledger.Lease = dedupe.Reconcile, c.lease
 				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: c.settle}
-				r.cfg.Reconciler = reconcile.LookUp(func(ctx context.Context, _ reconcile.Question) (reconcile.Answer, error) {
-					asked = append(asked, time.Now())
-					if err := wait(ctx, c.takes); err != nil {
-						return reconcile.Answer{}, err
-					}
-					if len(asked) <= c.unknown {
-						return reconcile.StillUnknown("not yet"), nil
-					}
-					return reconcile.CommittedJSON("found"), nil
-				})
+				r.cfg.Reconciler = reconcile.LookUp(
+					func(ctx context.Context, _ reconcile.Question) (reconcile.Answer, error) {
+						asked = append(asked, time.Now())
+						if err := wait(ctx, c.takes); err != nil {
+							return reconcile.Answer{}, err
+						}
+						if len(asked) <= c.unknown {
+							return reconcile.StillUnknown("not yet"), nil
+						}
+						return reconcile.CommittedJSON("found"), nil
+					})
 				r.handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
 				r.queue.send(message("k", `{"amount":1}`))
 				r.work(12 * time.Hour)
@@ -53,13 +56,15 @@ func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
 				r.wantEmpty()
 				got := r.queue.entry("m-k").receives
 				if len(got) != len(asked)+1 || len(asked) != c.unknown+1 {
-					t.Fatalf("%d receives for the run and %d questions, want one each: received %v, asked %v", len(got), len(asked), got, asked)
+					t.Fatalf("%d receives for the run and %d questions, want one each: received %v, asked %v",
+						len(got), len(asked), got, asked)
 				}
 				before := got[0]
 				for i, at := range asked {
 					late, step := got[i+1].Sub(at.Add(c.takes)), at.Sub(before)
 					if late < 0 || late > max(step/4, 10*time.Second) {
-						t.Errorf("received %v after the answer to question %d, which came after %v; want it soon after", late, i+1, step)
+						t.Errorf("received %v after the answer to question %d, which came after %v; want it soon after",
+							late, i+1, step)
 					}
 					before = at
 				}

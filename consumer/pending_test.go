@@ -33,11 +33,13 @@ func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
 		w.stop()
 		r.wantRuns("k", 1)
 		d := r.wantDead("m-k", deadletter.Pending)
-		if !strings.Contains(d.Detail, "resolve the record") || !strings.Contains(d.Detail, errPlain.Error()) || d.KeyHash == "" {
+		if !strings.Contains(d.Detail, "resolve the record") ||
+			!strings.Contains(d.Detail, errPlain.Error()) || d.KeyHash == "" {
 			t.Errorf("dead letter %+v, want the cause and what to do", d.Disposal)
 		}
 		rec := r.store.record(keyOf("k"))
-		if rec.NeedsAttention&dedupe.AttentionUnknown == 0 || rec.AttentionAt.IsZero() || rec.State != dedupe.StateUnknown {
+		if rec.NeedsAttention&dedupe.AttentionUnknown == 0 ||
+			rec.AttentionAt.IsZero() || rec.State != dedupe.StateUnknown {
 			t.Errorf("record %+v, want it unknown and listed", rec)
 		}
 		r.pendingDelays()
@@ -90,7 +92,9 @@ func TestPendingThatIsSettledRunsOrReplays(t *testing.T) {
 				r.queue.send(message("k", `{"amount":1}`))
 				w := r.start()
 				elapse(time.Hour)
-				if _, err := operator.Resolve(t.Context(), w.Ledger(), seen(t, w.Ledger(), keyOf("k")), "anna", "looked it up", to, nil); err != nil {
+				_, err := operator.Resolve(t.Context(), w.Ledger(),
+					seen(t, w.Ledger(), keyOf("k")), "anna", "looked it up", to, nil)
+				if err != nil {
 					t.Fatal(err)
 				}
 				elapse(3 * time.Hour)

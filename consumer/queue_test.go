@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// fakeQueue is a broker in memory with visibility timeouts, groups, delays and dead letters, whose calls can be made to fail by
-// script. Its clock is the bubble's.
+// fakeQueue is a broker in memory with visibility timeouts, groups, delays and dead letters, whose calls can be made to
+// fail by script. Its clock is the bubble's.
 type fakeQueue struct {
 	visibility time.Duration
 	eager      bool // hands out what is behind a held message of its group, as a log does
@@ -94,12 +94,16 @@ var (
 )
 
 func newQueue(visibility time.Duration) *fakeQueue {
-	return &fakeQueue{visibility: visibility, journal: &journal{}, changed: make(chan struct{}), calls: map[string]int{}}
+	return &fakeQueue{
+		visibility: visibility, journal: &journal{}, changed: make(chan struct{}), calls: map[string]int{},
+	}
 }
 
 // message makes one with a key; body is JSON.
 func message(key, body string) queue.Message {
-	return queue.Message{ID: "m-" + key, Attributes: []queue.Attribute{attr(queue.DefaultKeyAttribute, key)}, Body: []byte(body)}
+	return queue.Message{
+		ID: "m-" + key, Attributes: []queue.Attribute{attr(queue.DefaultKeyAttribute, key)}, Body: []byte(body),
+	}
 }
 
 func attr(name, value string) queue.Attribute {
@@ -143,7 +147,8 @@ func (q *fakeQueue) Receive(ctx context.Context, limit int) ([]*queue.Message, e
 		timer := time.NewTimer(next)
 		select {
 		case <-changed:
-			// A stop that handed a message back may not have reached ctx yet. Wait until it has, or until all others rest.
+			// A stop that handed a message back may not have reached ctx yet. Wait until it has, or until all others
+			// rest.
 			_ = wait(ctx, time.Nanosecond)
 		case <-timer.C:
 		case <-ctx.Done():

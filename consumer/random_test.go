@@ -51,7 +51,9 @@ func (s flakyStore) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, er
 	return s.Store.Load(ctx, key)
 }
 
-func (s flakyStore) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s flakyStore) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if s.dice.roll(0.1) {
 		return dedupe.Record{}, errBroken
 	}
@@ -106,8 +108,8 @@ func (s flakySource) Extend(ctx context.Context, m *queue.Message) error {
 	return s.call(func() error { return s.Source.Extend(ctx, m) })
 }
 
-// Workers that share a queue and a store, all calls of which fail at random, and that come and go: each key takes effect once,
-// and the queue is empty in the end.
+// Workers that share a queue and a store, all calls of which fail at random, and that come and go: each key takes
+// effect once, and the queue is empty in the end.
 func TestRandomFaults(t *testing.T) {
 	for _, groups := range []int{0, 5} {
 		for seed := range seedtest.Range(t, 12) {
@@ -123,7 +125,9 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 	d := newDice(seed)
 	queue, records := memory.New(memory.Config{}), store.New()
 	for i := range keys * 3 {
-		m := memory.Message{Body: []byte(`{"amount":1}`), Attributes: map[string]string{"Idempotency-Key": fmt.Sprint("k", i%keys)}}
+		m := memory.Message{
+			Body: []byte(`{"amount":1}`), Attributes: map[string]string{"Idempotency-Key": fmt.Sprint("k", i%keys)},
+		}
 		if groups > 0 {
 			m.Group = fmt.Sprint("g", i%keys%groups)
 		}
@@ -131,9 +135,11 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 	}
 	w := &world{d: d, effects: map[string]int{}}
 	start := func() *worker {
-		c, err := consumer.New(operation, flakySource{queue.Source(), d}, flakyStore{records, d}, consumer.JSON(w.handle), consumer.Config{
-			OnAbandoned: dedupe.Rerun, Workers: 4, Drain: 5 * time.Second, Ledger: dedupe.Config{AttemptBound: 1000, OutcomeTimeout: longSettle},
-		})
+		c, err := consumer.New(operation, flakySource{queue.Source(), d},
+			flakyStore{records, d}, consumer.JSON(w.handle), consumer.Config{
+				OnAbandoned: dedupe.Rerun, Workers: 4, Drain: 5 * time.Second,
+				Ledger: dedupe.Config{AttemptBound: 1000, OutcomeTimeout: longSettle},
+			})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -163,8 +169,8 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 	}
 }
 
-// longSettle is how long a worker that stops tries to write an outcome where calls fail at random: in the usual five seconds all tries may fail, and then the
-// next worker rightly does the work once more.
+// longSettle is how long a worker that stops tries to write an outcome where calls fail at random: in the usual five
+// seconds all tries may fail, and then the next worker rightly does the work once more.
 const longSettle = time.Minute
 
 // world is where handlers have their effects.

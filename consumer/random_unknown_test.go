@@ -17,8 +17,8 @@ import (
 	store "github.com/claimonce/claimonce/store/memory"
 )
 
-// The same with a provider that recognises no key and often does not answer: what is unknown is asked about beside the messages, so that each key
-// is paid once, answers its customer once, and leaves neither a message nor an open record.
+// The same with a provider that recognises no key and often does not answer: what is unknown is asked about beside the
+// messages, so that each key is paid once, answers its customer once, and leaves neither a message nor an open record.
 func TestRandomFaultsOfAProvider(t *testing.T) {
 	for _, groups := range []int{0, 5} {
 		for seed := range seedtest.Range(t, 6) {
@@ -34,19 +34,25 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 	b := &moody{dice: newDice(seed), paid: map[string]int{}, replies: map[string]map[string]bool{}}
 	queue, records := memory.New(memory.Config{}), store.New()
 	for i := range keys * 3 {
-		m := memory.Message{Body: []byte(`{"amount":1}`), Attributes: map[string]string{"Idempotency-Key": fmt.Sprint("k", i%keys)}}
+		m := memory.Message{
+			Body: []byte(`{"amount":1}`), Attributes: map[string]string{"Idempotency-Key": fmt.Sprint("k", i%keys)},
+		}
 		if groups > 0 {
 			m.Group = fmt.Sprint("g", i%keys%groups)
 		}
 		queue.Send(m)
 	}
 	start := func() *worker {
-		c, err := consumer.New(operation, flakySource{queue.Source(), b.dice}, flakyStore{records, b.dice}, consumer.JSON(b.handle), consumer.Config{
-			OnAbandoned: dedupe.RerunUnlessBegun, Workers: 4, Drain: 5 * time.Second, Ledger: dedupe.Config{AttemptBound: 1000},
-			Reconciler: reconcile.LookUp(b.find),
-			Reconcile:  reconcile.Config{ProviderTimeout: mostMoody, AskAfter: 2 * mostMoody, ScanEvery: 10 * time.Minute, Segments: 4},
-			Advanced:   consumer.Advanced{Sender: outbox.SendFunc(b.send)},
-		})
+		c, err := consumer.New(operation, flakySource{queue.Source(), b.dice},
+			flakyStore{records, b.dice}, consumer.JSON(b.handle), consumer.Config{
+				OnAbandoned: dedupe.RerunUnlessBegun, Workers: 4,
+				Drain: 5 * time.Second, Ledger: dedupe.Config{AttemptBound: 1000},
+				Reconciler: reconcile.LookUp(b.find),
+				Reconcile: reconcile.Config{
+					ProviderTimeout: mostMoody, AskAfter: 2 * mostMoody, ScanEvery: 10 * time.Minute, Segments: 4,
+				},
+				Advanced: consumer.Advanced{Sender: outbox.SendFunc(b.send)},
+			})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -46,7 +46,8 @@ func TestOPS03_ReceiveThatFailsAtOnce(t *testing.T) {
 				if n := strings.Count(log.String(), "\n"); n > 20 {
 					t.Errorf("%d lines in the log, want it bounded", n)
 				}
-				if needs := strings.Contains(log.String(), "needs_a_person=true"); needs != errors.Is(c.err, queue.ErrSetup) {
+				needs := strings.Contains(log.String(), "needs_a_person=true")
+				if needs != errors.Is(c.err, queue.ErrSetup) {
 					t.Errorf("the log says needs_a_person=%v", needs)
 				}
 				if h := w.Health(); h.Ready() || !errors.Is(h.ReceiveErr, c.err) {

@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
-// LIF-03, LIF-04: an outcome that nobody knows is asked for, and the waiting message is answered by it: replayed where it took effect,
-// run again where it did not.
+// LIF-03, LIF-04: an outcome that nobody knows is asked for, and the waiting message is answered by it: replayed where
+// it took effect, run again where it did not.
 func TestLIF04_ReconcilerAnswersTheWaitingMessage(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer reconcile.Answer
@@ -25,7 +25,8 @@ func TestLIF04_ReconcilerAnswersTheWaitingMessage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.cfg.OnAbandoned = dedupe.Reconcile
-				r.cfg.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) { return c.answer, nil })
+				r.cfg.Reconciler = reconcile.LookUp(
+					func(context.Context, reconcile.Question) (reconcile.Answer, error) { return c.answer, nil })
 				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
 				r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 					if r.ran("k") == 1 {
@@ -50,15 +51,20 @@ func TestLIF04_ReconcilerAnswersTheWaitingMessage(t *testing.T) {
 
 func TestReconcilerInTheConfiguration(t *testing.T) {
 	t.Parallel()
-	by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) { return reconcile.Answer{}, nil })
+	by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+		return reconcile.Answer{}, nil
+	})
 	good := reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
 	for want, cfg := range map[string]consumer.Config{
-		"ObserveOnly excludes Reconciler": {Reconciler: by, Reconcile: good, Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")}},
-		"without a Reconciler":            {Reconcile: good},
-		"AskAfter":                        {Reconciler: by},
+		"ObserveOnly excludes Reconciler": {
+			Reconciler: by, Reconcile: good, Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")},
+		},
+		"without a Reconciler": {Reconcile: good},
+		"AskAfter":             {Reconciler: by},
 	} {
 		cfg.OnAbandoned = dedupe.Reconcile
-		if _, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), cfg); err == nil || !strings.Contains(err.Error(), want) {
+		_, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), cfg)
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("New returned %v, want an error that says %q", err, want)
 		}
 	}

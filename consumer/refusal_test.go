@@ -26,28 +26,58 @@ func TestRefusals(t *testing.T) {
 	}{
 		{"KEY01 no key", attrs(), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
 		{"KEY01 empty key", attrs(attr(key, "")), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
-		{"KEY01 binary key", attrs(queue.Attribute{Name: key, Value: []byte("k"), Binary: true}), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
+		{
+			"KEY01 binary key", attrs(queue.Attribute{Name: key, Value: []byte("k"), Binary: true}),
+			nil, deadletter.MalformedKey, dedupe.ErrMalformedKey,
+		},
 		{"KEY02 blank key", attrs(attr(key, " \t\n\u00a0\u200b")), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
 		{"KEY02 padded key", attrs(attr(key, " abc")), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
 		{"KEY02 quoted key", attrs(attr(key, `"abc"`)), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
-		{"KEY04 newline in key", attrs(attr(key, "abc\nlevel=INFO")), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
-		{"key too long", attrs(attr(key, strings.Repeat("k", 256))), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
-		{"two keys", attrs(attr(key, "a"), attr(strings.ToLower(key), "b")), nil, deadletter.MalformedKey, dedupe.ErrMalformedKey},
-		{"old name not configured", attrs(attr("X-Idempotency-Key", "k")), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
+		{
+			"KEY04 newline in key", attrs(attr(key, "abc\nlevel=INFO")),
+			nil, deadletter.MalformedKey, dedupe.ErrMalformedKey,
+		},
+		{
+			"key too long", attrs(attr(key, strings.Repeat("k", 256))),
+			nil, deadletter.MalformedKey, dedupe.ErrMalformedKey,
+		},
+		{
+			"two keys", attrs(attr(key, "a"), attr(strings.ToLower(key), "b")),
+			nil, deadletter.MalformedKey, dedupe.ErrMalformedKey,
+		},
+		{
+			"old name not configured", attrs(attr("X-Idempotency-Key", "k")),
+			nil, deadletter.MissingKey, dedupe.ErrMissingKey,
+		},
 		{"KEY14 message id is no key", attrs(attr("MessageId", "k")), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
 		{"KEY06 no tenant", nil, tenant("Tenant"), deadletter.MissingTenant, dedupe.ErrMissingKey},
-		{"KEY06 empty tenant", attrs(attr(key, "k"), attr("Tenant", "")), tenant("Tenant"), deadletter.MissingTenant, dedupe.ErrMissingKey},
-		{"tenant twice", attrs(attr(key, "k"), attr("Tenant", "a"), attr("tenant", "b")), tenant("Tenant"), deadletter.MissingTenant, dedupe.ErrMalformedKey},
-		{"tenant too long", attrs(attr(key, "k"), attr("Tenant", strings.Repeat("t", 129))), tenant("Tenant"), deadletter.MalformedKey, dedupe.ErrMalformedKey},
+		{
+			"KEY06 empty tenant", attrs(attr(key, "k"), attr("Tenant", "")),
+			tenant("Tenant"), deadletter.MissingTenant, dedupe.ErrMissingKey,
+		},
+		{
+			"tenant twice", attrs(attr(key, "k"), attr("Tenant", "a"), attr("tenant", "b")),
+			tenant("Tenant"), deadletter.MissingTenant, dedupe.ErrMalformedKey,
+		},
+		{
+			"tenant too long", attrs(attr(key, "k"), attr("Tenant", strings.Repeat("t", 129))),
+			tenant("Tenant"), deadletter.MalformedKey, dedupe.ErrMalformedKey,
+		},
 		{"no JSON", body("{"), nil, deadletter.MalformedBody, fingerprint.ErrMalformed},
 		{"no body", body(""), nil, deadletter.MalformedBody, nil},
-		{"data after the value", body(`{"amount":1}{"amount":2}`), nil, deadletter.MalformedBody, fingerprint.ErrMalformed},
+		{
+			"data after the value", body(`{"amount":1}{"amount":2}`),
+			nil, deadletter.MalformedBody, fingerprint.ErrMalformed,
+		},
 		{"member twice", body(`{"amount":1,"amount":2}`), nil, deadletter.MalformedBody, fingerprint.ErrMalformed},
 		{"another type", body(`{"amount":"much"}`), nil, deadletter.MalformedBody, nil},
 		{"created at nonsense", created("yesterday"), nil, deadletter.MalformedCreated, nil},
 		{"created at empty", created(""), nil, deadletter.MalformedCreated, nil},
 		{"created at a time never set", created("0001-01-01T00:00:00Z"), nil, deadletter.MalformedCreated, nil},
-		{"created long ago", created(time.Date(1999, 11, 20, 0, 0, 0, 0, time.UTC).Format(time.RFC3339)), nil, deadletter.OlderThanWindow, dedupe.ErrOlderThanWindow},
+		{
+			"created long ago", created(time.Date(1999, 11, 20, 0, 0, 0, 0, time.UTC).Format(time.RFC3339)),
+			nil, deadletter.OlderThanWindow, dedupe.ErrOlderThanWindow,
+		},
 		{"sent long ago", sentAgo(29 * 24 * time.Hour), nil, deadletter.OlderThanWindow, dedupe.ErrOlderThanWindow},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -136,7 +166,8 @@ func TestKeyAttribute(t *testing.T) {
 	}
 }
 
-// An empty canonical key is refused although the old name holds one: falling back could give two spellings of a message two keys.
+// An empty canonical key is refused although the old name holds one: falling back could give two spellings of a message
+// two keys.
 func TestEmptyCanonicalKeyDoesNotFallBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.OldKeyAttribute = "X-Idempotency-Key"
@@ -203,7 +234,8 @@ func TestMismatchIsDeadLetteredAndChangesNothing(t *testing.T) {
 		w.stop()
 		r.wantRuns("k", 1)
 		r.wantDead("other", deadletter.KeyReuse)
-		if after := r.store.record(keyOf("k")); after.Revision != before.Revision || after.Fingerprint != before.Fingerprint {
+		after := r.store.record(keyOf("k"))
+		if after.Revision != before.Revision || after.Fingerprint != before.Fingerprint {
 			t.Errorf("record was changed from %+v to %+v", before, after)
 		}
 	})
@@ -253,7 +285,11 @@ func TestFailedDeadLetterKeepsTheMessage(t *testing.T) {
 
 func TestAttribute(t *testing.T) {
 	t.Parallel()
-	m := &queue.Message{Attributes: []queue.Attribute{attr("A", "1"), attr("a", "1"), attr("B", ""), {Name: "C", Value: []byte{1}, Binary: true}}}
+	m := &queue.Message{
+		Attributes: []queue.Attribute{
+			attr("A", "1"), attr("a", "1"), attr("B", ""), {Name: "C", Value: []byte{1}, Binary: true},
+		},
+	}
 	for _, c := range []struct {
 		name, value string
 		ok, fails   bool

@@ -34,8 +34,8 @@ func (s *rebalancing) Settle(ctx context.Context, m *queue.Message, d queue.Disp
 	return s.fakeQueue.Settle(ctx, m, d)
 }
 
-// A handler that is interrupted since its message was taken back has not failed: rebalances must not use up its attempts. A source that
-// wants to hear of messages that are left alone hears of each.
+// A handler that is interrupted since its message was taken back has not failed: rebalances must not use up its
+// attempts. A source that wants to hear of messages that are left alone hears of each.
 func TestRevocationCostsNoAttempt(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
@@ -51,7 +51,8 @@ func TestRevocationCostsNoAttempt(t *testing.T) {
 		}
 		rec := seen(t, r.consumer().Ledger(), keyOf("k"))
 		if rec.State != dedupe.StateReleased || rec.Attempt != 0 || rec.NeedsAttention != 0 {
-			t.Errorf("the record is %v after attempt %d, troubled %d; want released with no attempt counted", rec.State, rec.Attempt, rec.NeedsAttention)
+			t.Errorf("the record is %v after attempt %d, troubled %d; want released with no attempt counted",
+				rec.State, rec.Attempt, rec.NeedsAttention)
 		}
 		if n := int(src.left.Load()); n < 7 {
 			t.Errorf("the source heard of %d messages left alone, want all", n)

@@ -36,7 +36,8 @@ func (r *rig) secretly(mode dedupe.Mode, attempt int) dedupe.Record {
 	return rec
 }
 
-// OPS-08: neither the raw key nor the payload reaches a log line, an event, an error or a dead letter's attributes, whatever goes wrong.
+// OPS-08: neither the raw key nor the payload reaches a log line, an event, an error or a dead letter's attributes,
+// whatever goes wrong.
 func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -98,7 +99,10 @@ func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 		{"malformed key", func(r *rig) { r.cfg.Ledger.KeyCharacters = "" }},
 		{"malformed body", func(r *rig) { r.queue.entries[0].m.Body = []byte(`{"amount":"` + secretCard + `"`) }},
 		{"wrong type", func(r *rig) { r.queue.entries[0].m.Body = []byte(`{"amount":"` + secretCard + `"}`) }},
-		{"number that is no int", func(r *rig) { r.queue.entries[0].m.Body = []byte(`{"amount":` + secretCard + `9999999999}`) }},
+		{
+			"number that is no int",
+			func(r *rig) { r.queue.entries[0].m.Body = []byte(`{"amount":` + secretCard + `9999999999}`) },
+		},
 		{"malformed time", func(r *rig) { created(secretCard)(&r.queue.entries[0].m) }},
 		{"key twice", func(r *rig) {
 			m := &r.queue.entries[0].m
@@ -111,7 +115,9 @@ func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 				r.cfg.Logger = slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))
 				r.cfg.Ledger.KeyCharacters = "@."
 				r.cfg.Observe = func(_ context.Context, e consumer.Event) { fmt.Fprintf(&out, "event %+v %#v\n", e, e) }
-				r.cfg.Ledger.Observe = func(_ context.Context, o dedupe.Observation) { fmt.Fprintf(&out, "observation %+v %#v\n", o, o) }
+				r.cfg.Ledger.Observe = func(_ context.Context, o dedupe.Observation) {
+					fmt.Fprintf(&out, "observation %+v %#v\n", o, o)
+				}
 				m := message(secretKey, secret)
 				m.ID = "m"
 				r.queue.send(m)
@@ -152,18 +158,25 @@ func TestEventsNameTheKeyByItsHash(t *testing.T) {
 	})
 }
 
-// OPS-08 over the real queue and table: whatever fails of them, nothing that is written for people, nor a dead letter's own attributes, quotes a key or a payload.
+// OPS-08 over the real queue and table: whatever fails of them, nothing that is written for people, nor a dead letter's
+// own attributes, quotes a key or a payload.
 func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		var out page
 		logger := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))
-		r.cfg.Logger, r.cloud.access.Logger, r.cfg.Ledger.Logger, r.cfg.Ledger.KeyCharacters = logger, logger, logger, "@."
+		r.cfg.Logger, r.cloud.access.Logger, r.cfg.Ledger.Logger, r.cfg.Ledger.KeyCharacters = logger,
+			logger, logger, "@."
 		b, d := newBank(), newDice(1)
-		r.cfg.OnAbandoned, r.cfg.Reconciler, r.cfg.Reconcile, r.cfg.PendingBound = dedupe.RerunUnlessBegun, b.voids(), reconciling(), time.Hour
+		r.cfg.OnAbandoned, r.cfg.Reconciler, r.cfg.Reconcile, r.cfg.PendingBound = dedupe.RerunUnlessBegun,
+			b.voids(), reconciling(), time.Hour
 		r.cfg.Reconcile.Logger = logger
-		r.cfg.Reconcile.Observe = func(_ context.Context, e reconcile.Event) { fmt.Fprintf(&out, "reconciler %+v %#v\n", e, e) }
+		r.cfg.Reconcile.Observe = func(_ context.Context, e reconcile.Event) {
+			fmt.Fprintf(&out, "reconciler %+v %#v\n", e, e)
+		}
 		r.cfg.Observe = func(_ context.Context, e consumer.Event) { fmt.Fprintf(&out, "event %+v %#v\n", e, e) }
-		r.cfg.Ledger.Observe = func(_ context.Context, o dedupe.Observation) { fmt.Fprintf(&out, "observation %+v %#v\n", o, o) }
+		r.cfg.Ledger.Observe = func(_ context.Context, o dedupe.Observation) {
+			fmt.Fprintf(&out, "observation %+v %#v\n", o, o)
+		}
 		r.cfg.Sender = outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
 			if d.roll(0.5) {
 				return errBroken
@@ -184,16 +197,23 @@ func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
 		}
 		w := r.start()
 		elapse(time.Second)
-		for _, op := range []string{"PutItem", "GetItem", "Query", "Scan", "SendMessage", "ReceiveMessage", "DeleteMessageBatch", "ChangeMessageVisibilityBatch"} {
-			for _, f := range []awstest.Fault{awstest.FailBefore(op, 400, "ValidationException"), awstest.DropAnswer(op), awstest.Throttle(op)} {
+		for _, op := range []string{
+			"PutItem", "GetItem", "Query", "Scan", "SendMessage", "ReceiveMessage",
+			"DeleteMessageBatch", "ChangeMessageVisibilityBatch",
+		} {
+			for _, f := range []awstest.Fault{
+				awstest.FailBefore(op, 400, "ValidationException"), awstest.DropAnswer(op), awstest.Throttle(op),
+			} {
 				f.Match = func(c awstest.Call) bool { // dead letters fail too, but not this test's own messages
-					return (op != "SendMessage" || strings.Contains(string(c.Body), adapter.AttributeReason)) && d.roll(0.15)
+					return (op != "SendMessage" || strings.Contains(string(c.Body), adapter.AttributeReason)) &&
+						d.roll(0.15)
 				}
 				r.cloud.server.Inject(f)
 			}
 		}
 		for i := range 40 {
-			r.cloud.keyed(fmt.Sprint(secretKey, i/2), strings.Replace(secret, "1", fmt.Sprint(1+i%20/15), 1)) // some are other requests
+			// Some are other requests.
+			r.cloud.keyed(fmt.Sprint(secretKey, i/2), strings.Replace(secret, "1", fmt.Sprint(1+i%20/15), 1))
 			elapse(time.Minute)
 		}
 		elapse(3 * time.Hour)
@@ -206,7 +226,8 @@ func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
 				}
 			}
 		}
-		if len(r.cloud.letters()) == 0 || !strings.Contains(out.String(), "ValidationException") || !strings.Contains(out.String(), "handler panicked") {
+		if len(r.cloud.letters()) == 0 || !strings.Contains(out.String(), "ValidationException") ||
+			!strings.Contains(out.String(), "handler panicked") {
 			t.Error("nothing went wrong: this test is of nothing")
 		}
 		for _, s := range []string{secretKey, "jane", secretCard} {

@@ -71,7 +71,9 @@ func TestOutgoingIsSentAfterTheCompletionAndBeforeTheAck(t *testing.T) {
 		r.queue.send(message("k", `{"amount":1}`))
 		w := r.start()
 		elapse(time.Second)
-		want := []string{"store in_progress k", "run k", "store completed k", "send paid", "store completed k", "ack m-k"}
+		want := []string{
+			"store in_progress k", "run k", "store completed k", "send paid", "store completed k", "ack m-k",
+		}
 		if got := r.queue.journal.all(); !slices.Equal(got, want) {
 			t.Errorf("order of calls %q, want %q", got, want)
 		}
@@ -125,7 +127,8 @@ func TestOutgoingThatFailsHoldsUpTheAck(t *testing.T) {
 			t.Fatalf("%d deliveries, want %d", len(es), failures+1)
 		}
 		for i, e := range es[:failures] {
-			if e.Disposition != queue.Nacked || !e.Unsent || e.Err == nil || e.Delay < 500*time.Millisecond || e.Delay > 8*time.Second<<i || e.Replayed != (i > 0) {
+			if e.Disposition != queue.Nacked || !e.Unsent || e.Err == nil ||
+				e.Delay < 500*time.Millisecond || e.Delay > 8*time.Second<<i || e.Replayed != (i > 0) {
 				t.Errorf("delivery %d: told %+v, want it handed back for its messages", i+1, e)
 			}
 		}
@@ -142,8 +145,8 @@ func TestOutgoingThatFailsHoldsUpTheAck(t *testing.T) {
 	})
 }
 
-// A sender that is out for days uses up few receives, and then people are told, before the broker moves the message away without a word.
-// Moved back it is replayed, and its messages go out.
+// A sender that is out for days uses up few receives, and then people are told, before the broker moves the message
+// away without a word. Moved back it is replayed, and its messages go out.
 func TestOutgoingThatCannotBeSentForADay(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var mended atomic.Bool
@@ -158,7 +161,8 @@ func TestOutgoingThatCannotBeSentForADay(t *testing.T) {
 		r.work(48 * time.Hour)
 		r.wantRuns("k", 1)
 		d := r.wantDead("m-k", deadletter.OutgoingUnsent)
-		if n := len(r.told("m-k")); n < 24 || n > 70 || d.State != dedupe.StateCompleted || !strings.Contains(d.Redrive, "replayed") {
+		n := len(r.told("m-k"))
+		if n < 24 || n > 70 || d.State != dedupe.StateCompleted || !strings.Contains(d.Redrive, "replayed") {
 			t.Errorf("%d receives and the dead letter %+v; want about 35 of them, and what to do", n, d.Disposal)
 		}
 		again := message("k", `{"amount":1}`)
@@ -193,43 +197,44 @@ func TestOutgoingOfALostMessage(t *testing.T) {
 // A crash after the completion, before or after the sending: whoever gets the message sends, with the same id.
 func TestOutgoingOfAWorkerThatDied(t *testing.T) {
 	for _, sent := range []bool{false, true} {
-		t.Run(map[bool]string{false: "before it sent", true: "before it recorded that it sent"}[sent], func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r *rig) {
-				var out postOffice
-				died := make(chan struct{})
-				r.cfg.Sender = outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
-					if out.calls > 0 {
-						return out.send(ctx, d)
+		t.Run(map[bool]string{false: "before it sent", true: "before it recorded that it sent"}[sent],
+			func(t *testing.T) {
+				inBubble(t, func(t *testing.T, r *rig) {
+					var out postOffice
+					died := make(chan struct{})
+					r.cfg.Sender = outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
+						if out.calls > 0 {
+							return out.send(ctx, d)
+						}
+						out.calls++
+						if sent {
+							out.sent = append(out.sent, d)
+						}
+						r.store.fail(errBroken)
+						r.queue.faults.nack = func(*queue.Message) error { return errBroken }
+						close(died)
+						return errBroken
+					})
+					r.handle = replies
+					r.queue.send(message("k", `{"amount":1}`))
+					first := r.start()
+					<-died
+					elapse(time.Second)
+					first.cancel()
+					if err := <-first.done; err != nil {
+						t.Errorf("run: %v", err)
 					}
-					out.calls++
-					if sent {
-						out.sent = append(out.sent, d)
+					r.store.fail(nil)
+					r.queue.faults.nack = nil
+					r.work(5 * time.Minute)
+					r.wantRuns("k", 1)
+					r.wantEmpty()
+					ids := out.ids()
+					if want := map[bool]int{false: 1, true: 2}[sent]; len(ids) != want || ids[0] != ids[len(ids)-1] {
+						t.Errorf("sent %q, want %d with one id", ids, want)
 					}
-					r.store.fail(errBroken)
-					r.queue.faults.nack = func(*queue.Message) error { return errBroken }
-					close(died)
-					return errBroken
 				})
-				r.handle = replies
-				r.queue.send(message("k", `{"amount":1}`))
-				first := r.start()
-				<-died
-				elapse(time.Second)
-				first.cancel()
-				if err := <-first.done; err != nil {
-					t.Errorf("run: %v", err)
-				}
-				r.store.fail(nil)
-				r.queue.faults.nack = nil
-				r.work(5 * time.Minute)
-				r.wantRuns("k", 1)
-				r.wantEmpty()
-				ids := out.ids()
-				if want := map[bool]int{false: 1, true: 2}[sent]; len(ids) != want || ids[0] != ids[len(ids)-1] {
-					t.Errorf("sent %q, want %d with one id", ids, want)
-				}
 			})
-		})
 	}
 }
 
@@ -280,10 +285,33 @@ func TestSenderInTheConfiguration(t *testing.T) {
 		cfg  consumer.Config
 		want string
 	}{
-		"two senders":       {consumer.Config{Ledger: dedupe.Config{Outbox: outbox.New(outbox.SendFunc(send))}, Advanced: consumer.Advanced{Sender: outbox.SendFunc(send)}}, "Sender and Ledger.Outbox"},
-		"observed":          {consumer.Config{Advanced: consumer.Advanced{Sender: outbox.SendFunc(send), ObserveOnly: observe.Only("a trial")}}, "ObserveOnly excludes Sender"},
-		"observed, ledger":  {consumer.Config{Ledger: dedupe.Config{Outbox: outbox.New(outbox.SendFunc(send))}, Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")}}, "ObserveOnly excludes Sender"},
-		"observed together": {consumer.Config{Ledger: dedupe.Config{Transactional: true}, Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")}}, "ObserveOnly excludes Ledger.Transactional"},
+		"two senders": {
+			consumer.Config{
+				Ledger:   dedupe.Config{Outbox: outbox.New(outbox.SendFunc(send))},
+				Advanced: consumer.Advanced{Sender: outbox.SendFunc(send)},
+			},
+			"Sender and Ledger.Outbox",
+		},
+		"observed": {
+			consumer.Config{
+				Advanced: consumer.Advanced{Sender: outbox.SendFunc(send), ObserveOnly: observe.Only("a trial")},
+			},
+			"ObserveOnly excludes Sender",
+		},
+		"observed, ledger": {
+			consumer.Config{
+				Ledger:   dedupe.Config{Outbox: outbox.New(outbox.SendFunc(send))},
+				Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")},
+			},
+			"ObserveOnly excludes Sender",
+		},
+		"observed together": {
+			consumer.Config{
+				Ledger:   dedupe.Config{Transactional: true},
+				Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")},
+			},
+			"ObserveOnly excludes Ledger.Transactional",
+		},
 	} {
 		c.cfg.OnAbandoned = dedupe.Rerun
 		_, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), c.cfg)

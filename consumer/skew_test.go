@@ -21,15 +21,17 @@ type skewed struct {
 
 func (s skewed) ClockSkew() (time.Duration, bool) { return s.ahead, true }
 
-// A machine whose clock is an hour slow must not take a message for younger than its record: by the store's clock both are told.
+// A machine whose clock is an hour slow must not take a message for younger than its record: by the store's clock both
+// are told.
 func TestSlowClockRunsNothingOlderThanTheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, store, runs := memqueue.New(memqueue.Config{Retention: 24 * time.Hour}), memory.New(), 0
 		work := func(s dedupe.Store) {
-			c, err := consumer.New(operation, q.Source(), s, consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) {
-				runs++
-				return "done", nil
-			}), consumer.Config{OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Window: 25 * time.Hour}})
+			c, err := consumer.New(operation, q.Source(), s,
+				consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) {
+					runs++
+					return "done", nil
+				}), consumer.Config{OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Window: 25 * time.Hour}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -44,7 +46,8 @@ func TestSlowClockRunsNothingOlderThanTheWindow(t *testing.T) {
 		}}
 		q.Send(m)
 		work(store)
-		time.Sleep(24*time.Hour + 29*time.Minute) // by the right clock it is older than the window now, by one an hour slow it is not
+		// By the right clock it is older than the window now, by one an hour slow it is not.
+		time.Sleep(24*time.Hour + 29*time.Minute)
 		q.Send(m)
 		work(skewed{store, -time.Hour})
 		if runs != 1 {

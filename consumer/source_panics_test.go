@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A source may be anybody's code. Where one of its calls panics, that call has failed; the process goes on, with all that runs in it, and
-// each message is done once.
+// A source may be anybody's code. Where one of its calls panics, that call has failed; the process goes on, with all
+// that runs in it, and each message is done once.
 func TestSourceThatPanics(t *testing.T) {
 	for _, call := range []string{"receive", "ack", "nack", "extend", "dead-letter", "close"} {
 		t.Run(call, func(t *testing.T) {
@@ -47,12 +47,15 @@ func TestSourceThatPanics(t *testing.T) {
 					}
 					return "done", wait(ctx, time.Minute)
 				}
-				r.queue.send(message("k", `{"amount":1}`), message("again", `{"amount":1}`), queue.Message{ID: "m-none", Body: []byte(`{}`)})
+				r.queue.send(message("k", `{"amount":1}`), message("again", `{"amount":1}`),
+					queue.Message{ID: "m-none", Body: []byte(`{}`)})
 				w := r.start()
 				elapse(time.Hour)
 				w.cancel()
 				err := <-w.done
-				if closing := call == "close"; closing != (err != nil && strings.Contains(err.Error(), "the source panicked")) || err != nil && strings.Contains(err.Error(), secret) {
+				closing := call == "close"
+				if closing != (err != nil && strings.Contains(err.Error(), "the source panicked")) ||
+					err != nil && strings.Contains(err.Error(), secret) {
 					t.Errorf("Run returned %v", err)
 				}
 				r.wantRuns("k", 1)

@@ -61,7 +61,8 @@ func TestNoStall(t *testing.T) {
 	}
 }
 
-// Handlers that go on although their messages are lost hold all places: nothing moves until the process is started again.
+// Handlers that go on although their messages are lost hold all places: nothing moves until the process is started
+// again.
 func TestHungHandlersAreAStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.Workers = 3
@@ -223,8 +224,8 @@ func TestPanickingLoggerLeavesNoHandler(t *testing.T) {
 	})
 }
 
-// A store that takes calls and never answers is out once the claims' time is over, which is as long as the lease. Until then that is not known, and no
-// restart would mend it.
+// A store that takes calls and never answers is out once the claims' time is over, which is as long as the lease. Until
+// then that is not known, and no restart would mend it.
 func TestLiveWhileTheStoreIsSilent(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.Ledger.Lease, r.store.takes = 20*time.Minute, 24*time.Hour

@@ -31,7 +31,8 @@ func TestObserveOnlyPanicOfTheStoreAtTheCompletion(t *testing.T) {
 		r.wantRuns("k", 1)
 		r.wantEmpty()
 		e := r.first("m-k")
-		if e.Disposition != queue.Acked || !e.Ran || e.Panicked || e.WouldHave.Disposition != queue.Abandoned || e.WouldHave.Err == nil {
+		if e.Disposition != queue.Acked || !e.Ran || e.Panicked ||
+			e.WouldHave.Disposition != queue.Abandoned || e.WouldHave.Err == nil {
 			t.Errorf("told %+v, want a run that was acked where the usual mode would have left it", e)
 		}
 	})
@@ -55,7 +56,8 @@ func TestObserveOnlyPanicOfTheStoreInEveryCall(t *testing.T) {
 	})
 }
 
-// In the usual mode the message is left alone, as after any outcome that could not be written, and told as one that ran.
+// In the usual mode the message is left alone, as after any outcome that could not be written, and told as one that
+// ran.
 func TestPanicOfTheStoreAtTheCompletion(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.panics(func(call string) bool { return call == "swap completed" }, nil)

@@ -8,7 +8,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// register is a store whose calls can be made to fail by script: before they do anything, or after, so that the answer is lost.
+// register is a store whose calls can be made to fail by script: before they do anything, or after, so that the answer
+// is lost.
 type register struct {
 	journal *journal
 
@@ -49,7 +50,9 @@ func (s *register) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, err
 	return s.recs[key.StoreID()].Clone(), nil
 }
 
-func (s *register) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s *register) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	call := "swap " + next.State.String()
 	if err := s.ask(ctx, call, key, next); err != nil {
 		return dedupe.Record{}, err

@@ -30,7 +30,8 @@ func TestClaimedIsCompletedBeforeItIsAcked(t *testing.T) {
 			t.Errorf("order of calls %q, want %q", got, want)
 		}
 		e := r.first("m-k")
-		if e.Disposition != queue.Acked || e.Outcome != dedupe.OutcomeClaimed || !e.Ran || e.Replayed || e.Err != nil || e.Key != keyOf("k") {
+		if e.Disposition != queue.Acked || e.Outcome != dedupe.OutcomeClaimed ||
+			!e.Ran || e.Replayed || e.Err != nil || e.Key != keyOf("k") {
 			t.Errorf("told %+v, want a run that was acked", e)
 		}
 		r.wantEmpty()
@@ -48,7 +49,8 @@ func TestReplayIsAckedWithoutARun(t *testing.T) {
 		elapse(time.Second)
 		w.stop()
 		r.wantRuns("k", 1)
-		if e := r.first("again"); e.Disposition != queue.Acked || !e.Replayed || e.Ran || e.Outcome != dedupe.OutcomeReplay {
+		e := r.first("again")
+		if e.Disposition != queue.Acked || !e.Replayed || e.Ran || e.Outcome != dedupe.OutcomeReplay {
 			t.Errorf("told %+v, want a replay that was acked", e)
 		}
 		r.wantEmpty()
@@ -88,10 +90,12 @@ func TestExhaustedAtTheReleaseIsDeadLettered(t *testing.T) {
 		elapse(time.Hour)
 		r.wantRuns("k", 3)
 		d := r.wantDead("m-k", deadletter.Exhausted)
-		if d.Attempts != 3 || !strings.Contains(d.Detail, errPlain.Error()) || !strings.Contains(d.Detail, "back to its queue") {
+		if d.Attempts != 3 || !strings.Contains(d.Detail, errPlain.Error()) ||
+			!strings.Contains(d.Detail, "back to its queue") {
 			t.Errorf("dead letter %+v, want three attempts, the cause and how to redrive", d.Disposal)
 		}
-		if rec := r.store.record(keyOf("k")); rec.State != dedupe.StateReleased || rec.NeedsAttention&dedupe.AttentionExhausted == 0 || rec.Attempt != 0 {
+		rec := r.store.record(keyOf("k"))
+		if rec.State != dedupe.StateReleased || rec.NeedsAttention&dedupe.AttentionExhausted == 0 || rec.Attempt != 0 {
 			t.Errorf("record %+v, want it released, listed as exhausted, and at attempt 0", rec)
 		}
 		r.queue.redrive()
@@ -135,7 +139,8 @@ func TestExhaustedAtTheClaimIsDeadLettered(t *testing.T) {
 func (r *rig) abandoned(id string, mode dedupe.Mode, attempt int) dedupe.Record {
 	ago := time.Now().Add(-time.Hour).UTC()
 	return dedupe.Record{
-		Schema: dedupe.SchemaVersion, Key: keyOf(id), Fingerprint: r.digest(id), State: dedupe.StateInProgress, Mode: mode,
+		Schema: dedupe.SchemaVersion, Key: keyOf(id), Fingerprint: r.digest(id),
+		State: dedupe.StateInProgress, Mode: mode,
 		Revision: "r1", Owner: "dead", Fence: ago.UnixMilli(), Attempt: attempt, LockedUntil: ago.Add(time.Minute),
 		OwnerWroteAt: ago, FirstAttemptAt: ago, CreatedAt: ago, ClaimedAt: ago,
 	}
@@ -195,7 +200,8 @@ func TestReleasedComesBackAfterABackoff(t *testing.T) {
 		}
 		for n, most := range []time.Duration{8 * time.Second, 16 * time.Second, 20 * time.Second, 20 * time.Second} {
 			if longest[n] > most || longest[n] < most*5/6 || shortest[n] < most/2 || shortest[n] > most*2/3 {
-				t.Errorf("delays after attempt %d are from %v to %v, want them spread up to %v", n+1, shortest[n], longest[n], most)
+				t.Errorf("delays after attempt %d are from %v to %v, want them spread up to %v",
+					n+1, shortest[n], longest[n], most)
 			}
 		}
 	})
@@ -234,7 +240,8 @@ func TestNewerSchemaGoesBackAndStopsNothing(t *testing.T) {
 		w.stop()
 		r.wantRuns("k", 1)
 		r.wantRuns("newer", 0)
-		if e := r.first("m-newer"); e.Disposition != queue.Nacked || !errors.Is(e.Err, dedupe.ErrNewerSchema) || e.Delay < time.Minute {
+		e := r.first("m-newer")
+		if e.Disposition != queue.Nacked || !errors.Is(e.Err, dedupe.ErrNewerSchema) || e.Delay < time.Minute {
 			t.Errorf("told %+v, want it handed back for a lease with the cause", e)
 		}
 		if got := r.store.record(keyOf("newer")); got.Revision != "r1" {
@@ -243,7 +250,8 @@ func TestNewerSchemaGoesBackAndStopsNothing(t *testing.T) {
 	})
 }
 
-// The number of receives of a message whose operation runs elsewhere grows with the logarithm of the time, up to one an hour.
+// The number of receives of a message whose operation runs elsewhere grows with the logarithm of the time, up to one an
+// hour.
 func TestBusyIsReceivedEverMoreRarely(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		other := r.consumer() // another process: it meets this one in the store only
@@ -275,7 +283,8 @@ func TestBusyIsReceivedEverMoreRarely(t *testing.T) {
 		for i, d := range e.delays {
 			ran := e.receives[i].Sub(e.receives[0])
 			if d < min(ran, time.Hour) || d < 40*time.Second || d > 66*time.Minute {
-				t.Errorf("after %v it went back for %v, want at least as long and at least the rest of the lease", ran, d)
+				t.Errorf("after %v it went back for %v, want at least as long and at least the rest of the lease",
+					ran, d)
 			}
 		}
 	})

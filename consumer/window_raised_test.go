@@ -8,8 +8,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Why docs/upgrading.md has the window raised before the queue's retention: a record expires by the window that it was written with, and a copy
-// that the longer one lets in finds nothing. One that is within the former window is still known.
+// Why docs/upgrading.md has the window raised before the queue's retention: a record expires by the window that it was
+// written with, and a copy that the longer one lets in finds nothing. One that is within the former window is still
+// known.
 func TestRaisedWindowMakesNoRecordLastLonger(t *testing.T) {
 	for name, c := range map[string]struct {
 		after time.Duration
@@ -19,7 +20,8 @@ func TestRaisedWindowMakesNoRecordLastLonger(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.cfg.Ledger.Window = time.Hour
 				m := message("k", `{"amount":1}`)
-				m.Attributes = append(m.Attributes, attr(queue.DefaultCreatedAtAttribute, time.Now().UTC().Format(time.RFC3339)))
+				m.Attributes = append(m.Attributes,
+					attr(queue.DefaultCreatedAtAttribute, time.Now().UTC().Format(time.RFC3339)))
 				r.queue.send(m)
 				r.work(time.Second)
 				r.wantState("k", dedupe.StateCompleted)

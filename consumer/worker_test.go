@@ -24,8 +24,8 @@ type order struct {
 	Amount int `json:"amount"`
 }
 
-// rig is a queue, a store and a consumer between them, with a handler that can be scripted and counts its runs. It lives inside
-// a synctest bubble.
+// rig is a queue, a store and a consumer between them, with a handler that can be scripted and counts its runs. It
+// lives inside a synctest bubble.
 type rig struct {
 	t         *testing.T
 	operation string
@@ -49,7 +49,9 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
-	r := &rig{t: t, operation: operation, queue: newQueue(30 * time.Second), store: newRegister(), runs: map[string]int{}}
+	r := &rig{
+		t: t, operation: operation, queue: newQueue(30 * time.Second), store: newRegister(), runs: map[string]int{},
+	}
 	r.tallies = map[*consumer.Consumer]*observe.Tally{}
 	r.store.journal = r.queue.journal
 	r.cfg.OnAbandoned, r.cfg.Ledger.DownstreamMemory = dedupe.Rerun, dedupe.Forever

@@ -17,13 +17,17 @@ func TestDoRefusesWhatIsOlderThanTheWindow(t *testing.T) {
 	for name, c := range map[string]struct {
 		age     time.Duration
 		refused bool
-	}{"young": {time.Minute, false}, "just young enough": {oldest, false}, "too old": {oldest + time.Millisecond, true}} {
+	}{
+		"young": {time.Minute, false}, "just young enough": {oldest, false},
+		"too old": {oldest + time.Millisecond, true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				reg := newRegister()
 				l := newLedger(t, reg, cfg)
-				_, err := dedupe.Do(t.Context(), l, key, hundred, give(receipt{"r1"}, nil), dedupe.CreatedAt(time.Now().Add(-c.age)))
+				_, err := dedupe.Do(t.Context(), l, key, hundred,
+					give(receipt{"r1"}, nil), dedupe.CreatedAt(time.Now().Add(-c.age)))
 				if errors.Is(err, dedupe.ErrOlderThanWindow) != c.refused || !c.refused && err != nil {
 					t.Errorf("got %v; want it refused: %v", err, c.refused)
 				}
@@ -39,7 +43,8 @@ func TestDoRefusesWhatIsOlderThanTheWindow(t *testing.T) {
 func TestDoRefusesATimeThatWasNeverSet(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, newRegister(), byMode["rerun"])
-	if _, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t), dedupe.CreatedAt(time.Time{})); !errors.Is(err, dedupe.ErrOlderThanWindow) {
+	_, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t), dedupe.CreatedAt(time.Time{}))
+	if !errors.Is(err, dedupe.ErrOlderThanWindow) {
 		t.Errorf("got %v, want %v", err, dedupe.ErrOlderThanWindow)
 	}
 }

@@ -42,7 +42,8 @@ func TestBeginIsTheSameStepAgain(t *testing.T) {
 				t.Errorf("got %v, then %v; want the same step", first, again)
 			}
 			rec := ln.get(key)
-			if len(rec.Marks) != 1 || !rec.LockedUntil.Equal(rec.OwnerWroteAt.Add(time.Minute)) || !rec.OwnerWroteAt.Equal(rec.ClaimedAt.Add(10*time.Second)) {
+			if len(rec.Marks) != 1 || !rec.LockedUntil.Equal(rec.OwnerWroteAt.Add(time.Minute)) ||
+				!rec.OwnerWroteAt.Equal(rec.ClaimedAt.Add(10*time.Second)) {
 				t.Errorf("marks %v, lease to %v; want one mark, lease renewed", rec.Marks, rec.LockedUntil)
 			}
 			return nil
@@ -127,12 +128,17 @@ func TestUndone(t *testing.T) {
 		err  error
 		want dedupe.State
 	}{
-		"undone, then an error":           {nil, errors.New("boom"), dedupe.StateReleased},
-		"undone, then Permanent":          {nil, dedupe.Permanent(errors.New("boom")), dedupe.StateFailed},
-		"undone, a renewal, then error":   {func(context.Context, *testing.T, *dedupe.Operation) { time.Sleep(time.Minute) }, errors.New("boom"), dedupe.StateReleased},
-		"begun again, then an error":      {beginAgain(0), errors.New("boom"), dedupe.StateUnknown},
-		"begun again, a renewal, error":   {beginAgain(time.Minute), errors.New("boom"), dedupe.StateUnknown},
-		"begun again, and not committed":  {beginAgain(time.Minute), dedupe.NotCommitted(errors.New("boom")), dedupe.StateReleased},
+		"undone, then an error":  {nil, errors.New("boom"), dedupe.StateReleased},
+		"undone, then Permanent": {nil, dedupe.Permanent(errors.New("boom")), dedupe.StateFailed},
+		"undone, a renewal, then error": {
+			func(context.Context, *testing.T, *dedupe.Operation) { time.Sleep(time.Minute) },
+			errors.New("boom"), dedupe.StateReleased,
+		},
+		"begun again, then an error":    {beginAgain(0), errors.New("boom"), dedupe.StateUnknown},
+		"begun again, a renewal, error": {beginAgain(time.Minute), errors.New("boom"), dedupe.StateUnknown},
+		"begun again, and not committed": {
+			beginAgain(time.Minute), dedupe.NotCommitted(errors.New("boom")), dedupe.StateReleased,
+		},
 		"begun again, then success":       {beginAgain(time.Minute), nil, dedupe.StateCompleted},
 		"another is open, then an error":  {beginOther, errors.New("boom"), dedupe.StateUnknown},
 		"another is open, not committed":  {beginOther, dedupe.NotCommitted(errors.New("boom")), dedupe.StateReleased},

@@ -95,9 +95,13 @@ func changed(field string, before, after dedupe.Record, now time.Time) string {
 	case "TakenBy":
 		return orNone("taken by", after.TakenBy)
 	case "Questions":
-		return map[bool]string{true: fmt.Sprintf("asked %d", after.Questions), false: "asked no more"}[after.Questions > 0]
+		return map[bool]string{
+			true: fmt.Sprintf("asked %d", after.Questions), false: "asked no more",
+		}[after.Questions > 0]
 	case "Outgoing":
-		return map[bool]string{true: fmt.Sprintf("%d to send", after.Outgoing), false: "none to send"}[after.Outgoing > 0]
+		return map[bool]string{
+			true: fmt.Sprintf("%d to send", after.Outgoing), false: "none to send",
+		}[after.Outgoing > 0]
 	case "Window":
 		return "window " + short(after.Window)
 	case "Transactional":

@@ -140,7 +140,8 @@ func TestDDB01_OwnWriteIsNoRival(t *testing.T) {
 	}
 }
 
-// A claim whose answer never came is given up: whatever becomes of the write, nobody waits for a handler that never started.
+// A claim whose answer never came is given up: whatever becomes of the write, nobody waits for a handler that never
+// started.
 func TestClaimGivenUp(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -152,9 +153,21 @@ func TestClaimGivenUp(t *testing.T) {
 		{"landed", dedupe.Record{}, []fault{loseAnswer, loseAnswer, loseAnswer}, dedupe.StateReleased},
 		{"not landed", dedupe.Record{}, []fault{neverArrives, neverArrives, neverArrives}, dedupe.StateReleased},
 		{"delayed", dedupe.Record{}, []fault{delayed, delayed, delayed}, dedupe.StateReleased},
-		{"delayed, of a released record", released(), []fault{noFault, delayed, delayed, delayed}, dedupe.StateReleased},
-		{"delayed takeover", abandoned(dedupe.Rerun), []fault{noFault, delayed, delayed, delayed}, dedupe.StateInProgress},
-		{"landed takeover", abandoned(dedupe.Rerun), []fault{noFault, loseAnswer, loseAnswer, loseAnswer}, dedupe.StateReleased},
+		{
+			"delayed, of a released record", released(),
+			[]fault{noFault, delayed, delayed, delayed},
+			dedupe.StateReleased,
+		},
+		{
+			"delayed takeover", abandoned(dedupe.Rerun),
+			[]fault{noFault, delayed, delayed, delayed},
+			dedupe.StateInProgress,
+		},
+		{
+			"landed takeover", abandoned(dedupe.Rerun),
+			[]fault{noFault, loseAnswer, loseAnswer, loseAnswer},
+			dedupe.StateReleased,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -178,8 +191,10 @@ func TestClaimGivenUp(t *testing.T) {
 				if rec.State == dedupe.StateInProgress && rec.Owner != c.first.Owner {
 					t.Error("a claim landed whose handler never started")
 				}
-				if a := claim(t, l, bodyA); a.Outcome != dedupe.OutcomeClaimed || a.Operation.Attempt() != c.first.Attempt+1 {
-					t.Errorf("the next claim gets %v, attempt %d; want claimed, %d", a.Outcome, a.Record.Attempt, c.first.Attempt+1)
+				if a := claim(t, l, bodyA); a.Outcome != dedupe.OutcomeClaimed ||
+					a.Operation.Attempt() != c.first.Attempt+1 {
+					t.Errorf("the next claim gets %v, attempt %d; want claimed, %d",
+						a.Outcome, a.Record.Attempt, c.first.Attempt+1)
 				}
 			})
 		})
@@ -190,7 +205,8 @@ func TestClaimGivenUp(t *testing.T) {
 func atNow(r dedupe.Record) dedupe.Record {
 	shift := time.Now().UTC().Truncate(time.Second).Sub(noon)
 	for _, at := range []*time.Time{
-		&r.LockedUntil, &r.OwnerWroteAt, &r.TakenUntil, &r.AttentionAt, &r.FirstAttemptAt, &r.CreatedAt, &r.ClaimedAt, &r.ExpiresAt,
+		&r.LockedUntil, &r.OwnerWroteAt, &r.TakenUntil, &r.AttentionAt,
+		&r.FirstAttemptAt, &r.CreatedAt, &r.ClaimedAt, &r.ExpiresAt,
 	} {
 		if !at.IsZero() {
 			*at = at.Add(shift)
@@ -250,7 +266,11 @@ func TestClaimRefusesBadRequests(t *testing.T) {
 		name string
 		req  dedupe.Request
 		want error
-	}{{"missing key", missing, dedupe.ErrMissingKey}, {"malformed key", malformed, dedupe.ErrMalformedKey}, {"no digest", undigested, nil}} {
+	}{
+		{"missing key", missing, dedupe.ErrMissingKey},
+		{"malformed key", malformed, dedupe.ErrMalformedKey},
+		{"no digest", undigested, nil},
+	} {
 		a, err := l.Claim(t.Context(), c.req)
 		if err == nil || a.Operation != nil || c.want != nil && !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, %v; want %v", c.name, a.Outcome, err, c.want)
@@ -266,14 +286,20 @@ func TestClaimRefusesBadRequests(t *testing.T) {
 
 func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 	t.Parallel()
-	newer := with(running(dedupe.Rerun), func(r *dedupe.Record) { r.Schema = dedupe.SchemaVersion + 1; r.LockedUntil = ago(time.Hour) })
+	newer := with(running(dedupe.Rerun), func(r *dedupe.Record) {
+		r.Schema = dedupe.SchemaVersion + 1
+		r.LockedUntil = ago(time.Hour)
+	})
 	reg := newRegister()
 	reg.put(newer)
 	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun})
 	_, err := l.Claim(t.Context(), request(t, l, key, bodyA))
 	_, terr := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
-	_, rerr := operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key), "ann", "looked", dedupe.StateCompleted, nil)
-	_, oerr := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "looked", Resend: "ann"})
+	_, rerr := operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
+		"ann", "looked", dedupe.StateCompleted, nil)
+	_, oerr := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), dedupe.Override{
+		Action: dedupe.ActionRelease, Operator: "ann", Reason: "looked", Resend: "ann",
+	})
 	for what, err := range map[string]error{"claim": err, "take": terr, "resolve": rerr, "override": oerr} {
 		if !errors.Is(err, dedupe.ErrNewerSchema) {
 			t.Errorf("%s: got %v, want %v", what, err, dedupe.ErrNewerSchema)
@@ -284,14 +310,15 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 	}
 }
 
-// A machine whose clock is known to be wrong takes nothing over, though it thinks that the lease is over, and writes times by the
-// store's clock: neither its leases nor its windows end early for others.
+// A machine whose clock is known to be wrong takes nothing over, though it thinks that the lease is over, and writes
+// times by the store's clock: neither its leases nor its windows end early for others.
 func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
 	t.Parallel()
 	for _, ahead := range []time.Duration{time.Minute, -time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			reg := newRegister()
-			good, skewed := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun}), &line{register: reg, skew: ahead}
+			good, skewed := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun}),
+				&line{register: reg, skew: ahead}
 			bad := newLedger(t, skewed, dedupe.Config{OnAbandoned: dedupe.Rerun})
 			claim(t, good, bodyA)
 			time.Sleep(4 * time.Minute)
@@ -299,7 +326,8 @@ func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
 			if a.Outcome != dedupe.OutcomeBusy || a.RetryAfter <= 0 {
 				t.Errorf("clock ahead by %v: got %v after %v, want busy", ahead, a.Outcome, a.RetryAfter)
 			}
-			if _, err := reconcile.Take(t.Context(), bad, key, reconcile.TakeOptions{}); !errors.Is(err, dedupe.ErrRefused) {
+			_, err := reconcile.Take(t.Context(), bad, key, reconcile.TakeOptions{})
+			if !errors.Is(err, dedupe.ErrRefused) {
 				t.Errorf("clock ahead by %v: take: got %v, want refused", ahead, err)
 			}
 			skewed.skew = 4 * time.Second // within the margin

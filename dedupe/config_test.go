@@ -12,7 +12,8 @@ import (
 func TestConfigDefaults(t *testing.T) {
 	t.Parallel()
 	want := dedupe.Rules{
-		Window: 29 * 24 * time.Hour, Lease: time.Minute, SkewMargin: 5 * time.Second, AttemptBound: 25, AttentionAfter: 24 * time.Hour,
+		Window: 29 * 24 * time.Hour, Lease: time.Minute, SkewMargin: 5 * time.Second,
+		AttemptBound: 25, AttentionAfter: 24 * time.Hour,
 	}
 	l, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
 	if err != nil {
@@ -44,15 +45,18 @@ func TestConfigExplainsTheModes(t *testing.T) {
 func TestConfigReportsEveryProblem(t *testing.T) {
 	t.Parallel()
 	_, err := dedupe.NewLedger(nil, dedupe.Config{
-		Window: -1, Lease: -1, RenewEvery: -1, OwnerMargin: -1, SkewMargin: time.Second, AttemptBound: -1, AttentionAfter: -1,
-		DownstreamMemory: -1, OutcomeTimeout: -1, MaxResult: -1, ReplayHeaders: []string{"set-cookie", "Keep-Alive"}, KeyCharacters: "\n",
+		Window: -1, Lease: -1, RenewEvery: -1, OwnerMargin: -1,
+		SkewMargin: time.Second, AttemptBound: -1, AttentionAfter: -1,
+		DownstreamMemory: -1, OutcomeTimeout: -1, MaxResult: -1,
+		ReplayHeaders: []string{"set-cookie", "Keep-Alive"}, KeyCharacters: "\n",
 		Fingerprint: fingerprint.Config{Format: 9},
 	})
 	if err == nil {
 		t.Fatal("a ledger was built")
 	}
 	for _, name := range []string{
-		"store is nil", "OnAbandoned", "Window is", "Lease is", "RenewEvery is", "OwnerMargin is", "SkewMargin is", "AttemptBound", "AttentionAfter",
+		"store is nil", "OnAbandoned", "Window is", "Lease is", "RenewEvery is",
+		"OwnerMargin is", "SkewMargin is", "AttemptBound", "AttentionAfter",
 		"DownstreamMemory", "OutcomeTimeout", "MaxResult", "set-cookie", "Keep-Alive", "KeyCharacters", "fingerprint",
 	} {
 		if !strings.Contains(err.Error(), name) {
@@ -68,9 +72,15 @@ func TestOPS11_ConfigRelations(t *testing.T) {
 		cfg dedupe.Config
 		ok  bool
 	}{
-		"renewal slower than the lease":   {dedupe.Config{Lease: 90 * time.Second, RenewEvery: 120 * time.Second}, false},
-		"renewal at the lease":            {dedupe.Config{Lease: 90 * time.Second, RenewEvery: 90 * time.Second}, false},
-		"renewal above a third":           {dedupe.Config{Lease: 90 * time.Second, RenewEvery: 30*time.Second + 1}, false},
+		"renewal slower than the lease": {
+			dedupe.Config{Lease: 90 * time.Second, RenewEvery: 120 * time.Second}, false,
+		},
+		"renewal at the lease": {
+			dedupe.Config{Lease: 90 * time.Second, RenewEvery: 90 * time.Second}, false,
+		},
+		"renewal above a third": {
+			dedupe.Config{Lease: 90 * time.Second, RenewEvery: 30*time.Second + 1}, false,
+		},
 		"renewal at a third":              {dedupe.Config{Lease: 90 * time.Second, RenewEvery: 30 * time.Second}, true},
 		"renewal derived":                 {dedupe.Config{Lease: 90 * time.Second}, true},
 		"margin eats the lease":           {dedupe.Config{Lease: 6 * time.Second, OwnerMargin: 5 * time.Second}, false},
@@ -109,7 +119,8 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 		}
 	}
 	names := []string{
-		(dedupe.StateUnknown + 1).String(), (dedupe.Reconcile + 1).String(), dedupe.Outcome(0).String(), dedupe.Outcome(99).String(),
+		(dedupe.StateUnknown + 1).String(), (dedupe.Reconcile + 1).String(),
+		dedupe.Outcome(0).String(), dedupe.Outcome(99).String(),
 		dedupe.Cause(0).String(), dedupe.Action(0).String(),
 	}
 	for i, name := range names {

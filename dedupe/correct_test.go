@@ -48,7 +48,9 @@ func TestUSR20_HarmfulCorrectionsAreRefused(t *testing.T) {
 		"too large":          {body: "more than ten bytes"},
 	} {
 		reg := newRegister()
-		worker := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: c.codec})})
+		worker := newLedger(t, reg, dedupe.Config{
+			OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: c.codec}),
+		})
 		rec := completing(t, worker, dedupe.Result{Body: []byte("wrong"), Replay: c.replay})
 		other := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 10})
 		_, err := operator.Override(t.Context(), other, rec, correction(c.body))

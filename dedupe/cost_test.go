@@ -11,7 +11,9 @@ import (
 // BenchmarkOperation measures fingerprint, claim, one step and completion.
 func BenchmarkOperation(b *testing.B) {
 	store, ctx, body := memstore.New(), b.Context(), []byte(bodyA)
-	l, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Rerun, Window: window, DownstreamMemory: dedupe.Forever})
+	l, err := dedupe.NewLedger(store, dedupe.Config{
+		OnAbandoned: dedupe.Rerun, Window: window, DownstreamMemory: dedupe.Forever,
+	})
 	if err != nil {
 		b.Fatal(err)
 	}

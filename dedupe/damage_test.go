@@ -51,15 +51,16 @@ func TestUSR18_OwnerRestoresALostRecord(t *testing.T) {
 					_, first := attemptWith(t, l, no)
 					a := claimKey(t, l, key, `{}`)
 					backups := map[string]dedupe.Record{"before its mark": a.Record, "before its claim": first.Record}
-					a.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-						_, err := op.Begin(ctx, "pay")
-						store.Delete(key)
-						if backup, ok := backups[loss]; ok {
-							replaceRecord(t, store, backup)
-						}
-						time.Sleep(runs)
-						return dedupe.Result{}, errors.Join(err, ctx.Err(), herr)
-					}, dedupe.RunOptions{})
+					a.Operation.Run(t.Context(),
+						func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+							_, err := op.Begin(ctx, "pay")
+							store.Delete(key)
+							if backup, ok := backups[loss]; ok {
+								replaceRecord(t, store, backup)
+							}
+							time.Sleep(runs)
+							return dedupe.Result{}, errors.Join(err, ctx.Err(), herr)
+						}, dedupe.RunOptions{})
 					if got := lookedAt(t.Context(), l, key).State; got != want {
 						t.Errorf("%s, then %v more: got %v, want %v", loss, runs, got, want)
 					}

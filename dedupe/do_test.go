@@ -121,29 +121,32 @@ func TestDoErrors(t *testing.T) {
 	})
 }
 
-// The effect happened and nobody could write it down, or somebody else owns it by now: never reported as done or as not done.
+// The effect happened and nobody could write it down, or somebody else owns it by now: never reported as done or as not
+// done.
 func TestDoWithoutAnOutcome(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		others := newLedger(t, ln.register, byMode["rerun"])
 		takenOver := func(err error) error {
 			ln.put(dedupe.Record{Key: key})
-			_, err = dedupe.Do(t.Context(), l, key, hundred, func(ctx context.Context, _ *dedupe.Operation) (receipt, error) {
-				ln.set(neverArrives)
-				<-ctx.Done()
-				time.Sleep(11 * time.Second)
-				a := claim(t, others, bodyA)
-				ln.set(noFault)
-				wantOutcome(t, a, dedupe.OutcomeClaimed)
-				return receipt{}, err
-			})
+			_, err = dedupe.Do(t.Context(), l, key, hundred,
+				func(ctx context.Context, _ *dedupe.Operation) (receipt, error) {
+					ln.set(neverArrives)
+					<-ctx.Done()
+					time.Sleep(11 * time.Second)
+					a := claim(t, others, bodyA)
+					ln.set(noFault)
+					wantOutcome(t, a, dedupe.OutcomeClaimed)
+					return receipt{}, err
+				})
 			return err
 		}
 		if err := takenOver(nil); !errors.Is(err, dedupe.ErrOutcomePending) || !errors.Is(err, dedupe.ErrLeaseLost) {
 			t.Errorf("effect after the takeover: got %v, want %v", err, dedupe.ErrOutcomePending)
 		}
 		boom := errors.New("boom")
-		if err := takenOver(boom); !errors.Is(err, boom) || !errors.Is(err, dedupe.ErrLeaseLost) || errors.Is(err, dedupe.ErrOutcomePending) {
+		err := takenOver(boom)
+		if !errors.Is(err, boom) || !errors.Is(err, dedupe.ErrLeaseLost) || errors.Is(err, dedupe.ErrOutcomePending) {
 			t.Errorf("error after the takeover: got %v, want %v and %v", err, boom, dedupe.ErrLeaseLost)
 		}
 	})
@@ -175,11 +178,14 @@ func TestDoOmitsWhatCannotBeStored(t *testing.T) {
 // A result that somebody settled without a body, or whose second item is gone, is a replay without a value.
 func TestDoReplaysWithoutABody(t *testing.T) {
 	t.Parallel()
-	for name, res := range map[string]*dedupe.Result{"none": nil, "status only": {Status: 200}, "omitted": {Omitted: dedupe.OmittedTooLarge}} {
+	for name, res := range map[string]*dedupe.Result{
+		"none": nil, "status only": {Status: 200}, "omitted": {Omitted: dedupe.OmittedTooLarge},
+	} {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["reconcile"])
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
-		if _, err := operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key), "ann", "looked", dedupe.StateCompleted, res); err != nil {
+		if _, err := operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
+			"ann", "looked", dedupe.StateCompleted, res); err != nil {
 			t.Fatal(err)
 		}
 		reply, err := dedupe.Do(t.Context(), l, key, []byte(bodyA), neverRun(t))
@@ -194,12 +200,15 @@ func TestDoWithAResult(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, newRegister(), byMode["rerun"])
 	f := func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-		return dedupe.Result{Status: 201, ContentType: "text/plain", Body: []byte("hi"), Headers: map[string]string{"Location": "/1"}}, nil
+		return dedupe.Result{
+			Status: 201, ContentType: "text/plain", Body: []byte("hi"), Headers: map[string]string{"Location": "/1"},
+		}, nil
 	}
 	for range 2 {
 		reply, err := dedupe.Do(t.Context(), l, key, hundred, f)
 		res := reply.Value
-		if err != nil || res.Status != 201 || string(res.Body) != "hi" || res.Headers["Location"] != "/1" || res.ContentType != "text/plain" {
+		if err != nil || res.Status != 201 || string(res.Body) != "hi" ||
+			res.Headers["Location"] != "/1" || res.ContentType != "text/plain" {
 			t.Errorf("got %+v, %v", res, err)
 		}
 	}

@@ -28,7 +28,8 @@ func golden(t *testing.T, path, got string) {
 		t.Fatalf("%v; write it with -rewrite", err)
 	}
 	if got != string(want) {
-		t.Errorf("%s is not what the code does; look at the difference, then write it anew with -rewrite.\n%s", path, firstDifference(got, string(want)))
+		t.Errorf("%s is not what the code does; look at the difference, then write it anew with -rewrite.\n%s",
+			path, firstDifference(got, string(want)))
 	}
 }
 
@@ -86,7 +87,9 @@ func TestGuaranteesNameWhatExists(t *testing.T) {
 		t.Fatal(err)
 	}
 	var files []string
-	for _, folder := range []string{".", "reconcile", filepath.Join("..", "consumer"), filepath.Join("..", "adapters", "sqs")} {
+	for _, folder := range []string{
+		".", "reconcile", filepath.Join("..", "consumer"), filepath.Join("..", "adapters", "sqs"),
+	} {
 		some, err := filepath.Glob(filepath.Join(folder, "*_test.go"))
 		if err != nil {
 			t.Fatal(err)

@@ -31,7 +31,9 @@ func tableEvents() []namedEvent {
 		return e
 	}
 	givenUp := func(expected string) dedupe.Release {
-		return dedupe.Release{Owner: "lost", Cause: dedupe.CauseGivenUp, Reason: "given up", Claim: &stranger, Expected: expected}
+		return dedupe.Release{
+			Owner: "lost", Cause: dedupe.CauseGivenUp, Reason: "given up", Claim: &stranger, Expected: expected,
+		}
 	}
 	reconciler := func(to dedupe.State, voided bool) dedupe.Resolve {
 		return dedupe.Resolve{Token: "rec", To: to, Result: resultFor(to, res), Reason: "asked", Voided: voided}
@@ -57,9 +59,15 @@ func tableEvents() []namedEvent {
 		{"complete", "completion by the owner", dedupe.Complete{Owner: "own", Result: res}},
 		{"complete stranger", "completion by a former owner", dedupe.Complete{Owner: "old", Result: res}},
 		{"fail", "Permanent, by the owner", dedupe.Fail{Owner: "own", Reason: "refused"}},
-		{"fail undone", "Permanent, by the owner, all its steps undone", dedupe.Fail{Owner: "own", Reason: "refused", Undone: undone}},
+		{
+			"fail undone", "Permanent, by the owner, all its steps undone",
+			dedupe.Fail{Owner: "own", Reason: "refused", Undone: undone},
+		},
 		{"fail stranger", "Permanent, by a former owner", dedupe.Fail{Owner: "old", Reason: "refused"}},
-		{"release error", "a plain error or panic of the owner's handler, another try in a minute", release("own", dedupe.CausePlainError)},
+		{
+			"release error", "a plain error or panic of the owner's handler, another try in a minute",
+			release("own", dedupe.CausePlainError),
+		},
 		{"release undone", "the same, all its steps undone", func() dedupe.Release {
 			r := release("own", dedupe.CausePlainError)
 			r.Undone = undone
@@ -67,26 +75,44 @@ func tableEvents() []namedEvent {
 		}()},
 		{"release not committed", "NotCommitted, by the owner", release("own", dedupe.CauseNotCommitted)},
 		{"release drain", "a plain error of the owner's handler, whose worker stops", draining(dedupe.CausePlainError)},
-		{"release drain not committed", "NotCommitted, by the owner, whose worker stops", draining(dedupe.CauseNotCommitted)},
+		{
+			"release drain not committed", "NotCommitted, by the owner, whose worker stops",
+			draining(dedupe.CauseNotCommitted),
+		},
 		{"release never started", "the owner's handler was never started", release("own", dedupe.CauseNeverStarted)},
-		{"release given up", "the owner's claim is given up, its answer never came", release("own", dedupe.CauseGivenUp)},
+		{
+			"release given up", "the owner's claim is given up, its answer never came",
+			release("own", dedupe.CauseGivenUp),
+		},
 		{"release stranger", "a plain error of a former owner", release("old", dedupe.CausePlainError)},
 		{"given up, absence expected", "a claim is given up that expected no record", givenUp("")},
 		{"given up, revision expected", "a claim is given up that expected the record as it is", givenUp("r1")},
 		{"given up, other revision", "a claim is given up that expected the record as it was before", givenUp("r0")},
 		{"suspect", "Unknown, by the owner", dedupe.Suspect{Owner: "own", Reason: "reset"}},
-		{"suspect drain", "Unknown, by the owner, whose worker stops", dedupe.Suspect{Owner: "own", Reason: "reset", Draining: true}},
+		{
+			"suspect drain", "Unknown, by the owner, whose worker stops",
+			dedupe.Suspect{Owner: "own", Reason: "reset", Draining: true},
+		},
 		{"suspect stranger", "Unknown, by a former owner", dedupe.Suspect{Owner: "old", Reason: "reset"}},
 		{"take", "a reconciler that looks up takes it for a minute", dedupe.Take{Token: "new", For: time.Minute}},
-		{"take voids", "a reconciler that voids takes it for a minute", dedupe.Take{Token: "new", For: time.Minute, Voids: true}},
-		{"take again", "the reconciler that has it takes it again", dedupe.Take{Token: "rec", For: time.Minute, Voids: true}},
+		{
+			"take voids", "a reconciler that voids takes it for a minute",
+			dedupe.Take{Token: "new", For: time.Minute, Voids: true},
+		},
+		{
+			"take again", "the reconciler that has it takes it again",
+			dedupe.Take{Token: "rec", For: time.Minute, Voids: true},
+		},
 		{"resolve completed", "the reconciler that has it: committed", reconciler(dedupe.StateCompleted, false)},
 		{"resolve released", "the same: not committed", reconciler(dedupe.StateReleased, false)},
 		{"resolve failed", "the same: failed, without a void", reconciler(dedupe.StateFailed, false)},
 		{"resolve voided", "the same, after a void: not committed", reconciler(dedupe.StateReleased, true)},
 		{"resolve voided failed", "the same, after a void: failed", reconciler(dedupe.StateFailed, true)},
 		{"resolve unknown", "the same: an answer that is none", reconciler(dedupe.StateUnknown, true)},
-		{"resolve stranger", "a reconciler that does not have it: not committed", dedupe.Resolve{Token: "old", To: dedupe.StateReleased, Voided: true}},
+		{
+			"resolve stranger", "a reconciler that does not have it: not committed",
+			dedupe.Resolve{Token: "old", To: dedupe.StateReleased, Voided: true},
+		},
 		{"resolve nobody", "no reconciler and no operator", dedupe.Resolve{To: dedupe.StateReleased, Voided: true}},
 		{"operator completed", "an operator: committed", operator(dedupe.StateCompleted)},
 		{"operator released", "an operator: not committed", operator(dedupe.StateReleased)},
@@ -94,7 +120,10 @@ func tableEvents() []namedEvent {
 		{"operator unknown", "an operator: an answer that is none", operator(dedupe.StateUnknown)},
 		{"dispatched", "the messages of the owner's run were sent", dedupe.Dispatched{Owner: "own", Epoch: 1}},
 		{"dispatched before", "the messages of an earlier run were sent", dedupe.Dispatched{Owner: "own"}},
-		{"dispatched stranger", "the messages of a former owner's run were sent", dedupe.Dispatched{Owner: "old", Epoch: 1}},
+		{
+			"dispatched stranger", "the messages of a former owner's run were sent",
+			dedupe.Dispatched{Owner: "old", Epoch: 1},
+		},
 		{"override release", "an operator lets it run again, whatever the record says", override(dedupe.ActionRelease)},
 		{"override forget", "an operator lets another request use the key", override(dedupe.ActionForget)},
 		{"override dismiss", "an operator takes it off the list", override(dedupe.ActionDismiss)},
@@ -111,12 +140,15 @@ func resultFor(to dedupe.State, res *dedupe.Result) *dedupe.Result {
 // groups are names for events that often share a cell.
 var groups = map[string]string{
 	// No record but a completed one has messages to send.
-	"former owners":      "renew stranger; begin stranger; fail stranger; release stranger; suspect stranger; dispatched; dispatched before; dispatched stranger",
-	"beats":              "renew; renew undone; begin; begin again",
-	"failures":           "fail; fail undone",
-	"releases":           "release error; release undone; release not committed; release drain; release drain not committed; release never started; release given up",
-	"takes":              "take; take voids; take again",
-	"answers":            "resolve completed; resolve released; resolve failed; resolve voided; resolve voided failed; resolve unknown; resolve stranger; resolve nobody",
+	"former owners": "renew stranger; begin stranger; fail stranger; release stranger; suspect stranger; " +
+		"dispatched; dispatched before; dispatched stranger",
+	"beats":    "renew; renew undone; begin; begin again",
+	"failures": "fail; fail undone",
+	"releases": "release error; release undone; release not committed; release drain; " +
+		"release drain not committed; release never started; release given up",
+	"takes": "take; take voids; take again",
+	"answers": "resolve completed; resolve released; resolve failed; resolve voided; " +
+		"resolve voided failed; resolve unknown; resolve stranger; resolve nobody",
 	"operator's answers": "operator completed; operator released; operator failed; operator unknown",
 	"overrides":          "override release; override forget; override dismiss",
 }

@@ -37,17 +37,18 @@ func TestStoreThatPanics(t *testing.T) {
 					}
 					a := claim(t, l, bodyA)
 					var beginErr error
-					s := a.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-						broken.Store(true)
-						switch at {
-						case "begin":
-							_, beginErr = op.Begin(ctx, "charge")
-						case "renew":
-							time.Sleep(30 * time.Second) // a renewal is due in between
-						}
-						broken.Store(at == "complete")
-						return dedupe.Result{}, nil
-					}, opts)
+					s := a.Operation.Run(t.Context(),
+						func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+							broken.Store(true)
+							switch at {
+							case "begin":
+								_, beginErr = op.Begin(ctx, "charge")
+							case "renew":
+								time.Sleep(30 * time.Second) // a renewal is due in between
+							}
+							broken.Store(at == "complete")
+							return dedupe.Result{}, nil
+						}, opts)
 					wantPanicTold(t, at, s, told, log.String())
 					if failed := beginErr != nil; at == "begin" && failed != (opts.BestEffort == 0) {
 						t.Errorf("Begin gave %v", beginErr)
@@ -67,7 +68,8 @@ func wantPanicTold(t *testing.T, at string, s dedupe.Report, told []string, log 
 	if at == "complete" {
 		want = dedupe.StateInProgress
 	}
-	if written := s.Err == nil; s.State != want || s.HandlerErr != nil || s.Event != "complete" || written != (at != "complete") {
+	written := s.Err == nil
+	if s.State != want || s.HandlerErr != nil || s.Event != "complete" || written != (at != "complete") {
 		t.Errorf("settlement %+v, want the handler's nil and %v", s, want)
 	}
 	var other *dedupe.Error
@@ -82,7 +84,8 @@ func wantPanicTold(t *testing.T, at string, s dedupe.Report, told []string, log 
 	}
 }
 
-// What could not be written since the store panicked is not tried again in the place of others: a repeat would panic too.
+// What could not be written since the store panicked is not tried again in the place of others: a repeat would panic
+// too.
 func TestCompletionThatPanicsReturnsAtOnce(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {

@@ -55,12 +55,14 @@ func one[T any](r *reader, of ...T) T { return of[r.pick(len(of))] }
 func play(t *testing.T, script []byte) {
 	r := reader(script)
 	rules := dedupe.Rules{
-		Window: time.Hour, Lease: time.Minute + time.Microsecond, SkewMargin: 5 * time.Second, AttemptBound: 1 + r.pick(3),
+		Window: time.Hour, Lease: time.Minute + time.Microsecond,
+		SkewMargin: 5 * time.Second, AttemptBound: 1 + r.pick(3),
 		AttentionAfter: 10 * time.Minute, DownstreamMemory: one(&r, 0, 5*time.Minute),
 	}
 	rec, now := dedupe.Record{Key: key}, noon.Add(123456789)
 	for step := 0; len(r) > 0; step++ {
-		now = now.Add(one(&r, 0, time.Nanosecond, time.Second, 30*time.Second, 66*time.Second, 11*time.Minute, 2*time.Hour))
+		now = now.Add(one(&r, 0, time.Nanosecond, time.Second,
+			30*time.Second, 66*time.Second, 11*time.Minute, 2*time.Hour))
 		ev := anyEvent(&r, rec)
 		before := rec.Clone()
 		d := rules.Step(rec, ev, now)
@@ -68,7 +70,8 @@ func play(t *testing.T, script []byte) {
 			t.Fatalf("step %d, %s: Step changed its input: %v", step, ev.Name(), changes(before, rec, now))
 		}
 		for _, wrong := range violations(rules, before, ev, d, now) {
-			t.Errorf("step %d, %s %+v at %v on %+v: %s; got %v %+v", step, ev.Name(), ev, now, before, wrong, d.Outcome, d.Next)
+			t.Errorf("step %d, %s %+v at %v on %+v: %s; got %v %+v",
+				step, ev.Name(), ev, now, before, wrong, d.Outcome, d.Next)
 		}
 		if d.Write {
 			spoil(rec) // what was stored before may be reused by others
@@ -92,7 +95,8 @@ func anyEvent(r *reader, rec dedupe.Record) dedupe.Event {
 	to := one(r, dedupe.StateCompleted, dedupe.StateReleased, dedupe.StateFailed, dedupe.StateUnknown)
 	claim := dedupe.Claim{
 		Owner: one(r, "o1", "o2", "o3", rec.Owner+"x"), Fingerprint: one(r, requestA, requestA, requestA, requestB),
-		Equivalent: one(r, nil, nil, []string{requestAOld}), Mode: one(r, dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile), Transactional: r.pick(4) == 0,
+		Equivalent: one(r, nil, nil, []string{requestAOld}),
+		Mode:       one(r, dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile), Transactional: r.pick(4) == 0,
 	}
 	switch r.pick(14) {
 	case 0, 1, 2:
@@ -108,7 +112,8 @@ func anyEvent(r *reader, rec dedupe.Record) dedupe.Event {
 	case 7, 8:
 		cause := one(r, dedupe.CausePlainError, dedupe.CauseNotCommitted, dedupe.CauseNeverStarted, dedupe.CauseGivenUp)
 		return dedupe.Release{
-			Owner: owner, Cause: cause, Reason: "no", Draining: r.pick(4) == 0, Delay: one(r, 0, time.Minute, 1<<62), Undone: undone,
+			Owner: owner, Cause: cause, Reason: "no", Draining: r.pick(4) == 0,
+			Delay: one(r, 0, time.Minute, 1<<62), Undone: undone,
 			Claim: one(r, nil, &claim), Expected: one(r, "", rec.Revision, "other"),
 		}
 	case 12:
@@ -116,11 +121,19 @@ func anyEvent(r *reader, rec dedupe.Record) dedupe.Event {
 	case 9:
 		return dedupe.Suspect{Owner: owner, Reason: "?", Draining: r.pick(4) == 0, Undone: undone}
 	case 10:
-		return dedupe.Take{Token: one(r, "r1", "r2", rec.TakenBy), For: time.Minute + time.Nanosecond, Voids: r.pick(2) == 0}
+		return dedupe.Take{
+			Token: one(r, "r1", "r2", rec.TakenBy), For: time.Minute + time.Nanosecond, Voids: r.pick(2) == 0,
+		}
 	case 11:
-		return dedupe.Resolve{Token: one(r, rec.TakenBy, "r9", ""), To: to, Result: res, Reason: "asked", Voided: r.pick(2) == 0, Operator: one(r, "", "", "ann"), NewOwner: one(r, "ops", "")}
+		return dedupe.Resolve{
+			Token: one(r, rec.TakenBy, "r9", ""), To: to, Result: res, Reason: "asked",
+			Voided: r.pick(2) == 0, Operator: one(r, "", "", "ann"), NewOwner: one(r, "ops", ""),
+		}
 	}
-	return dedupe.Override{Action: one(r, dedupe.ActionRelease, dedupe.ActionForget, dedupe.ActionDismiss), Operator: "ann", Reason: "looked", NewOwner: one(r, "ops", "")}
+	return dedupe.Override{
+		Action:   one(r, dedupe.ActionRelease, dedupe.ActionForget, dedupe.ActionDismiss),
+		Operator: "ann", Reason: "looked", NewOwner: one(r, "ops", ""),
+	}
 }
 
 // spoil overwrites all that a record's slices and maps hold: whoever shares them with it is found out.
@@ -133,7 +146,8 @@ func spoil(r dedupe.Record) {
 			r.Result.Body[i] = '!'
 		}
 		for i := range r.Result.Outgoing {
-			r.Result.Outgoing[i].To, r.Result.Outgoing[i].Body[0], r.Result.Outgoing[i].Attributes["a"] = "spoilt", '!', "spoilt"
+			r.Result.Outgoing[i].To, r.Result.Outgoing[i].Body[0], r.Result.Outgoing[i].Attributes["a"] = "spoilt",
+				'!', "spoilt"
 		}
 		for h := range r.Result.Headers {
 			r.Result.Headers[h] = "spoilt"
@@ -145,7 +159,9 @@ func TestStepSharesNothingWithItsInput(t *testing.T) {
 	t.Parallel()
 	for _, s := range startStates() {
 		for _, e := range tableEvents() {
-			rec := with(s.rec, func(r *dedupe.Record) { r.Marks = append(r.Marks, dedupe.Mark{Step: "extra", At: noon}) })
+			rec := with(s.rec, func(r *dedupe.Record) {
+				r.Marks = append(r.Marks, dedupe.Mark{Step: "extra", At: noon})
+			})
 			if rec.Result != nil {
 				rec.Result.Headers = map[string]string{"ETag": "1"}
 			}

@@ -22,10 +22,12 @@ func violations(rules dedupe.Rules, rec dedupe.Record, ev dedupe.Event, d dedupe
 	must(d.Write || reflect.DeepEqual(rec, next), "nothing is written, but Next differs")
 	must(next.Fence >= rec.Fence, "the fence falls")
 	must(next.Generation >= rec.Generation, "the generation falls")
-	must(next.KeyEpoch <= rec.KeyEpoch || !rec.MayHaveEffect, "the downstream keys change although an attempt is in doubt")
+	must(next.KeyEpoch <= rec.KeyEpoch || !rec.MayHaveEffect,
+		"the downstream keys change although an attempt is in doubt")
 	must(next.Key == rec.Key, "the key changes")
 	must(!d.Write || next.Schema == dedupe.SchemaVersion, "written without the schema version")
-	must(rec.State != dedupe.StateCompleted || next.State == dedupe.StateCompleted || expired || override, "completed is left")
+	must(rec.State != dedupe.StateCompleted || next.State == dedupe.StateCompleted || expired || override,
+		"completed is left")
 	must(rec.State != dedupe.StateUnknown || next.State != dedupe.StateInProgress, "unknown runs again")
 	must(d.Outcome != dedupe.OutcomeMismatch || !d.Write, "a mismatch writes")
 	must(d.Outcome != dedupe.OutcomeLost || !d.Write, "what is lost is written")
@@ -33,25 +35,33 @@ func violations(rules dedupe.Rules, rec dedupe.Record, ev dedupe.Event, d dedupe
 	must(next.ExpiresAt.IsZero() || mayExpire(next), "it carries expires_at, but must never expire")
 	must(!next.ExpiresAt.IsZero() || !mayExpire(next) || next.Generation > 0, "it never expires, but should")
 	must(next.ExpiresAt.Nanosecond() == 0, "expires_at is not in whole seconds")
-	must(!d.Write || next.ExpiresAt.IsZero() || next.ExpiresAt.Equal(rec.ExpiresAt) || !next.ExpiresAt.Before(now.Add(rules.Window)), "the window is cut short")
-	must(next.State != dedupe.StateInProgress || next.Attempt >= 1 && next.Attempt <= rules.AttemptBound, "it runs without or beyond the count of attempts")
-	must(next.State != dedupe.StateUnknown || next.NeedsAttention&dedupe.AttentionUnknown != 0 && !next.AttentionAt.IsZero(), "unknown, and on no list")
-	must(next.State != dedupe.StateReleased || !next.AttentionAt.IsZero() || isDismiss(ev) || !d.Write || isGivenUp(ev), "released, and on no list for ever")
+	must(!d.Write || next.ExpiresAt.IsZero() || next.ExpiresAt.Equal(rec.ExpiresAt) ||
+		!next.ExpiresAt.Before(now.Add(rules.Window)), "the window is cut short")
+	must(next.State != dedupe.StateInProgress || next.Attempt >= 1 && next.Attempt <= rules.AttemptBound,
+		"it runs without or beyond the count of attempts")
+	must(next.State != dedupe.StateUnknown ||
+		next.NeedsAttention&dedupe.AttentionUnknown != 0 && !next.AttentionAt.IsZero(), "unknown, and on no list")
+	must(next.State != dedupe.StateReleased || !next.AttentionAt.IsZero() || isDismiss(ev) || !d.Write || isGivenUp(ev),
+		"released, and on no list for ever")
 	must(!isStranger(rec, ev) || !d.Write, "a stranger writes")
 	messages := next.Result != nil && len(next.Result.Outgoing) > 0
 	must(next.Outgoing == 0 || next.State == dedupe.StateCompleted && messages, "it counts messages that are not there")
 	must(!messages || next.Outgoing == len(next.Result.Outgoing), "its messages are not counted")
 	must(next.DispatchedAt.IsZero() || next.Outgoing > 0, "sent, though there was nothing to send")
-	must(!isDispatched(ev) || !d.Write || rec.Undispatched() && !next.Undispatched(), "sent, though it was or is still to be sent")
+	must(!isDispatched(ev) || !d.Write || rec.Undispatched() && !next.Undispatched(),
+		"sent, though it was or is still to be sent")
 	must(next.Questions == 0 || next.State == dedupe.StateUnknown, "questions are counted of what is settled")
 	for _, at := range []time.Time{
-		next.DispatchedAt, next.LockedUntil, next.OwnerWroteAt, next.TakenUntil, next.AttentionAt, next.FirstAttemptAt, next.CreatedAt, next.ClaimedAt,
+		next.DispatchedAt, next.LockedUntil, next.OwnerWroteAt, next.TakenUntil,
+		next.AttentionAt, next.FirstAttemptAt, next.CreatedAt, next.ClaimedAt,
 	} {
-		must(at.Equal(at.Truncate(time.Millisecond)) && at.Location() == time.UTC, "a time is not in UTC to the millisecond")
+		must(at.Equal(at.Truncate(time.Millisecond)) && at.Location() == time.UTC,
+			"a time is not in UTC to the millisecond")
 	}
 	if c, ok := ev.(dedupe.Claim); ok {
 		outcome, state := naiveClaim(rules, rec, c, now)
-		must(d.Outcome == outcome && next.State == state, "a naive reading of the claim rules says "+outcome.String()+", "+state.String())
+		must(d.Outcome == outcome && next.State == state,
+			"a naive reading of the claim rules says "+outcome.String()+", "+state.String())
 	}
 	return wrong
 }
@@ -108,7 +118,8 @@ func isStranger(rec dedupe.Record, ev dedupe.Event) bool {
 func naiveClaim(rules dedupe.Rules, rec dedupe.Record, c dedupe.Claim, now time.Time) (dedupe.Outcome, dedupe.State) {
 	now = now.Truncate(time.Millisecond)
 	late := func(t time.Time, by time.Duration) bool { return now.Sub(t) > by }
-	tooLate := rules.DownstreamMemory != 0 && !rec.FirstAttemptAt.IsZero() && late(rec.FirstAttemptAt, rules.DownstreamMemory)
+	tooLate := rules.DownstreamMemory != 0 && !rec.FirstAttemptAt.IsZero() &&
+		late(rec.FirstAttemptAt, rules.DownstreamMemory)
 	fits := rec.Fingerprint == c.Fingerprint || slices.Contains(c.Equivalent, rec.Fingerprint) ||
 		rec.State == dedupe.StateReleased && rec.Fingerprint == ""
 	begun := slices.ContainsFunc(rec.Marks, func(m dedupe.Mark) bool { return !m.Undone })

@@ -97,12 +97,13 @@ func random(n int) []byte {
 // completing runs a handler that returns a result.
 func completing(t *testing.T, l *dedupe.Ledger, res dedupe.Result, also ...func(*dedupe.Operation)) dedupe.Record {
 	t.Helper()
-	s := claim(t, l, bodyA).Operation.Run(t.Context(), func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-		for _, f := range also {
-			f(op)
-		}
-		return res, nil
-	}, dedupe.RunOptions{})
+	s := claim(t, l, bodyA).Operation.Run(t.Context(),
+		func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+			for _, f := range also {
+				f(op)
+			}
+			return res, nil
+		}, dedupe.RunOptions{})
 	if s.State != dedupe.StateCompleted || s.Err != nil {
 		t.Fatalf("got %v, %v, want completed", s.State, s.Err)
 	}
@@ -135,16 +136,21 @@ func TestResultsLeftOutAreLogged(t *testing.T) {
 		want string
 	}{
 		"too large, no blob store": {dedupe.Config{MaxResult: 100}, incompressible(1000), "level=WARN"},
-		"not kept":                 {dedupe.Config{MaxResult: 100, Results: keeper(t, results.Config{Blobs: panicking{}})}, incompressible(1000), "level=ERROR"},
-		"refused by the store":     {dedupe.Config{}, incompressible(1000), "level=WARN"},
-		"kept":                     {dedupe.Config{MaxResult: 100}, "small", ""},
+		"not kept": {
+			dedupe.Config{MaxResult: 100, Results: keeper(t, results.Config{Blobs: panicking{}})},
+			incompressible(1000), "level=ERROR",
+		},
+		"refused by the store": {dedupe.Config{}, incompressible(1000), "level=WARN"},
+		"kept":                 {dedupe.Config{MaxResult: 100}, "small", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var said bytes.Buffer
 			c.cfg.OnAbandoned, c.cfg.Logger = dedupe.Rerun, slog.New(slog.NewTextHandler(&said, nil))
-			completing(t, newLedger(t, bounded{&line{register: newRegister()}}, c.cfg), dedupe.Result{Body: []byte(c.body)})
-			if got := strings.Count(said.String(), "left out"); got != min(len(c.want), 1) || !strings.Contains(said.String(), c.want) {
+			completing(t, newLedger(t, bounded{&line{register: newRegister()}}, c.cfg),
+				dedupe.Result{Body: []byte(c.body)})
+			got := strings.Count(said.String(), "left out")
+			if got != min(len(c.want), 1) || !strings.Contains(said.String(), c.want) {
 				t.Errorf("logged %q, want one line with %q", said.String(), c.want)
 			}
 		})
@@ -155,7 +161,9 @@ func TestResultsLeftOutAreLogged(t *testing.T) {
 func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 	t.Parallel()
 	b, reg := newBlobs(), newRegister()
-	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})})
+	l := newLedger(t, reg, dedupe.Config{
+		OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
+	})
 	claim(t, l, bodyA).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 		return dedupe.Result{Body: random(1000)}, errors.New("boom")
 	}, dedupe.RunOptions{})
@@ -174,7 +182,9 @@ func TestLIF07_FailedWindow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, FailedWindow: time.Hour})
-		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return dedupe.Permanent(errors.New("declined")) })
+		inHandler(t, l, func(context.Context, *dedupe.Operation) error {
+			return dedupe.Permanent(errors.New("declined"))
+		})
 		time.Sleep(59 * time.Minute)
 		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeFailed)
 		time.Sleep(2 * time.Minute)
@@ -182,7 +192,10 @@ func TestLIF07_FailedWindow(t *testing.T) {
 		time.Sleep(48 * time.Hour)
 		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeReplay)
 	})
-	if _, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Window: time.Hour, FailedWindow: 2 * time.Hour}); err == nil {
+	_, err := dedupe.NewLedger(newRegister(), dedupe.Config{
+		OnAbandoned: dedupe.Rerun, Window: time.Hour, FailedWindow: 2 * time.Hour,
+	})
+	if err == nil {
 		t.Error("a FailedWindow longer than Window is accepted")
 	}
 }
@@ -192,19 +205,24 @@ func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b, ln := newBlobs(), &line{register: newRegister()}
-		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Reconcile, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})})
+		l := newLedger(t, ln, dedupe.Config{
+			OnAbandoned: dedupe.Reconcile, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
+		})
 		op := claim(t, l, bodyA).Operation
 		ln.set(neverArrives)
 		done := finishing(t.Context(), op, dedupe.Result{Body: random(1000)}, nil)
 		time.Sleep(2 * time.Minute)
-		other := newLedger(t, ln.register, dedupe.Config{OnAbandoned: dedupe.Reconcile, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})})
+		other := newLedger(t, ln.register, dedupe.Config{
+			OnAbandoned: dedupe.Reconcile, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
+		})
 		c, err := reconcile.Take(t.Context(), other, key, reconcile.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		answer := random(1000)
 		rec, err := c.Resolve(t.Context(), dedupe.StateCompleted, &dedupe.Result{Body: answer}, "found")
-		if err != nil || rec.Result.Blob == "" || !bytes.Equal(replayedResult(t, other, rec).Body, answer) || len(b.data) != 2 {
+		if err != nil || rec.Result.Blob == "" ||
+			!bytes.Equal(replayedResult(t, other, rec).Body, answer) || len(b.data) != 2 {
 			t.Errorf("%v, stored %+v, %d blobs", err, rec.Result, len(b.data))
 		}
 		ln.set(noFault)

@@ -15,7 +15,8 @@ func TestOPS08_JSONLogsShowTheHashOfAKey(t *testing.T) {
 	said := &collector{}
 	log := slog.New(slog.NewJSONHandler(said, nil))
 	rec := dedupe.Record{Key: key, Result: &dedupe.Result{Body: []byte(`"secret"`)}}
-	log.Info("x", "key", key, "observation", dedupe.Observation{Key: key}, "record", rec, "pointers", slog.GroupValue(slog.Any("key", &key), slog.Any("record", &rec)))
+	log.Info("x", "key", key, "observation", dedupe.Observation{Key: key}, "record", rec,
+		"pointers", slog.GroupValue(slog.Any("key", &key), slog.Any("record", &rec)))
 	text := said.String()
 	if strings.Contains(text, key.ID) || strings.Contains(text, "secret") {
 		t.Errorf("the ID or the result is in %s", text)

@@ -25,8 +25,11 @@ func TestKEY01_BlankKeysAreMissing(t *testing.T) {
 // Padding and quotes are refused, never trimmed: two producers could trim differently.
 func TestKEY02_PaddedKeysAreMalformed(t *testing.T) {
 	t.Parallel()
-	for _, id := range []string{" abc", "abc ", "\tabc", "abc\n", `"abc"`, "'abc'", "abc\u200b", "\ufeffabc", "a\u00a0c"} {
-		if err := withID(id).Validate(""); !errors.Is(err, dedupe.ErrMalformedKey) || errors.Is(err, dedupe.ErrMissingKey) {
+	for _, id := range []string{
+		" abc", "abc ", "\tabc", "abc\n", `"abc"`, "'abc'", "abc\u200b", "\ufeffabc", "a\u00a0c",
+	} {
+		err := withID(id).Validate("")
+		if !errors.Is(err, dedupe.ErrMalformedKey) || errors.Is(err, dedupe.ErrMissingKey) {
 			t.Errorf("key %q: got %v, want %v", id, err, dedupe.ErrMalformedKey)
 		}
 	}
@@ -38,7 +41,8 @@ func TestKEY02_PaddedKeysAreMalformed(t *testing.T) {
 func TestKEY04_HostileKeys(t *testing.T) {
 	t.Parallel()
 	hostile := []string{
-		"abc\nlevel=ERROR msg=forged", "a\x00b", "a\x1b[31mb", "a#b", "a:b", "a/b", "../b", "%00", "a\U0001F600b", "a\xffb", "a.b", "a\u009bb",
+		"abc\nlevel=ERROR msg=forged", "a\x00b", "a\x1b[31mb", "a#b", "a:b",
+		"a/b", "../b", "%00", "a\U0001F600b", "a\xffb", "a.b", "a\u009bb",
 	}
 	for _, id := range hostile {
 		err := withID(id).Validate("")
@@ -49,14 +53,19 @@ func TestKEY04_HostileKeys(t *testing.T) {
 			t.Errorf("key %q: the error quotes it: %q", id, err)
 		}
 	}
-	// Widened, such keys are stored safely; what would let a forged line or two spellings through cannot be allowed at all.
+	// Widened, such keys are stored safely; what would let a forged line or two spellings through cannot be allowed at
+	// all.
 	for _, id := range []string{"a#b", "a:b", "a/b", "a.b", "a\U0001F600b"} {
 		if err := withID(id).Validate("#:/.\U0001F600"); err != nil {
 			t.Errorf("key %q with a wider alphabet: %v", id, err)
 		}
 	}
-	for _, extra := range []string{"\n", "\x00", "\x1b", "\x7f", "\u0085", "\u009b", " ", "\u00a0", "\u200b", "\u202e", "\u2060", "\u00ad", `"`, "'", "\xff", "\ufffd"} {
-		if _, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, KeyCharacters: "." + extra}); err == nil {
+	for _, extra := range []string{
+		"\n", "\x00", "\x1b", "\x7f", "\u0085", "\u009b", " ", "\u00a0",
+		"\u200b", "\u202e", "\u2060", "\u00ad", `"`, "'", "\xff", "\ufffd",
+	} {
+		_, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, KeyCharacters: "." + extra})
+		if err == nil {
 			t.Errorf("KeyCharacters %q was accepted", extra)
 		}
 	}
@@ -70,14 +79,16 @@ func TestKeyBounds(t *testing.T) {
 		extra string
 		want  error
 	}{
-		"longest key":          {withID(long), "", nil},
-		"too long a key":       {withID(long + "x"), "", dedupe.ErrMalformedKey},
-		"255 wide characters":  {withID(strings.Repeat("é", 255)), "é", nil},
-		"256 wide characters":  {withID(strings.Repeat("é", 256)), "é", dedupe.ErrMalformedKey},
-		"no tenant":            {dedupe.Key{Operation: "refund", ID: "a"}, "", nil},
-		"no operation":         {dedupe.Key{Tenant: "acme", ID: "a"}, "", dedupe.ErrMalformedKey},
-		"longest scope":        {dedupe.Key{Tenant: long[:128], Operation: long[:128], ID: "a"}, "", nil},
-		"too long a tenant":    {dedupe.Key{Tenant: long[:129], Operation: "refund", ID: "a"}, "", dedupe.ErrMalformedKey},
+		"longest key":         {withID(long), "", nil},
+		"too long a key":      {withID(long + "x"), "", dedupe.ErrMalformedKey},
+		"255 wide characters": {withID(strings.Repeat("é", 255)), "é", nil},
+		"256 wide characters": {withID(strings.Repeat("é", 256)), "é", dedupe.ErrMalformedKey},
+		"no tenant":           {dedupe.Key{Operation: "refund", ID: "a"}, "", nil},
+		"no operation":        {dedupe.Key{Tenant: "acme", ID: "a"}, "", dedupe.ErrMalformedKey},
+		"longest scope":       {dedupe.Key{Tenant: long[:128], Operation: long[:128], ID: "a"}, "", nil},
+		"too long a tenant": {
+			dedupe.Key{Tenant: long[:129], Operation: "refund", ID: "a"}, "", dedupe.ErrMalformedKey,
+		},
 		"too long an op":       {dedupe.Key{Operation: long[:129], ID: "a"}, "", dedupe.ErrMalformedKey},
 		"tenant not UTF-8":     {dedupe.Key{Tenant: "\xff", Operation: "refund", ID: "a"}, "", dedupe.ErrMalformedKey},
 		"operation not UTF-8":  {dedupe.Key{Operation: "\xff", ID: "a"}, "", dedupe.ErrMalformedKey},
@@ -142,7 +153,9 @@ func TestDownstreamKeys(t *testing.T) {
 			}
 		}
 	}
-	later := with(base, attempt(9), func(r *dedupe.Record) { r.Owner, r.Fence, r.Mode, r.ReplyEpoch = "other", 9, dedupe.Reconcile, 3 })
+	later := with(base, attempt(9), func(r *dedupe.Record) {
+		r.Owner, r.Fence, r.Mode, r.ReplyEpoch = "other", 9, dedupe.Reconcile, 3
+	})
 	if later.DownstreamKey("charge", 0) != base.DownstreamKey("charge", 0) {
 		t.Error("the key differs between attempts")
 	}
@@ -151,7 +164,8 @@ func TestDownstreamKeys(t *testing.T) {
 		t.Errorf("got %s, want %s as in every release", got, want)
 	}
 	third := with(base, generation(2))
-	if got := third.DownstreamKeys("charge"); len(got) != 3 || got[0] != third.DownstreamKey("charge", 2) || got[2] != third.DownstreamKey("charge", 0) {
+	got := third.DownstreamKeys("charge")
+	if len(got) != 3 || got[0] != third.DownstreamKey("charge", 2) || got[2] != third.DownstreamKey("charge", 0) {
 		t.Errorf("got %v, want those of generations 2, 1, 0", got)
 	}
 }

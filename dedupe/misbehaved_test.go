@@ -35,11 +35,15 @@ func TestHandlerReturnsATypedNil(t *testing.T) {
 	}
 }
 
-// So is one that panics when it is asked what it wraps, as those of the standard library do; of a sender it is an error like any other.
+// So is one that panics when it is asked what it wraps, as those of the standard library do; of a sender it is an error
+// like any other.
 func TestTypedNilThatWraps(t *testing.T) {
 	t.Parallel()
 	var none *url.Error
-	cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return none }))}
+	cfg := dedupe.Config{
+		OnAbandoned: dedupe.Rerun,
+		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return none })),
+	}
 	reg := newRegister()
 	l := newLedger(t, reg, cfg)
 	s := inHandler(t, l, func(context.Context, *dedupe.Operation) error { return none })
@@ -69,7 +73,10 @@ func TestReasonsOfAnswersAreCut(t *testing.T) {
 		if n := len(reg.get(key).Reason); err != nil || n == 0 || n > 200 {
 			t.Errorf("%v, a reason of %d bytes", err, n)
 		}
-		if _, err = operator.Override(t.Context(), l, reg.get(key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: long, Resend: "ann"}); err != nil {
+		_, err = operator.Override(t.Context(), l, reg.get(key), dedupe.Override{
+			Action: dedupe.ActionRelease, Operator: "ann", Reason: long, Resend: "ann",
+		})
+		if err != nil {
 			t.Error(err)
 		}
 		if n := len(reg.get(key).Reason); n == 0 || n > 200 {
@@ -82,18 +89,22 @@ func TestReasonsOfAnswersAreCut(t *testing.T) {
 func TestObserversAreIndependent(t *testing.T) {
 	t.Parallel()
 	var heard int
-	l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Logger: slog.New(slog.DiscardHandler), Observe: dedupe.Observers(
-		func(context.Context, dedupe.Observation) { panic("boom") },
-		func(context.Context, dedupe.Observation) { runtime.Goexit() },
-		func(context.Context, dedupe.Observation) { heard++ },
-	)})
+	l := newLedger(t, newRegister(), dedupe.Config{
+		OnAbandoned: dedupe.Rerun, Logger: slog.New(slog.DiscardHandler),
+		Observe: dedupe.Observers(
+			func(context.Context, dedupe.Observation) { panic("boom") },
+			func(context.Context, dedupe.Observation) { runtime.Goexit() },
+			func(context.Context, dedupe.Observation) { heard++ },
+		),
+	})
 	completing(t, l, dedupe.Result{})
 	if heard < 2 {
 		t.Errorf("the last observer heard of %d events, want the claim and the completion", heard)
 	}
 }
 
-// The answer to the first call is the first to tell that the machine's clock is an hour slow: the lease is written anew before the handler starts.
+// The answer to the first call is the first to tell that the machine's clock is an hour slow: the lease is written anew
+// before the handler starts.
 func TestFirstClaimOfAWrongClock(t *testing.T) {
 	t.Parallel()
 	for _, off := range []time.Duration{-time.Hour, time.Hour} {
@@ -107,7 +118,8 @@ func TestFirstClaimOfAWrongClock(t *testing.T) {
 			right := time.Now().Add(-off)
 			a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				if left := ln.get(key).LockedUntil.Sub(right); left < 50*time.Second || left > 70*time.Second {
-					t.Errorf("a clock off by %v: by the store's clock the lease has %v left when the handler starts, want a minute", off, left)
+					t.Errorf("a clock off by %v: by the store's clock the lease has %v left when the handler starts, "+
+						"want a minute", off, left)
 				}
 				return dedupe.Result{}, nil
 			}, dedupe.RunOptions{})
@@ -120,16 +132,22 @@ func TestDurationsWithoutMeasure(t *testing.T) {
 	t.Parallel()
 	const huge = time.Duration(math.MaxInt64)
 	for name, cfg := range map[string]dedupe.Config{
-		"Window": {Window: huge}, "FailedWindow": {Window: huge, FailedWindow: huge - 1}, "Lease": {Lease: huge, Window: huge}, "OwnerMargin": {OwnerMargin: huge},
-		"SkewMargin": {SkewMargin: huge}, "AttentionAfter": {AttentionAfter: huge}, "DownstreamMemory": {DownstreamMemory: huge}, "OutcomeTimeout": {OutcomeTimeout: huge},
+		"Window": {Window: huge}, "FailedWindow": {Window: huge, FailedWindow: huge - 1},
+		"Lease": {Lease: huge, Window: huge}, "OwnerMargin": {OwnerMargin: huge},
+		"SkewMargin": {SkewMargin: huge}, "AttentionAfter": {AttentionAfter: huge},
+		"DownstreamMemory": {DownstreamMemory: huge}, "OutcomeTimeout": {OutcomeTimeout: huge},
 		"RenewEvery": {RenewEvery: huge},
 	} {
 		cfg.OnAbandoned = dedupe.Rerun
-		if _, err := dedupe.NewLedger(newRegister(), cfg); err == nil || !strings.Contains(err.Error(), name+" is") || !strings.Contains(err.Error(), "years") {
+		_, err := dedupe.NewLedger(newRegister(), cfg)
+		if err == nil || !strings.Contains(err.Error(), name+" is") || !strings.Contains(err.Error(), "years") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
-	if _, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Window: 50 * 365 * 24 * time.Hour}); err != nil {
+	_, err := dedupe.NewLedger(newRegister(), dedupe.Config{
+		OnAbandoned: dedupe.Rerun, Window: 50 * 365 * 24 * time.Hour,
+	})
+	if err != nil {
 		t.Errorf("fifty years are refused: %v", err)
 	}
 }

@@ -9,22 +9,26 @@ import (
 	"github.com/claimonce/claimonce/operator"
 )
 
-// A handler that runs another operation inside and returns that one's error has proved nothing of its own effect: it must be neither
-// run again nor called failed.
+// A handler that runs another operation inside and returns that one's error has proved nothing of its own effect: it
+// must be neither run again nor called failed.
 func TestVerdictOfAnInnerOperationIsNotTheOuters(t *testing.T) {
-	for name, verdict := range map[string]func(error) error{"not committed": dedupe.NotCommitted, "permanent": dedupe.Permanent} {
+	for name, verdict := range map[string]func(error) error{
+		"not committed": dedupe.NotCommitted, "permanent": dedupe.Permanent,
+	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				inner := dedupe.Key{Operation: "mail", ID: "inner"}
-				_, err := dedupe.Do(t.Context(), l, key, hundred, func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
-					if _, err := op.Begin(ctx, "charge"); err != nil {
+				_, err := dedupe.Do(t.Context(), l, key, hundred,
+					func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
+						if _, err := op.Begin(ctx, "charge"); err != nil {
+							return receipt{}, err
+						}
+						_, err := dedupe.Do(ctx, l, inner, []byte(`{"amount":1}`),
+							func(context.Context, *dedupe.Operation) (receipt, error) {
+								return receipt{}, verdict(errors.New("mail server says no"))
+							})
 						return receipt{}, err
-					}
-					_, err := dedupe.Do(ctx, l, inner, []byte(`{"amount":1}`), func(context.Context, *dedupe.Operation) (receipt, error) {
-						return receipt{}, verdict(errors.New("mail server says no"))
 					})
-					return receipt{}, err
-				})
 				if !errors.Is(err, dedupe.ErrOutcomePending) {
 					t.Errorf("got %v, want the outer outcome to be pending", err)
 				}
@@ -51,8 +55,10 @@ func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
 		}
 		_, _ = dedupe.Do(ctx, l, key, hundred, charge) // unknown again, and this time it may have charged
 		for name, err := range map[string]error{
-			"resolve":  second(operator.Resolve(ctx, l, old, "bob", "looked yesterday", dedupe.StateReleased, nil)),
-			"override": second(operator.Override(ctx, l, old, dedupe.Override{Action: dedupe.ActionRelease, Operator: "bob", Reason: "old", Resend: "bob"})),
+			"resolve": second(operator.Resolve(ctx, l, old, "bob", "looked yesterday", dedupe.StateReleased, nil)),
+			"override": second(operator.Override(ctx, l, old, dedupe.Override{
+				Action: dedupe.ActionRelease, Operator: "bob", Reason: "old", Resend: "bob",
+			})),
 		} {
 			if !errors.Is(err, dedupe.ErrConflict) {
 				t.Errorf("%s on an old view: got %v, want ErrConflict", name, err)

@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A callback that ends its goroutine, as a test's FailNow does, would end the renewals without a word: the lease would lapse.
+// A callback that ends its goroutine, as a test's FailNow does, would end the renewals without a word: the lease would
+// lapse.
 func TestObserveThatEndsItsGoroutine(t *testing.T) {
 	t.Parallel()
 	said := &collector{}
@@ -53,7 +54,8 @@ func TestObserveIsWaitedFor(t *testing.T) {
 		}
 	}
 	bubble(t, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
-		if _, err := l.Claim(context.WithValue(t.Context(), name{}, "caller"), request(t, l, key, bodyA)); err != nil || seen.Load() != 1 {
+		_, err := l.Claim(context.WithValue(t.Context(), name{}, "caller"), request(t, l, key, bodyA))
+		if err != nil || seen.Load() != 1 {
 			t.Errorf("got %v and %d observations by the time the claim returned, want 1", err, seen.Load())
 		}
 	})
@@ -67,7 +69,9 @@ type misconfigured struct {
 	calls  atomic.Int32
 }
 
-func (m *misconfigured) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (m *misconfigured) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if m.broken.Load() {
 		m.calls.Add(1)
 		return dedupe.Record{}, fmt.Errorf("no table: %w", dedupe.ErrSetup)
@@ -82,7 +86,8 @@ func TestDDB13_ErrorOfTheSetUpIsNotRepeatedAtOnce(t *testing.T) {
 		m := &misconfigured{line: ln}
 		l := newLedger(t, m, byMode["rerun"])
 		m.broken.Store(true)
-		if _, err := l.Claim(t.Context(), request(t, l, key, bodyA)); !errors.Is(err, dedupe.ErrSetup) || m.calls.Load() != 2 {
+		_, err := l.Claim(t.Context(), request(t, l, key, bodyA))
+		if !errors.Is(err, dedupe.ErrSetup) || m.calls.Load() != 2 {
 			t.Errorf("got %v after %d calls, want one, and one that gives the claim up", err, m.calls.Load())
 		}
 		m.broken.Store(false)

@@ -11,7 +11,8 @@ import (
 	store "github.com/claimonce/claimonce/store/memory"
 )
 
-// What is previewed is what the decision then does, and what is refused is refused with the same words; nothing is written before.
+// What is previewed is what the decision then does, and what is refused is refused with the same words; nothing is
+// written before.
 func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -37,8 +38,10 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 					}
 				}
 				previewed, ferr := operator.Preview(l, rec, ev)
-				if now, err := reg.Load(t.Context(), rec.Key); err != nil || now.State != s.rec.State || now.Revision != "r1" && s.rec.State != dedupe.StateAbsent {
-					t.Fatalf("%s, %s: got %+v, %v after looking ahead, want nothing written", s.name, ev.Name(), now, err)
+				if now, err := reg.Load(t.Context(), rec.Key); err != nil || now.State != s.rec.State ||
+					now.Revision != "r1" && s.rec.State != dedupe.StateAbsent {
+					t.Fatalf("%s, %s: got %+v, %v after looking ahead, want nothing written",
+						s.name, ev.Name(), now, err)
 				}
 				var done dedupe.Record
 				switch e := ev.(type) {
@@ -47,10 +50,12 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 				case dedupe.Override:
 					done, err = operator.Override(t.Context(), l, rec, e)
 				}
-				if (err == nil) != (ferr == nil) || err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, dedupe.ErrRefused)) {
+				if (err == nil) != (ferr == nil) ||
+					err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, dedupe.ErrRefused)) {
 					t.Errorf("%s, %s: previewed %v, done %v", s.name, ev.Name(), ferr, err)
 				}
-				if previewed.State != done.State || !previewed.ExpiresAt.Equal(done.ExpiresAt) || previewed.NeedsAttention != done.NeedsAttention {
+				if previewed.State != done.State || !previewed.ExpiresAt.Equal(done.ExpiresAt) ||
+					previewed.NeedsAttention != done.NeedsAttention {
 					t.Errorf("%s, %s: previewed %+v, done %+v", s.name, ev.Name(), previewed, done)
 				}
 			}

@@ -59,7 +59,11 @@ func TestAskFrom(t *testing.T) {
 		"doubted in its lease": {50 * time.Second, 10 * time.Second, 80 * time.Second},
 		"doubted late":         {50 * time.Second, 70 * time.Second, 100 * time.Second},
 	} {
-		taken := reconcile.Case{Record: with(unknown(dedupe.Reconcile), func(r *dedupe.Record) { r.LockedUntil, r.OwnerWroteAt = in(c.locked), in(c.wrote) })}
+		taken := reconcile.Case{
+			Record: with(unknown(dedupe.Reconcile), func(r *dedupe.Record) {
+				r.LockedUntil, r.OwnerWroteAt = in(c.locked), in(c.wrote)
+			}),
+		}
 		if got := taken.AskFrom(30 * time.Second); !got.Equal(in(c.want)) {
 			t.Errorf("%s: got %v, want %v", name, got.Sub(noon), c.want)
 		}
@@ -94,11 +98,19 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	l := newLedger(t, reg, cfg)
 	ctx := t.Context()
 	for name, err := range map[string]error{
-		"resolve without who":     second(operator.Resolve(ctx, l, lookedAt(ctx, l, key), "", "looked", dedupe.StateReleased, nil)),
-		"resolve without why":     second(operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "", dedupe.StateReleased, nil)),
-		"override without who":    second(operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionRelease, Reason: "looked", Resend: "ann"})),
-		"override without why":    second(operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Resend: "ann"})),
-		"override without resend": second(operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "looked"})),
+		"resolve without who": second(operator.Resolve(ctx, l,
+			lookedAt(ctx, l, key), "", "looked", dedupe.StateReleased, nil)),
+		"resolve without why": second(operator.Resolve(ctx, l,
+			lookedAt(ctx, l, key), "ann", "", dedupe.StateReleased, nil)),
+		"override without who": second(operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{
+			Action: dedupe.ActionRelease, Reason: "looked", Resend: "ann",
+		})),
+		"override without why": second(operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{
+			Action: dedupe.ActionRelease, Operator: "ann", Resend: "ann",
+		})),
+		"override without resend": second(operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{
+			Action: dedupe.ActionRelease, Operator: "ann", Reason: "looked",
+		})),
 	} {
 		if err == nil || errors.Is(err, dedupe.ErrRefused) {
 			t.Errorf("%s: got %v, want an error that asks for it", name, err)
@@ -107,16 +119,20 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	if _, swaps := reg.calls(); swaps+len(seen) > 0 {
 		t.Errorf("%d writes and %d observations of incomplete decisions", swaps, len(seen))
 	}
-	if _, err := operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "phoned", dedupe.StateReleased, nil); err != nil {
+	if _, err := operator.Resolve(ctx, l, lookedAt(ctx, l, key),
+		"ann", "phoned", dedupe.StateReleased, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionDismiss, Operator: "bob", Reason: "purged"}); err != nil {
+	if _, err := operator.Override(ctx, l, lookedAt(ctx, l, key),
+		dedupe.Override{Action: dedupe.ActionDismiss, Operator: "bob", Reason: "purged"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := operator.Override(ctx, l, lookedAt(ctx, l, key), dedupe.Override{Action: dedupe.ActionForget, Operator: "eve", Reason: "wrong", Resend: "eve"}); err != nil {
+	if _, err := operator.Override(ctx, l, lookedAt(ctx, l, key),
+		dedupe.Override{Action: dedupe.ActionForget, Operator: "eve", Reason: "wrong", Resend: "eve"}); err != nil {
 		t.Fatal(err)
 	}
-	if len(seen) != 3 || seen[0].Operator != "ann" || seen[0].Reason != "phoned" || seen[1].Operator != "bob" || seen[2].Resend != "eve" {
+	if len(seen) != 3 || seen[0].Operator != "ann" || seen[0].Reason != "phoned" ||
+		seen[1].Operator != "bob" || seen[2].Resend != "eve" {
 		t.Errorf("observed %+v; want who, why, and who sends again", seen)
 	}
 	err := second(operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "again", dedupe.StateReleased, nil))

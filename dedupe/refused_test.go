@@ -24,14 +24,20 @@ func decisions() map[string]func(context.Context, *dedupe.Ledger, dedupe.Record)
 			return err
 		},
 	}
-	for _, to := range []dedupe.State{dedupe.StateCompleted, dedupe.StateFailed, dedupe.StateReleased, dedupe.StateUnknown} {
+	for _, to := range []dedupe.State{
+		dedupe.StateCompleted, dedupe.StateFailed, dedupe.StateReleased, dedupe.StateUnknown,
+	} {
 		m["resolve to "+to.String()] = func(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record) error {
 			return second(operator.Resolve(ctx, l, seen, "ann", "looked", to, nil))
 		}
 	}
-	for _, action := range []dedupe.Action{dedupe.ActionRelease, dedupe.ActionForget, dedupe.ActionDismiss, dedupe.Action(9)} {
+	for _, action := range []dedupe.Action{
+		dedupe.ActionRelease, dedupe.ActionForget, dedupe.ActionDismiss, dedupe.Action(9),
+	} {
 		m["override: "+action.String()] = func(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record) error {
-			return second(operator.Override(ctx, l, seen, dedupe.Override{Action: action, Operator: "ann", Reason: "looked", Resend: "ann"}))
+			return second(operator.Override(ctx, l, seen, dedupe.Override{
+				Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
+			}))
 		}
 	}
 	return m
@@ -75,26 +81,33 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 	over := func(r *dedupe.Record) { r.LockedUntil = ago(time.Minute) }
 	inProgress := func(changes ...change) dedupe.Record {
 		return with(unknown(dedupe.RerunUnlessBegun), append([]change{func(r *dedupe.Record) {
-			r.State, r.Marks, r.NeedsAttention, r.AttentionAt, r.TakenBy, r.TakenUntil = dedupe.StateInProgress, nil, 0, time.Time{}, "", time.Time{}
+			r.State, r.Marks, r.NeedsAttention, r.AttentionAt, r.TakenBy, r.TakenUntil = dedupe.StateInProgress,
+				nil, 0, time.Time{}, "", time.Time{}
 		}}, changes...)...)
 	}
-	taken := with(unknown(dedupe.Reconcile), func(r *dedupe.Record) { r.TakenBy, r.TakenUntil = "another", in(time.Minute) })
+	taken := with(unknown(dedupe.Reconcile), func(r *dedupe.Record) {
+		r.TakenBy, r.TakenUntil = "another", in(time.Minute)
+	})
 	for name, c := range map[string]struct {
 		rec    dedupe.Record
 		decide string
 		want   string
 	}{
-		"nothing is stored":         {dedupe.Record{Key: key}, "resolve to completed", "nothing is stored"},
-		"another reconciler's":      {taken, "take", "another reconciler has it until 2000-01-01T00:01:05Z"},
-		"alive":                     {inProgress(running), "take", "presumed alive until 2000-01-01T00:00:15Z"},
-		"alive, by a person":        {inProgress(running), "override: release", "presumed alive until 2000-01-01T00:00:15Z"},
-		"may run again":             {inProgress(over), "take", "the next delivery of its message"},
-		"released":                  {released(), "take", "waits for its message until"},
-		"released, listed":          {with(released(), exhausted), "take", "send its message again"},
-		"released again":            {released(), "resolve to released", "released already"},
-		"settled":                   {completed(), "take", "its outcome is known"},
-		"settled, answered":         {completed(), "resolve to failed", "with Override, as claimonce release does"},
-		"no answer":                 {unknown(dedupe.Reconcile), "resolve to unknown", "completed, failed or released, not unknown"},
+		"nothing is stored":    {dedupe.Record{Key: key}, "resolve to completed", "nothing is stored"},
+		"another reconciler's": {taken, "take", "another reconciler has it until 2000-01-01T00:01:05Z"},
+		"alive":                {inProgress(running), "take", "presumed alive until 2000-01-01T00:00:15Z"},
+		"alive, by a person": {
+			inProgress(running), "override: release", "presumed alive until 2000-01-01T00:00:15Z",
+		},
+		"may run again":     {inProgress(over), "take", "the next delivery of its message"},
+		"released":          {released(), "take", "waits for its message until"},
+		"released, listed":  {with(released(), exhausted), "take", "send its message again"},
+		"released again":    {released(), "resolve to released", "released already"},
+		"settled":           {completed(), "take", "its outcome is known"},
+		"settled, answered": {completed(), "resolve to failed", "with Override, as claimonce release does"},
+		"no answer": {
+			unknown(dedupe.Reconcile), "resolve to unknown", "completed, failed or released, not unknown",
+		},
 		"forgotten before settled":  {unknown(dedupe.Reconcile), "override: forget", "resolve it first"},
 		"dismissed before released": {unknown(dedupe.Reconcile), "override: dismiss", "only a released record"},
 		"no action":                 {released(), "override: invalid", "no such action"},
@@ -123,7 +136,8 @@ func TestTakeWithABadClockSaysSo(t *testing.T) {
 		claim(t, l, bodyA)
 		time.Sleep(time.Hour)
 		ln.skew = time.Minute
-		if _, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{}); !errors.Is(err, dedupe.ErrRefused) || !strings.Contains(err.Error(), "clock is off") {
+		_, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+		if !errors.Is(err, dedupe.ErrRefused) || !strings.Contains(err.Error(), "clock is off") {
 			t.Errorf("got %v, want that the clock is off", err)
 		}
 	})
@@ -143,7 +157,8 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 		},
 		"operator": func(t *testing.T, l *dedupe.Ledger, res *dedupe.Result) (dedupe.Record, error) {
 			t.Helper()
-			return operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key), "ann", "found", dedupe.StateCompleted, res)
+			return operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
+				"ann", "found", dedupe.StateCompleted, res)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -155,7 +170,8 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 				if err != nil || rec.State != dedupe.StateCompleted || ln.get(key).State != dedupe.StateCompleted {
 					t.Fatalf("got %v, %v, want completed", rec.State, err)
 				}
-				if res := ln.get(key).Result; res.Omitted != dedupe.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
+				res := ln.get(key).Result
+				if res.Omitted != dedupe.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
 					t.Errorf("stored %+v, want the status and that the body is omitted", res)
 				}
 			})
@@ -166,7 +182,9 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 // small refuses records with a large body, as stores do that count otherwise than MaxResult.
 type small struct{ *line }
 
-func (b small) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (b small) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if next.Result != nil && len(next.Result.Body) > 100 {
 		return dedupe.Record{}, fmt.Errorf("small: %w", dedupe.ErrTooLarge)
 	}

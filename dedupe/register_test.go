@@ -28,7 +28,9 @@ func (r *register) Load(_ context.Context, key dedupe.Key) (dedupe.Record, error
 	return r.records[key.StoreID()].Clone(), nil
 }
 
-func (r *register) Swap(_ context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (r *register) Swap(
+	_ context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.swaps++
@@ -130,7 +132,9 @@ func (l *line) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) 
 	return l.register.Load(ctx, key)
 }
 
-func (l *line) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (l *line) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if err := ctx.Err(); err != nil {
 		return dedupe.Record{}, err
 	}
@@ -145,7 +149,9 @@ func (l *line) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, n
 	return current, err
 }
 
-func (l *line) swap(ctx context.Context, f fault, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (l *line) swap(
+	ctx context.Context, f fault, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	switch f {
 	case neverArrives:
 		return dedupe.Record{}, errStore

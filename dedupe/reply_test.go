@@ -74,17 +74,18 @@ func TestUSR24_MessageStaysUntilItsRepliesAreSent(t *testing.T) {
 	t.Parallel()
 	down := errors.New("down")
 	sender := outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return down })
-	bubble(t, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(sender)}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
-		send := func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
-			return receipt{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
-		}
-		if reply, err := dedupe.Do(t.Context(), l, key, hundred, send); reply.Next != dedupe.NextRetry {
-			t.Errorf("got %+v, %v; want a retry", reply, err)
-		}
-		wantNext(t, l, nil, dedupe.NextRetry)
-		down = nil
-		wantNext(t, l, nil, dedupe.NextDelete)
-	})
+	bubble(t, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(sender)},
+		func(t *testing.T, _ *line, l *dedupe.Ledger) {
+			send := func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
+				return receipt{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
+			}
+			if reply, err := dedupe.Do(t.Context(), l, key, hundred, send); reply.Next != dedupe.NextRetry {
+				t.Errorf("got %+v, %v; want a retry", reply, err)
+			}
+			wantNext(t, l, nil, dedupe.NextRetry)
+			down = nil
+			wantNext(t, l, nil, dedupe.NextDelete)
+		})
 }
 
 func TestUSR24_DefaultWindowOutlastsSQS(t *testing.T) {

@@ -22,7 +22,8 @@ func bubble(t *testing.T, cfg dedupe.Config, f func(t *testing.T, ln *line, l *d
 }
 
 var byMode = map[string]dedupe.Config{
-	"rerun": {OnAbandoned: dedupe.Rerun}, "marked": {OnAbandoned: dedupe.RerunUnlessBegun}, "reconcile": {OnAbandoned: dedupe.Reconcile},
+	"rerun": {OnAbandoned: dedupe.Rerun}, "marked": {OnAbandoned: dedupe.RerunUnlessBegun},
+	"reconcile": {OnAbandoned: dedupe.Reconcile},
 }
 
 // lasting is a handler that takes a while, unless it is told to stop.
@@ -63,9 +64,14 @@ func TestLeaseIsRenewedForTenMinutes(t *testing.T) {
 func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 	t.Parallel()
 	for name, cfg := range map[string]dedupe.Config{
-		"defaults":     {OnAbandoned: dedupe.Rerun},
-		"long lease":   {OnAbandoned: dedupe.Rerun, Lease: 20 * time.Minute, OwnerMargin: time.Second, SkewMargin: 2 * time.Second},
-		"long and few": {OnAbandoned: dedupe.Rerun, Lease: time.Hour, RenewEvery: 19 * time.Minute, OwnerMargin: time.Millisecond, SkewMargin: 2 * time.Second},
+		"defaults": {OnAbandoned: dedupe.Rerun},
+		"long lease": {
+			OnAbandoned: dedupe.Rerun, Lease: 20 * time.Minute, OwnerMargin: time.Second, SkewMargin: 2 * time.Second,
+		},
+		"long and few": {
+			OnAbandoned: dedupe.Rerun, Lease: time.Hour, RenewEvery: 19 * time.Minute,
+			OwnerMargin: time.Millisecond, SkewMargin: 2 * time.Second,
+		},
 	} {
 		for kind, f := range map[string]fault{"refused": neverArrives, "hangs": hangs} {
 			t.Run(name+", "+kind, func(t *testing.T) {
@@ -77,12 +83,13 @@ func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 					var cause error
 					s := make(chan dedupe.Report, 1)
 					go func() {
-						s <- a.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-							<-ctx.Done()
-							stopped, cause = time.Now(), context.Cause(ctx)
-							ln.set(noFault)
-							return dedupe.Result{}, cause
-						}, dedupe.RunOptions{})
+						s <- a.Operation.Run(t.Context(),
+							func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+								<-ctx.Done()
+								stopped, cause = time.Now(), context.Cause(ctx)
+								ln.set(noFault)
+								return dedupe.Result{}, cause
+							}, dedupe.RunOptions{})
 					}()
 					set := <-s
 					if !errors.Is(cause, dedupe.ErrLeaseExpired) || !errors.Is(set.HandlerErr, dedupe.ErrLeaseExpired) {
@@ -107,10 +114,14 @@ func TestTiedHandlerIsInterrupted(t *testing.T) {
 			bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				a := claim(t, l, bodyA)
 				s := a.Operation.Run(t.Context(), lasting(time.Minute), dedupe.RunOptions{
-					OnStart: func(end context.CancelCauseFunc) { time.AfterFunc(time.Second, func() { end(reason) }) }, BestEffort: beside,
+					OnStart: func(end context.CancelCauseFunc) {
+						time.AfterFunc(time.Second, func() { end(reason) })
+					},
+					BestEffort: beside,
 				})
 				if !errors.Is(s.HandlerErr, reason) || s.Err != nil || ln.get(key).State != dedupe.StateReleased {
-					t.Errorf("got %v, %v and %v, want it interrupted and released", s.HandlerErr, s.Err, ln.get(key).State)
+					t.Errorf("got %v, %v and %v, want it interrupted and released",
+						s.HandlerErr, s.Err, ln.get(key).State)
 				}
 			})
 		})
@@ -120,7 +131,9 @@ func TestTiedHandlerIsInterrupted(t *testing.T) {
 // A renewal that failed once must not be the last one.
 func TestRenewalGoesOnAfterErrors(t *testing.T) {
 	t.Parallel()
-	for name, faults := range map[string][]fault{"lost": {neverArrives, neverArrives}, "answers lost": {loseAnswer, loseAnswer}} {
+	for name, faults := range map[string][]fault{
+		"lost": {neverArrives, neverArrives}, "answers lost": {loseAnswer, loseAnswer},
+	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				a := claim(t, l, bodyA)
@@ -186,7 +199,8 @@ func TestLIF18_LateWorkerCannotOverwrite(t *testing.T) {
 		}, dedupe.RunOptions{})
 		slow.set(noFault)
 		close(release)
-		if s := <-done; s.Outcome != dedupe.OutcomeLost || !errors.Is(s.Err, dedupe.ErrLeaseLost) || s.HandlerErr != nil {
+		s := <-done
+		if s.Outcome != dedupe.OutcomeLost || !errors.Is(s.Err, dedupe.ErrLeaseLost) || s.HandlerErr != nil {
 			t.Errorf("the late completion: got %v, %v; want lost", s.Outcome, s.Err)
 		}
 		if lost.Load() != 1 {
@@ -209,7 +223,8 @@ func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
 			ln.set(neverArrives)
 			done <- first.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				<-release
-				if _, err := op.Begin(ctx, "charge"); !errors.Is(err, dedupe.ErrLeaseExpired) && !errors.Is(err, context.Canceled) {
+				_, err := op.Begin(ctx, "charge")
+				if !errors.Is(err, dedupe.ErrLeaseExpired) && !errors.Is(err, context.Canceled) {
 					t.Errorf("begin of the stalled attempt: got %v, want it refused", err)
 				}
 				return dedupe.Result{Body: []byte("first")}, nil
@@ -271,7 +286,9 @@ func TestHandlerThatDoesNotReturn(t *testing.T) {
 			return dedupe.Result{}, nil
 		},
 	} {
-		for mode, want := range map[string]dedupe.State{"rerun": dedupe.StateReleased, "marked": dedupe.StateReleased, "reconcile": dedupe.StateUnknown} {
+		for mode, want := range map[string]dedupe.State{
+			"rerun": dedupe.StateReleased, "marked": dedupe.StateReleased, "reconcile": dedupe.StateUnknown,
+		} {
 			t.Run(name+", "+mode, func(t *testing.T) {
 				bubble(t, byMode[mode], func(t *testing.T, _ *line, l *dedupe.Ledger) {
 					s := claim(t, l, bodyA).Operation.Run(t.Context(), handler, dedupe.RunOptions{})
@@ -324,7 +341,8 @@ func TestNeverStarted(t *testing.T) {
 			t.Error("the handler was started")
 			return dedupe.Result{}, nil
 		}, dedupe.RunOptions{})
-		if s.State != dedupe.StateReleased || ln.get(key).Attempt != 0 || !errors.Is(s.HandlerErr, dedupe.ErrLeaseExpired) {
+		if s.State != dedupe.StateReleased || ln.get(key).Attempt != 0 ||
+			!errors.Is(s.HandlerErr, dedupe.ErrLeaseExpired) {
 			t.Errorf("got %v, attempt %d, %v; want released, uncounted", s.State, ln.get(key).Attempt, s.HandlerErr)
 		}
 	})
@@ -354,7 +372,8 @@ func TestInnerOperationNeverStarted(t *testing.T) {
 		innerLedger := newLedger(t, slow, byMode["marked"])
 		s := inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 			begin(ctx, t, op, "charge")
-			_, err := dedupe.Do(ctx, innerLedger, inner, []byte("1"), func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
+			_, err := dedupe.Do(ctx, innerLedger, inner, []byte("1"),
+				func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
 			if !errors.Is(err, dedupe.ErrLeaseExpired) {
 				t.Errorf("the inner operation: got %v, want %v", err, dedupe.ErrLeaseExpired)
 			}

@@ -63,7 +63,9 @@ func TestFPR13_OtherRequestIsRefusedInEveryState(t *testing.T) {
 			continue
 		}
 		reg := newRegister()
-		l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, AttemptBound: attemptBound, DownstreamMemory: s.memory})
+		l := newLedger(t, reg, dedupe.Config{
+			OnAbandoned: dedupe.Rerun, AttemptBound: attemptBound, DownstreamMemory: s.memory,
+		})
 		rec.Fingerprint = request(t, l, key, bodyA).Digest
 		rec.Reason = "card 4111"
 		reg.put(rec)
@@ -72,7 +74,9 @@ func TestFPR13_OtherRequestIsRefusedInEveryState(t *testing.T) {
 		if got := reg.get(key); got.Revision != rec.Revision {
 			t.Errorf("%s: a mismatch changed the record", s.name)
 		}
-		if r := a.Record; r.Result != nil || r.Reason != "" || r.Fingerprint != "" || r.Owner != "" || r.Revision != "" || r.Marks != nil {
+		r := a.Record
+		if r.Result != nil || r.Reason != "" || r.Fingerprint != "" ||
+			r.Owner != "" || r.Revision != "" || r.Marks != nil {
 			t.Errorf("%s: a mismatch tells of the other request: %+v", s.name, r)
 		}
 		if !errors.Is(a.Err(key), dedupe.ErrKeyReuse) {
@@ -101,7 +105,9 @@ func TestFPR16_VolatileFieldsDoNotCount(t *testing.T) {
 
 func TestFPR17_OnlyThePayloadCounts(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Fingerprint: fingerprint.Config{Select: "/payload"}})
+	l := newLedger(t, newRegister(), dedupe.Config{
+		OnAbandoned: dedupe.Rerun, Fingerprint: fingerprint.Config{Select: "/payload"},
+	})
 	finish(t, l, key, `{"id":1,"payload":{"amount":1}}`)
 	wantOutcome(t, claim(t, l, `{"id":2,"payload":{"amount":1}}`), dedupe.OutcomeReplay)
 	wantOutcome(t, claim(t, l, `{"id":2,"payload":{"amount":2}}`), dedupe.OutcomeMismatch)
@@ -116,7 +122,10 @@ func TestFPR19_CorrectedRequestHasAWayIn(t *testing.T) {
 	l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
 	finish(t, l, key, bodyA)
 	wantOutcome(t, claim(t, l, bodyB), dedupe.OutcomeMismatch)
-	if _, err := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), dedupe.Override{Action: dedupe.ActionForget, Operator: "ann", Reason: "wrong amount", Resend: "ann"}); err != nil {
+	_, err := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), dedupe.Override{
+		Action: dedupe.ActionForget, Operator: "ann", Reason: "wrong amount", Resend: "ann",
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	finish(t, l, key, bodyB)

@@ -50,7 +50,8 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(err)
 		_, err = l.Request(secret, []byte(body+card))
 		add(err)
-		_, err = dedupe.Do(ctx, l, secret, []byte(body+card), func(context.Context, *dedupe.Operation) (int, error) { return 0, nil })
+		_, err = dedupe.Do(ctx, l, secret, []byte(body+card),
+			func(context.Context, *dedupe.Operation) (int, error) { return 0, nil })
 		add(err)
 
 		// The store, a mismatch, another owner.
@@ -69,7 +70,8 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		// A panic, a bad step, a lost lease, an exhausted operation.
 		_, err = op.Begin(ctx, card+" "+secretID)
 		_ = err // a step's name is the application's own word
-		s := op.Run(ctx, func(context.Context, *dedupe.Operation) (dedupe.Result, error) { panic(body) }, dedupe.RunOptions{})
+		s := op.Run(ctx,
+			func(context.Context, *dedupe.Operation) (dedupe.Result, error) { panic(body) }, dedupe.RunOptions{})
 		add(s.HandlerErr)
 		op = claimKey(t, l, secret, body).Operation
 		ln.set(neverArrives)
@@ -89,13 +91,16 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(err)
 		_, err = operator.Override(ctx, l, lookedAt(ctx, l, secret), dedupe.Override{})
 		add(err)
-		_, err = dedupe.Do(ctx, l, secret, []byte(body), func(context.Context, *dedupe.Operation) (json.Number, error) { return card, nil })
+		_, err = dedupe.Do(ctx, l, secret, []byte(body),
+			func(context.Context, *dedupe.Operation) (json.Number, error) { return card, nil })
 		if err != nil {
 			t.Error(err)
 		}
-		_, err = dedupe.Do(ctx, l, secret, []byte(body), func(context.Context, *dedupe.Operation) (int8, error) { return 0, nil })
+		_, err = dedupe.Do(ctx, l, secret, []byte(body),
+			func(context.Context, *dedupe.Operation) (int8, error) { return 0, nil })
 		add(err)
-		_, err = dedupe.Do(ctx, l, secret, []byte(body), func(context.Context, *dedupe.Operation) ([]bool, error) { return nil, nil })
+		_, err = dedupe.Do(ctx, l, secret, []byte(body),
+			func(context.Context, *dedupe.Operation) ([]bool, error) { return nil, nil })
 		add(err)
 		ln.skew = time.Hour
 		ln.set(neverArrives)
@@ -103,8 +108,10 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(err)
 
 		// A key in a log line of the application's.
-		said.print(secret, fmt.Sprintf("%v %+v %#v %s %q", secret, secret, secret, secret, secret), fmt.Sprintf("%+v", ln.get(secret)), ln.get(secret).Key)
-		slog.New(slog.NewJSONHandler(said, nil)).Info("x", "key", secret, "group", slog.GroupValue(slog.Any("key", secret)))
+		said.print(secret, fmt.Sprintf("%v %+v %#v %s %q", secret, secret, secret, secret, secret),
+			fmt.Sprintf("%+v", ln.get(secret)), ln.get(secret).Key)
+		slog.New(slog.NewJSONHandler(said, nil)).Info("x", "key",
+			secret, "group", slog.GroupValue(slog.Any("key", secret)))
 	})
 	text := said.String()
 	for _, private := range []string{secretID, "jane", card} {
@@ -147,15 +154,18 @@ func (c *collector) String() string {
 func TestErrorCodes(t *testing.T) {
 	t.Parallel()
 	for want, err := range map[string]error{
-		"idempotency_key_missing": dedupe.ErrMissingKey, "idempotency_key_malformed": dedupe.ErrMalformedKey, "idempotency_key_reuse": dedupe.ErrKeyReuse,
-		"request_in_progress": dedupe.ErrInProgress, "outcome_pending": dedupe.ErrOutcomePending, "attempts_exhausted": dedupe.ErrExhausted,
-		"older_than_window": dedupe.ErrOlderThanWindow,
+		"idempotency_key_missing":   dedupe.ErrMissingKey,
+		"idempotency_key_malformed": dedupe.ErrMalformedKey, "idempotency_key_reuse": dedupe.ErrKeyReuse,
+		"request_in_progress": dedupe.ErrInProgress, "outcome_pending": dedupe.ErrOutcomePending,
+		"attempts_exhausted": dedupe.ErrExhausted,
+		"older_than_window":  dedupe.ErrOlderThanWindow,
 	} {
 		if err.Error() != want {
 			t.Errorf("got %q, want %q", err, want)
 		}
 	}
-	if _, ok := errors.AsType[*fingerprint.Error](&dedupe.Error{Op: "claim", Key: key, Err: &fingerprint.Error{}}); !ok {
+	_, ok := errors.AsType[*fingerprint.Error](&dedupe.Error{Op: "claim", Key: key, Err: &fingerprint.Error{}})
+	if !ok {
 		t.Error("an *Error hides its cause")
 	}
 }

@@ -50,7 +50,10 @@ func sendingTo(t *testing.T, to ...string) func(*dedupe.Operation) {
 	t.Helper()
 	return func(op *dedupe.Operation) {
 		for _, q := range to {
-			if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: q, Attributes: map[string]string{"Kind": "receipt"}, Body: []byte("paid")}); err != nil {
+			err := outbox.Send(t.Context(), op, dedupe.Outgoing{
+				To: q, Attributes: map[string]string{"Kind": "receipt"}, Body: []byte("paid"),
+			})
+			if err != nil {
 				t.Errorf("send: %v", err)
 			}
 		}
@@ -60,7 +63,9 @@ func sendingTo(t *testing.T, to ...string) func(*dedupe.Operation) {
 // A lost answer of the record's write is repeated; one that two finders write at once is written once.
 func TestDispatchedIsWrittenOnce(t *testing.T) {
 	t.Parallel()
-	for name, f := range map[string]fault{"lost": loseAnswer, "never arrives": neverArrives, "repeated by the client": repeatedSDK} {
+	for name, f := range map[string]fault{
+		"lost": loseAnswer, "never arrives": neverArrives, "repeated by the client": repeatedSDK,
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			office := &postOffice{}
@@ -115,12 +120,20 @@ func TestTakeOfASeenRecord(t *testing.T) {
 
 func TestParseStoreID(t *testing.T) {
 	t.Parallel()
-	for _, k := range []dedupe.Key{key, {Operation: "o", ID: "i"}, {Tenant: "3:a", Operation: "10:b", ID: "2:cc1:d"}, {Tenant: "ü", Operation: "é", ID: "ß"}, {}} {
+	for _, k := range []dedupe.Key{
+		key,
+		{Operation: "o", ID: "i"},
+		{Tenant: "3:a", Operation: "10:b", ID: "2:cc1:d"},
+		{Tenant: "ü", Operation: "é", ID: "ß"},
+		{},
+	} {
 		if got, err := dedupe.ParseStoreID(k.StoreID()); err != nil || got != k {
 			t.Errorf("%q: got %#v, %v", k.StoreID(), got, err)
 		}
 	}
-	for _, id := range []string{"", "3", "3:ab", "-1:", "03:abc1:d", "1:a", "1:a2:b", "r5:owner", "+1:a1:b", "999999999999999999999:a"} {
+	for _, id := range []string{
+		"", "3", "3:ab", "-1:", "03:abc1:d", "1:a", "1:a2:b", "r5:owner", "+1:a1:b", "999999999999999999999:a",
+	} {
 		if got, err := dedupe.ParseStoreID(id); err == nil {
 			t.Errorf("%q: got %#v, want an error", id, got)
 		}

@@ -19,7 +19,8 @@ import (
 func finishing(ctx context.Context, op *dedupe.Operation, res dedupe.Result, err error) <-chan dedupe.Report {
 	done := make(chan dedupe.Report, 1)
 	go func() {
-		done <- op.Run(ctx, func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return res, err }, dedupe.RunOptions{})
+		done <- op.Run(ctx,
+			func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return res, err }, dedupe.RunOptions{})
 	}()
 	return done
 }
@@ -57,7 +58,9 @@ func TestCompletionIsWrittenOnTheRuntimesContext(t *testing.T) {
 		ln.set(neverArrives)
 		done := make(chan dedupe.Report, 1)
 		go func() {
-			done <- op.Run(work, func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, nil }, dedupe.RunOptions{OutcomeContext: settle})
+			done <- op.Run(work, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{}, nil
+			}, dedupe.RunOptions{OutcomeContext: settle})
 		}()
 		time.Sleep(time.Minute)
 		stop()
@@ -74,8 +77,8 @@ func TestCompletionIsWrittenOnTheRuntimesContext(t *testing.T) {
 	})
 }
 
-// An outage between the worker and the store that others do not have: the lease is renewed beside the tries as soon as a call gets
-// through, so that a completion which cannot land does not lose the operation.
+// An outage between the worker and the store that others do not have: the lease is renewed beside the tries as soon as
+// a call gets through, so that a completion which cannot land does not lose the operation.
 func TestLeaseIsRenewedWhileTheCompletionCannotLand(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, others *dedupe.Ledger) {
@@ -101,7 +104,9 @@ type refusing struct {
 	mended *atomic.Bool
 }
 
-func (r refusing) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (r refusing) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if next.State == r.state && !r.mended.Load() {
 		return dedupe.Record{}, errStore
 	}
@@ -205,12 +210,15 @@ func TestResultTooLargeForTheStore(t *testing.T) {
 			cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 2000}
 			ln := &line{register: newRegister()}
 			l := newLedger(t, bounded{ln}, cfg)
-			s := claim(t, l, bodyA).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-				return res, nil
-			}, dedupe.RunOptions{})
+			s := claim(t, l, bodyA).Operation.Run(t.Context(),
+				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+					return res, nil
+				}, dedupe.RunOptions{})
 			rec := ln.get(key)
-			if s.State != dedupe.StateCompleted || rec.Result == nil || rec.Result.Omitted != dedupe.OmittedTooLarge || rec.Result.Status != 200 {
-				t.Errorf("got %v, %v, stored %+v; want completed without what was too large", s.State, s.Err, rec.Result)
+			if s.State != dedupe.StateCompleted || rec.Result == nil ||
+				rec.Result.Omitted != dedupe.OmittedTooLarge || rec.Result.Status != 200 {
+				t.Errorf("got %v, %v, stored %+v; want completed without what was too large",
+					s.State, s.Err, rec.Result)
 			}
 		})
 	}
@@ -228,7 +236,9 @@ func incompressible(n int) string {
 // bounded holds no more than 500 bytes of a result.
 type bounded struct{ *line }
 
-func (b bounded) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (b bounded) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if r := next.Result; r != nil && len(r.Body)+len(r.ContentType)+len(fmt.Sprint(r.Headers)) > 500 {
 		return dedupe.Record{}, fmt.Errorf("item of 600 bytes: %w", dedupe.ErrTooLarge)
 	}
@@ -240,7 +250,9 @@ func TestStoredHeaders(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
 	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, ReplayHeaders: []string{"x-receipt"}})
-	headers := map[string]string{"location": "/1", "X-Receipt": "7", "Set-Cookie": "sid=1", "Date": "now", "X-Other": "1"}
+	headers := map[string]string{
+		"location": "/1", "X-Receipt": "7", "Set-Cookie": "sid=1", "Date": "now", "X-Other": "1",
+	}
 	claim(t, l, bodyA).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 		return dedupe.Result{Headers: headers}, nil
 	}, dedupe.RunOptions{})
@@ -253,7 +265,9 @@ func TestStoredHeaders(t *testing.T) {
 // The stored reason stays small and valid, however long and wild the error is.
 func TestReasonIsCut(t *testing.T) {
 	t.Parallel()
-	for _, text := range []string{"a" + strings.Repeat("ä", 500), "a" + strings.Repeat("\xffb", 500), strings.Repeat("x", 201)} {
+	for _, text := range []string{
+		"a" + strings.Repeat("ä", 500), "a" + strings.Repeat("\xffb", 500), strings.Repeat("x", 201),
+	} {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["rerun"])
 		claim(t, l, bodyA).Operation.Run(t.Context(), returning(errors.New(text)), dedupe.RunOptions{})
@@ -272,36 +286,90 @@ func TestVerdicts(t *testing.T) {
 		err                         error
 		rerun, marked, begun, recon dedupe.State
 	}{
-		"plain":                          {boom, dedupe.StateReleased, dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown},
-		"deadline":                       {context.DeadlineExceeded, dedupe.StateReleased, dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown},
-		"cancelled":                      {wrap(context.Canceled), dedupe.StateReleased, dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown},
-		"not committed":                  {dedupe.NotCommitted(boom), dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased},
-		"not committed, wrapped":         {wrap(dedupe.NotCommitted(boom)), dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased},
-		"not committed, joined":          {errors.Join(boom, dedupe.NotCommitted(boom)), dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased},
-		"permanent":                      {dedupe.Permanent(boom), dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed},
-		"permanent, wrapped":             {wrap(dedupe.Permanent(wrap(boom))), dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed},
-		"permanent and not committed":    {errors.Join(dedupe.NotCommitted(boom), dedupe.Permanent(boom)), dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed},
-		"unknown":                        {dedupe.Unknown(boom), dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown},
-		"unknown, in a not committed":    {dedupe.NotCommitted(wrap(dedupe.Unknown(boom))), dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown},
-		"unknown, joined to a permanent": {errors.Join(dedupe.Permanent(boom), wrap(dedupe.Unknown(boom))), dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown},
+		"plain": {
+			boom, dedupe.StateReleased, dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown,
+		},
+		"deadline": {
+			context.DeadlineExceeded, dedupe.StateReleased,
+			dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown,
+		},
+		"cancelled": {
+			wrap(context.Canceled), dedupe.StateReleased,
+			dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown,
+		},
+		"not committed": {
+			dedupe.NotCommitted(boom), dedupe.StateReleased,
+			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased,
+		},
+		"not committed, wrapped": {
+			wrap(dedupe.NotCommitted(boom)), dedupe.StateReleased,
+			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased,
+		},
+		"not committed, joined": {
+			errors.Join(boom, dedupe.NotCommitted(boom)), dedupe.StateReleased,
+			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased,
+		},
+		"permanent": {
+			dedupe.Permanent(boom), dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed,
+		},
+		"permanent, wrapped": {
+			wrap(dedupe.Permanent(wrap(boom))), dedupe.StateFailed,
+			dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed,
+		},
+		"permanent and not committed": {
+			errors.Join(dedupe.NotCommitted(boom), dedupe.Permanent(boom)),
+			dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed,
+		},
+		"unknown": {
+			dedupe.Unknown(boom), dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown,
+		},
+		"unknown, in a not committed": {
+			dedupe.NotCommitted(wrap(dedupe.Unknown(boom))), dedupe.StateUnknown,
+			dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown,
+		},
+		"unknown, joined to a permanent": {
+			errors.Join(dedupe.Permanent(boom), wrap(dedupe.Unknown(boom))), dedupe.StateUnknown,
+			dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown,
+		},
 		// Of two tries the first timed out, and only the second is known to have had no effect.
-		"a time-out joined to a not committed": {errors.Join(wrap(context.DeadlineExceeded), dedupe.NotCommitted(boom)), dedupe.StateReleased, dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown},
-		"a reset joined to a permanent":        {fmt.Errorf("%w, then %w", &net.OpError{Op: "read", Err: errors.New("reset")}, dedupe.Permanent(boom)), dedupe.StateReleased, dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown},
-		"no connection joined to a permanent":  {errors.Join(&net.OpError{Op: "dial", Err: errors.New("refused")}, dedupe.Permanent(boom)), dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed},
-		"a time-out in a not committed":        {dedupe.NotCommitted(errors.Join(boom, context.DeadlineExceeded)), dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased},
-		"retry after, plain":                   {dedupe.RetryAfter(boom, time.Hour), dedupe.StateReleased, dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown},
-		"retry after, not committed":           {dedupe.RetryAfter(dedupe.NotCommitted(boom), time.Hour), dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased},
+		"a time-out joined to a not committed": {
+			errors.Join(wrap(context.DeadlineExceeded), dedupe.NotCommitted(boom)),
+			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown,
+		},
+		"a reset joined to a permanent": {
+			fmt.Errorf("%w, then %w", &net.OpError{Op: "read", Err: errors.New("reset")}, dedupe.Permanent(boom)),
+			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown,
+		},
+		"no connection joined to a permanent": {
+			errors.Join(&net.OpError{Op: "dial", Err: errors.New("refused")}, dedupe.Permanent(boom)),
+			dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed,
+		},
+		"a time-out in a not committed": {
+			dedupe.NotCommitted(errors.Join(boom, context.DeadlineExceeded)), dedupe.StateReleased,
+			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased,
+		},
+		"retry after, plain": {
+			dedupe.RetryAfter(boom, time.Hour), dedupe.StateReleased,
+			dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown,
+		},
+		"retry after, not committed": {
+			dedupe.RetryAfter(dedupe.NotCommitted(boom), time.Hour), dedupe.StateReleased,
+			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for mode, want := range map[string]dedupe.State{"rerun": c.rerun, "marked": c.marked, "begun": c.begun, "reconcile": c.recon} {
+			for mode, want := range map[string]dedupe.State{
+				"rerun": c.rerun, "marked": c.marked, "begun": c.begun, "reconcile": c.recon,
+			} {
 				cfg := byMode[strings.Replace(mode, "begun", "marked", 1)]
-				s := inHandler(t, newLedger(t, newRegister(), cfg), func(ctx context.Context, op *dedupe.Operation) error {
-					if mode == "begun" {
-						begin(ctx, t, op, "charge")
-					}
-					return c.err
-				})
+				s := inHandler(t, newLedger(t, newRegister(), cfg),
+					func(ctx context.Context, op *dedupe.Operation) error {
+						if mode == "begun" {
+							begin(ctx, t, op, "charge")
+						}
+						return c.err
+					})
 				if s.State != want || s.Err != nil || !errors.Is(s.HandlerErr, c.err) {
 					t.Errorf("%s: got %v, %v; want %v", mode, s.State, s.Err, want)
 				}
@@ -318,20 +386,25 @@ func TestRetryAfterIsADelay(t *testing.T) {
 		want time.Duration
 	}{
 		{dedupe.RetryAfter(boom, time.Hour), time.Hour},
-		{fmt.Errorf("x: %w", errors.Join(dedupe.RetryAfter(boom, time.Minute), dedupe.RetryAfter(boom, time.Hour))), time.Hour},
+		{
+			fmt.Errorf("x: %w", errors.Join(dedupe.RetryAfter(boom, time.Minute), dedupe.RetryAfter(boom, time.Hour))),
+			time.Hour,
+		},
 		{dedupe.NotCommitted(dedupe.RetryAfter(boom, time.Hour)), time.Hour},
 		{dedupe.RetryAfter(boom, -time.Hour), 0},
 		{boom, 0},
 	} {
 		reg := newRegister()
-		s := claim(t, newLedger(t, reg, byMode["rerun"]), bodyA).Operation.Run(t.Context(), returning(c.err), dedupe.RunOptions{})
+		s := claim(t, newLedger(t, reg, byMode["rerun"]), bodyA).Operation.Run(t.Context(),
+			returning(c.err), dedupe.RunOptions{})
 		rec := reg.get(key)
 		if listed := rec.AttentionAt.Sub(rec.OwnerWroteAt); s.Delay != c.want || listed != 24*time.Hour+c.want {
 			t.Errorf("%v: got a delay of %v, listed after %v; want %v", c.err, s.Delay, listed, c.want)
 		}
 	}
 	for name, err := range map[string]error{
-		"NotCommitted": dedupe.NotCommitted(nil), "Permanent": dedupe.Permanent(nil), "Unknown": dedupe.Unknown(nil), "RetryAfter": dedupe.RetryAfter(nil, 1),
+		"NotCommitted": dedupe.NotCommitted(nil), "Permanent": dedupe.Permanent(nil),
+		"Unknown": dedupe.Unknown(nil), "RetryAfter": dedupe.RetryAfter(nil, 1),
 	} {
 		if err != nil {
 			t.Errorf("%s of nil is %v, want nil", name, err)

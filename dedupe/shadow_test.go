@@ -37,7 +37,8 @@ func TestShadowWritesNothing(t *testing.T) {
 	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		op := shadow(t, l, bodyA, dedupe.Record{})
 		if op.Claimed() || op.Attempt() != 3 || op.Key() != key || op.Fence() < time.Now().UnixMilli() {
-			t.Errorf("claimed %v, attempt %d, key %v, fence %d: want none, 3, its own, and one of now", op.Claimed(), op.Attempt(), op.Key(), op.Fence())
+			t.Errorf("claimed %v, attempt %d, key %v, fence %d: want none, 3, its own, and one of now",
+				op.Claimed(), op.Attempt(), op.Key(), op.Fence())
 		}
 		got := begun(t, op)
 		if rec := ln.get(key); rec.State != dedupe.StateAbsent {
@@ -50,7 +51,9 @@ func TestShadowWritesNothing(t *testing.T) {
 		if want := begun(t, a.Operation); got != want || got == "" {
 			t.Errorf("downstream key %q, want the claimed run's, %q", got, want)
 		}
-		if s := op.Run(t.Context(), returning(dedupe.Permanent(errors.New("declined"))), dedupe.RunOptions{BestEffort: time.Second}); s.Event != "fail" || s.Record.Reason != "declined" || s.Err != nil {
+		s := op.Run(t.Context(), returning(dedupe.Permanent(errors.New("declined"))),
+			dedupe.RunOptions{BestEffort: time.Second})
+		if s.Event != "fail" || s.Record.Reason != "declined" || s.Err != nil {
 			t.Errorf("settlement %+v, want what the handler says", s)
 		}
 		if rec := ln.get(key); rec.State != dedupe.StateCompleted {
@@ -74,8 +77,12 @@ func TestShadowFollowsTheRecord(t *testing.T) {
 		if got := begun(t, shadow(t, l, bodyA, rec)); got == want || got != rec.DownstreamKey("charge", 1) {
 			t.Errorf("downstream key %q, want that of the record's generation", got)
 		}
-		stand := l.Unclaimed(dedupe.Unclaimed{Request: dedupe.Request{Key: dedupe.Key{Operation: key.Operation}}, KeyFallback: "message 1"})
-		other := l.Unclaimed(dedupe.Unclaimed{Request: dedupe.Request{Key: dedupe.Key{Operation: key.Operation}}, KeyFallback: "message 2"})
+		stand := l.Unclaimed(dedupe.Unclaimed{
+			Request: dedupe.Request{Key: dedupe.Key{Operation: key.Operation}}, KeyFallback: "message 1",
+		})
+		other := l.Unclaimed(dedupe.Unclaimed{
+			Request: dedupe.Request{Key: dedupe.Key{Operation: key.Operation}}, KeyFallback: "message 2",
+		})
 		if stand.Key().ID != "" || stand.Attempt() != 1 || begun(t, stand) == begun(t, other) {
 			t.Error("what stands in for the key shows in the operation's key, or not in its downstream keys")
 		}
@@ -163,27 +170,32 @@ func TestShadowLeavesTheOwnerAlone(t *testing.T) {
 	})
 }
 
-// Two steps were begun and the second one's mark is not written: what the handler says of the second proves nothing of the first.
+// Two steps were begun and the second one's mark is not written: what the handler says of the second proves nothing of
+// the first.
 func TestBesideKeepsTheDoubtOfAnEarlierStep(t *testing.T) {
 	t.Parallel()
-	for name, verdict := range map[string]func(error) error{"not committed": dedupe.NotCommitted, "permanent": dedupe.Permanent} {
+	for name, verdict := range map[string]func(error) error{
+		"not committed": dedupe.NotCommitted, "permanent": dedupe.Permanent,
+	} {
 		for _, undone := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, undone), func(t *testing.T) {
 				t.Parallel()
 				bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 					a := claim(t, l, bodyA)
-					s := a.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-						one, _ := op.Begin(ctx, "one")
-						if undone {
-							op.Undone(one)
-						}
-						ln.set(hangs)
-						_, _ = op.Begin(ctx, "two")
-						ln.set(noFault)
-						return dedupe.Result{}, verdict(errors.New("two was declined"))
-					}, dedupe.RunOptions{BestEffort: time.Second})
+					s := a.Operation.Run(t.Context(),
+						func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+							one, _ := op.Begin(ctx, "one")
+							if undone {
+								op.Undone(one)
+							}
+							ln.set(hangs)
+							_, _ = op.Begin(ctx, "two")
+							ln.set(noFault)
+							return dedupe.Result{}, verdict(errors.New("two was declined"))
+						}, dedupe.RunOptions{BestEffort: time.Second})
 					if unknown := s.State == dedupe.StateUnknown; unknown == undone {
-						t.Errorf("got %v with open marks %v, step one undone: %v", s.State, s.Record.OpenMarks(), undone)
+						t.Errorf("got %v with open marks %v, step one undone: %v",
+							s.State, s.Record.OpenMarks(), undone)
 					}
 				})
 			})

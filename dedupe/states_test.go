@@ -58,55 +58,131 @@ func startStates() []startState {
 
 		{name: "released", rec: released()},
 		{name: "released, claimed for a shorter window than this ledger's", rec: with(released(), windowOf(window/2))},
-		{name: "released, doubtful, first attempt longer ago than the provider's memory", rec: with(released(), doubtful, tried(2*time.Hour)), memory: memory},
-		{name: "released, doubtful, first attempt within the provider's memory", rec: with(released(), doubtful, tried(memory)), memory: memory},
-		{name: "released, not doubtful, first attempt longer ago than the provider's memory", rec: with(released(), tried(2*time.Hour)), memory: memory},
-		{name: "released, doubtful, first attempt long ago, the provider's memory not configured", rec: with(released(), doubtful, tried(48*time.Hour))},
-		{name: "released, attempt bound reached by settled attempts", rec: with(settledRelease(), attempt(attemptBound))},
+		{
+			name: "released, doubtful, first attempt longer ago than the provider's memory",
+			rec:  with(released(), doubtful, tried(2*time.Hour)), memory: memory,
+		},
+		{
+			name: "released, doubtful, first attempt within the provider's memory",
+			rec:  with(released(), doubtful, tried(memory)), memory: memory,
+		},
+		{
+			name: "released, not doubtful, first attempt longer ago than the provider's memory",
+			rec:  with(released(), tried(2*time.Hour)), memory: memory,
+		},
+		{
+			name: "released, doubtful, first attempt long ago, the provider's memory not configured",
+			rec:  with(released(), doubtful, tried(48*time.Hour)),
+		},
+		{
+			name: "released, attempt bound reached by settled attempts",
+			rec:  with(settledRelease(), attempt(attemptBound)),
+		},
 		{name: "released out of unknown by a void", rec: with(settledRelease(), generation(1))},
 		{name: "released, exhausted", rec: with(released(), attempt(0), exhausted)},
 		{name: "released, fingerprint forgotten by an operator", rec: with(released(), forgotten)},
 		{name: "released, nobody came to run it", rec: with(released(), waitedUntil(skewMargin+time.Millisecond))},
-		{name: "released, nobody came to run it, by less than the margin", rec: with(released(), waitedUntil(skewMargin))},
+		{
+			name: "released, nobody came to run it, by less than the margin",
+			rec:  with(released(), waitedUntil(skewMargin)),
+		},
 
 		{name: "in_progress, rerun, lease running", rec: running(dedupe.Rerun)},
 		{name: "in_progress, rerun in a transaction, lease running", rec: with(running(dedupe.Rerun), transactional)},
 		{name: "in_progress, rerun, doubtful, lease running", rec: with(running(dedupe.Rerun), doubtful)},
-		{name: "in_progress, rerun, doubtful, first attempt longer ago than the provider's memory, lease running", rec: with(running(dedupe.Rerun), doubtful, tried(2*time.Hour)), memory: memory},
-		{name: "in_progress, rerun, last attempt, lease running", rec: with(running(dedupe.Rerun), attempt(attemptBound))},
+		{
+			name: "in_progress, rerun, doubtful, first attempt longer ago than the provider's memory, lease running",
+			rec:  with(running(dedupe.Rerun), doubtful, tried(2*time.Hour)), memory: memory,
+		},
+		{
+			name: "in_progress, rerun, last attempt, lease running",
+			rec:  with(running(dedupe.Rerun), attempt(attemptBound)),
+		},
 		{name: "in_progress, nothing begun, lease running", rec: running(dedupe.RerunUnlessBegun)},
 		{name: "in_progress, begun, lease running", rec: with(running(dedupe.RerunUnlessBegun), marks(begun))},
-		{name: "in_progress, begun, doubtful, lease running", rec: with(running(dedupe.RerunUnlessBegun), marks(begun), doubtful)},
-		{name: "in_progress, two steps begun, lease running", rec: with(running(dedupe.RerunUnlessBegun), marks(begunTwice))},
-		{name: "in_progress, two steps begun, one of them undone, lease running", rec: with(running(dedupe.RerunUnlessBegun), marks(closedOne))},
+		{
+			name: "in_progress, begun, doubtful, lease running",
+			rec:  with(running(dedupe.RerunUnlessBegun), marks(begun), doubtful),
+		},
+		{
+			name: "in_progress, two steps begun, lease running",
+			rec:  with(running(dedupe.RerunUnlessBegun), marks(begunTwice)),
+		},
+		{
+			name: "in_progress, two steps begun, one of them undone, lease running",
+			rec:  with(running(dedupe.RerunUnlessBegun), marks(closedOne)),
+		},
 		{name: "in_progress, reconcile, lease running", rec: running(dedupe.Reconcile)},
 
-		{name: "in_progress, rerun, lease over within the margin", rec: with(running(dedupe.Rerun), leaseEnded(skewMargin))},
+		{
+			name: "in_progress, rerun, lease over within the margin",
+			rec:  with(running(dedupe.Rerun), leaseEnded(skewMargin)),
+		},
 		{name: "in_progress, rerun, lease over", rec: abandoned(dedupe.Rerun)},
 		{name: "in_progress, rerun in a transaction, lease over", rec: with(abandoned(dedupe.Rerun), transactional)},
-		{name: "in_progress, rerun, last attempt, lease over", rec: with(abandoned(dedupe.Rerun), attempt(attemptBound))},
-		{name: "in_progress, rerun, first attempt longer ago than the provider's memory, lease over", rec: with(abandoned(dedupe.Rerun), tried(2*time.Hour)), memory: memory},
-		{name: "in_progress, rerun, lease over for longer than a redelivery takes", rec: with(abandoned(dedupe.Rerun), leaseEnded(skewMargin+attentionAfter+time.Millisecond))},
+		{
+			name: "in_progress, rerun, last attempt, lease over",
+			rec:  with(abandoned(dedupe.Rerun), attempt(attemptBound)),
+		},
+		{
+			name: "in_progress, rerun, first attempt longer ago than the provider's memory, lease over",
+			rec:  with(abandoned(dedupe.Rerun), tried(2*time.Hour)), memory: memory,
+		},
+		{
+			name: "in_progress, rerun, lease over for longer than a redelivery takes",
+			rec:  with(abandoned(dedupe.Rerun), leaseEnded(skewMargin+attentionAfter+time.Millisecond)),
+		},
 		{name: "in_progress, nothing begun, lease over", rec: abandoned(dedupe.RerunUnlessBegun)},
-		{name: "in_progress, begun and undone, lease over", rec: with(abandoned(dedupe.RerunUnlessBegun), marks(closedOne[:1]))},
-		{name: "in_progress, nothing begun, last attempt, lease over", rec: with(abandoned(dedupe.RerunUnlessBegun), attempt(attemptBound))},
+		{
+			name: "in_progress, begun and undone, lease over",
+			rec:  with(abandoned(dedupe.RerunUnlessBegun), marks(closedOne[:1])),
+		},
+		{
+			name: "in_progress, nothing begun, last attempt, lease over",
+			rec:  with(abandoned(dedupe.RerunUnlessBegun), attempt(attemptBound)),
+		},
 		{name: "in_progress, begun, lease over", rec: with(abandoned(dedupe.RerunUnlessBegun), marks(begun))},
-		{name: "in_progress, reconcile, last attempt, lease over", rec: with(abandoned(dedupe.Reconcile), attempt(attemptBound))},
+		{
+			name: "in_progress, reconcile, last attempt, lease over",
+			rec:  with(abandoned(dedupe.Reconcile), attempt(attemptBound)),
+		},
 
 		{name: "unknown, begun", rec: with(unknown(dedupe.RerunUnlessBegun), marks(begun))},
-		{name: "unknown, begun, claimed for a longer window than this ledger's", rec: with(unknown(dedupe.RerunUnlessBegun), marks(begun), windowOf(2*window))},
+		{
+			name: "unknown, begun, claimed for a longer window than this ledger's",
+			rec:  with(unknown(dedupe.RerunUnlessBegun), marks(begun), windowOf(2*window)),
+		},
 		{name: "unknown, begun, doubtful", rec: with(unknown(dedupe.RerunUnlessBegun), marks(begun), doubtful)},
 		{name: "unknown, rerun, doubtful", rec: with(unknown(dedupe.Rerun), doubtful)},
 		{name: "unknown, two steps begun", rec: with(unknown(dedupe.RerunUnlessBegun), marks(begunTwice))},
-		{name: "unknown, reconcile, taken by a reconciler", rec: with(unknown(dedupe.Reconcile), takenFor(10*time.Second))},
-		{name: "unknown, reconcile, the reconciler's lease over", rec: with(unknown(dedupe.Reconcile), takenFor(-skewMargin-time.Millisecond))},
+		{
+			name: "unknown, reconcile, taken by a reconciler",
+			rec:  with(unknown(dedupe.Reconcile), takenFor(10*time.Second)),
+		},
+		{
+			name: "unknown, reconcile, the reconciler's lease over",
+			rec:  with(unknown(dedupe.Reconcile), takenFor(-skewMargin-time.Millisecond)),
+		},
 
 		{name: "completed", rec: completed()},
-		{name: "completed, past its expiry by less than the margin", rec: with(completed(), func(r *dedupe.Record) { r.ExpiresAt = ago(skewMargin - time.Second) })},
+		{
+			name: "completed, past its expiry by less than the margin",
+			rec:  with(completed(), func(r *dedupe.Record) { r.ExpiresAt = ago(skewMargin - time.Second) }),
+		},
 		{name: "completed, generation raised", rec: with(completed(), generation(1))},
-		{name: "completed by somebody who did not know its result", rec: with(completed(), func(r *dedupe.Record) { r.Result = &dedupe.Result{Omitted: dedupe.OmittedNotKnown} })},
+		{
+			name: "completed by somebody who did not know its result",
+			rec: with(completed(), func(r *dedupe.Record) {
+				r.Result = &dedupe.Result{Omitted: dedupe.OmittedNotKnown}
+			}),
+		},
 		{name: "completed, messages to send", rec: sending()},
-		{name: "completed, messages sent", rec: with(sending(), func(r *dedupe.Record) { r.DispatchedAt, r.ExpiresAt = ago(time.Minute), in(window-time.Minute) })},
+		{
+			name: "completed, messages sent",
+			rec: with(sending(), func(r *dedupe.Record) {
+				r.DispatchedAt, r.ExpiresAt = ago(time.Minute), in(window-time.Minute)
+			}),
+		},
 		{name: "failed", rec: failed()},
 	}
 }
@@ -145,26 +221,30 @@ func abandoned(mode dedupe.Mode) dedupe.Record {
 
 func released() dedupe.Record {
 	r := claimedBefore(dedupe.RerunUnlessBegun)
-	r.State, r.Reason, r.AttentionAt, r.ExpiresAt = dedupe.StateReleased, "boom", in(attentionAfter-time.Hour), in(window-time.Hour)
+	r.State, r.Reason, r.AttentionAt, r.ExpiresAt = dedupe.StateReleased,
+		"boom", in(attentionAfter-time.Hour), in(window-time.Hour)
 	return r
 }
 
 func settledRelease() dedupe.Record {
 	return with(released(), func(r *dedupe.Record) {
 		r.Marks = []dedupe.Mark{{Step: "charge", At: ago(40 * time.Minute)}}
-		r.Mode, r.NeedsAttention, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = dedupe.Reconcile, dedupe.AttentionUnknown, ago(time.Hour), time.Time{}, time.Time{}
+		r.Mode, r.NeedsAttention, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = dedupe.Reconcile,
+			dedupe.AttentionUnknown, ago(time.Hour), time.Time{}, time.Time{}
 	})
 }
 
 func unknown(mode dedupe.Mode) dedupe.Record {
 	r := claimedBefore(mode)
-	r.State, r.Reason, r.NeedsAttention, r.AttentionAt = dedupe.StateUnknown, "timed out", dedupe.AttentionUnknown, ago(20*time.Minute)
+	r.State, r.Reason, r.NeedsAttention, r.AttentionAt = dedupe.StateUnknown,
+		"timed out", dedupe.AttentionUnknown, ago(20*time.Minute)
 	return r
 }
 
 func completed() dedupe.Record {
 	r := claimedBefore(dedupe.RerunUnlessBegun)
-	r.State, r.Result, r.ExpiresAt = dedupe.StateCompleted, &dedupe.Result{Status: 200, Body: []byte(`{"id":1}`)}, in(window-time.Hour)
+	r.State, r.Result, r.ExpiresAt = dedupe.StateCompleted,
+		&dedupe.Result{Status: 200, Body: []byte(`{"id":1}`)}, in(window-time.Hour)
 	return r
 }
 
@@ -172,7 +252,9 @@ func completed() dedupe.Record {
 func sending() dedupe.Record {
 	return with(completed(), func(r *dedupe.Record) {
 		r.ExpiresAt = time.Time{}
-		r.Result.Outgoing, r.Outgoing, r.ReplyEpoch = []dedupe.Outgoing{{To: "replies", ID: "m1", Body: []byte("paid"), Attributes: map[string]string{"a": "b"}}}, 1, 1
+		r.Result.Outgoing, r.Outgoing, r.ReplyEpoch = []dedupe.Outgoing{
+			{To: "replies", ID: "m1", Body: []byte("paid"), Attributes: map[string]string{"a": "b"}},
+		}, 1, 1
 	})
 }
 

@@ -8,8 +8,9 @@ import (
 	"testing/synctest"
 )
 
-// A story is a script in testdata/stories: a plain paragraph on what breaks without the rule, then commands, each block with what
-// it must print below a line of dashes. The commands are those of world.command. -rewrite writes what they print now.
+// A story is a script in testdata/stories: a plain paragraph on what breaks without the rule, then commands, each block
+// with what it must print below a line of dashes. The commands are those of world.command. -rewrite writes what they
+// print now.
 func TestStories(t *testing.T) {
 	t.Parallel()
 	paths, err := filepath.Glob(filepath.Join("testdata", "stories", "*.txt"))

@@ -32,11 +32,13 @@ func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 		}
 		a.Operation.Run(t.Context(), returning(nil), dedupe.RunOptions{})
 		for _, name := range []string{"second", "panic", strings.Repeat("long", 40)} {
-			if a, err = l.Claim(under(name), request(t, l, key, bodyA)); err != nil || a.Outcome != dedupe.OutcomeReplay {
+			a, err = l.Claim(under(name), request(t, l, key, bodyA))
+			if err != nil || a.Outcome != dedupe.OutcomeReplay {
 				t.Fatalf("trace %.10s: got %v, %v, want a replay", name, a.Outcome, err)
 			}
 			if last := seen[len(seen)-1]; last.Outcome != dedupe.OutcomeReplay || last.Trace != "first" {
-				t.Errorf("trace %.10s: observed %v with the trace %q, want the first run's", name, last.Outcome, last.Trace)
+				t.Errorf("trace %.10s: observed %v with the trace %q, want the first run's",
+					name, last.Outcome, last.Trace)
 			}
 		}
 		other := key
@@ -53,7 +55,9 @@ func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 // slow takes a second for each write.
 type slow struct{ *line }
 
-func (s slow) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s slow) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	time.Sleep(time.Second)
 	return s.line.Swap(ctx, key, expect, next)
 }

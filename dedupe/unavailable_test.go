@@ -43,14 +43,15 @@ func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 		cfg := byMode[c.mode]
 		cfg.DownstreamMemory = dedupe.Forever
 		bubble(t, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
-			r := claim(t, l, bodyA).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-				for _, step := range []string{"a", "b"}[:c.steps] {
-					if _, err := op.Begin(ctx, step); err != nil {
-						t.Error(err)
+			r := claim(t, l, bodyA).Operation.Run(t.Context(),
+				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+					for _, step := range []string{"a", "b"}[:c.steps] {
+						if _, err := op.Begin(ctx, step); err != nil {
+							t.Error(err)
+						}
 					}
-				}
-				return dedupe.Result{}, c.err
-			}, c.opts)
+					return dedupe.Result{}, c.err
+				}, c.opts)
 			got := fmt.Sprint(r.State, r.Record.Attempt)
 			if r.Unavailable {
 				got += " unavailable"
@@ -82,10 +83,13 @@ func TestHandlerOnTheCallersGoroutine(t *testing.T) {
 		bubble(t, byMode["rerun"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			op, got := claim(t, l, bodyA).Operation, make(chan string)
 			go func() {
-				got <- "returned " + op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-					c.do()
-					return dedupe.Result{}, nil
-				}, dedupe.RunOptions{OnGoexit: func(r dedupe.Report) { got <- "exited " + r.State.String() }}).State.String()
+				got <- "returned " +
+					op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+						c.do()
+						return dedupe.Result{}, nil
+					}, dedupe.RunOptions{
+						OnGoexit: func(r dedupe.Report) { got <- "exited " + r.State.String() },
+					}).State.String()
 			}()
 			if got := <-got; got != c.want {
 				t.Errorf("%s: got %q, want %q", name, got, c.want)
@@ -98,16 +102,18 @@ func TestAbandonedHandlerLosesItsLeaseButNotItsOutcome(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		abandon := make(chan struct{})
-		r := claim(t, l, bodyA).Operation.Run(t.Context(), func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
-			time.Sleep(time.Minute + time.Millisecond)
-			close(abandon)
-			before := ln.get(key).Revision
-			time.Sleep(10 * time.Minute)
-			if renewed := ln.get(key).Revision != before; renewed || !errors.Is(context.Cause(ctx), dedupe.ErrLeaseExpired) {
-				t.Errorf("renewed: %v; the context ended with %v", renewed, context.Cause(ctx))
-			}
-			return dedupe.Result{}, nil
-		}, dedupe.RunOptions{Abandon: abandon, OnGoexit: func(dedupe.Report) {}})
+		r := claim(t, l, bodyA).Operation.Run(t.Context(),
+			func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
+				time.Sleep(time.Minute + time.Millisecond)
+				close(abandon)
+				before := ln.get(key).Revision
+				time.Sleep(10 * time.Minute)
+				renewed := ln.get(key).Revision != before
+				if renewed || !errors.Is(context.Cause(ctx), dedupe.ErrLeaseExpired) {
+					t.Errorf("renewed: %v; the context ended with %v", renewed, context.Cause(ctx))
+				}
+				return dedupe.Result{}, nil
+			}, dedupe.RunOptions{Abandon: abandon, OnGoexit: func(dedupe.Report) {}})
 		if r.State != dedupe.StateCompleted {
 			t.Errorf("got %v, %v; want completed", r.State, r.Err)
 		}

@@ -12,18 +12,23 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// An outcome that cannot be written holds its handler's place: people hear of it at once and then each minute, and the runtime too.
+// An outcome that cannot be written holds its handler's place: people hear of it at once and then each minute, and the
+// runtime too.
 func TestUnwrittenOutcomeIsTold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		ln := &line{register: newRegister()}
-		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Rerun, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		l := newLedger(t, ln, dedupe.Config{
+			OnAbandoned: dedupe.Rerun, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		})
 		op := claim(t, l, bodyA).Operation
 		ln.set(neverArrives)
 		time.AfterFunc(10*time.Minute, func() { ln.set(noFault) })
 		var errs, nils int
-		s := op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, nil },
+		s := op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return dedupe.Result{}, nil
+		},
 			dedupe.RunOptions{Unwritten: func(err error) {
 				if err != nil {
 					errs++
@@ -32,7 +37,8 @@ func TestUnwrittenOutcomeIsTold(t *testing.T) {
 				}
 			}})
 		if s.State != dedupe.StateCompleted || errs < 10 || nils != 1 {
-			t.Errorf("got %v, %v; told %d errors and %d times that it is over; want many and once", s.State, s.Err, errs, nils)
+			t.Errorf("got %v, %v; told %d errors and %d times that it is over; want many and once",
+				s.State, s.Err, errs, nils)
 		}
 		if n := strings.Count(log.String(), "cannot be written"); n < 9 || n > 12 {
 			t.Errorf("logged %d times in ten minutes, want once a minute:\n%s", n, log.String())
@@ -46,10 +52,14 @@ func TestOneFailedTryIsNotTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		ln := &line{register: newRegister()}
-		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Rerun, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		l := newLedger(t, ln, dedupe.Config{
+			OnAbandoned: dedupe.Rerun, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		})
 		op := claim(t, l, bodyA).Operation
 		ln.fail(loseAnswer)
-		s := op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, nil },
+		s := op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return dedupe.Result{}, nil
+		},
 			dedupe.RunOptions{Unwritten: func(err error) { t.Errorf("told %v", err) }})
 		if s.State != dedupe.StateCompleted || log.Len() > 0 {
 			t.Errorf("got %v, logged %q", s.State, log.String())

@@ -87,7 +87,10 @@ func (p *worker) say(format string, args ...any) {
 }
 
 func (p *worker) fault(args []string) {
-	f, ok := map[string]fault{"none": noFault, "lose-answer": loseAnswer, "never-arrives": neverArrives, "delayed": delayed, "too-large": tooLarge, "repeated-by-sdk": repeatedSDK}[args[0]]
+	f, ok := map[string]fault{
+		"none": noFault, "lose-answer": loseAnswer, "never-arrives": neverArrives,
+		"delayed": delayed, "too-large": tooLarge, "repeated-by-sdk": repeatedSDK,
+	}[args[0]]
 	if !ok {
 		p.world.t.Fatalf("no fault %q", args[0])
 	}
@@ -110,7 +113,8 @@ func (p *worker) claim(other bool) {
 	}
 	ctx, cancel := context.WithCancelCause(context.Background())
 	run := &handlerRun{
-		steps: make(chan func(context.Context, *dedupe.Operation) (bool, dedupe.Result, error)), cancel: cancel, abandon: make(chan struct{}),
+		steps:  make(chan func(context.Context, *dedupe.Operation) (bool, dedupe.Result, error)),
+		cancel: cancel, abandon: make(chan struct{}),
 	}
 	p.run, p.runs = run, append(p.runs, run)
 	p.line.before = func(next dedupe.Record) {
@@ -252,7 +256,9 @@ func (p *worker) reconcile(verb string, args []string) {
 	ctx := context.Background()
 	switch verb {
 	case "take":
-		c, err := reconcile.Take(ctx, p.ledger, key, reconcile.TakeOptions{For: time.Minute, Voids: len(args) > 0 && args[0] == "voids"})
+		c, err := reconcile.Take(ctx, p.ledger, key, reconcile.TakeOptions{
+			For: time.Minute, Voids: len(args) > 0 && args[0] == "voids",
+		})
 		p.say("take: %s", result(err, "taken"))
 		if err == nil {
 			p.taken = c

@@ -138,8 +138,12 @@ func (w *world) operator(what string) {
 	if state, ok := dedupe.ParseState(what); ok {
 		_, err = operator.Resolve(ctx, ledger, lookedAt(ctx, ledger, key), "ann", "looked at the provider", state, nil)
 	} else {
-		action := map[string]dedupe.Action{"release": dedupe.ActionRelease, "forget": dedupe.ActionForget, "dismiss": dedupe.ActionDismiss}[what]
-		_, err = operator.Override(ctx, ledger, lookedAt(ctx, ledger, key), dedupe.Override{Action: action, Operator: "ann", Reason: "looked", Resend: "ann"})
+		action := map[string]dedupe.Action{
+			"release": dedupe.ActionRelease, "forget": dedupe.ActionForget, "dismiss": dedupe.ActionDismiss,
+		}[what]
+		_, err = operator.Override(ctx, ledger, lookedAt(ctx, ledger, key), dedupe.Override{
+			Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
+		})
 	}
 	w.say("operator: %s", result(err, "done"))
 }

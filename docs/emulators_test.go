@@ -38,7 +38,8 @@ func TestEmulatorsPageSaysWhatCIKnows(t *testing.T) {
 		if name == "" {
 			name = server
 		}
-		fmt.Fprintf(&b, "\n### %s %s\n\n| what it does | what AWS does |\n|---|---|\n%s", name, versionOf(t, server), rows(known(t, server)))
+		fmt.Fprintf(&b, "\n### %s %s\n\n| what it does | what AWS does |\n|---|---|\n%s",
+			name, versionOf(t, server), rows(known(t, server)))
 	}
 	b.WriteString("\n" + emulatorsEnd)
 	want := head + b.String() + tail
@@ -100,7 +101,8 @@ func versionOf(t *testing.T, server string) string {
 func listed(path, between string, cells int, yield func([]string)) {
 	text, _ := os.ReadFile(path)
 	for line := range strings.Lines(string(text)) {
-		if found := strings.SplitN(strings.TrimSpace(line), between, cells); len(found) == cells && !strings.HasPrefix(line, "#") {
+		found := strings.SplitN(strings.TrimSpace(line), between, cells)
+		if len(found) == cells && !strings.HasPrefix(line, "#") {
 			yield(found)
 		}
 	}
@@ -143,7 +145,9 @@ func races(t *testing.T, server string) (all []difference) {
 	t.Helper()
 	listed("../tools/emulcheck/known/"+server+".txt", " ", 2, func(c []string) {
 		if strings.Contains(c[0], "race_") && !strings.HasPrefix(c[1], "there are no") {
-			all = append(all, difference{c[0], c[1], "Calls that are made at once have the effect of one after the other"})
+			all = append(all, difference{
+				c[0], c[1], "Calls that are made at once have the effect of one after the other",
+			})
 		}
 	})
 	return all
@@ -153,7 +157,8 @@ func races(t *testing.T, server string) (all []difference) {
 func wrongFacts(t *testing.T, server string) (all []difference) {
 	t.Helper()
 	facts := map[string]string{}
-	for _, row := range regexp.MustCompile(`(?m)^\| (A\d+) \| (.+?) \| `).FindAllStringSubmatch(read(t, "internals/aws-facts.md"), -1) {
+	for _, row := range regexp.MustCompile(`(?m)^\| (A\d+) \| (.+?) \| `).FindAllStringSubmatch(read(t,
+		"internals/aws-facts.md"), -1) {
 		facts[row[1]] = row[2]
 	}
 	listed("../internal/verifyaws/known/"+server+".txt", " ", 2, func(c []string) {

@@ -80,7 +80,8 @@ func TestReadmeReconcilerPaysOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		if left := q.Len() + len(q.DeadLetters()); provider.requests != 2 || left != 0 {
-			t.Errorf("got %d requests and %d unacked messages, want 2 (one lost, one paid) and 0", provider.requests, left)
+			t.Errorf("got %d requests and %d unacked messages, want 2 (one lost, one paid) and 0",
+				provider.requests, left)
 		}
 	})
 }

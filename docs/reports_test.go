@@ -42,7 +42,9 @@ func TestEveryReportHasItsTest(t *testing.T) {
 		t.Fatal(err)
 	}
 	listed := map[string]bool{}
-	for _, row := range regexp.MustCompile(`(?m)^\| \[([A-Z]{3})-(\d\d)\]\(https://\S+\) \| .+ \| .+ \| (.+) \|$`).FindAllStringSubmatch(string(page), -1) {
+	for _, row := range regexp.MustCompile(
+		`(?m)^\| \[([A-Z]{3})-(\d\d)\]\(https://\S+\) \| .+ \| .+ \| (.+) \|$`).FindAllStringSubmatch(string(page),
+		-1) {
 		id, shown := row[1]+row[2], row[3]
 		if listed[id] {
 			t.Errorf("%s is listed twice", id)
@@ -52,12 +54,14 @@ func TestEveryReportHasItsTest(t *testing.T) {
 			t.Errorf("%s is shown by %s, want a test that carries its id", id, shown)
 		}
 	}
-	if lines := strings.Count(string(page), "\n| ["); len(listed) != lines || !strings.Contains(string(page), "\n77 failures") || lines != 77 {
+	lines := strings.Count(string(page), "\n| [")
+	if len(listed) != lines || !strings.Contains(string(page), "\n77 failures") || lines != 77 {
 		t.Errorf("%d reports on %d lines, want the 77 that the page speaks of", len(listed), lines)
 	}
 	carry := 0
 	for name := range tests(t) {
-		ids := regexp.MustCompile(`(SQS|DDB|KAF|FPR|KEY|LIF|OPS)\d\d`).FindAllString(name, -1) // .ci/steps/proof.sh runs them by the same pattern
+		// .ci/steps/proof.sh runs them by the same pattern.
+		ids := regexp.MustCompile(`(SQS|DDB|KAF|FPR|KEY|LIF|OPS)\d\d`).FindAllString(name, -1)
 		for _, id := range ids {
 			if !listed[id] {
 				t.Errorf("%s is of a report that the page does not list", name)

@@ -137,7 +137,9 @@ func TestFile_AnyOperationName(t *testing.T) {
 	dir := t.TempDir()
 	saver := newFile(t, dir)
 	seen := map[string]bool{}
-	operations := []string{"a", "A", "../a", "a/b", "/etc/x", "a\x00b", "\n", ".", strings.Repeat("x", 5000), "退款", "\xff"}
+	operations := []string{
+		"a", "A", "../a", "a/b", "/etc/x", "a\x00b", "\n", ".", strings.Repeat("x", 5000), "退款", "\xff",
+	}
 	for _, operation := range operations {
 		seen[keyFor(t, saver, operation)] = true
 	}

@@ -158,12 +158,19 @@ func TestKEY12_FailingSource(t *testing.T) {
 		source func() io.Reader
 		want   error
 	}{
-		"error":             {func() io.Reader { return iotest.ErrReader(broken) }, broken},
-		"empty":             {func() io.Reader { return bytes.NewReader(nil) }, io.ErrUnexpectedEOF},
-		"ends early":        {func() io.Reader { return bytes.NewReader(make([]byte, 9)) }, io.ErrUnexpectedEOF},
-		"error in between":  {func() io.Reader { return io.MultiReader(bytes.NewReader(make([]byte, 9)), iotest.ErrReader(broken)) }, broken},
-		"nothing, no error": {func() io.Reader { return reader(func([]byte) (int, error) { return 0, nil }) }, io.ErrNoProgress},
-		"impossible count":  {func() io.Reader { return reader(func(b []byte) (int, error) { return len(b) + 1, nil }) }, nil},
+		"error":      {func() io.Reader { return iotest.ErrReader(broken) }, broken},
+		"empty":      {func() io.Reader { return bytes.NewReader(nil) }, io.ErrUnexpectedEOF},
+		"ends early": {func() io.Reader { return bytes.NewReader(make([]byte, 9)) }, io.ErrUnexpectedEOF},
+		"error in between": {
+			func() io.Reader { return io.MultiReader(bytes.NewReader(make([]byte, 9)), iotest.ErrReader(broken)) },
+			broken,
+		},
+		"nothing, no error": {
+			func() io.Reader { return reader(func([]byte) (int, error) { return 0, nil }) }, io.ErrNoProgress,
+		},
+		"impossible count": {
+			func() io.Reader { return reader(func(b []byte) (int, error) { return len(b) + 1, nil }) }, nil,
+		},
 	}
 	for name, c := range sources {
 		for _, i := range []int{0, 1, 2, 3} {

@@ -88,7 +88,8 @@ func TestRefusedReservationsTakeNothing(t *testing.T) {
 	})
 }
 
-// A hundred thousand tenants take the memory of ten thousand, and one that is at its limit stays there while others rest.
+// A hundred thousand tenants take the memory of ten thousand, and one that is at its limit stays there while others
+// rest.
 func TestTenantsAreForgotten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -115,7 +116,8 @@ func TestTenantsAreForgotten(t *testing.T) {
 func TestNewNamesWhatIsWrong(t *testing.T) {
 	t.Parallel()
 	for _, bad := range []float64{0, -1, math.NaN(), math.Inf(1)} {
-		if _, err := limit.New(limit.Config{PerSecond: bad, Burst: -1}); err == nil || !strings.Contains(err.Error(), "PerSecond") || !strings.Contains(err.Error(), "Burst") {
+		_, err := limit.New(limit.Config{PerSecond: bad, Burst: -1})
+		if err == nil || !strings.Contains(err.Error(), "PerSecond") || !strings.Contains(err.Error(), "Burst") {
 			t.Errorf("PerSecond %v, Burst -1: %v, want both named", bad, err)
 		}
 	}
@@ -129,7 +131,8 @@ func TestRefusedComeOneAfterTheOther(t *testing.T) {
 		k.Made("a")
 		for i := range 100 {
 			want := max(i, 1) * 100
-			if wait, ok := k.Reserve("a", 0); ok || wait.Round(time.Millisecond) != time.Duration(want)*time.Millisecond {
+			wait, ok := k.Reserve("a", 0)
+			if ok || wait.Round(time.Millisecond) != time.Duration(want)*time.Millisecond {
 				t.Fatalf("number %d is to come after %v, want %d ms", i, wait, want)
 			}
 		}

@@ -49,7 +49,9 @@ func TestProviderOutageBlamesOnlyTheProvider(t *testing.T) {
 // noRenewals lets every lease expire.
 type noRenewals struct{ dedupe.Store }
 
-func (s noRenewals) Swap(ctx context.Context, k dedupe.Key, e dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s noRenewals) Swap(
+	ctx context.Context, k dedupe.Key, e dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if next.State == dedupe.StateInProgress && next.OwnerWroteAt.After(next.ClaimedAt) {
 		return dedupe.Record{}, errors.New("throttled")
 	}

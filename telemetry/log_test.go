@@ -35,7 +35,8 @@ func TestS29_OneEventForEachTransition(t *testing.T) {
 			}
 			said += e["event"].(string) + ": " + e["from"].(string) + " → " + e["to"].(string) + "\n"
 			for name := range e {
-				if name != slog.TimeKey && name != slog.LevelKey && name != slog.MessageKey && !strings.Contains(book, "`"+name+"`") {
+				if name != slog.TimeKey && name != slog.LevelKey &&
+					name != slog.MessageKey && !strings.Contains(book, "`"+name+"`") {
 					t.Errorf("%s does not list the field %s", runbooks, name)
 				}
 			}
@@ -43,7 +44,8 @@ func TestS29_OneEventForEachTransition(t *testing.T) {
 				t.Errorf("no trace or tenant in %s", line)
 			}
 		}
-		if want := "claim: absent → in_progress\ncomplete: in_progress → completed\nclaim: completed → completed\n"; said != want {
+		want := "claim: absent → in_progress\ncomplete: in_progress → completed\nclaim: completed → completed\n"
+		if said != want {
 			t.Errorf("got\n%swant\n%s", said, want)
 		}
 	})

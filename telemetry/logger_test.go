@@ -24,7 +24,8 @@ func TestUSR23_TracedSenderInheritsTheLogger(t *testing.T) {
 		t.Fatal(err)
 	}
 	var s loggingSender
-	if traced, ok := tel.Consumer(consumer.Config{Advanced: consumer.Advanced{Sender: &s}}).Sender.(consumer.LogInheritor); ok {
+	traced, ok := tel.Consumer(consumer.Config{Advanced: consumer.Advanced{Sender: &s}}).Sender.(consumer.LogInheritor)
+	if ok {
 		traced.InheritLogger(slog.New(slog.NewTextHandler(t.Output(), nil)))
 	}
 	if s.logger == nil {

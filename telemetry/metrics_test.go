@@ -28,26 +28,52 @@ func TestS29_DeliveriesByWhatBecameOfThem(t *testing.T) {
 		r := newRig(t, telemetry.Config{Destination: "refunds"})
 		r.queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":1}`), message("c", `{"amount":1}`))
 		r.work(time.Second, done, consumer.Config{})
-		r.queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":2}`), message("", `{"amount":1}`), message("no key", `{"amount":1}`))
-		r.work(time.Second, func(context.Context, *dedupe.Operation, refund) (string, error) { panic("boom") }, consumer.Config{})
+		r.queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":2}`),
+			message("", `{"amount":1}`), message("no key", `{"amount":1}`))
+		r.work(time.Second,
+			func(context.Context, *dedupe.Operation, refund) (string, error) { panic("boom") }, consumer.Config{})
 		for _, c := range []struct {
 			want   float64
 			metric string
 			labels []attribute.KeyValue
 		}{
 			{7, "claimonce.deliveries", nil},
-			{3, "claimonce.deliveries", []attribute.KeyValue{attribute.String("claimonce.outcome", "claimed"), attribute.String("claimonce.disposition", "acked")}},
+			{
+				3, "claimonce.deliveries",
+				[]attribute.KeyValue{
+					attribute.String("claimonce.outcome", "claimed"),
+					attribute.String("claimonce.disposition", "acked"),
+				},
+			},
 			{1, "claimonce.deliveries", []attribute.KeyValue{attribute.String("claimonce.outcome", "replay")}},
 			{1, "claimonce.deliveries", []attribute.KeyValue{attribute.String("claimonce.outcome", "mismatch")}},
-			{1, "claimonce.dead_letters", []attribute.KeyValue{attribute.String("claimonce.reason", deadletter.KeyReuse)}},
-			{1, "claimonce.dead_letters", []attribute.KeyValue{attribute.String("claimonce.reason", deadletter.MissingKey)}},
-			{1, "claimonce.dead_letters", []attribute.KeyValue{attribute.String("claimonce.reason", deadletter.MalformedKey)}},
+			{
+				1, "claimonce.dead_letters",
+				[]attribute.KeyValue{attribute.String("claimonce.reason", deadletter.KeyReuse)},
+			},
+			{
+				1, "claimonce.dead_letters",
+				[]attribute.KeyValue{attribute.String("claimonce.reason", deadletter.MissingKey)},
+			},
+			{
+				1, "claimonce.dead_letters",
+				[]attribute.KeyValue{attribute.String("claimonce.reason", deadletter.MalformedKey)},
+			},
 			{7, "messaging.client.consumed.messages", []attribute.KeyValue{
-				attribute.String("messaging.system.name", "aws.sqs"), attribute.String("messaging.destination.name", "refunds"),
+				attribute.String("messaging.system.name", "aws.sqs"),
+				attribute.String("messaging.destination.name", "refunds"),
 				attribute.String("messaging.operation.name", "process"),
 			}},
-			{3, "messaging.process.duration", []attribute.KeyValue{attribute.String("messaging.system.name", "aws.sqs")}},
-			{3, "claimonce.decisions", []attribute.KeyValue{attribute.String("claimonce.event", "complete"), attribute.String("claimonce.to", "completed")}},
+			{
+				3, "messaging.process.duration",
+				[]attribute.KeyValue{attribute.String("messaging.system.name", "aws.sqs")},
+			},
+			{
+				3, "claimonce.decisions",
+				[]attribute.KeyValue{
+					attribute.String("claimonce.event", "complete"), attribute.String("claimonce.to", "completed"),
+				},
+			},
 			{5, "claimonce.store.duration", []attribute.KeyValue{attribute.String("claimonce.event", "claim")}},
 		} {
 			if got := r.sum(c.metric, c.labels...); got != c.want {
@@ -72,7 +98,8 @@ func TestIncidents(t *testing.T) {
 			return "done", nil
 		}, consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun})
 		for kind, want := range map[string]float64{
-			telemetry.HandlerPanicked: 1, telemetry.OutcomeUnknown: 1, telemetry.NothingBegun: 1, telemetry.LeaseAbandoned: 0,
+			telemetry.HandlerPanicked: 1, telemetry.OutcomeUnknown: 1,
+			telemetry.NothingBegun: 1, telemetry.LeaseAbandoned: 0,
 		} {
 			if got := r.sum("claimonce.incidents", attribute.String("claimonce.kind", kind)); got != want {
 				t.Errorf("%s: got %v, want %v", kind, got, want)
@@ -99,7 +126,8 @@ func TestS29_UnknownOutcomesAreCounted(t *testing.T) {
 			}),
 			Reconcile: reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute},
 		})
-		if unknown, all := r.sum("claimonce.unknown.records"), r.sum("claimonce.attention.records"); unknown != 1 || all != 2 {
+		unknown, all := r.sum("claimonce.unknown.records"), r.sum("claimonce.attention.records")
+		if unknown != 1 || all != 2 {
 			t.Errorf("%v unknown of %v that need attention, want 1 of 2", unknown, all)
 		}
 	})
@@ -142,8 +170,13 @@ func TestCountingAllocatesLittle(t *testing.T) {
 	r := newRig(t, telemetry.Config{Tenants: 10})
 	cfg := r.Consumer(consumer.Config{})
 	key := dedupe.Key{Tenant: "t", Operation: operation, ID: "k"}
-	event := consumer.Event{Key: key, MessageID: "m", Disposition: queue.Acked, Outcome: dedupe.OutcomeClaimed, Ran: true}
-	decision := dedupe.Observation{Key: key, Event: "claim", To: dedupe.StateInProgress, Outcome: dedupe.OutcomeClaimed, StoreTime: time.Millisecond}
+	event := consumer.Event{
+		Key: key, MessageID: "m", Disposition: queue.Acked, Outcome: dedupe.OutcomeClaimed, Ran: true,
+	}
+	decision := dedupe.Observation{
+		Key: key, Event: "claim", To: dedupe.StateInProgress,
+		Outcome: dedupe.OutcomeClaimed, StoreTime: time.Millisecond,
+	}
 	ctx := t.Context()
 	got := testing.AllocsPerRun(100, func() {
 		cfg.Ledger.Observe(ctx, decision)
@@ -167,7 +200,9 @@ func TestNamesOfSystems(t *testing.T) {
 
 func TestSettingsThatAreWrong(t *testing.T) {
 	t.Parallel()
-	for _, cfg := range []telemetry.Config{{}, {System: telemetry.Kafka, Tenants: -1}, {System: telemetry.Kafka, Tenants: 1_000_000}} {
+	for _, cfg := range []telemetry.Config{
+		{}, {System: telemetry.Kafka, Tenants: -1}, {System: telemetry.Kafka, Tenants: 1_000_000},
+	} {
 		if _, err := telemetry.New(cfg); err == nil {
 			t.Errorf("%+v was accepted", cfg)
 		}

@@ -48,7 +48,8 @@ func everything(t *testing.T) exported {
 		t.Fatal(err)
 	}
 	tel, err := telemetry.New(telemetry.Config{
-		System: telemetry.Kafka, Destination: "refunds", Tenants: 1, MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader)),
+		System: telemetry.Kafka, Destination: "refunds", Tenants: 1,
+		MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader)),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -61,7 +62,9 @@ func everything(t *testing.T) exported {
 	defer func() { _ = trail.Close(t.Context()) }()
 	partitions := func() []telemetry.Partition { return []telemetry.Partition{{Topic: "refunds", End: 1}} }
 	batches := func() (calls, entries int64) { return 1, 10 }
-	for _, err := range []error{tel.WatchAudit(trail), telemetry.WatchPartitions(tel, partitions), tel.WatchBatches("sqs", batches)} {
+	for _, err := range []error{
+		tel.WatchAudit(trail), telemetry.WatchPartitions(tel, partitions), tel.WatchBatches("sqs", batches),
+	} {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -94,14 +97,24 @@ func tellAll(ctx context.Context, cfg consumer.Config) {
 	key := dedupe.Key{Tenant: "acme", Operation: operation, ID: "k"}
 	for o := dedupe.Outcome(0); o <= dedupe.OutcomeMismatch; o++ {
 		started := cfg.Start(ctx, &queue.Message{ID: "m"})
-		cfg.Observe(started, consumer.Event{Key: key, Outcome: o, Disposition: queue.DeadLettered, Reason: deadletter.Failed, Ran: true, Sent: 1, Limited: true})
+		cfg.Observe(started, consumer.Event{
+			Key: key, Outcome: o, Disposition: queue.DeadLettered,
+			Reason: deadletter.Failed, Ran: true, Sent: 1, Limited: true,
+		})
 	}
 	cfg.Observe(ctx, consumer.Event{Key: key, PathCheck: true, Disposition: queue.Acked})
-	cfg.Observe(ctx, consumer.Event{Key: key, Disposition: queue.Acked, WouldHave: consumer.Verdict{Disposition: queue.Acked, Reason: observe.Replayed}})
+	cfg.Observe(ctx, consumer.Event{
+		Key: key, Disposition: queue.Acked,
+		WouldHave: consumer.Verdict{Disposition: queue.Acked, Reason: observe.Replayed},
+	})
 	for _, err := range []error{nil, context.DeadlineExceeded} {
-		cfg.Ledger.Observe(ctx, dedupe.Observation{Key: key, Event: "claim", Outcome: dedupe.OutcomeClaimed, StoreTime: time.Second, Err: err})
+		cfg.Ledger.Observe(ctx, dedupe.Observation{
+			Key: key, Event: "claim", Outcome: dedupe.OutcomeClaimed, StoreTime: time.Second, Err: err,
+		})
 	}
-	cfg.Reconcile.Observe(ctx, reconcile.Event{Kind: reconcile.KindResolved, Key: key, State: dedupe.StateCompleted, Took: time.Second})
+	cfg.Reconcile.Observe(ctx, reconcile.Event{
+		Kind: reconcile.KindResolved, Key: key, State: dedupe.StateCompleted, Took: time.Second,
+	})
 }
 
 // watched adds a consumer whose reconciler has looked at everything once.
@@ -111,10 +124,13 @@ func watched(t *testing.T, tel *telemetry.Telemetry, registry *prometheus.Regist
 		never := func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 			return reconcile.StillUnknown(""), nil
 		}
-		w, err := consumer.New(operation, memsource.New(memsource.Config{}).Source(), memory.New(), consumer.JSON(done), tel.Consumer(consumer.Config{
-			OnAbandoned: dedupe.Rerun, Reconciler: reconcile.LookUp(never),
-			Reconcile: reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute, ScanEvery: time.Minute, Segments: 1},
-		}))
+		w, err := consumer.New(operation, memsource.New(memsource.Config{}).Source(),
+			memory.New(), consumer.JSON(done), tel.Consumer(consumer.Config{
+				OnAbandoned: dedupe.Rerun, Reconciler: reconcile.LookUp(never),
+				Reconcile: reconcile.Config{
+					ProviderTimeout: time.Second, AskAfter: time.Minute, ScanEvery: time.Minute, Segments: 1,
+				},
+			}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -204,7 +220,8 @@ func checkSelector(t *testing.T, path string, labels map[string]map[string]bool,
 	t.Helper()
 	for _, m := range matcher.FindAllStringSubmatch(s[2], -1) {
 		name, value := m[1], m[3]
-		if name == "instance" || name == "job" || name == "le" || strings.HasPrefix(value, "$") || strings.HasPrefix(name, "messaging_") {
+		if name == "instance" || name == "job" || name == "le" ||
+			strings.HasPrefix(value, "$") || strings.HasPrefix(name, "messaging_") {
 			continue
 		}
 		for one := range strings.SplitSeq(value, "|") {

@@ -16,7 +16,10 @@ func TestPartitions(t *testing.T) {
 	r := newRig(t, telemetry.Config{System: telemetry.Kafka})
 	err := telemetry.WatchPartitions(r.Telemetry, func() []kafka.Partition {
 		return []kafka.Partition{
-			{Topic: "refunds", Partition: 0, Position: 90, Committed: 80, End: 100, Open: 3, Since: time.Now().Add(-time.Hour)},
+			{
+				Topic: "refunds", Partition: 0, Position: 90, Committed: 80,
+				End: 100, Open: 3, Since: time.Now().Add(-time.Hour),
+			},
 			{Topic: "refunds", Partition: 1, Position: -1, Committed: -1, End: 100},
 		}
 	})

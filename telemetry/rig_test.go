@@ -36,7 +36,10 @@ type rig struct {
 
 func newRig(t *testing.T, cfg telemetry.Config) *rig {
 	t.Helper()
-	r := &rig{t: t, reader: sdkmetric.NewManualReader(), spans: tracetest.NewSpanRecorder(), queue: memsource.New(memsource.Config{}), store: slow{memory.New()}}
+	r := &rig{
+		t: t, reader: sdkmetric.NewManualReader(), spans: tracetest.NewSpanRecorder(),
+		queue: memsource.New(memsource.Config{}), store: slow{memory.New()},
+	}
 	if cfg.System == "" {
 		cfg.System = telemetry.SQS
 	}
@@ -53,7 +56,9 @@ func newRig(t *testing.T, cfg telemetry.Config) *rig {
 // slow takes a moment for each write, as any store does but one in fake time.
 type slow struct{ *memory.Store }
 
-func (s slow) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s slow) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	time.Sleep(time.Millisecond)
 	return s.Store.Swap(ctx, key, expect, next)
 }

@@ -36,7 +36,8 @@ func textOf(s sdktrace.ReadOnlySpan, name string) string {
 	return ""
 }
 
-// S9: the trace is the message's, the key is the operation's; a duplicate's span leads to the run that it repeats, also on another worker.
+// S9: the trace is the message's, the key is the operation's; a duplicate's span leads to the run that it repeats, also
+// on another worker.
 func TestS9_DuplicatesAreLinkedToTheFirstRun(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -54,7 +55,9 @@ func TestS9_DuplicatesAreLinkedToTheFirstRun(t *testing.T) {
 			t.Fatalf("%d spans of the key, want one a delivery", len(spans))
 		}
 		first, second := spans[0], spans[1]
-		if got := first.SpanContext().TraceID().String(); got != traceID(firstTrace) || first.Name() != "process refunds" || first.SpanKind() != trace.SpanKindConsumer {
+		got := first.SpanContext().TraceID().String()
+		if got != traceID(firstTrace) || first.Name() != "process refunds" ||
+			first.SpanKind() != trace.SpanKindConsumer {
 			t.Errorf("the first run: %s, a %v in the trace %s, want the message's", first.Name(), first.SpanKind(), got)
 		}
 		if inHandler.SpanID() != first.SpanContext().SpanID() {
@@ -65,7 +68,8 @@ func TestS9_DuplicatesAreLinkedToTheFirstRun(t *testing.T) {
 		}
 		linked := false
 		for _, l := range second.Links() {
-			linked = linked || l.SpanContext.SpanID() == first.SpanContext().SpanID() && l.SpanContext.TraceID() == first.SpanContext().TraceID()
+			linked = linked || l.SpanContext.SpanID() == first.SpanContext().SpanID() &&
+				l.SpanContext.TraceID() == first.SpanContext().TraceID()
 		}
 		if !linked || textOf(second, "claimonce.replayed") != "true" {
 			t.Errorf("the duplicate's links are %v, want the first run's span", second.Links())
@@ -86,7 +90,8 @@ func TestS9_ATraceIsNoKey(t *testing.T) {
 	})
 }
 
-// Without a trace in the message, or if new ones are asked for, each delivery is a trace of its own, whatever started the worker.
+// Without a trace in the message, or if new ones are asked for, each delivery is a trace of its own, whatever started
+// the worker.
 func TestNewTraces(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -145,9 +150,11 @@ func TestDoIsLinkedToo(t *testing.T) {
 	for range 2 {
 		ctx, span := r.tracer.Start(t.Context(), "request")
 		ids = append(ids, span.SpanContext().SpanID())
-		if _, err := dedupe.Do(ctx, ledger, dedupe.Key{Operation: operation, ID: "k"}, []byte(`{"amount":1}`), func(context.Context, *dedupe.Operation) (string, error) {
-			return "done", nil
-		}); err != nil {
+		_, err := dedupe.Do(ctx, ledger, dedupe.Key{Operation: operation, ID: "k"}, []byte(`{"amount":1}`),
+			func(context.Context, *dedupe.Operation) (string, error) {
+				return "done", nil
+			})
+		if err != nil {
 			t.Fatal(err)
 		}
 		span.End()
@@ -187,7 +194,8 @@ func TestOutgoingMessagesCarryTheTrace(t *testing.T) {
 		var sent []dedupe.Outgoing
 		r.queue.Send(message("k", `{"amount":1}`, "traceparent", firstTrace))
 		r.work(time.Second, func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
-			return "done", errors.Join(outbox.Send(ctx, op, dedupe.Outgoing{To: "a"}), outbox.Send(ctx, op, dedupe.Outgoing{To: "b", Attributes: map[string]string{"traceparent": "mine"}}))
+			return "done", errors.Join(outbox.Send(ctx, op, dedupe.Outgoing{To: "a"}),
+				outbox.Send(ctx, op, dedupe.Outgoing{To: "b", Attributes: map[string]string{"traceparent": "mine"}}))
 		}, consumer.Config{Advanced: consumer.Advanced{Sender: ten{&sent}}})
 		r.queue.Send(message("full", `{"amount":1}`, "traceparent", firstTrace))
 		r.work(time.Second, func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {

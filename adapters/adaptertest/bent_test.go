@@ -78,7 +78,9 @@ func (b *bed) queue() *adaptertest.Queue {
 }
 
 func (b *bed) send(_ context.Context, m queue.Message) (string, error) {
-	out := memory.Message{Group: b.group(m.Group), Body: m.Body, Attributes: map[string]string{}, Binary: map[string][]byte{}}
+	out := memory.Message{
+		Group: b.group(m.Group), Body: m.Body, Attributes: map[string]string{}, Binary: map[string][]byte{},
+	}
 	for _, a := range m.Attributes {
 		if a.Binary {
 			out.Binary[a.Name] = a.Value

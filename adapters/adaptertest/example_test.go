@@ -10,13 +10,16 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// newQueue is what an adapter's author writes: an empty queue, how to open a source on it, and how to send to it without the source.
+// newQueue is what an adapter's author writes: an empty queue, how to open a source on it, and how to send to it
+// without the source.
 func newQueue(context.Context) (*adaptertest.Queue, error) {
 	q := memory.New(memory.Config{Visibility: 30 * time.Second})
 	return &adaptertest.Queue{
 		Open: func(context.Context) (queue.Source, error) { return q.Source(), nil },
 		Send: func(_ context.Context, m queue.Message) (string, error) {
-			out := memory.Message{Group: m.Group, Body: m.Body, Attributes: map[string]string{}, Binary: map[string][]byte{}}
+			out := memory.Message{
+				Group: m.Group, Body: m.Body, Attributes: map[string]string{}, Binary: map[string][]byte{},
+			}
 			for _, a := range m.Attributes {
 				if a.Binary {
 					out.Binary[a.Name] = a.Value

@@ -74,7 +74,8 @@ func TestWhatIsNotAskedForAndWhatIsKnownAreListedAsSkipped(t *testing.T) {
 func TestABrokenPromiseFailsItsSubtest(t *testing.T) {
 	t.Parallel()
 	err := wantLines(t, "broken",
-		"--- FAIL: TestRunInAnotherProcess/check ", "Check finds nothing wrong with a queue that works", "nothing there",
+		"--- FAIL: TestRunInAnotherProcess/check ",
+		"Check finds nothing wrong with a queue that works", "nothing there",
 		"--- PASS: TestRunInAnotherProcess/limit ")
 	if err == nil {
 		t.Error("it passes, want that it fails")
@@ -84,7 +85,9 @@ func TestABrokenPromiseFailsItsSubtest(t *testing.T) {
 // What hangs for good ends the process, but not before it is said which promise that breaks.
 func TestACallThatNeverReturnsIsNamed(t *testing.T) {
 	t.Parallel()
-	if err := wantLines(t, "hangs", "calls given up: sources promise", "abandon with a context that has ended has not returned"); err == nil {
+	err := wantLines(t, "hangs", "calls given up: sources promise",
+		"abandon with a context that has ended has not returned")
+	if err == nil {
 		t.Error("it passes, want that it fails")
 	}
 }

@@ -19,28 +19,37 @@ func otherMutants() []mutant {
 		}
 	}
 	return []mutant{
-		{"a dead letter without a copy", "dead letter", onDead(func(s *bent, ctx context.Context, m *queue.Message, _ letter) error {
-			return s.src.Ack(ctx, m)
-		}), nil},
-		{"a dead letter that is not removed", "dead letter", onDead(func(s *bent, ctx context.Context, m *queue.Message, d letter) error {
-			copied := healthy{s.bed.q.Source()}
-			if err := s.src.Nack(ctx, m, 0); err != nil {
-				return err
-			}
-			again, err := copied.Receive(ctx, 1)
-			if err != nil {
-				return err
-			}
-			body := memoryOf(again[0])
-			if err := copied.DeadLetter(ctx, again[0], d); err != nil {
-				return err
-			}
-			s.bed.q.Send(body)
-			return nil
-		}), nil},
-		{"a dead letter without its reason", "dead letter", onDead(func(s *bent, ctx context.Context, m *queue.Message, _ letter) error {
-			return s.src.DeadLetter(ctx, m, letter{})
-		}), nil},
+		{
+			"a dead letter without a copy", "dead letter",
+			onDead(func(s *bent, ctx context.Context, m *queue.Message, _ letter) error {
+				return s.src.Ack(ctx, m)
+			}), nil,
+		},
+		{
+			"a dead letter that is not removed", "dead letter",
+			onDead(func(s *bent, ctx context.Context, m *queue.Message, d letter) error {
+				copied := healthy{s.bed.q.Source()}
+				if err := s.src.Nack(ctx, m, 0); err != nil {
+					return err
+				}
+				again, err := copied.Receive(ctx, 1)
+				if err != nil {
+					return err
+				}
+				body := memoryOf(again[0])
+				if err := copied.DeadLetter(ctx, again[0], d); err != nil {
+					return err
+				}
+				s.bed.q.Send(body)
+				return nil
+			}), nil,
+		},
+		{
+			"a dead letter without its reason", "dead letter",
+			onDead(func(s *bent, ctx context.Context, m *queue.Message, _ letter) error {
+				return s.src.DeadLetter(ctx, m, letter{})
+			}), nil,
+		},
 		{"a dead letter loses attributes", "dead letter", nil, func(b *bed) {
 			b.deads = func(dead []adaptertest.Dead) []adaptertest.Dead {
 				for i := range dead {
@@ -49,18 +58,24 @@ func otherMutants() []mutant {
 				return dead
 			}
 		}},
-		{"removed before it is copied", "dead letter fails", onDead(func(s *bent, ctx context.Context, m *queue.Message, d letter) error {
-			if s.bed.deadBroken {
-				return errors.Join(s.src.Ack(ctx, m), errors.New("there is no room for the copy"))
-			}
-			return s.src.DeadLetter(ctx, m, d)
-		}), nil},
-		{"a copy that failed is no error", "dead letter fails", onDead(func(s *bent, ctx context.Context, m *queue.Message, d letter) error {
-			if s.bed.deadBroken {
-				return nil
-			}
-			return s.src.DeadLetter(ctx, m, d)
-		}), nil},
+		{
+			"removed before it is copied", "dead letter fails",
+			onDead(func(s *bent, ctx context.Context, m *queue.Message, d letter) error {
+				if s.bed.deadBroken {
+					return errors.Join(s.src.Ack(ctx, m), errors.New("there is no room for the copy"))
+				}
+				return s.src.DeadLetter(ctx, m, d)
+			}), nil,
+		},
+		{
+			"a copy that failed is no error", "dead letter fails",
+			onDead(func(s *bent, ctx context.Context, m *queue.Message, d letter) error {
+				if s.bed.deadBroken {
+					return nil
+				}
+				return s.src.DeadLetter(ctx, m, d)
+			}), nil,
+		},
 		{"no redelivery", "max redelivery", func(s *bent) {
 			s.redelivery = func(context.Context) (time.Duration, error) { return 0, nil }
 		}, nil},

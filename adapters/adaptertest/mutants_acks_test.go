@@ -18,7 +18,10 @@ func onAck(f func(s *bent, ctx context.Context, m *queue.Message) error) func(*b
 
 func ackMutants() []mutant {
 	return []mutant{
-		{"an ack does nothing", "acked is gone|crash|many acks", onAck(func(*bent, context.Context, *queue.Message) error { return nil }), nil},
+		{
+			"an ack does nothing", "acked is gone|crash|many acks",
+			onAck(func(*bent, context.Context, *queue.Message) error { return nil }), nil,
+		},
 		{"an ack of another message", "crash|many acks", acksAnother, nil},
 		{"an ack of all up to it", "crash", onAck(func(s *bent, ctx context.Context, m *queue.Message) error {
 			for _, h := range s.bed.handedOut() {
@@ -31,12 +34,15 @@ func ackMutants() []mutant {
 			}
 			return s.src.Ack(ctx, m)
 		}), nil},
-		{"an ack of all that is held", "crash|ack twice|many acks", onAck(func(s *bent, ctx context.Context, m *queue.Message) error {
-			for _, h := range s.bed.handedOut() {
-				_ = s.src.Ack(ctx, h.m)
-			}
-			return s.src.Ack(ctx, m)
-		}), nil},
+		{
+			"an ack of all that is held", "crash|ack twice|many acks",
+			onAck(func(s *bent, ctx context.Context, m *queue.Message) error {
+				for _, h := range s.bed.handedOut() {
+					_ = s.src.Ack(ctx, h.m)
+				}
+				return s.src.Ack(ctx, m)
+			}), nil,
+		},
 		{"a second ack is an error", "ack twice", func(s *bent) {
 			var acked sync.Map
 			s.ack = func(ctx context.Context, m *queue.Message) error {
@@ -74,7 +80,10 @@ func ackMutants() []mutant {
 			return nil
 		}), nil},
 		{"acks gather until close", "crash with acks", func(s *bent) { gathers(s, true) }, nil},
-		{"gathered acks are lost at close", "close loses nothing|crash with acks", func(s *bent) { gathers(s, false) }, nil},
+		{
+			"gathered acks are lost at close", "close loses nothing|crash with acks",
+			func(s *bent) { gathers(s, false) }, nil,
+		},
 		{"anything can be acked", "foreign", func(s *bent) {
 			s.ack = func(ctx context.Context, m *queue.Message) error {
 				_ = s.src.Ack(ctx, m)

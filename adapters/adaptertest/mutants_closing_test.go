@@ -28,7 +28,10 @@ func closeMutants() []mutant {
 			}
 			return s.src.Close(ctx)
 		}), nil},
-		{"close gives nothing back", "close loses nothing|close and arrivals", onClose(func(*bent, context.Context) error { return nil }), nil},
+		{
+			"close gives nothing back", "close loses nothing|close and arrivals",
+			onClose(func(*bent, context.Context) error { return nil }), nil,
+		},
 		{"close gives back what others hold", "close leaves others", onClose(func(s *bent, ctx context.Context) error {
 			for _, h := range s.bed.handedOut() {
 				_ = s.src.Nack(ctx, h.m, 0)

@@ -27,10 +27,22 @@ func delayMutants() []mutant {
 		{"a nack does nothing", "nack none|nack negative|nack wakes|nacked not held", func(s *bent) {
 			s.nack = func(context.Context, *queue.Message, time.Duration) error { return nil }
 		}, nil},
-		{"delays are ignored", "nack delay|nack long|due first", delays(func(time.Duration) time.Duration { return 0 }), nil},
-		{"delays are rounded down", "nack fraction", delays(func(d time.Duration) time.Duration { return d.Truncate(time.Second) }), nil},
-		{"delays end with the visibility", "nack long", delays(func(d time.Duration) time.Duration { return min(d, visibility) }), nil},
-		{"a second is added", "nack none|nack wakes", delays(func(d time.Duration) time.Duration { return d + time.Second }), nil},
+		{
+			"delays are ignored", "nack delay|nack long|due first",
+			delays(func(time.Duration) time.Duration { return 0 }), nil,
+		},
+		{
+			"delays are rounded down", "nack fraction",
+			delays(func(d time.Duration) time.Duration { return d.Truncate(time.Second) }), nil,
+		},
+		{
+			"delays end with the visibility", "nack long",
+			delays(func(d time.Duration) time.Duration { return min(d, visibility) }), nil,
+		},
+		{
+			"a second is added", "nack none|nack wakes",
+			delays(func(d time.Duration) time.Duration { return d + time.Second }), nil,
+		},
 		{"a negative delay is an error", "nack negative", func(s *bent) {
 			s.nack = func(ctx context.Context, m *queue.Message, delay time.Duration) error {
 				if delay < 0 {

@@ -16,10 +16,13 @@ func givingUpMutants() []mutant {
 	}
 	const calls, asking = "calls given up", "asking given up"
 	return []mutant{
-		{"an ack that is given up hangs", calls + "|one gives up", onAck(func(s *bent, ctx context.Context, m *queue.Message) error {
-			hangs(ctx)
-			return s.src.Ack(ctx, m)
-		}), nil},
+		{
+			"an ack that is given up hangs", calls + "|one gives up",
+			onAck(func(s *bent, ctx context.Context, m *queue.Message) error {
+				hangs(ctx)
+				return s.src.Ack(ctx, m)
+			}), nil,
+		},
 		{"a nack that is given up hangs", calls, func(s *bent) {
 			s.nack = func(ctx context.Context, m *queue.Message, delay time.Duration) error {
 				hangs(ctx)

@@ -10,7 +10,10 @@ import (
 
 func loseMutants() []mutant {
 	return []mutant{
-		{"never not held", "taken away|acked not held", func(s *bent) { notHeld(s, func(error) error { return nil }) }, nil},
+		{
+			"never not held", "taken away|acked not held",
+			func(s *bent) { notHeld(s, func(error) error { return nil }) }, nil,
+		},
 		{"not held in other words", "taken away|acked not held|nacked not held", func(s *bent) {
 			notHeld(s, func(error) error { return errors.New("the receipt is invalid") })
 		}, nil},
@@ -32,7 +35,10 @@ func loseMutants() []mutant {
 				return err
 			}
 		}, nil},
-		{"no word of what is taken back", "revoked", onMessages(func(m *queue.Message) { m.Revoked = make(chan struct{}) }), nil},
+		{
+			"no word of what is taken back", "revoked",
+			onMessages(func(m *queue.Message) { m.Revoked = make(chan struct{}) }), nil,
+		},
 		{"no channel of what is taken back", "revoked", onMessages(func(m *queue.Message) { m.Revoked = nil }), nil},
 		{"all is taken back from the start", "revoked", onMessages(func(m *queue.Message) {
 			c := make(chan struct{})

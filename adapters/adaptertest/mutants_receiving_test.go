@@ -11,7 +11,11 @@ import (
 )
 
 // onReceive replaces Receive; next is the healthy one.
-func onReceive(f func(ctx context.Context, limit int, next func(context.Context, int) ([]*queue.Message, error)) ([]*queue.Message, error)) func(*bent) {
+func onReceive(
+	f func(
+		ctx context.Context, limit int, next func(context.Context, int) ([]*queue.Message, error),
+	) ([]*queue.Message, error),
+) func(*bent) {
 	return func(s *bent) {
 		next := s.receive
 		s.receive = func(ctx context.Context, limit int) ([]*queue.Message, error) { return f(ctx, limit, next) }
@@ -22,77 +26,116 @@ type next = func(context.Context, int) ([]*queue.Message, error)
 
 func receiveMutants() []mutant {
 	return []mutant{
-		{"one more than the limit", "limit", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
-			return receive(ctx, limit+1)
-		}), nil},
-		{"a limit of none is none", "limit of none", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
-			if limit <= 0 {
-				limit = 1000
-			}
-			return receive(ctx, limit)
-		}), nil},
-		{"none without an error", "waits|context", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
-			ctx, cancel := context.WithTimeout(ctx, time.Second/2)
-			defer cancel()
-			msgs, err := receive(ctx, limit)
-			if errors.Is(err, context.DeadlineExceeded) {
-				err = nil
-			}
-			return msgs, err
-		}), nil},
-		{"an error when there is nothing", "waits", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
-			short, cancel := context.WithTimeout(ctx, time.Second)
-			defer cancel()
-			return receive(short, limit)
-		}), nil},
-		{"the context is ignored", "context", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
-			return receive(context.WithoutCancel(ctx), limit)
-		}), nil},
-		{"the context's error is hidden", "context|ended context", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
-			msgs, err := receive(ctx, limit)
-			if err != nil {
-				err = errors.New("stopped")
-			}
-			return msgs, err
-		}), nil},
-		{"a context that has ended takes", "ended context", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
-			if ctx.Err() != nil {
-				if _, err := receive(context.WithoutCancel(ctx), limit); err != nil {
-					return nil, err
+		{
+			"one more than the limit", "limit",
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
+				return receive(ctx, limit+1)
+			}), nil,
+		},
+		{
+			"a limit of none is none", "limit of none",
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
+				if limit <= 0 {
+					limit = 1000
 				}
-			}
-			return receive(ctx, limit)
-		}), nil},
+				return receive(ctx, limit)
+			}), nil,
+		},
+		{
+			"none without an error", "waits|context",
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
+				ctx, cancel := context.WithTimeout(ctx, time.Second/2)
+				defer cancel()
+				msgs, err := receive(ctx, limit)
+				if errors.Is(err, context.DeadlineExceeded) {
+					err = nil
+				}
+				return msgs, err
+			}), nil,
+		},
+		{
+			"an error when there is nothing", "waits",
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
+				short, cancel := context.WithTimeout(ctx, time.Second)
+				defer cancel()
+				return receive(short, limit)
+			}), nil,
+		},
+		{
+			"the context is ignored", "context",
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
+				return receive(context.WithoutCancel(ctx), limit)
+			}), nil,
+		},
+		{
+			"the context's error is hidden", "context|ended context",
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
+				msgs, err := receive(ctx, limit)
+				if err != nil {
+					err = errors.New("stopped")
+				}
+				return msgs, err
+			}), nil,
+		},
+		{
+			"a context that has ended takes", "ended context",
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
+				if ctx.Err() != nil {
+					if _, err := receive(context.WithoutCancel(ctx), limit); err != nil {
+						return nil, err
+					}
+				}
+				return receive(ctx, limit)
+			}), nil,
+		},
 		{"delivers again what is held", "held once|held at home", deliversAgain, nil},
-		{"an answer to a cancelled receive is lost", "context|close after cancel|close and arrivals", losesAnswers, nil},
+		{
+			"an answer to a cancelled receive is lost",
+			"context|close after cancel|close and arrivals", losesAnswers, nil,
+		},
 		{"acks at receipt", "unacked|crash|crash in receive|close loses nothing", acksAtReceipt, nil},
-		{"a group's last first", "group nacked", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
-			msgs, err := receive(ctx, limit)
-			slices.Reverse(msgs)
-			return msgs, err
-		}), nil},
-		{"the third and fourth of a batch change places", "group order|group crash|group nacked", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
-			msgs, err := receive(ctx, limit)
-			if len(msgs) > 3 {
-				msgs[2], msgs[3] = msgs[3], msgs[2]
-			}
-			return msgs, err
-		}), nil},
-		{"what comes back changes places in its batch", "group crash", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
-			msgs, err := receive(ctx, limit)
-			if len(msgs) > 3 && msgs[3].Receives > 1 {
-				msgs[2], msgs[3] = msgs[3], msgs[2]
-			}
-			return msgs, err
-		}), nil},
-		{"a long batch ends in disorder", "group order", onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
-			msgs, err := receive(ctx, limit)
-			if len(msgs) > 9 {
-				msgs[8], msgs[9] = msgs[9], msgs[8]
-			}
-			return msgs, err
-		}), nil},
-		{"groups are forgotten", "group waits|group nacked|group next|group crash", nil, func(b *bed) { b.group = func(string) string { return "" } }},
+		{
+			"a group's last first", "group nacked",
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
+				msgs, err := receive(ctx, limit)
+				slices.Reverse(msgs)
+				return msgs, err
+			}), nil,
+		},
+		{
+			"the third and fourth of a batch change places", "group order|group crash|group nacked",
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
+				msgs, err := receive(ctx, limit)
+				if len(msgs) > 3 {
+					msgs[2], msgs[3] = msgs[3], msgs[2]
+				}
+				return msgs, err
+			}), nil,
+		},
+		{
+			"what comes back changes places in its batch", "group crash",
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
+				msgs, err := receive(ctx, limit)
+				if len(msgs) > 3 && msgs[3].Receives > 1 {
+					msgs[2], msgs[3] = msgs[3], msgs[2]
+				}
+				return msgs, err
+			}), nil,
+		},
+		{
+			"a long batch ends in disorder", "group order",
+			onReceive(func(ctx context.Context, limit int, receive next) ([]*queue.Message, error) {
+				msgs, err := receive(ctx, limit)
+				if len(msgs) > 9 {
+					msgs[8], msgs[9] = msgs[9], msgs[8]
+				}
+				return msgs, err
+			}), nil,
+		},
+		{
+			"groups are forgotten", "group waits|group nacked|group next|group crash",
+			nil, func(b *bed) { b.group = func(string) string { return "" } },
+		},
 		{"one group for all", "groups apart", nil, func(b *bed) {
 			b.group = func(g string) string {
 				if g == "" {

@@ -14,8 +14,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A topic keeps messages for good and one position up to which they are done, as the partition of a log does: one reader has it at a
-// time, nothing is hidden by the broker, and what was acked behind the position is forgotten with its reader.
+// A topic keeps messages for good and one position up to which they are done, as the partition of a log does: one
+// reader has it at a time, nothing is hidden by the broker, and what was acked behind the position is forgotten with
+// its reader.
 type topic struct {
 	mu       sync.Mutex
 	records  []queue.Message

@@ -56,7 +56,8 @@ func TestWhatIsKnownIsNoFailure(t *testing.T) {
 func TestAnUnexpectedPassIsAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		err := check(t, map[string]adaptertest.Known{
-			"check": {Why: "it is away"}, "body exact": {Why: "the server trims"}, "limit": {Why: "it may not", Flaky: true},
+			"check": {Why: "it is away"}, "body exact": {Why: "the server trims"},
+			"limit": {Why: "it may not", Flaky: true},
 		})
 		wantFailure(t, err, "body exact", "unexpected pass", "the server trims")
 	})
@@ -75,8 +76,13 @@ func TestWhatIsKnownOfAPromiseThatIsNotAskedForIsAFailure(t *testing.T) {
 
 func TestARigThatCannotBeUsed(t *testing.T) {
 	t.Parallel()
-	err := adaptertest.Check(t.Context(), adaptertest.Rig{PollTime: -1, BodyBytes: -1, Known: map[string]adaptertest.Known{"bodies": {}}})
-	for _, want := range []string{"New is nil", "Visibility is 0s", "Grain is 0s", "PollTime is -1ns", "are 0, -1 and 0", `"bodies", which is not a promise`, "set Why"} {
+	err := adaptertest.Check(t.Context(), adaptertest.Rig{
+		PollTime: -1, BodyBytes: -1, Known: map[string]adaptertest.Known{"bodies": {}},
+	})
+	for _, want := range []string{
+		"New is nil", "Visibility is 0s", "Grain is 0s", "PollTime is -1ns",
+		"are 0, -1 and 0", `"bodies", which is not a promise`, "set Why",
+	} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want it to contain %q", err, want)
 		}
@@ -91,7 +97,8 @@ func TestARigThatFailsIsSaidToFail(t *testing.T) {
 		r := rig(t.Context(), nil)
 		r.New = func(context.Context) (*adaptertest.Queue, error) { return nil, errors.New("no server") }
 		err := adaptertest.Check(t.Context(), r)
-		if got, want := len(adaptertest.Failures(err)), len(adaptertest.Promises()); got != want || !strings.Contains(err.Error(), "no server") {
+		got, want := len(adaptertest.Failures(err)), len(adaptertest.Promises())
+		if got != want || !strings.Contains(err.Error(), "no server") {
 			t.Errorf("got %d failures, want %d that say why: %v", got, want, err)
 		}
 	})
@@ -143,7 +150,8 @@ func TestASourceWithoutAbilities(t *testing.T) {
 func TestTheExample(t *testing.T) {
 	t.Parallel()
 	adaptertest.Run(t, adaptertest.Rig{
-		New: newQueue, Visibility: 30 * time.Second, Grain: time.Millisecond, FakeTime: true, Groups: true, AnyBytes: true,
+		New: newQueue, Visibility: 30 * time.Second, Grain: time.Millisecond,
+		FakeTime: true, Groups: true, AnyBytes: true,
 	})
 }
 

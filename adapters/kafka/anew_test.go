@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A topic is deleted and made anew under a worker that still has records of the old one to do. Brokers before Kafka 4.2 would take their position for
-// one of the new topic.
+// A topic is deleted and made anew under a worker that still has records of the old one to do. Brokers before Kafka 4.2
+// would take their position for one of the new topic.
 func TestTopicMadeAnewKeepsNoOldPosition(t *testing.T) {
 	t.Parallel()
 	for name, version := range map[string]*kversion.Versions{"3.9": kversion.V3_9_0(), "latest": kversion.Stable()} {
@@ -47,7 +47,8 @@ func TestTopicMadeAnewKeepsNoOldPosition(t *testing.T) {
 	}
 }
 
-// Before Kafka 3.1 a fetch names a topic by its name, so that the worker reads on in the new one: what it does there counts.
+// Before Kafka 3.1 a fetch names a topic by its name, so that the worker reads on in the new one: what it does there
+// counts.
 func TestTopicMadeAnewIsReadOnByOldBrokers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -11,7 +11,8 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 )
 
-// What the source costs beside the bare client, in one process with the broker: records with a key of a thousand and two headers.
+// What the source costs beside the bare client, in one process with the broker: records with a key of a thousand and
+// two headers.
 func BenchmarkSource(b *testing.B) {
 	c, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(4, "work"), kfake.SeedTopics(1, "dead"))
 	if err != nil {
@@ -33,11 +34,14 @@ func BenchmarkSource(b *testing.B) {
 		}
 		perRecord(b, records)
 	})
-	for name, order := range map[string]kafka.Order{"source, order by key": kafka.OrderKey, "source, no order": kafka.OrderNone} {
+	for name, order := range map[string]kafka.Order{
+		"source, order by key": kafka.OrderKey, "source, no order": kafka.OrderNone,
+	} {
 		b.Run(name, func(b *testing.B) {
 			for i := 0; b.Loop(); i++ {
 				consume(b, kafka.Config{
-					Brokers: c.ListenAddrs(), Group: name + time.Now().String(), Topics: []string{"work"}, DeadLetter: "dead", Order: order,
+					Brokers: c.ListenAddrs(), Group: name + time.Now().String(),
+					Topics: []string{"work"}, DeadLetter: "dead", Order: order,
 				}, records)
 			}
 			perRecord(b, records)
@@ -83,9 +87,12 @@ func fill(b *testing.B, brokers []string, records int) {
 	defer client.Close()
 	value := make([]byte, 100)
 	for i := range records {
-		client.Produce(b.Context(), &kgo.Record{Key: []byte{byte(i), byte(i >> 8 & 3)}, Value: value, Headers: []kgo.RecordHeader{
-			{Key: keyHeader, Value: []byte("0123456789abcdef")}, {Key: "Tenant", Value: []byte("acme")},
-		}}, nil)
+		client.Produce(b.Context(), &kgo.Record{
+			Key: []byte{byte(i), byte(i >> 8 & 3)}, Value: value,
+			Headers: []kgo.RecordHeader{
+				{Key: keyHeader, Value: []byte("0123456789abcdef")}, {Key: "Tenant", Value: []byte("acme")},
+			},
+		}, nil)
 	}
 	if err := client.Flush(b.Context()); err != nil {
 		b.Fatal(err)

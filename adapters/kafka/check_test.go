@@ -25,10 +25,17 @@ func TestOpenRefusesWhatCannotWork(t *testing.T) {
 		bend func(*broker, *kafka.Config) error
 		says string
 	}{
-		"no topic":                  {func(_ *broker, c *kafka.Config) error { c.Topics = []string{"none"}; return nil }, "the topic none: set-up cannot work: UNKNOWN_TOPIC_OR_PARTITION"},
-		"no topic for dead letters": {func(_ *broker, c *kafka.Config) error { c.DeadLetter = "none"; return nil }, "create the topic, or correct its name"},
+		"no topic": {
+			func(_ *broker, c *kafka.Config) error { c.Topics = []string{"none"}; return nil },
+			"the topic none: set-up cannot work: UNKNOWN_TOPIC_OR_PARTITION",
+		},
+		"no topic for dead letters": {
+			func(_ *broker, c *kafka.Config) error { c.DeadLetter = "none"; return nil },
+			"create the topic, or correct its name",
+		},
 		"compacted dead letters": {func(b *broker, _ *kafka.Config) error {
-			return errors.Join(b.DeleteTopic("dead"), b.CreateTopic("dead", 1, map[string]string{"cleanup.policy": "compact,delete"}))
+			return errors.Join(b.DeleteTopic("dead"),
+				b.CreateTopic("dead", 1, map[string]string{"cleanup.policy": "compact,delete"}))
 		}, "set its cleanup.policy to delete"},
 		"short retries": {func(b *broker, c *kafka.Config) error {
 			c.Retry = "short"
@@ -39,7 +46,9 @@ func TestOpenRefusesWhatCannotWork(t *testing.T) {
 			return nil
 		}, "grant the worker READ on the group g"},
 		"no right to a topic": {func(b *broker, _ *kafka.Config) error {
-			b.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: "work", Err: kerr.TopicAuthorizationFailed, Count: -1})
+			b.Fault(kfake.Fault{
+				Keys: []kmsg.Key{kmsg.Metadata}, Topic: "work", Err: kerr.TopicAuthorizationFailed, Count: -1,
+			})
 			return nil
 		}, "grant the worker READ and DESCRIBE"},
 	} {
@@ -76,17 +85,23 @@ func TestOpenAsksForTheRightToWriteRetries(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		may := func(what kmsg.ACLResourceType, name string, op kmsg.ACLOperation) kfake.ACL {
-			return kfake.ACL{Resource: what, Name: name, Operation: op, Pattern: kmsg.ACLResourcePatternTypeLiteral, Allow: true}
+			return kfake.ACL{
+				Resource: what, Name: name, Operation: op, Pattern: kmsg.ACLResourcePatternTypeLiteral, Allow: true,
+			}
 		}
 		b, err := newBroker(ctx, kfake.EnableSASL(), kfake.EnableACLs(), kfake.User("PLAIN", "u", "p",
-			may(kmsg.ACLResourceTypeTopic, "work", kmsg.ACLOperationRead), may(kmsg.ACLResourceTypeTopic, "dead", kmsg.ACLOperationWrite),
-			may(kmsg.ACLResourceTypeTopic, "retry", kmsg.ACLOperationRead), may(kmsg.ACLResourceTypeGroup, "g", kmsg.ACLOperationRead)))
+			may(kmsg.ACLResourceTypeTopic, "work", kmsg.ACLOperationRead),
+			may(kmsg.ACLResourceTypeTopic, "dead", kmsg.ACLOperationWrite),
+			may(kmsg.ACLResourceTypeTopic, "retry", kmsg.ACLOperationRead),
+			may(kmsg.ACLResourceTypeGroup, "g", kmsg.ACLOperationRead)))
 		if err != nil {
 			t.Fatal(err)
 		}
 		cfg := b.config()
 		cfg.Retry, cfg.Options = "retry", append(cfg.Options, kgo.SASL(plain.Auth{User: "u", Pass: "p"}.AsMechanism()))
-		if _, err := kafka.Open(ctx, cfg); !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), "the topic retry: set-up cannot work: the worker may not WRITE") {
+		_, err = kafka.Open(ctx, cfg)
+		if !errors.Is(err, queue.ErrSetup) ||
+			!strings.Contains(err.Error(), "the topic retry: set-up cannot work: the worker may not WRITE") {
 			t.Errorf("got %v, want the right that is missing", err)
 		}
 	})
@@ -97,12 +112,17 @@ func TestOwnedOptionsAreRefused(t *testing.T) {
 	t.Parallel()
 	callback := func(context.Context, *kgo.Client, map[string][]int32) {}
 	for name, o := range map[string]kgo.Opt{
-		"SeedBrokers": kgo.SeedBrokers("a:1"), "ConsumerGroup": kgo.ConsumerGroup("x"), "ConsumeTopics": kgo.ConsumeTopics("x"),
-		"ConsumePartitions":  kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"x": {0: kgo.NewOffset()}}),
-		"TransactionalID":    kgo.TransactionalID("x"),
-		"ConsumeResetOffset": kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), "ConsumeStartOffset": kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()), "KeepRetryableFetchErrors": kgo.KeepRetryableFetchErrors(),
-		"WithHooks": kgo.WithHooks(hook{}), "KeepControlRecords": kgo.KeepControlRecords(), "ManualFlushing": kgo.ManualFlushing(),
-		"StopProducerOnDataLossDetected": kgo.StopProducerOnDataLossDetected(), "WithContext": kgo.WithContext(t.Context()),
+		"SeedBrokers": kgo.SeedBrokers("a:1"), "ConsumerGroup": kgo.ConsumerGroup("x"),
+		"ConsumeTopics":            kgo.ConsumeTopics("x"),
+		"ConsumePartitions":        kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"x": {0: kgo.NewOffset()}}),
+		"TransactionalID":          kgo.TransactionalID("x"),
+		"ConsumeResetOffset":       kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()),
+		"ConsumeStartOffset":       kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()),
+		"KeepRetryableFetchErrors": kgo.KeepRetryableFetchErrors(),
+		"WithHooks":                kgo.WithHooks(hook{}), "KeepControlRecords": kgo.KeepControlRecords(),
+		"ManualFlushing":                 kgo.ManualFlushing(),
+		"StopProducerOnDataLossDetected": kgo.StopProducerOnDataLossDetected(),
+		"WithContext":                    kgo.WithContext(t.Context()),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -113,15 +133,26 @@ func TestOwnedOptionsAreRefused(t *testing.T) {
 		"ShareGroup":           {kgo.ShareGroup("x"), kgo.ConsumeTopics("x")},
 		"ConsumeRegex":         {kgo.ConsumeRegex(), kgo.ConsumeTopics("x")},
 		"ConsumeExcludeTopics": {kgo.ConsumeRegex(), kgo.ConsumeTopics("x"), kgo.ConsumeExcludeTopics("y")},
-		"AutoCommitMarks":      {kgo.ConsumerGroup("x"), kgo.AutoCommitMarks()}, "GreedyAutoCommit": {kgo.ConsumerGroup("x"), kgo.GreedyAutoCommit()},
+		"AutoCommitMarks":      {kgo.ConsumerGroup("x"), kgo.AutoCommitMarks()},
+		"GreedyAutoCommit":     {kgo.ConsumerGroup("x"), kgo.GreedyAutoCommit()},
 		"DisableAutoCommit":    {kgo.DisableAutoCommit()},
-		"AutoCommitCallback":   {kgo.AutoCommitCallback(func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {})},
-		"OnPartitionsAssigned": {kgo.OnPartitionsAssigned(callback)}, "OnPartitionsRevoked": {kgo.OnPartitionsRevoked(callback)},
-		"OnPartitionsLost": {kgo.OnPartitionsLost(callback)},
-		"OnOffsetsFetched": {kgo.ConsumerGroup("x"), kgo.OnOffsetsFetched(func(context.Context, *kgo.Client, *kmsg.OffsetFetchResponse) error { return nil })},
-		"AdjustFetchOffsetsFn": {kgo.ConsumerGroup("x"), kgo.AdjustFetchOffsetsFn(func(_ context.Context, m map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-			return m, nil
-		})},
+		"AutoCommitCallback": {
+			kgo.AutoCommitCallback(func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {}),
+		},
+		"OnPartitionsAssigned": {kgo.OnPartitionsAssigned(callback)},
+		"OnPartitionsRevoked":  {kgo.OnPartitionsRevoked(callback)},
+		"OnPartitionsLost":     {kgo.OnPartitionsLost(callback)},
+		"OnOffsetsFetched": {
+			kgo.ConsumerGroup("x"),
+			kgo.OnOffsetsFetched(func(context.Context, *kgo.Client, *kmsg.OffsetFetchResponse) error { return nil }),
+		},
+		"AdjustFetchOffsetsFn": {
+			kgo.ConsumerGroup("x"),
+			kgo.AdjustFetchOffsetsFn(
+				func(_ context.Context, m map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+					return m, nil
+				}),
+		},
 		"OnPartitionsCallbackBlocked": {kgo.OnPartitionsCallbackBlocked(func(context.Context, *kgo.Client) {})},
 		"DefaultProduceTopicAlways":   {kgo.DefaultProduceTopic("x"), kgo.DefaultProduceTopicAlways()},
 		"RequiredAcks":                {kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.NoAck())},
@@ -141,10 +172,15 @@ func (hook) OnClientClosed(*kgo.Client) {}
 // The others are the user's.
 func TestOptionsThatAreTaken(t *testing.T) {
 	t.Parallel()
-	s, err := kafka.New(kafka.Config{Brokers: []string{"a:1"}, Group: "g", Topics: []string{"t"}, DeadLetter: "d", Options: []kgo.Opt{
-		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), kgo.Balancers(kgo.RangeBalancer()), kgo.InstanceID("i"), kgo.Rack("r"), kgo.ClientID("c"),
-		kgo.SessionTimeout(10 * time.Second), kgo.FetchIsolationLevel(kgo.ReadUncommitted()), kgo.ProducerBatchCompression(kgo.ZstdCompression()),
-	}})
+	s, err := kafka.New(kafka.Config{
+		Brokers: []string{"a:1"}, Group: "g", Topics: []string{"t"}, DeadLetter: "d",
+		Options: []kgo.Opt{
+			kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), kgo.Balancers(kgo.RangeBalancer()),
+			kgo.InstanceID("i"), kgo.Rack("r"), kgo.ClientID("c"),
+			kgo.SessionTimeout(10 * time.Second), kgo.FetchIsolationLevel(kgo.ReadUncommitted()),
+			kgo.ProducerBatchCompression(kgo.ZstdCompression()),
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,7 +189,9 @@ func TestOptionsThatAreTaken(t *testing.T) {
 
 func wantRefused(t *testing.T, name string, opts ...kgo.Opt) {
 	t.Helper()
-	_, err := kafka.New(kafka.Config{Brokers: []string{"a:1"}, Group: "g", Topics: []string{"t"}, DeadLetter: "d", Options: opts})
+	_, err := kafka.New(kafka.Config{
+		Brokers: []string{"a:1"}, Group: "g", Topics: []string{"t"}, DeadLetter: "d", Options: opts,
+	})
 	if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), name) {
 		t.Errorf("got %v, want %s refused by name", err, name)
 	}
@@ -166,11 +204,18 @@ func TestReceiveSaysWhatToDo(t *testing.T) {
 		fault kfake.Fault
 		says  string
 	}{
-		"group": {kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Err: kerr.GroupAuthorizationFailed, Count: -1}, "kafka: join the group g: set-up cannot work: "},
-		"protocol": {
-			kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Err: kerr.InconsistentGroupProtocol, Count: -1}, "name the balancer that the others have",
+		"group": {
+			kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Err: kerr.GroupAuthorizationFailed, Count: -1},
+			"kafka: join the group g: set-up cannot work: ",
 		},
-		"topic": {kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Err: kerr.TopicAuthorizationFailed, Count: -1}, "kafka: read work/0: set-up cannot work: "},
+		"protocol": {
+			kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Err: kerr.InconsistentGroupProtocol, Count: -1},
+			"name the balancer that the others have",
+		},
+		"topic": {
+			kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Err: kerr.TopicAuthorizationFailed, Count: -1},
+			"kafka: read work/0: set-up cannot work: ",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -189,7 +234,8 @@ func TestReceiveSaysWhatToDo(t *testing.T) {
 				b.Fault(c.fault)
 				within, stop := context.WithTimeout(ctx, time.Minute)
 				defer stop()
-				if _, err := s.Receive(within, 1); !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), c.says) {
+				_, err = s.Receive(within, 1)
+				if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), c.says) {
 					t.Errorf("got %v, want ErrSetup that says %q", err, c.says)
 				}
 			})

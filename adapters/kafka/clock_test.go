@@ -8,8 +8,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Where the machine's clock is set back, the last answer must not seem older than what came before: an idle worker would look as if it stood still, and be
-// killed for it. Times without a monotonic reading are compared by the wall clock.
+// Where the machine's clock is set back, the last answer must not seem older than what came before: an idle worker
+// would look as if it stood still, and be killed for it. Times without a monotonic reading are compared by the wall
+// clock.
 func TestLastPollOutlivesTheWallClock(t *testing.T) {
 	t.Parallel()
 	b, err := newBroker(t.Context())

@@ -24,8 +24,10 @@ func TestCommitsThatFailAreMadeAgain(t *testing.T) {
 	protocols := map[string][]kgo.Opt{"classic": nil, "consumer": {kgo.ServerSideBalancer()}}
 	for protocol, options := range protocols {
 		for _, code := range []*kerr.Error{
-			kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.CoordinatorLoadInProgress, kerr.NotCoordinator, kerr.CoordinatorNotAvailable,
-			kerr.StaleMemberEpoch, kerr.OffsetMetadataTooLarge, kerr.RequestTimedOut, kerr.GroupAuthorizationFailed, kerr.UnknownServerError,
+			kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.UnknownMemberID,
+			kerr.CoordinatorLoadInProgress, kerr.NotCoordinator, kerr.CoordinatorNotAvailable,
+			kerr.StaleMemberEpoch, kerr.OffsetMetadataTooLarge, kerr.RequestTimedOut,
+			kerr.GroupAuthorizationFailed, kerr.UnknownServerError,
 		} {
 			t.Run(protocol+" "+code.Message, func(t *testing.T) {
 				t.Parallel()
@@ -49,14 +51,17 @@ func TestMetadataThatIsRefusedIsLeftOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
 		var refused atomic.Int32
-		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1, When: func(r kmsg.Request) bool {
-			m := r.(*kmsg.OffsetCommitRequest).Topics[0].Partitions[0].Metadata
-			if m != nil && strings.HasPrefix(*m, "claimonce1.") {
-				refused.Add(1)
-				return true
-			}
-			return false
-		}})
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1,
+			When: func(r kmsg.Request) bool {
+				m := r.(*kmsg.OffsetCommitRequest).Topics[0].Partitions[0].Metadata
+				if m != nil && strings.HasPrefix(*m, "claimonce1.") {
+					refused.Add(1)
+					return true
+				}
+				return false
+			},
+		})
 		stuck := make(chan struct{})
 		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "p0-20" {
@@ -69,7 +74,9 @@ func TestMetadataThatIsRefusedIsLeftOut(t *testing.T) {
 		}
 		x.start()
 		x.jobs(0, 200)
-		x.await("the position is at the stuck one", time.Minute, func() bool { return x.committed()[0] == 20 && len(x.ran()) == 199 })
+		x.await("the position is at the stuck one", time.Minute, func() bool {
+			return x.committed()[0] == 20 && len(x.ran()) == 199
+		})
 		close(stuck)
 		x.await("the position is at the end", time.Minute, func() bool { return x.committed()[0] == 200 })
 		if refused.Load() == 0 {
@@ -78,15 +85,19 @@ func TestMetadataThatIsRefusedIsLeftOut(t *testing.T) {
 	})
 }
 
-// A broker keeps what one commit says in one batch, which has a limit: full maps of 260 partitions are too much for Apache Kafka.
+// A broker keeps what one commit says in one batch, which has a limit: full maps of 260 partitions are too much for
+// Apache Kafka.
 func TestManyPartitionsAreCommittedInParts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const partitions = 300
 		x := newTeam(t, partitions)
-		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: -1, When: func(r kmsg.Request) bool {
-			return len(r.(*kmsg.OffsetCommitRequest).Topics[0].Partitions) > 250
-		}})
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: -1,
+			When: func(r kmsg.Request) bool {
+				return len(r.(*kmsg.OffsetCommitRequest).Topics[0].Partitions) > 250
+			},
+		})
 		x.start()
 		all := make([]*kgo.Record, partitions)
 		for p := range all {

@@ -27,7 +27,12 @@ type server struct {
 func newServer(t *testing.T) *server {
 	t.Helper()
 	var d net.Dialer
-	x := &server{site: site{addresses(t, "CLAIMONCE_KAFKA_BROKERS"), d.DialContext, []kgo.Opt{kgo.MetadataMinAge(100 * time.Millisecond), kgo.DisableClientMetrics()}}}
+	x := &server{
+		site: site{
+			addresses(t, "CLAIMONCE_KAFKA_BROKERS"), d.DialContext,
+			[]kgo.Opt{kgo.MetadataMinAge(100 * time.Millisecond), kgo.DisableClientMetrics()},
+		},
+	}
 	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...)}, x.options...)...)
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +45,10 @@ func newServer(t *testing.T) *server {
 // protocols are the two in which a member can belong to a group, with a session of one to two seconds.
 func protocols() map[string][]kgo.Opt {
 	return map[string][]kgo.Opt{
-		"classic":  {kgo.SessionTimeout(2 * time.Second), kgo.HeartbeatInterval(300 * time.Millisecond), kgo.RebalanceTimeout(5 * time.Second)},
+		"classic": {
+			kgo.SessionTimeout(2 * time.Second), kgo.HeartbeatInterval(300 * time.Millisecond),
+			kgo.RebalanceTimeout(5 * time.Second),
+		},
 		"consumer": {kgo.ServerSideBalancer(), kgo.RebalanceTimeout(5 * time.Second)},
 	}
 }
@@ -50,7 +58,8 @@ func (x *server) fresh(t *testing.T, partitions int32, options []kgo.Opt) kafka.
 	t.Helper()
 	id := rand.Text()
 	cfg := kafka.Config{
-		Brokers: x.brokers, Group: "g-" + id, Topics: []string{"work-" + id}, DeadLetter: "dead-" + id, Retry: "retry-" + id,
+		Brokers: x.brokers, Group: "g-" + id, Topics: []string{"work-" + id},
+		DeadLetter: "dead-" + id, Retry: "retry-" + id,
 		Options: append(append([]kgo.Opt{}, x.options...), options...),
 	}
 	for _, topic := range []string{cfg.Topics[0], cfg.DeadLetter, cfg.Retry} {
@@ -63,7 +72,9 @@ func (x *server) fresh(t *testing.T, partitions int32, options []kgo.Opt) kafka.
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	r := kmsg.NewIncrementalAlterConfigsRequestResource()
 	r.ResourceType, r.ResourceName = kmsg.ConfigResourceTypeGroupConfig, cfg.Group
-	for name, v := range map[string]string{"consumer.session.timeout.ms": "2000", "consumer.heartbeat.interval.ms": "300"} {
+	for name, v := range map[string]string{
+		"consumer.session.timeout.ms": "2000", "consumer.heartbeat.interval.ms": "300",
+	} {
 		c := kmsg.NewIncrementalAlterConfigsRequestResourceConfig()
 		c.Name, c.Value = name, &v
 		r.Configs = append(r.Configs, c)
@@ -87,9 +98,12 @@ func TestServerContract(t *testing.T) {
 			t.Parallel()
 			x := newServer(t)
 			adaptertest.Run(t, adaptertest.Rig{
-				New:        func(context.Context) (*adaptertest.Queue, error) { return x.queue(x.fresh(t, 1, options)), nil },
+				New: func(context.Context) (*adaptertest.Queue, error) {
+					return x.queue(x.fresh(t, 1, options)), nil
+				},
 				Visibility: 5 * time.Second, Grain: time.Second,
-				Groups: true, AnyBytes: true, EmptyValues: true, Untyped: true, ByPosition: true, Attributes: 50, ValueBytes: 10 << 10,
+				Groups: true, AnyBytes: true, EmptyValues: true, Untyped: true,
+				ByPosition: true, Attributes: 50, ValueBytes: 10 << 10,
 				MaxRedelivery: 7 * 24 * time.Hour,
 			})
 		})

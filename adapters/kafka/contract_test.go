@@ -22,13 +22,16 @@ func rig() adaptertest.Rig {
 			}
 			q := b.queue(b.config())
 			q.BreakDeadLetters = func(context.Context) error {
-				b.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1})
+				b.Fault(kfake.Fault{
+					Keys: []kmsg.Key{kmsg.Produce}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1,
+				})
 				return nil
 			}
 			return q, nil
 		},
 		Visibility: time.Minute, Grain: time.Second, FakeTime: true,
-		Groups: true, AnyBytes: true, EmptyValues: true, Untyped: true, ByPosition: true, Attributes: 50, ValueBytes: 10 << 10,
+		Groups: true, AnyBytes: true, EmptyValues: true, Untyped: true,
+		ByPosition: true, Attributes: 50, ValueBytes: 10 << 10,
 		MaxRedelivery: 7 * 24 * time.Hour,
 	}
 }

@@ -30,7 +30,8 @@ func (s *Source) MemberID() string {
 // CopyOf is a record as the source copies it to another topic, and ReadBack what it then takes for the original.
 func CopyOf(r *kgo.Record, group, topic string) *kgo.Record {
 	s := &Source{cfg: Config{Group: group}}
-	return s.copyOf(&record{content: copyOf(r), part: &partition{topicPartition: topicPartition{r.Topic, r.Partition}}}, topic)
+	return s.copyOf(&record{content: copyOf(r), part: &partition{topicPartition: topicPartition{r.Topic, r.Partition}}},
+		topic)
 }
 
 func ReadBack(r *kgo.Record) (original []kgo.RecordHeader, source string, sent time.Time, fault error) {

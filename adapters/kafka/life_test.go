@@ -16,7 +16,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// LIF-10 and LIF-12: a worker is told to stop while it polls and handlers run that honour their context. No attempt is burnt, and the next worker has all at once.
+// LIF-10 and LIF-12: a worker is told to stop while it polls and handlers run that honour their context. No attempt is
+// burnt, and the next worker has all at once.
 func TestStopBurnsNoAttemptsLIF10LIF12(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -96,7 +97,9 @@ type forgetful struct {
 var errTimeout = errors.New("no answer in time")
 
 // Swap implements [dedupe.Store].
-func (s *forgetful) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s *forgetful) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	r, err := s.Store.Swap(ctx, key, expect, next)
 	if s.n.Add(1)%3 == 0 {
 		return dedupe.Record{}, errTimeout

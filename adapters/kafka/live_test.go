@@ -15,7 +15,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// No restart mends a broker, and none is needed by a worker that rightly waits: whatever of these lasts for half an hour, liveness checks are content.
+// No restart mends a broker, and none is needed by a worker that rightly waits: whatever of these lasts for half an
+// hour, liveness checks are content.
 func TestLiveWhateverTheBrokerDoes(t *testing.T) {
 	t.Parallel()
 	group := []kmsg.Key{kmsg.Heartbeat, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.FindCoordinator}
@@ -55,18 +56,23 @@ func TestLiveWhateverTheBrokerDoes(t *testing.T) {
 	}
 }
 
-// A partition that cannot be read makes a worker unready for as long as that lasts, although the broker goes on answering for the others.
+// A partition that cannot be read makes a worker unready for as long as that lasts, although the broker goes on
+// answering for the others.
 func TestUnreadablePartitionStaysInHealth(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)
 		w := x.start()
-		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Topic: "jobs", Partitions: []int32{1}, Err: kerr.TopicAuthorizationFailed, Count: -1})
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.Fetch}, Topic: "jobs", Partitions: []int32{1},
+			Err: kerr.TopicAuthorizationFailed, Count: -1,
+		})
 		time.Sleep(time.Minute)
 		for second := range 600 {
 			time.Sleep(time.Second)
 			if h := w.worker.Health(); h.Ready() || !errors.Is(h.ReceiveErr, kerr.TopicAuthorizationFailed) {
-				t.Fatalf("after %d s: ready %v, %v; want what is wrong with the partition", second, h.Ready(), h.ReceiveErr)
+				t.Fatalf("after %d s: ready %v, %v; want what is wrong with the partition",
+					second, h.Ready(), h.ReceiveErr)
 			}
 		}
 	})

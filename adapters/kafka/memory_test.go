@@ -17,7 +17,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A message that waits keeps its own bytes, not all that came with it from the broker. Not parallel: it measures the process.
+// A message that waits keeps its own bytes, not all that came with it from the broker. Not parallel: it measures the
+// process.
 //
 //nolint:paralleltest // see above
 func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {

@@ -26,12 +26,17 @@ func (b *broker) mute(keys ...kmsg.Key) {
 	}
 }
 
-// A broker that takes requests and never answers holds up neither the other keys, nor a worker that is to end; what it had not done is done by the next.
+// A broker that takes requests and never answers holds up neither the other keys, nor a worker that is to end; what it
+// had not done is done by the next.
 func TestMuteBrokerHoldsUpNothing(t *testing.T) {
 	t.Parallel()
 	for name, keys := range map[string][]kmsg.Key{
-		"produce": {kmsg.Produce}, "commit": {kmsg.OffsetCommit}, "all of the group": {kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup, kmsg.JoinGroup},
-		"all": {kmsg.Produce, kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup, kmsg.JoinGroup, kmsg.Fetch, kmsg.Metadata, kmsg.FindCoordinator},
+		"produce": {kmsg.Produce}, "commit": {kmsg.OffsetCommit},
+		"all of the group": {kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup, kmsg.JoinGroup},
+		"all": {
+			kmsg.Produce, kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup,
+			kmsg.JoinGroup, kmsg.Fetch, kmsg.Metadata, kmsg.FindCoordinator,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -44,7 +49,9 @@ func TestMuteBrokerHoldsUpNothing(t *testing.T) {
 				bad.Headers = nil
 				x.produce(bad, job("c", "good", 0))
 				x.mute(keys...)
-				x.await("the other key is done", time.Minute, func() bool { return x.ran()["good"] == 1 || name == "all" })
+				x.await("the other key is done", time.Minute, func() bool {
+					return x.ran()["good"] == 1 || name == "all"
+				})
 				start := time.Now()
 				w.stop()
 				if took := time.Since(start); took > 35*time.Second {
@@ -76,7 +83,8 @@ func TestPositionThatStandsStill(t *testing.T) {
 		close(free)
 		time.Sleep(11 * time.Minute)
 		w.stop() // it tells no more
-		if len(told) != 2 || told[0].Topic != "jobs" || told[0].Partition != 1 || told[0].Position != 3 || told[0].Open != 1 {
+		if len(told) != 2 || told[0].Topic != "jobs" || told[0].Partition != 1 ||
+			told[0].Position != 3 || told[0].Open != 1 {
 			t.Errorf("got %+v, want to be told twice of partition 1 at 3", told)
 		}
 	})
@@ -92,7 +100,9 @@ func TestDeadLetterTopicMadeAnew(t *testing.T) {
 			bad := job("b", "bad", 0)
 			bad.Headers = nil
 			x.produce(bad)
-			x.await("it is dead-lettered", 5*time.Minute, func() bool { return x.committed()[0] == i+1 && x.PartitionInfo("dead", 0).HighWatermark == 1 })
+			x.await("it is dead-lettered", 5*time.Minute, func() bool {
+				return x.committed()[0] == i+1 && x.PartitionInfo("dead", 0).HighWatermark == 1
+			})
 			if err := errors.Join(x.DeleteTopic("dead"), x.CreateTopic("dead", 1, nil)); err != nil {
 				t.Fatal(err)
 			}
@@ -100,7 +110,8 @@ func TestDeadLetterTopicMadeAnew(t *testing.T) {
 	})
 }
 
-// A consumer that waits after a failed Receive is not paused: what stands still is told of although another partition cannot be read.
+// A consumer that waits after a failed Receive is not paused: what stands still is told of although another partition
+// cannot be read.
 func TestPositionThatStandsStillBesideAFault(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -113,7 +124,10 @@ func TestPositionThatStandsStillBesideAFault(t *testing.T) {
 		w := x.start()
 		x.jobs(0, 1)
 		time.Sleep(10 * time.Second)
-		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Topic: "jobs", Partitions: []int32{1}, Err: kerr.TopicAuthorizationFailed, Count: -1})
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.Fetch}, Topic: "jobs", Partitions: []int32{1},
+			Err: kerr.TopicAuthorizationFailed, Count: -1,
+		})
 		time.Sleep(31 * time.Minute)
 		w.stop() // it tells no more
 		if told < 5 {

@@ -44,18 +44,22 @@ func TestOpenWaitsForTheBroker(t *testing.T) {
 							t.Fatal(err)
 						}
 						start, cfg := time.Now(), b.config()
-						cfg.Options = append(cfg.Options, kgo.Dialer(func(ctx context.Context, network, host string) (net.Conn, error) {
-							conn, err := b.dial(ctx, network, host)
-							if err != nil || time.Since(start) >= out {
-								return conn, err
-							}
-							if err := conn.Close(); err != nil || cuts {
-								return conn, err
-							}
-							return nil, &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
-						}))
+						cfg.Options = append(cfg.Options,
+							kgo.Dialer(func(ctx context.Context, network, host string) (net.Conn, error) {
+								conn, err := b.dial(ctx, network, host)
+								if err != nil || time.Since(start) >= out {
+									return conn, err
+								}
+								if err := conn.Close(); err != nil || cuts {
+									return conn, err
+								}
+								return nil, &net.OpError{
+									Op: "dial", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED),
+								}
+							}))
 						opened, err := open(ctx, cfg)
-						if stays := out == time.Hour; (err != nil) != stays || errors.Is(err, queue.ErrSetup) || time.Since(start) > time.Minute {
+						stays := out == time.Hour
+						if (err != nil) != stays || errors.Is(err, queue.ErrSetup) || time.Since(start) > time.Minute {
 							t.Errorf("got %v after %v", err, time.Since(start))
 						}
 						if err == nil {

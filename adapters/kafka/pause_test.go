@@ -15,19 +15,23 @@ func TestPauseKeepsPartitions(t *testing.T) {
 		x := newTeam(t, 2)
 		x.kafka.OnStall = func(p kafka.Partition) { t.Errorf("told of %+v, want nothing: a pause is wanted", p) }
 		a, b := x.start(), x.start()
-		x.await("each has one partition", 5*time.Minute, func() bool { return len(a.source.Partitions()) == 1 && len(b.source.Partitions()) == 1 })
+		x.await("each has one partition", 5*time.Minute, func() bool {
+			return len(a.source.Partitions()) == 1 && len(b.source.Partitions()) == 1
+		})
 		mine := a.source.Partitions()[0].Partition
 		a.worker.Pause()
 		x.jobs(0, 50)
 		x.jobs(1, 50)
 		time.Sleep(20 * time.Minute)
 		if got := x.committed(); got[mine] != 0 || got[1-mine] != 50 {
-			t.Errorf("committed %v in the pause of who has partition %d, want the other one done, and it alone", got, mine)
+			t.Errorf("committed %v in the pause of who has partition %d, want the other one done, and it alone",
+				got, mine)
 		}
 		if p := a.source.Partitions()[0]; p.Open != 50 || time.Since(p.Since) > time.Minute {
 			t.Errorf("got %+v, want 50 open, and a metric that pages nobody", p)
 		}
-		if h := a.worker.Health(); len(a.source.Partitions()) != 1 || !h.Live() || !h.Ready() || time.Since(h.LastReceive) > time.Minute {
+		h := a.worker.Health()
+		if len(a.source.Partitions()) != 1 || !h.Live() || !h.Ready() || time.Since(h.LastReceive) > time.Minute {
 			t.Errorf("health %+v with the partitions %+v, want a member that is well", h, a.source.Partitions())
 		}
 		a.worker.Resume()

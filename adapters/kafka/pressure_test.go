@@ -53,10 +53,14 @@ func TestStuckPartitionsLeaveRoomForOthers(t *testing.T) {
 		keys  int // of the stuck partitions
 		stuck func(ctx context.Context, free <-chan struct{}) error
 	}{
-		"a handler that runs for long": {1, func(ctx context.Context, free <-chan struct{}) error { return first(ctx, free, time.Hour) }},
-		"slow handlers of one key":     {1, func(ctx context.Context, free <-chan struct{}) error { return first(ctx, free, 4*time.Second) }},
-		"a key that waits":             {1, later},
-		"many keys that wait":          {1000, later},
+		"a handler that runs for long": {
+			1, func(ctx context.Context, free <-chan struct{}) error { return first(ctx, free, time.Hour) },
+		},
+		"slow handlers of one key": {
+			1, func(ctx context.Context, free <-chan struct{}) error { return first(ctx, free, 4*time.Second) },
+		},
+		"a key that waits":    {1, later},
+		"many keys that wait": {1000, later},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -77,12 +81,17 @@ func TestStuckPartitionsLeaveRoomForOthers(t *testing.T) {
 				}
 				time.Sleep(time.Minute)
 				x.jobs(3, 300)
-				x.await("the partition that could go on did", 30*time.Second, func() bool { return x.committed()[3] == 300 })
+				x.await("the partition that could go on did", 30*time.Second, func() bool {
+					return x.committed()[3] == 300
+				})
 				if n, _ := w.source.Held(); n > most+4 {
 					t.Errorf("%d records are in memory, want at most %d, and one for each partition", n, most)
 				}
 				close(free)
-				x.await("all are done", time.Hour, func() bool { c := x.committed(); return c[0] == 1000 && c[1] == 1000 && c[2] == 1000 })
+				x.await("all are done", time.Hour, func() bool {
+					c := x.committed()
+					return c[0] == 1000 && c[1] == 1000 && c[2] == 1000
+				})
 				x.once(3300)
 				if n, bytes := w.source.Held(); n != 0 || bytes != 0 {
 					t.Errorf("%d records of %d bytes are counted as in memory, want none", n, bytes)
@@ -120,7 +129,8 @@ func TestTenThousandKeysThatWait(t *testing.T) {
 	})
 }
 
-// kgo.ServerSideBalancer alone is enough to speak the newer protocol, although the client's own documentation asks for another balancer, too.
+// kgo.ServerSideBalancer alone is enough to speak the newer protocol, although the client's own documentation asks for
+// another balancer, too.
 func TestServerSideBalancerNeedsNoOther(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

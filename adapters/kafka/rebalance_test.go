@@ -39,8 +39,8 @@ func TestPositionStopsAtWhatIsNotDoneKAF02(t *testing.T) {
 	})
 }
 
-// KAF-01 and KAF-04: a rebalance while a handler runs for longer than it waits. What was buffered starts once, at its new owner; what runs goes on, and its
-// copy waits for it.
+// KAF-01 and KAF-04: a rebalance while a handler runs for longer than it waits. What was buffered starts once, at its
+// new owner; what runs goes on, and its copy waits for it.
 func TestRebalanceWhileHandlersRunKAF01KAF04(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -30,7 +30,8 @@ func takeAll(t *testing.T, s queue.Source) (all []*queue.Message) {
 	}
 }
 
-// Dead letters that are sent back are as they were and as old as they were; those that are not come again the next time, and nothing else does.
+// Dead letters that are sent back are as they were and as old as they were; those that are not come again the next
+// time, and nothing else does.
 func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -39,7 +40,11 @@ func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, body := range []string{"a", "b", "c"} {
-			if _, err := b.send(t.Context(), "work", queue.Message{Body: []byte(body), Group: "same", Attributes: []queue.Attribute{{Name: "Idempotency-Key", Value: []byte(body)}}}); err != nil {
+			_, err := b.send(t.Context(), "work", queue.Message{
+				Body: []byte(body), Group: "same",
+				Attributes: []queue.Attribute{{Name: "Idempotency-Key", Value: []byte(body)}},
+			})
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -85,7 +90,8 @@ func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
 			}
 		}
 		back := takeAll(t, work)
-		if len(back) != 1 || string(back[0].Body) != "b" || back[0].SentAt.After(sent) || len(back[0].Attributes) != 1 || back[0].DeadFor != "" {
+		if len(back) != 1 || string(back[0].Body) != "b" || back[0].SentAt.After(sent) ||
+			len(back[0].Attributes) != 1 || back[0].DeadFor != "" {
 			t.Errorf("got back %+v, want b alone, as it was, of %s", back, sent)
 		}
 		if err := work.Close(t.Context()); err != nil {

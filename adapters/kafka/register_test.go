@@ -24,7 +24,9 @@ func (s *register) Load(_ context.Context, key dedupe.Key) (dedupe.Record, error
 }
 
 // Swap implements [dedupe.Store].
-func (s *register) Swap(_ context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s *register) Swap(
+	_ context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	stored := s.all[key.StoreID()]

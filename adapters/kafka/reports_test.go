@@ -54,7 +54,8 @@ func TestWhatCannotBeRunIsDeadLetteredKAF05(t *testing.T) {
 		}
 		x.cfg.OnAbandoned = dedupe.Reconcile
 		x.start()
-		none, empty, null, twice, differs := job("c", "none", 0), job("c", "empty", 0), job("c", "null", 0), job("c", "twice", 0), job("c", "differs", 0)
+		none, empty, null, twice, differs := job("c", "none", 0), job("c", "empty", 0),
+			job("c", "null", 0), job("c", "twice", 0), job("c", "differs", 0)
 		none.Headers = nil
 		empty.Headers[0].Value = []byte{}
 		null.Headers[0].Value = nil
@@ -113,9 +114,13 @@ func TestWindowMustOutliveTheTopicKAF07(t *testing.T) {
 		window time.Duration
 		says   string // "": it starts
 	}{
-		"longer":    {map[string]string{"retention.ms": "3600000"}, 2 * time.Hour, ""},
-		"default":   {map[string]string{"retention.ms": "864000000"}, 0, ""}, // ten days
-		"shorter":   {map[string]string{"retention.ms": "864000000"}, 24 * time.Hour, "must exceed the longest redelivery of 10 days"},
+		"longer":  {map[string]string{"retention.ms": "3600000"}, 2 * time.Hour, ""},
+		"default": {map[string]string{"retention.ms": "864000000"}, 0, ""}, // ten days
+		"shorter": {
+			map[string]string{"retention.ms": "864000000"},
+			24 * time.Hour,
+			"must exceed the longest redelivery of 10 days",
+		},
 		"unlimited": {map[string]string{"retention.ms": "-1"}, 0, "messages can come back for ever"},
 		"compacted": {map[string]string{"cleanup.policy": "compact"}, 0, "messages can come back for ever"},
 	} {
@@ -137,14 +142,17 @@ func TestWindowMustOutliveTheTopicKAF07(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				w, err := consumer.New("job", src, newRegister(), consumer.Raw(nothing), consumer.Config{OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Window: c.window}})
+				w, err := consumer.New("job", src, newRegister(), consumer.Raw(nothing), consumer.Config{
+					OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Window: c.window},
+				})
 				if err != nil {
 					t.Fatal(err)
 				}
 				run, stop := context.WithTimeout(ctx, time.Second)
 				defer stop()
 				err = w.Run(run)
-				if c.says == "" && err != nil || c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says) || !errors.Is(err, queue.ErrSetup)) {
+				if c.says == "" && err != nil || c.says != "" &&
+					(err == nil || !strings.Contains(err.Error(), c.says) || !errors.Is(err, queue.ErrSetup)) {
 					t.Errorf("got %v, want %q", err, c.says)
 				}
 				_ = src.Close(ctx)
@@ -184,8 +192,10 @@ func TestNullValuesKAF10(t *testing.T) {
 			t.Fatalf("got %d dead letters, want 3: a value that was changed is another request", len(dead))
 		}
 		for _, r := range dead {
-			if header(r, kafka.HeaderReason) != deadletter.KeyReuse || (r.Value == nil) != (header(r, keyHeader) == "text") {
-				t.Errorf("got a dead letter of %s with value %#v as %s", header(r, keyHeader), r.Value, header(r, kafka.HeaderReason))
+			if header(r, kafka.HeaderReason) != deadletter.KeyReuse ||
+				(r.Value == nil) != (header(r, keyHeader) == "text") {
+				t.Errorf("got a dead letter of %s with value %#v as %s",
+					header(r, keyHeader), r.Value, header(r, kafka.HeaderReason))
 			}
 		}
 	})
@@ -197,7 +207,9 @@ func TestDeadLettersThatFailKAF12(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 1)
 		w := x.start()
-		fault := x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1})
+		fault := x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.Produce}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1,
+		})
 		bad := job("b", "bad", 0)
 		bad.Headers = nil
 		x.produce(bad, job("c", "good", 0))
@@ -238,7 +250,8 @@ func TestAttemptsAreBoundedKAF14(t *testing.T) {
 		w.stop()
 		x.start()
 		x.await("it is given up", 10*time.Minute, func() bool { c := x.committed(); return c[0] == 3 && c[1] == 1 })
-		if dead := x.dead(); attempts.Load() != 4 || len(dead) != 1 || header(dead[0], kafka.HeaderReason) != deadletter.Exhausted {
+		dead := x.dead()
+		if attempts.Load() != 4 || len(dead) != 1 || header(dead[0], kafka.HeaderReason) != deadletter.Exhausted {
 			t.Errorf("got %d attempts and %d dead letters, want 4 and 1", attempts.Load(), len(dead))
 		}
 		x.once(3)

@@ -17,7 +17,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// What is to come again much later goes to the Retry topic: its key goes on at once, and it comes when it is due, also to another worker, and once.
+// What is to come again much later goes to the Retry topic: its key goes on at once, and it comes when it is due, also
+// to another worker, and once.
 func TestRetryTopic(t *testing.T) {
 	t.Parallel()
 	for name, order := range map[string]kafka.Order{"by key": kafka.OrderKey, "by partition": kafka.OrderPartition} {
@@ -42,7 +43,9 @@ func TestRetryTopic(t *testing.T) {
 				}
 				w, start := x.start(), time.Now()
 				x.hot(0, 10, 1)
-				x.await("the others are done", 15*time.Second, func() bool { return len(x.ran()) == 8 && x.committed()[0] == 10 })
+				x.await("the others are done", 15*time.Second, func() bool {
+					return len(x.ran()) == 8 && x.committed()[0] == 10
+				})
 				w.stop()
 				x.start()
 				for _, id := range []string{"p0-1", "p0-0"} {
@@ -73,9 +76,12 @@ func TestRetryTopicKnowsWhoseAndWhence(t *testing.T) {
 		x.start()
 		x.produce(job("k", "bad", 0))
 		time.Sleep(10 * time.Minute)
-		x.await("both groups give it up", 10*time.Second, func() bool { return x.PartitionInfo("dead", 0).HighWatermark == 2 })
+		x.await("both groups give it up", 10*time.Second, func() bool {
+			return x.PartitionInfo("dead", 0).HighWatermark == 2
+		})
 		for _, r := range x.dead() {
-			if at := header(r, kafka.HeaderSource); at != "jobs/0/0" || header(r, kafka.HeaderReason) != deadletter.Exhausted {
+			at := header(r, kafka.HeaderSource)
+			if at != "jobs/0/0" || header(r, kafka.HeaderReason) != deadletter.Exhausted {
 				t.Errorf("got a dead letter of %s as %s", at, header(r, kafka.HeaderReason))
 			}
 		}
@@ -130,7 +136,9 @@ func TestRetryTopicTakesWhatNamesNoGroup(t *testing.T) {
 		x.kafka.Topics, x.kafka.Retry = []string{"work"}, "jobs"
 		x.start()
 		r := job("k", "by-hand", 0)
-		r.Headers = append(r.Headers, kgo.RecordHeader{Key: kafka.HeaderSent, Value: []byte("2000-01-01T00:00:00.000Z")})
+		r.Headers = append(r.Headers, kgo.RecordHeader{
+			Key: kafka.HeaderSent, Value: []byte("2000-01-01T00:00:00.000Z"),
+		})
 		x.kafka.Topics = []string{"jobs"} // where it is sent to
 		x.produce(r)
 		x.await("it is done", time.Minute, func() bool { return x.committed()[0] == 1 })

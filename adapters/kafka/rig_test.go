@@ -37,19 +37,27 @@ type broker struct {
 func newBroker(ctx context.Context, opts ...kfake.Opt) (*broker, error) {
 	b := &broker{}
 	c, err := kfake.NewCluster(append([]kfake.Opt{
-		kfake.NumBrokers(1), kfake.Ports(9092), kfake.ListenFn(b.net.Listen), kfake.SeedTopics(1, "work"), kfake.SeedTopics(1, "dead"), kfake.SeedTopics(1, "retry"),
+		kfake.NumBrokers(1), kfake.Ports(9092), kfake.ListenFn(b.net.Listen),
+		kfake.SeedTopics(1, "work"), kfake.SeedTopics(1, "dead"), kfake.SeedTopics(1, "retry"),
 	}, opts...)...)
 	if err != nil {
 		return nil, fmt.Errorf("kfake: %w", err)
 	}
 	b.Cluster = c
-	b.site = site{c.ListenAddrs(), b.net.DialContext, []kgo.Opt{kgo.Dialer(b.net.DialContext), kgo.MetadataMinAge(100 * time.Millisecond), kgo.DisableClientMetrics()}}
+	b.site = site{
+		c.ListenAddrs(), b.net.DialContext,
+		[]kgo.Opt{
+			kgo.Dialer(b.net.DialContext), kgo.MetadataMinAge(100 * time.Millisecond), kgo.DisableClientMetrics(),
+		},
+	}
 	context.AfterFunc(ctx, c.Close)
 	return b, nil
 }
 
 func (b *broker) config() kafka.Config {
-	return kafka.Config{Brokers: b.brokers, Group: "g", Topics: []string{"work"}, DeadLetter: "dead", Options: b.options}
+	return kafka.Config{
+		Brokers: b.brokers, Group: "g", Topics: []string{"work"}, DeadLetter: "dead", Options: b.options,
+	}
 }
 
 // A cable is a network that can be cut: what a client does from then on reaches nobody.
@@ -123,7 +131,9 @@ func (b *site) queue(cfg kafka.Config) *adaptertest.Queue {
 
 // send has a client for each record: one that lived as long as the broker could not be closed after it.
 func (b *site) send(ctx context.Context, topic string, m queue.Message) (string, error) {
-	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(b.brokers...), kgo.ProducerBatchMaxBytes(8 << 20), kgo.UnknownTopicRetries(-1)}, b.options...)...)
+	client, err := kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(b.brokers...), kgo.ProducerBatchMaxBytes(8 << 20), kgo.UnknownTopicRetries(-1),
+	}, b.options...)...)
 	if err != nil {
 		return "", err
 	}
@@ -144,7 +154,9 @@ func (b *site) send(ctx context.Context, topic string, m queue.Message) (string,
 
 // read gives all records of a topic. The first answer may be of some of its partitions only.
 func (b *site) read(ctx context.Context, topic string) (all []*kgo.Record, err error) {
-	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(b.brokers...), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(100 * time.Millisecond)}, b.options...)...)
+	client, err := kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(b.brokers...), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(100 * time.Millisecond),
+	}, b.options...)...)
 	if err != nil {
 		return nil, err
 	}

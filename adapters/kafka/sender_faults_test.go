@@ -22,22 +22,26 @@ import (
 
 // refuse makes the broker refuse what is produced to a topic if it contains a text.
 func (x *office) refuse(topic, text string, err *kerr.Error) *kfake.FaultHandle {
-	return x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: topic, Err: err, Count: -1, When: func(r kmsg.Request) bool {
-		for _, t := range r.(*kmsg.ProduceRequest).Topics {
-			for _, p := range t.Partitions {
-				if bytes.Contains(p.Records, []byte(text)) {
-					return true
+	return x.Fault(kfake.Fault{
+		Keys: []kmsg.Key{kmsg.Produce}, Topic: topic, Err: err, Count: -1,
+		When: func(r kmsg.Request) bool {
+			for _, t := range r.(*kmsg.ProduceRequest).Topics {
+				for _, p := range t.Partitions {
+					if bytes.Contains(p.Records, []byte(text)) {
+						return true
+					}
 				}
 			}
-		}
-		return false
-	}})
+			return false
+		},
+	})
 }
 
 func TestSenderKeepsOrderOfAGroup(t *testing.T) {
 	t.Parallel()
 	inOffice(t, func(t *testing.T, x *office) {
-		all := dispatch(outgoing("a", "g", 0), outgoing("a", "g", 1), outgoing("b", "g", 2), outgoing("a", "g", 3), outgoing("b", "g", 4))
+		all := dispatch(outgoing("a", "g", 0), outgoing("a", "g", 1),
+			outgoing("b", "g", 2), outgoing("a", "g", 3), outgoing("b", "g", 4))
 		fault := x.refuse("a", "body 1", kerr.PolicyViolation)
 		if err := x.Send(t.Context(), all); !errors.Is(err, queue.ErrSetup) {
 			t.Errorf("got %v of what was refused, want ErrSetup", err)
@@ -60,7 +64,9 @@ func TestSenderSaysWhatToDo(t *testing.T) {
 		"max.message.bytes":      func(x *office) { x.refuse("a", "", kerr.MessageTooLarge) },
 		"correct the handler":    func(x *office) { x.refuse("a", "", kerr.InvalidRecord) },
 		"before Kafka 3.0": func(x *office) {
-			x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.InitProducerID}, TopLevel: true, Err: kerr.ClusterAuthorizationFailed, Count: -1})
+			x.Fault(kfake.Fault{
+				Keys: []kmsg.Key{kmsg.InitProducerID}, TopLevel: true, Err: kerr.ClusterAuthorizationFailed, Count: -1,
+			})
 		},
 	} {
 		inOffice(t, func(t *testing.T, x *office) {
@@ -85,7 +91,8 @@ func TestSenderKeepsNoOtherTopicBack(t *testing.T) {
 			prepare(x)
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
-			if err := x.Send(ctx, dispatch(outgoing("a", "", 0), outgoing("b", "g", 1), outgoing("b", "g", 2))); err == nil {
+			err := x.Send(ctx, dispatch(outgoing("a", "", 0), outgoing("b", "g", 1), outgoing("b", "g", 2)))
+			if err == nil {
 				t.Errorf("%s: got no error", name)
 			}
 			x.wantSent("b", "body 1", "body 2")
@@ -122,8 +129,11 @@ func TestSenderEndsWithItsContext(t *testing.T) {
 					start := time.Now()
 					err := x.Send(ctx, dispatch(outgoing("a", "g", 1), outgoing("a", "g", 2), outgoing("b", "", 3)))
 					cancel()
-					if took := time.Since(start); !errors.Is(err, context.DeadlineExceeded) || took > min(limit, 20*time.Second) {
-						t.Errorf("mute %v, known %v: got %v after %v, want the end of the context after %v, and 20 s at most", key, known, err, took, limit)
+					took := time.Since(start)
+					if !errors.Is(err, context.DeadlineExceeded) || took > min(limit, 20*time.Second) {
+						t.Errorf(
+							"mute %v, known %v: got %v after %v, want the end of the context after %v, "+
+								"and 20 s at most", key, known, err, took, limit)
 					}
 				}
 			})
@@ -183,7 +193,8 @@ func TestSenderTellsARefusedMessageFromItsCompany(t *testing.T) {
 		if err := x.CreateTopic("small", 1, map[string]string{"max.message.bytes": limit}); err != nil {
 			t.Fatal(err)
 		}
-		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "small", Err: kerr.NotEnoughReplicas}) // so that the next ones wait for it together
+		// So that the next ones wait for it together.
+		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "small", Err: kerr.NotEnoughReplicas})
 		results := make([]chan error, 4)
 		for n := range results {
 			o := outgoing("small", "", n)

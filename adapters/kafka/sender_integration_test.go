@@ -46,7 +46,8 @@ func newTopics(t *testing.T, admin *kadm.Client, name string, partitions int32, 
 		if err == nil {
 			return
 		}
-		if try == 50 || !errors.Is(err, kerr.InvalidReplicationFactor) && !errors.Is(err, kerr.TopicAlreadyExists) { // the nodes are busy, or still deleting it
+		// The nodes are busy, or still deleting it.
+		if try == 50 || !errors.Is(err, kerr.InvalidReplicationFactor) && !errors.Is(err, kerr.TopicAlreadyExists) {
 			t.Fatal(err)
 		}
 		<-time.After(200 * time.Millisecond)
@@ -72,7 +73,9 @@ func TestServerTakesOutgoingMessages(t *testing.T) {
 
 	large := outgoing(topic, "g", 1)
 	large.Body = noise(990_000)
-	if err := s.Send(t.Context(), dispatch(outgoing(topic, "g", 0), large, outgoing(topic, "", 2), outgoing(topic+"-small", "", 3))); err != nil {
+	err = s.Send(t.Context(),
+		dispatch(outgoing(topic, "g", 0), large, outgoing(topic, "", 2), outgoing(topic+"-small", "", 3)))
+	if err != nil {
 		t.Errorf("what the check accepts: %v", err)
 	}
 	large.To = topic + "-small"
@@ -104,9 +107,12 @@ func TestServerRefusesSenderWithoutRights(t *testing.T) {
 	}
 	defer client.Close()
 	newTopic(t, kadm.NewClient(client), topic, nil)
-	for password, want := range map[string]string{"restricted-secret": "grant the worker WRITE", "wrong": "correct the user or the password"} {
+	for password, want := range map[string]string{
+		"restricted-secret": "grant the worker WRITE", "wrong": "correct the user or the password",
+	} {
 		s, err := kafka.NewSender(kafka.SenderConfig{
-			Brokers: addresses(t, "CLAIMONCE_KAFKA_SASL_BROKERS"), Options: []kgo.Opt{kgo.SASL(plain.Auth{User: "restricted", Pass: password}.AsMechanism())},
+			Brokers: addresses(t, "CLAIMONCE_KAFKA_SASL_BROKERS"),
+			Options: []kgo.Opt{kgo.SASL(plain.Auth{User: "restricted", Pass: password}.AsMechanism())},
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -29,7 +29,10 @@ type office struct {
 
 func (b *broker) senderConfig() kafka.SenderConfig {
 	// Not compressed, so that a fault can look into it.
-	return kafka.SenderConfig{Brokers: b.ListenAddrs(), Options: append([]kgo.Opt{kgo.ProducerBatchCompression(kgo.NoCompression())}, b.options...)}
+	return kafka.SenderConfig{
+		Brokers: b.ListenAddrs(),
+		Options: append([]kgo.Opt{kgo.ProducerBatchCompression(kgo.NoCompression())}, b.options...),
+	}
 }
 
 func inOffice(t *testing.T, f func(t *testing.T, x *office), opts ...kfake.Opt) {
@@ -37,7 +40,9 @@ func inOffice(t *testing.T, f func(t *testing.T, x *office), opts ...kfake.Opt) 
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 		t.Cleanup(cancel)
-		b, err := newBroker(ctx, append([]kfake.Opt{kfake.SeedTopics(1, "a"), kfake.SeedTopics(1, "b"), kfake.SeedTopics(8, "many")}, opts...)...)
+		b, err := newBroker(ctx,
+			append([]kfake.Opt{kfake.SeedTopics(1, "a"), kfake.SeedTopics(1, "b"), kfake.SeedTopics(8, "many")},
+				opts...)...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -75,7 +80,8 @@ var paidAt = time.Date(2026, 1, 31, 12, 0, 0, 5e6, time.UTC)
 
 func outgoing(to, group string, n int) dedupe.Outgoing {
 	return dedupe.Outgoing{
-		To: to, Group: group, ID: fmt.Sprintf("id%d", n), Key: fmt.Sprintf("key%d", n), Body: fmt.Append(nil, "body ", n), CreatedAt: paidAt,
+		To: to, Group: group, ID: fmt.Sprintf("id%d", n), Key: fmt.Sprintf("key%d", n),
+		Body: fmt.Append(nil, "body ", n), CreatedAt: paidAt,
 	}
 }
 
@@ -95,8 +101,9 @@ func TestS14_OutgoingMessageCarriesKeyTenantAndTime(t *testing.T) {
 				t.Fatal(err)
 			}
 			want := map[string]string{
-				queue.DefaultKeyAttribute: "key1", "Tenant": "acme", queue.DefaultCreatedAtAttribute: "2026-01-31T12:00:00.005Z",
-				"Operation-Key": "request-1", "Kind": "receipt", "Empty": "",
+				queue.DefaultKeyAttribute: "key1", "Tenant": "acme",
+				queue.DefaultCreatedAtAttribute: "2026-01-31T12:00:00.005Z",
+				"Operation-Key":                 "request-1", "Kind": "receipt", "Empty": "",
 			}
 			if replayed {
 				want["Idempotent-Replayed"] = "true"
@@ -144,7 +151,8 @@ func TestSenderKeepsCopiesAndGroupsInOnePartition(t *testing.T) {
 			}
 		}
 		if partitions["g"] == nil || partitions["key0"] == nil || len(partitions) != 6 || len(keys) < 2 {
-			t.Errorf("got keys and partitions %v, want the group, or the message's own key, and not all in one place", partitions)
+			t.Errorf("got keys and partitions %v, want the group, or the message's own key, and not all in one place",
+				partitions)
 		}
 	})
 }
@@ -169,15 +177,19 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 	inOffice(t, func(t *testing.T, x *office) {
 		calls := x.Fault(kfake.Fault{Observe: true, Count: -1})
 		for name, change := range map[string]func(*dedupe.Outgoing){
-			"no topic":          func(o *dedupe.Outgoing) { o.To = "" },
-			"a queue's URL":     func(o *dedupe.Outgoing) { o.To = "https://sqs.eu-west-1.amazonaws.com/123456789012/replies" },
-			"only dots":         func(o *dedupe.Outgoing) { o.To = ".." },
-			"too large":         func(o *dedupe.Outgoing) { o.Body = make([]byte, 1_000_000) },
-			"headers too large": func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"a": strings.Repeat("v", 1_000_000)} },
-			"reserved":          func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"idempotency-key": "v"} },
-			"of dead letters":   func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"claimonce-Sent": "v"} },
-			"no name":           func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"": "v"} },
-			"name of no text":   func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"\xff": "v"} },
+			"no topic": func(o *dedupe.Outgoing) { o.To = "" },
+			"a queue's URL": func(o *dedupe.Outgoing) {
+				o.To = "https://sqs.eu-west-1.amazonaws.com/123456789012/replies"
+			},
+			"only dots": func(o *dedupe.Outgoing) { o.To = ".." },
+			"too large": func(o *dedupe.Outgoing) { o.Body = make([]byte, 1_000_000) },
+			"headers too large": func(o *dedupe.Outgoing) {
+				o.Attributes = map[string]string{"a": strings.Repeat("v", 1_000_000)}
+			},
+			"reserved":        func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"idempotency-key": "v"} },
+			"of dead letters": func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"claimonce-Sent": "v"} },
+			"no name":         func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"": "v"} },
+			"name of no text": func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"\xff": "v"} },
 		} {
 			bad := outgoing("a", "", 1)
 			change(&bad)
@@ -238,15 +250,17 @@ func TestSenderConfigIsChecked(t *testing.T) {
 	t.Parallel()
 	brokers := []string{"localhost:9092"}
 	for want, cfg := range map[string]kafka.SenderConfig{
-		"Brokers is empty":    {},
-		"1 to 256 bytes":      {Brokers: brokers, KeyAttribute: strings.Repeat("a", 257)},
-		"as only headers of":  {Brokers: brokers, TenantAttribute: "Claimonce-Tenant"},
-		"names two headers":   {Brokers: brokers, KeyAttribute: "tenant"},
-		"Operation-Key":       {Brokers: brokers, TenantAttribute: "operation-key"},
-		"MaxBytes is 100":     {Brokers: brokers, MaxBytes: 100},
-		"Options is nil":      {Brokers: brokers, Options: []kgo.Opt{nil}},
-		"SeedBrokers":         {Brokers: brokers, Options: []kgo.Opt{kgo.SeedBrokers("elsewhere:9092")}},
-		"RequiredAcks":        {Brokers: brokers, Options: []kgo.Opt{kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite()}},
+		"Brokers is empty":   {},
+		"1 to 256 bytes":     {Brokers: brokers, KeyAttribute: strings.Repeat("a", 257)},
+		"as only headers of": {Brokers: brokers, TenantAttribute: "Claimonce-Tenant"},
+		"names two headers":  {Brokers: brokers, KeyAttribute: "tenant"},
+		"Operation-Key":      {Brokers: brokers, TenantAttribute: "operation-key"},
+		"MaxBytes is 100":    {Brokers: brokers, MaxBytes: 100},
+		"Options is nil":     {Brokers: brokers, Options: []kgo.Opt{nil}},
+		"SeedBrokers":        {Brokers: brokers, Options: []kgo.Opt{kgo.SeedBrokers("elsewhere:9092")}},
+		"RequiredAcks": {
+			Brokers: brokers, Options: []kgo.Opt{kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite()},
+		},
 		"DefaultProduceTopic": {Brokers: brokers, Options: []kgo.Opt{kgo.DefaultProduceTopic("a")}},
 		"MaxBytes":            {Brokers: brokers, Options: []kgo.Opt{kgo.ProducerBatchMaxBytes(1 << 20)}},
 		"ManualFlushing":      {Brokers: brokers, Options: []kgo.Opt{kgo.ManualFlushing()}},
@@ -257,7 +271,9 @@ func TestSenderConfigIsChecked(t *testing.T) {
 			t.Errorf("got %v, want ErrSetup that tells of %q", err, want)
 		}
 	}
-	s, err := kafka.NewSender(kafka.SenderConfig{Brokers: brokers, Options: []kgo.Opt{kgo.ProducerBatchCompression(kgo.ZstdCompression()), kgo.ClientID("me")}})
+	s, err := kafka.NewSender(kafka.SenderConfig{
+		Brokers: brokers, Options: []kgo.Opt{kgo.ProducerBatchCompression(kgo.ZstdCompression()), kgo.ClientID("me")},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

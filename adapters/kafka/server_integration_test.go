@@ -78,7 +78,8 @@ func TestServerAbortedRecordsAreNotRun(t *testing.T) {
 	t.Parallel()
 	x, _ := serverTeam(t, 1, protocols()["classic"])
 	x.start()
-	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...), kgo.TransactionalID(x.kafka.Group)}, x.options...)...)
+	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...), kgo.TransactionalID(x.kafka.Group)},
+		x.options...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +106,8 @@ func TestServerAbortedRecordsAreNotRun(t *testing.T) {
 	}
 }
 
-// A topic that was deleted and made anew has other records at the same offsets. The worker says so, and after a restart it runs them all.
+// A topic that was deleted and made anew has other records at the same offsets. The worker says so, and after a restart
+// it runs them all.
 func TestServerTopicMadeAnew(t *testing.T) {
 	t.Parallel()
 	x, srv := serverTeam(t, 1, protocols()["classic"])
@@ -143,7 +145,8 @@ func TestServerRights(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	work, dead, group := kadm.NewACLs().Topics(cfg.Topics[0]), kadm.NewACLs().Topics(cfg.DeadLetter), kadm.NewACLs().Groups(cfg.Group)
+	work, dead, group := kadm.NewACLs().Topics(cfg.Topics[0]),
+		kadm.NewACLs().Topics(cfg.DeadLetter), kadm.NewACLs().Groups(cfg.Group)
 	for _, step := range []struct {
 		says string
 		then func()
@@ -191,7 +194,8 @@ func node(t *testing.T, args ...string) {
 	if os.Getenv("CLAIMONCE_KAFKA_DIR") == "" {
 		t.Skip("CLAIMONCE_KAFKA_DIR is not set: these brokers are not ours to stop")
 	}
-	if out, err := exec.CommandContext(t.Context(), "bash", append([]string{script}, args...)...).CombinedOutput(); err != nil {
+	out, err := exec.CommandContext(t.Context(), "bash", append([]string{script}, args...)...).CombinedOutput()
+	if err != nil {
 		t.Fatalf("%v: %v\n%s", args, err, out)
 	}
 }

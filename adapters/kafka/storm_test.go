@@ -21,12 +21,14 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A storm: members join, stop and die under load, partitions move all the time, brokers answer with errors, handlers fail, and there is little room.
-// Each operation takes effect once, the position of a partition never goes back, and in the end nothing is left.
+// A storm: members join, stop and die under load, partitions move all the time, brokers answer with errors, handlers
+// fail, and there is little room. Each operation takes effect once, the position of a partition never goes back, and in
+// the end nothing is left.
 func TestRebalanceStorm(t *testing.T) {
 	t.Parallel()
 	for name, options := range map[string][]kgo.Opt{
-		"cooperative": nil, "eager": {kgo.Balancers(kgo.RangeBalancer())}, "consumer protocol": {kgo.ServerSideBalancer()},
+		"cooperative": nil, "eager": {kgo.Balancers(kgo.RangeBalancer())},
+		"consumer protocol": {kgo.ServerSideBalancer()},
 	} {
 		for seed := range seedtest.Range(t, 1) {
 			t.Run(name, func(t *testing.T) {
@@ -41,7 +43,8 @@ func storm(t *testing.T, seed uint64, options []kgo.Opt) {
 	t.Helper()
 	const partitions, batches, each = 6, 30, 10
 	x := newTeam(t, partitions)
-	x.kafka.Options = append(append(x.kafka.Options, kgo.SessionTimeout(3*time.Second), kgo.RebalanceTimeout(3*time.Second), kgo.HeartbeatInterval(time.Second)), options...)
+	x.kafka.Options = append(append(x.kafka.Options, kgo.SessionTimeout(3*time.Second),
+		kgo.RebalanceTimeout(3*time.Second), kgo.HeartbeatInterval(time.Second)), options...)
 	x.kafka.Drain = 2 * time.Second
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	x.kafka.MaxRecords, x.kafka.MaxBytes = []int{5, 50, 4096}[rnd.IntN(3)], []int64{5000, 1 << 20}[rnd.IntN(2)]
@@ -64,7 +67,10 @@ func storm(t *testing.T, seed uint64, options []kgo.Opt) {
 		for p := range int32(partitions) {
 			x.batch(p, i, each)
 		}
-		fault := x.Fault(kfake.Fault{Keys: stormy()[rnd.IntN(len(stormy())):][:1], Err: errorsOf()[rnd.IntN(len(errorsOf()))], Count: 1 + rnd.IntN(3)})
+		fault := x.Fault(kfake.Fault{
+			Keys: stormy()[rnd.IntN(len(stormy())):][:1],
+			Err:  errorsOf()[rnd.IntN(len(errorsOf()))], Count: 1 + rnd.IntN(3),
+		})
 		time.Sleep(time.Duration(rnd.IntN(3000)) * time.Millisecond)
 		fault.Remove()
 		switch k := rnd.IntN(len(live)); rnd.IntN(6) {
@@ -112,7 +118,8 @@ func storm(t *testing.T, seed uint64, options []kgo.Opt) {
 	}
 }
 
-// bury tells kfake who is dead: it never forgets a member that died after it had joined and before it asked for its part, as Kafka does when its session ends.
+// bury tells kfake who is dead: it never forgets a member that died after it had joined and before it asked for its
+// part, as Kafka does when its session ends.
 func (x *team) bury() {
 	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...)}, x.options...)...)
 	if err != nil {
@@ -135,14 +142,17 @@ func (x *team) bury() {
 
 func stormy() []kmsg.Key {
 	return []kmsg.Key{
-		kmsg.Fetch, kmsg.OffsetCommit, kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat, kmsg.FindCoordinator, kmsg.LeaveGroup,
+		kmsg.Fetch, kmsg.OffsetCommit, kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.SyncGroup,
+		kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat, kmsg.FindCoordinator, kmsg.LeaveGroup,
 	}
 }
 
 func errorsOf() []*kerr.Error {
 	return []*kerr.Error{
-		kerr.NotCoordinator, kerr.CoordinatorLoadInProgress, kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.RebalanceInProgress, kerr.NotLeaderForPartition,
-		kerr.UnknownServerError, kerr.RequestTimedOut, kerr.OffsetMetadataTooLarge, kerr.FencedMemberEpoch, kerr.StaleMemberEpoch,
+		kerr.NotCoordinator, kerr.CoordinatorLoadInProgress, kerr.UnknownMemberID,
+		kerr.IllegalGeneration, kerr.RebalanceInProgress, kerr.NotLeaderForPartition,
+		kerr.UnknownServerError, kerr.RequestTimedOut, kerr.OffsetMetadataTooLarge,
+		kerr.FencedMemberEpoch, kerr.StaleMemberEpoch,
 	}
 }
 

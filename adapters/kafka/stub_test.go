@@ -57,7 +57,8 @@ func TestSEC02_NoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 					dead[header(r, kafka.HeaderSource)] = r
 				}
 				stub, whole := dead["jobs/0/0"], dead["jobs/0/1"]
-				if stub == nil || whole == nil || header(stub, kafka.HeaderStub) == "" || string(whole.Value) != "fits" {
+				if stub == nil || whole == nil || header(stub, kafka.HeaderStub) == "" ||
+					string(whole.Value) != "fits" {
 					t.Errorf("got %v and %v, want a stub and a whole copy", stub, whole)
 				}
 			})

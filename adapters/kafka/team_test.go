@@ -41,7 +41,8 @@ type team struct {
 func newTeam(t *testing.T, partitions int32, opts ...kfake.Opt) *team {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
-	b, err := newBroker(ctx, append(opts, kfake.SeedTopics(partitions, "jobs"), kfake.GroupMinSessionTimeout(time.Second))...)
+	b, err := newBroker(ctx,
+		append(opts, kfake.SeedTopics(partitions, "jobs"), kfake.GroupMinSessionTimeout(time.Second))...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +90,9 @@ type mortal struct {
 }
 
 // Swap implements [dedupe.Store].
-func (s mortal) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s mortal) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if s.m.dead.Load() {
 		return dedupe.Record{}, errDead
 	}
@@ -111,18 +114,19 @@ func (x *team) start() *member {
 		defer x.mu.Unlock()
 		x.events = append(x.events, e)
 	}
-	m.worker, err = consumer.New("job", m.source, mortal{x.store, m}, consumer.Raw(func(ctx context.Context, op *dedupe.Operation, msg *queue.Message) (dedupe.Result, error) {
-		if m.dead.Load() {
-			return dedupe.Result{}, errDead
-		}
-		err := x.handle(ctx, op, msg)
-		if err == nil && !m.dead.Load() {
-			x.mu.Lock()
-			defer x.mu.Unlock()
-			x.effects[op.Key().ID]++
-		}
-		return dedupe.Result{}, err
-	}), settings)
+	m.worker, err = consumer.New("job", m.source, mortal{x.store, m},
+		consumer.Raw(func(ctx context.Context, op *dedupe.Operation, msg *queue.Message) (dedupe.Result, error) {
+			if m.dead.Load() {
+				return dedupe.Result{}, errDead
+			}
+			err := x.handle(ctx, op, msg)
+			if err == nil && !m.dead.Load() {
+				x.mu.Lock()
+				defer x.mu.Unlock()
+				x.effects[op.Key().ID]++
+			}
+			return dedupe.Result{}, err
+		}), settings)
 	if err != nil {
 		x.t.Fatal(err)
 	}
@@ -156,7 +160,10 @@ func (m *member) kill() {
 }
 
 func job(key, id string, partition int32) *kgo.Record {
-	r := &kgo.Record{Topic: "jobs", Partition: partition, Value: []byte("do " + id), Headers: []kgo.RecordHeader{{Key: keyHeader, Value: []byte(id)}}}
+	r := &kgo.Record{
+		Topic: "jobs", Partition: partition, Value: []byte("do " + id),
+		Headers: []kgo.RecordHeader{{Key: keyHeader, Value: []byte(id)}},
+	}
 	if key != "" {
 		r.Key = []byte(key)
 	}
@@ -165,7 +172,9 @@ func job(key, id string, partition int32) *kgo.Record {
 
 func (x *team) produce(records ...*kgo.Record) {
 	x.t.Helper()
-	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.UnknownTopicRetries(-1)}, x.options...)...)
+	client, err := kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(x.brokers...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.UnknownTopicRetries(-1),
+	}, x.options...)...)
 	if err != nil {
 		x.t.Fatal(err)
 	}
@@ -192,7 +201,8 @@ func (x *team) jobs(partition int32, n int) {
 func (x *team) await(what string, within time.Duration, so func() bool) {
 	x.t.Helper()
 	step := 10 * time.Millisecond
-	for end := time.Now().Add(within); !so(); step = min(step+step/8, time.Second) { // asking costs more than waiting, in fake time
+	// Asking costs more than waiting, in fake time.
+	for end := time.Now().Add(within); !so(); step = min(step+step/8, time.Second) {
 		if time.Now().After(end) {
 			x.t.Fatalf("%s: not within %v; effects %v, commits %v", what, within, x.ran(), x.committed())
 		}

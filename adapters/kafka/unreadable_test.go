@@ -107,7 +107,9 @@ func TestSEC01_BatchWaitsForItsStub(t *testing.T) {
 		stalls := 0
 		x.kafka.Retry, x.kafka.StallAfter, x.kafka.OnStall = "retry", 20*time.Second, func(kafka.Partition) { stalls++ }
 		x.kafka.Options = append(x.kafka.Options, kgo.MaxDecompressBatchBytes(smallLimit))
-		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1})
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.Produce}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1,
+		})
 		x.sendBatch(zeros(3, smallLimit/2))
 		x.jobs(0, 1)
 		w := x.start()
@@ -160,7 +162,8 @@ func TestSEC01_PartitionWithoutItsOffsetStaysInHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTeam(t, 2)
 		x.Fault(kfake.Fault{
-			Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: "jobs", Partitions: []int32{1}, Err: kerr.UnknownServerError, Count: -1,
+			Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: "jobs",
+			Partitions: []int32{1}, Err: kerr.UnknownServerError, Count: -1,
 		})
 		w := x.start()
 		time.Sleep(2 * time.Minute)
@@ -185,7 +188,8 @@ func TestSEC01_AckOfABatchWritesItsStub(t *testing.T) {
 			err = s.Ack(t.Context(), got[0])
 		}
 		if err = errors.Join(err, s.Close(t.Context())); err != nil || len(x.dead()) != 1 || x.committed()[0] != 3 {
-			t.Errorf("got %v, %d dead letters and position %d, want one stub and 3", err, len(x.dead()), x.committed()[0])
+			t.Errorf("got %v, %d dead letters and position %d, want one stub and 3",
+				err, len(x.dead()), x.committed()[0])
 		}
 	})
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 )
 
-// How long messages can come back is asked of the consumed topics alone: claimonce doctor knows it where the dead letters' topic is what is wrong.
+// How long messages can come back is asked of the consumed topics alone: claimonce doctor knows it where the dead
+// letters' topic is what is wrong.
 func TestRetentionIsKnownWithoutADeadLetterTopic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

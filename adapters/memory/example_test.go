@@ -10,7 +10,9 @@ import (
 
 func Example() {
 	q := memory.New(memory.Config{})
-	q.Send(memory.Message{Body: []byte(`{"amount":4200}`), Attributes: map[string]string{queue.DefaultKeyAttribute: "refund-17"}})
+	q.Send(memory.Message{
+		Body: []byte(`{"amount":4200}`), Attributes: map[string]string{queue.DefaultKeyAttribute: "refund-17"},
+	})
 
 	src := q.Source() // what consumer.New takes; here its calls are made by hand
 	msgs, err := src.Receive(context.Background(), 10)

@@ -43,7 +43,9 @@ func TestDefaults(t *testing.T) {
 func TestAttributesComeInTheOrderOfTheirNames(t *testing.T) {
 	t.Parallel()
 	q := memory.New(memory.Config{})
-	q.Send(memory.Message{Attributes: map[string]string{"c": "", "a": "", "e": ""}, Binary: map[string][]byte{"d": nil, "b": nil}})
+	q.Send(memory.Message{
+		Attributes: map[string]string{"c": "", "a": "", "e": ""}, Binary: map[string][]byte{"d": nil, "b": nil},
+	})
 	var names []string
 	for _, a := range take(t, q.Source(), 1)[0].Attributes {
 		names = append(names, a.Name)
@@ -165,15 +167,19 @@ func TestWhatAQueueTells(t *testing.T) {
 	if got := q.Receives(ids[0]); got != 1 {
 		t.Errorf("got %d receives, want 1", got)
 	}
-	letter := queue.Disposal{Disposition: queue.DeadLettered, Reason: deadletter.Permanent, Detail: "why", KeyHash: "hash", Attempts: 3}
+	letter := queue.Disposal{
+		Disposition: queue.DeadLettered, Reason: deadletter.Permanent, Detail: "why", KeyHash: "hash", Attempts: 3,
+	}
 	if err := s.DeadLetter(t.Context(), m, letter); err != nil {
 		t.Fatal(err)
 	}
 	if q.Len() != 1 || q.Receives(ids[0]) != 0 {
-		t.Errorf("got %d messages and %d receives, want one message left and none of the dead one", q.Len(), q.Receives(ids[0]))
+		t.Errorf("got %d messages and %d receives, want one message left and none of the dead one",
+			q.Len(), q.Receives(ids[0]))
 	}
 	dead := q.DeadLetters()
-	if len(dead) != 1 || dead[0].ID != ids[0] || !reflect.DeepEqual(dead[0].Letter, letter) || string(dead[0].Body) != "one" || dead[0].Group != "g" {
+	if len(dead) != 1 || dead[0].ID != ids[0] || !reflect.DeepEqual(dead[0].Letter, letter) ||
+		string(dead[0].Body) != "one" || dead[0].Group != "g" {
 		t.Fatalf("got %+v, want the message with its letter", dead)
 	}
 	dead[0].Body[0] = 'X'

@@ -15,7 +15,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A stand stands between the SDK and the server and answers deletes by itself: what other servers, or AWS on a bad day, say.
+// A stand stands between the SDK and the server and answers deletes by itself: what other servers, or AWS on a bad day,
+// say.
 type stand struct {
 	base   sqs.HTTPClient
 	status int
@@ -60,7 +61,10 @@ func TestUnconfirmedDeleteIsSentAgain(t *testing.T) {
 		{},
 		{"Successful": []any{}},
 		{"Successful": []any{object{"Id": "7"}}},
-		{"Successful": []any{object{"Id": "-1"}}, "Failed": []any{object{"Id": "nobody", "Code": "x", "SenderFault": true}}},
+		{
+			"Successful": []any{object{"Id": "-1"}},
+			"Failed":     []any{object{"Id": "nobody", "Code": "x", "SenderFault": true}},
+		},
 	} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			a := &stand{status: http.StatusOK}
@@ -95,7 +99,9 @@ func TestThrottledEntryIsSentAgain(t *testing.T) {
 			if a.calls == 2 {
 				return object{"Successful": []any{object{"Id": "0"}}}
 			}
-			return object{"Failed": []any{object{"Id": "0", "Code": "KmsThrottled", "SenderFault": true, "Message": "slow down"}}}
+			return object{
+				"Failed": []any{object{"Id": "0", "Code": "KmsThrottled", "SenderFault": true, "Message": "slow down"}},
+			}
 		}
 		if err := s.Ack(t.Context(), m); err != nil || a.calls != 2 {
 			t.Errorf("got %v after %d calls, want success at the second", err, a.calls)
@@ -112,9 +118,15 @@ func TestErrorsVeilTheHandle(t *testing.T) {
 			s, m := r.answered(a)
 			a.answer = func(es []map[string]any) any {
 				handles = append(handles, handle(es[0]))
-				message := fmt.Sprintf("Value %s for parameter ReceiptHandle is invalid. Reason: The receipt handle has expired.", handles[0])
+				message := fmt.Sprintf(
+					"Value %s for parameter ReceiptHandle is invalid. Reason: The receipt handle has expired.",
+					handles[0])
 				if status == http.StatusOK {
-					return object{"Failed": []any{object{"Id": "0", "Code": "InvalidParameterValue", "SenderFault": true, "Message": message}}}
+					return object{
+						"Failed": []any{
+							object{"Id": "0", "Code": "InvalidParameterValue", "SenderFault": true, "Message": message},
+						},
+					}
 				}
 				return object{"__type": "InvalidParameterValue", "message": message}
 			}

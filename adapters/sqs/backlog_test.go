@@ -65,7 +65,9 @@ func TestPollsStayWithinTheLimit(t *testing.T) {
 }
 
 func TestUncollectedMessagesGoBack(t *testing.T) {
-	for visibility, kept := range map[time.Duration]time.Duration{3 * time.Second: 150 * time.Millisecond, time.Hour: time.Second} {
+	for visibility, kept := range map[time.Duration]time.Duration{
+		3 * time.Second: 150 * time.Millisecond, time.Hour: time.Second,
+	} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			r.ahead(adapter.Config{Visibility: visibility})
 			elapse(kept - 1)

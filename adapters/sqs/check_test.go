@@ -53,7 +53,8 @@ func TestCheckIsContentWithAGoodQueue(t *testing.T) {
 func TestCheckOfAMissingQueue(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue = strings.Replace(r.queue, "work", "miss", 1)
-		wantError(t, r.open(adapter.Config{}).Check(t.Context()), true, "miss", "eu-west-1", "does not exist", "check its URL")
+		wantError(t, r.open(adapter.Config{}).Check(t.Context()), true,
+			"miss", "eu-west-1", "does not exist", "check its URL")
 	})
 }
 
@@ -65,14 +66,16 @@ func TestCheckOfAMissingDeadLetterQueue(t *testing.T) {
 		if _, err := r.client.DeleteQueue(t.Context(), &sqs.DeleteQueueInput{QueueUrl: &r.dead}); err != nil {
 			t.Fatal(err)
 		}
-		wantError(t, r.open(adapter.Config{}).Check(t.Context()), true, "dead-letter queue of work", "work-dead", "does not exist")
+		wantError(t, r.open(adapter.Config{}).Check(t.Context()), true,
+			"dead-letter queue of work", "work-dead", "does not exist")
 	})
 }
 
 func TestCheckOfAShortVisibility(t *testing.T) {
 	withAttributes(t, map[string]string{"VisibilityTimeout": "2"}, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
-		wantError(t, s.Check(t.Context()), true, "work hides a received message for 2s only", "Config.Visibility", "at least 3s")
+		wantError(t, s.Check(t.Context()), true,
+			"work hides a received message for 2s only", "Config.Visibility", "at least 3s")
 		if _, err := s.Receive(t.Context(), 1); !errors.Is(err, queue.ErrSetup) {
 			t.Errorf("got %v of a receive without a check, want the same error", err)
 		}
@@ -87,7 +90,9 @@ func TestCheckWarnsWithoutDeadLetters(t *testing.T) {
 		if err := r.open(adapter.Config{}).Check(t.Context()); err != nil {
 			t.Error(err)
 		}
-		for _, want := range []string{"WARN", "no dead-letter queue", "redrive policy or set Config.DeadLetterURL", "queue=work"} {
+		for _, want := range []string{
+			"WARN", "no dead-letter queue", "redrive policy or set Config.DeadLetterURL", "queue=work",
+		} {
 			if got := r.log.String(); !strings.Contains(got, want) {
 				t.Errorf("got log %q, want it to contain %q", got, want)
 			}
@@ -95,7 +100,8 @@ func TestCheckWarnsWithoutDeadLetters(t *testing.T) {
 	})
 	withAttributes(t, map[string]string{"RedrivePolicy": ""}, func(t *testing.T, r *rig) {
 		if err := r.open(adapter.Config{DeadLetterURL: r.dead}).Check(t.Context()); err != nil || r.log.String() != "" {
-			t.Errorf("got %v and log %q, want none where the configuration names the dead-letter queue", err, r.log.String())
+			t.Errorf("got %v and log %q, want none where the configuration names the dead-letter queue",
+				err, r.log.String())
 		}
 	})
 }
@@ -206,7 +212,8 @@ func TestMaxRedeliveryIsTheLongerRetention(t *testing.T) {
 		inBubble(t, func(t *testing.T, r *rig) {
 			attributes := map[string]string{"MessageRetentionPeriod": c.queue}
 			if c.policy {
-				attributes["RedrivePolicy"] = r.policy(r.makeQueue("own-dead", map[string]string{"MessageRetentionPeriod": c.dead}), 1000)
+				attributes["RedrivePolicy"] = r.policy(r.makeQueue("own-dead",
+					map[string]string{"MessageRetentionPeriod": c.dead}), 1000)
 			}
 			s := r.openAt(r.makeQueue("own", attributes))
 			if got, err := s.Describe().MaxRedelivery(t.Context()); err != nil || got != c.want {
@@ -219,7 +226,8 @@ func TestMaxRedeliveryIsTheLongerRetention(t *testing.T) {
 	}
 }
 
-// The longest retention is assumed of a dead-letter queue that may not be asked: too short a guess would let late copies run.
+// The longest retention is assumed of a dead-letter queue that may not be asked: too short a guess would let late
+// copies run.
 func TestADeadLetterQueueThatMayNotBeAsked(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		deny := awstest.FailBefore("GetQueueAttributes", http.StatusForbidden, "AccessDeniedException")
@@ -291,7 +299,8 @@ func TestARedrivePolicyThatCannotBeRead(t *testing.T) {
 				i += len(`"RedrivePolicy":"`)
 				return body[:i] + policy + body[strings.Index(body[i:], `}"`)+i+1:]
 			})
-			wantError(t, r.open(adapter.Config{}).Check(t.Context()), true, "redrive policy of work", "set Config.DeadLetterURL")
+			wantError(t, r.open(adapter.Config{}).Check(t.Context()),
+				true, "redrive policy of work", "set Config.DeadLetterURL")
 			if err := r.open(adapter.Config{DeadLetterURL: r.dead}).Check(t.Context()); err != nil {
 				t.Errorf("got %v although the configuration names the dead-letter queue", err)
 			}

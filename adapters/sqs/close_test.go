@@ -43,7 +43,8 @@ func TestCloseGivesBackWhatIsHeld(t *testing.T) {
 		}
 		closed(t, s)
 		for what, err := range map[string]error{
-			"ack": s.Ack(t.Context(), msgs[2]), "nack": s.Nack(t.Context(), msgs[2], 0), "extend": s.Extend(t.Context(), msgs[2]),
+			"ack": s.Ack(t.Context(), msgs[2]), "nack": s.Nack(t.Context(), msgs[2], 0),
+			"extend": s.Extend(t.Context(), msgs[2]),
 		} {
 			if err == nil {
 				t.Errorf("%s after close: got no error", what)
@@ -195,7 +196,9 @@ func TestFailureToGiveBackIsLogged(t *testing.T) {
 		if err := s.Ack(t.Context(), m); err == nil || !strings.Contains(err.Error(), "closed") {
 			t.Errorf("ack after close: got %v, want that the source is closed", err)
 		}
-		if log := r.log.String(); !strings.Contains(log, "given back") || !strings.Contains(log, "AccessDenied") || strings.Contains(log, "secret") {
+		log := r.log.String()
+		if !strings.Contains(log, "given back") ||
+			!strings.Contains(log, "AccessDenied") || strings.Contains(log, "secret") {
 			t.Errorf("log %q, want the failure", log)
 		}
 	})

@@ -28,8 +28,8 @@ func TestServerContractOfAFIFOQueue(t *testing.T) {
 	adaptertest.Run(t, rig)
 }
 
-// patience is the visibility that the promises are checked with. Calls to moto wait for each other's long polls, so that an extension
-// can come late: there it is longer than it need be.
+// patience is the visibility that the promises are checked with. Calls to moto wait for each other's long polls, so
+// that an extension can come late: there it is longer than it need be.
 func patience(t *testing.T) time.Duration {
 	t.Helper()
 	if serverName(t) == "moto" {
@@ -50,8 +50,11 @@ func knownOf(t *testing.T, fifo bool) map[string]adaptertest.Known {
 		queue = "fifo"
 	}
 	for line := range strings.Lines(string(list)) {
-		if cells := strings.Split(strings.TrimSpace(line), " | "); len(cells) == 4 && cells[0] == server && cells[1] == queue {
-			known[cells[2]] = adaptertest.Known{Why: server + " " + cells[3], Flaky: strings.HasPrefix(cells[3], "sometimes ")}
+		cells := strings.Split(strings.TrimSpace(line), " | ")
+		if len(cells) == 4 && cells[0] == server && cells[1] == queue {
+			known[cells[2]] = adaptertest.Known{
+				Why: server + " " + cells[3], Flaky: strings.HasPrefix(cells[3], "sometimes "),
+			}
 		}
 	}
 	return known

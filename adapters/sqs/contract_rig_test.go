@@ -38,7 +38,8 @@ func contractRig(client func() *sqs.Client, fifo bool, visibility time.Duration)
 				return nil, err
 			}
 			return &adaptertest.Queue{
-				Open: b.open, Send: b.send, Crash: b.crash, DeadLetters: b.deadLetters, BreakDeadLetters: b.breakDeadLetters,
+				Open: b.open, Send: b.send, Crash: b.crash,
+				DeadLetters: b.deadLetters, BreakDeadLetters: b.breakDeadLetters,
 			}, nil
 		},
 		Visibility: visibility, Grain: time.Second, Groups: fifo, BodyBytes: 1 << 20, ValueBytes: 400 << 10,
@@ -59,7 +60,8 @@ type bench struct {
 func (b *bench) create(ctx context.Context, visibility time.Duration) error {
 	name := "c-" + rand.Text()
 	var err error
-	if b.dead, err = b.createQueue(ctx, name+"-dead", map[string]string{"MessageRetentionPeriod": "1209600"}); err != nil {
+	b.dead, err = b.createQueue(ctx, name+"-dead", map[string]string{"MessageRetentionPeriod": "1209600"})
+	if err != nil {
 		return err
 	}
 	arn, err := b.client.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{
@@ -70,7 +72,8 @@ func (b *bench) create(ctx context.Context, visibility time.Duration) error {
 	}
 	b.queue, err = b.createQueue(ctx, name, map[string]string{
 		"VisibilityTimeout": strconv.Itoa(int(visibility / time.Second)),
-		"RedrivePolicy":     fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":1000}`, arn.Attributes["QueueArn"]),
+		"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":1000}`,
+			arn.Attributes["QueueArn"]),
 	})
 	return err
 }
@@ -135,7 +138,8 @@ func (c severable) Do(r *http.Request) (*http.Response, error) {
 
 func (b *bench) send(ctx context.Context, m queue.Message) (string, error) {
 	in := &sqs.SendMessageInput{
-		QueueUrl: &b.queue, MessageBody: aws.String(string(m.Body)), MessageAttributes: map[string]types.MessageAttributeValue{},
+		QueueUrl: &b.queue, MessageBody: aws.String(string(m.Body)),
+		MessageAttributes: map[string]types.MessageAttributeValue{},
 	}
 	for _, a := range m.Attributes {
 		v := types.MessageAttributeValue{DataType: aws.String("String"), StringValue: aws.String(string(a.Value))}
@@ -199,11 +203,13 @@ func drainQueue(ctx context.Context, client *sqs.Client, url string) (all []queu
 			v := queue.Message{ID: aws.ToString(m.MessageId), Body: []byte(aws.ToString(m.Body))}
 			for name, a := range m.MessageAttributes {
 				v.Attributes = append(v.Attributes, queue.Attribute{
-					Name: name, Value: append([]byte(aws.ToString(a.StringValue)), a.BinaryValue...), Binary: a.StringValue == nil,
+					Name: name, Value: append([]byte(aws.ToString(a.StringValue)), a.BinaryValue...),
+					Binary: a.StringValue == nil,
 				})
 			}
 			all = append(all, v)
-			if _, err := client.DeleteMessage(ctx, &sqs.DeleteMessageInput{QueueUrl: &url, ReceiptHandle: m.ReceiptHandle}); err != nil {
+			_, err := client.DeleteMessage(ctx, &sqs.DeleteMessageInput{QueueUrl: &url, ReceiptHandle: m.ReceiptHandle})
+			if err != nil {
 				return nil, err
 			}
 		}

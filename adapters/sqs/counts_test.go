@@ -16,7 +16,8 @@ func TestBatchesAreCounted(t *testing.T) {
 			msgs := r.take(s, 25)
 			r.server.ResetCalls()
 			before, messages := s.Batches()
-			if err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
+			err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...)
+			if err != nil {
 				t.Errorf("acks: %v", err)
 			}
 			if calls, now := s.Batches(); calls-before != 3 || now-messages != 25 {

@@ -27,7 +27,8 @@ func (c *cutter) next(action string) { c.action.Store(&action) }
 
 func (c *cutter) Do(r *http.Request) (*http.Response, error) {
 	resp, err := c.base.Do(r)
-	if a := c.action.Load(); err == nil && a != nil && r.Header.Get("X-Amz-Target") == "AmazonSQS."+*a && c.action.CompareAndSwap(a, nil) {
+	a := c.action.Load()
+	if err == nil && a != nil && r.Header.Get("X-Amz-Target") == "AmazonSQS."+*a && c.action.CompareAndSwap(a, nil) {
 		resp.Body = struct {
 			io.Reader
 			io.Closer
@@ -42,8 +43,8 @@ func (r *rig) openCut(cfg adapter.Config) (*adapter.Source, *cutter) {
 	return r.open(cfg), c
 }
 
-// An answer that is cut in its body is repeated like one that never came: the poll of a FIFO queue gets the same messages, and what was
-// done is not told as having failed.
+// An answer that is cut in its body is repeated like one that never came: the poll of a FIFO queue gets the same
+// messages, and what was done is not told as having failed.
 func TestCutAnswersAreAskedForAgain(t *testing.T) {
 	t.Parallel()
 	inFIFO(t, func(t *testing.T, r *rig) {

@@ -24,7 +24,9 @@ import (
 )
 
 func letter(keep ...string) queue.Disposal {
-	return queue.Disposal{Reason: deadletter.Exhausted, Detail: "the provider is away", KeyHash: "0f0f", Attempts: 5, Keep: keep}
+	return queue.Disposal{
+		Reason: deadletter.Exhausted, Detail: "the provider is away", KeyHash: "0f0f", Attempts: 5, Keep: keep,
+	}
 }
 
 // bubbleStart is when a bubble's time begins, and so when most messages here are sent.
@@ -32,7 +34,8 @@ const bubbleStart = "2000-01-01T00:00:00.000Z"
 
 func ownAttributes() map[string]string {
 	return map[string]string{
-		adapter.AttributeReason: deadletter.Exhausted, adapter.AttributeDetail: "the provider is away", adapter.AttributeKeyHash: "0f0f",
+		adapter.AttributeReason: deadletter.Exhausted,
+		adapter.AttributeDetail: "the provider is away", adapter.AttributeKeyHash: "0f0f",
 		adapter.AttributeAttempts: "5", adapter.AttributeSource: "work", adapter.AttributeSent: bubbleStart,
 	}
 }
@@ -42,7 +45,9 @@ func (r *rig) sendWith(s *adapter.Source, n int, body string) *queue.Message {
 	r.t.Helper()
 	m := queue.Message{Body: []byte(body)}
 	for i := range n {
-		m.Attributes = append(m.Attributes, queue.Attribute{Name: fmt.Sprint("Name-", i), Value: fmt.Append(nil, "value ", i)})
+		m.Attributes = append(m.Attributes, queue.Attribute{
+			Name: fmt.Sprint("Name-", i), Value: fmt.Append(nil, "value ", i),
+		})
 	}
 	send(r.t, r.client, r.queue, m)
 	return r.take(s, 1)[0]
@@ -99,23 +104,32 @@ func TestDeadLetterInOneAttribute(t *testing.T) {
 				t.Errorf("got %d attributes, want %d", len(got), n+1)
 			}
 			var own map[string]string
-			if err := json.Unmarshal([]byte(got[adapter.AttributeAll]), &own); err != nil || !maps.Equal(own, ownAttributes()) {
+			err := json.Unmarshal([]byte(got[adapter.AttributeAll]), &own)
+			if err != nil || !maps.Equal(own, ownAttributes()) {
 				t.Errorf("got %v, %v, want %v", own, err, ownAttributes())
 			}
 		})
 	}
 }
 
-// SQS counts attributes into the size of a message, so that one as large as the queue takes leaves no room for a reason.
+// SQS counts attributes into the size of a message, so that one as large as the queue takes leaves no room for a
+// reason.
 func TestLargeDeadLetter(t *testing.T) {
 	for _, c := range []struct {
 		room int
 		want []string // of the own attributes; nil: stubs
 	}{
 		{400, []string{
-			adapter.AttributeReason, adapter.AttributeSent, adapter.AttributeDetail, adapter.AttributeKeyHash, adapter.AttributeAttempts, adapter.AttributeSource,
+			adapter.AttributeReason, adapter.AttributeSent, adapter.AttributeDetail,
+			adapter.AttributeKeyHash, adapter.AttributeAttempts, adapter.AttributeSource,
 		}},
-		{200, []string{adapter.AttributeReason, adapter.AttributeSent, adapter.AttributeKeyHash, adapter.AttributeAttempts, adapter.AttributeSource}},
+		{
+			200,
+			[]string{
+				adapter.AttributeReason, adapter.AttributeSent, adapter.AttributeKeyHash,
+				adapter.AttributeAttempts, adapter.AttributeSource,
+			},
+		},
 		{100, []string{adapter.AttributeReason, adapter.AttributeSent}},
 		{60, nil}, // the reason alone would fit, and the message would look young if it came back
 	} {
@@ -123,7 +137,8 @@ func TestLargeDeadLetter(t *testing.T) {
 			const limit = 4096
 			r := newRig(t, map[string]string{"MaximumMessageSize": strconv.Itoa(limit)})
 			set := map[string]string{"MaximumMessageSize": strconv.Itoa(limit)}
-			if _, err := r.client.SetQueueAttributes(t.Context(), &sqs.SetQueueAttributesInput{QueueUrl: &r.dead, Attributes: set}); err != nil {
+			if _, err := r.client.SetQueueAttributes(t.Context(),
+				&sqs.SetQueueAttributesInput{QueueUrl: &r.dead, Attributes: set}); err != nil {
 				t.Fatal(err)
 			}
 			s := r.open(adapter.Config{})
@@ -166,7 +181,8 @@ func TestMessageThatTheDeadLetterQueueDoesNotTake(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newRig(t, map[string]string{"MaximumMessageSize": strconv.Itoa(c.queue)})
 				set := map[string]string{"MaximumMessageSize": strconv.Itoa(c.dead)}
-				if _, err := r.client.SetQueueAttributes(t.Context(), &sqs.SetQueueAttributesInput{QueueUrl: &r.dead, Attributes: set}); err != nil {
+				if _, err := r.client.SetQueueAttributes(t.Context(),
+					&sqs.SetQueueAttributesInput{QueueUrl: &r.dead, Attributes: set}); err != nil {
 					t.Fatal(err)
 				}
 				s := r.open(adapter.Config{})
@@ -187,7 +203,8 @@ func TestDetailIsValidText(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := r.onlyDead().Attributes[adapter.AttributeDetail]
-		if !strings.HasPrefix(got, "nul ?, escape ?, not UTF-8 ?, ?, tab \t, 鍵") || len(got) > 500 || len(got) < 498 || !utf8.ValidString(got) {
+		if !strings.HasPrefix(got, "nul ?, escape ?, not UTF-8 ?, ?, tab \t, 鍵") ||
+			len(got) > 500 || len(got) < 498 || !utf8.ValidString(got) {
 			t.Errorf("got %d bytes %q, want up to 500 bytes of valid text", len(got), got)
 		}
 	})
@@ -206,7 +223,8 @@ func TestSecondDeadLetter(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := map[string]string{
-			"Idempotency-Key": "k", adapter.AttributeReason: deadletter.KeyReuse, adapter.AttributeSource: "work", adapter.AttributeSent: bubbleStart,
+			"Idempotency-Key": "k", adapter.AttributeReason: deadletter.KeyReuse,
+			adapter.AttributeSource: "work", adapter.AttributeSent: bubbleStart,
 		}
 		if got := r.onlyDead().Attributes; !maps.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
@@ -224,7 +242,9 @@ func TestDeadLetterIsACopy(t *testing.T) {
 			QueueUrl: &r.queue, MessageBody: aws.String("body"), MessageGroupId: aws.String("tenant-7"),
 			MessageAttributes: map[string]types.MessageAttributeValue{"Amount": number, "Logo": binary},
 			MessageSystemAttributes: map[string]types.MessageSystemAttributeValue{
-				"AWSTraceHeader": {DataType: aws.String("String"), StringValue: aws.String("Root=1-5759e988-bd862e3fe1be46a994272793")},
+				"AWSTraceHeader": {
+					DataType: aws.String("String"), StringValue: aws.String("Root=1-5759e988-bd862e3fe1be46a994272793"),
+				},
 			},
 		})
 		if err != nil {
@@ -245,7 +265,8 @@ func TestDeadLetterIsACopy(t *testing.T) {
 			t.Fatal(err)
 		}
 		out, err := r.client.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{
-			QueueUrl: &r.dead, MessageAttributeNames: []string{"All"}, MessageSystemAttributeNames: []types.MessageSystemAttributeName{"All"},
+			QueueUrl: &r.dead, MessageAttributeNames: []string{"All"},
+			MessageSystemAttributeNames: []types.MessageSystemAttributeName{"All"},
 		})
 		if err != nil || len(out.Messages) != 1 {
 			t.Fatalf("got %v, %v", out, err)

@@ -63,7 +63,8 @@ func TestSQS05_OnlyTheFailedEntryIsSentAgain(t *testing.T) {
 				return again
 			}())
 			before := time.Now()
-			if err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
+			err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...)
+			if err != nil {
 				t.Errorf("acks: %v", err)
 			}
 			if time.Since(before) < 100*time.Millisecond {
@@ -71,7 +72,8 @@ func TestSQS05_OnlyTheFailedEntryIsSentAgain(t *testing.T) {
 			}
 		})
 		calls := r.calls("DeleteMessageBatch")
-		if len(calls) != 3 || len(entries(calls[0])) != 10 || len(entries(calls[1])) != 1 || len(entries(calls[2])) != 1 {
+		if len(calls) != 3 || len(entries(calls[0])) != 10 ||
+			len(entries(calls[1])) != 1 || len(entries(calls[2])) != 1 {
 			t.Fatalf("got calls %v, want ten entries, then the third alone, twice", calls)
 		}
 		third := handle(entries(calls[0])[3])
@@ -79,7 +81,8 @@ func TestSQS05_OnlyTheFailedEntryIsSentAgain(t *testing.T) {
 			t.Error("another entry than the one that failed was sent again")
 		}
 		r.wantLeft(0)
-		if log := r.log.String(); !strings.Contains(log, "InternalError") || strings.Contains(log, "secret") || strings.Contains(log, third) {
+		log := r.log.String()
+		if !strings.Contains(log, "InternalError") || strings.Contains(log, "secret") || strings.Contains(log, third) {
 			t.Errorf("log %q, want the failure's code without payload and handle", log)
 		}
 	})
@@ -163,7 +166,8 @@ func TestSQS07_OneMessageTwiceInABatch(t *testing.T) {
 			wait := during(func() { _ = s.Ack(t.Context(), opener) })
 			synctest.Wait()
 			r.server.ResetCalls()
-			if err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
+			err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...)
+			if err != nil {
 				t.Errorf("acks: %v", err)
 			}
 			wait()
@@ -213,7 +217,8 @@ func TestBatchesAreOfTen(t *testing.T) {
 			r.sendMany(25)
 			msgs := r.take(s, 25)
 			r.server.ResetCalls()
-			if err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
+			err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...)
+			if err != nil {
 				t.Errorf("acks: %v", err)
 			}
 		})
@@ -265,7 +270,8 @@ func TestGathering(t *testing.T) {
 				wait := during(func() { _ = s.Ack(t.Context(), msgs[0]) })
 				synctest.Wait()
 				before := time.Now()
-				if err := errors.Join(each(msgs[1:], func(m *queue.Message) error { return s.Ack(t.Context(), m) })...); err != nil {
+				err := errors.Join(each(msgs[1:], func(m *queue.Message) error { return s.Ack(t.Context(), m) })...)
+				if err != nil {
 					t.Errorf("acks: %v", err)
 				}
 				if got := time.Since(before); got != c.want {
@@ -385,7 +391,8 @@ func TestMessageOfAnotherSourceIsRefused(t *testing.T) {
 		s, other := r.open(adapter.Config{}), r.open(adapter.Config{})
 		r.send("body")
 		m := r.take(s, 1)[0]
-		if err := other.Ack(t.Context(), m); err == nil || !strings.Contains(err.Error(), "not received by this source") {
+		err := other.Ack(t.Context(), m)
+		if err == nil || !strings.Contains(err.Error(), "not received by this source") {
 			t.Errorf("got %v, want a refusal", err)
 		}
 		r.wantLeft(1)
@@ -394,7 +401,10 @@ func TestMessageOfAnotherSourceIsRefused(t *testing.T) {
 
 // Codes of servers and of AWS, in a batch and for one handle of it.
 func TestErrNotHeldByCode(t *testing.T) {
-	for _, code := range []string{"ReceiptHandleIsInvalid", "MessageNotInflight", "AWS.SimpleQueueService.MessageNotInflight", "com.amazonaws.sqs#ReceiptHandleIsInvalid"} {
+	for _, code := range []string{
+		"ReceiptHandleIsInvalid", "MessageNotInflight",
+		"AWS.SimpleQueueService.MessageNotInflight", "com.amazonaws.sqs#ReceiptHandleIsInvalid",
+	} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			s := r.open(adapter.Config{})
 			r.send("body")
@@ -427,7 +437,8 @@ func TestRefusedBatchIsSentSingly(t *testing.T) {
 			return true
 		}
 		r.server.Inject(f)
-		if err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Extend(t.Context(), m) })...); err != nil {
+		err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Extend(t.Context(), m) })...)
+		if err != nil {
 			t.Errorf("extend: %v", err)
 		}
 		wait()
@@ -443,7 +454,8 @@ func TestOtherInvalidParameterIsNoLoss(t *testing.T) {
 		s := r.open(adapter.Config{})
 		r.send("body")
 		m := r.take(s, 1)[0]
-		r.server.Inject(awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusBadRequest, "InvalidParameterValue").Once())
+		r.server.Inject(
+			awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusBadRequest, "InvalidParameterValue").Once())
 		if err := s.Extend(t.Context(), m); err == nil || errors.Is(err, queue.ErrNotHeld) {
 			t.Errorf("got %v, want an error that leaves the hold open", err)
 		}

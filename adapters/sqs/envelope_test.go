@@ -20,7 +20,8 @@ const topic = `"Type":"Notification","MessageId":"b2f1","TopicArn":"arn:aws:sns:
 
 // notification is an envelope with the members of SNS's own, and those given.
 func notification(members string) string {
-	return `{` + topic + `,` + members + `,"SignatureVersion":"1","Signature":"EXAMPLE","UnsubscribeURL":"https://sns.invalid/"}`
+	return `{` + topic + `,` + members +
+		`,"SignatureVersion":"1","Signature":"EXAMPLE","UnsubscribeURL":"https://sns.invalid/"}`
 }
 
 // takeOf sends a body with attributes and receives it.
@@ -44,11 +45,14 @@ func TestNotificationIsOpened(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := r.takeOf(s, " \n"+notification(`"Subject":"s","Message":`+string(quoted)+`,"Timestamp":"`+sent.Format("2006-01-02T15:04:05.000Z")+`",
+		m := r.takeOf(s,
+			" \n"+notification(`"Subject":"s","Message":`+string(quoted)+
+				`,"Timestamp":"`+sent.Format("2006-01-02T15:04:05.000Z")+`",
 			"MessageAttributes":{"Idempotency-Key":{"Type":"String","Value":"k"},"Logo":{"Type":"Binary.png","Value":"AP8="},
 			"Tags":{"Type":"String.Array","Value":"[\"a\",\"b\"]"},"Count":{"Type":"Number","Value":"4200"}}`)+"\n")
 		if string(m.Body) != body || !m.SentAt.Equal(sent) || m.Fault != nil || m.Hint != "" {
-			t.Errorf("got body %q, sent at %v, fault %v, hint %q; want %q of %v", m.Body, m.SentAt, m.Fault, m.Hint, body, sent)
+			t.Errorf("got body %q, sent at %v, fault %v, hint %q; want %q of %v",
+				m.Body, m.SentAt, m.Fault, m.Hint, body, sent)
 		}
 		got := map[string]string{}
 		for _, a := range m.Attributes {
@@ -56,7 +60,8 @@ func TestNotificationIsOpened(t *testing.T) {
 				t.Errorf("attribute %s: binary %v", a.Name, a.Binary)
 			}
 		}
-		if want := map[string]string{"Idempotency-Key": "k", "Logo": "\x00\xff", "Tags": `["a","b"]`, "Count": "4200"}; !maps.Equal(got, want) {
+		want := map[string]string{"Idempotency-Key": "k", "Logo": "\x00\xff", "Tags": `["a","b"]`, "Count": "4200"}
+		if !maps.Equal(got, want) {
 			t.Errorf("got attributes %q, want %q", got, want)
 		}
 	})
@@ -80,7 +85,8 @@ func TestTheEarlierTimeOfANotificationCounts(t *testing.T) {
 // Raw delivery can be switched on while notifications are under way.
 func TestWhatIsNoNotificationIsTakenAsItIs(t *testing.T) {
 	for _, body := range []string{
-		`{"amount":1}`, ``, ` `, `TopicArn`, `"TopicArn"`, `{"TopicArn"`, `[{` + topic + `,"Message":"{}"}]`, `not JSON, but "TopicArn"`,
+		`{"amount":1}`, ``, ` `, `TopicArn`, `"TopicArn"`, `{"TopicArn"`,
+		`[{` + topic + `,"Message":"{}"}]`, `not JSON, but "TopicArn"`,
 		`{"Type":"Notification","Message":"{}","TopicArn":"a"}`,
 		`{"Type":"Notification","Message":"{}","MessageId":"a","TopicArn":1}`,
 		`{"Type":"Notification","Message":"{}","MessageId":"","TopicArn":"a"}`,
@@ -104,33 +110,35 @@ func TestWhatIsNoNotificationIsTakenAsItIs(t *testing.T) {
 	}
 }
 
-// What looks like a notification and can be read in two ways, or not wholly, is refused: a guess could run something else.
+// What looks like a notification and can be read in two ways, or not wholly, is refused: a guess could run something
+// else.
 func TestNotificationThatCannotBeOpened(t *testing.T) {
 	attributes := func(text string) string { return notification(`"Message":"{}","MessageAttributes":` + text) }
 	for body, want := range map[string]string{
-		notification(`"Subject":"s"`):                                                       "0 members Message",
-		notification(`"Message":{"amount":1}`):                                              "Message is no text",
-		notification(`"Message":null`):                                                      "Message is no text",
-		notification(`"Message":"{}","Message":"{}"`):                                       "2 members Message",
-		notification(`"Message":"{}","Type":"Notification"`):                                "2 members Type",
-		notification(`"Message":"{}","Type":"Other"`):                                       "2 members Type",
-		notification(`"Message":"{}","TopicArn":1`):                                         "2 members TopicArn",
-		notification(`"Message":"{}","MessageId":"b2f2"`):                                   "2 members MessageId",
-		notification(`"Message":"\ud800"`):                                                  "no valid Unicode",
-		notification(`"Message":"\\ufffd \ud800"`):                                          "no valid Unicode",
-		notification(`"Message":"\\\ud800 \\ufffd"`):                                        "no valid Unicode",
-		notification(`"Message":"\ufffd \udc00"`):                                           "no valid Unicode",
-		notification(`"Message":"{}","Timestamp":"yesterday"`):                              "no time",
-		notification(`"Message":"{}","Timestamp":"0001-01-01T00:00:00Z"`):                   "no time",
-		notification(`"Message":"{}","Timestamp":5`):                                        "Timestamp is no text",
-		notification(`"Message":"{}"`) + `{}`:                                               "more after its end",
-		notification(`"Message":"{}"`) + notification(`"Message":"{}"`):                     "more after its end",
-		`{` + topic + `,"Message":"{}"`:                                                     "no valid JSON",
-		`{` + topic + `,"Message":"{}",}`:                                                   "no valid JSON",
-		`{` + topic + `,"Message":"{`:                                                       "no valid JSON",
-		attributes(`[]`):                                                                    "no JSON object",
-		attributes(`null`):                                                                  "no JSON object",
-		attributes(`{},"MessageAttributes":{}`):                                             "2 members MessageAttributes",
+		notification(`"Subject":"s"`):                                     "0 members Message",
+		notification(`"Message":{"amount":1}`):                            "Message is no text",
+		notification(`"Message":null`):                                    "Message is no text",
+		notification(`"Message":"{}","Message":"{}"`):                     "2 members Message",
+		notification(`"Message":"{}","Type":"Notification"`):              "2 members Type",
+		notification(`"Message":"{}","Type":"Other"`):                     "2 members Type",
+		notification(`"Message":"{}","TopicArn":1`):                       "2 members TopicArn",
+		notification(`"Message":"{}","MessageId":"b2f2"`):                 "2 members MessageId",
+		notification(`"Message":"\ud800"`):                                "no valid Unicode",
+		notification(`"Message":"\\ufffd \ud800"`):                        "no valid Unicode",
+		notification(`"Message":"\\\ud800 \\ufffd"`):                      "no valid Unicode",
+		notification(`"Message":"\ufffd \udc00"`):                         "no valid Unicode",
+		notification(`"Message":"{}","Timestamp":"yesterday"`):            "no time",
+		notification(`"Message":"{}","Timestamp":"0001-01-01T00:00:00Z"`): "no time",
+		notification(`"Message":"{}","Timestamp":5`):                      "Timestamp is no text",
+		notification(`"Message":"{}"`) + `{}`:                             "more after its end",
+		notification(`"Message":"{}"`) + notification(`"Message":"{}"`):   "more after its end",
+		`{` + topic + `,"Message":"{}"`:                                   "no valid JSON",
+		`{` + topic + `,"Message":"{}",}`:                                 "no valid JSON",
+		`{` + topic + `,"Message":"{`:                                     "no valid JSON",
+		attributes(`[]`):                                                  "no JSON object",
+		attributes(`null`):                                                "no JSON object",
+		attributes(
+			`{},"MessageAttributes":{}`): "2 members MessageAttributes",
 		attributes(`{"a":"b"}`):                                                             "no JSON object",
 		attributes(`{"a":{"Type":"String"}}`):                                               "0 members Value",
 		attributes(`{"a":{"Value":"b"}}`):                                                   "0 members Type",
@@ -141,7 +149,8 @@ func TestNotificationThatCannotBeOpened(t *testing.T) {
 	} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			m := r.takeOf(r.open(adapter.Config{Envelope: adapter.SNS}), body, text("Idempotency-Key", "k"))
-			if m.Fault == nil || !strings.Contains(m.Fault.Error(), want) || !strings.Contains(m.Fault.Error(), "SNS envelope") {
+			if m.Fault == nil || !strings.Contains(m.Fault.Error(), want) ||
+				!strings.Contains(m.Fault.Error(), "SNS envelope") {
 				t.Errorf("%s: got fault %v, want %q", body, m.Fault, want)
 			}
 			if string(m.Body) != body {
@@ -154,7 +163,8 @@ func TestNotificationThatCannotBeOpened(t *testing.T) {
 // U+FFFD is a character like others.
 func TestNotificationWithAReplacementCharacter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		m := r.takeOf(r.open(adapter.Config{Envelope: adapter.SNS}), notification(`"Message":"\uFFFD \ufffd `+"\ufffd"+` \\\ufffd \\ufffd \ud83d\ude00"`))
+		m := r.takeOf(r.open(adapter.Config{Envelope: adapter.SNS}),
+			notification(`"Message":"\uFFFD \ufffd `+"\ufffd"+` \\\ufffd \\ufffd \ud83d\ude00"`))
 		if want := "\ufffd \ufffd \ufffd \\\ufffd \\ufffd \U0001f600"; m.Fault != nil || string(m.Body) != want {
 			t.Errorf("got %q, %v, want %q", m.Body, m.Fault, want)
 		}
@@ -191,7 +201,8 @@ func TestAttributeInsideAndOutside(t *testing.T) {
 }
 
 func TestHintOfAnUnopenedNotification(t *testing.T) {
-	subscription := strings.Replace(notification(`"Message":"You have chosen to subscribe","Token":"t"`), "Notification", "SubscriptionConfirmation", 1)
+	subscription := strings.Replace(notification(`"Message":"You have chosen to subscribe","Token":"t"`),
+		"Notification", "SubscriptionConfirmation", 1)
 	for _, c := range []struct {
 		body     string
 		envelope adapter.Envelope
@@ -226,7 +237,10 @@ func TestDeadLetterOfANotificationIsTheNotification(t *testing.T) {
 		for name, v := range dead.Attributes {
 			values[name] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &v}
 		}
-		if _, err := r.client.SendMessage(t.Context(), &sqs.SendMessageInput{QueueUrl: &r.queue, MessageBody: &dead.Body, MessageAttributes: values}); err != nil {
+		_, err := r.client.SendMessage(t.Context(), &sqs.SendMessageInput{
+			QueueUrl: &r.queue, MessageBody: &dead.Body, MessageAttributes: values,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		m := r.take(s, 1)[0]

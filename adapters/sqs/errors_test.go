@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// OPS-03, OPS-04: a receive that fails comes back at once, after one call, so that the consumer's back-off bounds the calls; and the
-// next one works, without a new source.
+// OPS-03, OPS-04: a receive that fails comes back at once, after one call, so that the consumer's back-off bounds the
+// calls; and the next one works, without a new source.
 func TestOPS03_FailedReceive(t *testing.T) {
 	for code, setup := range map[string]bool{
 		"AWS.SimpleQueueService.NonExistentQueue": true,
@@ -114,7 +114,8 @@ func TestOPS08_ErrorsTellNoSecrets(t *testing.T) {
 				handle := r.spyHandle()
 				s := r.open(adapter.Config{})
 				send(t, r.client, r.queue, queue.Message{Body: []byte(secretBody), Attributes: []queue.Attribute{
-					{Name: queue.DefaultKeyAttribute, Value: []byte(secretKey)}, {Name: "Bytes", Value: []byte(secretKey), Binary: true},
+					{Name: queue.DefaultKeyAttribute, Value: []byte(secretKey)},
+					{Name: "Bytes", Value: []byte(secretKey), Binary: true},
 				}})
 				m := r.take(s, 1)[0]
 				r.server.Inject(c.fault)

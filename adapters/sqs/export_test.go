@@ -18,7 +18,9 @@ func Unwrap(e Envelope, body string) *queue.Message {
 }
 
 // Letter gives a dead letter's attributes.
-func Letter(original map[string]types.MessageAttributeValue, d queue.Disposal, room int) (map[string]types.MessageAttributeValue, error) {
+func Letter(
+	original map[string]types.MessageAttributeValue, d queue.Disposal, room int,
+) (map[string]types.MessageAttributeValue, error) {
 	return sheet{letter: d, source: "work", original: original}.attributes(room)
 }
 
@@ -29,9 +31,13 @@ func Past(received map[string]types.MessageAttributeValue) (time.Time, error) {
 }
 
 // NextLetter gives the attributes of the dead letter that is made of a message which SQS says was sent then.
-func NextLetter(received map[string]types.MessageAttributeValue, d queue.Disposal, sent time.Time) (map[string]types.MessageAttributeValue, error) {
+func NextLetter(
+	received map[string]types.MessageAttributeValue, d queue.Disposal, sent time.Time,
+) (map[string]types.MessageAttributeValue, error) {
 	p, _ := readPast(received)
-	return sheet{letter: d, source: "work", sent: earlier(sent, p.sent), original: p.original}.attributes(largestMessage)
+	return sheet{
+		letter: d, source: "work", sent: earlier(sent, p.sent), original: p.original,
+	}.attributes(largestMessage)
 }
 
 // Ack is short for Settle.

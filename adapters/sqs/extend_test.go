@@ -41,7 +41,8 @@ func TestExtensionsEndWithTwelveHours(t *testing.T) {
 		r.server.ResetCalls()
 		elapse(19*time.Minute + 59*time.Second)
 		for range 3 {
-			if err := s.Extend(t.Context(), m); !errors.Is(err, queue.ErrHandedOver) || errors.Is(err, queue.ErrNotHeld) {
+			err := s.Extend(t.Context(), m)
+			if !errors.Is(err, queue.ErrHandedOver) || errors.Is(err, queue.ErrNotHeld) {
 				t.Errorf("got %v at the end, want ErrHoldOver: the handler goes on", err)
 			}
 			elapse(time.Hour)
@@ -50,7 +51,8 @@ func TestExtensionsEndWithTwelveHours(t *testing.T) {
 			t.Errorf("%d calls, want none: a visibility of nothing would hand the message back", got)
 		}
 		log := r.log.String()
-		if n := strings.Count(log, "can be hidden no longer"); n != 1 || !strings.Contains(log, m.ID) || !strings.Contains(log, "WARN") {
+		n := strings.Count(log, "can be hidden no longer")
+		if n != 1 || !strings.Contains(log, m.ID) || !strings.Contains(log, "WARN") {
 			t.Errorf("got log %q, want one warning of the message", log)
 		}
 		// Nobody had it meanwhile, so that its delete still counts; anything else must not disturb the next holder.
@@ -75,7 +77,8 @@ func TestDeadLetterAfterTheVisibility(t *testing.T) {
 				s := r.open(adapter.Config{})
 				r.send("body")
 				m := r.take(s, 1)[0]
-				remove := r.server.Inject(awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusServiceUnavailable, "ServiceUnavailable"))
+				remove := r.server.Inject(awstest.FailBefore("ChangeMessageVisibilityBatch",
+					http.StatusServiceUnavailable, "ServiceUnavailable"))
 				elapse(20 * time.Second)
 				if err := s.Extend(t.Context(), m); err == nil || errors.Is(err, queue.ErrNotHeld) {
 					t.Errorf("got %v, want an error that leaves open whose it is", err)
@@ -95,7 +98,8 @@ func TestDeadLetterAfterTheVisibility(t *testing.T) {
 	}
 }
 
-// Whatever SQS or a server like it says of a handle that no longer counts, it means one thing, and the error says what happened.
+// Whatever SQS or a server like it says of a handle that no longer counts, it means one thing, and the error says what
+// happened.
 func TestHandlesThatNoLongerCount(t *testing.T) {
 	const invalid = "Value AQEB for parameter ReceiptHandle is invalid. Reason: "
 	for _, c := range []struct{ code, message, want string }{
@@ -104,16 +108,26 @@ func TestHandlesThatNoLongerCount(t *testing.T) {
 		{"AWS.SimpleQueueService.MessageNotInflight", "gone", "it is not in flight"},
 		{"com.amazonaws.sqs#ReceiptHandleIsInvalid", "bad", "its receipt handle no longer counts"},
 		{"InvalidParameterValue", invalid + "The receipt handle has expired.", "its receipt handle has expired"},
-		{"InvalidParameterValue", invalid + "Message does not exist or is not available for visibility timeout change.", "it is not in flight"},
+		{
+			"InvalidParameterValue",
+			invalid + "Message does not exist or is not available for visibility timeout change.",
+			"it is not in flight",
+		},
 		{"InvalidParameterValue", "The input receipt handle is bad.", "its receipt handle no longer counts"},
 		{"InvalidParameterValue", "Total VisibilityTimeout for the message is beyond the limit [43200 seconds].", ""},
 		{"InternalError", invalid, ""},
 	} {
 		for _, single := range []bool{false, true} {
 			for call, do := range map[string]func(t *testing.T, s *adapter.Source, m *queue.Message) error{
-				"ack":    func(t *testing.T, s *adapter.Source, m *queue.Message) error { return s.Ack(t.Context(), m) },
-				"nack":   func(t *testing.T, s *adapter.Source, m *queue.Message) error { return s.Nack(t.Context(), m, 0) },
-				"extend": func(t *testing.T, s *adapter.Source, m *queue.Message) error { return s.Extend(t.Context(), m) },
+				"ack": func(t *testing.T, s *adapter.Source, m *queue.Message) error {
+					return s.Ack(t.Context(), m)
+				},
+				"nack": func(t *testing.T, s *adapter.Source, m *queue.Message) error {
+					return s.Nack(t.Context(), m, 0)
+				},
+				"extend": func(t *testing.T, s *adapter.Source, m *queue.Message) error {
+					return s.Extend(t.Context(), m)
+				},
 				"dead letter": func(t *testing.T, s *adapter.Source, m *queue.Message) error {
 					return s.DeadLetter(t.Context(), m, letter())
 				},
@@ -127,20 +141,24 @@ func TestHandlesThatNoLongerCount(t *testing.T) {
 								if !strings.Contains(body, `"Successful"`) {
 									return body
 								}
-								return fmt.Sprintf(`{"Successful":[],"Failed":[{"Id":"0","SenderFault":true,"Code":%q,"Message":%q}]}`, c.code, c.message)
+								return fmt.Sprintf(
+									`{"Successful":[],"Failed":[{"Id":"0","SenderFault":true,"Code":%q,"Message":%q}]}`,
+									c.code, c.message)
 							})
 						}
 						s := r.open(adapter.Config{})
 						r.send("body")
 						m := r.take(s, 1)[0]
 						err := do(t, s, m)
-						if err == nil || errors.Is(err, queue.ErrNotHeld) != (c.want != "") || !strings.Contains(err.Error(), c.want) {
+						if err == nil || errors.Is(err, queue.ErrNotHeld) != (c.want != "") ||
+							!strings.Contains(err.Error(), c.want) {
 							t.Errorf("got %v, want ErrNotHeld with %q", err, c.want)
 						}
 						if c.want == "" || call != "nack" && call != "extend" {
 							return
 						}
-						if err := s.Extend(t.Context(), m); !errors.Is(err, queue.ErrNotHeld) || !strings.Contains(err.Error(), "earlier call") {
+						err = s.Extend(t.Context(), m)
+						if !errors.Is(err, queue.ErrNotHeld) || !strings.Contains(err.Error(), "earlier call") {
 							t.Errorf("after that: got %v, want ErrNotHeld again, and why", err)
 						}
 					})
@@ -152,7 +170,9 @@ func TestHandlesThatNoLongerCount(t *testing.T) {
 
 // refuse makes every batch call fail as a whole.
 func (r *rig) refuse(code, message string) {
-	r.client = sqs.New(r.client.Options(), func(o *sqs.Options) { o.HTTPClient = refusing{r.server.Client(), code, message} })
+	r.client = sqs.New(r.client.Options(), func(o *sqs.Options) {
+		o.HTTPClient = refusing{r.server.Client(), code, message}
+	})
 }
 
 type refusing struct {
@@ -165,7 +185,8 @@ func (c refusing) Do(q *http.Request) (*http.Response, error) {
 		return c.base.Do(q)
 	}
 	return &http.Response{
-		StatusCode: http.StatusBadRequest, Header: http.Header{"Content-Type": {"application/x-amz-json-1.0"}}, Request: q,
+		StatusCode: http.StatusBadRequest,
+		Header:     http.Header{"Content-Type": {"application/x-amz-json-1.0"}}, Request: q,
 		Body: io.NopCloser(strings.NewReader(fmt.Sprintf(`{"__type":%q,"message":%q}`, c.code, c.message))),
 	}, nil
 }

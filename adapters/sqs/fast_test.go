@@ -68,13 +68,15 @@ func inAnotherProcess(t *testing.T) (endpoint string) {
 	return strings.TrimSpace(line)
 }
 
-// The SDK's own HTTP client loses answers of a fast server: see internal/awshttp. Without the source's own client this test lost 40 to 250
-// of its messages in each of eight runs. What is lost is hidden until its visibility ends, which is after this test.
+// The SDK's own HTTP client loses answers of a fast server: see internal/awshttp. Without the source's own client this
+// test lost 40 to 250 of its messages in each of eight runs. What is lost is hidden until its visibility ends, which is
+// after this test.
 func TestNoBatchIsLost(t *testing.T) {
 	t.Parallel()
 	const messages = 15_000
 	client := sqs.New(sqs.Options{
-		Region: "eu-west-1", BaseEndpoint: aws.String(inAnotherProcess(t)), Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		Region: "eu-west-1", BaseEndpoint: aws.String(inAnotherProcess(t)),
+		Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 	})
 	queue := fill(t, client, messages)
 	s, err := adapter.New(client, queue, adapter.Config{Visibility: 12 * time.Hour, WaitTime: time.Second})
@@ -97,15 +99,19 @@ func TestNoBatchIsLost(t *testing.T) {
 	}
 	hidden := hiddenIn(t, client, queue)
 	if unseen > 0 || hidden != "0" {
-		t.Errorf("%d of %d messages were not received, %s are hidden from everybody: they were lost on the way", unseen, messages, hidden)
+		t.Errorf("%d of %d messages were not received, %s are hidden from everybody: they were lost on the way",
+			unseen, messages, hidden)
 	}
 }
 
 func hiddenIn(t *testing.T, client *sqs.Client, queue string) string {
 	t.Helper()
-	out, err := client.GetQueueAttributes(t.Context(), &sqs.GetQueueAttributesInput{QueueUrl: &queue, AttributeNames: []types.QueueAttributeName{
-		types.QueueAttributeNameApproximateNumberOfMessagesNotVisible,
-	}})
+	out, err := client.GetQueueAttributes(t.Context(), &sqs.GetQueueAttributesInput{
+		QueueUrl: &queue,
+		AttributeNames: []types.QueueAttributeName{
+			types.QueueAttributeNameApproximateNumberOfMessagesNotVisible,
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +131,9 @@ func fill(t *testing.T, client *sqs.Client, messages int) (queue string) {
 	for i := 0; i < messages; i += 10 {
 		in := &sqs.SendMessageBatchInput{QueueUrl: made.QueueUrl}
 		for j := range 10 {
-			in.Entries = append(in.Entries, types.SendMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(j)), MessageBody: aws.String(bodyOf(i + j))})
+			in.Entries = append(in.Entries, types.SendMessageBatchRequestEntry{
+				Id: aws.String(strconv.Itoa(j)), MessageBody: aws.String(bodyOf(i + j)),
+			})
 		}
 		if out, err := client.SendMessageBatch(t.Context(), in); err != nil || len(out.Failed) > 0 {
 			t.Fatalf("got %+v, %v", out, err)
@@ -134,7 +142,8 @@ func fill(t *testing.T, client *sqs.Client, messages int) (queue string) {
 	return *made.QueueUrl
 }
 
-// work receives as a consumer does, in one goroutine, and acks in many, until all came or a receive brings nothing for a while.
+// work receives as a consumer does, in one goroutine, and acks in many, until all came or a receive brings nothing for
+// a while.
 func work(t *testing.T, s *adapter.Source, messages int) map[string]int {
 	t.Helper()
 	seen := map[string]int{}

@@ -13,12 +13,13 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Two operations with equal bodies, on queues that take the deduplication id from the body: with SQS's id the second dead letter would
-// be swallowed, and its original be deleted.
+// Two operations with equal bodies, on queues that take the deduplication id from the body: with SQS's id the second
+// dead letter would be swallowed, and its original be deleted.
 func TestFIFODeadLettersAreNeverDeduplicated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFIFORig(t, nil)
-		r.dead = r.makeQueue("by-content.fifo", map[string]string{"FifoQueue": "true", "ContentBasedDeduplication": "true"})
+		r.dead = r.makeQueue("by-content.fifo",
+			map[string]string{"FifoQueue": "true", "ContentBasedDeduplication": "true"})
 		s := r.open(adapter.Config{DeadLetterURL: r.dead})
 		r.sendTo("a", "same", "same")
 		for _, m := range r.take(s, 2) {
@@ -34,7 +35,8 @@ func TestFIFODeadLettersAreNeverDeduplicated(t *testing.T) {
 		for _, m := range letters {
 			id := m.Attributes["MessageDeduplicationId"]
 			if m.Attributes["MessageGroupId"] != "a" || len(id) < 26 || seen[id] {
-				t.Errorf("dead letter in group %q with id %q, want group a and an id of its own", m.Attributes["MessageGroupId"], id)
+				t.Errorf("dead letter in group %q with id %q, want group a and an id of its own",
+					m.Attributes["MessageGroupId"], id)
 			}
 			seen[id] = true
 		}
@@ -89,12 +91,14 @@ func TestFIFODeadLetterAfterARedrive(t *testing.T) {
 func TestFIFODeadLetterQueueOfTheOtherKind(t *testing.T) {
 	inFIFO(t, func(t *testing.T, r *rig) {
 		r.answer(func(body string) string { return strings.ReplaceAll(body, "work-dead.fifo", "work-dead") })
-		wantError(t, r.open(adapter.Config{}).Check(t.Context()), true, "work.fifo is a FIFO queue", "work-dead is not", "name a FIFO queue")
+		wantError(t, r.open(adapter.Config{}).Check(t.Context()), true,
+			"work.fifo is a FIFO queue", "work-dead is not", "name a FIFO queue")
 	})
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.makeQueue("work-dead.fifo", map[string]string{"FifoQueue": "true"})
 		r.answer(func(body string) string { return strings.ReplaceAll(body, ":work-dead", ":work-dead.fifo") })
-		wantError(t, r.open(adapter.Config{}).Check(t.Context()), true, "work is a standard queue", "name a standard queue")
+		wantError(t, r.open(adapter.Config{}).Check(t.Context()),
+			true, "work is a standard queue", "name a standard queue")
 	})
 }
 

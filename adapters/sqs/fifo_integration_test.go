@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// deviates is what is known of servers by other people: the rules that they break. A server that breaks one more, or one less, fails,
-// so that the list stays true.
+// deviates is what is known of servers by other people: the rules that they break. A server that breaks one more, or
+// one less, fails, so that the list stays true.
 func deviates() map[string][]string {
 	return map[string][]string{
 		"localstack": {
@@ -55,8 +55,11 @@ func TestSQS13_ServerDeviations(t *testing.T) {
 // serverName tells the servers apart by pages that only they have.
 func serverName(t *testing.T) string {
 	t.Helper()
-	for name, path := range map[string]string{"ministack": "/_ministack/health", "moto": "/moto-api/", "localstack": "/_localstack/info"} {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, strings.TrimSuffix(os.Getenv("CLAIMONCE_SQS_ENDPOINT"), "/")+path, http.NoBody)
+	for name, path := range map[string]string{
+		"ministack": "/_ministack/health", "moto": "/moto-api/", "localstack": "/_localstack/info",
+	} {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet,
+			strings.TrimSuffix(os.Getenv("CLAIMONCE_SQS_ENDPOINT"), "/")+path, http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -37,7 +37,8 @@ func (r *rig) sendTo(group string, bodies ...string) (ids []string) {
 	r.t.Helper()
 	for _, b := range bodies {
 		out, err := r.client.SendMessage(r.t.Context(), &sqs.SendMessageInput{
-			QueueUrl: &r.queue, MessageBody: aws.String(b), MessageGroupId: &group, MessageDeduplicationId: aws.String(rand.Text()),
+			QueueUrl: &r.queue, MessageBody: aws.String(b), MessageGroupId: &group,
+			MessageDeduplicationId: aws.String(rand.Text()),
 		})
 		if err != nil {
 			r.t.Fatal(err)
@@ -90,7 +91,8 @@ func batchOf(queue, group string, bodies []string) *sqs.SendMessageBatchInput {
 	in := &sqs.SendMessageBatchInput{QueueUrl: &queue}
 	for i, b := range bodies {
 		in.Entries = append(in.Entries, types.SendMessageBatchRequestEntry{
-			Id: aws.String(strconv.Itoa(i)), MessageBody: &b, MessageGroupId: &group, MessageDeduplicationId: aws.String(rand.Text()),
+			Id: aws.String(strconv.Itoa(i)), MessageBody: &b, MessageGroupId: &group,
+			MessageDeduplicationId: aws.String(rand.Text()),
 		})
 	}
 	return in

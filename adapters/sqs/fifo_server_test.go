@@ -14,8 +14,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// A deviation is a rule of FIFO queues that servers which imitate SQS break. No test of this module rests on one of them; each is asked
-// of the server itself, so that nobody takes what is seen there for what SQS does.
+// A deviation is a rule of FIFO queues that servers which imitate SQS break. No test of this module rests on one of
+// them; each is asked of the server itself, so that nobody takes what is seen there for what SQS does.
 type deviation struct {
 	name string
 	ask  func(ctx context.Context, client *sqs.Client) error // what the server does otherwise
@@ -54,7 +54,9 @@ type asked struct {
 func ask(ctx context.Context, client *sqs.Client, attributes map[string]string) *asked {
 	all := map[string]string{"FifoQueue": "true"}
 	maps.Copy(all, attributes)
-	out, err := client.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: aws.String("d-" + rand.Text() + ".fifo"), Attributes: all})
+	out, err := client.CreateQueue(ctx, &sqs.CreateQueueInput{
+		QueueName: aws.String("d-" + rand.Text() + ".fifo"), Attributes: all,
+	})
 	a := &asked{ctx: ctx, client: client, err: err}
 	if err == nil {
 		a.queue = out.QueueUrl
@@ -75,7 +77,8 @@ func (a *asked) receive(attempt string) []types.Message {
 		return nil
 	}
 	out, err := a.client.ReceiveMessage(a.ctx, &sqs.ReceiveMessageInput{
-		QueueUrl: a.queue, MaxNumberOfMessages: 10, VisibilityTimeout: 60, WaitTimeSeconds: 1, ReceiveRequestAttemptId: &attempt,
+		QueueUrl: a.queue, MaxNumberOfMessages: 10, VisibilityTimeout: 60,
+		WaitTimeSeconds: 1, ReceiveRequestAttemptId: &attempt,
 	})
 	if a.err = err; err != nil {
 		return nil
@@ -96,7 +99,8 @@ func (a *asked) all() (msgs []types.Message) {
 func (a *asked) delete(msgs []types.Message) {
 	for _, m := range msgs {
 		if a.err == nil {
-			_, a.err = a.client.DeleteMessage(a.ctx, &sqs.DeleteMessageInput{QueueUrl: a.queue, ReceiptHandle: m.ReceiptHandle})
+			_, a.err = a.client.DeleteMessage(a.ctx,
+				&sqs.DeleteMessageInput{QueueUrl: a.queue, ReceiptHandle: m.ReceiptHandle})
 		}
 	}
 }
@@ -128,7 +132,9 @@ func dedupOverGroups(ctx context.Context, client *sqs.Client) error {
 }
 
 func dedupInGroups(ctx context.Context, client *sqs.Client) error {
-	a := ask(ctx, client, map[string]string{"DeduplicationScope": "messageGroup", "FifoThroughputLimit": "perMessageGroupId"})
+	a := ask(ctx, client, map[string]string{
+		"DeduplicationScope": "messageGroup", "FifoThroughputLimit": "perMessageGroupId",
+	})
 	a.send("g", "id")
 	a.send("h", "id")
 	a.send("g", "id")

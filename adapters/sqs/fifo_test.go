@@ -49,7 +49,8 @@ func TestStandardQueueHasNoGroups(t *testing.T) {
 	})
 }
 
-// The answer to a receive is lost: the SDK's repeat gets the same messages, and their groups do not stand until the visibility ends.
+// The answer to a receive is lost: the SDK's repeat gets the same messages, and their groups do not stand until the
+// visibility ends.
 func TestFIFOLostReceiveIsRepeated(t *testing.T) {
 	inFIFO(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{Visibility: time.Hour})
@@ -185,7 +186,8 @@ func TestLIF10_FIFOGivesBackInOrder(t *testing.T) {
 		}
 		start := time.Now()
 		got := bodiesOf(r.take(r.open(adapter.Config{}), 7))
-		if want := append(numbered("a", 4), numbered("b", 3)...); !slices.Equal(got, want) || time.Since(start) > time.Second {
+		want := append(numbered("a", 4), numbered("b", 3)...)
+		if !slices.Equal(got, want) || time.Since(start) > time.Second {
 			t.Errorf("got %v after %v, want %v at once", got, time.Since(start), want)
 		}
 	})

@@ -16,7 +16,10 @@ import (
 func FuzzEnvelope(f *testing.F) {
 	f.Add(`{"amount":1}`)
 	f.Add(notification(`"Message":"{}","Timestamp":"2026-01-31T12:00:00.000Z"`))
-	f.Add(notification(`"Message":"\ud800\ufffd","MessageAttributes":{"a":{"Type":"String","Value":"b"},"c":{"Type":"Binary","Value":"AP8="}}`))
+	f.Add(
+		notification(
+			`"Message":"\ud800\ufffd","MessageAttributes":{"a":{"Type":"String","Value":"b"},` +
+				`"c":{"Type":"Binary","Value":"AP8="}}`))
 	f.Add(notification(`"Message":"{}","Message":"[]"`))
 	f.Fuzz(func(t *testing.T, body string) {
 		if m := adapter.Unwrap(0, body); string(m.Body) != body || m.Fault != nil || len(m.Attributes) > 0 {
@@ -31,13 +34,15 @@ func FuzzEnvelope(f *testing.F) {
 			t.Fatalf("%q was opened, although it is no JSON: %v", body, err)
 		}
 		attributes, _ := read["MessageAttributes"].(map[string]any)
-		if read["Type"] != "Notification" || read["Message"] != string(m.Body) || read["TopicArn"] == "" || len(attributes) != len(m.Attributes) {
+		if read["Type"] != "Notification" || read["Message"] != string(m.Body) ||
+			read["TopicArn"] == "" || len(attributes) != len(m.Attributes) {
 			t.Errorf("%q was opened as %q with %+v, want %+v", body, m.Body, m.Attributes, read)
 		}
 	})
 }
 
-// Whatever a message says, its dead letter has ten attributes at most in the room there is, and gives back what it took in.
+// Whatever a message says, its dead letter has ten attributes at most in the room there is, and gives back what it took
+// in.
 func FuzzDeadLetter(f *testing.F) {
 	f.Add("X", "value", false, 10, 100_000)
 	f.Add("a <name>", "\x00\xff", true, 10, 100_000)

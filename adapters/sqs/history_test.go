@@ -21,18 +21,25 @@ func TestDeadLetterTellsItsHistory(t *testing.T) {
 		State:          dedupe.StateUnknown,
 		FirstAttemptAt: time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC), Steps: "charge", Redrive: "settle the record",
 	}
-	letter := queue.Disposal{Reason: deadletter.Pending, Detail: "why", KeyHash: "hash", Attempts: 2, History: past.String()}
-	want := `{"state":"unknown","first_attempt_at":"2026-01-31T12:00:00.000Z","steps":"charge","redrive":"settle the record"}`
-	for own, history := range map[int]string{0: want, 4: want, 5: ""} { // five of the letter's without it; no time of sending here
+	letter := queue.Disposal{
+		Reason: deadletter.Pending, Detail: "why", KeyHash: "hash", Attempts: 2, History: past.String(),
+	}
+	want := `{"state":"unknown","first_attempt_at":"2026-01-31T12:00:00.000Z","steps":"charge","redrive":"settle ` +
+		`the record"}`
+	// Five of the letter's without it; no time of sending here.
+	for own, history := range map[int]string{0: want, 4: want, 5: ""} {
 		original := map[string]types.MessageAttributeValue{}
 		for i := range own {
-			original[fmt.Sprint("a", i)] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: aws.String("v")}
+			original[fmt.Sprint("a", i)] = types.MessageAttributeValue{
+				DataType: aws.String("String"), StringValue: aws.String("v"),
+			}
 		}
 		got, err := adapter.Letter(original, letter, 4096)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if h := aws.ToString(got[adapter.AttributeHistory].StringValue); h != history || aws.ToString(got[adapter.AttributeReason].StringValue) != letter.Reason {
+		h := aws.ToString(got[adapter.AttributeHistory].StringValue)
+		if h != history || aws.ToString(got[adapter.AttributeReason].StringValue) != letter.Reason {
 			t.Errorf("beside %d attributes: got history %q in %d, want %q", own, h, len(got), history)
 		}
 	}

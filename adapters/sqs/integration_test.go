@@ -127,7 +127,9 @@ func TestServerDeadLetterKeepsTypes(t *testing.T) {
 	}
 	got := out.Messages[0].MessageAttributes
 	for name, want := range sent {
-		if a := got[name]; aws.ToString(a.DataType) != *want.DataType || aws.ToString(a.StringValue) != aws.ToString(want.StringValue) ||
+		a := got[name]
+		if aws.ToString(a.DataType) != *want.DataType ||
+			aws.ToString(a.StringValue) != aws.ToString(want.StringValue) ||
 			string(a.BinaryValue) != string(want.BinaryValue) {
 			t.Errorf("%s: got %s %q %q", name, aws.ToString(a.DataType), aws.ToString(a.StringValue), a.BinaryValue)
 		}

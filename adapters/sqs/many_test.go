@@ -30,8 +30,8 @@ func TestManyAttributesInANotification(t *testing.T) {
 	}
 }
 
-// The cost of an attribute must not grow with their number: a poll of such messages would outlast its visibility before any of them is
-// held. Compare ns/attribute of the two.
+// The cost of an attribute must not grow with their number: a poll of such messages would outlast its visibility before
+// any of them is held. Compare ns/attribute of the two.
 func BenchmarkAttributesOfANotification(b *testing.B) {
 	for _, n := range []int{100, 16_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

@@ -30,8 +30,9 @@ func environment(t *testing.T, env map[string]string) {
 		"AWS_ACCESS_KEY_ID": "", "AWS_SECRET_ACCESS_KEY": "", "AWS_SESSION_TOKEN": "",
 		"AWS_ENDPOINT_URL": "", "AWS_ENDPOINT_URL_SQS": "", "AWS_ROLE_ARN": "", "AWS_WEB_IDENTITY_TOKEN_FILE": "",
 		"AWS_CONTAINER_CREDENTIALS_RELATIVE_URI": "", "AWS_CONTAINER_CREDENTIALS_FULL_URI": "",
-		"AWS_CONFIG_FILE": filepath.Join(nowhere, "config"), "AWS_SHARED_CREDENTIALS_FILE": filepath.Join(nowhere, "credentials"),
-		"AWS_EC2_METADATA_DISABLED": "true", "HOME": nowhere,
+		"AWS_CONFIG_FILE":             filepath.Join(nowhere, "config"),
+		"AWS_SHARED_CREDENTIALS_FILE": filepath.Join(nowhere, "credentials"),
+		"AWS_EC2_METADATA_DISABLED":   "true", "HOME": nowhere,
 	} {
 		t.Setenv(name, v)
 	}
@@ -49,7 +50,8 @@ func listen(t *testing.T) (endpoint, queue string) {
 	}
 	t.Cleanup(func() { _ = l.Close() })
 	client := sqs.New(sqs.Options{
-		Region: "us-east-1", BaseEndpoint: aws.String(l.URL()), Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		Region: "us-east-1", BaseEndpoint: aws.String(l.URL()),
+		Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 	})
 	out, err := client.CreateQueue(t.Context(), &sqs.CreateQueueInput{QueueName: aws.String("work")})
 	if err != nil {
@@ -84,7 +86,8 @@ func TestOpenAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 	}))
 	defer metadata.Close()
 	environment(t, map[string]string{
-		"AWS_ENDPOINT_URL": endpoint, "AWS_EC2_METADATA_DISABLED": "", "AWS_EC2_METADATA_SERVICE_ENDPOINT": metadata.URL,
+		"AWS_ENDPOINT_URL": endpoint, "AWS_EC2_METADATA_DISABLED": "",
+		"AWS_EC2_METADATA_SERVICE_ENDPOINT": metadata.URL,
 	})
 	_, err := adapter.Open(t.Context(), queue)
 	wantError(t, err, true, "no credentials", "AWS_ACCESS_KEY_ID=test")
@@ -123,7 +126,9 @@ func TestOpenChecksTheQueue(t *testing.T) {
 
 func TestOpenTakesTheRegionOfTheURL(t *testing.T) {
 	endpoint, _ := listen(t)
-	keys := map[string]string{"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
+	keys := map[string]string{
+		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+	}
 	environment(t, keys)
 	const url = "https://sqs.ap-south-1.amazonaws.com/123456789012/missing"
 	_, err := adapter.Open(t.Context(), url)
@@ -131,14 +136,19 @@ func TestOpenTakesTheRegionOfTheURL(t *testing.T) {
 	keys["AWS_REGION"] = "eu-central-1"
 	environment(t, keys)
 	_, err = adapter.Open(t.Context(), url)
-	wantError(t, err, true, "in region eu-central-1") // what is set counts, and a server that is not AWS has no regions in its URLs
+	// What is set counts, and a server that is not AWS has no regions in its URLs.
+	wantError(t, err, true, "in region eu-central-1")
 }
 
 func TestOpenWithSettings(t *testing.T) {
 	endpoint, queue := listen(t)
-	environment(t, map[string]string{"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
+	environment(t, map[string]string{
+		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+	})
 	var out log
-	settings := adapter.Config{Visibility: 7 * time.Minute, Envelope: adapter.SNS, Logger: slog.New(slog.NewTextHandler(&out, nil))}
+	settings := adapter.Config{
+		Visibility: 7 * time.Minute, Envelope: adapter.SNS, Logger: slog.New(slog.NewTextHandler(&out, nil)),
+	}
 	s, err := adapter.OpenWith(t.Context(), queue, settings)
 	if err != nil {
 		t.Fatal(err)
@@ -164,7 +174,8 @@ func TestOpenThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := adapter.Open(ctx, "http://127.0.0.1:1/000000000000/work")
-	if !errors.Is(err, context.Canceled) || errors.Is(err, queue.ErrSetup) || strings.Contains(err.Error(), "credentials") {
+	if !errors.Is(err, context.Canceled) || errors.Is(err, queue.ErrSetup) ||
+		strings.Contains(err.Error(), "credentials") {
 		t.Errorf("got %v, want the context's end and nothing else", err)
 	}
 }

@@ -19,7 +19,8 @@ func TestOverLimitIsExplainedAndPasses(t *testing.T) {
 		for _, code := range []string{"OverLimit", "com.amazonaws.sqs#OverLimit", "AWS.SimpleQueueService.OverLimit"} {
 			r.server.Inject(awstest.FailBefore("ReceiveMessage", http.StatusForbidden, code).Once())
 			_, err := s.Receive(t.Context(), 10)
-			if err == nil || errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), "in flight") || !strings.Contains(err.Error(), "higher quota") {
+			if err == nil || errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), "in flight") ||
+				!strings.Contains(err.Error(), "higher quota") {
 				t.Errorf("%s: got %v, want what it means, and that it needs nobody", code, err)
 			}
 		}

@@ -58,7 +58,9 @@ func TestSQS01_Visibility(t *testing.T) {
 func TestSQS15_AllAttributesAreAskedFor(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
-		send(t, r.client, r.queue, queue.Message{Body: []byte("body"), Attributes: []queue.Attribute{{Name: "Operation-Key", Value: []byte("k")}}})
+		send(t, r.client, r.queue, queue.Message{
+			Body: []byte("body"), Attributes: []queue.Attribute{{Name: "Operation-Key", Value: []byte("k")}},
+		})
 		m := r.take(s, 1)[0]
 		if v, ok, err := m.Attribute("operation-key"); v != "k" || !ok || err != nil {
 			t.Errorf("got %q, %v, %v, want k", v, ok, err)
@@ -155,7 +157,8 @@ func (r *rig) wantVisible(receives int) {
 	r.t.Helper()
 	for _, m := range r.left() {
 		if m.InFlight || m.Receives != receives {
-			r.t.Errorf("message in flight %v, received %d times, want it visible and %d", m.InFlight, m.Receives, receives)
+			r.t.Errorf("message in flight %v, received %d times, want it visible and %d",
+				m.InFlight, m.Receives, receives)
 		}
 	}
 }
@@ -236,7 +239,9 @@ func (r *rig) sendAtOnce(n int) {
 	r.t.Helper()
 	in := &sqs.SendMessageBatchInput{QueueUrl: &r.queue}
 	for i := range n {
-		in.Entries = append(in.Entries, types.SendMessageBatchRequestEntry{Id: aws.String(string(rune('a' + i))), MessageBody: aws.String("body")})
+		in.Entries = append(in.Entries, types.SendMessageBatchRequestEntry{
+			Id: aws.String(string(rune('a' + i))), MessageBody: aws.String("body"),
+		})
 	}
 	if _, err := r.client.SendMessageBatch(r.t.Context(), in); err != nil {
 		r.t.Error(err)

@@ -52,7 +52,8 @@ func TestRedriveBringsBackWhatWasSent(t *testing.T) {
 				}
 				again := r.take(s, 1)[0]
 				if !again.SentAt.Equal(m.SentAt) || again.DeadFor != "" {
-					t.Errorf("got %s %q, want it as old as it was, %s, and no dead letter", again.SentAt, again.DeadFor, m.SentAt)
+					t.Errorf("got %s %q, want it as old as it was, %s, and no dead letter",
+						again.SentAt, again.DeadFor, m.SentAt)
 				}
 				if err := s.Nack(t.Context(), again, 0); err != nil {
 					t.Fatal(err)
@@ -67,20 +68,26 @@ func TestRedriveBringsBackWhatWasSent(t *testing.T) {
 	}
 }
 
-// SQS moves a message between FIFO queues with a new time. What goes back is at least as old as it really is: else it could run after its record has
-// expired; and no older than a queue keeps messages, or it would be refused at once.
+// SQS moves a message between FIFO queues with a new time. What goes back is at least as old as it really is: else it
+// could run after its record has expired; and no older than a queue keeps messages, or it would be refused at once.
 func TestRedriveOfWhatSQSMovedItselfMakesNothingYounger(t *testing.T) {
 	const day = 24 * time.Hour
-	for name, c := range map[string]struct{ told, counted time.Duration }{"the queue's retention": {4 * day, 4 * day}, "by default": {0, 14 * day}} {
+	for name, c := range map[string]struct{ told, counted time.Duration }{
+		"the queue's retention": {4 * day, 4 * day}, "by default": {0, 14 * day},
+	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newFIFORig(t, nil)
-				r.queue = r.makeQueue("few.fifo", map[string]string{"FifoQueue": "true", "RedrivePolicy": r.policy(r.dead, 1), "MessageRetentionPeriod": "345600"})
+				r.queue = r.makeQueue("few.fifo", map[string]string{
+					"FifoQueue": "true", "RedrivePolicy": r.policy(r.dead, 1), "MessageRetentionPeriod": "345600",
+				})
 				s := r.open(adapter.Config{})
 				r.sendTo("a", "a0")
 				sent := r.take(s, 1)[0].SentAt
 				elapse(3 * day)
-				if _, err := r.client.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{QueueUrl: &r.queue}); err != nil { // once too often: it is moved
+				// Once too often: it is moved.
+				if _, err := r.client.ReceiveMessage(t.Context(),
+					&sqs.ReceiveMessageInput{QueueUrl: &r.queue}); err != nil {
 					t.Fatal(err)
 				}
 				moved := time.Now()
@@ -96,9 +103,12 @@ func TestRedriveOfWhatSQSMovedItselfMakesNothingYounger(t *testing.T) {
 				}
 				got := r.take(s, 1)[0].SentAt
 				if got.After(sent) || moved.Sub(got) > c.counted+time.Minute {
-					t.Errorf("sent at %s, moved at %s, and back it seems to be from %s, want at most %v before it was moved", sent, moved, got, c.counted)
+					t.Errorf(
+						"sent at %s, moved at %s, and back it seems to be from %s, want at most %v before it was moved",
+						sent, moved, got, c.counted)
 				}
-				if ahead := letter.SentAt; c.told > 0 && !ahead.Equal(got) { // else a look ahead would judge by another age than the worker
+				// Else a look ahead would judge by another age than the worker.
+				if ahead := letter.SentAt; c.told > 0 && !ahead.Equal(got) {
 					t.Errorf("as a dead letter it seems to be from %s, and back from %s", ahead, got)
 				}
 			})

@@ -31,7 +31,8 @@ func value(kind, v string) types.MessageAttributeValue {
 func told(attrs values) string {
 	var all []string
 	for name, a := range attrs {
-		all = append(all, fmt.Sprintf("%s %s %q%q", name, aws.ToString(a.DataType), aws.ToString(a.StringValue), a.BinaryValue))
+		all = append(all, fmt.Sprintf("%s %s %q%q",
+			name, aws.ToString(a.DataType), aws.ToString(a.StringValue), a.BinaryValue))
 	}
 	return strings.Join(sorted(all), "\n")
 }
@@ -47,7 +48,10 @@ func ten(least string, v types.MessageAttributeValue) values {
 
 func (r *rig) put(queue, body string, attrs values) {
 	r.t.Helper()
-	if _, err := r.client.SendMessage(r.t.Context(), &sqs.SendMessageInput{QueueUrl: &queue, MessageBody: &body, MessageAttributes: attrs}); err != nil {
+	_, err := r.client.SendMessage(r.t.Context(), &sqs.SendMessageInput{
+		QueueUrl: &queue, MessageBody: &body, MessageAttributes: attrs,
+	})
+	if err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -56,19 +60,23 @@ func (r *rig) put(queue, body string, attrs values) {
 func (r *rig) fetch(queue string) types.Message {
 	r.t.Helper()
 	out, err := r.client.ReceiveMessage(r.t.Context(), &sqs.ReceiveMessageInput{
-		QueueUrl: &queue, MessageAttributeNames: []string{"All"}, MessageSystemAttributeNames: []types.MessageSystemAttributeName{"All"},
+		QueueUrl: &queue, MessageAttributeNames: []string{"All"},
+		MessageSystemAttributeNames: []types.MessageSystemAttributeName{"All"},
 	})
 	if err != nil || len(out.Messages) != 1 {
 		r.t.Fatalf("got %+v, %v, want one message", out, err)
 	}
 	m := out.Messages[0]
-	if _, err := r.client.DeleteMessage(r.t.Context(), &sqs.DeleteMessageInput{QueueUrl: &queue, ReceiptHandle: m.ReceiptHandle}); err != nil {
+	_, err = r.client.DeleteMessage(r.t.Context(),
+		&sqs.DeleteMessageInput{QueueUrl: &queue, ReceiptHandle: m.ReceiptHandle})
+	if err != nil {
 		r.t.Fatal(err)
 	}
 	return m
 }
 
-// SQS-17: a message that has ten attributes is dead-lettered with ten, the key among them as it was, and what was taken in comes back.
+// SQS-17: a message that has ten attributes is dead-lettered with ten, the key among them as it was, and what was taken
+// in comes back.
 func TestSQS17_DeadLetterOfTenAttributes(t *testing.T) {
 	for name, least := range map[string]types.MessageAttributeValue{
 		"text":   value("String", "<\"é\t&>"),
@@ -86,11 +94,14 @@ func TestSQS17_DeadLetterOfTenAttributes(t *testing.T) {
 				}
 				r.wantLeft(0)
 				dead := r.fetch(r.dead)
-				if _, there := dead.MessageAttributes["X"]; there || len(dead.MessageAttributes) != 10 || *dead.Body != "body" {
-					t.Errorf("got %q with\n%s\nwant the body, and ten attributes without the least needed one", *dead.Body, told(dead.MessageAttributes))
+				_, there := dead.MessageAttributes["X"]
+				if there || len(dead.MessageAttributes) != 10 || *dead.Body != "body" {
+					t.Errorf("got %q with\n%s\nwant the body, and ten attributes without the least needed one",
+						*dead.Body, told(dead.MessageAttributes))
 				}
 				var folded map[string]any
-				if err := json.Unmarshal([]byte(*dead.MessageAttributes[adapter.AttributeAll].StringValue), &folded); err != nil {
+				err := json.Unmarshal([]byte(*dead.MessageAttributes[adapter.AttributeAll].StringValue), &folded)
+				if err != nil {
 					t.Fatal(err)
 				}
 				for name, want := range ownAttributes() {
@@ -107,7 +118,8 @@ func TestSQS17_DeadLetterOfTenAttributes(t *testing.T) {
 				m = r.take(s, 1)[0]
 				i := slices.IndexFunc(m.Attributes, func(a queue.Attribute) bool { return a.Name == "X" })
 				want := string(least.BinaryValue) + aws.ToString(least.StringValue)
-				if i < 0 || string(m.Attributes[i].Value) != want || m.Attributes[i].Binary != (name == "binary") || m.Fault != nil {
+				if i < 0 || string(m.Attributes[i].Value) != want ||
+					m.Attributes[i].Binary != (name == "binary") || m.Fault != nil {
 					t.Errorf("got %+v, want the attribute X back with %q", m, want)
 				}
 				// Which is taken in may be another one then.
@@ -115,7 +127,8 @@ func TestSQS17_DeadLetterOfTenAttributes(t *testing.T) {
 					t.Fatal(err)
 				}
 				dead = r.fetch(r.dead)
-				if got, err := adapter.Restore(dead.MessageAttributes); err != nil || told(got) != told(sent) || len(dead.MessageAttributes) != 10 {
+				got, err := adapter.Restore(dead.MessageAttributes)
+				if err != nil || told(got) != told(sent) || len(dead.MessageAttributes) != 10 {
 					t.Errorf("second time: got %v and\n%s\nwant\n%s", err, told(got), told(sent))
 				}
 				if told(values{"X": dead.MessageAttributes["X"]}) != told(values{"X": least}) {
@@ -185,14 +198,19 @@ func TestDeadLetterThatCannotBeRead(t *testing.T) {
 		`{"Claimonce-Sent":"0001-01-01T00:00:00Z"}`:                                            "no time",
 		`{"Claimonce-Sent":5}`:                                                                 "no text",
 	} {
-		attrs := values{adapter.AttributeAll: value("String", folded), "X": value("String", "v"), "Idempotency-Key": value("String", "k")}
+		attrs := values{
+			adapter.AttributeAll: value("String", folded),
+			"X":                  value("String", "v"), "Idempotency-Key": value("String", "k"),
+		}
 		if _, err := adapter.Restore(attrs); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", folded, err, want)
 		}
 	}
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
-		r.put(r.queue, "body", values{adapter.AttributeAll: value("String", `{"a":`), "Idempotency-Key": value("String", "k")})
+		r.put(r.queue, "body", values{
+			adapter.AttributeAll: value("String", `{"a":`), "Idempotency-Key": value("String", "k"),
+		})
 		m := r.take(s, 1)[0]
 		if m.Fault == nil || !strings.Contains(m.Fault.Error(), adapter.AttributeAll) {
 			t.Errorf("got fault %v, want what cannot be read", m.Fault)
@@ -200,7 +218,8 @@ func TestDeadLetterThatCannotBeRead(t *testing.T) {
 		if err := s.DeadLetter(t.Context(), m, letter()); err != nil {
 			t.Fatal(err)
 		}
-		if got := r.onlyDead().Attributes; got[adapter.AttributeAll] != `{"a":` || got[adapter.AttributeReason] != deadletter.Exhausted {
+		got := r.onlyDead().Attributes
+		if got[adapter.AttributeAll] != `{"a":` || got[adapter.AttributeReason] != deadletter.Exhausted {
 			t.Errorf("got %v, want the old attribute and the new reason", got)
 		}
 	})

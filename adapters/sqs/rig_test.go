@@ -38,7 +38,8 @@ type rig struct {
 	log    log
 }
 
-// inBubble runs a test on fake time with a queue in the process. At its end nothing may be left running: the bubble fails else.
+// inBubble runs a test on fake time with a queue in the process. At its end nothing may be left running: the bubble
+// fails else.
 func inBubble(t *testing.T, f func(t *testing.T, r *rig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { f(t, newRig(t, nil)) })
@@ -118,7 +119,10 @@ func (r *rig) sendMany(n int) {
 
 func send(t *testing.T, client *sqs.Client, queue string, m queue.Message) string {
 	t.Helper()
-	in := &sqs.SendMessageInput{QueueUrl: &queue, MessageBody: aws.String(string(m.Body)), MessageAttributes: map[string]types.MessageAttributeValue{}}
+	in := &sqs.SendMessageInput{
+		QueueUrl: &queue, MessageBody: aws.String(string(m.Body)),
+		MessageAttributes: map[string]types.MessageAttributeValue{},
+	}
 	for _, a := range m.Attributes {
 		v := types.MessageAttributeValue{DataType: aws.String("String"), StringValue: aws.String(string(a.Value))}
 		if a.Binary {

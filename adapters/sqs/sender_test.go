@@ -31,7 +31,8 @@ var paidAt = time.Date(2026, 1, 31, 12, 0, 0, 5e6, time.UTC)
 
 func outgoing(to string, n int) dedupe.Outgoing {
 	return dedupe.Outgoing{
-		To: to, ID: fmt.Sprintf("id%d", n), Key: fmt.Sprintf("key%d", n), Body: fmt.Append(nil, "body ", n), CreatedAt: paidAt,
+		To: to, ID: fmt.Sprintf("id%d", n), Key: fmt.Sprintf("key%d", n),
+		Body: fmt.Append(nil, "body ", n), CreatedAt: paidAt,
 	}
 }
 
@@ -58,8 +59,9 @@ func TestS14_OutgoingMessageCarriesKeyTenantAndTime(t *testing.T) {
 				t.Fatal(err)
 			}
 			want := map[string]string{
-				queue.DefaultKeyAttribute: "key1", "Tenant": "acme", queue.DefaultCreatedAtAttribute: "2026-01-31T12:00:00.005Z",
-				"Operation-Key": "request-1", "Kind": "receipt",
+				queue.DefaultKeyAttribute: "key1", "Tenant": "acme",
+				queue.DefaultCreatedAtAttribute: "2026-01-31T12:00:00.005Z",
+				"Operation-Key":                 "request-1", "Kind": "receipt",
 			}
 			if replayed {
 				want["Idempotent-Replayed"] = "true"
@@ -115,7 +117,8 @@ func TestSenderRepeatsEntriesThatFailed(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.server.Inject(awstest.FailEntries("SendMessageBatch", false, 1).Once())
-		if err := r.sender().Send(t.Context(), dispatch(outgoing(r.queue, 0), outgoing(r.queue, 1), outgoing(r.queue, 2))); err != nil {
+		err := r.sender().Send(t.Context(), dispatch(outgoing(r.queue, 0), outgoing(r.queue, 1), outgoing(r.queue, 2)))
+		if err != nil {
 			t.Fatal(err)
 		}
 		if got := bodies(r.left()); !slices.Equal(got, []string{"body 0", "body 2", "body 1"}) {
@@ -195,8 +198,10 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 		six[fmt.Sprint("a", i)] = "v"
 	}
 	for name, change := range map[string]func(*dedupe.Outgoing){
-		"no URL":             func(o *dedupe.Outgoing) { o.To = "replies" },
-		"another region":     func(o *dedupe.Outgoing) { o.To = "https://sqs.us-east-2.amazonaws.com/123456789012/replies" },
+		"no URL": func(o *dedupe.Outgoing) { o.To = "replies" },
+		"another region": func(o *dedupe.Outgoing) {
+			o.To = "https://sqs.us-east-2.amazonaws.com/123456789012/replies"
+		},
 		"no body":            func(o *dedupe.Outgoing) { o.Body = nil },
 		"binary body":        func(o *dedupe.Outgoing) { o.Body = []byte{0xff} },
 		"control character":  func(o *dedupe.Outgoing) { o.Body = []byte("\x00") },
@@ -234,7 +239,9 @@ func TestSenderSaysWhatToDo(t *testing.T) {
 		small := r.makeQueue("small", map[string]string{"MaximumMessageSize": "1024"})
 		big := outgoing(small, 0)
 		big.Body = []byte(strings.Repeat("x", 2000))
-		for want, o := range map[string]dedupe.Outgoing{"does not exist": outgoing(r.queue+"-none", 0), "MaximumMessageSize": big} {
+		for want, o := range map[string]dedupe.Outgoing{
+			"does not exist": outgoing(r.queue+"-none", 0), "MaximumMessageSize": big,
+		} {
 			err := r.sender().Send(t.Context(), dispatch(o, outgoing(r.queue, 1)))
 			if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want ErrSetup that tells of %q", err, want)
@@ -248,13 +255,15 @@ func TestSenderSaysWhatToDo(t *testing.T) {
 func TestSenderTellsAThrottledKeyFromOneThatIsRefused(t *testing.T) {
 	t.Parallel()
 	for code, setup := range map[string]bool{
-		"KmsThrottled": false, "KmsAccessDenied": true, "KmsDisabled": true, "KmsInvalidKeyUsage": true, "KmsInvalidState": true,
+		"KmsThrottled": false, "KmsAccessDenied": true, "KmsDisabled": true,
+		"KmsInvalidKeyUsage": true, "KmsInvalidState": true,
 		"KmsNotFound": true, "KmsOptInRequired": true,
 	} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			r.server.Inject(awstest.FailBefore("SendMessageBatch", http.StatusBadRequest, code))
 			err := r.sender().Send(t.Context(), dispatch(outgoing(r.queue, 0)))
-			if err == nil || errors.Is(err, queue.ErrSetup) != setup || strings.Contains(err.Error(), "kms:GenerateDataKey") != setup {
+			if err == nil || errors.Is(err, queue.ErrSetup) != setup ||
+				strings.Contains(err.Error(), "kms:GenerateDataKey") != setup {
 				t.Errorf("%s: got %v, want an error; that it is of the set-up: %v", code, err, setup)
 			}
 		})
@@ -265,7 +274,11 @@ func TestSenderConfigIsChecked(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, nil)
 	for _, cfg := range []adapter.SenderConfig{
-		{KeyAttribute: "a b"}, {TenantAttribute: "AWS.x"}, {CreatedAtAttribute: "a..b"}, {KeyAttribute: "tenant"}, {TenantAttribute: "operation-key"},
+		{KeyAttribute: "a b"},
+		{TenantAttribute: "AWS.x"},
+		{CreatedAtAttribute: "a..b"},
+		{KeyAttribute: "tenant"},
+		{TenantAttribute: "operation-key"},
 	} {
 		if _, err := adapter.NewSender(r.client, cfg); !errors.Is(err, queue.ErrSetup) {
 			t.Errorf("%+v: got %v, want ErrSetup", cfg, err)

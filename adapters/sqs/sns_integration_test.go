@@ -29,13 +29,15 @@ func sns(t *testing.T, action string, fields url.Values) (result snsResult) {
 	t.Helper()
 	fields.Set("Action", action)
 	fields.Set("Version", "2010-03-31")
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, os.Getenv("CLAIMONCE_SQS_ENDPOINT"), strings.NewReader(fields.Encode()))
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
+		os.Getenv("CLAIMONCE_SQS_ENDPOINT"), strings.NewReader(fields.Encode()))
 	if err != nil {
 		t.Fatal(err)
 	}
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	// By this the server finds the service; the signature is not looked at.
-	req.Header.Set("Authorization", "AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/sns/aws4_request, SignedHeaders=host, Signature=none")
+	req.Header.Set("Authorization",
+		"AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/sns/aws4_request, SignedHeaders=host, Signature=none")
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +92,8 @@ func TestServerSQS14_RawAndNotificationAreTheSame(t *testing.T) {
 	wrapped.subscribe(topic, false)
 	raw.subscribe(topic, true)
 	const body = "{\"amount\": 42.50, \"note\": \"ключ <&> \\u00e9 \\\"quoted\\\"\"}\n"
-	// No binary attribute: in ministack's notification its value is empty, and moto cannot deliver one raw. Both keep the rest.
+	// No binary attribute: in ministack's notification its value is empty, and moto cannot deliver one raw. Both keep
+	// the rest.
 	sent := values{queue.DefaultKeyAttribute: value("String", "key-1"), "Count": value("Number", "7")}
 	before := time.Now().Add(-5 * time.Second)
 	publish(t, topic, body, sent)

@@ -82,7 +82,8 @@ func TestSEC02_NoMessageHoldsItsGroup(t *testing.T) {
 				}
 				got := r.joinStubs("work-dead.fifo")
 				if *got.MessageBody != c.body || told(got.MessageAttributes) != told(c.attrs) {
-					t.Errorf("got %d bytes with %s, want all that was sent", len(*got.MessageBody), told(got.MessageAttributes))
+					t.Errorf("got %d bytes with %s, want all that was sent",
+						len(*got.MessageBody), told(got.MessageAttributes))
 				}
 			})
 		})

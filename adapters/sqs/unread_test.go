@@ -12,7 +12,8 @@ import (
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 )
 
-// S34: a tool rewrote the time of sending. The dead letter of that is not made young by being moved back, however often.
+// S34: a tool rewrote the time of sending. The dead letter of that is not made young by being moved back, however
+// often.
 func TestS34_UnreadableTimeIsNotReplaced(t *testing.T) {
 	for name, stamp := range map[string]types.MessageAttributeValue{
 		"no zone":    value("String", "2020-01-31T12:00:00"),
@@ -34,7 +35,8 @@ func TestS34_UnreadableTimeIsNotReplaced(t *testing.T) {
 						r.put(r.queue, "body", attrs)
 						m := r.take(s, 1)[0]
 						if m.Fault == nil || !strings.Contains(m.Fault.Error(), adapter.AttributeSent) {
-							t.Fatalf("got fault %v, sent at %v, want it refused for its %s", m.Fault, m.SentAt, adapter.AttributeSent)
+							t.Fatalf("got fault %v, sent at %v, want it refused for its %s",
+								m.Fault, m.SentAt, adapter.AttributeSent)
 						}
 						l := letter()
 						l.Detail = ""
@@ -42,7 +44,8 @@ func TestS34_UnreadableTimeIsNotReplaced(t *testing.T) {
 							t.Fatal(err)
 						}
 						attrs = r.fetch(r.dead).MessageAttributes
-						if got := told(values{adapter.AttributeSent: attrs[adapter.AttributeSent]}); got != told(values{adapter.AttributeSent: stamp}) {
+						got := told(values{adapter.AttributeSent: attrs[adapter.AttributeSent]})
+						if got != told(values{adapter.AttributeSent: stamp}) {
 							t.Errorf("got %s, want it as it came", got)
 						}
 						if _, stale := attrs[adapter.AttributeDetail]; stale {
@@ -89,7 +92,8 @@ func TestS34_UnreadableFoldIsNotOverwritten(t *testing.T) {
 					t.Fatal(err)
 				}
 				dead := r.fetch(r.dead)
-				if got := told(values{adapter.AttributeAll: dead.MessageAttributes[adapter.AttributeAll]}); got != folded {
+				got := told(values{adapter.AttributeAll: dead.MessageAttributes[adapter.AttributeAll]})
+				if got != folded {
 					t.Errorf("got %s\nwant %s", got, folded)
 				}
 				r.put(r.queue, *dead.Body, dead.MessageAttributes)
@@ -105,10 +109,15 @@ func TestS34_UnreadableFoldIsNotOverwritten(t *testing.T) {
 func TestS34_AnUnreadableTimeKeepsTheFold(t *testing.T) {
 	const readable = `"Attributes":{"X":{"Type":"String","Value":"v"}}`
 	for name, attrs := range map[string]values{
-		"beside":  {adapter.AttributeAll: value("String", `{`+readable+`}`), adapter.AttributeSent: value("String", "soon")},
+		"beside": {
+			adapter.AttributeAll: value("String", `{`+readable+`}`), adapter.AttributeSent: value("String", "soon"),
+		},
 		"in it":   {adapter.AttributeAll: value("String", `{"Claimonce-Sent":"soon",`+readable+`}`)},
 		"nothing": {adapter.AttributeAll: value("String", `{"Claimonce-Sent":"",`+readable+`}`)},
-		"own":     {adapter.AttributeAll: value("String", `{"Attributes":{"Claimonce-Sent":{"Type":"String","Value":"2030-01-01T00:00:00Z"}}}`)},
+		"own": {
+			adapter.AttributeAll: value("String",
+				`{"Attributes":{"Claimonce-Sent":{"Type":"String","Value":"2030-01-01T00:00:00Z"}}}`),
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -123,7 +132,8 @@ func TestS34_AnUnreadableTimeKeepsTheFold(t *testing.T) {
 				}
 				got := r.fetch(r.dead).MessageAttributes
 				for name, want := range attrs {
-					if name == adapter.AttributeAll && len(attrs) > 1 { // it could be read, and the new one says the same
+					// It could be read, and the new one says the same.
+					if name == adapter.AttributeAll && len(attrs) > 1 {
 						if x := got["X"]; aws.ToString(x.StringValue) != "v" {
 							t.Errorf("got\n%s\nwant X back", told(got))
 						}
@@ -151,7 +161,9 @@ func TestS34_TheFoldHidesNoTime(t *testing.T) {
 	} {
 		inBubble(t, func(t *testing.T, r *rig) {
 			s := r.open(adapter.Config{})
-			r.put(r.queue, "body", values{adapter.AttributeSent: value("String", beside), adapter.AttributeAll: value("String", folded)})
+			r.put(r.queue, "body", values{
+				adapter.AttributeSent: value("String", beside), adapter.AttributeAll: value("String", folded),
+			})
 			m := r.take(s, 1)[0]
 			if want := time.Date(1999, 12, 1, 0, 0, 0, 0, time.UTC); !m.SentAt.Equal(want) || m.Fault != nil {
 				t.Errorf("%s beside %s: got sent at %v, fault %v, want %v", folded, beside, m.SentAt, m.Fault, want)

@@ -36,7 +36,9 @@ func otherServer(t *testing.T) other {
 	}
 	login := credentials.NewStaticCredentialsProvider("test", "test", "")
 	return other{
-		client: dynamodb.NewFromConfig(aws.Config{Region: "us-east-1", Credentials: login, BaseEndpoint: &endpoint, HTTPClient: http.DefaultClient}),
+		client: dynamodb.NewFromConfig(aws.Config{
+			Region: "us-east-1", Credentials: login, BaseEndpoint: &endpoint, HTTPClient: http.DefaultClient,
+		}),
 		opts: []func(*config.LoadOptions) error{
 			config.WithRegion("us-east-1"), config.WithCredentialsProvider(login), config.WithBaseEndpoint(endpoint),
 		},
@@ -78,7 +80,8 @@ func TestIntegrationTrailInATable(t *testing.T) {
 	for i := range 30 {
 		wantHistory(t, table, keyOf(i))
 	}
-	if err := table.Check(t.Context()); (err != nil) == ttl { // dynalite can be asked about TTL, but not told to switch it on
+	// Dynalite can be asked about TTL, but not told to switch it on.
+	if err := table.Check(t.Context()); (err != nil) == ttl {
 		t.Errorf("a server with TTL: %v, and Check says %v", ttl, err)
 	}
 }
@@ -99,12 +102,14 @@ func TestIntegrationLongHistoryAndGaps(t *testing.T) {
 	wantOrder(t, got, err, len(list))
 	now := time.Now().UTC()
 	gaps := []audit.Entry{
-		{ID: "b", Time: now, Event: audit.EventDropped, Dropped: 3}, {ID: "a", Time: now.Add(-time.Hour), Event: audit.EventDropped, Dropped: 1},
+		{ID: "b", Time: now, Event: audit.EventDropped, Dropped: 3},
+		{ID: "a", Time: now.Add(-time.Hour), Event: audit.EventDropped, Dropped: 1},
 	}
 	if err := table.Append(t.Context(), gaps); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := table.Dropped(t.Context(), now.Add(-time.Minute)); err != nil || len(got) != 1 || got[0].Dropped != 3 {
+	if got, err := table.Dropped(t.Context(), now.Add(-time.Minute)); err != nil ||
+		len(got) != 1 || got[0].Dropped != 3 {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }
@@ -113,7 +118,8 @@ func TestIntegrationATableThatIsNotTheTrails(t *testing.T) {
 	t.Parallel()
 	o := otherServer(t)
 	name := o.name(t)
-	if _, err := dynamo.Open(t.Context(), name, dynamo.Config{}, o.opts...); !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), "no such table") {
+	if _, err := dynamo.Open(t.Context(), name, dynamo.Config{}, o.opts...); !errors.Is(err, dedupe.ErrSetup) ||
+		!strings.Contains(err.Error(), "no such table") {
 		t.Errorf("without a table: got %v", err)
 	}
 	create(t, o.client, name, "", "id", "S")
@@ -121,7 +127,8 @@ func TestIntegrationATableThatIsNotTheTrails(t *testing.T) {
 	if err != nil || rep.Created || len(rep.Problems) != 1 {
 		t.Errorf("Setup: got %+v, %v", rep, err)
 	}
-	if _, err := dynamo.Open(t.Context(), name, dynamo.Config{}, o.opts...); !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), "its key is id") {
+	if _, err := dynamo.Open(t.Context(), name, dynamo.Config{}, o.opts...); !errors.Is(err, dedupe.ErrSetup) ||
+		!strings.Contains(err.Error(), "its key is id") {
 		t.Errorf("Open: got %v", err)
 	}
 	table, err := dynamo.New(o.client, name, dynamo.Config{})

@@ -20,8 +20,10 @@ import (
 func environment(t *testing.T, vars map[string]string) {
 	t.Helper()
 	for _, name := range []string{
-		"AWS_PROFILE", "AWS_REGION", "AWS_DEFAULT_REGION", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN",
-		"AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_DYNAMODB", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+		"AWS_PROFILE", "AWS_REGION", "AWS_DEFAULT_REGION",
+		"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN",
+		"AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_DYNAMODB",
+		"AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI",
 		"AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
 	} {
 		t.Setenv(name, vars[name])
@@ -41,7 +43,8 @@ func serve(t *testing.T, h http.Handler) string {
 // local are the variables for a server, without those named.
 func local(url string, without ...string) map[string]string {
 	vars := map[string]string{
-		"AWS_ENDPOINT_URL": url, "AWS_REGION": "eu-central-1", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+		"AWS_ENDPOINT_URL": url, "AWS_REGION": "eu-central-1",
+		"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	}
 	for _, name := range without {
 		delete(vars, name)
@@ -57,9 +60,13 @@ func TestOpenUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the e
 		vars map[string]string
 		opts []func(*config.LoadOptions) error
 	}{
-		"all":       {local(url), nil},
-		"no region": {map[string]string{"AWS_ENDPOINT_URL_DYNAMODB": url, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}, nil},
-		"options":   {local("http://127.0.0.1:1"), []func(*config.LoadOptions) error{config.WithBaseEndpoint(url)}},
+		"all": {local(url), nil},
+		"no region": {
+			map[string]string{
+				"AWS_ENDPOINT_URL_DYNAMODB": url, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+			}, nil,
+		},
+		"options": {local("http://127.0.0.1:1"), []func(*config.LoadOptions) error{config.WithBaseEndpoint(url)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			environment(t, c.vars)
@@ -91,17 +98,45 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 		says  []string
 		setup bool // it wraps ErrSetup
 	}{
-		"missing table":  {local(url), "audit", dynamo.Config{}, []string{"table audit in region eu-central-1", "no such table, Setup makes it"}, true},
-		"wrong table":    {local(url), "wrong", dynamo.Config{}, []string{"table wrong in region eu-central-1", "its key is id"}, true},
-		"no credentials": {local(url, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "audit", dynamo.Config{}, []string{"table audit", "no credentials: set AWS_PROFILE"}, true},
-		"no region":      {local("", "AWS_REGION"), "audit", dynamo.Config{}, []string{"table audit", "no region: set AWS_REGION"}, true},
+		"missing table": {
+			local(url), "audit",
+			dynamo.Config{},
+			[]string{"table audit in region eu-central-1", "no such table, Setup makes it"},
+			true,
+		},
+		"wrong table": {
+			local(url), "wrong", dynamo.Config{}, []string{"table wrong in region eu-central-1", "its key is id"}, true,
+		},
+		"no credentials": {
+			local(url, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "audit",
+			dynamo.Config{},
+			[]string{"table audit", "no credentials: set AWS_PROFILE"},
+			true,
+		},
+		"no region": {
+			local("", "AWS_REGION"), "audit",
+			dynamo.Config{},
+			[]string{"table audit", "no region: set AWS_REGION"},
+			true,
+		},
 		"no local region": {local(url, "AWS_REGION"), "audit", dynamo.Config{}, []string{
 			"table audit in region us-east-1",
 		}, true},
-		"no profile":   {map[string]string{"AWS_PROFILE": "nobody"}, "audit", dynamo.Config{}, []string{"table audit", "nobody"}, true},
+		"no profile": {
+			map[string]string{"AWS_PROFILE": "nobody"},
+			"audit",
+			dynamo.Config{},
+			[]string{"table audit", "nobody"},
+			true,
+		},
 		"no name":      {local(url), "", dynamo.Config{}, []string{"no name"}, false},
 		"bad settings": {local(url), "audit", dynamo.Config{Retention: -5}, []string{"Retention is -5ns"}, false},
-		"no server":    {local("http://127.0.0.1:1"), "audit", dynamo.Config{}, []string{"table audit in region eu-central-1", "refused"}, false},
+		"no server": {
+			local("http://127.0.0.1:1"), "audit",
+			dynamo.Config{},
+			[]string{"table audit in region eu-central-1", "refused"},
+			false,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			environment(t, c.vars)
@@ -138,7 +173,8 @@ func TestOpenThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) { //nolint:
 	environment(t, local("http://127.0.0.1:1"))
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := dynamo.Open(ctx, "audit", dynamo.Config{}); !errors.Is(err, context.Canceled) || errors.Is(err, dedupe.ErrSetup) {
+	_, err := dynamo.Open(ctx, "audit", dynamo.Config{})
+	if !errors.Is(err, context.Canceled) || errors.Is(err, dedupe.ErrSetup) {
 		t.Errorf("got %v, want the context's end and nothing else", err)
 	}
 }

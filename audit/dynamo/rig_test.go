@@ -40,7 +40,8 @@ func made(t *testing.T, client *dynamodb.Client, cfg dynamo.Config) *dynamo.Tabl
 	return table
 }
 
-// create makes a table that is perhaps not as it should be: keys as "name type name type", and the attribute of its TTL, if any.
+// create makes a table that is perhaps not as it should be: keys as "name type name type", and the attribute of its
+// TTL, if any.
 func create(t *testing.T, client *dynamodb.Client, name, ttl string, keys ...string) {
 	t.Helper()
 	in := &dynamodb.CreateTableInput{TableName: &name, BillingMode: types.BillingModePayPerRequest}
@@ -59,7 +60,8 @@ func create(t *testing.T, client *dynamodb.Client, name, ttl string, keys ...str
 		return
 	}
 	if _, err := client.UpdateTimeToLive(t.Context(), &dynamodb.UpdateTimeToLiveInput{
-		TableName: &name, TimeToLiveSpecification: &types.TimeToLiveSpecification{AttributeName: &ttl, Enabled: aws.Bool(true)},
+		TableName:               &name,
+		TimeToLiveSpecification: &types.TimeToLiveSpecification{AttributeName: &ttl, Enabled: aws.Bool(true)},
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +95,9 @@ func work(t *testing.T, table *dynamo.Table, operations int) {
 		t.Fatal(err)
 	}
 	for i := range operations {
-		if _, err := dedupe.Do(t.Context(), l, keyOf(i), []byte("1"), func(context.Context, *dedupe.Operation) (int, error) { return 1, nil }); err != nil {
+		_, err := dedupe.Do(t.Context(), l, keyOf(i), []byte("1"),
+			func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -105,7 +109,8 @@ func work(t *testing.T, table *dynamo.Table, operations int) {
 func wantHistory(t *testing.T, table *dynamo.Table, key dedupe.Key) {
 	t.Helper()
 	got, err := table.History(t.Context(), key)
-	if err != nil || len(got) != 2 || got[0].Event != "claim" || got[1].Event != "complete" || got[1].KeyHash != key.Hash() {
+	if err != nil || len(got) != 2 || got[0].Event != "claim" ||
+		got[1].Event != "complete" || got[1].KeyHash != key.Hash() {
 		t.Errorf("got %+v, %v, want the claim and the completion", got, err)
 	}
 }

@@ -26,12 +26,20 @@ func TestEverythingThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 		want   []string // of Check
 		atOnce bool     // Setup and Open see it too
 	}{
-		"nothing":        {good(), "expires_at", nil, false},
-		"TTL off":        {good(), "", []string{"its TTL is off"}, false},
-		"TTL elsewhere":  {good(), "ttl", []string{"its TTL is on the attribute ttl, not expires_at"}, false},
-		"no sort key":    {good()[:2], "expires_at", []string{"its key is operation (S, HASH), not operation (S, HASH) and entry_at (S, RANGE)"}, true},
-		"another key":    {[]string{"id", "S", "entry_at", "S"}, "expires_at", []string{"its key is id (S, HASH)"}, true},
-		"another type":   {[]string{"operation", "S", "entry_at", "N"}, "expires_at", []string{"entry_at (N, RANGE)"}, true},
+		"nothing":       {good(), "expires_at", nil, false},
+		"TTL off":       {good(), "", []string{"its TTL is off"}, false},
+		"TTL elsewhere": {good(), "ttl", []string{"its TTL is on the attribute ttl, not expires_at"}, false},
+		"no sort key": {
+			good()[:2], "expires_at",
+			[]string{"its key is operation (S, HASH), not operation (S, HASH) and entry_at (S, RANGE)"},
+			true,
+		},
+		"another key": {
+			[]string{"id", "S", "entry_at", "S"}, "expires_at", []string{"its key is id (S, HASH)"}, true,
+		},
+		"another type": {
+			[]string{"operation", "S", "entry_at", "N"}, "expires_at", []string{"entry_at (N, RANGE)"}, true,
+		},
 		"all of it":      {[]string{"id", "S"}, "", []string{"its key is id", "its TTL is off"}, true},
 		"records' table": {[]string{"id", "S"}, "expires_at", []string{"use another table"}, true},
 	} {
@@ -86,15 +94,18 @@ func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
 					create(t, client, "audit", c.ttl, c.keys...)
 				}
 				rep, err := dynamo.Setup(t.Context(), client, "audit")
-				if err != nil || rep.Created != c.want.Created || !slices.Equal(rep.Added, c.want.Added) || len(rep.Problems) != c.problems || len(rep.Warnings) > 0 {
+				if err != nil || rep.Created != c.want.Created || !slices.Equal(rep.Added, c.want.Added) ||
+					len(rep.Problems) != c.problems || len(rep.Warnings) > 0 {
 					t.Errorf("got %+v, %v, want %+v and %d problems", rep, err, c.want, c.problems)
 				}
 				server.ResetCalls()
 				again, err := dynamo.Setup(t.Context(), client, "audit")
-				if err != nil || again.Created || len(again.Added) > 0 || len(again.Problems) != c.problems || server.Count("UpdateTimeToLive") > 0 {
+				if err != nil || again.Created || len(again.Added) > 0 ||
+					len(again.Problems) != c.problems || server.Count("UpdateTimeToLive") > 0 {
 					t.Errorf("again: got %+v, %v, want nothing new", again, err)
 				}
-				if table, err := dynamo.New(client, "audit", dynamo.Config{}); err != nil || (table.Check(t.Context()) == nil) != (c.problems == 0) {
+				table, err := dynamo.New(client, "audit", dynamo.Config{})
+				if err != nil || (table.Check(t.Context()) == nil) != (c.problems == 0) {
 					t.Errorf("Check does not agree: %v", err)
 				}
 			})
@@ -132,7 +143,8 @@ func TestSetupFailsWhereItMayNotSwitchTTLOn(t *testing.T) {
 	for _, operation := range []string{"CreateTable", "DescribeTable", "DescribeTimeToLive", "UpdateTimeToLive"} {
 		server := awstest.New(awstest.Config{})
 		server.Inject(awstest.FailBefore(operation, 400, "AccessDeniedException"))
-		if _, err := dynamo.Setup(t.Context(), clientOf(server), "audit"); !strings.Contains(fmt.Sprint(err), "AccessDenied") {
+		_, err := dynamo.Setup(t.Context(), clientOf(server), "audit")
+		if !strings.Contains(fmt.Sprint(err), "AccessDenied") {
 			t.Errorf("%s: got %v", operation, err)
 		}
 	}
@@ -144,7 +156,8 @@ func TestCheckNeedsItsPermissions(t *testing.T) {
 		server := awstest.New(awstest.Config{})
 		table := made(t, clientOf(server), dynamo.Config{})
 		server.Inject(awstest.FailBefore(operation, 400, "AccessDeniedException"))
-		if err := table.Check(t.Context()); !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), "lack the permission") {
+		err := table.Check(t.Context())
+		if !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), "lack the permission") {
 			t.Errorf("%s: got %v", operation, err)
 		}
 	}
@@ -154,14 +167,16 @@ func TestSetupWaitsForTheTableAndEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := awstest.New(awstest.Config{})
-		remove := server.Inject(awstest.FailBefore("DescribeTable", 400, "ResourceNotFoundException")) // not visible yet
+		// Not visible yet.
+		remove := server.Inject(awstest.FailBefore("DescribeTable", 400, "ResourceNotFoundException"))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if _, err := dynamo.Setup(ctx, clientOf(server), "audit"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want the context's error", err)
 		}
 		time.AfterFunc(10*time.Second, remove)
-		if rep, err := dynamo.Setup(t.Context(), clientOf(server), "audit"); err != nil || rep.Created || len(rep.Added) != 1 {
+		rep, err := dynamo.Setup(t.Context(), clientOf(server), "audit")
+		if err != nil || rep.Created || len(rep.Added) != 1 {
 			t.Errorf("got %+v, %v, want the interrupted run to be finished", rep, err)
 		}
 	})

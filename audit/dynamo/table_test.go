@@ -32,7 +32,8 @@ func TestHistoryOfOneOperationIsOneQuery(t *testing.T) {
 		if n := server.Count(""); n != 1 {
 			t.Errorf("%d calls", n)
 		}
-		if got, err := table.History(t.Context(), dedupe.Key{Tenant: "other", Operation: "refund", ID: keyOf(7).ID}); err != nil || len(got) > 0 {
+		got, err := table.History(t.Context(), dedupe.Key{Tenant: "other", Operation: "refund", ID: keyOf(7).ID})
+		if err != nil || len(got) > 0 {
 			t.Errorf("another tenant's: got %+v, %v", got, err)
 		}
 	})
@@ -62,7 +63,8 @@ func TestAnEntryComesBackWhole(t *testing.T) {
 	client := clientOf(awstest.New(awstest.Config{}))
 	table, e := made(t, client, dynamo.Config{}), entries(keyOf(1), 1)[0]
 	e.Time = e.Time.Add(123456789)
-	e.Notes, e.From, e.To, e.Operator, e.Reason, e.Duration = []string{"abandoned"}, "in_progress", "unknown", "kim", "späte Zahlung", time.Minute
+	e.Notes, e.From, e.To, e.Operator, e.Reason, e.Duration = []string{"abandoned"},
+		"in_progress", "unknown", "kim", "späte Zahlung", time.Minute
 	if err := table.Append(t.Context(), []audit.Entry{e}); err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +146,8 @@ func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
 			if n, ok := got.(*types.AttributeValueMemberN); !ok || n.Value != strconv.FormatInt(c.want.Unix(), 10) {
 				t.Errorf("got %+v, want %d", got, c.want.Unix())
 			}
-			if early, late := server.DeleteExpired(c.at.Add(1)), server.DeleteExpired(c.want.Add(time.Second)); early != 0 || late != 1 {
+			early, late := server.DeleteExpired(c.at.Add(1)), server.DeleteExpired(c.want.Add(time.Second))
+			if early != 0 || late != 1 {
 				t.Errorf("%d expired at once, %d at the end", early, late)
 			}
 		})
@@ -156,7 +159,10 @@ func TestDroppedEntriesAreFoundSinceATime(t *testing.T) {
 	client := clientOf(awstest.New(awstest.Config{}))
 	table := made(t, client, dynamo.Config{Retention: dynamo.KeepForEver})
 	now := time.Now().UTC()
-	gap := []audit.Entry{{ID: "a", Time: now, Event: audit.EventDropped, Dropped: 3}, {ID: "b", Time: now.Add(-time.Hour), Event: audit.EventDropped, Dropped: 1}}
+	gap := []audit.Entry{
+		{ID: "a", Time: now, Event: audit.EventDropped, Dropped: 3},
+		{ID: "b", Time: now.Add(-time.Hour), Event: audit.EventDropped, Dropped: 1},
+	}
 	if err := table.Append(t.Context(), gap); err != nil {
 		t.Fatal(err)
 	}

@@ -20,8 +20,8 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 )
 
-// sparing is a server that takes of each BatchWriteItem no more than it likes and hands the rest back, as DynamoDB does where a partition
-// is busy.
+// sparing is a server that takes of each BatchWriteItem no more than it likes and hands the rest back, as DynamoDB does
+// where a partition is busy.
 type sparing struct {
 	base  aws.HTTPClient
 	takes []int // of each call; the last for all that follow
@@ -52,7 +52,8 @@ func (s *sparing) Do(r *http.Request) (*http.Response, error) {
 	}
 	body, err := json.Marshal(map[string]any{"UnprocessedItems": rest})
 	return &http.Response{
-		StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {"application/x-amz-json-1.0"}}, Body: io.NopCloser(bytes.NewReader(body)), Request: r,
+		StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {"application/x-amz-json-1.0"}},
+		Body: io.NopCloser(bytes.NewReader(body)), Request: r,
 	}, err
 }
 
@@ -98,11 +99,13 @@ func TestWhatIsLeftUnprocessedIsWrittenAgainAfterAPause(t *testing.T) {
 func TestEntriesThatStayUnprocessedAreAnErrorWhenTheContextEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		table := made(t, clientBy(&sparing{base: awstest.New(awstest.Config{}).Client(), takes: []int{4, 0}}), dynamo.Config{})
+		table := made(t, clientBy(&sparing{base: awstest.New(awstest.Config{}).Client(), takes: []int{4, 0}}),
+			dynamo.Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		err := table.Append(ctx, entries(keyOf(1), 7))
-		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, audit.ErrRefused) || !strings.Contains(err.Error(), "3 entries are left unprocessed") {
+		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, audit.ErrRefused) ||
+			!strings.Contains(err.Error(), "3 entries are left unprocessed") {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -22,7 +22,9 @@ func TestCompare(t *testing.T) {
 		"a tenth more garbage": {got: guard.Figures{"calls": 2, "allocations": 1100}, problem: "allocations: 1100.000"},
 		"much cheaper":         {got: guard.Figures{"calls": 1, "allocations": 1000}, better: "calls: only 1.000"},
 		"not measured":         {got: guard.Figures{"calls": 2}, problem: "allocations: was not measured"},
-		"not committed":        {got: guard.Figures{"calls": 2, "allocations": 1000, "new": 1}, problem: "new: has no committed figure"},
+		"not committed": {
+			got: guard.Figures{"calls": 2, "allocations": 1000, "new": 1}, problem: "new: has no committed figure",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

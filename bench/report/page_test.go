@@ -19,7 +19,10 @@ func TestPageAndPlot(t *testing.T) {
 	folder := t.TempDir()
 	p := report.Page{Machine: "a machine", Rounds: 5, Figures: []contest.Figures{
 		{Contender: contest.Contender{Name: "loop by hand", Transport: "SQS"}, CPU: 200, CPUMin: 190, CPUMax: 210},
-		{Contender: contest.Contender{Name: "claimonce <&>", Transport: "SQS", Lacks: "nothing"}, CPU: 50, CPUMin: 40, CPUMax: 60},
+		{
+			Contender: contest.Contender{Name: "claimonce <&>", Transport: "SQS", Lacks: "nothing"},
+			CPU:       50, CPUMin: 40, CPUMax: 60,
+		},
 	}}
 	if err := p.Write(folder); err != nil {
 		t.Fatal(err)
@@ -28,7 +31,9 @@ func TestPageAndPlot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"a machine", "(comparison-sqs.svg)", "| 50.0 (40.0 to 60.0) | 0.25 |", "| nothing |"} {
+	for _, want := range []string{
+		"a machine", "(comparison-sqs.svg)", "| 50.0 (40.0 to 60.0) | 0.25 |", "| nothing |",
+	} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("the page has no %q:\n%s", want, page)
 		}

@@ -20,7 +20,10 @@ func TestScalingHasATableOfEachSeriesAndAPlotOfSome(t *testing.T) {
 	points := func(throughputs ...float64) (out []report.Point) {
 		for i, v := range throughputs {
 			out = append(out, report.Point{X: 1 << i, Figures: []contest.Figures{
-				{Contender: contest.Contender{Name: "claimonce"}, Throughput: v, CPU: 500, Calls: map[string]float64{"PutItem": 2, "DeleteMessageBatch": 0.1}},
+				{
+					Contender: contest.Contender{Name: "claimonce"}, Throughput: v, CPU: 500,
+					Calls: map[string]float64{"PutItem": 2, "DeleteMessageBatch": 0.1},
+				},
 			}})
 		}
 		return out
@@ -37,7 +40,9 @@ func TestScalingHasATableOfEachSeriesAndAPlotOfSome(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"a machine", "(scaling.svg)", "## not drawn", "| 4 | claimonce | 400 | 500 | 2.00 |"} {
+	for _, want := range []string{
+		"a machine", "(scaling.svg)", "## not drawn", "| 4 | claimonce | 400 | 500 | 2.00 |",
+	} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("the page has no %q:\n%s", want, page)
 		}
@@ -46,7 +51,8 @@ func TestScalingHasATableOfEachSeriesAndAPlotOfSome(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if bytes.Contains(plot, []byte("not drawn")) || bytes.Contains(plot, []byte("NaN")) || !bytes.Contains(plot, []byte("one alone")) {
+	if bytes.Contains(plot, []byte("not drawn")) || bytes.Contains(plot, []byte("NaN")) ||
+		!bytes.Contains(plot, []byte("one alone")) {
 		t.Errorf("the plot has not what it is to show:\n%s", plot)
 	}
 	for d := xml.NewDecoder(bytes.NewReader(plot)); ; {

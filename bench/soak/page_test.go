@@ -18,7 +18,9 @@ import (
 func run(samples, leak int) soak.Result {
 	r := soak.Result{Plan: soak.Plan{For: time.Hour}}
 	for i := range samples {
-		r.Samples = append(r.Samples, soak.Sample{After: time.Duration(i+1) * time.Second, Heap: 3 << 20, Resident: 30 << 20, Goroutines: 50 + i*leak})
+		r.Samples = append(r.Samples, soak.Sample{
+			After: time.Duration(i+1) * time.Second, Heap: 3 << 20, Resident: 30 << 20, Goroutines: 50 + i*leak,
+		})
 	}
 	return r
 }
@@ -46,7 +48,10 @@ func TestPageAndPlot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"4 May 2026", "(soak.svg)", "| live heap after a collection | 3.00 MiB | +0.00 | 0.00 | flat |", "| **grows** |"} {
+	for _, want := range []string{
+		"4 May 2026", "(soak.svg)",
+		"| live heap after a collection | 3.00 MiB | +0.00 | 0.00 | flat |", "| **grows** |",
+	} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("the page has no %q:\n%s", want, page)
 		}

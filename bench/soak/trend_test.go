@@ -8,7 +8,8 @@ import (
 	"github.com/claimonce/claimonce/bench/soak"
 )
 
-// measure makes the samples of half an hour, one every five seconds: a level of 100 with noise whose neighbours resemble each other, and what a shape adds.
+// measure makes the samples of half an hour, one every five seconds: a level of 100 with noise whose neighbours
+// resemble each other, and what a shape adds.
 func measure(seed uint64, shape func(part float64) float64) []float64 {
 	const samples = 360
 	rnd := rand.New(rand.NewPCG(seed, 0))
@@ -23,12 +24,14 @@ func measure(seed uint64, shape func(part float64) float64) []float64 {
 func TestALeakIsSeen(t *testing.T) {
 	t.Parallel()
 	for name, shape := range map[string]func(float64) float64{
-		"steadily":                func(part float64) float64 { return 10 * part },
-		"by jumps":                func(part float64) float64 { return 2 * math.Floor(6*part) },
-		"behind great noise":      func(part float64) float64 { return 12*part + 5*math.Sin(200*part) },
-		"slower and slower":       func(part float64) float64 { return 12 * math.Sqrt(part) },
-		"late":                    func(part float64) float64 { return 30 * max(0, part-0.5) },
-		"under bursts of garbage": func(part float64) float64 { return 10*part + 50*math.Floor(1.1*math.Mod(20*part, 1)) },
+		"steadily":           func(part float64) float64 { return 10 * part },
+		"by jumps":           func(part float64) float64 { return 2 * math.Floor(6*part) },
+		"behind great noise": func(part float64) float64 { return 12*part + 5*math.Sin(200*part) },
+		"slower and slower":  func(part float64) float64 { return 12 * math.Sqrt(part) },
+		"late":               func(part float64) float64 { return 30 * max(0, part-0.5) },
+		"under bursts of garbage": func(part float64) float64 {
+			return 10*part + 50*math.Floor(1.1*math.Mod(20*part, 1))
+		},
 	} {
 		for seed := range uint64(100) {
 			if trend := soak.Of(measure(seed, shape), 5); !trend.Grows {

@@ -28,7 +28,8 @@ type ward struct {
 
 func newWard(r *rig) *ward {
 	return &ward{
-		rig: r, receives: "100", queue: map[string]string{
+		rig: r, receives: "100",
+		queue: map[string]string{
 			"VisibilityTimeout": "60", "MessageRetentionPeriod": "345600", "MaximumMessageSize": "1040384",
 		},
 		dead: map[string]string{"MessageRetentionPeriod": "1209600"},
@@ -50,7 +51,8 @@ func (w *ward) open() string {
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		w.queue["RedrivePolicy"] = `{"deadLetterTargetArn":"` + dead["QueueArn"] + `","maxReceiveCount":"` + w.receives + `"}`
+		w.queue["RedrivePolicy"] = `{"deadLetterTargetArn":"` +
+			dead["QueueArn"] + `","maxReceiveCount":"` + w.receives + `"}`
 	}
 	return create("refunds"+w.suffix, w.queue)
 }
@@ -62,7 +64,8 @@ func (w *ward) send(pairs ...string) {
 		attrs[pairs[i]] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &pairs[i+1]}
 	}
 	_, err := awssqs.NewFromConfig(w.aws()).SendMessage(w.t.Context(), &awssqs.SendMessageInput{
-		QueueUrl: aws.String("http://aws.invalid/000000000000/refunds"), MessageBody: aws.String("1"), MessageAttributes: attrs,
+		QueueUrl:    aws.String("http://aws.invalid/000000000000/refunds"),
+		MessageBody: aws.String("1"), MessageAttributes: attrs,
 	})
 	if err != nil {
 		w.t.Fatal(err)
@@ -73,8 +76,10 @@ func (w *ward) send(pairs ...string) {
 func (w *ward) spoil(id, name string, value ddb.AttributeValue) {
 	w.t.Helper()
 	_, err := dynamodb.NewFromConfig(w.aws()).UpdateItem(w.t.Context(), &dynamodb.UpdateItemInput{
-		TableName: aws.String("claimonce"), Key: map[string]ddb.AttributeValue{"id": &ddb.AttributeValueMemberS{Value: id}},
-		UpdateExpression: aws.String("SET #n = :v"), ExpressionAttributeNames: map[string]string{"#n": name}, ExpressionAttributeValues: map[string]ddb.AttributeValue{":v": value},
+		TableName:        aws.String("claimonce"),
+		Key:              map[string]ddb.AttributeValue{"id": &ddb.AttributeValueMemberS{Value: id}},
+		UpdateExpression: aws.String("SET #n = :v"), ExpressionAttributeNames: map[string]string{"#n": name},
+		ExpressionAttributeValues: map[string]ddb.AttributeValue{":v": value},
 	})
 	if err != nil {
 		w.t.Fatal(err)
@@ -106,39 +111,63 @@ func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
 		flags string
 		says  string // "": nothing is wrong
 	}{
-		"none":                        {},
-		"no dead-letter queue":        {plant: func(w *ward) { w.receives = "" }, says: "has no dead-letter queue"},
-		"few receives":                {plant: func(w *ward) { w.receives = "5" }, says: "moves a message away after 5 receives"},
-		"receives below attempts":     {plant: func(w *ward) { w.receives = "100" }, flags: "--attempts 100", says: "an operation has 100 attempts"},
-		"short retention":             {plant: func(w *ward) { w.queue["MessageRetentionPeriod"] = "3600" }, says: "an outage of a night"},
-		"dead letters vanish":         {plant: func(w *ward) { w.dead["MessageRetentionPeriod"] = "86400" }, says: "may vanish at once"},
-		"dead letters too small":      {plant: func(w *ward) { w.dead["MaximumMessageSize"] = "1024" }, says: "a large message has no place there"},
-		"visibility too short":        {plant: func(w *ward) { w.queue["VisibilityTimeout"] = "1" }, says: "hides a received message for 1s only"},
+		"none":                 {},
+		"no dead-letter queue": {plant: func(w *ward) { w.receives = "" }, says: "has no dead-letter queue"},
+		"few receives": {
+			plant: func(w *ward) { w.receives = "5" }, says: "moves a message away after 5 receives",
+		},
+		"receives below attempts": {
+			plant: func(w *ward) { w.receives = "100" }, flags: "--attempts 100", says: "an operation has 100 attempts",
+		},
+		"short retention": {
+			plant: func(w *ward) { w.queue["MessageRetentionPeriod"] = "3600" }, says: "an outage of a night",
+		},
+		"dead letters vanish": {
+			plant: func(w *ward) { w.dead["MessageRetentionPeriod"] = "86400" }, says: "may vanish at once",
+		},
+		"dead letters too small": {
+			plant: func(w *ward) { w.dead["MaximumMessageSize"] = "1024" }, says: "a large message has no place there",
+		},
+		"visibility too short": {
+			plant: func(w *ward) { w.queue["VisibilityTimeout"] = "1" }, says: "hides a received message for 1s only",
+		},
 		"window below the redelivery": {flags: "--window 10d", says: "must exceed the longest redelivery of 14 days"},
 		"renewals too rare":           {flags: "--lease 1m --renew-every 50s", says: "RenewEvery is 50s"},
 		"no skew allowed":             {flags: "--skew-margin 1s", says: "SkewMargin is 1s"},
 		"no such table":               {flags: "--table none", says: "there is no such table"},
 		"no such queue":               {flags: "--queue none", says: "there is no queue none"},
 		"content deduplicated": {plant: func(w *ward) {
-			w.suffix, w.queue["FifoQueue"], w.dead["FifoQueue"], w.queue["ContentBasedDeduplication"] = ".fifo", "true", "true", "true"
+			w.suffix, w.queue["FifoQueue"], w.dead["FifoQueue"], w.queue["ContentBasedDeduplication"] = ".fifo",
+				"true", "true", "true"
 		}, flags: "--queue refunds.fifo", says: "deduplicates by content"},
 		"TTL off": {after: func(w *ward) {
 			_, err := dynamodb.NewFromConfig(w.aws()).UpdateTimeToLive(w.t.Context(), &dynamodb.UpdateTimeToLiveInput{
-				TableName: aws.String("claimonce"), TimeToLiveSpecification: &ddb.TimeToLiveSpecification{AttributeName: aws.String("expires_at"), Enabled: aws.Bool(false)},
+				TableName: aws.String("claimonce"),
+				TimeToLiveSpecification: &ddb.TimeToLiveSpecification{
+					AttributeName: aws.String("expires_at"), Enabled: aws.Bool(false),
+				},
 			})
 			if err != nil {
 				w.t.Fatal(err)
 			}
 		}, says: "its TTL is off"},
-		"clock ahead":          {after: func(w *ward) { w.bent = dated(-time.Minute) }, says: "this machine's clock is off by"},
-		"clock behind":         {after: func(w *ward) { w.bent = dated(time.Minute) }, says: "this machine's clock is off by"},
+		"clock ahead": {
+			after: func(w *ward) { w.bent = dated(-time.Minute) }, says: "this machine's clock is off by",
+		},
+		"clock behind": {
+			after: func(w *ward) { w.bent = dated(time.Minute) }, says: "this machine's clock is off by",
+		},
 		"clock a little ahead": {after: func(w *ward) { w.bent = dated(-3 * time.Second) }},
-		"many in flight":       {after: func(w *ward) { w.bent = inFlightAre(96_001) }, says: "96001 messages are in flight, and SQS gives out none beyond 120000"},
-		"some in flight":       {after: func(w *ward) { w.bent = inFlightAre(96_000) }},
+		"many in flight": {
+			after: func(w *ward) { w.bent = inFlightAre(96_001) },
+			says:  "96001 messages are in flight, and SQS gives out none beyond 120000",
+		},
+		"some in flight": {after: func(w *ward) { w.bent = inFlightAre(96_000) }},
 		"expiry in milliseconds": {after: func(w *ward) {
 			w.leave("order-1", false, nil)
 			w.spoil("4:acme6:refundorder-1", "expires_at", &ddb.AttributeValueMemberN{Value: "4102444800000"})
-		}, says: "1 of 1 items looked at cannot be read, such as 4:acme6:refundorder-1: its expires_at is no time in whole seconds"},
+		}, says: "1 of 1 items looked at cannot be read, such as 4:acme6:refundorder-1: " +
+			"its expires_at is no time in whole seconds"},
 		"expiry in milliseconds by another program": {after: func(w *ward) {
 			w.spoil("order-1", "expires_at", &ddb.AttributeValueMemberN{Value: "4102444800000"})
 		}, says: "its expires_at is no time in whole seconds"},
@@ -146,16 +175,39 @@ func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
 			w.leave("order-1", false, nil)
 			w.spoil("4:acme6:refundorder-1", "state", &ddb.AttributeValueMemberS{Value: "DONE"})
 		}, says: "its state is no state"},
-		"no key":              {after: func(w *ward) { w.send("Other", "k") }, flags: "--sample", says: "1 of 1 messages would be refused: idempotency_key_missing"},
-		"malformed key":       {after: func(w *ward) { w.send(key, `"k"`) }, flags: "--sample", says: "send the key without quotes"},
-		"no tenant":           {after: func(w *ward) { w.send(key, "k") }, flags: "--sample --tenant-attribute Tenant", says: "no attribute Tenant"},
-		"key is a trace":      {after: func(w *ward) { w.send(key, "4bf92f35", "traceparent", "00-4bf92f35-00f067aa-01") }, flags: "--sample", says: "the same as the attribute traceparent"},
-		"key is a message id": {after: func(w *ward) { w.send(key, "01JGFJJZ008H7ZJ5M0C3V4T6QX", "message_id", "01JGFJJZ008H7ZJ5M0C3V4T6QX") }, flags: "--sample", says: "the same as the attribute message_id"},
+		"no key": {
+			after: func(w *ward) { w.send("Other", "k") }, flags: "--sample",
+			says: "1 of 1 messages would be refused: idempotency_key_missing",
+		},
+		"malformed key": {
+			after: func(w *ward) { w.send(key, `"k"`) }, flags: "--sample", says: "send the key without quotes",
+		},
+		"no tenant": {
+			after: func(w *ward) { w.send(key, "k") },
+			flags: "--sample --tenant-attribute Tenant", says: "no attribute Tenant",
+		},
+		"key is a trace": {
+			after: func(w *ward) { w.send(key, "4bf92f35", "traceparent", "00-4bf92f35-00f067aa-01") },
+			flags: "--sample", says: "the same as the attribute traceparent",
+		},
+		"key is a message id": {
+			after: func(w *ward) {
+				w.send(key, "01JGFJJZ008H7ZJ5M0C3V4T6QX", "message_id", "01JGFJJZ008H7ZJ5M0C3V4T6QX")
+			},
+			flags: "--sample", says: "the same as the attribute message_id",
+		},
 		"key is an order's": {after: func(w *ward) {
-			w.send(key, "01JGFJJZ008H7ZJ5M0C3V4T6QX", "order_id", "01JGFJJZ008H7ZJ5M0C3V4T6QX", "idempotency_key", "01JGFJJZ008H7ZJ5M0C3V4T6QX", queue.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z")
+			w.send(key, "01JGFJJZ008H7ZJ5M0C3V4T6QX", "order_id", "01JGFJJZ008H7ZJ5M0C3V4T6QX", "idempotency_key",
+				"01JGFJJZ008H7ZJ5M0C3V4T6QX", queue.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z")
 		}, flags: "--sample"},
-		"messages so old": {after: func(w *ward) { w.send(key, "k", queue.DefaultCreatedAtAttribute, "1999-12-01T00:00:00Z") }, flags: "--sample", says: "older_than_window"},
-		"good messages":   {after: func(w *ward) { w.send(key, "k", queue.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z") }, flags: "--sample"},
+		"messages so old": {
+			after: func(w *ward) { w.send(key, "k", queue.DefaultCreatedAtAttribute, "1999-12-01T00:00:00Z") },
+			flags: "--sample", says: "older_than_window",
+		},
+		"good messages": {
+			after: func(w *ward) { w.send(key, "k", queue.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z") },
+			flags: "--sample",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onCall(t, func(t *testing.T, r *rig) {
@@ -181,7 +233,8 @@ func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
 					t.Errorf("exit %d, found %q %s; want one thing wrong: %s", code, wrong, errs, c.says)
 				}
 				time.Sleep(time.Hour) // what it looked at is there again
-				if got := len(r.server.Messages("refunds")); c.after != nil && c.flags != "" && strings.Contains(c.flags, "--sample") && got != 1 {
+				got := len(r.server.Messages("refunds"))
+				if c.after != nil && c.flags != "" && strings.Contains(c.flags, "--sample") && got != 1 {
 					t.Errorf("%d messages are left, want the one that was looked at", got)
 				}
 			})
@@ -195,7 +248,8 @@ func TestDoctorTellsOfForeignItems(t *testing.T) {
 		w := newWard(r)
 		w.open()
 		w.spoil("order-1", "status", &ddb.AttributeValueMemberS{Value: "DONE"})
-		if got := findings(t, r.does("doctor --json -o refund --queue refunds", 0)); len(got) != 1 || !strings.Contains(got[0].What, "another program wrote it") {
+		got := findings(t, r.does("doctor --json -o refund --queue refunds", 0))
+		if len(got) != 1 || !strings.Contains(got[0].What, "another program wrote it") {
 			t.Errorf("got %+v, want a note of the item", got)
 		}
 	})
@@ -205,13 +259,15 @@ func TestDoctorTellsOfForeignItems(t *testing.T) {
 func TestDoctorTellsASilentServerFromAMissingQueue(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		newWard(r).open()
-		if out := r.does("doctor -o refund --queue none", exitFailed); !strings.Contains(out, "there is no queue none") {
+		out := r.does("doctor -o refund --queue none", exitFailed)
+		if !strings.Contains(out, "there is no queue none") {
 			t.Errorf("got %s, want the queue to be missing", out)
 		}
 		r.silent = true
 		for _, queue := range []string{"refunds", "http://aws.invalid/000000000000/refunds"} {
 			out := r.does("doctor -o refund --queue "+queue, exitFailed)
-			if !strings.Contains(out, "SQS at http://aws.invalid does not answer") || strings.Contains(out, "no queue") {
+			if !strings.Contains(out, "SQS at http://aws.invalid does not answer") ||
+				strings.Contains(out, "no queue") {
 				t.Errorf("got %s, want it to say that nothing answers", out)
 			}
 		}
@@ -223,10 +279,12 @@ func TestDoctorDoubtsTheOperationsName(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		newWard(r).open()
 		r.leave("order-1", false, nil)
-		if out := r.does("doctor -o refnud --queue refunds", 0); !strings.Contains(out, `of the operation "refnud", but of refund`) {
+		out := r.does("doctor -o refnud --queue refunds", 0)
+		if !strings.Contains(out, `of the operation "refnud", but of refund`) {
 			t.Errorf("got %s, want a doubt about the name", out)
 		}
-		want := "checks passed: the queue refunds, its dead letters, this machine's clock, the table claimonce, the operation's name\noptional checks not run: messages (--sample)"
+		want := "checks passed: the queue refunds, its dead letters, this machine's clock, the table claimonce, " +
+			"the operation's name\noptional checks not run: messages (--sample)"
 		if out := r.does("doctor -o refund --queue refunds", 0); !strings.HasPrefix(out, want) {
 			t.Errorf("got %s, want %s", out, want)
 		}
@@ -248,7 +306,8 @@ func TestDoctorSeesWhatNeedsAPerson(t *testing.T) {
 func TestDoctorAdvisesMoreReceivesThanAttempts(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		newWard(r).open()
-		if out := r.does("doctor -o refund --queue refunds --attempts 200", exitFailed); !strings.Contains(out, "set maxReceiveCount to 250") {
+		out := r.does("doctor -o refund --queue refunds --attempts 200", exitFailed)
+		if !strings.Contains(out, "set maxReceiveCount to 250") {
 			t.Errorf("got %s, want more receives than attempts", out)
 		}
 	})
@@ -271,7 +330,8 @@ func TestDoctorProbesTheRealPath(t *testing.T) {
 		s := openShop(r)
 		probe := func(flags, says string) {
 			t.Helper()
-			if _, out, errs := s.run("doctor -o refund --queue refunds --probe 1m --json " + flags); !strings.Contains(out, says) {
+			_, out, errs := s.run("doctor -o refund --queue refunds --probe 1m --json " + flags)
+			if !strings.Contains(out, says) {
 				t.Errorf("got %s%s, want it to say %q", out, errs, says)
 			}
 		}

@@ -17,14 +17,16 @@ import (
 func openTopics(r *rig, topics ...string) (client *kgo.Client, brokers string) {
 	r.t.Helper()
 	var net kfake.VirtualNetwork
-	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092), kfake.ListenFn(net.Listen), kfake.SeedTopics(1, topics...))
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092),
+		kfake.ListenFn(net.Listen), kfake.SeedTopics(1, topics...))
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(cluster.Close)
 	r.kafka = []kgo.Opt{kgo.Dialer(net.DialContext), kgo.DisableClientMetrics()}
 	brokers = cluster.ListenAddrs()[0]
-	client, err = kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(brokers), kgo.ConsumeTopics(topics[0])}, r.kafka...)...)
+	client, err = kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(brokers), kgo.ConsumeTopics(topics[0])},
+		r.kafka...)...)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -36,7 +38,9 @@ func openTopics(r *rig, topics ...string) (client *kgo.Client, brokers string) {
 func TestRedriveOnKafka(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		client, brokers := openTopics(r, "refunds", "refunds.dead")
-		for id, reason := range map[string]string{"order-1": deadletter.Exhausted, "order-2": deadletter.MalformedBody} {
+		for id, reason := range map[string]string{
+			"order-1": deadletter.Exhausted, "order-2": deadletter.MalformedBody,
+		} {
 			letter := &kgo.Record{Topic: "refunds.dead", Value: []byte("1"), Headers: []kgo.RecordHeader{
 				{Key: queue.DefaultKeyAttribute, Value: []byte(id)}, {Key: kafka.HeaderReason, Value: []byte(reason)},
 			}}
@@ -46,11 +50,13 @@ func TestRedriveOnKafka(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		r.does("doctor -o refund --topic refunds --dead-letters refunds.dead --brokers "+brokers, 0)
-		if out := r.does("doctor -o refund --topic refunds --dead-letters none --window 1d --brokers "+brokers, exitFailed); !strings.Contains(out, "none") || !strings.Contains(out, "the window of") {
+		if out := r.does("doctor -o refund --topic refunds --dead-letters none --window 1d --brokers "+brokers,
+			exitFailed); !strings.Contains(out, "none") || !strings.Contains(out, "the window of") {
 			t.Errorf("got %s, want the missing topic and the short window", out)
 		}
 		out := r.does("doctor -o refund --topic nor --dead-letters none --sample --brokers "+brokers, exitFailed)
-		if !strings.Contains(out, "the topic nor: UNKNOWN") || !strings.Contains(out, "the topic none: UNKNOWN") || strings.Contains(out, "cannot be read") {
+		if !strings.Contains(out, "the topic nor: UNKNOWN") ||
+			!strings.Contains(out, "the topic none: UNKNOWN") || strings.Contains(out, "cannot be read") {
 			t.Errorf("got %s, want both missing topics", out)
 		}
 		line := "redrive -o refund --brokers " + brokers + " --topic refunds --dead-letters refunds.dead"
@@ -63,7 +69,8 @@ func TestRedriveOnKafka(t *testing.T) {
 			t.Fatalf("got back %+v, want order-1 once", got)
 		}
 		r.does(line+" --mended --yes", 0)
-		if got = client.PollFetches(t.Context()).Records(); len(got) != 1 || string(got[0].Headers[0].Value) != "order-2" {
+		got = client.PollFetches(t.Context()).Records()
+		if len(got) != 1 || string(got[0].Headers[0].Value) != "order-2" {
 			t.Fatalf("got back %+v, want order-2 once", got)
 		}
 		r.does(line, 0)

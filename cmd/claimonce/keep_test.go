@@ -108,7 +108,8 @@ func TestArchiveCopiesBeforeItRemoves(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = dedupe.Do(t.Context(), r.ledger(dedupe.Config{Results: compressing}), keyOf("big"), []byte("1"), func(context.Context, *dedupe.Operation) (string, error) { return big, nil })
+		_, err = dedupe.Do(t.Context(), r.ledger(dedupe.Config{Results: compressing}), keyOf("big"), []byte("1"),
+			func(context.Context, *dedupe.Operation) (string, error) { return big, nil })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -117,7 +118,8 @@ func TestArchiveCopiesBeforeItRemoves(t *testing.T) {
 		r.leave("young", false, nil)
 		r.leave("lost", true, errReset)
 		r.does("archive", exitUsage)
-		if out := r.does("archive --remove --to "+file, 0); !strings.Contains(out, "2 records copied") || !strings.Contains(out, "1 removed") {
+		out := r.does("archive --remove --to "+file, 0)
+		if !strings.Contains(out, "2 records copied") || !strings.Contains(out, "1 removed") {
 			t.Errorf("got %q", out)
 		}
 		if n := len(r.server.Table("claimonce").Items); n != 2 {
@@ -136,13 +138,16 @@ func TestArchiveCopiesBeforeItRemoves(t *testing.T) {
 			}
 			got[line.Key] = line
 		}
-		if a := got["big"]; len(got) != 2 || a.State != "completed" || a.Stored == nil || len(a.Stored.Body) == 0 || a.Stored.Size != len(big)+2 {
+		a := got["big"]
+		if len(got) != 2 || a.State != "completed" || a.Stored == nil ||
+			len(a.Stored.Body) == 0 || a.Stored.Size != len(big)+2 {
 			t.Errorf("got %+v, want both, the large result too", got)
 		}
 	})
 }
 
-// What never expires, since its keys were voided, is left without its result, which the archive has, and answers duplicates as before.
+// What never expires, since its keys were voided, is left without its result, which the archive has, and answers
+// duplicates as before.
 func TestArchiveStripsWhatNeverExpires(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "archive")
 	onCall(t, func(t *testing.T, r *rig) {
@@ -153,24 +158,29 @@ func TestArchiveStripsWhatNeverExpires(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := c.Resolve(t.Context(), dedupe.StateCompleted, &dedupe.Result{Status: 200, Body: noise(size)}, ""); err != nil {
+			_, err = c.Resolve(t.Context(), dedupe.StateCompleted, &dedupe.Result{Status: 200, Body: noise(size)}, "")
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
 		items := func() int { return len(r.server.Table("claimonce").Items) }
-		if out := r.does("archive --remove --to "+file, 0); !strings.Contains(out, "2 records copied") || strings.Contains(out, "without") || items() != 3 {
+		out := r.does("archive --remove --to "+file, 0)
+		if !strings.Contains(out, "2 records copied") || strings.Contains(out, "without") || items() != 3 {
 			t.Errorf("got %q and %d items, want nothing taken out within the window", out, items())
 		}
 		time.Sleep(30 * 24 * time.Hour)
-		if out := r.does("archive --remove --to "+file, 0); !strings.Contains(out, "2 that never expire are left without") || items() != 2 {
+		if out := r.does("archive --remove --to "+file,
+			0); !strings.Contains(out, "2 that never expire are left without") || items() != 2 {
 			t.Errorf("got %q and %d items, want both left without results", out, items())
 		}
-		if out := r.does("archive --remove --to "+file, 0); !strings.Contains(out, "0 records copied") || strings.Contains(out, "without") {
+		if out := r.does("archive --remove --to "+file, 0); !strings.Contains(out, "0 records copied") ||
+			strings.Contains(out, "without") {
 			t.Errorf("again: got %q, want nothing to do", out)
 		}
 		for _, id := range []string{"small", "large"} {
 			rec := r.wantState(keyOf(id), dedupe.StateCompleted)
-			if res, err := l.Result(t.Context(), rec); err != nil || res.Omitted != dynamo.OmittedArchived || res.Status != 200 || rec.Generation != 1 {
+			res, err := l.Result(t.Context(), rec)
+			if err != nil || res.Omitted != dynamo.OmittedArchived || res.Status != 200 || rec.Generation != 1 {
 				t.Errorf("%s: generation %d, result %+v, %v", id, rec.Generation, res, err)
 			}
 		}
@@ -187,12 +197,15 @@ func TestTailTellsWhatChanges(t *testing.T) {
 			over <- out
 		}()
 		time.Sleep(65 * time.Second)
-		if _, err := operator.Resolve(t.Context(), r.ledger(dedupe.Config{}), r.wantState(keyOf("k"), dedupe.StateUnknown), "ann", "paid", dedupe.StateCompleted, nil); err != nil {
+		_, err := operator.Resolve(t.Context(), r.ledger(dedupe.Config{}),
+			r.wantState(keyOf("k"), dedupe.StateUnknown), "ann", "paid", dedupe.StateCompleted, nil)
+		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
 		stop()
-		want := "00:00:00  4:acme6:refundk needs a person: unknown connection reset?[2J\n00:01:10  4:acme6:refundk is in order: completed \n"
+		want := "00:00:00  4:acme6:refundk needs a person: unknown connection reset?[2J\n" +
+			"00:01:10  4:acme6:refundk is in order: completed \n"
 		if out := <-over; out != want {
 			t.Errorf("got %q, want %q", out, want)
 		}
@@ -271,7 +284,8 @@ func TestALongRunGoesOnWhereItStopped(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "archive")
 	onCall(t, func(t *testing.T, r *rig) {
 		for i := range 8 { // a page is a megabyte
-			_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{MaxResult: 350 << 10}), keyOf(fmt.Sprint("k", i)), []byte("1"),
+			_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{MaxResult: 350 << 10}),
+				keyOf(fmt.Sprint("k", i)), []byte("1"),
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 					return dedupe.Result{Body: noise(300 << 10)}, nil
 				})

@@ -24,7 +24,8 @@ Install it from your clone:
 
     go install ./cmd/claimonce
 
-At night, in this order: ` + "`list --attention`, `inspect`, then `resolve`, `release` or `fail`, and `redrive`" + `. Shell completion, which offers the operations that need a
+At night, in this order: ` + "`list --attention`, `inspect`, then `resolve`, `release` or `fail`, and `redrive`" +
+	`. Shell completion, which offers the operations that need a
 person: ` + "`claimonce completion --help`" + `.
 
 It needs dynamodb:GetItem and Query on the table and its index; dynamodb:PutItem to decide; Scan to list by state, to purge and to archive, and DeleteItem for the latter two;
@@ -39,14 +40,16 @@ A worker with a Codec, a Blobs store or a Sender has what this program has not: 
 // docs/cli.md says what --help says.
 func TestManualIsTheHelp(t *testing.T) {
 	a := &app{
-		in: strings.NewReader(""), out: io.Discard, err: io.Discard, env: func(string) string { return "" }, who: func() string { return "" },
+		in: strings.NewReader(""), out: io.Discard, err: io.Discard,
+		env: func(string) string { return "" }, who: func() string { return "" },
 		aws: func(context.Context, string) (aws.Config, error) { return aws.Config{}, nil },
 	}
 	root := a.root()
 	root.InitDefaultHelpCmd()
 	var b bytes.Buffer
 	b.WriteString(preface)
-	fmt.Fprintf(&b, "\n%s\n\nOptions of all commands:\n\n```\n%s```\n", block(root.Long), root.PersistentFlags().FlagUsages())
+	fmt.Fprintf(&b, "\n%s\n\nOptions of all commands:\n\n```\n%s```\n",
+		block(root.Long), root.PersistentFlags().FlagUsages())
 	for _, cmd := range root.Commands() {
 		write(&b, cmd)
 	}
@@ -101,7 +104,8 @@ func block(text string) string {
 func TestEveryCommandExplainsItself(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		for _, name := range []string{
-			"list", "inspect", "resolve", "release", "fail", "forget", "dismiss", "redrive", "purge", "archive", "estimate", "tail", "doctor", "table create", "table check",
+			"list", "inspect", "resolve", "release", "fail", "forget", "dismiss", "redrive",
+			"purge", "archive", "estimate", "tail", "doctor", "table create", "table check",
 		} {
 			out := r.does(name+" --help", 0)
 			for _, part := range []string{"Usage:", "Examples:", "Flags:"} {

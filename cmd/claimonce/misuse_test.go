@@ -83,7 +83,8 @@ func TestNoDecisionWithoutATrail(t *testing.T) {
 		r.wantState(keyOf("lost"), dedupe.StateUnknown)
 		r.does("table create --audit-table trail", 0)
 		r.does(line+" --audit-table trail", 0)
-		if items := r.server.Table("trail").Items; len(items) != 2 || !strings.Contains(items[0]["entry"].(string), `"operator":"ann"`) {
+		items := r.server.Table("trail").Items
+		if len(items) != 2 || !strings.Contains(items[0]["entry"].(string), `"operator":"ann"`) {
 			t.Errorf("the trail holds %v, want intent and outcome, with who", items)
 		}
 	})
@@ -94,7 +95,8 @@ func TestShellCompletesKeys(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("lost", true, errReset)
 		for line, want := range map[string]string{
-			"__complete inspect 4": "4:acme6:refundlost\n", "__complete list --state un": "unknown\n", "__complete redrive --only att": "attempts_exhausted\n", "completion bash": "bash completion",
+			"__complete inspect 4": "4:acme6:refundlost\n", "__complete list --state un": "unknown\n",
+			"__complete redrive --only att": "attempts_exhausted\n", "completion bash": "bash completion",
 		} {
 			if out := r.does(line, 0); !strings.Contains(out, want) {
 				t.Errorf("%s: got %.200q, want %q", line, out, want)

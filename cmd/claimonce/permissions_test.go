@@ -53,7 +53,8 @@ func TestDoctorFindsEachMissingPermission(t *testing.T) {
 				r.server.Inject(denied)
 				code, out, errs := r.run("doctor --json -o refund --queue refunds " + c.flags)
 				got := findings(t, out)
-				if len(got) != 1 || got[0].Wrong != c.wrong || !strings.Contains(got[0].What, c.permission+" ") || got[0].Fix == "" || (code != 0) != c.wrong {
+				if len(got) != 1 || got[0].Wrong != c.wrong || !strings.Contains(got[0].What, c.permission+" ") ||
+					got[0].Fix == "" || (code != 0) != c.wrong {
 					t.Errorf("exit %d, found %+v %s; want %s alone, wrong: %v", code, got, errs, c.permission, c.wrong)
 				}
 			})

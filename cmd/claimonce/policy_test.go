@@ -22,7 +22,9 @@ var setUp = []string{"claimonce table create"}
 func TestPolicyOfTheOperator(t *testing.T) {
 	trail := filepath.Join(t.TempDir(), "archive")
 	onCall(t, func(t *testing.T, r *rig) {
-		s := &shop{rig: r, queue: policytest.MakeQueues(t, sqs.NewFromConfig(r.aws()), "refunds"), runs: map[string]int{}}
+		s := &shop{
+			rig: r, queue: policytest.MakeQueues(t, sqs.NewFromConfig(r.aws()), "refunds"), runs: map[string]int{},
+		}
 		s.down = true
 		s.send("order-1")
 		s.send("order-declined")

@@ -22,12 +22,13 @@ var (
 	bareName    = regexp.MustCompile(`^claimonce [a-z]+( [a-z]+)?$`)
 )
 
-// printed are the commands that a page tells its reader to type. Between backticks a command without arguments is a name, but not in the runbooks: what
-// stands there is copied at night.
+// printed are the commands that a page tells its reader to type. Between backticks a command without arguments is a
+// name, but not in the runbooks: what stands there is copied at night.
 func printed(page, text string) []string {
 	var found []string
 	for _, m := range codeSpan.FindAllStringSubmatch(text, -1) {
-		if line := strings.ReplaceAll(m[1], "\n", " "); filepath.Base(page) == "operations.md" || !bareName.MatchString(line) {
+		line := strings.ReplaceAll(m[1], "\n", " ")
+		if filepath.Base(page) == "operations.md" || !bareName.MatchString(line) {
 			found = append(found, line)
 		}
 	}
@@ -113,7 +114,11 @@ func TestPrintedCommandsAreUnderstood(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		newWard(r).open()
 		r.leave("order-17", true, errReset)
-		r.kafka = []kgo.Opt{kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("there is none") })}
+		r.kafka = []kgo.Opt{
+			kgo.Dialer(func(context.Context, string, string) (net.Conn, error) {
+				return nil, errors.New("there is none")
+			}),
+		}
 		tried := 0
 		for page, text := range all {
 			for _, line := range printed(page, text) {

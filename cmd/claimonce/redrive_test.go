@@ -52,7 +52,9 @@ func (s *shop) send(id string, more ...string) {
 	if id == "" {
 		attrs = nil
 	}
-	_, err := awssqs.NewFromConfig(s.aws()).SendMessage(s.t.Context(), &awssqs.SendMessageInput{QueueUrl: &s.queue, MessageBody: aws.String(`1`), MessageAttributes: attrs})
+	_, err := awssqs.NewFromConfig(s.aws()).SendMessage(s.t.Context(), &awssqs.SendMessageInput{
+		QueueUrl: &s.queue, MessageBody: aws.String(`1`), MessageAttributes: attrs,
+	})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -131,7 +133,9 @@ func TestADeadLetterIsRedrivenAndRunsOnce(t *testing.T) {
 		}
 		s.does("redrive -o refund -t acme --queue refunds --yes", exitRefused)
 		s.work(time.Hour)
-		s.does("redrive -o refund -t acme --queue refunds --failed --reason the~account~is~open~again --yes order-declined", 0)
+		s.does(
+			"redrive -o refund -t acme --queue refunds --failed --reason the~account~is~open~again --yes "+
+				"order-declined", 0)
 		s.work(time.Hour)
 		s.does("redrive -o refund -t acme --queue refunds", 0)
 		for id, more := range map[string]int{"order-1": 1, "order-declined": 1, "order-lost": 0} {
@@ -165,7 +169,8 @@ func TestALookHidesNothing(t *testing.T) {
 	})
 }
 
-// On a FIFO queue the rest of a group can be reached only when what is ahead of it has gone; none is lost or out of order.
+// On a FIFO queue the rest of a group can be reached only when what is ahead of it has gone; none is lost or out of
+// order.
 func TestRedriveOfAGroup(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		w := newWard(r)
@@ -174,19 +179,26 @@ func TestRedriveOfAGroup(t *testing.T) {
 		client := awssqs.NewFromConfig(r.aws())
 		for i := range 12 {
 			id := fmt.Sprintf("k-%02d", i)
-			attributes := map[string]types.MessageAttributeValue{queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &id}}
+			attributes := map[string]types.MessageAttributeValue{
+				queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &id},
+			}
 			if i < 5 { // a worker wrote these, and says when they were sent; the others SQS moved
-				attributes[sqs.AttributeSent] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: aws.String(time.Now().UTC().Format(time.RFC3339Nano))}
+				attributes[sqs.AttributeSent] = types.MessageAttributeValue{
+					DataType: aws.String("String"), StringValue: aws.String(time.Now().UTC().Format(time.RFC3339Nano)),
+				}
 			}
 			_, err := client.SendMessage(t.Context(), &awssqs.SendMessageInput{
-				QueueUrl: aws.String("http://aws.invalid/000000000000/refunds-dlq.fifo"), MessageBody: &id, MessageGroupId: aws.String("g"), MessageDeduplicationId: &id,
+				QueueUrl:    aws.String("http://aws.invalid/000000000000/refunds-dlq.fifo"),
+				MessageBody: &id, MessageGroupId: aws.String("g"), MessageDeduplicationId: &id,
 				MessageAttributes: attributes,
 			})
 			if err != nil {
 				t.Fatal(err)
 			}
 		}
-		for _, says := range []string{"sent back to refunds.fifo: 10", "sent back to refunds.fifo: 2", "no dead letters"} {
+		for _, says := range []string{
+			"sent back to refunds.fifo: 10", "sent back to refunds.fifo: 2", "no dead letters",
+		} {
 			if out := r.does("redrive -o refund --queue refunds.fifo --yes", 0); !strings.Contains(out, says) {
 				t.Errorf("got %s, want %q", out, says)
 			}

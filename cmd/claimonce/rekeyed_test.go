@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// A producer that makes a new key for each attempt asks for two operations, and no consumer can tell. It shows afterwards: one request has
-// one fingerprint, whatever its key.
+// A producer that makes a new key for each attempt asks for two operations, and no consumer can tell. It shows
+// afterwards: one request has one fingerprint, whatever its key.
 func TestOneRequestUnderTwoKeysShowsInTheArchive(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "archive")
 	onCall(t, func(t *testing.T, r *rig) {

@@ -49,7 +49,10 @@ func onCall(t *testing.T, f func(t *testing.T, r *rig)) {
 	t.Helper()
 	state := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, server: awstest.New(awstest.Config{}), env: map[string]string{"XDG_STATE_HOME": state, "CLAIMONCE_OPERATOR": "ann"}}
+		r := &rig{
+			t: t, server: awstest.New(awstest.Config{}),
+			env: map[string]string{"XDG_STATE_HOME": state, "CLAIMONCE_OPERATOR": "ann"},
+		}
 		if _, err := dynamo.Setup(t.Context(), dynamodb.NewFromConfig(r.aws()), "claimonce"); err != nil {
 			t.Fatal(err)
 		}
@@ -82,7 +85,9 @@ func (r *rig) aws() aws.Config {
 		cfg.BaseEndpoint, cfg.HTTPClient = nil, smithyhttp.ClientDoFunc(r.poseAsAWS)
 	}
 	if r.silent {
-		cfg.HTTPClient = smithyhttp.ClientDoFunc(func(*http.Request) (*http.Response, error) { return nil, errors.New("connection refused") })
+		cfg.HTTPClient = smithyhttp.ClientDoFunc(func(*http.Request) (*http.Response, error) {
+			return nil, errors.New("connection refused")
+		})
 	}
 	return cfg
 }
@@ -160,7 +165,8 @@ func (r *rig) wantState(key dedupe.Key, want dedupe.State) dedupe.Record {
 // golden compares the whole session with a file. Revisions are random.
 func (r *rig) golden(name string) {
 	r.t.Helper()
-	got := regexp.MustCompile(`(--if-revision )[\w-]{8}|("revision":")[\w-]+`).ReplaceAllString(r.log.String(), "${1}${2}REVISION")
+	got := regexp.MustCompile(`(--if-revision )[\w-]{8}|("revision":")[\w-]+`).ReplaceAllString(r.log.String(),
+		"${1}${2}REVISION")
 	path := filepath.Join("testdata", name+".txt")
 	if *rewrite {
 		if err := os.WriteFile(path, []byte(got), 0o600); err != nil {

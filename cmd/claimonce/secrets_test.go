@@ -49,7 +49,9 @@ func TestSEC07_APasswordNeedsTLS(t *testing.T) {
 			}
 		}
 	})
-	for broker, tls := range map[string]bool{"localhost:1": false, "127.0.0.1": false, "[::1]:1": false, "far:1": true} {
+	for broker, tls := range map[string]bool{
+		"localhost:1": false, "127.0.0.1": false, "[::1]:1": false, "far:1": true,
+	} {
 		if err := (&kafkaFlags{brokers: []string{broker}, login: "ann", tls: tls}).check("dead"); err != nil {
 			t.Errorf("%s: got %v, want no error", broker, err)
 		}

@@ -17,14 +17,15 @@ func keyOf(id string) dedupe.Key { return dedupe.Key{Tenant: "acme", Operation: 
 // leave runs an operation that ends with an error, after it began a charge if it is to be unknown.
 func (r *rig) leave(id string, begin bool, fails error) {
 	r.t.Helper()
-	_, err := dedupe.Do(r.t.Context(), r.ledger(dedupe.Config{}), keyOf(id), []byte("1"), func(ctx context.Context, op *dedupe.Operation) (int, error) {
-		if begin {
-			if _, err := op.Begin(ctx, "charge"); err != nil {
-				return 0, err
+	_, err := dedupe.Do(r.t.Context(), r.ledger(dedupe.Config{}), keyOf(id), []byte("1"),
+		func(ctx context.Context, op *dedupe.Operation) (int, error) {
+			if begin {
+				if _, err := op.Begin(ctx, "charge"); err != nil {
+					return 0, err
+				}
 			}
-		}
-		return 1, fails
-	})
+			return 1, fails
+		})
 	if (err == nil) != (fails == nil) {
 		r.t.Fatalf("%s: got %v", id, err)
 	}

@@ -32,12 +32,13 @@ func TestWhatRunsAgainAsksForNothing(t *testing.T) {
 		r.leave("order-1", false, errors.New("still down"))
 		r.wantSays(list, underWay)
 		r.wantSays(inspect, "comes back for the next one by itself. There is nothing to do")
-		_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{}), keyOf("order-1"), []byte("1"), func(context.Context, *dedupe.Operation) (int, error) {
-			r.wantSays(list, underWay)
-			r.wantSays(list+" --json", `"under_way":true`)
-			r.wantSays(inspect, "There is nothing to do")
-			return 0, errors.New("down for good")
-		})
+		_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{}), keyOf("order-1"), []byte("1"),
+			func(context.Context, *dedupe.Operation) (int, error) {
+				r.wantSays(list, underWay)
+				r.wantSays(list+" --json", `"under_way":true`)
+				r.wantSays(inspect, "There is nothing to do")
+				return 0, errors.New("down for good")
+			})
 		if err == nil {
 			t.Fatal("got no error")
 		}
@@ -64,8 +65,11 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 		s.down = true
 		s.send("order-declined")
 		s.work(time.Minute)
-		s.wantSays("inspect order-declined -o refund -t acme", "claimonce redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue QUEUE --failed")
-		s.wantSays("redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue refunds --failed --reason open --yes", "new downstream keys")
+		s.wantSays("inspect order-declined -o refund -t acme",
+			"claimonce redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue QUEUE --failed")
+		s.wantSays(
+			"redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue refunds --failed "+
+				"--reason open --yes", "new downstream keys")
 		s.work(time.Minute)
 		s.wantState(keyOf("order-declined"), dedupe.StateFailed)
 		s.does("release order-declined -o refund -t acme --reason x --resend me --yes", 0)
@@ -75,7 +79,8 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 		s.work(time.Minute)
 		s.wantState(keyOf("order-declined"), dedupe.StateUnknown)
 		s.wantSays("list --attention", "the account is closed (declined")
-		s.wantSays("inspect order-declined -o refund -t acme", "(declined, but an earlier attempt may have taken effect)", "It was released before and ran again")
+		s.wantSays("inspect order-declined -o refund -t acme",
+			"(declined, but an earlier attempt may have taken effect)", "It was released before and ran again")
 	})
 }
 

@@ -23,7 +23,8 @@ func TestDoctorSamplesATopic(t *testing.T) {
 			for range n {
 				record := &kgo.Record{Topic: "refunds", Value: []byte("1")}
 				for i := 0; i < len(headers); i += 2 {
-					record.Headers = append(record.Headers, kgo.RecordHeader{Key: headers[i], Value: []byte(headers[i+1])})
+					record.Headers = append(record.Headers,
+						kgo.RecordHeader{Key: headers[i], Value: []byte(headers[i+1])})
 				}
 				if err := client.ProduceSync(t.Context(), record).FirstErr(); err != nil {
 					t.Fatal(err)
@@ -40,7 +41,8 @@ func TestDoctorSamplesATopic(t *testing.T) {
 		send(1, key, uuid, "message_id", uuid, queue.DefaultCreatedAtAttribute, "2000-01-01T00:00:00Z")
 		code, out, _ := r.run(line)
 		got := findings(t, out)
-		if code != exitFailed || len(got) != 2 || !strings.HasPrefix(got[0].What, "1 of 10 messages have a key that is the same as the attribute message_id") ||
+		if code != exitFailed || len(got) != 2 || !strings.HasPrefix(got[0].What,
+			"1 of 10 messages have a key that is the same as the attribute message_id") ||
 			!strings.HasPrefix(got[1].What, "1 of 10 messages would be refused: idempotency_key_missing") {
 			t.Errorf("exit %d, got %+v, want the two that are wrong", code, got)
 		}

@@ -26,7 +26,10 @@ func TestTwinsOfTheKey(t *testing.T) {
 		{"correlation_id", uuid, uuid, attemptLong},
 		{"SpanId", "00f067aa0ba902b7", "00f067aa0ba902b7", attemptLong},
 		{"traceparent", "00-" + trace + "-00f067aa0ba902b7-01", trace, attemptLong},
-		{"X-Amzn-Trace-Id", "Root=1-5759e988-bd862e3fe1be46a994272793;Sampled=1", "1-5759e988-bd862e3fe1be46a994272793", attemptLong},
+		{
+			"X-Amzn-Trace-Id", "Root=1-5759e988-bd862e3fe1be46a994272793;Sampled=1",
+			"1-5759e988-bd862e3fe1be46a994272793", attemptLong,
+		},
 		{"event-id", uuid, uuid, perhapsLonger},
 		{"event_id", ulid, ulid, perhapsLonger},
 		{"ce_id", uuid, uuid, perhapsLonger},
@@ -45,13 +48,17 @@ func TestTwinsOfTheKey(t *testing.T) {
 		{"traceparent", "00-" + trace + "-00f067aa0ba902b7-01", trace[:12], longEnough},
 		{"message_id", "", "", longEnough},
 	} {
-		m := &queue.Message{ID: "m-1", Attributes: []queue.Attribute{{Name: "Other", Value: []byte("x")}, {Name: c.name, Value: []byte(c.value)}}}
+		m := &queue.Message{
+			ID:         "m-1",
+			Attributes: []queue.Attribute{{Name: "Other", Value: []byte("x")}, {Name: c.name, Value: []byte(c.value)}},
+		}
 		name, got := twin(m, c.key, queue.DefaultKeyAttribute, "X-Request-Key")
 		if got != c.want || (name == "") != (c.want == longEnough) {
 			t.Errorf("%s %s, key %s: got %q, %d, want %d", c.name, c.value, c.key, name, got, c.want)
 		}
 	}
-	if name, got := twin(&queue.Message{ID: uuid}, uuid, "", ""); got != attemptLong || name != "the broker's id of the message" {
+	name, got := twin(&queue.Message{ID: uuid}, uuid, "", "")
+	if got != attemptLong || name != "the broker's id of the message" {
 		t.Errorf("the broker's own id: got %q, %d", name, got)
 	}
 }

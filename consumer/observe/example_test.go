@@ -44,7 +44,8 @@ func Example() {
 		fmt.Println(err)
 	}
 	n := tally.Counts()
-	fmt.Printf("%.0f %% without a key, %d withheld for it\n", 100*n.MissingKeyRatio(), n.WouldHave.Withheld[deadletter.MissingKey])
+	fmt.Printf("%.0f %% without a key, %d withheld for it\n",
+		100*n.MissingKeyRatio(), n.WouldHave.Withheld[deadletter.MissingKey])
 	// Output:
 	// the handler runs
 	// acked; the usual mode: dead-lettered idempotency_key_missing

@@ -16,7 +16,8 @@ import (
 func Example() {
 	queue, records := memory.New(memory.Config{}), store.New()
 	refund := func(context.Context, *dedupe.Operation, map[string]int) (string, error) { return "", nil }
-	w, err := consumer.New("refund", queue.Source(), records, consumer.JSON(refund), consumer.Config{OnAbandoned: dedupe.Reconcile})
+	w, err := consumer.New("refund", queue.Source(), records,
+		consumer.JSON(refund), consumer.Config{OnAbandoned: dedupe.Reconcile})
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -136,7 +136,8 @@ func TestDigestAs_UnknownScheme(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{Version: "2"})
 	for _, stored := range []string{
-		"", "1j", "1j.2", "2j.2:" + strings.Repeat("A", 43), "1j.1:" + strings.Repeat("A", 43), "1j.2:short", ":" + strings.Repeat("A", 43),
+		"", "1j", "1j.2", "2j.2:" + strings.Repeat("A", 43),
+		"1j.1:" + strings.Repeat("A", 43), "1j.2:short", ":" + strings.Repeat("A", 43),
 		strings.Repeat("x", 1000),
 	} {
 		got, err := d.DigestAs(fingerprint.SchemeOf(stored), request(`{}`))
@@ -170,10 +171,13 @@ func TestNew_JoinsProblems(t *testing.T) {
 		t.Fatal("got no error")
 	}
 	for _, want := range []string{
-		"config.Format:", "config.Volatile[1]:", "config.Volatile[2]:", "config.Volatile[3]:", "config.Volatile[4]:", "config.Select:",
+		"config.Format:", "config.Volatile[1]:", "config.Volatile[2]:",
+		"config.Volatile[3]:", "config.Volatile[4]:", "config.Select:",
 		"config.Secret:", "config.Version:", "config.MaxDepth:", "config.MaxBody:",
-		"config.Previous[0].Secret:", "config.Previous[1].Format:", "config.Previous[2].Version:", "config.Previous[2].Previous[0].MaxDepth:",
-		"config.Previous[3].Volatile[0]:", "config.Previous[3].Volatile[1]:", "config.Previous[3].Volatile[2]:", "config.Previous[3].Volatile[3]:",
+		"config.Previous[0].Secret:", "config.Previous[1].Format:",
+		"config.Previous[2].Version:", "config.Previous[2].Previous[0].MaxDepth:",
+		"config.Previous[3].Volatile[0]:", "config.Previous[3].Volatile[1]:",
+		"config.Previous[3].Volatile[2]:", "config.Previous[3].Volatile[3]:",
 	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error lacks %q:\n%v", want, err)
@@ -221,7 +225,8 @@ func TestS31_NothingSecretIsShown(t *testing.T) {
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s"} {
 		for _, v := range []any{d, *d, cfg, &cfg, []fingerprint.Config{cfg}} {
 			shown := fmt.Sprintf(verb, v)
-			if strings.Contains(shown, "TOPSECRET") || strings.Contains(shown, "84, 79, 80") || strings.Contains(shown, "84 79 80") ||
+			if strings.Contains(shown, "TOPSECRET") || strings.Contains(shown, "84, 79, 80") ||
+				strings.Contains(shown, "84 79 80") ||
 				strings.Contains(shown, "0x54, 0x4f") {
 				t.Errorf("%s of %T shows the secret: %s", verb, v, shown)
 			}

@@ -74,7 +74,8 @@ func agreePointers(t *testing.T, body []byte, selected string, volatile ...strin
 	got, err := d.Canonical(body)
 	want, wantErr := oracleCut(body, selected, volatile...)
 	if (err == nil) != (wantErr == nil) || string(got) != want {
-		t.Fatalf("Canonical(%q) without %q in %q = %q, %v; the oracle says %q, %v", body, volatile, selected, got, err, want, wantErr)
+		t.Fatalf("Canonical(%q) without %q in %q = %q, %v; the oracle says %q, %v",
+			body, volatile, selected, got, err, want, wantErr)
 	}
 }
 
@@ -107,7 +108,8 @@ func randomPointer(rng *rand.Rand, most int) string {
 
 func randomValue(rng *rand.Rand, depth int) []byte {
 	scalars := []string{
-		"0", "-0.0", "1", "10", "-120", "1.50", "3e2", "3E-02", "0.00e9", "99e998", "1e1000", "1e-1001", "12345678901234567890123",
+		"0", "-0.0", "1", "10", "-120", "1.50", "3e2", "3E-02", "0.00e9",
+		"99e998", "1e1000", "1e-1001", "12345678901234567890123",
 		`""`, `"a"`, `"\u0061"`, `"\ud83d\ude00"`, `"😀"`, `"\\\""`, `"é\n\u001f"`, "true", "false", "null",
 	}
 	names := []string{`"a"`, `"b"`, `"\u0061"`, `"c"`, `""`, `"é"`, `"e\u0301"`, `"😀"`, `"｡"`, `"\""`, `"z"`, `"aa"`}
@@ -154,7 +156,8 @@ func mutate(rng *rand.Rand, body []byte) []byte {
 
 // FuzzDigest: two requests have one digest if they are one request, and only then.
 func FuzzDigest(f *testing.F) {
-	f.Add("acme", "refund", "POST", "/a", []byte(`{"n":1.0}`), "acme", "refund", "POST", "/a", []byte(`{ "n" : 10e-1 }`))
+	f.Add("acme", "refund", "POST", "/a", []byte(`{"n":1.0}`),
+		"acme", "refund", "POST", "/a", []byte(`{ "n" : 10e-1 }`))
 	f.Add("acme", "refund", "", "", []byte("1"), "acm", "erefund", "", "", []byte("1"))
 	f.Add("", "a", "b", "", []byte(nil), "", "a", "", "b", []byte(nil))
 	f.Add("", "a", "", "", []byte("null"), "", "a", "", "", []byte("\"null\""))

@@ -67,7 +67,8 @@ func TestLimits_HostileShapes(t *testing.T) {
 	var descending strings.Builder
 	descending.WriteString("{")
 	for i := 200_000; i > 0; i-- {
-		descending.WriteString(`"` + strings.Repeat("k", i%7) + strings.Repeat("0", 6-i%7) + string(rune('a'+i%26)) + strconv.Itoa(i) + `":0,`)
+		descending.WriteString(`"` + strings.Repeat("k", i%7) +
+			strings.Repeat("0", 6-i%7) + string(rune('a'+i%26)) + strconv.Itoa(i) + `":0,`)
 	}
 	descending.WriteString(`"":1}`)
 	digest(t, d, descending.String())

@@ -142,8 +142,10 @@ func TestFPR13_OtherPayloadInAnyProcess(t *testing.T) {
 func TestFPR16_VolatileMembers(t *testing.T) {
 	t.Parallel()
 	const (
-		first = `{"id":1,"sent_at":"10:00","trace":{"id":"a","flags":1},"items":[{"sku":"x","updated":1},{"sku":"y","updated":2}]}`
-		retry = `{"sent_at":"10:05","items":[{"sku":"x","updated":8},{"updated":9,"sku":"y"}],"id":1,"trace":{"id":"b","flags":1}}`
+		first = `{"id":1,"sent_at":"10:00","trace":{"id":"a","flags":1},"items":[{"sku":"x","updated":1},` +
+			`{"sku":"y","updated":2}]}`
+		retry = `{"sent_at":"10:05","items":[{"sku":"x","updated":8},{"updated":9,"sku":"y"}],` +
+			`"id":1,"trace":{"id":"b","flags":1}}`
 	)
 	wantDistinct(t, newDigester(t, fingerprint.Config{}), first, retry)
 
@@ -182,7 +184,8 @@ func TestFPR17_SelectedPartOfAnEnvelope(t *testing.T) {
 	wantDistinct(t, d,
 		`{"data":{"refund":{"amount":1}}}`, `{"data":{"refund":{"amount":2}}}`,
 		`{"data":{"refund":{}}}`, `{"data":{"refund":null}}`, `{"data":{"refund":""}}`)
-	wantRefused(t, d, `{}`, `{"data":{}}`, `{"data":{"Refund":1}}`, `{"refund":{"amount":1}}`, `{"data":"refund"}`, `null`, ``,
+	wantRefused(t, d, `{}`, `{"data":{}}`, `{"data":{"Refund":1}}`,
+		`{"refund":{"amount":1}}`, `{"data":"refund"}`, `null`, ``,
 		`[{"data":{"refund":1}}]`)
 	if _, err := d.Digest(fingerprint.Request{Operation: "refund"}); err == nil {
 		t.Error("Digest without a body: got no error, want one")
@@ -202,14 +205,16 @@ func TestFPR17_SelectedPartOfAnEnvelope(t *testing.T) {
 func TestFPR19_CorrectedPayloadIsAnotherRequest(t *testing.T) {
 	t.Parallel()
 	wantDistinct(t, newDigester(t, fingerprint.Config{}),
-		`{"iban":"DE00","amount":5}`, `{"iban":"DE01","amount":5}`, `{"iban":"DE00","amount":5,"note":null}`, `{"iban":"DE00","amount":"5"}`)
+		`{"iban":"DE00","amount":5}`, `{"iban":"DE01","amount":5}`,
+		`{"iban":"DE00","amount":5,"note":null}`, `{"iban":"DE00","amount":"5"}`)
 }
 
 func TestFPR20_TrailingDataAndOtherFormats(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	notJSON := []string{
-		`{"a":1}{"a":2}`, `{"a":1} garbage`, `{"a":1},`, `{"a":1}` + "\x00", "hello", "\x0a\x03\x08\x96\x01", "\x1f\x8b\x08\x00", " \n",
+		`{"a":1}{"a":2}`, `{"a":1} garbage`, `{"a":1},`, `{"a":1}` + "\x00",
+		"hello", "\x0a\x03\x08\x96\x01", "\x1f\x8b\x08\x00", " \n",
 	}
 	wantRefused(t, d, notJSON...)
 	wantEqual(t, d, `{"a":1}`, "{\"a\":1}\n", "{\"a\":1} \t\r\n")

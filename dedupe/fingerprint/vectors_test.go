@@ -44,7 +44,9 @@ func (v vector) digester(tb testing.TB) *fingerprint.Digester {
 
 func (v vector) request(tb testing.TB) fingerprint.Request {
 	tb.Helper()
-	r := fingerprint.Request{Tenant: v.Request.Tenant, Operation: v.Request.Operation, Method: v.Request.Method, Path: v.Request.Path}
+	r := fingerprint.Request{
+		Tenant: v.Request.Tenant, Operation: v.Request.Operation, Method: v.Request.Method, Path: v.Request.Path,
+	}
 	switch {
 	case v.Request.Body != nil:
 		r.Body = []byte(*v.Request.Body)

@@ -21,7 +21,8 @@ func TestUnsentMessagesDoNotExpire(t *testing.T) {
 		a := claim(t, l, bodyA)
 		wantOutcome(t, a, dedupe.OutcomeReplay)
 		rec, err := l.Dispatch(t.Context(), rec, true)
-		if left := time.Until(rec.ExpiresAt); err != nil || len(office.sent) != 1 || left < 29*24*time.Hour || left > 30*24*time.Hour {
+		left := time.Until(rec.ExpiresAt)
+		if err != nil || len(office.sent) != 1 || left < 29*24*time.Hour || left > 30*24*time.Hour {
 			t.Errorf("%v, sent %d times, remembered for %v; want a window from now", err, len(office.sent), left)
 		}
 	})
@@ -52,17 +53,19 @@ func TestLateOwnersMessagesAreSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		office, reg := &postOffice{}, newRegister()
 		l := newLedger(t, reg, office.config(dedupe.Reconcile))
-		s := claim(t, l, bodyA).Operation.Run(t.Context(), func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			sendingTo(t, "mails")(op)
-			rec := reg.get(key)
-			rec.LockedUntil, rec.OwnerWroteAt = time.Now().Add(-time.Hour), time.Now().Add(-time.Hour)
-			reg.put(rec) // as if it had been paused
-			c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
-			if err == nil {
-				_, err = c.Resolve(t.Context(), dedupe.StateCompleted, &dedupe.Result{Body: []byte("found")}, "found")
-			}
-			return dedupe.Result{Body: []byte("own")}, err
-		}, dedupe.RunOptions{})
+		s := claim(t, l, bodyA).Operation.Run(t.Context(),
+			func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				sendingTo(t, "mails")(op)
+				rec := reg.get(key)
+				rec.LockedUntil, rec.OwnerWroteAt = time.Now().Add(-time.Hour), time.Now().Add(-time.Hour)
+				reg.put(rec) // as if it had been paused
+				c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+				if err == nil {
+					_, err = c.Resolve(t.Context(), dedupe.StateCompleted,
+						&dedupe.Result{Body: []byte("found")}, "found")
+				}
+				return dedupe.Result{Body: []byte("own")}, err
+			}, dedupe.RunOptions{})
 		if s.State != dedupe.StateCompleted || !s.Record.Undispatched() || string(reg.get(key).Result.Body) != "own" {
 			t.Fatalf("got %v, %v, unsent %v", s.State, s.Err, s.Record.Undispatched())
 		}

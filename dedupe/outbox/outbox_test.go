@@ -31,8 +31,10 @@ func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 		t.Fatalf("%v, still to send: %v, sent %d", err, rec.Undispatched(), len(office.sent))
 	}
 	d := office.sent[0]
-	if d.Key != key || d.Replayed || len(d.Messages) != 2 || d.Messages[0].To != "mails" || d.Messages[1].To != "books" ||
-		string(d.Messages[0].Body) != "paid" || d.Messages[0].Attributes["Kind"] != "receipt" || d.Messages[0].CreatedAt.IsZero() {
+	if d.Key != key || d.Replayed || len(d.Messages) != 2 ||
+		d.Messages[0].To != "mails" || d.Messages[1].To != "books" ||
+		string(d.Messages[0].Body) != "paid" ||
+		d.Messages[0].Attributes["Kind"] != "receipt" || d.Messages[0].CreatedAt.IsZero() {
 		t.Errorf("got %+v", d)
 	}
 	for _, m := range d.Messages {
@@ -44,7 +46,8 @@ func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 		t.Error("two messages have one id")
 	}
 	reg.calls()
-	if again, err := l.Dispatch(t.Context(), claim(t, l, bodyA).Record, true); err != nil || again.Undispatched() || len(office.sent) != 1 {
+	again, err := l.Dispatch(t.Context(), claim(t, l, bodyA).Record, true)
+	if err != nil || again.Undispatched() || len(office.sent) != 1 {
 		t.Errorf("%v, sent %d times", err, len(office.sent))
 	}
 	if loads, swaps := reg.calls(); loads != 0 || swaps != 1 {
@@ -73,13 +76,17 @@ func TestMessagesAreSentAgainWithTheSameIDs(t *testing.T) {
 	}
 }
 
-// An override runs it again as another series: its messages have other ids, and what the first run sent is not taken for them.
+// An override runs it again as another series: its messages have other ids, and what the first run sent is not taken
+// for them.
 func TestMessagesOfAnOverrideAreNew(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
 	l := newLedger(t, reg, office.config(dedupe.Rerun))
 	before := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-	if _, err := operator.Override(t.Context(), l, before, dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "lost", Resend: "ann"}); err != nil {
+	_, err := operator.Override(t.Context(), l, before, dedupe.Override{
+		Action: dedupe.ActionRelease, Operator: "ann", Reason: "lost", Resend: "ann",
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	if rec := reg.get(key); rec.Outgoing != 0 || rec.Result != nil {
@@ -113,7 +120,8 @@ func TestNothingIsSentOfAFailedHandler(t *testing.T) {
 			sendingTo(t, "mails")(op)
 			return herr
 		})
-		if _, err := l.Dispatch(t.Context(), s.Record, false); err != nil || len(office.sent) != 0 || reg.get(key).Outgoing != 0 {
+		_, err := l.Dispatch(t.Context(), s.Record, false)
+		if err != nil || len(office.sent) != 0 || reg.get(key).Outgoing != 0 {
 			t.Errorf("%v: sent %d, %d stored, %v", herr, len(office.sent), reg.get(key).Outgoing, err)
 		}
 	}
@@ -126,10 +134,15 @@ func TestMalformedMessages(t *testing.T) {
 		o    dedupe.Outgoing
 		want string
 	}{
-		"nowhere":      {dedupe.Outgoing{}, "no destination"},
-		"bad key":      {dedupe.Outgoing{To: "q", Key: "a b"}, "own key"},
-		"too large":    {dedupe.Outgoing{To: "q", Body: []byte(incompressible(outbox.MaxBytes * 2))}, "send where it is"},
-		"large values": {dedupe.Outgoing{To: "q", Attributes: map[string]string{"a": strings.Repeat("x", outbox.MaxBytes)}}, "send where it is"},
+		"nowhere": {dedupe.Outgoing{}, "no destination"},
+		"bad key": {dedupe.Outgoing{To: "q", Key: "a b"}, "own key"},
+		"too large": {
+			dedupe.Outgoing{To: "q", Body: []byte(incompressible(outbox.MaxBytes * 2))}, "send where it is",
+		},
+		"large values": {
+			dedupe.Outgoing{To: "q", Attributes: map[string]string{"a": strings.Repeat("x", outbox.MaxBytes)}},
+			"send where it is",
+		},
 	} {
 		l := newLedger(t, newRegister(), (&postOffice{}).config(dedupe.Rerun))
 		inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
@@ -142,7 +155,8 @@ func TestMalformedMessages(t *testing.T) {
 	l := newLedger(t, newRegister(), (&postOffice{}).config(dedupe.Rerun))
 	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 		half := dedupe.Outgoing{To: "q", Body: random(outbox.MaxBytes * 3 / 5)}
-		if err := errors.Join(outbox.Send(ctx, op, half), outbox.Send(ctx, op, half)); err == nil || !strings.Contains(err.Error(), "send where it is") {
+		err := errors.Join(outbox.Send(ctx, op, half), outbox.Send(ctx, op, half))
+		if err == nil || !strings.Contains(err.Error(), "send where it is") {
 			t.Errorf("two that are too large together: got %v", err)
 		}
 		return errors.New("again")
@@ -178,7 +192,8 @@ func TestMessagesAreSealed(t *testing.T) {
 	if strings.Contains(string(reg.get(key).Result.Outgoing[0].Body), "paid") {
 		t.Error("the record holds the body as it is")
 	}
-	if _, err := l.Dispatch(t.Context(), rec, false); err != nil || string(office.sent[0].Messages[0].Body) != "paid" || office.sent[0].Messages[0].Encoding != "" {
+	_, err := l.Dispatch(t.Context(), rec, false)
+	if err != nil || string(office.sent[0].Messages[0].Body) != "paid" || office.sent[0].Messages[0].Encoding != "" {
 		t.Errorf("%v, sent %+v", err, office.sent)
 	}
 }
@@ -190,16 +205,18 @@ func TestDoSends(t *testing.T) {
 	l := newLedger(t, newRegister(), office.config(dedupe.Rerun))
 	runs := 0
 	do := func() (dedupe.Reply[string], error) {
-		return dedupe.Do(t.Context(), l, key, []byte(`"pay"`), func(_ context.Context, op *dedupe.Operation) (string, error) {
-			runs++
-			sendingTo(t, "mails")(op)
-			return "done", nil
-		})
+		return dedupe.Do(t.Context(), l, key, []byte(`"pay"`),
+			func(_ context.Context, op *dedupe.Operation) (string, error) {
+				runs++
+				sendingTo(t, "mails")(op)
+				return "done", nil
+			})
 	}
 	if _, err := do(); !errors.Is(err, errStore) {
 		t.Errorf("got %v, want what the sender says", err)
 	}
-	if got, err := do(); err != nil || got.Value != "done" || runs != 1 || len(office.sent) != 2 || !office.sent[1].Replayed {
+	got, err := do()
+	if err != nil || got.Value != "done" || runs != 1 || len(office.sent) != 2 || !office.sent[1].Replayed {
 		t.Errorf("got %q, %v after %d runs; sent %d", got.Value, err, runs, len(office.sent))
 	}
 	if _, err := do(); err != nil || len(office.sent) != 2 {
@@ -238,7 +255,8 @@ func TestMessagesThatAreGoneAreNotSent(t *testing.T) {
 	l := newLedger(t, reg, office.config(dedupe.Rerun))
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	rec.Result.Outgoing = nil
-	if _, err := l.Dispatch(t.Context(), rec, true); !errors.Is(err, dedupe.ErrNoResult) || !reg.get(key).Undispatched() || len(office.sent) != 0 {
+	_, err := l.Dispatch(t.Context(), rec, true)
+	if !errors.Is(err, dedupe.ErrNoResult) || !reg.get(key).Undispatched() || len(office.sent) != 0 {
 		t.Errorf("got %v, unsent %v", err, reg.get(key).Undispatched())
 	}
 }
@@ -256,10 +274,13 @@ func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 		}
 		sendingTo(t, "mails")(op)
 	})
-	if last := p.asked[len(p.asked)-1]; len(p.asked) != 3 || last.Key != key || len(last.Messages) != 1 || last.Messages[0].Attributes["Kind"] != "receipt" {
+	last := p.asked[len(p.asked)-1]
+	if len(p.asked) != 3 || last.Key != key || len(last.Messages) != 1 ||
+		last.Messages[0].Attributes["Kind"] != "receipt" {
 		t.Errorf("the sender was asked about %+v", p.asked)
 	}
-	if _, err := l.Dispatch(t.Context(), rec, false); err != nil || len(p.sent) != 1 || len(p.sent[0].Messages) != 1 || string(p.sent[0].Messages[0].Body) != "paid" {
+	_, err := l.Dispatch(t.Context(), rec, false)
+	if err != nil || len(p.sent) != 1 || len(p.sent[0].Messages) != 1 || string(p.sent[0].Messages[0].Body) != "paid" {
 		t.Errorf("%v; sent %+v, want the message that was taken, as it was given", err, p.sent)
 	}
 }
@@ -268,14 +289,18 @@ func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 func TestSenderPanics(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
-	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { panic("boom") }))})
+	l := newLedger(t, reg, dedupe.Config{
+		OnAbandoned: dedupe.Rerun,
+		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { panic("boom") })),
+	})
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	if _, err := l.Dispatch(t.Context(), rec, false); err == nil || !reg.get(key).Undispatched() {
 		t.Errorf("got %v, unsent %v", err, reg.get(key).Undispatched())
 	}
 }
 
-// A person's or a reconciler's answer may bring messages in its result: they are stored to be sent, and malformed ones refused.
+// A person's or a reconciler's answer may bring messages in its result: they are stored to be sent, and malformed ones
+// refused.
 func TestOutgoingOfAnAnswersResult(t *testing.T) {
 	t.Parallel()
 	for name, settle := range map[string]func(context.Context, *dedupe.Ledger, *dedupe.Result) (dedupe.Record, error){
@@ -296,15 +321,21 @@ func TestOutgoingOfAnAnswersResult(t *testing.T) {
 				office, reg := &postOffice{}, newRegister()
 				l := newLedger(t, reg, office.config(dedupe.Reconcile))
 				inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-				if _, err := settle(t.Context(), l, &dedupe.Result{Outgoing: []dedupe.Outgoing{{Body: []byte("to nobody")}}}); err == nil || reg.get(key).State != dedupe.StateUnknown {
+				if _, err := settle(t.Context(), l,
+					&dedupe.Result{Outgoing: []dedupe.Outgoing{{Body: []byte("to nobody")}}}); err == nil ||
+					reg.get(key).State != dedupe.StateUnknown {
 					t.Errorf("a message to nobody was taken: %v, %v", err, reg.get(key).State)
 				}
 				time.Sleep(time.Minute)
-				rec, err := settle(t.Context(), l, &dedupe.Result{Body: []byte("1"), Outgoing: []dedupe.Outgoing{{To: "mails", Body: []byte("paid")}}})
+				rec, err := settle(t.Context(), l, &dedupe.Result{
+					Body: []byte("1"), Outgoing: []dedupe.Outgoing{{To: "mails", Body: []byte("paid")}},
+				})
 				if err != nil || !rec.Undispatched() {
 					t.Fatalf("%v, unsent %v", err, rec.Undispatched())
 				}
-				if _, err := l.Dispatch(t.Context(), rec, true); err != nil || len(office.sent) != 1 || string(office.sent[0].Messages[0].Body) != "paid" || office.sent[0].Messages[0].ID == "" {
+				_, err = l.Dispatch(t.Context(), rec, true)
+				if err != nil || len(office.sent) != 1 || string(office.sent[0].Messages[0].Body) != "paid" ||
+					office.sent[0].Messages[0].ID == "" {
 					t.Errorf("%v, sent %+v", err, office.sent)
 				}
 			})
@@ -322,6 +353,7 @@ func TestOutgoingInAHandlersResultIsTold(t *testing.T) {
 	l := newLedger(t, reg, cfg)
 	rec := completing(t, l, dedupe.Result{Outgoing: []dedupe.Outgoing{{To: "mails"}}}, sendingTo(t, "books"))
 	if rec.Outgoing != 1 || !strings.Contains(log.String(), "outbox.Send") {
-		t.Errorf("%d to send, logged %q; want the one that was given to Send, and the other told", rec.Outgoing, log.String())
+		t.Errorf("%d to send, logged %q; want the one that was given to Send, and the other told",
+			rec.Outgoing, log.String())
 	}
 }

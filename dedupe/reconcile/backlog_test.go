@@ -32,7 +32,8 @@ func TestBacklog(t *testing.T) {
 		dies(t, l, 2, func(context.Context, *dedupe.Operation) {})
 		defer running(t, r)()
 		time.Sleep(2 * time.Second)
-		if got := r.Backlog(); got.Listed != 2 || got.People != 0 || got.ListedAt.IsZero() || got.ListedSince.After(since) {
+		got := r.Backlog()
+		if got.Listed != 2 || got.People != 0 || got.ListedAt.IsZero() || got.ListedSince.After(since) {
 			t.Errorf("at first: %+v, want two that are listed since %v, none left to people", got, since)
 		}
 		time.Sleep(3 * time.Hour)
@@ -45,7 +46,8 @@ func TestBacklog(t *testing.T) {
 	})
 }
 
-// Of two records that need attention one is unknown; it is counted while it is left to people too, when nobody reads it any more.
+// Of two records that need attention one is unknown; it is counted while it is left to people too, when nobody reads it
+// any more.
 func TestBacklogTellsUnknownOutcomesFromOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

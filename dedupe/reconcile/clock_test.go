@@ -11,7 +11,8 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// Times of records are of the ledger's clock: where this machine's is known to be wrong, the settle time is neither cut short nor drawn out.
+// Times of records are of the ledger's clock: where this machine's is known to be wrong, the settle time is neither cut
+// short nor drawn out.
 func TestTheSettleTimeOnAClockThatIsWrong(t *testing.T) {
 	t.Parallel()
 	for name, ahead := range map[string]time.Duration{"ahead": 10 * time.Minute, "behind": -10 * time.Minute} {
@@ -28,7 +29,8 @@ func TestTheSettleTimeOnAClockThatIsWrong(t *testing.T) {
 				stop := running(t, newRunner(t, l, by, with(func(c *reconcile.Config) { c.Every = time.Second })))
 				time.Sleep(3 * time.Minute)
 				stop()
-				if len(asked) != 2 || asked[0] < 2*time.Minute || asked[0] > 122*time.Second || asked[1]-asked[0] > 57*time.Second {
+				if len(asked) != 2 || asked[0] < 2*time.Minute ||
+					asked[0] > 122*time.Second || asked[1]-asked[0] > 57*time.Second {
 					t.Errorf("asked after %v, want it after 2 min, and 55 s later", asked)
 				}
 			})
@@ -45,13 +47,15 @@ func TestTheScanOnAClockThatIsWrong(t *testing.T) {
 		claim(t, l, 1).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			return dedupe.Result{}, context.DeadlineExceeded
 		}, dedupe.RunOptions{})
-		stop := running(t, newRunner(t, l, reconcile.LookUp(newBank().lookUp), with(func(c *reconcile.Config) { c.Observe = w.observe })))
+		stop := running(t, newRunner(t, l, reconcile.LookUp(newBank().lookUp),
+			with(func(c *reconcile.Config) { c.Observe = w.observe })))
 		time.Sleep(20 * time.Hour)
 		early := w.of(reconcile.KindListed)
 		time.Sleep(10 * time.Hour)
 		stop()
 		if early != 0 || w.of(reconcile.KindListed) != 1 || w.of(reconcile.KindError) != 0 {
-			t.Errorf("listed %d times before AttentionAfter, and told %+v; want it listed once after it", early, w.events)
+			t.Errorf("listed %d times before AttentionAfter, and told %+v; want it listed once after it",
+				early, w.events)
 		}
 	})
 }

@@ -13,15 +13,17 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// Whoever meets a record that another runner has, or that waits for its message, looks again exactly when something can be done.
+// Whoever meets a record that another runner has, or that waits for its message, looks again exactly when something can
+// be done.
 func TestLookingAgainInTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l, b, w := newLedger(t, memory.New(), dedupe.Reconcile), newBank(), &watch{}
 		dies(t, l, "taken", begins(t, b, true))
-		claim(t, l, "released").Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.Result{}, dedupe.NotCommitted(errors.New("busy"))
-		}, dedupe.RunOptions{})
+		claim(t, l, "released").Operation.Run(t.Context(),
+			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{}, dedupe.NotCommitted(errors.New("busy"))
+			}, dedupe.RunOptions{})
 		time.Sleep(5 * time.Minute)
 		silent := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 			return reconcile.StillUnknown(""), nil
@@ -78,7 +80,8 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 			asked = time.Now()
 			return b.lookUp(ctx, q)
 		})
-		r := newRunner(t, newLedger(t, mine, dedupe.Reconcile), by, with(func(c *reconcile.Config) { c.AskAfter = 2 * time.Minute }))
+		r := newRunner(t, newLedger(t, mine, dedupe.Reconcile), by,
+			with(func(c *reconcile.Config) { c.AskAfter = 2 * time.Minute }))
 		time.Sleep(4 * time.Minute)
 		stop := running(t, r)
 		r.Hint(keyOf(1))
@@ -155,7 +158,8 @@ func TestScanIsPaced(t *testing.T) {
 		}
 		time.Sleep(5 * time.Minute)
 		start := time.Now()
-		c, err := newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) { c.ScanRate, c.Segments = 50, 1 })).RunOnce(t.Context())
+		c, err := newRunner(t, l, reconcile.LookUp(b.lookUp),
+			with(func(c *reconcile.Config) { c.ScanRate, c.Segments = 50, 1 })).RunOnce(t.Context())
 		if err != nil || c.Completed != 1000 || b.questions() != 1000 {
 			t.Errorf("%+v, %v with %d questions; want 1000 completed", c, err, b.questions())
 		}

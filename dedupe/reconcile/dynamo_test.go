@@ -36,8 +36,8 @@ func newTable(t *testing.T) (open func() *dynamo.Store, server *awstest.Server) 
 	}, server
 }
 
-// Three runners of three processes over one table: found by the index and by the scan, asked about once, settled once, whatever answers
-// of the table are lost.
+// Three runners of three processes over one table: found by the index and by the scan, asked about once, settled once,
+// whatever answers of the table are lost.
 func TestLIF04_ThreeRunnersOverOneTable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -60,9 +60,10 @@ func TestLIF04_ThreeRunnersOverOneTable(t *testing.T) {
 		w := &watch{}
 		var stops []func()
 		for range 3 {
-			r := newRunner(t, newLedger(t, open(), dedupe.RerunUnlessBegun), reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) {
-				c.Every, c.ScanEvery, c.Segments, c.Observe = 10*time.Second, time.Minute, 3, w.observe
-			}))
+			r := newRunner(t, newLedger(t, open(), dedupe.RerunUnlessBegun),
+				reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) {
+					c.Every, c.ScanEvery, c.Segments, c.Observe = 10*time.Second, time.Minute, 3, w.observe
+				}))
 			stops = append(stops, running(t, r))
 		}
 		time.Sleep(20 * time.Minute)
@@ -94,7 +95,8 @@ func TestFinishedRecordsCostNothing(t *testing.T) {
 		}
 		before := server.Usage("claimonce")
 		server.ResetCalls()
-		r := newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) { c.ScanEvery = reconcile.NeverScan }))
+		r := newRunner(t, l, reconcile.LookUp(b.lookUp),
+			with(func(c *reconcile.Config) { c.ScanEvery = reconcile.NeverScan }))
 		if c, err := r.RunOnce(context.WithoutCancel(t.Context())); err != nil || c != (reconcile.Counts{}) {
 			t.Errorf("%+v, %v; want nothing found", c, err)
 		}

@@ -33,7 +33,8 @@ func ExampleLookUp() {
 	// Output: reconcile: the runner cannot be built: AskAfter is 20s; it must exceed SkewMargin (5s) plus ProviderTimeout (30s), else a request may still be on its way when its outcome is asked for
 }
 
-// A provider that can be told never to execute a key: its "no" stays true, so that it may also say that an operation failed.
+// A provider that can be told never to execute a key: its "no" stays true, so that it may also say that an operation
+// failed.
 func ExampleVoid() {
 	cancelled := map[string]bool{}
 	_ = reconcile.Void(func(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {

@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// One question that hangs keeps one goroutine for itself and nothing else: others go on being settled, and its record is asked about
-// again when it has returned.
+// One question that hangs keeps one goroutine for itself and nothing else: others go on being settled, and its record
+// is asked about again when it has returned.
 func TestAQuestionThatHangsIsNotPutAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

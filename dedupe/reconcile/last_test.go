@@ -11,17 +11,20 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// Who asked for the last time died before it could say so: whoever meets the record says it, once, and nobody asks any more.
+// Who asked for the last time died before it could say so: whoever meets the record says it, once, and nobody asks any
+// more.
 func TestALastQuestionIsNotLostWithoutAWord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l, b, w := newLedger(t, memory.New(), dedupe.Reconcile), newBank(), &watch{}
 		suspects(t, l, 1)
 		time.Sleep(5 * time.Minute)
-		if _, err := reconcile.Take(t.Context(), l, keyOf(1), reconcile.TakeOptions{For: 10 * time.Minute}); err != nil {
+		_, err := reconcile.Take(t.Context(), l, keyOf(1), reconcile.TakeOptions{For: 10 * time.Minute})
+		if err != nil {
 			t.Fatal(err)
 		}
-		r := newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) { c.GiveUp, c.Observe = 1, w.observe }))
+		r := newRunner(t, l, reconcile.LookUp(b.lookUp),
+			with(func(c *reconcile.Config) { c.GiveUp, c.Observe = 1, w.observe }))
 		stop := running(t, r)
 		time.Sleep(10 * time.Minute)
 		if n := w.of(reconcile.KindGivenUp); n != 0 {
@@ -52,14 +55,16 @@ func TestAnAnswerIsNotLost(t *testing.T) {
 				by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
 					down := time.Now()
 					store.failing(func(c string) error {
-						if (c == call || c == "swap" && call != c && time.Since(down) > 0) && time.Since(down) < 3*time.Second {
+						if (c == call || c == "swap" && call != c && time.Since(down) > 0) &&
+							time.Since(down) < 3*time.Second {
 							return errDown
 						}
 						return nil
 					})
 					return b.lookUp(ctx, q)
 				})
-				c, err := newRunner(t, l, by, with(func(c *reconcile.Config) { c.Observe = w.observe })).RunOnce(t.Context())
+				c, err := newRunner(t, l, by,
+					with(func(c *reconcile.Config) { c.Observe = w.observe })).RunOnce(t.Context())
 				if err != nil || c.Completed != 1 || c.Errors+c.Discarded != 0 || b.questions() != 1 {
 					t.Errorf("%+v, %v, %d questions; want completed by one", c, err, b.questions())
 				}
@@ -68,7 +73,8 @@ func TestAnAnswerIsNotLost(t *testing.T) {
 	}
 }
 
-// Where the store does not say at once whether the handler had returned, it is asked again: the take is counted already.
+// Where the store does not say at once whether the handler had returned, it is asked again: the take is counted
+// already.
 func TestAStoreThatDoesNotSayAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

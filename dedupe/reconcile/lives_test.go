@@ -32,7 +32,8 @@ func TestTheScanOfShortLives(t *testing.T) {
 	})
 }
 
-// After an error the scan goes on where it was: else a store that fails now and again hides whatever comes late in a segment.
+// After an error the scan goes on where it was: else a store that fails now and again hides whatever comes late in a
+// segment.
 func TestTheScanGoesOnAfterAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -107,7 +108,8 @@ func TestAScanThatTakesTooLong(t *testing.T) {
 			if n := w.of(reconcile.KindScanLate); n < want-1 || n > want {
 				t.Errorf("%d records: told %d times, want %d", records, n, want)
 			}
-			for _, e := range w.events { // judged by the first eighty records or so, from a segment on that chance chooses
+			// Judged by the first eighty records or so, from a segment on that chance chooses.
+			for _, e := range w.events {
 				if e.Took < 12*time.Minute || e.Took > 40*time.Minute {
 					t.Errorf("told that it takes %v, want about 20 min", e.Took)
 				}
@@ -125,7 +127,9 @@ func TestSmallSegmentsArePaced(t *testing.T) {
 			pay(t, l, b, i)
 		}
 		start := time.Now()
-		if _, err := newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) { c.ScanRate = 50 })).RunOnce(t.Context()); err != nil {
+		_, err := newRunner(t, l, reconcile.LookUp(b.lookUp),
+			with(func(c *reconcile.Config) { c.ScanRate = 50 })).RunOnce(t.Context())
+		if err != nil {
 			t.Error(err)
 		}
 		if took := time.Since(start); took < 19*time.Second || took > 23*time.Second {

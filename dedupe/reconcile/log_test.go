@@ -23,27 +23,36 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 		var b bytes.Buffer
 		logger := slog.New(slog.NewTextHandler(&b, nil))
 		secret := errors.New("no such card of Jane Roe")
-		l := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile, Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
-			return secret
-		}))})
+		l := ledgerWith(t, memory.New(), dedupe.Config{
+			OnAbandoned: dedupe.Reconcile,
+			Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
+				return secret
+			})),
+		})
 		suspects(t, l, 1)
-		claim(t, l, 2).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
-		}, dedupe.RunOptions{})
+		claim(t, l, 2).Operation.Run(t.Context(),
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
+			}, dedupe.RunOptions{})
 		time.Sleep(5 * time.Minute)
-		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) { return reconcile.Answer{}, secret })
+		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+			return reconcile.Answer{}, secret
+		})
 		w := &watch{}
-		r := newRunner(t, l, by, with(func(c *reconcile.Config) { c.GiveUp, c.Logger, c.Observe = 1, logger, w.observe }))
+		r := newRunner(t, l, by,
+			with(func(c *reconcile.Config) { c.GiveUp, c.Logger, c.Observe = 1, logger, w.observe }))
 		c, err := r.RunOnce(t.Context())
 		if err != nil || c.StillUnknown != 1 || c.GivenUp != 1 || c.NotSent != 1 {
 			t.Fatalf("%+v, %v", c, err)
 		}
 		lines := strings.Split(strings.TrimSpace(b.String()), "\n")
-		if len(lines) != 3 || strings.Contains(b.String(), "Jane") || strings.Contains(b.String(), "error=") || strings.Count(b.String(), " err=") != 2 {
+		if len(lines) != 3 || strings.Contains(b.String(), "Jane") ||
+			strings.Contains(b.String(), "error=") || strings.Count(b.String(), " err=") != 2 {
 			t.Errorf("logged\n%s", b.String())
 		}
 		for _, line := range lines {
-			if !strings.Contains(line, "tenant=") || !strings.Contains(line, "key_hash=") || !strings.Contains(line, "operation=pay") {
+			if !strings.Contains(line, "tenant=") || !strings.Contains(line, "key_hash=") ||
+				!strings.Contains(line, "operation=pay") {
 				t.Errorf("%q names no record", line)
 			}
 		}

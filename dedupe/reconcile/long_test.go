@@ -16,14 +16,16 @@ func TestALongListOfWhatIsLeftToPeople(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store := longList{&counted{Store: memory.New()}, time.Now().Add(-time.Hour).Truncate(time.Millisecond)}
-		r := newRunner(t, newLedger(t, store, dedupe.Reconcile), reconcile.LookUp(newBank().lookUp), with(func(c *reconcile.Config) {
-			c.ScanEvery = reconcile.NeverScan
-		}))
+		r := newRunner(t, newLedger(t, store, dedupe.Reconcile),
+			reconcile.LookUp(newBank().lookUp), with(func(c *reconcile.Config) {
+				c.ScanEvery = reconcile.NeverScan
+			}))
 		stop := running(t, r)
 		for minute := range 20 {
 			time.Sleep(time.Minute)
 			if n := store.loads.Swap(0); n > 2200 || minute > 14 && n != 0 {
-				t.Errorf("%d reads in minute %d, want no more than about 1,000, and none when all have been read", n, minute)
+				t.Errorf("%d reads in minute %d, want no more than about 1,000, and none when all have been read",
+					n, minute)
 			}
 		}
 		stop()
@@ -46,7 +48,8 @@ func TestWhatComesBackFromPeople(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		stop := running(t, newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) { c.ScanEvery = reconcile.NeverScan })))
+		stop := running(t, newRunner(t, l, reconcile.LookUp(b.lookUp),
+			with(func(c *reconcile.Config) { c.ScanEvery = reconcile.NeverScan })))
 		time.Sleep(10 * time.Minute)
 		suspects(t, l, 1)
 		time.Sleep(10 * time.Minute)

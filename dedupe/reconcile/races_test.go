@@ -83,7 +83,8 @@ func TestLateBeginIsRefusedAfterTheTake(t *testing.T) {
 		}()
 		time.Sleep(70 * time.Second)
 		other := newLedger(t, store.Store, dedupe.Reconcile)
-		defer running(t, newRunner(t, other, by, with(func(c *reconcile.Config) { c.ScanEvery, c.Segments = time.Second, 1 })))()
+		defer running(t,
+			newRunner(t, other, by, with(func(c *reconcile.Config) { c.ScanEvery, c.Segments = time.Second, 1 })))()
 		<-asked
 		store.failing(func(string) error { return nil })
 		<-ended
@@ -98,8 +99,8 @@ func TestLateBeginIsRefusedAfterTheTake(t *testing.T) {
 	})
 }
 
-// The generation is raised before the question: whatever comes late with the old key is refused by the bank, and the next attempt has
-// another key.
+// The generation is raised before the question: whatever comes late with the old key is refused by the bank, and the
+// next attempt has another key.
 func TestVoidedKeysStayDead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -136,14 +137,15 @@ func TestFailedByAVoid(t *testing.T) {
 		by := reconcile.Void(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 			return reconcile.Failed("declined"), nil
 		})
-		if c, err := newRunner(t, l, by, settings).RunOnce(t.Context()); err != nil || c.Failed != 1 || stateOf(t, l, 1) != dedupe.StateFailed {
+		c, err := newRunner(t, l, by, settings).RunOnce(t.Context())
+		if err != nil || c.Failed != 1 || stateOf(t, l, 1) != dedupe.StateFailed {
 			t.Errorf("%+v, %v, %v; want failed", c, err, stateOf(t, l, 1))
 		}
 	})
 }
 
-// Many workers and runners over one table, with deaths and pauses at random: with a provider that can void, whatever the timing, each
-// operation is paid once and ends completed.
+// Many workers and runners over one table, with deaths and pauses at random: with a provider that can void, whatever
+// the timing, each operation is paid once and ends completed.
 func TestRandomDeathsAndPauses(t *testing.T) {
 	t.Parallel()
 	for seed := range seedtest.Range(t, 30) {
@@ -195,7 +197,8 @@ func randomRun(t *testing.T, seed uint64) {
 	}
 }
 
-// attempt delivers one of the messages: its worker may die, or pause for longer than any lease, before or after it has paid.
+// attempt delivers one of the messages: its worker may die, or pause for longer than any lease, before or after it has
+// paid.
 func attempt(t *testing.T, l *dedupe.Ledger, b *bank, dice func(int) int) {
 	t.Helper()
 	op := claim(t, l, dice(12)).Operation

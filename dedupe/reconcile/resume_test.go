@@ -60,7 +60,8 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 		mine.failing(func(call string) error {
 			if call == "swap" && !taken { // between this runner's read and its take
 				taken = true
-				if _, err := reconcile.Take(t.Context(), l, keyOf(1), reconcile.TakeOptions{For: time.Minute}); err != nil {
+				_, err := reconcile.Take(t.Context(), l, keyOf(1), reconcile.TakeOptions{For: time.Minute})
+				if err != nil {
 					t.Error(err)
 				}
 			}
@@ -109,13 +110,17 @@ func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 func TestSendingEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile, Outbox: outbox.New(outbox.SendFunc(func(ctx context.Context, _ outbox.Dispatch) error {
-			<-ctx.Done()
-			return ctx.Err()
-		}))}), newBank()
-		claim(t, l, 1).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
-		}, dedupe.RunOptions{})
+		l, b := ledgerWith(t, memory.New(), dedupe.Config{
+			OnAbandoned: dedupe.Reconcile,
+			Outbox: outbox.New(outbox.SendFunc(func(ctx context.Context, _ outbox.Dispatch) error {
+				<-ctx.Done()
+				return ctx.Err()
+			})),
+		}), newBank()
+		claim(t, l, 1).Operation.Run(t.Context(),
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
+			}, dedupe.RunOptions{})
 		cfg := with(func(c *reconcile.Config) {
 			c.Workers, c.ScanEvery, c.Segments = 1, time.Second, 1
 		})

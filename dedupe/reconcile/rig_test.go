@@ -16,7 +16,8 @@ import (
 
 const step = "charge"
 
-// settings are short of nothing but surprises: lease 60 s, margin 5 s, so that a record is due 60 s + settle after its last write.
+// settings are short of nothing but surprises: lease 60 s, margin 5 s, so that a record is due 60 s + settle after its
+// last write.
 var settings = reconcile.Config{ProviderTimeout: 30 * time.Second, AskAfter: time.Minute}
 
 func newLedger(t *testing.T, store dedupe.Store, mode dedupe.Mode) *dedupe.Ledger {

@@ -14,17 +14,26 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// What died before its effect runs once, what died after it is completed without a run: asked twice, and by three at once.
+// What died before its effect runs once, what died after it is completed without a run: asked twice, and by three at
+// once.
 func TestLIF04_CrashBeforeAndAfterTheEffect(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		mode dedupe.Mode
 		by   func(*bank) reconcile.Reconciler
 	}{
-		"begun, looked up":     {dedupe.RerunUnlessBegun, func(b *bank) reconcile.Reconciler { return reconcile.LookUp(b.lookUp) }},
-		"begun, voided":        {dedupe.RerunUnlessBegun, func(b *bank) reconcile.Reconciler { return reconcile.Void(b.voids) }},
-		"reconcile, looked up": {dedupe.Reconcile, func(b *bank) reconcile.Reconciler { return reconcile.LookUp(b.lookUp) }},
-		"reconcile, voided":    {dedupe.Reconcile, func(b *bank) reconcile.Reconciler { return reconcile.Void(b.voids) }},
+		"begun, looked up": {
+			dedupe.RerunUnlessBegun, func(b *bank) reconcile.Reconciler { return reconcile.LookUp(b.lookUp) },
+		},
+		"begun, voided": {
+			dedupe.RerunUnlessBegun, func(b *bank) reconcile.Reconciler { return reconcile.Void(b.voids) },
+		},
+		"reconcile, looked up": {
+			dedupe.Reconcile, func(b *bank) reconcile.Reconciler { return reconcile.LookUp(b.lookUp) },
+		},
+		"reconcile, voided": {
+			dedupe.Reconcile, func(b *bank) reconcile.Reconciler { return reconcile.Void(b.voids) },
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -45,7 +54,8 @@ func TestLIF04_CrashBeforeAndAfterTheEffect(t *testing.T) {
 				if got := stateOf(t, l, "before"); got != dedupe.StateReleased {
 					t.Errorf("before the effect: %v, want released", got)
 				}
-				if rec, _ := l.Load(t.Context(), keyOf("after")); rec.State != dedupe.StateCompleted || string(rec.Result.Body) != `"found"` {
+				rec, _ := l.Load(t.Context(), keyOf("after"))
+				if rec.State != dedupe.StateCompleted || string(rec.Result.Body) != `"found"` {
 					t.Errorf("after the effect: %+v, want completed with what the bank says", rec)
 				}
 				if got := pay(t, l, b, "before"); got != dedupe.StateCompleted {
@@ -85,7 +95,8 @@ func TestLIF03_TheHandlersChoice(t *testing.T) {
 			}
 			time.Sleep(time.Hour)
 		}
-		if found, err := held.List(t.Context(), dedupe.Query{Attention: true}); err != nil || len(found.Records) != 1 || b.payments() != 3 {
+		found, err := held.List(t.Context(), dedupe.Query{Attention: true})
+		if err != nil || len(found.Records) != 1 || b.payments() != 3 {
 			t.Errorf("listed %v, %v, %d payments; want one listed and 3 payments", found.Records, err, b.payments())
 		}
 		if w.of(reconcile.KindStillUnknown) == 0 || w.of(reconcile.KindResolved) != 0 {
@@ -103,13 +114,14 @@ func TestOPS11_ALiveLeaseIsNeverTouched(t *testing.T) {
 		cfg.Every, cfg.ScanEvery, cfg.Segments = time.Second, time.Second, 1
 		r := newRunner(t, l, reconcile.Void(b.voids), cfg)
 		defer running(t, r)()
-		got := claim(t, l, 1).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			for range 600 {
-				r.Hint(op.Key())
-				time.Sleep(time.Second)
-			}
-			return dedupe.Result{}, ctx.Err()
-		}, dedupe.RunOptions{})
+		got := claim(t, l, 1).Operation.Run(t.Context(),
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				for range 600 {
+					r.Hint(op.Key())
+					time.Sleep(time.Second)
+				}
+				return dedupe.Result{}, ctx.Err()
+			}, dedupe.RunOptions{})
 		if got.State != dedupe.StateCompleted || b.questions() != 0 {
 			t.Errorf("%v after %d questions, want completed and none: %v", got.State, b.questions(), got.Err)
 		}
@@ -126,20 +138,24 @@ func TestOPS11_SettingsThatCannotBeRight(t *testing.T) {
 		by  reconcile.Reconciler
 		cfg reconcile.Config
 	}{
-		"AskAfter is 0s":              {l, "pay", by, reconcile.Config{ProviderTimeout: time.Second}},
-		"must exceed SkewMargin (5s)": {l, "pay", by, reconcile.Config{ProviderTimeout: time.Minute, AskAfter: 65 * time.Second}},
-		"ProviderTimeout is 0s":       {l, "pay", by, reconcile.Config{AskAfter: time.Minute}},
-		"the ledger is nil":           {nil, "pay", by, settings},
-		"the operation has no name":   {l, "", by, settings},
-		"the reconciler is nil":       {l, "pay", nil, settings},
-		"give a LookUp or a Void":     {l, "pay", reconcile.Void(nil), settings},
-		"Every is -1s":                {l, "pay", by, with(func(c *reconcile.Config) { c.Every = -time.Second })},
-		"AskTimeout is -1s":           {l, "pay", by, with(func(c *reconcile.Config) { c.AskTimeout = -time.Second })},
-		"BackoffMax is 1s":            {l, "pay", by, with(func(c *reconcile.Config) { c.BackoffMax = time.Second })},
-		"ScanEvery is -2ns":           {l, "pay", by, with(func(c *reconcile.Config) { c.ScanEvery = -2 })},
-		"than a hundred years":        {l, "pay", by, with(func(c *reconcile.Config) { c.ProviderTimeout = math.MaxInt64 })},
-		"GiveUp is -1":                {l, "pay", by, with(func(c *reconcile.Config) { c.GiveUp = -1 })},
-		"Workers is -1":               {l, "pay", by, with(func(c *reconcile.Config) { c.Workers = -1 })},
+		"AskAfter is 0s": {l, "pay", by, reconcile.Config{ProviderTimeout: time.Second}},
+		"must exceed SkewMargin (5s)": {
+			l, "pay", by, reconcile.Config{ProviderTimeout: time.Minute, AskAfter: 65 * time.Second},
+		},
+		"ProviderTimeout is 0s":     {l, "pay", by, reconcile.Config{AskAfter: time.Minute}},
+		"the ledger is nil":         {nil, "pay", by, settings},
+		"the operation has no name": {l, "", by, settings},
+		"the reconciler is nil":     {l, "pay", nil, settings},
+		"give a LookUp or a Void":   {l, "pay", reconcile.Void(nil), settings},
+		"Every is -1s":              {l, "pay", by, with(func(c *reconcile.Config) { c.Every = -time.Second })},
+		"AskTimeout is -1s":         {l, "pay", by, with(func(c *reconcile.Config) { c.AskTimeout = -time.Second })},
+		"BackoffMax is 1s":          {l, "pay", by, with(func(c *reconcile.Config) { c.BackoffMax = time.Second })},
+		"ScanEvery is -2ns":         {l, "pay", by, with(func(c *reconcile.Config) { c.ScanEvery = -2 })},
+		"than a hundred years": {
+			l, "pay", by, with(func(c *reconcile.Config) { c.ProviderTimeout = math.MaxInt64 }),
+		},
+		"GiveUp is -1":  {l, "pay", by, with(func(c *reconcile.Config) { c.GiveUp = -1 })},
+		"Workers is -1": {l, "pay", by, with(func(c *reconcile.Config) { c.Workers = -1 })},
 	} {
 		r, err := reconcile.New(c.l, c.op, c.by, c.cfg)
 		if err == nil || r != nil || !strings.Contains(err.Error(), want) {
@@ -171,7 +187,8 @@ func TestOPS12_AfterAnOutage(t *testing.T) {
 		stopped, stop := context.WithCancel(t.Context())
 		ask := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
 			a, err := b.lookUp(ctx, q)
-			if b.questions() >= 120 { // stopped somewhere in the middle; of two questions at once neither may see the count at 120
+			// Stopped somewhere in the middle; of two questions at once neither may see the count at 120.
+			if b.questions() >= 120 {
 				stop()
 			}
 			if q.Key() == keyOf(7) {
@@ -222,14 +239,22 @@ func TestAnswersThatSettleNothing(t *testing.T) {
 		kind reconcile.Kind
 		says string
 	}{
-		"nothing": {reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) { return reconcile.Answer{}, nil }), reconcile.KindStillUnknown, "empty"},
+		"nothing": {
+			reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+				return reconcile.Answer{}, nil
+			}),
+			reconcile.KindStillUnknown, "empty",
+		},
 		"failed without a void": {
 			reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 				return reconcile.Failed("declined"), nil
 			}),
 			reconcile.KindStillUnknown, "only a reconciler that voids",
 		},
-		"a panic": {reconcile.Void(func(context.Context, reconcile.Question) (reconcile.Answer, error) { panic("secret") }), reconcile.KindStillUnknown, "panicked: a string"},
+		"a panic": {
+			reconcile.Void(func(context.Context, reconcile.Question) (reconcile.Answer, error) { panic("secret") }),
+			reconcile.KindStillUnknown, "panicked: a string",
+		},
 		"an error": {
 			reconcile.Void(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 				return reconcile.Committed(dedupe.Result{}), errors.New("503")
@@ -250,7 +275,8 @@ func TestAnswersThatSettleNothing(t *testing.T) {
 				if got := stateOf(t, l, 1); got != dedupe.StateUnknown {
 					t.Errorf("%v, want unknown", got)
 				}
-				if len(w.events) != 1 || w.events[0].Kind != c.kind || w.events[0].Err == nil || !strings.Contains(w.events[0].Err.Error(), c.says) {
+				if len(w.events) != 1 || w.events[0].Kind != c.kind || w.events[0].Err == nil ||
+					!strings.Contains(w.events[0].Err.Error(), c.says) {
 					t.Errorf("told %+v, want %s with %q", w.events, c.kind, c.says)
 				}
 			})

@@ -51,7 +51,8 @@ func TestWhatNoListHolds(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				l, b, w := newLedger(t, memory.New(), c.mode), newBank(), &watch{}
 				c.leave(t, l, b)
-				defer running(t, newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) { c.Observe = w.observe })))()
+				defer running(t, newRunner(t, l, reconcile.LookUp(b.lookUp),
+					with(func(c *reconcile.Config) { c.Observe = w.observe })))()
 				time.Sleep(20 * time.Hour)
 				if c.troubled && stateOf(t, l, 1) == dedupe.StateReleased && w.of(reconcile.KindListed) != 0 {
 					t.Errorf("listed before AttentionAfter had passed")
@@ -59,7 +60,8 @@ func TestWhatNoListHolds(t *testing.T) {
 				time.Sleep(10 * time.Hour)
 				rec, err := l.Load(t.Context(), keyOf(1))
 				if err != nil || rec.State != c.want || (rec.NeedsAttention != 0) != c.troubled {
-					t.Errorf("%v, troubled %v, %v; want %v, troubled: %t", rec.State, rec.NeedsAttention, err, c.want, c.troubled)
+					t.Errorf("%v, troubled %v, %v; want %v, troubled: %t",
+						rec.State, rec.NeedsAttention, err, c.want, c.troubled)
 				}
 				if want := map[bool]int{true: 1}[c.troubled]; w.of(reconcile.KindListed) != want {
 					t.Errorf("listed %d times, want %d", w.of(reconcile.KindListed), want)
@@ -88,10 +90,13 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 			sent.Add(1)
 			return nil
 		}
-		l, w := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(send))}), &watch{}
-		claim(t, l, 1).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.Result{}, errors.Join(outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")}), outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("two")}))
-		}, dedupe.RunOptions{})
+		l, w := ledgerWith(t, memory.New(),
+			dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(send))}), &watch{}
+		claim(t, l, 1).Operation.Run(t.Context(),
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{}, errors.Join(outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")}),
+					outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("two")}))
+			}, dedupe.RunOptions{})
 		defer running(t, newRunner(t, l, reconcile.LookUp(newBank().lookUp), with(func(c *reconcile.Config) {
 			c.ScanEvery, c.Segments, c.Observe = 10*time.Second, 1, w.observe
 		})))()
@@ -117,10 +122,13 @@ func TestMessagesOfAnAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var got []dedupe.Outgoing
 		cfg := with(func(*reconcile.Config) {})
-		l := ledgerWith(t, memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile, Outbox: outbox.New(outbox.SendFunc(func(_ context.Context, d outbox.Dispatch) error {
-			got = append(got, d.Messages...)
-			return nil
-		}))})
+		l := ledgerWith(t, memory.New(), dedupe.Config{
+			OnAbandoned: dedupe.Reconcile,
+			Outbox: outbox.New(outbox.SendFunc(func(_ context.Context, d outbox.Dispatch) error {
+				got = append(got, d.Messages...)
+				return nil
+			})),
+		})
 		dies(t, l, 1, begins(t, newBank(), true))
 		by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
 			return reconcile.CommittedUnseen(), q.Send(ctx, dedupe.Outgoing{To: "q", Body: []byte("paid")})
@@ -146,7 +154,8 @@ func TestReturnedHandlersAreNotAskedAbout(t *testing.T) {
 		if err != nil || c.Returned != 1 || c.Released != 1 || b.questions() != 1 {
 			t.Errorf("%+v, %v, %d questions; want one known, one asked about", c, err, b.questions())
 		}
-		if rec, _ := l.Load(t.Context(), keyOf(1)); rec.State != dedupe.StateCompleted || string(rec.Result.Body) != `"kept"` {
+		rec, _ := l.Load(t.Context(), keyOf(1))
+		if rec.State != dedupe.StateCompleted || string(rec.Result.Body) != `"kept"` {
 			t.Errorf("%+v, want completed with what was kept", rec)
 		}
 	})
@@ -177,10 +186,12 @@ func TestStoreOutage(t *testing.T) {
 					}
 					return nil
 				})
-				defer running(t, newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) { c.Observe = w.observe })))()
+				defer running(t, newRunner(t, l, reconcile.LookUp(b.lookUp),
+					with(func(c *reconcile.Config) { c.Observe = w.observe })))()
 				time.Sleep(10 * time.Minute)
 				if w.of(reconcile.KindError) == 0 || w.of(reconcile.KindResolved) != 0 {
-					t.Errorf("told %d errors and %d settled, want errors only", w.of(reconcile.KindError), w.of(reconcile.KindResolved))
+					t.Errorf("told %d errors and %d settled, want errors only",
+						w.of(reconcile.KindError), w.of(reconcile.KindResolved))
 				}
 				store.failing(func(string) error { return nil })
 				time.Sleep(10 * time.Minute)

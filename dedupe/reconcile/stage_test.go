@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// What a runner planned for a record says nothing of what became of it since: an outcome that is unknown anew is asked about when it is due, not
-// when the runner would have looked at the attempt before.
+// What a runner planned for a record says nothing of what became of it since: an outcome that is unknown anew is asked
+// about when it is due, not when the runner would have looked at the attempt before.
 func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
 	t.Parallel()
 	for name, earlier := range map[string]func(*testing.T, *dedupe.Ledger, *reconcile.Runner){
@@ -45,12 +45,13 @@ func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				l, b := newLedger(t, memory.New(), dedupe.RerunUnlessBegun), newBank()
 				var known atomic.Bool // read by the runner while this test goes on
-				r := newRunner(t, l, reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-					if !known.Load() {
-						return reconcile.StillUnknown("closed"), nil
-					}
-					return b.lookUp(ctx, q)
-				}), settings)
+				r := newRunner(t, l,
+					reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
+						if !known.Load() {
+							return reconcile.StillUnknown("closed"), nil
+						}
+						return b.lookUp(ctx, q)
+					}), settings)
 				defer running(t, r)()
 				earlier(t, l, r)
 				known.Store(true)

@@ -12,7 +12,8 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// A misspelt step gives keys of which no provider knows: "there was no effect" is then worth nothing, and must not let it run again.
+// A misspelt step gives keys of which no provider knows: "there was no effect" is then worth nothing, and must not let
+// it run again.
 func TestAnAnswerAboutOtherStepsIsRefused(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -33,14 +34,15 @@ func TestAnAnswerAboutOtherStepsIsRefused(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				l, w := newLedger(t, memory.New(), c.mode), &watch{}
-				claim(t, l, 1).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-					for _, step := range []string{"pay-back", "notify"} {
-						if _, err := op.Begin(ctx, step); err != nil {
-							t.Error(err)
+				claim(t, l, 1).Operation.Run(t.Context(),
+					func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+						for _, step := range []string{"pay-back", "notify"} {
+							if _, err := op.Begin(ctx, step); err != nil {
+								t.Error(err)
+							}
 						}
-					}
-					return dedupe.Result{}, dedupe.Unknown(context.DeadlineExceeded)
-				}, dedupe.RunOptions{})
+						return dedupe.Result{}, dedupe.Unknown(context.DeadlineExceeded)
+					}, dedupe.RunOptions{})
 				answer := func(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
 					for _, step := range c.asks {
 						q.DownstreamKeys(step)
@@ -55,7 +57,9 @@ func TestAnAnswerAboutOtherStepsIsRefused(t *testing.T) {
 					by = reconcile.Void(answer)
 				}
 				time.Sleep(5 * time.Minute)
-				if _, err := newRunner(t, l, by, with(func(c *reconcile.Config) { c.Observe = w.observe })).RunOnce(t.Context()); err != nil {
+				_, err := newRunner(t, l, by,
+					with(func(c *reconcile.Config) { c.Observe = w.observe })).RunOnce(t.Context())
+				if err != nil {
 					t.Fatal(err)
 				}
 				want := dedupe.StateReleased

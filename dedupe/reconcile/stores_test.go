@@ -36,7 +36,9 @@ func (s *counted) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, erro
 	return s.Store.Load(ctx, key)
 }
 
-func (s *counted) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s *counted) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if err := s.err("swap"); err != nil {
 		return dedupe.Record{}, err
 	}
@@ -81,7 +83,8 @@ const listedRecords = 12_500
 func (s longList) Load(_ context.Context, key dedupe.Key) (dedupe.Record, error) {
 	s.loads.Add(1)
 	return dedupe.Record{
-		Schema: dedupe.SchemaVersion, Key: key, State: dedupe.StateReleased, NeedsAttention: dedupe.AttentionExhausted, AttentionAt: s.at,
+		Schema: dedupe.SchemaVersion, Key: key, State: dedupe.StateReleased,
+		NeedsAttention: dedupe.AttentionExhausted, AttentionAt: s.at,
 	}, nil
 }
 

@@ -21,8 +21,9 @@ var storms = flag.Uint64("storms", 15, "how many storms of each kind; a thousand
 
 const stormOperations = 6
 
-// Three workers and two runners over one store, in weather where calls are lost, and land minutes late; workers die, or are paused for as long
-// as the kind of provider allows, at any point. Whatever happens, each operation is paid once, sends its one message, and ends completed.
+// Three workers and two runners over one store, in weather where calls are lost, and land minutes late; workers die, or
+// are paused for as long as the kind of provider allows, at any point. Whatever happens, each operation is paid once,
+// sends its one message, and ends completed.
 func TestStorms(t *testing.T) {
 	t.Parallel()
 	marked := []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile}
@@ -63,7 +64,8 @@ func newStorm(t *testing.T, k provider, seed uint64) *storm {
 	t.Helper()
 	d := newDice(seed)
 	return &storm{
-		t: t, kind: k, mode: k.modes[d.n(len(k.modes))], dice: d, store: &weather{Store: memory.New(), dice: d}, bank: newBank(), sent: map[string]map[string]int{},
+		t: t, kind: k, mode: k.modes[d.n(len(k.modes))], dice: d,
+		store: &weather{Store: memory.New(), dice: d}, bank: newBank(), sent: map[string]map[string]int{},
 	}
 }
 
@@ -99,7 +101,8 @@ func (s *storm) check(seed uint64) {
 			state = s.deliver(l, id)
 		}
 		if got := s.sentOf(id); state != dedupe.StateCompleted || len(got) != 1 {
-			s.t.Errorf("seed %d, %v: operation %d ends %v and sent %v, want it completed, and one message", seed, s.mode, id, state, got)
+			s.t.Errorf("seed %d, %v: operation %d ends %v and sent %v, want it completed, and one message",
+				seed, s.mode, id, state, got)
 		}
 	}
 	paid := s.bank.payments()
@@ -168,7 +171,8 @@ func (s *storm) deliver(l *dedupe.Ledger, id int) dedupe.State {
 	rec := a.Record
 	if a.Operation != nil {
 		gone := make(chan struct{})
-		set := a.Operation.Run(s.t.Context(), s.handler(sync.OnceFunc(func() { close(gone) })), dedupe.RunOptions{Abandon: gone})
+		set := a.Operation.Run(s.t.Context(),
+			s.handler(sync.OnceFunc(func() { close(gone) })), dedupe.RunOptions{Abandon: gone})
 		if rec = set.Record; set.Err != nil || !s.store.isFair() && s.dice.n(4) == 0 { // or it dies before it can send
 			return dedupe.StateAbsent
 		}

@@ -45,7 +45,8 @@ func TestTheQuestionWaitsForTheSettleTime(t *testing.T) {
 						time.Sleep(late)
 						return dedupe.Result{}, context.DeadlineExceeded
 					}, dedupe.RunOptions{})
-					want = 180 * time.Second // the lease was renewed last at 60 s, so that it ends at 120 s, later than the owner's word
+					// The lease was renewed last at 60 s, so that it ends at 120 s, later than the owner's word.
+					want = 180 * time.Second
 				}
 				for range 400 {
 					r.Hint(keyOf(1))
@@ -60,7 +61,8 @@ func TestTheQuestionWaitsForTheSettleTime(t *testing.T) {
 	}
 }
 
-// Who does not know is asked again after 30 s, 1 min, … 1 h, by all runners together; then it is left to people, and nobody asks any more.
+// Who does not know is asked again after 30 s, 1 min, … 1 h, by all runners together; then it is left to people, and
+// nobody asks any more.
 func TestBackOffAndGivingUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -87,12 +89,14 @@ func TestBackOffAndGivingUp(t *testing.T) {
 			gaps = append(gaps, at[i].Sub(at[i-1]).Truncate(10*time.Second))
 		}
 		m := time.Minute
-		want := []time.Duration{50 * time.Second, m, 2 * m, 4 * m, 8 * m, 16 * m, 32 * m, 60 * m, 60 * m} // the first covers question, grace and write
+		// The first covers question, grace and write.
+		want := []time.Duration{50 * time.Second, m, 2 * m, 4 * m, 8 * m, 16 * m, 32 * m, 60 * m, 60 * m}
 		if !slices.Equal(gaps, want) {
 			t.Errorf("asked after %v, want %v", gaps, want)
 		}
 		if w.of(reconcile.KindGivenUp) != 3 || w.of(reconcile.KindStillUnknown) != 10 {
-			t.Errorf("told %d given up, %d still unknown; want 3, one by each runner, and 10", w.of(reconcile.KindGivenUp), w.of(reconcile.KindStillUnknown))
+			t.Errorf("told %d given up, %d still unknown; want 3, one by each runner, and 10",
+				w.of(reconcile.KindGivenUp), w.of(reconcile.KindStillUnknown))
 		}
 		found, err := l.List(t.Context(), dedupe.Query{Attention: true})
 		if err != nil || len(found.Records) != 1 {
@@ -110,7 +114,8 @@ func TestHint(t *testing.T) {
 		dies(t, l, 1, begins(t, b, true))
 		time.Sleep(70 * time.Second)
 		claim(t, l, 1) // found abandoned
-		r := newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) { c.Every, c.ScanEvery = 24*time.Hour, reconcile.NeverScan }))
+		r := newRunner(t, l, reconcile.LookUp(b.lookUp),
+			with(func(c *reconcile.Config) { c.Every, c.ScanEvery = 24*time.Hour, reconcile.NeverScan }))
 		defer running(t, r)()
 		synctest.Wait() // the first reading of the list is over
 		store.loads.Store(0)
@@ -149,11 +154,13 @@ func TestEnd(t *testing.T) {
 			return b.lookUp(ctx, q)
 		})
 		time.Sleep(5 * time.Minute)
-		stop := running(t, newRunner(t, l, by, with(func(c *reconcile.Config) { c.ScanEvery, c.Segments = 10*time.Second, 1 })))
+		stop := running(t,
+			newRunner(t, l, by, with(func(c *reconcile.Config) { c.ScanEvery, c.Segments = 10*time.Second, 1 })))
 		<-asked
 		<-asked
 		stop()
-		if a, c := stateOf(t, l, "answered"), stateOf(t, l, "cancelled"); a != dedupe.StateCompleted || c != dedupe.StateUnknown {
+		a, c := stateOf(t, l, "answered"), stateOf(t, l, "cancelled")
+		if a != dedupe.StateCompleted || c != dedupe.StateUnknown {
 			t.Errorf("%v and %v, want completed and unknown", a, c)
 		}
 	})

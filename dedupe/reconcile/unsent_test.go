@@ -30,17 +30,22 @@ func TestWhatCannotBeSent(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				w, store := &watch{}, memory.New()
-				l := ledgerWith(t, store, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
-					return c.err
-				}))})
-				claim(t, l, 1).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-					return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
-				}, dedupe.RunOptions{})
+				l := ledgerWith(t, store, dedupe.Config{
+					OnAbandoned: dedupe.Rerun,
+					Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
+						return c.err
+					})),
+				})
+				claim(t, l, 1).Operation.Run(t.Context(),
+					func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+						return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
+					}, dedupe.RunOptions{})
 				if c.lost {
 					loseOutgoing(t, store, keyOf(1))
 				}
 				time.Sleep(5 * time.Minute)
-				r := newRunner(t, l, reconcile.LookUp(newBank().lookUp), with(func(c *reconcile.Config) { c.ScanEvery, c.Observe = 10*time.Minute, w.observe }))
+				r := newRunner(t, l, reconcile.LookUp(newBank().lookUp),
+					with(func(c *reconcile.Config) { c.ScanEvery, c.Observe = 10*time.Minute, w.observe }))
 				stop := running(t, r)
 				time.Sleep(10 * time.Hour)
 				r.Hint(keyOf(1))

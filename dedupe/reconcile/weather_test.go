@@ -28,7 +28,8 @@ func (d *dice) seconds(most int) time.Duration {
 	return time.Duration(d.n(most*1000)) * time.Millisecond
 }
 
-// weather is a way to a store on which calls and answers are lost, answers are slow, and writes land long after their callers have given up.
+// weather is a way to a store on which calls and answers are lost, answers are slow, and writes land long after their
+// callers have given up.
 type weather struct {
 	*memory.Store
 
@@ -58,7 +59,9 @@ func (w *weather) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, erro
 }
 
 // Swap implements [dedupe.Store].
-func (w *weather) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (w *weather) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	next = next.Clone()
 	lands := func() (dedupe.Record, error) { return w.Store.Swap(context.WithoutCancel(ctx), key, expect, next) }
 	if w.isFair() {

@@ -19,21 +19,27 @@ func TestResultsComeBackAsTheyWere(t *testing.T) {
 	t.Parallel()
 	zeros := make([]byte, 5000)
 	for name, body := range map[string][]byte{
-		"none": nil, "empty": {}, "small": []byte(`{"id":1}`), "random": random(900), "compressible": zeros, "not compressible": []byte(incompressible(1500)),
+		"none": nil, "empty": {}, "small": []byte(`{"id":1}`), "random": random(900),
+		"compressible": zeros, "not compressible": []byte(incompressible(1500)),
 		"larger than a record holds": []byte(incompressible(9000)),
 	} {
 		for _, sealed := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, sealed %v", name, sealed), func(t *testing.T) {
 				t.Parallel()
 				b, reg := newBlobs(), newRegister()
-				cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 2000, Results: keeper(t, results.Config{Blobs: b})}
+				cfg := dedupe.Config{
+					OnAbandoned: dedupe.Rerun, MaxResult: 2000, Results: keeper(t, results.Config{Blobs: b}),
+				}
 				if sealed {
 					cfg.Results = keeper(t, results.Config{Blobs: b, Codec: xor{}})
 				}
 				l := newLedger(t, reg, cfg)
-				rec := completing(t, l, dedupe.Result{Status: 201, ContentType: "text/plain", Headers: map[string]string{"Location": "/1"}, Body: body})
+				rec := completing(t, l, dedupe.Result{
+					Status: 201, ContentType: "text/plain", Headers: map[string]string{"Location": "/1"}, Body: body,
+				})
 				got := replayedResult(t, l, rec)
-				if !bytes.Equal(got.Body, body) || (got.Body == nil) != (body == nil) || got.Status != 201 || got.Headers["Location"] != "/1" || got.Encoding != "" {
+				if !bytes.Equal(got.Body, body) || (got.Body == nil) != (body == nil) ||
+					got.Status != 201 || got.Headers["Location"] != "/1" || got.Encoding != "" {
 					t.Errorf("got %d bytes, %+v, want the %d that were returned", len(got.Body), got, len(body))
 				}
 				stored := reg.get(key).Result
@@ -46,7 +52,8 @@ func TestResultsComeBackAsTheyWere(t *testing.T) {
 				if name == "random" && strings.Contains(stored.Encoding, "gzip") {
 					t.Error("compressed although that makes it no smaller")
 				}
-				if sealed && len(body) > 0 && (bytes.Equal(stored.Body, body) || !strings.HasSuffix(stored.Encoding, "xor")) {
+				if sealed && len(body) > 0 &&
+					(bytes.Equal(stored.Body, body) || !strings.HasSuffix(stored.Encoding, "xor")) {
 					t.Errorf("the record holds it as it was: %q", stored.Encoding)
 				}
 			})
@@ -54,7 +61,8 @@ func TestResultsComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
-// No result makes a completion fail, whatever fails that keeps it: it is left out, with the reason, and never stored as it must not be.
+// No result makes a completion fail, whatever fails that keeps it: it is left out, with the reason, and never stored as
+// it must not be.
 func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("out of order")
@@ -64,11 +72,21 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 		body []byte
 		want string
 	}{
-		"no blob store":     {dedupe.Config{}, big, dedupe.OmittedTooLarge},
-		"blob store down":   {dedupe.Config{Results: keeper(t, results.Config{Blobs: &blobs{down: broken}})}, big, dedupe.OmittedNotKept},
-		"blob store panics": {dedupe.Config{Results: keeper(t, results.Config{Blobs: panicking{}})}, big, dedupe.OmittedNotKept},
-		"codec fails":       {dedupe.Config{Results: keeper(t, results.Config{Codec: xor{fail: broken}})}, []byte("secret"), results.OmittedNotSealed},
-		"codec panics":      {dedupe.Config{Results: keeper(t, results.Config{Codec: panicking{}})}, []byte("secret"), results.OmittedNotSealed},
+		"no blob store": {dedupe.Config{}, big, dedupe.OmittedTooLarge},
+		"blob store down": {
+			dedupe.Config{Results: keeper(t, results.Config{Blobs: &blobs{down: broken}})}, big, dedupe.OmittedNotKept,
+		},
+		"blob store panics": {
+			dedupe.Config{Results: keeper(t, results.Config{Blobs: panicking{}})}, big, dedupe.OmittedNotKept,
+		},
+		"codec fails": {
+			dedupe.Config{Results: keeper(t, results.Config{Codec: xor{fail: broken}})},
+			[]byte("secret"), results.OmittedNotSealed,
+		},
+		"codec panics": {
+			dedupe.Config{Results: keeper(t, results.Config{Codec: panicking{}})},
+			[]byte("secret"), results.OmittedNotSealed,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -77,7 +95,9 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 				reg := newRegister()
 				l := newLedger(t, reg, c.cfg)
 				rec := completing(t, l, dedupe.Result{Status: 201, Body: c.body})
-				if got := replayedResult(t, l, rec); got.Omitted != c.want || got.Status != 201 || len(got.Body) > 0 || len(reg.get(key).Result.Body) > 0 {
+				got := replayedResult(t, l, rec)
+				if got.Omitted != c.want || got.Status != 201 ||
+					len(got.Body) > 0 || len(reg.get(key).Result.Body) > 0 {
 					t.Errorf("got %+v, want it left out as %s", got, c.want)
 				}
 			})
@@ -91,7 +111,9 @@ func TestBlobPutIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBlobs()
 		b.fail = []error{errStore, errStore}
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})})
+		l := newLedger(t, newRegister(), dedupe.Config{
+			OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
+		})
 		body := []byte(incompressible(1000))
 		rec := completing(t, l, dedupe.Result{Body: body})
 		if got := replayedResult(t, l, rec); !bytes.Equal(got.Body, body) || b.puts != 3 || len(b.data) != 1 {
@@ -103,8 +125,9 @@ func TestBlobPutIsRepeated(t *testing.T) {
 	})
 }
 
-// A large result may take a while, and credentials that are being replaced are refused like ones that lack a permission. Only a result that
-// stays unkept for half a lease is left out; of a worker that stops, for half of OutcomeTimeout: the record has the other half.
+// A large result may take a while, and credentials that are being replaced are refused like ones that lack a
+// permission. Only a result that stays unkept for half a lease is left out; of a worker that stops, for half of
+// OutcomeTimeout: the record has the other half.
 func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -114,12 +137,20 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 		want  string
 		most  time.Duration
 	}{
-		"a rotation":                  {20 * time.Second, fmt.Errorf("%w: ExpiredToken", dedupe.ErrSetup), false, "", 30 * time.Second},
-		"throttled for a time":        {20 * time.Second, errStore, false, "", 30 * time.Second},
-		"refused for good":            {time.Hour, fmt.Errorf("%w: AccessDenied", dedupe.ErrSetup), false, dedupe.OmittedNotKept, 30 * time.Second},
-		"throttled while it stops":    {300 * time.Millisecond, errStore, true, "", 2500 * time.Millisecond},
-		"throttled, and the end came": {20 * time.Second, errStore, true, dedupe.OmittedNotKept, 2500 * time.Millisecond},
-		"too large for it":            {time.Hour, fmt.Errorf("%w: EntityTooLarge", dedupe.ErrTooLarge), false, dedupe.OmittedTooLarge, 0},
+		"a rotation": {
+			20 * time.Second, fmt.Errorf("%w: ExpiredToken", dedupe.ErrSetup), false, "", 30 * time.Second,
+		},
+		"throttled for a time": {20 * time.Second, errStore, false, "", 30 * time.Second},
+		"refused for good": {
+			time.Hour, fmt.Errorf("%w: AccessDenied", dedupe.ErrSetup), false, dedupe.OmittedNotKept, 30 * time.Second,
+		},
+		"throttled while it stops": {300 * time.Millisecond, errStore, true, "", 2500 * time.Millisecond},
+		"throttled, and the end came": {
+			20 * time.Second, errStore, true, dedupe.OmittedNotKept, 2500 * time.Millisecond,
+		},
+		"too large for it": {
+			time.Hour, fmt.Errorf("%w: EntityTooLarge", dedupe.ErrTooLarge), false, dedupe.OmittedTooLarge, 0,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -129,18 +160,23 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 				mended := time.AfterFunc(c.down, func() { b.setDown(nil) })
 				defer mended.Stop()
 				// OutcomeTimeout as a consumer has it.
-				l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}), OutcomeTimeout: 5 * time.Second})
+				l := newLedger(t, newRegister(), dedupe.Config{
+					OnAbandoned: dedupe.Rerun, MaxResult: 100,
+					Results: keeper(t, results.Config{Blobs: b}), OutcomeTimeout: 5 * time.Second,
+				})
 				ctx, stop := context.WithCancel(t.Context())
 				defer stop()
 				started := time.Now()
-				s := claim(t, l, bodyA).Operation.Run(ctx, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-					if c.stops {
-						stop()
-					}
-					return dedupe.Result{Body: []byte(incompressible(1000))}, nil
-				}, dedupe.RunOptions{})
+				s := claim(t, l, bodyA).Operation.Run(ctx,
+					func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+						if c.stops {
+							stop()
+						}
+						return dedupe.Result{Body: []byte(incompressible(1000))}, nil
+					}, dedupe.RunOptions{})
 				took := time.Since(started)
-				if s.State != dedupe.StateCompleted || s.Record.Result.Omitted != c.want || (s.Record.Result.Blob != "") != (c.want == "") {
+				if s.State != dedupe.StateCompleted || s.Record.Result.Omitted != c.want ||
+					(s.Record.Result.Blob != "") != (c.want == "") {
 					t.Errorf("after %v: %v, stored %+v, want it omitted as %q", took, s.State, s.Record.Result, c.want)
 				}
 				if took > c.most {
@@ -175,7 +211,8 @@ func TestBlobTrouble(t *testing.T) {
 	if got := replayedResult(t, l, rec); !got.Unavailable || len(got.Body) > 0 {
 		t.Errorf("gone: got %+v, want unavailable", got)
 	}
-	reply, err := dedupe.Do(t.Context(), l, key, []byte(`"x"`), func(context.Context, *dedupe.Operation) (string, error) { return "", nil })
+	reply, err := dedupe.Do(t.Context(), l, key, []byte(`"x"`),
+		func(context.Context, *dedupe.Operation) (string, error) { return "", nil })
 	_ = reply
 	if !errors.Is(err, dedupe.ErrKeyReuse) {
 		t.Errorf("another request: got %v, want a mismatch whatever became of the blob", err)
@@ -186,10 +223,15 @@ func TestBlobTrouble(t *testing.T) {
 func TestSealedNeedsItsCodec(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
-	rec := completing(t, newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: xor{}})}), dedupe.Result{Body: []byte("secret")})
+	rec := completing(t,
+		newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: xor{}})}),
+		dedupe.Result{Body: []byte("secret")})
 	for name, codec := range map[string]results.Codec{"none": nil, "another": panicking{}} {
-		l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: codec})})
-		if _, err := l.Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(fmt.Sprint(err), `"xor"`) {
+		l := newLedger(t, reg, dedupe.Config{
+			OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: codec}),
+		})
+		_, err := l.Result(t.Context(), rec)
+		if !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(fmt.Sprint(err), `"xor"`) {
 			t.Errorf("%s: got %v, want that the codec xor is missing", name, err)
 		}
 	}
@@ -211,7 +253,8 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 	}
 }
 
-// A result says itself what its duplicates get, and when it stops being true; the operation is recognised as completed all the same.
+// A result says itself what its duplicates get, and when it stops being true; the operation is recognised as completed
+// all the same.
 func TestLIF22_ReplayPolicies(t *testing.T) {
 	t.Parallel()
 	fresh := func(_ context.Context, rec dedupe.Record) (dedupe.Result, error) {
@@ -223,19 +266,40 @@ func TestLIF22_ReplayPolicies(t *testing.T) {
 		at         map[time.Duration]string // what a duplicate gets then; in brackets: why nothing
 		stored     bool
 	}{
-		"as stored":              {func(*dedupe.Operation) {}, nil, map[time.Duration]string{time.Hour: "url"}, true},
-		"valid until":            {validFor(15 * time.Minute), nil, map[time.Duration]string{5 * time.Minute: "url", 15 * time.Minute: "(no_longer_valid)", 16 * time.Minute: "(no_longer_valid)", time.Hour: "(no_longer_valid)"}, true},
-		"valid until, with hook": {validFor(15 * time.Minute), fresh, map[time.Duration]string{5 * time.Minute: "url", 16 * time.Minute: "anew for refund-4711", time.Hour: "anew for refund-4711"}, true},
-		"regenerated":            {replay(dedupe.ReplayRegenerated), fresh, map[time.Duration]string{0: "anew for refund-4711"}, false},
-		"regenerated, no hook":   {replay(dedupe.ReplayRegenerated), nil, map[time.Duration]string{0: "(not_regenerated)"}, false},
-		"never":                  {replay(dedupe.ReplayNever), fresh, map[time.Duration]string{0: "(not_replayable)"}, false},
-		"a policy that is none":  {replay("nevr"), fresh, map[time.Duration]string{0: "(not_replayable)"}, false},
+		"as stored": {func(*dedupe.Operation) {}, nil, map[time.Duration]string{time.Hour: "url"}, true},
+		"valid until": {
+			validFor(15 * time.Minute), nil,
+			map[time.Duration]string{
+				5 * time.Minute: "url", 15 * time.Minute: "(no_longer_valid)",
+				16 * time.Minute: "(no_longer_valid)", time.Hour: "(no_longer_valid)",
+			},
+			true,
+		},
+		"valid until, with hook": {
+			validFor(15 * time.Minute), fresh,
+			map[time.Duration]string{
+				5 * time.Minute: "url", 16 * time.Minute: "anew for refund-4711", time.Hour: "anew for refund-4711",
+			},
+			true,
+		},
+		"regenerated": {
+			replay(dedupe.ReplayRegenerated), fresh, map[time.Duration]string{0: "anew for refund-4711"}, false,
+		},
+		"regenerated, no hook": {
+			replay(dedupe.ReplayRegenerated), nil, map[time.Duration]string{0: "(not_regenerated)"}, false,
+		},
+		"never": {
+			replay(dedupe.ReplayNever), fresh, map[time.Duration]string{0: "(not_replayable)"}, false,
+		},
+		"a policy that is none": {replay("nevr"), fresh, map[time.Duration]string{0: "(not_replayable)"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				reg := newRegister()
-				l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Regenerate: c.regenerate})})
+				l := newLedger(t, reg, dedupe.Config{
+					OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Regenerate: c.regenerate}),
+				})
 				completing(t, l, dedupe.Result{Status: 201, Body: []byte("url")}, c.set)
 				if stored := len(reg.get(key).Result.Body) > 0; stored != c.stored {
 					t.Errorf("stored %v, want %v", stored, c.stored)
@@ -270,7 +334,9 @@ func TestRegenerateFails(t *testing.T) {
 		"error": func(context.Context, dedupe.Record) (dedupe.Result, error) { return dedupe.Result{}, errStore },
 		"panic": func(context.Context, dedupe.Record) (dedupe.Result, error) { panic("boom") },
 	} {
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Regenerate: f})})
+		l := newLedger(t, newRegister(), dedupe.Config{
+			OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Regenerate: f}),
+		})
 		rec := completing(t, l, dedupe.Result{Body: []byte("url")}, replay(dedupe.ReplayRegenerated))
 		if _, err := l.Result(t.Context(), rec); err == nil {
 			t.Errorf("%s: no error", name)

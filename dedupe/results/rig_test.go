@@ -156,12 +156,13 @@ func random(n int) []byte {
 // completing runs a handler that returns a result.
 func completing(t *testing.T, l *dedupe.Ledger, res dedupe.Result, also ...func(*dedupe.Operation)) dedupe.Record {
 	t.Helper()
-	s := claim(t, l, bodyA).Operation.Run(t.Context(), func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-		for _, f := range also {
-			f(op)
-		}
-		return res, nil
-	}, dedupe.RunOptions{})
+	s := claim(t, l, bodyA).Operation.Run(t.Context(),
+		func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+			for _, f := range also {
+				f(op)
+			}
+			return res, nil
+		}, dedupe.RunOptions{})
 	if s.State != dedupe.StateCompleted || s.Err != nil {
 		t.Fatalf("got %v, %v, want completed", s.State, s.Err)
 	}
@@ -246,7 +247,9 @@ func (r *register) Load(_ context.Context, key dedupe.Key) (dedupe.Record, error
 	return r.records[key.StoreID()].Clone(), nil
 }
 
-func (r *register) Swap(_ context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (r *register) Swap(
+	_ context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.swaps++
@@ -278,7 +281,8 @@ func newLedger(t testing.TB, s dedupe.Store, cfg dedupe.Config) *dedupe.Ledger {
 }
 
 var byMode = map[string]dedupe.Config{
-	"rerun": {OnAbandoned: dedupe.Rerun}, "marked": {OnAbandoned: dedupe.RerunUnlessBegun}, "reconcile": {OnAbandoned: dedupe.Reconcile},
+	"rerun": {OnAbandoned: dedupe.Rerun}, "marked": {OnAbandoned: dedupe.RerunUnlessBegun},
+	"reconcile": {OnAbandoned: dedupe.Reconcile},
 }
 
 // postOffice keeps what was sent; fail are the answers of the next calls, of which the messages went out all the same.
@@ -308,7 +312,10 @@ func sendingTo(t *testing.T, to ...string) func(*dedupe.Operation) {
 	t.Helper()
 	return func(op *dedupe.Operation) {
 		for _, q := range to {
-			if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: q, Attributes: map[string]string{"Kind": "receipt"}, Body: []byte("paid")}); err != nil {
+			err := outbox.Send(t.Context(), op, dedupe.Outgoing{
+				To: q, Attributes: map[string]string{"Kind": "receipt"}, Body: []byte("paid"),
+			})
+			if err != nil {
 				t.Errorf("send: %v", err)
 			}
 		}

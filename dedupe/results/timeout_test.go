@@ -26,7 +26,10 @@ func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
 		"ends its goroutine":    func(context.Context) error { runtime.Goexit(); return nil },
 		"fails":                 func(context.Context) error { return errors.New("no disk") },
 	} {
-		for what, cfg := range map[string]dedupe.Config{"blobs": {Results: keeper(t, results.Config{Blobs: f}), MaxResult: 10}, "codec": {Results: keeper(t, results.Config{Codec: f})}} {
+		for what, cfg := range map[string]dedupe.Config{
+			"blobs": {Results: keeper(t, results.Config{Blobs: f}), MaxResult: 10},
+			"codec": {Results: keeper(t, results.Config{Codec: f})},
+		} {
 			t.Run(what+" "+name, func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
@@ -35,7 +38,8 @@ func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
 					l := newLedger(t, reg, cfg)
 					began := time.Now()
 					rec := completing(t, l, dedupe.Result{Status: 201, Body: []byte("a body of more than ten bytes")})
-					if took := time.Since(began); rec.Result.Omitted == "" || rec.Result.Status != 201 || took > time.Minute {
+					took := time.Since(began)
+					if rec.Result.Omitted == "" || rec.Result.Status != 201 || took > time.Minute {
 						t.Errorf("completed after %v with %+v; want it soon, without its body", took, rec.Result)
 					}
 					before := reg.get(key).Revision
@@ -49,8 +53,8 @@ func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
 	}
 }
 
-// What hangs is bounded, since each holds a result in memory. Results that need neither codec nor blob store are kept meanwhile, and all of
-// them once it returns.
+// What hangs is bounded, since each holds a result in memory. Results that need neither codec nor blob store are kept
+// meanwhile, and all of them once it returns.
 func TestWhatHangsIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -62,7 +66,10 @@ func TestWhatHangsIsBounded(t *testing.T) {
 			<-answers
 			return nil
 		})
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Blobs: hangs}), MaxResult: 10, Logger: slog.New(slog.DiscardHandler)})
+		l := newLedger(t, newRegister(), dedupe.Config{
+			OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Blobs: hangs}),
+			MaxResult: 10, Logger: slog.New(slog.DiscardHandler),
+		})
 		omitted := func(id, body string) string {
 			reply, err := l.Request(dedupe.Key{Operation: "refund", ID: id}, []byte("1"))
 			if err != nil {
@@ -102,7 +109,10 @@ func TestAnswerSurvivesWhatKeepsResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hangs := shelfFunc(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 		reg := newRegister()
-		l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Reconcile, Results: keeper(t, results.Config{Blobs: hangs}), MaxResult: 10, Logger: slog.New(slog.DiscardHandler)})
+		l := newLedger(t, reg, dedupe.Config{
+			OnAbandoned: dedupe.Reconcile, Results: keeper(t, results.Config{Blobs: hangs}),
+			MaxResult: 10, Logger: slog.New(slog.DiscardHandler),
+		})
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
 		if err != nil {
@@ -110,7 +120,9 @@ func TestAnswerSurvivesWhatKeepsResults(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if _, err := c.Resolve(ctx, dedupe.StateCompleted, &dedupe.Result{Body: []byte("a body of more than ten bytes")}, "found"); err != nil {
+		_, err = c.Resolve(ctx, dedupe.StateCompleted,
+			&dedupe.Result{Body: []byte("a body of more than ten bytes")}, "found")
+		if err != nil {
 			t.Error(err)
 		}
 		if rec := reg.get(key); rec.State != dedupe.StateCompleted || rec.Result.Omitted == "" || ctx.Err() != nil {

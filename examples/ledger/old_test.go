@@ -18,7 +18,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// S35: a duplicate that comes when the record has expired is refused by the entry's own condition, and the balance stays.
+// S35: a duplicate that comes when the record has expired is refused by the entry's own condition, and the balance
+// stays.
 func TestS35_OldDuplicateIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -37,16 +38,19 @@ func TestS35_OldDuplicateIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		const window = 24 * time.Hour
-		ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true, Window: window})
+		ledger, err := dedupe.NewLedger(store, dedupe.Config{
+			OnAbandoned: dedupe.Rerun, Transactional: true, Window: window,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		key := dedupe.Key{Operation: operation, ID: "entry-1"}
 		do := func() (dedupe.Reply[Booked], error) {
 			req := Entry{Account: "acc-1", Reference: "inv-1", Amount: "12.50"}
-			return dedupe.Do(t.Context(), ledger, key, []byte("{}"), func(ctx context.Context, op *dedupe.Operation) (Booked, error) {
-				return books{table: "entries"}.book(ctx, op, req)
-			})
+			return dedupe.Do(t.Context(), ledger, key, []byte("{}"),
+				func(ctx context.Context, op *dedupe.Operation) (Booked, error) {
+					return books{table: "entries"}.book(ctx, op, req)
+				})
 		}
 		if _, err := do(); err != nil {
 			t.Fatal(err)
@@ -59,7 +63,8 @@ func TestS35_OldDuplicateIsRefused(t *testing.T) {
 			t.Errorf("the old duplicate got %+v, %v; want a refusal", got, err)
 		}
 		out, err := client.GetItem(t.Context(), &dynamodb.GetItemInput{
-			TableName: aws.String("entries"), Key: map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "account#acc-1"}},
+			TableName: aws.String("entries"),
+			Key:       map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "account#acc-1"}},
 		})
 		if err != nil {
 			t.Fatal(err)

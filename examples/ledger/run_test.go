@@ -19,7 +19,8 @@ func TestExample(t *testing.T) {
 		"entry-1      answered from its record",
 		"entry-2      done",
 		"entry-3      dead letter: body_malformed",
-		"4 messages for 3 operations\nrows of \"account\" in the application's own table: 1\nrows of \"entry\" in the application's own table: 2\n",
+		"4 messages for 3 operations\nrows of \"account\" in the application's own table: 1\n" +
+			"rows of \"entry\" in the application's own table: 2\n",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("it does not say %q:\n%s", want, out.String())

@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// S35: a duplicate that comes when the record has expired is found by the application's own row, under both keys, and this provider would
-// pay again.
+// S35: a duplicate that comes when the record has expired is found by the application's own row, under both keys, and
+// this provider would pay again.
 func TestS35_OldDuplicateIsFound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -46,13 +46,17 @@ func TestS35_OldDuplicateIsFound(t *testing.T) {
 			t.Fatal(err)
 		}
 		key := dedupe.Key{Operation: operation, ID: "order-1"}
-		work := refunds{provider: psp.NewClient("http://provider.invalid", time.Second, psp.Wire(bank)), rows: rows{client, "entries"}}
+		work := refunds{
+			provider: psp.NewClient("http://provider.invalid", time.Second, psp.Wire(bank)),
+			rows:     rows{client, "entries"},
+		}
 		do := func() dedupe.Reply[Receipt] {
 			t.Helper()
 			req := Refund{Reference: "inv-1", Amount: "12.50", Currency: "EUR"}
-			got, err := dedupe.Do(t.Context(), ledger, key, []byte("{}"), func(ctx context.Context, op *dedupe.Operation) (Receipt, error) {
-				return work.handle(ctx, op, req)
-			})
+			got, err := dedupe.Do(t.Context(), ledger, key, []byte("{}"),
+				func(ctx context.Context, op *dedupe.Operation) (Receipt, error) {
+					return work.handle(ctx, op, req)
+				})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -65,7 +69,8 @@ func TestS35_OldDuplicateIsFound(t *testing.T) {
 		time.Sleep(2 * window)
 		old := do()
 		if old.Replayed || old.Value != first.Value {
-			t.Errorf("the old duplicate got %+v, replayed %v; want %+v, from the row alone", old.Value, old.Replayed, first.Value)
+			t.Errorf("the old duplicate got %+v, replayed %v; want %+v, from the row alone",
+				old.Value, old.Replayed, first.Value)
 		}
 		paid := bank.Ledger()
 		if len(paid) != 1 {

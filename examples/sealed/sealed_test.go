@@ -15,7 +15,8 @@ func TestTheProgramShowsWhatItSays(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, line := range []string{
-		"first request: " + secret + " (replayed: false)", "sealed by key 2025, readable: false", "duplicate: " + secret + " (replayed: true)",
+		"first request: " + secret + " (replayed: false)",
+		"sealed by key 2025, readable: false", "duplicate: " + secret + " (replayed: true)",
 		"duplicate of the old one: " + secret + " (replayed: true)", "sealed by key 2026, readable: false",
 	} {
 		if !strings.Contains(out.String(), line) {
@@ -56,10 +57,12 @@ func TestWhatWasSealedOpensForItsOwnKeyAlone(t *testing.T) {
 		if _, err := c.Open(t.Context(), other, sealed, []byte(other.ID)); err == nil {
 			t.Errorf("opened for another record")
 		}
-		if got, err := codec(t, "a", map[string][]byte{"a": a, "b": b}).Open(t.Context(), key, sealed, []byte(key.ID)); err != nil || string(got) != plain {
+		got, err := codec(t, "a", map[string][]byte{"a": a, "b": b}).Open(t.Context(), key, sealed, []byte(key.ID))
+		if err != nil || string(got) != plain {
 			t.Errorf("after rotation: got %q, %v, want %q", got, err, plain)
 		}
-		if _, err := codec(t, "a", map[string][]byte{"a": a}).Open(t.Context(), key, sealed, []byte(key.ID)); err == nil || !strings.Contains(err.Error(), `"b"`) {
+		_, err = codec(t, "a", map[string][]byte{"a": a}).Open(t.Context(), key, sealed, []byte(key.ID))
+		if err == nil || !strings.Contains(err.Error(), `"b"`) {
 			t.Errorf("without the key: got %v, want its id", err)
 		}
 	}

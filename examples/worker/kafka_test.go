@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 )
 
-// Workers of one consumer group are killed with SIGKILL while they pay. The next one has the partitions when the session of the dead one
-// ends, and all again whose position was not committed; in the end every refund was paid once.
+// Workers of one consumer group are killed with SIGKILL while they pay. The next one has the partitions when the
+// session of the dead one ends, and all again whose position was not committed; in the end every refund was paid once.
 func TestKilledKafkaWorkersPayOnce(t *testing.T) {
 	t.Parallel()
 	bin := build(t)
@@ -25,7 +25,9 @@ func TestKilledKafkaWorkersPayOnce(t *testing.T) {
 	t.Cleanup(broker.Close)
 	env := environment(server(t))
 	ledger := filepath.Join(t.TempDir(), "ledger.jsonl")
-	args := []string{"-source", "kafka", "-brokers", strings.Join(broker.ListenAddrs(), ","), "-run", "killed", "-ledger", ledger}
+	args := []string{
+		"-source", "kafka", "-brokers", strings.Join(broker.ListenAddrs(), ","), "-run", "killed", "-ledger", ledger,
+	}
 	for range 2 {
 		killPaying(t, bin, env, ledger, args...)
 	}
@@ -34,7 +36,9 @@ func TestKilledKafkaWorkersPayOnce(t *testing.T) {
 	again := finish(t, bin, env, args...)
 	checkBundled(t, again)
 	if again.HandlerRuns > 2*5 {
-		t.Errorf("handler runs of a worker that is started again: got %d, want at most 10, of the two exhausted operations", again.HandlerRuns)
+		t.Errorf(
+			"handler runs of a worker that is started again: got %d, want at most 10, of the two exhausted operations",
+			again.HandlerRuns)
 	}
 }
 

@@ -50,7 +50,8 @@ func environment(endpoint string) []string {
 
 func awsEnvironment(endpoint string) []string {
 	env := []string{
-		"AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_REGION=us-east-1", "AWS_EC2_METADATA_DISABLED=true",
+		"AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
+		"AWS_REGION=us-east-1", "AWS_EC2_METADATA_DISABLED=true",
 	}
 	if endpoint != "" {
 		env = append(env, "AWS_ENDPOINT_URL="+endpoint)
@@ -58,7 +59,8 @@ func awsEnvironment(endpoint string) []string {
 	return env
 }
 
-// patience ends a worker that would never be done, and none that others leave little of a processor. Build before it begins: that can take as long.
+// patience ends a worker that would never be done, and none that others leave little of a processor. Build before it
+// begins: that can take as long.
 const patience = 5 * time.Minute
 
 // finish runs the worker to its end and reads its summary.
@@ -161,8 +163,8 @@ func server(t *testing.T, setup ...string) (endpoint string) {
 	return l.URL()
 }
 
-// Workers are killed with SIGKILL again and again while they run; each leaves claims, marks and effects behind. Whoever comes
-// next sends the whole input once more, and in the end every refund was paid once.
+// Workers are killed with SIGKILL again and again while they run; each leaves claims, marks and effects behind. Whoever
+// comes next sends the whole input once more, and in the end every refund was paid once.
 func TestLIF01_KilledWorkersPayOnce(t *testing.T) {
 	t.Parallel()
 	bin := build(t)
@@ -188,7 +190,8 @@ func TestLIF01_KilledWorkersPayOnce(t *testing.T) {
 func hideBriefly(t *testing.T, endpoint string) {
 	t.Helper()
 	client := sqs.New(sqs.Options{
-		Region: "us-east-1", BaseEndpoint: &endpoint, Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		Region: "us-east-1", BaseEndpoint: &endpoint,
+		Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 	})
 	queues, err := client.ListQueues(t.Context(), &sqs.ListQueuesInput{})
 	if err != nil {
@@ -203,7 +206,8 @@ func hideBriefly(t *testing.T, endpoint string) {
 	}
 }
 
-// kill starts a worker and ends it with SIGKILL. When exactly does not matter: the later assertions hold for any moment.
+// kill starts a worker and ends it with SIGKILL. When exactly does not matter: the later assertions hold for any
+// moment.
 func kill(t *testing.T, bin string, env []string, after time.Duration, args ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), after)
@@ -225,6 +229,7 @@ func TestSecondRunIsReplayed(t *testing.T) {
 	checkBundled(t, again)
 	// Exhausted operations run again when they are asked for again; nothing else does.
 	if again.HandlerRuns > 2*5 {
-		t.Errorf("handler runs of the second run: got %d, want at most 10, of the two exhausted operations", again.HandlerRuns)
+		t.Errorf("handler runs of the second run: got %d, want at most 10, of the two exhausted operations",
+			again.HandlerRuns)
 	}
 }

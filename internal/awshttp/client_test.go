@@ -23,7 +23,8 @@ func (rich) Close() error { return nil }
 func TestTheTransportSeesOnlyReadAndClose(t *testing.T) {
 	t.Parallel()
 	s := &spy{}
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://127.0.0.1/", rich{bytes.NewReader([]byte("body"))})
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
+		"http://127.0.0.1/", rich{bytes.NewReader([]byte("body"))})
 	if err != nil {
 		t.Fatal(err)
 	}

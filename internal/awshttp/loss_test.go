@@ -15,8 +15,8 @@ import (
 	"github.com/claimonce/claimonce/internal/awshttp"
 )
 
-// closedBody is what the SDK's request body is at the worst moment: when the transport looks for surplus bytes through WriteTo it
-// has just been closed, and says io.EOF as an error.
+// closedBody is what the SDK's request body is at the worst moment: when the transport looks for surplus bytes through
+// WriteTo it has just been closed, and says io.EOF as an error.
 type closedBody struct {
 	io.Reader
 	once   sync.Once
@@ -33,8 +33,8 @@ func (b *closedBody) Close() error {
 	return nil
 }
 
-// call sends a request as the SDK does: it closes the request's body once the headers are there, then reads the answer, of
-// which the server sends the rest after release.
+// call sends a request as the SDK does: it closes the request's body once the headers are there, then reads the answer,
+// of which the server sends the rest after release.
 func call(t *testing.T, client aws.HTTPClient, release <-chan struct{}) (string, error) {
 	t.Helper()
 	const request, answer = "request", "first half, second half"

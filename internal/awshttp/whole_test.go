@@ -17,8 +17,8 @@ func (a answering) Do(*http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, ContentLength: 40, Body: io.NopCloser(a.body)}, nil
 }
 
-// An answer that breaks off in its body is a call that failed: of half a body the SDK says that it cannot be decoded, and never sends the
-// call again.
+// An answer that breaks off in its body is a call that failed: of half a body the SDK says that it cannot be decoded,
+// and never sends the call again.
 func TestHalfAnAnswerIsNone(t *testing.T) {
 	t.Parallel()
 	get := func(body io.Reader) (*http.Response, error) {

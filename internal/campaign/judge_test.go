@@ -9,10 +9,14 @@ import (
 // What the campaign would overlook, it could not prove.
 func TestJudge(t *testing.T) {
 	t.Parallel()
-	made := map[string]bool{"once": false, "twice": false, "never": false, "open": false, "denied": false, "declined": true, "paid though declined": true}
+	made := map[string]bool{
+		"once": false, "twice": false, "never": false, "open": false,
+		"denied": false, "declined": true, "paid though declined": true,
+	}
 	paid := map[string]int{"once": 1, "twice": 3, "open": 1, "denied": 1, "paid though declined": 1, "nobody's": 1}
 	records := map[string]dedupe.State{
-		"once": dedupe.StateCompleted, "twice": dedupe.StateCompleted, "never": dedupe.StateCompleted, "open": dedupe.StateUnknown,
+		"once": dedupe.StateCompleted, "twice": dedupe.StateCompleted,
+		"never": dedupe.StateCompleted, "open": dedupe.StateUnknown,
 		"denied": dedupe.StateFailed, "declined": dedupe.StateFailed, "paid though declined": dedupe.StateFailed,
 	}
 	got, wrong := judge(made, paid, records)

@@ -14,9 +14,16 @@ func TestPage(t *testing.T) {
 	o := options{page: filepath.Join(dir, "day.md"), results: filepath.Join(dir, "results"), servers: "Servers"}
 	var all []result
 	for _, r := range []result{
-		{Seed: 1, Verdict: Verdict{Operations: 1000, Effects: 1000}, Unknown: map[string]int{"resolve completed": 1}, Stories: "s1-7: unknown by claim, resolve completed; now completed\n"},
-		{Seed: 2, Verdict: Verdict{Operations: 500, Effects: 501, Double: 1}, Unknown: map[string]int{"resolve completed": 2}, Stories: "s2-8: unknown by claim, resolve completed; now completed\n" +
-			"s2-9: unknown by take, resolve completed; now completed\n"},
+		{
+			Seed: 1, Verdict: Verdict{Operations: 1000, Effects: 1000}, Unknown: map[string]int{"resolve completed": 1},
+			Stories: "s1-7: unknown by claim, resolve completed; now completed\n",
+		},
+		{
+			Seed: 2, Verdict: Verdict{Operations: 500, Effects: 501, Double: 1},
+			Unknown: map[string]int{"resolve completed": 2},
+			Stories: "s2-8: unknown by claim, resolve completed; now completed\n" +
+				"s2-9: unknown by take, resolve completed; now completed\n",
+		},
 	} {
 		var err error
 		if all, err = o.keep(r); err != nil {
@@ -27,7 +34,10 @@ func TestPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	for file, want := range map[string][]string{
-		o.page:                                {"| operations | 1,500 |", "| double effects | 1 |", "-seed 1'", "-seed 2'", "| a reconciler asked: paid | 3 |", "(day-unknown.txt)"},
+		o.page: {
+			"| operations | 1,500 |", "| double effects | 1 |", "-seed 1'",
+			"-seed 2'", "| a reconciler asked: paid | 3 |", "(day-unknown.txt)",
+		},
 		filepath.Join(dir, "day-unknown.txt"): {"s1: 7\n", "s2: 8\n", "s2: 9\n"},
 	} {
 		text, err := os.ReadFile(file)

@@ -18,7 +18,9 @@ type applying struct{ n int }
 
 func (a *applying) RoundTrip(*http.Request) (*http.Response, error) {
 	a.n++
-	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(reply))}, nil
+	return &http.Response{
+		StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(reply)),
+	}, nil
 }
 
 func TestMishaps(t *testing.T) {
@@ -50,8 +52,10 @@ func TestMishaps(t *testing.T) {
 					defer func() { hungUp = recover() != nil }()
 					p.answer(w, httptest.NewRequest(http.MethodPost, "/", nil), nil, c.m)
 				}()
-				if service.n != c.applied || hungUp != c.hangsUp || w.Body.String() != c.answer || time.Since(began) != c.takes {
-					t.Errorf("applied %d times, hung up %v, answered %q, took %v; want %+v", service.n, hungUp, w.Body, time.Since(began), c)
+				if service.n != c.applied || hungUp != c.hangsUp ||
+					w.Body.String() != c.answer || time.Since(began) != c.takes {
+					t.Errorf("applied %d times, hung up %v, answered %q, took %v; want %+v",
+						service.n, hungUp, w.Body, time.Since(began), c)
 				}
 			})
 		})

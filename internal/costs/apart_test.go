@@ -20,11 +20,27 @@ import (
 // apart are the paths that write beside a record, or read beside the list.
 func apart() []path {
 	return []path{
-		{"operation whose completion commits two small items of the application's", transactional, runs(books), cost{requests: 2, write: 7}},
-		{"the same, its condition refused: claim, refusal, read, failure", func(r *rig) { transactional(r); r.taken() }, runs(books), cost{requests: 4, write: 8, read: 1}},
+		{
+			"operation whose completion commits two small items of the application's",
+			transactional, runs(books),
+			cost{requests: 2, write: 7},
+		},
+		{
+			"the same, its condition refused: claim, refusal, read, failure",
+			func(r *rig) { transactional(r); r.taken() }, runs(books),
+			cost{requests: 4, write: 8, read: 1},
+		},
 		{"operation with a result of 300 KiB, kept by a blob store", toBlobs, runs(huge), cost{requests: 2, write: 2}},
-		{"duplicate of that, result read", func(r *rig) { toBlobs(r); _ = r.do(1, huge) }, runs(huge), cost{requests: 1, write: 1}},
-		{"a reconciler's scan of 1,000 settled records of 0.5 KiB, with its look at the list", settled, scans, cost{requests: 272, read: 136}},
+		{
+			"duplicate of that, result read", func(r *rig) { toBlobs(r); _ = r.do(1, huge) },
+			runs(huge),
+			cost{requests: 1, write: 1},
+		},
+		{
+			"a reconciler's scan of 1,000 settled records of 0.5 KiB, with its look at the list",
+			settled, scans,
+			cost{requests: 272, read: 136},
+		},
 	}
 }
 
@@ -44,7 +60,8 @@ func text(s string) types.AttributeValue { return &types.AttributeValueMemberS{V
 
 func entry(id string) types.TransactWriteItem {
 	return types.TransactWriteItem{Put: &types.Put{
-		TableName: aws.String(ownTable), Item: map[string]types.AttributeValue{"id": text(id)}, ConditionExpression: aws.String("attribute_not_exists(id)"),
+		TableName: aws.String(ownTable), Item: map[string]types.AttributeValue{"id": text(id)},
+		ConditionExpression: aws.String("attribute_not_exists(id)"),
 	}}
 }
 
@@ -85,7 +102,10 @@ func (s *shelf) Get(_ context.Context, id string) ([]byte, error) {
 }
 
 func toBlobs(r *rig) {
-	r.withLedger(dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, Results: keeper(r.t, results.Config{Blobs: &shelf{blobs: map[string][]byte{}}})})
+	r.withLedger(dedupe.Config{
+		OnAbandoned: dedupe.RerunUnlessBegun,
+		Results:     keeper(r.t, results.Config{Blobs: &shelf{blobs: map[string][]byte{}}}),
+	})
 }
 
 func huge(context.Context, *dedupe.Operation) (string, error) { return incompressible(300 << 10), nil }
@@ -103,7 +123,8 @@ func scans(r *rig) {
 	by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 		return reconcile.StillUnknown(""), nil
 	})
-	runner, err := reconcile.New(r.ledger, "refund", by, reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute})
+	runner, err := reconcile.New(r.ledger, "refund", by,
+		reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute})
 	if err == nil {
 		_, err = runner.RunOnce(r.t.Context())
 	}

@@ -46,7 +46,9 @@ func TestCostsDocument(t *testing.T) {
 		t.Fatalf("%s has no place for the table between %q and %q", file, begin, end)
 	}
 	var b strings.Builder
-	b.WriteString(head + begin + "| path | DynamoDB requests | write units | read units | write units of the index | SQS calls to send |\n|---|---|---|---|---|---|\n")
+	b.WriteString(head + begin +
+		"| path | DynamoDB requests | write units | read units | write units of the index | SQS calls to send |\n" +
+		"|---|---|---|---|---|---|\n")
 	for _, p := range all() {
 		b.WriteString("| " + p.name + " " + p.want.String() + "\n")
 	}

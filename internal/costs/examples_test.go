@@ -24,9 +24,16 @@ func TestWorkedExamples(t *testing.T) {
 		run, again             string
 		read                   bool
 	}{
-		"refunds, one `Begin`":         {1_000_000, 10_000, "the same with one `Begin`", "duplicate of a completed one", false},
-		"payouts, results of 10 KiB":   {100_000, 1_000, "operation with a result of 10 KiB", "duplicate of that, result read", true},
-		"events, no marks, small resu": {100_000_000, 30_000_000, "operation with a small result: claim, completion", "duplicate of a completed one", false},
+		"refunds, one `Begin`": {
+			1_000_000, 10_000, "the same with one `Begin`", "duplicate of a completed one", false,
+		},
+		"payouts, results of 10 KiB": {
+			100_000, 1_000, "operation with a result of 10 KiB", "duplicate of that, result read", true,
+		},
+		"events, no marks, small resu": {
+			100_000_000, 30_000_000, "operation with a small result: claim, completion",
+			"duplicate of a completed one", false,
+		},
 	} {
 		run, ok := of[e.run]
 		again, also := of[e.again]
@@ -35,7 +42,9 @@ func TestWorkedExamples(t *testing.T) {
 		}
 		_, line, found := strings.Cut(string(page), "| "+name)
 		line, _, _ = strings.Cut(line, "\n")
-		want := []string{grouped(e.operations*run.write + e.duplicates*again.write), grouped(e.operations + e.duplicates)}
+		want := []string{
+			grouped(e.operations*run.write + e.duplicates*again.write), grouped(e.operations + e.duplicates),
+		}
 		if e.read {
 			want = append(want, grouped(e.duplicates*again.read))
 		}

@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A worker's outgoing messages are another worker's operations: sent twice, each runs once, with key, tenant and time by default settings.
+// A worker's outgoing messages are another worker's operations: sent twice, each runs once, with key, tenant and time
+// by default settings.
 func TestS14_OutgoingMessagesAreNextWorkersOperations(t *testing.T) {
 	t.Parallel()
 	for _, fifo := range []bool{false, true} {
@@ -54,7 +55,8 @@ func TestS14_OutgoingMessagesAreNextWorkersOperations(t *testing.T) {
 	}
 }
 
-// receive runs a worker with default settings until it has disposed of that many deliveries, and returns the keys that it ran.
+// receive runs a worker with default settings until it has disposed of that many deliveries, and returns the keys that
+// it ran.
 func (r *rig) receive(url string, deliveries int) (ran []string) {
 	r.t.Helper()
 	source, err := sqs.New(r.queues, url, sqs.Config{})

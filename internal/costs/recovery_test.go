@@ -12,12 +12,35 @@ import (
 func recovery() []path {
 	return []path{
 		{"operation that takes 25 s: claim, renewal, completion", nil, runs(slow), cost{requests: 3, write: 3}},
-		{"key whose record has expired: claim, completion", func(r *rig) { _ = r.do(1, small); time.Sleep(30 * 24 * time.Hour) }, runs(small), cost{requests: 2, write: 2}},
-		{"takeover of a worker that died: claim in two requests, completion", dies, runs(small), cost{requests: 3, write: 3}},
-		{"a reconciler's look at an empty list", runs(small), asks(reconcile.StillUnknown("")), cost{requests: 16, read: 8}},
-		{"the same with one record, still unknown", lostLongAgo, asks(reconcile.StillUnknown("")), cost{requests: 19, write: 1, read: 10}},
-		{"the same, settled as completed", lostLongAgo, asks(reconcile.CommittedJSON("re_1")), cost{requests: 20, write: 3, read: 10, index: 1}},
-		{"the same, settled as not committed", lostLongAgo, asks(reconcile.NotCommitted("none")), cost{requests: 20, write: 4, read: 10, index: 2}},
+		{
+			"key whose record has expired: claim, completion",
+			func(r *rig) { _ = r.do(1, small); time.Sleep(30 * 24 * time.Hour) },
+			runs(small),
+			cost{requests: 2, write: 2},
+		},
+		{
+			"takeover of a worker that died: claim in two requests, completion",
+			dies, runs(small),
+			cost{requests: 3, write: 3},
+		},
+		{
+			"a reconciler's look at an empty list", runs(small),
+			asks(reconcile.StillUnknown("")),
+			cost{requests: 16, read: 8},
+		},
+		{
+			"the same with one record, still unknown", lostLongAgo,
+			asks(reconcile.StillUnknown("")),
+			cost{requests: 19, write: 1, read: 10},
+		},
+		{
+			"the same, settled as completed", lostLongAgo, asks(reconcile.CommittedJSON("re_1")),
+			cost{requests: 20, write: 3, read: 10, index: 1},
+		},
+		{
+			"the same, settled as not committed", lostLongAgo, asks(reconcile.NotCommitted("none")),
+			cost{requests: 20, write: 4, read: 10, index: 2},
+		},
 	}
 }
 
@@ -47,7 +70,9 @@ func lostLongAgo(r *rig) {
 // asks is one pass over the list.
 func asks(answer reconcile.Answer) func(*rig) {
 	return func(r *rig) {
-		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) { return answer, nil })
+		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+			return answer, nil
+		})
 		runner, err := reconcile.New(r.ledger, "refund", by, reconcile.Config{
 			ProviderTimeout: time.Second, AskAfter: time.Minute, ScanEvery: reconcile.NeverScan,
 		})

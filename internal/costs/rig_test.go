@@ -55,8 +55,10 @@ func newRig(t *testing.T) *rig {
 	tables := dynamodb.NewFromConfig(cfg)
 	if _, err := tables.CreateTable(t.Context(), &dynamodb.CreateTableInput{
 		TableName: aws.String(ownTable), BillingMode: types.BillingModePayPerRequest,
-		AttributeDefinitions: []types.AttributeDefinition{{AttributeName: aws.String("id"), AttributeType: types.ScalarAttributeTypeS}},
-		KeySchema:            []types.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: types.KeyTypeHash}},
+		AttributeDefinitions: []types.AttributeDefinition{
+			{AttributeName: aws.String("id"), AttributeType: types.ScalarAttributeTypeS},
+		},
+		KeySchema: []types.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: types.KeyTypeHash}},
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +76,10 @@ func newRig(t *testing.T) *rig {
 	r.send = sender.Send
 	r.ledger, err = dedupe.NewLedger(r.store, dedupe.Config{
 		Results:     keeper(t, results.Config{}),
-		OnAbandoned: dedupe.RerunUnlessBegun, Outbox: outbox.New(outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error { return r.send(ctx, d) })),
+		OnAbandoned: dedupe.RerunUnlessBegun,
+		Outbox: outbox.New(outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
+			return r.send(ctx, d)
+		})),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +124,10 @@ func (r *rig) costOf(f func()) cost {
 	before := r.total()
 	f()
 	n := r.total()
-	return cost{n.requests - before.requests, n.write - before.write, n.read - before.read, n.index - before.index, n.sqs - before.sqs}
+	return cost{
+		n.requests - before.requests, n.write - before.write,
+		n.read - before.read, n.index - before.index, n.sqs - before.sqs,
+	}
 }
 
 func (c cost) String() string {

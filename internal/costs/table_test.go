@@ -32,13 +32,33 @@ func paths() []path {
 		{"operation that fails for good: claim, failure", nil, runs(declined), cost{requests: 2, write: 2}},
 		{"duplicate of a failed one", runs(declined), runs(declined), cost{requests: 1, write: 1}},
 		{"attempt that is released: claim, release", nil, runs(unreached), cost{requests: 2, write: 2}},
-		{"attempt after a release: claim in two requests, completion", runs(unreached), runs(small), cost{requests: 3, write: 3}},
-		{"outcome unknown: claim, `Begin`, suspicion, and the index", nil, runs(lost), cost{requests: 3, write: 4, index: 1}},
-		{"operation with three messages to a standard queue", nil, func(r *rig) { _ = r.do(1, sends(r.standard)) }, cost{requests: 3, write: 3, sqs: 1}},
-		{"operation with three messages to a group of a FIFO queue", nil, func(r *rig) { _ = r.do(1, sends(r.fifo)) }, cost{requests: 3, write: 3, sqs: 3}},
+		{
+			"attempt after a release: claim in two requests, completion",
+			runs(unreached), runs(small),
+			cost{requests: 3, write: 3},
+		},
+		{
+			"outcome unknown: claim, `Begin`, suspicion, and the index",
+			nil, runs(lost),
+			cost{requests: 3, write: 4, index: 1},
+		},
+		{
+			"operation with three messages to a standard queue", nil,
+			func(r *rig) { _ = r.do(1, sends(r.standard)) },
+			cost{requests: 3, write: 3, sqs: 1},
+		},
+		{
+			"operation with three messages to a group of a FIFO queue", nil,
+			func(r *rig) { _ = r.do(1, sends(r.fifo)) },
+			cost{requests: 3, write: 3, sqs: 3},
+		},
 		{"operation with a result of 10 KiB", nil, runs(large), cost{requests: 3, write: 13}},
 		{"duplicate of that, result read", runs(large), runs(large), cost{requests: 2, write: 1, read: 3}},
-		{"operation with a result of 10 KiB that sends a message", nil, func(r *rig) { _ = r.do(1, largeAndSends(r.standard)) }, cost{requests: 5, write: 25, sqs: 1}},
+		{
+			"operation with a result of 10 KiB that sends a message", nil,
+			func(r *rig) { _ = r.do(1, largeAndSends(r.standard)) },
+			cost{requests: 5, write: 25, sqs: 1},
+		},
 	}
 }
 

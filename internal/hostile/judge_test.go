@@ -33,7 +33,10 @@ type judge struct {
 }
 
 func newJudge(least int) *judge {
-	return &judge{least: least, shots: map[string]*shot{}, open: map[string]bool{}, done: make(chan struct{}), effects: map[string]int{}}
+	return &judge{
+		least: least, shots: map[string]*shot{}, open: map[string]bool{},
+		done: make(chan struct{}), effects: map[string]int{},
+	}
 }
 
 // expects is told of each message that was sent.
@@ -64,7 +67,8 @@ func (j *judge) observe(_ context.Context, e consumer.Event) {
 		j.dead++
 	case e.Disposition == queue.Acked && s.reason == "":
 	default:
-		j.wrong = append(j.wrong, fmt.Sprintf("%s: got %v, %q, %v, want %q", s.kind, e.Disposition, e.Reason, e.Err, s.reason))
+		j.wrong = append(j.wrong, fmt.Sprintf("%s: got %v, %q, %v, want %q",
+			s.kind, e.Disposition, e.Reason, e.Err, s.reason))
 	}
 	if j.open[e.MessageID] {
 		if delete(j.open, e.MessageID); len(j.open) == 0 {
@@ -124,12 +128,14 @@ func (j *judge) work(t *testing.T, transport string, source queue.Source, store 
 	}
 	j.verdict(t)
 	bounded(t, len(j.shots), sent, int(allocated()-before), int(j.most)-int(atFirst))
-	prooftest.Line(t, "hostile input over %s: %d messages of %d kinds, %d of them malformed; %d dead-lettered with the right reason, %d operations took effect once each; at most %d MiB more in use",
+	prooftest.Line(t,
+		"hostile input over %s: %d messages of %d kinds, %d of them malformed; "+
+			"%d dead-lettered with the right reason, %d operations took effect once each; at most %d MiB more in use",
 		transport, len(j.shots), j.kinds(), j.malformed(), j.dead, len(j.effects), (int(j.most)-int(atFirst))>>20)
 }
 
-// bounded: a message costs work in proportion to its size, and what is held of messages is what a worker holds of the largest ones. Server and clients are in the
-// same process, and are counted with it.
+// bounded: a message costs work in proportion to its size, and what is held of messages is what a worker holds of the
+// largest ones. Server and clients are in the same process, and are counted with it.
 func bounded(t *testing.T, messages, sent, allocated, more int) {
 	t.Helper()
 	t.Logf("%d MiB sent, %d MiB allocated, at most %d MiB more were alive", sent>>20, allocated>>20, more>>20)

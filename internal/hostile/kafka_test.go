@@ -20,22 +20,29 @@ func ownOfKafka() map[string]func(*shot, int) {
 		return func(s *shot, _ int) { s.body, s.reason = b, deadletter.MalformedBody }
 	}
 	return map[string]func(*shot, int){
-		"a tombstone":                   body(nil),
-		"nothing in it":                 body([]byte{}),
-		"control characters":            body([]byte("\x00\x01{}\x1b[2J")),
-		"no UTF-8":                      body([]byte(`{"n":1,"x":"` + "\xff\xfe" + `"}`)),
-		"another encoding":              body([]byte("\xff\xfe{\x00}\x00")),
-		"an empty key":                  func(s *shot, _ int) { s.attrs[0].Value, s.key, s.reason = []byte{}, "", deadletter.MissingKey },
-		"a null as the key":             func(s *shot, _ int) { s.attrs[0].Value, s.key, s.reason = nil, "", deadletter.MissingKey },
+		"a tombstone":        body(nil),
+		"nothing in it":      body([]byte{}),
+		"control characters": body([]byte("\x00\x01{}\x1b[2J")),
+		"no UTF-8":           body([]byte(`{"n":1,"x":"` + "\xff\xfe" + `"}`)),
+		"another encoding":   body([]byte("\xff\xfe{\x00}\x00")),
+		"an empty key": func(s *shot, _ int) {
+			s.attrs[0].Value, s.key, s.reason = []byte{}, "", deadletter.MissingKey
+		},
+		"a null as the key": func(s *shot, _ int) {
+			s.attrs[0].Value, s.key, s.reason = nil, "", deadletter.MissingKey
+		},
 		"good, the key twice, the same": func(s *shot, _ int) { s.attrs = append(s.attrs, s.attrs[0]) },
 		"two keys": func(s *shot, _ int) {
-			s.attrs, s.key, s.reason = append(s.attrs, text(queue.DefaultKeyAttribute, "other")), "", deadletter.MalformedKey
+			s.attrs, s.key, s.reason = append(s.attrs, text(queue.DefaultKeyAttribute, "other")),
+				"", deadletter.MalformedKey
 		},
 		"good, a thousand headers": func(s *shot, _ int) { s.fill(1000, "") },
 		"good, long headers": func(s *shot, _ int) {
 			s.attrs = append(s.attrs, text(strings.Repeat("name", 10_000), strings.Repeat("v", 100_000)))
 		},
-		"good, nearly a megabyte": rarely(func(s *shot, n int) { s.body = fmt.Appendf(nil, `{"n":%d,"x":%q}`, n, strings.Repeat("x", 980_000)) }),
+		"good, nearly a megabyte": rarely(func(s *shot, n int) {
+			s.body = fmt.Appendf(nil, `{"n":%d,"x":%q}`, n, strings.Repeat("x", 980_000))
+		}),
 		"nearly a megabyte": rarely(func(s *shot, _ int) {
 			s.body, s.reason = []byte(strings.Repeat("[", 980_000)), deadletter.MalformedBody
 		}),
@@ -45,7 +52,8 @@ func ownOfKafka() map[string]func(*shot, int) {
 func TestHostileMessagesOverKafka(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var network kfake.VirtualNetwork
-		broker, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092), kfake.ListenFn(network.Listen), kfake.SeedTopics(4, "work"), kfake.SeedTopics(1, "dead"))
+		broker, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092),
+			kfake.ListenFn(network.Listen), kfake.SeedTopics(4, "work"), kfake.SeedTopics(1, "dead"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -64,7 +72,9 @@ func TestHostileMessagesOverKafka(t *testing.T) {
 				sent++
 			}
 		}
-		source, err := kafka.New(kafka.Config{Brokers: broker.ListenAddrs(), Group: "g", Topics: []string{"work"}, DeadLetter: "dead", Options: options})
+		source, err := kafka.New(kafka.Config{
+			Brokers: broker.ListenAddrs(), Group: "g", Topics: []string{"work"}, DeadLetter: "dead", Options: options,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,8 +16,9 @@ type shot struct {
 	attrs  []queue.Attribute
 	body   []byte
 	reason string
-	key    string                       // "" if it is not known to the worker
-	rival  bool                         // another shot has its key and another body: one of the two takes effect, whichever
+	key    string // "" if it is not known to the worker
+	// Another shot has its key and another body: one of the two takes effect, whichever.
+	rival  bool
 	copies int                          // beyond the first
 	bend   func(envelope string) string // nil: an envelope is as SNS makes it
 }
@@ -50,16 +51,31 @@ func kinds() map[string]func(s *shot, n int) {
 		return func(s *shot, _ int) { s.attrs, s.reason = append(s.attrs, text(name, value)), reason }
 	}
 	return map[string]func(*shot, int){
-		"good, twice":                   func(s *shot, _ int) { s.copies = 1 },
-		"good, the longest key":         func(s *shot, n int) { s.setKey(fmt.Sprintf("%0255d", n)) },
-		"good, ten attributes":          func(s *shot, _ int) { s.fill(10, "value") },
-		"good, a number of many digits": func(s *shot, n int) { s.body = fmt.Appendf(nil, `{"n":%d,"x":%s}`, n, strings.Repeat("9", 20_000)) },
-		"good, a large exponent":        func(s *shot, n int) { s.body = fmt.Appendf(nil, `{"n":%d,"x":-1.5e-999}`, n) },
-		"good, nearly too deep":         func(s *shot, n int) { s.body = fmt.Appendf(nil, `{"n":%d,"x":%s}`, n, deep(127)) },
-		"good, text of all planes":      func(s *shot, n int) { s.body = fmt.Appendf(nil, `{"n":%d,"x":"é€😀\u0000\ud83d\ude00"}`, n) },
-		"key reused":                    func(s *shot, n int) { s.setKey(fmt.Sprint("rival-", n/perKind)); s.rival = true },
-		"no attributes":                 func(s *shot, _ int) { s.attrs, s.key, s.reason = nil, "", deadletter.MissingTenant },
-		"no key":                        func(s *shot, _ int) { s.attrs, s.key, s.reason = s.attrs[1:], "", deadletter.MissingKey },
+		"good, twice":           func(s *shot, _ int) { s.copies = 1 },
+		"good, the longest key": func(s *shot, n int) { s.setKey(fmt.Sprintf("%0255d", n)) },
+		"good, ten attributes":  func(s *shot, _ int) { s.fill(10, "value") },
+		"good, a number of many digits": func(s *shot, n int) {
+			s.body = fmt.Appendf(nil, `{"n":%d,"x":%s}`, n, strings.Repeat("9", 20_000))
+		},
+		"good, a large exponent": func(s *shot, n int) {
+			s.body = fmt.Appendf(nil, `{"n":%d,"x":-1.5e-999}`, n)
+		},
+		"good, nearly too deep": func(s *shot, n int) {
+			s.body = fmt.Appendf(nil, `{"n":%d,"x":%s}`, n, deep(127))
+		},
+		"good, text of all planes": func(s *shot, n int) {
+			s.body = fmt.Appendf(nil, `{"n":%d,"x":"é€😀\u0000\ud83d\ude00"}`, n)
+		},
+		"key reused": func(s *shot, n int) {
+			s.setKey(fmt.Sprint("rival-", n/perKind))
+			s.rival = true
+		},
+		"no attributes": func(s *shot, _ int) {
+			s.attrs, s.key, s.reason = nil, "", deadletter.MissingTenant
+		},
+		"no key": func(s *shot, _ int) {
+			s.attrs, s.key, s.reason = s.attrs[1:], "", deadletter.MissingKey
+		},
 		"no key, ten attributes": func(s *shot, _ int) {
 			s.attrs, s.key, s.reason = s.attrs[1:], "", deadletter.MissingKey
 			s.fill(10, "v")
@@ -74,7 +90,9 @@ func kinds() map[string]func(s *shot, n int) {
 		"a key outside ASCII":         key("kéy"),
 		"a key that looks like an id": key("0:6:refundkey-1"),
 		"a key of bytes": func(s *shot, _ int) {
-			s.attrs[0], s.key, s.reason = queue.Attribute{Name: s.attrs[0].Name, Value: []byte("k\xff\x00"), Binary: true}, "", deadletter.MalformedKey
+			s.attrs[0], s.key, s.reason = queue.Attribute{
+				Name: s.attrs[0].Name, Value: []byte("k\xff\x00"), Binary: true,
+			}, "", deadletter.MalformedKey
 		},
 		"a key under two spellings": func(s *shot, _ int) {
 			s.attrs, s.key, s.reason = append(s.attrs, text("idempotency-key", "other")), "", deadletter.MalformedKey
@@ -83,9 +101,12 @@ func kinds() map[string]func(s *shot, n int) {
 		"a tenant too long": func(s *shot, _ int) {
 			s.attrs[1].Value, s.reason = []byte(strings.Repeat("t", 129)), deadletter.MalformedKey
 		},
-		"made some day":                  with(queue.DefaultCreatedAtAttribute, "some day", deadletter.MalformedCreated),
-		"made at a time never set":       with(queue.DefaultCreatedAtAttribute, "0001-01-01T00:00:00Z", deadletter.MalformedCreated),
-		"made long ago":                  with(queue.DefaultCreatedAtAttribute, "0001-01-01T00:00:01Z", deadletter.OlderThanWindow),
+		"made some day": with(queue.DefaultCreatedAtAttribute,
+			"some day", deadletter.MalformedCreated),
+		"made at a time never set": with(queue.DefaultCreatedAtAttribute,
+			"0001-01-01T00:00:00Z", deadletter.MalformedCreated),
+		"made long ago": with(queue.DefaultCreatedAtAttribute,
+			"0001-01-01T00:00:01Z", deadletter.OlderThanWindow),
 		"made at the end of time":        with(queue.DefaultCreatedAtAttribute, "9999-12-31T23:59:59Z", ""),
 		"a forged dead letter":           with("Claimonce-Sent", "soon", deadletter.MalformedBody),
 		"a dead letter never sent":       with("Claimonce-Sent", "0001-01-01T00:00:00.000Z", deadletter.MalformedBody),

@@ -30,8 +30,12 @@ func ownOfSNS() map[string]func(*shot, int) {
 		"an attribute without a type":   change(`"Type":"String"`, `"Tape":"String"`),
 		"an attribute that is deep":     change(`"MessageAttributes":{`, `"MessageAttributes":{"x":`+deep(5000)+`,`),
 		"half an envelope":              bent(deadletter.MalformedBody, func(e string) string { return e[:len(e)-2] }),
-		"a subscription to confirm":     bent(deadletter.MissingTenant, func(e string) string { return strings.Replace(e, `"Notification"`, `"SubscriptionConfirmation"`, 1) }),
-		"no envelope":                   bent(deadletter.MissingTenant, func(string) string { return `{"TopicArn":"TopicArn"}` }),
+		"a subscription to confirm": bent(deadletter.MissingTenant, func(e string) string {
+			return strings.Replace(e, `"Notification"`, `"SubscriptionConfirmation"`, 1)
+		}),
+		"no envelope": bent(deadletter.MissingTenant, func(string) string {
+			return `{"TopicArn":"TopicArn"}`
+		}),
 	}
 }
 
@@ -49,7 +53,10 @@ func enveloped(s *shot) *shot {
 	text, err := json.Marshal(struct {
 		Type, MessageId, TopicArn, Message, Timestamp string
 		MessageAttributes                             map[string]any
-	}{"Notification", "11e1c2bd", "arn:aws:sns:eu-west-1:000000000000:refunds", string(s.body), "2000-01-01T00:00:00.000Z", attrs})
+	}{
+		"Notification", "11e1c2bd", "arn:aws:sns:eu-west-1:000000000000:refunds",
+		string(s.body), "2000-01-01T00:00:00.000Z", attrs,
+	})
 	if err != nil {
 		panic(err)
 	}

@@ -26,8 +26,13 @@ const (
 // What SQS itself refuses, such as control characters, never gets so far.
 func ownOfSQS() map[string]func(*shot, int) {
 	return map[string]func(*shot, int){
-		"good, a number as the key": func(s *shot, n int) { s.setKey(fmt.Sprint(n)); s.attrs[0].Name = "Number " + s.attrs[0].Name },
-		"good, a mebibyte":          rarely(func(s *shot, n int) { s.body = fmt.Appendf(nil, `{"n":%d,"x":%q}`, n, strings.Repeat("x", mib-1000)) }),
+		"good, a number as the key": func(s *shot, n int) {
+			s.setKey(fmt.Sprint(n))
+			s.attrs[0].Name = "Number " + s.attrs[0].Name
+		},
+		"good, a mebibyte": rarely(func(s *shot, n int) {
+			s.body = fmt.Appendf(nil, `{"n":%d,"x":%q}`, n, strings.Repeat("x", mib-1000))
+		}),
 		"nearly a mebibyte": rarely(func(s *shot, _ int) {
 			s.body, s.reason = []byte(strings.Repeat("[", mib-2000)), deadletter.MalformedBody
 		}),
@@ -97,7 +102,9 @@ func (c *cloud) send(t *testing.T, s *shot) (id string) {
 		}
 		attrs[name] = v
 	}
-	out, err := c.queues.SendMessage(t.Context(), &awssqs.SendMessageInput{QueueUrl: &c.url, MessageBody: aws.String(string(s.body)), MessageAttributes: attrs})
+	out, err := c.queues.SendMessage(t.Context(), &awssqs.SendMessageInput{
+		QueueUrl: &c.url, MessageBody: aws.String(string(s.body)), MessageAttributes: attrs,
+	})
 	if err != nil {
 		t.Fatalf("%s: %v", s.kind, err)
 	}
@@ -108,7 +115,9 @@ func TestHostileMessagesOverSQS(t *testing.T) {
 	overSQS(t, "SQS", 1, sqs.Config{}, ownOfSQS(), func(s *shot) *shot { return s })
 }
 
-func overSQS(t *testing.T, name string, part int, cfg sqs.Config, own map[string]func(*shot, int), wrapped func(*shot) *shot) {
+func overSQS(
+	t *testing.T, name string, part int, cfg sqs.Config, own map[string]func(*shot, int), wrapped func(*shot) *shot,
+) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c, j := newCloud(t), newJudge(malformed/part)

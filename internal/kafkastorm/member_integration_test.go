@@ -56,13 +56,16 @@ func member(ctx context.Context, protocol string) error {
 	}
 	name := os.Getenv(byName)
 	cfg := kafka.Config{
-		Brokers: strings.Split(os.Getenv(byBrokers), ","), Group: name, Topics: []string{name}, DeadLetter: name + ".dead", Drain: time.Second,
-		Options: []kgo.Opt{kgo.RebalanceTimeout(5 * time.Second)}, Logger: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		Brokers: strings.Split(os.Getenv(byBrokers), ","), Group: name,
+		Topics: []string{name}, DeadLetter: name + ".dead", Drain: time.Second,
+		Options: []kgo.Opt{kgo.RebalanceTimeout(5 * time.Second)},
+		Logger:  slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	}
 	if protocol == "consumer" {
 		cfg.Options = append(cfg.Options, kgo.ServerSideBalancer())
 	} else {
-		cfg.Options = append(cfg.Options, kgo.SessionTimeout(2*time.Second), kgo.HeartbeatInterval(300*time.Millisecond))
+		cfg.Options = append(cfg.Options, kgo.SessionTimeout(2*time.Second),
+			kgo.HeartbeatInterval(300*time.Millisecond))
 	}
 	src, err := kafka.Open(ctx, cfg)
 	if err != nil {
@@ -86,7 +89,8 @@ func pay(ctx context.Context, op *dedupe.Operation, _ *queue.Message) (dedupe.Re
 	}
 	for _, path := range []string{"/begin", "/pay"} {
 		q := url.Values{"id": {op.Key().ID}, "key": {step.Key()}, "process": {strconv.Itoa(os.Getpid())}}
-		req, err := http.NewRequestWithContext(context.WithoutCancel(ctx), http.MethodPost, os.Getenv(byBank)+path+"?"+q.Encode(), nil)
+		req, err := http.NewRequestWithContext(context.WithoutCancel(ctx),
+			http.MethodPost, os.Getenv(byBank)+path+"?"+q.Encode(), nil)
 		if err != nil {
 			return dedupe.Result{}, err
 		}

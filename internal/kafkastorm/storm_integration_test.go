@@ -48,8 +48,8 @@ type bank struct {
 	wrong  []string
 }
 
-// ServeHTTP takes what [pay] sends. A second run is right only if the process of the one before was killed in it: its effect may not have happened, and
-// the bank recognises the key if it has.
+// ServeHTTP takes what [pay] sends. A second run is right only if the process of the one before was killed in it: its
+// effect may not have happened, and the bank recognises the key if it has.
 func (b *bank) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	id, key, process := q.Get("id"), q.Get("key"), q.Get("process")
@@ -58,7 +58,9 @@ func (b *bank) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/begin" {
 		for _, before := range b.runs[id] {
 			if !b.killed[before] {
-				b.wrong = append(b.wrong, fmt.Sprintf("%s runs in process %s, and was run by %s, which lives or ended in order", id, process, before))
+				b.wrong = append(b.wrong,
+					fmt.Sprintf("%s runs in process %s, and was run by %s, which lives or ended in order",
+						id, process, before))
 			}
 		}
 		b.runs[id] = append(b.runs[id], process)
@@ -93,7 +95,8 @@ func TestStorm(t *testing.T) {
 			s.join()
 			for end := time.Now().Add(lasts); time.Now().Before(end); {
 				s.change()
-				for pause := time.Now().Add(time.Duration(s.dice.IntN(3000)) * time.Millisecond); time.Now().Before(pause); {
+				for pause := time.Now().Add(
+					time.Duration(s.dice.IntN(3000)) * time.Millisecond); time.Now().Before(pause); {
 					s.send(20)
 					<-time.After(200 * time.Millisecond)
 				}
@@ -113,23 +116,32 @@ func newStorm(t *testing.T, protocol string) *storm {
 	default:
 		t.Skip("CLAIMONCE_KAFKA_BROKERS is not set: see tools/kafka/README.md")
 	}
-	s := &storm{t: t, protocol: protocol, name: "storm-" + rand.Text(), bank: &bank{runs: map[string][]string{}, paid: map[string]string{}, killed: map[string]bool{}}}
+	s := &storm{
+		t: t, protocol: protocol, name: "storm-" + rand.Text(),
+		bank: &bank{runs: map[string][]string{}, paid: map[string]string{}, killed: map[string]bool{}},
+	}
 	s.dice = mathrand.New(mathrand.NewPCG(seedtest.First(t), 1))
 	cloud, err := awstest.New(awstest.Config{}).Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = cloud.Close() })
-	db := dynamodb.New(dynamodb.Options{Region: "us-east-1", BaseEndpoint: aws.String(cloud.URL()), Credentials: credentials.NewStaticCredentialsProvider("storm", "storm", "")})
+	db := dynamodb.New(dynamodb.Options{
+		Region: "us-east-1", BaseEndpoint: aws.String(cloud.URL()),
+		Credentials: credentials.NewStaticCredentialsProvider("storm", "storm", ""),
+	})
 	if _, err := dynamo.Setup(t.Context(), db, table); err != nil {
 		t.Fatal(err)
 	}
 	counter := httptest.NewServer(s.bank)
 	t.Cleanup(counter.Close)
-	s.env = append(os.Environ(), asMember+"="+protocol, byBrokers+"="+brokers, byName+"="+s.name, byBank+"="+counter.URL,
-		"AWS_ENDPOINT_URL="+cloud.URL(), "AWS_REGION=us-east-1", "AWS_ACCESS_KEY_ID=storm", "AWS_SECRET_ACCESS_KEY=storm")
+	s.env = append(os.Environ(), asMember+"="+protocol,
+		byBrokers+"="+brokers, byName+"="+s.name, byBank+"="+counter.URL,
+		"AWS_ENDPOINT_URL="+cloud.URL(), "AWS_REGION=us-east-1",
+		"AWS_ACCESS_KEY_ID=storm", "AWS_SECRET_ACCESS_KEY=storm")
 	// Each node hears of a new topic by itself, busy ones seconds later, and says until then that there is none.
-	if s.client, err = kgo.NewClient(kgo.SeedBrokers(strings.Split(brokers, ",")...), kgo.UnknownTopicRetries(-1)); err != nil {
+	s.client, err = kgo.NewClient(kgo.SeedBrokers(strings.Split(brokers, ",")...), kgo.UnknownTopicRetries(-1))
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.client.Close)
@@ -154,7 +166,9 @@ func (s *storm) makeTopics() {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest() // the session of the newer protocol is a setting of the group
 	r := kmsg.NewIncrementalAlterConfigsRequestResource()
 	r.ResourceType, r.ResourceName = kmsg.ConfigResourceTypeGroupConfig, s.name
-	for name, v := range map[string]string{"consumer.session.timeout.ms": "2000", "consumer.heartbeat.interval.ms": "300"} {
+	for name, v := range map[string]string{
+		"consumer.session.timeout.ms": "2000", "consumer.heartbeat.interval.ms": "300",
+	} {
 		c := kmsg.NewIncrementalAlterConfigsRequestResourceConfig()
 		c.Name, c.Value = name, &v
 		r.Configs = append(r.Configs, c)
@@ -209,7 +223,9 @@ func (s *storm) change() {
 		gone()
 	case 2:
 		s.signal(cmd, syscall.SIGSTOP)
-		time.AfterFunc(time.Duration(2000+s.dice.IntN(5000))*time.Millisecond, func() { _ = cmd.Process.Signal(syscall.SIGCONT) })
+		time.AfterFunc(time.Duration(2000+s.dice.IntN(5000))*time.Millisecond, func() {
+			_ = cmd.Process.Signal(syscall.SIGCONT)
+		})
 	}
 	for len(s.members) < 2 || len(s.members) < most && s.dice.IntN(3) == 0 {
 		s.join()
@@ -261,7 +277,8 @@ func (s *storm) settle() {
 	if len(s.bank.paid) != s.sent {
 		s.t.Errorf("%d operations were paid, want %d", len(s.bank.paid), s.sent)
 	}
-	s.t.Logf("%d operations, %d processes killed, %d runs again after their process was killed", s.sent, len(s.bank.killed), again)
+	s.t.Logf("%d operations, %d processes killed, %d runs again after their process was killed",
+		s.sent, len(s.bank.killed), again)
 }
 
 // lag is how many records are not committed.

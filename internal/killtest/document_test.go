@@ -17,8 +17,9 @@ import (
 var rewrite = flag.Bool("rewrite", false, "rewrite the document that is compared with")
 
 const (
-	begins = "<!-- generated from internal/killtest/table_test.go: go test ./internal/killtest -run TestDocument -rewrite -->\n"
-	ends   = "<!-- end of what is generated -->\n"
+	begins = "<!-- generated from internal/killtest/table_test.go: " +
+		"go test ./internal/killtest -run TestDocument -rewrite -->\n"
+	ends = "<!-- end of what is generated -->\n"
 )
 
 // The page says what the tests expect, line by line.
@@ -53,20 +54,23 @@ func block() string {
 		if r.worker != last {
 			last = r.worker
 			fmt.Fprintf(&b, "\n## `%v`, provider: %s\n\nexamples/%s.", r.mode, r.provider(), r.name)
-			b.WriteString("\n\n| # | killed at | what happens then | ends | effects | attempts | voided | messages |\n|---|---|---|---|---|---|---|---|\n")
+			b.WriteString(
+				"\n\n| # | killed at | what happens then | ends | effects | attempts | voided | messages |\n" +
+					"|---|---|---|---|---|---|---|---|\n")
 		}
 		number := "–"
 		if r.point != 0 {
 			number = strconv.Itoa(int(r.point))
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %d | %d | %d | %d |\n", number, r.where(), r.how, r.end, r.effect, r.runs, r.voids, r.sent)
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %d | %d | %d | %d |\n",
+			number, r.where(), r.how, r.end, r.effect, r.runs, r.voids, r.sent)
 	}
 	b.WriteString("\n")
 	return b.String()
 }
 
-// Each point is in the table for each worker that comes by it, and nothing is paid twice but where the page says why: by a plain
-// provider, in mode Rerun, or asked before the settle time was over.
+// Each point is in the table for each worker that comes by it, and nothing is paid twice but where the page says why:
+// by a plain provider, in mode Rerun, or asked before the settle time was over.
 func TestTable(t *testing.T) {
 	t.Parallel()
 	points, faults, names := map[killpoint.Point]bool{}, map[fault]bool{}, map[string]bool{}

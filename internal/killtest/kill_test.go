@@ -86,7 +86,8 @@ func (w *world) settled(ctx context.Context, t *testing.T) dedupe.Record {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatalf("not settled: the record is %v, %q, troubled %v; %v", rec.State, rec.Reason, rec.NeedsAttention, context.Cause(ctx))
+			t.Fatalf("not settled: the record is %v, %q, troubled %v; %v",
+				rec.State, rec.Reason, rec.NeedsAttention, context.Cause(ctx))
 		}
 	}
 }
@@ -134,7 +135,8 @@ func (w *world) empty(ctx context.Context, t *testing.T, queue string) bool {
 		return false
 	}
 	for _, n := range []types.QueueAttributeName{
-		types.QueueAttributeNameApproximateNumberOfMessages, types.QueueAttributeNameApproximateNumberOfMessagesNotVisible,
+		types.QueueAttributeNameApproximateNumberOfMessages,
+		types.QueueAttributeNameApproximateNumberOfMessagesNotVisible,
 		types.QueueAttributeNameApproximateNumberOfMessagesDelayed,
 	} {
 		if v := out.Attributes[string(n)]; v != "" && v != "0" {
@@ -167,14 +169,16 @@ func (w *world) compare(ctx context.Context, t *testing.T, rec dedupe.Record) {
 	sent, different := w.sent(ctx, t)
 	check("messages", sent, w.row.sent)
 	if different > 1 {
-		t.Errorf("the messages have %d different keys, so that whoever gets them takes them for more than one", different)
+		t.Errorf("the messages have %d different keys, so that whoever gets them takes them for more than one",
+			different)
 	}
 	if w.row.end == completed && !strings.Contains(w.result(ctx, t, rec), key) {
 		t.Error("the stored result does not name the operation's key")
 	}
 }
 
-// effects counts the charges in the provider's journal, which survives its kill, or the entries of the application's own.
+// effects counts the charges in the provider's journal, which survives its kill, or the entries of the application's
+// own.
 func (w *world) effects(ctx context.Context, t *testing.T) int {
 	t.Helper()
 	if w.row.kind == "" {
@@ -201,7 +205,8 @@ func (w *world) effects(ctx context.Context, t *testing.T) int {
 		}
 	}
 	if ended := w.row.end == completed; ended != (noted > 0) || len(books) > 1 {
-		t.Errorf("the application's own rows are %v, provider's key and operation's; want one of a payment: %v", books, ended)
+		t.Errorf("the application's own rows are %v, provider's key and operation's; want one of a payment: %v",
+			books, ended)
 	}
 	return len(p.Ledger())
 }

@@ -61,7 +61,8 @@ func (f fault) String() string { return [...]string{"none", "timeout", "late", "
 // word is what makes the provider fail so.
 func (f fault) word() string { return [...]string{"", "-timeout", "-late", "-late"}[f] }
 
-// hold is for how long the provider holds back: that it is longer than anything takes here is all that the last one needs.
+// hold is for how long the provider holds back: that it is longer than anything takes here is all that the last one
+// needs.
 func (f fault) hold() time.Duration {
 	if f == tooLate {
 		return 20 * time.Second
@@ -98,11 +99,15 @@ const (
 	nothing     = "nothing is left to do"
 	failedYes   = "failed: the next delivery is dead-lettered with the stored cause"
 	declinedNo  = "unknown; its key is voided, so the next delivery runs it under another key, and is declined for good"
-	doubtful    = "unknown; a look-up cannot exclude a late payment, so no refusal ends it: at the attempt bound it is listed"
-	tooLateOnce = "unknown; looked up too early, so that the next delivery runs it again, under the same key: the late request is recognised"
-	tooLatePaid = "unknown; looked up too early, so that the next delivery runs it again, and the late request pays once more: AskAfter must be longer"
-	tooLateVoid = "unknown; its key is voided, so the next delivery runs it under another key, and the late request is refused"
-	askedTwice  = "asked once more when the reconciler's lease is over, with the same end"
+	doubtful    = "unknown; a look-up cannot exclude a late payment, so no refusal ends it: " +
+		"at the attempt bound it is listed"
+	tooLateOnce = "unknown; looked up too early, so that the next delivery runs it again, under the same key: " +
+		"the late request is recognised"
+	tooLatePaid = "unknown; looked up too early, so that the next delivery runs it again, " +
+		"and the late request pays once more: AskAfter must be longer"
+	tooLateVoid = "unknown; its key is voided, so the next delivery runs it under another key, " +
+		"and the late request is refused"
+	askedTwice = "asked once more when the reconciler's lease is over, with the same end"
 )
 
 // table lists all rows.
@@ -247,7 +252,9 @@ func (w worker) declined() []row {
 	} else {
 		before.runs, before.end, before.how = 0, exhausted, doubtful // an exhausted record counts anew
 	}
-	return []row{before, {worker: w, declines: true, point: killpoint.CompletionUnseen, runs: 1, end: failed, how: failedYes}}
+	return []row{
+		before, {worker: w, declines: true, point: killpoint.CompletionUnseen, runs: 1, end: failed, how: failedYes},
+	}
 }
 
 // faults are rows of a provider that does not answer in time.

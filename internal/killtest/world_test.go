@@ -36,7 +36,9 @@ type place struct {
 // newPlace builds the programs and finds the servers: in this process, unless the environment names others.
 func newPlace(t *testing.T) place {
 	t.Helper()
-	p := place{sqs: os.Getenv("CLAIMONCE_SQS_ENDPOINT"), dynamo: os.Getenv("CLAIMONCE_DYNAMO_ENDPOINT"), bin: t.TempDir()}
+	p := place{
+		sqs: os.Getenv("CLAIMONCE_SQS_ENDPOINT"), dynamo: os.Getenv("CLAIMONCE_DYNAMO_ENDPOINT"), bin: t.TempDir(),
+	}
 	if p.sqs == "" || p.dynamo == "" {
 		l, err := awstest.New(awstest.Config{}).Listen("127.0.0.1:0")
 		if err != nil {
@@ -56,8 +58,10 @@ func newPlace(t *testing.T) place {
 
 func (p place) config(endpoint string) aws.Config {
 	return aws.Config{
-		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), BaseEndpoint: &endpoint,
-		HTTPClient: awshttp.Wrap(nil), // the SDK's own loses answers now and then, and what it then receives or sends again would be counted
+		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		BaseEndpoint: &endpoint,
+		// The SDK's own loses answers now and then, and what it then receives or sends again would be counted.
+		HTTPClient: awshttp.Wrap(nil),
 	}
 }
 
@@ -106,7 +110,8 @@ func (w *world) journal() string { return filepath.Join(w.dir, "journal") }
 func (w *world) startProvider(t *testing.T) {
 	t.Helper()
 	w.bank = exec.CommandContext(context.WithoutCancel(t.Context()), filepath.Join(w.bin, "provider"),
-		"-kind", string(w.row.kind), "-journal", w.journal(), "-memory", memory.String(), "-hold", w.row.fault.hold().String())
+		"-kind", string(w.row.kind), "-journal", w.journal(), "-memory",
+		memory.String(), "-hold", w.row.fault.hold().String())
 	w.bank.Stderr = t.Output()
 	out, err := w.bank.StdoutPipe()
 	if err != nil {
@@ -145,7 +150,8 @@ func (w *world) command(t *testing.T, killAt string) *exec.Cmd {
 	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), filepath.Join(w.bin, w.row.name), args...)
 	cmd.Env = []string{
 		"HOME=" + w.dir, "AWS_REGION=us-east-1", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
-		"AWS_ENDPOINT_URL_SQS=" + w.sqs, "AWS_ENDPOINT_URL_DYNAMODB=" + w.dynamo, killpoint.Env + "=" + killAt, "GOMAXPROCS=1",
+		"AWS_ENDPOINT_URL_SQS=" + w.sqs, "AWS_ENDPOINT_URL_DYNAMODB=" + w.dynamo,
+		killpoint.Env + "=" + killAt, "GOMAXPROCS=1",
 	}
 	cmd.Stderr = t.Output()
 	return cmd

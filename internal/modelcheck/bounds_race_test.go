@@ -6,8 +6,8 @@ import "github.com/claimonce/claimonce/internal/modelcheck"
 
 const ledgerTroubles = 2 // at a time
 
-// bounds are smaller than without the race detector, which makes a search twenty times slower and has nothing to find in one goroutine. CI runs
-// `make proof` too, which tries far more.
+// bounds are smaller than without the race detector, which makes a search twenty times slower and has nothing to find
+// in one goroutine. CI runs `make proof` too, which tries far more.
 func bounds(r row) []modelcheck.World {
 	w := small(r.mode, r.psp)
 	if r.breaks == 0 {

@@ -1,7 +1,7 @@
 package modelcheck_test
 
-// A chooser answers each question of a run from a script, and the default, 0, after its end. Going through all scripts with up to so many answers
-// other than the default tries everything that many troubles can do, at any place.
+// A chooser answers each question of a run from a script, and the default, 0, after its end. Going through all scripts
+// with up to so many answers other than the default tries everything that many troubles can do, at any place.
 type chooser struct {
 	script []int
 	asked  []int // how many answers each question had
@@ -10,7 +10,8 @@ type chooser struct {
 func (c *chooser) pick(answers int) int {
 	n := len(c.asked)
 	c.asked = append(c.asked, answers)
-	if n < len(c.script) && c.script[n] < answers { // the ledger's pauses are random, so that the same place can hold another question
+	// The ledger's pauses are random, so that the same place can hold another question.
+	if n < len(c.script) && c.script[n] < answers {
 		return c.script[n]
 	}
 	return 0

@@ -8,8 +8,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// Compare lets a whole record and its shape go the same random way, and says where they part; "" if they do not. It is what the model stands
-// on: that no rule looks at what a shape leaves out.
+// Compare lets a whole record and its shape go the same random way, and says where they part; "" if they do not. It is
+// what the model stands on: that no rule looks at what a shape leaves out.
 func Compare(seed uint64, steps int) string {
 	r := rand.New(rand.NewPCG(seed, 1))
 	modes := [...]dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile}
@@ -41,15 +41,18 @@ func Compare(seed uint64, steps int) string {
 			a := b.ask(id, v, owns, s)
 			did = fmt.Sprintf("%v (owner: %v, %v ahead)", v, owns, s.ahead())
 			if a.outcome != d.Outcome || a.write != d.Write {
-				return fmt.Sprintf("step %d, %s on %v: the shape says %v, the record %v", n, did, before, a.outcome, d.Outcome)
+				return fmt.Sprintf("step %d, %s on %v: the shape says %v, the record %v",
+					n, did, before, a.outcome, d.Outcome)
 			}
 			if d.Write {
 				whole, id = d.Next, a.next
-				owned = whole.Owner == mine || owned && whole.Owner != nobody // After an override, only a claim owns it again.
+				// After an override, only a claim owns it again.
+				owned = whole.Owner == mine || owned && whole.Owner != nobody
 			}
 		}
 		if want := b.shapes[b.number(shapeOf(whole))]; want.seen() != b.shapes[id].seen() {
-			return fmt.Sprintf("step %d, %s on %+v:\nthe shape  %+v\nthe record %+v", n, did, fields(before), fields(b.shapes[id]), fields(want))
+			return fmt.Sprintf("step %d, %s on %+v:\nthe shape  %+v\nthe record %+v",
+				n, did, fields(before), fields(b.shapes[id]), fields(want))
 		}
 	}
 	return ""
@@ -72,7 +75,8 @@ func asOwnedBy(rec dedupe.Record, owns bool) dedupe.Record {
 // earlier moves all times of a record back, which is the same as letting time pass.
 func earlier(rec dedupe.Record, d time.Duration) dedupe.Record {
 	for _, t := range []*time.Time{
-		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt, &rec.FirstAttemptAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.ExpiresAt,
+		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
+		&rec.FirstAttemptAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.ExpiresAt,
 	} {
 		if !t.IsZero() {
 			*t = t.Add(-d)

@@ -19,8 +19,8 @@ const settle = time.Minute
 
 var key = dedupe.Key{Tenant: "t", Operation: "refund", ID: "k"}
 
-// TestLedgerUnderEveryFault drives the real ledger, not a model of it: one operation, and trouble at any of its calls, in every combination.
-// However it goes, the operation takes effect once, and its record says so in the end.
+// TestLedgerUnderEveryFault drives the real ledger, not a model of it: one operation, and trouble at any of its calls,
+// in every combination. However it goes, the operation takes effect once, and its record says so in the end.
 func TestLedgerUnderEveryFault(t *testing.T) {
 	t.Parallel()
 	for _, r := range []struct {
@@ -37,7 +37,8 @@ func TestLedgerUnderEveryFault(t *testing.T) {
 		runs := everyScript(ledgerTroubles, func(c *chooser) bool {
 			l := live(t, r.mode, r.psp, c)
 			if rec := l.store.rec; l.effects != 1 || rec.State != dedupe.StateCompleted {
-				t.Errorf("%s, choices %v: %d effects, and the record says %v\n%s", r.name, c.script, l.effects, rec.State, l.log.String())
+				t.Errorf("%s, choices %v: %d effects, and the record says %v\n%s",
+					r.name, c.script, l.effects, rec.State, l.log.String())
 			}
 			return !t.Failed()
 		})

@@ -26,7 +26,9 @@ func (r *register) Load(context.Context, dedupe.Key) (dedupe.Record, error) {
 	return r.rec.Clone(), nil
 }
 
-func (r *register) Swap(_ context.Context, _ dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (r *register) Swap(
+	_ context.Context, _ dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !expect.Met(r.rec) {
@@ -89,7 +91,9 @@ const (
 	troubles
 )
 
-func (p *process) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (p *process) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if !p.reaches() {
 		return dedupe.Record{}, errCut
 	}
@@ -149,7 +153,8 @@ func (p *process) standsStill(trouble int) {
 // renews: the write changes nothing but the lease.
 func (l *life) renews(next dedupe.Record) bool {
 	now, _ := l.store.Load(context.Background(), next.Key)
-	return now.State == dedupe.StateInProgress && next.State == now.State && next.Owner == now.Owner && len(next.Marks) == len(now.Marks)
+	return now.State == dedupe.StateInProgress && next.State == now.State &&
+		next.Owner == now.Owner && len(next.Marks) == len(now.Marks)
 }
 
 func (l *life) say(p *process, what string) {

@@ -10,7 +10,8 @@ import (
 	"github.com/claimonce/claimonce/internal/modelcheck"
 )
 
-// TestGuarantees tries every interleaving within the bounds, for each line of docs/guarantees.md. `make proof` does it with larger ones.
+// TestGuarantees tries every interleaving within the bounds, for each line of docs/guarantees.md. `make proof` does it
+// with larger ones.
 func TestGuarantees(t *testing.T) {
 	t.Parallel()
 	rows := table()
@@ -20,7 +21,8 @@ func TestGuarantees(t *testing.T) {
 		for _, n := range states {
 			total += n
 		}
-		report(t, fmt.Sprintf("%s\n%11d  states in all, in %v\n", strings.Join(lines, "\n"), total, time.Since(began).Round(time.Second)))
+		report(t, fmt.Sprintf("%s\n%11d  states in all, in %v\n",
+			strings.Join(lines, "\n"), total, time.Since(began).Round(time.Second)))
 	})
 	for i, r := range rows {
 		t.Run(r.name, func(t *testing.T) {

@@ -20,7 +20,8 @@ func mutants() []mutant {
 func claimMutants() []mutant {
 	return []mutant{
 		{
-			name: "a takeover does not wait for the margin", breaks: modelcheck.OneRuns, mode: dedupe.Rerun, psp: modelcheck.Recognises,
+			name: "a takeover does not wait for the margin", breaks: modelcheck.OneRuns,
+			mode: dedupe.Rerun, psp: modelcheck.Recognises,
 			with: func(w *modelcheck.World) { w.FastOnes = true },
 			before: func(r *rules, rec *record, ev *event, _ *time.Time) {
 				if is[dedupe.Claim](*ev) && rec.State == dedupe.StateInProgress {
@@ -29,7 +30,8 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "a claim runs what is unknown", breaks: modelcheck.Once, mode: dedupe.Reconcile, psp: modelcheck.Plain,
+			name: "a claim runs what is unknown", breaks: modelcheck.Once,
+			mode: dedupe.Reconcile, psp: modelcheck.Plain,
 			before: func(_ *rules, rec *record, ev *event, _ *time.Time) {
 				if is[dedupe.Claim](*ev) && rec.State == dedupe.StateUnknown {
 					rec.State = dedupe.StateReleased
@@ -37,7 +39,8 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "what was begun is taken over", breaks: modelcheck.Once, mode: dedupe.RerunUnlessBegun, psp: modelcheck.Plain,
+			name: "what was begun is taken over", breaks: modelcheck.Once,
+			mode: dedupe.RerunUnlessBegun, psp: modelcheck.Plain,
 			before: func(_ *rules, rec *record, ev *event, _ *time.Time) {
 				if is[dedupe.Claim](*ev) {
 					rec.Marks = nil
@@ -45,7 +48,8 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "a record in progress expires", breaks: modelcheck.NoFalseNothing, mode: dedupe.Reconcile, psp: modelcheck.Plain,
+			name: "a record in progress expires", breaks: modelcheck.NoFalseNothing,
+			mode: dedupe.Reconcile, psp: modelcheck.Plain,
 			with: func(w *modelcheck.World) { w.Windows = 1 },
 			after: func(_ record, ev event, now time.Time, d *dedupe.Decision) {
 				if is[dedupe.Claim](ev) && d.Outcome == dedupe.OutcomeClaimed {
@@ -54,7 +58,8 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "another request may use a key that was released", breaks: modelcheck.OneRequest, mode: dedupe.Rerun, psp: modelcheck.Recognises,
+			name:   "another request may use a key that was released",
+			breaks: modelcheck.OneRequest, mode: dedupe.Rerun, psp: modelcheck.Recognises,
 			before: func(_ *rules, rec *record, ev *event, _ *time.Time) {
 				if rec.State == dedupe.StateReleased {
 					rec.Fingerprint = ""
@@ -62,7 +67,8 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "the fence starts anew after a takeover", breaks: modelcheck.FenceRises, mode: dedupe.Rerun, psp: modelcheck.Recognises,
+			name: "the fence starts anew after a takeover", breaks: modelcheck.FenceRises,
+			mode: dedupe.Rerun, psp: modelcheck.Recognises,
 			after: func(_ record, ev event, now time.Time, d *dedupe.Decision) {
 				if is[dedupe.Claim](ev) && d.Next.Attempt > 1 {
 					d.Next.Fence = now.UnixMilli()
@@ -70,7 +76,8 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "an outcome expires without the margin", breaks: modelcheck.CompletedStays, mode: dedupe.Rerun, psp: modelcheck.Recognises,
+			name: "an outcome expires without the margin", breaks: modelcheck.CompletedStays,
+			mode: dedupe.Rerun, psp: modelcheck.Recognises,
 			with: func(w *modelcheck.World) { w.Windows, w.FastOnes = 1, true },
 			before: func(r *rules, rec *record, ev *event, now *time.Time) {
 				if is[dedupe.Claim](*ev) && rec.State == dedupe.StateCompleted {
@@ -79,7 +86,8 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "a takeover leaves no doubt", breaks: modelcheck.NoFalseNothing, mode: dedupe.Rerun, psp: modelcheck.Recognises,
+			name: "a takeover leaves no doubt", breaks: modelcheck.NoFalseNothing,
+			mode: dedupe.Rerun, psp: modelcheck.Recognises,
 			with: func(w *modelcheck.World) { w.Errors = 1 },
 			after: func(rec record, ev event, _ time.Time, d *dedupe.Decision) {
 				if is[dedupe.Claim](ev) {
@@ -88,7 +96,8 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name: "what is exhausted is on no list", breaks: modelcheck.NoneStranded, mode: dedupe.Rerun, psp: modelcheck.Recognises,
+			name: "what is exhausted is on no list", breaks: modelcheck.NoneStranded,
+			mode: dedupe.Rerun, psp: modelcheck.Recognises,
 			after: func(_ record, _ event, _ time.Time, d *dedupe.Decision) {
 				d.Next.NeedsAttention &^= dedupe.AttentionExhausted
 			},

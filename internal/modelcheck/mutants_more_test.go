@@ -18,7 +18,8 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name: "Begin does not ask whose the record is", breaks: modelcheck.Once, mode: dedupe.RerunUnlessBegun, psp: modelcheck.Plain,
+			name: "Begin does not ask whose the record is", breaks: modelcheck.Once,
+			mode: dedupe.RerunUnlessBegun, psp: modelcheck.Plain,
 			before: func(_ *rules, rec *record, ev *event, _ *time.Time) {
 				if b, ok := (*ev).(dedupe.Begin); ok {
 					b.Owner = rec.Owner
@@ -27,7 +28,8 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name: "a former owner may complete", breaks: modelcheck.OwnersOnly, mode: dedupe.Rerun, psp: modelcheck.Recognises,
+			name: "a former owner may complete", breaks: modelcheck.OwnersOnly,
+			mode: dedupe.Rerun, psp: modelcheck.Recognises,
 			before: func(_ *rules, rec *record, ev *event, _ *time.Time) {
 				if c, ok := (*ev).(dedupe.Complete); ok {
 					c.Owner = rec.Owner
@@ -36,7 +38,8 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name: "a plain error releases what was begun", breaks: modelcheck.Once, mode: dedupe.RerunUnlessBegun, psp: modelcheck.Plain,
+			name: "a plain error releases what was begun", breaks: modelcheck.Once,
+			mode: dedupe.RerunUnlessBegun, psp: modelcheck.Plain,
 			before: func(_ *rules, _ *record, ev *event, _ *time.Time) {
 				if r, ok := (*ev).(dedupe.Release); ok {
 					r.Cause = dedupe.CauseNotCommitted
@@ -45,7 +48,8 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name: "Permanent fails it whatever came before", breaks: modelcheck.NoFalseNothing, mode: dedupe.Rerun, psp: modelcheck.Recognises,
+			name: "Permanent fails it whatever came before", breaks: modelcheck.NoFalseNothing,
+			mode: dedupe.Rerun, psp: modelcheck.Recognises,
 			with: func(w *modelcheck.World) { w.Errors = 1 },
 			before: func(_ *rules, rec *record, ev *event, _ *time.Time) {
 				if is[dedupe.Fail](*ev) {
@@ -54,7 +58,8 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name: "a late completion is refused after a settlement", breaks: modelcheck.OwnerHeard, mode: dedupe.Reconcile, psp: modelcheck.Plain,
+			name:   "a late completion is refused after a settlement",
+			breaks: modelcheck.OwnerHeard, mode: dedupe.Reconcile, psp: modelcheck.Plain,
 			with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
 			after: func(rec record, ev event, _ time.Time, d *dedupe.Decision) {
 				if is[dedupe.Complete](ev) && rec.State == dedupe.StateReleased {
@@ -63,7 +68,8 @@ func ownerMutants() []mutant {
 			},
 		},
 		{
-			name: "a late doubt overwrites what was settled as completed", breaks: modelcheck.CompletedStays, mode: dedupe.Reconcile, psp: modelcheck.Plain,
+			name:   "a late doubt overwrites what was settled as completed",
+			breaks: modelcheck.CompletedStays, mode: dedupe.Reconcile, psp: modelcheck.Plain,
 			before: func(_ *rules, rec *record, ev *event, _ *time.Time) {
 				if is[dedupe.Suspect](*ev) && rec.State == dedupe.StateCompleted {
 					rec.State = dedupe.StateInProgress
@@ -76,7 +82,8 @@ func ownerMutants() []mutant {
 func settlingMutants() []mutant {
 	return []mutant{
 		{
-			name: "a void leaves the generation, so that the key of the last attempt stays alive", breaks: modelcheck.Once, mode: dedupe.RerunUnlessBegun,
+			name:   "a void leaves the generation, so that the key of the last attempt stays alive",
+			breaks: modelcheck.Once, mode: dedupe.RerunUnlessBegun,
 			psp: modelcheck.Voids, with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
 			before: func(_ *rules, _ *record, ev *event, _ *time.Time) {
 				if t, ok := (*ev).(dedupe.Take); ok {
@@ -86,7 +93,8 @@ func settlingMutants() []mutant {
 			},
 		},
 		{
-			name: "the generation is raised with the answer, not before the question", breaks: modelcheck.Once, mode: dedupe.RerunUnlessBegun,
+			name:   "the generation is raised with the answer, not before the question",
+			breaks: modelcheck.Once, mode: dedupe.RerunUnlessBegun,
 			psp: modelcheck.Voids, with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
 			after: func(rec record, ev event, _ time.Time, d *dedupe.Decision) {
 				switch e := ev.(type) {
@@ -100,7 +108,8 @@ func settlingMutants() []mutant {
 			},
 		},
 		{
-			name: "unknown forgets when the lease ended", breaks: modelcheck.Once, mode: dedupe.Reconcile, psp: modelcheck.Plain,
+			name: "unknown forgets when the lease ended", breaks: modelcheck.Once,
+			mode: dedupe.Reconcile, psp: modelcheck.Plain,
 			with: func(w *modelcheck.World) { w.Pause = modelcheck.Short },
 			after: func(_ record, _ event, now time.Time, d *dedupe.Decision) {
 				if d.Write && d.Next.State == dedupe.StateUnknown {
@@ -109,7 +118,8 @@ func settlingMutants() []mutant {
 			},
 		},
 		{
-			name: "a reconciler may say failed without a void", breaks: modelcheck.NoFalseNothing, mode: dedupe.Reconcile, psp: modelcheck.Recognises,
+			name: "a reconciler may say failed without a void", breaks: modelcheck.NoFalseNothing,
+			mode: dedupe.Reconcile, psp: modelcheck.Recognises,
 			with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
 			after: func(rec record, ev event, now time.Time, d *dedupe.Decision) {
 				if r, ok := ev.(dedupe.Resolve); ok && d.Write && r.To == dedupe.StateReleased && r.Operator == "" {
@@ -118,7 +128,8 @@ func settlingMutants() []mutant {
 			},
 		},
 		{
-			name: "what was looked up leaves no doubt", breaks: modelcheck.NoFalseNothing, mode: dedupe.Reconcile, psp: modelcheck.Recognises,
+			name: "what was looked up leaves no doubt", breaks: modelcheck.NoFalseNothing,
+			mode: dedupe.Reconcile, psp: modelcheck.Recognises,
 			with: func(w *modelcheck.World) { w.Pause, w.Errors = modelcheck.Any, 1 },
 			after: func(_ record, ev event, _ time.Time, d *dedupe.Decision) {
 				if is[dedupe.Resolve](ev) {
@@ -127,7 +138,8 @@ func settlingMutants() []mutant {
 			},
 		},
 		{
-			name: "nobody takes what was abandoned", breaks: modelcheck.NoneStranded, mode: dedupe.Reconcile, psp: modelcheck.Plain,
+			name: "nobody takes what was abandoned", breaks: modelcheck.NoneStranded,
+			mode: dedupe.Reconcile, psp: modelcheck.Plain,
 			after: func(rec record, ev event, _ time.Time, d *dedupe.Decision) {
 				if is[dedupe.Take](ev) && rec.State == dedupe.StateInProgress {
 					*d = dedupe.Decision{Next: rec, Outcome: dedupe.OutcomeRefused}

@@ -7,7 +7,8 @@ import (
 	"github.com/claimonce/claimonce/internal/modelcheck"
 )
 
-// A row is a line of docs/guarantees.md, "By mode and provider": what holds, and where it says not, a promise that must be seen broken.
+// A row is a line of docs/guarantees.md, "By mode and provider": what holds, and where it says not, a promise that must
+// be seen broken.
 type row struct {
 	name   string
 	mode   dedupe.Mode
@@ -34,20 +35,33 @@ func table() []row {
 		{name: "rerun, plain: all else", mode: dedupe.Rerun, psp: modelcheck.Plain, beside: twice},
 		{name: "rerun, recognises", mode: dedupe.Rerun, psp: modelcheck.Recognises, pause: modelcheck.Any},
 		{name: "rerun, forgets", mode: dedupe.Rerun, psp: modelcheck.Forgets, pause: modelcheck.Short},
-		{name: "rerun, forgets, a pause of any length", mode: dedupe.Rerun, psp: modelcheck.Forgets, pause: modelcheck.Any, breaks: twice},
+		{
+			name: "rerun, forgets, a pause of any length", mode: dedupe.Rerun,
+			psp: modelcheck.Forgets, pause: modelcheck.Any, breaks: twice,
+		},
 		{name: "rerun, transaction", mode: dedupe.Rerun, psp: modelcheck.Transaction, pause: modelcheck.Any},
 	}
 	own := len(rows)
 	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
 		rows = append(rows, []row{
-			{name: "plain, nobody answers: at most once, with any clock", mode: mode, psp: modelcheck.Plain, pause: modelcheck.Any, with: func(w *modelcheck.World) {
-				w.Reconcilers, w.Takes, w.People, w.Clock = 0, 0, 0, 1
-			}, beside: modelcheck.OneRuns}, // the late one's Begin is refused,
+			{
+				name: "plain, nobody answers: at most once, with any clock",
+				mode: mode, psp: modelcheck.Plain, pause: modelcheck.Any,
+				with: func(w *modelcheck.World) {
+					w.Reconcilers, w.Takes, w.People, w.Clock = 0, 0, 0, 1
+				}, beside: modelcheck.OneRuns,
+			}, // the late one's Begin is refused,
 			{name: "plain, looks up, timing holds", mode: mode, psp: modelcheck.Plain, pause: modelcheck.Short},
-			{name: "plain, looks up, a pause of any length", mode: mode, psp: modelcheck.Plain, pause: modelcheck.Any, breaks: twice},
+			{
+				name: "plain, looks up, a pause of any length", mode: mode,
+				psp: modelcheck.Plain, pause: modelcheck.Any, breaks: twice,
+			},
 			{name: "recognises", mode: mode, psp: modelcheck.Recognises, pause: modelcheck.Any},
 			{name: "forgets, timing holds", mode: mode, psp: modelcheck.Forgets, pause: modelcheck.Short},
-			{name: "forgets, a pause of any length", mode: mode, psp: modelcheck.Forgets, pause: modelcheck.Any, breaks: twice},
+			{
+				name: "forgets, a pause of any length", mode: mode,
+				psp: modelcheck.Forgets, pause: modelcheck.Any, breaks: twice,
+			},
 			{name: "voids", mode: mode, psp: modelcheck.Voids, pause: modelcheck.Any},
 		}...)
 	}
@@ -60,6 +74,7 @@ func table() []row {
 // small is what go test tries: two workers with two deliveries each, and one of each fault.
 func small(mode dedupe.Mode, p modelcheck.Provider) modelcheck.World {
 	return modelcheck.World{
-		Mode: mode, Provider: p, Workers: 2, Deliveries: 2, Attempts: 2, Crashes: 1, LostCalls: 1, BadRequests: 1, Reconcilers: 1, Takes: 1,
+		Mode: mode, Provider: p, Workers: 2, Deliveries: 2, Attempts: 2,
+		Crashes: 1, LostCalls: 1, BadRequests: 1, Reconcilers: 1, Takes: 1,
 	}
 }

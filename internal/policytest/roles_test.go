@@ -30,10 +30,13 @@ func (r *rig) send(url string, keys ...string) {
 	for i, key := range keys {
 		in := &awssqs.SendMessageInput{QueueUrl: &url, MessageBody: aws.String("1")}
 		if key != "" {
-			in.MessageAttributes = map[string]sqstypes.MessageAttributeValue{queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &key}}
+			in.MessageAttributes = map[string]sqstypes.MessageAttributeValue{
+				queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &key},
+			}
 		}
 		if strings.HasSuffix(url, ".fifo") {
-			in.MessageGroupId, in.MessageDeduplicationId = aws.String(fmt.Sprint("group-", i)), aws.String(fmt.Sprint(time.Now().UnixNano(), "-", i))
+			in.MessageGroupId, in.MessageDeduplicationId = aws.String(fmt.Sprint("group-", i)),
+				aws.String(fmt.Sprint(time.Now().UnixNano(), "-", i))
 		}
 		if _, err := r.queues.SendMessage(r.Context(), in); err != nil {
 			r.Fatal(err)
@@ -42,7 +45,10 @@ func (r *rig) send(url string, keys ...string) {
 }
 
 // work runs a worker for an hour. Its check of table and queue must find nothing to say of what the module makes.
-func (r *rig) work(url string, store dedupe.Store, cfg consumer.Config, handle func(context.Context, *dedupe.Operation, int) (string, error)) {
+func (r *rig) work(
+	url string, store dedupe.Store, cfg consumer.Config,
+	handle func(context.Context, *dedupe.Operation, int) (string, error),
+) {
 	r.Helper()
 	source, err := sqs.New(r.queues, url, sqs.Config{})
 	if err != nil {
@@ -94,11 +100,13 @@ func noise(n int) string {
 	return string(b)
 }
 
-// book commits an entry of the application's together with the completion. There can be one only: the second is refused.
+// book commits an entry of the application's together with the completion. There can be one only: the second is
+// refused.
 func book(_ context.Context, op *dedupe.Operation, _ int) (string, error) {
 	op.OnRejected(dedupe.Permanent)
 	return "booked", dynamo.Together(op, types.TransactWriteItem{Put: &types.Put{
-		TableName: aws.String(books), Item: map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "entry"}},
+		TableName:           aws.String(books),
+		Item:                map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "entry"}},
 		ConditionExpression: aws.String("attribute_not_exists(id)"),
 	}})
 }
@@ -107,21 +115,31 @@ func TestPolicyOfTheWorker(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		_, err := r.tables.CreateTable(r.Context(), &dynamodb.CreateTableInput{
 			TableName: aws.String(books), BillingMode: types.BillingModePayPerRequest,
-			AttributeDefinitions: []types.AttributeDefinition{{AttributeName: aws.String("id"), AttributeType: types.ScalarAttributeTypeS}},
-			KeySchema:            []types.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: types.KeyTypeHash}},
+			AttributeDefinitions: []types.AttributeDefinition{
+				{AttributeName: aws.String("id"), AttributeType: types.ScalarAttributeTypeS},
+			},
+			KeySchema: []types.KeySchemaElement{
+				{AttributeName: aws.String("id"), KeyType: types.KeyTypeHash},
+			},
 		})
 		if err != nil {
 			r.Fatal(err)
 		}
-		standard, fifo := policytest.MakeQueues(r.T, r.queues, "refunds"), policytest.MakeQueues(r.T, r.queues, "refunds.fifo")
+		standard, fifo := policytest.MakeQueues(r.T, r.queues, "refunds"),
+			policytest.MakeQueues(r.T, r.queues, "refunds.fifo")
 		var calls []awstest.Call
-		record := func(url string, cfg dynamo.Config, c consumer.Config, handle func(context.Context, *dedupe.Operation, int) (string, error), keys ...string) {
+		record := func(
+			url string, cfg dynamo.Config, c consumer.Config,
+			handle func(context.Context, *dedupe.Operation, int) (string, error), keys ...string,
+		) {
 			r.send(url, keys...)
 			r.server.ResetCalls()
 			r.work(url, r.store(cfg), c, handle)
 			calls = append(calls, r.server.Calls()...)
 		}
-		marks := consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun, Advanced: consumer.Advanced{PendingBound: time.Minute}}
+		marks := consumer.Config{
+			OnAbandoned: dedupe.RerunUnlessBegun, Advanced: consumer.Advanced{PendingBound: time.Minute},
+		}
 		// Calls that take time let others gather behind them, as on a network.
 		r.server.Inject(awstest.Delay("", 5*time.Millisecond, 0))
 		for i, url := range []string{standard, fifo, standard, standard} {
@@ -135,7 +153,9 @@ func TestPolicyOfTheWorker(t *testing.T) {
 			keys = append(append(keys, ""), keys...)
 			record(url, dynamo.Config{GroupCommit: i == 2, ReadFirst: i == 3}, marks, refund, keys...)
 		}
-		record(standard, dynamo.Config{}, consumer.Config{OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Transactional: true}}, book, "first", "second", "first")
+		record(standard, dynamo.Config{}, consumer.Config{
+			OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Transactional: true},
+		}, book, "first", "second", "first")
 		policytest.Compare(r.T, "worker", calls, named, *rewrite)
 	})
 }
@@ -144,7 +164,9 @@ func TestPolicyOfTheReconciler(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		url := policytest.MakeQueues(r.T, r.queues, "refunds")
 		r.send(url, "lost-1", "lost-2", "large-1", "plain-1")
-		r.work(url, r.store(dynamo.Config{}), consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun, Advanced: consumer.Advanced{PendingBound: time.Minute}}, refund)
+		r.work(url, r.store(dynamo.Config{}), consumer.Config{
+			OnAbandoned: dedupe.RerunUnlessBegun, Advanced: consumer.Advanced{PendingBound: time.Minute},
+		}, refund)
 		r.server.ResetCalls()
 		store := r.store(dynamo.Config{})
 		if err := store.Check(r.Context()); err != nil {
@@ -160,7 +182,8 @@ func TestPolicyOfTheReconciler(t *testing.T) {
 			}
 			return reconcile.NotCommitted("the provider has none"), nil
 		})
-		runner, err := reconcile.New(ledger, "refund", by, reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute})
+		runner, err := reconcile.New(ledger, "refund", by,
+			reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute})
 		if err != nil {
 			r.Fatal(err)
 		}

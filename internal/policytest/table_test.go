@@ -34,19 +34,25 @@ func TestTerraformMakesTheTableThatSetupMakes(t *testing.T) {
 		if err != nil {
 			r.Fatal(err)
 		}
-		ttl, err := r.tables.DescribeTimeToLive(r.Context(), &dynamodb.DescribeTimeToLiveInput{TableName: aws.String(table)})
+		ttl, err := r.tables.DescribeTimeToLive(r.Context(),
+			&dynamodb.DescribeTimeToLiveInput{TableName: aws.String(table)})
 		if err != nil {
 			r.Fatal(err)
 		}
 		made := out.Table
 		if len(made.GlobalSecondaryIndexes) != 1 || len(made.LocalSecondaryIndexes) != 0 {
-			r.Fatalf("the table has %d global and %d local indexes, the module makes one global one", len(made.GlobalSecondaryIndexes), len(made.LocalSecondaryIndexes))
+			r.Fatalf("the table has %d global and %d local indexes, the module makes one global one",
+				len(made.GlobalSecondaryIndexes), len(made.LocalSecondaryIndexes))
 		}
 		index := made.GlobalSecondaryIndexes[0]
 		want := tableFile{
-			BillingMode: string(made.BillingModeSummary.BillingMode), Attributes: map[string]string{}, HashKey: keyOf(r, made.KeySchema, "HASH", 1),
-			Index: indexFile{*index.IndexName, keyOf(r, index.KeySchema, "HASH", 2), keyOf(r, index.KeySchema, "RANGE", 2), string(index.Projection.ProjectionType)},
-			TTL:   aws.ToString(ttl.TimeToLiveDescription.AttributeName),
+			BillingMode: string(made.BillingModeSummary.BillingMode),
+			Attributes:  map[string]string{}, HashKey: keyOf(r, made.KeySchema, "HASH", 1),
+			Index: indexFile{
+				*index.IndexName, keyOf(r, index.KeySchema, "HASH", 2),
+				keyOf(r, index.KeySchema, "RANGE", 2), string(index.Projection.ProjectionType),
+			},
+			TTL: aws.ToString(ttl.TimeToLiveDescription.AttributeName),
 		}
 		for _, d := range made.AttributeDefinitions {
 			want.Attributes[*d.AttributeName] = string(d.AttributeType)

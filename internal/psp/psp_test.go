@@ -37,7 +37,11 @@ func TestKinds(t *testing.T) {
 		memory  time.Duration
 		charges int
 	}{
-		{psp.Plain, 0, 2}, {psp.Recognises, 0, 1}, {psp.Voids, 0, 1}, {psp.Forgets, time.Hour, 1}, {psp.Forgets, time.Nanosecond, 2},
+		{psp.Plain, 0, 2},
+		{psp.Recognises, 0, 1},
+		{psp.Voids, 0, 1},
+		{psp.Forgets, time.Hour, 1},
+		{psp.Forgets, time.Nanosecond, 2},
 	} {
 		t.Run(string(c.kind), func(t *testing.T) {
 			t.Parallel()

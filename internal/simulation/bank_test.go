@@ -86,7 +86,8 @@ func (s *simulation) handle(p *process) func(context.Context, *dedupe.Operation,
 		}
 		// A process that was stopped after its last check does not look again.
 		got, err := client.Pay(context.WithoutCancel(ctx), psp.Payment{
-			Key: mark.Key(), Operation: key, Reference: key + " " + req.Fate, Amount: json.Number(strconv.Itoa(req.Amount)),
+			Key: mark.Key(), Operation: key, Reference: key + " " + req.Fate,
+			Amount: json.Number(strconv.Itoa(req.Amount)),
 		})
 		s.note(p.name, key, "asked for a payment of %d: %q %v", req.Amount, got.ID, err)
 		s.paid(key)
@@ -109,11 +110,14 @@ func (s *simulation) providerIsOut() bool {
 
 // write is the handler whose only effect is in the completion's transaction.
 func (s *simulation) write(h *run, op *dedupe.Operation, req content) (receipt, error) {
-	id := fmt.Sprintf("%s-%d-%d", h.key, op.Fence(), s.ran(h.key)) // another one each time, so that a second effect is seen
-	err := dynamo.Together(op, types.TransactWriteItem{Put: &types.Put{TableName: aws.String(paymentTable), Item: map[string]types.AttributeValue{
-		"id": &types.AttributeValueMemberS{Value: id}, "operation": &types.AttributeValueMemberS{Value: h.key},
-		"amount": &types.AttributeValueMemberN{Value: strconv.Itoa(req.Amount)},
-	}}})
+	// Another one each time, so that a second effect is seen.
+	id := fmt.Sprintf("%s-%d-%d", h.key, op.Fence(), s.ran(h.key))
+	err := dynamo.Together(op, types.TransactWriteItem{
+		Put: &types.Put{TableName: aws.String(paymentTable), Item: map[string]types.AttributeValue{
+			"id": &types.AttributeValueMemberS{Value: id}, "operation": &types.AttributeValueMemberS{Value: h.key},
+			"amount": &types.AttributeValueMemberN{Value: strconv.Itoa(req.Amount)},
+		}},
+	})
 	if err != nil {
 		return receipt{}, err
 	}

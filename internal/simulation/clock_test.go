@@ -12,8 +12,9 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// clocked is the store as a process with a clock of its own sees it. All processes of a bubble share its clock; so that one whose clock is ahead
-// writes times that are ahead, and finds everybody else's in the past, the times of records are moved on their way.
+// clocked is the store as a process with a clock of its own sees it. All processes of a bubble share its clock; so that
+// one whose clock is ahead writes times that are ahead, and finds everybody else's in the past, the times of records
+// are moved on their way.
 type clocked struct {
 	*dynamo.Store
 
@@ -23,12 +24,14 @@ type clocked struct {
 	seen map[dedupe.Key]sight
 }
 
-// A sight is a record as it is stored and as the process saw it: what the process leaves as it is goes back as it was, though the clock was set since.
+// A sight is a record as it is stored and as the process saw it: what the process leaves as it is goes back as it was,
+// though the clock was set since.
 type sight struct{ stored, shown dedupe.Record }
 
 func times(r *dedupe.Record) []*time.Time {
 	return []*time.Time{
-		&r.LockedUntil, &r.OwnerWroteAt, &r.TakenUntil, &r.DispatchedAt, &r.AttentionAt, &r.FirstAttemptAt, &r.CreatedAt, &r.ClaimedAt, &r.ExpiresAt,
+		&r.LockedUntil, &r.OwnerWroteAt, &r.TakenUntil, &r.DispatchedAt,
+		&r.AttentionAt, &r.FirstAttemptAt, &r.CreatedAt, &r.ClaimedAt, &r.ExpiresAt,
 	}
 }
 
@@ -83,7 +86,9 @@ func (s *clocked) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, erro
 }
 
 // Swap implements [dedupe.Store].
-func (s *clocked) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s *clocked) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	rec, err := s.Store.Swap(ctx, key, s.expect(expect), s.write(key, next))
 	return s.show(key, rec, err)
 }
@@ -118,7 +123,8 @@ func (s *clocked) list(l dedupe.Listing) dedupe.Listing {
 	return l
 }
 
-// ClockSkew implements [dedupe.SkewMeter]: a clock that was set since the last answer is not noticed before the next one.
+// ClockSkew implements [dedupe.SkewMeter]: a clock that was set since the last answer is not noticed before the next
+// one.
 func (s *clocked) ClockSkew() (time.Duration, bool) {
 	ahead, ok := s.Store.ClockSkew()
 	return ahead + time.Duration(s.p.told.Load()), ok

@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// dice decide everything that is left to chance. Each throw depends on the seed, on what it is about, and on how often it was thrown for that: so the
-// third write of a key meets the same fate on every run of a seed, whatever else the scheduler let happen in between.
+// dice decide everything that is left to chance. Each throw depends on the seed, on what it is about, and on how often
+// it was thrown for that: so the third write of a key meets the same fate on every run of a seed, whatever else the
+// scheduler let happen in between.
 type dice struct {
 	seed uint64
 

@@ -58,7 +58,8 @@ func (f *fifo) send(r *http.Request, body []byte) (*http.Response, error) {
 	return res, nil
 }
 
-// verify asks of each effect whether all that was sent before it in its group had taken effect by then, or was out of the way as a dead letter.
+// verify asks of each effect whether all that was sent before it in its group had taken effect by then, or was out of
+// the way as a dead letter.
 func (f *fifo) verify() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -75,7 +76,9 @@ func (f *fifo) verify() {
 				out, dead := f.dead[ahead]
 				inTime := done && first < at || dead && out <= at
 				if ok && !inTime {
-					f.s.complain(o.key, "took effect before %s, which was sent before it in %s and was no dead letter by then", ahead.key, group)
+					f.s.complain(o.key,
+						"took effect before %s, which was sent before it in %s and was no dead letter by then",
+						ahead.key, group)
 					f.s.complain(ahead.key, "was overtaken by %s", o.key) // its history is needed too
 				}
 			}

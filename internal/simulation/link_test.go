@@ -60,7 +60,8 @@ const (
 	slowThere   = landsLate + 10
 )
 
-// latest is how long a request can be on its way after its caller gave up. The provider's, with what is left of onItsWay, is below providerTimeout.
+// latest is how long a request can be on its way after its caller gave up. The provider's, with what is left of
+// onItsWay, is below providerTimeout.
 func latest(call string) time.Duration {
 	if strings.Contains(call, "/") {
 		return providerTimeout - onItsWay - clientTimeout
@@ -98,7 +99,8 @@ func (l link) troubled(ctx context.Context, r *http.Request, body []byte) (*http
 		l.p.note(l.p.name, key, "%s gets lost, and arrives after %v", call, d)
 		l.p.all.Go(func() {
 			<-time.After(d)
-			_, _ = l.forward(context.WithoutCancel(ctx), r, body) //nolint:bodyclose // nobody reads it, and it is in memory
+			//nolint:bodyclose // nobody reads it, and it is in memory
+			_, _ = l.forward(context.WithoutCancel(ctx), r, body)
 		})
 		return nil, errReset
 	case n < slowThere:
@@ -142,8 +144,10 @@ func what(r *http.Request, body []byte, caller string) (call, subject string) {
 
 func refusal(r *http.Request, status int, code string) *http.Response {
 	return &http.Response{
-		StatusCode: status, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{"Content-Type": {"application/x-amz-json-1.0"}},
-		Body: io.NopCloser(strings.NewReader(`{"__type":"` + code + `","message":"there is a storm"}`)), ContentLength: -1, Request: r,
+		StatusCode: status, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
+		Header:        http.Header{"Content-Type": {"application/x-amz-json-1.0"}},
+		Body:          io.NopCloser(strings.NewReader(`{"__type":"` + code + `","message":"there is a storm"}`)),
+		ContentLength: -1, Request: r,
 	}
 }
 

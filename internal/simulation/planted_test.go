@@ -29,8 +29,8 @@ func rowNamed(t *testing.T, name string) row {
 	return all[i]
 }
 
-// Storms that find nothing prove something only if they would have found it. What is planted here has to be found, and so has
-// what docs/guarantees.md says is not promised.
+// Storms that find nothing prove something only if they would have found it. What is planted here has to be found, and
+// so has what docs/guarantees.md says is not promised.
 func TestStormsFindWhatIsWrong(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -46,15 +46,18 @@ func TestStormsFindWhatIsWrong(t *testing.T) {
 		},
 		"a consumer that acks what it has only received": {
 			row: "rerun, recognises", want: "was removed, though",
-			plant: planted{source: func(s queue.Source) queue.Source { return hasty{s.(*sqs.Source)} }}, //nolint:forcetypeassert // as the row says
+			//nolint:forcetypeassert // as the row says
+			plant: planted{source: func(s queue.Source) queue.Source { return hasty{s.(*sqs.Source)} }},
 		},
 		"the same over Kafka": {
 			row: "rerun, recognises, over Kafka", want: "the position passed",
-			plant: planted{source: func(s queue.Source) queue.Source { return hastier{s.(*kafka.Source)} }}, //nolint:forcetypeassert // as the row says
+			//nolint:forcetypeassert // as the row says
+			plant: planted{source: func(s queue.Source) queue.Source { return hastier{s.(*kafka.Source)} }},
 		},
 		"a consumer that knows of no groups": {
 			row: "rerun, recognises, over a FIFO queue", want: "was sent before it in group",
-			plant: planted{source: func(s queue.Source) queue.Source { return groupless{s.(*sqs.Source)} }}, //nolint:forcetypeassert // as the row says
+			//nolint:forcetypeassert // as the row says
+			plant: planted{source: func(s queue.Source) queue.Source { return groupless{s.(*sqs.Source)} }},
 		},
 		"a store that mixes up results": {
 			row: "rerun, recognises", want: "completed with a result that is not its effect's",
@@ -68,7 +71,8 @@ func TestStormsFindWhatIsWrong(t *testing.T) {
 			row: "rerun, plain", want: "took effect more than once", bend: func(r *row) { r.once = true },
 		},
 		"pauses longer than the settle time, and a provider that only looks up": {
-			row: "reconcile, plain, looks up", want: "took effect more than once", bend: func(r *row) { r.pause = anyPause }, first: 5,
+			row: "reconcile, plain, looks up", want: "took effect more than once",
+			bend: func(r *row) { r.pause = anyPause }, first: 5,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -77,7 +81,8 @@ func TestStormsFindWhatIsWrong(t *testing.T) {
 			if c.bend != nil {
 				c.bend(&r)
 			}
-			// The scheduler has a say in each storm, so no single seed is sure to find it. The first find ends the search.
+			// The scheduler has a say in each storm, so no single seed is sure to find it. The first find ends the
+			// search.
 			const most = 500
 			for seed := c.first; seed < c.first+most; seed++ {
 				for _, wrong := range simulate(t, seed, r, c.plant).complaints() {
@@ -95,7 +100,9 @@ func TestStormsFindWhatIsWrong(t *testing.T) {
 // unconditional puts a claim over whatever is stored.
 type unconditional struct{ *clocked }
 
-func (s unconditional) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s unconditional) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	rec, err := s.clocked.Swap(ctx, key, expect, next)
 	if _, known := expect.Revision(); !known && errors.Is(err, dedupe.ErrConflict) {
 		return s.clocked.Swap(ctx, key, dedupe.AtRevision(rec.Revision), next)
@@ -140,7 +147,9 @@ func (s groupless) Receive(ctx context.Context, limit int) ([]*queue.Message, er
 // mixing answers with what others were answered.
 type mixing struct{ *clocked }
 
-func (s mixing) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s mixing) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if next = next.Clone(); next.Result != nil {
 		next.Result.Body = []byte(`{"id":"somebody else's"}`)
 	}
@@ -150,7 +159,9 @@ func (s mixing) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, 
 // agreeable shows every request as the one that was asked for before.
 type agreeable struct{ *clocked }
 
-func (s agreeable) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s agreeable) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	rec, err := s.clocked.Swap(ctx, key, expect, next)
 	if errors.Is(err, dedupe.ErrConflict) {
 		rec.Fingerprint = next.Fingerprint

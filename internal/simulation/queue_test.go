@@ -49,7 +49,8 @@ func (q *sqsQueue) make(name string, attributes map[string]string) (url string, 
 	if q.s.fifo != nil {
 		attributes["FifoQueue"] = "true"
 	}
-	out, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).CreateQueue(context.Background(), &sqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
+	out, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).CreateQueue(context.Background(),
+		&sqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
 	if err != nil {
 		return "", err
 	}
@@ -80,21 +81,24 @@ func (q *sqsQueue) left() int { return len(q.s.server.Messages(q.work)) }
 
 func (q *sqsQueue) letters() (all []letter) {
 	for _, m := range q.s.server.Messages(q.dead) {
-		all = append(all, letter{orderOf(m.Attributes[queue.DefaultKeyAttribute], m.Body), m.Attributes[adapter.AttributeReason]})
+		all = append(all, letter{
+			orderOf(m.Attributes[queue.DefaultKeyAttribute], m.Body), m.Attributes[adapter.AttributeReason],
+		})
 	}
 	return all
 }
 
 // redrive is what an operator does when all is well again.
 func (q *sqsQueue) redrive() error {
-	_, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).StartMessageMoveTask(context.Background(), &sqs.StartMessageMoveTaskInput{
-		SourceArn: aws.String(arn(q.dead)), DestinationArn: aws.String(arn(q.work)),
-	})
+	_, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).StartMessageMoveTask(context.Background(),
+		&sqs.StartMessageMoveTaskInput{
+			SourceArn: aws.String(arn(q.dead)), DestinationArn: aws.String(arn(q.work)),
+		})
 	return err
 }
 
-// RoundTrip implements [http.RoundTripper]: the server's side of all links. Here is seen what really happens to messages, whatever a worker is told, and here
-// SQS takes the liberty to deliver again what is being worked on.
+// RoundTrip implements [http.RoundTripper]: the server's side of all links. Here is seen what really happens to
+// messages, whatever a worker is told, and here SQS takes the liberty to deliver again what is being worked on.
 func (q *sqsQueue) RoundTrip(r *http.Request) (*http.Response, error) {
 	_, call, _ := strings.Cut(r.Header.Get("X-Amz-Target"), ".")
 	ordered := q.s.fifo != nil && call == "SendMessage"
@@ -148,7 +152,8 @@ func (q *sqsQueue) handOut(answer []byte) error {
 		q.mu.Lock()
 		q.handed[m.ReceiptHandle] = present[m.MessageId]
 		q.mu.Unlock()
-		if c := q.s.dice.about("redelivery " + present[m.MessageId].Attributes[queue.DefaultKeyAttribute]); q.s.stormy.Load() && c.one(8) {
+		c := q.s.dice.about("redelivery " + present[m.MessageId].Attributes[queue.DefaultKeyAttribute])
+		if q.s.stormy.Load() && c.one(8) {
 			q.s.all.Go(func() { q.again(m.ReceiptHandle, c.upTo(20*time.Second)) })
 		}
 	}
@@ -158,9 +163,10 @@ func (q *sqsQueue) handOut(answer []byte) error {
 // again makes a message visible that somebody has.
 func (q *sqsQueue) again(handle string, after time.Duration) {
 	<-time.After(after)
-	_, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).ChangeMessageVisibility(context.Background(), &sqs.ChangeMessageVisibilityInput{
-		QueueUrl: &q.url, ReceiptHandle: &handle, VisibilityTimeout: 0,
-	})
+	_, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).ChangeMessageVisibility(context.Background(),
+		&sqs.ChangeMessageVisibilityInput{
+			QueueUrl: &q.url, ReceiptHandle: &handle, VisibilityTimeout: 0,
+		})
 	if err == nil { // else it is gone, or somebody else's by now
 		q.mu.Lock()
 		defer q.mu.Unlock()

@@ -16,14 +16,16 @@ type row struct {
 	asks bool     // there is a reconciler
 	once bool     // at most one effect is promised
 	over string   // the transport: "" is SQS
-	// pause is for how long a worker may stand still between its last check and its effect. What is promised only if timing holds is promised up to
-	// this one; the others are tried with more than any lease, settle time and visibility together.
+	// pause is for how long a worker may stand still between its last check and its effect. What is promised only if
+	// timing holds is promised up to this one; the others are tried with more than any lease, settle time and
+	// visibility together.
 	pause time.Duration
 }
 
 const (
-	anyPause   = 20 * time.Minute
-	shortPause = 50 * time.Second // one of the worker and one of the handler, and the request's life, are below the settle time
+	anyPause = 20 * time.Minute
+	// One of the worker and one of the handler, and the request's life, are below the settle time.
+	shortPause = 50 * time.Second
 
 	settle          = 3 * time.Minute
 	providerTimeout = 45 * time.Second

@@ -86,7 +86,8 @@ func newSimulation(t *testing.T, seed uint64, r row, plant planted) *simulation 
 	t.Helper()
 	s := &simulation{
 		history: &history{began: time.Now()}, t: t, seed: seed, row: r, planted: plant, dice: newDice(seed),
-		server: awstest.New(awstest.Config{}), counted: map[string]int{}, running: map[string]int{}, replies: map[string]map[string]bool{},
+		server: awstest.New(awstest.Config{}), counted: map[string]int{},
+		running: map[string]int{}, replies: map[string]map[string]bool{},
 	}
 	c := s.dice.about("the weather")
 	s.chance, s.bound = []int{3, 10, 25}[c.IntN(3)], []int{5, 8}[c.IntN(2)]
@@ -131,10 +132,13 @@ func (s *simulation) newTransport() (transport, error) {
 
 func (s *simulation) aws(conn aws.HTTPClient) aws.Config {
 	return aws.Config{
-		Region: "us-east-1", Credentials: aws.AnonymousCredentials{}, HTTPClient: conn, BaseEndpoint: aws.String("http://aws.invalid"),
+		Region: "us-east-1", Credentials: aws.AnonymousCredentials{},
+		HTTPClient: conn, BaseEndpoint: aws.String("http://aws.invalid"),
 		Retryer: func() aws.Retryer { // without jitter, so that runs of a seed are more alike
 			return retry.NewStandard(func(o *retry.StandardOptions) {
-				o.Backoff = retry.BackoffDelayerFunc(func(attempt int, _ error) (time.Duration, error) { return 20 * time.Millisecond << attempt, nil })
+				o.Backoff = retry.BackoffDelayerFunc(func(attempt int, _ error) (time.Duration, error) {
+					return 20 * time.Millisecond << attempt, nil
+				})
 			})
 		},
 	}

@@ -27,7 +27,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// Whatever a storm did, in the end each operation took effect as docs/guarantees.md promises, and nothing is lost or left.
+// Whatever a storm did, in the end each operation took effect as docs/guarantees.md promises, and nothing is lost or
+// left.
 func TestStorms(t *testing.T) {
 	t.Parallel()
 	all := rows()
@@ -53,7 +54,10 @@ func TestStorms(t *testing.T) {
 func blow(t *testing.T, seed uint64, r row) tally {
 	t.Helper()
 	hangs := time.AfterFunc(tooLong, func() {
-		panic(fmt.Sprintf("seed %d, %s, does not end: somebody does something again and again, and fake time stands still", seed, r.name))
+		panic(
+			fmt.Sprintf(
+				"seed %d, %s, does not end: somebody does something again and again, and fake time stands still",
+				seed, r.name))
 	})
 	defer hangs.Stop()
 	h := simulate(t, seed, r, planted{})
@@ -70,7 +74,8 @@ func blow(t *testing.T, seed uint64, r row) tally {
 func table(all []row, totals []tally) string {
 	var b strings.Builder
 	sum := tally{}
-	fmt.Fprintf(&b, "%d storms of %d operations each\n%9s%9s%9s%9s%9s%9s\n", *seeds, operations, "messages", "runs", "troubles", "deaths", "pauses", "clocks")
+	fmt.Fprintf(&b, "%d storms of %d operations each\n%9s%9s%9s%9s%9s%9s\n",
+		*seeds, operations, "messages", "runs", "troubles", "deaths", "pauses", "clocks")
 	line := func(t tally, name string) {
 		fmt.Fprintf(&b, "%9d%9d%9d%9d%9d%9d  %s\n", t.asked, t.runs, t.troubles, t.deaths, t.pauses, t.clocks, name)
 	}

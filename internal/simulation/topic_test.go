@@ -59,7 +59,8 @@ type commit struct {
 func newTopic(s *simulation) (*topic, error) {
 	q := &topic{s: s, sent: map[spot]sent{}}
 	var err error
-	q.broker, err = kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092), kfake.ListenFn(q.net.Listen), kfake.SeedTopics(partitions, workTopic),
+	q.broker, err = kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092),
+		kfake.ListenFn(q.net.Listen), kfake.SeedTopics(partitions, workTopic),
 		kfake.SeedTopics(1, deadTopic), kfake.GroupMinSessionTimeout(time.Second))
 	if err != nil {
 		return nil, err
@@ -81,26 +82,31 @@ func (q *topic) committed(r kmsg.Request) bool {
 
 func (q *topic) options(p *process) []kgo.Opt {
 	return []kgo.Opt{
-		kgo.Dialer(wire{p, q.net.DialContext}.dial), kgo.DisableClientMetrics(), kgo.ClientID(p.name), kgo.MetadataMinAge(100 * time.Millisecond),
+		kgo.Dialer(wire{p, q.net.DialContext}.dial), kgo.DisableClientMetrics(),
+		kgo.ClientID(p.name), kgo.MetadataMinAge(100 * time.Millisecond),
 		kgo.FetchMaxWait(10 * time.Second), // for fewer calls
 	}
 }
 
 func (q *topic) source(p *process) (queue.Source, error) {
-	opts := append(q.options(p), kgo.SessionTimeout(10*time.Second), kgo.RebalanceTimeout(10*time.Second), kgo.HeartbeatInterval(3*time.Second))
+	opts := append(q.options(p), kgo.SessionTimeout(10*time.Second),
+		kgo.RebalanceTimeout(10*time.Second), kgo.HeartbeatInterval(3*time.Second))
 	return kafka.Open(context.Background(), kafka.Config{
-		Brokers: q.broker.ListenAddrs(), Group: group, Topics: []string{workTopic}, DeadLetter: deadTopic, Options: opts,
+		Brokers: q.broker.ListenAddrs(), Group: group,
+		Topics: []string{workTopic}, DeadLetter: deadTopic, Options: opts,
 	})
 }
 
 func (q *topic) client(opts ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append(append(q.options(q.s.process("operator")), kgo.SeedBrokers(q.broker.ListenAddrs()...)), opts...)...)
+	return kgo.NewClient(append(append(q.options(q.s.process("operator")), kgo.SeedBrokers(q.broker.ListenAddrs()...)),
+		opts...)...)
 }
 
 func (q *topic) send(ctx context.Context, _ *process, o order) error {
 	c := q.s.dice.about("send " + o.key)
 	err := q.produce(ctx, &kgo.Record{
-		Topic: workTopic, Key: []byte(o.key), Value: []byte(o.body()), Headers: []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte(o.key)}},
+		Topic: workTopic, Key: []byte(o.key), Value: []byte(o.body()),
+		Headers: []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte(o.key)}},
 	})
 	if err == nil && q.s.stormy.Load() && c.one(8) {
 		return errReset // it is there, and its producer does not know
@@ -153,7 +159,9 @@ func (q *topic) dead() []*kgo.Record {
 	if len(q.read) == end {
 		return q.read
 	}
-	client, err := q.client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{deadTopic: {0: kgo.NewOffset().At(int64(len(q.read)))}}))
+	client, err := q.client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		deadTopic: {0: kgo.NewOffset().At(int64(len(q.read)))},
+	}))
 	if err != nil {
 		q.s.t.Fatal(err)
 	}
@@ -183,7 +191,10 @@ func (q *topic) letters() (all []letter) {
 
 func (q *topic) redrive() error {
 	for _, r := range q.dead()[q.redrove:] {
-		if err := q.produce(context.Background(), &kgo.Record{Topic: workTopic, Key: r.Key, Value: r.Value, Headers: r.Headers}); err != nil {
+		err := q.produce(context.Background(), &kgo.Record{
+			Topic: workTopic, Key: r.Key, Value: r.Value, Headers: r.Headers,
+		})
+		if err != nil {
 			return err
 		}
 		q.redrove++
@@ -197,14 +208,22 @@ func (q *topic) verify() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for at, o := range q.sent {
-		i := slices.IndexFunc(q.commits, func(c commit) bool { return c.partition == at.partition && c.offset > at.offset })
+		i := slices.IndexFunc(q.commits, func(c commit) bool {
+			return c.partition == at.partition && c.offset > at.offset
+		})
 		if i < 0 {
 			continue
 		}
 		when := q.commits[i].at
-		paid := slices.ContainsFunc(q.s.payments(o.key), func(p payment) bool { return p.amount == o.amount && !p.at.After(when) })
-		if !paid && !slices.ContainsFunc(dead, func(r *kgo.Record) bool { return sourceOf(r) == o.source && !r.Timestamp.After(when) }) {
-			q.s.complain(o.key, "the position passed a message that asks for %d, though that neither took effect nor is it a dead letter", o.amount)
+		paid := slices.ContainsFunc(q.s.payments(o.key), func(p payment) bool {
+			return p.amount == o.amount && !p.at.After(when)
+		})
+		if !paid && !slices.ContainsFunc(dead, func(r *kgo.Record) bool {
+			return sourceOf(r) == o.source && !r.Timestamp.After(when)
+		}) {
+			q.s.complain(o.key,
+				"the position passed a message that asks for %d, "+
+					"though that neither took effect nor is it a dead letter", o.amount)
 		}
 	}
 }
@@ -212,10 +231,12 @@ func (q *topic) verify() {
 // weather makes the broker answer with errors for a while.
 func (q *topic) weather(c chances) {
 	keys := []kmsg.Key{
-		kmsg.Fetch, kmsg.OffsetCommit, kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.Heartbeat, kmsg.FindCoordinator, kmsg.Produce, kmsg.LeaveGroup,
+		kmsg.Fetch, kmsg.OffsetCommit, kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.SyncGroup,
+		kmsg.Heartbeat, kmsg.FindCoordinator, kmsg.Produce, kmsg.LeaveGroup,
 	}
 	errs := []*kerr.Error{
-		kerr.NotCoordinator, kerr.CoordinatorLoadInProgress, kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.RebalanceInProgress, kerr.NotLeaderForPartition,
+		kerr.NotCoordinator, kerr.CoordinatorLoadInProgress, kerr.UnknownMemberID,
+		kerr.IllegalGeneration, kerr.RebalanceInProgress, kerr.NotLeaderForPartition,
 		kerr.UnknownServerError, kerr.RequestTimedOut,
 	}
 	key, e := keys[c.IntN(len(keys))], errs[c.IntN(len(errs))]
@@ -227,8 +248,8 @@ func (q *topic) weather(c chances) {
 	})
 }
 
-// bury tells kfake who is dead: it never forgets a member that died after it had joined and before it asked for its part, as Kafka does when its session
-// ends.
+// bury tells kfake who is dead: it never forgets a member that died after it had joined and before it asked for its
+// part, as Kafka does when its session ends.
 func (q *topic) bury(alive func(name string) bool) error {
 	g := q.broker.GroupInfo(group)
 	if g == nil {

@@ -14,7 +14,8 @@ import (
 func (s *simulation) gone(o order) {
 	done := slices.ContainsFunc(s.payments(o.key), func(p payment) bool { return p.amount == o.amount })
 	if !done && !slices.ContainsFunc(s.transport.letters(), func(l letter) bool { return l.order == o }) {
-		s.complain(o.key, "a message that asks for %d was removed, though that neither took effect nor is it a dead letter", o.amount)
+		s.complain(o.key,
+			"a message that asks for %d was removed, though that neither took effect nor is it a dead letter", o.amount)
 	}
 }
 
@@ -25,7 +26,8 @@ func (s *simulation) paid(key string) {
 	}
 }
 
-// rest waits until nothing moves any more, has an operator bring the dead letters back, asks for everything once more, and judges.
+// rest waits until nothing moves any more, has an operator bring the dead letters back, asks for everything once more,
+// and judges.
 func (s *simulation) rest(all []demand, last *process) {
 	if s.topic != nil {
 		s.all.Go(func() {
@@ -49,7 +51,8 @@ func (s *simulation) rest(all []demand, last *process) {
 	s.again(all)
 }
 
-// longestRest is how long it may take: an operation can be unknown, asked about and run again until it has no attempts left.
+// longestRest is how long it may take: an operation can be unknown, asked about and run again until it has no attempts
+// left.
 const longestRest = 12 * time.Hour
 
 func (s *simulation) await(when string, all []demand) {
@@ -91,8 +94,8 @@ func (s *simulation) moves(d demand) bool {
 	}
 }
 
-// stranded: the last run died with a copy of a message that is a dead letter already, and no reconciler is there to find the record. It goes on when an
-// operator brings the dead letter back.
+// stranded: the last run died with a copy of a message that is a dead letter already, and no reconciler is there to
+// find the record. It goes on when an operator brings the dead letter back.
 func (s *simulation) stranded(rec dedupe.Record) bool {
 	return !s.row.asks && time.Since(rec.LockedUntil) > 10*time.Minute && s.transport.left() == 0 &&
 		slices.ContainsFunc(s.transport.letters(), func(l letter) bool { return l.key == rec.Key.ID })
@@ -119,14 +122,17 @@ func (s *simulation) check(all []demand, last bool) {
 		rec, paid := s.record(d.key), s.payments(d.key)
 		bad := func(wrong bool, what string) {
 			if wrong {
-				s.complain(d.key, "%s: its record is %v (%s), it was paid %d times, %v", what, rec.State, rec.Reason, len(paid), paid)
+				s.complain(d.key, "%s: its record is %v (%s), it was paid %d times, %v",
+					what, rec.State, rec.Reason, len(paid), paid)
 			}
 		}
 		bad(s.row.once && len(paid) > 1, "took effect more than once")
-		bad(len(paid) > 1 && slices.ContainsFunc(paid, func(p payment) bool { return p.amount != paid[0].amount }), "two requests took effect under one key")
+		bad(len(paid) > 1 && slices.ContainsFunc(paid, func(p payment) bool { return p.amount != paid[0].amount }),
+			"two requests took effect under one key")
 		switch rec.State {
 		case dedupe.StateCompleted:
-			bad(!slices.ContainsFunc(paid, func(p payment) bool { return p.id == s.result(rec) }), "completed with a result that is not its effect's: "+s.result(rec))
+			bad(!slices.ContainsFunc(paid, func(p payment) bool { return p.id == s.result(rec) }),
+				"completed with a result that is not its effect's: "+s.result(rec))
 			bad(len(s.repliesOf(d.key)) != 1, "completed, and did not send its one reply")
 		case dedupe.StateFailed:
 			bad(len(paid) > 0, "failed after an effect")
@@ -170,7 +176,8 @@ func (s *simulation) repliesOf(key string) map[string]bool {
 	return s.replies[key]
 }
 
-// again sends each request once more, and another one under its key: the first is answered from the record, the second refused.
+// again sends each request once more, and another one under its key: the first is answered from the record, the second
+// refused.
 func (s *simulation) again(all []demand) {
 	producer := s.process("producer")
 	type before struct {

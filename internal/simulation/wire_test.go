@@ -14,8 +14,8 @@ type wire struct {
 
 func (w wire) dial(ctx context.Context, network, host string) (net.Conn, error) {
 	if err := w.p.awake(); err != nil {
-		// Not at once: the client would try again without a pause until its topics are asked for again, which takes time, and fake time moves only
-		// while everybody waits.
+		// Not at once: the client would try again without a pause until its topics are asked for again, which takes
+		// time, and fake time moves only while everybody waits.
 		select {
 		case <-time.After(time.Second):
 		case <-ctx.Done():

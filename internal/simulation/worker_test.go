@@ -48,7 +48,8 @@ func (s *simulation) start() *process {
 	if s.planted.source != nil {
 		src = s.planted.source(src)
 	}
-	if p.consumer, err = consumer.New(operationName, src, store, consumer.JSON(s.handle(p)), s.settings(p)); err != nil {
+	p.consumer, err = consumer.New(operationName, src, store, consumer.JSON(s.handle(p)), s.settings(p))
+	if err != nil {
 		s.t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(s.t.Context()))
@@ -66,7 +67,9 @@ func (s *simulation) start() *process {
 func (s *simulation) settings(p *process) consumer.Config {
 	cfg := consumer.Config{
 		OnAbandoned: s.row.mode, Workers: 4, Observe: s.observe(p),
-		Ledger:   dedupe.Config{AttemptBound: s.bound, Transactional: s.row.kind == "", DownstreamMemory: dedupe.Forever},
+		Ledger: dedupe.Config{
+			AttemptBound: s.bound, Transactional: s.row.kind == "", DownstreamMemory: dedupe.Forever,
+		},
 		Advanced: consumer.Advanced{PendingBound: 30 * time.Minute, Sender: outbox.SendFunc(s.reply(p))},
 	}
 	if s.row.kind == psp.Forgets {
@@ -74,7 +77,10 @@ func (s *simulation) settings(p *process) consumer.Config {
 	}
 	if s.row.asks {
 		cfg.Reconciler = s.reconciler(p)
-		cfg.Reconcile = reconcile.Config{ProviderTimeout: providerTimeout, AskAfter: settle, Every: 20 * time.Minute, ScanEvery: time.Hour, Segments: 2}
+		cfg.Reconcile = reconcile.Config{
+			ProviderTimeout: providerTimeout, AskAfter: settle,
+			Every: 20 * time.Minute, ScanEvery: time.Hour, Segments: 2,
+		}
 	}
 	return cfg
 }

@@ -25,8 +25,9 @@ const (
 	outage     = 3 * visibility // what is not kept hidden would come back in it, and go to the dead letters
 )
 
-// The store's process is killed twice, while claims, renewals and completions are on their way. The worker says so and is not to be restarted for it; nothing
-// runs twice, is lost, or becomes a dead letter, and the rest is done when the store is back.
+// The store's process is killed twice, while claims, renewals and completions are on their way. The worker says so and
+// is not to be restarted for it; nothing runs twice, is lost, or becomes a dead letter, and the rest is done when the
+// store is back.
 func TestStoreIsKilled(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
@@ -41,12 +42,18 @@ func TestStoreIsKilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	queue := newQueue(ctx, t)
-	ran := &runs{of: map[string]int{}, reached: map[int]chan struct{}{100: make(chan struct{}), 200: make(chan struct{})}}
+	ran := &runs{
+		of: map[string]int{}, reached: map[int]chan struct{}{100: make(chan struct{}), 200: make(chan struct{})},
+	}
 	var tally observe.Tally
 	cfg := consumer.Config{
-		Observe: tally.Observe, OnAbandoned: dedupe.Rerun, Workers: 8, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		Observe: tally.Observe, OnAbandoned: dedupe.Rerun, Workers: 8,
+		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		// A claim that was written, and whose answer was lost with the server, holds its key for so long.
-		Ledger: dedupe.Config{Lease: 15 * time.Second, RenewEvery: 5 * time.Second, OwnerMargin: 3 * time.Second, SkewMargin: 2 * time.Second},
+		Ledger: dedupe.Config{
+			Lease: 15 * time.Second, RenewEvery: 5 * time.Second,
+			OwnerMargin: 3 * time.Second, SkewMargin: 2 * time.Second,
+		},
 	}
 	w, err := consumer.New("pay", queue.source, unchecked{store}, consumer.Raw(ran.handle), cfg)
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// sqsQueue moves a message to its dead letters that is received a fourth time: an outage that burned receives would show there.
+// sqsQueue moves a message to its dead letters that is received a fourth time: an outage that burned receives would
+// show there.
 type sqsQueue struct {
 	client    *awssqs.Client
 	source    *sqs.Source
@@ -39,8 +40,11 @@ func newQueue(ctx context.Context, t *testing.T) *sqsQueue {
 	})
 	for i := range messages {
 		_, err := q.client.SendMessage(ctx, &awssqs.SendMessageInput{
-			QueueUrl: &q.url, MessageBody: aws.String("{}"), MessageAttributes: map[string]types.MessageAttributeValue{
-				queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: aws.String(fmt.Sprint("k", i))},
+			QueueUrl: &q.url, MessageBody: aws.String("{}"),
+			MessageAttributes: map[string]types.MessageAttributeValue{
+				queue.DefaultKeyAttribute: {
+					DataType: aws.String("String"), StringValue: aws.String(fmt.Sprint("k", i)),
+				},
 			},
 		})
 		if err != nil {
@@ -66,7 +70,8 @@ func (q *sqsQueue) create(ctx context.Context, t *testing.T, name string, attrib
 func (q *sqsQueue) left(ctx context.Context, t *testing.T, url string) (n int) {
 	t.Helper()
 	names := []types.QueueAttributeName{
-		types.QueueAttributeNameApproximateNumberOfMessages, types.QueueAttributeNameApproximateNumberOfMessagesNotVisible,
+		types.QueueAttributeNameApproximateNumberOfMessages,
+		types.QueueAttributeNameApproximateNumberOfMessagesNotVisible,
 	}
 	out, err := q.client.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{QueueUrl: &url, AttributeNames: names})
 	if err != nil {

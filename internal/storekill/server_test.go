@@ -83,7 +83,8 @@ func (s *server) kill() {
 
 func config(endpoint string) aws.Config {
 	return aws.Config{
-		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), BaseEndpoint: &endpoint,
-		HTTPClient: awshttp.Wrap(nil), // the SDK's own loses answers now and then, and would send a message twice
+		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		BaseEndpoint: &endpoint,
+		HTTPClient:   awshttp.Wrap(nil), // the SDK's own loses answers now and then, and would send a message twice
 	}
 }

@@ -21,8 +21,8 @@ import (
 
 type object = map[string]any
 
-// A breaker changes calls on their way to a server, and answers on their way back: so a server that is right becomes one that is wrong
-// in one way.
+// A breaker changes calls on their way to a server, and answers on their way back: so a server that is right becomes
+// one that is wrong in one way.
 type breaker struct {
 	base   aws.HTTPClient
 	call   string                                          // which it changes

@@ -47,7 +47,8 @@ func TestPageAndProgramListTheSameFacts(t *testing.T) {
 			want = "not checked: " + all[i].why
 		}
 		if rows[i].id != all[i].id || rows[i].check != want {
-			t.Errorf("line %d of the page is %s with the check %q, the program has %s with %q", i, rows[i].id, rows[i].check, all[i].id, want)
+			t.Errorf("line %d of the page is %s with the check %q, the program has %s with %q",
+				i, rows[i].id, rows[i].check, all[i].id, want)
 		}
 	}
 }
@@ -72,8 +73,8 @@ func TestEveryFactNamesItsSourceAndWhoReliesOnIt(t *testing.T) {
 	}
 }
 
-// TestCodeThatReliesOnFactsIsThere finds names that a change of the code has left behind: paths from the root, files of the same folder,
-// and identifiers in it.
+// TestCodeThatReliesOnFactsIsThere finds names that a change of the code has left behind: paths from the root, files of
+// the same folder, and identifiers in it.
 func TestCodeThatReliesOnFactsIsThere(t *testing.T) {
 	t.Parallel()
 	_, rows := readPage(t)

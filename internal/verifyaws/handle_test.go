@@ -17,11 +17,14 @@ func TestSameRuleAsTheAdapter(t *testing.T) {
 		"ReceiptHandleIsInvalid": {"The input receipt handle is invalid."},
 		"MessageNotInflight":     {"The specified message isn't in flight."},
 		"InvalidParameterValue": {
-			"Value AQEB for parameter ReceiptHandle is invalid. Reason: Message does not exist or is not available for visibility timeout change.",
+			"Value AQEB for parameter ReceiptHandle is invalid. Reason: " +
+				"Message does not exist or is not available for visibility timeout change.",
 			"Value AQEB for parameter ReceiptHandle is invalid. Reason: The receipt handle has expired.",
-			"Value 43200 for parameter VisibilityTimeout is invalid. Reason: Total VisibilityTimeout for the message is beyond the limit [43200 seconds].",
+			"Value 43200 for parameter VisibilityTimeout is invalid. Reason: " +
+				"Total VisibilityTimeout for the message is beyond the limit [43200 seconds].",
 		},
-		"AccessDenied": {"Access to the receipt handle is denied."}, "QueueDoesNotExist": {"The specified queue does not exist."},
+		"AccessDenied":      {"Access to the receipt handle is denied."},
+		"QueueDoesNotExist": {"The specified queue does not exist."},
 	} {
 		for _, said := range texts {
 			t.Run(code+" "+said, func(t *testing.T) {
@@ -43,7 +46,8 @@ func TestSameRuleAsTheAdapter(t *testing.T) {
 						r.Fatal(err)
 					}
 					for _, call := range []string{"ChangeMessageVisibility", "ChangeMessageVisibilityBatch"} {
-						r.server.Inject(awstest.FailBefore(call, http.StatusBadRequest, code).With(map[string]any{"message": said}))
+						r.server.Inject(
+							awstest.FailBefore(call, http.StatusBadRequest, code).With(map[string]any{"message": said}))
 					}
 					mine := handleIsOver(q.hide(r.Context(), message{ReceiptHandle: new("x")}, 10))
 					adapters := errors.Is(source.Extend(r.Context(), ms[0]), contract.ErrNotHeld)

@@ -20,32 +20,85 @@ func mutants() []mutant {
 
 func tableMutants() []mutant {
 	return []mutant{
-		{"conditions are not looked at", forget("PutItem", "ConditionExpression", "ExpressionAttributeValues", "ExpressionAttributeNames"), []string{
-			"one-claim-wins", "refusal-changes-nothing", "refusal-brings-item", "absent-brings-none", "missing-is-false", "numeric-order", "claim-condition", "repeat-meets-itself", "dated-answers",
-		}},
-		{"refusals are told as successes", accepting("PutItem", nil), []string{"refusal-changes-nothing", "one-claim-wins", "item-too-large", "long-ids"}},
-		{"a refusal brings no item", refusingWith("PutItem", func(out object, _ http.Header) { delete(out, "Item") }), []string{"refusal-brings-item", "repeat-meets-itself"}},
-		{"a refusal brings an item where none is", refusingWith("PutItem", func(out object, _ http.Header) { out["Item"] = object{"id": object{"S": "x"}} }), []string{"absent-brings-none"}},
-		{"reads are old", telling("GetItem", func(out object) { attributesOf(out)["n"] = object{"N": "0"} }), []string{"consistent-read"}},
+		{
+			"conditions are not looked at",
+			forget("PutItem", "ConditionExpression", "ExpressionAttributeValues", "ExpressionAttributeNames"),
+			[]string{
+				"one-claim-wins", "refusal-changes-nothing", "refusal-brings-item", "absent-brings-none",
+				"missing-is-false", "numeric-order", "claim-condition", "repeat-meets-itself", "dated-answers",
+			},
+		},
+		{
+			"refusals are told as successes", accepting("PutItem", nil),
+			[]string{"refusal-changes-nothing", "one-claim-wins", "item-too-large", "long-ids"},
+		},
+		{
+			"a refusal brings no item",
+			refusingWith("PutItem", func(out object, _ http.Header) { delete(out, "Item") }),
+			[]string{"refusal-brings-item", "repeat-meets-itself"},
+		},
+		{
+			"a refusal brings an item where none is",
+			refusingWith("PutItem", func(out object, _ http.Header) { out["Item"] = object{"id": object{"S": "x"}} }),
+			[]string{"absent-brings-none"},
+		},
+		{
+			"reads are old", telling("GetItem", func(out object) { attributesOf(out)["n"] = object{"N": "0"} }),
+			[]string{"consistent-read"},
+		},
 		{"reads find what is not there", telling("GetItem", func(out object) {
 			out["Item"] = object{"id": object{"S": "x"}, "more": object{"S": "x"}, "v": object{"S": "x"}}
 		}), []string{
 			"absent-reads-empty", "put-replaces", "exact-numbers", "exact-texts", "all-or-nothing",
 		}},
-		{"reads find nothing", telling("GetItem", func(out object) { delete(out, "Item") }), []string{"expired-is-there", "empty-values", "consistent-read"}},
-		{"answers have no date", breaker{call: "PutItem", answer: func(status int, _ object, h http.Header) int { h.Del("Date"); return status }}, []string{"dated-answers"}},
-		{"answers come from a cache", breaker{call: "PutItem", answer: func(status int, _ object, h http.Header) int { h.Set("Age", "1"); return status }}, []string{"dated-answers"}},
+		{
+			"reads find nothing", telling("GetItem", func(out object) { delete(out, "Item") }),
+			[]string{"expired-is-there", "empty-values", "consistent-read"},
+		},
+		{
+			"answers have no date",
+			breaker{
+				call: "PutItem", answer: func(status int, _ object, h http.Header) int { h.Del("Date"); return status },
+			},
+			[]string{"dated-answers"},
+		},
+		{
+			"answers come from a cache",
+			breaker{
+				call:   "PutItem",
+				answer: func(status int, _ object, h http.Header) int { h.Set("Age", "1"); return status },
+			},
+			[]string{"dated-answers"},
+		},
 		{"items may not be large", breaker{call: "PutItem", answer: invalid}, []string{"item-of-400k", "long-ids"}},
-		{"the text of a refusal is another", refusingWith("PutItem", func(out object, _ http.Header) { out["message"] = "too big" }), []string{"item-too-large"}},
+		{
+			"the text of a refusal is another",
+			refusingWith("PutItem", func(out object, _ http.Header) { out["message"] = "too big" }),
+			[]string{"item-too-large"},
+		},
 		{"every write is one unit", telling("PutItem", func(out object) {
 			if c, ok := out["ConsumedCapacity"].(object); ok {
 				c["CapacityUnits"] = 1.0
 			}
 		}), []string{"units-by-kilobyte", "nested-sizes"}},
-		{"a table is not described", telling("DescribeTable", func(out object) { delete(out["Table"].(object), "BillingModeSummary") }), []string{"table-as-created"}},
-		{"a table can be created twice", accepting("CreateTable", object{"TableDescription": object{}}), []string{"create-twice"}},
+		{
+			"a table is not described",
+			telling("DescribeTable", func(out object) { delete(out["Table"].(object), "BillingModeSummary") }),
+			[]string{"table-as-created"},
+		},
+		{
+			"a table can be created twice",
+			accepting("CreateTable", object{"TableDescription": object{}}),
+			[]string{"create-twice"},
+		},
 		{"a missing table is another error", coded("PutItem", "ValidationException"), []string{"missing-table"}},
-		{"TTL is not told", telling("DescribeTimeToLive", func(out object) { out["TimeToLiveDescription"] = object{"TimeToLiveStatus": "DISABLED"} }), []string{"ttl-is-told"}},
+		{
+			"TTL is not told",
+			telling("DescribeTimeToLive", func(out object) {
+				out["TimeToLiveDescription"] = object{"TimeToLiveStatus": "DISABLED"}
+			}),
+			[]string{"ttl-is-told"},
+		},
 		{"an index has everything", telling("Query", func(out object) {
 			out["Items"] = append(out["Items"].([]any), object{"id": object{"S": "other"}})
 		}), []string{"sparse-index", "keys-only"}},
@@ -69,10 +122,20 @@ func tableMutants() []mutant {
 				r["Code"] = "None"
 			}
 		}), []string{"each-reason-is-told"}},
-		{"tokens are ignored", forget("TransactWriteItems", "ClientRequestToken"), []string{"token-once", "token-mismatch"}},
-		{"transactions are not counted", telling("TransactWriteItems", func(out object) { delete(out, "ConsumedCapacity") }), []string{"double-units"}},
+		{
+			"tokens are ignored", forget("TransactWriteItems", "ClientRequestToken"),
+			[]string{"token-once", "token-mismatch"},
+		},
+		{
+			"transactions are not counted",
+			telling("TransactWriteItems", func(out object) { delete(out, "ConsumedCapacity") }),
+			[]string{"double-units"},
+		},
 		{"credentials are not looked at", breaker{}, []string{"bad-credentials", "bad-credentials-for-sqs"}},
-		{"transactions take anything", accepting("TransactWriteItems", nil), []string{"one-action-an-item", "hundred-actions", "too-large-in-transaction"}},
+		{
+			"transactions take anything", accepting("TransactWriteItems", nil),
+			[]string{"one-action-an-item", "hundred-actions", "too-large-in-transaction"},
+		},
 	}
 }
 

@@ -53,9 +53,11 @@ func TestReportHasALineAFactAndTheCounts(t *testing.T) {
 	})
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 	want := []string{
-		"A1    holds: one", "A2    DOES NOT HOLD: two: a b", "A3    not checked: it takes days", "A4    known difference: four: so it is",
+		"A1    holds: one", "A2    DOES NOT HOLD: two: a b",
+		"A3    not checked: it takes days", "A4    known difference: four: so it is",
 		"A5    HOLDS, BUT IS LISTED AS A DIFFERENCE: five", "A6    NO ANSWER: six: down",
-		"6 facts: 1 hold, 1 do not hold, 1 gave no answer, 1 not checked, 1 known differences, 1 hold although listed as differences",
+		"6 facts: 1 hold, 1 do not hold, 1 gave no answer, 1 not checked, 1 known differences, " +
+			"1 hold although listed as differences",
 	}
 	for i := range want {
 		if i >= len(lines) || lines[i] != want[i] {

@@ -76,7 +76,8 @@ func TestAFailedCheckLeavesNothing(t *testing.T) {
 			making(func(context.Context, *world) error { return seen("otherwise") }),
 			making(func(context.Context, *world) error { panic("a nil answer") }),
 		}})
-		if err == nil || !strings.Contains(out, "DOES NOT HOLD: making: otherwise") || !strings.Contains(out, "NO ANSWER: making: the check met an answer that it cannot read: a nil answer") {
+		if err == nil || !strings.Contains(out, "DOES NOT HOLD: making: otherwise") ||
+			!strings.Contains(out, "NO ANSWER: making: the check met an answer that it cannot read: a nil answer") {
 			t.Errorf("verify: %v\n%s", err, out)
 		}
 		if n := r.left(); n > 0 {
@@ -104,13 +105,16 @@ func TestAnInterruptLeavesNothing(t *testing.T) {
 	})
 }
 
-// TestWhatWasMadeWithoutAnAnswerIsDeleted: the name is known before the call, so that a lost answer leaves nothing behind.
+// TestWhatWasMadeWithoutAnAnswerIsDeleted: the name is known before the call, so that a lost answer leaves nothing
+// behind.
 func TestWhatWasMadeWithoutAnAnswerIsDeleted(t *testing.T) {
 	bubble(t, func(r *rig) {
 		for _, call := range []string{"CreateQueue", "CreateTable"} {
 			r.server.Inject(awstest.FailAfter(call, http.StatusForbidden, "AccessDenied"))
 		}
-		out, err := r.verify(r.Context(), plan{facts: []fact{making(func(context.Context, *world) error { return nil })}})
+		out, err := r.verify(r.Context(), plan{
+			facts: []fact{making(func(context.Context, *world) error { return nil })},
+		})
 		if err == nil || !strings.Contains(out, "NO ANSWER") {
 			t.Errorf("verify: %v\n%s", err, out)
 		}
@@ -158,8 +162,10 @@ func TestNothingIsMadeWhereNothingCanBeUsed(t *testing.T) {
 func TestKeepLeavesEverything(t *testing.T) {
 	bubble(t, func(r *rig) {
 		var out bytes.Buffer
-		err := verify(r.Context(), options{prefix: "test-", keep: true}, plan{facts: []fact{making(func(context.Context, *world) error { return nil })}}, r.sqs, r.dynamo, &out)
-		if err != nil || !strings.Contains(out.String(), "Kept: everything whose name begins with test-") || r.left() != 2 {
+		err := verify(r.Context(), options{prefix: "test-", keep: true},
+			plan{facts: []fact{making(func(context.Context, *world) error { return nil })}}, r.sqs, r.dynamo, &out)
+		if err != nil || !strings.Contains(out.String(), "Kept: everything whose name begins with test-") ||
+			r.left() != 2 {
 			t.Errorf("verify: %v, %d left\n%s", err, r.left(), out.String())
 		}
 	})
@@ -198,12 +204,16 @@ func TestNothingIsMadeWithoutConsent(t *testing.T) {
 	defer func() { _ = l.Close() }()
 	for _, answer := range []string{"", "no\n", "y\n"} {
 		var out bytes.Buffer
-		err := run(t.Context(), []string{"-endpoint", l.URL(), "-region", "eu-west-1"}, strings.NewReader(answer), &out, &out)
-		if err == nil || !strings.Contains(out.String(), "USD") || !strings.Contains(out.String(), "eu-west-1") || len(r.server.Calls()) > 0 {
+		err := run(t.Context(), []string{"-endpoint", l.URL(), "-region", "eu-west-1"},
+			strings.NewReader(answer), &out, &out)
+		if err == nil || !strings.Contains(out.String(), "USD") ||
+			!strings.Contains(out.String(), "eu-west-1") || len(r.server.Calls()) > 0 {
 			t.Errorf("answer %q: %v, %d calls\n%s", answer, err, len(r.server.Calls()), out.String())
 		}
 	}
-	if err := run(t.Context(), []string{"-known", "nowhere.txt"}, strings.NewReader("yes\n"), &bytes.Buffer{}, &bytes.Buffer{}); err == nil || errors.Is(err, context.Canceled) {
+	err = run(t.Context(), []string{"-known", "nowhere.txt"},
+		strings.NewReader("yes\n"), &bytes.Buffer{}, &bytes.Buffer{})
+	if err == nil || errors.Is(err, context.Canceled) {
 		t.Errorf("a missing list: got %v", err)
 	}
 }

@@ -35,7 +35,10 @@ func TestBadFlagsAreRefusedWithAllReasons(t *testing.T) {
 		want []string
 	}{
 		{[]string{"-queue", "", "-table", ""}, []string{"nothing to do"}},
-		{[]string{"-queue", "a", "-dlq", "a", "-max-receive-count", "0"}, []string{"its own dead-letter queue", "1 to 1000"}},
+		{
+			[]string{"-queue", "a", "-dlq", "a", "-max-receive-count", "0"},
+			[]string{"its own dead-letter queue", "1 to 1000"},
+		},
 		{[]string{"-queue", "a.fifo", "-dlq", "b"}, []string{"both or neither to end in .fifo"}},
 		{[]string{"-max-receive-count", "1001"}, []string{"1 to 1000"}},
 		{[]string{"claimonce"}, []string{`unexpected argument "claimonce"`}},

@@ -22,7 +22,9 @@ type fakeSQS struct {
 	raced   bool
 }
 
-func (f *fakeSQS) GetQueueUrl(_ context.Context, in *sqs.GetQueueUrlInput, _ ...func(*sqs.Options)) (*sqs.GetQueueUrlOutput, error) {
+func (f *fakeSQS) GetQueueUrl(
+	_ context.Context, in *sqs.GetQueueUrlInput, _ ...func(*sqs.Options),
+) (*sqs.GetQueueUrlOutput, error) {
 	if _, ok := f.queues[*in.QueueName]; ok {
 		url := "http://sqs.test/" + *in.QueueName
 		return &sqs.GetQueueUrlOutput{QueueUrl: &url}, nil
@@ -33,7 +35,9 @@ func (f *fakeSQS) GetQueueUrl(_ context.Context, in *sqs.GetQueueUrlInput, _ ...
 	return nil, &types.QueueDoesNotExist{}
 }
 
-func (f *fakeSQS) CreateQueue(_ context.Context, in *sqs.CreateQueueInput, _ ...func(*sqs.Options)) (*sqs.CreateQueueOutput, error) {
+func (f *fakeSQS) CreateQueue(
+	_ context.Context, in *sqs.CreateQueueInput, _ ...func(*sqs.Options),
+) (*sqs.CreateQueueOutput, error) {
 	attributes := maps.Clone(in.Attributes)
 	attributes["QueueArn"] = "arn:aws:sqs:us-east-1:000000000000:" + *in.QueueName
 	f.queues[*in.QueueName] = attributes
@@ -45,11 +49,17 @@ func (f *fakeSQS) CreateQueue(_ context.Context, in *sqs.CreateQueueInput, _ ...
 	return &sqs.CreateQueueOutput{QueueUrl: &url}, nil
 }
 
-func (f *fakeSQS) GetQueueAttributes(_ context.Context, in *sqs.GetQueueAttributesInput, _ ...func(*sqs.Options)) (*sqs.GetQueueAttributesOutput, error) {
-	return &sqs.GetQueueAttributesOutput{Attributes: f.queues[strings.TrimPrefix(*in.QueueUrl, "http://sqs.test/")]}, nil
+func (f *fakeSQS) GetQueueAttributes(
+	_ context.Context, in *sqs.GetQueueAttributesInput, _ ...func(*sqs.Options),
+) (*sqs.GetQueueAttributesOutput, error) {
+	return &sqs.GetQueueAttributesOutput{
+		Attributes: f.queues[strings.TrimPrefix(*in.QueueUrl, "http://sqs.test/")],
+	}, nil
 }
 
-func (f *fakeSQS) SetQueueAttributes(_ context.Context, in *sqs.SetQueueAttributesInput, _ ...func(*sqs.Options)) (*sqs.SetQueueAttributesOutput, error) {
+func (f *fakeSQS) SetQueueAttributes(
+	_ context.Context, in *sqs.SetQueueAttributesInput, _ ...func(*sqs.Options),
+) (*sqs.SetQueueAttributesOutput, error) {
 	maps.Copy(f.queues[strings.TrimPrefix(*in.QueueUrl, "http://sqs.test/")], in.Attributes)
 	return &sqs.SetQueueAttributesOutput{}, nil
 }
@@ -86,7 +96,8 @@ func TestQueuesAreCreatedOnce(t *testing.T) {
 				t.Errorf("created %q over two runs, want %d queues", api.created, want)
 			}
 			policy := api.queues["pay"]["RedrivePolicy"]
-			if want := `{"deadLetterTargetArn":"arn:aws:sqs:us-east-1:000000000000:pay-dlq","maxReceiveCount":100}`; policy != want {
+			want := `{"deadLetterTargetArn":"arn:aws:sqs:us-east-1:000000000000:pay-dlq","maxReceiveCount":100}`
+			if policy != want {
 				t.Errorf("got RedrivePolicy %s, want %s", policy, want)
 			}
 		})
@@ -111,7 +122,8 @@ func TestEveryDifferenceIsNamedAndNothingChanged(t *testing.T) {
 		"MessageRetentionPeriod":        "345600",
 		"ReceiveMessageWaitTimeSeconds": "0",
 		"VisibilityTimeout":             "30",
-		"RedrivePolicy":                 `{"deadLetterTargetArn":"arn:aws:sqs:us-east-1:000000000000:other","maxReceiveCount":"3"}`,
+		"RedrivePolicy": `{"deadLetterTargetArn":"arn:aws:sqs:us-east-1:000000000000:other",` +
+			`"maxReceiveCount":"3"}`,
 	}
 	api := &fakeSQS{queues: map[string]map[string]string{"pay": maps.Clone(theirs)}}
 	found := ensured(t, api, "-queue", "pay")
@@ -123,7 +135,8 @@ func TestEveryDifferenceIsNamedAndNothingChanged(t *testing.T) {
 		"queue pay: ReceiveMessageWaitTimeSeconds is 0, wanted 20",
 		"queue pay: MaximumMessageSize is not set, wanted 1040384",
 		"queue pay: VisibilityTimeout is 30, wanted 60",
-		"queue pay: deadLetterTargetArn is arn:aws:sqs:us-east-1:000000000000:other, wanted arn:aws:sqs:us-east-1:000000000000:pay-dlq",
+		"queue pay: deadLetterTargetArn is arn:aws:sqs:us-east-1:000000000000:other, " +
+			"wanted arn:aws:sqs:us-east-1:000000000000:pay-dlq",
 		"queue pay: maxReceiveCount is 3, wanted 100",
 	} {
 		if !strings.Contains(err.Error(), want) {
@@ -145,7 +158,8 @@ func TestEveryDifferenceIsNamedAndNothingChanged(t *testing.T) {
 
 func TestRedriveCountAsTextEqualsNumber(t *testing.T) {
 	t.Parallel()
-	got := compareRedrive(`{"deadLetterTargetArn":"a","maxReceiveCount":100}`, `{"maxReceiveCount":"100","deadLetterTargetArn":"a"}`)
+	got := compareRedrive(`{"deadLetterTargetArn":"a","maxReceiveCount":100}`,
+		`{"maxReceiveCount":"100","deadLetterTargetArn":"a"}`)
 	if len(got) > 0 {
 		t.Errorf("got differences %q, want none", got)
 	}
@@ -168,18 +182,26 @@ func TestFailureOtherThanAbsenceCreatesNothing(t *testing.T) {
 // failing refuses to look and panics if asked for anything else.
 type failing struct{ err error }
 
-func (f failing) GetQueueUrl(context.Context, *sqs.GetQueueUrlInput, ...func(*sqs.Options)) (*sqs.GetQueueUrlOutput, error) {
+func (f failing) GetQueueUrl(
+	context.Context, *sqs.GetQueueUrlInput, ...func(*sqs.Options),
+) (*sqs.GetQueueUrlOutput, error) {
 	return nil, f.err
 }
 
-func (failing) CreateQueue(context.Context, *sqs.CreateQueueInput, ...func(*sqs.Options)) (*sqs.CreateQueueOutput, error) {
+func (failing) CreateQueue(
+	context.Context, *sqs.CreateQueueInput, ...func(*sqs.Options),
+) (*sqs.CreateQueueOutput, error) {
 	panic("created a queue although it is unknown whether one exists")
 }
 
-func (failing) GetQueueAttributes(context.Context, *sqs.GetQueueAttributesInput, ...func(*sqs.Options)) (*sqs.GetQueueAttributesOutput, error) {
+func (failing) GetQueueAttributes(
+	context.Context, *sqs.GetQueueAttributesInput, ...func(*sqs.Options),
+) (*sqs.GetQueueAttributesOutput, error) {
 	panic("read attributes of a queue that was not found")
 }
 
-func (failing) SetQueueAttributes(context.Context, *sqs.SetQueueAttributesInput, ...func(*sqs.Options)) (*sqs.SetQueueAttributesOutput, error) {
+func (failing) SetQueueAttributes(
+	context.Context, *sqs.SetQueueAttributesInput, ...func(*sqs.Options),
+) (*sqs.SetQueueAttributesOutput, error) {
 	panic("changed a queue that was not found")
 }

@@ -20,7 +20,9 @@ func TestRunTwiceThenDiffer(t *testing.T) {
 		if err != nil {
 			t.Fatalf("run: %v", err)
 		}
-		for _, resource := range []string{"dead-letter queue claimonce-refunds-dlq", "queue claimonce-refunds", "table claimonce"} {
+		for _, resource := range []string{
+			"dead-letter queue claimonce-refunds-dlq", "queue claimonce-refunds", "table claimonce",
+		} {
 			if line := resource + ": " + want; !strings.Contains(out, line) {
 				t.Errorf("the output lacks %q:\n%s", line, out)
 			}
@@ -70,7 +72,9 @@ func serve(t *testing.T) string {
 
 func TestLocalRefusesFlagsThatItWouldIgnore(t *testing.T) {
 	t.Parallel()
-	for _, args := range []string{"-local -endpoint http://other", "-local -region eu-west-1", "-local -topic orders", "-port 4566"} {
+	for _, args := range []string{
+		"-local -endpoint http://other", "-local -region eu-west-1", "-local -topic orders", "-port 4566",
+	} {
 		_, err := parse(strings.Fields(args), &bytes.Buffer{})
 		if err == nil || !strings.Contains(err.Error(), "-local") {
 			t.Errorf("%s: got error %v, want one that names -local", args, err)

@@ -15,8 +15,8 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 )
 
-// What is published to the topic that the program made comes to a worker's source with its key, in an envelope and raw. Not parallel:
-// it sets the environment.
+// What is published to the topic that the program made comes to a worker's source with its key, in an envelope and raw.
+// Not parallel: it sets the environment.
 func TestServerDeliversWhatIsPublishedToTheTopic(t *testing.T) {
 	endpoint := os.Getenv("CLAIMONCE_SQS_ENDPOINT")
 	if endpoint == "" {
@@ -38,7 +38,8 @@ func TestServerDeliversWhatIsPublishedToTheTopic(t *testing.T) {
 			var out string
 			for _, want := range []string{"created", "exists as wanted"} {
 				var err error
-				if out, err = setup(t, append(tt.flags, "-table", "", "-queue", queue, "-topic", topic)...); err != nil {
+				out, err = setup(t, append(tt.flags, "-table", "", "-queue", queue, "-topic", topic)...)
+				if err != nil {
 					t.Fatal(err)
 				}
 				for _, resource := range []string{"topic " + topic, "subscription of " + queue + " to " + topic} {
@@ -73,7 +74,9 @@ func publish(t *testing.T, out, topic string) {
 	arn, body, text, key := after(t, out, "topic "+topic), "{}", "String", "order-17"
 	_, err = sns.NewFromConfig(cfg).Publish(t.Context(), &sns.PublishInput{
 		TopicArn: &arn, Message: &body,
-		MessageAttributes: map[string]types.MessageAttributeValue{"Idempotency-Key": {DataType: &text, StringValue: &key}},
+		MessageAttributes: map[string]types.MessageAttributeValue{
+			"Idempotency-Key": {DataType: &text, StringValue: &key},
+		},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -11,14 +11,17 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sns/types"
 )
 
-// fakeSNS keeps the attributes of topics and of subscriptions by ARN; that of a subscription is its topic's and its queue's.
+// fakeSNS keeps the attributes of topics and of subscriptions by ARN; that of a subscription is its topic's and its
+// queue's.
 type fakeSNS struct {
 	topics, subscriptions map[string]map[string]string
 	open                  func() bool // whether the queue lets topics in
 	early                 bool        // subscribed before that
 }
 
-func (f *fakeSNS) GetTopicAttributes(_ context.Context, in *sns.GetTopicAttributesInput, _ ...func(*sns.Options)) (*sns.GetTopicAttributesOutput, error) {
+func (f *fakeSNS) GetTopicAttributes(
+	_ context.Context, in *sns.GetTopicAttributesInput, _ ...func(*sns.Options),
+) (*sns.GetTopicAttributesOutput, error) {
 	attributes, ok := f.topics[*in.TopicArn]
 	if !ok {
 		return nil, &types.NotFoundException{}
@@ -26,13 +29,17 @@ func (f *fakeSNS) GetTopicAttributes(_ context.Context, in *sns.GetTopicAttribut
 	return &sns.GetTopicAttributesOutput{Attributes: attributes}, nil
 }
 
-func (f *fakeSNS) CreateTopic(_ context.Context, in *sns.CreateTopicInput, _ ...func(*sns.Options)) (*sns.CreateTopicOutput, error) {
+func (f *fakeSNS) CreateTopic(
+	_ context.Context, in *sns.CreateTopicInput, _ ...func(*sns.Options),
+) (*sns.CreateTopicOutput, error) {
 	arn := "arn:aws:sns:us-east-1:000000000000:" + *in.Name
 	f.topics[arn] = in.Attributes
 	return &sns.CreateTopicOutput{TopicArn: &arn}, nil
 }
 
-func (f *fakeSNS) ListSubscriptionsByTopic(_ context.Context, in *sns.ListSubscriptionsByTopicInput, _ ...func(*sns.Options)) (*sns.ListSubscriptionsByTopicOutput, error) {
+func (f *fakeSNS) ListSubscriptionsByTopic(
+	_ context.Context, in *sns.ListSubscriptionsByTopicInput, _ ...func(*sns.Options),
+) (*sns.ListSubscriptionsByTopicOutput, error) {
 	out := &sns.ListSubscriptionsByTopicOutput{}
 	for arn := range maps.Keys(f.subscriptions) {
 		if queue, ours := strings.CutPrefix(arn, *in.TopicArn+" "); ours {
@@ -42,11 +49,15 @@ func (f *fakeSNS) ListSubscriptionsByTopic(_ context.Context, in *sns.ListSubscr
 	return out, nil
 }
 
-func (f *fakeSNS) GetSubscriptionAttributes(_ context.Context, in *sns.GetSubscriptionAttributesInput, _ ...func(*sns.Options)) (*sns.GetSubscriptionAttributesOutput, error) {
+func (f *fakeSNS) GetSubscriptionAttributes(
+	_ context.Context, in *sns.GetSubscriptionAttributesInput, _ ...func(*sns.Options),
+) (*sns.GetSubscriptionAttributesOutput, error) {
 	return &sns.GetSubscriptionAttributesOutput{Attributes: f.subscriptions[*in.SubscriptionArn]}, nil
 }
 
-func (f *fakeSNS) Subscribe(_ context.Context, in *sns.SubscribeInput, _ ...func(*sns.Options)) (*sns.SubscribeOutput, error) {
+func (f *fakeSNS) Subscribe(
+	_ context.Context, in *sns.SubscribeInput, _ ...func(*sns.Options),
+) (*sns.SubscribeOutput, error) {
 	f.early = f.early || !f.open()
 	f.subscriptions[*in.TopicArn+" "+*in.Endpoint] = in.Attributes
 	return &sns.SubscribeOutput{}, nil
@@ -87,7 +98,8 @@ func TestATopicIsMadeOnceAndTheQueueIsOpenBeforeItIsSubscribed(t *testing.T) {
 	if got := topics.topics[topic]["FifoTopic"]; got != "true" {
 		t.Errorf("FifoTopic: got %q, want true", got)
 	}
-	if got := topics.subscriptions[topic+" arn:aws:sqs:us-east-1:000000000000:pay.fifo"]["RawMessageDelivery"]; got != "true" || len(topics.subscriptions) != 1 {
+	got := topics.subscriptions[topic+" arn:aws:sqs:us-east-1:000000000000:pay.fifo"]["RawMessageDelivery"]
+	if got != "true" || len(topics.subscriptions) != 1 {
 		t.Errorf("got subscriptions %v, want one with raw delivery", topics.subscriptions)
 	}
 	if topics.early {

@@ -37,8 +37,8 @@ func TestStoreWhereRefusalsBringNoItem(t *testing.T) {
 	}
 }
 
-// The user's HTTP client sees bodies whose end is no error, not even after they were closed: see package awshttp. A repeat that the user's client does not want is not
-// made either.
+// The user's HTTP client sees bodies whose end is no error, not even after they were closed: see package awshttp. A
+// repeat that the user's client does not want is not made either.
 func TestUsersClientIsWrappedAndObeyed(t *testing.T) {
 	t.Parallel()
 	calls, server := 0, awstest.New(awstest.Config{})

@@ -62,7 +62,8 @@ func otherProcess(b *testing.B, calls *atomic.Int64) *dynamodb.Client {
 	lines.Scan()
 	base := awshttp.Wrap(nil)
 	return dynamodb.NewFromConfig(aws.Config{
-		Region: "eu-central-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), BaseEndpoint: aws.String(lines.Text()),
+		Region: "eu-central-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		BaseEndpoint: aws.String(lines.Text()),
 		HTTPClient: way(func(r *http.Request) (*http.Response, error) {
 			calls.Add(1)
 			return base.Do(r)
@@ -70,7 +71,8 @@ func otherProcess(b *testing.B, calls *atomic.Int64) *dynamodb.Client {
 	})
 }
 
-// BenchmarkOperation is a claim and a completion, with the client's CPU alone: compare its lines with each other, from one run.
+// BenchmarkOperation is a claim and a completion, with the client's CPU alone: compare its lines with each other, from
+// one run.
 func BenchmarkOperation(b *testing.B) {
 	for _, workers := range []int{1, 64} {
 		for _, c := range []struct {

@@ -36,7 +36,9 @@ func newEnv(t *testing.T, client *dynamodb.Client) env {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if _, err := client.DeleteTable(context.WithoutCancel(t.Context()), &dynamodb.DeleteTableInput{TableName: &e.table}); err != nil {
+		_, err := client.DeleteTable(context.WithoutCancel(t.Context()),
+			&dynamodb.DeleteTableInput{TableName: &e.table})
+		if err != nil {
 			t.Errorf("dropping the table: %v", err)
 		}
 	})
@@ -47,8 +49,8 @@ func newEnv(t *testing.T, client *dynamodb.Client) env {
 	return e
 }
 
-// checks are what this store must pass on every server, those of other people too, beside the rules that are every store's: see
-// package storetest. Each has its own key.
+// checks are what this store must pass on every server, those of other people too, beside the rules that are every
+// store's: see package storetest. Each has its own key.
 func checks() map[string]func(*testing.T, env) {
 	return map[string]func(*testing.T, env){
 		"result apart":                checkResultApart,
@@ -148,7 +150,8 @@ func whole(t *testing.T, s *dynamo.Store, rec dedupe.Record) dedupe.Record {
 func (e env) item(t *testing.T, id string) dynamo.Item {
 	t.Helper()
 	out, err := e.client.GetItem(t.Context(), &dynamodb.GetItemInput{
-		TableName: &e.table, ConsistentRead: aws.Bool(true), Key: dynamo.Item{"id": &types.AttributeValueMemberS{Value: id}},
+		TableName: &e.table, ConsistentRead: aws.Bool(true),
+		Key: dynamo.Item{"id": &types.AttributeValueMemberS{Value: id}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -194,7 +197,9 @@ func checkResultApart(t *testing.T, e env) {
 	e.put(t, dedupe.AbsentAt(noon), rec)
 	id := e.apart(t, rec.Key)
 	part := e.item(t, id)
-	if got, want := fmt.Sprint(wireValue(t, part["expires_at"])), fmt.Sprint(wireValue(t, e.item(t, rec.Key.StoreID())["expires_at"])); got != want {
+	got, want := fmt.Sprint(wireValue(t, part["expires_at"])),
+		fmt.Sprint(wireValue(t, e.item(t, rec.Key.StoreID())["expires_at"]))
+	if got != want {
 		t.Errorf("the result expires at %s, want with its record at %s", got, want)
 	}
 	unavailable := rec.Clone()
@@ -210,7 +215,8 @@ func checkResultApart(t *testing.T, e env) {
 	e.deleteItem(t, id)
 	e.wantStored(t, rec.Key, unavailable)
 	current, err := e.store.Swap(t.Context(), rec.Key, dedupe.AbsentAt(noon), sampleAt(t, rec.Key))
-	if current = whole(t, e.store, current); !errors.Is(err, dedupe.ErrConflict) || !reflect.DeepEqual(current, unavailable) {
+	current = whole(t, e.store, current)
+	if !errors.Is(err, dedupe.ErrConflict) || !reflect.DeepEqual(current, unavailable) {
 		t.Errorf("the conflict shows\n%+v, %v\nwant a result that is unavailable", current.Result, err)
 	}
 
@@ -230,7 +236,8 @@ func checkLargest(t *testing.T, e env) {
 	before.Key.ID += "-too-large"
 	e.put(t, dedupe.AbsentAt(noon), before)
 	rec.Key, rec.Result.Body = before.Key, append(rec.Result.Body, "12345678901"...) // the key is longer too
-	if _, err := e.store.Swap(t.Context(), rec.Key, dedupe.AtRevision(before.Revision), rec); !errors.Is(err, dedupe.ErrTooLarge) {
+	_, err := e.store.Swap(t.Context(), rec.Key, dedupe.AtRevision(before.Revision), rec)
+	if !errors.Is(err, dedupe.ErrTooLarge) {
 		t.Errorf("got %v, want ErrTooLarge", err)
 	}
 	e.wantStored(t, before.Key, before)
@@ -246,9 +253,11 @@ func checkNewerSchema(t *testing.T, e env) {
 	}
 	for name, expect := range map[string]dedupe.Expect{
 		"its revision": dedupe.AtRevision(newer.Revision), "another": dedupe.AtRevision("rev-A"),
-		"absence": dedupe.AbsentAt(noon), "absence, and it has expired": dedupe.AbsentAt(newer.ExpiresAt.Add(time.Hour)),
+		"absence":                     dedupe.AbsentAt(noon),
+		"absence, and it has expired": dedupe.AbsentAt(newer.ExpiresAt.Add(time.Hour)),
 	} {
-		if _, err := e.store.Swap(t.Context(), newer.Key, expect, sample(t, "released")); !errors.Is(err, dedupe.ErrNewerSchema) {
+		_, err := e.store.Swap(t.Context(), newer.Key, expect, sample(t, "released"))
+		if !errors.Is(err, dedupe.ErrNewerSchema) {
 			t.Errorf("Swap expecting %s: got %v, want ErrNewerSchema", name, err)
 		}
 	}
@@ -293,7 +302,8 @@ func checkTenants(t *testing.T, e env) {
 
 func checkLongKey(t *testing.T, e env) {
 	rec := sampleAt(t, dedupe.Key{Operation: "refund", ID: strings.Repeat("k", 2048)})
-	if _, err := e.store.Swap(t.Context(), rec.Key, dedupe.AbsentAt(noon), rec); !errors.Is(err, dedupe.ErrMalformedKey) {
+	_, err := e.store.Swap(t.Context(), rec.Key, dedupe.AbsentAt(noon), rec)
+	if !errors.Is(err, dedupe.ErrMalformedKey) {
 		t.Errorf("Swap: got %v, want ErrMalformedKey", err)
 	}
 	if _, err := e.store.Load(t.Context(), rec.Key); !errors.Is(err, dedupe.ErrMalformedKey) {

@@ -10,7 +10,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// skewed is a store whose server's clock is off by the given time, and slow by as much before and after it looks at that clock.
+// skewed is a store whose server's clock is off by the given time, and slow by as much before and after it looks at
+// that clock.
 func (r rig) skewed(t *testing.T, off func() time.Duration, slow time.Duration, cached bool) *dynamo.Store {
 	t.Helper()
 	base := r.server.Client()

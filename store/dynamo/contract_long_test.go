@@ -13,5 +13,8 @@ import (
 func TestStoreKeepsTheContractWhereRefusalsBringNoItem(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	storetest.Run(t, storetest.Rig{Open: func() (dedupe.Store, error) { return r.silent(t), nil }, DropResult: r.dropResult, ReadsAfterRefusal: true})
+	storetest.Run(t, storetest.Rig{
+		Open:       func() (dedupe.Store, error) { return r.silent(t), nil },
+		DropResult: r.dropResult, ReadsAfterRefusal: true,
+	})
 }

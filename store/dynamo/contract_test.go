@@ -21,7 +21,9 @@ func (e env) handle() (dedupe.Store, error) { return dynamo.New(e.client, e.tabl
 
 // dropResult removes the item that the record points to.
 func (e env) dropResult(ctx context.Context, key dedupe.Key) error {
-	out, err := e.client.GetItem(ctx, &dynamodb.GetItemInput{TableName: &e.table, ConsistentRead: aws.Bool(true), Key: idOf(key.StoreID())})
+	out, err := e.client.GetItem(ctx, &dynamodb.GetItemInput{
+		TableName: &e.table, ConsistentRead: aws.Bool(true), Key: idOf(key.StoreID()),
+	})
 	if err != nil {
 		return err
 	}

@@ -16,17 +16,18 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// What an operation is to send keeps its record, and the item beside it, from expiring. Once it is sent both expire, and nothing else is
-// left: an item that stays is paid for, and holds what a customer was answered, for ever.
+// What an operation is to send keeps its record, and the item beside it, from expiring. Once it is sent both expire,
+// and nothing else is left: an item that stays is paid for, and holds what a customer was answered, for ever.
 func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 	t.Parallel()
 	reply := dedupe.Outgoing{To: "replies", Body: []byte("done")}
 	large := dedupe.Result{Body: []byte(noise(1, 5000))}
 	runs := func(t *testing.T, l *dedupe.Ledger, key dedupe.Key, before func(*dedupe.Operation) error) dedupe.Record {
 		t.Helper()
-		set := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			return large, errors.Join(outbox.Send(ctx, op, reply), before(op))
-		}, dedupe.RunOptions{})
+		set := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation.Run(t.Context(),
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				return large, errors.Join(outbox.Send(ctx, op, reply), before(op))
+			}, dedupe.RunOptions{})
 		if set.Err != nil || !set.Record.Undispatched() {
 			t.Fatalf("settled as %v, %v; want it completed with a message to send", set.State, set.Err)
 		}
@@ -92,9 +93,10 @@ func checkSent(t *testing.T, e env) {
 	for _, replay := range []bool{false, true} {
 		l, key := newLedger(t, e.store, dedupe.Config{Outbox: outbox.New(sender)}), keyOf(t)
 		key.ID += fmt.Sprint(replay)
-		set := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.Result{Body: []byte(noise(1, 5000))}, outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
-		}, dedupe.RunOptions{})
+		set := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation.Run(t.Context(),
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{Body: []byte(noise(1, 5000))}, outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
+			}, dedupe.RunOptions{})
 		rec := set.Record
 		if replay {
 			rec = want(t, l, key, `{}`, dedupe.OutcomeReplay).Record
@@ -103,13 +105,15 @@ func checkSent(t *testing.T, e env) {
 			t.Fatal(err)
 		}
 		part, record := e.item(t, e.apart(t, key)), e.item(t, key.StoreID())
-		if got, want := fmt.Sprint(wireValue(t, part["expires_at"])), fmt.Sprint(wireValue(t, record["expires_at"])); got != want || record["expires_at"] == nil {
+		got, want := fmt.Sprint(wireValue(t, part["expires_at"])), fmt.Sprint(wireValue(t, record["expires_at"]))
+		if got != want || record["expires_at"] == nil {
 			t.Errorf("sent by a duplicate %t: the result expires at %s, want with its record at %s", replay, got, want)
 		}
 	}
 }
 
-// A try of the completion that was lost on its way, and lands once the messages are sent, does not make its result stay for ever.
+// A try of the completion that was lost on its way, and lands once the messages are sent, does not make its result stay
+// for ever.
 func TestLateCompletionKeepsNothingForEver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -117,7 +121,8 @@ func TestLateCompletionKeepsNothingForEver(t *testing.T) {
 		claimed := sample(t, "claimed")
 		r.put(t, dedupe.AbsentAt(noon), claimed)
 		completed := claimed.Clone()
-		completed.State, completed.Revision, completed.Outgoing, completed.LockedUntil = dedupe.StateCompleted, "rev-C", 1, noon
+		completed.State, completed.Revision, completed.Outgoing, completed.LockedUntil = dedupe.StateCompleted,
+			"rev-C", 1, noon
 		completed.Result = &dedupe.Result{Body: []byte(noise(1, 5000)), Outgoing: []dedupe.Outgoing{{To: "replies"}}}
 		expect := dedupe.AtRevision(claimed.Revision).ByOwner()
 		r.put(t, expect, completed)

@@ -55,7 +55,8 @@ func TestDDB01_ARepeatRefusedByItsOwnFirstTryIsSuccess(t *testing.T) {
 			}, dedupe.RunOptions{})
 		})
 		if set.State != dedupe.StateCompleted || set.Outcome != dedupe.OutcomeApplied || runs != 1 {
-			t.Errorf("settled as %v, %v after %d runs, want completed and applied after one", set.State, set.Outcome, runs)
+			t.Errorf("settled as %v, %v after %d runs, want completed and applied after one",
+				set.State, set.Outcome, runs)
 		}
 		want(t, l, key, `{}`, dedupe.OutcomeReplay)
 	})
@@ -230,7 +231,9 @@ func TestDDB20_StalledAttemptIsRefusedByItsSuccessor(t *testing.T) {
 		if _, err := first.Begin(t.Context(), "charge"); !errors.Is(err, dedupe.ErrLeaseLost) {
 			t.Errorf("its Begin: %v, want lease lost", err)
 		}
-		for name, herr := range map[string]error{"completion": nil, "failure": dedupe.Permanent(errPlain), "release": dedupe.NotCommitted(errPlain)} {
+		for name, herr := range map[string]error{
+			"completion": nil, "failure": dedupe.Permanent(errPlain), "release": dedupe.NotCommitted(errPlain),
+		} {
 			if set := settleOnly(t, first, herr); set.Err == nil {
 				t.Errorf("its %s was accepted: %v", name, set.Outcome)
 			}
@@ -299,7 +302,8 @@ func lateOutcome(t *testing.T, r rig, size int) {
 	}
 }
 
-// A reconciler settles a record while its owner, late, reports another result: whoever wins, its own result is replayed.
+// A reconciler settles a record while its owner, late, reports another result: whoever wins, its own result is
+// replayed.
 func TestTwoResultsOfOneOwnerDoNotMix(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -309,7 +313,8 @@ func TestTwoResultsOfOneOwnerDoNotMix(t *testing.T) {
 		reconciler := owner.Clone()
 		reconciler.Revision, reconciler.Result.Body = "rev-R", []byte(strings.Repeat("R", 5000))
 		r.put(t, dedupe.AbsentAt(noon), reconciler)
-		if _, err := r.store.Swap(t.Context(), owner.Key, dedupe.AtRevision("rev-B"), owner); !errors.Is(err, dedupe.ErrConflict) {
+		_, err := r.store.Swap(t.Context(), owner.Key, dedupe.AtRevision("rev-B"), owner)
+		if !errors.Is(err, dedupe.ErrConflict) {
 			t.Fatalf("got %v, want a conflict", err)
 		}
 		r.wantStored(t, owner.Key, reconciler)
@@ -327,7 +332,8 @@ func TestResultWithoutCompletionSaysWhoseItIs(t *testing.T) {
 		f := awstest.FailBefore("PutItem", 500, "InternalServerError")
 		f.Match = ofRecords
 		r.server.Inject(f)
-		if _, err := r.store.Swap(t.Context(), rec.Key, dedupe.AtRevision(claimed.Revision).ByOwner(), rec); err == nil || errors.Is(err, dedupe.ErrConflict) {
+		_, err := r.store.Swap(t.Context(), rec.Key, dedupe.AtRevision(claimed.Revision).ByOwner(), rec)
+		if err == nil || errors.Is(err, dedupe.ErrConflict) {
 			t.Fatalf("got %v, want an error that leaves it open", err)
 		}
 		r.wantStored(t, rec.Key, claimed)
@@ -366,7 +372,10 @@ func TestCallsAreRepeatedAFewTimesOnly(t *testing.T) {
 	for name, c := range map[string]struct {
 		cfg   dynamo.Config
 		tries int
-	}{"default": {dynamo.Config{}, 3}, "one": {dynamo.Config{MaxAttempts: 1}, 1}, "five": {dynamo.Config{MaxAttempts: 5}, 5}} {
+	}{
+		"default": {dynamo.Config{}, 3}, "one": {dynamo.Config{MaxAttempts: 1}, 1},
+		"five": {dynamo.Config{MaxAttempts: 5}, 5},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -400,7 +409,8 @@ func TestServerThatNeverAnswersIsGivenUp(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := r.store.Swap(ctx, keyOf(t), dedupe.AbsentAt(noon), sample(t, "claimed")); !errors.Is(err, context.DeadlineExceeded) {
+		_, err = r.store.Swap(ctx, keyOf(t), dedupe.AbsentAt(noon), sample(t, "claimed"))
+		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want the caller's deadline", err)
 		}
 	})
@@ -437,14 +447,18 @@ func TestServersRefusalOfASizeIsTooLarge(t *testing.T) {
 		"One or more parameter values were invalid: Size of hashkey has exceeded the maximum size limit of2048": false,
 	} {
 		client := clientWith(way(func(*http.Request) (*http.Response, error) {
-			return &http.Response{StatusCode: http.StatusBadRequest, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(
-				fmt.Sprintf(`{"__type":"com.amazon.coral.validate#ValidationException","message":%q}`, message)))}, nil
+			return &http.Response{
+				StatusCode: http.StatusBadRequest, Header: http.Header{},
+				Body: io.NopCloser(strings.NewReader(
+					fmt.Sprintf(`{"__type":"com.amazon.coral.validate#ValidationException","message":%q}`, message))),
+			}, nil
 		}))
 		s, err := dynamo.New(client, "records", dynamo.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.Swap(t.Context(), keyOf(t), dedupe.AbsentAt(noon), sample(t, "claimed")); errors.Is(err, dedupe.ErrTooLarge) != tooLarge || err == nil {
+		_, err = s.Swap(t.Context(), keyOf(t), dedupe.AbsentAt(noon), sample(t, "claimed"))
+		if errors.Is(err, dedupe.ErrTooLarge) != tooLarge || err == nil {
 			t.Errorf("%s: got %v, want too large: %v", message, err, tooLarge)
 		}
 	}

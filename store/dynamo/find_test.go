@@ -18,8 +18,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A worker that dies between its large result and its completion had returned without an error: the reconciler settles the operation with
-// that result, asks nobody, and the result lives as long as its record.
+// A worker that dies between its large result and its completion had returned without an error: the reconciler settles
+// the operation with that result, asks nobody, and the result lives as long as its record.
 func TestResultOfADeadOwnerSettlesItsOperation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -52,13 +52,15 @@ func TestResultOfADeadOwnerSettlesItsOperation(t *testing.T) {
 			t.Errorf("replayed %d bytes, want what the handler had returned", len(got))
 		}
 		part := r.item(t, r.apart(t, key))
-		if got, want := wireValue(t, part["expires_at"]), wireValue(t, r.item(t, key.StoreID())["expires_at"]); !equalJSON(t, got, want) {
+		got, want := wireValue(t, part["expires_at"]), wireValue(t, r.item(t, key.StoreID())["expires_at"])
+		if !equalJSON(t, got, want) {
 			t.Errorf("the result expires at %v, want with its record at %v", got, want)
 		}
 	})
 }
 
-// Nothing proves that a handler returned: no result, another owner's, one that was changed, or one that was only in a transaction.
+// Nothing proves that a handler returned: no result, another owner's, one that was changed, or one that was only in a
+// transaction.
 func TestResultsThatProveNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		claim, next, expect := r.claimed(t, "large")
@@ -73,7 +75,8 @@ func TestResultsThatProveNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		found("in a transaction", claim)
-		r.put(t, dedupe.AtRevision(next.Revision).ByOwner(), func() dedupe.Record { n := next.Clone(); n.Revision = "rev-Z"; return n }())
+		r.put(t, dedupe.AtRevision(next.Revision).ByOwner(),
+			func() dedupe.Record { n := next.Clone(); n.Revision = "rev-Z"; return n }())
 		if _, ok, err := r.store.FindResult(t.Context(), claim); !ok || err != nil {
 			t.Errorf("got %t, %v; want the owner's", ok, err)
 		}
@@ -107,18 +110,26 @@ func TestWritingBackKeepsWhatIsApart(t *testing.T) {
 			r.put(t, dedupe.AtRevision(before.Revision), next)
 			part, record := r.item(t, r.apart(t, rec.Key)), r.item(t, rec.Key.StoreID())
 			if !reflect.DeepEqual(part["expires_at"], record["expires_at"]) {
-				t.Errorf("until %v: the result expires at %v, its record at %v", until, part["expires_at"], record["expires_at"])
+				t.Errorf("until %v: the result expires at %v, its record at %v",
+					until, part["expires_at"], record["expires_at"])
 			}
 		}
 	})
 }
 
-// A write that can never be accepted ends the completion as rejected, and does not hold the lease until somebody mends it.
+// A write that can never be accepted ends the completion as rejected, and does not hold the lease until somebody mends
+// it.
 func TestDDB13_MalformedWriteIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, w := range map[string]types.TransactWriteItem{
-		"no table":   {Put: &types.Put{Item: map[string]types.AttributeValue{}}},
-		"expression": {Update: &types.Update{TableName: aws.String("sales"), Key: map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "x"}}, UpdateExpression: aws.String("SET")}},
+		"no table": {Put: &types.Put{Item: map[string]types.AttributeValue{}}},
+		"expression": {
+			Update: &types.Update{
+				TableName:        aws.String("sales"),
+				Key:              map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "x"}},
+				UpdateExpression: aws.String("SET"),
+			},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -130,7 +141,8 @@ func TestDDB13_MalformedWriteIsRejected(t *testing.T) {
 				set := op.Run(t.Context(), func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 					return dedupe.Result{}, dynamo.Together(op, w)
 				}, dedupe.RunOptions{})
-				if set.State != dedupe.StateReleased || set.Err != nil || set.HandlerErr == nil || !strings.Contains(set.HandlerErr.Error(), "write") {
+				if set.State != dedupe.StateReleased || set.Err != nil ||
+					set.HandlerErr == nil || !strings.Contains(set.HandlerErr.Error(), "write") {
 					t.Errorf("got %v, %v, %v; want it released with the reason", set.State, set.Err, set.HandlerErr)
 				}
 				if took := time.Since(start); took > 10*time.Second {

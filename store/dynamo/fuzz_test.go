@@ -35,7 +35,8 @@ func FuzzRoundTrip(f *testing.F) {
 		if rec.Result != nil {
 			body, has, header = rec.Result.Body, true, rec.Result.Headers["ETag"]
 		}
-		f.Add(rec.Key.Tenant, rec.Key.Operation, rec.Key.ID, rec.Revision, rec.Owner, rec.Reason, uint8(rec.State), uint8(rec.Mode),
+		f.Add(rec.Key.Tenant, rec.Key.Operation, rec.Key.ID, rec.Revision,
+			rec.Owner, rec.Reason, uint8(rec.State), uint8(rec.Mode),
 			rec.Fence, rec.Attempt, rec.LockedUntil.UnixMilli(), rec.ExpiresAt.Unix(), header, body, has)
 	}
 	f.Fuzz(func(t *testing.T, tenant, operation, id, revision, owner, reason string, state, mode uint8,
@@ -45,13 +46,17 @@ func FuzzRoundTrip(f *testing.F) {
 			t.Skip("refused before it is encoded")
 		}
 		rec := dedupe.Record{
-			Schema: 1, Key: dedupe.Key{Tenant: tenant, Operation: operation, ID: id}, Revision: revision, Owner: owner, Reason: reason,
-			Fingerprint: reason, TakenBy: owner, State: dedupe.State(state%5) + 1, Mode: dedupe.Mode(mode % 4), Fence: fence, Attempt: attempt,
-			Generation: attempt / 2, ReplyEpoch: -attempt / 2, Transactional: has, MayHaveEffect: !has, NeedsAttention: dedupe.Attention(state),
+			Schema: 1, Key: dedupe.Key{Tenant: tenant, Operation: operation, ID: id},
+			Revision: revision, Owner: owner, Reason: reason,
+			Fingerprint: reason, TakenBy: owner, State: dedupe.State(state%5) + 1,
+			Mode: dedupe.Mode(mode % 4), Fence: fence, Attempt: attempt,
+			Generation: attempt / 2, ReplyEpoch: -attempt / 2, Transactional: has,
+			MayHaveEffect: !has, NeedsAttention: dedupe.Attention(state),
 			Marks: []dedupe.Mark{{Step: header, At: time.UnixMilli(millis).UTC(), Undone: has}, {Step: owner}},
 		}
 		for _, at := range []*time.Time{
-			&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt, &rec.FirstAttemptAt, &rec.CreatedAt, &rec.ClaimedAt,
+			&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
+			&rec.FirstAttemptAt, &rec.CreatedAt, &rec.ClaimedAt,
 		} {
 			*at = time.UnixMilli(millis).UTC()
 			millis++
@@ -60,7 +65,10 @@ func FuzzRoundTrip(f *testing.F) {
 			rec.ExpiresAt = time.Unix(expires, 0).UTC()
 		}
 		if has {
-			rec.Result = &dedupe.Result{Status: attempt, ContentType: reason, Omitted: owner, Headers: map[string]string{header: reason, owner: id}, Body: body}
+			rec.Result = &dedupe.Result{
+				Status: attempt, ContentType: reason, Omitted: owner,
+				Headers: map[string]string{header: reason, owner: id}, Body: body,
+			}
 		}
 		record, part, err := dynamo.Items(rec)
 		if err != nil {

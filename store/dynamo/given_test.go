@@ -13,7 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A caller that leaves may use its buffer for another operation's result at once, while its own write has yet to be sent with those of others.
+// A caller that leaves may use its buffer for another operation's result at once, while its own write has yet to be
+// sent with those of others.
 func TestGroupCommitKeepsNoSliceOfACallerWhoLeft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -32,7 +33,8 @@ func TestGroupCommitKeepsNoSliceOfACallerWhoLeft(t *testing.T) {
 		done := sample(t, "completed")
 		done.Key, done.Revision, done.Result = claimed.Key, "done", &dedupe.Result{Body: []byte("paid 1")}
 		want := done.Clone()
-		if _, err := s.Swap(ctx, done.Key, dedupe.AtRevision(claimed.Revision), done); !errors.Is(err, context.Canceled) {
+		_, err = s.Swap(ctx, done.Key, dedupe.AtRevision(claimed.Revision), done)
+		if !errors.Is(err, context.Canceled) {
 			t.Errorf("got %v, want the context's end", err)
 		}
 		copy(done.Result.Body, "paid 2")

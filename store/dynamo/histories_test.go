@@ -29,7 +29,9 @@ type writer struct {
 
 func writers() map[string]writer {
 	return map[string]writer{
-		"each alone": {func(e env, cfg dynamo.Config) (dedupe.Store, error) { return dynamo.New(e.client, e.table, cfg) }, false},
+		"each alone": {
+			func(e env, cfg dynamo.Config) (dedupe.Store, error) { return dynamo.New(e.client, e.table, cfg) }, false,
+		},
 		"group commit": {func(e env, cfg dynamo.Config) (dedupe.Store, error) {
 			cfg.GroupCommit = true
 			return dynamo.New(e.client, e.table, cfg)
@@ -38,8 +40,9 @@ func writers() map[string]writer {
 	}
 }
 
-// histories looks for an order of many concurrent calls that explains all their answers, while requests and answers are lost. Where answers are lost, nobody knows whether a
-// swap landed; but never does one land in part, twice, or against its condition.
+// histories looks for an order of many concurrent calls that explains all their answers, while requests and answers are
+// lost. Where answers are lost, nobody knows whether a swap landed; but never does one land in part, twice, or against
+// its condition.
 func histories(t *testing.T, e env, rig storetest.Rig, w writer, rounds uint64) {
 	t.Helper()
 	server := e.client
@@ -89,12 +92,15 @@ func TestHistoriesAreLinearizableWhereAnswersAreLost(t *testing.T) {
 	}
 }
 
-// unreliable loses one request in so many, and one answer. The others take as long as callers need to gather. What is repeated is repeated soon.
+// unreliable loses one request in so many, and one answer. The others take as long as callers need to gather. What is
+// repeated is repeated soon.
 func unreliable(c *dynamodb.Client, in int, seed uint64) *dynamodb.Client {
 	var calls atomic.Uint64
 	return dynamodb.New(c.Options(), func(o *dynamodb.Options) {
 		base := o.HTTPClient
-		o.Retryer = retry.NewStandard(func(o *retry.StandardOptions) { o.MaxBackoff, o.RateLimiter = time.Millisecond, ratelimit.None })
+		o.Retryer = retry.NewStandard(func(o *retry.StandardOptions) {
+			o.MaxBackoff, o.RateLimiter = time.Millisecond, ratelimit.None
+		})
 		o.HTTPClient = way(func(req *http.Request) (*http.Response, error) {
 			random := rand.New(rand.NewPCG(seed, calls.Add(1)))
 			lot := random.IntN(in)
@@ -124,5 +130,6 @@ func (*resetError) Temporary() bool { return true }
 func proved(t *testing.T, server, writer string, rounds uint64) {
 	t.Helper()
 	const each, keys, tries = 8, 2, 2 // of the rule; see histories
-	prooftest.Line(t, "histories on %s, %s: %d of one key each, with lost requests and answers; all linearizable", server, writer, each*keys*tries*rounds)
+	prooftest.Line(t, "histories on %s, %s: %d of one key each, with lost requests and answers; all linearizable",
+		server, writer, each*keys*tries*rounds)
 }

@@ -106,8 +106,8 @@ type server struct {
 	partiql string            // why its PartiQL does not do for group commit
 }
 
-// otherServer knows the servers that are not like DynamoDB where it matters here, by what they answer to anybody. Moto names its HTTP
-// library.
+// otherServer knows the servers that are not like DynamoDB where it matters here, by what they answer to anybody. Moto
+// names its HTTP library.
 func otherServer(t *testing.T) server {
 	t.Helper()
 	endpoint := os.Getenv("CLAIMONCE_DYNAMO_ENDPOINT")
@@ -134,25 +134,29 @@ func otherServer(t *testing.T) server {
 		s.name = "dynalite"
 	}
 	s.client = dynamodb.NewFromConfig(aws.Config{
-		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), BaseEndpoint: &endpoint, HTTPClient: base,
+		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		BaseEndpoint: &endpoint, HTTPClient: base,
 	})
 	return s
 }
 
 func moto() server {
 	racy := storetest.Known{
-		Why:   "moto tests the condition and writes in two steps, so that two swaps at a time can win; rarely, since both steps are short",
+		Why: "moto tests the condition and writes in two steps, so that two swaps at a time can win; rarely, " +
+			"since both steps are short",
 		Flaky: true,
 	}
 	return server{
 		name: "moto",
 		rig: storetest.Rig{Known: map[string]storetest.Known{
-			"one winner of a claim": racy, "one winner at a revision": racy, "one winner of an expired key": racy, "linearizable": racy,
+			"one winner of a claim": racy, "one winner at a revision": racy,
+			"one winner of an expired key": racy, "linearizable": racy,
 		}},
 		faults: map[string]string{
 			"DDB12 largest result": "moto counts binary values by their base64 text",
 		},
-		partiql: "moto 5 has status 500 for an INSERT with parameters and for an UPDATE with two SETs, and lets an UPDATE pass whose condition is false",
+		partiql: "moto 5 has status 500 for an INSERT with parameters and for an UPDATE with two SETs, " +
+			"and lets an UPDATE pass whose condition is false",
 	}
 }
 

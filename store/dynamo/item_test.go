@@ -29,8 +29,8 @@ func mustItems(tb testing.TB, rec dedupe.Record) (record, part dynamo.Item) {
 	return record, part
 }
 
-// Two versions of the program run side by side in every rolling deploy: what schema 1 wrote is read for ever, and is still written
-// so while the schema is 1.
+// Two versions of the program run side by side in every rolling deploy: what schema 1 wrote is read for ever, and is
+// still written so while the schema is 1.
 func TestGoldenItemsOfSchema1(t *testing.T) {
 	t.Parallel()
 	for name, rec := range samples() {
@@ -101,7 +101,8 @@ func TestOnlyTroubledRecordsAreInTheIndex(t *testing.T) {
 	}
 	rec.NeedsAttention = 0
 	if record, _ := mustItems(t, rec); record["attention_shard"] != nil || record["attention_at"] == nil {
-		t.Errorf("got attention_shard %v and attention_at %v, want only the latter for a record without trouble", record["attention_shard"], record["attention_at"])
+		t.Errorf("got attention_shard %v and attention_at %v, want only the latter for a record without trouble",
+			record["attention_shard"], record["attention_at"])
 	}
 }
 
@@ -109,7 +110,9 @@ func TestTroubledRecordsSpreadOverAllShards(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
 	for i := range 1600 {
-		seen[dynamo.ShardOf(dedupe.Key{Operation: "o", ID: strings.Repeat("k", i%7) + string(rune('a'+i%26)) + time.Duration(i).String()})]++
+		seen[dynamo.ShardOf(dedupe.Key{
+			Operation: "o", ID: strings.Repeat("k", i%7) + string(rune('a'+i%26)) + time.Duration(i).String(),
+		})]++
 	}
 	if len(seen) != dynamo.Shards {
 		t.Errorf("1600 keys are in %d shards, want %d", len(seen), dynamo.Shards)
@@ -141,27 +144,39 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 		value     types.AttributeValue // nil: the attribute is missing
 		blamed    string
 	}{
-		"DDB05 milliseconds":       {"expires_at", number("1796126400123"), "expires_at"},
-		"DDB05 a fraction":         {"expires_at", number("1796126400.5"), "expires_at"},
-		"DDB05 text":               {"expires_at", text("1796126400"), "expires_at"},
-		"DDB05 negative":           {"expires_at", number("-5"), "expires_at"},
-		"no schema":                {"schema", nil, "schema"},
-		"schema as text":           {"schema", text("1"), "schema"},
-		"unknown state":            {"state", text("sleeping"), "state"},
-		"absent as state":          {"state", text("absent"), "state"},
-		"no state":                 {"state", nil, "state"},
-		"unknown mode":             {"mode", text("maybe"), "mode"},
-		"another tenant":           {"tenant", text("other"), "key"},
-		"another key":              {"key", text("other"), "key"},
-		"time with a fraction":     {"locked_until", number("1.5"), "locked_until"},
-		"owner as number":          {"owner", number("1"), "owner"},
-		"flag as text":             {"doubtful", text("true"), "doubtful"},
-		"marks as text":            {"marks", text("charge"), "marks"},
-		"marks of text":            {"marks", &types.AttributeValueMemberL{Value: []types.AttributeValue{text("x")}}, "marks"},
-		"result as text":           {"result", text("ok"), "result"},
-		"status as text":           {"result", &types.AttributeValueMemberM{Value: dynamo.Item{"status": text("200")}}, "result.status"},
-		"body as text":             {"result", &types.AttributeValueMemberM{Value: dynamo.Item{"body": text("x")}}, "result.body"},
-		"headers of odd length":    {"result", &types.AttributeValueMemberM{Value: dynamo.Item{"headers": &types.AttributeValueMemberL{Value: []types.AttributeValue{text("x")}}}}, "result.headers"},
+		"DDB05 milliseconds":   {"expires_at", number("1796126400123"), "expires_at"},
+		"DDB05 a fraction":     {"expires_at", number("1796126400.5"), "expires_at"},
+		"DDB05 text":           {"expires_at", text("1796126400"), "expires_at"},
+		"DDB05 negative":       {"expires_at", number("-5"), "expires_at"},
+		"no schema":            {"schema", nil, "schema"},
+		"schema as text":       {"schema", text("1"), "schema"},
+		"unknown state":        {"state", text("sleeping"), "state"},
+		"absent as state":      {"state", text("absent"), "state"},
+		"no state":             {"state", nil, "state"},
+		"unknown mode":         {"mode", text("maybe"), "mode"},
+		"another tenant":       {"tenant", text("other"), "key"},
+		"another key":          {"key", text("other"), "key"},
+		"time with a fraction": {"locked_until", number("1.5"), "locked_until"},
+		"owner as number":      {"owner", number("1"), "owner"},
+		"flag as text":         {"doubtful", text("true"), "doubtful"},
+		"marks as text":        {"marks", text("charge"), "marks"},
+		"marks of text": {
+			"marks", &types.AttributeValueMemberL{Value: []types.AttributeValue{text("x")}}, "marks",
+		},
+		"result as text": {"result", text("ok"), "result"},
+		"status as text": {
+			"result", &types.AttributeValueMemberM{Value: dynamo.Item{"status": text("200")}}, "result.status",
+		},
+		"body as text": {
+			"result", &types.AttributeValueMemberM{Value: dynamo.Item{"body": text("x")}}, "result.body",
+		},
+		"headers of odd length": {
+			"result",
+			&types.AttributeValueMemberM{
+				Value: dynamo.Item{"headers": &types.AttributeValueMemberL{Value: []types.AttributeValue{text("x")}}},
+			},
+			"result.headers",
+		},
 		"trouble of another kind":  {"troubled", number("256"), "troubled"},
 		"fence beyond 64 bits":     {"fence", number("99999999999999999999"), "fence"},
 		"attempt with an exponent": {"attempt", number("1e400"), "attempt"},

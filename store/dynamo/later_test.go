@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A later release may keep a result in another way, for example enciphered. Replayed without knowing how, it would be wrong.
+// A later release may keep a result in another way, for example enciphered. Replayed without knowing how, it would be
+// wrong.
 func TestResultOfALaterReleaseIsNotReplayed(t *testing.T) {
 	t.Parallel()
 	rec := dedupe.Record{
@@ -55,8 +56,8 @@ func TestDDB22_CheckFailsFastOnCredentialsThatMayDoNothing(t *testing.T) {
 	})
 }
 
-// Two releases of one schema share a table. What a later one adds to an item is passed over, and gone with the next write: an attribute that must not be
-// lost takes a new schema.
+// Two releases of one schema share a table. What a later one adds to an item is passed over, and gone with the next
+// write: an attribute that must not be lost takes a new schema.
 func TestAttributeOfALaterReleaseIsPassedOver(t *testing.T) {
 	t.Parallel()
 	rec := samples()["claimed"]
@@ -71,7 +72,8 @@ func TestAttributeOfALaterReleaseIsPassedOver(t *testing.T) {
 	}
 }
 
-// An UPDATE changes what it names. What a later release added stays, although the record has changed: whoever adds an attribute has to know that.
+// An UPDATE changes what it names. What a later release added stays, although the record has changed: whoever adds an
+// attribute has to know that.
 func TestGroupCommitLeavesAnAttributeOfALaterRelease(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// fast is a store as a worker sees it whose clock is ahead: the bubble has one clock, so every time that the worker reads is
-// earlier by as much, and every time that it writes later.
+// fast is a store as a worker sees it whose clock is ahead: the bubble has one clock, so every time that the worker
+// reads is earlier by as much, and every time that it writes later.
 type fast struct {
 	dedupe.Store
 
@@ -27,7 +27,9 @@ func (f fast) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
 	return shifted(rec, -f.ahead), err
 }
 
-func (f fast) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (f fast) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if _, ok := expect.Revision(); !ok {
 		expect = dedupe.AbsentAt(time.Unix(expect.ExpiredBy(), 0).Add(f.ahead))
 	}
@@ -43,7 +45,8 @@ func (m measuring) ClockSkew() (time.Duration, bool) { return m.ahead, true }
 func shifted(rec dedupe.Record, d time.Duration) dedupe.Record {
 	rec = rec.Clone()
 	for _, t := range []*time.Time{
-		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt, &rec.FirstAttemptAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.ExpiresAt,
+		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
+		&rec.FirstAttemptAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.ExpiresAt,
 	} {
 		if !t.IsZero() {
 			*t = t.Add(d)
@@ -85,7 +88,8 @@ func takeover(o dedupe.Observation) bool {
 
 func effectByLostOwner(o dedupe.Observation) bool { return o.Note&dedupe.NoteEffectByLostOwner != 0 }
 
-// The holder runs 30 s with a lease of 8 s renewed every 2 s; the contender, whose clock is 10 s ahead, tries every second.
+// The holder runs 30 s with a lease of 8 s renewed every 2 s; the contender, whose clock is 10 s ahead, tries every
+// second.
 func TestDDB07_AFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -103,7 +107,8 @@ func TestDDB07_AFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r, told := newRig(t), &tally{}
 				cfg := dedupe.Config{
-					Lease: 8 * time.Second, RenewEvery: 2 * time.Second, OwnerMargin: time.Second, SkewMargin: c.margin, Observe: told.observe,
+					Lease: 8 * time.Second, RenewEvery: 2 * time.Second,
+					OwnerMargin: time.Second, SkewMargin: c.margin, Observe: told.observe,
 				}
 				contender := dedupe.Store(fast{r.again(t), 10 * time.Second})
 				if c.measured {
@@ -147,7 +152,8 @@ func contend(t *testing.T, holder, contender *dedupe.Ledger) (taken bool) {
 	}
 	set := <-settled
 	if taken != errors.Is(set.Err, dedupe.ErrLeaseLost) || taken != errors.Is(cause, dedupe.ErrLeaseLost) {
-		t.Errorf("the holder settled as %v, %v and was told %v; it lost its lease: %v", set.Outcome, set.Err, cause, taken)
+		t.Errorf("the holder settled as %v, %v and was told %v; it lost its lease: %v",
+			set.Outcome, set.Err, cause, taken)
 	}
 	if got := string(want(t, holder, key, `{}`, dedupe.OutcomeReplay).Record.Result.Body); got != winner {
 		t.Errorf("replayed %q, want the %s's result", got, winner)
@@ -174,24 +180,28 @@ func TestDDB08_ANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 				const lease, margin = 30 * time.Second, 2 * time.Second
 				r, key := newRig(t), keyOf(t)
 				process := func() *dedupe.Ledger {
-					return newLedger(t, r.again(t), dedupe.Config{OnAbandoned: c.mode, Lease: lease, SkewMargin: margin})
+					return newLedger(t, r.again(t),
+						dedupe.Config{OnAbandoned: c.mode, Lease: lease, SkewMargin: margin})
 				}
 				op := want(t, process(), key, `{}`, dedupe.OutcomeClaimed).Operation
 				if c.begun {
 					begun(t, op, "charge")
 				}
 				started := time.Now()
-				// At 31 s the lease is over by the holder's clock, which may be slow by the margin: the claim says how long that is.
+				// At 31 s the lease is over by the holder's clock, which may be slow by the margin: the claim says how
+				// long that is.
 				pass(31 * time.Second)
 				r.requests(t, "a claim within the margin", 1, func() {
-					if a := want(t, process(), key, `{}`, dedupe.OutcomeBusy); a.RetryAfter != lease+margin-31*time.Second {
+					a := want(t, process(), key, `{}`, dedupe.OutcomeBusy)
+					if a.RetryAfter != lease+margin-31*time.Second {
 						t.Errorf("come back after %v, want the rest of lease and margin, 1s", a.RetryAfter)
 					}
 				})
 				pass(time.Second + time.Millisecond)
 				r.requests(t, "a claim after the margin", 2, func() { want(t, process(), key, `{}`, c.outcome) })
 				if waited := time.Since(started); waited != lease+margin+time.Millisecond {
-					t.Errorf("the claims waited %v in themselves, want not at all", waited-lease-margin-time.Millisecond)
+					t.Errorf("the claims waited %v in themselves, want not at all",
+						waited-lease-margin-time.Millisecond)
 				}
 			})
 		})
@@ -224,7 +234,9 @@ func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
 			return ofRenewals(c) && second == 5
 		}
 		r.server.Inject(hang)
-		cfg := dedupe.Config{Lease: 10 * time.Second, RenewEvery: 2 * time.Second, OwnerMargin: 2 * time.Second, Observe: told.observe}
+		cfg := dedupe.Config{
+			Lease: 10 * time.Second, RenewEvery: 2 * time.Second, OwnerMargin: 2 * time.Second, Observe: told.observe,
+		}
 		l, other, key := newLedger(t, r.store, cfg), newLedger(t, r.again(t), cfg), keyOf(t)
 		op, settled := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, make(chan dedupe.Report, 1)
 		go func() {
@@ -242,12 +254,14 @@ func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
 			want(t, other, key, `{}`, dedupe.OutcomeBusy)
 		}
 		if set := <-settled; set.State != dedupe.StateCompleted || runs != 1 {
-			t.Errorf("settled as %v (%v, %v) after %d runs, want completed after one", set.State, set.Err, set.HandlerErr, runs)
+			t.Errorf("settled as %v (%v, %v) after %d runs, want completed after one",
+				set.State, set.Err, set.HandlerErr, runs)
 		}
 		failed := told.count(func(o dedupe.Observation) bool { return o.Event == "renew" && o.Err != nil })
 		fine := told.count(func(o dedupe.Observation) bool { return o.Event == "renew" && o.Err == nil })
 		if !throttled || !hung || failed != 2 || fine < 6 {
-			t.Errorf("%d renewals failed and %d did not, want the two with a fault and the rest; throttled %v, hung %v", failed, fine, throttled, hung)
+			t.Errorf("%d renewals failed and %d did not, want the two with a fault and the rest; throttled %v, hung %v",
+				failed, fine, throttled, hung)
 		}
 	})
 }

@@ -54,7 +54,8 @@ func want(t *testing.T, l *dedupe.Ledger, key dedupe.Key, body string, outcome d
 
 func run(t *testing.T, op *dedupe.Operation, res dedupe.Result, herr error) dedupe.Report {
 	t.Helper()
-	return op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return res, herr }, dedupe.RunOptions{})
+	return op.Run(t.Context(),
+		func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return res, herr }, dedupe.RunOptions{})
 }
 
 // again is a store as another process has it.
@@ -114,7 +115,8 @@ func checkCompletionTooLarge(t *testing.T, e env) {
 				t.Fatalf("settled as %v (%v) after %d runs, want completed after one", set.State, set.Err, runs)
 			}
 			a := want(t, l, key, `{}`, dedupe.OutcomeReplay)
-			if res := a.Record.Result; res == nil || res.Omitted != dedupe.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
+			res := a.Record.Result
+			if res == nil || res.Omitted != dedupe.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
 				t.Errorf("replayed %+v, want the status and that the body is omitted", res)
 			}
 		})

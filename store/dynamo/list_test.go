@@ -83,7 +83,8 @@ func TestTroubledListsAllOfThem(t *testing.T) {
 	})
 }
 
-// The filter expression and Finds say the same, to the millisecond; segments divide the table; results apart are no records.
+// The filter expression and Finds say the same, to the millisecond; segments divide the table; results apart are no
+// records.
 func TestScanFindsWhatFindsSays(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -96,7 +97,9 @@ func TestScanFindsWhatFindsSays(t *testing.T) {
 		for range 60 {
 			q := dedupe.Query{Of: rnd.IntN(4), Limit: rnd.IntN(50), Undispatched: rnd.IntN(2) == 0}
 			bound := func() time.Time {
-				return []time.Time{{}, noon, noon.Add(time.Millisecond), noon.Add(-time.Microsecond), noon.Add(time.Microsecond)}[rnd.IntN(5)]
+				return []time.Time{
+					{}, noon, noon.Add(time.Millisecond), noon.Add(-time.Microsecond), noon.Add(time.Microsecond),
+				}[rnd.IntN(5)]
 			}
 			q.LockedBefore, q.WaitingSince = bound(), bound()
 			var want, got []string
@@ -125,17 +128,25 @@ func TestPagesOfOthersAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		for _, page := range []string{"x", "10", "0.", "0.x.", "0.1", "0.1.!", "!"} {
-			if _, err := r.store.List(t.Context(), dedupe.Query{Attention: true, Page: page}); err == nil || !strings.Contains(err.Error(), "Next") {
+			_, err := r.store.List(t.Context(), dedupe.Query{Attention: true, Page: page})
+			if err == nil || !strings.Contains(err.Error(), "Next") {
 				t.Errorf("troubled %q: got %v, want an error that says what to give", page, err)
 			}
 		}
-		for _, q := range []dedupe.Query{{Page: "!", Undispatched: true}, {Segment: 1, Undispatched: true}, {Segment: -1, Undispatched: true}, {Segment: 2, Of: 2, Undispatched: true}} {
+		for _, q := range []dedupe.Query{
+			{Page: "!", Undispatched: true},
+			{Segment: 1, Undispatched: true},
+			{Segment: -1, Undispatched: true},
+			{Segment: 2, Of: 2, Undispatched: true},
+		} {
 			if _, err := r.store.List(t.Context(), q); err == nil || errors.Is(err, dedupe.ErrSetup) {
 				t.Errorf("scan %+v: got %v, want an error", q, err)
 			}
 		}
-		if found, err := r.store.List(t.Context(), dedupe.Query{}); err != nil || found.Next != "" || r.server.Count("") != 0 {
-			t.Errorf("nothing asked for: got %+v, %v after %d calls; want nothing for nothing", found, err, r.server.Count(""))
+		found, err := r.store.List(t.Context(), dedupe.Query{})
+		if err != nil || found.Next != "" || r.server.Count("") != 0 {
+			t.Errorf("nothing asked for: got %+v, %v after %d calls; want nothing for nothing",
+				found, err, r.server.Count(""))
 		}
 	})
 }

@@ -19,8 +19,10 @@ import (
 func environment(t *testing.T, vars map[string]string) {
 	t.Helper()
 	for _, name := range []string{
-		"AWS_PROFILE", "AWS_REGION", "AWS_DEFAULT_REGION", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN",
-		"AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_DYNAMODB", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+		"AWS_PROFILE", "AWS_REGION", "AWS_DEFAULT_REGION",
+		"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN",
+		"AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_DYNAMODB",
+		"AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI",
 		"AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
 	} {
 		t.Setenv(name, vars[name])
@@ -39,7 +41,8 @@ func serve(t *testing.T, h http.Handler) string {
 
 func local(url string) map[string]string {
 	return map[string]string{
-		"AWS_ENDPOINT_URL": url, "AWS_REGION": "eu-central-1", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+		"AWS_ENDPOINT_URL": url, "AWS_REGION": "eu-central-1",
+		"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	}
 }
 
@@ -86,16 +89,29 @@ func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel /
 		"missing table": {local(url), nil, "records", []string{
 			"table records in region eu-central-1", "there is no such table", "claimonce table create --table records",
 		}},
-		"another region": {local(url), []func(*config.LoadOptions) error{config.WithRegion("us-west-2")}, "records", []string{"in region us-west-2"}},
-		"wrong table":    {local(url), nil, "wrong", []string{"table wrong in region eu-central-1", "its key is pk"}},
-		"access denied":  {local(refusing), nil, "records", []string{"table records in region eu-central-1", "lack a permission", "DescribeTable"}},
+		"another region": {
+			local(url),
+			[]func(*config.LoadOptions) error{config.WithRegion("us-west-2")},
+			"records",
+			[]string{"in region us-west-2"},
+		},
+		"wrong table": {local(url), nil, "wrong", []string{"table wrong in region eu-central-1", "its key is pk"}},
+		"access denied": {
+			local(refusing), nil, "records",
+			[]string{"table records in region eu-central-1", "lack a permission", "DescribeTable"},
+		},
 		"no credentials": {without("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), nil, "records", []string{
 			"table records", "region eu-central-1", "no credentials: set AWS_PROFILE",
 		}},
-		"no region":  {without("AWS_REGION", "AWS_ENDPOINT_URL"), nil, "records", []string{"table records", "no region: set AWS_REGION"}},
+		"no region": {
+			without("AWS_REGION", "AWS_ENDPOINT_URL"), nil, "records",
+			[]string{"table records", "no region: set AWS_REGION"},
+		},
 		"no profile": {map[string]string{"AWS_PROFILE": "nobody"}, nil, "records", []string{"table records", "nobody"}},
 		"no name":    {local(url), nil, "", []string{"no name"}},
-		"no server":  {local("http://127.0.0.1:1"), nil, "records", []string{"table records in region eu-central-1", "refused"}},
+		"no server": {
+			local("http://127.0.0.1:1"), nil, "records", []string{"table records in region eu-central-1", "refused"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			environment(t, c.vars)
@@ -130,7 +146,8 @@ func TestOpenThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := dynamo.Open(ctx, "records")
-	if !errors.Is(err, context.Canceled) || errors.Is(err, dedupe.ErrSetup) || strings.Contains(err.Error(), "credentials") {
+	if !errors.Is(err, context.Canceled) || errors.Is(err, dedupe.ErrSetup) ||
+		strings.Contains(err.Error(), "credentials") {
 		t.Errorf("got %v, want the context's end and nothing else", err)
 	}
 }

@@ -36,7 +36,8 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 		} {
 			var want []string
 			for _, rec := range recs {
-				if (len(q.States) == 0 || slices.Contains(q.States, rec.State)) && (q.ClaimedBefore.IsZero() || !rec.ClaimedAt.IsZero() && rec.ClaimedAt.Before(q.ClaimedBefore)) {
+				if (len(q.States) == 0 || slices.Contains(q.States, rec.State)) &&
+					(q.ClaimedBefore.IsZero() || !rec.ClaimedAt.IsZero() && rec.ClaimedAt.Before(q.ClaimedBefore)) {
 					want = append(want, rec.Key.ID)
 				}
 			}
@@ -44,7 +45,8 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 				q.Page = page
 				found, err := r.store.Browse(t.Context(), q)
 				for _, rec := range found.Records {
-					if i := slices.IndexFunc(recs, func(x dedupe.Record) bool { return x.Key == rec.Key }); recs[i].Reason != rec.Reason || recs[i].Fence != rec.Fence {
+					i := slices.IndexFunc(recs, func(x dedupe.Record) bool { return x.Key == rec.Key })
+					if recs[i].Reason != rec.Reason || recs[i].Fence != rec.Fence {
 						t.Errorf("got %+v, want it whole: %+v", rec, recs[i])
 					}
 				}
@@ -88,7 +90,8 @@ func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 				old++
 			}
 		}
-		if looked, err := r.store.Purge(t.Context(), dynamo.Purge{ExpiredBy: over, Look: true}); err != nil || looked.Deleted < old {
+		looked, err := r.store.Purge(t.Context(), dynamo.Purge{ExpiredBy: over, Look: true})
+		if err != nil || looked.Deleted < old {
 			t.Errorf("a look: got %+v, %v, want %d at least", looked, err, old)
 		}
 		items := len(r.server.Table(r.table).Items)
@@ -144,7 +147,10 @@ func TestPurgeGoesOnWhereItFailed(t *testing.T) {
 		}
 		remove()
 		stop := errors.New("stop")
-		if _, err := r.store.Purge(t.Context(), dynamo.Purge{ExpiredBy: over, Wait: func(context.Context) error { return stop }}); !errors.Is(err, stop) {
+		_, err := r.store.Purge(t.Context(), dynamo.Purge{
+			ExpiredBy: over, Wait: func(context.Context) error { return stop },
+		})
+		if !errors.Is(err, stop) {
 			t.Errorf("got %v, want what Wait says", err)
 		}
 		if got := r.purge(t, over, 0); got != 1 {
@@ -198,14 +204,18 @@ func TestStripLeavesTheRecord(t *testing.T) {
 			want bool
 		}{{expires, false}, {other, false}, {copied, true}, {copied, false}} {
 			if done, err := r.store.Strip(t.Context(), c.rec); err != nil || done != c.want {
-				t.Errorf("revision %s, expires %v: got %v, %v, want %v", c.rec.Revision, c.rec.ExpiresAt, done, err, c.want)
+				t.Errorf("revision %s, expires %v: got %v, %v, want %v",
+					c.rec.Revision, c.rec.ExpiresAt, done, err, c.want)
 			}
-			if items := len(r.server.Table(r.table).Items); items != 2 && !c.want && r.load(t, rec.Key).Revision == copied.Revision {
+			items := len(r.server.Table(r.table).Items)
+			if items != 2 && !c.want && r.load(t, rec.Key).Revision == copied.Revision {
 				t.Errorf("%d items are left of a record that was to stay as it is", items)
 			}
 		}
 		left := r.load(t, rec.Key)
-		if n := len(r.server.Table(r.table).Items); n != 1 || left.Generation != 2 || left.State != dedupe.StateCompleted || left.Result.Omitted != dynamo.OmittedArchived {
+		n := len(r.server.Table(r.table).Items)
+		if n != 1 || left.Generation != 2 || left.State != dedupe.StateCompleted ||
+			left.Result.Omitted != dynamo.OmittedArchived {
 			t.Errorf("left are %d items and %+v, want the record alone, without its result", n, left)
 		}
 	})

@@ -16,8 +16,10 @@ func seconds(t time.Time) time.Time { return t.Truncate(time.Second) }
 func fullRecord() dedupe.Record {
 	return dedupe.Record{
 		Schema: 1, Key: dedupe.Key{Tenant: "acme", Operation: "refund", ID: "k-1"},
-		Fingerprint: "j1:0123456789abcdef", State: dedupe.StateUnknown, Mode: dedupe.RerunUnlessBegun, Transactional: true,
-		Revision: "rev-AAAAAAAAAAAAAAAAAA", Owner: "own-AAAAAAAAAAAAAAAAAA", Fence: 1_796_126_400_123, Attempt: 3, Generation: 2, ReplyEpoch: 4,
+		Fingerprint: "j1:0123456789abcdef", State: dedupe.StateUnknown,
+		Mode: dedupe.RerunUnlessBegun, Transactional: true,
+		Revision: "rev-AAAAAAAAAAAAAAAAAA", Owner: "own-AAAAAAAAAAAAAAAAAA",
+		Fence: 1_796_126_400_123, Attempt: 3, Generation: 2, ReplyEpoch: 4,
 		Marks: []dedupe.Mark{{Step: "charge", At: noon}, {Step: "mail", At: noon.Add(time.Second), Undone: true}},
 		Result: &dedupe.Result{
 			Status: 201, ContentType: "application/json", Headers: map[string]string{"ETag": `"1"`, "Location": "/r/1"},
@@ -34,13 +36,17 @@ func fullRecord() dedupe.Record {
 // samples are records of every kind that the ledger writes, by name of their golden file, and odd ones.
 func samples() map[string]dedupe.Record {
 	claimed := dedupe.Record{
-		Schema: 1, Key: dedupe.Key{Tenant: "acme", Operation: "refund", ID: "k-2"}, Fingerprint: "j1:ab", State: dedupe.StateInProgress,
+		Schema: 1, Key: dedupe.Key{Tenant: "acme", Operation: "refund", ID: "k-2"},
+		Fingerprint: "j1:ab", State: dedupe.StateInProgress,
 		Mode: dedupe.Reconcile, Revision: "rev-B", Owner: "own-B", Fence: noon.UnixMilli(), Attempt: 1,
 		LockedUntil: noon.Add(time.Minute), OwnerWroteAt: noon, FirstAttemptAt: noon, CreatedAt: noon, ClaimedAt: noon,
 	}
 	completed := claimed.Clone()
-	completed.State, completed.Revision, completed.ExpiresAt = dedupe.StateCompleted, "rev-C", seconds(noon).Add(time.Hour)
-	completed.Result = &dedupe.Result{Status: 200, ContentType: "application/json", Body: []byte("{\"n\":9007199254740993}\x00\xff")}
+	completed.State, completed.Revision, completed.ExpiresAt = dedupe.StateCompleted,
+		"rev-C", seconds(noon).Add(time.Hour)
+	completed.Result = &dedupe.Result{
+		Status: 200, ContentType: "application/json", Body: []byte("{\"n\":9007199254740993}\x00\xff"),
+	}
 	omitted := completed.Clone()
 	omitted.Result = &dedupe.Result{Omitted: dedupe.OmittedTooLarge}
 	failed := completed.Clone()
@@ -49,22 +55,28 @@ func samples() map[string]dedupe.Record {
 	released.State, released.Reason, released.Attempt = dedupe.StateReleased, "timeout", 2
 	released.AttentionAt, released.ExpiresAt = noon.Add(24*time.Hour), seconds(noon).Add(time.Hour)
 	large := completed.Clone()
-	large.Result = &dedupe.Result{Status: 200, ContentType: "text/plain", Headers: map[string]string{"ETag": "x"}, Body: []byte(strings.Repeat("0123456789", 120))}
+	large.Result = &dedupe.Result{
+		Status: 200, ContentType: "text/plain", Headers: map[string]string{"ETag": "x"},
+		Body: []byte(strings.Repeat("0123456789", 120)),
+	}
 	sending := completed.Clone()
 	sending.Outgoing, sending.DispatchedAt, sending.Questions = 2, noon.Add(time.Second), 3
 	sending.Result = &dedupe.Result{
-		Status: 200, Body: []byte("sealed"), Encoding: "gzip+kms", Size: 4000, Blob: "ab/abcd", BlobDigest: []byte{1, 2, 3},
+		Status: 200, Body: []byte("sealed"), Encoding: "gzip+kms",
+		Size: 4000, Blob: "ab/abcd", BlobDigest: []byte{1, 2, 3},
 		Replay: dedupe.ReplayNever, ValidUntil: noon.Add(time.Hour),
 		Outgoing: []dedupe.Outgoing{
 			{
-				To: "https://sqs.example/replies", Key: "k-9", Group: "g", Attributes: map[string]string{"Type": "receipt"}, Body: []byte("x"),
+				To: "https://sqs.example/replies", Key: "k-9", Group: "g",
+				Attributes: map[string]string{"Type": "receipt"}, Body: []byte("x"),
 				ID: "id-1", Encoding: "gzip", Size: 700, CreatedAt: noon,
 			},
 			{To: "\xff", Attributes: map[string]string{}, Body: []byte{}},
 		},
 	}
 	sendingMuch := sending.Clone()
-	sendingMuch.DispatchedAt, sendingMuch.Result.Outgoing[0].Body = time.Time{}, []byte(strings.Repeat("0123456789", 120))
+	sendingMuch.DispatchedAt, sendingMuch.Result.Outgoing[0].Body = time.Time{},
+		[]byte(strings.Repeat("0123456789", 120))
 	windowed := claimed.Clone()
 	windowed.Window = 15 * 24 * time.Hour
 	noTenant := claimed.Clone()
@@ -72,12 +84,14 @@ func samples() map[string]dedupe.Record {
 	odd := completed.Clone()
 	odd.Marks = []dedupe.Mark{}
 	odd.Result = &dedupe.Result{
-		Body: []byte{}, Headers: map[string]string{"": "empty name", "X-Latin": "caf\xe9", "etag": "1", "ETag": "2", "\xff": ""},
+		Body:    []byte{},
+		Headers: map[string]string{"": "empty name", "X-Latin": "caf\xe9", "etag": "1", "ETag": "2", "\xff": ""},
 	}
 	empty := completed.Clone()
 	empty.Result = &dedupe.Result{Headers: map[string]string{}}
 	return map[string]dedupe.Record{
-		"full": fullRecord(), "claimed": claimed, "windowed": windowed, "completed": completed, "omitted": omitted, "failed": failed, "released": released,
+		"full": fullRecord(), "claimed": claimed, "windowed": windowed,
+		"completed": completed, "omitted": omitted, "failed": failed, "released": released,
 		"large": large, "no_tenant": noTenant, "odd_result": odd, "empty_result": empty,
 		"sending": sending, "sending_much": sendingMuch,
 	}

@@ -76,11 +76,15 @@ func TestRequestsOfEachPath(t *testing.T) {
 			op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
 			r.requests(t, "mark", 1, func() { begun(t, op, "charge") })
 			pass(2 * time.Minute)
-			r.requests(t, "first sight of an abandoned record", 2, func() { want(t, l, key, `{}`, dedupe.OutcomePending) })
+			r.requests(t, "first sight of an abandoned record", 2, func() {
+				want(t, l, key, `{}`, dedupe.OutcomePending)
+			})
 			r.requests(t, "pending", 1, func() { want(t, l, key, `{}`, dedupe.OutcomePending) })
 			var c *reconcile.Case
 			var err error
-			r.requests(t, "taking a case", 2, func() { c, err = reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{}) })
+			r.requests(t, "taking a case", 2, func() {
+				c, err = reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -107,7 +111,8 @@ func TestRequestsOfEachPath(t *testing.T) {
 	}
 }
 
-// A claim that is given up costs one request more if its own record is found, and two if it is not: the first finds what is there.
+// A claim that is given up costs one request more if its own record is found, and two if it is not: the first finds
+// what is there.
 func TestRequestsOfAClaimGivenUp(t *testing.T) {
 	t.Parallel()
 	failing := func(f awstest.Fault) func(*testing.T, rig, int) {
@@ -145,8 +150,8 @@ func TestRequestsOfAClaimGivenUp(t *testing.T) {
 	}
 }
 
-// What a duplicate costs does not depend on the size of the result: a large one is in another item, which is not read. In a batch the item that
-// refused it is read, which is as small.
+// What a duplicate costs does not depend on the size of the result: a large one is in another item, which is not read.
+// In a batch the item that refused it is read, which is as small.
 func TestDuplicatesPayForASmallItem(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{0, 100, 1 << 10, 10 << 10, 100 << 10, 250 << 10} {
@@ -166,7 +171,8 @@ func TestDuplicatesPayForASmallItem(t *testing.T) {
 			want(t, l, key, `[]`, dedupe.OutcomeMismatch)
 			after := r.server.Usage(r.table)
 			if wrote, read := after.Write-before.Write, after.Read-before.Read; wrote != 2 || read != float64(2*reads) {
-				t.Errorf("result of %d bytes: two duplicates were billed %v write and %v read units, want 2 and %d", size, wrote, read, 2*reads)
+				t.Errorf("result of %d bytes: two duplicates were billed %v write and %v read units, want 2 and %d",
+					size, wrote, read, 2*reads)
 			}
 		}
 	}

@@ -16,7 +16,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A rig is a store on a server in this process, whose calls can be counted and made to fail. In a bubble its time is fake.
+// A rig is a store on a server in this process, whose calls can be counted and made to fail. In a bubble its time is
+// fake.
 type rig struct {
 	env
 
@@ -100,5 +101,7 @@ func begun(t *testing.T, op *dedupe.Operation, step string) {
 // settleOnly writes the outcome alone, without time for a renewal.
 func settleOnly(t *testing.T, op *dedupe.Operation, herr error) dedupe.Report {
 	t.Helper()
-	return op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return dedupe.Result{}, herr }, dedupe.RunOptions{})
+	return op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+		return dedupe.Result{}, herr
+	}, dedupe.RunOptions{})
 }

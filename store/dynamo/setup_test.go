@@ -31,13 +31,17 @@ func (d table) make(t *testing.T, client *dynamodb.Client, name string) {
 	t.Helper()
 	in := &dynamodb.CreateTableInput{
 		TableName: &name, BillingMode: types.BillingModePayPerRequest,
-		AttributeDefinitions: []types.AttributeDefinition{{AttributeName: &d.key, AttributeType: types.ScalarAttributeTypeS}},
-		KeySchema:            []types.KeySchemaElement{{AttributeName: &d.key, KeyType: types.KeyTypeHash}},
+		AttributeDefinitions: []types.AttributeDefinition{
+			{AttributeName: &d.key, AttributeType: types.ScalarAttributeTypeS},
+		},
+		KeySchema: []types.KeySchemaElement{{AttributeName: &d.key, KeyType: types.KeyTypeHash}},
 	}
 	if d.index != "" {
 		f := strings.Fields(d.index)
 		for i := 0; i < len(f); i += 2 {
-			in.AttributeDefinitions = append(in.AttributeDefinitions, types.AttributeDefinition{AttributeName: &f[i], AttributeType: types.ScalarAttributeType(f[i+1])})
+			in.AttributeDefinitions = append(in.AttributeDefinitions, types.AttributeDefinition{
+				AttributeName: &f[i], AttributeType: types.ScalarAttributeType(f[i+1]),
+			})
 		}
 		x := types.GlobalSecondaryIndex{
 			IndexName: aws.String(dynamo.AttentionIndex), Projection: &types.Projection{ProjectionType: d.projection},
@@ -55,7 +59,8 @@ func (d table) make(t *testing.T, client *dynamodb.Client, name string) {
 		return
 	}
 	if _, err := client.UpdateTimeToLive(t.Context(), &dynamodb.UpdateTimeToLiveInput{
-		TableName: &name, TimeToLiveSpecification: &types.TimeToLiveSpecification{AttributeName: &d.ttl, Enabled: aws.Bool(true)},
+		TableName:               &name,
+		TimeToLiveSpecification: &types.TimeToLiveSpecification{AttributeName: &d.ttl, Enabled: aws.Bool(true)},
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -75,14 +80,26 @@ func TestEverythingThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 		"no index": {func(d *table) { d.index = "" }, []string{
 			"it has no index attention", "attention_shard (S, HASH) and attention_at (N, RANGE)",
 		}},
-		"index without sort key": {func(d *table) { d.index = "attention_shard S" }, []string{"the keys of its index attention are attention_shard (S, HASH), not"}},
-		"index of another type":  {func(d *table) { d.index = "attention_shard N attention_at N" }, []string{"attention_shard (N, HASH)"}},
-		"projection":             {func(d *table) { d.projection = types.ProjectionTypeAll }, []string{"is ALL, not KEYS_ONLY"}},
-		"TTL off":                {func(d *table) { d.ttl = "" }, []string{"its TTL is off"}},
-		"TTL elsewhere":          {func(d *table) { d.ttl = "ttl" }, []string{"its TTL is on the attribute ttl, not expires_at"}},
-		"all of it": {func(d *table) { *d = table{key: "pk", index: "x S", projection: types.ProjectionTypeAll} }, []string{
-			"its key is", "the keys of its index", "is ALL", "its TTL is off",
-		}},
+		"index without sort key": {
+			func(d *table) { d.index = "attention_shard S" },
+			[]string{"the keys of its index attention are attention_shard (S, HASH), not"},
+		},
+		"index of another type": {
+			func(d *table) { d.index = "attention_shard N attention_at N" }, []string{"attention_shard (N, HASH)"},
+		},
+		"projection": {
+			func(d *table) { d.projection = types.ProjectionTypeAll }, []string{"is ALL, not KEYS_ONLY"},
+		},
+		"TTL off": {func(d *table) { d.ttl = "" }, []string{"its TTL is off"}},
+		"TTL elsewhere": {
+			func(d *table) { d.ttl = "ttl" }, []string{"its TTL is on the attribute ttl, not expires_at"},
+		},
+		"all of it": {
+			func(d *table) { *d = table{key: "pk", index: "x S", projection: types.ProjectionTypeAll} },
+			[]string{
+				"its key is", "the keys of its index", "is ALL", "its TTL is off",
+			},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -116,13 +133,22 @@ func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
 		added    []string
 		problems int
 	}{
-		"no table":          {nil, true, nil, 0},
-		"all there":         {&good, false, nil, 0},
-		"interrupted":       {&table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly}, false, []string{"TTL on expires_at"}, 0},
-		"no index":          {&table{key: "id", ttl: "expires_at"}, false, []string{"index attention"}, 0},
-		"somebody else's":   {&table{key: "pk"}, false, nil, 2},
-		"another index":     {&table{key: "id", index: "x S", projection: types.ProjectionTypeAll, ttl: "expires_at"}, false, nil, 2},
-		"TTL of somebody":   {&table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly, ttl: "ttl"}, false, nil, 1},
+		"no table":  {nil, true, nil, 0},
+		"all there": {&good, false, nil, 0},
+		"interrupted": {
+			&table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly},
+			false,
+			[]string{"TTL on expires_at"},
+			0,
+		},
+		"no index":        {&table{key: "id", ttl: "expires_at"}, false, []string{"index attention"}, 0},
+		"somebody else's": {&table{key: "pk"}, false, nil, 2},
+		"another index": {
+			&table{key: "id", index: "x S", projection: types.ProjectionTypeAll, ttl: "expires_at"}, false, nil, 2,
+		},
+		"TTL of somebody": {
+			&table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly, ttl: "ttl"}, false, nil, 1,
+		},
 		"neither index nor": {&table{key: "id"}, false, []string{"index attention", "TTL on expires_at"}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -136,7 +162,8 @@ func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if rep.Created != c.created || !slices.Equal(rep.Added, c.added) || len(rep.Problems) != c.problems || len(rep.Warnings) > 0 {
+				if rep.Created != c.created || !slices.Equal(rep.Added, c.added) ||
+					len(rep.Problems) != c.problems || len(rep.Warnings) > 0 {
 					t.Errorf("got %+v, want created %v, added %q, %d problems", rep, c.created, c.added, c.problems)
 				}
 				again, err := dynamo.Setup(t.Context(), client, "records")
@@ -190,10 +217,11 @@ func TestDDB22_MissingTableMidRunIsSaidAndOver(t *testing.T) {
 		r := newRig(t)
 		l, key, ran := newLedger(t, r.store, dedupe.Config{}), keyOf(t), 0
 		attempt := func() error {
-			_, err := dedupe.Do(t.Context(), l, key, []byte("1"), func(context.Context, *dedupe.Operation) (int, error) {
-				ran++
-				return 1, nil
-			})
+			_, err := dedupe.Do(t.Context(), l, key, []byte("1"),
+				func(context.Context, *dedupe.Operation) (int, error) {
+					ran++
+					return 1, nil
+				})
 			return err
 		}
 		for code, says := range map[string]string{

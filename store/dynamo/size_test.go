@@ -41,7 +41,9 @@ func TestSizesFollowTheDocumentedRules(t *testing.T) {
 			t.Errorf("%s: got %d bytes, want %d", name, got, c.want)
 		}
 	}
-	if got, want := dynamo.ItemSize(dynamo.Item{"id": &types.AttributeValueMemberS{Value: "abc"}, "n": number("7")}), 2+3+1+2; got != want {
+	got, want := dynamo.ItemSize(dynamo.Item{"id": &types.AttributeValueMemberS{Value: "abc"}, "n": number("7")}),
+		2+3+1+2
+	if got != want {
 		t.Errorf("item: got %d bytes, want names and values: %d", got, want)
 	}
 }
@@ -60,11 +62,13 @@ func TestResultIsInsideWhileTheWholeItemIsOneUnit(t *testing.T) {
 	t.Parallel()
 	record, part := mustItems(t, withBody(t, dynamo.InlineLimit))
 	if part != nil || dynamo.ItemSize(record) != dynamo.InlineLimit {
-		t.Errorf("got an item of %d bytes and a result apart (%v), want one item of %d", dynamo.ItemSize(record), part != nil, dynamo.InlineLimit)
+		t.Errorf("got an item of %d bytes and a result apart (%v), want one item of %d",
+			dynamo.ItemSize(record), part != nil, dynamo.InlineLimit)
 	}
 	record, part = mustItems(t, withBody(t, dynamo.InlineLimit+1))
 	if part == nil || dynamo.ItemSize(record) > dynamo.InlineLimit {
-		t.Errorf("got an item of %d bytes and a result apart (%v), want the result apart and a small item", dynamo.ItemSize(record), part != nil)
+		t.Errorf("got an item of %d bytes and a result apart (%v), want the result apart and a small item",
+			dynamo.ItemSize(record), part != nil)
 	}
 	for _, name := range []string{"expires_at", "owner", "tenant", "operation", "key", "schema"} {
 		if got, want := wireValue(t, part[name]), wireValue(t, record[name]); got == nil || !equalJSON(t, got, want) {
@@ -76,10 +80,13 @@ func TestResultIsInsideWhileTheWholeItemIsOneUnit(t *testing.T) {
 func TestPointerThatSavesNothingIsNotUsed(t *testing.T) {
 	t.Parallel()
 	rec := withBody(t, dynamo.InlineLimit)
-	rec.Key = dedupe.Key{Tenant: strings.Repeat("t", 128), Operation: strings.Repeat("o", 128), ID: strings.Repeat("k", 255)}
+	rec.Key = dedupe.Key{
+		Tenant: strings.Repeat("t", 128), Operation: strings.Repeat("o", 128), ID: strings.Repeat("k", 255),
+	}
 	rec.Result.Body = []byte("a few bytes")
 	if record, part := mustItems(t, rec); part != nil {
-		t.Errorf("a result of %d bytes is apart, and the item has %d bytes all the same", len(rec.Result.Body), dynamo.ItemSize(record))
+		t.Errorf("a result of %d bytes is apart, and the item has %d bytes all the same",
+			len(rec.Result.Body), dynamo.ItemSize(record))
 	}
 	rec.Result.Body = []byte(strings.Repeat("x", 5000))
 	if _, part := mustItems(t, rec); part == nil {
@@ -92,7 +99,9 @@ func TestIDsOfResultsNeverMeet(t *testing.T) {
 	t.Parallel()
 	seen := map[string]dedupe.Record{}
 	for _, owner := range []string{"", "a", "22:a", "r1:", "own-AAAAAAAAAAAAAAAAAA", "\xff", "_w"} {
-		for _, key := range []dedupe.Key{{Operation: "o", ID: "k"}, {Tenant: "o", Operation: "o", ID: "k"}, {Operation: "r", ID: "1:a0:1:ok"}} {
+		for _, key := range []dedupe.Key{
+			{Operation: "o", ID: "k"}, {Tenant: "o", Operation: "o", ID: "k"}, {Operation: "r", ID: "1:a0:1:ok"},
+		} {
 			rec := samples()["completed"]
 			rec.Owner, rec.Key = owner, key
 			rec.Result = &dedupe.Result{Body: []byte(strings.Repeat("x", 2000))}
@@ -109,7 +118,10 @@ func TestIDsOfResultsNeverMeet(t *testing.T) {
 			}
 			other := rec.Clone()
 			other.Result.Body[0] = 'y'
-			for _, id := range []string{id, dynamo.PartID(rec, dynamo.DigestOf(*rec.Result)), dynamo.PartID(other, dynamo.DigestOf(*other.Result))} {
+			for _, id := range []string{
+				id, dynamo.PartID(rec, dynamo.DigestOf(*rec.Result)),
+				dynamo.PartID(other, dynamo.DigestOf(*other.Result)),
+			} {
 				if id[0] >= '0' && id[0] <= '9' || !utf8.ValidString(id) {
 					t.Errorf("the id %q may be a record's, or is no text", id)
 				}

@@ -16,7 +16,8 @@ import (
 func TestIntegrationTransactions(t *testing.T) {
 	t.Parallel()
 	s := otherServer(t)
-	_, err := s.client.TransactWriteItems(t.Context(), &dynamodb.TransactWriteItemsInput{TransactItems: []types.TransactWriteItem{}})
+	_, err := s.client.TransactWriteItems(t.Context(),
+		&dynamodb.TransactWriteItemsInput{TransactItems: []types.TransactWriteItem{}})
 	r := tillOn(t, rig{env: newEnv(t, s.client)})
 	if api, ok := errors.AsType[smithy.APIError](err); ok && api.ErrorCode() == "UnknownOperationException" {
 		checkNoTransactions(t, r)
@@ -31,7 +32,8 @@ func checkNoTransactions(t *testing.T, r till) {
 	claim, next := sample(t, "claimed"), sample(t, "completed")
 	r.put(t, dedupe.AbsentAt(noon), claim)
 	_, err := r.swapWith(t, dedupe.AtRevision(claim.Revision), next, r.add("s-1"))
-	if api, ok := errors.AsType[smithy.APIError](err); !ok || api.ErrorCode() != "UnknownOperationException" || errors.Is(err, dedupe.ErrConflict) {
+	api, ok := errors.AsType[smithy.APIError](err)
+	if !ok || api.ErrorCode() != "UnknownOperationException" || errors.Is(err, dedupe.ErrConflict) {
 		t.Errorf("got %v, want the server's own error", err)
 	}
 	r.wantStored(t, claim.Key, claim)

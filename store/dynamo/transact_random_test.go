@@ -17,8 +17,9 @@ import (
 	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
-// Several workers write one record again and again, each time with a sale beside it, while answers and requests are lost and
-// repeats come late. Whatever was stored of the record, by its writer's or by others' word, has one sale, and nothing else has any.
+// Several workers write one record again and again, each time with a sale beside it, while answers and requests are
+// lost and repeats come late. Whatever was stored of the record, by its writer's or by others' word, has one sale, and
+// nothing else has any.
 func TestEveryRecordHasTheWritesBesideItOnce(t *testing.T) {
 	t.Parallel()
 	for seed := range seedtest.Range(t, 8) {
@@ -75,9 +76,11 @@ func lossy(r till, seed uint64) {
 	}
 }
 
-// insist repeats one write until the record says what became of it, as the ledger does, now and then only after the token is forgotten.
-// It gives the record as it is then.
-func (r till) insist(t *testing.T, random *rand.Rand, expect dedupe.Expect, next dedupe.Record) (current dedupe.Record) {
+// insist repeats one write until the record says what became of it, as the ledger does, now and then only after the
+// token is forgotten. It gives the record as it is then.
+func (r till) insist(
+	t *testing.T, random *rand.Rand, expect dedupe.Expect, next dedupe.Record,
+) (current dedupe.Record) {
 	t.Helper()
 	with := []types.TransactWriteItem{r.add(next.Revision), r.sold(next.Revision + "-new")}
 	for range 100 {

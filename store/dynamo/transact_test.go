@@ -42,13 +42,17 @@ func tillOn(t *testing.T, base rig) till {
 	r := till{base, base.table + "-sales"}
 	if _, err := r.client.CreateTable(t.Context(), &dynamodb.CreateTableInput{
 		TableName: &r.sales, BillingMode: types.BillingModePayPerRequest,
-		AttributeDefinitions: []types.AttributeDefinition{{AttributeName: aws.String("sale"), AttributeType: types.ScalarAttributeTypeS}},
-		KeySchema:            []types.KeySchemaElement{{AttributeName: aws.String("sale"), KeyType: types.KeyTypeHash}},
+		AttributeDefinitions: []types.AttributeDefinition{
+			{AttributeName: aws.String("sale"), AttributeType: types.ScalarAttributeTypeS},
+		},
+		KeySchema: []types.KeySchemaElement{{AttributeName: aws.String("sale"), KeyType: types.KeyTypeHash}},
 	}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if _, err := r.client.DeleteTable(context.WithoutCancel(t.Context()), &dynamodb.DeleteTableInput{TableName: &r.sales}); err != nil {
+		_, err := r.client.DeleteTable(context.WithoutCancel(t.Context()),
+			&dynamodb.DeleteTableInput{TableName: &r.sales})
+		if err != nil {
 			t.Errorf("dropping the table: %v", err)
 		}
 	})
@@ -97,7 +101,9 @@ func (r till) claimed(t *testing.T, name string) (claim, completion dedupe.Recor
 	return claim, completion, dedupe.AtRevision(claim.Revision)
 }
 
-func (r till) swapWith(t *testing.T, expect dedupe.Expect, next dedupe.Record, with ...types.TransactWriteItem) (dedupe.Record, error) {
+func (r till) swapWith(
+	t *testing.T, expect dedupe.Expect, next dedupe.Record, with ...types.TransactWriteItem,
+) (dedupe.Record, error) {
 	t.Helper()
 	return r.store.SwapWith(t.Context(), next.Key, expect, next, with)
 }
@@ -118,7 +124,8 @@ func checkTransactions(t *testing.T, r till) {
 	}
 	rival := next.Clone()
 	rival.Revision = "rev-" + rand.Text()
-	if current, err := r.swapWith(t, expect, rival, r.add("s-1")); !errors.Is(err, dedupe.ErrConflict) || !reflect.DeepEqual(whole(t, r.store, current), next) {
+	if current, err := r.swapWith(t, expect, rival, r.add("s-1")); !errors.Is(err, dedupe.ErrConflict) ||
+		!reflect.DeepEqual(whole(t, r.store, current), next) {
 		t.Errorf("a rival: got %+v, %v, want a conflict that shows the winner", current, err)
 	}
 	_, err = r.swapWith(t, dedupe.AtRevision(next.Revision), rival, r.add("s-1"), r.sold("s-2"))
@@ -147,7 +154,8 @@ func TestTransactionWritesAllOrNothing(t *testing.T) {
 			inBubble(t, func(t *testing.T, r till) {
 				_, next, expect := r.claimed(t, name)
 				r.requests(t, "the transaction, a result apart with it", 1, func() {
-					if got, err := r.swapWith(t, expect, next, r.add("s-1"), r.sold("s-2")); err != nil || !reflect.DeepEqual(got, next) {
+					got, err := r.swapWith(t, expect, next, r.add("s-1"), r.sold("s-2"))
+					if err != nil || !reflect.DeepEqual(got, next) {
 						t.Fatalf("got %+v, %v, want what was written", got, err)
 					}
 				})
@@ -182,8 +190,10 @@ func TestTransactionClaimsWhatIsAbsent(t *testing.T) {
 func TestTransactionOfOneIsAPut(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		_, next, expect := r.claimed(t, "completed")
-		if _, err := r.swapWith(t, expect, next); err != nil || r.server.Count("PutItem") != 1 || r.server.Count("") != 1 {
-			t.Errorf("got %v after %d puts of %d calls, want one put", err, r.server.Count("PutItem"), r.server.Count(""))
+		_, err := r.swapWith(t, expect, next)
+		if err != nil || r.server.Count("PutItem") != 1 || r.server.Count("") != 1 {
+			t.Errorf("got %v after %d puts of %d calls, want one put",
+				err, r.server.Count("PutItem"), r.server.Count(""))
 		}
 	})
 }
@@ -206,7 +216,8 @@ func TestDDB13_ConflictShowsTheWinner(t *testing.T) {
 				winner.Revision = "rev-W"
 				r.put(t, expect, winner)
 				current, err := r.swapWith(t, expect, next, with(r))
-				if !errors.Is(err, dedupe.ErrConflict) || errors.Is(err, dedupe.ErrRejected) || !reflect.DeepEqual(whole(t, r.store, current), winner) {
+				if !errors.Is(err, dedupe.ErrConflict) || errors.Is(err, dedupe.ErrRejected) ||
+					!reflect.DeepEqual(whole(t, r.store, current), winner) {
 					t.Errorf("got %+v, %v, want a conflict that shows the winner with its result", current, err)
 				}
 				if n := r.count(t, "s-1"); n != "0" {
@@ -221,7 +232,8 @@ func TestDDB13_RefusalOfAnotherWriteIsNoConflict(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		claim, next, expect := r.claimed(t, "large")
 		other := r.sold("s-1")
-		if _, err := r.client.PutItem(t.Context(), &dynamodb.PutItemInput{TableName: &r.sales, Item: other.Put.Item}); err != nil {
+		if _, err := r.client.PutItem(t.Context(),
+			&dynamodb.PutItemInput{TableName: &r.sales, Item: other.Put.Item}); err != nil {
 			t.Fatal(err)
 		}
 		_, err := r.swapWith(t, expect, next, r.add("s-2"), other)
@@ -249,7 +261,8 @@ func TestDDB13_RefusalOfAnotherWriteIsNoConflict(t *testing.T) {
 	})
 }
 
-// Repeats of one transaction whose answers were lost: by the SDK, by the caller within the token's ten minutes, and after them.
+// Repeats of one transaction whose answers were lost: by the SDK, by the caller within the token's ten minutes, and
+// after them.
 func TestTransactionWhoseAnswerWasLostIsAppliedOnce(t *testing.T) {
 	t.Parallel()
 	for name, later := range map[string]time.Duration{"at once": 0, "when the token is forgotten": 11 * time.Minute} {
@@ -259,14 +272,16 @@ func TestTransactionWhoseAnswerWasLostIsAppliedOnce(t *testing.T) {
 				remove := r.server.Inject(awstest.DropAnswer("TransactWriteItems"))
 				// It is its own sale that refuses its repeat.
 				with := []types.TransactWriteItem{r.add("s-1"), r.sold("s-2")}
-				if _, err := r.swapWith(t, expect, next, with...); err == nil || errors.Is(err, dedupe.ErrConflict) || errors.Is(err, dedupe.ErrRejected) {
+				if _, err := r.swapWith(t, expect, next, with...); err == nil ||
+					errors.Is(err, dedupe.ErrConflict) || errors.Is(err, dedupe.ErrRejected) {
 					t.Errorf("got %v, want an error that leaves it open", err)
 				}
 				remove()
 				pass(later)
 				current, err := r.swapWith(t, expect, next, with...)
 				if own := errors.Is(err, dedupe.ErrConflict) && current.Revision == next.Revision; err != nil && !own {
-					t.Errorf("the repeat: %q, %v, want success, or a conflict with its own revision", current.Revision, err)
+					t.Errorf("the repeat: %q, %v, want success, or a conflict with its own revision",
+						current.Revision, err)
 				}
 				if n := r.count(t, "s-1"); n != "1" {
 					t.Errorf("counted %s after several tries, want 1", n)
@@ -327,7 +342,8 @@ func TestOtherWritesUnderOneTokenAreNoticed(t *testing.T) {
 		// The token is used, and yet the record is as it was.
 		record, _ := mustItems(t, claim)
 		r.putItem(t, record)
-		if _, err := r.swapWith(t, expect, next, r.add("s-2")); !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), "give the same ones") {
+		_, err = r.swapWith(t, expect, next, r.add("s-2"))
+		if !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), "give the same ones") {
 			t.Errorf("got %v, want that the writes must be the same", err)
 		}
 		if n := r.count(t, "s-2"); n != "0" {
@@ -341,7 +357,8 @@ func TestWritesThatCannotBeBesideARecordAreRefusedWithoutACall(t *testing.T) {
 		_, next, expect := r.claimed(t, "completed")
 		check := func(table, id string) types.TransactWriteItem {
 			return types.TransactWriteItem{ConditionCheck: &types.ConditionCheck{
-				TableName: &table, Key: dynamo.Item{"id": text(id)}, ConditionExpression: aws.String("attribute_not_exists(id)"),
+				TableName: &table, Key: dynamo.Item{"id": text(id)},
+				ConditionExpression: aws.String("attribute_not_exists(id)"),
 			}}
 		}
 		own, arn := r.table, "arn:aws:dynamodb:eu-central-1:000000000000:table/"+r.table
@@ -364,12 +381,14 @@ func TestWritesThatCannotBeBesideARecordAreRefusedWithoutACall(t *testing.T) {
 			"whose condition is the": {check(arn, next.Key.StoreID())},
 		} {
 			r.requests(t, name, 0, func() {
-				if _, err := r.swapWith(t, expect, next, with...); !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), name) {
+				_, err := r.swapWith(t, expect, next, with...)
+				if !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), name) {
 					t.Errorf("got %v, want it to say %q", err, name)
 				}
 			})
 		}
-		if _, err := r.swapWith(t, expect, next, append(many[:dynamo.MaxWith-1], check(own, "another"))...); err != nil {
+		_, err := r.swapWith(t, expect, next, append(many[:dynamo.MaxWith-1], check(own, "another"))...)
+		if err != nil {
 			t.Errorf("as many as there may be, and a look at another record: %v", err)
 		}
 	})
@@ -408,8 +427,12 @@ func TestErrorsOfATransactionNameWhatItNeeds(t *testing.T) {
 func TestTransactionsRefuseWhatSwapsRefuse(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		rec := sample(t, "claimed")
-		for name, key := range map[string]dedupe.Key{"another": {Operation: "refund", ID: "x"}, "no UTF-8": {Operation: "refund", ID: "\xff"}} {
-			if _, err := r.store.SwapWith(t.Context(), key, dedupe.AbsentAt(noon), rec, []types.TransactWriteItem{r.add("s")}); err == nil {
+		for name, key := range map[string]dedupe.Key{
+			"another": {Operation: "refund", ID: "x"}, "no UTF-8": {Operation: "refund", ID: "\xff"},
+		} {
+			_, err := r.store.SwapWith(t.Context(), key, dedupe.AbsentAt(noon),
+				rec, []types.TransactWriteItem{r.add("s")})
+			if err == nil {
 				t.Errorf("key %s was accepted", name)
 			}
 		}
@@ -419,8 +442,8 @@ func TestTransactionsRefuseWhatSwapsRefuse(t *testing.T) {
 	})
 }
 
-// answers is a store whose server answers calls of an operation with what is queued, one after the other, and all else by itself. It
-// counts all requests.
+// answers is a store whose server answers calls of an operation with what is queued, one after the other, and all else
+// by itself. It counts all requests.
 func (r till) answers(t *testing.T, operation string, queued ...string) (s *dynamo.Store, requests *int) {
 	t.Helper()
 	base, n := r.server.Client(), 0

@@ -12,16 +12,22 @@ import (
 	"github.com/claimonce/claimonce/operator"
 )
 
-// An answer that came too late is void, whoever gave it. What is left of its large result proves nothing: the next reconciler asks the
-// provider, and does not take it for what the handler returned.
+// An answer that came too late is void, whoever gave it. What is left of its large result proves nothing: the next
+// reconciler asks the provider, and does not take it for what the handler returned.
 func TestVoidAnswerIsNotTakenForTheHandlersResult(t *testing.T) {
 	t.Parallel()
-	for name, late := range map[string]func(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, first *reconcile.Case, res *dedupe.Result) error{
-		"operator": func(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, _ *reconcile.Case, res *dedupe.Result) error {
+	for name, late := range map[string]func(
+		ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, first *reconcile.Case, res *dedupe.Result,
+	) error{
+		"operator": func(
+			ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, _ *reconcile.Case, res *dedupe.Result,
+		) error {
 			_, err := operator.Resolve(ctx, l, seen, "ann", "the provider's page shows it", dedupe.StateCompleted, res)
 			return err
 		},
-		"reconciler": func(ctx context.Context, _ *dedupe.Ledger, _ dedupe.Record, first *reconcile.Case, res *dedupe.Result) error {
+		"reconciler": func(
+			ctx context.Context, _ *dedupe.Ledger, _ dedupe.Record, first *reconcile.Case, res *dedupe.Result,
+		) error {
 			_, err := first.Resolve(ctx, dedupe.StateCompleted, res, "")
 			return err
 		},
@@ -31,7 +37,8 @@ func TestVoidAnswerIsNotTakenForTheHandlersResult(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newRig(t)
 				l, key := newLedger(t, r.store, dedupe.Config{OnAbandoned: dedupe.Reconcile}), keyOf(t)
-				run(t, want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, dedupe.Result{}, dedupe.Unknown(errors.New("no answer")))
+				run(t, want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation,
+					dedupe.Result{}, dedupe.Unknown(errors.New("no answer")))
 				seen := r.load(t, key)
 				take := func() *reconcile.Case {
 					t.Helper()
@@ -44,14 +51,16 @@ func TestVoidAnswerIsNotTakenForTheHandlersResult(t *testing.T) {
 				first := take()
 				pass(time.Hour)
 				second := take()
-				if err := late(t.Context(), l, seen, first, &dedupe.Result{Body: []byte(noise(1, 5000))}); !errors.Is(err, dedupe.ErrConflict) {
+				err := late(t.Context(), l, seen, first, &dedupe.Result{Body: []byte(noise(1, 5000))})
+				if !errors.Is(err, dedupe.ErrConflict) {
 					t.Fatalf("the late answer: got %v, want a conflict", err)
 				}
 				if rec, ok, err := second.ResolveReturned(t.Context()); ok || err != nil {
 					t.Fatalf("got %v, %t, %v; want nothing found", rec.State, ok, err)
 				}
 				want(t, l, key, `{}`, dedupe.OutcomePending)
-				if rec, err := second.Resolve(t.Context(), dedupe.StateReleased, nil, "not committed"); err != nil || rec.State != dedupe.StateReleased {
+				rec, err := second.Resolve(t.Context(), dedupe.StateReleased, nil, "not committed")
+				if err != nil || rec.State != dedupe.StateReleased {
 					t.Errorf("the provider's answer: got %v, %v; want it released", rec.State, err)
 				}
 			})
@@ -77,7 +86,8 @@ func TestAnswersOfTwoAreKeptApart(t *testing.T) {
 		}
 		r.put(t, dedupe.AtRevision(unknown.Revision), answer)
 		r.wantStored(t, key, answer)
-		if res, ok, err := r.store.FindResult(t.Context(), unknown); err != nil || !ok || string(res.Body) != noise(1, 3000) {
+		res, ok, err := r.store.FindResult(t.Context(), unknown)
+		if err != nil || !ok || string(res.Body) != noise(1, 3000) {
 			t.Errorf("got %d bytes, %t, %v; want what the owner had written", len(res.Body), ok, err)
 		}
 	})

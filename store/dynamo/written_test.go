@@ -39,7 +39,8 @@ func (r rig) writes(t *testing.T, expect dedupe.Expect, next dedupe.Record) {
 	}
 }
 
-// A store that knows what it wrote names only what changes. Whatever follows whatever, what is stored is the last record, and nothing of an older one.
+// A store that knows what it wrote names only what changes. Whatever follows whatever, what is stored is the last
+// record, and nothing of an older one.
 func TestWhatAnUpdateDoesNotNameIsAsItWas(t *testing.T) {
 	t.Parallel()
 	r := remembering(t)
@@ -76,7 +77,8 @@ func TestRecordsMayShareARevision(t *testing.T) {
 	r.writes(t, dedupe.AtRevision("1"), other)
 }
 
-// Writers of two processes that lose answers, give up and repeat: what is stored, and what a loser is told, is what the writer of its revision asked for.
+// Writers of two processes that lose answers, give up and repeat: what is stored, and what a loser is told, is what the
+// writer of its revision asked for.
 func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
 	t.Parallel()
 	for seed := range seedtest.Range(t, 3) {
@@ -86,7 +88,8 @@ func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
 			var heal []func()
 			for _, f := range []awstest.Fault{
 				awstest.DropAnswer(""), awstest.DropRequest(""), awstest.FailAfter("", 500, "InternalServerError"),
-				awstest.FailStatements("ThrottlingError", 0, 3, 7), awstest.FailStatements("InternalServerError", 1, 2), awstest.Delay("", time.Millisecond, 4*time.Millisecond),
+				awstest.FailStatements("ThrottlingError", 0, 3, 7), awstest.FailStatements("InternalServerError", 1, 2),
+				awstest.Delay("", time.Millisecond, 4*time.Millisecond),
 			} {
 				f.Match = func(awstest.Call) bool { return w.roll(10) == 0 }
 				heal = append(heal, r.server.Inject(f))

@@ -66,7 +66,8 @@ func victim(dir string) error {
 	return fmt.Errorf("put ended: %w", err)
 }
 
-// A process that is killed anywhere in a Put leaves no blob, never a part of one, and nothing in the way of the next Put.
+// A process that is killed anywhere in a Put leaves no blob, never a part of one, and nothing in the way of the next
+// Put.
 func TestProcessKilledInAPut(t *testing.T) {
 	t.Parallel()
 	for at := 1; at <= 8; at++ { // before the file is made, before each of its six pieces, before it gets its name

@@ -34,7 +34,8 @@ func newWorld(t *testing.T) world {
 		t.Fatal(err)
 	}
 	w.ledger, err = dedupe.NewLedger(memory.New(), dedupe.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun, MaxResult: 1 << 10, Results: keeper(t, results.Config{Blobs: blobs}), Logger: slog.New(slog.DiscardHandler),
+		OnAbandoned: dedupe.RerunUnlessBegun, MaxResult: 1 << 10,
+		Results: keeper(t, results.Config{Blobs: blobs}), Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -57,7 +58,9 @@ func (w world) complete(t *testing.T) dedupe.Record {
 
 func (w world) claim(t *testing.T) dedupe.Answer {
 	t.Helper()
-	a, err := w.ledger.Claim(t.Context(), dedupe.Request{Key: dedupe.Key{Operation: "export", ID: "1"}, Digest: "1j:export"})
+	a, err := w.ledger.Claim(t.Context(), dedupe.Request{
+		Key: dedupe.Key{Operation: "export", ID: "1"}, Digest: "1j:export",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +96,8 @@ func TestALargeResultIsAFileAndADuplicateGetsIt(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	if rec := w.complete(t); rec.Result.Blob == "" || rec.Result.Body != nil {
-		t.Errorf("got a record with %d bytes and the blob %q, want only the blob", len(rec.Result.Body), rec.Result.Blob)
+		t.Errorf("got a record with %d bytes and the blob %q, want only the blob",
+			len(rec.Result.Body), rec.Result.Blob)
 	}
 	if got := w.files(t); len(got) != 1 {
 		t.Errorf("got files %v, want one", got)
@@ -119,7 +123,8 @@ func TestACompletionDoesNotFailWithTheBlobStore(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		if err := errors.Join(os.RemoveAll(w.dir), os.WriteFile(w.dir, nil, 0o600)); err != nil { // no folder can be made there
+		// No folder can be made there.
+		if err := errors.Join(os.RemoveAll(w.dir), os.WriteFile(w.dir, nil, 0o600)); err != nil {
 			t.Fatal(err)
 		}
 		if rec := w.complete(t); rec.Result.Omitted != dedupe.OmittedNotKept {

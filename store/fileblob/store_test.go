@@ -19,7 +19,9 @@ import (
 func TestStoreKeepsTheContract(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "blobs")
-	storetest.RunBlobs(t, storetest.BlobRig{Open: func() (results.BlobStore, error) { return fileblob.Open(dir, fileblob.Config{}) }})
+	storetest.RunBlobs(t, storetest.BlobRig{
+		Open: func() (results.BlobStore, error) { return fileblob.Open(dir, fileblob.Config{}) },
+	})
 	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			t.Fatal(err)
@@ -53,7 +55,9 @@ func id(digit string) string { return digit + digit + "/" + strings.Repeat(digit
 func TestPurgeDeletesOnlyWhatHasExpired(t *testing.T) {
 	t.Parallel()
 	s, dir := open(t)
-	for digit, expires := range map[string]time.Time{"a": time.Now().Add(-time.Minute), "b": time.Now().Add(time.Hour), "c": {}} {
+	for digit, expires := range map[string]time.Time{
+		"a": time.Now().Add(-time.Minute), "b": time.Now().Add(time.Hour), "c": {},
+	} {
 		if err := s.Put(t.Context(), id(digit), []byte(digit), expires); err != nil {
 			t.Fatal(err)
 		}
@@ -91,8 +95,10 @@ func TestNoIDLeavesTheFolder(t *testing.T) {
 	t.Parallel()
 	s, _ := open(t)
 	for _, id := range []string{
-		"", "..", "../" + strings.Repeat("a", 64), "/etc/passwd", "aa/" + strings.Repeat("../", 21) + "a", "aa/" + strings.Repeat("A", 64),
-		"aa\\" + strings.Repeat("a", 64), "aa/" + strings.Repeat("a", 63) + "/", "aa/" + strings.Repeat("a", 63) + "\x00",
+		"", "..", "../" + strings.Repeat("a", 64), "/etc/passwd",
+		"aa/" + strings.Repeat("../", 21) + "a", "aa/" + strings.Repeat("A", 64),
+		"aa\\" + strings.Repeat("a", 64), "aa/" + strings.Repeat("a", 63) + "/",
+		"aa/" + strings.Repeat("a", 63) + "\x00",
 	} {
 		if err := s.Put(t.Context(), id, []byte("x"), time.Time{}); err == nil {
 			t.Errorf("Put %q: got no error", id)
@@ -124,14 +130,16 @@ func TestWhatIsTooLargeIsRefused(t *testing.T) {
 	if err := s.Put(t.Context(), id("a"), bytes.Repeat([]byte("x"), 10), time.Time{}); err != nil {
 		t.Errorf("10 bytes: %v", err)
 	}
-	if err := s.Put(t.Context(), id("b"), bytes.Repeat([]byte("x"), 11), time.Time{}); !errors.Is(err, dedupe.ErrTooLarge) {
+	err = s.Put(t.Context(), id("b"), bytes.Repeat([]byte("x"), 11), time.Time{})
+	if !errors.Is(err, dedupe.ErrTooLarge) {
 		t.Errorf("11 bytes: got %v, want ErrTooLarge", err)
 	}
 }
 
 func TestOpenRefusesWhatCannotBeMeant(t *testing.T) {
 	t.Parallel()
-	if _, err := fileblob.Open("", fileblob.Config{MaxSize: -1}); err == nil || !strings.Contains(err.Error(), "no name") || !strings.Contains(err.Error(), "MaxSize") {
+	_, err := fileblob.Open("", fileblob.Config{MaxSize: -1})
+	if err == nil || !strings.Contains(err.Error(), "no name") || !strings.Contains(err.Error(), "MaxSize") {
 		t.Errorf("got %v, want both problems", err)
 	}
 	file := filepath.Join(t.TempDir(), "file")

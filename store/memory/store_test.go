@@ -19,7 +19,8 @@ func TestStoreKeepsTheContract(t *testing.T) {
 
 func record(id string) dedupe.Record {
 	return dedupe.Record{
-		Schema: dedupe.SchemaVersion, Key: dedupe.Key{Tenant: "t", Operation: "refund", ID: id}, State: dedupe.StateCompleted,
+		Schema: dedupe.SchemaVersion, Key: dedupe.Key{Tenant: "t", Operation: "refund", ID: id},
+		State:    dedupe.StateCompleted,
 		Revision: "r1", ExpiresAt: time.Date(2001, 12, 1, 12, 0, 0, 0, time.UTC),
 		Marks:  []dedupe.Mark{{Step: "charge"}},
 		Result: &dedupe.Result{Body: []byte("body"), Headers: map[string]string{"ETag": "1"}},

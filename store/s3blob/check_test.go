@@ -21,7 +21,8 @@ func lifecycle(rules ...string) func(http.ResponseWriter, func()) {
 }
 
 func rule(filter, expiration string) string {
-	return fmt.Sprintf("<Rule><ID>r</ID><Status>Enabled</Status>%s<Expiration>%s</Expiration></Rule>", filter, expiration)
+	return fmt.Sprintf("<Rule><ID>r</ID><Status>Enabled</Status>%s<Expiration>%s</Expiration></Rule>",
+		filter, expiration)
 }
 
 func days(n int) string { return fmt.Sprintf("<Days>%d</Days>", n) }
@@ -30,7 +31,9 @@ func under(prefix string) string { return "<Filter><Prefix>" + prefix + "</Prefi
 
 // moves is a rule that changes the storage class.
 func moves(prefix, class, when string) string {
-	return fmt.Sprintf("<Rule><ID>m</ID><Status>Enabled</Status>%s<Transition>%s<StorageClass>%s</StorageClass></Transition></Rule>", under(prefix), when, class)
+	return fmt.Sprintf(
+		"<Rule><ID>m</ID><Status>Enabled</Status>%s<Transition>%s<StorageClass>%s</StorageClass></Transition></Rule>",
+		under(prefix), when, class)
 }
 
 // Of a window of 15 days a blob expires after 16, and S3 counts whole days: 17 are enough, 16 are not.
@@ -42,35 +45,72 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 		rules []string
 		want  error
 	}{
-		"as documented":                      {[]string{rule(under("blobs/expires/"), days(17))}, fine},
-		"later":                              {[]string{rule(under("blobs/expires/"), days(400))}, fine},
-		"a day too early":                    {[]string{rule(under("blobs/expires/"), days(16))}, tooEarly},
-		"none":                               {nil, never},
-		"another folder":                     {[]string{rule(under("logs/"), days(1))}, never},
-		"another folder, and a good one":     {[]string{rule(under("logs/"), days(1)), rule(under("blobs/expires/"), days(17))}, fine},
-		"the whole bucket":                   {[]string{rule(under(""), days(17))}, tooEarly}, // what is to be kept for ever too
-		"the folder above":                   {[]string{rule(under("blobs/"), days(17))}, tooEarly},
-		"what is kept for ever":              {[]string{rule(under("blobs/expires/"), days(17)), rule(under("blobs/keep/"), days(400))}, tooEarly},
-		"a part of what is kept":             {[]string{rule(under("blobs/expires/"), days(17)), rule(under("blobs/keep/aa"), days(400))}, tooEarly},
-		"a part, too early":                  {[]string{rule(under("blobs/expires/"), days(17)), rule(under("blobs/expires/aa"), days(3))}, tooEarly},
-		"a part alone":                       {[]string{rule(under("blobs/expires/aa"), days(17))}, never},
-		"a date":                             {[]string{rule(under("blobs/expires/"), "<Date>2087-01-01T00:00:00Z</Date>")}, tooEarly},
-		"by a tag only":                      {[]string{rule("<Filter><And><Prefix>blobs/expires/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag></And></Filter>", days(17))}, never},
-		"by a tag, too early":                {[]string{rule("<Filter><And><Prefix>blobs/expires/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag></And></Filter>", days(1))}, tooEarly},
-		"by a size only":                     {[]string{rule("<Filter><ObjectSizeGreaterThan>5</ObjectSizeGreaterThan></Filter>", days(1))}, tooEarly},
-		"an old rule":                        {[]string{rule("<Prefix>blobs/expires/</Prefix>", days(17))}, fine},
-		"an old rule, too early":             {[]string{rule("<Prefix>blobs/</Prefix>", days(3))}, tooEarly},
-		"switched off":                       {[]string{strings.Replace(rule(under("blobs/expires/"), days(1)), "Enabled", "Disabled", 1)}, never},
-		"removes markers of deleted ones":    {[]string{rule(under(""), "<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>")}, never},
+		"as documented":   {[]string{rule(under("blobs/expires/"), days(17))}, fine},
+		"later":           {[]string{rule(under("blobs/expires/"), days(400))}, fine},
+		"a day too early": {[]string{rule(under("blobs/expires/"), days(16))}, tooEarly},
+		"none":            {nil, never},
+		"another folder":  {[]string{rule(under("logs/"), days(1))}, never},
+		"another folder, and a good one": {
+			[]string{rule(under("logs/"), days(1)), rule(under("blobs/expires/"), days(17))}, fine,
+		},
+		// What is to be kept for ever too.
+		"the whole bucket": {[]string{rule(under(""), days(17))}, tooEarly},
+		"the folder above": {[]string{rule(under("blobs/"), days(17))}, tooEarly},
+		"what is kept for ever": {
+			[]string{rule(under("blobs/expires/"), days(17)), rule(under("blobs/keep/"), days(400))}, tooEarly,
+		},
+		"a part of what is kept": {
+			[]string{rule(under("blobs/expires/"), days(17)), rule(under("blobs/keep/aa"), days(400))}, tooEarly,
+		},
+		"a part, too early": {
+			[]string{rule(under("blobs/expires/"), days(17)), rule(under("blobs/expires/aa"), days(3))}, tooEarly,
+		},
+		"a part alone": {[]string{rule(under("blobs/expires/aa"), days(17))}, never},
+		"a date": {
+			[]string{rule(under("blobs/expires/"), "<Date>2087-01-01T00:00:00Z</Date>")}, tooEarly,
+		},
+		"by a tag only": {
+			[]string{
+				rule("<Filter><And><Prefix>blobs/expires/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag></And></Filter>",
+					days(17)),
+			},
+			never,
+		},
+		"by a tag, too early": {
+			[]string{
+				rule("<Filter><And><Prefix>blobs/expires/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag></And></Filter>",
+					days(1)),
+			},
+			tooEarly,
+		},
+		"by a size only": {
+			[]string{rule("<Filter><ObjectSizeGreaterThan>5</ObjectSizeGreaterThan></Filter>", days(1))}, tooEarly,
+		},
+		"an old rule":            {[]string{rule("<Prefix>blobs/expires/</Prefix>", days(17))}, fine},
+		"an old rule, too early": {[]string{rule("<Prefix>blobs/</Prefix>", days(3))}, tooEarly},
+		"switched off": {
+			[]string{strings.Replace(rule(under("blobs/expires/"), days(1)), "Enabled", "Disabled", 1)}, never,
+		},
+		"removes markers of deleted ones": {
+			[]string{rule(under(""), "<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>")}, never,
+		},
 		"archives the whole bucket":          {[]string{good, moves("", "DEEP_ARCHIVE", days(1))}, tooEarly},
 		"archives before it expires":         {[]string{good, moves("blobs/expires/", "GLACIER", days(16))}, tooEarly},
 		"archives once it has expired":       {[]string{good, moves("blobs/expires/", "GLACIER", days(17))}, fine},
 		"archives what is kept, years later": {[]string{good, moves("blobs/keep/", "GLACIER", days(4000))}, tooEarly},
-		"archives at a date":                 {[]string{good, moves("blobs/expires/", "GLACIER", "<Date>2087-01-01T00:00:00Z</Date>")}, tooEarly},
-		"archives another folder":            {[]string{good, moves("logs/", "GLACIER", days(1))}, fine},
-		"moves to a class that can be read":  {[]string{good, moves("", "STANDARD_IA", days(30)), moves("", "GLACIER_IR", days(90))}, fine},
-		"would archive, but is switched off": {[]string{good, strings.Replace(moves("", "GLACIER", days(1)), "Enabled", "Disabled", 1)}, fine},
-		"moves to another class, no expiry.": {[]string{"<Rule><ID>r</ID><Status>Enabled</Status><Filter><Prefix></Prefix></Filter></Rule>"}, never},
+		"archives at a date": {
+			[]string{good, moves("blobs/expires/", "GLACIER", "<Date>2087-01-01T00:00:00Z</Date>")}, tooEarly,
+		},
+		"archives another folder": {[]string{good, moves("logs/", "GLACIER", days(1))}, fine},
+		"moves to a class that can be read": {
+			[]string{good, moves("", "STANDARD_IA", days(30)), moves("", "GLACIER_IR", days(90))}, fine,
+		},
+		"would archive, but is switched off": {
+			[]string{good, strings.Replace(moves("", "GLACIER", days(1)), "Enabled", "Disabled", 1)}, fine,
+		},
+		"moves to another class, no expiry.": {
+			[]string{"<Rule><ID>r</ID><Status>Enabled</Status><Filter><Prefix></Prefix></Filter></Rule>"}, never,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -23,7 +23,8 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-// bucketDouble is a bucket in memory. The next requests are answered by faults, of which true means that the request is done all the same.
+// bucketDouble is a bucket in memory. The next requests are answered by faults, of which true means that the request is
+// done all the same.
 type bucketDouble struct {
 	mu      sync.Mutex
 	objects map[string][]byte
@@ -95,8 +96,9 @@ func double(t *testing.T, cfg s3blob.Config) (*bucketDouble, *s3blob.Store) {
 	server := httptest.NewServer(b)
 	t.Cleanup(server.Close)
 	client := s3.NewFromConfig(aws.Config{
-		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), BaseEndpoint: &server.URL,
-		Retryer: func() aws.Retryer { return retry.AddWithMaxBackoffDelay(retry.NewStandard(), time.Millisecond) },
+		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		BaseEndpoint: &server.URL,
+		Retryer:      func() aws.Retryer { return retry.AddWithMaxBackoffDelay(retry.NewStandard(), time.Millisecond) },
 	})
 	cfg.PathStyle = true
 	s, err := s3blob.New(client, "results", cfg)
@@ -117,7 +119,8 @@ func TestStoreKeepsTheContract(t *testing.T) {
 func TestCallsAreRepeatedWhereTheAnswerDidNotCome(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]func(http.ResponseWriter, func()){
-		"503": answers(http.StatusServiceUnavailable, "SlowDown"), "500": answers(http.StatusInternalServerError, "InternalError"), "answer lost": lost,
+		"503": answers(http.StatusServiceUnavailable, "SlowDown"),
+		"500": answers(http.StatusInternalServerError, "InternalError"), "answer lost": lost,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -152,7 +155,8 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 		status int
 		want   error
 	}{
-		"NoSuchBucket": {404, dedupe.ErrSetup}, "AccessDenied": {403, dedupe.ErrSetup}, "NoSuchKey": {404, results.ErrNoBlob},
+		"NoSuchBucket": {404, dedupe.ErrSetup}, "AccessDenied": {403, dedupe.ErrSetup},
+		"NoSuchKey":          {404, results.ErrNoBlob},
 		"InvalidAccessKeyId": {403, dedupe.ErrSetup}, "EntityTooLarge": {400, dedupe.ErrTooLarge},
 		"InvalidObjectState": {403, dedupe.ErrSetup},
 	} {
@@ -171,7 +175,8 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 func TestWhatIsKeptForEverIsUnderAPrefixOfItsOwn(t *testing.T) {
 	t.Parallel()
 	b, s := double(t, s3blob.Config{Prefix: "app/results/", Encryption: "aws:kms", KMSKey: "alias/results"})
-	if err := errors.Join(s.Put(t.Context(), blob, nil, time.Now()), s.Put(t.Context(), blob, nil, time.Time{})); err != nil {
+	err := errors.Join(s.Put(t.Context(), blob, nil, time.Now()), s.Put(t.Context(), blob, nil, time.Time{}))
+	if err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{"/results/app/results/expires/" + blob, "/results/app/results/keep/" + blob} {
@@ -193,14 +198,17 @@ func TestAServerThatDoesNotAnswerIsGivenUp(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
 	b.faults = append(b.faults, func(http.ResponseWriter, func()) { <-release })
-	if _, err := s.Get(t.Context(), blob); err == nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, results.ErrNoBlob) {
+	_, err := s.Get(t.Context(), blob)
+	if err == nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, results.ErrNoBlob) {
 		t.Errorf("got %v, want an error that is not the caller's deadline", err)
 	}
 }
 
 func TestNewNamesAllProblems(t *testing.T) {
 	t.Parallel()
-	_, err := s3blob.New(nil, "", s3blob.Config{MaxAttempts: -1, CallTimeout: -1, Window: -1, Prefix: "/x", KMSKey: "k"})
+	_, err := s3blob.New(nil, "", s3blob.Config{
+		MaxAttempts: -1, CallTimeout: -1, Window: -1, Prefix: "/x", KMSKey: "k",
+	})
 	if err == nil {
 		t.Fatal("got no error")
 	}

@@ -28,7 +28,8 @@ func bucket(t *testing.T) (client *s3.Client, name string) {
 		t.Fatal("set CLAIMONCE_S3_ENDPOINT to the URL of an S3 server, for example http://127.0.0.1:4566")
 	}
 	client = s3.NewFromConfig(aws.Config{
-		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), BaseEndpoint: &endpoint,
+		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		BaseEndpoint: &endpoint,
 	}, func(o *s3.Options) { o.UsePathStyle = true })
 	name = "claimonce-" + strings.ToLower(rand.Text())
 	if _, err := client.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: &name}); err != nil {
@@ -80,7 +81,8 @@ func TestIntegrationABucketThatIsNotThereIsSetup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Get(t.Context(), "aa/"+strings.Repeat("a", 64)); !errors.Is(err, dedupe.ErrSetup) || errors.Is(err, results.ErrNoBlob) {
+	_, err = s.Get(t.Context(), "aa/"+strings.Repeat("a", 64))
+	if !errors.Is(err, dedupe.ErrSetup) || errors.Is(err, results.ErrNoBlob) {
 		t.Errorf("got %v, want ErrSetup", err)
 	}
 }

@@ -36,7 +36,9 @@ func TestOpen(t *testing.T) {
 	b := &bucketDouble{objects: map[string][]byte{}}
 	server := httptest.NewServer(b)
 	defer server.Close()
-	environment(t, map[string]string{"AWS_ENDPOINT_URL_S3": server.URL, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
+	environment(t, map[string]string{
+		"AWS_ENDPOINT_URL_S3": server.URL, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+	})
 	s, err := s3blob.Open(t.Context(), "results", s3blob.Config{})
 	if err != nil || b.calls != 1 {
 		t.Fatalf("got %v after %d calls, want a store after one", err, b.calls)
@@ -56,18 +58,27 @@ func TestOpen(t *testing.T) {
 
 // What is wrong with the environment or the bucket is told at once, with what to do.
 func TestOpenSaysWhatIsMissing(t *testing.T) {
-	local := map[string]string{"AWS_ENDPOINT_URL": "http://127.0.0.1:1", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
+	local := map[string]string{
+		"AWS_ENDPOINT_URL": "http://127.0.0.1:1", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+	}
 	for name, c := range map[string]struct {
 		env   map[string]string
 		fault func(http.ResponseWriter, func())
 		setup bool
 		says  string
 	}{
-		"no region":      {env: map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}, setup: true, says: "AWS_REGION"},
+		"no region": {
+			env:   map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"},
+			setup: true, says: "AWS_REGION",
+		},
 		"no credentials": {env: map[string]string{"AWS_REGION": "eu-west-1"}, setup: true, says: "AWS_PROFILE"},
-		"no bucket":      {env: local, fault: answers(http.StatusNotFound, "NoSuchBucket"), setup: true, says: "results"},
-		"not allowed":    {env: local, fault: answers(http.StatusForbidden, "AccessDenied"), setup: true, says: "results"},
-		"no server":      {env: local, says: "results"},
+		"no bucket": {
+			env: local, fault: answers(http.StatusNotFound, "NoSuchBucket"), setup: true, says: "results",
+		},
+		"not allowed": {
+			env: local, fault: answers(http.StatusForbidden, "AccessDenied"), setup: true, says: "results",
+		},
+		"no server": {env: local, says: "results"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			environment(t, c.env)
@@ -80,7 +91,8 @@ func TestOpenSaysWhatIsMissing(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
 			s, err := s3blob.Open(ctx, "results", s3blob.Config{})
-			if s != nil || err == nil || errors.Is(err, dedupe.ErrSetup) != c.setup || !strings.Contains(err.Error(), c.says) {
+			if s != nil || err == nil || errors.Is(err, dedupe.ErrSetup) != c.setup ||
+				!strings.Contains(err.Error(), c.says) {
 				t.Errorf("got %v, want an error that speaks of %q, of the set-up: %t", err, c.says, c.setup)
 			}
 		})

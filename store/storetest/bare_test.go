@@ -42,7 +42,9 @@ type bare struct {
 }
 
 func newBare() *bare {
-	return &bare{records: map[string]dedupe.Record{}, id: dedupe.Key.StoreID, in: dedupe.Record.Clone, out: dedupe.Record.Clone}
+	return &bare{
+		records: map[string]dedupe.Record{}, id: dedupe.Key.StoreID, in: dedupe.Record.Clone, out: dedupe.Record.Clone,
+	}
 }
 
 func (b *bare) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
@@ -54,7 +56,9 @@ func (b *bare) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) 
 	return b.out(b.records[b.id(key)]), nil
 }
 
-func (b *bare) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (b *bare) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if err := ctx.Err(); err != nil {
 		return dedupe.Record{}, err
 	}

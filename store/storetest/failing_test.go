@@ -27,7 +27,9 @@ func TestNoRuleIsKeptByAStoreThatAnswersWithErrorsAlone(t *testing.T) {
 			}
 		}, []string{"absent"}},
 	} {
-		for _, failure := range []error{errors.New("connection reset"), context.Canceled, dedupe.ErrNewerSchema, dedupe.ErrMalformedKey} {
+		for _, failure := range []error{
+			errors.New("connection reset"), context.Canceled, dedupe.ErrNewerSchema, dedupe.ErrMalformedKey,
+		} {
 			t.Run(name+": "+failure.Error(), func(t *testing.T) {
 				t.Parallel()
 				m := mutant{Store: memory.New()}

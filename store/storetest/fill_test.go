@@ -21,7 +21,8 @@ func zeros(path string, v reflect.Value) (names []string) {
 		for i := range v.Len() {
 			names = append(names, zeros(path, v.Index(i))...)
 		}
-	case v.Type() == reflect.TypeFor[dedupe.Record](), v.Type() == reflect.TypeFor[dedupe.Result](), v.Type() == reflect.TypeFor[dedupe.Mark](),
+	case v.Type() == reflect.TypeFor[dedupe.Record](),
+		v.Type() == reflect.TypeFor[dedupe.Result](), v.Type() == reflect.TypeFor[dedupe.Mark](),
 		v.Type() == reflect.TypeFor[dedupe.Outgoing]():
 		for _, f := range reflect.VisibleFields(v.Type()) {
 			names = append(names, zeros(strings.TrimPrefix(path+"."+f.Name, "."), v.FieldByIndex(f.Index))...)
@@ -30,14 +31,16 @@ func zeros(path string, v reflect.Value) (names []string) {
 	return names
 }
 
-// Unavailable is never stored, and Apart is the store's own; everything else must be filled, or a store that drops it would pass.
+// Unavailable is never stored, and Apart is the store's own; everything else must be filled, or a store that drops it
+// would pass.
 func TestEveryFieldIsFilled(t *testing.T) {
 	t.Parallel()
 	rec, problems := storetest.Filled()
 	if len(problems) > 0 {
 		t.Errorf("got problems %q, want none", problems)
 	}
-	if got, want := zeros("", reflect.ValueOf(rec)), []string{"Result.Apart", "Result.Unavailable"}; !slices.Equal(got, want) {
+	got, want := zeros("", reflect.ValueOf(rec)), []string{"Result.Apart", "Result.Unavailable"}
+	if !slices.Equal(got, want) {
 		t.Errorf("the fields %q are not filled, want only %q", got, want)
 	}
 }
@@ -53,7 +56,8 @@ func TestFieldsOfUnknownKindsAreReported(t *testing.T) {
 	for _, err := range storetest.FillErrors(&later) {
 		got = append(got, err.Error())
 	}
-	if len(got) != 2 || !strings.Contains(got[0], "Ratio of type float64") || !strings.Contains(got[1], "Nothing of type chan int") {
+	if len(got) != 2 || !strings.Contains(got[0], "Ratio of type float64") ||
+		!strings.Contains(got[1], "Nothing of type chan int") {
 		t.Errorf("got %q, want an error each for Ratio and Nothing", got)
 	}
 }
@@ -61,7 +65,10 @@ func TestFieldsOfUnknownKindsAreReported(t *testing.T) {
 func TestEachFieldIsFilledAlone(t *testing.T) {
 	t.Parallel()
 	got := storetest.FieldsOf[dedupe.Record]()
-	for _, want := range []string{"Fingerprint", "Marks.Step", "Marks.At", "Marks.Undone", "Result.Headers", "Result.Body", "ExpiresAt", "NeedsAttention"} {
+	for _, want := range []string{
+		"Fingerprint", "Marks.Step", "Marks.At", "Marks.Undone",
+		"Result.Headers", "Result.Body", "ExpiresAt", "NeedsAttention",
+	} {
 		if !slices.Contains(got, want) {
 			t.Errorf("%s is not among the fields %q", want, got)
 		}

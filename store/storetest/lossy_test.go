@@ -23,7 +23,8 @@ func meeting() func() {
 	}
 }
 
-// lossy loses answers, before a swap lands, after, or while it is still on its way. That is allowed, but for the forced ones.
+// lossy loses answers, before a swap lands, after, or while it is still on its way. That is allowed, but for the forced
+// ones.
 type lossy struct {
 	*memory.Store
 
@@ -34,7 +35,9 @@ type lossy struct {
 	delayed func()
 }
 
-func (l *lossy) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (l *lossy) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	l.mu.Lock()
 	land := l.delayed
 	l.delayed = nil
@@ -93,7 +96,9 @@ func (l *lagging) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, erro
 	return l.late(key, rec), nil
 }
 
-func (l *lagging) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (l *lagging) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	current, err := l.Store.Swap(ctx, key, expect, next)
 	if l.conflicts && errors.Is(err, dedupe.ErrConflict) {
 		current = l.late(key, current)

@@ -46,7 +46,9 @@ func (d *divided) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, erro
 	return d.whole(rec), err
 }
 
-func (d *divided) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (d *divided) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	next = next.Clone()
 	var body []byte
 	if next.Result != nil && len(next.Result.Body) > 1024 {
@@ -85,14 +87,16 @@ func TestUnavailableResults(t *testing.T) {
 		"marked, and nothing else": {func(res *dedupe.Result) { *res = dedupe.Result{Unavailable: true} }, true},
 	} {
 		d := newDivided(c.missing)
-		err := ruleNamed(t, "unavailable results").Check(t.Context(), storetest.Rig{Open: shared(d), DropResult: d.drop})
+		err := ruleNamed(t, "unavailable results").Check(t.Context(),
+			storetest.Rig{Open: shared(d), DropResult: d.drop})
 		if (err == nil) != c.kept {
 			t.Errorf("%s: got %v, want the rule kept: %v", name, err, c.kept)
 		}
 	}
 	s := memory.New()
 	drop := newDivided(nil).drop
-	if err := ruleNamed(t, "unavailable results").Check(t.Context(), storetest.Rig{Open: shared(s), DropResult: drop}); err == nil {
+	err := ruleNamed(t, "unavailable results").Check(t.Context(), storetest.Rig{Open: shared(s), DropResult: drop})
+	if err == nil {
 		t.Error("the rule is kept where nothing could be removed, want it broken")
 	}
 }
@@ -100,7 +104,9 @@ func TestUnavailableResults(t *testing.T) {
 func goroutineMutants() map[string]breakage {
 	return map[string]breakage{
 		"a goroutine for each swap": broken("goroutines", func(m *mutant) {
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				go func() { <-ctx.Done() }() // until the test ends
 				return m.Store.Swap(ctx, key, expect, next)
 			}

@@ -74,18 +74,25 @@ func blobRig(m blobMutant) storetest.BlobRig {
 // blobMutants are by the rule that must notice, then by what is wrong.
 func blobMutants() map[string]map[string]blobMutant {
 	return map[string]map[string]blobMutant{
-		"blobs come back": {"blobs end after a MiB": {put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
-			return h.Put(ctx, id, data[:min(len(data), 1<<20)], e)
-		}}, "blobs are text": {put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
-			return h.Put(ctx, id, bytes.ToValidUTF8(data, []byte("?")), e)
-		}}},
-		"an empty blob is a blob": {"empty is absent": {get: func(h *heap, ctx context.Context, id string) ([]byte, error) {
-			data, err := h.Get(ctx, id)
-			if err == nil && len(data) == 0 {
-				err = results.ErrNoBlob
-			}
-			return data, err
-		}}},
+		"blobs come back": {
+			"blobs end after a MiB": {
+				put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
+					return h.Put(ctx, id, data[:min(len(data), 1<<20)], e)
+				},
+			},
+			"blobs are text": {put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
+				return h.Put(ctx, id, bytes.ToValidUTF8(data, []byte("?")), e)
+			}},
+		},
+		"an empty blob is a blob": {
+			"empty is absent": {get: func(h *heap, ctx context.Context, id string) ([]byte, error) {
+				data, err := h.Get(ctx, id)
+				if err == nil && len(data) == 0 {
+					err = results.ErrNoBlob
+				}
+				return data, err
+			}},
+		},
 		"no such blob": {"absent is empty": {get: func(h *heap, ctx context.Context, id string) ([]byte, error) {
 			data, err := h.Get(ctx, id)
 			if errors.Is(err, results.ErrNoBlob) {
@@ -99,12 +106,16 @@ func blobMutants() map[string]map[string]blobMutant {
 			}
 			return data, err
 		}}},
-		"the same blob again": {"a second put is refused": {put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
-			if _, err := h.Get(ctx, id); err == nil {
-				return errors.New("already there")
-			}
-			return h.Put(ctx, id, data, e)
-		}}},
+		"the same blob again": {
+			"a second put is refused": {
+				put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
+					if _, err := h.Get(ctx, id); err == nil {
+						return errors.New("already there")
+					}
+					return h.Put(ctx, id, data, e)
+				},
+			},
+		},
 		"ids are told apart": {"the folder is left out": {
 			put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
 				return h.Put(ctx, id[3:], data, e)
@@ -118,27 +129,33 @@ func blobMutants() map[string]map[string]blobMutant {
 			},
 			get: func(h *heap, ctx context.Context, id string) ([]byte, error) { return h.Get(ctx, id[:60]) },
 		}},
-		"blobs are kept": {"zero has passed": {put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
-			if e.Before(time.Now()) {
+		"blobs are kept": {
+			"zero has passed": {put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
+				if e.Before(time.Now()) {
+					return nil
+				}
+				return h.Put(ctx, id, data, e)
+			}},
+			"seconds overflow": {put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
+				if !e.IsZero() && e.Unix() > 1<<31 {
+					return nil
+				}
+				return h.Put(ctx, id, data, e)
+			}},
+		},
+		"keeps no slice of a blob": {
+			"Put keeps it": {put: func(h *heap, _ context.Context, id string, data []byte, _ time.Time) error {
+				h.mu.Lock()
+				defer h.mu.Unlock()
+				h.data[id] = data
 				return nil
-			}
-			return h.Put(ctx, id, data, e)
-		}}, "seconds overflow": {put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
-			if !e.IsZero() && e.Unix() > 1<<31 {
-				return nil
-			}
-			return h.Put(ctx, id, data, e)
-		}}},
-		"keeps no slice of a blob": {"Put keeps it": {put: func(h *heap, _ context.Context, id string, data []byte, _ time.Time) error {
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			h.data[id] = data
-			return nil
-		}}, "Get gives its own": {get: func(h *heap, _ context.Context, id string) ([]byte, error) {
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			return h.data[id], nil
-		}}},
+			}},
+			"Get gives its own": {get: func(h *heap, _ context.Context, id string) ([]byte, error) {
+				h.mu.Lock()
+				defer h.mu.Unlock()
+				return h.data[id], nil
+			}},
+		},
 		"concurrent blobs": {"one call at a time": onlyOne()},
 		"ended context of a blob": {"contexts are ignored": {
 			put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
@@ -154,20 +171,22 @@ func blobMutants() map[string]map[string]blobMutant {
 			}
 			return data, err
 		}}},
-		"context ends during a blob": {"half is left": {put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
-			if ctx.Done() == nil || len(data) < 100_000 {
-				return h.Put(ctx, id, data, e)
-			}
-			if err := h.Put(context.WithoutCancel(ctx), id, data[:len(data)/2], e); err != nil {
-				return err
-			}
-			select {
-			case <-ctx.Done():
-				return ctx.Err()
-			case <-time.After(time.Millisecond):
-			}
-			return h.Put(context.WithoutCancel(ctx), id, data, e)
-		}}},
+		"context ends during a blob": {
+			"half is left": {put: func(h *heap, ctx context.Context, id string, data []byte, e time.Time) error {
+				if ctx.Done() == nil || len(data) < 100_000 {
+					return h.Put(ctx, id, data, e)
+				}
+				if err := h.Put(context.WithoutCancel(ctx), id, data[:len(data)/2], e); err != nil {
+					return err
+				}
+				select {
+				case <-ctx.Done():
+					return ctx.Err()
+				case <-time.After(time.Millisecond):
+				}
+				return h.Put(context.WithoutCancel(ctx), id, data, e)
+			}},
+		},
 	}
 }
 
@@ -198,7 +217,8 @@ func TestEachBlobMutantFailsTheRuleThatItBreaks(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					if f, ok := errors.AsType[*storetest.Failure](rule.Check(t.Context(), blobRig(m))); !ok || f.Rule.Name != rule.Name {
+					f, ok := errors.AsType[*storetest.Failure](rule.Check(t.Context(), blobRig(m)))
+					if !ok || f.Rule.Name != rule.Name {
 						t.Errorf("%q is kept, want it broken", rule.Name)
 					}
 				})
@@ -219,7 +239,9 @@ func TestBlobRulesThatAreKnownToBeBroken(t *testing.T) {
 	t.Parallel()
 	rig := blobRig(blobMutants()["the same blob again"]["a second put is refused"])
 	rig.Known = map[string]storetest.Known{"the same blob again": {Why: "for the test"}}
-	i := slices.IndexFunc(storetest.BlobRules(), func(r storetest.BlobRule) bool { return r.Name == "the same blob again" })
+	i := slices.IndexFunc(storetest.BlobRules(), func(r storetest.BlobRule) bool {
+		return r.Name == "the same blob again"
+	})
 	rule := storetest.BlobRules()[i]
 	if err := rule.Check(t.Context(), rig); err != nil {
 		t.Errorf("got %v, want what is known excused", err)

@@ -13,12 +13,13 @@ func schemaMutants() map[string]breakage {
 	return map[string]breakage{
 		"a newer schema is read":        bareOf("newer schema is not read", func(*bare) {}),
 		"a newer schema is overwritten": bareOf("newer schema is not overwritten", func(*bare) {}),
-		"a newer schema is a conflict": answering("newer schema is not read", func(current dedupe.Record, err error, _ dedupe.Record) (dedupe.Record, error) {
-			if errors.Is(err, dedupe.ErrNewerSchema) {
-				err = errors.Join(err, dedupe.ErrConflict)
-			}
-			return current, err
-		}),
+		"a newer schema is a conflict": answering("newer schema is not read",
+			func(current dedupe.Record, err error, _ dedupe.Record) (dedupe.Record, error) {
+				if errors.Is(err, dedupe.ErrNewerSchema) {
+					err = errors.Join(err, dedupe.ErrConflict)
+				}
+				return current, err
+			}),
 		"a newer schema is absent": broken("newer schema is not read", func(m *mutant) {
 			m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
 				rec, err := m.Store.Load(ctx, key)
@@ -28,21 +29,27 @@ func schemaMutants() map[string]breakage {
 				return rec, err
 			}
 		}),
-		"a newer schema is another error": {rules: []string{"newer schema is not read", "newer schema is not overwritten"}, make: func() func() (dedupe.Store, error) {
-			m := mutant{Store: memory.New()}
-			m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
-				rec, err := m.Store.Load(ctx, key)
-				if errors.Is(err, dedupe.ErrNewerSchema) {
-					err = errors.New("connection reset")
+		"a newer schema is another error": {
+			rules: []string{"newer schema is not read", "newer schema is not overwritten"},
+			make: func() func() (dedupe.Store, error) {
+				m := mutant{Store: memory.New()}
+				m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+					rec, err := m.Store.Load(ctx, key)
+					if errors.Is(err, dedupe.ErrNewerSchema) {
+						err = errors.New("connection reset")
+					}
+					return rec, err
 				}
-				return rec, err
-			}
-			return shared(m)
-		}},
+				return shared(m)
+			},
+		},
 		"an expired newer schema is replaced": broken("newer schema is not overwritten", func(m *mutant) {
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				_, err := m.Store.Load(ctx, key)
-				if _, ok := expect.Revision(); errors.Is(err, dedupe.ErrNewerSchema) && !ok && expect.ExpiredBy() > time.Now().Unix() {
+				_, ok := expect.Revision()
+				if errors.Is(err, dedupe.ErrNewerSchema) && !ok && expect.ExpiredBy() > time.Now().Unix() {
 					m.Delete(key)
 				}
 				return m.Store.Swap(ctx, key, expect, next)
@@ -57,18 +64,23 @@ func contextMutants() map[string]breakage {
 			m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
 				return m.Store.Load(context.WithoutCancel(ctx), key)
 			}
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				return m.Store.Swap(context.WithoutCancel(ctx), key, expect, next)
 			}
 		}),
-		"an ended context has no cause": answering("ended context", func(current dedupe.Record, err error, _ dedupe.Record) (dedupe.Record, error) {
-			if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
-				err = errors.New("request failed")
-			}
-			return current, err
-		}),
+		"an ended context has no cause": answering("ended context",
+			func(current dedupe.Record, err error, _ dedupe.Record) (dedupe.Record, error) {
+				if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+					err = errors.New("request failed")
+				}
+				return current, err
+			}),
 		"an ended context is a conflict": broken("ended context", func(m *mutant) {
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				current, err := m.Store.Swap(ctx, key, expect, next)
 				if err != nil && ctx.Err() != nil {
 					err = errors.Join(dedupe.ErrConflict, ctx.Err())
@@ -77,7 +89,9 @@ func contextMutants() map[string]breakage {
 			}
 		}),
 		"a context that ends is a conflict": broken("context ends during a call", func(m *mutant) {
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				current, err := m.Store.Swap(ctx, key, expect, next)
 				if next.Result != nil && len(next.Result.Body) == 5000 && ended(ctx) {
 					return dedupe.Record{}, errors.Join(dedupe.ErrConflict, ctx.Err())
@@ -86,7 +100,9 @@ func contextMutants() map[string]breakage {
 			}
 		}),
 		"an ended context writes all the same": broken("ended context", func(m *mutant) {
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				current, err := m.Store.Swap(context.WithoutCancel(ctx), key, expect, next)
 				if ctx.Err() != nil {
 					return dedupe.Record{}, ctx.Err()
@@ -95,7 +111,9 @@ func contextMutants() map[string]breakage {
 			}
 		}),
 		"a context that ends leaves half": broken("context ends during a call", func(m *mutant) {
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				if ctx.Done() == nil || next.Result == nil || len(next.Result.Body) != 5000 {
 					return m.Store.Swap(ctx, key, expect, next)
 				}
@@ -110,22 +128,27 @@ func contextMutants() map[string]breakage {
 				return m.Store.Swap(ctx, key, dedupe.AtRevision(half.Revision), next)
 			}
 		}),
-		"a write outlives its context and reads what its caller has": broken("context ends during a call", func(m *mutant) {
-			late := func() {}
-			m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
-				late()
-				return m.Store.Load(ctx, key)
-			}
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
-				if ctx.Done() == nil || next.Result == nil || !ended(ctx) {
-					return m.Store.Swap(ctx, key, expect, next)
+		"a write outlives its context and reads what its caller has": broken("context ends during a call",
+			func(m *mutant) {
+				late := func() {}
+				m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+					late()
+					return m.Store.Load(ctx, key)
 				}
-				late = func() { _, _ = m.Store.Swap(context.WithoutCancel(ctx), key, expect, next) }
-				return dedupe.Record{}, ctx.Err()
-			}
-		}),
+				m.swap = func(
+					ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+				) (dedupe.Record, error) {
+					if ctx.Done() == nil || next.Result == nil || !ended(ctx) {
+						return m.Store.Swap(ctx, key, expect, next)
+					}
+					late = func() { _, _ = m.Store.Swap(context.WithoutCancel(ctx), key, expect, next) }
+					return dedupe.Record{}, ctx.Err()
+				}
+			}),
 		"a context that ends is another error": broken("context ends during a call", func(m *mutant) {
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				current, err := m.Store.Swap(ctx, key, expect, next)
 				if err == nil && next.Result != nil && len(next.Result.Body) == 5000 && ended(ctx) {
 					err = errors.New("connection closed")

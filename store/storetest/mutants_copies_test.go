@@ -39,12 +39,13 @@ func copyMutants() map[string]breakage {
 				return kept
 			}
 		}),
-		"takes headers out": answering("leaves what it is given", func(current dedupe.Record, err error, next dedupe.Record) (dedupe.Record, error) {
-			if err != nil && next.Result != nil {
-				delete(next.Result.Headers, "ETag")
-			}
-			return current, err
-		}),
+		"takes headers out": answering("leaves what it is given",
+			func(current dedupe.Record, err error, next dedupe.Record) (dedupe.Record, error) {
+				if err != nil && next.Result != nil {
+					delete(next.Result.Headers, "ETag")
+				}
+				return current, err
+			}),
 	}
 	for what, keep := range map[string]func(dedupe.Record) dedupe.Record{
 		"body": keepBody, "headers": keepHeaders, "marks": keepMarks, "result": keepResult,

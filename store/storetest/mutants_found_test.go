@@ -28,7 +28,9 @@ func (s *finder) id(rec dedupe.Record) string {
 	return rec.Owner + rec.Key.StoreID()
 }
 
-func (s *finder) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s *finder) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	next = next.Clone()
 	if res := next.Result; res != nil && res.Apart == "" && len(res.Body) > 1000 {
 		id := s.id(next)
@@ -91,7 +93,8 @@ func foundMutants() map[string]breakage {
 func TestAFinderWithoutMistakesKeepsTheRules(t *testing.T) {
 	t.Parallel()
 	for _, rule := range []string{"found results", "written back", "large results"} {
-		if err := ruleNamed(t, rule).Check(t.Context(), storetest.Rig{Open: finds(func(*finder) {}).make()}); err != nil {
+		err := ruleNamed(t, rule).Check(t.Context(), storetest.Rig{Open: finds(func(*finder) {}).make()})
+		if err != nil {
 			t.Errorf("%s: %v", rule, err)
 		}
 	}

@@ -33,18 +33,27 @@ func idMutants() map[string]breakage {
 		"ids without case":        changed(strings.ToLower),
 		"ids with blanks trimmed": changed(strings.TrimSpace),
 		"ids that end at NUL":     changed(func(s string) string { s, _, _ = strings.Cut(s, "\x00"); return s }),
-		"ids composed":            changed(func(s string) string { return strings.NewReplacer("e\u0301", "é", "a\u0301", "á").Replace(s) }),
-		"ids of 255 bytes":        changed(func(s string) string { return short(s, 255) }),
-		"tenants of 64 bytes":     idOf("ids", func(k dedupe.Key) string { k.Tenant = short(k.Tenant, 64); return k.StoreID() }),
+		"ids composed": changed(func(s string) string {
+			return strings.NewReplacer("e\u0301", "é", "a\u0301", "á").Replace(s)
+		}),
+		"ids of 255 bytes": changed(func(s string) string { return short(s, 255) }),
+		"tenants of 64 bytes": idOf("ids", func(k dedupe.Key) string {
+			k.Tenant = short(k.Tenant, 64)
+			return k.StoreID()
+		}),
 		"no tenant is the default one": idOf("ids", func(k dedupe.Key) string {
 			if k.Tenant == "" {
 				k.Tenant = "default"
 			}
 			return k.StoreID()
 		}),
-		"ids made UTF-8": idOf("keys that are no UTF-8", func(k dedupe.Key) string { return strings.ToValidUTF8(k.StoreID(), "\ufffd") }),
+		"ids made UTF-8": idOf("keys that are no UTF-8", func(k dedupe.Key) string {
+			return strings.ToValidUTF8(k.StoreID(), "\ufffd")
+		}),
 		"no UTF-8 is another error": broken("keys that are no UTF-8", func(m *mutant) {
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				if strings.ToValidUTF8(key.StoreID(), "") != key.StoreID() {
 					return dedupe.Record{}, errors.New("invalid byte sequence")
 				}

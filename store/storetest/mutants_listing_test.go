@@ -60,9 +60,11 @@ func listingMutants() map[string]breakage {
 		return l
 	}
 	return map[string]breakage{
-		"the list leaves one out":   lists("lists troubled", func(s *lister) { s.troubled = without }),
-		"the list repeats itself":   lists("lists troubled", func(s *lister) { s.troubled = twice }),
-		"the list has no next page": lists("lists troubled", func(s *lister) { s.troubled = func(l dedupe.Listing) dedupe.Listing { l.Next = ""; return l } }),
+		"the list leaves one out": lists("lists troubled", func(s *lister) { s.troubled = without }),
+		"the list repeats itself": lists("lists troubled", func(s *lister) { s.troubled = twice }),
+		"the list has no next page": lists("lists troubled", func(s *lister) {
+			s.troubled = func(l dedupe.Listing) dedupe.Listing { l.Next = ""; return l }
+		}),
 		"the list has no time": lists("lists troubled", func(s *lister) {
 			s.troubled = func(l dedupe.Listing) dedupe.Listing {
 				for i := range l.Records {
@@ -71,9 +73,11 @@ func listingMutants() map[string]breakage {
 				return l
 			}
 		}),
-		"the scan leaves one out":   lists("scan", func(s *lister) { s.scanned = without }),
-		"the scan repeats itself":   lists("scan", func(s *lister) { s.scanned = twice }),
-		"the scan has no next page": lists("scan", func(s *lister) { s.scanned = func(l dedupe.Listing) dedupe.Listing { l.Next = ""; return l } }),
+		"the scan leaves one out": lists("scan", func(s *lister) { s.scanned = without }),
+		"the scan repeats itself": lists("scan", func(s *lister) { s.scanned = twice }),
+		"the scan has no next page": lists("scan", func(s *lister) {
+			s.scanned = func(l dedupe.Listing) dedupe.Listing { l.Next = ""; return l }
+		}),
 		"the scan knows no segments": lists("scan", func(s *lister) {
 			s.query = func(q dedupe.Query) dedupe.Query { q.Segment, q.Of = 0, 1; return q }
 		}),
@@ -97,9 +101,12 @@ func listingMutants() map[string]breakage {
 				return l
 			}
 		}),
-		"written back, the result is lost": {rules: []string{"written back"}, make: func() func() (dedupe.Store, error) {
-			return shared(&lazy{Store: memory.New(), parts: map[string][]byte{}, forgetful: true})
-		}},
+		"written back, the result is lost": {
+			rules: []string{"written back"},
+			make: func() func() (dedupe.Store, error) {
+				return shared(&lazy{Store: memory.New(), parts: map[string][]byte{}, forgetful: true})
+			},
+		},
 	}
 }
 
@@ -111,7 +118,9 @@ type lazy struct {
 	forgetful bool
 }
 
-func (s *lazy) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s *lazy) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	next = next.Clone()
 	switch {
 	case next.Result == nil:
@@ -131,7 +140,8 @@ func (s *lazy) FetchResult(_ context.Context, rec dedupe.Record) (dedupe.Result,
 		return dedupe.Result{}, errors.New("no such part")
 	}
 	res := *rec.Clone().Result
-	res.Body, res.Headers = bytes.Clone(body), map[string]string{"ETag": `"1"`, "Location": "/refunds/1"} // all that the rule's results have
+	// All that the rule's results have.
+	res.Body, res.Headers = bytes.Clone(body), map[string]string{"ETag": `"1"`, "Location": "/refunds/1"}
 	return res, nil
 }
 
@@ -139,7 +149,8 @@ func (s *lazy) FetchResult(_ context.Context, rec dedupe.Record) (dedupe.Result,
 func TestListingRulesAreForThoseWhoCan(t *testing.T) {
 	t.Parallel()
 	for _, rule := range []string{"lists troubled", "scan"} {
-		if err := ruleNamed(t, rule).Check(t.Context(), storetest.Rig{Open: shared(struct{ dedupe.Store }{memory.New()})}); err != nil {
+		err := ruleNamed(t, rule).Check(t.Context(), storetest.Rig{Open: shared(struct{ dedupe.Store }{memory.New()})})
+		if err != nil {
 			t.Errorf("%s: got %v, want nothing asked", rule, err)
 		}
 	}

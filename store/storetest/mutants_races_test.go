@@ -24,7 +24,9 @@ func (h hasty) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) 
 	return h.read(key.StoreID()), nil
 }
 
-func (h hasty) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (h hasty) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	stored, err := h.Load(ctx, key)
 	switch {
 	case err != nil:
@@ -56,7 +58,8 @@ func lockedTwice() dedupe.Store {
 	}
 }
 
-// paged keeps the records of some keys in one page. It is right for each key, but of one page the last one to write wins.
+// paged keeps the records of some keys in one page. It is right for each key, but of one page the last one to write
+// wins.
 type paged struct {
 	locks [64]sync.Mutex // of keys
 	mu    sync.Mutex
@@ -76,7 +79,9 @@ func (p *paged) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error)
 	return p.read(key.StoreID())[key.StoreID()].Clone(), nil
 }
 
-func (p *paged) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (p *paged) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	id := key.StoreID()
 	lock := &p.locks[sum(id)%64]
 	lock.Lock()
@@ -100,9 +105,12 @@ func sum(id string) uint32 { return crc32.ChecksumIEEE([]byte(id)) }
 
 func raceMutants() map[string]breakage {
 	return map[string]breakage{
-		"keys of one page lose each other's writes": {rules: []string{"many keys at a time"}, make: func() func() (dedupe.Store, error) {
-			return shared(&paged{})
-		}},
+		"keys of one page lose each other's writes": {
+			rules: []string{"many keys at a time"},
+			make: func() func() (dedupe.Store, error) {
+				return shared(&paged{})
+			},
+		},
 		"tests under one lock, writes under the next": {rules: races(), make: func() func() (dedupe.Store, error) {
 			return shared(lockedTwice())
 		}},

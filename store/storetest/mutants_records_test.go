@@ -22,7 +22,9 @@ func fieldMutants() map[string]breakage {
 				rec.Mode = 0
 			}
 		}),
-		"trouble is a flag": storing("states", func(rec *dedupe.Record) { rec.NeedsAttention = min(rec.NeedsAttention, 1) }),
+		"trouble is a flag": storing("states", func(rec *dedupe.Record) {
+			rec.NeedsAttention = min(rec.NeedsAttention, 1)
+		}),
 		"trouble needs a time": storing("states", func(rec *dedupe.Record) {
 			if rec.AttentionAt.IsZero() {
 				rec.NeedsAttention = 0
@@ -35,16 +37,30 @@ func fieldMutants() map[string]breakage {
 		}),
 		"numbers are floats":   storing("numbers", func(rec *dedupe.Record) { rec.Fence = int64(float64(rec.Fence)) }),
 		"attempts of one byte": storing("numbers", func(rec *dedupe.Record) { rec.Attempt = int(uint8(rec.Attempt)) }),
-		"times to the second":  storing("times", func(rec *dedupe.Record) { rec.ClaimedAt = rec.ClaimedAt.Truncate(time.Second) }),
+		"times to the second": storing("times", func(rec *dedupe.Record) {
+			rec.ClaimedAt = rec.ClaimedAt.Truncate(time.Second)
+		}),
 		"times of 32 bits": storing("times", func(rec *dedupe.Record) {
 			rec.CreatedAt = rec.CreatedAt.Add(-time.Duration(rec.CreatedAt.Unix()>>31) << 31 * time.Second)
 		}),
-		"times of another zone":                storing("times", func(rec *dedupe.Record) { rec.LockedUntil = rec.LockedUntil.In(time.FixedZone("", 3600)) }),
-		"expiry is rounded down to the minute": storing("times", func(rec *dedupe.Record) { rec.ExpiresAt = rec.ExpiresAt.Truncate(time.Minute) }),
-		"a reason is made UTF-8":               storing("text", func(rec *dedupe.Record) { rec.Reason = strings.ToValidUTF8(rec.Reason, "\ufffd") }),
-		"a reason ends at NUL":                 storing("text", func(rec *dedupe.Record) { rec.Reason, _, _ = strings.Cut(rec.Reason, "\x00") }),
-		"a reason is trimmed":                  storing("text", func(rec *dedupe.Record) { rec.Reason = strings.TrimSpace(rec.Reason) }),
-		"a reason is composed":                 storing("text", func(rec *dedupe.Record) { rec.Reason = strings.ReplaceAll(rec.Reason, "e\u0301", "é") }),
+		"times of another zone": storing("times", func(rec *dedupe.Record) {
+			rec.LockedUntil = rec.LockedUntil.In(time.FixedZone("", 3600))
+		}),
+		"expiry is rounded down to the minute": storing("times", func(rec *dedupe.Record) {
+			rec.ExpiresAt = rec.ExpiresAt.Truncate(time.Minute)
+		}),
+		"a reason is made UTF-8": storing("text", func(rec *dedupe.Record) {
+			rec.Reason = strings.ToValidUTF8(rec.Reason, "\ufffd")
+		}),
+		"a reason ends at NUL": storing("text", func(rec *dedupe.Record) {
+			rec.Reason, _, _ = strings.Cut(rec.Reason, "\x00")
+		}),
+		"a reason is trimmed": storing("text", func(rec *dedupe.Record) {
+			rec.Reason = strings.TrimSpace(rec.Reason)
+		}),
+		"a reason is composed": storing("text", func(rec *dedupe.Record) {
+			rec.Reason = strings.ReplaceAll(rec.Reason, "e\u0301", "é")
+		}),
 		"step names are UTF-8": storing("text", func(rec *dedupe.Record) {
 			rec.Marks = slices.DeleteFunc(rec.Marks, func(m dedupe.Mark) bool { return !utf8.ValidString(m.Step) })
 		}),
@@ -71,13 +87,16 @@ func fieldMutants() map[string]breakage {
 		"fifty marks": storing("marks", func(rec *dedupe.Record) { rec.Marks = rec.Marks[:min(len(rec.Marks), 50)] }),
 	}
 	for path := range paths(reflect.TypeFor[dedupe.Record](), nil) {
-		list["drops "+path] = storing("fields", func(rec *dedupe.Record) { zeroField(rec, strings.Split(path, ".")...) })
-		list["conflicts without "+path] = answering("fields", func(current dedupe.Record, err error, _ dedupe.Record) (dedupe.Record, error) {
-			if errors.Is(err, dedupe.ErrConflict) {
-				zeroField(&current, strings.Split(path, ".")...)
-			}
-			return current, err
+		list["drops "+path] = storing("fields", func(rec *dedupe.Record) {
+			zeroField(rec, strings.Split(path, ".")...)
 		})
+		list["conflicts without "+path] = answering("fields",
+			func(current dedupe.Record, err error, _ dedupe.Record) (dedupe.Record, error) {
+				if errors.Is(err, dedupe.ErrConflict) {
+					zeroField(&current, strings.Split(path, ".")...)
+				}
+				return current, err
+			})
 	}
 	for _, name := range []string{"Schema", "Key", "State", "Revision"} {
 		list["loads without "+name] = broken("write", func(m *mutant) {
@@ -87,12 +106,13 @@ func fieldMutants() map[string]breakage {
 				return rec, err
 			}
 		})
-		list["conflicts without "+name] = answering("refusal shows what is stored", func(current dedupe.Record, err error, _ dedupe.Record) (dedupe.Record, error) {
-			if errors.Is(err, dedupe.ErrConflict) {
-				zeroField(&current, name)
-			}
-			return current, err
-		})
+		list["conflicts without "+name] = answering("refusal shows what is stored",
+			func(current dedupe.Record, err error, _ dedupe.Record) (dedupe.Record, error) {
+				if errors.Is(err, dedupe.ErrConflict) {
+					zeroField(&current, name)
+				}
+				return current, err
+			})
 	}
 	maps.Copy(list, cutMutants())
 	for path := range paths(reflect.TypeFor[dedupe.Mark](), nil) {
@@ -178,8 +198,12 @@ func resultMutants() map[string]breakage {
 		})
 	}
 	return map[string]breakage{
-		"no body for an empty one": onResult("bodies", func(res *dedupe.Result) { res.Body = append([]byte(nil), res.Body...) }),
-		"an empty body for none":   onResult("bodies", func(res *dedupe.Result) { res.Body = append([]byte{}, res.Body...) }),
+		"no body for an empty one": onResult("bodies", func(res *dedupe.Result) {
+			res.Body = append([]byte(nil), res.Body...)
+		}),
+		"an empty body for none": onResult("bodies", func(res *dedupe.Result) {
+			res.Body = append([]byte{}, res.Body...)
+		}),
 		"no headers for an empty map": onResult("bodies", func(res *dedupe.Result) {
 			if len(res.Headers) == 0 {
 				res.Headers = nil
@@ -196,16 +220,24 @@ func resultMutants() map[string]breakage {
 				res.Headers[name], _, _ = strings.Cut(value, "\r\n")
 			}
 		}),
-		"bodies are texts":          changingBody("bodies", 0, func(b []byte) []byte { return bytes.ToValidUTF8(b, []byte("?")) }),
-		"bodies end at zero":        changingBody("bodies", 0, func(b []byte) []byte { b, _, _ = bytes.Cut(b, []byte{0}); return b }),
-		"bodies of 1,024 bytes":     changingBody("large results", 1024, func(b []byte) []byte { return b[:1024] }),
-		"bodies of 64 KiB":          changingBody("large results", 64<<10, func(b []byte) []byte { return b[:64<<10] }),
-		"large bodies are missing":  changingBody("large results", 100<<10, func([]byte) []byte { return []byte{} }),
-		"bodies of 1 MiB":           changingBody("too large", 1<<20, func(b []byte) []byte { return b[:1<<20] }),
-		"too large without a name":  limited("too large", errors.New("item size has exceeded the maximum allowed size")),
+		"bodies are texts": changingBody("bodies", 0, func(b []byte) []byte {
+			return bytes.ToValidUTF8(b, []byte("?"))
+		}),
+		"bodies end at zero": changingBody("bodies", 0, func(b []byte) []byte {
+			b, _, _ = bytes.Cut(b, []byte{0})
+			return b
+		}),
+		"bodies of 1,024 bytes":    changingBody("large results", 1024, func(b []byte) []byte { return b[:1024] }),
+		"bodies of 64 KiB":         changingBody("large results", 64<<10, func(b []byte) []byte { return b[:64<<10] }),
+		"large bodies are missing": changingBody("large results", 100<<10, func([]byte) []byte { return []byte{} }),
+		"bodies of 1 MiB":          changingBody("too large", 1<<20, func(b []byte) []byte { return b[:1<<20] }),
+		"too large without a name": limited("too large",
+			errors.New("item size has exceeded the maximum allowed size")),
 		"too large, and it is gone": tooLargeIsGone(),
 		"keys of 255 bytes": broken("longest key", func(m *mutant) {
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				if len(key.StoreID()) > 600 {
 					return dedupe.Record{}, errors.New("value too long")
 				}
@@ -219,7 +251,9 @@ func resultMutants() map[string]breakage {
 // limited refuses large records with an error of its own.
 func limited(rule string, refusal error) breakage {
 	return broken(rule, func(m *mutant) {
-		m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+		m.swap = func(
+			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+		) (dedupe.Record, error) {
 			if next.Result != nil && len(next.Result.Body) > 1<<20 {
 				return dedupe.Record{}, refusal
 			}
@@ -230,7 +264,9 @@ func limited(rule string, refusal error) breakage {
 
 func tooLargeIsGone() breakage {
 	return broken("too large", func(m *mutant) {
-		m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+		m.swap = func(
+			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+		) (dedupe.Record, error) {
 			if next.Result != nil && len(next.Result.Body) > 1<<20 {
 				m.Delete(key)
 				return dedupe.Record{}, dedupe.ErrTooLarge
@@ -240,11 +276,14 @@ func tooLargeIsGone() breakage {
 	})
 }
 
-// resultsByOwner keeps large bodies apart under the owner's token: a refused write replaces the body of the one that stands.
+// resultsByOwner keeps large bodies apart under the owner's token: a refused write replaces the body of the one that
+// stands.
 func resultsByOwner() breakage {
 	return broken("large results", func(m *mutant) {
 		parts := newParts()
-		m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+		m.swap = func(
+			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+		) (dedupe.Record, error) {
 			if next.Result != nil && len(next.Result.Body) > 1024 {
 				parts.set(next.Owner, next.Result.Body)
 			}

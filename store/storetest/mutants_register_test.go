@@ -39,7 +39,9 @@ func registerMutants() map[string]breakage {
 			}
 		}),
 		"replacing keeps what was there": broken("write", func(m *mutant) {
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				stored, _ := m.Store.Load(ctx, key)
 				if next.Result == nil {
 					next.Result = stored.Result
@@ -49,7 +51,9 @@ func registerMutants() map[string]breakage {
 		}),
 		"last writer wins": judging("refusal writes nothing", func(dedupe.Expect, dedupe.Record) bool { return true }),
 		"a conflict writes all the same": broken("refusal writes nothing", func(m *mutant) {
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				current, err := m.Store.Swap(ctx, key, expect, next)
 				if errors.Is(err, dedupe.ErrConflict) {
 					_ = overwrite(ctx, m.Store, current, next)
@@ -58,7 +62,9 @@ func registerMutants() map[string]breakage {
 			}
 		}),
 		"a conflict on nothing writes": broken("refusal writes nothing", func(m *mutant) {
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				current, err := m.Store.Swap(ctx, key, expect, next)
 				if errors.Is(err, dedupe.ErrConflict) && current.State == dedupe.StateAbsent {
 					_ = overwrite(ctx, m.Store, current, next)
@@ -133,7 +139,9 @@ func registerMutants() map[string]breakage {
 				digest, _ := json.Marshal(rec)
 				return string(digest)
 			}
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				known.Store(next.Revision, content(next))
 				stored, err := m.Store.Load(ctx, key)
 				revision, _ := expect.Revision()
@@ -156,12 +164,16 @@ func expiryMutants() map[string]breakage {
 		})
 	}
 	return map[string]breakage{
-		"expires a second late":       byExpiry("expiry", func(at, expires int64) bool { return expires < at }),
-		"expires a second early":      byExpiry("expiry", func(at, expires int64) bool { return expires-1 <= at }),
-		"never expires":               byExpiry("expiry", func(int64, int64) bool { return false }),
-		"always expired":              byExpiry("expiry", func(int64, int64) bool { return true }),
-		"expiry compared as text":     byExpiry("expiry", func(at, expires int64) bool { return strconv.FormatInt(expires, 10) <= strconv.FormatInt(at, 10) }),
-		"expiry by the store's clock": byExpiry("no clock", func(_, expires int64) bool { return expires <= time.Now().Unix() }),
+		"expires a second late":  byExpiry("expiry", func(at, expires int64) bool { return expires < at }),
+		"expires a second early": byExpiry("expiry", func(at, expires int64) bool { return expires-1 <= at }),
+		"never expires":          byExpiry("expiry", func(int64, int64) bool { return false }),
+		"always expired":         byExpiry("expiry", func(int64, int64) bool { return true }),
+		"expiry compared as text": byExpiry("expiry", func(at, expires int64) bool {
+			return strconv.FormatInt(expires, 10) <= strconv.FormatInt(at, 10)
+		}),
+		"expiry by the store's clock": byExpiry("no clock", func(_, expires int64) bool {
+			return expires <= time.Now().Unix()
+		}),
 		"absence ignores who has no expiry": judging("no expiry", func(e dedupe.Expect, stored dedupe.Record) bool {
 			_, ok := e.Revision()
 			return !ok && stored.ExpiresAt.IsZero() || e.Met(stored)

@@ -30,7 +30,9 @@ func (m mutant) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error)
 	return m.load(ctx, key)
 }
 
-func (m mutant) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (m mutant) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	if m.swap == nil {
 		return m.Store.Swap(ctx, key, expect, next)
 	}
@@ -56,7 +58,8 @@ func broken(rule string, change func(m *mutant)) breakage {
 func all() map[string]breakage {
 	list := map[string]breakage{}
 	for _, part := range []map[string]breakage{
-		registerMutants(), expiryMutants(), fieldMutants(), resultMutants(), copyMutants(), idMutants(), schemaMutants(), contextMutants(), workerMutants(),
+		registerMutants(), expiryMutants(), fieldMutants(), resultMutants(),
+		copyMutants(), idMutants(), schemaMutants(), contextMutants(), workerMutants(),
 		raceMutants(), goroutineMutants(), listingMutants(), foundMutants(),
 	} {
 		maps.Copy(list, part)
@@ -130,7 +133,9 @@ func TestEachRuleHasAMutant(t *testing.T) {
 // storing changes records before they are written.
 func storing(rule string, change func(rec *dedupe.Record)) breakage {
 	return broken(rule, func(m *mutant) {
-		m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+		m.swap = func(
+			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+		) (dedupe.Record, error) {
 			next = next.Clone()
 			change(&next)
 			return m.Store.Swap(ctx, key, expect, next)
@@ -139,9 +144,13 @@ func storing(rule string, change func(rec *dedupe.Record)) breakage {
 }
 
 // answering changes what a swap answers.
-func answering(rule string, change func(current dedupe.Record, err error, next dedupe.Record) (dedupe.Record, error)) breakage {
+func answering(
+	rule string, change func(current dedupe.Record, err error, next dedupe.Record) (dedupe.Record, error),
+) breakage {
 	return broken(rule, func(m *mutant) {
-		m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+		m.swap = func(
+			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+		) (dedupe.Record, error) {
 			current, err := m.Store.Swap(ctx, key, expect, next)
 			return change(current, err, next)
 		}
@@ -151,7 +160,9 @@ func answering(rule string, change func(current dedupe.Record, err error, next d
 // judging replaces the test of the expectation. It is not atomic; the rules of one worker do not notice.
 func judging(rule string, met func(expect dedupe.Expect, stored dedupe.Record) bool) breakage {
 	return broken(rule, func(m *mutant) {
-		m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+		m.swap = func(
+			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+		) (dedupe.Record, error) {
 			stored, err := m.Store.Load(ctx, key)
 			switch {
 			case err != nil:

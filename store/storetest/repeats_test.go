@@ -19,7 +19,9 @@ func TestRepeatsOfCallsThatLandedAreNoFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int64
 		m := mutant{Store: memory.New()}
-		m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+		m.swap = func(
+			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+		) (dedupe.Record, error) {
 			if calls.Add(1)%5 == 0 {
 				_, _ = m.Store.Swap(ctx, key, expect, next) // its answer is lost
 				runtime.Gosched()                           // others write
@@ -32,7 +34,9 @@ func TestRepeatsOfCallsThatLandedAreNoFault(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		for _, name := range []string{"reads are eventually consistent", "test, then write", "writes that were given up land whatever is there"} {
+		for _, name := range []string{
+			"reads are eventually consistent", "test, then write", "writes that were given up land whatever is there",
+		} {
 			t.Log(name)
 			_ = wantBroken(t, "linearizable", storetest.Rig{Open: workerMutants()[name].make(), Repeats: true})
 		}

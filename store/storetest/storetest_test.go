@@ -75,25 +75,38 @@ func TestKnownFailuresAreExcusedAndNothingElse(t *testing.T) {
 		known map[string]storetest.Known
 		want  string // "": nothing is wrong
 	}{
-		"both are known":   {numbersAreFloats(), known, ""},
-		"one is not known": {numbersAreFloats(), map[string]storetest.Known{"fields": {Why: "floats"}}, "numbers: the contract says"},
+		"both are known": {numbersAreFloats(), known, ""},
+		"one is not known": {
+			numbersAreFloats(), map[string]storetest.Known{"fields": {Why: "floats"}}, "numbers: the contract says",
+		},
 		"it is broken no more": {
 			shared(memory.New()),
 			map[string]storetest.Known{"numbers": {Why: "floats"}},
 			"unexpected pass: the rig says that it is broken (floats); remove it from Known",
 		},
-		"by chance it passes": {shared(memory.New()), map[string]storetest.Known{"numbers": {Why: "chance", Flaky: true}}, ""},
-		"by chance it fails": {
-			numbersAreFloats(), map[string]storetest.Known{"numbers": {Why: "chance", Flaky: true}, "fields": {Why: "chance", Flaky: true}}, "",
+		"by chance it passes": {
+			shared(memory.New()), map[string]storetest.Known{"numbers": {Why: "chance", Flaky: true}}, "",
 		},
-		"no such rule": {shared(memory.New()), map[string]storetest.Known{"numbrs": {Why: "floats"}}, `"numbrs", which is not a rule`},
-		"no reason":    {shared(memory.New()), map[string]storetest.Known{"numbers": {}}, `does not say why "numbers" is broken`},
-		"no store":     {nil, nil, "the rig has no Open"},
+		"by chance it fails": {
+			numbersAreFloats(),
+			map[string]storetest.Known{"numbers": {Why: "chance", Flaky: true}, "fields": {Why: "chance", Flaky: true}},
+			"",
+		},
+		"no such rule": {
+			shared(memory.New()),
+			map[string]storetest.Known{"numbrs": {Why: "floats"}},
+			`"numbrs", which is not a rule`,
+		},
+		"no reason": {
+			shared(memory.New()), map[string]storetest.Known{"numbers": {}}, `does not say why "numbers" is broken`,
+		},
+		"no store": {nil, nil, "the rig has no Open"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			rig := storetest.Rig{Open: c.open, Known: c.known}
-			err := errors.Join(ruleNamed(t, "fields").Check(t.Context(), rig), ruleNamed(t, "numbers").Check(t.Context(), rig))
+			err := errors.Join(ruleNamed(t, "fields").Check(t.Context(), rig),
+				ruleNamed(t, "numbers").Check(t.Context(), rig))
 			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("got %v, want an error that says %q", err, c.want)
 			}
@@ -172,7 +185,9 @@ func TestReadsAfterRefusals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		late := func() func() (dedupe.Store, error) {
 			m := mutant{Store: memory.New()}
-			m.swap = func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			m.swap = func(
+				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+			) (dedupe.Record, error) {
 				current, err := m.Store.Swap(ctx, key, expect, next)
 				if errors.Is(err, dedupe.ErrConflict) {
 					runtime.Gosched() // others write
@@ -190,9 +205,12 @@ func TestReadsAfterRefusals(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		for _, name := range []string{"reads are eventually consistent", "test, then write", "writes that were given up land whatever is there"} {
+		for _, name := range []string{
+			"reads are eventually consistent", "test, then write", "writes that were given up land whatever is there",
+		} {
 			t.Log(name)
-			_ = wantBroken(t, "linearizable", storetest.Rig{Open: workerMutants()[name].make(), ReadsAfterRefusal: true})
+			_ = wantBroken(t, "linearizable",
+				storetest.Rig{Open: workerMutants()[name].make(), ReadsAfterRefusal: true})
 		}
 	})
 }

@@ -20,11 +20,13 @@ func TestExpectedFailuresAreHeldToTheirList(t *testing.T) {
 		known map[string]string
 		want  string // "" for a run that is as expected
 	}{
-		"passes":                      {run: pass},
-		"fails":                       {run: fail, want: "1 failed"},
-		"panics":                      {run: broken, want: "1 failed"},
-		"fails as listed":             {run: fail, known: map[string]string{"sqs.case": "reason"}},
-		"passes though listed":        {run: pass, known: map[string]string{"sqs.case": "reason"}, want: "1 passed unexpectedly"},
+		"passes":          {run: pass},
+		"fails":           {run: fail, want: "1 failed"},
+		"panics":          {run: broken, want: "1 failed"},
+		"fails as listed": {run: fail, known: map[string]string{"sqs.case": "reason"}},
+		"passes though listed": {
+			run: pass, known: map[string]string{"sqs.case": "reason"}, want: "1 passed unexpectedly",
+		},
 		"passes as it sometimes does": {run: pass, known: map[string]string{"sqs.case": "sometimes it does not"}},
 		"fails as it sometimes does":  {run: fail, known: map[string]string{"sqs.case": "sometimes it does not"}},
 		"informs":                     {run: info},

@@ -18,13 +18,16 @@ import (
 func newFront(t *testing.T) *dynamodb.Client {
 	t.Helper()
 	c := dynamodb.New(dynamodb.Options{
-		Region: "us-east-1", BaseEndpoint: aws.String("http://aws.invalid"), HTTPClient: awstest.New(awstest.Config{}).Client(),
+		Region: "us-east-1", BaseEndpoint: aws.String("http://aws.invalid"),
+		HTTPClient:  awstest.New(awstest.Config{}).Client(),
 		Credentials: credentials.NewStaticCredentialsProvider("AKIATEST", "test", ""),
 	})
 	_, err := c.CreateTable(t.Context(), &dynamodb.CreateTableInput{
 		TableName: aws.String("ttt"), BillingMode: types.BillingModePayPerRequest,
-		AttributeDefinitions: []types.AttributeDefinition{{AttributeName: aws.String("pk"), AttributeType: types.ScalarAttributeTypeS}},
-		KeySchema:            []types.KeySchemaElement{{AttributeName: aws.String("pk"), KeyType: types.KeyTypeHash}},
+		AttributeDefinitions: []types.AttributeDefinition{
+			{AttributeName: aws.String("pk"), AttributeType: types.ScalarAttributeTypeS},
+		},
+		KeySchema: []types.KeySchemaElement{{AttributeName: aws.String("pk"), KeyType: types.KeyTypeHash}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -86,7 +89,8 @@ func TestTransactionTokenThroughSDK(t *testing.T) {
 		if err := add(1); err != nil {
 			t.Fatal(err)
 		}
-		got, err := c.GetItem(t.Context(), &dynamodb.GetItemInput{TableName: aws.String("ttt"), Key: values{"pk": str("c")}})
+		got, err := c.GetItem(t.Context(),
+			&dynamodb.GetItemInput{TableName: aws.String("ttt"), Key: values{"pk": str("c")}})
 		if n, _ := got.Item["n"].(*types.AttributeValueMemberN); err != nil || n == nil || n.Value != "1" {
 			t.Errorf("got %v, %v, want 1", got, err)
 		}

@@ -13,14 +13,16 @@ import (
 func withSort(t *testing.T) *rig {
 	t.Helper()
 	r := newRig(t)
-	r.must("CreateTable", `{'TableName':'two','BillingMode':'PROVISIONED','ProvisionedThroughput':{'ReadCapacityUnits':1,'WriteCapacityUnits':1},
+	r.must("CreateTable",
+		`{'TableName':'two','BillingMode':'PROVISIONED','ProvisionedThroughput':{'ReadCapacityUnits':1,'WriteCapacityUnits':1},
 		'AttributeDefinitions':[{'AttributeName':'p','AttributeType':'S'},{'AttributeName':'s','AttributeType':'N'},{'AttributeName':'s2','AttributeType':'S'}],
 		'KeySchema':[{'AttributeName':'p','KeyType':'HASH'},{'AttributeName':'s','KeyType':'RANGE'}],
 		'GlobalSecondaryIndexes':[
 			{'IndexName':'keys','KeySchema':[{'AttributeName':'s2','KeyType':'HASH'}],'Projection':{'ProjectionType':'KEYS_ONLY'},'ProvisionedThroughput':{'ReadCapacityUnits':1,'WriteCapacityUnits':1}},
 			{'IndexName':'some','KeySchema':[{'AttributeName':'s2','KeyType':'HASH'}],'Projection':{'ProjectionType':'INCLUDE','NonKeyAttributes':['x']},'ProvisionedThroughput':{'ReadCapacityUnits':1,'WriteCapacityUnits':1}}]}`)
 	for _, n := range []string{"-20", "-3", "0", "2", "9", "10", "100"} {
-		r.must("PutItem", `{'TableName':'two','Item':{'p':{'S':'a'},'s':{'N':'`+n+`'},'s2':{'S':'i'},'x':{'S':'x'},'y':{'S':'y'}}}`)
+		r.must("PutItem",
+			`{'TableName':'two','Item':{'p':{'S':'a'},'s':{'N':'`+n+`'},'s2':{'S':'i'},'x':{'S':'x'},'y':{'S':'y'}}}`)
 		r.must("PutItem", `{'TableName':'two','Item':{'p':{'S':'b'},'s':{'N':'`+n+`'}}}`)
 	}
 	return r
@@ -48,7 +50,8 @@ func TestQueryRanges(t *testing.T) {
 		{"p = :p AND s BETWEEN :x AND :y", `,':x':{'N':'-3'},':y':{'N':'10'}`, "-3 0 2 9 10"},
 		{"p = :p AND s = :x", `,':x':{'N':'3'}`, ""},
 	} {
-		query := `{'TableName':'two','KeyConditionExpression':'` + tt.cond + `','ExpressionAttributeValues':{':p':{'S':'a'}` + tt.values + `}`
+		query := `{'TableName':'two','KeyConditionExpression':'` + tt.cond +
+			`','ExpressionAttributeValues':{':p':{'S':'a'}` + tt.values + `}`
 		if got := sorts(r.must("Query", query+`}`)); got != tt.want {
 			t.Errorf("%s: got %q, want %q", tt.cond, got, tt.want)
 		}
@@ -65,13 +68,17 @@ func TestQueryRanges(t *testing.T) {
 func TestQueryBeginsWith(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	r.must("CreateTable", `{'TableName':'txt','BillingMode':'PAY_PER_REQUEST','AttributeDefinitions':[{'AttributeName':'p','AttributeType':'S'},{'AttributeName':'s','AttributeType':'B'}],
+	r.must("CreateTable",
+		`{'TableName':'txt','BillingMode':'PAY_PER_REQUEST','AttributeDefinitions':[{'AttributeName':'p','AttributeType':'S'},{'AttributeName':'s','AttributeType':'B'}],
 		'KeySchema':[{'AttributeName':'p','KeyType':'HASH'},{'AttributeName':'s','KeyType':'RANGE'}]}`)
 	for _, b := range []string{"AQ==", "/w==", "/wE=", "//8=", "/g=="} {
 		r.must("PutItem", `{'TableName':'txt','Item':{'p':{'S':'a'},'s':{'B':'`+b+`'}}}`)
 	}
 	for _, forward := range []string{"true", "false"} {
-		out := r.must("Query", `{'TableName':'txt','Select':'COUNT','ScanIndexForward':`+forward+`,'KeyConditionExpression':'p = :p AND begins_with(s, :x)','ExpressionAttributeValues':{':p':{'S':'a'},':x':{'B':'/w=='}}}`)
+		out := r.must("Query",
+			`{'TableName':'txt','Select':'COUNT','ScanIndexForward':`+forward+
+				`,'KeyConditionExpression':'p = :p AND begins_with(s, `+
+				`:x)','ExpressionAttributeValues':{':p':{'S':'a'},':x':{'B':'/w=='}}}`)
 		r.same(out["Count"], `3`)
 	}
 }
@@ -96,7 +103,8 @@ func (r *rig) pages(op, body string) (pages []obj) {
 func TestQueryPages(t *testing.T) {
 	t.Parallel()
 	r := withSort(t)
-	body := `{'TableName':'two','Limit':2,'KeyConditionExpression':'p = :p','FilterExpression':'#x = :x','ExpressionAttributeNames':{'#x':'x'},'ExpressionAttributeValues':{':p':{'S':'a'},':x':{'S':'x'}}`
+	body := `{'TableName':'two','Limit':2,'KeyConditionExpression':'p = :p','FilterExpression':'#x = :x',` +
+		`'ExpressionAttributeNames':{'#x':'x'},'ExpressionAttributeValues':{':p':{'S':'a'},':x':{'S':'x'}}`
 	for _, forward := range []string{"true", "false"} {
 		got := ""
 		pages := r.pages("Query", body+`,'ScanIndexForward':`+forward+`}`)
@@ -119,7 +127,8 @@ func TestQueryPages(t *testing.T) {
 func TestLimitAtTheEndGivesAnotherPage(t *testing.T) {
 	t.Parallel()
 	r := withSort(t)
-	pages := r.pages("Query", `{'TableName':'two','Limit':7,'KeyConditionExpression':'p = :p','ExpressionAttributeValues':{':p':{'S':'a'}}}`)
+	pages := r.pages("Query",
+		`{'TableName':'two','Limit':7,'KeyConditionExpression':'p = :p','ExpressionAttributeValues':{':p':{'S':'a'}}}`)
 	if len(pages) != 2 || sorts(pages[1]) != "" {
 		t.Errorf("got %d pages, want a full and an empty one", len(pages))
 	}
@@ -132,7 +141,8 @@ func TestIndexPages(t *testing.T) {
 	r := withSort(t)
 	for _, forward := range []string{"true", "false"} {
 		seen := map[string]int{}
-		pages := r.pages("Query", `{'TableName':'two','IndexName':'keys','Limit':2,'ScanIndexForward':`+forward+`,'KeyConditionExpression':'s2 = :i','ExpressionAttributeValues':{':i':{'S':'i'}}}`)
+		pages := r.pages("Query", `{'TableName':'two','IndexName':'keys','Limit':2,'ScanIndexForward':`+
+			forward+`,'KeyConditionExpression':'s2 = :i','ExpressionAttributeValues':{':i':{'S':'i'}}}`)
 		for _, p := range pages {
 			for s := range strings.FieldsSeq(sorts(p)) {
 				seen[s]++
@@ -148,7 +158,8 @@ func TestIndexProjections(t *testing.T) {
 	t.Parallel()
 	r := withSort(t)
 	first := func(index, rest string) any {
-		out := r.must("Query", `{'TableName':'two','IndexName':'`+index+`','Limit':1,'KeyConditionExpression':'s2 = :i','ExpressionAttributeValues':{':i':{'S':'i'}}`+rest+`}`)
+		out := r.must("Query", `{'TableName':'two','IndexName':'`+index+
+			`','Limit':1,'KeyConditionExpression':'s2 = :i','ExpressionAttributeValues':{':i':{'S':'i'}}`+rest+`}`)
 		item := out["Items"].([]any)[0].(obj)
 		delete(item, "s")
 		return item
@@ -161,7 +172,10 @@ func TestIndexProjections(t *testing.T) {
 		{`,'Select':'ALL_ATTRIBUTES'`, "because its projection type is not ALL"},
 		{`,'ConsistentRead':true`, "Consistent reads are not supported on global secondary indexes"},
 	} {
-		r.refused("Query", `{'TableName':'two','IndexName':'some','KeyConditionExpression':'s2 = :i','ExpressionAttributeValues':{':i':{'S':'i'}}`+tt.rest+`}`, "ValidationException", tt.message)
+		r.refused("Query",
+			`{'TableName':'two','IndexName':'some','KeyConditionExpression':'s2 = :i',`+
+				`'ExpressionAttributeValues':{':i':{'S':'i'}}`+tt.rest+`}`,
+			"ValidationException", tt.message)
 	}
 }
 
@@ -169,13 +183,16 @@ func TestIndexFollowsItems(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	in := func(g string) any {
-		return r.must("Query", `{'IndexName':'gsi1','Select':'COUNT','KeyConditionExpression':'gpk = :g','ExpressionAttributeValues':{':g':{'S':'`+g+`'}}}`)["Count"]
+		return r.must("Query",
+			`{'IndexName':'gsi1','Select':'COUNT','KeyConditionExpression':'gpk = :g',`+
+				`'ExpressionAttributeValues':{':g':{'S':'`+g+`'}}}`)["Count"]
 	}
 	r.must("PutItem", `{'Item':{'pk':{'S':'a'},'gpk':{'S':'G'}}}`)
 	r.same(in("G"), `0`) // sparse: no gsk
 	r.must("PutItem", `{'Item':{'pk':{'S':'a'},'gpk':{'S':'G'},'gsk':{'N':'1'}}}`)
 	r.same(in("G"), `1`)
-	r.must("UpdateItem", `{'Key':{'pk':{'S':'a'}},'UpdateExpression':'SET gpk = :h','ExpressionAttributeValues':{':h':{'S':'H'}}}`)
+	r.must("UpdateItem",
+		`{'Key':{'pk':{'S':'a'}},'UpdateExpression':'SET gpk = :h','ExpressionAttributeValues':{':h':{'S':'H'}}}`)
 	r.same([]any{in("G"), in("H")}, `[0,1]`)
 	r.must("UpdateItem", `{'Key':{'pk':{'S':'a'}},'UpdateExpression':'REMOVE gsk'}`)
 	r.same(in("H"), `0`)
@@ -189,12 +206,15 @@ func TestUpdateTableAddsAndDropsIndex(t *testing.T) {
 	r := newRig(t)
 	r.must("PutItem", `{'Item':{'pk':{'S':'a'},'late':{'S':'L'}}}`)
 	r.must("PutItem", `{'Item':{'pk':{'S':'b'},'late':{'N':'1'}}}`) // of the wrong type: left out
-	r.must("UpdateTable", `{'AttributeDefinitions':[{'AttributeName':'late','AttributeType':'S'}],'GlobalSecondaryIndexUpdates':[{'Create':{'IndexName':'late',
+	r.must("UpdateTable",
+		`{'AttributeDefinitions':[{'AttributeName':'late','AttributeType':'S'}],'GlobalSecondaryIndexUpdates':[{'Create':{'IndexName':'late',
 		'KeySchema':[{'AttributeName':'late','KeyType':'HASH'}],'Projection':{'ProjectionType':'ALL'}}}]}`)
 	r.same(r.must("Scan", `{'IndexName':'late','Select':'COUNT'}`)["Count"], `1`)
-	r.refused("PutItem", `{'Item':{'pk':{'S':'b'},'late':{'N':'1'}}}`, "ValidationException", "Type mismatch for Index Key late")
+	r.refused("PutItem", `{'Item':{'pk':{'S':'b'},'late':{'N':'1'}}}`,
+		"ValidationException", "Type mismatch for Index Key late")
 	r.must("UpdateTable", `{'GlobalSecondaryIndexUpdates':[{'Delete':{'IndexName':'late'}}]}`)
-	r.refused("Scan", `{'IndexName':'late'}`, "ValidationException", "The table does not have the specified index: late")
+	r.refused("Scan", `{'IndexName':'late'}`, "ValidationException",
+		"The table does not have the specified index: late")
 	r.must("PutItem", `{'Item':{'pk':{'S':'b'},'late':{'N':'1'}}}`)
 	r.must("UpdateTable", `{'DeletionProtectionEnabled':true}`)
 	r.refused("DeleteTable", `{}`, "ValidationException", "protected against deletion")
@@ -210,7 +230,8 @@ func TestScanSegmentsAreDisjointAndComplete(t *testing.T) {
 		seen, used := map[string]int{}, 0
 		for segment := range total {
 			n := len(seen)
-			for _, p := range r.pages("Scan", fmt.Sprintf(`{'TableName':'ttt','Segment':%d,'TotalSegments':%d,'Limit':17}`, segment, total)) {
+			for _, p := range r.pages("Scan",
+				fmt.Sprintf(`{'TableName':'ttt','Segment':%d,'TotalSegments':%d,'Limit':17}`, segment, total)) {
 				for _, i := range p["Items"].([]any) {
 					seen[i.(obj)["pk"].(obj)["S"].(string)]++
 				}
@@ -228,7 +249,8 @@ func TestScanSegmentsAreDisjointAndComplete(t *testing.T) {
 			t.Errorf("%d segments: got %d items in %d of them, want 200 in all", total, len(seen), used)
 		}
 	}
-	r.refused("Scan", `{'Segment':4,'TotalSegments':4}`, "ValidationException", "Segment: 4 is not less than TotalSegments: 4")
+	r.refused("Scan", `{'Segment':4,'TotalSegments':4}`,
+		"ValidationException", "Segment: 4 is not less than TotalSegments: 4")
 }
 
 func TestScanPagesAreAMegabyte(t *testing.T) {
@@ -237,7 +259,8 @@ func TestScanPagesAreAMegabyte(t *testing.T) {
 	for i := range 5 {
 		r.must("PutItem", fmt.Sprintf(`{'Item':{'pk':{'S':'big%d'},'d':{'S':'%s'}}}`, i, strings.Repeat("x", 300<<10)))
 	}
-	pages := r.pages("Scan", `{'TableName':'ttt','ReturnConsumedCapacity':'TOTAL','FilterExpression':'attribute_not_exists(d)'}`)
+	pages := r.pages("Scan",
+		`{'TableName':'ttt','ReturnConsumedCapacity':'TOTAL','FilterExpression':'attribute_not_exists(d)'}`)
 	var scanned []any
 	for _, p := range pages {
 		scanned = append(scanned, p["ScannedCount"], p["Count"], p["ConsumedCapacity"].(obj)["CapacityUnits"])
@@ -250,20 +273,28 @@ func TestQueryRefusals(t *testing.T) {
 	r := withSort(t)
 	base := `{'TableName':'two','KeyConditionExpression':'p = :p','ExpressionAttributeValues':{':p':{'S':'a'}}`
 	for rest, message := range map[string]string{
-		`,'Limit':0`:                                         "Member must have value greater than or equal to 1",
-		`,'Select':'SOME'`:                                   "Member must satisfy enum value set",
-		`,'FilterExpression':'s = :p'`:                       "Filter Expression can only contain non-primary key attributes: Primary key attribute: s",
+		`,'Limit':0`:       "Member must have value greater than or equal to 1",
+		`,'Select':'SOME'`: "Member must satisfy enum value set",
+		`,'FilterExpression':'s = :p'`: "Filter Expression can only contain non-primary key " +
+			"attributes: Primary key attribute: s",
 		`,'ExclusiveStartKey':{'p':{'S':'a'}}`:               "The provided starting key is invalid",
 		`,'ExclusiveStartKey':{'p':{'S':'z'},'s':{'N':'1'}}`: "The provided starting key is outside query boundaries",
 		`,'IndexName':'nope'`:                                "The table does not have the specified index: nope",
-		`,'ExpressionAttributeNames':{'#u':'u'}`:             "Value provided in ExpressionAttributeNames unused in expressions: keys: {#u}",
+		`,'ExpressionAttributeNames':{'#u':'u'}`: "Value provided in ExpressionAttributeNames unused in " +
+			"expressions: keys: {#u}",
 	} {
 		r.refused("Query", base+rest+`}`, "ValidationException", message)
 	}
-	r.refused("Query", `{'TableName':'two'}`, "ValidationException", "Either the KeyConditions or KeyConditionExpression parameter must be specified")
-	r.refused("GetItem", `{'TableName':'two','Key':{'p':{'S':'a'},'s':{'N':'1'}},'ExpressionAttributeNames':{'#u':'u'}}`, "ValidationException", "ExpressionAttributeNames can only be specified when using expressions")
-	r.refused("UpdateItem", `{'TableName':'two','Key':{'p':{'S':'a'},'s':{'N':'1'}},'ExpressionAttributeValues':{':u':{'S':'u'}}}`, "ValidationException",
-		"ExpressionAttributeValues can only be specified when using expressions: UpdateExpression and ConditionExpression are null")
+	r.refused("Query", `{'TableName':'two'}`, "ValidationException",
+		"Either the KeyConditions or KeyConditionExpression parameter must be specified")
+	r.refused("GetItem",
+		`{'TableName':'two','Key':{'p':{'S':'a'},'s':{'N':'1'}},'ExpressionAttributeNames':{'#u':'u'}}`,
+		"ValidationException", "ExpressionAttributeNames can only be specified when using expressions")
+	r.refused("UpdateItem",
+		`{'TableName':'two','Key':{'p':{'S':'a'},'s':{'N':'1'}},'ExpressionAttributeValues':{':u':{'S':'u'}}}`,
+		"ValidationException",
+		"ExpressionAttributeValues can only be specified when using expressions: "+
+			"UpdateExpression and ConditionExpression are null")
 }
 
 // An eventually consistent read shows what stood there before the lag; a consistent one
@@ -276,10 +307,13 @@ func TestDDB17_StaleReads(t *testing.T) {
 			return r.must("GetItem", `{'ConsistentRead':`+consistent+`,'Key':{'pk':{'S':'a'}}}`)["Item"]
 		}
 		count := func() any {
-			return r.must("Query", `{'IndexName':'gsi1','Select':'COUNT','KeyConditionExpression':'gpk = :g','ExpressionAttributeValues':{':g':{'S':'G'}}}`)["Count"]
+			return r.must("Query",
+				`{'IndexName':'gsi1','Select':'COUNT','KeyConditionExpression':'gpk = :g',`+
+					`'ExpressionAttributeValues':{':g':{'S':'G'}}}`)["Count"]
 		}
 		put := func(n int) {
-			r.must("PutItem", fmt.Sprintf(`{'Item':{'pk':{'S':'a'},'gpk':{'S':'G'},'gsk':{'N':'1'},'n':{'N':'%d'}}}`, n))
+			r.must("PutItem",
+				fmt.Sprintf(`{'Item':{'pk':{'S':'a'},'gpk':{'S':'G'},'gsk':{'N':'1'},'n':{'N':'%d'}}}`, n))
 		}
 		put(1)
 		if get("false") != nil || get("true") == nil {
@@ -306,8 +340,12 @@ func TestOldItemsMayDisagreeWithNewIndex(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.must("PutItem", `{'Item':{'pk':{'S':'b'},'late':{'N':'1'}}}`)
-	r.must("UpdateTable", `{'AttributeDefinitions':[{'AttributeName':'late','AttributeType':'S'}],'GlobalSecondaryIndexUpdates':[{'Create':{'IndexName':'late',
+	r.must("UpdateTable",
+		`{'AttributeDefinitions':[{'AttributeName':'late','AttributeType':'S'}],'GlobalSecondaryIndexUpdates':[{'Create':{'IndexName':'late',
 		'KeySchema':[{'AttributeName':'late','KeyType':'HASH'}],'Projection':{'ProjectionType':'ALL'}}}]}`)
-	r.must("UpdateItem", `{'Key':{'pk':{'S':'b'}},'UpdateExpression':'SET x = :x','ExpressionAttributeValues':{':x':{'N':'2'}}}`)
-	r.refused("UpdateItem", `{'Key':{'pk':{'S':'b'}},'UpdateExpression':'SET late = :x','ExpressionAttributeValues':{':x':{'N':'2'}}}`, "ValidationException", "Type mismatch for Index Key late")
+	r.must("UpdateItem",
+		`{'Key':{'pk':{'S':'b'}},'UpdateExpression':'SET x = :x','ExpressionAttributeValues':{':x':{'N':'2'}}}`)
+	r.refused("UpdateItem",
+		`{'Key':{'pk':{'S':'b'}},'UpdateExpression':'SET late = :x','ExpressionAttributeValues':{':x':{'N':'2'}}}`,
+		"ValidationException", "Type mismatch for Index Key late")
 }

@@ -73,7 +73,8 @@ func TestSDKReadsRefusals(t *testing.T) {
 	c := newSDK(t)
 	put := &dynamodb.PutItemInput{
 		TableName: aws.String("ttt"), Item: values{"pk": str("a"), "owner": str("w1")},
-		ConditionExpression: aws.String("attribute_not_exists(pk)"), ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
+		ConditionExpression:                 aws.String("attribute_not_exists(pk)"),
+		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 	}
 	if _, err := c.PutItem(t.Context(), put); err != nil {
 		t.Fatal(err)
@@ -84,18 +85,21 @@ func TestSDKReadsRefusals(t *testing.T) {
 		t.Errorf("second put: got %v, want the typed error with the item", err)
 	}
 
-	_, err = c.TransactWriteItems(t.Context(), &dynamodb.TransactWriteItemsInput{TransactItems: []types.TransactWriteItem{
-		{Put: &types.Put{TableName: aws.String("ttt"), Item: values{"pk": str("b")}}},
-		{Put: &types.Put{
-			TableName: put.TableName, Item: put.Item, ConditionExpression: put.ConditionExpression,
-			ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
-		}},
-	}})
+	_, err = c.TransactWriteItems(t.Context(), &dynamodb.TransactWriteItemsInput{
+		TransactItems: []types.TransactWriteItem{
+			{Put: &types.Put{TableName: aws.String("ttt"), Item: values{"pk": str("b")}}},
+			{Put: &types.Put{
+				TableName: put.TableName, Item: put.Item, ConditionExpression: put.ConditionExpression,
+				ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
+			}},
+		},
+	})
 	cancelled, ok := errors.AsType[*types.TransactionCanceledException](err)
 	if !ok || len(cancelled.CancellationReasons) != 2 {
 		t.Fatalf("transaction: got %v, want the typed error with two reasons", err)
 	}
-	if r := cancelled.CancellationReasons[1]; aws.ToString(r.Code) != "ConditionalCheckFailed" || text(r.Item["owner"]) != "w1" {
+	r := cancelled.CancellationReasons[1]
+	if aws.ToString(r.Code) != "ConditionalCheckFailed" || text(r.Item["owner"]) != "w1" {
 		t.Errorf("second reason: got %s with %v", aws.ToString(r.Code), r.Item)
 	}
 	_, err = c.DescribeTable(t.Context(), &dynamodb.DescribeTableInput{TableName: aws.String("nope")})
@@ -117,13 +121,15 @@ func TestSDKWaitsAndPages(t *testing.T) {
 		item := values{"pk": str(fmt.Sprintf("b%02d", i)), "gpk": str("G"), "gsk": num(i), "odd": num(i % 2)}
 		writes = append(writes, types.WriteRequest{PutRequest: &types.PutRequest{Item: item}})
 	}
-	if _, err := c.BatchWriteItem(t.Context(), &dynamodb.BatchWriteItemInput{RequestItems: map[string][]types.WriteRequest{"ttt": writes}}); err != nil {
+	if _, err := c.BatchWriteItem(t.Context(),
+		&dynamodb.BatchWriteItemInput{RequestItems: map[string][]types.WriteRequest{"ttt": writes}}); err != nil {
 		t.Fatal(err)
 	}
 	pages, items, scanned := 0, 0, 0
 	p := dynamodb.NewQueryPaginator(c, &dynamodb.QueryInput{
 		TableName: table, IndexName: aws.String("gsi1"), Limit: aws.Int32(4),
-		KeyConditionExpression: aws.String("gpk = :g AND gsk BETWEEN :lo AND :hi"), FilterExpression: aws.String("odd = :one"),
+		KeyConditionExpression:    aws.String("gpk = :g AND gsk BETWEEN :lo AND :hi"),
+		FilterExpression:          aws.String("odd = :one"),
 		ExpressionAttributeValues: values{":g": str("G"), ":lo": num(3), ":hi": num(20), ":one": num(1)},
 	})
 	for p.HasMorePages() {
@@ -152,14 +158,19 @@ func TestSDKRoundTripsEveryType(t *testing.T) {
 		raw[i] = byte(i)
 	}
 	item := values{
-		"pk": str("日本\u0000é"), "b": &types.AttributeValueMemberB{Value: raw}, "eb": &types.AttributeValueMemberB{Value: []byte{}},
-		"bs": &types.AttributeValueMemberBS{Value: [][]byte{{1}, {2, 0}}}, "null": &types.AttributeValueMemberNULL{Value: true},
-		"l": &types.AttributeValueMemberL{Value: []types.AttributeValue{str(""), &types.AttributeValueMemberM{Value: values{}}}},
+		"pk": str("日本\u0000é"), "b": &types.AttributeValueMemberB{Value: raw},
+		"eb":   &types.AttributeValueMemberB{Value: []byte{}},
+		"bs":   &types.AttributeValueMemberBS{Value: [][]byte{{1}, {2, 0}}},
+		"null": &types.AttributeValueMemberNULL{Value: true},
+		"l": &types.AttributeValueMemberL{
+			Value: []types.AttributeValue{str(""), &types.AttributeValueMemberM{Value: values{}}},
+		},
 	}
 	if _, err := c.PutItem(t.Context(), &dynamodb.PutItemInput{TableName: aws.String("ttt"), Item: item}); err != nil {
 		t.Fatal(err)
 	}
-	out, err := c.GetItem(t.Context(), &dynamodb.GetItemInput{TableName: aws.String("ttt"), Key: values{"pk": item["pk"]}})
+	out, err := c.GetItem(t.Context(),
+		&dynamodb.GetItemInput{TableName: aws.String("ttt"), Key: values{"pk": item["pk"]}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +196,8 @@ func BenchmarkClaim(b *testing.B) {
 	if _, err := s.Call(b.Context(), "CreateTable", []byte(strings.Replace(createT, `"t"`, `"ttt"`, 1))); err != nil {
 		b.Fatal(err)
 	}
-	body := []byte(strings.ReplaceAll(strings.Replace(claim("c", "w", 100, 130, 900), "{", "{'TableName':'ttt',", 1), "'", `"`))
+	body := []byte(strings.ReplaceAll(strings.Replace(claim("c", "w", 100, 130, 900), "{", "{'TableName':'ttt',", 1),
+		"'", `"`))
 	b.ReportAllocs()
 	for b.Loop() {
 		_, _ = s.Call(b.Context(), "PutItem", body) // the first wins, all others are refused

@@ -54,14 +54,16 @@ func TestBatchOfClaims(t *testing.T) {
 	t.Parallel()
 	c := newSDK(t)
 	for _, pk := range []string{"held", "expired", "mine"} {
-		batch(t, c, statement(`INSERT INTO "ttt" VALUE {'pk': ?, 'revision': 'r1', 'expires_at': ?}`, str(pk), num(map[string]int{"held": 900, "expired": 100, "mine": 900}[pk])))
+		batch(t, c, statement(`INSERT INTO "ttt" VALUE {'pk': ?, 'revision': 'r1', 'expires_at': ?}`,
+			str(pk), num(map[string]int{"held": 900, "expired": 100, "mine": 900}[pk])))
 	}
 	claim := `UPDATE "ttt" SET revision = ?, expires_at = ? WHERE pk = ? AND (expires_at IS MISSING OR expires_at <= ?)`
 	got := batch(t, c,
 		statement(`INSERT INTO "ttt" VALUE {'pk': 'fresh', 'revision': ?}`, str("r2")),
 		statement(`INSERT INTO "ttt" VALUE {'pk': 'held', 'revision': ?}`, str("r2")),
 		statement(claim+` RETURNING ALL NEW *`, str("r2"), num(950), str("expired"), num(500)),
-		statement(`UPDATE "ttt" SET state = 'completed' REMOVE owner WHERE pk = ? AND revision = ? RETURNING ALL OLD *`, str("mine"), str("r1")),
+		statement(`UPDATE "ttt" SET state = 'completed' REMOVE owner WHERE pk = ? AND revision = ? RETURNING ALL OLD *`,
+			str("mine"), str("r1")),
 		statement(`UPDATE "ttt" SET state = 'completed' WHERE pk = ? AND revision = ?`, str("absent"), str("r1")),
 	)
 	want := []string{
@@ -88,7 +90,8 @@ func TestBatchOfClaims(t *testing.T) {
 			t.Errorf("lost claim:\n got %s\nwant %s", got, want)
 		}
 	}
-	if got := fmt.Sprint(brief(stored(t, c, "mine"))); got != "map[expires_at:900 pk:mine revision:r1 state:completed]" {
+	if got := fmt.Sprint(brief(stored(t, c, "mine"))); got !=
+		"map[expires_at:900 pk:mine revision:r1 state:completed]" {
 		t.Errorf("after its completion the record is %s", got)
 	}
 }
@@ -124,7 +127,8 @@ func TestBatchStatementErrorsAreEachOnesOwn(t *testing.T) {
 			codes[i] = string(r.Error.Code)
 		}
 	}
-	want := "ResourceNotFound ValidationError ValidationError ValidationError ValidationError ValidationError ValidationError ValidationError ok"
+	want := "ResourceNotFound ValidationError ValidationError ValidationError ValidationError ValidationError " +
+		"ValidationError ValidationError ok"
 	if got := strings.Join(codes, " "); got != want {
 		t.Errorf("\n got %s\nwant %s", got, want)
 	}
@@ -150,7 +154,8 @@ func TestBatchStatementRefusals(t *testing.T) {
 		"duplicates":                 {insert(1), statement(`UPDATE ttt SET a = 1 WHERE pk = 'p1'`)},
 	} {
 		_, err := c.BatchExecuteStatement(t.Context(), &dynamodb.BatchExecuteStatementInput{Statements: statements})
-		if err == nil || !strings.Contains(err.Error(), "ValidationException") || !strings.Contains(err.Error(), message) {
+		if err == nil || !strings.Contains(err.Error(), "ValidationException") ||
+			!strings.Contains(err.Error(), message) {
 			t.Errorf("got %v, want a ValidationException with %q", err, message)
 		}
 	}
@@ -218,7 +223,9 @@ func TestExecuteStatement(t *testing.T) {
 	if _, ok := errors.AsType[*types.DuplicateItemException](err); !ok {
 		t.Errorf("second insert: got %v, want DuplicateItemException", err)
 	}
-	for _, text := range []string{`UPDATE ttt SET n = 2 WHERE pk = 'a' AND n = 7`, `DELETE FROM ttt WHERE pk = 'a' AND n = 7`} {
+	for _, text := range []string{
+		`UPDATE ttt SET n = 2 WHERE pk = 'a' AND n = 7`, `DELETE FROM ttt WHERE pk = 'a' AND n = 7`,
+	} {
 		_, err = execute(text)
 		failed, ok := errors.AsType[*types.ConditionalCheckFailedException](err)
 		if !ok || fmt.Sprint(brief(failed.Item)) != "map[n:1 pk:a]" {

@@ -12,7 +12,8 @@ const claimCondition = `'ConditionExpression':'attribute_not_exists(pk) OR expir
 	'ExpressionAttributeNames':{'#s':'status'}`
 
 func claim(pk, owner string, now, locked, expires int) string {
-	return fmt.Sprintf(`{'Item':{'pk':{'S':'%s'},'status':{'S':'ip'},'owner':{'S':'%s'},'locked_until':{'N':'%d'},'expires_at':{'N':'%d'}},
+	return fmt.Sprintf(
+		`{'Item':{'pk':{'S':'%s'},'status':{'S':'ip'},'owner':{'S':'%s'},'locked_until':{'N':'%d'},'expires_at':{'N':'%d'}},
 		%s,'ExpressionAttributeValues':{':now':{'N':'%d'},':ip':{'S':'ip'}},'ReturnValuesOnConditionCheckFailure':'ALL_OLD'}`,
 		pk, owner, locked, expires, claimCondition, now)
 }
@@ -21,8 +22,10 @@ func TestClaimReturnsHolderOnFailure(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.must("PutItem", claim("c", "w1", 100, 130, 900))
-	err := r.refused("PutItem", claim("c", "w2", 100, 130, 900), "ConditionalCheckFailedException", "The conditional request failed")
-	r.same(r.decode(err.Fields)["Item"], `{'pk':{'S':'c'},'status':{'S':'ip'},'owner':{'S':'w1'},'locked_until':{'N':'130'},'expires_at':{'N':'900'}}`)
+	err := r.refused("PutItem", claim("c", "w2", 100, 130, 900),
+		"ConditionalCheckFailedException", "The conditional request failed")
+	r.same(r.decode(err.Fields)["Item"],
+		`{'pk':{'S':'c'},'status':{'S':'ip'},'owner':{'S':'w1'},'locked_until':{'N':'130'},'expires_at':{'N':'900'}}`)
 
 	quiet := strings.Replace(claim("c", "w2", 100, 130, 900), "ALL_OLD", "NONE", 1)
 	if err := r.refused("PutItem", quiet, "ConditionalCheckFailedException", ""); err.Fields != nil {
@@ -32,12 +35,15 @@ func TestClaimReturnsHolderOnFailure(t *testing.T) {
 
 func TestClaimTakesOverExpired(t *testing.T) {
 	t.Parallel()
-	for name, times := range map[string][2]int{"lock": {95, 900}, "record": {130, 99}, "numeric, not textual": {9, 900}} {
+	for name, times := range map[string][2]int{
+		"lock": {95, 900}, "record": {130, 99}, "numeric, not textual": {9, 900},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newRig(t)
 			r.must("PutItem", claim("c", "w1", 0, times[0], times[1]))
-			out := r.must("PutItem", strings.Replace(claim("c", "w2", 100, 130, 900), "{", "{'ReturnValues':'ALL_OLD',", 1))
+			out := r.must("PutItem",
+				strings.Replace(claim("c", "w2", 100, 130, 900), "{", "{'ReturnValues':'ALL_OLD',", 1))
 			r.same(out["Attributes"].(obj)["owner"], `{'S':'w1'}`)
 			r.same(r.item("c").(obj)["owner"], `{'S':'w2'}`)
 		})
@@ -71,18 +77,46 @@ func TestRacingClaimsHaveOneWinner(t *testing.T) {
 
 func TestUpdateItem(t *testing.T) {
 	t.Parallel()
-	start := `{'pk':{'S':'u'},'n':{'N':'1'},'s':{'S':'x'},'ss':{'SS':['a','b']},'l':{'L':[{'N':'0'},{'N':'1'},{'N':'2'}]},'m':{'M':{'k':{'N':'1'},'l':{'L':[{'S':'a'},{'S':'b'}]}}}}`
+	start := `{'pk':{'S':'u'},'n':{'N':'1'},'s':{'S':'x'},'ss':{'SS':['a','b']},'l':{'L':[{'N':'0'},{'N':'1'},` +
+		`{'N':'2'}]},'m':{'M':{'k':{'N':'1'},'l':{'L':[{'S':'a'},{'S':'b'}]}}}}`
 	tests := map[string]struct{ update, values, want string }{
-		"set, remove, add":                {"SET s = :v REMOVE m, l ADD n :one", `':v':{'S':'y'},':one':{'N':'1'}`, `{'n':{'N':'2'},'pk':{'S':'u'},'s':{'S':'y'},'ss':{'SS':['a','b']}}`},
-		"sections in any order and case":  {"add n :one remove m, l, ss set s = n", `':one':{'N':'-1.5'}`, `{'n':{'N':'-0.5'},'pk':{'S':'u'},'s':{'N':'1'}}`},
-		"right sides see the old item":    {"SET n = n + :one, s = n REMOVE l, m, ss", `':one':{'N':'1'}`, `{'n':{'N':'2'},'pk':{'S':'u'},'s':{'N':'1'}}`},
-		"list_append creates":             {"SET h = list_append(if_not_exists(h, :e), :v) REMOVE l, m, ss, s, n", `':e':{'L':[]},':v':{'L':[{'S':'e1'}]}`, `{'h':{'L':[{'S':'e1'}]},'pk':{'S':'u'}}`},
-		"nested":                          {"SET m.k = m.k + :one, m.l[0] = :one REMOVE m.l[1], l, ss, s, n", `':one':{'N':'1'}`, `{'m':{'M':{'k':{'N':'2'},'l':{'L':[{'N':'1'}]}}},'pk':{'S':'u'}}`},
-		"removes mean old indexes":        {"REMOVE l[0], l[2], m, ss, s, n", ``, `{'l':{'L':[{'N':'1'}]},'pk':{'S':'u'}}`},
-		"beyond the end appends in order": {"SET l[9] = :b, l[7] = :a REMOVE m, ss, s, n, l[0]", `':a':{'S':'a'},':b':{'S':'b'}`, `{'l':{'L':[{'N':'1'},{'N':'2'},{'S':'a'},{'S':'b'}]},'pk':{'S':'u'}}`},
-		"sets grow and shrink":            {"ADD ss :c DELETE l2 :c REMOVE l, m, s, n", `':c':{'SS':['c','a']}`, `{'pk':{'S':'u'},'ss':{'SS':['a','b','c']}}`},
-		"emptied set goes":                {"DELETE ss :ab REMOVE l, m, s, n", `':ab':{'SS':['a','b']}`, `{'pk':{'S':'u'}}`},
-		"subtract":                        {"SET n = :ten - n REMOVE l, m, s, ss", `':ten':{'N':'10'}`, `{'n':{'N':'9'},'pk':{'S':'u'}}`},
+		"set, remove, add": {
+			"SET s = :v REMOVE m, l ADD n :one", `':v':{'S':'y'},':one':{'N':'1'}`,
+			`{'n':{'N':'2'},'pk':{'S':'u'},'s':{'S':'y'},'ss':{'SS':['a','b']}}`,
+		},
+		"sections in any order and case": {
+			"add n :one remove m, l, ss set s = n", `':one':{'N':'-1.5'}`,
+			`{'n':{'N':'-0.5'},'pk':{'S':'u'},'s':{'N':'1'}}`,
+		},
+		"right sides see the old item": {
+			"SET n = n + :one, s = n REMOVE l, m, ss", `':one':{'N':'1'}`,
+			`{'n':{'N':'2'},'pk':{'S':'u'},'s':{'N':'1'}}`,
+		},
+		"list_append creates": {
+			"SET h = list_append(if_not_exists(h, :e), :v) REMOVE l, m, ss, s, n",
+			`':e':{'L':[]},':v':{'L':[{'S':'e1'}]}`, `{'h':{'L':[{'S':'e1'}]},'pk':{'S':'u'}}`,
+		},
+		"nested": {
+			"SET m.k = m.k + :one, m.l[0] = :one REMOVE m.l[1], l, ss, s, n", `':one':{'N':'1'}`,
+			`{'m':{'M':{'k':{'N':'2'},'l':{'L':[{'N':'1'}]}}},'pk':{'S':'u'}}`,
+		},
+		"removes mean old indexes": {
+			"REMOVE l[0], l[2], m, ss, s, n", ``, `{'l':{'L':[{'N':'1'}]},'pk':{'S':'u'}}`,
+		},
+		"beyond the end appends in order": {
+			"SET l[9] = :b, l[7] = :a REMOVE m, ss, s, n, l[0]", `':a':{'S':'a'},':b':{'S':'b'}`,
+			`{'l':{'L':[{'N':'1'},{'N':'2'},{'S':'a'},{'S':'b'}]},'pk':{'S':'u'}}`,
+		},
+		"sets grow and shrink": {
+			"ADD ss :c DELETE l2 :c REMOVE l, m, s, n", `':c':{'SS':['c','a']}`,
+			`{'pk':{'S':'u'},'ss':{'SS':['a','b','c']}}`,
+		},
+		"emptied set goes": {
+			"DELETE ss :ab REMOVE l, m, s, n", `':ab':{'SS':['a','b']}`, `{'pk':{'S':'u'}}`,
+		},
+		"subtract": {
+			"SET n = :ten - n REMOVE l, m, s, ss", `':ten':{'N':'10'}`, `{'n':{'N':'9'},'pk':{'S':'u'}}`,
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -93,7 +127,8 @@ func TestUpdateItem(t *testing.T) {
 			if tt.values != "" {
 				values = `'ExpressionAttributeValues':{` + tt.values + `},`
 			}
-			out := r.must("UpdateItem", `{'Key':{'pk':{'S':'u'}},`+values+`'UpdateExpression':'`+tt.update+`','ReturnValues':'ALL_NEW'}`)
+			out := r.must("UpdateItem",
+				`{'Key':{'pk':{'S':'u'}},`+values+`'UpdateExpression':'`+tt.update+`','ReturnValues':'ALL_NEW'}`)
 			r.same(out["Attributes"], tt.want)
 			r.same(r.item("u"), tt.want)
 		})
@@ -126,7 +161,8 @@ func TestUpdateReturnsNestedParts(t *testing.T) {
 		{"SET a.x = :v", "UPDATED_OLD", `null`},
 		{"SET a.c[100] = :v", "UPDATED_NEW", `null`},
 	} {
-		out := r.must("UpdateItem", `{'Key':{'pk':{'S':'u'}},'UpdateExpression':'`+tt.update+`','ExpressionAttributeValues':{':v':{'N':'7'}},'ReturnValues':'`+tt.mode+`'}`)
+		out := r.must("UpdateItem", `{'Key':{'pk':{'S':'u'}},'UpdateExpression':'`+tt.update+
+			`','ExpressionAttributeValues':{':v':{'N':'7'}},'ReturnValues':'`+tt.mode+`'}`)
 		r.same(out["Attributes"], tt.want)
 	}
 }
@@ -135,7 +171,11 @@ func TestUpdateReturnValues(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	update := func(value int, mode string) any {
-		return r.must("UpdateItem", fmt.Sprintf(`{'Key':{'pk':{'S':'u'}},'UpdateExpression':'SET a = :a','ExpressionAttributeValues':{':a':{'N':'%d'}},'ReturnValues':'%s'}`, value, mode))["Attributes"]
+		return r.must("UpdateItem",
+			fmt.Sprintf(
+				`{'Key':{'pk':{'S':'u'}},`+
+					`'UpdateExpression':'SET a = :a','ExpressionAttributeValues':{':a':{'N':'%d'}},`+
+					`'ReturnValues':'%s'}`, value, mode))["Attributes"]
 	}
 	r.same(update(0, "ALL_OLD"), `null`)
 	r.same(update(1, "UPDATED_NEW"), `{'a':{'N':'1'}}`)
@@ -149,13 +189,25 @@ func TestUpdateRefusals(t *testing.T) {
 	tests := []struct{ update, values, message string }{
 		{"ADD s :v", `':v':{'N':'1'}`, "An operand in the update expression has an incorrect data type"},
 		{"SET n = s + :v", `':v':{'N':'1'}`, "An operand in the update expression has an incorrect data type"},
-		{"SET n = zz + :v", `':v':{'N':'1'}`, "The provided expression refers to an attribute that does not exist in the item"},
+		{
+			"SET n = zz + :v", `':v':{'N':'1'}`,
+			"The provided expression refers to an attribute that does not exist in the item",
+		},
 		{"SET n = zz", ``, "The provided expression refers to an attribute that does not exist in the item"},
-		{"SET zz.a = :v", `':v':{'N':'1'}`, "The document path provided in the update expression is invalid for update"},
-		{"SET s[0] = :v", `':v':{'N':'1'}`, "The document path provided in the update expression is invalid for update"},
+		{
+			"SET zz.a = :v", `':v':{'N':'1'}`,
+			"The document path provided in the update expression is invalid for update",
+		},
+		{
+			"SET s[0] = :v", `':v':{'N':'1'}`,
+			"The document path provided in the update expression is invalid for update",
+		},
 		{"SET pk = :v", `':v':{'S':'x'}`, "Cannot update attribute pk. This attribute is part of the key"},
 		{"SET gpk = :v", `':v':{'N':'1'}`, "Type mismatch for Index Key gpk Expected: S Actual: N IndexName: gsi1"},
-		{"SET d = :v", `':v':{'S':'` + strings.Repeat("x", 400<<10) + `'}`, "Item size to update has exceeded the maximum allowed size"},
+		{
+			"SET d = :v", `':v':{'S':'` + strings.Repeat("x", 400<<10) + `'}`,
+			"Item size to update has exceeded the maximum allowed size",
+		},
 		{"SET n = n + :v", `':v':{'N':'1e40'}`, "Number overflow"},
 		{"REMOVE zz.a", ``, "The document path provided in the update expression is invalid for update"},
 	}
@@ -166,7 +218,8 @@ func TestUpdateRefusals(t *testing.T) {
 		if tt.values != "" {
 			values = `'ExpressionAttributeValues':{` + tt.values + `},`
 		}
-		r.refused("UpdateItem", `{'Key':{'pk':{'S':'u'}},`+values+`'UpdateExpression':'`+tt.update+`'}`, "ValidationException", tt.message)
+		r.refused("UpdateItem", `{'Key':{'pk':{'S':'u'}},`+values+`'UpdateExpression':'`+tt.update+`'}`,
+			"ValidationException", tt.message)
 		r.same(r.item("u"), `{'n':{'N':'1'},'pk':{'S':'u'},'s':{'S':'x'}}`)
 	}
 }
@@ -176,7 +229,8 @@ func TestDeleteItem(t *testing.T) {
 	r := newRig(t)
 	r.must("PutItem", `{'Item':{'pk':{'S':'d'},'owner':{'S':'w1'}}}`)
 	del := func(owner string) string {
-		return `{'Key':{'pk':{'S':'d'}},'ConditionExpression':'#o = :o','ExpressionAttributeNames':{'#o':'owner'},'ExpressionAttributeValues':{':o':{'S':'` + owner + `'}},
+		return `{'Key':{'pk':{'S':'d'}},'ConditionExpression':'#o = :o','ExpressionAttributeNames':{'#o':'owner'},` +
+			`'ExpressionAttributeValues':{':o':{'S':'` + owner + `'}},
 			'ReturnValues':'ALL_OLD','ReturnValuesOnConditionCheckFailure':'ALL_OLD'}`
 	}
 	err := r.refused("DeleteItem", del("w2"), "ConditionalCheckFailedException", "")
@@ -196,11 +250,20 @@ func TestPutRefusals(t *testing.T) {
 		{`'other':{'S':'x'}`, "Missing the key pk in the item"},
 		{`'pk':{'N':'1'}`, "Type mismatch for key pk expected: S actual: N"},
 		{`'pk':{'S':''}`, "cannot contain an empty string value. Key: pk"},
-		{`'pk':{'S':'` + strings.Repeat("k", 2049) + `'}`, "Size of hashkey has exceeded the maximum size limit of2048 bytes"},
+		{
+			`'pk':{'S':'` + strings.Repeat("k", 2049) + `'}`,
+			"Size of hashkey has exceeded the maximum size limit of2048 bytes",
+		},
 		{`'pk':{'S':'x'},'gpk':{'N':'1'}`, "Type mismatch for Index Key gpk"},
 		{`'pk':{'S':'x'},'gpk':{'S':''}`, "IndexName: gsi1, IndexKey: gpk"},
-		{`'pk':{'S':'x'},'d':{'S':'` + strings.Repeat("x", 410<<10) + `'}`, "Item size has exceeded the maximum allowed size"},
-		{`'pk':{'S':'x'},'n':{'N':'123456789012345678901234567890123456789'}`, "Attempting to store more than 38 significant digits in a Number"},
+		{
+			`'pk':{'S':'x'},'d':{'S':'` + strings.Repeat("x", 410<<10) + `'}`,
+			"Item size has exceeded the maximum allowed size",
+		},
+		{
+			`'pk':{'S':'x'},'n':{'N':'123456789012345678901234567890123456789'}`,
+			"Attempting to store more than 38 significant digits in a Number",
+		},
 		{`'pk':{'S':'x'},'n':{'N':'1e126'}`, "Number overflow"},
 		{`'pk':{'S':'x'},'n':{'N':'1e-131'}`, "Number underflow"},
 		{`'pk':{'S':'x'},'n':{'N':'ten'}`, "The parameter cannot be converted to a numeric value: ten"},
@@ -209,17 +272,25 @@ func TestPutRefusals(t *testing.T) {
 		{`'pk':{'S':'x'},'n':{'NULL':false}`, "Null attribute value types must have the value of true"},
 		{`'pk':{'S':'x'},'n':{}`, "Supplied AttributeValue is empty"},
 		{`'pk':{'S':'x'},'n':{'S':'a','N':'1'}`, "more than one datatypes set"},
-		{`'pk':{'S':'x'},'n':` + strings.Repeat(`{'L':[`, 3000) + strings.Repeat(`]}`, 3000), "Nesting Levels have exceeded supported limits"},
-		{`'pk':{'S':'x'},'n':` + strings.Repeat(`{'L':[`, 33) + strings.Repeat(`]}`, 33), "Nesting Levels have exceeded supported limits"},
+		{
+			`'pk':{'S':'x'},'n':` + strings.Repeat(`{'L':[`, 3000) + strings.Repeat(`]}`, 3000),
+			"Nesting Levels have exceeded supported limits",
+		},
+		{
+			`'pk':{'S':'x'},'n':` + strings.Repeat(`{'L':[`, 33) + strings.Repeat(`]}`, 33),
+			"Nesting Levels have exceeded supported limits",
+		},
 	}
 	r := newRig(t)
 	for _, tt := range tests {
 		r.refused("PutItem", `{'Item':{`+tt.item+`}}`, "ValidationException", tt.message)
 	}
 	r.must("PutItem", `{'Item':{'pk':{'S':'x'},'n':`+strings.Repeat(`{'L':[`, 32)+strings.Repeat(`]}`, 32)+`}}`)
-	r.refused("UpdateItem", `{'Key':{'pk':{'S':'x'}},'UpdateExpression':'SET n[0][0] = n'}`, "ValidationException", "Nesting Levels have exceeded supported limits")
+	r.refused("UpdateItem", `{'Key':{'pk':{'S':'x'}},'UpdateExpression':'SET n[0][0] = n'}`,
+		"ValidationException", "Nesting Levels have exceeded supported limits")
 	r.refused("PutItem", `{'Item':{'pk':{'S':5}}}`, "SerializationException", "")
-	r.refused("PutItem", `{'TableName':'nope','Item':{'pk':{'S':'x'}}}`, "ResourceNotFoundException", "Requested resource not found")
+	r.refused("PutItem", `{'TableName':'nope','Item':{'pk':{'S':'x'}}}`,
+		"ResourceNotFoundException", "Requested resource not found")
 	r.refused("PutItem", `{'Item':{'pk':{'S':'x'}},'Expected':{}}`, "ValidationException", "not supported by awstest")
 	r.refused("NoSuchThing", `{}`, "UnknownOperationException", "")
 }
@@ -238,7 +309,8 @@ func TestNumbersAreNormalised(t *testing.T) {
 	r := newRig(t)
 	for in, want := range map[string]string{
 		"12345678901234567890123456789012345678": "12345678901234567890123456789012345678",
-		"1.500":                                  "1.5", "-0.0000001": "-0.0000001", "-0": "0", "+7": "7", "1e3": "1000", "00012.5E-1": "1.25", ".5": "0.5", "5.": "5",
+		"1.500":                                  "1.5", "-0.0000001": "-0.0000001",
+		"-0": "0", "+7": "7", "1e3": "1000", "00012.5E-1": "1.25", ".5": "0.5", "5.": "5",
 		"9.99e125": "999" + strings.Repeat("0", 123), "1e-130": "0." + strings.Repeat("0", 129) + "1",
 	} {
 		r.must("PutItem", `{'Item':{'pk':{'S':'n'},'n':{'N':'`+in+`'}}}`)

@@ -11,9 +11,12 @@ import (
 
 func operations() []string {
 	return []string{
-		"SendMessage", "SendMessageBatch", "ReceiveMessage", "DeleteMessage", "DeleteMessageBatch", "ChangeMessageVisibility",
-		"ChangeMessageVisibilityBatch", "CreateQueue", "GetQueueUrl", "ListQueues", "PurgeQueue", "GetQueueAttributes", "SetQueueAttributes",
-		"TagQueue", "UntagQueue", "ListQueueTags", "ListDeadLetterSourceQueues", "StartMessageMoveTask", "CancelMessageMoveTask",
+		"SendMessage", "SendMessageBatch", "ReceiveMessage",
+		"DeleteMessage", "DeleteMessageBatch", "ChangeMessageVisibility",
+		"ChangeMessageVisibilityBatch", "CreateQueue", "GetQueueUrl",
+		"ListQueues", "PurgeQueue", "GetQueueAttributes", "SetQueueAttributes",
+		"TagQueue", "UntagQueue", "ListQueueTags", "ListDeadLetterSourceQueues",
+		"StartMessageMoveTask", "CancelMessageMoveTask",
 		"ListMessageMoveTasks", "DeleteQueue", "AddPermission",
 	}
 }
@@ -21,13 +24,21 @@ func operations() []string {
 // No request makes the server panic, and whatever it answers is JSON.
 func FuzzCall(f *testing.F) {
 	for _, body := range []string{
-		`{}`, `null`, `[]`, `{"QueueUrl":"q"}`, `{"QueueUrl":"http://host/000000000000/q.fifo","MessageBody":"x","MessageGroupId":"g","MessageDeduplicationId":"d"}`,
-		`{"QueueUrl":"q","MessageBody":"x","MessageAttributes":{"a":{"DataType":"String","StringValue":"v"}},"MessageSystemAttributes":{"AWSTraceHeader":{"DataType":"String"}}}`,
-		`{"QueueUrl":"q","Entries":[{"Id":"a","MessageBody":"x"},{"Id":"b","ReceiptHandle":"cSBpZCAx","VisibilityTimeout":5}]}`,
-		`{"QueueName":"z","Attributes":{"RedrivePolicy":"{\"deadLetterTargetArn\":\"arn:aws:sqs:us-east-1:000000000000:q\",\"maxReceiveCount\":\"1\"}"}}`,
+		`{}`, `null`, `[]`, `{"QueueUrl":"q"}`,
+		`{"QueueUrl":"http://host/000000000000/q.fifo","MessageBody":"x","MessageGroupId":"g",` +
+			`"MessageDeduplicationId":"d"}`,
+		`{"QueueUrl":"q","MessageBody":"x","MessageAttributes":{"a":{"DataType":"String","StringValue":"v"}},` +
+			`"MessageSystemAttributes":{"AWSTraceHeader":{"DataType":"String"}}}`,
+		`{"QueueUrl":"q","Entries":[{"Id":"a","MessageBody":"x"},` +
+			`{"Id":"b","ReceiptHandle":"cSBpZCAx","VisibilityTimeout":5}]}`,
+		`{"QueueName":"z",` +
+			`"Attributes":{"RedrivePolicy":"{\"deadLetterTargetArn\":\"arn:aws:sqs:us-east-1:000000000000:q\",` +
+			`\"maxReceiveCount\":\"1\"}"}}`,
 		`{"QueueUrl":"q","ReceiptHandle":"cSBpZCAx","VisibilityTimeout":null,"AttributeNames":["All"]}`,
-		`{"QueueUrl":"q","Attributes":{"RedriveAllowPolicy":"{\"redrivePermission\":\"byQueue\"}","VisibilityTimeout":"1e3"}}`,
-		`{"SourceArn":"arn:aws:sqs:us-east-1:000000000000:dead","MaxResults":-1}`, `{"QueueUrl":"q","TagKeys":["a"],"Tags":{"a":"b"}}`,
+		`{"QueueUrl":"q","Attributes":{"RedriveAllowPolicy":"{\"redrivePermission\":\"byQueue\"}",` +
+			`"VisibilityTimeout":"1e3"}}`,
+		`{"SourceArn":"arn:aws:sqs:us-east-1:000000000000:dead","MaxResults":-1}`,
+		`{"QueueUrl":"q","TagKeys":["a"],"Tags":{"a":"b"}}`,
 	} {
 		for op := range operations() {
 			f.Add(op, body)
@@ -40,7 +51,9 @@ func FuzzCall(f *testing.F) {
 		svc := sqsd.New("us-east-1", "000000000000").At("host")
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		dead := `{"QueueName":"q","Attributes":{"RedrivePolicy":"{\"deadLetterTargetArn\":\"arn:aws:sqs:us-east-1:000000000000:dead\",\"maxReceiveCount\":1}","VisibilityTimeout":"0"}}`
+		dead := `{"QueueName":"q",` +
+			`"Attributes":{"RedrivePolicy":"{\"deadLetterTargetArn\":\"arn:aws:sqs:us-east-1:000000000000:dead\",` +
+			`\"maxReceiveCount\":1}","VisibilityTimeout":"0"}}`
 		for _, c := range [][2]string{
 			{"CreateQueue", `{"QueueName":"dead"}`},
 			{"CreateQueue", dead},

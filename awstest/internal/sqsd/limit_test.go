@@ -23,7 +23,8 @@ func full(t *testing.T, name string, attributes fields) (r *rig, handle string) 
 		r.call("SendMessage", in)
 	}
 	handle = r.handles(fields{"QueueUrl": url + name, "MaxNumberOfMessages": 10, "VisibilityTimeout": 3600})[0]
-	if got := r.handles(fields{"QueueUrl": url + name, "MaxNumberOfMessages": 10, "VisibilityTimeout": 3600}); len(got) != 2 {
+	got := r.handles(fields{"QueueUrl": url + name, "MaxNumberOfMessages": 10, "VisibilityTimeout": 3600})
+	if len(got) != 2 {
 		t.Fatalf("got %d messages more, want 2 up to the limit", len(got))
 	}
 	return r, handle
@@ -37,7 +38,8 @@ func TestInFlightLimitOfAStandardQueue(t *testing.T) {
 		r, handle := full(t, "q", nil)
 		r.wantCode("ReceiveMessage", fields{"QueueUrl": url + "q"}, "com.amazonaws.sqs#OverLimit")
 		start := time.Now()
-		if got := r.handles(fields{"QueueUrl": url + "q", "WaitTimeSeconds": 20}); len(got) != 0 || time.Since(start) != 20*time.Second {
+		got := r.handles(fields{"QueueUrl": url + "q", "WaitTimeSeconds": 20})
+		if len(got) != 0 || time.Since(start) != 20*time.Second {
 			t.Errorf("a long poll got %d messages after %v, want none after 20 s", len(got), time.Since(start))
 		}
 		r.call("DeleteMessage", fields{"QueueUrl": url + "q", "ReceiptHandle": handle})
@@ -52,9 +54,12 @@ func TestLongPollAtTheLimitWakes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, handle := full(t, "q", nil)
-		time.AfterFunc(3*time.Second, func() { r.call("DeleteMessage", fields{"QueueUrl": url + "q", "ReceiptHandle": handle}) })
+		time.AfterFunc(3*time.Second, func() {
+			r.call("DeleteMessage", fields{"QueueUrl": url + "q", "ReceiptHandle": handle})
+		})
 		start := time.Now()
-		if got := r.handles(fields{"QueueUrl": url + "q", "WaitTimeSeconds": 20}); len(got) != 1 || time.Since(start) != 3*time.Second {
+		got := r.handles(fields{"QueueUrl": url + "q", "WaitTimeSeconds": 20})
+		if len(got) != 1 || time.Since(start) != 3*time.Second {
 			t.Errorf("got %d messages after %v, want 1 after 3 s", len(got), time.Since(start))
 		}
 	})

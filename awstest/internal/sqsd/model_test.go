@@ -88,7 +88,9 @@ func TestQueueAgainstModel(t *testing.T) {
 			t.Run(fmt.Sprint(name, seed), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					w := &walk{rig: newRig(t), queue: url + name, fifo: name != "q", rand: rand.New(rand.NewPCG(seed, 1))}
+					w := &walk{
+						rig: newRig(t), queue: url + name, fifo: name != "q", rand: rand.New(rand.NewPCG(seed, 1)),
+					}
 					attributes := fields{"VisibilityTimeout": "30"}
 					if w.fifo {
 						attributes["FifoQueue"] = "true"
@@ -119,7 +121,8 @@ func (w *walk) step() {
 		time.Sleep(time.Duration(w.rand.IntN(20)) * time.Second)
 		w.m.now = time.Now()
 	}
-	a := w.call("GetQueueAttributes", fields{"QueueUrl": w.queue, "AttributeNames": []string{"All"}})["Attributes"].(fields)
+	a := w.call("GetQueueAttributes",
+		fields{"QueueUrl": w.queue, "AttributeNames": []string{"All"}})["Attributes"].(fields)
 	const prefix = "ApproximateNumberOfMessages"
 	if got := fmt.Sprint(a[prefix], " ", a[prefix+"NotVisible"], " ", a[prefix+"Delayed"]); got != w.m.counts() {
 		w.Fatalf("visible, in flight, delayed: got %s, want %s", got, w.m.counts())
@@ -135,7 +138,9 @@ func (w *walk) send() {
 	if w.fifo {
 		k.group = fmt.Sprint("g", w.rand.IntN(3))
 		in["MessageGroupId"], in["MessageDeduplicationId"] = k.group, k.body
-		w.call("SetQueueAttributes", fields{"QueueUrl": w.queue, "Attributes": fields{"DelaySeconds": fmt.Sprint(delay)}})
+		w.call("SetQueueAttributes", fields{
+			"QueueUrl": w.queue, "Attributes": fields{"DelaySeconds": fmt.Sprint(delay)},
+		})
 	} else {
 		in["DelaySeconds"] = delay
 	}
@@ -148,7 +153,10 @@ func (w *walk) receive() {
 	limit, hidden := 1+w.rand.IntN(4), w.rand.IntN(40)
 	want := w.m.ready()
 	want = want[:min(limit, len(want))]
-	got, _ := w.call("ReceiveMessage", fields{"QueueUrl": w.queue, "MaxNumberOfMessages": limit, "VisibilityTimeout": hidden, "AttributeNames": []string{"All"}})["Messages"].([]any)
+	got, _ := w.call("ReceiveMessage", fields{
+		"QueueUrl": w.queue, "MaxNumberOfMessages": limit,
+		"VisibilityTimeout": hidden, "AttributeNames": []string{"All"},
+	})["Messages"].([]any)
 	if len(got) != len(want) {
 		w.Fatalf("got %d messages, want %d", len(got), len(want))
 	}
@@ -158,7 +166,8 @@ func (w *walk) receive() {
 		if m["Body"] != k.body || m["Attributes"].(fields)["ApproximateReceiveCount"] != fmt.Sprint(k.receives) {
 			w.Fatalf("got %v, want body %s at receive %d", m, k.body, k.receives)
 		}
-		k.handle, k.visible, k.flying = m["ReceiptHandle"].(string), w.m.now.Add(time.Duration(hidden)*time.Second), true
+		k.handle, k.visible, k.flying = m["ReceiptHandle"].(string),
+			w.m.now.Add(time.Duration(hidden)*time.Second), true
 		old := *k
 		w.past = append(w.past, &old)
 	}

@@ -74,8 +74,9 @@ func (o *owner) committed() int64 {
 	return base
 }
 
-// FuzzHandOver has one owner after another work on a partition, each told by the last one's commit. Records are compacted away, and a new leader puts others in the place of the last
-// ones. None may be passed over that was not done.
+// FuzzHandOver has one owner after another work on a partition, each told by the last one's commit. Records are
+// compacted away, and a new leader puts others in the place of the last ones. None may be passed over that was not
+// done.
 func FuzzHandOver(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 6, 3, 0, 0}, 4096)
 	f.Add([]byte{0, 0, 0, 0, 10, 6, 7, 0, 0, 0}, 4096)    // the log lost its end

@@ -21,8 +21,8 @@ func (m *model) advance() {
 	}
 }
 
-// Whatever the gaps and the order in which records get done: the base is the lowest that is open, each record is taken once, and what a
-// commit's metadata says is true.
+// Whatever the gaps and the order in which records get done: the base is the lowest that is open, each record is taken
+// once, and what a commit's metadata says is true.
 func TestTrackerAgainstAModel(t *testing.T) {
 	t.Parallel()
 	for seed := range seedtest.Range(t, 300) {
@@ -65,7 +65,8 @@ func TestTrackerAgainstAModel(t *testing.T) {
 				}
 			}
 			if base, _, _ := tr.Base(); base != m.base || tr.Open() != len(m.open) || tr.Next() != m.next {
-				t.Fatalf("seed %d: base %d, open %d, next %d, want %d, %d, %d", seed, base, tr.Open(), tr.Next(), m.base, len(m.open), m.next)
+				t.Fatalf("seed %d: base %d, open %d, next %d, want %d, %d, %d",
+					seed, base, tr.Open(), tr.Next(), m.base, len(m.open), m.next)
 			}
 		}
 		m.wantRestored(t, tr, rnd)
@@ -122,7 +123,8 @@ func TestMetadataNeverOverflows(t *testing.T) {
 			t.Fatal(err)
 		}
 		if want := tr.Span() - tr.Open(); m.Count() != want {
-			t.Errorf("seed %d: span %d, open %d: the map of %d characters knows %d, want %d", seed, tr.Span(), tr.Open(), len(text), m.Count(), want)
+			t.Errorf("seed %d: span %d, open %d: the map of %d characters knows %d, want %d",
+				seed, tr.Span(), tr.Open(), len(text), m.Count(), want)
 		}
 	}
 }
@@ -144,7 +146,8 @@ func TestAMapSaysNothingOfALaterEpoch(t *testing.T) {
 	}
 }
 
-// An owner that had the partition for a moment, and read only the first records of it, loses nothing of what the one before it knew.
+// An owner that had the partition for a moment, and read only the first records of it, loses nothing of what the one
+// before it knew.
 func TestAMapOutlivesAShortOwner(t *testing.T) {
 	t.Parallel()
 	const n = 5000
@@ -201,12 +204,14 @@ func TestForeignMetadataIsIgnored(t *testing.T) {
 	other := topic
 	other[0]++
 	for name, try := range map[string]func() (*Map, error){
-		"another topic":     func() (*Map, error) { return Parse(text, other, 10) },
-		"another offset":    func() (*Map, error) { return Parse(text, topic, 11) },
-		"a member's name":   func() (*Map, error) { return Parse("kgo-1234", topic, 10) },
-		"none":              func() (*Map, error) { return Parse("", topic, 10) },
-		"half of it":        func() (*Map, error) { return Parse(text[:len(text)-3], topic, 10) },
-		"a changed letter":  func() (*Map, error) { return Parse(text[:len(prefix)+9]+"x"+text[len(prefix)+10:], topic, 10) },
+		"another topic":   func() (*Map, error) { return Parse(text, other, 10) },
+		"another offset":  func() (*Map, error) { return Parse(text, topic, 11) },
+		"a member's name": func() (*Map, error) { return Parse("kgo-1234", topic, 10) },
+		"none":            func() (*Map, error) { return Parse("", topic, 10) },
+		"half of it":      func() (*Map, error) { return Parse(text[:len(text)-3], topic, 10) },
+		"a changed letter": func() (*Map, error) {
+			return Parse(text[:len(prefix)+9]+"x"+text[len(prefix)+10:], topic, 10)
+		},
 		"the prefix alone":  func() (*Map, error) { return Parse(prefix, topic, 10) },
 		"a negative offset": func() (*Map, error) { return Parse(text, topic, -1) },
 	} {

@@ -70,7 +70,9 @@ func TestArithmeticIsExact(t *testing.T) {
 
 // FuzzNumber compares parsing, printing, order and sums with math/big.
 func FuzzNumber(f *testing.F) {
-	for _, s := range []string{"0", "-0", "1e3", "1.50", ".5", "5.", "+7", "1e-130", "9e125", "--1", "e", "1e", "1e+", "0x1", "1_0", "Inf"} {
+	for _, s := range []string{
+		"0", "-0", "1e3", "1.50", ".5", "5.", "+7", "1e-130", "9e125", "--1", "e", "1e", "1e+", "0x1", "1_0", "Inf",
+	} {
 		f.Add(s, rand.Int64())
 	}
 	f.Fuzz(func(t *testing.T, s string, other int64) {

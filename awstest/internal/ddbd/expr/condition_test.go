@@ -100,60 +100,77 @@ func TestAbsentItemHasNoAttributes(t *testing.T) {
 func TestConditionFaults(t *testing.T) {
 	t.Parallel()
 	tests := map[string]string{
-		"":                                       "The expression can not be empty;",
-		"  ":                                     "The expression can not be empty;",
-		"a":                                      `Syntax error; token: "<EOF>", near: "a"`,
-		"a = = :s":                               `Syntax error; token: "=", near: "= = :s"`,
-		"a = ":                                   `Syntax error; token: "<EOF>", near: "="`,
-		"a = :s b":                               `Syntax error; token: "b", near: ":s b"`,
-		"_a = :s":                                `Syntax error; token: "_", near: "_a"`,
-		"0a = :s":                                `Syntax error; token: "0", near: "0a"`,
-		"a == :s":                                `Syntax error; token: "=", near: "== :s"`,
-		"(a = :s":                                `Syntax error; token: "<EOF>", near: ":s"`,
-		"a = :s)":                                `Syntax error; token: ")", near: ":s)"`,
-		"a = : s":                                `Syntax error; token: ":", near: "= : s"`,
-		"a = 5":                                  `Syntax error; token: "5", near: "= 5"`,
-		"a = 'x'":                                `Syntax error; token: "'", near: "= 'x"`,
-		"a BETWEEN :one":                         "Syntax error;",
-		"a IN :one":                              "Syntax error;",
-		"a IN ()":                                "Syntax error;",
-		"AND a = :s":                             "Syntax error;",
-		"a = :s AND":                             "Syntax error;",
-		"a.b. = :s":                              "Syntax error;",
-		"a[x] = :s":                              "Syntax error;",
-		"a[-1] = :s":                             "Syntax error;",
-		"a - b = :s":                             "Syntax error;",
-		"(a = :s) = :s":                          "Syntax error;",
-		"((a = :s))":                             "The expression has redundant parentheses;",
-		"((a)) = :s":                             "The expression has redundant parentheses;",
-		"status = :s":                            "Attribute name is a reserved keyword; reserved keyword: status",
-		"m.Name = :s":                            "Attribute name is a reserved keyword; reserved keyword: Name",
-		"#nope = :s":                             "An expression attribute name used in the document path is not defined; attribute name: #nope",
-		"a = :nope":                              "An expression attribute value used in expression is not defined; attribute value: :nope",
-		"starts_with(a, :s)":                     "Invalid function name; function: starts_with",
-		"Begins_With(a, :s)":                     "Invalid function name; function: Begins_With",
-		"if_not_exists(a, a) = :s":               "The function is not allowed in a condition expression; function: if_not_exists",
-		"begins_with(a)":                         "Incorrect number of operands for operator or function; operator or function: begins_with, number of operands: 1",
-		"begins_with(a, :one)":                   "Incorrect operand type for operator or function; operator or function: begins_with, operand type: N",
-		"attribute_exists(:s)":                   "Operator or function requires a document path; operator or function: attribute_exists",
-		"attribute_type(a, :tX)":                 "Invalid attribute type name found; type: X",
-		"attribute_type(a, b)":                   "Incorrect operand type for operator or function; operator or function: attribute_type",
-		"size(:one) = :one":                      "Incorrect operand type for operator or function; operator or function: size, operand type: N",
-		"size(a)":                                "The function is not allowed to be used this way in an expression; function: size",
-		"attribute_exists(a) = :s":               "The function is not allowed to be used this way in an expression; function: attribute_exists",
-		"a = a":                                  "The first operand must be distinct from the remaining operands for this operator or function; operator: =, first operand: [a]",
-		"a < :ss":                                "Incorrect operand type for operator or function; operator: <, operand type: SS",
-		"n BETWEEN :ten AND :one":                "The BETWEEN operator requires upper bound to be greater than or equal to lower bound; lower bound operand: AttributeValue: {N:10}, upper bound operand: AttributeValue: {N:1}",
-		"n BETWEEN :s AND :one":                  "The BETWEEN operator requires same data type for lower and upper bounds",
+		"":               "The expression can not be empty;",
+		"  ":             "The expression can not be empty;",
+		"a":              `Syntax error; token: "<EOF>", near: "a"`,
+		"a = = :s":       `Syntax error; token: "=", near: "= = :s"`,
+		"a = ":           `Syntax error; token: "<EOF>", near: "="`,
+		"a = :s b":       `Syntax error; token: "b", near: ":s b"`,
+		"_a = :s":        `Syntax error; token: "_", near: "_a"`,
+		"0a = :s":        `Syntax error; token: "0", near: "0a"`,
+		"a == :s":        `Syntax error; token: "=", near: "== :s"`,
+		"(a = :s":        `Syntax error; token: "<EOF>", near: ":s"`,
+		"a = :s)":        `Syntax error; token: ")", near: ":s)"`,
+		"a = : s":        `Syntax error; token: ":", near: "= : s"`,
+		"a = 5":          `Syntax error; token: "5", near: "= 5"`,
+		"a = 'x'":        `Syntax error; token: "'", near: "= 'x"`,
+		"a BETWEEN :one": "Syntax error;",
+		"a IN :one":      "Syntax error;",
+		"a IN ()":        "Syntax error;",
+		"AND a = :s":     "Syntax error;",
+		"a = :s AND":     "Syntax error;",
+		"a.b. = :s":      "Syntax error;",
+		"a[x] = :s":      "Syntax error;",
+		"a[-1] = :s":     "Syntax error;",
+		"a - b = :s":     "Syntax error;",
+		"(a = :s) = :s":  "Syntax error;",
+		"((a = :s))":     "The expression has redundant parentheses;",
+		"((a)) = :s":     "The expression has redundant parentheses;",
+		"status = :s":    "Attribute name is a reserved keyword; reserved keyword: status",
+		"m.Name = :s":    "Attribute name is a reserved keyword; reserved keyword: Name",
+		"#nope = :s": "An expression attribute name used in the document path is not " +
+			"defined; attribute name: #nope",
+		"a = :nope": "An expression attribute value used in expression is not defined; " +
+			"attribute value: :nope",
+		"starts_with(a, :s)": "Invalid function name; function: starts_with",
+		"Begins_With(a, :s)": "Invalid function name; function: Begins_With",
+		"if_not_exists(a, a) = :s": "The function is not allowed in a condition expression; function: " +
+			"if_not_exists",
+		"begins_with(a)": "Incorrect number of operands for operator or function; " +
+			"operator or function: begins_with, number of operands: 1",
+		"begins_with(a, :one)": "Incorrect operand type for operator or function; " +
+			"operator or function: begins_with, operand type: N",
+		"attribute_exists(:s)": "Operator or function requires a document path; " +
+			"operator or function: attribute_exists",
+		"attribute_type(a, :tX)": "Invalid attribute type name found; type: X",
+		"attribute_type(a, b)": "Incorrect operand type for operator or function; " +
+			"operator or function: attribute_type",
+		"size(:one) = :one": "Incorrect operand type for operator or function; " +
+			"operator or function: size, operand type: N",
+		"size(a)": "The function is not allowed to be used this way in an expression; " +
+			"function: size",
+		"attribute_exists(a) = :s": "The function is not allowed to be used this way in an expression; " +
+			"function: attribute_exists",
+		"a = a": "The first operand must be distinct from the remaining operands " +
+			"for this operator or function; operator: =, first operand: [a]",
+		"a < :ss": "Incorrect operand type for operator or function; operator: <, " +
+			"operand type: SS",
+		"n BETWEEN :ten AND :one": "The BETWEEN operator requires upper bound to be greater than or " +
+			"equal to lower bound; lower bound operand: AttributeValue: {N:10}, upper bound operand: " +
+			"AttributeValue: {N:1}",
+		"n BETWEEN :s AND :one": "The BETWEEN operator requires same data type for lower and " +
+			"upper bounds",
 		"a[99999999999] = :s":                    "List index is not within the allowable range; index: [99999999999]",
 		"x" + strings.Repeat(".x", 32) + " = :s": "The document path has too many nesting elements",
 		strings.Repeat("x", 4097):                "Expression size has exceeded the maximum allowed size",
-		"n IN (" + strings.Repeat(":one, ", 100) + ":one)": "The IN operator is provided with too many operands; number of operands: 101",
-		strings.Repeat("a=:s OR ", 200) + "a=:s":           "The expression contains too many operators",
+		"n IN (" + strings.Repeat(":one, ", 100) +
+			":one)": "The IN operator is provided with too many operands; number of operands: 101",
+		strings.Repeat("a=:s OR ", 200) + "a=:s": "The expression contains too many operators",
 	}
 	for text, want := range tests {
 		_, err := params(t).Condition("FilterExpression", text)
-		if err == nil || !strings.HasPrefix(err.Error(), "Invalid FilterExpression: ") || !strings.Contains(err.Error(), want) {
+		if err == nil || !strings.HasPrefix(err.Error(), "Invalid FilterExpression: ") ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%.60q:\n got %v\nwant %s", text, err, want)
 		}
 	}
@@ -174,7 +191,8 @@ func TestPlaceholders(t *testing.T) {
 		t.Errorf("got %v, want %s", err, want)
 	}
 	for key, want := range map[string]string{"a": "Syntax error", "#": "Syntax error", "#a-b": "Syntax error"} {
-		if _, err := expr.NewParams(map[string]string{key: "x"}, nil); err == nil || !strings.Contains(err.Error(), want) {
+		_, err := expr.NewParams(map[string]string{key: "x"}, nil)
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("key %q: got %v, want %s", key, err, want)
 		}
 	}

@@ -12,39 +12,52 @@ import (
 func TestUpdateFaults(t *testing.T) {
 	t.Parallel()
 	tests := map[string]string{
-		"":                            "The expression can not be empty;",
-		"a = :one":                    `Syntax error; token: "a", near: "a ="`,
-		"SET":                         `Syntax error; token: "<EOF>", near: "SET"`,
-		"SET a = = :one":              `Syntax error; token: "=", near: "= = :one"`,
-		"SET _123 = :one":             `Syntax error; token: "_", near: "SET _123"`,
-		"SET a = :one,":               "Syntax error;",
-		"SET a = :one + :one + :one":  "Syntax error;",
-		"SET a":                       "Syntax error;",
-		"REMOVE a = :one":             "Syntax error;",
-		"ADD a b":                     "Syntax error;",
-		"SET a = :one SET b = :one":   `The "SET" section can only be used once in an update expression;`,
-		"SET a = :one, a = :ten":      "Two document paths overlap with each other; must remove or rewrite one of these paths; path one: [a], path two: [a]",
-		"SET a.b = :one REMOVE a":     "Two document paths overlap with each other; must remove or rewrite one of these paths; path one: [a, b], path two: [a]",
-		"SET a.b = :one, a[0] = :one": "Two document paths conflict with each other; must remove or rewrite one of these paths; path one: [a, b], path two: [a, [0]]",
-		"SET status = :one":           "Attribute name is a reserved keyword; reserved keyword: status",
-		"SET a = :x":                  "An expression attribute value used in expression is not defined; attribute value: :x",
-		"SET #x = :one":               "An expression attribute name used in the document path is not defined; attribute name: #x",
-		"SET a = size(b)":             "The function is not allowed in an update expression; function: size",
-		"SET a = f123_hi(b, c)":       "Invalid function name; function: f123_hi",
-		"SET a = list_append(list_append(:l, :l), :l)": "The function is not allowed to be used this way in an expression; function: list_append",
-		"SET a = if_not_exists(a, :one+:ten)":          `Syntax error; token: "+"`,
-		"SET a = if_not_exists(a, (:one+:ten))":        "Syntax error;",
-		"SET a = (:one + :one) + :one":                 "Syntax error;",
-		"SET a = if_not_exists(b)":                     "Incorrect number of operands for operator or function; operator or function: if_not_exists, number of operands: 1",
-		"SET a = if_not_exists(:s, b)":                 "Operator or function requires a document path; operator or function: if_not_exists",
-		"SET a = list_append(b, :s)":                   "Incorrect operand type for operator or function; operator or function: list_append, operand type: S",
-		"SET a = :s + :one":                            "Incorrect operand type for operator or function; operator or function: +, operand type: S",
-		"ADD a :s":                                     "Incorrect operand type for operator or function; operator: ADD, operand type: STRING",
-		"DELETE a :one":                                "Incorrect operand type for operator or function; operator: DELETE, operand type: NUMBER",
+		"":                           "The expression can not be empty;",
+		"a = :one":                   `Syntax error; token: "a", near: "a ="`,
+		"SET":                        `Syntax error; token: "<EOF>", near: "SET"`,
+		"SET a = = :one":             `Syntax error; token: "=", near: "= = :one"`,
+		"SET _123 = :one":            `Syntax error; token: "_", near: "SET _123"`,
+		"SET a = :one,":              "Syntax error;",
+		"SET a = :one + :one + :one": "Syntax error;",
+		"SET a":                      "Syntax error;",
+		"REMOVE a = :one":            "Syntax error;",
+		"ADD a b":                    "Syntax error;",
+		"SET a = :one SET b = :one":  `The "SET" section can only be used once in an update expression;`,
+		"SET a = :one, a = :ten": "Two document paths overlap with each other; " +
+			"must remove or rewrite one of these paths; path one: [a], path two: [a]",
+		"SET a.b = :one REMOVE a": "Two document paths overlap with each other; " +
+			"must remove or rewrite one of these paths; path one: [a, b], path two: [a]",
+		"SET a.b = :one, a[0] = :one": "Two document paths conflict with each other; " +
+			"must remove or rewrite one of these paths; path one: [a, b], path two: [a, [0]]",
+		"SET status = :one": "Attribute name is a reserved keyword; reserved keyword: status",
+		"SET a = :x": "An expression attribute value used in expression is not defined; " +
+			"attribute value: :x",
+		"SET #x = :one": "An expression attribute name used in the document path is not defined; " +
+			"attribute name: #x",
+		"SET a = size(b)":       "The function is not allowed in an update expression; function: size",
+		"SET a = f123_hi(b, c)": "Invalid function name; function: f123_hi",
+		"SET a = list_append(list_append(:l, :l), :l)": "The function is not allowed to be used this way in an " +
+			"expression; function: list_append",
+		"SET a = if_not_exists(a, :one+:ten)":   `Syntax error; token: "+"`,
+		"SET a = if_not_exists(a, (:one+:ten))": "Syntax error;",
+		"SET a = (:one + :one) + :one":          "Syntax error;",
+		"SET a = if_not_exists(b)": "Incorrect number of operands for operator or function; " +
+			"operator or function: if_not_exists, number of operands: 1",
+		"SET a = if_not_exists(:s, b)": "Operator or function requires a document path; " +
+			"operator or function: if_not_exists",
+		"SET a = list_append(b, :s)": "Incorrect operand type for operator or function; " +
+			"operator or function: list_append, operand type: S",
+		"SET a = :s + :one": "Incorrect operand type for operator or function; " +
+			"operator or function: +, operand type: S",
+		"ADD a :s": "Incorrect operand type for operator or function; operator: " +
+			"ADD, operand type: STRING",
+		"DELETE a :one": "Incorrect operand type for operator or function; operator: " +
+			"DELETE, operand type: NUMBER",
 	}
 	for text, want := range tests {
 		_, err := params(t).Update(text)
-		if err == nil || !strings.HasPrefix(err.Error(), "Invalid UpdateExpression: ") || !strings.Contains(err.Error(), want) {
+		if err == nil || !strings.HasPrefix(err.Error(), "Invalid UpdateExpression: ") ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%q:\n got %v\nwant %s", text, err, want)
 		}
 	}
@@ -66,7 +79,9 @@ func TestApplyLeavesTheItemAlone(t *testing.T) {
 	if !before.Equal(kept) {
 		t.Errorf("the old item changed to %v", before)
 	}
-	want := item(t, `{'copied':{'L':[{'S':'a'},{'M':{'k':{'N':'1'}}}]},'l':{'L':[{'S':'hello'},{'M':{'k':{'N':'10'}}}]},'ss':{'SS':['z']}}`)
+	want := item(t,
+		`{'copied':{'L':[{'S':'a'},{'M':{'k':{'N':'1'}}}]},'l':{'L':[{'S':'hello'},{'M':{'k':{'N':'10'}}}]},`+
+			`'ss':{'SS':['z']}}`)
 	if !after.Equal(want) {
 		t.Errorf("got %s, want %s", show(t, after), show(t, want))
 	}
@@ -83,7 +98,9 @@ func show(t testing.TB, i attr.Item) string {
 
 func TestProjection(t *testing.T) {
 	t.Parallel()
-	source := item(t, `{'a':{'S':'x'},'status':{'S':'y'},'m':{'M':{'k':{'N':'1'},'l':{'N':'2'}}},'l':{'L':[{'S':'0'},{'S':'1'},{'M':{'z':{'S':'2'}}}]}}`)
+	source := item(t,
+		`{'a':{'S':'x'},'status':{'S':'y'},'m':{'M':{'k':{'N':'1'},'l':{'N':'2'}}},'l':{'L':[{'S':'0'},{'S':'1'},`+
+			`{'M':{'z':{'S':'2'}}}]}}`)
 	for text, want := range map[string]string{
 		"a, #status":          `{'a':{'S':'x'},'status':{'S':'y'}}`,
 		"m.k":                 `{'m':{'M':{'k':{'N':'1'}}}}`,
@@ -167,8 +184,10 @@ func TestKeyConditions(t *testing.T) {
 // evaluation: whatever parses must evaluate.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
-		"a = :s", "NOT (a < :s OR size(m.k[0]) >= :five) AND n BETWEEN :one AND :ten", "((a))", "a IN (:s, b)", "attribute_type(a, :tN)",
-		"SET a = if_not_exists(b, :one) - c, l[0].x = list_append(l, :l) REMOVE m.k ADD n :one DELETE ss :ss", "#status, a.b[1]", "f(", "a[", ".", "#", "é",
+		"a = :s", "NOT (a < :s OR size(m.k[0]) >= :five) AND n BETWEEN :one AND :ten",
+		"((a))", "a IN (:s, b)", "attribute_type(a, :tN)",
+		"SET a = if_not_exists(b, :one) - c, l[0].x = list_append(l, :l) REMOVE m.k ADD n :one DELETE ss :ss",
+		"#status, a.b[1]", "f(", "a[", ".", "#", "é",
 	} {
 		f.Add(seed)
 	}
@@ -188,7 +207,8 @@ func FuzzParse(f *testing.F) {
 		if pr, err := p.Projection(text); err == nil {
 			pr.Apply(stored)
 		}
-		k, err := p.KeyCondition(text, expr.KeyAttr{Name: "a", Kind: attr.KindS}, expr.KeyAttr{Name: "n", Kind: attr.KindN})
+		k, err := p.KeyCondition(text, expr.KeyAttr{Name: "a", Kind: attr.KindS},
+			expr.KeyAttr{Name: "n", Kind: attr.KindN})
 		if err == nil {
 			k.Sort.Match(k.Sort.Low())
 		}

@@ -31,13 +31,17 @@ func parse(t *testing.T, text string, params ...attr.Value) *partiql.Statement {
 
 func TestInsertReadsEveryLiteral(t *testing.T) {
 	t.Parallel()
-	s := parse(t, `insert into "a-table" value {'id': ?, 'text': 'it''s', 'n': -1.50e2, 'yes': true, 'no': FALSE, 'none': null,
-		'list': [1, 'two', ?], 'tuple': {'a': {'b': []}}, 'names': <<'b', 'a'>>, 'numbers': <<2, 10>>};`, attr.String("i"), attr.Int(3))
+	s := parse(t,
+		`insert into "a-table" value {'id': ?, 'text': 'it''s', 'n': -1.50e2, 'yes': true, 'no': FALSE, 'none': null,
+		'list': [1, 'two', ?], 'tuple': {'a': {'b': []}}, 'names': <<'b', 'a'>>, 'numbers': <<2, 10>>};`,
+		attr.String("i"), attr.Int(3))
 	if s.Verb != partiql.Insert || s.Table != "a-table" {
 		t.Errorf("got verb %d of table %q", s.Verb, s.Table)
 	}
-	want := `{'id':{'S':'i'},'list':{'L':[{'N':'1'},{'S':'two'},{'N':'3'}]},'n':{'N':'-150'},'names':{'SS':['a','b']},` +
-		`'no':{'BOOL':false},'none':{'NULL':true},'numbers':{'NS':['2','10']},'text':{'S':'it's'},'tuple':{'M':{'a':{'M':{'b':{'L':[]}}}}},'yes':{'BOOL':true}}`
+	want := `{'id':{'S':'i'},'list':{'L':[{'N':'1'},{'S':'two'},{'N':'3'}]},'n':{'N':'-150'},` +
+		`'names':{'SS':['a','b']},` +
+		`'no':{'BOOL':false},'none':{'NULL':true},'numbers':{'NS':['2','10']},'text':{'S':'it's'},` +
+		`'tuple':{'M':{'a':{'M':{'b':{'L':[]}}}}},'yes':{'BOOL':true}}`
 	if got := show(t, s.Item); got != want {
 		t.Errorf("\n got %s\nwant %s", got, want)
 	}
@@ -47,16 +51,19 @@ func TestUpdateChangesWhatItSays(t *testing.T) {
 	t.Parallel()
 	item := attr.Item{
 		"id": attr.String("i"), "n": attr.Int(5), "gone": attr.Int(1), "also": attr.Int(1),
-		"list": {Kind: attr.KindL, List: []attr.Value{attr.Int(1)}}, "tags": {Kind: attr.KindSS, Strs: []string{"a", "b"}},
-		"m": {Kind: attr.KindM, Map: attr.Item{"in": attr.Int(1)}},
+		"list": {Kind: attr.KindL, List: []attr.Value{attr.Int(1)}},
+		"tags": {Kind: attr.KindSS, Strs: []string{"a", "b"}},
+		"m":    {Kind: attr.KindM, Map: attr.Item{"in": attr.Int(1)}},
 	}
-	s := parse(t, `UPDATE "t" SET n = n + ? SET "new" = 'x', m."in" = 2 - n SET list=list_append(list, [2]) SET tags = set_add(tags, <<'c'>>)
+	s := parse(t,
+		`UPDATE "t" SET n = n + ? SET "new" = 'x', m."in" = 2 - n SET list=list_append(list, [2]) SET tags = set_add(tags, <<'c'>>)
 		REMOVE gone, also WHERE id = 'i' RETURNING ALL NEW *`, attr.Int(2))
 	out, err := s.Update.Apply(item)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := `{'id':{'S':'i'},'list':{'L':[{'N':'1'},{'N':'2'}]},'m':{'M':{'in':{'N':'-3'}}},'n':{'N':'7'},'new':{'S':'x'},'tags':{'SS':['a','b','c']}}`
+	want := `{'id':{'S':'i'},'list':{'L':[{'N':'1'},{'N':'2'}]},'m':{'M':{'in':{'N':'-3'}}},'n':{'N':'7'},` +
+		`'new':{'S':'x'},'tags':{'SS':['a','b','c']}}`
 	if got := show(t, out); got != want {
 		t.Errorf("\n got %s\nwant %s", got, want)
 	}
@@ -71,14 +78,17 @@ func TestUpdateChangesWhatItSays(t *testing.T) {
 
 func TestWhereIsTrueForWhatItSays(t *testing.T) {
 	t.Parallel()
-	item := attr.Item{"id": attr.String("i"), "n": attr.Int(5), "text": attr.String("hello"), "none": {Kind: attr.KindNULL}}
+	item := attr.Item{
+		"id": attr.String("i"), "n": attr.Int(5), "text": attr.String("hello"), "none": {Kind: attr.KindNULL},
+	}
 	for where, want := range map[string]bool{
 		"n = 5": true, "n <> 5": false, "n != 6": true, "n < 10 AND n >= 5": true, "n > 5 OR n <= 4": false,
 		"NOT n = 5": false, "NOT (n = 5 AND text = 'no')": true, "n BETWEEN 1 AND 5 AND text = 'hello'": true,
 		"n IN [1, 5]": true, "n IN (1, 2)": false, "expires_at <= 7": false,
 		"expires_at IS MISSING": true, "n IS NOT MISSING": true, "n is missing OR n <= 5": true,
 		"none IS NULL": true, "expires_at IS NULL": false, "n IS NOT NULL": true,
-		"begins_with(text, 'he')": true, "contains(\"text\", 'ell')": true, "attribute_type(n, 'N')": true, "size(text) = 5": true,
+		"begins_with(text, 'he')": true, "contains(\"text\", 'ell')": true,
+		"attribute_type(n, 'N')": true, "size(text) = 5": true,
 		// AND binds tighter than OR.
 		"n = 5 OR n = 6 AND text = 'no'": true, "(n = 5 OR n = 6) AND text = 'no'": false,
 	} {
