@@ -51,26 +51,26 @@ func TestStateMachineDocument(t *testing.T) {
 	}
 	var b strings.Builder
 	b.Write(head)
-	b.WriteString("\n## Events\n\n| event | is |\n|---|---|\n")
+	b.WriteString("\n## Events\n\n| event | meaning |\n|---|---|\n")
 	for _, e := range tableEvents() {
 		fmt.Fprintf(&b, "| %s | %s |\n", e.name, e.about)
 	}
-	b.WriteString("\nNames for several of them:\n\n| name | events |\n|---|---|\n")
+	b.WriteString("\nGroups of events:\n\n| name | events |\n|---|---|\n")
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		fmt.Fprintf(&b, "| %s | %s |\n", name, groups[name])
 	}
 	for _, r := range table() {
 		fmt.Fprintf(&b, "\n## %s\n\n", r.name)
 		if r.like != "" {
-			fmt.Fprintf(&b, "As *%s*", r.like)
+			fmt.Fprintf(&b, "Same as *%s*", r.like)
 			if len(r.cells) > 0 {
-				b.WriteString(", but:\n\n")
+				b.WriteString(", except:\n\n")
 			} else {
 				b.WriteString(".\n")
 			}
 		}
 		if len(r.cells) > 0 {
-			b.WriteString("| event | comes to |\n|---|---|\n")
+			b.WriteString("| event | result |\n|---|---|\n")
 		}
 		for _, c := range r.cells {
 			fmt.Fprintf(&b, "| %s | %s |\n", c.events, c.want)

@@ -11,15 +11,15 @@ import (
 	"github.com/claimonce/claimonce/bench/report"
 )
 
-const head = `# Does a worker grow?
+const head = `# Soak test: does a worker leak?
 
 Written by ` + "`make soak`" + ` on %s: %v of steady load, %.0f messages a second, on %s.
 
-One worker process consumes an SQS queue and a Kafka topic at once, with its records in one DynamoDB table;
-servers and senders are other processes. Of a hundred messages ten are sent twice, one fails before its effect and
-is run again, one fails for good, one has a result of six thousand bytes, and one has no key.
+One worker consumes an SQS queue and a Kafka topic, and keeps its records in DynamoDB. Servers and producers run in
+other processes. In every 100 messages, ten are sent twice, one needs a retry, and one fails permanently. Another has
+a 6,000-byte result, and one has no key.
 
-%d operations were asked for and took effect, each once. No message and no record was left.
+%d operations took effect, each once. No message or record was left unfinished.
 
 ![Memory and goroutines of the worker](soak.svg)
 
@@ -28,11 +28,10 @@ is run again, one fails for good, one has a result of six thousand bytes, and on
 `
 
 const foot = `
-The first fifth of a run is left out: buffers, pools and connections reach their size.
-What rises by more than chance explains, and by more than a twentieth of its level, fails the run;
-[bench/soak](../../bench/soak/trend.go) says how that is told, and is tested with leaks of many shapes.
-To see the whole run find one:
-` + "`make soak ARGS='-for 3m -plant 64 -out /tmp'`" + ` has the handler keep 64 bytes of each message.
+The trend excludes the first fifth of the run, while buffers and pools warm up.
+The run fails if a figure [grows significantly](../../bench/soak/trend.go) and by more than a twentieth.
+To see it fail, plant a leak:
+` + "`make soak ARGS='-for 3m -plant 64 -out /tmp'`" + ` makes the handler keep 64 bytes of each message.
 `
 
 // Write makes soak.md and soak.svg in a folder.
