@@ -22,6 +22,9 @@ func (j *Job) AfterClaim(a dedupe.Answer) (d queue.Disposal) {
 		d, attempts = exhausted(deadletter.Exhausted, a.Record), j.Ledger.Rules().AttemptBound
 	case dedupe.OutcomeMismatch:
 		d = deadLetter(deadletter.KeyReuse, "the key was used for another request; send this one under a new key")
+		if a.Record.Role != dedupe.RolePerform {
+			d = deadLetter(deadletter.SharedName, deadletter.Advice(deadletter.SharedName))
+		}
 	default:
 		d = queue.Nack(j.c.attemptDelay(1))
 	}

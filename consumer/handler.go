@@ -3,14 +3,12 @@ package consumer
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"reflect"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/jsonvalue"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -25,70 +23,24 @@ type Handler struct {
 
 // JSON makes a handler for bodies that are one JSON value each. The result of f is stored as JSON.
 // A body that does not fit T is dead-lettered before anything is claimed.
-// Where T holds an interface, as map[string]any does, numbers arrive as [json.Number].
+// Where T holds an interface, as map[string]any does, numbers arrive as [encoding/json.Number].
 func JSON[T, R any](f func(ctx context.Context, op *dedupe.Operation, v T) (R, error)) Handler {
 	if f == nil {
 		return Handler{} // New reports it.
 	}
-	// Only a Decoder keeps numbers exact inside an interface, but Unmarshal allocates less.
-	untyped := holdsInterface(reflect.TypeFor[T](), map[reflect.Type]bool{})
-	h := Decode(func(m *queue.Message) (T, error) {
-		var v T
+	decode := jsonvalue.Decoder[T]()
+	h := Decode(func(m *queue.Message) (v T, _ error) {
 		if len(m.Body) == 0 {
 			return v, errEmpty
 		}
-		if !untyped && json.Unmarshal(m.Body, &v) == nil {
-			return v, nil
-		}
-		v = *new(T) // Unmarshal may have filled in a part.
-		dec := json.NewDecoder(bytes.NewReader(m.Body))
-		dec.UseNumber()
-		if err := dec.Decode(&v); err != nil {
-			return v, jsonFault(err)
-		}
-		if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-			return v, errors.New("data after the JSON value")
-		}
-		return v, nil
+		return decode(m.Body)
 	}, f)
 	h.format = fingerprint.JSON
 	return h
 }
 
-func holdsInterface(t reflect.Type, seen map[reflect.Type]bool) bool {
-	if seen[t] {
-		return false
-	}
-	seen[t] = true
-	switch t.Kind() { //nolint:exhaustive // Other kinds hold no further JSON values.
-	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-		return holdsInterface(t.Elem(), seen)
-	case reflect.Struct:
-		for f := range t.Fields() {
-			if holdsInterface(f.Type, seen) {
-				return true
-			}
-		}
-	}
-	return t.Kind() == reflect.Interface
-}
-
 // errEmpty gives advice, because an empty Kafka record is often a tombstone.
 var errEmpty = errors.New("the message has no body, or an empty one; where that has a meaning, use Decode or Raw")
-
-// jsonFault says what is wrong without quoting the body, as the errors of encoding/json can.
-func jsonFault(err error) error {
-	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Errorf("the value at byte %d does not fit the type %s asked for", e.Offset, e.Type)
-	}
-	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return fmt.Errorf("no valid JSON at byte %d", e.Offset)
-	}
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return errors.New("the JSON value ends too early")
-	}
-	return errors.New("no JSON value of the type asked for")
-}
 
 // Decode makes a handler with your own decoder, which runs before the claim and must have no effects.
 //

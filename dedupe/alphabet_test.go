@@ -13,9 +13,9 @@ import (
 func TestUSR10_OutgoingKeysFollowKeyCharacters(t *testing.T) {
 	t.Parallel()
 	cfg := new(postOffice).config(dedupe.Rerun)
-	cfg.KeyCharacters = ":"
+	cfg.KeyCharacters = "/"
 	inHandler(t, newLedger(t, newRegister(), cfg), func(ctx context.Context, op *dedupe.Operation) error {
-		for id, want := range map[string]error{"order:17": nil, "order/17": dedupe.ErrMalformedKey} {
+		for id, want := range map[string]error{"order/17": nil, "order#17": dedupe.ErrMalformedKey} {
 			if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "mails", Key: id}); !errors.Is(err, want) {
 				t.Errorf("%s: got %v, want %v", id, err, want)
 			}
@@ -26,7 +26,7 @@ func TestUSR10_OutgoingKeysFollowKeyCharacters(t *testing.T) {
 
 func TestUSR10_KeyCharactersIsSuggestedOnlyWhereItHelps(t *testing.T) {
 	t.Parallel()
-	for _, r := range ":ä\x00\x1b\ufffd\u202e\" " {
+	for _, r := range "/ä\x00\x1b\ufffd\u202e\" " {
 		refusal := dedupe.Key{Operation: "refund", ID: "a" + string(r)}.Validate("")
 		_, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, KeyCharacters: string(r)})
 		if strings.Contains(refusal.Error(), "KeyCharacters") != (err == nil) {

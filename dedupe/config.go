@@ -29,7 +29,7 @@ type Config struct {
 	// Fingerprint is how requests are told apart. Default: strict JSON, every member counts.
 	// Set its Secret if requests hold card numbers or other data that can be guessed: see docs/security.md.
 	Fingerprint fingerprint.Config
-	// KeyCharacters are allowed in keys in addition to A-Z a-z 0-9 _ -.
+	// KeyCharacters are allowed in keys in addition to A-Z a-z 0-9 . : _ -.
 	KeyCharacters string
 	// Logger gets incidents and refusals. Keys are logged as hashes. Default: none.
 	Logger *slog.Logger
@@ -39,8 +39,8 @@ type Config struct {
 	// MaxResult is the largest body that a record holds, in bytes as stored. An operation with a larger body completes
 	// without it, unless Results has a blob store. Default 256 KiB.
 	MaxResult int
-	// ReplayHeaders are stored with a result, in addition to Content-Language, ETag, Last-Modified and Location.
-	// Set-Cookie, Date and hop-by-hop headers are refused.
+	// ReplayHeaders are stored with a result, in addition to Content-Disposition, Content-Encoding, Content-Language,
+	// ETag, Last-Modified, Link, Location and Vary. Set-Cookie, Date and hop-by-hop headers are refused.
 	ReplayHeaders []string
 	// Results compresses, encrypts, offloads or regenerates results: see package results. Default: none.
 	Results Keeper

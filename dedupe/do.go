@@ -3,6 +3,8 @@ package dedupe
 import (
 	"context"
 	"fmt"
+
+	"github.com/claimonce/claimonce/internal/jsonvalue"
 )
 
 // Do runs fn once for a key. Use it in a queue loop of your own, behind HTTP or gRPC, or for many operations in one
@@ -15,7 +17,7 @@ import (
 // In a queue loop, log the error and act on [Reply].Next; examples/sqsloop is a complete loop. Other callers can
 // match the error:
 //   - Retry later: [ErrInProgress], [ErrOutcomePending], [ErrLeaseLost], [ErrLeaseExpired], errors of fn or the store.
-//   - Do not retry: [ErrFailed], [ErrExhausted], [ErrKeyReuse], [ErrMissingKey], [ErrMalformedKey],
+//   - Do not retry: [ErrFailed], [ErrExhausted], [ErrKeyReuse], [ErrOtherRole], [ErrMissingKey], [ErrMalformedKey],
 //     [ErrOlderThanWindow] (see [CreatedAt]), fingerprint.ErrMalformed.
 //   - The operation took effect, but its stored value does not fit R, or its outgoing messages are lost: [ErrNoResult].
 //
@@ -38,7 +40,7 @@ func Do[R any](
 		return Reply[R]{Next: NextDeadLetter}, err
 	}
 	req.MessageID = o.messageID
-	a, err := l.claimWithin(ctx, req, o.wait)
+	a, err := l.ClaimWithin(ctx, req, o.wait)
 	switch {
 	case err != nil:
 		return Reply[R]{Next: nextIf(err, ErrMissingKey, ErrMalformedKey), RetryAfter: shortestRetry}, err
@@ -97,7 +99,8 @@ func replayed[R any](ctx context.Context, l *Ledger, rec Record) (Reply[R], erro
 	case wantsWhole:
 		*whole, reply.Omitted = res, false
 	case len(res.Body) > 0:
-		if reply.Value, err = decodeResult[R](res.Body); err != nil {
+		if reply.Value, err = jsonvalue.Decode[R](res.Body); err != nil {
+			err = fmt.Errorf("%w: the stored result does not fit the type asked for: %w", ErrNoResult, err)
 			return reply, &Error{Op: "replay", Key: rec.Key, Err: err}
 		}
 		reply.Omitted = false
@@ -115,6 +118,9 @@ func (a Answer) Err(key Key) error {
 		err = ErrOutcomePending
 	case OutcomeMismatch:
 		err = ErrKeyReuse
+		if a.otherRole {
+			err = ErrOtherRole
+		}
 	case OutcomeFailed:
 		err = &FailedError{Reason: a.Record.Reason}
 	case OutcomeExhausted:

@@ -15,6 +15,7 @@ type Event interface {
 type Claim struct {
 	Owner       string // made fresh for each claim
 	Fingerprint string
+	Role        Role
 	// Equivalent holds digests of the same request under older schemes, so that new settings cause no false mismatch.
 	Equivalent    []string
 	Mode          Mode
@@ -49,7 +50,8 @@ type Fail struct {
 	MessageID string // see [Request]
 	Reason    string
 	Undone    []string
-	Partial   bool // several steps are open: mode Rerun has no marks to show it
+	Result    *Result // the answer for duplicates, if there is one
+	Partial   bool    // several steps are open: mode Rerun has no marks to show it
 }
 
 // Cause says why a run is released.
@@ -201,7 +203,7 @@ const (
 	OutcomeBusy                         // another owner is presumed alive
 	OutcomePending                      // unknown: to be reconciled
 	OutcomeExhausted                    // may not run again by itself: dead-letter; listed for operators
-	OutcomeMismatch                     // same key, other request: refused for good
+	OutcomeMismatch                     // same key, other request or role: refused for good
 	OutcomeApplied                      // the event was recorded
 	OutcomeRepeated                     // it had been recorded before; nothing to do
 	OutcomeLost                         // the record is not the caller's (any more)

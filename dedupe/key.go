@@ -80,7 +80,7 @@ func (k Key) LogValue() slog.Value {
 }
 
 // Validate reports everything that is wrong with the key, as one error that wraps [ErrMalformedKey] or, for an
-// empty ID, [ErrMissingKey]. extra widens the alphabet A-Z a-z 0-9 _ - of the ID by more characters.
+// empty ID, [ErrMissingKey]. extra widens the alphabet A-Z a-z 0-9 . : _ - of the ID by more characters.
 // The texts never contain the ID.
 func (k Key) Validate(extra string) error {
 	var errs []error
@@ -116,7 +116,8 @@ func validateID(id, extra string) error {
 	for _, r := range id {
 		n++
 		if !isKeyChar(r) && !strings.ContainsRune(extra, r) {
-			return fmt.Errorf("%w: character %d (%U) is not one of A-Z a-z 0-9 _ -%s", ErrMalformedKey, n, r, hint(r))
+			return fmt.Errorf("%w: character %d (%U) is not one of A-Z a-z 0-9 . : _ -%s",
+				ErrMalformedKey, n, r, hint(r))
 		}
 	}
 	if n > MaxKeyLength {
@@ -131,7 +132,7 @@ func isControl(r rune) bool {
 }
 
 func isKeyChar(r rune) bool {
-	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '_' || r == '-'
+	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune(".:_-", r)
 }
 
 // isBlank reports whether r is white space or invisible.

@@ -38,11 +38,21 @@ func TestKEY02_PaddedKeysAreMalformed(t *testing.T) {
 	}
 }
 
+func TestS10_DotsAndColonsAreAllowedAndSurviveTheStoreID(t *testing.T) {
+	t.Parallel()
+	for _, id := range []string{"tenant-4821:1007", "a.b", "..", ":", withID("a").StoreID()} {
+		key, err := dedupe.ParseStoreID(withID(id).StoreID())
+		if err = errors.Join(err, key.Validate("")); err != nil || key != withID(id) {
+			t.Errorf("got %q, %v, want %q", key.ID, err, id)
+		}
+	}
+}
+
 func TestKEY04_HostileKeys(t *testing.T) {
 	t.Parallel()
 	hostile := []string{
-		"abc\nlevel=ERROR msg=forged", "a\x00b", "a\x1b[31mb", "a#b", "a:b",
-		"a/b", "../b", "%00", "a\U0001F600b", "a\xffb", "a.b", "a\u009bb",
+		"abc\nlevel=ERROR msg=forged", "a\x00b", "a\x1b[31mb", "a#b", "a;b",
+		"a/b", "../b", "%00", "a\U0001F600b", "a\xffb", "a,b", "a\u009bb",
 	}
 	for _, id := range hostile {
 		err := withID(id).Validate("")

@@ -122,7 +122,7 @@ func (op *Operation) Begin(ctx context.Context, step string) (Step, error) {
 func validStep(step string) bool {
 	ok := step != "" && len(step) <= maxStepName
 	for _, r := range step {
-		ok = ok && (isKeyChar(r) || r == '.')
+		ok = ok && isKeyChar(r) && r != ':'
 	}
 	return ok
 }

@@ -45,9 +45,9 @@ func Wait(atMost time.Duration) Option {
 	return func(o *callOptions) { o.wait = cmp.Or(atMost, time.Second) }
 }
 
-// claimWithin repeats a claim while another attempt runs. atMost limits only the pauses, because a claim that is cut
-// off may still be written.
-func (l *Ledger) claimWithin(ctx context.Context, req Request, atMost time.Duration) (Answer, error) {
+// ClaimWithin repeats [Ledger.Claim] while another attempt runs: see [Wait]. atMost limits only the pauses, because a
+// claim that is cut off may still be written.
+func (l *Ledger) ClaimWithin(ctx context.Context, req Request, atMost time.Duration) (Answer, error) {
 	if atMost <= 0 {
 		return l.Claim(ctx, req)
 	}

@@ -76,7 +76,10 @@ func (op *Operation) outcomeEvent(res *Result, herr error) Event {
 	case herr == nil:
 		return Complete{Owner: owner, Result: res}
 	case v == verdictPermanent:
-		return Fail{Owner: owner, Reason: why, MessageID: op.messageID, Partial: op.openSteps() > 1}
+		if res != nil && res.Status == 0 {
+			res = nil
+		}
+		return Fail{Owner: owner, Reason: why, Result: res, MessageID: op.messageID, Partial: op.openSteps() > 1}
 	case v == verdictUnknown:
 		return Suspect{Owner: owner, Reason: why, Draining: interrupted}
 	case v == verdictNotCommitted, v == verdictNewKey:

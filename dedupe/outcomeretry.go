@@ -34,7 +34,7 @@ func (op *Operation) writeOutcome(ctx context.Context, ev Event, tried *casAttem
 				op.rec = w.Next
 			}
 			return w, nil
-		case completes && errors.Is(err, ErrTooLarge) && !bodyDropped:
+		case w.Next.Result != nil && errors.Is(err, ErrTooLarge) && !bodyDropped:
 			ev, bodyDropped = op.withoutBody(ctx, ev, err), true
 			continue
 		case ctx.Err() != nil, isAny(err, ErrNewerSchema, ErrDamaged, ErrTooLarge, ErrRejected, errStorePanicked):
@@ -56,9 +56,15 @@ func (op *Operation) writeOutcome(ctx context.Context, ev Event, tried *casAttem
 //
 //go:noinline
 func (op *Operation) withoutBody(ctx context.Context, ev Event, why error) Event {
-	c, _ := ev.(Complete)
-	c.Result = new(op.ledger.dropBody(ctx, op.key, *c.Result, why))
-	return c
+	if c, ok := ev.(Complete); ok {
+		c.Result = new(op.ledger.dropBody(ctx, op.key, *c.Result, why))
+		return c
+	}
+	if f, ok := ev.(Fail); ok && f.Result != nil {
+		f.Result = new(op.ledger.dropBody(ctx, op.key, *f.Result, why))
+		return f
+	}
+	return ev
 }
 
 func newBackoff() retry.Backoff {

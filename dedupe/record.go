@@ -76,6 +76,16 @@ func ParseMode(s string) (mode Mode, ok bool) {
 	return 0, false
 }
 
+// A Role says what a completion means. The two roles never share a record: a worker would take "accepted" for
+// "performed", and skip the work.
+type Role string
+
+// The roles. Their values are stored.
+const (
+	RolePerform Role = ""       // a consumer, or [Do]
+	RoleAccept  Role = "accept" // an HTTP edge: see [Ledger.EdgeRequest]
+)
+
 // Attention says why a record is on the attention list, which reconcilers and operators read.
 // Only a completion, a failure or an operator's dismissal clears it, so that a retry cannot hide the problem.
 type Attention uint8
@@ -145,6 +155,7 @@ type Record struct {
 	Schema        int
 	Key           Key
 	Fingerprint   string // digest of the first request; empty only after an operator's forget
+	Role          Role   // of the request that Fingerprint belongs to
 	State         State
 	Mode          Mode   // of the last claim; it decides whether an abandoned run is repeated
 	Transactional bool   // the last run commits its effect together with the completion
@@ -158,7 +169,7 @@ type Record struct {
 	ExhaustedBy   string // the message that used up the attempts: its redelivery does not run again
 	ReplyEpoch    int    // part of the ids of outgoing messages; raised by an operator's release or forget
 	Marks         []Mark
-	Result        *Result // of a completed operation
+	Result        *Result // of a completed operation, or of a failure: see [Handler]
 	Reason        string  // the stored failure, or why it was released or is unknown
 
 	LockedUntil  time.Time // the end of the owner's lease
@@ -240,7 +251,7 @@ func (r Record) Undispatched() bool {
 // redacted returns the fields that a caller with a different request may see.
 func redacted(r *Record) *Record {
 	return &Record{
-		Schema: r.Schema, Key: r.Key, State: r.State, Attempt: r.Attempt,
+		Schema: r.Schema, Key: r.Key, Role: r.Role, State: r.State, Attempt: r.Attempt,
 		LockedUntil: r.LockedUntil, CreatedAt: r.CreatedAt, ClaimedAt: r.ClaimedAt, ExpiresAt: r.ExpiresAt,
 	}
 }

@@ -91,8 +91,8 @@ func (l *Ledger) replayable(res Result) Result {
 	res.ValidUntil = res.ValidUntil.UTC().Truncate(time.Millisecond)
 	res.Encoding, res.Size, res.Blob, res.BlobDigest, res.Apart, res.Unavailable = "", 0, "", nil, "", false
 	maps.DeleteFunc(res.Headers, func(name, _ string) bool {
-		return !oneOf(name, "Content-Language", "ETag", "Last-Modified", "Location") &&
-			!oneOf(name, l.cfg.ReplayHeaders...)
+		return !oneOf(name, "Content-Disposition", "Content-Encoding", "Content-Language", "ETag", "Last-Modified",
+			"Link", "Location", "Vary") && !oneOf(name, l.cfg.ReplayHeaders...)
 	})
 	if len(res.Headers) == 0 {
 		res.Headers = nil
@@ -121,8 +121,8 @@ func oneOf(header string, names ...string) bool {
 // Omitted and Unavailable say why a body is missing. If the handler restricted the replay, Omitted is
 // "not_replayable", "not_regenerated" or "no_longer_valid".
 //
-// The error wraps [ErrRefused] if the record is not completed, and [ErrSetup] if [Config].Results cannot decode it.
-// After any other error, a later call may succeed.
+// The error wraps [ErrRefused] unless the record is completed, or failed with a result. It wraps [ErrSetup] if
+// [Config].Results cannot decode the result. After any other error, a later call may succeed.
 func (l *Ledger) Result(ctx context.Context, rec Record) (Result, error) {
 	res, err := l.storedResult(ctx, rec)
 	switch {
@@ -144,7 +144,7 @@ func (l *Ledger) Result(ctx context.Context, rec Record) (Result, error) {
 // storedResult withholds a body that must not be replayed.
 func (l *Ledger) storedResult(ctx context.Context, rec Record) (Result, error) {
 	switch res := rec.Result; {
-	case rec.State != StateCompleted:
+	case rec.State != StateCompleted && (rec.State != StateFailed || res == nil):
 		return Result{}, fmt.Errorf("%w %s: only a completed operation has a result", ErrRefused, rec.State)
 	case res == nil:
 		return Result{Omitted: OmittedNotKnown}, nil

@@ -26,7 +26,7 @@ func (m *machine) claim(e Claim) decision {
 // fresh returns the record of a first attempt. Its fence is the time, so it exceeds that of any expired record.
 func (m *machine) fresh(e Claim) *Record {
 	return &Record{
-		Key: m.rec.Key, Fingerprint: e.Fingerprint, State: StateInProgress,
+		Key: m.rec.Key, Fingerprint: e.Fingerprint, Role: e.Role, State: StateInProgress,
 		Mode: e.Mode, Transactional: e.Transactional, Trace: e.Trace,
 		Owner: e.Owner, Fence: m.now.UnixMilli(), Attempt: 1, Window: m.Window.Truncate(time.Millisecond),
 		LockedUntil: m.after(m.Lease), OwnerWroteAt: m.now,
@@ -85,7 +85,7 @@ func (m *machine) claimAbandoned(e Claim) decision {
 func (m *machine) nextAttempt(e Claim) *Record {
 	next := withoutResult(leaveState(clone(m.rec)))
 	if next.Fingerprint == "" {
-		next.Fingerprint = e.Fingerprint
+		next.Fingerprint, next.Role = e.Fingerprint, e.Role
 	}
 	next.State, next.Mode, next.Transactional = StateInProgress, e.Mode, e.Transactional
 	next.Trace = e.Trace

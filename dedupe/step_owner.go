@@ -95,7 +95,9 @@ func (m *machine) fail(e Fail) decision {
 		// The failure concerns only the last step. Earlier steps may have taken effect.
 		return m.suspected(next, declined(e.Reason, "step"), false)
 	case !next.MayHaveEffect:
-		return m.write(m.toFailed(next, e.Reason), OutcomeApplied)
+		next = m.toFailed(next, e.Reason)
+		next.Result = cloneResult(e.Result)
+		return m.write(next, OutcomeApplied)
 	case next.Mode == Rerun:
 		// "Failed" promises that no attempt had an effect, but an earlier one may have had one. This mode may run
 		// without a reconciler, so a person must look.

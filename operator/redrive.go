@@ -57,6 +57,8 @@ func PreviewRedrive(ctx context.Context, c Consumer, m *queue.Message) (Redrive,
 // fateOf trusts the record over the reason, because somebody may have resolved the record since.
 func fateOf(reason string, rec dedupe.Record) (Fate, string) {
 	switch {
+	case rec.Role != dedupe.RolePerform && rec.Fingerprint != "":
+		return FateStays, deadletter.Advice(deadletter.SharedName)
 	case reason == deadletter.KeyReuse && rec.State != dedupe.StateAbsent && rec.Fingerprint != "",
 		reason == deadletter.OutgoingLost && rec.Undispatched():
 		return FateStays, deadletter.Advice(reason)

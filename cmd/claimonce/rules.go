@@ -32,7 +32,7 @@ func (r *rules) flags(a *app, cmd *cobra.Command) {
 	f.StringVar(&r.created, "created-at-attribute", queue.DefaultCreatedAtAttribute,
 		"`name` of the attribute with the operation's time")
 	f.StringVar(&r.characters, "key-characters", "",
-		"`characters` that the consumer allows in keys beside A-Z a-z 0-9 _ -")
+		"`characters` that the consumer allows in keys beside A-Z a-z 0-9 . : _ -")
 	f.Var(&r.window, "window", "the consumer's window, if it is not the default of its queue or topic")
 }
 

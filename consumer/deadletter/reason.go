@@ -8,6 +8,7 @@ const (
 	MissingTenant    = "tenant_missing"
 	MalformedBody    = "body_malformed"
 	KeyReuse         = "idempotency_key_reuse"
+	SharedName       = "operation_name_shared"
 	OlderThanWindow  = "older_than_window"
 	MalformedCreated = "created_at_malformed"
 	UnknownScheme    = "fingerprint_scheme_unknown"
@@ -23,7 +24,7 @@ const (
 func Reasons() []string {
 	return []string{
 		MissingKey, MalformedKey, MissingTenant, MalformedBody, KeyReuse, OlderThanWindow, MalformedCreated,
-		Failed, Permanent, Exhausted, Pending, OutgoingUnsent, OutgoingLost, UnknownScheme,
+		SharedName, Failed, Permanent, Exhausted, Pending, OutgoingUnsent, OutgoingLost, UnknownScheme,
 	}
 }
 
@@ -37,6 +38,9 @@ func Advice(reason string) string {
 			"claimonce redrive --failed does both"
 	case Pending:
 		return "resolve the record, then move the message back to its queue"
+	case SharedName:
+		return "an HTTP route has this worker's operation name; " +
+			"rename the route's operation, forget the record, then redrive"
 	case KeyReuse:
 		return "a redrive is refused again; the producer must send the corrected request under a new key"
 	case UnknownScheme:

@@ -24,7 +24,7 @@ func (r *Refusal) Unwrap() error { return r.Err }
 func MayQuotePayload(reason string) bool {
 	switch reason {
 	case MissingKey, MalformedKey, MissingTenant, OlderThanWindow, MalformedCreated, UnknownScheme, KeyReuse,
-		OutgoingLost, OutgoingUnsent:
+		SharedName, OutgoingLost, OutgoingUnsent:
 		return false
 	}
 	return true

@@ -133,7 +133,7 @@ func decode(key dedupe.Key, it item) (rec dedupe.Record, err error) {
 		Schema: schema, Key: key, Fingerprint: d.text(attrFingerprint), State: d.state(), Mode: d.mode(),
 		Transactional: d.flag(attrTransactional), Revision: d.text(attrRevision), Owner: d.text(attrOwner),
 		Fence: d.number(attrFence), Attempt: int(d.number(attrAttempt)),
-		Trace: d.text(attrTrace), Generation: int(d.number(attrGeneration)),
+		Role: dedupe.Role(d.text(attrRole)), Trace: d.text(attrTrace), Generation: int(d.number(attrGeneration)),
 		KeyEpoch: int(d.number(attrKeyEpoch)), ExhaustedBy: d.text(attrExhaustedBy),
 		ReplyEpoch: int(d.number(attrReplyEpoch)), Marks: d.marks(), Reason: d.text(attrReason),
 		LockedUntil: d.millis(attrLockedUntil), OwnerWroteAt: d.millis(attrOwnerWroteAt),

@@ -29,6 +29,7 @@ const (
 	attrOwner         = "owner"          // S
 	attrFence         = "fence"          // N
 	attrAttempt       = "attempt"        // N
+	attrRole          = "role"           // S
 	attrTrace         = "trace"          // S
 	attrGeneration    = "generation"     // N
 	attrKeyEpoch      = "key_epoch"      // N
@@ -141,6 +142,7 @@ func encode(rec dedupe.Record) (item, error) {
 	e.text(attrRevision, rec.Revision)
 	e.number(attrFence, rec.Fence)
 	e.number(attrAttempt, int64(rec.Attempt))
+	e.text(attrRole, string(rec.Role))
 	e.text(attrTrace, rec.Trace)
 	e.number(attrGeneration, int64(rec.Generation))
 	e.number(attrReplyEpoch, int64(rec.ReplyEpoch))

@@ -15,7 +15,7 @@ import (
 var recordAttributes = [...]string{ //nolint:gochecknoglobals // never written
 	attrTenant, attrOperation, attrKey,
 	attrSchema, attrFingerprint, attrState, attrMode, attrTransactional, attrRevision,
-	attrOwner, attrFence, attrAttempt, attrTrace, attrGeneration,
+	attrOwner, attrFence, attrAttempt, attrRole, attrTrace, attrGeneration,
 	attrReplyEpoch, attrMarks, attrResult, attrReason, attrLockedUntil,
 	attrOwnerWroteAt, attrTakenBy, attrTakenUntil, attrAsks, attrOutgoing,
 	attrDispatchedAt, attrWindow, attrDoubtful, attrTroubled, attrAttentionAt,

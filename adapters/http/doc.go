@@ -1,0 +1,37 @@
+// Package edge makes routes of a net/http server safe to retry. The client sends an Idempotency-Key header, the
+// handler runs once, and duplicates get the stored response. docs/http.md is the tutorial, and lists all problem codes.
+//
+//	e, err := edge.New(store, edge.Config{
+//		Tenant: account, // who is logged in
+//		Ledger: dedupe.Config{OnAbandoned: dedupe.Reconcile},
+//	})
+//
+//	mux.Handle("POST /refunds", authenticate(e.Once("refund", refunds)))
+//	mux.Handle("POST /payments", authenticate(edge.JSON(e, "pay", http.StatusCreated, pay)))
+//
+// [Edge.Once] protects any http.Handler. [JSON] takes the same function as consumer.JSON.
+// Authenticate and authorise before the edge: a replay skips everything behind it.
+//
+// # The way of a request
+//
+//  1. The edge reads the tenant, the key and the body. POST and PATCH require a key. Other methods may have one.
+//  2. It claims the key together with a fingerprint of method, path, query and body. Headers are not compared.
+//  3. The handler runs, and the edge renews the claim's lease. A client that hangs up does not cancel the handler.
+//  4. The edge records the outcome and sends the handler's outgoing messages. Only then does the client get a response.
+//
+// A first request costs two writes, plus one for each Begin and one for outgoing messages. A duplicate costs one
+// refused write. If the store is down, the answer is 503 and the handler does not run.
+//
+// The handler's context has the request's values, but not its deadline. Give your calls their own timeouts.
+//
+// # Unknown outcomes
+//
+// If a handler fails after it may have charged, duplicates get 409 outcome_pending until an operator or a reconciler
+// resolves the record. Pass [Edge.Ledger] to reconcile.New. The next retry gets the resolved result, or runs again.
+//
+// # Standards
+//
+// The header and the statuses 400, 409 and 422 follow the IETF draft. Errors are problem details (RFC 9457).
+//
+// https://datatracker.ietf.org/doc/draft-ietf-httpapi-idempotency-key-header/
+package edge

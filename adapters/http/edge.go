@@ -1,0 +1,87 @@
+package edge
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/setting"
+)
+
+// Config holds the settings of an [Edge]. You must set Ledger.OnAbandoned, and either Tenant or OneTenant.
+type Config struct {
+	// Tenant names whoever may see the response: usually the authenticated account. Never return a value that the
+	// client can choose. If it returns "", the request gets 403. It is called concurrently.
+	Tenant func(*http.Request) string
+	// OneTenant says that all callers may see each other's responses. Two callers who send the same key and body then
+	// get the same receipt, and only one of them is served.
+	OneTenant bool
+	// Ledger configures the records. Its Logger also gets panics and store errors, and defaults to [slog.Default].
+	Ledger dedupe.Config
+
+	// Wait is how long a duplicate waits for a running request before it gets 409. It polls, and each poll costs a
+	// refused write. Default: no wait.
+	Wait time.Duration
+	// MaxBody is the largest request body, in bytes. The edge holds it in memory. Default 1 MiB.
+	MaxBody int64
+	// StoreTimeout limits each of these: the claim, reading a stored response, sending messages. Default 10 s.
+	StoreTimeout time.Duration
+	// ProblemBase links problems to your documentation: their type is this URL followed by their code.
+	// An example is "https://example.com/errors#". Default: the type is "about:blank".
+	ProblemBase string
+	// AbsolutePatch declares that your PATCH requests only set values, so they need no key.
+	AbsolutePatch bool
+}
+
+// An Edge protects routes. It is safe for concurrent use and needs no closing.
+type Edge struct {
+	cfg    Config
+	ledger *dedupe.Ledger
+}
+
+// New builds an edge. It makes no calls, and its error names every wrong setting.
+func New(store dedupe.Store, cfg Config) (*Edge, error) {
+	cfg.MaxBody = cmp.Or(cfg.MaxBody, 1<<20)
+	cfg.StoreTimeout = cmp.Or(cfg.StoreTimeout, 10*time.Second)
+	//nolint:forbidigo // net/http logs a handler's panic by default. Adding an edge must not silence it.
+	cfg.Ledger.Logger = cmp.Or(cfg.Ledger.Logger, slog.Default())
+
+	var problems setting.Problems
+	problems.If((cfg.Tenant != nil) == cfg.OneTenant, "set either Tenant, to name the authenticated account, "+
+		"or OneTenant, if all callers may see each other's responses")
+	problems.If(cfg.MaxBody < 0, "MaxBody is %d; it must be positive (0 means the default)", cfg.MaxBody)
+	problems.Duration("StoreTimeout", cfg.StoreTimeout)
+	if cfg.Wait != 0 {
+		problems.Duration("Wait", cfg.Wait)
+	}
+	ledger, err := dedupe.NewLedger(store, cfg.Ledger)
+	if err = errors.Join(append(problems, err)...); err != nil {
+		return nil, fmt.Errorf("edge: cannot be built: %w", err)
+	}
+	return &Edge{cfg: cfg, ledger: ledger}, nil
+}
+
+// Ledger returns the edge's ledger, for a reconciler or an operator.
+func (e *Edge) Ledger() *dedupe.Ledger { return e.ledger }
+
+// A route is one protected operation.
+type route struct {
+	*Edge
+
+	operation string
+	status    int // for a result that has none
+	// prepare fingerprints the body and returns the handler for it. An error means that the body is malformed.
+	prepare func(x *exchange, body []byte) (dedupe.Request, dedupe.Handler, error)
+}
+
+// route panics on a bad name, as http.ServeMux does on a bad pattern.
+func (e *Edge) route(operation string, status int) *route {
+	if err := e.ledger.ValidateKey(dedupe.Key{Operation: operation, ID: "any"}); err != nil {
+		panic(fmt.Errorf("edge: %w", err))
+	}
+	return &route{Edge: e, operation: operation, status: status}
+}

@@ -1,0 +1,148 @@
+package edge
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// An exchange is one request and its response. Its methods either respond or return the problem to respond with.
+type exchange struct {
+	*route
+
+	w        http.ResponseWriter
+	r        *http.Request
+	key      dedupe.Key
+	response recorder // of a handler behind Once
+}
+
+func (rt *route) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	x := &exchange{route: rt, w: w, r: r, response: recorder{client: w}}
+	// Cancelling a handler in mid-payment would make the outcome unknown. So it runs on, and the retry gets its answer.
+	p := x.serve(context.WithoutCancel(r.Context()))
+	if p == nil {
+		return
+	}
+	if x.response.sent { // Only a broken connection can still tell the client not to trust the response.
+		panic(http.ErrAbortHandler)
+	}
+	x.write(p.result(x.cfg.ProblemBase))
+}
+
+func (x *exchange) serve(ctx context.Context) *problem {
+	if p := x.identify(); p != nil {
+		return p
+	}
+	body, err := x.readBody()
+	if err != nil {
+		return badBody(err)
+	}
+	req, handler, err := x.prepare(x, body)
+	if err != nil {
+		return badBody(err)
+	}
+	claiming, cancel := context.WithTimeout(ctx, x.cfg.Wait+x.cfg.StoreTimeout)
+	defer cancel()
+	a, err := x.ledger.ClaimWithin(claiming, req, x.cfg.Wait)
+	switch {
+	case err != nil:
+		return x.storeFailed(ctx, err)
+	case a.Outcome == dedupe.OutcomeClaimed:
+		return x.run(ctx, a.Operation, handler)
+	case a.Outcome == dedupe.OutcomeReplay, a.Outcome == dedupe.OutcomeFailed:
+		return x.replay(ctx, a.Record)
+	}
+	return x.refused(ctx, a)
+}
+
+// refused explains a claim that gave nothing to run and nothing to replay.
+func (x *exchange) refused(ctx context.Context, a dedupe.Answer) *problem {
+	// Most runs end long before their lease does, so the wait starts short and grows with the run.
+	wait := min(x.ledger.Now().Sub(a.Record.ClaimedAt)/2, 30*time.Second)
+	switch err := a.Err(x.key); {
+	case errors.Is(err, dedupe.ErrInProgress):
+		return retryable(http.StatusConflict, "request_in_progress",
+			"A request with this key is still running.", min(wait, a.RetryAfter))
+	case errors.Is(err, dedupe.ErrOutcomePending):
+		return outcomePending(wait)
+	case errors.Is(err, dedupe.ErrExhausted):
+		return retryable(http.StatusServiceUnavailable, "attempts_exhausted", "Too many attempts have failed.", wait)
+	case errors.Is(err, dedupe.ErrOtherRole):
+		x.logError(ctx, "a request was refused", "err", err)
+		return final(http.StatusInternalServerError, "operation_name_shared",
+			"This route shares its operation name with a worker. The server must rename the route's operation.")
+	}
+	return final(http.StatusUnprocessableEntity, "idempotency_key_reuse",
+		"This key was used for a different request. A new operation needs a new key.")
+}
+
+func (x *exchange) replay(ctx context.Context, rec dedupe.Record) *problem {
+	if p := x.dispatch(ctx, rec, true); p != nil {
+		return p
+	}
+	var res dedupe.Result
+	if rec.Result != nil {
+		ctx, cancel := context.WithTimeout(ctx, x.cfg.StoreTimeout)
+		defer cancel()
+		var err error
+		if res, err = x.ledger.Result(ctx, rec); err != nil {
+			return x.storeFailed(ctx, err)
+		}
+	}
+	x.w.Header().Set(headerReplayed, "true")
+	return x.respond(rec, res)
+}
+
+// respond sends the result of a completed or failed operation.
+func (x *exchange) respond(rec dedupe.Record, res dedupe.Result) *problem {
+	switch {
+	case rec.Result != nil && res.Omitted == "" && !res.Unavailable:
+		x.write(res)
+		return nil
+	case rec.State == dedupe.StateCompleted:
+		return final(http.StatusOK, "result_omitted", "The operation took effect, but its response is not available.")
+	}
+	status := http.StatusUnprocessableEntity
+	if rec.Result != nil {
+		status = rec.Result.Status
+	}
+	return final(status, "operation_failed", "The operation failed and had no effect.")
+}
+
+func (x *exchange) write(res dedupe.Result) {
+	for name, value := range res.Headers {
+		setHeader(x.w.Header(), http.CanonicalHeaderKey(name), value)
+	}
+	if res.ContentType != "" {
+		x.w.Header().Set("Content-Type", res.ContentType)
+	}
+	if res.Status < 200 || res.Status > 599 { // Reconcilers and operators need not give an HTTP status.
+		res.Status = x.status
+	}
+	x.w.WriteHeader(res.Status)
+	_, _ = x.w.Write(res.Body) // If the client is gone, its retry gets the stored copy.
+}
+
+// dispatch withholds success until the outgoing messages are sent, because the client's retry sends them again.
+func (x *exchange) dispatch(ctx context.Context, rec dedupe.Record, replayed bool) *problem {
+	ctx, cancel := context.WithTimeout(ctx, x.cfg.StoreTimeout)
+	defer cancel()
+	if _, err := x.ledger.Dispatch(ctx, rec, replayed); err != nil {
+		x.logError(ctx, "the operation took effect, but its outgoing messages could not be sent", "err", err)
+		return retryable(http.StatusServiceUnavailable, "outgoing_unsent",
+			"The operation was accepted, but could not be passed on yet.", 0)
+	}
+	return nil
+}
+
+func (x *exchange) storeFailed(ctx context.Context, err error) *problem {
+	x.logError(ctx, "the store failed", "err", err)
+	return retryable(http.StatusServiceUnavailable, "store_unavailable", "The key cannot be checked right now.", 0)
+}
+
+func (x *exchange) logError(ctx context.Context, text string, attrs ...any) {
+	x.cfg.Ledger.Logger.With("operation", x.operation, "key_hash", x.key.Hash()).ErrorContext(ctx, text, attrs...)
+}

@@ -1,0 +1,73 @@
+package edge
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/jsonvalue"
+)
+
+// JSON protects a function that consumer.JSON would take too. Its value is sent as JSON with the given 2xx status.
+// To choose status and headers for each response, return a [dedupe.Result]. See [Edge.Once] for operation.
+// JSON panics if operation or status is invalid.
+//
+// A body that does not fit T gets 400 before anything is claimed. The errors of f mean what they mean on a queue, and
+// clients never see their text:
+//
+//   - [dedupe.Permanent] gives 422 operation_failed, to duplicates too. Use [Fail] to tell the client more.
+//   - [dedupe.NotCommitted] and [dedupe.Unavailable] give 503 not_committed. [dedupe.RetryAfter] sets Retry-After.
+//   - Other errors give 500 handler_failed if the [dedupe.Mode] allows a rerun, and 409 outcome_pending if not.
+func JSON[T, R any](
+	e *Edge, operation string, status int, f func(ctx context.Context, op *dedupe.Operation, v T) (R, error),
+) http.Handler {
+	if status/100 != 2 {
+		panic(fmt.Errorf("edge: the status of %q is %d; use a 2xx status", operation, status))
+	}
+	rt, decode := e.route(operation, status), jsonvalue.Decoder[T]()
+	rt.prepare = func(x *exchange, body []byte) (dedupe.Request, dedupe.Handler, error) {
+		req, err := e.ledger.EdgeRequest(x.key, x.r.Method, x.r.URL.RequestURI(), body)
+		if err != nil {
+			return req, nil, err
+		}
+		v, err := decode(body)
+		return req, func(ctx context.Context, op *dedupe.Operation) (res dedupe.Result, _ error) {
+			value, err := f(context.WithValue(ctx, requestKey{}, x.r), op, v)
+			if failure, ok := errors.AsType[*failError](err); ok {
+				res = failure.result(e.cfg.ProblemBase)
+			} else if err == nil {
+				res = dedupe.JSONResult(value)
+				res.Status = cmp.Or(res.Status, status)
+			}
+			return res, err
+		}, err
+	}
+	return rt
+}
+
+type requestKey struct{}
+
+// Request gives a function behind [JSON] its request, for path values and headers. Elsewhere it returns nil.
+// Do not use the request's body or context.
+func Request(ctx context.Context) *http.Request {
+	r, _ := ctx.Value(requestKey{}).(*http.Request)
+	return r
+}
+
+// Fail returns a [dedupe.Permanent] error that [JSON] sends as a problem, to duplicates too.
+// A status outside 4xx becomes 422.
+//
+//	return Receipt{}, edge.Fail(http.StatusPaymentRequired, "card_declined", "The card has expired.")
+func Fail(status int, code, detail string) error {
+	if status/100 != 4 {
+		status = http.StatusUnprocessableEntity
+	}
+	return dedupe.Permanent(&failError{problem{status: status, code: code, detail: detail}})
+}
+
+type failError struct{ problem }
+
+func (e *failError) Error() string { return e.code }

@@ -1,0 +1,71 @@
+package edge
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// A problem is a response of the edge itself. Each code has a section in docs/http.md.
+type problem struct {
+	status       int
+	code, detail string
+	retryAfter   time.Duration // 0 if a retry cannot help
+}
+
+func final(status int, code, detail string) *problem {
+	return &problem{status: status, code: code, detail: detail}
+}
+
+func retryable(status int, code, detail string, after time.Duration) *problem {
+	return &problem{status, code, detail + " Retry with the same key.", max(after, time.Second)}
+}
+
+func outcomePending(wait time.Duration) *problem {
+	return retryable(http.StatusConflict, "outcome_pending", "The operation may have taken effect.", wait)
+}
+
+func handlerFailed(wait time.Duration) *problem {
+	return retryable(http.StatusInternalServerError, "handler_failed", "The server failed.", wait)
+}
+
+func keyMalformed(detail string) *problem {
+	return final(http.StatusBadRequest, "idempotency_key_malformed", detail)
+}
+
+func badBody(err error) *problem {
+	if e, ok := errors.AsType[*http.MaxBytesError](err); ok {
+		return final(http.StatusRequestEntityTooLarge, "body_too_large", fmt.Sprintf("Send at most %d bytes.", e.Limit))
+	}
+	if _, ok := errors.AsType[net.Error](err); ok || errors.Is(err, io.ErrUnexpectedEOF) {
+		return retryable(http.StatusRequestTimeout, "body_incomplete", "The body did not arrive in full.", 0)
+	}
+	if e, ok := errors.AsType[*dedupe.Error](err); ok {
+		err = e.Err // The wrapper names the tenant and the operation, which are the server's business.
+	}
+	return final(http.StatusBadRequest, "body_malformed", err.Error())
+}
+
+// result encodes the problem as RFC 9457 says.
+func (p *problem) result(base string) dedupe.Result {
+	kind, headers := "about:blank", map[string]string{}
+	if base != "" {
+		kind = base + p.code
+		headers["Link"] = "<" + kind + `>; rel="describedby"`
+	}
+	if p.retryAfter > 0 {
+		headers["Retry-After"] = fmt.Sprintf("%.0f", math.Ceil(p.retryAfter.Seconds()))
+	}
+	res := dedupe.JSONResult(map[string]any{
+		"type": kind, "title": http.StatusText(p.status), "status": p.status,
+		"code": p.code, "detail": p.detail, "retryable": p.retryAfter > 0,
+	})
+	res.Status, res.ContentType, res.Headers = p.status, "application/problem+json", headers
+	return res
+}

@@ -1,0 +1,94 @@
+package edge
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+const (
+	headerKey       = "Idempotency-Key"
+	headerOldKey    = "X-Idempotency-Key"
+	headerReplayed  = "Idempotent-Replayed"
+	headerCreatedAt = "Operation-Created-At"
+)
+
+// identify finds the request's tenant and key, and checks its age.
+func (x *exchange) identify() *problem {
+	x.key.Operation = x.operation
+	if !x.cfg.OneTenant {
+		if x.key.Tenant = x.cfg.Tenant(x.r); x.key.Tenant == "" {
+			return final(http.StatusForbidden, "tenant_missing", "The request belongs to no account. Log in first.")
+		}
+	}
+	lines := keyLines(x.r)
+	switch {
+	case len(lines) > 1:
+		return keyMalformed("Send only one Idempotency-Key header.")
+	case len(lines) == 1:
+		x.key.ID = unquote(lines[0])
+	case x.r.Method != http.MethodPost && (x.r.Method != http.MethodPatch || x.cfg.AbsolutePatch):
+		// The method is idempotent by itself, but the handler's messages and transaction still need a record.
+		x.key.ID = rand.Text()
+	}
+	switch err := x.ledger.ValidateKey(x.key); {
+	case errors.Is(err, dedupe.ErrMissingKey):
+		return final(http.StatusBadRequest, "idempotency_key_missing",
+			"Send an Idempotency-Key header, such as a UUID, and reuse it on every retry.")
+	case err != nil:
+		return keyMalformed(strings.TrimPrefix(err.Error(), dedupe.ErrMalformedKey.Error()+": "))
+	case len(lines) == 1:
+		x.w.Header().Set(headerKey, lines[0])
+	}
+	return x.checkAge()
+}
+
+func keyLines(r *http.Request) []string {
+	if lines := r.Header.Values(headerKey); len(lines) > 0 {
+		return lines
+	}
+	return r.Header.Values(headerOldKey)
+}
+
+// unquote reads a String of RFC 9651, section 3.3.3, and ignores its parameters. Any other line stays as it is.
+// No key may hold a quote, so validation refuses broken strings and escaped quotes.
+func unquote(line string) string {
+	rest, opened := strings.CutPrefix(line, `"`)
+	text, parameters, closed := strings.Cut(rest, `"`)
+	badEscape := strings.Contains(strings.ReplaceAll(text, `\\`, ""), `\`)
+	// A comma may come from a proxy that has joined two header lines.
+	badEnd := parameters != "" && (parameters[0] != ';' || strings.Contains(parameters, ","))
+	if !opened || !closed || badEscape || badEnd {
+		return line
+	}
+	return strings.ReplaceAll(text, `\\`, `\`)
+}
+
+func (x *exchange) checkAge() *problem {
+	text := x.r.Header.Get(headerCreatedAt)
+	if text == "" {
+		return nil
+	}
+	created, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return final(http.StatusBadRequest, "created_at_malformed",
+			"Operation-Created-At must be an RFC 3339 time, such as 2026-01-31T12:00:00Z.")
+	}
+	if rules := x.ledger.Rules(); rules.CheckAge(created, x.ledger.Now()) != nil {
+		return final(http.StatusGone, "older_than_window", fmt.Sprintf(
+			"Keys are remembered for %v. Find out whether this operation took effect.", rules.Window))
+	}
+	return nil
+}
+
+// readBody reads the whole body before the claim, so a slow or broken upload holds no key.
+func (x *exchange) readBody() ([]byte, error) {
+	return io.ReadAll(http.MaxBytesReader(x.w, cmp.Or[io.ReadCloser](x.r.Body, http.NoBody), x.cfg.MaxBody))
+}

@@ -1,0 +1,69 @@
+package edge
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// run answers the request that owns the claim. The record decides the answer: a client never hears of a success or a
+// final failure that was not recorded.
+func (x *exchange) run(ctx context.Context, op *dedupe.Operation, handler dedupe.Handler) *problem {
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	var res dedupe.Result
+	r := op.Run(running, func(ctx context.Context, op *dedupe.Operation) (_ dedupe.Result, err error) {
+		defer stop() // This starts the OutcomeTimeout. Otherwise the request would last as long as a store's outage.
+		res, err = handler(ctx, op)
+		return res, err
+	}, dedupe.RunOptions{})
+
+	crash, panicked := errors.AsType[*dedupe.PanicError](r.HandlerErr)
+	if panicked {
+		x.logError(ctx, "the handler panicked", "err", crash, "stack", string(crash.Stack))
+	}
+	switch {
+	case r.Err != nil:
+		x.logError(ctx, "the outcome could not be recorded", "err", r.Err)
+		return outcomePending(0)
+	case panicked:
+		return handlerFailed(0)
+	case r.State != dedupe.StateCompleted && r.State != dedupe.StateFailed:
+		return x.unfinished(ctx, r)
+	}
+	if p := x.dispatch(ctx, r.Record, false); p != nil {
+		return p
+	}
+	// If the store rejected the handler's transaction, the record has no result, and the handler's response is wrong.
+	if x.response.status != 0 && r.Record.Result != nil {
+		x.response.send()
+		return nil
+	}
+	return x.respond(r.Record, res)
+}
+
+// unfinished answers a run that left the operation released or unknown.
+func (x *exchange) unfinished(ctx context.Context, r dedupe.Report) *problem {
+	if r.Event == (dedupe.Fail{}).Name() { // This attempt was declined, but an earlier one may have taken effect.
+		return outcomePending(0)
+	}
+	if status, ok := errors.AsType[statusError](r.HandlerErr); ok {
+		header := x.response.written
+		if status >= 500 && r.State == dedupe.StateReleased && header.Get("Retry-After") == "" {
+			header.Set("Retry-After", "1")
+		}
+		x.response.send()
+		return nil
+	}
+	// The error's text may quote the request, so it stays in the record.
+	x.logError(ctx, "the handler failed; the record has the reason", "state", r.State.String())
+	switch {
+	case r.State == dedupe.StateUnknown:
+		return outcomePending(r.Delay)
+	case dedupe.AsksForRetry(r.HandlerErr) && !r.Record.MayHaveEffect:
+		return retryable(http.StatusServiceUnavailable, "not_committed", "The operation has had no effect.", r.Delay)
+	}
+	return handlerFailed(r.Delay)
+}
