@@ -13,16 +13,7 @@ need_kafka() {
   bash tools/kafka/install.sh
 }
 
-# need_java brings Java and Maven where a CI machine lacks them. A person's machine is left as it is.
-need_java() {
-  if command -v java >/dev/null && command -v mvn >/dev/null; then return 0; fi
-  if [ "${CI:-}" != true ] || [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
-    printf 'Kafka needs Java 17 or newer and Maven (Debian, Ubuntu: apt-get install maven)\n' >&2
-    return 1
-  fi
-  retry apt-get update -qq || return 1
-  DEBIAN_FRONTEND=noninteractive retry apt-get install -qq --no-install-recommends default-jre-headless maven
-}
+need_java() { { command -v java && command -v mvn; } >/dev/null || apt_install default-jre-headless maven; }
 
 start_kafka() { # NODES
   local port

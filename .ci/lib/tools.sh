@@ -20,6 +20,20 @@ need_golangci() {
 
 need_modules() { retry go mod download; }
 
+# apt_install PACKAGE... installs Debian packages on a CI machine. A person's machine is left as it is.
+apt_install() {
+  if [ "${CI:-}" != true ] || ! command -v apt-get >/dev/null; then
+    printf 'install these first (Debian: apt-get install %s)\n' "$*" >&2
+    return 1
+  fi
+  local apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq)
+  [ "$(id -u)" = 0 ] || apt=(sudo -n "${apt[@]}")
+  retry "${apt[@]}" update && retry "${apt[@]}" install --no-install-recommends "$@"
+}
+
+# npm_ci FOLDER installs its lock file. Native parts ship prebuilt, so no package's script has to run.
+npm_ci() { have node npm && retry npm ci --prefix "$1" --ignore-scripts --no-audit --no-fund --loglevel=error; }
+
 # venv_path NAME is where tools/python/NAME.txt is installed; its name changes with the lock file and the interpreter.
 venv_path() {
   local digest
@@ -45,9 +59,8 @@ need_dynalite() {
   local path
   path=$(dynalite_path)
   [ -e "$path/complete" ] && return 0
-  have node npm && mkdir -p "$path" || return 1
+  mkdir -p "$path" || return 1
   cp tools/dynalite/package.json tools/dynalite/package-lock.json "$path/" || return 1
-  # Its native part ships built inside the package, so no script of any package has to run.
-  retry npm ci --prefix "$path" --ignore-scripts --no-audit --no-fund --loglevel=error || return 1
+  npm_ci "$path" || return 1
   touch "$path/complete"
 }

@@ -56,7 +56,7 @@ tidy() {
 # A lock file made behind a mirror would send everybody to that mirror.
 locks_neutral() {
   if grep -nE '"resolved"|index-url|find-links|trusted-host|https?://[^" ]*\.(whl|tgz|tar\.gz)' \
-    tools/python/*.txt tools/dynalite/package-lock.json; then
+    tools/python/*.txt tools/*/package-lock.json; then
     return 1
   fi
 }

@@ -7,8 +7,5 @@ step_postgres() {
 }
 
 need_postgres() {
-  if command -v initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb'; then return; fi
-  local apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq)
-  [ "$(id -u)" = 0 ] || apt=(sudo -n "${apt[@]}")
-  retry "${apt[@]}" update && retry "${apt[@]}" install --no-install-recommends postgresql
+  command -v initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' || apt_install postgresql
 }

@@ -1,0 +1,68 @@
+// Shared by the browser tests. Everything that a function starts ends with the test t.
+import assert from 'node:assert/strict';
+import { execFileSync, spawn } from 'node:child_process';
+import { on, once } from 'node:events';
+import { existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { basename, delimiter, join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { chromium } from 'playwright-core';
+
+const root = join(import.meta.dirname, '..', '..');
+const patience = 120_000; // milliseconds; only a failing test waits this long
+
+// start builds and runs a Go program. It returns the first line of standard output that matches ready, as a match.
+export async function start(t, folder, args, ready) {
+  const dir = mkdtempSync(join(tmpdir(), 'claimonce-browser-'));
+  process.once('exit', () => rmSync(dir, { recursive: true }));
+  const program = join(dir, basename(folder));
+  execFileSync('go', ['build', '-o', program, folder], { cwd: root });
+
+  const child = spawn(program, args, { cwd: root, stdio: ['ignore', 'pipe', 'inherit'] });
+  const exited = once(child, 'exit');
+  t.after(async () => {
+    child.kill();
+    await exited;
+  });
+  for await (const [line] of on(createInterface(child.stdout), 'line', { close: ['close'] })) {
+    const match = line.match(ready);
+    if (match) return match;
+  }
+  assert.fail(`${folder} ended before it printed ${ready}`);
+}
+
+// launch starts the browser that CHROMIUM names, or else the first one on PATH.
+export async function launch(t) {
+  const executablePath = process.env.CHROMIUM ?? ['chromium', 'chromium-browser', 'google-chrome']
+    .flatMap((name) => process.env.PATH.split(delimiter).map((dir) => join(dir, name)))
+    .find(existsSync);
+  assert.ok(executablePath, 'install Chromium, or set CHROMIUM to its path');
+  const browser = await chromium.launch({ executablePath, args: ['--disable-gpu', '--disable-quic'] });
+  t.after(() => browser.close());
+  return browser;
+}
+
+// open visits url with empty cookies and storage. A script error or a violated Content Security Policy fails the test.
+// The options are those of https://playwright.dev/docs/api/class-browser#browser-new-context.
+export async function open(t, browser, url, options = {}) {
+  const context = await browser.newContext(options);
+  context.setDefaultTimeout(patience);
+  const errors = [];
+  context.on('weberror', (event) => errors.push(event.error().stack));
+  context.on('console', (message) => {
+    if (message.text().includes('Content Security Policy')) errors.push(message.text());
+  });
+  t.after(async () => {
+    await context.close();
+    assert.deepEqual(errors, []);
+  });
+  const page = await context.newPage();
+  await page.goto(url);
+  return page;
+}
+
+// screenshot saves name.png in the folder that SCREENSHOTS names. Without that variable it does nothing.
+export async function screenshot(page, name) {
+  const dir = process.env.SCREENSHOTS;
+  if (dir) await page.screenshot({ path: join(dir, `${name}.png`), fullPage: true, animations: 'disabled' });
+}
