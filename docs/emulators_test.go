@@ -146,7 +146,7 @@ func races(t *testing.T, server string) (all []difference) {
 	listed("../tools/emulcheck/known/"+server+".txt", " ", 2, func(c []string) {
 		if strings.Contains(c[0], "race_") && !strings.HasPrefix(c[1], "there are no") {
 			all = append(all, difference{
-				c[0], c[1], "Calls that are made at once have the effect of one after the other",
+				c[0], c[1], "Concurrent calls are atomic and independent",
 			})
 		}
 	})

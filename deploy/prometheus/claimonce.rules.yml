@@ -27,7 +27,7 @@ groups:
           sum by (job, claimonce_operation, claimonce_kind) (increase(claimonce_incidents_total{claimonce_kind=~"effect_by_lost_owner|contradicted"}[15m])) > 0
         labels: {severity: page}
         annotations:
-          summary: A worker reports an effect that its record denies
+          summary: An effect may have happened twice
           description: "Operation {{ $labels.claimonce_operation }}: {{ $labels.claimonce_kind }}. An effect may have happened twice."
           runbook_url: docs/operations.md#claimonceeffectcontradicted
       - alert: ClaimonceNeedsAPerson
@@ -36,7 +36,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: Operations wait for a person
+          summary: Operations are waiting for a person
           description: "{{ $value }} records of {{ $labels.claimonce_operation }} are resolved by nobody else."
           runbook_url: docs/operations.md#claimonceneedsaperson
       - alert: ClaimonceOutcomeUnknown # workers without a Reconciler look at no list, so that the alerts around this one cannot fire
@@ -55,7 +55,7 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: An outcome has been open for over an hour
+          summary: An operation has needed attention for over an hour
           description: "The oldest record of {{ $labels.claimonce_operation }} has needed attention for {{ $value | humanizeDuration }}."
           runbook_url: docs/operations.md#claimonceoutcomeunsettled
       - alert: ClaimonceAbandonedNotSettled
@@ -63,7 +63,7 @@ groups:
           max by (job, claimonce_operation) (claimonce_abandoned_age_seconds) > 3 * 3600
         labels: {severity: ticket}
         annotations:
-          summary: Runs that died long ago are still in progress
+          summary: Operations of dead workers are still in progress
           description: "Of {{ $labels.claimonce_operation }} one has been without a worker for {{ $value | humanizeDuration }}."
           runbook_url: docs/operations.md#claimonceabandonednotsettled
       - alert: ClaimonceStoreUnreachable
@@ -80,7 +80,7 @@ groups:
           max by (job, claimonce_operation) (claimonce_provider_outage_age_seconds) > 300
         labels: {severity: page}
         annotations:
-          summary: A worker waits for the provider
+          summary: The provider is unavailable
           description: "Handlers of {{ $labels.claimonce_operation }} have found it unavailable for {{ $value | humanizeDuration }}. Don't restart the worker."
           runbook_url: docs/operations.md#claimonceproviderunavailable
       - alert: ClaimonceNotReceiving
@@ -89,7 +89,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: A worker receives no messages
+          summary: A worker cannot receive messages
           description: "A worker of {{ $labels.claimonce_operation }} cannot receive, has not started, or has too many hung handlers."
           runbook_url: docs/operations.md#claimoncenotreceiving
       - alert: ClaimonceNothingMoves
@@ -98,7 +98,7 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: A worker stands still although there is something to do
+          summary: A worker is stuck
           description: "Nothing has become of what a worker of {{ $labels.claimonce_operation }} holds, or its source hears nothing of the broker."
           runbook_url: docs/operations.md#claimoncenothingmoves
       - alert: ClaimonceHandlersHang
@@ -107,7 +107,7 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: Handlers go on although they were told to end
+          summary: Handlers are ignoring cancellation
           description: "{{ $value }} of {{ $labels.claimonce_operation }}: the worker has left them behind, and another worker may run their operations."
           runbook_url: docs/operations.md#claimoncehandlershang
       - alert: ClaimonceHandlerRunsLong # raise it where handlers rightly run for longer
@@ -132,7 +132,7 @@ groups:
         for: 30m
         labels: {severity: ticket}
         annotations:
-          summary: A tenant makes more new keys than it may
+          summary: A tenant is over its key limit
           description: "Of {{ $labels.claimonce_operation }}, tenant {{ $labels.claimonce_tenant }}: its messages wait."
           runbook_url: docs/operations.md#claimoncetenantlimited
       - alert: ClaimonceStoreSlow
@@ -141,7 +141,7 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: The table answers slowly
+          summary: The store is slow
           description: "One decision in a hundred of {{ $labels.claimonce_operation }} waits for {{ $value | humanizeDuration }} or longer."
           runbook_url: docs/operations.md#claimoncestoreslow
       - alert: ClaimonceOutcomeUnwritten
@@ -166,7 +166,7 @@ groups:
           claimonce:keys_missing:ratio_rate15m > 0.01 and on (job, claimonce_operation) sum by (job, claimonce_operation) (increase(claimonce_dead_letters_total{claimonce_reason="idempotency_key_missing"}[15m])) > 5
         labels: {severity: page}
         annotations:
-          summary: Messages come without their key
+          summary: Messages are arriving without keys
           description: "{{ $value | humanizePercentage }} of the deliveries of {{ $labels.claimonce_operation }} have none, and none of them runs."
           runbook_url: docs/operations.md#claimoncekeysmissing
       - alert: ClaimonceKeysReused
@@ -184,7 +184,7 @@ groups:
         for: 30m
         labels: {severity: ticket}
         annotations:
-          summary: Many deliveries meet a run that goes on
+          summary: Many deliveries find their operation already running
           description: "{{ $value | humanizePercentage }} of the claims of {{ $labels.claimonce_operation }} find the key busy."
           runbook_url: docs/operations.md#claimonceconflicts
       - alert: ClaimonceReplays
@@ -202,7 +202,7 @@ groups:
           sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind=~"lease_abandoned|lease_lost"}[30m])) > 5
         labels: {severity: ticket}
         annotations:
-          summary: Workers lose what they run
+          summary: Workers are dying or stalling mid-operation
           description: "Leases of {{ $labels.claimonce_operation }} ended without an outcome."
           runbook_url: docs/operations.md#claimonceworkersdie
       - alert: ClaimonceHandlerPanics
@@ -228,7 +228,7 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: A group waits for its head
+          summary: One message is blocking its group
           description: "A group of {{ $labels.claimonce_operation }} has waited for {{ $value | humanizeDuration }}."
           runbook_url: docs/operations.md#claimoncegroupblocked
       - alert: ClaimoncePartitionStalled
@@ -239,7 +239,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: A partition stands still
+          summary: A partition's offset is not advancing
           description: "{{ $labels.messaging_destination_name }}/{{ $labels.messaging_destination_partition_id }} has not moved for {{ $value | humanizeDuration }}."
           runbook_url: docs/operations.md#claimoncepartitionstalled
       - alert: ClaimonceReconcilerHangs
@@ -248,7 +248,7 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: Questions to the provider do not return
+          summary: The reconciler's calls to the provider hang
           description: "{{ $value }} of {{ $labels.claimonce_operation }}; after five for each worker nothing more is asked."
           runbook_url: docs/operations.md#claimoncereconcilerhangs
       - alert: ClaimonceOutgoingUnsent
@@ -265,6 +265,6 @@ groups:
           sum by (job) (increase(claimonce_audit_entries_total{claimonce_kind=~"dropped|refused"}[15m])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: The audit trail has holes
+          summary: The audit trail has dropped entries
           description: "Entries found no room, or the sink refused them."
           runbook_url: docs/operations.md#claimonceauditdropped

@@ -32,17 +32,17 @@ func lines(all []result) []line {
 		out = append(out, line{what, sum})
 	}
 	add("operations", func(r result) int { return r.Operations })
-	add("messages that asked for them", func(r result) int { return r.Messages })
-	add("operations asked for over SQS and Kafka", func(r result) int { return r.Both })
-	add("calls of producers without an answer, sent again", func(r result) int { return r.Retried })
-	add("records that Kafka got twice, since a producer did not see them accepted", func(r result) int {
+	add("messages sent", func(r result) int { return r.Messages })
+	add("operations sent over both SQS and Kafka", func(r result) int { return r.Both })
+	add("unanswered sends that producers retried", func(r result) int { return r.Retried })
+	add("Kafka records duplicated by producer retries", func(r result) int {
 		return r.Twice
 	})
 	add("deliveries answered from the record", func(r result) int { return r.Deliveries["replayed"] })
 	add("workers killed", func(r result) int { return r.Kills })
 	add("workers paused beyond their lease, and continued", func(r result) int { return r.Pauses })
 	add("workers told to stop", func(r result) int { return r.Stops })
-	add("workers that ended by themselves, as where no server answered at their start", func(r result) int {
+	add("workers that exited by themselves, for example at startup", func(r result) int {
 		return r.Crashes
 	})
 	add("calls to SQS and DynamoDB", func(r result) int { return r.Calls })

@@ -60,7 +60,7 @@ func inWords(told string) string {
 		"resolve released", "a reconciler asked: not paid, so it ran again",
 		"resolve completed", "a reconciler asked: paid",
 		"complete completed", "its own worker reported the effect late",
-		"operator failed", "a person settled it as declined",
-		"untold ", "nobody told, as when the worker was killed just then; its record says ",
+		"operator failed", "a person resolved it as declined",
+		"untold ", "not reported, for example because of a kill; the record says ",
 	).Replace(told)
 }

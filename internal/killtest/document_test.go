@@ -53,9 +53,9 @@ func block() string {
 	for _, r := range table() {
 		if r.worker != last {
 			last = r.worker
-			fmt.Fprintf(&b, "\n## `%v`, provider: %s\n\nexamples/%s.", r.mode, r.provider(), r.name)
+			fmt.Fprintf(&b, "\n## `%v`, provider: %s\n\nWorker: `examples/%s`.", r.mode, r.provider(), r.name)
 			b.WriteString(
-				"\n\n| # | killed at | what happens then | ends | effects | attempts | voided | messages |\n" +
+				"\n\n| # | killed at | recovery | final state | effects | attempts | voided | messages |\n" +
 					"|---|---|---|---|---|---|---|---|\n")
 		}
 		number := "–"

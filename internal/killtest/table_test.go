@@ -81,33 +81,29 @@ const (
 
 // What a later delivery, or a reconciler, does.
 const (
-	runsFirst   = "nothing was stored: the next delivery runs it"
-	takenOver   = "when the lease is over, the next delivery takes it over and runs it"
-	againPaid   = "when the lease is over, the next delivery runs it again: the effect is there twice"
-	againNoted  = "when the lease is over, the next delivery runs it again, and finds the application's own row"
-	againKnown  = "when the lease is over, the next delivery runs it again; the provider knows the key and pays once"
-	notTogether = "the transaction was not sent: the next delivery takes it over and runs it"
-	askedNo     = "unknown; the provider knows of nothing, so the next delivery runs it"
-	askedYes    = "unknown; the provider has paid, so it is completed and never run again"
-	remembers   = "the second run would come when the provider has forgotten the key: unknown, asked, and completed"
-	remembersNo = "the second run would come when the provider has forgotten the key: unknown, asked, and run again"
-	voidedNo    = "unknown; its key is voided and was not paid, so the next delivery runs it under another key"
-	voidedYes   = "unknown; its key is voided and was paid, so it is completed and never run again"
-	replayed    = "completed: the next delivery is answered from the record"
-	sendsFirst  = "completed: the next delivery sends the message and is answered from the record"
-	sendsAgain  = "completed: the next delivery sends the message again, with the same id"
-	nothing     = "nothing is left to do"
-	failedYes   = "failed: the next delivery is dead-lettered with the stored cause"
-	declinedNo  = "unknown; its key is voided, so the next delivery runs it under another key, and is declined for good"
-	doubtful    = "unknown; a look-up cannot exclude a late payment, so no refusal ends it: " +
-		"at the attempt bound it is listed"
-	tooLateOnce = "unknown; looked up too early, so that the next delivery runs it again, under the same key: " +
-		"the late request is recognised"
-	tooLatePaid = "unknown; looked up too early, so that the next delivery runs it again, " +
-		"and the late request pays once more: AskAfter must be longer"
-	tooLateVoid = "unknown; its key is voided, so the next delivery runs it under another key, " +
-		"and the late request is refused"
-	askedTwice = "asked once more when the reconciler's lease is over, with the same end"
+	runsFirst   = "The next delivery runs normally"
+	takenOver   = "The next delivery takes over after the lease"
+	againPaid   = "The handler reruns after the lease, and **pays twice**"
+	againNoted  = "The handler reruns after the lease, and finds the application's own row"
+	againKnown  = "The handler reruns after the lease. The provider recognises the key"
+	notTogether = "Nothing was committed, so the next delivery takes over"
+	askedNo     = "The reconciler finds no payment, so the handler reruns"
+	askedYes    = "The reconciler finds the payment"
+	remembers   = "The key is too old for a blind retry. The reconciler finds the payment"
+	remembersNo = "The key is too old for a blind retry. The reconciler finds no payment, so the handler reruns"
+	voidedNo    = "The reconciler voids the unpaid key. The handler reruns with a new one"
+	voidedYes   = "The reconciler voids the key, and learns that it was paid"
+	replayed    = "The next delivery replays the result"
+	sendsFirst  = "The next delivery sends the message and replays the result"
+	sendsAgain  = "The next delivery resends the message with the same id"
+	nothing     = "Nothing is left to do"
+	failedYes   = "The next delivery is dead-lettered with the stored cause"
+	declinedNo  = "The reconciler voids the key. The provider declines the rerun"
+	doubtful    = "A lookup cannot rule out a late payment, so the handler reruns until its attempts are used up"
+	tooLateOnce = "The reconciler asks too early, and the handler reruns. The provider recognises the late request"
+	tooLatePaid = "The reconciler asks too early, and the handler reruns. **Both requests pay**: raise `AskAfter`"
+	tooLateVoid = "The reconciler voids the key, and the handler reruns. The provider refuses the late request"
+	askedTwice  = "Another reconciler asks after the lease, with the same result"
 )
 
 // table lists all rows.

@@ -28,7 +28,7 @@ func dynamoFacts() []fact {
 		{id: "A17", name: "item-too-large", check: itemTooLarge},
 		{id: "A18", name: "units-by-kilobyte", check: unitsByKilobyte},
 		{id: "A19", name: "nested-sizes", check: nestedSizes},
-		{id: "A20", why: "an answer that refuses does not say what was billed; " +
+		{id: "A20", why: "a refusal doesn't report its cost; " +
 			"the metric ConsumedWriteCapacityUnits does, minutes later"},
 		{id: "A21", name: "long-ids", check: longIDs},
 		{id: "A22", name: "table-as-created", check: tableAsCreated},
@@ -107,7 +107,7 @@ func sqsFacts() []fact {
 		{id: "A70", name: "wakes-for-sent", check: wakesForSent},
 		{id: "A71", name: "wakes-for-expired", check: wakesForExpired},
 		{id: "A72", name: "poll-limits", check: pollLimits},
-		{id: "A73", why: "the code takes the worst for granted, so that either answer is right"},
+		{id: "A73", why: "the code is right with either answer"},
 		{id: "A74", name: "mebibyte", check: mebibyte},
 		{id: "A75", name: "attributes-take-room", check: attributesTakeRoom},
 		{id: "A76", name: "trace-header", check: traceHeader},
@@ -124,7 +124,7 @@ func sqsFacts() []fact {
 		{id: "A87", why: "the shortest retention is a minute, and the deletion comes some time after"},
 		{id: "A88", name: "redrive-is-new", check: redriveIsNew},
 		{id: "A89", name: "same-kind-of-dead", check: sameKindOfDead},
-		{id: "A90", why: "it happens seldom, and at no call's wish"},
+		{id: "A90", why: "it is rare and cannot be triggered"},
 		{id: "A91", why: "it takes 120,000 messages in flight"},
 		{id: "A92", why: "it takes a second role that lacks the permissions"},
 		{id: "A93", name: "bad-credentials-for-sqs", check: badCredentialsForSQS},
