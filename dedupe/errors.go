@@ -18,7 +18,7 @@ var (
 	// ErrKeyReuse: the key was used for another request. A retry cannot help; use a new key.
 	ErrKeyReuse = errors.New("idempotency_key_reuse")
 	// ErrOtherRole: the record belongs to the other [Role]. A retry cannot help.
-	ErrOtherRole = errors.New("operation_name_shared: an HTTP route and a worker use one operation name; " +
+	ErrOtherRole = errors.New("operation_name_shared: an HTTP route (or SendTx) and a worker use one operation name; " +
 		"rename the route's operation")
 	// ErrInProgress: another attempt runs now. Retry later: see [InProgressError].
 	ErrInProgress = errors.New("request_in_progress")

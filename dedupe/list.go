@@ -13,13 +13,15 @@ type Lister interface {
 	List(ctx context.Context, q Query) (Listing, error)
 }
 
-// A Query asks for the attention list, which is cheap, or for a scan, which reads every record.
+// A Query asks for one of two lists, which is cheap, or for a scan, which reads every record.
 type Query struct {
 	Page  string // "" for the first page, then the Next of the last Listing
 	Limit int    // the most records to read; 0 leaves it to the store
 
 	// Attention asks for the records whose NeedsAttention is set. The fields below are then ignored.
 	Attention bool
+	// Relay asks for the records that await a relay: see [Record.AwaitsRelay]. The fields below are then ignored.
+	Relay bool
 
 	// A scan finds the records that meet any of these conditions. A zero value finds none.
 	LockedBefore time.Time // in progress, with LockedUntil before this time
@@ -35,6 +37,9 @@ func (q Query) Finds(rec Record) bool {
 	if q.Attention {
 		return rec.NeedsAttention != 0
 	}
+	if q.Relay {
+		return rec.AwaitsRelay()
+	}
 	switch rec.State {
 	case StateInProgress:
 		return rec.LockedUntil.Before(q.LockedBefore)
@@ -49,7 +54,7 @@ func (q Query) Finds(rec Record) bool {
 
 // A Listing is one page of records.
 type Listing struct {
-	// Records are partial and never hold a result. The attention list sets only Key and AttentionAt.
+	// Records are partial and never hold a result. The two lists promise only Key and AttentionAt.
 	// A scan also sets at least State, LockedUntil, NeedsAttention, Outgoing and DispatchedAt.
 	Records []Record
 	Next    string // the next page, or "" after the last

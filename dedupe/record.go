@@ -83,7 +83,7 @@ type Role string
 // The roles. Their values are stored.
 const (
 	RolePerform Role = ""       // a consumer, or [Do]
-	RoleAccept  Role = "accept" // an HTTP edge: see [Ledger.EdgeRequest]
+	RoleAccept  Role = "accept" // an HTTP edge (see [Ledger.EdgeRequest]) or a producer
 )
 
 // Attention says why a record is on the attention list, which reconcilers and operators read.

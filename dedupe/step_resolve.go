@@ -179,7 +179,7 @@ func (m *machine) overridden(next *Record, e Override) decision {
 }
 
 func (m *machine) sent(next *Record) *Record {
-	next.DispatchedAt = m.now
+	next.DispatchedAt, next.AttentionAt = m.now, time.Time{}
 	if next.ExpiresAt.IsZero() {
 		next.ExpiresAt = m.expiry(next)
 	}

@@ -20,4 +20,9 @@
 // A record with unsent messages does not expire.
 //
 // If the ledger has a Keeper from package results, the stored bodies are compressed and sealed like results.
+//
+// # Without an incoming message
+//
+// A job or an API has no redelivery to rely on. It stores its messages with postgres.SendTx or dynamo.SendTx, or with
+// [Send] in an HTTP handler. A [Relay] then sends whatever a crash has left: see docs/producer.md.
 package outbox

@@ -20,9 +20,9 @@ import (
 // DynamoDB judges the writes only after the handler has returned: see [dedupe.Operation.OnRejected].
 func Together(op *dedupe.Operation, writes ...types.TransactWriteItem) error {
 	return op.CompleteWith(func(store dedupe.Store, sofar dedupe.Transaction) (dedupe.Transaction, error) {
-		t, ok := store.(Transactor)
-		if !ok {
-			return nil, fmt.Errorf("%w: the store %T cannot commit DynamoDB writes", dedupe.ErrSetup, store)
+		t, err := transactorOf(store)
+		if err != nil {
+			return nil, err
 		}
 		earlier, ok := sofar.(transaction)
 		if !ok && sofar != nil {
@@ -37,6 +37,13 @@ type Transactor interface {
 	SwapWith(
 		ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []types.TransactWriteItem,
 	) (current dedupe.Record, err error)
+}
+
+func transactorOf(store dedupe.Store) (Transactor, error) {
+	if t, ok := store.(Transactor); ok {
+		return t, nil
+	}
+	return nil, fmt.Errorf("%w: the store %T cannot commit DynamoDB writes", dedupe.ErrSetup, store)
 }
 
 type transaction struct {

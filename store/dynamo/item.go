@@ -54,7 +54,7 @@ const (
 	attrClaimedAt     = "claimed_at"
 	attrExpiresAt     = "expires_at" // N, whole seconds since 1970: the table's TTL attribute
 
-	// attrShard is S and there only while the record is troubled: it makes the attention index sparse.
+	// attrShard is S and there only while the record needs attention or awaits a relay, so the index is sparse.
 	attrShard = "attention_shard"
 
 	markStep, markAt, markUndone = "step", "at", "undone"
@@ -63,6 +63,9 @@ const (
 // shards spreads the index's partition key. Too few values would throttle the table's own writes when many records need
 // attention at once.
 const shards = 16
+
+// relayPrefix starts the shard of a record that awaits a relay.
+const relayPrefix = "relay-"
 
 // latestExpiry is the year 5138. A larger value must be in milliseconds, and would keep the key for millennia.
 const latestExpiry = 100_000_000_000
@@ -166,6 +169,8 @@ func encode(rec dedupe.Record) (item, error) {
 	e.millis(attrClaimedAt, rec.ClaimedAt)
 	if rec.NeedsAttention != 0 {
 		e.text(attrShard, shardOf(rec.Key))
+	} else if rec.AwaitsRelay() {
+		e.text(attrShard, relayPrefix+shardOf(rec.Key))
 	}
 	return e.item, nil
 }

@@ -21,15 +21,15 @@ var errPage = errors.New("the page is none that this store gave: begin with \"\"
 // List implements [dedupe.Lister] with one eventually consistent call.
 //
 // The attention list is a Query of one of the index's sixteen shards. The whole list therefore takes at least sixteen
-// calls, and an empty shard costs half a read unit.
+// calls, and an empty shard costs half a read unit. The relay's list has sixteen more shards in the same index.
 //
 // Any other query is a Scan of at most a megabyte or Limit items, results that are stored apart included.
 // It costs half a read unit for each 4 KiB read.
 func (s *Store) List(ctx context.Context, q dedupe.Query) (found dedupe.Listing, err error) {
 	what := "scan"
-	if q.Attention {
+	if q.Attention || q.Relay {
 		what = "list " + AttentionIndex + " of"
-		found, err = s.attention(ctx, q.Page, q.Limit)
+		found, err = s.index(ctx, q)
 	} else {
 		found, err = s.scan(ctx, q)
 	}
@@ -39,16 +39,20 @@ func (s *Store) List(ctx context.Context, q dedupe.Query) (found dedupe.Listing,
 	return found, nil
 }
 
-func (s *Store) attention(ctx context.Context, page string, limit int) (dedupe.Listing, error) {
-	shard, start, err := troublePage(page)
+func (s *Store) index(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+	prefix := relayPrefix
+	if q.Attention {
+		prefix = ""
+	}
+	shard, start, err := troublePage(prefix, q.Page)
 	if err != nil {
 		return dedupe.Listing{}, err
 	}
 	in := &dynamodb.QueryInput{
 		TableName: &s.table, IndexName: aws.String(AttentionIndex), ExclusiveStartKey: start,
 		KeyConditionExpression:    aws.String(attrShard + " = :shard"),
-		ExpressionAttributeValues: item{":shard": textValue(shardName(shard))},
-		Limit:                     limitOf(limit),
+		ExpressionAttributeValues: item{":shard": textValue(prefix + shardName(shard))},
+		Limit:                     limitOf(q.Limit),
 	}
 	var out *dynamodb.QueryOutput
 	err = s.call(ctx, func(ctx context.Context) (err error) {
@@ -74,7 +78,7 @@ func (s *Store) attention(ctx context.Context, page string, limit int) (dedupe.L
 func shardName(n uint32) string { return strconv.FormatUint(uint64(n), 16) }
 
 // troublePage takes a page apart: "shard", or "shard.time.id" of the last one seen.
-func troublePage(page string) (shard uint32, start item, err error) {
+func troublePage(prefix, page string) (shard uint32, start item, err error) {
 	if page == "" {
 		return 0, nil, nil
 	}
@@ -93,7 +97,7 @@ func troublePage(page string) (shard uint32, start item, err error) {
 		return 0, nil, errPage
 	}
 	return uint32(n), item{
-		attrShard: textValue(name), attrAttentionAt: numberValue(millis), attrID: textValue(string(raw)),
+		attrShard: textValue(prefix + name), attrAttentionAt: numberValue(millis), attrID: textValue(string(raw)),
 	}, nil
 }
 

@@ -18,22 +18,22 @@ func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 	if err := ctx.Err(); err != nil {
 		return dedupe.Listing{}, fmt.Errorf("memory: list: %w", err)
 	}
-	if q.Attention {
-		return s.attention(q.Page, q.Limit), nil
+	if q.Attention || q.Relay {
+		return s.list(q), nil
 	}
 	return s.scan(q)
 }
 
-func (s *Store) attention(page string, limit int) dedupe.Listing {
+func (s *Store) list(q dedupe.Query) dedupe.Listing {
 	var found dedupe.Listing
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, e := range s.after(page) {
+	for _, e := range s.after(q.Page) {
 		rec := e.rec
-		if rec.NeedsAttention == 0 || rec.Schema > dedupe.SchemaVersion {
+		if !q.Finds(*rec) || rec.Schema > dedupe.SchemaVersion {
 			continue
 		}
-		if len(found.Records) == orDefault(limit) {
+		if len(found.Records) == orDefault(q.Limit) {
 			return found
 		}
 		found.Records = append(found.Records, dedupe.Record{Key: rec.Key, AttentionAt: rec.AttentionAt})

@@ -3,21 +3,45 @@
 package postgres_test
 
 import (
+	"context"
+	"errors"
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtest"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
 func TestP1_StoreKeepsTheContract(t *testing.T) {
-	pool := pgtest.Pool(t)
-	if err := postgres.CreateTable(t.Context(), pool); err != nil {
-		t.Fatal(err)
+	b := newBank(t)
+	storetest.Run(t, storetest.Rig{Open: func() (dedupe.Store, error) { return postgres.New(b.pool), nil }})
+}
+
+func TestP1_StoreKeepsTheContractWhenCommitsAreLost(t *testing.T) {
+	p := &proxy{marker: aRecord, faults: []fault{3: loseAnswer, 10: loseRequest}}
+	b := newBank(t, p.install)
+	storetest.Run(t, storetest.Rig{
+		Repeats: true, Open: func() (dedupe.Store, error) { return repeating{b.store}, nil },
+	})
+	if p.seen.Load() == 0 {
+		t.Error("the proxy saw no write")
 	}
-	if _, err := postgres.Open(t.Context(), pool); err != nil {
-		t.Fatal(err)
+}
+
+// repeating treats a lost call as the ledger does: it repeats the call, and takes its own revision for a success.
+type repeating struct{ *postgres.Store }
+
+func (s repeating) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
+	before, _ := s.Load(ctx, key)
+	current, err := s.Store.Swap(ctx, key, expect, next)
+	for errors.Is(err, errCut) {
+		current, err = s.Store.Swap(ctx, key, expect, next)
+		unreadable := next.Schema > dedupe.SchemaVersion && errors.Is(err, dedupe.ErrNewerSchema)
+		if unreadable || current.Revision == next.Revision && before.Revision != next.Revision {
+			return next, nil
+		}
 	}
-	storetest.Run(t, storetest.Rig{Open: func() (dedupe.Store, error) { return postgres.New(pool), nil }})
+	return current, err
 }

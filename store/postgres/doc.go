@@ -11,6 +11,7 @@
 // # Transactions
 //
 // In a handler, [Tx] and [SQLTx] commit your writes, the result and the outgoing messages at once.
+// Outside a handler, [SendTx] and [SendSQLTx] add messages to a transaction of your own.
 //
 // # Costs and limits
 //

@@ -22,7 +22,7 @@ func idOf(key dedupe.Key) []byte {
 func columnsOf(rec dedupe.Record) ([]any, error) {
 	document, err := json.Marshal(toJSON(reflect.ValueOf(rec)))
 	return []any{
-		idOf(rec.Key), string(document), rec.NeedsAttention != 0, rec.Undispatched(),
+		idOf(rec.Key), string(document), rec.NeedsAttention != 0, rec.AwaitsRelay(),
 		orNull(rec.ClaimedAt), orNull(rec.ExpiresAt),
 	}, err
 }

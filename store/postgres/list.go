@@ -25,11 +25,13 @@ func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 	switch {
 	case q.Attention:
 		p.where = "needs_attention"
+	case q.Relay:
+		p.where = "awaits_relay"
 	case q.Segment < 0 || q.Segment >= max(q.Of, 1):
 		return dedupe.Listing{}, fmt.Errorf("postgres: list: segment %d of %d: count them from 0", q.Segment, q.Of)
 	default:
 		p.segment, p.of = q.Segment, q.Of
-		p.record = "CASE WHEN unsent OR state IN ('in_progress', 'released') THEN record - 'result' END"
+		p.record = `CASE WHEN state <> 'completed' OR record ? 'outgoing' THEN record - 'result' END`
 	}
 	found, err := s.read(ctx, p)
 	found.Records = slices.DeleteFunc(found.Records, func(rec dedupe.Record) bool { return !q.Finds(rec) })

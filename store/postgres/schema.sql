@@ -6,7 +6,7 @@ CREATE TABLE IF NOT EXISTS claimonce_records (
     key             text GENERATED ALWAYS AS (record #>> '{key,id}') STORED,
     state           text GENERATED ALWAYS AS (record ->> 'state') STORED,
     needs_attention boolean NOT NULL,
-    unsent          boolean NOT NULL,
+    awaits_relay    boolean NOT NULL, -- it has unsent messages of a producer or an HTTP handler
     claimed_at      timestamptz,
     expires_at      timestamptz,
     sweep_after     timestamptz NOT NULL, -- when the sweeper looks at the row next
@@ -16,4 +16,4 @@ CREATE TABLE IF NOT EXISTS claimonce_records (
 -- Do not index state or expires_at. They change with every completion, which would then write to every index.
 CREATE INDEX IF NOT EXISTS claimonce_records_sweep ON claimonce_records (sweep_after);
 CREATE INDEX IF NOT EXISTS claimonce_records_attention ON claimonce_records (id) WHERE needs_attention;
-CREATE INDEX IF NOT EXISTS claimonce_records_unsent ON claimonce_records (id) WHERE unsent;
+CREATE INDEX IF NOT EXISTS claimonce_records_relay ON claimonce_records (id) WHERE awaits_relay;

@@ -21,11 +21,12 @@ const (
 
 	// With DO UPDATE, every duplicate would lock the row and write to the log.
 	insertRecord = `WITH written AS (
-		INSERT INTO claimonce_records (id, record, needs_attention, unsent, claimed_at, expires_at, sweep_after)
+		INSERT INTO claimonce_records (id, record, needs_attention, awaits_relay, claimed_at, expires_at, sweep_after)
 		VALUES ($1, $2, $3, $4, $5, $6, $7) ON CONFLICT (id) DO NOTHING RETURNING 1)` + selectOutcome
 
 	updateRecord = `WITH written AS (
-		UPDATE claimonce_records SET record = $2, needs_attention = $3, unsent = $4, claimed_at = $5, expires_at = $6
+		UPDATE claimonce_records
+		SET record = $2, needs_attention = $3, awaits_relay = $4, claimed_at = $5, expires_at = $6
 		WHERE id = $1 AND record ->> 'revision' = $7 AND record -> 'schema' <= to_jsonb($8::int)
 		RETURNING 1)` + selectOutcome
 

@@ -37,7 +37,7 @@ func Tx[R any](ctx context.Context, op *dedupe.Operation, f func(tx pgx.Tx) (R, 
 // borrowed keeps a handler from committing its writes without the record.
 type borrowed struct{ pgx.Tx }
 
-var errBorrowed = errors.New("postgres: the store ends this transaction: return nil to commit, or an error to roll back")
+var errBorrowed = errors.New("postgres: do not end the transaction: return nil to commit, or an error to roll back")
 
 func (borrowed) Commit(context.Context) error   { return errBorrowed }
 func (borrowed) Rollback(context.Context) error { return errBorrowed }
@@ -102,7 +102,7 @@ func storeOf(l *dedupe.Ledger) (*Store, error) {
 	if s, ok := l.Store().(interface{ self() *Store }); ok {
 		return s.self(), nil
 	}
-	return nil, fmt.Errorf("postgres: %w: the ledger's store is a %T: use a *postgres.Store", dedupe.ErrSetup, l.Store())
+	return nil, fmt.Errorf("postgres: %w: the store is a %T: use a *postgres.Store", dedupe.ErrSetup, l.Store())
 }
 
 // self lets storeOf see through a wrapper that embeds the store.

@@ -188,6 +188,7 @@ func scans(p *probe) {
 			Limit:        7,
 		},
 		{LockedBefore: noon().Add(time.Hour)},
+		{Relay: true, Limit: 1},
 	} {
 		what := fmt.Sprintf("Scan %d, %d segments, at most %d a page", i, max(q.Of, 1), q.Limit)
 		p.settles(func() string {

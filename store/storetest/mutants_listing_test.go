@@ -93,6 +93,9 @@ func listingMutants() map[string]breakage {
 		"the scan does not look for messages": lists("scan", func(s *lister) {
 			s.query = func(q dedupe.Query) dedupe.Query { q.Undispatched = false; return q }
 		}),
+		"the relay gets no list": lists("scan", func(s *lister) {
+			s.query = func(q dedupe.Query) dedupe.Query { q.Relay = false; return q }
+		}),
 		"the scan brings results": lists("scan", func(s *lister) {
 			s.scanned = func(l dedupe.Listing) dedupe.Listing {
 				for i := range l.Records {

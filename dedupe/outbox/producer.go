@@ -1,0 +1,89 @@
+package outbox
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// ErrDuplicate means that an earlier transaction has stored the same messages under this key. The work is done.
+var ErrDuplicate = errors.New("these messages were already stored")
+
+// Stage stores messages without a handler, as an operation that is completed from the start. It is for stores:
+// applications call postgres.SendTx or dynamo.SendTx. swap is [dedupe.Store.Swap] in the application's transaction.
+//
+// If the key was used within the ledger's window, the error wraps [ErrDuplicate], or [dedupe.ErrKeyReuse] if the
+// messages differ.
+func Stage(
+	ctx context.Context, l *dedupe.Ledger, key dedupe.Key, messages []dedupe.Outgoing,
+	swap func(expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error),
+) error {
+	claim, err := claimFor(l, key, messages)
+	if err != nil {
+		return err
+	}
+	rules, now := l.Rules(), l.Now()
+	seen, expect := dedupe.Record{}, dedupe.AbsentAt(rules.AbsenceTime(now))
+	for {
+		seen.Key = key
+		d := rules.Step(seen, claim, now)
+		switch {
+		case d.Next.Role != claim.Role:
+			return dedupe.ErrOtherRole
+		case d.Outcome == dedupe.OutcomeReplay:
+			return ErrDuplicate
+		case d.Outcome != dedupe.OutcomeClaimed:
+			return dedupe.ErrKeyReuse
+		}
+		var res dedupe.Result
+		if res.Outgoing, err = Append(ctx, l, d.Next, nil, messages...); err != nil {
+			return err
+		}
+		next := rules.Step(d.Next, dedupe.Complete{Owner: claim.Owner, Result: &res}, now).Next
+		next.Revision = rand.Text()
+		if seen, err = swap(expect, next); !errors.Is(err, dedupe.ErrConflict) || seen.State == dedupe.StateAbsent {
+			return err
+		}
+		if seen.Owner == claim.Owner { // The store repeated a call whose answer was lost.
+			return nil
+		}
+		if err := seen.Validate(); err != nil {
+			return err
+		}
+		expect = dedupe.AtRevision(seen.Revision) // An operator may have released the key.
+	}
+}
+
+func claimFor(l *dedupe.Ledger, key dedupe.Key, messages []dedupe.Outgoing) (dedupe.Claim, error) {
+	if len(messages) == 0 {
+		return dedupe.Claim{}, errors.New("give at least one message")
+	}
+	content := sha256.New()
+	for _, o := range messages { // Attributes are left out, because a retry has another trace.
+		fmt.Fprintf(content, "%x %x %x %x\n", o.To, o.Key, o.Group, o.Body)
+	}
+	req, err := l.Request(key, fmt.Appendf(nil, `{"messages":"%x"}`, content.Sum(nil)))
+	return dedupe.Claim{
+		Owner: rand.Text(), Fingerprint: req.Digest, Role: dedupe.RoleAccept, Mode: dedupe.Rerun, Transactional: true,
+	}, cmp.Or(l.ValidateKey(key), err)
+}
+
+// Flush sends the key's unsent messages now. Call it after committing a transaction with postgres.SendTx.
+// It sends only committed messages, so it is safe after a rollback or a COMMIT without an answer.
+// It costs one read, one call of the Sender and one write. After an error, a [Relay] sends the messages.
+func Flush(ctx context.Context, l *dedupe.Ledger, key dedupe.Key) error {
+	return flush(ctx, l, key, false)
+}
+
+func flush(ctx context.Context, l *dedupe.Ledger, key dedupe.Key, replayed bool) error {
+	rec, err := l.Load(ctx, key)
+	if err == nil {
+		_, err = l.Dispatch(ctx, rec, replayed)
+	}
+	return err
+}

@@ -1,0 +1,74 @@
+//go:build integration
+
+package producertest_test
+
+import (
+	"cmp"
+	"errors"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/killpoint"
+	"github.com/claimonce/claimonce/internal/pgtest"
+	"github.com/claimonce/claimonce/store/postgres"
+)
+
+const insertPayout = `INSERT INTO payouts DEFAULT VALUES`
+
+func onPostgres(t *testing.T, address string) database {
+	ctx, pool := t.Context(), pgtest.Connect(t, address)
+	pgtest.Exec(t, pool, postgres.Schema+`CREATE TABLE IF NOT EXISTS payouts ()`)
+	return database{
+		store: postgres.New(pool),
+		produce: func(l *dedupe.Ledger, key dedupe.Key, o dedupe.Outgoing, commit bool) error {
+			err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+				_, err := tx.Exec(ctx, insertPayout)
+				return cmp.Or(err, postgres.SendTx(ctx, l, tx, key, o), beforeCommit(commit))
+			})
+			if err != nil {
+				return err
+			}
+			return outbox.Flush(ctx, l, key)
+		},
+		rows: func() int { return pgtest.Value[int](t, pool, `SELECT count(*) FROM payouts`) },
+	}
+}
+
+func beforeCommit(commit bool) error {
+	if reach(killpoint.BeforeCompletion); !commit {
+		return dedupe.ErrRejected
+	}
+	return nil
+}
+
+func TestH7_ProducerOnPostgres(t *testing.T) {
+	t.Parallel()
+	producesOnce(t, onPostgres(t, pgtest.URL(t)))
+}
+
+func TestH7_ProducerOnDatabaseSQL(t *testing.T) {
+	t.Parallel()
+	ctx, address := t.Context(), pgtest.URL(t)
+	db, std := onPostgres(t, address), stdlib.OpenDBFromPool(pgtest.Connect(t, address))
+	db.produce = func(l *dedupe.Ledger, key dedupe.Key, o dedupe.Outgoing, commit bool) error {
+		tx, err := std.BeginTx(ctx, nil)
+		if err != nil {
+			return err
+		}
+		_, err = tx.ExecContext(ctx, insertPayout)
+		if err = cmp.Or(err, postgres.SendSQLTx(ctx, l, tx, key, o), beforeCommit(commit)); err != nil {
+			return errors.Join(err, tx.Rollback())
+		}
+		return cmp.Or(tx.Commit(), outbox.Flush(ctx, l, key))
+	}
+	producesOnce(t, db)
+}
+
+func TestH7_KilledOnPostgres(t *testing.T) {
+	t.Parallel()
+	survivesKills(t, func() string { return pgtest.URL(t) }, onPostgres, killpoint.BeforeCompletion)
+}

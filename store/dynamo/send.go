@@ -1,0 +1,38 @@
+package dynamo
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+)
+
+// SendTx commits your writes and the messages in one TransactWriteItems, and then sends the messages with
+// [outbox.Flush]. It returns nil if the transaction is committed, even if sending fails. Run an [outbox.Relay] for that
+// case, and in case the process dies. Inside a handler, use [Together] and [outbox.Send] instead.
+//
+// key names this piece of work. If it was used within the ledger's window, nothing is written. The error then wraps
+// [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ. So it is safe to call SendTx again after any
+// error. [Store.SwapWith] describes the other errors and the limits.
+func SendTx(
+	ctx context.Context, l *dedupe.Ledger, writes []types.TransactWriteItem,
+	key dedupe.Key, messages ...dedupe.Outgoing,
+) error {
+	t, err := transactorOf(l.Store())
+	if err != nil {
+		return err
+	}
+	err = outbox.Stage(ctx, l, key, messages, func(expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+		return t.SwapWith(ctx, key, expect, next, writes)
+	})
+	if err != nil {
+		return fmt.Errorf("dynamo: send: %w", err)
+	}
+	if outbox.Flush(ctx, l, key) != nil {
+		l.Config().Logger.WarnContext(ctx, "committed messages are left to the relay", "key", key)
+	}
+	return nil
+}

@@ -1,0 +1,118 @@
+//go:build integration
+
+package postgres_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtest"
+)
+
+func TestP1_EachEntryIsBookedOnceWhenCommitsAreLost(t *testing.T) {
+	t.Parallel()
+	onBothDrivers(t, func(t *testing.T, book booker) {
+		const operations = 100
+		p := &proxy{marker: aCommit, faults: []fault{loseRequest, loseAnswer, none}}
+		b := newBank(t, p.install)
+		h, ids := book(b, succeed), make([]int64, operations)
+		var callers sync.WaitGroup
+		for i := range ids {
+			callers.Go(func() {
+				err := dedupe.ErrRejected
+				for errors.Is(err, dedupe.ErrRejected) {
+					ids[i], err = b.do(t, dedupe.Key{Operation: "book", ID: strconv.Itoa(i)}, h)
+				}
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		callers.Wait()
+		stored := pgtest.Value[[]int64](t, b.pool, `SELECT array_agg(id ORDER BY key::int) FROM entries`)
+		if !slices.Equal(ids, stored) {
+			t.Errorf("callers got the ids %v, want the stored %v", ids, stored)
+		}
+		if p.seen.Load() <= operations {
+			t.Error("no COMMIT was lost")
+		}
+	})
+}
+
+// The trigger holds the COMMIT until somebody waits for it. A store that did not wait would report a rejection.
+func TestP1_LostAnswerWaitsForASlowCommit(t *testing.T) {
+	t.Parallel()
+	p := &proxy{marker: aCommit, faults: []fault{loseAnswer}}
+	b := newBank(t, p.install)
+	pgtest.Exec(t, b.pool, `
+		CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+			WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))
+			LOOP PERFORM pg_sleep(0.01); END LOOP;
+			RETURN NULL;
+		END $$;
+		CREATE CONSTRAINT TRIGGER hold AFTER INSERT ON entries INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hold()`)
+	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		op.OnRejected(func(err error) error {
+			t.Errorf("got the rejection %v, want none", err)
+			return err
+		})
+		return bookWithPgx(b, succeed)(ctx, op)
+	})
+	wantErr(t, err, nil)
+	b.wantEntries(t, 1)
+}
+
+func TestSilentConnectionDoesNotKeepTheRecordLocked(t *testing.T) {
+	t.Parallel()
+	p := &proxy{marker: aCommit, faults: []fault{goSilent, none}}
+	b := newBank(t, p.install)
+	for _, want := range []error{dedupe.ErrRejected, nil} {
+		_, err := b.do(t, key, bookWithPgx(b, succeed))
+		wantErr(t, err, want)
+	}
+	b.wantEntries(t, 1)
+}
+
+func TestDeferredConstraintRejectsTheCompletion(t *testing.T) {
+	t.Parallel()
+	onBothDrivers(t, func(t *testing.T, book booker) {
+		b := newBank(t)
+		pgtest.Exec(t, b.pool, `ALTER TABLE entries ADD UNIQUE (key) INITIALLY DEFERRED`)
+		pgtest.Exec(t, b.pool, insertEntry, key.ID)
+		_, err := b.do(t, key, book(b, succeed))
+		wantErr(t, err, dedupe.ErrRejected)
+		if cause, ok := errors.AsType[*pgconn.PgError](err); !ok || cause.Code != "23505" {
+			t.Errorf("got %v, want a unique violation", err)
+		}
+		b.wantEntries(t, 1)
+	})
+}
+
+func TestRecordChangesDuringTheTransaction(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		change  string
+		want    error
+		entries int
+	}{
+		"a renewal whose answer was lost": {`{"revision":"other"}`, nil, 1},
+		"a takeover":                      {`{"revision":"other","owner":"other"}`, dedupe.ErrLeaseLost, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBank(t)
+			_, err := b.do(t, key, bookWithPgx(b, func() error {
+				_, err := b.pool.Exec(t.Context(), `UPDATE claimonce_records SET record = record || $1`, c.change)
+				return err
+			}))
+			wantErr(t, err, c.want)
+			b.wantEntries(t, c.entries)
+		})
+	}
+}

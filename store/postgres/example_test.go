@@ -1,0 +1,39 @@
+package postgres_test
+
+import (
+	"context"
+	"log"
+	"os"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/postgres"
+)
+
+func ExampleTx() {
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	store, err := postgres.Open(ctx, pool)
+	if err != nil {
+		log.Fatal(err)
+	}
+	ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true})
+	if err != nil {
+		log.Fatal(err)
+	}
+	book := func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		return postgres.Tx(ctx, op, func(tx pgx.Tx) (id int64, err error) {
+			err = tx.QueryRow(ctx, `INSERT INTO entries (key) VALUES ($1) RETURNING id`, op.Key().ID).Scan(&id)
+			return id, err
+		})
+	}
+	for range 2 { // Both calls get the same id, and one row is inserted.
+		reply, err := dedupe.Do(ctx, ledger, dedupe.Key{Operation: "book", ID: "entry-1"}, []byte(`{}`), book)
+		log.Println(reply.Value, err)
+	}
+}

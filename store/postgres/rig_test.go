@@ -1,0 +1,101 @@
+//go:build integration
+
+package postgres_test
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtest"
+	"github.com/claimonce/claimonce/store/postgres"
+)
+
+// A bank is a store and the application's table of entries, in a schema of their own.
+type bank struct {
+	pool   *pgxpool.Pool
+	store  *postgres.Store
+	ledger *dedupe.Ledger
+}
+
+const insertEntry = `INSERT INTO entries (key) VALUES ($1) RETURNING id`
+
+var key = dedupe.Key{Tenant: "acme", Operation: "book", ID: "entry-1"}
+
+func newBank(t *testing.T, edits ...func(*pgxpool.Config)) bank {
+	t.Helper()
+	pool := pgtest.Connect(t, pgtest.URL(t), edits...)
+	pgtest.Exec(t, pool, postgres.Schema+`CREATE TABLE entries (id bigserial PRIMARY KEY, key text NOT NULL)`)
+	store, err := postgres.Open(t.Context(), pool)
+	wantErr(t, err, nil)
+	ledger, err := dedupe.NewLedger(store, dedupe.Config{
+		OnAbandoned: dedupe.Rerun, Transactional: true, AttemptBound: 100,
+	})
+	wantErr(t, err, nil)
+	return bank{pool, store, ledger}
+}
+
+type handler = func(context.Context, *dedupe.Operation) (int64, error)
+
+func (b bank) do(t *testing.T, key dedupe.Key, h handler) (int64, error) {
+	reply, err := dedupe.Do(t.Context(), b.ledger, key, []byte(`{}`), h)
+	return reply.Value, err
+}
+
+func (b bank) wantEntries(t *testing.T, want int) {
+	t.Helper()
+	if got := pgtest.Value[int](t, b.pool, `SELECT count(*) FROM entries`); got != want {
+		t.Errorf("got %d entries, want %d", got, want)
+	}
+}
+
+func (b bank) put(t *testing.T, rec dedupe.Record) {
+	t.Helper()
+	rec.Schema, rec.Revision = cmp.Or(rec.Schema, dedupe.SchemaVersion), "1"
+	_, err := b.store.Swap(t.Context(), rec.Key, dedupe.AbsentAt(time.Now()), rec)
+	wantErr(t, err, nil)
+}
+
+func wantErr(t *testing.T, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Fatalf("got error %v, want %v", got, want)
+	}
+}
+
+// A booker returns a handler that inserts an entry and calls then inside the transaction.
+type booker func(b bank, then func() error) handler
+
+func succeed() error { return nil }
+
+func bookWithPgx(_ bank, then func() error) handler {
+	return func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		return postgres.Tx(ctx, op, func(tx pgx.Tx) (id int64, err error) {
+			err = tx.QueryRow(ctx, insertEntry, op.Key().ID).Scan(&id)
+			return id, cmp.Or(err, then())
+		})
+	}
+}
+
+func bookWithSQL(b bank, then func() error) handler {
+	db := stdlib.OpenDBFromPool(b.pool)
+	return func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		return postgres.SQLTx(ctx, op, db, func(tx *sql.Tx) (id int64, err error) {
+			err = tx.QueryRowContext(ctx, insertEntry, op.Key().ID).Scan(&id)
+			return id, cmp.Or(err, then())
+		})
+	}
+}
+
+func onBothDrivers(t *testing.T, test func(t *testing.T, book booker)) {
+	t.Run("pgx", func(t *testing.T) { test(t, bookWithPgx) })
+	t.Run("sql", func(t *testing.T) { test(t, bookWithSQL) })
+}

@@ -1,0 +1,38 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+)
+
+// SendTx stores messages in your own transaction, with one statement. They are sent if, and only if, you commit.
+// Call [outbox.Flush] after the commit to send them at once, and run an [outbox.Relay] in case the process dies first.
+// Inside a handler, use [outbox.Send] instead.
+//
+// tx must reach the same database and schema as the ledger's store. key names this piece of work. If it was used
+// within the ledger's window, the error wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ.
+// SendTx waits up to 10 s for an open transaction with the same key. Roll back after any error.
+func SendTx(ctx context.Context, l *dedupe.Ledger, tx pgx.Tx, key dedupe.Key, messages ...dedupe.Outgoing) error {
+	return send(ctx, l, tx, key, messages)
+}
+
+// SendSQLTx is [SendTx] for database/sql and the libraries built on it.
+func SendSQLTx(ctx context.Context, l *dedupe.Ledger, tx *sql.Tx, key dedupe.Key, messages ...dedupe.Outgoing) error {
+	return send(ctx, l, sqlTx{tx: tx}, key, messages)
+}
+
+func send(ctx context.Context, l *dedupe.Ledger, tx querier, key dedupe.Key, messages []dedupe.Outgoing) error {
+	s, err := storeOf(l)
+	if err != nil {
+		return err
+	}
+	err = outbox.Stage(ctx, l, key, messages, func(expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+		return s.swap(ctx, tx, key, expect, next)
+	})
+	return wrap("send", err)
+}

@@ -1,0 +1,93 @@
+//go:build integration
+
+package postgres_test
+
+import (
+	"errors"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtest"
+	"github.com/claimonce/claimonce/store/postgres"
+)
+
+func TestManyProcessesCreateTheTableAtOnce(t *testing.T) {
+	t.Parallel()
+	pool, errs := pgtest.Pool(t), make(chan error, 8)
+	for range cap(errs) {
+		go func() { errs <- postgres.CreateTable(t.Context(), pool) }()
+	}
+	for range cap(errs) {
+		wantErr(t, <-errs, nil)
+	}
+	wantErr(t, postgres.New(pool).Check(t.Context()), nil)
+}
+
+func TestOpenSaysWhatToFix(t *testing.T) {
+	t.Parallel()
+	for mistake, advice := range map[string]string{
+		`DROP TABLE claimonce_records`:               "claimonce table create",
+		`ALTER TABLE claimonce_records SET UNLOGGED`: "SET LOGGED",
+		`SET synchronous_commit = off`:               "set synchronous_commit",
+		`SET default_transaction_read_only = on`:     "connect to the primary",
+		`SET ROLE pg_read_all_data`:                  "grant SELECT, INSERT and UPDATE",
+	} {
+		b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+		pgtest.Exec(t, b.pool, mistake)
+		_, err := postgres.Open(t.Context(), b.pool)
+		if !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), advice) {
+			t.Errorf("%s: got %v, want ErrSetup with %q", mistake, err, advice)
+		}
+	}
+}
+
+// The stored names come from Go's field names. If this test fails after a rename, keep the old name in snakeCase.
+func TestP1_StoredFormIsReadableAndStable(t *testing.T) {
+	t.Parallel()
+	stored, err := os.ReadFile("testdata/record.json")
+	wantErr(t, err, nil)
+	b := newBank(t)
+	b.put(t, dedupe.Record{Key: key, State: dedupe.StateReleased})
+	pgtest.Exec(t, b.pool, `UPDATE claimonce_records SET record = $1`, stored)
+	rec, err := b.store.Load(t.Context(), key)
+	wantErr(t, err, nil)
+	_, err = b.store.Swap(t.Context(), key, dedupe.AtRevision(rec.Revision), rec)
+	wantErr(t, err, nil)
+
+	got := pgtest.Value[string](t, b.pool, `SELECT concat_ws(' ', left(encode(id, 'hex'), 16), tenant, operation, key,
+		state, record #>> '{result,body}', record = $1) FROM claimonce_records`, stored)
+	if want := key.Hash() + ` acme book entry-1 completed {"id":7} t`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	for field, value := range reflect.ValueOf(rec).Fields() {
+		if value.IsZero() {
+			t.Errorf("testdata/record.json does not set %s: add it", field.Name)
+		}
+	}
+	if _, ok := b.store.ClockSkew(); !ok {
+		t.Error("got no clock skew after two calls")
+	}
+}
+
+func TestDamagedRecordNeverLooksAbsent(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	for _, damage := range []string{
+		`'null'`, `'[]'`, `record - 'state'`, `record - 'revision'`, `record || '{"state":"secret"}'`,
+		`record || '{"attempt":"secret"}'`, `record || '{"marks":[1]}'`, `record || '{"expires_at":{}}'`,
+		`record || '{"reason":"base64:secret!"}'`, `record || '{"result":{"headers":{"secret":1}}}'`,
+	} {
+		b.put(t, dedupe.Record{Key: key, State: dedupe.StateCompleted})
+		pgtest.Exec(t, b.pool, `UPDATE claimonce_records SET record = `+damage)
+		_, err := b.store.Load(t.Context(), key)
+		if !errors.Is(err, dedupe.ErrDamaged) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: got %v, want ErrDamaged without the value", damage, err)
+		}
+		pgtest.Exec(t, b.pool, `DELETE FROM claimonce_records`)
+	}
+}

@@ -1,0 +1,75 @@
+//go:build integration
+
+package postgres_test
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtest"
+)
+
+func TestP3_SweepDeletesOnlyExpiredRecords(t *testing.T) {
+	t.Parallel()
+	b, now := newBank(t), time.Now()
+	old := now.AddDate(0, 0, -30)
+	for id, rec := range map[string]dedupe.Record{
+		"expired":      {State: dedupe.StateCompleted, ExpiresAt: old},
+		"just expired": {State: dedupe.StateCompleted, ExpiresAt: now},
+		"later":        {State: dedupe.StateCompleted, ExpiresAt: now.AddDate(0, 0, 1)},
+		"newer":        {State: dedupe.StateCompleted, ExpiresAt: old, Schema: dedupe.SchemaVersion + 1},
+		"unknown":      {State: dedupe.StateUnknown},
+	} {
+		rec.Key = dedupe.Key{Operation: "book", ID: id}
+		b.put(t, rec)
+	}
+	pgtest.Exec(t, b.pool, `UPDATE claimonce_records SET sweep_after = $1`, old)
+	// The rows that must stay fill more than one batch, so a sweeper that did not postpone them would never end.
+	pgtest.Exec(t, b.pool, `INSERT INTO claimonce_records
+		(id, record, needs_attention, awaits_relay, expires_at, sweep_after)
+		SELECT sha256(id || int4send(n)), record, false, false, expires_at, sweep_after
+		FROM claimonce_records, generate_series(2, 1100) n WHERE key IN ('expired', 'unknown')`)
+
+	if deleted, err := b.store.Sweep(t.Context()); deleted != 1100 || err != nil {
+		t.Errorf("got %d deleted and error %v, want 1100", deleted, err)
+	}
+	got := pgtest.Value[string](t, b.pool, `SELECT string_agg(DISTINCT key, ', ' ORDER BY key) FROM claimonce_records`)
+	if want := "just expired, later, newer, unknown"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestP3_SweeperFindsARecordByItsClaim(t *testing.T) {
+	t.Parallel()
+	b, old := newBank(t), time.Now().AddDate(0, 0, -30)
+	b.put(t, dedupe.Record{Key: key, State: dedupe.StateInProgress, ClaimedAt: old, Window: time.Hour})
+	pgtest.Exec(t, b.pool, `UPDATE claimonce_records SET expires_at = $1`, old.Add(time.Hour))
+	go b.store.RunSweeper(t.Context(), nil)
+	for pgtest.Value[bool](t, b.pool, `SELECT EXISTS (TABLE claimonce_records)`) {
+		runtime.Gosched()
+	}
+}
+
+func TestP3_CompletionsTouchNoIndexAndDuplicatesWriteNothing(t *testing.T) {
+	t.Parallel()
+	b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	const operations = 200
+	for i := range 2 * operations {
+		key := dedupe.Key{Operation: "book", ID: strconv.Itoa(i / 2)}
+		_, err := b.do(t, key, func(context.Context, *dedupe.Operation) (int64, error) { return 1, nil })
+		wantErr(t, err, nil)
+	}
+	pgtest.Exec(t, b.pool, `SELECT pg_stat_force_next_flush()`)
+	got := pgtest.Value[[]int](t, b.pool, `SELECT ARRAY[n_tup_ins, n_tup_upd, n_tup_hot_upd]
+		FROM pg_stat_user_tables WHERE relid = 'claimonce_records'::regclass`)
+	if want := []int{operations, operations, operations}; !slices.Equal(got, want) {
+		t.Errorf("got %v inserts, updates and heap-only updates, want %v", got, want)
+	}
+}

@@ -1,0 +1,128 @@
+//go:build integration
+
+package postgres_test
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"io"
+	"runtime"
+	"strconv"
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtest"
+	"github.com/claimonce/claimonce/store/memory"
+	"github.com/claimonce/claimonce/store/postgres"
+)
+
+func twoConnections(cfg *pgxpool.Config) { cfg.MaxConns = 2 }
+
+func TestP2_USR25_FailedHandlerLeavesNoTransactionOpen(t *testing.T) {
+	t.Parallel()
+	onBothDrivers(t, func(t *testing.T, book booker) {
+		b := newBank(t, twoConnections)
+		for name, fail := range map[string]func() error{
+			"error":  func() error { return io.EOF },
+			"panic":  func() error { panic("bug") },
+			"Goexit": func() error { runtime.Goexit(); return nil },
+		} {
+			after := func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+				id, err := book(b, succeed)(ctx, op)
+				return id, cmp.Or(err, fail())
+			}
+			for where, h := range map[string]handler{"inside": book(b, fail), "after": after} {
+				if _, err := b.do(t, key, h); err == nil {
+					t.Errorf("%s %s the transaction: got no error", name, where)
+				}
+				pgtest.Exec(t, b.pool, `BEGIN; SET LOCAL lock_timeout = '1min'; LOCK entries; END`)
+			}
+		}
+		b.wantEntries(t, 0)
+		for range 2 { // The second call is a duplicate.
+			_, err := b.do(t, key, book(b, succeed))
+			wantErr(t, err, nil)
+		}
+		b.wantEntries(t, 1)
+	})
+}
+
+func TestHandlerMayAnswerAfterItsTransactionFailed(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		_, _ = bookWithPgx(b, func() error { return io.EOF })(ctx, op)
+		return 409, nil
+	})
+	wantErr(t, err, nil)
+	b.wantEntries(t, 0)
+}
+
+func TestTransactionsLeaveAConnectionForTheStore(t *testing.T) {
+	t.Parallel()
+	b := newBank(t, twoConnections)
+	h := bookWithPgx(b, func() error { return b.store.Check(t.Context()) })
+	var callers sync.WaitGroup
+	for i := range 16 {
+		callers.Go(func() { _, _ = b.do(t, dedupe.Key{Operation: "book", ID: strconv.Itoa(i)}, h) })
+	}
+	callers.Wait()
+	b.wantEntries(t, 16)
+}
+
+func TestHandlerCannotCommitUnnoticed(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	_, _ = b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		return postgres.Tx(ctx, op, func(tx pgx.Tx) (int64, error) {
+			_, err := tx.Exec(ctx, insertEntry, key.ID)
+			return 0, cmp.Or(err, tx.Commit(ctx))
+		})
+	})
+	b.wantEntries(t, 0)
+	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		db := stdlib.OpenDBFromPool(b.pool)
+		return postgres.SQLTx(ctx, op, db, func(tx *sql.Tx) (int64, error) { return 0, tx.Commit() })
+	})
+	wantErr(t, err, dedupe.ErrOutcomePending)
+}
+
+func TestTxRefusesWhatCannotWork(t *testing.T) {
+	t.Parallel()
+	b := newBank(t, twoConnections)
+	book := bookWithPgx(b, succeed)
+	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		_, _ = book(ctx, op)
+		return book(ctx, op)
+	})
+	wantErr(t, err, dedupe.ErrSetup)
+
+	_, err = newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 }).do(t, key, book)
+	wantErr(t, err, dedupe.ErrSetup)
+
+	b.ledger, err = dedupe.NewLedger(memory.New(), b.ledger.Config())
+	wantErr(t, err, nil)
+	_, err = b.do(t, key, book)
+	wantErr(t, err, dedupe.ErrSetup)
+	b.wantEntries(t, 0)
+}
+
+// Some connection poolers need these modes.
+func TestWorksWithoutPreparedStatements(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
+		b := newBank(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.DefaultQueryExecMode = mode })
+		_, doErr := b.do(t, key, bookWithPgx(b, succeed))
+		_, listErr := b.store.List(t.Context(), dedupe.Query{Attention: true})
+		_, sweepErr := b.store.Sweep(t.Context())
+		wantErr(t, errors.Join(doErr, listErr, sweepErr), nil)
+		b.wantEntries(t, 1)
+	}
+}
