@@ -13,6 +13,10 @@ import (
 // entry permanently (see [ErrRefused]).
 const EventDropped = "dropped"
 
+// OutcomeIntended is the Outcome of an entry that is stored before an operator acts.
+// If the action writes a record, a second entry says how the write ended.
+const OutcomeIntended = "intended"
+
 // An Entry is one line of a trail. States, outcomes and events have the names that package dedupe gives them. Fields
 // that do not apply are empty. [JSONLines] and [File] write entries as JSON.
 type Entry struct {
@@ -56,19 +60,16 @@ type Entry struct {
 // maxText bounds what people write, in bytes: an entry has to fit wherever it is kept.
 const maxText = 1024
 
-// entryOf leaves ID to the trail.
-func entryOf(o dedupe.Observation, now time.Time, rawKeys bool) Entry {
+// EntryOf returns the entry for an observation made now. It sets neither the ID nor the raw Key.
+func EntryOf(o dedupe.Observation) Entry {
 	e := Entry{
-		Time: now.Round(0).UTC(), Tenant: o.Key.Tenant, Operation: o.Key.Operation, KeyHash: o.Key.Hash(),
+		Time: time.Now().UTC(), Tenant: o.Key.Tenant, Operation: o.Key.Operation, KeyHash: o.Key.Hash(),
 		Fingerprint: o.Fingerprint, Event: o.Event, From: o.From.String(), To: o.To.String(), Notes: notesOf(o.Note),
 		Attempt: o.Attempt, Status: o.Status, Duration: o.Duration,
 		Operator: bounded(o.Operator), Reason: bounded(o.Reason), Resend: bounded(o.Resend), Error: causeOf(o.Err),
 	}
 	if o.Outcome != 0 {
 		e.Outcome = o.Outcome.String()
-	}
-	if rawKeys {
-		e.Key = o.Key.ID
 	}
 	return e
 }

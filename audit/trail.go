@@ -54,7 +54,10 @@ func (t *Trail) Observe(_ context.Context, o dedupe.Observation) {
 	if !t.cfg.Everything && !matters(o) {
 		return
 	}
-	e := entryOf(o, time.Now(), t.cfg.RawKeys)
+	e := EntryOf(o)
+	if t.cfg.RawKeys {
+		e.Key = o.Key.ID
+	}
 	ok, room := t.q.push(e)
 	if ok {
 		return

@@ -1,94 +1,110 @@
 package operator
 
 import (
+	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/dedupe/results"
 )
+
+// A Verb names an operator's action. Its value is the command's name and the Event of the first audit entry.
+type Verb string
+
+// The verbs.
+const (
+	VerbResolve Verb = "resolve" // The operation took effect.
+	VerbRelease Verb = "release" // It may run again.
+	VerbFail    Verb = "fail"    // It had no effect and must never run.
+	VerbForget  Verb = "forget"  // A different request may use its key.
+	VerbDismiss Verb = "dismiss" // Nobody needs to watch it, or to send its outgoing messages.
+	VerbRedrive Verb = "redrive" // Its dead letter goes back. This is not a Decision: see [Batch.Redrive].
+)
+
+// A Decision is a person's change to one record.
+type Decision struct {
+	Verb     Verb
+	By       Actor
+	Revision string // the Revision of the record that the person saw
+
+	Resend       string // who sends the message again, if the plan NeedsResend
+	SecondEffect bool   // the person wants the effect twice, if the plan NeedsSecondEffect
+	// Result is what duplicates get after [VerbResolve]. It is optional. For a completed record it is a correction.
+	Result *dedupe.Result
+}
 
 var (
-	errAnonymous = errors.New("an operator's decision needs who decides and a reason")
-	errNoResend  = errors.New("say in Resend who sends the message again: nothing else will run it")
+	// ErrIncomplete means that a required field is empty. The error's text names the field.
+	ErrIncomplete = errors.New("the decision is incomplete")
+	// ErrChanged means that the record is no longer the one that the person saw. It wraps [dedupe.ErrConflict].
+	ErrChanged = fmt.Errorf("%w: the record has changed since it was shown", dedupe.ErrConflict)
 )
 
-// Resolve records the outcome of an operation that is unknown, abandoned or released. It costs one write.
-// to is StateCompleted, StateFailed or StateReleased. res may be nil; its Outgoing messages are stored to be sent.
-func Resolve(
-	ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, who, reason string, to dedupe.State, res *dedupe.Result,
-) (dedupe.Record, error) {
-	e := dedupe.Resolve{To: to, Reason: reason, Operator: who, NewOwner: rand.Text()}
-	err := errAnonymous
-	if who != "" && reason != "" {
-		e.Result, err = keepAnswer(ctx, l, seen, e.NewOwner, res)
+// Decide stores an audit entry, writes the decision, and stores a second entry with the outcome.
+// It returns the new record.
+//
+// The record is unchanged after [ErrNoTrail], [ErrIncomplete], [dedupe.ErrRefused] and [dedupe.ErrConflict].
+// The decision stands after an [UnauditedError]. After any other error, load the record to see what happened.
+func (d *Desk) Decide(ctx context.Context, rec dedupe.Record, dec Decision) (dedupe.Record, error) {
+	plan, err := d.Plan(rec, dec)
+	if err = cmp.Or(err, dec.check(plan)); err != nil {
+		return rec, err
 	}
-	if err != nil {
-		return dedupe.Record{}, &dedupe.Error{Op: e.Name(), Key: seen.Key, Err: err}
+	if err := d.Announce(ctx, dec.By, string(dec.Verb), rec); err != nil {
+		return rec, err
 	}
-	return l.Apply(ctx, seen, e)
+	return d.write(ctx, rec, dec.event(rec))
 }
 
-// Override releases, forgets, dismisses or corrects a record. It costs one write.
-// Operator and Reason are required. A release or a forget also needs Resend.
-func Override(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, o dedupe.Override) (dedupe.Record, error) {
-	o.NewOwner = rand.Text()
-	var err error
+func (dec Decision) check(p Plan) error {
 	switch {
-	case o.Resend == "" && o.Action != dedupe.ActionDismiss && o.Action != dedupe.ActionCorrect:
-		err = errNoResend
-	case o.Operator == "" || o.Reason == "":
-		err = errAnonymous
-	case o.Action == dedupe.ActionCorrect && o.Result != nil:
-		o.Result, err = keepCorrection(ctx, l, seen, o)
+	case blank(dec.By.Reason):
+		return errNoReason
+	case dec.Revision == "":
+		return fmt.Errorf("%w: give the revision of the record that was shown", ErrIncomplete)
+	case p.NeedsSecondEffect && !dec.SecondEffect:
+		return fmt.Errorf("%w: it took effect already; confirm that you want a second effect", ErrIncomplete)
+	case p.NeedsResend && blank(dec.Resend):
+		return fmt.Errorf("%w: say who sends the message again", ErrIncomplete)
 	}
-	if err != nil {
-		return dedupe.Record{}, &dedupe.Error{Op: o.Name(), Key: seen.Key, Err: err}
-	}
-	return l.Apply(ctx, seen, o)
+	return nil
 }
 
-// Preview returns the record that a [dedupe.Resolve] or a [dedupe.Override] would write now, or the rules' refusal.
-// It calls neither the store nor the Observe callback.
-func Preview(l *dedupe.Ledger, seen dedupe.Record, ev dedupe.Event) (dedupe.Record, error) {
-	if err := seen.Validate(); err != nil {
-		return seen, &dedupe.Error{Op: ev.Name(), Key: seen.Key, Err: err}
-	}
-	d := l.Rules().Step(seen, ev, l.Now())
-	if err := d.Refusal(); err != nil {
-		return seen, &dedupe.Error{Op: ev.Name(), Key: seen.Key, Err: err}
-	}
-	return d.Next, nil
+func blank(s string) bool { return strings.TrimSpace(s) == "" }
+
+func finished(rec dedupe.Record) bool {
+	return rec.State == dedupe.StateCompleted || rec.State == dedupe.StateFailed
 }
 
-// keepAnswer prepares a result and its messages for the store.
-func keepAnswer(
-	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, writer string, res *dedupe.Result,
-) (_ *dedupe.Result, err error) {
-	if res == nil {
-		return nil, nil
+// event translates the decision for the rules. They refuse the empty Override that an unknown verb gives.
+func (dec Decision) event(rec dedupe.Record) dedupe.Event {
+	resolve := func(to dedupe.State, res *dedupe.Result) dedupe.Event {
+		return dedupe.Resolve{To: to, Result: res, Operator: dec.By.Name, Reason: dec.By.Reason}
 	}
-	given := *res
-	if given.Outgoing, err = outbox.Append(ctx, l, rec, nil, res.Outgoing...); err != nil {
-		return nil, err
+	o := dedupe.Override{Operator: dec.By.Name, Reason: dec.By.Reason, Resend: dec.Resend}
+	switch dec.Verb {
+	case VerbResolve:
+		if dec.Result == nil || rec.State != dedupe.StateCompleted {
+			return resolve(dedupe.StateCompleted, dec.Result)
+		}
+		o.Action, o.Result = dedupe.ActionCorrect, new(*dec.Result)
+		if rec.Result != nil {
+			o.Result.Status = cmp.Or(o.Result.Status, rec.Result.Status)
+		}
+	case VerbRelease:
+		if !finished(rec) {
+			return resolve(dedupe.StateReleased, nil)
+		}
+		o.Action = dedupe.ActionRelease
+	case VerbFail:
+		return resolve(dedupe.StateFailed, nil)
+	case VerbForget:
+		o.Action = dedupe.ActionForget
+	case VerbDismiss:
+		o.Action = dedupe.ActionDismiss
+	case VerbRedrive:
 	}
-	return new(l.Keep(ctx, rec, writer, given)), nil
-}
-
-// keepCorrection prepares the new result for the store. It fails if the body would be lost or lose its seal.
-func keepCorrection(
-	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, o dedupe.Override,
-) (*dedupe.Result, error) {
-	if results.LosesSeal(l, rec) {
-		return nil, fmt.Errorf("%w %s: its result is sealed; correct it from a program that has the Codec",
-			dedupe.ErrRefused, rec.State)
-	}
-	kept := l.Keep(ctx, rec, o.NewOwner, *o.Result)
-	if kept.Omitted != o.Result.Omitted {
-		return nil, fmt.Errorf("the new result cannot be stored (%s); check MaxResult, Blobs and Codec", kept.Omitted)
-	}
-	return &kept, nil
+	return o
 }

@@ -20,6 +20,11 @@ func (t *Table) History(ctx context.Context, key dedupe.Key) ([]audit.Entry, err
 	return t.query(ctx, id, time.Time{})
 }
 
+// Decisions implements [audit.Reader]. It makes one consistent query per MB.
+func (t *Table) Decisions(ctx context.Context, since time.Time) ([]audit.Entry, error) {
+	return t.query(ctx, decisionsID, since)
+}
+
 // Dropped gives the entries that say where others are missing, of all operations since a time.
 func (t *Table) Dropped(ctx context.Context, since time.Time) ([]audit.Entry, error) {
 	return t.query(ctx, droppedID, since)

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"time"
 
@@ -25,6 +27,7 @@ const (
 	attrExpiresAt = "expires_at"
 	attrEntry     = "entry" // JSON
 	droppedID     = "dropped"
+	decisionsID   = "decisions"
 	maxPuts       = 25 // of a BatchWriteItem
 	layout        = "2006-01-02T15:04:05.000000000Z"
 )
@@ -70,21 +73,25 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 
 // Append implements [audit.Sink]. It makes one BatchWriteItem call per 25 entries, and retries unprocessed entries with
 // back-off until ctx ends. An entry costs one write unit per KB, rounded up. Most entries are under 1 KB.
+// An operator's entry is stored twice, so that [Table.Decisions] needs no index.
 func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
-	for len(entries) > 0 {
-		n := min(maxPuts, len(entries))
-		puts := make([]types.WriteRequest, 0, n)
-		for _, e := range entries[:n] {
-			it, err := t.item(e)
-			if err != nil {
-				return fmt.Errorf("%w: %w", audit.ErrRefused, err)
-			}
+	puts := make([]types.WriteRequest, 0, len(entries))
+	for _, e := range entries {
+		it, err := t.item(e)
+		if err != nil {
+			return fmt.Errorf("%w: %w", audit.ErrRefused, err)
+		}
+		puts = append(puts, types.WriteRequest{PutRequest: &types.PutRequest{Item: it}})
+		if e.Operator != "" {
+			it = maps.Clone(it)
+			it[attrOperation] = text(decisionsID)
 			puts = append(puts, types.WriteRequest{PutRequest: &types.PutRequest{Item: it}})
 		}
-		if err := t.write(ctx, puts); err != nil {
+	}
+	for batch := range slices.Chunk(puts, maxPuts) {
+		if err := t.write(ctx, batch); err != nil {
 			return t.failed("append to", causeOf(err))
 		}
-		entries = entries[n:]
 	}
 	return nil
 }

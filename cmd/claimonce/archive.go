@@ -97,7 +97,7 @@ func (a *app) archiveAll(ctx context.Context, r *archiving) (err error) {
 	pace := newPace(r.rate)
 	err = r.run(ctx, a, store, func(ctx context.Context, from string) (string, int, error) {
 		now := ledger.Now()
-		q := dynamo.Browse{Page: from, States: []dedupe.State{dedupe.StateCompleted, dedupe.StateFailed}}
+		q := dedupe.Browse{Page: from, States: []dedupe.State{dedupe.StateCompleted, dedupe.StateFailed}}
 		if r.older > 0 {
 			q.ClaimedBefore = now.Add(-time.Duration(r.older))
 		}

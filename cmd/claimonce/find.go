@@ -11,7 +11,6 @@ import (
 	"github.com/claimonce/claimonce/audit"
 	auditdynamo "github.com/claimonce/claimonce/audit/dynamo"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // hashPrefix marks an argument as a key's hash, as logs and dead letters show it.
@@ -54,7 +53,7 @@ func (a *app) search(ctx context.Context, hash string) (dedupe.Key, error) {
 	}
 	var found dedupe.Key
 	err = (&journey{}).run(ctx, a, store, func(ctx context.Context, from string) (string, int, error) {
-		page, err := store.Browse(ctx, dynamo.Browse{Page: from})
+		page, err := store.Browse(ctx, dedupe.Browse{Page: from})
 		for _, rec := range page.Records {
 			if rec.Key.Hash() == hash {
 				found = rec.Key

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/claimonce/claimonce/store/dynamo"
+	"github.com/claimonce/claimonce/dedupe"
 )
 
 func (a *app) purge() *cobra.Command {
@@ -49,8 +49,8 @@ func (a *app) purgeAll(ctx context.Context, j *journey, ok bool) error {
 	}
 	read, deleted, pace := 0, 0, newPace(j.rate)
 	err = j.run(ctx, a, store, func(ctx context.Context, from string) (string, int, error) {
-		done, err := store.Purge(ctx, dynamo.Purge{
-			Page: from, ExpiredBy: ledger.Rules().AbsenceTime(ledger.Now()), Look: !ok, Wait: pace.wait,
+		done, err := store.Purge(ctx, dedupe.Purge{
+			Page: from, ExpiredBy: ledger.Rules().AbsenceTime(ledger.Now()), DryRun: !ok, Wait: pace.wait,
 		})
 		read, deleted = read+done.Read, deleted+done.Deleted
 		return done.Next, done.Read, err

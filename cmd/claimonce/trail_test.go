@@ -72,7 +72,7 @@ func (r *rig) wantOneIntent(command string) {
 		if err != nil || e.Caller != r.arn || e.Operator != "auditor" || e.Event != command || e.Reason != "why" {
 			r.t.Errorf("got %+v, %v, want %s with name, identity and reason", e, err, command)
 		}
-		if e.Outcome == intended {
+		if e.Outcome == audit.OutcomeIntended && item["operation"] != "decisions" {
 			intents++
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -23,7 +24,7 @@ type unread struct {
 // stored looks at some items, whatever wrote them.
 func (c *checkup) stored(ctx context.Context, store *dynamo.Store) {
 	faults := map[string]unread{}
-	page, err := store.Browse(ctx, dynamo.Browse{Limit: itemsLookedAt, Unreadable: func(id string, err error) {
+	page, err := store.Browse(ctx, dedupe.Browse{Limit: itemsLookedAt, Unreadable: func(id string, err error) {
 		fault := err.Error()
 		item, known := errors.AsType[*dynamo.ItemError](err)
 		if known {

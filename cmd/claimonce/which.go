@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // which holds the filters of the list command.
@@ -75,7 +74,7 @@ func (a *app) browse(ctx context.Context, s *scope, w *which, now time.Time) err
 		return err
 	}
 	rules := dedupe.Rules{SkewMargin: 5 * time.Second}
-	q := dynamo.Browse{States: []dedupe.State{w.is}}
+	q := dedupe.Browse{States: []dedupe.State{w.is}}
 	if w.older > 0 {
 		q.ClaimedBefore = now.Add(-time.Duration(w.older))
 	}

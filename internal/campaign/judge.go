@@ -12,7 +12,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/psp"
-	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // Verdict is what the provider's journal and the records say about the operations that were asked for.
@@ -74,7 +73,7 @@ func (s *scene) judge(ctx context.Context, began time.Time, p *producer, c *crew
 		paid[r.Operation]++
 	}
 	records := map[string]dedupe.State{}
-	for q := (dynamo.Browse{}); ; {
+	for q := (dedupe.Browse{}); ; {
 		page, err := s.store.Browse(ctx, q)
 		if err != nil {
 			return result{}, err

@@ -5,7 +5,6 @@ import (
 	"encoding/base64"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
@@ -13,23 +12,11 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A Browse asks for records as they are, for people and archives.
-type Browse struct {
-	Page  string // "" for the first one, then a Listing's Next
-	Limit int    // how many items are looked at, at most; 0: as many as fit into a megabyte
-	// States of the records; none: of all.
-	States []dedupe.State
-	// ClaimedBefore finds those whose last claim was before it. Zero: all.
-	ClaimedBefore time.Time
-	// Unreadable, if not nil, is called for each item that Browse skips because it is damaged or another program wrote
-	// it. The error is an [ItemError]; its Attribute is "id" if the item belongs to no operation. Items of a newer
-	// schema are not reported.
-	Unreadable func(id string, err error)
-}
-
 // Browse returns one page of whole records, including expired ones, without separately stored results. It makes one
 // Scan call, billed at half a read unit per 4 KiB scanned. Records that change meanwhile may be missed or out of date.
-func (s *Store) Browse(ctx context.Context, q Browse) (dedupe.Listing, error) {
+//
+// q.Unreadable gets an [ItemError], whose Attribute is "id" if the item belongs to no operation.
+func (s *Store) Browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, error) {
 	found, err := s.browse(ctx, q)
 	if err != nil {
 		return dedupe.Listing{}, s.failed("browse", err)
@@ -37,7 +24,7 @@ func (s *Store) Browse(ctx context.Context, q Browse) (dedupe.Listing, error) {
 	return found, nil
 }
 
-func (s *Store) browse(ctx context.Context, q Browse) (dedupe.Listing, error) {
+func (s *Store) browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, error) {
 	c := condition{
 		expression: "attribute_exists(#state) AND #schema <= :schema", // the first: a result apart has no state
 		names:      map[string]string{"#state": attrState, "#schema": attrSchema},

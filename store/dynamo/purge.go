@@ -12,24 +12,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A Purge deletes what has expired, where no TTL does.
-type Purge struct {
-	Page  string // "" for the first one, then Purged.Next
-	Limit int    // how many items are looked at, at most; 0: as many as fit into a megabyte
-	// ExpiredBy is the time by which it has expired: that of [dedupe.Rules.AbsenceTime], or earlier. Required.
-	ExpiredBy time.Time
-	// Look deletes nothing: Deleted is how many would be.
-	Look bool
-	// Wait, if not nil, is called before each delete, to spread them; an error ends the purge.
-	Wait func(context.Context) error
-}
-
-// Purged is what became of a page.
-type Purged struct {
-	Next          string // the page after it, "" if this was the last
-	Read, Deleted int
-}
-
 // purgers is how many deletes are under way at a time.
 const purgers = 8
 
@@ -37,7 +19,7 @@ const purgers = 8
 // that was claimed again keeps its new record. Purge needs dynamodb:Scan and dynamodb:DeleteItem.
 //
 // It may be ended and begun again anywhere.
-func (s *Store) Purge(ctx context.Context, p Purge) (Purged, error) {
+func (s *Store) Purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error) {
 	done, err := s.purge(ctx, p)
 	if err != nil {
 		return done, s.failed("purge", err)
@@ -45,9 +27,9 @@ func (s *Store) Purge(ctx context.Context, p Purge) (Purged, error) {
 	return done, nil
 }
 
-func (s *Store) purge(ctx context.Context, p Purge) (Purged, error) {
+func (s *Store) purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error) {
 	if p.ExpiredBy.IsZero() {
-		return Purged{}, errors.New("ExpiredBy is not set; take Rules.AbsenceTime of now")
+		return dedupe.Purged{}, errors.New("ExpiredBy is not set; take Rules.AbsenceTime of now")
 	}
 	c := condition{
 		expression: attrExpiresAt + " <= :by AND #schema <= :schema", // one of a newer schema is left alone
@@ -56,12 +38,12 @@ func (s *Store) purge(ctx context.Context, p Purge) (Purged, error) {
 	}
 	out, next, err := s.page(ctx, p.Page, p.Limit, c)
 	if err != nil {
-		return Purged{Next: p.Page}, err
+		return dedupe.Purged{Next: p.Page}, err
 	}
-	if p.Look {
-		return Purged{Next: next, Read: int(out.ScannedCount), Deleted: len(out.Items)}, nil
+	if p.DryRun {
+		return dedupe.Purged{Next: next, Read: int(out.ScannedCount), Deleted: len(out.Items)}, nil
 	}
-	done := Purged{Next: p.Page, Read: int(out.ScannedCount)} // until all of it is done
+	done := dedupe.Purged{Next: p.Page, Read: int(out.ScannedCount)} // until all of it is done
 	var mu sync.Mutex
 	var failed error
 	var all sync.WaitGroup

@@ -26,7 +26,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 		for _, rec := range recs {
 			r.put(t, dedupe.AbsentAt(noon), rec)
 		}
-		for _, q := range []dynamo.Browse{
+		for _, q := range []dedupe.Browse{
 			{},
 			{Limit: 7},
 			{States: []dedupe.State{dedupe.StateReleased}},
@@ -56,7 +56,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 				t.Errorf("%+v: found %d, want %d", q, len(got), len(want))
 			}
 		}
-		if _, err := r.store.Browse(t.Context(), dynamo.Browse{Page: "!"}); err == nil {
+		if _, err := r.store.Browse(t.Context(), dedupe.Browse{Page: "!"}); err == nil {
 			t.Error("a page of somebody else's is accepted")
 		}
 	})
@@ -66,7 +66,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 func (r rig) purge(t *testing.T, by time.Time, limit int) (deleted int) {
 	t.Helper()
 	for page := ""; ; {
-		done, err := r.store.Purge(t.Context(), dynamo.Purge{Page: page, Limit: limit, ExpiredBy: by})
+		done, err := r.store.Purge(t.Context(), dedupe.Purge{Page: page, Limit: limit, ExpiredBy: by})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -90,7 +90,7 @@ func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 				old++
 			}
 		}
-		looked, err := r.store.Purge(t.Context(), dynamo.Purge{ExpiredBy: over, Look: true})
+		looked, err := r.store.Purge(t.Context(), dedupe.Purge{ExpiredBy: over, DryRun: true})
 		if err != nil || looked.Deleted < old {
 			t.Errorf("a look: got %+v, %v, want %d at least", looked, err, old)
 		}
@@ -102,7 +102,7 @@ func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 			t.Errorf("deleted %d items, want %d records and their results", got, old)
 		}
 		left, _, _ := pages(t, func(page string) (dedupe.Listing, error) {
-			return r.store.Browse(t.Context(), dynamo.Browse{Page: page})
+			return r.store.Browse(t.Context(), dedupe.Browse{Page: page})
 		})
 		if len(left) != 100-old {
 			t.Errorf("%d records are left, want %d", len(left), 100-old)
@@ -120,7 +120,7 @@ func TestPurgeKeepsWhatIsClaimedMeanwhile(t *testing.T) {
 		r.put(t, dedupe.AbsentAt(over), rec)
 		next := samples()["claimed"]
 		next.Key, next.ExpiresAt = rec.Key, time.Time{}
-		done, err := r.store.Purge(t.Context(), dynamo.Purge{ExpiredBy: over, Wait: func(context.Context) error {
+		done, err := r.store.Purge(t.Context(), dedupe.Purge{ExpiredBy: over, Wait: func(context.Context) error {
 			r.put(t, dedupe.AbsentAt(over), next)
 			return nil
 		}})
@@ -142,12 +142,12 @@ func TestPurgeGoesOnWhereItFailed(t *testing.T) {
 		rec.ExpiresAt = over
 		r.put(t, dedupe.AbsentAt(over), rec)
 		remove := r.server.Inject(awstest.FailBefore("DeleteItem", 400, "AccessDeniedException"))
-		if done, err := r.store.Purge(t.Context(), dynamo.Purge{ExpiredBy: over}); err == nil || done.Deleted != 0 {
+		if done, err := r.store.Purge(t.Context(), dedupe.Purge{ExpiredBy: over}); err == nil || done.Deleted != 0 {
 			t.Errorf("got %+v, %v, want an error", done, err)
 		}
 		remove()
 		stop := errors.New("stop")
-		_, err := r.store.Purge(t.Context(), dynamo.Purge{
+		_, err := r.store.Purge(t.Context(), dedupe.Purge{
 			ExpiredBy: over, Wait: func(context.Context) error { return stop },
 		})
 		if !errors.Is(err, stop) {
@@ -156,7 +156,7 @@ func TestPurgeGoesOnWhereItFailed(t *testing.T) {
 		if got := r.purge(t, over, 0); got != 1 {
 			t.Errorf("deleted %d, want it at last", got)
 		}
-		if _, err := r.store.Purge(t.Context(), dynamo.Purge{}); err == nil {
+		if _, err := r.store.Purge(t.Context(), dedupe.Purge{}); err == nil {
 			t.Error("purged without a time")
 		}
 	})

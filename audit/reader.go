@@ -1,0 +1,51 @@
+package audit
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// A Reader answers questions about stored entries. It returns them oldest first, and is safe for concurrent use.
+type Reader interface {
+	// History returns the entries of one operation.
+	History(ctx context.Context, key dedupe.Key) ([]Entry, error)
+	// Decisions returns the entries that name an Operator, from since on.
+	Decisions(ctx context.Context, since time.Time) ([]Entry, error)
+}
+
+// Memory is a [Sink] and a [Reader] for tests and demos. It never deletes an entry. The zero value is ready to use.
+type Memory struct {
+	mu      sync.Mutex
+	entries []Entry
+}
+
+// Append implements [Sink].
+func (m *Memory) Append(_ context.Context, entries []Entry) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.entries = append(m.entries, entries...)
+	return nil
+}
+
+// History implements [Reader].
+func (m *Memory) History(_ context.Context, key dedupe.Key) ([]Entry, error) {
+	hash := key.Hash()
+	return m.without(func(e Entry) bool { return e.KeyHash != hash }), nil
+}
+
+// Decisions implements [Reader].
+func (m *Memory) Decisions(_ context.Context, since time.Time) ([]Entry, error) {
+	return m.without(func(e Entry) bool { return e.Operator == "" || e.Time.Before(since) }), nil
+}
+
+func (m *Memory) without(skip func(Entry) bool) []Entry {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	found := slices.DeleteFunc(slices.Clone(m.entries), skip)
+	slices.SortStableFunc(found, func(a, b Entry) int { return a.Time.Compare(b.Time) })
+	return found
+}

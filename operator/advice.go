@@ -1,0 +1,134 @@
+package operator
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// Advice explains a record to the person on call.
+type Advice struct {
+	Cause   Cause
+	Text    []string // whole sentences, the most important first
+	Choices []Choice // the usual next steps; empty if there is nothing to do
+}
+
+// A Choice is one next step. The command line prints it as a command, and the console shows it as a button.
+type Choice struct {
+	Verb Verb
+	When string // the situation that calls for it, as a label
+	Then string // its consequence, as a sentence
+}
+
+const (
+	thenCompleted = "Duplicates are answered from the record, and nothing runs again."
+	thenFailed    = "Duplicates get the failure, and nothing runs again."
+	thenReleased  = "The next message or request with this key runs."
+	thenForgotten = "The next message or request with this key runs, even with different content."
+	thenDismissed = "It leaves the attention list. It still runs if its message arrives."
+	thenDropped   = "Its outgoing messages are never sent."
+	thenRedriven  = "Its dead letter goes back to the queue and runs."
+	nothingToDo   = "There is nothing to do."
+)
+
+// Advise says what a whole record means and what a person can do. It makes no call.
+func (d *Desk) Advise(rec dedupe.Record) Advice {
+	a := Advice{Cause: causeOf(rec, d.Ledger.Rules(), d.Ledger.Now())}
+	switch rec.State {
+	case dedupe.StateUnknown:
+		a.unknown(rec)
+	case dedupe.StateInProgress:
+		a.inProgress(rec, rec.LockedUntil.Add(d.Ledger.Rules().SkewMargin))
+	case dedupe.StateReleased:
+		a.released(rec)
+	case dedupe.StateCompleted:
+		a.completed()
+	case dedupe.StateFailed:
+		a.say("It failed without an effect.", thenFailed, "You can still let it run.")
+		if hasMessage(rec) {
+			a.offer(VerbRedrive, "Its message is a dead letter", thenRedriven)
+		}
+		a.offer(VerbRelease, "Somebody will send it again", thenReleased)
+	case dedupe.StateAbsent:
+		a.say("Nothing is stored under this key.")
+	}
+	return a
+}
+
+// hasMessage is false for an HTTP request, which only its client can repeat.
+func hasMessage(rec dedupe.Record) bool { return rec.Role != dedupe.RoleAccept }
+
+func (a *Advice) say(sentences ...string) { a.Text = append(a.Text, sentences...) }
+
+func (a *Advice) offer(verb Verb, when, then string) {
+	a.Choices = append(a.Choices, Choice{verb, when, then})
+}
+
+func (a *Advice) unknown(rec dedupe.Record) {
+	a.say("Nobody knows whether it took effect.", "It waits until a reconciler or a person resolves it.")
+	if rec.MayHaveEffect {
+		a.say("It was released before and ran again. The earlier attempt may still take effect.")
+	}
+	if !rec.TakenUntil.IsZero() {
+		a.say("A reconciler has taken it up, and may resolve it before you do.")
+	}
+	a.askProvider(rec)
+}
+
+func (a *Advice) inProgress(rec dedupe.Record, takeover time.Time) {
+	if a.Cause == CauseAbandoned {
+		a.say("Its worker is gone.", "The next delivery or a reconciler normally takes over.")
+		a.askProvider(rec)
+		return
+	}
+	a.say("A worker has claimed it.", nothingToDo,
+		"If that worker has died, another can take over after "+takeover.UTC().Format(time.RFC3339)+".")
+}
+
+func (a *Advice) askProvider(rec dedupe.Record) {
+	if len(rec.OpenMarks()) > 0 {
+		a.say("To resolve it yourself, look it up at the provider by the provider's key.")
+	} else {
+		a.say("To resolve it yourself, ask the provider what happened.")
+	}
+	a.offer(VerbResolve, "It took effect", thenCompleted)
+	a.offer(VerbRelease, "It had no effect and should run again", thenReleased)
+	a.offer(VerbFail, "It had no effect and must never run", thenFailed)
+}
+
+func (a *Advice) released(rec dedupe.Record) {
+	switch {
+	case rec.Fingerprint == "":
+		a.say("An operator freed the key.", thenForgotten)
+		return
+	case !hasMessage(rec):
+		a.say("It runs again when its HTTP client repeats the request.")
+	case a.Cause == CauseRetrying:
+		a.say("Its last attempt failed, and it will be retried automatically. " + nothingToDo)
+	case a.Cause == CauseExhausted:
+		a.say("It is no longer retried, but it may run again.", "If its message was just redriven, wait.",
+			"Otherwise fix the cause, then redrive the message or have its producer send it again.")
+	case a.Cause == CauseReleased:
+		a.say("It runs again when its message arrives.", "If it was released just now, wait: that can take an hour.",
+			"Otherwise redrive the message or have its producer send it again.")
+	default:
+		a.say("It runs again when its message arrives.", nothingToDo)
+	}
+	if !a.Cause.NeedsPerson() {
+		return
+	}
+	if hasMessage(rec) {
+		a.offer(VerbRedrive, "Its message is a dead letter", thenRedriven)
+	}
+	a.offer(VerbDismiss, "Nobody needs it any more", thenDismissed)
+}
+
+func (a *Advice) completed() {
+	if a.Cause != CauseUnsent {
+		a.say("It took effect.", thenCompleted)
+		return
+	}
+	a.say("It took effect, but its outgoing messages are not sent yet.",
+		"The next delivery or a reconciler sends them.")
+	a.offer(VerbDismiss, "You sent them by hand", thenDropped)
+}

@@ -1,0 +1,79 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A Batch holds the dead letters of one [Desk.Look]. Use it from one goroutine at a time.
+type Batch struct {
+	Letters []Letter  // the oldest first; redrive them in this order
+	Queue   string    // the destination's name
+	FIFO    bool      // more letters may wait behind these in their groups
+	Until   time.Time // when the broker shows the letters to others again; zero means at Close
+
+	desk  *Desk
+	route *Route
+}
+
+// A Letter is a dead letter with the preview of its redrive.
+type Letter struct {
+	Redrive
+
+	Message *queue.Message
+}
+
+// Include adds letters to a redrive that would otherwise stay.
+type Include struct {
+	Failed    bool // [FateFailed]: release the record first. This needs a reason and can pay again: see [Plan].
+	Malformed bool // [FateRefused]: the consumer has been fixed
+}
+
+// Goes reports whether a redrive sends the letter back.
+func (l Letter) Goes(in Include) bool {
+	return l.Fate == FateRuns || l.Fate == FateAnswered ||
+		l.Fate == FateFailed && in.Failed || l.Fate == FateRefused && in.Malformed
+}
+
+// Redrive stores an audit entry and sends one of the batch's letters back. No error loses the message.
+//
+// The error wraps [dedupe.ErrRefused] if the letter must stay, and [queue.ErrNotHeld] if the batch no longer holds it.
+// After an [UnauditedError] the letter has been sent.
+func (b *Batch) Redrive(ctx context.Context, l Letter, by Actor, in Include) error {
+	switch {
+	case !l.Goes(in):
+		return fmt.Errorf("%w %s: %s", dedupe.ErrRefused, l.Record.State, l.Why)
+	case l.Fate == FateFailed && blank(by.Reason):
+		return errNoReason
+	}
+	err := b.desk.Announce(ctx, by, string(VerbRedrive), l.Record)
+	if err == nil && l.Fate == FateFailed {
+		err = b.release(ctx, l.Record, by)
+	}
+	if _, released := errors.AsType[*UnauditedError](err); err != nil && !released {
+		return err
+	}
+	return cmp.Or(b.route.Send(ctx, l.Message, l.Keep), err)
+}
+
+// release must come before the send, or the message would meet the stored failure again.
+func (b *Batch) release(ctx context.Context, rec dedupe.Record, by Actor) error {
+	_, err := b.desk.write(ctx, rec, Decision{Verb: VerbRelease, By: by, Resend: by.Name + ", by redrive"}.event(rec))
+	if errors.Is(err, dedupe.ErrConflict) {
+		return nil // The next delivery follows the changed record.
+	}
+	return err
+}
+
+// Close hands the remaining letters back. It tries for up to 10 s, even if ctx has ended. A second call does no harm.
+func (b *Batch) Close(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
+	defer cancel()
+	return b.route.Dead.Close(ctx)
+}

@@ -1,0 +1,71 @@
+package operator
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// A Cause says why an operation waits.
+type Cause uint8
+
+// The causes, the most harmful first.
+const (
+	CauseUnknown   Cause = iota // Nobody knows whether it took effect.
+	CauseAbandoned              // Its worker's lease has ended without an outcome.
+	CauseExhausted              // Its attempts are used up, or no message came for the next one.
+	CauseUnsent                 // It took effect, but its outgoing messages are not sent.
+	CauseReleased               // It may run again, but its message may be a dead letter.
+	CauseAsking                 // It became unknown within the last hour, and a reconciler has taken it.
+	CauseRetrying               // It is on the attention list, but runs again or is about to.
+	CauseNone                   // It is running normally, or has ended.
+)
+
+// String returns a heading for the cause.
+func (c Cause) String() string {
+	return [...]string{
+		"Outcome unknown", "Worker gone", "Attempts used up", "Messages not sent", "Waiting for its message",
+		"The reconciler is asking", "Running again", "Nothing to do",
+	}[min(c, CauseNone)]
+}
+
+// NeedsPerson reports whether the operation may wait forever unless a person acts.
+func (c Cause) NeedsPerson() bool { return c < CauseAsking }
+
+// WaitingSince returns when a record joined the attention list. For other records it returns the last claim.
+func WaitingSince(rec dedupe.Record) time.Time {
+	if rec.NeedsAttention != 0 {
+		return rec.AttentionAt
+	}
+	return rec.ClaimedAt
+}
+
+// reconcilerGrace stops a reconciler that never gets an answer from hiding an unknown outcome.
+const reconcilerGrace = time.Hour
+
+func causeOf(rec dedupe.Record, rules dedupe.Rules, now time.Time) Cause {
+	running, waited := rec.State == dedupe.StateInProgress, now.Sub(rec.AttentionAt)
+	switch {
+	case rec.State == dedupe.StateUnknown && now.Before(rec.TakenUntil) && waited < reconcilerGrace:
+		return CauseAsking
+	case rec.State == dedupe.StateUnknown:
+		return CauseUnknown
+	case running && now.After(rec.LockedUntil.Add(rules.SkewMargin)):
+		return CauseAbandoned
+	case rec.Undispatched():
+		return CauseUnsent
+	case rec.NeedsAttention == 0:
+		return CauseNone
+	case running, betweenAttempts(rec) && waited <= rules.AttentionAfter:
+		return CauseRetrying
+	case rec.NeedsAttention&dedupe.AttentionExhausted != 0:
+		return CauseExhausted
+	}
+	return CauseReleased
+}
+
+// betweenAttempts reports whether the record's own worker released it for a retry. An exhausted record has no counted
+// attempts, and a resolved one was last written by somebody else.
+func betweenAttempts(rec dedupe.Record) bool {
+	return rec.Attempt > 0 && !rec.FirstAttemptAt.IsZero() && rec.AttentionAt.Equal(rec.OwnerWroteAt)
+}

@@ -1,0 +1,92 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// Waiting returns the attention list, the longest waiting first. Only Key and AttentionAt are set, and the list may lag
+// behind recent writes. It reads no records: on DynamoDB it costs 16 index queries. After an error the list is partial.
+func (d *Desk) Waiting(ctx context.Context, s Scope) ([]dedupe.Record, error) {
+	var found []dedupe.Record
+	for q := (dedupe.Query{Attention: true}); ; {
+		page, err := d.Ledger.List(ctx, q)
+		for _, rec := range page.Records {
+			if s.Has(rec.Key) {
+				found = append(found, rec)
+			}
+		}
+		if q.Page = page.Next; err != nil || q.Page == "" {
+			slices.SortStableFunc(found, func(a, b dedupe.Record) int { return a.AttentionAt.Compare(b.AttentionAt) })
+			return found, err
+		}
+	}
+}
+
+// A Filter selects records for [Desk.List].
+type Filter struct {
+	Scope
+
+	State     dedupe.State  // the zero value selects the attention list
+	OlderThan time.Duration // the least time since the last claim
+	Limit     int           // the most records to return; default 100
+}
+
+// List returns whole records, and whether there may be more.
+//
+// The attention list and the unknown state cost [Desk.Waiting] plus one read per record. Any other state scans the
+// store, which must be a [dedupe.Browser].
+func (d *Desk) List(ctx context.Context, f Filter) (found []dedupe.Record, more bool, err error) {
+	f.Limit = cmp.Or(max(f.Limit, 0), 100)
+	if f.State != dedupe.StateAbsent && f.State != dedupe.StateUnknown {
+		return d.scan(ctx, f)
+	}
+	waiting, err := d.Waiting(ctx, f.Scope)
+	if err != nil {
+		return nil, false, err
+	}
+	for _, listed := range waiting {
+		if len(found) == f.Limit {
+			return found, true, nil
+		}
+		rec, err := d.Ledger.Load(ctx, listed.Key)
+		if err != nil {
+			return nil, false, err
+		}
+		old := f.OlderThan == 0 || d.Ledger.Now().Sub(rec.ClaimedAt) >= f.OlderThan
+		if rec.NeedsAttention != 0 && old && (f.State == dedupe.StateAbsent || rec.State == f.State) {
+			found = append(found, rec)
+		}
+	}
+	return found, false, nil
+}
+
+func (d *Desk) scan(ctx context.Context, f Filter) (found []dedupe.Record, more bool, err error) {
+	store, ok := d.Ledger.Store().(dedupe.Browser)
+	if !ok {
+		return nil, false, fmt.Errorf("operator: %w: the store %T cannot be scanned", dedupe.ErrSetup, d.Ledger.Store())
+	}
+	q, now := dedupe.Browse{States: []dedupe.State{f.State}}, d.Ledger.Now()
+	if f.OlderThan > 0 {
+		q.ClaimedBefore = now.Add(-f.OlderThan)
+	}
+	for {
+		page, err := store.Browse(ctx, q)
+		if err != nil {
+			return nil, false, err
+		}
+		for _, rec := range page.Records {
+			if f.Has(rec.Key) && !d.Ledger.Rules().ExpiredAt(rec, now) {
+				found = append(found, rec)
+			}
+		}
+		if q.Page = page.Next; q.Page == "" || len(found) > f.Limit {
+			return found[:min(len(found), f.Limit)], len(found) > f.Limit, nil
+		}
+	}
+}

@@ -1,0 +1,89 @@
+package operator
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// A Plan is the preview of a [Decision].
+type Plan struct {
+	Before, After dedupe.Record
+	Then          string // the consequence, as a sentence
+	Warning       string // what to consider first; may be empty
+
+	// CanPayAgain means that the decision lets the handler run again. It is also set for a failed record, because a
+	// person may have declared that failure.
+	CanPayAgain bool
+
+	NeedsResend       bool // the message is gone, so the decision must say who sends it again
+	NeedsSecondEffect bool // the operation took effect, so the decision must confirm a second effect
+
+	// Redelivery estimates the longest wait for the message, unless it is a dead letter. It is 0 if none is expected.
+	Redelivery time.Duration
+}
+
+// Plan previews a decision. It makes no call, and only the Verb is required.
+// Its error wraps [dedupe.ErrRefused] if the rules forbid the decision, and is [ErrChanged] for another Revision.
+func (d *Desk) Plan(rec dedupe.Record, dec Decision) (Plan, error) {
+	if dec.Revision != "" && dec.Revision != rec.Revision {
+		return Plan{}, ErrChanged
+	}
+	dec.By.Name = "preview" // The rules treat a decision without a name as a reconciler's.
+	ev := dec.event(rec)
+	if _, ok := ev.(dedupe.Resolve); ok && finished(rec) {
+		return Plan{}, fmt.Errorf("%w %s: its outcome is known; only release or forget can overrule it",
+			dedupe.ErrRefused, rec.State)
+	}
+	next, err := Preview(d.Ledger, rec, ev)
+	if err != nil {
+		return Plan{}, err
+	}
+	p := Plan{
+		Before: rec, After: next, Then: consequence(dec.Verb, rec), Warning: warning(dec.Verb, rec),
+		CanPayAgain: dec.Verb == VerbRelease || dec.Verb == VerbForget, NeedsResend: dec.Verb == VerbForget,
+	}
+	if dec.Verb == VerbRelease {
+		p.NeedsResend, p.NeedsSecondEffect = finished(rec), rec.State == dedupe.StateCompleted
+		p.Redelivery = redelivery(rec, d.Ledger.Now())
+	}
+	return p, nil
+}
+
+func consequence(verb Verb, rec dedupe.Record) string {
+	if verb == VerbDismiss && rec.Undispatched() {
+		return thenDropped
+	}
+	return map[Verb]string{
+		VerbResolve: thenCompleted, VerbRelease: thenReleased, VerbFail: thenFailed,
+		VerbForget: thenForgotten, VerbDismiss: thenDismissed, VerbRedrive: thenRedriven,
+	}[verb]
+}
+
+func warning(verb Verb, rec dedupe.Record) string {
+	switch {
+	case verb == VerbRelease && !finished(rec):
+		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
+	case rec.State != dedupe.StateCompleted:
+		return ""
+	case verb == VerbResolve:
+		return "This replaces the stored result and drops its headers."
+	case verb == VerbDismiss:
+		return fmt.Sprintf("This drops its unsent messages (%d).", rec.Outgoing)
+	}
+	return "IT TOOK EFFECT ALREADY. The next run causes a second effect."
+}
+
+// redelivery assumes a consumer's default back-off: a message waits as long again as it has waited so far.
+func redelivery(rec dedupe.Record, now time.Time) time.Duration {
+	if finished(rec) || !hasMessage(rec) {
+		return 0
+	}
+	since := rec.ClaimedAt
+	if rec.State == dedupe.StateUnknown {
+		since = WaitingSince(rec)
+	}
+	wait := min(max(now.Sub(since), 30*time.Second), time.Hour)
+	return (wait + wait/10).Round(time.Second)
+}

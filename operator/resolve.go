@@ -1,0 +1,94 @@
+package operator
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/results"
+)
+
+var (
+	errAnonymous = errors.New("an operator's decision needs who decides and a reason")
+	errNoResend  = errors.New("say in Resend who sends the message again: nothing else will run it")
+)
+
+// Resolve records the outcome of an operation that is unknown, abandoned or released. It costs one write.
+// to is StateCompleted, StateFailed or StateReleased. res may be nil; its Outgoing messages are stored to be sent.
+func Resolve(
+	ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, who, reason string, to dedupe.State, res *dedupe.Result,
+) (dedupe.Record, error) {
+	e := dedupe.Resolve{To: to, Reason: reason, Operator: who, NewOwner: rand.Text()}
+	err := errAnonymous
+	if who != "" && reason != "" {
+		e.Result, err = keepAnswer(ctx, l, seen, e.NewOwner, res)
+	}
+	if err != nil {
+		return dedupe.Record{}, &dedupe.Error{Op: e.Name(), Key: seen.Key, Err: err}
+	}
+	return l.Apply(ctx, seen, e)
+}
+
+// Override releases, forgets, dismisses or corrects a record. It costs one write.
+// Operator and Reason are required. A release or a forget also needs Resend.
+func Override(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, o dedupe.Override) (dedupe.Record, error) {
+	o.NewOwner = rand.Text()
+	var err error
+	switch {
+	case o.Resend == "" && o.Action != dedupe.ActionDismiss && o.Action != dedupe.ActionCorrect:
+		err = errNoResend
+	case o.Operator == "" || o.Reason == "":
+		err = errAnonymous
+	case o.Action == dedupe.ActionCorrect && o.Result != nil:
+		o.Result, err = keepCorrection(ctx, l, seen, o)
+	}
+	if err != nil {
+		return dedupe.Record{}, &dedupe.Error{Op: o.Name(), Key: seen.Key, Err: err}
+	}
+	return l.Apply(ctx, seen, o)
+}
+
+// Preview returns the record that a [dedupe.Resolve] or a [dedupe.Override] would write now, or the rules' refusal.
+// It calls neither the store nor the Observe callback.
+func Preview(l *dedupe.Ledger, seen dedupe.Record, ev dedupe.Event) (dedupe.Record, error) {
+	if err := seen.Validate(); err != nil {
+		return seen, &dedupe.Error{Op: ev.Name(), Key: seen.Key, Err: err}
+	}
+	d := l.Rules().Step(seen, ev, l.Now())
+	if err := d.Refusal(); err != nil {
+		return seen, &dedupe.Error{Op: ev.Name(), Key: seen.Key, Err: err}
+	}
+	return d.Next, nil
+}
+
+// keepAnswer prepares a result and its messages for the store.
+func keepAnswer(
+	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, writer string, res *dedupe.Result,
+) (_ *dedupe.Result, err error) {
+	if res == nil {
+		return nil, nil
+	}
+	given := *res
+	if given.Outgoing, err = outbox.Append(ctx, l, rec, nil, res.Outgoing...); err != nil {
+		return nil, err
+	}
+	return new(l.Keep(ctx, rec, writer, given)), nil
+}
+
+// keepCorrection prepares the new result for the store. It fails if the body would be lost or lose its seal.
+func keepCorrection(
+	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, o dedupe.Override,
+) (*dedupe.Result, error) {
+	if results.LosesSeal(l, rec) {
+		return nil, fmt.Errorf("%w %s: its result is sealed; correct it from a program that has the Codec",
+			dedupe.ErrRefused, rec.State)
+	}
+	kept := l.Keep(ctx, rec, o.NewOwner, *o.Result)
+	if kept.Omitted != o.Result.Omitted {
+		return nil, fmt.Errorf("the new result cannot be stored (%s); check MaxResult, Blobs and Codec", kept.Omitted)
+	}
+	return &kept, nil
+}
