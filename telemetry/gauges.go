@@ -51,7 +51,7 @@ func newGauges(m *making, operation string) *gauges {
 		abandonedAge: m.seconds("claimonce.abandoned.age", "Time since the oldest abandoned record's lease ended."),
 
 		extendFailures: m.counter("claimonce.extend.failures", "{failure}", "Failed calls that keep a message hidden."),
-		settleFailures: m.counter("claimonce.dispose.failures", "{failure}", "Failed acks, nacks and dead letters."),
+		settleFailures: m.counter("claimonce.settle.failures", "{failure}", "Failed acks, nacks and dead letters."),
 	}
 }
 

@@ -49,7 +49,7 @@ groups:
           summary: An outcome is unknown, and there is no reconciler
           description: "Nobody but a person resolves what {{ $labels.claimonce_operation }} has left open in the last hour."
           runbook_url: docs/operations.md#claimonceoutcomeunknown
-      - alert: ClaimonceOutcomeUnsettled
+      - alert: ClaimonceOutcomeUnresolved
         expr: |
           max by (job, claimonce_operation) (claimonce_attention_age_seconds) > 3600
         for: 10m
@@ -57,15 +57,15 @@ groups:
         annotations:
           summary: An operation has needed attention for over an hour
           description: "The oldest record of {{ $labels.claimonce_operation }} has needed attention for {{ $value | humanizeDuration }}."
-          runbook_url: docs/operations.md#claimonceoutcomeunsettled
-      - alert: ClaimonceAbandonedNotSettled
+          runbook_url: docs/operations.md#claimonceoutcomeunresolved
+      - alert: ClaimonceAbandonedUnresolved
         expr: |
           max by (job, claimonce_operation) (claimonce_abandoned_age_seconds) > 3 * 3600
         labels: {severity: ticket}
         annotations:
           summary: Operations of dead workers are still in progress
           description: "Of {{ $labels.claimonce_operation }} one has been without a worker for {{ $value | humanizeDuration }}."
-          runbook_url: docs/operations.md#claimonceabandonednotsettled
+          runbook_url: docs/operations.md#claimonceabandonedunresolved
       - alert: ClaimonceStoreUnreachable
         expr: |
           min by (job, claimonce_operation) (claimonce_up{claimonce_part="store"}) == 0

@@ -77,7 +77,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="ClaimonceOutcomeUnknown", job="w"}', value: 1}
 
-  - name: ClaimonceOutcomeUnsettled
+  - name: ClaimonceOutcomeUnresolved
     interval: 1m
     input_series:
       - {series: 'claimonce_attention_age_seconds{job="w", claimonce_operation="refund"}', values: '3000+60x40'}
@@ -85,9 +85,9 @@ tests:
       - expr: *firing
         eval_time: 30m
         exp_samples:
-          - {labels: '{alertname="ClaimonceOutcomeUnsettled"}', value: 1}
+          - {labels: '{alertname="ClaimonceOutcomeUnresolved"}', value: 1}
 
-  - name: ClaimonceAbandonedNotSettled
+  - name: ClaimonceAbandonedUnresolved
     interval: 1m
     input_series:
       - {series: 'claimonce_abandoned_age_seconds{job="w", claimonce_operation="refund"}', values: '11000x20'}
@@ -95,7 +95,7 @@ tests:
       - expr: *firing
         eval_time: 10m
         exp_samples:
-          - {labels: '{alertname="ClaimonceAbandonedNotSettled"}', value: 1}
+          - {labels: '{alertname="ClaimonceAbandonedUnresolved"}', value: 1}
 
   - name: ClaimonceStoreUnreachable
     interval: 1m
