@@ -68,7 +68,8 @@ func TestDigestOfAttributesIsAWSs(t *testing.T) {
 	}
 	sent = r.send(q, "m", with(values{"b": binary([]byte("x")), "a": value("Number.n", "7")}))
 	want := md5Of(
-		"\x00\x00\x00\x01a\x00\x00\x00\x08Number.n\x01\x00\x00\x00\x017\x00\x00\x00\x01b\x00\x00\x00\x06Binary\x02\x00\x00\x00\x01x")
+		"\x00\x00\x00\x01a\x00\x00\x00\x08Number.n\x01\x00\x00\x00\x017" +
+			"\x00\x00\x00\x01b\x00\x00\x00\x06Binary\x02\x00\x00\x00\x01x")
 	if got := aws.ToString(sent.MD5OfMessageAttributes); got != want {
 		t.Errorf("got digest %s, want %s", got, want)
 	}

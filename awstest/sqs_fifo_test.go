@@ -165,8 +165,8 @@ func TestFIFOContentBasedDeduplication(t *testing.T) {
 	list := r.receive(q)
 	r.wantBodies(list, "m", "n", "m")
 	// sha256 of "m".
-	got, want := list[0].Attributes["MessageDeduplicationId"],
-		"62c66a7a5dd70c3146618063c344e531e6d4b59e379808443ce962b3abd63c5a"
+	got := list[0].Attributes["MessageDeduplicationId"]
+	want := "62c66a7a5dd70c3146618063c344e531e6d4b59e379808443ce962b3abd63c5a"
 	if got != want {
 		t.Errorf("got deduplication id %s, want %s", got, want)
 	}

@@ -21,8 +21,8 @@ import (
 func TestCountsAndEventsAgree(t *testing.T) {
 	for _, trial := range []string{"", "a trial"} {
 		inBubble(t, func(t *testing.T, r *rig) {
-			r.cfg.ObserveOnly, r.cfg.OnAbandoned, r.cfg.PendingBound = observe.Only(trial),
-				dedupe.RerunUnlessBegun, time.Minute
+			r.cfg.ObserveOnly = observe.Only(trial)
+			r.cfg.OnAbandoned, r.cfg.PendingBound = dedupe.RerunUnlessBegun, time.Minute
 			r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 				switch id := op.Key().ID; {
 				case strings.HasPrefix(id, "declined"):

@@ -175,8 +175,8 @@ func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 					c := &crashes{bank: newBank(), at: make(chan struct{}), n: 5}
 					told := &settlements{by: map[string]int{}}
 					r.cfg.OnAbandoned, r.cfg.Workers, r.cfg.Reconcile = mode, 3*c.n, reconciling()
-					r.cfg.Reconcile.Observe, r.cfg.Reconcile.Every, r.cfg.Reconcile.BackoffMax = told.observe,
-						30*time.Second, 5*time.Minute
+					r.cfg.Reconcile.Observe = told.observe
+					r.cfg.Reconcile.Every, r.cfg.Reconcile.BackoffMax = 30*time.Second, 5*time.Minute
 					// By the list both reconcilers know of a record before it is due; both read it before either has
 					// it, and one asks for a while.
 					r.cfg.Reconcile.AskAfter = time.Minute

@@ -67,8 +67,8 @@ func TestFIFORandomFaults(t *testing.T) {
 func fifoRandomFaults(t *testing.T, r *rig, seed uint64) {
 	o := &ordered{d: newDice(seed), effects: map[string][]string{}, running: map[string]int{}}
 	r.handle = o.handle
-	r.cfg.Workers, r.cfg.Drain, r.cfg.Ledger.AttemptBound, r.cfg.Ledger.OutcomeTimeout = 4,
-		5*time.Second, 1000, longSettle
+	r.cfg.Workers = 4
+	r.cfg.Drain, r.cfg.Ledger.AttemptBound, r.cfg.Ledger.OutcomeTimeout = 5*time.Second, 1000, longSettle
 	want, poison := sendOrdered(r)
 	workers := []*worker{r.start(), r.start(), r.start()}
 	elapse(time.Second)

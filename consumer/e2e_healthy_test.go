@@ -33,8 +33,8 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 				r.cfg.OnAbandoned, r.cfg.Reconciler, r.cfg.Reconcile = c.mode, b.voids(), reconciling()
 				r.cloud.access.Visibility = 2 * time.Minute // longer than the pauses too
 				r.cfg.Reconcile.AskAfter = 16 * time.Second // hardly above what it must exceed
-				r.cfg.Reconcile.Every, r.cfg.Reconcile.ScanEvery, r.cfg.Reconcile.Segments = 15*time.Second,
-					15*time.Second, 1
+				r.cfg.Reconcile.Every = 15 * time.Second
+				r.cfg.Reconcile.ScanEvery, r.cfg.Reconcile.Segments = 15*time.Second, 1
 				r.cfg.Reconcile.Observe = func(_ context.Context, e reconcile.Event) {
 					if e.Kind != reconcile.KindError { // what is cut off may say so
 						t.Errorf("the reconciler did %+v", e)

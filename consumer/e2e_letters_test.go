@@ -20,8 +20,8 @@ import (
 // whatever short names key and tenant are; moved back as it is it runs, with all ten.
 func TestSQS17_TenAttributesThroughAWorker(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		r.cfg.KeyAttribute, r.cfg.Tenant, r.cfg.CreatedAtAttribute, r.cfg.OldKeyAttribute = "K",
-			consumer.TenantAttribute("T"), "C", "O"
+		r.cfg.KeyAttribute = "K"
+		r.cfg.Tenant, r.cfg.CreatedAtAttribute, r.cfg.OldKeyAttribute = consumer.TenantAttribute("T"), "C", "O"
 		r.cfg.Ledger.AttemptBound = 1
 		attrs := map[string]types.MessageAttributeValue{
 			"K": stringValue("k"), "T": stringValue("t"),

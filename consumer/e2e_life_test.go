@@ -269,8 +269,8 @@ func TestCloudRandomFaults(t *testing.T) {
 				const keys = 30
 				w := &world{d: newDice(seed), effects: map[string]int{}}
 				r.handle = w.handle
-				r.cfg.Workers, r.cfg.Drain, r.cfg.Ledger.AttemptBound, r.cfg.Ledger.OutcomeTimeout = 4,
-					5*time.Second, 1000, longSettle
+				r.cfg.Workers = 4
+				r.cfg.Drain, r.cfg.Ledger.AttemptBound, r.cfg.Ledger.OutcomeTimeout = 5*time.Second, 1000, longSettle
 				for i := range keys * 3 {
 					r.cloud.keyed(fmt.Sprint("k", i%keys), `{"amount":1}`)
 				}

@@ -115,8 +115,8 @@ func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				s := &stalled{newBank(), make(chan struct{}), wakes, 20 * time.Minute}
-				r.cfg.OnAbandoned, r.cfg.Reconciler, r.cfg.Reconcile = dedupe.RerunUnlessBegun,
-					s.bank.voids(), reconciling()
+				r.cfg.OnAbandoned = dedupe.RerunUnlessBegun
+				r.cfg.Reconciler, r.cfg.Reconcile = s.bank.voids(), reconciling()
 				r.cfg.Reconcile.Every, r.cfg.Reconcile.ScanEvery, r.cfg.Reconcile.Segments = time.Minute, time.Minute, 1
 				r.handle = s.handle(r)
 				id := r.cloud.keyed("k", `{"amount":1}`)

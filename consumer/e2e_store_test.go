@@ -176,7 +176,7 @@ func TestDDB19_ThrottledTable(t *testing.T) {
 			}
 		}
 		if n := len(r.events); n != messages {
-			t.Errorf("%d messages were disposed of %d times, want once each", messages, n)
+			t.Errorf("%d messages were settled %d times, want once each", messages, n)
 		}
 		r.cloud.wantEmpty()
 	})

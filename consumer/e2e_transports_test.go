@@ -185,8 +185,8 @@ func TestOneRequestHasOneFingerprintOverTwoTransports(t *testing.T) {
 				b.toTopic(body, "two")
 				elapse(time.Minute)
 				stop()
-				one, two := b.wantState(keyOf("one"), dedupe.StateCompleted),
-					b.wantState(keyOf("two"), dedupe.StateCompleted)
+				one := b.wantState(keyOf("one"), dedupe.StateCompleted)
+				two := b.wantState(keyOf("two"), dedupe.StateCompleted)
 				if one.Fingerprint == "" || one.Fingerprint != two.Fingerprint {
 					t.Errorf("got the fingerprint %q over SQS and %q over Kafka, want the same",
 						one.Fingerprint, two.Fingerprint)

@@ -114,7 +114,7 @@ func TestOutageDuringCompletion(t *testing.T) {
 		elapse(10 * time.Minute)
 		r.wantRuns("k", 1)
 		if n := r.queue.count("ack") + r.queue.count("nack"); n != 0 {
-			t.Errorf("the message was disposed of %d times before its outcome was written", n)
+			t.Errorf("the message was settled %d times before its outcome was written", n)
 		}
 		r.store.fail(nil)
 		elapse(time.Minute)

@@ -193,7 +193,7 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 		w := r.start()
 		elapse(time.Minute)
 		if h := w.Health(); h.SettleFailures != 1 {
-			t.Errorf("%d failures to dispose of messages, want 1", h.SettleFailures)
+			t.Errorf("%d failures to settle messages, want 1", h.SettleFailures)
 		}
 		w.stop()
 		r.wantRuns("k", 1)

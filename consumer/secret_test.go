@@ -164,11 +164,11 @@ func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		var out page
 		logger := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))
-		r.cfg.Logger, r.cloud.access.Logger, r.cfg.Ledger.Logger, r.cfg.Ledger.KeyCharacters = logger,
-			logger, logger, "@."
+		r.cfg.Logger = logger
+		r.cloud.access.Logger, r.cfg.Ledger.Logger, r.cfg.Ledger.KeyCharacters = logger, logger, "@."
 		b, d := newBank(), newDice(1)
-		r.cfg.OnAbandoned, r.cfg.Reconciler, r.cfg.Reconcile, r.cfg.PendingBound = dedupe.RerunUnlessBegun,
-			b.voids(), reconciling(), time.Hour
+		r.cfg.OnAbandoned = dedupe.RerunUnlessBegun
+		r.cfg.Reconciler, r.cfg.Reconcile, r.cfg.PendingBound = b.voids(), reconciling(), time.Hour
 		r.cfg.Reconcile.Logger = logger
 		r.cfg.Reconcile.Observe = func(_ context.Context, e reconcile.Event) {
 			fmt.Fprintf(&out, "reconciler %+v %#v\n", e, e)

@@ -54,8 +54,8 @@ func TestWhatCannotBeRunIsDeadLetteredKAF05(t *testing.T) {
 		}
 		x.cfg.OnAbandoned = dedupe.Reconcile
 		x.start()
-		none, empty, null, twice, differs := job("c", "none", 0), job("c", "empty", 0),
-			job("c", "null", 0), job("c", "twice", 0), job("c", "differs", 0)
+		none, empty := job("c", "none", 0), job("c", "empty", 0)
+		null, twice, differs := job("c", "null", 0), job("c", "twice", 0), job("c", "differs", 0)
 		none.Headers = nil
 		empty.Headers[0].Value = []byte{}
 		null.Headers[0].Value = nil

@@ -145,8 +145,8 @@ func TestServerRights(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	work, dead, group := kadm.NewACLs().Topics(cfg.Topics[0]),
-		kadm.NewACLs().Topics(cfg.DeadLetter), kadm.NewACLs().Groups(cfg.Group)
+	work := kadm.NewACLs().Topics(cfg.Topics[0])
+	dead, group := kadm.NewACLs().Topics(cfg.DeadLetter), kadm.NewACLs().Groups(cfg.Group)
 	for _, step := range []struct {
 		says string
 		then func()

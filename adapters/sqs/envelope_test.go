@@ -48,7 +48,8 @@ func TestNotificationIsOpened(t *testing.T) {
 		m := r.takeOf(s,
 			" \n"+notification(`"Subject":"s","Message":`+string(quoted)+
 				`,"Timestamp":"`+sent.Format("2006-01-02T15:04:05.000Z")+`",
-			"MessageAttributes":{"Idempotency-Key":{"Type":"String","Value":"k"},"Logo":{"Type":"Binary.png","Value":"AP8="},
+			"MessageAttributes":{"Idempotency-Key":{"Type":"String","Value":"k"},
+			"Logo":{"Type":"Binary.png","Value":"AP8="},
 			"Tags":{"Type":"String.Array","Value":"[\"a\",\"b\"]"},"Count":{"Type":"Number","Value":"4200"}}`)+"\n")
 		if string(m.Body) != body || !m.SentAt.Equal(sent) || m.Fault != nil || m.Hint != "" {
 			t.Errorf("got body %q, sent at %v, fault %v, hint %q; want %q of %v",

@@ -63,8 +63,8 @@ func TestAnEntryComesBackWhole(t *testing.T) {
 	client := clientOf(awstest.New(awstest.Config{}))
 	table, e := made(t, client, dynamo.Config{}), entries(keyOf(1), 1)[0]
 	e.Time = e.Time.Add(123456789)
-	e.Notes, e.From, e.To, e.Operator, e.Reason, e.Duration = []string{"abandoned"},
-		"in_progress", "unknown", "kim", "späte Zahlung", time.Minute
+	e.Notes = []string{"abandoned"}
+	e.From, e.To, e.Operator, e.Reason, e.Duration = "in_progress", "unknown", "kim", "späte Zahlung", time.Minute
 	if err := table.Append(t.Context(), []audit.Entry{e}); err != nil {
 		t.Fatal(err)
 	}

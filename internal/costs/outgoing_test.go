@@ -55,7 +55,7 @@ func TestS14_OutgoingMessagesAreNextWorkersOperations(t *testing.T) {
 	}
 }
 
-// receive runs a worker with default settings until it has disposed of that many deliveries, and returns the keys that
+// receive runs a worker with default settings until it has settled that many deliveries, and returns the keys that
 // it ran.
 func (r *rig) receive(url string, deliveries int) (ran []string) {
 	r.t.Helper()

@@ -33,8 +33,8 @@ func ownOfKafka() map[string]func(*shot, int) {
 		},
 		"good, the key twice, the same": func(s *shot, _ int) { s.attrs = append(s.attrs, s.attrs[0]) },
 		"two keys": func(s *shot, _ int) {
-			s.attrs, s.key, s.reason = append(s.attrs, text(queue.DefaultKeyAttribute, "other")),
-				"", deadletter.MalformedKey
+			s.attrs = append(s.attrs, text(queue.DefaultKeyAttribute, "other"))
+			s.key, s.reason = "", deadletter.MalformedKey
 		},
 		"good, a thousand headers": func(s *shot, _ int) { s.fill(1000, "") },
 		"good, long headers": func(s *shot, _ int) {

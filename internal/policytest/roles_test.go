@@ -35,8 +35,8 @@ func (r *rig) send(url string, keys ...string) {
 			}
 		}
 		if strings.HasSuffix(url, ".fifo") {
-			in.MessageGroupId, in.MessageDeduplicationId = aws.String(fmt.Sprint("group-", i)),
-				aws.String(fmt.Sprint(time.Now().UnixNano(), "-", i))
+			in.MessageGroupId = aws.String(fmt.Sprint("group-", i))
+			in.MessageDeduplicationId = aws.String(fmt.Sprint(time.Now().UnixNano(), "-", i))
 		}
 		if _, err := r.queues.SendMessage(r.Context(), in); err != nil {
 			r.Fatal(err)
@@ -125,8 +125,8 @@ func TestPolicyOfTheWorker(t *testing.T) {
 		if err != nil {
 			r.Fatal(err)
 		}
-		standard, fifo := policytest.MakeQueues(r.T, r.queues, "refunds"),
-			policytest.MakeQueues(r.T, r.queues, "refunds.fifo")
+		standard := policytest.MakeQueues(r.T, r.queues, "refunds")
+		fifo := policytest.MakeQueues(r.T, r.queues, "refunds.fifo")
 		var calls []awstest.Call
 		record := func(
 			url string, cfg dynamo.Config, c consumer.Config,

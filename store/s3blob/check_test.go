@@ -41,6 +41,7 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 	t.Parallel()
 	good := rule(under("blobs/expires/"), days(17))
 	fine, tooEarly, never := error(nil), dedupe.ErrSetup, s3blob.ErrNeverDeleted
+	const tagged = "<Filter><And><Prefix>blobs/expires/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag></And></Filter>"
 	for name, c := range map[string]struct {
 		rules []string
 		want  error
@@ -69,20 +70,8 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 		"a date": {
 			[]string{rule(under("blobs/expires/"), "<Date>2087-01-01T00:00:00Z</Date>")}, tooEarly,
 		},
-		"by a tag only": {
-			[]string{
-				rule("<Filter><And><Prefix>blobs/expires/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag></And></Filter>",
-					days(17)),
-			},
-			never,
-		},
-		"by a tag, too early": {
-			[]string{
-				rule("<Filter><And><Prefix>blobs/expires/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag></And></Filter>",
-					days(1)),
-			},
-			tooEarly,
-		},
+		"by a tag only":       {[]string{rule(tagged, days(17))}, never},
+		"by a tag, too early": {[]string{rule(tagged, days(1))}, tooEarly},
 		"by a size only": {
 			[]string{rule("<Filter><ObjectSizeGreaterThan>5</ObjectSizeGreaterThan></Filter>", days(1))}, tooEarly,
 		},

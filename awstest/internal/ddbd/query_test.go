@@ -14,12 +14,18 @@ func withSort(t *testing.T) *rig {
 	t.Helper()
 	r := newRig(t)
 	r.must("CreateTable",
-		`{'TableName':'two','BillingMode':'PROVISIONED','ProvisionedThroughput':{'ReadCapacityUnits':1,'WriteCapacityUnits':1},
-		'AttributeDefinitions':[{'AttributeName':'p','AttributeType':'S'},{'AttributeName':'s','AttributeType':'N'},{'AttributeName':'s2','AttributeType':'S'}],
+		`{'TableName':'two','BillingMode':'PROVISIONED',
+		'ProvisionedThroughput':{'ReadCapacityUnits':1,'WriteCapacityUnits':1},
+		'AttributeDefinitions':[{'AttributeName':'p','AttributeType':'S'},{'AttributeName':'s','AttributeType':'N'},
+		{'AttributeName':'s2','AttributeType':'S'}],
 		'KeySchema':[{'AttributeName':'p','KeyType':'HASH'},{'AttributeName':'s','KeyType':'RANGE'}],
 		'GlobalSecondaryIndexes':[
-			{'IndexName':'keys','KeySchema':[{'AttributeName':'s2','KeyType':'HASH'}],'Projection':{'ProjectionType':'KEYS_ONLY'},'ProvisionedThroughput':{'ReadCapacityUnits':1,'WriteCapacityUnits':1}},
-			{'IndexName':'some','KeySchema':[{'AttributeName':'s2','KeyType':'HASH'}],'Projection':{'ProjectionType':'INCLUDE','NonKeyAttributes':['x']},'ProvisionedThroughput':{'ReadCapacityUnits':1,'WriteCapacityUnits':1}}]}`)
+			{'IndexName':'keys','KeySchema':[{'AttributeName':'s2','KeyType':'HASH'}],
+			'Projection':{'ProjectionType':'KEYS_ONLY'},
+			'ProvisionedThroughput':{'ReadCapacityUnits':1,'WriteCapacityUnits':1}},
+			{'IndexName':'some','KeySchema':[{'AttributeName':'s2','KeyType':'HASH'}],
+			'Projection':{'ProjectionType':'INCLUDE','NonKeyAttributes':['x']},
+			'ProvisionedThroughput':{'ReadCapacityUnits':1,'WriteCapacityUnits':1}}]}`)
 	for _, n := range []string{"-20", "-3", "0", "2", "9", "10", "100"} {
 		r.must("PutItem",
 			`{'TableName':'two','Item':{'p':{'S':'a'},'s':{'N':'`+n+`'},'s2':{'S':'i'},'x':{'S':'x'},'y':{'S':'y'}}}`)
@@ -69,7 +75,8 @@ func TestQueryBeginsWith(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.must("CreateTable",
-		`{'TableName':'txt','BillingMode':'PAY_PER_REQUEST','AttributeDefinitions':[{'AttributeName':'p','AttributeType':'S'},{'AttributeName':'s','AttributeType':'B'}],
+		`{'TableName':'txt','BillingMode':'PAY_PER_REQUEST',
+		'AttributeDefinitions':[{'AttributeName':'p','AttributeType':'S'},{'AttributeName':'s','AttributeType':'B'}],
 		'KeySchema':[{'AttributeName':'p','KeyType':'HASH'},{'AttributeName':'s','KeyType':'RANGE'}]}`)
 	for _, b := range []string{"AQ==", "/w==", "/wE=", "//8=", "/g=="} {
 		r.must("PutItem", `{'TableName':'txt','Item':{'p':{'S':'a'},'s':{'B':'`+b+`'}}}`)
@@ -207,7 +214,8 @@ func TestUpdateTableAddsAndDropsIndex(t *testing.T) {
 	r.must("PutItem", `{'Item':{'pk':{'S':'a'},'late':{'S':'L'}}}`)
 	r.must("PutItem", `{'Item':{'pk':{'S':'b'},'late':{'N':'1'}}}`) // of the wrong type: left out
 	r.must("UpdateTable",
-		`{'AttributeDefinitions':[{'AttributeName':'late','AttributeType':'S'}],'GlobalSecondaryIndexUpdates':[{'Create':{'IndexName':'late',
+		`{'AttributeDefinitions':[{'AttributeName':'late','AttributeType':'S'}],
+		'GlobalSecondaryIndexUpdates':[{'Create':{'IndexName':'late',
 		'KeySchema':[{'AttributeName':'late','KeyType':'HASH'}],'Projection':{'ProjectionType':'ALL'}}}]}`)
 	r.same(r.must("Scan", `{'IndexName':'late','Select':'COUNT'}`)["Count"], `1`)
 	r.refused("PutItem", `{'Item':{'pk':{'S':'b'},'late':{'N':'1'}}}`,
@@ -341,7 +349,8 @@ func TestOldItemsMayDisagreeWithNewIndex(t *testing.T) {
 	r := newRig(t)
 	r.must("PutItem", `{'Item':{'pk':{'S':'b'},'late':{'N':'1'}}}`)
 	r.must("UpdateTable",
-		`{'AttributeDefinitions':[{'AttributeName':'late','AttributeType':'S'}],'GlobalSecondaryIndexUpdates':[{'Create':{'IndexName':'late',
+		`{'AttributeDefinitions':[{'AttributeName':'late','AttributeType':'S'}],
+		'GlobalSecondaryIndexUpdates':[{'Create':{'IndexName':'late',
 		'KeySchema':[{'AttributeName':'late','KeyType':'HASH'}],'Projection':{'ProjectionType':'ALL'}}}]}`)
 	r.must("UpdateItem",
 		`{'Key':{'pk':{'S':'b'}},'UpdateExpression':'SET x = :x','ExpressionAttributeValues':{':x':{'N':'2'}}}`)

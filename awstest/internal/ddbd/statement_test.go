@@ -82,9 +82,10 @@ func TestBatchOfClaims(t *testing.T) {
 	lost := statement(claim, str("r3"), num(990), str("held"), num(500))
 	silent := lost
 	silent.ReturnValuesOnConditionCheckFailure = ""
+	const failed = "ttt|ConditionalCheckFailed|The conditional request failed|"
 	for want, s := range map[string]types.BatchStatementRequest{
-		"ttt|ConditionalCheckFailed|The conditional request failed|map[expires_at:900 pk:held revision:r1]|map[]": lost,
-		"ttt|ConditionalCheckFailed|The conditional request failed|map[]|map[]":                                   silent,
+		failed + "map[expires_at:900 pk:held revision:r1]|map[]": lost,
+		failed + "map[]|map[]": silent,
 	} {
 		if got := outcome(batch(t, c, s)[0]); got != want {
 			t.Errorf("lost claim:\n got %s\nwant %s", got, want)
@@ -239,7 +240,8 @@ func TestStatementsAreBilled(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	body := `{"ReturnConsumedCapacity":"TOTAL","Statements":[
-		{"Statement":"INSERT INTO ttt VALUE {'pk':'a'}"},{"Statement":"UPDATE ttt SET n = 1 WHERE pk = 'absent'"},{"Statement":"INSERT INTO ttt VALUE {'pk':'b','gpk':'g','gsk':1}"}]}`
+		{"Statement":"INSERT INTO ttt VALUE {'pk':'a'}"},{"Statement":"UPDATE ttt SET n = 1 WHERE pk = 'absent'"},
+		{"Statement":"INSERT INTO ttt VALUE {'pk':'b','gpk':'g','gsk':1}"}]}`
 	out, werr := r.srv.Call(t.Context(), "BatchExecuteStatement", []byte(body))
 	if werr != nil {
 		t.Fatal(werr)

@@ -19,7 +19,8 @@ func TestTableLifecycle(t *testing.T) {
 	r.same(table["TableArn"], `'arn:aws:dynamodb:us-east-1:000000000000:table/ttt'`)
 	r.must("DescribeTable", `{'TableName':'arn:aws:dynamodb:us-east-1:000000000000:table/ttt'}`)
 	r.refused("CreateTable",
-		`{'TableName':'ttt','BillingMode':'PAY_PER_REQUEST','AttributeDefinitions':[{'AttributeName':'pk','AttributeType':'S'}],
+		`{'TableName':'ttt','BillingMode':'PAY_PER_REQUEST',
+		'AttributeDefinitions':[{'AttributeName':'pk','AttributeType':'S'}],
 		'KeySchema':[{'AttributeName':'pk','KeyType':'HASH'}]}`, "ResourceInUseException", "Table already exists: ttt")
 	r.must("DeleteTable", `{}`)
 	r.refused("DescribeTable", `{}`, "ResourceNotFoundException", "Requested resource not found: Table: ttt not found")
@@ -69,7 +70,8 @@ func TestListTablesInPages(t *testing.T) {
 	for i := range 4 {
 		r.must("CreateTable",
 			fmt.Sprintf(
-				`{'TableName':'list%d','BillingMode':'PAY_PER_REQUEST','AttributeDefinitions':[{'AttributeName':'pk','AttributeType':'S'}],
+				`{'TableName':'list%d','BillingMode':'PAY_PER_REQUEST',
+				'AttributeDefinitions':[{'AttributeName':'pk','AttributeType':'S'}],
 			'KeySchema':[{'AttributeName':'pk','KeyType':'HASH'}]}`, i))
 	}
 	r.same(r.must("ListTables", `{'Limit':3}`),

@@ -14,14 +14,17 @@ func TestTransactionIsAllOrNothing(t *testing.T) {
 	r.must("PutItem", `{'Item':{'pk':{'S':'guard'},'v':{'N':'1'}}}`)
 	body := `{'TransactItems':[
 		{'Put':{'TableName':'ttt','Item':{'pk':{'S':'new'}},'ConditionExpression':'attribute_not_exists(pk)'}},
-		{'Update':{'TableName':'ttt','Key':{'pk':{'S':'count'}},'UpdateExpression':'ADD n :one','ExpressionAttributeValues':{':one':{'N':'1'}}}},
-		{'ConditionCheck':{'TableName':'ttt','Key':{'pk':{'S':'guard'}},'ConditionExpression':'v = :v','ExpressionAttributeValues':{':v':{'N':'%d'}},'ReturnValuesOnConditionCheckFailure':'ALL_OLD'}},
+		{'Update':{'TableName':'ttt','Key':{'pk':{'S':'count'}},'UpdateExpression':'ADD n :one',
+		'ExpressionAttributeValues':{':one':{'N':'1'}}}},
+		{'ConditionCheck':{'TableName':'ttt','Key':{'pk':{'S':'guard'}},'ConditionExpression':'v = :v',
+		'ExpressionAttributeValues':{':v':{'N':'%d'}},'ReturnValuesOnConditionCheckFailure':'ALL_OLD'}},
 		{'Delete':{'TableName':'ttt','Key':{'pk':{'S':'none'}}}}]}`
 	err := r.refused("TransactWriteItems", fmt.Sprintf(body, 2), "TransactionCanceledException",
 		"Transaction cancelled, please refer cancellation reasons for specific reasons [None, None, "+
 			"ConditionalCheckFailed, None]")
 	r.same(r.decode(err.Fields)["CancellationReasons"], `[{'Code':'None'},{'Code':'None'},
-		{'Code':'ConditionalCheckFailed','Item':{'pk':{'S':'guard'},'v':{'N':'1'}},'Message':'The conditional request failed'},{'Code':'None'}]`)
+		{'Code':'ConditionalCheckFailed','Item':{'pk':{'S':'guard'},'v':{'N':'1'}},
+		'Message':'The conditional request failed'},{'Code':'None'}]`)
 	if r.item("new") != nil || r.item("count") != nil {
 		t.Error("a cancelled transaction wrote")
 	}
@@ -117,8 +120,12 @@ func TestTransactionRefusals(t *testing.T) {
 			"TransactionCanceledException", "[None, ValidationError]",
 		},
 		// What does not fit its table is found before any condition is tried, and alone.
-		{`{'Delete':{'TableName':'ttt','Key':{'pk':{'N':'7'}}}},{'Delete':{'TableName':'ttt','Key':{'pk':{'N':'8'}}}},
-			{'Put':{'TableName':'ttt','Item':{'pk':{'S':'p'}},'ConditionExpression':'attribute_exists(pk)'}}`, "TransactionCanceledException", "[ValidationError, None, None]"},
+		{
+			`{'Delete':{'TableName':'ttt','Key':{'pk':{'N':'7'}}}},
+			{'Delete':{'TableName':'ttt','Key':{'pk':{'N':'8'}}}},
+			{'Put':{'TableName':'ttt','Item':{'pk':{'S':'p'}},'ConditionExpression':'attribute_exists(pk)'}}`,
+			"TransactionCanceledException", "[ValidationError, None, None]",
+		},
 		{
 			`{'Put':{'TableName':'ttt','Item':{'pk':{'S':'p'}},'ConditionExpression':'attribute_exists(#x)'}}`,
 			"ValidationException", "#x",

@@ -8,13 +8,16 @@ import (
 	"testing"
 )
 
-const claimCondition = `'ConditionExpression':'attribute_not_exists(pk) OR expires_at <= :now OR (#s = :ip AND locked_until <= :now)',
+const claimCondition = `'ConditionExpression':'attribute_not_exists(pk) OR expires_at <= :now OR ` +
+	`(#s = :ip AND locked_until <= :now)',
 	'ExpressionAttributeNames':{'#s':'status'}`
 
 func claim(pk, owner string, now, locked, expires int) string {
 	return fmt.Sprintf(
-		`{'Item':{'pk':{'S':'%s'},'status':{'S':'ip'},'owner':{'S':'%s'},'locked_until':{'N':'%d'},'expires_at':{'N':'%d'}},
-		%s,'ExpressionAttributeValues':{':now':{'N':'%d'},':ip':{'S':'ip'}},'ReturnValuesOnConditionCheckFailure':'ALL_OLD'}`,
+		`{'Item':{'pk':{'S':'%s'},'status':{'S':'ip'},'owner':{'S':'%s'},'locked_until':{'N':'%d'},
+		'expires_at':{'N':'%d'}},
+		%s,'ExpressionAttributeValues':{':now':{'N':'%d'},':ip':{'S':'ip'}},
+		'ReturnValuesOnConditionCheckFailure':'ALL_OLD'}`,
 		pk, owner, locked, expires, claimCondition, now)
 }
 
@@ -298,8 +301,10 @@ func TestPutRefusals(t *testing.T) {
 func TestValuesRoundTripExactly(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	item := `{'b':{'B':'AAEC/w=='},'bo':{'BOOL':false},'bs':{'BS':['AQ==','AgA=']},'eb':{'B':''},'em':{'M':{}},'el':{'L':[]},'es':{'S':''},
-		'l':{'L':[{'S':'1'},{'N':'1'},{'NULL':true}]},'ns':{'NS':['-1','0.5','10']},'nul':{'NULL':true},'pk':{'S':'日本\u0000é<>&\u2028'},'ss':{'SS':['','z']}}`
+	item := `{'b':{'B':'AAEC/w=='},'bo':{'BOOL':false},'bs':{'BS':['AQ==','AgA=']},'eb':{'B':''},'em':{'M':{}},
+	'el':{'L':[]},'es':{'S':''},
+		'l':{'L':[{'S':'1'},{'N':'1'},{'NULL':true}]},'ns':{'NS':['-1','0.5','10']},'nul':{'NULL':true},
+		'pk':{'S':'日本\u0000é<>&\u2028'},'ss':{'SS':['','z']}}`
 	r.must("PutItem", `{'Item':`+item+`}`)
 	r.same(r.item(`日本\u0000é<>&\u2028`), item)
 }

@@ -166,8 +166,8 @@ func (w *walk) receive() {
 		if m["Body"] != k.body || m["Attributes"].(fields)["ApproximateReceiveCount"] != fmt.Sprint(k.receives) {
 			w.Fatalf("got %v, want body %s at receive %d", m, k.body, k.receives)
 		}
-		k.handle, k.visible, k.flying = m["ReceiptHandle"].(string),
-			w.m.now.Add(time.Duration(hidden)*time.Second), true
+		k.handle = m["ReceiptHandle"].(string)
+		k.visible, k.flying = w.m.now.Add(time.Duration(hidden)*time.Second), true
 		old := *k
 		w.past = append(w.past, &old)
 	}

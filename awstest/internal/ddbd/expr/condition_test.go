@@ -7,8 +7,10 @@ import (
 	"github.com/claimonce/claimonce/awstest/internal/ddbd/expr"
 )
 
-const stored = `{'a':{'S':'hello'},'n':{'N':'5'},'b':{'B':'AQID'},'yes':{'BOOL':true},'ss':{'SS':['x','y']},'ns':{'NS':['1','5']},
-	'l':{'L':[{'S':'x'},{'N':'1.0'},{'L':[{'S':'deep'}]}]},'m':{'M':{'k':{'M':{'z':{'N':'10'}}}}},'status':{'S':'ip'},'a.b':{'S':'dotted'},'e':{'S':''}}`
+const stored = `{'a':{'S':'hello'},'n':{'N':'5'},'b':{'B':'AQID'},'yes':{'BOOL':true},'ss':{'SS':['x','y']},
+	'ns':{'NS':['1','5']},
+	'l':{'L':[{'S':'x'},{'N':'1.0'},{'L':[{'S':'deep'}]}]},'m':{'M':{'k':{'M':{'z':{'N':'10'}}}}},'status':{'S':'ip'},
+	'a.b':{'S':'dotted'},'e':{'S':''}}`
 
 func TestConditions(t *testing.T) {
 	t.Parallel()

@@ -25,8 +25,10 @@ func params(t testing.TB) *expr.Params {
 	p, err := expr.NewParams(
 		map[string]string{"#status": "status", "#dot": "a.b", "#_1": "odd name"},
 		item(t,
-			`{':s':{'S':'hello'},':he':{'S':'he'},':one':{'N':'1'},':five':{'N':'5'},':ten':{'N':'10'},':tN':{'S':'N'},':tX':{'S':'X'},
-			':b':{'B':'AQI='},':bool':{'BOOL':true},':null':{'NULL':true},':ss':{'SS':['x','y']},':l':{'L':[{'S':'x'}]},':m':{'M':{}},':0_a':{'S':'x'}}`),
+			`{':s':{'S':'hello'},':he':{'S':'he'},':one':{'N':'1'},':five':{'N':'5'},':ten':{'N':'10'},':tN':{'S':'N'},
+			':tX':{'S':'X'},
+			':b':{'B':'AQI='},':bool':{'BOOL':true},':null':{'NULL':true},':ss':{'SS':['x','y']},
+			':l':{'L':[{'S':'x'}]},':m':{'M':{}},':0_a':{'S':'x'}}`),
 	)
 	if err != nil {
 		t.Fatal(err)

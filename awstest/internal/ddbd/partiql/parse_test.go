@@ -56,7 +56,8 @@ func TestUpdateChangesWhatItSays(t *testing.T) {
 		"m":    {Kind: attr.KindM, Map: attr.Item{"in": attr.Int(1)}},
 	}
 	s := parse(t,
-		`UPDATE "t" SET n = n + ? SET "new" = 'x', m."in" = 2 - n SET list=list_append(list, [2]) SET tags = set_add(tags, <<'c'>>)
+		`UPDATE "t" SET n = n + ? SET "new" = 'x', m."in" = 2 - n SET list=list_append(list, [2])
+			SET tags = set_add(tags, <<'c'>>)
 		REMOVE gone, also WHERE id = 'i' RETURNING ALL NEW *`, attr.Int(2))
 	out, err := s.Update.Apply(item)
 	if err != nil {
