@@ -6,7 +6,7 @@ step_deps() {
     ./dedupe/... ./operator ./queue ./consumer ./adapters/http ./awstest ./audit ./store/fileblob
   check 'SQS and DynamoDB compile the AWS SDK and nothing else' only_from aws ./dedupe ./consumer ./adapters/sqs ./store/dynamo ./store/s3blob ./audit/dynamo
   check 'Kafka and DynamoDB compile franz-go with its compression, the AWS SDK and nothing else' only_from kafka ./consumer ./adapters/kafka ./store/dynamo
-  check 'PostgreSQL compiles pgx and nothing else' only_from pgx ./consumer ./store/postgres
+  check 'PostgreSQL compiles pgx and nothing else' only_from pgx ./consumer ./store/postgres ./audit/postgres
   check 'queue does not compile dedupe' without dedupe ./queue ./adapters/memory
   check 'adapters do not compile consumer' without consumer ./adapters/...
   check 'the Kafka for tests is compiled by tests and examples alone' without_kfake

@@ -19,6 +19,7 @@ import (
 
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/audit/dynamo"
+	"github.com/claimonce/claimonce/audit/internal/tabletest"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -76,9 +77,9 @@ func (o other) made(t *testing.T, cfg dynamo.Config) (table *dynamo.Table, ttl b
 func TestIntegrationTrailInATable(t *testing.T) {
 	t.Parallel()
 	table, ttl := otherServer(t).made(t, dynamo.Config{})
-	work(t, table, 30)
+	tabletest.Work(t, table, 30)
 	for i := range 30 {
-		wantHistory(t, table, keyOf(i))
+		tabletest.WantHistory(t, table, tabletest.Key(i))
 	}
 	// Dynalite can be asked about TTL, but not told to switch it on.
 	if err := table.Check(t.Context()); (err != nil) == ttl {
@@ -89,7 +90,7 @@ func TestIntegrationTrailInATable(t *testing.T) {
 func TestIntegrationLongHistoryAndGaps(t *testing.T) {
 	t.Parallel()
 	table, _ := otherServer(t).made(t, dynamo.Config{Retention: dynamo.KeepForEver})
-	list := entries(keyOf(1), 1200)
+	list := tabletest.Entries(tabletest.Key(1), 1200)
 	for i := range list {
 		list[i].Reason = strings.Repeat("x", 1000)
 	}
@@ -98,8 +99,8 @@ func TestIntegrationLongHistoryAndGaps(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got, err := table.History(t.Context(), keyOf(1))
-	wantOrder(t, got, err, len(list))
+	got, err := table.History(t.Context(), tabletest.Key(1))
+	tabletest.WantOrder(t, got, err, len(list))
 	now := time.Now().UTC()
 	gaps := []audit.Entry{
 		{ID: "b", Time: now, Event: audit.EventDropped, Dropped: 3},
@@ -135,7 +136,7 @@ func TestIntegrationATableThatIsNotTheTrails(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := table.Append(t.Context(), entries(keyOf(1), 1)); !errors.Is(err, dedupe.ErrSetup) {
+	if err := table.Append(t.Context(), tabletest.Entries(tabletest.Key(1), 1)); !errors.Is(err, dedupe.ErrSetup) {
 		t.Errorf("Append: got %v", err)
 	}
 }
@@ -143,7 +144,7 @@ func TestIntegrationATableThatIsNotTheTrails(t *testing.T) {
 func TestIntegrationEntriesThatAreTooLargeAreRefused(t *testing.T) {
 	t.Parallel()
 	table, _ := otherServer(t).made(t, dynamo.Config{})
-	list := entries(keyOf(1), 3)
+	list := tabletest.Entries(tabletest.Key(1), 3)
 	list[1].Reason = strings.Repeat("x", 500<<10)
 	if err := table.Append(t.Context(), list); !errors.Is(err, audit.ErrRefused) {
 		t.Errorf("got %v", err)

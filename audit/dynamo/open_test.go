@@ -12,6 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 
 	"github.com/claimonce/claimonce/audit/dynamo"
+	"github.com/claimonce/claimonce/audit/internal/tabletest"
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 )
@@ -75,11 +76,11 @@ func TestOpenUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the e
 			if err != nil || server.Count("") != 1 || server.Count("DescribeTable") != 1 {
 				t.Fatalf("got %v, by %d calls", err, server.Count(""))
 			}
-			if err := table.Append(t.Context(), entries(keyOf(1), 3)); err != nil {
+			if err := table.Append(t.Context(), tabletest.Entries(tabletest.Key(1), 3)); err != nil {
 				t.Fatal(err)
 			}
-			got, err := table.History(t.Context(), keyOf(1))
-			wantOrder(t, got, err, 3)
+			got, err := table.History(t.Context(), tabletest.Key(1))
+			tabletest.WantOrder(t, got, err, 3)
 			if item, ok := server.Table("audit").Items[0]["expires_at"]; ok {
 				t.Errorf("the settings are lost: expires_at is %v", item)
 			}
@@ -163,7 +164,7 @@ func TestOpenDoesNotNeedToDescribeTheTable(t *testing.T) { //nolint:paralleltest
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := table.Append(t.Context(), entries(keyOf(1), 1)); err != nil {
+	if err := table.Append(t.Context(), tabletest.Entries(tabletest.Key(1), 1)); err != nil {
 		t.Error(err)
 	}
 }

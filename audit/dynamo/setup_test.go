@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/audit/dynamo"
+	"github.com/claimonce/claimonce/audit/internal/tabletest"
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 )
@@ -131,7 +132,7 @@ func TestMissingTTLIsAWarning(t *testing.T) {
 		if err := table.Check(t.Context()); (err != nil) != (operation == "UpdateTimeToLive") {
 			t.Errorf("without %s: Check says %v", operation, err)
 		}
-		if err := table.Append(t.Context(), entries(keyOf(1), 1)); err != nil {
+		if err := table.Append(t.Context(), tabletest.Entries(tabletest.Key(1), 1)); err != nil {
 			t.Errorf("without %s: %v", operation, err)
 		}
 	}

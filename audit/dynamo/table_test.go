@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/audit/dynamo"
+	"github.com/claimonce/claimonce/audit/internal/tabletest"
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 )
@@ -26,13 +27,15 @@ func TestHistoryOfOneOperationIsOneQuery(t *testing.T) {
 		server := awstest.New(awstest.Config{})
 		table := made(t, clientOf(server), dynamo.Config{})
 		server.Inject(awstest.DropAnswer("BatchWriteItem").Once())
-		work(t, table, 20) // 40 entries: two batches
+		tabletest.Work(t, table, 20) // 40 entries: two batches
 		server.ResetCalls()
-		wantHistory(t, table, keyOf(7))
+		tabletest.WantHistory(t, table, tabletest.Key(7))
 		if n := server.Count(""); n != 1 {
 			t.Errorf("%d calls", n)
 		}
-		got, err := table.History(t.Context(), dedupe.Key{Tenant: "other", Operation: "refund", ID: keyOf(7).ID})
+		got, err := table.History(t.Context(), dedupe.Key{
+			Tenant: "other", Operation: "refund", ID: tabletest.Key(7).ID,
+		})
 		if err != nil || len(got) > 0 {
 			t.Errorf("another tenant's: got %+v, %v", got, err)
 		}
@@ -42,7 +45,7 @@ func TestHistoryOfOneOperationIsOneQuery(t *testing.T) {
 func TestAHistoryOfSeveralPagesIsReadToItsEndInOrder(t *testing.T) {
 	t.Parallel()
 	server := awstest.New(awstest.Config{})
-	table, list := made(t, clientOf(server), dynamo.Config{}), entries(keyOf(1), 1500)
+	table, list := made(t, clientOf(server), dynamo.Config{}), tabletest.Entries(tabletest.Key(1), 1500)
 	for i := range list {
 		list[i].Reason = strings.Repeat("x", 1000)
 	}
@@ -50,29 +53,18 @@ func TestAHistoryOfSeveralPagesIsReadToItsEndInOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	server.ResetCalls()
-	got, err := table.History(t.Context(), keyOf(1))
-	wantOrder(t, got, err, len(list))
+	got, err := table.History(t.Context(), tabletest.Key(1))
+	tabletest.WantOrder(t, got, err, len(list))
 	if n := server.Count("Query"); n < 2 {
 		t.Errorf("%d queries for 1.5 MB", n)
 	}
 }
 
-// Entries come back as they were, and no attribute quotes the key.
-func TestAnEntryComesBackWhole(t *testing.T) {
+func TestNoAttributeQuotesTheKey(t *testing.T) {
 	t.Parallel()
 	client := clientOf(awstest.New(awstest.Config{}))
-	table, e := made(t, client, dynamo.Config{}), entries(keyOf(1), 1)[0]
-	e.Time = e.Time.Add(123456789)
-	e.Notes = []string{"abandoned"}
-	e.From, e.To, e.Operator, e.Reason, e.Duration = "in_progress", "unknown", "kim", "späte Zahlung", time.Minute
-	if err := table.Append(t.Context(), []audit.Entry{e}); err != nil {
-		t.Fatal(err)
-	}
-	got, err := table.History(t.Context(), keyOf(1))
-	if err != nil || len(got) != 1 || fmt.Sprintf("%+v", got[0]) != fmt.Sprintf("%+v", e) {
-		t.Errorf("got %+v, %v\nwant %+v", got, err, e)
-	}
-	it, id := item(t, client), dedupe.Key{Tenant: "acme", Operation: "refund", ID: keyOf(1).Hash()}.StoreID()
+	tabletest.Append(t, made(t, client, dynamo.Config{}), tabletest.Entries(tabletest.Key(1), 1)...)
+	it, id := item(t, client), dedupe.Key{Tenant: "acme", Operation: "refund", ID: tabletest.Key(1).Hash()}.StoreID()
 	if v, ok := it["operation"].(*types.AttributeValueMemberS); !ok || v.Value != id {
 		t.Errorf("got the partition %+v, want %s", it["operation"], id)
 	}
@@ -81,22 +73,13 @@ func TestAnEntryComesBackWhole(t *testing.T) {
 	}
 }
 
-// A reader sees what has been appended, in order of time also within a second, in whatever order it was appended.
-func TestHistoryIsInOrderOfTimeAndUpToDate(t *testing.T) {
+func TestTableKeepsTheContract(t *testing.T) {
 	t.Parallel()
-	server := awstest.New(awstest.Config{})
-	table, list := made(t, clientOf(server), dynamo.Config{}), entries(keyOf(1), 6)
-	server.StaleReads(time.Hour)
-	for i, after := range []time.Duration{0, 1, 5e8, 55e7, 1e9, 1e9} {
-		list[i].Time = list[0].Time.Truncate(time.Minute).Add(after)
-	}
-	for _, i := range []int{4, 2, 5, 0, 3, 1} {
-		if err := table.Append(t.Context(), list[i:i+1]); err != nil {
-			t.Fatal(err)
-		}
-	}
-	got, err := table.History(t.Context(), keyOf(1))
-	wantOrder(t, got, err, len(list))
+	tabletest.Run(t, func(t *testing.T) tabletest.Table {
+		server := awstest.New(awstest.Config{})
+		server.StaleReads(time.Hour) // Only consistent reads see what was appended.
+		return made(t, clientOf(server), dynamo.Config{})
+	})
 }
 
 // item is the only one of the table.
@@ -131,7 +114,8 @@ func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
 			t.Parallel()
 			server := awstest.New(awstest.Config{})
 			client := clientOf(server)
-			table, e := made(t, client, dynamo.Config{Retention: c.retention}), entries(keyOf(1), 1)[0]
+			table, e := made(t, client, dynamo.Config{Retention: c.retention}),
+				tabletest.Entries(tabletest.Key(1), 1)[0]
 			e.Time = c.at
 			if err := table.Append(t.Context(), []audit.Entry{e}); err != nil {
 				t.Fatal(err)
@@ -154,26 +138,6 @@ func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
 	}
 }
 
-func TestDroppedEntriesAreFoundSinceATime(t *testing.T) {
-	t.Parallel()
-	client := clientOf(awstest.New(awstest.Config{}))
-	table := made(t, client, dynamo.Config{Retention: dynamo.KeepForEver})
-	now := time.Now().UTC()
-	gap := []audit.Entry{
-		{ID: "a", Time: now, Event: audit.EventDropped, Dropped: 3},
-		{ID: "b", Time: now.Add(-time.Hour), Event: audit.EventDropped, Dropped: 1},
-	}
-	if err := table.Append(t.Context(), gap); err != nil {
-		t.Fatal(err)
-	}
-	if got, err := table.Dropped(t.Context(), now); err != nil || len(got) != 1 || got[0].Dropped != 3 {
-		t.Errorf("got %+v, %v", got, err)
-	}
-	if got, err := table.Dropped(t.Context(), time.Time{}); err != nil || len(got) != 2 || got[0].Dropped != 1 {
-		t.Errorf("since ever: got %+v, %v", got, err)
-	}
-}
-
 func TestErrorsSayWhatToDo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -190,8 +154,8 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 			"InternalServerError":         {nil, "InternalServerError"},
 		} {
 			remove := server.Inject(awstest.FailBefore("", 400, code))
-			_, read := table.History(t.Context(), keyOf(1))
-			for _, err := range []error{table.Append(t.Context(), entries(keyOf(1), 1)), read} {
+			_, read := table.History(t.Context(), tabletest.Key(1))
+			for _, err := range []error{table.Append(t.Context(), tabletest.Entries(tabletest.Key(1), 1)), read} {
 				for _, part := range []string{c.says, "table audit in region eu-central-1"} {
 					if err == nil || !strings.Contains(err.Error(), part) {
 						t.Errorf("%s: got %v, want it to say %q", code, err, part)
@@ -215,7 +179,7 @@ func TestAnEntryThatCanNeverBeKeptIsRefused(t *testing.T) {
 		"no JSON":  func(e *audit.Entry) { e.Time = time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC) },
 		"sort key": func(e *audit.Entry) { e.ID = strings.Repeat("x", 2000) },
 	} {
-		list := entries(keyOf(1), 3)
+		list := tabletest.Entries(tabletest.Key(1), 3)
 		change(&list[1])
 		if err := table.Append(t.Context(), list); !errors.Is(err, audit.ErrRefused) {
 			t.Errorf("%s: got %v", name, err)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/audit/dynamo"
+	"github.com/claimonce/claimonce/audit/internal/tabletest"
 	"github.com/claimonce/claimonce/awstest"
 )
 
@@ -80,7 +81,7 @@ func TestWhatIsLeftUnprocessedIsWrittenAgainAfterAPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := &sparing{base: awstest.New(awstest.Config{}).Client(), takes: []int{10, 0, 0, 0, 0, 0, 0, 12, 25}}
 		table, began := made(t, clientBy(server), dynamo.Config{}), time.Now()
-		if err := table.Append(t.Context(), entries(keyOf(1), 30)); err != nil {
+		if err := table.Append(t.Context(), tabletest.Entries(tabletest.Key(1), 30)); err != nil {
 			t.Fatal(err)
 		}
 		// doubled from 50 ms to 1 s at most, eight of them, and none before the second batch
@@ -90,8 +91,8 @@ func TestWhatIsLeftUnprocessedIsWrittenAgainAfterAPause(t *testing.T) {
 		if want := []int{25, 15, 15, 15, 15, 15, 15, 15, 3, 5}; !slices.Equal(server.calls, want) {
 			t.Fatalf("calls with %v entries, want %v", server.calls, want)
 		}
-		got, err := table.History(t.Context(), keyOf(1))
-		wantOrder(t, got, err, 30)
+		got, err := table.History(t.Context(), tabletest.Key(1))
+		tabletest.WantOrder(t, got, err, 30)
 	})
 }
 
@@ -103,7 +104,7 @@ func TestEntriesThatStayUnprocessedAreAnErrorWhenTheContextEnds(t *testing.T) {
 			dynamo.Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		err := table.Append(ctx, entries(keyOf(1), 7))
+		err := table.Append(ctx, tabletest.Entries(tabletest.Key(1), 7))
 		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, audit.ErrRefused) ||
 			!strings.Contains(err.Error(), "3 entries are left unprocessed") {
 			t.Errorf("got %v", err)

@@ -19,6 +19,18 @@ import (
 // CallTimeout ends a call on a connection that went silent, in time for a retry within the default lease.
 const CallTimeout = 10 * time.Second
 
+// A Querier is the pool or a transaction.
+type Querier interface {
+	QueryRow(ctx context.Context, statement string, args ...any) pgx.Row
+}
+
+// Query runs a statement that returns one row.
+func Query(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	return Explain(ctx, db.QueryRow(ctx, statement, args...).Scan(into...))
+}
+
 // Create runs a schema in one transaction. It takes a lock first, because concurrent runs of CREATE TABLE IF NOT EXISTS
 // can fail. It leaves an existing table alone, because even CREATE INDEX IF NOT EXISTS would block its writers.
 func Create(ctx context.Context, pool *pgxpool.Pool, table, schema string) error {

@@ -12,7 +12,7 @@ import (
 
 // A transaction is a pgx.Tx or an sqlTx.
 type transaction interface {
-	querier
+	pgtable.Querier
 	Commit(ctx context.Context) error
 	Rollback(ctx context.Context) error
 }
@@ -54,7 +54,7 @@ const limitIdle = `SELECT set_config('idle_in_transaction_session_timeout', '10s
 func (c *completion) commit(
 	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
 ) (dedupe.Record, error) {
-	if err := query(ctx, c.tx, limitIdle, nil, new(string)); err != nil {
+	if err := pgtable.Query(ctx, c.tx, limitIdle, nil, new(string)); err != nil {
 		return dedupe.Record{}, err
 	}
 	if current, err := c.store.swap(ctx, c.tx, key, expect, next); err != nil {

@@ -21,7 +21,7 @@ import (
 // List implements [dedupe.Lister] with one query. A page has up to 1,000 rows by default. It leaves out records that
 // are damaged or of a newer schema.
 func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
-	p := page{after: q.Page, limit: q.Limit, where: "true", record: "record - 'result'"}
+	p := page{after: q.Page, limit: q.Limit, record: "record - 'result'"}
 	switch {
 	case q.Attention:
 		p.where = "needs_attention"
@@ -38,15 +38,12 @@ func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 	return found, wrap("list", err)
 }
 
-// batchSize is how many rows a statement handles by default.
-const batchSize = 1000
-
 // A page is a run of rows in the order of their ids.
 type page struct {
 	after       string // the last id of the page before, in hexadecimal
 	limit       int
 	segment, of int
-	where       string // SQL: the rows to read; it needs an index, so that limit bounds the work
+	where       string // SQL: the rows to read, if not all; it needs an index, so that limit bounds the work
 	record      string // SQL: what to return of a row, or NULL to skip it
 	args        []any  // from $4 on
 	damaged     func(id string, err error)
@@ -59,11 +56,11 @@ func (s *Store) read(ctx context.Context, p page) (found dedupe.Listing, err err
 			return found, errors.New("the page is not the Next of a listing")
 		}
 	}
-	limit := cmp.Or(max(p.limit, 0), batchSize)
+	limit := cmp.Or(max(p.limit, 0), pgtable.BatchSize)
 	ctx, cancel := context.WithTimeout(ctx, pgtable.CallTimeout)
 	defer cancel()
 	statement := `SELECT id, ` + p.record + ` FROM claimonce_records
-		WHERE id > $1 AND id < $2 AND ` + p.where + ` ORDER BY id LIMIT $3`
+		WHERE id > $1 AND id < $2 AND ` + cmp.Or(p.where, "true") + ` ORDER BY id LIMIT $3`
 	rows, _ := s.pool.Query(ctx, statement, append([]any{from, to, limit}, p.args...)...) // The rows carry the error.
 	var id, stored []byte
 	_, err = pgx.ForEachRow(rows, []any{&id, &stored}, func() error {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/pgtable"
 )
 
 // SendTx stores messages in your own transaction, with one statement. They are sent if, and only if, you commit.
@@ -26,7 +27,7 @@ func SendSQLTx(ctx context.Context, l *dedupe.Ledger, tx *sql.Tx, key dedupe.Key
 	return send(ctx, l, sqlTx{tx: tx}, key, messages)
 }
 
-func send(ctx context.Context, l *dedupe.Ledger, tx querier, key dedupe.Key, messages []dedupe.Outgoing) error {
+func send(ctx context.Context, l *dedupe.Ledger, tx pgtable.Querier, key dedupe.Key, messages []dedupe.Outgoing) error {
 	s, err := storeOf(l)
 	if err != nil {
 		return err

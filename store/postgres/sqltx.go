@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtable"
 )
 
 // SQLTx is [Tx] for database/sql and the libraries built on it. db must reach the same database and schema as the
@@ -22,7 +23,7 @@ func SQLTx[R any](ctx context.Context, op *dedupe.Operation, db *sql.DB, f func(
 		if err != nil {
 			return result, err
 		}
-		err = query(context.WithoutCancel(ctx), t, "SELECT 1", nil, new(int))
+		err = pgtable.Query(context.WithoutCancel(ctx), t, "SELECT 1", nil, new(int))
 		if errors.Is(err, sql.ErrTxDone) {
 			return result, dedupe.Unknown(errBorrowed)
 		}

@@ -60,7 +60,7 @@ SELECT coalesce(string_agg(advice, '; '), '') FROM (VALUES
 // [dedupe.ErrSetup] and says what to do.
 func (s *Store) Check(ctx context.Context) error {
 	var problems string
-	err := query(ctx, s.pool, selectProblems, nil, &problems)
+	err := pgtable.Query(ctx, s.pool, selectProblems, nil, &problems)
 	if problems != "" {
 		err = fmt.Errorf("%w: %s", dedupe.ErrSetup, problems)
 	}

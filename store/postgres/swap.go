@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/pgtable"
 )
@@ -53,7 +51,7 @@ func (s *Store) Swap(
 const maxWrites = 100
 
 func (s *Store) swap(
-	ctx context.Context, db querier, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+	ctx context.Context, db pgtable.Querier, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
 ) (dedupe.Record, error) {
 	if key != next.Key {
 		return dedupe.Record{}, errors.New("the record has another key")
@@ -85,12 +83,12 @@ func (s *Store) swap(
 }
 
 func (s *Store) run(
-	ctx context.Context, db querier, statement string, args ...any,
+	ctx context.Context, db pgtable.Querier, statement string, args ...any,
 ) (written bool, current dedupe.Record, err error) {
 	var serverTime time.Time
 	var stored []byte
 	start := time.Now()
-	if err := query(ctx, db, statement, args, &serverTime, &written, &stored); err != nil {
+	if err := pgtable.Query(ctx, db, statement, args, &serverTime, &written, &stored); err != nil {
 		return false, current, err
 	}
 	s.clock.Sample(start, time.Now(), serverTime, time.Microsecond)
@@ -98,16 +96,4 @@ func (s *Store) run(
 		current, err = decode(stored)
 	}
 	return written, current, err
-}
-
-// A querier is the pool or a transaction.
-type querier interface {
-	QueryRow(ctx context.Context, statement string, args ...any) pgx.Row
-}
-
-// query runs a statement that returns one row.
-func query(ctx context.Context, db querier, statement string, args []any, into ...any) error {
-	ctx, cancel := context.WithTimeout(ctx, pgtable.CallTimeout)
-	defer cancel()
-	return pgtable.Explain(ctx, db.QueryRow(ctx, statement, args...).Scan(into...))
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/pgtable"
 )
 
 // sweepAfter estimates at the claim when a record will have expired. The column is indexed, so workers never update it.
@@ -35,25 +35,11 @@ SELECT count(*), count(*) FILTER (WHERE expired) FROM due`
 //
 // Sweeping only frees space: an expired record counts as absent anyway.
 func (s *Store) Sweep(ctx context.Context) (deleted int, err error) {
-	for {
-		var due, expired int
-		if err := query(ctx, s.pool, sweepBatch, []any{dedupe.SchemaVersion, batchSize}, &due, &expired); err != nil {
-			return deleted, wrap("sweep", err)
-		}
-		if deleted += expired; due < batchSize {
-			return deleted, nil
-		}
-	}
+	deleted, err = pgtable.Sweep(ctx, s.pool, sweepBatch, dedupe.SchemaVersion)
+	return deleted, wrap("sweep", err)
 }
 
 // RunSweeper calls [Store.Sweep] now and about once a minute, until ctx ends. Errors go to the logger, if there is one.
 func (s *Store) RunSweeper(ctx context.Context, logger *slog.Logger) {
-	for {
-		if _, err := s.Sweep(ctx); err != nil && ctx.Err() == nil && logger != nil {
-			logger.ErrorContext(ctx, "expired records were not deleted; the next try is in a minute", "err", err)
-		}
-		if !retry.Sleep(ctx, retry.Spread(time.Minute)) {
-			return
-		}
-	}
+	pgtable.RunSweeper(ctx, logger, s.Sweep)
 }

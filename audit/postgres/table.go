@@ -1,0 +1,87 @@
+package postgres
+
+import (
+	"context"
+	_ "embed" // for schema.sql
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/audit"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtable"
+)
+
+// Schema is the SQL that creates the table and its indexes.
+//
+//go:embed schema.sql
+var Schema string
+
+// CreateTable runs [Schema] unless the table exists. Several processes may call it at once.
+func CreateTable(ctx context.Context, pool *pgxpool.Pool) error {
+	return wrap("create the table", pgtable.Create(ctx, pool, "claimonce_audit", Schema))
+}
+
+// A Table is an [audit.Sink] and an [audit.Reader]. It is safe for concurrent use.
+type Table struct{ pool *pgxpool.Pool }
+
+// Open makes one query. If the table is missing, the error wraps [dedupe.ErrSetup]. The table never closes the pool.
+func Open(ctx context.Context, pool *pgxpool.Pool) (*Table, error) {
+	if err := pgtable.Query(ctx, pool, `SELECT 'claimonce_audit'::regclass::text`, nil, new(string)); err != nil {
+		return nil, wrap("open", err)
+	}
+	return &Table{pool}, nil
+}
+
+// Append implements [audit.Sink] with one round trip and one commit. A repeated entry is stored once.
+func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
+	var batch pgx.Batch
+	for _, e := range entries {
+		data, err := json.Marshal(e)
+		if err != nil {
+			return wrap("append", errors.Join(audit.ErrRefused, err))
+		}
+		batch.Queue(`INSERT INTO claimonce_audit (time, id, key_hash, event, operator, entry)
+			VALUES ($1, $2, $3, $4, nullif($5, ''), $6) ON CONFLICT DO NOTHING`,
+			e.Time, e.ID, e.KeyHash, e.Event, pgtable.Escape(e.Operator), string(data))
+	}
+	ctx, cancel := context.WithTimeout(ctx, pgtable.CallTimeout)
+	defer cancel()
+	err := pgtable.Explain(ctx, t.pool.SendBatch(ctx, &batch).Close())
+	if errors.Is(err, dedupe.ErrTooLarge) {
+		err = errors.Join(audit.ErrRefused, err)
+	}
+	return wrap("append", err)
+}
+
+const sweepBatch = `WITH deleted AS (
+	DELETE FROM claimonce_audit WHERE (time, id) IN (
+		SELECT time, id FROM claimonce_audit WHERE time < now() - $1::interval ORDER BY time LIMIT $2) RETURNING 1
+) SELECT count(*), count(*) FROM deleted`
+
+// Sweep deletes the entries that are older than retention by the database's clock, 1,000 with each statement.
+// It needs the privileges SELECT and DELETE.
+func (t *Table) Sweep(ctx context.Context, retention time.Duration) (deleted int, err error) {
+	if retention < time.Hour { // This catches an unset value, and a number of days without a unit.
+		return 0, fmt.Errorf("audit/postgres: sweep: the retention is %v; it must be at least an hour", retention)
+	}
+	deleted, err = pgtable.Sweep(ctx, t.pool, sweepBatch, retention)
+	return deleted, wrap("sweep", err)
+}
+
+// RunSweeper calls [Table.Sweep] now and about once a minute, until ctx ends. Errors go to the logger, if there is one.
+func (t *Table) RunSweeper(ctx context.Context, retention time.Duration, logger *slog.Logger) {
+	pgtable.RunSweeper(ctx, logger, func(ctx context.Context) (int, error) { return t.Sweep(ctx, retention) })
+}
+
+func wrap(what string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("audit/postgres: %s: %w", what, err)
+}

@@ -1,0 +1,76 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtable"
+)
+
+// Browse implements [dedupe.Browser] with one query. It reads up to 1,000 rows by default.
+func (s *Store) Browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, error) {
+	var states []string
+	for _, state := range q.States {
+		states = append(states, state.String())
+	}
+	found, err := s.read(ctx, page{
+		after: q.Page, limit: q.Limit, damaged: q.Unreadable, args: []any{states, orNull(q.ClaimedBefore)},
+		record: `CASE WHEN (state = ANY ($4) AND claimed_at < $5) IS NOT FALSE THEN record END`, // NULL matches all.
+	})
+	return found, wrap("browse", err)
+}
+
+// Size implements [dedupe.Browser]. It reads the server's statistics, which lag by some seconds.
+func (s *Store) Size(ctx context.Context) (rows int64, err error) {
+	err = pgtable.Query(ctx, s.pool, `SELECT n_live_tup FROM pg_stat_user_tables
+		WHERE relid = 'claimonce_records'::regclass`, nil, &rows)
+	return rows, wrap("size", err)
+}
+
+// Purge deletes the expired records of one page, with two statements. A key that was claimed again keeps its record.
+// A whole purge reads every row, so prefer [Store.Sweep] for routine work.
+func (s *Store) Purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error) {
+	if p.ExpiredBy.IsZero() {
+		return dedupe.Purged{}, errors.New("postgres: purge: ExpiredBy is not set; take Rules.AbsenceTime of now")
+	}
+	found, err := s.read(ctx, page{
+		after: p.Page, limit: p.Limit, args: []any{p.ExpiredBy},
+		record: `CASE WHEN expires_at <= $4 THEN record - 'result' END`,
+	})
+	done := dedupe.Purged{Next: found.Next, Read: found.Read, Deleted: len(found.Records)}
+	if err == nil && !p.DryRun {
+		done.Deleted, err = s.remove(ctx, p, found.Records...)
+	}
+	if err != nil {
+		return dedupe.Purged{Next: p.Page}, wrap("purge", err)
+	}
+	return done, nil
+}
+
+// Remove deletes a record that has expired by the given time. Call it after archiving the record.
+// done is false if the record has not expired, has changed, or is already gone.
+func (s *Store) Remove(ctx context.Context, rec dedupe.Record, expiredBy time.Time) (done bool, err error) {
+	deleted, err := s.remove(ctx, dedupe.Purge{ExpiredBy: expiredBy}, rec)
+	return deleted == 1, wrap("remove", err)
+}
+
+const deleteUnchanged = `WITH deleted AS (
+	DELETE FROM claimonce_records r USING unnest($1::bytea[], $2::text[]) AS seen (id, revision)
+	WHERE r.id = seen.id AND record ->> 'revision' = seen.revision AND expires_at <= $3 RETURNING 1
+) SELECT count(*) FROM deleted`
+
+func (s *Store) remove(ctx context.Context, p dedupe.Purge, records ...dedupe.Record) (deleted int, err error) {
+	ids, revisions := make([][]byte, len(records)), make([]string, len(records))
+	for i, rec := range records {
+		if p.Wait != nil {
+			if err := p.Wait(ctx); err != nil {
+				return 0, err
+			}
+		}
+		ids[i], revisions[i] = idOf(rec.Key), pgtable.Escape(rec.Revision)
+	}
+	err = pgtable.Query(ctx, s.pool, deleteUnchanged, []any{ids, revisions, p.ExpiredBy}, &deleted)
+	return deleted, err
+}
