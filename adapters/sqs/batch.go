@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// hide sets for how long a message stays hidden from now.
+// hide is a request to change a message's visibility timeout.
 type hide struct {
 	handle  string
 	seconds int32

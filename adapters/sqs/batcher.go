@@ -27,7 +27,7 @@ type batcher[T any] struct {
 	running sync.WaitGroup
 }
 
-// A sender reports once for each value, by its place, as soon as it is known what became of it.
+// A sender sends a batch. It reports each value's result once, by index, as soon as the result is known.
 type sender[T any] func(ctx context.Context, values []T, report func(i int, err error))
 
 type entry[T any] struct {
@@ -98,7 +98,7 @@ func (b *batcher[T]) flush() {
 	b.flushLocked()
 }
 
-// flushLocked finds nothing pending after close, so that no call begins while that waits.
+// flushLocked sends the pending entries. There are none after close, so no call starts while close waits.
 func (b *batcher[T]) flushLocked() {
 	if b.timer != nil {
 		b.timer.Stop()
@@ -140,7 +140,7 @@ func (b *batcher[T]) counted() (calls, entries int64) {
 	return b.made, b.sent
 }
 
-// close sends what is pending and returns when nothing is under way. Nothing is taken after it.
+// close sends the pending entries and waits for all calls. The batcher then rejects new entries.
 func (b *batcher[T]) close() {
 	b.mu.Lock()
 	b.closed = true

@@ -29,7 +29,8 @@ func (s *Source) maxRedelivery(ctx context.Context) (time.Duration, error) {
 	return f.maxRedelivery(s.url), err
 }
 
-// fewReceives: a message of a busy key, and one that a stopping worker gives back, is received without an attempt.
+// fewReceives is the maxReceiveCount below which the source warns. Busy keys and stopping workers use up receives
+// without an attempt.
 const fewReceives = 2 * dedupe.DefaultAttemptBound
 
 // Check verifies that the queue and its dead-letter queue exist, and that the worker may read their attributes.

@@ -15,12 +15,12 @@ import (
 	"github.com/claimonce/claimonce/internal/latelog"
 )
 
-// Config are the settings of a [Source]; the zero value of each field means its default.
+// Config holds the settings of a [Source]. A zero field means its default.
 type Config struct {
 	// DeadLetterURL names the dead-letter queue, which must be of the same kind, FIFO or standard.
 	// The default comes from the queue's redrive policy.
 	DeadLetterURL string
-	// Envelope is what bodies are wrapped in, for example [SNS]. Default: nothing.
+	// Envelope names the wrapper to remove from bodies, for example [SNS]. Default: none.
 	Envelope Envelope
 	// KeptBefore is for a source on a FIFO dead-letter queue. Set it to the retention of the original queue.
 	// SQS resets a message's time when it moves it, so a message with no other timestamp counts as this much older.
@@ -77,7 +77,7 @@ func (c Config) validate(queueURL string) error {
 	}
 	bad(c.DeadLetterURL != "" && c.DeadLetterURL == queueURL,
 		"DeadLetterURL is the queue itself: dead letters would come back for ever")
-	bad(c.Envelope != 0 && c.Envelope != SNS, "Envelope is %d, which is none; leave it out, or set it to sqs.SNS",
+	bad(c.Envelope != 0 && c.Envelope != SNS, "Envelope is %d, which is invalid; leave it out, or set it to sqs.SNS",
 		c.Envelope)
 	bad(c.Visibility != 0 &&
 		(c.Visibility < minVisibility || c.Visibility > maxVisibility || c.Visibility%time.Second != 0),
@@ -91,7 +91,7 @@ func (c Config) validate(queueURL string) error {
 	return errors.Join(errs...)
 }
 
-// validateClient refuses what would make every call fail, or every poll of an empty queue.
+// validateClient rejects client settings that would fail every call, or every poll of an empty queue.
 func (c Config) validateClient(o sqs.Options, queueURL string) error {
 	var errs []error
 	region := regionOf(queueURL)
@@ -99,7 +99,7 @@ func (c Config) validateClient(o sqs.Options, queueURL string) error {
 	case o.Region == "" && (o.BaseEndpoint != nil || region == ""):
 		errs = append(errs, errors.New("the client has no region; set AWS_REGION or the client's Region"))
 	case o.BaseEndpoint == nil && region != "" && region != o.Region:
-		// The SDK would ask the client's region for this name, and at best be told that there is no such queue.
+		// The SDK would look for the queue's name in the client's region, which is the wrong one.
 		errs = append(errs, fmt.Errorf("the queue is in region %s, but the client is set to %q; "+
 			"set AWS_REGION or the client's Region", region, o.Region))
 	}
@@ -133,7 +133,7 @@ func isURL(s string) bool {
 // nameOf is the queue's name: the last part of its URL.
 func nameOf(queueURL string) string { return queueURL[strings.LastIndexByte(queueURL, '/')+1:] }
 
-// regionOf is the region that a queue's URL on AWS names, "" if it names none.
+// regionOf returns the region in a queue's URL, or "".
 // https://docs.aws.amazon.com/general/latest/gr/sqs-service.html
 func regionOf(queueURL string) string {
 	u, err := url.Parse(queueURL)

@@ -60,14 +60,14 @@ func (s *Source) sendLetter(ctx context.Context, f facts, id string, d *delivery
 	return s.sendStubs(ctx, f, id, d, letter)
 }
 
-// input is a message in the delivery's group.
+// input builds a request that sends to the delivery's group.
 func (d *delivery) input(url, body string, attrs map[string]types.MessageAttributeValue) *sqs.SendMessageInput {
 	in := &sqs.SendMessageInput{QueueUrl: &url, MessageBody: &body, MessageAttributes: attrs}
 	fifoFields(in, d.system[string(types.MessageSystemAttributeNameMessageGroupId)])
 	return in
 }
 
-// trace is the message's place in X-Ray's traces, for its copy; nil if it has none.
+// trace returns the X-Ray header for a copy of the message, or nil.
 func (d *delivery) trace() map[string]types.MessageSystemAttributeValue {
 	trace := d.system[string(types.MessageSystemAttributeNameAWSTraceHeader)]
 	if trace == "" {

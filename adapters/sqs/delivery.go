@@ -19,12 +19,12 @@ import (
 type delivery struct {
 	source     *Source
 	handle     string
-	received   time.Time // when it was asked for: its twelve hours cannot have begun before
-	body       string    // as it came, for a dead letter's copy: a handler can change the message's
-	past       past      // its attributes with their types, before it was a dead letter if it was one
-	unreadable error     // why the past cannot be told
-	sent       time.Time // first, if it was a dead letter; zero if unknown
-	undated    bool      // nothing but the queue that it came from says when it was sent
+	received   time.Time // start of the poll; the twelve-hour limit starts no earlier
+	body       string    // as received, because a handler may change the message
+	past       past      // the typed attributes from before any dead-lettering
+	unreadable error     // why past could not be read
+	sent       time.Time // when first sent; zero if unknown
+	undated    bool      // the only timestamp is the queue's
 	system     map[string]string
 	attributes map[string]types.MessageAttributeValue // as received
 
@@ -34,20 +34,20 @@ type delivery struct {
 
 	mu    sync.Mutex
 	state state
-	until time.Time // hidden at least so long, as far as is known
-	told  bool      // that it can be hidden no longer
+	until time.Time // hidden at least until then
+	told  bool      // the twelve-hour warning was logged
 }
 
 type state int
 
 const (
-	open     state = iota // ours
-	lost                  // SQS says that the handle no longer counts
+	open     state = iota // held by this source
+	lost                  // SQS has rejected the handle
 	returned              // handed back
 	deleted
 )
 
-// over is why nothing more can be done in a state, nil if something can.
+// over returns an error if the delivery has ended.
 func (s state) over() error {
 	switch s {
 	case open:
@@ -94,7 +94,7 @@ func (d *delivery) now() state {
 	return d.state
 }
 
-// become never undoes a state that is final.
+// become changes the state, unless it is already final.
 func (d *delivery) become(s state) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -113,7 +113,7 @@ func (d *delivery) isHidden(now time.Time) bool {
 	return d.until.After(now)
 }
 
-// settledBy is what an attempt to hand a message back makes of it.
+// settledBy returns a delivery's state after a nack that returned err.
 func settledBy(err error) state {
 	switch {
 	case err == nil:
@@ -132,7 +132,7 @@ func (s *Source) deliveryOf(what string, m *queue.Message) (*delivery, error) {
 	return d, nil
 }
 
-// holdLocked also forgets what was left alone and is no longer hidden: nobody settles that.
+// holdLocked tracks new deliveries. It forgets abandoned ones whose visibility has ended, which nobody will settle.
 func (s *Source) holdLocked(ds []*delivery) {
 	now := time.Now()
 	s.held = slices.DeleteFunc(s.held, func(d *delivery) bool { return !d.isHidden(now) })
@@ -191,7 +191,7 @@ func attributeOf(name string, v types.MessageAttributeValue) queue.Attribute {
 	return queue.Attribute{Name: name, Value: []byte(aws.ToString(v.StringValue))}
 }
 
-// earlier: whoever claims a time can make a message older by it, never younger.
+// earlier returns the earlier time, so that a timestamp can make a message older but never younger.
 func earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
@@ -199,7 +199,7 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// isBinary: a type can have a label of the application's, as in Binary.png.
+// isBinary allows for custom type labels, as in Binary.png.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html
 func isBinary(dataType string) bool {
 	return dataType == "Binary" || strings.HasPrefix(dataType, "Binary.")

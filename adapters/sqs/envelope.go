@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Envelope says what a message's body is wrapped in. The zero value is nothing: the body is the request.
+// Envelope says what a message's body is wrapped in. The zero value means no envelope: the body is the request.
 type Envelope int
 
 // SNS unwraps notifications from an SNS topic. Message becomes the body, and MessageAttributes become the attributes.
@@ -23,7 +23,7 @@ type Envelope int
 // https://docs.aws.amazon.com/sns/latest/dg/sns-message-and-json-formats.html#http-notification-json
 const SNS Envelope = 1
 
-// What a missing key of such a message most likely means.
+// These hints explain why an SNS message seems to have no key.
 const (
 	hintNotification = "the message looks like an SNS envelope: " +
 		"set sqs.Config.Envelope to sqs.SNS, or switch raw message delivery of the subscription on"
@@ -31,12 +31,12 @@ const (
 		"confirm it as SNS documents, then delete the message"
 )
 
-// mayBeSNS is quick, since most messages are none.
+// mayBeSNS is a cheap test that rules out most messages.
 func mayBeSNS(body string) bool {
 	return strings.Contains(body, `"TopicArn"`) && strings.HasPrefix(strings.TrimLeft(body, " \t\r\n"), "{")
 }
 
-// unwrap changes what the consumer sees of a message; a dead letter's copy stays as it was received.
+// unwrap removes the envelope for the consumer. A dead letter keeps it.
 func (e Envelope) unwrap(m *queue.Message, body string) {
 	if !mayBeSNS(body) {
 		return
@@ -88,7 +88,7 @@ func snsKind(o object) string {
 type notification struct {
 	message    string
 	attributes []queue.Attribute
-	sent       time.Time // zero if it does not say
+	sent       time.Time // zero if absent
 }
 
 func readNotification(o object) (n notification, err error) {
@@ -106,7 +106,7 @@ func readNotification(o object) (n notification, err error) {
 			return n, err
 		}
 		if n.sent, err = time.Parse(time.RFC3339, stamp); err != nil || n.sent.IsZero() {
-			return n, errors.New("its Timestamp is no time such as 2026-01-31T12:00:00.000Z")
+			return n, errors.New("its Timestamp is not a time such as 2026-01-31T12:00:00.000Z")
 		}
 	}
 	if o.has("MessageAttributes") {
@@ -139,7 +139,7 @@ func readAttributes(o object) ([]queue.Attribute, error) {
 	return out, nil
 }
 
-// readAttribute: a String.Array stays the JSON text that it is.
+// readAttribute decodes one SNS attribute. A String.Array stays JSON text.
 func readAttribute(m member, twice bool) (a queue.Attribute, err error) {
 	if twice {
 		return a, errors.New("its name stands twice")

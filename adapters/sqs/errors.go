@@ -17,13 +17,13 @@ var (
 	errClosed    = errors.New("the source is closed")
 	errNoReceipt = errors.New("the message was not received by this source")
 	errSettled   = fmt.Errorf("%w: it was handed back or deleted", queue.ErrNotHeld)
-	errLost      = fmt.Errorf("%w: the queue said so of an earlier call", queue.ErrNotHeld)
+	errLost      = fmt.Errorf("%w: SQS rejected its handle in an earlier call", queue.ErrNotHeld)
 )
 
 // entryError is why one entry of a batch failed.
 type entryError struct {
 	code, message string
-	again         bool // it failed through no fault of its own
+	again         bool // the entry may be retried
 }
 
 // Error implements error.
@@ -46,7 +46,7 @@ func codeOf(err error) string {
 	return strings.TrimPrefix(code, "AWS.SimpleQueueService.")
 }
 
-// explain says what an error means to the consumer and what a person can do.
+// explain classifies an error for the consumer, and adds advice.
 func (s *Source) explain(what string, err error) error { return s.explainOf(what, nameOf(s.url), err) }
 
 func (s *Source) explainOf(what, name string, err error) error {
@@ -69,7 +69,7 @@ func (s *Source) explainOf(what, name string, err error) error {
 	return fmt.Errorf("%s: %w", where, err)
 }
 
-// handleIsOver: whatever a handle is refused for, the delivery is no longer this worker's.
+// handleIsOver reports whether SQS rejected the receipt handle, which ends the delivery.
 func handleIsOver(err error) bool { return lossOf(err) != "" }
 
 // lossOf says why a receipt handle is no longer valid, or returns "".
@@ -78,7 +78,7 @@ func handleIsOver(err error) bool { return lossOf(err) != "" }
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html
 func lossOf(err error) string {
 	const (
-		noLonger  = "its receipt handle no longer counts"
+		noLonger  = "its receipt handle is no longer valid"
 		notFlying = "it is not in flight: its visibility ended, or it was deleted"
 		expired   = "its receipt handle has expired: its visibility ended before it was settled"
 	)
@@ -105,7 +105,7 @@ func isType[E error](err error) bool {
 	return ok
 }
 
-// advice is what a person can do, "" if time may help.
+// advice says how to fix an error, or returns "" if a retry may help.
 func advice(err error) string {
 	switch codeOf(err) {
 	case "QueueDoesNotExist", "NonExistentQueue":
@@ -126,7 +126,7 @@ func advice(err error) string {
 	case "ExpiredToken", "ExpiredTokenException":
 		return "the session has expired: sign in again"
 	case "KmsAccessDenied", "KmsDisabled", "KmsInvalidKeyUsage", "KmsInvalidState", "KmsNotFound", "KmsOptInRequired":
-		return "the key of the queue's encryption cannot be used: " +
+		return "the queue's encryption key cannot be used: " +
 			"allow kms:Decrypt, and kms:GenerateDataKey for dead letters"
 	}
 	if overloaded(err) {
@@ -150,7 +150,7 @@ func overloaded(err error) bool {
 		(res.HTTPStatusCode() == http.StatusTooManyRequests || res.HTTPStatusCode() >= http.StatusInternalServerError)
 }
 
-// veil takes receipt handles out of what an error says: who reads one in a log could delete the message.
+// veil removes receipt handles from an error's text. A reader of the log could use one to delete the message.
 func veil(err error, handles []string) error {
 	if err == nil {
 		return nil

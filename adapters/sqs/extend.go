@@ -21,7 +21,7 @@ func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
 		return s.explain(what, err)
 	}
 	left := d.left()
-	if left < time.Second { // to ask for nothing would hand it back
+	if left < time.Second { // a timeout of zero would hand the message back
 		d.leave(open)
 		s.tellOfTheLimit(ctx, m, d)
 		return s.explain(what, queue.ErrHandedOver)
@@ -56,12 +56,12 @@ func (s *Source) tellOfTheLimit(ctx context.Context, m *queue.Message, d *delive
 var errTwelveHours = fmt.Errorf("%w: SQS hides a message for %v at most after it was received",
 	queue.ErrNotHeld, maxVisibility)
 
-// hideable is for how long SQS can still hide the message.
+// hideable returns how much longer SQS can hide the message.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html
 func (d *delivery) hideable() time.Duration { return maxVisibility - time.Since(d.received) }
 
-// left is for how long it can be asked to.
+// left returns the longest visibility timeout that is safe to request.
 func (d *delivery) left() time.Duration { return d.hideable() - leftMargin }
 
-// leftMargin: an entry can wait for a batch before it is sent, and SQS refuses what would end beyond its limit.
+// leftMargin allows for the wait for a batch, because SQS rejects a timeout that ends beyond its limit.
 const leftMargin = 2 * time.Second

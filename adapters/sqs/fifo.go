@@ -15,7 +15,7 @@ import (
 
 const fifoSuffix = ".fifo"
 
-// isFIFO goes by the URL: the name of a FIFO queue ends so, and no other queue's name can contain a dot.
+// isFIFO checks the URL's suffix. Only a FIFO queue's name can contain a dot.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_CreateQueue.html
 func isFIFO(queueURL string) bool { return strings.HasSuffix(queueURL, fifoSuffix) }
 
@@ -80,7 +80,7 @@ func defaultWindow(queueURL string) time.Duration {
 	return longestRetention + 24*time.Hour
 }
 
-// checkKind refuses a dead-letter queue of the other kind that a redrive policy names.
+// checkKind applies sameKind to the dead-letter queue of the redrive policy.
 func (s *Source) checkKind(f *facts) error {
 	if err := sameKind(s.url, f.deadLetterURL); err != nil {
 		return fmt.Errorf("sqs: %w: %w", queue.ErrSetup, err)

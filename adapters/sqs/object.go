@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// object is a JSON object as it stands: members in their order, equal names and all.
+// object is a JSON object that keeps the order of its members, and duplicate names.
 type object []member
 
 type member struct {
@@ -15,26 +15,26 @@ type member struct {
 	value json.RawMessage
 }
 
-// readObject gives the members as far as they can be read.
+// readObject parses an object. On error it also returns the members read so far.
 func readObject(text string) (o object, err error) {
 	d := json.NewDecoder(strings.NewReader(text))
 	if t, err := d.Token(); err != nil || t != json.Delim('{') {
-		return nil, errors.New("it is no JSON object")
+		return nil, errors.New("it is not a JSON object")
 	}
 	for d.More() {
 		name, err := d.Token()
 		if err != nil {
-			return o, errors.New("it is no valid JSON")
+			return o, errors.New("it is not valid JSON")
 		}
 		m := member{}
-		m.name, _ = name.(string) // a name is nothing else
+		m.name, _ = name.(string) // names are always strings
 		if err := d.Decode(&m.value); err != nil {
-			return o, errors.New("it is no valid JSON")
+			return o, errors.New("it is not valid JSON")
 		}
 		o = append(o, m)
 	}
 	if _, err := d.Token(); err != nil {
-		return o, errors.New("it is no valid JSON")
+		return o, errors.New("it is not valid JSON")
 	}
 	if strings.TrimLeft(text[d.InputOffset():], " \t\r\n") != "" {
 		return o, errors.New("there is more after its end")
@@ -65,7 +65,7 @@ func (o object) one(name string) (value json.RawMessage, err error) {
 	return value, nil
 }
 
-// anyText: a member of that name is this text, or any but the empty one if want is "".
+// anyText reports whether any member with this name has the value want. An empty want matches any non-empty string.
 func (o object) anyText(name, want string) bool {
 	for _, m := range o {
 		var s string
@@ -85,10 +85,10 @@ func (o object) text(name string) (s string, err error) {
 		return "", err
 	}
 	if raw[0] != '"' || json.Unmarshal(raw, &s) != nil {
-		return "", fmt.Errorf("its %s is no text", name)
+		return "", fmt.Errorf("its %s is not a string", name)
 	}
 	if replaced := strings.Count(s, "\ufffd"); replaced > 0 && replaced > replacements(string(raw)) {
-		return "", fmt.Errorf("its %s is no valid Unicode", name)
+		return "", fmt.Errorf("its %s is not valid Unicode", name)
 	}
 	return s, nil
 }

@@ -18,7 +18,7 @@ func Open(ctx context.Context, queueURL string) (*Source, error) {
 	return OpenWith(ctx, queueURL, Config{})
 }
 
-// OpenWith is [Open] with settings of the source. For settings of the SDK's client see [New].
+// OpenWith is like [Open] but takes a Config. To configure the SDK's client, use [New].
 func OpenWith(ctx context.Context, queueURL string, settings Config) (*Source, error) {
 	cfg, err := environment(ctx, nameOf(queueURL), regionOf(queueURL))
 	if err != nil {
@@ -34,10 +34,10 @@ func OpenWith(ctx context.Context, queueURL string, settings Config) (*Source, e
 	return s, nil
 }
 
-// environment is the SDK's own, with a region to fall back on, and checked: what an error is about is called subject.
+// environment loads and checks the SDK's configuration. region is the fallback, and subject appears in errors.
 func environment(ctx context.Context, subject, region string) (aws.Config, error) {
 	env, _, err := awsenv.Load(ctx, "SQS", config.WithDefaultRegion(region))
-	if err != nil && ctx.Err() != nil { // told to stop: nothing is wrong with the set-up
+	if err != nil && ctx.Err() != nil { // a cancellation is not a set-up error
 		return env, fmt.Errorf("sqs: open %s: %w", subject, err)
 	} else if err != nil {
 		return env, fmt.Errorf("sqs: open %s: %w: %w", subject, queue.ErrSetup, err)

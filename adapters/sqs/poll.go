@@ -25,7 +25,7 @@ type poll struct {
 }
 
 func (s *Source) startLocked(ctx context.Context, p *poll) {
-	// A broken network that neither answers nor refuses must not end receiving for good.
+	// Without a timeout, a silent network would stop all receiving.
 	ctx, cut := context.WithTimeout(context.WithoutCancel(ctx), p.wait+callTime)
 	p.cut = cut
 	s.polls = append(s.polls, p)
@@ -88,7 +88,7 @@ func (s *Source) offer(p *poll, stopped <-chan struct{}) bool {
 	return false
 }
 
-// receive lets the SDK send the call again on a FIFO queue only, where the repeat gets what the first one was to get.
+// receive allows SDK retries only on a FIFO queue, where a retry returns the same messages.
 func (s *Source) receive(ctx context.Context, p *poll) (*sqs.ReceiveMessageOutput, error) {
 	in := s.receiveInput(p)
 	if isFIFO(s.url) {
@@ -98,7 +98,7 @@ func (s *Source) receive(ctx context.Context, p *poll) (*sqs.ReceiveMessageOutpu
 	return s.client.ReceiveMessage(ctx, in, once)
 }
 
-// once: a repeat after a lost answer would hide the messages of the first one.
+// once disables retries, because the messages of a lost response would stay hidden.
 func once(o *sqs.Options) { o.Retryer = aws.NopRetryer{} }
 
 // receiveInput always sets the visibility timeout, so that Extend stays right if somebody changes the queue's.
@@ -107,7 +107,7 @@ func (s *Source) receiveInput(p *poll) *sqs.ReceiveMessageInput {
 		QueueUrl: &s.url, MaxNumberOfMessages: int32(p.size), //nolint:gosec // at most ten
 		WaitTimeSeconds:   int32(p.wait / time.Second),       //nolint:gosec // at most twenty
 		VisibilityTimeout: int32(p.visibility / time.Second), //nolint:gosec // at most twelve hours
-		// SQS sends only what is asked for: a key in another attribute would seem to be missing.
+		// SQS returns only the requested attributes, and the key may be in any of them.
 		MessageAttributeNames:       []string{"All"},
 		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
 	}
@@ -132,7 +132,7 @@ func (s *Source) atMost(ctx context.Context, limit int, msgs []*queue.Message) [
 	return msgs[:limit]
 }
 
-// giveBack makes messages visible at once, in their order. What fails comes back when its visibility ends.
+// giveBack makes messages visible at once, in their order. If that fails, they return after their visibility timeout.
 func (s *Source) giveBack(ctx context.Context, ds []*delivery) {
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()

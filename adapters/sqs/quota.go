@@ -1,6 +1,6 @@
 package sqs
 
-// quotaHint says what a refusal means that time mends: the consumer asks again with a back-off, and nothing is lost.
+// quotaHint explains a quota error. Nothing is lost, because the consumer retries with a back-off.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html
 func quotaHint(err error) string {
 	if codeOf(err) != "OverLimit" {

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// DeadLetterURL gives the queue's dead-letter queue, "" if it has none.
+// DeadLetterURL returns the URL of the queue's dead-letter queue, or "" if it has none.
 func (s *Source) DeadLetterURL(ctx context.Context) (string, error) {
 	f, err := s.known(ctx)
 	return f.deadLetterURL, err
@@ -28,7 +28,7 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string,
 	if err != nil {
 		return err
 	}
-	if err := d.now().over(); err != nil { // whoever has it by now decides about it
+	if err := d.now().over(); err != nil { // another receiver may hold it now
 		return s.explain(what, err)
 	}
 	if err := sameKind(queueURL, s.url); err != nil {
@@ -64,7 +64,7 @@ func (d *delivery) first(sent time.Time, keep []string) map[string]types.Message
 		return all
 	}
 	stamp := sent.UTC().Format(sentLayout)
-	if _, unread := all[AttributeSent]; unread { // it is refused for that
+	if _, unread := all[AttributeSent]; unread { // keep it, so that the message is refused again
 		return all
 	}
 	if len(all) < maxAttributes {
@@ -73,7 +73,7 @@ func (d *delivery) first(sent time.Time, keep []string) map[string]types.Message
 	}
 	name := sheet{original: all, letter: queue.Disposal{Keep: keep}}.leastNeeded()
 	text, err := foldIn(map[string]string{AttributeSent: stamp}, name, all[name])
-	if err != nil { // texts only
+	if err != nil { // strings always encode
 		return all
 	}
 	delete(all, name)

@@ -25,9 +25,9 @@ const memberTaken = "Attributes"
 // past is what a message was before it became a dead letter.
 type past struct {
 	original map[string]types.MessageAttributeValue
-	taken    string    // the name of an attribute that was taken in
-	reason   string    // why it was a dead letter; "" if it does not say
-	sent     time.Time // zero if it does not say
+	taken    string    // name of the folded attribute
+	reason   string    // the dead letter's reason, if any
+	sent     time.Time // zero if unknown
 }
 
 // readPast leaves unreadable attributes among the originals, so the message is refused again after a redrive.
@@ -72,13 +72,13 @@ func (p *past) read(name string, v types.MessageAttributeValue) error {
 
 func readSent(stamp string) (time.Time, error) {
 	t, err := time.Parse(time.RFC3339, stamp)
-	if err != nil || t.IsZero() { // zero would mean that it does not say
-		return time.Time{}, fmt.Errorf("its attribute %s is no time such as 2026-01-31T12:00:00.000Z", AttributeSent)
+	if err != nil || t.IsZero() { // a zero time would mean that the age is unknown
+		return time.Time{}, fmt.Errorf("its attribute %s is not a time such as 2026-01-31T12:00:00.000Z", AttributeSent)
 	}
 	return t, nil
 }
 
-// marked: most messages never were dead letters.
+// marked reports whether a message has any dead-letter attribute. Most have none.
 func marked(attributes map[string]types.MessageAttributeValue) bool {
 	for name := range attributes {
 		if hasOwnPrefix(name) {
@@ -130,7 +130,7 @@ func (p *past) putBack(raw json.RawMessage) error {
 	if err != nil {
 		return err
 	}
-	if hasOwnPrefix(name) { // none is ever taken in; a time of sending that came so would hide the true one
+	if hasOwnPrefix(name) { // we never fold our own, and a forged timestamp would hide the real one
 		return errors.New("the attribute in it is a dead letter's own")
 	}
 	if have, ok := p.original[name]; ok && !sameValue(have, v) {
@@ -159,7 +159,7 @@ func readValue(raw json.RawMessage) (v types.MessageAttributeValue, err error) {
 		return v, nil
 	}
 	if v.BinaryValue, err = base64.StdEncoding.Strict().DecodeString(value); err != nil {
-		return v, errors.New("its binary value is no base64")
+		return v, errors.New("its binary value is not base64")
 	}
 	return v, nil
 }
@@ -170,7 +170,7 @@ func sameValue(a, b types.MessageAttributeValue) bool {
 		bytes.Equal(a.BinaryValue, b.BinaryValue)
 }
 
-// foldIn makes one JSON text of own attributes, and of one of the message's unless its name is "".
+// foldIn encodes our attributes as one JSON object. It includes the message's attribute name, unless that is "".
 func foldIn(own map[string]string, name string, v types.MessageAttributeValue) (string, error) {
 	folded := map[string]any{}
 	for n, value := range own {

@@ -181,22 +181,22 @@ func TestDeadLetterThatCannotBeRead(t *testing.T) {
 	t.Parallel()
 	x := func(v string) string { return `{"Attributes":{"X":` + v + `}}` }
 	for folded, want := range map[string]string{
-		`{`:                    "no valid JSON",
-		`[]`:                   "no JSON object",
+		`{`:                    "not valid JSON",
+		`[]`:                   "not a JSON object",
 		`{}{}`:                 "more after its end",
 		`{"Attributes":1}`:     "not one attribute",
 		`{"Attributes":{}}`:    "not one attribute",
-		x(`1`):                 "no JSON object",
+		x(`1`):                 "not a JSON object",
 		x(`{"Type":"String"}`): "0 members Value",
 		x(`{"Value":"v"}`):     "0 members Type",
 		`{"Attributes":{"X":{"Type":"String","Value":"v"},"Y":{"Type":"String","Value":"v"}}}`: "not one attribute",
 		x(`{"Type":"String","Value":"v"}},"Attributes":{"Y":{"Type":"String","Value":"v"}`):    "2 members Attributes",
-		x(`{"Type":"Binary","Value":"/w"}`):                                                    "no base64",
+		x(`{"Type":"Binary","Value":"/w"}`):                                                    "not base64",
 		x(`{"Type":"String","Value":"other"}`):                                                 "with another value",
 		x(`{"Type":"Number","Value":"v"}`):                                                     "with another value",
-		`{"Claimonce-Sent":"yesterday"}`:                                                       "no time",
-		`{"Claimonce-Sent":"0001-01-01T00:00:00Z"}`:                                            "no time",
-		`{"Claimonce-Sent":5}`:                                                                 "no text",
+		`{"Claimonce-Sent":"yesterday"}`:                                                       "not a time",
+		`{"Claimonce-Sent":"0001-01-01T00:00:00Z"}`:                                            "not a time",
+		`{"Claimonce-Sent":5}`:                                                                 "not a string",
 	} {
 		attrs := values{
 			adapter.AttributeAll: value("String", folded),

@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// sendBatch sends posts in one call, and again what failed through no fault of its own. It returns what became of each.
+// sendBatch sends posts in one call, retries transient failures, and returns each post's result.
 func (s *Sender) sendBatch(ctx context.Context, queue string, posts []post) []error {
 	errs := make([]error, len(posts))
 	report := func(i int, err error) { errs[i] = s.explain(queue, err) }
@@ -29,7 +29,7 @@ func (s *Sender) sendBatch(ctx context.Context, queue string, posts []post) []er
 	return errs
 }
 
-// call splits a batch that the server finds too long, as those do whose messages are smaller than AWS's.
+// call splits a batch that the server rejects as too long. Some servers have a lower limit than AWS.
 func (s *Sender) call(ctx context.Context, in *sqs.SendMessageBatchInput) (answer, error) {
 	out, err := s.client.SendMessageBatch(ctx, in)
 	if n := len(in.Entries); codeOf(err) == "BatchRequestTooLong" && n > 1 {
@@ -53,7 +53,7 @@ func (s *Sender) call(ctx context.Context, in *sqs.SendMessageBatchInput) (answe
 	return a, nil
 }
 
-// explain says what a person can do. What SQS refuses of a message, no repeat of it mends.
+// explain adds advice to an error. If SQS rejects a message's content, no retry can help.
 func (s *Sender) explain(url string, err error) error {
 	if err == nil {
 		return nil
@@ -81,9 +81,9 @@ func sendAdvice(err error) string {
 			"stored messages must be sent by hand"
 	}
 	hint := advice(err)
-	// Senders need one more permission. Passing faults, such as throttling, get no advice.
+	// Senders need one more permission. Transient faults, such as throttling, get no advice.
 	if hint != "" && strings.HasPrefix(code, "Kms") {
-		return "the key of the queue's encryption cannot be used: allow kms:GenerateDataKey and kms:Decrypt"
+		return "the queue's encryption key cannot be used: allow kms:GenerateDataKey and kms:Decrypt"
 	}
 	return hint
 }

@@ -44,7 +44,7 @@ import (
 // # Cost
 //
 // Up to ten messages for one queue take one SendMessageBatch, which SQS bills per 64 KiB. A FIFO queue takes as many
-// calls as its largest group has messages. After a passing fault, a message is sent up to five times.
+// calls as its largest group has messages. After a transient fault, a message is sent up to five times.
 //
 // A Sender has no state, starts no goroutine and needs no closing. It is safe for concurrent use.
 type Sender struct {
@@ -62,7 +62,7 @@ func OpenSender(ctx context.Context, cfg SenderConfig) (*Sender, error) {
 	return NewSender(sqs.NewFromConfig(env), cfg)
 }
 
-// NewSender uses a client's configuration; the client itself stays the caller's. It makes no call.
+// NewSender returns a sender that uses a copy of the client's configuration. It makes no call.
 func NewSender(client *sqs.Client, cfg SenderConfig) (*Sender, error) {
 	cfg = cfg.withDefaults()
 	err := cfg.validate()

@@ -9,9 +9,9 @@ import (
 	"github.com/claimonce/claimonce/internal/latelog"
 )
 
-// Attributes of what a [Sender] sends, beside those of its settings.
+// A [Sender] sets these attributes in addition to those named in [SenderConfig].
 const (
-	AttributeOperationKey = "Operation-Key"       // of the operation that sent it
+	AttributeOperationKey = "Operation-Key"       // key of the sending operation
 	AttributeReplayed     = "Idempotent-Replayed" // "true", or absent
 	DefaultTenant         = "Tenant"
 )
@@ -68,7 +68,7 @@ func (c SenderConfig) validate() error {
 	return errors.Join(errs...)
 }
 
-// badName says what SQS has against the name of an attribute, "" if nothing.
+// badName returns why SQS would reject an attribute name, or "".
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html
 func badName(name string) string {
 	low := strings.ToLower(name)
@@ -81,7 +81,7 @@ func badName(name string) string {
 	case strings.HasPrefix(name, ".") || strings.HasSuffix(name, ".") || strings.Contains(name, ".."):
 		return "must neither begin nor end with a full stop, nor have two in a row"
 	case strings.HasPrefix(low, "aws.") || strings.HasPrefix(low, "amazon."):
-		return "begins as only names of AWS may"
+		return "has a prefix that AWS reserves"
 	}
 	return ""
 }

@@ -18,14 +18,14 @@ type Source struct {
 	client *sqs.Client
 	url    string
 	cfg    Config
-	traits queue.Traits // those that never change
+	traits queue.Traits // the constant traits
 
 	deletes *batcher[string]
 	hides   *batcher[hide]
 
-	warned   sync.Once // of what is odd with the queue
+	warned   sync.Once // warns about the queue's settings
 	mu       sync.Mutex
-	facts    *facts // of the queue; nil until they were asked for
+	facts    *facts // nil until first read
 	lastPoll time.Time
 	held     []*delivery // handed out and not settled, in the order of receipt
 	closed   bool
@@ -95,7 +95,7 @@ func (s *Source) Close(ctx context.Context) error {
 		defer close(done)
 		var ends sync.WaitGroup
 		ends.Go(func() { s.endPolls(ctx) })
-		ends.Go(s.deletes.close) // before anything is given back: a message whose delete is under way must not be
+		ends.Go(s.deletes.close) // first, so that no message is handed back during its delete
 		ends.Wait()
 		s.giveBack(ctx, s.takeHeld())
 		s.hides.close()

@@ -21,7 +21,7 @@ type facts struct {
 	maxReceives           int // after which SQS itself moves a message; 0: never
 	deadLetterURL         string
 	deadLetterRetention   time.Duration
-	deadLetterSize        int // bytes that a message may have there
+	deadLetterSize        int // the dead-letter queue's size limit in bytes
 }
 
 // The source assumes these limits of SQS if it cannot read a queue's settings.
@@ -46,7 +46,7 @@ func (s *Source) known(ctx context.Context) (facts, error) {
 	defer context.AfterFunc(s.open, cancel)() //nolint:contextcheck // of the source, not of the call
 	found, err := s.ask(ctx)
 	if err != nil && s.open.Err() != nil {
-		return facts{}, s.explain("ask for the attributes of", errClosed) // it was cut
+		return facts{}, s.explain("ask for the attributes of", errClosed) // Close cancelled the call
 	}
 	if err != nil {
 		return facts{}, err
@@ -85,7 +85,7 @@ func (s *Source) attributes(ctx context.Context, url string) (map[string]string,
 	return out.Attributes, nil
 }
 
-// seconds is a setting; of one that the server does not name the default counts, never zero.
+// seconds reads a duration attribute. A missing attribute yields the default, never zero.
 func seconds(attrs map[string]string, name types.QueueAttributeName, unknown time.Duration) time.Duration {
 	n, err := strconv.Atoi(attrs[string(name)])
 	if err != nil {
@@ -147,7 +147,7 @@ func (s *Source) readPolicy(f *facts, policy string) (target string, err error) 
 func (s *Source) urlOf(ctx context.Context, arn string) (string, error) {
 	parts := strings.Split(arn, ":")
 	if len(parts) != 6 {
-		return "", fmt.Errorf("sqs: %w: the redrive policy of %s names %q, which is no queue's ARN; "+
+		return "", fmt.Errorf("sqs: %w: the redrive policy of %s names %q, which is not a queue ARN; "+
 			"set Config.DeadLetterURL", queue.ErrSetup, nameOf(s.url), arn)
 	}
 	in := &sqs.GetQueueUrlInput{QueueName: &parts[5], QueueOwnerAWSAccountId: &parts[4]}

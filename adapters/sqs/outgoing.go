@@ -16,7 +16,7 @@ import (
 
 // A post is an outgoing message as SQS takes it.
 type post struct {
-	group string // FIFO queues only: what keeps its order
+	group string // FIFO queues only
 	size  int    // bytes that SQS counts
 	entry types.SendMessageBatchRequestEntry
 }
@@ -43,14 +43,14 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 		}
 	}
 	region := regionOf(o.To)
-	bad(!isURL(o.To), "To is %q, which is no queue's URL; "+
+	bad(!isURL(o.To), "To is %q, which is not a queue URL; "+
 		"it looks like https://sqs.eu-west-1.amazonaws.com/123456789012/replies", o.To)
 	bad(region != "" && region != s.client.Options().Region,
 		"the queue is in region %s, but the sender's client is set to %q; give that region a sender of its own",
 		region, s.client.Options().Region)
 	bad(len(o.Body) == 0, "the body is empty, which SQS refuses")
 	bad(!textOK(string(o.Body)),
-		"the body is no text of the characters that SQS takes; encode it, for example as base64")
+		"the body has characters that SQS rejects; encode it, for example as base64")
 	bad(o.Group != "" && !isGroup(o.Group), "Group must have up to 128 letters, digits and ASCII marks, without spaces")
 	bad(len(o.Attributes) > maxAttributes-len(s.cfg.reserved()),
 		"it has %d attributes; SQS takes %d, of which %d are the sender's: put them into the body",
@@ -62,11 +62,11 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 		bad(why != "", "the attribute's name %q %s", name, why)
 		bad(s.isReserved(name), "the attribute %s is set by the sender", name)
 		bad(v == "", "the attribute %s is empty, which SQS refuses: leave it out", name)
-		bad(!textOK(v), "the attribute %s is no text of the characters that SQS takes", name)
+		bad(!textOK(v), "the attribute %s has characters that SQS rejects", name)
 	}
 	const limit = largestMessage - ownRoom - letterRoom
 	bad(size > limit,
-		"body and attributes have %d bytes, the limit is %d: keep the data elsewhere and send where it is",
+		"body and attributes have %d bytes, the limit is %d: keep the data elsewhere and send a reference",
 		size, limit)
 	if len(errs) > 0 {
 		return fmt.Errorf("sqs: message to %s: %w: %w", nameOf(o.To), queue.ErrSetup, errors.Join(errs...))
@@ -90,7 +90,7 @@ func (s *Sender) post(d outbox.Dispatch, o dedupe.Outgoing) (post, error) {
 		return post{}, err
 	}
 	if !textOK(d.Key.Tenant) {
-		return post{}, fmt.Errorf("%w: the operation's tenant is no text of the characters that SQS takes, "+
+		return post{}, fmt.Errorf("%w: the operation's tenant has characters that SQS rejects, "+
 			"and without it the message would be another tenant's",
 			queue.ErrSetup)
 	}
@@ -108,7 +108,7 @@ func (s *Sender) post(d outbox.Dispatch, o dedupe.Outgoing) (post, error) {
 	if !o.CreatedAt.IsZero() {
 		set(s.cfg.CreatedAtAttribute, o.CreatedAt.UTC().Format(sentLayout))
 	}
-	if textOK(d.Key.ID) { // an option of keys allows characters beyond those of SQS
+	if textOK(d.Key.ID) { // a key rule may allow characters that SQS does not
 		set(AttributeOperationKey, d.Key.ID)
 	}
 	if d.Replayed {
@@ -145,7 +145,7 @@ func isGroup(s string) bool {
 	return s != "" && len(s) <= 128 && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' })
 }
 
-// textOK: the characters of XML 1.0, which are what SQS takes.
+// textOK reports whether a text has only the XML 1.0 characters that SQS accepts.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessage.html (MessageBody)
 func textOK(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool {

@@ -43,7 +43,7 @@ func hasOwnPrefix(name string) bool {
 	return len(name) >= len(ownPrefix) && strings.EqualFold(name[:len(ownPrefix)], ownPrefix)
 }
 
-// A sheet is what a dead letter says beside its body.
+// A sheet holds the data for a dead letter's attributes.
 type sheet struct {
 	letter   queue.Disposal
 	source   string
@@ -57,7 +57,8 @@ type sheet struct {
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html
 func (s sheet) attributes(room int) (map[string]types.MessageAttributeValue, error) {
 	own := s.own()
-	if n := len(s.original) + len(own); n == maxAttributes+1 { // not worth folding all in one: the record has it too
+	// Drop this rather than fold everything; the record has it too.
+	if n := len(s.original) + len(own); n == maxAttributes+1 {
 		delete(own, AttributeHistory)
 	}
 	for _, names := range [][]string{
@@ -144,7 +145,7 @@ func (s sheet) leastNeeded() (found string) {
 		if na, nb := bytesOf(a, s.original[a]), bytesOf(b, s.original[b]); na != nb {
 			return na < nb
 		}
-		return a < b // the same one each time
+		return a < b // break ties deterministically
 	}
 	for name := range s.original {
 		if !hasOwnPrefix(name) && (found == "" || better(name, found)) {
@@ -165,7 +166,7 @@ func bytesOf(name string, a types.MessageAttributeValue) int {
 	return len(name) + len(aws.ToString(a.DataType)) + len(aws.ToString(a.StringValue)) + len(a.BinaryValue)
 }
 
-// clean keeps what SQS takes as text, and bounds it.
+// clean limits a text to the characters that SQS accepts, and truncates it.
 func clean(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if r < 0x20 && r != '\t' && r != '\n' && r != '\r' || r == utf8.RuneError || r == 0xFFFE || r == 0xFFFF {

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/internal/retry"
 )
 
-// answer is what a batch call says of its entries, by their ids.
+// answer holds the results of a batch call, by entry id.
 type answer struct {
 	done   []string
 	failed []types.BatchResultErrorEntry
@@ -24,7 +24,7 @@ type answer struct {
 // batchCall sends the entries at these positions; an entry's id is its place among them.
 type batchCall func(ctx context.Context, open []int) (answer, error)
 
-// entryTries is how often an entry is sent, beside what the SDK repeats of a call.
+// entryTries limits the tries of one entry, not counting the SDK's retries.
 const entryTries = 5
 
 // eachUntilDone sends the entries of these handles as [repeatEntries] does.
@@ -64,7 +64,7 @@ func repeatEntries(ctx context.Context, log *slog.Logger, secrets []string, repo
 	}
 }
 
-// tryBatch sends the open entries once and notes what became of each.
+// tryBatch sends the open entries once and records each result.
 func tryBatch(ctx context.Context, secrets []string, open []int, errs []error, call batchCall) {
 	a, err := call(ctx, open)
 	if err != nil && len(open) > 1 && handleIsOver(err) {
@@ -95,8 +95,8 @@ func tryBatch(ctx context.Context, secrets []string, open []int, errs []error, c
 	}
 }
 
-// errUnconfirmed: an ack counts once the queue has confirmed it, not when it has said nothing against it.
-var errUnconfirmed = errors.New("the answer says nothing of this entry")
+// errUnconfirmed marks an entry missing from the response. An ack counts only if SQS confirms it.
+var errUnconfirmed = errors.New("the response omits this entry")
 
 func place(id string, open []int) (p int, ok bool) {
 	p, err := strconv.Atoi(id)
@@ -111,7 +111,7 @@ func worthAgain(err error) bool {
 		awsretry.IsErrorRetryables(awsretry.DefaultRetryables).IsErrorRetryable(err).Bool()
 }
 
-// pause doubles with each try, give or take a half, so that workers which failed together do not come back together.
+// pause backs off exponentially with 50% jitter, so that workers do not retry in step.
 func pause(ctx context.Context, try int) bool {
 	d := 100 * time.Millisecond << (try - 1)
 	return retry.Sleep(ctx, d/2+retry.UpTo(d))

@@ -40,7 +40,7 @@ func (s *Source) ack(ctx context.Context, m *queue.Message) error {
 		return nil
 	case returned:
 		return s.explain(what, errSettled)
-	case open, lost: // of a lost one too: nobody may have it yet, and its outcome may be written
+	case open, lost: // try even if lost: the outcome may be recorded, and nobody else may have the message yet
 	}
 	return s.explain(what, s.deletes.do(ctx, d.handle, func(err error) {
 		if err == nil {
