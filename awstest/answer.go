@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/awstest/internal/wire"
 )
 
-// answer writes a result or a refusal as the JSON protocols of AWS have it.
+// answer writes a result or an error in AWS's JSON protocol.
 func (s *Server) answer(w http.ResponseWriter, service string, out any, refusal *wire.Error) {
 	status := http.StatusOK
 	if refusal != nil {
@@ -44,7 +44,8 @@ func (s *Server) answer(w http.ResponseWriter, service string, out any, refusal 
 	_, _ = w.Write(body)
 }
 
-// date is set here, since net/http would not do so for the in-memory client; clients measure the skew of clocks by it.
+// date sets the Date header, which clients use to measure clock skew. net/http would not set it for the in-memory
+// client.
 func (s *Server) date(h http.Header) {
 	h.Set("Date", time.Now().UTC().Format(http.TimeFormat))
 }

@@ -43,7 +43,7 @@ func partlyStatements(ctx context.Context, svc wire.Service, c Call, f Fault) (a
 	return out, nil
 }
 
-// callWith performs a call with other statements than it came with.
+// callWith performs a call with its statements replaced.
 func callWith(
 	ctx context.Context, svc wire.Service, c Call, in map[string]json.RawMessage,
 	statements []json.RawMessage, out *map[string]any,

@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// A Call is one request that reached the server, whatever became of it: the SDK's own repeats count too.
+// A Call is one request that reached the server, whether or not it succeeded. Each retry by the SDK is another Call.
 type Call struct {
 	Service   string // sqs or dynamodb
 	Operation string // for example PutItem or ReceiveMessage
-	Body      []byte // JSON; not to be changed
+	Body      []byte // JSON; do not modify
 	Time      time.Time
 }
 
-// Decode reads the body into v as [json.Unmarshal] does; names of fields are those of the API.
+// Decode reads the body into v as [json.Unmarshal] does; use the API's field names.
 func (c Call) Decode(v any) error { return json.Unmarshal(c.Body, v) }
 
-// What is remembered is bounded, for programs that run for days; Count goes on counting.
+// These limits bound the call log in programs that run for days. They do not affect Count.
 const (
 	maxCalls     = 10_000
 	maxCallBytes = 64 << 20
@@ -53,7 +53,7 @@ func (s *Server) Calls() []Call {
 	return slices.Clone(s.calls.list)
 }
 
-// Count is how many requests of an operation there were; of all operations for "".
+// Count returns the number of requests for an operation, or for all operations if the name is empty.
 func (s *Server) Count(operation string) int {
 	s.calls.mu.Lock()
 	defer s.calls.mu.Unlock()

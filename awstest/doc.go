@@ -20,12 +20,12 @@
 // throttled, or fail for part of a batch. Hooks pause a call at a chosen moment. For deduplication, the most important
 // fault is a lost response to a write that was applied.
 //
-// # Looking
+// # Inspecting state
 //
 // [Server.Queue] and [Server.Table] show the contents of a queue or table without receiving or reading them.
 // [Server.Calls] and [Server.Count] show the requests. [Server.Usage] shows what DynamoDB would have billed.
 //
-// # What there is
+// # Supported features
 //
 // The server speaks the JSON protocols of the current SDKs.
 //

@@ -8,15 +8,15 @@ import (
 	"github.com/claimonce/claimonce/awstest/internal/wire"
 )
 
-// A Fault is something that goes wrong with calls that it matches. Make one with a constructor such as [FailBefore] or
-// [DropAnswer], and change its fields as needed; a Fault made by hand can only use the fields.
+// A Fault makes matching calls go wrong. Start with a constructor such as [FailBefore] or [DropAnswer], and set its
+// fields as needed. A Fault literal only runs its hooks.
 type Fault struct {
-	// Operation is the name of the calls, for example PutItem; "": all of both services.
+	// Operation selects calls by name, for example PutItem. If empty, it matches all calls to both services.
 	Operation string
 	// Match, if not nil, selects among the calls of that operation. It is never called concurrently. It must not block
 	// or call the server.
 	Match func(Call) bool
-	// Times is how many calls it hits; 0: all, until it is removed.
+	// Times is how many calls the fault hits. Zero means every call until the fault is removed.
 	Times int
 	// Before, if not nil, runs before the call is applied or refused. It may block, but must return when its context
 	// ends. That context ends with the client's.
@@ -25,13 +25,13 @@ type Fault struct {
 	After func(context.Context, Call)
 
 	before, after time.Duration // waits around the call
-	refuse        *wire.Error   // instead of the answer
-	throttle      bool          // refused, with the code that the service has for it
-	apply         bool          // what is refused or dropped is applied all the same
-	drop          bool          // the connection is cut instead of an answer
-	entries       []int         // of a batch: not applied, and reported as failed
-	sender        bool          // as the sender's fault
-	code          string        // of the statements among entries
+	refuse        *wire.Error   // sent instead of the response
+	throttle      bool          // refuse with the service's throttling code
+	apply         bool          // apply the call even if it is refused or dropped
+	drop          bool          // cut the connection instead of responding
+	entries       []int         // batch positions to skip and report as failed
+	sender        bool          // report failed entries as the sender's fault
+	code          string        // error code of failed statements
 }
 
 // FailBefore refuses calls without applying them. It responds with an HTTP status and an error code, such as 500 and
@@ -40,14 +40,14 @@ func FailBefore(operation string, status int, code string) Fault {
 	return Fault{Operation: operation, refuse: &wire.Error{Status: status, Code: code, Message: "injected: " + code}}
 }
 
-// FailAfter applies calls and then refuses them: an error of a service does not say that nothing happened.
+// FailAfter applies calls and then responds with an error. On AWS, too, a call that failed may have taken effect.
 func FailAfter(operation string, status int, code string) Fault {
 	f := FailBefore(operation, status, code)
 	f.apply = true
 	return f
 }
 
-// Throttle refuses calls as a service under too much load does; the SDK repeats them.
+// Throttle refuses calls as an overloaded service does. The SDK retries them.
 func Throttle(operation string) Fault { return Fault{Operation: operation, throttle: true} }
 
 // DropRequest cuts the connection without applying the call. The client cannot tell it from [DropAnswer].
@@ -81,7 +81,7 @@ func (f Fault) Once() Fault {
 	return f
 }
 
-// With adds fields to the body of the error that a call is refused with, for example the Item of a failed condition.
+// With adds fields to the error response, for example the Item of a failed condition.
 func (f Fault) With(fields map[string]any) Fault {
 	if f.refuse != nil {
 		e := *f.refuse
@@ -95,7 +95,7 @@ func (f Fault) With(fields map[string]any) Fault {
 // several faults match a call, the oldest applies.
 func (s *Server) Inject(f Fault) (remove func()) { return s.faults.add(f) }
 
-// refusal is what the fault answers to a call of a service; nil: the call's own answer.
+// refusal returns the error to respond with, or nil to keep the real response.
 func (f Fault) refusal(service string) *wire.Error {
 	switch {
 	case !f.throttle:

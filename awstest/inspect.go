@@ -2,14 +2,14 @@ package awstest
 
 import "time"
 
-// Queue is what a queue holds, looked at without receiving anything; it does not change afterwards.
+// Queue is a snapshot of an SQS queue.
 type Queue struct {
 	Exists                     bool
 	Visible, InFlight, Delayed int
 	Messages                   []Message // in the order of arrival
 }
 
-// Message is one message as it lies in a queue.
+// Message is a snapshot of one queued message.
 type Message struct {
 	ID, Body          string
 	Attributes        map[string]string // binary values as base64
@@ -17,10 +17,10 @@ type Message struct {
 	Receives          int
 	InFlight          bool
 	Group             string // MessageGroupId
-	DeadLetterOf      string // ARN of the queue that it was a dead letter of
+	DeadLetterOf      string // ARN of the queue that dead-lettered it
 }
 
-// Queue looks at a queue by its name; the counts are exact.
+// Queue returns a snapshot of the named queue without receiving from it. The counts are exact.
 func (s *Server) Queue(name string) Queue {
 	messages := s.sqs.Messages(name)
 	q, now := Queue{Exists: messages != nil}, time.Now()
@@ -38,10 +38,10 @@ func (s *Server) Queue(name string) Queue {
 	return q
 }
 
-// Messages is what a queue holds, without the counts.
+// Messages returns the messages of [Server.Queue].
 func (s *Server) Messages(queue string) []Message { return s.Queue(queue).Messages }
 
-// Table is what a DynamoDB table holds, looked at without a call; it does not change afterwards.
+// Table is a snapshot of a DynamoDB table.
 type Table struct {
 	Exists bool
 	// Items are in scan order, not key order. A value is a string, [json.Number], []byte, bool, nil, []string,
@@ -49,19 +49,19 @@ type Table struct {
 	Items []map[string]any
 }
 
-// Table looks at a table by its name. It costs nothing: neither [Server.Calls] nor [Server.Usage] know of it.
+// Table returns a snapshot of the named table. It does not count in [Server.Calls] or [Server.Usage].
 func (s *Server) Table(name string) Table {
 	items := s.dynamo.Items(name)
 	return Table{Exists: items != nil, Items: items}
 }
 
-// StaleReads makes DynamoDB reads without ConsistentRead see the tables as they were d ago; 0 ends it.
+// StaleReads makes DynamoDB reads without ConsistentRead see the tables as they were d ago. Zero turns this off.
 func (s *Server) StaleReads(d time.Duration) { s.dynamo.StaleReads(d) }
 
 // DeleteExpired deletes the DynamoDB items whose TTL has passed at now, as AWS eventually does, and counts them.
 func (s *Server) DeleteExpired(now time.Time) int { return s.dynamo.DeleteExpired(now) }
 
-// Usage is what the calls for a table have cost so far: refused conditional writes are billed too.
+// Usage returns the capacity that a table has consumed so far. Failed conditional writes are billed too.
 func (s *Server) Usage(table string) Usage { return Usage(s.dynamo.Usage(table)) }
 
 // Usage counts billed capacity units of a table and its indexes.

@@ -43,7 +43,7 @@ func (s *Server) Listen(addr string) (*Listener, error) {
 // URL is the endpoint for clients.
 func (l *Listener) URL() string { return l.url }
 
-// Close ends the listener and every connection; what the server holds stays. It may be called more than once.
+// Close closes the listener and all its connections. The server keeps its data. Close may be called more than once.
 func (l *Listener) Close() error {
 	err := l.server.Close()
 	<-l.done

@@ -13,14 +13,14 @@ import (
 	"github.com/claimonce/claimonce/awstest/internal/wire"
 )
 
-// Config are the settings of a [Server]; the zero value is ready for use.
+// Config holds the settings of a [Server]; the zero value is ready for use.
 type Config struct {
 	Region    string       // default us-east-1
 	AccountID string       // default 000000000000
 	Logger    *slog.Logger // gets each call at debug level, without its body; default: none
 }
 
-// Server is SQS and DynamoDB of one account in one region. It is an [http.Handler] and safe for concurrent use.
+// Server emulates SQS and DynamoDB for one account in one region. It is an [http.Handler] and safe for concurrent use.
 //
 // It starts no goroutine and needs no closing; only a [Listener] does.
 type Server struct {
@@ -32,7 +32,7 @@ type Server struct {
 	serial atomic.Int64
 }
 
-// New makes a server without queues and tables.
+// New returns a server with no queues or tables.
 func New(cfg Config) *Server {
 	if cfg.Region == "" {
 		cfg.Region = "us-east-1"
@@ -46,16 +46,16 @@ func New(cfg Config) *Server {
 	return &Server{cfg: cfg, sqs: sqsd.New(cfg.Region, cfg.AccountID), dynamo: ddbd.NewAt(cfg.Region, cfg.AccountID)}
 }
 
-// maxRequest bounds what is read of a request: the largest that a service accepts is 16 MB.
+// maxRequest limits how much of a request is read. Neither service accepts more than 16 MB.
 const maxRequest = 17 << 20
 
-// The names of the services as [Call.Service] has them.
+// Values of [Call.Service].
 const (
 	serviceSQS    = "sqs"
 	serviceDynamo = "dynamodb"
 )
 
-// target tells service and operation from the header that the JSON protocols have for it.
+// target reads the service and the operation from the X-Amz-Target header.
 func (s *Server) target(r *http.Request) (svc wire.Service, service, operation string) {
 	prefix, operation, _ := strings.Cut(r.Header.Get("X-Amz-Target"), ".")
 	switch prefix {
@@ -78,7 +78,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if svc == nil {
 		s.answer(w, "", nil, &wire.Error{
 			Status: http.StatusBadRequest, Code: "com.amazon.coral.service#UnknownOperationException",
-			Message: "awstest has the JSON protocols of SQS and DynamoDB; the header X-Amz-Target names neither",
+			Message: "awstest speaks the JSON protocols of SQS and DynamoDB; the header X-Amz-Target names neither",
 		})
 		return
 	}

@@ -57,7 +57,7 @@ func (t memoryTransport) RoundTrip(r *http.Request) (resp *http.Response, err er
 	}, nil
 }
 
-// dropped is what a client sees of a connection that was cut before the answer.
+// dropped returns the error that a client sees when its connection is cut.
 func dropped() error {
 	return &net.OpError{Op: "read", Net: "tcp", Err: syscall.ECONNRESET}
 }

@@ -109,7 +109,7 @@ func (s *Server) prepareBatchGet(name string, in *batchKeys) (*batchGet, error) 
 		g.byKey[k] = key
 		g.keys = append(g.keys, k)
 	}
-	// The service promises no order; that of the request would hide clients that rely on it.
+	// The service promises no order. Keeping the request's order would hide clients that rely on it.
 	slices.SortFunc(g.keys, rowKey.compare)
 	return g, nil
 }

@@ -38,7 +38,7 @@ type statementError struct {
 	Item    attr.Item `json:",omitempty"`
 }
 
-// batchExecuteStatement is no transaction: every statement succeeds or fails alone.
+// batchExecuteStatement is not a transaction: every statement succeeds or fails alone.
 func (s *Server) batchExecuteStatement(in *batchStatementInput) (any, error) {
 	if err := checkCapacityMode(in.ReturnConsumedCapacity); err != nil {
 		return nil, err

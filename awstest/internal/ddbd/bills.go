@@ -1,6 +1,6 @@
 package ddbd
 
-// bills are those of one request over several tables, in order of first use.
+// bills holds one request's bill for each table, in order of first use.
 type bills []*bill
 
 func (b *bills) of(t *table) *bill {

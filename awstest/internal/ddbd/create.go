@@ -156,8 +156,7 @@ func (in *indexInput) checkThroughput(onDemand bool) error {
 	return in.ProvisionedThroughput.check("globalSecondaryIndexes.member.")
 }
 
-// checkDefinitionsUsed refuses definitions that are no key of anything: the mistake of
-// listing every attribute.
+// checkDefinitionsUsed rejects attribute definitions that no key uses.
 func (t *table) checkDefinitionsUsed() error {
 	unused := slices.ContainsFunc(t.definitions, func(d attributeDefinition) bool {
 		inIndex := slices.ContainsFunc(t.indexes, func(x *index) bool { return x.keys.has(d.AttributeName) })

@@ -34,7 +34,7 @@ func invalid(format string, args ...any) *wire.Error {
 	return refuse(codeValidation, format, args...)
 }
 
-// badValue words the fault of one parameter as the service's request validation does.
+// badValue returns the service's validation error for one parameter.
 func badValue(value, member, constraint string) *wire.Error {
 	return invalid("1 validation error detected: Value %s at '%s' failed to satisfy constraint: %s",
 		value, member, constraint)
@@ -72,8 +72,7 @@ func wireError(err error) *wire.Error {
 	}
 }
 
-// decodeError tells invalid values, which the service validates, from JSON of another
-// shape, which it cannot read at all.
+// decodeError distinguishes an invalid value from JSON of the wrong shape, as the service does.
 func decodeError(err error) *wire.Error {
 	if _, ok := errors.AsType[*attr.Error](err); ok {
 		return wireError(err)
@@ -81,7 +80,7 @@ func decodeError(err error) *wire.Error {
 	return refuse(codeSerial, "%s", err.Error())
 }
 
-// checkRange refuses a number out of bounds; bounds below zero are none.
+// checkRange rejects a number out of bounds. A negative bound means no bound.
 func checkRange(n int, member string, low, high int) error {
 	value := fmt.Sprintf("'%d'", n)
 	if n < low {

@@ -79,9 +79,8 @@ func (t *table) checkItem(item attr.Item) error {
 	return t.checkIndexKeys(nil, item)
 }
 
-// checkIndexKeys refuses values that an index could not hold. An absent attribute is
-// fine: the item then stays out of the index. So is one as old has it, stored before the
-// index was created.
+// checkIndexKeys refuses values that an index could not hold. An absent attribute is fine: the item then stays out of
+// the index. A value that is unchanged from old is fine too, because it may predate the index.
 func (t *table) checkIndexKeys(old, item attr.Item) error {
 	for _, x := range t.indexes {
 		for i, a := range x.keys.attrs() {

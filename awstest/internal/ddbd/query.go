@@ -90,8 +90,8 @@ func (q *partition) rows(r *rows) iter.Seq[row] {
 	}
 }
 
-// judge stops at the first row that does not match after one that did, or at the end of
-// the partition: what matches is one stretch.
+// judge stops at the first row that does not match after one that did, or at the end of the partition. Matching rows
+// are contiguous.
 func (q *partition) judge() func(rowKey) verdict {
 	part, started := q.key.Hash.SortKey(), false
 	return func(k rowKey) verdict {

@@ -75,8 +75,8 @@ func (p placeholders) params(expressions ...expression) (*expr.Params, error) {
 	return expr.NewParams(p.ExpressionAttributeNames, p.ExpressionAttributeValues)
 }
 
-// legacy catches the parameters from before expressions, so that a client still using
-// them gets an error and not a write without its condition.
+// legacy catches the parameters that predate expressions, so that a client still using them gets an error and not a
+// write without its condition.
 type legacy struct {
 	Expected, AttributeUpdates, AttributesToGet, ConditionalOperator json.RawMessage
 	KeyConditions, QueryFilter, ScanFilter                           json.RawMessage

@@ -26,7 +26,7 @@ type executeInput struct {
 	NextToken              string
 }
 
-// executeOutput has Items even where there are none, as the service answers writes.
+// executeOutput always has Items, even for a write, as the service does.
 type executeOutput struct {
 	Items            []attr.Item
 	ConsumedCapacity *consumedCapacity `json:",omitempty"`
@@ -172,7 +172,7 @@ func (s *Server) execute(st *statement, b *bill) (attr.Item, error) {
 	return shown, nil
 }
 
-// selected names every path's value by the path's last name; what is not there is left out.
+// selected returns each path's value under the path's last name. It omits missing values.
 func (st *statement) selected(item attr.Item) attr.Item {
 	if st.Columns == nil {
 		return item

@@ -81,7 +81,7 @@ func checkTransactCount(n int) error {
 	return nil
 }
 
-// transaction is a TransactWriteItems on its way.
+// transaction is a TransactWriteItems in progress.
 type transaction struct{ steps []*step }
 
 // step is one operation with what it found and what it would store.
@@ -108,7 +108,7 @@ func (s *Server) prepareTransaction(in *transactWriteInput) (*transaction, error
 		if kind == kindUpdate && w.UpdateExpression == nil {
 			return nil, missingMember(fmt.Sprintf("transactItems.%d.member.update.updateExpression", i+1))
 		}
-		// What counts is what is sent, not what is stored: large items may be deleted.
+		// The limit applies to the request, not to the stored items, so large items may be deleted.
 		if payload += w.size(); payload > maxTransactBytes {
 			return nil, invalid("Transaction payload size cannot exceed %d bytes", maxTransactBytes)
 		}
@@ -172,7 +172,7 @@ func (st *step) evaluate() cancellation {
 	return cancellation{Code: "None"}
 }
 
-// cancelled is the error for reasons of which one is not "None".
+// cancelled returns the error for a transaction with any reason other than "None".
 func cancelled(reasons []cancellation) error {
 	codes := make([]string, len(reasons))
 	failed := false

@@ -33,7 +33,7 @@ func (s *Server) updateTable(in *updateTableInput) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A copy takes the changes, so that a refused one leaves no half of them.
+	// Change a copy, so that a refused update leaves the table untouched.
 	changed := *t
 	changed.indexes = slices.Clone(t.indexes)
 	if in.AttributeDefinitions != nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/claimonce/claimonce/awstest/internal/wire"
 )
 
-// attempt is what a FIFO queue gave to a ReceiveRequestAttemptId.
+// attempt is a FIFO queue's response to a ReceiveRequestAttemptId.
 type attempt struct {
 	at    time.Time
 	taken []taken
@@ -15,7 +15,7 @@ type attempt struct {
 type taken struct {
 	m       *message
 	handle  string
-	visible time.Time // as the answer left it: another value says that somebody changed it
+	visible time.Time // as first returned, to detect later changes
 }
 
 // checkAttempt validates the receive attempt id.
@@ -50,7 +50,7 @@ func (q *queue) repeated(p *poll, now time.Time) []*message {
 	return got
 }
 
-// remember forgets attempts of more than five minutes ago.
+// remember stores an attempt, and forgets those older than five minutes.
 func (q *queue) remember(p *poll, got []*message, now time.Time) {
 	id := p.in.ReceiveRequestAttemptID
 	if !q.fifo || id == "" || len(got) == 0 {

@@ -51,7 +51,7 @@ type accepted struct {
 
 func (r *results) ok(entry any) { r.Successful = append(r.Successful, entry) }
 
-// fail names every refusal the sender's fault: what is the service's fault, faults bring about.
+// fail reports an entry as the sender's fault. Only injected faults blame the service.
 func (r *results) fail(id string, err *wire.Error) {
 	r.Failed = append(r.Failed, failure{ID: id, SenderFault: true, Code: plain(err.Code), Message: err.Message})
 }

@@ -84,7 +84,7 @@ func checkAttribute(name string, a attribute) *wire.Error {
 	return nil
 }
 
-// isNumber: decimal, with up to 38 digits, between 1e-128 and 1e126.
+// isNumber reports whether s is a decimal with up to 38 digits, between 1e-128 and 1e126.
 func isNumber(s string) bool {
 	digits, exponent, exact := 0, 0, s
 	if i := strings.IndexAny(s, "eE"); i >= 0 {
@@ -110,7 +110,7 @@ func isNumber(s string) bool {
 		digits <= 38 && exponent >= -128 && exponent <= 126
 }
 
-// madeOf: 1 to limit ASCII letters, digits and extra characters.
+// madeOf reports whether s has 1 to limit ASCII letters, digits and extra characters.
 func madeOf(s string, limit int, extra string) bool {
 	for _, r := range s {
 		if (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune(extra, r) {
@@ -120,7 +120,7 @@ func madeOf(s string, limit int, extra string) bool {
 	return s != "" && len(s) <= limit
 }
 
-// textOK: #x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF.
+// textOK allows only #x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF.
 func textOK(s string) bool {
 	if !utf8.ValidString(s) {
 		return false

@@ -50,7 +50,7 @@ func missing(parameter string) *wire.Error {
 	return refuse("MissingParameter", "The request must contain the parameter %s.", parameter)
 }
 
-// badValue words the fault of one parameter as SQS does.
+// badValue returns SQS's validation error for one parameter.
 func badValue(value any, parameter, reason string, args ...any) *wire.Error {
 	return refuse("InvalidParameterValue", "Value %v for parameter %s is invalid. Reason: %s",
 		value, parameter, fmt.Sprintf(reason, args...))

@@ -47,7 +47,7 @@ func (q *queue) open(now time.Time) []*group {
 	return out
 }
 
-// dedupInterval is for how long a send is recognised, whatever became of its message.
+// dedupInterval is how long a send is remembered, even after its message is deleted.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/using-messagededuplicationid-property.html
 const dedupInterval = 5 * time.Minute
 

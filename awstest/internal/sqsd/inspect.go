@@ -2,7 +2,7 @@ package sqsd
 
 import "time"
 
-// Message is one message as it lies in a queue.
+// Message is a snapshot of one queued message.
 type Message struct {
 	ID, Body          string
 	Attributes        map[string]string // binary values as base64
@@ -10,10 +10,10 @@ type Message struct {
 	Receives          int
 	InFlight          bool
 	Group             string // MessageGroupId
-	DeadLetterOf      string // ARN of the queue that it was a dead letter of
+	DeadLetterOf      string // ARN of the queue that dead-lettered it
 }
 
-// Messages is what a queue holds, in the order of arrival; nothing is received by looking. nil: there is no such queue.
+// Messages returns a snapshot of a queue in arrival order, or nil if there is no such queue.
 func (s *Server) Messages(name string) []Message {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,7 +14,7 @@ type message struct {
 	system     map[string]attribute // what a sender may set: AWSTraceHeader
 	group      string               // MessageGroupId
 	dedup      string               // MessageDeduplicationId, in FIFO queues
-	source     string               // ARN of the queue that it was a dead letter of
+	source     string               // ARN of the queue that dead-lettered it
 
 	seq       int64 // order of arrival
 	sent      time.Time
@@ -23,7 +23,7 @@ type message struct {
 	received  time.Time // last
 	receives  int
 	handle    string // of the last receive; "" before the first
-	flying    bool   // received, and still hidden by that
+	flying    bool   // in flight
 
 	in    *pile // the pile that it lies in, if any
 	index int   // in that pile
@@ -58,7 +58,7 @@ func (s *Server) newHandle(q *queue, m *message) string {
 	return base64.StdEncoding.EncodeToString(fmt.Appendf(nil, "%s %s %d", q.name, m.id, s.serial))
 }
 
-// parseHandle tells which message a receipt handle is of.
+// parseHandle returns the message id in a receipt handle.
 func parseHandle(q *queue, handle string) (id string, ok bool) {
 	raw, err := base64.StdEncoding.DecodeString(handle)
 	if err != nil {

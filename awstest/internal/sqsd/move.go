@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/awstest/internal/wire"
 )
 
-// moveTask is a redrive of dead letters. It is over when its start is answered, whatever rate was asked for.
+// moveTask is a redrive of dead letters. It finishes at once, whatever rate was requested.
 type moveTask struct {
 	handle string
 	in     moveInput
@@ -57,7 +57,7 @@ func (s at) startMove(in moveInput) (any, *wire.Error) {
 	return moveOutput{task.handle}, nil
 }
 
-// ends finds the queues of a move; target nil: each message goes back to where it came from.
+// ends returns the queues of a move. A nil target sends each message back to its origin.
 func (s *Server) ends(in moveInput) (source, target *queue, refusal *wire.Error) {
 	if in.SourceArn == "" {
 		return nil, nil, missing("SourceArn")
@@ -115,7 +115,7 @@ type moveEntry struct {
 	StartedTimestamp                  int64
 }
 
-// listMoves gives the newest tasks first. A task handle is shown of running tasks only, and none runs.
+// listMoves lists the newest tasks first. Only running tasks have a handle, so it returns none.
 func (s at) listMoves(in moveInput) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -79,7 +79,7 @@ func (q *queue) remove(m *message) {
 	if q.fifo {
 		q.leave(m)
 	}
-	q.wake() // what it held back may come now: its group, or what is beyond the limit in flight
+	q.wake() // this may unblock its group, or free a slot for messages in flight
 }
 
 // place puts a message where its visibility says.
@@ -114,7 +114,7 @@ func (q *queue) land(m *message) {
 	q.flying--
 }
 
-// settle does what time has done since the last look.
+// settle applies the timeouts that have passed since the last call.
 func (q *queue) settle(now time.Time) {
 	for q.hidden.Len() > 0 && !q.hidden.list[0].visible.After(now) {
 		q.place(q.hidden.list[0], now)
@@ -133,7 +133,7 @@ func (q *queue) expired(m *message, now time.Time) bool {
 	return !m.sent.Add(q.seconds("MessageRetentionPeriod")).After(now)
 }
 
-// all lists what is left at a time, in the order of arrival; what is too old is dropped.
+// all drops expired messages and lists the rest in arrival order.
 func (q *queue) all(now time.Time) []*message {
 	q.settle(now)
 	list := slices.SortedFunc(maps.Values(q.byID), func(a, b *message) int { return cmp.Compare(a.seq, b.seq) })

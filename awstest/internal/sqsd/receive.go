@@ -38,12 +38,12 @@ func (in receiveInput) check() *wire.Error {
 	return in.checkNames()
 }
 
-// poll is one ReceiveMessage. What is nil in the request is the queue's to say when the poll starts.
+// poll is one ReceiveMessage. Unset fields take the queue's settings when the poll starts.
 type poll struct {
 	in         receiveInput
 	limit      int
 	visibility time.Duration
-	end        time.Time // answered empty then
+	end        time.Time // when to return empty
 	long       bool
 }
 
@@ -121,6 +121,7 @@ func (p *poll) start(q *queue, now time.Time) {
 	}
 }
 
-// maxInFlight: beyond it a short poll of a standard queue is an error, and any other poll finds nothing.
+// maxInFlight limits messages in flight. Beyond it, a short poll of a standard queue fails and other polls return
+// nothing.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html
 const maxInFlight = 120_000

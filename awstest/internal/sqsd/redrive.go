@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/awstest/internal/wire"
 )
 
-// redrive is where messages go that were received too often; Count 0: nowhere.
+// redrive is a queue's redrive policy. A Count of 0 means none.
 type redrive struct {
 	Target string `json:"deadLetterTargetArn"`
 	Count  int    `json:"maxReceiveCount"`

@@ -97,7 +97,7 @@ func (s *Server) firstSend(q *queue, m *message, now time.Time) *message {
 	return nil
 }
 
-// checkIDs: a standard queue takes a group for fairness, but no deduplication.
+// checkIDs validates group and deduplication ids. A standard queue accepts only a group, for fairness.
 func (q *queue) checkIDs(in sendInput) *wire.Error {
 	if !idOK(in.MessageGroupID) {
 		return badValue(in.MessageGroupID, "MessageGroupId",

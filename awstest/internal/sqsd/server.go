@@ -23,12 +23,12 @@ type Server struct {
 // New makes a server without queues.
 func New(region, account string) *Server { return NewWithLimit(region, account, maxInFlight) }
 
-// NewWithLimit is New with another limit of messages in flight, which can be reached sooner.
+// NewWithLimit is like New with a custom limit on messages in flight.
 func NewWithLimit(region, account string, inFlight int) *Server {
 	return &Server{region: region, account: account, maxInFlight: inFlight, queues: map[string]*queue{}}
 }
 
-// At is the server as it is reached by a host name: queue URLs are made of it.
+// At returns a view of the server that uses host in queue URLs.
 func (s *Server) At(host string) wire.Service { return at{s, host} }
 
 type at struct {

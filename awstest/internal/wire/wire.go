@@ -1,5 +1,4 @@
-// Package wire is what the front server and the services behind it share: how a service
-// is called and how it refuses a call.
+// Package wire defines the calls and errors that the HTTP server exchanges with its services.
 package wire
 
 import "context"

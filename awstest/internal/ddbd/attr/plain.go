@@ -29,7 +29,7 @@ func (v Value) Plain() any {
 	}
 }
 
-// Plain is the item in Go's own types; what is done to it does not reach the item.
+// Plain returns a copy of the item in plain Go types.
 func (i Item) Plain() map[string]any {
 	out := make(map[string]any, len(i))
 	for name, v := range i {

@@ -151,7 +151,7 @@ func (v Value) Contains(o Value) bool {
 	}
 }
 
-// Clone copies v so deeply that changing the copy leaves v alone.
+// Clone returns a deep copy of v.
 func (v Value) Clone() Value {
 	if v.List != nil {
 		list := make([]Value, len(v.List))

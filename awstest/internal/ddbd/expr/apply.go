@@ -72,8 +72,7 @@ func (u *Update) Apply(item attr.Item) (attr.Item, error) {
 	return root.Map, nil
 }
 
-// editor turns what stands at a path (the zero value for nothing) into what shall stand
-// there (the zero value to remove it).
+// editor maps the old value at a path to the new one. The zero value means absent.
 type editor func(attr.Value) (attr.Value, error)
 
 func set(v attr.Value) editor {

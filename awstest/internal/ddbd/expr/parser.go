@@ -17,8 +17,7 @@ const (
 	maxPathDepth = attr.MaxDepth
 )
 
-// rank orders findings: of several faults in one expression the service reports that of
-// the lowest rank.
+// rank orders errors. If an expression has several, the service reports the one with the lowest rank.
 type rank uint8
 
 const (

@@ -52,8 +52,7 @@ func (p Path) compare(o Path) int {
 	})
 }
 
-// checkPaths refuses paths of one expression of which one contains the other, or which
-// disagree on whether an attribute is a map or a list.
+// checkPaths rejects paths that overlap, or that disagree on whether an attribute is a map or a list.
 func checkPaths(paths []Path) error {
 	for i, a := range paths {
 		for _, b := range paths[:i] {

@@ -85,7 +85,7 @@ func (p *Projection) Apply(item attr.Item) attr.Item {
 	return v.Map
 }
 
-// apply returns the zero value where nothing of v is wanted. List elements close ranks.
+// apply returns the selected parts of v, or the zero value. It leaves no gaps in lists.
 func (p *pick) apply(v attr.Value) attr.Value {
 	switch {
 	case p.names == nil && p.indexes == nil:

@@ -23,8 +23,7 @@ func (u *Update) Paths() []Path {
 	return paths
 }
 
-// OnlyTakes reports whether the update can only take away: on an item that does not exist
-// it then does nothing at all, and creates none.
+// OnlyTakes reports whether the update only removes data. Such an update does not create a missing item.
 func (u *Update) OnlyTakes() bool { return len(u.Set)+len(u.Add) == 0 }
 
 // Update parses an UpdateExpression.

@@ -2,7 +2,7 @@ package partiql
 
 import "github.com/claimonce/claimonce/awstest/internal/ddbd/attr"
 
-// startsValue tells what can only be a literal or a parameter, and no path.
+// startsValue reports whether t starts a literal or a parameter rather than a path.
 func startsValue(t token) bool {
 	switch t.kind {
 	case tokString, tokNumber:
@@ -102,7 +102,7 @@ func (p *parser) set(members []attr.Value) attr.Value {
 	return out.Union(attr.Value{})
 }
 
-// tuple reads 'name' : value pairs; the opening brace is behind it.
+// tuple reads 'name' : value pairs; the caller has consumed the opening brace.
 func (p *parser) tuple() attr.Value {
 	out := attr.Value{Kind: attr.KindM, Map: attr.Item{}}
 	if p.accept("}") {

@@ -12,7 +12,7 @@ import (
 
 type faults struct {
 	matching sync.Mutex // held while Match functions run, one at a time
-	mu       sync.Mutex // not held then, so that a Match function can remove a fault
+	mu       sync.Mutex // not held during Match, which may remove a fault
 	active   []*Fault
 }
 
@@ -42,7 +42,7 @@ func (fs *faults) snapshot() []*Fault {
 	return slices.Clip(fs.active)
 }
 
-// hit gives the fault of a call, and counts it.
+// hit returns the fault that matches a call, and counts the hit.
 func (fs *faults) hit(c Call) Fault {
 	fs.matching.Lock()
 	defer fs.matching.Unlock()
@@ -72,7 +72,7 @@ func (fs *faults) use(f *Fault) (hit Fault, ok bool) {
 	return *f, true
 }
 
-// around performs a call with whatever fault it meets.
+// around performs a call, applying the fault that matches it.
 func (fs *faults) around(ctx context.Context, svc wire.Service, c Call) (any, *wire.Error) {
 	f := fs.hit(c)
 	f.pause(ctx, c, f.Before, f.before)
@@ -100,7 +100,7 @@ func (f Fault) perform(ctx context.Context, svc wire.Service, c Call) (any, *wir
 	return svc.Call(ctx, c.Operation, c.Body)
 }
 
-// pause goes no further for a client that gave up meanwhile.
+// pause waits, and aborts the call if the client gives up meanwhile.
 func (f Fault) pause(ctx context.Context, c Call, do func(context.Context, Call), d time.Duration) {
 	if do != nil {
 		do(ctx, c)
