@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// defaultPage is how many records a page has where nobody says.
+// defaultPage is the page size if a query sets none.
 const defaultPage = 100
 
 // List implements [dedupe.Lister]. A page may look at all records.

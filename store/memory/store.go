@@ -74,7 +74,7 @@ func (s *Store) swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, 
 	return nil
 }
 
-// All gives copies of every record, expired ones too, in the order of their ids, as they are when it is called.
+// All returns a snapshot of all records, including expired ones, sorted by id.
 func (s *Store) All() iter.Seq[dedupe.Record] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
