@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// abandonedAfter: a file that is being written is younger.
+// abandonedAfter is the age at which a temporary file counts as left behind by a crash.
 const abandonedAfter = 24 * time.Hour
 
 // Purge deletes expired blobs, and files that a crashed Put left more than a day ago. n counts both. It opens every
@@ -71,5 +71,5 @@ func outlived(path string, entry fs.DirEntry, now time.Time) (bool, error) {
 		return false, cerr
 	}
 	at, ok := expiry(head)
-	return err == nil && ok && !at.IsZero() && now.After(at), nil // a file that is too short is none of ours
+	return err == nil && ok && !at.IsZero() && now.After(at), nil // a short file is not a blob
 }

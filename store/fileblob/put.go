@@ -59,9 +59,9 @@ func (s *Store) folder(path string) error {
 	return syncFolder(s.dir)
 }
 
-// write gives the name of a file that is whole and on the disk; after an error, of one to remove, if there is any.
+// write creates and syncs a temporary file. If it returns a name with an error, the caller must remove that file.
 func write(ctx context.Context, folder string, parts ...[]byte) (name string, err error) {
-	f, err := os.CreateTemp(folder, tempPrefix) // with access for its owner alone, 0600
+	f, err := os.CreateTemp(folder, tempPrefix) // mode 0600
 	if err != nil {
 		return "", err
 	}

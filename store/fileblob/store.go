@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/results"
 )
 
-// Config are the settings of a [Store]; the zero value of each field means its default.
+// Config holds the settings of a [Store]. A zero field means its default.
 type Config struct {
 	// MaxSize is the largest blob that is written or read, in bytes. Default 64 MiB.
 	MaxSize int
@@ -29,7 +29,7 @@ type Store struct {
 	maxSize int
 }
 
-// Open makes the folder if it is not there, with access for its owner alone, and uses it.
+// Open returns a store that keeps its blobs in dir. It creates a missing folder, accessible only to its owner.
 func Open(dir string, cfg Config) (*Store, error) {
 	var errs []error
 	if dir == "" {
@@ -44,7 +44,7 @@ func Open(dir string, cfg Config) (*Store, error) {
 	if cfg.MaxSize == 0 {
 		cfg.MaxSize = defaultMaxSize
 	}
-	dir, err := filepath.Abs(dir) // a later change of the working folder moves nothing
+	dir, err := filepath.Abs(dir) // the working directory may change later
 	if err == nil {
 		err = os.MkdirAll(dir, folderMode)
 	}
@@ -56,7 +56,7 @@ func Open(dir string, cfg Config) (*Store, error) {
 
 const folderMode = 0o700
 
-// Each file begins with the magic, then the second since 1970 from which it may be deleted, big-endian; 0: never.
+// Each file begins with the magic bytes and its expiry in big-endian Unix seconds. Zero means no expiry.
 const (
 	magic      = "conceb1\n"
 	headerSize = len(magic) + 8
@@ -111,7 +111,7 @@ func (s *Store) get(ctx context.Context, id string) (data []byte, err error) {
 		return nil, err
 	}
 	if _, ok := expiry(data); !ok {
-		return nil, fmt.Errorf("%s is no blob of this store", path)
+		return nil, fmt.Errorf("%s is not a blob of this store", path)
 	}
 	if len(data) > headerSize+s.maxSize {
 		return nil, fmt.Errorf("%w: the blob is larger than MaxSize, which is %d", dedupe.ErrTooLarge, s.maxSize)
@@ -119,27 +119,28 @@ func (s *Store) get(ctx context.Context, id string) (data []byte, err error) {
 	return data[headerSize:], nil
 }
 
-// absent: with the whole folder gone, as with a file system that is not mounted, nothing says that the blob is gone.
+// absent returns the error for a missing file. If the whole folder is missing, the blob may still exist on a file
+// system that is not mounted.
 func (s *Store) absent() error {
 	if _, err := os.Stat(s.dir); err != nil {
-		return fmt.Errorf("%w: the folder of the blobs is not there: %w", dedupe.ErrSetup, err)
+		return fmt.Errorf("%w: the blob folder is missing: %w", dedupe.ErrSetup, err)
 	}
 	return results.ErrNoBlob
 }
 
-// path refuses what could leave the folder.
+// path returns a blob's file name. It rejects ids that could point outside the folder.
 func (s *Store) path(id string) (string, error) {
 	ok := len(id) == 67 && id[2] == '/'
 	for i := range len(id) {
 		ok = ok && (i == 2 || id[i] >= '0' && id[i] <= '9' || id[i] >= 'a' && id[i] <= 'f')
 	}
 	if !ok {
-		return "", fmt.Errorf("%q is no id of a blob: those are hexadecimal digits with one slash, 67 bytes", id)
+		return "", fmt.Errorf("%q is not a blob id: want 67 bytes, hexadecimal digits with one slash", id)
 	}
 	return filepath.Join(s.dir, id[:2], id[3:]), nil
 }
 
-// reading ends with the context, between two reads.
+// reading is a reader that checks its context between reads.
 type reading struct {
 	ctx context.Context //nolint:containedctx // of one call
 	r   io.Reader
