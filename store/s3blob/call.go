@@ -21,13 +21,13 @@ func (s *Store) call(ctx context.Context, do func(context.Context) error) error 
 	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
 		return fmt.Errorf("%w: %w", ctx.Err(), err)
 	case ctx.Err() == nil && limited.Err() != nil:
-		// Not wrapped: the caller's own context has not ended.
+		// Do not wrap err, because the caller's own context has not ended.
 		return fmt.Errorf("no answer within %v: %v", s.cfg.CallTimeout, err)
 	}
 	return explained(err)
 }
 
-// explained says what to do about errors that stay until somebody does something.
+// explained adds advice to errors that a retry cannot fix.
 func explained(err error) error {
 	coded, ok := errors.AsType[smithy.APIError](err)
 	if !ok {
@@ -44,7 +44,7 @@ func explained(err error) error {
 	case "AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken":
 		return fmt.Errorf("%w: the credentials are not accepted, "+
 			"or lack a permission (a store needs s3:PutObject and s3:GetObject on the objects, "+
-			"and s3:ListBucket on the bucket, without which S3 does not tell what is not there), "+
+			"and s3:ListBucket on the bucket, without which S3 hides that an object is missing), "+
 			"or Config.Owner does not own the bucket: %w", dedupe.ErrSetup, err)
 	case "InvalidObjectState":
 		return fmt.Errorf("%w: the object was moved to an archive, "+

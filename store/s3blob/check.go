@@ -44,8 +44,8 @@ func (s *Store) Check(ctx context.Context) error {
 	return nil
 }
 
-// ErrNeverDeleted is what [Store.Check] says of a bucket that keeps expired blobs.
-var ErrNeverDeleted = errors.New("no life-cycle rule deletes what has expired")
+// ErrNeverDeleted is returned by [Store.Check] if the bucket keeps expired blobs.
+var ErrNeverDeleted = errors.New("no life-cycle rule deletes expired blobs")
 
 func (s *Store) judge(rules []types.LifecycleRule) error {
 	var problems []string
@@ -69,7 +69,7 @@ func (s *Store) judge(rules []types.LifecycleRule) error {
 	return nil
 }
 
-// deletions are what a rule deletes too early, and whether it deletes what has expired.
+// deletions lists the blobs that a rule would delete too early, and reports whether it deletes expired blobs.
 func (s *Store) deletions(r types.LifecycleRule) (problems []string, needed bool) {
 	if r.Expiration == nil || r.Expiration.Days == nil && r.Expiration.Date == nil {
 		return nil, false
@@ -77,7 +77,7 @@ func (s *Store) deletions(r types.LifecycleRule) (problems []string, needed bool
 	name, prefix, days := aws.ToString(r.ID), prefixOf(r), aws.ToInt32(r.Expiration.Days)
 	if meet(prefix, s.keeping()) {
 		problems = append(problems, fmt.Sprintf(
-			"the rule %q deletes objects under %s, which are to be kept for ever: narrow its prefix to %s",
+			"the rule %q deletes objects under %s, which must be kept for ever: narrow its prefix to %s",
 			name, s.keeping(), s.expiring()))
 	}
 	if !meet(prefix, s.expiring()) {
@@ -103,7 +103,7 @@ func (s *Store) archivings(r types.LifecycleRule) (problems []string) {
 		switch {
 		case meet(prefix, s.keeping()):
 			under = s.keeping()
-		case meet(prefix, s.expiring()) && int(aws.ToInt32(t.Days)) < s.days(): // one with a date has 0
+		case meet(prefix, s.expiring()) && int(aws.ToInt32(t.Days)) < s.days(): // a transition by date has 0
 			under = s.expiring()
 		default:
 			continue

@@ -10,7 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
 
-// Config are the settings of a [Store]; the zero value of each field means its default.
+// Config holds the settings of a [Store]. A zero field means its default.
 type Config struct {
 	// Owner is the id of the AWS account that owns the bucket: 12 digits. S3 refuses every call if another account
 	// holds the bucket's name. It is required unless the client has an endpoint of its own.
@@ -21,15 +21,15 @@ type Config struct {
 	// Window is the longest window of any operation that stores results here. [Store.Check] compares the bucket's
 	// life-cycle rule with it. Default 15 days.
 	Window time.Duration
-	// Encryption is how S3 encrypts the objects. Default: as the bucket says, which is AES256 at least.
+	// Encryption is how S3 encrypts the objects. Default: the bucket's setting, which is at least AES256.
 	Encryption types.ServerSideEncryption
-	// KMSKey is the key's id or ARN, for an Encryption by aws:kms. Default: the account's own key.
+	// KMSKey is the id or ARN of the key to use if Encryption is aws:kms. Default: the account's default key.
 	KMSKey string
 	// PathStyle puts the bucket name in the path instead of the host name. Most services other than AWS need it.
 	PathStyle bool
-	// MaxAttempts is how often the SDK sends one call, its repeats included. Default 3.
+	// MaxAttempts is how many times the SDK tries a call, counting the first try. Default 3.
 	MaxAttempts int
-	// CallTimeout is how long one call may take, the SDK's repeats included. Default 30 s.
+	// CallTimeout limits one call, including the SDK's retries. Default 30 s.
 	CallTimeout time.Duration
 }
 

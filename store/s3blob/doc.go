@@ -1,4 +1,4 @@
-// Package s3blob keeps large results in an S3 bucket, or in one of a service with S3's API, as a [results.BlobStore].
+// Package s3blob is a [results.BlobStore] that keeps large results in S3 or an S3-compatible service.
 //
 // # Expiry
 //

@@ -73,7 +73,7 @@ func (s *Store) Put(ctx context.Context, id string, data []byte, expires time.Ti
 	return nil
 }
 
-// Get implements [results.BlobStore]: one GetObject, and a second one where a blob is kept for ever or is gone.
+// Get implements [results.BlobStore]. It costs one GetObject, or two if the blob never expires or is gone.
 func (s *Store) Get(ctx context.Context, id string) ([]byte, error) {
 	data, err := s.get(ctx, s.object(id, true))
 	if errors.Is(err, results.ErrNoBlob) {
