@@ -15,17 +15,17 @@ func ability[T any](p *probe, s dedupe.Store) (able T, ok bool) {
 	want, has := reflect.TypeFor[T](), reflect.TypeOf(s)
 	for m := range want.Methods() {
 		if _, there := has.MethodByName(m.Name); there {
-			p.errorf("the store has a method %s, but is no %v: that wants %v", m.Name, want, m.Type)
+			p.errorf("the store has a method %s, but does not implement %v, which needs %v", m.Name, want, m.Type)
 		}
 	}
 	return able, false
 }
 
-// lacks says that a rule about an ability asks nothing of this store; "" if it asks.
+// lacks returns the reason to skip a rule about the optional interface T, or "" if the rule applies.
 func lacks[T any](rig Rig) string {
 	s, err := rig.Open()
 	if err != nil {
-		return "" // the rule says so itself
+		return "" // the rule reports this itself
 	}
 	if _, ok := s.(T); ok {
 		return ""

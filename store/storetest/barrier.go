@@ -18,7 +18,7 @@ type barrier struct {
 func newBarrier(workers int) *barrier {
 	b := &barrier{workers: workers}
 	if workers <= runtime.GOMAXPROCS(0) {
-		b.spins = 1000 // each has a processor of its own, unless other programs have it
+		b.spins = 1000 // each worker can have its own processor
 	}
 	return b
 }
@@ -44,7 +44,7 @@ func (p *probe) storm(hs []handle) (stop func()) {
 		wg.Go(func() {
 			for !over.Load() {
 				if _, err := h.Load(p.ctx, rec.Key); err != nil {
-					return // what is judged is elsewhere
+					return // other rules check Load
 				}
 			}
 		})

@@ -16,7 +16,7 @@ type BlobRig struct {
 	// Open returns a new handle on the same blobs, as another worker would get. It is called several times, even
 	// concurrently, but never after RunBlobs or CheckBlobs returns. Handles are not closed.
 	Open func() (results.BlobStore, error)
-	// Known are rules that this store or its server is known to break, by the name of the rule.
+	// Known lists, by name, the rules that this store or its server is known to break.
 	Known map[string]Known
 }
 
@@ -42,13 +42,13 @@ func (r BlobRig) validate() error {
 
 // A BlobRule is one thing that every [results.BlobStore] must do.
 type BlobRule struct {
-	Name     string // of its subtest, and in [BlobRig.Known]
+	Name     string // names the subtest, and the entry in [BlobRig.Known]
 	Sentence string // what the contract of [results.BlobStore] says
 
 	run func(*blobProbe)
 }
 
-// Check runs one rule. It returns a [*Failure] if the rule is broken, or kept although the rig says that it is broken.
+// Check runs one rule. It returns a [*Failure] if the rule fails, or passes although the rig lists it as broken.
 func (r BlobRule) Check(ctx context.Context, rig BlobRig) error {
 	if err := rig.validate(); err != nil {
 		return err
@@ -56,7 +56,7 @@ func (r BlobRule) Check(ctx context.Context, rig BlobRig) error {
 	return r.verdict(r.problems(ctx, rig), rig)
 }
 
-// problems runs the rule and tells how it is broken; none if it is kept.
+// problems runs the rule and returns its violations.
 func (r BlobRule) problems(ctx context.Context, rig BlobRig) []string {
 	p := &blobProbe{probe: &probe{ctx: ctx}, rig: rig}
 	return p.problemsOf(func() { r.run(p) })
@@ -96,7 +96,7 @@ func CheckBlobs(ctx context.Context, rig BlobRig) error {
 	var errs []error
 	for _, rule := range BlobRules() {
 		err := rule.Check(ctx, rig)
-		if ended := ctx.Err(); ended != nil { // what the rule found is about the context
+		if ended := ctx.Err(); ended != nil { // the ended context caused any failure
 			return errors.Join(append(errs, ended)...)
 		}
 		errs = append(errs, err)

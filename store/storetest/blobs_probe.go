@@ -18,7 +18,7 @@ type blobProbe struct {
 	rig BlobRig
 }
 
-// A blobHandle is a blob store with what rules do with it.
+// A blobHandle adds assertions to a blob store.
 type blobHandle struct {
 	results.BlobStore
 
@@ -40,7 +40,7 @@ func (h blobHandle) put(id string, data []byte, expires time.Time) {
 	}
 }
 
-// holds compares what is kept under the id.
+// holds checks that the blob under id equals want.
 func (h blobHandle) holds(what, id string, want []byte) {
 	got, err := h.Get(h.p.ctx, id)
 	switch {
@@ -51,7 +51,7 @@ func (h blobHandle) holds(what, id string, want []byte) {
 	}
 }
 
-// lacks wants that nothing is there.
+// lacks checks that no blob exists under id.
 func (h blobHandle) lacks(what, id string) {
 	if got, err := h.Get(h.p.ctx, id); !errors.Is(err, results.ErrNoBlob) {
 		h.p.errorf("%s: Get: got %d bytes and error %v, want an error that wraps ErrNoBlob", what, len(got), err)
@@ -66,7 +66,7 @@ func unlike(got, want []byte) string {
 	return fmt.Sprintf("got %d bytes, want %d; the first difference is at byte %d", len(got), len(want), at)
 }
 
-// newBlobID is an id as the ledger makes them, which no rule had before, on any run.
+// newBlobID returns a random id in the ledger's format.
 func newBlobID() string {
 	var b [32]byte
 	_, _ = rand.Read(b[:]) // never fails: see its documentation

@@ -17,18 +17,18 @@ func BlobRules() []BlobRule {
 	return []BlobRule{
 		{
 			"blobs come back",
-			"Get gives what was put, whole, whatever the bytes are and however many, to every worker.",
+			"Get returns exactly the bytes that were put, at any size and to every worker.",
 			blobsComeBack,
 		},
 		{
 			"an empty blob is a blob",
-			"Nothing but bytes that were never put is ErrNoBlob: an empty blob comes back empty.",
+			"An empty blob comes back empty, not as ErrNoBlob.",
 			emptyBlob,
 		},
-		{"no such blob", "Where nothing is (any more) the error wraps ErrNoBlob.", noSuchBlob},
+		{"no such blob", "Get of a missing blob returns an error that wraps ErrNoBlob.", noSuchBlob},
 		{
 			"the same blob again",
-			"The same id and data again does no harm: a Put whose answer was lost is repeated.",
+			"Put is idempotent, because callers retry it after a lost response.",
 			sameBlobAgain,
 		},
 		{"ids are told apart", "A blob is under its whole id, with the slash in it, and under no other.", blobIDs},
@@ -39,7 +39,7 @@ func BlobRules() []BlobRule {
 		},
 		{
 			"keeps no slice of a blob",
-			"Put keeps no slice of the caller's, and what Get gives is the caller's own.",
+			"Put and Get share no memory with their caller.",
 			blobCopies,
 		},
 		{"concurrent blobs", "Both methods are safe for concurrent use.", concurrentBlobs},
@@ -56,7 +56,7 @@ func BlobRules() []BlobRule {
 	}
 }
 
-// largeBlob is more than an answer's buffers, and than one part of an upload that is sent in parts.
+// largeBlob exceeds usual response buffers and fills one part of a multipart upload.
 const largeBlob = 5 << 20
 
 func blobsComeBack(p *blobProbe) {
@@ -94,7 +94,7 @@ func noSuchBlob(p *blobProbe) {
 	h.lacks("an id beside one that was put", id[:len(id)-1]+other(id[len(id)-1]))
 }
 
-// other is another hexadecimal digit.
+// other returns a different hexadecimal digit.
 func other(digit byte) string {
 	if digit == '0' {
 		return "1"
@@ -122,12 +122,12 @@ func blobIDs(p *blobProbe) {
 	for i, id := range []string{id, swapped, last} {
 		h.holds("an id that differs in one digit from another", id, fmt.Append(nil, "blob ", i))
 	}
-	if got, err := h.Get(p.ctx, id[3:]); err == nil { // which no ledger makes
+	if got, err := h.Get(p.ctx, id[3:]); err == nil { // no ledger makes such an id
 		p.errorf("an id without its folder: Get: got %d bytes, want an error", len(got))
 	}
 }
 
-// soon is as far ahead as no rule takes, so that what is deleted meanwhile was deleted too early.
+// soon returns an expiry that outlasts every rule.
 func soon() time.Time { return time.Now().Add(time.Hour).Truncate(time.Second) }
 
 func blobsAreKept(p *blobProbe) {
@@ -211,7 +211,7 @@ func endedBlobContext(p *blobProbe) {
 	}
 }
 
-// wantEndedBlob: an end that is ErrNoBlob too would be taken for an answer: that the result is gone for good.
+// wantEndedBlob checks for a context's error. It must not wrap ErrNoBlob, or callers would give the result up as lost.
 func (p *blobProbe) wantEndedBlob(what string, err, want error) {
 	if !errors.Is(err, want) || errors.Is(err, results.ErrNoBlob) {
 		p.errorf("%s: got error %v, want one that wraps %q and is not ErrNoBlob", what, err, want)
@@ -243,7 +243,7 @@ func endingBlobContext(p *blobProbe) {
 		case !absent && !slices.Equal(got, data):
 			p.errorf("a context that ended during Put left a part: %s", unlike(got, data))
 		}
-		a.put(id, data, soon()) // as whoever lost the answer does
+		a.put(id, data, soon()) // retry, as after a lost response
 		b.holds("a Put again after one whose context ended", id, data)
 	}
 }

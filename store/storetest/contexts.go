@@ -48,14 +48,14 @@ func endedContext(p *probe) {
 	}
 }
 
-// wantEnded: an end that is a conflict too would be taken for an answer, by a caller who looks for a rival first.
+// wantEnded checks for a context's error. It must not wrap ErrConflict, or callers would mistake it for an answer.
 func (p *probe) wantEnded(what string, err, want error) {
 	if !errors.Is(err, want) || errors.Is(err, dedupe.ErrConflict) {
-		p.errorf("%s: got error %v, want one that wraps %q and is no conflict", what, err, want)
+		p.errorf("%s: got error %v, want one that wraps %q and is not a conflict", what, err, want)
 	}
 }
 
-// promptly ends the rule where f takes longer than any store may: a call that hangs would say nothing.
+// promptly fails the rule if f hangs.
 func (p *probe) promptly(what string, f func()) {
 	const patience = 15 * time.Second
 	done := make(chan struct{})
@@ -79,7 +79,7 @@ func endingContext(p *probe) {
 		before := claimed(newKey())
 		hs[0].swap(dedupe.AbsentAt(noon()), before)
 		after := completed(before.Key, noon())
-		if i%2 == 0 { // a store may treat it in another way than a small one
+		if i%2 == 0 { // a store may handle large results differently
 			after.Result.Body = noise(5000)
 		}
 		given := after.Clone()
@@ -94,7 +94,7 @@ func endingContext(p *probe) {
 		cancel()
 		spoil(given)
 		if errors.Is(err, dedupe.ErrConflict) && shown.Revision == after.Revision {
-			err = nil // the store repeated it by itself
+			err = nil // the store retried the call
 		}
 		if err != nil {
 			p.wantEnded("a context that ends during Swap", err, context.Canceled)

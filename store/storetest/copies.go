@@ -18,7 +18,7 @@ func copyRules() []Rule {
 	}
 }
 
-// spoil changes whatever can be reached from a record.
+// spoil modifies all memory that a record points to.
 func spoil(rec dedupe.Record) {
 	for i := range rec.Marks {
 		rec.Marks[i] = dedupe.Mark{Step: "spoiled"}

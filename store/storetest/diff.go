@@ -52,7 +52,7 @@ func differences(path string, got, want reflect.Value) []string {
 	return []string{fmt.Sprintf("%s: got %s, want %s", path, short(got), short(want))}
 }
 
-// short prints a value for a person: maps in order, and no more of a long one than tells it apart.
+// short formats a value for a failure message. It sorts maps and truncates long values.
 func short(v reflect.Value) string {
 	var s string
 	switch x := v.Interface().(type) {

@@ -1,4 +1,4 @@
-// Package storetest holds a [dedupe.Store] to its contract.
+// Package storetest checks that a [dedupe.Store] keeps its contract.
 //
 // The author of a store writes one test:
 //
@@ -18,21 +18,21 @@
 // 20,000, because the races run for a set time. Stores read no clock, so no rule waits for one. Listings may lag, so
 // they are retried for a second.
 //
-// # What no rule shows
+// # What is not tested
 //
 //   - Durability: nothing is killed here. A store that keeps everything in memory passes.
-//   - That a store closes no client that it was given: the rig makes both, and shows no client.
+//   - That the store leaves its client open. The rig does not expose the client.
 //   - That it starts no goroutine at all. One started on opening or at the first call is assumed to be the client's.
 //     A leak on every call is detected.
 //   - [dedupe.Result].Unavailable, without [Rig.DropResult].
-//   - Races that did not happen during the run. Several processes never take part: handles are all in this one.
+//   - Races that did not happen during the run. All handles are in one process.
 //   - That nothing is deleted before its ExpiresAt, over more time than the run takes.
 //   - [dedupe.SkewMeter] and [dynamo.Transactor]. Listing, scanning, and fetching and finding results are checked if
 //     the store has the methods. Otherwise their rules are skipped, with the reason. A method with the right name but
 //     the wrong signature breaks its rule, because nothing would call it.
-//   - What only one kind of store has: an index, a limit of its items, how it is set up.
+//   - Details of one kind of store, such as indexes, item limits and set-up.
 //
-// These are for the store's own tests.
+// Cover these in the store's own tests.
 //
 // If a server is known to break a rule, list the rule and the reason in [Rig.Known]. The rule still runs and fails if
 // it passes, which keeps the list up to date. Mark a rule that breaks only sometimes like this:

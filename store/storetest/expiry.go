@@ -15,7 +15,7 @@ func expiryRules() []Rule {
 			expiry,
 		},
 		{"no expiry", "A record without ExpiresAt is never replaced by AbsentAt, whatever its time is.", noExpiry},
-		{"no clock", "A store reads no clock: expired is what expect says, whatever the time is.", noClock},
+		{"no clock", "A store reads no clock: only the time in expect decides what has expired.", noClock},
 		{
 			"expired is shown",
 			"An expired record is still returned by Load and by a conflict until it is replaced or deleted.",
@@ -27,7 +27,7 @@ func expiryRules() []Rule {
 func expiry(p *probe) {
 	h := p.open()
 	for what, c := range map[string]struct {
-		at      time.Duration // from its expiry
+		at      time.Duration // relative to the expiry
 		expired bool
 	}{
 		"a day before":             {-24 * time.Hour, false},
@@ -80,15 +80,15 @@ func noClock(p *probe) {
 		dedupe.AbsentAt(longAgo().Add(-time.Second)), next(past), past)
 	h.swap(dedupe.AbsentAt(noon()), future)
 	replaced := next(future)
-	h.swap(dedupe.AbsentAt(noon()), replaced) // by no clock, but at the time given
+	h.swap(dedupe.AbsentAt(noon()), replaced) // expired only at the given time
 	h.stored("expired at the time given", future.Key, replaced)
 }
 
-// longAgo is a time at which a TTL that works as DynamoDB's deletes nothing: those only more than five years old stay.
+// longAgo returns an expiry that DynamoDB's TTL ignores, because it is more than five years old.
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/time-to-live-ttl-before-you-start.html
 func longAgo() time.Time { return time.Date(2011, 3, 4, 5, 6, 7, 0, time.UTC) }
 
-// A store may delete what has expired, but hardly each time before the next call.
+// A store may delete expired records, but is unlikely to do so before every read.
 func expiredIsShown(p *probe) {
 	h := p.open()
 	const tries = 3

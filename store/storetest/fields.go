@@ -21,7 +21,7 @@ func fieldRules() []Rule {
 	}
 }
 
-// trip writes a record and looks at it with another handle, by a Load and by a conflict.
+// trip writes a record and reads it back through another handle, both with Load and from a conflict.
 func (p *probe) trip(what string, hs []handle, rec dedupe.Record) {
 	if current, err := hs[0].Swap(p.ctx, rec.Key, dedupe.AbsentAt(noon()), rec); err != nil {
 		p.errorf("%s: Swap on absent: got error %v and revision %q, want success", what, err, current.Revision)
@@ -75,7 +75,7 @@ func numbers(p *probe) {
 		rec.Window = d
 		p.trip(fmt.Sprint("the window is ", d), hs, rec)
 	}
-	for _, n := range []int{-1, 0, 1, 255, 256, 1<<31 - 1} { // counters of what people do: nobody gets beyond
+	for _, n := range []int{-1, 0, 1, 255, 256, 1<<31 - 1} { // these count manual actions, so 31 bits are enough
 		rec := completed(newKey(), noon())
 		rec.Attempt, rec.Generation, rec.KeyEpoch, rec.ReplyEpoch, rec.Result.Status = n, n, n, n, n
 		p.trip(fmt.Sprint("counters are ", n), hs, rec)

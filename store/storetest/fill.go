@@ -100,13 +100,13 @@ func (f *filler) fillFields(path string, v reflect.Value, only string) {
 	}
 }
 
-// within: the field is the one asked for, holds it, or is part of it.
+// within reports whether the field name equals, contains or lies inside the field only.
 func within(name, only string) bool {
 	under := func(a, b string) bool { return len(a) > len(b) && a[:len(b)+1] == b+"." }
 	return only == "" || name == only || under(name, only) || under(only, name)
 }
 
-// fieldsOf lists the paths of all fields that hold values, for example "Marks.Step"; those of elements of a slice once.
+// fieldsOf lists the paths of all fields that hold values, for example "Marks.Step". A slice's fields appear once.
 func fieldsOf(path string, t reflect.Type) []string {
 	switch {
 	case leave(path):
@@ -127,7 +127,7 @@ func fieldsOf(path string, t reflect.Type) []string {
 	return all
 }
 
-// filled is a completed record with all fields set, or only the one at a path beside what every record has.
+// filled returns a completed record with all fields set. If only names a field, it sets that and the required fields.
 func (p *probe) filled(only string, text func(n int) string) dedupe.Record {
 	rec := dedupe.Record{
 		Schema: dedupe.SchemaVersion, Key: newKey(), State: dedupe.StateCompleted, Revision: newRevision(),

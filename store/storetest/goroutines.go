@@ -13,7 +13,7 @@ import (
 
 func goroutineRules() []Rule {
 	return []Rule{
-		{"goroutines", "A store starts no goroutine: none is left behind by call after call.", goroutines},
+		{"goroutines", "A store starts no goroutine, so its calls leak none.", goroutines},
 	}
 }
 
@@ -52,7 +52,7 @@ func goroutines(p *probe) {
 func left(label string) (n int, stack string) {
 	var all strings.Builder
 	if err := pprof.Lookup("goroutine").WriteTo(&all, 1); err != nil {
-		return 0, "" // never fails: a builder takes everything
+		return 0, "" // writing to a builder never fails
 	}
 	_, kinds, _ := strings.Cut(all.String(), "\n") // after "goroutine profile: total 7"
 	most := 0

@@ -31,7 +31,7 @@ const (
 	callsEach   = 10
 )
 
-// A history is what workers saw of some keys.
+// A history records the calls that workers made on a few keys.
 type history struct {
 	p    *probe
 	keys []dedupe.Key
@@ -41,10 +41,10 @@ type history struct {
 
 	mu      sync.Mutex
 	written map[string]dedupe.Record // by revision
-	seen    map[string]int64         // when a revision was shown first
+	seen    map[string]int64         // when each revision was first seen
 	calls   map[dedupe.Key][]porcupine.Operation
 	unknown int
-	failure error // of a call that nobody knows the end of
+	failure error // from a call with an unknown outcome
 }
 
 func linearizable(p *probe) {
@@ -109,7 +109,7 @@ func (h *history) work(worker int, store handle, random *rand.Rand) {
 	}
 }
 
-// context ends in the middle of some calls.
+// context returns a context that sometimes ends during the call.
 func (h *history) context(random *rand.Rand) (context.Context, context.CancelFunc) {
 	if random.IntN(20) > 0 {
 		return h.p.ctx, func() {}
@@ -117,7 +117,7 @@ func (h *history) context(random *rand.Rand) (context.Context, context.CancelFun
 	return context.WithTimeout(h.p.ctx, time.Duration(random.IntN(1000))*time.Microsecond)
 }
 
-// choose prefers what succeeds: a swap at the revision seen last.
+// choose picks the next call. It prefers a swap at the latest revision seen, which is likely to succeed.
 func (h *history) choose(random *rand.Rand, key dedupe.Key, seen []string) (call, dedupe.Record) {
 	if random.IntN(10) < 3 {
 		return call{}, dedupe.Record{}
@@ -171,7 +171,7 @@ func (h *history) failed(err error) {
 	h.failure = err
 }
 
-// compare: what is shown under a revision is what was written under it, and not a mixture.
+// compare checks that a returned record equals the one written under its revision.
 func (h *history) compare(store handle, shown dedupe.Record, a answer) {
 	h.mu.Lock()
 	want, ok := h.written[a.revision]
@@ -179,11 +179,12 @@ func (h *history) compare(store handle, shown dedupe.Record, a answer) {
 	if !ok && a.revision != "" {
 		h.p.errorf("revision %q is shown, which nobody wrote", a.revision)
 	} else if d := store.differs(shown, want); d != "" {
-		h.p.errorf("revision %q is shown otherwise than it was written: %s", a.revision, d)
+		h.p.errorf("revision %q differs from what was written: %s", a.revision, d)
 	}
 }
 
-// record gives a call that nobody knows the end of no end: it may still land. Its worker goes on as another one.
+// record adds a call to the history. A call with an unknown outcome gets no end time, because it may still be stored.
+// Its worker continues under a new id.
 func (h *history) record(worker int, key dedupe.Key, c call, a answer, called, returned int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

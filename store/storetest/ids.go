@@ -31,7 +31,7 @@ func idRules() []Rule {
 	}
 }
 
-// lookalikes are different keys that a careless encoding makes one. k is their own part.
+// lookalikes returns distinct keys, built from k, that a careless encoding would confuse.
 func lookalikes(k string) []dedupe.Key {
 	keys := []dedupe.Key{
 		{Tenant: "acme", Operation: "refund", ID: k},
@@ -64,7 +64,7 @@ func lookalikes(k string) []dedupe.Key {
 			dedupe.Key{Operation: "a", ID: "b" + sep + "c" + sep + k},
 		)
 	}
-	// What separators are escaped to.
+	// Common escapes for separators.
 	escapes := []string{
 		"%2F", "%2f", "%3A", "%23", "%7C", "%2C", "%00", "%25", `\/`, `\:`, `\\`, "//", "::", "##", "__", "/:", "%%",
 	}
@@ -90,7 +90,7 @@ func lookalikes(k string) []dedupe.Key {
 			dedupe.Key{Tenant: "acme", Operation: scope, ID: k},
 		)
 	}
-	// Different only past where a column may end.
+	// These differ only beyond the point where a short column would truncate them.
 	long := strings.Repeat("x", dedupe.MaxScopeLength-1)
 	for _, end := range []string{"y", "z"} {
 		keys = append(
@@ -107,7 +107,7 @@ func lookalikes(k string) []dedupe.Key {
 
 func ids(p *probe) { p.apart(lookalikes("k" + rand.Text() + "k")) }
 
-// randomIDs are all made from one text that is cut in two places, of characters that encodings use.
+// randomIDs makes keys by cutting one string of separator characters in two places.
 func randomIDs(p *probe) {
 	const alphabet = "aA01:/#|,\\%._- \x00"
 	random := p.random(0)
@@ -125,7 +125,7 @@ func randomIDs(p *probe) {
 	p.apart(keys)
 }
 
-// apart writes a record under each key, then looks whether each is still there.
+// apart writes a record under each key, then checks that each is still there.
 func (p *probe) apart(keys []dedupe.Key) {
 	hs := p.handles(2)
 	recs := map[dedupe.Key]dedupe.Record{}
@@ -152,7 +152,7 @@ func (p *probe) apart(keys []dedupe.Key) {
 	}
 }
 
-// written shows a key of the rules whole: it is nobody's data.
+// written formats a key in full, which is safe for test keys.
 func written(k dedupe.Key) string { return fmt.Sprintf("(%q, %q, %q)", k.Tenant, k.Operation, k.ID) }
 
 func noUTF8(p *probe) {
@@ -195,5 +195,5 @@ func keyOfAnother(p *probe) {
 		h.stored("a record of another key was refused", key, dedupe.Record{})
 		h.stored("a record was refused under another key", one, dedupe.Record{})
 	}
-	h.swap(dedupe.AbsentAt(noon()), claimed(one)) // under its own key it is not
+	h.swap(dedupe.AbsentAt(noon()), claimed(one)) // its own key must work
 }

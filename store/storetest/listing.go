@@ -63,8 +63,8 @@ func (p *probe) inPages(
 	}
 }
 
-// settles repeats a look for a while: what was written in the last moments may be missing.
-func (p *probe) settles(look func() string) {
+// eventually retries a check for a while, because listings may lag behind writes.
+func (p *probe) eventually(look func() string) {
 	wrong := ""
 	for wait := 20 * time.Millisecond; wait < time.Second; wait *= 2 {
 		if wrong = look(); wrong == "" {
@@ -81,7 +81,7 @@ func (p *probe) settles(look func() string) {
 	p.fatalf("%s", wrong)
 }
 
-// differ compares what was found with what was to be: each once.
+// differ checks that each expected record was found exactly once.
 func differ(
 	what string, found []dedupe.Record, own map[dedupe.Key]dedupe.Record, want func(dedupe.Record) bool,
 ) string {
@@ -102,7 +102,7 @@ func differ(
 	return ""
 }
 
-// several are records of every state and trouble, around noon.
+// several returns records in every state and with every reason for attention, dated around noon.
 func several() map[dedupe.Key]dedupe.Record {
 	own := map[dedupe.Key]dedupe.Record{}
 	for _, by := range []time.Duration{-time.Millisecond, 0, time.Millisecond} {
@@ -152,19 +152,19 @@ func listsTroubled(p *probe) {
 			}
 			return differ(what, found, own, troubled)
 		}
-		p.settles(look)
+		p.eventually(look)
 	}
-	for key, rec := range own { // no more troubled
+	for key, rec := range own { // clear the need for attention
 		n := rec.Clone()
 		n.Revision, n.NeedsAttention = newRevision(), 0
 		hs[0].swap(dedupe.AtRevision(rec.Revision), n)
 		own[key] = n
 	}
-	p.settles(func() string {
+	p.eventually(func() string {
 		found := p.inPages("the attention list", own, func(page string) (dedupe.Listing, error) {
 			return l.List(p.ctx, dedupe.Query{Attention: true, Page: page})
 		})
-		return differ("the attention list, after all were settled", found, own, troubled)
+		return differ("the attention list, after all were resolved", found, own, troubled)
 	})
 }
 
@@ -191,7 +191,7 @@ func scans(p *probe) {
 		{Relay: true, Limit: 1},
 	} {
 		what := fmt.Sprintf("Scan %d, %d segments, at most %d a page", i, max(q.Of, 1), q.Limit)
-		p.settles(func() string {
+		p.eventually(func() string {
 			var found []dedupe.Record
 			for segment := range max(q.Of, 1) {
 				found = append(found, p.inPages(what, own, func(page string) (dedupe.Listing, error) {
@@ -209,7 +209,7 @@ func scans(p *probe) {
 
 func writesBack(p *probe) {
 	hs := p.handles(2)
-	_, _ = ability[dedupe.ResultFetcher](p, hs[1].Store) // those without it must give back what they were given too
+	_, _ = ability[dedupe.ResultFetcher](p, hs[1].Store) // the rule also applies to stores without it
 	for _, size := range []int{10, 3000, 100 << 10} {
 		rec := completed(newKey(), noon())
 		rec.Result.Body = noise(size)

@@ -23,7 +23,7 @@ func manyKeys(p *probe) {
 	p.atOnce(hs, workers, recs, expect)
 }
 
-// atOnce writes the records, each worker its share of them, and then looks for each.
+// atOnce has the workers write the records concurrently, and then checks each record.
 func (p *probe) atOnce(hs []handle, workers int, recs []dedupe.Record, expect []dedupe.Expect) {
 	start := newBarrier(workers)
 	var wg sync.WaitGroup

@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// cell is what a history can tell of a key: the revision stored, "" if nothing is, and when the record expires.
+// cell is a key's state in the model: the stored revision, or "" if there is none, and its expiry.
 type cell struct {
 	revision string
 	expires  int64 // Unix seconds, 0: never
@@ -24,17 +24,17 @@ type call struct {
 // answer is how a call ended.
 type answer struct {
 	kind     kind
-	revision string // that was shown
+	revision string // returned by the store
 }
 
 type kind uint8
 
 const (
-	loaded        kind = iota // shown is what is stored
+	loaded        kind = iota // Load returned the stored record
 	swapped                   // success
-	refused                   // a conflict, and shown is what is stored
-	refusedUnseen             // a conflict; what it showed was read later
-	nobodyKnows               // any other error: it landed, or not, now or later
+	refused                   // a conflict that returned the stored record
+	refusedUnseen             // a conflict whose record was read afterwards
+	nobodyKnows               // any other error: the write may or may not be stored, now or later
 )
 
 // model is a register that uses Expect's own test. A swap with an unknown outcome is stored if its condition holds. One
@@ -56,7 +56,7 @@ func model() porcupine.Model {
 	}
 }
 
-// step gives the state in which a call leaves a key; ok is false if it cannot have this answer.
+// step returns a key's state after a call. ok is false if the answer is impossible.
 func step(s cell, in call, out answer) (ok bool, after cell) {
 	met := in.swap && met(in.expect, s)
 	switch out.kind {
@@ -65,7 +65,7 @@ func step(s cell, in call, out answer) (ok bool, after cell) {
 	case swapped:
 		return met, in.next
 	case refused:
-		if met && out.revision == in.next.revision { // the store repeated it, and the first try had landed
+		if met && out.revision == in.next.revision { // the store retried, and the first try was stored
 			return true, in.next
 		}
 		return !met && out.revision == s.revision, s
@@ -106,7 +106,7 @@ func describe(input, output any) string {
 	return what + "unknown whether it landed"
 }
 
-// brief is enough of a revision to tell it apart in a picture.
+// brief shortens a revision for the visualisation.
 func brief(revision string) string {
 	if revision == "" {
 		return "nothing"

@@ -122,7 +122,7 @@ func TestAbilitiesWithAnotherSignatureAreNoticed(t *testing.T) {
 		"lists troubled": "List", "scan": "List", "written back": "FetchResult", "found results": "FindResult",
 	} {
 		err := ruleNamed(t, name).Check(t.Context(), storetest.Rig{Open: shared(misspelt{memory.New()})})
-		if err == nil || !strings.Contains(err.Error(), "a method "+method+", but is no dedupe.") {
+		if err == nil || !strings.Contains(err.Error(), "a method "+method+", but does not implement dedupe.") {
 			t.Errorf("%s: got %v, want it to speak of %s", name, err, method)
 		}
 	}

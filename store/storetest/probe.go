@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A probe runs one rule and records what is wrong, so that one body serves a test and a program.
+// A probe runs one rule and collects its problems, so that rules work both in tests and in programs.
 type probe struct {
 	ctx context.Context //nolint:containedctx // of the rule, as a test has one
 	rig Rig
@@ -22,10 +22,10 @@ type probe struct {
 	found []string
 }
 
-// stopped is what a rule panics with that cannot go on.
+// stopped is the panic value that aborts a rule.
 type stopped struct{}
 
-// errorf may be called from any goroutine. Few problems say as much as many.
+// errorf records a problem, up to a limit. It is safe for concurrent use.
 func (p *probe) errorf(format string, args ...any) {
 	const enough = 10
 	p.mu.Lock()
@@ -39,13 +39,13 @@ func (p *probe) errorf(format string, args ...any) {
 	}
 }
 
-// fatalf ends the rule; only from the rule's own goroutine.
+// fatalf records a problem and aborts the rule. Call it only from the rule's goroutine.
 func (p *probe) fatalf(format string, args ...any) {
 	p.errorf(format, args...)
 	panic(stopped{})
 }
 
-// problemsOf runs a rule to its end, whatever that is.
+// problemsOf runs a rule and returns its problems, even if the rule aborts.
 func (p *probe) problemsOf(rule func()) (found []string) {
 	defer func() {
 		switch cause := recover().(type) {
@@ -65,7 +65,7 @@ func (p *probe) problems() []string {
 	return p.found
 }
 
-// A handle is a store with what rules do with it.
+// A handle adds assertions to a store.
 type handle struct {
 	dedupe.Store
 
@@ -80,7 +80,7 @@ func (p *probe) open() handle {
 	return handle{s, p}
 }
 
-// handles are several workers' handles on the same data.
+// handles opens n handles on the same data.
 func (p *probe) handles(n int) []handle {
 	all := make([]handle, n)
 	for i := range all {
@@ -104,7 +104,7 @@ func (h handle) load(key dedupe.Key) dedupe.Record {
 	return rec
 }
 
-// whole brings along what the store keeps apart, so that a record can be compared with the one that was written.
+// whole fetches a separately stored result, so that a record can be compared with the one that was written.
 func (h handle) whole(ctx context.Context, rec dedupe.Record) (dedupe.Record, error) {
 	if rec.Result == nil || rec.Result.Apart == "" {
 		return rec, nil
@@ -138,14 +138,14 @@ func (h handle) differs(got, want dedupe.Record) string {
 	return diff(got, want)
 }
 
-// stored compares what is stored under want's key.
+// stored checks that the record under key equals want.
 func (h handle) stored(what string, key dedupe.Key, want dedupe.Record) {
 	if d := h.differs(h.load(key), want); d != "" {
 		h.p.errorf("%s: Load differs from what was written: %s", what, d)
 	}
 }
 
-// conflict swaps and wants a refusal that shows want.
+// conflict checks that a swap is refused and returns want.
 func (h handle) conflict(what string, expect dedupe.Expect, next, want dedupe.Record) {
 	current, err := h.Swap(h.p.ctx, next.Key, expect, next)
 	if !errors.Is(err, dedupe.ErrConflict) {
@@ -165,7 +165,7 @@ func expectation(e dedupe.Expect) string {
 	return "absence at " + time.Unix(e.ExpiredBy(), 0).UTC().Format(time.RFC3339)
 }
 
-// newKey is a key that no rule had before, on any run.
+// newKey returns a random, unused key.
 func newKey() dedupe.Key {
 	return dedupe.Key{Tenant: "acme", Operation: "refund", ID: "storetest-" + rand.Text()}
 }

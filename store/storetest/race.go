@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A contest is one key that several workers swap at a time.
+// A contest is one key that several workers swap concurrently.
 type contest struct {
 	key         dedupe.Key
 	expect      dedupe.Expect
@@ -43,7 +43,7 @@ func (p *probe) repeat(least, still int, round func()) {
 	}
 }
 
-// round has each worker swap each key, beginning with another one.
+// round has every worker swap every key. Each worker starts with a different key.
 func (p *probe) round(hs []handle, workers, keys int, before func(handle, dedupe.Key) dedupe.Expect) {
 	contests := make([]contest, keys)
 	for i := range contests {
@@ -76,7 +76,7 @@ func (p *probe) round(hs []handle, workers, keys int, before func(handle, dedupe
 	}
 }
 
-// judge takes a conflict that shows the worker's own revision for success, as callers do.
+// judge checks for exactly one winner. Like the ledger, it counts a conflict with the worker's own revision as a win.
 func (p *probe) judge(stored dedupe.Record, c contest) {
 	var winners []dedupe.Record
 	for i, err := range c.errs {
@@ -92,7 +92,7 @@ func (p *probe) judge(stored dedupe.Record, c contest) {
 		return
 	}
 	if d := diff(stored, winners[0]); d != "" {
-		p.errorf("stored is not what the winner wrote: %s", d)
+		p.errorf("the stored record is not the winner's: %s", d)
 	}
 	for i, err := range c.errs {
 		if errors.Is(err, dedupe.ErrConflict) {

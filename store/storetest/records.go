@@ -6,10 +6,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// noon is far from any clock: a store that reads one would judge the records of the rules in another way.
+// noon is far from the present, which exposes a store that reads the clock.
 func noon() time.Time { return time.Date(2087, 12, 1, 12, 0, 0, 0, time.UTC) }
 
-// claimed is a record as a claim writes it: it never expires.
+// claimed returns a freshly claimed record, which never expires.
 func claimed(key dedupe.Key) dedupe.Record {
 	now := noon()
 	return dedupe.Record{
@@ -20,7 +20,7 @@ func claimed(key dedupe.Key) dedupe.Record {
 	}
 }
 
-// completed is a record with a result, that expires at the time given.
+// completed returns a record with a result and the given expiry.
 func completed(key dedupe.Key, expires time.Time) dedupe.Record {
 	rec := claimed(key)
 	rec.State, rec.ExpiresAt, rec.LockedUntil = dedupe.StateCompleted, expires, time.Time{}
@@ -36,7 +36,7 @@ func completed(key dedupe.Key, expires time.Time) dedupe.Record {
 	return rec
 }
 
-// next is what another worker would write in the place of rec.
+// next returns a record that another worker could write over rec.
 func next(rec dedupe.Record) dedupe.Record {
 	n := claimed(rec.Key)
 	n.State, n.Reason, n.Attempt = dedupe.StateReleased, "timeout", 2

@@ -60,7 +60,7 @@ func write(p *probe) {
 	p.open().stored("as a handle sees it that was opened later", first.Key, second)
 }
 
-// refusals are all ways in which a swap of next is refused where stored is.
+// refusals returns every kind of expectation that stored does not meet.
 func refusals(stored dedupe.Record) map[string]dedupe.Expect {
 	all := map[string]dedupe.Expect{"another revision": dedupe.AtRevision(newRevision())}
 	switch {
@@ -75,7 +75,7 @@ func refusals(stored dedupe.Record) map[string]dedupe.Expect {
 
 func refusalWrites(p *probe) {
 	eachRefusal(p, func(h handle, what string, expect dedupe.Expect, rec, stored dedupe.Record) {
-		_, _ = h.Swap(p.ctx, rec.Key, expect, rec) // what it says is for the next rule
+		_, _ = h.Swap(p.ctx, rec.Key, expect, rec) // the next rule checks the result
 		h.stored(what, rec.Key, stored)
 	})
 }
@@ -84,7 +84,7 @@ func refusalShows(p *probe) {
 	eachRefusal(p, handle.conflict)
 }
 
-// eachRefusal brings every kind of refusal about, against each kind of stored record.
+// eachRefusal provokes every kind of refusal against every kind of stored record.
 func eachRefusal(p *probe, check func(h handle, what string, expect dedupe.Expect, rec, stored dedupe.Record)) {
 	hs := p.handles(2)
 	for _, key := range []dedupe.Key{newKey(), newKey(), newKey()} {

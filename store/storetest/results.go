@@ -22,12 +22,12 @@ func resultRules() []Rule {
 			"A store may keep a large Result.Body apart; it never answers with an empty body, or with a part of one.",
 			largeResults,
 		},
-		{"too large", "An error that no repeat can mend since the record is too large wraps ErrTooLarge.", tooLarge},
+		{"too large", "If a record is too large to store, the error wraps ErrTooLarge.", tooLarge},
 		{"longest key", "A key within MaxKeyLength and MaxScopeLength is stored, with a large result too.", longestKey},
 	}
 }
 
-// noise is a body that no compression makes smaller.
+// noise returns an incompressible body.
 func noise(size int) []byte {
 	b := make([]byte, size)
 	_, _ = rand.Read(b) // never fails: see its documentation
@@ -62,7 +62,7 @@ func bodies(p *probe) {
 	}
 }
 
-// largeResults has sizes on both sides of the bounds that stores have, the unit of DynamoDB's writes among them.
+// largeResults tries sizes on both sides of common limits, such as DynamoDB's write unit.
 func largeResults(p *probe) {
 	hs := p.handles(2)
 	sizes := []int{
@@ -80,7 +80,7 @@ func largeResults(p *probe) {
 	rec.Result.Headers = map[string]string{"Link": strings.Repeat("</refunds/1>, ", 500)}
 	p.trip("a header of 7,000 bytes", hs, rec)
 
-	// A later result of the same operation, and a former one.
+	// Two results of the same operation must not get mixed up.
 	first := completed(newKey(), noon())
 	first.Result.Body = noise(3000)
 	second := completed(first.Key, noon())
@@ -92,7 +92,7 @@ func largeResults(p *probe) {
 	hs[1].stored("another result of the same owner", first.Key, second)
 }
 
-// tooLarge: the contract has no bound of its own, so that storing it is as good.
+// tooLarge accepts success too, because the contract sets no size limit.
 func tooLarge(p *probe) {
 	h := p.open()
 	before := claimed(newKey())

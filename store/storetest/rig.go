@@ -15,7 +15,7 @@ type Rig struct {
 	// Open returns a new handle on the same data, as another worker would get. It is called several times, even
 	// concurrently, but never after Run or Check returns. Handles are not closed: see the contract.
 	Open func() (dedupe.Store, error)
-	// Known are rules that this store or its server is known to break, by the name of the rule.
+	// Known lists, by name, the rules that this store or its server is known to break.
 	Known map[string]Known
 	// ReadsAfterRefusal means that the server does not return the record that refused a Swap, so the store makes a
 	// consistent read. That read may find a later record, even the expected one. Callers then retry.
@@ -35,10 +35,10 @@ type Rig struct {
 	Seed uint64
 }
 
-// Known says why a rule is broken. Such a rule is run all the same and must fail.
+// Known says why a rule is broken. The rule still runs, and must fail.
 type Known struct {
 	Why string // required; printed
-	// Flaky: it is broken by chance, so that passing says nothing. Anything else that is known must fail each time.
+	// Flaky means that the rule breaks only sometimes, so a pass is accepted too.
 	Flaky bool
 }
 

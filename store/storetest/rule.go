@@ -10,13 +10,13 @@ import (
 
 // A Rule is one thing that every store must do.
 type Rule struct {
-	Name     string // of its subtest, and in [Rig.Known]
+	Name     string // names the subtest, and the entry in [Rig.Known]
 	Sentence string // what the contract of [dedupe.Store] says
 
 	run func(*probe)
 }
 
-// Rules lists all rules in the order in which they are run: what others build on comes first.
+// Rules lists all rules in the order in which they run, the most basic first.
 func Rules() []Rule {
 	return slices.Concat(
 		registerRules(), expiryRules(), fieldRules(), resultRules(), apartRules(),
@@ -25,7 +25,7 @@ func Rules() []Rule {
 	)
 }
 
-// unasked says what the rig or the store would have to bring for the rule to ask anything; "" if nothing is missing.
+// unasked returns the reason to skip the rule, or "" if it applies.
 func (r Rule) unasked(rig Rig) string {
 	switch r.Name {
 	case ruleUnavailable:
@@ -42,13 +42,13 @@ func (r Rule) unasked(rig Rig) string {
 	return ""
 }
 
-// problems runs the rule and tells how it is broken; none if it is kept.
+// problems runs the rule and returns its violations.
 func (r Rule) problems(ctx context.Context, rig Rig) []string {
 	p := &probe{ctx: ctx, rig: rig}
 	return p.problemsOf(func() { r.run(p) })
 }
 
-// Check runs one rule. It returns a [*Failure] if the rule is broken, or kept although the rig says that it is broken.
+// Check runs one rule. It returns a [*Failure] if the rule fails, or passes although the rig lists it as broken.
 func (r Rule) Check(ctx context.Context, rig Rig) error {
 	if err := rig.validate(); err != nil {
 		return err
@@ -56,7 +56,7 @@ func (r Rule) Check(ctx context.Context, rig Rig) error {
 	return r.verdict(r.problems(ctx, rig), rig)
 }
 
-// verdict is what is wrong after the rule was run, with what is known of the store; nil if nothing is.
+// verdict returns an error if the rule's result differs from what Rig.Known predicts.
 func (r Rule) verdict(problems []string, rig Rig) error {
 	known, isKnown := rig.Known[r.Name]
 	switch {

@@ -36,7 +36,7 @@ func Run(t *testing.T, rig Rig) {
 	}
 }
 
-// keepsArtifacts: without -artifacts, a test's artifact folder is removed before anybody can look at a picture.
+// keepsArtifacts reports whether -artifacts is set. Without it, go test removes the artifact folder.
 func keepsArtifacts() bool {
 	f := flag.Lookup("test.artifacts")
 	return f != nil && f.Value.String() == "true"
@@ -51,7 +51,7 @@ func Check(ctx context.Context, rig Rig) error {
 	var errs []error
 	for _, rule := range Rules() {
 		err := rule.Check(ctx, rig)
-		if ended := ctx.Err(); ended != nil { // what the rule found is about the context
+		if ended := ctx.Err(); ended != nil { // the ended context caused any failure
 			return errors.Join(append(errs, ended)...)
 		}
 		errs = append(errs, err)
@@ -59,7 +59,7 @@ func Check(ctx context.Context, rig Rig) error {
 	return errors.Join(errs...)
 }
 
-// Failures takes the error of [Check] apart. It gives none for any other error.
+// Failures returns the failures in an error from [Check], and none for any other error.
 func Failures(err error) []*Failure {
 	if f, ok := errors.AsType[*Failure](err); ok && error(f) == err { //nolint:errorlint // only an unwrapped failure
 		return []*Failure{f}

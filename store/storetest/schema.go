@@ -21,7 +21,7 @@ func schemaRules() []Rule {
 	}
 }
 
-// newer writes a record of a later release through the store itself: next is written whole, whatever its schema is.
+// newer stores a record with a later schema. Swap must write its record whatever the schema is.
 func (h handle) newer() dedupe.Record {
 	rec := completed(newKey(), noon())
 	rec.Schema = dedupe.SchemaVersion + 1
@@ -31,7 +31,7 @@ func (h handle) newer() dedupe.Record {
 
 func wantNewer(p *probe, what string, rec dedupe.Record, err error) {
 	if !errors.Is(err, dedupe.ErrNewerSchema) || errors.Is(err, dedupe.ErrConflict) {
-		p.errorf("%s: got error %v, want one that wraps ErrNewerSchema and is no conflict", what, err)
+		p.errorf("%s: got error %v, want one that wraps ErrNewerSchema and is not a conflict", what, err)
 	}
 	if d := diff(rec, dedupe.Record{}); d != "" {
 		p.errorf("%s: %s: what a newer release wrote cannot be judged", what, d)
@@ -48,7 +48,7 @@ func attempts(newer dedupe.Record) map[string]dedupe.Expect {
 	}
 }
 
-// readsThisSchema: a store that can read nothing would keep both rules.
+// readsThisSchema catches a store that passes both schema rules because it can read nothing.
 func (h handle) readsThisSchema() {
 	rec := completed(newKey(), noon())
 	h.swap(dedupe.AbsentAt(noon()), rec)
@@ -80,7 +80,7 @@ func newerStays(p *probe) {
 		newer := h.newer()
 		expect := attempts(newer)[what]
 		_, _ = h.Swap(p.ctx, newer.Key, expect, next(newer))
-		// What cannot be read cannot be compared; but a record of this schema could be read.
+		// The newer record cannot be read. So a successful Load proves that it was overwritten.
 		rec, err := h.Load(p.ctx, newer.Key)
 		if seen = seen || err == nil || errors.Is(err, dedupe.ErrNewerSchema); !seen {
 			failure = err

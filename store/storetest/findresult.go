@@ -6,7 +6,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// findsResults refuses writes on purpose: what a store puts before a record is what is left of them.
+// findsResults provokes refused writes, which leave behind any result that the store wrote ahead of its record.
 func findsResults(p *probe) {
 	hs := p.handles(2)
 	f, ok := ability[dedupe.ResultFinder](p, hs[1].Store)
@@ -21,10 +21,10 @@ func findsResults(p *probe) {
 		hs[1].findsNothing(f, "nobody wrote one", before)
 
 		refused := dedupe.AtRevision(newRevision())
-		hs[0].conflict(what("an answer whose record was refused"), refused, settling(before, size), before)
+		hs[0].conflict(what("an answer whose record was refused"), refused, completionOf(before, size), before)
 		hs[1].findsNothing(f, what("an answer whose record was refused"), before)
 
-		own := settling(before, size)
+		own := completionOf(before, size)
 		hs[0].conflict(what("the owner, whose record was refused"), refused.ByOwner(), own, before)
 		another := before.Clone()
 		another.Owner = newRevision()
@@ -34,14 +34,14 @@ func findsResults(p *probe) {
 		switch {
 		case err != nil:
 			p.errorf("%s: FindResult: got error %q", what("the owner"), err)
-		case ok: // that it is found is no duty: the provider is asked then
-			hs[1].settles(what("the owner"), before, own, res)
+		case ok: // finding it is optional, because the provider can be asked
+			hs[1].completes(what("the owner"), before, own, res)
 		}
 	}
 }
 
-// settling is the completion of a claim, by its owner or with an answer.
-func settling(before dedupe.Record, size int) dedupe.Record {
+// completionOf returns the record that completes a claim.
+func completionOf(before dedupe.Record, size int) dedupe.Record {
 	rec := completed(before.Key, noon())
 	rec.Owner, rec.Result.Body = before.Owner, noise(size)
 	return rec
@@ -54,8 +54,8 @@ func (h handle) findsNothing(f dedupe.ResultFinder, what string, rec dedupe.Reco
 	}
 }
 
-// settles writes the completion with what was found.
-func (h handle) settles(what string, before, own dedupe.Record, res dedupe.Result) {
+// completes writes the completion with the result that FindResult returned.
+func (h handle) completes(what string, before, own dedupe.Record, res dedupe.Result) {
 	if res.Apart == "" {
 		h.p.errorf("%s: FindResult: Apart is empty, want the note with which it is written", what)
 	}

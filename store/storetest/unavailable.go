@@ -19,7 +19,7 @@ func apartRules() []Rule {
 	}
 }
 
-// unavailable is about what the rig alone can bring about.
+// unavailable removes a stored body through the rig, and checks that the store reports the loss.
 func unavailable(p *probe) {
 	hs := p.handles(2)
 	rec := completed(newKey(), noon())
@@ -46,7 +46,7 @@ func unavailable(p *probe) {
 	hs[1].stored("what replaced it", rec.Key, replaced)
 }
 
-// withoutResult leaves open what else of the result was kept apart with its body.
+// withoutResult checks a record whose body is gone. It ignores result fields that may have been stored with the body.
 func (h handle) withoutResult(what string, got, want dedupe.Record) {
 	got, err := h.whole(h.p.ctx, got)
 	if err != nil {

@@ -70,9 +70,9 @@ func (h *history) earlier(ops []porcupine.Operation) (tries []porcupine.Operatio
 		first, shown := h.seen[c.next.revision]
 		refusal := a.kind == refusedUnseen || a.kind == refused && a.revision != c.next.revision
 		switch {
-		case refusal && shown: // it did land
+		case refusal && shown: // the write was stored
 			op.Output, op.Return = answer{kind: swapped, revision: c.next.revision}, min(op.Return, first)
-		case refusal && c.next.expires == 0: // nobody could replace what never expires without having been shown it
+		case refusal && c.next.expires == 0: // a record that never expires must be seen before it can be replaced
 			continue
 		default:
 			op.Output = answer{kind: nobodyKnows}
