@@ -10,10 +10,10 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Config are the settings of a [Queue]; the zero value is ready for use.
+// Config holds the settings of a [Queue]; the zero value is ready for use.
 type Config struct {
 	Visibility time.Duration // how long a received message is hidden; default 30 s
-	Retention  time.Duration // how long a message can come back, for the check of the window; default 4 days
+	Retention  time.Duration // maximum age of a redelivery, checked against the window; default 4 days
 }
 
 // Message is a message to be sent.
@@ -24,7 +24,7 @@ type Message struct {
 	Body       []byte
 }
 
-// clone keeps what a caller changes later out of the queue, and the other way round.
+// clone returns a deep copy, so that the caller and the queue share no memory.
 func (m Message) clone() Message {
 	m.Attributes, m.Body = maps.Clone(m.Attributes), slices.Clone(m.Body)
 	m.Binary = maps.Clone(m.Binary)
@@ -58,11 +58,11 @@ type message struct {
 
 	id       string
 	sent     time.Time
-	visible  time.Time // hidden before
+	visible  time.Time // hidden until then
 	receives int
-	delivery int // of the holder's delivery; 0: nobody holds it
+	delivery int // number of the current delivery; 0 if nobody holds the message
 	holder   *Source
-	revoked  chan struct{} // of the delivery; closed when the queue takes it back
+	revoked  chan struct{} // closed when the queue revokes the delivery
 }
 
 // New makes an empty queue.
@@ -91,14 +91,14 @@ func (q *Queue) Send(messages ...Message) (ids []string) {
 	return ids
 }
 
-// Len is how many messages are neither acked nor dead-lettered.
+// Len returns the number of messages that are neither acked nor dead-lettered.
 func (q *Queue) Len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.messages)
 }
 
-// DeadLetters lists what was dead-lettered, in order.
+// DeadLetters returns the dead-lettered messages, oldest first.
 func (q *Queue) DeadLetters() []Dead {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -110,7 +110,7 @@ func (q *Queue) DeadLetters() []Dead {
 	return out
 }
 
-// Receives is how often a message was delivered so far; 0 if it is gone.
+// Receives returns how many times a message has been delivered, or 0 if it has left the queue.
 func (q *Queue) Receives(id string) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -136,7 +136,7 @@ func (q *Queue) Revoke(id string) bool {
 	return true
 }
 
-// wake is called with mu held.
+// wake wakes all waiting receivers. The caller holds mu.
 func (q *Queue) wake() {
 	close(q.changed)
 	q.changed = make(chan struct{})
@@ -176,7 +176,7 @@ func (q *Queue) take(s *Source, limit int) (got []*message, changed <-chan struc
 	return got, q.changed, next, nil
 }
 
-// find is the place of a message, -1 if it is gone; called with mu held.
+// find returns a message's index, or -1 if it is gone. The caller holds mu.
 func (q *Queue) find(id string) int {
 	return slices.IndexFunc(q.messages, func(m *message) bool { return m.id == id })
 }

@@ -11,14 +11,14 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Source is one worker's access to a [Queue]. It implements [queue.Source] and [queue.Extender].
+// Source is one worker's connection to a [Queue]. It implements [queue.Source] and [queue.Extender].
 type Source struct {
 	q      *Queue
 	traits queue.Traits
 	closed bool // guarded by the queue's mutex
 }
 
-// Source makes an access for one worker.
+// Source returns a new source. Give each worker its own.
 func (q *Queue) Source() *Source {
 	return &Source{q: q, traits: queue.Traits{
 		Name:          "a queue in memory",
@@ -74,7 +74,7 @@ type receipt struct {
 	delivery int
 }
 
-// views are messages as the consumer sees them, with attributes in the order of their names: a map has none of its own.
+// views converts messages for the consumer. It sorts attributes by name, because a map has no order.
 func (q *Queue) views(messages []*message) []*queue.Message {
 	out := make([]*queue.Message, 0, len(messages))
 	for _, m := range messages {
@@ -95,8 +95,8 @@ func (q *Queue) views(messages []*message) []*queue.Message {
 	return out
 }
 
-// change applies f to the message at its place. It is not held if it was never received from this queue, if it was
-// handed back, or if its visibility ended, whoever has it now.
+// change calls f with the index of a held message. It fails if the message came from another queue, was handed back, or
+// has passed its visibility timeout.
 func (s *Source) change(m *queue.Message, f func(i int)) error {
 	r, _ := m.Receipt.(receipt)
 	s.q.mu.Lock()
@@ -162,7 +162,7 @@ func (s *Source) deadLetter(m *queue.Message, d queue.Disposal) error {
 	})
 }
 
-// Close implements [queue.Source]: what this source still holds is given back, and it receives no more.
+// Close implements [queue.Source]. It stops receiving and returns all held messages to the queue.
 func (s *Source) Close(context.Context) error {
 	s.q.mu.Lock()
 	defer s.q.mu.Unlock()
