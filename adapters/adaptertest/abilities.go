@@ -9,7 +9,7 @@ func abilities() []Promise {
 	return []Promise{
 		{"max redelivery", "MaxRedelivery is how long after its sending a message can still come back", maxRedelivery},
 		{"check", "Check finds nothing wrong with a queue that works, and takes no message", checkPasses},
-		{"last poll", "LastPoll is when the broker last answered, be it with no message", lastPoll},
+		{"last poll", "LastPoll is when the broker last answered, even with no message", lastPoll},
 		{"window", "a recommended Window is positive, and needs no broker", defaultWindow},
 		{"abandon", "a message that was abandoned is not lost", abandonLosesNothing},
 	}
@@ -59,7 +59,7 @@ func lastPoll(t *probe) {
 	}
 	idle := t.rig.pollTime()
 	if idle <= 0 {
-		return // nobody knows how long the broker keeps silent
+		return // without PollTime, there is no deadline to check
 	}
 	before = time.Now()
 	w.nothingFor(idle + soon)

@@ -33,7 +33,7 @@ func Check(ctx context.Context, rig Rig) error {
 // atOnce limits parallel checks, so that a broker on a small machine still answers within a visibility timeout.
 const atOnce = 8
 
-// Run asks for every promise in a subtest of its name. They run beside each other.
+// Run checks each promise in its own subtest. The subtests run concurrently.
 func Run(t *testing.T, rig Rig) {
 	t.Helper()
 	if err := rig.validate(); err != nil {
@@ -43,7 +43,7 @@ func Run(t *testing.T, rig Rig) {
 	free := make(chan struct{}, atOnce)
 	for _, p := range Promises() {
 		free <- struct{}{}
-		wg.Go(func() { // not Parallel: on real time they are to overlap whatever the number of processors
+		wg.Go(func() { // t.Parallel would limit the overlap to the number of processors
 			defer func() { <-free }()
 			t.Run(p.Name, func(t *testing.T) {
 				t.Helper()
@@ -79,7 +79,7 @@ func runOne(t *testing.T, p Promise, rig *Rig) {
 	}
 }
 
-// verdict is what of an outcome was not expected; nil if nothing.
+// verdict returns an error if the outcome differs from what Rig.Known predicts.
 func (p Promise) verdict(o outcome, rig *Rig) error {
 	known, isKnown := rig.Known[p.Name]
 	switch {

@@ -15,7 +15,7 @@ func closing() []Promise {
 		},
 		{"close leaves others", "close takes nothing from other workers", closeLeavesOthers},
 		{"close twice", "a second close does no harm", closeTwice},
-		{"closed", "a source that was closed gives nothing any more, and says so", receiveAfterClose},
+		{"closed", "Receive on a closed source returns an error", receiveAfterClose},
 	}
 }
 
@@ -63,7 +63,7 @@ func receiveAfterClose(t *probe) {
 	w.close()
 	t.send("body")
 	msgs, err := w.receive(t.ctx, 1, soon)
-	if err == nil || errors.Is(err, context.DeadlineExceeded) { // it waited for what can never come
+	if err == nil || errors.Is(err, context.DeadlineExceeded) { // a closed source must not wait
 		t.Errorf("got %v, %v of a source that was closed, want an error that says so", ids(msgs), err)
 	}
 	other := t.worker()

@@ -46,7 +46,7 @@ func exactBytes(t *probe) {
 	t.exact(everyByte(), "\x00\x01\xff\xfe", "not UTF-8: \xc3\x28", "\x1b\x00")
 }
 
-// exact sends bodies in one go: each costs a broker a round trip, and a promise waits for few.
+// exact checks that bodies arrive unchanged. It sends them all first, to save round trips.
 func (t *probe) exact(bodies ...string) {
 	w := t.worker()
 	want := map[string]string{}
@@ -118,7 +118,7 @@ func (t *probe) attributes(attrs []queue.Attribute) {
 	w.close()
 }
 
-// sameAttributes in any order: where a broker has none of its own, none is promised.
+// sameAttributes ignores order, because not every broker keeps it.
 func (t *probe) sameAttributes(got, want []queue.Attribute) {
 	if len(got) != len(want) {
 		t.Errorf("got %d attributes, want %d", len(got), len(want))

@@ -63,7 +63,7 @@ func crashLosesNothing(t *probe) {
 	}
 }
 
-// takeBack acks what comes, and looks a while longer when it has what is expected.
+// takeBack receives and acks the expected messages, and then waits briefly for unexpected ones.
 func (w *worker) takeBack(expected int) (ids []string) {
 	end := time.Now().Add(w.t.rig.Visibility + slack)
 	for {
@@ -95,11 +95,11 @@ func crashInReceive(t *probe) {
 	over := make(chan struct{})
 	go func() {
 		defer close(over)
-		_, _ = w.receive(t.ctx, 10, t.rig.Visibility+slack) // it fails, or brings what its process does not live to see
+		_, _ = w.receive(t.ctx, 10, t.rig.Visibility+slack) // the process dies before it sees the result
 	}()
 	elapse(time.Second)
 	sent := t.send("first")
-	elapse(time.Second / 10) // it may have come, or be on its way; the next one is not yet
+	elapse(time.Second / 10) // give this message time to be in flight
 	sent = append(sent, t.send("second")...)
 	w.crash()
 	back := map[string]bool{}

@@ -5,18 +5,18 @@ import (
 	"strings"
 )
 
-// A Failure is a promise that is broken, or kept although it is known to be broken.
+// A Failure reports a promise that failed, or that held although the rig lists it as broken.
 type Failure struct { //nolint:errname // first of all a finding
 	Promise  Promise
-	Problems []string // what was seen, at least one
+	Problems []string // at least one
 }
 
-// Error gives the promise's sentence and what was seen, one problem a line.
+// Error returns the promise's sentence, followed by one problem per line.
 func (f *Failure) Error() string {
 	return f.Promise.Name + ": sources promise: " + f.Promise.Sentence + "\n\t" + strings.Join(f.Problems, "\n\t")
 }
 
-// Failures takes the error of [Check] apart. It gives none for any other error.
+// Failures returns the failures in an error from [Check], and none for any other error.
 func Failures(err error) []*Failure {
 	if f, ok := errors.AsType[*Failure](err); ok && error(f) == err { //nolint:errorlint // A wrapper must not match.
 		return []*Failure{f}

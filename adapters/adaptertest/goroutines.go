@@ -14,7 +14,7 @@ type mark string
 
 func newMark() mark { return mark(rand.Text()) }
 
-// on runs f with the mark, and goes on without it.
+// on applies the mark only while f runs.
 func (m mark) on(ctx context.Context, f func()) {
 	pprof.Do(ctx, pprof.Labels(markLabel, string(m)), func(context.Context) { f() })
 }

@@ -17,14 +17,14 @@ func groups() []Promise {
 		},
 		{"group nacked", "nacks of a group's messages, head first, keep its order", groupNacked},
 		{"group next", "the next of a group comes when its head is done", groupNext},
-		{"group crash", "what a dead worker held of a group comes back in order, before what is behind it", groupCrash},
+		{"group crash", "a dead worker's messages return in order, before the rest of their group", groupCrash},
 		{"groups apart", "groups do not wait for each other", groupsApart},
 	}
 }
 
 func (t *probe) needGroups() { t.need(t.rig.Groups, "the queue has no groups") }
 
-// ofGroup: what has lost its group at a redelivery runs beside what waits for it.
+// ofGroup checks the messages' group. A redelivery that lost its group would run out of order.
 func (t *probe) ofGroup(group string, msgs ...*queue.Message) {
 	if t.queue.GroupOf != nil {
 		group = t.queue.GroupOf(group)
@@ -91,7 +91,7 @@ func groupNacked(t *probe) {
 		t.Fatalf("got %v and %v, want the first of %v", got, err, sent)
 	}
 	before := time.Now()
-	delay := 2 * time.Second // of the head; those behind it would be due at once
+	delay := 2 * time.Second // only the head is delayed
 	for _, m := range msgs {
 		w.nack(m, delay)
 		delay = 0

@@ -61,7 +61,7 @@ func receives(t *probe) {
 	}
 }
 
-// drift is what a broker's clock may be off.
+// drift is the tolerance for the broker's clock.
 func (t *probe) drift() time.Duration {
 	if t.rig.FakeTime {
 		return t.rig.Grain

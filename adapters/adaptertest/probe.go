@@ -25,8 +25,8 @@ type probe struct {
 }
 
 type outcome struct {
-	problems []string // what breaks the promise
-	skipped  string   // why it was not asked for
+	problems []string
+	skipped  string // the reason for skipping
 }
 
 // ask checks a promise on a queue of its own.
@@ -47,7 +47,7 @@ func (p Promise) ask(ctx context.Context, rig *Rig) outcome {
 	if rig.FakeTime && t.found() {
 		elapse(aDay)
 	}
-	t.mu.Lock() // what still hangs may still speak
+	t.mu.Lock() // a hanging call may still report a problem
 	defer t.mu.Unlock()
 	return outcome{slices.Clone(t.problems), t.skipped}
 }
@@ -61,7 +61,7 @@ func (t *probe) found() bool {
 	return len(t.problems) > 0
 }
 
-// apart runs f where Fatalf and Skipf can end it.
+// apart runs f in its own goroutine, which Fatalf and Skipf can end.
 func (t *probe) apart(f func()) {
 	done := make(chan struct{})
 	go func() {
@@ -91,7 +91,7 @@ func (t *probe) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// Skipf ends the check: the promise is not asked of this source.
+// Skipf ends the check because the promise does not apply to this source.
 func (t *probe) Skipf(format string, args ...any) {
 	t.mu.Lock()
 	t.skipped = fmt.Sprintf(format, args...)
@@ -99,7 +99,7 @@ func (t *probe) Skipf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// need skips the check unless the rig or the source can do what it looks at.
+// need skips the check unless ok is true.
 func (t *probe) need(ok bool, what string) {
 	if !ok {
 		t.Skipf("%s", what)
@@ -109,7 +109,7 @@ func (t *probe) need(ok bool, what string) {
 // soon limits a call that has nothing to wait for, or whose context has ended.
 const soon = 5 * time.Second
 
-// slack is how much longer than due a broker may take on real time.
+// slack is how late a broker may be on real time.
 const slack = 20 * time.Second
 
 // inTime fails the check if a call does not return within d. A hanging source must not hang the suite.
@@ -130,12 +130,12 @@ func inTime[R any](t *probe, what string, d time.Duration, call func() R) R {
 	panic("unreachable")
 }
 
-// elapse lets time pass: what is checked happens by the broker's clock alone.
+// elapse waits for d. The broker's timeouts offer no event to wait for.
 func elapse(d time.Duration) { <-time.After(d) }
 
-// due fails if what happened now was due later, or, on fake time, earlier.
+// due fails if less than want has passed. On fake time it also fails if the event came late.
 func (t *probe) due(since time.Time, want time.Duration) {
-	// The broker counts from when it got the call, which began earlier than it ended.
+	// Measure from the start of the call, because the broker starts counting before the call returns.
 	if got := time.Since(since); got < want {
 		t.Errorf("it came after %v, want not before %v", got, want)
 	} else if t.rig.FakeTime && got > want+t.rig.Grain {

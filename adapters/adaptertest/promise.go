@@ -1,9 +1,9 @@
 package adaptertest
 
-// A Promise is one thing that [queue.Source] or an ability beside it promises.
+// A Promise is one guarantee of [queue.Source] or of its optional interfaces.
 type Promise struct {
-	Name     string // short and stable: lists of known failures go by it
-	Sentence string // what holds, for people
+	Name     string // short and stable; the key in [Rig.Known]
+	Sentence string // the guarantee in words
 
 	check func(t *probe)
 }
@@ -12,7 +12,7 @@ type Promise struct {
 func Promises() []Promise {
 	var all []Promise
 	for _, part := range [][]Promise{
-		abilities(), // first: on real time the longest wait of all is among them
+		abilities(), // first, because they take longest on real time
 		contents(), sizes(), identity(), receiving(), hiding(), settling(),
 		givingUp(), losing(), crashing(), closing(), stopping(),
 		groups(), deadLetters(),

@@ -11,7 +11,7 @@ import (
 func receiving() []Promise {
 	return []Promise{
 		{"limit", "Receive returns one to limit messages, and never none without an error", limit},
-		{"limit of none", "a limit of none is no limit of all", limitZero},
+		{"limit of none", "a limit of zero does not mean unlimited", limitZero},
 		{"waits", "Receive waits until there is a message", waits},
 		{"context", "Receive ends soon after its context with that context's error, and loses nothing", honoursContext},
 		{"ended context", "Receive with a context that has ended takes nothing away", endedContext},
@@ -83,7 +83,7 @@ func honoursContext(t *probe) {
 		t.Fatalf("receive has not returned %v after its context ended", soon)
 	}
 	t.send("body")
-	elapse(time.Second / 10) // for what is left of the receive to take it
+	elapse(time.Second / 10) // let a leftover poll take the message
 	before := time.Now()
 	other.ack(other.one())
 	t.due(before, 0)
@@ -125,7 +125,7 @@ func heldOnce(t *probe) {
 			for ctx.Err() == nil {
 				msgs, err := w.receive(ctx, 3, t.rig.Visibility+slack)
 				if err != nil {
-					return // the context's, else a message is missing below
+					return // any error but the context's shows below as a missing message
 				}
 				for _, m := range msgs {
 					w.ack(m)

@@ -13,31 +13,31 @@ import (
 
 // A Rig makes queues for the checks, and says what its source and its broker can do.
 type Rig struct {
-	// New makes an empty queue: each promise has one of its own. ctx ends with the promise.
+	// New creates an empty queue for one promise. ctx ends when that promise has been checked.
 	New func(ctx context.Context) (*Queue, error)
 
-	// Visibility is how long a received message stays hidden, and so how soon what a dead worker held comes back. At
-	// least a second, and on real time at least three: the checks must be able to act within it.
+	// Visibility is how long a received message stays hidden, and so how soon a dead worker's messages return. The
+	// checks need at least one second, or three on real time.
 	Visibility time.Duration
 	// Grain is the unit in which the broker counts delays.
 	Grain time.Duration
-	// FakeTime: [Run] gives each promise a testing/synctest bubble, and what is due must come at once. A caller of
-	// [Check] makes the bubble.
+	// FakeTime makes [Run] check each promise in a testing/synctest bubble, where messages must arrive on time. If you
+	// call [Check], create the bubble yourself.
 	FakeTime bool
 
-	// Groups: the queue keeps the order of messages of one group.
+	// Groups means that the queue keeps each group's messages in order.
 	Groups bool
-	// AnyBytes: bodies may be any bytes, or none; else they are text without control characters.
+	// AnyBytes means that bodies may be binary or empty. Otherwise they are text without control characters.
 	AnyBytes bool
-	// EmptyValues: the value of an attribute may be empty.
+	// EmptyValues means that an attribute's value may be empty.
 	EmptyValues bool
-	// Untyped: attributes are just bytes, so that whether one is text cannot be declared.
+	// Untyped means that the broker does not distinguish text attributes from binary ones.
 	Untyped bool
-	// Attributes is how many a message can have; 0: ten.
+	// Attributes is the most attributes that a message can have. Default 10.
 	Attributes int
-	// BodyBytes is the size of the largest body that the broker takes; 0: 200 KiB.
+	// BodyBytes is the largest body that the broker accepts. Default 200 KiB.
 	BodyBytes int
-	// ValueBytes is how long the value of an attribute can be where a message has two of that length; 0: 1 KiB.
+	// ValueBytes is the longest attribute value that fits twice into one message. Default 1 KiB.
 	ValueBytes int
 	// ByPosition means that the broker stores an offset instead of acks. A crash may then bring acked messages back.
 	ByPosition bool
@@ -61,24 +61,24 @@ type Known struct {
 
 // A Queue gives the suite access to an empty queue from outside the source. Open and Send are required.
 type Queue struct {
-	// Open makes a source on the queue, as one more worker does. The checks close it.
+	// Open returns a new source on the queue, as another worker would get. The suite closes it.
 	Open func(ctx context.Context) (queue.Source, error)
 	// Send publishes m's Group, Body and Attributes as a producer would, and returns the message's id.
 	Send func(ctx context.Context, m queue.Message) (id string, err error)
-	// GroupOf is what a source calls a group to which Send sent. nil: the same.
+	// GroupOf maps the group given to Send to the group that the source reports. If nil, they are the same.
 	GroupOf func(sent string) string
 	// Crash cuts a source off from the broker, as if its process had died.
 	// If Crash is nil, the suite just stops using the source, and skips crashes in the middle of a call.
 	Crash func(ctx context.Context, s queue.Source) error
 	// Revoke makes the broker take a held message back early, as a rebalance does. It may be nil.
 	Revoke func(ctx context.Context, m *queue.Message) error
-	// DeadLetters lists what lies in the dead-letter queue. nil: the source has none.
+	// DeadLetters lists the dead-letter queue's messages. Leave it nil if the source has no such queue.
 	DeadLetters func(ctx context.Context) ([]Dead, error)
-	// BreakDeadLetters makes the dead-letter queue refuse everything from now on. nil: it cannot.
+	// BreakDeadLetters makes the dead-letter queue refuse everything from now on. It may be nil.
 	BreakDeadLetters func(ctx context.Context) error
 }
 
-// Dead is a message in the dead-letter queue, and why it is there as far as its copy says it.
+// Dead is a message in the dead-letter queue, with the reason that it carries.
 type Dead struct {
 	Message queue.Message
 	Letter  queue.Disposal

@@ -131,7 +131,7 @@ func settlesBesideReceive(t *probe) {
 		w.keep(m) // sending and receiving them may have used the visibility up
 	}
 	next := w.later()
-	elapse(time.Second / 2) // it waits for the broker now
+	elapse(time.Second / 2) // let the Receive start waiting
 	beside := func(what string, call func() error) {
 		if err := inTime(t, what+" beside a receive", soon, call); err != nil {
 			t.Errorf("%s: %v", what, err)

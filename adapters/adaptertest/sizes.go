@@ -38,7 +38,7 @@ func longValues(t *probe) {
 	w.ack(m)
 }
 
-// countUp is n bytes of text whose parts differ, so that none can be missing or change places unseen.
+// countUp returns n bytes of non-repeating text, which reveals missing or swapped parts.
 func countUp(n int) []byte {
 	out := make([]byte, 0, n+20)
 	for i := 0; len(out) < n; i++ {
@@ -47,7 +47,7 @@ func countUp(n int) []byte {
 	return out[:n]
 }
 
-// whole does not print what differs: it is long.
+// whole compares long values without printing them.
 func (t *probe) whole(what string, got, want []byte) {
 	if bytes.Equal(got, want) {
 		return

@@ -72,7 +72,7 @@ func closeLosesNoArrival(t *probe) {
 	}()
 	sent := t.send("first", "second", "third")
 	<-closed
-	w.ended(over) // what it brought is given back: nobody can run it any more
+	w.ended(over) // the source must hand back any messages that arrived
 	t.wantBack(sent, time.Now())
 }
 
@@ -83,7 +83,8 @@ func closeInAHurry(t *probe) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	cancel()
 	w.gone = true
-	_ = inTime(t, "close with a context that has ended", soon, func() error { return w.Close(ctx) }) // it may say so
+	// An error is allowed.
+	_ = inTime(t, "close with a context that has ended", soon, func() error { return w.Close(ctx) })
 	other := t.worker()
 	if m := other.one(); m.ID != msgs[1].ID {
 		t.Errorf("got %s, want %s, which was held", m.ID, msgs[1].ID)
@@ -128,7 +129,7 @@ func (t *probe) wantBack(sent []string, since time.Time) {
 	}
 }
 
-// noGoroutineLeft uses everything that may start one.
+// noGoroutineLeft calls every method that may start a goroutine.
 func noGoroutineLeft(t *probe) {
 	mark := newMark()
 	mark.on(t.ctx, func() {
@@ -142,11 +143,11 @@ func noGoroutineLeft(t *probe) {
 			}
 		}
 		w.ack(w.one())                           // the nacked one
-		_, _ = w.receive(t.ctx, 10, time.Second) // given up, or it brings what was held too long
+		_, _ = w.receive(t.ctx, 10, time.Second) // times out, or returns a redelivery
 		w.close()
 	})
 	var left []string
-	for range 100 { // what has been told to end may need a moment
+	for range 100 { // goroutines may need a moment to exit
 		if left = mark.left(); len(left) == 0 {
 			return
 		}

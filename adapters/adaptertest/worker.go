@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A worker is a source with what checks do with it.
+// A worker adds assertions to a source.
 type worker struct {
 	queue.Source
 
@@ -17,7 +17,7 @@ type worker struct {
 	gone bool // closed or crashed
 }
 
-// worker opens a source, which is closed at the end of the check if it is not before.
+// worker opens a source, which is closed by the end of the check.
 func (t *probe) worker() *worker {
 	s, err := t.queue.Open(t.ctx)
 	if err != nil || s == nil {
@@ -40,10 +40,10 @@ func (t *probe) pair() (w, other *worker) {
 	return w, t.worker()
 }
 
-// competing is two workers, of a source that lets them compete.
+// competing returns two workers, or skips the check if they cannot compete for messages.
 func (t *probe) competing() (w, other *worker) {
 	w, other = t.pair()
-	t.need(w != other, "the source is no Extender: its workers do not compete for single messages")
+	t.need(w != other, "the source is not an Extender: its workers do not compete for single messages")
 	return w, other
 }
 
@@ -60,7 +60,7 @@ type received struct {
 	err  error
 }
 
-// receive calls Receive, which has to end with the time that it gets.
+// receive calls Receive with the timeout d, and fails if the call hangs.
 func (w *worker) receive(ctx context.Context, limit int, d time.Duration) ([]*queue.Message, error) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
@@ -94,7 +94,7 @@ func (w *worker) takeWithin(n int, d time.Duration) []*queue.Message {
 	return got
 }
 
-// later receives one message while the check does something else; the channel brings none if the receive failed.
+// later receives one message in the background. The channel yields no message if Receive fails.
 func (w *worker) later() <-chan []*queue.Message {
 	got := make(chan []*queue.Message, 1)
 	go func() {
@@ -137,15 +137,15 @@ func (w *worker) nack(m *queue.Message, delay time.Duration) {
 	}
 }
 
-// call makes any other call, which has to return by itself.
+// call runs f, and fails if it hangs.
 func (w *worker) call(what string, f func(context.Context) error) error {
 	return inTime(w.t, what, slack, func() error { return f(w.t.ctx) })
 }
 
-// extender skips the check if the source has no such ability.
+// extender skips the check if the source is not a [queue.Extender].
 func (w *worker) extender() queue.Extender {
 	x, ok := w.Source.(queue.Extender)
-	w.t.need(ok, "the source is no Extender")
+	w.t.need(ok, "the source is not an Extender")
 	return x
 }
 
@@ -158,7 +158,7 @@ func (w *worker) keep(m *queue.Message) {
 	}
 }
 
-// keeping keeps a message hidden until stop, as a consumer does: a broker that is slow may let it come back else.
+// keeping extends a message until stop is called. Otherwise a slow broker could redeliver it during the check.
 func (w *worker) keeping(m *queue.Message) (stop func()) {
 	x, ok := w.Source.(queue.Extender)
 	if !ok {

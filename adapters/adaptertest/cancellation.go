@@ -42,7 +42,7 @@ func callsGivenUp(t *probe) {
 	for _, m := range msgs {
 		want[m.ID] = true
 	}
-	delete(want, msgs[0].ID) // whether it is done is open
+	delete(want, msgs[0].ID) // the call may or may not have taken effect
 	if t.queue.DeadLetters != nil && t.hasDead(msgs[4]) {
 		delete(want, msgs[4].ID)
 	} else if copied == nil {
@@ -56,7 +56,7 @@ func (t *probe) comeBack(want map[string]bool) {
 	for end := time.Now().Add(t.rig.Visibility + slack); len(want) > 0; {
 		msgs, err := other.receive(t.ctx, 10, time.Until(end))
 		if err != nil {
-			t.Errorf("lost is %v: a call about it was given up", slices.Sorted(maps.Keys(want)))
+			t.Errorf("%v was lost after a cancelled call", slices.Sorted(maps.Keys(want)))
 			return
 		}
 		for _, m := range msgs {
@@ -66,7 +66,7 @@ func (t *probe) comeBack(want map[string]bool) {
 	}
 }
 
-// giveUp makes a call whose context has ended: it can do its work all the same.
+// giveUp makes a call with a cancelled context. The call may still take effect.
 func (w *worker) giveUp(what string, m *queue.Message, call func(context.Context, *queue.Message) error) error {
 	w.keep(m) // the calls before may have used the visibility up
 	ctx, cancel := context.WithCancel(w.t.ctx)
@@ -94,7 +94,7 @@ func askingGivenUp(t *probe) {
 	t.need(checks || knows, "the source has neither Check nor MaxRedelivery")
 	ctx, cancel := context.WithCancel(t.ctx)
 	cancel()
-	ask := func(what string, call func() error) { // it may know the answer by now
+	ask := func(what string, call func() error) { // the answer may be cached
 		_ = inTime(t, what+" with a context that has ended", soon, call)
 	}
 	if checks {

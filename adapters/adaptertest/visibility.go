@@ -6,7 +6,7 @@ import (
 
 func hiding() []Promise {
 	return []Promise{
-		{"unacked", "what is neither acked nor nacked comes back after its visibility, to anybody", comesBack},
+		{"unacked", "an unsettled message returns to any worker after its visibility timeout", comesBack},
 		{"nack delay", "a nacked message comes after its delay", nackDelay},
 		{"nack fraction", "the delay of a nack is rounded up, never down", nackFraction},
 		{"nack none", "a nack without delay brings the message at once", nackZero},

@@ -34,7 +34,7 @@ func (t *probe) notHeld(what string, err error) {
 	}
 }
 
-// harmless: a broker that ignores what came too late need not say so.
+// harmless allows success too, because a broker may silently ignore a late call.
 func (t *probe) harmless(what string, err error) {
 	if err != nil {
 		t.notHeld(what, err)
@@ -50,7 +50,7 @@ func takenAway(t *probe) {
 	taken := time.Now()
 	t.notHeld("extend", w.extend(x, old))
 	t.notHeld("nack", w.Nack(t.ctx, old, 0))
-	// A broker may take the delete of an old delivery for one of the message, or ignore it, and need not say which.
+	// A broker may honour or silently ignore a delete from an old delivery.
 	t.harmless("ack", w.Ack(t.ctx, old))
 	if left := t.rig.Visibility - time.Since(taken) - t.rig.Grain; left > 0 {
 		w.nothingFor(left / 2)
@@ -83,7 +83,7 @@ func nackedIsNotHeld(t *probe) {
 	t.harmless("nack", w.Nack(t.ctx, m, 0))
 	t.harmless("ack", w.Ack(t.ctx, m))
 	again := w.one()
-	t.due(before, 2*time.Second) // nothing of it changed anything
+	t.due(before, 2*time.Second) // the late calls changed nothing
 	w.ack(again)
 }
 
@@ -97,7 +97,7 @@ func revoked(t *probe) {
 	}
 	select {
 	case <-m.Revoked:
-		t.Fatalf("Revoked is closed of a message that is held")
+		t.Fatalf("Revoked is closed although the message is held")
 	default:
 	}
 	if err := t.queue.Revoke(t.ctx, m); err != nil {
