@@ -31,7 +31,7 @@ func (s *Source) Close(ctx context.Context) error {
 const (
 	// leaveTime limits the last commit and the leave request. After a timeout, the session's end frees the partitions.
 	leaveTime = 8 * time.Second
-	// quickLeave is what leaving takes if no rebalance is under way.
+	// quickLeave is the time allowed for leaving if no rebalance is under way.
 	quickLeave = time.Second
 )
 
@@ -89,5 +89,5 @@ func (s *Source) leaveGroup(ctx context.Context, client *kgo.Client) {
 	m := kmsg.NewLeaveGroupRequestMember()
 	m.MemberID = req.MemberID
 	req.Members = append(req.Members, m)
-	_, _ = req.RequestWith(ctx, s.side.client) // unheard, it is a member until its session ends
+	_, _ = req.RequestWith(ctx, s.side.client) // on failure, the membership ends with the session
 }

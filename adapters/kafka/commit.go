@@ -22,7 +22,7 @@ const (
 	mostInACommit = 200
 )
 
-// A position is what is to be committed of a partition.
+// A position is one partition's part of a commit.
 type position struct {
 	part     *partition
 	offset   int64
@@ -44,7 +44,7 @@ func (s *Source) commit(ctx context.Context, parts []*partition, last bool) {
 			s.spareMetadata(ctx, tooLarge)
 			s.send(ctx, tooLarge)
 		}
-		// The last word on a partition is worth some tries: what it does not say is delivered again.
+		// Retry a partition's final commit, because uncommitted records are delivered again.
 		if !last || try == lastTries {
 			return
 		}
@@ -59,7 +59,7 @@ const (
 	betweenTries = 300 * time.Millisecond
 )
 
-// spareMetadata writes less from now on.
+// spareMetadata lowers the metadata limit after the broker has refused a commit.
 func (s *Source) spareMetadata(ctx context.Context, refused []position) {
 	s.mu.Lock()
 	first := s.metadata == metadataLimit
@@ -67,12 +67,12 @@ func (s *Source) spareMetadata(ctx context.Context, refused []position) {
 	s.mu.Unlock()
 	if first {
 		s.cfg.Logger.WarnContext(ctx, "the broker takes less metadata with a commit than it does by default, "+
-			"so it gets less: after a rebalance more is delivered again; "+
+			"so more records are redelivered after a rebalance; "+
 			"raise offset.metadata.max.bytes to 4096", "partitions", len(refused))
 	}
 }
 
-// positions that have changed.
+// positions returns the positions that have changed since the last commit.
 func (s *Source) positions(parts []*partition, last bool) (all []position) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,9 +130,9 @@ func (s *Source) send(ctx context.Context, all []position) (tooLarge []position)
 	return tooLarge
 }
 
-var errNoAnswer = errors.New("the broker did not say what became of it")
+var errNoAnswer = errors.New("the broker's response omits this partition")
 
-// committed notes the answer. What failed is committed with the next, so that no failure is final.
+// committed records the broker's answer. The next commit includes a failed position again.
 func (s *Source) committed(x position, err error) (tooLarge bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -24,7 +24,7 @@ func (s *Source) commitThere(ctx context.Context, all []position) (map[topicPart
 			if s.stillThere(x.part, now) {
 				return false
 			}
-			answers[x.part.topicPartition] = kerr.UnknownTopicID // as newer ones say
+			answers[x.part.topicPartition] = kerr.UnknownTopicID // as newer brokers answer
 			return true
 		})
 	}
@@ -40,7 +40,7 @@ func (s *Source) commitThere(ctx context.Context, all []position) (map[topicPart
 	return answers, nil
 }
 
-// learn is for partitions that come later: their topic may be another by then.
+// learn updates the topic ids for later assignments, because a topic may have been recreated.
 func (s *Source) learn(now *facts) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,7 +85,7 @@ func (s *Source) request(all []position) *kmsg.OffsetCommitRequest {
 	return req
 }
 
-// instanceOf is the id of a static member, nil of any other.
+// instanceOf returns a static member's id, or nil for a dynamic member.
 func instanceOf(client *kgo.Client) *string {
 	v := client.OptValues(kgo.InstanceID)
 	if id, ok := v[0].(string); ok && v[1] == true {
@@ -94,7 +94,7 @@ func instanceOf(client *kgo.Client) *string {
 	return nil
 }
 
-// answers by partition; newer brokers name topics by their ids only.
+// answers returns each partition's result. Newer brokers name topics only by id.
 func (s *Source) answers(resp *kmsg.OffsetCommitResponse) map[topicPartition]error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

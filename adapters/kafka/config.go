@@ -28,13 +28,13 @@ const (
 
 // Config holds the settings of a [Source]. The first four are required. For the others, zero means the default.
 type Config struct {
-	// Brokers are addresses to begin with, such as kafka-1.example.com:9092.
+	// Brokers are the bootstrap addresses, such as kafka-1.example.com:9092.
 	Brokers []string
 	// Group is the consumer group.
 	Group string
-	// Topics are what it consumes.
+	// Topics are the topics to consume.
 	Topics []string
-	// DeadLetter is the topic for what cannot be run. Not one of Topics.
+	// DeadLetter is the topic for messages that cannot run. It must not be one of Topics.
 	DeadLetter string
 
 	// Retry names a topic for messages that must wait longer than ParkFor. Only this group may use it. A message that
@@ -67,7 +67,7 @@ type Config struct {
 	// Options configure both of the source's clients: TLS, SASL, timeouts, [kgo.ServerSideBalancer] and so on.
 	// [New] refuses options that the source must set itself.
 	Options []kgo.Opt
-	// Hooks are for the client that consumes, for example metrics.
+	// Hooks are installed on the consuming client, for example to collect metrics.
 	Hooks []kgo.Hook
 	// Logger gets warnings and errors. Default: the consumer's logger.
 	Logger *slog.Logger
@@ -106,16 +106,16 @@ func (c Config) validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	bad(len(c.Brokers) == 0, "Brokers is empty; name one address at least, such as localhost:9092")
+	bad(len(c.Brokers) == 0, "Brokers is empty; give at least one address, such as localhost:9092")
 	bad(c.Group == "", "Group is empty; name the consumer group")
 	bad(len(c.Topics) == 0, "Topics is empty; name what to consume")
 	bad(c.DeadLetter == "",
-		"DeadLetter is empty; name the topic for what cannot be run, else it would hold up its partition for good")
+		"DeadLetter is empty; name a topic for messages that cannot run, or they would block their partition")
 	for _, topic := range c.allTopics() {
 		bad(topic != "" && !isTopic(topic),
-			"the topic %q has no name that Kafka takes: 1 to 249 letters, digits, full stops, _ and -", topic)
+			"the topic %q has an invalid name; use 1 to 249 letters, digits, full stops, _ and -", topic)
 	}
-	bad(slices.Contains(c.Topics, ""), "Topics names an empty one")
+	bad(slices.Contains(c.Topics, ""), "Topics contains an empty name")
 	bad(slices.Contains(c.Topics, c.DeadLetter), "DeadLetter is one of Topics: dead letters would come back for ever")
 	bad(c.Retry != "" && (c.Retry == c.DeadLetter || slices.Contains(c.Topics, c.Retry)),
 		"Retry is one of the other topics; give it one of its own")
@@ -138,7 +138,7 @@ func (c Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// allTopics are those that are consumed and those that are written to.
+// allTopics returns every topic that the source reads or writes.
 func (c Config) allTopics() []string {
 	return append(c.consumed(), c.DeadLetter)
 }
@@ -150,7 +150,7 @@ func (c Config) consumed() []string {
 	return append(slices.Clone(c.Topics), c.Retry)
 }
 
-// isTopic goes by org.apache.kafka.common.internals.Topic.
+// isTopic validates a name as org.apache.kafka.common.internals.Topic does.
 func isTopic(name string) bool {
 	return name != "." && name != ".." && regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`).MatchString(name)
 }

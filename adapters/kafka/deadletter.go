@@ -78,7 +78,7 @@ func (s *Source) copied(r *record) {
 	}
 }
 
-// copyOf is a record as its producer made it, with its origin.
+// copyOf returns the producer's original record, plus headers that name its origin.
 func (s *Source) copyOf(r *record, topic string) *kgo.Record {
 	c := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: slices.Clone(r.originalHeaders())}
 	source := r.id() // A redriven record keeps its new id in the Retry topic.
@@ -114,7 +114,7 @@ func bounded(s string) string {
 	return s[:cut]
 }
 
-// goesToRetry: what waits for long, or one of too many that wait.
+// goesToRetry reports whether a record should move to the Retry topic, because its delay is long or too many wait.
 func (s *Source) goesToRetry(r *record, delay time.Duration) bool {
 	if s.cfg.Retry == "" || delay < time.Second || r.isBatch() {
 		return false
@@ -124,7 +124,7 @@ func (s *Source) goesToRetry(r *record, delay time.Duration) bool {
 	return r.state == out && !r.part.left && !s.closed && (delay > s.cfg.ParkFor || s.waitHere() > s.cfg.MaxRecords/4)
 }
 
-// waitHere counts the messages that wait for their time in memory, but for those that the Retry topic has anyway.
+// waitHere counts the delayed messages in memory, except those from the Retry topic.
 func (s *Source) waitHere() (n int) {
 	for _, r := range s.parked {
 		if !r.part.retries {

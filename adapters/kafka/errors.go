@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// explain says what was tried and, where only a person can mend it, what to do.
+// explain wraps an error with the failed action, and adds advice if a retry cannot help.
 func (s *Source) explain(what string, err error) error {
 	return explain(what, err,
 		remedy{
@@ -31,13 +31,13 @@ func (s *Source) explain(what string, err error) error {
 	)
 }
 
-// A remedy is what a person can do about an error.
+// A remedy is advice for one error.
 type remedy struct {
 	err  error
 	text string
 }
 
-// explain looks at the remedies of the caller, then at those that fit whoever meets the error.
+// explain tries the caller's remedies first, then the general ones.
 func explain(what string, err error, own ...remedy) error {
 	if err == nil {
 		return nil
@@ -49,11 +49,11 @@ func explain(what string, err error, own ...remedy) error {
 		remedy{kerr.UnknownTopicOrPartition, "create the topic, or correct its name"},
 		remedy{
 			kerr.UnknownTopicID,
-			"the topic was deleted and made anew: start the worker again, and it begins with the new one",
+			"the topic was recreated: restart the worker to read the new topic",
 		},
 		remedy{
 			kerr.InconsistentTopicID,
-			"the topic was deleted and made anew: start the worker again, and it begins with the new one",
+			"the topic was recreated: restart the worker to read the new topic",
 		},
 		remedy{kerr.InvalidTopicException, "correct the topic's name"},
 	) {
@@ -64,7 +64,7 @@ func explain(what string, err error, own ...remedy) error {
 	return fmt.Errorf("kafka: %s: %w", what, err)
 }
 
-// ended makes the end of a context plain, whatever the client wraps it in.
+// ended exposes the context's error, however the client has wrapped it.
 func ended(ctx context.Context, err error) error {
 	if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("%w: %w", ctx.Err(), err)

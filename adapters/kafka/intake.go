@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka/internal/offsets"
 )
 
-// poll reads on as long as there is room. A source without room does not poll, and stays a member of its group.
+// poll fetches records while there is room. A full source stops polling but stays in its group.
 func (s *Source) poll(ctx context.Context) {
 	for {
 		n := s.awaitRoom(ctx)
@@ -45,13 +45,13 @@ func (s *Source) takeIn(fetches kgo.Fetches) {
 		defer s.mu.Unlock()
 		p := s.parts[topicPartition{f.Topic, f.Partition}]
 		if p == nil {
-			s.cfg.Logger.Error("records came of a partition that is not assigned; they are left to its owner",
+			s.cfg.Logger.Error("records arrived from a partition that is not assigned; they are left to its owner",
 				"topic", f.Topic, "partition", f.Partition)
 			return
 		}
 		if next := p.next(); next >= 0 && next < f.LogStartOffset {
 			s.cfg.Logger.Error("records were deleted before this group read them: "+
-				"it was too late for the topic's retention, or somebody deleted them",
+				"the topic's retention ended, or somebody deleted them",
 				"topic", f.Topic, "partition", f.Partition, "from", next, "to", f.LogStartOffset)
 		}
 		for _, c := range copies {
@@ -84,7 +84,7 @@ func (s *Source) fetchFailed(topic string, partition int32, err error) {
 	}
 	tp := topicPartition{topic, partition}
 	if p := s.parts[tp]; p != nil && p.tracker == nil { // The client drops a partition whose offset it cannot get.
-		p.fault = fmt.Errorf("its committed offset is unknown; mend the cause and restart the worker: %w", err)
+		p.fault = fmt.Errorf("its committed offset is unknown; fix the cause and restart the worker: %w", err)
 	}
 	s.readFailed(tp, err)
 }
@@ -106,7 +106,7 @@ func (s *Source) admit(p *partition, c *content) *partition {
 		p.tracker, p.fault = offsets.New(-1, nil), nil
 	}
 	if c.offset < p.next() {
-		s.cfg.Logger.Warn("the position of a partition was moved back; what is read again is answered from its record",
+		s.cfg.Logger.Warn("the position of a partition was moved back; reread messages count as duplicates",
 			"topic", p.topic, "partition", p.partition, "to", c.offset, "from", p.next())
 		s.leave(p)
 		before := p
@@ -142,7 +142,7 @@ func (s *Source) track(r *record) bool {
 		p.movedAt = time.Now()
 	}
 	if p.retries && r.past != nil {
-		if r.past.group != "" && r.past.group != s.cfg.Group { // which shares the topic
+		if r.past.group != "" && r.past.group != s.cfg.Group { // another group shares the topic
 			p.tracker.Done(r.offset)
 			p.dirty = true
 			s.forget(r)
@@ -160,11 +160,11 @@ func (s *Source) track(r *record) bool {
 	return true
 }
 
-// lineOf is what a record has to wait in; nil: it waits for nothing.
+// lineOf returns the line in which a record must wait, or nil if it is unordered.
 func (p *partition) lineOf(r *record) *line {
 	key := r.key
 	switch order := p.source.cfg.Order; {
-	case p.retries || order == OrderNone: // in the Retry topic one that is due late would hold up others
+	case p.retries || order == OrderNone: // in the Retry topic, a long delay would hold up other records
 		return nil
 	case order == OrderPartition:
 		key = nil
@@ -180,7 +180,7 @@ func (p *partition) lineOf(r *record) *line {
 	return l
 }
 
-// place lets a record be handed out when its time has come.
+// place queues a record for delivery when it is due.
 func (s *Source) place(r *record) {
 	if !r.due.IsZero() && r.due.After(time.Now()) {
 		heap.Push(&s.parked, r)
@@ -190,7 +190,7 @@ func (s *Source) place(r *record) {
 	signal(s.wake)
 }
 
-// catchUp admits what came too early for the tracker.
+// catchUp admits the records that arrived while the tracker was full.
 func (s *Source) catchUp(p *partition) {
 	n := 0
 	for n < len(p.late) && s.track(p.late[n]) {

@@ -7,7 +7,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// id names a record: where it lies, or where it lay before it was copied to the Retry topic.
+// id returns a record's location. A record in the Retry topic keeps its original location.
 func (r *record) id() string {
 	if r.past != nil && r.past.source != "" && r.part.retries {
 		return r.past.source
@@ -22,7 +22,7 @@ func (r *record) position() string {
 	return string(strconv.AppendInt(b, r.offset, 10))
 }
 
-// message is a copy: what a handler changes in it must not reach a later delivery.
+// message returns a copy, so that a handler's changes cannot reach a later delivery.
 func (r *record) message() *queue.Message {
 	headers := r.originalHeaders()
 	n := len(r.value)
@@ -44,7 +44,7 @@ func (r *record) message() *queue.Message {
 	}
 	if r.past != nil {
 		m.Fault = r.past.fault
-		if !r.part.retries { // there it says why it waits
+		if !r.part.retries { // in the Retry topic, the reason only explains the delay
 			m.DeadFor = r.past.reason
 		}
 	}

@@ -29,7 +29,7 @@ const (
 	betweenAsk = time.Second
 )
 
-// patiently asks again until the brokers answer, for openTime. What only a person can mend ends it at once.
+// patiently retries ask for up to openTime. It stops at once on a set-up error.
 func patiently(ctx context.Context, log *slog.Logger, ask func(context.Context) error) error {
 	start := time.Now()
 	for told := false; ; told = true {

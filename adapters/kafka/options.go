@@ -13,30 +13,30 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// owned are the options whose values the source's own work depends on, and what to do instead.
+// owned maps each option that the source must control to advice for the user.
 func owned() map[string]string {
 	const callbacks = "the source needs it; see Config.OnStall and Source.Partitions"
 	const commits = "the source commits what is done, and nothing else"
 	return map[string]string{
 		"SeedBrokers": "use Config.Brokers", "ConsumerGroup": "use Config.Group", "ConsumeTopics": "use Config.Topics",
 		"ConsumeRegex":      "name the topics in Config.Topics",
-		"ConsumePartitions": "the group says who consumes which",
+		"ConsumePartitions": "the group assigns the partitions",
 		"ShareGroup":        "this source is a member of a consumer group",
 		"AutoCommitMarks":   commits, "GreedyAutoCommit": commits, "AutoCommitCallback": commits,
 		"OnPartitionsAssigned": callbacks, "OnPartitionsRevoked": callbacks, "OnPartitionsLost": callbacks,
 		"OnOffsetsFetched": callbacks, "AdjustFetchOffsetsFn": callbacks, "OnPartitionsCallbackBlocked": callbacks,
-		"KeepControlRecords":             "markers of transactions are no messages",
+		"KeepControlRecords":             "transaction markers are not messages",
 		"ConsumeExcludeTopics":           "name the topics in Config.Topics",
-		"RequiredAcks":                   "a dead letter counts as written when all replicas that are in sync have it",
+		"RequiredAcks":                   "a dead letter counts as written when all in-sync replicas have it",
 		"DefaultProduceTopicAlways":      "use Config.DeadLetter and Config.Retry",
 		"ManualFlushing":                 "dead letters leave at once",
 		"StopProducerOnDataLossDetected": "the source would write no more dead letters",
-		"TransactionalID":                "the source has no transactions; effects take place once by their records",
-		"ConsumeResetOffset":             "the source never passes over what it has not seen",
-		"ConsumeStartOffset": "a partition of which nothing was done yet would begin there at each start, " +
+		"TransactionalID":                "the source has no transactions; the ledger prevents duplicate effects",
+		"ConsumeResetOffset":             "the source never skips unread records",
+		"ConsumeStartOffset": "a partition without a committed offset would begin there at each start, " +
 			"and records sent in between would never run; " +
 			"give the group its positions before it starts, as with kafka-consumer-groups.sh --reset-offsets",
-		"KeepRetryableFetchErrors": "the source waits for what heals by itself",
+		"KeepRetryableFetchErrors": "the source retries transient errors itself",
 		"WithContext":              "Close ends the source",
 		"WithHooks":                "use Config.Hooks",
 	}
@@ -44,7 +44,7 @@ func owned() map[string]string {
 
 func refuseOwned(opts []kgo.Opt) error { return refuse(opts, owned()) }
 
-// refuse compares a client of these options with one that has none. Neither makes a call.
+// refuse detects owned options by comparing a client with opts to a default client. Neither makes a call.
 func refuse(opts []kgo.Opt, owned map[string]string) error {
 	plain, err := idle(nil)
 	if err != nil {
@@ -60,7 +60,7 @@ func refuse(opts []kgo.Opt, owned map[string]string) error {
 	grouped := !sameValue(plain.OptValue(kgo.ConsumerGroup), with.OptValue(kgo.ConsumerGroup))
 	for name, instead := range owned {
 		if grouped && (strings.HasPrefix(name, "OnPartitions") || name == "AutoCommitCallback") {
-			continue // a client in a group has some by itself: one that was set is named when the group is gone
+			continue // a group implies some options; they are checked once the user removes the group
 		}
 		if !sameValue(plain.OptValue(name), with.OptValue(name)) {
 			errs = append(errs, fmt.Errorf("the option %s cannot be set: %s", name, instead))
@@ -115,7 +115,7 @@ func (c Config) sideOptions() []kgo.Opt {
 		kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil)))
 }
 
-// largestProduce is before compression, of a record by itself: whether it is too large the broker says.
+// largestProduce is the client's limit for one uncompressed record. It is high so that the broker's limit decides.
 const largestProduce = 64 << 20
 
 // rewind is how far the client goes back after a broker lost data at an unknown offset.

@@ -30,7 +30,7 @@ func (f *fifo) pop() *record {
 	return r
 }
 
-// dueHeap is for container/heap: what is due first is on top.
+// dueHeap is a min-heap of records by due time.
 type dueHeap []*record
 
 func (h dueHeap) Len() int           { return len(h) }

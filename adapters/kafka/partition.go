@@ -20,33 +20,33 @@ type partition struct {
 	topicPartition
 
 	source  *Source
-	retries bool // it is of the Retry topic
+	retries bool // belongs to the Retry topic
 	topicID [16]byte
 	tracker *offsets.Tracker // nil until the committed offset is known
 	lines   map[string]*line
-	late    []*record     // polled when the tracker had no room; to be admitted when it has
-	gone    chan struct{} // closed when the partition is taken away: what has not started is no longer this worker's
-	left    bool          // the same, for those who hold the mutex
+	late    []*record     // polled while the tracker was full
+	gone    chan struct{} // closed on revocation; unstarted records then belong to the next owner
+	left    bool          // whether gone is closed
 	endedAt time.Time
 	fault   error // why the client has stopped reading the partition
 
 	delays    offsets.Delays // set by this assignment
 	inherited offsets.Delays // set by earlier owners
 
-	held load  // what is in memory of it
-	out  load  // of that, what is handed out
+	held load  // records in memory
+	out  load  // the part of held that is handed out
 	last int64 // the highest offset that was polled, -1 before the first
 	end  int64 // the high watermark, as last heard
 
 	committed int64     // -1: not known
 	dirty     bool      // something was done since the last commit
 	movedAt   time.Time // when the position moved last, had something to wait for, or the consumer was paused
-	toldAt    time.Time // of a position that stands still
+	toldAt    time.Time // when a stall was last reported
 	paused    bool
-	pausedAt  time.Time // when that was changed last
+	pausedAt  time.Time // when the partition was last paused or resumed
 	stuck     bool      // see measure
-	finished  int       // records, since that was last asked
-	pace      float64   // of them, in a second
+	finished  int       // records finished since the last measurement
+	pace      float64   // finished records per second
 }
 
 func (s *Source) newPartition(tp topicPartition) *partition {
@@ -57,7 +57,7 @@ func (s *Source) newPartition(tp topicPartition) *partition {
 	}
 }
 
-// next is the offset that is read next, or a lower one that holds no record; -1: not known.
+// next returns the offset to read next, or a lower one that holds no record. It returns -1 if that is unknown.
 func (p *partition) next() int64 {
 	next := int64(-1)
 	if p.tracker != nil {
@@ -69,19 +69,19 @@ func (p *partition) next() int64 {
 	return next
 }
 
-// A Partition is what the source knows of one that it consumes now.
+// A Partition is a snapshot of one assigned partition.
 type Partition struct {
 	Topic     string
 	Partition int32
-	Position  int64 // all before it is done; -1 as long as nothing was read of a partition without a committed offset
-	Committed int64 // -1 if nothing is
+	Position  int64 // first unfinished offset; -1 until an offset is committed or read
+	Committed int64 // last committed offset; -1 if none
 	// End is the end offset of some seconds ago. It counts transaction markers, so Position may never reach it.
 	End  int64
-	Open int // records that were read and are not done: some run, some wait for others or for their time
+	Open int // unfinished records, running or waiting
 	// Since is when the current wait began, or zero if no record is open. A wait begins when the position moves, when
 	// the first open record arrives or falls due in the Retry topic, or when a pause ends.
 	Since  time.Time
-	Paused bool // it is not read on for now, since too much of it waits
+	Paused bool // fetching is paused because too many records wait
 }
 
 func (p *partition) status() Partition {
@@ -100,7 +100,7 @@ func (p *partition) status() Partition {
 	return s
 }
 
-// Partitions lists what the source consumes now, for metrics: see [Partition].
+// Partitions returns the assigned partitions, for metrics.
 func (s *Source) Partitions() []Partition {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,11 +12,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// A producer writes single records, and never waits for a broker that does not answer.
+// A producer writes single records, with a timeout.
 type producer struct {
 	client *kgo.Client
-	alone  *kgo.Client // for records that were refused in company, one of a topic at a time
-	turns  sync.Map    // by topic: a channel that holds whose turn it is
+	alone  *kgo.Client // resends the records of a refused batch, one at a time for each topic
+	turns  sync.Map    // a lock channel for each topic
 }
 
 // newProducer makes no call. more are options for the client that writes records alone.
@@ -43,13 +43,13 @@ func (p *producer) close() {
 // produceTime limits every produce, because the client would wait for a silent broker for ever.
 const produceTime = 20 * time.Second
 
-// produceTries is how often a record is given to the client if it failed for another's sake.
+// produceTries limits the tries of a record that fails because of another record.
 const produceTries = 5
 
-// askTime is what is kept of produceTime to find out why the brokers have not answered.
+// askTime is the part of produceTime reserved for finding out why the brokers are silent.
 const askTime = 5 * time.Second
 
-// produce returns when the brokers have the record for good.
+// produce returns when the brokers have stored the record durably.
 func (p *producer) produce(ctx context.Context, r *kgo.Record) error {
 	inTime, cancel := context.WithTimeout(ctx, produceTime-askTime)
 	defer cancel()
@@ -83,7 +83,7 @@ func (p *producer) produceAgain(ctx context.Context, r *kgo.Record) error {
 	}
 }
 
-// produceBy gives a record to a client, and again if it failed since another's context ended.
+// produceBy produces a record, and retries if it failed because another record's context ended.
 func produceBy(ctx context.Context, client *kgo.Client, r *kgo.Record) error {
 	var err error
 	for range produceTries {
@@ -91,7 +91,7 @@ func produceBy(ctx context.Context, client *kgo.Client, r *kgo.Record) error {
 		switch {
 		case ctx.Err() != nil:
 			return err
-		case errors.Is(err, kerr.UnknownTopicID): // deleted and made anew, which the client never finds out by itself
+		case errors.Is(err, kerr.UnknownTopicID): // the topic was recreated, which the client never notices
 			forget(ctx, client, r.Topic)
 		case !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded):
 			return err
@@ -100,10 +100,10 @@ func produceBy(ctx context.Context, client *kgo.Client, r *kgo.Record) error {
 	return err
 }
 
-// forget makes a client ask anew about a topic.
+// forget drops a client's cached metadata for a topic.
 func forget(ctx context.Context, client *kgo.Client, topic string) {
 	over := make(chan struct{})
-	go func() { // it waits for a question to the brokers that is under way
+	go func() { // this blocks during a metadata request
 		client.PurgeTopicsFromProducing(topic)
 		close(over)
 	}()
@@ -113,7 +113,7 @@ func forget(ctx context.Context, client *kgo.Client, topic string) {
 	}
 }
 
-// isOfRecord: the broker has something against one record of a batch at least, it does not say which.
+// isOfRecord reports whether the broker refused a batch because of some record in it.
 func isOfRecord(err error) bool {
 	return isTooLarge(err) || errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.InvalidTimestamp)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka/internal/offsets"
 )
 
-// The client calls these one after the other, and nothing is polled meanwhile.
+// The client calls these callbacks one at a time, and does not poll meanwhile.
 
 func (s *Source) assigned(ctx context.Context, _ *kgo.Client, added map[string][]int32) {
 	if len(added) > 0 {
@@ -30,7 +30,7 @@ func (s *Source) assigned(ctx context.Context, _ *kgo.Client, added map[string][
 	}
 }
 
-// fetchedOffsets comes before the first record of what was assigned.
+// fetchedOffsets runs before the first record of a new assignment arrives.
 func (s *Source) fetchedOffsets(_ context.Context, _ *kgo.Client, resp *kmsg.OffsetFetchResponse) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -59,7 +59,7 @@ func (s *Source) begin(tp topicPartition, errorCode int16, committed int64, meta
 	if metadata != nil {
 		done, delays, _ := strings.Cut(*metadata, delaysFollow)
 		p.inherited = offsets.ParseDelays(delays, p.topicID, committed)
-		known, _ = offsets.Parse(done, p.topicID, committed) // foreign: whoever committed before had no such map
+		known, _ = offsets.Parse(done, p.topicID, committed) // ignore other clients' metadata
 	}
 	if old := s.warm[tp]; old != nil {
 		if old.topicID == p.topicID && old.tracker != nil {
@@ -84,15 +84,15 @@ func (s *Source) revoked(ctx context.Context, client *kgo.Client, taken map[stri
 	s.end(parts)
 }
 
-// lost: another member may have them already, so nothing is committed.
+// lost drops partitions without a commit, because another member may already own them.
 func (s *Source) lost(_ context.Context, client *kgo.Client, taken map[string][]int32) {
 	parts := s.release(client, taken)
-	s.committing.take() // a commit that was under way is refused by the broker; none is to follow
+	s.committing.take() // the broker refuses a commit in flight, and no other may follow
 	defer s.committing.give()
 	s.end(parts)
 }
 
-// release ends the intake of partitions and gives back what has not started.
+// release stops reading partitions and gives up their unstarted records.
 func (s *Source) release(client *kgo.Client, taken map[string][]int32) (parts []*partition) {
 	s.toggling.take()
 	defer s.toggling.give()
@@ -112,14 +112,14 @@ func (s *Source) release(client *kgo.Client, taken map[string][]int32) (parts []
 	return parts
 }
 
-// leave: called with mu held.
+// leave marks a partition as revoked. The caller holds mu.
 func (s *Source) leave(p *partition) {
 	if p.left {
 		return
 	}
 	p.left = true
 	close(p.gone)
-	s.held = s.held.less(p.held.less(p.out)) // what runs stays in memory until it is done
+	s.held = s.held.less(p.held.less(p.out)) // running records stay in memory until they finish
 	p.held = p.out
 	p.late, p.lines, p.endedAt = nil, nil, time.Now()
 	s.ready.drop(p)
@@ -167,7 +167,7 @@ func (s *Source) drain() time.Duration {
 	return longestDrain
 }
 
-// end: from here on no position of them is committed by this worker.
+// end stops all further commits for the partitions.
 func (s *Source) end(parts []*partition) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

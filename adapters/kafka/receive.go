@@ -37,7 +37,7 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 	}
 }
 
-// join makes the group's member, which reads on by itself from then on.
+// join joins the group and starts polling in the background.
 func (s *Source) join(ctx context.Context) error {
 	s.mu.Lock()
 	joined := s.client != nil || s.closed
@@ -59,7 +59,7 @@ func (s *Source) join(ctx context.Context) error {
 		return fmt.Errorf("kafka: group %s: %w: %w", s.cfg.Group, queue.ErrSetup, err)
 	}
 	s.cfg.Logger.InfoContext(ctx, "joining the group; "+
-		"after a crash its partitions come when the session of the worker that died is over", "group", s.cfg.Group)
+		"after a crash, partitions are assigned once the dead worker's session ends", "group", s.cfg.Group)
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	s.client, s.ends = client, end
 	s.tasks.Go(func() { s.poll(life) })
@@ -68,7 +68,7 @@ func (s *Source) join(ctx context.Context) error {
 	return nil
 }
 
-// take hands out what is ready, else says when there is something next.
+// take returns the ready records, or else the time at which the next one is due.
 func (s *Source) take(limit int) (got []*record, next time.Time, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

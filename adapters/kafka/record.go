@@ -32,14 +32,14 @@ const (
 type content struct {
 	offset     int64
 	epoch      int32
-	size       int // bytes that it is counted with
+	size       int // bytes counted against MaxBytes
 	sent       time.Time
 	key, value []byte
 	headers    []kgo.RecordHeader
-	past       *past // what our own headers say; nil: there are none
+	past       *past // nil without Claimonce- headers
 }
 
-// perRecord is what a record takes beside its bytes, about.
+// perRecord is a record's approximate memory overhead in bytes.
 const perRecord = 400
 
 func copyOf(r *kgo.Record) *content {
@@ -73,7 +73,7 @@ func copyOf(r *kgo.Record) *content {
 
 // A line holds the records of one key or partition that must run in order. Only its head can be delivered.
 type line struct {
-	key   string // "" of a partition's, and of an empty key, which is not the same as none
-	group string // as the consumer knows it: keys of two partitions have no order between them
+	key   string // "" for a whole partition or an empty key; an empty key differs from none
+	group string // the message's Group, which includes the partition
 	queue []*record
 }

@@ -58,7 +58,7 @@ type Sender struct {
 	end func()
 }
 
-// NewSender makes no call: whether brokers and topics are there the first message tells.
+// NewSender returns a sender without making a call. Missing brokers or topics show only with the first message.
 func NewSender(cfg SenderConfig) (*Sender, error) {
 	cfg = cfg.withDefaults()
 	err := cfg.validate()
@@ -125,7 +125,7 @@ func (s *Sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	return errors.Join(errs...)
 }
 
-// inLines puts records of one topic and key behind each other.
+// inLines groups records by topic and key, keeping their order.
 func inLines(all []*kgo.Record) (lines [][]*kgo.Record) {
 	type name struct{ topic, key string }
 	at := map[name]int{}

@@ -9,9 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Headers of what a [Sender] sends, beside those of its settings.
+// A [Sender] sets these headers in addition to those named in [SenderConfig].
 const (
-	HeaderOperationKey = "Operation-Key"       // of the operation that sent it
+	HeaderOperationKey = "Operation-Key"       // key of the sending operation
 	HeaderReplayed     = "Idempotent-Replayed" // "true", or absent
 	DefaultTenant      = "Tenant"
 )
@@ -19,7 +19,7 @@ const (
 // SenderConfig holds the settings of a [Sender]. Brokers is required. For the others, zero means the default.
 // Use the header names that the receiving consumer expects.
 type SenderConfig struct {
-	// Brokers are addresses to begin with, such as kafka-1.example.com:9092.
+	// Brokers are the bootstrap addresses, such as kafka-1.example.com:9092.
 	Brokers []string
 
 	// KeyAttribute names the header of the message's key. Default "Idempotency-Key".
@@ -38,7 +38,7 @@ type SenderConfig struct {
 	Options []kgo.Opt
 }
 
-// ownRoom is what the headers of the sender's own and the framing of a record may need at most.
+// ownRoom is reserved for the sender's headers and the record's framing.
 const ownRoom = 4 << 10
 
 func (c SenderConfig) withDefaults() SenderConfig {
@@ -70,7 +70,7 @@ func (c SenderConfig) validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	bad(len(c.Brokers) == 0, "Brokers is empty; name one address at least, such as localhost:9092")
+	bad(len(c.Brokers) == 0, "Brokers is empty; give at least one address, such as localhost:9092")
 	bad(c.MaxBytes < 2*ownRoom || c.MaxBytes > largestProduce,
 		"MaxBytes is %d; it must be from %d to %d (0 means the default)", c.MaxBytes, 2*ownRoom, largestProduce)
 	seen := map[string]bool{}
@@ -85,16 +85,16 @@ func (c SenderConfig) validate() error {
 	return errors.Join(errs...)
 }
 
-// senderOwns are the options whose values the sender's promises depend on, and what to do instead.
+// senderOwns maps each option that the sender must control to advice for the user.
 func senderOwns() map[string]string {
 	const (
 		consumes = "the sender consumes nothing"
-		topic    = "a message says itself where it goes, in Outgoing.To"
+		topic    = "set the topic in Outgoing.To"
 		size     = "use SenderConfig.MaxBytes"
 	)
 	return map[string]string{
 		"SeedBrokers":                    "use SenderConfig.Brokers",
-		"RequiredAcks":                   "a message counts as sent when all replicas that are in sync have it",
+		"RequiredAcks":                   "a message counts as sent when all in-sync replicas have it",
 		"DefaultProduceTopic":            topic,
 		"DefaultProduceTopicAlways":      topic,
 		"ProducerBatchMaxBytes":          size,

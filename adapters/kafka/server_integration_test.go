@@ -121,7 +121,7 @@ func TestServerTopicMadeAnew(t *testing.T) {
 	newTopics(t, srv.admin, topic, 1, nil)
 	x.await("the worker says what happened", 2*time.Minute, func() bool {
 		err := w.worker.Health().ReceiveErr
-		return errors.Is(err, queue.ErrSetup) && strings.Contains(err.Error(), "start the worker again")
+		return errors.Is(err, queue.ErrSetup) && strings.Contains(err.Error(), "restart the worker")
 	})
 	w.stop()
 	x.start()

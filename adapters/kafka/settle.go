@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// recordOf finds the delivery of a message, and refuses what this source did not hand out.
+// recordOf returns a message's delivery. It rejects messages from other sources.
 func (s *Source) recordOf(what string, m *queue.Message) (*record, error) {
 	r, ok := m.Receipt.(*record)
 	if !ok || r == nil || r.part.source != s {
@@ -64,7 +64,7 @@ func (s *Source) ack(ctx context.Context, r *record, m *queue.Message) error {
 	return nil
 }
 
-// finish: the record is done. Called with mu held.
+// finish marks a record as done. The caller holds mu.
 func (s *Source) finish(r *record) {
 	p := r.part
 	s.takeBack(r, done)

@@ -17,7 +17,7 @@ import (
 // Source is a member of a consumer group. It implements [queue.Source].
 type Source struct {
 	cfg    Config
-	traits queue.Traits // those that never change
+	traits queue.Traits // the constant traits
 	side   *producer    // writes dead letters, asks about topics
 
 	lastPoll atomic.Pointer[time.Time] // nil: never
@@ -26,35 +26,36 @@ type Source struct {
 	// committing is held during commits and while partitions are given up.
 	// A broker accepts any member's commit for any partition, so a late commit would move the next owner back.
 	committing  turn
-	commitsByID atomic.Bool // the broker is known to tell a topic from another of its name
+	commitsByID atomic.Bool // the broker commits by topic id
 
-	mu       sync.Mutex // no call is made under it
+	mu       sync.Mutex // never held during a network call
 	closed   bool
 	client   *kgo.Client // the group's member; nil before the first Receive
 	ends     context.CancelFunc
 	tasks    sync.WaitGroup
 	facts    *facts        // nil until the broker was asked
-	longest  time.Duration // redelivery, as far as it was asked
+	longest  time.Duration // the longest redelivery known so far
 	parts    map[topicPartition]*partition
-	warm     map[topicPartition]*partition // taken away not long ago
+	warm     map[topicPartition]*partition // recently revoked
 	ready    fifo                          // may be handed out
 	parked   dueHeap                       // wait for their time
 	held     load                          // what is in memory
-	askedAt  time.Time                     // when a Receive looked last
-	metadata int                           // characters that the broker takes with a commit
-	fault    error                         // of the last poll; told by the next Receive that has nothing
-	// Of partitions that cannot be read: since when, and when that was last said.
+	askedAt  time.Time                     // when Receive last looked for records
+	metadata int                           // the broker's limit for commit metadata, in characters
+	fault    error                         // the last poll's error; returned by the next Receive without records
+	// These are the times of the first and the latest error of unreadable partitions.
 	failingSince, failedAt time.Time
-	wake                   chan struct{} // has a token if a Receive should look again
-	room                   chan struct{} // has a token if the poll should look again
-	settled                chan struct{} // has a token if a rebalance that waits should look again
-	closing                chan struct{} // closed with Close
-	isClosed               chan struct{} // closed when that is done
+	wake                   chan struct{} // wakes Receive
+	room                   chan struct{} // wakes the poll loop
+	settled                chan struct{} // wakes a waiting rebalance
+	closing                chan struct{} // closed when Close starts
+	isClosed               chan struct{} // closed when Close has finished
 
 	toggling turn // held while partitions are paused and resumed
 }
 
-// New makes no call, so use [Source.Check] to verify the topics. The source joins its group with the first Receive.
+// New returns a source without making a call. Use [Source.Check] to verify the topics. The source joins its group with
+// the first Receive.
 func New(cfg Config) (*Source, error) {
 	cfg = cfg.withDefaults()
 	err := cfg.validate()
@@ -101,7 +102,7 @@ type turn chan struct{}
 func (t turn) take() { t <- struct{}{} }
 func (t turn) give() { <-t }
 
-// signal gives a channel its token.
+// signal wakes a channel's reader without blocking.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

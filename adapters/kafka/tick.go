@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// tick does what is to be done now and then.
+// tick runs the source's periodic work.
 func (s *Source) tick(ctx context.Context) {
 	every := min(s.cfg.CommitEvery, time.Second)
 	t := time.NewTicker(every)
@@ -29,7 +29,7 @@ func (s *Source) tick(ctx context.Context) {
 		s.balance()
 		for _, p := range s.standing(time.Now()) {
 			s.cfg.Logger.Warn("a partition stands still: its oldest record is not done; "+
-				"look at what its operation waits for: a handler, its next attempt, or an outcome that nobody knows",
+				"look at what its operation waits for: a handler, its next attempt, or an unknown outcome",
 				"topic", p.Topic, "partition", p.Partition, "offset", p.Position,
 				"since", p.Since, "open", p.Open, "lag", p.End-p.Position)
 			s.cfg.OnStall(p)
@@ -43,7 +43,7 @@ func (s *Source) commitAll(ctx context.Context) {
 	s.commit(ctx, s.owned(), false)
 }
 
-// owned are the partitions that are this worker's now.
+// owned returns the currently assigned partitions.
 func (s *Source) owned() (all []*partition) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -53,7 +53,7 @@ func (s *Source) owned() (all []*partition) {
 	return all
 }
 
-// breathes is more than a consumer waits by itself after a failed Receive.
+// breathes exceeds a consumer's longest back-off after a failed Receive.
 const breathes = time.Minute
 
 // standing returns the partitions that have neither moved nor been reported for Config.StallAfter.
@@ -68,7 +68,7 @@ func (s *Source) standing(now time.Time) (all []Partition) {
 			p.movedAt = now
 		}
 	}
-	for _, r := range s.parked { // a Retry topic is there for records to wait in
+	for _, r := range s.parked { // waiting in the Retry topic is not a stall
 		if first, _, _ := r.part.tracker.Base(); r.part.retries && r.receives == 0 && r.offset == first {
 			r.part.movedAt = now
 		}

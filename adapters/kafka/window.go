@@ -18,20 +18,20 @@ import (
 type topicConfig struct {
 	compacted bool
 	retention time.Duration
-	told      bool // the broker says so
+	told      bool // the broker reported the settings
 }
 
 func (s *Source) configs(ctx context.Context, topics ...string) (map[string]topicConfig, error) {
 	all, err := kadm.NewClient(s.side.client).DescribeTopicConfigs(ctx, topics...)
 	if errors.Is(err, kerr.TopicAuthorizationFailed) {
-		return map[string]topicConfig{}, nil // not to be told is not to be refused: see MaxRedelivery
+		return map[string]topicConfig{}, nil // not fatal here; see maxRedelivery
 	}
 	if err != nil && len(all) == 0 {
 		return nil, s.explain("ask how long the topics keep records", ended(ctx, err))
 	}
 	out := map[string]topicConfig{}
 	for _, r := range all {
-		if kerr.IsRetriable(r.Err) { // as of a broker that is not ready yet, or has not heard of a new topic
+		if kerr.IsRetriable(r.Err) { // the broker is not ready, or does not know a new topic yet
 			return nil, fmt.Errorf("kafka: ask how long the topic %s keeps records: %w", r.Name, r.Err)
 		}
 		c := topicConfig{told: r.Err == nil}
@@ -110,7 +110,7 @@ func (s *Source) pendingBound() time.Duration {
 	return 15 * time.Minute
 }
 
-// checkConfigs refuses what would lose copies, and learns how long the topics keep records.
+// checkConfigs rejects settings that would lose dead letters or retries, and learns how long the topics keep records.
 func (s *Source) checkConfigs(ctx context.Context) error {
 	configs, err := s.configs(ctx, append(s.cfg.consumed(), s.cfg.DeadLetter)...)
 	if err != nil {
@@ -126,7 +126,7 @@ func (s *Source) checkConfigs(ctx context.Context) error {
 	}
 	longest, err := s.longestOf(configs)
 	if err != nil {
-		longest = 0 // MaxRedelivery says it
+		longest = 0 // maxRedelivery reports the error
 	}
 	if retry := configs[s.cfg.Retry]; retry.told && !retry.compacted && retry.retention < min(longest, usualRetention) {
 		errs = append(errs, fmt.Errorf("kafka: the topic %s: %w: "+

@@ -5,7 +5,7 @@ import (
 	"math/bits"
 )
 
-// bytesOf are the bits as bytes, at most room of them and none more than the last that is set.
+// bytesOf packs the bits into at most room bytes, without trailing zeros.
 func bytesOf(words []uint64, room int) []byte {
 	out := make([]byte, 0, len(words)*8)
 	for _, w := range words {
@@ -33,7 +33,7 @@ func fromBytes(data []byte) ([]uint64, error) {
 	return words, nil
 }
 
-// reach is how far from the base bytes speak.
+// reach returns how many offsets above the base raw covers.
 func reach(raw []byte) int {
 	if len(raw) == 0 {
 		return 0
@@ -61,7 +61,7 @@ func runsOf(words []uint64, room int) []byte {
 	return out
 }
 
-// nextBit is the first from at on that is set, or that is not; past the end if there is none.
+// nextBit returns the first position from at whose bit equals set, or a position past the end.
 func nextBit(words []uint64, at int, set bool) int {
 	for at < len(words)*64 {
 		w := words[at>>6]

@@ -9,17 +9,17 @@ import (
 	"strings"
 )
 
-// A Map says what was done above a base.
+// A Map records which offsets above a base are done.
 type Map struct {
 	Base int64
 	// Epoch is the highest leader epoch of the mapped records. A later leader may have replaced them.
 	Epoch int32
-	words []uint64 // bit i of all: base+i is done
+	words []uint64 // bit i is set if base+i is done
 }
 
 func (m *Map) has(offset int64) bool {
 	if offset < m.Base {
-		return true // Kept says so of what this process did; a commit's map begins at the committed offset
+		return true // offsets below the base were committed, or finished by this process
 	}
 	i := offset - m.Base
 	return i < int64(len(m.words))*64 && m.words[i>>6]>>(i&63)&1 == 1
@@ -27,7 +27,7 @@ func (m *Map) has(offset int64) bool {
 
 func (m *Map) end() int64 { return m.Base + int64(len(m.words))*64 }
 
-// Count is how many offsets it calls done above the base.
+// Count returns the number of done offsets above the base.
 func (m *Map) Count() (n int) {
 	for _, w := range m.words {
 		n += bits.OnesCount64(w)
@@ -46,7 +46,7 @@ func Merge(a, b *Map) *Map {
 	if b.Base < a.Base {
 		a, b = b, a
 	}
-	if len(a.words) == 0 { // it knows of nothing above the other's base
+	if len(a.words) == 0 { // this map adds nothing
 		return b
 	}
 	// Take the lower epoch, because one of the maps knows nothing about later records.
@@ -64,7 +64,7 @@ func Merge(a, b *Map) *Map {
 	return out
 }
 
-// Kept is a map for the same process, for when it gets the partition again.
+// Kept returns a map to keep in memory, in case this process gets the partition back.
 func (t *Tracker) Kept() *Map {
 	if !t.started {
 		return nil
@@ -119,7 +119,7 @@ const (
 
 func encoding() *base64.Encoding { return base64.RawURLEncoding.Strict() }
 
-// head is a checksum, the topic's identity, how the rest is written, and the epoch.
+// head is the size of the header: checksum, topic id, encoding and epoch.
 const head = 4 + 4 + 1 + 4
 
 // Metadata encodes the map for a commit in at most limit characters, or returns "" if nothing is done above the base.

@@ -15,11 +15,11 @@ const (
 type Tracker struct {
 	base, next int64 // all below base is done; next is one above the highest offset that was added
 	open       int   // added and not done
-	epoch      int32 // the highest leader epoch of what was added
-	baseEpoch  int32 // that of the last done record below base; -1: not known
+	epoch      int32 // the highest leader epoch added
+	baseEpoch  int32 // epoch of the last done record below base; -1 if unknown
 	epochs     []epochFrom
-	done       [window / 64]uint64 // a ring: of offsets from base on, the rest zero
-	restored   *Map                // of an earlier assignment; nil: none, or used up
+	done       [window / 64]uint64 // ring of offsets from base on; other bits are zero
+	restored   *Map                // from an earlier assignment; nil if absent or used up
 	started    bool
 }
 
@@ -38,14 +38,14 @@ func New(committed int64, restored *Map) *Tracker {
 	return t
 }
 
-// An Admission is what is to be done with a record.
+// An Admission tells the caller of [Tracker.Add] what to do with a record.
 type Admission uint8
 
-// Admissions.
+// Results of [Tracker.Add].
 const (
-	Take Admission = iota // it is open now, and is to be told as done
+	Take Admission = iota // process the record, then call Done
 	Skip                  // it is done, or was added before
-	Full                  // it is too far above the base: it is to be added again when the base has moved
+	Full                  // too far above the base; add it again after the base moves
 )
 
 // Add takes each record in the partition's order.
@@ -90,7 +90,7 @@ func (t *Tracker) wasDone(offset int64, epoch int32) bool {
 // DropRestored forgets which records an earlier assignment has finished.
 func (t *Tracker) DropRestored() { t.restored = nil }
 
-// Done reports whether the base moved. An offset that is not open is ignored.
+// Done marks an offset as done and reports whether the base moved. An offset that is not open is ignored.
 func (t *Tracker) Done(offset int64) bool {
 	if offset < t.base || offset >= t.next || t.isSet(offset) {
 		return false
@@ -113,7 +113,7 @@ func (t *Tracker) Next() int64 {
 	return t.next
 }
 
-// Open is how many were taken and are not done.
+// Open returns the number of unfinished records.
 func (t *Tracker) Open() int { return t.open }
 
 // Span is how many offsets there are from the base to the highest that was added.
@@ -128,13 +128,13 @@ func (t *Tracker) Above() int {
 	return n
 }
 
-// Near says that intake is about to end: the next offsets may not be admitted.
+// Near reports whether the tracker is almost full.
 func (t *Tracker) Near() bool {
 	span := t.Span()
 	return span > window*9/10 || span > dense*9/10 && t.open >= few*9/10
 }
 
-// Ample says that there is plenty of room.
+// Ample reports whether the tracker has plenty of room.
 func (t *Tracker) Ample() bool { return t.Span() <= dense/2 || t.Span() <= window/2 && t.open <= few/2 }
 
 func (t *Tracker) set(offset int64) { i := offset & (window - 1); t.done[i>>6] |= 1 << (i & 63) }
@@ -144,7 +144,7 @@ func (t *Tracker) isSet(offset int64) bool {
 	return t.done[i>>6]>>(i&63)&1 == 1
 }
 
-// fill sets the bits of [from, to), which are fewer than the window has.
+// fill sets the bits of [from, to). The range must be smaller than the window.
 func (t *Tracker) fill(from, to int64) {
 	for from < to {
 		i := from & (window - 1)
@@ -181,7 +181,7 @@ func (t *Tracker) sawEpoch(offset int64, epoch int32) {
 	t.epoch = max(t.epoch, epoch)
 }
 
-// dropEpochs keeps what is from base-1 on: a partition changes its leader seldom, so there are few.
+// dropEpochs forgets the epochs of offsets below base-1. Leaders seldom change, so few remain.
 func (t *Tracker) dropEpochs() {
 	last := -1
 	for i, e := range t.epochs {

@@ -14,17 +14,17 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// facts are what the broker says of the topics.
+// facts holds the broker's metadata about the topics.
 type facts struct {
 	ids    map[string][16]byte
-	gone   map[string]bool // those that do not exist
-	missed error           // what is wrong with them
+	gone   map[string]bool // topics that do not exist
+	missed error           // why some topics cannot be used
 }
 
-// topicTime is how long a topic may be unknown.
+// topicTime is how long to wait for a missing topic to appear.
 const topicTime = 5 * time.Second
 
-// known asks the broker once.
+// known returns the topics' metadata, which it fetches on first use.
 func (s *Source) known(ctx context.Context) (*facts, error) {
 	s.mu.Lock()
 	f, closed := s.facts, s.closed
@@ -36,7 +36,7 @@ func (s *Source) known(ctx context.Context) (*facts, error) {
 		return nil, fmt.Errorf("kafka: %w", errClosed)
 	}
 	f, err := s.ask(ctx)
-	// Not every broker knows of a topic that was just made.
+	// A new topic takes a moment to reach every broker.
 	for end := time.Now().Add(topicTime); err == nil && errors.Is(f.missed, kerr.UnknownTopicOrPartition); {
 		if !time.Now().Before(end) || !retry.Sleep(ctx, topicTime/20) {
 			break
@@ -90,7 +90,7 @@ func (s *Source) ask(ctx context.Context) (*facts, error) {
 	return f, nil
 }
 
-// needed is what the worker must be allowed to do with a topic besides seeing it.
+// needed returns the permissions that the worker needs on a topic, besides DESCRIBE.
 func (s *Source) needed(topic string) []kmsg.ACLOperation {
 	switch topic {
 	case s.cfg.DeadLetter:
@@ -101,7 +101,7 @@ func (s *Source) needed(topic string) []kmsg.ACLOperation {
 	return []kmsg.ACLOperation{kmsg.ACLOperationRead}
 }
 
-// allows reads a bit field; a broker that tells nothing sends the lowest number.
+// allows tests a bit field of permissions. A broker that does not report them sends the lowest int32.
 func allows(field int32, op kmsg.ACLOperation) bool {
 	return field == -1<<31 || field == 0 || field>>op&1 == 1
 }
@@ -122,7 +122,7 @@ func (s *Source) checkGroup(ctx context.Context) error {
 	req.Groups, req.IncludeAuthorizedOperations = []string{s.cfg.Group}, true
 	resp, err := req.RequestWith(ctx, s.side.client)
 	if kerr.IsRetriable(err) {
-		return nil // a new cluster's first group has no coordinator for a moment; joining tells the same
+		return nil // a new cluster briefly has no coordinator; joining will reveal any problem
 	}
 	if err != nil {
 		return s.explain("ask about the group "+s.cfg.Group, ended(ctx, err))
@@ -134,5 +134,5 @@ func (s *Source) checkGroup(ctx context.Context) error {
 			return s.explain("the group "+s.cfg.Group, kerr.GroupAuthorizationFailed)
 		}
 	}
-	return nil // other answers are of groups that do not exist yet, or have another protocol
+	return nil // the group does not exist yet, or uses another protocol
 }

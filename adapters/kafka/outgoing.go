@@ -40,7 +40,7 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	bad(!isTopic(o.To), "To is %q, which is no topic's name: it has 1 to 249 letters, digits, full stops, _ and -",
+	bad(!isTopic(o.To), "To is %q, which is not a topic name: it has 1 to 249 letters, digits, full stops, _ and -",
 		o.To)
 	size := len(o.Body) + len(o.Group)
 	for name, v := range o.Attributes {
@@ -51,7 +51,7 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 	}
 	bad(size > s.cfg.MaxBytes-ownRoom, "body, group and headers have %d bytes; "+
 		"the sender takes %d, of which %d are its own: keep the data elsewhere and send "+
-		"where it is, or raise max.message.bytes of all topics that are sent to, and SenderConfig.MaxBytes",
+		"a reference, or raise max.message.bytes of all topics that are sent to, and SenderConfig.MaxBytes",
 		size, s.cfg.MaxBytes, ownRoom)
 	if len(errs) > 0 {
 		return fmt.Errorf("to the topic %s: %w: %w", o.To, queue.ErrSetup, errors.Join(errs...))
@@ -59,16 +59,16 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 	return nil
 }
 
-// headerFraming is what a header takes beside its bytes, at most: the lengths of name and value.
+// headerFraming is the most bytes that encode the lengths of a header's name and value.
 const headerFraming = 10
 
-// badName says what is wrong with the name of a header, "" if nothing.
+// badName returns why a header name is invalid, or "".
 func badName(name string) string {
 	switch {
 	case name == "" || len(name) > 256:
 		return "must have 1 to 256 bytes"
 	case !utf8.ValidString(name):
-		return "is no text in UTF-8"
+		return "is not valid UTF-8"
 	case hasOwnPrefix(name):
 		return "begins with " + ownPrefix + ", as only headers of dead letters may"
 	}

@@ -18,10 +18,10 @@ const (
 	HeaderAttempts = "Claimonce-Attempts"
 	HeaderKeyHash  = "Claimonce-Key-Hash"
 	HeaderHistory  = "Claimonce-History" // JSON: state, first_attempt_at, steps and redrive, which says what to do
-	HeaderSource   = "Claimonce-Source"  // topic/partition/offset where the record was first
-	HeaderSent     = "Claimonce-Sent"    // its time there, as in 2026-01-31T12:00:00.000Z
+	HeaderSource   = "Claimonce-Source"  // the original topic/partition/offset
+	HeaderSent     = "Claimonce-Sent"    // the original timestamp, as in 2026-01-31T12:00:00.000Z
 	HeaderGroup    = "Claimonce-Group"   // the consumer group that copied it
-	HeaderDue      = "Claimonce-Due"     // of the Retry topic: not to be run before
+	HeaderDue      = "Claimonce-Due"     // in the Retry topic, the earliest time to run
 	HeaderStub     = "Claimonce-Stub"    // the missing value's size in bytes, or "offsets 7 to 9" for a batch
 )
 
@@ -31,15 +31,15 @@ const (
 	timeLayout = "2006-01-02T15:04:05.000Z07:00"
 )
 
-// past is what our own headers say of a record that was copied before.
+// past holds the Claimonce- headers of a record that was copied before.
 type past struct {
-	original []kgo.RecordHeader // the others
+	original []kgo.RecordHeader // the producer's headers
 	source   string
 	group    string
 	sent     time.Time
 	due      time.Time
 	reason   string
-	fault    error // why it must not run: it cannot be told how old it is, or its value is not there
+	fault    error // why the record must not run: unknown age or missing value
 
 	faulty   kgo.RecordHeader // the header that causes the fault
 	batchEnd int64            // the offset after the unreadable batch that this record stands for, or 0
@@ -96,13 +96,13 @@ func (p *past) time(h kgo.RecordHeader) time.Time {
 	t, err := time.Parse(timeLayout, string(h.Value))
 	if (err != nil || t.IsZero()) && p.fault == nil { // A zero time would mean that the age is unknown.
 		p.faulty = h
-		p.fault = fmt.Errorf("the header %s is no time such as 2026-01-31T12:00:00.000Z; "+
+		p.fault = fmt.Errorf("the header %s is not a time such as 2026-01-31T12:00:00.000Z; "+
 			"correct it, or leave out all headers that begin with %s", h.Key, ownPrefix)
 	}
 	return t
 }
 
-// originalHeaders are those that the producer gave.
+// originalHeaders returns the producer's headers.
 func (c *content) originalHeaders() []kgo.RecordHeader {
 	if c.past != nil {
 		return c.past.original
@@ -110,7 +110,7 @@ func (c *content) originalHeaders() []kgo.RecordHeader {
 	return c.headers
 }
 
-// sentAt is when it was first sent.
+// sentAt returns when the record was first sent.
 func (c *content) sentAt() time.Time {
 	if c.past != nil && !c.past.sent.IsZero() {
 		return c.past.sent

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A load is what records take of the memory.
+// A load is the memory that records take up.
 type load struct {
 	records int
 	bytes   int64
@@ -17,7 +17,7 @@ func (l load) with(r *record) load { return load{l.records + 1, l.bytes + int64(
 
 func (l load) without(r *record) load { return l.less(load{}.with(r)) }
 
-// hold counts a record as in memory, forget gives back its room. Both are called with mu held.
+// hold counts a record against the memory limits. The caller holds mu.
 func (s *Source) hold(r *record) {
 	s.held, r.part.held = s.held.with(r), r.part.held.with(r)
 }
@@ -27,10 +27,10 @@ func (s *Source) forget(r *record) {
 	signal(s.room)
 }
 
-// mostPolled at a time: more saves nothing.
+// mostPolled limits the records of one poll. Larger polls are no faster.
 const mostPolled = 500
 
-// awaitRoom says how many records may come; 0: ctx has ended.
+// awaitRoom waits for room and returns how many records fit, or 0 if ctx has ended.
 func (s *Source) awaitRoom(ctx context.Context) int {
 	for ctx.Err() == nil {
 		s.mu.Lock()
@@ -65,7 +65,7 @@ func (s *Source) roomNow() int {
 	return max(n, 0)
 }
 
-// open is what the partitions that are paused leave to the others.
+// open returns the memory that paused partitions leave for the others.
 func (s *Source) open() load {
 	most := load{s.cfg.MaxRecords, s.cfg.MaxBytes}
 	for _, p := range s.parts {
@@ -113,7 +113,7 @@ func (s *Source) balance() {
 	}
 }
 
-// betweenToggles of a partition.
+// betweenToggles is the shortest time between pausing and resuming a partition.
 const betweenToggles = time.Second
 
 func (s *Source) toggles(now time.Time) (pause, resume map[string][]int32) {
