@@ -1,10 +1,8 @@
-// Package keys makes operation keys, and keeps the key of an operation that is
-// still pending.
+// Package keys generates idempotency keys, and remembers the keys of pending operations.
 //
-// A key is made by the producer, once for each operation, before the first
-// attempt. It is the same on every retry and different for every other
-// operation. So it is never derived from the body (two equal orders are two
-// operations), from a sequence (which is reset and restored), or from a clock alone.
+// The producer generates one key for each operation, before the first attempt, and sends the same key on every retry.
+// Never derive a key from the body, because two equal orders are two operations. Do not use a sequence, which can be
+// reset or restored, or a clock alone.
 //
 // # Makers
 //
@@ -14,24 +12,18 @@
 //	ULID      26 characters, Crockford    80            to the millisecond
 //	Token     22 characters, base64url    128           no
 //
-// [New] is UUIDv4, the right one without a reason for another. UUIDv7 and ULID
-// sort by time, which helps a database index; they have fewer than 122 random
-// bits, and whoever sees the key learns when it was made, to the millisecond.
-// There is no monotonic mode: a counter would need state shared between
-// callers, and would make the next key of a millisecond guessable from the
-// last one. Keys of one millisecond therefore have no order.
+// Use [New], which is UUIDv4, unless you have a reason not to. UUIDv7 and ULID sort by time, which helps a database
+// index, but they reveal when the key was made. Keys from the same millisecond have no order: a counter would need
+// shared state and would make the next key guessable.
 //
-// All randomness comes from crypto/rand, is fresh for each key, and has no
-// fallback: a source that fails is an error, never a key made of the time or of
-// a constant. Every key fits the default rule of 1 to 255 characters of
-// A-Z a-z 0-9 _ -. A key is no credential, however random it is.
+// Each key takes fresh randomness from crypto/rand. If that fails, you get an error, never a weaker key. Every key
+// passes the default key rule. However random a key is, do not use it as a credential.
 //
 // # Pending operations
 //
-// A producer that crashes between two attempts must find the key of the first
-// one, or the second is another operation. [For] returns the key of an
-// operation: it makes one, has a [Saver] keep it, and returns whatever was kept first. Send only after
-// it returned:
+// A producer that crashes between two attempts must reuse its key, or the retry becomes a second operation. [For]
+// generates a key, stores it with a [Saver], and always returns the key that was stored first. Send only after For has
+// returned:
 //
 //	key, err := keys.For(ctx, saver, "refund-order-4711", keys.New)
 //	if err != nil {
@@ -39,15 +31,15 @@
 //	}
 //	return send(ctx, key, refund)
 //
-// The operation's name is the caller's own identifier of the piece of business
-// work, such as a primary key: not of the attempt, and not of the process.
+// Name the operation by your own identifier for the work, such as a primary key. The name must not depend on the
+// attempt or the process.
 //
-// An attempt that comes so late that consumers may have forgotten the first one
-// must not run. Send the time of the key with every attempt, as RFC 3339 in
-// Operation-Created-At, or give it to dedupe.CreatedAt: see [FileSaver.CreatedAt].
+// A very late retry must not run, because consumers may have forgotten the first attempt. So send the key's creation
+// time with every attempt: put it in Operation-Created-At as RFC 3339, or pass it to dedupe.CreatedAt. See
+// [FileSaver.CreatedAt].
 //
-// [File] is a Saver for programs without a database. With one, keep the key in
-// the row of the pending operation, and let the table's primary key decide:
+// [File] is a Saver for programs without a database. If you have a database, keep the key in the row of the pending
+// operation, and let the table's primary key decide:
 //
 //	CREATE TABLE pending_operation (
 //		operation       text PRIMARY KEY,
@@ -70,9 +62,7 @@
 //		return key, err
 //	}
 //
-// Both statements run outside of a transaction here, so that the row is
-// committed when the key is returned. Inside one, nothing may be sent before
-// its commit; where the business row is written in the same transaction, make
-// the key there and send from what was committed (an outbox). Read from the
-// primary: a replica may not have the row yet.
+// Both statements run outside a transaction, so the row is committed before the key is returned. If you use a
+// transaction, send nothing until it commits. If that transaction also writes the business row, generate the key there
+// and send from an outbox. Read from the primary, because a replica may not have the row yet.
 package keys

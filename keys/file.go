@@ -18,15 +18,14 @@ const (
 	tempPrefix = "tmp-"
 )
 
-// FileSaver is a [Saver] that keeps one file for each operation. Any number of
-// goroutines, and of processes on one machine, may use one directory.
+// FileSaver is a [Saver] that keeps one file for each operation. Goroutines and processes on one machine may share a
+// directory.
 type FileSaver struct {
 	dir string
 }
 
-// File returns a Saver that keeps its files in dir, which must be on a local
-// file system that has hard links. The directory is made if it is missing, for
-// this user only; its parent must exist.
+// File returns a Saver that keeps its files in dir, which must be on a local file system that has hard links. File
+// creates a missing directory, accessible only to this user. Its parent must exist.
 //
 // A crash can leave a file whose name starts with "tmp-". It is harmless, and
 // may be removed when no process uses the directory.
@@ -34,7 +33,7 @@ func File(dir string) (*FileSaver, error) {
 	if dir == "" {
 		return nil, errors.New("keys: file: empty directory name")
 	}
-	absolute, err := filepath.Abs(dir) // a later change of directory must not lead to other keys
+	absolute, err := filepath.Abs(dir) // the working directory may change later
 	if err != nil {
 		return nil, fmt.Errorf("keys: file: %w", err)
 	}
@@ -42,8 +41,8 @@ func File(dir string) (*FileSaver, error) {
 	if made != nil && !errors.Is(made, fs.ErrExist) {
 		return nil, fmt.Errorf("keys: file: %w", made)
 	}
-	// The directory's own entry must survive a crash, too, also if another process
-	// made it just now. Who may not even read the parent was given the directory.
+	// The directory itself must survive a crash, even if another process has just created it. If we may not read the
+	// parent, somebody else set the directory up for us.
 	err = syncDir(filepath.Dir(absolute))
 	if err != nil && (made == nil || !errors.Is(err, fs.ErrPermission)) {
 		return nil, fmt.Errorf("keys: file: %w", err)
@@ -58,8 +57,7 @@ func File(dir string) (*FileSaver, error) {
 	return &FileSaver{dir: absolute}, nil
 }
 
-// LoadOrSave implements [Saver]. The context is looked at before the work
-// starts; file operations are not interrupted.
+// LoadOrSave implements [Saver]. It checks the context before it starts, but does not interrupt file operations.
 func (s *FileSaver) LoadOrSave(ctx context.Context, operation, candidate string) (string, error) {
 	if err := ctx.Err(); err != nil {
 		return "", fmt.Errorf("keys: file: %w", err)
@@ -71,8 +69,8 @@ func (s *FileSaver) LoadOrSave(ctx context.Context, operation, candidate string)
 	key, err := read(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		saved := s.save(path, candidate)
-		// What is there decides, not whether the link worked: another process may
-		// have been first, or the answer to our own link may have been lost.
+		// Trust the file rather than the result of the link call. Another process may have won, or our own link may
+		// have succeeded despite an error.
 		if key, err = read(path); errors.Is(err, fs.ErrNotExist) && saved != nil {
 			err = saved
 		}
@@ -80,17 +78,15 @@ func (s *FileSaver) LoadOrSave(ctx context.Context, operation, candidate string)
 	if err != nil {
 		return "", fmt.Errorf("keys: file: %w", err)
 	}
-	// Also for a key that was found: whoever linked it may have crashed, or not be
-	// done, and an entry that is not durable must not be relied on.
+	// Sync even if the key already existed. The process that linked it may not have synced the directory.
 	if err := syncDir(s.dir); err != nil {
 		return "", fmt.Errorf("keys: file: %w", err)
 	}
 	return key, nil
 }
 
-// CreatedAt tells when the key of an operation was saved, which is before its first
-// attempt; [fs.ErrNotExist] if there is none. It is the file's time of change: a
-// copy of the directory must keep these.
+// CreatedAt returns when an operation's key was saved, or [fs.ErrNotExist] if it has no key. It reads the file's
+// modification time, so preserve those times if you copy the directory.
 func (s *FileSaver) CreatedAt(ctx context.Context, operation string) (time.Time, error) {
 	if err := ctx.Err(); err != nil {
 		return time.Time{}, fmt.Errorf("keys: file: %w", err)
@@ -102,9 +98,8 @@ func (s *FileSaver) CreatedAt(ctx context.Context, operation string) (time.Time,
 	return info.ModTime(), nil
 }
 
-// Forget removes the key of an operation that is settled for good. An attempt
-// that is made afterwards gets a new key, so that to the consumer it is another
-// operation. Forgetting what is not there is no error.
+// Forget removes the key of a finished operation. A later attempt gets a new key, so the consumer treats it as a new
+// operation. Forgetting a missing key is not an error.
 func (s *FileSaver) Forget(ctx context.Context, operation string) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("keys: file: %w", err)
@@ -122,15 +117,14 @@ func (s *FileSaver) path(operation string) string {
 	return filepath.Join(s.dir, hex.EncodeToString(sum[:])+keySuffix)
 }
 
-// save writes a complete and durable file under another name first, so that a
-// crash never leaves half a key under the real one. Linking, unlike renaming,
-// fails where there is a file already: the first key stays.
+// save writes and syncs a temporary file first, so that a crash never leaves half a key. It then links the file into
+// place. Unlike a rename, a link fails if the file exists, so the first key wins.
 func (s *FileSaver) save(path, key string) error {
 	temp, err := os.CreateTemp(s.dir, tempPrefix+"*") // opened with O_EXCL
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(temp.Name()) }() // one that stays is harmless
+	defer func() { _ = os.Remove(temp.Name()) }() // a leftover is harmless
 	_, err = temp.WriteString(key + "\n")
 	if err == nil {
 		err = temp.Sync()
@@ -141,8 +135,8 @@ func (s *FileSaver) save(path, key string) error {
 	return os.Link(temp.Name(), path)
 }
 
-// read refuses a file that is not one complete line. A new key in its place
-// would be a second operation if the lost one was sent.
+// read refuses a file that is not one complete line. The lost key may have been sent, so replacing it could start a
+// second operation.
 func read(path string) (string, error) {
 	data, err := os.ReadFile(path) //nolint:gosec // the caller's directory and a hash
 	if err != nil {
@@ -151,7 +145,7 @@ func read(path string) (string, error) {
 	key, rest, ok := strings.Cut(string(data), "\n")
 	if key == "" || rest != "" || !ok {
 		return "", fmt.Errorf(
-			"%s is damaged; restore its key, or remove it once it is sure that nothing was sent with it", path)
+			"%s is damaged; restore its key, or remove it once you are sure that nothing was sent with it", path)
 	}
 	return key, nil
 }

@@ -12,33 +12,29 @@ import (
 	"github.com/oklog/ulid/v2"
 )
 
-// Maker makes one new key. The makers of this package may be called by any
-// number of goroutines.
+// Maker generates one new key. The makers in this package are safe for concurrent use.
 type Maker func() (string, error)
 
-// New makes a key in the default form, which is that of [UUIDv4].
+// New returns a key in the default format, [UUIDv4].
 func New() (string, error) { return UUIDv4() }
 
-// UUIDv4 makes a key of 122 random bits as 36 characters.
+// UUIDv4 returns a 36-character key with 122 random bits.
 func UUIDv4() (string, error) { return Generator{}.UUIDv4() }
 
-// UUIDv7 makes a key of the time in milliseconds and 74 random bits, as 36
-// characters. It reveals when it was made.
+// UUIDv7 returns a 36-character key with 74 random bits. It reveals its creation time to the millisecond.
 func UUIDv7() (string, error) { return Generator{}.UUIDv7() }
 
-// ULID makes a key of the time in milliseconds and 80 random bits, as 26
-// characters. It reveals when it was made.
+// ULID returns a 26-character key with 80 random bits. It reveals its creation time to the millisecond.
 func ULID() (string, error) { return Generator{}.ULID() }
 
-// Token makes a key of 128 random bits as 22 characters of unpadded base64url.
+// Token returns a 22-character key with 128 random bits, in unpadded base64url.
 func Token() (string, error) { return Generator{}.Token() }
 
-// Generator makes keys from another source than crypto/rand. Its methods are
-// makers, and as safe for concurrent use as Rand is; no lock is held. The zero
-// value makes the same keys as the functions of this package.
+// Generator generates keys from a random source of your choice. Each method is a [Maker], and is safe for concurrent
+// use if Rand is. The zero value behaves like the package-level functions.
 type Generator struct {
-	// Rand must be a cryptographic source, except in tests. If it fails, or ends
-	// before a key is complete, there is no key. Default: crypto/rand.Reader.
+	// Rand must be a cryptographic source, except in tests. If it fails, or ends before a key is complete, the maker
+	// returns an error. Default: crypto/rand.Reader.
 	Rand io.Reader
 }
 
@@ -53,8 +49,7 @@ func (g Generator) UUIDv4() (string, error) {
 
 // UUIDv7 is [UUIDv7] from g's source.
 func (g Generator) UUIDv7() (string, error) {
-	// Not uuid.NewV7: it takes a lock and puts a counter where 12 of the random
-	// bits belong.
+	// Avoid uuid.NewV7, which takes a lock and replaces 12 random bits with a counter.
 	var id uuid.UUID
 	if err := g.fill(id[6:]); err != nil {
 		return "", err
@@ -71,8 +66,7 @@ func (g Generator) UUIDv7() (string, error) {
 
 // ULID is [ULID] from g's source.
 func (g Generator) ULID() (string, error) {
-	// Not ulid.New: it counts instead of drawing when the source has a method
-	// MonotonicRead, and takes a nil source for zeros.
+	// Avoid ulid.New, which counts up if the source has a MonotonicRead method, and treats a nil source as zeros.
 	var id ulid.ULID
 	if err := g.fill(id[6:]); err != nil {
 		return "", err
@@ -132,8 +126,7 @@ func (g Generator) fill(b []byte) error {
 	return nil
 }
 
-// milliseconds refuses times that do not fit the 48 bits of a key. Wrapped
-// around they would look like another time.
+// milliseconds rejects times that would overflow the 48 bits of a key.
 func milliseconds(now time.Time) (uint64, error) {
 	ms := now.UnixMilli()
 	if ms < 0 || ms >= 1<<48 {
@@ -142,7 +135,7 @@ func milliseconds(now time.Time) (uint64, error) {
 	return uint64(ms), nil
 }
 
-// stamp sets version and variant as RFC 9562, section 5 wants them.
+// stamp sets the version and variant bits (RFC 9562, section 5).
 func stamp(id uuid.UUID, version byte) uuid.UUID {
 	id[6] = id[6]&0x0f | version<<4
 	id[8] = id[8]&0x3f | 0x80

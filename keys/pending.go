@@ -8,18 +8,15 @@ import (
 
 // Saver keeps the keys of pending operations.
 type Saver interface {
-	// LoadOrSave returns the key that was saved first for operation; if there is
-	// none, it saves candidate and returns that. When it returns, the key is
-	// durable: it survives the process and the machine. Of any number of
-	// concurrent calls, in any number of processes, all return one key. After an
-	// error the candidate may have been saved or not, and a later call tells.
+	// LoadOrSave returns the first key saved for operation. If there is none, it saves and returns candidate. The key
+	// must survive a crash of the machine. Concurrent calls must return the same key, even from different processes.
+	// After an error, the candidate may or may not have been saved.
 	LoadOrSave(ctx context.Context, operation, candidate string) (key string, err error)
 }
 
-// For returns the key of a pending operation, the same one for every attempt,
-// also after a restart. If none is saved yet, maker makes one (nil: [New]) and it
-// is saved before For returns, so that whoever sends after For sends a key that
-// cannot be lost. After an error nothing may be sent; calling For again is safe.
+// For returns the key of a pending operation. Every attempt gets the same key, even after a restart. The first call
+// generates the key with maker, or [New] if maker is nil, and saves it before returning. After an error, send nothing.
+// It is safe to call For again.
 func For(ctx context.Context, saver Saver, operation string, maker Maker) (string, error) {
 	if saver == nil {
 		return "", errors.New("keys: no Saver; use File or a table of your own")
