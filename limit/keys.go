@@ -12,11 +12,11 @@ import (
 	"github.com/claimonce/claimonce/internal/setting"
 )
 
-// Config are the settings of [New].
+// Config holds the settings of [New].
 type Config struct {
 	// PerSecond is the steady rate of new keys for each tenant in this process. Required.
 	PerSecond float64
-	// Burst is how many it may make at once after a rest. Default PerSecond, at least 1.
+	// Burst is how many keys an idle tenant may create at once. Default PerSecond, at least 1.
 	Burst int
 	// Of returns a tenant's own limit, or zero for the limit above. It must not block. Default: none.
 	Of func(tenant string) (perSecond float64, burst int)
@@ -25,7 +25,7 @@ type Config struct {
 // mostTenants bounds the memory. Idle tenants are forgotten first. A forgotten tenant gets a full burst again.
 const mostTenants = 10_000
 
-// Keys is a consumer.KeyLimiter. It is safe for concurrent use.
+// Keys is a [consumer.KeyLimiter] with a token bucket for each tenant. It is safe for concurrent use.
 type Keys struct {
 	cfg Config
 
@@ -40,7 +40,7 @@ func (t tenant) rested() bool {
 	return t.keys.Tokens() >= float64(t.keys.Burst()) && t.line.Tokens() >= 1
 }
 
-// New makes a limit. The error names all settings that are wrong.
+// New returns a limiter. Its error lists all invalid settings.
 func New(cfg Config) (*Keys, error) {
 	var p setting.Problems
 	p.If(!(cfg.PerSecond > 0) || math.IsInf(cfg.PerSecond, 1),
@@ -107,7 +107,7 @@ func (k *Keys) newTenant(name string) tenant {
 	return tenant{rate.NewLimiter(rate.Limit(perSecond), burst), rate.NewLimiter(rate.Limit(perSecond), 1)}
 }
 
-// makeRoomLocked frees a quarter at least, so that it is not looked through for each new tenant.
+// makeRoomLocked frees at least a quarter of the entries, so that not every new tenant causes a scan.
 func (k *Keys) makeRoomLocked() {
 	for name, t := range k.all {
 		if t.rested() {

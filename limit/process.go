@@ -40,7 +40,7 @@ func (k *Keys) Limit(next consumer.Process) consumer.Process {
 		if reserved {
 			return queue.Postpone(wait)
 		}
-		// The shortest delay doubles with each delivery, so that there are few of them.
+		// The shortest delay doubles with each delivery, to keep redeliveries few.
 		least := retry.Doubled(2*time.Second, time.Hour, j.Message.Receives-1)
 		return queue.Nack(retry.Spread(max(min(wait, time.Hour), least)))
 	}
