@@ -13,7 +13,7 @@ import (
 func (t *Telemetry) WatchBatches(what string, from func() (calls, entries int64)) error {
 	m := &making{meter: t.meter}
 	calls := m.counter("claimonce.batch.calls", "{call}", "Calls that carry several messages or records.")
-	entries := m.counter("claimonce.batch.entries", "{entry}", "Messages or records in them.")
+	entries := m.counter("claimonce.batch.entries", "{entry}", "Messages or records carried by batch calls.")
 	of := metric.WithAttributes(kindKey.String(what))
 	return m.register(func(_ context.Context, o metric.Observer) error {
 		c, e := from()

@@ -11,16 +11,16 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// Name is that of the instrumentation scope.
+// Name is the name of the instrumentation scope.
 const Name = "github.com/claimonce/claimonce/telemetry"
 
-// Systems that OpenTelemetry has names for.
+// Values for [Config.System], from OpenTelemetry's semantic conventions.
 const (
 	SQS   = "aws.sqs"
 	Kafka = "kafka"
 )
 
-// Config are the settings of a [Telemetry]. The zero value of every field but System means its default.
+// Config holds the settings of a [Telemetry]. The zero value of every field but System means its default.
 type Config struct {
 	// System names where messages come from: [SQS], [Kafka], or another name. Required.
 	System string
@@ -57,7 +57,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// mostTenants: an SDK folds what is beyond some 2,000 series of an instrument into one.
+// mostTenants stays below the SDK's limit of about 2,000 series for each instrument.
 const mostTenants = 1000
 
 func (c Config) validate() error {

@@ -12,15 +12,15 @@ import (
 
 // Kinds of incidents: the values of claimonce.kind in claimonce.incidents. docs/operations.md has their runbooks.
 const (
-	LeaseAbandoned     = "lease_abandoned"      // a lease passed without an outcome: its worker is gone
-	LeaseLost          = "lease_lost"           // a running handler's operation is no longer its own
+	LeaseAbandoned     = "lease_abandoned"      // a lease expired without an outcome
+	LeaseLost          = "lease_lost"           // a running handler lost its lease
 	OutcomeUnknown     = "outcome_unknown"      // nobody knows whether it took effect
-	Contradicted       = "contradicted"         // an owner reported another outcome than the one that was resolved
-	EffectByLostOwner  = "effect_by_lost_owner" // a worker reports an effect of an operation that is no longer its own
+	Contradicted       = "contradicted"         // an owner's outcome differs from the resolved one
+	EffectByLostOwner  = "effect_by_lost_owner" // a worker reported an effect after losing its lease
 	NothingBegun       = "nothing_begun"        // completed without Begin, in a mode that relies on it
-	Forsaken           = "forsaken"             // it was to run again, and nobody came
+	Forsaken           = "forsaken"             // an operation awaits a retry that has not come
 	HandlerPanicked    = "handler_panicked"
-	OutgoingUnsent     = "outgoing_unsent" // outgoing messages of an operation could not be sent; they are tried again
+	OutgoingUnsent     = "outgoing_unsent" // outgoing messages could not be sent and will be retried
 	ReconcilerGaveUp   = "reconciler_gave_up"
 	ReconcilerHangs    = "reconciler_hangs" // a question to the provider did not return in time
 	ReconcilerScanLate = "reconciler_scan_late"
@@ -30,7 +30,7 @@ func (t *Telemetry) incident(ctx context.Context, operation, kind string) {
 	t.count.incidents.Add(ctx, 1, t.of(labels{operation: operation, kind: kind}).add...)
 }
 
-// decided is one decision about a record.
+// decided records one decision of the ledger.
 func (t *Telemetry) decided(ctx context.Context, o dedupe.Observation) {
 	operation := o.Key.Operation
 	if o.StoreTime > 0 {
@@ -63,12 +63,12 @@ func (t *Telemetry) decided(ctx context.Context, o dedupe.Observation) {
 	}
 }
 
-// repeats: somebody asks for an operation that another run has, or had.
+// repeats reports whether the observation is of a duplicate request.
 func repeats(o dedupe.Observation) bool {
 	return o.Event == (dedupe.Claim{}).Name() && o.Outcome != dedupe.OutcomeClaimed
 }
 
-// incidentsOf gives nil, without allocating, for what is as it should be.
+// incidentsOf lists an observation's incidents. It does not allocate if there are none.
 func incidentsOf(o dedupe.Observation) (kinds []string) {
 	if o.To == dedupe.StateUnknown && o.From != dedupe.StateUnknown {
 		kinds = append(kinds, OutcomeUnknown)
@@ -96,7 +96,7 @@ func incidentsOf(o dedupe.Observation) (kinds []string) {
 	return kinds
 }
 
-// reconciled is one thing that became of a record by a reconciler.
+// reconciled records one event of the reconciler.
 func (t *Telemetry) reconciled(ctx context.Context, e reconcile.Event) {
 	l := labels{operation: e.Key.Operation, kind: string(e.Kind)}
 	if e.Kind == reconcile.KindResolved {

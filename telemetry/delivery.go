@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// delivered is the end of a delivery.
+// delivered records the end of a delivery.
 func (t *Telemetry) delivered(ctx context.Context, e consumer.Event) {
 	l := labels{
 		operation: e.Key.Operation, tenant: t.tenant(e.Key.Tenant),
@@ -41,16 +41,16 @@ func (t *Telemetry) delivered(ctx context.Context, e consumer.Event) {
 	}
 	d, ok := ctx.Value(deliveryKey{}).(*delivery)
 	if !ok {
-		return // never started: it went back, or was lost, before its turn
+		return // the delivery was handed back or lost before it started
 	}
-	if e.Ran { // the application never had the others
+	if e.Ran { // count only messages that reached the application
 		of := labels{messaging: true, operation: l.operation, errorType: errorType(e)}
 		t.count.process.Record(ctx, time.Since(d.began).Seconds(), t.of(of).record...)
 	}
 	d.end(e, l)
 }
 
-// outcomeOf is what the claim said.
+// outcomeOf returns the label for the claim's outcome.
 func outcomeOf(e consumer.Event) string {
 	switch {
 	case e.PathCheck:
@@ -61,7 +61,7 @@ func outcomeOf(e consumer.Event) string {
 	return e.Outcome.String()
 }
 
-// errorType has few values, and none of an application's.
+// errorType returns one of a few fixed labels, never text from the application.
 func errorType(e consumer.Event) string {
 	switch {
 	case e.Panicked:

@@ -4,7 +4,7 @@
 //	w, err := consumer.New("refund", source, store, consumer.JSON(refund), tel.Consumer(cfg))
 //	err = tel.Watch("refund", w)
 //
-// Without a consumer, [Telemetry.Ledger] and [Telemetry.Reconciler] do the same for their settings.
+// Without a consumer, use [Telemetry.Ledger] and [Telemetry.Reconciler].
 //
 // # Metrics
 //

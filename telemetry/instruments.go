@@ -6,7 +6,7 @@ import (
 	"go.opentelemetry.io/otel/metric"
 )
 
-// instruments are those that callbacks write to. What is read at each collection is in watch.go.
+// instruments holds the counters and histograms that callbacks write to. Gauges are in gauges.go.
 type instruments struct {
 	consumed    metric.Int64Counter
 	process     metric.Float64Histogram
@@ -51,25 +51,25 @@ func newInstruments(m metric.Meter) (i instruments, err error) {
 		process: histogram("messaging.process.duration",
 			"Duration of processing operation.", processBounds()),
 		deliveries: counter("claimonce.deliveries", "{delivery}",
-			"Deliveries by what the claim said and what became of them."),
+			"Deliveries, by claim outcome and disposition."),
 		deadLetters: counter("claimonce.dead_letters", "{message}",
-			"Messages that were moved out of the way for good, by reason."),
+			"Dead-lettered messages, by reason."),
 		limited: counter("claimonce.deliveries.limited", "{delivery}",
-			"Deliveries that waited, or went back, since their tenant makes too many keys."),
+			"Deliveries delayed because their tenant creates too many keys."),
 		verdicts: counter("claimonce.verdicts", "{delivery}",
-			"In observe-only mode: what the usual one would have done with a delivery."),
+			"Observe-only deliveries, by what enforcement would have done."),
 		decisions: counter("claimonce.decisions", "{decision}",
 			"Decisions about records, by event, states before and after, and outcome."),
 		incidents: counter("claimonce.incidents", "{incident}",
-			"What people should hear of, by kind."),
+			"Incidents that need attention, by kind."),
 		store: histogram("claimonce.store.duration",
-			"Time for which one decision waited for the store, repeats included.", storeBounds()),
+			"Time that one decision waited for the store, including retries.", storeBounds()),
 		storeErrors: counter("claimonce.store.failures", "{decision}",
-			"Decisions of which nobody knows whether they were written, since the store failed."),
+			"Decisions that may not have been written because the store failed."),
 		sent: counter("claimonce.outgoing.messages", "{message}",
 			"Outgoing messages of operations that were sent before the ack."),
 		reconciled: counter("claimonce.reconcile.records", "{record}",
-			"What became of records that the reconciler worked on, by kind."),
+			"Records handled by the reconciler, by kind of result."),
 		questions: histogram("claimonce.reconcile.question.duration",
 			"Duration of questions to the provider.", processBounds()),
 	}

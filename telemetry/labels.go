@@ -27,16 +27,16 @@ const (
 type labels struct {
 	operation, tenant, outcome, disposition, reason, event, from, to, kind, errorType string
 
-	messaging bool // with what the conventions ask of messaging metrics
+	messaging bool // add the conventional messaging attributes
 }
 
-// options are a series' attributes as the API wants them, made once, so that counting allocates nothing.
+// options caches the attributes of a series, so that counting allocates nothing.
 type options struct {
 	add    []metric.AddOption
 	record []metric.RecordOption
 }
 
-// maxSeries bounds the cache, not the metrics: whatever made so many is made anew each time.
+// maxSeries bounds the cache. Further series are still recorded, but their options are rebuilt each time.
 const maxSeries = 20_000
 
 type cache struct {
@@ -81,7 +81,7 @@ func (t *Telemetry) attributes(l labels) []attribute.KeyValue {
 	return all
 }
 
-// otherTenants is what those beyond Config.Tenants are counted as.
+// otherTenants is the label for tenants beyond Config.Tenants.
 const otherTenants = "other"
 
 // tenant returns a tenant's label. Only the first tenants get their own, because producers can invent any number.

@@ -39,7 +39,7 @@ type partition interface {
 //
 //	err = telemetry.WatchPartitions(tel, source.Partitions)
 //
-// Of SQS, CloudWatch has the same: ApproximateNumberOfMessagesVisible and ApproximateAgeOfOldestMessage.
+// For SQS, use CloudWatch's ApproximateNumberOfMessagesVisible and ApproximateAgeOfOldestMessage.
 func WatchPartitions[P partition](t *Telemetry, from func() []P) error {
 	m := &making{meter: t.meter}
 	lag := m.gauge("claimonce.partition.lag", "{message}", "Messages of the partition that are not done.")

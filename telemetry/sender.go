@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 )
 
-// sender gives outgoing messages the trace of the delivery that sends them. Their keys are what they were.
+// sender adds the delivery's trace to outgoing messages. It does not change their keys.
 type sender struct {
 	outbox.Sender
 
@@ -37,7 +37,7 @@ func (s sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	traced.Messages = slices.Clone(d.Messages)
 	for i, m := range traced.Messages {
 		all := maps.Clone(map[string]string(found))
-		maps.Copy(all, m.Attributes) // the handler's own comes first
+		maps.Copy(all, m.Attributes) // the handler's attributes win
 		traced.Messages[i].Attributes = all
 	}
 	if s.Check(traced) != nil {

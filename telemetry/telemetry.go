@@ -21,12 +21,12 @@ type Telemetry struct {
 	cfg       Config
 	meter     metric.Meter
 	tracer    trace.Tracer
-	messaging []attribute.KeyValue // what the conventions ask of each messaging metric
+	messaging []attribute.KeyValue // conventional attributes of every messaging metric
 	count     instruments
 	cache     cache
 }
 
-// New makes the instruments. The error names all settings that are wrong.
+// New creates the instruments. Its error lists all invalid settings.
 func New(cfg Config) (*Telemetry, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -62,7 +62,7 @@ func (t *Telemetry) Consumer(cfg consumer.Config) consumer.Config {
 		return t.start(ctx, m)
 	}
 	cfg.Observe = func(ctx context.Context, e consumer.Event) {
-		defer t.delivered(ctx, e) // also if the other one panics
+		defer t.delivered(ctx, e) // even if the existing callback panics
 		if told != nil {
 			told(ctx, e)
 		}
@@ -73,7 +73,7 @@ func (t *Telemetry) Consumer(cfg consumer.Config) consumer.Config {
 	return cfg
 }
 
-// Ledger adds the callbacks to a ledger's settings, for [dedupe.Do] and others who use one without a consumer.
+// Ledger adds the callbacks to a ledger's settings. Use it if you have no consumer, as with [dedupe.Do].
 func (t *Telemetry) Ledger(cfg dedupe.Config) dedupe.Config {
 	if box, ok := cfg.Outbox.(outbox.Outbox); ok {
 		cfg.Outbox = outbox.New(t.sender(box.Sender))

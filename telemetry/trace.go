@@ -17,7 +17,7 @@ import (
 
 type deliveryKey struct{}
 
-// delivery is what is known of one from its start to its end.
+// delivery holds the tracing state of one delivery.
 type delivery struct {
 	began time.Time
 	span  trace.Span
@@ -34,7 +34,7 @@ func (t *Telemetry) start(ctx context.Context, m *queue.Message) context.Context
 	}
 	if sent && !t.cfg.NewTraces {
 		ctx = message
-	} else { // never the trace of whoever started the worker: it would have no end
+	} else { // do not join the trace that started the worker, which would never end
 		opts = append(opts, trace.WithNewRoot())
 	}
 	d := &delivery{began: time.Now()}
@@ -50,7 +50,7 @@ func (t *Telemetry) start(ctx context.Context, m *queue.Message) context.Context
 	return context.WithValue(ctx, deliveryKey{}, d)
 }
 
-// end says what became of the delivery. Texts of errors are left out: they may quote a payload.
+// end records the delivery's outcome. It omits error texts, which may quote a payload.
 func (d *delivery) end(e consumer.Event, l labels) {
 	defer d.span.End()
 	if !d.span.IsRecording() {
@@ -84,7 +84,7 @@ func traceOf(ctx context.Context) string {
 	return "00-" + s.TraceID().String() + "-" + s.SpanID().String() + "-01"
 }
 
-// linkTo is the inverse of traceOf; invalid for any other text.
+// linkTo is the inverse of traceOf. Any other text yields an invalid span context.
 func linkTo(name string) trace.SpanContext {
 	parts := strings.Split(name, "-")
 	if len(parts) != 4 {
@@ -107,7 +107,7 @@ func linkTo(name string) trace.SpanContext {
 	})
 }
 
-// carrier reads a message's attributes. Nothing is ever written into a message that was received.
+// carrier gives read-only access to a message's attributes.
 type carrier struct{ m *queue.Message }
 
 // Get implements [propagation.TextMapCarrier].

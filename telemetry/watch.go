@@ -70,7 +70,7 @@ func one(works bool) int64 {
 	return 0
 }
 
-// since is 0 for what has not begun.
+// since returns the seconds since t, or 0 if t is zero.
 func since(t time.Time) float64 {
 	if t.IsZero() {
 		return 0
@@ -78,7 +78,7 @@ func since(t time.Time) float64 {
 	return max(time.Since(t).Seconds(), 0)
 }
 
-// WatchAudit adds what became of the entries of an audit trail.
+// WatchAudit exports how many audit entries were appended, dropped or refused, and how many are waiting.
 func (t *Telemetry) WatchAudit(trail *audit.Trail) error {
 	m := &making{meter: t.meter}
 	entries := m.counter("claimonce.audit.entries", "{entry}", "Audit entries that were appended, dropped or refused.")
