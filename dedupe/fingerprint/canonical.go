@@ -6,9 +6,8 @@ import (
 	"strconv"
 )
 
-// parser reads a body once, from left to right, and writes its canonical form
-// while it reads. An object's members are put in order when its end is reached,
-// so no tree is built, and what is held is a small multiple of the body.
+// parser writes a body's canonical form in a single pass. It sorts an object's members at the closing brace, so it
+// builds no tree and needs only a small multiple of the body's size.
 type parser struct {
 	body     []byte
 	at       int
@@ -31,10 +30,10 @@ type member struct {
 	from, to         int // in out; equal if the member was left out
 }
 
-// canonical may return a part of s.
+// canonical returns the body's canonical form. The result may share memory with s.
 func canonical(body []byte, r *rules, s *scratch) ([]byte, error) {
 	most := len(body) + len(body)/8
-	space := s.room(most + min(most, 256)) // enough for the names of most
+	space := s.room(most + min(most, 256)) // enough for the names in most bodies
 	p := &parser{body: body, maxDepth: r.maxDepth, out: space[:0:most], names: space[most:most], members: s.members[:0]}
 	if bytes.HasPrefix(body, []byte("\xef\xbb\xbf")) {
 		return nil, p.fail(0, reasonBOM)
@@ -64,8 +63,7 @@ func (p *parser) fail(at int, reason string) error {
 	return &Error{Offset: at, Reason: reason}
 }
 
-// peek returns 0 at the end. Where it is called a NUL byte is not legal, so the
-// two need no telling apart.
+// peek returns the next byte, or 0 at the end. Callers need not tell the end from a NUL byte, which is illegal.
 func (p *parser) peek() byte {
 	if p.at < len(p.body) {
 		return p.body[p.at]
@@ -95,7 +93,7 @@ func (p *parser) value(here place) error {
 	if p.values == values { // every part has one unless it was left out
 		return p.fail(-1, reasonNothing)
 	}
-	// A copy, because the objects around it will put their members in order.
+	// Copy the selection, because the enclosing objects will reorder their members.
 	p.chosen, p.found = p.out[start:], true
 	if start > 0 {
 		p.chosen = bytes.Clone(p.chosen)
@@ -170,8 +168,8 @@ func (p *parser) array(here place) error {
 	}
 }
 
-// comma separates what comes next from what was kept since first, and returns
-// the place to go back to if the next is left out.
+// comma writes a separator if anything was kept since first. It returns the offset to rewind to if the next item is
+// dropped.
 func (p *parser) comma(first int) int {
 	before := len(p.out)
 	if before > first {
@@ -180,8 +178,8 @@ func (p *parser) comma(first int) int {
 	return before
 }
 
-// item reads a member's value or an element. One that is left out is read all
-// the same: what is malformed in it is malformed for every other reader.
+// item reads a member's value or an element. It parses dropped items too, because other readers would reject a
+// malformed one.
 func (p *parser) item(inner place, drop bool, before int) error {
 	values := p.values
 	if err := p.value(inner); err != nil {
@@ -246,8 +244,7 @@ func (p *parser) member(here place, first int) error {
 	return nil
 }
 
-// arrange sorts the members that were written to out from first on, and finds
-// names that occur twice, those of left-out members too.
+// arrange sorts the members in out[first:]. It rejects duplicate names, even among dropped members.
 func (p *parser) arrange(first int, members []member) error {
 	name := func(m member) []byte { return p.names[m.nameFrom:m.nameTo] }
 	byName := func(a, b member) int {

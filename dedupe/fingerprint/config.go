@@ -9,7 +9,7 @@ import (
 type Format int
 
 const (
-	// JSON reads the body as one strict JSON value and hashes what it means.
+	// JSON reads the body as one strict JSON value and hashes its canonical form.
 	JSON Format = iota
 	// Raw hashes the body's bytes.
 	Raw
@@ -33,20 +33,18 @@ type Config struct {
 	// Format is how bodies are read. Default: JSON.
 	Format Format
 
-	// Volatile holds JSON Pointers (RFC 6901), from the root of the body, of
-	// members and elements that are left out because they change on a retry. The
-	// token * matches every member or every element; a member that is really
-	// named * cannot be addressed alone. A pointer that matches nothing is
-	// harmless. A pointer to an element removes it, and with * the number of
-	// elements is hidden, too: to ignore a member of each write /items/*/updated.
+	// Volatile lists members and elements to ignore because they change on a retry. Each entry is a JSON Pointer (RFC
+	// 6901) from the root of the body. A pointer that matches nothing is harmless.
+	//
+	// The token * matches every member or element, so a member named * cannot be addressed alone. /items/* ignores all
+	// elements, and their number too. /items/*/updated ignores one member of each.
 	//
 	// A body is refused if every value in it is left out.
 	Volatile []string
 
-	// Select is the JSON Pointer, from the root of the body, of the part that
-	// counts: the payload inside an envelope. The rest must still be valid JSON.
-	// A body without that part is refused. A selected string is compared as a
-	// string, also if it holds JSON. Default: the whole body.
+	// Select is a JSON Pointer to the part of the body that counts, such as the payload in an envelope. The rest must
+	// still be valid JSON. A body without that part is refused. A selected string is compared as a string, even if it
+	// holds JSON. Default: the whole body.
 	Select string
 
 	// Secret makes the digest an HMAC. Set it if bodies can be guessed: a plain
@@ -55,15 +53,13 @@ type Config struct {
 	// At least 16 random bytes, the same on all workers. Default: none.
 	Secret []byte `json:"-"`
 
-	// Version is the application's own label of these rules, 1 to 32 characters
-	// of A-Z a-z 0-9 _ -. Change it whenever what goes into a Request changes.
-	// A change of Format, Volatile, Select or Secret changes the scheme even if
-	// Version was forgotten. Default: none.
+	// Version is your label for these rules, 1 to 32 characters of A-Z a-z 0-9 _ -. Change it whenever you change how a
+	// Request is built. A change of Format, Volatile, Select or Secret changes the scheme even if Version stays the
+	// same. Default: none.
 	Version string
 
-	// Previous holds rules that stored records may still carry, so that a change
-	// never turns old records into false mismatches. Their own Previous count
-	// too, so the former Config can be put here as it was.
+	// Previous holds rules that stored records may still carry, so that a change never turns old records into false
+	// mismatches. Nested Previous lists count too, so you can put the former Config here unchanged.
 	Previous []Config
 
 	// MaxDepth is how deep arrays and objects may be nested. Default: 128; at
@@ -88,8 +84,8 @@ func (c Config) String() string {
 // GoString is String, for %#v.
 func (c Config) GoString() string { return c.String() }
 
-// compile checks everything except Previous, and reports all problems at once.
-// Each names its field after the path where, as in config.Previous[0].Select.
+// compile checks everything except Previous, and reports all problems at once. It prefixes field names with where, as
+// in config.Previous[0].Select.
 func (c Config) compile(where string) (*rules, error) {
 	var problems []error
 	report := func(field string, err error) {

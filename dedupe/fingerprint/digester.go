@@ -8,12 +8,12 @@ import (
 	"sync"
 )
 
-// Request is what a digest is made from. None of it is kept.
+// Request is the input of a digest. The Digester does not retain it.
 type Request struct {
 	Tenant    string
 	Operation string // the application's name of the operation
-	Method    string // on HTTP; hashed as it is
-	Path      string // on HTTP; hashed as it is
+	Method    string // HTTP only; hashed as is
+	Path      string // HTTP only; hashed as is
 	Body      []byte // nil, empty and the text null are three different requests
 }
 
@@ -35,8 +35,8 @@ type rules struct {
 	spare    sync.Pool // of *scratch
 }
 
-// New returns a Digester for the rules of cfg. It keeps no slice of cfg. The
-// error joins everything that is wrong with cfg, Previous included.
+// New returns a Digester for the rules of cfg. It retains none of cfg's slices. Its error lists all problems, including
+// those in Previous.
 func New(cfg Config) (*Digester, error) {
 	d := &Digester{known: map[string]*rules{}}
 	var problems []error
@@ -82,9 +82,8 @@ func (d *Digester) Scheme() string { return d.own.scheme }
 // [*Error]: the body is at fault, and a retry cannot help.
 func (d *Digester) Digest(r Request) (string, error) { return d.own.digest(r) }
 
-// DigestAs returns the request's digest by the rules that scheme names, the own
-// or previous ones, so that it can be compared with a stored digest of that
-// scheme. Errors: [ErrUnknownScheme], or an [*Error].
+// DigestAs returns the request's digest under the current or previous rules that scheme names. Use it to compare a
+// request with a stored digest. The error is [ErrUnknownScheme] or an [*Error].
 func (d *Digester) DigestAs(scheme string, r Request) (string, error) {
 	known, ok := d.known[scheme]
 	if !ok {
@@ -100,7 +99,7 @@ func (r *rules) digest(req Request) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	head := s.head[:0] // most fit
+	head := s.head[:0]
 	for _, field := range [...]string{domain, r.scheme, req.Tenant, req.Operation, req.Method, req.Path} {
 		head = appendField(head, field)
 	}

@@ -1,5 +1,4 @@
-// Package fingerprint computes the digest that tells "same key, same request"
-// from "same key, other request".
+// Package fingerprint computes request digests. They tell a retry from a different request that reuses the key.
 //
 // A [Digester] is built once from a [Config] and turns a [Request] into a short
 // string that is stored with the record:
@@ -18,26 +17,26 @@
 //
 //	"claimonce/fingerprint", scheme, tenant, operation, method, path
 //
-// followed by the byte 0 if [Request.Body] is nil, else by the byte 1 and the
-// body's content as one more such field. The digest is the scheme, a colon, and
-// the 32 bytes as 43 characters of unpadded base64url (RFC 4648, section 5). It
-// is at most 89 characters, all of them ASCII.
+// Then comes the byte 0 if [Request.Body] is nil. Otherwise the byte 1 follows, and the content as one more field. The
+// digest is the scheme, a colon, and the 32 bytes as 43 characters of unpadded base64url (RFC 4648, section 5). It is
+// at most 89 characters, all of them ASCII.
 //
 // Tenant, operation, method and path are hashed as they are: nothing is folded,
 // trimmed or decoded.
 //
 // # No body, an empty body, and null
 //
-// These are three different requests in either format: a nil body (a Kafka
-// tombstone, a request without a body) is the byte 0 alone; a body of no bytes is the
-// byte 1 and an empty field; the text null is the byte 1 and the field "null".
+// These are three different requests in either format:
+//   - A nil body, such as a Kafka tombstone, is the byte 0 alone.
+//   - An empty body is the byte 1 and an empty field.
+//   - The text null is the byte 1 and the field "null".
+//
 // White space alone is not JSON and is refused.
 //
 // # The canonical form of JSON
 //
-// With [JSON], the default, the content is not the body's bytes but a canonical
-// text of what the body means. It is itself JSON, has no insignificant white
-// space and no newline at the end, and is made by these rules:
+// With [JSON], the default, the content is the body's canonical form. That form is JSON without insignificant white
+// space or a final newline, and follows these rules:
 //
 //   - Members are sorted by name: by the bytes of the name's UTF-8 form, which
 //     is the order of code points. RFC 8785 sorts by UTF-16 code units instead,
@@ -65,13 +64,11 @@
 // The limits are ±1,000 for a number's power of ten, [Config.MaxDepth] and [Config.MaxBody]. Every refusal is an
 // [*Error] and matches [ErrMalformed].
 //
-// Time is linear in the body's size but for the sorting of members, which also
-// copies what an unsorted object holds, at most once for each level that it is
-// nested in. Memory is a small multiple of the body's size.
+// Time is linear in the body's size, except for sorting members. Sorting copies an unsorted object at most once for
+// each level of nesting. Memory is a small multiple of the body's size.
 //
-// The files in testdata are for implementations in other languages: vectors.json
-// has inputs, canonical forms and digests, and reference.py is the short
-// program, independent of this package, that made them.
+// To implement the digest in another language, use testdata/vectors.json, which lists inputs, canonical forms and
+// digests. An independent program, testdata/reference.py, generated them.
 //
 // # Bodies that are not JSON
 //
@@ -97,8 +94,8 @@
 //	tag     = 8 base64url characters  ; of Volatile, Select, Secret; absent if none is set
 //	version = 1 to 32 of A-Z a-z 0-9 _ -
 //
-// The 1 is this package's algorithm, h means that a secret is in use. A record is compared by
-// the rules it carries, whatever today's are:
+// The 1 is the version of the algorithm, and h means that a secret is in use. Always compare a request under the rules
+// of the stored record:
 //
 //	digest, err := d.DigestAs(fingerprint.SchemeOf(stored), request)
 //	if err != nil {
@@ -106,13 +103,12 @@
 //	}
 //	same := digest == stored
 //
-// so that rules can change as long as the old ones are in [Config.Previous]
-// until the last record made by them is gone. [ErrUnknownScheme] says that a
-// record's rules are known neither as own nor as previous ones. It proves
-// nothing about the request: treat it as "not now", never as a mismatch. While
-// two releases run side by side, the older one meets records of the newer one; to avoid
-// that, release the new rules as Previous first, and make them the current ones
-// in the release after.
+// To change the rules, keep the old ones in [Config.Previous] until their last record has expired. [ErrUnknownScheme]
+// means that a record's rules are neither current nor previous. It proves nothing about the request, so retry later and
+// never treat it as a mismatch.
+//
+// During a rolling deployment, the old release meets records of the new one. So ship the new rules as Previous first,
+// and make them current in the next release.
 //
 // A change of Format alone needs no Previous: a Digester knows its rules in both formats.
 package fingerprint

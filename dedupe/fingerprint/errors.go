@@ -6,20 +6,18 @@ import (
 )
 
 var (
-	// ErrMalformed is what every [*Error] wraps: the body is at fault, and the
-	// same body will be refused again.
+	// ErrMalformed is wrapped by every [*Error]. The body is at fault, so a retry cannot help.
 	ErrMalformed = errors.New("fingerprint: malformed body")
 
-	// ErrUnknownScheme is returned by [Digester.DigestAs] for a scheme that is
-	// neither its own nor one of its previous ones. It is no statement about the
-	// request.
+	// ErrUnknownScheme is returned by [Digester.DigestAs] for a scheme that is neither current nor previous. It says
+	// nothing about the request.
 	ErrUnknownScheme = errors.New("fingerprint: unknown scheme")
 )
 
 // Error says where and why a body was refused. Its text never contains anything
 // taken from the body, neither values nor member names, so it may be logged.
 type Error struct {
-	Offset int    // in bytes from the start of the body; -1 where no single place is to blame
+	Offset int    // bytes from the start of the body, or -1 if no position applies
 	Reason string // one of a fixed set of texts
 }
 

@@ -22,7 +22,7 @@ func (p *parser) checkCase(members []member) error {
 	return nil
 }
 
-// compareFolded is an order in which names are equal exactly if bytes.EqualFold says so.
+// compareFolded orders names, treating two as equal exactly if bytes.EqualFold does.
 func compareFolded(a, b []byte) int {
 	for len(a) > 0 && len(b) > 0 {
 		x, n := utf8.DecodeRune(a)
@@ -37,7 +37,7 @@ func compareFolded(a, b []byte) int {
 	return len(a) - len(b)
 }
 
-// fold gives the smallest character that is r in any case.
+// fold returns the smallest rune that equals r, ignoring case.
 func fold(r rune) rune {
 	for {
 		next := unicode.SimpleFold(r)

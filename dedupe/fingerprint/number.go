@@ -42,8 +42,7 @@ func (p *parser) number() error {
 	return p.decimal(start, negative, whole, fraction, exponent)
 }
 
-// decimal writes the number whose digits are whole and fraction, without zeros
-// in front, times ten to the power of exponent.
+// decimal writes whole.fraction times ten to the power of exponent, without leading zeros.
 func (p *parser) decimal(start int, negative bool, whole, fraction []byte, exponent int64) error {
 	mark := len(p.out)
 	if negative {

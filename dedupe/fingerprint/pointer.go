@@ -27,7 +27,7 @@ func (n *node) insert(tokens []string) *node {
 	return n
 }
 
-// place is where the parser stands, as far as the pointers are concerned.
+// place is the parser's position relative to the Volatile and Select pointers.
 type place struct {
 	volatile []*node  // pointers that lead here; several, because * and a name can both match
 	selected []string // what is left of Select

@@ -18,9 +18,8 @@ const (
 	digestSize = 43
 )
 
-// SchemeOf returns the scheme that a stored digest was made by, or "" if the
-// string is no digest of this package's form. Its result is meant for
-// [Digester.DigestAs], which refuses "".
+// SchemeOf returns a stored digest's scheme, for use with [Digester.DigestAs]. It returns "" for a string that is not a
+// digest, and DigestAs rejects that.
 func SchemeOf(digest string) string {
 	scheme, sum, ok := strings.Cut(digest, ":")
 	if !ok || len(sum) != digestSize {
@@ -29,8 +28,8 @@ func SchemeOf(digest string) string {
 	return scheme
 }
 
-// Keyed reports whether a digest was made with a [Config.Secret]. Log or export
-// no other digest: its reader could find the request by trying all likely ones.
+// Keyed reports whether a digest was made with a [Config.Secret]. Log or export only such digests. Any other can reveal
+// its request to somebody who tries all likely requests.
 func Keyed(digest string) bool {
 	return strings.HasPrefix(digest, algorithm+"jh-") || strings.HasPrefix(digest, algorithm+"rh-")
 }

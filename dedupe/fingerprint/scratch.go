@@ -25,7 +25,7 @@ func (r *rules) putBack(s *scratch) {
 	r.spare.Put(s)
 }
 
-// room gives n bytes whose content does not matter.
+// room returns n uninitialised bytes.
 func (s *scratch) room(n int) []byte {
 	if n > len(s.space) {
 		return make([]byte, n)

@@ -86,7 +86,7 @@ func (p *parser) unicodeEscape() error {
 	}
 	p.at += 6
 	if utf16.IsSurrogate(r) {
-		// Decoders replace half a pair by U+FFFD, and then different strings are one.
+		// Decoders replace half a pair with U+FFFD, which would make different strings equal.
 		second, ok := hex4(p.body[p.at:])
 		r = utf16.DecodeRune(r, second)
 		if !ok || r == utf8.RuneError {
