@@ -96,7 +96,7 @@ func admit(ctx context.Context, api queueAPI, name string, to place, topic strin
 	return err
 }
 
-// subscribe makes the subscription, or compares one that is there.
+// subscribe creates a missing subscription, or compares the settings of an existing one.
 func subscribe(
 	ctx context.Context, api topicAPI, topic, queue, raw string,
 ) (created bool, differences []string, err error) {
