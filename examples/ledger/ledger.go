@@ -34,7 +34,7 @@ type books struct {
 // leaves nothing behind and a retry is safe.
 func (b books) book(_ context.Context, op *dedupe.Operation, req Entry) (Booked, error) {
 	if _, err := req.Amount.Float64(); err != nil {
-		return Booked{}, dedupe.Permanent(fmt.Errorf("the amount %q is no number", req.Amount))
+		return Booked{}, dedupe.Permanent(fmt.Errorf("the amount %q is not a number", req.Amount))
 	}
 	text := func(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
 	amount := &types.AttributeValueMemberN{Value: req.Amount.String()}

@@ -42,7 +42,7 @@ func (p payouts) handle(ctx context.Context, op *dedupe.Operation, req Payout) (
 	if old, found, err := p.rows.find(ctx, op.Key()); err != nil {
 		return Receipt{}, dedupe.NotCommitted(err)
 	} else if found {
-		return old, p.tell(ctx, send, old) // a duplicate that is older than its record
+		return old, p.tell(ctx, send, old) // a duplicate whose record has expired
 	}
 	step, err := op.Begin(ctx, stepPay)
 	if err != nil {
@@ -57,7 +57,7 @@ func (p payouts) handle(ctx context.Context, op *dedupe.Operation, req Payout) (
 	case errors.Is(err, psp.ErrDeclined):
 		return Receipt{}, dedupe.Permanent(err)
 	case err != nil:
-		return Receipt{}, fmt.Errorf("payout: %w", err) // nobody knows: the reconciler finds out
+		return Receipt{}, fmt.Errorf("payout: %w", err) // The provider may have paid. The reconciler finds out.
 	}
 	return p.done(ctx, send, op.Key(), paid)
 }

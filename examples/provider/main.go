@@ -33,13 +33,13 @@ func main() {
 func serve(ctx context.Context) error {
 	kind := flag.String("kind", string(psp.Voids), "what it does with keys: plain, recognises, forgets or voids")
 	addr := flag.String("addr", "127.0.0.1:0", "address to listen on; port 0 is any free one")
-	file := flag.String("journal", "", "file of what it did; empty: in memory")
-	memory := flag.Duration("memory", 24*time.Hour, "how long the kind forgets knows a key")
+	file := flag.String("journal", "", "file that records the payments (default: in memory)")
+	memory := flag.Duration("memory", 24*time.Hour, "how long a key is remembered with -kind forgets")
 	hold := flag.Duration("hold", psp.DefaultHold, "delay of late requests and answers; exceed the client's timeout")
 	flag.Parse()
 	host, _, err := net.SplitHostPort(*addr)
 	if ip := net.ParseIP(host); err != nil || ip == nil || !ip.IsLoopback() {
-		return fmt.Errorf("-addr %s is no port of the loopback interface; give for example 127.0.0.1:4600", *addr)
+		return fmt.Errorf("-addr %s is not a loopback address; use one such as 127.0.0.1:4600", *addr)
 	}
 	p, err := psp.Open(psp.Config{Kind: psp.Kind(*kind), Journal: *file, Memory: *memory, Hold: *hold})
 	if err != nil {

@@ -39,7 +39,7 @@ func (r refunds) handle(ctx context.Context, op *dedupe.Operation, req Refund) (
 	if old, found, err := r.rows.find(ctx, op.Key()); err != nil {
 		return Receipt{}, dedupe.NotCommitted(err)
 	} else if found {
-		return old, nil // a duplicate that is older than its record
+		return old, nil // a duplicate whose record has expired
 	}
 	step, err := op.Begin(ctx, stepPay) // from here on, an error does not prove that nothing happened
 	if err != nil {

@@ -17,7 +17,7 @@ type rows struct {
 	table  string
 }
 
-// add writes the row. Writing it twice is the same as once.
+// add writes the row. It is idempotent.
 func (r rows) add(ctx context.Context, key dedupe.Key, got Receipt) error {
 	_, err := r.client.PutItem(ctx, &dynamodb.PutItemInput{TableName: &r.table, Item: map[string]types.AttributeValue{
 		"id": text(rowID(key)), "refund_id": text(got.Refund),

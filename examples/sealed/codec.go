@@ -39,7 +39,7 @@ func newCodec(seal string, keys map[string][]byte) (*aesCodec, error) {
 		errs = append(errs, err)
 	}
 	if _, ok := keys[seal]; !ok {
-		errs = append(errs, fmt.Errorf("the key that is to seal, %q, is not among the keys", seal))
+		errs = append(errs, fmt.Errorf("the sealing key %q is not among the keys", seal))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, err

@@ -115,7 +115,7 @@ func newKey() []byte {
 	return key
 }
 
-// embedded is a table in this process.
+// embedded returns a store on an in-process DynamoDB.
 func embedded(ctx context.Context) (*dynamo.Store, error) {
 	client := dynamodb.NewFromConfig(aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("embedded", "embedded", ""),

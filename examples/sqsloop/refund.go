@@ -36,7 +36,7 @@ func (l *loop) refund(ctx context.Context, m types.Message) (dedupe.Reply[string
 	body := []byte(aws.ToString(m.Body))
 	var r refund
 	if json.Unmarshal(body, &r) != nil {
-		return refused, errors.New("the body is no refund") // The decoder's error could quote the body in the log.
+		return refused, errors.New("the body is not a refund") // The decoder's error could quote the body in the log.
 	}
 	key := dedupe.Key{Operation: "refund", ID: aws.ToString(m.MessageAttributes[keyAttribute].StringValue)}
 	return dedupe.Do(ctx, l.ledger, key, body, func(ctx context.Context, op *dedupe.Operation) (string, error) {

@@ -1,5 +1,5 @@
-// Package demo is the show around examples/worker. It sets up a queue and a table, sends refund requests, runs the
-// worker, and compares the records with the provider's ledger.
+// Package demo drives examples/worker. It sets up a queue and a table, sends refund requests, runs the worker, and
+// compares the records with the provider's ledger.
 package demo
 
 import (
