@@ -25,7 +25,7 @@ func Load(
 ) (env aws.Config, emulated bool, err error) {
 	endpoint := cmp.Or(os.Getenv("AWS_ENDPOINT_URL_"+service), os.Getenv("AWS_ENDPOINT_URL"))
 	emulated = strings.HasPrefix(endpoint, "http://")
-	if emulated { // do not ask the network for an EC2 instance's role: where there is none, that takes seconds
+	if emulated { // outside EC2, looking for an instance role takes seconds
 		noIMDS := config.WithEC2IMDSClientEnableState(imds.ClientDisabled)
 		opts = append([]func(*config.LoadOptions) error{noIMDS}, opts...)
 	}
@@ -33,7 +33,7 @@ func Load(
 		return env, emulated, fmt.Errorf("the AWS configuration does not load: %w", err)
 	}
 	if env.Region == "" && emulated {
-		env.Region = "us-east-1" // what such servers take for granted
+		env.Region = "us-east-1" // the default of local servers
 	}
 	return env, emulated, usable(ctx, env)
 }

@@ -25,7 +25,7 @@ func Wrap(base aws.HTTPClient) aws.HTTPClient {
 	return Client{base}
 }
 
-// Client hides from the transport what the request's body can do beside being read, and hands answers over whole.
+// Client exposes only Read and Close of a request body, and returns only complete responses.
 type Client struct{ base aws.HTTPClient }
 
 // Do implements [aws.HTTPClient].
@@ -87,7 +87,7 @@ func whole(resp *http.Response) (*http.Response, error) {
 	return resp, nil
 }
 
-// largestAnswer: DynamoDB and SQS send less; nothing larger is made room for on a header's word.
+// largestAnswer caps the memory allocated for a Content-Length. DynamoDB and SQS send less.
 const largestAnswer = 16 << 20
 
 type reader struct{ body io.ReadCloser }
@@ -95,7 +95,7 @@ type reader struct{ body io.ReadCloser }
 func (r reader) Read(p []byte) (int, error) { return r.body.Read(p) }
 func (r reader) Close() error               { return r.body.Close() }
 
-// idleConnections: a call that finds no idle connection pays for a new one.
+// idleConnections is high, because a call that finds no idle connection must open one.
 const idleConnections = 256
 
 func own() aws.HTTPClient { return awshttp.NewBuildableClient().WithTransportOptions(idle) }

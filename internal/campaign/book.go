@@ -14,19 +14,19 @@ import (
 // proof. The verdict uses the records and the provider's journal.
 type book struct {
 	mu         sync.Mutex
-	deliveries map[string]int   // by what came of them
-	unknown    map[string]doubt // operations whose outcome nobody knew at some time
+	deliveries map[string]int   // by outcome
+	unknown    map[string]doubt // operations that were unknown at some point
 }
 
-// A doubt is what became of an unknown outcome.
+// A doubt is the history of an unknown outcome.
 type doubt struct {
 	story []string
-	by    string // who settled it last, and as what; empty: nobody told
+	by    string // the latest resolution; empty if none was reported
 }
 
 func newBook() *book { return &book{deliveries: map[string]int{}, unknown: map[string]doubt{}} }
 
-// hear takes a line of a worker, as [delivered] and [decided] write them.
+// hear parses a line that a worker wrote with [delivered] or [decided].
 func (b *book) hear(line string) {
 	word, rest, _ := strings.Cut(line, " ")
 	id, what, _ := strings.Cut(rest, " ")
@@ -43,7 +43,7 @@ func (b *book) hear(line string) {
 	}
 }
 
-// settled counts unknown outcomes by how they were settled, and lists them.
+// settled counts unknown outcomes by how they were resolved, and lists them.
 func (b *book) settled(records map[string]dedupe.State) (by map[string]int, list string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -51,7 +51,7 @@ func (b *book) settled(records map[string]dedupe.State) (by map[string]int, list
 	var all strings.Builder
 	for _, id := range slices.Sorted(maps.Keys(b.unknown)) {
 		d := b.unknown[id]
-		if d.by == "" { // whoever settled it was killed before it told
+		if d.by == "" { // the resolver was killed before it reported
 			d.by = "untold " + records[id].String()
 		}
 		by[d.by]++

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/internal/psp"
 )
 
-// A business refunds: the code that an application would write.
+// A business is the application's refund code.
 type business struct{ provider *psp.Client }
 
 type request struct {
@@ -34,7 +34,7 @@ func (b business) refund(ctx context.Context, op *dedupe.Operation, r request) (
 		return receipt{}, err
 	}
 	pass(time.Duration(r.Before) * time.Millisecond)
-	// The worst of handlers: it asks although its context has ended, as when it was paused and has lost its lease.
+	// This handler misbehaves on purpose: it calls the provider even after losing its lease.
 	paid, err := b.provider.Pay(context.WithoutCancel(ctx), psp.Payment{
 		Key: step.Key(), Operation: op.Key().ID, Reference: r.Reference, Amount: r.Amount, Currency: r.Currency,
 	})

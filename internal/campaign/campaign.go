@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// campaign runs from the first message until all is settled, and counts.
+// campaign sends all operations, waits for them to finish, and counts the effects.
 func campaign(ctx context.Context, o options) (result, error) {
 	if o.dir == "" {
 		memory := "/dev/shm" // the provider syncs its journal at each payment: a busy disk would limit everything
@@ -71,7 +71,7 @@ func campaign(ctx context.Context, o options) (result, error) {
 	return s.judge(ctx, began, p, c)
 }
 
-// trouble lets things go wrong until f returns.
+// trouble injects faults until f returns.
 func (s *scene) trouble(ctx context.Context, c *crew, f func() error) error {
 	ctx, end := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -88,10 +88,10 @@ func (s *scene) trouble(ctx context.Context, c *crew, f func() error) error {
 
 func (s *scene) producer(ctx context.Context) (*producer, error) {
 	cfg := local(s.sqsURL)
-	cfg.Retryer = func() aws.Retryer { return aws.NopRetryer{} } // it counts its own
+	cfg.Retryer = func() aws.Retryer { return aws.NopRetryer{} } // the producer counts its own retries
 	opts := append(through(s.kafka.listener.Addr().String()),
 		kgo.SeedBrokers(s.brokers...), kgo.DefaultProduceTopic(s.name),
-		kgo.DisableIdempotentWrite(), // as producers that send again what Kafka had accepted
+		kgo.DisableIdempotentWrite(), // allow resending records that Kafka has accepted
 		kgo.RecordDeliveryTimeout(5*time.Second))
 	client, err := kgo.NewClient(opts...)
 	if err != nil {
@@ -103,13 +103,13 @@ func (s *scene) producer(ctx context.Context) (*producer, error) {
 	}, context.Cause(ctx)
 }
 
-// What may wait at a time. The servers' time for a call grows with the length of a queue.
+// These limit the backlog, because the servers slow down as a queue grows.
 const (
 	most  = 600
 	round = 40 // operations that are sent at a time
 )
 
-// produce asks for all operations, evenly over the time that was asked for.
+// produce sends all operations, spread evenly over the run.
 func (s *scene) produce(ctx context.Context, p *producer) error {
 	began := time.Now()
 	var looked time.Time
@@ -119,7 +119,7 @@ func (s *scene) produce(ctx context.Context, p *producer) error {
 		if now.Sub(looked) > 500*time.Millisecond {
 			var err error
 			if queue, topic, _, err = s.backlog(ctx); err != nil {
-				queue = most + 1 // asked again: a coordinator that has just started, or that moved
+				queue = most + 1 // ask again: the coordinator has just started or moved
 			}
 			looked = now
 		}
@@ -153,13 +153,13 @@ func (s *scene) produce(ctx context.Context, p *producer) error {
 	return p.send(ctx, p.due(time.Now(), true))
 }
 
-// drainBound: what is not done by then is reported as lost.
+// drainBound is the deadline after which unfinished operations count as lost.
 const drainBound = 5 * time.Minute
 
-// drain waits until queue and topic are done with, and no record is open.
+// drain waits until queue and topic are empty, and no record is open.
 func (s *scene) drain(ctx context.Context) error {
 	bound := drainBound
-	if s.planted { // where no record stops it, a refund whose answer comes too late is paid for ever
+	if s.planted { // without records, a refund that times out is paid again and again
 		bound = 20 * time.Second
 	}
 	for end := time.Now().Add(bound); time.Now().Before(end); {

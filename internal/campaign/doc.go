@@ -1,4 +1,4 @@
-// Command campaign lets everything go wrong at once for a while, with real processes, and counts what came of it.
+// Command campaign injects every kind of fault into real worker processes, and counts the effects.
 //
 // Workers read SQS and Kafka and keep their records in one DynamoDB table. Meanwhile:
 //   - Workers are killed with SIGKILL, paused with SIGSTOP beyond their leases, and restarted.

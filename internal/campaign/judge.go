@@ -18,10 +18,10 @@ import (
 type Verdict struct {
 	Operations   int `json:"operations"`
 	Effects      int `json:"effects"`
-	Double       int `json:"double_effects"` // of an operation, beyond its first
-	Failed       int `json:"failed"`         // declined by the provider, and no effect, as it should be
-	Lost         int `json:"lost"`           // no effect though it was not declined, or no end
-	Contradicted int `json:"contradicted"`   // the record says something else than the journal
+	Double       int `json:"double_effects"` // effects beyond an operation's first
+	Failed       int `json:"failed"`         // declined, and correctly without effect
+	Lost         int `json:"lost"`           // unfinished, or neither paid nor declined
+	Contradicted int `json:"contradicted"`   // record and journal disagree
 	Strange      int `json:"strange"`        // effects that nobody asked for
 }
 

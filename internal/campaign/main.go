@@ -45,7 +45,7 @@ func run(ctx context.Context, args []string) error {
 	return report(o, r)
 }
 
-// report prints what came of it, keeps it for later runs to be added to, and says whether it is as promised.
+// report prints and saves the result. It returns an error if a guarantee was broken.
 func report(o options, r result) error {
 	all, err := o.keep(r)
 	if err != nil {

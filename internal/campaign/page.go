@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// A line of the table: what, and how many.
+// A line is one row of the result table.
 type line struct {
 	What string
 	N    int
@@ -123,7 +123,7 @@ func (o options) writePage(all []result) error {
 	return errors.Join(os.WriteFile(list, []byte(stories(all)), 0o644), os.WriteFile(o.page, b.Bytes(), 0o644))
 }
 
-// Repeat is the arguments of a run, with its seed.
+// Repeat returns the arguments that repeat a run, including its seed.
 func (r result) Repeat() string {
 	own := ""
 	if r.Own {
@@ -133,7 +133,7 @@ func (r result) Repeat() string {
 		r.Operations, r.Duration, r.Workers, r.Trouble, r.Pause, r.Provider, r.Seed)
 }
 
-// On is where it ran.
+// On describes the servers of the run.
 func (r result) On() string {
 	if r.Own {
 		return "awstest"
@@ -141,7 +141,7 @@ func (r result) On() string {
 	return "ministack"
 }
 
-// Took is for people.
+// Took returns the run's duration.
 func (r result) Took() time.Duration { return time.Duration(r.Seconds) * time.Second }
 
 func thousands(n int) string {

@@ -30,17 +30,17 @@ type producer struct {
 	sqs    *awssqs.Client
 	kafka  *kgo.Client
 	rng    *rand.Rand
-	copies []message // to be sent later once more, as by a program that was restarted and does not know
+	copies []message // to be resent later, as a restarted producer would
 
 	made                     int
 	declined                 map[string]bool
 	messages, again, retried int // retried: calls that brought no answer, sent again with the same keys
 	records                  int // of the messages, those to Kafka
 	both                     int
-	mu                       sync.Mutex // of retried
+	mu                       sync.Mutex // guards retried
 }
 
-// words make the provider fail: see psp.Payment.
+// word picks the part of a reference that makes the provider fail: see psp.Payment.
 func (p *producer) word() string {
 	switch n := p.rng.IntN(1000); {
 	case n < 5:

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// A mishap is what becomes of one call to SQS or DynamoDB.
+// A mishap is the fault injected into one call to SQS or DynamoDB.
 type mishap int
 
 const (
@@ -36,13 +36,13 @@ func (m mishap) String() string {
 	}[m]
 }
 
-// inAThousand is how often each happens.
+// inAThousand returns the fault's frequency per thousand calls.
 func (m mishap) inAThousand() int { return [mishaps]int{0, 10, 4, 4, 2, 20, 10}[m] }
 
-// lateness is how long a late call is held back: longer than a worker waits for any.
+// lateness is the delay of a late call. It exceeds a worker's call timeout.
 const lateness = callTimeout + time.Second
 
-// A proxy stands before one service.
+// A proxy injects faults in front of one service.
 type proxy struct {
 	target string // URL
 	limit  string // the service's error for too many calls
@@ -116,7 +116,7 @@ func (p *proxy) answer(w http.ResponseWriter, r *http.Request, body []byte, m mi
 		_ = http.NewResponseController(w).Flush()
 		panic(http.ErrAbortHandler)
 	}
-	_, _ = w.Write(got.body) // whoever asked is gone otherwise
+	_, _ = w.Write(got.body) // fails only if the client is gone
 }
 
 type answer struct {
@@ -124,7 +124,7 @@ type answer struct {
 	body []byte
 }
 
-// forward makes the call whether or not its caller is still there: a real network does not call back what it carries.
+// forward makes the call even if its caller is gone, as a real network would.
 func (p *proxy) forward(r *http.Request, body []byte) (answer, error) {
 	req, err := http.NewRequestWithContext(context.WithoutCancel(r.Context()),
 		r.Method, p.target+r.URL.RequestURI(), bytes.NewReader(body))

@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A result is what came of one run, as -results keeps it.
+// A result is the outcome of one run, as stored in the -results file.
 type result struct {
 	Seed     uint64        `json:"seed"`
 	Began    time.Time     `json:"began"`
@@ -36,8 +36,8 @@ type result struct {
 	Calls      int            `json:"calls"`
 	Mishaps    map[string]int `json:"mishaps"`
 	Deliveries map[string]int `json:"deliveries"`
-	Unknown    map[string]int `json:"unknown"` // by how they were settled
-	Stories    string         `json:"stories"` // of these, a line each
+	Unknown    map[string]int `json:"unknown"` // by resolution
+	Stories    string         `json:"stories"` // one line for each unknown outcome
 }
 
 func (s *scene) count(
@@ -63,7 +63,7 @@ func (s *scene) count(
 	return r
 }
 
-// verdict is an error unless all is as promised.
+// verdict returns an error if a guarantee was broken.
 func (r result) verdict() error {
 	if r.Double+r.Lost+r.Contradicted+r.Strange == 0 {
 		return nil
@@ -73,7 +73,7 @@ func (r result) verdict() error {
 		r.Double, r.Lost, r.Contradicted, r.Strange, r.Seed)
 }
 
-// keep adds what is new to the file of results, and returns all that it holds.
+// keep appends to the results file and returns all results in it.
 func (o options) keep(news ...result) ([]result, error) {
 	if o.results == "" {
 		return news, nil

@@ -25,7 +25,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A scene is the servers, what stands before them, and the provider.
+// A scene holds the servers, their proxies and the provider.
 type scene struct {
 	options
 	name        string // of queue, table, topic and group
@@ -35,7 +35,7 @@ type scene struct {
 	dynamoURL   string
 	kafka       *cutter
 
-	messages *awssqs.Client // past the proxies, to set up and to see how far things are
+	messages *awssqs.Client // bypasses the proxies, for set-up and progress
 	store    *dynamo.Store
 	admin    *kgo.Client
 	bank     *exec.Cmd
@@ -140,7 +140,7 @@ func (s *scene) openBank(ctx context.Context) error {
 	return nil
 }
 
-// closeBank kills it: its journal is to stand that too.
+// closeBank kills the provider, whose journal must survive that.
 func (s *scene) closeBank() {
 	_ = s.bank.Process.Kill()
 	_ = s.bank.Wait()

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// settlements says how unknown outcomes were settled in the end, the most frequent first.
+// settlements says how unknown outcomes were resolved, the most frequent first.
 func settlements(all []result) []line {
 	sum := map[string]int{}
 	for _, r := range all {
@@ -51,7 +51,7 @@ func stories(all []result) string {
 	return b.String()
 }
 
-// inWords is for people what [decided] and the operator say.
+// inWords turns a report from [decided] or the operator into prose.
 func inWords(told string) string {
 	return strings.NewReplacer(
 		"unknown by claim", "abandoned, as another delivery found",

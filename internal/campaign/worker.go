@@ -92,7 +92,7 @@ func open(ctx context.Context, source string, log *slog.Logger) (queue.Source, e
 	})
 }
 
-// through makes a client come by the cutter, wherever the brokers say that they are.
+// through routes a client through the cutter, whatever addresses the brokers advertise.
 func through(cutter string) []kgo.Opt {
 	var d net.Dialer
 	return []kgo.Opt{
@@ -132,7 +132,7 @@ func (b business) config(log *slog.Logger) consumer.Config {
 	return cfg
 }
 
-// What a worker tells the campaign, a line each: one write, so that a kill leaves a whole line or none.
+// Workers report these events, one per line. Each line is a single write, so a kill never leaves half of one.
 const (
 	saysDelivery = "delivery" // and what came of it
 	saysUnknown  = "unknown"  // the operation's key, and why

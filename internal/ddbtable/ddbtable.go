@@ -15,7 +15,7 @@ import (
 	"github.com/aws/smithy-go"
 )
 
-// Problems are what is wrong with status and keys of a table, compared with a key schema as it should be.
+// Problems lists what is wrong with a table's status, and how its keys differ from schema.
 func Problems(t *types.TableDescription, schema []types.KeySchemaElement, defs []types.AttributeDefinition) []string {
 	var problems []string
 	if s := t.TableStatus; s != "" && s != types.TableStatusActive && s != types.TableStatusUpdating {
@@ -28,7 +28,7 @@ func Problems(t *types.TableDescription, schema []types.KeySchemaElement, defs [
 	return problems
 }
 
-// KeysOf writes a key schema down, for example "id (S, HASH)".
+// KeysOf formats a key schema, for example "id (S, HASH)".
 func KeysOf(schema []types.KeySchemaElement, defs []types.AttributeDefinition) string {
 	parts := make([]string, 0, len(schema))
 	for _, k := range schema {
@@ -68,7 +68,7 @@ func Active(
 // Forbidden reports whether the credentials are good, but lack the permission.
 func Forbidden(err error) bool { return codeOf(err) == "AccessDeniedException" }
 
-// Incapable reports whether the server does not know the call at all, as some local ones do not know those about TTL.
+// Incapable reports whether the server lacks the operation. Some local servers lack the TTL calls.
 func Incapable(err error) bool {
 	code := codeOf(err)
 	return code == "UnknownOperationException" || code == "UnknownOperation"

@@ -1,7 +1,7 @@
 // Package killpoint kills its process with SIGKILL at a chosen point of a worker's flow, to test recovery.
 //
-// The points lie in wrappers around what a worker is made of; nothing in the library knows of them. Name one in the
-// environment variable CLAIMONCE_KILL_AT, or its third occurrence as name:3.
+// The points are in wrappers around a worker's parts, so the library knows nothing of them. Name one in the environment
+// variable CLAIMONCE_KILL_AT, or its third occurrence as name:3.
 package killpoint
 
 import (
@@ -71,7 +71,7 @@ type Killer struct {
 	owners map[string]int // marks that were written, by owner
 }
 
-// FromEnv reads which point is meant; nil if none is.
+// FromEnv returns a Killer for the point named in [Env], or nil if it names none.
 func FromEnv() (*Killer, error) {
 	value := os.Getenv(Env)
 	if value == "" {
@@ -111,13 +111,13 @@ func (k *Killer) Here(p Point) {
 	}
 }
 
-// die is SIGKILL where there is one. It does not return.
+// die kills the process, with SIGKILL on Unix. It does not return.
 func die() {
 	self, err := os.FindProcess(os.Getpid())
 	if err == nil {
 		err = self.Kill()
 	}
-	if err != nil { // better loud than alive
+	if err != nil { // the process must not survive
 		panic(fmt.Sprintf("%s: the process cannot kill itself: %v", Env, err))
 	}
 	select {} // the signal is on its way

@@ -51,7 +51,7 @@ func (s *store) SwapWith(
 	return current, err
 }
 
-// points tells by the record which event a write is; 0 for all that have no points.
+// points returns the kill points around a write, or 0 if it has none.
 func (k *Killer) points(next dedupe.Record) (before, after Point) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -44,7 +44,7 @@ const (
 
 const nobody = "nobody" // the token that an operator's decision leaves
 
-// A skew is how far the clock of whoever decides is ahead.
+// A skew is how far the caller's clock is ahead.
 type skew uint8
 
 const (
@@ -65,7 +65,7 @@ func newBook(step Step, r dedupe.Rules, mode dedupe.Mode, transactional bool) *b
 	return b
 }
 
-// absent is the number of no record.
+// absent is the id of the missing record.
 const absent = 0
 
 func (b *book) number(s shape) uint16 {
@@ -88,7 +88,7 @@ func (b *book) number(s shape) uint16 {
 	return id
 }
 
-// ask gives what Step says to a caller who owns the record or does not.
+// ask returns Step's decision. owns says whether the caller owns the record.
 func (b *book) ask(id uint16, v verb, owns bool, s skew) answer {
 	at := (int(v)*int(skews) + int(s)) * 2
 	if owns {

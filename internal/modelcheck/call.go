@@ -93,7 +93,7 @@ func (m *model) notAnswered(s *state, i int) {
 	m.tell(deed{who: int8(i), does: "gives up its claim, and cannot say so"}, n) //nolint:gosec // one of three
 }
 
-// hears is what a worker does with an answer.
+// hears applies the store's answer to a worker.
 func (m *model) hears(s *state, i int, a answer, c skew) {
 	w := &s.workers[i]
 	d := told(i, w.doing, a, c)

@@ -26,7 +26,7 @@ const (
 // trusted is the number of ticks for which an owner may act after it first sent a write.
 const trusted = 2
 
-// now is any whole second. All records are put to Step as if it were this time.
+// now is an arbitrary whole second. Step always sees this time.
 func now() time.Time { return time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC) }
 
 func rules(attempts int, forgets bool) dedupe.Rules {

@@ -10,7 +10,7 @@ import (
 type Result struct {
 	States int             // different ones
 	Depth  int             // steps to the last of them
-	Broken map[Promise]int // each promise that was broken, and after how many steps at the earliest
+	Broken map[Promise]int // the fewest steps that break each promise
 	Shapes int             // of records
 	Full   bool            // nothing is left to be tried within the bounds
 }
@@ -59,7 +59,7 @@ func (r Result) note(p Promise) {
 	}
 }
 
-// All gives the broken promises together.
+// All returns the union of the broken promises.
 func (r Result) All() (p Promise) {
 	for one := range r.Broken {
 		p |= one
@@ -75,7 +75,7 @@ type set struct {
 
 func newSet() *set { return &set{slots: make([]uint64, 1<<12)} }
 
-// add is false if it was there.
+// add reports whether h is new.
 func (s *set) add(h uint64) bool {
 	if s.n*4 > len(s.slots)*3 {
 		old := s.slots

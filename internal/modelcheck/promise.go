@@ -7,7 +7,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A Promise is something that must hold, whatever happens. Several are combined by or.
+// A Promise is an invariant. Promises are bit flags.
 type Promise uint16
 
 // The promises.
@@ -17,9 +17,9 @@ const (
 	// NoFalseNothing: after an effect, the record never says failed. It allows another run only if the provider would
 	// recognise the repeat.
 	NoFalseNothing
-	// CompletedStays: nothing but an operator's override overwrites what is completed, until its window has passed.
+	// CompletedStays: within its window, only an operator's override changes a completed record.
 	CompletedStays
-	// FenceRises: no claim gets a fence that is not above all earlier ones.
+	// FenceRises: each claim's fence exceeds all earlier ones.
 	FenceRises
 	// NoneStranded: every record can be resolved, and is listed if no message comes for it.
 	NoneStranded
@@ -27,7 +27,7 @@ const (
 	AckedFinished
 	// OwnersOnly: a former owner's report never changes its successor's claim.
 	OwnersOnly
-	// OwnerHeard: what the owner reports is not thrown away while nobody else has claimed.
+	// OwnerHeard: an owner's report counts unless another worker has claimed the key.
 	OwnerHeard
 	// OneRequest: another request under the same key neither runs nor changes the record.
 	OneRequest
@@ -41,7 +41,7 @@ const (
 // Everything is all promises.
 const Everything = promises - 1
 
-// String names them.
+// String returns the promises' names.
 func (p Promise) String() string {
 	names := []string{
 		"at most one effect", "no record says that nothing happened after an effect", "completed stays",

@@ -2,7 +2,7 @@ package modelcheck
 
 import "slices"
 
-// A state is the whole world: the record, who has what in hand, and what the provider knows.
+// A state is the whole world: the record, the workers, the reconcilers and the provider.
 type state struct {
 	record  uint16
 	workers [3]worker
@@ -12,7 +12,7 @@ type state struct {
 	over    bool // the window has just passed, and skewed clocks may still disagree about that
 }
 
-// A place is how far a delivery has come at a worker.
+// A place is a worker's progress through a delivery.
 type place uint8
 
 const (
@@ -27,9 +27,9 @@ type worker struct {
 	doing verb
 	left  uint8 // deliveries that it may still get
 	owns  bool  // its claim's token is the record's
-	wrote bool  // its call landed, it does not know, and nothing was written since
+	wrote bool  // its call is the latest write, but it has no answer yet
 
-	trust uint8 // ticks since its last write that it knows of was first sent
+	trust uint8 // ticks since it first sent its last confirmed write
 	tried uint8 // ticks since its present call was first sent
 
 	generation uint8 // of the downstream key in hand
@@ -55,7 +55,7 @@ type asker struct {
 	below   uint8 // the generation whose older keys it voids
 }
 
-// A provider has effects.
+// A provider counts the effects.
 type provider struct {
 	effects uint8 // of the present operation
 	wanted  uint8 // one, and one more for each override of a person who wants it run again
@@ -63,7 +63,7 @@ type provider struct {
 	void    uint8 // generations that are refused for ever
 }
 
-// A budget is how often each kind of trouble has come.
+// A budget counts the faults of each kind so far.
 type budget struct{ crashes, calls, requests, errors, takes, people, windows, clocks, giveUps uint8 }
 
 // sorted merges states that differ only in the order of workers, and returns the new order.
@@ -107,7 +107,7 @@ func one(b bool) uint8 {
 	return 0
 }
 
-// hash tells states apart. Two of fifty million have the same one with a probability below one in ten thousand.
+// hash tells states apart. The chance of any collision among fifty million states is below one in ten thousand.
 func (s *state) hash() uint64 {
 	h := uint64(0x9e3779b97f4a7c15)
 	mix := func(word uint64) {

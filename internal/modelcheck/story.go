@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Story tells the shortest way to break a promise, or one of several, and how many steps it has; "" if there is none.
+// Story describes the shortest path that breaks any promise in p, and counts its steps. It returns "" if none exists.
 func Story(w World, step Step, p Promise) (story string, steps int) {
 	m := newModel(w, step)
 	type node struct {
@@ -42,7 +42,7 @@ func Story(w World, step Step, p Promise) (story string, steps int) {
 	return m.narrate(way, p), len(way) - 1
 }
 
-// narrate goes the way once more. Workers are sorted in each state, so that their names have to be followed.
+// narrate replays a path. It tracks the workers' names, because each state sorts its workers.
 func (m *model) narrate(way []state, p Promise) string {
 	var b strings.Builder
 	names, named := [3]int{}, 0
@@ -98,7 +98,7 @@ func (m *model) sentence(d deed, names [3]int, before, after *state) string {
 	return text
 }
 
-// String gives what a reader of a story needs.
+// String describes the shape for a story.
 func (s shape) String() string {
 	text := s.state.String()
 	add := func(yes bool, word string) {

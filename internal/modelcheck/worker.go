@@ -2,7 +2,7 @@ package modelcheck
 
 import "github.com/claimonce/claimonce/dedupe"
 
-// work is what worker i can do next.
+// work tries the next moves of worker i.
 func (m *model) work(s *state, i int) {
 	w := &s.workers[i]
 	switch w.at {
@@ -76,7 +76,7 @@ func told(i int, v verb, a answer, c skew) deed {
 	return deed{who: int8(i), verb: v, result: a.outcome, clock: c, broken: a.broken} //nolint:gosec // one of three
 }
 
-// beforeEffect is a handler that has done nothing yet.
+// beforeEffect tries the moves of a handler that has had no effect yet.
 func (m *model) beforeEffect(s *state, i int) {
 	n := *s
 	m.callsNow(&n, i, begin)
@@ -141,7 +141,7 @@ func (p *provider) execute(kind Provider, generation uint8) bool {
 	return true
 }
 
-// claimed is a worker that won: it starts its handler, if its lease can still be trusted.
+// claimed starts a winning worker's handler, if its lease can still be trusted.
 func (m *model) claimed(s *state, i int) {
 	w := &s.workers[i]
 	w.trust, w.generation = w.tried, m.shape(s).generation

@@ -24,7 +24,7 @@ const (
 	Any
 )
 
-// A World is what is tried: a mode, a provider, and how much of each trouble.
+// A World bounds a search: a mode, a provider, and the number of faults of each kind.
 type World struct {
 	Mode     dedupe.Mode
 	Provider Provider
@@ -61,7 +61,7 @@ func (m *model) start() state {
 	return s
 }
 
-// A deed is one step of somebody, for the story that is told of a broken promise.
+// A deed is one step in the story of a broken promise.
 type deed struct {
 	who    int8 // a worker, or one of those below
 	does   string
@@ -80,7 +80,7 @@ const (
 	theStore      = -6
 )
 
-// moves tells everything that can come next.
+// moves generates all successors of a state.
 func (m *model) moves(s *state) {
 	for i := range s.workers {
 		if i > 0 && s.workers[i] == s.workers[i-1] {
@@ -99,7 +99,7 @@ func (m *model) moves(s *state) {
 	m.operate(s)
 }
 
-// put asks Step about the record as it is, and writes what it says.
+// put applies Step's decision to the current record.
 func (m *model) put(s *state, v verb, i int, c skew) answer {
 	a := m.book.ask(s.record, v, i >= 0 && s.workers[i].owns, c)
 	if a.write {
@@ -125,7 +125,7 @@ func (m *model) store(s *state, record uint16, owner party, i int) {
 	}
 }
 
-// clocks are those that a decision may be made by.
+// clocks returns the skews that a caller may have.
 func (m *model) clocks(s *state) []skew {
 	switch {
 	case m.Clock > s.spent.clocks:

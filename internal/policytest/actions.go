@@ -10,20 +10,20 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 )
 
-// A Policy has the actions that are allowed, by what they are allowed on.
+// A Policy lists the allowed actions for each resource.
 type Policy map[Resource][]string
 
-// A Resource is what the module makes, by its name there.
+// A Resource is the name of a resource in the Terraform module.
 type Resource string
 
-// What the module makes, and what it does not.
+// The resources that a call can touch.
 const (
 	Table       Resource = "table"
 	Index       Resource = "index"
 	Audit       Resource = "audit"
 	Queue       Resource = "queue"
 	DeadLetters Resource = "dead_letters"
-	Others      Resource = "" // the application's own, whose policy is its own too
+	Others      Resource = "" // the application's resources, which need their own policy
 )
 
 func (p Policy) allow(on Resource, action string) {
@@ -33,7 +33,7 @@ func (p Policy) allow(on Resource, action string) {
 	}
 }
 
-// Needed is what calls take, given what the tables and queues are that they name.
+// Needed returns the policy that the calls need. named maps table and queue names to resources.
 func Needed(calls []awstest.Call, named map[string]Resource) (Policy, error) {
 	p := make(Policy)
 	for _, c := range calls {
@@ -103,7 +103,7 @@ func usesOf(c awstest.Call) ([]use, error) {
 	return uses, nil
 }
 
-// transacted: there is no permission for transactions, but for what they are made of.
+// transacted returns the uses of a transaction's parts, because transactions have no permission of their own.
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/transaction-apis-iam.html
 func transacted(kind string) string {
 	if kind == "ConditionCheck" {

@@ -13,7 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// module is where the Terraform module is, seen from a package two folders deep, as all are that use this one.
+// module is the path of the Terraform module from a package two folders deep.
 const module = "../../deploy/terraform"
 
 // Read reads a JSON file of the module, as Terraform does.
@@ -28,7 +28,7 @@ func Read(t *testing.T, file string, into any) {
 	}
 }
 
-// MakeQueues makes a queue and the one of its dead letters with the module's names and settings, and returns its URL.
+// MakeQueues makes a queue and its dead-letter queue with the module's names and settings, and returns its URL.
 func MakeQueues(t *testing.T, client *sqs.Client, name string) string {
 	t.Helper()
 	var s struct {

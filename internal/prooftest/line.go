@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Line adds one, if the test has not failed so far and there is a table: CLAIMONCE_PROOF_TABLE names its file.
+// Line adds a line to the file named by CLAIMONCE_PROOF_TABLE. It does nothing if that is unset or the test has failed.
 func Line(tb testing.TB, format string, args ...any) {
 	tb.Helper()
 	path := os.Getenv("CLAIMONCE_PROOF_TABLE")

@@ -14,13 +14,13 @@ import (
 	"time"
 )
 
-// Client asks a [Provider]. It repeats nothing, and is safe for concurrent use.
+// Client calls a [Provider]. It never retries, and is safe for concurrent use.
 type Client struct {
 	url  string
 	http *http.Client
 }
 
-// NewClient makes a client that waits for an answer no longer than timeout. transport nil: http.DefaultTransport.
+// NewClient returns a client with the given timeout. A nil transport means http.DefaultTransport.
 func NewClient(endpoint string, timeout time.Duration, transport http.RoundTripper) *Client {
 	return &Client{strings.TrimSuffix(endpoint, "/"), &http.Client{Timeout: timeout, Transport: transport}}
 }
@@ -33,7 +33,7 @@ func (c *Client) Pay(ctx context.Context, p Payment) (Receipt, error) {
 	return got, err
 }
 
-// Find lists what was paid under a key; all payments for "".
+// Find lists the payments under a key, or all payments if key is empty.
 func (c *Client) Find(ctx context.Context, key string) ([]Receipt, error) {
 	var got []Receipt
 	err := c.call(ctx, http.MethodGet, "/payments?key="+url.QueryEscape(key), nil, &got)

@@ -30,7 +30,7 @@ func ParseKind(s string) (Kind, error) {
 	return "", fmt.Errorf("the provider's kind %q is not known; use plain, recognises, forgets or voids", s)
 }
 
-// A Payment is what is asked for. Words in its reference make it go wrong:
+// A Payment is a request to pay. These words in its reference inject faults:
 //
 //	down      the first two requests are refused before anything happens
 //	lost      the first request gets lost on its way, and no answer comes
@@ -42,7 +42,7 @@ type Payment struct {
 	Key       string      `json:"key"`       // the downstream key
 	Operation string      `json:"operation"` // the caller's own key, to be found again
 	Reference string      `json:"reference"` // what is paid for
-	Amount    json.Number `json:"amount"`    // as written: an amount of money is no binary fraction
+	Amount    json.Number `json:"amount"`    // a float64 would round money
 	Currency  string      `json:"currency"`
 }
 

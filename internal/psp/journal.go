@@ -23,7 +23,7 @@ const (
 	eventVoided   = "voided"
 )
 
-// journal is a file that holds what was promised before it is answered. Without a file it keeps nothing.
+// journal records each decision before the provider responds. Without a file it keeps nothing.
 type journal struct{ file *os.File }
 
 // openJournal reads an earlier process's journal and opens it for appending. It drops a last line that a crash cut off,

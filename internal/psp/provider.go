@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// What a provider answers, and what a [Client] makes of it. Any other error of a client leaves open what happened.
+// These errors mean that nothing was paid. Any other error from a [Client] leaves the outcome unknown.
 var (
 	ErrDown     = errors.New("the provider is down: nothing happened") // or was not reached
 	ErrDeclined = errors.New("the payment was declined")
@@ -20,18 +20,18 @@ var (
 
 var errLost = errors.New("no answer") // the connection is dropped
 
-// Config are the settings of a [Provider].
+// Config holds the settings of a [Provider].
 type Config struct {
 	Kind    Kind          // required
-	Journal string        // file of what it did; empty: in memory only
+	Journal string        // path of the journal; empty keeps it in memory
 	Memory  time.Duration // how long a provider of the kind Forgets knows a key. Default 24 h.
 	Hold    time.Duration // the delay of anything late; longer than a client waits, DefaultHold by default
 }
 
-// DefaultHold is how long what is to come late is held back.
+// DefaultHold is the default delay of late requests and responses.
 const DefaultHold = 2 * time.Second
 
-// Provider is safe for concurrent use.
+// Provider simulates a payment provider. It is safe for concurrent use.
 type Provider struct {
 	cfg     Config
 	journal journal
@@ -44,7 +44,7 @@ type Provider struct {
 	held     int            // requests that are on their way
 }
 
-// Open makes a provider with what its journal holds.
+// Open returns a provider, restored from its journal.
 func Open(cfg Config) (*Provider, error) {
 	if _, err := ParseKind(string(cfg.Kind)); err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func (p *Provider) apply(e entry) {
 
 func (e entry) receipt() Receipt { return Receipt{ID: e.ID, PaidAt: e.At, Payment: e.Payment} }
 
-// record writes the journal first: what was not written has not happened.
+// record writes an entry to the journal before applying it.
 func (p *Provider) record(e entry) error {
 	if err := p.journal.append(e); err != nil {
 		return err
@@ -102,7 +102,7 @@ func (p *Provider) record(e entry) error {
 	return nil
 }
 
-// pay is one request to pay. ctx ends when whoever asked has gone.
+// pay handles one request. ctx ends when the client disconnects.
 func (p *Provider) pay(ctx context.Context, pay Payment) (Receipt, error) {
 	n, is := p.arrived(pay.Reference), func(word string) bool { return strings.Contains(pay.Reference, word) }
 	switch {
@@ -114,7 +114,7 @@ func (p *Provider) pay(ctx context.Context, pay Payment) (Receipt, error) {
 	case is("late") && n == 1:
 		p.onItsWay(1)
 		defer p.onItsWay(-1)
-		wait(context.WithoutCancel(ctx), p.cfg.Hold) // it is not called back by a client that has given up
+		wait(context.WithoutCancel(ctx), p.cfg.Hold) // the request arrives even if its client has given up
 	}
 	e, known, err := p.decide(pay, is("declined") || is("poor") && n == 1)
 	switch {
@@ -181,7 +181,7 @@ func (p *Provider) recognised(key string) (entry, bool) {
 	return entry{}, false
 }
 
-// find lists what was paid under a key; all of it for "".
+// find lists the payments under a key, or all payments if key is empty.
 func (p *Provider) find(key string) []Receipt {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -74,5 +74,5 @@ func answer(w http.ResponseWriter, v any, err error) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(v) // whoever asked is gone otherwise
+	_ = json.NewEncoder(w).Encode(v) // fails only if the client is gone
 }

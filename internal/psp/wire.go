@@ -6,7 +6,7 @@ import (
 	"net/http/httptest"
 )
 
-// Wire is a network without sockets, for tests with fake time. Whoever hangs up leaves the provider at work.
+// Wire returns an in-memory transport for tests on fake time. The provider keeps working if a client hangs up.
 func Wire(p *Provider) http.RoundTripper { return wire{p} }
 
 type wire struct{ server http.Handler }

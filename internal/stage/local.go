@@ -30,7 +30,7 @@ import (
 // Message is a request as a producer would send it.
 type Message struct{ Key, Body string }
 
-// local is everything in this process.
+// local holds the in-process servers.
 type local struct {
 	aws                      *awstest.Server
 	socket                   *awstest.Listener
@@ -42,7 +42,7 @@ type local struct {
 	done                     chan consumer.Event
 }
 
-// Names of what is made in this process.
+// Names of the in-process resources.
 const (
 	queueName   = "work"
 	repliesName = "replies"
@@ -72,7 +72,7 @@ func openLocal(ctx context.Context, o Options, kind psp.Kind) (_ *local, err err
 	return l, err
 }
 
-// environment makes the SDK of this process find the server, and nothing else.
+// environment points this process's SDK at the local server only.
 func environment(ctx context.Context, url string) (aws.Config, error) {
 	for name, value := range map[string]string{
 		"AWS_ENDPOINT_URL":                    url,
@@ -115,14 +115,14 @@ func (l *local) close() error {
 	return err
 }
 
-// seen hears of every delivery.
+// seen observes each delivery.
 func (l *local) seen(e consumer.Event) {
 	if e.Disposition == queue.Acked || e.Disposition == queue.DeadLettered {
 		l.done <- e
 	}
 }
 
-// show sends the messages and waits until each is done with.
+// show sends the messages and waits until each is settled.
 func (l *local) show(ctx context.Context, demo []Message, stdout io.Writer) error {
 	client := awssqs.NewFromConfig(l.env)
 	operations := map[string]bool{}

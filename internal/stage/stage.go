@@ -29,7 +29,7 @@ type Options struct {
 	Memory                               time.Duration
 }
 
-// Parse reads them.
+// Parse reads the [Options] from args.
 func Parse(name string, mode dedupe.Mode, args []string, stderr io.Writer) (Options, error) {
 	var o Options
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
@@ -63,7 +63,7 @@ func Main(name string, run func(ctx context.Context, args []string, stdout, stde
 	}
 }
 
-// Payments are requests that show what happens: the words in the references make the provider fail.
+// Payments returns sample requests, some of whose references make the provider fail.
 func Payments() []Message {
 	return []Message{
 		{Key: "order-1", Body: `{"reference":"inv-1","amount":"120.00","currency":"EUR"}`},
@@ -76,7 +76,7 @@ func Payments() []Message {
 	}
 }
 
-// Stage is where an example plays: the names of what its worker opens by itself.
+// Stage names the resources that an example's worker opens.
 type Stage struct {
 	Queue    string      // URL of the queue of requests
 	Replies  string      // URL of the queue of outgoing messages
@@ -86,7 +86,7 @@ type Stage struct {
 
 	kill    *killpoint.Killer
 	options Options
-	local   *local // nil: elsewhere
+	local   *local // nil with external servers
 }
 
 // clientTimeout is how long a worker waits for the provider. It is long enough for a busy machine, and well below the
@@ -161,10 +161,10 @@ func (s *Stage) quick(cfg consumer.Config) consumer.Config {
 	return cfg
 }
 
-// Running is said when the worker runs, and ends in order with SIGTERM.
+// Running is printed once the worker runs and can shut down cleanly on SIGTERM.
 const Running = "running"
 
-// Run runs a consumer until ctx ends; in this process, until the messages of the demonstration are done with.
+// Run runs a consumer until ctx ends. With in-process servers, it stops once the demo's messages are settled.
 func (s *Stage) Run(ctx context.Context, w *consumer.Consumer, demo []Message, stdout io.Writer) error {
 	if s.local == nil {
 		fmt.Fprintln(stdout, Running)

@@ -13,14 +13,14 @@ import (
 	"github.com/aws/smithy-go"
 )
 
-// cleanUp deletes all that was created, or may have been, and names what is left.
+// cleanUp deletes every resource that may have been created. Its error names those that remain.
 func (w *world) cleanUp(ctx context.Context) error {
 	queues, tables := w.created()
 	return errors.Join(eachGone("queue", queues, func(name string) error { return w.deleteQueue(ctx, name) }),
 		eachGone("table", tables, func(name string) error { return w.deleteTable(ctx, name) }))
 }
 
-// eachGone gives the names of what is left and one error: mostly all have the same.
+// eachGone removes the named resources. It reports all that remain but only one cause, which they usually share.
 func eachGone(what string, names []string, remove func(string) error) error {
 	var left []string
 	var first error
@@ -70,7 +70,7 @@ func codeOf(err error) string {
 	return strings.TrimPrefix(strings.TrimPrefix(api.ErrorCode(), "com.amazonaws.sqs#"), "AWS.SimpleQueueService.")
 }
 
-// refused finds that a call failed with one of the codes.
+// refused checks that a call failed with one of the codes.
 func refused(what string, err error, codes ...string) error {
 	if err == nil {
 		return seen("%s was accepted, instead of %s", what, strings.Join(codes, " or "))

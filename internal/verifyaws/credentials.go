@@ -16,7 +16,7 @@ func nobody() aws.CredentialsProvider {
 
 var errTakesAny = &skipped{"a server that is not AWS may take any credentials"}
 
-// badCredentials: credentials that DynamoDB does not know are told by a code that the store explains.
+// badCredentials: DynamoDB rejects unknown credentials with a code that the store explains.
 func badCredentials(ctx context.Context, w *world) error {
 	if !w.aws {
 		return errTakesAny
@@ -26,7 +26,7 @@ func badCredentials(ctx context.Context, w *world) error {
 	return refused("a call with unknown credentials", err, "UnrecognizedClientException", "InvalidSignatureException")
 }
 
-// badCredentialsForSQS: those that SQS does not know are told by a code that the adapter explains.
+// badCredentialsForSQS: SQS rejects unknown credentials with a code that the adapter explains.
 func badCredentialsForSQS(ctx context.Context, w *world) error {
 	if !w.aws {
 		return errTakesAny

@@ -35,7 +35,7 @@ func tableAsCreated(ctx context.Context, w *world) error {
 	return nil
 }
 
-// createTwice: a table that exists is told by its own error.
+// createTwice: creating an existing table fails with a distinct error.
 func createTwice(ctx context.Context, w *world) error {
 	_, err := w.dynamo.CreateTable(ctx, tableInput(w.table.name))
 	if _, ok := errors.AsType[*types.ResourceInUseException](err); ok {
@@ -44,7 +44,7 @@ func createTwice(ctx context.Context, w *world) error {
 	return refused("a table of a name that is taken", err, "ResourceInUseException")
 }
 
-// missingTable: calls on a table that does not exist say so by type.
+// missingTable: calls on a table that does not exist fail with a typed error.
 func missingTable(ctx context.Context, w *world) error {
 	name := w.next()
 	_, described := w.dynamo.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &name})
@@ -128,7 +128,7 @@ func sparseIndex(ctx context.Context, w *world) error {
 	return within(ctx, indexTime, func() error { return w.indexed(ctx, shard) })
 }
 
-// indexTime: an index follows its table within moments, but nothing says how many.
+// indexTime is how long to wait for an index to catch up. AWS documents no bound.
 const indexTime = 20 * time.Second
 
 func (w *world) query(ctx context.Context, shard string) ([]item, error) {

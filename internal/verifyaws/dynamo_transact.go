@@ -150,7 +150,7 @@ func eachReasonIsTold(ctx context.Context, w *world) error {
 	return nil
 }
 
-// doubleUnits: a write in a transaction is billed two units for each 1,024 bytes begun.
+// doubleUnits: a write in a transaction is billed two units for each 1,024 bytes, rounded up.
 func doubleUnits(ctx context.Context, w *world) error {
 	for size, want := range map[int]float64{unit: 2, unit + 1: 4} {
 		out, err := w.dynamo.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{
@@ -172,7 +172,7 @@ func doubleUnits(ctx context.Context, w *world) error {
 	return nil
 }
 
-// tooLargeInTransaction: an item that is too large is told by the same text, as an error or as a reason.
+// tooLargeInTransaction: an item that is too large is reported with the same text, as an error or as a reason.
 func tooLargeInTransaction(ctx context.Context, w *world) error {
 	err := w.transact(ctx, "", types.Put{Item: sized(w.next(), itemLimit+1)})
 	if err == nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// dated: a clock further off than this would stop takeovers everywhere, so it is told here as what it is.
+// dated checks the Date header against this machine's clock. A larger skew would stop all takeovers.
 func dated(h http.Header) error {
 	at, err := http.ParseTime(h.Get("Date"))
 	switch {
@@ -135,7 +135,7 @@ func itemTooLarge(ctx context.Context, w *world) error {
 	return nil
 }
 
-// unitsByKilobyte: a write is billed one unit for each 1,024 bytes begun.
+// unitsByKilobyte: a write is billed one unit for each 1,024 bytes, rounded up.
 func unitsByKilobyte(ctx context.Context, w *world) error {
 	for _, c := range []struct {
 		size int

@@ -11,7 +11,7 @@ type fact struct {
 	id    string
 	name  string // of the check
 	check check
-	why   string // it is not checked, where check is nil
+	why   string // why the fact has no check
 	table bool   // the check uses the run's table
 }
 
@@ -19,7 +19,7 @@ type fact struct {
 // Any other error means the check was inconclusive.
 type check func(context.Context, *world) error
 
-// A contradiction is what was seen of a fact that does not hold.
+// A contradiction is the evidence that a fact does not hold.
 type contradiction struct{ text string }
 
 // Error implements error.
@@ -33,7 +33,7 @@ type skipped struct{ why string }
 // Error implements error.
 func (s *skipped) Error() string { return s.why }
 
-// A verdict is what became of one fact.
+// A verdict is the result of checking one fact.
 type verdict struct {
 	fact fact
 	kind kind

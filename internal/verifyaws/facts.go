@@ -2,7 +2,7 @@ package main
 
 import "slices"
 
-// facts are all of docs/internals/aws-facts.md, in its order. An id is never given to another fact.
+// facts lists the facts of docs/internals/aws-facts.md in order. Ids are never reused.
 func facts() []fact {
 	return slices.Concat(dynamoFacts(), statementFacts(), sqsFacts(), fifoFacts(), otherFacts())
 }

@@ -37,7 +37,7 @@ func movedInGroup(ctx context.Context, w *world) error {
 	return err
 }
 
-// movedByOwnID: there, the message's id takes the place of its deduplication id.
+// movedByOwnID: in the dead-letter queue, the message's id takes the place of its deduplication id.
 func movedByOwnID(ctx context.Context, w *world) error {
 	_, _, before, after, err := w.buried(ctx, "d1")
 	if err != nil {

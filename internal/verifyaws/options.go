@@ -56,7 +56,7 @@ func (o options) validate() error {
 	return nil
 }
 
-// onAWS: no server takes its place.
+// onAWS reports whether the run targets AWS itself.
 func (o options) onAWS() bool {
 	for _, name := range []string{"AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_SQS", "AWS_ENDPOINT_URL_DYNAMODB"} {
 		if os.Getenv(name) != "" {
@@ -71,7 +71,7 @@ func (o options) aws(ctx context.Context) (aws.Config, error) {
 	if o.region != "" {
 		load = append(load, config.WithRegion(o.region))
 	}
-	if !o.onAWS() { // do not ask the network for an EC2 instance's role: where there is none, that hangs for seconds
+	if !o.onAWS() { // outside EC2, looking for an instance role takes seconds
 		load = append(load, config.WithEC2IMDSClientEnableState(imds.ClientDisabled))
 	}
 	cfg, err := config.LoadDefaultConfig(ctx, load...)
@@ -91,7 +91,7 @@ func (o options) aws(ctx context.Context) (aws.Config, error) {
 	return cfg, nil
 }
 
-// patience is how often a call is sent: many queues are created at once, more quickly than a new account may.
+// patience is the number of tries for each call. A new account is throttled when it creates many queues at once.
 const patience = 6
 
 // clients sets the flag's endpoint on each client, because AWS_ENDPOINT_URL_SQS would override it in the configuration.

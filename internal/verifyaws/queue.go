@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// queue is a queue of one check's own.
+// queue is a queue that belongs to one check.
 type queue struct {
 	w         *world
 	name, url string
@@ -48,7 +48,7 @@ func (w *world) make(ctx context.Context, q *queue, attributes []string) (*queue
 	return q, pause(ctx, time.Second)
 }
 
-// group makes a message one of a FIFO queue. Without an id for deduplication it gets one of its own.
+// group puts a message into a FIFO group. Its deduplication id is unique unless one is given.
 func group(name string, dedup ...string) func(*sqs.SendMessageInput) {
 	return func(in *sqs.SendMessageInput) {
 		in.MessageGroupId = &name
@@ -74,7 +74,7 @@ func (q *queue) send(ctx context.Context, body string, with ...func(*sqs.SendMes
 	return aws.ToString(out.MessageId), nil
 }
 
-// poll is one receive as the adapter does it: everything asked for, the visibility named.
+// poll receives as the adapter does, with all attributes and an explicit visibility timeout.
 func (q *queue) poll(ctx context.Context, most, visibility, wait int32) ([]types.Message, error) {
 	out, err := q.w.sqs.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
 		QueueUrl: &q.url, MaxNumberOfMessages: most, VisibilityTimeout: visibility, WaitTimeSeconds: wait,
@@ -118,7 +118,7 @@ func (q *queue) several(ctx context.Context, n int, visibility int32) ([]types.M
 	return got, nil
 }
 
-// none finds that no message comes for some seconds.
+// none checks that no message comes for some seconds.
 func (q *queue) none(ctx context.Context, what string, wait int32) error {
 	ms, err := q.poll(ctx, 10, 30, wait)
 	if err == nil && len(ms) > 0 {

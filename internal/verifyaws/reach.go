@@ -11,7 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 )
 
-// reachTime: an address where nothing answers should not hang.
+// reachTime keeps a dead endpoint from hanging the run.
 const reachTime = 20 * time.Second
 
 // reachable asks both services for a missing resource before anything is created. That way a wrong endpoint, bad

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// print gives a line for each fact, then the counts.
+// printReport prints a line for each fact, then the counts.
 func printReport(w io.Writer, verdicts []verdict) {
 	for _, v := range verdicts {
 		line := fmt.Sprintf("%-5s %s", v.fact.id, v.kind)
@@ -38,7 +38,7 @@ func tally(verdicts []verdict) string {
 	return text
 }
 
-// acceptable: nothing that was found needs a person.
+// acceptable reports whether no verdict needs attention.
 func acceptable(verdicts []verdict) bool {
 	for _, v := range verdicts {
 		if v.kind == fails || v.kind == broken || v.kind == unexpected {

@@ -13,7 +13,7 @@ const (
 	checkTime = 100 * time.Second
 	// cleanTime bounds the clean-up, which goes on after an interrupt.
 	cleanTime = time.Minute
-	// atOnce: most of a check is waiting, but a new account is throttled early.
+	// atOnce limits parallel checks. They mostly wait, but a new account is throttled early.
 	atOnce = 16
 )
 
@@ -60,7 +60,7 @@ func one(ctx context.Context, w *world, f fact, list differences) verdict {
 	return judge(f, err, reason, listed)
 }
 
-// protect: a check that panics on an answer of a form that it did not expect must not keep the clean-up from running.
+// protect turns a check's panic into an error, so that the clean-up still runs.
 func protect(ctx context.Context, w *world, c check) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

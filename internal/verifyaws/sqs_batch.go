@@ -48,7 +48,7 @@ func failedAlone(failed []types.BatchResultErrorEntry) error {
 	return nil
 }
 
-// hidesInPart: so is a batch of changes of visibility.
+// hidesInPart: a batch of visibility changes also gets one result per entry.
 func hidesInPart(ctx context.Context, w *world) error {
 	q, m, err := w.received(ctx, 60)
 	if err != nil {

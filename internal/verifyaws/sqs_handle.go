@@ -10,7 +10,7 @@ import (
 
 type message = types.Message
 
-// noHandle: what is no receipt handle at all is refused as such.
+// noHandle: a malformed receipt handle is refused as invalid.
 func noHandle(ctx context.Context, w *world) error {
 	q, err := w.queue(ctx)
 	if err != nil {
@@ -23,7 +23,7 @@ func noHandle(ctx context.Context, w *world) error {
 	return refused("hiding with text that is no handle", q.hide(ctx, m, 10), "ReceiptHandleIsInvalid")
 }
 
-// deletedTwice: to delete again what is deleted is a success.
+// deletedTwice: deleting a message again succeeds.
 func deletedTwice(ctx context.Context, w *world) error {
 	q, m, err := w.received(ctx, 30)
 	if err != nil {

@@ -19,7 +19,7 @@ func (w *world) received(ctx context.Context, visibility int32) (*queue, message
 	return q, m, err
 }
 
-// hiddenAsAsked: the visibility that a receive names counts for what it brings, not the queue's own.
+// hiddenAsAsked: a receive's visibility timeout overrides the queue's.
 func hiddenAsAsked(ctx context.Context, w *world) error {
 	q, _, err := w.received(ctx, 4) // a queue's own is 30 s
 	if err != nil {

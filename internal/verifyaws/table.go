@@ -11,7 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// table is the run's own, of the form that store/dynamo gives it.
+// table is the run's table, with the schema of store/dynamo.
 type table struct {
 	name  string
 	ready chan struct{} // closed when it can be used, or when it is clear that it cannot
@@ -127,7 +127,7 @@ func (w *world) get(ctx context.Context, id string) (item, error) {
 	return out.Item, nil
 }
 
-// lost finds that a conditional write was refused by its condition, and gives the item that came with the refusal.
+// lost checks that a conditional write was refused by its condition, and returns the item that came with the refusal.
 func lost(what string, err error) (item, error) {
 	if err == nil {
 		return nil, seen("%s was accepted", what)

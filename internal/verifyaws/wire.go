@@ -28,7 +28,7 @@ func (l *loser) Do(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// lostError is of a kind that the SDK repeats.
+// lostError is an error that the SDK retries.
 type lostError struct{}
 
 // Error implements error.

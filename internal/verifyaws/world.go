@@ -27,14 +27,14 @@ type world struct {
 	tables []string
 }
 
-// newWorld draws the names: two runs in one account never meet.
+// newWorld picks random names, so that two runs in one account never collide.
 func newWorld(s *sqs.Client, d *dynamodb.Client, prefix string, onAWS bool) *world {
 	w := &world{sqs: s, dynamo: d, prefix: prefix + strings.ToLower(rand.Text()[:10]) + "-", aws: onAWS}
 	w.table = table{name: w.prefix + "records", ready: make(chan struct{})}
 	return w
 }
 
-// tag marks what this program creates, so that a person can find what an ended machine left behind.
+// tag marks what this program creates, so that a person can find leftovers after a crash.
 const (
 	tagName  = "created-by"
 	tagValue = "claimonce-verifyaws"
@@ -74,7 +74,7 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// within repeats a look until it finds the fact to hold or the time is over: for what AWS calls eventually consistent.
+// within retries an eventually consistent check until it passes or limit has elapsed.
 func within(ctx context.Context, limit time.Duration, look func() error) error {
 	end := time.Now().Add(limit)
 	for {

@@ -95,7 +95,7 @@ func (w *wire) Write(b []byte) (int, error) {
 	return w.client.Write(b)
 }
 
-// cut goes on until ctx ends.
+// cut keeps cutting connections until ctx ends.
 func (c *cutter) cut(ctx context.Context, rng *rand.Rand) {
 	for wait(ctx, time.Duration(500+rng.IntN(3000))*time.Millisecond) {
 		which, mute := rng.Float64(), rng.IntN(2) == 0
@@ -120,7 +120,7 @@ func (c *cutter) cut(ctx context.Context, rng *rand.Rand) {
 	}
 }
 
-// wait says whether ctx has not ended meanwhile.
+// wait sleeps for d. It returns false if ctx ends first.
 func wait(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

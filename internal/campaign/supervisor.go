@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// A crew is the worker processes. One that ended is replaced, as whatever runs processes for people would.
+// A crew supervises the worker processes, and replaces those that exit.
 type crew struct {
 	dir  string
 	env  []string
@@ -32,13 +32,13 @@ type member struct {
 	place  int
 	source string
 	cmd    *exec.Cmd
-	ends   bool      // told to
-	paused bool      // stands still
+	ends   bool // was told to exit
+	paused bool
 	since  time.Time // when it was stopped
 	rested time.Time // not paused again before this
 }
 
-// start takes a place, unless the campaign is over.
+// start launches a worker in a slot, unless the campaign is over.
 func (c *crew) start(place int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -78,7 +78,7 @@ func (c *crew) start(place int) error {
 	return nil
 }
 
-// follow listens to a member until it ends, and has its place taken.
+// follow reads a member's output until it exits, and then replaces it.
 func (c *crew) follow(m *member, out io.Reader) {
 	defer c.reaped.Done()
 	for lines := bufio.NewScanner(out); lines.Scan(); {
@@ -87,7 +87,7 @@ func (c *crew) follow(m *member, out io.Reader) {
 	_ = m.cmd.Wait()
 	c.mu.Lock()
 	if !m.ends {
-		c.crashes++ // a start that failed since the table or the queue did not answer, or something worse: see its log
+		c.crashes++ // often a server did not answer at start-up; see the worker's log
 	}
 	over := c.closed
 	c.mu.Unlock()
@@ -136,7 +136,7 @@ func (c *crew) hit(place, what int, long time.Duration) {
 	}
 }
 
-// shortest is the least that a pause takes: longer than a lease with its margin, so that others take over.
+// shortest is the minimum pause. It exceeds a lease plus its margin, so that other workers take over.
 const shortest = lease + skewMargin + time.Second/2
 
 func (c *crew) pause(m *member, long time.Duration) {
@@ -164,7 +164,7 @@ func (c *crew) signal(m *member, s syscall.Signal) {
 	_ = m.cmd.Process.Signal(s) // it may have ended by itself just now
 }
 
-// calm lets all go on who stand still.
+// calm resumes all paused members.
 func (c *crew) calm() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -173,7 +173,7 @@ func (c *crew) calm() {
 	}
 }
 
-// close ends all, and waits for what they said.
+// close stops all members and waits for their output.
 func (c *crew) close() {
 	c.mu.Lock()
 	c.closed = true
