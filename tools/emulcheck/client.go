@@ -57,7 +57,7 @@ func bare(code string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(code, "AWS.SimpleQueueService."), "Exception")
 }
 
-// short is an error on one line of a width that terminals have.
+// short fits an error onto one terminal line.
 func short(err error) string {
 	text := err.Error()
 	if e, ok := errors.AsType[smithy.APIError](err); ok && !strings.HasPrefix(text, "want") {

@@ -37,7 +37,7 @@ func number(i item, name string) string {
 	return ""
 }
 
-// tables asks DynamoDB, all cases about one table and in order.
+// tables runs the DynamoDB cases in order, on one table.
 type tables struct {
 	client *dynamodb.Client
 	table  string
@@ -97,7 +97,7 @@ func (w *tables) definition() *dynamodb.CreateTableInput {
 	}
 }
 
-// claim may take what nobody has, what has expired and what was abandoned.
+// claim builds a put that succeeds if the item is missing, expired or abandoned.
 func (w *tables) claim(pk, owner string, now, locked, expires int64) *dynamodb.PutItemInput {
 	return &dynamodb.PutItemInput{
 		TableName: w.name(),

@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// edgesCases are what servers were found to disagree on by random calls.
+// edgesCases cover differences between servers that random calls revealed.
 func (w *tables) edgesCases() []testCase {
 	return []testCase{
 		{"ddb.absent_attributes_are_not_equal", w.absentAreNotEqual},
@@ -38,7 +38,7 @@ func (w *tables) updateOf(
 	return out.Attributes, nil
 }
 
-// The documentation of operators does not say it; measured on AWS by others, an absent attribute equals nothing.
+// An absent attribute equals nothing. AWS does not document this, but others have measured it.
 func (w *tables) absentAreNotEqual(ctx context.Context) error {
 	_, err := w.updateOf(ctx, "edge1", "SET a = :a", "q = z", item{":a": num(1)}, "")
 	return wantCode(err, "ConditionalCheckFailedException")

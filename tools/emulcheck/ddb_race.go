@@ -13,7 +13,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// raceCases let writers compete.
 func (w *tables) raceCases() []testCase {
 	return []testCase{
 		{"ddb.race_32_claims_one_winner", w.race32ClaimsOneWinner},

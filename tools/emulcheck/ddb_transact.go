@@ -10,7 +10,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// transactCases are about transactions.
 func (w *tables) transactCases() []testCase {
 	return []testCase{
 		{"ddb.transact_write_ok", w.transactWriteOk},

@@ -7,7 +7,6 @@ import (
 	"time"
 )
 
-// pollCases are about long polling.
 func (w *queues) pollCases() []testCase {
 	return []testCase{
 		{"sqs.long_poll_waits_full_time_when_empty", w.longPollWaitsFullTimeWhenEmpty},

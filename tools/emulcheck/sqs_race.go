@@ -12,7 +12,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// raceCases let consumers compete.
 func (w *queues) raceCases() []testCase {
 	return []testCase{
 		{"sqs.race_8_consumers_no_double", w.race8ConsumersNoDouble},

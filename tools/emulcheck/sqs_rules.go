@@ -7,7 +7,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 )
 
-// rulesCases are about what a message may be, where servers were found to disagree by random calls.
+// rulesCases cover message validation, where random calls revealed differences between servers.
 func (w *queues) rulesCases() []testCase {
 	one := func(typ, value string) map[string]attribute {
 		return map[string]attribute{"x": {DataType: &typ, StringValue: &value}}

@@ -81,7 +81,7 @@ func (s *suite) ask(c testCase) {
 	}
 }
 
-// attempt turns a panic into a failure: an answer without the fields that a case reads is one.
+// attempt turns a panic into a failure, because a case may read a field that the response lacks.
 func attempt(c testCase) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), caseTimeout)
 	defer cancel()
