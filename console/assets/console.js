@@ -1,0 +1,122 @@
+// Conveniences only: refresh, copying, selection, countdown and keys. Every page works without this script.
+const one = (selector, root = document) => root.querySelector(selector);
+const all = (selector, root = document) => [...root.querySelectorAll(selector)];
+const root = document.documentElement;
+root.classList.add("script");
+
+// Ages count from when the page arrived, so a wrong clock on this device does not matter.
+let arrived = Date.now();
+let asked = arrived;
+
+// busy says whether replacing the page would take something from under the person's hands.
+function busy() {
+  return Boolean(one("main :checked, dialog[open], input:focus:not([type=checkbox])")) || !getSelection().isCollapsed;
+}
+
+async function refresh() {
+  asked = Date.now();
+  let page;
+  try {
+    const response = await fetch(location.href, { signal: AbortSignal.timeout(9000) });
+    if (response.ok) page = new DOMParser().parseFromString(await response.text(), "text/html");
+  } catch {
+    // The notice below reports the failure.
+  }
+  // A proxy's sign-in page is a failure too.
+  const next = page && one("main#console", page);
+  root.classList.toggle("offline", !next);
+  one("#offline").hidden = Boolean(next);
+  if (!next) document.title = "Offline · claimonce";
+  if (!next || busy()) return;
+
+  const known = new Set(all("main .open").map((link) => link.href));
+  const focused = one("main a:focus")?.href;
+  one("main").replaceWith(next);
+  arrived = Date.now();
+  document.title = page.title;
+  if (all("[data-urgent] .open").some((link) => !known.has(link.href))) root.classList.add("news");
+  if (!one("[data-urgent]")) root.classList.remove("news");
+  all("main a").find((link) => link.href === focused)?.focus({ preventScroll: true });
+}
+
+function tick() {
+  const passed = Math.floor((Date.now() - arrived) / 1000);
+  for (const element of all("[data-age]")) {
+    const age = Number(element.dataset.age) + passed;
+    element.textContent = age < 60 ? `${age} s ago` : `${Math.floor(age / 60)} min ago`;
+  }
+  for (const element of all("[data-left]")) {
+    const left = Math.max(0, element.dataset.left - passed);
+    element.textContent = `${Math.floor(left / 60)}:${String(left % 60).padStart(2, "0")}`;
+  }
+  if (!one("[data-live]")) return;
+  one("#paused").hidden = !busy();
+  if (!document.hidden && !busy() && Date.now() - asked >= 10000) refresh();
+}
+setInterval(tick, 1000);
+tick();
+
+async function copy(button) {
+  const code = one("code", button.parentElement);
+  try {
+    await navigator.clipboard.writeText(code.textContent);
+    button.textContent = "Copied";
+  } catch {
+    getSelection().selectAllChildren(code); // Pages served without TLS have no clipboard.
+    button.textContent = "Selected";
+  }
+  setTimeout(() => (button.textContent = "Copy"), 2000);
+}
+
+document.addEventListener("click", ({ target }) => {
+  root.classList.remove("news");
+  if (target.matches("[data-copy]")) copy(target);
+  if (target.matches("[data-help]")) one("dialog").showModal();
+  if (target.matches("[data-select]")) {
+    const boxes = all("[type=checkbox]", target.closest(".list"));
+    const checked = boxes.some((box) => !box.checked);
+    for (const box of boxes) box.checked = checked;
+  }
+});
+
+// A second click would send the form again, and show its refusal in place of the first click's report.
+document.addEventListener("submit", (event) => {
+  if (event.target.method !== "post") return;
+  if (one("[aria-busy]", event.target)) event.preventDefault();
+  event.submitter.setAttribute("aria-busy", "true");
+});
+addEventListener("pageshow", () => all("[aria-busy]").forEach((button) => button.removeAttribute("aria-busy")));
+
+function move(by) {
+  const rows = all(".row").filter((row) => one(".open", row));
+  const next = rows[rows.indexOf(one(".row:focus-within")) + by];
+  if (next) one(".open", next).focus();
+}
+
+// Keys only move and select. None of them decides anything.
+const keys = {
+  "/": () => one("[type=search]").focus(),
+  "?": () => one("dialog").showModal(),
+  j: () => move(1),
+  k: () => move(-1),
+  x: () => one(".row:focus-within [type=checkbox]")?.click(),
+  gn: () => location.assign("./"),
+  gd: () => location.assign("letters"),
+  gh: () => location.assign("decisions"),
+};
+
+// Speech input types single letters, so the keys can be turned off.
+const enabled = one("#keys");
+enabled.checked = localStorage.getItem("claimonce-keys") !== "false";
+enabled.addEventListener("change", () => localStorage.setItem("claimonce-keys", enabled.checked));
+
+let previous = "";
+document.addEventListener("keydown", (event) => {
+  const typing = event.target.matches("input:not([type=checkbox])");
+  if (typing || !enabled.checked || event.ctrlKey || event.metaKey || event.altKey) return;
+  const action = keys[previous + event.key] ?? keys[event.key];
+  previous = event.key;
+  if (!action) return;
+  event.preventDefault();
+  action();
+});

@@ -1,0 +1,22 @@
+// Package console serves web pages for the person on call. They show which operations need a person, tell each one's
+// story, and let the person resolve it or redrive its dead letter.
+//
+// The quickest start is the command "claimonce console", which calls [Serve]. To add the pages to your own admin site,
+// mount a [Console] behind your sign-in:
+//
+//	pages, err := console.New(console.Config{
+//		Desk:  &operator.Desk{Ledger: ledger, Trail: auditTable, Archive: auditTable},
+//		Hosts: []string{"admin.example.com"},
+//		Who:   signedIn, // your function: the person's name and rights
+//	})
+//	mux.Handle("/admin/claimonce/", http.StripPrefix("/admin/claimonce", pages))
+//
+// Package operator makes every judgement, so the console and the command line decide alike. A decision needs a right,
+// a reason and an audit entry. It holds only for the revision of the record that the person saw.
+//
+// Opening a page never scans the table, receives a message or writes. All tabs share one look at the attention list
+// every 10 seconds. The pages work without JavaScript and load nothing from other hosts.
+//
+// Held dead letters, proposals and reports live in the console's memory. Send all people to the same replica.
+// docs/console.md has the cost of each page.
+package console
