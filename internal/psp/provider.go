@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// These errors mean that nothing was paid. Any other error from a [Client] leaves the outcome unknown.
+// These errors mean that the request had no effect. Any other error from a [Client] leaves the outcome unknown.
 var (
 	ErrDown     = errors.New("the provider is down: nothing happened") // or was not reached
 	ErrDeclined = errors.New("the payment was declined")

@@ -26,7 +26,7 @@ func (s *Store) Browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, er
 
 func (s *Store) browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, error) {
 	c := condition{
-		expression: "attribute_exists(#state) AND #schema <= :schema", // the first: a result apart has no state
+		expression: "attribute_exists(#state) AND #schema <= :schema", // a separate result has no state
 		names:      map[string]string{"#state": attrState, "#schema": attrSchema},
 		values:     item{":schema": numberValue(dedupe.SchemaVersion)},
 	}
@@ -62,7 +62,7 @@ func (s *Store) browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, er
 	return found, nil
 }
 
-// browsed is an item that may be anybody's. What another program keeps here is to be deleted in time as well.
+// browsed decodes an item, which another program may have written.
 func browsed(it item) (dedupe.Record, error) {
 	d := &decoder{item: it}
 	key, err := dedupe.ParseStoreID(d.text(attrID))
@@ -70,7 +70,7 @@ func browsed(it item) (dedupe.Record, error) {
 		return decode(key, it)
 	}
 	d.expiry()
-	d.fail(attrID, "is no operation's: another program wrote it")
+	d.fail(attrID, "does not belong to an operation: another program wrote it")
 	return dedupe.Record{}, d.err
 }
 

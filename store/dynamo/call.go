@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// put is tried again a few times where a transaction has the item, as a completion's does: the SDK does not do that.
+// put retries a few times if a transaction holds the item, because the SDK does not.
 func (s *Store) put(ctx context.Context, in *dynamodb.PutItemInput) error {
 	for try := 1; ; try++ {
 		err := s.call(ctx, func(ctx context.Context) error {
@@ -27,7 +27,7 @@ func (s *Store) put(ctx context.Context, in *dynamodb.PutItemInput) error {
 	}
 }
 
-// get is one strongly consistent read; nil where there is no such item.
+// get makes one strongly consistent read. It returns nil if the item does not exist.
 func (s *Store) get(ctx context.Context, id string) (it item, err error) {
 	err = s.call(ctx, func(ctx context.Context) error {
 		out, err := s.client.GetItem(ctx, &dynamodb.GetItemInput{
@@ -45,7 +45,7 @@ func (s *Store) call(ctx context.Context, do func(context.Context) error) error 
 	return s.explained(s.bare(ctx, do))
 }
 
-// bare is a call whose errors are not explained, but for that of a server that does not answer.
+// bare makes a call with the timeout. It explains no error except that timeout.
 func (s *Store) bare(ctx context.Context, do func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, s.cfg.CallTimeout)
 	defer cancel()
@@ -58,13 +58,13 @@ func (s *Store) bare(ctx context.Context, do func(context.Context) error) error 
 	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
 		return fmt.Errorf("%w: %w", ctx.Err(), err)
 	case ctx.Err() == nil && limited.Err() != nil:
-		// Not wrapped: the caller's own context has not ended.
+		// Do not wrap err, because the caller's own context has not ended.
 		return fmt.Errorf("no answer within %v: %v", s.cfg.CallTimeout, err)
 	}
 	return err
 }
 
-// explained says what to do about errors that stay until somebody does something.
+// explained adds advice to errors that a retry cannot fix.
 func (s *Store) explained(err error) error {
 	coded, ok := errors.AsType[smithy.APIError](err)
 	if !ok {

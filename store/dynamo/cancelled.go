@@ -27,7 +27,7 @@ const (
 // a write can never be accepted in its present form. It matches neither if a retry may succeed. Retry a
 // TransactionConflict after a moment, and ThrottlingError or ProvisionedThroughputExceeded after a back-off.
 type CancelledError struct {
-	Index   int    // of the write in what was given to SwapWith; -1: the record's own
+	Index   int    // index among the writes given to SwapWith; -1 for the record
 	Code    string // as DynamoDB gives it, for example ConditionalCheckFailed
 	Message string
 	// Item is the stored item that failed a condition, if the write set ReturnValuesOnConditionCheckFailure. The error
@@ -64,10 +64,10 @@ func (e *CancelledError) advice() string {
 	return e.Message
 }
 
-// Unwrap gives the SDK's error.
+// Unwrap returns the SDK's error.
 func (e *CancelledError) Unwrap() error { return e.err }
 
-// Is matches the errors of package dedupe that the reason comes to.
+// Is matches the dedupe errors that correspond to the reason.
 func (e *CancelledError) Is(target error) bool {
 	others := e.Index >= 0
 	tooLarge := e.Code == reasonValidation && saysTooLarge(e.Message)
@@ -82,5 +82,5 @@ func (e *CancelledError) Is(target error) bool {
 	return false
 }
 
-// saysTooLarge: should DynamoDB count otherwise than size.go does.
+// saysTooLarge detects DynamoDB's size error, in case it counts differently from size.go.
 func saysTooLarge(message string) bool { return strings.Contains(message, "maximum allowed size") }

@@ -94,14 +94,14 @@ func (s *Store) readable(ctx context.Context) error {
 	return err
 }
 
-// inspect finds all problems; its error says that the table cannot be asked about at all.
+// inspect lists the table's problems. It returns an error only if it cannot inspect the table.
 func (s *Store) inspect(ctx context.Context) (Report, error) {
 	var rep Report
 	t, err := s.describe(ctx)
 	if err != nil {
 		return rep, err
 	}
-	if t.TableStatus == types.TableStatusCreating { // This passes without a person, so it is no ErrSetup.
+	if t.TableStatus == types.TableStatusCreating { // This ends by itself, so it is not ErrSetup.
 		return rep, fmt.Errorf("its status is %s: wait until it is ACTIVE", t.TableStatus)
 	}
 	rep.Problems = checkTable(t)
@@ -190,7 +190,7 @@ func checkTTL(d *types.TimeToLiveDescription) []string {
 		return []string{problemTTLOff}
 	case aws.ToString(d.AttributeName) != attrExpiresAt:
 		return []string{fmt.Sprintf(
-			"its TTL is on the attribute %s, not %s: what that says would be deleted, and expired records not",
+			"its TTL is on the attribute %s, not %s: it would delete the wrong items and keep expired records",
 			aws.ToString(d.AttributeName), attrExpiresAt)}
 	}
 	return nil

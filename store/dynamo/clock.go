@@ -14,7 +14,7 @@ type clock struct{ skew.Meter }
 
 func (c *clock) sample(start, end time.Time, h http.Header) {
 	server, err := http.ParseTime(h.Get("Date"))
-	if err != nil || h.Get("Age") != "" { // Age: some cache answered, with a Date of then (RFC 9111, section 5.1)
+	if err != nil || h.Get("Age") != "" { // a cached response has an old Date (RFC 9111, section 5.1)
 		return
 	}
 	c.Sample(start, end, server, time.Second)

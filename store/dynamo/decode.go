@@ -19,13 +19,13 @@ type ItemError struct {
 
 // Error implements error.
 func (e *ItemError) Error() string {
-	return fmt.Sprintf("attribute %s of the stored item %s; mend or delete the item", e.Attribute, e.Problem)
+	return fmt.Sprintf("attribute %s of the stored item %s; repair or delete the item", e.Attribute, e.Problem)
 }
 
-// Is says that it is [dedupe.ErrDamaged].
+// Is matches [dedupe.ErrDamaged].
 func (e *ItemError) Is(target error) bool { return target == dedupe.ErrDamaged }
 
-// decoder keeps the first thing that is wrong.
+// decoder remembers its first error.
 type decoder struct {
 	item item
 	err  error
@@ -60,7 +60,7 @@ func textOf(v types.AttributeValue) (s string, ok bool) {
 	return "", false
 }
 
-// number goes by no float: fences and millisecond times must come back exactly.
+// number avoids floats, because fences and millisecond times must round-trip exactly.
 func (d *decoder) number(name string) int64 {
 	v, ok := d.item[name]
 	if !ok {
@@ -104,7 +104,7 @@ func (d *decoder) expiry() time.Time {
 	}
 	n := d.number(attrExpiresAt)
 	if n <= 0 || n >= latestExpiry {
-		d.fail(attrExpiresAt, "is no time in whole seconds since 1970 (of 13 digits it would be in milliseconds)")
+		d.fail(attrExpiresAt, "is not a time in whole seconds since 1970 (13 digits would be milliseconds)")
 		return time.Time{}
 	}
 	return time.Unix(n, 0).UTC()
@@ -150,7 +150,7 @@ func decode(key dedupe.Key, it item) (rec dedupe.Record, err error) {
 		return dedupe.Record{}, d.err
 	}
 	if where != nil {
-		where.expires = expiryOf(rec) // both were written with one
+		where.expires = expiryOf(rec) // record and part share one expiry
 		rec.Result.Apart = where.note()
 	}
 	return rec, nil
@@ -159,7 +159,7 @@ func decode(key dedupe.Key, it item) (rec dedupe.Record, err error) {
 func (d *decoder) state() dedupe.State {
 	st, ok := dedupe.ParseState(d.text(attrState))
 	if !ok || st == dedupe.StateAbsent {
-		d.fail(attrState, "is no state that is known here")
+		d.fail(attrState, "is not a known state")
 	}
 	return st
 }
@@ -171,7 +171,7 @@ func (d *decoder) mode() dedupe.Mode {
 	}
 	m, ok := dedupe.ParseMode(s)
 	if !ok {
-		d.fail(attrMode, "is no recovery mode that is known here")
+		d.fail(attrMode, "is not a known recovery mode")
 	}
 	return m
 }
@@ -179,7 +179,7 @@ func (d *decoder) mode() dedupe.Mode {
 func (d *decoder) troubled() dedupe.Attention {
 	n := d.number(attrTroubled)
 	if n != n&0xff {
-		d.fail(attrTroubled, "holds bits that are not known here")
+		d.fail(attrTroubled, "holds unknown bits")
 	}
 	return dedupe.Attention(n & 0xff)
 }

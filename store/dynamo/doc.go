@@ -3,7 +3,7 @@
 //	store, err := dynamo.Open(ctx, "claimonce") // the SDK's usual environment
 //	store, err := dynamo.New(client, "claimonce", dynamo.Config{})
 //
-// The command "claimonce table create", or [Setup], makes the table; [Store.Check] says what is wrong with one.
+// Create the table with "claimonce table create" or [Setup]. [Store.Check] verifies an existing table.
 //
 // # Calls
 //

@@ -62,13 +62,13 @@ func (s *Store) FindResult(ctx context.Context, rec dedupe.Record) (dedupe.Resul
 	}
 	res, ok := resultOf(it)
 	if !ok || !where.fill(it, res) {
-		return dedupe.Result{}, false, nil // what cannot be read proves nothing
+		return dedupe.Result{}, false, nil // an unreadable result proves nothing
 	}
 	res.Apart = where.note()
 	return res, true, nil
 }
 
-// fill takes digest and expiry from a part, if they are as they were written.
+// fill copies the digest and expiry from a part, if it is intact.
 func (p *pointer) fill(it item, res dedupe.Result) bool {
 	d := &decoder{item: it}
 	expires := d.expiry()
@@ -76,7 +76,7 @@ func (p *pointer) fill(it item, res dedupe.Result) bool {
 	return d.err == nil && bytes.Equal(digestOf(res), p.digest)
 }
 
-// resultOf reads a part; ok is false if it is not there, or not as it was written.
+// resultOf decodes a part. ok is false if the part is missing or damaged.
 func resultOf(it item) (res dedupe.Result, ok bool) {
 	d := &decoder{item: it}
 	r, where := d.result()
@@ -133,7 +133,7 @@ func (s *Store) putPart(ctx context.Context, expect dedupe.Expect, next dedupe.R
 type placing struct {
 	part   item
 	digest []byte
-	stands bool // only in the place of the same result, not where nothing is
+	stands bool // only overwrite the same result; never create it
 	// sent means that the part's messages were sent. While they are unsent, neither record nor part expires. Afterwards
 	// both must, or the part would stay forever.
 	sent, unsent bool
@@ -147,7 +147,7 @@ func (s *Store) take(ctx context.Context, w placing) (done bool, err error) {
 		names:      map[string]string{"#digest": attrDigest},
 		values:     item{":digest": &types.AttributeValueMemberB{Value: w.digest}},
 	}
-	if w.unsent { // late on its way it must not undo what was written when they were sent
+	if w.unsent { // a delayed put must not undo the write that followed the sending
 		c.expression += " AND attribute_not_exists(" + attrExpiresAt + ")"
 	}
 	if at, ok := w.part[attrExpiresAt]; ok {

@@ -129,7 +129,7 @@ func (e *encoder) millis(name string, t time.Time) {
 
 // encode makes the item of a record, without its result.
 func encode(rec dedupe.Record) (item, error) {
-	e := encoder{ // what grows costs more than the call's own bookkeeping
+	e := encoder{ // preallocate, because growing is costly
 		item: make(item, 24), texts: make([]types.AttributeValueMemberS, 0, 12),
 		numbers: make([]types.AttributeValueMemberN, 0, 12),
 	}
@@ -175,7 +175,7 @@ func encode(rec dedupe.Record) (item, error) {
 	return e.item, nil
 }
 
-// identity is what the record's item and that of a result apart have in common.
+// identity encodes the attributes that a record shares with its separate result.
 func (e *encoder) identity(rec dedupe.Record) error {
 	e.text(attrID, rec.Key.StoreID())
 	e.set(attrSchema, int64(rec.Schema))
@@ -194,7 +194,7 @@ func (e *encoder) identity(rec dedupe.Record) error {
 	return nil
 }
 
-// expiryOf is what expires_at holds, never earlier than asked for; 0 for never.
+// expiryOf returns the value of expires_at, rounded up, or 0 for no expiry.
 func expiryOf(rec dedupe.Record) int64 {
 	if rec.ExpiresAt.IsZero() {
 		return 0

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-var errPage = errors.New("the page is none that this store gave: begin with \"\", then give Next as it is")
+var errPage = errors.New("the page token is not from this store: begin with \"\", then give Next as it is")
 
 // List implements [dedupe.Lister] with one eventually consistent call.
 //
@@ -67,7 +67,7 @@ func (s *Store) index(ctx context.Context, q dedupe.Query) (dedupe.Listing, erro
 		d := &decoder{item: it}
 		key, kerr := dedupe.ParseStoreID(d.text(attrID))
 		at := d.millis(attrAttentionAt)
-		if kerr == nil && d.err == nil { // else somebody else's item: no record has it
+		if kerr == nil && d.err == nil { // skip other programs' items
 			found.Records = append(found.Records, dedupe.Record{Key: key, AttentionAt: at})
 		}
 	}
@@ -77,7 +77,7 @@ func (s *Store) index(ctx context.Context, q dedupe.Query) (dedupe.Listing, erro
 
 func shardName(n uint32) string { return strconv.FormatUint(uint64(n), 16) }
 
-// troublePage takes a page apart: "shard", or "shard.time.id" of the last one seen.
+// troublePage parses a page token: "shard", or "shard.time.id" of the last item seen.
 func troublePage(prefix, page string) (shard uint32, start item, err error) {
 	if page == "" {
 		return 0, nil, nil
@@ -101,7 +101,7 @@ func troublePage(prefix, page string) (shard uint32, start item, err error) {
 	}, nil
 }
 
-// nextTrouble goes on in the same shard, else with the next one.
+// nextTrouble returns the token for the rest of this shard, or for the next shard.
 func nextTrouble(shard uint32, last item) string {
 	if len(last) == 0 {
 		if shard+1 == shards {
@@ -162,7 +162,7 @@ func scanned() []string {
 	}
 }
 
-// filterOf is [dedupe.Query.Finds] as an expression. It saves what goes over the line, not what is read.
+// filterOf is [dedupe.Query.Finds] as an expression. It saves network traffic, but no read units.
 func filterOf(q dedupe.Query) condition {
 	c := condition{names: map[string]string{"#schema": attrSchema, "#state": attrState}, values: item{}}
 	var clauses []string
@@ -207,7 +207,7 @@ func listed(q dedupe.Query, out *dynamodb.ScanOutput) dedupe.Listing {
 			AttentionAt: d.millis(attrAttentionAt), Outgoing: int(d.number(attrOutgoing)),
 			DispatchedAt: d.millis(attrDispatchedAt),
 		}
-		if err == nil && d.err == nil && q.Finds(rec) { // what cannot be read is told to whoever loads it
+		if err == nil && d.err == nil && q.Finds(rec) { // Load reports unreadable items
 			found.Records = append(found.Records, rec)
 		}
 	}
@@ -219,7 +219,7 @@ func listed(q dedupe.Query, out *dynamodb.ScanOutput) dedupe.Listing {
 
 func orNone(last item) types.AttributeValue { return last[attrID] }
 
-// millisUp rounds up: times in items are whole milliseconds, and "before" is to mean the same as in memory.
+// millisUp rounds up to whole milliseconds, so that "before" means the same for items as in memory.
 func millisUp(t time.Time) int64 {
 	ms := t.UnixMilli()
 	if t.After(time.UnixMilli(ms)) {

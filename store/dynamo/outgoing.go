@@ -23,7 +23,7 @@ const (
 	outCreatedAt  = "created_at" // N, milliseconds
 )
 
-// outMembers are all that are known here.
+// outMembers lists the members that this release knows.
 var outMembers = map[string]bool{ //nolint:gochecknoglobals // never written
 	outTo: true, outKey: true, outGroup: true, outAttributes: true, outBody: true,
 	outID: true, outEncoding: true, outSize: true, outCreatedAt: true,

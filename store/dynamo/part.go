@@ -17,7 +17,7 @@ import (
 const attrDigest = "digest"
 
 const (
-	// inlineLimit: a duplicate is billed by the item that refuses it, a unit for each 1,024 bytes begun.
+	// inlineLimit is one write unit. A duplicate is billed by the size of the item that refuses it.
 	inlineLimit = 1024
 	// itemLimit: https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/Constraints.html
 	itemLimit = 400 << 10
@@ -25,19 +25,19 @@ const (
 	idLimit = 2048
 )
 
-// pointer says where a result apart is.
+// pointer locates a part: the item that holds a separately stored result.
 type pointer struct {
 	id      string
 	digest  []byte
 	expires int64 // of the part, in seconds since 1970; 0: never
 }
 
-// note is what [dedupe.Result.Apart] holds of it.
+// note encodes the pointer for [dedupe.Result.Apart].
 func (p pointer) note() string {
 	return strconv.FormatInt(p.expires, 10) + "." + base64.RawURLEncoding.EncodeToString(p.digest) + "." + p.id
 }
 
-var errNote = errors.New("Result.Apart is no note of this store's")
+var errNote = errors.New("Result.Apart does not come from this store")
 
 // pointerOf is the inverse of note.
 func pointerOf(note string) (p pointer, err error) {
@@ -67,7 +67,7 @@ func (d *decoder) pointer() *pointer {
 // ownerID is the id of the owner's separate result. It cannot collide: no record's id begins with r or q, and the
 // owner's token is delimited. It needs no pointer in the record, so [Store.FindResult] can find a dead owner's result.
 //
-// With the owner's token a former owner who wakes up late cannot replace what its successor's completion points to.
+// The token keeps a former owner from overwriting its successor's result.
 func ownerID(rec dedupe.Record) string { return ownerText(rec) + rec.Key.StoreID() }
 
 // ownerText is the token with its length. An id must be text, so a token that is not UTF-8 is encoded and gets another
@@ -87,7 +87,7 @@ func partID(rec dedupe.Record, digest []byte) string {
 	return ownerText(rec) + base64.RawURLEncoding.EncodeToString(digest[:16]) + rec.Key.StoreID()
 }
 
-// items are the record's item and, if its result is to be put apart, the other one.
+// items encodes a record, and its part if the result must be stored separately.
 func items(rec dedupe.Record) (record, part item, err error) {
 	if record, err = encode(rec); err != nil {
 		return nil, nil, err
@@ -142,7 +142,7 @@ func moveApart(record item, rec dedupe.Record) (part item, err error) {
 	return e.item, nil
 }
 
-// pointing is the record's own part of a result that is apart.
+// pointing returns the record's result attribute for a separately stored result.
 func pointing(rec dedupe.Record, id string, digest []byte) types.AttributeValue {
 	small := *rec.Result
 	small.Headers, small.Body, small.Outgoing = nil, nil, nil

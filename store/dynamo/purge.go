@@ -12,13 +12,13 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// purgers is how many deletes are under way at a time.
+// purgers is the number of concurrent deletes.
 const purgers = 8
 
 // Purge deletes the expired records and separate results of one page. Each delete is conditional on expiry, so a key
 // that was claimed again keeps its new record. Purge needs dynamodb:Scan and dynamodb:DeleteItem.
 //
-// It may be ended and begun again anywhere.
+// It is safe to interrupt Purge and run it again.
 func (s *Store) Purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error) {
 	done, err := s.purge(ctx, p)
 	if err != nil {
@@ -43,7 +43,7 @@ func (s *Store) purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error
 	if p.DryRun {
 		return dedupe.Purged{Next: next, Read: int(out.ScannedCount), Deleted: len(out.Items)}, nil
 	}
-	done := dedupe.Purged{Next: p.Page, Read: int(out.ScannedCount)} // until all of it is done
+	done := dedupe.Purged{Next: p.Page, Read: int(out.ScannedCount)} // advance only when the whole page is done
 	var mu sync.Mutex
 	var failed error
 	var all sync.WaitGroup

@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// cancelled decides by the record's own entry where that is clear, and else by the worst of all entries.
+// cancelled interprets a cancelled transaction. The record's reason decides if it is clear; otherwise the worst does.
 func (s *Store) cancelled(
 	ctx context.Context, expect dedupe.Expect, next dedupe.Record, err *types.TransactionCanceledException, own int,
 ) (dedupe.Record, error) {
@@ -41,7 +41,7 @@ func (s *Store) cancelled(
 	return dedupe.Record{}, c
 }
 
-// worst is the entry whose reason lasts longest; -1 if none has any.
+// worst returns the index of the most permanent reason, or -1 if there is none.
 func worst(reasons []types.CancellationReason) int {
 	at, most := -1, 0
 	for i, r := range reasons {

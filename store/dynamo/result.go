@@ -33,7 +33,7 @@ const (
 	resDigest      = "digest"       // B, SHA-256 of the whole result: see digestOf
 )
 
-// resMembers are all that are known here.
+// resMembers lists the members that this release knows.
 var resMembers = map[string]bool{ //nolint:gochecknoglobals // never written
 	resStatus: true, resContentType: true, resOmitted: true, resHeaders: true,
 	resBody: true, resReplay: true, resValidUntil: true,
@@ -41,7 +41,7 @@ var resMembers = map[string]bool{ //nolint:gochecknoglobals // never written
 	resBlobDigest: true, resApart: true, resDigest: true,
 }
 
-// encodeResult leaves out what is apart: the part holds it.
+// encodeResult encodes the content of a result, without the pointer to its part.
 func encodeResult(res dedupe.Result) item {
 	e := encoder{item: item{}}
 	e.number(resStatus, int64(res.Status))
@@ -59,7 +59,7 @@ func encodeResult(res dedupe.Result) item {
 	return e.item
 }
 
-// bytes tells an empty value from none.
+// bytes distinguishes an empty value from nil.
 func (e *encoder) bytes(name string, v []byte) {
 	if v != nil {
 		e.item[name] = &types.AttributeValueMemberB{Value: v}
@@ -116,7 +116,7 @@ func (d *decoder) onlyKnown(what string, members map[string]bool) {
 	}
 }
 
-// under takes over what is wrong with a part of the item, with its place.
+// under adopts a nested decoder's error, prefixed with the attribute's name.
 func (d *decoder) under(name string, in *decoder) (failed bool) {
 	if in.err == nil {
 		return false
@@ -136,7 +136,7 @@ func (d *decoder) pairs(name string) map[string]string {
 	}
 	list, ok := v.(*types.AttributeValueMemberL)
 	if !ok || len(list.Value)%2 != 0 {
-		d.fail(name, "is no list of names and values")
+		d.fail(name, "is not a list of names and values")
 		return nil
 	}
 	pairs := make(map[string]string, len(list.Value)/2)
@@ -144,7 +144,7 @@ func (d *decoder) pairs(name string) map[string]string {
 		key, ok := textOf(pair[0])
 		value, also := textOf(pair[1])
 		if !ok || !also {
-			d.fail(name, "is no list of names and values")
+			d.fail(name, "is not a list of names and values")
 		}
 		pairs[key] = value
 	}
@@ -173,7 +173,7 @@ func (d *decoder) bytes(name string) []byte {
 func digestOf(res dedupe.Result) []byte {
 	h := sha256.New()
 	plain := isPlain(res)
-	if !plain { // the first release kept nothing else, and its digests stand in tables
+	if !plain { // digests stored by the first release must stay valid
 		put(h, "claimonce result 2",
 			string(res.Replay), millisText(res.ValidUntil), res.Encoding, strconv.Itoa(res.Size), res.Blob)
 		put(h, strconv.FormatBool(res.BlobDigest == nil), string(res.BlobDigest))
@@ -188,7 +188,7 @@ func digestOf(res dedupe.Result) []byte {
 	return h.Sum(nil)
 }
 
-// isPlain: it has only what results had in the first release.
+// isPlain reports whether a result uses only the fields of the first release.
 func isPlain(res dedupe.Result) bool {
 	return res.Replay == "" && res.ValidUntil.IsZero() && res.Outgoing == nil &&
 		res.Encoding == "" && res.Size == 0 && res.Blob == "" &&

@@ -15,10 +15,10 @@ import (
 
 // A Report says what [Setup] found and did.
 type Report struct {
-	Created  bool     // the table was not there
-	Added    []string // what was missing from a table that existed
-	Problems []string // what is otherwise than it should be; nothing of it was changed
-	Warnings []string // what the server cannot do, for example TTL
+	Created  bool     // Setup created the table
+	Added    []string // parts added to an existing table
+	Problems []string // differences that Setup left unchanged
+	Warnings []string // features that the server lacks, such as TTL
 }
 
 // Setup creates the table with on-demand billing, its index and TTL, and waits until it is usable. ctx bounds the wait.
@@ -64,7 +64,7 @@ func (s *Store) setup(ctx context.Context) (Report, error) {
 	}
 	left, err := s.inspect(ctx)
 	rep.Problems, rep.Warnings = left.Problems, left.Warnings
-	if !able { // what it cannot do is no problem of this table
+	if !able { // the server lacks TTL, which is not the table's fault
 		rep.Problems = slices.DeleteFunc(rep.Problems, func(p string) bool { return p == problemTTLOff })
 		rep.Warnings = []string{warnNoTTL}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/internal/awshttp"
 )
 
-// Config are the settings of a [Store]; the zero value of each field means its default.
+// Config holds the settings of a [Store]. A zero field means its default.
 type Config struct {
 	// MaxAttempts is how many times the SDK may send a call in total. Default 3, or the client's limit if lower.
 	MaxAttempts int
@@ -100,11 +100,11 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// ClockSkew implements [dedupe.SkewMeter]: how far this machine's clock is ahead of the server's, to about a second.
+// ClockSkew implements [dedupe.SkewMeter]. It returns how far this machine's clock is ahead of the server's, to about a
+// second.
 func (s *Store) ClockSkew() (time.Duration, bool) { return s.clock.Ahead() }
 
-// Load implements [dedupe.Store]: one consistent read. A result that is kept apart is not read: see
-// [Store.FetchResult].
+// Load implements [dedupe.Store] with one consistent read. Use [Store.FetchResult] for a separately stored result.
 func (s *Store) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
 	rec, err := s.load(ctx, key)
 	if err != nil {

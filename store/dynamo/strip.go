@@ -25,7 +25,7 @@ func (s *Store) Strip(ctx context.Context, rec dedupe.Record) (done bool, err er
 	if now, err := s.Load(ctx, rec.Key); err != nil || now.Revision != rec.Revision {
 		return false, err
 	}
-	// The part first: after a crash in between it is done again, while a part without its record would stay for ever.
+	// Delete the part first. After a crash Strip can run again, whereas an orphaned part would stay forever.
 	if rec.Result.Apart != "" {
 		where, err := pointerOf(rec.Result.Apart)
 		if err == nil {

@@ -53,7 +53,7 @@ func (s *Store) swapAlone(
 	return dedupe.Record{}, err
 }
 
-// encodeFor is [items] of what may be written under a key.
+// encodeFor checks that the record may be written under key, and returns its [items].
 func encodeFor(key dedupe.Key, next dedupe.Record) (record, part item, err error) {
 	if err := storable(key); err != nil {
 		return nil, nil, err
@@ -77,7 +77,7 @@ func storable(key dedupe.Key) error {
 	return nil
 }
 
-// condition is the whole of what DynamoDB decides.
+// condition is a condition expression with its placeholders.
 type condition struct {
 	expression string
 	names      map[string]string
@@ -113,7 +113,7 @@ func (s *Store) conflict(
 	return conflictWith(next, it)
 }
 
-// conflictWith is a conflict with an item, empty for none.
+// conflictWith returns a conflict with the stored item, which is empty if none exists.
 func conflictWith(next dedupe.Record, it item) (dedupe.Record, error) {
 	if len(it) == 0 {
 		return dedupe.Record{}, dedupe.ErrConflict
@@ -123,7 +123,7 @@ func conflictWith(next dedupe.Record, it item) (dedupe.Record, error) {
 		return dedupe.Record{}, err
 	}
 	if rec.Revision == next.Revision {
-		rec.Result = next.Clone().Result // its own write, of which all is at hand
+		rec.Result = next.Clone().Result // the caller's own write, so the whole result is known
 	}
 	return rec, dedupe.ErrConflict
 }

@@ -23,9 +23,9 @@ import (
 // result need two. See https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_TransactWriteItems.html
 const MaxWith = 98
 
-// SwapWith is [Store.Swap] with other writes, which must be the same in every repeat: see [dedupe.Transaction].
-// It is one TransactWriteItems, which costs twice the units of single writes. A result that is kept
-// apart is in it too. Without other writes it is a [Store.Swap].
+// SwapWith commits a [Store.Swap] and other writes in one TransactWriteItems, which costs twice the units of single
+// writes. The transaction includes a separately stored result. Every retry must pass the same writes: see
+// [dedupe.Transaction]. Without other writes, SwapWith is a plain Swap.
 //
 // If one of the other writes is refused, the error wraps [dedupe.ErrRejected] and a [*CancelledError]. If no retry can
 // help, it wraps [dedupe.ErrSetup]. For example, a write to the records' own table is refused before any call. SwapWith
@@ -108,7 +108,7 @@ func (s *Store) transact(ctx context.Context, in *dynamodb.TransactWriteItemsInp
 	if !ok {
 		return err
 	}
-	// Of which write they speak is not said.
+	// These errors do not say which write caused them.
 	switch coded.ErrorCode() {
 	case "ValidationException":
 		return fmt.Errorf("%w: a write beside the record is malformed, or the table is not as it should be, "+
@@ -134,7 +134,7 @@ func tablesOf(writes []types.TransactWriteItem) []string {
 	return names
 }
 
-// uncancelled is for every other answer. All but one leave it open whether the transaction landed.
+// uncancelled handles errors other than a cancellation. Most leave it unknown whether the transaction committed.
 func (s *Store) uncancelled(
 	ctx context.Context, expect dedupe.Expect, next dedupe.Record, err error,
 ) (dedupe.Record, error) {
@@ -170,7 +170,7 @@ func (s *Store) byRecord(
 	return conflictWith(next, it)
 }
 
-// A transaction that was met is over within milliseconds; when many meet on one item, this spreads them.
+// A conflicting transaction ends within milliseconds. These delays spread out writers that collide on one item.
 const (
 	conflictTries = 4
 	conflictPause = 40 * time.Millisecond

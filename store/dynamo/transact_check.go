@@ -17,7 +17,7 @@ import (
 func (s *Store) checkWith(with []types.TransactWriteItem, own ...item) error {
 	if len(with) > MaxWith {
 		return fmt.Errorf("%w: %w: %d writes beside the record, at most %d are possible in one transaction: "+
-			"write what need not be in it before or after", dedupe.ErrRejected, dedupe.ErrSetup, len(with), MaxWith)
+			"move some writes out of it", dedupe.ErrRejected, dedupe.ErrSetup, len(with), MaxWith)
 	}
 	for i, w := range with {
 		if err := s.checkWrite(w, own); err != nil {
@@ -37,7 +37,7 @@ func (s *Store) checkWrite(w types.TransactWriteItem, own []item) error {
 	case !s.isOwn(table):
 		return nil
 	case w.ConditionCheck == nil:
-		// Whatever is written here is taken for a record, or replaces one.
+		// Any item in this table would be taken for a record, or replace one.
 		return fmt.Errorf("it writes to %s, which holds the records and nothing else: use a table of your own", table)
 	}
 	// DynamoDB refuses two operations on one item.
