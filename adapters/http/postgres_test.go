@@ -1,0 +1,59 @@
+//go:build integration
+
+package edge_test
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pgtest"
+	"github.com/claimonce/claimonce/store/postgres"
+)
+
+func database(t *testing.T) *pgxpool.Pool {
+	t.Helper()
+	pool := pgtest.Pool(t)
+	if err := postgres.CreateTable(t.Context(), pool); err != nil {
+		t.Fatal(err)
+	}
+	return pool
+}
+
+func TestH1_AnswersOnPostgreSQL(t *testing.T) {
+	t.Parallel()
+	testAnswers(t, postgres.New(database(t)))
+}
+
+func TestS15_OnlyASuccessCommitsTheHandlersTransaction(t *testing.T) {
+	t.Parallel()
+	pool := database(t)
+	pgtest.Exec(t, pool, "CREATE TABLE payments (status int)")
+	store := postgres.New(pool)
+	e, err := edge.New(store, edge.Config{
+		OneTenant: true, StoreTimeout: time.Hour, Ledger: dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for status, later := range map[int]string{201: "201 replayed", 402: "402 replayed", 500: "500 retry"} {
+		r := &rig{t: t, edge: e}
+		r.listen(r.once(func(_ http.ResponseWriter, req *http.Request) {
+			if _, err := postgres.Tx(req.Context(), edge.Operation(req), func(tx pgx.Tx) (any, error) {
+				return tx.Exec(req.Context(), "INSERT INTO payments VALUES ($1)", status)
+			}); err != nil {
+				t.Error(err)
+			}
+		}, say(status, "")))
+		r.post(key(later[:3]))
+		r.want(later, key(later[:3]))
+	}
+	if got := pgtest.Value[string](t, pool, "SELECT array_agg(status)::text FROM payments"); got != "{201}" {
+		t.Errorf("got the rows %s, want {201}", got)
+	}
+}

@@ -1,0 +1,100 @@
+package edge_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+func TestS8_SpellingsOfAKey(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.KeyCharacters = `\` })
+	r.connect(r.once())
+	r.want("200", key(`a\b`))
+	r.want("200 replayed", key(`"a\\b"`))
+	r.want("200 replayed", key(`"a\\b";v="1"`))
+	r.want("200 replayed", key(), header("X-Idempotency-Key", `a\b`))
+	r.want("200", key("new"), header("X-Idempotency-Key", `a\b`))
+	r.want("400 idempotency_key_missing", key(`""`))
+	r.want("400 idempotency_key_missing", key(), func(r *http.Request) { r.URL.RawQuery = "Idempotency-Key=a" })
+	for _, line := range []string{`"a`, `a"`, `"a"b`, `"a\b"`, `"a\";b"`, `"a", "b"`, `"a";v, "b"`, "a,b", kib(1)} {
+		r.want("400 idempotency_key_malformed", key(line))
+	}
+}
+
+// S9: trace headers change with every attempt, and do not count.
+func TestS18_FingerprintCoversMethodPathQueryAndBody(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	typed := edge.JSON(r.edge, "typed", 200, func(context.Context, *dedupe.Operation, any) (int, error) { return 1, nil })
+	for _, h := range []http.Handler{r.once(), typed} {
+		r.connect(h)
+		r.want("200")
+		r.want("200 replayed", body(`{"card": "visa", "cents": 4.2e3}`), header("Traceparent", "new"))
+		r.want("422 idempotency_key_reuse", method(http.MethodPut))
+		r.want("422 idempotency_key_reuse", func(r *http.Request) { r.URL.Path += "/2" })
+		r.want("422 idempotency_key_reuse", func(r *http.Request) { r.URL.RawQuery = "capture=true" })
+	}
+}
+
+func TestOtherBodiesAreComparedByTheirBytes(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	r.connect(r.once(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }))
+	for _, summary := range []string{"200", "200 replayed"} {
+		if got := r.want(summary, body("cents=1")).body; got != "cents=1" {
+			t.Errorf("got %q, want the request's body", got)
+		}
+	}
+	r.want("422 idempotency_key_reuse", body("cents=2"))
+	r.want("422 idempotency_key_reuse", body(""))
+}
+
+func TestBrokenUploadsClaimNothing(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	r.connect(r.once())
+	r.want("413 body_too_large", body(kib(1025)))
+	cut, client := io.Pipe()
+	client.CloseWithError(io.ErrUnexpectedEOF)
+	r.want("408 body_incomplete retry", func(r *http.Request) { r.Body = cut })
+	r.wantRecord(dedupe.StateAbsent, 0)
+}
+
+func TestS38_MethodsThatNeedAKey(t *testing.T) {
+	t.Parallel()
+	for _, absolute := range []bool{false, true} {
+		r := newRig(t, memory.New(), func(c *edge.Config) { c.AbsolutePatch = absolute })
+		r.connect(r.once())
+		for _, name := range []string{"POST", "PATCH", "PUT", "DELETE", "GET"} {
+			keyless := "200"
+			if name == http.MethodPost || name == http.MethodPatch && !absolute {
+				keyless = "400 idempotency_key_missing"
+			}
+			for _, keyed := range []string{"200", "200 replayed"} {
+				r.want(keyless, method(name), key())
+				r.want(keyed, method(name), key(name))
+			}
+		}
+		r.storeDown.Store(true)
+		r.want("200", method(http.MethodGet), key())
+	}
+}
+
+// S32: forgetting the tenant is not possible.
+func TestH3_NewNamesEveryWrongSetting(t *testing.T) {
+	t.Parallel()
+	_, err := edge.New(nil, edge.Config{Wait: -1, MaxBody: -1, StoreTimeout: -1})
+	for _, want := range []string{"OneTenant", "Wait", "MaxBody", "StoreTimeout", "OnAbandoned", "store is nil"} {
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want it to mention %s", err, want)
+		}
+	}
+}
