@@ -15,6 +15,11 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
+func TestHTTPPageShowsCompiledCode(t *testing.T) {
+	t.Parallel()
+	wantCompiled(t, "http.md", "http_test.go", "../examples/api/main.go")
+}
+
 func TestHTTPPageHasASectionForEachProblem(t *testing.T) {
 	t.Parallel()
 	files, _ := filepath.Glob("../adapters/http/*.go")

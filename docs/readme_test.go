@@ -23,23 +23,36 @@ import (
 // Every Go block of the README is compiled, here or in the quick start.
 func TestReadmeShowsTheExample(t *testing.T) {
 	t.Parallel()
-	read := func(path string) string {
+	wantCompiled(t, "../README.md", "readme_test.go", "../examples/quickstart/main.go")
+}
+
+// wantCompiled checks that each Go block of a page is part of one of the sources.
+func wantCompiled(t *testing.T, page string, sources ...string) {
+	t.Helper()
+	compiled := read(t, sources...)
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read(t, page), -1)
+	if len(blocks) == 0 {
+		t.Errorf("got no Go block in %s, want some", page)
+	}
+	for _, block := range blocks {
+		if !strings.Contains(compiled, block[1]) {
+			t.Errorf("no compiled file has this block of %s:\n%s", page, block[1])
+		}
+	}
+}
+
+// read joins files, without their tabs.
+func read(t *testing.T, paths ...string) string {
+	t.Helper()
+	var all []byte
+	for _, path := range paths {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return strings.ReplaceAll(string(text), "\t", "")
+		all = append(all, text...)
 	}
-	compiled := read("readme_test.go") + read("../examples/quickstart/main.go")
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read("../README.md"), -1)
-	if len(blocks) == 0 {
-		t.Error("got no Go block in README.md, want some")
-	}
-	for _, block := range blocks {
-		if !strings.Contains(compiled, block[1]) {
-			t.Errorf("no compiled file has this block of README.md:\n%s", block[1])
-		}
-	}
+	return strings.ReplaceAll(string(all), "\t", "")
 }
 
 func TestReadmeReconcilerPaysOnce(t *testing.T) {

@@ -62,6 +62,7 @@ func TestBrokenUploadsClaimNothing(t *testing.T) {
 	r := newRig(t, memory.New())
 	r.connect(r.once())
 	r.want("413 body_too_large", body(kib(1025)))
+	r.want("400 body_malformed", body(""), func(r *http.Request) { r.ContentLength = 7 }) // A middleware read it.
 	cut, client := io.Pipe()
 	client.CloseWithError(io.ErrUnexpectedEOF)
 	r.want("408 body_incomplete retry", func(r *http.Request) { r.Body = cut })
