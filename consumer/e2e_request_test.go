@@ -206,7 +206,7 @@ func TestKEY02_KEY04_MalformedKeys(t *testing.T) {
 		blank := []string{" ", "\t", "\n", "\u00a0", "\u200b"}
 		bad := []string{
 			" abc", "abc ", "\u00a0abc", `"abc"`, "'abc'", "abc\nlevel=ERROR msg=forged",
-			"abc#1", "abc:1", "abc/1", "../abc", "abc%00", "abc\U0001F600",
+			"abc#1", "abc;1", "abc/1", "../abc", "abc%00", "abc\U0001F600",
 		}
 		for i, k := range append(append([]string{}, blank...), bad...) {
 			r.cloud.keyed(k, fmt.Sprintf(`{"amount":%d}`, i))

@@ -23,8 +23,8 @@ func TestHTTPPageShowsCompiledCode(t *testing.T) {
 func TestHTTPPageHasASectionForEachProblem(t *testing.T) {
 	t.Parallel()
 	files, _ := filepath.Glob("../adapters/http/*.go")
-	codes := regexp.MustCompile(`(?:final|retryable)\([\w.]+, "(\w+)"`).FindAllStringSubmatch(read(t, files...), -1)
-	page := read(t, "http.md")
+	codes := regexp.MustCompile(`(?:final|retryable)\([\w.]+, "(\w+)"`).FindAllStringSubmatch(readCode(t, files...), -1)
+	page := readCode(t, "http.md")
 	for _, code := range codes {
 		if !strings.Contains(page, "\n### "+code[1]+"\n") {
 			t.Errorf("got no section for %s, want one", code[1])

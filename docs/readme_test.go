@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"os"
 	"regexp"
 	"strings"
 	"sync"
@@ -29,8 +28,8 @@ func TestReadmeShowsTheExample(t *testing.T) {
 // wantCompiled checks that each Go block of a page is part of one of the sources.
 func wantCompiled(t *testing.T, page string, sources ...string) {
 	t.Helper()
-	compiled := read(t, sources...)
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read(t, page), -1)
+	compiled := readCode(t, sources...)
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readCode(t, page), -1)
 	if len(blocks) == 0 {
 		t.Errorf("got no Go block in %s, want some", page)
 	}
@@ -41,18 +40,14 @@ func wantCompiled(t *testing.T, page string, sources ...string) {
 	}
 }
 
-// read joins files, without their tabs.
-func read(t *testing.T, paths ...string) string {
+// readCode joins files, without their tabs.
+func readCode(t *testing.T, paths ...string) string {
 	t.Helper()
-	var all []byte
+	var all strings.Builder
 	for _, path := range paths {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		all = append(all, text...)
+		all.WriteString(read(t, path))
 	}
-	return strings.ReplaceAll(string(all), "\t", "")
+	return strings.ReplaceAll(all.String(), "\t", "")
 }
 
 func TestReadmeReconcilerPaysOnce(t *testing.T) {

@@ -57,6 +57,7 @@ type outcome struct {
 
 const (
 	pending = "409 outcome_pending retry"
+	crashed = "500 handler_failed retry"
 	omitted = "200 result_omitted replayed"
 )
 
@@ -73,10 +74,10 @@ var outcomes = []outcome{
 	{"425", steps{say(425, "")}, "425", "", dedupe.StateReleased},
 	{"429", steps{say(429, "")}, "429", "", dedupe.StateReleased},
 	{"500", steps{say(500, "")}, "500 retry", "", dedupe.StateReleased},
-	{"panic", steps{crash}, "500 handler_failed retry", "", dedupe.StateReleased},
+	{"panic", steps{crash}, crashed, "", dedupe.StateReleased},
 	{"H4 408 after Begin", steps{begin, say(408, "")}, "408", pending, dedupe.StateUnknown},
 	{"H4 500 after Begin", steps{begin, say(500, "")}, "500", pending, dedupe.StateUnknown},
-	{"H4 panic after Begin", steps{begin, say(201, ""), crash}, "500 handler_failed retry", pending, dedupe.StateUnknown},
+	{"H4 panic after Begin", steps{begin, say(201, ""), crash}, crashed, pending, dedupe.StateUnknown},
 	{"too large to store", steps{say(201, kib(257))}, "201", omitted, dedupe.StateCompleted},
 	{"streamed", steps{say(201, receipt), flush}, "201", omitted, dedupe.StateCompleted},
 	{"panic in a stream", steps{begin, flush, crash}, "broken", pending, dedupe.StateUnknown},

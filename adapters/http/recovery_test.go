@@ -50,7 +50,8 @@ func TestUnrecordedSuccessIsNotReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, memory.New())
-		r.connect(r.once(begin, say(201, receipt), func(http.ResponseWriter, *http.Request) { r.storeDown.Store(true) }))
+		outage := func(http.ResponseWriter, *http.Request) { r.storeDown.Store(true) }
+		r.connect(r.once(begin, say(201, receipt), outage))
 		r.want(pending)
 		r.storeDown.Store(false)
 		time.Sleep(2 * time.Hour)

@@ -1,7 +1,6 @@
 package edge_test
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -33,7 +32,7 @@ func TestS8_SpellingsOfAKey(t *testing.T) {
 func TestS18_FingerprintCoversMethodPathQueryAndBody(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	typed := edge.JSON(r.edge, "typed", 200, func(context.Context, *dedupe.Operation, any) (int, error) { return 1, nil })
+	typed := edge.JSON(r.edge, "typed", 200, r.pay)
 	for _, h := range []http.Handler{r.once(), typed} {
 		r.connect(h)
 		r.want("200")
