@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -145,10 +146,11 @@ func testRefusals(r *rig) {
 func testClientGone(r *rig) {
 	ctx, hangUp := context.WithCancel(r.t.Context())
 	defer hangUp()
-	noticed := make(chan struct{}, 1+clients)
+	noticed := make(chan struct{})
+	notice := sync.OnceFunc(func() { close(noticed) })
 	h := r.once(func(http.ResponseWriter, *http.Request) { hangUp() }, r.waitFor(noticed), begin, say(201, receipt))
 	r.listen(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		context.AfterFunc(req.Context(), func() { noticed <- struct{}{} })
+		context.AfterFunc(req.Context(), notice)
 		h.ServeHTTP(w, req)
 	}))
 	r.want("broken", func(req *http.Request) { *req = *req.WithContext(ctx) })

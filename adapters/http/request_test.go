@@ -1,6 +1,7 @@
 package edge_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -32,7 +33,8 @@ func TestS8_SpellingsOfAKey(t *testing.T) {
 func TestS18_FingerprintCoversMethodPathQueryAndBody(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	typed := edge.JSON(r.edge, "typed", 200, r.pay)
+	takesAny := func(context.Context, *dedupe.Operation, any) (int, error) { return 1, nil }
+	typed := edge.JSON(r.edge, "typed", 200, takesAny)
 	for _, h := range []http.Handler{r.once(), typed} {
 		r.connect(h)
 		r.want("200")

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -20,6 +21,7 @@ func (r *rig) pay(context.Context, *dedupe.Operation, order) (int32, error) {
 }
 
 // deliver gives a worker the request's key and body, and returns its queue.
+// The preview of a redrive must agree with the worker.
 func (r *rig) deliver() *broker.Queue {
 	q := broker.New(broker.Config{})
 	q.Send(broker.Message{
@@ -33,8 +35,15 @@ func (r *rig) deliver() *broker.Queue {
 	if err := errors.Join(receiveErr, err); err != nil {
 		r.t.Fatal(err)
 	}
+	preview, err := operator.PreviewRedrive(r.t.Context(), worker, batch[0])
+	if err != nil {
+		r.t.Fatal(err)
+	}
 	if _, err := worker.Handle(r.t.Context(), batch); err != nil {
 		r.t.Fatal(err)
+	}
+	if dead := len(q.DeadLetters()); (preview.Fate == operator.FateStays) != (dead > 0) {
+		r.t.Errorf("got the preview %q and %d dead letters, want them to agree", preview.Why, dead)
 	}
 	return q
 }
