@@ -14,6 +14,7 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/claimonce/claimonce/internal/sqsattr"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -47,7 +48,7 @@ func (w *ward) open() string {
 		return *out.QueueUrl
 	}
 	if w.receives != "" {
-		dead, err := settingsOf(w.t.Context(), client, create("refunds-dlq"+w.suffix, w.dead))
+		dead, err := sqsattr.Get(w.t.Context(), client, create("refunds-dlq"+w.suffix, w.dead))
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -120,13 +121,13 @@ func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
 			plant: func(w *ward) { w.receives = "100" }, flags: "--attempts 100", says: "an operation has 100 attempts",
 		},
 		"short retention": {
-			plant: func(w *ward) { w.queue["MessageRetentionPeriod"] = "3600" }, says: "an outage of a night",
+			plant: func(w *ward) { w.queue["MessageRetentionPeriod"] = "3600" }, says: "an overnight outage",
 		},
 		"dead letters vanish": {
 			plant: func(w *ward) { w.dead["MessageRetentionPeriod"] = "86400" }, says: "may vanish at once",
 		},
 		"dead letters too small": {
-			plant: func(w *ward) { w.dead["MaximumMessageSize"] = "1024" }, says: "a large message has no place there",
+			plant: func(w *ward) { w.dead["MaximumMessageSize"] = "1024" }, says: "a large message does not fit",
 		},
 		"visibility too short": {
 			plant: func(w *ward) { w.queue["VisibilityTimeout"] = "1" }, says: "hides a received message for 1s only",
@@ -160,13 +161,13 @@ func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
 		"clock a little ahead": {after: func(w *ward) { w.bent = dated(-3 * time.Second) }},
 		"many in flight": {
 			after: func(w *ward) { w.bent = inFlightAre(96_001) },
-			says:  "96001 messages are in flight, and SQS gives out none beyond 120000",
+			says:  "96001 messages are in flight, and SQS stops delivering at 120000",
 		},
 		"some in flight": {after: func(w *ward) { w.bent = inFlightAre(96_000) }},
 		"expiry in milliseconds": {after: func(w *ward) {
 			w.leave("order-1", false, nil)
 			w.spoil("4:acme6:refundorder-1", "expires_at", &ddb.AttributeValueMemberN{Value: "4102444800000"})
-		}, says: "1 of 1 items looked at cannot be read, such as 4:acme6:refundorder-1: " +
+		}, says: "1 of 1 sampled items cannot be read, such as 4:acme6:refundorder-1: " +
 			"its expires_at is no time in whole seconds"},
 		"expiry in milliseconds by another program": {after: func(w *ward) {
 			w.spoil("order-1", "expires_at", &ddb.AttributeValueMemberN{Value: "4102444800000"})
@@ -280,7 +281,7 @@ func TestDoctorDoubtsTheOperationsName(t *testing.T) {
 		newWard(r).open()
 		r.leave("order-1", false, nil)
 		out := r.does("doctor -o refnud --queue refunds", 0)
-		if !strings.Contains(out, `of the operation "refnud", but of refund`) {
+		if !strings.Contains(out, `has the operation "refnud"; found refund`) {
 			t.Errorf("got %s, want a doubt about the name", out)
 		}
 		want := "checks passed: the queue refunds, its dead letters, this machine's clock, the table claimonce, " +

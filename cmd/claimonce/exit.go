@@ -5,60 +5,66 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
-// Exit codes. Scripts depend on them: none is ever given another meaning.
+// Exit codes. Scripts depend on them, so their meanings never change.
 const (
 	exitDone    = 0
 	exitFailed  = 1   // a server or file failed, or the set-up is wrong
 	exitUsage   = 2   // the command was not understood; nothing was done
 	exitRefused = 3   // the record forbids it or has changed, or some dead letters were not sent back
 	exitNothing = 4   // nothing is stored under this key
-	exitStopped = 130 // interrupted, as shells have it
+	exitStopped = 130 // interrupted; the shell convention for SIGINT
 )
 
-const exitCodes = `  0    done, or shown
+const exitCodes = `  0    success, or a preview
   1    a server or a file failed, or the set-up is wrong
   2    the command was not understood; nothing was done
-  3    refused: the record does not allow it or has changed, or dead letters that were to go back stay
+  3    refused: the record does not allow it or has changed, or some dead letters were not sent back
   4    nothing is stored under this key
   130  interrupted`
 
-// A coded error ends the program with its code.
-type coded struct {
+// An exitError ends the program with its code.
+type exitError struct {
 	code int
 	error
 }
 
-func (c coded) Unwrap() error { return c.error }
+func (c exitError) Unwrap() error { return c.error }
 
-func usage(format string, args ...any) error { return coded{exitUsage, fmt.Errorf(format, args...)} }
-
-func refused(format string, args ...any) error {
-	return coded{exitRefused, fmt.Errorf(format, args...)}
+func usage(format string, args ...any) error {
+	return exitError{exitUsage, fmt.Errorf(format, args...)}
 }
 
-// exit tells what went wrong, and gives the code for it.
+func refused(format string, args ...any) error {
+	return exitError{exitRefused, fmt.Errorf(format, args...)}
+}
+
+// exit prints the error and returns its exit code.
 func (a *app) exit(ctx context.Context, err error) int {
 	if err == nil {
 		return exitDone
 	}
 	code := exitFailed
-	known, isCoded := errors.AsType[coded](err)
+	known, hasCode := errors.AsType[exitError](err)
 	switch {
-	case isCoded:
+	case hasCode:
 		code = known.code
-	case !a.begun:
+	case errors.Is(err, operator.ErrNotFound):
+		code = exitNothing
+	case !a.begun, errors.Is(err, operator.ErrIncomplete), errors.Is(err, worker.ErrNoDeadLetters):
 		code = exitUsage
 	case ctx.Err() != nil:
 		code = exitStopped
 	case errors.Is(err, dedupe.ErrRefused), errors.Is(err, dedupe.ErrConflict):
 		code = exitRefused
 	}
-	fmt.Fprintln(a.err, "claimonce:", err)
+	a.warn(err)
 	if code == exitUsage {
-		fmt.Fprintln(a.err, "claimonce --help, or --help after a command, shows how it is used")
+		fmt.Fprintln(a.err, "For usage, add --help.")
 	}
 	return code
 }

@@ -68,7 +68,7 @@ func TestRedriveOnKafka(t *testing.T) {
 		if len(got) != 1 || string(got[0].Headers[0].Value) != "order-1" {
 			t.Fatalf("got back %+v, want order-1 once", got)
 		}
-		r.does(line+" --mended --yes", 0)
+		r.does(line+" --malformed --yes", 0)
 		got = client.PollFetches(t.Context()).Records()
 		if len(got) != 1 || string(got[0].Headers[0].Value) != "order-2" {
 			t.Fatalf("got back %+v, want order-2 once", got)

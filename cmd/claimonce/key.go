@@ -1,54 +1,74 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
-// aHash is what logs call key_hash.
-var aHash = regexp.MustCompile(`^[0-9a-f]{16}$`)
-
-// A scope is the tenant and operation given by flags.
-type scope struct{ tenant, operation string }
-
-func (a *app) scopeFlags(cmd *cobra.Command) *scope {
-	s := &scope{}
-	cmd.Flags().StringVarP(&s.operation, "operation", "o", a.env("CLAIMONCE_OPERATION"),
-		"`name` of the operation, as the consumer has it; CLAIMONCE_OPERATION sets a default")
-	cmd.Flags().StringVarP(&s.tenant, "tenant", "t", a.env("CLAIMONCE_TENANT"),
-		"`name` of the tenant, if there are several; CLAIMONCE_TENANT sets a default")
-	return s
+func (a *app) scopeFlags(cmd *cobra.Command, s *operator.Scope) {
+	cmd.Flags().StringVarP(&s.Operation, "operation", "o", a.env("CLAIMONCE_OPERATION"),
+		"`name` of the operation (default $CLAIMONCE_OPERATION)")
+	cmd.Flags().StringVarP(&s.Tenant, "tenant", "t", a.env("CLAIMONCE_TENANT"),
+		"`name` of the tenant, if you use tenants (default $CLAIMONCE_TENANT)")
 }
 
-// key parses a whole id, or a bare key whose scope is in the flags.
-func (s *scope) key(cmd *cobra.Command, arg string) (dedupe.Key, error) {
-	whole, err := dedupe.ParseStoreID(arg)
+var bareHash = regexp.MustCompile(`^[0-9a-f]{16}$`)
+
+// find loads the record that a KEY argument names. With scan, it searches the whole table for a hash.
+func (a *app) find(
+	ctx context.Context, cmd *cobra.Command, s operator.Scope, arg string, scan bool,
+) (dedupe.Record, error) {
+	ref, err := s.Parse(arg)
 	named := cmd.Flags().Changed("operation") || cmd.Flags().Changed("tenant")
 	switch {
-	case err == nil && !named:
-		return whole, nil
-	case s.operation == "" && aHash.MatchString(arg):
-		return dedupe.Key{}, usage("the key %[1]q needs an operation: "+
-			"add --operation (and --tenant), or write %[2]s%[1]s if it is a key's hash out of a log", arg, hashPrefix)
-	case s.operation == "":
-		return dedupe.Key{}, usage("the key %q needs an operation: "+
-			"add --operation with the name given to consumer.New (and --tenant, if you use tenants), "+
-			"or copy the whole id from \"claimonce list\"", arg)
+	case err != nil && bareHash.MatchString(arg):
+		return dedupe.Record{}, usage("%w: add --operation, or write hash:%s if this is a hash from a log", err, arg)
+	case err != nil:
+		return dedupe.Record{}, usage(`%w: add --operation (and --tenant), or copy the id from "claimonce list"`, err)
+	case ref.Hash == "" && named: // The flags say that this is a bare key, even if it looks like an id.
+		arg = dedupe.Key{Tenant: s.Tenant, Operation: s.Operation, ID: arg}.StoreID()
 	}
-	return dedupe.Key{Tenant: s.tenant, Operation: s.operation, ID: arg}, nil
+	rec, err := a.desk.Find(ctx, s, arg)
+	switch {
+	case !errors.Is(err, operator.ErrNotFound):
+		return rec, err
+	case ref.Hash == "":
+		return rec, fmt.Errorf("%w. Check --table, --operation and --tenant", err)
+	case scan:
+		return a.scanForHash(ctx, ref.Hash)
+	}
+	return rec, exitError{exitNothing, fmt.Errorf(
+		"this hash is not on the attention list; to search the whole table: claimonce inspect %s --scan", arg)}
 }
 
-// has reports whether a key matches the parts of the scope that are set.
-func (s *scope) has(k dedupe.Key) bool {
-	return (s.operation == "" || k.Operation == s.operation) && (s.tenant == "" || k.Tenant == s.tenant)
+func (a *app) scanForHash(ctx context.Context, hash string) (dedupe.Record, error) {
+	var key dedupe.Key
+	err := a.scan(ctx, "", func(from string) (string, int, error) {
+		page, err := a.store.Browse(ctx, dedupe.Browse{Page: from})
+		for _, rec := range page.Records {
+			if rec.Key.Hash() == hash {
+				key, page.Next = rec.Key, ""
+			}
+		}
+		return page.Next, page.Read, err
+	})
+	if key.ID == "" {
+		return dedupe.Record{}, cmp.Or(err, operator.ErrNotFound)
+	}
+	return a.desk.Load(ctx, key)
 }
+
+func shellID(key dedupe.Key) string { return shellQuote(key.StoreID()) }
 
 func oneKey(_ *cobra.Command, args []string) error {
 	if len(args) != 1 || strings.TrimSpace(args[0]) == "" {
@@ -59,29 +79,23 @@ func oneKey(_ *cobra.Command, args []string) error {
 
 func noKey(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
-		return usage("%s takes flags alone, and no %q", cmd.CommandPath(), args[0])
+		return usage("%s takes only flags, but got %q", cmd.CommandPath(), args[0])
 	}
 	return nil
 }
 
 // completeKey offers the keys on the attention list to the shell.
-func (a *app) completeKey(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	if len(args) > 0 {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
+func (a *app) completeKey(cmd *cobra.Command, args []string, _ string) (ids []string, _ cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), 3*time.Second)
 	defer cancel()
-	ledger, err := a.ledger(ctx, nil)
-	if err != nil {
+	if len(args) > 0 || a.connect(ctx) != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	found, _ := attentionList(ctx, ledger, &scope{}) // some are better than none
-	ids := make([]string, 0, len(found))
-	for _, rec := range found {
-		if id := rec.Key.StoreID(); harmless(id) == id {
+	waiting, _ := a.desk.Waiting(ctx, operator.Scope{}) // A partial list still helps.
+	for _, rec := range waiting {
+		if id := rec.Key.StoreID(); sanitize(id) == id {
 			ids = append(ids, id)
 		}
 	}
-	slices.Sort(ids)
 	return ids, cobra.ShellCompDirectiveNoFileComp
 }

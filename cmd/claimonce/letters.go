@@ -1,99 +1,69 @@
 package main
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // letterView is a dead letter as --json prints it.
 type letterView struct {
-	ID      string    `json:"id,omitempty"` // of its operation; empty if the message does not tell it
+	ID      string    `json:"id,omitempty"` // the operation's id; empty if the message has no key
 	KeyHash string    `json:"key_hash,omitempty"`
 	Message string    `json:"message"`
-	DeadFor string    `json:"dead_for,omitempty"` // empty: the broker moved it by itself
+	DeadFor string    `json:"dead_for,omitempty"` // empty if the broker moved it
 	State   string    `json:"state"`
 	SentAt  time.Time `json:"sent_at,omitzero"`
 	Goes    bool      `json:"goes"`
 	Why     string    `json:"why"`
 }
 
-func viewOfLetter(l letter) letterView {
+func viewOfLetter(l operator.Letter, in operator.Include) letterView {
 	v := letterView{
-		Message: l.message.ID, DeadFor: l.message.DeadFor, State: l.ahead.Record.State.String(),
-		SentAt: l.message.SentAt, Goes: l.goes, Why: l.why,
+		Message: l.Message.ID, DeadFor: l.Message.DeadFor, State: l.Record.State.String(),
+		SentAt: l.Message.SentAt, Goes: l.Goes(in), Why: l.Why,
 	}
-	if key := l.ahead.Record.Key; key.ID != "" {
+	if key := l.Record.Key; key.ID != "" {
 		v.ID, v.KeyHash = key.StoreID(), key.Hash()
+	}
+	switch {
+	case l.Fate == operator.FateFailed && v.Goes:
+		v.Why = "its failed record is released, then it runs again with new downstream keys"
+	case l.Fate == operator.FateFailed:
+		v.Why = "it failed permanently (" + l.Record.Reason + "); to run it anyway, add --failed"
+	case l.Fate == operator.FateRefused && !v.Goes:
+		v.Why += "; if the worker is fixed, add --malformed"
 	}
 	return v
 }
 
-// tell prints what would happen to each dead letter, and counts them.
-func (a *app) tell(letters []letter, now time.Time) (goes, stays int) {
-	for _, l := range letters {
-		if l.goes {
-			goes++
-		} else {
-			stays++
-		}
-		if a.asJSON {
-			_ = a.print(viewOfLetter(l))
-		}
-	}
+// printLetters prints what a redrive would do with each dead letter.
+func (a *app) printLetters(letters []operator.Letter, in operator.Include, now time.Time) error {
 	if a.asJSON {
-		return goes, stays
+		return printEach(a, letters, func(l operator.Letter) letterView { return viewOfLetter(l, in) })
 	}
 	if len(letters) == 0 {
 		fmt.Fprintln(a.out, "no dead letters found")
-		return 0, 0
+		return nil
 	}
+	going := 0
 	columns(a.out, func(line func(...string)) {
-		line("", "SENT", "DEAD FOR", "STATE", "ID", "WHAT COMES OF IT")
+		line("", "AGE", "REASON", "STATE", "ID", "WHAT HAPPENS")
 		for _, l := range letters {
-			word, v := "stays", viewOfLetter(l)
-			if l.goes {
-				word = "goes"
+			verdict, v := "stays", viewOfLetter(l, in)
+			if v.Goes {
+				verdict = "goes"
+				going++
 			}
-			if v.State == dedupe.StateAbsent.String() {
+			if l.Record.State == dedupe.StateAbsent {
 				v.State = "-"
 			}
-			line(word, age(now, v.SentAt), orDash(v.DeadFor), v.State, orDash(v.ID), v.Why)
+			line(verdict, age(now, v.SentAt), cmp.Or(v.DeadFor, "-"), v.State, cmp.Or(v.ID, "-"), v.Why)
 		}
 	})
-	fmt.Fprintf(a.out, "\n%d to send back, %d stay\n", goes, stays)
-	return goes, stays
-}
-
-func orDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
-
-// A pace spreads calls evenly.
-type pace struct{ every time.Duration }
-
-func newPace(perSecond float64) *pace {
-	if perSecond <= 0 {
-		return &pace{}
-	}
-	return &pace{time.Duration(float64(time.Second) / perSecond)}
-}
-
-func (p *pace) wait(ctx context.Context) error {
-	if p.every == 0 {
-		return context.Cause(ctx)
-	}
-	t := time.NewTimer(p.every)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	fmt.Fprintf(a.out, "\n%d to send back, %d stay\n", going, len(letters)-going)
+	return nil
 }

@@ -3,20 +3,17 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
-	"time"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 func (a *app) list() *cobra.Command {
-	var attention bool
-	w := &which{}
 	cmd := &cobra.Command{
-		Use:   "list --attention | --state STATE",
-		Short: "List operations that need a person, or that are in a state",
+		Use: "list --attention | --state STATE", Short: "List the operations that need a person", Args: noKey,
 		Long: `list --attention shows the operations that need a person, the longest waiting first. Their outcome
 is or was unknown, their attempts are used up, or no message came to retry them. An operation that
 runs again is marked, and stays listed until it ends. This costs sixteen index queries of half a
@@ -27,97 +24,58 @@ state it scans the table until it has found --limit operations, at half a read u
 		Example: `  claimonce list --attention
   claimonce list --attention --operation refund --json
   claimonce list --state in_progress --older-than 1h`,
-		Args: noKey,
 	}
-	s := a.scopeFlags(cmd)
-	cmd.Flags().BoolVar(&attention, "attention", false, "list the operations that need a person")
-	w.flags(cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := w.check(attention); err != nil {
-			return err
+	var filter operator.Filter
+	f, states := cmd.Flags(), []string{"unknown", "in_progress", "released", "failed", "completed"}
+	a.scopeFlags(cmd, &filter.Scope)
+	attention := f.Bool("attention", false, "list the operations that need a person")
+	state := f.String("state", "", "list the operations in this `state`: "+strings.Join(states, ", "))
+	durationVar(f, &filter.OlderThan, "older-than", "only if the last claim is older than this, as in 90m or 2d")
+	f.IntVar(&filter.Limit, "limit", 100, "show at most this many")
+	_ = cmd.RegisterFlagCompletionFunc("state", cobra.FixedCompletions(states, cobra.ShellCompDirectiveNoFileComp))
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		switch filter.State, _ = dedupe.ParseState(*state); {
+		case *attention == (*state != ""):
+			return usage("say what to list: --attention or --state, but not both")
+		case *state != "" && filter.State == dedupe.StateAbsent:
+			return usage("--state is %q; the states are %s", *state, strings.Join(states, ", "))
+		case filter.Limit < 1:
+			return usage("--limit is %d; it must be positive", filter.Limit)
 		}
-		ledger, err := a.ledger(cmd.Context(), nil)
-		if err != nil {
-			return err
-		}
-		if w.scans() {
-			return a.browse(cmd.Context(), s, w, ledger.Now())
-		}
-		found, err := attentionList(cmd.Context(), ledger, s)
-		if err != nil {
-			return err
-		}
-		recs, more, err := w.load(cmd.Context(), ledger, found)
-		if err != nil {
-			return err
-		}
-		return a.printList(recs, more, ledger.Now())
+		return nil
 	}
+	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {
+		recs, more, err := a.desk.List(ctx, filter)
+		if err != nil {
+			return err
+		}
+		return a.printList(recs, more)
+	})
 	return cmd
 }
 
-// attentionList returns the keys on the attention list, the longest waiting first.
-func attentionList(ctx context.Context, ledger *dedupe.Ledger, s *scope) ([]dedupe.Record, error) {
-	var found []dedupe.Record
-	for page := ""; ; {
-		got, err := ledger.List(ctx, dedupe.Query{Attention: true, Page: page})
-		if err != nil {
-			return found, err
-		}
-		for _, rec := range got.Records {
-			if s.has(rec.Key) {
-				found = append(found, rec)
-			}
-		}
-		if page = got.Next; page == "" {
-			slices.SortStableFunc(found, func(x, y dedupe.Record) int { return x.AttentionAt.Compare(y.AttentionAt) })
-			return found, nil
-		}
-	}
-}
-
-func (a *app) printList(recs []dedupe.Record, more bool, now time.Time) error {
+func (a *app) printList(recs []dedupe.Record, more bool) error {
 	if a.asJSON {
-		for _, rec := range recs {
-			v := viewOf(rec)
-			v.UnderWay = underWay(rec, now)
-			if err := a.print(v); err != nil {
-				return err
-			}
-		}
-		return nil
+		return printEach(a, recs, a.viewOf)
 	}
 	if len(recs) == 0 {
 		fmt.Fprintln(a.out, "nothing found")
 		return nil
 	}
 	columns(a.out, func(line func(...string)) {
-		line("WAITS", "STATE", "OPERATION", "TENANT", "WHY", "ID")
+		line("WAITING", "STATE", "OPERATION", "TENANT", "WHY", "ID")
 		for _, rec := range recs {
-			line(age(now, waitsSince(rec)), rec.State.String(), harmless(rec.Key.Operation), harmless(rec.Key.Tenant),
-				short(whyListed(rec, now), 50), quoted([]string{harmless(rec.Key.StoreID())}))
+			why := truncate(rec.Reason, 50)
+			if c := a.desk.Advise(rec).Cause; c == operator.CauseRetrying || c == operator.CauseAbandoned {
+				why = strings.ToLower(c.String()) // The stored reason is about an earlier attempt.
+			}
+			waiting := age(a.now(), operator.WaitingSince(rec))
+			line(waiting, rec.State.String(), rec.Key.Operation, rec.Key.Tenant, why, shellID(rec.Key))
 		}
 	})
 	if more {
 		fmt.Fprintln(a.out, "there are more: see --limit")
 	}
-	fmt.Fprintln(a.out, "\nclaimonce inspect ID tells more, and what can be done")
+	fmt.Fprintln(a.out, "\nFor details and next steps: claimonce inspect ID")
 	return nil
-}
-
-func whyListed(rec dedupe.Record, now time.Time) string {
-	switch {
-	case underWay(rec, now):
-		return "under way again: nothing to do"
-	case rec.State == dedupe.StateInProgress && now.After(rec.LockedUntil.Add(skewMargin)):
-		return "its worker is gone"
-	}
-	return rec.Reason
-}
-
-func waitsSince(rec dedupe.Record) time.Time {
-	if rec.NeedsAttention != 0 {
-		return rec.AttentionAt
-	}
-	return rec.ClaimedAt
 }

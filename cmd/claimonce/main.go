@@ -16,7 +16,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second signal ends it at once, whatever it waits for
+	context.AfterFunc(ctx, stop) // A second signal ends the program at once.
 	code := newApp().run(ctx, os.Args[1:])
 	stop()
 	os.Exit(code)

@@ -28,14 +28,14 @@ func TestMistakesAreExplained(t *testing.T) {
 			{"inspect", exitUsage, "list --attention"},
 			{"inspect lost", exitUsage, "--operation"},
 			{"inspect af23161d126f788c", exitUsage, "hash:af23161d126f788c"},
-			{"list refund --attention", exitUsage, "takes flags alone"},
+			{"list refund --attention", exitUsage, "takes only flags"},
 			{"inspect lost -o refund", exitNothing, "--tenant"},
 			{"inspect 0:6:refundlost", exitNothing, "nothing is stored"},
 			{"inspect lost -o refund --table none", exitFailed, "no such table"},
 			{"resolve lost -o refund -t acme", exitUsage, "--reason"},
 			{"resolve lost -o refund -t acme --reason x --if-revision zz --yes", exitRefused, "changed"},
-			{"resolve lost -o refund -t acme --reason x --result - --yes", exitUsage, "no JSON"},
-			{"resolve done -o refund -t acme --reason x --yes", exitRefused, "its outcome is known: it completed"},
+			{"resolve lost -o refund -t acme --reason x --result - --yes", exitUsage, "not valid JSON"},
+			{"resolve done -o refund -t acme --reason x --yes", exitRefused, "completed: its outcome is known"},
 			{"forget lost -o refund -t acme --reason x --resend me --yes", exitRefused, "resolve"},
 			{"forget lost -o refund -t acme --reason x --yes", exitUsage, "--resend"},
 			{"dismiss lost -o refund -t acme --reason x --yes", exitRefused, "resolve"},
@@ -50,11 +50,11 @@ func TestMistakesAreExplained(t *testing.T) {
 			{"redrive -o refund --topic b --brokers x:1", exitUsage, "--dead-letters"},
 			{"redrive -o refund --queue a --failed", exitUsage, "--reason"},
 			{"redrive -o refund --queue a --only exhausted", exitUsage, "attempts_exhausted"},
-			{"redrive -o refund --queue a --rate -1", exitUsage, "no number"},
-			{"estimate --rate NaN", exitUsage, "no number"},
-			{"estimate --rate 1 --price-write Inf", exitUsage, "no number"},
-			{"purge --rate -1", exitUsage, "no number"},
-			{"archive --to /dev/null --rate -1", exitUsage, "no number"},
+			{"redrive -o refund --queue a --rate -1", exitUsage, "not a number"},
+			{"estimate --rate NaN", exitUsage, "not a number"},
+			{"estimate --rate 1 --price-write Inf", exitUsage, "not a number"},
+			{"purge --rate -1", exitUsage, "not a number"},
+			{"archive --to /dev/null --rate -1", exitUsage, "not a number"},
 			{"estimate --rate 1 --batch 11", exitUsage, "1 to 10"},
 			{"purge --apply", exitUsage, "--yes"},
 			{"tail a b", exitUsage, "one file"},
@@ -84,8 +84,8 @@ func TestNoDecisionWithoutATrail(t *testing.T) {
 		r.does("table create --audit-table trail", 0)
 		r.does(line+" --audit-table trail", 0)
 		items := r.server.Table("trail").Items
-		if len(items) != 2 || !strings.Contains(items[0]["entry"].(string), `"operator":"ann"`) {
-			t.Errorf("the trail holds %v, want intent and outcome, with who", items)
+		if len(items) != 4 || !strings.Contains(items[0]["entry"].(string), `"operator":"ann"`) {
+			t.Errorf("the trail holds %v, want intent and outcome with a name, by operation and by time", items)
 		}
 	})
 }

@@ -6,13 +6,14 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/doctor"
 )
 
 // findings are what the doctor says, as a script gets it.
-func findings(t *testing.T, out string) (all []finding) {
+func findings(t *testing.T, out string) (all []doctor.Finding) {
 	t.Helper()
 	for line := range strings.Lines(out) {
-		var f finding
+		var f doctor.Finding
 		if err := json.Unmarshal([]byte(line), &f); err != nil {
 			t.Fatalf("%q: %v", line, err)
 		}

@@ -66,6 +66,7 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		does("forget closed --resend ann"+of, 0)
 		does("doctor -o refund --queue refunds --sample --probe 1m", exitFailed) // no worker answers
 		does("redrive -o refund -t acme --queue refunds --failed --reason open --yes", exitRefused)
+		does("decisions", 0)
 		does("estimate --rate 20", 0)
 		time.Sleep(30 * 24 * time.Hour)
 		does("archive --remove --to "+trail, 0)

@@ -2,17 +2,18 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
 func (a *app) purge() *cobra.Command {
-	j, c := &journey{}, &consent{}
 	cmd := &cobra.Command{
-		Use: "purge", Short: "Delete expired records where the table has no TTL", Args: noKey,
+		Use: "purge", Short: "Delete expired records from a table without TTL", Args: noKey,
 		Long: `purge scans the table and deletes expired records and their results. You do not need it if the table
 has TTL; "table check" tells you. It never deletes a live record, even if the key is claimed again
 at that moment. If you interrupt purge, it says how to continue.
@@ -22,50 +23,43 @@ a write unit for each KiB deleted.`,
 		Example: `  claimonce purge
   claimonce purge --yes --rate 500`,
 	}
-	j.flags(cmd, 200, "delete so many")
-	a.applyFlags(cmd, c)
-	w := a.witnessFlags(cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		ok, err := c.given(cmd.Context(), a, "Expired records are deleted.")
+	s, by, c := scanFlags{}, operator.Actor{}, consentFlags(cmd)
+	s.add(cmd, 200)
+	a.actorFlags(cmd, &by, "`text` for the audit trail")
+	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {
+		ok, err := c.given(ctx, a, "This deletes all expired records.")
 		if ok {
-			err = w.announceTable(cmd.Context(), a)
+			err = a.announceTable(ctx, by, cmd.Name())
 		}
 		if err != nil {
 			return err
 		}
-		return a.purgeAll(cmd.Context(), j, ok)
-	}
+		return a.purgeTable(ctx, s, !ok)
+	})
 	return cmd
 }
 
-func (a *app) purgeAll(ctx context.Context, j *journey, ok bool) error {
-	store, err := a.store(ctx)
-	if err != nil {
-		return err
-	}
-	ledger, err := a.ledger(ctx, nil)
-	if err != nil {
-		return err
-	}
-	read, deleted, pace := 0, 0, newPace(j.rate)
-	err = j.run(ctx, a, store, func(ctx context.Context, from string) (string, int, error) {
-		done, err := store.Purge(ctx, dedupe.Purge{
-			Page: from, ExpiredBy: ledger.Rules().AbsenceTime(ledger.Now()), DryRun: !ok, Wait: pace.wait,
+func (a *app) purgeTable(ctx context.Context, s scanFlags, dryRun bool) error {
+	read, deleted := 0, 0
+	err := a.scan(ctx, s.from, func(at string) (string, int, error) {
+		page, err := a.store.Purge(ctx, dedupe.Purge{
+			Page: at, ExpiredBy: a.desk.Ledger.Rules().AbsenceTime(a.now()), DryRun: dryRun,
+			Wait: func(ctx context.Context) error { return pace(ctx, s.rate) },
 		})
-		read, deleted = read+done.Read, deleted+done.Deleted
-		return done.Next, done.Read, err
+		read, deleted = read+page.Read, deleted+page.Deleted
+		return page.Next, page.Read, err
 	})
 	word := "deleted"
-	if !ok {
+	if dryRun {
 		word = "expired"
 	}
 	if a.asJSON {
-		_ = a.print(map[string]int{"read": read, word: deleted})
+		err = errors.Join(err, a.print(map[string]int{"read": read, word: deleted}))
 	} else {
 		fmt.Fprintf(a.out, "%d items read, %d %s\n", read, deleted, word)
 	}
-	if err == nil && !ok && deleted > 0 {
-		fmt.Fprintf(a.err, "\nNothing was deleted. To do it:\n  claimonce %s --apply\n", quoted(a.args))
+	if err == nil && dryRun && deleted > 0 {
+		a.suggestApply()
 	}
 	return err
 }

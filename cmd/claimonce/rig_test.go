@@ -113,12 +113,13 @@ func (r *rig) runArgs(ctx context.Context, args []string) (code int, stdout, std
 		in = strings.NewReader(r.input)
 	}
 	a := &app{
-		in: in, out: &out, err: &errs, person: r.person, kafka: r.kafka, who: func() string { return "root@here" },
+		in: in, out: &out, err: &errs, interactive: r.person, kafka: r.kafka,
+		who: func() string { return "root@here" },
 		env: func(name string) string { return r.env[name] },
 		aws: func(context.Context, string) (aws.Config, error) { return r.aws(), nil },
 	}
 	code = a.run(ctx, args)
-	r.log.WriteString("$ claimonce " + quoted(args) + "\n" + out.String() + errs.String())
+	r.log.WriteString("$ claimonce " + shellQuote(args...) + "\n" + out.String() + errs.String())
 	if code != 0 {
 		r.log.WriteString("exit " + string(rune('0'+code)) + "\n")
 	}

@@ -16,7 +16,7 @@ func version() string {
 	return info.Main.Version
 }
 
-// root builds all commands anew for each run: their flags are written into the app.
+// root builds all commands for one run. Their flags write to the app.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "claimonce",
@@ -36,14 +36,17 @@ Exit codes:
 	}
 	f := root.PersistentFlags()
 	f.StringVar(&a.table, "table", cmp.Or(a.env("CLAIMONCE_TABLE"), "claimonce"),
-		"DynamoDB `name` of the table of records; CLAIMONCE_TABLE sets another default")
-	f.BoolVar(&a.asJSON, "json", false, "print JSON, one object a line, for programs")
+		"`name` of the DynamoDB table of records; also $CLAIMONCE_TABLE")
+	f.StringVar(&a.auditTable, "audit-table", a.env("CLAIMONCE_AUDIT_TABLE"),
+		"`name` of the DynamoDB audit table (default $CLAIMONCE_AUDIT_TABLE)")
+	f.BoolVar(&a.asJSON, "json", false, "print one JSON object per line")
 	for _, g := range []struct {
 		title    string
 		commands []*cobra.Command
 	}{
-		{"When something is wrong", append(a.decisions(), a.list(), a.inspect(), a.redrive(), a.tail(), a.doctor())},
-		{"The table", []*cobra.Command{a.tables(), a.purge(), a.archive(), a.estimate()}},
+		{"Investigate", []*cobra.Command{a.list(), a.inspect(), a.decisions(), a.tail(), a.doctor()}},
+		{"Decide", []*cobra.Command{a.resolve(), a.release(), a.fail(), a.forget(), a.dismiss(), a.redrive()}},
+		{"Maintain", []*cobra.Command{a.tables(), a.purge(), a.archive(), a.estimate()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})
 		for _, cmd := range g.commands {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
@@ -52,24 +53,20 @@ func TestSEC07_APasswordNeedsTLS(t *testing.T) {
 	for broker, tls := range map[string]bool{
 		"localhost:1": false, "127.0.0.1": false, "[::1]:1": false, "far:1": true,
 	} {
-		if err := (&kafkaFlags{brokers: []string{broker}, login: "ann", tls: tls}).check("dead"); err != nil {
+		if err := (&worker.Kafka{Brokers: []string{broker}, User: "ann", TLS: tls}).Check("dead"); err != nil {
 			t.Errorf("%s: got %v, want no error", broker, err)
 		}
 	}
 }
 
 func TestSEC07_ALocalBrokerCannotRedirectThePassword(t *testing.T) {
-	opts, err := (&kafkaFlags{login: "ann", mechanism: "PLAIN"}).access("secret")
-	if err != nil {
-		t.Fatal(err)
-	}
-	client, err := kgo.NewClient(opts...)
+	client, err := (&worker.Kafka{Brokers: []string{"localhost"}, User: "ann", Password: "secret"}).Client()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
 	dial := client.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
-	if _, err := dial(t.Context(), "tcp", "192.0.2.1:9092"); !errors.Is(err, errNeedsTLS) {
-		t.Errorf("got %v, want %v", err, errNeedsTLS)
+	if _, err := dial(t.Context(), "tcp", "192.0.2.1:9092"); !errors.Is(err, worker.ErrNeedsTLS) {
+		t.Errorf("got %v, want %v", err, worker.ErrNeedsTLS)
 	}
 }

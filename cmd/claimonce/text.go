@@ -34,8 +34,8 @@ func (f filter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// harmless turns untrusted text, such as a key or a handler's error, into one line that cannot steer a terminal.
-func harmless(s string) string {
+// sanitize turns untrusted text, such as a key or a handler's error, into one line that cannot steer a terminal.
+func sanitize(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
 		case unicode.IsGraphic(r):
@@ -47,28 +47,28 @@ func harmless(s string) string {
 	}, s)
 }
 
-// short is harmless text of at most n characters.
-func short(s string, n int) string {
-	r := []rune(harmless(s))
+// truncate sanitizes text and cuts it to at most n characters.
+func truncate(s string, n int) string {
+	r := []rune(sanitize(s))
 	if len(r) <= n {
 		return string(r)
 	}
 	return string(r[:n-1]) + "…"
 }
 
-// age is about how long ago a time was, or how far ahead it is.
+// age says roughly how long ago a time was, or how far ahead it is.
 func age(now, t time.Time) string {
 	if t.IsZero() {
 		return "-"
 	}
 	d := now.Sub(t)
 	if d < 0 {
-		return "in " + rough(-d)
+		return "in " + roughly(-d)
 	}
-	return rough(d)
+	return roughly(d)
 }
 
-func rough(d time.Duration) string {
+func roughly(d time.Duration) string {
 	switch {
 	case d < 2*time.Minute:
 		return fmt.Sprintf("%ds", d/time.Second)
@@ -80,8 +80,8 @@ func rough(d time.Duration) string {
 	return fmt.Sprintf("%dd", d/(24*time.Hour))
 }
 
-// moment is a time with its distance from now.
-func moment(now, t time.Time) string {
+// timestamp formats a time and its distance from now.
+func timestamp(now, t time.Time) string {
 	text := t.UTC().Format(time.RFC3339)
 	if t.After(now) {
 		return text + " (" + age(now, t) + ")"
@@ -89,23 +89,23 @@ func moment(now, t time.Time) string {
 	return text + " (" + age(now, t) + " ago)"
 }
 
-// columns aligns lines whose cells are parted by tabs.
+// columns prints an aligned table and sanitizes its cells.
 func columns(w io.Writer, lines func(line func(cells ...string))) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	lines(func(cells ...string) {
 		for i := range cells {
-			cells[i] = harmless(cells[i])
+			cells[i] = sanitize(cells[i])
 		}
 		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	})
-	_ = t.Flush() // as with all that is written for a person
+	_ = t.Flush()
 }
 
-// quoted quotes words for a shell.
-func quoted(words []string) string {
+// shellQuote quotes words for a shell.
+func shellQuote(words ...string) string {
 	out := make([]string, len(words))
 	for i, w := range words {
-		if harmless(w) != w {
+		if sanitize(w) != w {
 			escaped := strconv.Quote(w)
 			w = "$'" + strings.ReplaceAll(escaped[1:len(escaped)-1], "'", `\x27`) + "'"
 		} else if w == "" || strings.ContainsFunc(w, func(r rune) bool { return !isSafe(r) }) {

@@ -9,6 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -52,6 +53,9 @@ func TestSEC05_ATenantCannotSteerTheTerminal(t *testing.T) {
 
 func TestSEC05_ADeadLetterCannotSteerTheTerminal(t *testing.T) {
 	var out strings.Builder
-	(&app{out: &out}).tell([]letter{{message: &queue.Message{DeadFor: hostile}, why: hostile}}, time.Time{})
+	letters := []operator.Letter{{Message: &queue.Message{DeadFor: hostile}, Redrive: operator.Redrive{Why: hostile}}}
+	if err := (&app{out: &out}).printLetters(letters, operator.Include{}, time.Time{}); err != nil {
+		t.Fatal(err)
+	}
 	wantHarmless(t, out.String())
 }

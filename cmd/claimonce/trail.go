@@ -1,95 +1,111 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
+	"os/user"
+	"path/filepath"
 	"slices"
-	"sync"
-	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
 )
 
-// intended is the outcome of an entry that is written before a command acts.
-const intended = "intended"
-
-// A trail takes the entries of one run of the program.
-type trail struct {
-	*audit.Trail
-
-	witness *witness
-	where   string
-	last    *last
+// actorFlags adds the flags of a command that writes audit entries. Without reasonHelp there is no --reason.
+func (a *app) actorFlags(cmd *cobra.Command, by *operator.Actor, reasonHelp string) {
+	f := cmd.Flags()
+	if reasonHelp != "" {
+		f.StringVar(&by.Reason, "reason", "", reasonHelp)
+	}
+	f.StringVar(&by.Name, "by", cmp.Or(a.env("CLAIMONCE_OPERATOR"), a.who()),
+		"your `name` in the audit trail (default $CLAIMONCE_OPERATOR, or user@host)")
+	f.Lookup("by").DefValue = "" // This keeps the help the same on every machine.
+	f.StringVar(&a.auditFile, "audit-file", a.env("CLAIMONCE_AUDIT_FILE"),
+		"`path` of the audit trail, for emulators only (default $CLAIMONCE_AUDIT_FILE)")
 }
 
-// announce stores an entry before the command acts on rec. The zero Record stands for the whole table.
-func (t *trail) announce(ctx context.Context, a *app, rec dedupe.Record) error {
-	e := audit.Entry{
-		// The leading 0 sorts this entry before the outcome's entry if both have the same time.
-		ID: "0" + rand.Text(), Time: time.Now().UTC(), Event: t.witness.command, Outcome: intended,
-		Operation: "table " + a.table, Operator: short(t.witness.by, 256), Reason: short(t.witness.reason, 1024),
+var errNoAuditTable = errors.New("this needs an audit table: set --audit-table or CLAIMONCE_AUDIT_TABLE. " +
+	"To create one: claimonce table create --audit-table NAME")
+
+// openTrail lets the desk make changes.
+func (a *app) openTrail(ctx context.Context) (err error) {
+	trail := signedSink{Sink: a.audit}
+	switch {
+	case a.audit != nil:
+		err = a.audit.Check(ctx)
+	case a.identify != nil:
+		return usage("%w", errNoAuditTable)
+	default:
+		trail.Sink, err = a.openAuditFile()
 	}
-	if key := rec.Key; key != (dedupe.Key{}) {
-		e.Tenant, e.Operation, e.KeyHash = key.Tenant, key.Operation, key.Hash()
-		if len(e.Tenant) > dedupe.MaxScopeLength { // A dead letter can name any tenant.
-			e.Tenant = short(e.Tenant, dedupe.MaxScopeLength)
-		}
-		e.From, e.To = rec.State.String(), rec.State.String()
+	if err == nil && a.identify != nil {
+		trail.caller, err = a.identify(ctx)
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTime)
-	defer cancel()
-	if err := t.last.Append(ctx, []audit.Entry{e}); err != nil {
-		return fmt.Errorf("stopped before the change: the audit trail (%s) did not take its entry: %w", t.where, err)
+	if err != nil {
+		return fmt.Errorf("nothing was changed, because the audit trail cannot be opened: %w", err)
 	}
+	a.desk.Trail = trail
 	return nil
 }
 
-// end waits until all entries are stored. It prints any that the trail refused, since the decision stands.
-func (t *trail) end(ctx context.Context, a *app) error {
-	err := t.Close(context.WithoutCancel(ctx))
-	if err == nil && t.Counts().Refused == 0 {
-		return nil
+func (a *app) openAuditFile() (audit.Sink, error) {
+	path := a.auditFile
+	if path == "" {
+		state := a.env("XDG_STATE_HOME")
+		if home := a.env("HOME"); state == "" && home != "" {
+			state = filepath.Join(home, ".local", "state")
+		}
+		if state == "" {
+			return nil, errors.New("set --audit-table or --audit-file")
+		}
+		path = filepath.Join(state, "claimonce", "audit.jsonl")
+		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+			return nil, err
+		}
 	}
-	fmt.Fprintln(a.err, "these audit entries were not kept; keep them yourself:")
-	for _, e := range t.last.entries() {
-		line, _ := json.Marshal(e) // texts, numbers and times
-		fmt.Fprintln(a.err, string(line))
+	file, err := audit.OpenFile(path, audit.FileConfig{Sync: true})
+	if err == nil {
+		a.cleanups = append(a.cleanups, func() { _ = file.Close() }) // Every entry is already on disk.
 	}
-	lost := fmt.Errorf("the decision was made, but the audit trail (%s) did not take its entry", t.where)
-	return errors.Join(lost, err)
+	return file, err
 }
 
-// last adds the caller to each entry, makes one call at a time, and remembers the entries that the sink refused last.
-type last struct {
+// announceTable stores the one audit entry of a command that changes the whole table.
+func (a *app) announceTable(ctx context.Context, by operator.Actor, command string) error {
+	if err := a.openTrail(ctx); err != nil {
+		return err
+	}
+	return a.desk.Announce(ctx, by, command, dedupe.Record{Key: dedupe.Key{Operation: "table " + a.table}})
+}
+
+// A signedSink adds the caller's verified identity to each entry, because --by accepts any name.
+type signedSink struct {
 	audit.Sink
 
 	caller string
-
-	mu   sync.Mutex
-	open []audit.Entry
 }
 
 // Append implements [audit.Sink].
-func (l *last) Append(ctx context.Context, entries []audit.Entry) error {
+func (s signedSink) Append(ctx context.Context, entries []audit.Entry) error {
 	entries = slices.Clone(entries)
 	for i := range entries {
-		entries[i].Caller = l.caller
+		entries[i].Caller = s.caller
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	err := l.Sink.Append(ctx, entries)
-	if l.open = nil; err != nil {
-		l.open = append(l.open, entries...)
-	}
-	return err
+	return s.Sink.Append(ctx, entries)
 }
 
-func (l *last) entries() []audit.Entry {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.open
+// whoami returns user@host.
+func whoami() string {
+	name := "unknown"
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	host, _ := os.Hostname()
+	return name + "@" + cmp.Or(host, "unknown")
 }

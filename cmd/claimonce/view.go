@@ -7,28 +7,30 @@ import (
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/operator"
 )
 
 // view is a record as --json prints it. Scripts depend on the JSON names.
 type view struct {
-	ID        string `json:"id"` // what every command takes
+	ID        string `json:"id"` // the KEY argument of other commands
 	Tenant    string `json:"tenant,omitempty"`
 	Operation string `json:"operation"`
 	Key       string `json:"key"`
 	KeyHash   string `json:"key_hash"` // as in logs, metrics and dead letters
 	State     string `json:"state"`
+	Role      string `json:"role,omitempty"`
 	Reason    string `json:"reason,omitempty"`
 
 	Fingerprint string `json:"fingerprint,omitempty"` // if it was made with a secret, or with inspect --result
 
-	Exhausted   bool      `json:"exhausted,omitempty"`   // on the list since its attempts were used up, or nobody came
-	WasUnknown  bool      `json:"was_unknown,omitempty"` // on the list since its outcome is or was unknown
+	Exhausted   bool      `json:"exhausted,omitempty"`   // its attempts are used up, or no message came
+	WasUnknown  bool      `json:"was_unknown,omitempty"` // its outcome is or was unknown
 	AttentionAt time.Time `json:"attention_at,omitzero"`
 	UnderWay    bool      `json:"under_way,omitempty"` // still listed, but running again or about to
 
 	Mode          string     `json:"on_abandoned,omitempty"`
 	Attempt       int        `json:"attempt,omitempty"`
-	MayHaveEffect bool       `json:"doubtful,omitempty"`
+	MayHaveEffect bool       `json:"may_have_effect,omitempty"`
 	Steps         []stepView `json:"steps,omitempty"`
 
 	CreatedAt      time.Time `json:"created_at,omitzero"`
@@ -36,7 +38,7 @@ type view struct {
 	ClaimedAt      time.Time `json:"claimed_at,omitzero"`
 	LockedUntil    time.Time `json:"locked_until,omitzero"`
 	TakenUntil     time.Time `json:"taken_until,omitzero"` // by a reconciler
-	Questions      int       `json:"asks,omitempty"`
+	Questions      int       `json:"questions,omitempty"`
 	ExpiresAt      time.Time `json:"expires_at,omitzero"`
 
 	Outgoing     int         `json:"outgoing,omitempty"`
@@ -62,11 +64,11 @@ type resultView struct {
 	Body        []byte `json:"body,omitempty"`    // with --result; in base64
 }
 
-func viewOf(rec dedupe.Record) view {
+func (a *app) viewOf(rec dedupe.Record) view {
 	v := view{
 		ID: rec.Key.StoreID(), Tenant: rec.Key.Tenant, Operation: rec.Key.Operation, Key: rec.Key.ID,
-		KeyHash: rec.Key.Hash(),
-		State:   rec.State.String(), Reason: rec.Reason,
+		KeyHash: rec.Key.Hash(), Role: string(rec.Role), UnderWay: a.desk.Advise(rec).Cause == operator.CauseRetrying,
+		State: rec.State.String(), Reason: rec.Reason,
 		Exhausted:  rec.NeedsAttention&dedupe.AttentionExhausted != 0,
 		WasUnknown: rec.NeedsAttention&dedupe.AttentionUnknown != 0, AttentionAt: rec.AttentionAt,
 		Attempt: rec.Attempt, MayHaveEffect: rec.MayHaveEffect, CreatedAt: rec.CreatedAt,
@@ -91,3 +93,13 @@ func viewOf(rec dedupe.Record) view {
 
 // print writes one line of JSON.
 func (a *app) print(v any) error { return json.NewEncoder(a.out).Encode(v) }
+
+// printEach writes one line of JSON per item.
+func printEach[T, V any](a *app, items []T, view func(T) V) error {
+	for _, item := range items {
+		if err := a.print(view(item)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

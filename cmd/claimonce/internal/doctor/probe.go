@@ -1,8 +1,10 @@
-package main
+package doctor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -11,31 +13,28 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/consumer/pathcheck"
-	"github.com/claimonce/claimonce/dedupe"
 )
 
 // probe sends one message over the real path and reports which attributes reached a worker. No handler runs.
-func (c *checkup) probe(ctx context.Context, a *app, store dedupe.Store) error {
-	check, err := pathcheck.New(c.rules.scope.operation, pathcheck.Config{
-		KeyAttribute: c.rules.key, TenantAttribute: c.rules.tenantFrom, CreatedAtAttribute: c.rules.created,
+func (c *checkup) probe(ctx context.Context) error {
+	check, err := pathcheck.New(c.Worker.Operation, pathcheck.Config{
+		KeyAttribute: c.Worker.KeyAttribute, TenantAttribute: c.Worker.TenantAttribute,
+		CreatedAtAttribute: c.Worker.CreatedAtAttribute,
 	})
 	if err != nil {
 		return err
 	}
-	if c.broker.queue == "" {
-		err = a.probeTopic(ctx, c, check)
+	if c.Worker.Queue == "" {
+		err = c.probeTopic(ctx, check)
 	} else {
-		err = a.probeQueue(ctx, c, check)
+		err = c.probeQueue(ctx, check)
 	}
 	if err != nil {
 		return fmt.Errorf("the probe cannot be sent: %w", err)
 	}
-	waiting, cancel := context.WithTimeout(ctx, time.Duration(c.probeFor))
+	waiting, cancel := context.WithTimeout(ctx, c.Probe)
 	defer cancel()
-	arrival, err := check.Await(waiting, store)
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
+	arrival, err := check.Await(waiting, c.Store)
 	if err != nil {
 		c.wrong(true, err.Error(), "")
 		return nil
@@ -45,17 +44,8 @@ func (c *checkup) probe(ctx context.Context, a *app, store dedupe.Store) error {
 	return nil
 }
 
-func (a *app) probeQueue(ctx context.Context, c *checkup, check *pathcheck.Check) error {
-	cfg, err := a.aws(ctx, "SQS")
-	if err != nil {
-		return err
-	}
-	client := awssqs.NewFromConfig(cfg)
-	name := c.broker.queue
-	if c.probeTo != "" {
-		name = c.probeTo
-	}
-	url, err := queueURL(ctx, client, name)
+func (c *checkup) probeQueue(ctx context.Context, check *pathcheck.Check) error {
+	url, err := c.Worker.QueueURL(ctx, cmp.Or(c.ProbeTo, c.Worker.Queue))
 	if err != nil {
 		return err
 	}
@@ -68,24 +58,21 @@ func (a *app) probeQueue(ctx context.Context, c *checkup, check *pathcheck.Check
 			DataType: aws.String("String"), StringValue: aws.String(string(at.Value)),
 		}
 	}
-	if isFIFO(url) {
+	if strings.HasSuffix(url, ".fifo") {
 		id := string(check.Attributes()[0].Value)
 		in.MessageGroupId, in.MessageDeduplicationId = &id, &id
 	}
-	_, err = client.SendMessage(ctx, in)
+	_, err = c.Worker.SQS.SendMessage(ctx, in)
 	return err
 }
 
-func (a *app) probeTopic(ctx context.Context, c *checkup, check *pathcheck.Check) error {
-	client, err := c.broker.kafka.client(a)
+func (c *checkup) probeTopic(ctx context.Context, check *pathcheck.Check) error {
+	client, err := c.Worker.Kafka.Client()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	r := &kgo.Record{Topic: c.broker.kafka.topic, Value: check.Body()}
-	if c.probeTo != "" {
-		r.Topic = c.probeTo
-	}
+	r := &kgo.Record{Topic: cmp.Or(c.ProbeTo, c.Worker.Kafka.Topic), Value: check.Body()}
 	for _, at := range check.Attributes() {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: at.Name, Value: at.Value})
 	}

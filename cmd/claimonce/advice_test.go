@@ -23,15 +23,15 @@ func (r *rig) wantSays(line string, want ...string) {
 // What needed a person once stays on the list until it ends. Nobody is to settle it beside its worker.
 func TestWhatRunsAgainAsksForNothing(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
-		const underWay, list, inspect = "under way again", "list --attention", "inspect 4:acme6:refundorder-1"
+		const underWay, list, inspect = "running again", "list --attention", "inspect 4:acme6:refundorder-1"
 		for range dedupe.DefaultAttemptBound {
 			r.leave("order-1", false, errors.New("the provider is down"))
 		}
 		r.wantSays(list, "the provider is down")
-		r.wantSays(inspect, "It was given up", "If its message was brought back just now, wait")
+		r.wantSays(inspect, "It is no longer retried", "If its message was just redriven, wait")
 		r.leave("order-1", false, errors.New("still down"))
 		r.wantSays(list, underWay)
-		r.wantSays(inspect, "comes back for the next one by itself. There is nothing to do")
+		r.wantSays(inspect, "will be retried automatically. There is nothing to do")
 		_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{}), keyOf("order-1"), []byte("1"),
 			func(context.Context, *dedupe.Operation) (int, error) {
 				r.wantSays(list, underWay)
@@ -88,12 +88,12 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 func TestInspectNamesNoSecondAttemptTheFirst(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("order-1", true, errReset)
-		r.wantSays("inspect order-1 -o refund -t acme", "attempts             1", "first attempt")
+		r.wantSays("inspect order-1 -o refund -t acme", "attempts          1", "first attempt")
 		r.does("release order-1 -o refund -t acme --reason x --yes", 0)
 		time.Sleep(time.Minute)
 		r.leave("order-1", true, errReset)
 		out := r.does("inspect order-1 -o refund -t acme", 0)
-		if !strings.Contains(out, "attempts             2") || strings.Contains(out, "first attempt") {
+		if !strings.Contains(out, "attempts          2") || strings.Contains(out, "first attempt") {
 			t.Errorf("want two attempts, and the second not called the first:\n%s", out)
 		}
 	})

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/cost"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
@@ -205,7 +206,7 @@ func TestTailTellsWhatChanges(t *testing.T) {
 		time.Sleep(time.Minute)
 		stop()
 		want := "00:00:00  4:acme6:refundk needs a person: unknown connection reset?[2J\n" +
-			"00:01:10  4:acme6:refundk is in order: completed \n"
+			"00:01:10  4:acme6:refundk left the list: completed \n"
 		if out := <-over; out != want {
 			t.Errorf("got %q, want %q", out, want)
 		}
@@ -254,7 +255,7 @@ func TestEstimateIsWhatIsBilled(t *testing.T) {
 			if s.Err != nil {
 				t.Fatal(s.Err)
 			}
-			got, want := load{steps: 1, result: size}.writes(), float64(r.server.Usage("claimonce").Write-before)
+			got, want := cost.Load{Steps: 1, Result: size}.Writes(), float64(r.server.Usage("claimonce").Write-before)
 			if got != want {
 				t.Errorf("a result of %d bytes: estimated %v units, billed %v", size, got, want)
 			}
@@ -300,7 +301,7 @@ func TestALongRunGoesOnWhereItStopped(t *testing.T) {
 			remove := r.server.Inject(second)
 			out := r.does(line, exitFailed)
 			remove()
-			_, from, ok := strings.Cut(out, "go on with ")
+			_, from, ok := strings.Cut(out, "continue with ")
 			if !ok {
 				t.Fatalf("%s: got %q, want it to say how to go on", line, out)
 			}

@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"slices"
@@ -12,18 +12,18 @@ import (
 type lifetime int
 
 const (
-	longEnough    lifetime = iota // or nobody can tell
-	perhapsLonger                 // than an attempt: that depends on its producer
-	attemptLong                   // a producer that sends again has another one
+	stable          lifetime = iota // as far as anybody can tell
+	maybePerAttempt                 // it depends on the producer
+	perAttempt                      // a producer's retry has a new id
 )
 
-// twin finds a short-lived id, such as a trace id, that contains the key. own names the key's own attributes.
-func twin(m *queue.Message, key string, own ...string) (name string, lives lifetime) {
+// unstableID finds a short-lived id, such as a trace id, that contains the key. own names the key's attributes.
+func unstableID(m *queue.Message, key string, own ...string) (name string, lives lifetime) {
 	if key == "" {
-		return "", longEnough
+		return "", stable
 	}
 	if m.ID == key {
-		return "the broker's id of the message", attemptLong
+		return "the broker's id of the message", perAttempt
 	}
 	for _, a := range m.Attributes {
 		if slices.ContainsFunc(own, func(o string) bool { return strings.EqualFold(o, a.Name) }) ||
@@ -47,7 +47,7 @@ func lifetimeOf(name string) lifetime {
 	}, name)
 	for _, tracing := range []string{"trace", "spanid", "correlation"} {
 		if strings.Contains(name, tracing) {
-			return attemptLong
+			return perAttempt
 		}
 	}
 	for _, prefix := range []string{"x", "http", "amzn", "amz", "aws", "sqs", "sns", "kafka", "lambda", "gateway"} {
@@ -55,15 +55,15 @@ func lifetimeOf(name string) lifetime {
 	}
 	kind, isID := strings.CutSuffix(name, "id")
 	if !isID {
-		return longEnough
+		return stable
 	}
 	switch strings.TrimSuffix(kind, "uu") {
 	case "request", "message", "msg", "attempt", "invocation":
-		return attemptLong
+		return perAttempt
 	case "event", "ce", "cloudevents", "delivery":
-		return perhapsLonger
+		return maybePerAttempt
 	}
-	return longEnough
+	return stable
 }
 
 // holds reports whether value is the key or has it as a part, as in 00-TRACE-SPAN-01. A short key must match whole.

@@ -1,0 +1,119 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+// archived is one line of an archive: a record and its stored result. A sealed result stays sealed.
+type archived struct {
+	view
+
+	Stored     *storedResult `json:"stored_result,omitempty"`
+	ArchivedAt time.Time     `json:"archived_at"`
+}
+
+type storedResult struct {
+	Headers    map[string]string `json:"headers,omitempty"`
+	Body       []byte            `json:"body,omitempty"` // in base64
+	Encoding   string            `json:"encoding,omitempty"`
+	Size       int               `json:"size,omitempty"`
+	Blob       string            `json:"blob,omitempty"`
+	BlobDigest []byte            `json:"blob_digest,omitempty"`
+}
+
+// An archiver is one run of the archive command.
+type archiver struct {
+	*app
+	scanFlags
+
+	file      *os.File
+	olderThan time.Duration
+	remove    bool
+
+	copied, removed, stripped int
+}
+
+func (r *archiver) page(ctx context.Context, at string) (next string, read int, _ error) {
+	now := r.now()
+	q := dedupe.Browse{Page: at, States: []dedupe.State{dedupe.StateCompleted, dedupe.StateFailed}}
+	if r.olderThan > 0 {
+		q.ClaimedBefore = now.Add(-r.olderThan)
+	}
+	page, err := r.store.Browse(ctx, q)
+	if err != nil {
+		return "", 0, err
+	}
+	recs := slices.DeleteFunc(page.Records, func(rec dedupe.Record) bool {
+		return rec.Result != nil && rec.Result.Omitted == dynamo.OmittedArchived
+	})
+	if err := r.write(ctx, recs, now); err != nil {
+		return "", page.Read, err
+	}
+	r.copied += len(recs)
+	for _, rec := range recs {
+		if err := r.prune(ctx, rec, now); err != nil {
+			return "", page.Read, err
+		}
+	}
+	return page.Next, page.Read, nil
+}
+
+// write returns only when the lines are on disk, because the caller may then delete the records.
+func (r *archiver) write(ctx context.Context, recs []dedupe.Record, now time.Time) error {
+	w := bufio.NewWriter(r.file)
+	for _, rec := range recs {
+		if err := pace(ctx, r.rate); err != nil {
+			return err
+		}
+		line := archived{view: r.viewOf(rec), ArchivedAt: now.UTC().Truncate(time.Millisecond)}
+		if rec.Result != nil {
+			res := *rec.Result
+			if store, ok := r.store.(dedupe.ResultFetcher); ok && res.Apart != "" {
+				var err error
+				if res, err = store.FetchResult(ctx, rec); err != nil {
+					return err
+				}
+			}
+			line.Stored = &storedResult{res.Headers, res.Body, res.Encoding, res.Size, res.Blob, res.BlobDigest}
+		}
+		if err := json.NewEncoder(w).Encode(line); err != nil {
+			return err
+		}
+	}
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	return r.file.Sync()
+}
+
+// A stripper is a store that can delete a record's result and keep the record.
+type stripper interface {
+	Strip(ctx context.Context, rec dedupe.Record) (done bool, err error)
+}
+
+// prune deletes an archived record or its result, if the table no longer needs it.
+func (r *archiver) prune(ctx context.Context, rec dedupe.Record, now time.Time) (err error) {
+	rules := r.desk.Ledger.Rules()
+	store, strips := r.store.(stripper)
+	done, n := false, &r.removed
+	switch {
+	case !r.remove:
+	case rules.ExpiredAt(rec, now):
+		done, err = r.store.Remove(ctx, rec, rules.AbsenceTime(now))
+	case strips && rec.Generation > 0 && now.Sub(rec.ClaimedAt) > max(rules.Window, rec.Window)+2*rules.SkewMargin:
+		done, err = store.Strip(ctx, rec)
+		n = &r.stripped
+	}
+	if done {
+		*n++
+	}
+	return err
+}

@@ -1,0 +1,64 @@
+package main
+
+import (
+	"context"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/spf13/cobra"
+
+	"github.com/claimonce/claimonce/audit"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
+)
+
+// A recordStore is what the commands need from the table of records.
+type recordStore interface {
+	dedupe.Store
+	dedupe.Browser
+	Check(ctx context.Context) error
+	Purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error)
+	Remove(ctx context.Context, rec dedupe.Record, expiredBy time.Time) (done bool, err error)
+}
+
+// An auditStore is what the commands need from the audit table.
+type auditStore interface {
+	audit.Sink
+	audit.Reader
+	Check(ctx context.Context) error
+}
+
+// A backend is the database that holds the records and the audit trail.
+type backend struct {
+	store    recordStore
+	audit    auditStore       // nil if there is no audit table
+	dynamoDB *dynamodb.Client // for the doctor; nil on other databases
+	// identify returns who the database says the caller is. It is nil on an emulator, where a file may be the trail.
+	identify     func(ctx context.Context) (string, error)
+	createTables func(ctx context.Context) ([]tableReport, error)
+}
+
+// connected returns a command's RunE, which sets a.backend and a.desk before it calls run.
+func (a *app) connected(run func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		if err := a.connect(cmd.Context()); err != nil {
+			return err
+		}
+		return run(cmd.Context(), args)
+	}
+}
+
+// connect opens a read-only desk. See openTrail.
+func (a *app) connect(ctx context.Context) (err error) {
+	if a.backend, err = a.openDynamoDB(ctx); err != nil {
+		return err
+	}
+	// Each record carries its own window, which the default would often lengthen.
+	const leastWindow = 7 * 24 * time.Hour
+	// This ledger never claims, so its mode does not matter.
+	ledger, err := dedupe.NewLedger(a.store, dedupe.Config{OnAbandoned: dedupe.Reconcile, Window: leastWindow})
+	a.desk = &operator.Desk{Ledger: ledger, Archive: a.audit}
+	return err
+}
+
+func (a *app) now() time.Time { return a.desk.Ledger.Now() }

@@ -1,0 +1,78 @@
+// Package cost estimates a month of SQS and on-demand DynamoDB. docs/costs.md has the measured counts behind it.
+package cost
+
+import (
+	"math"
+	"time"
+)
+
+// Load is the input of an estimate.
+type Load struct {
+	Rate       float64 // operations per second
+	Duplicates float64 // per operation
+	Steps      int     // Begin calls per operation
+	Messages   int     // outgoing messages per operation
+	Result     int     // bytes, after compression
+	Window     time.Duration
+	FIFO       bool
+	Batch      float64 // messages per SQS call
+	Prices     Prices
+}
+
+// Prices are per million requests or units. Storage is per GB and month.
+type Prices struct{ Write, Read, Storage, SQS, FIFO float64 }
+
+const (
+	recordBytes = 600 // a finished record with a short key and no result, including DynamoDB's overhead
+	inlineBytes = 450 // the largest result that fits into the record's write unit
+	partBytes   = 230 // the overhead of a separately stored result
+	month       = 30 * 24 * time.Hour
+)
+
+// A Bill covers 30 days.
+type Bill struct {
+	Operations  float64 `json:"operations"`
+	WriteUnits  float64 `json:"write_units"`
+	ReadUnits   float64 `json:"read_units"`
+	SQSRequests float64 `json:"sqs_requests"`
+	Items       float64 `json:"items"`
+	StorageGB   float64 `json:"storage_gb"`
+	Money       float64 `json:"money"`
+}
+
+// Writes returns the write units of one operation.
+func (l Load) Writes() float64 {
+	n := 2 + float64(l.Steps) // claim and completion
+	part := 0.0
+	if l.Result > inlineBytes {
+		part = math.Ceil(float64(l.Result+partBytes) / 1024)
+	}
+	if n += part; l.Messages > 0 {
+		n += 1 + part // Record the sending, and rewrite the result's item with its expiry.
+	}
+	return n
+}
+
+// Bill computes the estimate.
+func (l Load) Bill() Bill {
+	b := Bill{Operations: l.Rate * month.Seconds()}
+	deliveries := b.Operations * (1 + l.Duplicates)
+	b.WriteUnits = b.Operations * (l.Writes() + l.Duplicates)
+	// A reconciler reads the attention list every minute and scans every hour.
+	b.Items = l.Rate * l.Window.Seconds()
+	size := float64(recordBytes + l.Result)
+	if l.Result > inlineBytes {
+		b.Items, size = 2*b.Items, (recordBytes+partBytes+float64(l.Result))/2
+	}
+	scans := min(month.Hours(), month.Seconds()*100/max(b.Items, 1))
+	b.ReadUnits = 8*month.Minutes() + scans*max(128, b.Items*size/8192)
+	b.SQSRequests = deliveries*2/l.Batch + b.Operations*float64(l.Messages)
+	b.StorageGB = b.Items * size / 1e9
+	sqs := l.Prices.SQS
+	if l.FIFO {
+		sqs = l.Prices.FIFO
+	}
+	b.Money = (b.WriteUnits*l.Prices.Write+b.ReadUnits*l.Prices.Read+b.SQSRequests*sqs)/1e6 +
+		b.StorageGB*l.Prices.Storage
+	return b
+}

@@ -1,0 +1,106 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// Config says what to check.
+type Config struct {
+	Worker   *worker.Settings
+	Store    dedupe.Store
+	Table    string
+	DynamoDB *dynamodb.Client // nil if the store is not DynamoDB
+
+	Sample   bool          // also check some messages
+	AsWorker bool          // the credentials are the worker's, which needs more permissions than an operator
+	Probe    time.Duration // if set, send a test message and wait this long for a worker
+	ProbeTo  string        // where to send it; default the worker's queue or topic
+}
+
+type checkup struct {
+	Config
+	Report
+}
+
+// Run carries on after a problem, so that one run reports them all. An error means that it could not finish.
+func Run(ctx context.Context, cfg Config) (Report, error) {
+	c := &checkup{Config: cfg}
+	err := c.run(ctx)
+	if !c.Sample {
+		c.Skipped = append(c.Skipped, "messages (--sample)")
+	}
+	if !c.AsWorker && c.Worker.Queue != "" {
+		c.Skipped = append(c.Skipped, "whether a worker may delete messages and send dead letters (--as-worker)")
+	}
+	if c.Probe == 0 {
+		c.Skipped = append(c.Skipped, "whether a worker receives (--probe 1m)")
+	}
+	return c.Report, cmp.Or(context.Cause(ctx), err)
+}
+
+func (c *checkup) run(ctx context.Context) error {
+	source, err := c.source(ctx)
+	if err != nil {
+		c.errors(err)
+		return nil
+	}
+	defer func() { _ = source.Close(context.WithoutCancel(ctx)) }() // Sampled messages return anyway.
+	cons, err := c.Worker.Consumer(source, c.Store)
+	if err != nil {
+		c.errors(err)
+		return nil
+	}
+	c.errors(cons.Check(ctx))
+	c.clock(cons.Ledger().Rules().SkewMargin)
+	c.records(ctx, cons.Ledger())
+	if c.Sample && c.Worker.Queue == "" {
+		c.sampleTopic(ctx, cons)
+	} else if c.Sample {
+		c.sampleQueue(ctx, source, cons)
+	}
+	if c.Probe > 0 {
+		return c.probe(ctx)
+	}
+	return nil
+}
+
+// source opens the worker's source. On SQS it also checks the queues.
+func (c *checkup) source(ctx context.Context) (queue.Source, error) {
+	if c.Worker.Queue == "" {
+		c.checked("the topic " + c.Worker.Kafka.Topic + " and its dead letters")
+		return kafka.New(c.Worker.KafkaConfig("claimonce-doctor"))
+	}
+	url, cfg, err := c.Worker.SQSConfig(ctx)
+	if err != nil {
+		return nil, err
+	}
+	source, err := sqs.New(c.Worker.SQS, url, cfg)
+	if err == nil {
+		c.queues(ctx, url, source)
+	}
+	return source, err
+}
+
+func (c *checkup) clock(margin time.Duration) {
+	meter, ok := c.Store.(dedupe.SkewMeter)
+	if !ok {
+		return
+	}
+	if ahead, known := meter.ClockSkew(); known {
+		c.checked("this machine's clock")
+		c.wrong(ahead.Abs() > margin,
+			fmt.Sprintf("this machine's clock is off by %v, so a worker here would never take over", ahead),
+			"set the clock, for example with NTP")
+	}
+}

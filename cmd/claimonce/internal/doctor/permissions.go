@@ -1,0 +1,86 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/internal/awsenv"
+)
+
+// callTimeout is needed because the SDK waits forever on a dead connection.
+const callTimeout = 10 * time.Second
+
+const neededByWorker = "a worker cannot run without it"
+
+// denied reports whether a call lacked a permission, and adds one finding per permission.
+func (c *checkup) denied(err error, wrong bool, on, consequence string) bool {
+	permission := awsenv.MissingPermission(err)
+	what := fmt.Sprintf("%s is denied on %s: %s", permission, on, consequence)
+	if permission == "" || c.reported(what) {
+		return permission != ""
+	}
+	fix := "grant it to whoever runs doctor"
+	if wrong {
+		fix = "grant it to the worker, or run doctor with the worker's credentials"
+	}
+	c.Findings = append(c.Findings, Finding{wrong, what, fix})
+	return true
+}
+
+// deniedRecords is denied for the table calls that every worker makes.
+func (c *checkup) deniedRecords(err error) bool {
+	return c.denied(err, true, "the table "+c.Table, neededByWorker)
+}
+
+// described checks the two optional permissions to describe the table. A worker's own check is silent about them.
+func (c *checkup) described(ctx context.Context) bool {
+	if c.DynamoDB == nil {
+		c.checked("the table " + c.Table)
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	on := "the table " + c.Table
+	_, err := c.DynamoDB.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &c.Table})
+	blind := c.denied(err, false, on, "its keys and index were not checked")
+	_, err = c.DynamoDB.DescribeTimeToLive(ctx, &dynamodb.DescribeTimeToLiveInput{TableName: &c.Table})
+	if c.denied(err, false, on, "its TTL was not checked") || blind {
+		return false
+	}
+	c.checked(on)
+	return true
+}
+
+// sqsPermissions makes calls with values that SQS must refuse. If SQS denies access, the permission is missing.
+// Any other error proves little, because SQS may check the values first.
+// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html
+func (c *checkup) sqsPermissions(ctx context.Context, url, deadURL string) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	on, none := "the queue "+c.Worker.Queue, aws.String("claimonce-doctor")
+	_, err := c.Worker.SQS.ReceiveMessage(ctx, &awssqs.ReceiveMessageInput{
+		QueueUrl: &url, MaxNumberOfMessages: 11, VisibilityTimeout: 1, WaitTimeSeconds: 1,
+	})
+	c.denied(err, true, on, neededByWorker)
+	_, err = c.Worker.SQS.ChangeMessageVisibility(ctx, &awssqs.ChangeMessageVisibilityInput{
+		QueueUrl: &url, ReceiptHandle: none, VisibilityTimeout: 1,
+	})
+	c.denied(err, true, on, neededByWorker)
+	if !c.AsWorker {
+		return
+	}
+	_, err = c.Worker.SQS.DeleteMessage(ctx, &awssqs.DeleteMessageInput{QueueUrl: &url, ReceiptHandle: none})
+	c.denied(err, true, on, neededByWorker)
+	if deadURL == "" {
+		return
+	}
+	_, err = c.Worker.SQS.SendMessage(ctx, &awssqs.SendMessageInput{
+		QueueUrl: &deadURL, MessageBody: aws.String("\x01"), DelaySeconds: 901,
+	})
+	c.denied(err, true, "its dead-letter queue", "a worker cannot send dead letters")
+}

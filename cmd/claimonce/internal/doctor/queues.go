@@ -1,0 +1,121 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/sqsattr"
+)
+
+// queues compares the queue, its dead-letter queue and the worker. It skips what the worker's own check finds.
+func (c *checkup) queues(ctx context.Context, url string, home *sqs.Source) {
+	queue, err := sqsattr.Get(ctx, c.Worker.SQS, url)
+	if err != nil {
+		c.wrong(true, c.Worker.QueueError(c.Worker.Queue, err).Error(), "")
+		return
+	}
+	c.queue(queue)
+	c.checked("the queue " + c.Worker.Queue)
+	deadURL, err := home.DeadLetterURL(ctx)
+	if err != nil {
+		return // The worker's own check reports this.
+	}
+	c.sqsPermissions(ctx, url, deadURL)
+	c.wrong(deadURL == "", "the queue has no dead-letter queue: "+
+		"a message that can never run is redelivered until it expires, and is then lost", "give it a redrive policy")
+	if deadURL == "" {
+		return
+	}
+	dead, err := sqsattr.Get(ctx, c.Worker.SQS, deadURL)
+	if err != nil { // The worker's own check reports all but a missing permission.
+		c.denied(err, false, "the dead-letter queue", "its settings were not checked")
+		return
+	}
+	c.deadLetters(queue, dead)
+	c.checked("its dead letters")
+}
+
+// maxInFlight: https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html
+const maxInFlight = 120_000
+
+func (c *checkup) receiveCount(q sqsattr.Attributes) {
+	attempts := cmp.Or(c.Worker.Ledger.AttemptBound, dedupe.DefaultAttemptBound)
+	var policy struct {
+		Max json.Number `json:"maxReceiveCount"`
+	}
+	// The worker's own check reports an unreadable policy.
+	_ = json.Unmarshal([]byte(q[string(types.QueueAttributeNameRedrivePolicy)]), &policy)
+	most, _ := strconv.Atoi(policy.Max.String())
+	enough := min(max(100, attempts+50), 1000) // Each wait is a receive too. 1,000 is the limit of SQS.
+	fix := fmt.Sprintf("set maxReceiveCount to %d", enough)
+	switch {
+	case most > 0 && most <= attempts:
+		c.wrong(true, fmt.Sprintf("the queue moves a message away after %d receives, "+
+			"but an operation has %d attempts: it becomes a dead letter without a reason", most, attempts), fix)
+	case most > 0 && most < enough:
+		c.note(true, fmt.Sprintf("the queue moves a message away after %d receives, "+
+			"and each wait for a busy or unknown operation counts as one", most), fix)
+	}
+}
+
+func (c *checkup) queue(q sqsattr.Attributes) {
+	c.receiveCount(q)
+	kept := q.Duration(types.QueueAttributeNameMessageRetentionPeriod)
+	c.wrong(kept > 0 && kept < 24*time.Hour,
+		fmt.Sprintf("the queue keeps messages for only %v: an overnight outage loses them", kept),
+		"set MessageRetentionPeriod to 4 days or more")
+	lease := cmp.Or(c.Worker.Ledger.Lease, time.Minute)
+	hidden := q.Duration(types.QueueAttributeNameVisibilityTimeout)
+	c.note(hidden > 5*lease, fmt.Sprintf("the queue hides a message for %v, much longer than the lease of %v: "+
+		"if a worker dies, its messages wait that long", hidden, lease),
+		"set VisibilityTimeout to the lease: the worker renews both while it runs")
+	c.note(hidden > 0 && hidden < 10*time.Second,
+		fmt.Sprintf("the queue hides a message for only %v: "+
+			"the worker must extend that constantly, and a short pause causes duplicates", hidden),
+		"set VisibilityTimeout to 30 s or more")
+	c.wrong(q[string(types.QueueAttributeNameContentBasedDeduplication)] == "true",
+		"the FIFO queue deduplicates by content: "+
+			"it drops a second operation with the same body within five minutes, whatever its key",
+		"switch ContentBasedDeduplication off and send the operation's key as MessageDeduplicationId")
+	busy := q.Int(types.QueueAttributeNameApproximateNumberOfMessagesNotVisible)
+	c.wrong(busy > maxInFlight*8/10,
+		fmt.Sprintf("%d messages are in flight, and SQS stops delivering at %d", busy, maxInFlight),
+		"look for consumers that hold messages for a long time")
+}
+
+func (c *checkup) deadLetters(queue, dead sqsattr.Attributes) {
+	size := queue.Int(types.QueueAttributeNameMaximumMessageSize)
+	room := dead.Int(types.QueueAttributeNameMaximumMessageSize)
+	c.wrong(room > 0 && room < size,
+		fmt.Sprintf("the dead-letter queue takes %d bytes, the queue %d: a large message does not fit",
+			room, size),
+		"raise the dead-letter queue's MaximumMessageSize to 1 MiB")
+	const reason = 8 << 10
+	fix := "raise the dead-letter queue's MaximumMessageSize to 1 MiB"
+	if size+reason > 1<<20 {
+		fix = fmt.Sprintf("set the queue's MaximumMessageSize to %d", room-reason)
+	}
+	c.note(size > 0 && room >= size && room < size+reason,
+		"the largest messages leave no room for a dead letter's reason: "+
+			"they become stubs, which cannot be redriven", fix)
+	kept := queue.Duration(types.QueueAttributeNameMessageRetentionPeriod)
+	deadKept := dead.Duration(types.QueueAttributeNameMessageRetentionPeriod)
+	c.wrong(deadKept > 0 && deadKept <= kept,
+		fmt.Sprintf("the dead-letter queue keeps messages for %v, the queue for %v: "+
+			"a message that SQS moves there keeps its age, and may vanish at once", deadKept, kept),
+		"set the dead-letter queue's MessageRetentionPeriod to 14 days")
+	c.wrong(dead[string(types.QueueAttributeNameRedrivePolicy)] != "",
+		"the dead-letter queue has a redrive policy of its own: looking at dead letters moves them away",
+		"remove its RedrivePolicy")
+	n := dead.Int(types.QueueAttributeNameApproximateNumberOfMessages)
+	c.note(n > 0, fmt.Sprintf("there are about %d dead letters", n),
+		fmt.Sprintf("preview them: claimonce redrive --operation %q --queue %q", c.Worker.Operation, c.Worker.Queue))
+}

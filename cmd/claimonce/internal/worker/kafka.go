@@ -1,0 +1,122 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
+	operatorkafka "github.com/claimonce/claimonce/operator/kafka"
+)
+
+// Kafka says where a topic is and how to sign in.
+type Kafka struct {
+	Brokers                    []string
+	Topic, Group, RedriveGroup string
+	TLS                        bool
+	User, Password, Mechanism  string
+	Extra                      []kgo.Opt // tests set a dialer
+}
+
+// ErrNeedsTLS means that a password would leave this machine unencrypted.
+var ErrNeedsTLS = errors.New("--sasl-user would expose the password on its way to another machine: add --tls")
+
+// Check finds missing and unsafe flags.
+func (k *Kafka) Check(deadLetters string) error {
+	switch {
+	case len(k.Brokers) == 0:
+		return errors.New("name a Kafka broker with --brokers, as in localhost:9092")
+	case deadLetters == "":
+		return errors.New("name the dead-letter topic with --dead-letters")
+	case deadLetters == k.Topic:
+		return fmt.Errorf("--topic and --dead-letters are both %s; they must differ", k.Topic)
+	case k.User != "" && k.sasl() == nil:
+		return fmt.Errorf("--sasl-mechanism is %q; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512", k.Mechanism)
+	case k.User != "" && !k.TLS && slices.ContainsFunc(k.Brokers, remote):
+		return ErrNeedsTLS
+	}
+	return nil
+}
+
+// Client returns a client without a consumer group. Call Check first.
+func (k *Kafka) Client() (*kgo.Client, error) {
+	opts := append(k.options(), kgo.SeedBrokers(k.Brokers...), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	return kgo.NewClient(opts...)
+}
+
+// KafkaConfig returns the configuration of the worker's source, in the given group. Call Check first.
+func (s *Settings) KafkaConfig(group string) kafka.Config {
+	return kafka.Config{
+		Brokers: s.Kafka.Brokers, Group: group, Topics: []string{s.Kafka.Topic}, DeadLetter: s.DeadLetters,
+		Options: s.Kafka.options(),
+	}
+}
+
+func (s *Settings) kafkaQueue(ctx context.Context, store dedupe.Store, logger *slog.Logger) (operator.Queue, error) {
+	group := cmp.Or(s.Kafka.RedriveGroup, operatorkafka.RedriveGroupPrefix+s.DeadLetters)
+	cfg := s.KafkaConfig(group)
+	cfg.Logger = logger
+	source, err := kafka.Open(ctx, cfg) // Open reads the topic's retention, which sets the window.
+	if err != nil {
+		return nil, err
+	}
+	c, err := s.Consumer(source, store)
+	cfg.Group = s.Kafka.Group
+	return operatorkafka.Queue{Config: cfg, Consumer: c, RedriveGroup: group}, errors.Join(err, source.Close(ctx))
+}
+
+func (k *Kafka) options() (opts []kgo.Opt) {
+	if k.TLS {
+		opts = append(opts, kgo.DialTLS())
+	} else if k.User != "" {
+		opts = append(opts, kgo.Dialer(dialLocal))
+	}
+	if k.User != "" {
+		opts = append(opts, k.sasl())
+	}
+	return append(opts, k.Extra...)
+}
+
+func (k *Kafka) sasl() kgo.Opt {
+	switch strings.ToUpper(k.Mechanism) {
+	case "", "PLAIN":
+		return kgo.SASL(plain.Auth{User: k.User, Pass: k.Password}.AsMechanism())
+	case "SCRAM-SHA-256":
+		return kgo.SASL(scram.Auth{User: k.User, Pass: k.Password}.AsSha256Mechanism())
+	case "SCRAM-SHA-512":
+		return kgo.SASL(scram.Auth{User: k.User, Pass: k.Password}.AsSha512Mechanism())
+	}
+	return nil
+}
+
+func remote(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil { // The port is optional.
+		host = strings.Trim(address, "[]")
+	}
+	return host != "localhost" && !net.ParseIP(host).IsLoopback()
+}
+
+// dialLocal checks every connection, because a local broker can name brokers on other machines.
+func dialLocal(ctx context.Context, network, address string) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: 10 * time.Second, Control: func(_, resolved string, _ syscall.RawConn) error {
+		if remote(resolved) {
+			return ErrNeedsTLS
+		}
+		return nil
+	}}
+	return dialer.DialContext(ctx, network, address)
+}

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"encoding/json"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
+)
+
+func (a *app) resolve() *cobra.Command {
+	const jsonType = "application/json"
+	dec, res := &operator.Decision{Verb: operator.VerbResolve}, &dedupe.Result{}
+	cmd := a.decision(&cobra.Command{
+		Short: "Record that an operation took effect",
+		Long: `resolve marks an operation as completed. Use it when the provider shows that it took effect. Its
+messages then count as duplicates.
+
+--result sets the result that duplicates get. If the operation is completed already, --result
+corrects the stored result, and nothing runs again. Leave --result out if your consumer has a Codec:
+this program cannot seal, and the consumer refuses an unsealed result.`,
+		Example: `  claimonce resolve 4:acme6:refundorder-17 --reason 'refund re_91 is in their list'
+  echo '{"id":"re_91"}' | claimonce resolve order-17 -o refund -t acme --reason 're_91' --result - --yes`,
+	}, dec)
+	file := cmd.Flags().String("result", "", "`file` with the operation's result, or - for standard input")
+	cmd.Flags().StringVar(&res.ContentType, "content-type", jsonType, "`type` of the result")
+	cmd.Flags().IntVar(&res.Status, "status", 0, "status `code` of the result, if it has one")
+	cmd.PreRunE = func(*cobra.Command, []string) (err error) {
+		switch *file {
+		case "":
+			return nil
+		case "-":
+			res.Body, err = io.ReadAll(a.in)
+		default:
+			res.Body, err = os.ReadFile(*file)
+		}
+		if err == nil && res.ContentType == jsonType && !json.Valid(res.Body) { // No duplicate could read it.
+			return usage("the result is not valid JSON: correct it, or set --content-type")
+		}
+		dec.Result = res
+		return err
+	}
+	return cmd
+}
+
+func (a *app) release() *cobra.Command {
+	dec := &operator.Decision{Verb: operator.VerbRelease}
+	cmd := a.decision(&cobra.Command{
+		Short: "Record that an operation had no effect and may run again",
+		Long: `release lets an operation run again. First check at the provider that it did not take effect and
+that no request is still in flight. It runs when its message next arrives: from the queue, from a
+redrive or from its producer.`,
+		Example: `  claimonce release 4:acme6:refundorder-17 --reason 'not in their list, an hour after the timeout'`,
+	}, dec)
+	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the message again (required if completed or failed)")
+	cmd.Flags().BoolVar(&dec.SecondEffect, "second-effect", false, "release a completed operation and repeat it")
+	return cmd
+}
+
+func (a *app) fail() *cobra.Command {
+	return a.decision(&cobra.Command{
+		Short: "Record that an operation had no effect and must never run",
+		Long: `fail marks an operation as failed, so that it never runs again. First check at the provider that it
+did not take effect and that no request is still in flight. Its messages go to the dead-letter queue
+with your reason.`,
+		Example: `  claimonce fail 4:acme6:refundorder-17 --reason 'the account is closed; paid by cheque'`,
+	}, &operator.Decision{Verb: operator.VerbFail})
+}
+
+func (a *app) forget() *cobra.Command {
+	dec := &operator.Decision{Verb: operator.VerbForget}
+	cmd := a.decision(&cobra.Command{
+		Short: "Free a key for a corrected request",
+		Long: `forget lets a corrected request use the key of a completed, failed or released operation. Normally a
+different request with the same key is refused. If the outcome is unknown, use resolve, release or
+fail first.`,
+		Example: `  claimonce forget 4:acme6:refundorder-17 --reason 'wrong amount' --resend 'the shop, corrected'`,
+		PreRunE: func(*cobra.Command, []string) error {
+			if dec.Resend == "" {
+				return usage("say with --resend who sends the corrected request: nothing else will run it")
+			}
+			return nil
+		},
+	}, dec)
+	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the corrected request (required)")
+	return cmd
+}
+
+func (a *app) dismiss() *cobra.Command {
+	return a.decision(&cobra.Command{
+		Short: "Take an unwanted operation off the attention list",
+		Long: `dismiss takes a released operation off the attention list and lets its record expire. For a
+completed operation, it drops the unsent outgoing messages. If the outcome is unknown, use resolve,
+release or fail first.`,
+		Example: `  claimonce dismiss 4:acme6:refundorder-17 --reason 'the customer withdrew the order'`,
+	}, &operator.Decision{Verb: operator.VerbDismiss})
+}

@@ -1,0 +1,55 @@
+package main
+
+import (
+	"context"
+
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/spf13/cobra"
+
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// workerFlags adds the flags that describe the worker and its queue or topic.
+func (a *app) workerFlags(cmd *cobra.Command) *worker.Settings {
+	w, f := &worker.Settings{}, cmd.Flags()
+	a.scopeFlags(cmd, &w.Scope)
+	f.StringVar(&w.TenantAttribute, "tenant-attribute", "", "`name` of the worker's tenant attribute, if any")
+	f.StringVar(&w.KeyAttribute, "key-attribute", queue.DefaultKeyAttribute, "`name` of the worker's key attribute")
+	f.StringVar(&w.OldKeyAttribute, "old-key-attribute", "", "`name` of the worker's older key attribute, if any")
+	f.StringVar(&w.CreatedAtAttribute, "created-at-attribute", queue.DefaultCreatedAtAttribute,
+		"`name` of the worker's time attribute")
+	f.StringVar(&w.Ledger.KeyCharacters, "key-characters", "", "extra `characters` that the worker allows in keys")
+	durationVar(f, &w.Ledger.Window, "window", "the worker's Ledger.Window, if it is set")
+
+	f.StringVar(&w.Queue, "queue", "", "`name` or URL of the worker's SQS queue")
+	f.StringVar(&w.DeadLetters, "dead-letters", "",
+		"`name` of the dead-letter queue or topic (default: from the SQS redrive policy)")
+	f.BoolVar(&w.SNS, "sns", false, "the queue's messages come from an SNS topic without raw delivery")
+
+	k := &w.Kafka
+	k.Password, k.Extra = a.env("CLAIMONCE_KAFKA_PASSWORD"), a.kafka
+	f.StringSliceVar(&k.Brokers, "brokers", nil, "`addresses` of Kafka brokers, as in kafka-1.example.com:9092")
+	f.StringVar(&k.Topic, "topic", "", "`name` of the worker's Kafka topic")
+	f.StringVar(&k.RedriveGroup, "redrive-group", "",
+		"Kafka `group` that tracks redrives (default claimonce-redrive-<dead-letter topic>)")
+	f.BoolVar(&k.TLS, "tls", false, "connect to Kafka with TLS; --sasl-user requires it, except on localhost")
+	f.StringVar(&k.User, "sasl-user", "", "Kafka user `name`; the password comes from $CLAIMONCE_KAFKA_PASSWORD")
+	f.StringVar(&k.Mechanism, "sasl-mechanism", "PLAIN", "SASL `name`: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
+	return w
+}
+
+// connectWorker checks the worker's flags, and adds an SQS client if they need one.
+func (a *app) connectWorker(ctx context.Context, w *worker.Settings) error {
+	if err := w.Check(); err != nil {
+		return usage("%w", err)
+	}
+	if w.Queue == "" {
+		return nil
+	}
+	cfg, err := a.aws(ctx, "SQS")
+	if err == nil {
+		w.SQS = awssqs.NewFromConfig(cfg)
+	}
+	return err
+}

@@ -1,0 +1,18 @@
+package awsenv
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/aws/smithy-go"
+)
+
+// MissingPermission returns the permission whose lack made a call fail, as in "sqs:SendMessage", or else "".
+func MissingPermission(err error) string {
+	answer, answered := errors.AsType[smithy.APIError](err)
+	call, made := errors.AsType[*smithy.OperationError](err)
+	if !answered || !made || !strings.HasPrefix(answer.ErrorCode(), "AccessDenied") {
+		return ""
+	}
+	return strings.ToLower(call.ServiceID) + ":" + call.OperationName
+}

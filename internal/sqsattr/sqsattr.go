@@ -1,0 +1,36 @@
+// Package sqsattr reads the attributes of an SQS queue.
+package sqsattr
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+)
+
+// Attributes are a queue's attributes by name.
+type Attributes map[string]string
+
+// Get reads all attributes with one call.
+func Get(ctx context.Context, client *sqs.Client, url string) (Attributes, error) {
+	out, err := client.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{
+		QueueUrl: &url, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return out.Attributes, nil
+}
+
+// Int returns a numeric attribute, or 0 if it is missing.
+func (a Attributes) Int(name types.QueueAttributeName) int {
+	n, _ := strconv.Atoi(a[string(name)])
+	return n
+}
+
+// Duration returns an attribute that counts seconds, or 0 if it is missing.
+func (a Attributes) Duration(name types.QueueAttributeName) time.Duration {
+	return time.Duration(a.Int(name)) * time.Second
+}

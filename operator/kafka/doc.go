@@ -1,0 +1,10 @@
+// Package kafka lets an [operator.Desk] count and redrive the dead letters of a Kafka topic.
+//
+//	desk.Queues["refund"] = kafka.Queue{Config: sourceConfig, Consumer: refunds}
+//
+// Kafka cannot delete a single record, so a redriven dead letter stays in its topic. A consumer group of its own
+// remembers which letters went back. Two operators who look at the same time share that group's partitions.
+//
+// Counting needs Describe on both topics and both groups. A redrive needs Read on the dead-letter topic and the redrive
+// group, and Write on the destination.
+package kafka
