@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/term"
 
+	"github.com/claimonce/claimonce/console"
 	"github.com/claimonce/claimonce/internal/awsenv"
 	"github.com/claimonce/claimonce/operator"
 )
@@ -27,6 +28,7 @@ type app struct {
 	aws         func(ctx context.Context, service string) (aws.Config, error)
 	kafka       []kgo.Opt // extra options for all Kafka clients
 	who         func() string
+	serve       func(ctx context.Context, addr string, cfg console.Config, ready func(url string)) error
 
 	args  []string // as given, to be shown again
 	begun bool     // a command has started, so an error is not a usage error
@@ -41,6 +43,7 @@ type app struct {
 func newApp() *app {
 	return &app{
 		in: os.Stdin, out: os.Stdout, err: os.Stderr, terminal: os.Stderr, env: os.Getenv, who: whoami,
+		serve:       console.Serve,
 		interactive: term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stderr.Fd())),
 		aws: func(ctx context.Context, service string) (aws.Config, error) {
 			cfg, _, err := awsenv.Load(ctx, service)

@@ -168,14 +168,14 @@ func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
 			w.leave("order-1", false, nil)
 			w.spoil("4:acme6:refundorder-1", "expires_at", &ddb.AttributeValueMemberN{Value: "4102444800000"})
 		}, says: "1 of 1 sampled items cannot be read, such as 4:acme6:refundorder-1: " +
-			"its expires_at is no time in whole seconds"},
+			"its expires_at is not a time in whole seconds"},
 		"expiry in milliseconds by another program": {after: func(w *ward) {
 			w.spoil("order-1", "expires_at", &ddb.AttributeValueMemberN{Value: "4102444800000"})
-		}, says: "its expires_at is no time in whole seconds"},
+		}, says: "its expires_at is not a time in whole seconds"},
 		"damaged record": {after: func(w *ward) {
 			w.leave("order-1", false, nil)
 			w.spoil("4:acme6:refundorder-1", "state", &ddb.AttributeValueMemberS{Value: "DONE"})
-		}, says: "its state is no state"},
+		}, says: "its state is not a known state"},
 		"no key": {
 			after: func(w *ward) { w.send("Other", "k") }, flags: "--sample",
 			says: "1 of 1 messages would be refused: idempotency_key_missing",

@@ -41,13 +41,7 @@ func TestRedriveOnKafka(t *testing.T) {
 		for id, reason := range map[string]string{
 			"order-1": deadletter.Exhausted, "order-2": deadletter.MalformedBody,
 		} {
-			letter := &kgo.Record{Topic: "refunds.dead", Value: []byte("1"), Headers: []kgo.RecordHeader{
-				{Key: queue.DefaultKeyAttribute, Value: []byte(id)}, {Key: kafka.HeaderReason, Value: []byte(reason)},
-			}}
-			if err := client.ProduceSync(t.Context(), letter).FirstErr(); err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(time.Second)
+			r.produceDeadLetter(client, id, reason)
 		}
 		r.does("doctor -o refund --topic refunds --dead-letters refunds.dead --brokers "+brokers, 0)
 		if out := r.does("doctor -o refund --topic refunds --dead-letters none --window 1d --brokers "+brokers,
@@ -64,15 +58,28 @@ func TestRedriveOnKafka(t *testing.T) {
 		for range 2 {
 			r.does(line+" --yes", exitRefused) // one stays
 		}
-		got := client.PollFetches(t.Context()).Records()
-		if len(got) != 1 || string(got[0].Headers[0].Value) != "order-1" {
-			t.Fatalf("got back %+v, want order-1 once", got)
-		}
+		r.wantRedriven(client, "order-1")
 		r.does(line+" --malformed --yes", 0)
-		got = client.PollFetches(t.Context()).Records()
-		if len(got) != 1 || string(got[0].Headers[0].Value) != "order-2" {
-			t.Fatalf("got back %+v, want order-2 once", got)
-		}
+		r.wantRedriven(client, "order-2")
 		r.does(line, 0)
 	})
+}
+
+func (r *rig) produceDeadLetter(client *kgo.Client, id, reason string) {
+	r.t.Helper()
+	letter := &kgo.Record{Topic: "refunds.dead", Value: []byte("1"), Headers: []kgo.RecordHeader{
+		{Key: queue.DefaultKeyAttribute, Value: []byte(id)}, {Key: kafka.HeaderReason, Value: []byte(reason)},
+	}}
+	if err := client.ProduceSync(r.t.Context(), letter).FirstErr(); err != nil {
+		r.t.Fatal(err)
+	}
+	time.Sleep(time.Second)
+}
+
+func (r *rig) wantRedriven(client *kgo.Client, id string) {
+	r.t.Helper()
+	got := client.PollFetches(r.t.Context()).Records()
+	if len(got) != 1 || string(got[0].Headers[0].Value) != id {
+		r.t.Fatalf("got back %+v, want %s once", got, id)
+	}
 }

@@ -16,26 +16,8 @@ import (
 
 const manual = "../../docs/cli.md"
 
-const preface = `# The command line
-
-Made of the commands' own help; ` + "`make golden`" + ` writes it anew.
-
-Install it from your clone:
-
-    go install ./cmd/claimonce
-
-At night, in this order: ` + "`list --attention`, `inspect`, then `resolve`, `release` or `fail`, and `redrive`" +
-	`. Shell completion, which offers the operations that need a
-person: ` + "`claimonce completion --help`" + `.
-
-It needs dynamodb:GetItem and Query on the table and its index; dynamodb:PutItem to decide; Scan to list by state, to purge and to archive, and DeleteItem for the latter two;
-and sqs:ReceiveMessage, DeleteMessage, ChangeMessageVisibility, GetQueueAttributes and GetQueueUrl on the dead-letter queue and SendMessage on the queue, to redrive.
-
-On AWS, every change needs an audit table: see [security.md](security.md#operators).
-
-A worker with a Codec, a Blobs store or a Sender has what this program has not: it neither opens sealed results nor sends outgoing messages, and a result given to
-` + "`resolve`" + ` is stored as it is.
-`
+// generated separates the page's introduction, which is written by hand, from the help.
+const generated = "<!-- make golden generates the rest from the commands' help. -->\n"
 
 // docs/cli.md says what --help says.
 func TestManualIsTheHelp(t *testing.T) {
@@ -47,8 +29,13 @@ func TestManualIsTheHelp(t *testing.T) {
 	root := a.root()
 	root.InitDefaultHelpCmd()
 	var b bytes.Buffer
-	b.WriteString(preface)
-	fmt.Fprintf(&b, "\n%s\n\nOptions of all commands:\n\n```\n%s```\n",
+	page, err := os.ReadFile(manual)
+	if err != nil {
+		t.Fatal(err)
+	}
+	intro, _, _ := strings.Cut(string(page), generated)
+	b.WriteString(intro + generated + "\n## All commands\n")
+	fmt.Fprintf(&b, "\n%s\n\n```\n%s```\n",
 		block(root.Long), root.PersistentFlags().FlagUsages())
 	for _, cmd := range root.Commands() {
 		write(&b, cmd)
@@ -105,7 +92,7 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		for _, name := range []string{
 			"list", "inspect", "resolve", "release", "fail", "forget", "dismiss", "redrive",
-			"purge", "archive", "estimate", "tail", "doctor", "table create", "table check",
+			"purge", "archive", "estimate", "tail", "doctor", "table create", "table check", "console", "decisions",
 		} {
 			out := r.does(name+" --help", 0)
 			for _, part := range []string{"Usage:", "Examples:", "Flags:"} {

@@ -57,6 +57,8 @@ func TestMistakesAreExplained(t *testing.T) {
 			{"archive --to /dev/null --rate -1", exitUsage, "not a number"},
 			{"estimate --rate 1 --batch 11", exitUsage, "1 to 10"},
 			{"purge --apply", exitUsage, "--yes"},
+			{"console --queue a", exitUsage, "--operation"},
+			{"decisions", exitFailed, "--audit-table"},
 			{"tail a b", exitUsage, "one file"},
 		} {
 			code, out, errs := r.run(c.line)

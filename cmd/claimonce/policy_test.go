@@ -15,7 +15,12 @@ import (
 	"github.com/claimonce/claimonce/internal/policytest"
 )
 
-// setUp are commands that are no operator's: who makes tables may do more.
+var resources = map[string]policytest.Resource{
+	"claimonce": policytest.Table, "trail": policytest.Audit,
+	"refunds": policytest.Queue, "refunds-dlq": policytest.DeadLetters,
+}
+
+// setUp lists the commands that need an administrator's permissions.
 var setUp = []string{"claimonce table create"}
 
 // The policy of the operator is what all commands call. A command that is not run here fails the test.
@@ -65,6 +70,8 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		does("dismiss old"+of, 0)
 		does("forget closed --resend ann"+of, 0)
 		does("doctor -o refund --queue refunds --sample --probe 1m", exitFailed) // no worker answers
+		r.visit = browser.redriveFirst
+		does("console --decide -o refund -t acme --queue refunds", 0)
 		does("redrive -o refund -t acme --queue refunds --failed --reason open --yes", exitRefused)
 		does("decisions", 0)
 		does("estimate --rate 20", 0)
@@ -85,10 +92,7 @@ func TestPolicyOfTheOperator(t *testing.T) {
 				t.Errorf("%s was not run: its calls may be missing in the policy", path)
 			}
 		}
-		policytest.Compare(t, "operator", calls, map[string]policytest.Resource{
-			"claimonce": policytest.Table, "refunds": policytest.Queue, "refunds-dlq": policytest.DeadLetters,
-			"trail": policytest.Audit,
-		}, *rewrite)
+		policytest.Compare(t, "operator", calls, resources, *rewrite)
 	})
 }
 

@@ -34,6 +34,7 @@ type rig struct {
 	server *awstest.Server
 	env    map[string]string
 	kafka  []kgo.Opt
+	visit  func(b browser) // uses the console while it runs
 	person bool
 	silent bool                             // nothing answers
 	bent   func(http.Header, []byte) []byte // makes another answer of each
@@ -113,7 +114,7 @@ func (r *rig) runArgs(ctx context.Context, args []string) (code int, stdout, std
 		in = strings.NewReader(r.input)
 	}
 	a := &app{
-		in: in, out: &out, err: &errs, interactive: r.person, kafka: r.kafka,
+		in: in, out: &out, err: &errs, interactive: r.person, kafka: r.kafka, serve: r.serve,
 		who: func() string { return "root@here" },
 		env: func(name string) string { return r.env[name] },
 		aws: func(context.Context, string) (aws.Config, error) { return r.aws(), nil },

@@ -29,7 +29,8 @@ Commands that decide, redrive or purge show only a preview unless you add --appl
 
 Exit codes:
 ` + exitCodes,
-		Example: `  claimonce list --attention
+		Example: `  claimonce console
+  claimonce list --attention
   claimonce inspect 4:acme6:refundorder-17`,
 		SilenceErrors: true, SilenceUsage: true, Version: version(),
 		PersistentPreRun: func(*cobra.Command, []string) { a.begun = true },
@@ -44,7 +45,7 @@ Exit codes:
 		title    string
 		commands []*cobra.Command
 	}{
-		{"Investigate", []*cobra.Command{a.list(), a.inspect(), a.decisions(), a.tail(), a.doctor()}},
+		{"Investigate", []*cobra.Command{a.console(), a.list(), a.inspect(), a.decisions(), a.tail(), a.doctor()}},
 		{"Decide", []*cobra.Command{a.resolve(), a.release(), a.fail(), a.forget(), a.dismiss(), a.redrive()}},
 		{"Maintain", []*cobra.Command{a.tables(), a.purge(), a.archive(), a.estimate()}},
 	} {

@@ -9,7 +9,7 @@ output "queue_urls" {
 }
 
 output "policy_arns" {
-  description = "ARNs of the policies of reconciler and operator, to be attached to their roles."
+  description = "ARNs of the reconciler, operator and viewer policies, to be attached to their roles."
   value       = { for role, policy in aws_iam_policy.role : role => policy.arn }
 }
 

@@ -1,0 +1,115 @@
+package main
+
+import (
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/policytest"
+)
+
+func TestO1_TheConsoleRedrivesOnSQS(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		s.down = true
+		s.send("")
+		s.send("order-1")
+		s.work(time.Hour)
+		s.down = false
+		r.console("--decide -o refund -t acme --queue refunds", func(b browser) {
+			b.see("", " 0 waiting 0 in flight 2 dead letters")
+			b.redriveFirst()
+			time.Sleep(time.Minute)
+			b.see("", " 1 waiting 0 in flight 1 dead letter") // The held letter still counts.
+		})
+		r.wantSays("redrive -o refund -t acme --queue refunds", "0 to send back, 1 stay") // It was handed back.
+		s.work(time.Minute)
+		r.wantState(keyOf("order-1"), dedupe.StateCompleted)
+	})
+}
+
+// The first letter has no key, so it stays and holds the group's offset back. The count must still fall.
+func TestO1_TheConsoleRedrivesOnKafka(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		client, brokers := openTopics(r, "refunds", "refunds.dead")
+		r.produceDeadLetter(client, "", deadletter.Exhausted)
+		r.produceDeadLetter(client, "order-1", deadletter.Exhausted)
+		flags := "-o refund --topic refunds --dead-letters refunds.dead --brokers " + brokers
+		r.console(flags+" --group workers --decide", func(b browser) {
+			b.see("", " 0 waiting 2 dead letters")
+			if groups, err := kadm.NewClient(client).ListGroups(t.Context()); err != nil || len(groups) != 0 {
+				t.Errorf("O2: got the groups %v, %v, want counting to join none", groups, err)
+			}
+			b.redriveFirst()
+			time.Sleep(time.Minute)
+			b.see("", " 1 waiting 1 dead letter")
+		})
+		r.wantSays("redrive "+flags, "0 to send back, 1 stay")
+		r.wantRedriven(client, "order-1")
+	})
+}
+
+func TestO3_ConsoleAndCommandLineDecideAlike(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
+		r.does("table create", 0)
+		r.arn = "arn:aws:sts::123456789012:assumed-role/operator/ann"
+		r.wantSameDecisions()
+		r.wantSays("decisions", r.arn)
+		r.wantSays("decisions -o other", "no decisions")
+		time.Sleep(25 * time.Hour)
+		r.wantSays("decisions", "no decisions")
+		r.wantSays("decisions --since 2d --json", `"reason":"ticket 4711"`)
+	})
+}
+
+// wantSameDecisions resolves one operation by command and one in the console, and compares their audit entries.
+func (r *rig) wantSameDecisions() {
+	r.t.Helper()
+	r.leave("typed", true, errReset)
+	r.does("resolve typed -o refund -t acme --reason ticket~4711 --yes", 0)
+	r.leave("clicked", true, errReset)
+	r.console("--decide", func(b browser) {
+		b.resolveFirst()
+		b.see("decisions", "ann", "ticket 4711")
+		b.see("search?q=4:acme6:refundclicked", "It took effect.", "ticket 4711")
+	})
+	r.wantState(keyOf("clicked"), dedupe.StateCompleted)
+	entries := func(id string) string {
+		pattern := keyOf(id).Hash() + "(.*)"
+		lines := regexp.MustCompile(pattern).FindAllString(r.does("decisions", 0), -1)
+		return strings.ReplaceAll(strings.Join(lines, "\n"), keyOf(id).Hash(), "")
+	}
+	if got, want := entries("clicked"), entries("typed"); got != want || strings.Count(want, "by ann") != 2 {
+		r.t.Errorf("the console left\n%s\nwant the two entries of the command\n%s", got, want)
+	}
+}
+
+// O2: the viewer's policy is what the read-only console and the reading commands call.
+func TestPolicyOfTheViewer(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		openShop(r)
+		r.leave("lost", true, errReset)
+		r.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
+		r.does("table create", 0)
+		r.server.ResetCalls()
+		r.console("-o refund -t acme --queue refunds", func(b browser) {
+			for _, page := range []string{"", "letters", "decisions", "search?q=lost"} {
+				b.see(page)
+			}
+			for _, action := range []string{"decide", "look", "redrive"} {
+				b.do(http.MethodPost, action, nil, http.StatusForbidden)
+			}
+		})
+		for _, line := range []string{"list --attention", "inspect 4:acme6:refundlost", "decisions"} {
+			r.does(line, 0)
+		}
+		policytest.Compare(t, "viewer", r.server.Calls(), resources, *rewrite)
+	})
+}
