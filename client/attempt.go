@@ -1,0 +1,81 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+)
+
+const maxHead = 1 << 20
+
+// An attempt ends with a response or an error.
+type attempt struct {
+	resp *http.Response
+	head []byte // the first maxHead bytes of the response's body
+	err  error
+}
+
+func (t *Transport) attempt(req *http.Request, body []byte) attempt {
+	// A deadline would also cut off the rest of a long body, which the caller reads later.
+	ctx, cancel := context.WithCancelCause(req.Context())
+	timer := time.AfterFunc(t.AttemptTimeout, func() {
+		cancel(fmt.Errorf("no response within %v: %w", t.AttemptTimeout, context.DeadlineExceeded))
+	})
+	defer timer.Stop()
+
+	// With GetBody, http.Transport would add uncounted retries of its own: see its documentation.
+	try := req.Clone(ctx)
+	try.Body, try.GetBody, try.ContentLength = http.NoBody, nil, int64(len(body))
+	if len(body) > 0 {
+		try.Body = io.NopCloser(bytes.NewReader(body))
+	}
+	resp, err := t.Base.RoundTrip(try)
+	if err != nil {
+		cancel(err)
+		return attempt{err: context.Cause(ctx)}
+	}
+	rest := cmp.Or[io.ReadCloser](resp.Body, http.NoBody)
+	head, err := io.ReadAll(io.LimitReader(rest, maxHead))
+	resp.Request, resp.Body = req, responseBody{io.MultiReader(bytes.NewReader(head), rest), rest, cancel}
+	if err != nil {
+		_ = resp.Body.Close()
+		return attempt{err: err}
+	}
+	return attempt{resp: resp, head: head}
+}
+
+func (a attempt) close() {
+	if a.resp != nil {
+		_ = a.resp.Body.Close()
+	}
+}
+
+// unknown frees the connection, because callers close nothing after an error.
+func (a attempt) unknown(ctx context.Context) error {
+	a.close()
+	if a.resp != nil {
+		a.resp.Body = io.NopCloser(bytes.NewReader(a.head))
+		a.err = fmt.Errorf("the last status was %d", a.resp.StatusCode)
+	}
+	if ctx.Err() != nil {
+		a.err = fmt.Errorf("%w (%w)", ctx.Err(), a.err)
+	}
+	return &UnknownError{Response: a.resp, Err: a.err}
+}
+
+// A responseBody ends the attempt's context when it is closed.
+type responseBody struct {
+	io.Reader
+
+	source io.Closer
+	cancel context.CancelCauseFunc
+}
+
+func (b responseBody) Close() error {
+	defer b.cancel(nil)
+	return b.source.Close()
+}

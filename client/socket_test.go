@@ -1,0 +1,64 @@
+package client_test
+
+import (
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/client"
+)
+
+// The first attempt reuses a connection. If such a connection dies, net/http may repeat a request by itself.
+func TestH6S8OnlyRequestsWithAKeyAreRepeated(t *testing.T) {
+	t.Parallel()
+	for header, want := range map[string]int32{"Request-Id": 1, "Idempotency-Key": 3, "X-Idempotency-Key": 3} {
+		var posts atomic.Int32
+		server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/drop" {
+				posts.Add(1)
+				panic(http.ErrAbortHandler)
+			}
+		}))
+		transport := &client.Transport{Base: server.Client().Transport, Attempts: 3, Backoff: 1}
+		post(t.Context(), transport, server.URL, header)
+		got := post(t.Context(), transport, server.URL+"/drop", header)
+		server.Close()
+		if got.err == nil || posts.Load() != want {
+			t.Errorf("%s: got %+v after %d requests, want an error after %d", header, got, posts.Load(), want)
+		}
+	}
+}
+
+func TestLongResponseArrivesWhole(t *testing.T) {
+	t.Parallel()
+	want := strings.Repeat("receipt", 1<<19)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, want) }))
+	defer server.Close()
+	if got := post(t.Context(), &client.Transport{}, server.URL, "Idempotency-Key"); got.body != want {
+		t.Errorf("got %d bytes and %v, want %d bytes", len(got.body), got.err, len(want))
+	}
+}
+
+func TestUntrustedCertificateIsNotRetried(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewUnstartedServer(nil)
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	defer server.Close()
+	attempts := 0
+	base := &http.Transport{Proxy: func(*http.Request) (*url.URL, error) {
+		attempts++
+		return nil, nil
+	}}
+	got := post(t.Context(), &client.Transport{Base: base, Backoff: time.Nanosecond}, server.URL, "Idempotency-Key")
+	if got.err == nil || attempts != 1 {
+		t.Errorf("got %+v after %d attempts, want an error after 1", got, attempts)
+	}
+}

@@ -1,0 +1,103 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/setting"
+)
+
+// A Transport retries requests that have an Idempotency-Key or X-Idempotency-Key header.
+// The zero value is ready for use, and safe for concurrent use.
+type Transport struct {
+	// Base sends each attempt. Put credentials, tracing and logging here, so that each attempt gets its own.
+	// Default [http.DefaultTransport].
+	Base http.RoundTripper
+	// Attempts limits the calls of Base for one request. Default 6.
+	Attempts int
+	// AttemptTimeout limits each attempt, up to the first MiB of its response. Default 30 s.
+	AttemptTimeout time.Duration
+	// Backoff is the longest pause after the first attempt. It doubles up to BackoffMax, and each pause is a random
+	// part of it. Defaults 500 ms and 10 s.
+	Backoff, BackoffMax time.Duration
+	// MaxRetryAfter is the longest Retry-After to wait for. A longer one ends the call at once. Default 30 s.
+	MaxRetryAfter time.Duration
+}
+
+// RoundTrip implements [http.RoundTripper].
+func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.Header.Get("Idempotency-Key") == "" && req.Header.Get("X-Idempotency-Key") == "" {
+		return t.base().RoundTrip(req)
+	}
+	// After 301, 302 or 303, http.Client turns a POST into a GET. A login page's 200 would then pass for a payment.
+	if from := req.Response; from != nil && from.Request.Method != req.Method {
+		return nil, &UnknownError{Err: fmt.Errorf("status %d redirects the %s to a %s; correct the URL, or have "+
+			"CheckRedirect return http.ErrUseLastResponse", from.StatusCode, from.Request.Method, req.Method)}
+	}
+	source := cmp.Or[io.ReadCloser](req.Body, http.NoBody)
+	body, readErr := io.ReadAll(source)
+	_ = source.Close()
+	filled, err := t.withDefaults()
+	if err = errors.Join(readErr, err); err != nil {
+		return nil, fmt.Errorf("client: nothing was sent: %w", err)
+	}
+	return filled.send(req, body)
+}
+
+// CloseIdleConnections passes [http.Client.CloseIdleConnections] on to Base.
+func (t *Transport) CloseIdleConnections() {
+	(&http.Client{Transport: t.Base}).CloseIdleConnections()
+}
+
+func (t *Transport) base() http.RoundTripper { return cmp.Or(t.Base, http.DefaultTransport) }
+
+func (t *Transport) withDefaults() (*Transport, error) {
+	t = &Transport{
+		Base:           t.base(),
+		Attempts:       cmp.Or(t.Attempts, 6),
+		AttemptTimeout: cmp.Or(t.AttemptTimeout, 30*time.Second),
+		Backoff:        cmp.Or(t.Backoff, 500*time.Millisecond),
+		BackoffMax:     cmp.Or(t.BackoffMax, 10*time.Second),
+		MaxRetryAfter:  cmp.Or(t.MaxRetryAfter, 30*time.Second),
+	}
+	var problems setting.Problems
+	problems.If(t.Attempts < 0, "Attempts is %d; it must be positive (0 means the default)", t.Attempts)
+	problems.Duration("AttemptTimeout", t.AttemptTimeout)
+	problems.Duration("Backoff", t.Backoff)
+	problems.Duration("BackoffMax", t.BackoffMax)
+	problems.Duration("MaxRetryAfter", t.MaxRetryAfter)
+	return t, errors.Join(problems...)
+}
+
+func (t *Transport) send(req *http.Request, body []byte) (*http.Response, error) {
+	ctx := req.Context()
+	var v verdict
+	for n := 1; ; n++ {
+		a := t.attempt(req, body)
+		v = a.judge(v.unknown)
+		if v.retry && t.pause(ctx, n, a.retryAfter()) {
+			a.close()
+			continue
+		}
+		if v.unknown {
+			return nil, a.unknown(ctx)
+		}
+		return a.resp, nil
+	}
+}
+
+// pause waits after attempt n. It returns false if there can be no further attempt.
+func (t *Transport) pause(ctx context.Context, n int, retryAfter time.Duration) bool {
+	deadline, limited := ctx.Deadline()
+	if n == t.Attempts || retryAfter > t.MaxRetryAfter || limited && retryAfter > time.Until(deadline) {
+		return false
+	}
+	// The jitter comes on top, or all clients that got the same Retry-After would return together.
+	return retry.Sleep(ctx, retryAfter+retry.UpTo(retry.Doubled(t.Backoff, t.BackoffMax, n-1)))
+}
