@@ -187,3 +187,11 @@ func Send(ctx context.Context, client *awssqs.Client, url string, m Message) err
 	})
 	return err
 }
+
+// Inject adds a fault to the in-process queue and table.
+func (s *Stage) Inject(f awstest.Fault) { s.local.aws.Inject(f) }
+
+// Backlog counts the messages in the in-process queue, and in its dead-letter queue.
+func (s *Stage) Backlog() (queued, dead int) {
+	return len(s.local.aws.Messages(queueName)), len(s.local.aws.Messages(queueName + "-dlq"))
+}

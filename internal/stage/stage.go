@@ -142,17 +142,8 @@ func (s *Stage) quick(cfg consumer.Config) consumer.Config {
 	if mode, ok := dedupe.ParseMode(s.options.Mode); ok {
 		cfg.OnAbandoned = mode
 	}
-	cfg.Backoff, cfg.BackoffMax = 200*time.Millisecond, time.Second
-	cfg.PendingBackoff, cfg.PendingBackoffMax = 500*time.Millisecond, time.Second
-	l := &cfg.Ledger
-	l.Lease, l.RenewEvery, l.OwnerMargin, l.SkewMargin = 3*time.Second, time.Second, 500*time.Millisecond, 2*time.Second
-	l.AttemptBound = 5
-	l.DownstreamMemory = s.options.Memory
-	if cfg.Reconciler != nil {
-		r := &cfg.Reconcile
-		r.Every, r.AskTimeout, r.Backoff, r.BackoffMax = time.Second, 2*time.Second, time.Second, 5*time.Second
-		r.ScanEvery, r.Segments = 5*time.Second, 1
-	}
+	cfg = Quick(cfg)
+	cfg.Ledger.AttemptBound, cfg.Ledger.DownstreamMemory = 5, s.options.Memory
 	cfg.Observe = func(_ context.Context, e consumer.Event) {
 		if s.local != nil {
 			s.local.seen(e)

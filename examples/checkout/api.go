@@ -1,0 +1,107 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/examples/checkout/internal/demo"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+// Order is what the page sends. The price is the server's business.
+type Order struct {
+	Item string `json:"item"`
+	Card string `json:"card"` // a token, never a card number
+}
+
+// Payment is what the page gets.
+type Payment struct {
+	Status  string          `json:"status"` // pending, confirming, paid or failed
+	Receipt json.RawMessage `json:"receipt,omitempty"`
+}
+
+type api struct {
+	queue  string
+	ledger *dedupe.Ledger
+}
+
+func runAPI(ctx context.Context, env demo.Env) error {
+	store, storeErr := dynamo.Open(ctx, env.Table)
+	sender, senderErr := sqs.OpenSender(ctx, sqs.SenderConfig{})
+	if err := errors.Join(storeErr, senderErr); err != nil {
+		return err
+	}
+	e, err := edge.New(store, edge.Config{
+		Tenant: demo.Customer, // Use your own authentication.
+		Ledger: env.QuickLedger(dedupe.Config{
+			OnAbandoned: dedupe.Rerun, // This is safe: accept has no effect until its completion is stored.
+			Outbox:      outbox.New(sender),
+			Logger:      env.Logger,
+		}),
+	})
+	if err != nil {
+		return err
+	}
+	// The relay sends what a killed API had stored, even if the customer never comes back.
+	relay, err := outbox.NewRelay(e.Ledger(), outbox.RelayConfig{Operations: []string{operationAccept}})
+	if err != nil {
+		return err
+	}
+	go relay.Run(ctx)
+
+	a, mux := api{env.Queue, e.Ledger()}, http.NewServeMux()
+	mux.Handle("POST /payments", edge.JSON(e, operationAccept, http.StatusAccepted, a.accept))
+	mux.HandleFunc("GET /payments/{key}", a.status)
+	return demo.Serve(ctx, mux)
+}
+
+// accept passes the customer's key on to the worker. One write stores both the response and the message.
+func (a api) accept(ctx context.Context, op *dedupe.Operation, o Order) (Payment, error) {
+	if o.Item != "coffee" {
+		return Payment{}, edge.Fail(http.StatusUnprocessableEntity, "unknown_item", "We only sell coffee.")
+	}
+	body, err := json.Marshal(Charge{Card: o.Card, Amount: "24.00", Currency: "EUR"})
+	if err != nil {
+		return Payment{}, err
+	}
+	return Payment{Status: "pending"}, outbox.Send(ctx, op, dedupe.Outgoing{To: a.queue, Key: op.Key().ID, Body: body})
+}
+
+// status looks among the customer's own payments, so a stolen key reveals nothing.
+func (a api) status(w http.ResponseWriter, r *http.Request) {
+	key := dedupe.Key{Tenant: demo.Customer(r), Operation: operationCharge, ID: r.PathValue("key")}
+	if a.ledger.ValidateKey(key) != nil {
+		http.NotFound(w, r)
+		return
+	}
+	payment, err := a.payment(r.Context(), key)
+	if err != nil {
+		http.Error(w, "The payment cannot be read right now. Try again.", http.StatusServiceUnavailable)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	_ = json.NewEncoder(w).Encode(payment)
+}
+
+// payment reads the worker's record. There is none while the message waits in the queue.
+func (a api) payment(ctx context.Context, key dedupe.Key) (Payment, error) {
+	switch rec, err := a.ledger.Load(ctx, key); {
+	case err != nil:
+		return Payment{}, err
+	case rec.State == dedupe.StateCompleted:
+		result, err := a.ledger.Result(ctx, rec)
+		return Payment{Status: "paid", Receipt: result.Body}, err
+	case rec.State == dedupe.StateFailed:
+		return Payment{Status: "failed"}, nil
+	case rec.State == dedupe.StateUnknown:
+		return Payment{Status: "confirming"}, nil
+	}
+	return Payment{Status: "pending"}, nil
+}

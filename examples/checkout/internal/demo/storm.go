@@ -1,0 +1,98 @@
+package demo
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"time"
+
+	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/client"
+	"github.com/claimonce/claimonce/internal/retry"
+)
+
+// storm plays n payments and n kills, lets the shop recover, and prints the report.
+func (s *system) storm(ctx context.Context, n int, stdout, stderr io.Writer) error {
+	began := time.Now()
+	shopping, leave := context.WithCancel(ctx)
+	defer leave()
+	c := &customers{url: s.front.URL, receipts: map[string][]string{}}
+	c.http.Transport = &client.Transport{Base: &http.Transport{MaxIdleConnsPerHost: 100}}
+	s.addFaults()
+	for i := 1; i <= n; i++ {
+		if err := s.round(shopping, c, i); err != nil {
+			return err
+		}
+		if i%100 == 0 || i == n {
+			fmt.Fprintf(stderr, "%d payments begun, %d processes killed\n", i, i)
+			retry.Sleep(ctx, 1500*time.Millisecond) // Some workers must live long enough to meet a timeout.
+		}
+	}
+	recoveryErr := s.awaitRecovery(ctx, c)
+	leave()
+	c.visits.Wait()
+
+	charges, chargesErr := s.charges(ctx)
+	unresolved, recordsErr := countUnresolved(ctx)
+	if err := errors.Join(chargesErr, recordsErr); err != nil {
+		return err
+	}
+	fmt.Fprintf(stderr, "the provider was asked %d times about an unknown outcome\n", s.questions.Load())
+	r := compare(c.receipts, charges)
+	r.Replayed, r.Unknown = s.network.replayed.Load(), unresolved
+	r.Seconds = time.Since(began).Round(time.Second).Seconds()
+	return errors.Join(json.NewEncoder(stdout).Encode(r), r.verdict(), recoveryErr, c.err)
+}
+
+func (s *system) addFaults() {
+	s.network.lossPercent.Store(10)
+	// Without latency, a payment would be over before the next kill.
+	latency := func(ctx context.Context, _ awstest.Call) { retry.Sleep(ctx, retry.UpTo(4*time.Millisecond)) }
+	for _, operation := range []string{"PutItem", "SendMessageBatch", "DeleteMessageBatch"} {
+		drop := awstest.DropAnswer(operation)
+		drop.Match = func(awstest.Call) bool { return rand.N(50) == 0 }
+		s.stage.Inject(drop)
+		s.stage.Inject(awstest.Fault{Operation: operation, Before: latency, After: latency})
+	}
+}
+
+// round begins a payment, and kills a random process while the payment is under way.
+func (s *system) round(ctx context.Context, c *customers, i int) error {
+	key, card := fmt.Sprint("order-", i), "tok_ok"
+	if faulty := []string{"tok_timeout", "tok_late"}; i%10 < len(faulty) {
+		card = faulty[i%10]
+	}
+	c.visit(ctx, 0, key, card)
+	switch rand.N(4) {
+	case 0: // a double click
+		c.visit(ctx, 0, key, card)
+	case 1: // a reload
+		c.visit(ctx, retry.UpTo(10*time.Second), key, card)
+	}
+	if !retry.Sleep(ctx, retry.UpTo(60*time.Millisecond)) {
+		return ctx.Err()
+	}
+	victim := s.parts[[]string{partAPI, partAPI, partWorker, partWorker, partProvider}[rand.N(5)]]
+	victim.kill()
+	return victim.start(ctx)
+}
+
+// awaitRecovery waits for an empty queue too, because any message in it could still cause a second charge.
+func (s *system) awaitRecovery(ctx context.Context, c *customers) error {
+	for deadline := time.Now().Add(5 * time.Minute); ; {
+		waiting := c.waiting.Load()
+		queued, dead := s.stage.Backlog()
+		charges, err := s.charges(ctx)
+		if err != nil || waiting == 0 && queued+dead == 0 {
+			return err
+		}
+		hopeless := dead > 0 || compare(nil, charges).DoubleCharges > 0
+		if hopeless || time.Now().After(deadline) || !retry.Sleep(ctx, time.Second) {
+			return fmt.Errorf("gave up: %d customers waiting, %d messages queued, %d dead", waiting, queued, dead)
+		}
+	}
+}

@@ -1,0 +1,78 @@
+package demo
+
+import (
+	"context"
+	"io/fs"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/psp"
+	"github.com/claimonce/claimonce/internal/stage"
+)
+
+const (
+	partAPI      = "api"
+	partWorker   = "worker"
+	partProvider = "provider"
+)
+
+// A system is everything that the first process holds. The queue and the table end with that process.
+type system struct {
+	stage     *stage.Stage
+	dir       string // of the provider's journal
+	parts     map[string]*process
+	network   network
+	front     *httptest.Server
+	provider  *psp.Client
+	questions atomic.Int64 // from reconcilers to the provider
+}
+
+func newSystem(crashed func(error)) *system {
+	s := &system{parts: map[string]*process{
+		partAPI: {crashed: crashed}, partWorker: {crashed: crashed}, partProvider: {crashed: crashed},
+	}}
+	s.network = network{api: s.parts[partAPI], responses: map[string][]string{}}
+	return s
+}
+
+func (s *system) open(ctx context.Context, web fs.FS, guess bool) (err error) {
+	if web, err = fs.Sub(web, "web"); err != nil {
+		return err
+	}
+	if s.stage, err = stage.Open(ctx, stage.Options{Table: table, Own: "unused"}, ""); err != nil {
+		return err
+	}
+	if s.dir, err = os.MkdirTemp("", "claimonce-checkout-"); err != nil {
+		return err
+	}
+	s.front = httptest.NewServer(s.routes(web))
+	provider, journal := s.front.URL+"/provider", filepath.Join(s.dir, "charges.jsonl")
+	s.provider = psp.NewClient(provider, time.Minute, nil)
+	for name, p := range s.parts {
+		p.settings = childSettings{Part: name, Queue: s.stage.Queue, Provider: provider, Journal: journal, Guess: guess}
+		if err := p.start(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *system) close() {
+	for _, p := range s.parts {
+		p.kill()
+	}
+	_ = os.RemoveAll(s.dir)
+}
+
+// charges returns the provider's receipt ids for each of the customers' keys.
+func (s *system) charges(ctx context.Context) (map[string][]string, error) {
+	all, err := s.provider.Find(ctx, "")
+	byKey := map[string][]string{}
+	for _, receipt := range all {
+		byKey[receipt.Operation] = append(byKey[receipt.Operation], receipt.ID)
+	}
+	return byKey, err
+}

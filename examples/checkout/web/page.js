@@ -1,0 +1,45 @@
+import { currentOrder, newOrder, pay } from './pay.js';
+
+const $ = (selector) => document.querySelector(selector);
+const messages = {
+  pending: 'Processing your payment…',
+  retrying: 'The connection was lost. Trying again…',
+  confirming: 'The bank did not answer. We are asking whether it charged you…',
+  unknown: 'We cannot confirm your payment yet. Press Pay to check again.',
+  failed: 'The payment failed. You were not charged.',
+  paid: 'Paid. Thank you!',
+};
+
+function show({ status, receipt }) {
+  if (!$('#again').hidden) return; // A slower click must not replace the outcome.
+  $('#status').className = status;
+  $('#status').textContent = messages[status];
+  $('#again').hidden = status !== 'paid' && status !== 'failed';
+  if (!receipt) return;
+  $('#receipt').textContent = receipt.id;
+  $('#paid-at').textContent = new Date(receipt.paid_at).toLocaleString();
+}
+
+// The button stays enabled to show that a second click is harmless.
+function submit(event) {
+  event?.preventDefault();
+  $('fieldset').disabled = true;
+  pay({ item: 'coffee', card: $('form').card.value }, show).catch((error) => {
+    console.error(error);
+    show({ status: 'unknown' });
+  });
+}
+
+$('form').addEventListener('submit', submit);
+$('#again').addEventListener('click', () => {
+  newOrder();
+  location.reload();
+});
+addEventListener('storage', ({ key }) => key === 'order' && location.reload()); // Follow the other tabs.
+
+const order = currentOrder();
+$('#key').textContent = order.key;
+if (order.details) {
+  $('form').card.value = order.details.card;
+  submit();
+}

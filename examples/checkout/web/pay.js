@@ -1,0 +1,57 @@
+// Make one key for each order, save it before sending, and retry with it until the outcome is known.
+
+// currentOrder survives a reload, and all tabs share it. The key belongs to the order, never to a click.
+export function currentOrder() {
+  return JSON.parse(localStorage.getItem('order')) ?? newOrder();
+}
+
+// Call newOrder only when the outcome of the last order is known.
+export function newOrder() {
+  return save({ key: crypto.randomUUID() });
+}
+
+// pay may be called any number of times. It calls show with each status, until the payment is paid or has failed.
+// If it throws, the payment may still have been made, so keep the order.
+export async function pay(details, show) {
+  // Saved values win, because a retry must have the first attempt's body.
+  const order = save({ details, createdAt: new Date().toISOString(), ...currentOrder() });
+  show({ status: 'pending' });
+  let payment = await request('/payments', show, {
+    method: 'POST',
+    headers: {
+      'Content-Type': 'application/json',
+      'Idempotency-Key': order.key,
+      'Operation-Created-At': order.createdAt,
+    },
+    body: JSON.stringify(order.details),
+  });
+  while (payment.status !== 'paid' && payment.status !== 'failed') {
+    await sleep(500);
+    payment = await request(`/payments/${order.key}`, show);
+    show(payment);
+  }
+}
+
+async function request(url, show, options) {
+  for (let attempt = 0; attempt < 40; attempt++) {
+    const answer = await send(url, options).catch(() => null); // A network error or a timeout proves nothing.
+    if (answer?.status < 300) return JSON.parse(answer.body);
+    if (answer && ![408, 409, 425, 429, 500, 502, 503, 504].includes(answer.status)) throw new Error(answer.body);
+    if (answer?.status !== 409) show({ status: 'retrying' }); // 409: another click is being served.
+    await sleep(1000 * (answer?.retryAfter || 0) + Math.random() * Math.min(250 * 2 ** attempt, 5000));
+  }
+  throw new Error('The server does not answer.');
+}
+
+async function send(url, options) {
+  const response = await fetch(url, { ...options, redirect: 'error', signal: AbortSignal.timeout(10_000) });
+  const retryAfter = Number(response.headers.get('Retry-After'));
+  return { status: response.status, retryAfter, body: await response.text() };
+}
+
+function save(order) {
+  localStorage.setItem('order', JSON.stringify(order));
+  return order;
+}
+
+const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
