@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// NoWait as a [Config.Wait] drops at once what does not fit into the buffer.
+// NoWait as a [Config.Wait] drops an entry at once if the buffer is full.
 const NoWait time.Duration = -1
 
-// Config are the settings of a [Trail]; the zero value of each field means its default.
+// Config holds the settings of a [Trail]. A zero field means its default.
 type Config struct {
 	// Wait is how long Observe may block while the buffer is full. Use [NoWait] to never block. After one wait has
 	// timed out, no caller waits until entries have been appended. Default 10 ms.
@@ -18,7 +18,7 @@ type Config struct {
 	// Buffer is how many entries can wait in memory, not counting those being appended. An entry takes less than 4 KiB.
 	// Default 1,024.
 	Buffer int
-	// Batch is how many entries are appended at most in one call of the sink. Default 100.
+	// Batch is the most entries in one call to the sink. Default 100.
 	Batch int
 	// Linger is how long the first entry of a batch waits for others. Default 100 ms.
 	Linger time.Duration
@@ -38,7 +38,7 @@ type Config struct {
 	// changes, operators' decisions and incidents.
 	Everything bool
 
-	// Logger is told of drops and of a sink that fails. Default: none.
+	// Logger gets warnings about dropped entries and sink failures. Default: none.
 	Logger *slog.Logger
 }
 

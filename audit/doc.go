@@ -10,7 +10,7 @@
 //	…
 //	err = trail.Close(ctx) // after the workers have ended
 //
-// Beside other observers, for example metrics, it goes through [dedupe.Observers].
+// To combine it with other observers, such as metrics, use [dedupe.Observers].
 //
 // # What is in it
 //
@@ -37,4 +37,5 @@
 // decides whether an operation runs, never the trail.
 //
 // Sinks: [Log], [JSONLines], [File], and package audit/dynamo for a DynamoDB table.
+// A sink that is also a [Reader] returns one operation's history, or all decisions since a given time.
 package audit

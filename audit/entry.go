@@ -24,7 +24,7 @@ type Entry struct {
 	// Sorted as text, the IDs of one process are in order. The marker for a refused entry keeps that entry's ID and
 	// time. A marker for dropped entries gets a new ID, because they never had one.
 	ID string `json:"id"`
-	// Time is when the ledger told of it, after the record's write, by this machine's clock, in UTC.
+	// Time is when the entry was made, by this machine's clock, in UTC.
 	Time time.Time `json:"time"`
 
 	Tenant    string `json:"tenant,omitempty"`
@@ -40,7 +40,7 @@ type Entry struct {
 	Notes       []string      `json:"notes,omitempty"`
 	Attempt     int           `json:"attempt,omitempty"`
 	Status      int           `json:"status,omitempty"`
-	Duration    time.Duration `json:"duration_ns,omitempty"` // since the claim, of an outcome
+	Duration    time.Duration `json:"duration_ns,omitempty"` // for an outcome, the time since the claim
 
 	Operator string `json:"operator,omitempty"`
 	Caller   string `json:"caller,omitempty"` // the operator's ARN from AWS STS; set by the command line
@@ -52,12 +52,12 @@ type Entry struct {
 	// because it might quote a payload.
 	Error string `json:"error,omitempty"`
 
-	// Of the event EventDropped: how many entries are missing here, and since when.
+	// For EventDropped: how many entries are missing here, and since when.
 	Dropped      int64     `json:"dropped,omitempty"`
 	DroppedSince time.Time `json:"dropped_since,omitzero"`
 }
 
-// maxText bounds what people write, in bytes: an entry has to fit wherever it is kept.
+// maxText limits free text, in bytes, so that an entry fits into every sink.
 const maxText = 1024
 
 // EntryOf returns the entry for an observation made now. It sets neither the ID nor the raw Key.
@@ -83,7 +83,7 @@ func matters(o dedupe.Observation) bool {
 	if o.Err == nil && o.Outcome != dedupe.OutcomeRepeated {
 		return false
 	}
-	switch o.Event { // repeated: an earlier try had landed, of which only its error is in the trail
+	switch o.Event { // A repeat means that an earlier try landed. The trail has only that try's error.
 	case dedupe.Claim{}.Name(), dedupe.Renew{}.Name(), dedupe.Begin{}.Name(), dedupe.Dispatched{}.Name():
 		return false
 	}
@@ -108,7 +108,7 @@ func notesOf(n dedupe.Note) []string {
 		}
 	}
 	if n != 0 {
-		names = append(names, "other") // of a newer dedupe: better said than left out
+		names = append(names, "other") // A newer dedupe may have more notes.
 	}
 	return names
 }
@@ -136,7 +136,7 @@ func causeOf(err error) string {
 	return "store"
 }
 
-// bounded also mends what is no UTF-8, which a sink might refuse for ever.
+// bounded also removes invalid UTF-8, which a sink might never accept.
 func bounded(text string) string {
 	if len(text) > maxText {
 		text = text[:maxText]

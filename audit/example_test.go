@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// A trail in the program's log, without what differs from run to run.
+// Write the trail to the program's log. This example hides the fields that vary between runs.
 func ExampleLog() {
 	handler := slog.NewTextHandler(os.Stdout, &slog.HandlerOptions{
 		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {

@@ -48,12 +48,12 @@ func (l *lines) Append(_ context.Context, entries []Entry) error {
 	return err
 }
 
-// FileConfig are the settings of a [File].
+// FileConfig holds the settings of a [File].
 type FileConfig struct {
 	// Sync makes each append wait for the disk, so entries survive a machine crash. By default they survive only a
 	// process crash.
 	Sync bool
-	// Mode of a file that is made. Default 0600.
+	// Mode is the permissions of a new file. Default 0600.
 	Mode os.FileMode
 }
 
@@ -67,7 +67,7 @@ type File struct {
 	lines *lines
 }
 
-// OpenFile opens a file, or makes it. A last line that a crash has torn is ended, so that the next one stands alone.
+// OpenFile opens or creates a file. If a crash cut the last line short, the next entry starts a new line.
 func OpenFile(path string, cfg FileConfig) (*File, error) {
 	if cfg.Mode == 0 {
 		cfg.Mode = 0o600
@@ -88,7 +88,7 @@ func (f *File) Reopen() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.file != nil {
-		_ = f.file.Close() // what was appended has been written; Sync is done by each append
+		_ = f.file.Close() // Nothing is buffered.
 	}
 	f.file, f.lines = file, &lines{w: file, torn: torn}
 	return nil

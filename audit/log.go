@@ -29,7 +29,7 @@ func (s logSink) Append(ctx context.Context, entries []Entry) error {
 	return nil
 }
 
-// attrs are the entry's JSON fields but for the time.
+// attrs returns the entry's JSON fields, except the time.
 func (e Entry) attrs() []slog.Attr {
 	as := attrs{slog.String("id", e.ID)}
 	as.text("tenant", e.Tenant)

@@ -9,18 +9,18 @@ import (
 // queue is the buffer between Observe and the appending goroutine. It is a locked slice rather than a channel, because
 // a marker for dropped entries must take their place in the order.
 type queue struct {
-	name  string // of the trail, random
+	name  string // the trail's random name
 	limit int
 
 	mu      sync.Mutex
 	entries []Entry
 	next    uint64 // number of the next ID
-	missing Entry  // what was dropped since the last entry, if Dropped > 0
-	dropped int64  // in all
-	taken   int    // by take, and not yet settled
-	stalled bool   // a caller waited in vain, and nothing was taken since
-	closed  bool   // nothing is taken in any more
-	ended   bool   // nothing is taken out any more
+	missing Entry  // the pending marker, if Dropped > 0
+	dropped int64  // the total
+	taken   int    // entries on their way to the sink
+	stalled bool   // a caller's wait has timed out since the last take
+	closed  bool   // push refuses entries
+	ended   bool   // the appending goroutine has ended
 
 	filled chan struct{} // holds one token while there may be something to take
 	room   chan struct{} // closed and replaced when something was taken
@@ -30,7 +30,7 @@ func newQueue(name string, limit int) *queue {
 	return &queue{name: name, limit: limit, filled: make(chan struct{}, 1), room: make(chan struct{})}
 }
 
-// push takes an entry if there is room. If not, room is what to wait for; it is nil where waiting is of no use.
+// push adds an entry if it fits. Otherwise it returns a channel to wait on, or nil if waiting cannot help.
 func (q *queue) push(e Entry) (ok bool, room <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -53,7 +53,7 @@ func (q *queue) drop(at time.Time, waited bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.dropped++
-	if q.ended { // no gap can be told of any more
+	if q.ended { // Nobody would append the marker.
 		return
 	}
 	at = at.Round(0).UTC()
@@ -87,12 +87,12 @@ func (q *queue) signal() {
 	}
 }
 
-// take removes up to n entries and makes room for those who wait.
+// take removes up to n entries and wakes the callers that wait for room.
 func (q *queue) take(n int) []Entry {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.entries) == 0 {
-		q.note() // what was dropped last, with nothing after it
+		q.note() // No later entry has added the marker.
 	}
 	n = min(n, len(q.entries))
 	batch := append([]Entry(nil), q.entries[:n]...)
@@ -109,15 +109,15 @@ func (q *queue) take(n int) []Entry {
 	return batch
 }
 
-// end says that nothing is taken any more, though there may be something left.
+// end notes that the appending goroutine has ended. Entries may be left.
 func (q *queue) end() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.ended = true
 }
 
-// settle says that n of the taken entries need no more care.
-func (q *queue) settle(n int) {
+// finish notes that n of the taken entries are done.
+func (q *queue) finish(n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.taken -= n
@@ -134,7 +134,7 @@ func (q *queue) count() (waiting int, dropped int64) {
 	return waiting, q.dropped
 }
 
-// close makes push refuse, and wakes who waits for room.
+// close makes push refuse, and wakes the callers that wait for room.
 func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -49,7 +49,7 @@ func TestLastDropsAreLoggedAtClose(t *testing.T) {
 			t.Fatal(err)
 		}
 		lines := strings.Split(said.String(), "\n")
-		if len(lines) != 3 || !strings.Contains(lines[1], "dropped=3 dropped_in_all=6 failures=0 waiting=0") {
+		if len(lines) != 3 || !strings.Contains(lines[1], "dropped=3 dropped_total=6 failures=0 waiting=0") {
 			t.Errorf("logged %q", said)
 		}
 	})

@@ -151,7 +151,7 @@ func TestDropsDuringCloseAreInTheTrail(t *testing.T) {
 	})
 }
 
-// The context of the call is for the sink to end by: at its timeout, and when Close has no more time.
+// The context of the call is for the sink to end by: at its timeout, and when Close has timed out.
 func TestSinkIsToldToEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -22,12 +22,12 @@ type Trail struct {
 	appended, failures, refused atomic.Int64
 
 	closing   chan struct{} // closed when Close begins
-	given     chan struct{} // closed when Close has no more time
+	expired   chan struct{} // closed when Close has timed out
 	done      chan struct{} // closed when nothing is appended any more
 	closeOnce sync.Once
 	giveUp    sync.Once
 
-	said said // what was logged, of the trail's goroutine alone
+	logged lastReport // only the trail's goroutine uses it
 }
 
 // New starts a trail. The error names all settings that are wrong.
@@ -42,7 +42,7 @@ func New(sink Sink, cfg Config) (*Trail, error) {
 	}
 	t := &Trail{
 		sink: sink, cfg: cfg, q: newQueue(rand.Text(), cfg.Buffer),
-		closing: make(chan struct{}), given: make(chan struct{}), done: make(chan struct{}),
+		closing: make(chan struct{}), expired: make(chan struct{}), done: make(chan struct{}),
 	}
 	go t.run()
 	return t, nil
@@ -71,7 +71,7 @@ func (t *Trail) Observe(_ context.Context, o dedupe.Observation) {
 	t.q.drop(time.Now(), waited)
 }
 
-// pushWithin waits for room. Whoever is woken may find that others were faster.
+// pushWithin waits for room. Another caller may take the room first.
 func (t *Trail) pushWithin(e Entry, room <-chan struct{}) (ok, waited bool) {
 	limit := time.NewTimer(t.cfg.Wait)
 	defer limit.Stop()
@@ -108,7 +108,7 @@ func (t *Trail) Close(ctx context.Context) error {
 	case <-t.done:
 	case <-ctx.Done():
 	}
-	t.giveUp.Do(func() { close(t.given) })
+	t.giveUp.Do(func() { close(t.expired) })
 	left := t.Counts().Waiting
 	if left == 0 {
 		return nil
@@ -120,9 +120,9 @@ func (t *Trail) Close(ctx context.Context) error {
 	return err
 }
 
-// Counts are what became of the entries of a trail since its start.
+// Counts are a trail's totals since its start.
 type Counts struct {
-	Appended int64 // entries that the sink has taken, those about dropped ones included
+	Appended int64 // entries that the sink has stored, including markers
 	Dropped  int64 // entries that found no room, or came after Close
 	Refused  int64 // entries that the sink can never take: see ErrRefused
 	Failures int64 // calls of the sink that failed

@@ -100,7 +100,6 @@ func (a *Advice) released(rec dedupe.Record) {
 	switch {
 	case rec.Fingerprint == "":
 		a.say("An operator freed the key.", thenForgotten)
-		return
 	case !hasMessage(rec):
 		a.say("It runs again when its HTTP client repeats the request.")
 	case a.Cause == CauseRetrying:

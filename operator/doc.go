@@ -1,17 +1,36 @@
-// Package operator carries out a person's decisions about records. The command line is built on it.
+// Package operator holds the rules of on-call work: which operations need a person, what the person can do, and how a
+// decision is made safely. The command line and the console are both built on it, so they decide alike.
 //
-// Load the record, show it to the person, and pass that same record to the decision:
+// # Find and explain
 //
-//	seen, err := ledger.Load(ctx, key)
-//	// Ann finds the refund on the provider's dashboard.
-//	_, err = operator.Resolve(ctx, ledger, seen, "ann", "paid, see ticket 4711", dedupe.StateCompleted, nil)
+// A [Desk] joins a ledger with an audit trail and the queues:
 //
-// [Resolve] supplies an outcome that the record lacks. [Override] overrules the record. [Preview] shows what either
-// would do.
+//	desk := &operator.Desk{Ledger: ledger, Trail: auditTable}
+//	waiting, more, err := desk.List(ctx, operator.Filter{})
+//	advice := desk.Advise(waiting[0])
 //
-// Every decision needs a name and a reason. The ledger passes both to its Observe callback, for the audit trail.
-// If the record has changed since it was loaded, nothing is written and the error wraps [dedupe.ErrConflict].
-// If the rules forbid the decision, for example because the owner is alive, the error wraps [dedupe.ErrRefused].
+// [Advice] is data: a [Cause], some sentences and a list of choices. [Desk.Find] looks up a key, an id or a hash.
 //
-// All functions are safe for concurrent use.
+// # Decide
+//
+// Show the [Plan] first. Then decide, with the revision that the person saw:
+//
+//	decision := operator.Decision{Verb: operator.VerbResolve, Revision: rec.Revision}
+//	plan, err := desk.Plan(rec, decision)
+//	decision.By = operator.Actor{Name: "ann", Reason: "paid, see ticket 4711"}
+//	rec, err = desk.Decide(ctx, rec, decision)
+//
+// [Desk.Decide] stores an audit entry before it writes the record. If the trail is down, nothing is decided.
+// If the record has changed, the error wraps [dedupe.ErrConflict]. If the rules forbid the decision, for example
+// because the worker is alive, the error wraps [dedupe.ErrRefused].
+//
+// # Redrive dead letters
+//
+// A [Queue] counts dead letters without receiving them. [Desk.Look] receives some and gives each a [Fate].
+// [Batch.Redrive] sends one back, and [Batch.Close] hands back the rest.
+//
+// # Without a desk
+//
+// [Resolve], [Override], [Preview] and [PreviewRedrive] are for programs that decide by themselves. They store no audit
+// entry first: a decision goes to the ledger's Observe callback afterwards. They are safe for concurrent use.
 package operator

@@ -67,15 +67,15 @@ func fateOf(reason string, rec dedupe.Record) (Fate, string) {
 	case rec.State == dedupe.StateUnknown:
 		return FateStays, "nobody knows whether it took effect: " + deadletter.Advice(deadletter.Pending)
 	case rec.State == dedupe.StateFailed:
-		return FateFailed, "it failed for good: " + deadletter.Advice(deadletter.Failed)
+		return FateFailed, "it failed permanently: " + deadletter.Advice(deadletter.Failed)
 	case rec.State == dedupe.StateCompleted && rec.Undispatched():
-		return FateAnswered, "it took effect; its outgoing messages are sent now"
+		return FateAnswered, "it took effect; its outgoing messages will be sent"
 	case rec.State == dedupe.StateCompleted:
-		return FateAnswered, "it took effect: answered from its record"
+		return FateAnswered, "it took effect, so its record answers it"
 	case rec.State == dedupe.StateInProgress:
-		return FateAnswered, "its last run is not over, or was abandoned: the record decides"
+		return FateAnswered, "its last run has no outcome yet, so its record decides"
 	case rec.State == dedupe.StateAbsent && hadRecord(reason):
-		return FateRuns, "it runs again: its record has expired or was removed, unless its operation has another name"
+		return FateRuns, "it runs again: its record is gone, or the operation has another name"
 	}
 	return FateRuns, "it runs again"
 }

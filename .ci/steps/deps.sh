@@ -4,10 +4,11 @@
 step_deps() {
   check 'the core compiles from the standard library alone' only_from std \
     ./dedupe/... ./operator ./queue ./consumer ./adapters/http ./client ./awstest ./audit ./store/fileblob
-  check 'SQS and DynamoDB compile the AWS SDK and nothing else' only_from aws ./dedupe ./consumer ./adapters/sqs ./store/dynamo ./store/s3blob ./audit/dynamo
+  check 'SQS and DynamoDB compile the AWS SDK and nothing else' only_from aws ./dedupe ./consumer ./adapters/sqs ./operator/sqs ./store/dynamo ./store/s3blob ./audit/dynamo
   check 'Kafka and DynamoDB compile franz-go with its compression, the AWS SDK and nothing else' only_from kafka ./consumer ./adapters/kafka ./store/dynamo
   check 'PostgreSQL compiles pgx and nothing else' only_from pgx ./consumer ./store/postgres ./audit/postgres
   check 'queue does not compile dedupe' without dedupe ./queue ./adapters/memory
+  check 'operator does not compile consumer' without consumer ./operator/...
   check 'adapters do not compile consumer' without consumer ./adapters/...
   check 'the Kafka for tests is compiled by tests and examples alone' without_kfake
   check 'the command line and a worker compile no test server' without_awstest ./cmd/claimonce ./examples/quickstart

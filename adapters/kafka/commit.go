@@ -92,7 +92,7 @@ func (s *Source) positions(parts []*partition, last bool) (all []position) {
 		if withMap {
 			x.metadata = p.metadata(offset, s.metadata)
 		}
-		p.dirty = false
+		p.dirty = above > 0 && !withMap // The last commit still owes the map.
 		all = append(all, x)
 	}
 	return all

@@ -22,7 +22,7 @@ func (t *Table) Check(ctx context.Context) error {
 		return t.failed("check", causeOf(err))
 	}
 	problems := checkTable(d)
-	if t.cfg.Retention != KeepForEver {
+	if t.cfg.Retention != KeepForever {
 		ttl, err := t.describeTTL(ctx)
 		switch {
 		case err == nil:
@@ -34,7 +34,7 @@ func (t *Table) Check(ctx context.Context) error {
 	return t.unfit(problems)
 }
 
-// unfit is nil where there are no problems.
+// unfit joins the problems into one error, or returns nil.
 func (t *Table) unfit(problems []string) error {
 	if len(problems) == 0 {
 		return nil
@@ -67,16 +67,16 @@ func checkTable(d *types.TableDescription) []string {
 func checkTTL(d *types.TimeToLiveDescription) []string {
 	switch {
 	case ttlOff(d) || d.TimeToLiveStatus == types.TimeToLiveStatusDisabling:
-		return []string{"its TTL is off, so that expired entries stay for ever: " +
+		return []string{"its TTL is off, so expired entries stay forever: " +
 			"Setup switches it on for the attribute " + attrExpiresAt}
 	case aws.ToString(d.AttributeName) != attrExpiresAt:
-		return []string{fmt.Sprintf("its TTL is on the attribute %s, not %s, so that expired entries stay for ever",
+		return []string{fmt.Sprintf("its TTL is on the attribute %s, not %s, so expired entries stay forever",
 			aws.ToString(d.AttributeName), attrExpiresAt)}
 	}
 	return nil
 }
 
-// ttlOff: it can be switched on; one that is being switched off cannot be, for up to an hour.
+// ttlOff reports whether TTL can be enabled. That is impossible for up to an hour after it was disabled.
 func ttlOff(d *types.TimeToLiveDescription) bool {
 	return d == nil || d.TimeToLiveStatus == "" || d.TimeToLiveStatus == types.TimeToLiveStatusDisabled
 }

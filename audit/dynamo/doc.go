@@ -1,7 +1,7 @@
 // Package dynamo keeps an audit trail in its own DynamoDB table. One query returns the history of an operation.
 //
 //	report, err := dynamo.Setup(ctx, client, "claimonce-audit") // once
-//	table, err := dynamo.Open(ctx, "claimonce-audit", dynamo.Config{Retention: dynamo.KeepForEver})
+//	table, err := dynamo.Open(ctx, "claimonce-audit", dynamo.Config{Retention: dynamo.KeepForever})
 //	trail, err := audit.New(table, audit.Config{Logger: logger})
 //	…
 //	entries, err := table.History(ctx, key)
@@ -9,7 +9,7 @@
 // The partition key, operation, holds the tenant, the operation and the key's hash, never the key itself. The sort key,
 // entry_at, holds the time and the ID, so an entry that is written twice replaces itself. The TTL attribute is
 // expires_at, in whole seconds. Entries that are kept forever lack it. Markers for dropped entries belong to no
-// operation: read them with [Table.Dropped].
+// operation: read them with [Table.Dropped]. Operators' entries have a second copy, for [Table.Decisions].
 //
 // Grant these permissions:
 //   - A worker needs dynamodb:BatchWriteItem. It should also have dynamodb:DescribeTable, which [Open] calls.

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// History gives what is kept of one operation, in order of time: one consistent query for each MB.
+// History implements [audit.Reader]. It makes one consistent query per MB.
 func (t *Table) History(ctx context.Context, key dedupe.Key) ([]audit.Entry, error) {
 	id := partition(audit.Entry{Tenant: key.Tenant, Operation: key.Operation, KeyHash: key.Hash()})
 	return t.query(ctx, id, time.Time{})
@@ -25,7 +25,7 @@ func (t *Table) Decisions(ctx context.Context, since time.Time) ([]audit.Entry, 
 	return t.query(ctx, decisionsID, since)
 }
 
-// Dropped gives the entries that say where others are missing, of all operations since a time.
+// Dropped returns the markers of missing entries, from since on.
 func (t *Table) Dropped(ctx context.Context, since time.Time) ([]audit.Entry, error) {
 	return t.query(ctx, droppedID, since)
 }

@@ -89,7 +89,7 @@ func TestIntegrationTrailInATable(t *testing.T) {
 
 func TestIntegrationLongHistoryAndGaps(t *testing.T) {
 	t.Parallel()
-	table, _ := otherServer(t).made(t, dynamo.Config{Retention: dynamo.KeepForEver})
+	table, _ := otherServer(t).made(t, dynamo.Config{Retention: dynamo.KeepForever})
 	list := tabletest.Entries(tabletest.Key(1), 1200)
 	for i := range list {
 		list[i].Reason = strings.Repeat("x", 1000)

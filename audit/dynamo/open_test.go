@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// environment is that of a process which has nothing but what is given: no profile, no metadata service.
+// environment is that of a process which has nothing but what is expired: no profile, no metadata service.
 func environment(t *testing.T, vars map[string]string) {
 	t.Helper()
 	for _, name := range []string{
@@ -72,7 +72,7 @@ func TestOpenUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the e
 		t.Run(name, func(t *testing.T) {
 			environment(t, c.vars)
 			server.ResetCalls()
-			table, err := dynamo.Open(t.Context(), "audit", dynamo.Config{Retention: dynamo.KeepForEver}, c.opts...)
+			table, err := dynamo.Open(t.Context(), "audit", dynamo.Config{Retention: dynamo.KeepForever}, c.opts...)
 			if err != nil || server.Count("") != 1 || server.Count("DescribeTable") != 1 {
 				t.Fatalf("got %v, by %d calls", err, server.Count(""))
 			}

@@ -16,8 +16,8 @@ import (
 type Report struct {
 	Created  bool     // the table was not there
 	Added    []string // what was missing from a table that existed
-	Problems []string // what is otherwise than it should be; nothing of it was changed
-	Warnings []string // what the server cannot do: some have no TTL
+	Problems []string // differences that Setup did not change
+	Warnings []string // features that the server lacks, such as TTL
 }
 
 // Setup creates the table with on-demand billing, waits until it is usable, and enables TTL. ctx bounds the wait, which
@@ -50,7 +50,7 @@ func (t *Table) setup(ctx context.Context) (Report, error) {
 		return rep, err
 	}
 	if rep.Problems = checkTable(d); len(rep.Problems) > 0 {
-		return rep, nil // somebody else's table: nothing is added to it
+		return rep, nil // The table may belong to another program.
 	}
 	return rep, t.addTTL(ctx, &rep)
 }
@@ -69,7 +69,7 @@ func tableInput(name string) *dynamodb.CreateTableInput {
 	}
 }
 
-// addTTL switches TTL on where it is off. Some servers know only the question, not the switch.
+// addTTL enables TTL. Some emulators can describe TTL but not update it.
 func (t *Table) addTTL(ctx context.Context, rep *Report) error {
 	d, err := t.describeTTL(ctx)
 	if err == nil && ttlOff(d) {

@@ -61,7 +61,7 @@ func TestEverythingThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 					t.Errorf("got %v\nwant it to say %q", err, part)
 				}
 			}
-			forever, err := dynamo.New(client, "audit", dynamo.Config{Retention: dynamo.KeepForEver})
+			forever, err := dynamo.New(client, "audit", dynamo.Config{Retention: dynamo.KeepForever})
 			if err != nil {
 				t.Fatal(err)
 			}

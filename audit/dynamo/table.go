@@ -18,8 +18,8 @@ import (
 	"github.com/claimonce/claimonce/internal/awshttp"
 )
 
-// KeepForEver as a [Config.Retention] gives entries no end: they have no attribute expires_at.
-const KeepForEver time.Duration = -1
+// KeepForever as a [Config.Retention] stores entries without an expiry.
+const KeepForever time.Duration = -1
 
 const (
 	attrOperation = "operation"
@@ -32,10 +32,10 @@ const (
 	layout        = "2006-01-02T15:04:05.000000000Z"
 )
 
-// Config are the settings of a [Table]; the zero value of each field means its default.
+// Config holds the settings of a [Table]. A zero field means its default.
 type Config struct {
 	// Retention is the minimum time an entry is kept, counted from the entry's time. TTL works in whole seconds and may
-	// delete the entry days later. Use [KeepForEver] to never delete. Default 400 days.
+	// delete the entry days later. Use [KeepForever] to never delete. Default 400 days.
 	Retention time.Duration
 }
 
@@ -48,7 +48,7 @@ type Table struct {
 
 var _ audit.Sink = (*Table)(nil)
 
-// New uses a client's options for a table; the client stays the caller's. It makes no call.
+// New builds a sink with a copy of the client. It makes no call.
 func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 	var errs []error
 	if client == nil {
@@ -57,8 +57,8 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 	if table == "" {
 		errs = append(errs, errors.New("the table has no name"))
 	}
-	if cfg.Retention < 0 && cfg.Retention != KeepForEver {
-		errs = append(errs, fmt.Errorf("%s is %v; it must be positive, 0 for the default, or KeepForEver",
+	if cfg.Retention < 0 && cfg.Retention != KeepForever {
+		errs = append(errs, fmt.Errorf("%s is %v; it must be positive, 0 for the default, or KeepForever",
 			"Retention", cfg.Retention))
 	}
 	if len(errs) > 0 {
@@ -124,14 +124,14 @@ func (t *Table) item(e audit.Entry) (map[string]types.AttributeValue, error) {
 		attrOperation: text(partition(e)), attrEntryAt: text(e.Time.UTC().Format(layout) + " " + e.ID),
 		attrEntry: text(string(data)),
 	}
-	if t.cfg.Retention != KeepForEver {
+	if t.cfg.Retention != KeepForever {
 		end := e.Time.Add(t.cfg.Retention).Add(time.Second - 1) // TTL counts whole seconds, so round up
 		it[attrExpiresAt] = &types.AttributeValueMemberN{Value: strconv.FormatInt(end.Unix(), 10)}
 	}
 	return it, nil
 }
 
-// partition begins with a digit, but for entries of no operation.
+// partition returns an entry's partition key. Only an operation's key starts with a digit.
 func partition(e audit.Entry) string {
 	if e.Event == audit.EventDropped {
 		return droppedID

@@ -108,7 +108,7 @@ func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
 		"less than a second":  {noon, time.Millisecond, noon.Add(time.Second)},
 		"together whole":      {noon.Add(time.Second / 2), time.Second / 2, noon.Add(time.Second)},
 		"as long as there is": {noon, 1<<63 - 1, noon.Add(1<<63 - 1).Truncate(time.Second).Add(time.Second)},
-		"for ever":            {noon, dynamo.KeepForEver, time.Time{}},
+		"for ever":            {noon, dynamo.KeepForever, time.Time{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -20,8 +20,8 @@ func (r *rig) wantSays(line string, want ...string) {
 	}
 }
 
-// What needed a person once stays on the list until it ends. Nobody is to settle it beside its worker.
-func TestWhatRunsAgainAsksForNothing(t *testing.T) {
+// An operation stays listed until it ends. While it runs again, nobody must be told to resolve it.
+func TestARetryNeedsNoPerson(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		const underWay, list, inspect = "running again", "list --attention", "inspect 4:acme6:refundorder-1"
 		for range dedupe.DefaultAttemptBound {
@@ -84,7 +84,7 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 	})
 }
 
-// A release begins a new series of attempts, while they are counted on: the second one is not shown as the first.
+// A release begins a new series of attempts, but the count continues. Attempt 2 must not be shown as the first.
 func TestInspectNamesNoSecondAttemptTheFirst(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("order-1", true, errReset)

@@ -47,10 +47,10 @@ func TestO1_TheConsoleRedrivesOnKafka(t *testing.T) {
 				t.Errorf("O2: got the groups %v, %v, want counting to join none", groups, err)
 			}
 			b.redriveFirst()
-			time.Sleep(time.Minute)
-			b.see("", " 1 waiting 1 dead letter")
+			time.Sleep(time.Minute) // A periodic commit passes. The last commit must still record the redrive.
 		})
 		r.wantSays("redrive "+flags, "0 to send back, 1 stay")
+		r.console(flags+" --group workers", func(b browser) { b.see("", " 1 waiting 1 dead letter") })
 		r.wantRedriven(client, "order-1")
 	})
 }

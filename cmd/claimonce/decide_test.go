@@ -33,8 +33,8 @@ func (r *rig) leave(id string, begin bool, fails error) {
 
 var errReset = errors.New("connection reset\x1b[2J")
 
-// The story of a night: an unknown outcome is found, understood and settled, and the list is empty again.
-func TestAnUnknownOutcomeIsFoundUnderstoodAndSettled(t *testing.T) {
+// The story of a night: an unknown outcome is found, understood and resolved, and the list is empty again.
+func TestAnUnknownOutcomeIsFoundUnderstoodAndResolved(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("order-17", true, errReset)
 		time.Sleep(20 * time.Minute)

@@ -87,7 +87,7 @@ func (w *ward) spoil(id, name string, value ddb.AttributeValue) {
 	}
 }
 
-// dated makes the servers' clock another one than this machine's.
+// dated shifts the servers' clock.
 func dated(ahead time.Duration) func(http.Header, []byte) []byte {
 	return func(header http.Header, body []byte) []byte {
 		header.Set("Date", time.Now().Add(ahead).UTC().Format(http.TimeFormat))
@@ -95,7 +95,7 @@ func dated(ahead time.Duration) func(http.Header, []byte) []byte {
 	}
 }
 
-// inFlightAre spares a test to receive so many.
+// inFlightAre fakes the number of messages in flight.
 func inFlightAre(n int) func(http.Header, []byte) []byte {
 	const count = `"ApproximateNumberOfMessagesNotVisible":"`
 	return func(_ http.Header, body []byte) []byte {
@@ -243,7 +243,7 @@ func TestDoctorFindsEachMistakeAndNoOther(t *testing.T) {
 	}
 }
 
-// What another program keeps in the table harms no operation.
+// Another program's items harm no operation.
 func TestDoctorTellsOfForeignItems(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		w := newWard(r)
@@ -256,7 +256,7 @@ func TestDoctorTellsOfForeignItems(t *testing.T) {
 	})
 }
 
-// Where nothing listens the queue is not what is missing.
+// An unreachable server must not be reported as a missing queue.
 func TestDoctorTellsASilentServerFromAMissingQueue(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		newWard(r).open()
@@ -275,7 +275,7 @@ func TestDoctorTellsASilentServerFromAMissingQueue(t *testing.T) {
 	})
 }
 
-// All is well in a scope that does not exist.
+// A misspelt operation would pass every other check.
 func TestDoctorDoubtsTheOperationsName(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		newWard(r).open()
@@ -303,7 +303,7 @@ func TestDoctorSeesWhatNeedsAPerson(t *testing.T) {
 	})
 }
 
-// What it advises must not be what it finds wrong.
+// The suggested fix must pass the check.
 func TestDoctorAdvisesMoreReceivesThanAttempts(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		newWard(r).open()

@@ -71,7 +71,7 @@ func TestMistakesAreExplained(t *testing.T) {
 	})
 }
 
-// A decision that leaves no trace is not made; one whose entry cannot be kept any more prints it.
+// Without an audit trail, no decision is made.
 func TestNoDecisionWithoutATrail(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("lost", true, errReset)

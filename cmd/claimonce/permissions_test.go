@@ -63,7 +63,7 @@ func TestDoctorFindsEachMissingPermission(t *testing.T) {
 	}
 }
 
-// What it asks for to learn of permissions changes nothing, on queues that hold something and on a table that does.
+// The permission checks leave queues and table unchanged.
 func TestDoctorChangesNothing(t *testing.T) {
 	for _, suffix := range []string{"", ".fifo"} {
 		onCall(t, func(t *testing.T, r *rig) {

@@ -108,7 +108,7 @@ func (s *shop) refund(ctx context.Context, op *dedupe.Operation, _ int) (string,
 
 func (s *shop) dead() int { return len(s.server.Messages("refunds-dlq")) }
 
-// The story of a dead letter: its cause is mended, it is brought back, and runs once.
+// The story of a dead letter: its cause is fixed, it is brought back, and runs once.
 func TestADeadLetterIsRedrivenAndRunsOnce(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		s := openShop(r)

@@ -17,6 +17,7 @@ import (
 
 // Depth implements [operator.Queue]. It compares offsets and joins no group. Waiting includes running messages but not
 // the retry topic, and InFlight is -1. Transaction markers and compacted records count as messages.
+// Dead may include redriven letters until their batch is closed.
 func (q Queue) Depth(ctx context.Context) (operator.Depth, error) {
 	depth := operator.Depth{Waiting: -1, InFlight: -1, Dead: -1}
 	if err := q.check(); err != nil {

@@ -48,7 +48,8 @@ func (c *checkup) messages(ctx context.Context, cons operator.Consumer, got []*q
 			continue
 		}
 		const fix = "make the key once, and save it with the pending operation: see package keys"
-		switch name, lives := unstableID(m, preview.Record.Key.ID, c.Worker.KeyAttribute, c.Worker.OldKeyAttribute); lives {
+		name, lives := unstableID(m, preview.Record.Key.ID, c.Worker.KeyAttribute, c.Worker.OldKeyAttribute)
+		switch lives {
 		case perAttempt:
 			what := "have a key that is the same as " + name +
 				": a request, message or trace id changes with each attempt, so retries take effect again"

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/cost"
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// The estimate counts as a server does that bills as DynamoDB does.
+func TestEstimateIsWhatIsBilled(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		for i, size := range []int{0, 100, 400, 2000, 10_000, 100_000} {
+			before := r.server.Usage("claimonce").Write
+			l := r.ledger(dedupe.Config{})
+			key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprintf("%026d", i)}
+			req, err := l.Request(key, []byte("1"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			a, err := l.Claim(t.Context(), req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s := a.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				_, err := op.Begin(ctx, "charge")
+				return dedupe.Result{Body: noise(size)}, err
+			}, dedupe.RunOptions{})
+			if s.Err != nil {
+				t.Fatal(s.Err)
+			}
+			got, want := cost.Load{Steps: 1, Result: size}.Writes(), float64(r.server.Usage("claimonce").Write-before)
+			if got != want {
+				t.Errorf("a result of %d bytes: estimated %v units, billed %v", size, got, want)
+			}
+		}
+		r.does("estimate", exitUsage)
+		r.does("estimate --rate 20", 0)
+		r.does("estimate --rate 20 --result-size 10240 --window 29d --fifo", 0)
+		r.golden("estimate")
+	})
+}
+
+// noise is what compression does not make smaller.
+func noise(n int) []byte {
+	b := make([]byte, n)
+	x := uint32(1)
+	for i := range b {
+		x ^= x << 13
+		x ^= x >> 17
+		x ^= x << 5
+		b[i] = byte(x)
+	}
+	return b
+}

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+func TestListByState(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("old", false, dedupe.NotCommitted(errReset))
+		r.leave("lost", true, errReset)
+		time.Sleep(48 * time.Hour)
+		r.leave("new", false, dedupe.NotCommitted(errReset))
+		r.leave("done", false, nil)
+		for line, want := range map[string]string{
+			"--state released":                    "old new",
+			"--state released --older-than 1d":    "old",
+			"--state released --limit 1":          "?",
+			"--state unknown":                     "lost",
+			"--state unknown --older-than 3d":     "",
+			"--state completed":                   "done",
+			"--state failed":                      "",
+			"--state completed --operation other": "",
+			"--attention":                         "lost",
+		} {
+			out := r.does("list --json "+line, 0)
+			got := map[string]bool{}
+			for l := range strings.Lines(out) {
+				var v view
+				if err := json.Unmarshal([]byte(l), &v); err != nil {
+					t.Fatalf("%s: %q: %v", line, l, err)
+				}
+				got[v.Key] = true
+			}
+			if want == "?" {
+				if len(got) != 1 {
+					t.Errorf("%s: got %v, want one", line, got)
+				}
+				continue
+			}
+			if len(got) != len(strings.Fields(want)) {
+				t.Errorf("%s: got %v, want %s", line, got, want)
+			}
+			for id := range strings.FieldsSeq(want) {
+				if !got[id] {
+					t.Errorf("%s: got %v, want %s", line, got, want)
+				}
+			}
+		}
+		if out := r.does("list --state released --limit 1", 0); !strings.Contains(out, "there are more") {
+			t.Errorf("got %q, want it to say that there are more", out)
+		}
+	})
+}

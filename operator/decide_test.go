@@ -1,0 +1,104 @@
+package operator_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/claimonce/claimonce/audit"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
+)
+
+func TestS30_TheEntryPrecedesTheDecision(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(errDown)
+	var got []string
+	d.Trail = sink(func(ctx context.Context, e audit.Entry) error {
+		got = append(got, fmt.Sprint(e.Operator, " ", e.Outcome, " ", must(d.Load(ctx, key)).State))
+		if strings.Contains(fmt.Sprint(e), key.ID) {
+			t.Errorf("S31: got %v, want no raw key", e)
+		}
+		return nil
+	})
+	must(d.Decide(t.Context(), rec, operator.Decision{Verb: operator.VerbResolve, By: ann, Revision: rec.Revision}))
+	if want := []string{"ann intended unknown", "ann applied completed"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestO3_EachSafeguardStopsASecondPayment(t *testing.T) {
+	t.Parallel()
+	var d *operator.Desk
+	var dec operator.Decision
+	for name, c := range map[string]struct {
+		spoil func()
+		want  error
+	}{
+		"nothing":       {func() {}, nil},
+		"no trail":      {func() { d.Trail = nil }, operator.ErrNoTrail},
+		"broken trail":  {func() { d.Trail = sink(brokenSink) }, errDown},
+		"no name":       {func() { dec.By.Name = " " }, operator.ErrIncomplete},
+		"no reason":     {func() { dec.By.Reason = " " }, operator.ErrIncomplete},
+		"no revision":   {func() { dec.Revision = "" }, operator.ErrIncomplete},
+		"old revision":  {func() { dec.Revision = "old" }, dedupe.ErrConflict},
+		"no resend":     {func() { dec.Resend = " " }, operator.ErrIncomplete},
+		"not confirmed": {func() { dec.SecondEffect = false }, operator.ErrIncomplete},
+		"unknown verb":  {func() { dec.Verb = "delete" }, dedupe.ErrRefused},
+	} {
+		var rec dedupe.Record
+		d, rec = newDesk(nil)
+		dec = operator.Decision{
+			Verb: operator.VerbRelease, By: ann, Revision: rec.Revision, Resend: "the shop", SecondEffect: true,
+		}
+		c.spoil()
+		if _, err := d.Decide(t.Context(), rec, dec); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+		if c.want != nil {
+			wantState(t, d, dedupe.StateCompleted)
+		}
+	}
+}
+
+func TestS30_AnOutcomeEntryIsRetriedAndThenReturned(t *testing.T) {
+	t.Parallel()
+	for failures, lost := range map[int]bool{3: false, 1000: true} {
+		synctest.Test(t, func(t *testing.T) {
+			d, rec := newDesk(errDown)
+			ctx, leave := context.WithCancel(t.Context())
+			defer leave()
+			d.Trail = sink(func(ctx context.Context, e audit.Entry) error {
+				if e.Outcome == audit.OutcomeIntended || failures == 0 {
+					return ctx.Err()
+				}
+				leave()
+				failures--
+				return errDown
+			})
+			_, err := d.Decide(ctx, rec, operator.Decision{Verb: operator.VerbFail, By: ann, Revision: rec.Revision})
+			_, unaudited := errors.AsType[*operator.UnauditedError](err)
+			if unaudited != lost || err != nil && !strings.Contains(err.Error(), `"to":"failed"`) {
+				t.Errorf("got %v, want an error with the entry: %t", err, lost)
+			}
+			wantState(t, d, dedupe.StateFailed)
+		})
+	}
+}
+
+func TestEveryDecisionThatAllowsARunCanPayAgain(t *testing.T) {
+	t.Parallel()
+	for _, outcome := range []error{nil, errDown, dedupe.Permanent(errDown)} {
+		d, rec := newDesk(outcome)
+		for _, verb := range []operator.Verb{"resolve", "release", "fail", "forget", "dismiss"} {
+			plan, err := d.Plan(rec, operator.Decision{Verb: verb})
+			if want := err == nil && plan.After.State == dedupe.StateReleased; plan.CanPayAgain != want {
+				t.Errorf("%s of %s: got %t, want %t", verb, rec.State, plan.CanPayAgain, want)
+			}
+		}
+	}
+}
