@@ -16,6 +16,8 @@ func TestS23_AdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 		const answers = "[resolve release fail]"
 		past, soon := time.Now().Add(-2*time.Hour), time.Now().Add(time.Minute)
 		declined, harmless := dedupe.Permanent(errDown), dedupe.NotCommitted(errDown)
+		forget := operator.Decision{Verb: operator.VerbForget}
+		var d *operator.Desk
 		var r dedupe.Record
 		for i, c := range []struct {
 			outcome error
@@ -33,13 +35,12 @@ func TestS23_AdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 			},
 			{harmless, func() {}, operator.CauseExhausted, "[redrive dismiss]"},
 			{harmless, func() { r.Role = dedupe.RoleAccept }, operator.CauseExhausted, "[dismiss]"},
-			{harmless, func() { r.Fingerprint = "" }, operator.CauseExhausted, "[redrive dismiss]"},
+			{harmless, func() { r = must(d.Plan(r, forget)).After }, operator.CauseExhausted, "[redrive dismiss]"},
 			{declined, func() {}, operator.CauseNone, "[redrive release]"},
 			{declined, func() { r.Role = dedupe.RoleAccept }, operator.CauseNone, "[release]"},
 			{nil, func() {}, operator.CauseNone, "[]"},
 			{nil, func() { r.Outgoing = 1 }, operator.CauseUnsent, "[dismiss]"},
 		} {
-			var d *operator.Desk
 			d, r = newDesk(c.outcome)
 			c.change()
 			advice := d.Advise(r)
