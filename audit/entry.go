@@ -43,7 +43,7 @@ type Entry struct {
 	Duration    time.Duration `json:"duration_ns,omitempty"` // for an outcome, the time since the claim
 
 	Operator string `json:"operator,omitempty"`
-	Caller   string `json:"caller,omitempty"` // the operator's ARN from AWS STS; set by the command line
+	Caller   string `json:"caller,omitempty"` // the operator's ARN or PostgreSQL role; set by the command line
 	Reason   string `json:"reason,omitempty"`
 	Resend   string `json:"resend,omitempty"`
 

@@ -19,6 +19,7 @@ const (
 	OmittedNotEncodable = "not_encodable" // the handler's value cannot be encoded as JSON
 	OmittedNotKept      = "not_kept"      // the Keeper failed
 	OmittedNotKnown     = "not_known"     // a reconciler or an operator resolved the operation without a result
+	OmittedArchived     = "archived"      // an operator moved it to an archive
 )
 
 // A Keeper transforms results on their way to and from the store. Package results has one that compresses, encrypts

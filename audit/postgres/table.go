@@ -24,18 +24,28 @@ var Schema string
 
 // CreateTable runs [Schema] unless the table exists. Several processes may call it at once.
 func CreateTable(ctx context.Context, pool *pgxpool.Pool) error {
-	return wrap("create the table", pgtable.Create(ctx, pool, "claimonce_audit", Schema))
+	_, err := pgtable.Create(ctx, pool, "claimonce_audit", Schema)
+	return wrap("create the table", err)
 }
 
 // A Table is an [audit.Sink] and an [audit.Reader]. It is safe for concurrent use.
 type Table struct{ pool *pgxpool.Pool }
 
-// Open makes one query. If the table is missing, the error wraps [dedupe.ErrSetup]. The table never closes the pool.
+// New returns a table without calling the database. The table never closes the pool.
+func New(pool *pgxpool.Pool) *Table { return &Table{pool} }
+
+// Open is [New] followed by [Table.Check].
 func Open(ctx context.Context, pool *pgxpool.Pool) (*Table, error) {
-	if err := pgtable.Query(ctx, pool, `SELECT 'claimonce_audit'::regclass::text`, nil, new(string)); err != nil {
-		return nil, wrap("open", err)
+	t := New(pool)
+	if err := t.Check(ctx); err != nil {
+		return nil, err
 	}
-	return &Table{pool}, nil
+	return t, nil
+}
+
+// Check makes one query. If the table is missing, the error wraps [dedupe.ErrSetup].
+func (t *Table) Check(ctx context.Context) error {
+	return wrap("check", pgtable.Query(ctx, t.pool, `SELECT 'claimonce_audit'::regclass::text`, nil, new(string)))
 }
 
 // Append implements [audit.Sink] with one round trip and one commit. A repeated entry is stored once.

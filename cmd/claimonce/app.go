@@ -34,6 +34,7 @@ type app struct {
 	begun bool     // a command has started, so an error is not a usage error
 
 	table, auditTable, auditFile string
+	postgres                     string // the flag only; see postgresURL
 	asJSON                       bool
 
 	desk     *operator.Desk

@@ -13,7 +13,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // S33: what is archived can be read, results too, and only what has expired leaves the table.
@@ -97,7 +96,7 @@ func TestArchiveStripsWhatNeverExpires(t *testing.T) {
 		for _, id := range []string{"small", "large"} {
 			rec := r.wantState(keyOf(id), dedupe.StateCompleted)
 			res, err := l.Result(t.Context(), rec)
-			if err != nil || res.Omitted != dynamo.OmittedArchived || res.Status != 200 || rec.Generation != 1 {
+			if err != nil || res.Omitted != dedupe.OmittedArchived || res.Status != 200 || rec.Generation != 1 {
 				t.Errorf("%s: generation %d, result %+v, %v", id, rec.Generation, res, err)
 			}
 		}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // archived is one line of an archive: a record and its stored result. A sealed result stays sealed.
@@ -52,7 +51,7 @@ func (r *archiver) page(ctx context.Context, at string) (next string, read int, 
 		return "", 0, err
 	}
 	recs := slices.DeleteFunc(page.Records, func(rec dedupe.Record) bool {
-		return rec.Result != nil && rec.Result.Omitted == dynamo.OmittedArchived
+		return rec.Result != nil && rec.Result.Omitted == dedupe.OmittedArchived
 	})
 	if err := r.write(ctx, recs, now); err != nil {
 		return "", page.Read, err
@@ -94,22 +93,16 @@ func (r *archiver) write(ctx context.Context, recs []dedupe.Record, now time.Tim
 	return r.file.Sync()
 }
 
-// A stripper is a store that can delete a record's result and keep the record.
-type stripper interface {
-	Strip(ctx context.Context, rec dedupe.Record) (done bool, err error)
-}
-
 // prune deletes an archived record or its result, if the table no longer needs it.
 func (r *archiver) prune(ctx context.Context, rec dedupe.Record, now time.Time) (err error) {
 	rules := r.desk.Ledger.Rules()
-	store, strips := r.store.(stripper)
 	done, n := false, &r.removed
 	switch {
 	case !r.remove:
 	case rules.ExpiredAt(rec, now):
 		done, err = r.store.Remove(ctx, rec, rules.AbsenceTime(now))
-	case strips && rec.Generation > 0 && now.Sub(rec.ClaimedAt) > max(rules.Window, rec.Window)+2*rules.SkewMargin:
-		done, err = store.Strip(ctx, rec)
+	case rec.Generation > 0 && now.Sub(rec.ClaimedAt) > max(rules.Window, rec.Window)+2*rules.SkewMargin:
+		done, err = r.store.Strip(ctx, rec)
 		n = &r.stripped
 	}
 	if done {

@@ -17,8 +17,14 @@ type recordStore interface {
 	dedupe.Store
 	dedupe.Browser
 	Check(ctx context.Context) error
+	pruner
+}
+
+// A pruner deletes what the table no longer needs.
+type pruner interface {
 	Purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error)
 	Remove(ctx context.Context, rec dedupe.Record, expiredBy time.Time) (done bool, err error)
+	Strip(ctx context.Context, rec dedupe.Record) (done bool, err error)
 }
 
 // An auditStore is what the commands need from the audit table.
@@ -50,7 +56,11 @@ func (a *app) connected(run func(ctx context.Context, args []string) error) func
 
 // connect opens a read-only desk. See openTrail.
 func (a *app) connect(ctx context.Context) (err error) {
-	if a.backend, err = a.openDynamoDB(ctx); err != nil {
+	open := a.openDynamoDB
+	if a.postgresURL() != "" {
+		open = a.openPostgres
+	}
+	if a.backend, err = open(ctx); err != nil {
 		return err
 	}
 	// Each record carries its own window, which the default would often lengthen.

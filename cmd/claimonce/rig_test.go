@@ -32,6 +32,7 @@ var rewrite = flag.Bool("rewrite", false, "write golden files anew")
 type rig struct {
 	t      *testing.T
 	server *awstest.Server
+	store  dedupe.Store // in place of DynamoDB
 	env    map[string]string
 	kafka  []kgo.Opt
 	visit  func(b browser) // uses the console while it runs
@@ -117,7 +118,12 @@ func (r *rig) runArgs(ctx context.Context, args []string) (code int, stdout, std
 		in: in, out: &out, err: &errs, interactive: r.person, kafka: r.kafka, serve: r.serve,
 		who: func() string { return "root@here" },
 		env: func(name string) string { return r.env[name] },
-		aws: func(context.Context, string) (aws.Config, error) { return r.aws(), nil },
+		aws: func(context.Context, string) (aws.Config, error) {
+			if r.server == nil {
+				return aws.Config{}, errors.New("there is no AWS account")
+			}
+			return r.aws(), nil
+		},
 	}
 	code = a.run(ctx, args)
 	r.log.WriteString("$ claimonce " + shellQuote(args...) + "\n" + out.String() + errs.String())
@@ -140,9 +146,12 @@ func (r *rig) does(line string, want int) string {
 
 func (r *rig) ledger(cfg dedupe.Config) *dedupe.Ledger {
 	r.t.Helper()
-	store, err := dynamo.New(dynamodb.NewFromConfig(r.aws()), "claimonce", dynamo.Config{})
-	if err != nil {
-		r.t.Fatal(err)
+	store := r.store
+	if store == nil {
+		var err error
+		if store, err = dynamo.New(dynamodb.NewFromConfig(r.aws()), "claimonce", dynamo.Config{}); err != nil {
+			r.t.Fatal(err)
+		}
 	}
 	if cfg.OnAbandoned == 0 {
 		cfg.OnAbandoned = dedupe.RerunUnlessBegun

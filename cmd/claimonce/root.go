@@ -40,6 +40,8 @@ Exit codes:
 		"`name` of the DynamoDB table of records; also $CLAIMONCE_TABLE")
 	f.StringVar(&a.auditTable, "audit-table", a.env("CLAIMONCE_AUDIT_TABLE"),
 		"`name` of the DynamoDB audit table (default $CLAIMONCE_AUDIT_TABLE)")
+	f.StringVar(&a.postgres, "postgres", "",
+		"`URL` of a PostgreSQL database to use instead of DynamoDB (default $CLAIMONCE_POSTGRES)")
 	f.BoolVar(&a.asJSON, "json", false, "print one JSON object per line")
 	for _, g := range []struct {
 		title    string

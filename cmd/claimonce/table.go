@@ -28,7 +28,9 @@ func (a *app) tables() *cobra.Command {
 	cmd.AddCommand(&cobra.Command{
 		Use: "create", Short: "Create the table, or add its missing parts", Args: noKey,
 		Long: `create makes an on-demand table with its index and TTL, and waits until it is ready. You can run it
-again at any time. It adds missing parts to an existing table, and only reports other differences.`,
+again at any time. It adds missing parts to an existing table, and only reports other differences.
+
+With --postgres it makes claimonce_records and claimonce_audit, unless they exist.`,
 		Example: "  claimonce table create --table claimonce --audit-table claimonce-audit",
 		RunE:    report(func(ctx context.Context) ([]tableReport, error) { return a.createTables(ctx) }),
 	}, &cobra.Command{

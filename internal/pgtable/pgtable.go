@@ -33,19 +33,19 @@ func Query(ctx context.Context, db Querier, statement string, args []any, into .
 
 // Create runs a schema in one transaction. It takes a lock first, because concurrent runs of CREATE TABLE IF NOT EXISTS
 // can fail. It leaves an existing table alone, because even CREATE INDEX IF NOT EXISTS would block its writers.
-func Create(ctx context.Context, pool *pgxpool.Pool, table, schema string) error {
-	return Explain(ctx, pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+func Create(ctx context.Context, pool *pgxpool.Pool, table, schema string) (created bool, err error) {
+	err = pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 		const claimonce = 0x636c61696d // any number that other programs are unlikely to lock
 		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock($1)`, int64(claimonce)); err != nil {
 			return err
 		}
-		var exists bool
-		if err := tx.QueryRow(ctx, `SELECT to_regclass($1) IS NOT NULL`, table).Scan(&exists); err != nil || exists {
+		if err := tx.QueryRow(ctx, `SELECT to_regclass($1) IS NULL`, table).Scan(&created); err != nil || !created {
 			return err
 		}
 		_, err := tx.Exec(ctx, schema)
 		return err
-	}))
+	})
+	return created && err == nil, Explain(ctx, err)
 }
 
 // Explain adds [dedupe.ErrSetup] and advice to an error that only a person can fix. The codes are listed at

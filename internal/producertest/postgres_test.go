@@ -4,6 +4,7 @@ package producertest_test
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"testing"
 
@@ -66,6 +67,31 @@ func TestH7_ProducerOnDatabaseSQL(t *testing.T) {
 		return cmp.Or(tx.Commit(), outbox.Flush(ctx, l, key))
 	}
 	producesOnce(t, db)
+}
+
+func TestH7_HandlerCommitsRowAnswerAndMessageAtOnce(t *testing.T) {
+	t.Parallel()
+	address, b := pgtest.URL(t), &broker{}
+	db := onPostgres(t, address)
+	l := db.ledger(t, b.send)
+	req, err := l.EdgeRequest(key, "POST", "/payouts", payout.Body)
+	wantErr(t, err, nil)
+	claimed, err := l.Claim(t.Context(), req)
+	wantErr(t, err, nil)
+	claimed.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+		return postgres.Tx(ctx, op, func(tx pgx.Tx) (dedupe.Result, error) {
+			_, err := tx.Exec(ctx, insertPayout)
+			return dedupe.Result{Status: 202}, cmp.Or(err, outbox.Send(ctx, op, payout))
+		})
+	}, dedupe.RunOptions{})
+	const oneCommit = `SELECT p.xmin = r.xmin AND record #> '{result,status}' = '202'
+		FROM payouts p, claimonce_records r`
+	if !pgtest.Value[bool](t, pgtest.Connect(t, address), oneCommit) {
+		t.Error("the row and the answer come from different transactions")
+	}
+	db.want(t, b, 1, 0) // Nobody has dispatched, as after a crash.
+	wantErr(t, newRelay(t, l, 1).Pass(t.Context()), nil)
+	db.want(t, b, 1, 1)
 }
 
 func TestH7_KilledOnPostgres(t *testing.T) {

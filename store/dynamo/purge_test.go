@@ -11,7 +11,6 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // over is when records here expire: in whole seconds, as they are stored.
@@ -215,7 +214,7 @@ func TestStripLeavesTheRecord(t *testing.T) {
 		left := r.load(t, rec.Key)
 		n := len(r.server.Table(r.table).Items)
 		if n != 1 || left.Generation != 2 || left.State != dedupe.StateCompleted ||
-			left.Result.Omitted != dynamo.OmittedArchived {
+			left.Result.Omitted != dedupe.OmittedArchived {
 			t.Errorf("left are %d items and %+v, want the record alone, without its result", n, left)
 		}
 	})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/pgtable"
+	"github.com/claimonce/claimonce/store/internal/strip"
 )
 
 // Browse implements [dedupe.Browser] with one query. It reads up to 1,000 rows by default.
@@ -54,6 +55,12 @@ func (s *Store) Purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error
 func (s *Store) Remove(ctx context.Context, rec dedupe.Record, expiredBy time.Time) (done bool, err error) {
 	deleted, err := s.remove(ctx, dedupe.Purge{ExpiredBy: expiredBy}, rec)
 	return deleted == 1, wrap("remove", err)
+}
+
+// Strip removes the result from a completed record that never expires because a reconciler voided some of its keys.
+// Call it after archiving the record. done is false for any other record, or if the record has changed.
+func (s *Store) Strip(ctx context.Context, rec dedupe.Record) (done bool, err error) {
+	return strip.Result(ctx, s, rec)
 }
 
 const deleteUnchanged = `WITH deleted AS (

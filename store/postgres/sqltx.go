@@ -20,14 +20,11 @@ func SQLTx[R any](ctx context.Context, op *dedupe.Operation, db *sql.DB, f func(
 	begin := func(ctx context.Context, _ *Store) (sqlTx, error) { return beginSQL(ctx, db) }
 	return join(ctx, op, begin, func(t sqlTx) (R, error) {
 		result, err := f(t.tx)
-		if err != nil {
-			return result, err
+		ended := pgtable.Query(context.WithoutCancel(ctx), t, "SELECT 1", nil, new(int))
+		if errors.Is(ended, sql.ErrTxDone) {
+			return result, dedupe.Unknown(errors.Join(errBorrowed, err))
 		}
-		err = pgtable.Query(context.WithoutCancel(ctx), t, "SELECT 1", nil, new(int))
-		if errors.Is(err, sql.ErrTxDone) {
-			return result, dedupe.Unknown(errBorrowed)
-		}
-		return result, wrap("transaction", err)
+		return result, cmp.Or(err, wrap("transaction", ended))
 	})
 }
 

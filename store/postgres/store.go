@@ -20,7 +20,8 @@ var Schema string
 
 // CreateTable runs [Schema] unless the table exists. Several processes may call it at once.
 func CreateTable(ctx context.Context, pool *pgxpool.Pool) error {
-	return wrap("create the table", pgtable.Create(ctx, pool, "claimonce_records", Schema))
+	_, err := pgtable.Create(ctx, pool, "claimonce_records", Schema)
+	return wrap("create the table", err)
 }
 
 // A Store is a [dedupe.Store] in PostgreSQL. It is safe for concurrent use. Make only one for each pool.

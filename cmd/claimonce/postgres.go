@@ -1,0 +1,59 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"regexp"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	auditpostgres "github.com/claimonce/claimonce/audit/postgres"
+	"github.com/claimonce/claimonce/internal/pgtable"
+	"github.com/claimonce/claimonce/store/postgres"
+)
+
+// postgresURL is not the flag's default, because --help would then print its password.
+func (a *app) postgresURL() string { return cmp.Or(a.postgres, a.env("CLAIMONCE_POSTGRES")) }
+
+// openPostgres makes no call to PostgreSQL.
+func (a *app) openPostgres(ctx context.Context) (backend, error) {
+	cfg, err := pgxpool.ParseConfig(a.postgresURL())
+	switch {
+	case regexp.MustCompile(`://[^/@]*:.*@|password\s*=`).MatchString(a.postgres):
+		return backend{}, usage("other users can see a password in --postgres: use PGPASSWORD or CLAIMONCE_POSTGRES")
+	case err != nil: // pgx cannot always hide the password of a malformed URL.
+		return backend{}, usage("the PostgreSQL URL is invalid, or names a file that cannot be read: " +
+			"write postgres://user@host:5432/database")
+	case a.table != "claimonce" || a.auditTable != "":
+		return backend{}, usage("both PostgreSQL and a DynamoDB table are set, by flags or CLAIMONCE_ variables: " +
+			"remove one. To choose a PostgreSQL schema, add search_path to the URL")
+	}
+	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, pgtable.CallTimeout)
+	pool, err := pgxpool.NewWithConfig(ctx, cfg)
+	if err != nil {
+		return backend{}, err
+	}
+	a.cleanups = append(a.cleanups, pool.Close)
+	a.table, a.auditTable = "claimonce_records", "claimonce_audit"
+	return backend{
+		store: postgres.New(pool), audit: auditpostgres.New(pool),
+		identify: func(ctx context.Context) (role string, err error) {
+			err = pgtable.Query(ctx, pool, `SELECT session_user`, nil, &role)
+			return role, err
+		},
+		createTables: func(ctx context.Context) ([]tableReport, error) { return a.createPostgresTables(ctx, pool) },
+	}, nil
+}
+
+func (a *app) createPostgresTables(ctx context.Context, pool *pgxpool.Pool) (reports []tableReport, err error) {
+	reports = []tableReport{{Table: a.table}, {Table: a.auditTable}}
+	for i, schema := range []string{postgres.Schema, auditpostgres.Schema} {
+		if reports[i].Created, err = pgtable.Create(ctx, pool, reports[i].Table, schema); err != nil {
+			return nil, err
+		}
+	}
+	if err := a.store.Check(ctx); err != nil {
+		reports[0].Problems = []string{err.Error()}
+	}
+	return reports, nil
+}

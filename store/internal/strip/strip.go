@@ -1,0 +1,31 @@
+// Package strip removes the result of an archived record that never expires.
+package strip
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// Allowed reports whether the record has a result that expiry would never remove and that no dispatch needs.
+func Allowed(rec dedupe.Record) bool {
+	return rec.State == dedupe.StateCompleted && rec.ExpiresAt.IsZero() && rec.Result != nil &&
+		rec.Result.Omitted != dedupe.OmittedArchived && !rec.Undispatched()
+}
+
+// Result writes the record without its result. done is false if that is not [Allowed] or the record has changed.
+func Result(ctx context.Context, s dedupe.Store, rec dedupe.Record) (done bool, err error) {
+	if !Allowed(rec) {
+		return false, nil
+	}
+	next := rec.Clone()
+	next.Revision, next.Outgoing = rand.Text(), 0
+	next.Result = &dedupe.Result{Status: rec.Result.Status, Omitted: dedupe.OmittedArchived}
+	_, err = s.Swap(ctx, rec.Key, dedupe.AtRevision(rec.Revision), next)
+	if errors.Is(err, dedupe.ErrConflict) {
+		return false, nil
+	}
+	return err == nil, err
+}
