@@ -85,6 +85,15 @@ test('checkout', async (t) => {
     await page.click('#pay');
   });
 
+  await scenario('the next customer in this browser gets a new order', 'tok_ok', async (page) => {
+    const key = await page.textContent('#key');
+    await page.context().clearCookies();
+    await page.reload();
+    assert.notEqual(await page.textContent('#key'), key);
+    await page.check('[value=tok_ok]');
+    await page.click('#pay');
+  });
+
   await scenario('S31: a stolen key reveals no receipt', 'tok_ok', async (page, t) => {
     await page.click('#pay');
     await status(page, 'paid');

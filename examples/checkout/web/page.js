@@ -1,4 +1,4 @@
-import { currentOrder, newOrder, pay } from './pay.js';
+import { currentOrder, newOrder, pay, slot } from './pay.js';
 
 const $ = (selector) => document.querySelector(selector);
 const messages = {
@@ -35,7 +35,7 @@ $('#again').addEventListener('click', () => {
   newOrder();
   location.reload();
 });
-addEventListener('storage', ({ key }) => key === 'order' && location.reload()); // Follow the other tabs.
+addEventListener('storage', ({ key }) => key === slot && location.reload()); // Follow the other tabs.
 
 const order = currentOrder();
 $('#key').textContent = order.key;

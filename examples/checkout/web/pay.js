@@ -1,11 +1,15 @@
 // Make one key for each order, save it before sending, and retry with it until the outcome is known.
+import { customer } from './session.js';
+
+// A key counts only within one account. Sent again after somebody else has logged in, it would be a new payment.
+export const slot = `order of ${customer}`;
 
 // currentOrder survives a reload, and all tabs share it. The key belongs to the order, never to a click.
 export function currentOrder() {
-  return JSON.parse(localStorage.getItem('order')) ?? newOrder();
+  return JSON.parse(localStorage.getItem(slot)) ?? newOrder();
 }
 
-// Call newOrder only when the outcome of the last order is known.
+// Call newOrder only when the outcome of the last order is known. A real shop does so once it has shown the receipt.
 export function newOrder() {
   return save({ key: crypto.randomUUID() });
 }
@@ -50,7 +54,7 @@ async function send(url, options) {
 }
 
 function save(order) {
-  localStorage.setItem('order', JSON.stringify(order));
+  localStorage.setItem(slot, JSON.stringify(order));
   return order;
 }
 

@@ -37,7 +37,7 @@ func (s *system) routes(web fs.FS) http.Handler {
 	mux.HandleFunc("POST /panel/{part}/{action}", s.control)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if Customer(r) == "" {
-			w.Header().Set("Set-Cookie", customerCookie+"="+rand.Text()+"; Path=/; Max-Age=31536000; HttpOnly")
+			w.Header().Set("Set-Cookie", customerCookie+"="+rand.Text()+"; Path=/")
 		}
 		w.Header().Set("Content-Security-Policy", "default-src 'self'")
 		http.FileServerFS(web).ServeHTTP(w, r)

@@ -1,8 +1,10 @@
+import { slot } from '../pay.js';
+
 const parts = document.querySelectorAll('li');
 const write = (id, text) => { document.getElementById(id).textContent = text; };
 
 async function refresh() {
-  const key = JSON.parse(localStorage.getItem('order'))?.key;
+  const key = JSON.parse(localStorage.getItem(slot))?.key;
   const { up, responses, charges } = await (await fetch(`state/${key}`)).json();
   const lines = (responses ?? []).map((text, i) => `${i + 1}. ${text}`);
   write('requests', lines.length);
