@@ -1,0 +1,9 @@
+package console
+
+// Patterns lists the route table, so that no route escapes the tests.
+func (c *Console) Patterns() (patterns []string) {
+	for _, r := range c.routes() {
+		patterns = append(patterns, r.pattern)
+	}
+	return patterns
+}

@@ -1,0 +1,5 @@
+module github.com/claimonce/claimonce/console/internal/routers
+
+go 1.26.0
+
+replace github.com/claimonce/claimonce => ../../..

@@ -1,0 +1,32 @@
+// Package routers_test mounts the console in other routers. It is a module, so that they stay out of users' builds.
+package routers_test
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/gin-gonic/gin"
+	"github.com/go-chi/chi/v5"
+
+	"github.com/claimonce/claimonce/console/internal/consoletest"
+)
+
+const prefix = "/admin/claimonce"
+
+func TestGin(t *testing.T) {
+	t.Parallel()
+	consoletest.Tour(t, prefix, func(pages http.Handler) http.Handler {
+		router := gin.New()
+		router.Any(prefix+"/*page", gin.WrapH(http.StripPrefix(prefix, pages)))
+		return router
+	})
+}
+
+func TestChi(t *testing.T) {
+	t.Parallel()
+	consoletest.Tour(t, prefix, func(pages http.Handler) http.Handler {
+		router := chi.NewRouter()
+		router.Mount(prefix, http.StripPrefix(prefix, pages))
+		return router
+	})
+}

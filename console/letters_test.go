@@ -1,0 +1,72 @@
+package console_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/console"
+	"github.com/claimonce/claimonce/console/internal/consoletest"
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+func look(w *world) consoletest.Page { return w.Open("letters").Press("Look at up to 50") }
+
+func fail(w *world) consoletest.Page {
+	return w.Open(operation("order-17")).Click("It had no effect and must never run").
+		Press("Mark as failed", "reason=account closed")
+}
+
+// Rules 5 and 7.
+func TestARedriveSendsOnlySafeUnchangedLetters(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Queue.Add("order-17", "a", "changed", "b")
+		p := look(w).Has("order-17", "It must stay").Lacks("IBAN").Press("Preview the redrive")
+		w.Unknown("changed")
+		p.Press("Do all 3", "reason=fixed", "count=3").Has("2 done, 1 skipped")
+		p.Press("Do all 3", "reason=fixed", "count=3").Has("were redriven or handed back")
+		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a b]")
+	})
+}
+
+func TestARedriveStopsAtAnErrorAndKeepsTheLetters(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Queue.Add("a", "b")
+		w.Queue.SendErr = consoletest.ErrDown
+		p := look(w).Press("Preview the redrive").Press("Do all 2", "reason=fixed", "count=2").Has("1 error", "1 left")
+		w.Queue.SendErr = nil
+		p.Click("Dead letters").Press("Preview the redrive").Press("Do all 2", "reason=fixed", "count=2").Has("2 done")
+		consoletest.Equal(t, "closes", w.Queue.Closes.Load(), 1)
+	})
+}
+
+func TestRedrivingAFailureNeedsTheRightToDecide(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		fail(w)
+		w.Queue.Add("order-17")
+		p := look(w).Press("Preview the redrive").Has("new provider keys")
+		forged := w.Tab("bob", console.See|console.Redrive)
+		forged.Body = p.Body
+		forged.Press("Redrive", "reason=reopened").Has("Skipped")
+		w.WantState(dedupe.StateFailed, "order-17")
+		p.Press("Redrive", "reason=reopened").Has("Done")
+		w.WantState(dedupe.StateReleased, "order-17")
+	})
+}
+
+func TestHeldLettersAreHandedBack(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		look(w).Has("No dead letter arrived")
+		w.Queue.Add("a")
+		for _, end := range []func(consoletest.Page){
+			func(p consoletest.Page) { p.Press("Hand back now") },
+			func(consoletest.Page) { pass(15 * time.Minute) },
+			func(consoletest.Page) { consoletest.Must(t, w.Console.Close(t.Context())) },
+		} {
+			p := look(w).Press("Look again").Has("15 min")
+			end(p)
+			consoletest.Equal(t, "closes", w.Queue.Closes.Load(), w.Queue.Opens.Load())
+			p.Press("Preview the redrive").Has("That did not work")
+		}
+	})
+}

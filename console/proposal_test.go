@@ -1,0 +1,54 @@
+package console_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/console"
+	"github.com/claimonce/claimonce/console/internal/consoletest"
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+func secondPerson(c *console.Config) { c.SecondPerson = true }
+
+// propose lets ann propose a release, and returns the page on which bob can answer.
+func propose(w *world) consoletest.Page {
+	return w.Open(operation("order-17")).Click(runAgain).Press("Propose", "reason=not listed").Has("Proposed").
+		As("bob").Click("Now").Has("Waiting for a second person").Click("order-17")
+}
+
+func TestPayingAgainNeedsASecondPerson(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		p := propose(w)
+		p.As("Ann").Press("Approve").Has("your own proposal")
+		w.WantState(dedupe.StateUnknown, "order-17")
+		p.Press("Approve").Has("Done").Click("Decisions").Has("Decided", "bob", "proposed by ann: not listed")
+		w.WantState(dedupe.StateReleased, "order-17")
+	}, secondPerson)
+}
+
+func TestAnOutdatedProposalCannotBeApproved(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		for _, outdate := range []func(consoletest.Page){
+			func(p consoletest.Page) { p.Press("Reject").Has("Rejected a proposal") },
+			func(consoletest.Page) { pass(61 * time.Minute) },
+			func(consoletest.Page) { propose(w) },
+			func(consoletest.Page) { w.Edit("order-17", func(*dedupe.Record) {}) },
+		} {
+			p := propose(w)
+			outdate(p)
+			p.Press("Approve")
+			w.WantState(dedupe.StateUnknown, "order-17")
+		}
+	}, secondPerson)
+}
+
+func TestFailingFirstDoesNotAvoidTheSecondPerson(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Queue.Add("order-17")
+		fail(w).Click("order-17").Click("Somebody will send it again").
+			Press("Propose", "reason=retry").Has("Say who sends").Press("Propose", "resend=me").Has("Proposed")
+		look(w).Has("It must stay").Lacks(`name="item"`)
+		w.WantState(dedupe.StateFailed, "order-17")
+	}, secondPerson)
+}
