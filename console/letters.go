@@ -97,7 +97,7 @@ func (c *Console) sendBack(ctx context.Context, t *tray, l letter, by operator.A
 	case rec.Revision != l.Record.Revision:
 		return skipped(key, "Its record has changed since the look. Look at the dead letters again.")
 	}
-	o := outcomeOf(key, "It is back in the queue. A worker takes it from there.", t.batch.Redrive(ctx, l.Letter, by, in))
+	o := outcomeOf(key, "It is back in the queue for a worker to take.", t.batch.Redrive(ctx, l.Letter, by, in))
 	if o.Tone != toneBad {
 		t.letters = slices.DeleteFunc(t.letters, func(held letter) bool { return held.Item == l.Item })
 	}

@@ -58,7 +58,9 @@ func (c *Console) showResult(ctx context.Context, v visit) (page, error) {
 
 func (c *Console) operationPage(ctx context.Context, rec dedupe.Record, shown *dedupe.Result) page {
 	o := operationPage{Record: rec, Advice: c.desk.Advise(rec), Story: c.storyOf(ctx, rec), Shown: shown}
-	o.Ask = slices.ContainsFunc(o.Advice.Choices, func(c operator.Choice) bool { return c.Verb == operator.VerbResolve })
+	o.Ask = slices.ContainsFunc(o.Advice.Choices, func(c operator.Choice) bool {
+		return c.Verb == operator.VerbResolve
+	})
 	if c.cfg.Links != nil {
 		o.Links = c.cfg.Links(rec)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"sync"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/config"
@@ -12,10 +11,13 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/stage"
+	"github.com/claimonce/claimonce/operator"
+	operatorsqs "github.com/claimonce/claimonce/operator/sqs"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -23,8 +25,6 @@ import (
 const (
 	queueName = "refunds"
 	table     = "claimonce"
-	lost      = "order-17"
-	refused   = "order-18"
 )
 
 // A night is a worker with its queue, table and provider.
@@ -34,14 +34,14 @@ type night struct {
 	stop   context.CancelFunc
 	over   chan error
 
-	mu    sync.Mutex
-	up    bool           // The provider is available.
-	books map[string]int // refunds per order
+	provider *provider
+	trail    audit.Memory
+	desk     *operator.Desk
 }
 
 // begin starts the worker and waits until the incident has happened.
-func begin(ctx context.Context) (*night, error) {
-	n := &night{server: awstest.New(awstest.Config{}), over: make(chan error, 1), books: map[string]int{}}
+func begin(ctx context.Context, p *provider) (*night, error) {
+	n := &night{server: awstest.New(awstest.Config{}), over: make(chan error, 1), provider: p}
 	socket, err := n.server.Listen("127.0.0.1:0") //nolint:contextcheck // it serves until it is closed
 	if err != nil {
 		return nil, err
@@ -70,15 +70,15 @@ func begin(ctx context.Context) (*night, error) {
 		return nil, err
 	}
 	trouble := make(chan string, 100)
-	if err := n.work(ctx, url, trouble); err != nil {
+	if err := n.work(ctx, client, url, trouble); err != nil {
 		return nil, err
 	}
-	for _, id := range n.orders() {
+	for _, id := range p.orders {
 		if err := stage.Send(ctx, client, url, stage.Message{Key: id, Body: `{"amount":"12.00"}`}); err != nil {
 			return nil, err
 		}
 	}
-	for seen := map[string]bool{}; len(seen) < len(n.orders()); {
+	for seen := map[string]bool{}; len(seen) < len(p.orders); {
 		select {
 		case id := <-trouble:
 			seen[id] = true
@@ -88,16 +88,12 @@ func begin(ctx context.Context) (*night, error) {
 			return nil, context.Cause(ctx)
 		}
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.up = true
+	p.up.Store(true)
 	return n, nil
 }
 
-func (*night) orders() []string { return []string{"order-16", lost, refused} }
-
 // work starts the worker with very short delays, so that the incident happens within seconds.
-func (n *night) work(ctx context.Context, url string, trouble chan<- string) error {
+func (n *night) work(ctx context.Context, client *awssqs.Client, url string, trouble chan<- string) error {
 	source, err := sqs.Open(ctx, url)
 	if err != nil {
 		return err
@@ -106,11 +102,11 @@ func (n *night) work(ctx context.Context, url string, trouble chan<- string) err
 	if err != nil {
 		return err
 	}
-	w, err := consumer.New("refund", source, store, consumer.JSON(n.refund), consumer.Config{
+	w, err := consumer.New("refund", source, store, consumer.JSON(n.provider.refund), consumer.Config{
 		OnAbandoned: dedupe.RerunUnlessBegun,
-		Ledger:      dedupe.Config{AttemptBound: 2},
+		Ledger:      dedupe.Config{AttemptBound: 2, Observe: n.audit},
 		Observe: func(_ context.Context, e consumer.Event) {
-			if e.Disposition != queue.Nacked || e.Key.ID == lost {
+			if e.Disposition != queue.Nacked || e.Key.ID == answerLost || e.Key.ID == requestLost {
 				select {
 				case trouble <- e.Key.ID:
 				default: // it is known
@@ -125,37 +121,20 @@ func (n *night) work(ctx context.Context, url string, trouble chan<- string) err
 	if err != nil {
 		return err
 	}
+	n.desk = &operator.Desk{
+		Ledger: w.Ledger(), Trail: &n.trail, Archive: &n.trail,
+		Queues: map[string]operator.Queue{"refund": operatorsqs.Queue{Client: client, URL: url, Consumer: w}},
+	}
 	ctx, n.stop = context.WithCancel(ctx)
 	go func() { n.over <- w.Run(ctx) }()
 	return nil
 }
 
-type refund struct {
-	Amount string `json:"amount"`
-}
-
-// refund is the handler. The provider pays order-17 but does not answer.
-func (n *night) refund(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	id := op.Key().ID
-	if id == refused && !n.up {
-		return "", errors.New("the provider is down")
+// audit keeps each change of state. A real worker uses [audit.New] with a table.
+func (n *night) audit(ctx context.Context, o dedupe.Observation) {
+	if o.From != o.To {
+		_ = n.trail.Append(ctx, []audit.Entry{audit.EntryOf(o)}) // Memory never fails.
 	}
-	if _, err := op.Begin(ctx, "pay-back"); err != nil {
-		return "", err
-	}
-	n.books[id]++
-	if id == lost {
-		return "", errors.New("no answer from the provider")
-	}
-	return "paid", nil
-}
-
-func (n *night) paid(id string) int {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.books[id]
 }
 
 // quiet waits, for a limited time, until the queue is empty.

@@ -34,7 +34,7 @@ func MakeQueues(
 	}
 	queueURL, err = make1(name, map[string]string{
 		"VisibilityTimeout": "4",
-		"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"100"}`,
+		"RedrivePolicy": fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"1000"}`,
 			arn.Attributes["QueueArn"]),
 	})
 	if err != nil {

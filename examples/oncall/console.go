@@ -1,0 +1,51 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"runtime"
+
+	"golang.org/x/term"
+
+	"github.com/claimonce/claimonce/console"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/operator"
+)
+
+func openConsole(ctx context.Context, n *night, stdout io.Writer) error {
+	dashboard := httptest.NewServer(n.provider)
+	defer dashboard.Close()
+	you := console.Person{Name: "on-call", Rights: console.See | console.SeeResults | console.Decide | console.Redrive}
+	cfg := console.Config{
+		Desk:  n.desk,
+		Scope: operator.Scope{Operation: "refund"},
+		Who:   func(*http.Request) (console.Person, error) { return you, nil }, // Serve's token keeps others out.
+		Links: func(dedupe.Record) []console.Link {
+			return []console.Link{{Text: "Open the provider's dashboard", URL: dashboard.URL}}
+		},
+	}
+	return console.Serve(ctx, "127.0.0.1:0", cfg, func(url string) {
+		fmt.Fprintln(stdout, "Your payment provider had a bad night, and is back now. Get each order refunded once.")
+		fmt.Fprintf(stdout, "\n  %s\n\nPress Ctrl-C when you are done, to see how you did.\n", url)
+		if term.IsTerminal(int(os.Stdout.Fd())) {
+			go openBrowser(context.WithoutCancel(ctx), url)
+		}
+	})
+}
+
+// openBrowser may fail, because the address is printed too.
+func openBrowser(ctx context.Context, url string) {
+	command := []string{"xdg-open", url}
+	switch runtime.GOOS {
+	case "darwin":
+		command = []string{"open", url}
+	case "windows":
+		command = []string{"rundll32", "url.dll,FileProtocolHandler", url}
+	}
+	_ = exec.CommandContext(ctx, command[0], command[1:]...).Run() //nolint:gosec // The address is our own.
+}

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// The orders, named by what happens to them during the outage.
+const (
+	smooth      = "order-16"
+	answerLost  = "order-17"
+	refused     = "order-18"
+	requestLost = "order-19"
+	alsoRefused = "order-20"
+)
+
+// A provider pays refunds. It does not recognise a repeated request, so a wrong decision pays twice.
+type provider struct {
+	orders []string
+	up     atomic.Bool
+
+	mu   sync.Mutex
+	paid []payment
+}
+
+type payment struct{ order, key string }
+
+type refund struct {
+	Amount string `json:"amount"`
+}
+
+// refund is the worker's handler.
+func (p *provider) refund(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
+	id, outage := op.Key().ID, !p.up.Load()
+	if outage && (id == refused || id == alsoRefused) {
+		return "", errors.New("the provider is down")
+	}
+	step, err := op.Begin(ctx, "pay-back")
+	if err != nil {
+		return "", err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !outage || id != requestLost {
+		p.paid = append(p.paid, payment{id, step.Key()})
+	}
+	if outage && id != smooth {
+		return "", errors.New("no answer from the provider")
+	}
+	return "paid", nil
+}
+
+// ServeHTTP shows the provider's dashboard.
+func (p *provider) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	fmt.Fprint(w, "Pretend Payments is up. No request is in flight. These are all the refunds that we have paid:\n\n")
+	for i, payment := range p.paid {
+		fmt.Fprintf(w, "re_%d  12.00 EUR  %s  key %s\n", i+1, payment.order, payment.key)
+	}
+}
+
+func (p *provider) report(stdout io.Writer) (err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	times := map[string]int{}
+	for _, payment := range p.paid {
+		times[payment.order]++
+	}
+	fmt.Fprintln(stdout)
+	for _, id := range p.orders {
+		fmt.Fprintf(stdout, "%s: refunds made: %d\n", id, times[id])
+		if times[id] > 1 { // Only an operator's explicit decision can cause a second refund.
+			err = errors.Join(err, fmt.Errorf("%s was paid back twice", id))
+		}
+	}
+	return err
+}

@@ -1,0 +1,167 @@
+// The console, on the incident that examples/oncall stages. "Rule N" refers to ADR 30.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { launch, open, screenshot, start } from './rig.mjs';
+
+const link = (page, name) => page.getByRole('link', { name }).first();
+const button = (page, name) => page.getByRole('button', { name });
+const heading = (page, name) => page.getByRole('heading', { name, level: 1 });
+
+async function night(t, browser, options) {
+  const [url] = await start(t, './examples/oncall', [], /http:\S+/);
+  return open(t, browser, url, options);
+}
+
+// see waits for a page, and checks that it fits the window's width.
+async function see(page, title, name) {
+  await heading(page, title).waitFor();
+  await page.waitForLoadState();
+  const { width } = page.viewportSize();
+  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width);
+  await screenshot(page, `console-${name}-${width}`);
+}
+
+// resolve asks the provider about an order, and tells the console the answer. It returns the provider's address.
+async function resolve(page, order) {
+  await link(page, order).click();
+  await see(page, order, order);
+  const provider = await link(page, "provider's dashboard").getAttribute('href');
+  const paid = (await (await fetch(provider)).text()).includes(await page.locator('.copy code').textContent());
+  const choice = paid ? 'It took effect' : 'should run again';
+  await link(page, choice).click();
+  await see(page, choice, 'preview');
+  await page.getByLabel('Reason').fill('checked on the dashboard');
+  await button(page, paid ? 'Mark as completed' : 'Let it run again').click();
+  await see(page, 'Done', 'report');
+  await link(page, 'See what else needs you').click();
+  return provider;
+}
+
+async function redrive(page) {
+  await link(page, 'Review').click();
+  // On a busy machine a look can end before both letters have arrived.
+  do {
+    await Promise.all([page.waitForEvent('load'), button(page, /^Look/).click()]);
+  } while ((await page.locator('main [type=checkbox]').count()) < 2);
+  await page.getByLabel('Select order-18').check();
+  await page.getByLabel('Select order-20').check();
+  await see(page, 'Dead letters', 'letters');
+  await button(page, 'Preview the redrive').click();
+  await see(page, 'Send back', 'bulk');
+  await page.getByLabel('Reason').fill('the provider is back');
+  await page.keyboard.press('Enter'); // The default button does only the first.
+  await see(page, '1 done', 'first');
+  await button(page, 'Preview the rest').click();
+  await button(page, 'Redrive').click();
+  await link(page, 'See what else needs you').click();
+}
+
+test('console', async (t) => {
+  const browser = await launch(t);
+
+  for (const [name, options] of Object.entries({
+    'with JavaScript': { viewport: { width: 1120, height: 720 } },
+    'on a phone without JavaScript': {
+      viewport: { width: 375, height: 720 }, javaScriptEnabled: false, colorScheme: 'dark',
+    },
+  })) {
+    await t.test(`O1: a newcomer gets every order refunded once, ${name}`, async (t) => {
+      const page = await night(t, browser, options);
+      await see(page, '4 operations need you', 'now');
+      await resolve(page, 'order-17');
+      const provider = await resolve(page, 'order-19');
+      await redrive(page);
+      while (!(await page.getByText('The attention list is empty').isVisible())) await page.reload();
+      await screenshot(page, `console-clear-${options.viewport.width}`);
+      await link(page, 'Decisions').click();
+      await see(page, 'Decisions', 'decisions');
+      const paid = (await (await fetch(provider)).text()).match(/order-\d+/g);
+      assert.deepEqual(paid.sort(), ['order-16', 'order-17', 'order-18', 'order-19', 'order-20']);
+    });
+  }
+
+  const page = await night(t, browser, { permissions: ['clipboard-read', 'clipboard-write'] });
+  const home = page.url();
+  await page.clock.install({ time: 0 });
+  await page.clock.pauseAt(3_600_000);
+  await page.addInitScript(() => {
+    const { fetch } = window;
+    window.refreshes = 0;
+    window.fetch = (url) => (window.refreshes++, fetch(url)); // No timeout: this machine may be slow.
+  });
+  const refreshesAfterTenSeconds = async () => {
+    await page.clock.runFor(10_000);
+    return page.evaluate(() => window.refreshes);
+  };
+
+  await t.test('rule 8: no refresh while a row is selected, a field is in use or the tab is hidden', async () => {
+    await page.goto(home);
+    await page.getByLabel('Select order-17').check();
+    assert.equal(await refreshesAfterTenSeconds(), 0);
+    assert.ok(await page.getByText('Refresh paused').isVisible());
+    await page.getByLabel('Select order-17').uncheck();
+    await page.getByRole('searchbox').focus();
+    assert.equal(await refreshesAfterTenSeconds(), 0);
+    await page.getByRole('searchbox').blur();
+    await page.evaluate(() => Object.defineProperty(document, 'hidden', { value: true, configurable: true }));
+    assert.equal(await refreshesAfterTenSeconds(), 0);
+    await page.evaluate(() => delete document.hidden);
+    assert.equal(await refreshesAfterTenSeconds(), 1);
+  });
+
+  await t.test('rules 8 to 10: a failed refresh says so, and a late answer keeps the selection', async () => {
+    await page.goto(home);
+    await page.route(home, (route) => route.abort(), { times: 1 });
+    await refreshesAfterTenSeconds();
+    await page.getByText('This page is out of date').waitFor();
+    assert.ok(await page.getByText('Page loaded 10 s ago').isVisible());
+    const box = page.getByLabel('Select order-17');
+    await page.route(home, (route) => box.check().then(() => route.continue()), { times: 1 });
+    await refreshesAfterTenSeconds();
+    await page.getByText('This page is out of date').waitFor({ state: 'hidden' });
+    assert.ok(await box.isChecked());
+  });
+
+  await t.test('a refresh brings new rows and marks the title', async () => {
+    await page.goto(home);
+    await link(page, 'order-17').evaluate((element) => element.remove());
+    await refreshesAfterTenSeconds();
+    await link(page, 'order-17').waitFor();
+    assert.ok(await page.locator('.news h1').isVisible());
+  });
+
+  await t.test('keys move, select and open, and can be turned off', async () => {
+    await page.goto(home);
+    await page.keyboard.type('jjkx');
+    assert.ok(await page.getByRole('checkbox').first().isChecked());
+    await page.keyboard.press('Enter');
+    await page.waitForURL(/operation/);
+    await page.keyboard.type('gd');
+    await page.waitForURL(/letters/);
+    await page.keyboard.type('?');
+    await page.getByLabel('Use shortcuts').uncheck();
+    await page.goto(home);
+    await page.keyboard.type('jx');
+    assert.equal(await page.locator('main :checked').count(), 0);
+  });
+
+  await t.test('the theme is remembered, and a key can be found and copied', async () => {
+    await page.goto(home);
+    await Promise.all([page.waitForEvent('load'), button(page, 'Dark').click()]);
+    await page.getByRole('searchbox').fill('order-17');
+    await page.keyboard.press('Enter');
+    await see(page, 'order-17', 'dark');
+    assert.equal(await page.evaluate(() => getComputedStyle(document.body).colorScheme), 'dark');
+    await button(page, 'Copy').click();
+    await button(page, 'Copied').waitFor();
+    assert.match(await page.evaluate(() => navigator.clipboard.readText()), /^[0-9a-f-]{36}$/);
+  });
+
+  await t.test('a page on another port cannot post to the console', async () => {
+    await page.goto(`${home}search?q=order-17`);
+    await page.goto(await link(page, "provider's dashboard").getAttribute('href'));
+    await page.setContent(`<form method="post" action="${home}look?operation=refund"><button>Win</button></form>`);
+    await button(page, 'Win').click();
+    await page.getByText('came from another site').waitFor();
+  });
+});
