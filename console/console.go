@@ -22,6 +22,7 @@ type Config struct {
 	// Scope limits the console to one tenant, one operation or both. Default: all records.
 	Scope operator.Scope
 	// Who identifies the sender of a request. It is called concurrently. An error is logged and answered with 401.
+	// Always set Who behind a proxy, whose requests can look local.
 	Who func(*http.Request) (Person, error)
 	// Hosts are the names that browsers reach the console by, on any port. Other names are answered with 421.
 	// Hosts needs Who. Default: localhost and loopback addresses.

@@ -39,7 +39,8 @@ func TestTheChoicesAreThoseOfPackageOperator(t *testing.T) {
 func TestTheStoryHasAttemptsAndPeople(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		pass(time.Minute)
-		w.Open(operation("order-17")).Click(runAgain).Press("Let it run again", "reason=not listed", "name=eve")
+		w.Open(operation("order-17")).Has("claimed it", "began the step", "became unknown", `class="story"`).
+			Click(runAgain).Press("Let it run again", "reason=not listed", "name=eve")
 		pass(time.Minute)
 		w.Run("order-17", nil)
 		w.Open(operation("order-17")).Lacks("no outcome is recorded").Has("https://logs.example/order-17",

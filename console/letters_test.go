@@ -59,7 +59,7 @@ func TestHeldLettersAreHandedBack(t *testing.T) {
 		look(w).Has("No dead letter arrived")
 		w.Queue.Add("a")
 		for _, end := range []func(consoletest.Page){
-			func(p consoletest.Page) { p.Press("Hand back now") },
+			func(p consoletest.Page) { p.Press("Stop looking") },
 			func(consoletest.Page) { pass(15 * time.Minute) },
 			func(consoletest.Page) { consoletest.Must(t, w.Console.Close(t.Context())) },
 		} {

@@ -55,6 +55,7 @@ func (c *Console) approve(ctx context.Context, v visit) (page, error) {
 	}
 	p.By = operator.Actor{Name: v.Name, Reason: "proposed by " + p.By.Name + ": " + p.By.Reason}
 	o := c.write(ctx, p.Plan, p.Decision)
+	p.answered.Store(o.Tone != toneBad) // After an error, the approval can be tried again.
 	return c.publish(report{By: p.By, Outcomes: []outcome{o}, Form: confirmation{Title: p.Title}}), nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/console"
 	"github.com/claimonce/claimonce/console/internal/consoletest"
 	"github.com/claimonce/claimonce/dedupe"
@@ -21,6 +22,9 @@ func TestPayingAgainNeedsASecondPerson(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		p := propose(w)
 		p.As("Ann").Press("Approve").Has("your own proposal")
+		w.Trail.Before = func(audit.Entry) error { return consoletest.ErrDown }
+		p.Press("Approve").Has("the server is down")
+		w.Trail.Before = nil
 		w.WantState(dedupe.StateUnknown, "order-17")
 		p.Press("Approve").Has("Done").Click("Decisions").Has("Decided", "bob", "proposed by ann: not listed")
 		w.WantState(dedupe.StateReleased, "order-17")

@@ -32,32 +32,38 @@ func (c *Console) storyOf(ctx context.Context, rec dedupe.Record) story {
 			s.Missing = "The audit trail could not be read: " + err.Error()
 		}
 	}
-	claim := slices.IndexFunc(s.Events, func(e event) bool { return e.Event == "claim" })
-	if claim < 0 {
+	if !slices.ContainsFunc(s.Events, event.isClaim) {
 		s.Missing = cmp.Or(s.Missing, "The audit trail has no entries from workers, so earlier attempts are missing.")
-		s.add(rec.ClaimedAt, "A worker claimed it", toneInfo)
+		s.insert(audit.Entry{Time: rec.ClaimedAt, Event: "claim"}, label{"A worker claimed it", toneInfo})
+		if rec.State == dedupe.StateUnknown {
+			s.insert(audit.Entry{Time: rec.AttentionAt}, label{"It joined the attention list", toneWarn})
+		}
 	}
-	for _, m := range rec.Marks {
-		// A mark's time is cut to the millisecond, and must not sort before its claim's entry.
-		s.add(m.At.Add(time.Millisecond), "It began the step “"+m.Step+"”", toneInfo)
-	}
-	if claim < 0 && rec.NeedsAttention != 0 {
-		s.add(rec.AttentionAt.Add(time.Millisecond), "It joined the attention list", toneWarn)
+	for _, m := range slices.Backward(rec.Marks) {
+		s.insert(audit.Entry{Time: m.At}, label{"It began the step “" + m.Step + "”", toneInfo})
 	}
 	s.arrange()
 	return s
 }
 
-func (s *story) add(at time.Time, text, tone string) {
-	s.Events = append(s.Events, event{Entry: audit.Entry{Time: at}, label: label{text, tone}})
+func (e event) isClaim() bool { return e.Event == "claim" }
+
+// insert adds what the record knows. Its times are whole milliseconds. Within one, only a claim comes earlier.
+func (s *story) insert(entry audit.Entry, l label) {
+	at := 0
+	for i, e := range s.Events {
+		if e.Time.Before(entry.Time) || e.isClaim() && e.Time.Sub(entry.Time) < time.Millisecond {
+			at = i + 1
+		}
+	}
+	s.Events = slices.Insert(s.Events, at, event{Entry: entry, label: l})
 }
 
 func (s *story) arrange() {
-	slices.SortStableFunc(s.Events, func(a, b event) int { return a.Time.Compare(b.Time) })
 	attempts, attempt := 0, "Last attempt"
 	for i, e := range s.Events {
 		s.Events[i].X = percent(s.Events[0].Time, e.Time, time.Now())
-		if e.Event == "claim" && e.To == "in_progress" && (e.From != e.To || len(e.Notes) > 0) {
+		if e.isClaim() && e.To == "in_progress" && (e.From != e.To || len(e.Notes) > 0) {
 			attempts++ // An entry's own count starts again after a release.
 			attempt = "Attempt " + number(attempts)
 		}

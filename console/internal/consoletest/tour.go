@@ -32,7 +32,7 @@ func Tour(t *testing.T, prefix string, mount func(http.Handler) http.Handler) {
 		see(p.Click("It took effect"), "Unknown", "Afterwards", "Completed")
 		see(p.Press("Mark as completed", "reason=re_91"), "Done")
 		see(p.Click("Now"), "1 dead letter needs you")
-		see(p.Click("Review").Press("Look at up to 50"), "order-18", "it runs again")
+		see(p.Click("Review").Press("Look at up to 50"), "order-18", "It runs again")
 		see(p.Press("Preview the redrive").Press("Redrive", "reason=fixed"), "Done")
 		see(p.Click("Decisions"), "Started a redrive", "fixed", "order-17", "Decided: completed", "ann", "re_91")
 		see(p.Click("order-17"), "Completed")
