@@ -33,7 +33,9 @@ func TestFiftyTabsShareOneLook(t *testing.T) {
 
 func addTenThousand(w *world) {
 	for i := range 9999 {
-		w.Edit("order-17", func(r *dedupe.Record) { r.Key.ID = strconv.Itoa(i) })
+		w.Edit("order-17", func(r *dedupe.Record) {
+			r.Key.ID, r.AttentionAt = strconv.Itoa(i), r.AttentionAt.Add(-time.Duration(i*7919%9999)*time.Second)
+		})
 	}
 }
 

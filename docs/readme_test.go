@@ -19,6 +19,11 @@ import (
 	records "github.com/claimonce/claimonce/store/memory"
 )
 
+func TestConsolePageShowsCompiledCode(t *testing.T) {
+	t.Parallel()
+	wantCompiled(t, "console.md", "../console/example_test.go")
+}
+
 // Every Go block of the README is compiled, here or in the quick start.
 func TestReadmeShowsTheExample(t *testing.T) {
 	t.Parallel()
