@@ -88,7 +88,7 @@ func TestGuaranteesNameWhatExists(t *testing.T) {
 	}
 	var files []string
 	for _, folder := range []string{
-		".", "reconcile", filepath.Join("..", "consumer"), filepath.Join("..", "adapters", "sqs"),
+		".", "reconcile", "../consumer", "../adapters/*", "../client", "../store/postgres", "../internal/producertest",
 	} {
 		some, err := filepath.Glob(filepath.Join(folder, "*_test.go"))
 		if err != nil {
