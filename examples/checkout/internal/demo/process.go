@@ -1,10 +1,12 @@
 package demo
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httputil"
 	"os"
@@ -74,8 +76,11 @@ func (p *process) kill() {
 
 // ServeHTTP acts as a load balancer. 503 means that the child got nothing. After 502, it may have got the request.
 func (p *process) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	// The server closes a request's body when the response begins. A proxy that still reads it drops the connection.
+	body, err := io.ReadAll(r.Body)
+	r.Body = io.NopCloser(bytes.NewReader(body))
 	address := p.address.Load()
-	if address == nil {
+	if address == nil || err != nil {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
