@@ -31,7 +31,7 @@ func TestDoRefusesWhatIsOlderThanTheWindow(t *testing.T) {
 				if errors.Is(err, dedupe.ErrOlderThanWindow) != c.refused || !c.refused && err != nil {
 					t.Errorf("got %v; want it refused: %v", err, c.refused)
 				}
-				if loads, swaps := reg.calls(); c.refused && loads+swaps > 0 {
+				if loads, swaps := reg.Calls(); c.refused && loads+swaps > 0 {
 					t.Errorf("got %d calls of the store for what is refused", loads+swaps)
 				}
 			})

@@ -12,7 +12,7 @@ import (
 
 func TestUSR10_OutgoingKeysFollowKeyCharacters(t *testing.T) {
 	t.Parallel()
-	cfg := new(postOffice).config(dedupe.Rerun)
+	cfg := new(postOffice).Config(dedupe.Rerun)
 	cfg.KeyCharacters = "/"
 	inHandler(t, newLedger(t, newRegister(), cfg), func(ctx context.Context, op *dedupe.Operation) error {
 		for id, want := range map[string]error{"order/17": nil, "order#17": dedupe.ErrMalformedKey} {

@@ -12,16 +12,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// inHandler claims and runs f as the handler.
-func inHandler(t *testing.T, l *dedupe.Ledger, f func(ctx context.Context, op *dedupe.Operation) error) dedupe.Report {
-	t.Helper()
-	a := claim(t, l, bodyA)
-	wantOutcome(t, a, dedupe.OutcomeClaimed)
-	return a.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-		return dedupe.Result{}, f(ctx, op)
-	}, dedupe.RunOptions{})
-}
-
 func begin(ctx context.Context, t *testing.T, op *dedupe.Operation, name string) dedupe.Step {
 	t.Helper()
 	step, err := op.Begin(ctx, name)
@@ -41,7 +31,7 @@ func TestBeginIsTheSameStepAgain(t *testing.T) {
 			if first != again || first.Name() != "charge" || first.Key() == "" {
 				t.Errorf("got %v, then %v; want the same step", first, again)
 			}
-			rec := ln.get(key)
+			rec := ln.Get(key)
 			if len(rec.Marks) != 1 || !rec.LockedUntil.Equal(rec.OwnerWroteAt.Add(time.Minute)) ||
 				!rec.OwnerWroteAt.Equal(rec.ClaimedAt.Add(10*time.Second)) {
 				t.Errorf("marks %v, lease to %v; want one mark, lease renewed", rec.Marks, rec.LockedUntil)
@@ -86,9 +76,9 @@ func TestBeginInRerunCostsNoCall(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		op := claim(t, l, bodyA).Operation
-		ln.calls()
+		ln.Calls()
 		begin(t.Context(), t, op, "charge")
-		if loads, swaps := ln.calls(); loads+swaps != 0 {
+		if loads, swaps := ln.Calls(); loads+swaps != 0 {
 			t.Errorf("%d calls, want none", loads+swaps)
 		}
 		time.Sleep(55 * time.Second)
@@ -114,7 +104,7 @@ func TestBeginRefusesBadSteps(t *testing.T) {
 			t.Error("a 33rd step was accepted: records must stay small")
 		}
 		begin(t.Context(), t, op, "step.7") // begun before, so no further mark
-		if n := len(ln.get(key).Marks); n != 32 {
+		if n := len(ln.Get(key).Marks); n != 32 {
 			t.Errorf("%d marks, want 32", n)
 		}
 	})

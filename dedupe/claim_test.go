@@ -15,40 +15,6 @@ import (
 
 const bodyA, bodyB = `{"amount":100}`, `{"amount":900}`
 
-// claim asks for the key of this package's tests.
-func claim(t testing.TB, l *dedupe.Ledger, body string) dedupe.Answer {
-	t.Helper()
-	return claimKey(t, l, key, body)
-}
-
-func claimKey(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) dedupe.Answer {
-	t.Helper()
-	a, err := l.Claim(t.Context(), request(t, l, k, body))
-	if err != nil {
-		t.Fatalf("claim: %v", err)
-	}
-	return a
-}
-
-func request(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) dedupe.Request {
-	t.Helper()
-	req, err := l.Request(k, []byte(body))
-	if err != nil {
-		t.Fatalf("request: %v", err)
-	}
-	return req
-}
-
-func wantOutcome(t testing.TB, a dedupe.Answer, want dedupe.Outcome) {
-	t.Helper()
-	if a.Outcome != want {
-		t.Fatalf("claim: got %v, want %v; the record is %s", a.Outcome, want, a.Record.State)
-	}
-	if (a.Operation != nil) != (want == dedupe.OutcomeClaimed) {
-		t.Fatalf("claim: outcome %v with operation %v", a.Outcome, a.Operation)
-	}
-}
-
 // returning is a handler that returns at once.
 func returning(err error) dedupe.Handler {
 	return func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
@@ -74,7 +40,7 @@ func TestCallsPerClaim(t *testing.T) {
 		l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, AttemptBound: 1})
 		calls := func(what string, loads, swaps int) {
 			t.Helper()
-			if gotLoads, gotSwaps := reg.calls(); gotLoads != loads || gotSwaps != swaps {
+			if gotLoads, gotSwaps := reg.Calls(); gotLoads != loads || gotSwaps != swaps {
 				t.Errorf("%s: %d loads and %d writes, want %d and %d", what, gotLoads, gotSwaps, loads, swaps)
 			}
 		}
@@ -124,7 +90,7 @@ func TestDDB01_OwnWriteIsNoRival(t *testing.T) {
 				a := claim(t, l, bodyA)
 				wantOutcome(t, a, dedupe.OutcomeClaimed)
 				ln.arrive()
-				if rec := ln.get(key); a.Operation.Attempt() != 1 || rec.Attempt != 1 {
+				if rec := ln.Get(key); a.Operation.Attempt() != 1 || rec.Attempt != 1 {
 					t.Errorf("attempt %d, stored %d; want 1", a.Operation.Attempt(), rec.Attempt)
 				}
 				runs := 0
@@ -176,7 +142,7 @@ func TestClaimGivenUp(t *testing.T) {
 				req := request(t, l, key, bodyA)
 				if c.first.State != dedupe.StateAbsent {
 					c.first.Fingerprint = req.Digest
-					ln.put(atNow(c.first))
+					ln.Put(atNow(c.first))
 				}
 				ln.fail(c.faults...)
 				a, err := l.Claim(t.Context(), req)
@@ -184,7 +150,7 @@ func TestClaimGivenUp(t *testing.T) {
 					t.Fatalf("got %v, %v; want the store's error", a.Outcome, err)
 				}
 				ln.arrive()
-				rec := ln.get(key)
+				rec := ln.Get(key)
 				if rec.State != c.state {
 					t.Errorf("the record is %v, want %v", rec.State, c.state)
 				}
@@ -227,7 +193,7 @@ func TestClaimGivenUpSinceItsContextEnded(t *testing.T) {
 		if _, err := l.Claim(ctx, request(t, l, key, bodyA)); err == nil {
 			t.Fatal("a claim succeeded after its context had ended")
 		}
-		if rec := ln.get(key); rec.State != dedupe.StateReleased || rec.Attempt != 0 {
+		if rec := ln.Get(key); rec.State != dedupe.StateReleased || rec.Attempt != 0 {
 			t.Errorf("the record is %v with attempt %d; want released, 0", rec.State, rec.Attempt)
 		}
 	})
@@ -279,7 +245,7 @@ func TestClaimRefusesBadRequests(t *testing.T) {
 	if _, err := l.Request(key, []byte("no JSON")); !errors.Is(err, fingerprint.ErrMalformed) {
 		t.Errorf("malformed body: got %v, want %v", err, fingerprint.ErrMalformed)
 	}
-	if loads, swaps := reg.calls(); loads+swaps > 0 {
+	if loads, swaps := reg.Calls(); loads+swaps > 0 {
 		t.Errorf("%d calls to the store for requests that cannot be accepted", loads+swaps)
 	}
 }
@@ -291,7 +257,7 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 		r.LockedUntil = ago(time.Hour)
 	})
 	reg := newRegister()
-	reg.put(newer)
+	reg.Put(newer)
 	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun})
 	_, err := l.Claim(t.Context(), request(t, l, key, bodyA))
 	_, terr := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
@@ -305,7 +271,7 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", what, err, dedupe.ErrNewerSchema)
 		}
 	}
-	if got := reg.get(key); got.Revision != newer.Revision {
+	if got := reg.Get(key); got.Revision != newer.Revision {
 		t.Error("a record of a newer version was overwritten")
 	}
 }
@@ -337,7 +303,7 @@ func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
 			other.ID = "other"
 			skewed.skew = ahead
 			finish(t, bad, other, bodyA)
-			rec := reg.get(other)
+			rec := reg.Get(other)
 			serverNow := time.Now().Add(-ahead).UTC()
 			if off := rec.ClaimedAt.Sub(serverNow).Abs(); off > time.Second {
 				t.Errorf("clock ahead by %v: the record was written %v off the store's clock", ahead, off)

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/setting"
 )
 
 // Config holds the settings of a [Ledger]. You must set OnAbandoned. Every other zero value means the default.
@@ -107,41 +107,32 @@ const chooseMode = `OnAbandoned is required, since a wrong guess either pays twi
 
 // validate reports every problem at once.
 func (c Config) validate() error {
-	var errs []error
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	duration := func(name string, d, least time.Duration) {
-		bad(d < least, "%s is %v; it must be positive (0 means the default)", name, d)
-		bad(d > Forever, "%s is %v; it must be at most a hundred years", name, d)
-	}
-	bad(c.OnAbandoned < Rerun || c.OnAbandoned > Reconcile, chooseMode)
-	duration("Window", c.Window, 1)
-	duration("Lease", c.Lease, 1)
-	duration("RenewEvery", c.RenewEvery, 1)
-	duration("OwnerMargin", c.OwnerMargin, 1)
-	duration("SkewMargin", c.SkewMargin, 1)
-	duration("OutcomeTimeout", c.OutcomeTimeout, 1)
-	duration("AttentionAfter", c.AttentionAfter, 1)
-	duration("FailedWindow", c.FailedWindow, 0)
-	duration("DownstreamMemory", c.DownstreamMemory, 0)
-	bad(c.AttemptBound < 0, "AttemptBound is %d; it must be positive (0 means the default)", c.AttemptBound)
-	bad(c.MaxResult < 0, "MaxResult is %d; it must be positive (0 means the default)", c.MaxResult)
-	bad(c.SkewMargin < 2*time.Second, "SkewMargin is %v; two healthy clocks can differ by 2s", c.SkewMargin)
-	bad(c.RenewEvery > c.Lease/3,
+	var p setting.Problems
+	p.If(c.OnAbandoned < Rerun || c.OnAbandoned > Reconcile, chooseMode)
+	p.Duration("Window", c.Window)
+	p.Duration("Lease", c.Lease)
+	p.Duration("RenewEvery", c.RenewEvery)
+	p.Duration("OwnerMargin", c.OwnerMargin)
+	p.Duration("SkewMargin", c.SkewMargin)
+	p.Duration("OutcomeTimeout", c.OutcomeTimeout)
+	p.Duration("AttentionAfter", c.AttentionAfter)
+	p.Duration("FailedWindow", cmp.Or(c.FailedWindow, Forever))         // optional
+	p.Duration("DownstreamMemory", cmp.Or(c.DownstreamMemory, Forever)) // optional
+	p.If(c.AttemptBound < 0, "AttemptBound is %d; it must be positive (0 means the default)", c.AttemptBound)
+	p.If(c.MaxResult < 0, "MaxResult is %d; it must be positive (0 means the default)", c.MaxResult)
+	p.If(c.SkewMargin < 2*time.Second, "SkewMargin is %v; two healthy clocks can differ by 2s", c.SkewMargin)
+	p.If(c.RenewEvery > c.Lease/3,
 		"RenewEvery is %v; it must be at most a third of Lease (%v), so two renewals may fail", c.RenewEvery, c.Lease)
-	bad(c.RenewEvery+c.OwnerMargin >= c.Lease,
+	p.If(c.RenewEvery+c.OwnerMargin >= c.Lease,
 		"RenewEvery (%v) and OwnerMargin (%v) together must be below Lease (%v), else a healthy owner loses it",
 		c.RenewEvery, c.OwnerMargin, c.Lease)
-	bad(c.Window <= c.Lease+2*c.SkewMargin,
+	p.If(c.Window <= c.Lease+2*c.SkewMargin,
 		"Window (%v) must be longer than Lease and twice SkewMargin (%v)", c.Window, c.Lease+2*c.SkewMargin)
-	bad(c.FailedWindow > c.Window, "FailedWindow (%v) is longer than Window (%v)", c.FailedWindow, c.Window)
-	bad(c.Transactional && c.OnAbandoned != Rerun && c.OnAbandoned != 0,
+	p.If(c.FailedWindow > c.Window, "FailedWindow (%v) is longer than Window (%v)", c.FailedWindow, c.Window)
+	p.If(c.Transactional && c.OnAbandoned != Rerun && c.OnAbandoned != 0,
 		"Transactional requires OnAbandoned Rerun, not %v", c.OnAbandoned)
 	for _, name := range c.ReplayHeaders {
-		bad(neverReplayed(name), "ReplayHeaders: %s belongs to one response and is never replayed; leave it out", name)
+		p.If(neverReplayed(name), "ReplayHeaders: %s belongs to one response and is never replayed; leave it out", name)
 	}
-	return errors.Join(append(errs, validateExtra(c.KeyCharacters))...)
+	return errors.Join(append(p, validateExtra(c.KeyCharacters))...)
 }

@@ -54,7 +54,7 @@ func TestUSR20_HarmfulCorrectionsAreRefused(t *testing.T) {
 		rec := completing(t, worker, dedupe.Result{Body: []byte("wrong"), Replay: c.replay})
 		other := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 10})
 		_, err := operator.Override(t.Context(), other, rec, correction(c.body))
-		if err == nil || reg.get(key).Revision != rec.Revision {
+		if err == nil || reg.Get(key).Revision != rec.Revision {
 			t.Errorf("%s: got %v, want an error and no write", name, err)
 		}
 	}

@@ -128,7 +128,7 @@ func TestDoWithoutAnOutcome(t *testing.T) {
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		others := newLedger(t, ln.register, byMode["rerun"])
 		takenOver := func(err error) error {
-			ln.put(dedupe.Record{Key: key})
+			ln.Put(dedupe.Record{Key: key})
 			_, err = dedupe.Do(t.Context(), l, key, hundred,
 				func(ctx context.Context, _ *dedupe.Operation) (receipt, error) {
 					ln.set(neverArrives)

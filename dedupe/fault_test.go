@@ -53,7 +53,7 @@ func TestStoreThatPanics(t *testing.T) {
 					if failed := beginErr != nil; at == "begin" && failed != (opts.BestEffort == 0) {
 						t.Errorf("Begin gave %v", beginErr)
 					}
-					if rec := ln.get(key); rec.State != s.State {
+					if rec := ln.Get(key); rec.State != s.State {
 						t.Errorf("the record is %v, and the settlement says %v", rec.State, s.State)
 					}
 				})

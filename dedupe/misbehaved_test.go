@@ -30,8 +30,8 @@ func TestHandlerReturnsATypedNil(t *testing.T) {
 		var e *nilError
 		return e //nolint:nilness // what is tested
 	})
-	if s.State != dedupe.StateReleased || !strings.Contains(reg.get(key).Reason, "nilError") {
-		t.Errorf("got %v, reason %q; want released, with the error's type", s.State, reg.get(key).Reason)
+	if s.State != dedupe.StateReleased || !strings.Contains(reg.Get(key).Reason, "nilError") {
+		t.Errorf("got %v, reason %q; want released, with the error's type", s.State, reg.Get(key).Reason)
 	}
 }
 
@@ -47,8 +47,8 @@ func TestTypedNilThatWraps(t *testing.T) {
 	reg := newRegister()
 	l := newLedger(t, reg, cfg)
 	s := inHandler(t, l, func(context.Context, *dedupe.Operation) error { return none })
-	if s.State != dedupe.StateReleased || !strings.Contains(reg.get(key).Reason, "url.Error") {
-		t.Errorf("got %v, reason %q; want released, with the error's type", s.State, reg.get(key).Reason)
+	if s.State != dedupe.StateReleased || !strings.Contains(reg.Get(key).Reason, "url.Error") {
+		t.Errorf("got %v, reason %q; want released, with the error's type", s.State, reg.Get(key).Reason)
 	}
 	s = inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 		return outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
@@ -70,16 +70,16 @@ func TestReasonsOfAnswersAreCut(t *testing.T) {
 		if err == nil {
 			_, err = c.Resolve(t.Context(), dedupe.StateReleased, nil, long)
 		}
-		if n := len(reg.get(key).Reason); err != nil || n == 0 || n > 200 {
+		if n := len(reg.Get(key).Reason); err != nil || n == 0 || n > 200 {
 			t.Errorf("%v, a reason of %d bytes", err, n)
 		}
-		_, err = operator.Override(t.Context(), l, reg.get(key), dedupe.Override{
+		_, err = operator.Override(t.Context(), l, reg.Get(key), dedupe.Override{
 			Action: dedupe.ActionRelease, Operator: "ann", Reason: long, Resend: "ann",
 		})
 		if err != nil {
 			t.Error(err)
 		}
-		if n := len(reg.get(key).Reason); n == 0 || n > 200 {
+		if n := len(reg.Get(key).Reason); n == 0 || n > 200 {
 			t.Errorf("an operator's reason has %d bytes", n)
 		}
 	})
@@ -117,7 +117,7 @@ func TestFirstClaimOfAWrongClock(t *testing.T) {
 			ln.mu.Unlock()
 			right := time.Now().Add(-off)
 			a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-				if left := ln.get(key).LockedUntil.Sub(right); left < 50*time.Second || left > 70*time.Second {
+				if left := ln.Get(key).LockedUntil.Sub(right); left < 50*time.Second || left > 70*time.Second {
 					t.Errorf("a clock off by %v: by the store's clock the lease has %v left when the handler starts, "+
 						"want a minute", off, left)
 				}

@@ -111,7 +111,8 @@ func (l *Ledger) observe(ctx context.Context, ev Event, w *applied, err error, c
 			"outcome", o.Outcome.String(), "attempt", o.Attempt)
 	}
 	if w.Write && o.To == StateUnknown && o.From != StateUnknown {
-		warn("outcome unknown: it waits for a Reconciler or a person", "event", o.Event, "attempt", o.Attempt)
+		warn("outcome unknown: the operation may have taken effect; a reconciler or a person must resolve it",
+			"event", o.Event, "attempt", o.Attempt)
 	}
 	if w.Note&NoteNothingBegun != 0 {
 		warn("completed without Begin: in mode rerun_unless_begun an effect without a mark may be repeated")
@@ -137,5 +138,5 @@ func incident(n Note) string {
 	case n&NoteContradicted != 0:
 		return "resolution contradicted: the owner's late outcome differs from how the record was resolved"
 	}
-	return "lease passed without an outcome"
+	return "lease passed without an outcome: the previous worker died or stalled"
 }

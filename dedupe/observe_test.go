@@ -28,7 +28,7 @@ func TestObserveThatEndsItsGoroutine(t *testing.T) {
 		go func() { settled <- op.Run(t.Context(), lasting(5*time.Minute), dedupe.RunOptions{}) }()
 		for range 4 {
 			time.Sleep(time.Minute)
-			if rec := ln.get(key); !rec.LockedUntil.After(time.Now()) {
+			if rec := ln.Get(key); !rec.LockedUntil.After(time.Now()) {
 				t.Fatalf("the lease lapsed at %v", rec.LockedUntil)
 			}
 		}

@@ -17,10 +17,10 @@ func TestTakeRefusesWhatIsNotToBeReconciled(t *testing.T) {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["reconcile"])
 		if s.rec.State != dedupe.StateAbsent {
-			reg.put(atNow(s.rec))
+			reg.Put(atNow(s.rec))
 		}
 		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{For: time.Minute})
-		switch taken := reg.get(key).TakenBy != s.rec.TakenBy; {
+		switch taken := reg.Get(key).TakenBy != s.rec.TakenBy; {
 		case taken && (err != nil || c == nil || c.Record.State != dedupe.StateUnknown):
 			t.Errorf("%s: taken, but got %v, %v", s.name, c, err)
 		case !taken && (!errors.Is(err, dedupe.ErrRefused) || c != nil):
@@ -38,13 +38,13 @@ func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
 		if err != nil || c.Record.TakenUntil.Sub(c.Record.OwnerWroteAt) != time.Minute {
 			t.Fatalf("got %+v, %v; want it taken for the lease", c, err)
 		}
-		changed := ln.get(key)
+		changed := ln.Get(key)
 		changed.Revision = "another"
-		ln.put(changed)
+		ln.Put(changed)
 		if _, err := c.Resolve(t.Context(), dedupe.StateReleased, nil, "asked"); !errors.Is(err, dedupe.ErrConflict) {
 			t.Errorf("got %v, want %v", err, dedupe.ErrConflict)
 		}
-		if rec := ln.get(key); rec.State != dedupe.StateUnknown {
+		if rec := ln.Get(key); rec.State != dedupe.StateUnknown {
 			t.Errorf("the record is %v, want unknown", rec.State)
 		}
 	})
@@ -94,7 +94,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	cfg := byMode["reconcile"]
 	cfg.Observe = func(_ context.Context, o dedupe.Observation) { seen = append(seen, o) }
 	reg := newRegister()
-	reg.put(atNow(unknown(dedupe.Reconcile)))
+	reg.Put(atNow(unknown(dedupe.Reconcile)))
 	l := newLedger(t, reg, cfg)
 	ctx := t.Context()
 	for name, err := range map[string]error{
@@ -116,7 +116,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 			t.Errorf("%s: got %v, want an error that asks for it", name, err)
 		}
 	}
-	if _, swaps := reg.calls(); swaps+len(seen) > 0 {
+	if _, swaps := reg.Calls(); swaps+len(seen) > 0 {
 		t.Errorf("%d writes and %d observations of incomplete decisions", swaps, len(seen))
 	}
 	if _, err := operator.Resolve(ctx, l, lookedAt(ctx, l, key),
@@ -139,13 +139,6 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	if !errors.Is(err, dedupe.ErrRefused) || seen[3].Outcome != dedupe.OutcomeRefused || seen[3].Err != nil {
 		t.Errorf("a refusal is an outcome, not a failure of the store: %+v", seen[3])
 	}
-}
-
-// lookedAt is the record as a person looks at it before deciding.
-func lookedAt(ctx context.Context, l *dedupe.Ledger, key dedupe.Key) dedupe.Record {
-	rec, _ := l.Load(ctx, key)
-	rec.Key = key
-	return rec
 }
 
 func second(_ dedupe.Record, err error) error { return err }
@@ -181,7 +174,7 @@ func TestObserveThatPanics(t *testing.T) {
 	cfg.Observe = func(context.Context, dedupe.Observation) { panic("no") }
 	bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		s := claim(t, l, bodyA).Operation.Run(t.Context(), lasting(time.Minute), dedupe.RunOptions{})
-		if s.State != dedupe.StateCompleted || ln.get(key).State != dedupe.StateCompleted {
+		if s.State != dedupe.StateCompleted || ln.Get(key).State != dedupe.StateCompleted {
 			t.Errorf("got %v, want completed", s.State)
 		}
 	})

@@ -55,7 +55,7 @@ func TestEveryRefusalSaysWhy(t *testing.T) {
 				seen := dedupe.Record{Key: key}
 				if s.rec.State != dedupe.StateAbsent {
 					seen = atNow(s.rec)
-					reg.put(seen)
+					reg.Put(seen)
 				}
 				err := decide(t.Context(), l, seen)
 				if !errors.Is(err, dedupe.ErrRefused) {
@@ -118,7 +118,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 				reg, seen := newRegister(), c.rec
 				if seen.State != dedupe.StateAbsent {
 					seen = atNow(seen)
-					reg.put(seen)
+					reg.Put(seen)
 				}
 				err := decisions()[c.decide](t.Context(), newLedger(t, reg, byMode["reconcile"]), seen)
 				if !errors.Is(err, dedupe.ErrRefused) || !strings.Contains(fmt.Sprint(err), c.want) {
@@ -167,10 +167,10 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 				l := newLedger(t, small{ln}, byMode["reconcile"])
 				inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 				rec, err := resolve(t, l, &dedupe.Result{Status: 201, Body: []byte(incompressible(1000))})
-				if err != nil || rec.State != dedupe.StateCompleted || ln.get(key).State != dedupe.StateCompleted {
+				if err != nil || rec.State != dedupe.StateCompleted || ln.Get(key).State != dedupe.StateCompleted {
 					t.Fatalf("got %v, %v, want completed", rec.State, err)
 				}
-				res := ln.get(key).Result
+				res := ln.Get(key).Result
 				if res.Omitted != dedupe.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
 					t.Errorf("stored %+v, want the status and that the body is omitted", res)
 				}

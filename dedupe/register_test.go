@@ -1,70 +1,12 @@
 package dedupe_test
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"sync"
-	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 )
-
-// register is what a store must be and no more: a compare-and-swap map.
-type register struct {
-	mu      sync.Mutex
-	records map[string]dedupe.Record
-	swaps   int
-	loads   int
-}
-
-func newRegister() *register { return &register{records: map[string]dedupe.Record{}} }
-
-func (r *register) Load(_ context.Context, key dedupe.Key) (dedupe.Record, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.loads++
-	return r.records[key.StoreID()].Clone(), nil
-}
-
-func (r *register) Swap(
-	_ context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.swaps++
-	stored := r.records[key.StoreID()]
-	if !expect.Met(stored) {
-		return stored.Clone(), dedupe.ErrConflict
-	}
-	r.records[key.StoreID()] = next.Clone()
-	return next.Clone(), nil
-}
-
-func (r *register) get(key dedupe.Key) dedupe.Record {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.records[key.StoreID()].Clone()
-}
-
-func (r *register) put(rec dedupe.Record) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.records[rec.Key.StoreID()] = rec.Clone()
-}
-
-// calls gives the numbers of calls since the last question.
-func (r *register) calls() (loads, swaps int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	loads, swaps = r.loads, r.swaps
-	r.loads, r.swaps = 0, 0
-	return loads, swaps
-}
-
-// errStore is what a failed call says: it may or may not have landed.
-var errStore = errors.New("connection reset")
 
 // A fault is what happens to one write on its way.
 type fault uint8
@@ -190,14 +132,4 @@ func (l *line) arrive() []error {
 		errs = append(errs, write())
 	}
 	return errs
-}
-
-func newLedger(t testing.TB, s dedupe.Store, cfg dedupe.Config) *dedupe.Ledger {
-	t.Helper()
-	cfg.DownstreamMemory = cmp.Or(cfg.DownstreamMemory, dedupe.Forever)
-	l, err := dedupe.NewLedger(s, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
 }

@@ -21,11 +21,6 @@ func bubble(t *testing.T, cfg dedupe.Config, f func(t *testing.T, ln *line, l *d
 	})
 }
 
-var byMode = map[string]dedupe.Config{
-	"rerun": {OnAbandoned: dedupe.Rerun}, "marked": {OnAbandoned: dedupe.RerunUnlessBegun},
-	"reconcile": {OnAbandoned: dedupe.Reconcile},
-}
-
 // lasting is a handler that takes a while, unless it is told to stop.
 func lasting(d time.Duration) dedupe.Handler {
 	return func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
@@ -52,9 +47,9 @@ func TestLeaseIsRenewedForTenMinutes(t *testing.T) {
 		if s := <-done; s.State != dedupe.StateCompleted || s.Err != nil {
 			t.Errorf("got %v, %v; want completed", s.State, s.Err)
 		}
-		before := ln.get(key)
+		before := ln.Get(key)
 		time.Sleep(time.Hour)
-		if after := ln.get(key); after.Revision != before.Revision {
+		if after := ln.Get(key); after.Revision != before.Revision {
 			t.Error("the lease was renewed after the run")
 		}
 	})
@@ -95,7 +90,7 @@ func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 					if !errors.Is(cause, dedupe.ErrLeaseExpired) || !errors.Is(set.HandlerErr, dedupe.ErrLeaseExpired) {
 						t.Errorf("cause %v, want %v", cause, dedupe.ErrLeaseExpired)
 					}
-					end := ln.get(key).ClaimedAt.Add(lease)
+					end := ln.Get(key).ClaimedAt.Add(lease)
 					if late := stopped.Sub(end); late >= 0 {
 						t.Errorf("the handler was told to stop %v after its lease", late)
 					}
@@ -119,9 +114,9 @@ func TestTiedHandlerIsInterrupted(t *testing.T) {
 					},
 					BestEffort: beside,
 				})
-				if !errors.Is(s.HandlerErr, reason) || s.Err != nil || ln.get(key).State != dedupe.StateReleased {
+				if !errors.Is(s.HandlerErr, reason) || s.Err != nil || ln.Get(key).State != dedupe.StateReleased {
 					t.Errorf("got %v, %v and %v, want it interrupted and released",
-						s.HandlerErr, s.Err, ln.get(key).State)
+						s.HandlerErr, s.Err, ln.Get(key).State)
 				}
 			})
 		})
@@ -206,7 +201,7 @@ func TestLIF18_LateWorkerCannotOverwrite(t *testing.T) {
 		if lost.Load() != 1 {
 			t.Errorf("%d effects by lost owners were observed, want 1", lost.Load())
 		}
-		if got := string(ln.get(key).Result.Body); got != "RB" {
+		if got := string(ln.Get(key).Result.Body); got != "RB" {
 			t.Errorf("the stored result is %q, want RB", got)
 		}
 	})
@@ -238,7 +233,7 @@ func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
 		if s := <-done; !errors.Is(s.Err, dedupe.ErrLeaseLost) {
 			t.Errorf("the stalled attempt: got %v, want it refused", s.Err)
 		}
-		rec := ln.get(key)
+		rec := ln.Get(key)
 		if rec.State != dedupe.StateInProgress || rec.Attempt != 2 {
 			t.Errorf("attempt 2 was disturbed: %v, attempt %d", rec.State, rec.Attempt)
 		}
@@ -318,12 +313,12 @@ func TestAbandon(t *testing.T) {
 		if s.Err == nil || s.State != dedupe.StateInProgress || s.Outcome != dedupe.OutcomeLost {
 			t.Errorf("got %+v, want no outcome", s)
 		}
-		rec := ln.get(key)
+		rec := ln.Get(key)
 		if rec.State != dedupe.StateInProgress {
 			t.Errorf("the record is %v, want in_progress", rec.State)
 		}
 		time.Sleep(10 * time.Minute)
-		if after := ln.get(key); after.Revision != rec.Revision {
+		if after := ln.Get(key); after.Revision != rec.Revision {
 			t.Error("the abandoned run was still renewed")
 		}
 		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeClaimed) // nothing was begun
@@ -341,9 +336,9 @@ func TestNeverStarted(t *testing.T) {
 			t.Error("the handler was started")
 			return dedupe.Result{}, nil
 		}, dedupe.RunOptions{})
-		if s.State != dedupe.StateReleased || ln.get(key).Attempt != 0 ||
+		if s.State != dedupe.StateReleased || ln.Get(key).Attempt != 0 ||
 			!errors.Is(s.HandlerErr, dedupe.ErrLeaseExpired) {
-			t.Errorf("got %v, attempt %d, %v; want released, uncounted", s.State, ln.get(key).Attempt, s.HandlerErr)
+			t.Errorf("got %v, attempt %d, %v; want released, uncounted", s.State, ln.Get(key).Attempt, s.HandlerErr)
 		}
 	})
 }
@@ -356,8 +351,8 @@ func TestNotStartedSinceTheContextIsOver(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(dedupe.ErrDraining)
 		s := a.Operation.Run(ctx, returning(nil), dedupe.RunOptions{})
-		if s.State != dedupe.StateReleased || ln.get(key).Attempt != 0 || !errors.Is(s.HandlerErr, dedupe.ErrDraining) {
-			t.Errorf("got %v, attempt %d, %v; want released, uncounted", s.State, ln.get(key).Attempt, s.HandlerErr)
+		if s.State != dedupe.StateReleased || ln.Get(key).Attempt != 0 || !errors.Is(s.HandlerErr, dedupe.ErrDraining) {
+			t.Errorf("got %v, attempt %d, %v; want released, uncounted", s.State, ln.Get(key).Attempt, s.HandlerErr)
 		}
 	})
 }

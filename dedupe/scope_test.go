@@ -25,7 +25,7 @@ func TestKEY06_TenantsDoNotMeet(t *testing.T) {
 			t.Errorf("one tenant sees another's result: %+v", a.Record)
 		}
 		a.Operation.Run(t.Context(), returning(errors.New("again")), dedupe.RunOptions{})
-		reg.put(dedupe.Record{Key: other})
+		reg.Put(dedupe.Record{Key: other})
 	}
 }
 
@@ -68,10 +68,10 @@ func TestFPR13_OtherRequestIsRefusedInEveryState(t *testing.T) {
 		})
 		rec.Fingerprint = request(t, l, key, bodyA).Digest
 		rec.Reason = "card 4111"
-		reg.put(rec)
+		reg.Put(rec)
 		a := claim(t, l, bodyB)
 		wantOutcome(t, a, dedupe.OutcomeMismatch)
-		if got := reg.get(key); got.Revision != rec.Revision {
+		if got := reg.Get(key); got.Revision != rec.Revision {
 			t.Errorf("%s: a mismatch changed the record", s.name)
 		}
 		r := a.Record
@@ -146,7 +146,7 @@ func TestOlderSchemesAreStillRecognised(t *testing.T) {
 		before := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Fingerprint: older})
 		after := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Fingerprint: newer})
 		a := claim(t, before, bodyA)
-		stored := reg.get(key).Fingerprint
+		stored := reg.Get(key).Fingerprint
 		step, err := a.Operation.Begin(t.Context(), "charge")
 		if err != nil {
 			t.Fatal(err)
@@ -156,7 +156,7 @@ func TestOlderSchemesAreStillRecognised(t *testing.T) {
 		b := claim(t, after, bodyA)
 		wantOutcome(t, b, dedupe.OutcomeClaimed)
 		again, err := b.Operation.Begin(t.Context(), "charge")
-		if err != nil || again.Key() != step.Key() || reg.get(key).Fingerprint != stored {
+		if err != nil || again.Key() != step.Key() || reg.Get(key).Fingerprint != stored {
 			t.Errorf("the downstream key changed with the rules: %v %v, %v", step.Key(), again.Key(), err)
 		}
 

@@ -109,7 +109,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 
 		// A key in a log line of the application's.
 		said.print(secret, fmt.Sprintf("%v %+v %#v %s %q", secret, secret, secret, secret, secret),
-			fmt.Sprintf("%+v", ln.get(secret)), ln.get(secret).Key)
+			fmt.Sprintf("%+v", ln.Get(secret)), ln.Get(secret).Key)
 		slog.New(slog.NewJSONHandler(said, nil)).Info("x", "key",
 			secret, "group", slog.GroupValue(slog.Any("key", secret)))
 	})

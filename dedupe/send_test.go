@@ -5,60 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/dedupe/results"
 )
-
-func sealing(t *testing.T) (*postOffice, *dedupe.Ledger) {
-	t.Helper()
-	office := &postOffice{}
-	cfg := office.config(dedupe.Rerun)
-	cfg.Results = keeper(t, results.Config{Codec: xor{}})
-	return office, newLedger(t, newRegister(), cfg)
-}
-
-// postOffice keeps what was sent; fail are the answers of the next calls, of which the messages went out all the same.
-type postOffice struct {
-	mu   sync.Mutex
-	sent []outbox.Dispatch
-	fail []error
-}
-
-func (p *postOffice) send(_ context.Context, d outbox.Dispatch) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.sent = append(p.sent, d)
-	if len(p.fail) > 0 {
-		err := p.fail[0]
-		p.fail = p.fail[1:]
-		return err
-	}
-	return nil
-}
-
-func (p *postOffice) config(mode dedupe.Mode) dedupe.Config {
-	return dedupe.Config{OnAbandoned: mode, Outbox: outbox.New(outbox.SendFunc(p.send))}
-}
-
-func sendingTo(t *testing.T, to ...string) func(*dedupe.Operation) {
-	t.Helper()
-	return func(op *dedupe.Operation) {
-		for _, q := range to {
-			err := outbox.Send(t.Context(), op, dedupe.Outgoing{
-				To: q, Attributes: map[string]string{"Kind": "receipt"}, Body: []byte("paid"),
-			})
-			if err != nil {
-				t.Errorf("send: %v", err)
-			}
-		}
-	}
-}
 
 // A lost answer of the record's write is repeated; one that two finders write at once is written once.
 func TestDispatchedIsWrittenOnce(t *testing.T) {
@@ -69,17 +21,17 @@ func TestDispatchedIsWrittenOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			office := &postOffice{}
-			bubble(t, office.config(dedupe.Rerun), func(t *testing.T, ln *line, l *dedupe.Ledger) {
+			bubble(t, office.Config(dedupe.Rerun), func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 				ln.fail(f)
-				if _, err := l.Dispatch(t.Context(), rec, false); err != nil || ln.get(key).Undispatched() {
-					t.Fatalf("%v, unsent %v", err, ln.get(key).Undispatched())
+				if _, err := l.Dispatch(t.Context(), rec, false); err != nil || ln.Get(key).Undispatched() {
+					t.Fatalf("%v, unsent %v", err, ln.Get(key).Undispatched())
 				}
-				at := ln.get(key).DispatchedAt
+				at := ln.Get(key).DispatchedAt
 				time.Sleep(time.Minute)
 				// Another finder, with the record as it was before.
-				if _, err := l.Dispatch(t.Context(), rec, true); err != nil || !ln.get(key).DispatchedAt.Equal(at) {
-					t.Errorf("%v, recorded again at %v", err, ln.get(key).DispatchedAt)
+				if _, err := l.Dispatch(t.Context(), rec, true); err != nil || !ln.Get(key).DispatchedAt.Equal(at) {
+					t.Errorf("%v, recorded again at %v", err, ln.Get(key).DispatchedAt)
 				}
 			})
 		})
@@ -91,13 +43,13 @@ func TestMessagesOutliveALargeResult(t *testing.T) {
 	t.Parallel()
 	office := &postOffice{}
 	ln := &line{register: newRegister()}
-	l := newLedger(t, bounded{ln}, office.config(dedupe.Rerun))
+	l := newLedger(t, bounded{ln}, office.Config(dedupe.Rerun))
 	rec := completing(t, l, dedupe.Result{Status: 201, Body: []byte(incompressible(3000))}, sendingTo(t, "mails"))
 	if rec.Result.Omitted != dedupe.OmittedTooLarge || !rec.Undispatched() {
 		t.Fatalf("got %+v, %d to send", rec.Result, rec.Outgoing)
 	}
-	if _, err := l.Dispatch(t.Context(), rec, false); err != nil || len(office.sent) != 1 {
-		t.Errorf("%v, sent %d", err, len(office.sent))
+	if _, err := l.Dispatch(t.Context(), rec, false); err != nil || len(office.Sent) != 1 {
+		t.Errorf("%v, sent %d", err, len(office.Sent))
 	}
 }
 
@@ -108,9 +60,9 @@ func TestTakeOfASeenRecord(t *testing.T) {
 	l := newLedger(t, reg, byMode["reconcile"])
 	inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 	seen := lookedAt(t.Context(), l, key)
-	reg.calls()
+	reg.Calls()
 	c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{Seen: &seen})
-	if loads, swaps := reg.calls(); err != nil || loads != 0 || swaps != 1 {
+	if loads, swaps := reg.Calls(); err != nil || loads != 0 || swaps != 1 {
 		t.Errorf("%v after %d reads and %d writes, want one write", err, loads, swaps)
 	}
 	if err := c.Send(t.Context(), dedupe.Outgoing{To: "q"}); !errors.Is(err, dedupe.ErrSetup) {

@@ -2,7 +2,6 @@ package dedupe_test
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -40,7 +39,7 @@ func TestCompletionOutlivesALongOutage(t *testing.T) {
 				if s.Err != nil || s.State != dedupe.StateCompleted {
 					t.Fatalf("got %v, %v; want completed", s.State, s.Err)
 				}
-				if rec := ln.get(key); rec.State != dedupe.StateCompleted || rec.Result.Status != 201 {
+				if rec := ln.Get(key); rec.State != dedupe.StateCompleted || rec.Result.Status != 201 {
 					t.Errorf("the record is %v, %v", rec.State, rec.Result)
 				}
 			})
@@ -131,7 +130,7 @@ func TestSettlingEndsAWhileAfterTheContext(t *testing.T) {
 		if s.Err == nil || s.State != dedupe.StateInProgress || s.Outcome != dedupe.OutcomeLost || s.HandlerErr != nil {
 			t.Errorf("got %+v, want no outcome", s)
 		}
-		if rec := ln.get(key); rec.State != dedupe.StateInProgress {
+		if rec := ln.Get(key); rec.State != dedupe.StateInProgress {
 			t.Errorf("a completion that could not be written was followed by %v", rec.State)
 		}
 	})
@@ -151,7 +150,7 @@ func TestCompletionIsRefusedAfterATakeover(t *testing.T) {
 		if s.Outcome != dedupe.OutcomeLost || !errors.Is(s.Err, dedupe.ErrLeaseLost) {
 			t.Errorf("got %v, %v; want lost", s.Outcome, s.Err)
 		}
-		if rec := ln.get(key); rec.State != dedupe.StateInProgress || rec.Attempt != 2 {
+		if rec := ln.Get(key); rec.State != dedupe.StateInProgress || rec.Attempt != 2 {
 			t.Errorf("the successor was disturbed: %v, attempt %d", rec.State, rec.Attempt)
 		}
 	})
@@ -214,7 +213,7 @@ func TestResultTooLargeForTheStore(t *testing.T) {
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 					return res, nil
 				}, dedupe.RunOptions{})
-			rec := ln.get(key)
+			rec := ln.Get(key)
 			if s.State != dedupe.StateCompleted || rec.Result == nil ||
 				rec.Result.Omitted != dedupe.OmittedTooLarge || rec.Result.Status != 200 {
 				t.Errorf("got %v, %v, stored %+v; want completed without what was too large",
@@ -222,15 +221,6 @@ func TestResultTooLargeForTheStore(t *testing.T) {
 			}
 		})
 	}
-}
-
-// incompressible is text of which compression makes no less than five eighths.
-func incompressible(n int) string {
-	var b strings.Builder
-	for b.Len() < n {
-		b.WriteString(rand.Text())
-	}
-	return b.String()[:n]
 }
 
 // bounded holds no more than 500 bytes of a result.
@@ -256,7 +246,7 @@ func TestStoredHeaders(t *testing.T) {
 	claim(t, l, bodyA).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 		return dedupe.Result{Headers: headers}, nil
 	}, dedupe.RunOptions{})
-	got := reg.get(key).Result.Headers
+	got := reg.Get(key).Result.Headers
 	if len(got) != 2 || got["location"] != "/1" || got["X-Receipt"] != "7" || len(headers) != 5 {
 		t.Errorf("stored %v; want location and X-Receipt", got)
 	}
@@ -271,7 +261,7 @@ func TestReasonIsCut(t *testing.T) {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["rerun"])
 		claim(t, l, bodyA).Operation.Run(t.Context(), returning(errors.New(text)), dedupe.RunOptions{})
-		if got := reg.get(key).Reason; len(got) > 200 || len(got) < 199 || !utf8.ValidString(got) {
+		if got := reg.Get(key).Reason; len(got) > 200 || len(got) < 199 || !utf8.ValidString(got) {
 			t.Errorf("stored a reason of %d bytes, valid %v", len(got), utf8.ValidString(got))
 		}
 	}
@@ -397,7 +387,7 @@ func TestRetryAfterIsADelay(t *testing.T) {
 		reg := newRegister()
 		s := claim(t, newLedger(t, reg, byMode["rerun"]), bodyA).Operation.Run(t.Context(),
 			returning(c.err), dedupe.RunOptions{})
-		rec := reg.get(key)
+		rec := reg.Get(key)
 		if listed := rec.AttentionAt.Sub(rec.OwnerWroteAt); s.Delay != c.want || listed != 24*time.Hour+c.want {
 			t.Errorf("%v: got a delay of %v, listed after %v; want %v", c.err, s.Delay, listed, c.want)
 		}

@@ -41,7 +41,7 @@ func TestShadowWritesNothing(t *testing.T) {
 				op.Claimed(), op.Attempt(), op.Key(), op.Fence())
 		}
 		got := begun(t, op)
-		if rec := ln.get(key); rec.State != dedupe.StateAbsent {
+		if rec := ln.Get(key); rec.State != dedupe.StateAbsent {
 			t.Errorf("a shadow wrote %+v", rec)
 		}
 		a := claim(t, l, bodyA)
@@ -56,7 +56,7 @@ func TestShadowWritesNothing(t *testing.T) {
 		if s.Event != "fail" || s.Record.Reason != "declined" || s.Err != nil {
 			t.Errorf("settlement %+v, want what the handler says", s)
 		}
-		if rec := ln.get(key); rec.State != dedupe.StateCompleted {
+		if rec := ln.Get(key); rec.State != dedupe.StateCompleted {
 			t.Errorf("record %s, want it as the claimed run left it", rec.State)
 		}
 	})
@@ -68,7 +68,7 @@ func TestShadowFollowsTheRecord(t *testing.T) {
 	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		a := claim(t, l, bodyA)
 		want := begun(t, a.Operation)
-		rec := ln.get(key)
+		rec := ln.Get(key)
 		rec.Fence += time.Hour.Milliseconds()
 		if op := shadow(t, l, bodyB, rec); op.Fence() != rec.Fence || begun(t, op) != want {
 			t.Error("the shadow does not follow the record's fingerprint and fence")
@@ -154,7 +154,7 @@ func TestShadowLeavesTheOwnerAlone(t *testing.T) {
 	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		claim(t, l, bodyA)
 		busy := claim(t, l, bodyA)
-		before := ln.get(key)
+		before := ln.Get(key)
 		op := shadow(t, l, bodyA, busy.Record)
 		if _, err := op.Begin(t.Context(), "before-run"); err != nil {
 			t.Error(err)
@@ -164,7 +164,7 @@ func TestShadowLeavesTheOwnerAlone(t *testing.T) {
 			time.Sleep(50 * time.Second)
 			return dedupe.Result{}, err
 		}, dedupe.RunOptions{})
-		if after := ln.get(key); after.Revision != before.Revision {
+		if after := ln.Get(key); after.Revision != before.Revision {
 			t.Errorf("the shadow wrote: marks %v, lease %v, was %v", after.Marks, after.LockedUntil, before.LockedUntil)
 		}
 	})

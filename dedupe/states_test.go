@@ -22,8 +22,6 @@ var noon = time.Date(2026, 6, 1, 12, 0, 0, 0, time.UTC)
 func ago(d time.Duration) time.Time { return noon.Add(-d) }
 func in(d time.Duration) time.Time  { return noon.Add(d) }
 
-var key = dedupe.Key{Tenant: "acme", Operation: "refund", ID: "refund-4711"}
-
 // Digests of two requests, and of the first one under an older scheme.
 const (
 	requestA    = "v1:a"

@@ -65,7 +65,7 @@ func (b *books) commit(key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
 	if b.setup != nil {
 		return dedupe.Record{}, b.setup
 	}
-	if stored := b.get(key); !expect.Met(stored) {
+	if stored := b.Get(key); !expect.Met(stored) {
 		return stored, dedupe.ErrConflict
 	}
 	for _, w := range with {
@@ -76,7 +76,7 @@ func (b *books) commit(key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
 	for _, w := range with {
 		b.accounts[w.account]++
 	}
-	b.put(next)
+	b.Put(next)
 	return next, nil
 }
 
@@ -154,7 +154,7 @@ func TestTogetherCommitsOnce(t *testing.T) {
 				b.fail(faults...)
 				s := op.Run(t.Context(), posting("cash", "fees"), dedupe.RunOptions{})
 				_ = b.arrive()
-				if s.Err != nil || s.State != dedupe.StateCompleted || b.get(key).State != dedupe.StateCompleted {
+				if s.Err != nil || s.State != dedupe.StateCompleted || b.Get(key).State != dedupe.StateCompleted {
 					t.Errorf("got %v, %v, want completed", s.State, s.Err)
 				}
 				if b.balance("cash") != 1 || b.balance("fees") != 1 {
@@ -174,7 +174,7 @@ func TestTogetherRejected(t *testing.T) {
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 		b.closed["fees"] = true
 		s := claim(t, l, bodyA).Operation.Run(t.Context(), posting("cash", "fees"), dedupe.RunOptions{})
-		rec := b.get(key)
+		rec := b.Get(key)
 		if s.State != dedupe.StateReleased || s.Event != "release" || !errors.Is(s.HandlerErr, dedupe.ErrRejected) || rec.MayHaveEffect {
 			t.Fatalf("got %v by %s, %v, doubtful %v; want released without a doubt", s.State, s.Event, s.HandlerErr, rec.MayHaveEffect)
 		}
@@ -197,7 +197,7 @@ func TestTogetherRejectedForGood(t *testing.T) {
 			op.OnRejected(func(err error) error { return dedupe.Permanent(fmt.Errorf("the account is closed: %w", err)) })
 			return posting("cash")(ctx, op)
 		}, dedupe.RunOptions{})
-		if s.State != dedupe.StateFailed || s.Event != "fail" || b.get(key).State != dedupe.StateFailed {
+		if s.State != dedupe.StateFailed || s.Event != "fail" || b.Get(key).State != dedupe.StateFailed {
 			t.Errorf("got %v by %s, want failed", s.State, s.Event)
 		}
 	})
@@ -245,8 +245,8 @@ func TestTogetherLandsAfterARejection(t *testing.T) {
 		if s.State != dedupe.StateCompleted || s.HandlerErr != nil || s.Event != "complete" {
 			t.Errorf("got %v by %s, %v; want completed", s.State, s.Event, s.HandlerErr)
 		}
-		if b.balance("cash") != 1 || b.get(key).State != dedupe.StateCompleted {
-			t.Errorf("booked %d times, record %v; want once and completed", b.balance("cash"), b.get(key).State)
+		if b.balance("cash") != 1 || b.Get(key).State != dedupe.StateCompleted {
+			t.Errorf("booked %d times, record %v; want once and completed", b.balance("cash"), b.Get(key).State)
 		}
 	})
 }
@@ -261,15 +261,15 @@ func TestTogetherLostToAnotherIsNoRelease(t *testing.T) {
 		done := make(chan dedupe.Report)
 		go func() { done <- op.Run(t.Context(), posting("cash"), dedupe.RunOptions{}) }()
 		// Between the lost answer and the next try, a person lets it run again.
-		for b.get(key).State != dedupe.StateCompleted {
+		for b.Get(key).State != dedupe.StateCompleted {
 			time.Sleep(time.Millisecond)
 		}
-		if _, err := operator.Override(t.Context(), l, b.get(key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "test", Resend: "ann"}); err != nil {
+		if _, err := operator.Override(t.Context(), l, b.Get(key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "test", Resend: "ann"}); err != nil {
 			t.Fatal(err)
 		}
 		s := <-done
-		if s.Outcome != dedupe.OutcomeLost || b.get(key).State != dedupe.StateReleased || b.get(key).Attempt != 0 {
-			t.Errorf("got %v, record %v; want lost and the record as the operator left it", s.Outcome, b.get(key).State)
+		if s.Outcome != dedupe.OutcomeLost || b.Get(key).State != dedupe.StateReleased || b.Get(key).Attempt != 0 {
+			t.Errorf("got %v, record %v; want lost and the record as the operator left it", s.Outcome, b.Get(key).State)
 		}
 	})
 }

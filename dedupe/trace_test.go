@@ -46,7 +46,7 @@ func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 		if _, err := l.Claim(under(strings.Repeat("long", 40)), request(t, l, other, bodyA)); err != nil {
 			t.Fatal(err)
 		}
-		if got := ln.get(other).Trace; got != "" {
+		if got := ln.Get(other).Trace; got != "" {
 			t.Errorf("a trace of %d bytes was stored", len(got))
 		}
 	})

@@ -106,9 +106,9 @@ func TestAbandonedHandlerLosesItsLeaseButNotItsOutcome(t *testing.T) {
 			func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
 				time.Sleep(time.Minute + time.Millisecond)
 				close(abandon)
-				before := ln.get(key).Revision
+				before := ln.Get(key).Revision
 				time.Sleep(10 * time.Minute)
-				renewed := ln.get(key).Revision != before
+				renewed := ln.Get(key).Revision != before
 				if renewed || !errors.Is(context.Cause(ctx), dedupe.ErrLeaseExpired) {
 					t.Errorf("renewed: %v; the context ended with %v", renewed, context.Cause(ctx))
 				}

@@ -82,13 +82,13 @@ func (w *world) command(words []string) {
 	case "advance": // lets time pass
 		time.Sleep(w.duration(args[0]))
 	case "delete": // the store's own deletion of an expired record
-		w.reg.put(dedupe.Record{Key: key})
+		w.reg.Put(dedupe.Record{Key: key})
 	case "provider": // forgets: every key it has seen
 		w.provider.seen = map[string]bool{}
 	case "operator":
 		w.operator(args[0])
 	case "fence":
-		w.say("fence: the start + %d ms", w.reg.get(key).Fence-w.start.UnixMilli())
+		w.say("fence: the start + %d ms", w.reg.Get(key).Fence-w.start.UnixMilli())
 	default:
 		w.worker(args[0]).command(verb, args[1:])
 	}
@@ -161,7 +161,7 @@ func result(err error, fine string) string {
 
 // noteRecord prints the record if it was written since it was last printed.
 func (w *world) noteRecord() {
-	rec := w.reg.get(key)
+	rec := w.reg.Get(key)
 	if rec.Revision == w.shown {
 		return
 	}

@@ -15,15 +15,15 @@ func TestUnsentMessagesDoNotExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		office, reg := &postOffice{}, newRegister()
-		l := newLedger(t, reg, office.config(dedupe.Rerun))
+		l := newLedger(t, reg, office.Config(dedupe.Rerun))
 		rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 		time.Sleep(30 * 24 * time.Hour)
 		a := claim(t, l, bodyA)
 		wantOutcome(t, a, dedupe.OutcomeReplay)
 		rec, err := l.Dispatch(t.Context(), rec, true)
 		left := time.Until(rec.ExpiresAt)
-		if err != nil || len(office.sent) != 1 || left < 29*24*time.Hour || left > 30*24*time.Hour {
-			t.Errorf("%v, sent %d times, remembered for %v; want a window from now", err, len(office.sent), left)
+		if err != nil || len(office.Sent) != 1 || left < 29*24*time.Hour || left > 30*24*time.Hour {
+			t.Errorf("%v, sent %d times, remembered for %v; want a window from now", err, len(office.Sent), left)
 		}
 	})
 }
@@ -33,7 +33,7 @@ func TestIDsAfterTheWindowAreNew(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		office, reg := &postOffice{}, newRegister()
-		l := newLedger(t, reg, office.config(dedupe.Rerun))
+		l := newLedger(t, reg, office.Config(dedupe.Rerun))
 		for range 2 {
 			rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 			if _, err := l.Dispatch(t.Context(), rec, false); err != nil {
@@ -41,7 +41,7 @@ func TestIDsAfterTheWindowAreNew(t *testing.T) {
 			}
 			time.Sleep(30 * 24 * time.Hour)
 		}
-		if a, b := office.sent[0].Messages[0].ID, office.sent[1].Messages[0].ID; a == b {
+		if a, b := office.Sent[0].Messages[0].ID, office.Sent[1].Messages[0].ID; a == b {
 			t.Errorf("two operations sent with the id %s", a)
 		}
 	})
@@ -52,13 +52,13 @@ func TestLateOwnersMessagesAreSent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		office, reg := &postOffice{}, newRegister()
-		l := newLedger(t, reg, office.config(dedupe.Reconcile))
+		l := newLedger(t, reg, office.Config(dedupe.Reconcile))
 		s := claim(t, l, bodyA).Operation.Run(t.Context(),
 			func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				sendingTo(t, "mails")(op)
-				rec := reg.get(key)
+				rec := reg.Get(key)
 				rec.LockedUntil, rec.OwnerWroteAt = time.Now().Add(-time.Hour), time.Now().Add(-time.Hour)
-				reg.put(rec) // as if it had been paused
+				reg.Put(rec) // as if it had been paused
 				c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
 				if err == nil {
 					_, err = c.Resolve(t.Context(), dedupe.StateCompleted,
@@ -66,11 +66,11 @@ func TestLateOwnersMessagesAreSent(t *testing.T) {
 				}
 				return dedupe.Result{Body: []byte("own")}, err
 			}, dedupe.RunOptions{})
-		if s.State != dedupe.StateCompleted || !s.Record.Undispatched() || string(reg.get(key).Result.Body) != "own" {
+		if s.State != dedupe.StateCompleted || !s.Record.Undispatched() || string(reg.Get(key).Result.Body) != "own" {
 			t.Fatalf("got %v, %v, unsent %v", s.State, s.Err, s.Record.Undispatched())
 		}
-		if _, err := l.Dispatch(t.Context(), s.Record, false); err != nil || len(office.sent) != 1 {
-			t.Errorf("%v, sent %d times", err, len(office.sent))
+		if _, err := l.Dispatch(t.Context(), s.Record, false); err != nil || len(office.Sent) != 1 {
+			t.Errorf("%v, sent %d times", err, len(office.Sent))
 		}
 	})
 }

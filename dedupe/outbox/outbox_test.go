@@ -21,16 +21,16 @@ import (
 func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
-	l := newLedger(t, reg, office.config(dedupe.Rerun))
+	l := newLedger(t, reg, office.Config(dedupe.Rerun))
 	rec := completing(t, l, dedupe.Result{Status: 201}, sendingTo(t, "mails", "books"))
-	if len(office.sent) != 0 || !rec.Undispatched() || rec.Outgoing != 2 {
-		t.Fatalf("sent %d before anybody asked; the record says %d to send", len(office.sent), rec.Outgoing)
+	if len(office.Sent) != 0 || !rec.Undispatched() || rec.Outgoing != 2 {
+		t.Fatalf("sent %d before anybody asked; the record says %d to send", len(office.Sent), rec.Outgoing)
 	}
 	rec, err := l.Dispatch(t.Context(), rec, false)
-	if err != nil || rec.Undispatched() || reg.get(key).Undispatched() || len(office.sent) != 1 {
-		t.Fatalf("%v, still to send: %v, sent %d", err, rec.Undispatched(), len(office.sent))
+	if err != nil || rec.Undispatched() || reg.Get(key).Undispatched() || len(office.Sent) != 1 {
+		t.Fatalf("%v, still to send: %v, sent %d", err, rec.Undispatched(), len(office.Sent))
 	}
-	d := office.sent[0]
+	d := office.Sent[0]
 	if d.Key != key || d.Replayed || len(d.Messages) != 2 ||
 		d.Messages[0].To != "mails" || d.Messages[1].To != "books" ||
 		string(d.Messages[0].Body) != "paid" ||
@@ -45,12 +45,12 @@ func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 	if d.Messages[0].ID == d.Messages[1].ID {
 		t.Error("two messages have one id")
 	}
-	reg.calls()
+	reg.Calls()
 	again, err := l.Dispatch(t.Context(), claim(t, l, bodyA).Record, true)
-	if err != nil || again.Undispatched() || len(office.sent) != 1 {
-		t.Errorf("%v, sent %d times", err, len(office.sent))
+	if err != nil || again.Undispatched() || len(office.Sent) != 1 {
+		t.Errorf("%v, sent %d times", err, len(office.Sent))
 	}
-	if loads, swaps := reg.calls(); loads != 0 || swaps != 1 {
+	if loads, swaps := reg.Calls(); loads != 0 || swaps != 1 {
 		t.Errorf("a duplicate costs %d reads and %d writes, want one write", loads, swaps)
 	}
 }
@@ -58,20 +58,20 @@ func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 // Whoever finds them unsent sends them again, with the same ids, and says so.
 func TestMessagesAreSentAgainWithTheSameIDs(t *testing.T) {
 	t.Parallel()
-	office, reg := &postOffice{fail: []error{errStore}}, newRegister()
-	l := newLedger(t, reg, office.config(dedupe.Rerun))
+	office, reg := &postOffice{Fail: []error{errStore}}, newRegister()
+	l := newLedger(t, reg, office.Config(dedupe.Rerun))
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-	if _, err := l.Dispatch(t.Context(), rec, false); !errors.Is(err, errStore) || !reg.get(key).Undispatched() {
-		t.Fatalf("got %v, unsent %v; want the sender's error, and unsent still", err, reg.get(key).Undispatched())
+	if _, err := l.Dispatch(t.Context(), rec, false); !errors.Is(err, errStore) || !reg.Get(key).Undispatched() {
+		t.Fatalf("got %v, unsent %v; want the sender's error, and unsent still", err, reg.Get(key).Undispatched())
 	}
 	if _, err := l.Dispatch(t.Context(), claim(t, l, bodyA).Record, true); err != nil {
 		t.Fatal(err)
 	}
-	first, second := office.sent[0], office.sent[1]
+	first, second := office.Sent[0], office.Sent[1]
 	if first.Messages[0].ID != second.Messages[0].ID || first.Replayed || !second.Replayed {
 		t.Errorf("first %+v, then %+v", first, second)
 	}
-	if reg.get(key).Undispatched() {
+	if reg.Get(key).Undispatched() {
 		t.Error("unsent still")
 	}
 }
@@ -81,7 +81,7 @@ func TestMessagesAreSentAgainWithTheSameIDs(t *testing.T) {
 func TestMessagesOfAnOverrideAreNew(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
-	l := newLedger(t, reg, office.config(dedupe.Rerun))
+	l := newLedger(t, reg, office.Config(dedupe.Rerun))
 	before := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	_, err := operator.Override(t.Context(), l, before, dedupe.Override{
 		Action: dedupe.ActionRelease, Operator: "ann", Reason: "lost", Resend: "ann",
@@ -89,23 +89,23 @@ func TestMessagesOfAnOverrideAreNew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if rec := reg.get(key); rec.Outgoing != 0 || rec.Result != nil {
+	if rec := reg.Get(key); rec.Outgoing != 0 || rec.Result != nil {
 		t.Errorf("released with %d messages", rec.Outgoing)
 	}
 	after := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	if _, err := l.Dispatch(t.Context(), before, true); err != nil {
 		t.Fatal(err)
 	}
-	if !reg.get(key).Undispatched() {
+	if !reg.Get(key).Undispatched() {
 		t.Error("the messages of the second run pass for sent, since those of the first were")
 	}
 	if _, err := l.Dispatch(t.Context(), after, false); err != nil {
 		t.Fatal(err)
 	}
-	if reg.get(key).Undispatched() {
+	if reg.Get(key).Undispatched() {
 		t.Error("the messages of the second run were sent, and are still to be sent")
 	}
-	if a, b := office.sent[0].Messages[0].ID, office.sent[1].Messages[0].ID; a == b {
+	if a, b := office.Sent[0].Messages[0].ID, office.Sent[1].Messages[0].ID; a == b {
 		t.Errorf("both have the id %s: whoever recognises it drops the second", a)
 	}
 }
@@ -114,15 +114,15 @@ func TestMessagesOfAnOverrideAreNew(t *testing.T) {
 func TestNothingIsSentOfAFailedHandler(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
-	l := newLedger(t, reg, office.config(dedupe.Rerun))
+	l := newLedger(t, reg, office.Config(dedupe.Rerun))
 	for _, herr := range []error{errors.New("boom"), dedupe.Permanent(errors.New("no"))} {
 		s := inHandler(t, l, func(_ context.Context, op *dedupe.Operation) error {
 			sendingTo(t, "mails")(op)
 			return herr
 		})
 		_, err := l.Dispatch(t.Context(), s.Record, false)
-		if err != nil || len(office.sent) != 0 || reg.get(key).Outgoing != 0 {
-			t.Errorf("%v: sent %d, %d stored, %v", herr, len(office.sent), reg.get(key).Outgoing, err)
+		if err != nil || len(office.Sent) != 0 || reg.Get(key).Outgoing != 0 {
+			t.Errorf("%v: sent %d, %d stored, %v", herr, len(office.Sent), reg.Get(key).Outgoing, err)
 		}
 	}
 }
@@ -144,7 +144,7 @@ func TestMalformedMessages(t *testing.T) {
 			"send where it is",
 		},
 	} {
-		l := newLedger(t, newRegister(), (&postOffice{}).config(dedupe.Rerun))
+		l := newLedger(t, newRegister(), (&postOffice{}).Config(dedupe.Rerun))
 		inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 			if err := outbox.Send(ctx, op, c.o); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%s: got %v, want %q", name, err, c.want)
@@ -152,7 +152,7 @@ func TestMalformedMessages(t *testing.T) {
 			return nil
 		})
 	}
-	l := newLedger(t, newRegister(), (&postOffice{}).config(dedupe.Rerun))
+	l := newLedger(t, newRegister(), (&postOffice{}).Config(dedupe.Rerun))
 	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 		half := dedupe.Outgoing{To: "q", Body: random(outbox.MaxBytes * 3 / 5)}
 		err := errors.Join(outbox.Send(ctx, op, half), outbox.Send(ctx, op, half))
@@ -185,24 +185,24 @@ func TestMalformedMessages(t *testing.T) {
 func TestMessagesAreSealed(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
-	cfg := office.config(dedupe.Rerun)
+	cfg := office.Config(dedupe.Rerun)
 	cfg.Results = keeper(t, results.Config{Codec: xor{}})
 	l := newLedger(t, reg, cfg)
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-	if strings.Contains(string(reg.get(key).Result.Outgoing[0].Body), "paid") {
+	if strings.Contains(string(reg.Get(key).Result.Outgoing[0].Body), "paid") {
 		t.Error("the record holds the body as it is")
 	}
 	_, err := l.Dispatch(t.Context(), rec, false)
-	if err != nil || string(office.sent[0].Messages[0].Body) != "paid" || office.sent[0].Messages[0].Encoding != "" {
-		t.Errorf("%v, sent %+v", err, office.sent)
+	if err != nil || string(office.Sent[0].Messages[0].Body) != "paid" || office.Sent[0].Messages[0].Encoding != "" {
+		t.Errorf("%v, sent %+v", err, office.Sent)
 	}
 }
 
 // Without a queue the caller sends: after its own run, and where it finds an earlier one's unsent.
 func TestDoSends(t *testing.T) {
 	t.Parallel()
-	office := &postOffice{fail: []error{errStore}}
-	l := newLedger(t, newRegister(), office.config(dedupe.Rerun))
+	office := &postOffice{Fail: []error{errStore}}
+	l := newLedger(t, newRegister(), office.Config(dedupe.Rerun))
 	runs := 0
 	do := func() (dedupe.Reply[string], error) {
 		return dedupe.Do(t.Context(), l, key, []byte(`"pay"`),
@@ -216,11 +216,11 @@ func TestDoSends(t *testing.T) {
 		t.Errorf("got %v, want what the sender says", err)
 	}
 	got, err := do()
-	if err != nil || got.Value != "done" || runs != 1 || len(office.sent) != 2 || !office.sent[1].Replayed {
-		t.Errorf("got %q, %v after %d runs; sent %d", got.Value, err, runs, len(office.sent))
+	if err != nil || got.Value != "done" || runs != 1 || len(office.Sent) != 2 || !office.Sent[1].Replayed {
+		t.Errorf("got %q, %v after %d runs; sent %d", got.Value, err, runs, len(office.Sent))
 	}
-	if _, err := do(); err != nil || len(office.sent) != 2 {
-		t.Errorf("%v, sent %d times", err, len(office.sent))
+	if _, err := do(); err != nil || len(office.Sent) != 2 {
+		t.Errorf("%v, sent %d times", err, len(office.Sent))
 	}
 }
 
@@ -229,7 +229,7 @@ func TestAReconcilersAnswerSends(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		office, reg := &postOffice{}, newRegister()
-		l := newLedger(t, reg, office.config(dedupe.Reconcile))
+		l := newLedger(t, reg, office.Config(dedupe.Reconcile))
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
 		if err != nil {
@@ -242,8 +242,8 @@ func TestAReconcilersAnswerSends(t *testing.T) {
 		if err != nil || !rec.Undispatched() {
 			t.Fatalf("%v, unsent %v", err, rec.Undispatched())
 		}
-		if _, err := l.Dispatch(t.Context(), rec, true); err != nil || len(office.sent) != 1 {
-			t.Errorf("%v, sent %d", err, len(office.sent))
+		if _, err := l.Dispatch(t.Context(), rec, true); err != nil || len(office.Sent) != 1 {
+			t.Errorf("%v, sent %d", err, len(office.Sent))
 		}
 	})
 }
@@ -252,12 +252,12 @@ func TestAReconcilersAnswerSends(t *testing.T) {
 func TestMessagesThatAreGoneAreNotSent(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
-	l := newLedger(t, reg, office.config(dedupe.Rerun))
+	l := newLedger(t, reg, office.Config(dedupe.Rerun))
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	rec.Result.Outgoing = nil
 	_, err := l.Dispatch(t.Context(), rec, true)
-	if !errors.Is(err, dedupe.ErrNoResult) || !reg.get(key).Undispatched() || len(office.sent) != 0 {
-		t.Errorf("got %v, unsent %v", err, reg.get(key).Undispatched())
+	if !errors.Is(err, dedupe.ErrNoResult) || !reg.Get(key).Undispatched() || len(office.Sent) != 0 {
+		t.Errorf("got %v, unsent %v", err, reg.Get(key).Undispatched())
 	}
 }
 
@@ -280,8 +280,8 @@ func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 		t.Errorf("the sender was asked about %+v", p.asked)
 	}
 	_, err := l.Dispatch(t.Context(), rec, false)
-	if err != nil || len(p.sent) != 1 || len(p.sent[0].Messages) != 1 || string(p.sent[0].Messages[0].Body) != "paid" {
-		t.Errorf("%v; sent %+v, want the message that was taken, as it was given", err, p.sent)
+	if err != nil || len(p.Sent) != 1 || len(p.Sent[0].Messages) != 1 || string(p.Sent[0].Messages[0].Body) != "paid" {
+		t.Errorf("%v; sent %+v, want the message that was taken, as it was given", err, p.Sent)
 	}
 }
 
@@ -294,8 +294,8 @@ func TestSenderPanics(t *testing.T) {
 		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { panic("boom") })),
 	})
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-	if _, err := l.Dispatch(t.Context(), rec, false); err == nil || !reg.get(key).Undispatched() {
-		t.Errorf("got %v, unsent %v", err, reg.get(key).Undispatched())
+	if _, err := l.Dispatch(t.Context(), rec, false); err == nil || !reg.Get(key).Undispatched() {
+		t.Errorf("got %v, unsent %v", err, reg.Get(key).Undispatched())
 	}
 }
 
@@ -319,12 +319,12 @@ func TestOutgoingOfAnAnswersResult(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				office, reg := &postOffice{}, newRegister()
-				l := newLedger(t, reg, office.config(dedupe.Reconcile))
+				l := newLedger(t, reg, office.Config(dedupe.Reconcile))
 				inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 				if _, err := settle(t.Context(), l,
 					&dedupe.Result{Outgoing: []dedupe.Outgoing{{Body: []byte("to nobody")}}}); err == nil ||
-					reg.get(key).State != dedupe.StateUnknown {
-					t.Errorf("a message to nobody was taken: %v, %v", err, reg.get(key).State)
+					reg.Get(key).State != dedupe.StateUnknown {
+					t.Errorf("a message to nobody was taken: %v, %v", err, reg.Get(key).State)
 				}
 				time.Sleep(time.Minute)
 				rec, err := settle(t.Context(), l, &dedupe.Result{
@@ -334,9 +334,9 @@ func TestOutgoingOfAnAnswersResult(t *testing.T) {
 					t.Fatalf("%v, unsent %v", err, rec.Undispatched())
 				}
 				_, err = l.Dispatch(t.Context(), rec, true)
-				if err != nil || len(office.sent) != 1 || string(office.sent[0].Messages[0].Body) != "paid" ||
-					office.sent[0].Messages[0].ID == "" {
-					t.Errorf("%v, sent %+v", err, office.sent)
+				if err != nil || len(office.Sent) != 1 || string(office.Sent[0].Messages[0].Body) != "paid" ||
+					office.Sent[0].Messages[0].ID == "" {
+					t.Errorf("%v, sent %+v", err, office.Sent)
 				}
 			})
 		})
@@ -348,7 +348,7 @@ func TestOutgoingInAHandlersResultIsTold(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	office, reg := &postOffice{}, newRegister()
-	cfg := office.config(dedupe.Rerun)
+	cfg := office.Config(dedupe.Rerun)
 	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	l := newLedger(t, reg, cfg)
 	rec := completing(t, l, dedupe.Result{Outgoing: []dedupe.Outgoing{{To: "mails"}}}, sendingTo(t, "books"))

@@ -29,8 +29,8 @@ func TestSEC04_ForgedMessagesAreNotSent(t *testing.T) {
 		office, l := sealing(t)
 		rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails", "books"))
 		forge(rec.Result.Outgoing)
-		if _, err := l.Dispatch(t.Context(), rec, true); err == nil || len(office.sent) > 0 {
-			t.Errorf("%s: got %v and sent %v, want an error and nothing sent", name, err, office.sent)
+		if _, err := l.Dispatch(t.Context(), rec, true); err == nil || len(office.Sent) > 0 {
+			t.Errorf("%s: got %v and sent %v, want an error and nothing sent", name, err, office.Sent)
 		}
 	}
 }
@@ -68,8 +68,8 @@ func TestSEC04_NilBodiesSurviveSealing(t *testing.T) {
 	if res := replayedResult(t, l, rec); res.Body != nil || res.Headers["Location"] != "/1" {
 		t.Errorf("got %+v, want the header and no body", res)
 	}
-	if _, err := l.Dispatch(t.Context(), rec, false); err != nil || office.sent[0].Messages[0].Body != nil {
-		t.Errorf("got %v and sent %v, want a nil body", err, office.sent)
+	if _, err := l.Dispatch(t.Context(), rec, false); err != nil || office.Sent[0].Messages[0].Body != nil {
+		t.Errorf("got %v and sent %v, want a nil body", err, office.Sent)
 	}
 }
 
@@ -91,7 +91,7 @@ func TestLedgerWithoutKeeperHandsOutNothingEncoded(t *testing.T) {
 	t.Parallel()
 	for name, settings := range map[string]results.Config{"compressed": {}, "sealed": {Codec: xor{}}} {
 		office, reg, body := &postOffice{}, newRegister(), make([]byte, 5000)
-		cfg := office.config(dedupe.Rerun)
+		cfg := office.Config(dedupe.Rerun)
 		bare := newLedger(t, reg, cfg)
 		cfg.Results = keeper(t, settings)
 		rec := completing(t, newLedger(t, reg, cfg), dedupe.Result{Body: body}, func(op *dedupe.Operation) {
@@ -103,8 +103,8 @@ func TestLedgerWithoutKeeperHandsOutNothingEncoded(t *testing.T) {
 		if res, err := bare.Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) || res.Body != nil {
 			t.Errorf("%s result: got %d bytes and %v, want only ErrSetup", name, len(res.Body), err)
 		}
-		if _, err := bare.Dispatch(t.Context(), rec, true); !errors.Is(err, dedupe.ErrSetup) || len(office.sent) > 0 {
-			t.Errorf("%s message: got %d sent and %v, want only ErrSetup", name, len(office.sent), err)
+		if _, err := bare.Dispatch(t.Context(), rec, true); !errors.Is(err, dedupe.ErrSetup) || len(office.Sent) > 0 {
+			t.Errorf("%s message: got %d sent and %v, want only ErrSetup", name, len(office.Sent), err)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func TestLedgerWithoutKeeperHandsOutNothingEncoded(t *testing.T) {
 // This Keeper cannot seal messages, and its Keep panics.
 func TestFaultyKeeperStoresNothingInClear(t *testing.T) {
 	t.Parallel()
-	cfg := (&postOffice{}).config(dedupe.Rerun)
+	cfg := (&postOffice{}).Config(dedupe.Rerun)
 	cfg.Results = struct{ dedupe.Keeper }{}
 	l := newLedger(t, newRegister(), cfg)
 	rec := completing(t, l, dedupe.Result{Body: []byte("secret")}, func(op *dedupe.Operation) {

@@ -42,7 +42,7 @@ func TestResultsComeBackAsTheyWere(t *testing.T) {
 					got.Status != 201 || got.Headers["Location"] != "/1" || got.Encoding != "" {
 					t.Errorf("got %d bytes, %+v, want the %d that were returned", len(got.Body), got, len(body))
 				}
-				stored := reg.get(key).Result
+				stored := reg.Get(key).Result
 				if len(stored.Body) > 2000 || (stored.Blob != "") != (len(body) == 9000) {
 					t.Errorf("the record holds %d bytes, blob %q", len(stored.Body), stored.Blob)
 				}
@@ -74,13 +74,13 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 	}{
 		"no blob store": {dedupe.Config{}, big, dedupe.OmittedTooLarge},
 		"blob store down": {
-			dedupe.Config{Results: keeper(t, results.Config{Blobs: &blobs{down: broken}})}, big, dedupe.OmittedNotKept,
+			dedupe.Config{Results: keeper(t, results.Config{Blobs: &blobs{Down: broken}})}, big, dedupe.OmittedNotKept,
 		},
 		"blob store panics": {
 			dedupe.Config{Results: keeper(t, results.Config{Blobs: panicking{}})}, big, dedupe.OmittedNotKept,
 		},
 		"codec fails": {
-			dedupe.Config{Results: keeper(t, results.Config{Codec: xor{fail: broken}})},
+			dedupe.Config{Results: keeper(t, results.Config{Codec: xor{Fail: broken}})},
 			[]byte("secret"), results.OmittedNotSealed,
 		},
 		"codec panics": {
@@ -97,7 +97,7 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 				rec := completing(t, l, dedupe.Result{Status: 201, Body: c.body})
 				got := replayedResult(t, l, rec)
 				if got.Omitted != c.want || got.Status != 201 ||
-					len(got.Body) > 0 || len(reg.get(key).Result.Body) > 0 {
+					len(got.Body) > 0 || len(reg.Get(key).Result.Body) > 0 {
 					t.Errorf("got %+v, want it left out as %s", got, c.want)
 				}
 			})
@@ -110,16 +110,16 @@ func TestBlobPutIsRepeated(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBlobs()
-		b.fail = []error{errStore, errStore}
+		b.Fail = []error{errStore, errStore}
 		l := newLedger(t, newRegister(), dedupe.Config{
 			OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
 		})
 		body := []byte(incompressible(1000))
 		rec := completing(t, l, dedupe.Result{Body: body})
-		if got := replayedResult(t, l, rec); !bytes.Equal(got.Body, body) || b.puts != 3 || len(b.data) != 1 {
-			t.Errorf("%d puts of %d blobs, got back %d bytes", b.puts, len(b.data), len(got.Body))
+		if got := replayedResult(t, l, rec); !bytes.Equal(got.Body, body) || b.Puts != 3 || len(b.Data) != 1 {
+			t.Errorf("%d puts of %d blobs, got back %d bytes", b.Puts, len(b.Data), len(got.Body))
 		}
-		if expires := b.expires[rec.Result.Blob]; !expires.After(rec.ExpiresAt) {
+		if expires := b.Expires[rec.Result.Blob]; !expires.After(rec.ExpiresAt) {
 			t.Errorf("the blob expires %v, its record %v", expires, rec.ExpiresAt)
 		}
 	})
@@ -156,8 +156,8 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				b := newBlobs()
-				b.setDown(c.err)
-				mended := time.AfterFunc(c.down, func() { b.setDown(nil) })
+				b.SetDown(c.err)
+				mended := time.AfterFunc(c.down, func() { b.SetDown(nil) })
 				defer mended.Stop()
 				// OutcomeTimeout as a consumer has it.
 				l := newLedger(t, newRegister(), dedupe.Config{
@@ -198,16 +198,16 @@ func TestBlobTrouble(t *testing.T) {
 	if _, err := newLedger(t, reg, byMode["rerun"]).Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) {
 		t.Errorf("without a blob store: got %v, want that it is missing", err)
 	}
-	b.down = errStore
+	b.Down = errStore
 	if _, err := l.Result(t.Context(), rec); !errors.Is(err, errStore) {
 		t.Errorf("blob store down: got %v, want its error", err)
 	}
-	b.down = nil
-	b.data[rec.Result.Blob][7] ^= 1
+	b.Down = nil
+	b.Data[rec.Result.Blob][7] ^= 1
 	if got := replayedResult(t, l, rec); !got.Unavailable || len(got.Body) > 0 || got.Status != 201 {
 		t.Errorf("corrupt: got %+v, want unavailable", got)
 	}
-	delete(b.data, rec.Result.Blob)
+	delete(b.Data, rec.Result.Blob)
 	if got := replayedResult(t, l, rec); !got.Unavailable || len(got.Body) > 0 {
 		t.Errorf("gone: got %+v, want unavailable", got)
 	}
@@ -301,7 +301,7 @@ func TestLIF22_ReplayPolicies(t *testing.T) {
 					OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Regenerate: c.regenerate}),
 				})
 				completing(t, l, dedupe.Result{Status: 201, Body: []byte("url")}, c.set)
-				if stored := len(reg.get(key).Result.Body) > 0; stored != c.stored {
+				if stored := len(reg.Get(key).Result.Body) > 0; stored != c.stored {
 					t.Errorf("stored %v, want %v", stored, c.stored)
 				}
 				start := time.Now()

@@ -42,9 +42,9 @@ func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
 					if rec.Result.Omitted == "" || rec.Result.Status != 201 || took > time.Minute {
 						t.Errorf("completed after %v with %+v; want it soon, without its body", took, rec.Result)
 					}
-					before := reg.get(key).Revision
+					before := reg.Get(key).Revision
 					time.Sleep(2 * time.Hour)
-					if reg.get(key).Revision != before {
+					if reg.Get(key).Revision != before {
 						t.Error("a renewal was left behind")
 					}
 				})
@@ -125,7 +125,7 @@ func TestAnswerSurvivesWhatKeepsResults(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-		if rec := reg.get(key); rec.State != dedupe.StateCompleted || rec.Result.Omitted == "" || ctx.Err() != nil {
+		if rec := reg.Get(key); rec.State != dedupe.StateCompleted || rec.Result.Omitted == "" || ctx.Err() != nil {
 			t.Errorf("got %v with %+v, want completed without a body, in time", rec.State, rec.Result)
 		}
 	})

@@ -1,0 +1,103 @@
+// Package ledgertest holds the fixtures that the tests of dedupe, results and outbox share.
+package ledgertest
+
+import (
+	"cmp"
+	"context"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// Body is the request of most tests.
+const Body = `{"amount":100}`
+
+// Key is the key of most tests.
+var Key = dedupe.Key{Tenant: "acme", Operation: "refund", ID: "refund-4711"}
+
+// ByMode has one config for each mode.
+var ByMode = map[string]dedupe.Config{
+	"rerun": {OnAbandoned: dedupe.Rerun}, "marked": {OnAbandoned: dedupe.RerunUnlessBegun},
+	"reconcile": {OnAbandoned: dedupe.Reconcile},
+}
+
+// NewLedger returns a ledger whose provider remembers keys forever, unless cfg says otherwise.
+func NewLedger(t testing.TB, s dedupe.Store, cfg dedupe.Config) *dedupe.Ledger {
+	t.Helper()
+	cfg.DownstreamMemory = cmp.Or(cfg.DownstreamMemory, dedupe.Forever)
+	l, err := dedupe.NewLedger(s, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+// Request fingerprints body.
+func Request(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) dedupe.Request {
+	t.Helper()
+	req, err := l.Request(k, []byte(body))
+	if err != nil {
+		t.Fatalf("request: %v", err)
+	}
+	return req
+}
+
+// Claim claims [Key] for a request with this body.
+func Claim(t testing.TB, l *dedupe.Ledger, body string) dedupe.Answer {
+	t.Helper()
+	return ClaimKey(t, l, Key, body)
+}
+
+// ClaimKey claims k for a request with this body.
+func ClaimKey(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) dedupe.Answer {
+	t.Helper()
+	a, err := l.Claim(t.Context(), Request(t, l, k, body))
+	if err != nil {
+		t.Fatalf("claim: %v", err)
+	}
+	return a
+}
+
+// WantOutcome checks the answer to a claim.
+func WantOutcome(t testing.TB, a dedupe.Answer, want dedupe.Outcome) {
+	t.Helper()
+	if a.Outcome != want {
+		t.Fatalf("claim: got %v, want %v; the record is %s", a.Outcome, want, a.Record.State)
+	}
+	if (a.Operation != nil) != (want == dedupe.OutcomeClaimed) {
+		t.Fatalf("claim: outcome %v with operation %v", a.Outcome, a.Operation)
+	}
+}
+
+// InHandler claims [Key] and runs f as its handler.
+func InHandler(t *testing.T, l *dedupe.Ledger, f func(ctx context.Context, op *dedupe.Operation) error) dedupe.Report {
+	t.Helper()
+	a := Claim(t, l, Body)
+	WantOutcome(t, a, dedupe.OutcomeClaimed)
+	return a.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+		return dedupe.Result{}, f(ctx, op)
+	}, dedupe.RunOptions{})
+}
+
+// Completing completes [Key] with res. The handler first calls each function of also.
+func Completing(t *testing.T, l *dedupe.Ledger, res dedupe.Result, also ...func(*dedupe.Operation)) dedupe.Record {
+	t.Helper()
+	s := Claim(t, l, Body).Operation.Run(t.Context(),
+		func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+			for _, f := range also {
+				f(op)
+			}
+			return res, nil
+		}, dedupe.RunOptions{})
+	if s.State != dedupe.StateCompleted || s.Err != nil {
+		t.Fatalf("got %v, %v, want completed", s.State, s.Err)
+	}
+	return s.Record
+}
+
+// LookedAt returns the record as a person sees it before deciding.
+func LookedAt(ctx context.Context, l *dedupe.Ledger, key dedupe.Key) dedupe.Record {
+	rec, _ := l.Load(ctx, key)
+	rec.Key = key
+	return rec
+}

@@ -1,0 +1,153 @@
+package ledgertest
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
+)
+
+// Blobs is a blob store in memory.
+type Blobs struct {
+	mu      sync.Mutex
+	Data    map[string][]byte
+	Expires map[string]time.Time
+	Puts    int
+	Fail    []error // the answers of the next puts; their data is kept all the same
+	Down    error
+}
+
+// SetDown makes every call fail with err, until err is nil.
+func (b *Blobs) SetDown(err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.Down = err
+}
+
+// Put implements [results.BlobStore].
+func (b *Blobs) Put(_ context.Context, id string, data []byte, expires time.Time) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.Puts++
+	if b.Down != nil {
+		return b.Down
+	}
+	if was, ok := b.Data[id]; ok && !bytes.Equal(was, data) {
+		panic("other data under an id that was used before")
+	}
+	b.Data[id], b.Expires[id] = bytes.Clone(data), expires
+	if len(b.Fail) > 0 {
+		err := b.Fail[0]
+		b.Fail = b.Fail[1:]
+		return err
+	}
+	return nil
+}
+
+// Get implements [results.BlobStore].
+func (b *Blobs) Get(_ context.Context, id string) ([]byte, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.Down != nil {
+		return nil, b.Down
+	}
+	data, ok := b.Data[id]
+	if !ok {
+		return nil, results.ErrNoBlob
+	}
+	return data, nil
+}
+
+// NewBlobs returns an empty blob store.
+func NewBlobs() *Blobs { return &Blobs{Data: map[string][]byte{}, Expires: map[string]time.Time{}} }
+
+// XOR is a codec that anybody can open, but only with the right binding.
+type XOR struct{ Fail error }
+
+// Name implements [results.Codec].
+func (XOR) Name() string { return "xor" }
+
+// Seal implements [results.Codec].
+func (x XOR) Seal(_ context.Context, _ dedupe.Key, plain, binding []byte) ([]byte, error) {
+	sum := sha256.Sum256(binding)
+	out := bytes.Clone(sum[:4])
+	for _, b := range plain {
+		out = append(out, b^0x55)
+	}
+	return out, x.Fail
+}
+
+// Open implements [results.Codec].
+func (x XOR) Open(_ context.Context, _ dedupe.Key, sealed, binding []byte) ([]byte, error) {
+	sum := sha256.Sum256(binding)
+	if len(sealed) < 4 || !bytes.Equal(sum[:4], sealed[:4]) {
+		return nil, errors.New("sealed for another key")
+	}
+	out := []byte{}
+	for _, b := range sealed[4:] {
+		out = append(out, b^0x55)
+	}
+	return out, x.Fail
+}
+
+// Panicking is a codec and a blob store whose calls panic.
+type Panicking struct{}
+
+// Name implements [results.Codec].
+func (Panicking) Name() string { return "panicking" }
+
+// Seal implements [results.Codec].
+func (Panicking) Seal(context.Context, dedupe.Key, []byte, []byte) ([]byte, error) { panic("seal") }
+
+// Open implements [results.Codec].
+func (Panicking) Open(context.Context, dedupe.Key, []byte, []byte) ([]byte, error) { panic("open") }
+
+// Put implements [results.BlobStore].
+func (Panicking) Put(context.Context, string, []byte, time.Time) error { panic("put") }
+
+// Get implements [results.BlobStore].
+func (Panicking) Get(context.Context, string) ([]byte, error) { panic("get") }
+
+// Keeper is [results.New] for a valid config.
+func Keeper(t *testing.T, cfg results.Config) *results.Keeper {
+	t.Helper()
+	k, err := results.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return k
+}
+
+// Random returns n random bytes.
+func Random(n int) []byte {
+	b := make([]byte, n)
+	_, _ = rand.Read(b)
+	return b
+}
+
+// Incompressible returns n bytes of text that compress to no less than five eighths.
+func Incompressible(n int) string {
+	var b strings.Builder
+	for b.Len() < n {
+		b.WriteString(rand.Text())
+	}
+	return b.String()[:n]
+}
+
+// ReplayedResult returns the result that a duplicate gets.
+func ReplayedResult(t *testing.T, l *dedupe.Ledger, rec dedupe.Record) dedupe.Result {
+	t.Helper()
+	res, err := l.Result(t.Context(), rec)
+	if err != nil {
+		t.Fatalf("result: %v", err)
+	}
+	return res
+}
