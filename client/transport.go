@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
+
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/setting"
 )
@@ -77,11 +79,16 @@ func (t *Transport) withDefaults() (*Transport, error) {
 
 func (t *Transport) send(req *http.Request, body []byte) (*http.Response, error) {
 	ctx := req.Context()
+	// A factor of 1 spreads each pause from zero to twice the interval, so half the limits give full jitter.
+	pauses := backoff.ExponentialBackOff{
+		InitialInterval: min(t.Backoff, t.BackoffMax) / 2, MaxInterval: t.BackoffMax / 2,
+		Multiplier: 2, RandomizationFactor: 1,
+	}
 	var v verdict
 	for n := 1; ; n++ {
 		a := t.attempt(req, body)
 		v = a.judge(v.unknown)
-		if v.retry && t.pause(ctx, n, a.retryAfter()) {
+		if v.retry && n < t.Attempts && t.pause(ctx, a.retryAfter(), pauses.NextBackOff()) {
 			a.close()
 			continue
 		}
@@ -92,12 +99,12 @@ func (t *Transport) send(req *http.Request, body []byte) (*http.Response, error)
 	}
 }
 
-// pause waits after attempt n. It returns false if there can be no further attempt.
-func (t *Transport) pause(ctx context.Context, n int, retryAfter time.Duration) bool {
+// pause waits before a retry. It returns false if the wait is too long or ctx ends.
+func (t *Transport) pause(ctx context.Context, retryAfter, jitter time.Duration) bool {
 	deadline, limited := ctx.Deadline()
-	if n == t.Attempts || retryAfter > t.MaxRetryAfter || limited && retryAfter > time.Until(deadline) {
+	if retryAfter > t.MaxRetryAfter || limited && retryAfter > time.Until(deadline) {
 		return false
 	}
 	// The jitter comes on top, or all clients that got the same Retry-After would return together.
-	return retry.Sleep(ctx, retryAfter+retry.UpTo(retry.Doubled(t.Backoff, t.BackoffMax, n-1)))
+	return retry.Sleep(ctx, retryAfter+jitter)
 }

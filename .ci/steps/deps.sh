@@ -3,10 +3,11 @@
 
 step_deps() {
   check 'the core compiles from the standard library alone' only_from std \
-    ./dedupe/... ./operator ./console ./queue ./consumer ./adapters/http ./client ./awstest ./audit ./store/fileblob
+    ./dedupe/... ./operator ./console ./queue ./consumer ./adapters/http ./awstest ./audit ./store/fileblob
   check 'SQS and DynamoDB compile the AWS SDK and nothing else' only_from aws ./dedupe ./consumer ./adapters/sqs ./operator/sqs ./store/dynamo ./store/s3blob ./audit/dynamo
   check 'Kafka and DynamoDB compile franz-go with its compression, the AWS SDK and nothing else' only_from kafka ./consumer ./adapters/kafka ./store/dynamo
   check 'PostgreSQL compiles pgx and nothing else' only_from pgx ./consumer ./store/postgres ./audit/postgres
+  check 'the client compiles cenkalti/backoff and nothing else' only_from backoff ./client
   check 'queue does not compile dedupe' without dedupe ./queue ./adapters/memory
   check 'operator does not compile consumer' without consumer ./operator/...
   check 'adapters do not compile consumer' without consumer ./adapters/...
@@ -55,9 +56,10 @@ without_cobra() {
   ! grep '^github.com/spf13/' <<<"$compiled"
 }
 
-only_from() { # std|aws|kafka|pgx PACKAGE...
+only_from() { # std|aws|kafka|pgx|backoff PACKAGE...
   local allow='^github.com/claimonce/claimonce(/|$)' found
   [ "$1" != pgx ] || allow="$allow|^github.com/jackc/|^golang.org/x/(sync|text)/"
+  [ "$1" != backoff ] || allow="$allow|^github.com/cenkalti/backoff/"
   [[ $1 != aws && $1 != kafka ]] || allow="$allow|^github.com/aws/(aws-sdk-go-v2|smithy-go)(/|\$)"
   [ "$1" != kafka ] || allow="$allow|^github.com/twmb/franz-go/pkg/(kadm|kbin|kerr|kgo|kmsg|kversion|sasl)(/|\$)|^github.com/(klauspost/compress|pierrec/lz4/v4)(/|\$)"
   shift
