@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -66,6 +67,10 @@ func kinds() map[string]func(s *shot, n int) {
 		"good, text of all planes": func(s *shot, n int) {
 			s.body = fmt.Appendf(nil, `{"n":%d,"x":"é€😀\u0000\ud83d\ude00"}`, n)
 		},
+		// The key is the id of a good message's record. If they shared that record, only one would take effect.
+		"good, a key that looks like an id": func(s *shot, n int) {
+			s.setKey(dedupe.Key{Tenant: "acme", Operation: operation, ID: good(n - n%8).key}.StoreID())
+		},
 		"key reused": func(s *shot, n int) {
 			s.setKey(fmt.Sprint("rival-", n/perKind))
 			s.rival = true
@@ -88,7 +93,6 @@ func kinds() map[string]func(s *shot, n int) {
 		"a key in quotes":             key(`"key"`),
 		"a key of two lines":          key("key\nforged: line"),
 		"a key outside ASCII":         key("kéy"),
-		"a key that looks like an id": key("0:6:refundkey-1"),
 		"a key of bytes": func(s *shot, _ int) {
 			s.attrs[0], s.key, s.reason = queue.Attribute{
 				Name: s.attrs[0].Name, Value: []byte("k\xff\x00"), Binary: true,
