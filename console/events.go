@@ -74,11 +74,12 @@ func describeWork(e audit.Entry) string {
 			"released": "It did not succeed, and may run again", "unknown": "Its outcome became unknown",
 		}[e.To], text)
 	}
+	parts := []string{text}
 	for _, note := range e.Notes {
-		text += " · " + cmp.Or(map[string]string{
+		parts = append(parts, cmp.Or(map[string]string{
 			"abandoned": "The previous lease had expired", "forsaken": "No message came for it",
 			"contradicted": "This contradicts how it was resolved",
-		}[note], spelled(note))
+		}[note], spelled(note)))
 	}
-	return text
+	return strings.Join(parts, " · ")
 }

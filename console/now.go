@@ -57,7 +57,7 @@ func (c *Console) showNow(ctx context.Context, _ visit) (page, error) {
 // groupRows puts the most harmful cause first.
 func (c *Console) groupRows(rows []row) (groups []group) {
 	unread := group{label: label{"Could not be read", toneBad}, Urgent: true}
-	byCause := map[operator.Cause][]row{}
+	byCause := make(map[operator.Cause][]row)
 	for _, r := range rows {
 		if r.Err != nil {
 			unread.Rows = append(unread.Rows, r)

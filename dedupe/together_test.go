@@ -13,10 +13,12 @@ import (
 	"github.com/claimonce/claimonce/operator"
 )
 
-// entry is a write of the business beside a record: it adds one to an account, and is refused where the account is closed.
+// entry is a write of the business beside a record: it adds one to an account, and is refused where the account is
+// closed.
 type entry struct{ account string }
 
-// books is a register with the business in the same store. Faults of the line meet transactions as they meet other writes.
+// books is a register with the business in the same store. Faults of the line meet transactions as they meet other
+// writes.
 type books struct {
 	*line
 
@@ -31,7 +33,9 @@ func newBooks() *books {
 	return &books{line: &line{register: newRegister()}, accounts: map[string]int{}, closed: map[string]bool{}}
 }
 
-func (b *books) SwapWith(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []entry) (dedupe.Record, error) {
+func (b *books) SwapWith(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []entry,
+) (dedupe.Record, error) {
 	if err := ctx.Err(); err != nil {
 		return dedupe.Record{}, err
 	}
@@ -92,7 +96,9 @@ type booking struct {
 	entries []entry
 }
 
-func (b booking) Swap(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (b booking) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
 	return b.books.SwapWith(ctx, key, expect, next, b.entries)
 }
 
@@ -144,7 +150,8 @@ func TestTogetherCommitsOnce(t *testing.T) {
 		"arrives much later": {delayed},
 		"all of it":          {delayed, neverArrives, loseAnswer, neverArrives},
 		"for longer than the lease": {
-			neverArrives, neverArrives, neverArrives, neverArrives, neverArrives, neverArrives, neverArrives, neverArrives, neverArrives,
+			neverArrives, neverArrives, neverArrives, neverArrives, neverArrives,
+			neverArrives, neverArrives, neverArrives, neverArrives,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -168,15 +175,18 @@ func TestTogetherCommitsOnce(t *testing.T) {
 	}
 }
 
-// A refused write means that nothing was written: what the handler says of it decides, and by default it is tried again.
+// A refused write means that nothing was written: what the handler says of it decides, and by default it is tried
+// again.
 func TestTogetherRejected(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 		b.closed["fees"] = true
 		s := claim(t, l, bodyA).Operation.Run(t.Context(), posting("cash", "fees"), dedupe.RunOptions{})
 		rec := b.Get(key)
-		if s.State != dedupe.StateReleased || s.Event != "release" || !errors.Is(s.HandlerErr, dedupe.ErrRejected) || rec.MayHaveEffect {
-			t.Fatalf("got %v by %s, %v, doubtful %v; want released without a doubt", s.State, s.Event, s.HandlerErr, rec.MayHaveEffect)
+		if s.State != dedupe.StateReleased || s.Event != "release" ||
+			!errors.Is(s.HandlerErr, dedupe.ErrRejected) || rec.MayHaveEffect {
+			t.Fatalf("got %v by %s, %v, doubtful %v; want released without a doubt",
+				s.State, s.Event, s.HandlerErr, rec.MayHaveEffect)
 		}
 		if b.balance("cash") != 0 || b.commits != 1 {
 			t.Fatalf("half of the transaction was written, or it was tried in vain: %d times", b.commits)
@@ -193,10 +203,13 @@ func TestTogetherRejectedForGood(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 		b.closed["cash"] = true
-		s := claim(t, l, bodyA).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			op.OnRejected(func(err error) error { return dedupe.Permanent(fmt.Errorf("the account is closed: %w", err)) })
-			return posting("cash")(ctx, op)
-		}, dedupe.RunOptions{})
+		s := claim(t, l, bodyA).Operation.Run(t.Context(),
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				op.OnRejected(func(err error) error {
+					return dedupe.Permanent(fmt.Errorf("the account is closed: %w", err))
+				})
+				return posting("cash")(ctx, op)
+			}, dedupe.RunOptions{})
 		if s.State != dedupe.StateFailed || s.Event != "fail" || b.Get(key).State != dedupe.StateFailed {
 			t.Errorf("got %v by %s, want failed", s.State, s.Event)
 		}
@@ -214,10 +227,11 @@ func TestTogetherRejectedIsNeverDone(t *testing.T) {
 			t.Parallel()
 			inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 				b.closed["cash"] = true
-				s := claim(t, l, bodyA).Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-					op.OnRejected(f)
-					return posting("cash")(ctx, op)
-				}, dedupe.RunOptions{})
+				s := claim(t, l, bodyA).Operation.Run(t.Context(),
+					func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+						op.OnRejected(f)
+						return posting("cash")(ctx, op)
+					}, dedupe.RunOptions{})
 				if s.State != dedupe.StateReleased || !errors.Is(s.HandlerErr, dedupe.ErrRejected) {
 					t.Errorf("got %v, %v; want released", s.State, s.HandlerErr)
 				}
@@ -226,7 +240,8 @@ func TestTogetherRejectedIsNeverDone(t *testing.T) {
 	}
 }
 
-// The first try's answer is lost and it lands only when the second one was refused: the release meets it, and it counts.
+// The first try's answer is lost and it lands only when the second one was refused: the release meets it, and it
+// counts.
 func TestTogetherLandsAfterARejection(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
@@ -251,7 +266,8 @@ func TestTogetherLandsAfterARejection(t *testing.T) {
 	})
 }
 
-// After a lost answer a record of somebody else's does not prove that nothing was committed: the run is lost, never released or run again.
+// After a lost answer a record of somebody else's does not prove that nothing was committed: the run is lost, never
+// released or run again.
 func TestTogetherLostToAnotherIsNoRelease(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
@@ -264,7 +280,10 @@ func TestTogetherLostToAnotherIsNoRelease(t *testing.T) {
 		for b.Get(key).State != dedupe.StateCompleted {
 			time.Sleep(time.Millisecond)
 		}
-		if _, err := operator.Override(t.Context(), l, b.Get(key), dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "test", Resend: "ann"}); err != nil {
+		_, err := operator.Override(t.Context(), l, b.Get(key), dedupe.Override{
+			Action: dedupe.ActionRelease, Operator: "ann", Reason: "test", Resend: "ann",
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		s := <-done
@@ -300,10 +319,12 @@ func TestTogetherLeavesNoDoubt(t *testing.T) {
 			l := newLedger(t, b, dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: transactional})
 			claim(t, l, bodyA)
 			time.Sleep(2 * time.Minute)
-			s := claim(t, l, bodyA).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-				return dedupe.Result{}, dedupe.Permanent(errors.New("declined"))
-			}, dedupe.RunOptions{})
-			if want := map[bool]dedupe.State{true: dedupe.StateFailed, false: dedupe.StateReleased}[transactional]; s.State != want {
+			s := claim(t, l, bodyA).Operation.Run(t.Context(),
+				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+					return dedupe.Result{}, dedupe.Permanent(errors.New("declined"))
+				}, dedupe.RunOptions{})
+			want := map[bool]dedupe.State{true: dedupe.StateFailed, false: dedupe.StateReleased}[transactional]
+			if s.State != want {
 				t.Errorf("transactional %v: got %v, want %v", transactional, s.State, want)
 			}
 		})
@@ -313,10 +334,11 @@ func TestTogetherLeavesNoDoubt(t *testing.T) {
 func TestTogetherNeedsAStoreThatCan(t *testing.T) {
 	t.Parallel()
 	try := func(l *dedupe.Ledger) (err error) {
-		claim(t, l, bodyA).Operation.Run(t.Context(), func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			err = together(op, entry{"cash"})
-			return dedupe.Result{}, err
-		}, dedupe.RunOptions{})
+		claim(t, l, bodyA).Operation.Run(t.Context(),
+			func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				err = together(op, entry{"cash"})
+				return dedupe.Result{}, err
+			}, dedupe.RunOptions{})
 		return err
 	}
 	if err := try(newLedger(t, newRegister(), byTransaction)); !errors.Is(err, dedupe.ErrSetup) {
@@ -346,13 +368,14 @@ func TestTogetherWaitsForTheSetUp(t *testing.T) {
 		b.setup = nil
 		b.mu.Unlock()
 		if s := <-done; s.State != dedupe.StateCompleted || b.balance("cash") != 1 {
-			t.Errorf("got %v, %v, booked %d times; want completed once the table is there", s.State, s.Err, b.balance("cash"))
+			t.Errorf("got %v, %v, booked %d times; want completed once the table is there",
+				s.State, s.Err, b.balance("cash"))
 		}
 	})
 }
 
-// A table of the application's that never comes must not hold handlers up for ever: after a lease the transaction counts as refused, since the
-// record itself can be written. A store that is out altogether proves nothing of the kind.
+// A table of the application's that never comes must not hold handlers up for ever: after a lease the transaction
+// counts as refused, since the record itself can be written. A store that is out altogether proves nothing of the kind.
 func TestTogetherWhoseSetUpNeverComes(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
@@ -360,8 +383,10 @@ func TestTogetherWhoseSetUpNeverComes(t *testing.T) {
 		var told []error
 		began := time.Now()
 		op := claim(t, l, bodyA).Operation
-		s := op.Run(t.Context(), posting("cash"), dedupe.RunOptions{Unwritten: func(err error) { told = append(told, err) }})
-		if s.State != dedupe.StateReleased || !errors.Is(s.HandlerErr, dedupe.ErrRejected) || !errors.Is(s.HandlerErr, dedupe.ErrSetup) || s.Record.MayHaveEffect {
+		s := op.Run(t.Context(), posting("cash"),
+			dedupe.RunOptions{Unwritten: func(err error) { told = append(told, err) }})
+		if s.State != dedupe.StateReleased || !errors.Is(s.HandlerErr, dedupe.ErrRejected) ||
+			!errors.Is(s.HandlerErr, dedupe.ErrSetup) || s.Record.MayHaveEffect {
 			t.Errorf("got %v by %s, %v; want released, with the reason", s.State, s.Event, s.HandlerErr)
 		}
 		if took := time.Since(began); took < time.Minute || took > 2*time.Minute {
@@ -388,7 +413,8 @@ func TestTogetherIsNotRefusedByAnOutage(t *testing.T) {
 			b.mu.Unlock()
 			b.set(noFault)
 		})
-		if s := op.Run(t.Context(), posting("cash"), dedupe.RunOptions{}); s.State != dedupe.StateCompleted || b.balance("cash") != 1 {
+		s := op.Run(t.Context(), posting("cash"), dedupe.RunOptions{})
+		if s.State != dedupe.StateCompleted || b.balance("cash") != 1 {
 			t.Errorf("got %v, %v, booked %d times, want completed after the outage", s.State, s.Err, b.balance("cash"))
 		}
 	})

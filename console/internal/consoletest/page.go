@@ -122,8 +122,9 @@ func (p Page) Press(text string, fields ...string) Page {
 // Has checks that the page has these texts, in this order.
 func (p Page) Has(texts ...string) Page {
 	p.t.Helper()
-	rest, found := html.UnescapeString(p.Body), false
+	rest := html.UnescapeString(p.Body)
 	for _, text := range texts {
+		var found bool
 		if _, rest, found = strings.Cut(rest, text); !found {
 			p.t.Fatalf("%s: want %q, got:\n%s", p.URL, text, p.Body)
 		}
