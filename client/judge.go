@@ -46,8 +46,9 @@ func (a attempt) judgeStatus(code string, doubt bool) verdict {
 		inUse := doubt || a.resp.Header.Get("Retry-After") != "" ||
 			code == "request_in_progress" || code == "outcome_pending" || code == "idempotency_key_in_use"
 		return verdict{retry: inUse, unknown: inUse}
-	case http.StatusUnauthorized, http.StatusForbidden, http.StatusProxyAuthRequired:
-		return verdict{unknown: doubt} // The server has not looked at the key.
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusProxyAuthRequired, http.StatusNotFound,
+		http.StatusMethodNotAllowed, http.StatusRequestEntityTooLarge, http.StatusMisdirectedRequest:
+		return verdict{unknown: doubt} // Gateways and routers send these without looking at the key.
 	default:
 		return verdict{unknown: status >= 500 || status < 400 && doubt || code == "older_than_window"}
 	}

@@ -15,6 +15,11 @@ import (
 	"github.com/claimonce/claimonce/client"
 )
 
+// patient returns a transport whose attempts do not depend on the machine's speed.
+func patient(base http.RoundTripper) *client.Transport {
+	return &client.Transport{Base: base, Attempts: 3, AttemptTimeout: time.Hour, Backoff: time.Nanosecond}
+}
+
 // The first attempt reuses a connection. If such a connection dies, net/http may repeat a request by itself.
 func TestH6S8OnlyRequestsWithAKeyAreRepeated(t *testing.T) {
 	t.Parallel()
@@ -26,7 +31,7 @@ func TestH6S8OnlyRequestsWithAKeyAreRepeated(t *testing.T) {
 				panic(http.ErrAbortHandler)
 			}
 		}))
-		transport := &client.Transport{Base: server.Client().Transport, Attempts: 3, Backoff: 1}
+		transport := patient(server.Client().Transport)
 		post(t.Context(), transport, server.URL, header)
 		got := post(t.Context(), transport, server.URL+"/drop", header)
 		server.Close()
@@ -41,7 +46,7 @@ func TestLongResponseArrivesWhole(t *testing.T) {
 	want := strings.Repeat("receipt", 1<<19)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, want) }))
 	defer server.Close()
-	if got := post(t.Context(), &client.Transport{}, server.URL, "Idempotency-Key"); got.body != want {
+	if got := post(t.Context(), patient(server.Client().Transport), server.URL, "Idempotency-Key"); got.body != want {
 		t.Errorf("got %d bytes and %v, want %d bytes", len(got.body), got.err, len(want))
 	}
 }
@@ -57,7 +62,7 @@ func TestUntrustedCertificateIsNotRetried(t *testing.T) {
 		attempts++
 		return nil, nil
 	}}
-	got := post(t.Context(), &client.Transport{Base: base, Backoff: time.Nanosecond}, server.URL, "Idempotency-Key")
+	got := post(t.Context(), patient(base), server.URL, "Idempotency-Key")
 	if got.err == nil || attempts != 1 {
 		t.Errorf("got %+v after %d attempts, want an error after 1", got, attempts)
 	}
