@@ -2,4 +2,4 @@
 
 package hostile_test
 
-const messages, malformed = 16_500, 10_000
+const messages, malformed = 17_000, 10_000
