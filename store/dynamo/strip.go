@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/store/internal/strip"
 )
 
-// Strip removes the result from a completed record that never expires because a reconciler voided some of its keys.
+// Strip removes the result from a record that never expires because a reconciler voided some of its keys.
 // Call it after archiving the record. Duplicates then get [dedupe.OmittedArchived]. The record stays, because a
 // new record would start with the voided keys. done is false if there is no result to remove, the result may still be
 // needed, or the record has changed.

@@ -11,7 +11,7 @@ import (
 
 // Allowed reports whether the record has a result that expiry would never remove and that no dispatch needs.
 func Allowed(rec dedupe.Record) bool {
-	return rec.State == dedupe.StateCompleted && rec.ExpiresAt.IsZero() && rec.Result != nil &&
+	return rec.ExpiresAt.IsZero() && rec.Result != nil &&
 		rec.Result.Omitted != dedupe.OmittedArchived && !rec.Undispatched()
 }
 
