@@ -37,14 +37,7 @@ func runAPI(ctx context.Context, env demo.Env) error {
 	if err := errors.Join(storeErr, senderErr); err != nil {
 		return err
 	}
-	e, err := edge.New(store, edge.Config{
-		Tenant: demo.Customer, // Use your own authentication.
-		Ledger: env.QuickLedger(dedupe.Config{
-			OnAbandoned: dedupe.Rerun, // This is safe: accept has no effect until its completion is stored.
-			Outbox:      outbox.New(sender),
-			Logger:      env.Logger,
-		}),
-	})
+	e, err := newEdge(env, store, sender)
 	if err != nil {
 		return err
 	}
@@ -59,6 +52,18 @@ func runAPI(ctx context.Context, env demo.Env) error {
 	mux.Handle("POST /payments", edge.JSON(e, operationAccept, http.StatusAccepted, a.accept))
 	mux.HandleFunc("GET /payments/{key}", a.status)
 	return demo.Serve(ctx, mux)
+}
+
+func newEdge(env demo.Env, store dedupe.Store, sender outbox.Sender) (*edge.Edge, error) {
+	return edge.New(store, edge.Config{
+		Tenant: demo.Customer, // Use your own authentication.
+		Ledger: env.QuickLedger(dedupe.Config{
+			OnAbandoned:   dedupe.Rerun,
+			Transactional: true, // accept has no effect until its completion is stored.
+			Outbox:        outbox.New(sender),
+			Logger:        env.Logger,
+		}),
+	})
 }
 
 // accept passes the customer's key on to the worker. One write stores both the response and the message.
