@@ -39,8 +39,9 @@ type Config struct {
 	// MaxResult is the largest body that a record holds, in bytes as stored. An operation with a larger body completes
 	// without it, unless Results has a blob store. Default 256 KiB.
 	MaxResult int
-	// ReplayHeaders are stored with a result, in addition to Content-Disposition, Content-Encoding, Content-Language,
-	// ETag, Last-Modified, Link, Location and Vary. Set-Cookie, Date and hop-by-hop headers are refused.
+	// ReplayHeaders are stored with a result, in addition to Cache-Control, Content-Disposition, Content-Encoding,
+	// Content-Language, Content-Security-Policy, ETag, Last-Modified, Link, Location, Vary and X-Content-Type-Options.
+	// Set-Cookie, Date and hop-by-hop headers are refused.
 	ReplayHeaders []string
 	// Results compresses, encrypts, offloads or regenerates results: see package results. Default: none.
 	Results Keeper

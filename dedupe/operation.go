@@ -165,8 +165,8 @@ func addOnce(steps []string, step string) []string {
 	return append(steps, step)
 }
 
-// openSteps counts the steps that were begun and not undone.
-func (op *Operation) openSteps() (n int) {
+// OpenSteps counts the steps that were begun and not undone.
+func (op *Operation) OpenSteps() (n int) {
 	op.writing.mustLock()
 	defer op.writing.unlock()
 	op.mu.Lock()

@@ -79,7 +79,7 @@ func (op *Operation) outcomeEvent(res *Result, herr error) Event {
 		if res != nil && res.Status == 0 {
 			res = nil
 		}
-		return Fail{Owner: owner, Reason: why, Result: res, MessageID: op.messageID, Partial: op.openSteps() > 1}
+		return Fail{Owner: owner, Reason: why, Result: res, MessageID: op.messageID, Partial: op.OpenSteps() > 1}
 	case v == verdictUnknown:
 		return Suspect{Owner: owner, Reason: why, Draining: interrupted}
 	case v == verdictNotCommitted, v == verdictNewKey:
@@ -89,7 +89,7 @@ func (op *Operation) outcomeEvent(res *Result, herr error) Event {
 	}
 	return Release{
 		Owner: owner, Cause: cause, Reason: why, Draining: interrupted, Delay: delay, MessageID: op.messageID,
-		NewKey: v == verdictNewKey, Partial: cause == CauseNotCommitted && op.openSteps() > 1,
+		NewKey: v == verdictNewKey, Partial: cause == CauseNotCommitted && op.OpenSteps() > 1,
 		Uncounted: op.probe || !op.providerUp && isUnavailable(herr),
 	}
 }

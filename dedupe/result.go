@@ -92,8 +92,9 @@ func (l *Ledger) replayable(res Result) Result {
 	res.ValidUntil = res.ValidUntil.UTC().Truncate(time.Millisecond)
 	res.Encoding, res.Size, res.Blob, res.BlobDigest, res.Apart, res.Unavailable = "", 0, "", nil, "", false
 	maps.DeleteFunc(res.Headers, func(name, _ string) bool {
-		return !oneOf(name, "Content-Disposition", "Content-Encoding", "Content-Language", "ETag", "Last-Modified",
-			"Link", "Location", "Vary") && !oneOf(name, l.cfg.ReplayHeaders...)
+		return !oneOf(name, "Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language",
+			"Content-Security-Policy", "ETag", "Last-Modified", "Link", "Location", "Vary", "X-Content-Type-Options",
+		) && !oneOf(name, l.cfg.ReplayHeaders...)
 	})
 	if len(res.Headers) == 0 {
 		res.Headers = nil

@@ -55,7 +55,7 @@ func (op *Operation) unknownIfUnmarked(herr error) error {
 	if herr == nil || !op.unmarked.Load() {
 		return herr
 	}
-	if v, _ := classify(herr); v == verdictPlain || v != verdictUnknown && op.openSteps() > 1 {
+	if v, _ := classify(herr); v == verdictPlain || v != verdictUnknown && op.OpenSteps() > 1 {
 		return Unknown(fmt.Errorf("the mark of a step could not be written: %w", herr))
 	}
 	return herr

@@ -65,6 +65,7 @@ const (
 var outcomes = []outcome{
 	{"S3 success", steps{begin, say(201, receipt)}, "201", "201 replayed", dedupe.StateCompleted},
 	{"silence", nil, "200", "200 replayed", dedupe.StateCompleted},
+	{"no UTF-8", steps{latin1}, "200", "200 replayed", dedupe.StateCompleted},
 	{"3xx", steps{say(300, receipt)}, "300", "300 replayed", dedupe.StateCompleted},
 	{"S19 declined", steps{begin, say(402, "declined")}, "402", "402 replayed", dedupe.StateFailed},
 	{"declined at length", steps{say(402, kib(20))}, "402", "402 replayed", dedupe.StateFailed},
@@ -76,7 +77,7 @@ var outcomes = []outcome{
 	{"429", steps{say(429, "")}, "429", "", dedupe.StateReleased},
 	{"500", steps{say(500, "")}, "500 retry", "", dedupe.StateReleased},
 	{"panic", steps{crash}, crashed, "", dedupe.StateReleased},
-	{"H4 408 after Begin", steps{begin, say(408, "")}, "408", pending, dedupe.StateUnknown},
+	{"H4 408 after Begin", steps{begin, say(408, "")}, pending, pending, dedupe.StateUnknown},
 	{"H4 500 after Begin", steps{begin, say(500, "")}, "500", pending, dedupe.StateUnknown},
 	{"H4 panic after Begin", steps{begin, say(201, ""), crash}, crashed, pending, dedupe.StateUnknown},
 	{"too large to store", steps{say(201, kib(257))}, "201", omitted, dedupe.StateCompleted},
@@ -86,6 +87,11 @@ var outcomes = []outcome{
 }
 
 func kib(n int) string { return strings.Repeat("x", n<<10) }
+
+func latin1(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Disposition", "inline; filename=re\xe7u")
+	fmt.Fprint(w, "re\xe7u\x00")
+}
 
 func hijack(w http.ResponseWriter, _ *http.Request) {
 	conn, _, err := http.NewResponseController(w).Hijack()

@@ -2,6 +2,7 @@ package edge
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -75,7 +76,7 @@ type route struct {
 	operation string
 	status    int // for a result that has none
 	// prepare fingerprints the body and returns the handler for it. An error means that the body is malformed.
-	prepare func(x *exchange, body []byte) (dedupe.Request, dedupe.Handler, error)
+	prepare func(ctx context.Context, x *exchange, body []byte) (dedupe.Request, dedupe.Handler, error)
 }
 
 // route panics on a bad name, as http.ServeMux does on a bad pattern.

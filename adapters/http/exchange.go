@@ -3,6 +3,7 @@ package edge
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net/http"
 	"time"
 
@@ -40,12 +41,12 @@ func (x *exchange) serve(ctx context.Context) *problem {
 	if err != nil {
 		return badBody(err)
 	}
-	req, handler, err := x.prepare(x, body)
+	claiming, cancel := context.WithTimeout(ctx, x.cfg.Wait+x.cfg.StoreTimeout)
+	defer cancel()
+	req, handler, err := x.prepare(claiming, x, body)
 	if err != nil {
 		return badBody(err)
 	}
-	claiming, cancel := context.WithTimeout(ctx, x.cfg.Wait+x.cfg.StoreTimeout)
-	defer cancel()
 	a, err := x.ledger.ClaimWithin(claiming, req, x.cfg.Wait)
 	switch {
 	case err != nil:
@@ -131,7 +132,11 @@ func (x *exchange) dispatch(ctx context.Context, rec dedupe.Record, replayed boo
 	ctx, cancel := context.WithTimeout(ctx, x.cfg.StoreTimeout)
 	defer cancel()
 	if _, err := x.ledger.Dispatch(ctx, rec, replayed); err != nil {
-		x.logError(ctx, "the operation took effect, but its outgoing messages could not be sent", "err", err)
+		cause := any(err)
+		if safe := slog.LogValuer(nil); errors.As(err, &safe) { // A Sender's own text may quote a payload.
+			cause = safe
+		}
+		x.logError(ctx, "the operation took effect, but its outgoing messages could not be sent", "err", cause)
 		return retryable(http.StatusServiceUnavailable, "outgoing_unsent",
 			"The operation was accepted, but could not be passed on yet.", 0)
 	}

@@ -12,11 +12,11 @@ import (
 )
 
 // JSON protects a function that consumer.JSON would take too. Its value is sent as JSON with the given 2xx status.
-// To choose status and headers for each response, return a [dedupe.Result]. See [Edge.Once] for operation.
-// JSON panics if operation or status is invalid.
+// To choose status and headers for each response, return a [dedupe.Result]. A nil error completes the operation,
+// whatever that status is. See [Edge.Once] for operation. JSON panics if operation or status is invalid.
 //
-// A body that does not fit T gets 400 before anything is claimed. The errors of f mean what they mean on a queue, and
-// clients never see their text:
+// A body that does not fit T gets 400, and a new key stays unused. The errors of f mean what they mean on a queue,
+// and clients never see their text:
 //
 //   - [dedupe.Permanent] gives 422 operation_failed, to duplicates too. Use [Fail] to tell the client more.
 //   - [dedupe.NotCommitted] and [dedupe.Unavailable] give 503 not_committed. [dedupe.RetryAfter] sets Retry-After.
@@ -28,12 +28,16 @@ func JSON[T, R any](
 		panic(fmt.Errorf("edge: the status of %q is %d; use a 2xx status", operation, status))
 	}
 	rt, decode := e.route(operation, status), jsonvalue.Decoder[T]()
-	rt.prepare = func(x *exchange, body []byte) (dedupe.Request, dedupe.Handler, error) {
+	rt.prepare = func(ctx context.Context, x *exchange, body []byte) (dedupe.Request, dedupe.Handler, error) {
 		req, err := e.ledger.EdgeRequest(x.key, x.r.Method, x.r.URL.RequestURI(), body)
 		if err != nil {
 			return req, nil, err
 		}
 		v, err := decode(body)
+		if err != nil {
+			refuse, err := x.refuseBody(ctx, err)
+			return req, refuse, err
+		}
 		return req, func(ctx context.Context, op *dedupe.Operation) (res dedupe.Result, _ error) {
 			value, err := f(context.WithValue(ctx, requestKey{}, x.r), op, v)
 			if failure, ok := errors.AsType[*failError](err); ok {
@@ -43,9 +47,20 @@ func JSON[T, R any](
 				res.Status = cmp.Or(res.Status, status)
 			}
 			return res, err
-		}, err
+		}, nil
 	}
 	return rt
+}
+
+// refuseBody returns misfit if the key is unused. Otherwise the body may have fitted before a deployment, and a 400
+// would hide a payment. So the record answers first, and the returned handler only refuses a rerun.
+func (x *exchange) refuseBody(ctx context.Context, misfit error) (dedupe.Handler, error) {
+	if rec, err := x.ledger.Load(ctx, x.key); err == nil && rec.State == dedupe.StateAbsent {
+		return nil, misfit
+	}
+	return func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+		return badBody(misfit).result(x.cfg.ProblemBase), dedupe.Permanent(misfit)
+	}, nil
 }
 
 type requestKey struct{}
@@ -58,7 +73,7 @@ func Request(ctx context.Context) *http.Request {
 }
 
 // Fail returns a [dedupe.Permanent] error that [JSON] sends as a problem, to duplicates too.
-// A status outside 4xx becomes 422.
+// A status outside 4xx becomes 422. If an OnRejected callback returns it, the client gets only operation_failed.
 //
 //	return Receipt{}, edge.Fail(http.StatusPaymentRequired, "card_declined", "The card has expired.")
 func Fail(status int, code, detail string) error {

@@ -2,6 +2,7 @@ package edge
 
 import (
 	"bufio"
+	"fmt"
 	"net"
 	"net/http"
 	"slices"
@@ -31,6 +32,9 @@ func (r *recorder) Header() http.Header {
 }
 
 func (r *recorder) WriteHeader(status int) {
+	if r.status == 0 && status < http.StatusContinue { // net/http panics too. Going on would record a success.
+		panic(fmt.Errorf("edge: invalid status %d", status))
+	}
 	if r.status == 0 && (status >= http.StatusOK || status == http.StatusSwitchingProtocols) {
 		r.status, r.written = status, r.Header().Clone()
 	}
@@ -39,7 +43,7 @@ func (r *recorder) WriteHeader(status int) {
 func (r *recorder) Write(p []byte) (int, error) {
 	r.WriteHeader(http.StatusOK)
 	if r.sent || len(r.body)+len(p) > maxHeld {
-		r.send()
+		r.stream()
 		return r.client.Write(p)
 	}
 	r.body = append(r.body, p...)
@@ -47,7 +51,10 @@ func (r *recorder) Write(p []byte) (int, error) {
 }
 
 func (r *recorder) Flush() {
-	r.send()
+	if r.status == http.StatusNoContent { // The header alone would be a whole response.
+		return
+	}
+	r.stream()
 	_ = http.NewResponseController(r.client).Flush() // An http.Flusher cannot report errors.
 }
 
@@ -63,12 +70,18 @@ func (r *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 // Unwrap lets an [http.ResponseController] set deadlines.
 func (r *recorder) Unwrap() http.ResponseWriter { return r.client }
 
+// stream begins the response early. Without a length, the client still waits for its end, which follows the outcome.
+func (r *recorder) stream() {
+	r.WriteHeader(http.StatusOK)
+	r.written.Del("Content-Length")
+	r.send()
+}
+
 // send passes on what is held, including headers that are never stored, such as cookies.
 func (r *recorder) send() {
 	if r.sent {
 		return
 	}
-	r.WriteHeader(http.StatusOK)
 	for name, values := range r.written {
 		setHeader(r.client.Header(), name, values...)
 	}

@@ -2,8 +2,11 @@ package edge_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"mime/multipart"
 	"net/http"
 	"strings"
 	"testing"
@@ -98,5 +101,20 @@ func TestH3_NewNamesEveryWrongSetting(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want it to mention %s", err, want)
 		}
+	}
+}
+
+func TestUploadLeavesNoTemporaryFile(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	var upload *multipart.FileHeader
+	r.connect(r.once(func(_ http.ResponseWriter, req *http.Request) {
+		_ = req.ParseMultipartForm(0)
+		upload = req.MultipartForm.File["f"][0]
+	}))
+	r.want("200", header("Content-Type", "multipart/form-data; boundary=b"),
+		body("--b\r\nContent-Disposition: form-data; name=f; filename=f\r\n\r\ninvoice\r\n--b--\r\n"))
+	if _, err := upload.Open(); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("opening the upload afterwards: got %v, want %v", err, fs.ErrNotExist)
 	}
 }

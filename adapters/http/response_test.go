@@ -19,6 +19,8 @@ func TestS3_HeadersOfAReplay(t *testing.T) {
 		maps.Copy(w.Header(), http.Header{
 			"Content-Encoding": {"gzip"}, "Content-Type": {"text/csv"}, "Content-Disposition": {"inline"},
 			"Location": {"/1"}, "Link": {"<a>", "<b>"}, "Vary": {"Accept"}, "Set-Cookie": {"a=1"},
+			// Without these, a shared cache may pass a replay on to others, and a browser may execute it.
+			"Cache-Control": {"private"}, "Content-Security-Policy": {"sandbox"}, "X-Content-Type-Options": {"nosniff"},
 		})
 		zip := gzip.NewWriter(w)
 		fmt.Fprint(zip, receipt)
@@ -32,6 +34,7 @@ func TestS3_HeadersOfAReplay(t *testing.T) {
 		for name, want := range map[string]string{
 			"Content-Type": "text/csv", "Content-Disposition": "inline", "Location": "/1", "Link": "<a>, <b>",
 			"Vary": "Origin, Accept", "Set-Cookie": cookie, "Idempotency-Key": r.key().ID,
+			"Cache-Control": "private", "Content-Security-Policy": "sandbox", "X-Content-Type-Options": "nosniff",
 		} {
 			if got := strings.Join(a.header[name], ", "); got != want || a.body != receipt {
 				t.Errorf("%s: got %s %q and the body %q, want %q and %q", a.summary, name, got, a.body, want, receipt)
@@ -62,11 +65,14 @@ func TestProblemBase(t *testing.T) {
 	}
 }
 
-func TestS31_PanicIsLoggedWithoutKeyOrPayload(t *testing.T) {
+func TestS31_FailuresAreLoggedWithoutKeyOrPayload(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
 	r.connect(r.once(crash))
 	r.post()
+	r.senderDown.Store(true)
+	r.connect(r.once(enqueue))
+	r.want("503 outgoing_unsent retry")
 	for text, want := range map[string]bool{".crash": true, r.key().Hash(): true, r.key().ID: false, "secret": false} {
 		if got := strings.Contains(r.log.String(), text); got != want {
 			t.Errorf("the log holds %q: got %v, want %v", text, got, want)

@@ -50,6 +50,9 @@ func (x *exchange) unfinished(ctx context.Context, r dedupe.Report) *problem {
 		return outcomePending(0)
 	}
 	if status, ok := errors.AsType[statusError](r.HandlerErr); ok {
+		if status < 500 && r.State == dedupe.StateUnknown { // A 4xx would tell the client that nothing happened.
+			return outcomePending(0)
+		}
 		header := x.response.written
 		if status >= 500 && r.State == dedupe.StateReleased && header.Get("Retry-After") == "" {
 			header.Set("Retry-After", "1")

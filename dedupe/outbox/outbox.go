@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/guard"
@@ -73,6 +74,11 @@ func (e sendError) Is(target error) bool {
 }
 
 func (e sendError) As(target any) bool { return errors.As(e.error, target) }
+
+// LogValue leaves the text out, because a Sender may quote a payload.
+func (e sendError) LogValue() slog.Value {
+	return slog.StringValue(fmt.Sprintf("the Sender failed with a %T", e.error))
+}
 
 // An encoder is the part of results.Keeper that compresses and seals messages.
 type encoder interface {

@@ -109,8 +109,8 @@ func (r *Relay) send(ctx context.Context, key dedupe.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
 	defer cancel()
 	err := flush(ctx, r.ledger, key, true)
-	if refusal, ok := errors.AsType[sendError](err); ok { // The text goes to the log, and a Sender may quote a payload.
-		return fmt.Errorf("%v: the Sender failed with a %T", key, refusal.error)
+	if refusal, ok := errors.AsType[sendError](err); ok {
+		return fmt.Errorf("%v: %v", key, refusal.LogValue())
 	}
 	return err
 }

@@ -1,0 +1,85 @@
+package edge_test
+
+import (
+	"context"
+	"net/http"
+	"testing"
+	"testing/synctest"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// These tests look for answers that mislead a client. A false success loses a payment, and a false failure doubles it.
+
+// Many handlers take the end of their context for a hang-up. They return in silence, or answer 499.
+func TestH4_InterruptedHandlerProvesNothing(t *testing.T) {
+	t.Parallel()
+	for _, end := range []steps{nil, {say(499, "")}} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, memory.New())
+			loseLease := func(_ http.ResponseWriter, req *http.Request) {
+				r.storeDown.Store(true)
+				<-req.Context().Done()
+				r.storeDown.Store(false)
+			}
+			r.connect(r.once(append(steps{begin, loseLease}, end...)...))
+			r.want(pending)
+			r.wantRecord(dedupe.StateUnknown, 1)
+		})
+	}
+}
+
+func TestH4_OpenStepOutweighsAStatus(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
+		for _, status := range []int{403, 408} {
+			r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.OnAbandoned = mode })
+			r.connect(r.once(begin, say(status, "")))
+			r.want(pending)
+			r.want(pending)
+			r.wantRecord(dedupe.StateUnknown, 1)
+		}
+	}
+}
+
+func TestInvalidStatusIsNoSuccess(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	r.connect(r.once(say(0, "an error without a status")))
+	r.want(crashed)
+}
+
+func TestFlushedResponseIsNotWholeBeforeItIsRecorded(t *testing.T) {
+	t.Parallel()
+	length := func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "2") }
+	for want, handler := range map[string]steps{"broken": {length, say(201, "ok")}, crashed: {say(204, "")}} {
+		r := newRig(t, memory.New())
+		r.listen(r.once(append(handler, flush, crash)...))
+		r.want(want)
+	}
+}
+
+func TestS3_RetryOutlivesAChangeOfTheBodysType(t *testing.T) {
+	t.Parallel()
+	stricter := func(context.Context, *dedupe.Operation, struct{ Cents string }) (int, error) { panic("ran") }
+	for want, first := range map[string]error{
+		"201 replayed": nil, pending: dedupe.Unknown(errDown), "400 body_malformed": errDown,
+	} {
+		r := newRig(t, memory.New())
+		r.typed("ch_1", first)
+		r.post()
+		r.connect(edge.JSON(r.edge, "pay", 201, stricter))
+		r.want(want)
+	}
+}
+
+// A chunked request has no Content-Length that would show the loss.
+func TestS4_FormThatAMiddlewareHasConsumed(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	r.connect(r.once())
+	r.want("400 body_malformed", body("cents=1"), header("Content-Type", "application/x-www-form-urlencoded"),
+		func(req *http.Request) { req.FormValue("csrf") })
+}
