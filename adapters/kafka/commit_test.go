@@ -2,6 +2,7 @@ package kafka_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -135,6 +137,38 @@ func TestMapSavesDeliveries(t *testing.T) {
 		defer x.mu.Unlock()
 		if len(x.events) > 10 {
 			t.Errorf("%d messages were delivered again, want the one that was not done, some times", len(x.events))
+		}
+	})
+}
+
+// A periodic commit leaves out a small map. The last commit must add it, although nothing was done in between.
+func TestTheLastCommitAddsTheMapThatWasLeftOut(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newTeam(t, 1)
+		var commits atomic.Int32
+		x.ControlKey(kmsg.OffsetCommit.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			commits.Add(1)
+			return nil, nil, false
+		})
+		x.jobs(0, 3)
+		x.kafka.Order = kafka.OrderNone
+		for _, want := range []int{3, 1} {
+			source, err := kafka.New(x.kafka)
+			if err != nil {
+				t.Fatal(err)
+			}
+			messages := takeAll(t, source)
+			for i := 0; i < len(messages); i += 2 { // The second record stays, and holds the offset back.
+				err = errors.Join(err, source.Ack(t.Context(), messages[i]))
+			}
+			time.Sleep(time.Minute)
+			commits.Store(0)
+			time.Sleep(time.Minute)
+			idle := commits.Load()
+			if err = errors.Join(err, source.Close(t.Context())); err != nil || len(messages) != want || idle != 0 {
+				t.Errorf("got %d messages, %d idle commits, %v; want %d and none", len(messages), idle, err, want)
+			}
 		}
 	})
 }

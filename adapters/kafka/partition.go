@@ -39,7 +39,7 @@ type partition struct {
 	end  int64 // the high watermark, as last heard
 
 	committed int64     // -1: not known
-	dirty     bool      // something was done since the last commit
+	dirty     bool      // something is done that no commit has recorded
 	movedAt   time.Time // when the position moved last, had something to wait for, or the consumer was paused
 	toldAt    time.Time // when a stall was last reported
 	paused    bool
