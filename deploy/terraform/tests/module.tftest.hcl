@@ -31,6 +31,13 @@ run "queues" {
     condition     = sort(keys(output.queue_urls)) == tolist(["payouts.fifo", "refunds"])
     error_message = "The outputs name the queues."
   }
+  assert {
+    condition = alltrue([
+      for action in flatten(jsondecode(aws_iam_policy.role["viewer"].policy).Statement[*].Action) :
+      can(regex(":(Get|Query)", action))
+    ])
+    error_message = "O2: the viewer may do more than read."
+  }
 }
 
 run "SEC04_a_worker_gets_only_its_queues_and_keys" {
