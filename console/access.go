@@ -77,8 +77,9 @@ func isLoopback(name string) bool { return name == "localhost" || net.ParseIP(na
 // identify returns the person with the rights that they can use on this console.
 func (c *Console) identify(r *http.Request) (Person, error) {
 	if c.cfg.Who == nil {
-		// Any program can send "Host: localhost", so the peer's address must be local too.
-		if !isLoopback(hostName(r.RemoteAddr)) {
+		// Any program can send "Host: localhost", so the peer must be local too, and must not be a proxy.
+		proxied := r.Header.Get("Forwarded") != "" || r.Header.Get("X-Forwarded-For") != ""
+		if proxied || !isLoopback(hostName(r.RemoteAddr)) {
 			return Person{}, errors.New("without Config.Who, the console serves only this machine")
 		}
 		return Person{Rights: See}, nil

@@ -10,7 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/console"
-	"github.com/claimonce/claimonce/console/internal/consoletest"
+	"github.com/claimonce/claimonce/internal/consoletest"
 )
 
 // fullForm would change something on any route that accepted it.
@@ -104,6 +104,14 @@ func TestAScopeHidesOtherRecords(t *testing.T) {
 		w.Queue.Add("order-17")
 		w.Open("letters").Press("Look at up to 50").Lacks("order-17")
 	}, func(c *console.Config) { c.Scope.Tenant = "acme" })
+}
+
+func TestAScopeHidesOtherQueues(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Queue.Add("order-17")
+		w.Open("").Lacks("1 dead letter").Send("POST", "look", fullForm(w))
+		wantUntouched(t, w)
+	}, func(c *console.Config) { c.Scope.Operation = "payout" })
 }
 
 // Rule 11.

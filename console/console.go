@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"html/template"
 	"log/slog"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 
@@ -84,10 +86,12 @@ func New(cfg Config) (*Console, error) {
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	c := &Console{cfg: cfg, desk: cfg.Desk, pages: pages, trays: map[string]*tray{}}
-	c.watcher.desk, c.watcher.scope = cfg.Desk, cfg.Scope
 	for operation := range cfg.Desk.Queues {
-		c.trays[operation] = &tray{}
+		if cfg.Scope.Has(dedupe.Key{Tenant: cfg.Scope.Tenant, Operation: operation}) {
+			c.trays[operation] = &tray{}
+		}
 	}
+	c.watcher = watcher{desk: cfg.Desk, scope: cfg.Scope, queues: slices.Sorted(maps.Keys(c.trays))}
 	c.mux.Handle("GET /assets/{file}", http.FileServerFS(files))
 	for _, r := range c.routes() {
 		c.mux.Handle(r.pattern, c.guarded(r))

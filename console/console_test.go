@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/console"
-	"github.com/claimonce/claimonce/console/internal/consoletest"
+	"github.com/claimonce/claimonce/internal/consoletest"
 	"github.com/claimonce/claimonce/operator"
 )
 
@@ -65,6 +65,10 @@ func TestALedgerAloneGivesAReadOnlyConsoleForThisMachine(t *testing.T) {
 			Click("order-17").Has("You may not decide", "A worker claimed it", "reads no audit table").
 			Click("Dead letters").Has("No queue is configured").
 			Click("Decisions").Has("reads no audit table")
+		proxied := w.Open("").Send("GET", "", nil, func(r *http.Request) {
+			r.Header.Set("X-Forwarded-For", "192.0.2.1")
+		})
+		consoletest.Equal(t, "through a local proxy", proxied.Status, http.StatusUnauthorized)
 		remote := w.Open("").Send("GET", "", nil, func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" })
 		consoletest.Equal(t, "another machine", remote.Lacks("order-17").Status, http.StatusUnauthorized)
 	}, func(c *console.Config) { *c = console.Config{Desk: &operator.Desk{Ledger: c.Desk.Ledger}} })

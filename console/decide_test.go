@@ -10,8 +10,8 @@ import (
 
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/console"
-	"github.com/claimonce/claimonce/console/internal/consoletest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/consoletest"
 	"github.com/claimonce/claimonce/operator"
 )
 
@@ -153,5 +153,14 @@ func TestAwkwardKeysCanBeOpenedAndDecided(t *testing.T) {
 			p.Click("It took effect").Press("Mark as completed", "reason=paid")
 			w.WantState(dedupe.StateCompleted, id)
 		}
+	})
+}
+
+// S30: a record keeps only 200 bytes of a reason.
+func TestALongReasonIsAuditedWhole(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		reason := strings.Repeat("paid", 100)
+		w.Open("").Press("It took effect").Press("Mark as completed", "reason="+reason).
+			Click("Decisions").Lacks("no outcome is recorded").Has(reason)
 	})
 }

@@ -78,7 +78,8 @@ func (c *Console) planRedrive(v visit, t *tray) (confirmation, error) {
 			continue
 		case l.Fate == operator.FateFailed:
 			l.Why = "its record is released, and it runs again"
-			f.warn("A failed operation runs again with new provider keys. Make sure that it had no effect.")
+			plan, _ := c.desk.Plan(l.Record, operator.Decision{Verb: operator.VerbRelease}) // The write checks again.
+			f.warn(plan.Warning)
 		}
 		do := func(ctx context.Context, by operator.Actor) outcome { return c.sendBack(ctx, t, l, by, include) }
 		f.Ready = append(f.Ready, step{Item: l.Item, Before: l.Record, Then: l.Why, do: do})

@@ -2,12 +2,13 @@ package console_test
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/console"
-	"github.com/claimonce/claimonce/console/internal/consoletest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/consoletest"
 )
 
 func look(w *world) consoletest.Page { return w.Open("letters").Press("Look at up to 50") }
@@ -68,5 +69,19 @@ func TestHeldLettersAreHandedBack(t *testing.T) {
 			consoletest.Equal(t, "closes", w.Queue.Closes.Load(), w.Queue.Opens.Load())
 			p.Press("Preview the redrive").Has("That did not work")
 		}
+	})
+}
+
+func TestManyPeopleRedriveALetterOnce(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Queue.Add("a", "order-17")
+		preview := look(w).Press("Preview the redrive")
+		var people sync.WaitGroup
+		for _, page := range []string{"", "letters", "decisions", "search?q=order", operation("order-17")} {
+			people.Go(func() { preview.Press("Redrive", "reason=fixed") })
+			people.Go(func() { w.Open(page).Reads() })
+		}
+		people.Wait()
+		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a]")
 	})
 }

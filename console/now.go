@@ -83,6 +83,7 @@ func (c *Console) groupRows(rows []row) (groups []group) {
 func (n nowPage) judge(urgent []row) verdict {
 	uncounted := func(q queueState) bool { return q.Err != nil || q.Dead < 0 }
 	stalled := func(q queueState) bool { return q.Waiting > 0 && q.InFlight == 0 }
+	unwatched := func(q queueState) bool { return q.Waiting != 0 && q.InFlight < 0 }
 	switch {
 	case n.Err != nil:
 		return verdict{toneBad, "Cannot tell what needs you", "The console could not read the attention list."}
@@ -99,6 +100,8 @@ func (n nowPage) judge(urgent []row) verdict {
 		return verdict{toneBad, "Cannot count the dead letters", "No operation waits for a decision."}
 	case slices.ContainsFunc(n.Queues, stalled):
 		return verdict{toneWarn, "Messages wait, but none is in flight", "If this lasts, check that your workers run."}
+	case slices.ContainsFunc(n.Queues, unwatched):
+		return verdict{toneGood, "No operation needs you", "This console cannot tell whether workers run."}
 	case len(n.Queues) == 0:
 		return verdict{toneGood, "No operation needs you", "This console does not watch queues or dead letters."}
 	}

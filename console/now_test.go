@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/console"
-	"github.com/claimonce/claimonce/console/internal/consoletest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/consoletest"
 )
 
 // O2, rule 3.
@@ -84,6 +84,7 @@ func TestNoFalseAllClear(t *testing.T) {
 		"Could not be read":       func(w *world) { w.Store.LoadErr = consoletest.ErrDown },
 		"Cannot count":            func(w *world) { w.Queue.DepthErr = consoletest.ErrDown },
 		"none is in flight":       func(w *world) { w.Queue.Waiting = 240 },
+		"whether workers run":     func(w *world) { w.Queue.Waiting, w.Queue.InFlight = 240, -1 }, // Kafka
 		"1 dead letter needs you": func(w *world) { w.Queue.Add("order-18") },
 		"1 operation needs you": func(w *world) {
 			w.Edit("order-17", func(r *dedupe.Record) { r.TakenUntil = time.Now() })
@@ -99,6 +100,20 @@ func TestNoFalseAllClear(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Rule 10. The console has read the record before it joined the attention list.
+func TestAnEarlierReadDoesNotHideAnUnknownOutcome(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		unknown := w.Record("order-17")
+		w.Edit("order-17", func(r *dedupe.Record) {
+			r.State, r.NeedsAttention, r.AttentionAt = dedupe.StateInProgress, 0, time.Time{}
+		})
+		pass(time.Hour)
+		w.Open(operation("order-17"))
+		w.Edit("order-17", func(r *dedupe.Record) { *r = unknown })
+		w.Open("").Has("1 operation needs you")
+	})
 }
 
 // S23, S29.

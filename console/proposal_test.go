@@ -6,8 +6,8 @@ import (
 
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/console"
-	"github.com/claimonce/claimonce/console/internal/consoletest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/consoletest"
 )
 
 func secondPerson(c *console.Config) { c.SecondPerson = true }

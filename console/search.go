@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -19,7 +20,7 @@ type searchPage struct {
 	Scan    *scanOffer
 }
 
-// search finds a key, a whole id or a hash. It costs at most one read, besides the shared look.
+// search finds a key, a whole id or a hash. If the text names two operations, the person chooses.
 func (c *Console) search(ctx context.Context, v visit) (page, error) {
 	s := searchPage{Query: v.field("q"), Scope: operator.Scope{
 		Tenant:    cmp.Or(c.cfg.Scope.Tenant, v.field("tenant")),
@@ -28,27 +29,34 @@ func (c *Console) search(ctx context.Context, v visit) (page, error) {
 	if s.Query == "" {
 		return page{location: "./"}, nil
 	}
-	ref, err := s.Parse(s.Query)
-	s.Hash, s.Ask = ref.Hash, errors.Is(err, operator.ErrNoOperation)
-	if key, ok := c.keys.get(ref.Hash); ok {
-		return page{location: linkTo(key)}, nil
+	keys, hash := s.Parse(s.Query)
+	s.Hash, s.Ask = hash, hash == "" && len(keys) == 0
+	if key, ok := c.keys.get(hash); ok && s.Has(key) {
+		keys = append(keys, key)
 	}
-	if err == nil && ref.Hash == "" {
-		if _, err := c.load(ctx, ref.Key.StoreID()); !errors.Is(err, operator.ErrNotFound) {
-			return page{location: linkTo(ref.Key)}, err
+	for _, key := range keys {
+		if _, err := c.load(ctx, key.StoreID()); err == nil {
+			s.Matches = append(s.Matches, key)
+		} else if !errors.Is(err, operator.ErrNotFound) {
+			return page{}, err
 		}
 	}
 	listed := c.watcher.look(ctx)
-	for i := range listed.waiting {
-		switch key := listed.waiting[i].Key; {
-		case s.Hash != "" && key.Hash() == s.Hash:
-			return page{location: linkTo(key)}, nil
-		case len(s.Matches) < maxRows && s.Has(key) && strings.Contains(key.ID, s.Query):
-			s.Matches = append(s.Matches, key)
-		}
+	s.match(listed.waiting, func(k dedupe.Key) bool { return k.ID == s.Query || hash != "" && k.Hash() == hash })
+	if len(s.Matches) == 1 && !s.Ask {
+		return page{location: linkTo(s.Matches[0])}, nil
 	}
+	s.match(listed.waiting, func(k dedupe.Key) bool { return strings.Contains(k.ID, s.Query) })
 	if s.Hash != "" {
 		s.Scan = c.offerScan(ctx)
 	}
 	return page{template: "search", Title: "Search", Data: s}, listed.Err
+}
+
+func (s *searchPage) match(waiting []dedupe.Record, fits func(dedupe.Key) bool) {
+	for i := 0; i < len(waiting) && len(s.Matches) < maxRows; i++ {
+		if key := waiting[i].Key; s.Has(key) && fits(key) && !slices.Contains(s.Matches, key) {
+			s.Matches = append(s.Matches, key)
+		}
+	}
 }

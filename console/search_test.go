@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/console/internal/consoletest"
+	"github.com/claimonce/claimonce/internal/consoletest"
 )
 
 func TestSearchFindsKeysIDsAndHashes(t *testing.T) {
@@ -38,5 +38,23 @@ func TestAScanHasAPriceARateAStopButtonAndABudget(t *testing.T) {
 			pass(time.Hour)
 		}
 		w.Open("scan").Has("Found", "1,500,000").Click("order-16").Has("Completed")
+	})
+}
+
+// S31: a client chooses its key, so a pasted key may be the id or hash of somebody else's operation.
+func TestSearchDoesNotGuessWhatAKeyMeans(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		victim := consoletest.Key("order-17")
+		w.Open(operation(victim.ID))
+		for _, id := range []string{victim.StoreID(), "hash:" + victim.Hash()} {
+			w.Open("search?tenant=evil&operation=refund&q=" + id).Lacks("<h1>order-17")
+			w.Unknown(id)
+			pass(time.Minute)
+			for _, scope := range []string{"", "&operation=refund"} {
+				p := w.Open("search?q=" + id + scope)
+				p.Click(id).Has("<h1>" + id)
+				p.Click(victim.ID).Has("<h1>order-17")
+			}
+		}
 	})
 }

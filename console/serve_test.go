@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/console"
-	"github.com/claimonce/claimonce/console/internal/consoletest"
+	"github.com/claimonce/claimonce/internal/consoletest"
 )
 
 func TestTheTokenSignsInOneBrowser(t *testing.T) {

@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,8 +21,9 @@ const (
 // A watcher shares one look at the attention list and the queues among all tabs. Requests drive it, so a console that
 // nobody watches makes no calls.
 type watcher struct {
-	desk  *operator.Desk
-	scope operator.Scope
+	desk   *operator.Desk
+	scope  operator.Scope
+	queues []string // the operations whose queues are in the scope
 
 	outdated atomic.Bool // A person has changed something, so the next request looks at once.
 	records  recent[row] // by store id
@@ -69,8 +69,8 @@ func (w *watcher) look(ctx context.Context) snapshot {
 	w.last.tried = time.Now()
 	s := &w.last
 	var calls sync.WaitGroup
-	s.Queues = make([]queueState, len(w.desk.Queues))
-	for i, operation := range slices.Sorted(maps.Keys(w.desk.Queues)) {
+	s.Queues = make([]queueState, len(w.queues))
+	for i, operation := range w.queues {
 		calls.Go(func() {
 			depth, err := w.desk.Queues[operation].Depth(ctx)
 			s.Queues[i] = queueState{depth, operation, err}
@@ -104,7 +104,8 @@ func (w *watcher) loadRows(ctx context.Context, listed []dedupe.Record) []row {
 // loadRow reuses only a record that needs a person. An outdated "nothing to do" could send the person back to bed.
 func (w *watcher) loadRow(ctx context.Context, listed dedupe.Record) row {
 	known, _ := w.records.get(listed.Key.StoreID())
-	if time.Since(known.loaded) < reloadEvery && w.desk.Advise(known.Record).Cause.NeedsPerson() {
+	current := known.NeedsAttention != 0 && known.AttentionAt.Equal(listed.AttentionAt)
+	if current && time.Since(known.loaded) < reloadEvery && w.desk.Advise(known.Record).Cause.NeedsPerson() {
 		return known
 	}
 	rec, err := w.desk.Ledger.Load(ctx, listed.Key)

@@ -72,15 +72,19 @@ func (d *Desk) Announce(ctx context.Context, by Actor, event string, rec dedupe.
 	return nil
 }
 
-// write applies an announced event and audits its outcome.
-func (d *Desk) write(ctx context.Context, rec dedupe.Record, ev dedupe.Event) (dedupe.Record, error) {
+// write applies an announced decision and audits its outcome.
+func (d *Desk) write(ctx context.Context, rec dedupe.Record, dec Decision) (dedupe.Record, error) {
 	var unaudited error
 	cfg := d.Ledger.Config()
-	cfg.Observe = func(ctx context.Context, o dedupe.Observation) { unaudited = d.auditOutcome(ctx, o) }
+	cfg.Observe = func(ctx context.Context, o dedupe.Observation) {
+		o.Reason = dec.By.Reason // The ledger has shortened it for the record.
+		unaudited = d.auditOutcome(ctx, o)
+	}
 	ledger, err := dedupe.NewLedger(d.Ledger.Store(), cfg)
 	if err != nil {
 		return rec, err
 	}
+	ev := dec.event(rec)
 	if e, ok := ev.(dedupe.Resolve); ok {
 		rec, err = Resolve(ctx, ledger, rec, e.Operator, e.Reason, e.To, e.Result)
 	} else {

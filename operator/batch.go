@@ -64,7 +64,7 @@ func (b *Batch) Redrive(ctx context.Context, l Letter, by Actor, in Include) err
 
 // release must come before the send, or the message would meet the stored failure again.
 func (b *Batch) release(ctx context.Context, rec dedupe.Record, by Actor) error {
-	_, err := b.desk.write(ctx, rec, Decision{Verb: VerbRelease, By: by, Resend: by.Name + ", by redrive"}.event(rec))
+	_, err := b.desk.write(ctx, rec, Decision{Verb: VerbRelease, By: by, Resend: by.Name + ", by redrive"})
 	if errors.Is(err, dedupe.ErrConflict) {
 		return nil // The next delivery follows the changed record.
 	}

@@ -55,7 +55,7 @@ func (d *Desk) Decide(ctx context.Context, rec dedupe.Record, dec Decision) (ded
 	if err := d.Announce(ctx, dec.By, string(dec.Verb), rec); err != nil {
 		return rec, err
 	}
-	return d.write(ctx, rec, dec.event(rec))
+	return d.write(ctx, rec, dec)
 }
 
 func (dec Decision) check(p Plan) error {

@@ -102,3 +102,37 @@ func TestEveryDecisionThatAllowsARunCanPayAgain(t *testing.T) {
 		}
 	}
 }
+
+// To fail an operation and then release it gives up the provider's protection against a second effect.
+func TestEachStepTowardsASecondEffectWarns(t *testing.T) {
+	t.Parallel()
+	desk, rec := newDesk(errDown)
+	wantWarning(t, desk, rec, operator.VerbRelease, "in flight")
+	wantWarning(t, desk, rec, operator.VerbFail, "in flight")
+	fail := operator.Decision{Verb: operator.VerbFail, By: ann, Revision: rec.Revision}
+	rec = must(desk.Decide(t.Context(), rec, fail))
+	wantWarning(t, desk, rec, operator.VerbRelease, "new provider keys")
+	wantWarning(t, desk, rec, operator.VerbForget, "new provider keys")
+}
+
+func TestAResultCanFollowItsResolution(t *testing.T) {
+	t.Parallel()
+	desk, rec := newDesk(errDown)
+	wantWarning(t, desk, rec, operator.VerbResolve, "no result")
+	for _, res := range []*dedupe.Result{nil, {ContentType: "application/json", Body: []byte(`"re_91"`)}} {
+		resolve := operator.Decision{Verb: operator.VerbResolve, By: ann, Revision: rec.Revision, Result: res}
+		rec = must(desk.Decide(t.Context(), rec, resolve))
+		got := must(dedupe.Do(t.Context(), desk.Ledger, key, []byte(`{}`),
+			func(context.Context, *dedupe.Operation) (string, error) { return "paid twice", nil }))
+		if !got.Replayed || got.Omitted != (res == nil) || res != nil && got.Value != "re_91" {
+			t.Errorf("with the result %v, a duplicate got %+v", res, got)
+		}
+	}
+}
+
+func wantWarning(t *testing.T, desk *operator.Desk, rec dedupe.Record, verb operator.Verb, want string) {
+	t.Helper()
+	if got := must(desk.Plan(rec, operator.Decision{Verb: verb})).Warning; !strings.Contains(got, want) {
+		t.Errorf("%s when %s: got the warning %q, want %q", verb, rec.State, got, want)
+	}
+}

@@ -1,16 +1,20 @@
 package operator
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// ErrNoOperation means that a bare key was given without the name of its operation.
-var ErrNoOperation = errors.New("the key needs an operation")
+var (
+	// ErrNoOperation means that a bare key was given without the name of its operation.
+	ErrNoOperation = errors.New("the key needs an operation")
+	// ErrAmbiguous means that a text names two records: see [Scope.Parse].
+	ErrAmbiguous = errors.New("this is the key of one operation, and the id or hash of another")
+)
 
 // A Scope narrows a search. An empty field matches everything.
 type Scope struct{ Tenant, Operation string }
@@ -20,42 +24,46 @@ func (s Scope) Has(k dedupe.Key) bool {
 	return (s.Operation == "" || k.Operation == s.Operation) && (s.Tenant == "" || k.Tenant == s.Tenant)
 }
 
-// A Ref names an operation by its Key or by its key's Hash, never by both.
-type Ref struct {
-	Key  dedupe.Key
-	Hash string
+// Parse returns everything that text can mean in the scope: a bare key, a whole [dedupe.Key.StoreID], or "hash:" and a
+// [dedupe.Key.Hash]. There can be two meanings, because a client may choose a key that looks like an id or a hash.
+func (s Scope) Parse(text string) (keys []dedupe.Key, hash string) {
+	if s.Operation != "" {
+		keys = append(keys, dedupe.Key{Tenant: s.Tenant, Operation: s.Operation, ID: text})
+	}
+	if key, err := dedupe.ParseStoreID(text); err == nil && s.Has(key) {
+		keys = append(keys, key)
+	}
+	if rest, ok := strings.CutPrefix(text, "hash:"); ok {
+		hash = rest
+	}
+	return keys, hash
 }
 
-// Parse accepts "hash:" followed by a [dedupe.Key.Hash], a whole [dedupe.Key.StoreID], or a bare key of the scope.
-// It tries them in that order. So a key that looks like a hash or an id must be given as a whole id.
-func (s Scope) Parse(text string) (Ref, error) {
-	if hash, ok := strings.CutPrefix(text, "hash:"); ok && hash != "" {
-		return Ref{Hash: hash}, nil
-	}
-	if key, err := dedupe.ParseStoreID(text); err == nil {
-		return Ref{Key: key}, nil
-	}
-	if s.Operation == "" {
-		return Ref{}, ErrNoOperation
-	}
-	return Ref{Key: dedupe.Key{Tenant: s.Tenant, Operation: s.Operation, ID: text}}, nil
-}
-
-// Find loads the record that text names: see [Scope.Parse]. It costs one read, plus [Desk.Waiting] for a hash.
-// It never scans, so a hash that is not on the attention list gives [ErrNotFound].
+// Find loads the one record that text names in the scope. It costs one read for each meaning, plus [Desk.Waiting] for a
+// hash. It never scans, so a hash that is not on the attention list gives [ErrNotFound].
 func (d *Desk) Find(ctx context.Context, s Scope, text string) (dedupe.Record, error) {
-	ref, err := s.Parse(text)
-	if err != nil {
-		return dedupe.Record{}, err
+	keys, hash := s.Parse(text)
+	if hash != "" {
+		waiting, err := d.Waiting(ctx, s)
+		if i := slices.IndexFunc(waiting, func(rec dedupe.Record) bool { return rec.Key.Hash() == hash }); i >= 0 {
+			keys = append(keys, waiting[i].Key)
+		} else if err != nil {
+			return dedupe.Record{}, err
+		}
+	} else if len(keys) == 0 {
+		return dedupe.Record{}, ErrNoOperation
 	}
-	if ref.Hash == "" {
-		return d.Load(ctx, ref.Key)
-	}
-	waiting, err := d.Waiting(ctx, s)
-	for _, rec := range waiting {
-		if rec.Key.Hash() == ref.Hash {
-			return d.Load(ctx, rec.Key)
+	found, missing := dedupe.Record{}, ErrNotFound
+	for _, key := range keys {
+		switch rec, err := d.Load(ctx, key); {
+		case errors.Is(err, ErrNotFound):
+		case err != nil:
+			return dedupe.Record{}, err
+		case missing == nil:
+			return dedupe.Record{}, ErrAmbiguous
+		default:
+			found, missing = rec, nil
 		}
 	}
-	return dedupe.Record{}, cmp.Or(err, ErrNotFound)
+	return found, missing
 }

@@ -41,7 +41,7 @@ func (d *Desk) Plan(rec dedupe.Record, dec Decision) (Plan, error) {
 		return Plan{}, err
 	}
 	p := Plan{
-		Before: rec, After: next, Then: consequence(dec.Verb, rec), Warning: warning(dec.Verb, rec),
+		Before: rec, After: next, Then: consequence(dec.Verb, rec), Warning: warning(dec, rec),
 		CanPayAgain: dec.Verb == VerbRelease || dec.Verb == VerbForget, NeedsResend: dec.Verb == VerbForget,
 	}
 	if dec.Verb == VerbRelease {
@@ -61,10 +61,16 @@ func consequence(verb Verb, rec dedupe.Record) string {
 	}[verb]
 }
 
-func warning(verb Verb, rec dedupe.Record) string {
-	switch {
+func warning(dec Decision, rec dedupe.Record) string {
+	switch verb := dec.Verb; {
 	case verb == VerbRelease && !finished(rec):
 		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
+	case verb == VerbFail:
+		return "Make sure that no request to the provider is still in flight. It could still take effect."
+	case verb == VerbResolve && dec.Result == nil:
+		return "Duplicates get no result, and the handler's outgoing messages are not sent."
+	case rec.State == dedupe.StateFailed:
+		return "A failed operation runs again with new provider keys. Make sure that it had no effect."
 	case rec.State != dedupe.StateCompleted:
 		return ""
 	case verb == VerbResolve:

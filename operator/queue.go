@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -36,16 +37,18 @@ type Route struct {
 
 // A Selection says which dead letters [Desk.Look] returns.
 type Selection struct {
+	Scope   Scope         // only letters in this scope
 	Limit   int           // the most letters to return; default 50
 	Idle    time.Duration // stop when no letter has arrived for this long; default 5 s
 	Reasons []string      // only letters with one of these reasons
-	Keys    []string      // only letters with one of these bare keys or whole ids
+	Keys    []string      // only letters with one of these bare keys or whole ids; what looks like an id is an id
 }
 
 func (s Selection) has(l Letter) bool {
 	key := l.Record.Key
-	return (len(s.Reasons) == 0 || slices.Contains(s.Reasons, l.Message.DeadFor)) &&
-		(len(s.Keys) == 0 || slices.Contains(s.Keys, key.ID) || slices.Contains(s.Keys, key.StoreID()))
+	_, err := dedupe.ParseStoreID(key.ID)
+	return s.Scope.Has(key) && (len(s.Reasons) == 0 || slices.Contains(s.Reasons, l.Message.DeadFor)) &&
+		(len(s.Keys) == 0 || slices.Contains(s.Keys, key.StoreID()) || err != nil && slices.Contains(s.Keys, key.ID))
 }
 
 // Look receives dead letters and previews their redrive, at one read each. All received letters, selected or not, stay

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"net/http"
 	"regexp"
 	"strings"
@@ -9,10 +10,41 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/claimonce/claimonce/console"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/consoletest"
 	"github.com/claimonce/claimonce/internal/policytest"
 )
+
+// serve stands in for [console.Serve].
+func (r *rig) serve(ctx context.Context, _ string, cfg console.Config, ready func(string)) error {
+	c, err := console.New(cfg)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err := c.Close(ctx); err != nil {
+			r.t.Error(err)
+		}
+	}()
+	ready("http://localhost/")
+	if r.visit != nil {
+		r.visit(consoletest.NewTab(r.t, c))
+	}
+	return nil
+}
+
+// console runs the command with these flags for as long as visit takes.
+func (r *rig) console(flags string, visit func(b consoletest.Page)) {
+	r.t.Helper()
+	r.visit = visit
+	r.wantSays("console "+flags, "http://localhost/\n")
+}
+
+func previewRedrive(b consoletest.Page) consoletest.Page {
+	return b.Get("letters").Press("Look at up to 50").Press("Preview the redrive")
+}
 
 func TestO1_TheConsoleRedrivesOnSQS(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
@@ -22,11 +54,11 @@ func TestO1_TheConsoleRedrivesOnSQS(t *testing.T) {
 		s.send("order-1")
 		s.work(time.Hour)
 		s.down = false
-		r.console("--decide -o refund -t acme --queue refunds", func(b browser) {
-			b.see("", " 0 waiting 0 in flight 2 dead letters")
-			b.redriveFirst()
+		r.console("--decide -o refund -t acme --queue refunds", func(b consoletest.Page) {
+			b.Get("").Reads(" 0 waiting 0 in flight 2 dead letters")
+			previewRedrive(b).Press("Redrive", "reason=fixed").Reads("Done")
 			time.Sleep(time.Minute)
-			b.see("", " 1 waiting 0 in flight 1 dead letter") // The held letter still counts.
+			b.Get("").Reads(" 1 waiting 0 in flight 1 dead letter") // The held letter still counts.
 		})
 		r.wantSays("redrive -o refund -t acme --queue refunds", "0 to send back, 1 stay") // It was handed back.
 		s.work(time.Minute)
@@ -41,16 +73,16 @@ func TestO1_TheConsoleRedrivesOnKafka(t *testing.T) {
 		r.produceDeadLetter(client, "", deadletter.Exhausted)
 		r.produceDeadLetter(client, "order-1", deadletter.Exhausted)
 		flags := "-o refund --topic refunds --dead-letters refunds.dead --brokers " + brokers
-		r.console(flags+" --group workers --decide", func(b browser) {
-			b.see("", " 0 waiting 2 dead letters")
+		r.console(flags+" --group workers --decide", func(b consoletest.Page) {
+			b.Get("").Reads(" 0 waiting 2 dead letters")
 			if groups, err := kadm.NewClient(client).ListGroups(t.Context()); err != nil || len(groups) != 0 {
 				t.Errorf("O2: got the groups %v, %v, want counting to join none", groups, err)
 			}
-			b.redriveFirst()
+			previewRedrive(b).Press("Redrive", "reason=fixed").Reads("Done")
 			time.Sleep(time.Minute) // A periodic commit passes. The last commit must still record the redrive.
 		})
 		r.wantSays("redrive "+flags, "0 to send back, 1 stay")
-		r.console(flags+" --group workers", func(b browser) { b.see("", " 1 waiting 1 dead letter") })
+		r.console(flags+" --group workers", func(b consoletest.Page) { b.Get("").Reads(" 1 waiting 1 dead letter") })
 		r.wantRedriven(client, "order-1")
 	})
 }
@@ -75,10 +107,10 @@ func (r *rig) wantSameDecisions() {
 	r.leave("typed", true, errReset)
 	r.does("resolve typed -o refund -t acme --reason ticket~4711 --yes", 0)
 	r.leave("clicked", true, errReset)
-	r.console("--decide", func(b browser) {
-		b.resolveFirst()
-		b.see("decisions", "ann", "ticket 4711")
-		b.see("search?q=4:acme6:refundclicked", "It took effect.", "ticket 4711")
+	r.console("--decide", func(b consoletest.Page) {
+		b.Get("").Press("It took effect").Press("Mark as completed", "reason=ticket 4711").Reads("Done")
+		b.Get("decisions").Reads("ann", "ticket 4711")
+		b.Get("search?q=4:acme6:refundclicked").Reads("It took effect.", "ticket 4711")
 	})
 	r.wantState(keyOf("clicked"), dedupe.StateCompleted)
 	entries := func(id string) string {
@@ -99,12 +131,12 @@ func TestPolicyOfTheViewer(t *testing.T) {
 		r.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
 		r.does("table create", 0)
 		r.server.ResetCalls()
-		r.console("-o refund -t acme --queue refunds", func(b browser) {
+		r.console("-o refund -t acme --queue refunds", func(b consoletest.Page) {
 			for _, page := range []string{"", "letters", "decisions", "search?q=lost"} {
-				b.see(page)
+				b.Get(page).Reads()
 			}
 			for _, action := range []string{"decide", "look", "redrive"} {
-				b.do(http.MethodPost, action, nil, http.StatusForbidden)
+				consoletest.Equal(t, action, b.Send(http.MethodPost, action, nil).Status, http.StatusForbidden)
 			}
 		})
 		for _, line := range []string{"list --attention", "inspect 4:acme6:refundlost", "decisions"} {

@@ -24,6 +24,9 @@ func (a *app) decision(cmd *cobra.Command, dec *operator.Decision) *cobra.Comman
 		if strings.TrimSpace(dec.By.Reason) == "" {
 			return usage("say why with --reason: it goes into the record and the audit trail")
 		}
+		if *revision == "" && cmd.Flags().Changed("if-revision") { // A script's variable was not set.
+			return usage("--if-revision is empty: give the revision that you saw")
+		}
 		rec, err := a.find(ctx, cmd, scope, args[0], false)
 		if err != nil {
 			return err

@@ -28,35 +28,35 @@ var bareHash = regexp.MustCompile(`^[0-9a-f]{16}$`)
 func (a *app) find(
 	ctx context.Context, cmd *cobra.Command, s operator.Scope, arg string, scan bool,
 ) (dedupe.Record, error) {
-	ref, err := s.Parse(arg)
-	named := cmd.Flags().Changed("operation") || cmd.Flags().Changed("tenant")
-	switch {
-	case err != nil && bareHash.MatchString(arg):
-		return dedupe.Record{}, usage("%w: add --operation, or write hash:%s if this is a hash from a log", err, arg)
-	case err != nil:
-		return dedupe.Record{}, usage(`%w: add --operation (and --tenant), or copy the id from "claimonce list"`, err)
-	case ref.Hash == "" && named: // The flags say that this is a bare key, even if it looks like an id.
-		arg = dedupe.Key{Tenant: s.Tenant, Operation: s.Operation, ID: arg}.StoreID()
+	if whole, err := dedupe.ParseStoreID(arg); err == nil && s.Operation != "" && !cmd.Flags().Changed("operation") {
+		s.Operation = whole.Operation // An id overrides the default operation, but never the tenant.
 	}
+	keys, hash := s.Parse(arg)
 	rec, err := a.desk.Find(ctx, s, arg)
 	switch {
+	case errors.Is(err, operator.ErrNoOperation) && bareHash.MatchString(arg):
+		return rec, usage("%w: add --operation, or write hash:%s if this is a hash from a log", err, arg)
+	case errors.Is(err, operator.ErrNoOperation):
+		return rec, usage(`%w: add --operation (and --tenant), or copy the id from "claimonce list"`, err)
+	case errors.Is(err, operator.ErrAmbiguous):
+		return rec, usage("%w: write %s for the first, or add --operation= for the second", err, shellID(keys[0]))
 	case !errors.Is(err, operator.ErrNotFound):
 		return rec, err
-	case ref.Hash == "":
+	case hash == "":
 		return rec, fmt.Errorf("%w. Check --table, --operation and --tenant", err)
 	case scan:
-		return a.scanForHash(ctx, ref.Hash)
+		return a.scanForHash(ctx, s, hash)
 	}
 	return rec, exitError{exitNothing, fmt.Errorf(
 		"this hash is not on the attention list; to search the whole table: claimonce inspect %s --scan", arg)}
 }
 
-func (a *app) scanForHash(ctx context.Context, hash string) (dedupe.Record, error) {
+func (a *app) scanForHash(ctx context.Context, s operator.Scope, hash string) (dedupe.Record, error) {
 	var key dedupe.Key
 	err := a.scan(ctx, "", func(from string) (string, int, error) {
 		page, err := a.store.Browse(ctx, dedupe.Browse{Page: from})
 		for _, rec := range page.Records {
-			if rec.Key.Hash() == hash {
+			if rec.Key.Hash() == hash && s.Has(rec.Key) {
 				key, page.Next = rec.Key, ""
 			}
 		}

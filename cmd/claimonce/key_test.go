@@ -3,6 +3,8 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
 )
 
 // A log line has only the hash of a key: with that alone its operation is found, and its history shown.
@@ -29,5 +31,25 @@ func TestAnOperationIsFoundByTheHashInALog(t *testing.T) {
 				t.Errorf("claimonce %s: got %q, want it to say %q", c.line, out, c.says)
 			}
 		}
+	})
+}
+
+// S31: a client chooses its key, so a pasted key may be the id or hash of somebody else's operation.
+func TestAKeyCannotPoseAsAnotherOperation(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		r.leave("lost", true, errReset)
+		victim := keyOf("lost")
+		r.env["CLAIMONCE_OPERATION"], r.env["CLAIMONCE_TENANT"] = "refund", "evil"
+		for _, id := range []string{victim.StoreID(), "hash:" + victim.Hash()} {
+			r.does("inspect --scan "+id, exitNothing)
+			r.leave(id, true, errReset)
+			r.does("release -t acme --reason unpaid --yes "+id, exitUsage)
+			r.wantSays("inspect -t acme --json --operation= "+id, `"id":"`+victim.StoreID())
+			r.does("release -t acme --reason unpaid --yes "+keyOf(id).StoreID(), 0)
+		}
+		r.wantState(victim, dedupe.StateUnknown)
+		r.env["CLAIMONCE_OPERATION"] = "payout" // A default operation does not get in the way of a whole id.
+		r.leave("done", false, nil)
+		r.does("inspect -t acme "+keyOf("done").StoreID(), 0)
 	})
 }

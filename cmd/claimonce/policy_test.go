@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/internal/consoletest"
 	"github.com/claimonce/claimonce/internal/policytest"
 )
 
@@ -70,7 +71,7 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		does("dismiss old"+of, 0)
 		does("forget closed --resend ann"+of, 0)
 		does("doctor -o refund --queue refunds --sample --probe 1m", exitFailed) // no worker answers
-		r.visit = browser.redriveFirst
+		r.visit = func(b consoletest.Page) { previewRedrive(b).Press("Do the first one, then ask again", "reason=ok") }
 		does("console --decide -o refund -t acme --queue refunds", 0)
 		does("redrive -o refund -t acme --queue refunds --failed --reason open --yes", exitRefused)
 		does("decisions", 0)

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/consoletest"
 	"github.com/claimonce/claimonce/internal/pgtest"
 	"github.com/claimonce/claimonce/store/postgres"
 )
@@ -52,7 +53,7 @@ func TestO3_PostgresOperatorLooksAndDecides(t *testing.T) {
 	for _, line := range []string{"list --attention", "list --state unknown", "inspect lost -o refund -t acme"} {
 		r.wantSays(line, "lost")
 	}
-	r.console("", func(b browser) { b.see("", "lost") })
+	r.console("", func(b consoletest.Page) { b.Get("").Reads("lost") })
 	const fail = "fail lost -o refund -t acme --reason declined --yes"
 	r.does(fail, exitFailed)
 

@@ -56,7 +56,7 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 	f.DurationVar(&r.Idle, "idle", 5*time.Second, "stop receiving when no dead letter has arrived for this long")
 	numberVar(f, &r.rate, "rate", 0, "send at most this `number` per second; 0 means no limit")
 	cmd.PreRunE = func(cmd *cobra.Command, keys []string) error {
-		r.Keys = keys
+		r.Scope, r.Keys = w.Scope, keys
 		return cmp.Or(r.check(), a.connectWorker(cmd.Context(), w))
 	}
 	cmd.RunE = a.connected(func(ctx context.Context, _ []string) error {
@@ -106,8 +106,8 @@ func (a *app) redriveBatch(ctx context.Context, r *redriveFlags, batch *operator
 			return err
 		}
 	}
-	if staying := len(batch.Letters) - len(going); staying > 0 && (r.consent.apply || r.consent.yes) {
-		return refused("dead letters not sent back, for the reasons above: %d", staying)
+	if r.consent.apply || r.consent.yes {
+		return leftBehind(len(batch.Letters) - len(going))
 	}
 	return nil
 }
@@ -134,6 +134,13 @@ func (a *app) sendBack(ctx context.Context, r *redriveFlags, batch *operator.Bat
 	}
 	if sent > 0 && batch.FIFO {
 		fmt.Fprintln(a.err, "their groups may have more dead letters: run this again")
+	}
+	return leftBehind(len(letters) - sent)
+}
+
+func leftBehind(n int) error {
+	if n > 0 {
+		return refused("dead letters not sent back, for the reasons above: %d", n)
 	}
 	return nil
 }

@@ -213,3 +213,26 @@ func TestRedriveOfAGroup(t *testing.T) {
 		}
 	})
 }
+
+func TestARedriveTakesOnlyTheLettersThatWereNamed(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		s.queue += "-dlq"
+		id := keyOf("acme").StoreID()
+		s.send("acme", "Tenant") // Each letter's tenant is its key.
+		s.send(id, "Tenant")
+		for _, selection := range []string{id, "-t acme"} {
+			r.wantSays("redrive -o refund --queue refunds --tenant-attribute Tenant "+selection, "1 to send back")
+		}
+	})
+}
+
+func TestARedriveThatOutlastsItsHoldIsNoSuccess(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		s := openShop(r)
+		s.queue += "-dlq"
+		s.send("order-1")
+		r.does("redrive -o refund --queue refunds --rate 0.001 --yes", exitRefused)
+		r.wantSays("redrive -o refund --queue refunds --yes", "sent back to refunds: 1")
+	})
+}

@@ -23,6 +23,7 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/consoletest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -35,7 +36,7 @@ type rig struct {
 	store  dedupe.Store // in place of DynamoDB
 	env    map[string]string
 	kafka  []kgo.Opt
-	visit  func(b browser) // uses the console while it runs
+	visit  func(b consoletest.Page) // uses the console while it runs
 	person bool
 	silent bool                             // nothing answers
 	bent   func(http.Header, []byte) []byte // makes another answer of each

@@ -8,7 +8,7 @@ import (
 	"github.com/gin-gonic/gin"
 	"github.com/go-chi/chi/v5"
 
-	"github.com/claimonce/claimonce/console/internal/consoletest"
+	"github.com/claimonce/claimonce/internal/consoletest"
 )
 
 const prefix = "/admin/claimonce"

@@ -26,10 +26,16 @@ type Page struct {
 	person console.Person
 }
 
+// NewTab returns an empty tab for a site. It uses no socket, so it works in fake time.
+func NewTab(t testing.TB, site http.Handler) Page {
+	return Page{URL: &url.URL{Scheme: "http", Host: "localhost", Path: "/"}, t: t, site: site}
+}
+
 // Tab returns an empty tab of a person.
 func (w *World) Tab(name string, rights console.Rights) Page {
-	home := &url.URL{Scheme: "http", Host: "localhost", Path: "/"}
-	return Page{URL: home, t: w.t, site: w.Console, person: console.Person{Name: name, Rights: rights}}
+	p := NewTab(w.t, w.Console)
+	p.person = console.Person{Name: name, Rights: rights}
+	return p
 }
 
 // Open opens a page as ann, who has all rights.
@@ -68,6 +74,7 @@ var (
 	links   = regexp.MustCompile(`(?s)<a .*?</a>`)
 	forms   = regexp.MustCompile(`(?s)<form .*?</form>`)
 	buttons = regexp.MustCompile(`(?s)<button.*?</button>`)
+	markup  = regexp.MustCompile(`(<[^>]*>|\s)+`)
 	inputs  = regexp.MustCompile(`<input [^>]*>`)
 )
 
@@ -117,6 +124,14 @@ func (p Page) Press(text string, fields ...string) Page {
 	}
 	p.t.Fatalf("no button %q in:\n%s", text, p.Body)
 	return p
+}
+
+// Reads is [Page.Has] for the text without its markup. It also checks that the status is 200.
+func (p Page) Reads(texts ...string) {
+	p.t.Helper()
+	Equal(p.t, "status of "+p.URL.String(), p.Status, http.StatusOK)
+	p.Body = markup.ReplaceAllString(p.Body, " ")
+	p.Has(texts...)
 }
 
 // Has checks that the page has these texts, in this order.

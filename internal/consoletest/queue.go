@@ -18,7 +18,7 @@ const keyAttribute = "Idempotency-Key"
 // A Queue holds dead letters in memory.
 type Queue struct {
 	Opens, Closes     atomic.Int64
-	Waiting           int64
+	Waiting, InFlight int64
 	DepthErr, SendErr error
 	Sent              []string // the keys of redriven letters
 
@@ -43,7 +43,7 @@ func (q *Queue) Add(ids ...string) {
 
 // Depth implements [operator.Queue].
 func (q *Queue) Depth(context.Context) (operator.Depth, error) {
-	return operator.Depth{Waiting: q.Waiting, Dead: int64(q.dead.Len())}, q.DepthErr
+	return operator.Depth{Waiting: q.Waiting, InFlight: q.InFlight, Dead: int64(q.dead.Len())}, q.DepthErr
 }
 
 // Open implements [operator.Queue].

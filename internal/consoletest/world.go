@@ -1,4 +1,4 @@
-// Package consoletest holds the fixtures of the console's tests, including those in the module routers.
+// Package consoletest holds the fixtures of all tests that use the console.
 package consoletest
 
 import (
