@@ -14,13 +14,13 @@ import (
 	"github.com/claimonce/claimonce/bench/report"
 )
 
-// scale runs claimonce over SQS with one thing changed at a time.
+// scale runs claimonce, the hand-written loop and the floor over SQS with one thing changed at a time.
 func scale(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("scale", flag.ContinueOnError)
 	rounds := flags.Int("rounds", 3, "how often each runs; the medians count")
-	messages := flags.Int("messages", 2000, "of each run at most; where calls take long there are fewer")
-	workers := flags.String("workers", "1,4,16,64,256", "handlers at a time")
-	latencies := flags.String("latencies", "0,5,20", "milliseconds that each call of DynamoDB and SQS takes longer")
+	messages := flags.Int("messages", 5000, "of each run at most; where calls take long there are fewer")
+	workers := flags.String("workers", "16,64,256", "handlers at a time")
+	latencies := flags.String("latencies", "10", "milliseconds that each call of DynamoDB and SQS takes longer")
 	processes := flags.String("processes", "1,2,4", "that share a queue, with 16 handlers each")
 	records := flags.String("records", "10000,1000000",
 		"in the table before; a million take some 2 GB in the server process")
@@ -87,7 +87,7 @@ func (s *scaling) plan(workers int, latency time.Duration) contest.Plan {
 
 func (s *scaling) series(ctx context.Context, of report.Series, xs []int, plan func(int) contest.Plan) {
 	for _, x := range xs {
-		own := contest.Select(contest.Own(), "sqs claimonce")
+		own := contest.Select(contest.Own(), "sqs loop,sqs claimonce$,sqs floor")
 		figures, failed := s.hall.Rounds(ctx, own, s.Rounds, func(contest.Contender) contest.Plan {
 			return plan(x)
 		}, os.Stderr)

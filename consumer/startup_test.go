@@ -21,13 +21,15 @@ import (
 
 func TestUSR07_OnlyASetupFaultEndsTheStart(t *testing.T) {
 	for code, want := range map[string]error{
-		"ThrottlingError": nil, "ProvisionedThroughputExceeded": nil, "RequestLimitExceeded": nil,
-		"InternalServerError": nil, "TransactionConflict": nil,
-		"AccessDenied": queue.ErrSetup, "ValidationError": queue.ErrSetup,
+		"ThrottlingException": nil, "ProvisionedThroughputExceededException": nil, "RequestLimitExceeded": nil,
+		"InternalServerError": nil, "TransactionConflictException": nil,
+		"AccessDeniedException": queue.ErrSetup, "ValidationException": queue.ErrSetup,
 	} {
 		inCloud(t, func(t *testing.T, r *rig) {
-			r.cloud.server.Inject(awstest.FailStatements(code, 0).Once())
-			s, err := dynamo.New(r.cloud.dynamo, table, dynamo.Config{GroupCommit: true})
+			for _, call := range []string{"DescribeTable", "GetItem"} { // A role that may not describe tries a read.
+				r.cloud.server.Inject(awstest.FailBefore(call, http.StatusBadRequest, code).Once())
+			}
+			s, err := dynamo.New(r.cloud.dynamo, table, dynamo.Config{MaxAttempts: 1})
 			if err != nil {
 				t.Fatal(err)
 			}

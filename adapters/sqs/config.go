@@ -35,7 +35,10 @@ type Config struct {
 	// CloseWait is how long Close waits for a running poll before it cuts the connection. Messages sent to a cut
 	// connection stay hidden until their visibility timeout ends. Set it to WaitTime to avoid that. The default is 1 s.
 	CloseWait time.Duration
-	// Logger gets warnings and errors. Default: the consumer's logger.
+	// SDKOnly turns off the direct path, on which receives and deletes skip the AWS SDK's middleware to save CPU.
+	// See docs/performance.md.
+	SDKOnly bool
+	// Logger gets warnings and errors, and which path the calls take. Default: the consumer's logger.
 	Logger *slog.Logger
 }
 

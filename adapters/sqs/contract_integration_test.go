@@ -11,19 +11,20 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
+	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/queue"
 )
 
 func TestServerContract(t *testing.T) {
 	t.Parallel()
-	rig := contractRig(func() *sqs.Client { return serverClient(t) }, false, patience(t))
+	rig := contractRig(t, func() *sqs.Client { return serverClient(t) }, adapter.Config{}, false, patience(t))
 	rig.Known = knownOf(t, false)
 	adaptertest.Run(t, rig)
 }
 
 func TestServerContractOfAFIFOQueue(t *testing.T) {
 	t.Parallel()
-	rig := contractRig(func() *sqs.Client { return serverClient(t) }, true, patience(t))
+	rig := contractRig(t, func() *sqs.Client { return serverClient(t) }, adapter.Config{}, true, patience(t))
 	rig.Known = knownOf(t, true)
 	adaptertest.Run(t, rig)
 }

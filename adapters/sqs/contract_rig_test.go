@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -25,7 +26,10 @@ import (
 const pollTime = 20 * time.Second
 
 // contractRig makes queues on any server for the suite of sources. client is called for each queue.
-func contractRig(client func() *sqs.Client, fifo bool, visibility time.Duration) adaptertest.Rig {
+func contractRig(
+	t *testing.T, client func() *sqs.Client, cfg adapter.Config, fifo bool, visibility time.Duration,
+) adaptertest.Rig {
+	t.Helper()
 	const days = 24 * time.Hour
 	redelivery := 14 * days // the dead-letter queue's retention
 	if fifo {
@@ -33,7 +37,8 @@ func contractRig(client func() *sqs.Client, fifo bool, visibility time.Duration)
 	}
 	return adaptertest.Rig{
 		New: func(ctx context.Context) (*adaptertest.Queue, error) {
-			b := &bench{client: client(), fifo: fifo}
+			b := &bench{client: client(), cfg: cfg, fifo: fifo}
+			b.watched = watched(t, b.client, cfg)
 			if err := b.create(ctx, visibility); err != nil {
 				return nil, err
 			}
@@ -50,6 +55,8 @@ func contractRig(client func() *sqs.Client, fifo bool, visibility time.Duration)
 // A bench is one queue with its dead-letter queue, without a test: the suite has none to give.
 type bench struct {
 	client      *sqs.Client
+	watched     *sqs.Client // for sources
+	cfg         adapter.Config
 	fifo        bool
 	queue, dead string // URLs
 
@@ -92,9 +99,9 @@ func (b *bench) createQueue(ctx context.Context, name string, attributes map[str
 
 func (b *bench) open(context.Context) (queue.Source, error) {
 	ctx, cut := context.WithCancel(context.Background())
-	s, err := adapter.New(sqs.New(b.client.Options(), func(o *sqs.Options) {
+	s, err := adapter.New(sqs.New(b.watched.Options(), func(o *sqs.Options) {
 		o.HTTPClient = severable{o.HTTPClient, ctx}
-	}), b.queue, adapter.Config{})
+	}), b.queue, b.cfg)
 	if err != nil {
 		cut()
 		return nil, err

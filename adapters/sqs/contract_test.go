@@ -9,12 +9,20 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
+	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/awstest"
 )
 
 func TestContract(t *testing.T) {
 	t.Parallel()
-	rig := contractRig(inProcess, false, 30*time.Second)
+	rig := contractRig(t, inProcess, adapter.Config{}, false, 30*time.Second)
+	rig.FakeTime = true
+	adaptertest.Run(t, rig)
+}
+
+func TestContractThroughTheSDK(t *testing.T) {
+	t.Parallel()
+	rig := contractRig(t, inProcess, adapter.Config{SDKOnly: true}, false, 30*time.Second)
 	rig.FakeTime = true
 	adaptertest.Run(t, rig)
 }

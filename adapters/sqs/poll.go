@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
@@ -88,18 +87,13 @@ func (s *Source) offer(p *poll, stopped <-chan struct{}) bool {
 	return false
 }
 
-// receive allows SDK retries only on a FIFO queue, where a retry returns the same messages.
 func (s *Source) receive(ctx context.Context, p *poll) (*sqs.ReceiveMessageOutput, error) {
 	in := s.receiveInput(p)
 	if isFIFO(s.url) {
 		nameAttempt(in)
-		return s.client.ReceiveMessage(ctx, in)
 	}
-	return s.client.ReceiveMessage(ctx, in, once)
+	return s.receiveCall.Do(ctx, in)
 }
-
-// once disables retries, because the messages of a lost response would stay hidden.
-func once(o *sqs.Options) { o.Retryer = aws.NopRetryer{} }
 
 // receiveInput always sets the visibility timeout, so that Extend stays right if somebody changes the queue's.
 func (s *Source) receiveInput(p *poll) *sqs.ReceiveMessageInput {

@@ -20,6 +20,9 @@ type Source struct {
 	cfg    Config
 	traits queue.Traits // the constant traits
 
+	receiveCall *receiveCall
+	deleteCall  *deleteCall
+
 	deletes *batcher[string]
 	hides   *batcher[hide]
 
@@ -60,6 +63,7 @@ func New(client *sqs.Client, queueURL string, cfg Config) (*Source, error) {
 	}
 	s.open, s.end = context.WithCancel(context.Background())
 	s.client = sqs.New(client.Options(), func(o *sqs.Options) { o.HTTPClient = awshttp.Wrap(o.HTTPClient) })
+	s.receiveCall, s.deleteCall = s.newReceiveCall(), s.newDeleteCall()
 	s.deletes = newBatcher(cfg.GatherTime, s.deleteBatch)
 	s.hides = newBatcher(cfg.GatherTime, s.hideBatch)
 	return s, nil

@@ -29,7 +29,10 @@ const (
 // OpenQueue starts the deletes; Close ends them.
 func OpenQueue(cfg aws.Config, url string) *Queue {
 	q := &Queue{client: sqs.NewFromConfig(cfg), url: url, done: make(chan string, batch), idle: make(chan struct{})}
-	go q.deleteAll()
+	go func() {
+		defer close(q.idle)
+		DeleteInBatches(q.done, q.delete)
+	}()
 	return q
 }
 
@@ -62,35 +65,12 @@ func (q *Queue) Close() {
 	<-q.idle
 }
 
-func (q *Queue) deleteAll() {
-	defer close(q.idle)
-	tick := time.NewTicker(flush)
-	defer tick.Stop()
-	var waiting []types.DeleteMessageBatchRequestEntry
-	for {
-		select {
-		case handle, ok := <-q.done:
-			if !ok {
-				q.delete(waiting)
-				return
-			}
-			waiting = append(waiting, types.DeleteMessageBatchRequestEntry{
-				Id: aws.String(strconv.Itoa(len(waiting))), ReceiptHandle: &handle,
-			})
-			if len(waiting) < batch {
-				continue
-			}
-		case <-tick.C:
-		}
-		q.delete(waiting)
-		waiting = nil
-	}
-}
-
 // delete: what it does not achieve is delivered again, and found done.
-func (q *Queue) delete(entries []types.DeleteMessageBatchRequestEntry) {
-	if len(entries) > 0 {
-		_, _ = q.client.DeleteMessageBatch(context.Background(),
-			&sqs.DeleteMessageBatchInput{QueueUrl: &q.url, Entries: entries})
+func (q *Queue) delete(handles []string) {
+	entries := make([]types.DeleteMessageBatchRequestEntry, len(handles))
+	for i := range handles {
+		entries[i] = types.DeleteMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), ReceiptHandle: &handles[i]}
 	}
+	_, _ = q.client.DeleteMessageBatch(context.Background(),
+		&sqs.DeleteMessageBatchInput{QueueUrl: &q.url, Entries: entries})
 }

@@ -37,7 +37,8 @@ func Own() []Contender {
 			false,
 		},
 		{"claimonce", sqs, claimonce, "", "", false},
-		{"claimonce, group commit", sqs, claimonce, task.GroupCommit, "", false},
+		{"claimonce, SDK only", sqs, claimonce, task.SDKOnly, "", false},
+		{"floor", sqs, "contenders/floor", "", "as the loop by hand; also no TLS, retries or timeouts", false},
 		{
 			"franz-go by hand", kafka, "contenders/kafkaloop", "",
 			"recognises no duplicate; a slow record holds up its partition", false,
@@ -75,10 +76,11 @@ func Peers() []Contender {
 }
 
 // Select keeps the contenders whose transport and name contain a comma-separated part of wanted. "" matches all.
+// A $ stands for the end of the name.
 func Select(all []Contender, wanted string) []Contender {
 	parts := strings.Split(strings.ToLower(wanted), ",")
 	return slices.DeleteFunc(slices.Clone(all), func(c Contender) bool {
-		name := strings.ToLower(c.Transport + " " + c.Name)
+		name := strings.ToLower(c.Transport + " " + c.Name + "$")
 		return !slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(name, part) })
 	})
 }

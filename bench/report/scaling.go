@@ -57,7 +57,7 @@ func (s Scaling) Write(folder string) error {
 	}
 	return errors.Join(
 		save(filepath.Join(folder, "scaling.svg"),
-			panels("Messages a second, by the number of handlers and the time that DynamoDB takes", drawn)),
+			panels("Messages a second", drawn)),
 		save(filepath.Join(folder, "scaling.md"), b.Bytes()),
 	)
 }
@@ -70,8 +70,7 @@ func (s Scaling) Tables(w io.Writer) error {
 			"peak MiB | start-up ms |\n|---|---|---|---|---|---|---|\n", one.Title, one.Of)
 		for _, p := range one.Points {
 			for _, f := range p.Figures {
-				calls := f.Calls["PutItem"] + f.Calls["BatchExecuteStatement"] +
-					f.Calls["GetItem"] + f.Calls["BatchGetItem"]
+				calls := f.Calls["PutItem"] + f.Calls["UpdateItem"] + f.Calls["GetItem"]
 				fmt.Fprintf(&b, "| %d | %s | %.0f | %.0f | %.2f | %.1f | %.0f |\n",
 					p.X, f.Name, f.Throughput, f.CPU, calls, f.Peak, f.StartUp)
 			}

@@ -75,7 +75,7 @@ func (w work) consumers(l *ledger) ([]*consumer.Consumer, error) {
 	if err != nil {
 		return nil, err
 	}
-	grouped, err := dynamo.New(dynamodb.NewFromConfig(cfg), w.Queue.Table, dynamo.Config{GroupCommit: true})
+	bySDK, err := dynamo.New(dynamodb.NewFromConfig(cfg), w.Queue.Table, dynamo.Config{SDKOnly: true})
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +105,7 @@ func (w work) consumers(l *ledger) ([]*consumer.Consumer, error) {
 	payout := consumer.JSON(func(_ context.Context, op *dedupe.Operation, r Request) (string, error) {
 		return l.run(op, r)
 	})
-	second, err := consumer.New("payout", topic, grouped, payout, consumer.Config{
+	second, err := consumer.New("payout", topic, bySDK, payout, consumer.Config{
 		OnAbandoned: dedupe.Rerun, Logger: logger, Ledger: dedupe.Config{DownstreamMemory: dedupe.Forever},
 	})
 	return []*consumer.Consumer{first, second}, err

@@ -41,7 +41,7 @@ type Report struct {
 
 // Variants that a contender and its caller have to name alike.
 const (
-	GroupCommit      = "group commit"
+	SDKOnly          = "SDK only"
 	OneReceive       = "one receive"
 	CompletionByHand = "completion by hand"
 	OrderByKey       = "order by key"

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"reflect"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -30,7 +31,7 @@ type Client struct{ base aws.HTTPClient }
 
 // Do implements [aws.HTTPClient].
 func (c Client) Do(r *http.Request) (*http.Response, error) {
-	if r.Body != nil && r.Body != http.NoBody {
+	if r.Body != nil && r.Body != http.NoBody && !ignoresClose(r.Body) {
 		plain := *r
 		var err error
 		if plain.Body, err = bodyOf(r); err != nil {
@@ -45,8 +46,12 @@ func (c Client) Do(r *http.Request) (*http.Response, error) {
 	return whole(resp)
 }
 
-// smallRequest covers nearly all calls, even a batch of 25 records. Copying this much is cheaper than letting net/http
-// send it in parts.
+// ignoresClose recognises the bodies of package direct, which are safe as they are.
+func ignoresClose(body io.ReadCloser) bool {
+	return reflect.TypeOf(body) == reflect.TypeOf(io.NopCloser((*bytes.Reader)(nil)))
+}
+
+// smallRequest covers nearly all calls. Copying this much is cheaper than letting net/http send it in parts.
 const smallRequest = 64 << 10
 
 // bodyOf copies a small body into a reader that net/http knows cannot block. For any other reader, net/http sends the
@@ -55,11 +60,7 @@ func bodyOf(r *http.Request) (io.ReadCloser, error) {
 	if r.ContentLength <= 0 || r.ContentLength > smallRequest {
 		return reader{r.Body}, nil
 	}
-	b := make([]byte, r.ContentLength)
-	_, err := io.ReadFull(r.Body, b)
-	if cerr := r.Body.Close(); err == nil {
-		err = cerr
-	}
+	b, err := ReadAll(r.Body, r.ContentLength)
 	if err != nil {
 		return nil, fmt.Errorf("reading the request's body: %w", err)
 	}
@@ -72,23 +73,13 @@ func whole(resp *http.Response) (*http.Response, error) {
 	if resp.Body == nil || resp.Body == http.NoBody {
 		return resp, nil
 	}
-	var b bytes.Buffer
-	if n := resp.ContentLength; n > 0 && n <= largestAnswer {
-		b.Grow(int(n) + bytes.MinRead) // else it would grow once more to see the end
-	}
-	_, err := b.ReadFrom(resp.Body)
-	if cerr := resp.Body.Close(); err == nil {
-		err = cerr
-	}
+	b, err := ReadAll(resp.Body, resp.ContentLength)
 	if err != nil {
 		return nil, fmt.Errorf("the answer broke off: %w", err)
 	}
-	resp.Body = io.NopCloser(&b)
+	resp.Body = Body(b)
 	return resp, nil
 }
-
-// largestAnswer caps the memory allocated for a Content-Length. DynamoDB and SQS send less.
-const largestAnswer = 16 << 20
 
 type reader struct{ body io.ReadCloser }
 

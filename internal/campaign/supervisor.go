@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -19,6 +20,8 @@ type crew struct {
 	dir  string
 	env  []string
 	book *book
+
+	detours atomic.Int64
 
 	mu      sync.Mutex
 	members []*member
@@ -58,9 +61,6 @@ func (c *crew) start(place int) error {
 	}
 	m.cmd = exec.CommandContext(context.Background(), program)
 	m.cmd.Env = append(append([]string{}, c.env...), asWorker+"="+m.source)
-	if place/2%2 == 1 { // half of those on each source
-		m.cmd.Env = append(m.cmd.Env, byGroup+"=yes")
-	}
 	m.cmd.Stderr = log
 	out, err := m.cmd.StdoutPipe()
 	if err != nil {
@@ -82,6 +82,10 @@ func (c *crew) start(place int) error {
 func (c *crew) follow(m *member, out io.Reader) {
 	defer c.reaped.Done()
 	for lines := bufio.NewScanner(out); lines.Scan(); {
+		if lines.Text() == detour {
+			c.detours.Add(1)
+			continue
+		}
 		c.book.hear(lines.Text())
 	}
 	_ = m.cmd.Wait()

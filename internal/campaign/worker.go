@@ -11,8 +11,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
@@ -21,6 +23,8 @@ import (
 	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/directtest"
 	"github.com/claimonce/claimonce/internal/psp"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -34,7 +38,6 @@ const (
 	byBrokers  = "CAMPAIGN_BROKERS"
 	byBank     = "CAMPAIGN_BANK"
 	byProvider = "CAMPAIGN_PROVIDER" // its kind
-	byGroup    = "CAMPAIGN_GROUP_COMMIT"
 	byPlanted  = "CAMPAIGN_PLANTED"
 )
 
@@ -43,6 +46,9 @@ const (
 	overKafka = "kafka"
 	operation = "refund" // one name on both transports, so that they meet in one record
 )
+
+// detour is the line that a worker prints if a call misses the direct path. It fails the campaign.
+const detour = "detour"
 
 // Times of a worker. Pauses are longer than a lease with its margin: see [shortest].
 const (
@@ -60,13 +66,16 @@ func work(ctx context.Context, source string) error {
 	if err != nil {
 		return err
 	}
+	env.HTTPClient = directtest.Watch(awshttp.Wrap(env.HTTPClient), false, func(string, ...any) {
+		fmt.Fprintln(os.Stdout, detour)
+	})
 	store, err := dynamo.New(dynamodb.NewFromConfig(env), os.Getenv(byName), dynamo.Config{
-		CallTimeout: callTimeout, GroupCommit: os.Getenv(byGroup) != "", ReadFirst: source == overKafka,
+		CallTimeout: callTimeout, ReadFirst: source == overKafka,
 	})
 	if err != nil {
 		return err
 	}
-	queue, err := open(ctx, source, log)
+	queue, err := open(ctx, env, source, log)
 	if err != nil {
 		return err
 	}
@@ -78,9 +87,9 @@ func work(ctx context.Context, source string) error {
 	return w.Run(ctx)
 }
 
-func open(ctx context.Context, source string, log *slog.Logger) (queue.Source, error) {
+func open(ctx context.Context, env aws.Config, source string, log *slog.Logger) (queue.Source, error) {
 	if source == overSQS {
-		return sqs.OpenWith(ctx, os.Getenv(byQueue), sqs.Config{
+		return sqs.New(awssqs.NewFromConfig(env), os.Getenv(byQueue), sqs.Config{
 			Visibility: 8 * time.Second, WaitTime: 2 * time.Second, Logger: log,
 		})
 	}

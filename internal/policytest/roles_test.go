@@ -147,11 +147,11 @@ func TestPolicyOfTheWorker(t *testing.T) {
 			for _, kind := range []string{"plain", "slow", "large", "declined", "lost", "early", "a", "b", "c", "d"} {
 				keys = append(keys, fmt.Sprint(kind, "-", i))
 			}
-			for n := range 40 { // so many duplicates at a time that they are read together too
+			for n := range 40 {
 				keys = append(keys, fmt.Sprint("plain-", i, "-", n))
 			}
 			keys = append(append(keys, ""), keys...)
-			record(url, dynamo.Config{GroupCommit: i == 2, ReadFirst: i == 3}, marks, refund, keys...)
+			record(url, dynamo.Config{SDKOnly: i == 2, ReadFirst: i == 3}, marks, refund, keys...)
 		}
 		record(standard, dynamo.Config{}, consumer.Config{
 			OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Transactional: true},

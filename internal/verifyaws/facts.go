@@ -2,9 +2,9 @@ package main
 
 import "slices"
 
-// facts lists the facts of docs/internals/aws-facts.md in order. Ids are never reused.
+// facts lists the facts of docs/internals/aws-facts.md in order. Ids are never reused; A141 to A151 are retired.
 func facts() []fact {
-	return slices.Concat(dynamoFacts(), statementFacts(), sqsFacts(), fifoFacts(), otherFacts())
+	return slices.Concat(dynamoFacts(), sqsFacts(), fifoFacts(), otherFacts())
 }
 
 func dynamoFacts() []fact {
@@ -53,25 +53,9 @@ func dynamoFacts() []fact {
 		{id: "A41", name: "double-units", check: doubleUnits},
 		{id: "A42", name: "too-large-in-transaction", check: tooLargeInTransaction},
 		{id: "A43", name: "bad-credentials", check: badCredentials},
+		{id: "A44", name: "direct-writes", check: directWrites},
 	}
 	return allOnTable(list)
-}
-
-// statementFacts are of what store/dynamo does with GroupCommit only.
-func statementFacts() []fact {
-	return allOnTable([]fact{
-		{id: "A141", name: "statements-alone", check: statementsAlone},
-		{id: "A142", name: "insert-once", check: insertOnce},
-		{id: "A143", name: "update-in-whole", check: updateInWhole},
-		{id: "A144", name: "update-refused", check: updateRefused},
-		{id: "A145", name: "batch-meets-itself", check: batchMeetsItself},
-		{id: "A146", name: "many-read-at-once", check: manyReadAtOnce},
-		{id: "A147", name: "statement-units", check: statementUnits},
-		{id: "A148", why: "the code is right with either answer"},
-		{id: "A149", why: "a table on demand is throttled only under a load that costs money"},
-		{id: "A150", why: "it takes a second role that lacks the permissions"},
-		{id: "A151", why: "it takes more than 16 MB of items"},
-	})
 }
 
 func allOnTable(list []fact) []fact {
@@ -129,6 +113,7 @@ func sqsFacts() []fact {
 		{id: "A92", why: "it takes a second role that lacks the permissions"},
 		{id: "A93", name: "bad-credentials-for-sqs", check: badCredentialsForSQS},
 		{id: "A94", why: "the shortest retention is a minute, and the deletion comes some time after"},
+		{id: "A95", name: "direct-messages", check: directMessages},
 	}
 }
 

@@ -15,7 +15,7 @@ type mutant struct {
 }
 
 func mutants() []mutant {
-	return slices.Concat(tableMutants(), statementMutants(), messageMutants(), queueMutants())
+	return slices.Concat(tableMutants(), messageMutants(), queueMutants())
 }
 
 func tableMutants() []mutant {
@@ -30,7 +30,7 @@ func tableMutants() []mutant {
 		},
 		{
 			"refusals are told as successes", accepting("PutItem", nil),
-			[]string{"refusal-changes-nothing", "one-claim-wins", "item-too-large", "long-ids"},
+			[]string{"refusal-changes-nothing", "one-claim-wins", "item-too-large", "long-ids", "direct-writes"},
 		},
 		{
 			"a refusal brings no item",

@@ -51,7 +51,7 @@ func TestUsersClientIsWrappedAndObeyed(t *testing.T) {
 		}
 		return resp, err
 	})).Options(), func(o *dynamodb.Options) { o.RetryMaxAttempts = 1 })
-	s, err := dynamo.New(client, "records", dynamo.Config{})
+	s, err := newStore(t, client, "records", dynamo.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

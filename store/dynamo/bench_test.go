@@ -75,17 +75,14 @@ func otherProcess(b *testing.B, calls *atomic.Int64) *dynamodb.Client {
 // one run.
 func BenchmarkOperation(b *testing.B) {
 	for _, workers := range []int{1, 64} {
-		for _, c := range []struct {
-			name string
-			cfg  dynamo.Config
-		}{{"single", dynamo.Config{}}, {"group", dynamo.Config{GroupCommit: true}}} {
-			b.Run(fmt.Sprintf("%d-at-a-time/%s", workers, c.name), func(b *testing.B) {
+		for name, cfg := range paths {
+			b.Run(fmt.Sprintf("%d-at-a-time/%s", workers, name), func(b *testing.B) {
 				var calls atomic.Int64
 				client := otherProcess(b, &calls)
 				if _, err := dynamo.Setup(b.Context(), client, "records"); err != nil {
 					b.Fatal(err)
 				}
-				s, err := dynamo.New(client, "records", c.cfg)
+				s, err := dynamo.New(client, "records", cfg)
 				if err != nil {
 					b.Fatal(err)
 				}

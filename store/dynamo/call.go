@@ -17,7 +17,7 @@ import (
 func (s *Store) put(ctx context.Context, in *dynamodb.PutItemInput) error {
 	for try := 1; ; try++ {
 		err := s.call(ctx, func(ctx context.Context) error {
-			_, err := s.client.PutItem(ctx, in)
+			_, err := s.putCall.Do(ctx, in)
 			return err
 		})
 		_, met := errors.AsType[*types.TransactionConflictException](err)
@@ -81,7 +81,6 @@ func (s *Store) explained(err error) error {
 	case "AccessDeniedException", "UnrecognizedClientException", "InvalidSignatureException", "ExpiredTokenException":
 		return fmt.Errorf(
 			"the credentials are not accepted, or lack a permission (a store needs dynamodb:GetItem and PutItem, "+
-				"with GroupCommit PartiQLInsert, PartiQLUpdate and BatchGetItem too, "+
 				"a reconciler's Query on the index and Scan on the table; "+
 				"with DescribeTable and DescribeTimeToLive the table is checked at the start): %w", err)
 	}

@@ -43,7 +43,7 @@ func newEnv(t *testing.T, client *dynamodb.Client) env {
 		}
 	})
 	var err error
-	if e.store, err = dynamo.New(client, e.table, dynamo.Config{}); err != nil {
+	if e.store, err = newStore(t, client, e.table, dynamo.Config{}); err != nil {
 		t.Fatal(err)
 	}
 	return e

@@ -15,7 +15,7 @@ import (
 func (r rig) skewed(t *testing.T, off func() time.Duration, slow time.Duration, cached bool) *dynamo.Store {
 	t.Helper()
 	base := r.server.Client()
-	s, err := dynamo.New(clientWith(way(func(req *http.Request) (*http.Response, error) {
+	s, err := newStore(t, clientWith(way(func(req *http.Request) (*http.Response, error) {
 		pass(slow)
 		resp, err := base.Do(req)
 		if err == nil {

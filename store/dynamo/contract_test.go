@@ -16,8 +16,11 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-// handle is the store as one more worker has it.
-func (e env) handle() (dedupe.Store, error) { return dynamo.New(e.client, e.table, dynamo.Config{}) }
+// opener opens the store for one more worker each time.
+func (e env) opener(t *testing.T, cfg dynamo.Config) func() (dedupe.Store, error) {
+	t.Helper()
+	return func() (dedupe.Store, error) { return newStore(t, e.client, e.table, cfg) }
+}
 
 // dropResult removes the item that the record points to.
 func (e env) dropResult(ctx context.Context, key dedupe.Key) error {
@@ -43,5 +46,12 @@ func TestStoreKeepsTheContract(t *testing.T) {
 	server := awstest.New(awstest.Config{})
 	server.StaleReads(300 * time.Millisecond)
 	e := newEnv(t, clientOf(server))
-	storetest.Run(t, storetest.Rig{Open: e.handle, DropResult: e.dropResult})
+	for name, cfg := range map[string]dynamo.Config{
+		"direct path": {}, "SDK only": {SDKOnly: true}, "read first": {ReadFirst: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			storetest.Run(t, storetest.Rig{Open: e.opener(t, cfg), DropResult: e.dropResult})
+		})
+	}
 }

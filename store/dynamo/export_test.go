@@ -11,14 +11,15 @@ const (
 )
 
 var (
-	Items    = items
-	ItemSize = itemSize
-	SizeOf   = valueSize
-	Shards   = shards
-	ShardOf  = shardOf
-	OwnerID  = ownerID
-	PartID   = partID
-	DigestOf = digestOf
+	AppendPut = appendPut
+	Items     = items
+	ItemSize  = itemSize
+	SizeOf    = valueSize
+	Shards    = shards
+	ShardOf   = shardOf
+	OwnerID   = ownerID
+	PartID    = partID
+	DigestOf  = digestOf
 )
 
 // Decode gives the id of a result apart too; "" if there is none.
@@ -31,11 +32,4 @@ func Decode(key dedupe.Key, it Item) (rec dedupe.Record, apart string, err error
 		}
 	}
 	return rec, apart, err
-}
-
-// AlwaysStatements makes a store with GroupCommit write single records by statements too, so that whatever tests one
-// caller tests them.
-func AlwaysStatements(s *Store) *Store {
-	s.writes.least, s.reads.least = 1, 1
-	return s
 }

@@ -261,7 +261,7 @@ func TestLIF18_LateOutcomeNeverReplacesTheSuccessors(t *testing.T) {
 func lateOutcome(t *testing.T, r rig, size int) {
 	t.Helper()
 	line, paused := pausable(r.server.Client())
-	stalled, err := dynamo.New(clientWith(line), r.table, dynamo.Config{})
+	stalled, err := newStore(t, clientWith(line), r.table, dynamo.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -380,7 +380,7 @@ func TestCallsAreRepeatedAFewTimesOnly(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				r := newRig(t)
-				s, err := dynamo.New(r.client, r.table, c.cfg)
+				s, err := newStore(t, r.client, r.table, c.cfg)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -427,7 +427,7 @@ func TestErrorOfAnEndedContextIsTheContexts(t *testing.T) {
 				return aws.Credentials{}, errors.New("stopped")
 			})
 		})
-		s, err := dynamo.New(client, r.table, dynamo.Config{})
+		s, err := newStore(t, client, r.table, dynamo.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -453,7 +453,7 @@ func TestServersRefusalOfASizeIsTooLarge(t *testing.T) {
 					fmt.Sprintf(`{"__type":"com.amazon.coral.validate#ValidationException","message":%q}`, message))),
 			}, nil
 		}))
-		s, err := dynamo.New(client, "records", dynamo.Config{})
+		s, err := newStore(t, client, "records", dynamo.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}

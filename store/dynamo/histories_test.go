@@ -21,40 +21,22 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-// A writer is a way for records into the table.
-type writer struct {
-	open       func(env, dynamo.Config) (dedupe.Store, error)
-	statements bool // it needs PartiQL
-}
-
-func writers() map[string]writer {
-	return map[string]writer{
-		"each alone": {
-			func(e env, cfg dynamo.Config) (dedupe.Store, error) { return dynamo.New(e.client, e.table, cfg) }, false,
-		},
-		"group commit": {func(e env, cfg dynamo.Config) (dedupe.Store, error) {
-			cfg.GroupCommit = true
-			return dynamo.New(e.client, e.table, cfg)
-		}, true},
-		"statements only": {func(e env, cfg dynamo.Config) (dedupe.Store, error) { return e.statements(cfg) }, true},
-	}
-}
-
 // histories looks for an order of many concurrent calls that explains all their answers, while requests and answers are
 // lost. Where answers are lost, nobody knows whether a swap landed; but never does one land in part, twice, or against
 // its condition.
-func histories(t *testing.T, e env, rig storetest.Rig, w writer, rounds uint64) {
+func histories(t *testing.T, e env, rig storetest.Rig, cfg dynamo.Config, rounds uint64) {
 	t.Helper()
 	server := e.client
-	for attempts, lost := range map[int]int{1: 25, 2: 10} { // a call of several writes leaves all of them open
+	for attempts, lost := range map[int]int{1: 25, 2: 10} {
+		cfg.MaxAttempts = attempts
 		e.client = unreliable(server, lost, seedtest.First(t))
 		rig.Repeats, rig.Artifacts = attempts > 1, t.ArtifactDir()
-		// Two processes, whose callers share a store each: only these meet in a call.
+		// Two processes, whose callers share a store each.
 		var opened atomic.Int64
 		var stores [2]dedupe.Store
 		for i := range stores {
 			var err error
-			if stores[i], err = w.open(e, dynamo.Config{MaxAttempts: attempts}); err != nil {
+			if stores[i], err = newStore(t, e.client, e.table, cfg); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -78,21 +60,20 @@ func linearizable(t *testing.T) storetest.Rule {
 
 func TestHistoriesAreLinearizableWhereAnswersAreLost(t *testing.T) {
 	t.Parallel()
-	for name, w := range writers() {
+	for name, cfg := range paths {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				defer time.Sleep(time.Minute) // A batch goes on after its callers have given up.
 				server := awstest.New(awstest.Config{})
 				server.StaleReads(300 * time.Millisecond)
-				histories(t, newEnv(t, clientOf(server)), storetest.Rig{}, w, historyRounds)
+				histories(t, newEnv(t, clientOf(server)), storetest.Rig{}, cfg, historyRounds)
 			})
 			proved(t, "awstest", name, historyRounds)
 		})
 	}
 }
 
-// unreliable loses one request in so many, and one answer. The others take as long as callers need to gather. What is
+// unreliable loses one request in so many, and one answer. The others take long enough for calls to overlap. What is
 // repeated is repeated soon.
 func unreliable(c *dynamodb.Client, in int, seed uint64) *dynamodb.Client {
 	var calls atomic.Uint64

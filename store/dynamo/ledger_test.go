@@ -61,7 +61,7 @@ func run(t *testing.T, op *dedupe.Operation, res dedupe.Result, herr error) dedu
 // again is a store as another process has it.
 func (e env) again(t *testing.T) *dynamo.Store {
 	t.Helper()
-	s, err := dynamo.New(e.client, e.table, dynamo.Config{})
+	s, err := newStore(t, e.client, e.table, dynamo.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,14 +5,18 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/directtest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -69,7 +73,7 @@ func pausable(base *http.Client) (line way, paused *atomic.Bool) {
 func (r rig) silent(t *testing.T) *dynamo.Store {
 	t.Helper()
 	base := r.server.Client()
-	s, err := dynamo.New(clientWith(way(func(req *http.Request) (*http.Response, error) {
+	s, err := newStore(t, clientWith(way(func(req *http.Request) (*http.Response, error) {
 		resp, err := base.Do(req)
 		if err != nil || resp.StatusCode != http.StatusBadRequest {
 			return resp, err
@@ -105,3 +109,17 @@ func settleOnly(t *testing.T, op *dedupe.Operation, herr error) dedupe.Report {
 		return dedupe.Result{}, herr
 	}, dedupe.RunOptions{})
 }
+
+// newStore is dynamo.New, but the test fails if a put does not take the path that cfg asks for.
+func newStore(t *testing.T, client *dynamodb.Client, table string, cfg dynamo.Config) (*dynamo.Store, error) {
+	t.Helper()
+	return dynamo.New(dynamodb.New(client.Options(), func(o *dynamodb.Options) {
+		o.HTTPClient = directtest.Watch(o.HTTPClient, cfg.SDKOnly, t.Errorf)
+	}), table, cfg)
+}
+
+// paths are the two ways on which a put can reach the table.
+var paths = map[string]dynamo.Config{"direct path": {}, "SDK only": {SDKOnly: true}}
+
+// keyAt is the key of the i-th operation.
+func keyAt(i int) dedupe.Key { return dedupe.Key{Operation: "refund", ID: fmt.Sprint("k", i)} }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"sync/atomic"
 	"time"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/latelog"
 )
 
 // Config holds the settings of a [Store]. A zero field means its default.
@@ -22,12 +24,13 @@ type Config struct {
 	// CallTimeout limits one call, including the SDK's retries. By itself the SDK would wait forever on a dead
 	// connection. Default 10 s.
 	CallTimeout time.Duration
-	// GroupCommit batches concurrent writes, up to 25 records per call. A busy worker then needs a fraction of the CPU,
-	// and an idle one writes as before. The package documentation says what it requires and where it was tested.
-	GroupCommit bool
 	// ReadFirst reads the record before claiming it. Use it if most messages are duplicates. A duplicate then costs a
 	// read instead of a write, and a new operation costs an extra read.
 	ReadFirst bool
+	// SDKOnly turns off the direct path, on which writes skip the AWS SDK's middleware to save CPU.
+	SDKOnly bool
+	// Logger is told which path the writes take. Default: the consumer's logger.
+	Logger *slog.Logger
 }
 
 const (
@@ -45,6 +48,9 @@ func (c Config) withDefaults(client *dynamodb.Client) Config {
 	if c.CallTimeout == 0 {
 		c.CallTimeout = defaultCallTimeout
 	}
+	if c.Logger == nil {
+		c.Logger = latelog.New()
+	}
 	return c
 }
 
@@ -61,14 +67,11 @@ func (c Config) validate() error {
 
 // Store keeps records in a table. It is safe for concurrent use.
 type Store struct {
-	client *dynamodb.Client
-	table  string
-	cfg    Config
-	clock  *clock
-	// Without GroupCommit both are nil.
-	writes, reads *gatherer
-	statements    statements
-	written       written
+	client  *dynamodb.Client
+	table   string
+	cfg     Config
+	clock   *clock
+	putCall *putCall
 
 	// bringsItems is set once a refusal has returned an item. From then on, a refusal without one means there is none.
 	bringsItems atomic.Bool
@@ -88,15 +91,12 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("dynamo: the store cannot be built: %w", err)
 	}
-	s := &Store{table: table, cfg: cfg.withDefaults(client), clock: &clock{}, statements: statements{table: table}}
+	s := &Store{table: table, cfg: cfg.withDefaults(client), clock: &clock{}}
 	s.client = dynamodb.New(client.Options(), func(o *dynamodb.Options) {
 		o.HTTPClient = s.clock.watch(awshttp.Wrap(o.HTTPClient))
 		o.RetryMaxAttempts = s.cfg.MaxAttempts
 	})
-	if cfg.GroupCommit {
-		s.writes = &gatherer{most: mostStatements, least: 2, call: s.writeTogether}
-		s.reads = &gatherer{most: mostReads, least: 2, call: s.readTogether}
-	}
+	s.putCall = newPutCall(s.client, s.cfg)
 	return s, nil
 }
 

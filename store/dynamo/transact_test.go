@@ -447,7 +447,7 @@ func TestTransactionsRefuseWhatSwapsRefuse(t *testing.T) {
 func (r till) answers(t *testing.T, operation string, queued ...string) (s *dynamo.Store, requests *int) {
 	t.Helper()
 	base, n := r.server.Client(), 0
-	s, err := dynamo.New(clientWith(way(func(req *http.Request) (*http.Response, error) {
+	s, err := newStore(t, clientWith(way(func(req *http.Request) (*http.Response, error) {
 		n++
 		if len(queued) == 0 || !strings.HasSuffix(req.Header.Get("X-Amz-Target"), "."+operation) {
 			return base.Do(req)

@@ -22,13 +22,12 @@ func main() { task.Main(run) }
 func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 	cfg := t.AWS()
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	store, err := dynamo.New(dynamodb.NewFromConfig(cfg), t.Table, dynamo.Config{
-		GroupCommit: t.Variant == task.GroupCommit,
-	})
+	sdkOnly := t.Variant == task.SDKOnly
+	store, err := dynamo.New(dynamodb.NewFromConfig(cfg), t.Table, dynamo.Config{SDKOnly: sdkOnly})
 	if err != nil {
 		return err
 	}
-	polled, err := sqs.New(awssqs.NewFromConfig(cfg), t.QueueURL, sqs.Config{Logger: logger})
+	polled, err := sqs.New(awssqs.NewFromConfig(cfg), t.QueueURL, sqs.Config{SDKOnly: sdkOnly, Logger: logger})
 	if err != nil {
 		return err
 	}

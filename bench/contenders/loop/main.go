@@ -3,9 +3,6 @@ package main
 
 import (
 	"context"
-	"fmt"
-	"os"
-	"sync"
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
@@ -19,42 +16,11 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 	cfg := t.AWS()
 	table, queue := byhand.Open(cfg, t.Table), byhand.OpenQueue(cfg, t.QueueURL)
 	lap.Begin()
-	received := make(chan types.Message)
-	var workers sync.WaitGroup
-	for range t.Workers {
-		workers.Go(func() {
-			for m := range received {
-				if err := handle(context.WithoutCancel(ctx), table, queue, lap, m); err != nil {
-					fmt.Fprintln(os.Stderr, err) // it stays hidden, and comes again
-				}
-			}
-		})
-	}
-	var pollers sync.WaitGroup
-	for range 1 + t.Workers/32 { // one poller feeds some dozens of workers
-		pollers.Go(func() { poll(ctx, queue, received) })
-	}
-	pollers.Wait()
-	close(received)
-	workers.Wait()
+	byhand.Loop(ctx, t.Workers, queue.Receive, func(ctx context.Context, m types.Message) error {
+		return handle(ctx, table, queue, lap, m)
+	})
 	queue.Close()
 	return nil
-}
-
-func poll(ctx context.Context, queue *byhand.Queue, received chan<- types.Message) {
-	for ctx.Err() == nil {
-		messages, err := queue.Receive(ctx)
-		if err != nil && ctx.Err() == nil {
-			fmt.Fprintln(os.Stderr, err)
-		}
-		for _, m := range messages {
-			select {
-			case received <- m:
-			case <-ctx.Done():
-				return
-			}
-		}
-	}
 }
 
 func handle(ctx context.Context, table byhand.Table, queue *byhand.Queue, lap *task.Lap, m types.Message) error {
