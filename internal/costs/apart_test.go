@@ -21,12 +21,12 @@ import (
 func apart() []path {
 	return []path{
 		{
-			"operation whose completion commits two small items of the application's",
+			"operation that commits two small items of yours",
 			transactional, runs(books),
 			cost{requests: 2, write: 7},
 		},
 		{
-			"the same, its condition refused: claim, refusal, read, failure",
+			"the same if your condition fails: claim, refusal, read, failure",
 			func(r *rig) { transactional(r); r.taken() }, runs(books),
 			cost{requests: 4, write: 8, read: 1},
 		},
@@ -37,7 +37,7 @@ func apart() []path {
 			cost{requests: 1, write: 1},
 		},
 		{
-			"a reconciler's scan of 1,000 settled records of 0.5 KiB, with its look at the list",
+			"reconciler: scan of 1,000 finished records of 0.5 KiB, plus the attention list",
 			settled, scans,
 			cost{requests: 272, read: 136},
 		},

@@ -25,14 +25,14 @@ func TestWorkedExamples(t *testing.T) {
 		read                   bool
 	}{
 		"refunds, one `Begin`": {
-			1_000_000, 10_000, "the same with one `Begin`", "duplicate of a completed one", false,
+			1_000_000, 10_000, "the same with one `Begin`", "duplicate after completion", false,
 		},
 		"payouts, results of 10 KiB": {
 			100_000, 1_000, "operation with a result of 10 KiB", "duplicate of that, result read", true,
 		},
 		"events, no marks, small resu": {
 			100_000_000, 30_000_000, "operation with a small result: claim, completion",
-			"duplicate of a completed one", false,
+			"duplicate after completion", false,
 		},
 	} {
 		run, ok := of[e.run]

@@ -19,12 +19,12 @@ func recovery() []path {
 			cost{requests: 2, write: 2},
 		},
 		{
-			"takeover of a worker that died: claim in two requests, completion",
+			"takeover after a crash: claim in two requests, completion",
 			dies, runs(small),
 			cost{requests: 3, write: 3},
 		},
 		{
-			"a reconciler's look at an empty list", runs(small),
+			"reconciler: empty attention list", runs(small),
 			asks(reconcile.StillUnknown("")),
 			cost{requests: 16, read: 8},
 		},
@@ -34,11 +34,11 @@ func recovery() []path {
 			cost{requests: 19, write: 1, read: 10},
 		},
 		{
-			"the same, settled as completed", lostLongAgo, asks(reconcile.CommittedJSON("re_1")),
+			"the same, resolved as completed", lostLongAgo, asks(reconcile.CommittedJSON("re_1")),
 			cost{requests: 20, write: 3, read: 10, index: 1},
 		},
 		{
-			"the same, settled as not committed", lostLongAgo, asks(reconcile.NotCommitted("none")),
+			"the same, resolved as not committed", lostLongAgo, asks(reconcile.NotCommitted("none")),
 			cost{requests: 20, write: 4, read: 10, index: 2},
 		},
 	}
