@@ -42,7 +42,7 @@ func (c *Console) search(ctx context.Context, v visit) (page, error) {
 		}
 	}
 	listed := c.watcher.look(ctx)
-	s.match(listed.waiting, func(k dedupe.Key) bool { return k.ID == s.Query || hash != "" && k.Hash() == hash })
+	s.match(listed.waiting, func(k dedupe.Key) bool { return k.ID == s.Query || k.Hash() == cmp.Or(hash, s.Query) })
 	if len(s.Matches) == 1 && !s.Ask {
 		return page{location: linkTo(s.Matches[0])}, nil
 	}

@@ -11,6 +11,7 @@ func TestSearchFindsKeysIDsAndHashes(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Run("order-16", nil)
 		w.Open("search?q=hash:"+consoletest.Key("order-17").Hash()).Has("<h1>order-17", "Unknown")
+		w.Open("search?q=" + consoletest.Key("order-17").Hash()).Click("order-17").Has("Unknown")
 		w.Open("search?q=r-17").Click("order-17").Has("Unknown")
 		w.Open("search?q=order-16").Has("Name the operation")
 		w.Open("search?q=order-16&operation=refund").Has("Completed")

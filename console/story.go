@@ -33,7 +33,7 @@ func (c *Console) storyOf(ctx context.Context, rec dedupe.Record) story {
 		}
 	}
 	if !slices.ContainsFunc(s.Events, event.isClaim) {
-		s.Missing = cmp.Or(s.Missing, "The audit trail has no entries from workers, so earlier attempts are missing.")
+		s.Missing = cmp.Or(s.Missing, "The audit trail has no entries from workers, so this is only the last attempt.")
 		s.insert(audit.Entry{Time: rec.ClaimedAt, Event: "claim"}, label{"A worker claimed it", toneInfo})
 		if rec.State == dedupe.StateUnknown {
 			s.insert(audit.Entry{Time: rec.AttentionAt}, label{"It joined the attention list", toneWarn})

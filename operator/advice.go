@@ -27,7 +27,7 @@ const (
 	thenForgotten = "The next message or request with this key runs, even with different content."
 	thenDismissed = "It leaves the attention list. It still runs if its message arrives."
 	thenDropped   = "Its outgoing messages are never sent."
-	thenRedriven  = "Its dead letter goes back to the queue and runs."
+	thenRedriven  = "Redrive it: the message goes back to the queue and runs."
 	nothingToDo   = "There is nothing to do."
 )
 

@@ -24,7 +24,7 @@ const (
 // String returns a heading for the cause.
 func (c Cause) String() string {
 	return [...]string{
-		"Outcome unknown", "Worker gone", "Attempts used up", "Messages not sent", "Waiting for its message",
+		"Outcome unknown", "Worker gone", "Attempts exhausted", "Messages not sent", "Waiting for its message",
 		"The reconciler is asking", "Running again", "Nothing to do",
 	}[min(c, CauseNone)]
 }

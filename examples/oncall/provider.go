@@ -76,7 +76,8 @@ func (p *provider) report(stdout io.Writer) (err error) {
 	}
 	fmt.Fprintln(stdout)
 	for _, id := range p.orders {
-		fmt.Fprintf(stdout, "%s: refunds made: %d\n", id, times[id])
+		verdict := [...]string{"still not refunded", "refunded once, as it should be", "refunded more than once"}
+		fmt.Fprintf(stdout, "%s: %s\n", id, verdict[min(times[id], 2)])
 		if times[id] > 1 { // Only an operator's explicit decision can cause a second refund.
 			err = errors.Join(err, fmt.Errorf("%s was paid back twice", id))
 		}
