@@ -3,6 +3,7 @@ package docs_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"path/filepath"
 	"regexp"
@@ -10,9 +11,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store/postgres"
 )
 
 func TestHTTPPageShowsCompiledCode(t *testing.T) {
@@ -64,4 +69,18 @@ func _(ctx context.Context, e *edge.Edge, findCharge reconcile.LookUp) error {
 		return err
 	}
 	return runner.Run(ctx) // Run this beside your server.
+}
+
+func _(e *edge.Edge, mux *http.ServeMux, queueURL string) {
+	accept := func(ctx context.Context, op *dedupe.Operation, p Payment) (int64, error) {
+		return postgres.Tx(ctx, op, func(tx pgx.Tx) (id int64, err error) {
+			err = tx.QueryRow(ctx, `INSERT INTO payments (cents) VALUES ($1) RETURNING id`, p.Cents).Scan(&id)
+			if err != nil {
+				return 0, err
+			}
+			body := fmt.Appendf(nil, `{"payment":%d,"cents":%d}`, id, p.Cents)
+			return id, outbox.Send(ctx, op, dedupe.Outgoing{To: queueURL, Key: op.Key().ID, Body: body})
+		})
+	}
+	mux.Handle("POST /payments", edge.JSON(e, "accept-payment", http.StatusAccepted, accept))
 }

@@ -24,6 +24,11 @@ func TestConsolePageShowsCompiledCode(t *testing.T) {
 	wantCompiled(t, "console.md", "../console/example_test.go")
 }
 
+func TestWorkerPageShowsCompiledCode(t *testing.T) {
+	t.Parallel()
+	wantCompiled(t, "using.md", "readme_test.go")
+}
+
 // Every Go block of the README is compiled, here or in the quick start.
 func TestReadmeShowsTheExample(t *testing.T) {
 	t.Parallel()
