@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -32,6 +33,9 @@ type RelayConfig struct {
 type Relay struct {
 	ledger *dedupe.Ledger
 	cfg    RelayConfig
+
+	mu    sync.Mutex
+	tried map[dedupe.Key]time.Time // the waiting keys, with the time of their last try or zero
 }
 
 const (
@@ -51,7 +55,7 @@ func NewRelay(l *dedupe.Ledger, cfg RelayConfig) (*Relay, error) {
 	if err := errors.Join(problems...); err != nil {
 		return nil, fmt.Errorf("outbox: the relay cannot be built: %w", err)
 	}
-	return &Relay{l, cfg}, nil
+	return &Relay{ledger: l, cfg: cfg}, nil
 }
 
 // Run makes passes until ctx ends. It reports failures to the ledger's logger.
@@ -66,43 +70,73 @@ func (r *Relay) Run(ctx context.Context) {
 	}
 }
 
-// Pass tries each waiting key once, eight at a time and for up to 30 s each. A failing key does not stop the others.
+// Pass tries the waiting keys, eight at a time and for up to 30 s each. A failing key does not stop the others.
+// Keys that have failed before come last. If they still fail after 30 s, the next pass goes on with the rest of them.
 func (r *Relay) Pass(ctx context.Context) error {
 	var workers sync.WaitGroup
 	var failed atomic.Int64
 	var first error
-	keys := make(chan dedupe.Key)
-	for range relayWorkers {
+	keys, err := r.list(ctx)
+	r.order(keys)
+	slots, start := make(chan struct{}, relayWorkers), time.Now()
+	for _, key := range keys {
+		slots <- struct{}{}
+		mayRepeat := failed.Load() == 0 || time.Since(start) < relayTimeout
+		if ctx.Err() != nil || !r.take(key, mayRepeat) {
+			break
+		}
 		workers.Go(func() {
-			for key := range keys {
-				if err := r.send(ctx, key); err != nil && failed.Add(1) == 1 {
-					first = err
-				}
+			if err := r.send(ctx, key); err != nil && failed.Add(1) == 1 {
+				first = err
 			}
+			<-slots
 		})
 	}
-	err := r.list(ctx, keys)
 	workers.Wait()
 	if first != nil {
-		return errors.Join(err, fmt.Errorf("outbox: unsent keys: %d; the first: %w", failed.Load(), first))
+		return errors.Join(err, fmt.Errorf("outbox: failed keys: %d; the first: %w", failed.Load(), first))
 	}
-	return err
+	return cmp.Or(err, ctx.Err())
 }
 
-func (r *Relay) list(ctx context.Context, keys chan<- dedupe.Key) error {
-	defer close(keys)
+func (r *Relay) list(ctx context.Context) (keys []dedupe.Key, _ error) {
 	due := r.ledger.Now().Add(-r.cfg.Every)
 	for q := (dedupe.Query{Relay: true}); ; {
 		page, err := r.ledger.List(ctx, q)
 		for _, rec := range page.Records {
 			if slices.Contains(r.cfg.Operations, rec.Key.Operation) && !rec.AttentionAt.After(due) {
-				keys <- rec.Key
+				keys = append(keys, rec.Key)
 			}
 		}
 		if q.Page = page.Next; q.Page == "" {
-			return err
+			return keys, err
 		}
 	}
+}
+
+// order sorts the keys by their last try, and forgets all others. Ties are random, so that a short-lived process does
+// not get stuck on the same keys as the one before.
+func (r *Relay) order(keys []dedupe.Key) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	tried := make(map[dedupe.Key]time.Time, len(keys))
+	for _, key := range keys {
+		tried[key] = r.tried[key]
+	}
+	r.tried = tried
+	rand.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
+	slices.SortFunc(keys, func(a, b dedupe.Key) int { return tried[a].Compare(tried[b]) })
+}
+
+// take reports whether the key may be tried now, and notes the try.
+func (r *Relay) take(key dedupe.Key, mayRepeat bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	ok := mayRepeat || r.tried[key].IsZero()
+	if ok {
+		r.tried[key] = time.Now()
+	}
+	return ok
 }
 
 func (r *Relay) send(ctx context.Context, key dedupe.Key) error {

@@ -46,6 +46,38 @@ func TestH7_RelaySendsLeftoversWithoutAScan(t *testing.T) {
 	})
 }
 
+func TestH7_SilentDestinationDoesNotStarveTheRelay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const stuck = 80
+		db, _ := inProcess(t)
+		down := db.ledger(t, func(context.Context, outbox.Dispatch) error { return io.EOF })
+		leave := func(i int, o dedupe.Outgoing) {
+			wantErr(t, db.produce(down, dedupe.Key{Operation: key.Operation, ID: strconv.Itoa(i)}, o, true), nil)
+		}
+		for i := range stuck {
+			leave(i, dedupe.Outgoing{To: "silent"})
+		}
+		b, repaired := &broker{}, time.Now().Add(20*time.Minute)
+		go newRelay(t, db.ledger(t, func(ctx context.Context, d outbox.Dispatch) error {
+			if d.Messages[0].To == "silent" && time.Now().Before(repaired) {
+				<-ctx.Done()
+				return ctx.Err()
+			}
+			return b.send(ctx, d)
+		}), 0).Run(t.Context())
+
+		time.Sleep(7 * time.Minute)
+		for i := 1; i <= 5; i++ {
+			leave(stuck+i, payout)
+			time.Sleep(2 * time.Minute)
+			db.want(t, b, stuck+i, i)
+		}
+		time.Sleep(time.Until(repaired) + 2*time.Minute)
+		db.want(t, b, stuck+5, stuck+5)
+	})
+}
+
 func TestNewRelayListsEveryProblem(t *testing.T) {
 	t.Parallel()
 	l, err := dedupe.NewLedger(struct{ dedupe.Store }{}, dedupe.Config{OnAbandoned: dedupe.Rerun})
