@@ -108,7 +108,7 @@ func (op *Operation) OnRejected(f func(err error) error) {
 
 // rejection never returns nil: nothing was committed, so the operation must not count as done.
 func rejection(err error, onRejected func(error) error) (out error) {
-	if onRejected == nil {
+	if onRejected == nil || errors.Is(err, ErrAborted) {
 		return err
 	}
 	if fault := guard.Call(func() { out = guard.Readable(onRejected(err)) }); fault != nil {

@@ -60,6 +60,9 @@ var (
 	// ErrRejected: one of the application's writes in a [Transaction] was refused, so this try wrote nothing.
 	// An earlier, delayed try can still be committed until the record changes.
 	ErrRejected = errors.New("a write in the transaction was refused")
+	// ErrAborted: a [Transaction] was rolled back through no fault of its writes, as after a deadlock or a restart.
+	// It wraps [ErrRejected], but [Operation.OnRejected] does not see it.
+	ErrAborted = fmt.Errorf("%w for now", ErrRejected)
 	// ErrNewerSchema: the record has a newer schema or an unknown fingerprint scheme. It is left to a newer worker.
 	ErrNewerSchema = errors.New("record was written by a newer version")
 	// ErrDamaged: this one record is invalid, for example because another program changed it. The store works.

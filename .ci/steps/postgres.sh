@@ -1,8 +1,9 @@
 # The integration tests with "postgres" in their path. Each test binary starts its own server: see internal/pgtest.
 # shellcheck shell=bash
 
-# These tests wait for a timeout or reconnect a thousand times, so they run in the second tier.
+# These tests wait in real time, reconnect a thousand times or need PgBouncer, so they run in the second tier.
 PG_FAULTS='TestP1_StoreKeepsTheContractWhenCommitsAreLost|TestSilentConnectionDoesNotKeepTheRecordLocked'
+PG_FAULTS+='|TestPostgresRedrivesByTheRecord|Test.*ServerCrashes|Test.*PgBouncer'
 
 step_postgres() {
   check 'install PostgreSQL' need_postgres || return
@@ -11,9 +12,12 @@ step_postgres() {
 
 step_pgfaults() {
   check 'install PostgreSQL' need_postgres || return
-  ONLY=$PG_FAULTS tagged_run 'PostgreSQL on broken connections' integration store/postgres
+  check 'install PgBouncer' need_pgbouncer || return
+  ONLY=$PG_FAULTS tagged_run 'PostgreSQL with faults and behind PgBouncer' integration '*postgres*'
 }
 
 need_postgres() {
   command -v initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' || apt_install postgresql
 }
+
+need_pgbouncer() { PATH=$PATH:/usr/sbin command -v pgbouncer || apt_install pgbouncer; }

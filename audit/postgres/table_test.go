@@ -34,12 +34,22 @@ func TestTableKeepsTheContract(t *testing.T) {
 	tabletest.Run(t, func(t *testing.T) tabletest.Table { return made(t, pgtest.Pool(t)) })
 }
 
+func TestTableKeepsTheContractBehindPgBouncer(t *testing.T) {
+	t.Parallel()
+	open := func(t *testing.T) *postgres.Table { return made(t, pgtest.Connect(t, pgtest.BouncerURL(t))) }
+	tabletest.Run(t, func(t *testing.T) tabletest.Table { return open(t) })
+	keepsEntriesForTheRetention(t, open(t))
+}
+
 func TestAppendNeedsOnlyInsert(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.Connect(t, pgtest.URL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	table := made(t, pool)
 	pgtest.Exec(t, pool, fmt.Sprintf(`CREATE ROLE %[1]s; GRANT USAGE ON SCHEMA %[1]s TO %[1]s;
 		GRANT INSERT ON claimonce_audit TO %[1]s; SET ROLE %[1]s`, pgtest.Value[string](t, pool, `SHOW search_path`)))
+	if err := table.Check(t.Context()); err != nil {
+		t.Error(err)
+	}
 	tabletest.Append(t, table, tabletest.Entries(tabletest.Key(1), 2)...)
 	if _, err := table.Sweep(t.Context(), time.Hour); !errors.Is(err, dedupe.ErrSetup) {
 		t.Errorf("a writer sweeps: got %v, want ErrSetup", err)
@@ -48,7 +58,11 @@ func TestAppendNeedsOnlyInsert(t *testing.T) {
 
 func TestSweepKeepsEntriesForTheRetention(t *testing.T) {
 	t.Parallel()
-	table, list := made(t, pgtest.Pool(t)), tabletest.Entries(tabletest.Key(1), 1200)
+	keepsEntriesForTheRetention(t, made(t, pgtest.Pool(t)))
+}
+
+func keepsEntriesForTheRetention(t *testing.T, table *postgres.Table) {
+	list := tabletest.Entries(tabletest.Key(1), 1200)
 	for i := range list {
 		list[i].Time = time.Now().AddDate(0, 0, -2*i)
 	}

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/consoletest"
 	"github.com/claimonce/claimonce/internal/pgtest"
@@ -18,9 +20,9 @@ import (
 )
 
 // onPostgres returns a terminal in real time, without any AWS.
-func onPostgres(t *testing.T) (*rig, *pgxpool.Pool) {
+func onPostgres(t *testing.T, newURL func(testing.TB) string) (*rig, *pgxpool.Pool) {
 	t.Parallel()
-	address := pgtest.URL(t)
+	address := newURL(t)
 	pool := pgtest.Connect(t, address)
 	r := &rig{t: t, store: postgres.New(pool), env: map[string]string{"CLAIMONCE_OPERATOR": "ann"}}
 	r.wantSays("table create --postgres "+address, "table claimonce_records: created\ntable claimonce_audit: created")
@@ -29,7 +31,7 @@ func onPostgres(t *testing.T) (*rig, *pgxpool.Pool) {
 }
 
 func TestPostgresDecidesNothingWithoutATrail(t *testing.T) {
-	r, pool := onPostgres(t)
+	r, pool := onPostgres(t, pgtest.URL)
 	r.leave("lost", true, errReset)
 	pgtest.Exec(t, pool, `DROP TABLE claimonce_audit`)
 	for _, line := range []string{"table check", "resolve lost -o refund -t acme --reason paid --yes"} {
@@ -44,7 +46,7 @@ func TestPostgresDecidesNothingWithoutATrail(t *testing.T) {
 
 // The role has only the privileges that docs/postgres.md lists.
 func TestO3_PostgresOperatorLooksAndDecides(t *testing.T) {
-	r, pool := onPostgres(t)
+	r, pool := onPostgres(t, pgtest.URL)
 	role := pgtest.Value[string](t, pool, `SHOW search_path`)
 	pgtest.Exec(t, pool, fmt.Sprintf(`CREATE ROLE %[1]s LOGIN; GRANT USAGE ON SCHEMA %[1]s TO %[1]s;
 		GRANT SELECT ON claimonce_records, claimonce_audit TO %[1]s`, role))
@@ -57,15 +59,23 @@ func TestO3_PostgresOperatorLooksAndDecides(t *testing.T) {
 	const fail = "fail lost -o refund -t acme --reason declined --yes"
 	r.does(fail, exitFailed)
 
-	pgtest.Exec(t, pool, `GRANT UPDATE ON claimonce_records TO `+role+`; GRANT INSERT ON claimonce_audit TO `+role)
+	pgtest.Exec(t, pool, `GRANT UPDATE ON claimonce_records TO `+role)
+	r.does(fail, exitFailed)
+	r.wantState(keyOf("lost"), dedupe.StateUnknown) // No decision is made that cannot be audited.
+
+	pgtest.Exec(t, pool, `GRANT INSERT ON claimonce_audit TO `+role)
 	r.does(fail, 0)
 	r.wantState(keyOf("lost"), dedupe.StateFailed)
 	r.wantSameDecisions()
 	r.wantSays("decisions", role)
 }
 
-func TestPostgresArchivesAndPurges(t *testing.T) {
-	r, pool := onPostgres(t)
+func TestPostgresArchivesAndPurges(t *testing.T) { archivesAndPurges(t, pgtest.URL) }
+
+func TestArchivesAndPurgesBehindPgBouncer(t *testing.T) { archivesAndPurges(t, pgtest.BouncerURL) }
+
+func archivesAndPurges(t *testing.T, newURL func(testing.TB) string) {
+	r, pool := onPostgres(t, newURL)
 	old := time.Now().AddDate(0, -2, 0)
 	for id, rec := range map[string]dedupe.Record{
 		"completed": {State: dedupe.StateCompleted, ExpiresAt: old},
@@ -87,14 +97,30 @@ func TestPostgresArchivesAndPurges(t *testing.T) {
 }
 
 func TestPostgresDoctorWithKafkaNeedsNoAWS(t *testing.T) {
-	r, _ := onPostgres(t)
+	r, _ := onPostgres(t, pgtest.URL)
 	_, brokers := openTopics(r, "refunds", "refunds.dead")
 	flags := " -o refund --topic refunds --dead-letters refunds.dead --brokers " + brokers
 	r.wantSays("doctor"+flags, "claimonce_records")
 }
 
+func TestPostgresRedrivesByTheRecord(t *testing.T) {
+	r, _ := onPostgres(t, pgtest.URL)
+	client, brokers := openTopics(r, "refunds", "refunds.dead")
+	for id, err := range map[string]error{"lost": dedupe.Unknown(errReset), "declined": dedupe.Permanent(errReset)} {
+		_, _ = dedupe.Do(t.Context(), r.ledger(dedupe.Config{}), dedupe.Key{Operation: "refund", ID: id}, []byte("1"),
+			func(context.Context, *dedupe.Operation) (int, error) { return 0, err })
+		r.produceDeadLetter(client, id, deadletter.Exhausted)
+	}
+	r.does("redrive -o refund --failed --reason reopened --yes --limit 2 --idle 5m "+
+		"--topic refunds --dead-letters refunds.dead --brokers "+brokers, exitRefused)
+	r.wantState(dedupe.Key{Operation: "refund", ID: "lost"}, dedupe.StateUnknown)
+	r.wantState(dedupe.Key{Operation: "refund", ID: "declined"}, dedupe.StateReleased)
+	r.wantRedriven(client, "declined")
+	r.wantSays("decisions", "reopened")
+}
+
 func TestPostgresPasswordIsNeverPrinted(t *testing.T) {
-	r, _ := onPostgres(t)
+	r, _ := onPostgres(t, pgtest.URL)
 	r.does("purge --table other", exitUsage)
 	r.env["CLAIMONCE_POSTGRES"] = "postgres://ann:se/cret@db/shop?pool_max_conns=x"
 	for line, code := range map[string]int{

@@ -10,7 +10,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -28,7 +27,24 @@ type Querier interface {
 func Query(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
-	return Explain(ctx, db.QueryRow(ctx, statement, args...).Scan(into...))
+	_, autocommit := db.(*pgxpool.Pool)
+	for {
+		// If the default isolation level is above READ COMMITTED, the loser of a race must repeat its statement.
+		const serializationFailure = "40001"
+		if err := db.QueryRow(ctx, statement, args...).Scan(into...); !autocommit || Code(err) != serializationFailure {
+			return Explain(ctx, err)
+		}
+	}
+}
+
+// Code returns the SQLSTATE of a server's error, from any driver, or "". The codes are listed at
+// https://www.postgresql.org/docs/current/errcodes-appendix.html
+func Code(err error) string {
+	var refusal interface{ SQLState() string }
+	if errors.As(err, &refusal) {
+		return refusal.SQLState()
+	}
+	return ""
 }
 
 // Create runs a schema in one transaction. It takes a lock first, because concurrent runs of CREATE TABLE IF NOT EXISTS
@@ -48,18 +64,13 @@ func Create(ctx context.Context, pool *pgxpool.Pool, table, schema string) (crea
 	return created && err == nil, Explain(ctx, err)
 }
 
-// Explain adds [dedupe.ErrSetup] and advice to an error that only a person can fix. The codes are listed at
-// https://www.postgresql.org/docs/current/errcodes-appendix.html
+// Explain adds [dedupe.ErrSetup] and advice to an error that only a person can fix.
 func Explain(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("%w: %w", ctx.Err(), err)
 	}
-	refusal, ok := errors.AsType[*pgconn.PgError](err)
-	if !ok {
-		return err
-	}
 	var advice string
-	switch refusal.Code {
+	switch Code(err) {
 	case "42P01": // undefined_table
 		advice = `run "claimonce table create --postgres URL", or correct the search_path`
 	case "42703": // undefined_column
@@ -70,6 +81,8 @@ func Explain(ctx context.Context, err error) error {
 		advice = "grant the privileges that docs/postgres.md lists"
 	case "28000", "28P01", "3D000": // invalid authorization, password or database
 		advice = "correct the user, password or database of the connection"
+	case "26000", "42P05": // a prepared statement is missing, or exists already
+		advice = "behind a connection pooler, add default_query_exec_mode=exec to the URL"
 	case "54000": // program_limit_exceeded
 		return fmt.Errorf("%w: %w", dedupe.ErrTooLarge, err)
 	default:

@@ -14,18 +14,23 @@ import (
 func URL(tb testing.TB) string {
 	tb.Helper()
 	srv, err := shared()
-	if errors.Is(err, errNotInstalled) && os.Getenv("CI") != "true" {
-		tb.Skip(err)
-	}
-	if err != nil {
-		tb.Fatal(err)
-	}
+	need(tb, err)
 	schema := "test_" + strings.ToLower(rand.Text())
 	address := "postgres:///postgres?user=postgres&pool_max_conns=8&host=" + srv.dir + "&search_path=" + schema
 	pool := Connect(tb, address)
 	defer pool.Close()
 	Exec(tb, pool, "CREATE SCHEMA "+schema)
 	return address
+}
+
+func need(tb testing.TB, err error) {
+	tb.Helper()
+	if errors.Is(err, errNotInstalled) && os.Getenv("CI") != "true" {
+		tb.Skip(err)
+	}
+	if err != nil {
+		tb.Fatal(err)
+	}
 }
 
 // Pool returns a pool on a new, empty schema.

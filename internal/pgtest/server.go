@@ -13,8 +13,8 @@ import (
 )
 
 var (
-	shared          = sync.OnceValues(start)
-	errNotInstalled = errors.New("pgtest: initdb was not found: install PostgreSQL, or put its programs on the PATH")
+	shared          = sync.OnceValues(startPostgres)
+	errNotInstalled = errors.New("install it, or put it on the PATH")
 )
 
 type server struct {
@@ -22,11 +22,14 @@ type server struct {
 	lifeline io.Closer // the script's standard input; the garbage collector would close it if nothing held it
 }
 
-// script prints the server's folder once the server is ready, and cleans up when its standard input ends.
-// The folder is not under TMPDIR, because the path of a socket has at most about 100 bytes.
-const script = `
+// prelude starts each script. The folder is not under TMPDIR, because a socket's path has at most about 100 bytes.
+const prelude = `
 trap '' INT HUP TERM PIPE
 dir=$(mktemp -d /tmp/pgtest.XXXXXX) || exit
+trap 'rm -rf "$dir"' EXIT
+`
+
+const postgresScript = `
 options="-h '' -k $dir -c fsync=off -c max_connections=500 -c shared_buffers=32MB"
 if { "$1/initdb" -D "$dir/data" -U postgres -A trust -E UTF8 --no-locale --no-sync &&
 	"$1/pg_ctl" -D "$dir/data" -o "$options" -t 300 -w start; } >>"$dir/log" 2>&1 </dev/null
@@ -37,24 +40,29 @@ else
 	cat "$dir/log" >&2
 fi
 "$1/pg_ctl" -D "$dir/data" -m immediate stop >/dev/null 2>&1
-rm -rf "$dir"
 `
 
-func start() (server, error) {
-	initdb, err := exec.LookPath("initdb")
+func startPostgres() (server, error) {
+	return start("/usr/lib/postgresql/*/bin/initdb", postgresScript, "")
+}
+
+// start runs a script with the program's folder and arg. It looks for the program on the PATH first.
+// The script must print its folder once the server is ready, and stop the server when its standard input ends.
+func start(program, script, arg string) (server, error) {
+	path, err := exec.LookPath(filepath.Base(program))
 	if err != nil {
-		found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
+		found, _ := filepath.Glob(program)
 		if len(found) == 0 {
-			return server{}, errNotInstalled
+			return server{}, fmt.Errorf("pgtest: %s was not found: %w", program, errNotInstalled)
 		}
-		initdb = found[len(found)-1]
+		path = found[len(found)-1]
 	}
-	args := []string{"sh", "-c", script, "pgtest", filepath.Dir(initdb)}
+	args := []string{"sh", "-c", prelude + script, "pgtest", filepath.Dir(path), arg}
 	if os.Geteuid() == 0 { // PostgreSQL refuses to run as root, so it runs as nobody.
 		args = append([]string{"setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"}, args...)
 	}
 	var output bytes.Buffer
-	cmd := exec.CommandContext(context.Background(), args[0], args[1:]...) //nolint:gosec // the script above
+	cmd := exec.CommandContext(context.Background(), args[0], args[1:]...) //nolint:gosec // our own script
 	cmd.Dir, cmd.Stderr = "/", &output
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()

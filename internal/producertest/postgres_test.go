@@ -6,7 +6,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -50,6 +52,33 @@ func TestH7_ProducerOnPostgres(t *testing.T) {
 	t.Parallel()
 	producesOnce(t, onPostgres(t, pgtest.URL(t)))
 }
+
+func TestH7_ProducerBehindPgBouncer(t *testing.T) {
+	t.Parallel()
+	producesOnce(t, onPostgres(t, pgtest.BouncerURL(t)))
+}
+
+// S1, S34: the message keeps its key and its age, so that the receiver can refuse it as too old.
+func TestP3_UnsentMessageOutlivesTheWindow(t *testing.T) {
+	t.Parallel()
+	address, b := pgtest.URL(t), &broker{}
+	db, store := onPostgres(t, address), postgres.New(pgtest.Connect(t, address))
+	down := func(context.Context, outbox.Dispatch) error { return io.EOF }
+	wantErr(t, db.produce(database{store: lastYear{store}}.ledger(t, down), key, payout, true), io.EOF)
+	_, err := store.Sweep(t.Context())
+	wantErr(t, cmp.Or(err, newRelay(t, db.ledger(t, b.send), 0).Pass(t.Context())), nil)
+	db.want(t, b, 1, 1)
+	if got := b.got[0]; got.Key == "" || time.Since(got.CreatedAt) < year/2 {
+		t.Errorf("got the key %q from %v, want one from last year", got.Key, got.CreatedAt)
+	}
+}
+
+const year = 365 * 24 * time.Hour
+
+// lastYear sets a ledger's clock back.
+type lastYear struct{ *postgres.Store }
+
+func (lastYear) ClockSkew() (time.Duration, bool) { return year, true }
 
 func TestH7_ProducerOnDatabaseSQL(t *testing.T) {
 	t.Parallel()

@@ -5,9 +5,6 @@ package postgres_test
 import (
 	"context"
 	"errors"
-	"slices"
-	"strconv"
-	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -18,28 +15,15 @@ import (
 
 func TestP1_EachEntryIsBookedOnceWhenCommitsAreLost(t *testing.T) {
 	t.Parallel()
+	booksOnceWhenCommitsAreLost(t, pgtest.URL)
+}
+
+func booksOnceWhenCommitsAreLost(t *testing.T, address func(testing.TB) string) {
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		const operations = 100
 		p := &proxy{marker: aCommit, faults: []fault{loseRequest, loseAnswer, none}}
-		b := newBank(t, p.install)
-		h, ids := book(b, succeed), make([]int64, operations)
-		var callers sync.WaitGroup
-		for i := range ids {
-			callers.Go(func() {
-				err := dedupe.ErrRejected
-				for errors.Is(err, dedupe.ErrRejected) {
-					ids[i], err = b.do(t, dedupe.Key{Operation: "book", ID: strconv.Itoa(i)}, h)
-				}
-				if err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		callers.Wait()
-		stored := pgtest.Value[[]int64](t, b.pool, `SELECT array_agg(id ORDER BY key::int) FROM entries`)
-		if !slices.Equal(ids, stored) {
-			t.Errorf("callers got the ids %v, want the stored %v", ids, stored)
-		}
+		b := bankOn(t, pgtest.Connect(t, address(t), p.install))
+		b.bookEach(t, operations, book(b, succeed), func(err error) bool { return errors.Is(err, dedupe.ErrRejected) })
 		if p.seen.Load() <= operations {
 			t.Error("no COMMIT was lost")
 		}
@@ -51,13 +35,7 @@ func TestP1_LostAnswerWaitsForASlowCommit(t *testing.T) {
 	t.Parallel()
 	p := &proxy{marker: aCommit, faults: []fault{loseAnswer}}
 	b := newBank(t, p.install)
-	pgtest.Exec(t, b.pool, `
-		CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-			WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))
-			LOOP PERFORM pg_sleep(0.01); END LOOP;
-			RETURN NULL;
-		END $$;
-		CREATE CONSTRAINT TRIGGER hold AFTER INSERT ON entries INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hold()`)
+	b.atCommit(t, untilSomebodyWaits)
 	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		op.OnRejected(func(err error) error {
 			t.Errorf("got the rejection %v, want none", err)
@@ -116,3 +94,36 @@ func TestRecordChangesDuringTheTransaction(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyARefusedWriteFailsForGood(t *testing.T) {
+	t.Parallel()
+	for atCommit, want := range map[string]dedupe.State{
+		`RAISE 'overdrawn'`:       dedupe.StateFailed,
+		`RAISE unique_violation`:  dedupe.StateFailed,
+		`RAISE deadlock_detected`: dedupe.StateReleased,
+		`PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(60)`: dedupe.StateReleased,
+	} {
+		b := newBank(t)
+		b.atCommit(t, atCommit)
+		_, _ = b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+			op.OnRejected(dedupe.Permanent)
+			return bookWithPgx(b, succeed)(ctx, op)
+		})
+		if rec, err := b.store.Load(t.Context(), key); rec.State != want {
+			t.Errorf("%s: got %v and error %v, want %v", atCommit, rec.State, err, want)
+		}
+		b.wantEntries(t, 0)
+	}
+}
+
+// atCommit makes the COMMIT of an entry run a PL/pgSQL statement.
+func (b bank) atCommit(t *testing.T, statement string) {
+	t.Helper()
+	pgtest.Exec(t, b.pool, `
+		CREATE FUNCTION hook() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN `+statement+`; RETURN NULL; END $$;
+		CREATE CONSTRAINT TRIGGER hook AFTER INSERT ON entries INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hook()`)
+}
+
+const untilSomebodyWaits = `
+	WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))
+	LOOP PERFORM pg_sleep(0.01); END LOOP`

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -20,7 +21,7 @@ type transaction interface {
 // A completion is a [dedupe.Transaction]: a handler's open transaction that waits for the record.
 type completion struct {
 	store *Store
-	tx    transaction // nil once it has ended
+	tx    transaction // nil while the handler uses it, and once it has ended
 	cause error       // why it may not be committed
 }
 
@@ -42,9 +43,19 @@ func (c *completion) Swap(
 	case err != nil:
 		return current, wrap("find the outcome of a commit", err)
 	case expect.Met(current):
-		return dedupe.Record{}, fmt.Errorf("postgres: rolled back: %w: %w", dedupe.ErrRejected, c.cause)
+		return dedupe.Record{}, fmt.Errorf("postgres: rolled back: %w: %w", kindOf(c.cause), c.cause)
 	}
 	return current, wrap("commit", dedupe.ErrConflict)
+}
+
+// kindOf tells refused writes from bad luck, so that a restart of the server does not fail an operation for good.
+func kindOf(cause error) error {
+	for _, class := range []string{"22", "23", "P0"} { // bad data, a constraint, a trigger's RAISE
+		if strings.HasPrefix(pgtable.Code(cause), class) {
+			return dedupe.ErrRejected
+		}
+	}
+	return dedupe.ErrAborted
 }
 
 // limitIdle makes the server roll back if the worker freezes or is cut off before its COMMIT. Otherwise the record

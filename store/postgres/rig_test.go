@@ -7,6 +7,9 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"slices"
+	"strconv"
+	"sync"
 	"testing"
 	"time"
 
@@ -32,7 +35,11 @@ var key = dedupe.Key{Tenant: "acme", Operation: "book", ID: "entry-1"}
 
 func newBank(t *testing.T, edits ...func(*pgxpool.Config)) bank {
 	t.Helper()
-	pool := pgtest.Connect(t, pgtest.URL(t), edits...)
+	return bankOn(t, pgtest.Connect(t, pgtest.URL(t), edits...))
+}
+
+func bankOn(t *testing.T, pool *pgxpool.Pool) bank {
+	t.Helper()
 	pgtest.Exec(t, pool, postgres.Schema+`CREATE TABLE entries (id bigserial PRIMARY KEY, key text NOT NULL)`)
 	store, err := postgres.Open(t.Context(), pool)
 	wantErr(t, err, nil)
@@ -49,6 +56,32 @@ func (b bank) do(t *testing.T, key dedupe.Key, h handler) (int64, error) {
 	reply, err := dedupe.Do(t.Context(), b.ledger, key, []byte(`{}`), h)
 	return reply.Value, err
 }
+
+// bookEach books n entries at once, and repeats a call while again says so. Each caller must get its only entry's id.
+func (b bank) bookEach(t *testing.T, n int, h handler, again func(error) bool) {
+	t.Helper()
+	ids := make([]int64, n)
+	var callers sync.WaitGroup
+	for i := range ids {
+		callers.Go(func() {
+			var err error
+			for try := true; try; try = err != nil && again != nil && again(err) {
+				ids[i], err = b.do(t, numbered(i), h)
+			}
+			if err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	callers.Wait()
+	b.pool.Reset() // A fault may have broken idle connections.
+	stored := pgtest.Value[[]int64](t, b.pool, `SELECT array_agg(id ORDER BY key::int) FROM entries`)
+	if !slices.Equal(ids, stored) {
+		t.Errorf("callers got the ids %v, want the stored %v", ids, stored)
+	}
+}
+
+func numbered(i int) dedupe.Key { return dedupe.Key{Operation: "book", ID: strconv.Itoa(i)} }
 
 func (b bank) wantEntries(t *testing.T, want int) {
 	t.Helper()

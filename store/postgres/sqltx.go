@@ -14,17 +14,19 @@ import (
 
 // SQLTx is [Tx] for database/sql and the libraries built on it. db must reach the same database and schema as the
 // store's pool; stdlib.OpenDBFromPool of pgx makes such a one. It costs one more round trip than Tx.
-//
-// If f commits or rolls back by itself, the store cannot tell which. The operation's outcome is then unknown.
 func SQLTx[R any](ctx context.Context, op *dedupe.Operation, db *sql.DB, f func(tx *sql.Tx) (R, error)) (R, error) {
 	begin := func(ctx context.Context, _ *Store) (sqlTx, error) { return beginSQL(ctx, db) }
 	return join(ctx, op, begin, func(t sqlTx) (R, error) {
 		result, err := f(t.tx)
-		ended := pgtable.Query(context.WithoutCancel(ctx), t, "SELECT 1", nil, new(int))
-		if errors.Is(ended, sql.ErrTxDone) {
-			return result, dedupe.Unknown(errors.Join(errBorrowed, err))
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pgtable.CallTimeout)
+		defer cancel()
+		// Every read takes this lock, but the statement fails outside a transaction.
+		const noTransaction = "25P01"
+		_, lockErr := t.tx.ExecContext(ctx, "LOCK claimonce_records IN ACCESS SHARE MODE")
+		if errors.Is(lockErr, sql.ErrTxDone) || pgtable.Code(lockErr) == noTransaction {
+			return result, endedEarly(err)
 		}
-		return result, cmp.Or(err, wrap("transaction", ended))
+		return result, cmp.Or(err, wrap("transaction", pgtable.Explain(ctx, lockErr)))
 	})
 }
 

@@ -6,7 +6,6 @@ import (
 	"context"
 	"runtime"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
@@ -62,8 +61,7 @@ func TestP3_CompletionsTouchNoIndexAndDuplicatesWriteNothing(t *testing.T) {
 	b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	const operations = 200
 	for i := range 2 * operations {
-		key := dedupe.Key{Operation: "book", ID: strconv.Itoa(i / 2)}
-		_, err := b.do(t, key, func(context.Context, *dedupe.Operation) (int64, error) { return 1, nil })
+		_, err := b.do(t, numbered(i/2), func(context.Context, *dedupe.Operation) (int64, error) { return 1, nil })
 		wantErr(t, err, nil)
 	}
 	pgtest.Exec(t, b.pool, `SELECT pg_stat_force_next_flush()`)

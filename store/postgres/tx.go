@@ -13,7 +13,7 @@ import (
 
 // Tx runs f in a transaction that is committed after the handler has returned, together with the operation's result and
 // outgoing messages. If f or the handler fails or panics, or another worker has taken over, it is rolled back.
-// Call Tx once, as the handler's last step. f must not end the transaction or keep it.
+// Call Tx once, as the handler's last step. f must not keep the transaction. If f ends it, the outcome is unknown.
 //
 // If these writes are the handler's only effect, set [dedupe.Config].Transactional. Mode [dedupe.Rerun] is then
 // exactly once, whatever the timing.
@@ -22,8 +22,8 @@ import (
 // are in such transactions. It adds three round trips to f's own.
 //
 // If the answer to COMMIT is lost, the store reads the record to learn the outcome. A failed commit counts as the
-// handler's error and wraps [dedupe.ErrRejected]. Its cause may be a deferred constraint or a broken connection, so
-// look for a *pgconn.PgError in [dedupe.Operation.OnRejected].
+// handler's error and wraps [dedupe.ErrRejected]. [dedupe.Operation.OnRejected] sees it if a deferred constraint or
+// trigger was the cause (SQLSTATE class 22, 23 or P0). Any other cause is [dedupe.ErrAborted].
 //
 // Tx returns f's error unchanged. It fails with [dedupe.ErrSetup] in observe-only mode, or unless the ledger's store is
 // or embeds a [*Store].
@@ -31,7 +31,13 @@ func Tx[R any](ctx context.Context, op *dedupe.Operation, f func(tx pgx.Tx) (R, 
 	begin := func(ctx context.Context, s *Store) (pgx.Tx, error) {
 		return s.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
 	}
-	return join(ctx, op, begin, func(tx pgx.Tx) (R, error) { return f(borrowed{tx}) })
+	return join(ctx, op, begin, func(tx pgx.Tx) (R, error) {
+		result, err := f(borrowed{tx})
+		if tx.Conn().PgConn().TxStatus() == 'I' { // idle: f has sent COMMIT or ROLLBACK as a statement
+			err = endedEarly(err)
+		}
+		return result, err
+	})
 }
 
 // borrowed keeps a handler from committing its writes without the record.
@@ -42,12 +48,32 @@ var errBorrowed = errors.New("postgres: do not end the transaction: return nil t
 func (borrowed) Commit(context.Context) error   { return errBorrowed }
 func (borrowed) Rollback(context.Context) error { return errBorrowed }
 
+// endedEarly prevents a retry, because the handler may have committed its writes.
+func endedEarly(err error) error { return dedupe.Unknown(errors.Join(errBorrowed, err)) }
+
+var errUnfinished = errors.New("the handler returned before its call of Tx did")
+
 // join runs f in a new transaction, and hands the transaction to the operation if f succeeds.
 func join[T transaction, R any](
 	ctx context.Context, op *dedupe.Operation, begin func(context.Context, *Store) (T, error), f func(T) (R, error),
 ) (result R, err error) {
-	s, err := reserve(ctx, op)
+	s, err := storeOf(op.Ledger())
 	if err != nil {
+		return result, err
+	}
+	// While f runs, the placeholder refuses a completion. It also refuses a second transaction, which could deadlock.
+	placeholder := &completion{store: s, cause: errUnfinished}
+	if err := replace(op, nil, placeholder); err != nil {
+		return result, err
+	}
+	c, joined := &completion{store: s}, false
+	defer func() {
+		if !joined {
+			c.Discard(ctx)
+			_ = replace(op, placeholder, nil) // It fails only if the run has ended.
+		}
+	}()
+	if err := s.takeSlot(ctx); err != nil {
 		return result, err
 	}
 	tx, err := begin(ctx, s)
@@ -55,46 +81,33 @@ func join[T transaction, R any](
 		<-s.slots
 		return result, wrap("begin", pgtable.Explain(ctx, err))
 	}
-	c, joined := &completion{store: s, tx: tx}, false
-	defer func() {
-		if !joined {
-			c.Discard(ctx)
-		}
-	}()
+	c.tx = tx
 	if result, err = f(tx); err == nil {
-		err = completeWith(op, c)
+		err = replace(op, placeholder, c)
 		joined = err == nil
 	}
 	return result, err
 }
 
-// reserve finds the operation's store and takes one of its slots.
-func reserve(ctx context.Context, op *dedupe.Operation) (*Store, error) {
-	// A second transaction is refused before it begins, because it could wait for the locks of the first.
-	if err := completeWith(op, nil); err != nil {
-		return nil, err
-	}
-	s, err := storeOf(op.Ledger())
-	if err != nil {
-		return nil, err
-	}
+func (s *Store) takeSlot(ctx context.Context) error {
 	if cap(s.slots) == 0 {
-		return nil, fmt.Errorf("postgres: %w: a transaction needs pool_max_conns of at least 2", dedupe.ErrSetup)
+		return fmt.Errorf("postgres: %w: a transaction needs pool_max_conns of at least 2", dedupe.ErrSetup)
 	}
 	select {
 	case s.slots <- struct{}{}:
-		return s, nil
+		return nil
 	case <-ctx.Done():
-		return nil, wrap("wait for a connection", context.Cause(ctx))
+		return wrap("wait for a connection", context.Cause(ctx))
 	}
 }
 
-func completeWith(op *dedupe.Operation, tx dedupe.Transaction) error {
-	return op.CompleteWith(func(_ dedupe.Store, earlier dedupe.Transaction) (dedupe.Transaction, error) {
-		if earlier != nil {
+// replace changes the operation's transaction from old to next.
+func replace(op *dedupe.Operation, old, next dedupe.Transaction) error {
+	return op.CompleteWith(func(_ dedupe.Store, current dedupe.Transaction) (dedupe.Transaction, error) {
+		if current != old {
 			return nil, fmt.Errorf("%w: the operation already has a transaction: put all writes in it", dedupe.ErrSetup)
 		}
-		return tx, nil
+		return next, nil
 	})
 }
 

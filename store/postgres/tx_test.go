@@ -9,8 +9,6 @@ import (
 	"errors"
 	"io"
 	"runtime"
-	"strconv"
-	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -68,13 +66,7 @@ func TestHandlerMayAnswerAfterItsTransactionFailed(t *testing.T) {
 func TestTransactionsLeaveAConnectionForTheStore(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, twoConnections)
-	h := bookWithPgx(b, func() error { return b.store.Check(t.Context()) })
-	var callers sync.WaitGroup
-	for i := range 16 {
-		callers.Go(func() { _, _ = b.do(t, dedupe.Key{Operation: "book", ID: strconv.Itoa(i)}, h) })
-	}
-	callers.Wait()
-	b.wantEntries(t, 16)
+	b.bookEach(t, 16, bookWithPgx(b, func() error { return b.store.Check(t.Context()) }), nil)
 }
 
 func TestHandlerCannotCommitUnnoticed(t *testing.T) {
@@ -92,6 +84,50 @@ func TestHandlerCannotCommitUnnoticed(t *testing.T) {
 		return postgres.SQLTx(ctx, op, db, func(tx *sql.Tx) (int64, error) { return 0, tx.Commit() })
 	})
 	wantErr(t, err, dedupe.ErrOutcomePending)
+}
+
+// A retry would repeat the committed writes, and a completion would lack the rolled back ones.
+func TestP2_StatementThatEndsTheTransactionIsNoticed(t *testing.T) {
+	t.Parallel()
+	for _, statement := range []string{`BEGIN; INSERT INTO entries (key) VALUES (''); COMMIT; SELECT 1/0`, `ROLLBACK`} {
+		b := newBank(t)
+		_, err := b.do(t, numbered(1), func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+			return postgres.Tx(ctx, op, func(tx pgx.Tx) (int64, error) {
+				_, err := tx.Exec(ctx, statement)
+				return 0, err
+			})
+		})
+		wantErr(t, err, dedupe.ErrOutcomePending)
+		_, err = b.do(t, numbered(2), func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+			return postgres.SQLTx(ctx, op, stdlib.OpenDBFromPool(b.pool), func(tx *sql.Tx) (int64, error) {
+				_, err := tx.ExecContext(ctx, statement)
+				return 0, err
+			})
+		})
+		wantErr(t, err, dedupe.ErrOutcomePending)
+	}
+}
+
+// The inner transaction would wait for ever for the connection or the locks of the outer one.
+func TestNestedTxIsRefusedBeforeItBegins(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	inner := bookWithPgx(b, func() error { return errors.New("the inner transaction began") })
+	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		return postgres.Tx(ctx, op, func(pgx.Tx) (int64, error) { return inner(ctx, op) })
+	})
+	wantErr(t, err, dedupe.ErrSetup)
+}
+
+func TestP2_HandlerThatReturnsBeforeItsTxIsNotCompleted(t *testing.T) {
+	t.Parallel()
+	b, inside := newBank(t), make(chan error)
+	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		slow := bookWithPgx(b, func() error { inside <- nil; <-t.Context().Done(); return nil })
+		go func() { _, _ = slow(ctx, op) }()
+		return 0, <-inside
+	})
+	wantErr(t, err, dedupe.ErrRejected)
 }
 
 func TestTxRefusesWhatCannotWork(t *testing.T) {
