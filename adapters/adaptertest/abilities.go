@@ -25,7 +25,7 @@ func maxRedelivery(t *probe) {
 		return err
 	})
 	if want := t.rig.MaxRedelivery; err != nil || got <= 0 || want != 0 && got != want {
-		t.Errorf("got %v and %v, want %v (0: any that is positive)", got, err, want)
+		t.Errorf("got %v and %v, want %v (0 means any positive duration)", got, err, want)
 	}
 }
 
@@ -64,7 +64,7 @@ func lastPoll(t *probe) {
 	before = time.Now()
 	w.nothingFor(idle + soon)
 	if got := p.LastPoll(); !got.After(before) {
-		t.Errorf("got %v after the queue was empty since %v, want it to go on: "+
+		t.Errorf("got %v after the queue was empty since %v, want LastPoll to advance: "+
 			"an idle queue would look like a broker that does not answer", got, before)
 	}
 }

@@ -46,7 +46,7 @@ func callsGivenUp(t *probe) {
 	if t.queue.DeadLetters != nil && t.hasDead(msgs[4]) {
 		delete(want, msgs[4].ID)
 	} else if copied == nil {
-		t.Errorf("a dead letter that was given up succeeded, and left no copy")
+		t.Errorf("a cancelled dead-letter call returned nil, but wrote no dead letter")
 	}
 	t.comeBack(want)
 }
@@ -71,9 +71,9 @@ func (w *worker) giveUp(what string, m *queue.Message, call func(context.Context
 	w.keep(m) // the calls before may have used the visibility up
 	ctx, cancel := context.WithCancel(w.t.ctx)
 	cancel()
-	err := inTime(w.t, what+" with a context that has ended", soon, func() error { return call(ctx, m) })
+	err := inTime(w.t, what+" with a cancelled context", soon, func() error { return call(ctx, m) })
 	if err != nil && !errors.Is(err, context.Canceled) {
-		w.t.Errorf("got %v of the %s that was given up, want nil or context.Canceled", err, what)
+		w.t.Errorf("got %v from the cancelled %s, want nil or context.Canceled", err, what)
 	}
 	return err
 }
@@ -95,7 +95,7 @@ func askingGivenUp(t *probe) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	cancel()
 	ask := func(what string, call func() error) { // the answer may be cached
-		_ = inTime(t, what+" with a context that has ended", soon, call)
+		_ = inTime(t, what+" with a cancelled context", soon, call)
 	}
 	if checks {
 		ask("check", func() error { return traits.Check(ctx) })

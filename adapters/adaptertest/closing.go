@@ -64,7 +64,7 @@ func receiveAfterClose(t *probe) {
 	t.send("body")
 	msgs, err := w.receive(t.ctx, 1, soon)
 	if err == nil || errors.Is(err, context.DeadlineExceeded) { // a closed source must not wait
-		t.Errorf("got %v, %v of a source that was closed, want an error that says so", ids(msgs), err)
+		t.Errorf("got %v, %v from a closed source, want an error that says so", ids(msgs), err)
 	}
 	other := t.worker()
 	other.ack(other.one())

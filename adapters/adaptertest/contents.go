@@ -11,16 +11,16 @@ import (
 
 func contents() []Promise {
 	return []Promise{
-		{"body exact", "a body comes as it was sent, whatever text it is", exactText},
-		{"bytes exact", "a body of any bytes comes as it was sent", exactBytes},
-		{"empty bodies", "a body that is empty and one that is nil come as they were sent", emptyBodies},
+		{"body exact", "any text body arrives unchanged", exactText},
+		{"bytes exact", "any binary body arrives unchanged", exactBytes},
+		{"empty bodies", "an empty body stays empty, and a nil body stays nil", emptyBodies},
 		{
 			"attributes exact",
-			"attributes come as they were sent: names, text, bytes, and which of them are bytes",
+			"attributes keep their names, values and Binary flags",
 			exactAttributes,
 		},
 		{"empty values", "the value of an attribute may be empty", emptyValues},
-		{"many attributes", "as many attributes come as the broker allows", manyAttributes},
+		{"many attributes", "all attributes arrive, up to the broker's limit", manyAttributes},
 		{
 			"no aliases",
 			"changes to the slices of a sender or handler reach neither the queue nor a later delivery",
@@ -154,6 +154,6 @@ func noAliases(t *probe) {
 
 func (t *probe) wantUntouched(m *queue.Message, by string) {
 	if len(m.Attributes) != 1 || string(m.Body) != "body" || string(m.Attributes[0].Value) != "value" {
-		t.Fatalf("got %q with %+v after %s changed its own, want what was sent", m.Body, m.Attributes, by)
+		t.Fatalf("got %q with %+v after %s changed its copy, want what was sent", m.Body, m.Attributes, by)
 	}
 }

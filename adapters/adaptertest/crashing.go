@@ -12,7 +12,7 @@ func crashing() []Promise {
 			"after a crash exactly the unacked messages come back, whatever the order of the acks",
 			crashLosesNothing,
 		},
-		{"crash with acks", "an ack that succeeded holds although the process dies right after it", crashAfterAcks},
+		{"crash with acks", "a successful ack survives an immediate crash", crashAfterAcks},
 		{
 			"crash in receive",
 			"if a process dies in Receive, others get its messages within the visibility timeout",
@@ -108,7 +108,7 @@ func crashInReceive(t *probe) {
 	}
 	for _, id := range sent {
 		if !back[id] {
-			t.Errorf("%s is lost: it came when the process died", id)
+			t.Errorf("%s is lost: it arrived as the process died", id)
 		}
 	}
 	<-over

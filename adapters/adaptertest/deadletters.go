@@ -12,7 +12,7 @@ func deadLetters() []Promise {
 	return []Promise{
 		{
 			"dead letter",
-			"a dead letter has body and attributes of the message and the reason, and the message is gone",
+			"a dead letter holds the body, the attributes and the reason, and the original is removed",
 			deadLetter,
 		},
 		{
@@ -24,7 +24,7 @@ func deadLetters() []Promise {
 }
 
 func (t *probe) deadLetterer() *worker {
-	t.need(t.queue.DeadLetters != nil, "the source has no dead letters")
+	t.need(t.queue.DeadLetters != nil, "the source has no dead-letter queue")
 	return t.worker()
 }
 
@@ -74,7 +74,7 @@ func deadLetterFails(t *probe) {
 		return w.DeadLetter(ctx, m, queue.Disposal{Reason: deadletter.MalformedBody})
 	})
 	if err == nil {
-		t.Errorf("the dead letter succeeded, although it could not be copied")
+		t.Errorf("dead-lettering returned nil, although the copy failed")
 	}
 	w.nack(m, 0)
 	if again := w.one(); again.ID != id || string(again.Body) != "body" {

@@ -12,11 +12,11 @@ func groups() []Promise {
 		{"group order", "messages of a group come in the order of sending, and name their group", groupOrder},
 		{
 			"group waits",
-			"nothing of a group comes while its head is hidden, and the redelivered head comes first",
+			"no message of a group arrives while its head is hidden, and the redelivered head comes first",
 			groupBlocked,
 		},
 		{"group nacked", "nacks of a group's messages, head first, keep its order", groupNacked},
-		{"group next", "the next of a group comes when its head is done", groupNext},
+		{"group next", "a group's next message arrives once its head is done", groupNext},
 		{"group crash", "a dead worker's messages return in order, before the rest of their group", groupCrash},
 		{"groups apart", "groups do not wait for each other", groupsApart},
 	}

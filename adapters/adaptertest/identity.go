@@ -9,8 +9,8 @@ import (
 func identity() []Promise {
 	return []Promise{
 		{"same message", "a message keeps its id, group, time and contents over redelivery", sameMessage},
-		{"receives", "Receives counts the deliveries of a message, or is 0 always", receives},
-		{"sent at", "SentAt is when the message was sent, or zero always", sentAt},
+		{"receives", "Receives counts the deliveries of a message, or is always 0", receives},
+		{"sent at", "SentAt is when the message was sent, or is always zero", sentAt},
 	}
 }
 

@@ -86,7 +86,7 @@ func TestABrokenPromiseFailsItsSubtest(t *testing.T) {
 func TestACallThatNeverReturnsIsNamed(t *testing.T) {
 	t.Parallel()
 	err := wantLines(t, "hangs", "calls given up: sources promise",
-		"abandon with a context that has ended has not returned")
+		"abandon with a cancelled context has not returned")
 	if err == nil {
 		t.Error("it passes, want that it fails")
 	}

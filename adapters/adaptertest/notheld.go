@@ -11,7 +11,7 @@ func losing() []Promise {
 	return []Promise{
 		{
 			"taken away",
-			"a delivery whose message another worker has now is not held, and cannot disturb that worker",
+			"once another worker has the message, the old delivery is not held and cannot disturb that worker",
 			takenAway,
 		},
 		{

@@ -137,9 +137,9 @@ func elapse(d time.Duration) { <-time.After(d) }
 func (t *probe) due(since time.Time, want time.Duration) {
 	// Measure from the start of the call, because the broker starts counting before the call returns.
 	if got := time.Since(since); got < want {
-		t.Errorf("it came after %v, want not before %v", got, want)
+		t.Errorf("the message arrived after %v, want at least %v", got, want)
 	} else if t.rig.FakeTime && got > want+t.rig.Grain {
-		t.Errorf("it came after %v, want it at %v", got, want)
+		t.Errorf("the message arrived after %v, want %v", got, want)
 	}
 }
 

@@ -14,7 +14,7 @@ func receiving() []Promise {
 		{"limit of none", "a limit of zero does not mean unlimited", limitZero},
 		{"waits", "Receive waits until there is a message", waits},
 		{"context", "Receive ends soon after its context with that context's error, and loses nothing", honoursContext},
-		{"ended context", "Receive with a context that has ended takes nothing away", endedContext},
+		{"ended context", "Receive with a cancelled context takes no message", endedContext},
 		{"held once", "a message that is held is not delivered a second time", heldOnce},
 		{"held at home", "a message that is held is not delivered again by the same source", heldAtHome},
 	}
@@ -101,7 +101,7 @@ func endedContext(t *probe) {
 		}
 		msgs = w.take(1)
 		if msgs[0].Receives > 1 {
-			t.Errorf("it was received %d times, want it untouched by a receive that had ended before it began",
+			t.Errorf("the message was received %d times, want it untouched by an already cancelled Receive",
 				msgs[0].Receives)
 		}
 	}

@@ -105,7 +105,7 @@ func (r *Rig) validate() error {
 	}
 	for name, k := range r.Known {
 		if !slices.ContainsFunc(Promises(), func(p Promise) bool { return p.Name == name }) {
-			bad("it knows of %q, which is not a promise: see Promises for their names", name)
+			bad("Known lists %q, which is not a promise: see Promises for their names", name)
 		}
 		if k.Why == "" {
 			bad("it does not say why %q is broken: set Why", name)

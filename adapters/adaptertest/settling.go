@@ -14,8 +14,8 @@ func settling() []Promise {
 	return []Promise{
 		{"acked is gone", "an acked message does not come back", ackedIsGone},
 		{"ack twice", "a second ack of the same delivery does no harm", ackTwice},
-		{"many acks", "many acks at a time all count, each for its own message", manyAcks},
-		{"many nacks", "many nacks at a time all count, each for its own message", manyNacks},
+		{"many acks", "each concurrent ack applies to its own message", manyAcks},
+		{"many nacks", "each concurrent nack applies to its own message", manyNacks},
 		{"one gives up", "a caller that gives up does not fail the others", oneGivesUp},
 		{"beside receive", "Ack, Nack and Extend work while a Receive waits", settlesBesideReceive},
 		{"foreign", "a message that was not received from this source is refused", foreign},
@@ -101,9 +101,9 @@ func oneGivesUp(t *probe) {
 	cancel()
 	all(msgs, func(m *queue.Message) {
 		if m == msgs[0] {
-			err := inTime(t, "ack with a context that has ended", soon, func() error { return w.Ack(given, m) })
+			err := inTime(t, "ack with a cancelled context", soon, func() error { return w.Ack(given, m) })
 			if err != nil && !errors.Is(err, context.Canceled) {
-				t.Errorf("got %v of the ack that was given up, want nil or context.Canceled", err)
+				t.Errorf("got %v from the cancelled ack, want nil or context.Canceled", err)
 			}
 			return
 		}
@@ -133,7 +133,7 @@ func settlesBesideReceive(t *probe) {
 	next := w.later()
 	elapse(time.Second / 2) // let the Receive start waiting
 	beside := func(what string, call func() error) {
-		if err := inTime(t, what+" beside a receive", soon, call); err != nil {
+		if err := inTime(t, what+" during a Receive", soon, call); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -144,7 +144,7 @@ func settlesBesideReceive(t *probe) {
 	beside("nack", func() error { return w.Nack(t.ctx, msgs[1], 0) }) // last: it ends the wait
 	again := <-next
 	if got := ids(again); len(got) != 1 || got[0] != msgs[1].ID {
-		t.Errorf("got %v of the receive, want %s, which was nacked", got, msgs[1].ID)
+		t.Errorf("got %v from Receive, want %s, which was nacked", got, msgs[1].ID)
 	}
 	w.ack(append(again, msgs[2])...)
 }

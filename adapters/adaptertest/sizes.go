@@ -9,8 +9,8 @@ import (
 
 func sizes() []Promise {
 	return []Promise{
-		{"large body", "a body comes whole, as large as the broker takes it", largeBody},
-		{"long values", "the values of attributes come whole, as long as the broker takes them", longValues},
+		{"large body", "a body of the broker's maximum size arrives intact", largeBody},
+		{"long values", "attribute values of the broker's maximum length arrive intact", longValues},
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 
 func stopping() []Promise {
 	return []Promise{
-		{"close in receive", "a close ends a Receive that waits, soon", closeEndsReceive},
+		{"close in receive", "Close promptly ends a waiting Receive", closeEndsReceive},
 		{
 			"close and arrivals",
 			"messages that arrive during Close reach other workers within seconds",
@@ -26,7 +26,7 @@ func stopping() []Promise {
 			"messages sent to a cancelled Receive reach other workers soon after Close",
 			closeAfterCancel,
 		},
-		{"no goroutine", "no goroutine of a source is left after its close", noGoroutineLeft},
+		{"no goroutine", "a closed source leaks no goroutine", noGoroutineLeft},
 	}
 }
 
@@ -58,7 +58,7 @@ func closeEndsReceive(t *probe) {
 	over := w.waiting()
 	w.close()
 	if r := w.ended(over); len(r.msgs) > 0 {
-		t.Errorf("got messages %v of an empty queue", ids(r.msgs))
+		t.Errorf("got messages %v from an empty queue", ids(r.msgs))
 	}
 }
 
@@ -84,7 +84,7 @@ func closeInAHurry(t *probe) {
 	cancel()
 	w.gone = true
 	// An error is allowed.
-	_ = inTime(t, "close with a context that has ended", soon, func() error { return w.Close(ctx) })
+	_ = inTime(t, "close with a cancelled context", soon, func() error { return w.Close(ctx) })
 	other := t.worker()
 	if m := other.one(); m.ID != msgs[1].ID {
 		t.Errorf("got %s, want %s, which was held", m.ID, msgs[1].ID)
@@ -120,7 +120,7 @@ func (t *probe) wantBack(sent []string, since time.Time) {
 		}
 	}
 	if took := time.Since(since); t.rig.FakeTime && took > soon {
-		t.Errorf("it took %v until another worker had them, want %v at most", took, soon)
+		t.Errorf("another worker got the messages after %v, want %v at most", took, soon)
 	}
 	slices.Sort(got)
 	slices.Sort(sent)
@@ -153,5 +153,5 @@ func noGoroutineLeft(t *probe) {
 		}
 		elapse(soon / 100)
 	}
-	t.Errorf("%d left %v after close:\n%s", len(left), soon, left[0])
+	t.Errorf("%d goroutines still run %v after Close:\n%s", len(left), soon, left[0])
 }

@@ -11,10 +11,10 @@ func hiding() []Promise {
 		{"nack fraction", "the delay of a nack is rounded up, never down", nackFraction},
 		{"nack none", "a nack without delay brings the message at once", nackZero},
 		{"nack negative", "a negative delay counts as none", nackNegative},
-		{"nack long", "a delay beyond the visibility holds", nackLong},
-		{"due first", "what is due first comes first, whatever was sent or nacked first", dueFirst},
+		{"nack long", "a delay may exceed the visibility timeout", nackLong},
+		{"due first", "nacked messages return in the order in which they are due", dueFirst},
 		{"nack wakes", "a nack wakes a worker that waits", nackWakes},
-		{"extend", "an extended message stays hidden, for another visibility from then", extendHides},
+		{"extend", "Extend hides a message for another visibility timeout", extendHides},
 		{"visibility", "Visibility says for how long a message stays hidden", visibilityHolds},
 	}
 }

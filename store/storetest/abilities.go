@@ -30,5 +30,5 @@ func lacks[T any](rig Rig) string {
 	if _, ok := s.(T); ok {
 		return ""
 	}
-	return "the store is no " + reflect.TypeFor[T]().String()
+	return "the store does not implement " + reflect.TypeFor[T]().String()
 }

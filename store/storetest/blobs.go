@@ -23,11 +23,11 @@ type BlobRig struct {
 func (r BlobRig) validate() error {
 	var errs []error
 	if r.Open == nil {
-		errs = append(errs, errors.New("the rig has no Open: give it a function that makes a handle on the blob store"))
+		errs = append(errs, errors.New("the rig has no Open: give it a function that opens the blob store"))
 	}
 	for name, k := range r.Known {
 		if !slices.ContainsFunc(BlobRules(), func(rule BlobRule) bool { return rule.Name == name }) {
-			errs = append(errs, fmt.Errorf("the rig knows of %q, which is not a rule: see BlobRules for their names",
+			errs = append(errs, fmt.Errorf("Rig.Known lists %q, which is not a rule: see BlobRules for their names",
 				name))
 		}
 		if k.Why == "" {

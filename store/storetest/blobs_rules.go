@@ -31,10 +31,10 @@ func BlobRules() []BlobRule {
 			"Put is idempotent, because callers retry it after a lost response.",
 			sameBlobAgain,
 		},
-		{"ids are told apart", "A blob is under its whole id, with the slash in it, and under no other.", blobIDs},
+		{"ids are told apart", "A blob is found only under its full id, including the slash.", blobIDs},
 		{
 			"blobs are kept",
-			"After expires a blob may be deleted, never before; zero means that it is kept for ever.",
+			"A blob must not be deleted before it expires. A zero time means that it never expires.",
 			blobsAreKept,
 		},
 		{
@@ -91,7 +91,7 @@ func noSuchBlob(p *blobProbe) {
 	h.lacks("an id that was never put", newBlobID())
 	id := newBlobID()
 	h.put(id, []byte("there"), time.Time{})
-	h.lacks("an id beside one that was put", id[:len(id)-1]+other(id[len(id)-1]))
+	h.lacks("an id similar to a stored one", id[:len(id)-1]+other(id[len(id)-1]))
 }
 
 // other returns a different hexadecimal digit.
@@ -107,7 +107,7 @@ func sameBlobAgain(p *blobProbe) {
 	id, data := newBlobID(), noise(10_000)
 	for i, h := range []blobHandle{a, b, a} {
 		h.put(id, data, soon().Add(time.Duration(i)*time.Hour))
-		b.holds(fmt.Sprintf("after put %d of the same", i+1), id, data)
+		b.holds(fmt.Sprintf("after Put %d of the same blob", i+1), id, data)
 	}
 }
 
@@ -149,7 +149,7 @@ func blobCopies(p *blobProbe) {
 	given := bytes.Clone(data)
 	h.put(id, given, time.Time{})
 	if !bytes.Equal(given, data) {
-		p.errorf("Put changed what it was given")
+		p.errorf("Put modified its argument")
 	}
 	clear(given)
 	h.holds("the caller changed the slice after Put", id, data)
@@ -174,15 +174,15 @@ func concurrentBlobs(p *blobProbe) {
 		h, i := hs[n%len(hs)], n%len(ids)
 		all.Go(func() {
 			if err := h.Put(p.ctx, ids[i], data[i], soon()); err != nil {
-				p.errorf("Put beside others: got error %q, want success", err)
+				p.errorf("concurrent Put: got error %q, want success", err)
 				return
 			}
-			h.holds("after a Put beside others", ids[i], data[i])
+			h.holds("after a concurrent Put", ids[i], data[i])
 		})
 		all.Go(func() {
 			got, err := h.Get(p.ctx, ids[i])
 			if !errors.Is(err, results.ErrNoBlob) && (err != nil || !bytes.Equal(got, data[i])) {
-				p.errorf("Get beside others: got %s and error %v, want it whole, or ErrNoBlob",
+				p.errorf("concurrent Get: got %s and error %v, want it whole, or ErrNoBlob",
 					unlike(got, data[i]), err)
 			}
 		})
@@ -205,7 +205,7 @@ func endedBlobContext(p *blobProbe) {
 			_, err := h.Get(ctx, there)
 			p.wantEndedBlob(what+": Get", err, ctx.Err())
 			_, err = h.Get(ctx, newBlobID())
-			p.wantEndedBlob(what+": Get of nothing", err, ctx.Err())
+			p.wantEndedBlob(what+": Get of a missing blob", err, ctx.Err())
 		})
 		h.lacks("a Put with "+what, id)
 	}
@@ -239,11 +239,11 @@ func endingBlobContext(p *blobProbe) {
 		case gone != nil && !absent:
 			p.errorf("after a context that ended during Put: Get: got error %q, want the blob or ErrNoBlob", gone)
 		case err == nil && absent:
-			p.errorf("Put succeeded although its context ended, and nothing is there")
+			p.errorf("Put succeeded although its context ended, but stored nothing")
 		case !absent && !slices.Equal(got, data):
-			p.errorf("a context that ended during Put left a part: %s", unlike(got, data))
+			p.errorf("a context that ended during Put left a partial blob: %s", unlike(got, data))
 		}
 		a.put(id, data, soon()) // retry, as after a lost response
-		b.holds("a Put again after one whose context ended", id, data)
+		b.holds("a retry of a cancelled Put", id, data)
 	}
 }

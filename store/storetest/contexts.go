@@ -13,7 +13,7 @@ func contextRules() []Rule {
 		{"ended context", "All methods end promptly with an error wrapping the context's when it ends.", endedContext},
 		{
 			"context ends during a call",
-			"All methods end promptly when the context ends, and what was written was written whole.",
+			"All methods end promptly when the context ends, and leave no partial write.",
 			endingContext,
 		},
 	}
@@ -104,7 +104,7 @@ func endingContext(p *probe) {
 		case err == nil && d != "":
 			p.errorf("Swap succeeded although its context ended, and Load differs: %s", d)
 		case d != "" && hs[1].differs(got, before) != "":
-			p.errorf("a context that ended during Swap left neither the record before nor the one after: %s", d)
+			p.errorf("a context that ended during Swap left neither the old record nor the new one: %s", d)
 		}
 	}
 }

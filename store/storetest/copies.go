@@ -10,7 +10,7 @@ func copyRules() []Rule {
 	return []Rule{
 		{
 			"leaves what it is given",
-			"Swap writes next whole, as it is, and leaves it so: a caller repeats the identical call.",
+			"Swap must not modify next, because the caller may retry the same call.",
 			leavesGiven,
 		},
 		{"copies what it is given", "A store keeps no slice or map that it was given.", copiesIn},
@@ -81,17 +81,17 @@ func copiesOut(p *probe) {
 			p.fatalf("Swap on absent: got error %q, want success", err)
 		}
 		spoil(returned)
-		h.stored(what+" was changed in what Swap returned", want.Key, want)
+		h.stored(what+" was modified through Swap's result", want.Key, want)
 		spoil(h.load(want.Key))
-		h.stored(what+" was changed in what Load returned", want.Key, want)
+		h.stored(what+" was modified through Load's result", want.Key, want)
 		current, err := h.Swap(p.ctx, want.Key, dedupe.AtRevision(newRevision()), next(want))
 		if !errors.Is(err, dedupe.ErrConflict) {
 			p.fatalf("Swap at another revision: got error %v, want one that wraps ErrConflict", err)
 		}
 		spoil(current)
-		h.stored(what+" was changed in what a conflict returned", want.Key, want)
+		h.stored(what+" was modified through a conflict's result", want.Key, want)
 		current, _ = h.Swap(p.ctx, want.Key, dedupe.AbsentAt(longAgo()), given.Clone())
 		spoil(current)
-		h.stored(what+" was changed in the conflict of a repeat", want.Key, want)
+		h.stored(what+" was modified through a repeated Swap's result", want.Key, want)
 	}
 }

@@ -12,11 +12,11 @@ import (
 
 func fieldRules() []Rule {
 	return []Rule{
-		{"fields", "Records round-trip exactly: every field, with all others and alone.", fields},
-		{"states", "Records round-trip exactly: every state, mode and trouble.", states},
+		{"fields", "Records round-trip exactly: every field, whether set alone or with the others.", fields},
+		{"states", "Records round-trip exactly: every state, mode and attention flag.", states},
 		{"numbers", "Records round-trip exactly: every number that a field can hold.", numbers},
 		{"times", "Records round-trip exactly: times to the millisecond, in UTC; ExpiresAt in whole seconds.", times},
-		{"text", "Records round-trip exactly: texts are any bytes.", texts},
+		{"text", "Records round-trip exactly: strings may hold any bytes.", texts},
 		{"marks", "Records round-trip exactly: marks in their order, none, or many.", marks},
 	}
 }
@@ -56,10 +56,10 @@ func states(p *probe) {
 	for trouble := range dedupe.Attention(4) {
 		rec := claimed(newKey())
 		rec.State, rec.NeedsAttention, rec.AttentionAt = dedupe.StateReleased, trouble, noon().Add(time.Hour)
-		p.trip(fmt.Sprint("troubles ", trouble), hs, rec)
+		p.trip(fmt.Sprint("attention flags ", trouble), hs, rec)
 		rec.Key = newKey()
 		rec.AttentionAt = time.Time{}
-		p.trip(fmt.Sprint("troubles ", trouble, " without a time"), hs, rec)
+		p.trip(fmt.Sprint("attention flags ", trouble, " without a time"), hs, rec)
 	}
 }
 

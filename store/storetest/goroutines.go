@@ -43,7 +43,7 @@ func goroutines(p *probe) {
 		n, stack = left(label)
 	}
 	if n >= calls {
-		p.errorf("%d goroutines are left %v after %d swaps, as many refusals and loads; one kind of them:\n%s",
+		p.errorf("%d goroutines still run %v after %d rounds of swap, conflict and load; for example:\n%s",
 			n, patience, calls, stack)
 	}
 }

@@ -83,7 +83,7 @@ func linearizable(p *probe) {
 		}
 	}
 	if loads == 0 { // a load that fails contradicts nothing
-		p.errorf("no Load succeeded in %d histories, so that they say nothing of it; an error of a call is: %v",
+		p.errorf("no Load succeeded in %d histories, so Load is untested; one call failed with: %v",
 			histories, failure)
 	}
 }
@@ -177,7 +177,7 @@ func (h *history) compare(store handle, shown dedupe.Record, a answer) {
 	want, ok := h.written[a.revision]
 	h.mu.Unlock()
 	if !ok && a.revision != "" {
-		h.p.errorf("revision %q is shown, which nobody wrote", a.revision)
+		h.p.errorf("got revision %q, which was never written", a.revision)
 	} else if d := store.differs(shown, want); d != "" {
 		h.p.errorf("revision %q differs from what was written: %s", a.revision, d)
 	}

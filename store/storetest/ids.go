@@ -20,7 +20,7 @@ func idRules() []Rule {
 		},
 		{
 			"keys that are no UTF-8",
-			"Any UTF-8 key is stored as it is; any other one too, or it is refused with ErrMalformedKey.",
+			"Keys are stored unchanged. A key that is not UTF-8 may instead be refused with ErrMalformedKey.",
 			noUTF8,
 		},
 		{
@@ -137,7 +137,7 @@ func (p *probe) apart(keys []dedupe.Key) {
 		current, err := hs[0].Swap(p.ctx, key, dedupe.AbsentAt(noon()), rec)
 		switch {
 		case errors.Is(err, dedupe.ErrConflict):
-			p.errorf("key %s is new, but a record is there, of the key %s", written(key), written(current.Key))
+			p.errorf("key %s is new, but collides with the record of key %s", written(key), written(current.Key))
 			continue
 		case err != nil:
 			p.errorf("key %s: Swap on absent: got error %q, want success", written(key), err)
@@ -173,7 +173,7 @@ func noUTF8(p *probe) {
 					p.errorf("key %s was stored as another: %s", written(key), d)
 				}
 			case !errors.Is(err, dedupe.ErrMalformedKey) || !errors.Is(loadErr, dedupe.ErrMalformedKey):
-				p.errorf("key %s: got error %v of Swap and %v of Load, want success of both or ErrMalformedKey of both",
+				p.errorf("key %s: got error %v from Swap and %v from Load, want both nil or both ErrMalformedKey",
 					written(key), err, loadErr)
 			}
 		}
@@ -189,7 +189,7 @@ func keyOfAnother(p *probe) {
 	} {
 		_, err := h.Swap(p.ctx, key, dedupe.AbsentAt(noon()), claimed(one))
 		if err == nil || errors.Is(err, dedupe.ErrConflict) {
-			p.errorf("Swap under a key with %s than the record's: got error %v, want one that is no conflict",
+			p.errorf("Swap under a key with %s than the record's: got error %v, want one that is not a conflict",
 				what, err)
 		}
 		h.stored("a record of another key was refused", key, dedupe.Record{})

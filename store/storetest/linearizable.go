@@ -34,8 +34,8 @@ func (h *history) decide(key dedupe.Key) {
 		repeated = h.earlier(h.calls[key])
 	}
 	if open := h.resolve(h.calls[key]); open > bearable {
-		h.p.errorf("%d of %d calls ended so that nobody knows whether they landed, "+
-			"which is too many to decide anything; one error is: %v",
+		h.p.errorf("%d of %d calls have an unknown outcome, "+
+			"which is too many to check linearizability; one error is: %v",
 			open, len(h.calls[key]), h.failure)
 		return
 	}
@@ -46,11 +46,11 @@ func (h *history) decide(key dedupe.Key) {
 		h.p.errorf("a history of %d calls could not be decided within %v", len(h.calls[key]), patience)
 	case porcupine.Illegal:
 		path := filepath.Join(h.p.rig.artifacts(), "storetest-history-"+rand.Text()[:8]+".html")
-		picture := "its picture is " + path
+		picture := "see the diagram in " + path
 		if err := porcupine.VisualizePath(model(), info, path); err != nil {
-			picture = fmt.Sprintf("its picture cannot be drawn: %v", err)
+			picture = fmt.Sprintf("cannot draw its diagram: %v", err)
 		}
-		h.p.errorf("a history of %d calls is explained by no order of them; %s", len(h.calls[key]), picture)
+		h.p.errorf("a history of %d calls is not linearizable; %s", len(h.calls[key]), picture)
 	}
 }
 

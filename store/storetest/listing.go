@@ -29,7 +29,7 @@ func listingRules() []Rule {
 				"without results.",
 			scans,
 		},
-		{ruleBack, "ResultFetcher: a record that is written back as it was read keeps what is apart.", writesBack},
+		{ruleBack, "ResultFetcher: rewriting a loaded record keeps its separately stored result.", writesBack},
 		{
 			ruleFound,
 			"ResultFinder: nothing is found but what a write of the owner itself had put before its " +
@@ -58,7 +58,7 @@ func (p *probe) inPages(
 			return found
 		}
 		if n == most {
-			p.fatalf("%s: %d pages, and no last one", what, most)
+			p.fatalf("%s: the listing did not end after %d pages", what, most)
 		}
 	}
 }
@@ -95,7 +95,7 @@ func differ(
 			n = 1
 		}
 		if times[key] != n {
-			return fmt.Sprintf("%s: a record in state %v, troubled %d, is there %d times, want %d",
+			return fmt.Sprintf("%s: a record in state %v, NeedsAttention %d, appears %d times, want %d",
 				what, rec.State, rec.NeedsAttention, times[key], n)
 		}
 	}
@@ -200,7 +200,7 @@ func scans(p *probe) {
 				})...)
 			}
 			if slices.ContainsFunc(found, func(rec dedupe.Record) bool { return rec.Result != nil }) {
-				return what + ": a result is brought along"
+				return what + ": a listed record includes its result"
 			}
 			return differ(what, found, own, q.Finds)
 		})

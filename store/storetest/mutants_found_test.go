@@ -137,7 +137,7 @@ func TestRulesOfAbilitiesSayWhatTheyDidNotAsk(t *testing.T) {
 		"lists troubled": "Lister", "scan": "Lister", "written back": "ResultFetcher", "found results": "ResultFinder",
 	} {
 		rule := ruleNamed(t, name)
-		if got := storetest.Unasked(rule, none); got != "the store is no dedupe."+ability {
+		if got := storetest.Unasked(rule, none); got != "the store does not implement dedupe."+ability {
 			t.Errorf("%s: got %q, want it to name %s", name, got, ability)
 		}
 		if got := storetest.Unasked(rule, all); got != "" {

@@ -110,11 +110,11 @@ func (h handle) whole(ctx context.Context, rec dedupe.Record) (dedupe.Record, er
 		return rec, nil
 	}
 	if rec.Result.Body != nil || rec.Result.Headers != nil || rec.Result.Outgoing != nil {
-		h.p.errorf("a result with Apart %q brings along what is said to be kept apart", rec.Result.Apart)
+		h.p.errorf("a result with Apart %q still holds data that should be stored separately", rec.Result.Apart)
 	}
 	f, ok := h.Store.(dedupe.ResultFetcher)
 	if !ok {
-		return rec, errors.New("Result.Apart is set, and the store is no ResultFetcher")
+		return rec, errors.New("Result.Apart is set, and the store is not a ResultFetcher")
 	}
 	res, err := f.FetchResult(ctx, rec.Clone())
 	if err != nil {
@@ -154,7 +154,7 @@ func (h handle) conflict(what string, expect dedupe.Expect, next, want dedupe.Re
 		return
 	}
 	if d := h.differs(current, want); d != "" {
-		h.p.errorf("%s: the conflict does not show what is stored: %s", what, d)
+		h.p.errorf("%s: the conflict did not return the stored record: %s", what, d)
 	}
 }
 

@@ -84,11 +84,11 @@ func (p *probe) judge(stored dedupe.Record, c contest) {
 		case err == nil, errors.Is(err, dedupe.ErrConflict) && c.seen[i].Revision == c.tries[i].Revision:
 			winners = append(winners, c.tries[i])
 		case !errors.Is(err, dedupe.ErrConflict):
-			p.errorf("one of many swaps at a time: got error %v, want success or ErrConflict", err)
+			p.errorf("concurrent Swap: got error %v, want success or ErrConflict", err)
 		}
 	}
 	if len(winners) != 1 {
-		p.errorf("%d of %d swaps at a time succeeded, want 1", len(winners), len(c.tries))
+		p.errorf("%d of %d concurrent swaps succeeded, want 1", len(winners), len(c.tries))
 		return
 	}
 	if d := diff(stored, winners[0]); d != "" {
@@ -97,7 +97,7 @@ func (p *probe) judge(stored dedupe.Record, c contest) {
 	for i, err := range c.errs {
 		if errors.Is(err, dedupe.ErrConflict) {
 			if d := diff(c.seen[i], winners[0]); d != "" {
-				p.errorf("a loser is not shown the winner: %s", d)
+				p.errorf("a losing Swap did not return the winner's record: %s", d)
 			}
 		}
 	}

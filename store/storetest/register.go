@@ -13,29 +13,29 @@ func registerRules() []Rule {
 		{"absent", "Load returns the record, or the zero Record and nil if nothing is stored.", absent},
 		{
 			"write",
-			"Swap writes next whole, atomically and durably, if what is stored is what expect says, and returns nil.",
+			"If the stored record meets expect, Swap writes all of next, atomically and durably, and returns nil.",
 			write,
 		},
 		{
 			"refusal writes nothing",
-			"Else it writes nothing and returns what is stored with an error wrapping ErrConflict.",
+			"If expect is not met, Swap writes nothing and returns the stored record with ErrConflict.",
 			refusalWrites,
 		},
 		{
 			"refusal shows what is stored",
-			"A refused Swap returns what is stored, whole (the zero Record if nothing is).",
+			"A refused Swap returns the whole stored record, or the zero Record if there is none.",
 			refusalShows,
 		},
-		{"revision", "AtRevision expects the stored record to have this revision: this very one.", revision},
+		{"revision", "AtRevision expects the stored record to have exactly this revision.", revision},
 		{
 			"own write",
-			"The conflict of a second try against its first must be returned like any other: " +
+			"A retry that conflicts with its own first try is an ordinary conflict: " +
 				"it shows its own revision.",
 			ownWrite,
 		},
 		{
 			"former revision",
-			"AtRevision of a record that is there no more is refused, even where its successor is equal otherwise.",
+			"Swap refuses a stale revision, even if the record is otherwise unchanged.",
 			formerRevision,
 		},
 	}
@@ -57,7 +57,7 @@ func write(p *probe) {
 	second := next(first)
 	h.swap(dedupe.AtRevision(first.Revision), second)
 	h.stored("swap at a revision", first.Key, second)
-	p.open().stored("as a handle sees it that was opened later", first.Key, second)
+	p.open().stored("read through a handle that was opened later", first.Key, second)
 }
 
 // refusals returns every kind of expectation that stored does not meet.

@@ -14,7 +14,7 @@ func resultRules() []Rule {
 	return []Rule{
 		{
 			"bodies",
-			"Records round-trip exactly: a body is any bytes; none, empty and omitted are three things.",
+			"Records round-trip exactly: a body may hold any bytes, and nil, empty and omitted bodies differ.",
 			bodies,
 		},
 		{
@@ -74,7 +74,7 @@ func largeResults(p *probe) {
 		p.trip(fmt.Sprintf("a body of %d bytes", size), hs, rec)
 		rec = completed(newKey(), noon())
 		rec.Result.Body = bytes.Repeat([]byte("a"), size)
-		p.trip(fmt.Sprintf("a body of %d times a", size), hs, rec)
+		p.trip(fmt.Sprintf("a body of %d identical bytes", size), hs, rec)
 	}
 	rec := completed(newKey(), noon())
 	rec.Result.Headers = map[string]string{"Link": strings.Repeat("</refunds/1>, ", 500)}

@@ -45,11 +45,11 @@ type Known struct {
 func (r Rig) validate() error {
 	var errs []error
 	if r.Open == nil {
-		errs = append(errs, errors.New("the rig has no Open: give it a function that makes a handle on the store"))
+		errs = append(errs, errors.New("the rig has no Open: give it a function that opens the store"))
 	}
 	for name, k := range r.Known {
 		if !slices.ContainsFunc(Rules(), func(rule Rule) bool { return rule.Name == name }) {
-			errs = append(errs, fmt.Errorf("the rig knows of %q, which is not a rule: see Rules for their names", name))
+			errs = append(errs, fmt.Errorf("Rig.Known lists %q, which is not a rule: see Rules for their names", name))
 		}
 		if k.Why == "" {
 			errs = append(errs, fmt.Errorf("the rig does not say why %q is broken: set Why", name))

@@ -34,7 +34,7 @@ func wantNewer(p *probe, what string, rec dedupe.Record, err error) {
 		p.errorf("%s: got error %v, want one that wraps ErrNewerSchema and is not a conflict", what, err)
 	}
 	if d := diff(rec, dedupe.Record{}); d != "" {
-		p.errorf("%s: %s: what a newer release wrote cannot be judged", what, d)
+		p.errorf("%s: %s: a record with a newer schema must not be returned", what, d)
 	}
 }
 
@@ -91,7 +91,7 @@ func newerStays(p *probe) {
 		}
 	}
 	if !seen {
-		p.errorf("no Load tells whether the newer record is still there: "+
+		p.errorf("cannot check whether the newer record is still there: "+
 			"got error %v, want one that wraps ErrNewerSchema", failure)
 	}
 }

@@ -220,7 +220,7 @@ func TestHistoriesThatAreNotLinearizableAreDrawn(t *testing.T) {
 	t.Parallel()
 	rig := storetest.Rig{Open: workerMutants()["reads are eventually consistent"].make()}
 	err := wantBroken(t, "linearizable", rig)
-	named := regexp.MustCompile(`its picture is (\S+\.html)`).FindStringSubmatch(err.Error())
+	named := regexp.MustCompile(`see the diagram in (\S+\.html)`).FindStringSubmatch(err.Error())
 	if named == nil {
 		t.Fatalf("got %q, want it to name a picture", err)
 	}

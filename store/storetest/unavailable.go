@@ -12,7 +12,7 @@ func apartRules() []Rule {
 	return []Rule{
 		{
 			ruleUnavailable,
-			"If the part is missing that holds a large Result.Body, the store sets Result.Unavailable; " +
+			"If a separately stored Result.Body is missing, the store sets Result.Unavailable; " +
 				"it never answers with an empty body.",
 			unavailable,
 		},

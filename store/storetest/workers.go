@@ -6,28 +6,28 @@ import (
 
 func workerRules() []Rule {
 	return []Rule{
-		{"strong read", "Load is strongly consistent: what another handle has written is seen.", strongRead},
+		{"strong read", "Load is strongly consistent: it sees the writes of every other handle.", strongRead},
 		{
 			"many keys at a time",
-			"Per key, Swap is linearizable: what is written of one key undoes nothing of another, " +
+			"Per key, Swap is linearizable: a write to one key never undoes a write to another, " +
 				"however many are written at a time.",
 			manyKeys,
 		},
 		{
 			"one winner of a claim",
-			"Per key, Swap is linearizable: of many claims at a time one wins, and all others are shown the winner.",
+			"Per key, Swap is linearizable: one concurrent claim wins, and the others get the winner's record.",
 			claimRace,
 		},
 		{
 			"one winner at a revision",
-			"Per key, Swap is linearizable: of many writes at one revision one wins, " +
-				"and all others are shown the winner.",
+			"Per key, Swap is linearizable: one concurrent write at a revision wins, " +
+				"and the others get the winner's record.",
 			revisionRace,
 		},
 		{
 			"one winner of an expired key",
-			"Per key, Swap is linearizable: of many claims of an expired key one wins, " +
-				"and all others are shown the winner.",
+			"Per key, Swap is linearizable: one concurrent claim of an expired key wins, " +
+				"and the others get the winner's record.",
 			expiredRace,
 		},
 	}
