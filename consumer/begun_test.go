@@ -20,7 +20,7 @@ func nobodyKnows(context.Context, reconcile.Question) (reconcile.Answer, error) 
 	return reconcile.StillUnknown("ask again"), nil
 }
 
-// Whoever starts a worker on an empty queue sees that it works, and who settles what nobody knows.
+// Even on an empty queue, a worker logs that it has started and who resolves unknown outcomes.
 func TestAWorkerSaysThatItReceives(t *testing.T) {
 	t.Parallel()
 	for by, reconciler := range map[string]reconcile.Reconciler{

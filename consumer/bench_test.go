@@ -58,8 +58,7 @@ func (*endless) Describe() queue.Traits { return queue.Traits{} }
 // Close implements [queue.Source].
 func (s *endless) Close(context.Context) error { return nil }
 
-// What the same source, store, decoding and acks cost in a loop without claimonce: to be taken off what
-// BenchmarkMessage says.
+// This baseline uses the same source, store, decoding and acks without claimonce. Subtract it from BenchmarkMessage.
 func BenchmarkByHand(b *testing.B) {
 	store := memory.New()
 	src := &endless{limit: b.N, acked: make(chan struct{}, 100), store: store}

@@ -243,7 +243,7 @@ func TestRunFailsFastOnWhatOnlyAPersonCanMend(t *testing.T) {
 	})
 }
 
-// One operation under two names of tenants is two; the tenant of a message comes from the attribute that is configured.
+// The same key under two tenants makes two operations. The tenant comes from the configured attribute.
 func TestTenants(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.Tenant = consumer.TenantAttribute("Tenant")

@@ -167,8 +167,7 @@ func TestCountsOfBodiesWithoutDigest(t *testing.T) {
 	}
 }
 
-// What goes back behind the head of a group, since that failed or takes long, made no claim: no share of claims changes
-// by it.
+// Messages nacked behind a failed or slow head made no claim, so they do not affect the claim ratios.
 func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 	for name, head := range map[string]func(context.Context, int) error{
 		"fails once": func(_ context.Context, run int) error {
@@ -210,7 +209,7 @@ func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 	}
 }
 
-// A copy of what runs in this process is a claim's answer all the same: it says what the claim would.
+// A duplicate of an operation that runs in this process is reported with the outcome that its claim would have had.
 func TestCountsOfCopiesOfWhatRuns(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {

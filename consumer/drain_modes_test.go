@@ -10,8 +10,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// LIF-12, in each mode: what a stop in mid-handler makes of the record and the message, and that the next worker ends
-// it.
+// LIF-12: in each mode, a stop interrupts the handler, and the next worker finishes the operation.
 func TestLIF12_StopInEachMode(t *testing.T) {
 	for name, c := range map[string]struct {
 		mode   dedupe.Mode

@@ -142,7 +142,7 @@ func TestDrainIsBoundedWhileTheStoreHangs(t *testing.T) {
 	})
 }
 
-// Nor does one that ignores its context while it is asked whether it answers again.
+// A store that ignores its context during a ping does not delay the shutdown.
 func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		woken := make(chan struct{})

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// Whoever waits for a worker to stop reads what it waits for.
+// A stopping worker logs what it is waiting for.
 func TestDrainTellsItsProgress(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var log page

@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
-// killed runs a worker for a while, by whose end so many handlers are at the place where they wait for the channel, and
-// kills it there: from then on it gets no call through. end must be called before the bubble ends.
+// killed runs a worker until the given number of handlers block on the channel, and then cuts off all its calls. Call
+// end before the bubble ends.
 func (r *rig) killed(at chan struct{}, handlers int, after time.Duration) (end func()) {
 	r.t.Helper()
 	dead, plug := r.startPlugged()
@@ -226,7 +226,7 @@ func (c *crashes) settle(t *testing.T, r *rig) {
 	two.stop()
 }
 
-// check: what was never paid ran once more, what was paid did not, and what nobody knows stays unknown.
+// check verifies that unpaid operations ran again, paid ones did not, and unknown ones stay unknown.
 func (c *crashes) check(t *testing.T, r *rig, told *settlements) {
 	t.Helper()
 	c.all(func(id string, paid, known bool) {

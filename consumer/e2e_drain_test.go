@@ -84,9 +84,8 @@ func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 	}
 }
 
-// LIF-11: a queue whose redrive policy allows one receive, and a stop in mid-handler. With time to finish, it does.
-// Without, the queue itself puts the message aside at its next receive, which no worker can prevent but each warns of
-// at its start: nothing counts as failed, and when it is moved back it runs.
+// LIF-11: the worker stops mid-handler on a queue that allows one receive. Given time, the handler finishes. Otherwise
+// SQS dead-letters the message, as the worker warned at startup. Nothing counts as failed, and a redrive runs it.
 func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 	for grace, runs := range map[time.Duration]int{10 * time.Second: 1, time.Second: 2} {
 		t.Run(grace.String(), func(t *testing.T) {

@@ -54,9 +54,8 @@ func (m *mortal) kill() {
 	m.cancel()
 }
 
-// Workers die at any moment, claims and deletes on their way. Of each group the effects are in the order of its
-// messages; one whose worker died between the effect and its record, and none else, may take effect again, as it must
-// with Rerun, before the next one does.
+// Workers die at random, with claims and deletes in flight. Each group's effects stay in order. In mode Rerun, an
+// effect may repeat only if its worker died before recording it, and only before the group's next effect.
 func TestFIFORandomCrashes(t *testing.T) {
 	for seed := range seedtest.Range(t, 2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

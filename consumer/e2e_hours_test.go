@@ -144,8 +144,8 @@ func TestSQS08_ExpiredHandleAtTheDelete(t *testing.T) {
 	})
 }
 
-// What waits behind a handler of thirteen hours in its group comes to another worker after twelve. It is not started on
-// the delivery that is over, be the handler observed only or not.
+// A message that waits behind a thirteen-hour handler goes to another worker after twelve hours. Its expired delivery
+// must not start, even in observe-only mode.
 func TestNothingStartsAfterTwelveHoursBehindAHead(t *testing.T) {
 	for _, trial := range []string{"", "a trial"} {
 		t.Run(trial, func(t *testing.T) {

@@ -126,8 +126,8 @@ func TestKAF01_RebalanceBehindARecordThatRuns(t *testing.T) {
 	})
 }
 
-// KAF-07: the group's positions are gone, and outcomes are remembered for a shorter time than the topic keeps records,
-// which somebody accepted by name. What is younger is replayed, and what is older refused: none of it runs again.
+// KAF-07: the group's offsets are lost, and the window is deliberately shorter than the retention. Records within the
+// window are replayed, and older ones are refused. None runs again.
 func TestKAF07_ForgottenPositionsAndAShortWindow(t *testing.T) {
 	onTopic(t, func(t *testing.T, r *rig, k *topic) {
 		r.cfg.Ledger.Window, r.cfg.AcceptShortWindow = 24*time.Hour, "a test"
@@ -163,9 +163,8 @@ func TestKAF07_ForgottenPositionsAndAShortWindow(t *testing.T) {
 	})
 }
 
-// LIF-04 over Kafka: a worker died before some effects and after others. What was paid is answered by the bank, what
-// was not runs once, and what is behind in the same Kafka key waits for that, over a deployment in between too. Other
-// keys go on meanwhile.
+// LIF-04 on Kafka: a worker died before some effects and after others. The bank confirms the paid operations, and the
+// rest run once. Later records with the same Kafka key wait, even across a deployment. Other keys go on.
 func TestLIF04_CrashPointsOverKafka(t *testing.T) {
 	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
 		t.Run(mode.String(), func(t *testing.T) {

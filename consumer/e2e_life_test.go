@@ -260,8 +260,7 @@ func TestLIF18_StalledWorkerWakesAfterATakeover(t *testing.T) {
 	})
 }
 
-// Two operations that share a queue's fault of every kind, on the real adapter and store: three workers, each key
-// effective once.
+// Three workers suffer every kind of fault on the real adapter and store. Each key still takes effect once.
 func TestCloudRandomFaults(t *testing.T) {
 	for seed := range seedtest.Range(t, 4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

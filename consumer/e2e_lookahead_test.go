@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// What is foreseen of each kind of dead letter is what happens when all of them are moved back.
+// For each kind of dead letter, the preview matches what a redrive really does.
 func TestRedriveForeseesWhatHappens(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cfg.OnAbandoned, r.cfg.Ledger.AttemptBound, r.cfg.PendingBound = dedupe.RerunUnlessBegun, 2, time.Minute

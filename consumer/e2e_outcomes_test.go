@@ -59,8 +59,7 @@ func outcomes() map[string]outcome {
 	}
 }
 
-// LIF-05 on queue and table: what an error proves, and that what it does not prove is asked for; each payment that was
-// to be is there once.
+// LIF-05 on SQS and DynamoDB: if an error leaves the outcome open, the bank is asked. Each due payment is made once.
 func TestLIF05_WhatErrorsProveInTheCloud(t *testing.T) {
 	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
 		t.Run(mode.String(), func(t *testing.T) {

@@ -28,7 +28,7 @@ func (c *cloud) sendCheck(check *pathcheck.Check, stripped ...string) {
 	c.send(string(check.Body()), attrs)
 }
 
-// S37: over a real queue and a real table it is seen what a bridge strips, although the key itself is among it.
+// S37: on SQS and DynamoDB, a path check reports the attributes that a bridge strips, including the key.
 func TestPathCheckInTheCloud(t *testing.T) {
 	for _, trial := range []string{"", "a trial"} {
 		inCloud(t, func(t *testing.T, r *rig) {
@@ -72,8 +72,8 @@ func TestPathCheckInTheCloud(t *testing.T) {
 	}
 }
 
-// A topic without raw delivery wraps the message. A worker that opens envelopes answers; for one that does not the
-// check is what any message of that path is: a dead letter without a key, and the error says to look there.
+// SNS wraps the message in an envelope. A worker that opens envelopes answers the check. Any other worker dead-letters
+// it for its missing key, and the error points to the dead-letter queue.
 func TestPathCheckInAnEnvelope(t *testing.T) {
 	for _, opens := range []bool{true, false} {
 		inCloud(t, func(t *testing.T, r *rig) {

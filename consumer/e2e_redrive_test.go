@@ -14,9 +14,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// OPS-01, whole: dead letters of each kind are moved back inside the window when the fault is mended. What failed runs,
-// what is completed is replayed, what nobody knows is asked for and answered by that. Nothing vanishes, and nothing is
-// paid twice.
+// OPS-01: dead letters of each kind are redriven after a fix. Failed attempts run again, completed operations are
+// replayed, and unknown ones are reconciled. Nothing is lost or paid twice.
 func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		b := newBank()
@@ -102,7 +101,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 	})
 }
 
-// A message that is moved back although still nobody knows waits for one more answer, then it is a dead letter again.
+// A redriven message whose outcome is still unknown waits for one more answer before it is dead-lettered again.
 func TestOPS01_RedriveOfWhatNobodyKnows(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		b := newBank()

@@ -121,9 +121,8 @@ func (r *rig) elsewhere(id string) (end func(error)) {
 	}
 }
 
-// LIF-20: nothing is kept in a worker of what it saw of a record. One that met an operation in progress, or of unknown
-// outcome, goes by what the table says at the next delivery; so it does after an operator's decision and after the
-// window.
+// LIF-20: a worker caches no records. Each delivery follows the table's current state, including after an operator's
+// decision and after the window.
 func TestLIF20_NothingStaleIsServed(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cfg.OnAbandoned, r.cfg.Ledger.Window, r.cfg.AcceptShortWindow = dedupe.Reconcile, time.Hour, "a test"

@@ -10,9 +10,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// LIF-22: a result that holds a URL valid for 15 minutes, in a window of 24 hours. Duplicates over queue and table
-// after 5, 16 and 60 minutes are all known as completed; whoever asks for the result is given it while it is true, and
-// later what the hook makes, or is told that it is withheld.
+// LIF-22: a result holds a URL that is valid for 15 minutes, and the window is 24 hours. Duplicates after 5, 16 and 60
+// minutes all count as completed. Once the result has expired, it is regenerated or omitted.
 func TestLIF22_AResultThatExpiresBeforeItsRecordInTheCloud(t *testing.T) {
 	for name, fresh := range map[string]bool{"refreshed": true, "withheld": false} {
 		t.Run(name, func(t *testing.T) {

@@ -107,9 +107,9 @@ func TestLIF18_StalledWorkerWakesAfterAReconciliation(t *testing.T) {
 	}
 }
 
-// DDB-20 with a reconciler: the same worker, by name, has claimed the operation again when its first attempt wakes. All
-// that this one says is refused, since its token is another; the second attempt's lease and result stay as they are,
-// and nobody asks about it.
+// DDB-20 with a reconciler: a worker's first attempt wakes after the same worker has claimed the operation again. Its
+// writes are refused, because its token is stale. The second attempt is unaffected, and the provider is not asked about
+// it.
 func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
 	for name, wakes := range wakings(t) {
 		t.Run(name, func(t *testing.T) {

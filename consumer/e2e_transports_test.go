@@ -169,7 +169,7 @@ func (b *both) wantFirst(transport string, keys ...string) {
 	}
 }
 
-// The digest of a request knows nothing of the way it came, whether it is taken of a JSON value or of bytes.
+// A fingerprint does not depend on the transport, whether it covers JSON or raw bytes.
 func TestOneRequestHasOneFingerprintOverTwoTransports(t *testing.T) {
 	for name, h := range map[string]consumer.Handler{
 		"JSON": consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) { return "done", nil }),

@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A store that reads and refuses to write is one fault from its beginning to its end, although each probe succeeds:
-// said once, ended once, and the worker is not ready in between.
+// A store that accepts reads but refuses writes counts as one outage, although every ping succeeds. The outage is
+// reported once, and the worker is not ready until it ends.
 func TestWritesAloneFailingIsOneFault(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var log page

@@ -47,8 +47,8 @@ func (r *rig) failsOnce(
 	}
 }
 
-// A source that hands out what is behind a held head: the head fails while that answer is on its way. It must not run
-// before the head, although nothing of its group is held any more when it arrives.
+// The head fails while the source is already delivering the next message. That message must wait for the head, although
+// the worker holds nothing of its group when it arrives.
 func TestWhatWasGivenOutBehindAHeldHeadDoesNotOvertakeIt(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.eager = true
@@ -72,7 +72,7 @@ func TestWhatWasGivenOutBehindAHeldHeadDoesNotOvertakeIt(t *testing.T) {
 	})
 }
 
-// What came too early is on its way back for longer than its head stays away: what is behind it waits for it.
+// A message arrives too early, and its nack outlasts the head's delay. Later messages must still wait for it.
 func TestNothingOvertakesWhatCameTooEarly(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.eager = true
@@ -99,8 +99,8 @@ func TestNothingOvertakesWhatCameTooEarly(t *testing.T) {
 	})
 }
 
-// A worker may wait for an answer for hours. What comes then is not taken for given out before the head went back: each
-// worker that once had the head would hand it back, and the queue's count of receives is short.
+// A Receive may block for hours. Its messages must not count as fetched before the head was nacked. Otherwise every
+// worker that once held the head would nack them and use up their receives.
 func TestAHeadThatWasDoneElsewhereCostsNoReceives(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -126,8 +126,8 @@ func TestAHeadThatWasDoneElsewhereCostsNoReceives(t *testing.T) {
 	})
 }
 
-// A head whose visibility ends while it runs comes to its own worker once more, behind itself, and what is behind it
-// too. It is still ahead of them when all of them have gone back and come again.
+// A running head's visibility timeout ends, so the same worker receives it and its successors again. The head stays
+// first after they have all been nacked and redelivered.
 func TestAHeadThatComesBehindItselfStaysAhead(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.faults.extend = func(m *queue.Message) error {
@@ -154,7 +154,7 @@ func TestAHeadThatComesBehindItselfStaysAhead(t *testing.T) {
 	})
 }
 
-// A head that could not be handed back comes when its visibility ends: what is behind it not before.
+// If a head's nack fails, it returns after its visibility timeout. Its successors must not run earlier.
 func TestWhatIsBehindAHeadThatCouldNotBeHandedBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.eager = true // this source does not keep it back
@@ -177,7 +177,7 @@ func TestWhatIsBehindAHeadThatCouldNotBeHandedBack(t *testing.T) {
 	})
 }
 
-// The same for one in the middle of what goes back.
+// The order also holds if a nack fails in the middle of the group.
 func TestWhatIsBehindOneThatCouldNotBeHandedBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.eager = true
@@ -197,7 +197,7 @@ func TestWhatIsBehindOneThatCouldNotBeHandedBack(t *testing.T) {
 	})
 }
 
-// A message joins its group's lane after the head has gone back, while what was behind it still goes back.
+// A message joins its lane after the head was nacked, while the successors are still being nacked.
 func TestWhatComesWhileAGroupGoesBackDoesNotOvertake(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.eager = true
@@ -216,7 +216,7 @@ func TestWhatComesWhileAGroupGoesBackDoesNotOvertake(t *testing.T) {
 	})
 }
 
-// The time for which a store was out is not the head's: what is behind it is not handed back for as long.
+// A store outage does not count as the head's running time, so it does not lengthen the successors' delay.
 func TestAnOutageIsNotTheHeadsTime(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
@@ -302,8 +302,7 @@ func TestBlockedGroups(t *testing.T) {
 	})
 }
 
-// What another worker has done meanwhile is not told to this one: it forgets, at the latest when it sees a later
-// message of the group.
+// A worker is not told when another finishes a head. It forgets that head when it sees a later message, if not before.
 func TestBlockedGroupsAreForgotten(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var f failures
@@ -336,7 +335,7 @@ func TestBlockedGroupsAreForgotten(t *testing.T) {
 	})
 }
 
-// A head may stay away for longer than what is behind it: it is not forgotten with that.
+// A head whose delay outlasts its successors' delays is still remembered.
 func TestAGroupIsBlockedForAsLongAsItsHeadStaysAway(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.faults.nackTakes = time.Second // so that the head comes again alone

@@ -295,7 +295,7 @@ func TestNackWaitsForAnExtensionUnderWay(t *testing.T) {
 	})
 }
 
-// A source that can hide a message no longer ends no handler; what has not been started is somebody else's.
+// If the source can no longer hide a message, a running handler goes on. A waiting message is left to another worker.
 func TestHoldThatIsOver(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.Workers = 1

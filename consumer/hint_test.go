@@ -13,7 +13,7 @@ import (
 
 const hint = "it looks like something else: switch it on"
 
-// What the source noticed stands in the refusal that it can explain, and in no other.
+// A source's hint appears only in the refusal that it explains.
 func TestHintOfAMissingKeyOrTenant(t *testing.T) {
 	for name, c := range map[string]struct {
 		attributes []queue.Attribute

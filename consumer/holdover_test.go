@@ -55,7 +55,7 @@ func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
 	})
 }
 
-// A source whose position cannot pass a message says how long one may wait for its outcome.
+// A source whose offset cannot pass a message recommends how long to wait for an unknown outcome.
 func TestSourceBoundsPending(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.OnAbandoned = dedupe.Reconcile

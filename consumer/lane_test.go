@@ -237,7 +237,7 @@ func TestCopyOfAFailedKeyDoesNotRunBeforeItsDelay(t *testing.T) {
 	})
 }
 
-// What waits behind a long head is handed back, so that it does not use up what a worker may hold.
+// Messages behind a slow head are nacked, so that they do not fill the worker.
 func TestCopyBehindALongHeadIsHandedBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -303,8 +303,7 @@ func TestGroupBehindALongHeadGoesBackInOrderAndRunsInOrder(t *testing.T) {
 	})
 }
 
-// Nothing joins after the first head here: what waits behind a later one that takes long goes back all the same, and in
-// time.
+// Messages behind a later slow head are nacked in time, even if no new message joins the lane.
 func TestWhatIsLeftBehindALongSecondHeadIsHandedBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// What takes long must not change what becomes of a message.
+// Delays must not change what happens to a message.
 
 // A copy is young enough when it is received, waits for a free handler, and comes to its claim after the record of its
 // first run has expired.
@@ -74,7 +74,7 @@ func (s deaf) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (b
 	return s.fakeQueue.Settle(ctx, m, d)
 }
 
-// Else it stays hidden for its whole visibility, and so does its group.
+// A message is nacked if dead-lettering hangs. Otherwise it would block its group until the visibility timeout.
 func TestMessageGoesBackAfterADeadLetterThatHung(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.queue.visibility = time.Hour

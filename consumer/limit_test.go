@@ -101,7 +101,7 @@ func TestKnownKeysAreNotLimited(t *testing.T) {
 	})
 }
 
-// A few that are early wait here, and are received once. A stop does not wait for them.
+// A few messages over the limit wait in the worker, without a redelivery. They do not delay a stop.
 func TestLimitedMessagesWaitHere(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		limited(t, r, 1)

@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 )
 
-// By name the message id is the key. It recognises a redelivery, and takes a second sending for another operation.
+// MessageIDAsKey recognises a redelivery, but treats a message that is sent again as a new operation.
 func TestKEY14_MessageIDAsKeyOnlyByName(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.MessageIDAsKey = true

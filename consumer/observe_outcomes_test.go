@@ -84,7 +84,7 @@ func TestObserveOnlyRetriesWithoutABound(t *testing.T) {
 	}
 }
 
-// What the handler itself says for good is a dead letter, with a claim and without one; its delay is kept.
+// A permanent error dead-letters the message, with or without a claim. A requested delay is honoured.
 func TestObserveOnlyObeysTheHandler(t *testing.T) {
 	observing(t, func(t *testing.T, r *rig) {
 		r.store.put(r.settledRecord("shadow", dedupe.StateCompleted))

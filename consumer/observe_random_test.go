@@ -30,8 +30,8 @@ func (s hangingStore) Swap(
 	return s.flakyStore.Swap(ctx, key, expect, next)
 }
 
-// Whatever the store does, each delivery that a worker starts runs its handler once, to its end, and nothing but the
-// handler and the fakeQueue decides what becomes of it. Messages have keys, none, and each other's.
+// Whatever the store does, each started delivery runs its handler once, to the end. Only the handler and the queue
+// decide its fate. Messages have unique keys, shared keys or none.
 func TestObserveOnlyUnderRandomFaults(t *testing.T) {
 	for _, groups := range []int{0, 5} {
 		for seed := range seedtest.Range(t, 8) {

@@ -251,7 +251,7 @@ func TestObserveOnlyKeepsTheOrderOfAGroup(t *testing.T) {
 	})
 }
 
-// Messages without a key are not one to a provider, though they ask for the same; deliveries of one of them are.
+// Identical messages without a key get different downstream keys. Redeliveries of one message get the same key.
 func TestObserveOnlyDownstreamKeysWithoutAKey(t *testing.T) {
 	observing(t, func(t *testing.T, r *rig) {
 		keys := map[string][]string{}

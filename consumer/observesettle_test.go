@@ -45,7 +45,7 @@ func TestObserveOnlySuccessSettlesWhatWasLeftOpen(t *testing.T) {
 	}
 }
 
-// An owner that lives and renews says itself what became of it: nothing is said for it.
+// No other delivery records an outcome for an owner that is still renewing its lease.
 func TestObserveOnlyLeavesALivingOwnerAlone(t *testing.T) {
 	observing(t, func(t *testing.T, r *rig) {
 		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {

@@ -283,7 +283,7 @@ func TestOutageEndsWithNacksAtShutdownOnly(t *testing.T) {
 	})
 }
 
-// After a long outage a short one is over as soon as it is.
+// After a long outage, the worker still recovers promptly from a short one.
 func TestProbeStartsAnewAfterAnOutage(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.store.fail(errBroken)

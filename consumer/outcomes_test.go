@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/results"
 )
 
-// LIF-05: what proves nothing is unknown and not run again; what was clearly not sent is; permanent is failed. Through
-// all wrapping.
+// LIF-05: an ambiguous error makes the outcome unknown, an unsent request is retried, and a permanent error fails the
+// operation. Wrapping the errors changes nothing.
 func TestLIF05_WhatErrorsProve(t *testing.T) {
 	for name, c := range map[string]struct {
 		err   error

@@ -33,9 +33,8 @@ func (s *slow) Settle(ctx context.Context, m *queue.Message, d queue.Disposal) (
 	return s.fakeQueue.Settle(ctx, m, d)
 }
 
-// However long calls take, neither pauses nor heads that fail change the order of a group, nor do its messages go back
-// again and again. An eager source hands out what is behind a delayed message too, against the promise of Nack, so that
-// there nothing fails.
+// Slow calls, pauses and failing heads neither reorder a group nor cause endless nacks. An eager source breaks the
+// contract by delivering past a delayed message, so it is tested without failures.
 func TestRandomCallsKeepTheOrderOfGroups(t *testing.T) {
 	for seed := range seedtest.Range(t, 200) {
 		eager := seed%2 == 0

@@ -50,8 +50,7 @@ func (r *rig) wantNoHandler() {
 	}
 }
 
-// What a path does to the message is told for key, tenant and time, whatever is left of them, and the handler is not
-// run.
+// A path check reports what happened to the key, the tenant and the time. It does not run the handler.
 func TestPathCheckTellsWhatArrived(t *testing.T) {
 	const equal, missing, changed = pathcheck.Equal, pathcheck.Missing, pathcheck.Changed
 	strip := func(names ...string) func(*queue.Message) {
@@ -256,7 +255,7 @@ func TestPathCheckSaysWhereToLook(t *testing.T) {
 	})
 }
 
-// A worker that had the message and could not answer is told from none at all.
+// A worker that received the check but could not answer is distinguished from a missing worker.
 func TestPathCheckTellsOfAnAnswerOnItsWay(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.store.script(func(call, _ string, _ dedupe.Record) error {
@@ -333,7 +332,7 @@ func TestPathCheckRefusesWhatCannotBeSent(t *testing.T) {
 	}
 }
 
-// Over the queue and the store in memory, by their own doors.
+// The path check also works with the in-memory queue and store.
 func TestPathCheckInMemory(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		queue, records := memory.New(memory.Config{}), store.New()

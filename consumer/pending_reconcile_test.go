@@ -125,7 +125,7 @@ func TestPendingBacksOffWhereNobodyAsks(t *testing.T) {
 	})
 }
 
-// What the reconciler does stands in counts and health.
+// The reconciler's work shows in the counts and in Health.
 func TestReconcilerInCountsAndHealth(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.OnAbandoned, r.cfg.Reconcile = dedupe.Reconcile, reconciling()

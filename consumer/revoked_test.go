@@ -34,8 +34,8 @@ func (s *rebalancing) Settle(ctx context.Context, m *queue.Message, d queue.Disp
 	return s.fakeQueue.Settle(ctx, m, d)
 }
 
-// A handler that is interrupted since its message was taken back has not failed: rebalances must not use up its
-// attempts. A source that wants to hear of messages that are left alone hears of each.
+// A handler interrupted by a rebalance has not failed, so its attempt does not count. The source is told of each
+// abandoned message.
 func TestRevocationCostsNoAttempt(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {

@@ -145,8 +145,8 @@ func TestOutgoingThatFailsHoldsUpTheAck(t *testing.T) {
 	})
 }
 
-// A sender that is out for days uses up few receives, and then people are told, before the broker moves the message
-// away without a word. Moved back it is replayed, and its messages go out.
+// A sender outage of several days uses few receives. The message is dead-lettered with a reason before the broker would
+// move it silently. A redrive replays it and sends its outgoing messages.
 func TestOutgoingThatCannotBeSentForADay(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var mended atomic.Bool
@@ -238,7 +238,7 @@ func TestOutgoingOfAWorkerThatDied(t *testing.T) {
 	}
 }
 
-// What a stop meets after the completion is still said, within a bound.
+// If a stop comes after the completion, the outgoing messages are still sent, within a time limit.
 func TestOutgoingIsSentDuringTheStop(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var out postOffice
@@ -260,7 +260,7 @@ func TestOutgoingIsSentDuringTheStop(t *testing.T) {
 	})
 }
 
-// Nobody can find what was to be sent: the message must not come back for ever, nor vanish.
+// If the outgoing messages are lost, the incoming message must neither return forever nor vanish.
 func TestOutgoingThatIsLostIsADeadLetter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var out postOffice

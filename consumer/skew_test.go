@@ -21,8 +21,7 @@ type skewed struct {
 
 func (s skewed) ClockSkew() (time.Duration, bool) { return s.ahead, true }
 
-// A machine whose clock is an hour slow must not take a message for younger than its record: by the store's clock both
-// are told.
+// A clock that is an hour slow must not make a message look younger than its record. Both use the store's clock.
 func TestSlowClockRunsNothingOlderThanTheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, store, runs := memqueue.New(memqueue.Config{Retention: 24 * time.Hour}), memory.New(), 0

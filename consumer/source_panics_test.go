@@ -13,8 +13,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A source may be anybody's code. Where one of its calls panics, that call has failed; the process goes on, with all
-// that runs in it, and each message is done once.
+// A panic in a source fails only that call. The process goes on, and each message takes effect once.
 func TestSourceThatPanics(t *testing.T) {
 	for _, call := range []string{"receive", "ack", "nack", "extend", "dead-letter", "close"} {
 		t.Run(call, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// What a worker rightly does for hours is no stall: nothing, long handlers, and what waits for these.
+// Hours of idleness, long handlers and messages that wait for them do not count as a stall.
 func TestNoStall(t *testing.T) {
 	long := func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 		return "done", wait(ctx, 3*time.Hour)
@@ -224,8 +224,8 @@ func TestPanickingLoggerLeavesNoHandler(t *testing.T) {
 	})
 }
 
-// A store that takes calls and never answers is out once the claims' time is over, which is as long as the lease. Until
-// then that is not known, and no restart would mend it.
+// A store that never answers counts as down once a claim times out, after one lease. A restart before then would not
+// help.
 func TestLiveWhileTheStoreIsSilent(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.Ledger.Lease, r.store.takes = 20*time.Minute, 24*time.Hour

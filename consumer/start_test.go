@@ -57,7 +57,7 @@ func TestStartReachesClaimHandlerAndObserve(t *testing.T) {
 	})
 }
 
-// A context that is over, none, or a panic: the message runs all the same, and hears why it is to stop.
+// If Start returns an ended or nil context, or panics, the handler still runs and learns why it is cancelled.
 func TestStartEndsNothing(t *testing.T) {
 	for name, start := range map[string]func(context.Context, *queue.Message) context.Context{
 		"cancelled": func(ctx context.Context, _ *queue.Message) context.Context {

@@ -8,9 +8,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Why docs/upgrading.md has the window raised before the queue's retention: a record expires by the window that it was
-// written with, and a copy that the longer one lets in finds nothing. One that is within the former window is still
-// known.
+// docs/upgrading.md says to raise the window before the retention. A record keeps the window that it was written with,
+// so a later duplicate finds nothing. Duplicates within the old window are still recognised.
 func TestRaisedWindowMakesNoRecordLastLonger(t *testing.T) {
 	for name, c := range map[string]struct {
 		after time.Duration

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// Older than what records remember, the record of a first run may be gone.
+// An operation older than the window is refused, because the record of its first run may have expired.
 func TestDoRefusesWhatIsOlderThanTheWindow(t *testing.T) {
 	t.Parallel()
 	cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, Window: time.Hour, SkewMargin: 5 * time.Second}

@@ -41,7 +41,7 @@ func TestBeginIsTheSameStepAgain(t *testing.T) {
 	})
 }
 
-// Begin fails wherever the lease cannot be trusted when its answer is in hand.
+// Begin fails if the lease can no longer be trusted by the time the store answers.
 func TestBeginNeedsTheLease(t *testing.T) {
 	t.Parallel()
 	for name, cut := range map[string]func(ln *line, op *dedupe.Operation){
@@ -110,7 +110,7 @@ func TestBeginRefusesBadSteps(t *testing.T) {
 	})
 }
 
-// What a handler undid is carried by the next write of any kind, and taken back by beginning it again.
+// The next write of any kind records an undone step. Beginning the step again reopens it.
 func TestUndone(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// verdictOf is a cell: the outcome, and if something is written the state and every field that changes.
+// verdictOf formats a table cell: the outcome and, after a write, the new state and every changed field.
 func verdictOf(before dedupe.Record, d dedupe.Decision, now time.Time) string {
 	var b strings.Builder
 	b.WriteString(d.Outcome.String())

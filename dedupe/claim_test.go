@@ -32,7 +32,7 @@ func finish(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) {
 	}
 }
 
-// The costs that the design promises: one conditional write wherever the key is new, expired, held or settled.
+// A claim costs one conditional write if the key is new, expired, in progress or finished.
 func TestCallsPerClaim(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -106,8 +106,7 @@ func TestDDB01_OwnWriteIsNoRival(t *testing.T) {
 	}
 }
 
-// A claim whose answer never came is given up: whatever becomes of the write, nobody waits for a handler that never
-// started.
+// An unanswered claim is released. Even if its write lands, nobody waits for a handler that never started.
 func TestClaimGivenUp(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -276,8 +275,8 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 	}
 }
 
-// A machine whose clock is known to be wrong takes nothing over, though it thinks that the lease is over, and writes
-// times by the store's clock: neither its leases nor its windows end early for others.
+// A machine whose clock is known to be wrong takes nothing over, even if the lease looks expired. It writes times by
+// the store's clock, so its leases and windows do not end early.
 func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
 	t.Parallel()
 	for _, ahead := range []time.Duration{time.Minute, -time.Minute} {
@@ -312,7 +311,7 @@ func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
 	}
 }
 
-// Load tells what counts now, not what happens to be stored.
+// Load treats an expired record as absent, even if it is still stored.
 func TestLoad(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -48,7 +48,7 @@ func TestDoRunsOnceAndReplays(t *testing.T) {
 	}
 }
 
-// Each answer that is no value says what to do.
+// Every reply without a value tells the caller what to do.
 func TestDoErrors(t *testing.T) {
 	t.Parallel()
 	boom := errors.New("boom")
@@ -121,8 +121,7 @@ func TestDoErrors(t *testing.T) {
 	})
 }
 
-// The effect happened and nobody could write it down, or somebody else owns it by now: never reported as done or as not
-// done.
+// If the effect happened but was not recorded, or another worker took over, Do reports neither success nor failure.
 func TestDoWithoutAnOutcome(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
@@ -175,7 +174,7 @@ func TestDoOmitsWhatCannotBeStored(t *testing.T) {
 	}
 }
 
-// A result that somebody settled without a body, or whose second item is gone, is a replay without a value.
+// A replay has no value if the operation was resolved without a body, or its separately stored result is gone.
 func TestDoReplaysWithoutABody(t *testing.T) {
 	t.Parallel()
 	for name, res := range map[string]*dedupe.Result{

@@ -79,7 +79,7 @@ func TestStateMachineDocument(t *testing.T) {
 	golden(t, filepath.Join("..", "docs", "internals", "state-machine.md"), b.String())
 }
 
-// The page of guarantees names what shows each of them: a name that stands for nothing shows nothing.
+// Every test and story that docs/guarantees.md cites must exist.
 func TestGuaranteesNameWhatExists(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile(filepath.Join("..", "docs", "guarantees.md"))

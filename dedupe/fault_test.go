@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A store that panics has failed, whatever is written: neither the process nor the handler's word is lost.
+// A panic in the store counts as a failed write. The process survives, and the handler's outcome is not lost.
 func TestStoreThatPanics(t *testing.T) {
 	t.Parallel()
 	for name, opts := range map[string]dedupe.RunOptions{"usual": {}, "beside": {BestEffort: time.Second}} {
@@ -84,8 +84,7 @@ func wantPanicTold(t *testing.T, at string, s dedupe.Report, told []string, log 
 	}
 }
 
-// What could not be written since the store panicked is not tried again in the place of others: a repeat would panic
-// too.
+// A write that made the store panic is not retried, because the retry would panic too.
 func TestCompletionThatPanicsReturnsAtOnce(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {

@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/internal/seedtest"
 )
 
-// FuzzStep plays any sequence of events against one record, and holds what must be true of every single step.
+// FuzzStep applies random events to one record, and checks the invariants after each step.
 func FuzzStep(f *testing.F) {
 	for seed := range uint64(8) {
 		f.Add(randomScript(seed))
@@ -136,7 +136,7 @@ func anyEvent(r *reader, rec dedupe.Record) dedupe.Event {
 	}
 }
 
-// spoil overwrites all that a record's slices and maps hold: whoever shares them with it is found out.
+// spoil overwrites a record's slices and maps, to expose any code that shares them.
 func spoil(r dedupe.Record) {
 	for i := range r.Marks {
 		r.Marks[i].Step = "spoilt"

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/results"
 )
 
-// A result that is left out since it is too large is told to whoever will look for it, once.
+// A result that is too large to store is reported once.
 func TestResultsLeftOutAreLogged(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

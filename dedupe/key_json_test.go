@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// Logs are JSON: a key that is part of what they are given shows its hash, as it does in every other text.
+// JSON logs show a key's hash, as all other output does.
 func TestOPS08_JSONLogsShowTheHashOfAKey(t *testing.T) {
 	t.Parallel()
 	said := &collector{}

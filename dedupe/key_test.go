@@ -12,7 +12,7 @@ import (
 
 func withID(id string) dedupe.Key { return dedupe.Key{Tenant: "acme", Operation: "refund", ID: id} }
 
-// An empty key is missing, and so is one of blanks, visible or not: else all keyless messages would share a record.
+// An empty or blank key counts as missing. Otherwise all messages without a key would share a record.
 func TestKEY01_BlankKeysAreMissing(t *testing.T) {
 	t.Parallel()
 	for _, id := range []string{"", " ", "\t", "\n", "\u00a0", "\u200b", "\ufeff", "\u3000", " \t\u200b", "\u2028"} {
@@ -116,7 +116,7 @@ func TestKeyBounds(t *testing.T) {
 	}
 }
 
-// No two different keys have one id, whatever they hold.
+// Different keys never share a store id.
 func FuzzStoreID(f *testing.F) {
 	f.Add("a", "b", "c", "ab", "", "c")
 	f.Add("1:a", "b", "c", "", "1:a1:b", "c")

@@ -35,8 +35,7 @@ func TestHandlerReturnsATypedNil(t *testing.T) {
 	}
 }
 
-// So is one that panics when it is asked what it wraps, as those of the standard library do; of a sender it is an error
-// like any other.
+// An error whose Unwrap method panics counts as a plain error, also if a sender returns it.
 func TestTypedNilThatWraps(t *testing.T) {
 	t.Parallel()
 	var none *url.Error
@@ -103,8 +102,7 @@ func TestObserversAreIndependent(t *testing.T) {
 	}
 }
 
-// The answer to the first call is the first to tell that the machine's clock is an hour slow: the lease is written anew
-// before the handler starts.
+// The first response reveals that the local clock is an hour slow. The lease is rewritten before the handler starts.
 func TestFirstClaimOfAWrongClock(t *testing.T) {
 	t.Parallel()
 	for _, off := range []time.Duration{-time.Hour, time.Hour} {
@@ -127,7 +125,7 @@ func TestFirstClaimOfAWrongClock(t *testing.T) {
 	}
 }
 
-// Durations without measure overflow when they are added up: they are refused with what to give.
+// Huge durations would overflow when added. They are refused, and the error says what to use instead.
 func TestDurationsWithoutMeasure(t *testing.T) {
 	t.Parallel()
 	const huge = time.Duration(math.MaxInt64)

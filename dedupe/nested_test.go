@@ -9,8 +9,8 @@ import (
 	"github.com/claimonce/claimonce/operator"
 )
 
-// A handler that runs another operation inside and returns that one's error has proved nothing of its own effect: it
-// must be neither run again nor called failed.
+// The error of a nested operation says nothing about the outer handler's effect. The outer operation must neither rerun
+// nor fail.
 func TestVerdictOfAnInnerOperationIsNotTheOuters(t *testing.T) {
 	for name, verdict := range map[string]func(error) error{
 		"not committed": dedupe.NotCommitted, "permanent": dedupe.Permanent,
@@ -40,7 +40,7 @@ func TestVerdictOfAnInnerOperationIsNotTheOuters(t *testing.T) {
 	}
 }
 
-// A person decided on what the record said then. Changed meanwhile, the decision is void.
+// An operator's decision is refused if the record has changed since the operator read it.
 func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
 	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		ctx := t.Context()

@@ -14,8 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// A callback that ends its goroutine, as a test's FailNow does, would end the renewals without a word: the lease would
-// lapse.
+// A callback that ends its goroutine, as FailNow does, must not silently stop the lease renewals.
 func TestObserveThatEndsItsGoroutine(t *testing.T) {
 	t.Parallel()
 	said := &collector{}
@@ -79,7 +78,7 @@ func (m *misconfigured) Swap(
 	return m.line.Swap(ctx, key, expect, next)
 }
 
-// No repeat mends a set-up, so that a claim is not repeated; an outcome is, slowly, until somebody has mended it.
+// A setup error needs a person, so a claim is not retried. An outcome is retried slowly until the setup is fixed.
 func TestDDB13_ErrorOfTheSetUpIsNotRepeatedAtOnce(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, _ *dedupe.Ledger) {

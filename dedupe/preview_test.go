@@ -11,8 +11,7 @@ import (
 	store "github.com/claimonce/claimonce/store/memory"
 )
 
-// What is previewed is what the decision then does, and what is refused is refused with the same words; nothing is
-// written before.
+// A preview writes nothing. It shows the same result, or the same refusal, as the real decision.
 func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -50,7 +50,7 @@ func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
 	})
 }
 
-// The provider is asked only when a request that the owner sent in its lease, or just before its last word, has ended.
+// The provider is asked only after every request that the owner could have sent has ended.
 func TestAskFrom(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -143,7 +143,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 
 func second(_ dedupe.Record, err error) error { return err }
 
-// A failed write is observed as nothing decided: counted as done it would be counted twice, or never have happened.
+// A failed write is not observed as a decision. Otherwise it could be counted twice, or without having happened.
 func TestObservationOfAFailedWrite(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, _ *dedupe.Ledger) {

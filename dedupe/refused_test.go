@@ -143,7 +143,7 @@ func TestTakeWithABadClockSaysSo(t *testing.T) {
 	})
 }
 
-// What a reconciler or a person found out is kept without its result where that does not fit.
+// If a reconciler's or operator's result is too large, the resolution is stored without it.
 func TestSettlementNeverFailsForSize(t *testing.T) {
 	t.Parallel()
 	for name, resolve := range map[string]func(*testing.T, *dedupe.Ledger, *dedupe.Result) (dedupe.Record, error){
@@ -179,7 +179,7 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 	}
 }
 
-// small refuses records with a large body, as stores do that count otherwise than MaxResult.
+// small refuses records with a large body, like a store whose own limit is below MaxResult.
 type small struct{ *line }
 
 func (b small) Swap(

@@ -21,7 +21,7 @@ const (
 	hangs              // waits for the end of the caller's context, and never lands
 )
 
-// A line is one worker's way to a register. Writes meet the queued faults in order, then whatever the line is set to.
+// A line is one worker's connection to the store. Writes suffer the queued faults in order, then the line's default.
 type line struct {
 	*register
 

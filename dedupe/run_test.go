@@ -55,7 +55,7 @@ func TestLeaseIsRenewedForTenMinutes(t *testing.T) {
 	})
 }
 
-// The handler is told to stop while nobody else can have taken over yet, whatever keeps the renewals from landing.
+// If renewals fail for any reason, the handler is cancelled before another worker can take over.
 func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 	t.Parallel()
 	for name, cfg := range map[string]dedupe.Config{
@@ -326,7 +326,7 @@ func TestAbandon(t *testing.T) {
 	})
 }
 
-// A claim that was answered after its trust window is not started, and not counted.
+// If a claim is answered too late to trust its lease, the handler does not start and the attempt does not count.
 func TestNeverStarted(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {

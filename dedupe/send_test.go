@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
-// A lost answer of the record's write is repeated; one that two finders write at once is written once.
+// The write that marks messages as sent is retried after a lost response. Of two concurrent writes, one applies.
 func TestDispatchedIsWrittenOnce(t *testing.T) {
 	t.Parallel()
 	for name, f := range map[string]fault{

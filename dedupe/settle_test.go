@@ -47,7 +47,7 @@ func TestCompletionOutlivesALongOutage(t *testing.T) {
 	}
 }
 
-// A runtime's own context bounds the writing for as long as that lasts, and no longer.
+// The write of an outcome is retried until the runtime's own context ends.
 func TestCompletionIsWrittenOnTheRuntimesContext(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
@@ -76,8 +76,7 @@ func TestCompletionIsWrittenOnTheRuntimesContext(t *testing.T) {
 	})
 }
 
-// An outage between the worker and the store that others do not have: the lease is renewed beside the tries as soon as
-// a call gets through, so that a completion which cannot land does not lose the operation.
+// The lease is still renewed while the completion is retried, so other workers cannot take the operation over.
 func TestLeaseIsRenewedWhileTheCompletionCannotLand(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, others *dedupe.Ledger) {
@@ -112,7 +111,7 @@ func (r refusing) Swap(
 	return r.register.Swap(ctx, key, expect, next)
 }
 
-// The worker is told to end: the outcome is still tried for a while, then the run returns, and nothing is released.
+// At shutdown the outcome is retried for a while. Then the run returns without releasing the key.
 func TestSettlingEndsAWhileAfterTheContext(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
@@ -267,7 +266,7 @@ func TestReasonIsCut(t *testing.T) {
 	}
 }
 
-// What a handler's error says of its effect survives wrapping and joining, and the most cautious word counts.
+// An error's verdict survives wrapping and joining, and the most cautious verdict wins.
 func TestVerdicts(t *testing.T) {
 	t.Parallel()
 	boom := errors.New("boom")

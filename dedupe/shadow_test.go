@@ -31,7 +31,7 @@ func begun(t *testing.T, op *dedupe.Operation) string {
 	return got
 }
 
-// A shadow writes nothing, and its steps have the keys that a claimed run's have.
+// An unclaimed run writes nothing, and has the same downstream keys as a claimed run.
 func TestShadowWritesNothing(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
@@ -62,7 +62,7 @@ func TestShadowWritesNothing(t *testing.T) {
 	})
 }
 
-// Of a record that is there, the shadow takes what downstream keys and fences are made of.
+// An unclaimed run derives its downstream keys and fence from the existing record.
 func TestShadowFollowsTheRecord(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
@@ -89,7 +89,7 @@ func TestShadowFollowsTheRecord(t *testing.T) {
 	})
 }
 
-// A store that hangs keeps a handler beside it from nothing: a renewal under way does not hold up its Undone for long.
+// A hanging store does not block the handler: Undone waits only briefly for a renewal in flight.
 func TestBesideNothingWaitsForARenewal(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
@@ -115,7 +115,7 @@ func TestBesideNothingWaitsForARenewal(t *testing.T) {
 	})
 }
 
-// A mark that could not be written makes a plain error one of unknown outcome: the record says that nothing was begun.
+// If a mark could not be written, a plain error makes the outcome unknown, although the record shows no begun step.
 func TestUnwrittenMarkIsNotTakenForNoEffect(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -148,7 +148,7 @@ func TestUnwrittenMarkIsNotTakenForNoEffect(t *testing.T) {
 	}
 }
 
-// A shadow of a record that somebody holds touches neither its lease nor its marks, however it is run.
+// An unclaimed run never changes another owner's lease or marks.
 func TestShadowLeavesTheOwnerAlone(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {

@@ -15,8 +15,8 @@ type row struct {
 	cells []cell
 }
 
-// A cell says what events come to: the outcome, and behind an arrow the state and each field that is written. Times are
-// relative to the event's. In brackets: what people are told of.
+// A cell gives the outcome of some events. The new state and the changed fields follow an arrow, and incidents are in
+// brackets. Times are relative to the event.
 type cell struct {
 	events string // names of events or of groups of them
 	want   string

@@ -13,12 +13,10 @@ import (
 	"github.com/claimonce/claimonce/operator"
 )
 
-// entry is a write of the business beside a record: it adds one to an account, and is refused where the account is
-// closed.
+// entry is an application's write. It adds one to an account, and is refused if the account is closed.
 type entry struct{ account string }
 
-// books is a register with the business in the same store. Faults of the line meet transactions as they meet other
-// writes.
+// books stores records and application data together. The line's faults affect its transactions too.
 type books struct {
 	*line
 
@@ -175,8 +173,7 @@ func TestTogetherCommitsOnce(t *testing.T) {
 	}
 }
 
-// A refused write means that nothing was written: what the handler says of it decides, and by default it is tried
-// again.
+// A refused transaction writes nothing. The handler decides what follows, and the default is a retry.
 func TestTogetherRejected(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
@@ -240,8 +237,7 @@ func TestTogetherRejectedIsNeverDone(t *testing.T) {
 	}
 }
 
-// The first try's answer is lost and it lands only when the second one was refused: the release meets it, and it
-// counts.
+// The first try is delayed, and commits after the second was refused. The release finds that completion, which stands.
 func TestTogetherLandsAfterARejection(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
@@ -266,8 +262,8 @@ func TestTogetherLandsAfterARejection(t *testing.T) {
 	})
 }
 
-// After a lost answer a record of somebody else's does not prove that nothing was committed: the run is lost, never
-// released or run again.
+// After a lost response, another owner's record does not prove that nothing was committed. The run counts as lost, and
+// is neither released nor repeated.
 func TestTogetherLostToAnotherIsNoRelease(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
@@ -355,7 +351,7 @@ func TestTogetherNeedsAStoreThatCan(t *testing.T) {
 	}
 }
 
-// What only a person can mend is waited for, for a lease: a table may be made a moment after the workers start.
+// A setup error is retried for one lease, because a table may be created just after the workers start.
 func TestTogetherWaitsForTheSetUp(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
@@ -374,8 +370,8 @@ func TestTogetherWaitsForTheSetUp(t *testing.T) {
 	})
 }
 
-// A table of the application's that never comes must not hold handlers up for ever: after a lease the transaction
-// counts as refused, since the record itself can be written. A store that is out altogether proves nothing of the kind.
+// A missing application table must not block handlers forever. After one lease the transaction counts as refused,
+// provided that the record itself can be written.
 func TestTogetherWhoseSetUpNeverComes(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
@@ -398,7 +394,7 @@ func TestTogetherWhoseSetUpNeverComes(t *testing.T) {
 	})
 }
 
-// While the store is out nothing is known of the transaction: it goes on, however long.
+// While the store is down, the transaction's outcome is unknown, so the retries continue.
 func TestTogetherIsNotRefusedByAnOutage(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {

@@ -12,8 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// An outcome that cannot be written holds its handler's place: people hear of it at once and then each minute, and the
-// runtime too.
+// An unwritten outcome occupies a worker slot. It is logged at once and then every minute, and reported to the runtime.
 func TestUnwrittenOutcomeIsTold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -46,7 +45,7 @@ func TestUnwrittenOutcomeIsTold(t *testing.T) {
 	})
 }
 
-// What a repeat mends at once is nobody's concern.
+// A failure is not reported if an immediate retry succeeds.
 func TestOneFailedTryIsNotTold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
