@@ -11,7 +11,7 @@
 //
 // Use the [Transport] only for servers that document the header. Any other server executes every retry.
 //
-// # The way of a request
+// # Life of a request
 //
 //  1. A request without a key goes straight to the base transport. The Transport never makes up a key, because that
 //     key would not survive a restart.

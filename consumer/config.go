@@ -65,7 +65,7 @@ type Advanced struct {
 	// half. Defaults 1 s and 10 min, so the default Ledger.AttemptBound of 25 lasts 78 to 157 minutes.
 	Backoff, BackoffMax time.Duration
 	// PendingBackoff is the first delay of a message whose outcome is unknown. It doubles up to PendingBackoffMax.
-	// Defaults 30 s and 1 h. With a Reconciler, the message returns once after each question instead.
+	// Defaults 30 s and 1 h. With a Reconciler, the message instead returns each time the provider has been asked.
 	PendingBackoff, PendingBackoffMax time.Duration
 	// PendingBound is how long a message waits for an unknown outcome before it is dead-lettered.
 	// Its record still needs attention then. Default: the source's recommendation, or 24 h.
@@ -106,7 +106,7 @@ func TenantAttribute(name string) Tenant { return Tenant{attribute: name, unname
 // FixedTenant gives all messages the same tenant.
 func FixedTenant(tenant string) Tenant { return Tenant{fixed: tenant, unnamed: tenant == ""} }
 
-// PendingGroups says what happens to a message group when the outcome of its head is unknown.
+// PendingGroups says what happens to a message group when the outcome of its first message (the head) is unknown.
 type PendingGroups uint8
 
 const (

@@ -32,7 +32,8 @@ func (j *Job) AfterClaim(a dedupe.Answer) (d queue.Disposal) {
 	return d
 }
 
-// AfterRun decides what happens to a message after its handler's outcome was recorded, or not. It changes nothing.
+// AfterRun decides what happens to a message after its handler has run, even if the outcome was not recorded. It
+// changes nothing.
 func (j *Job) AfterRun(op *dedupe.Operation, r *dedupe.Report) queue.Disposal {
 	d := queue.Disposal{Disposition: queue.Abandoned}
 	switch {

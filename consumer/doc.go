@@ -10,7 +10,7 @@
 // Package [dedupe] keeps a record for each key and decides whether the handler may run.
 // If you receive batches yourself, call [Consumer.Handle] instead of Run.
 //
-// # The way of one message
+// # Life of a message
 //
 //  1. Read the key from the attribute "Idempotency-Key" (identify.go).
 //  2. Decode the body (handler.go).

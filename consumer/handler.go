@@ -47,7 +47,7 @@ var errEmpty = errors.New("the message has no body, or an empty one; where that 
 // An error from decode dead-letters the message as malformed. But if the operation is completed, running or unknown,
 // its record answers the message. So a duplicate does no harm after its payload was deleted.
 //
-// If the decoder calls a service (S3, KMS, a schema registry), give the call a timeout and mark passing failures:
+// If the decoder calls a service (S3, KMS, a schema registry), give the call a timeout and mark transient failures:
 //
 //	return v, dedupe.RetryAfter(err, 0) // 0: the usual back-off
 //
@@ -89,7 +89,7 @@ func failedDecoding(err error) dedupe.Handler {
 	}
 }
 
-// Raw makes a handler that gets the whole message. The request's fingerprint is taken of the body's bytes.
+// Raw makes a handler that gets the whole message. The request's fingerprint covers the body's bytes.
 func Raw(f func(ctx context.Context, op *dedupe.Operation, m *queue.Message) (dedupe.Result, error)) Handler {
 	if f == nil {
 		return Handler{} // New reports it.

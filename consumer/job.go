@@ -14,7 +14,7 @@ import (
 )
 
 // A Process decides what happens to a message. Applications need neither Process nor [Job]:
-// they are the seam for packages observe and limit.
+// they are the extension point for packages observe and limit.
 type Process func(*Job) queue.Disposal
 
 // A KeyLimiter may delay messages before their keys are claimed.

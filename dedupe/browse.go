@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A Browser is a [Store] that can scan its whole records, for operators and archives.
+// A Browser is a [Store] that can scan complete records, for operators and archives.
 type Browser interface {
 	// Browse returns one page of records, including expired ones. It may miss records that change meanwhile.
 	Browse(ctx context.Context, q Browse) (Listing, error)

@@ -53,14 +53,15 @@ func (op *Operation) finishResult(ctx context.Context, res *Result) {
 // A Transaction writes a completed record together with the application's own writes: all of them or none.
 type Transaction interface {
 	// Swap follows the rules of [Store.Swap]. If the record is as expected but another write is refused, the error
-	// wraps [ErrRejected]. [ErrConflict] speaks only of the record: an earlier try may still have been committed.
+	// wraps [ErrRejected]. [ErrConflict] refers only to the record: an earlier try may still have been committed.
 	Swap(ctx context.Context, key Key, expect Expect, next Record) (current Record, err error)
 	// Discard rolls back whatever Swap has not committed, even if ctx has ended. It is called once, however the run
 	// ends, and Swap is not called afterwards.
 	Discard(ctx context.Context)
 }
 
-// CompleteWith makes the completion part of a transaction. It is for stores: handlers call dynamo.Together or its like.
+// CompleteWith makes the completion part of a transaction. It is for stores: handlers call dynamo.Together or
+// postgres.Tx.
 //
 // It calls join at once, under the same lock as [Operation.Finish]. join gets the ledger's store and the transaction
 // so far (nil at first), and returns the transaction to use. If the handler fails, the transaction is discarded.

@@ -26,7 +26,7 @@ type Config struct {
 	DownstreamMemory time.Duration
 	// AttemptBound is how many attempts an operation has before it is exhausted. Default 25.
 	AttemptBound int
-	// Fingerprint is how requests are told apart. Default: strict JSON, every member counts.
+	// Fingerprint says how requests are compared. By default they must be JSON, and every field counts.
 	// Set its Secret if requests hold card numbers or other data that can be guessed: see docs/security.md.
 	Fingerprint fingerprint.Config
 	// KeyCharacters are allowed in keys in addition to A-Z a-z 0-9 . : _ -.

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Validate returns [ErrNewerSchema] or [ErrDamaged] if no decision may rest on the record.
+// Validate returns [ErrNewerSchema] or [ErrDamaged] if the record cannot be trusted.
 // A missing field must never make a key look free.
 func (r Record) Validate() error { return validate(&r) }
 

@@ -32,7 +32,7 @@
 //
 // # Why a crash after the effect does not pay twice
 //
-// Suppose the provider pays, and the worker dies before it records that. The lease passes and the request comes again.
+// Suppose the provider pays, and the worker dies before it records that. The lease expires and the request comes again.
 // The record's [Mode] decides what happens next. In mode [RerunUnlessBegun]:
 //
 //  1. [Operation.Begin] stored a mark before the handler called the provider.
@@ -46,7 +46,7 @@
 // relies on the provider to recognise that key. docs/guarantees.md says what each mode assumes about providers,
 // clocks and long pauses.
 //
-// # Where a rule is changed
+// # Changing a rule
 //
 // [Rules.Step] holds the rules. It is a pure function from a record, an [Event] and the time to a [Decision].
 // The ledger writes the decision if the record is unchanged, and otherwise asks Step again. Stores know no rules.

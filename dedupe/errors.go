@@ -20,7 +20,7 @@ var (
 	// ErrOtherRole: the record belongs to the other [Role]. A retry cannot help.
 	ErrOtherRole = errors.New("operation_name_shared: an HTTP route (or SendTx) and a worker use one operation name; " +
 		"rename the route's operation")
-	// ErrInProgress: another attempt runs now. Retry later: see [InProgressError].
+	// ErrInProgress: another attempt is running. Retry later: see [InProgressError].
 	ErrInProgress = errors.New("request_in_progress")
 	// ErrOutcomePending: nobody knows yet whether the effect happened. Retry later, with the same key.
 	ErrOutcomePending = errors.New("outcome_pending")
@@ -53,7 +53,7 @@ var (
 var (
 	// ErrSetup: a person must fix something, such as a missing table, queue or permission.
 	ErrSetup = sentinel.ErrSetup
-	// ErrConflict: [Store.Swap] found another record than expected.
+	// ErrConflict: [Store.Swap] did not find the expected record.
 	ErrConflict = errors.New("record is not as expected")
 	// ErrTooLarge: the store can never hold this record. A retry cannot help.
 	ErrTooLarge = errors.New("record too large for the store")
@@ -84,7 +84,7 @@ func (e *Error) Error() string {
 // Unwrap gives the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// InProgressError says that another attempt runs now. It matches [ErrInProgress].
+// InProgressError says that another attempt is running. It matches [ErrInProgress].
 type InProgressError struct {
 	RetryAfter time.Duration // the time left on that attempt's lease
 }

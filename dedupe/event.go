@@ -82,7 +82,7 @@ type Release struct {
 	Draining bool
 	// Uncounted gives the attempt back too, but not if the outcome becomes unknown: see [Unavailable].
 	Uncounted bool
-	Delay     time.Duration // how long the message was asked to stay away
+	Delay     time.Duration // the requested delay before redelivery
 	Undone    []string
 	// For CauseGivenUp, Claim is the claim that may still be in flight. Expected is the revision that it expects, or ""
 	// if it expects no record.
@@ -131,7 +131,7 @@ const (
 // String gives the action's name as documented.
 func (a Action) String() string { return nameOf(a-1, "release", "forget", "dismiss", "correct") }
 
-// Override is an operator's decision against what the record says. It is audited.
+// Override is an operator's decision that overrules the record. It is audited.
 type Override struct {
 	Action   Action
 	Operator string
@@ -143,7 +143,7 @@ type Override struct {
 
 // Dispatched records that the messages of a completed operation were sent.
 type Dispatched struct {
-	Owner string // of the run whose messages they are
+	Owner string // the token of the run that made the messages
 	Epoch int    // ReplyEpoch that their ids contain
 }
 
@@ -202,7 +202,7 @@ const (
 	OutcomeFailed                       // failed: answer from the stored failure
 	OutcomeBusy                         // another owner is presumed alive
 	OutcomePending                      // unknown: to be reconciled
-	OutcomeExhausted                    // may not run again by itself: dead-letter; listed for operators
+	OutcomeExhausted                    // out of attempts: dead-letter it; operators see it listed
 	OutcomeMismatch                     // same key, other request or role: refused for good
 	OutcomeApplied                      // the event was recorded
 	OutcomeRepeated                     // it had been recorded before; nothing to do
@@ -221,7 +221,7 @@ type Note uint8
 
 // Notes are bit flags.
 const (
-	// NoteAbandoned means that a lease passed without an outcome.
+	// NoteAbandoned means that a lease expired without an outcome.
 	NoteAbandoned Note = 1 << iota
 	// NoteContradicted means that the owner's late outcome differs from how the record was resolved.
 	NoteContradicted

@@ -81,7 +81,7 @@ func (k Key) LogValue() slog.Value {
 
 // Validate reports everything that is wrong with the key, as one error that wraps [ErrMalformedKey] or, for an
 // empty ID, [ErrMissingKey]. extra widens the alphabet A-Z a-z 0-9 . : _ - of the ID by more characters.
-// The texts never contain the ID.
+// Error messages never contain the ID.
 func (k Key) Validate(extra string) error {
 	var errs []error
 	if k.Operation == "" {

@@ -28,7 +28,7 @@ type Query struct {
 	WaitingSince time.Time // released, not on the attention list, with AttentionAt set and before this time
 	Undispatched bool      // see [Record.Undispatched]
 
-	// Segment limits a scan to one of Of parts of the store, counted from 0. An Of of 0 counts as 1.
+	// Segment limits a scan to one of Of parts of the store, counted from 0. If Of is 0, there is one part.
 	Segment, Of int
 }
 
@@ -61,7 +61,7 @@ type Listing struct {
 	Read    int    // how many records the store read, found or not
 }
 
-// List returns one page of records. The error wraps [ErrSetup] if the store is no [Lister].
+// List returns one page of records. The error wraps [ErrSetup] if the store is not a [Lister].
 func (l *Ledger) List(ctx context.Context, q Query) (Listing, error) {
 	lister, ok := l.store.(Lister)
 	if !ok {

@@ -37,7 +37,8 @@ func (r Rules) CheckAge(made, now time.Time) error {
 		ErrOlderThanWindow, made.UTC().Format(time.RFC3339), oldest)
 }
 
-// Wait makes Do wait for a running attempt before it returns [ErrInProgress]. 0 means one second, less means no wait.
+// Wait makes Do wait for a running attempt before it returns [ErrInProgress]. Zero means one second, and a negative
+// value means no wait.
 //
 // If that attempt completes, Do returns its result. If it is released, Do runs fn, although in mode [Rerun] the attempt
 // may have had its effect. Do polls with a back-off from 100 ms, and each poll costs a claim.

@@ -56,7 +56,7 @@ func (l *Ledger) Dispatch(ctx context.Context, rec Record, replayed bool) (Recor
 	return l.Apply(ctx, rec, Dispatched{Owner: rec.Owner, Epoch: rec.ReplyEpoch})
 }
 
-// AwaitsRelay reports whether the record has unsent messages that no redelivery will come for: see outbox.Relay.
+// AwaitsRelay reports whether the record has unsent messages that no redelivery will send: see outbox.Relay.
 // Stores index these records. A worker's records are left out, because the index would cost them two more writes.
 func (r Record) AwaitsRelay() bool {
 	return r.Undispatched() && r.NeedsAttention == 0 && !r.AttentionAt.IsZero()

@@ -11,7 +11,7 @@ import (
 // see [ErrNewerSchema].
 const SchemaVersion = 1
 
-// State says where an operation stands. Expiry is no state, because it depends on the time: see [Rules.ExpiredAt].
+// State says where an operation stands. Expiry is not a state, because it depends on the time: see [Rules.ExpiredAt].
 type State uint8
 
 // The states. Stores keep their names, not their numbers.

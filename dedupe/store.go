@@ -25,7 +25,7 @@ import (
 //  8. [Lister], [SkewMeter], [ResultFetcher] and [ResultFinder] are optional.
 //
 // All methods are safe for concurrent use. When the context ends, they return promptly with an error that wraps the
-// context's error and is no conflict. Package storetest checks a store against this contract.
+// context's error and is not a conflict. Package storetest checks a store against this contract.
 type Store interface {
 	// Load returns the record, or the zero Record and nil if nothing is stored.
 	Load(ctx context.Context, key Key) (Record, error)
@@ -59,7 +59,7 @@ func (e Expect) ByOwner() Expect {
 	return e
 }
 
-// FromOwner reports whether it was made by [Expect.ByOwner].
+// FromOwner reports whether e was made by [Expect.ByOwner].
 func (e Expect) FromOwner() bool { return e.byOwner }
 
 // Met reports whether a stored record meets the expectation. A store's own condition must agree with it.

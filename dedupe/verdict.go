@@ -37,11 +37,11 @@ func (e *retryError) Error() string { return e.err.Error() }
 func (e *retryError) Unwrap() error { return e.err }
 
 // NotCommitted says that the handler's last step had no effect and never will: the operation is released and may run
-// again. Do not use it for time-outs, resets or cancelled contexts: they prove nothing. nil stays nil.
+// again. Do not use it for timeouts, resets or cancelled contexts: they prove nothing. It returns nil if err is nil.
 func NotCommitted(err error) error { return withVerdict(err, verdictNotCommitted) }
 
-// Unavailable is [NotCommitted] for a provider that is out: it refuses connections, say. The attempt is not counted,
-// and a consumer waits until the provider is back. nil stays nil.
+// Unavailable is [NotCommitted] for a provider that is down, for example one that refuses connections. The attempt is
+// not counted, and a consumer waits until the provider is back. It returns nil if err is nil.
 //
 // A call that timed out may have had its effect. So if err wraps a timeout or a broken connection, or is joined with
 // one, the [Mode] treats it as a plain error. If the mode allows a retry, the attempt is still not counted. Only the
@@ -79,18 +79,19 @@ func isUnavailable(err error) bool {
 // RetryWithNewKey is [NotCommitted] for a refusal that the provider stores under the idempotency key, and would repeat
 // to every retry. It says that no step of the operation has had an effect. The next attempt gets new downstream keys.
 //
-// The keys stay the same if an earlier attempt may have had an effect, or if another step is still open. nil stays nil.
+// The keys stay the same if an earlier attempt may have had an effect, or if another step is still open. It returns nil
+// if err is nil.
 func RetryWithNewKey(err error) error { return withVerdict(err, verdictNewKey) }
 
 // Permanent says that this attempt had no effect and that no retry can help, for example after a declined card.
-// The operation fails for good, and duplicates get the same failure. nil stays nil.
+// The operation fails for good, and duplicates get the same failure. It returns nil if err is nil.
 //
 // If an earlier attempt may have had an effect, the operation cannot count as failed. In mode Rerun it is dead-lettered
 // and needs attention. In the other modes it is unknown until an operator or a voiding reconciler resolves it.
 func Permanent(err error) error { return withVerdict(err, verdictPermanent) }
 
 // Unknown says that nobody can know whether the effect happened: the operation becomes unknown and is reconciled,
-// never run again blindly. nil stays nil.
+// never run again blindly. It returns nil if err is nil.
 func Unknown(err error) error { return withVerdict(err, verdictUnknown) }
 
 func withVerdict(err error, v verdict) error {
@@ -100,8 +101,8 @@ func withVerdict(err error, v verdict) error {
 	return &verdictError{err: err, verdict: v}
 }
 
-// RetryAfter only asks for a delay before the next attempt and proves nothing: it counts as the error that it wraps.
-// nil stays nil.
+// RetryAfter asks for a delay before the next attempt. It says nothing about the effect: the wrapped error decides
+// that. It returns nil if err is nil.
 func RetryAfter(err error, delay time.Duration) error {
 	if err == nil {
 		return nil

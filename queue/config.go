@@ -22,7 +22,7 @@ type Config struct {
 	// StallAfter is how long the worker may make no progress before [Health].Stalled is set.
 	// Default 5 min, minimum 2 min. The worker always allows a minute more than StoreTimeout.
 	StallAfter time.Duration
-	// Backoff returns the delay of a nack after a passing failure in the nth delivery, counted from 1.
+	// Backoff returns the delay of a nack after a transient failure in the nth delivery, counted from 1.
 	// The default doubles from 1 s to 10 min.
 	Backoff func(n int) time.Duration
 	// KeepWaiting keeps messages behind a slow handler, instead of nacking them after ten seconds.

@@ -11,7 +11,7 @@ import (
 type Delivery struct {
 	Message  *Message
 	Received time.Time
-	// Key makes deliveries without a group wait for each other if it is equal and not empty.
+	// Key orders deliveries that have no group: those with the same non-empty Key run one at a time.
 	Key string
 	// Tenant keeps one tenant's failures from stopping the others. Leave it empty if there is only one.
 	Tenant string

@@ -3,11 +3,11 @@
 //
 // Applications use package consumer and need only [Message] from here. To support another broker, implement [Source].
 //
-// # The way of one message
+// # Life of a message
 //
 //  1. The [Worker] receives from the [Source] while it has room (receive.go, room.go).
 //  2. Each message becomes a [Delivery], and the [Processor] makes a [Job] for it (processor.go).
-//  3. The delivery joins a lane: that of its group, or else that of its key (order.go).
+//  3. The delivery joins a lane, a waiting line for its group or, without a group, for its key (order.go).
 //  4. At the head of its lane, it waits for one of [Config].Workers slots (schedule.go).
 //  5. A goroutine of the pool runs the job, which returns a [Disposal] (pool.go).
 //  6. The same goroutine frees the slot and settles the message with the source (settle.go).

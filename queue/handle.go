@@ -8,7 +8,7 @@ import (
 
 // Handle runs and settles one batch that the caller has received from source. It differs from [Worker.Run] as follows:
 //
-//   - It neither receives from the source nor closes it. Of the processor it calls only Accept.
+//   - It neither receives from the source nor closes it. It calls only the processor's Accept method.
 //   - It does not wait for a store or provider that is down. It nacks the message with a back-off.
 //   - When ctx ends, the handlers' contexts end at once. Drain does not apply.
 //

@@ -46,7 +46,8 @@ func (d *Delivery) ProviderUp() bool { return d.providerUp && !d.probing }
 func (d *Delivery) ProviderAnswered() { d.succeeded = true }
 
 // ProviderFailed tells the circuit breaker that the provider is unavailable. The job should return the result.
-// The message does not run again before delay. If it has failed for its own reasons before, it opens no breaker.
+// The message does not run again before delay. A message that has failed before for its own reasons (failedBefore) does
+// not open the breaker.
 func (d *Delivery) ProviderFailed(err error, delay time.Duration, failedBefore bool) Disposal {
 	if d.w.finite || d.ProviderUp() || delay > time.Hour {
 		return d.outageNack(delay)

@@ -44,8 +44,8 @@ func (d *Delivery) StoreAnswered() {
 	})
 }
 
-// StoreFailed tells the circuit breaker that a call to the store failed. The job should return how.
-// ownFault reports that this message keeps failing while others succeed. Then the job should give it up instead.
+// StoreFailed tells the circuit breaker that a call to the store failed. The job should return the Disposal, unless
+// ownFault is true. In that case this message keeps failing while others succeed, and the job should give it up.
 func (d *Delivery) StoreFailed(err error) (how Disposal, ownFault bool) {
 	f, answers := &d.failures, d.w.store.answers.Load()
 	switch {

@@ -6,7 +6,7 @@ import (
 	"go.opentelemetry.io/otel/metric"
 )
 
-// WatchBatches counts batch calls and their entries, under the label what:
+// WatchBatches counts batch calls and their entries. The first argument labels the series:
 //
 //	err = tel.WatchBatches("sqs", source.Batches)
 func (t *Telemetry) WatchBatches(what string, from func() (calls, entries int64)) error {

@@ -30,7 +30,8 @@ type Config struct {
 	// Tenants is how many tenants get their own series, in order of arrival. The rest count as "other".
 	// Default 0: tenants are not told apart.
 	Tenants int
-	// NewTraces starts a trace for each delivery and links it to the message's. Use it if messages wait long.
+	// NewTraces starts a trace for each delivery and links it to the producer's trace. Use it if messages are queued
+	// for a long time.
 	NewTraces bool
 
 	// Logger gets an Info event for each change of state and each answered duplicate. Default: none.

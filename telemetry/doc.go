@@ -1,4 +1,4 @@
-// Package telemetry reports what consumers, ledgers and reconcilers do to OpenTelemetry.
+// Package telemetry exports OpenTelemetry metrics and traces for consumers, ledgers and reconcilers.
 //
 //	tel, err := telemetry.New(telemetry.Config{System: telemetry.SQS, Destination: "refunds"})
 //	w, err := consumer.New("refund", source, store, consumer.JSON(refund), tel.Consumer(cfg))

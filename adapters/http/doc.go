@@ -12,7 +12,7 @@
 // [Edge.Once] protects any http.Handler. [JSON] takes the same function as consumer.JSON.
 // Authenticate and authorise before the edge: a replay skips everything behind it.
 //
-// # The way of a request
+// # Life of a request
 //
 //  1. The edge reads the tenant, the key and the body. POST and PATCH require a key. Other methods may have one.
 //  2. It claims the key together with a fingerprint of method, path, query and body. Headers are not compared.

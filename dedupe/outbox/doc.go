@@ -8,7 +8,7 @@
 //
 // The SQS and Kafka adapters each have a [Sender].
 //
-// # The way of a message
+// # Life of a message
 //
 //  1. Send checks the message and gives it an id. Nothing leaves the process yet.
 //  2. If the handler succeeds, one write stores the completion and the messages. If it fails, they are dropped.
@@ -24,5 +24,5 @@
 // # Without an incoming message
 //
 // A job or an API has no redelivery to rely on. It stores its messages with postgres.SendTx or dynamo.SendTx, or with
-// [Send] in an HTTP handler. A [Relay] then sends whatever a crash has left: see docs/producer.md.
+// [Send] in an HTTP handler. A [Relay] then sends any messages that a crash has left unsent: see docs/producer.md.
 package outbox

@@ -21,7 +21,7 @@ type RelayConfig struct {
 	// Operations are the operations whose messages the ledger's Sender can send. Required, because other services with
 	// other brokers may share the table.
 	Operations []string
-	// Every is the pause between two passes. Younger messages are left to their producer. Default 10 s.
+	// Every is the pause between two passes. Messages younger than this are left to their producer. Default 10 s.
 	Every time.Duration
 }
 

@@ -76,7 +76,7 @@ func (a Answer) State() dedupe.State { return a.to }
 // Reason returns the reason given with the answer.
 func (a Answer) Reason() string { return a.reason }
 
-// A Question is one operation whose outcome is to be found out.
+// A Question is one operation whose outcome the reconciler must find out.
 type Question struct {
 	// Record as it was taken. Its Key, Fingerprint and Marks say what was to happen.
 	Record dedupe.Record
@@ -89,7 +89,7 @@ type Question struct {
 // Key returns the operation's key.
 func (q Question) Key() dedupe.Key { return q.Record.Key }
 
-// Steps returns the steps that were begun and not undone, in order. It is empty if the handler keeps no marks.
+// Steps returns the steps that were begun and not undone, in order. It is empty if Begin stored no marks.
 func (q Question) Steps() []string { return q.Record.OpenMarks() }
 
 // DownstreamKeys returns every key that the provider may have seen for a step, newest first. A [Void] must void them
@@ -148,5 +148,5 @@ func (s *stepsAsked) all() []string {
 	return slices.Clone(s.steps)
 }
 
-// Send gives a message that goes out if the answer is "committed", as the handler's own would have: see [outbox.Send].
+// Send adds a message that goes out if the answer is "committed", as the handler's own would have: see [outbox.Send].
 func (q Question) Send(ctx context.Context, o dedupe.Outgoing) error { return q.taken.Send(ctx, o) }

@@ -38,8 +38,8 @@ type TakeOptions struct {
 	Voids bool
 }
 
-// Take reserves a record whose outcome is unknown or whose lease has passed. Call it before you ask the provider:
-// after this write, a late owner can begin no effect. It costs a read and a write.
+// Take reserves a record whose outcome is unknown or whose lease has expired. Call it before you ask the provider:
+// after this write, the old owner's Begin fails. It costs a read and a write.
 //
 // The error wraps [dedupe.ErrRefused] if there is nothing to reconcile: the outcome is known, the owner is alive,
 // another reconciler has the record, or the operation may run again. In the last case it may wrap [ErrListed] too.
@@ -101,7 +101,7 @@ func (c *Case) Resolve(ctx context.Context, to dedupe.State, res *dedupe.Result,
 }
 
 // ResolveReturned completes the operation if the owner had stored a large result and then died before it wrote the
-// record. ok is false if there is no such result. It costs a read and a write, or nothing if the store is no
+// record. ok is false if there is no such result. It costs a read and a write, or nothing if the store is not a
 // [dedupe.ResultFinder].
 func (c *Case) ResolveReturned(ctx context.Context) (rec dedupe.Record, ok bool, err error) {
 	finder, ok := c.ledger.Store().(dedupe.ResultFinder)

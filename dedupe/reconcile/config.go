@@ -31,8 +31,8 @@ type Config struct {
 	// write the answers. Default 20 s.
 	Drain time.Duration
 	// Backoff is the pause before the next question or the next try to send. It doubles up to BackoffMax. So that
-	// questions never overlap, they are at least AskTimeout + 15 s + 2 × SkewMargin apart, 55 s by default. Default 30
-	// s and 1 h.
+	// questions never overlap, they are at least AskTimeout + 15 s + 2 × SkewMargin apart, which is normally 55 s. The
+	// defaults are 30 s for Backoff and 1 h for BackoffMax.
 	Backoff, BackoffMax time.Duration
 	// GiveUp is the number of questions after which a record is left to people. It stays unknown and on the attention
 	// list, and the runner reports [KindGivenUp]. Every [Take] counts, even if a stop, a crash or a store error cuts

@@ -24,7 +24,7 @@
 // # How an answer becomes safe
 //
 //  1. The runner waits for [Config].AskAfter, so that no request of the lost owner is still in flight.
-//  2. It takes the record with one write. Now a late owner can begin no effect, and no other runner asks.
+//  2. It takes the record with one write. From then on the old owner's Begin fails, and no other runner asks.
 //  3. It asks, and writes the answer only if the record is unchanged. Otherwise it discards the answer
 //     ([KindDiscarded]) and starts again.
 //

@@ -6,7 +6,7 @@
 //	keeper, err := results.New(results.Config{Blobs: bucket, Codec: codec})
 //	ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper})
 //
-// # The way of a body
+// # How a body is stored
 //
 //  1. The keeper compresses it with gzip, if that saves at least an eighth.
 //  2. The [Codec], if there is one, seals it: it encrypts and authenticates the body.

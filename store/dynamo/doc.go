@@ -20,8 +20,8 @@
 // # The direct path
 //
 // To save CPU, the first attempt of a PutItem skips the SDK's middleware. The request, the errors and the retries stay
-// the same. A client with its own middleware, tracer or endpoint resolver keeps the SDK, and so does a store with
-// [Config].SDKOnly. The log says which path is used. docs/performance.md says what has been tested where.
+// the same. A client with its own middleware, tracer or endpoint resolver always goes through the SDK, and so does a
+// store with [Config].SDKOnly. The log says which path is used. docs/performance.md says what has been tested where.
 //
 // # Transactions
 //
@@ -52,9 +52,9 @@
 // repairs it. The [*ItemError] names the attribute. An item of a newer schema is left alone, even after it has expired.
 //
 // A duplicate is billed by the size of the item that refuses it, so the store keeps that item small. A result stays in
-// the record only if the whole item fits in 1,024 bytes by DynamoDB's size rules, or if a pointer would save no unit,
-// as with very long keys. Otherwise the headers, body and messages go to a separate item, which is put before the
-// completion. Only [Store.FetchResult] reads it, so a duplicate costs the same for any result size.
+// the record only if the whole item fits in 1,024 bytes by DynamoDB's size rules, or if a pointer would save no
+// capacity unit, as with very long keys. Otherwise the headers, body and messages go to a separate item, which is put
+// before the completion. Only [Store.FetchResult] reads it, so a duplicate costs the same for any result size.
 //
 // The separate item's id begins with r and holds the owner's token; a record's id begins with a digit. The record holds
 // that id and a digest, and both items share one expires_at. If the separate item is missing or does not match the
@@ -65,15 +65,16 @@
 //
 // # Records that need attention
 //
-// The index [AttentionIndex] holds only the keys of records that need attention, because only they have the attribute
-// attention_shard. A write pays for the index when a record enters it, leaves it, or changes its attention_at while in
-// it. [Store.List] reads the index with sixteen queries. You can also scan just the index, to see the ids and since
-// when each has needed attention:
+// The index [AttentionIndex] is sparse. It holds the keys of records that need attention or await a relay, because only
+// they have the attribute attention_shard. A write pays for the index when a record enters it, leaves it, or changes
+// its attention_at while in it. [Store.List] reads the index with sixteen queries. You can also scan just the index, to
+// see their ids and how long each has waited:
 //
 //	aws dynamodb scan --table-name claimonce --index-name attention
 //
-// An id is length, tenant, length, operation and ID: "4:acme6:refundK1" is key K1 of operation refund for tenant acme.
-// To resolve a record, pass its id to [dedupe.ParseStoreID], then call [dedupe.Ledger.Load] and operator.Resolve.
+// An id joins tenant, operation and key, and prefixes the first two with their lengths: "4:acme6:refundK1" is key K1 of
+// operation refund for tenant acme. To resolve a record, pass its id to [dedupe.ParseStoreID], then call
+// [dedupe.Ledger.Load] and operator.Resolve.
 //
 // The index lacks in-progress records whose worker and message are both gone. [Store.List] finds those by reading the
 // whole table. Package reconcile searches both ways.
@@ -89,7 +90,7 @@
 //
 // # Clock
 //
-// The store compares this machine's clock with the Date of each answer: see [Store.ClockSkew].
+// The store compares this machine's clock with the Date header of each response: see [Store.ClockSkew].
 //
 // # Permissions
 //
