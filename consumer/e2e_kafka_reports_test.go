@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer/deadletter"
@@ -91,9 +92,29 @@ func (k *topic) wantCommitted(offset int64) {
 }
 
 // KAF-01: a partition moves to another worker while its fourth record runs, for longer than the rebalance waits, and
-// those behind it are done. The new owner gets all from the fourth on again, and runs none of them.
+// those behind it are done. The last commit's metadata lets the new owner skip those. Without it the new owner gets
+// all from the fourth on again. Either way it runs none of them.
 func TestKAF01_RebalanceBehindARecordThatRuns(t *testing.T) {
+	t.Run("with metadata", func(t *testing.T) { rebalanceBehindARecord(t, func(*topic) {}, 1) })
+	t.Run("without metadata", func(t *testing.T) { rebalanceBehindARecord(t, (*topic).dropMetadata, 4) })
+}
+
+// dropMetadata makes the broker keep only the offsets of a commit.
+func (k *topic) dropMetadata() {
+	k.ControlKey(kmsg.OffsetCommit.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		for _, committed := range req.(*kmsg.OffsetCommitRequest).Topics {
+			for i := range committed.Partitions {
+				committed.Partitions[i].Metadata = nil
+			}
+		}
+		return nil, nil, false
+	})
+}
+
+func rebalanceBehindARecord(t *testing.T, prepare func(*topic), wantReplayed int) {
+	t.Helper()
 	onTopic(t, func(t *testing.T, r *rig, k *topic) {
+		prepare(k)
 		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if strings.HasSuffix(op.Key().ID, "-3") {
 				return "done", wait(ctx, 2*time.Minute)
@@ -120,8 +141,8 @@ func TestKAF01_RebalanceBehindARecordThatRuns(t *testing.T) {
 				}
 			}
 		}
-		if replayed != 4 {
-			t.Errorf("%d were replayed, want the four of the partition that moved", replayed)
+		if replayed != wantReplayed {
+			t.Errorf("%d were replayed, want %d of the partition that moved", replayed, wantReplayed)
 		}
 	})
 }
