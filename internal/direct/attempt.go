@@ -41,12 +41,7 @@ type attempt struct {
 	release func(error) error // returns the retryer's token; nil once the SDK has taken it over
 }
 
-// send returns nil if the retryer allows no attempt. Nothing was sent then.
-func (s *sender) send(req *http.Request) *attempt {
-	release, err := s.retryer.GetAttemptToken(req.Context())
-	if err != nil {
-		return nil
-	}
+func (s *sender) send(req *http.Request, release func(error) error) *attempt {
 	a := &attempt{req: req, release: release}
 	if a.resp, a.err = s.client.Do(req); a.err != nil { //nolint:bodyclose // ReadAll closes it.
 		return a

@@ -2,6 +2,7 @@ package direct
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net/http"
 	"reflect"
@@ -60,11 +61,7 @@ func New[O any, In smithy.Serializable, Out any](client Client[O], op Operation[
 
 // Do is like the SDK's method. All inputs must name the same table or queue, because the address may depend on it.
 func (c *Call[O, In, Out]) Do(ctx context.Context, in In) (*Out, error) {
-	req := c.prepare(ctx, in)
-	if req == nil {
-		return c.op.SDK(ctx, in)
-	}
-	first := c.send(req)
+	first := c.try(ctx, in)
 	if first == nil {
 		return c.op.SDK(ctx, in)
 	}
@@ -82,8 +79,8 @@ func (c *Call[O, In, Out]) Do(ctx context.Context, in In) (*Out, error) {
 	return out, err
 }
 
-// prepare returns a signed request, or nil if the SDK must make this call. The SDK then meets and reports any error.
-func (c *Call[O, In, Out]) prepare(ctx context.Context, in In) *http.Request {
+// try makes the first attempt. It returns nil if nothing was sent. The SDK then meets and reports any error.
+func (c *Call[O, In, Out]) try(ctx context.Context, in In) *attempt {
 	r := c.route.Load()
 	if r == nil {
 		r = c.choose(ctx, in)
@@ -91,6 +88,21 @@ func (c *Call[O, In, Out]) prepare(ctx context.Context, in In) *http.Request {
 	if r == nil || r.obstacle != "" || ctx.Err() != nil {
 		return nil
 	}
+	// A rate limiter may wait here, so fetch the credentials only afterwards.
+	release, err := c.retryer.GetAttemptToken(ctx)
+	if err != nil {
+		return nil
+	}
+	req := c.prepare(ctx, r, in)
+	if req == nil {
+		_ = release(errors.New("the request was not sent"))
+		return nil
+	}
+	return c.send(req, release)
+}
+
+// prepare returns a signed request, or nil if the SDK must make this call.
+func (c *Call[O, In, Out]) prepare(ctx context.Context, r *route, in In) *http.Request {
 	creds, err := c.credentials.Retrieve(ctx)
 	if err != nil {
 		return nil

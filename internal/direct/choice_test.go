@@ -71,6 +71,9 @@ func TestCustomClientsKeepTheSDK(t *testing.T) {
 		"Interceptors":             func(o *options) { o.Interceptors.AddBeforeTransmit(ownHook{}) },
 		"MeterProvider":            func(o *options) { o.MeterProvider = ownMeter{o.MeterProvider} },
 		"TracerProvider":           func(o *options) { o.TracerProvider = ownTracer{o.TracerProvider} },
+		"EndpointDiscovery": func(o *options) {
+			o.EndpointDiscovery.EnableEndpointDiscovery = aws.EndpointDiscoveryEnabled
+		},
 	} {
 		wantPath(t, newServer(t).config(), change, name)
 	}

@@ -14,6 +14,6 @@
 // These differences remain:
 //   - Outputs have no ResultMetadata, and the server instead of the client rejects an input that lacks a member.
 //   - A first attempt lacks the optional "ttl" hint in the header Amz-Sdk-Request.
-//   - The SDK and each [Call] learn the clock skew separately. If the clock jumps by minutes, a call that the SDK
-//     would have retried may fail instead. The next call has the right time.
+//   - The SDK and each [Call] learn the clock skew separately. If the clock jumps by minutes, each loses one attempt
+//     before it has the right time.
 package direct

@@ -2,9 +2,13 @@ package direct
 
 import (
 	"context"
+	"errors"
 	"net/http"
+	"slices"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/smithy-go"
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
@@ -27,15 +31,14 @@ type handover struct {
 
 	client   aws.HTTPClient
 	first    *attempt
-	replayed bool
+	requests int
 }
 
 // Do answers the SDK's first request with the outcome that is already known. Only retries reach the server.
 func (h *handover) Do(req *http.Request) (*http.Response, error) {
-	if h.replayed {
+	if h.requests++; h.requests > 1 {
 		return h.client.Do(req)
 	}
-	h.replayed = true
 	if h.first.err != nil {
 		return nil, h.first.err
 	}
@@ -52,6 +55,25 @@ func (h *handover) GetAttemptToken(ctx context.Context) (func(error) error, erro
 	h.first.release = nil
 	return release, nil
 }
+
+// IsErrorRetryable applies the SDK's rule for clock skew to the first attempt, whose signing time the SDK never saw.
+func (h *handover) IsErrorRetryable(err error) bool {
+	coded, ok := errors.AsType[smithy.APIError](err)
+	codes := []string{"InvalidSignatureException", "SignatureDoesNotMatch", "AccessDeniedException"}
+	if ok && h.requests == 1 && h.first.err == nil && slices.Contains(codes, coded.ErrorCode()) {
+		signed, _ := signedAt(h.first.req) // The signer has set it.
+		date, dateErr := http.ParseTime(h.first.resp.Header.Get("Date"))
+		if dateErr == nil && date.Sub(signed).Abs() > 4*time.Minute {
+			err = skewError{err}
+		}
+	}
+	return h.RetryerV2.IsErrorRetryable(err)
+}
+
+type skewError struct{ error }
+
+func (e skewError) Unwrap() error      { return e.error }
+func (skewError) RetryableError() bool { return true }
 
 // identify gives retries the first attempt's identity, so that the server sees one call.
 func (h *handover) identify(

@@ -45,6 +45,9 @@ func (s *sender) adoptOption(name string, value, standard reflect.Value) (ok boo
 		ok = true // These matter only after a handover. Logging of requests is ClientLogMode.
 	case "IdempotencyTokenProvider":
 		ok = true // No direct call has such a token.
+	case "EndpointDiscovery": // DynamoDB discovers endpoints only if it is told to.
+		state := value.FieldByName("EnableEndpointDiscovery")
+		ok = state.IsValid() && state.Interface() != aws.EndpointDiscoveryEnabled
 	case "AuthSchemeResolver":
 		ok = resolverType(value, standard.Elem().Type()) == resolverType(standard, standard.Elem().Type())
 	case "AuthSchemes":

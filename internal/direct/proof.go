@@ -73,7 +73,7 @@ func (s *sender) compare(
 	// Given the SDK's time, call ID and order of JSON members, even the signature must be the same.
 	ours := r.request(ctx, theirBody)
 	ours.Header[headerCallID], ours.Header[headerAttempt] = theirs.Header[headerCallID], theirs.Header[headerAttempt]
-	at, err := time.Parse("20060102T150405Z", theirs.Header.Get("X-Amz-Date"))
+	at, err := signedAt(theirs)
 	if err != nil || s.sign(ours, theirBody, creds, at) != nil {
 		return errors.New("signature")
 	}
@@ -93,6 +93,10 @@ func (s *sender) compare(
 	}
 	s.skew.Store(int64(time.Until(at).Truncate(time.Minute))) // Start with what the SDK has learned from other calls.
 	return nil
+}
+
+func signedAt(req *http.Request) (time.Time, error) {
+	return time.Parse("20060102T150405Z", req.Header.Get("X-Amz-Date"))
 }
 
 func sameJSON(a, b []byte) bool {
