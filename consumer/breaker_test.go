@@ -73,10 +73,13 @@ func (o *outage) counts() (paid, refused int) {
 
 func (r *rig) sendMany(prefix string, n int) {
 	for i := range n {
-		if r.cloud != nil {
-			r.cloud.keyed(fmt.Sprint(prefix, i), `{}`)
-		} else {
-			r.queue.send(ofTenant(prefix, fmt.Sprint(prefix, i)))
+		switch key := fmt.Sprint(prefix, i); {
+		case r.cloud != nil:
+			r.cloud.keyed(key, `{}`)
+		case r.cfg.Tenant == consumer.Tenant{}:
+			r.queue.send(message(key, `{"amount":1}`))
+		default:
+			r.queue.send(ofTenant(prefix, key))
 		}
 	}
 }

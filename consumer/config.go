@@ -28,7 +28,8 @@ type Config struct {
 	// KeyAttribute names the attribute or header with the key, ignoring ASCII case. Default "Idempotency-Key".
 	// Don't name a trace or request id: it changes when the producer retries.
 	KeyAttribute string
-	// Tenant says where a message's tenant comes from. Default: all keys share one scope.
+	// Tenant says where a message's tenant comes from. Default: all keys share one scope, and a message with the
+	// attribute "Tenant" is dead-lettered. To ignore that attribute, use [FixedTenant].
 	Tenant Tenant
 
 	// Workers is how many handlers run at a time. Default 16. The worker holds up to 10 more messages than that.
@@ -92,19 +93,6 @@ type Advanced struct {
 	// Start adds values, such as a span, to the contexts of a delivery. It is called once, before the claim.
 	Start func(ctx context.Context, m *queue.Message) context.Context
 }
-
-// Tenant says where a message's tenant comes from.
-type Tenant struct {
-	attribute, fixed string
-	unnamed          bool
-}
-
-// TenantAttribute reads the tenant from an attribute or header, and dead-letters messages without it.
-// Use it only with trusted producers: whoever sets the attribute reaches that tenant's keys.
-func TenantAttribute(name string) Tenant { return Tenant{attribute: name, unnamed: name == ""} }
-
-// FixedTenant gives all messages the same tenant.
-func FixedTenant(tenant string) Tenant { return Tenant{fixed: tenant, unnamed: tenant == ""} }
 
 // PendingGroups says what happens to a message group when the outcome of its first message (the head) is unknown.
 type PendingGroups uint8

@@ -33,16 +33,10 @@ func (c *Consumer) readKey(m *queue.Message) (dedupe.Key, *deadletter.Refusal) {
 	if m.Fault != nil { // The fault explains any missing attribute, so it comes first.
 		return key, refusal(deadletter.MalformedBody, m.Fault)
 	}
-	if name := c.cfg.Tenant.attribute; name != "" {
-		var err error
-		if key.Tenant, _, err = attribute(m, name); err == nil && key.Tenant == "" {
-			err = noTenantError(lacks(m, name+", which names its tenant"))
-		}
-		if err != nil {
-			return key, refusal(deadletter.MissingTenant, err)
-		}
-	}
 	var err error
+	if key.Tenant, err = c.cfg.Tenant.read(m); err != nil {
+		return key, refusal(deadletter.MissingTenant, err)
+	}
 	if key.ID, err = c.readKeyID(m); err == nil {
 		err = c.ledger.ValidateKey(key)
 	}
@@ -116,9 +110,3 @@ func refusal(reason string, err error) *deadletter.Refusal {
 	}
 	return &deadletter.Refusal{Reason: reason, Err: err}
 }
-
-// noTenantError matches ErrMissingKey, but its text does not send the reader looking for the key.
-type noTenantError string
-
-func (e noTenantError) Error() string { return string(e) }
-func (e noTenantError) Unwrap() error { return dedupe.ErrMissingKey }

@@ -54,22 +54,10 @@ func (c *Consumer) logStart(ctx context.Context) {
 type summary struct {
 	completed, duplicates, unknown, returned, deadLettered atomic.Int64
 
-	first, ignoredTenant sync.Once
-}
-
-// warnOfIgnoredTenant looks for the attribute that the senders of an outbox add by default.
-func (j *Job) warnOfIgnoredTenant(ctx context.Context) {
-	if tenant, _, _ := j.Message.Attribute("Tenant"); tenant == "" || j.c.cfg.Tenant != (Tenant{}) {
-		return
-	}
-	j.c.summary.ignoredTenant.Do(func() {
-		j.c.log.WarnContext(ctx, "a message names a tenant, but Config.Tenant is not set: "+
-			"if two tenants use one key, only the first runs; read docs/upgrading.md before you set it")
-	})
+	first sync.Once
 }
 
 func (j *Job) addToSummary(ctx context.Context) {
-	j.warnOfIgnoredTenant(ctx)
 	switch e, s := &j.Event, &j.c.summary; {
 	case e.PathCheck:
 	case e.Disposition == queue.Acked && e.Ran:
