@@ -117,15 +117,8 @@ func ExampleServer_Table() {
 		fmt.Println(err)
 		return
 	}
-	_, err := client.PutItem(ctx, &dynamodb.PutItemInput{
-		TableName: aws.String("claims"),
-		Item: map[string]types.AttributeValue{
-			"id":      &types.AttributeValueMemberS{Value: "refund 42"},
-			"attempt": &types.AttributeValueMemberN{Value: "1"},
-			"steps": &types.AttributeValueMemberL{
-				Value: []types.AttributeValue{&types.AttributeValueMemberS{Value: "charged"}},
-			},
-		},
+	_, err := client.ExecuteStatement(ctx, &dynamodb.ExecuteStatementInput{
+		Statement: aws.String(`INSERT INTO claims VALUE {'id': 'refund 42', 'attempt': 1, 'steps': ['charged']}`),
 	})
 	if err != nil {
 		fmt.Println(err)

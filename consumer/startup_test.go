@@ -29,24 +29,43 @@ func TestUSR07_OnlyASetupFaultEndsTheStart(t *testing.T) {
 			for _, call := range []string{"DescribeTable", "GetItem"} { // A role that may not describe tries a read.
 				r.cloud.server.Inject(awstest.FailBefore(call, http.StatusBadRequest, code).Once())
 			}
-			s, err := dynamo.New(r.cloud.dynamo, table, dynamo.Config{MaxAttempts: 1})
-			if err != nil {
-				t.Fatal(err)
-			}
-			c, err := consumer.New(operation, r.cloud.source(), s, consumer.JSON(r.run), r.cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
-			r.cloud.keyed("k", `{"amount":1}`)
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-			defer cancel()
-			if err := c.Run(ctx); !errors.Is(err, want) {
-				t.Errorf("%s: got %v, want %v", code, err, want)
-			}
-			if want == nil {
-				r.wantRuns("k", 1)
-			}
+			r.wantStart(t, dynamo.Config{MaxAttempts: 1}, code, want)
 		})
+	}
+}
+
+func TestUSR07_OnlyASetupFaultEndsTheStartWithGroupCommit(t *testing.T) {
+	for code, want := range map[string]error{
+		"ThrottlingError": nil, "ProvisionedThroughputExceeded": nil, "RequestLimitExceeded": nil,
+		"InternalServerError": nil, "TransactionConflict": nil,
+		"AccessDenied": queue.ErrSetup, "ValidationError": queue.ErrSetup,
+	} {
+		inCloud(t, func(t *testing.T, r *rig) {
+			r.cloud.server.Inject(awstest.FailStatements(code, 0).Once())
+			r.wantStart(t, dynamo.Config{GroupCommit: true}, code, want)
+		})
+	}
+}
+
+// wantStart runs a worker, which must fail with want or else handle a message.
+func (r *rig) wantStart(t *testing.T, cfg dynamo.Config, code string, want error) {
+	t.Helper()
+	s, err := dynamo.New(r.cloud.dynamo, table, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := consumer.New(operation, r.cloud.source(), s, consumer.JSON(r.run), r.cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.cloud.keyed("k", `{"amount":1}`)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	if err := c.Run(ctx); !errors.Is(err, want) {
+		t.Errorf("%s: got %v, want %v", code, err, want)
+	}
+	if want == nil {
+		r.wantRuns("k", 1)
 	}
 }
 

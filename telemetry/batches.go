@@ -9,6 +9,7 @@ import (
 // WatchBatches counts batch calls and their entries. The first argument labels the series:
 //
 //	err = tel.WatchBatches("sqs", source.Batches)
+//	err = tel.WatchBatches("dynamodb", store.Batches)
 func (t *Telemetry) WatchBatches(what string, from func() (calls, entries int64)) error {
 	m := &making{meter: t.meter}
 	calls := m.counter("claimonce.batch.calls", "{call}", "Calls that carry several messages or records.")

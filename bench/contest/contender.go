@@ -38,6 +38,7 @@ func Own() []Contender {
 		},
 		{"claimonce", sqs, claimonce, "", "", false},
 		{"claimonce, SDK only", sqs, claimonce, task.SDKOnly, "", false},
+		{"claimonce, group commit", sqs, claimonce, task.GroupCommit, "", false},
 		{"floor", sqs, "contenders/floor", "", "as the loop by hand; also no TLS, retries or timeouts", false},
 		{
 			"franz-go by hand", kafka, "contenders/kafkaloop", "",

@@ -75,7 +75,8 @@ func (w work) consumers(l *ledger) ([]*consumer.Consumer, error) {
 	if err != nil {
 		return nil, err
 	}
-	bySDK, err := dynamo.New(dynamodb.NewFromConfig(cfg), w.Queue.Table, dynamo.Config{SDKOnly: true})
+	bySDK, err := dynamo.New(dynamodb.NewFromConfig(cfg),
+		w.Queue.Table, dynamo.Config{SDKOnly: true, GroupCommit: true})
 	if err != nil {
 		return nil, err
 	}

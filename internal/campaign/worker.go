@@ -38,6 +38,7 @@ const (
 	byBrokers  = "CAMPAIGN_BROKERS"
 	byBank     = "CAMPAIGN_BANK"
 	byProvider = "CAMPAIGN_PROVIDER" // its kind
+	byGroup    = "CAMPAIGN_GROUP_COMMIT"
 	byPlanted  = "CAMPAIGN_PLANTED"
 )
 
@@ -70,7 +71,7 @@ func work(ctx context.Context, source string) error {
 		fmt.Fprintln(os.Stdout, detour)
 	})
 	store, err := dynamo.New(dynamodb.NewFromConfig(env), os.Getenv(byName), dynamo.Config{
-		CallTimeout: callTimeout, ReadFirst: source == overKafka,
+		CallTimeout: callTimeout, GroupCommit: os.Getenv(byGroup) != "", ReadFirst: source == overKafka,
 	})
 	if err != nil {
 		return err

@@ -25,13 +25,15 @@ func readFirst() []path {
 	}
 }
 
-func withReadFirst(r *rig) {
+func withReadFirst(r *rig) { r.withStore(dynamo.Config{ReadFirst: true}) }
+
+func (r *rig) withStore(cfg dynamo.Config) {
 	client := dynamodb.NewFromConfig(aws.Config{
 		Region: "eu-west-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: r.server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
 	})
 	var err error
-	if r.store, err = dynamo.New(client, table, dynamo.Config{ReadFirst: true}); err != nil {
+	if r.store, err = dynamo.New(client, table, cfg); err != nil {
 		r.t.Fatal(err)
 	}
 	r.withLedger(dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})

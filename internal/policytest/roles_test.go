@@ -142,16 +142,16 @@ func TestPolicyOfTheWorker(t *testing.T) {
 		}
 		// Calls that take time let others gather behind them, as on a network.
 		r.server.Inject(awstest.Delay("", 5*time.Millisecond, 0))
-		for i, url := range []string{standard, fifo, standard, standard} {
+		for i, url := range []string{standard, fifo, standard, standard, standard} {
 			var keys []string
 			for _, kind := range []string{"plain", "slow", "large", "declined", "lost", "early", "a", "b", "c", "d"} {
 				keys = append(keys, fmt.Sprint(kind, "-", i))
 			}
-			for n := range 40 {
+			for n := range 40 { // so many duplicates at a time that they are read together too
 				keys = append(keys, fmt.Sprint("plain-", i, "-", n))
 			}
 			keys = append(append(keys, ""), keys...)
-			record(url, dynamo.Config{SDKOnly: i == 2, ReadFirst: i == 3}, marks, refund, keys...)
+			record(url, dynamo.Config{SDKOnly: i == 2, ReadFirst: i == 3, GroupCommit: i == 4}, marks, refund, keys...)
 		}
 		record(standard, dynamo.Config{}, consumer.Config{
 			OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Transactional: true},

@@ -3,6 +3,7 @@ package dynamo_test
 import (
 	"bufio"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"os/exec"
@@ -74,8 +75,10 @@ func otherProcess(b *testing.B, calls *atomic.Int64) *dynamodb.Client {
 // BenchmarkOperation is a claim and a completion, with the client's CPU alone: compare its lines with each other, from
 // one run.
 func BenchmarkOperation(b *testing.B) {
+	configs := maps.Clone(paths)
+	configs["group commit"] = dynamo.Config{GroupCommit: true}
 	for _, workers := range []int{1, 64} {
-		for name, cfg := range paths {
+		for name, cfg := range configs {
 			b.Run(fmt.Sprintf("%d-at-a-time/%s", workers, name), func(b *testing.B) {
 				var calls atomic.Int64
 				client := otherProcess(b, &calls)

@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 var errPlain = errors.New("provider unreachable")
@@ -150,20 +151,29 @@ func TestRequestsOfAClaimGivenUp(t *testing.T) {
 }
 
 // What a duplicate costs does not depend on the size of the result: a large one is in another item, which is not read.
+// In a batch the item that refused it is read, which is as small.
 func TestDuplicatesPayForASmallItem(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{0, 100, 1 << 10, 10 << 10, 100 << 10, 250 << 10} {
-		r := newRig(t)
-		l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
-		op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
-		run(t, op, dedupe.Result{Body: []byte(noise(1, size))}, nil)
-		before := r.server.Usage(r.table)
-		want(t, l, key, `{}`, dedupe.OutcomeReplay)
-		want(t, l, key, `[]`, dedupe.OutcomeMismatch)
-		after := r.server.Usage(r.table)
-		if wrote, read := after.Write-before.Write, after.Read-before.Read; wrote != 2 || read != 0 {
-			t.Errorf("result of %d bytes: two duplicates were billed %v write and %v read units, want 2 and 0",
-				size, wrote, read)
+		for reads, cfg := range []dynamo.Config{{}, {GroupCommit: true}} {
+			r := newRig(t)
+			if reads > 0 {
+				var err error
+				if r.store, err = r.statements(cfg); err != nil {
+					t.Fatal(err)
+				}
+			}
+			l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
+			op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
+			run(t, op, dedupe.Result{Body: []byte(noise(1, size))}, nil)
+			before := r.server.Usage(r.table)
+			want(t, l, key, `{}`, dedupe.OutcomeReplay)
+			want(t, l, key, `[]`, dedupe.OutcomeMismatch)
+			after := r.server.Usage(r.table)
+			if wrote, read := after.Write-before.Write, after.Read-before.Read; wrote != 2 || read != float64(2*reads) {
+				t.Errorf("result of %d bytes: two duplicates were billed %v write and %v read units, want 2 and %d",
+					size, wrote, read, 2*reads)
+			}
 		}
 	}
 }

@@ -15,22 +15,34 @@ import (
 func (s *Store) swap(
 	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
 ) (dedupe.Record, error) {
+	if s.writes != nil {
+		next = next.Clone() // a caller may leave before its write does, and then use its slices for something else
+	}
 	record, part, err := encodeFor(key, next)
 	if err != nil {
 		return dedupe.Record{}, err
 	}
 	if _, changes := expect.Revision(); s.cfg.ReadFirst && !changes {
-		if it, err := s.get(ctx, key.StoreID()); err != nil {
+		if it, err := s.look(ctx, key.StoreID()); err != nil {
 			return dedupe.Record{}, err
-		} else if refusesClaim(it, expect) {
+		} else if refuses(it, expect) {
 			return conflictWith(next, it)
 		}
 	}
 	if err := s.ready(ctx, expect, next, record, part); err != nil {
 		return dedupe.Record{}, err
 	}
+	if s.writes != nil {
+		return s.swapTogether(ctx, expect, next, record)
+	}
+	return s.swapAlone(ctx, expect, next, record)
+}
+
+func (s *Store) swapAlone(
+	ctx context.Context, expect dedupe.Expect, next dedupe.Record, record item,
+) (dedupe.Record, error) {
 	c := conditionOf(expect)
-	err = s.put(ctx, &dynamodb.PutItemInput{
+	err := s.put(ctx, &dynamodb.PutItemInput{
 		TableName: &s.table, Item: record,
 		ConditionExpression: &c.expression, ExpressionAttributeNames: c.names, ExpressionAttributeValues: c.values,
 		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
@@ -39,13 +51,6 @@ func (s *Store) swap(
 		return s.conflict(ctx, expect, next, refused)
 	}
 	return dedupe.Record{}, err
-}
-
-// refusesClaim reports whether an item exists and has not expired.
-func refusesClaim(it item, expect dedupe.Expect) bool {
-	d := &decoder{item: it}
-	at := d.number(attrExpiresAt)
-	return len(it) > 0 && (d.err != nil || at <= 0 || at > expect.ExpiredBy())
 }
 
 // encodeFor checks that the record may be written under key, and returns its [items].

@@ -28,10 +28,27 @@ func (r rig) writes(t *testing.T, expect dedupe.Expect, next dedupe.Record) {
 	}
 }
 
+// withEachWriter runs a test once for each way to write.
+func withEachWriter(t *testing.T, test func(*testing.T, rig)) {
+	t.Helper()
+	for name, w := range writers() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t)
+			r.store = w.open(t, r.env)
+			test(t, r)
+		})
+	}
+}
+
 // An item holds the last record and nothing of an older one.
 func TestAWriteLeavesNothingOfAnOlderRecord(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	withEachWriter(t, leavesNothing)
+}
+
+func leavesNothing(t *testing.T, r rig) {
+	t.Helper()
 	all := samples()
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool {
 		_, part := mustItems(t, all[name])
@@ -42,6 +59,9 @@ func TestAWriteLeavesNothingOfAnOlderRecord(t *testing.T) {
 		name := names[random.IntN(len(names))]
 		next := all[name].Clone()
 		next.Key, next.Revision = key, fmt.Sprint("r", i)
+		if random.IntN(4) > 0 {
+			next.State = dedupe.StateInProgress // GroupCommit remembers these, and then sends only what changes.
+		}
 		if r.writes(t, expect, next); t.Failed() {
 			t.Fatalf("at step %d, %s", i, name)
 		}
@@ -52,7 +72,11 @@ func TestAWriteLeavesNothingOfAnOlderRecord(t *testing.T) {
 // A revision is new with every write of its record: that no other record has it is not said.
 func TestRecordsMayShareARevision(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	withEachWriter(t, shareARevision)
+}
+
+func shareARevision(t *testing.T, r rig) {
+	t.Helper()
 	one, other := sample(t, "claimed"), sample(t, "claimed")
 	one.Key.ID, other.Key.ID = "one", "other"
 	one.Revision, other.Revision, other.Attempt = "1", "1", 7
@@ -62,8 +86,8 @@ func TestRecordsMayShareARevision(t *testing.T) {
 	r.writes(t, dedupe.AtRevision("1"), other)
 }
 
-// Writers of two processes that lose answers, give up and repeat: what is stored, and what a loser is told, is what the
-// writer of its revision asked for.
+// Writers of four processes that lose answers, give up and repeat: what is stored, and what a loser is told, is what
+// the writer of its revision asked for.
 func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
 	t.Parallel()
 	for seed := range seedtest.Range(t, 3) {
@@ -73,13 +97,14 @@ func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
 			var heal []func()
 			for _, f := range []awstest.Fault{
 				awstest.DropAnswer(""), awstest.DropRequest(""), awstest.FailAfter("", 500, "InternalServerError"),
+				awstest.FailStatements("ThrottlingError", 0, 3, 7), awstest.FailStatements("InternalServerError", 1, 2),
 				awstest.Delay("", time.Millisecond, 4*time.Millisecond),
 			} {
 				f.Match = func(awstest.Call) bool { return w.roll(10) == 0 }
 				heal = append(heal, r.server.Inject(f))
 			}
 			var all sync.WaitGroup
-			for _, cfg := range paths {
+			for _, cfg := range []dynamo.Config{{}, {SDKOnly: true}, {GroupCommit: true}, {GroupCommit: true}} {
 				s, err := newStore(t, r.client, r.table, cfg)
 				if err != nil {
 					t.Fatal(err)
@@ -89,6 +114,7 @@ func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
 				}
 			}
 			all.Wait()
+			time.Sleep(time.Minute) // A batch goes on after its callers have given up.
 			for _, f := range heal {
 				f()
 			}
@@ -143,6 +169,9 @@ func (w *authors) write(t *testing.T, s *dynamo.Store, key dedupe.Key) {
 	for range 40 {
 		next := sample(t, kinds[w.roll(len(kinds))])
 		next.Key, next.ExpiresAt = key, time.Time{}
+		if w.roll(4) > 0 {
+			next.State = dedupe.StateInProgress // GroupCommit remembers these, and then sends only what changes.
+		}
 		next = w.ask(next)
 		for patience := time.Duration(1+w.roll(20)) * time.Millisecond; patience < time.Hour; patience *= 100 {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -29,9 +30,9 @@ func (h *history) resolve(ops []porcupine.Operation) (open int) {
 // decide looks for an order of the calls that explains all answers.
 func (h *history) decide(key dedupe.Key) {
 	const patience, bearable = 20 * time.Second, 14
-	var repeated []porcupine.Operation
+	var repeated, third []porcupine.Operation
 	if h.p.rig.Repeats {
-		repeated = h.earlier(h.calls[key])
+		repeated, third = h.earlier(h.calls[key]), thirdTries(h.calls[key])
 	}
 	if open := h.resolve(h.calls[key]); open > bearable {
 		h.p.errorf("%d of %d calls have an unknown outcome, "+
@@ -40,6 +41,9 @@ func (h *history) decide(key dedupe.Key) {
 		return
 	}
 	result, info := porcupine.CheckOperationsVerbose(model(), append(h.calls[key], repeated...), patience)
+	if result == porcupine.Illegal && len(third) > 0 { // They are rare and widen the search, so they come last.
+		result, info = porcupine.CheckOperationsVerbose(model(), slices.Concat(h.calls[key], repeated, third), patience)
+	}
 	switch result {
 	case porcupine.Ok:
 	case porcupine.Unknown:
@@ -74,6 +78,19 @@ func (h *history) earlier(ops []porcupine.Operation) (tries []porcupine.Operatio
 			op.Output = answer{kind: nobodyKnows}
 		}
 		tries = append(tries, op)
+	}
+	return tries
+}
+
+// thirdTries returns one more try for each swap that expects absence: a store may follow a batch with a retried put.
+// Like every try, it is stored only during its call and only if its condition holds.
+func thirdTries(ops []porcupine.Operation) (tries []porcupine.Operation) {
+	for _, op := range ops {
+		c, _ := op.Input.(call)
+		if _, byRevision := c.expect.Revision(); c.swap && !byRevision {
+			op.Output = answer{kind: nobodyKnows}
+			tries = append(tries, op)
+		}
 	}
 	return tries
 }

@@ -23,7 +23,9 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 	cfg := t.AWS()
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	sdkOnly := t.Variant == task.SDKOnly
-	store, err := dynamo.New(dynamodb.NewFromConfig(cfg), t.Table, dynamo.Config{SDKOnly: sdkOnly})
+	store, err := dynamo.New(dynamodb.NewFromConfig(cfg), t.Table, dynamo.Config{
+		SDKOnly: sdkOnly, GroupCommit: t.Variant == task.GroupCommit,
+	})
 	if err != nil {
 		return err
 	}
