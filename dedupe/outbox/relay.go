@@ -124,7 +124,7 @@ func (r *Relay) order(keys []dedupe.Key) {
 		tried[key] = r.tried[key]
 	}
 	r.tried = tried
-	rand.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
+	rand.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] }) //nolint:gosec // no secret
 	slices.SortFunc(keys, func(a, b dedupe.Key) int { return tried[a].Compare(tried[b]) })
 }
 

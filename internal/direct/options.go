@@ -26,17 +26,17 @@ func (s *sender) adopt(options, defaults reflect.Value) (obstacle string) {
 func (s *sender) adoptOption(name string, value, standard reflect.Value) (ok bool) {
 	switch name {
 	case "Region":
-		s.region, ok = value.Interface().(string)
+		s.region, ok = reflect.TypeAssert[string](value)
 	case "Credentials":
-		s.credentials, ok = value.Interface().(aws.CredentialsProvider)
+		s.credentials, ok = reflect.TypeAssert[aws.CredentialsProvider](value)
 	case "HTTPClient":
-		s.client, ok = value.Interface().(aws.HTTPClient)
+		s.client, ok = reflect.TypeAssert[aws.HTTPClient](value)
 	case "Retryer":
-		s.retryer, ok = value.Interface().(aws.RetryerV2)
+		s.retryer, ok = reflect.TypeAssert[aws.RetryerV2](value)
 	case "HTTPSignerV4":
-		s.signer, ok = value.Interface().(*v4.Signer)
+		s.signer, ok = reflect.TypeAssert[*v4.Signer](value)
 	case "Protocol":
-		s.protocol, ok = value.Interface().(smithyhttp.ClientProtocol)
+		s.protocol, ok = reflect.TypeAssert[smithyhttp.ClientProtocol](value)
 	case "AccountIDEndpointMode", "AppID", "AuthSchemePreference", "BaseEndpoint", "EndpointOptions":
 		ok = true // These shape every request alike, so the rehearsal shows their effect.
 	case "DefaultsMode", "RetryMaxAttempts", "RetryMode", "RuntimeEnvironment":
