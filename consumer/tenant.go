@@ -20,14 +20,11 @@ func TenantAttribute(name string) Tenant { return Tenant{attribute: name, unname
 // FixedTenant gives all messages the same tenant.
 func FixedTenant(tenant string) Tenant { return Tenant{fixed: tenant, unnamed: tenant == ""} }
 
-// senderTenant is the attribute in which the senders of an outbox pass the tenant on.
-const senderTenant = "Tenant"
-
 func (t Tenant) read(m *queue.Message) (string, error) {
 	if t.fixed != "" {
 		return t.fixed, nil
 	}
-	tenant, _, err := attribute(m, cmp.Or(t.attribute, senderTenant))
+	tenant, _, err := attribute(m, cmp.Or(t.attribute, queue.DefaultTenantAttribute))
 	switch {
 	case err != nil:
 		return "", err

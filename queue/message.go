@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// The attributes in which producers usually send an operation's key and its creation time.
+// The attributes in which producers usually send an operation's key, tenant and creation time.
 const (
 	DefaultKeyAttribute       = "Idempotency-Key"
+	DefaultTenantAttribute    = "Tenant"
 	DefaultCreatedAtAttribute = "Operation-Created-At"
 )
 

@@ -7,13 +7,14 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A [Sender] sets these headers in addition to those named in [SenderConfig].
 const (
 	HeaderOperationKey = "Operation-Key"       // key of the sending operation
 	HeaderReplayed     = "Idempotent-Replayed" // "true", or absent
-	DefaultTenant      = "Tenant"
 )
 
 // SenderConfig holds the settings of a [Sender]. Brokers is required. For the others, zero means the default.
@@ -46,7 +47,7 @@ func (c SenderConfig) withDefaults() SenderConfig {
 		c.KeyAttribute = "Idempotency-Key"
 	}
 	if c.TenantAttribute == "" {
-		c.TenantAttribute = DefaultTenant
+		c.TenantAttribute = queue.DefaultTenantAttribute
 	}
 	if c.CreatedAtAttribute == "" {
 		c.CreatedAtAttribute = "Operation-Created-At"

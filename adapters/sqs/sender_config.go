@@ -7,13 +7,13 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/internal/latelog"
+	"github.com/claimonce/claimonce/queue"
 )
 
 // A [Sender] sets these attributes in addition to those named in [SenderConfig].
 const (
 	AttributeOperationKey = "Operation-Key"       // key of the sending operation
 	AttributeReplayed     = "Idempotent-Replayed" // "true", or absent
-	DefaultTenant         = "Tenant"
 )
 
 // SenderConfig holds the settings of a [Sender]. Zero means the default.
@@ -34,7 +34,7 @@ func (c SenderConfig) withDefaults() SenderConfig {
 		c.KeyAttribute = "Idempotency-Key"
 	}
 	if c.TenantAttribute == "" {
-		c.TenantAttribute = DefaultTenant
+		c.TenantAttribute = queue.DefaultTenantAttribute
 	}
 	if c.CreatedAtAttribute == "" {
 		c.CreatedAtAttribute = "Operation-Created-At"
