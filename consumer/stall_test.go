@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -86,6 +87,7 @@ func TestHungHandlersAreAStall(t *testing.T) {
 		if h := w.Health(); !h.Live() || h.HungHandlers != 0 || !h.RunningSince.Equal(time.Now().Add(-10*time.Minute)) {
 			t.Errorf("health %+v, want three that run for ten minutes", h)
 		}
+		synctest.Wait() // Extensions are due at this instant. All of them must succeed, and all later ones fail.
 		lost.Store(true)
 		elapse(11 * time.Second)
 		lost.Store(false)

@@ -31,6 +31,7 @@ run_page() {
     fi
   done
   [ "$rc" -eq 0 ] && return 0
+  grep -A 5 -e '^--- FAIL' "$work/output" | head -n 60 | cut -c 1-400 | sed 's/^/      | /'
   printf '      exit %d; the end of the output:\n' "$rc"
   tail -n 60 "$work/output" | cut -c 1-400 | sed 's/^/      | /'
   return 1
