@@ -85,3 +85,31 @@ func TestManyPeopleRedriveALetterOnce(t *testing.T) {
 		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a]")
 	})
 }
+
+func TestAnUnreadableRecordHoldsBackOnlyItsOwnLetter(t *testing.T) {
+	t.Parallel()
+	for want, change := range map[string]func(*dedupe.Record){
+		"newer version":      func(r *dedupe.Record) { r.Schema = dedupe.SchemaVersion + 1 },
+		"has no fingerprint": func(r *dedupe.Record) { r.State, r.Fingerprint = dedupe.StateFailed, "" },
+	} {
+		t.Run(want, func(t *testing.T) {
+			scene(t, func(t *testing.T, w *world) {
+				w.Edit("order-17", change)
+				w.Queue.Add("a", "order-17", "b")
+				look(w).Has("order-17", "It must stay", want).Lacks("Select order-17").
+					Press("Preview the redrive").Press("Do all 2", "reason=fixed", "count=2")
+				consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a b]")
+			})
+		})
+	}
+}
+
+func TestAnOutageEndsALookButDamageDoesNot(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Queue.Add("a")
+		w.Store.LoadErr = consoletest.ErrDown
+		look(w).Has("That did not work").Lacks("It must stay")
+		w.Store.LoadErr = dedupe.ErrDamaged
+		look(w).Has("It must stay", "is damaged").Lacks("Select a")
+	})
+}

@@ -26,7 +26,8 @@ type Batch struct {
 type Letter struct {
 	Redrive
 
-	Message *queue.Message
+	Message    *queue.Message
+	Unreadable bool // The record is damaged or of a newer schema. The letter stays, and Record holds only the key.
 }
 
 // Include adds letters to a redrive that would otherwise stay.

@@ -46,6 +46,9 @@ func PreviewRedrive(ctx context.Context, c Consumer, m *queue.Message) (Redrive,
 		return r, nil //nolint:nilerr // The refusal is the answer.
 	}
 	rec, err := c.Ledger().Load(ctx, key)
+	if err == nil {
+		err = rec.Validate()
+	}
 	if err != nil {
 		return r, err
 	}

@@ -90,15 +90,30 @@ func (r *Route) receive(ctx context.Context, s Selection) ([]Letter, error) {
 			if seen[m.ID] {
 				continue
 			}
-			preview, err := PreviewRedrive(ctx, r.Consumer, m)
+			l, err := r.preview(ctx, m)
 			if err != nil {
 				return nil, err
 			}
-			if l := (Letter{preview, m}); s.has(l) {
+			if s.has(l) {
 				letters = append(letters, l)
 			}
 			seen[m.ID], end = true, time.Now().Add(s.Idle)
 		}
 	}
 	return letters, nil
+}
+
+// preview keeps one unreadable record from hiding the other letters.
+func (r *Route) preview(ctx context.Context, m *queue.Message) (Letter, error) {
+	p, err := PreviewRedrive(ctx, r.Consumer, m)
+	switch {
+	case errors.Is(err, dedupe.ErrNewerSchema):
+		p.Why = "a newer version of claimonce wrote its record: look again with that version"
+	case errors.Is(err, dedupe.ErrDamaged):
+		p.Why = "its record is damaged: repair it, then look again (" + err.Error() + ")"
+	default:
+		return Letter{Redrive: p, Message: m}, err
+	}
+	p.Fate = FateStays
+	return Letter{Redrive: p, Message: m, Unreadable: true}, nil
 }

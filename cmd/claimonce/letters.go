@@ -30,6 +30,8 @@ func viewOfLetter(l operator.Letter, in operator.Include) letterView {
 		v.ID, v.KeyHash = key.StoreID(), key.Hash()
 	}
 	switch {
+	case l.Unreadable:
+		v.State = "unreadable"
 	case l.Fate == operator.FateFailed && v.Goes:
 		v.Why = "its failed record is released, then it runs again with new downstream keys"
 	case l.Fate == operator.FateFailed:
@@ -58,7 +60,7 @@ func (a *app) printLetters(letters []operator.Letter, in operator.Include, now t
 				verdict = "goes"
 				going++
 			}
-			if l.Record.State == dedupe.StateAbsent {
+			if l.Record.State == dedupe.StateAbsent && !l.Unreadable {
 				v.State = "-"
 			}
 			line(verdict, age(now, v.SentAt), cmp.Or(v.DeadFor, "-"), v.State, cmp.Or(v.ID, "-"), v.Why)
