@@ -88,7 +88,14 @@ func (n nowPage) judge(urgent []row) verdict {
 	case n.Err != nil:
 		return verdict{toneBad, "Cannot tell what needs you", "The console could not read the attention list."}
 	case n.More > 0:
-		return verdict{toneWarn, counted(len(n.waiting), "operation") + " are waiting", waited(n.waiting[0])}
+		text := counted(len(n.waiting), "operation") + " are waiting"
+		if n.partial {
+			text = "At least " + text
+		}
+		oldest := slices.MinFunc(n.waiting, func(a, b dedupe.Record) int {
+			return a.AttentionAt.Compare(b.AttentionAt)
+		})
+		return verdict{toneWarn, text, waited(oldest)}
 	case len(urgent) > 0:
 		oldest := slices.MinFunc(urgent, func(a, b row) int { return a.AttentionAt.Compare(b.AttentionAt) })
 		return verdict{toneWarn, needYou(len(urgent), "operation"), waited(oldest.Record)}

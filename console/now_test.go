@@ -26,6 +26,7 @@ func TestFiftyTabsShareOneLook(t *testing.T) {
 		}
 		pass(time.Hour)
 		consoletest.Equal(t, "looks in 30 s and an unwatched hour", w.Store.Looks.Load(), 3)
+		consoletest.Equal(t, "looks at the relay's list", w.Store.RelayLooks.Load(), 3)
 		consoletest.Equal(t, "loads", w.Store.Loads.Load(), 1)
 		wantUntouched(t, w)
 	})

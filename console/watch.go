@@ -38,7 +38,8 @@ type snapshot struct {
 	Err     error     // of the last look
 	Queues  []queueState
 	tried   time.Time
-	waiting []dedupe.Record // keys and times only, the oldest first
+	waiting []dedupe.Record // keys and times only: the attention list, then the relay's, each the oldest first
+	partial bool            // The relay's list was too long to read.
 	rows    []row           // the first maxRows of waiting
 	samples []sample
 }
@@ -48,6 +49,8 @@ type row struct {
 	Err    error
 	loaded time.Time
 }
+
+func (r row) listed() bool { return r.NeedsAttention != 0 || r.AwaitsRelay() }
 
 type queueState struct {
 	operator.Depth
@@ -77,7 +80,14 @@ func (w *watcher) look(ctx context.Context) snapshot {
 		})
 	}
 	waiting, err := w.desk.Waiting(ctx, w.scope)
+	var unsent []dedupe.Record
+	var partial bool
+	if err == nil {
+		unsent, partial, err = w.desk.Unsent(ctx, w.scope)
+	}
 	if s.Err = err; err == nil {
+		// Unsent messages come last, so that a backlog cannot push an unknown outcome off the page.
+		waiting, s.partial = append(waiting, unsent...), partial
 		s.At, s.waiting, s.rows = w.last.tried, waiting, w.loadRows(ctx, waiting[:min(len(waiting), maxRows)])
 		s.samples = append(s.samples[max(0, len(s.samples)-maxSamples):], sample{s.At, len(waiting)})
 	}
@@ -98,13 +108,13 @@ func (w *watcher) loadRows(ctx context.Context, listed []dedupe.Record) []row {
 	}
 	calls.Wait()
 	// The list can lag behind the records.
-	return slices.DeleteFunc(rows, func(r row) bool { return r.Err == nil && r.NeedsAttention == 0 })
+	return slices.DeleteFunc(rows, func(r row) bool { return r.Err == nil && !r.listed() })
 }
 
 // loadRow reuses only a record that needs a person. An outdated "nothing to do" could send the person back to bed.
 func (w *watcher) loadRow(ctx context.Context, listed dedupe.Record) row {
 	known, _ := w.records.get(listed.Key.StoreID())
-	current := known.NeedsAttention != 0 && known.AttentionAt.Equal(listed.AttentionAt)
+	current := known.listed() && known.AttentionAt.Equal(listed.AttentionAt)
 	if current && time.Since(known.loaded) < reloadEvery && w.desk.Advise(known.Record).Cause.NeedsPerson() {
 		return known
 	}

@@ -39,7 +39,7 @@ func hintFor(cause operator.Cause) string {
 	case operator.CauseExhausted:
 		return "Fix the cause, then redrive the dead letter."
 	case operator.CauseUnsent:
-		return "Check that a reconciler runs."
+		return "Check that a relay runs and can reach the broker."
 	case operator.CauseReleased:
 		return "Wait for the message, or redrive it if it is a dead letter."
 	case operator.CauseAsking, operator.CauseRetrying, operator.CauseNone:

@@ -42,7 +42,7 @@ func (d *Desk) Advise(rec dedupe.Record) Advice {
 	case dedupe.StateReleased:
 		a.released(rec)
 	case dedupe.StateCompleted:
-		a.completed()
+		a.completed(rec)
 	case dedupe.StateFailed:
 		a.say("It failed without an effect.", thenFailed, "You can still let it run.")
 		if hasMessage(rec) {
@@ -122,12 +122,15 @@ func (a *Advice) released(rec dedupe.Record) {
 	a.offer(VerbDismiss, "Nobody needs it any more", thenDismissed)
 }
 
-func (a *Advice) completed() {
+func (a *Advice) completed(rec dedupe.Record) {
 	if a.Cause != CauseUnsent {
 		a.say("It took effect.", thenCompleted)
 		return
 	}
-	a.say("It took effect, but its outgoing messages are not sent yet.",
-		"The next delivery or a reconciler sends them.")
+	sender := "The next delivery"
+	if rec.AwaitsRelay() {
+		sender = "A relay"
+	}
+	a.say("It took effect, but its outgoing messages are not sent yet.", sender+" or a reconciler sends them.")
 	a.offer(VerbDismiss, "You sent them by hand", thenDropped)
 }

@@ -22,8 +22,29 @@ func (d *Desk) Waiting(ctx context.Context, s Scope) ([]dedupe.Record, error) {
 			}
 		}
 		if q.Page = page.Next; err != nil || q.Page == "" {
-			slices.SortStableFunc(found, func(a, b dedupe.Record) int { return a.AttentionAt.Compare(b.AttentionAt) })
+			slices.SortStableFunc(found, oldestFirst)
 			return found, err
+		}
+	}
+}
+
+func oldestFirst(a, b dedupe.Record) int { return a.AttentionAt.Compare(b.AttentionAt) }
+
+// Unsent is like [Desk.Waiting], for records that have awaited a relay for a minute: see [dedupe.Record.AwaitsRelay].
+// A broker outage can leave millions, so Unsent stops once it has found 1,000, and reports that there may be more.
+func (d *Desk) Unsent(ctx context.Context, s Scope) (found []dedupe.Record, more bool, err error) {
+	const enough = 1000
+	due := d.Ledger.Now().Add(-time.Minute)
+	for q := (dedupe.Query{Relay: true, Limit: enough}); ; {
+		page, err := d.Ledger.List(ctx, q)
+		for _, rec := range page.Records {
+			if s.Has(rec.Key) && !rec.AttentionAt.After(due) {
+				found = append(found, rec)
+			}
+		}
+		if q.Page = page.Next; err != nil || q.Page == "" || len(found) >= enough {
+			slices.SortStableFunc(found, oldestFirst)
+			return found, q.Page != "", err
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 type Store struct {
 	*memory.Store
 	Loads, Writes, Looks, Scans atomic.Int64
+	RelayLooks                  atomic.Int64
 	LoadErr, ListErr            error
 	EmptyPages                  int // how many pages a scan reads before it reaches the records
 }
@@ -37,10 +38,13 @@ func (s *Store) Swap(ctx context.Context, key dedupe.Key, e dedupe.Expect, next 
 
 // List implements [dedupe.Lister].
 func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
-	if !q.Attention {
+	switch {
+	case !q.Attention && !q.Relay:
 		s.Scans.Add(1)
-	} else if q.Page == "" {
+	case q.Page == "" && q.Attention:
 		s.Looks.Add(1)
+	case q.Page == "":
+		s.RelayLooks.Add(1)
 	}
 	if s.ListErr != nil {
 		return dedupe.Listing{}, s.ListErr
