@@ -9,13 +9,11 @@ import (
 	"io"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/config"
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/examples/internal/rows"
 	"github.com/claimonce/claimonce/internal/psp"
 	"github.com/claimonce/claimonce/internal/stage"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -40,11 +38,11 @@ func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
 	if err != nil {
 		return nil, err
 	}
-	env, err := config.LoadDefaultConfig(ctx) // for the application's own table
+	own, err := rows.Open[Receipt](ctx, s.Own)
 	if err != nil {
 		return nil, err
 	}
-	p := payouts{provider: s.Provider, replies: s.Replies, rows: rows{dynamodb.NewFromConfig(env), s.Own}}
+	p := payouts{provider: s.Provider, replies: s.Replies, rows: own}
 	cfg := consumer.Config{
 		OnAbandoned: dedupe.Reconcile,
 		Reconciler:  reconcile.Void(p.ask),

@@ -9,6 +9,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/examples/internal/rows"
 	"github.com/claimonce/claimonce/internal/psp"
 )
 
@@ -34,12 +35,12 @@ const stepPay = "pay"
 type payouts struct {
 	provider *psp.Client
 	replies  string
-	rows     rows
+	rows     rows.Table[Receipt] // the application's own table, whose rows never expire
 }
 
 func (p payouts) handle(ctx context.Context, op *dedupe.Operation, req Payout) (Receipt, error) {
 	send := func(ctx context.Context, o dedupe.Outgoing) error { return outbox.Send(ctx, op, o) }
-	if old, found, err := p.rows.find(ctx, op.Key()); err != nil {
+	if old, found, err := p.rows.Find(ctx, op.Key()); err != nil {
 		return Receipt{}, dedupe.NotCommitted(err)
 	} else if found {
 		return old, p.tell(ctx, send, old) // a duplicate whose record has expired
@@ -86,7 +87,7 @@ func (p payouts) done(
 	ctx context.Context, send func(context.Context, dedupe.Outgoing) error, key dedupe.Key, paid psp.Receipt,
 ) (Receipt, error) {
 	receipt := Receipt{Payment: paid.ID, Key: key.ID, ProviderKey: paid.Key}
-	if err := p.rows.add(ctx, key, receipt); err != nil {
+	if err := p.rows.Add(ctx, key, receipt); err != nil {
 		return receipt, err
 	}
 	return receipt, p.tell(ctx, send, receipt)

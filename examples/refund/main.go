@@ -9,13 +9,11 @@ import (
 	"io"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/config"
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/examples/internal/rows"
 	"github.com/claimonce/claimonce/internal/psp"
 	"github.com/claimonce/claimonce/internal/stage"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -36,11 +34,11 @@ func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
 	if err != nil {
 		return nil, err
 	}
-	env, err := config.LoadDefaultConfig(ctx) // for the application's own table
+	own, err := rows.Open[Receipt](ctx, s.Own)
 	if err != nil {
 		return nil, err
 	}
-	r := refunds{provider: s.Provider, rows: rows{dynamodb.NewFromConfig(env), s.Own}}
+	r := refunds{provider: s.Provider, rows: own}
 	cfg := consumer.Config{
 		OnAbandoned: dedupe.RerunUnlessBegun,
 		Reconciler:  reconcile.LookUp(r.ask),

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/examples/internal/rows"
 	"github.com/claimonce/claimonce/internal/psp"
 	"github.com/claimonce/claimonce/internal/stage"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -48,7 +49,7 @@ func TestS35_OldDuplicateIsFound(t *testing.T) {
 		key := dedupe.Key{Operation: operation, ID: "order-1"}
 		work := refunds{
 			provider: psp.NewClient("http://provider.invalid", time.Second, psp.Wire(bank)),
-			rows:     rows{client, "entries"},
+			rows:     rows.Table[Receipt]{Client: client, Name: "entries"},
 		}
 		do := func() dedupe.Reply[Receipt] {
 			t.Helper()
@@ -76,7 +77,7 @@ func TestS35_OldDuplicateIsFound(t *testing.T) {
 		if len(paid) != 1 {
 			t.Fatalf("%d charges, want 1", len(paid))
 		}
-		row, found, err := work.rows.find(t.Context(), key)
+		row, found, err := work.rows.Find(t.Context(), key)
 		if err != nil || !found || row.Key != key.ID || row.ProviderKey != paid[0].Key {
 			t.Errorf("the row is %+v, %v, %v; want both keys, %s and %s", row, found, err, key.ID, paid[0].Key)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/examples/internal/rows"
 	"github.com/claimonce/claimonce/internal/psp"
 )
 
@@ -32,11 +33,11 @@ const stepPay = "pay-back"
 // refunds holds the application's code.
 type refunds struct {
 	provider *psp.Client
-	rows     rows
+	rows     rows.Table[Receipt] // the application's own table, whose rows never expire
 }
 
 func (r refunds) handle(ctx context.Context, op *dedupe.Operation, req Refund) (Receipt, error) {
-	if old, found, err := r.rows.find(ctx, op.Key()); err != nil {
+	if old, found, err := r.rows.Find(ctx, op.Key()); err != nil {
 		return Receipt{}, dedupe.NotCommitted(err)
 	} else if found {
 		return old, nil // a duplicate whose record has expired
@@ -77,5 +78,5 @@ func (r refunds) ask(ctx context.Context, q reconcile.Question) (reconcile.Answe
 // done writes the application's row, for both the handler and the reconciler.
 func (r refunds) done(ctx context.Context, key dedupe.Key, paid psp.Receipt) (Receipt, error) {
 	receipt := Receipt{Refund: paid.ID, Key: key.ID, ProviderKey: paid.Key}
-	return receipt, r.rows.add(ctx, key, receipt)
+	return receipt, r.rows.Add(ctx, key, receipt)
 }
