@@ -40,19 +40,9 @@ func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
 }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	o, err := stage.Parse(operation, dedupe.Rerun, args, stderr)
-	if err != nil {
-		return err
-	}
-	s, err := stage.Open(ctx, o, "")
-	if err != nil {
-		return err
-	}
-	w, err := worker(ctx, s)
-	if err != nil {
-		return err
-	}
-	return s.Run(ctx, w, demo(), stdout)
+	return stage.Example{
+		Name: operation, Mode: dedupe.Rerun, Worker: worker, Messages: demo(),
+	}.Run(ctx, args, stdout, stderr)
 }
 
 // demo returns the sample requests.

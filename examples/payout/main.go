@@ -54,17 +54,8 @@ func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
 }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	o, err := stage.Parse(operation, dedupe.Reconcile, args, stderr)
-	if err != nil {
-		return err
-	}
-	s, err := stage.Open(ctx, o, psp.Voids)
-	if err != nil {
-		return err
-	}
-	w, err := worker(ctx, s)
-	if err != nil {
-		return err
-	}
-	return s.Run(ctx, w, stage.Payments(), stdout)
+	return stage.Example{
+		Name: operation, Mode: dedupe.Reconcile, Worker: worker,
+		Provider: psp.Voids, Messages: stage.Payments(),
+	}.Run(ctx, args, stdout, stderr)
 }

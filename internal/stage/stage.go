@@ -29,8 +29,34 @@ type Options struct {
 	Memory                               time.Duration
 }
 
-// Parse reads the [Options] from args.
-func Parse(name string, mode dedupe.Mode, args []string, stderr io.Writer) (Options, error) {
+// An Example is a worker and the settings of its demonstration.
+type Example struct {
+	Name     string
+	Mode     dedupe.Mode // the default of -on-abandoned
+	Worker   func(context.Context, *Stage) (*consumer.Consumer, error)
+	Provider psp.Kind  // empty means no provider
+	Messages []Message // sent only to an in-process queue
+}
+
+// Run reads the flags in args, opens the stage and runs the worker.
+func (e Example) Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+	o, err := parse(e.Name, e.Mode, args, stderr)
+	if err != nil {
+		return err
+	}
+	s, err := Open(ctx, o, e.Provider)
+	if err != nil {
+		return err
+	}
+	w, err := e.Worker(ctx, s)
+	if err != nil {
+		return err
+	}
+	return s.Run(ctx, w, e.Messages, stdout)
+}
+
+// parse reads the [Options] from args.
+func parse(name string, mode dedupe.Mode, args []string, stderr io.Writer) (Options, error) {
 	var o Options
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(stderr)
