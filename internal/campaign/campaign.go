@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/retry"
 )
 
 // campaign sends all operations, waits for them to finish, and counts the effects.
@@ -139,7 +140,7 @@ func (s *scene) produce(ctx context.Context, p *producer) error {
 		due := int(float64(s.operations) * now.Sub(began).Seconds() / s.duration.Seconds())
 		n := min(due-p.made, s.operations-p.made)
 		if n < min(round, s.operations-p.made) || queue > most || topic > 4*most {
-			wait(ctx, 100*time.Millisecond)
+			retry.Sleep(ctx, 100*time.Millisecond)
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -173,7 +174,7 @@ func (s *scene) drain(ctx context.Context) error {
 				return nil
 			}
 		}
-		if !wait(ctx, time.Second) {
+		if !retry.Sleep(ctx, time.Second) {
 			return context.Cause(ctx)
 		}
 	}

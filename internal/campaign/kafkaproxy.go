@@ -8,6 +8,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/retry"
 )
 
 // A cutter is a Kafka proxy that cuts connections. Before half of the cuts it drops the broker's responses for a while,
@@ -97,7 +99,7 @@ func (w *wire) Write(b []byte) (int, error) {
 
 // cut keeps cutting connections until ctx ends.
 func (c *cutter) cut(ctx context.Context, rng *rand.Rand) {
-	for wait(ctx, time.Duration(500+rng.IntN(3000))*time.Millisecond) {
+	for retry.Sleep(ctx, time.Duration(500+rng.IntN(3000))*time.Millisecond) {
 		which, mute := rng.Float64(), rng.IntN(2) == 0
 		c.mu.Lock()
 		if len(c.open) == 0 {
@@ -114,20 +116,8 @@ func (c *cutter) cut(ctx context.Context, rng *rand.Rand) {
 			w.mu.Lock()
 			w.mute = true
 			w.mu.Unlock()
-			wait(ctx, 300*time.Millisecond)
+			retry.Sleep(ctx, 300*time.Millisecond)
 		}
 		w.close()
-	}
-}
-
-// wait sleeps for d. It returns false if ctx ends first.
-func wait(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

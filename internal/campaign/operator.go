@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/psp"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/operator"
 )
 
@@ -15,7 +16,7 @@ import (
 // unknown and is later declined needs a person, because an earlier request might still be paid. This operator knows the
 // customer's account and resolves such refunds as failed.
 func operate(ctx context.Context, ledger *dedupe.Ledger, b *book) {
-	for wait(ctx, 5*time.Second) {
+	for retry.Sleep(ctx, 5*time.Second) {
 		for page, first := "", true; first || page != ""; first = false {
 			list, err := ledger.List(ctx, dedupe.Query{Attention: true, Page: page, Limit: 100})
 			if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -162,7 +163,7 @@ func (p *producer) batch(ctx context.Context, batch []types.SendMessageBatchRequ
 		out, err := p.sqs.SendMessageBatch(ctx, &awssqs.SendMessageBatchInput{QueueUrl: &p.queue, Entries: batch})
 		if err != nil {
 			p.failed(1)
-			wait(ctx, 100*time.Millisecond)
+			retry.Sleep(ctx, 100*time.Millisecond)
 			continue
 		}
 		refused := map[string]bool{}

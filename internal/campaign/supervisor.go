@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/retry"
 )
 
 // A crew supervises the worker processes, and replaces those that exit.
@@ -109,7 +111,7 @@ func (c *crew) follow(m *member, out io.Reader) {
 
 // upset kills, pauses or stops members until ctx ends.
 func (c *crew) upset(ctx context.Context, rng *rand.Rand, mean, longest time.Duration) {
-	for wait(ctx, time.Duration(rng.Int64N(int64(2*mean)))) {
+	for retry.Sleep(ctx, time.Duration(rng.Int64N(int64(2*mean)))) {
 		place, what := rng.IntN(len(c.members)), rng.IntN(20)
 		long := shortest + time.Duration(rng.Int64N(int64(longest-shortest)))
 		c.mu.Lock()

@@ -11,6 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/claimonce/claimonce/internal/retry"
 )
 
 const partitions = 12
@@ -25,7 +27,7 @@ func (s *scene) makeTopics(ctx context.Context) error {
 				break
 			}
 			// A node that has just started refuses the replication factor.
-			if !errors.Is(err, kerr.InvalidReplicationFactor) || !wait(ctx, time.Second) {
+			if !errors.Is(err, kerr.InvalidReplicationFactor) || !retry.Sleep(ctx, time.Second) {
 				return err
 			}
 		}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/retry"
 )
 
 // These errors mean that the request had no effect. Any other error from a [Client] leaves the outcome unknown.
@@ -109,12 +111,12 @@ func (p *Provider) pay(ctx context.Context, pay Payment) (Receipt, error) {
 	case is("down") && n <= 2:
 		return Receipt{}, ErrDown
 	case is("lost") && n == 1:
-		wait(ctx, p.cfg.Hold)
+		retry.Sleep(ctx, p.cfg.Hold)
 		return Receipt{}, errLost
 	case is("late") && n == 1:
 		p.onItsWay(1)
 		defer p.onItsWay(-1)
-		wait(context.WithoutCancel(ctx), p.cfg.Hold) // the request arrives even if its client has given up
+		retry.Sleep(context.WithoutCancel(ctx), p.cfg.Hold) // the request arrives even if its client has given up
 	}
 	e, known, err := p.decide(pay, is("declined") || is("poor") && n == 1)
 	switch {
@@ -123,7 +125,7 @@ func (p *Provider) pay(ctx context.Context, pay Payment) (Receipt, error) {
 	case e.Event == eventDeclined:
 		return Receipt{}, ErrDeclined
 	case is("timeout") && !known:
-		wait(ctx, p.cfg.Hold)
+		retry.Sleep(ctx, p.cfg.Hold)
 	}
 	return e.receipt(), nil
 }
@@ -157,15 +159,6 @@ func (p *Provider) decide(pay Payment, decline bool) (e entry, known bool, err e
 		e.Event, e.ID = eventDeclined, ""
 	}
 	return e, false, p.record(e)
-}
-
-func wait(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
 }
 
 // recognised gives the answer that a key was given before, refusals too: a declined key stays declined.

@@ -11,6 +11,8 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/internal/retry"
 )
 
 // world holds a run's clients and the names of everything it created. It is safe for concurrent use.
@@ -64,14 +66,10 @@ func (w *world) created() (queues, tables []string) {
 
 // pause waits. It reports an error if ctx ended first.
 func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
+	if !retry.Sleep(ctx, d) {
 		return context.Cause(ctx)
 	}
+	return nil
 }
 
 // within retries an eventually consistent check until it passes or limit has elapsed.
