@@ -33,6 +33,7 @@ type Config struct {
 	Tenant Tenant
 
 	// Workers is how many handlers run at a time. Default 16. The worker holds up to 10 more messages than that.
+	// If handlers would otherwise wait for the broker, it prefetches up to 2 × Workers more.
 	// While the provider is unavailable or retries keep failing, it holds up to 256 more, or 32 MiB.
 	Workers int
 	// Drain is how long handlers may go on after a stop. Default 25 s.

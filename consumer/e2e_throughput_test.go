@@ -16,18 +16,21 @@ import (
 const receiveTime = 10 * time.Millisecond
 
 // throughput returns the messages a second of a consumer that works off a backlog.
-func throughput(t *testing.T, workers int) (rate float64) {
+func throughput(t *testing.T, workers int, handlerTime, deleteTime time.Duration) (rate float64) {
 	t.Helper()
 	const messages = 1500
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.sendMany("k", messages)
 		r.cloud.server.Inject(awstest.Delay("ReceiveMessage", 0, receiveTime))
+		if deleteTime > 0 {
+			r.cloud.server.Inject(awstest.Delay("DeleteMessageBatch", 0, deleteTime))
+		}
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		var handled atomic.Int64
 		start := time.Now()
 		handler := consumer.JSON(func(context.Context, *dedupe.Operation, struct{}) (bool, error) {
-			elapse(time.Millisecond)
+			elapse(handlerTime)
 			if handled.Add(1) == messages {
 				rate = messages / time.Since(start).Seconds()
 				stop()
@@ -54,9 +57,58 @@ func throughput(t *testing.T, workers int) (rate float64) {
 
 func TestUSR28_ThroughputGrowsWithWorkers(t *testing.T) {
 	oneAtATime := 10 / receiveTime.Seconds() // at best
-	few, some, many := throughput(t, 16), throughput(t, 64), throughput(t, 256)
+	rate := func(workers int) float64 { return throughput(t, workers, time.Millisecond, 0) }
+	few, some, many := rate(16), rate(64), rate(256)
 	if some < 2.5*oneAtATime || some <= few || many <= some {
 		t.Errorf("got %.0f, %.0f and %.0f messages a second, want growth and at least %.0f with 64 workers",
 			few, some, many, 2.5*oneAtATime)
 	}
+}
+
+func TestHandlersDoNotWaitForTheBroker(t *testing.T) {
+	const workers, handlerTime = 64, 20 * time.Millisecond
+	best := workers / handlerTime.Seconds()
+	if got := throughput(t, workers, handlerTime, receiveTime); got < 0.6*best {
+		t.Errorf("got %.0f messages a second, want at least 60 %% of %.0f", got, best)
+	}
+}
+
+func TestOPS06_SlowAcksCannotFillTheWorker(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.cfg.Workers = 5
+		r.sendMany("k", 200)
+		r.cloud.server.Inject(awstest.Delay("DeleteMessageBatch", 0, time.Second))
+		w, most := r.start(), 0
+		for range 50 {
+			elapse(100 * time.Millisecond)
+			most = max(most, w.Health().Held)
+		}
+		w.stop()
+		if most != 3*5+10 {
+			t.Errorf("held up to %d messages, want 25", most)
+		}
+	})
+}
+
+func TestOPS06_PrefetchEndsWhenHandlersSlowDown(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.cfg.Workers = 5
+		r.sendMany("k", 200)
+		r.cloud.server.Inject(awstest.Delay("DeleteMessageBatch", 0, receiveTime))
+		var runs atomic.Int32
+		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			if runs.Add(1) <= 50 {
+				return "done", nil
+			}
+			return "done", wait(ctx, time.Second)
+		}
+		w := r.start()
+		elapse(900 * time.Millisecond)
+		before := w.Health().Held
+		elapse(5 * time.Second)
+		if after := w.Health().Held; before <= 15 || after > 15 {
+			t.Errorf("held %d messages and then %d, want more than 15 and then at most 15", before, after)
+		}
+		w.stop()
+	})
 }

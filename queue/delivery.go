@@ -30,6 +30,7 @@ type Delivery struct {
 	next                 *Delivery // in its fifo
 	notBefore, hungSince time.Time
 	extendAt             time.Time // zero if no extension is to come
+	decidedAt            time.Time // when its job returned for the last time
 	extension            *extension
 	failuresBefore       uint64 // provider.failures when the job began
 	failedAt             uint64 // provider.failures after its own last failure, or 0

@@ -19,8 +19,11 @@
 //
 // # Room
 //
-// A worker holds up to Workers + 10 messages. Beyond that, it sets aside up to 256 messages or 32 MiB, so that new work
-// can pass them. These are messages that wait for the provider, and retries while retries keep failing.
+// A worker holds Workers + 10 messages. If its handlers are so quick that they would wait for the broker, it prefetches
+// up to 2 × Workers more (prefetch.go).
+//
+// It also sets aside up to 256 messages or 32 MiB, so that new work can pass them.
+// These are messages that wait for the provider, and retries while retries keep failing.
 //
 // # Order
 //

@@ -103,7 +103,7 @@ func (w *Worker) freeSlot(d *Delivery) (settle bool) {
 	w.movedAt = time.Now()
 	w.judgeProviderLocked(d)
 	if d.end.Disposition != postponed {
-		d.state, d.skipping = settling, d.lane.skipping
+		d.state, d.skipping, d.decidedAt = settling, d.lane.skipping, w.movedAt
 		return true
 	}
 	d.started.Store(false) // No lease protects the message any more.

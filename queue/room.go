@@ -27,7 +27,7 @@ func (w *Worker) setAsideLocked(d *Delivery) {
 
 // roomLocked returns how many messages the worker may receive now.
 func (w *Worker) roomLocked() int {
-	room := w.cfg.Workers + spareRoom + w.aside.messages + w.health.LeftBehind - len(w.held)
+	room := w.cfg.Workers + spareRoom + max(w.prefetch.messages, w.aside.messages+w.health.LeftBehind) - len(w.held)
 	switch {
 	case w.circuit.reasons == 0:
 		return room
@@ -102,6 +102,7 @@ func (w *Worker) releaseLocked(d *Delivery, fault error) time.Time {
 	}
 	w.ended[d.end.Disposition]++
 	w.movedAt = time.Now()
+	w.prefetch.settled(d, w.movedAt, w.cfg.Workers)
 	w.roomChanged()
 	return w.movedAt
 }

@@ -30,6 +30,7 @@ type Worker struct {
 	mu       sync.Mutex
 	held     []*Delivery
 	aside    aside
+	prefetch prefetch
 	order    order    // Which delivery of each lane is next?
 	schedule schedule // Which lane is next?
 	circuit  circuit  // May anything start?
