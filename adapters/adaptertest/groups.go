@@ -114,6 +114,8 @@ func groupNext(t *probe) {
 	w, other := t.pair()
 	sent := t.sendTo("g", 2)
 	head := w.one()
+	stop := w.keeping(head)
+	defer stop()
 	next := other.later()
 	elapse(t.rig.Grain)
 	select {
@@ -121,12 +123,14 @@ func groupNext(t *probe) {
 		t.Fatalf("got %v while the head %s was held", ids(msgs), head.ID)
 	default:
 	}
+	stop()
+	w.keep(head) // The ack gets a whole visibility timeout.
 	before := time.Now()
 	w.ack(head)
 	msgs := <-next
 	t.due(before, 0)
 	if len(msgs) != 1 || msgs[0].ID != sent[1] {
-		t.Errorf("got %v, want %s", ids(msgs), sent[1])
+		t.Errorf("got %v after the ack of %s, want %s", ids(msgs), head.ID, sent[1])
 	}
 	other.ack(msgs...)
 }
