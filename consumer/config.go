@@ -29,7 +29,7 @@ type Config struct {
 	// Don't name a trace or request id: it changes when the producer retries.
 	KeyAttribute string
 	// Tenant says where a message's tenant comes from. Default: all keys share one scope, and a message with the
-	// attribute "Tenant" is dead-lettered. To ignore that attribute, use [FixedTenant].
+	// attribute "Tenant" is dead-lettered. Use [TenantAttribute] to give each tenant its own keys.
 	Tenant Tenant
 
 	// Workers is how many handlers run at a time. Default 16. The worker holds up to 10 more messages than that.

@@ -17,7 +17,8 @@ type Tenant struct {
 // Use it only with trusted producers: whoever sets the attribute reaches that tenant's keys.
 func TenantAttribute(name string) Tenant { return Tenant{attribute: name, unnamed: name == ""} }
 
-// FixedTenant gives all messages the same tenant.
+// FixedTenant gives all messages the same tenant, even those that name another.
+// Keys must then be unique across all customers, or one customer's payment passes for a duplicate of another's.
 func FixedTenant(tenant string) Tenant { return Tenant{fixed: tenant, unnamed: tenant == ""} }
 
 func (t Tenant) read(m *queue.Message) (string, error) {
@@ -31,8 +32,8 @@ func (t Tenant) read(m *queue.Message) (string, error) {
 	case tenant == "" && t.attribute != "":
 		return "", noTenantError(lacks(m, t.attribute+", which names its tenant"))
 	case tenant != "" && t.attribute == "": // One tenant's payment could pass for a duplicate of another's.
-		return "", noTenantError(`the message names a tenant, but the worker reads none; ` +
-			`set Config.Tenant to TenantAttribute("Tenant")`)
+		return "", noTenantError(`the message names a tenant, but none is expected; set the worker's Tenant to ` +
+			`TenantAttribute("Tenant"), and give claimonce the flag --tenant-attribute Tenant`)
 	}
 	return tenant, nil
 }

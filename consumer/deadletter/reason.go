@@ -51,6 +51,8 @@ func Advice(reason string) string {
 	case OutgoingUnsent:
 		return "mend what keeps its outgoing messages from being sent, then move the message back " +
 			"to its queue: it is replayed and they are sent"
+	case MalformedBody:
+		return "correct the producer, or fix the handler's type and then redrive with --malformed"
 	case MissingTenant:
 		return "make the producer and the worker's Tenant setting agree, then redrive or resend the message"
 	case OutgoingLost:
