@@ -87,7 +87,7 @@ func (s *scaling) plan(workers int, latency time.Duration) contest.Plan {
 
 func (s *scaling) series(ctx context.Context, of report.Series, xs []int, plan func(int) contest.Plan) {
 	for _, x := range xs {
-		own := contest.Select(contest.Own(), "sqs loop,sqs claimonce$,sqs floor")
+		own := contest.Select(contest.Own(), "sqs loop,sqs claimonce$,sqs floor$")
 		figures, failed := s.hall.Rounds(ctx, own, s.Rounds, func(contest.Contender) contest.Plan {
 			return plan(x)
 		}, os.Stderr)

@@ -24,6 +24,7 @@ func targets(figures []contest.Figures) string {
 		{"Benthos, completion by hand", "CPU 0.5"},
 		{"Watermill, completion by hand", "CPU 0.5"},
 		{"floor", "CPU 4"},
+		{"floor with signer", ""},
 		{"claimonce, SDK only", ""},
 	} {
 		if other, ok := byName[t.name]; ok {

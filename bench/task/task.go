@@ -42,6 +42,7 @@ type Report struct {
 // Variants that a contender and its caller have to name alike.
 const (
 	SDKOnly          = "SDK only"
+	NetHTTP          = "net/http"
 	GroupCommit      = "group commit"
 	OneReceive       = "one receive"
 	CompletionByHand = "completion by hand"

@@ -36,20 +36,29 @@ type message struct {
 	MessageAttributes   map[string]struct{ StringValue string }
 }
 
+type caller interface {
+	// callf decodes the response into out, unless that is nil.
+	callf(ctx context.Context, operation string, out any, format string, args ...any) error
+}
+
 type floor struct {
 	task.Task
 
 	lap          *task.Lap
-	table, queue *service
+	table, queue caller
 	done         chan string
 }
 
 func main() { task.Main(run) }
 
 func run(ctx context.Context, t task.Task, lap *task.Lap) error {
+	open := newService
+	if t.Variant == task.NetHTTP {
+		open = newStandard
+	}
 	f := &floor{
 		Task: t, lap: lap, done: make(chan string, 10),
-		table: newService(t, "dynamodb", "DynamoDB_20120810"), queue: newService(t, "sqs", "AmazonSQS"),
+		table: open(t, "dynamodb", "DynamoDB_20120810"), queue: open(t, "sqs", "AmazonSQS"),
 	}
 	lap.Begin()
 	var deletes sync.WaitGroup

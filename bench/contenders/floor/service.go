@@ -36,7 +36,7 @@ type connection struct {
 	body, scratch []byte
 }
 
-func newService(t task.Task, name, target string) *service {
+func newService(t task.Task, name, target string) caller {
 	s := &service{
 		host: strings.TrimPrefix(t.Endpoint, "http://"), target: target, key: []byte("AWS4test"),
 		scope: time.Now().UTC().Format("20060102") + "/" + t.AWS().Region + "/" + name + "/aws4_request",
@@ -50,7 +50,6 @@ func newService(t task.Task, name, target string) *service {
 	return s
 }
 
-// callf decodes the response into out, unless that is nil.
 func (s *service) callf(ctx context.Context, operation string, out any, format string, args ...any) error {
 	var c *connection
 	select {
