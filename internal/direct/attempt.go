@@ -29,6 +29,7 @@ type sender struct {
 	signer      *v4.Signer
 	retryer     aws.RetryerV2
 	client      aws.HTTPClient
+	dates       awshttp.Dates
 	skew        atomic.Int64 // how many nanoseconds the server's clock is ahead
 }
 
@@ -47,7 +48,7 @@ func (s *sender) send(req *http.Request, release func(error) error) *attempt {
 		return a
 	}
 	a.body, a.err = awshttp.ReadAll(a.resp.Body, a.resp.ContentLength)
-	if date, err := http.ParseTime(a.resp.Header.Get("Date")); err == nil && a.resp.Header.Get("Age") == "" {
+	if date, ok := s.dates.Read(a.resp.Header); ok {
 		s.skew.Store(int64(time.Until(date)))
 	}
 	return a

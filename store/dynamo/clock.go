@@ -6,18 +6,21 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 
+	"github.com/claimonce/claimonce/internal/awshttp"
 	"github.com/claimonce/claimonce/internal/skew"
 )
 
 // clock compares this machine's clock with the Date header of responses.
-type clock struct{ skew.Meter }
+type clock struct {
+	skew.Meter
+
+	dates awshttp.Dates
+}
 
 func (c *clock) sample(start, end time.Time, h http.Header) {
-	server, err := http.ParseTime(h.Get("Date"))
-	if err != nil || h.Get("Age") != "" { // a cached response has an old Date (RFC 9111, section 5.1)
-		return
+	if server, ok := c.dates.Read(h); ok {
+		c.Sample(start, end, server, time.Second)
 	}
-	c.Sample(start, end, server, time.Second)
 }
 
 func (c *clock) watch(base aws.HTTPClient) aws.HTTPClient { return watcher{c, base} }

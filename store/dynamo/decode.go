@@ -150,7 +150,7 @@ func decode(key dedupe.Key, it item) (rec dedupe.Record, err error) {
 		return dedupe.Record{}, d.err
 	}
 	if where != nil {
-		where.expires = expiryOf(rec) // record and part share one expiry
+		where.expires = expiryOf(&rec) // record and part share one expiry
 		rec.Result.Apart = where.note()
 	}
 	return rec, nil

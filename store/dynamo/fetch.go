@@ -52,7 +52,7 @@ func (s *Store) FindResult(ctx context.Context, rec dedupe.Record) (dedupe.Resul
 	if err := storable(rec.Key); err != nil {
 		return dedupe.Result{}, false, s.failed("look for a result in", err)
 	}
-	where := pointer{id: ownerID(rec)}
+	where := pointer{id: ownerID(&rec)}
 	if rec.Owner == "" || len(where.id) > idLimit {
 		return dedupe.Result{}, false, nil
 	}
@@ -72,7 +72,7 @@ func (s *Store) FindResult(ctx context.Context, rec dedupe.Record) (dedupe.Resul
 func (p *pointer) fill(it item, res dedupe.Result) bool {
 	d := &decoder{item: it}
 	expires := d.expiry()
-	p.digest, p.expires = d.bytes(attrDigest), expiryOf(dedupe.Record{ExpiresAt: expires})
+	p.digest, p.expires = d.bytes(attrDigest), expiryOf(&dedupe.Record{ExpiresAt: expires})
 	return d.err == nil && bytes.Equal(digestOf(res), p.digest)
 }
 
@@ -88,7 +88,7 @@ func resultOf(it item) (res dedupe.Result, ok bool) {
 
 // ready stores a separate result before its record, so that a record never points to a missing result. After a crash in
 // between, the part alone shows that the handler succeeded.
-func (s *Store) ready(ctx context.Context, expect dedupe.Expect, next dedupe.Record, record, part item) error {
+func (s *Store) ready(ctx context.Context, expect dedupe.Expect, next *dedupe.Record, record, part item) error {
 	switch {
 	case part != nil:
 		return s.putPart(ctx, expect, next, record, part)
@@ -105,7 +105,7 @@ func (s *Store) ready(ctx context.Context, expect dedupe.Expect, next dedupe.Rec
 // record. Both put a part under one owner token, and then one record write wins. If one part could replace the other,
 // the winner's record could point to the loser's result. So a put succeeds only if the id is free or, on a retry, holds
 // the same result.
-func (s *Store) putPart(ctx context.Context, expect dedupe.Expect, next dedupe.Record, record, part item) error {
+func (s *Store) putPart(ctx context.Context, expect dedupe.Expect, next *dedupe.Record, record, part item) error {
 	digest := digestOf(*next.Result)
 	w := placing{
 		part:   part,
@@ -183,7 +183,7 @@ func (s *Store) take(ctx context.Context, w placing) (done bool, err error) {
 
 // prolong gives a part its record's expiry. That expiry changes when a record is resolved with its long-dead owner's
 // result, or when its messages have been sent. A missing part stays missing; FetchResult reports it.
-func (s *Store) prolong(ctx context.Context, next dedupe.Record) error {
+func (s *Store) prolong(ctx context.Context, next *dedupe.Record) error {
 	where, err := pointerOf(next.Result.Apart)
 	if err != nil {
 		return err

@@ -70,7 +70,7 @@ func FuzzRoundTrip(f *testing.F) {
 				Headers: map[string]string{header: reason, owner: id}, Body: body,
 			}
 		}
-		record, part, err := dynamo.Items(rec)
+		record, part, err := dynamo.Items(&rec)
 		if err != nil {
 			t.Skip("refused: ", err)
 		}
@@ -102,7 +102,7 @@ func resultOf(tb testing.TB, key dedupe.Key, part dynamo.Item) *dedupe.Result {
 // FuzzDecode: no item makes the decoder panic, and one that is read is written back to an equal record.
 func FuzzDecode(f *testing.F) {
 	for _, rec := range samples() {
-		record, _, err := dynamo.Items(rec)
+		record, _, err := dynamo.Items(&rec)
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -138,7 +138,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil || apart != "" {
 			return
 		}
-		record, part, err := dynamo.Items(rec)
+		record, part, err := dynamo.Items(&rec)
 		if err != nil || part != nil {
 			return
 		}

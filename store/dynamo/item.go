@@ -128,7 +128,7 @@ func (e *encoder) millis(name string, t time.Time) {
 }
 
 // encode makes the item of a record, without its result.
-func encode(rec dedupe.Record) (item, error) {
+func encode(rec *dedupe.Record) (item, error) {
 	e := encoder{ // preallocate, because growing is costly
 		item: make(item, 24), texts: make([]types.AttributeValueMemberS, 0, 12),
 		numbers: make([]types.AttributeValueMemberN, 0, 12),
@@ -176,7 +176,7 @@ func encode(rec dedupe.Record) (item, error) {
 }
 
 // identity encodes the attributes that a record shares with its separate result.
-func (e *encoder) identity(rec dedupe.Record) error {
+func (e *encoder) identity(rec *dedupe.Record) error {
 	e.text(attrID, rec.Key.StoreID())
 	e.set(attrSchema, int64(rec.Schema))
 	e.text(attrTenant, rec.Key.Tenant)
@@ -195,7 +195,7 @@ func (e *encoder) identity(rec dedupe.Record) error {
 }
 
 // expiryOf returns the value of expires_at, rounded up, or 0 for no expiry.
-func expiryOf(rec dedupe.Record) int64 {
+func expiryOf(rec *dedupe.Record) int64 {
 	if rec.ExpiresAt.IsZero() {
 		return 0
 	}

@@ -22,7 +22,7 @@ var rewrite = flag.Bool("rewrite", false, "write golden items that are missing; 
 
 func mustItems(tb testing.TB, rec dedupe.Record) (record, part dynamo.Item) {
 	tb.Helper()
-	record, part, err := dynamo.Items(rec)
+	record, part, err := dynamo.Items(&rec)
 	if err != nil {
 		tb.Fatalf("encode: %v", err)
 	}
@@ -220,7 +220,7 @@ func TestExpiryThatNoItemCanHoldIsRefused(t *testing.T) {
 	for _, at := range []time.Time{time.Unix(-1, 0), time.Unix(0, 0), time.UnixMilli(1796126400123 * 1000)} {
 		rec := fullRecord()
 		rec.ExpiresAt = at
-		if _, _, err := dynamo.Items(rec); err == nil {
+		if _, _, err := dynamo.Items(&rec); err == nil {
 			t.Errorf("ExpiresAt %v was written, although it cannot be read back", at)
 		}
 	}

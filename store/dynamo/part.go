@@ -68,11 +68,11 @@ func (d *decoder) pointer() *pointer {
 // owner's token is delimited. It needs no pointer in the record, so [Store.FindResult] can find a dead owner's result.
 //
 // The token keeps a former owner from overwriting its successor's result.
-func ownerID(rec dedupe.Record) string { return ownerText(rec) + rec.Key.StoreID() }
+func ownerID(rec *dedupe.Record) string { return ownerText(rec) + rec.Key.StoreID() }
 
 // ownerText is the token with its length. An id must be text, so a token that is not UTF-8 is encoded and gets another
 // first letter. The ledger never makes such tokens.
-func ownerText(rec dedupe.Record) string {
+func ownerText(rec *dedupe.Record) string {
 	kind, owner := "r", rec.Owner
 	if !utf8.ValidString(owner) {
 		kind, owner = "q", base64.RawURLEncoding.EncodeToString([]byte(owner))
@@ -83,12 +83,12 @@ func ownerText(rec dedupe.Record) string {
 // partID is the id of a reconciler's or an operator's result, or of an owner's second one. The digest keeps them from
 // replacing each other or being mistaken for the handler's result. It never equals an [ownerID]: base64 has no colon,
 // and a record's id has one in its first four characters.
-func partID(rec dedupe.Record, digest []byte) string {
+func partID(rec *dedupe.Record, digest []byte) string {
 	return ownerText(rec) + base64.RawURLEncoding.EncodeToString(digest[:16]) + rec.Key.StoreID()
 }
 
 // items encodes a record, and its part if the result must be stored separately.
-func items(rec dedupe.Record) (record, part item, err error) {
+func items(rec *dedupe.Record) (record, part item, err error) {
 	if record, err = encode(rec); err != nil {
 		return nil, nil, err
 	}
@@ -117,7 +117,7 @@ func items(rec dedupe.Record) (record, part item, err error) {
 
 // moveApart takes the result out of an item that is larger than one unit, if that makes the item cheaper. With a long
 // key the pointer may be larger than the result.
-func moveApart(record item, rec dedupe.Record) (part item, err error) {
+func moveApart(record item, rec *dedupe.Record) (part item, err error) {
 	inline := itemSize(record)
 	if inline <= inlineLimit || len(rec.Result.Body)+len(rec.Result.Headers)+len(rec.Result.Outgoing) == 0 {
 		return nil, nil
@@ -143,7 +143,7 @@ func moveApart(record item, rec dedupe.Record) (part item, err error) {
 }
 
 // pointing returns the record's result attribute for a separately stored result.
-func pointing(rec dedupe.Record, id string, digest []byte) types.AttributeValue {
+func pointing(rec *dedupe.Record, id string, digest []byte) types.AttributeValue {
 	small := *rec.Result
 	small.Headers, small.Body, small.Outgoing = nil, nil, nil
 	if rec.Outgoing > 0 || len(rec.Result.Outgoing) > 0 {

@@ -12,15 +12,15 @@ import (
 
 // cancelled interprets a cancelled transaction. The record's reason decides if it is clear; otherwise the worst does.
 func (s *Store) cancelled(
-	ctx context.Context, expect dedupe.Expect, next dedupe.Record, err *types.TransactionCanceledException, own int,
-) (dedupe.Record, error) {
+	ctx context.Context, expect dedupe.Expect, next *dedupe.Record, err *types.TransactionCanceledException, own int,
+) (*dedupe.Record, error) {
 	reasons := err.CancellationReasons
 	if len(reasons) > 0 && aws.ToString(reasons[0].Code) == reasonCondition {
 		it := reasons[0].Item
 		if len(it) == 0 { // nothing is stored, or this server returns items only for single writes
 			var gerr error
 			if it, gerr = s.get(ctx, next.Key.StoreID()); gerr != nil {
-				return dedupe.Record{}, gerr
+				return nil, gerr
 			}
 		}
 		return conflictWith(next, it)
@@ -38,7 +38,7 @@ func (s *Store) cancelled(
 		// at fault, the response does not say whether the record's condition was checked.
 		return s.byRecord(ctx, expect, next, c)
 	}
-	return dedupe.Record{}, c
+	return nil, c
 }
 
 // worst returns the index of the most permanent reason, or -1 if there is none.

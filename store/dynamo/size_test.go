@@ -113,14 +113,14 @@ func TestIDsOfResultsNeverMeet(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := part["id"].(*types.AttributeValueMemberS).Value; got != id || id != dynamo.OwnerID(rec) {
+			if got := part["id"].(*types.AttributeValueMemberS).Value; got != id || id != dynamo.OwnerID(&rec) {
 				t.Errorf("the record points to %q, the result is at %q", id, got)
 			}
 			other := rec.Clone()
 			other.Result.Body[0] = 'y'
 			for _, id := range []string{
-				id, dynamo.PartID(rec, dynamo.DigestOf(*rec.Result)),
-				dynamo.PartID(other, dynamo.DigestOf(*other.Result)),
+				id, dynamo.PartID(&rec, dynamo.DigestOf(*rec.Result)),
+				dynamo.PartID(&other, dynamo.DigestOf(*other.Result)),
 			} {
 				if id[0] >= '0' && id[0] <= '9' || !utf8.ValidString(id) {
 					t.Errorf("the id %q may be a record's, or is no text", id)
@@ -142,16 +142,16 @@ func TestDDB12_SizeIsCheckedBeforeTheWriteWithAllMetadata(t *testing.T) {
 	_, part := mustItems(t, rec)
 	room := dynamo.ItemLimit - dynamo.ItemSize(part)
 	rec.Result.Body = append(rec.Result.Body, strings.Repeat("x", room)...)
-	if _, _, err := dynamo.Items(rec); err != nil {
+	if _, _, err := dynamo.Items(&rec); err != nil {
 		t.Errorf("an item of exactly the limit: %v", err)
 	}
 	rec.Result.Body = append(rec.Result.Body, 'x')
-	if _, _, err := dynamo.Items(rec); !errors.Is(err, dedupe.ErrTooLarge) {
+	if _, _, err := dynamo.Items(&rec); !errors.Is(err, dedupe.ErrTooLarge) {
 		t.Errorf("one byte more than the limit: got %v, want ErrTooLarge", err)
 	}
 	rec = samples()["claimed"]
 	rec.Reason = strings.Repeat("x", dynamo.ItemLimit)
-	if _, _, err := dynamo.Items(rec); !errors.Is(err, dedupe.ErrTooLarge) {
+	if _, _, err := dynamo.Items(&rec); !errors.Is(err, dedupe.ErrTooLarge) {
 		t.Errorf("a record without a result: got %v, want ErrTooLarge", err)
 	}
 }

@@ -1,6 +1,7 @@
 package dynamo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -131,12 +132,17 @@ func (s *Store) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error)
 func (s *Store) Swap(
 	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
 ) (dedupe.Record, error) {
-	current, err := s.swap(ctx, key, expect, next)
+	if s.writes != nil {
+		next = next.Clone() // a caller may leave before its write does, and then use its slices for something else
+	}
+	current, err := s.swap(ctx, key, expect, &next)
 	if err != nil {
-		return current, s.failed("write to", err)
+		return orAbsent(current), s.failed("write to", err)
 	}
 	return next, nil
 }
+
+func orAbsent(rec *dedupe.Record) dedupe.Record { return *cmp.Or(rec, &dedupe.Record{}) }
 
 func (s *Store) failed(what string, err error) error {
 	return fmt.Errorf("dynamo: %s table %s in region %s: %w", what, s.table, s.client.Options().Region, err)

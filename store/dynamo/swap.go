@@ -12,25 +12,24 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
+// swap returns a record only with a conflict. Writes pass records by pointer, because copies add kilobytes to
+// the stack, which shrinks and grows again between messages.
 func (s *Store) swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
-	if s.writes != nil {
-		next = next.Clone() // a caller may leave before its write does, and then use its slices for something else
-	}
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next *dedupe.Record,
+) (*dedupe.Record, error) {
 	record, part, err := encodeFor(key, next)
 	if err != nil {
-		return dedupe.Record{}, err
+		return nil, err
 	}
 	if _, changes := expect.Revision(); s.cfg.ReadFirst && !changes {
 		if it, err := s.look(ctx, key.StoreID()); err != nil {
-			return dedupe.Record{}, err
+			return nil, err
 		} else if refuses(it, expect) {
 			return conflictWith(next, it)
 		}
 	}
 	if err := s.ready(ctx, expect, next, record, part); err != nil {
-		return dedupe.Record{}, err
+		return nil, err
 	}
 	if s.writes != nil {
 		return s.swapTogether(ctx, expect, next, record)
@@ -39,8 +38,8 @@ func (s *Store) swap(
 }
 
 func (s *Store) swapAlone(
-	ctx context.Context, expect dedupe.Expect, next dedupe.Record, record item,
-) (dedupe.Record, error) {
+	ctx context.Context, expect dedupe.Expect, next *dedupe.Record, record item,
+) (*dedupe.Record, error) {
 	c := conditionOf(expect)
 	err := s.put(ctx, &dynamodb.PutItemInput{
 		TableName: &s.table, Item: record,
@@ -50,11 +49,11 @@ func (s *Store) swapAlone(
 	if refused, ok := errors.AsType[*types.ConditionalCheckFailedException](err); ok {
 		return s.conflict(ctx, expect, next, refused)
 	}
-	return dedupe.Record{}, err
+	return nil, err
 }
 
 // encodeFor checks that the record may be written under key, and returns its [items].
-func encodeFor(key dedupe.Key, next dedupe.Record) (record, part item, err error) {
+func encodeFor(key dedupe.Key, next *dedupe.Record) (record, part item, err error) {
 	if err := storable(key); err != nil {
 		return nil, nil, err
 	}
@@ -104,28 +103,28 @@ func conditionOf(expect dedupe.Expect) condition {
 // conflict returns the stored record, whoever wrote it. An SDK retry that lost to its own first attempt also ends here,
 // and the ledger recognises its own revision.
 func (s *Store) conflict(
-	ctx context.Context, expect dedupe.Expect, next dedupe.Record, refused *types.ConditionalCheckFailedException,
-) (dedupe.Record, error) {
+	ctx context.Context, expect dedupe.Expect, next *dedupe.Record, refused *types.ConditionalCheckFailedException,
+) (*dedupe.Record, error) {
 	it, err := s.refusing(ctx, expect, next.Key, refused)
 	if err != nil {
-		return dedupe.Record{}, err
+		return nil, err
 	}
 	return conflictWith(next, it)
 }
 
 // conflictWith returns a conflict with the stored item, which is empty if none exists.
-func conflictWith(next dedupe.Record, it item) (dedupe.Record, error) {
+func conflictWith(next *dedupe.Record, it item) (*dedupe.Record, error) {
 	if len(it) == 0 {
-		return dedupe.Record{}, dedupe.ErrConflict
+		return nil, dedupe.ErrConflict
 	}
 	rec, err := decode(next.Key, it)
 	if err != nil {
-		return dedupe.Record{}, err
+		return nil, err
 	}
 	if rec.Revision == next.Revision {
 		rec.Result = next.Clone().Result // the caller's own write, so the whole result is known
 	}
-	return rec, dedupe.ErrConflict
+	return &rec, dedupe.ErrConflict
 }
 
 // refusing returns the item that refused a write. If the refusal lacks it, a consistent read fetches it; a stale read

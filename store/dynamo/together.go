@@ -22,11 +22,11 @@ const (
 
 // swapTogether is swapAlone in one call with other callers' writes, where there are any.
 func (s *Store) swapTogether(
-	ctx context.Context, expect dedupe.Expect, next dedupe.Record, record item,
-) (dedupe.Record, error) {
+	ctx context.Context, expect dedupe.Expect, next *dedupe.Record, record item,
+) (*dedupe.Record, error) {
 	current, err := s.swapGathered(ctx, expect, next, record)
 	if err == nil {
-		s.written.note(expect, next, record)
+		s.written.note(expect, *next, record)
 	}
 	return current, err
 }
@@ -34,8 +34,8 @@ func (s *Store) swapTogether(
 // swapGathered writes through a batch. Any unclear outcome falls back to the single conditional put, so only one place
 // interprets refusals and errors.
 func (s *Store) swapGathered(
-	ctx context.Context, expect dedupe.Expect, next dedupe.Record, record item,
-) (dedupe.Record, error) {
+	ctx context.Context, expect dedupe.Expect, next *dedupe.Record, record item,
+) (*dedupe.Record, error) {
 	id, _ := textOf(record[attrID])
 	a := s.writes.do(ctx, &entry{id: id, expect: expect, record: record})
 	if a.counted {
@@ -43,13 +43,13 @@ func (s *Store) swapGathered(
 	}
 	switch {
 	case a.err != nil:
-		return dedupe.Record{}, a.err
+		return nil, a.err
 	case a.refused && refuses(a.item, expect):
 		return conflictWith(next, a.item)
 	case !a.refused && !a.alone:
-		return dedupe.Record{}, nil
+		return nil, nil
 	case a.pause && !pause(ctx, 1):
-		return dedupe.Record{}, ctx.Err()
+		return nil, ctx.Err()
 	}
 	return s.swapAlone(ctx, expect, next, record)
 }

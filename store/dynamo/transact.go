@@ -37,27 +37,27 @@ func (s *Store) SwapWith(
 	if len(with) == 0 {
 		return s.Swap(ctx, key, expect, next)
 	}
-	current, err := s.swapWith(ctx, key, expect, next, with)
+	current, err := s.swapWith(ctx, key, expect, &next, with)
 	if err != nil {
-		return current, s.failed("transaction with", err)
+		return orAbsent(current), s.failed("transaction with", err)
 	}
 	return next, nil
 }
 
 func (s *Store) swapWith(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []types.TransactWriteItem,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next *dedupe.Record, with []types.TransactWriteItem,
+) (*dedupe.Record, error) {
 	record, part, err := encodeFor(key, next)
 	if err == nil {
 		err = s.checkWith(with, record, part)
 	}
 	if err != nil {
-		return dedupe.Record{}, err
+		return nil, err
 	}
 	if part != nil { // see ownWrites
 		relocate(record, part, partID(next, digestOf(*next.Result)))
 	} else if err := s.ready(ctx, expect, next, record, nil); err != nil {
-		return dedupe.Record{}, err
+		return nil, err
 	}
 	own := s.ownWrites(expect, record, part)
 	in := &dynamodb.TransactWriteItemsInput{
@@ -95,7 +95,7 @@ func (s *Store) ownWrites(expect dedupe.Expect, record, part item) []types.Trans
 
 // tokenOf is the same for every retry of a write. DynamoDB remembers it for ten minutes (API reference of
 // TransactWriteItems). A later retry conflicts with its own revision.
-func tokenOf(next dedupe.Record) string {
+func tokenOf(next *dedupe.Record) string {
 	sum := sha256.Sum256([]byte("claimonce transaction 1\x00" + next.Revision + "\x00" + next.Key.StoreID()))
 	return base64.RawURLEncoding.EncodeToString(sum[:24]) // 32 characters, of 36 allowed
 }
@@ -137,8 +137,8 @@ func tablesOf(writes []types.TransactWriteItem) []string {
 
 // uncancelled handles errors other than a cancellation. Most leave it unknown whether the transaction committed.
 func (s *Store) uncancelled(
-	ctx context.Context, expect dedupe.Expect, next dedupe.Record, err error,
-) (dedupe.Record, error) {
+	ctx context.Context, expect dedupe.Expect, next *dedupe.Record, err error,
+) (*dedupe.Record, error) {
 	if _, mismatch := errors.AsType[*types.IdempotentParameterMismatchException](err); mismatch {
 		return s.byRecord(ctx, expect, next, fmt.Errorf(
 			"%w: this write of the record was sent before with other writes beside it: "+
@@ -148,25 +148,25 @@ func (s *Store) uncancelled(
 		// DynamoDB always refuses malformed writes before it checks any condition, so no retry can help.
 		return s.byRecord(ctx, expect, next, fmt.Errorf("%w: %w", dedupe.ErrRejected, err))
 	}
-	return dedupe.Record{}, err
+	return nil, err
 }
 
 // byRecord reads the record to learn the outcome. The error stands only if the record is still as expected.
 func (s *Store) byRecord(
-	ctx context.Context, expect dedupe.Expect, next dedupe.Record, unwritten error,
-) (dedupe.Record, error) {
+	ctx context.Context, expect dedupe.Expect, next *dedupe.Record, unwritten error,
+) (*dedupe.Record, error) {
 	it, err := s.get(ctx, next.Key.StoreID())
 	if err != nil {
-		return dedupe.Record{}, fmt.Errorf("%v; whether it was written cannot be read: %w", unwritten, err)
+		return nil, fmt.Errorf("%v; whether it was written cannot be read: %w", unwritten, err)
 	}
 	var rec dedupe.Record
 	if len(it) > 0 {
 		if rec, err = decode(next.Key, it); err != nil {
-			return dedupe.Record{}, err
+			return nil, err
 		}
 	}
 	if expect.Met(rec) {
-		return dedupe.Record{}, unwritten
+		return nil, unwritten
 	}
 	return conflictWith(next, it)
 }
