@@ -94,14 +94,7 @@ func TestOPS06_PrefetchEndsWhenHandlersSlowDown(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cfg.Workers = 5
 		r.sendMany("k", 200)
-		r.cloud.server.Inject(awstest.Delay("DeleteMessageBatch", 0, receiveTime))
-		var runs atomic.Int32
-		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			if runs.Add(1) <= 50 {
-				return "done", nil
-			}
-			return "done", wait(ctx, time.Second)
-		}
+		slowAfter(r, 50)
 		w := r.start()
 		elapse(900 * time.Millisecond)
 		before := w.Health().Held
@@ -111,4 +104,31 @@ func TestOPS06_PrefetchEndsWhenHandlersSlowDown(t *testing.T) {
 		}
 		w.stop()
 	})
+}
+
+func TestOPS06_PrefetchEndsWhenTheWorkerIsIdle(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.sendMany("quick", 5)
+		slowAfter(r, 5)
+		w := r.start()
+		elapse(time.Minute)
+		r.sendMany("slow", 100)
+		elapse(900 * time.Millisecond)
+		if held := w.Health().Held; held != 26 {
+			t.Errorf("held %d messages, want 26", held)
+		}
+		w.stop()
+	})
+}
+
+// slowAfter makes the first n handlers quicker than an ack. Later ones take a second.
+func slowAfter(r *rig, n int32) {
+	r.cloud.server.Inject(awstest.Delay("DeleteMessageBatch", 0, receiveTime))
+	var runs atomic.Int32
+	r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+		if runs.Add(1) <= n {
+			return "done", nil
+		}
+		return "done", wait(ctx, time.Second)
+	}
 }

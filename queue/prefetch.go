@@ -15,7 +15,8 @@ type prefetch struct {
 // have to hand them back.
 func (p *prefetch) settled(d *Delivery, now time.Time, workers int) {
 	needed := 0
-	if d.end.Disposition == Acked && d.end.err == nil {
+	// Groups get no prefetch: if their heads waited longer for a slot, more messages behind them would be nacked.
+	if d.end.Disposition == Acked && d.end.err == nil && d.Message.Group == "" {
 		const samples = 16
 		p.work += (d.decidedAt.Sub(d.Received) - p.work) / samples
 		p.ack += (now.Sub(d.decidedAt) - p.ack) / samples

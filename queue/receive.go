@@ -69,6 +69,9 @@ func (w *Worker) accept(msgs []*Message, backsBefore uint64) {
 	w.unsettled.Add(len(batch))
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if len(w.held) == 0 && now.Sub(w.movedAt) > time.Second { // After a pause, the work may be of another kind.
+		w.prefetch = prefetch{}
+	}
 	w.movedAt, w.health.LastReceive, w.health.ReceiveErr = now, now, nil
 	for _, d := range batch {
 		w.holdLocked(d)

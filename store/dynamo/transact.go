@@ -17,7 +17,6 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/retry"
 )
 
 // MaxWith is the most writes that [Store.SwapWith] accepts. A transaction holds 100, and the record and a separate
@@ -180,5 +179,12 @@ const (
 // pause waits longer after each try; false if ctx ended first.
 func pause(ctx context.Context, try int) bool {
 	most := conflictPause << try
-	return retry.Sleep(ctx, most/4+rand.N(3*most/4)) //nolint:gosec // spreads load, guards nothing
+	t := time.NewTimer(most/4 + rand.N(3*most/4)) //nolint:gosec // spreads load, guards nothing
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
 }
