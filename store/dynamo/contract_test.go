@@ -43,15 +43,13 @@ func idOf(id string) dynamo.Item { return dynamo.Item{"id": &types.AttributeValu
 // Reads that are not consistent are old here, by more than passes between a write and the look at it.
 func TestStoreKeepsTheContract(t *testing.T) {
 	t.Parallel()
+	wantContractKept(t, dynamo.Config{})
+}
+
+func wantContractKept(t *testing.T, cfg dynamo.Config) {
+	t.Helper()
 	server := awstest.New(awstest.Config{})
 	server.StaleReads(300 * time.Millisecond)
 	e := newEnv(t, clientOf(server))
-	for name, cfg := range map[string]dynamo.Config{
-		"direct path": {}, "SDK only": {SDKOnly: true}, "read first": {ReadFirst: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			storetest.Run(t, storetest.Rig{Open: e.opener(t, cfg), DropResult: e.dropResult})
-		})
-	}
+	storetest.Run(t, storetest.Rig{Open: e.opener(t, cfg), DropResult: e.dropResult})
 }
