@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/console"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/consoletest"
 )
@@ -45,4 +46,20 @@ func TestABacklogOfUnsentMessagesDoesNotHideAnUnknownOutcome(t *testing.T) {
 		w.Edit("order-17", func(r *dedupe.Record) { r.AttentionAt = time.Now() })
 		w.Open("").Has("At least", "waited 60 min", "Outcome unknown", "order-17", "Messages not sent").Lacks("5,001")
 	})
+}
+
+func TestABacklogOutsideTheScopeDoesNotHideAnUnknownOutcome(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		addUnsent(w, "first")
+		for i := range 9000 {
+			w.Edit("first", func(r *dedupe.Record) { r.Key.Operation, r.Key.ID = "accept", strconv.Itoa(i) })
+		}
+		w.Store.Delete(consoletest.Key("first"))
+		w.Store.ListTime = time.Second // Reading the whole backlog would outlast the request.
+		pass(time.Hour)
+		w.Open("").Has("1 operation needs you", "Outcome unknown", "order-17")
+		w.Store.Delete(consoletest.Key("order-17"))
+		pass(10 * time.Second)
+		w.Open("").Has("Cannot count the unsent messages")
+	}, func(c *console.Config) { c.Scope.Operation = "refund" })
 }

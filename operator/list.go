@@ -31,10 +31,11 @@ func (d *Desk) Waiting(ctx context.Context, s Scope) ([]dedupe.Record, error) {
 func oldestFirst(a, b dedupe.Record) int { return a.AttentionAt.Compare(b.AttentionAt) }
 
 // Unsent is like [Desk.Waiting], for records that have awaited a relay for a minute: see [dedupe.Record.AwaitsRelay].
-// A broker outage can leave millions, so Unsent stops once it has found 1,000, and reports that there may be more.
+// A broker outage can leave millions, so Unsent stops once it has found 1,000 or read 5,000. It then reports that
+// there may be more, even if it has found none: the records that it read may be too young or outside the scope.
 func (d *Desk) Unsent(ctx context.Context, s Scope) (found []dedupe.Record, more bool, err error) {
-	const enough = 1000
-	due := d.Ledger.Now().Add(-time.Minute)
+	const enough, mostRead = 1000, 5000
+	due, read := d.Ledger.Now().Add(-time.Minute), 0
 	for q := (dedupe.Query{Relay: true, Limit: enough}); ; {
 		page, err := d.Ledger.List(ctx, q)
 		for _, rec := range page.Records {
@@ -42,7 +43,8 @@ func (d *Desk) Unsent(ctx context.Context, s Scope) (found []dedupe.Record, more
 				found = append(found, rec)
 			}
 		}
-		if q.Page = page.Next; err != nil || q.Page == "" || len(found) >= enough {
+		read += page.Read
+		if q.Page = page.Next; err != nil || q.Page == "" || len(found) >= enough || read >= mostRead {
 			slices.SortStableFunc(found, oldestFirst)
 			return found, q.Page != "", err
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store/memory"
@@ -16,7 +17,8 @@ type Store struct {
 	Loads, Writes, Looks, Scans atomic.Int64
 	RelayLooks                  atomic.Int64
 	LoadErr, ListErr            error
-	EmptyPages                  int // how many pages a scan reads before it reaches the records
+	ListTime                    time.Duration // how long each page of a list takes
+	EmptyPages                  int           // how many pages a scan reads before it reaches the records
 }
 
 // Load implements [dedupe.Store].
@@ -46,7 +48,7 @@ func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 	case q.Page == "":
 		s.RelayLooks.Add(1)
 	}
-	if s.ListErr != nil {
+	if time.Sleep(s.ListTime); s.ListErr != nil {
 		return dedupe.Listing{}, s.ListErr
 	}
 	return s.Store.List(ctx, q)
