@@ -8,6 +8,7 @@ import (
 	"time"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/operator"
@@ -135,6 +136,24 @@ func TestRedriveRefusesWhatIsTooOld(t *testing.T) {
 		if d, err := operator.PreviewRedrive(t.Context(), c, m); err != nil ||
 			d.Fate != operator.FateStays || d.Reason != deadletter.OlderThanWindow {
 			t.Errorf("got %+v, %v, want it refused for its age", d, err)
+		}
+	})
+}
+
+// The worker has refused the message for lack of a tenant, but the preview was not told to expect one.
+func TestRedriveDoesNotPromiseARunWithoutTheTenant(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		m := &queue.Message{
+			Attributes: []queue.Attribute{{Name: queue.DefaultKeyAttribute, Value: []byte("k")}},
+			SentAt:     time.Now(), DeadFor: deadletter.MissingTenant,
+		}
+		d, err := operator.PreviewRedrive(t.Context(), r.consumer(), m)
+		if err != nil || d.Fate != operator.FateRefused || !strings.Contains(d.Why, "--tenant-attribute") {
+			t.Errorf("got %+v, %v, want it refused with a word about the flag", d, err)
+		}
+		r.cfg.Tenant = consumer.FixedTenant("all")
+		if d, err := operator.PreviewRedrive(t.Context(), r.consumer(), m); err != nil || d.Fate != operator.FateRuns {
+			t.Errorf("got %+v, %v, want it to run with a fixed tenant", d, err)
 		}
 	})
 }

@@ -17,7 +17,7 @@ const (
 	FateRuns                 // Its operation would run again.
 	FateAnswered             // Its operation is done or under way, so the record would answer it.
 	FateFailed               // It would fail again from its record, unless the record is released first.
-	FateRefused              // Its body would be refused again, unless the consumer has changed. That is harmless.
+	FateRefused              // It would be refused again, unless the consumer has changed. That is harmless.
 )
 
 // A Redrive is the result of [PreviewRedrive].
@@ -60,6 +60,9 @@ func PreviewRedrive(ctx context.Context, c Consumer, m *queue.Message) (Redrive,
 // fateOf trusts the record over the reason, because somebody may have resolved the record since.
 func fateOf(reason string, rec dedupe.Record) (Fate, string) {
 	switch {
+	case reason == deadletter.MissingTenant && rec.Key.Tenant == "":
+		return FateRefused, "the worker expects a tenant: give claimonce its --tenant-attribute; " +
+			"if it no longer does, redrive with --malformed"
 	case rec.Role != dedupe.RolePerform && rec.Fingerprint != "":
 		return FateStays, deadletter.Advice(deadletter.SharedName)
 	case reason == deadletter.KeyReuse && rec.State != dedupe.StateAbsent && rec.Fingerprint != "",

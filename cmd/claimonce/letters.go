@@ -36,8 +36,6 @@ func viewOfLetter(l operator.Letter, in operator.Include) letterView {
 		v.Why = "its failed record is released, then it runs again with new downstream keys"
 	case l.Fate == operator.FateFailed:
 		v.Why = "it failed permanently (" + l.Record.Reason + "); to run it anyway, add --failed"
-	case l.Fate == operator.FateRefused && !v.Goes:
-		v.Why += "; if the worker is fixed, add --malformed"
 	}
 	return v
 }
