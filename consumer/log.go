@@ -43,7 +43,7 @@ func (c *Consumer) logStart(ctx context.Context) {
 		"workers", c.worker.Config().Workers, "store", store, "reconciler", c.reconciler != nil)
 	c.worker.Go(func(stop context.Context) {
 		for s := &c.summary; retry.Sleep(stop, time.Minute); {
-			c.log.InfoContext(stop, "summary of the last minute",
+			c.log.InfoContext(stop, "deliveries in the last minute",
 				"completed", s.completed.Swap(0), "duplicates", s.duplicates.Swap(0), "unknown", s.unknown.Swap(0),
 				"returned", s.returned.Swap(0), "dead_lettered", s.deadLettered.Swap(0))
 		}
