@@ -8,6 +8,7 @@ package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 
@@ -18,28 +19,32 @@ import (
 )
 
 func main() {
+	tenant := flag.String("tenant", "", "the `customer` whose key it is, for a worker that reads the attribute Tenant")
+	flag.Parse()
 	queueURL := os.Getenv("QUEUE_URL")
-	if len(os.Args) != 3 || queueURL == "" {
-		fmt.Fprintln(os.Stderr, "usage: QUEUE_URL=URL send KEY BODY")
+	if flag.NArg() != 2 || queueURL == "" {
+		fmt.Fprintln(os.Stderr, "usage: QUEUE_URL=URL send [-tenant CUSTOMER] KEY BODY")
 		os.Exit(2)
 	}
-	if err := send(context.Background(), queueURL, os.Args[1], os.Args[2]); err != nil {
+	if err := send(context.Background(), queueURL, *tenant, flag.Arg(0), flag.Arg(1)); err != nil {
 		fmt.Fprintln(os.Stderr, "send:", err)
 		os.Exit(1)
 	}
 }
 
-func send(ctx context.Context, queueURL, key, body string) error {
+func send(ctx context.Context, queueURL, tenant, key, body string) error {
 	cfg, err := config.LoadDefaultConfig(ctx)
 	if err != nil {
 		return err
 	}
+	attributes := map[string]types.MessageAttributeValue{
+		"Idempotency-Key": {DataType: aws.String("String"), StringValue: &key},
+	}
+	if tenant != "" {
+		attributes["Tenant"] = types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &tenant}
+	}
 	_, err = sqs.NewFromConfig(cfg).SendMessage(ctx, &sqs.SendMessageInput{
-		QueueUrl:    &queueURL,
-		MessageBody: &body,
-		MessageAttributes: map[string]types.MessageAttributeValue{
-			"Idempotency-Key": {DataType: aws.String("String"), StringValue: &key},
-		},
+		QueueUrl: &queueURL, MessageBody: &body, MessageAttributes: attributes,
 	})
 	return err
 }
