@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -48,7 +49,10 @@ func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 	case q.Page == "":
 		s.RelayLooks.Add(1)
 	}
-	if time.Sleep(s.ListTime); s.ListErr != nil {
+	if s.ListTime > 0 && !retry.Sleep(ctx, s.ListTime) {
+		return dedupe.Listing{}, ctx.Err()
+	}
+	if s.ListErr != nil {
 		return dedupe.Listing{}, s.ListErr
 	}
 	return s.Store.List(ctx, q)
