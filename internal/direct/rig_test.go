@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"testing/iotest"
 	"time"
@@ -43,7 +44,10 @@ type server struct {
 	ahead  time.Duration // of its clock
 	creds  aws.Credentials
 
-	callIDs, transcript []string
+	callIDs []string
+
+	mu         sync.Mutex // With endpoint discovery, the SDK also uses the retryer in the background.
+	transcript []string
 }
 
 func newServer(t *testing.T) *server {
@@ -54,6 +58,8 @@ func newServer(t *testing.T) *server {
 }
 
 func (s *server) notef(format string, args ...any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.transcript = append(s.transcript, fmt.Sprintf(format, args...))
 }
 
