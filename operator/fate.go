@@ -61,8 +61,8 @@ func PreviewRedrive(ctx context.Context, c Consumer, m *queue.Message) (Redrive,
 func fateOf(reason string, rec dedupe.Record) (Fate, string) {
 	switch {
 	case reason == deadletter.MissingTenant && rec.Key.Tenant == "":
-		return FateRefused, "the worker expects a tenant: give claimonce its --tenant-attribute; " +
-			"if it no longer does, redrive with --malformed"
+		return FateRefused, "the worker expects a tenant: add --tenant-attribute; " +
+			"if the worker no longer needs one, redrive with --malformed"
 	case rec.Role != dedupe.RolePerform && rec.Fingerprint != "":
 		return FateStays, deadletter.Advice(deadletter.SharedName)
 	case reason == deadletter.KeyReuse && rec.State != dedupe.StateAbsent && rec.Fingerprint != "",

@@ -1,4 +1,5 @@
-# Tests that start processes, wait in real time or compute for long, and the randomised tests with seeds that the gate never uses.
+# Tests that start processes, wait in real time or compute for many seconds.
+# The randomised tests also run here, with seeds that the gate never uses.
 # shellcheck shell=bash
 
 step_long() {
