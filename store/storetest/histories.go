@@ -188,22 +188,24 @@ func (h *history) compare(store handle, shown dedupe.Record, a answer) {
 func (h *history) record(worker int, key dedupe.Key, c call, a answer, called, returned int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	op := porcupine.Operation{ClientId: worker, Input: c, Call: called, Output: a, Return: returned}
+	c.start, c.end = called, returned
 	if a.kind == nobodyKnows {
 		if !c.swap {
 			return
 		}
-		op.ClientId, op.Return = workers+h.unknown, math.MaxInt64
+		worker, c.end = workers+h.unknown, math.MaxInt64
 		h.unknown++
 	} else if first, ok := h.seen[a.revision]; !ok || returned < first {
 		h.seen[a.revision] = returned
 	}
 	if a.kind == refused && h.p.rig.ReadsAfterRefusal && a.revision != c.next.revision {
-		op.Output = answer{kind: refusedUnseen}
-		read := porcupine.Operation{
-			ClientId: worker, Input: call{}, Call: op.Call, Output: answer{loaded, a.revision}, Return: op.Return,
-		}
-		h.calls[key] = append(h.calls[key], read)
+		read := call{start: c.start, end: c.end}
+		h.calls[key] = append(h.calls[key], read.answered(worker, answer{loaded, a.revision}))
+		a = answer{kind: refusedUnseen}
 	}
-	h.calls[key] = append(h.calls[key], op)
+	h.calls[key] = append(h.calls[key], c.answered(worker, a))
+}
+
+func (c call) answered(worker int, a answer) porcupine.Operation {
+	return porcupine.Operation{ClientId: worker, Input: c, Call: c.start, Output: a, Return: c.end}
 }

@@ -2,6 +2,7 @@ package storetest
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/anishathalye/porcupine"
 
@@ -16,9 +17,10 @@ type cell struct {
 
 // call is a Load, or a Swap of next.
 type call struct {
-	swap   bool
-	expect dedupe.Expect
-	next   cell
+	swap       bool
+	expect     dedupe.Expect
+	next       cell
+	start, end int64 // in ticks
 }
 
 // answer is how a call ended.
@@ -39,21 +41,56 @@ const (
 
 // model is a register that uses Expect's own test. A swap with an unknown outcome is stored if its condition holds. One
 // that was never stored needs no special case: it has no end, so it can be ordered after everything else.
-func model() porcupine.Model {
-	return porcupine.Model{
-		Init: func() any { return cell{} },
-		Step: func(state, input, output any) (bool, any) {
-			s, okState := state.(cell)
-			in, okInput := input.(call)
-			out, okOutput := output.(answer)
-			if !okState || !okInput || !okOutput {
-				return false, state
+//
+// If the store repeats calls, any try of a swap may be stored while the swap lasts. The model follows all such tries at
+// once. As calls of their own, each would double the search.
+func model(ops []porcupine.Operation, repeats bool) porcupine.Model {
+	var tries []call
+	for _, op := range ops {
+		if c, _ := op.Input.(call); c.swap && repeats {
+			tries = append(tries, c)
+		}
+	}
+	m := porcupine.NondeterministicModel{
+		Init: func() []any { return []any{moment{}} },
+		Step: func(state, input, output any) (next []any) {
+			from, _ := state.(moment)
+			in, _ := input.(call)
+			out, _ := output.(answer)
+			for _, at := range from.afterTries(tries, in.end) {
+				if ok, after := step(at.cell, in, out); ok {
+					next = append(next, moment{after, max(at.tick, in.start)})
+				}
 			}
-			return step(s, in, out)
+			return next
 		},
 		DescribeOperation: describe,
-		DescribeState:     func(state any) string { return fmt.Sprintf("%v", state) },
 	}
+	return m.ToModel()
+}
+
+// A moment is a key's state, and the earliest tick at which it can have been reached.
+type moment struct {
+	cell
+	tick int64
+}
+
+// afterTries returns m and every moment to which tries can lead from it, up to the tick last.
+func (m moment) afterTries(tries []call, last int64) []moment {
+	if m.tick > last {
+		return nil
+	}
+	all := []moment{m}
+	for i := 0; i < len(all); i++ {
+		for _, try := range tries {
+			if at := all[i]; at.tick <= try.end && try.start <= last && met(try.expect, at.cell) {
+				if next := (moment{try.next, max(at.tick, try.start)}); !slices.Contains(all, next) {
+					all = append(all, next)
+				}
+			}
+		}
+	}
+	return all
 }
 
 // step returns a key's state after a call. ok is false if the answer is impossible.

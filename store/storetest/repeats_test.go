@@ -3,6 +3,7 @@ package storetest_test
 import (
 	"context"
 	"runtime"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -37,8 +38,10 @@ func TestRepeatsOfCallsThatLandedAreNoFault(t *testing.T) {
 		for _, name := range []string{
 			"reads are eventually consistent", "test, then write", "writes that were given up land whatever is there",
 		} {
-			t.Log(name)
-			_ = wantBroken(t, "linearizable", storetest.Rig{Open: workerMutants()[name].make(), Repeats: true})
+			err := wantBroken(t, "linearizable", storetest.Rig{Open: workerMutants()[name].make(), Repeats: true})
+			if strings.Contains(err.Error(), "could not be decided") {
+				t.Errorf("%s: got %v, want a history that is not linearizable", name, err)
+			}
 		}
 	})
 }
