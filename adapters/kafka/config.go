@@ -152,8 +152,10 @@ func (c Config) consumed() []string {
 
 // isTopic validates a name as org.apache.kafka.common.internals.Topic does.
 func isTopic(name string) bool {
-	return name != "." && name != ".." && regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`).MatchString(name)
+	return name != "." && name != ".." && topicName.MatchString(name)
 }
+
+var topicName = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`)
 
 // InheritLogger implements [consumer.LogInheritor].
 func (s *Source) InheritLogger(l *slog.Logger) { latelog.Bind(s.cfg.Logger, l) }
