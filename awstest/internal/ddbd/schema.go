@@ -46,10 +46,13 @@ func checkTableName(name string) error {
 	return checkPattern(name, "tableName")
 }
 
+const namePattern = `[a-zA-Z0-9_.-]+`
+
+var validName = regexp.MustCompile("^" + namePattern + "$")
+
 func checkPattern(name, member string) error {
-	const pattern = `[a-zA-Z0-9_.-]+`
-	if !regexp.MustCompile("^" + pattern + "$").MatchString(name) {
-		return badValue("'"+name+"'", member, "Member must satisfy regular expression pattern: "+pattern)
+	if !validName.MatchString(name) {
+		return badValue("'"+name+"'", member, "Member must satisfy regular expression pattern: "+namePattern)
 	}
 	return nil
 }

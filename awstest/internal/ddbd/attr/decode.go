@@ -1,6 +1,7 @@
 package attr
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"slices"
@@ -14,6 +15,10 @@ func (v *Value) UnmarshalJSON(b []byte) error { return v.read(b, 0) }
 // read decodes a value inside depth lists and maps. Depth is bounded while reading, since
 // every level is scanned anew and a hostile nesting would cost the square of its size.
 func (v *Value) read(b []byte, depth int) error {
+	if kind, text := scalar(b); kind != KindNone {
+		*v = Value{Kind: kind}
+		return v.decode(text)
+	}
 	var raw map[string]json.RawMessage
 	if err := json.Unmarshal(b, &raw); err != nil {
 		return err
@@ -74,6 +79,17 @@ func (v *Value) readMap(b []byte, depth int) error {
 		v.Map[name] = e
 	}
 	return nil
+}
+
+// scalar recognises most values without parsing them: {"S":"…"}, {"N":"…"} or {"B":"…"} with no other quote.
+// It returns the kind and the quoted text, or KindNone.
+func scalar(b []byte) (Kind, []byte) {
+	const head = len(`{"S":`)
+	if bytes.Count(b, []byte(`"`)) != 4 || !bytes.HasPrefix(b, []byte(`{"`)) || !bytes.HasSuffix(b, []byte(`"}`)) ||
+		!bytes.HasPrefix(b[3:], []byte(`":"`)) || strings.IndexByte("SNB", b[2]) < 0 {
+		return KindNone, nil
+	}
+	return KindOf(string(b[2:3])), b[head : len(b)-1]
 }
 
 func (v *Value) decode(raw []byte) error {
