@@ -3,9 +3,7 @@ package consumer_test
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -84,35 +82,6 @@ func (r *rig) sendMany(prefix string, n int) {
 	}
 }
 
-func TestUSR16_AnHourOfOutageCostsNoDeadLetterAndNoAttempt(t *testing.T) {
-	for _, n := range []int{1, 40} {
-		inCloud(t, func(t *testing.T, r *rig) {
-			var log page
-			r.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-			o, began := r.outage(time.Hour), time.Now()
-			r.cloud.maxReceives(5)
-			r.sendMany("k", n)
-			w := r.start()
-			defer w.stop()
-			elapse(30*time.Minute + 7*time.Second) // between two probes
-			if h := w.Health(); !errors.Is(h.ProviderErr, errPlain) || h.Parked != n || !h.Ready() ||
-				!h.ProviderDownSince.Equal(began) {
-				t.Errorf("got %+v, want it ready, with %d messages that wait for the provider", h, n)
-			}
-			o.wantRecovery(n, 300)
-			r.cloud.wantEmpty()
-			if h := w.Health(); h.ProviderErr != nil || h.Parked != 0 {
-				t.Errorf("got %+v, want the outage over", h)
-			}
-			for _, want := range []string{"the provider is unavailable", "no longer waiting for the provider"} {
-				if got := strings.Count(log.String(), want); got != 1 {
-					t.Errorf("the log says %q %d times, want once", want, got)
-				}
-			}
-		})
-	}
-}
-
 func TestOutageWithABacklogCostsFewCallsAndBoundedMemory(t *testing.T) {
 	for name, tenant := range map[string]consumer.Tenant{"no tenants": {}, "two": consumer.TenantAttribute("Tenant")} {
 		t.Run(name, func(t *testing.T) {
@@ -145,22 +114,6 @@ func TestOutageKeepsFIFOGroupsInOrder(t *testing.T) {
 		if !slices.IsSorted(o.paid) {
 			t.Errorf("got %v, want each group in order", o.paid)
 		}
-	})
-}
-
-func TestOutageSurvivesARestartAndMoreWorkers(t *testing.T) {
-	inCloud(t, func(t *testing.T, r *rig) {
-		o := r.outage(time.Hour)
-		r.cloud.maxReceives(5)
-		r.sendMany("k", 30)
-		r.work(25 * time.Minute)
-		defer r.start().stop()
-		elapse(25 * time.Minute)
-		defer r.start().stop()
-		defer r.start().stop()
-		r.sendMany("late", 30)
-		o.wantRecovery(60, 450)
-		r.cloud.wantEmpty()
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
@@ -50,8 +51,7 @@ func inCloud(t *testing.T, f func(t *testing.T, r *rig)) {
 func newCloud(t *testing.T, server *awstest.Server, name string) *cloud {
 	t.Helper()
 	cfg := aws.Config{
-		// Signing hours of idle polls would only cost time.
-		Region: "eu-west-1", Credentials: aws.AnonymousCredentials{},
+		Region: "eu-west-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
 	}
 	c := &cloud{t: t, server: server, cfg: cfg, sqs: sqs.NewFromConfig(cfg), dynamo: dynamodb.NewFromConfig(cfg)}

@@ -262,7 +262,7 @@ func TestLIF18_StalledWorkerWakesAfterATakeover(t *testing.T) {
 
 // Three workers suffer every kind of fault on the real adapter and store. Each key still takes effect once.
 func TestCloudRandomFaults(t *testing.T) {
-	for seed := range seedtest.Range(t, 4) {
+	for seed := range seedtest.Range(t, seedtest.Count(1, 4)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				const keys = 30

@@ -1,3 +1,5 @@
+//go:build long
+
 package consumer_test
 
 import (

@@ -34,7 +34,7 @@ func (s hangingStore) Swap(
 // decide its fate. Messages have unique keys, shared keys or none.
 func TestObserveOnlyUnderRandomFaults(t *testing.T) {
 	for _, groups := range []int{0, 5} {
-		for seed := range seedtest.Range(t, 8) {
+		for seed := range seedtest.Range(t, seedtest.Count(2, 8)) {
 			t.Run(fmt.Sprintf("groups %d seed %d", groups, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { observeRandomFaults(t, seed, groups) })
 			})

@@ -112,7 +112,7 @@ func (s flakySource) Extend(ctx context.Context, m *queue.Message) error {
 // effect once, and the queue is empty in the end.
 func TestRandomFaults(t *testing.T) {
 	for _, groups := range []int{0, 5} {
-		for seed := range seedtest.Range(t, 12) {
+		for seed := range seedtest.Range(t, seedtest.Count(4, 12)) {
 			t.Run(fmt.Sprintf("groups %d seed %d", groups, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { randomFaults(t, seed, groups) })
 			})

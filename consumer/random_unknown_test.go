@@ -21,7 +21,7 @@ import (
 // messages, so that each key is paid once, answers its customer once, and leaves neither a message nor an open record.
 func TestRandomFaultsOfAProvider(t *testing.T) {
 	for _, groups := range []int{0, 5} {
-		for seed := range seedtest.Range(t, 6) {
+		for seed := range seedtest.Range(t, seedtest.Count(2, 6)) {
 			t.Run(fmt.Sprintf("groups %d seed %d", groups, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { randomProvider(t, seed, groups) })
 			})

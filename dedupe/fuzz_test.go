@@ -21,7 +21,7 @@ func FuzzStep(f *testing.F) {
 // The same without the fuzzer, on every run.
 func TestStepInvariants(t *testing.T) {
 	t.Parallel()
-	for seed := range seedtest.Range(t, 4000) {
+	for seed := range seedtest.Range(t, seedtest.Count(1000, 4000)) {
 		play(t, randomScript(seed))
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)

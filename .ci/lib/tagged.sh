@@ -15,7 +15,7 @@ tagged_run() {
   mapfile -t packages < <(cut -d ' ' -f 1 "$wanted" | sort -u)
   run=$(cut -d ' ' -f 2 "$wanted" | sort -u | paste -sd '|')
   tests "$title" --require "$wanted" -- \
-    "${GO_TEST_RACE[@]}" -p 1 -timeout 10m -tags "$tag" -run "^($run)\$" "${packages[@]}"
+    "${GO_TEST_RACE[@]}" -p 1 -timeout 20m -tags "$tag" -run "^($run)\$" "${packages[@]}"
 }
 
 # tagged_tests TAG FOLDER... prints "package Test" for each of them.

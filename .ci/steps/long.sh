@@ -1,5 +1,5 @@
 # Tests that start processes, wait in real time or compute for many seconds.
-# The randomised tests also run here, with seeds that the gate never uses.
+# The randomised tests also run here, with more seeds, and with other ones than in the gate.
 # shellcheck shell=bash
 
 step_long() {
@@ -7,5 +7,5 @@ step_long() {
   # TestRunInAnotherProcess is the child process of other tests.
   EXCEPT=TestRunInAnotherProcess tagged_run 'processes and real time' long .
   mapfile -t packages < <(git grep -l --untracked '/seedtest"' -- '*_test.go' | sed 's|^|./|; s|/[^/]*$||' | sort -u)
-  tests 'other seeds' -- go test -json -count=1 -timeout 20m "${packages[@]}"
+  tests 'other seeds' -- "${GO_TEST_RACE[@]}" -timeout 20m "${packages[@]}"
 }

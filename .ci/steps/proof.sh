@@ -26,7 +26,7 @@ compute_proof() {
   CLAIMONCE_PROOF_TABLE=$PROOF_TABLE beside histories -- \
     go test -json -count=1 -timeout 60m -tags proof -run '^Test(Histories|Hostile)' ./store/dynamo ./internal/hostile
   CLAIMONCE_PROOF_TABLE=$PROOF_TABLE beside proof -- \
-    go test -json -count=1 -timeout 60m -tags proof -skip '^TestStormsFindWhatIsWrong$' ./internal/modelcheck ./internal/simulation
+    go test -json -count=1 -timeout 60m -tags proof ./internal/modelcheck ./internal/simulation
 }
 
 # On a server by other people too.

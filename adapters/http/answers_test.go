@@ -10,29 +10,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-
 	edge "github.com/claimonce/claimonce/adapters/http"
-	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/store/dynamo"
+	"github.com/claimonce/claimonce/store/memory"
 )
 
-func TestH1_AnswersOnDynamoDB(t *testing.T) {
+func TestH1_AnswersInMemory(t *testing.T) {
 	t.Parallel()
-	client := dynamodb.New(dynamodb.Options{
-		Region: "us-east-1", BaseEndpoint: aws.String("http://aws.invalid"),
-		HTTPClient: awstest.New(awstest.Config{}).Client(),
-	})
-	if _, err := dynamo.Setup(t.Context(), client, "claimonce"); err != nil {
-		t.Fatal(err)
-	}
-	store, err := dynamo.New(client, "claimonce", dynamo.Config{CallTimeout: time.Hour})
-	if err != nil {
-		t.Fatal(err)
-	}
-	testAnswers(t, store)
+	testAnswers(t, memory.New())
 }
 
 // testAnswers checks every answer over real sockets, with 64 clients at a time.

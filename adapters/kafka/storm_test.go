@@ -26,17 +26,7 @@ import (
 // the end nothing is left.
 func TestRebalanceStorm(t *testing.T) {
 	t.Parallel()
-	for name, options := range map[string][]kgo.Opt{
-		"cooperative": nil, "eager": {kgo.Balancers(kgo.RangeBalancer())},
-		"consumer protocol": {kgo.ServerSideBalancer()},
-	} {
-		for seed := range seedtest.Range(t, 1) {
-			t.Run(name, func(t *testing.T) {
-				t.Parallel()
-				synctest.Test(t, func(t *testing.T) { storm(t, seed, options) })
-			})
-		}
-	}
+	synctest.Test(t, func(t *testing.T) { storm(t, seedtest.First(t), nil) })
 }
 
 func storm(t *testing.T, seed uint64, options []kgo.Opt) {

@@ -85,7 +85,7 @@ func TestOracle_RandomDocuments(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{MaxDepth: fuzzDepth})
 	rng := rand.New(rand.NewPCG(1+seedtest.First(t), 2))
-	for range 6_000 {
+	for range seedtest.Count(1_500, 6_000) {
 		body := randomValue(rng, 4)
 		for range rng.IntN(3) { // most bodies have a defect or two
 			body = mutate(rng, body)

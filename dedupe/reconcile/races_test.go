@@ -148,7 +148,7 @@ func TestFailedByAVoid(t *testing.T) {
 // the timing, each operation is paid once and ends completed.
 func TestRandomDeathsAndPauses(t *testing.T) {
 	t.Parallel()
-	for seed := range seedtest.Range(t, 30) {
+	for seed := range seedtest.Range(t, seedtest.Count(10, 30)) {
 		synctest.Test(t, func(t *testing.T) { randomRun(t, seed) })
 	}
 }

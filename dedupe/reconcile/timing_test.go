@@ -2,7 +2,6 @@ package reconcile_test
 
 import (
 	"context"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -59,50 +58,6 @@ func TestTheQuestionWaitsForTheSettleTime(t *testing.T) {
 			})
 		})
 	}
-}
-
-// Who does not know is asked again after 30 s, 1 min, … 1 h, by all runners together; then it is left to people, and
-// nobody asks any more.
-func TestBackOffAndGivingUp(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		store := memory.New()
-		l, w := newLedger(t, store, dedupe.Reconcile), &watch{}
-		dies(t, l, 1, begins(t, newBank(), false))
-		var at []time.Time
-		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-			at = append(at, time.Now())
-			return reconcile.StillUnknown("nobody knows"), nil
-		})
-		cfg := with(func(c *reconcile.Config) { c.GiveUp, c.Every, c.Observe = 10, time.Second, w.observe })
-		var stops []func()
-		for range 3 {
-			r := newRunner(t, newLedger(t, store, dedupe.Reconcile), by, cfg)
-			stops = append(stops, running(t, r))
-		}
-		time.Sleep(48 * time.Hour)
-		for _, stop := range stops {
-			stop()
-		}
-		var gaps []time.Duration
-		for i := 1; i < len(at); i++ {
-			gaps = append(gaps, at[i].Sub(at[i-1]).Truncate(10*time.Second))
-		}
-		m := time.Minute
-		// The first covers question, grace and write.
-		want := []time.Duration{50 * time.Second, m, 2 * m, 4 * m, 8 * m, 16 * m, 32 * m, 60 * m, 60 * m}
-		if !slices.Equal(gaps, want) {
-			t.Errorf("asked after %v, want %v", gaps, want)
-		}
-		if w.of(reconcile.KindGivenUp) != 3 || w.of(reconcile.KindStillUnknown) != 10 {
-			t.Errorf("told %d given up, %d still unknown; want 3, one by each runner, and 10",
-				w.of(reconcile.KindGivenUp), w.of(reconcile.KindStillUnknown))
-		}
-		found, err := l.List(t.Context(), dedupe.Query{Attention: true})
-		if err != nil || len(found.Records) != 1 {
-			t.Errorf("listed %v, %v; want it listed for people", found.Records, err)
-		}
-	})
 }
 
 // A hint is acted on when it is due, long before the list is read, and costs one read however often it comes.

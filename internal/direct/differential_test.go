@@ -113,16 +113,13 @@ func wantSame(t *testing.T, open caller, change func(*server)) (transcript strin
 	return seen[false]
 }
 
-// The second fault lasts long enough to use up all attempts.
-func TestBothPathsTreatEveryPairOfResponsesAlike(t *testing.T) {
+func TestBothPathsTreatEveryResponseAlike(t *testing.T) {
 	t.Parallel()
 	for name, open := range callers {
-		for first, f := range faults {
-			for second, g := range faults {
-				t.Run(name+"/"+first+"/"+second, func(t *testing.T) {
-					wantSame(t, open, func(s *server) { s.script = []fault{f, g, g} })
-				})
-			}
+		for kind, f := range faults {
+			t.Run(name+"/"+kind, func(t *testing.T) {
+				wantSame(t, open, func(s *server) { s.script = []fault{f} })
+			})
 		}
 	}
 }

@@ -1,5 +1,5 @@
-//go:build !proof && !race
+//go:build !proof
 
 package hostile_test
 
-const messages, malformed = 1000, 500
+const messages, malformed = 300, 150

@@ -1,3 +1,5 @@
+//go:build long || proof
+
 package modelcheck_test
 
 import (

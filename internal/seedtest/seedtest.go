@@ -1,6 +1,7 @@
 // Package seedtest gives randomised tests their seeds.
 //
-// Seeds start at 0, so every run sees the same inputs. Set CLAIMONCE_SEED to start at another number.
+// Seeds start at 0, so every run sees the same inputs. Set CLAIMONCE_SEED to start at another number, and to
+// try more seeds, as the second tier of CI does.
 package seedtest
 
 import (
@@ -23,6 +24,14 @@ func First(tb testing.TB) uint64 {
 	}
 	tb.Logf("to repeat this test, set CLAIMONCE_SEED=%d", seed)
 	return seed
+}
+
+// Count returns few in an everyday run, and many if CLAIMONCE_SEED is set.
+func Count(few, many uint64) uint64 {
+	if os.Getenv("CLAIMONCE_SEED") == "" {
+		return few
+	}
+	return many
 }
 
 // Range yields n consecutive seeds, starting at [First].

@@ -1,3 +1,5 @@
+//go:build long
+
 package simulation_test
 
 import (
@@ -12,12 +14,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
-
-// planted is a defect that all workers of a simulation have.
-type planted struct {
-	store  func(*clocked) dedupe.Store
-	source func(queue.Source) queue.Source
-}
 
 func rowNamed(t *testing.T, name string) row {
 	t.Helper()

@@ -10,9 +10,11 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
+	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/psp"
 	"github.com/claimonce/claimonce/internal/stage"
 	"github.com/claimonce/claimonce/queue"
@@ -35,6 +37,12 @@ type transport interface {
 	left() int
 	letters() []letter
 	redrive() error
+}
+
+// planted is a defect that all workers of a simulation have.
+type planted struct {
+	store  func(*clocked) dedupe.Store
+	source func(queue.Source) queue.Source
 }
 
 // A simulation is one seed: a service, its queue, table and provider, and a storm.
@@ -132,7 +140,7 @@ func (s *simulation) newTransport() (transport, error) {
 
 func (s *simulation) aws(conn aws.HTTPClient) aws.Config {
 	return aws.Config{
-		Region: "us-east-1", Credentials: aws.AnonymousCredentials{},
+		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: conn, BaseEndpoint: aws.String("http://aws.invalid"),
 		Retryer: func() aws.Retryer { // without jitter, so that runs of a seed are more alike
 			return retry.NewStandard(func(o *retry.StandardOptions) {

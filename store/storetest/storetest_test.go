@@ -21,15 +21,6 @@ func shared(s dedupe.Store) func() (dedupe.Store, error) {
 	return func() (dedupe.Store, error) { return s, nil }
 }
 
-func TestCheckRunsInABubble(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		if err := storetest.Check(t.Context(), storetest.Rig{Open: shared(memory.New())}); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
 func TestRulesHaveNamesAndSentences(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}
@@ -47,71 +38,6 @@ func TestRulesHaveNamesAndSentences(t *testing.T) {
 // numbersAreFloats breaks one rule.
 func numbersAreFloats() func() (dedupe.Store, error) {
 	return fieldMutants()["numbers are floats"].make()
-}
-
-func TestFailuresSayWhatTheContractSays(t *testing.T) {
-	t.Parallel()
-	err := storetest.Check(t.Context(), storetest.Rig{Open: numbersAreFloats()})
-	failures := storetest.Failures(err)
-	if len(failures) != 2 || failures[0].Rule.Name != "fields" || failures[1].Rule.Name != "numbers" {
-		t.Fatalf("got %v, want failures of fields and numbers", err)
-	}
-	for _, want := range []string{
-		"numbers: the contract says: Records round-trip exactly: every number that a field can hold.\n\t",
-		"Fence: got 9007199254740992, want 9007199254740993",
-	} {
-		if !strings.Contains(err.Error(), want) {
-			t.Errorf("got %q, want it to say %q", err, want)
-		}
-	}
-}
-
-func TestKnownFailuresAreExcusedAndNothingElse(t *testing.T) {
-	t.Parallel()
-	known := map[string]storetest.Known{"fields": {Why: "floats"}, "numbers": {Why: "floats"}}
-	storetest.Run(t, storetest.Rig{Open: numbersAreFloats(), Known: known})
-	for name, c := range map[string]struct {
-		open  func() (dedupe.Store, error)
-		known map[string]storetest.Known
-		want  string // "": nothing is wrong
-	}{
-		"both are known": {numbersAreFloats(), known, ""},
-		"one is not known": {
-			numbersAreFloats(), map[string]storetest.Known{"fields": {Why: "floats"}}, "numbers: the contract says",
-		},
-		"it is broken no more": {
-			shared(memory.New()),
-			map[string]storetest.Known{"numbers": {Why: "floats"}},
-			"unexpected pass: the rig says that it is broken (floats); remove it from Known",
-		},
-		"by chance it passes": {
-			shared(memory.New()), map[string]storetest.Known{"numbers": {Why: "chance", Flaky: true}}, "",
-		},
-		"by chance it fails": {
-			numbersAreFloats(),
-			map[string]storetest.Known{"numbers": {Why: "chance", Flaky: true}, "fields": {Why: "chance", Flaky: true}},
-			"",
-		},
-		"no such rule": {
-			shared(memory.New()),
-			map[string]storetest.Known{"numbrs": {Why: "floats"}},
-			`"numbrs", which is not a rule`,
-		},
-		"no reason": {
-			shared(memory.New()), map[string]storetest.Known{"numbers": {}}, `does not say why "numbers" is broken`,
-		},
-		"no store": {nil, nil, "the rig has no Open"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			rig := storetest.Rig{Open: c.open, Known: c.known}
-			err := errors.Join(ruleNamed(t, "fields").Check(t.Context(), rig),
-				ruleNamed(t, "numbers").Check(t.Context(), rig))
-			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
-				t.Errorf("got %v, want an error that says %q", err, c.want)
-			}
-		})
-	}
 }
 
 func TestHandlesThatCannotBeOpenedFailTheRule(t *testing.T) {

@@ -84,7 +84,7 @@ type walk struct {
 func TestQueueAgainstModel(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"q", "q.fifo"} {
-		for seed := range seedtest.Range(t, 8) {
+		for seed := range seedtest.Range(t, seedtest.Count(2, 8)) {
 			t.Run(fmt.Sprint(name, seed), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {

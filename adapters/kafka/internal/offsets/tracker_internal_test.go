@@ -25,7 +25,7 @@ func (m *model) advance() {
 // once, and what a commit's metadata says is true.
 func TestTrackerAgainstAModel(t *testing.T) {
 	t.Parallel()
-	for seed := range seedtest.Range(t, 300) {
+	for seed := range seedtest.Range(t, seedtest.Count(60, 300)) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		start := rnd.Int64N(1 << 40)
 		tr, m := New(start, nil), &model{base: start, next: start, open: map[int64]bool{}}

@@ -1,0 +1,30 @@
+//go:build long
+
+package edge_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
+	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+func TestH1_AnswersOnDynamoDB(t *testing.T) {
+	t.Parallel()
+	client := dynamodb.New(dynamodb.Options{
+		Region: "us-east-1", BaseEndpoint: aws.String("http://aws.invalid"),
+		HTTPClient: awstest.New(awstest.Config{}).Client(),
+	})
+	if _, err := dynamo.Setup(t.Context(), client, "claimonce"); err != nil {
+		t.Fatal(err)
+	}
+	store, err := dynamo.New(client, "claimonce", dynamo.Config{CallTimeout: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	testAnswers(t, store)
+}

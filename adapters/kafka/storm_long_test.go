@@ -1,0 +1,24 @@
+//go:build long
+
+package kafka_test
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/internal/seedtest"
+)
+
+func TestRebalanceStormWithOtherProtocols(t *testing.T) {
+	t.Parallel()
+	for name, options := range map[string][]kgo.Opt{
+		"eager": {kgo.Balancers(kgo.RangeBalancer())}, "consumer protocol": {kgo.ServerSideBalancer()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { storm(t, seedtest.First(t), options) })
+		})
+	}
+}

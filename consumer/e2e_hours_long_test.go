@@ -1,0 +1,133 @@
+//go:build long
+
+package consumer_test
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer/observe"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// SQS hides a message for twelve hours at most. A handler that runs longer goes on under the lease of its record,
+// whoever gets the message meanwhile.
+func TestHandlerOfThirteenHours(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		var log page
+		r.cloud.access.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		r.cloud.access.Visibility = 10 * time.Minute // for fewer calls
+		r.cfg.Ledger.Lease = 10 * time.Minute
+		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			return "done", wait(ctx, 13*time.Hour)
+		}
+		id := r.cloud.keyed("k", `{"amount":1}`)
+		one, two := r.start(), r.start()
+		elapse(16 * time.Hour)
+		one.stop()
+		two.stop()
+		r.wantRuns("k", 1)
+		r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+		r.cloud.wantEmpty()
+		var busy, replayed int
+		for _, e := range r.told(id) {
+			switch {
+			case e.Outcome == dedupe.OutcomeBusy:
+				busy++
+			case e.Replayed:
+				replayed++
+			case e.Disposition == queue.DeadLettered || e.Disposition == queue.Abandoned:
+				t.Errorf("told %+v", e)
+			}
+		}
+		if busy == 0 || busy > 20 {
+			t.Errorf("got %d deliveries while it ran past the limit, want a few", busy)
+		}
+		if n := strings.Count(log.String(), "can be hidden no longer"); n != 1 {
+			t.Errorf("got %d warnings in %s, want one", n, log.String())
+		}
+	})
+}
+
+// SQS-24 on a standard queue: the queue waits for the next attempt, not the worker, which holds nothing meanwhile and
+// runs others. It waits for twelve hours at most: a longer delay ends then, and the attempt is made early.
+func TestSQS24_DelayIsTheQueuesAndHasAnEnd(t *testing.T) {
+	for asked, want := range map[time.Duration]time.Duration{
+		5 * time.Minute: 5 * time.Minute, 24 * time.Hour: 12 * time.Hour,
+	} {
+		t.Run(asked.String(), func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				r.cfg.Workers = 1
+				var began, second time.Time
+				r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+					switch {
+					case op.Key().ID == "other":
+					case r.ran("k") == 1:
+						began = time.Now()
+						return "", dedupe.RetryAfter(errPlain, asked)
+					default:
+						second = time.Now()
+					}
+					return "done", nil
+				}
+				r.cloud.keyed("k", `{"amount":1}`)
+				one, two := r.start(), r.start()
+				elapse(2 * time.Minute)
+				r.cloud.keyed("other", `{"amount":1}`)
+				elapse(time.Second)
+				r.wantRuns("other", 1)
+				if held := one.Health().Held + two.Health().Held; held != 0 {
+					t.Errorf("%d messages are held while the queue waits, want none", held)
+				}
+				elapse(want + time.Minute)
+				one.stop()
+				two.stop()
+				r.wantRuns("k", 2)
+				if d := second.Sub(began); d < want-time.Minute || d > want+time.Minute {
+					t.Errorf("the second attempt came after %v, want %v", d, want)
+				}
+				r.cloud.wantEmpty()
+			})
+		})
+	}
+}
+
+// A message that waits behind a thirteen-hour handler goes to another worker after twelve hours. Its expired delivery
+// must not start, even in observe-only mode.
+func TestNothingStartsAfterTwelveHoursBehindAHead(t *testing.T) {
+	for _, trial := range []string{"", "a trial"} {
+		t.Run(trial, func(t *testing.T) {
+			inFIFOCloud(t, func(t *testing.T, r *rig) {
+				r.cfg.ObserveOnly = observe.Only(trial)
+				r.cloud.access.Visibility = 10 * time.Minute // for fewer calls
+				r.cfg.Ledger.Lease = 10 * time.Minute
+				r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+					if op.Key().ID == "a" && r.ran("a") == 1 {
+						return "done", wait(ctx, 13*time.Hour)
+					}
+					return "done", nil
+				}
+				ids := r.cloud.toGroup("g", "a", "b", "c")
+				one := r.start()
+				elapse(11*time.Hour + 30*time.Minute)
+				two := r.start()
+				elapse(3 * time.Hour)
+				one.stop()
+				two.stop()
+				r.cloud.wantEmpty()
+				for _, id := range []string{"b", "c"} {
+					r.wantRuns(id, 1)
+				}
+				for _, e := range r.told(ids[1]) {
+					if e.Ran && e.Duration > time.Hour {
+						t.Errorf("told %+v, want it run on a delivery that is not over", e)
+					}
+				}
+			})
+		})
+	}
+}
