@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -30,12 +31,17 @@ func (h *history) resolve(ops []porcupine.Operation) (open int) {
 // decide looks for an order of the calls that explains all answers.
 func (h *history) decide(key dedupe.Key) {
 	const patience, bearable = 20 * time.Second, 14
-	m := model(h.calls[key], h.p.rig.Repeats)
+	m := model(h.tries(h.calls[key]))
 	if open := h.resolve(h.calls[key]); open > bearable {
 		h.p.errorf("%d of %d calls have an unknown outcome, "+
 			"which is too many to check linearizability; one error is: %v",
 			open, len(h.calls[key]), h.failure)
 		return
+	}
+	if h.p.rig.Repeats { // The tries already cover the open calls.
+		h.calls[key] = slices.DeleteFunc(h.calls[key], func(op porcupine.Operation) bool {
+			return op.Output == answer{kind: nobodyKnows}
+		})
 	}
 	result, info := porcupine.CheckOperationsVerbose(m, h.calls[key], patience)
 	switch result {
@@ -50,4 +56,19 @@ func (h *history) decide(key dedupe.Key) {
 		}
 		h.p.errorf("a history of %d calls is not linearizable; %s", len(h.calls[key]), picture)
 	}
+}
+
+// tries returns the swaps of which a retrying store may have stored an unanswered attempt.
+func (h *history) tries(ops []porcupine.Operation) (tries []call) {
+	for _, op := range ops {
+		c, _ := op.Input.(call)
+		a, _ := op.Output.(answer)
+		_, shown := h.seen[c.next.revision]
+		// A record that never expires must be seen before it can be replaced.
+		neverStored := (a.kind == refused || a.kind == refusedUnseen) && !shown && c.next.expires == 0
+		if h.p.rig.Repeats && c.swap && !neverStored {
+			tries = append(tries, c)
+		}
+	}
+	return tries
 }

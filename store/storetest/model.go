@@ -42,15 +42,9 @@ const (
 // model is a register that uses Expect's own test. A swap with an unknown outcome is stored if its condition holds. One
 // that was never stored needs no special case: it has no end, so it can be ordered after everything else.
 //
-// If the store repeats calls, any try of a swap may be stored while the swap lasts. The model follows all such tries at
-// once. As calls of their own, each would double the search.
-func model(ops []porcupine.Operation, repeats bool) porcupine.Model {
-	var tries []call
-	for _, op := range ops {
-		if c, _ := op.Input.(call); c.swap && repeats {
-			tries = append(tries, c)
-		}
-	}
+// Each of tries may be stored at any time during its call. The model follows all of them at once: as calls of their
+// own, each would double the search.
+func model(tries []call) porcupine.Model {
 	m := porcupine.NondeterministicModel{
 		Init: func() []any { return []any{moment{}} },
 		Step: func(state, input, output any) (next []any) {

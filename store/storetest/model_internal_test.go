@@ -1,6 +1,7 @@
 package storetest
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/anishathalye/porcupine"
@@ -18,6 +19,38 @@ func loadCall(start, end int64, revision string) porcupine.Operation {
 	return call{start: start, end: end}.answered(0, answer{loaded, revision})
 }
 
+// retrying is the model of a store that repeats calls.
+func retrying(ops calls) porcupine.Model {
+	h := &history{p: &probe{rig: Rig{Repeats: true}}, seen: map[string]int64{}}
+	for _, op := range ops {
+		c, _ := op.Input.(call)
+		a, _ := op.Output.(answer)
+		expected, _ := c.expect.Revision()
+		h.seen[a.revision], h.seen[expected] = op.Return, op.Call
+	}
+	return model(h.tries(ops))
+}
+
+// An illegal history is the worst case, since every order of its overlapping calls must be ruled out.
+func TestTriesDoNotWidenTheSearch(t *testing.T) {
+	t.Parallel()
+	ops := calls{loadCall(100, 101, "never written")}
+	for i := range int64(workers) {
+		expired := cell{revision: fmt.Sprint(i), expires: 1}
+		c := call{swap: true, expect: dedupe.AbsentAt(noon()), next: expired, start: i, end: 50 + i}
+		ops = append(ops, c.answered(0, answer{kind: swapped}))
+	}
+	m, steps := retrying(ops), 0
+	step := m.Step
+	m.StepContext, m.Step = nil, func(state, input, output any) (bool, any) {
+		steps++
+		return step(state, input, output)
+	}
+	if most := workers * workers << workers; porcupine.CheckOperations(m, ops) || steps == 0 || steps > most {
+		t.Errorf("took %d steps, want the history refused within %d", steps, most)
+	}
+}
+
 func TestATryIsStoredOnlyDuringItsCallAndUnderItsCondition(t *testing.T) {
 	t.Parallel()
 	absent, at, done := dedupe.AbsentAt(noon()), dedupe.AtRevision, answer{kind: swapped}
@@ -32,6 +65,9 @@ func TestATryIsStoredOnlyDuringItsCallAndUnderItsCondition(t *testing.T) {
 		"seen before its call":      {calls{first, loadCall(3, 4, "b"), retried, replaced}, false},
 		"against its condition":     {calls{retried, replaced}, false},
 		"seen after its successor":  {calls{first, retried, replaced, loadCall(14, 15, "b")}, false},
+		"refused for no reason": {
+			calls{first, loadCall(3, 4, "a"), swapCall(3, 4, at("a"), "b", answer{kind: refusedUnseen})}, false,
+		},
 		"stored after its call": {calls{
 			first, swapCall(3, 4, at("b"), "late", answer{refused, "a"}), swapCall(5, 6, at("a"), "b", done),
 			loadCall(7, 8, "late"),
@@ -40,10 +76,10 @@ func TestATryIsStoredOnlyDuringItsCallAndUnderItsCondition(t *testing.T) {
 			calls{first, retried, swapCall(3, 30, at("b"), "c", done), loadCall(4, 5, "c")}, false,
 		},
 	} {
-		if got := porcupine.CheckOperations(model(c.history, true), c.history); got != c.legal {
+		if got := porcupine.CheckOperations(retrying(c.history), c.history); got != c.legal {
 			t.Errorf("%s: linearizable is %v, want %v", name, got, c.legal)
 		}
-		if porcupine.CheckOperations(model(c.history, false), c.history) {
+		if porcupine.CheckOperations(model(nil), c.history) {
 			t.Errorf("%s: linearizable although the store does not repeat calls", name)
 		}
 	}

@@ -20,9 +20,9 @@ type Rig struct {
 	// ReadsAfterRefusal means that the server does not return the record that refused a Swap, so the store makes a
 	// consistent read. That read may find a later record, even the expected one. Callers then retry.
 	ReadsAfterRefusal bool
-	// Repeats means that the store retries calls whose responses were lost. A stored attempt may be replaced before the
-	// retry is answered, because another caller saw it or it expired. The caller learns only of the last attempt. The
-	// setting has no effect unless responses are lost.
+	// Repeats means that the store retries calls whose responses were lost, any number of times. A stored attempt may
+	// be replaced before the retry is answered, because another caller saw it or it expired. The caller learns only of
+	// the last attempt. The setting has no effect unless responses are lost.
 	Repeats bool
 	// DropResult deletes the separately stored Result.Body of a key, as an operator or an out-of-order deletion might.
 	// Set it only if the store keeps a large body (32 KiB here) separately. If it is nil, its rule checks nothing.
