@@ -1,8 +1,9 @@
 # The worker and the integration tests against ministack, an SQS and DynamoDB server by other people.
 # shellcheck shell=bash
 
-# TIMED are the tests that measure visibility timeouts in real time, or race against it. The step second runs them.
-TIMED='TestServerContract|TestServerContractOfAFIFOQueue|TestSQS13_ServerDeviations|TestIntegrationHistories'
+# SLOW tests wait for visibility timeouts, or repeat the store's contract with other settings. The step second runs them.
+SLOW='TestServerContract|TestServerContractOfAFIFOQueue|TestSQS13_ServerDeviations'
+SLOW+='|TestIntegrationHistories|TestIntegrationGroupCommit'
 
 step_integration() {
   local port url folder
@@ -13,7 +14,7 @@ step_integration() {
   port=$(free_port)
   url=http://127.0.0.1:$port
   if check 'start ministack' start_ministack "$port"; then
-    EXCEPT=$TIMED integration_tests ministack "$url" "$url" . ':!adapters/kafka' ':!internal/kafkastorm'
+    EXCEPT=$SLOW integration_tests ministack "$url" "$url" . ':!adapters/kafka' ':!internal/kafkastorm'
     AWS_ENDPOINT_URL=$url check 'localstack/setup on ministack' go run ./localstack/setup
     AWS_ENDPOINT_URL=$url check 'examples/worker on ministack: every operation took effect once' worker_pays_once
   fi

@@ -8,7 +8,7 @@ step_second() {
   if check 'install ministack' need_venv ministack; then
     port=$(free_port)
     if check 'start ministack' start_ministack "$port"; then
-      ONLY=$TIMED integration_tests ministack "http://127.0.0.1:$port" "http://127.0.0.1:$port" adapters/sqs store/dynamo
+      ONLY=$SLOW integration_tests ministack "http://127.0.0.1:$port" "http://127.0.0.1:$port" adapters/sqs store/dynamo
     fi
     stop ministack
   fi
