@@ -115,12 +115,12 @@ func newStore(t *testing.T, client *dynamodb.Client, table string, cfg dynamo.Co
 	t.Helper()
 	return dynamo.New(dynamodb.New(client.Options(), func(o *dynamodb.Options) {
 		o.HTTPClient = directtest.Watch(o.HTTPClient, cfg.SDKOnly, t.Errorf)
-	}), table, patient(cfg))
+	}), table, unhurried(cfg))
 }
 
-// patient keeps a busy machine from timing out a call in real time. In a bubble, whose clock starts in the year 2000,
+// unhurried keeps a busy machine from timing out a call in real time. In a bubble, whose clock starts in 2000,
 // the default timeout stays.
-func patient(cfg dynamo.Config) dynamo.Config {
+func unhurried(cfg dynamo.Config) dynamo.Config {
 	if cfg.CallTimeout == 0 && time.Now().Year() > 2000 {
 		cfg.CallTimeout = 5 * time.Minute
 	}

@@ -10,13 +10,13 @@ import (
 
 // together opens stores that put the writes of concurrent callers into one call.
 func (e env) together() (dedupe.Store, error) {
-	return dynamo.New(e.client, e.table, patient(dynamo.Config{GroupCommit: true}))
+	return dynamo.New(e.client, e.table, unhurried(dynamo.Config{GroupCommit: true}))
 }
 
 // statements does so for single writes too.
 func (e env) statements(cfg dynamo.Config) (*dynamo.Store, error) {
 	cfg.GroupCommit = true
-	s, err := dynamo.New(e.client, e.table, patient(cfg))
+	s, err := dynamo.New(e.client, e.table, unhurried(cfg))
 	if err != nil {
 		return nil, err
 	}
