@@ -1,15 +1,12 @@
 package consumer_test
 
 import (
-	"flag"
-	"runtime/debug"
 	"testing"
+
+	"github.com/claimonce/claimonce/internal/gctest"
 )
 
-// TestMain collects the tests' small heap less often, which saves time. Benchmarks keep Go's default.
 func TestMain(m *testing.M) {
-	if flag.Parse(); flag.Lookup("test.bench").Value.String() == "" {
-		debug.SetGCPercent(400)
-	}
+	gctest.CollectLess()
 	m.Run()
 }

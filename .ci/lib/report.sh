@@ -69,8 +69,8 @@ tests() {
   count "$title" "$counts"
 }
 
-# GO_TEST_RACE is go test -json under the race detector, guarded against the detector's own crash. The step lint
-# runs vet.
+# GO_TEST_RACE is go test -json under the race detector, guarded against the detector's own crash.
+# It leaves vet to the step lint.
 # shellcheck disable=SC2034 # the steps use it
 GO_TEST_RACE=(go test -race -vet=off -json -count=1 -exec "python3 '$ROOT/.ci/lib/racecrash.py' '$RUN_DIR/notices'")
 

@@ -1,5 +1,5 @@
 # Tests that start processes, wait in real time or compute for many seconds.
-# The randomised tests also run here, with more seeds, and with other ones than in the gate.
+# The randomised tests also run here, with more seeds than in the gate, and different ones.
 # shellcheck shell=bash
 
 step_long() {

@@ -2,13 +2,11 @@ package dynamo_test
 
 import (
 	"bufio"
-	"flag"
 	"fmt"
 	"maps"
 	"net/http"
 	"os"
 	"os/exec"
-	"runtime/debug"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -23,6 +21,7 @@ import (
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/gctest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -31,9 +30,7 @@ const serves = "CLAIMONCE_BENCH_SERVER"
 // TestMain serves awstest where a benchmark has started this program again: the server's CPU is not to be counted.
 func TestMain(m *testing.M) {
 	if os.Getenv(serves) == "" {
-		if flag.Parse(); flag.Lookup("test.bench").Value.String() == "" {
-			debug.SetGCPercent(400) // The tests' heap is small. Benchmarks keep Go's default.
-		}
+		gctest.CollectLess()
 		os.Exit(m.Run())
 	}
 	l, err := awstest.New(awstest.Config{}).Listen("127.0.0.1:0")

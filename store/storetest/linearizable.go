@@ -31,7 +31,7 @@ func (h *history) resolve(ops []porcupine.Operation) (open int) {
 // decide looks for an order of the calls that explains all answers.
 func (h *history) decide(key dedupe.Key) {
 	const patience, bearable = 20 * time.Second, 14
-	m := model(h.tries(h.calls[key]))
+	m := model(h.tries(h.calls[key])) // before resolve, which shortens calls that may still be retried
 	if open := h.resolve(h.calls[key]); open > bearable {
 		h.p.errorf("%d of %d calls have an unknown outcome, "+
 			"which is too many to check linearizability; one error is: %v",

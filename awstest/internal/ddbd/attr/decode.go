@@ -84,12 +84,14 @@ func (v *Value) readMap(b []byte, depth int) error {
 // scalar recognises most values without parsing them: {"S":"…"}, {"N":"…"} or {"B":"…"} with no other quote.
 // It returns the kind and the quoted text, or KindNone.
 func scalar(b []byte) (Kind, []byte) {
-	const head = len(`{"S":`)
-	if bytes.Count(b, []byte(`"`)) != 4 || !bytes.HasPrefix(b, []byte(`{"`)) || !bytes.HasSuffix(b, []byte(`"}`)) ||
-		!bytes.HasPrefix(b[3:], []byte(`":"`)) || strings.IndexByte("SNB", b[2]) < 0 {
-		return KindNone, nil
+	name, text, _ := bytes.Cut(b, []byte(":"))
+	switch string(name) {
+	case `{"S"`, `{"N"`, `{"B"`:
+		if bytes.Count(text, []byte(`"`)) == 2 && text[0] == '"' && bytes.HasSuffix(text, []byte(`"}`)) {
+			return KindOf(string(name[2:3])), text[:len(text)-1]
+		}
 	}
-	return KindOf(string(b[2:3])), b[head : len(b)-1]
+	return KindNone, nil
 }
 
 func (v *Value) decode(raw []byte) error {
