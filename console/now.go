@@ -103,6 +103,8 @@ func (n nowPage) judge(urgent []row) verdict {
 		return verdict{toneWarn, needYou(len(n.Proposals), "proposal"), "A second person must agree."}
 	case n.Dead > 0:
 		return verdict{toneWarn, needYou(n.Dead, "dead letter"), "No operation waits for a decision."}
+	case n.UnsentErr != nil:
+		return verdict{toneBad, "Cannot count the unsent messages", "No operation waits for a decision."}
 	case n.partial:
 		return verdict{toneBad, "Cannot count the unsent messages", "There are too many. Check that a relay runs."}
 	case slices.ContainsFunc(n.Queues, uncounted):

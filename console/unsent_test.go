@@ -63,3 +63,17 @@ func TestABacklogOutsideTheScopeDoesNotHideAnUnknownOutcome(t *testing.T) {
 		w.Open("").Has("Cannot count the unsent messages")
 	}, func(c *console.Config) { c.Scope.Operation = "refund" })
 }
+
+func TestAnUnreadableRelayListDoesNotHideAnUnknownOutcome(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Store.RelayErr = consoletest.ErrDown
+		w.Open("").Has("1 operation needs you", "the server is down", "order-17").Lacks("stale")
+		w.Open("search?q=order").Has("the server is down") // It could have missed a key.
+		w.Store.Delete(consoletest.Key("order-17"))
+		pass(10 * time.Second)
+		w.Open("").Has("Cannot count the unsent messages", "the server is down").Lacks("too many")
+		w.Store.RelayErr = nil
+		pass(10 * time.Second)
+		w.Open("").Has("Nothing needs you").Lacks("the server is down")
+	})
+}

@@ -34,14 +34,15 @@ type watcher struct {
 
 // A snapshot is the result of a look. It is never changed afterwards.
 type snapshot struct {
-	At      time.Time // of the last look that succeeded
-	Err     error     // of the last look
-	Queues  []queueState
-	tried   time.Time
-	waiting []dedupe.Record // keys and times only: the attention list, then the relay's, each the oldest first
-	partial bool            // The relay's list was too long to read.
-	rows    []row           // the first maxRows of waiting
-	samples []sample
+	At        time.Time // of the last look that succeeded
+	Err       error     // of the last look
+	UnsentErr error     // The last look could read the attention list, but not the relay's.
+	Queues    []queueState
+	tried     time.Time
+	waiting   []dedupe.Record // keys and times only: the attention list, then the relay's, each the oldest first
+	partial   bool            // The relay's list was not read to its end.
+	rows      []row           // the first maxRows of waiting
+	samples   []sample
 }
 
 type row struct {
@@ -80,14 +81,11 @@ func (w *watcher) look(ctx context.Context) snapshot {
 		})
 	}
 	waiting, err := w.desk.Waiting(ctx, w.scope)
-	var unsent []dedupe.Record
-	var partial bool
-	if err == nil {
-		unsent, partial, err = w.desk.Unsent(ctx, w.scope)
-	}
-	if s.Err = err; err == nil {
+	if s.Err, s.UnsentErr = err, nil; err == nil {
+		unsent, more, err := w.desk.Unsent(ctx, w.scope)
+		s.partial, s.UnsentErr = more || err != nil, err
 		// Unsent messages come last, so that a backlog cannot push an unknown outcome off the page.
-		waiting, s.partial = append(waiting, unsent...), partial
+		waiting = append(waiting, unsent...)
 		s.At, s.waiting, s.rows = w.last.tried, waiting, w.loadRows(ctx, waiting[:min(len(waiting), maxRows)])
 		s.samples = append(s.samples[max(0, len(s.samples)-maxSamples):], sample{s.At, len(waiting)})
 	}

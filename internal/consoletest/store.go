@@ -17,7 +17,7 @@ type Store struct {
 	*memory.Store
 	Loads, Writes, Looks, Scans atomic.Int64
 	RelayLooks                  atomic.Int64
-	LoadErr, ListErr            error
+	LoadErr, ListErr, RelayErr  error
 	ListTime                    time.Duration // how long each page of a list takes
 	EmptyPages                  int           // how many pages a scan reads before it reaches the records
 }
@@ -54,6 +54,9 @@ func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 	}
 	if s.ListErr != nil {
 		return dedupe.Listing{}, s.ListErr
+	}
+	if q.Relay && s.RelayErr != nil {
+		return dedupe.Listing{}, s.RelayErr
 	}
 	return s.Store.List(ctx, q)
 }
