@@ -37,8 +37,8 @@ run_page() {
   return 1
 }
 
-# reader_env sets READER_ENV. Only what tells Go and git where to fetch from is handed on; the module and build caches
-# are shared, since both are addressed by content. The public address of the repository leads to the fresh clone.
+# reader_env sets READER_ENV. It hands on only Go's flags, its caches, and what tells Go and git where to fetch from.
+# The caches are addressed by content. The public address of the repository leads to the fresh clone.
 reader_env() { # WORK NAME=VALUE...
   local work=$1 name value
   shift
