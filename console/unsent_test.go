@@ -71,7 +71,8 @@ func TestAnUnreadableRelayListDoesNotHideAnUnknownOutcome(t *testing.T) {
 		w.Open("search?q=order").Has("the server is down") // It could have missed a key.
 		w.Store.Delete(consoletest.Key("order-17"))
 		pass(10 * time.Second)
-		w.Open("").Has("Cannot count the unsent messages", "the server is down").Lacks("too many")
+		w.Open("").Has("Cannot count the unsent messages", "the server is down").
+			Lacks("too many").Lacks("list is empty").Lacks("Waiting operations") // no trend
 		w.Store.RelayErr = nil
 		pass(10 * time.Second)
 		w.Open("").Has("Nothing needs you").Lacks("the server is down")

@@ -87,7 +87,9 @@ func (w *watcher) look(ctx context.Context) snapshot {
 		// Unsent messages come last, so that a backlog cannot push an unknown outcome off the page.
 		waiting = append(waiting, unsent...)
 		s.At, s.waiting, s.rows = w.last.tried, waiting, w.loadRows(ctx, waiting[:min(len(waiting), maxRows)])
-		s.samples = append(s.samples[max(0, len(s.samples)-maxSamples):], sample{s.At, len(waiting)})
+		if err == nil { // Otherwise the count is too low, and the trend would show a recovery.
+			s.samples = append(s.samples[max(0, len(s.samples)-maxSamples):], sample{s.At, len(waiting)})
+		}
 	}
 	calls.Wait()
 	return *s
