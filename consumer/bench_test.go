@@ -55,6 +55,8 @@ func (s *endless) Settle(_ context.Context, m *queue.Message, d queue.Disposal) 
 // Describe implements [queue.Source].
 func (*endless) Describe() queue.Traits { return queue.Traits{} }
 
+func (*endless) Extend(context.Context, *queue.Message) error { return nil }
+
 // Close implements [queue.Source].
 func (s *endless) Close(context.Context) error { return nil }
 

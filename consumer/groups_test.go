@@ -397,6 +397,8 @@ func (s *manyGroups) Receive(ctx context.Context, limit int) (msgs []*queue.Mess
 func (*manyGroups) Settle(context.Context, *queue.Message, queue.Disposal) (bool, error) {
 	return false, nil
 }
+func (*manyGroups) Extend(context.Context, *queue.Message) error { return nil }
+
 func (*manyGroups) Describe() queue.Traits      { return queue.Traits{} }
 func (*manyGroups) Close(context.Context) error { return nil }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/wrapper"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -22,11 +24,17 @@ type LogInheritor interface {
 	InheritLogger(l *slog.Logger)
 }
 
-func shareLogger(l *slog.Logger, parts ...any) {
-	for _, part := range parts {
-		if p, ok := part.(LogInheritor); ok && l.Handler() != slog.DiscardHandler {
-			p.InheritLogger(l)
-		}
+// shareLogger warns if a wrapper is in the way, because the wrapped part's own warnings would be lost.
+func shareLogger[Part any](l *slog.Logger, part Part) {
+	if l.Handler() == slog.DiscardHandler {
+		return
+	}
+	if p, ok := any(part).(LogInheritor); ok {
+		p.InheritLogger(l)
+	}
+	if err := wrapper.Check(part, reflect.TypeFor[LogInheritor]()); err != nil {
+		l.Warn("a wrapped part logs only if it has its own Logger; embed its concrete type, or pass InheritLogger on",
+			"err", err)
 	}
 }
 

@@ -88,10 +88,7 @@ type receipt struct {
 	handle int
 }
 
-var (
-	_ queue.Source   = (*fakeQueue)(nil)
-	_ queue.Extender = (*fakeQueue)(nil)
-)
+var _ queue.Source = (*fakeQueue)(nil)
 
 func newQueue(visibility time.Duration) *fakeQueue {
 	return &fakeQueue{

@@ -22,7 +22,11 @@ import (
 //     with the record. If that part goes missing, the store sets Result.Unavailable; it never answers with an empty
 //     body.
 //  7. A record of a newer [SchemaVersion] gets an error wrapping [ErrNewerSchema] and is never overwritten.
-//  8. [Lister], [SkewMeter], [ResultFetcher] and [ResultFinder] are optional.
+//  8. [Lister], [Browser], [SkewMeter], [ResultFetcher] and [ResultFinder] are optional. So is a method
+//     Check(context.Context) error, which a consumer calls before it starts.
+//
+// To wrap a store, embed its concrete type, because this interface hides the optional methods. [NewLedger] refuses a
+// struct that hides Check, ClockSkew, FetchResult or FindResult of a store in one of its fields.
 //
 // All methods are safe for concurrent use. When the context ends, they return promptly with an error that wraps the
 // context's error and is not a conflict. Package storetest checks a store against this contract.

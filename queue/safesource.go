@@ -31,7 +31,7 @@ func (s safeSource) settle(ctx context.Context, m *Message, how Disposal) (moved
 
 func (s safeSource) extend(ctx context.Context, m *Message) (err error) {
 	defer guard.Recover(&err, "the source")
-	return s.inner.(Extender).Extend(ctx, m)
+	return s.inner.Extend(ctx, m)
 }
 
 func (s safeSource) close(ctx context.Context) (err error) {

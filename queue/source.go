@@ -24,6 +24,9 @@ type Source interface {
 	// Receive blocks until it can return 1 to limit messages. Messages of one group come in order.
 	// One goroutine calls it at a time, and calls it again after an error, with a back-off.
 	Receive(ctx context.Context, limit int) ([]*Message, error)
+	// Extend hides the message for another [Traits].Visibility from now. If Visibility is 0, it is never called.
+	// Only [ErrNotHeld] and [ErrHandedOver] prove that the message is no longer hidden.
+	Extend(ctx context.Context, m *Message) error
 	// Settle ends a delivery as d says. After an error the message may come back.
 	// moved reports that a nacked message now waits elsewhere, such as in a retry topic, so its group can go on.
 	Settle(ctx context.Context, m *Message, d Disposal) (moved bool, err error)
@@ -32,18 +35,11 @@ type Source interface {
 	Close(ctx context.Context) error
 }
 
-// An Extender is a [Source] whose messages have a visibility timeout.
-type Extender interface {
-	// Extend hides the message for another [Traits].Visibility from now.
-	// Only [ErrNotHeld] and [ErrHandedOver] prove that the message is no longer hidden.
-	Extend(ctx context.Context, m *Message) error
-}
-
 // Traits describe a source. Leave out those that do not apply.
 type Traits struct {
 	// Name identifies the queue or topic in logs.
 	Name string
-	// Visibility is how long a message stays hidden after Receive or Extend. An [Extender] must set it.
+	// Visibility is how long a message stays hidden after Receive or Extend, or 0 if there is no such timeout.
 	// The worker starts no handler in the last tenth of that time.
 	Visibility time.Duration
 	// Window recommends how long to remember that a message was handled.

@@ -42,7 +42,7 @@ type Worker struct {
 
 	// begin sets the rest.
 	stages
-	visibility    time.Duration // 0 if the source is no Extender
+	visibility    time.Duration // 0 if the source has no visibility timeout
 	storeTimeout  sharedTimeout
 	settleTimeout sharedTimeout
 }
@@ -111,7 +111,7 @@ func (w *Worker) check(ctx context.Context) error {
 
 func (w *Worker) begin(stop context.Context) {
 	traits := w.source.inner.Describe()
-	if _, extends := w.source.inner.(Extender); extends {
+	if traits.Visibility > 0 {
 		w.visibility = max(traits.Visibility, 750*time.Millisecond) // at most four extensions a second
 	}
 	w.stages = newStages(stop)

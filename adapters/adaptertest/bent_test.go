@@ -134,7 +134,7 @@ type bent struct {
 	window     func() time.Duration
 }
 
-var _ queue.Extender = (*bent)(nil)
+var _ queue.Source = (*bent)(nil)
 
 func (b *bed) open() *bent {
 	src := healthy{b.q.Source()}

@@ -27,8 +27,8 @@ func callsGivenUp(t *probe) {
 	msgs := w.sent(5) // one for each call
 	_ = w.giveUp("ack", msgs[0], w.Ack)
 	_ = w.giveUp("nack", msgs[1], func(ctx context.Context, m *queue.Message) error { return w.Nack(ctx, m, 0) })
-	if x, ok := w.Source.(queue.Extender); ok {
-		_ = w.giveUp("extend", msgs[2], x.Extend)
+	if w.extends() {
+		_ = w.giveUp("extend", msgs[2], w.Extend)
 	}
 	_ = w.giveUp("abandon", msgs[3], w.Abandon)
 	copied := errors.New("there are no dead letters")

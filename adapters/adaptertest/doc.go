@@ -13,8 +13,8 @@
 // [Check] does the same without a test and returns an error.
 //
 // The suite skips promises that do not apply. It goes by the source's [queue.Traits], by the [Rig], and by which
-// functions of the [Queue] are nil. Read the skipped tests in go test -v once. Only workers of a [queue.Extender]
-// compete for single messages. With any other source, one worker plays both parts.
+// functions of the [Queue] are nil. Read the skipped tests in go test -v once. Workers compete for single messages
+// only if the source has a visibility timeout. With any other source, one worker plays both parts.
 //
 // Run a broker in the process on fake time ([Rig.FakeTime]), and the suite takes about a second.
 // On real time the checks wait for visibility timeouts, so choose a short one.
@@ -32,7 +32,7 @@
 //   - Settle's result moved, and the fields History and Keep of a [queue.Disposal].
 //   - Whether MaxRedelivery and Window are right for the broker. MaxRedelivery is only compared with the rig's number.
 //   - When and where an abandoned message returns. The suite only checks that it is not lost.
-//   - Rebalances beyond one [Queue.Revoke], and more than two workers (more than one without an Extender).
+//   - Rebalances beyond one [Queue.Revoke], and more than two workers (more than one without a visibility timeout).
 //   - The order of messages without a group, and more than ten messages of a group in one batch.
 //   - Sizes beyond [Rig.BodyBytes] and [Rig.ValueBytes], and more than fifty messages.
 //   - More than 40 extensions of a message (5 on real time), and limits that take hours to reach.

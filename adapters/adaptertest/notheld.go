@@ -43,12 +43,12 @@ func (t *probe) harmless(what string, err error) {
 
 func takenAway(t *probe) {
 	w, other := t.competing()
-	x := w.extender()
+	w.needExtend()
 	t.send("body")
 	old := w.one()
 	current := other.one() // after the visibility
 	taken := time.Now()
-	t.notHeld("extend", w.extend(x, old))
+	t.notHeld("extend", w.extend(old))
 	t.notHeld("nack", w.Nack(t.ctx, old, 0))
 	// A broker may honour or silently ignore a delete from an old delivery.
 	t.harmless("ack", w.Ack(t.ctx, old))
@@ -64,8 +64,8 @@ func ackedIsNotHeld(t *probe) {
 	t.send("body")
 	m := w.one()
 	w.ack(m)
-	if x, ok := w.Source.(queue.Extender); ok {
-		t.notHeld("extend", w.extend(x, m))
+	if w.extends() {
+		t.notHeld("extend", w.extend(m))
 	}
 	t.harmless("nack", w.Nack(t.ctx, m, 0))
 	w.nothingFor(t.rig.Visibility + t.rig.Grain)
@@ -77,8 +77,8 @@ func nackedIsNotHeld(t *probe) {
 	m := w.one()
 	before := time.Now()
 	w.nack(m, 2*time.Second)
-	if x, ok := w.Source.(queue.Extender); ok {
-		t.notHeld("extend", w.extend(x, m))
+	if w.extends() {
+		t.notHeld("extend", w.extend(m))
 	}
 	t.harmless("nack", w.Nack(t.ctx, m, 0))
 	t.harmless("ack", w.Ack(t.ctx, m))

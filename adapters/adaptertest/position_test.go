@@ -135,6 +135,8 @@ func (r *reader) settle(m *queue.Message, f func(offset int, st *state)) error {
 
 func (*reader) Describe() queue.Traits { return queue.Traits{} }
 
+func (*reader) Extend(context.Context, *queue.Message) error { return nil }
+
 func (r *reader) Settle(_ context.Context, m *queue.Message, d queue.Disposal) (bool, error) {
 	switch d.Disposition {
 	case queue.Acked:

@@ -138,8 +138,8 @@ func settlesBesideReceive(t *probe) {
 		}
 	}
 	beside("ack", func() error { return w.Ack(t.ctx, msgs[0]) })
-	if x, ok := w.Source.(queue.Extender); ok {
-		beside("extend", func() error { return x.Extend(t.ctx, msgs[2]) })
+	if w.extends() {
+		beside("extend", func() error { return w.Extend(t.ctx, msgs[2]) })
 	}
 	beside("nack", func() error { return w.Nack(t.ctx, msgs[1], 0) }) // last: it ends the wait
 	again := <-next
@@ -159,7 +159,7 @@ func foreign(t *probe) {
 		if err := w.Nack(t.ctx, m, 0); err == nil {
 			t.Errorf("the nack of %s with receipt %v succeeded", m.ID, m.Receipt)
 		}
-		if x, ok := w.Source.(queue.Extender); ok && w.extend(x, m) == nil {
+		if w.extends() && w.extend(m) == nil {
 			t.Errorf("the extension of %s with receipt %v succeeded", m.ID, m.Receipt)
 		}
 		if w.DeadLetter(t.ctx, m, queue.Disposal{Reason: "x"}) == nil {

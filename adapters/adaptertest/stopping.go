@@ -4,8 +4,6 @@ import (
 	"context"
 	"slices"
 	"time"
-
-	"github.com/claimonce/claimonce/queue"
 )
 
 func stopping() []Promise {
@@ -137,8 +135,8 @@ func noGoroutineLeft(t *probe) {
 		msgs := w.sent(5)
 		w.ack(msgs[0], msgs[1])
 		w.nack(msgs[2], time.Second)
-		if x, ok := w.Source.(queue.Extender); ok {
-			if err := w.extend(x, msgs[3]); err != nil {
+		if w.extends() {
+			if err := w.extend(msgs[3]); err != nil {
 				t.Errorf("extend: %v", err)
 			}
 		}

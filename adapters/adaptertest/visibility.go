@@ -87,7 +87,7 @@ func nackWakes(t *probe) {
 
 func extendHides(t *probe) {
 	w, other := t.competing()
-	x := w.extender()
+	w.needExtend()
 	t.send("body")
 	last := time.Now()
 	m := w.one()
@@ -98,7 +98,7 @@ func extendHides(t *probe) {
 	for range times {
 		other.nothingUntil(last.Add(t.rig.Visibility * 3 / 5))
 		last = time.Now()
-		if err := w.extend(x, m); err != nil {
+		if err := w.extend(m); err != nil {
 			t.Fatalf("extend: %v", err)
 		}
 	}
@@ -109,7 +109,7 @@ func extendHides(t *probe) {
 
 func visibilityHolds(t *probe) {
 	w := t.worker()
-	w.extender()
+	w.needExtend()
 	t.send("body")
 	m := w.one()
 	if got := w.Describe().Visibility; got != t.rig.Visibility {

@@ -30,11 +30,11 @@ func (t *probe) worker() *worker {
 	return w
 }
 
-// pair returns two competing workers if the source is a [queue.Extender].
+// pair returns two competing workers if the source has a visibility timeout.
 // Otherwise it returns one worker twice, because a second one might get no share of the queue.
 func (t *probe) pair() (w, other *worker) {
 	w = t.worker()
-	if _, ok := w.Source.(queue.Extender); !ok {
+	if !w.extends() {
 		return w, w
 	}
 	return w, t.worker()
@@ -43,7 +43,7 @@ func (t *probe) pair() (w, other *worker) {
 // competing returns two workers, or skips the check if they cannot compete for messages.
 func (t *probe) competing() (w, other *worker) {
 	w, other = t.pair()
-	t.need(w != other, "the source is not an Extender: its workers do not compete for single messages")
+	t.need(w != other, "the source has no visibility timeout: its workers do not compete for single messages")
 	return w, other
 }
 
@@ -142,17 +142,16 @@ func (w *worker) call(what string, f func(context.Context) error) error {
 	return inTime(w.t, what, slack, func() error { return f(w.t.ctx) })
 }
 
-// extender skips the check if the source is not a [queue.Extender].
-func (w *worker) extender() queue.Extender {
-	x, ok := w.Source.(queue.Extender)
-	w.t.need(ok, "the source is not an Extender")
-	return x
-}
+// extends reports whether the source has a visibility timeout. Otherwise no worker calls Extend.
+func (w *worker) extends() bool { return w.Describe().Visibility > 0 }
+
+// needExtend skips the check if the source has no visibility timeout.
+func (w *worker) needExtend() { w.t.need(w.extends(), "the source has no visibility timeout") }
 
 // keep extends a message that the check holds for longer, if the source can.
 func (w *worker) keep(m *queue.Message) {
-	if x, ok := w.Source.(queue.Extender); ok {
-		if err := w.extend(x, m); err != nil {
+	if w.extends() {
+		if err := w.extend(m); err != nil {
 			w.t.Fatalf("extend: %v", err)
 		}
 	}
@@ -160,8 +159,7 @@ func (w *worker) keep(m *queue.Message) {
 
 // keeping extends a message until stop is called. Otherwise a slow broker could redeliver it during the check.
 func (w *worker) keeping(m *queue.Message) (stop func()) {
-	x, ok := w.Source.(queue.Extender)
-	if !ok {
+	if !w.extends() {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(w.t.ctx)
@@ -175,7 +173,7 @@ func (w *worker) keeping(m *queue.Message) (stop func()) {
 				return
 			case <-tick.C:
 			}
-			if err := w.extend(x, m); err != nil && ctx.Err() == nil {
+			if err := w.extend(m); err != nil && ctx.Err() == nil {
 				w.t.Errorf("extend: %v", err)
 				return
 			}
@@ -202,8 +200,8 @@ func ids(msgs []*queue.Message) []string {
 	return out
 }
 
-func (w *worker) extend(x queue.Extender, m *queue.Message) error {
-	return w.call("extend", func(ctx context.Context) error { return x.Extend(ctx, m) })
+func (w *worker) extend(m *queue.Message) error {
+	return w.call("extend", func(ctx context.Context) error { return w.Extend(ctx, m) })
 }
 
 // Ack is short for Settle.

@@ -72,6 +72,14 @@ func (r *rig) FetchResult(ctx context.Context, rec dedupe.Record) (dedupe.Result
 	return r.Store.(dedupe.ResultFetcher).FetchResult(ctx, rec)
 }
 
+// The edge neither checks its store nor looks for lost results, and these tests have one clock.
+func (*rig) Check(context.Context) error      { return nil }
+func (*rig) ClockSkew() (time.Duration, bool) { return 0, false }
+
+func (*rig) FindResult(context.Context, dedupe.Record) (dedupe.Result, bool, error) {
+	return dedupe.Result{}, false, nil
+}
+
 func (r *rig) send(context.Context, outbox.Dispatch) error {
 	if r.senderDown.Load() {
 		return errDown

@@ -94,6 +94,9 @@ func (s *Source) Describe() queue.Traits {
 	return t
 }
 
+// Extend implements [queue.Source]. It does nothing, because Kafka has no visibility timeout.
+func (*Source) Extend(context.Context, *queue.Message) error { return nil }
+
 var errClosed = errors.New("the source is closed")
 
 // A turn is a lock that is held during calls.

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-var _ queue.Extender = (*memory.Source)(nil)
+var _ queue.Source = (*memory.Source)(nil)
 
 func take(t *testing.T, s *memory.Source, n int) []*queue.Message {
 	t.Helper()

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Source is one worker's connection to a [Queue]. It implements [queue.Source] and [queue.Extender].
+// Source is one worker's connection to a [Queue]. It implements [queue.Source].
 type Source struct {
 	q      *Queue
 	traits queue.Traits
@@ -150,7 +150,7 @@ func (s *Source) nack(m *queue.Message, delay time.Duration) error {
 	})
 }
 
-// Extend implements [queue.Extender].
+// Extend implements [queue.Source].
 func (s *Source) Extend(_ context.Context, m *queue.Message) error {
 	return s.change(m, func(i int) { s.q.messages[i].visible = time.Now().Add(s.q.cfg.Visibility) })
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Extend implements [queue.Extender]. SQS hides a message for at most twelve hours after its receipt.
+// Extend implements [queue.Source]. SQS hides a message for at most twelve hours after its receipt.
 // After that, Extend warns once, makes no call and returns [queue.ErrHandedOver].
 // The handler goes on, and its lease keeps other deliveries from running.
 func (s *Source) Extend(ctx context.Context, m *queue.Message) error {

@@ -24,10 +24,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-var (
-	_ queue.Source   = (*adapter.Source)(nil)
-	_ queue.Extender = (*adapter.Source)(nil)
-)
+var _ queue.Source = (*adapter.Source)(nil)
 
 // A rig is a queue with a dead-letter queue, reached through the AWS SDK.
 type rig struct {

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Source receives from one queue. It implements [queue.Source] and [queue.Extender].
+// Source receives from one queue. It implements [queue.Source].
 type Source struct {
 	client *sqs.Client
 	url    string

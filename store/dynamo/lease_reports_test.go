@@ -12,15 +12,19 @@ import (
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // fast is a store as a worker sees it whose clock is ahead: the bubble has one clock, so every time that the worker
 // reads is earlier by as much, and every time that it writes later.
 type fast struct {
-	dedupe.Store
+	*dynamo.Store
 
 	ahead time.Duration
 }
+
+// ClockSkew knows nothing, unlike that of measuring.
+func (fast) ClockSkew() (time.Duration, bool) { return 0, false }
 
 func (f fast) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
 	rec, err := f.Store.Load(ctx, key)

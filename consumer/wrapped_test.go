@@ -1,0 +1,91 @@
+package consumer_test
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store/dynamo"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+func TestWrappedSourceKeepsItsHeartbeat(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.src = struct{ queue.Source }{r.queue}
+		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			return "", wait(ctx, 5*time.Minute)
+		}
+		r.queue.send(message("a", `{}`))
+		r.work(10 * time.Minute)
+		if got := len(r.events); got != 1 {
+			t.Errorf("got %d deliveries, want 1", got)
+		}
+	})
+}
+
+// A decorator keeps its store in a field without embedding it.
+type decorator struct{ next dedupe.Store }
+
+func (d *decorator) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+	return d.next.Load(ctx, key)
+}
+
+func (d *decorator) Swap(ctx context.Context, k dedupe.Key, e dedupe.Expect, r dedupe.Record) (dedupe.Record, error) {
+	return d.next.Swap(ctx, k, e, r)
+}
+
+func TestWrapperThatHidesAStoresSafeguardsIsRefused(t *testing.T) {
+	t.Parallel()
+	type (
+		abstract struct{ dedupe.Store }
+		concrete struct{ *dynamo.Store }
+	)
+	table, err := dynamo.New(dynamodb.New(dynamodb.Options{Region: "us-east-1"}), "records", dynamo.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	loop := &decorator{}
+	loop.next = loop
+	const all = "hides Check, ClockSkew, FetchResult, FindResult; embed the concrete type"
+	for name, c := range map[string]struct {
+		store dedupe.Store
+		want  string
+	}{
+		"embedded interface": {abstract{table}, all},
+		"private field":      {&decorator{table}, all},
+		"two wrappers":       {abstract{&decorator{table}}, all},
+		"only a clock":       {abstract{skewed{Store: memory.New()}}, "hides ClockSkew;"},
+		"concrete type":      {concrete{table}, ""},
+		"nothing to hide":    {abstract{memory.New()}, ""},
+		"loop":               {loop, ""},
+	} {
+		_, err := dedupe.NewLedger(c.store, dedupe.Config{OnAbandoned: dedupe.Rerun})
+		if (err != nil) != (c.want != "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: got %v, want %q", name, err, c.want)
+		}
+	}
+}
+
+func TestWrapperThatHidesTheLoggerIsReported(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		var log page
+		r.cfg.Logger, r.cfg.Sender = slog.New(slog.NewTextHandler(&log, nil)), struct{ outbox.Sender }{&inheritor{}}
+		store := struct{ dedupe.Store }{&inheritor{}}
+		if _, err := consumer.New(operation, r.queue, store, consumer.JSON(r.run), r.cfg); err != nil {
+			t.Fatal(err)
+		}
+		if got := log.String(); strings.Count(got, "hides InheritLogger") != 2 {
+			t.Errorf("got %q, want a warning each for the store and the sender", got)
+		}
+	})
+}
