@@ -14,7 +14,7 @@
 //
 // # Life of a request
 //
-//  1. The edge reads the tenant, the key and the body. POST and PATCH require a key. Other methods may have one.
+//  1. The edge reads the tenant, the key and the body. Only a GET, HEAD or OPTIONS behind Once needs no key.
 //  2. It claims the key together with a fingerprint of method, path, query and body. Headers are not compared.
 //  3. The handler runs, and the edge renews the claim's lease. A client that hangs up does not cancel the handler.
 //  4. The edge records the outcome and sends the handler's outgoing messages. Only then does the client get a response.

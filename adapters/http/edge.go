@@ -34,8 +34,6 @@ type Config struct {
 	// ProblemBase links problems to your documentation: their type is this URL followed by their code.
 	// An example is "https://example.com/errors#". Default: the type is "about:blank".
 	ProblemBase string
-	// AbsolutePatch declares that your PATCH requests only set values, so they need no key.
-	AbsolutePatch bool
 }
 
 // An Edge protects routes. It is safe for concurrent use and needs no closing.

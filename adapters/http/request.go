@@ -2,7 +2,6 @@ package edge
 
 import (
 	"cmp"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -20,7 +19,8 @@ const (
 	headerCreatedAt = "Operation-Created-At"
 )
 
-// identify finds the request's tenant and key, and checks its age.
+// identify finds the request's tenant and key, and checks its age. It never invents a key, not even for a PUT or
+// DELETE: a retry would get another one, and so would the provider.
 func (x *exchange) identify() *problem {
 	x.key.Operation = x.operation
 	if !x.cfg.OneTenant {
@@ -34,9 +34,6 @@ func (x *exchange) identify() *problem {
 		return keyMalformed("Send only one Idempotency-Key header.")
 	case len(lines) == 1:
 		x.key.ID = unquote(lines[0])
-	case x.r.Method != http.MethodPost && (x.r.Method != http.MethodPatch || x.cfg.AbsolutePatch):
-		// The method is idempotent by itself, but the handler's messages and transaction still need a record.
-		x.key.ID = rand.Text()
 	}
 	switch err := x.ledger.ValidateKey(x.key); {
 	case errors.Is(err, dedupe.ErrMissingKey):
@@ -44,9 +41,8 @@ func (x *exchange) identify() *problem {
 			"Send an Idempotency-Key header, such as a UUID, and reuse it on every retry.")
 	case err != nil:
 		return keyMalformed(strings.TrimPrefix(err.Error(), dedupe.ErrMalformedKey.Error()+": "))
-	case len(lines) == 1:
-		x.w.Header().Set(headerKey, lines[0])
 	}
+	x.w.Header().Set(headerKey, lines[0])
 	return x.checkAge()
 }
 

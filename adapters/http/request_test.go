@@ -73,24 +73,30 @@ func TestBrokenUploadsClaimNothing(t *testing.T) {
 	r.wantRecord(dedupe.StateAbsent, 0)
 }
 
-func TestS38_MethodsThatNeedAKey(t *testing.T) {
+// Proxies repeat a PUT or DELETE by themselves. Under an invented key, the repeat would pay again.
+func TestS38_EveryMethodThatChangesSomethingNeedsAKey(t *testing.T) {
 	t.Parallel()
-	for _, absolute := range []bool{false, true} {
-		r := newRig(t, memory.New(), func(c *edge.Config) { c.AbsolutePatch = absolute })
-		r.connect(r.once())
-		for _, name := range []string{"POST", "PATCH", "PUT", "DELETE", "GET"} {
-			keyless := "200"
-			if name == http.MethodPost || name == http.MethodPatch && !absolute {
-				keyless = "400 idempotency_key_missing"
-			}
-			for _, keyed := range []string{"200", "200 replayed"} {
-				r.want(keyless, method(name), key())
-				r.want(keyed, method(name), key(name))
-			}
+	r := newRig(t, memory.New())
+	for _, h := range []http.Handler{r.once(begin, enqueue, say(200, "")), edge.JSON(r.edge, "typed", 200, r.pay)} {
+		r.connect(h)
+		for _, name := range []string{"POST", "PATCH", "PUT", "DELETE", "PURGE"} {
+			r.want("400 idempotency_key_missing", method(name), key())
+			r.want("200", method(name), key(name))
+			r.want("200 replayed", method(name), key(name))
 		}
-		r.storeDown.Store(true)
-		r.want("200", method(http.MethodGet), key())
 	}
+	r.want("400 idempotency_key_missing", method(http.MethodGet), key()) // JSON's function always gets an operation.
+	r.wantRecord(dedupe.StateAbsent, 10)
+}
+
+func TestReadWithoutAKeyBypassesTheStore(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	r.connect(r.once(say(200, "")))
+	r.want("200", method(http.MethodGet))
+	r.want("200 replayed", method(http.MethodGet))
+	r.storeDown.Store(true)
+	r.want("200", method(http.MethodGet), key())
 }
 
 // S32: forgetting the tenant is not possible.
