@@ -3,8 +3,6 @@
 
 step_browser() {
   local tap=$RUN_DIR/browser.tap
-  # -mod=mod lets this module's go.mod follow the root's. The tag leaves out a codec of gin's that is slow to build.
-  check 'the console under gin and chi' go -C console/internal/routers test -mod=mod -tags nomsgpack ./...
   check 'install Chromium' need_chromium || return
   check 'install Playwright' npm_ci tools/browser || return
   node --test --test-concurrency=1 --test-timeout=600000 \

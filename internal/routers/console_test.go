@@ -1,4 +1,5 @@
-// Package routers_test mounts the console in other routers. It is a module, so that they stay out of users' builds.
+// Package routers_test mounts the HTTP edge and the console in other routers.
+// It is a module, so that these routers stay out of users' builds.
 package routers_test
 
 import (
@@ -13,7 +14,7 @@ import (
 
 const prefix = "/admin/claimonce"
 
-func TestGin(t *testing.T) {
+func TestConsoleUnderGin(t *testing.T) {
 	t.Parallel()
 	consoletest.Tour(t, prefix, func(pages http.Handler) http.Handler {
 		router := gin.New()
@@ -22,7 +23,7 @@ func TestGin(t *testing.T) {
 	})
 }
 
-func TestChi(t *testing.T) {
+func TestConsoleUnderChi(t *testing.T) {
 	t.Parallel()
 	consoletest.Tour(t, prefix, func(pages http.Handler) http.Handler {
 		router := chi.NewRouter()
