@@ -29,8 +29,8 @@ type Config struct {
 	// Hosts are the names that browsers reach the console by, on any port. Other names are answered with 421.
 	// Hosts needs Who. Default: localhost and loopback addresses.
 	Hosts []string
-	// SecondPerson turns each decision that can pay again into a proposal. Another person with the right Decide must
-	// approve it within an hour. SecondPerson needs Who.
+	// SecondPerson turns each decision or redrive that can pay again into a proposal. Another person with the right
+	// Decide must approve it within an hour. SecondPerson needs Who.
 	SecondPerson bool
 	// Links returns links for an operation's page: to the provider, logs or a trace. It is called concurrently.
 	Links func(dedupe.Record) []Link
@@ -71,7 +71,7 @@ type Console struct {
 	trays     map[string]*tray   // by operation
 	keys      recent[dedupe.Key] // by hash, because audit entries have only the hash
 	reports   recent[report]
-	proposals recent[proposal] // by the key's hash
+	proposals recent[proposal] // by the key's hash, or by a letter's proposalID
 
 	deciding sync.Mutex   // The loser of a race waits here until the winner's name is in the audit trail.
 	serving  sync.RWMutex // Requests share this lock, so that Close can wait for them.

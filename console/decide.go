@@ -66,7 +66,7 @@ func (c *Console) addDecision(f *confirmation, rec dedupe.Record) {
 	}
 	do := func(ctx context.Context, by operator.Actor) outcome {
 		if dec.By = by; proposed {
-			return c.propose(ctx, proposal{Decision: dec, Plan: plan, Title: choice.When})
+			return c.propose(ctx, rec.Key.Hash(), proposal{Decision: dec, Plan: plan, Title: choice.When})
 		}
 		return c.write(ctx, plan, dec)
 	}

@@ -13,7 +13,7 @@ import (
 // The audit events that only the console writes.
 const (
 	eventViewResult = "view_result"
-	eventPropose    = "propose_release"
+	eventPropose    = "propose_" // followed by the verb
 	eventReject     = "reject_proposal"
 )
 
@@ -48,8 +48,10 @@ func describe(e audit.Entry) label {
 		return label{"The store did not confirm a write (" + e.Error + ")", toneBad}
 	case e.Outcome == audit.OutcomeIntended:
 		return label{cmp.Or(map[string]string{
-			eventViewResult: "Viewed the stored result", eventPropose: "Proposed to let it run again",
-			eventReject: "Rejected a proposal", "redrive": "Started a redrive",
+			eventViewResult: "Viewed the stored result", eventReject: "Rejected a proposal",
+			eventPropose + "release": "Proposed to let it run again", "redrive": "Started a redrive",
+			eventPropose + "fail": "Proposed to mark it as failed", eventPropose + "redrive": "Proposed a redrive",
+			eventPropose + "dismiss": "Proposed to dismiss it",
 		}[e.Event], "Started “"+e.Event+"”; no outcome is recorded"), ""}
 	case e.Operator != "" && e.Outcome != dedupe.OutcomeApplied.String():
 		return label{"Refused by the rules", ""}

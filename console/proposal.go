@@ -14,7 +14,7 @@ import (
 // proposalLife is short, because the provider's answer behind a proposal goes stale.
 const proposalLife = time.Hour
 
-// A proposal is a decision that waits for a second person. It holds only for the revision that was proposed.
+// A proposal is a decision or a redrive that waits for a second person. It holds only for the proposed revision.
 type proposal struct {
 	operator.Decision
 	operator.Plan
@@ -26,13 +26,18 @@ type proposal struct {
 // over is true for the zero proposal too.
 func (p proposal) over() bool { return time.Since(p.At) > proposalLife || p.answered.Load() }
 
-func (c *Console) propose(ctx context.Context, p proposal) outcome {
+func (p proposal) isBy(who Person) bool { return strings.EqualFold(p.By.Name, who.Name) }
+
+// credit puts the first person into the second person's audit entry.
+func (p proposal) credit() string { return "proposed by " + p.By.Name + ": " + p.By.Reason }
+
+func (c *Console) propose(ctx context.Context, id string, p proposal) outcome {
 	key := p.Before.Key
-	if err := c.desk.Announce(ctx, p.By, eventPropose, p.Before); err != nil {
+	if err := c.desk.Announce(ctx, p.By, eventPropose+string(p.Verb), p.Before); err != nil {
 		return outcomeOf(key, "", err)
 	}
 	p.ID, p.At, p.answered = rand.Text(), time.Now(), new(atomic.Bool)
-	c.proposals.put(key.Hash(), p)
+	c.proposals.put(id, p)
 	return outcome{label{"Proposed", toneInfo}, key, "Nothing has changed yet. Ask a second person to approve it."}
 }
 
@@ -40,7 +45,7 @@ func (c *Console) propose(ctx context.Context, p proposal) outcome {
 func (c *Console) takeProposal(v visit, approving bool) (proposal, error) {
 	p, _ := c.proposals.get(v.field("hash"))
 	switch {
-	case approving && strings.EqualFold(p.By.Name, v.Name):
+	case approving && p.isBy(v.Person):
 		return p, statusError{http.StatusForbidden, "You cannot approve your own proposal. Ask a second person."}
 	case p.ID != v.field("proposal") || p.over() || p.answered.Swap(true):
 		return p, statusError{http.StatusConflict, "This proposal has expired, or was answered or replaced."}
@@ -53,7 +58,7 @@ func (c *Console) approve(ctx context.Context, v visit) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	p.By = operator.Actor{Name: v.Name, Reason: "proposed by " + p.By.Name + ": " + p.By.Reason}
+	p.By = operator.Actor{Name: v.Name, Reason: p.credit()}
 	o := c.write(ctx, p.Plan, p.Decision)
 	p.answered.Store(o.Tone != toneBad) // After an error, the approval can be tried again.
 	return c.publish(report{By: p.By, Outcomes: []outcome{o}, Form: confirmation{Title: p.Title}}), nil

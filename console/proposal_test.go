@@ -50,9 +50,11 @@ func TestAnOutdatedProposalCannotBeApproved(t *testing.T) {
 func TestFailingFirstDoesNotAvoidTheSecondPerson(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Queue.Add("order-17")
-		fail(w).Click("order-17").Click("Somebody will send it again").
+		w.Open(operation("order-17")).Click("It had no effect and must never run").Press("Propose", "reason=closed").
+			As("bob").Click("order-17").Press("Approve").Click("order-17").Click("Somebody will send it again").
 			Press("Propose", "reason=retry").Has("Say who sends").Press("Propose", "resend=me").Has("Proposed")
-		look(w).Has("It must stay").Lacks(`name="item"`)
+		previewRedrive(w).Press("Propose", "reason=retry").Has("Proposed")
+		wantSent(t, w, "[]")
 		w.WantState(dedupe.StateFailed, "order-17")
 	}, secondPerson)
 }

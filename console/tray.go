@@ -28,7 +28,8 @@ type tray struct {
 
 type letter struct {
 	operator.Letter
-	Item string // random, so that an old form cannot name a letter of a later look
+	Item     string    // random, so that an old form cannot name a letter of a later look
+	Proposal *proposal // set only for a page
 }
 
 // withTray locks the tray that the form names.
@@ -57,7 +58,7 @@ func (c *Console) lookAtLetters(ctx context.Context, v visit, t *tray) (page, er
 	t.batch, t.by, t.until = batch, v.Name, cmp.Or(batch.Until, time.Now().Add(maxHold))
 	for _, l := range batch.Letters {
 		if c.cfg.Scope.Has(l.Record.Key) {
-			t.letters = append(t.letters, letter{l, rand.Text()})
+			t.letters = append(t.letters, letter{Letter: l, Item: rand.Text()})
 		}
 	}
 	t.timer = time.AfterFunc(time.Until(t.until), func() {

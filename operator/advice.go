@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"slices"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -22,7 +23,7 @@ type Choice struct {
 
 const (
 	thenCompleted = "Duplicates are answered from the record, and nothing runs again."
-	thenFailed    = "Duplicates get the failure, and nothing runs again."
+	thenFailed    = "Duplicates get the failure until the record expires."
 	thenReleased  = "The next message or request with this key runs."
 	thenForgotten = "The next message or request with this key runs, even with different content."
 	thenDismissed = "It leaves the attention list. It still runs if its message arrives."
@@ -115,6 +116,10 @@ func (a *Advice) released(rec dedupe.Record) {
 	}
 	if !a.Cause.NeedsPerson() {
 		return
+	}
+	if releasedInDoubt(rec) {
+		a.Text = slices.Insert(a.Text, 0, "An earlier attempt may have taken effect.", "Ask the provider first.")
+		a.offer(VerbResolve, "It took effect", thenCompleted)
 	}
 	if hasMessage(rec) {
 		a.offer(VerbRedrive, "Its message is a dead letter", thenRedriven)

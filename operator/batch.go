@@ -42,9 +42,11 @@ func (l Letter) Goes(in Include) bool {
 		l.Fate == FateFailed && in.Failed || l.Fate == FateRefused && in.Malformed
 }
 
-// Redrive stores an audit entry and sends one of the batch's letters back. No error loses the message.
+// Redrive stores an audit entry, reads the record again, and sends one of the batch's letters back. No error loses the
+// message.
 //
 // The error wraps [dedupe.ErrRefused] if the letter must stay, and [queue.ErrNotHeld] if the batch no longer holds it.
+// It wraps [dedupe.ErrConflict] if the record has changed since the look, and now allows a second effect.
 // After an [UnauditedError] the letter has been sent.
 func (b *Batch) Redrive(ctx context.Context, l Letter, by Actor, in Include) error {
 	switch {
@@ -53,9 +55,13 @@ func (b *Batch) Redrive(ctx context.Context, l Letter, by Actor, in Include) err
 	case l.Fate == FateFailed && blank(by.Reason):
 		return errNoReason
 	}
-	err := b.desk.Announce(ctx, by, string(VerbRedrive), l.Record)
-	if err == nil && l.Fate == FateFailed {
-		err = b.release(ctx, l.Record, by)
+	if err := b.desk.Announce(ctx, by, string(VerbRedrive), l.Record); err != nil {
+		return err
+	}
+	rec, err := b.reload(ctx, l)
+	if err == nil && l.Fate == FateFailed && rec.State == dedupe.StateFailed {
+		// The release comes before the send, or the message would meet the stored failure again.
+		_, err = b.desk.write(ctx, rec, Decision{Verb: VerbRelease, By: by, Resend: by.Name + ", by redrive"})
 	}
 	if _, released := errors.AsType[*UnauditedError](err); err != nil && !released {
 		return err
@@ -63,13 +69,16 @@ func (b *Batch) Redrive(ctx context.Context, l Letter, by Actor, in Include) err
 	return cmp.Or(b.route.Send(ctx, l.Message, l.Keep), err)
 }
 
-// release must come before the send, or the message would meet the stored failure again.
-func (b *Batch) release(ctx context.Context, rec dedupe.Record, by Actor) error {
-	_, err := b.desk.write(ctx, rec, Decision{Verb: VerbRelease, By: by, Resend: by.Name + ", by redrive"})
-	if errors.Is(err, dedupe.ErrConflict) {
-		return nil // The next delivery follows the changed record.
+// reload refuses a risk that the person has not seen. A harmless change passes, because an earlier letter with the same
+// key causes one.
+func (b *Batch) reload(ctx context.Context, l Letter) (dedupe.Record, error) {
+	ledger := b.route.Consumer.Ledger()
+	rec, err := ledger.Load(ctx, l.Record.Key)
+	seen := l.CanPayAgain && rec.Revision == l.Record.Revision
+	if err == nil && !seen && redriveCanPayAgain(rec, ledger.Now()) {
+		err = ErrChanged
 	}
-	return err
+	return rec, err
 }
 
 // Close hands the remaining letters back. It tries for up to 10 s, even if ctx has ended. A second call does no harm.

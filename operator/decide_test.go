@@ -92,13 +92,27 @@ func TestS30_AnOutcomeEntryIsRetriedAndThenReturned(t *testing.T) {
 
 func TestEveryDecisionThatAllowsARunCanPayAgain(t *testing.T) {
 	t.Parallel()
-	for _, outcome := range []error{nil, errDown, dedupe.Permanent(errDown)} {
-		d, rec := newDesk(outcome)
+	for i, c := range []struct {
+		outcome error
+		doubt   bool
+		want    string
+	}{
+		{nil, false, "[release forget]"},
+		{errDown, false, "[release fail]"},
+		{dedupe.Permanent(errDown), false, "[release forget]"},
+		{dedupe.NotCommitted(errDown), false, "[]"},
+		{dedupe.NotCommitted(errDown), true, "[fail forget dismiss]"},
+	} {
+		d, rec := newDesk(c.outcome)
+		rec.MayHaveEffect = c.doubt
+		var got []operator.Verb
 		for _, verb := range []operator.Verb{"resolve", "release", "fail", "forget", "dismiss"} {
-			plan, err := d.Plan(rec, operator.Decision{Verb: verb})
-			if want := err == nil && plan.After.State == dedupe.StateReleased; plan.CanPayAgain != want {
-				t.Errorf("%s of %s: got %t, want %t", verb, rec.State, plan.CanPayAgain, want)
+			if plan, _ := d.Plan(rec, operator.Decision{Verb: verb}); plan.CanPayAgain {
+				got = append(got, verb)
 			}
+		}
+		if fmt.Sprint(got) != c.want {
+			t.Errorf("case %d, %s: got %v, want %s", i, rec.State, got, c.want)
 		}
 	}
 }

@@ -29,6 +29,9 @@
 // A [Queue] counts dead letters without receiving them. [Desk.Look] receives some and gives each a [Fate].
 // [Batch.Redrive] sends one back, and [Batch.Close] hands back the rest.
 //
+// A [Plan] and a [Letter] both say in CanPayAgain whether a second effect may follow. A desk does not enforce an
+// approval for that; the console can.
+//
 // # Without a desk
 //
 // [Resolve], [Override], [Preview] and [PreviewRedrive] are for programs that decide by themselves. They store no audit

@@ -27,6 +27,10 @@ type Redrive struct {
 	Reason string        // why it would be refused, or why it is a dead letter; empty if the broker moved it
 	Record dedupe.Record // the current record, with as much of the key as the message gives
 	Keep   []string      // the attributes that the redriven copy needs
+
+	// CanPayAgain means that the record does not rule out a second effect if the letter goes back. That is so unless
+	// the operation is completed, had no effect, or was released by a person or a reconciler and has not run since.
+	CanPayAgain bool
 }
 
 // A Consumer is the part of a consumer.Consumer that [PreviewRedrive] needs.
@@ -52,13 +56,13 @@ func PreviewRedrive(ctx context.Context, c Consumer, m *queue.Message) (Redrive,
 	if err != nil {
 		return r, err
 	}
-	r.Record = rec
-	r.Fate, r.Why = fateOf(m.DeadFor, rec)
+	r.Record, r.CanPayAgain = rec, redriveCanPayAgain(rec, c.Ledger().Now())
+	r.Fate, r.Why = fateOf(m.DeadFor, rec, r.CanPayAgain)
 	return r, nil
 }
 
 // fateOf trusts the record over the reason, because somebody may have resolved the record since.
-func fateOf(reason string, rec dedupe.Record) (Fate, string) {
+func fateOf(reason string, rec dedupe.Record, canPayAgain bool) (Fate, string) {
 	switch {
 	case reason == deadletter.MissingTenant && rec.Key.Tenant == "":
 		return FateRefused, "the worker expects a tenant: add --tenant-attribute; " +
@@ -76,12 +80,18 @@ func fateOf(reason string, rec dedupe.Record) (Fate, string) {
 		return FateFailed, "it failed permanently: " + deadletter.Advice(deadletter.Failed)
 	case rec.State == dedupe.StateCompleted && rec.Undispatched():
 		return FateAnswered, "it took effect; its outgoing messages will be sent"
+	case rec.State == dedupe.StateCompleted && canPayAgain:
+		return FateAnswered, "it took effect, but its record expires soon and may not answer it"
 	case rec.State == dedupe.StateCompleted:
 		return FateAnswered, "it took effect, so its record answers it"
 	case rec.State == dedupe.StateInProgress:
-		return FateAnswered, "its last run has no outcome yet, so its record decides"
+		return FateAnswered, "its last run has no outcome yet, and may have taken effect"
 	case rec.State == dedupe.StateAbsent && hadRecord(reason):
-		return FateRuns, "it runs again: its record is gone, or the operation has another name"
+		return FateRuns, "it runs again unchecked: its record is gone, or the operation has another name"
+	case rec.State == dedupe.StateAbsent:
+		return FateRuns, "it runs again: it has no record, so it never ran or its record has expired"
+	case canPayAgain:
+		return FateRuns, "it runs again, but an earlier attempt may have taken effect"
 	}
 	return FateRuns, "it runs again"
 }

@@ -13,8 +13,8 @@ type Plan struct {
 	Then          string // the consequence, as a sentence
 	Warning       string // what to consider first; may be empty
 
-	// CanPayAgain means that the decision lets the handler run again. It is also set for a failed record, because a
-	// person may have declared that failure.
+	// CanPayAgain means that the operation may have taken effect, and can run again after this decision, now or later.
+	// A failed record counts too, because a person may have declared that failure.
 	CanPayAgain bool
 
 	NeedsResend       bool // the message is gone, so the decision must say who sends it again
@@ -42,7 +42,7 @@ func (d *Desk) Plan(rec dedupe.Record, dec Decision) (Plan, error) {
 	}
 	p := Plan{
 		Before: rec, After: next, Then: consequence(dec.Verb, rec), Warning: warning(dec, rec),
-		CanPayAgain: dec.Verb == VerbRelease || dec.Verb == VerbForget, NeedsResend: dec.Verb == VerbForget,
+		CanPayAgain: decisionCanPayAgain(rec, next), NeedsResend: dec.Verb == VerbForget,
 	}
 	if dec.Verb == VerbRelease {
 		p.NeedsResend, p.NeedsSecondEffect = finished(rec), rec.State == dedupe.StateCompleted
@@ -66,7 +66,10 @@ func warning(dec Decision, rec dedupe.Record) string {
 	case verb == VerbRelease && !finished(rec):
 		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
 	case verb == VerbFail:
-		return "Make sure that no request to the provider is still in flight. It could still take effect."
+		return "Make sure that no request to the provider is still in flight. It could still take effect. " +
+			"A client may now pay under a new key, and this key can run again once its record has expired."
+	case verb == VerbDismiss && rec.MayHaveEffect:
+		return "An earlier attempt may have taken effect. Once the record has expired, nothing shows that."
 	case verb == VerbResolve && dec.Result == nil:
 		return "Duplicates get no result, and the handler's outgoing messages are not sent."
 	case rec.State == dedupe.StateFailed:

@@ -19,12 +19,14 @@ type letterView struct {
 	SentAt  time.Time `json:"sent_at,omitzero"`
 	Goes    bool      `json:"goes"`
 	Why     string    `json:"why"`
+
+	CanPayAgain bool `json:"can_pay_again,omitempty"`
 }
 
 func viewOfLetter(l operator.Letter, in operator.Include) letterView {
 	v := letterView{
 		Message: l.Message.ID, DeadFor: l.Message.DeadFor, State: l.Record.State.String(),
-		SentAt: l.Message.SentAt, Goes: l.Goes(in), Why: l.Why,
+		SentAt: l.Message.SentAt, Goes: l.Goes(in), Why: l.Why, CanPayAgain: l.Goes(in) && l.CanPayAgain,
 	}
 	if key := l.Record.Key; key.ID != "" {
 		v.ID, v.KeyHash = key.StoreID(), key.Hash()
@@ -49,7 +51,7 @@ func (a *app) printLetters(letters []operator.Letter, in operator.Include, now t
 		fmt.Fprintln(a.out, "no dead letters found")
 		return nil
 	}
-	going := 0
+	going, risky := 0, 0
 	columns(a.out, func(line func(...string)) {
 		line("", "AGE", "REASON", "STATE", "ID", "WHAT HAPPENS")
 		for _, l := range letters {
@@ -58,6 +60,10 @@ func (a *app) printLetters(letters []operator.Letter, in operator.Include, now t
 				verdict = "goes"
 				going++
 			}
+			if v.CanPayAgain {
+				verdict = "goes!"
+				risky++
+			}
 			if l.Record.State == dedupe.StateAbsent && !l.Unreadable {
 				v.State = "-"
 			}
@@ -65,5 +71,8 @@ func (a *app) printLetters(letters []operator.Letter, in operator.Include, now t
 		}
 	})
 	fmt.Fprintf(a.out, "\n%d to send back, %d stay\n", going, len(letters)-going)
+	if risky > 0 {
+		fmt.Fprintf(a.out, "%d marked with ! can pay again: first ask the provider whether they took effect\n", risky)
+	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/operator"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -27,10 +28,11 @@ type redriveFlags struct {
 
 func (a *app) redrive() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "redrive [KEY...]", Short: "Send dead letters back to their queue, where that is safe",
+		Use: "redrive [KEY...]", Short: "Send dead letters back to their queue",
 		Long: `redrive checks each dead letter against its record and shows what would happen if it were sent back.
 With --apply or --yes it sends back those that can succeed, with their original attributes and
-time. Each operation still runs only once.
+time. A letter is marked with ! if it can pay again: an earlier attempt may have taken effect, or its
+record is gone. Ask the provider first, because such a letter is sent back too.
 
 A dead letter stays if its outcome is unknown (resolve it first), if it is older than the window, or
 if it would be refused again. redrive shows the reason.
@@ -126,9 +128,12 @@ func (a *app) sendBack(ctx context.Context, r *redriveFlags, batch *operator.Bat
 		if _, unaudited := errors.AsType[*operator.UnauditedError](err); err == nil || unaudited {
 			sent++
 		}
-		if errors.Is(err, queue.ErrNotHeld) { // The confirmation took too long. The message is not lost.
-			a.warn(fmt.Errorf("message %s is no longer held and was not sent: run this again", sanitize(l.Message.ID)))
-		} else if err != nil {
+		switch id := sanitize(l.Message.ID); {
+		case errors.Is(err, queue.ErrNotHeld): // The confirmation took too long. The message is not lost.
+			a.warn(fmt.Errorf("message %s is no longer held and was not sent: run this again", id))
+		case errors.Is(err, dedupe.ErrConflict):
+			a.warn(fmt.Errorf("message %s was not sent, because its record has changed: run this again", id))
+		case err != nil:
 			return err
 		}
 	}

@@ -63,9 +63,9 @@ redrive or from its producer.`,
 func (a *app) fail() *cobra.Command {
 	return a.decision(&cobra.Command{
 		Short: "Record that an operation had no effect and must never run",
-		Long: `fail marks an operation as failed, so that it never runs again. First check at the provider that it
-did not take effect and that no request is still in flight. Its messages go to the dead-letter queue
-with your reason.`,
+		Long: `fail marks an operation as failed. First check at the provider that it did not take effect and that
+no request is still in flight. Its messages go to the dead-letter queue with your reason. A client
+may then pay under a new key, and the same key can run again once the record has expired.`,
 		Example: `  claimonce fail 4:acme6:refundorder-17 --reason 'the account is closed; paid by cheque'`,
 	}, &operator.Decision{Verb: operator.VerbFail})
 }
