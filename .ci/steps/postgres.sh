@@ -1,9 +1,10 @@
 # The integration tests with "postgres" in their path. Each test binary starts its own server: see internal/pgtest.
 # shellcheck shell=bash
 
-# These tests wait in real time, reconnect a thousand times or need PgBouncer, so they run in the second tier.
+# These tests wait in real time, reconnect a thousand times, or need PgBouncer or a standby: they are the second tier.
 PG_FAULTS='TestP1_StoreKeepsTheContractWhenCommitsAreLost|TestSilentConnectionDoesNotKeepTheRecordLocked'
-PG_FAULTS+='|TestPostgresRedrivesByTheRecord|Test.*ServerCrashes|Test.*PgBouncer'
+PG_FAULTS+='|TestPostgresRedrivesByTheRecord|Test.*ServerCrashes|Test.*PgBouncer|Test.*Standby.*'
+PG_FAULTS+='|TestWaitForAConnectionEnds'
 
 step_postgres() {
   check 'install PostgreSQL' need_postgres || return

@@ -7,7 +7,6 @@ import (
 
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtable"
 )
 
 // History implements [audit.Reader] with one indexed query.
@@ -31,6 +30,6 @@ func (t *Table) Dropped(ctx context.Context, since time.Time) ([]audit.Entry, er
 
 func (t *Table) read(ctx context.Context, where string, arg any) (entries []audit.Entry, err error) {
 	statement := `SELECT json_agg(entry ORDER BY time, id COLLATE "C") FROM claimonce_audit WHERE ` + where
-	err = pgtable.Query(ctx, t.pool, statement, []any{arg}, &entries)
+	err = t.table.Query(ctx, t.table.Pool, statement, []any{arg}, &entries)
 	return entries, wrap("read", err)
 }

@@ -22,17 +22,19 @@ import (
 //go:embed schema.sql
 var Schema string
 
+const tableName = "claimonce_audit"
+
 // CreateTable runs [Schema] unless the table exists. Several processes may call it at once.
 func CreateTable(ctx context.Context, pool *pgxpool.Pool) error {
-	_, err := pgtable.Create(ctx, pool, "claimonce_audit", Schema)
+	_, err := pgtable.Create(ctx, pool, tableName, Schema)
 	return wrap("create the table", err)
 }
 
 // A Table is an [audit.Sink] and an [audit.Reader]. It is safe for concurrent use.
-type Table struct{ pool *pgxpool.Pool }
+type Table struct{ table pgtable.Table }
 
 // New returns a table without calling the database. The table never closes the pool.
-func New(pool *pgxpool.Pool) *Table { return &Table{pool} }
+func New(pool *pgxpool.Pool) *Table { return &Table{pgtable.Table{Pool: pool, Name: tableName}} }
 
 // Open is [New] followed by [Table.Check].
 func Open(ctx context.Context, pool *pgxpool.Pool) (*Table, error) {
@@ -43,26 +45,41 @@ func Open(ctx context.Context, pool *pgxpool.Pool) (*Table, error) {
 	return t, nil
 }
 
-// Check makes one query. If the table is missing, the error wraps [dedupe.ErrSetup].
+// Check looks for the table. If it is missing, the error wraps [dedupe.ErrSetup].
 func (t *Table) Check(ctx context.Context) error {
-	return wrap("check", pgtable.Query(ctx, t.pool, `SELECT 'claimonce_audit'::regclass::text`, nil, new(string)))
+	name, err := t.table.FullName(ctx)
+	if err == nil {
+		err = pgtable.Query(ctx, t.table.Pool, `SELECT $1::text::regclass::text`, []any{name}, new(string))
+	}
+	return wrap("check", err)
 }
 
-// Append implements [audit.Sink] with one round trip and one commit. A repeated entry is stored once.
+const insertEntry = `INSERT INTO claimonce_audit (time, id, key_hash, event, operator, entry)
+	VALUES ($1, $2, $3, $4, nullif($5, ''), $6) ON CONFLICT DO NOTHING`
+
+// Append implements [audit.Sink] with one round trip and one commit, and one more of each to wait for a synchronous
+// standby. A repeated entry is stored once.
 func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
+	insert, err := t.table.Qualify(ctx, insertEntry)
+	if err != nil {
+		return wrap("append", err)
+	}
 	var batch pgx.Batch
 	for _, e := range entries {
 		data, err := json.Marshal(e)
 		if err != nil {
 			return wrap("append", errors.Join(audit.ErrRefused, err))
 		}
-		batch.Queue(`INSERT INTO claimonce_audit (time, id, key_hash, event, operator, entry)
-			VALUES ($1, $2, $3, $4, nullif($5, ''), $6) ON CONFLICT DO NOTHING`,
-			e.Time, e.ID, e.KeyHash, e.Event, pgtable.Escape(e.Operator), string(data))
+		batch.Queue(insert, e.Time, e.ID, e.KeyHash, e.Event, pgtable.Escape(e.Operator), string(data))
 	}
+	var server string
+	batch.Queue(`SELECT ` + pgtable.ServerWithoutWait).QueryRow(func(row pgx.Row) error { return row.Scan(&server) })
 	ctx, cancel := context.WithTimeout(ctx, pgtable.CallTimeout)
 	defer cancel()
-	err := pgtable.Explain(ctx, t.pool.SendBatch(ctx, &batch).Close())
+	if err = pgtable.Explain(ctx, t.table.Pool.SendBatch(ctx, &batch).Close()); err == nil {
+		err = t.table.Confirm(ctx, server)
+	}
+	t.table.ResetIfReadOnly(err)
 	if errors.Is(err, dedupe.ErrTooLarge) {
 		err = errors.Join(audit.ErrRefused, err)
 	}
@@ -80,7 +97,7 @@ func (t *Table) Sweep(ctx context.Context, retention time.Duration) (deleted int
 	if retention < time.Hour { // This catches an unset value, and a number of days without a unit.
 		return 0, fmt.Errorf("audit/postgres: sweep: the retention is %v; it must be at least an hour", retention)
 	}
-	deleted, err = pgtable.Sweep(ctx, t.pool, sweepBatch, retention)
+	deleted, err = t.table.Sweep(ctx, sweepBatch, retention)
 	return deleted, wrap("sweep", err)
 }
 

@@ -76,3 +76,20 @@ func keepsEntriesForTheRetention(t *testing.T, table *postgres.Table) {
 	got, err := table.History(t.Context(), tabletest.Key(1))
 	tabletest.WantOrder(t, got, err, 1)
 }
+
+// An operator's change follows its entry. A failover must not keep the change and lose the entry.
+func TestAppendWaitsForTheStandby(t *testing.T) {
+	t.Parallel()
+	pair := pgtest.NewPair(t)
+	table, entries := made(t, pgtest.Connect(t, pair.Primary)), tabletest.Entries(tabletest.Key(1), 1)
+	pair.Cut()
+	stop := pair.Repeat(pgtest.Cancel)
+	for try := range 2 { // The second try finds the entry, and writes nothing.
+		if table.Append(t.Context(), entries) == nil {
+			t.Errorf("try %d: got no error without the standby", try+1)
+		}
+	}
+	stop()
+	pair.Reconnect()
+	tabletest.Append(t, table, entries...)
+}

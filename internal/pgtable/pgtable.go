@@ -37,12 +37,16 @@ func Query(ctx context.Context, db Querier, statement string, args []any, into .
 	}
 }
 
-// Code returns the SQLSTATE of a server's error, from any driver, or "". The codes are listed at
+// Code returns the SQLSTATE of a server's error, or "". The codes are listed at
 // https://www.postgresql.org/docs/current/errcodes-appendix.html
 func Code(err error) string {
-	var refusal interface{ SQLState() string }
+	var refusal interface{ SQLState() string } // pgx and lib/pq
 	if errors.As(err, &refusal) {
 		return refusal.SQLState()
+	}
+	var fields interface{ Field(name byte) string } // bun's pgdriver
+	if errors.As(err, &fields) {
+		return fields.Field('C')
 	}
 	return ""
 }

@@ -13,10 +13,10 @@ const BatchSize = 1000
 
 // Sweep repeats a statement until it finds less than a full batch. The statement gets arg as $1 and the batch size as
 // $2. It returns how many rows it found and how many it deleted.
-func Sweep(ctx context.Context, db Querier, statement string, arg any) (total int, err error) {
+func (t *Table) Sweep(ctx context.Context, statement string, arg any) (total int, err error) {
 	for {
 		var found, deleted int
-		if err := Query(ctx, db, statement, []any{arg, BatchSize}, &found, &deleted); err != nil {
+		if err := t.Query(ctx, t.Pool, statement, []any{arg, BatchSize}, &found, &deleted); err != nil {
 			return total, err
 		}
 		if total += deleted; found < BatchSize {

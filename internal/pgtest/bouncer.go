@@ -32,7 +32,13 @@ kill -9 $!
 // runs in the CI step pgfaults.
 func BouncerURL(tb testing.TB) string {
 	tb.Helper()
-	cfg, err := pgx.ParseConfig(URL(tb))
+	return Bouncer(tb, URL(tb))
+}
+
+// Bouncer is [BouncerURL] for a server of your choice.
+func Bouncer(tb testing.TB, address string) string {
+	tb.Helper()
+	cfg, err := pgx.ParseConfig(address)
 	need(tb, err)
 	srv, err := start("/usr/sbin/pgbouncer", bouncerScript, fmt.Sprintf(
 		"host=%s user=postgres connect_query='SET search_path = %s'", cfg.Host, cfg.RuntimeParams["search_path"]))

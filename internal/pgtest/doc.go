@@ -2,6 +2,7 @@
 //
 // The first call starts one server for the test binary, on a Unix socket. The server and its files go away when the
 // binary ends, even if it is killed. Each call of [URL] or [Pool] makes an empty schema, so tests can run in parallel.
+// [NewPair] starts two more servers, for a failover.
 //
 // The server's programs must be on the PATH or where Debian puts them. Without them a test skips, or fails if CI=true.
 // Give such tests the build tag integration and "postgres" in their path, so that the CI step postgres finds them.

@@ -42,9 +42,9 @@ fi
 "$1/pg_ctl" -D "$dir/data" -m immediate stop >/dev/null 2>&1
 `
 
-func startPostgres() (server, error) {
-	return start("/usr/lib/postgresql/*/bin/initdb", postgresScript, "")
-}
+const initdb = "/usr/lib/postgresql/*/bin/initdb"
+
+func startPostgres() (server, error) { return start(initdb, postgresScript, "") }
 
 // start runs a script with the program's folder and arg. It looks for the program on the PATH first.
 // The script must print its folder once the server is ready, and stop the server when its standard input ends.

@@ -25,8 +25,11 @@ func (s *Store) Browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, er
 
 // Size implements [dedupe.Browser]. It reads the server's statistics, which lag by some seconds.
 func (s *Store) Size(ctx context.Context) (rows int64, err error) {
-	err = pgtable.Query(ctx, s.pool, `SELECT n_live_tup FROM pg_stat_user_tables
-		WHERE relid = 'claimonce_records'::regclass`, nil, &rows)
+	name, err := s.table.FullName(ctx)
+	if err == nil {
+		const statement = `SELECT n_live_tup FROM pg_stat_user_tables WHERE relid = $1::text::regclass`
+		err = pgtable.Query(ctx, s.pool, statement, []any{name}, &rows)
+	}
 	return rows, wrap("size", err)
 }
 
@@ -78,6 +81,6 @@ func (s *Store) remove(ctx context.Context, p dedupe.Purge, records ...dedupe.Re
 		}
 		ids[i], revisions[i] = idOf(rec.Key), pgtable.Escape(rec.Revision)
 	}
-	err = pgtable.Query(ctx, s.pool, deleteUnchanged, []any{ids, revisions, p.ExpiredBy}, &deleted)
+	err = s.table.Query(ctx, s.pool, deleteUnchanged, []any{ids, revisions, p.ExpiredBy}, &deleted)
 	return deleted, err
 }

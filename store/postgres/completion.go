@@ -30,7 +30,8 @@ func (c *completion) Swap(
 	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
 ) (dedupe.Record, error) {
 	if c.tx != nil {
-		current, err := c.commit(ctx, key, expect, next)
+		a, err := c.commit(ctx, key, expect, next)
+		current, err := c.store.durable(ctx, a, err)
 		if err == nil || errors.Is(err, dedupe.ErrConflict) { // After a conflict, the ledger may decide again.
 			return current, wrap("commit", err)
 		}
@@ -38,7 +39,8 @@ func (c *completion) Swap(
 		c.Discard(ctx)
 	}
 	// A COMMIT may still be under way. It holds the record's lock, so this read waits and then shows the outcome.
-	_, current, err := c.store.run(ctx, c.store.pool, awaitRecord, idOf(key))
+	a, err := c.store.run(ctx, c.store.pool, awaitRecord, idOf(key))
+	current, err := c.store.durable(ctx, a, err)
 	switch {
 	case err != nil:
 		return current, wrap("find the outcome of a commit", err)
@@ -64,16 +66,20 @@ const limitIdle = `SELECT set_config('idle_in_transaction_session_timeout', '10s
 
 func (c *completion) commit(
 	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+) (answer, error) {
 	if err := pgtable.Query(ctx, c.tx, limitIdle, nil, new(string)); err != nil {
-		return dedupe.Record{}, err
+		return answer{}, err
 	}
-	if current, err := c.store.swap(ctx, c.tx, key, expect, next); err != nil {
-		return current, err
+	a, err := c.store.swap(ctx, c.tx, key, expect, next)
+	if err != nil {
+		return a, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, pgtable.CallTimeout)
 	defer cancel()
-	return next, c.tx.Commit(ctx)
+	if err := c.tx.Commit(ctx); err != nil {
+		return answer{}, err
+	}
+	return a, nil
 }
 
 func (c *completion) Discard(ctx context.Context) {

@@ -6,7 +6,7 @@
 //	store, err := postgres.Open(ctx, pool)
 //	go store.RunSweeper(ctx, logger)
 //
-// The table is named claimonce_records. The connection's search_path chooses its schema.
+// The table is named claimonce_records. The connection's search_path chooses its schema, once, when the store is opened.
 //
 // # Transactions
 //
@@ -18,7 +18,8 @@
 // A claim, a duplicate, a renewal and a completion cost one statement each. A lost race or an expired key costs a
 // second one. Each call of the store has a timeout of 10 s.
 //
-// A record is only as durable as the database's commits. After a failover to an asynchronous replica, the last records
-// may be gone, and effects outside the database can then be repeated.
+// If the server has a synchronous standby, the store returns a record only after the standby has confirmed it. That
+// costs each call an empty commit. After a failover to an asynchronous replica, the last records may be gone, and
+// effects outside the database can then be repeated.
 // See https://www.postgresql.org/docs/current/warm-standby.html#SYNCHRONOUS-REPLICATION
 package postgres

@@ -19,7 +19,7 @@ import (
 )
 
 // List implements [dedupe.Lister] with one query. A page has up to 1,000 rows by default. It leaves out records that
-// are damaged or of a newer schema.
+// are damaged or of a newer schema. It does not wait for a standby, so load a record before you act on it.
 func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
 	p := page{after: q.Page, limit: q.Limit, record: "record - 'result'"}
 	switch {
@@ -59,8 +59,11 @@ func (s *Store) read(ctx context.Context, p page) (found dedupe.Listing, err err
 	limit := cmp.Or(max(p.limit, 0), pgtable.BatchSize)
 	ctx, cancel := context.WithTimeout(ctx, pgtable.CallTimeout)
 	defer cancel()
-	statement := `SELECT id, ` + p.record + ` FROM claimonce_records
-		WHERE id > $1 AND id < $2 AND ` + cmp.Or(p.where, "true") + ` ORDER BY id LIMIT $3`
+	statement, err := s.table.Qualify(ctx, `SELECT id, `+p.record+` FROM claimonce_records
+		WHERE id > $1 AND id < $2 AND `+cmp.Or(p.where, "true")+` ORDER BY id LIMIT $3`)
+	if err != nil {
+		return found, err
+	}
 	rows, _ := s.pool.Query(ctx, statement, append([]any{from, to, limit}, p.args...)...) // The rows carry the error.
 	var id, stored []byte
 	_, err = pgx.ForEachRow(rows, []any{&id, &stored}, func() error {

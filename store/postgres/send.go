@@ -15,8 +15,9 @@ import (
 // Call [outbox.Flush] after the commit to send them at once, and run an [outbox.Relay] in case the process dies first.
 // Inside a handler, use [outbox.Send] instead.
 //
-// tx must reach the same database and schema as the ledger's store. key names this piece of work. If it was used
-// within the ledger's window, the error wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ.
+// tx must reach the store's database, with any search_path. key names this piece of work. If it was used within the
+// ledger's window, the error wraps [outbox.ErrDuplicate], or [dedupe.ErrKeyReuse] if the messages differ.
+// With a synchronous standby, both errors need a free connection of the store's pool.
 // SendTx waits up to 10 s for an open transaction with the same key. Roll back after any error.
 func SendTx(ctx context.Context, l *dedupe.Ledger, tx pgx.Tx, key dedupe.Key, messages ...dedupe.Outgoing) error {
 	return send(ctx, l, tx, key, messages)
@@ -33,7 +34,11 @@ func send(ctx context.Context, l *dedupe.Ledger, tx pgtable.Querier, key dedupe.
 		return err
 	}
 	err = outbox.Stage(ctx, l, key, messages, func(expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
-		return s.swap(ctx, tx, key, expect, next)
+		a, err := s.swap(ctx, tx, key, expect, next)
+		if a.written { // The caller commits it, and the load before the send waits for the standby.
+			return a.record, nil
+		}
+		return s.durable(ctx, a, err)
 	})
 	return wrap("send", err)
 }

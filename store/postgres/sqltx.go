@@ -12,22 +12,41 @@ import (
 	"github.com/claimonce/claimonce/internal/pgtable"
 )
 
-// SQLTx is [Tx] for database/sql and the libraries built on it. db must reach the same database and schema as the
-// store's pool; stdlib.OpenDBFromPool of pgx makes such a one. It costs one more round trip than Tx.
+// SQLTx is [Tx] for database/sql and the libraries built on it. db must reach the store's database, as
+// stdlib.OpenDBFromPool of pgx does. It costs one more round trip than Tx.
+//
+// OnRejected needs the error codes of pgx, lib/pq or bun's pgdriver. With another driver, every failed commit is
+// [dedupe.ErrAborted].
 func SQLTx[R any](ctx context.Context, op *dedupe.Operation, db *sql.DB, f func(tx *sql.Tx) (R, error)) (R, error) {
-	begin := func(ctx context.Context, _ *Store) (sqlTx, error) { return beginSQL(ctx, db) }
+	var lock string
+	begin := func(ctx context.Context, s *Store) (_ sqlTx, err error) {
+		if lock, err = s.table.Qualify(ctx, "LOCK claimonce_records IN ACCESS SHARE MODE"); err != nil {
+			return sqlTx{}, err
+		}
+		return beginSQL(ctx, db)
+	}
 	return join(ctx, op, begin, func(t sqlTx) (R, error) {
 		result, err := f(t.tx)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pgtable.CallTimeout)
 		defer cancel()
 		// Every read takes this lock, but the statement fails outside a transaction.
-		const noTransaction = "25P01"
-		_, lockErr := t.tx.ExecContext(ctx, "LOCK claimonce_records IN ACCESS SHARE MODE")
-		if errors.Is(lockErr, sql.ErrTxDone) || pgtable.Code(lockErr) == noTransaction {
+		_, lockErr := t.tx.ExecContext(ctx, lock)
+		if lockErr != nil && t.endedBefore(ctx, lockErr) {
 			return result, endedEarly(err)
 		}
 		return result, cmp.Or(err, wrap("transaction", pgtable.Explain(ctx, lockErr)))
 	})
+}
+
+// endedBefore reports whether a statement failed outside the transaction. Inside, its failure makes all further
+// statements fail. That test also works with a driver whose error codes cannot be read.
+func (t sqlTx) endedBefore(ctx context.Context, failure error) bool {
+	const noTransaction = "25P01"
+	if code := pgtable.Code(failure); code != "" {
+		return code == noTransaction
+	}
+	_, err := t.tx.ExecContext(ctx, "SELECT 1")
+	return err == nil || errors.Is(failure, sql.ErrTxDone)
 }
 
 // sqlTx gives an *sql.Tx the methods of a pgx.Tx.

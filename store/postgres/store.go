@@ -18,23 +18,29 @@ import (
 //go:embed schema.sql
 var Schema string
 
+const tableName = "claimonce_records"
+
 // CreateTable runs [Schema] unless the table exists. Several processes may call it at once.
 func CreateTable(ctx context.Context, pool *pgxpool.Pool) error {
-	_, err := pgtable.Create(ctx, pool, "claimonce_records", Schema)
+	_, err := pgtable.Create(ctx, pool, tableName, Schema)
 	return wrap("create the table", err)
 }
 
 // A Store is a [dedupe.Store] in PostgreSQL. It is safe for concurrent use. Make only one for each pool.
 type Store struct {
 	pool  *pgxpool.Pool
+	table *pgtable.Table
 	clock skew.Meter
 	// slots limits the handlers' transactions. If they held every connection, no lease could be renewed.
 	slots chan struct{}
 }
 
 // New returns a store without calling the database. The store never closes the pool.
+//
+// The first call looks up the table's schema on the pool, even if it is a [SendTx]. [Open] does that in advance.
 func New(pool *pgxpool.Pool) *Store {
-	return &Store{pool: pool, slots: make(chan struct{}, pool.Stat().MaxConns()-1)}
+	table := &pgtable.Table{Pool: pool, Name: tableName}
+	return &Store{pool: pool, table: table, slots: make(chan struct{}, pool.Stat().MaxConns()-1)}
 }
 
 // Open is [New] followed by [Store.Check].
@@ -51,17 +57,20 @@ SELECT coalesce(string_agg(advice, '; '), '') FROM (VALUES
 	(current_setting('transaction_read_only')::boolean, 'the connection is read-only: connect to the primary'),
 	(current_setting('synchronous_commit') = 'off', 'a crash would lose claims: set synchronous_commit to on'),
 	(current_setting('server_encoding') <> 'UTF8', 'use a database with the encoding UTF8'),
-	((SELECT relpersistence <> 'p' FROM pg_class WHERE oid = 'claimonce_records'::regclass),
+	((SELECT relpersistence <> 'p' FROM pg_class WHERE oid = $1::text::regclass),
 		'a crash would empty the table: run ALTER TABLE claimonce_records SET LOGGED'),
-	(NOT (SELECT bool_and(has_table_privilege('claimonce_records', p)) FROM unnest('{SELECT,INSERT,UPDATE}'::text[]) p),
+	(NOT (SELECT bool_and(has_table_privilege($1::text, p)) FROM unnest('{SELECT,INSERT,UPDATE}'::text[]) p),
 		'grant SELECT, INSERT and UPDATE on claimonce_records')
 ) AS checks (wrong, advice) WHERE wrong`
 
-// Check verifies with one query that the table exists and can be written durably. Otherwise the error wraps
+// Check verifies that the table exists and can be written durably. Otherwise the error wraps
 // [dedupe.ErrSetup] and says what to do.
 func (s *Store) Check(ctx context.Context) error {
 	var problems string
-	err := pgtable.Query(ctx, s.pool, selectProblems, nil, &problems)
+	name, err := s.table.FullName(ctx)
+	if err == nil {
+		err = pgtable.Query(ctx, s.pool, selectProblems, []any{name}, &problems)
+	}
 	if problems != "" {
 		err = fmt.Errorf("%w: %s", dedupe.ErrSetup, problems)
 	}

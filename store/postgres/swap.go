@@ -11,6 +11,7 @@ import (
 )
 
 // These statements all return the server's time, whether they wrote, and otherwise the stored record.
+// Store.run appends a fourth column.
 const (
 	selectRecord = `SELECT clock_timestamp(), false, (SELECT record FROM claimonce_records WHERE id = $1)`
 
@@ -33,9 +34,17 @@ const (
 			(SELECT record FROM claimonce_records WHERE id = $1 AND NOT EXISTS (TABLE written))`
 )
 
+// An answer is the result of one of these statements.
+type answer struct {
+	written bool
+	record  dedupe.Record // the stored record, or the written one after a swap
+	server  string        // for pgtable.Table.Confirm
+}
+
 // Load implements [dedupe.Store].
 func (s *Store) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
-	_, rec, err := s.run(ctx, s.pool, selectRecord, idOf(key))
+	a, err := s.run(ctx, s.pool, selectRecord, idOf(key))
+	rec, err := s.durable(ctx, a, err)
 	return rec, wrap("load", err)
 }
 
@@ -43,8 +52,20 @@ func (s *Store) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error)
 func (s *Store) Swap(
 	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
 ) (dedupe.Record, error) {
-	current, err := s.swap(ctx, s.pool, key, expect, next)
+	a, err := s.swap(ctx, s.pool, key, expect, next)
+	current, err := s.durable(ctx, a, err)
 	return current, wrap("swap", err)
+}
+
+// durable returns the answer's record and err once the record would survive a failover. Every record that callers act
+// on must pass here: they would otherwise pay, ack or send because of a write that only the primary has.
+func (s *Store) durable(ctx context.Context, a answer, err error) (dedupe.Record, error) {
+	if a.record.State != dedupe.StateAbsent {
+		if err := s.table.Confirm(ctx, a.server); err != nil {
+			return dedupe.Record{}, err
+		}
+	}
+	return a.record, err
 }
 
 // maxWrites ends the tries if a trigger or a row security policy silently drops the write.
@@ -52,13 +73,13 @@ const maxWrites = 100
 
 func (s *Store) swap(
 	ctx context.Context, db pgtable.Querier, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+) (answer, error) {
 	if key != next.Key {
-		return dedupe.Record{}, errors.New("the record has another key")
+		return answer{}, errors.New("the record has another key")
 	}
 	columns, err := columnsOf(next)
 	if err != nil {
-		return dedupe.Record{}, err
+		return answer{}, err
 	}
 	revision, _ := expect.Revision()
 	for range maxWrites {
@@ -66,34 +87,40 @@ func (s *Store) swap(
 		if revision == "" {
 			statement, more = insertRecord, []any{sweepAfter(next)}
 		}
-		written, current, err := s.run(ctx, db, statement, slices.Concat(columns, more)...)
+		a, err := s.run(ctx, db, statement, slices.Concat(columns, more)...)
 		switch {
 		case err != nil:
-			return dedupe.Record{}, err
-		case written:
-			return next, nil
-		case !expect.Met(current):
-			return current, dedupe.ErrConflict
+			return answer{}, err
+		case a.written:
+			a.record = next
+			return a, nil
+		case !expect.Met(a.record):
+			return a, dedupe.ErrConflict
 		}
 		// The record has expired, or the statement lost a race and its snapshot does not show the winner yet.
 		// See https://www.postgresql.org/docs/current/transaction-iso.html#XACT-READ-COMMITTED
-		revision = current.Revision
+		revision = a.record.Revision
 	}
-	return dedupe.Record{}, errors.New("the table ignores a write: check its triggers and row security policies")
+	return answer{}, errors.New("the table ignores a write: check its triggers and row security policies")
 }
 
-func (s *Store) run(
-	ctx context.Context, db pgtable.Querier, statement string, args ...any,
-) (written bool, current dedupe.Record, err error) {
+func (s *Store) run(ctx context.Context, db pgtable.Querier, statement string, args ...any) (a answer, err error) {
+	server := pgtable.Server
+	if db == s.pool {
+		server = pgtable.ServerWithoutWait
+	}
 	var serverTime time.Time
 	var stored []byte
 	start := time.Now()
-	if err := pgtable.Query(ctx, db, statement, args, &serverTime, &written, &stored); err != nil {
-		return false, current, err
+	err = s.table.Query(ctx, db, statement+", "+server, args, &serverTime, &a.written, &stored, &a.server)
+	if err != nil {
+		return answer{}, err
 	}
 	s.clock.Sample(start, time.Now(), serverTime, time.Microsecond)
 	if stored != nil {
-		current, err = decode(stored)
+		if a.record, err = decode(stored); err != nil {
+			return answer{}, err
+		}
 	}
-	return written, current, err
+	return a, nil
 }

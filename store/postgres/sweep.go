@@ -35,7 +35,7 @@ SELECT count(*), count(*) FILTER (WHERE expired) FROM due`
 //
 // Sweeping only frees space: an expired record counts as absent anyway.
 func (s *Store) Sweep(ctx context.Context) (deleted int, err error) {
-	deleted, err = pgtable.Sweep(ctx, s.pool, sweepBatch, dedupe.SchemaVersion)
+	deleted, err = s.table.Sweep(ctx, sweepBatch, dedupe.SchemaVersion)
 	return deleted, wrap("sweep", err)
 }
 

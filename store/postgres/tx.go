@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtable"
 )
 
 // Tx runs f in a transaction that is committed after the handler has returned, together with the operation's result and
@@ -19,7 +18,8 @@ import (
 // exactly once, whatever the timing.
 //
 // The transaction is READ COMMITTED and takes a connection of the store's pool. Tx waits while all connections but one
-// are in such transactions. It adds three round trips to f's own.
+// are in such transactions. It fails after 10 s, with [dedupe.Unavailable] if Transactional is set.
+// It adds three round trips to f's own.
 //
 // If the answer to COMMIT is lost, the store reads the record to learn the outcome. A failed commit counts as the
 // handler's error and wraps [dedupe.ErrRejected]. [dedupe.Operation.OnRejected] sees it if a deferred constraint or
@@ -73,32 +73,17 @@ func join[T transaction, R any](
 			_ = replace(op, placeholder, nil) // It fails only if the run has ended.
 		}
 	}()
-	if err := s.takeSlot(ctx); err != nil {
-		return result, err
-	}
-	tx, err := begin(ctx, s)
+	tx, err := beginInSlot(ctx, op, s, begin)
 	if err != nil {
-		<-s.slots
-		return result, wrap("begin", pgtable.Explain(ctx, err))
+		return result, err
 	}
 	c.tx = tx
 	if result, err = f(tx); err == nil {
 		err = replace(op, placeholder, c)
 		joined = err == nil
 	}
+	s.table.ResetIfReadOnly(err)
 	return result, err
-}
-
-func (s *Store) takeSlot(ctx context.Context) error {
-	if cap(s.slots) == 0 {
-		return fmt.Errorf("postgres: %w: a transaction needs pool_max_conns of at least 2", dedupe.ErrSetup)
-	}
-	select {
-	case s.slots <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return wrap("wait for a connection", context.Cause(ctx))
-	}
 }
 
 // replace changes the operation's transaction from old to next.

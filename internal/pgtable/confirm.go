@@ -1,0 +1,80 @@
+package pgtable
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+// These are columns for a SELECT. They give the argument of [Table.Confirm]: "" if the server has no synchronous
+// standby, and otherwise its start time, which tells it from its successor after a failover.
+const (
+	Server = `CASE WHEN ` + noStandby + ` THEN '' ELSE ` + startTime + ` END`
+
+	// ServerWithoutWait also lets the transaction commit without waiting for the standby, because Confirm will wait.
+	// Never use it in the application's transaction, whose other readers rely on the wait.
+	ServerWithoutWait = `CASE WHEN ` + noStandby + ` THEN ''
+		WHEN set_config('synchronous_commit', 'local', true) = 'local' THEN ` + startTime + ` END`
+
+	noStandby = `current_setting('synchronous_standby_names') = '' OR pg_is_in_recovery()`
+	startTime = `extract(epoch FROM pg_postmaster_start_time())::text`
+)
+
+// A commit waits for the standby only if its transaction has an id and has written to the log: see
+// RecordTransactionCommit in PostgreSQL's xact.c. An empty message does both, and needs no table and no privilege.
+const emptyCommit = `SELECT ` + startTime + `, pg_logical_emit_message(true, 'claimonce', ''::text),
+	set_config('synchronous_commit', 'on', true), set_config('client_min_messages', 'warning', true)`
+
+// Confirm returns nil once the synchronous standby has every commit that an earlier statement on server made or saw.
+//
+// A commit becomes visible without the standby if its wait is cancelled or the server restarts. Readers cannot tell.
+// So Confirm makes a commit of its own. The standby receives the log in order, so this commit proves all earlier ones.
+func (t *Table) Confirm(ctx context.Context, server string) error {
+	if server == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	conn, err := t.Pool.Acquire(ctx)
+	if err == nil {
+		defer conn.Release()
+		var answered string
+		if answered, err = commitEmpty(ctx, conn.Conn().PgConn()); err == nil && answered != server {
+			t.Pool.Reset() // Some connections may still lead to the old primary.
+			err = errors.New("the primary has changed or restarted")
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("no confirmation from the synchronous standby: %w", Explain(ctx, err))
+	}
+	return nil
+}
+
+// commitEmpty reads the server's messages itself. After a cancelled wait, the server sends a warning and then reports
+// success: see SyncRepWaitForLSN in syncrep.c. pgx shows warnings only to a callback of the pool's owner.
+func commitEmpty(ctx context.Context, conn *pgconn.PgConn) (server string, err error) {
+	rest := conn.Exec(ctx, emptyCommit)
+	for ended := !conn.IsBusy(); !ended; {
+		message, readErr := conn.Frontend().Receive()
+		switch m := message.(type) {
+		case *pgproto3.DataRow:
+			server = string(m.Values[0])
+		case *pgproto3.NoticeResponse:
+			if m.SeverityUnlocalized == "WARNING" {
+				err = errors.New(m.Message)
+			}
+		case *pgproto3.CommandComplete: // The server sends it after the commit.
+			ended = true
+		case *pgproto3.ErrorResponse:
+			err, ended = pgconn.ErrorResponseToPgError(m), true
+		case nil:
+			err, ended = readErr, true
+		}
+	}
+	closeErr := rest.Close() // If ctx has ended, this cancels the wait on the server.
+	return server, cmp.Or(err, closeErr)
+}

@@ -1,0 +1,57 @@
+package pgtable
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// A Table is the table that its name meant on the pool at the first call. A transaction with another search_path
+// still reaches it, and a transaction in another database fails. It is safe for concurrent use.
+type Table struct {
+	Pool *pgxpool.Pool
+	Name string // without a schema
+
+	fullName atomic.Pointer[string]
+}
+
+const selectFullName = `SELECT format('%I.%s.%I', current_database(), relnamespace::regnamespace, relname)
+	FROM pg_class WHERE oid = $1::text::regclass`
+
+// FullName returns the quoted name with its database and schema. It calls the database until it has succeeded once.
+func (t *Table) FullName(ctx context.Context) (string, error) {
+	if t.fullName.Load() == nil {
+		var name string
+		if err := Query(ctx, t.Pool, selectFullName, []any{t.Name}, &name); err != nil {
+			return "", err
+		}
+		t.fullName.CompareAndSwap(nil, &name)
+	}
+	return *t.fullName.Load(), nil
+}
+
+// Qualify replaces the table's name in a statement with its full name.
+func (t *Table) Qualify(ctx context.Context, statement string) (string, error) {
+	name, err := t.FullName(ctx)
+	return strings.ReplaceAll(statement, t.Name, name), err
+}
+
+// Query is [Query] for a statement that names the table.
+func (t *Table) Query(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
+	statement, err := t.Qualify(ctx, statement)
+	if err == nil {
+		err = Query(ctx, db, statement, args, into...)
+	}
+	t.ResetIfReadOnly(err)
+	return err
+}
+
+// ResetIfReadOnly closes the pool's connections if err says that the server cannot write. An old primary may keep its
+// connections open, and only a new connection looks for the new primary.
+func (t *Table) ResetIfReadOnly(err error) {
+	if Code(err) == "25006" { // read_only_sql_transaction
+		t.Pool.Reset()
+	}
+}

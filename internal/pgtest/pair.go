@@ -1,0 +1,103 @@
+package pgtest
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/internal/retry"
+)
+
+const pairScript = `
+bin=$1
+run() { "$bin/pg_ctl" -D "$dir/$1" -o "-h '' -k $dir/$1 -c fsync=off -c shared_buffers=8MB $2" -t 300 -w start; }
+if { "$bin/initdb" -D "$dir/primary" -U postgres -A trust -E UTF8 --no-locale --no-sync &&
+	cp -a "$dir/primary" "$dir/standby" && touch "$dir/standby/standby.signal" &&
+	run primary "-c synchronous_standby_names=walreceiver" && run standby; } >>"$dir/log" 2>&1 </dev/null
+then
+	echo "$dir"
+	read -r _
+else
+	cat "$dir/log" >&2
+fi
+for name in standby primary; do "$bin/pg_ctl" -D "$dir/$name" -m immediate stop >/dev/null 2>&1; done
+`
+
+// A Pair is a primary and its synchronous standby, for one test.
+type Pair struct {
+	Primary, Standby string // connection URLs; they already have a query
+
+	tb               testing.TB
+	dir              string
+	primary, standby *pgxpool.Pool
+}
+
+// NewPair starts both servers. Put "Standby" into the test's name, so that it runs in the CI step pgfaults.
+func NewPair(tb testing.TB) *Pair {
+	tb.Helper()
+	srv, err := start(initdb, pairScript, "")
+	need(tb, err)
+	tb.Cleanup(func() { _ = srv.lifeline.Close() })
+	address := "postgres:///postgres?user=postgres&pool_max_conns=8&search_path=public&host=" + srv.dir
+	p := &Pair{Primary: address + "/primary", Standby: address + "/standby", tb: tb, dir: srv.dir}
+	p.primary, p.standby = Connect(tb, p.Primary), Connect(tb, p.Standby)
+	p.Reconnect()
+	return p
+}
+
+// Cut keeps all further writes from the standby.
+func (p *Pair) Cut() {
+	p.follow("")
+	p.Until(`SELECT count(*) = 0 FROM pg_stat_replication`)
+}
+
+// Reconnect lets the standby catch up.
+func (p *Pair) Reconnect() {
+	p.follow("user=postgres host=" + p.dir + "/primary")
+	p.Until(`SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'`)
+}
+
+// Promote makes the standby a primary without a standby. The old primary keeps running.
+func (p *Pair) Promote() {
+	if !Value[bool](p.tb, p.standby, `SELECT pg_promote(true, 300)`) {
+		p.tb.Fatal("the standby was not promoted")
+	}
+}
+
+// These statements end the commits' waits for the standby. The commits then become visible on the primary.
+const (
+	Cancel    = `SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`
+	Terminate = `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`
+	// Crash kills one process. PostgreSQL then ends all others, and recovers from its log.
+	Crash = `DO $$ BEGIN IF EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep') THEN
+		EXECUTE format($q$COPY (SELECT WHERE false) TO PROGRAM 'kill -9 %s'$q$, pg_backend_pid()); END IF; END $$`
+)
+
+// Repeat runs a statement on the primary again and again, until stop is called or the test ends.
+func (p *Pair) Repeat(statement string) (stop func()) {
+	ctx, cancel := context.WithCancel(p.tb.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for retry.Sleep(ctx, pollEvery) {
+			_, _ = p.primary.Exec(context.WithoutCancel(ctx), statement) // It fails while the server restarts.
+		}
+	}()
+	return func() { cancel(); <-done }
+}
+
+const pollEvery = 20 * time.Millisecond
+
+func (p *Pair) follow(primary string) {
+	Exec(p.tb, p.standby, "ALTER SYSTEM SET primary_conninfo = '"+primary+"'")
+	Exec(p.tb, p.standby, "SELECT pg_reload_conf()")
+}
+
+// Until waits until a query on the primary returns true.
+func (p *Pair) Until(condition string) {
+	for !Value[bool](p.tb, p.primary, condition) {
+		retry.Sleep(p.tb.Context(), pollEvery)
+	}
+}

@@ -1,0 +1,156 @@
+//go:build integration
+
+package postgres_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"io"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/pgtest"
+	"github.com/claimonce/claimonce/store/postgres"
+)
+
+// onEachConnection runs a statement on the pool's open connections. New connections are not affected.
+func (b bank) onEachConnection(t *testing.T, statement string) {
+	t.Helper()
+	for _, conn := range b.pool.AcquireAllIdle(t.Context()) {
+		_, err := conn.Exec(t.Context(), statement)
+		conn.Release()
+		wantErr(t, err, nil)
+	}
+}
+
+func TestReadOnlyConnectionsAreDropped(t *testing.T) {
+	t.Parallel()
+	const demote = `SET default_transaction_read_only = on`
+	onBothDrivers(t, func(t *testing.T, book booker) {
+		b := newBank(t)
+		b.onEachConnection(t, demote)
+		_, err := b.do(t, numbered(1), book(b, succeed))
+		wantErr(t, err, nil)
+
+		var failure error
+		_, _ = b.do(t, numbered(2), func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+			b.onEachConnection(t, demote)
+			_, failure = book(b, succeed)(ctx, op)
+			return book(b, succeed)(ctx, op)
+		})
+		if failure == nil {
+			t.Error("the first transaction got a connection that can write")
+		}
+		b.wantEntries(t, 2)
+	})
+}
+
+func TestStoreKeepsItsTableUnderAnotherSearchPath(t *testing.T) {
+	t.Parallel()
+	b, customer, sent := newBank(t), newBank(t), 0
+	elsewhere := "SET search_path = " + pgtest.Value[string](t, customer.pool, `SHOW search_path`)
+	ledger, err := dedupe.NewLedger(b.store, dedupe.Config{
+		OnAbandoned: dedupe.Rerun,
+		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { sent++; return nil })),
+	})
+	wantErr(t, err, nil)
+	wantErr(t, pgx.BeginFunc(t.Context(), customer.pool, func(tx pgx.Tx) error {
+		return postgres.SendTx(t.Context(), ledger, tx, numbered(1), dedupe.Outgoing{To: "entries"})
+	}), nil)
+	if err := outbox.Flush(t.Context(), ledger, numbered(1)); err != nil || sent != 1 {
+		t.Errorf("got %d messages and error %v, want 1 message", sent, err)
+	}
+
+	for range 2 { // Without LOCAL, the duplicate meets the search_path on the pool's connection.
+		_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+			return postgres.Tx(ctx, op, func(tx pgx.Tx) (int64, error) {
+				_, err := tx.Exec(ctx, elsewhere+`; INSERT INTO entries (key) VALUES ('')`)
+				return 1, err
+			})
+		})
+		wantErr(t, err, nil)
+	}
+	customer.wantEntries(t, 1)
+	if got := pgtest.Value[int](t, customer.pool, `SELECT count(*) FROM claimonce_records`); got != 0 {
+		t.Errorf("got %d records in the customer's schema, want 0", got)
+	}
+}
+
+func TestSendTxRefusesAnotherDatabase(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	schema := pgtest.Value[string](t, b.pool, `SHOW search_path`)
+	other := pgtest.Connect(t, b.pool.Config().ConnString(), func(c *pgxpool.Config) {
+		c.ConnConfig.Database = "template1"
+	})
+	ledger, err := dedupe.NewLedger(b.store, dedupe.Config{
+		OnAbandoned: dedupe.Rerun,
+		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return nil })),
+	})
+	wantErr(t, err, nil)
+	wantErr(t, pgx.BeginFunc(t.Context(), other, func(tx pgx.Tx) error {
+		_, err := tx.Exec(t.Context(), "CREATE SCHEMA "+schema+";"+postgres.Schema)
+		wantErr(t, err, nil)
+		if postgres.SendTx(t.Context(), ledger, tx, key, dedupe.Outgoing{To: "entries"}) == nil {
+			t.Error("got no error for a message that no relay will find")
+		}
+		return io.EOF
+	}), io.EOF)
+}
+
+func TestWaitForAConnectionEnds(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		cfg         dedupe.Config
+		want        dedupe.State
+		unavailable bool
+	}{
+		"no other effect":  {dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true}, dedupe.StateReleased, true},
+		"after a provider": {dedupe.Config{OnAbandoned: dedupe.Reconcile}, dedupe.StateUnknown, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := newBank(t, twoConnections)
+			ledger, err := dedupe.NewLedger(b.store, c.cfg)
+			wantErr(t, err, nil)
+			wait := func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				if !c.cfg.Transactional {
+					_, _ = op.Begin(ctx, "pay")
+				}
+				_, err := bookWithPgx(b, succeed)(ctx, op)
+				return dedupe.Result{}, err
+			}
+			req, _ := ledger.Request(key, []byte(`{}`))
+			a, err := ledger.Claim(t.Context(), req)
+			wantErr(t, err, nil)
+			var r dedupe.Report
+			_, _ = b.do(t, numbered(1), bookWithPgx(b, func() error { // This holds the only free connection.
+				r = a.Operation.Run(t.Context(), wait, dedupe.RunOptions{})
+				return nil
+			}))
+			if r.State != c.want || r.Unavailable != c.unavailable {
+				t.Errorf("got %v and unavailable %t, want %v and %t", r.State, r.Unavailable, c.want, c.unavailable)
+			}
+		})
+	}
+	t.Run("database/sql", func(t *testing.T) {
+		t.Parallel()
+		b := newBank(t)
+		db := stdlib.OpenDBFromPool(b.pool)
+		db.SetMaxOpenConns(1)
+		held, err := db.Conn(t.Context())
+		wantErr(t, err, nil)
+		defer func() { wantErr(t, errors.Join(held.Close(), db.Close()), nil) }()
+		if _, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+			return postgres.SQLTx(ctx, op, db, func(*sql.Tx) (int64, error) { return 1, nil })
+		}); err == nil {
+			t.Error("got no error")
+		}
+	})
+}

@@ -1,0 +1,224 @@
+//go:build integration
+
+package postgres_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/pgtest"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store/postgres"
+	"github.com/claimonce/claimonce/store/storetest"
+)
+
+// A payer is a provider that ignores idempotency keys, so only the record keeps it from paying twice.
+type payer struct{ payments int }
+
+func (p *payer) pay(context.Context, *dedupe.Operation) (int64, error) {
+	p.payments++
+	return 1, nil
+}
+
+// process returns the bank as another process sees it. Its ledger soon gives up on an outcome that it cannot write.
+func process(t *testing.T, pool *pgxpool.Pool, cfg dedupe.Config) bank {
+	t.Helper()
+	cfg.OutcomeTimeout, cfg.Logger = time.Second, slog.New(slog.DiscardHandler)
+	store := postgres.New(pool)
+	ledger, err := dedupe.NewLedger(store, cfg)
+	wantErr(t, err, nil)
+	return bank{pool, store, ledger}
+}
+
+// try is do for a caller that stops waiting.
+func (b bank) try(t *testing.T, patience time.Duration, h handler) error {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	_, err := dedupe.Do(ctx, b.ledger, key, []byte(`{}`), h)
+	return err
+}
+
+func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		interrupt, settings string
+		pooler              bool
+	}{
+		"the store's timeout":  {interrupt: "SELECT"},
+		"cancel":               {interrupt: pgtest.Cancel},
+		"cancel and PgBouncer": {interrupt: pgtest.Cancel, pooler: true},
+		"cancel in silence":    {interrupt: pgtest.Cancel, settings: "&client_min_messages=error"},
+		"local commits":        {interrupt: pgtest.Cancel, settings: "&synchronous_commit=local"},
+		"terminate":            {interrupt: pgtest.Terminate},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			pair, provider, cfg := pgtest.NewPair(t), payer{}, dedupe.Config{OnAbandoned: dedupe.Reconcile}
+			address := pair.Primary + c.settings
+			if c.pooler {
+				address = pgtest.Bouncer(t, address)
+			}
+			bankOn(t, pgtest.Connect(t, pair.Primary))
+			pair.Cut()
+			pair.Repeat(c.interrupt)
+			if process(t, pgtest.Connect(t, address), cfg).try(t, 15*time.Second, provider.pay) == nil {
+				t.Error("got a success without the standby")
+			}
+			pair.Until(`SELECT count(*) = 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'`) // No session leaks.
+			pair.Promote()
+			_, err := process(t, pgtest.Connect(t, pair.Standby), cfg).do(t, key, provider.pay)
+			if err != nil || provider.payments != 1 {
+				t.Errorf("got %d payments and error %v, want 1 payment", provider.payments, err)
+			}
+		})
+	}
+}
+
+func TestBeginWaitsForTheStandby(t *testing.T) {
+	t.Parallel()
+	pair := pgtest.NewPair(t)
+	b := process(t, bankOn(t, pgtest.Connect(t, pair.Primary)).pool, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		pair.Cut()
+		stop := pair.Repeat(pgtest.Cancel)
+		short, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		if _, err := op.Begin(short, "pay"); err == nil {
+			t.Error("the step may begin, although the standby lacks its mark")
+		}
+		stop()
+		pair.Reconnect()
+		return 1, nil
+	})
+	wantErr(t, err, nil)
+}
+
+func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
+	t.Parallel()
+	onBothDrivers(t, func(t *testing.T, book booker) {
+		t.Parallel()
+		pair := pgtest.NewPair(t)
+		first := bankOn(t, pgtest.Connect(t, pair.Primary))
+		b := process(t, first.pool, first.ledger.Config())
+		stop := pair.Repeat(pgtest.Cancel)
+		ctx, leave := context.WithCancel(t.Context())
+		defer leave()
+		result := make(chan error, 1)
+		go func() {
+			_, err := dedupe.Do(ctx, b.ledger, key, []byte(`{}`), book(b, func() error { pair.Cut(); return nil }))
+			result <- err
+		}()
+		pair.Until(`SELECT count(*) = 1 FROM entries`)
+		if leave(); <-result == nil {
+			t.Error("got a success without the standby")
+		}
+		if _, err := first.do(t, key, book(first, succeed)); err == nil {
+			t.Error("another process replayed a success without the standby")
+		}
+		stop()
+		pair.Reconnect()
+		_, err := first.do(t, key, book(first, succeed))
+		wantErr(t, err, nil)
+		pair.Promote()
+		bank{pool: pgtest.Connect(t, pair.Standby)}.wantEntries(t, 1)
+	})
+}
+
+// After a restart, the primary shows the commits that were still waiting.
+func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
+	t.Parallel()
+	pair, sent, message := pgtest.NewPair(t), 0, dedupe.Outgoing{To: "entries"}
+	b := process(t, bankOn(t, pgtest.Connect(t, pair.Primary)).pool, dedupe.Config{
+		OnAbandoned: dedupe.Rerun,
+		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { sent++; return nil })),
+	})
+	send := func(tx pgx.Tx) error { return postgres.SendTx(t.Context(), b.ledger, tx, key, message) }
+	pair.Cut()
+	stop := pair.Repeat(pgtest.Crash)
+	_ = pgx.BeginFunc(t.Context(), b.pool, send)
+	stop()
+	for b.pool.Ping(t.Context()) != nil {
+		retry.Sleep(t.Context(), 50*time.Millisecond)
+	}
+	b.pool.Reset()
+	stop = pair.Repeat(pgtest.Cancel)
+	relay, err := outbox.NewRelay(b.ledger, outbox.RelayConfig{Operations: []string{key.Operation}, Every: 1})
+	wantErr(t, err, nil)
+	if flushErr, passErr := outbox.Flush(t.Context(), b.ledger, key), relay.Pass(t.Context()); sent != 0 {
+		t.Errorf("got %d messages and the errors %v and %v, want no message", sent, flushErr, passErr)
+	}
+	if err := pgx.BeginFunc(t.Context(), b.pool, send); err == nil || errors.Is(err, outbox.ErrDuplicate) {
+		t.Errorf("the same work again: got %v, want an error that does not call it done", err)
+	}
+	stop()
+	pair.Reconnect()
+	wantErr(t, pgx.BeginFunc(t.Context(), b.pool, send), outbox.ErrDuplicate)
+	if err := outbox.Flush(t.Context(), b.ledger, key); err != nil || sent != 1 {
+		t.Errorf("got %d messages and error %v, want 1 message", sent, err)
+	}
+}
+
+// afterClaim is a pgx.QueryTracer that calls a function when an INSERT has been answered.
+type afterClaim func()
+
+func (afterClaim) TraceQueryStart(ctx context.Context, _ *pgx.Conn, q pgx.TraceQueryStartData) context.Context {
+	return context.WithValue(ctx, isClaim{}, strings.Contains(q.SQL, "INSERT INTO"))
+}
+
+func (f afterClaim) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryEndData) {
+	if ctx.Value(isClaim{}) == true {
+		f()
+	}
+}
+
+type isClaim struct{}
+
+func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
+	t.Parallel()
+	pair := pgtest.NewPair(t)
+	bankOn(t, pgtest.Connect(t, pair.Primary))
+	pair.Cut()
+	pair.Repeat(pgtest.Cancel)
+	var pool *pgxpool.Pool
+	standby, promoted := pgtest.Connect(t, pair.Standby), false
+	pool = pgtest.Connect(t, pair.Primary, func(cfg *pgxpool.Config) {
+		cfg.ConnConfig.Tracer = afterClaim(sync.OnceFunc(func() { pair.Promote(); promoted = true; pool.Reset() }))
+		cfg.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
+			if promoted {
+				c.Host = standby.Config().ConnConfig.Host
+			}
+			return nil
+		}
+	})
+	b := process(t, pool, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+	_, err := b.do(t, key, func(context.Context, *dedupe.Operation) (int64, error) {
+		if pgtest.Value[int](t, standby, `SELECT count(*) FROM claimonce_records`) != 1 {
+			t.Error("the handler runs, although the new primary lacks its claim")
+		}
+		return 1, nil
+	})
+	wantErr(t, err, nil)
+}
+
+func TestStoreKeepsTheContractWithAStandby(t *testing.T) {
+	pair := pgtest.NewPair(t)
+	b := bankOn(t, pgtest.Connect(t, pair.Primary))
+	storetest.Run(t, storetest.Rig{Open: func() (dedupe.Store, error) { return b.store, nil }})
+
+	b.put(t, dedupe.Record{Key: key, State: dedupe.StateCompleted})
+	for _, address := range []string{pair.Primary, pair.Standby} {
+		reader := pgtest.Connect(t, address+"&role=pg_read_all_data&default_transaction_read_only=on")
+		_, err := postgres.New(reader).Load(t.Context(), key)
+		wantErr(t, err, nil)
+	}
+}
