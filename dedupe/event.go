@@ -144,7 +144,7 @@ type Override struct {
 // Dispatched records that the messages of a completed operation were sent.
 type Dispatched struct {
 	Owner string // the token of the run that made the messages
-	Epoch int    // ReplyEpoch that their ids contain
+	Epoch int    // the ReplyEpoch of that run
 }
 
 func (Claim) event()      {}

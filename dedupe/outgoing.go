@@ -11,7 +11,8 @@ type Outgoing struct {
 	// To is the destination: a queue's URL for SQS, a topic for Kafka.
 	To string
 	// Key is the message's idempotency key. If it uses Config.KeyCharacters, the receiver must allow them too.
-	// Default: ID, so a second run after an override sends new keys.
+	// Default: ID. Like a step's key, it stays the same for the same work, even if the record is lost. It changes if an
+	// operator lets a completed operation run again.
 	Key string
 	// Group keeps messages in order: the group of a FIFO queue, or the key of a Kafka record.
 	Group      string

@@ -167,7 +167,7 @@ type Record struct {
 	Generation    int    // part of downstream keys; raised by a reconciler that voids the older ones
 	KeyEpoch      int    // part of downstream keys; raised for a new run after a known outcome
 	ExhaustedBy   string // the message that used up the attempts: its redelivery does not run again
-	ReplyEpoch    int    // part of the ids of outgoing messages; raised by an operator's release or forget
+	ReplyEpoch    int    // tells the runs apart when messages are marked as sent; raised by a release or forget
 	Marks         []Mark
 	Result        *Result // of a completed operation, or of a failure: see [Handler]
 	Reason        string  // the stored failure, or why it was released or is unknown

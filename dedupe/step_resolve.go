@@ -161,7 +161,7 @@ func (m *machine) correct(e Override) decision {
 	return m.write(m.toCompleted(next, e.Result), OutcomeApplied)
 }
 
-// overridden starts a new series of attempts. The old owner can no longer report, and outgoing messages get new ids.
+// overridden starts a new series of attempts. The old owner can no longer report.
 func (m *machine) overridden(next *Record, e Override) decision {
 	if m.rec.State == StateUnknown || m.rec.State == StateInProgress {
 		next.NeedsAttention |= AttentionUnknown

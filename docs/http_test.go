@@ -74,11 +74,12 @@ func _(ctx context.Context, e *edge.Edge, findCharge reconcile.LookUp) error {
 func _(e *edge.Edge, mux *http.ServeMux, queueURL string) {
 	accept := func(ctx context.Context, op *dedupe.Operation, p Payment) (int64, error) {
 		return postgres.Tx(ctx, op, func(tx pgx.Tx) (id int64, err error) {
-			err = tx.QueryRow(ctx, `INSERT INTO payments (cents) VALUES ($1) RETURNING id`, p.Cents).Scan(&id)
+			err = tx.QueryRow(ctx, `INSERT INTO payments (tenant, key, cents) VALUES ($1, $2, $3) RETURNING id`,
+				op.Key().Tenant, op.Key().ID, p.Cents).Scan(&id)
 			if err != nil {
 				return 0, err
 			}
-			body := fmt.Appendf(nil, `{"payment":%d,"cents":%d}`, id, p.Cents)
+			body := fmt.Appendf(nil, `{"cents":%d}`, p.Cents) // Leave id out: it would differ after a failover.
 			return id, outbox.Send(ctx, op, dedupe.Outgoing{To: queueURL, Key: op.Key().ID, Body: body})
 		})
 	}

@@ -28,25 +28,6 @@ func TestUnsentMessagesDoNotExpire(t *testing.T) {
 	})
 }
 
-// A key whose record expired is new, and so are its messages.
-func TestIDsAfterTheWindowAreNew(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		office, reg := &postOffice{}, newRegister()
-		l := newLedger(t, reg, office.Config(dedupe.Rerun))
-		for range 2 {
-			rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-			if _, err := l.Dispatch(t.Context(), rec, false); err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(30 * 24 * time.Hour)
-		}
-		if a, b := office.Sent[0].Messages[0].ID, office.Sent[1].Messages[0].ID; a == b {
-			t.Errorf("two operations sent with the id %s", a)
-		}
-	})
-}
-
 // A late owner is the only one who knows what it had to say: settled as completed meanwhile, its messages still go out.
 func TestLateOwnersMessagesAreSent(t *testing.T) {
 	t.Parallel()

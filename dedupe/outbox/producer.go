@@ -40,8 +40,11 @@ func Stage(
 		case d.Outcome != dedupe.OutcomeClaimed:
 			return dedupe.ErrKeyReuse
 		}
+		// The ids must not depend on the fingerprint. It covers the bodies, which may differ after a failover.
+		work := d.Next
+		work.Fingerprint = ""
 		var res dedupe.Result
-		if res.Outgoing, err = Append(ctx, l, d.Next, nil, messages...); err != nil {
+		if res.Outgoing, err = Append(ctx, l, work, nil, messages...); err != nil {
 			return err
 		}
 		next := rules.Step(d.Next, dedupe.Complete{Owner: claim.Owner, Result: &res}, now).Next

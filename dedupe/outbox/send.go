@@ -3,11 +3,10 @@ package outbox
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"time"
 
@@ -51,7 +50,7 @@ func Append(
 		if err != nil {
 			return list, err
 		}
-		o.ID, o.CreatedAt = messageID(rec, n), l.Now().UTC().Truncate(time.Millisecond)
+		o.ID, o.CreatedAt = messageID(rec, all, o), l.Now().UTC().Truncate(time.Millisecond)
 		o.Key, o.Encoding, o.Size = cmp.Or(o.Key, o.ID), "", 0
 		all = append(all, clone(o))
 		if err := enc.EncodeMessage(ctx, rec.Key, n, &all[n]); err != nil {
@@ -85,12 +84,17 @@ func check(l *dedupe.Ledger, key dedupe.Key, o dedupe.Outgoing) (err error) {
 	return err
 }
 
-// messageID ignores the body, which may differ between attempts. It includes the record's creation time, because a key
-// that is used again after its record expired must send new ids.
-func messageID(rec dedupe.Record, position int) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "claimonce outgoing message 2\x00%s\x00%d\x00%d\x00%d",
-		rec.Key.StoreID(), rec.CreatedAt.UnixMilli(), rec.ReplyEpoch, position))
-	return hex.EncodeToString(sum[:16])
+// messageID is a downstream key, so the same work has the same ids even after its record is lost. It leaves out what
+// may differ between two runs: the time, the body, a queue's region, and the messages to other destinations.
+func messageID(rec dedupe.Record, earlier []dedupe.Outgoing, o dedupe.Outgoing) string {
+	name, position := path.Base(o.To), 0
+	for _, e := range earlier {
+		if path.Base(e.To) == name {
+			position++
+		}
+	}
+	// No step has a colon in its name. The generation is 0, because a reconciler voids keys only at a provider.
+	return rec.DownstreamKey(fmt.Sprintf("message:%q:%d:%q", name, position, o.Key), 0)
 }
 
 func sizeOf(messages []dedupe.Outgoing) (size int) {

@@ -1,0 +1,117 @@
+package outbox_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/operator"
+)
+
+// keysOf runs a request, and returns the keys of its step and its messages, by the step's name or the destination.
+func keysOf(t *testing.T, l *dedupe.Ledger, request string, to ...string) map[string]string {
+	t.Helper()
+	keys := map[string]string{}
+	handler := func(ctx context.Context, op *dedupe.Operation) (int, error) {
+		step, err := op.Begin(ctx, "step")
+		keys["step"] = step.Key()
+		sendingTo(t, to...)(op)
+		return 0, err
+	}
+	_, err := dedupe.Do(t.Context(), l, key, []byte(request), handler)
+	rec, loadErr := l.Load(t.Context(), key)
+	if err := errors.Join(err, loadErr); err != nil {
+		t.Fatal(err)
+	}
+	for _, o := range rec.Result.Outgoing {
+		keys[o.To] = o.Key
+	}
+	return keys
+}
+
+// emptyLedger stands for a store that has lost the record, in a failover or a restore.
+func emptyLedger(t *testing.T) *dedupe.Ledger {
+	t.Helper()
+	return newLedger(t, newRegister(), (&postOffice{}).Config(dedupe.Rerun))
+}
+
+func TestSameWorkHasTheSameKeysAfterItsRecordIsLost(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		first := keysOf(t, emptyLedger(t), bodyA, "https://eu.example/1/labels", "mails")
+		time.Sleep(40 * time.Second)
+		// The second run is in another region, and its goroutines send in another order.
+		second := keysOf(t, emptyLedger(t), bodyA, "mails", "https://us.example/1/labels")
+		if first["step"] != second["step"] || first["mails"] != second["mails"] ||
+			first["https://eu.example/1/labels"] != second["https://us.example/1/labels"] {
+			t.Errorf("got the keys %v, want %v again", second, first)
+		}
+	})
+}
+
+// The replica has the claim but not the completion, so a person releases the record.
+func TestReleaseOfAnOpenOutcomeKeepsTheMessageKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		first := keysOf(t, emptyLedger(t), bodyA, "labels")
+		replica := emptyLedger(t)
+		claim(t, replica, bodyA)
+		time.Sleep(time.Hour)
+		_, err := operator.Override(t.Context(), replica, lookedAt(t.Context(), replica, key), dedupe.Override{
+			Action: dedupe.ActionRelease, Operator: "ann", Reason: "failover", Resend: "ann",
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if second := keysOf(t, replica, bodyA, "labels"); first["labels"] != second["labels"] {
+			t.Errorf("got the key %s, want %s again", second["labels"], first["labels"])
+		}
+	})
+}
+
+func TestAnotherRequestAfterTheWindowHasNewKeys(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := emptyLedger(t)
+		first := keysOf(t, l, bodyA, "labels")
+		time.Sleep(30 * 24 * time.Hour)
+		if second := keysOf(t, l, `{"amount":7}`, "labels"); first["labels"] == second["labels"] {
+			t.Errorf("got the key %s for two requests, want two keys", first["labels"])
+		}
+	})
+}
+
+func TestMessagesOfOneOperationHaveDifferentIDs(t *testing.T) {
+	t.Parallel()
+	rec := completing(t, emptyLedger(t), dedupe.Result{}, sendingTo(t, "a/labels", "a/labels", "b/labels", "mails"))
+	ids := map[string]bool{}
+	for _, o := range rec.Result.Outgoing {
+		ids[o.ID] = true
+	}
+	if len(ids) != 4 {
+		t.Errorf("got %d ids, want 4", len(ids))
+	}
+}
+
+// After a failover, a job's row gets another serial number. The receiver must still recognise the work.
+func TestProducersMessageKeyIgnoresTheBody(t *testing.T) {
+	t.Parallel()
+	var keys []string
+	for _, body := range []string{`{"row":7}`, `{"row":40}`} {
+		err := outbox.Stage(t.Context(), emptyLedger(t), key, []dedupe.Outgoing{{To: "payouts", Body: []byte(body)}},
+			func(_ dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+				keys = append(keys, next.Result.Outgoing[0].Key)
+				return next, nil
+			})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if keys[0] != keys[1] {
+		t.Errorf("got the key %s, want %s again", keys[1], keys[0])
+	}
+}
