@@ -14,13 +14,27 @@ import (
 //
 // It calls edit at once with the claimed record and the additions so far. edit may set Outgoing, Replay and ValidUntil.
 // It runs under a lock, so it must not call Begin, Finish, CompleteWith or OnRejected.
-func (op *Operation) Finish(edit func(rec Record, additions *Result)) {
+// Once the handler has returned, Finish returns an error and does not call edit.
+func (op *Operation) Finish(edit func(rec Record, additions *Result)) error {
 	op.mu.Lock()
 	defer op.mu.Unlock()
+	if op.ended {
+		return errEnded
+	}
 	if op.additions == nil {
 		op.additions = &Result{}
 	}
 	edit(*op.claim, op.additions)
+	return nil
+}
+
+var errEnded = errors.New("the run has ended: make this call before the handler returns")
+
+// end refuses further additions and transactions, because the completion would not contain them.
+func (op *Operation) end() {
+	op.mu.Lock()
+	defer op.mu.Unlock()
+	op.ended = true
 }
 
 // finishResult merges the additions into the handler's result, and prepares it for the store.
@@ -71,8 +85,8 @@ func (op *Operation) CompleteWith(join func(Store, Transaction) (Transaction, er
 	}
 	op.mu.Lock()
 	defer op.mu.Unlock()
-	if op.txClosed {
-		return op.wrap("together", errors.New("the run has ended: join a transaction before the handler returns"))
+	if op.ended {
+		return op.wrap("together", errEnded)
 	}
 	tx, err := join(op.ledger.store, op.tx)
 	if err != nil {
@@ -86,7 +100,7 @@ func (op *Operation) CompleteWith(join func(Store, Transaction) (Transaction, er
 func (op *Operation) discard(ctx context.Context) {
 	op.mu.Lock()
 	tx := op.tx
-	op.tx, op.txClosed = nil, true
+	op.tx, op.ended = nil, true
 	op.mu.Unlock()
 	if tx == nil {
 		return

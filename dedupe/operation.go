@@ -45,7 +45,7 @@ type Operation struct {
 	begun      []string   // all steps, whether or not their marks were written
 	additions  *Result
 	tx         Transaction
-	txClosed   bool
+	ended      bool // the handler has returned, or was abandoned
 	onRejected func(error) error
 }
 

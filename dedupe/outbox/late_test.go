@@ -2,11 +2,13 @@ package outbox_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
 
@@ -54,4 +56,43 @@ func TestLateOwnersMessagesAreSent(t *testing.T) {
 			t.Errorf("%v, sent %d times", err, len(office.Sent))
 		}
 	})
+}
+
+// A goroutine that outlives its handler must learn that nobody stores its message, even before the run has ended.
+func TestSendAfterTheHandlerReturnedIsRefused(t *testing.T) {
+	t.Parallel()
+	var op *dedupe.Operation
+	sendLate := func(when string) {
+		if outbox.Send(t.Context(), op, dedupe.Outgoing{To: "payouts"}) == nil {
+			t.Errorf("%s: got nil from Send, want an error", when)
+		}
+		if op.CompleteWith(func(dedupe.Store, dedupe.Transaction) (tx dedupe.Transaction, _ error) {
+			return tx, nil
+		}) == nil {
+			t.Errorf("%s: got nil from CompleteWith, want an error", when)
+		}
+	}
+	for _, outcome := range []error{nil, errors.New("boom")} {
+		store := onOutcome{newRegister(), func() { sendLate("during the write") }}
+		l := newLedger(t, store, (&postOffice{}).Config(dedupe.Rerun))
+		inHandler(t, l, func(_ context.Context, own *dedupe.Operation) error {
+			op = own
+			return outcome
+		})
+		sendLate("after the run")
+	}
+}
+
+// onOutcome calls a function while an outcome is written.
+type onOutcome struct {
+	dedupe.Store
+
+	call func()
+}
+
+func (s onOutcome) Swap(ctx context.Context, k dedupe.Key, e dedupe.Expect, r dedupe.Record) (dedupe.Record, error) {
+	if r.State != dedupe.StateInProgress {
+		s.call()
+	}
+	return s.Store.Swap(ctx, k, e, r)
 }

@@ -22,11 +22,12 @@ const (
 
 // Send adds a message that goes out if the handler succeeds. It calls no broker, and is safe for concurrent use.
 // Call it before the effect if you can: if the message is refused, nothing has happened yet.
+// After the handler has returned, Send returns an error.
 func Send(ctx context.Context, op *dedupe.Operation, o dedupe.Outgoing) (err error) {
-	op.Finish(func(rec dedupe.Record, res *dedupe.Result) {
+	late := op.Finish(func(rec dedupe.Record, res *dedupe.Result) {
 		res.Outgoing, err = Append(ctx, op.Ledger(), rec, res.Outgoing, o)
 	})
-	if err != nil {
+	if err = cmp.Or(late, err); err != nil {
 		return &dedupe.Error{Op: "send", Key: op.Key(), Err: err}
 	}
 	return nil

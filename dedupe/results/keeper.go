@@ -109,11 +109,13 @@ func (k *Keeper) regenerate(ctx context.Context, rec dedupe.Record) (res dedupe.
 }
 
 // Replay sets what duplicates of the operation get. It is for handlers that do not return a [dedupe.Result].
+// Call it before the handler returns.
 func Replay(op *dedupe.Operation, r dedupe.Replay) {
-	op.Finish(func(_ dedupe.Record, res *dedupe.Result) { res.Replay = r })
+	_ = op.Finish(func(_ dedupe.Record, res *dedupe.Result) { res.Replay = r })
 }
 
 // ValidUntil sets when the operation's result expires. Later duplicates get a regenerated result, or no body.
+// Call it before the handler returns.
 func ValidUntil(op *dedupe.Operation, t time.Time) {
-	op.Finish(func(_ dedupe.Record, res *dedupe.Result) { res.ValidUntil = t })
+	_ = op.Finish(func(_ dedupe.Record, res *dedupe.Result) { res.ValidUntil = t })
 }
