@@ -14,7 +14,9 @@ type Outgoing struct {
 	// Default: ID. Like a step's key, it stays the same for the same work, even if the record is lost. It changes if an
 	// operator lets a completed operation run again.
 	Key string
-	// Group keeps messages in order: the group of a FIFO queue, or the key of a Kafka record.
+	// Group is the group of a FIFO queue, or the key of a Kafka record. One operation's messages keep their order in it.
+	// Messages of different operations can overtake each other, so give them a version if their order matters.
+	// Include the tenant: a stuck message holds up its whole group. Default: a group for each tenant and Key.
 	Group      string
 	Attributes map[string]string
 	Body       []byte

@@ -3,7 +3,6 @@ package edge
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net/http"
 	"time"
 
@@ -132,11 +131,7 @@ func (x *exchange) dispatch(ctx context.Context, rec dedupe.Record, replayed boo
 	ctx, cancel := context.WithTimeout(ctx, x.cfg.StoreTimeout)
 	defer cancel()
 	if _, err := x.ledger.Dispatch(ctx, rec, replayed); err != nil {
-		cause := any(err)
-		if safe := slog.LogValuer(nil); errors.As(err, &safe) { // A Sender's own text may quote a payload.
-			cause = safe
-		}
-		x.logError(ctx, "the operation took effect, but its outgoing messages could not be sent", "err", cause)
+		x.logError(ctx, "the operation took effect, but its outgoing messages could not be sent", "err", err)
 		return retryable(http.StatusServiceUnavailable, "outgoing_unsent",
 			"The operation was accepted, but could not be passed on yet.", 0)
 	}

@@ -84,10 +84,11 @@ func (s *Sender) isReserved(name string) bool {
 }
 
 // record converts a message. Without a group it uses the message's key, so that all copies reach one partition.
+// It adds the tenant, because customers choose keys and must not hold each other up.
 func (s *Sender) record(d outbox.Dispatch, o dedupe.Outgoing) *kgo.Record {
 	r := &kgo.Record{Topic: o.To, Key: []byte(o.Group), Value: o.Body}
 	if o.Group == "" {
-		r.Key = []byte(o.Key)
+		r.Key = []byte(dedupe.Key{Tenant: d.Key.Tenant, ID: o.Key}.StoreID())
 	}
 	if r.Value == nil {
 		r.Value = []byte{} // null would delete the key from a compacted topic

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -40,7 +41,7 @@ import (
 //
 // # Order
 //
-// [dedupe.Outgoing].Group becomes the record's key. Without a Group, the message's own key does.
+// [dedupe.Outgoing].Group becomes the record's key. Without a Group, the tenant and the message's key make it up.
 // Within a group, each message waits until the brokers have acknowledged the previous one.
 // A failed message is sent again later, with all that follow it.
 //
@@ -113,7 +114,7 @@ func (s *Sender) Close(ctx context.Context) error {
 func (s *Sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	all, err := s.records(d)
 	if err != nil {
-		return err
+		return guard.Loggable(err)
 	}
 	lines := inLines(all)
 	errs := make([]error, len(lines))
@@ -122,7 +123,7 @@ func (s *Sender) Send(ctx context.Context, d outbox.Dispatch) error {
 		tasks.Go(func() { errs[i] = s.sendInOrder(ctx, line) })
 	}
 	tasks.Wait()
-	return errors.Join(errs...)
+	return guard.Loggable(errors.Join(errs...))
 }
 
 // inLines groups records by topic and key, keeping their order.

@@ -150,9 +150,26 @@ func TestSenderKeepsCopiesAndGroupsInOnePartition(t *testing.T) {
 				t.Errorf("the key %q is in the partitions %v, want one", key, in)
 			}
 		}
-		if partitions["g"] == nil || partitions["key0"] == nil || len(partitions) != 6 || len(keys) < 2 {
+		if partitions["g"] == nil || len(partitions) != 6 || len(keys) < 2 {
 			t.Errorf("got keys and partitions %v, want the group, or the message's own key, and not all in one place",
 				partitions)
+		}
+	})
+}
+
+// Records with one key run in order. A stuck message must not hold up another tenant's message with the same key.
+func TestSenderGivesEachTenantsKeyItsOwnRecordKey(t *testing.T) {
+	t.Parallel()
+	inOffice(t, func(t *testing.T, x *office) {
+		for _, tenant := range []string{"acme", "mallory"} {
+			d := dispatch(outgoing("a", "", 0))
+			d.Key.Tenant = tenant
+			if err := x.Send(t.Context(), d); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if sent := x.sent("a"); string(sent[0].Key) == string(sent[1].Key) {
+			t.Errorf("got the record key %q for two tenants, want two keys", sent[0].Key)
 		}
 	})
 }

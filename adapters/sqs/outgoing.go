@@ -118,19 +118,17 @@ func (s *Sender) post(d outbox.Dispatch, o dedupe.Outgoing) (post, error) {
 		size:  len(o.Body) + sizeOf(attrs),
 		entry: types.SendMessageBatchRequestEntry{MessageBody: aws.String(string(o.Body)), MessageAttributes: attrs},
 	}
-	p.address(o)
+	p.address(d.Key.Tenant, o)
 	return p, nil
 }
 
 // address sets the group and deduplication id. A FIFO queue needs a group, so by default each key gets its own.
-func (p *post) address(o dedupe.Outgoing) {
+// Customers choose keys, so the group includes the tenant. It is a hash, because a key can be too long for a group.
+func (p *post) address(tenant string, o dedupe.Outgoing) {
 	p.group = o.Group
 	if isFIFO(o.To) {
 		if p.group == "" {
-			p.group = o.Key
-		}
-		if !isGroup(p.group) { // a key can be longer
-			p.group = o.ID
+			p.group = dedupe.Key{Tenant: tenant, ID: o.Key}.Hash()
 		}
 		p.entry.MessageDeduplicationId = &o.ID
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -40,6 +41,7 @@ import (
 //
 // Messages go to a standard queue in batches. Within a FIFO group, each message waits until SQS has accepted the
 // previous one. A failed message is sent again later, with all that follow it.
+// Without a [dedupe.Outgoing].Group, only messages with the same tenant and key share a group.
 //
 // # Cost
 //
@@ -82,7 +84,7 @@ func NewSender(client *sqs.Client, cfg SenderConfig) (*Sender, error) {
 func (s *Sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	all, err := s.posts(d)
 	if err != nil {
-		return err
+		return guard.Loggable(err)
 	}
 	var queues []string
 	posts := map[string][]post{}
@@ -96,7 +98,7 @@ func (s *Sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	for _, queue := range queues {
 		errs = append(errs, s.sendTo(ctx, queue, posts[queue]))
 	}
-	return errors.Join(errs...)
+	return guard.Loggable(errors.Join(errs...))
 }
 
 func (s *Sender) posts(d outbox.Dispatch) (all []post, err error) {

@@ -3,6 +3,8 @@ package sqs_test
 import (
 	"errors"
 	"fmt"
+	"log/slog"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -171,20 +173,37 @@ func TestSenderKeepsOrderOfAGroup(t *testing.T) {
 	})
 }
 
-func TestSenderGivesAFIFOQueueAGroup(t *testing.T) {
+// Customers choose their keys. A stuck message must not hold up another tenant's message with the same key.
+func TestSenderGivesEachTenantsKeyItsOwnGroup(t *testing.T) {
 	t.Parallel()
 	inFIFO(t, func(t *testing.T, r *rig) {
-		short, long := outgoing(r.queue, 0), outgoing(r.queue, 1)
-		long.Key = strings.Repeat("k", 200)
-		if err := r.sender().Send(t.Context(), dispatch(short, long)); err != nil {
-			t.Fatal(err)
+		for n, c := range []struct{ tenant, key string }{
+			{"acme", "order-1"}, {"acme", "order-1"}, {"mallory", "order-1"}, {"acme", strings.Repeat("k", 200)},
+		} {
+			d := dispatch(outgoing(r.queue, n))
+			d.Key.Tenant, d.Messages[0].Key = c.tenant, c.key
+			if err := r.sender().Send(t.Context(), d); err != nil {
+				t.Fatal(err)
+			}
 		}
-		var groups []string
+		groups := map[string][]string{}
 		for _, m := range r.inFIFO() {
-			groups = append(groups, m.Group)
+			groups[m.Group] = append(groups[m.Group], m.Body)
 		}
-		if !slices.Equal(groups, []string{"key0", "id1"}) {
-			t.Errorf("got groups %v, want the key, or the id of one whose key is too long", groups)
+		got := slices.SortedFunc(maps.Values(groups), slices.Compare)
+		if want := "[[body 0 body 1] [body 2] [body 3]]"; fmt.Sprint(got) != want {
+			t.Errorf("got the groups %v, want %s", got, want)
+		}
+	})
+}
+
+// Package outbox withholds a Sender's error text, unless the error says that it may be logged.
+func TestSendersAdviceMayBeLogged(t *testing.T) {
+	t.Parallel()
+	inFIFO(t, func(t *testing.T, r *rig) {
+		err := r.sender().Send(t.Context(), dispatch(outgoing(r.queue+"-missing", 0)))
+		if v := slog.AnyValue(err).Resolve(); v.Kind() != slog.KindString || v.String() != err.Error() {
+			t.Errorf("got %v of kind %v, want the error's text", v, v.Kind())
 		}
 	})
 }

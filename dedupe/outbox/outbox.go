@@ -2,9 +2,7 @@ package outbox
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/guard"
@@ -16,6 +14,9 @@ type Sender interface {
 	// without ID and CreatedAt. A bad message that passes Check stays unsent until an operator acts.
 	Check(d Dispatch) error
 	// Send returns nil once all messages are accepted durably. After an error, all may be sent again with the same ids.
+	//
+	// The error's text may quote a payload, so logs and callers see only its type. To show more, return an error that
+	// implements slog.LogValuer, as the SQS and Kafka senders do. errors.Is and errors.As work either way.
 	Send(ctx context.Context, d Dispatch) error
 }
 
@@ -64,20 +65,6 @@ func (b Outbox) Publish(
 		return fmt.Errorf("sending %d messages: %w", len(stored), sendError{err})
 	}
 	return nil
-}
-
-// A sendError hides ErrNoResult. A sender may get it from a ledger of its own, although these messages are not lost.
-type sendError struct{ error }
-
-func (e sendError) Is(target error) bool {
-	return target != dedupe.ErrNoResult && errors.Is(e.error, target)
-}
-
-func (e sendError) As(target any) bool { return errors.As(e.error, target) }
-
-// LogValue leaves the text out, because a Sender may quote a payload.
-func (e sendError) LogValue() slog.Value {
-	return slog.StringValue(fmt.Sprintf("the Sender failed with a %T", e.error))
 }
 
 // An encoder is the part of results.Keeper that compresses and seals messages.

@@ -142,9 +142,5 @@ func (r *Relay) take(key dedupe.Key, mayRepeat bool) bool {
 func (r *Relay) send(ctx context.Context, key dedupe.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
 	defer cancel()
-	err := flush(ctx, r.ledger, key, true)
-	if refusal, ok := errors.AsType[sendError](err); ok {
-		return fmt.Errorf("%v: %v", key, refusal.LogValue())
-	}
-	return err
+	return flush(ctx, r.ledger, key, true)
 }

@@ -55,14 +55,10 @@ func (r *Runner) log(ctx context.Context, e Event) {
 	r.cfg.Logger.LogAttrs(ctx, level, text, attrs...)
 }
 
-// errText leaves out what an application's errors say, since they may quote a payload.
+// errText leaves out the text of a failed question, since it may quote a payload.
 func errText(e Event) string {
-	var own *askError
-	switch {
-	case errors.As(e.Err, &own):
+	if own, ok := errors.AsType[*askError](e.Err); ok {
 		return withheld("the question failed", own.err)
-	case e.Kind == KindNotSent && !errors.Is(e.Err, dedupe.ErrNoResult):
-		return withheld("the sending failed", e.Err)
 	}
 	return e.Err.Error()
 }
