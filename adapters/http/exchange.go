@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
 // An exchange is one request and its response. Its methods either respond or return the problem to respond with.
@@ -127,11 +128,15 @@ func (x *exchange) write(res dedupe.Result) {
 }
 
 // dispatch withholds success until the outgoing messages are sent, because the client's retry sends them again.
+// If a running relay will send them, the client need not retry.
 func (x *exchange) dispatch(ctx context.Context, rec dedupe.Record, replayed bool) *problem {
 	ctx, cancel := context.WithTimeout(ctx, x.cfg.StoreTimeout)
 	defer cancel()
 	if _, err := x.ledger.Dispatch(ctx, rec, replayed); err != nil {
 		x.logError(ctx, "the operation took effect, but its outgoing messages could not be sent", "err", err)
+		if errors.Is(err, sentinel.ErrRelayed) && rec.AwaitsRelay() {
+			return nil
+		}
 		return retryable(http.StatusServiceUnavailable, "outgoing_unsent",
 			"The operation was accepted, but could not be passed on yet.", 0)
 	}

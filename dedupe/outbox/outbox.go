@@ -2,7 +2,9 @@ package outbox
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/guard"
@@ -29,7 +31,7 @@ func (SendFunc) Check(Dispatch) error { return nil }
 // Send implements [Sender].
 func (f SendFunc) Send(ctx context.Context, d Dispatch) error { return f(ctx, d) }
 
-// A Dispatch holds all messages of one operation, in order.
+// A Dispatch holds the messages of one operation, in order. When a relay retries, it holds one message at a time.
 type Dispatch struct {
 	Key      dedupe.Key // of the operation that sends them
 	Replayed bool       // they may have been sent before
@@ -37,14 +39,18 @@ type Dispatch struct {
 }
 
 // An Outbox connects a ledger to a Sender.
-type Outbox struct{ Sender Sender }
+type Outbox struct {
+	Sender Sender
+
+	relays *sync.Map // the set of working relays
+}
 
 // New returns the value for [dedupe.Config].Outbox: an [Outbox], or nil if s is nil.
 func New(s Sender) dedupe.Outbox {
 	if s == nil {
 		return nil
 	}
-	return Outbox{s}
+	return Outbox{s, &sync.Map{}}
 }
 
 // Publish implements [dedupe.Outbox]. It decodes the messages in place, and sends none unless all can be decoded.
@@ -61,10 +67,21 @@ func (b Outbox) Publish(
 		}
 	}
 	d := Dispatch{Key: key, Replayed: replayed, Messages: stored}
-	if err := guard.Err(func() error { return b.Sender.Send(ctx, d) }); err != nil {
-		return fmt.Errorf("sending %d messages: %w", len(stored), sendError{err})
+	if accepted, _ := ctx.Value(acceptedKey{}).(*sync.Map); accepted != nil {
+		err = b.sendRest(ctx, d, accepted)
+	} else {
+		err = b.send(ctx, d)
+	}
+	if err != nil {
+		// After a set-up error, the relay cannot send either until a person acts.
+		relayed := b.relayed(l, key) && !errors.Is(err, dedupe.ErrSetup)
+		return fmt.Errorf("sending %d messages: %w", len(stored), sendError{err, relayed})
 	}
 	return nil
+}
+
+func (b Outbox) send(ctx context.Context, d Dispatch) error {
+	return guard.Err(func() error { return b.Sender.Send(ctx, d) })
 }
 
 // An encoder is the part of results.Keeper that compresses and seals messages.

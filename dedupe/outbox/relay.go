@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -29,13 +29,11 @@ type RelayConfig struct {
 // was down. It reads an index of just these records: one query on PostgreSQL, sixteen on DynamoDB.
 //
 // A Relay is safe for concurrent use, and any number of processes may run one. Two relays may send the same message,
-// with the same id and idempotency key. Messages of different keys leave in any order.
+// with the same id and idempotency key. Messages of different keys can overtake each other, even in one group.
 type Relay struct {
 	ledger *dedupe.Ledger
 	cfg    RelayConfig
-
-	mu    sync.Mutex
-	tried map[dedupe.Key]time.Time // the waiting keys, with the time of their last try or zero
+	tries  tries
 }
 
 const (
@@ -55,13 +53,18 @@ func NewRelay(l *dedupe.Ledger, cfg RelayConfig) (*Relay, error) {
 	if err := errors.Join(problems...); err != nil {
 		return nil, fmt.Errorf("outbox: the relay cannot be built: %w", err)
 	}
-	return &Relay{ledger: l, cfg: cfg}, nil
+	return &Relay{ledger: l, cfg: cfg, tries: tries{last: map[dedupe.Key]try{}}}, nil
 }
 
 // Run makes passes until ctx ends. It reports failures to the ledger's logger.
+//
+// While Run can list the records, HTTP routes on the same ledger report success during a broker outage.
 func (r *Relay) Run(ctx context.Context) {
+	defer r.announce(false)
 	for {
-		if err := r.Pass(ctx); err != nil && ctx.Err() == nil {
+		keys, err := r.list(ctx)
+		r.announce(err == nil)
+		if err = errors.Join(err, r.sendAll(ctx, keys)); err != nil && ctx.Err() == nil {
 			r.ledger.Config().Logger.ErrorContext(ctx, "the relay has left messages unsent", "err", err)
 		}
 		if !retry.Sleep(ctx, retry.Spread(r.cfg.Every)) {
@@ -70,23 +73,78 @@ func (r *Relay) Run(ctx context.Context) {
 	}
 }
 
-// Pass tries the waiting keys, eight at a time and for up to 30 s each. A failing key does not stop the others.
-// Keys that have failed before come last. If they still fail after 30 s, the next pass goes on with the rest of them.
+// announce tells the ledger's Outbox whether it can count on this relay.
+func (r *Relay) announce(working bool) {
+	switch box, _ := r.ledger.Config().Outbox.(Outbox); {
+	case box.relays == nil:
+	case working:
+		box.relays.Store(r, true)
+	default:
+		box.relays.Delete(r)
+	}
+}
+
+// relayed reports whether a running relay will find the unsent messages of this ledger and key.
+func (b Outbox) relayed(l *dedupe.Ledger, key dedupe.Key) (found bool) {
+	if b.relays != nil {
+		b.relays.Range(func(v, _ any) bool {
+			r, _ := v.(*Relay)
+			found = r.ledger == l && slices.Contains(r.cfg.Operations, key.Operation)
+			return !found
+		})
+	}
+	return found
+}
+
+// Pass tries the waiting keys, oldest first, eight at a time and for up to 30 s each. A failing key does not stop the
+// others. If failures drag the pass out beyond 30 s, it goes on with the new keys, and retries others for 30 s more.
+// Give it at least two minutes.
 func (r *Relay) Pass(ctx context.Context) error {
+	keys, err := r.list(ctx)
+	return cmp.Or(errors.Join(err, r.sendAll(ctx, keys)), ctx.Err())
+}
+
+// list returns the waiting keys, oldest first. After an error it returns those that it has found so far.
+func (r *Relay) list(ctx context.Context) (keys []dedupe.Key, err error) {
+	since, due := map[dedupe.Key]time.Time{}, r.ledger.Now().Add(-r.cfg.Every)
+	for q := (dedupe.Query{Relay: true}); ; {
+		var page dedupe.Listing
+		page, err = r.ledger.List(ctx, q)
+		for _, rec := range page.Records {
+			if slices.Contains(r.cfg.Operations, rec.Key.Operation) && !rec.AttentionAt.After(due) {
+				since[rec.Key] = rec.AttentionAt
+			}
+		}
+		if q.Page = page.Next; q.Page == "" {
+			break
+		}
+	}
+	if err == nil {
+		r.tries.keepOnly(since)
+	}
+	return slices.SortedFunc(maps.Keys(since), func(a, b dedupe.Key) int { return since[a].Compare(since[b]) }), err
+}
+
+func (r *Relay) sendAll(ctx context.Context, keys []dedupe.Key) error {
 	var workers sync.WaitGroup
 	var failed atomic.Int64
 	var first error
-	keys, err := r.list(ctx)
-	r.order(keys)
-	slots, start := make(chan struct{}, relayWorkers), time.Now()
-	for _, key := range keys {
+	slots, start, rotated := make(chan struct{}, relayWorkers), time.Now(), false
+	for i := range keys {
 		slots <- struct{}{}
-		mayRepeat := failed.Load() == 0 || time.Since(start) < relayTimeout
-		if ctx.Err() != nil || !r.take(key, mayRepeat) {
+		late := failed.Load() > 0 && time.Since(start) >= relayTimeout
+		if late && !rotated { // Otherwise old keys with a silent destination would starve all others.
+			r.tries.rotate(keys[i:])
+			start, rotated, late = time.Now(), true, false
+		}
+		accepted, ok := r.tries.take(keys[i], !late)
+		if ctx.Err() != nil || !ok {
 			break
 		}
 		workers.Go(func() {
-			if err := r.send(ctx, key); err != nil && failed.Add(1) == 1 {
+			ctx, cancel := context.WithTimeout(context.WithValue(ctx, acceptedKey{}, accepted), relayTimeout)
+			defer cancel()
+			if err := flush(ctx, r.ledger, keys[i], true); err != nil && failed.Add(1) == 1 {
 				first = err
 			}
 			<-slots
@@ -94,53 +152,7 @@ func (r *Relay) Pass(ctx context.Context) error {
 	}
 	workers.Wait()
 	if first != nil {
-		return errors.Join(err, fmt.Errorf("outbox: failed keys: %d; the first: %w", failed.Load(), first))
+		return fmt.Errorf("outbox: failed keys: %d; the first: %w", failed.Load(), first)
 	}
-	return cmp.Or(err, ctx.Err())
-}
-
-func (r *Relay) list(ctx context.Context) (keys []dedupe.Key, _ error) {
-	due := r.ledger.Now().Add(-r.cfg.Every)
-	for q := (dedupe.Query{Relay: true}); ; {
-		page, err := r.ledger.List(ctx, q)
-		for _, rec := range page.Records {
-			if slices.Contains(r.cfg.Operations, rec.Key.Operation) && !rec.AttentionAt.After(due) {
-				keys = append(keys, rec.Key)
-			}
-		}
-		if q.Page = page.Next; q.Page == "" {
-			return keys, err
-		}
-	}
-}
-
-// order sorts the keys by their last try, and forgets all others. Ties are random, so that a short-lived process does
-// not get stuck on the same keys as the one before.
-func (r *Relay) order(keys []dedupe.Key) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	tried := make(map[dedupe.Key]time.Time, len(keys))
-	for _, key := range keys {
-		tried[key] = r.tried[key]
-	}
-	r.tried = tried
-	rand.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] }) //nolint:gosec // no secret
-	slices.SortFunc(keys, func(a, b dedupe.Key) int { return tried[a].Compare(tried[b]) })
-}
-
-// take reports whether the key may be tried now, and notes the try.
-func (r *Relay) take(key dedupe.Key, mayRepeat bool) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	ok := mayRepeat || r.tried[key].IsZero()
-	if ok {
-		r.tried[key] = time.Now()
-	}
-	return ok
-}
-
-func (r *Relay) send(ctx context.Context, key dedupe.Key) error {
-	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
-	defer cancel()
-	return flush(ctx, r.ledger, key, true)
+	return nil
 }

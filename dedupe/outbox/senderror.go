@@ -7,10 +7,14 @@ import (
 	"log/slog"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
 // A sendError stands for a Sender's error, and is safe to log however it is wrapped.
-type sendError struct{ cause error }
+type sendError struct {
+	cause   error
+	relayed bool // a running relay will send the messages
+}
 
 // Error leaves the Sender's text out, because it may quote a payload or a key.
 func (e sendError) Error() string {
@@ -31,6 +35,9 @@ func (e sendError) Error() string {
 
 // Is hides ErrNoResult. A sender may get it from a ledger of its own, although these messages are not lost.
 func (e sendError) Is(target error) bool {
+	if target == sentinel.ErrRelayed {
+		return e.relayed
+	}
 	return target != dedupe.ErrNoResult && errors.Is(e.cause, target)
 }
 

@@ -1,4 +1,4 @@
-// Package sentinel holds the errors that packages dedupe and queue share, so that neither imports the other.
+// Package sentinel holds the errors that packages share without importing each other.
 package sentinel
 
 import "errors"
@@ -8,4 +8,6 @@ var (
 	ErrSetup = errors.New("set-up cannot work")
 	// ErrDraining is the cause of a handler's cancelled context when its worker stops.
 	ErrDraining = errors.New("worker is draining")
+	// ErrRelayed matches a failure to send messages that a running relay will send.
+	ErrRelayed = errors.New("left to the relay")
 )

@@ -1,0 +1,94 @@
+package edge_test
+
+import (
+	"cmp"
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// A listingStore can lose the permission to list its records.
+type listingStore struct {
+	*memory.Store
+
+	err error
+}
+
+func (s listingStore) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+	if s.err != nil {
+		return dedupe.Listing{}, s.err
+	}
+	return s.Store.List(ctx, q)
+}
+
+func TestBrokerOutageIsHiddenOnlyIfARelayWillSend(t *testing.T) {
+	t.Parallel()
+	const unsent = "503 outgoing_unsent retry"
+	for name, c := range map[string]struct {
+		operation, want  string
+		listErr, sendErr error
+		stopped, foreign bool
+	}{
+		"a relay runs":                {want: "202"},
+		"it has stopped":              {stopped: true},
+		"it serves another operation": {operation: "refund"},
+		"it serves another table":     {foreign: true},
+		"it cannot list":              {listErr: errDown},
+		"the queue does not exist":    {sendErr: dedupe.ErrSetup},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				var r *rig
+				r = newRig(t, listingStore{memory.New(), c.listErr}, func(cfg *edge.Config) {
+					cfg.Ledger.Outbox = outbox.New(outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
+						return cmp.Or(c.sendErr, r.send(ctx, d))
+					}))
+				})
+				r.connect(r.once(enqueue, say(202, receipt)))
+				r.senderDown.Store(true)
+				ledger := r.edge.Ledger()
+				if c.foreign {
+					ledger, _ = dedupe.NewLedger(memory.New(), ledger.Config())
+				}
+				stop := startRelay(t, ledger, cmp.Or(c.operation, "pay"))
+				defer stop()
+				if c.stopped {
+					stop()
+				}
+				r.want(cmp.Or(c.want, unsent))
+
+				r.senderDown.Store(false)
+				time.Sleep(time.Minute)
+				if got := r.sent.Load(); c.want != "" && got != 1 {
+					t.Errorf("got %d messages after the outage, want 1", got)
+				}
+			})
+		})
+	}
+}
+
+func (r *rig) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+	return r.Store.(dedupe.Lister).List(ctx, q)
+}
+
+func startRelay(t *testing.T, l *dedupe.Ledger, operation string) (stop func()) {
+	t.Helper()
+	relay, err := outbox.NewRelay(l, outbox.RelayConfig{Operations: []string{operation}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	go relay.Run(ctx)
+	synctest.Wait()
+	return func() {
+		cancel()
+		synctest.Wait()
+	}
+}
