@@ -4,9 +4,14 @@ locals {
     for role in ["worker", "reconciler", "operator", "viewer"] : role => jsondecode(file("${path.module}/policies/${role}.json"))
   }
 
+  # A replica's ARN differs from the table's only in its region.
+  tables = concat([aws_dynamodb_table.records.arn], [
+    for region in var.replica_regions : replace(aws_dynamodb_table.records.arn, "/:dynamodb:[^:]+:/", ":dynamodb:${region}:")
+  ])
+
   resources = {
-    table        = [aws_dynamodb_table.records.arn]
-    index        = ["${aws_dynamodb_table.records.arn}/index/${local.table.index.name}"]
+    table        = local.tables
+    index        = [for arn in local.tables : "${arn}/index/${local.table.index.name}"]
     audit        = [aws_dynamodb_table.audit.arn]
     queue        = [for queue in aws_sqs_queue.work : queue.arn]
     dead_letters = [for queue in aws_sqs_queue.dead_letters : queue.arn]

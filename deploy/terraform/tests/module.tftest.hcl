@@ -1,6 +1,11 @@
 # terraform test: needs the provider, but neither credentials nor AWS, and makes nothing.
 mock_provider "aws" {}
 
+override_resource {
+  target = aws_dynamodb_table.records
+  values = { arn = "arn:aws:dynamodb:eu-central-1:123456789012:table/claimonce" }
+}
+
 run "table_alone" {
   variables {
     workers = { api = { operations = ["refund"] } }
@@ -77,6 +82,23 @@ run "standby" {
   assert {
     condition     = aws_dynamodb_table.records.stream_view_type == "NEW_AND_OLD_IMAGES"
     error_message = "Replicas are fed by the table's stream."
+  }
+}
+
+run "policies_reach_the_standby_table" {
+  variables {
+    replica_regions = ["eu-west-1"]
+    workers         = { api = { operations = ["refund"], reconciles = true } }
+  }
+  assert {
+    condition = alltrue([
+      for policy in concat(values(aws_iam_policy.worker), values(aws_iam_policy.role)) : length(setsubtract([
+        "arn:aws:dynamodb:eu-central-1:123456789012:table/claimonce",
+        "arn:aws:dynamodb:eu-west-1:123456789012:table/claimonce",
+        "arn:aws:dynamodb:eu-west-1:123456789012:table/claimonce/index/attention",
+      ], flatten(jsondecode(policy.policy).Statement[*].Resource))) == 0
+    ])
+    error_message = "After a failover, every role needs the standby table and its index."
   }
 }
 
