@@ -137,3 +137,13 @@ func TestAResultNeedsAClickAndAnAuditEntry(t *testing.T) {
 		p.Press("Show the result").Has("the server is down").Lacks("IBAN")
 	})
 }
+
+func TestOnlyAssetsAreServedWithoutSigningIn(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		stranger := w.Tab("", 0)
+		consoletest.Equal(t, "an asset", stranger.Get("assets/base.css").Status, http.StatusOK)
+		for _, path := range []string{"..%2fpages%2fnow.html", "%2e%2e%2fpages%2f", "%2e%2e", "%2e"} {
+			consoletest.Equal(t, path, stranger.Get("assets/"+path).Lacks("{{").Status, http.StatusNotFound)
+		}
+	})
+}

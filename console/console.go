@@ -92,7 +92,9 @@ func New(cfg Config) (*Console, error) {
 		}
 	}
 	c.watcher = watcher{desk: cfg.Desk, scope: cfg.Scope, queues: slices.Sorted(maps.Keys(c.trays))}
-	c.mux.Handle("GET /assets/{file}", http.FileServerFS(files))
+	// Without Hosts the console serves this machine, whose user can ask the broker anyway.
+	c.watcher.hideCounts = cfg.Scope.Tenant != "" && len(cfg.Hosts) > 0
+	c.mux.HandleFunc("GET /assets/{file}", serveAsset)
 	for _, r := range c.routes() {
 		c.mux.Handle(r.pattern, c.guarded(r))
 	}

@@ -82,7 +82,7 @@ func (c *Console) groupRows(rows []row) (groups []group) {
 // judge gives the all-clear only if the console could see everything.
 func (n nowPage) judge(urgent []row) verdict {
 	uncounted := func(q queueState) bool { return q.Err != nil || q.Dead < 0 }
-	stalled := func(q queueState) bool { return q.Waiting > 0 && q.InFlight == 0 }
+	stalled := func(q queueState) bool { return q.Waiting != 0 && q.InFlight == 0 }
 	unwatched := func(q queueState) bool { return q.Waiting != 0 && q.InFlight < 0 }
 	switch {
 	case n.Err != nil:
@@ -99,6 +99,8 @@ func (n nowPage) judge(urgent []row) verdict {
 	case len(urgent) > 0:
 		oldest := slices.MinFunc(urgent, func(a, b row) int { return a.AttentionAt.Compare(b.AttentionAt) })
 		return verdict{toneWarn, needYou(len(urgent), "operation"), waited(oldest.Record)}
+	case n.OthersErr != nil:
+		return verdict{toneBad, "Cannot tell what needs you", "The console read only a part of the attention list."}
 	case len(n.Proposals) > 0:
 		return verdict{toneWarn, needYou(len(n.Proposals), "proposal"), "A second person must agree."}
 	case n.Dead > 0:

@@ -6,6 +6,7 @@ import (
 	"context"
 	"embed"
 	"html/template"
+	"io/fs"
 	"net/http"
 	"net/url"
 	"strings"
@@ -39,6 +40,16 @@ type frame struct {
 }
 
 const themeCookie = "claimonce-theme"
+
+// serveAsset needs no sign-in. An escaped slash gets past the route's pattern, so it serves only names that it finds.
+func serveAsset(w http.ResponseWriter, r *http.Request) {
+	name := "assets/" + r.PathValue("file")
+	if _, err := fs.Stat(files, name); err != nil { // Stat refuses "." and ".." in a name.
+		http.NotFound(w, r)
+		return
+	}
+	http.ServeFileFS(w, r, files, name)
+}
 
 func parsePages() (*template.Template, error) {
 	return template.New("").Funcs(template.FuncMap{

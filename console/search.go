@@ -50,7 +50,7 @@ func (c *Console) search(ctx context.Context, v visit) (page, error) {
 	if s.Hash != "" {
 		s.Scan = c.offerScan(ctx)
 	}
-	return page{template: "search", Title: "Search", Data: s}, cmp.Or(listed.Err, listed.UnsentErr)
+	return page{template: "search", Title: "Search", Data: s}, cmp.Or(listed.Err, listed.OthersErr, listed.UnsentErr)
 }
 
 func (s *searchPage) match(waiting []dedupe.Record, fits func(dedupe.Key) bool) {

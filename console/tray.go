@@ -51,15 +51,14 @@ func (c *Console) lookAtLetters(ctx context.Context, v visit, t *tray) (page, er
 	if err := t.handBack(ctx); err != nil {
 		return page{}, err
 	}
-	batch, err := c.desk.Look(ctx, c.desk.Queues[v.form.Get("operation")], operator.Selection{Limit: maxLetters})
+	selection := operator.Selection{Scope: c.cfg.Scope, Limit: maxLetters}
+	batch, err := c.desk.Look(ctx, c.desk.Queues[v.form.Get("operation")], selection)
 	if err != nil {
 		return page{}, err
 	}
 	t.batch, t.by, t.until = batch, v.Name, cmp.Or(batch.Until, time.Now().Add(maxHold))
 	for _, l := range batch.Letters {
-		if c.cfg.Scope.Has(l.Record.Key) {
-			t.letters = append(t.letters, letter{Letter: l, Item: rand.Text()})
-		}
+		t.letters = append(t.letters, letter{Letter: l, Item: rand.Text()})
 	}
 	t.timer = time.AfterFunc(time.Until(t.until), func() {
 		t.mu.Lock()

@@ -14,6 +14,7 @@ import (
 const (
 	lookEvery   = 10 * time.Second
 	reloadEvery = time.Minute
+	backlogTime = 5 * time.Second // for the lists that can be very long; the rest of readTimeout is for the rows
 	maxRows     = 100
 	maxSamples  = 360 // an hour of looks
 )
@@ -24,6 +25,8 @@ type watcher struct {
 	desk   *operator.Desk
 	scope  operator.Scope
 	queues []string // the operations whose queues are in the scope
+	// hideCounts keeps a queue's counts from one tenant's people, because a broker counts all tenants together.
+	hideCounts bool
 
 	outdated atomic.Bool // A person has changed something, so the next request looks at once.
 	records  recent[row] // by store id
@@ -36,11 +39,12 @@ type watcher struct {
 type snapshot struct {
 	At        time.Time // of the last look that succeeded
 	Err       error     // of the last look
-	UnsentErr error     // The last look could read the attention list, but not the relay's.
+	OthersErr error     // The last look could list the unknown outcomes, but not the rest of the attention list.
+	UnsentErr error     // The last look could not read the relay's list.
 	Queues    []queueState
 	tried     time.Time
-	waiting   []dedupe.Record // keys and times only: the attention list, then the relay's, each the oldest first
-	partial   bool            // The relay's list was not read to its end.
+	waiting   []dedupe.Record // keys and times only: unknown outcomes, other records, then unsent messages
+	partial   bool            // A list was not read to its end.
 	rows      []row           // the first maxRows of waiting
 	samples   []sample
 }
@@ -75,24 +79,44 @@ func (w *watcher) look(ctx context.Context) snapshot {
 	var calls sync.WaitGroup
 	s.Queues = make([]queueState, len(w.queues))
 	for i, operation := range w.queues {
-		calls.Go(func() {
-			depth, err := w.desk.Queues[operation].Depth(ctx)
-			s.Queues[i] = queueState{depth, operation, err}
-		})
+		calls.Go(func() { s.Queues[i] = w.count(ctx, operation) })
 	}
-	waiting, err := w.desk.Waiting(ctx, w.scope)
-	if s.Err, s.UnsentErr = err, nil; err == nil {
-		unsent, more, err := w.desk.Unsent(ctx, w.scope)
-		s.partial, s.UnsentErr = more || err != nil, err
-		// Unsent messages come last, so that a backlog cannot push an unknown outcome off the page.
-		waiting = append(waiting, unsent...)
-		s.At, s.waiting, s.rows = w.last.tried, waiting, w.loadRows(ctx, waiting[:min(len(waiting), maxRows)])
-		if err == nil { // Otherwise the count is too low, and the trend would show a recovery.
-			s.samples = append(s.samples[max(0, len(s.samples)-maxSamples):], sample{s.At, len(waiting)})
+	unknown, err := w.desk.Unknown(ctx, w.scope)
+	if s.Err, s.OthersErr, s.UnsentErr = err, nil, nil; err == nil {
+		// Unknown outcomes come first, so that no backlog can push one off the page.
+		s.At, s.waiting = s.tried, slices.Concat(unknown, w.listBacklog(ctx, s, unknown))
+		s.rows = w.loadRows(ctx, s.waiting[:min(len(s.waiting), maxRows)])
+		if s.OthersErr == nil && s.UnsentErr == nil { // Otherwise the count is too low, and looks like a recovery.
+			s.samples = append(s.samples[max(0, len(s.samples)-maxSamples):], sample{s.At, len(s.waiting)})
 		}
 	}
 	calls.Wait()
 	return *s
+}
+
+// listBacklog returns the rest of the attention list and then the unsent messages. It notes in s what may be missing.
+func (w *watcher) listBacklog(ctx context.Context, s *snapshot, unknown []dedupe.Record) []dedupe.Record {
+	ctx, cancel := context.WithTimeout(ctx, backlogTime)
+	defer cancel()
+	listed := make(map[dedupe.Key]bool, len(unknown))
+	for _, rec := range unknown {
+		listed[rec.Key] = true
+	}
+	others, othersErr := w.desk.Waiting(ctx, w.scope)
+	unsent, more, unsentErr := w.desk.Unsent(ctx, w.scope)
+	s.OthersErr, s.UnsentErr, s.partial = othersErr, unsentErr, more || othersErr != nil || unsentErr != nil
+	return append(slices.DeleteFunc(others, func(rec dedupe.Record) bool { return listed[rec.Key] }), unsent...)
+}
+
+// count never hides a zero, which is true for every tenant.
+func (w *watcher) count(ctx context.Context, operation string) queueState {
+	depth, err := w.desk.Queues[operation].Depth(ctx)
+	for _, n := range []*int64{&depth.Waiting, &depth.InFlight, &depth.Dead} {
+		if *n > 0 && w.hideCounts {
+			*n = -1
+		}
+	}
+	return queueState{depth, operation, err}
 }
 
 func (w *watcher) loadRows(ctx context.Context, listed []dedupe.Record) []row {

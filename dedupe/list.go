@@ -18,8 +18,9 @@ type Query struct {
 	Page  string // "" for the first page, then the Next of the last Listing
 	Limit int    // the most records to read; 0 leaves it to the store
 
-	// Attention asks for the records whose NeedsAttention is set. The fields below are then ignored.
-	Attention bool
+	// Attention asks for the records whose NeedsAttention is set. Unknown narrows them to [StateUnknown], so that
+	// no backlog can hide those. The fields below are then ignored.
+	Attention, Unknown bool
 	// Relay asks for the records that await a relay: see [Record.AwaitsRelay]. The fields below are then ignored.
 	Relay bool
 
@@ -35,7 +36,7 @@ type Query struct {
 // Finds reports whether the query asks for a record. A store's filter must agree with it.
 func (q Query) Finds(rec Record) bool {
 	if q.Attention {
-		return rec.NeedsAttention != 0
+		return rec.NeedsAttention != 0 && (!q.Unknown || rec.State == StateUnknown)
 	}
 	if q.Relay {
 		return rec.AwaitsRelay()

@@ -13,8 +13,16 @@ import (
 // Waiting returns the attention list, the longest waiting first. Only Key and AttentionAt are set, and the list may lag
 // behind recent writes. It reads no records: on DynamoDB it costs 16 index queries. After an error the list is partial.
 func (d *Desk) Waiting(ctx context.Context, s Scope) ([]dedupe.Record, error) {
-	var found []dedupe.Record
-	for q := (dedupe.Query{Attention: true}); ; {
+	return d.listed(ctx, s, dedupe.Query{Attention: true})
+}
+
+// Unknown is like [Desk.Waiting], for the unknown outcomes alone. On DynamoDB it costs 8 index queries.
+func (d *Desk) Unknown(ctx context.Context, s Scope) ([]dedupe.Record, error) {
+	return d.listed(ctx, s, dedupe.Query{Attention: true, Unknown: true})
+}
+
+func (d *Desk) listed(ctx context.Context, s Scope, q dedupe.Query) (found []dedupe.Record, _ error) {
+	for {
 		page, err := d.Ledger.List(ctx, q)
 		for _, rec := range page.Records {
 			if s.Has(rec.Key) {
@@ -60,33 +68,44 @@ type Filter struct {
 	Limit     int           // the most records to return; default 100
 }
 
-// List returns whole records, and whether there may be more.
+// List returns whole records, and whether there may be more. The attention list starts with the unknown outcomes.
 //
-// The attention list and the unknown state cost [Desk.Waiting] plus one read per record. Any other state scans the
-// store, which must be a [dedupe.Browser].
+// The unknown state costs [Desk.Unknown] plus one read per record, and the attention list adds [Desk.Waiting].
+// Any other state scans the store, which must be a [dedupe.Browser].
 func (d *Desk) List(ctx context.Context, f Filter) (found []dedupe.Record, more bool, err error) {
 	f.Limit = cmp.Or(max(f.Limit, 0), 100)
-	if f.State != dedupe.StateAbsent && f.State != dedupe.StateUnknown {
+	queries := []dedupe.Query{{Attention: true, Unknown: true}}
+	if f.State == dedupe.StateAbsent {
+		queries = append(queries, dedupe.Query{Attention: true})
+	} else if f.State != dedupe.StateUnknown {
 		return d.scan(ctx, f)
 	}
-	waiting, err := d.Waiting(ctx, f.Scope)
-	if err != nil {
-		return nil, false, err
-	}
-	for _, listed := range waiting {
-		if len(found) == f.Limit {
-			return found, true, nil
-		}
-		rec, err := d.Ledger.Load(ctx, listed.Key)
+	loaded := map[dedupe.Key]bool{}
+	for _, q := range queries {
+		waiting, err := d.listed(ctx, f.Scope, q)
 		if err != nil {
 			return nil, false, err
 		}
-		old := f.OlderThan == 0 || d.Ledger.Now().Sub(rec.ClaimedAt) >= f.OlderThan
-		if rec.NeedsAttention != 0 && old && (f.State == dedupe.StateAbsent || rec.State == f.State) {
-			found = append(found, rec)
+		for _, listed := range slices.DeleteFunc(waiting, func(rec dedupe.Record) bool { return loaded[rec.Key] }) {
+			if len(found) == f.Limit {
+				return found, true, nil
+			}
+			rec, err := d.Ledger.Load(ctx, listed.Key)
+			if err != nil {
+				return nil, false, err
+			}
+			if loaded[rec.Key] = true; f.admits(rec, d.Ledger.Now()) {
+				found = append(found, rec)
+			}
 		}
 	}
 	return found, false, nil
+}
+
+// admits checks a loaded record, because the attention list may lag behind it.
+func (f Filter) admits(rec dedupe.Record, now time.Time) bool {
+	old := f.OlderThan == 0 || now.Sub(rec.ClaimedAt) >= f.OlderThan
+	return rec.NeedsAttention != 0 && old && (f.State == dedupe.StateAbsent || rec.State == f.State)
 }
 
 func (d *Desk) scan(ctx context.Context, f Filter) (found []dedupe.Record, more bool, err error) {

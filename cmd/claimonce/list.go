@@ -14,12 +14,12 @@ import (
 func (a *app) list() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "list --attention | --state STATE", Short: "List the operations that need a person", Args: noKey,
-		Long: `list --attention shows the operations that need a person, the longest waiting first. Their outcome
-is or was unknown, their attempts are used up, or no message came to retry them. An operation that
-runs again is marked, and stays listed until it ends. This costs sixteen index queries of half a
-read unit each, and one read for each operation shown.
+		Long: `list --attention shows the operations that need a person. Their outcome is or was unknown, their
+attempts are used up, or no message came to retry them. Unknown outcomes come first, then the longest
+waiting. An operation that runs again is marked, and stays listed until it ends. This costs 24 index
+queries of half a read unit each, and one read for each operation shown.
 
-list --state shows the operations in one state. For unknown, the cost is the same. For any other
+list --state shows the operations in one state. For unknown, it needs 8 such queries. For any other
 state it scans the table until it has found --limit operations, at half a read unit for each 4 KiB.`,
 		Example: `  claimonce list --attention
   claimonce list --attention --operation refund --json

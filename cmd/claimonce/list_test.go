@@ -56,3 +56,15 @@ func TestListByState(t *testing.T) {
 		}
 	})
 }
+
+func TestTheAttentionListStartsWithUnknownOutcomes(t *testing.T) {
+	onCall(t, func(t *testing.T, r *rig) {
+		for _, id := range []string{"old-1", "old-2"} {
+			r.leave(id, true, errReset)
+			r.does("release "+id+" -o refund -t acme --reason unpaid --yes", 0)
+		}
+		time.Sleep(time.Hour)
+		r.leave("lost", true, errReset)
+		r.wantSays("list --attention --limit 2", "refundlost", "refundold-", "there are more")
+	})
+}

@@ -44,9 +44,9 @@ func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 	switch {
 	case !q.Attention && !q.Relay:
 		s.Scans.Add(1)
-	case q.Page == "" && q.Attention:
+	case q.Page == "" && q.Attention && !q.Unknown:
 		s.Looks.Add(1)
-	case q.Page == "":
+	case q.Page == "" && q.Relay:
 		s.RelayLooks.Add(1)
 	}
 	if s.ListTime > 0 && !retry.Sleep(ctx, s.ListTime) {

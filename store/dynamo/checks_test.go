@@ -314,12 +314,13 @@ func checkLongKey(t *testing.T, e env) {
 func checkIndexed(t *testing.T, e env) {
 	rec := fullRecord()
 	rec.Key = keyOf(t)
+	record, _ := mustItems(t, rec)
 	listed := func() bool {
 		out, err := e.client.Query(t.Context(), &dynamodb.QueryInput{
 			TableName: &e.table, IndexName: aws.String(dynamo.AttentionIndex),
 			KeyConditionExpression: aws.String("attention_shard = :s AND attention_at <= :t"),
 			ExpressionAttributeValues: dynamo.Item{
-				":s": &types.AttributeValueMemberS{Value: dynamo.ShardOf(rec.Key)},
+				":s": record["attention_shard"],
 				":t": &types.AttributeValueMemberN{Value: strconv.FormatInt(rec.AttentionAt.UnixMilli(), 10)},
 			},
 		})

@@ -64,6 +64,10 @@ const (
 // attention at once.
 const shards = 16
 
+// unknownShards is how many of the attention list's shards hold the unknown outcomes, and nothing else. They come
+// first. The index has only keys, so a query could not tell those records from the others in any other way.
+const unknownShards = shards / 2
+
 // relayPrefix starts the shard of a record that awaits a relay.
 const relayPrefix = "relay-"
 
@@ -168,9 +172,9 @@ func encode(rec *dedupe.Record) (item, error) {
 	e.millis(attrCreatedAt, rec.CreatedAt)
 	e.millis(attrClaimedAt, rec.ClaimedAt)
 	if rec.NeedsAttention != 0 {
-		e.text(attrShard, shardOf(rec.Key))
+		e.text(attrShard, shardName(attentionShard(rec)))
 	} else if rec.AwaitsRelay() {
-		e.text(attrShard, relayPrefix+shardOf(rec.Key))
+		e.text(attrShard, relayPrefix+shardName(shardOf(rec.Key)))
 	}
 	return e.item, nil
 }
@@ -206,10 +210,17 @@ func expiryOf(rec *dedupe.Record) int64 {
 	return at
 }
 
-func shardOf(key dedupe.Key) string {
+func shardOf(key dedupe.Key) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(key.StoreID()))
-	return strconv.FormatUint(uint64(h.Sum32()%shards), 16)
+	return h.Sum32() % shards
+}
+
+func attentionShard(rec *dedupe.Record) uint32 {
+	if rec.State == dedupe.StateUnknown {
+		return shardOf(rec.Key) % unknownShards
+	}
+	return unknownShards + shardOf(rec.Key)%(shards-unknownShards)
 }
 
 func (e *encoder) marks(marks []dedupe.Mark) {

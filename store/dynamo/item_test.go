@@ -108,7 +108,7 @@ func TestOnlyTroubledRecordsAreInTheIndex(t *testing.T) {
 
 func TestTroubledRecordsSpreadOverAllShards(t *testing.T) {
 	t.Parallel()
-	seen := map[string]int{}
+	seen := map[uint32]int{}
 	for i := range 1600 {
 		seen[dynamo.ShardOf(dedupe.Key{
 			Operation: "o", ID: strings.Repeat("k", i%7) + string(rune('a'+i%26)) + time.Duration(i).String(),
@@ -119,7 +119,7 @@ func TestTroubledRecordsSpreadOverAllShards(t *testing.T) {
 	}
 	for shard, n := range seen {
 		if n > 200 { // expected: 100
-			t.Errorf("shard %s has %d of 1600 keys", shard, n)
+			t.Errorf("shard %d has %d of 1600 keys", shard, n)
 		}
 	}
 }

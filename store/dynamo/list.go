@@ -21,7 +21,8 @@ var errPage = errors.New("the page token is not from this store: begin with \"\"
 // List implements [dedupe.Lister] with one eventually consistent call.
 //
 // The attention list is a Query of one of the index's sixteen shards. The whole list therefore takes at least sixteen
-// calls, and an empty shard costs half a read unit. The relay's list has sixteen more shards in the same index.
+// calls, and an empty shard costs half a read unit. Unknown outcomes have the first eight shards to themselves.
+// The relay's list has sixteen more shards in the same index.
 //
 // Any other query is a Scan of at most a megabyte or Limit items, results that are stored apart included.
 // It costs half a read unit for each 4 KiB read.
@@ -72,6 +73,9 @@ func (s *Store) index(ctx context.Context, q dedupe.Query) (dedupe.Listing, erro
 		}
 	}
 	found.Next = nextTrouble(shard, out.LastEvaluatedKey)
+	if q.Attention && q.Unknown && found.Next == shardName(unknownShards) {
+		found.Next = ""
+	}
 	return found, nil
 }
 

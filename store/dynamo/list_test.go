@@ -83,6 +83,27 @@ func TestTroubledListsAllOfThem(t *testing.T) {
 	})
 }
 
+func TestListingUnknownOutcomesReadsNoOtherRecord(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, q := newRig(t), dedupe.Query{Attention: true, Unknown: true}
+		var want []string
+		for _, rec := range many(rand.New(rand.NewPCG(1, 1)), 300) {
+			r.put(t, dedupe.AbsentAt(noon), rec)
+			if q.Finds(rec) {
+				want = append(want, rec.Key.ID)
+			}
+		}
+		got, calls, read := pages(t, func(page string) (dedupe.Listing, error) {
+			q.Page = page
+			return r.store.List(t.Context(), q)
+		})
+		if len(want) == 0 || !slices.Equal(got, want) || read != len(want) || calls != 8 {
+			t.Errorf("got %d records from %d read in %d calls, want %d in 8", len(got), read, calls, len(want))
+		}
+	})
+}
+
 // The filter expression and Finds say the same, to the millisecond; segments divide the table; results apart are no
 // records.
 func TestScanFindsWhatFindsSays(t *testing.T) {

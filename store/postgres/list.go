@@ -23,6 +23,8 @@ import (
 func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
 	p := page{after: q.Page, limit: q.Limit, record: "record - 'result'"}
 	switch {
+	case q.Attention && q.Unknown:
+		p.where = "needs_attention AND state = 'unknown'"
 	case q.Attention:
 		p.where = "needs_attention"
 	case q.Relay:

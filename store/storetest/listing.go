@@ -138,11 +138,13 @@ func listsTroubled(p *probe) {
 	own := several()
 	hs[0].putAll(own)
 	troubled := func(rec dedupe.Record) bool { return rec.NeedsAttention != 0 }
-	for _, limit := range []int{0, 1, 5} {
-		what := fmt.Sprintf("the attention list, at most %d a page", limit)
+	for _, q := range []dedupe.Query{{}, {Limit: 1}, {Limit: 5}, {Unknown: true}, {Unknown: true, Limit: 1}} {
+		what := fmt.Sprintf("the attention list, at most %d a page, only unknown outcomes: %t", q.Limit, q.Unknown)
+		q.Attention = true
 		look := func() string {
 			found := p.inPages(what, own, func(page string) (dedupe.Listing, error) {
-				return l.List(p.ctx, dedupe.Query{Attention: true, Page: page, Limit: limit})
+				q.Page = page
+				return l.List(p.ctx, q)
 			})
 			for _, rec := range found {
 				if !rec.AttentionAt.Equal(own[rec.Key].AttentionAt) {
@@ -150,7 +152,7 @@ func listsTroubled(p *probe) {
 						what, rec.AttentionAt, own[rec.Key].AttentionAt)
 				}
 			}
-			return differ(what, found, own, troubled)
+			return differ(what, found, own, q.Finds)
 		}
 		p.eventually(look)
 	}

@@ -1,0 +1,113 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A Selection says which dead letters [Desk.Look] returns.
+type Selection struct {
+	Scope   Scope         // only letters in this scope
+	Limit   int           // the most letters to return; default 50
+	Idle    time.Duration // stop when no letter has arrived for this long; default 5 s
+	Reasons []string      // only letters with one of these reasons
+	Keys    []string      // only letters with one of these bare keys or whole ids; what looks like an id is an id
+}
+
+func (s Selection) has(key dedupe.Key, m *queue.Message) bool {
+	_, err := dedupe.ParseStoreID(key.ID)
+	return s.Scope.Has(key) && (len(s.Reasons) == 0 || slices.Contains(s.Reasons, m.DeadFor)) &&
+		(len(s.Keys) == 0 || slices.Contains(s.Keys, key.StoreID()) || err != nil && slices.Contains(s.Keys, key.ID))
+}
+
+// Look receives dead letters and previews the redrive of the selected ones, at one read each. Those stay hidden from
+// others until you close the batch. The rest are handed back, unless the route has no Hold. The batch outlives ctx.
+func (d *Desk) Look(ctx context.Context, q Queue, s Selection) (*Batch, error) {
+	s.Limit, s.Idle = cmp.Or(max(s.Limit, 0), 50), cmp.Or(max(s.Idle, 0), 5*time.Second)
+	route, err := q.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	b := &Batch{Queue: route.Name, FIFO: route.FIFO, desk: d, route: route}
+	if route.Hold > 0 {
+		b.Until = time.Now().Add(route.Hold)
+	}
+	if b.Letters, err = route.receive(ctx, s); err != nil {
+		return nil, errors.Join(err, b.Close(ctx))
+	}
+	// Sorting restores each group's order. On a FIFO queue it would break it: SQS resets the time of a moved message.
+	if !route.FIFO {
+		slices.SortStableFunc(b.Letters, func(x, y Letter) int { return x.Message.SentAt.Compare(y.Message.SentAt) })
+	}
+	return b, nil
+}
+
+func (r *Route) receive(ctx context.Context, s Selection) ([]Letter, error) {
+	var letters []Letter
+	var others []*queue.Message // They stay hidden until the end, or they would arrive again and again.
+	seen := map[string]bool{}
+	for end := time.Now().Add(r.Join + s.Idle); len(letters) < s.Limit && time.Now().Before(end); {
+		waiting, cancel := context.WithDeadline(ctx, end)
+		messages, err := r.Dead.Receive(waiting, min(10, s.Limit-len(letters)))
+		if waiting.Err() != nil {
+			err = context.Cause(ctx) // nil if the queue is merely idle
+		}
+		cancel()
+		if err != nil {
+			return nil, err
+		}
+		for _, m := range messages {
+			if seen[m.ID] {
+				continue
+			}
+			if key, _ := r.Consumer.Identify(m); s.has(key, m) {
+				l, err := r.preview(ctx, m)
+				if err != nil {
+					return nil, err
+				}
+				letters = append(letters, l)
+			} else {
+				others = append(others, m)
+			}
+			seen[m.ID], end = true, time.Now().Add(s.Idle)
+		}
+	}
+	if r.Hold > 0 { // Otherwise nobody else can receive from this source before it is closed.
+		r.handBack(ctx, others)
+	}
+	return letters, nil
+}
+
+// handBack nacks many letters at once, so that the source can batch them.
+func (r *Route) handBack(ctx context.Context, messages []*queue.Message) {
+	for some := range slices.Chunk(messages, 100) {
+		var calls sync.WaitGroup
+		for _, m := range some {
+			// After an error the letter stays hidden, and closing the batch tries again.
+			calls.Go(func() { _, _ = r.Dead.Settle(ctx, m, queue.Disposal{Disposition: queue.Nacked}) })
+		}
+		calls.Wait()
+	}
+}
+
+// preview keeps one unreadable record from hiding the other letters.
+func (r *Route) preview(ctx context.Context, m *queue.Message) (Letter, error) {
+	p, err := PreviewRedrive(ctx, r.Consumer, m)
+	switch {
+	case errors.Is(err, dedupe.ErrNewerSchema):
+		p.Why = "a newer version of claimonce wrote its record: look again with that version"
+	case errors.Is(err, dedupe.ErrDamaged):
+		p.Why = "its record is damaged: repair it, then look again (" + err.Error() + ")"
+	default:
+		return Letter{Redrive: p, Message: m}, err
+	}
+	p.Fate = FateStays
+	return Letter{Redrive: p, Message: m, Unreadable: true}, nil
+}
