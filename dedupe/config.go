@@ -25,6 +25,7 @@ type Config struct {
 	// In mode Rerun, [Operation.Begin] requires it. In the other modes the default is Forever.
 	DownstreamMemory time.Duration
 	// AttemptBound is how many attempts an operation has before it is exhausted. Default 25.
+	// An HTTP request's attempts count only once one of them may have had an effect.
 	AttemptBound int
 	// Fingerprint says how requests are compared. By default they must be JSON, and every field counts.
 	// Set its Secret if requests hold card numbers or other data that can be guessed: see docs/security.md.

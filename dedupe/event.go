@@ -84,6 +84,8 @@ type Release struct {
 	Uncounted bool
 	Delay     time.Duration // the requested delay before redelivery
 	Undone    []string
+	// Redirected says that an HTTP edge sent the client to another address, where it will use the same key.
+	Redirected bool
 	// For CauseGivenUp, Claim is the claim that may still be in flight. Expected is the revision that it expects, or ""
 	// if it expects no record.
 	Claim    *Claim

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
 // recordOutcome writes the handler's result or error into the record, and fills r.
@@ -90,7 +91,8 @@ func (op *Operation) outcomeEvent(res *Result, herr error) Event {
 	return Release{
 		Owner: owner, Cause: cause, Reason: why, Draining: interrupted, Delay: delay, MessageID: op.messageID,
 		NewKey: v == verdictNewKey, Partial: cause == CauseNotCommitted && op.OpenSteps() > 1,
-		Uncounted: op.probe || !op.providerUp && isUnavailable(herr),
+		Uncounted:  op.probe || !op.providerUp && isUnavailable(herr),
+		Redirected: errors.Is(herr, sentinel.ErrRedirected),
 	}
 }
 

@@ -84,9 +84,7 @@ func (m *machine) claimAbandoned(e Claim) decision {
 // The stored fingerprint stays, because downstream keys contain it.
 func (m *machine) nextAttempt(e Claim) *Record {
 	next := withoutResult(leaveState(clone(m.rec)))
-	if next.Fingerprint == "" {
-		next.Fingerprint, next.Role = e.Fingerprint, e.Role
-	}
+	bindRequest(next, e)
 	next.State, next.Mode, next.Transactional = StateInProgress, e.Mode, e.Transactional
 	next.Trace = e.Trace
 	next.Owner, next.Fence = e.Owner, max(next.Fence+1, m.now.UnixMilli())

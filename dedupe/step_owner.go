@@ -173,6 +173,9 @@ func (m *machine) release(e Release) decision {
 		}
 		next.MayHaveEffect = next.MayHaveEffect || hidesEffects(next)
 	}
+	if needsNobody(next) {
+		return m.releaseQuietly(next, e)
+	}
 	if uncounted {
 		return m.write(m.toReleased(giveBack(next), e.Reason, e.Delay), OutcomeApplied)
 	}

@@ -10,4 +10,6 @@ var (
 	ErrDraining = errors.New("worker is draining")
 	// ErrRelayed matches a failure to send messages that a running relay will send.
 	ErrRelayed = errors.New("left to the relay")
+	// ErrRedirected means that an HTTP handler answered 307 or 308.
+	ErrRedirected = errors.New("the request was redirected")
 )

@@ -22,6 +22,7 @@ const (
 	attrOperation     = "operation"
 	attrKey           = "key"
 	attrFingerprint   = "fingerprint"    // S
+	attrRedirectedTo  = "redirected_to"  // S
 	attrState         = "state"          // S, dedupe.State.String
 	attrMode          = "mode"           // S, dedupe.Mode.String
 	attrTransactional = "transactional"  // BOOL
@@ -155,6 +156,7 @@ func encode(rec *dedupe.Record) (item, error) {
 	e.number(attrReplyEpoch, int64(rec.ReplyEpoch))
 	e.number(attrKeyEpoch, int64(rec.KeyEpoch))
 	e.text(attrExhaustedBy, rec.ExhaustedBy)
+	e.text(attrRedirectedTo, rec.RedirectedTo)
 	e.marks(rec.Marks)
 	e.text(attrReason, rec.Reason)
 	e.millis(attrLockedUntil, rec.LockedUntil)

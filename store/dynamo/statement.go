@@ -20,7 +20,7 @@ var recordAttributes = [...]string{ //nolint:gochecknoglobals // never written
 	attrOwnerWroteAt, attrTakenBy, attrTakenUntil, attrAsks, attrOutgoing,
 	attrDispatchedAt, attrWindow, attrDoubtful, attrTroubled, attrAttentionAt,
 	attrFirstAttempt, attrCreatedAt, attrClaimedAt, attrExpiresAt, attrShard,
-	attrKeyEpoch, attrExhaustedBy,
+	attrKeyEpoch, attrExhaustedBy, attrRedirectedTo,
 }
 
 const unchanging = 3 // the first recordAttributes

@@ -1,0 +1,53 @@
+package dedupe
+
+import (
+	"slices"
+	"time"
+)
+
+// This file has the rules for which requests share a record, and for the releases of an HTTP edge.
+
+// anyRequest is a record's RedirectedTo until the client has followed the redirect.
+const anyRequest = "*"
+
+func (m *machine) sameRequest(e Claim) bool {
+	released := m.rec.State == StateReleased
+	if released && m.rec.Fingerprint == "" { // Only an operator's forget leaves none. Any request may then use the key.
+		return true
+	}
+	return m.rec.Role == e.Role && (e.matches(m.rec.Fingerprint) || released && m.rec.RedirectedTo == anyRequest ||
+		m.rec.RedirectedTo != "" && e.matches(m.rec.RedirectedTo))
+}
+
+func (e Claim) matches(fingerprint string) bool {
+	return fingerprint == e.Fingerprint || slices.Contains(e.Equivalent, fingerprint)
+}
+
+// bindRequest notes the claim's request in a record that was open to any. After a redirect the first fingerprint stays,
+// because downstream keys contain it, and because a client's retry starts at the old address.
+func bindRequest(next *Record, e Claim) {
+	switch {
+	case next.Fingerprint == "":
+		next.Fingerprint, next.Role, next.RedirectedTo = e.Fingerprint, e.Role, ""
+	case next.RedirectedTo == anyRequest && len(e.Equivalent) > 0:
+		next.RedirectedTo = e.Equivalent[0] // Both fingerprints must have one scheme.
+	case next.RedirectedTo == anyRequest:
+		next.RedirectedTo = e.Fingerprint
+	}
+}
+
+// needsNobody reports whether a released record belongs to an HTTP request that has never had an effect.
+// No message is waiting then, and the client knows that its request was not served.
+func needsNobody(rec *Record) bool {
+	return rec.Role == RoleAccept && !rec.MayHaveEffect && rec.NeedsAttention == 0
+}
+
+// releaseQuietly neither counts the attempt nor sets a date for attention. Otherwise any caller could page people.
+func (m *machine) releaseQuietly(next *Record, e Release) decision {
+	next = m.toReleased(giveBack(next), e.Reason, 0)
+	next.AttentionAt = time.Time{}
+	if e.Redirected {
+		next.RedirectedTo = anyRequest
+	}
+	return m.write(next, OutcomeApplied)
+}
