@@ -17,9 +17,10 @@
 //     key would not survive a restart.
 //  2. Every attempt has the same headers and body. The body is held in memory.
 //  3. An attempt includes reading the first MiB of the response, so a response that breaks off is retried.
-//  4. The Transport retries network errors, timeouts, 408, 425, 429, 500, 502, 503 and 504. It retries a 409 if the
-//     key is in use. It waits for Retry-After, plus an exponential back-off with full jitter.
-//  5. If an attempt may have taken effect and no later one tells the outcome, the error is an [UnknownError].
+//  4. The Transport retries network errors, timeouts, 408, 425, 429, 500, 502, 503 and 504. It retries a 4xx that
+//     says the key is in use. It waits for Retry-After, plus an exponential back-off with full jitter.
+//  5. It follows 307 and 308 only within the request's scheme and host.
+//  6. If an attempt may have taken effect and no later one tells the outcome, the error is an [UnknownError].
 //     Otherwise you get the last response, whatever its status.
 //
 // docs/client.md has the whole table.

@@ -1,14 +1,13 @@
 package client
 
 import (
-	"cmp"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"strconv"
-	"strings"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/httpstatus"
 )
 
 type verdict struct {
@@ -23,52 +22,16 @@ func (a attempt) judge(doubt bool) verdict {
 		return verdict{retry: !untrusted, unknown: true}
 	}
 	status := a.resp.StatusCode
-	if status < 300 || a.resp.Header.Get("Idempotent-Replayed") == "true" {
-		return verdict{unknown: status >= 500}
-	}
-	code, advice := a.hints()
-	v := a.judgeStatus(code, doubt)
-	if again, err := strconv.ParseBool(advice); err == nil {
-		// A status that is usually final tells no outcome if the server asks for a retry.
-		return verdict{retry: again, unknown: v.unknown || again && !v.retry}
-	}
-	return v
-}
-
-func (a attempt) judgeStatus(code string, doubt bool) verdict {
-	switch status := a.resp.StatusCode; status {
-	case http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests:
-		return verdict{retry: true, unknown: doubt}
-	case http.StatusInternalServerError, http.StatusBadGateway, http.StatusServiceUnavailable,
-		http.StatusGatewayTimeout:
-		return verdict{retry: true, unknown: true}
-	case http.StatusConflict: // Applications use 409 too. After a doubtful attempt, that attempt is the likely cause.
-		inUse := doubt || a.resp.Header.Get("Retry-After") != "" ||
-			code == "request_in_progress" || code == "outcome_pending" || code == "idempotency_key_in_use"
-		return verdict{retry: inUse, unknown: inUse}
-	case http.StatusUnauthorized, http.StatusForbidden, http.StatusProxyAuthRequired, http.StatusNotFound,
-		http.StatusMethodNotAllowed, http.StatusRequestEntityTooLarge, http.StatusMisdirectedRequest:
-		return verdict{unknown: doubt} // Gateways and routers send these without looking at the key.
+	switch m := httpstatus.Read(status, a.resp.Header, a.head); {
+	case m.Outcome == httpstatus.Unknown:
+		return verdict{retry: m.Retry, unknown: true}
+	case !doubt, m.Replayed, status < 300, status == http.StatusPaymentRequired:
+		return verdict{retry: m.Retry}
 	default:
-		return verdict{unknown: status >= 500 || status < 400 && doubt || code == "older_than_window"}
+		// A gateway may have sent this response, or the earlier attempt may have caused it ("locked", "exists").
+		// If the server has recorded it as the outcome, the next attempt gets a replay.
+		return verdict{retry: m.Retry || m.Outcome == httpstatus.Declined, unknown: true}
 	}
-}
-
-// hints returns the server's error code, and its advice on a retry: "true", "false" or "".
-// docs/client.md names the source of each header.
-func (a attempt) hints() (code, advice string) {
-	var body struct {
-		Code      string
-		Retryable json.RawMessage
-		Error     struct{ Code string } // Stripe's form
-	}
-	_ = json.Unmarshal(a.head, &body) // Other formats give no hints.
-	h := a.resp.Header
-	if strings.HasPrefix(h.Get("Content-Type"), "application/problem+json") {
-		advice = string(body.Retryable)
-	}
-	return cmp.Or(body.Code, body.Error.Code),
-		cmp.Or(h.Get("Stripe-Should-Retry"), h.Get("X-Should-Retry"), h.Get("Transient-Error"), advice)
 }
 
 // retryAfter reads seconds or a date (RFC 9110, section 10.2.3). Anything else counts as 0.

@@ -55,6 +55,16 @@ var table = map[string]struct{ attempts, status int }{
 	"500" + replayed:                   {1, unknown},
 	`410|{"code":"older_than_window"}`: {1, unknown},
 
+	// A gateway may have sent a 4xx, or the earlier attempt may have caused it. A replay tells.
+	"reset > 423|Retry-After: 2":  {6, unknown},
+	"423|Retry-After: 2 > 201":    {2, 201},
+	"423":                         {1, 423},
+	"hang > 400":                  {6, unknown},
+	"hang > 422 > 422" + replayed: {3, 422},
+	"499":                         {1, unknown},
+	`409|{"code":"outcome_pending"}` + replayed:  {1, unknown},
+	"410|Idempotency-Problem: older_than_window": {1, unknown},
+
 	// The server's advice.
 	"500|Stripe-Should-Retry: false":        {1, unknown},
 	"429|X-Should-Retry: false":             {1, 429},
@@ -69,6 +79,12 @@ var table = map[string]struct{ attempts, status int }{
 	"302|Location: /login > 200":     {1, unknown},
 	"307|Location: /v2 > 201":        {2, 201},
 	"hang > 307|Location: /v2 > 401": {2, unknown},
+
+	// Only the first scheme and host may get the key, and the credentials that Base adds.
+	"307|Location: http://SHOP.test/v2 > 201": {2, 201},
+	"307|Location: http://other.test > 200":   {1, unknown},
+	"308|Location: http://shop.test:81 > 200": {1, unknown},
+	"308|Location: https://shop.test > 200":   {1, unknown},
 }
 
 func TestS28H6RetryTable(t *testing.T) {

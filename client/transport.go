@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -19,6 +20,7 @@ import (
 // The zero value is ready for use, and safe for concurrent use.
 type Transport struct {
 	// Base sends each attempt. Put credentials, tracing and logging here, so that each attempt gets its own.
+	// Add credentials only for your API's host: a request without a key follows any redirect.
 	// Default [http.DefaultTransport].
 	Base http.RoundTripper
 	// Attempts limits the calls of Base for one request. Default 6.
@@ -37,19 +39,36 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Header.Get("Idempotency-Key") == "" && req.Header.Get("X-Idempotency-Key") == "" {
 		return t.base().RoundTrip(req)
 	}
-	// After 301, 302 or 303, http.Client turns a POST into a GET. A login page's 200 would then pass for a payment.
-	if from := req.Response; from != nil && from.Request.Method != req.Method {
-		return nil, &UnknownError{Err: fmt.Errorf("status %d redirects the %s to a %s; correct the URL, or have "+
-			"CheckRedirect return http.ErrUseLastResponse", from.StatusCode, from.Request.Method, req.Method)}
-	}
 	source := cmp.Or[io.ReadCloser](req.Body, http.NoBody)
 	body, readErr := io.ReadAll(source)
 	_ = source.Close()
+	if err := checkRedirect(req); err != nil {
+		return nil, err
+	}
 	filled, err := t.withDefaults()
 	if err = errors.Join(readErr, err); err != nil {
 		return nil, fmt.Errorf("client: nothing was sent: %w", err)
 	}
 	return filled.send(req, body)
+}
+
+// checkRedirect refuses to follow a redirect if its target's answer would say nothing about the operation.
+func checkRedirect(req *http.Request) error {
+	if req.Response == nil {
+		return nil
+	}
+	var change string
+	switch from := req.Response.Request; {
+	case from.Method != req.Method: // After 301, 302 or 303, a login page's 200 would pass for a payment.
+		change = "turns the " + from.Method + " into a " + req.Method
+	case from.URL.Scheme != req.URL.Scheme || !strings.EqualFold(from.URL.Host, req.URL.Host):
+		// Another server does not know the key, and it would get the credentials that Base adds.
+		change = "leads to another scheme or host"
+	default:
+		return nil
+	}
+	return &UnknownError{Err: fmt.Errorf("status %d %s; correct the URL, or have CheckRedirect return "+
+		"http.ErrUseLastResponse", req.Response.StatusCode, change)}
 }
 
 // CloseIdleConnections passes [http.Client.CloseIdleConnections] on to Base.

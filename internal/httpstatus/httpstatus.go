@@ -1,0 +1,111 @@
+// Package httpstatus says what an HTTP response tells about its request's effect. The edge reads its handlers'
+// responses with it, and the client reads the server's, so the two cannot disagree.
+package httpstatus
+
+import (
+	"cmp"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Headers that the edge sets.
+const (
+	HeaderReplayed = "Idempotent-Replayed"
+	HeaderProblem  = "Idempotency-Problem" // holds the problem's code, whatever the body's format
+)
+
+// An Outcome is what a response tells about its request.
+type Outcome uint8
+
+// The outcomes.
+const (
+	Unknown    Outcome = iota // The request may have taken effect.
+	Done                      // The request took effect.
+	Declined                  // The request had no effect, and a repeat would get the same answer.
+	Refused                   // The request had no effect, and a repeat may succeed.
+	Redirected                // The request had no effect, and belongs at another address.
+)
+
+// A Meaning is what [Read] finds in a response.
+type Meaning struct {
+	Outcome  Outcome
+	Retry    bool // The same request may get a better answer soon.
+	Replayed bool // The server answered from the key's record.
+}
+
+// Read interprets a response. It needs only the start of a long body.
+func Read(status int, header http.Header, body []byte) Meaning {
+	m := byStatus(status)
+	if m.Outcome != Done {
+		code, advice := hints(header, body)
+		switch {
+		case m.Outcome != Declined:
+		case header.Get("Retry-After") != "", status == http.StatusConflict && keyInUse(code):
+			m = Meaning{Outcome: Unknown, Retry: true}
+		case code == "older_than_window":
+			m.Outcome = Unknown
+		}
+		if again, err := strconv.ParseBool(advice); err == nil {
+			if again && !m.Retry { // A status that is usually final tells no outcome if the server asks for a retry.
+				m.Outcome = Unknown
+			}
+			m.Retry = again
+		}
+	}
+	if header.Get(HeaderReplayed) == "true" {
+		m.Retry, m.Replayed = false, true
+	}
+	return m
+}
+
+// statusClientGone is nginx's and Connect's status for a cancelled request. The cancellation may follow the effect.
+const statusClientGone = 499
+
+func byStatus(status int) Meaning {
+	switch status {
+	case http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
+		return Meaning{Outcome: Redirected}
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusProxyAuthRequired, http.StatusNotFound,
+		http.StatusMethodNotAllowed, http.StatusRequestEntityTooLarge, http.StatusMisdirectedRequest:
+		return Meaning{Outcome: Refused} // Gateways and routers send these without looking at the key.
+	case http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests:
+		return Meaning{Outcome: Refused, Retry: true}
+	case statusClientGone:
+		return Meaning{Outcome: Unknown}
+	case http.StatusInternalServerError, http.StatusBadGateway, http.StatusServiceUnavailable,
+		http.StatusGatewayTimeout:
+		return Meaning{Outcome: Unknown, Retry: true}
+	}
+	switch {
+	case status < http.StatusBadRequest: // Handlers answer 301, 302 or 303 after an effect, to show a receipt.
+		return Meaning{Outcome: Done}
+	case status < http.StatusInternalServerError:
+		return Meaning{Outcome: Declined}
+	}
+	return Meaning{Outcome: Unknown}
+}
+
+// keyInUse knows the codes of the edge, of Stripe, and of Connect and Twirp.
+func keyInUse(code string) bool {
+	codes := []string{"request_in_progress", "outcome_pending", "idempotency_key_in_use", "aborted"}
+	return slices.Contains(codes, code)
+}
+
+// hints returns the server's error code, and its advice on a retry: "true", "false" or "".
+// docs/client.md names the source of each header.
+func hints(h http.Header, text []byte) (code, advice string) {
+	var body struct {
+		Code      string
+		Retryable json.RawMessage
+		Error     struct{ Code string } // Stripe's form
+	}
+	_ = json.Unmarshal(text, &body) // Other formats give no hints.
+	if strings.HasPrefix(h.Get("Content-Type"), "application/problem+json") {
+		advice = string(body.Retryable)
+	}
+	return cmp.Or(h.Get(HeaderProblem), body.Code, body.Error.Code),
+		cmp.Or(h.Get("Stripe-Should-Retry"), h.Get("X-Should-Retry"), h.Get("Transient-Error"), advice)
+}
