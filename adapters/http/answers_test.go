@@ -49,7 +49,8 @@ const (
 
 var outcomes = []outcome{
 	{"S3 success", steps{begin, say(201, receipt)}, "201", "201 replayed", dedupe.StateCompleted},
-	{"silence", nil, "200", "200 replayed", dedupe.StateCompleted},
+	{"silence", nil, crashed, "", dedupe.StateReleased},
+	{"silence after Begin", steps{begin}, pending, pending, dedupe.StateUnknown},
 	{"no UTF-8", steps{latin1}, "200", "200 replayed", dedupe.StateCompleted},
 	{"3xx", steps{say(300, receipt)}, "300", "300 replayed", dedupe.StateCompleted},
 	{"S19 declined", steps{begin, say(402, "declined")}, "402", "402 replayed", dedupe.StateFailed},
@@ -57,6 +58,7 @@ var outcomes = []outcome{
 	{"declined, too large", steps{say(402, kib(257))}, "402", "402 operation_failed replayed", dedupe.StateFailed},
 	{"401", steps{say(401, "")}, "401", "", dedupe.StateReleased},
 	{"403", steps{say(403, "")}, "403", "", dedupe.StateReleased},
+	{"404", steps{say(404, "")}, "404", "", dedupe.StateReleased},
 	{"408", steps{say(408, "")}, "408", "", dedupe.StateReleased},
 	{"425", steps{say(425, "")}, "425", "", dedupe.StateReleased},
 	{"429", steps{say(429, "")}, "429", "", dedupe.StateReleased},
@@ -66,8 +68,10 @@ var outcomes = []outcome{
 	{"H4 500 after Begin", steps{begin, say(500, "")}, "500", pending, dedupe.StateUnknown},
 	{"H4 panic after Begin", steps{begin, say(201, ""), crash}, crashed, pending, dedupe.StateUnknown},
 	{"too large to store", steps{say(201, kib(257))}, "201", omitted, dedupe.StateCompleted},
-	{"streamed", steps{say(201, receipt), flush}, "201", omitted, dedupe.StateCompleted},
-	{"panic in a stream", steps{begin, flush, crash}, "broken", pending, dedupe.StateUnknown},
+	{"flushed", steps{say(201, receipt), flush}, "201", "201 replayed", dedupe.StateCompleted},
+	{"streamed", steps{events, say(201, "a"), flush, say(201, "b")}, "201", "201 replayed", dedupe.StateCompleted},
+	{"panic after a flush", steps{begin, flush, crash}, crashed, pending, dedupe.StateUnknown},
+	{"panic in a stream", steps{begin, events, flush, crash}, "broken", pending, dedupe.StateUnknown},
 	{"hijacked", steps{hijack}, "202", omitted, dedupe.StateCompleted},
 }
 

@@ -34,6 +34,9 @@ type Config struct {
 	// ProblemBase links problems to your documentation: their type is this URL followed by their code.
 	// An example is "https://example.com/errors#". Default: the type is "about:blank".
 	ProblemBase string
+	// ProblemBody keeps an existing API's error format, which its SDKs look for. Its value is sent as JSON, in place of
+	// the problem details of a 4xx or 5xx. It is called concurrently.
+	ProblemBody func(status int, code, detail string) any
 }
 
 // An Edge protects routes. It is safe for concurrent use and needs no closing.

@@ -1,12 +1,14 @@
 package edge
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/httpstatus"
 	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
@@ -21,7 +23,7 @@ type exchange struct {
 }
 
 func (rt *route) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	x := &exchange{route: rt, w: w, r: r, response: recorder{client: w}}
+	x := &exchange{route: rt, w: w, r: r, response: recorder{client: w, outer: w.Header().Clone()}}
 	// Cancelling a handler in mid-payment would make the outcome unknown. So it runs on, and the retry gets its answer.
 	p := x.serve(context.WithoutCancel(r.Context()))
 	if p == nil {
@@ -30,11 +32,12 @@ func (rt *route) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if x.response.sent { // Only a broken connection can still tell the client not to trust the response.
 		panic(http.ErrAbortHandler)
 	}
-	x.write(p.result(x.cfg.ProblemBase))
+	w.Header().Set(httpstatus.HeaderProblem, p.code)
+	x.write(p.result(&x.cfg))
 }
 
 func (x *exchange) serve(ctx context.Context) *problem {
-	if p := x.identify(); p != nil {
+	if p := cmp.Or(checkProtocol(x.r), x.identify()); p != nil {
 		return p
 	}
 	body, err := x.readBody()
@@ -77,7 +80,7 @@ func (x *exchange) refused(ctx context.Context, a dedupe.Answer) *problem {
 			"This route shares its operation name with a worker. The server must rename the route's operation.")
 	}
 	return final(http.StatusUnprocessableEntity, "idempotency_key_reuse",
-		"This key was used for a different request. A new operation needs a new key.")
+		"This key was used for a different request, which may have taken effect. Only a new operation gets a new key.")
 }
 
 func (x *exchange) replay(ctx context.Context, rec dedupe.Record) *problem {
@@ -93,8 +96,8 @@ func (x *exchange) replay(ctx context.Context, rec dedupe.Record) *problem {
 			return x.storeFailed(ctx, err)
 		}
 	}
-	x.w.Header().Set(headerReplayed, "true")
-	return x.respond(rec, res)
+	x.w.Header().Set(httpstatus.HeaderReplayed, "true")
+	return x.respond(rec, decodedFor(x.r, res))
 }
 
 // respond sends the result of a completed or failed operation.
@@ -114,9 +117,7 @@ func (x *exchange) respond(rec dedupe.Record, res dedupe.Result) *problem {
 }
 
 func (x *exchange) write(res dedupe.Result) {
-	for name, value := range res.Headers {
-		setHeader(x.w.Header(), http.CanonicalHeaderKey(name), value)
-	}
+	addHeaders(x.w.Header(), res.Headers)
 	if res.ContentType != "" {
 		x.w.Header().Set("Content-Type", res.ContentType)
 	}

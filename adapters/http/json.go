@@ -29,7 +29,7 @@ func JSON[T, R any](
 	}
 	rt, decode := e.route(operation, status), jsonvalue.Decoder[T]()
 	rt.prepare = func(ctx context.Context, x *exchange, body []byte) (dedupe.Request, dedupe.Handler, error) {
-		req, err := e.ledger.EdgeRequest(x.key, x.r.Method, x.r.URL.RequestURI(), body)
+		req, err := e.ledger.EdgeRequest(x.key, x.r.Method, canonicalTarget(x.r.URL), body)
 		if err != nil {
 			return req, nil, err
 		}
@@ -41,7 +41,7 @@ func JSON[T, R any](
 		return req, func(ctx context.Context, op *dedupe.Operation) (res dedupe.Result, _ error) {
 			value, err := f(context.WithValue(ctx, requestKey{}, x.r), op, v)
 			if failure, ok := errors.AsType[*failError](err); ok {
-				res = failure.result(e.cfg.ProblemBase)
+				res = failure.result(&e.cfg)
 			} else if err == nil {
 				res = dedupe.JSONResult(value)
 				res.Status = cmp.Or(res.Status, status)
@@ -59,7 +59,7 @@ func (x *exchange) refuseBody(ctx context.Context, misfit error) (dedupe.Handler
 		return nil, misfit
 	}
 	return func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-		return badBody(misfit).result(x.cfg.ProblemBase), dedupe.Permanent(misfit)
+		return badBody(misfit).result(&x.cfg), dedupe.Permanent(misfit)
 	}, nil
 }
 

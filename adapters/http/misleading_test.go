@@ -54,7 +54,9 @@ func TestInvalidStatusIsNoSuccess(t *testing.T) {
 func TestFlushedResponseIsNotWholeBeforeItIsRecorded(t *testing.T) {
 	t.Parallel()
 	length := func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "2") }
-	for want, handler := range map[string]steps{"broken": {length, say(201, "ok")}, crashed: {say(204, "")}} {
+	for want, handler := range map[string]steps{
+		"broken": {events, length, say(201, "ok")}, crashed: {events, say(204, "")},
+	} {
 		r := newRig(t, memory.New())
 		r.listen(r.once(append(handler, flush, crash)...))
 		r.want(want)

@@ -3,37 +3,41 @@ package edge
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/httpstatus"
+	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
 // Once protects any handler. operation names the work, such as "refund", and must differ from every worker's operation.
-// Once panics if the name is invalid. The handler's status decides what is recorded:
+// Once panics if the name is invalid. The handler's response decides what is recorded:
 //
-//   - 2xx and 3xx complete the operation. Duplicates get the same response.
-//   - 4xx says that there was no effect. The operation fails for good, and duplicates get the same response.
-//   - 401, 403, 408, 425 and 429 release the key, so a retry runs again. After Begin they count as a 5xx, so call
-//     Undone if the provider refused the step.
+//   - 2xx and most 3xx complete the operation. Duplicates get the same response.
+//   - Most 4xx say that there was no effect. The operation fails for good, and duplicates get the same response.
+//   - 307, 308, 401, 403, 404, 405, 407, 408, 413, 421, 425 and 429 release the key, so a retry runs again. After Begin
+//     they count as a 5xx, so call Undone if the provider refused the step.
 //   - 5xx and panics prove nothing. The [dedupe.Mode] decides whether a retry runs again or the outcome is unknown.
+//     The same goes for 499, for any other 4xx that asks for a retry, and for a handler that writes no response.
 //
-// If the lease is lost, the handler's context ends. After that, anything but an explicit 2xx or 3xx counts as a 5xx.
+// If the lease is lost, the handler's context ends. After that, anything but a success counts as a 5xx.
 //
-// A JSON body is compared by its value, and any other body by its bytes.
+// Queries, JSON, forms and multipart bodies are compared by value, and any other body by its bytes.
 //
-// If the handler flushes, hijacks or writes more than 8 MiB, its response goes out at once and is not stored.
-// Duplicates then get result_omitted. Informational responses and trailers are not supported.
+// The response is held back until it is recorded, even if the handler flushes. There are three exceptions: a flushed
+// text/event-stream, a body over 8 MiB, and a hijacked connection. The last two are not stored, so duplicates get
+// result_omitted. Informational responses and trailers are not supported.
 func (e *Edge) Once(operation string, h http.Handler) http.Handler {
 	rt := e.route(operation, http.StatusOK)
 	rt.prepare = func(_ context.Context, x *exchange, body []byte) (dedupe.Request, dedupe.Handler, error) {
-		target := x.r.URL.RequestURI()
+		target := canonicalTarget(x.r.URL)
 		req, err := e.ledger.EdgeRequest(x.key, x.r.Method, target, body)
 		if err != nil { // The body is not JSON. No URI holds a space, so this target cannot collide with another.
-			req, err = e.ledger.EdgeRequest(x.key, x.r.Method, fmt.Sprintf("%s %x", target, sha256.Sum256(body)), nil)
+			target = fmt.Sprintf("%s %x", target, bodyDigest(x.r.Header.Get("Content-Type"), body))
+			req, err = e.ledger.EdgeRequest(x.key, x.r.Method, target, nil)
 		}
 		return req, func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 			return x.call(ctx, op, h, body)
@@ -59,13 +63,20 @@ func (x *exchange) call(ctx context.Context, op *dedupe.Operation, h http.Handle
 		}
 	}()
 	h.ServeHTTP(&x.response, r)
-	// Many handlers take a lost lease for a hang-up. Their silence is then no success, and their 499 is no refusal.
-	if status := x.response.status; ctx.Err() != nil && (status == 0 || status >= http.StatusBadRequest) {
-		return dedupe.Result{}, context.Cause(ctx)
+	m := x.response.meaning()
+	switch silent := x.response.status == 0 && !x.response.sent; {
+	case ctx.Err() != nil && (x.response.status == 0 || m.Outcome != httpstatus.Done):
+		return dedupe.Result{}, context.Cause(ctx) // Many handlers take a lost lease for a hang-up, and answer a 4xx.
+	case silent:
+		x.logError(ctx, errSilent.Error())
+		return dedupe.Result{}, errSilent
 	}
 	res := x.response.result()
-	return res, verdict(op, res.Status)
+	return res, verdict(op, m.Outcome, statusError(res.Status))
 }
+
+// net/http would take silence for 200. But some routers write a handler's error later, or to another writer.
+var errSilent = errors.New("the handler wrote no response; call WriteHeader, or see docs/http.md for echo and gin")
 
 type operationKey struct{}
 
@@ -76,27 +87,19 @@ func Operation(r *http.Request) *dedupe.Operation {
 	return op
 }
 
-// verdict translates a status into the error that a queue's handler would return.
-func verdict(op *dedupe.Operation, status int) error {
-	err := statusError(status)
+// verdict translates a response into the error that a queue's handler would return.
+func verdict(op *dedupe.Operation, outcome httpstatus.Outcome, err error) error {
 	switch {
-	case status < http.StatusBadRequest:
+	case outcome == httpstatus.Done:
 		return nil
-	case status >= http.StatusInternalServerError:
-		return err
-	case !invitesRetry(status):
+	case outcome == httpstatus.Declined:
 		return dedupe.Permanent(err)
-	case op.OpenSteps() > 0:
+	case outcome == httpstatus.Unknown, op.OpenSteps() > 0:
 		return err // An open step is better evidence than a status: a 408 may follow a charge.
+	case outcome == httpstatus.Redirected:
+		err = fmt.Errorf("%w: %w", err, sentinel.ErrRedirected)
 	}
 	return dedupe.NotCommitted(err)
-}
-
-func invitesRetry(status int) bool {
-	return slices.Contains([]int{
-		http.StatusUnauthorized, http.StatusForbidden, http.StatusRequestTimeout,
-		http.StatusTooEarly, http.StatusTooManyRequests,
-	}, status)
 }
 
 // A statusError stands for an error response that the handler wrote itself.

@@ -52,11 +52,11 @@ func badBody(err error) *problem {
 	return final(http.StatusBadRequest, "body_malformed", err.Error())
 }
 
-// result encodes the problem as RFC 9457 says.
-func (p *problem) result(base string) dedupe.Result {
+// result encodes the problem as RFC 9457 says, or in the API's own format.
+func (p *problem) result(cfg *Config) dedupe.Result {
 	kind, headers := "about:blank", map[string]string{}
-	if base != "" {
-		kind = base + p.code
+	if cfg.ProblemBase != "" {
+		kind = cfg.ProblemBase + p.code
 		headers["Link"] = "<" + kind + `>; rel="describedby"`
 	}
 	if p.retryAfter > 0 {
@@ -66,6 +66,11 @@ func (p *problem) result(base string) dedupe.Result {
 		"type": kind, "title": http.StatusText(p.status), "status": p.status,
 		"code": p.code, "detail": p.detail, "retryable": p.retryAfter > 0,
 	})
-	res.Status, res.ContentType, res.Headers = p.status, "application/problem+json", headers
+	res.ContentType = "application/problem+json"
+	// An SDK would take result_omitted in the format of an error for a failure, and its caller would pay again.
+	if cfg.ProblemBody != nil && p.status >= http.StatusBadRequest {
+		res = dedupe.JSONResult(cfg.ProblemBody(p.status, p.code, p.detail))
+	}
+	res.Status, res.Headers = p.status, headers
 	return res
 }

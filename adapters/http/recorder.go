@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/httpstatus"
 )
 
 // maxHeld limits the memory for one response. It exceeds MaxResult because a Keeper may compress or offload a body.
@@ -17,16 +17,18 @@ const maxHeld = 8 << 20
 // A recorder holds a handler's response back until the outcome is recorded.
 type recorder struct {
 	client  http.ResponseWriter
-	header  http.Header // only the handler's: outer middleware sets its own again for a replay
+	outer   http.Header // set by outer middleware
+	header  http.Header // a copy of outer, which the handler changes
 	written http.Header // header, as it was when the status was written
 	status  int
 	body    []byte
 	sent    bool // the response has begun, so further writes go straight to the client
+	partial bool // body is not the whole response, so it cannot be replayed
 }
 
 func (r *recorder) Header() http.Header {
 	if r.header == nil {
-		r.header = http.Header{}
+		r.header = r.outer.Clone()
 	}
 	return r.header
 }
@@ -42,20 +44,26 @@ func (r *recorder) WriteHeader(status int) {
 
 func (r *recorder) Write(p []byte) (int, error) {
 	r.WriteHeader(http.StatusOK)
-	if r.sent || len(r.body)+len(p) > maxHeld {
+	if r.partial || len(r.body)+len(p) > maxHeld {
 		r.stream()
+		r.partial = true
+	} else {
+		r.body = append(r.body, p...)
+	}
+	if r.sent {
 		return r.client.Write(p)
 	}
-	r.body = append(r.body, p...)
 	return len(p), nil
 }
 
+// Flush sends only a stream of events early. Proxies flush ordinary responses too, and those must wait for the record.
 func (r *recorder) Flush() {
-	if r.status == http.StatusNoContent { // The header alone would be a whole response.
-		return
+	r.WriteHeader(http.StatusOK)
+	events := strings.HasPrefix(r.written.Get("Content-Type"), "text/event-stream")
+	if r.sent || events && r.status != http.StatusNoContent { // The header of a 204 would be a whole response.
+		r.stream()
+		_ = http.NewResponseController(r.client).Flush() // An http.Flusher cannot report errors.
 	}
-	r.stream()
-	_ = http.NewResponseController(r.client).Flush() // An http.Flusher cannot report errors.
 }
 
 func (r *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) {
@@ -63,7 +71,9 @@ func (r *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		r.send()
 	}
 	conn, rw, err := http.NewResponseController(r.client).Hijack()
-	r.sent = r.sent || err == nil
+	if err == nil {
+		r.sent, r.partial = true, true
+	}
 	return conn, rw, err
 }
 
@@ -77,36 +87,27 @@ func (r *recorder) stream() {
 	r.send()
 }
 
-// send passes on what is held, including headers that are never stored, such as cookies.
+// send passes on what is held.
 func (r *recorder) send() {
 	if r.sent {
 		return
 	}
-	for name, values := range r.written {
-		setHeader(r.client.Header(), name, values...)
-	}
+	r.sendHeaders()
 	r.client.WriteHeader(r.status)
 	_, _ = r.client.Write(r.body) // If the client is gone, its retry gets the stored copy.
-	r.body, r.sent = nil, true
+	r.sent = true
 }
 
 // result returns the response for the ledger, which drops the headers that must not be replayed.
 func (r *recorder) result() dedupe.Result {
 	r.WriteHeader(http.StatusOK)
-	if r.sent {
+	if r.partial {
 		return dedupe.Result{Status: r.status, Omitted: "streamed"}
 	}
-	headers := make(map[string]string, len(r.written))
-	for name, values := range r.written {
-		headers[name] = strings.Join(values, ", ") // This keeps their meaning: RFC 9110, section 5.3.
+	return dedupe.Result{
+		Status: r.status, ContentType: r.written.Get("Content-Type"),
+		Headers: r.ownHeaders(), Body: r.body,
 	}
-	return dedupe.Result{Status: r.status, ContentType: r.written.Get("Content-Type"), Headers: headers, Body: r.body}
 }
 
-// setHeader replaces a header, but adds to the lists that outer middleware may have begun, such as CORS's Vary.
-func setHeader(h http.Header, name string, values ...string) {
-	if name == "Vary" || name == "Link" || name == "Set-Cookie" {
-		values = slices.Concat(h[name], values)
-	}
-	h[name] = values
-}
+func (r *recorder) meaning() httpstatus.Meaning { return httpstatus.Read(r.status, r.written, r.body) }

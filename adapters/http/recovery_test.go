@@ -26,7 +26,7 @@ func TestH4_SlowHandlerKeepsItsClaim(t *testing.T) {
 					t.Errorf("got Retry-After %q, want %s", got, want)
 				}
 			}
-		}))
+		}, say(200, "")))
 		r.want("200")
 		r.wantRecord(dedupe.StateCompleted, 1)
 	})
@@ -36,7 +36,8 @@ func TestS20_WaitIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, memory.New(), func(c *edge.Config) { c.Wait = time.Second })
-		r.connect(r.once(func(http.ResponseWriter, *http.Request) { time.Sleep(1500 * time.Millisecond) }))
+		work := func(http.ResponseWriter, *http.Request) { time.Sleep(1500 * time.Millisecond) }
+		r.connect(r.once(work, say(200, "")))
 		first := make(chan answer)
 		go func() { first <- r.post() }()
 		synctest.Wait()

@@ -15,9 +15,20 @@ import (
 const (
 	headerKey       = "Idempotency-Key"
 	headerOldKey    = "X-Idempotency-Key"
-	headerReplayed  = "Idempotent-Replayed"
 	headerCreatedAt = "Operation-Created-At"
 )
+
+// checkProtocol refuses protocols that answer 200 to everything. Their errors would be recorded as successes.
+func checkProtocol(r *http.Request) *problem {
+	kind := strings.ToLower(r.Header.Get("Content-Type"))
+	for _, prefix := range [...]string{"application/grpc", "application/connect+", "application/graphql"} {
+		if strings.HasPrefix(kind, prefix) {
+			return final(http.StatusUnsupportedMediaType, "protocol_unsupported",
+				"This protocol's statuses do not tell the outcome. The server must call dedupe.Do in its handler.")
+		}
+	}
+	return nil
+}
 
 // identify finds the request's tenant and key, and checks its age. It never invents a key, not even for a PUT or
 // DELETE: a retry would get another one, and so would the provider.

@@ -19,7 +19,7 @@ import (
 func TestS8_SpellingsOfAKey(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.KeyCharacters = `\` })
-	r.connect(r.once())
+	r.connect(r.once(say(200, "")))
 	r.want("200", key(`a\b`))
 	r.want("200 replayed", key(`"a\\b"`))
 	r.want("200 replayed", key(`"a\\b";v="1"`))
@@ -38,7 +38,7 @@ func TestS18_FingerprintCoversMethodPathQueryAndBody(t *testing.T) {
 	r := newRig(t, memory.New())
 	takesAny := func(context.Context, *dedupe.Operation, any) (int, error) { return 1, nil }
 	typed := edge.JSON(r.edge, "typed", 200, takesAny)
-	for _, h := range []http.Handler{r.once(), typed} {
+	for _, h := range []http.Handler{r.once(say(200, "")), typed} {
 		r.connect(h)
 		r.want("200")
 		r.want("200 replayed", body(`{"card": "visa", "cents": 4.2e3}`), header("Traceparent", "new"))
@@ -117,7 +117,7 @@ func TestUploadLeavesNoTemporaryFile(t *testing.T) {
 	r.connect(r.once(func(_ http.ResponseWriter, req *http.Request) {
 		_ = req.ParseMultipartForm(0)
 		upload = req.MultipartForm.File["f"][0]
-	}))
+	}, say(200, "")))
 	r.want("200", header("Content-Type", "multipart/form-data; boundary=b"),
 		body("--b\r\nContent-Disposition: form-data; name=f; filename=f\r\n\r\ninvoice\r\n--b--\r\n"))
 	if _, err := upload.Open(); !errors.Is(err, fs.ErrNotExist) {

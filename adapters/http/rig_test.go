@@ -132,6 +132,13 @@ func crash(http.ResponseWriter, *http.Request) { panic(errDown) }
 
 func flush(w http.ResponseWriter, _ *http.Request) { w.(http.Flusher).Flush() }
 
+func set(name, value string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { w.Header().Set(name, value) }
+}
+
+// events makes the response a stream, which a flush sends at once.
+var events = set("Content-Type", "text/event-stream")
+
 func say(status int, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(status)

@@ -50,7 +50,9 @@ func (x *exchange) unfinished(ctx context.Context, r dedupe.Report) *problem {
 		return outcomePending(0)
 	}
 	if status, ok := errors.AsType[statusError](r.HandlerErr); ok {
-		if status < 500 && r.State == dedupe.StateUnknown { // A 4xx would tell the client that nothing happened.
+		final4xx := status/100 == 4 && !x.response.meaning().Retry
+		// Such a status would tell the client that nothing happened.
+		if status < 500 && r.State == dedupe.StateUnknown || final4xx && r.Record.MayHaveEffect {
 			return outcomePending(0)
 		}
 		header := x.response.written

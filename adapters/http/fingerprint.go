@@ -1,0 +1,65 @@
+package edge
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"mime"
+	"mime/multipart"
+	"net/url"
+	"strings"
+)
+
+// Clients spell one request in several ways. This file picks one spelling, so that a retry does not get 422.
+// Fields are sorted by name, and fields of one name keep their order. Text that cannot be parsed stays as it is.
+
+// canonicalTarget returns the path and the query.
+func canonicalTarget(u *url.URL) string {
+	segments := strings.Split(u.EscapedPath(), "/")
+	for i, segment := range segments {
+		if text, err := url.PathUnescape(segment); err == nil {
+			segments[i] = url.PathEscape(text)
+		}
+	}
+	return strings.Join(segments, "/") + "?" + canonicalForm(u.RawQuery)
+}
+
+// bodyDigest identifies a body that is not JSON.
+func bodyDigest(contentType string, body []byte) [sha256.Size]byte {
+	switch kind, parameters, _ := mime.ParseMediaType(contentType); {
+	case kind == "application/x-www-form-urlencoded":
+		body = []byte(canonicalForm(string(body)))
+	case strings.HasPrefix(kind, "multipart/"):
+		body = canonicalParts(body, parameters["boundary"])
+	}
+	return sha256.Sum256(body)
+}
+
+func canonicalForm(text string) string {
+	fields, err := url.ParseQuery(text)
+	if err != nil {
+		return text
+	}
+	return fields.Encode()
+}
+
+// canonicalParts leaves out the boundary, which many clients choose anew for each attempt.
+func canonicalParts(body []byte, boundary string) []byte {
+	parts, fields := multipart.NewReader(bytes.NewReader(body), boundary), url.Values{}
+	for {
+		part, err := parts.NextRawPart()
+		if err == io.EOF && len(fields) > 0 { //nolint:errorlint // A wrapped EOF means a missing last boundary.
+			return []byte(fields.Encode())
+		}
+		if err != nil {
+			return body
+		}
+		digest := sha256.New()
+		fmt.Fprintf(digest, "%q", part.Header) // Package fmt sorts a map's keys.
+		if _, err := io.Copy(digest, part); err != nil {
+			return body
+		}
+		fields.Add(part.FormName(), string(digest.Sum(nil)))
+	}
+}

@@ -1,0 +1,76 @@
+package edge_test
+
+import (
+	"mime/multipart"
+	"net/http"
+	"strings"
+	"testing"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+const reuse = "422 idempotency_key_reuse"
+
+func target(path, query string) edit {
+	return func(r *http.Request) {
+		u, _ := r.URL.Parse(path)
+		r.URL.Path, r.URL.RawPath, r.URL.RawQuery = u.Path, u.RawPath, query
+	}
+}
+
+func TestPathAndQueryAreComparedByValue(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	for _, h := range []http.Handler{r.once(say(200, "")), edge.JSON(r.edge, "typed", 200, r.pay)} {
+		r.connect(h)
+		r.want("200", target("/a:b/c", "why=too+late&id=1&id=2"))
+		r.want("200 replayed", target("/a%3ab/c", "id=1&id=2&why=too%20late"))
+		r.want(reuse, target("/a:b/c", "why=too+late&id=2&id=1"))
+		r.want(reuse, target("/a:b%2Fc", "why=too+late&id=1&id=2"))
+		r.want(reuse, target("/a:b/c", "why=too+late&id=1&id=2&cents=1;2")) // The parser skips this field.
+	}
+}
+
+func TestFormIsComparedByValue(t *testing.T) {
+	t.Parallel()
+	r, form := newRig(t, memory.New()), header("Content-Type", "application/x-www-form-urlencoded; charset=utf-8")
+	r.connect(r.once(say(200, "")))
+	r.want("200", form, body("why=too+late&id=1&id=2"))
+	r.want("200 replayed", form, body("id=1&id=2&why=too%20late"))
+	r.want(reuse, form, body("why=too+late&id=2&id=1"))
+	r.want(reuse, form, body("why=too+late&id=1&id=2&cents=%zz"))
+	r.want(reuse, header("Content-Type", "text/plain"), body("why=too%20late&id=1&id=2"))
+}
+
+// upload sends files of the form "field filename content", with a new boundary each time.
+func upload(files ...string) edit {
+	var text strings.Builder
+	form := multipart.NewWriter(&text)
+	for _, file := range files {
+		words := strings.Fields(file)
+		part, _ := form.CreateFormFile(words[0], words[1])
+		_, _ = part.Write([]byte(words[2]))
+	}
+	_ = form.Close()
+	return func(r *http.Request) {
+		r.Header.Set("Content-Type", form.FormDataContentType())
+		body(text.String())(r)
+	}
+}
+
+func TestMultipartIsComparedByItsParts(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	r.connect(r.once(say(200, "")))
+	r.want("200", upload("page 1.txt one", "page 2.txt two", "logo a.png x"))
+	r.want("200 replayed", upload("logo a.png x", "page 1.txt one", "page 2.txt two"))
+	r.want(reuse, upload("page 2.txt two", "page 1.txt one", "logo a.png x"))
+	r.want(reuse, upload("page 1.txt one", "page 2.txt two", "logo a.png y"))
+	r.want(reuse, upload("page 1.txt one", "page 2.txt two", "logo b.png x"))
+	r.want(reuse, upload("page 1.txt one", "page 2.txt two"))
+
+	// Bodies that lack their boundary have no parts, but they still differ.
+	r.want("200", key("broken"), upload(), body("one"))
+	r.want(reuse, key("broken"), upload(), body("two"))
+}

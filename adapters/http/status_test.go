@@ -1,0 +1,161 @@
+package edge_test
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/client"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+func mode(m dedupe.Mode) func(*edge.Config) {
+	return func(c *edge.Config) { c.Ledger.OnAbandoned = m }
+}
+
+// Behind echo.WrapMiddleware, the router writes a handler's error after the edge has answered. Behind a short adapter
+// for gin, the handler writes to the router's own writer. In both cases the edge sees no response.
+func TestHandlerThatWroteNothingProvesNothing(t *testing.T) {
+	t.Parallel()
+	for m, want := range map[dedupe.Mode]string{dedupe.Rerun: crashed, dedupe.Reconcile: pending} {
+		r := newRig(t, memory.New(), mode(m))
+		r.connect(r.once())
+		r.want(want)
+		r.want(want)
+		rec, err := r.Load(t.Context(), r.key())
+		if err != nil || !rec.MayHaveEffect && rec.State != dedupe.StateUnknown {
+			t.Errorf("%v: got %v and %v, want a record that allows for an effect", m, rec.State, err)
+		}
+		if !strings.Contains(r.log.String(), "wrote no response") {
+			t.Errorf("%v: got the log %q, want the cause", m, &r.log)
+		}
+	}
+}
+
+func TestResponseThatAsksForARetryIsNoFailure(t *testing.T) {
+	t.Parallel()
+	for _, handler := range []steps{
+		{say(499, "")},
+		{set("Retry-After", "1"), say(409, "")},
+		{set("Retry-After", "1"), say(423, "")},
+		{set("X-Should-Retry", "true"), say(400, "")},
+		{set("Content-Type", "application/problem+json"), say(422, `{"retryable":true}`)},
+		{say(409, `{"code":"aborted"}`)},
+		{say(410, `{"code":"older_than_window"}`)},
+	} {
+		r := newRig(t, memory.New(), mode(dedupe.Reconcile))
+		r.connect(r.once(handler...))
+		r.want(pending)
+		r.wantRecord(dedupe.StateUnknown, 1)
+	}
+}
+
+// proxyTo forwards requests to a service, as a gateway does.
+func proxyTo(service http.Handler) http.HandlerFunc {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: "service.test"})
+	proxy.Transport = direct{service}
+	return proxy.ServeHTTP
+}
+
+func TestUnknownOutcomeSurvivesAGateway(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		service, gateway := newRig(t, memory.New()), newRig(t, memory.New(), mode(dedupe.Reconcile))
+		front := gateway.once(proxyTo(service.once(begin, say(408, ""))))
+		req, _ := http.NewRequest(http.MethodPost, "http://gateway.test/payments", strings.NewReader(payment))
+		req.Header = http.Header{"Account": {gateway.tenant}, "Idempotency-Key": {gateway.key().ID}}
+		resp, err := (&client.Transport{Base: direct{front}}).RoundTrip(req)
+		if !errors.Is(err, client.ErrUnknown) {
+			_ = resp.Body.Close()
+			t.Errorf("got %s, want ErrUnknown", resp.Status)
+		}
+		gateway.wantRecord(dedupe.StateUnknown, 1)
+	})
+}
+
+func TestRefusalDoesNotHideAnEarlierAttempt(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New(), mode(dedupe.Rerun))
+	r.connect(r.once(say(500, "")))
+	r.want("500 retry")
+	r.connect(r.once(say(404, ""))) // The first attempt may have deleted it.
+	r.want(pending)
+}
+
+func TestKeyFollowsARedirect(t *testing.T) {
+	t.Parallel()
+	for _, status := range []int{307, 308} {
+		r := newRig(t, memory.New())
+		r.listen(r.once(func(w http.ResponseWriter, req *http.Request) {
+			if next, moved := map[string]string{"/payments": "/v2", "/v2": "/v3"}[req.URL.Path]; moved {
+				http.Redirect(w, req, next, status)
+			} else {
+				say(201, receipt)(w, req)
+			}
+		}))
+		r.want("201", noBody)
+		r.want("201 replayed", noBody) // A retry starts at the old address again.
+		r.want("201 replayed", noBody, func(req *http.Request) { req.URL.Path = "/v3" })
+		r.want("422 idempotency_key_reuse")
+		r.wantRecord(dedupe.StateCompleted, 3)
+	}
+}
+
+// noBody lets the test's client follow redirects, because it cannot send a body twice.
+func noBody(r *http.Request) { r.Body = http.NoBody }
+
+func TestRedirectAdmitsNoOtherRequestAfterAPossibleEffect(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New(), mode(dedupe.Rerun))
+	r.connect(r.once(say(500, "")))
+	r.want("500 retry")
+	r.connect(r.once(say(308, "")))
+	r.want("308")
+	r.want("422 idempotency_key_reuse", body(`{"cents":1}`))
+}
+
+// The attention list pages people, so callers must not be able to fill it.
+func TestRequestsWithoutAnEffectNeedNoPerson(t *testing.T) {
+	t.Parallel()
+	for _, status := range []int{307, 308, 401, 403, 404, 405, 407, 408, 413, 421, 425, 429, 500} {
+		r := newRig(t, memory.New())
+		r.connect(r.once(say(status, "")))
+		for range dedupe.DefaultAttemptBound {
+			r.post()
+		}
+		rec := r.wantRecord(dedupe.StateReleased, dedupe.DefaultAttemptBound)
+		overdue := dedupe.Query{WaitingSince: time.Now().AddDate(1, 0, 0)} // A reconciler would list such a record.
+		if rec.NeedsAttention != 0 || overdue.Finds(rec) || rec.ExpiresAt.IsZero() {
+			t.Errorf("%d: got %+v, want a record that expires without attention", status, rec)
+		}
+	}
+}
+
+func TestRequestsThatMayHaveHadAnEffectNeedAPerson(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New(), mode(dedupe.Rerun), func(c *edge.Config) { c.Ledger.AttemptBound = 2 })
+	r.connect(r.once(say(500, "")))
+	r.post()
+	r.connect(r.once(say(429, "")))
+	r.want("429")
+	if r.wantRecord(dedupe.StateReleased, 2).NeedsAttention == 0 {
+		t.Error("got no attention, want the record on the list")
+	}
+}
+
+func TestProtocolsWithoutAStatusAreRefused(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	r.connect(r.once(set("Grpc-Status", "14"), say(200, "")))
+	for _, kind := range []string{"grpc", "GRPC-web+proto", "grpc-web-text", "connect+json", "graphql"} {
+		r.want("415 protocol_unsupported", header("Content-Type", "application/"+kind))
+	}
+	r.wantRecord(dedupe.StateAbsent, 0)
+}
