@@ -22,7 +22,8 @@ import (
 
 func TestHTTPPageShowsCompiledCode(t *testing.T) {
 	t.Parallel()
-	wantCompiled(t, "http.md", "http_test.go", "../examples/api/main.go")
+	wantCompiled(t, "http.md", "http_test.go", "../examples/api/main.go",
+		"../internal/routers/chi_test.go", "../internal/routers/echo_test.go", "../internal/routers/gin_test.go")
 }
 
 func TestHTTPPageHasASectionForEachProblem(t *testing.T) {

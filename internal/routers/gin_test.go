@@ -1,0 +1,53 @@
+package routers_test
+
+import (
+	"errors"
+	"math"
+	"net/http"
+	"testing"
+
+	"github.com/gin-gonic/gin"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+)
+
+func onceGin(router *gin.Engine, e *edge.Edge, operation string, h gin.HandlerFunc) gin.HandlerFunc {
+	return func(c *gin.Context) {
+		writer, request := c.Writer, c.Request
+		defer func() { c.Writer, c.Request = writer, request }()
+		e.Once(operation, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			c.Writer, c.Request = gin.CreateTestContextOnly(w, router).Writer, r // Only this makes a gin writer.
+			if h(c); len(c.Errors) == 0 && c.Writer.Status() != http.StatusOK {
+				c.Writer.WriteHeaderNow() // gin delays a status without a body.
+			}
+		})).ServeHTTP(writer, request)
+	}
+}
+
+func TestEdgeUnderGin(t *testing.T) {
+	t.Parallel()
+	testRecipe(t, func(e *edge.Edge, charge func(*http.Request)) http.Handler {
+		pay := func(c *gin.Context) {
+			charge(c.Request)
+			switch c.Param("order") {
+			case "paid":
+				c.JSON(http.StatusCreated, gin.H{"id": "ch_1"})
+			case "empty":
+				c.Status(http.StatusNoContent)
+			case "declined":
+				c.AbortWithStatusJSON(http.StatusPaymentRequired, gin.H{"error": "declined"})
+			case "failed":
+				_ = c.AbortWithError(http.StatusBadGateway, errors.New("the bank is down"))
+			case "unanswered":
+				_ = c.Error(errors.New("the bank is down"))
+			case "unencodable":
+				c.JSON(http.StatusCreated, math.NaN())
+			case "panic":
+				panic("bug")
+			}
+		}
+		router := gin.New()
+		router.POST("/payments/:order", onceGin(router, e, "pay", pay))
+		return router
+	})
+}
