@@ -22,7 +22,11 @@ func canonicalTarget(u *url.URL) string {
 			segments[i] = url.PathEscape(text)
 		}
 	}
-	return strings.Join(segments, "/") + "?" + canonicalForm(u.RawQuery)
+	target := strings.Join(segments, "/")
+	if u.RawQuery != "" {
+		target += "?" + canonicalForm(u.RawQuery)
+	}
+	return target
 }
 
 // bodyDigest identifies a body that is not JSON.
