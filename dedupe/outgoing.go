@@ -14,7 +14,7 @@ type Outgoing struct {
 	// Default: ID. Like a step's key, it stays the same for the same work, even if the record is lost. It changes if an
 	// operator lets a completed operation run again.
 	Key string
-	// Group is the group of a FIFO queue, or the key of a Kafka record. One operation's messages keep their order in it.
+	// Group is the group of a FIFO queue, or the key of a Kafka record. It orders the messages of one operation.
 	// Messages of different operations can overtake each other, so give them a version if their order matters.
 	// Include the tenant: a stuck message holds up its whole group. Default: a group for each tenant and Key.
 	Group      string
