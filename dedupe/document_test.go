@@ -88,7 +88,8 @@ func TestGuaranteesNameWhatExists(t *testing.T) {
 	}
 	var files []string
 	for _, folder := range []string{
-		".", "reconcile", "../consumer", "../adapters/*", "../client", "../store/postgres", "../internal/producertest",
+		".", "outbox", "reconcile", "../consumer", "../adapters/*", "../client", "../store/postgres",
+		"../internal/producertest",
 	} {
 		some, err := filepath.Glob(filepath.Join(folder, "*_test.go"))
 		if err != nil {
