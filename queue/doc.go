@@ -30,6 +30,7 @@
 // A lane runs one delivery at a time, and lanes run in parallel. If the head of a lane is nacked, the deliveries behind
 // it are nacked too, and return no earlier than the head. They are also nacked after the head has run for ten seconds,
 // so that they don't take up the room that other lanes need (lane.go).
+// A waiting delivery whose visibility timeout has ended is abandoned instead, and a redelivery takes its place.
 //
 // # Failures
 //

@@ -42,7 +42,8 @@ func (d *Delivery) afterSettle(fault error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := w.releaseLocked(d, fault)
-	if s.Disposition == Acked || s.Disposition == DeadLettered || s.moved && d.Message.Group != "" && !d.skipped {
+	gone := s.Disposition == Acked || s.Disposition == DeadLettered || s.moved && d.Message.Group != "" && !d.skipped
+	if gone || d.replacedLocked() {
 		w.order.done(l, d)
 	} else if wait := w.keepPlaceLocked(d); !d.skipped {
 		rest := l.takeBehindLocked()
@@ -52,6 +53,13 @@ func (d *Delivery) afterSettle(fault error) {
 		now = time.Now()
 	}
 	w.advanceLocked(l, now)
+}
+
+// replacedLocked reports whether the delivery was lost before it ran, and its message has arrived again.
+// The newer delivery then becomes the head, so the lane has no reason to go back to the queue.
+func (d *Delivery) replacedLocked() bool {
+	l := d.lane
+	return d.end.Disposition == Abandoned && !d.Started() && d.Lost() != nil && len(l.line[l.find(d)].here) > 1
 }
 
 // skipIfSlowLocked nacks the deliveries that have waited too long behind the head.

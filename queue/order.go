@@ -152,9 +152,14 @@ func (o *order) done(l *lane, d *Delivery) {
 	}
 }
 
+// find returns the index of a delivery's place.
+func (l *lane) find(d *Delivery) int {
+	return slices.IndexFunc(l.line, func(p place) bool { return slices.Contains(p.here, d) })
+}
+
 // vacate takes a delivery out of its place and returns the place's index.
 func (l *lane) vacate(d *Delivery) int {
-	i := slices.IndexFunc(l.line, func(p place) bool { return slices.Contains(p.here, d) })
+	i := l.find(d)
 	l.line[i].here = slices.DeleteFunc(l.line[i].here, func(other *Delivery) bool { return other == d })
 	return i
 }

@@ -18,6 +18,10 @@ type settlement struct {
 // settle carries out d.end, and tells the job how it turned out.
 func (d *Delivery) settle() {
 	s := &d.end
+	if lost := d.Lost(); d.skipped && lost != nil {
+		// A lane makes one call at a time. If useless nacks are slow, the group's next batch lapses behind them.
+		s.Disposition, s.err = Abandoned, lost
+	}
 	wanted, cause := s.Disposition, s.err
 	ctx := d.tellSource()
 	if s.Disposition == DeadLettered && s.err != nil {
