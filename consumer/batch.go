@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"errors"
 
 	"github.com/claimonce/claimonce/queue"
 )
@@ -10,18 +11,22 @@ import (
 // It returns one event for each message, in the same order. A failed message shows in its event.
 // An error means that the batch or the set-up is unusable, and that no message was touched.
 //
-// Groups keep their order, and each call runs at most Workers handlers at a time. If the store is down, messages are
-// nacked. When ctx ends, so do the handlers' contexts, and their outcomes get Ledger.OutcomeTimeout to be recorded.
+// Groups keep their order, and each call runs at most Workers handlers at a time. When ctx ends, so do the handlers'
+// contexts, and their outcomes get Ledger.OutcomeTimeout to be recorded.
 // No goroutine outlives the call, unless it ignores its context.
+//
+// If the store is down, messages are nacked for 15 s, 2 min, 16 min and then an hour. So five deliveries outlast an
+// outage of an hour. The same happens if the check fails for a passing reason.
 //
 // The first call runs [Consumer.Check]. Handle runs no reconciler, ignores Pause and leaves the source open.
 func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Event, error) {
-	if !c.checked.Load() {
-		if err := c.Check(ctx); err != nil {
-			return nil, err
-		}
-	}
 	b := &batch{processor: processor{c}}
+	if !c.checked.Load() {
+		b.outage = c.Check(ctx)
+	}
+	if b.outage != nil && (errors.Is(b.outage, queue.ErrSetup) || ctx.Err() != nil || len(messages) == 0) {
+		return nil, b.outage
+	}
 	if err := queue.Handle(ctx, c.source, b, c.worker.Config(), messages); err != nil {
 		return nil, c.wrap(err)
 	}
@@ -42,11 +47,28 @@ func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Eve
 type batch struct {
 	processor
 
-	jobs []*Job
+	jobs   []*Job
+	outage error // why the check failed; then no job may run
 }
 
 func (b *batch) Accept(d *queue.Delivery) queue.Job {
 	j := b.c.newJob(d)
 	b.jobs = append(b.jobs, j)
+	if b.outage != nil {
+		return uncheckedJob{queueJob{j}, b.outage}
+	}
 	return queueJob{j}
+}
+
+// An uncheckedJob only nacks its message. Left alone, the message would use up a delivery with each visibility timeout.
+type uncheckedJob struct {
+	queueJob
+
+	err error
+}
+
+func (j uncheckedJob) Run() queue.Disposal {
+	j.Event.Err = j.err
+	d, _ := j.StoreFailed(j.err)
+	return d
 }

@@ -9,7 +9,8 @@ import (
 // Handle runs and settles one batch that the caller has received from source. It differs from [Worker.Run] as follows:
 //
 //   - It neither receives from the source nor closes it. It calls only the processor's Accept method.
-//   - It does not wait for a store or provider that is down. It nacks the message with a back-off.
+//   - It does not wait for a store or provider that is down. It nacks the message for 15 s, 2 min, 16 min and then
+//     an hour, so that five deliveries outlast an outage of an hour.
 //   - When ctx ends, the handlers' contexts end at once. Drain does not apply.
 //
 // No goroutine outlives the call, unless a handler, store or source still hangs after ctx has ended and Grace is over.

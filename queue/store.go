@@ -49,9 +49,9 @@ func (d *Delivery) StoreAnswered() {
 func (d *Delivery) StoreFailed(err error) (how Disposal, ownFault bool) {
 	f, answers := &d.failures, d.w.store.answers.Load()
 	switch {
+	case d.w.finite: // Even if the end of the batch has cut the call: the store may hang.
+		return d.outageNack(0), false
 	case d.w.work.Err() != nil: // The stop ended the call.
-	case d.w.finite:
-		return d.Retry(), false
 	case f.all > 0 && answers > f.answers:
 		f.own++
 	default:
