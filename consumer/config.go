@@ -37,7 +37,7 @@ type Config struct {
 	// While the provider is unavailable or retries keep failing, it holds up to 256 more, or 32 MiB.
 	Workers int
 	// Drain is how long handlers may go on after a stop. Default 25 s.
-	// The rest of a stop can take 20 s more, so give the process 45 s before you kill it.
+	// A clean stop fits into 30 s. If calls or handlers hang, it can take 20 s more than Drain, so allow it 45 s.
 	Drain time.Duration
 
 	// Logger gets problems and a summary each minute. It sees keys only as hashes, and no payloads. Default: none.

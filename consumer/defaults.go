@@ -22,6 +22,10 @@ func (c Config) withDefaults(source queue.Traits, h Handler) Config {
 	c.PendingBound = cmp.Or(c.PendingBound, source.PendingBound, 24*time.Hour)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Reconcile.Logger = cmp.Or(c.Reconcile.Logger, c.Logger)
+	c.Drain = cmp.Or(c.Drain, 25*time.Second)
+	if c.Reconciler != nil && c.Drain > 0 {
+		c.Reconcile.Drain = cmp.Or(c.Reconcile.Drain, min(c.Drain, 20*time.Second))
+	}
 
 	l := &c.Ledger
 	l.OnAbandoned = cmp.Or(l.OnAbandoned, c.OnAbandoned)
@@ -60,6 +64,8 @@ func (c Config) problems(operation string) (p setting.Problems) {
 
 	p.If(c.Reconciler == nil && (c.Reconcile.AskAfter != 0 || c.Reconcile.ProviderTimeout != 0),
 		"Reconcile is set without a Reconciler")
+	p.If(c.Drain > 0 && c.Reconcile.Drain > c.Drain,
+		"Reconcile.Drain (%v) is above Drain (%v), so a stop would not wait for it", c.Reconcile.Drain, c.Drain)
 	p.If(c.Sender != nil, "Sender and Ledger.Outbox are both set; set the former only")
 	const differ = "Ledger.%[1]s (%[2]v) and %[1]s (%[3]v) differ; set the latter only"
 	p.If(c.OnAbandoned != 0 && c.OnAbandoned != c.Ledger.OnAbandoned,

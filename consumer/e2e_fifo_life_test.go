@@ -60,7 +60,7 @@ func TestLIF11_FIFOStopWithTimeToFinish(t *testing.T) {
 		r := newRig(t)
 		r.cloud = newCloud(t, awstest.New(awstest.Config{}), "work")
 		r.cloud.useFIFO("30", 1)
-		r.cfg.Drain = 10 * time.Second
+		r.cfg.Drain, r.cloud.access.WaitTime = 10*time.Second, time.Second // A stop waits for the poll.
 		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "done", wait(ctx, 3*time.Second)
 		}
@@ -96,6 +96,7 @@ func TestLIF11_FIFOStopWithoutTimeToFinish(t *testing.T) {
 		t.Run(c.mode.String(), func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *rig) {
 				r.cfg.OnAbandoned, r.cfg.Drain = c.mode, time.Second
+				r.cloud.access.WaitTime = time.Second // A stop waits for the poll.
 				var cause error
 				r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 					err := wait(ctx, 3*time.Second)

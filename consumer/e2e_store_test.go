@@ -93,6 +93,7 @@ func TestDDB04_ExpiredItemStillThere(t *testing.T) {
 // Within the window the same item does count, to the second.
 func TestDDB04_ItemThatIsNotExpiredYet(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
+		r.cloud.access.WaitTime = time.Second // A stop waits for the poll.
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.work(time.Second)
 		elapse(15*24*time.Hour - 2*time.Second)

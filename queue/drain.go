@@ -7,6 +7,14 @@ import (
 	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
+const (
+	// stopTime is how long after a stop the source may still be closing. It covers the rest of a long poll, and fits
+	// into the 30 s that Kubernetes and ECS allow by default.
+	stopTime = 28 * time.Second
+	// leastCloseTime is what the source gets after a long drain.
+	leastCloseTime = 10 * time.Second
+)
+
 // stages are the four signals of a stop, in the order in which they come.
 //
 //nolint:containedctx // They live as long as the worker runs.

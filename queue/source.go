@@ -32,6 +32,7 @@ type Source interface {
 	Settle(ctx context.Context, m *Message, d Disposal) (moved bool, err error)
 	// Close flushes deferred acks, hands back held messages and ends a waiting Receive.
 	// Later calls fail soon, but a second Close does no harm.
+	// The worker lets it run until 28 s after the stop began, and for at least 10 s.
 	Close(ctx context.Context) error
 }
 
@@ -40,7 +41,7 @@ type Traits struct {
 	// Name identifies the queue or topic in logs.
 	Name string
 	// Visibility is how long a message stays hidden after Receive or Extend, or 0 if there is no such timeout.
-	// The worker starts no handler in the last tenth of that time.
+	// It must be at least 750 ms. The worker starts no handler in the last tenth of that time.
 	Visibility time.Duration
 	// Window recommends how long to remember that a message was handled.
 	Window time.Duration

@@ -70,6 +70,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	if w.used.Swap(true) {
 		return errors.New("this worker's Run was called before; build a new one")
 	}
+	var stopped time.Time
 	err := w.check(ctx)
 	if err == nil {
 		w.begin(ctx)
@@ -77,9 +78,11 @@ func (w *Worker) Run(ctx context.Context) error {
 			w.processor.Start(ctx)
 		}
 		w.receive(ctx)
+		stopped = time.Now()
 		w.drainAndLog()
 	}
-	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	closeBy := latest(stopped.Add(stopTime), time.Now().Add(leastCloseTime))
+	closing, cancel := context.WithDeadline(context.WithoutCancel(ctx), closeBy)
 	defer cancel()
 	if closeErr := w.source.close(closing); closeErr != nil {
 		err = errors.Join(err, fmt.Errorf("closing the source: %w", closeErr))

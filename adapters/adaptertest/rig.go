@@ -43,6 +43,7 @@ type Rig struct {
 	ByPosition bool
 	// PollTime is the longest time that the broker takes to answer a poll of an empty queue.
 	// Zero means 30 seconds on fake time. On real time, zero skips the check of an idle queue's LastPoll.
+	// Close may take this much longer than other calls, to wait for a poll.
 	PollTime time.Duration
 	// MaxRedelivery is the expected result of [queue.Traits].MaxRedelivery. Zero accepts any positive result.
 	MaxRedelivery time.Duration

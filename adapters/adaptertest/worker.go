@@ -187,7 +187,7 @@ func (w *worker) keeping(m *queue.Message) (stop func()) {
 
 func (w *worker) close() {
 	w.gone = true
-	if err := w.call("close", w.Close); err != nil {
+	if err := inTime(w.t, "close", slack+w.t.rig.PollTime, func() error { return w.Close(w.t.ctx) }); err != nil {
 		w.t.Errorf("close: %v", err)
 	}
 }

@@ -51,6 +51,7 @@ type Config struct {
 	MaxBytes   int64
 	// Drain is how long a rebalance waits for the handlers of revoked partitions. The source does not poll meanwhile.
 	// A slower handler goes on under its lease. The default is a quarter of the rebalance timeout, at most 10 s.
+	// Keep it below [kgo.RebalanceTimeout], after which the broker removes the member from its group.
 	Drain time.Duration
 	// CommitEvery is the time between commits.
 	// After a crash, messages finished since the last commit come again and count as duplicates. The default is 1 s.

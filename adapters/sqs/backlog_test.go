@@ -93,13 +93,12 @@ func TestCloseHandsUncollectedMessagesBackAtOnce(t *testing.T) {
 
 func TestCloseWaitsOnceForAllPolls(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		const wait = 100 * time.Millisecond
-		s := r.ahead(adapter.Config{CloseWait: wait})
+		s := r.ahead(adapter.Config{})
 		r.receiveTimes(s, 8, 74)
 		start := time.Now()
 		closed(t, s)
-		if took := time.Since(start); took != wait {
-			t.Errorf("Close took %v, want %v", took, wait)
+		if took := time.Since(start); took > pollTime {
+			t.Errorf("Close took %v, want at most %v", took, pollTime)
 		}
 	})
 }

@@ -16,6 +16,8 @@ const batchLimit = 10
 type batcher[T any] struct {
 	gather time.Duration
 	send   sender[T]
+	parent context.Context    //nolint:containedctx // All calls derive from it.
+	cut    context.CancelFunc // ends all calls
 
 	mu      sync.Mutex
 	pending []*entry[T]
@@ -42,7 +44,9 @@ func (e *entry[T]) end(err error) {
 }
 
 func newBatcher[T any](gather time.Duration, send sender[T]) *batcher[T] {
-	return &batcher[T]{gather: gather, send: send}
+	b := &batcher[T]{gather: gather, send: send}
+	b.parent, b.cut = context.WithCancel(context.Background())
+	return b
 }
 
 // do waits for the entry's result. If ctx ends first, an unsent entry is withdrawn, and a sent one goes on.
@@ -98,7 +102,7 @@ func (b *batcher[T]) flush() {
 	b.flushLocked()
 }
 
-// flushLocked sends the pending entries. There are none after close, so no call starts while close waits.
+// flushLocked sends the pending entries. There are none after close, so no call starts during wait.
 func (b *batcher[T]) flushLocked() {
 	if b.timer != nil {
 		b.timer.Stop()
@@ -119,7 +123,7 @@ func (b *batcher[T]) flushLocked() {
 const callTime = 30 * time.Second
 
 func (b *batcher[T]) call(batch []*entry[T]) {
-	ctx, cancel := context.WithTimeout(context.Background(), callTime)
+	ctx, cancel := context.WithTimeout(b.parent, callTime)
 	defer cancel()
 	values := make([]T, 0, len(batch))
 	for _, e := range batch {
@@ -140,11 +144,13 @@ func (b *batcher[T]) counted() (calls, entries int64) {
 	return b.made, b.sent
 }
 
-// close sends the pending entries and waits for all calls. The batcher then rejects new entries.
+// close sends the pending entries. The batcher then rejects new entries.
 func (b *batcher[T]) close() {
 	b.mu.Lock()
+	defer b.mu.Unlock()
 	b.closed = true
 	b.flushLocked()
-	b.mu.Unlock()
-	b.running.Wait()
 }
+
+// wait returns when all calls of a closed batcher have ended.
+func (b *batcher[T]) wait() { b.running.Wait() }

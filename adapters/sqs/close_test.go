@@ -141,18 +141,19 @@ func TestCloseGivesNothingBackThatIsBeingDeleted(t *testing.T) {
 	})
 }
 
-// A poll under way at the close is waited for, for a while, and what it brings given back.
+// Close waits for a running poll and hands its messages back. The poll began a second earlier.
 func TestCloseWaitsForThePoll(t *testing.T) {
 	for _, c := range []struct {
 		wait, answered, want time.Duration
 		hidden               bool
 	}{
 		{0, 500 * time.Millisecond, 500 * time.Millisecond, false},
-		{0, 10 * time.Second, time.Second, true}, // it was cut, and the client cannot know of the message
-		{20 * time.Second, 10 * time.Second, 10 * time.Second, false},
+		{0, 21 * time.Second, 21 * time.Second, false},
+		{0, 25 * time.Second, 22 * time.Second, true}, // it was cut, and the client cannot know of the message
+		{2 * time.Second, 10 * time.Second, 4 * time.Second, true},
 	} {
 		inBubble(t, func(t *testing.T, r *rig) {
-			s := r.open(adapter.Config{CloseWait: c.wait})
+			s := r.open(adapter.Config{WaitTime: c.wait})
 			r.send("body")
 			r.server.Inject(awstest.Delay("ReceiveMessage", 0, time.Second+c.answered).Once())
 			r.cancelled(s, 10)

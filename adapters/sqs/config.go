@@ -29,12 +29,10 @@ type Config struct {
 	// Visibility is the visibility timeout, in whole seconds from 3 s to 12 h. The default is the queue's, read once.
 	Visibility time.Duration
 	// WaitTime is how long a poll waits for a message; whole seconds, at most 20 s. Default 20 s.
+	// A stop waits for the running poll. So a shorter time means quicker stops, and more calls to an idle queue.
 	WaitTime time.Duration
 	// GatherTime is how long deletes and visibility changes wait while another batch runs. The default is 200 ms.
 	GatherTime time.Duration
-	// CloseWait is how long Close waits for a running poll before it cuts the connection. Messages sent to a cut
-	// connection stay hidden until their visibility timeout ends. Set it to WaitTime to avoid that. The default is 1 s.
-	CloseWait time.Duration
 	// SDKOnly turns off the direct path, on which receives and deletes skip the AWS SDK's middleware to save CPU.
 	// See docs/performance.md.
 	SDKOnly bool
@@ -54,9 +52,6 @@ func (c Config) withDefaults() Config {
 	}
 	if c.GatherTime == 0 {
 		c.GatherTime = 200 * time.Millisecond
-	}
-	if c.CloseWait == 0 {
-		c.CloseWait = time.Second
 	}
 	if c.Logger == nil {
 		c.Logger = latelog.New()
@@ -90,7 +85,6 @@ func (c Config) validate(queueURL string) error {
 	bad(c.WaitTime < 0 || c.WaitTime > maxWait || c.WaitTime%time.Second != 0,
 		"WaitTime is %v; SQS takes whole seconds up to %v", c.WaitTime, maxWait)
 	bad(c.GatherTime < 0, "GatherTime is %v; it must be positive (0 means the default)", c.GatherTime)
-	bad(c.CloseWait < 0, "CloseWait is %v; it must be positive (0 means the default)", c.CloseWait)
 	return errors.Join(errs...)
 }
 

@@ -66,7 +66,6 @@ func TestBadSettingsAreRefusedWithWhatToDo(t *testing.T) {
 		},
 		"wait negative":   {cfg: adapter.Config{WaitTime: -time.Second}, want: []string{"WaitTime is -1s"}},
 		"gather negative": {cfg: adapter.Config{GatherTime: -time.Second}, want: []string{"GatherTime is -1s"}},
-		"close negative":  {cfg: adapter.Config{CloseWait: -time.Second}, want: []string{"CloseWait is -1s"}},
 		"other region": {
 			options: sqs.Options{Region: "us-east-1"}, url: "https://sqs.eu-west-1.amazonaws.com/123456789012/refunds",
 			want: []string{"refunds", "in region eu-west-1", "us-east-1", "AWS_REGION"},
@@ -96,9 +95,9 @@ func TestBadSettingsAreRefusedWithWhatToDo(t *testing.T) {
 		"several": {
 			url: goodURL + ".fifo",
 			cfg: adapter.Config{
-				DeadLetterURL: goodURL, Visibility: -1, WaitTime: time.Hour, GatherTime: -1, CloseWait: -1,
+				DeadLetterURL: goodURL, Visibility: -1, WaitTime: time.Hour, GatherTime: -1,
 			},
-			want: []string{"FIFO", "Visibility", "WaitTime", "GatherTime", "CloseWait"},
+			want: []string{"FIFO", "Visibility", "WaitTime", "GatherTime"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

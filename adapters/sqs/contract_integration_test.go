@@ -15,16 +15,19 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// shortPolls keeps the checks quick, because Close waits for a running poll.
+var shortPolls = adapter.Config{WaitTime: 2 * time.Second}
+
 func TestServerContract(t *testing.T) {
 	t.Parallel()
-	rig := contractRig(t, func() *sqs.Client { return serverClient(t) }, adapter.Config{}, false, patience(t))
+	rig := contractRig(t, func() *sqs.Client { return serverClient(t) }, shortPolls, false, patience(t))
 	rig.Known = knownOf(t, false)
 	adaptertest.Run(t, rig)
 }
 
 func TestServerContractOfAFIFOQueue(t *testing.T) {
 	t.Parallel()
-	rig := contractRig(t, func() *sqs.Client { return serverClient(t) }, adapter.Config{}, true, patience(t))
+	rig := contractRig(t, func() *sqs.Client { return serverClient(t) }, shortPolls, true, patience(t))
 	rig.Known = knownOf(t, true)
 	adaptertest.Run(t, rig)
 }

@@ -48,7 +48,7 @@ func contractRig(
 			}, nil
 		},
 		Visibility: visibility, Grain: time.Second, Groups: fifo, BodyBytes: 1 << 20, ValueBytes: 400 << 10,
-		MaxRedelivery: redelivery, PollTime: pollTime,
+		MaxRedelivery: redelivery, PollTime: cmp.Or(cfg.WaitTime, pollTime),
 	}
 }
 

@@ -53,8 +53,8 @@
 // # Stopping
 //
 // SQS may hand messages to a poll whose caller is gone. So a poll goes on when Receive is cancelled, and its messages
-// are handed back at once. [Source.Close] waits a second for it and then cuts the connection. Messages of a cut poll or
-// a crashed process return after the visibility timeout.
+// are handed back at once. [Source.Close] waits for that poll, so an idle worker needs up to 20 seconds to stop.
+// For quicker stops, lower [Config].WaitTime. Messages of a killed process return after the visibility timeout.
 //
 // # Dead letters
 //

@@ -16,6 +16,7 @@ import (
 type poll struct {
 	size             int
 	wait, visibility time.Duration
+	started          time.Time
 	cut              context.CancelFunc
 
 	msgs    []*queue.Message
@@ -26,7 +27,7 @@ type poll struct {
 func (s *Source) startLocked(ctx context.Context, p *poll) {
 	// Without a timeout, a silent network would stop all receiving.
 	ctx, cut := context.WithTimeout(context.WithoutCancel(ctx), p.wait+callTime)
-	p.cut = cut
+	p.started, p.cut = time.Now(), cut
 	s.polls = append(s.polls, p)
 	s.tasks.Go(func() { s.run(ctx, p) })
 }
@@ -41,7 +42,6 @@ func (s *Source) forget(p *poll) int {
 
 func (s *Source) run(ctx context.Context, p *poll) {
 	defer p.cut()
-	asked := time.Now()
 	out, err := s.receive(ctx, p)
 	answered := time.Now()
 	var got []*delivery
@@ -49,7 +49,7 @@ func (s *Source) run(ctx context.Context, p *poll) {
 		got, p.msgs = make([]*delivery, len(out.Messages)), make([]*queue.Message, len(out.Messages))
 		for i := range out.Messages { // not under the lock: an envelope can be a megabyte of JSON
 			m := &out.Messages[i]
-			got[i] = s.newDelivery(m, asked, answered.Add(p.visibility))
+			got[i] = s.newDelivery(m, p.started, answered.Add(p.visibility))
 			p.msgs[i] = view(m, got[i])
 			p.msgs[i].Group = groupOf(s.url, m)
 		}
@@ -58,7 +58,7 @@ func (s *Source) run(ctx context.Context, p *poll) {
 	if err == nil {
 		s.lastPoll = time.Now()
 	}
-	s.adaptLocked(p, answered.Sub(asked))
+	s.adaptLocked(p, answered.Sub(p.started))
 	s.holdLocked(got)
 	receiving := s.receiving
 	s.mu.Unlock()

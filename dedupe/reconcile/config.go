@@ -28,7 +28,7 @@ type Config struct {
 	// AskTimeout is the timeout for a question, and for sending outgoing messages. Default 30 s.
 	AskTimeout time.Duration
 	// Drain is how long open questions may go on after Run's context ends. Leave the process a few more seconds to
-	// write the answers. Default 20 s.
+	// write the answers. Default 20 s. In a consumer it is at most the consumer's Drain.
 	Drain time.Duration
 	// Backoff is the pause before the next question or the next try to send. It doubles up to BackoffMax. So that
 	// questions never overlap, they are at least AskTimeout + 15 s + 2 × SkewMargin apart, which is normally 55 s. The

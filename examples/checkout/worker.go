@@ -35,7 +35,8 @@ const stepCharge = "charge-card"
 type worker struct{ provider *psp.Client }
 
 func runWorker(ctx context.Context, env demo.Env) error {
-	source, sourceErr := sqs.Open(ctx, env.Queue)
+	// A short poll lets the demo end soon.
+	source, sourceErr := sqs.OpenWith(ctx, env.Queue, sqs.Config{WaitTime: time.Second})
 	store, storeErr := dynamo.Open(ctx, env.Table)
 	if err := errors.Join(sourceErr, storeErr); err != nil {
 		return err

@@ -94,7 +94,7 @@ func begin(ctx context.Context, p *provider) (*night, error) {
 
 // work starts the worker with very short delays, so that the incident happens within seconds.
 func (n *night) work(ctx context.Context, client *awssqs.Client, url string, trouble chan<- string) error {
-	source, err := sqs.Open(ctx, url)
+	source, err := sqs.OpenWith(ctx, url, sqs.Config{WaitTime: time.Second}) // A short poll lets the demo end soon.
 	if err != nil {
 		return err
 	}

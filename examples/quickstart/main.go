@@ -55,7 +55,7 @@ func logDelivery(_ context.Context, e consumer.Event) {
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
+	context.AfterFunc(ctx, stop) // A clean stop takes up to 20 s. A second Ctrl-C ends the process at once.
 	if err := run(ctx); err != nil {
 		log.Fatal(err)
 	}

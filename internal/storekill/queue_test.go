@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
@@ -51,7 +52,7 @@ func newQueue(ctx context.Context, t *testing.T) *sqsQueue {
 			t.Fatal(err)
 		}
 	}
-	if q.source, err = sqs.New(q.client, q.url, sqs.Config{}); err != nil {
+	if q.source, err = sqs.New(q.client, q.url, sqs.Config{WaitTime: time.Second}); err != nil {
 		t.Fatal(err)
 	}
 	return q

@@ -67,7 +67,6 @@ func (q Queue) Open(ctx context.Context) (*operator.Route, error) {
 	}
 	cfg := sqs.Config{
 		Envelope: q.Config.Envelope, Logger: q.Config.Logger, Visibility: holdTime, WaitTime: pollTime,
-		CloseWait: pollTime, // A cancelled poll could receive the letters that we hand back, and hide them again.
 	}
 	fifo := strings.HasSuffix(q.URL, ".fifo")
 	if fifo { // SQS gave these dead letters a new time, so assume the greatest age that they can have.

@@ -23,7 +23,7 @@ var ErrNoDeadLetters = errors.New("the queue has no redrive policy: name its dea
 
 // SQSConfig returns the queue's URL and its source's configuration.
 func (s *Settings) SQSConfig(ctx context.Context) (url string, cfg sqs.Config, err error) {
-	cfg = sqs.Config{WaitTime: 2 * time.Second, CloseWait: 2 * time.Second}
+	cfg = sqs.Config{WaitTime: 2 * time.Second}
 	if s.SNS {
 		cfg.Envelope = sqs.SNS
 	}

@@ -91,7 +91,7 @@ func endpointSet(service string) bool {
 }
 
 func sqsQueue(ctx context.Context, o options, local *embedded) (queue.Source, sender, string, error) {
-	cfg := sqs.Config{}
+	cfg := sqs.Config{WaitTime: time.Second} // A short poll lets the demo end soon.
 	suffix, kind := "", "SQS queue"
 	if o.fifo {
 		suffix, kind = fifoSuffix, "SQS FIFO queue"
@@ -124,9 +124,6 @@ func sqsQueue(ctx context.Context, o options, local *embedded) (queue.Source, se
 		}
 		url = aws.ToString(out.QueueUrl)
 	}
-	// Some local servers hand the next run's messages to a poll that this run left behind. A short poll avoids that.
-	// A long-running worker can simply call sqs.Open.
-	cfg.WaitTime = time.Second
 	src, err := sqs.New(client, url, cfg)
 	return src, sendSQS(client, url, o), "the " + kind + " " + url, err
 }
