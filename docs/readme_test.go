@@ -26,7 +26,7 @@ func TestConsolePageShowsCompiledCode(t *testing.T) {
 
 func TestWorkerPageShowsCompiledCode(t *testing.T) {
 	t.Parallel()
-	wantCompiled(t, "using.md", "readme_test.go")
+	wantCompiled(t, "using.md", "readme_test.go", "provider_test.go")
 }
 
 // Every Go block of the README is compiled, here or in the quick start.

@@ -67,7 +67,7 @@ func (w worker) charge(ctx context.Context, op *dedupe.Operation, c Charge) (Rec
 	paid, err := w.provider.Pay(ctx, psp.Payment{
 		Key: step.Key(), Operation: id, Reference: c.Card + " " + id, Amount: c.Amount, Currency: c.Currency,
 	})
-	switch {
+	switch { // These errors prove that nothing was paid only because the client never repeats a request.
 	case errors.Is(err, psp.ErrDown):
 		err = dedupe.Unavailable(err)
 	case errors.Is(err, psp.ErrDeclined):

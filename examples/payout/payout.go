@@ -52,7 +52,7 @@ func (p payouts) handle(ctx context.Context, op *dedupe.Operation, req Payout) (
 	paid, err := p.provider.Pay(ctx, psp.Payment{
 		Key: step.Key(), Operation: op.Key().ID, Reference: req.Reference, Amount: req.Amount, Currency: req.Currency,
 	})
-	switch {
+	switch { // These errors prove that nothing was paid only because the client never repeats a request.
 	case errors.Is(err, psp.ErrDown), errors.Is(err, psp.ErrVoided):
 		return Receipt{}, dedupe.NotCommitted(err) // run again later; after a void, under another key
 	case errors.Is(err, psp.ErrDeclined):

@@ -51,6 +51,7 @@ func (r refunds) handle(ctx context.Context, op *dedupe.Operation, req Refund) (
 	})
 	switch {
 	case errors.Is(err, psp.ErrDown):
+		// This client never repeats a request. With one that does, even a refused connection can follow a payment.
 		return Receipt{}, dedupe.Unavailable(err) // The worker waits until the provider is back.
 	case errors.Is(err, psp.ErrDeclined):
 		return Receipt{}, dedupe.Permanent(err)

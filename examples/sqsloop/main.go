@@ -58,6 +58,7 @@ func run(args []string) error {
 // payBack stands for the call to your provider. Send providerKey as the provider's idempotency key.
 //
 // Return dedupe.Permanent(err) if the provider declines, and dedupe.NotCommitted(err) if it surely did nothing.
+// Neither is sure if your client repeats requests by itself: see "Call the provider once" in docs/using.md.
 // Any other error, such as a timeout, marks the refund unknown. It then waits for a person or a reconciler.
 func payBack(_ context.Context, providerKey string, r refund) (string, error) {
 	fmt.Printf("paying back %d cents of %q\n", r.Cents, r.Charge)

@@ -22,7 +22,11 @@ type Client struct {
 
 // NewClient returns a client with the given timeout. A nil transport means http.DefaultTransport.
 func NewClient(endpoint string, timeout time.Duration, transport http.RoundTripper) *Client {
-	return &Client{strings.TrimSuffix(endpoint, "/"), &http.Client{Timeout: timeout, Transport: transport}}
+	return &Client{strings.TrimSuffix(endpoint, "/"), &http.Client{
+		Timeout: timeout, Transport: transport,
+		// A redirect may follow a payment. If its target refused the connection, the request would seem unsent.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}}
 }
 
 // Pay requests a payment. ErrDown, ErrDeclined and ErrVoided mean this request moved no money. After any other error it
@@ -65,7 +69,7 @@ func (c *Client) call(ctx context.Context, method, path string, in, out any) err
 	req.GetBody = nil // a request that may move money is never sent twice by the HTTP client
 	res, err := c.http.Do(req)
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
-		return fmt.Errorf("%w: %w", ErrDown, err) // it was never sent
+		return fmt.Errorf("%w: %w", ErrDown, err) // This client neither repeats nor redirects, so nothing was sent.
 	}
 	if err != nil {
 		return fmt.Errorf("provider: %w", err)
