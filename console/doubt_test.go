@@ -60,6 +60,7 @@ func TestARedriveThatCanPayAgainNeedsASecondPerson(t *testing.T) {
 		},
 		"last run has no outcome": func(r *dedupe.Record) {
 			r.State, r.Mode, r.LockedUntil = dedupe.StateInProgress, dedupe.Rerun, time.Now().Add(-time.Hour)
+			r.ClaimedAt = r.LockedUntil.Add(-time.Minute)
 		},
 		"its record expires soon": func(r *dedupe.Record) {
 			r.State, r.ExpiresAt = dedupe.StateCompleted, time.Now().Add(time.Minute)

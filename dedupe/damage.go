@@ -6,7 +6,7 @@ import (
 )
 
 // Validate returns [ErrNewerSchema] or [ErrDamaged] if the record cannot be trusted.
-// A missing field must never make a key look free.
+// A missing or impossible field must never make a key look free.
 func (r Record) Validate() error { return validate(&r) }
 
 func validate(r *Record) error {
@@ -30,9 +30,31 @@ func validate(r *Record) error {
 	case r.State == StateInProgress && r.FirstAttemptAt.IsZero():
 		missing = "first_attempt_at"
 	default:
-		return nil
+		return validateTimes(r, open)
 	}
 	return fmt.Errorf("%w: it is %s but has no %s; restore that attribute", ErrDamaged, r.State, missing)
+}
+
+// validateTimes checks the two times that decide whether an operation may run again.
+func validateTimes(r *Record, open bool) error {
+	// A clock that is set back can end a lease before ClaimedAt, but not before the write that renewed it.
+	endsBeforeClaim := r.LockedUntil.Before(r.ClaimedAt) && r.LockedUntil.Before(r.OwnerWroteAt)
+	var wrong string
+	switch {
+	case open && (endsBeforeClaim || inAnotherUnit(r.LockedUntil)):
+		wrong = "locked_until"
+	case (open || r.State == StateReleased) && inAnotherUnit(r.FirstAttemptAt):
+		wrong = "first_attempt_at"
+	default:
+		return nil
+	}
+	return fmt.Errorf("%w: its %s is impossible; restore it, in the same unit as claimed_at", ErrDamaged, wrong)
+}
+
+// inAnotherUnit recognises seconds or microseconds that were read as milliseconds.
+func inAnotherUnit(t time.Time) bool {
+	const earliest, latest = 100_000_000, 100_000_000_000 // the years 1973 and 5138, in seconds
+	return !t.IsZero() && (t.Unix() < earliest || t.Unix() > latest)
 }
 
 // restorable reports whether an owner may write its own copy of the record over the stored one. That is so if the store

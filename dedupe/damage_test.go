@@ -39,6 +39,27 @@ func TestUSR05_RecordWithoutARequiredFieldIsDamaged(t *testing.T) {
 	}
 }
 
+// A person who restores locked_until may write 0, or seconds as in expires_at. The running key must not look free.
+func TestImpossibleTimeIsDamage(t *testing.T) {
+	t.Parallel()
+	later := time.Now().Add(time.Hour)
+	for field, values := range map[string][]int64{
+		"LockedUntil":    {0, later.Unix(), later.UnixMicro(), later.AddDate(-1, 0, 0).UnixMilli()},
+		"FirstAttemptAt": {0, later.Unix(), later.UnixMicro()},
+	} {
+		for _, millis := range values {
+			store := records.New()
+			l := newLedger(t, store, dedupe.Config{OnAbandoned: dedupe.Rerun})
+			rec := claimKey(t, l, key, `{}`).Record
+			reflect.ValueOf(&rec).Elem().FieldByName(field).Set(reflect.ValueOf(time.UnixMilli(millis)))
+			replaceRecord(t, store, rec)
+			if a, err := l.Claim(t.Context(), request(t, l, key, `{}`)); !errors.Is(err, dedupe.ErrDamaged) {
+				t.Errorf("%s of %d: got %v, %v, want ErrDamaged", field, millis, a.Outcome, err)
+			}
+		}
+	}
+}
+
 func TestUSR18_OwnerRestoresALostRecord(t *testing.T) {
 	t.Parallel()
 	no := errors.New("no")

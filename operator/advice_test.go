@@ -30,7 +30,7 @@ func TestS23_AdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 			{errDown, func() { r.TakenUntil, r.AttentionAt = soon, past }, operator.CauseUnknown, answers},
 			{errDown, func() { r.State = dedupe.StateInProgress }, operator.CauseRetrying, "[]"},
 			{
-				errDown, func() { r.State, r.LockedUntil = dedupe.StateInProgress, past },
+				errDown, func() { r.State, r.ClaimedAt, r.LockedUntil = dedupe.StateInProgress, past, past },
 				operator.CauseAbandoned, answers,
 			},
 			{harmless, func() {}, operator.CauseExhausted, "[redrive dismiss]"},
