@@ -59,7 +59,9 @@ func (t *trust) cause() error {
 func (op *Operation) extendLease(ctx context.Context, ev Event, again func(int) bool) error {
 	started := time.Now()
 	w, err := op.write(ctx, ev, again, &casAttempts{})
-	op.ledger.observe(ctx, ev, w, err, op.claimedAt)
+	if err == nil || !errors.Is(context.Cause(ctx), errHeartbeatStopped) {
+		op.ledger.observe(ctx, ev, w, err, op.claimedAt)
+	}
 	switch {
 	case err != nil:
 		return err
@@ -100,6 +102,9 @@ func (op *Operation) renewOnce(ctx context.Context) (renewed bool) {
 
 func noRetry(int) bool { return false }
 
+// errHeartbeatStopped cancels a renewal that is no longer needed. The store has not failed.
+var errHeartbeatStopped = errors.New("the heartbeat has stopped")
+
 // A heartbeat renews the lease of one run, and interrupts the handler when the trust ends.
 type heartbeat struct {
 	op      *Operation
@@ -111,7 +116,7 @@ type heartbeat struct {
 
 	mu      sync.Mutex
 	stopped bool
-	end     context.CancelFunc // ends run; nil until the first renewal is due
+	end     context.CancelCauseFunc // ends run; nil until the first renewal is due
 	ended   chan struct{}
 }
 
@@ -135,8 +140,8 @@ func (h *heartbeat) run() {
 		h.mu.Unlock()
 		return
 	}
-	ctx, end := context.WithCancel(context.WithoutCancel(h.ctx))
-	defer end()
+	ctx, end := context.WithCancelCause(context.WithoutCancel(h.ctx))
+	defer end(nil)
 	h.end, h.ended = end, make(chan struct{})
 	h.mu.Unlock()
 	defer close(h.ended)
@@ -189,7 +194,7 @@ func (h *heartbeat) stop() {
 	h.stopped = true
 	h.mu.Unlock()
 	if h.end != nil {
-		h.end()
+		h.end(errHeartbeatStopped)
 		<-h.ended
 	}
 	h.cancel(context.Canceled)

@@ -60,6 +60,31 @@ func TestObserveIsWaitedFor(t *testing.T) {
 	})
 }
 
+// The ledger cancels a renewal that is under way when the handler returns. A renewal that times out is a real error.
+func TestRenewalThatTheLedgerCancelsIsNoStoreError(t *testing.T) {
+	t.Parallel()
+	const renewEvery = 20 * time.Second
+	for runs, want := range map[time.Duration]int32{renewEvery + time.Second: 0, 2*renewEvery + time.Second: 1} {
+		var failures atomic.Int32
+		cfg := byMode["rerun"]
+		cfg.Observe = func(_ context.Context, o dedupe.Observation) {
+			if o.Err != nil {
+				failures.Add(1)
+			}
+		}
+		bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+			op := claim(t, l, bodyA).Operation
+			ln.fail(hangs)
+			if s := op.Run(t.Context(), lasting(runs), dedupe.RunOptions{}); s.State != dedupe.StateCompleted {
+				t.Errorf("got %v, %v, want completed", s.State, s.Err)
+			}
+		})
+		if got := failures.Load(); got != want {
+			t.Errorf("a handler of %v: got %d store errors, want %d", runs, got, want)
+		}
+	}
+}
+
 // failing store: what only a person can mend.
 type misconfigured struct {
 	*line

@@ -23,7 +23,7 @@ const (
 	// KindNotSent means that outgoing messages could not be sent. The runner backs off and retries, unless Err wraps
 	// [dedupe.ErrNoResult] or [dedupe.ErrSetup]. Then only a redelivery or a restart tries again.
 	KindNotSent  Kind = "not_sent"
-	KindError    Kind = "error"     // the store failed; tried again
+	KindError    Kind = "error"     // the store failed, or (reported once) a record is damaged or too new
 	KindScanLate Kind = "scan_late" // the scan takes about Took, longer than ScanEvery; at most once per scan
 )
 

@@ -33,7 +33,7 @@ func (r *Runner) log(ctx context.Context, e Event) {
 	case KindScanLate:
 		level, text = slog.LevelWarn, "the scan takes longer than ScanEvery: raise ScanRate or ScanEvery"
 	case KindError:
-		level, text = slog.LevelWarn, "the reconciler's call to the store failed; retrying"
+		level, text = storeProblem(e.Err)
 	case KindHung:
 		level, text = slog.LevelError, "a question did not return when its context ended; it is left behind"
 	case KindGivenUp:
@@ -53,6 +53,17 @@ func (r *Runner) log(ctx context.Context, e Event) {
 		attrs = append(attrs, slog.String("err", errText(e)))
 	}
 	r.cfg.Logger.LogAttrs(ctx, level, text, attrs...)
+}
+
+// storeProblem tells one unusable record from a store that fails.
+func storeProblem(err error) (slog.Level, string) {
+	switch {
+	case errors.Is(err, dedupe.ErrDamaged):
+		return slog.LevelError, "a record is damaged; a person must repair it"
+	case errors.Is(err, dedupe.ErrNewerSchema):
+		return slog.LevelWarn, "a record was written by a newer version; it is left to a newer reconciler"
+	}
+	return slog.LevelWarn, "the reconciler's call to the store failed; retrying"
 }
 
 // errText leaves out the text of a failed question, since it may quote a payload.

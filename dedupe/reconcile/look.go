@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -118,6 +119,13 @@ func (r *Runner) failed(ctx context.Context, key dedupe.Key, state dedupe.State,
 	if ctx.Err() != nil { // not the store's fault
 		return next{}
 	}
-	r.report(ctx, Event{Kind: KindError, Key: key, State: state, Err: err})
+	e := Event{Kind: KindError, Key: key, State: state, Err: err}
+	if errors.Is(err, dedupe.ErrDamaged) || errors.Is(err, dedupe.ErrNewerSchema) {
+		if r.told.add(unusable(key, err)) {
+			r.report(ctx, e)
+		}
+		return next{} // Another try cannot help. The list or the scan finds the record again after its repair.
+	}
+	r.report(ctx, e)
 	return r.soon()
 }

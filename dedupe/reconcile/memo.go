@@ -40,6 +40,11 @@ func unsent(rec dedupe.Record) mark { return newMark("unsent", rec.Key, rec.Lock
 // asked is the last question about a record.
 func asked(rec dedupe.Record) mark { return newMark("asked", rec.Key, time.Time{}, rec.TakenBy) }
 
+// unusable is one reason why a record cannot be read or changed.
+func unusable(key dedupe.Key, why error) mark {
+	return newMark("unusable", key, time.Time{}, why.Error())
+}
+
 // add is false if it is known already.
 func (m *memo) add(k mark) bool {
 	m.mu.Lock()

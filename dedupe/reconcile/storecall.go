@@ -33,7 +33,7 @@ func retried(ctx context.Context, f func() error) (tries int, err error) {
 func final(err error) bool {
 	for _, answer := range []error{
 		dedupe.ErrConflict, dedupe.ErrRefused, dedupe.ErrTooLarge, dedupe.ErrRejected,
-		dedupe.ErrSetup, dedupe.ErrNewerSchema,
+		dedupe.ErrSetup, dedupe.ErrNewerSchema, dedupe.ErrDamaged,
 	} {
 		if errors.Is(err, answer) {
 			return true
