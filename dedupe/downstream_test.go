@@ -118,3 +118,25 @@ func TestUSR15_KeysStayAfterAPartialEffect(t *testing.T) {
 		}
 	}
 }
+
+// A provider may keep its refusals under their keys. If every attempt was refused, a person's release starts anew.
+func TestReleaseAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
+	t.Parallel()
+	refused := dedupe.NotCommitted(errors.New("the balance is too low"))
+	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile} {
+		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: mode, AttemptBound: 1})
+		first, _ := attemptWith(t, l, refused, "pay")
+		redriven, s := attemptWith(t, l, refused, "pay")
+		if redriven != first {
+			t.Errorf("%v: a redrive got a new key, want the old one", mode)
+		}
+		override := dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "funded", Resend: "ann"}
+		rec, err := operator.Override(t.Context(), l, s.Record, override)
+		if err != nil || rec.MayHaveEffect {
+			t.Errorf("%v: got %v and the doubt %t, want a release without doubt", mode, err, rec.MayHaveEffect)
+		}
+		if released, _ := attemptWith(t, l, nil, "pay"); released == first {
+			t.Errorf("%v: the run after the release has the key that the provider refused", mode)
+		}
+	}
+}

@@ -124,7 +124,7 @@ type Action uint8
 
 // Actions of an [Override].
 const (
-	ActionRelease Action = iota + 1 // may run again; if it was completed or failed, with new downstream keys
+	ActionRelease Action = iota + 1 // may run again; with new downstream keys unless an attempt is in doubt
 	ActionForget                    // drops the fingerprint: a corrected request may use the key
 	ActionDismiss                   // takes a released record off the attention list, or drops unsent messages
 	ActionCorrect                   // replaces the result of a completed record; nothing runs or is sent

@@ -94,16 +94,14 @@ func (m *machine) fail(e Fail) decision {
 	case countOpen(next.Marks) > 1:
 		// The failure concerns only the last step. Earlier steps may have taken effect.
 		return m.suspected(next, declined(e.Reason, "step"), false)
-	case !next.MayHaveEffect:
-		next = m.toFailed(next, e.Reason)
-		next.Result = cloneResult(e.Result)
-		return m.write(next, OutcomeApplied)
-	case next.Mode == Rerun:
-		// "Failed" promises that no attempt had an effect, but an earlier one may have had one. This mode may run
-		// without a reconciler, so a person must look.
+	case next.MayHaveEffect:
+		// "Failed" promises that no attempt had an effect, but an earlier one may have had one. A person must look:
+		// a reconciler's look-up would only release the operation, and it would be declined again.
 		return m.write(m.exhausted(next, declined(e.Reason, "attempt")), OutcomeExhausted)
 	}
-	return m.suspected(next, declined(e.Reason, "attempt"), false)
+	next = m.toFailed(next, e.Reason)
+	next.Result = cloneResult(e.Result)
+	return m.write(next, OutcomeApplied)
 }
 
 // declined explains why a permanent error did not make the record failed.

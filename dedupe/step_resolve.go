@@ -166,12 +166,12 @@ func (m *machine) overridden(next *Record, e Override) decision {
 	if m.rec.State == StateUnknown || m.rec.State == StateInProgress {
 		next.NeedsAttention |= AttentionUnknown
 	}
-	if m.rec.State == StateCompleted || m.rec.State == StateFailed {
-		// The provider would answer the old keys from memory. In the other states, that memory prevents a second
-		// effect.
+	noEffect := m.rec.State == StateFailed || m.rec.State == StateReleased && !m.rec.MayHaveEffect
+	if noEffect || m.rec.State == StateCompleted {
+		// The provider would answer the old keys from memory. After a doubt, that memory prevents a second effect.
 		next.KeyEpoch++
 	}
-	next.MayHaveEffect = m.rec.State != StateFailed
+	next.MayHaveEffect = !noEffect
 	next.Owner, next.Attempt, next.FirstAttemptAt = e.NewOwner, 0, time.Time{}
 	next.Marks = nil
 	next.ReplyEpoch++

@@ -46,13 +46,13 @@ func releasedCells() []row {
 				{"operator failed", "applied → failed: owner ops, reason looked, listed never, expires +168h0m5s"},
 				{
 					"override release",
-					"applied → released: owner ops, attempt 0, reply epoch 1, reason looked, doubtful, listed +24h, " +
-						"first attempt never, expires +168h0m5s",
+					"applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, " +
+						"listed +24h, first attempt never, expires +168h0m5s",
 				},
 				{
 					"override forget",
-					"applied → released: no fingerprint, owner ops, attempt 0, reply epoch 1, reason looked, " +
-						"doubtful, listed +24h, first attempt never, expires +168h0m5s",
+					"applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
+						"reason looked, listed +24h, first attempt never, expires +168h0m5s",
 				},
 				{"override dismiss", "applied → released: listed never, expires +168h0m5s"},
 			},
@@ -169,13 +169,13 @@ func releasedCells() []row {
 				},
 				{
 					"override release",
-					"applied → released: owner ops, attempt 0, reply epoch 1, marks cleared, reason looked, " +
-						"doubtful, listed now",
+					"applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, marks cleared, " +
+						"reason looked, listed now",
 				},
 				{
 					"override forget",
-					"applied → released: no fingerprint, owner ops, attempt 0, reply epoch 1, marks cleared, " +
-						"reason looked, doubtful, listed now",
+					"applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
+						"marks cleared, reason looked, listed now",
 				},
 			},
 		},
@@ -249,12 +249,12 @@ func releasedCells() []row {
 				},
 				{
 					"override release",
-					"applied → released: owner ops, reply epoch 1, reason looked, doubtful, listed now, " +
+					"applied → released: owner ops, key epoch 1, reply epoch 1, reason looked, listed now, " +
 						"first attempt never, expires +168h0m5s",
 				},
 				{
 					"override forget",
-					"applied → released: no fingerprint, owner ops, reply epoch 1, reason looked, doubtful, " +
+					"applied → released: no fingerprint, owner ops, key epoch 1, reply epoch 1, reason looked, " +
 						"listed now, first attempt never, expires +168h0m5s",
 				},
 				{"override dismiss", "applied → released: troubled no more, listed never, expires +168h0m5s"},

@@ -156,13 +156,13 @@ func runningCells() []row {
 				},
 				{
 					"fail",
-					"applied → unknown: reason refused (declined, but an earlier attempt may have taken effect), " +
-						"heard now, troubled unknown, listed now",
+					"exhausted → released: attempt 0, reason refused (declined, but an earlier attempt may have " +
+						"taken effect), heard now, troubled exhausted, listed now, expires +168h0m5s",
 				},
 				{
 					"fail undone",
-					"applied → unknown: marks charge undone, reason refused (declined, " +
-						"but an earlier attempt may have taken effect), heard now, troubled unknown, listed now",
+					"exhausted → released: attempt 0, marks charge undone, reason refused (declined, but an earlier " +
+						"attempt may have taken effect), heard now, troubled exhausted, listed now, expires +168h0m5s",
 				},
 			},
 		},

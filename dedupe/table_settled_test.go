@@ -82,7 +82,16 @@ func settledCells() []row {
 					"applied → completed: marks cleared, result 201, no reason, heard now, not doubtful, " +
 						"troubled no more, listed never, expires +168h0m5s",
 				},
-				{"failures", "repeated"},
+				{
+					"fail",
+					"exhausted → released: attempt 0, reason refused (declined, but an earlier attempt may have " +
+						"taken effect), heard now, troubled exhausted and unknown, listed now",
+				},
+				{
+					"fail undone",
+					"exhausted → released: attempt 0, marks charge undone, reason refused (declined, but an earlier " +
+						"attempt may have taken effect), heard now, troubled exhausted and unknown, listed now",
+				},
 				{
 					"operator completed",
 					"applied → completed: marks cleared, result 201, no reason, not doubtful, troubled no more, " +

@@ -120,6 +120,7 @@ func (a *Advice) released(rec dedupe.Record) {
 	if releasedInDoubt(rec) {
 		a.Text = slices.Insert(a.Text, 0, "An earlier attempt may have taken effect.", "Ask the provider first.")
 		a.offer(VerbResolve, "It took effect", thenCompleted)
+		a.offer(VerbFail, "It had no effect and must never run", thenFailed)
 	}
 	if hasMessage(rec) {
 		a.offer(VerbRedrive, "Its message is a dead letter", thenRedriven)

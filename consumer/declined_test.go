@@ -1,0 +1,56 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+// A look-up cannot rule out a late payment, so another look-up cannot turn the decline into a failure.
+func TestDeclineAfterALookUpGoesToAPersonAtOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q, calls := memory.New(memory.Config{}), 0
+		q.Send(memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")})
+		pay := func(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
+			if _, err := op.Begin(ctx, "pay"); err != nil {
+				return "", err
+			}
+			if calls++; calls == 1 {
+				return "", context.DeadlineExceeded
+			}
+			return "", dedupe.Permanent(errors.New("declined"))
+		}
+		worker, err := consumer.New("payout", q.Source(), records.New(), consumer.JSON(pay), consumer.Config{
+			OnAbandoned: dedupe.RerunUnlessBegun,
+			Reconciler: reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+				return reconcile.NotCommitted("no such payment"), nil
+			}),
+			Reconcile: reconcile.Config{ProviderTimeout: 30 * time.Second, AskAfter: 2 * time.Minute},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Hour)
+		defer cancel()
+		if err := worker.Run(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if dead := q.DeadLetters(); calls != 2 || len(dead) != 1 || dead[0].Letter.Reason != deadletter.Permanent {
+			t.Errorf("got %d calls and the dead letters %v, want 2 and one for the decline", calls, dead)
+		}
+		rec, err := worker.Ledger().Load(t.Context(), dedupe.Key{Operation: "payout", ID: "order-17"})
+		if err != nil || !rec.MayHaveEffect || rec.NeedsAttention == 0 || !rec.ExpiresAt.IsZero() {
+			t.Errorf("got %+v, %v, want a listed record in doubt that never expires", rec, err)
+		}
+	})
+}
