@@ -62,13 +62,13 @@ func (c *Console) addRedrive(f *confirmation, who Person, t *tray, l letter) {
 	switch p, send := c.proposalFor(l), s.do; {
 	case !c.cfg.SecondPerson || !l.CanPayAgain:
 	case p != nil && !p.isBy(who) && who.may(Decide):
-		f.Button, s.Then = "Approve and redrive", "you approve the proposal of "+p.By.Name+": "+s.Then
+		f.Button, s.Then = "Approve and redrive", "You approve the proposal of "+p.By.Name+". "+sentence(s.Then)
 		s.do = func(ctx context.Context, by operator.Actor) outcome {
 			by.Reason += " (" + p.credit() + ")"
 			return send(ctx, by)
 		}
 	default:
-		f.Button, s.Then = "Propose", "a second person must approve: "+s.Then
+		f.Button, s.Then = "Propose", "A second person must approve. "+sentence(s.Then)
 		s.do = func(ctx context.Context, by operator.Actor) outcome {
 			return c.propose(ctx, l.proposalID(), proposal{
 				Decision: operator.Decision{Verb: operator.VerbRedrive, By: by},
