@@ -6,7 +6,7 @@
 //	store, err := postgres.Open(ctx, pool)
 //	go store.RunSweeper(ctx, logger)
 //
-// The table is named claimonce_records. The connection's search_path chooses its schema, once, when the store is opened.
+// The table is named claimonce_records. The connection's search_path chooses its schema when the store is opened.
 //
 // # Transactions
 //
