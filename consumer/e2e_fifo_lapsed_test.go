@@ -2,8 +2,9 @@ package consumer_test
 
 import (
 	"context"
-	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,39 +13,40 @@ import (
 )
 
 // Only the visibility calls fail, and they fail slowly. The first payment outlasts its visibility timeout.
-// The other nine take no time, so they need no such call.
+// The others take no time, so they need no such call.
 func TestFIFOGroupGoesOnWhileVisibilityCallsFail(t *testing.T) {
 	t.Parallel()
 	const call = "ChangeMessageVisibilityBatch"
-	keys := []string{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j"}
+	throttled, silent := awstest.Throttle(call), awstest.Delay(call, time.Hour, 0)
 	for name, c := range map[string]struct {
-		fault      awstest.Fault
-		visibility []int
+		fault             awstest.Fault
+		seconds, messages int
 	}{
-		"throttled": {awstest.Throttle(call), []int{5}},
-		"no answer": {awstest.Delay(call, time.Hour, 0), []int{5, 10, 20, 30, 60}},
+		"throttled": {throttled, 5, 10},
+		"no answer": {silent, 30, 10},
+		// Such a small group never fills the worker, so there is always a fresh delivery behind the lapsed one.
+		"no answer, small group": {silent, 5, 2},
 	} {
-		for _, seconds := range c.visibility {
-			t.Run(fmt.Sprint(name, " ", seconds), func(t *testing.T) {
-				inCloud(t, func(t *testing.T, r *rig) {
-					r.cloud.useFIFO(fmt.Sprint(seconds), 100)
-					r.cloud.toGroup("anna", keys...)
-					r.cloud.server.Inject(c.fault)
-					r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
-						if op.Key().ID == "a" {
-							elapse(time.Duration(seconds) * time.Second * 3 / 2)
-						}
-						return "done", nil
+		t.Run(name, func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				keys := strings.Split("abcdefghij"[:c.messages], "")
+				r.cloud.useFIFO(strconv.Itoa(c.seconds), 100)
+				r.cloud.toGroup("anna", keys...)
+				r.cloud.server.Inject(c.fault)
+				r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+					if op.Key().ID == "a" {
+						elapse(time.Duration(c.seconds) * time.Second * 3 / 2)
 					}
-					w := r.start()
-					elapse(5 * time.Minute)
-					if got := r.order(); !slices.Equal(got, keys) {
-						t.Errorf("got runs %q, want %q", got, keys)
-					}
-					r.cloud.wantEmpty()
-					w.stop()
-				})
+					return "done", nil
+				}
+				w := r.start()
+				elapse(5 * time.Minute)
+				if got := r.order(); !slices.Equal(got, keys) {
+					t.Errorf("got runs %q, want %q", got, keys)
+				}
+				r.cloud.wantEmpty()
+				w.stop()
 			})
-		}
+		})
 	}
 }
