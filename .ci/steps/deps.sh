@@ -3,7 +3,7 @@
 
 step_deps() {
   check 'the core compiles from the standard library alone' only_from std \
-    ./dedupe/... ./operator ./console ./queue ./consumer ./adapters/http ./awstest ./audit ./store/fileblob
+    ./dedupe/... ./operator ./console ./queue ./consumer ./adapters/http ./awstest ./audit
   check 'SQS and DynamoDB compile the AWS SDK and nothing else' only_from aws ./dedupe ./consumer ./adapters/sqs ./operator/sqs ./store/dynamo ./store/s3blob ./audit/dynamo
   check 'Kafka and DynamoDB compile franz-go with its compression, the AWS SDK and nothing else' only_from kafka ./consumer ./adapters/kafka ./store/dynamo
   check 'PostgreSQL compiles pgx and nothing else' only_from pgx ./consumer ./store/postgres ./audit/postgres

@@ -3,7 +3,7 @@
 
 step_test() {
   local package
-  for package in dedupe dedupe/reconcile consumer keys store/memory store/dynamo adapters/memory adapters/sqs adapters/kafka adapters/adaptertest store/storetest store/fileblob store/s3blob audit audit/dynamo telemetry awstest \
+  for package in dedupe dedupe/reconcile consumer keys store/memory store/dynamo adapters/memory adapters/sqs adapters/kafka adapters/adaptertest store/storetest store/s3blob audit audit/dynamo telemetry awstest \
     internal/verifyaws internal/killtest internal/psp internal/killpoint internal/costs internal/modelcheck internal/simulation internal/campaign examples/worker examples/ledger examples/refund examples/payout examples/sealed \
     examples/sqsloop; do
     check "$package has tests" has_tests "$package"

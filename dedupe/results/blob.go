@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/internal/retry"
 )
 
-// A BlobStore stores bodies that are too large for a record: see store/s3blob and store/fileblob. Both methods are
-// safe for concurrent use, and return an error promptly when ctx ends.
+// A BlobStore stores bodies that are too large for a record: see store/s3blob. Both methods are safe for concurrent
+// use, and return an error promptly when ctx ends.
 //
 // An id has 67 bytes: lower-case hexadecimal digits and one slash. It is never reused for other data.
 type BlobStore interface {
