@@ -2,8 +2,7 @@
 # shellcheck shell=bash
 
 # SLOW tests wait for visibility timeouts, or repeat the store's contract with other settings. The step second runs them.
-SLOW='TestServerContract|TestServerContractOfAFIFOQueue|TestSQS13_ServerDeviations'
-SLOW+='|TestIntegrationHistories|TestIntegrationGroupCommit'
+SLOW='TestServerContract|TestServerContractOfAFIFOQueue|TestSQS13_ServerDeviations|TestIntegrationHistories'
 
 step_integration() {
   local port url folder

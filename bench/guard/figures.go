@@ -13,16 +13,8 @@ import (
 // Figures by name, each for one message.
 type Figures map[string]float64
 
-// slackOf is how far a figure may exceed the committed one. Batching of writes depends on how busy the machine is.
-func slackOf(name string) float64 {
-	switch {
-	case strings.HasSuffix(name, "group commit: calls"):
-		return 0.25
-	case strings.HasSuffix(name, "group commit: allocations"): // most are a call's
-		return 0.15
-	}
-	return 0.05
-}
+// slack is how far a figure may exceed the committed one.
+const slack = 0.05
 
 // Least keeps the lower of a figure and the one that is there.
 func (f Figures) Least(name string, v float64) {
@@ -36,7 +28,6 @@ func (f Figures) Least(name string, v float64) {
 func (f Figures) Compare(got Figures) (problems, better []string) {
 	for _, name := range slices.Sorted(maps.Keys(f)) {
 		is, ok := got[name]
-		slack := slackOf(name)
 		switch want := f[name]; {
 		case !ok:
 			problems = append(problems, name+": was not measured")
@@ -55,8 +46,8 @@ func (f Figures) Compare(got Figures) (problems, better []string) {
 	return problems, better
 }
 
-const comment = "# What a message costs at the least, by make bench-check; up to 5 % more pass, " +
-	"of group commit's allocations 15 % and of its calls 25 %. Rewritten by make bench-check ARGS=-rewrite\n"
+const comment = "# What a message costs at the least, by make bench-check; up to 5 % more pass. " +
+	"Rewritten by make bench-check ARGS=-rewrite\n"
 
 // Write makes the file.
 func (f Figures) Write(file string) error {

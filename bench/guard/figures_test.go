@@ -35,17 +35,6 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-// How many writes share a call depends on how busy the machine is.
-func TestCompareAllowsForFewerSharedCalls(t *testing.T) {
-	t.Parallel()
-	const name = "SQS claimonce, group commit: calls"
-	for is, want := range map[float64]string{0.49: "", 0.51: name} {
-		problems, better := guard.Figures{name: 0.4}.Compare(guard.Figures{name: is})
-		expect(t, "problems", problems, want)
-		expect(t, "better", better, "")
-	}
-}
-
 // expect is one line that begins with want, or none for "".
 func expect(t *testing.T, what string, got []string, want string) {
 	t.Helper()
@@ -58,7 +47,7 @@ func expect(t *testing.T, what string, got []string, want string) {
 func TestFileKeepsFigures(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "figures.txt")
-	want := guard.Figures{"SQS claimonce, group commit: calls": 0.394, "a: b": 2}
+	want := guard.Figures{"SQS claimonce, SDK only: calls": 0.394, "a: b": 2}
 	if err := want.Write(file); err != nil {
 		t.Fatal(err)
 	}

@@ -132,7 +132,7 @@ func (c *cloud) tally(context.Context) (Tally, error) {
 	for _, op := range []string{
 		"ReceiveMessage", "DeleteMessage", "DeleteMessageBatch",
 		"ChangeMessageVisibility", "ChangeMessageVisibilityBatch",
-		"PutItem", "UpdateItem", "GetItem", "BatchGetItem", "BatchExecuteStatement", "TransactWriteItems",
+		"PutItem", "UpdateItem", "GetItem", "TransactWriteItems",
 	} {
 		if n := c.server.Count(op); n > 0 {
 			t.Calls[op] = n

@@ -11,9 +11,9 @@ import (
 	"github.com/claimonce/claimonce/internal/policytest"
 )
 
-// apart are calls that no policy names: who makes tables needs more than any role, and these two take the permissions
-// of what is in them.
-var apart = []string{"CreateTable", "UpdateTable", "UpdateTimeToLive", "BatchExecuteStatement", "TransactWriteItems"}
+// apart are calls that no policy names: who makes tables needs more than any role, and a transaction takes the
+// permissions of its writes.
+var apart = []string{"CreateTable", "UpdateTable", "UpdateTimeToLive", "TransactWriteItems"}
 
 // A scenario can miss what is called once a year. What the code calls at all is in the policy of some role.
 func TestEveryCallInTheSourceIsInAPolicy(t *testing.T) {

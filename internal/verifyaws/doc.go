@@ -12,7 +12,7 @@
 //
 // It needs these permissions on tables and queues whose names begin with the prefix:
 //   - dynamodb:CreateTable, DescribeTable, DeleteTable, TagResource, UpdateTimeToLive, DescribeTimeToLive, PutItem,
-//     GetItem, BatchGetItem, PartiQLInsert, PartiQLUpdate and Query
+//     GetItem and Query
 //   - sqs:CreateQueue, TagQueue, DeleteQueue, GetQueueUrl, GetQueueAttributes, SendMessage, ReceiveMessage,
 //     DeleteMessage, ChangeMessageVisibility and StartMessageMoveTask
 //
