@@ -102,10 +102,6 @@ campaign: ## kill and pause workers on SQS, DynamoDB and Kafka while calls get l
 second: ## run the integration tests against dynalite, moto and LocalStack's SQS
 	bash .ci/run second
 
-.PHONY: emulcheck
-emulcheck: ## ask awstest and servers by other people what AWS documents; each has a list of what it does otherwise
-	bash .ci/run emulcheck
-
 .PHONY: awsfacts
 awsfacts: ## check docs/internals/aws-facts.md against awstest, ministack, LocalStack's SQS, moto and dynalite
 	bash .ci/run awsfacts

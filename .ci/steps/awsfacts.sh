@@ -1,6 +1,6 @@
 # The facts of docs/internals/aws-facts.md, checked by the program that a person runs on an account of AWS: on awstest, which has no known
 # difference, and on servers by other people, whose differences are listed in internal/verifyaws/known. A server that is only one of
-# SQS and DynamoDB has awstest beside it.
+# SQS and DynamoDB has awstest beside it. While moto and dynalite run, random calls compare them with awstest.
 # shellcheck shell=bash
 
 step_awsfacts() {
@@ -20,7 +20,10 @@ step_awsfacts() {
   fi
   if check 'install dynalite' need_dynalite; then
     port=$(free_port)
-    if check 'start dynalite' start_dynalite "$port"; then aws_facts dynalite "$ours" "$port"; fi
+    if check 'start dynalite' start_dynalite "$port"; then
+      aws_facts dynalite "$ours" "$port"
+      differential dynalite "$port" TestDynamoDBAnswersAsOthersDo
+    fi
     stop dynalite
   fi
   if check 'install ministack' need_venv ministack; then
@@ -30,7 +33,10 @@ step_awsfacts() {
   fi
   if check 'install moto' need_venv moto; then
     port=$(free_port)
-    if check 'start moto' start_moto "$port"; then aws_facts moto "$port" "$port"; fi
+    if check 'start moto' start_moto "$port"; then
+      aws_facts moto "$port" "$port"
+      differential moto "$port" AnswersAsOthersDo
+    fi
     stop moto
   fi
   if [ -n "$beside" ]; then
@@ -40,6 +46,17 @@ step_awsfacts() {
   fi
   stop localstack
   stop awstest
+}
+
+start_awstest() { # PORT
+  start_server awstest "$1" "http://127.0.0.1:$1/_localstack/health" "$RUN_DIR/awsserve" -addr "127.0.0.1:$1"
+}
+
+# differential sends the same random calls to awstest and to one server. The step integration does so with ministack.
+# The seed stays fixed: the lists of known differences are checked against its calls.
+differential() { # NAME PORT TESTS
+  CLAIMONCE_SEED='' CLAIMONCE_SQS_ENDPOINT="http://127.0.0.1:$2" CLAIMONCE_DYNAMO_ENDPOINT="http://127.0.0.1:$2" \
+    tests "awstest against $1" -- go test -json -count=1 -timeout 3m -tags integration -run "$3" ./awstest
 }
 
 ended() { cat "$2" && return "$1"; } # STATUS OUTPUT

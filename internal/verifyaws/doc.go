@@ -12,7 +12,7 @@
 //
 // It needs these permissions on tables and queues whose names begin with the prefix:
 //   - dynamodb:CreateTable, DescribeTable, DeleteTable, TagResource, UpdateTimeToLive, DescribeTimeToLive, PutItem,
-//     GetItem and Query
+//     GetItem, DeleteItem, BatchWriteItem, Query and Scan
 //   - sqs:CreateQueue, TagQueue, DeleteQueue, GetQueueUrl, GetQueueAttributes, SendMessage, ReceiveMessage,
 //     DeleteMessage, ChangeMessageVisibility and StartMessageMoveTask
 //

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
 	"time"
 
@@ -105,84 +104,6 @@ func expiredIsThere(ctx context.Context, w *world) error {
 	if err := w.putIf(ctx, it, "expires_at <= :t", item{":t": now}); err != nil {
 		_, e := lost("", err)
 		return errors.Join(e, seen("the condition of a write did not see the expired item"))
-	}
-	return nil
-}
-
-// sparseIndex: the index holds an item only while that has both of the index's keys.
-func sparseIndex(ctx context.Context, w *world) error {
-	shard, listed, plain := w.next(), w.next(), w.next()
-	if err := w.put(ctx, item{"id": text(plain), attrAt: number("5")}); err != nil {
-		return err
-	}
-	err := w.put(ctx, item{"id": text(listed), attrShard: text(shard), attrAt: number("7"), "revision": text("r")})
-	if err != nil {
-		return err
-	}
-	if err := within(ctx, indexTime, func() error { return w.indexed(ctx, shard, listed) }); err != nil {
-		return err
-	}
-	if err := w.put(ctx, item{"id": text(listed), attrAt: number("7")}); err != nil {
-		return err
-	}
-	return within(ctx, indexTime, func() error { return w.indexed(ctx, shard) })
-}
-
-// indexTime is how long to wait for an index to catch up. AWS documents no bound.
-const indexTime = 20 * time.Second
-
-func (w *world) query(ctx context.Context, shard string) ([]item, error) {
-	out, err := w.dynamo.Query(ctx, &dynamodb.QueryInput{
-		TableName: &w.table.name, IndexName: aws.String(indexName),
-		KeyConditionExpression:    aws.String(attrShard + " = :s"),
-		ExpressionAttributeValues: item{":s": text(shard)},
-	})
-	if err != nil {
-		return nil, err
-	}
-	return out.Items, nil
-}
-
-func (w *world) indexed(ctx context.Context, shard string, want ...string) error {
-	items, err := w.query(ctx, shard)
-	if err != nil {
-		return err
-	}
-	var got []string
-	for _, it := range items {
-		got = append(got, value(it, "id"))
-	}
-	if fmt.Sprint(got) != fmt.Sprint(want) {
-		return seen("the index has %v, not %v", got, want)
-	}
-	return nil
-}
-
-// keysOnly: the index brings the keys of table and index, in the order of its sort key, and nothing else.
-func keysOnly(ctx context.Context, w *world) error {
-	shard := w.next()
-	var want []string
-	for _, at := range []int{9, 10, 200} { // as text, 10 would come first
-		id := w.next()
-		want = append(want, id)
-		err := w.put(ctx, item{
-			"id": text(id), attrShard: text(shard), attrAt: number(strconv.Itoa(at)), "revision": text("r"),
-		})
-		if err != nil {
-			return err
-		}
-	}
-	if err := within(ctx, indexTime, func() error { return w.indexed(ctx, shard, want...) }); err != nil {
-		return err
-	}
-	items, err := w.query(ctx, shard)
-	if err != nil {
-		return err
-	}
-	for _, it := range items {
-		if len(it) != 3 || value(it, attrShard) != shard || value(it, attrAt) == "" {
-			return seen("the index brought %v", it)
-		}
 	}
 	return nil
 }
