@@ -52,3 +52,21 @@ func TestHandleTouchesNothingIfItsContextEndsDuringTheCheck(t *testing.T) {
 		}
 	})
 }
+
+func TestHandleTellsAHangingStoreFromAShortDeadline(t *testing.T) {
+	t.Parallel()
+	for deadline, hangs := range map[time.Duration]bool{5 * time.Millisecond: false, 5 * time.Second: true} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.store.takes, r.cfg.Workers = 2*deadline, 1
+			r.queue.send(message("claiming", `{}`))
+			r.queue.send(message("waiting", `{}`))
+			ctx, cancel := context.WithTimeout(t.Context(), deadline)
+			defer cancel()
+			for i, e := range r.handleAll(ctx, r.consumer()) {
+				if e.Disposition != queue.Nacked || (e.Delay > 0) != hangs {
+					t.Errorf("message %d after %v: got %v for %v", i, deadline, e.Disposition, e.Delay)
+				}
+			}
+		})
+	}
+}

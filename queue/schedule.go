@@ -100,7 +100,7 @@ func (w *Worker) dismissLocked(d *Delivery) bool {
 	case lost != nil:
 		w.endLocked(d, settlement{Disposal: Disposal{Disposition: Abandoned}, err: lost})
 	case w.circuit.reasons&handBack != 0:
-		w.endLocked(d, settlement{Disposal: Nack(0)})
+		w.endLocked(d, settlement{Disposal: d.unstartedNack()})
 	default:
 		return false
 	}

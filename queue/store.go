@@ -49,7 +49,9 @@ func (d *Delivery) StoreAnswered() {
 func (d *Delivery) StoreFailed(err error) (how Disposal, ownFault bool) {
 	f, answers := &d.failures, d.w.store.answers.Load()
 	switch {
-	case d.w.finite: // Even if the end of the batch has cut the call: the store may hang.
+	case d.w.finite && d.w.work.Err() != nil:
+		return d.unstartedNack(), false
+	case d.w.finite:
 		return d.outageNack(0), false
 	case d.w.work.Err() != nil: // The stop ended the call.
 	case f.all > 0 && answers > f.answers:
@@ -60,6 +62,15 @@ func (d *Delivery) StoreFailed(err error) (how Disposal, ownFault bool) {
 	delay := retry.Jitter(retry.Doubled(100*time.Millisecond, 30*time.Second, f.all))
 	f.all, f.answers = f.all+1, answers
 	return Postpone(delay), f.own >= maxOwnFailures
+}
+
+// unstartedNack returns a message that a stop has kept from running. If the store has answered nothing during a batch,
+// it seems to hang. The message then waits, or the outage would use up its deliveries.
+func (d *Delivery) unstartedNack() Disposal {
+	if w := d.w; w.finite && w.store.answers.Load() == 0 && time.Since(w.startedAt) >= time.Second {
+		return d.outageNack(0)
+	}
+	return Nack(0)
 }
 
 func (w *Worker) storeDown(err error) {

@@ -20,6 +20,7 @@ type Worker struct {
 	cfg       Config
 	log       *slog.Logger
 	finite    bool // It serves one call of Handle.
+	startedAt time.Time
 	used      atomic.Bool
 
 	room       chan struct{} // holds a token if there may be more room than before
@@ -117,7 +118,7 @@ func (w *Worker) begin(stop context.Context) {
 	if traits.Visibility > 0 {
 		w.visibility = max(traits.Visibility, 750*time.Millisecond) // at most four extensions a second
 	}
-	w.stages = newStages(stop)
+	w.stages, w.startedAt = newStages(stop), time.Now()
 	w.storeTimeout = sharedTimeout{parent: w.work, limit: w.cfg.StoreTimeout}
 	w.settleTimeout = sharedTimeout{parent: context.WithoutCancel(stop), limit: 30 * time.Second}
 	w.locked(func() { w.health.Receiving, w.lastPoll, w.movedAt = true, traits.LastPoll, time.Now() })
