@@ -63,6 +63,7 @@ func TestWrapperThatHidesAStoresSafeguardsIsRefused(t *testing.T) {
 		"embedded interface": {abstract{table}, all},
 		"private field":      {&decorator{table}, all},
 		"two wrappers":       {abstract{&decorator{table}}, all},
+		"embedded by value":  {&struct{ decorator }{decorator{table}}, all},
 		"only a clock":       {abstract{skewed{Store: memory.New()}}, "hides ClockSkew;"},
 		"concrete type":      {concrete{table}, ""},
 		"nothing to hide":    {abstract{memory.New()}, ""},

@@ -25,6 +25,9 @@ func check(outer reflect.Value, part reflect.Type, optional []reflect.Type, dept
 		return nil
 	}
 	for _, inner := range fields.Fields() {
+		if inner.Kind() == reflect.Struct && inner.CanAddr() {
+			inner = inner.Addr() // Its methods may have pointer receivers.
+		}
 		if !inner.Type().Implements(part) {
 			continue
 		}
