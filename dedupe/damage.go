@@ -37,8 +37,9 @@ func validate(r *Record) error {
 
 // validateTimes checks the two times that decide whether an operation may run again.
 func validateTimes(r *Record, open bool) error {
-	// A clock that is set back can end a lease before ClaimedAt, but not before the write that renewed it.
-	endsBeforeClaim := r.LockedUntil.Before(r.ClaimedAt) && r.LockedUntil.Before(r.OwnerWroteAt)
+	// A clock that is set back can end a lease before ClaimedAt. But a running owner's last write always renews it.
+	endsBeforeClaim := r.State == StateInProgress &&
+		r.LockedUntil.Before(r.ClaimedAt) && r.LockedUntil.Before(r.OwnerWroteAt)
 	var wrong string
 	switch {
 	case open && (endsBeforeClaim || inAnotherUnit(r.LockedUntil)):

@@ -60,6 +60,19 @@ func TestImpossibleTimeIsDamage(t *testing.T) {
 	}
 }
 
+func TestClockThatIsSetBackDamagesNoRecord(t *testing.T) {
+	t.Parallel()
+	rules := newLedger(t, records.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile}).Rules()
+	first := dedupe.Claim{Owner: "w", Fingerprint: "f", Mode: dedupe.Reconcile}
+	rec := rules.Step(dedupe.Record{Key: key}, first, noon).Next
+	rec.Revision = "r"
+	begun := rules.Step(rec, dedupe.Begin{Owner: "w", Step: "pay"}, noon.Add(-2*time.Minute)).Next
+	unknown := rules.Step(begun, dedupe.Suspect{Owner: "w", Reason: "timeout"}, noon.Add(time.Second)).Next
+	if err := errors.Join(begun.Validate(), unknown.Validate()); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestUSR18_OwnerRestoresALostRecord(t *testing.T) {
 	t.Parallel()
 	no := errors.New("no")
