@@ -62,6 +62,9 @@ func (j *Job) AfterRun(op *dedupe.Operation, r *dedupe.Report) queue.Disposal {
 
 // pending lets a message wait until its unknown outcome is resolved.
 func (j *Job) pending(rec dedupe.Record, giveUp bool) queue.Disposal {
+	if rec.NeedsAttention&dedupe.AttentionDeclined != 0 { // No reconciler will answer.
+		return exhausted(deadletter.Permanent, rec)
+	}
 	if giveUp || j.Message.Group != "" && j.c.cfg.PendingGroups == PendingSkip {
 		return deadLetter(deadletter.Pending,
 			"the outcome is unknown ("+rec.Reason+"); resolve the record, then move the message back to its queue")

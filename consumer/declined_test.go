@@ -20,7 +20,9 @@ func TestDeclineAfterALookUpGoesToAPersonAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q, calls := memory.New(memory.Config{}), 0
-		q.Send(memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")})
+		m := memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")}
+		q.Send(m)
+		time.AfterFunc(2*time.Hour, func() { q.Send(m) }) // A duplicate must not run before the person has decided.
 		pay := func(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
 			if _, err := op.Begin(ctx, "pay"); err != nil {
 				return "", err
@@ -45,12 +47,15 @@ func TestDeclineAfterALookUpGoesToAPersonAtOnce(t *testing.T) {
 		if err := worker.Run(ctx); err != nil {
 			t.Fatal(err)
 		}
-		if dead := q.DeadLetters(); calls != 2 || len(dead) != 1 || dead[0].Letter.Reason != deadletter.Permanent {
-			t.Errorf("got %d calls and the dead letters %v, want 2 and one for the decline", calls, dead)
+		if dead := q.DeadLetters(); calls != 2 || len(dead) != 2 || dead[0].Letter.Reason != deadletter.Permanent {
+			t.Errorf("got %d calls and the dead letters %v, want 2 calls and both copies", calls, dead)
+		}
+		if got := worker.Health().Backlog.People; got != 1 {
+			t.Errorf("got %d records left to people, want 1", got)
 		}
 		rec, err := worker.Ledger().Load(t.Context(), dedupe.Key{Operation: "payout", ID: "order-17"})
-		if err != nil || !rec.MayHaveEffect || rec.NeedsAttention == 0 || !rec.ExpiresAt.IsZero() {
-			t.Errorf("got %+v, %v, want a listed record in doubt that never expires", rec, err)
+		if err != nil || rec.State != dedupe.StateUnknown || rec.Questions != 0 {
+			t.Errorf("got %+v, %v, want an unknown record that no reconciler has taken", rec, err)
 		}
 	})
 }

@@ -205,6 +205,9 @@ func troubles(t dedupe.Attention) string {
 	if t&dedupe.AttentionUnknown != 0 {
 		names = append(names, "unknown")
 	}
+	if t&dedupe.AttentionDeclined != 0 {
+		names = append(names, "declined")
+	}
 	if len(names) == 0 {
 		return "no more"
 	}

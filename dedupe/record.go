@@ -94,6 +94,9 @@ type Attention uint8
 const (
 	AttentionExhausted Attention = 1 << iota // the attempts are used up, or no message came for the next one
 	AttentionUnknown                         // the outcome is or was unknown
+	// AttentionDeclined marks an unknown record that only a person can resolve: the provider has declined it, but an
+	// earlier attempt may have taken effect. It ends with the state.
+	AttentionDeclined
 )
 
 // A Mark says that the owner was about to perform an effect: it is written before the effect.

@@ -95,12 +95,24 @@ func (m *machine) fail(e Fail) decision {
 		// The failure concerns only the last step. Earlier steps may have taken effect.
 		return m.suspected(next, declined(e.Reason, "step"), false)
 	case next.MayHaveEffect:
-		// "Failed" promises that no attempt had an effect, but an earlier one may have had one. A person must look:
-		// a reconciler's look-up would only release the operation, and it would be declined again.
-		return m.write(m.exhausted(next, declined(e.Reason, "attempt")), OutcomeExhausted)
+		return m.declinedInDoubt(next, declined(e.Reason, "attempt"))
 	}
 	next = m.toFailed(next, e.Reason)
 	next.Result = cloneResult(e.Result)
+	return m.write(next, OutcomeApplied)
+}
+
+// declinedInDoubt hands the record to a person, because "failed" would promise that no attempt had an effect.
+// A reconciler cannot help: its look-up would release the operation, and the provider would decline it again.
+func (m *machine) declinedInDoubt(next *Record, reason string) decision {
+	switch {
+	case next.Mode == Rerun: // Another run does no harm.
+		return m.write(m.exhausted(next, reason), OutcomeExhausted)
+	case next.NeedsAttention&AttentionDeclined != 0:
+		return m.stay(OutcomeRepeated)
+	}
+	next = m.toUnknown(next, reason)
+	next.NeedsAttention |= AttentionDeclined
 	return m.write(next, OutcomeApplied)
 }
 

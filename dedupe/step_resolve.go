@@ -16,6 +16,9 @@ func (m *machine) take(e Take) decision {
 	}
 	switch m.rec.State {
 	case StateUnknown:
+		if m.rec.NeedsAttention&AttentionDeclined != 0 {
+			return m.refuse("it was declined after an attempt in doubt, so a person must resolve it")
+		}
 		if m.rec.TakenBy != "" && m.rec.TakenBy != e.Token && !m.now.After(m.rec.TakenUntil.Add(m.SkewMargin)) {
 			return m.refuseUntil(m.rec.TakenUntil, "another reconciler has it")
 		}

@@ -156,13 +156,13 @@ func runningCells() []row {
 				},
 				{
 					"fail",
-					"exhausted → released: attempt 0, reason refused (declined, but an earlier attempt may have " +
-						"taken effect), heard now, troubled exhausted, listed now, expires +168h0m5s",
+					"applied → unknown: reason refused (declined, but an earlier attempt may have taken effect), " +
+						"heard now, troubled unknown and declined, listed now",
 				},
 				{
 					"fail undone",
-					"exhausted → released: attempt 0, marks charge undone, reason refused (declined, but an earlier " +
-						"attempt may have taken effect), heard now, troubled exhausted, listed now, expires +168h0m5s",
+					"applied → unknown: marks charge undone, reason refused (declined, but an earlier " +
+						"attempt may have taken effect), heard now, troubled unknown and declined, listed now",
 				},
 			},
 		},

@@ -84,13 +84,13 @@ func settledCells() []row {
 				},
 				{
 					"fail",
-					"exhausted → released: attempt 0, reason refused (declined, but an earlier attempt may have " +
-						"taken effect), heard now, troubled exhausted and unknown, listed now",
+					"applied → unknown: reason refused (declined, but an earlier attempt may have taken effect), " +
+						"heard now, troubled unknown and declined, listed now",
 				},
 				{
 					"fail undone",
-					"exhausted → released: attempt 0, marks charge undone, reason refused (declined, but an earlier " +
-						"attempt may have taken effect), heard now, troubled exhausted and unknown, listed now",
+					"applied → unknown: marks charge undone, reason refused (declined, but an earlier " +
+						"attempt may have taken effect), heard now, troubled unknown and declined, listed now",
 				},
 				{
 					"operator completed",

@@ -25,6 +25,7 @@ const (
 	thenCompleted = "Duplicates are answered from the record, and nothing runs again."
 	thenFailed    = "Duplicates get the failure until the record expires."
 	thenReleased  = "The next message or request with this key runs."
+	thenNewKeys   = "The next message or request with this key runs with new provider keys."
 	thenForgotten = "The next message or request with this key runs, even with different content."
 	thenDismissed = "It leaves the attention list. It still runs if its message arrives."
 	thenDropped   = "Its outgoing messages are never sent."
@@ -66,7 +67,11 @@ func (a *Advice) offer(verb Verb, when, then string) {
 }
 
 func (a *Advice) unknown(rec dedupe.Record) {
-	a.say("Nobody knows whether it took effect.", "It waits until a reconciler or a person resolves it.")
+	who := "a reconciler or a person"
+	if rec.NeedsAttention&dedupe.AttentionDeclined != 0 {
+		who = "a person"
+	}
+	a.say("Nobody knows whether it took effect.", "It waits until "+who+" resolves it.")
 	if rec.MayHaveEffect {
 		a.say("It was released before and ran again. The earlier attempt may still take effect.")
 	}
@@ -124,6 +129,9 @@ func (a *Advice) released(rec dedupe.Record) {
 	}
 	if hasMessage(rec) {
 		a.offer(VerbRedrive, "Its message is a dead letter", thenRedriven)
+	}
+	if refusedOnly(rec) && !rec.FirstAttemptAt.IsZero() { // It has run since its last release.
+		a.offer(VerbRelease, "The provider repeats an old refusal", thenNewKeys)
 	}
 	a.offer(VerbDismiss, "Nobody needs it any more", thenDismissed)
 }

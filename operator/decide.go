@@ -78,6 +78,13 @@ func finished(rec dedupe.Record) bool {
 	return rec.State == dedupe.StateCompleted || rec.State == dedupe.StateFailed
 }
 
+// refusedOnly reports whether the operation may run again, and no attempt has had an effect.
+func refusedOnly(rec dedupe.Record) bool {
+	return rec.State == dedupe.StateReleased && !rec.MayHaveEffect
+}
+
+func outcomeKnown(rec dedupe.Record) bool { return finished(rec) || refusedOnly(rec) }
+
 // event translates the decision for the rules. They refuse the empty Override that an unknown verb gives.
 func (dec Decision) event(rec dedupe.Record) dedupe.Event {
 	resolve := func(to dedupe.State, res *dedupe.Result) dedupe.Event {
@@ -94,7 +101,7 @@ func (dec Decision) event(rec dedupe.Record) dedupe.Event {
 			o.Result.Status = cmp.Or(o.Result.Status, rec.Result.Status)
 		}
 	case VerbRelease:
-		if !finished(rec) {
+		if !outcomeKnown(rec) {
 			return resolve(dedupe.StateReleased, nil)
 		}
 		o.Action = dedupe.ActionRelease

@@ -150,3 +150,18 @@ func wantWarning(t *testing.T, desk *operator.Desk, rec dedupe.Record, verb oper
 		t.Errorf("%s when %s: got the warning %q, want %q", verb, rec.State, got, want)
 	}
 }
+
+func TestReleaseGivesNewKeysOnlyIfNoAttemptHadAnEffect(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(dedupe.NotCommitted(errDown))
+	release := operator.Decision{Verb: operator.VerbRelease, By: ann, Revision: rec.Revision, Resend: "ann"}
+	doubtful := rec
+	doubtful.MayHaveEffect = true
+	if _, err := d.Plan(doubtful, release); !errors.Is(err, dedupe.ErrRefused) {
+		t.Errorf("in doubt: got %v, want a refusal", err)
+	}
+	after, err := d.Decide(t.Context(), rec, release)
+	if err != nil || after.DownstreamKey("pay", 0) == rec.DownstreamKey("pay", 0) {
+		t.Errorf("got %v and the key epoch %d, want a new key", err, after.KeyEpoch)
+	}
+}

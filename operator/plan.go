@@ -45,7 +45,7 @@ func (d *Desk) Plan(rec dedupe.Record, dec Decision) (Plan, error) {
 		CanPayAgain: decisionCanPayAgain(rec, next), NeedsResend: dec.Verb == VerbForget,
 	}
 	if dec.Verb == VerbRelease {
-		p.NeedsResend, p.NeedsSecondEffect = finished(rec), rec.State == dedupe.StateCompleted
+		p.NeedsResend, p.NeedsSecondEffect = outcomeKnown(rec), rec.State == dedupe.StateCompleted
 		p.Redelivery = redelivery(rec, d.Ledger.Now())
 	}
 	return p, nil
@@ -55,6 +55,9 @@ func consequence(verb Verb, rec dedupe.Record) string {
 	if verb == VerbDismiss && rec.Undispatched() {
 		return thenDropped
 	}
+	if verb == VerbRelease && refusedOnly(rec) {
+		return thenNewKeys
+	}
 	return map[Verb]string{
 		VerbResolve: thenCompleted, VerbRelease: thenReleased, VerbFail: thenFailed,
 		VerbForget: thenForgotten, VerbDismiss: thenDismissed, VerbRedrive: thenRedriven,
@@ -63,6 +66,8 @@ func consequence(verb Verb, rec dedupe.Record) string {
 
 func warning(dec Decision, rec dedupe.Record) string {
 	switch verb := dec.Verb; {
+	case verb == VerbRelease && refusedOnly(rec):
+		return "Its handler reported that no attempt had an effect. If that is wrong, new keys cause a second one."
 	case verb == VerbRelease && !finished(rec):
 		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
 	case verb == VerbFail:
@@ -86,7 +91,7 @@ func warning(dec Decision, rec dedupe.Record) string {
 
 // redelivery assumes a consumer's default back-off: a message waits as long again as it has waited so far.
 func redelivery(rec dedupe.Record, now time.Time) time.Duration {
-	if finished(rec) || !hasMessage(rec) {
+	if outcomeKnown(rec) || !hasMessage(rec) {
 		return 0
 	}
 	since := rec.ClaimedAt

@@ -77,10 +77,11 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 		s.does("release order-declined -o refund -t acme --reason x --yes", 0)
 		s.send("order-declined")
 		s.work(time.Minute)
-		s.wantState(keyOf("order-declined"), dedupe.StateReleased)
+		s.wantState(keyOf("order-declined"), dedupe.StateUnknown)
 		s.wantSays("list --attention", "the account is closed (declined")
 		s.wantSays("inspect order-declined -o refund -t acme",
-			"(declined, but an earlier attempt may have taken effect)", "Ask the provider first", "claimonce fail")
+			"(declined, but an earlier attempt may have taken effect)", "It was released before and ran again",
+			"until a person resolves it")
 		s.does("fail order-declined -o refund -t acme --reason unpaid --yes", 0)
 		s.wantState(keyOf("order-declined"), dedupe.StateFailed)
 	})

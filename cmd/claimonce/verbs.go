@@ -52,10 +52,10 @@ func (a *app) release() *cobra.Command {
 		Short: "Record that an operation had no effect and may run again",
 		Long: `release lets an operation run again. First check at the provider that it did not take effect and
 that no request is still in flight. It runs when its message next arrives: from the queue, from a
-redrive or from its producer.`,
+redrive or from its producer. It gets new provider keys unless an earlier attempt is in doubt.`,
 		Example: `  claimonce release 4:acme6:refundorder-17 --reason 'not in their list, an hour after the timeout'`,
 	}, dec)
-	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the message again (required if completed or failed)")
+	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the message again (required if the outcome is known)")
 	cmd.Flags().BoolVar(&dec.SecondEffect, "second-effect", false, "release a completed operation and repeat it")
 	return cmd
 }

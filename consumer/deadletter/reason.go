@@ -31,8 +31,10 @@ func Reasons() []string {
 // Advice says what to do before a dead letter is moved back to its queue, and what happens then.
 func Advice(reason string) string {
 	switch reason {
-	case Exhausted, Permanent:
+	case Exhausted:
 		return "move the message back to its queue to run it again"
+	case Permanent:
+		return "ask the provider, and resolve the record before you move the message back"
 	case Failed:
 		return "release the record first, then move the message back: " +
 			"claimonce redrive --failed does both"

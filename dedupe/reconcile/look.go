@@ -70,6 +70,9 @@ func (r *Runner) due(rec dedupe.Record) (from time.Time, what duty) {
 	what = take
 	switch rec.State {
 	case dedupe.StateUnknown:
+		if rec.NeedsAttention&dedupe.AttentionDeclined != 0 {
+			return time.Time{}, leave
+		}
 		from = r.AskFrom(rec)
 		if rec.Questions >= r.cfg.GiveUp {
 			what = giveUp
