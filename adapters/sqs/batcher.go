@@ -45,7 +45,7 @@ func (e *entry[T]) end(err error) {
 
 func newBatcher[T any](gather time.Duration, send sender[T]) *batcher[T] {
 	b := &batcher[T]{gather: gather, send: send}
-	b.parent, b.cut = context.WithCancel(context.Background())
+	b.parent, b.cut = context.WithCancel(context.Background()) //nolint:gosec // Only Close needs to cut the calls.
 	return b
 }
 
