@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -18,27 +17,12 @@ func (c *Consumer) check(ctx context.Context) (err error) {
 	if check := c.source.Describe().Check; check != nil {
 		err = check(ctx)
 	}
-	if c.cfg.ObserveOnly != nil {
-		c.checkAndOnlyLog(ctx)
-	} else {
-		err = errors.Join(err, c.checkStore(ctx), c.checkWindow(ctx))
-	}
+	err = errors.Join(err, c.checkStore(ctx), c.checkWindow(ctx))
 	if reason := c.cfg.AcceptOlderThanWindow; reason != "" {
 		c.log.WarnContext(ctx, "messages older than the window are run: an effect may be repeated", "reason", reason)
 	}
 	c.checked.Store(err == nil)
 	return err
-}
-
-// checkAndOnlyLog is for observe-only mode, in which a problem with the records must not keep handlers from running.
-func (c *Consumer) checkAndOnlyLog(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	for _, check := range []func(context.Context) error{c.checkStore, c.checkWindow} {
-		if err := guard.Err(func() error { return check(ctx) }); err != nil {
-			c.log.ErrorContext(ctx, "the usual mode would not start", "err", err)
-		}
-	}
 }
 
 func (c *Consumer) checkStore(ctx context.Context) error {

@@ -263,3 +263,18 @@ func (c *cloud) operations(kinds ...string) (names []string, at []time.Time) {
 	}
 	return names, at
 }
+
+// maxReceives sets the queue's own bound of deliveries.
+func (c *cloud) maxReceives(n int) {
+	c.t.Helper()
+	policy, err := json.Marshal(map[string]any{"deadLetterTargetArn": c.arn(c.dead), "maxReceiveCount": n})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	_, err = c.sqs.SetQueueAttributes(c.t.Context(), &sqs.SetQueueAttributesInput{
+		QueueUrl: &c.queue, Attributes: map[string]string{"RedrivePolicy": string(policy)},
+	})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}

@@ -88,9 +88,6 @@ type Advanced struct {
 	Sender outbox.Sender
 	// KeyLimit slows down tenants that create many keys. Use limit.New.
 	KeyLimit KeyLimiter
-	// ObserveOnly runs every delivery, duplicates included, and reports what would have happened. Use observe.Only.
-	// [New] calls it with the defaults filled in, and its Process replaces the consumer's own.
-	ObserveOnly func(Config) (Process, error)
 	// Start adds values, such as a span, to the contexts of a delivery. It is called once, before the claim.
 	Start func(ctx context.Context, m *queue.Message) context.Context
 }

@@ -10,109 +10,56 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
 
-// S11: first runs, replays and refusals are told apart in events and counts, and both say the same.
-func TestCountsAndEventsAgree(t *testing.T) {
-	for _, trial := range []string{"", "a trial"} {
-		inBubble(t, func(t *testing.T, r *rig) {
-			r.cfg.ObserveOnly = observe.Only(trial)
-			r.cfg.OnAbandoned, r.cfg.PendingBound = dedupe.RerunUnlessBegun, time.Minute
-			r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-				switch id := op.Key().ID; {
-				case strings.HasPrefix(id, "declined"):
-					return "", dedupe.Permanent(errors.New("declined"))
-				case strings.HasPrefix(id, "unknown"):
-					return "", dedupe.Unknown(errPlain)
-				case strings.HasPrefix(id, "panics") && r.ran(id) == 1:
-					panic("a bug")
-				case strings.HasPrefix(id, "exhausted"):
-					return "", errPlain
-				}
-				return "done", nil
+// S11: first runs, replays and refusals are told apart in events.
+func TestEventsTellOutcomesApart(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.cfg.OnAbandoned, r.cfg.PendingBound = dedupe.RerunUnlessBegun, time.Minute
+		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			switch id := op.Key().ID; {
+			case strings.HasPrefix(id, "declined"):
+				return "", dedupe.Permanent(errors.New("declined"))
+			case strings.HasPrefix(id, "unknown"):
+				return "", dedupe.Unknown(errPlain)
+			case strings.HasPrefix(id, "panics") && r.ran(id) == 1:
+				panic("a bug")
+			case strings.HasPrefix(id, "exhausted"):
+				return "", errPlain
 			}
-			for i := range 3 {
-				for _, id := range []string{"fine", "declined", "unknown", "panics", "exhausted"} {
-					for copied := range 2 {
-						m := message(fmt.Sprint(id, i), `{"amount":1}`)
-						m.ID = fmt.Sprint(m.ID, copied)
-						r.queue.send(m)
-					}
-				}
-				r.queue.send(queue.Message{ID: fmt.Sprint("keyless", i), Body: []byte(`{"amount":1}`)},
-					message(fmt.Sprint("fine", i), `{"amount":2}`))
-			}
-			w := r.start()
-			elapse(20 * time.Minute)
-			w.stop()
-			want := observe.Counts{DeadLettered: map[string]int64{}}
-			for _, e := range r.events {
-				tally(&want, e)
-			}
-			got := w.Counts()
-			if got.Received != int64(len(r.events)) {
-				t.Errorf("%d received, want %d", got.Received, len(r.events))
-			}
-			if got.Acked != want.Acked || got.Nacked != want.Nacked ||
-				got.Abandoned != want.Abandoned || !maps.Equal(got.DeadLettered, want.DeadLettered) ||
-				got.Ran != want.Ran || got.Panicked != want.Panicked ||
-				got.Claimed != want.Claimed || got.Replayed != want.Replayed ||
-				got.Mismatched != want.Mismatched || got.Pending != want.Pending ||
-				got.Failed != want.Failed || got.Busy != want.Busy || got.HandedBack != want.HandedBack {
-				t.Errorf("counts and events differ\n%s\n%s", got, want)
-			}
-			if got.Refused[deadletter.MissingKey] != 3 || got.MissingKeyRatio() != 3/float64(got.Received) {
-				t.Errorf("%d missing keys of %d, a ratio of %v; want 3",
-					got.Refused[deadletter.MissingKey], got.Received, got.MissingKeyRatio())
-			}
-			if trial == "" &&
-				(got.Replayed == 0 || got.Mismatched != 3 || got.Failed == 0 || got.Pending == 0 || got.Panicked != 3) {
-				t.Errorf("the run was too poor for this test:\n%s", got)
-			}
-			claims := got.Claimed + got.Replayed + got.Failed + got.Busy + got.Pending + got.Exhausted + got.Mismatched
-			if got.MismatchRatio() != float64(got.Mismatched)/float64(claims) {
-				t.Errorf("mismatch ratio %v, want %d of %d", got.MismatchRatio(), got.Mismatched, claims)
-			}
-			if trial != "" {
-				return
-			}
-			for _, want := range []string{
-				"replayed", "dead letter: idempotency_key_missing", "dead letter: idempotency_key_reuse", "%",
-			} {
-				if !strings.Contains(got.String(), want) {
-					t.Errorf("the report lacks %q:\n%s", want, got)
-				}
-			}
-		})
-	}
-}
-
-func tally(n *observe.Counts, e consumer.Event) {
-	one := func(is bool, to *int64) {
-		if is {
-			*to++
+			return "done", nil
 		}
-	}
-	one(e.Disposition == queue.Acked, &n.Acked)
-	one(e.Disposition == queue.Nacked, &n.Nacked)
-	one(e.Disposition == queue.Abandoned, &n.Abandoned)
-	if e.Disposition == queue.DeadLettered {
-		n.DeadLettered[e.Reason]++
-	}
-	one(e.Ran, &n.Ran)
-	one(e.Panicked, &n.Panicked)
-	one(e.HandedBack, &n.HandedBack)
-	one(e.Outcome == dedupe.OutcomeClaimed, &n.Claimed)
-	one(e.Outcome == dedupe.OutcomeReplay, &n.Replayed)
-	one(e.Outcome == dedupe.OutcomeMismatch, &n.Mismatched)
-	one(e.Outcome == dedupe.OutcomePending, &n.Pending)
-	one(e.Outcome == dedupe.OutcomeFailed, &n.Failed)
-	one(e.Outcome == dedupe.OutcomeBusy, &n.Busy)
+		for i := range 3 {
+			for _, id := range []string{"fine", "declined", "unknown", "panics", "exhausted"} {
+				for copied := range 2 {
+					m := message(fmt.Sprint(id, i), `{"amount":1}`)
+					m.ID = fmt.Sprint(m.ID, copied)
+					r.queue.send(m)
+				}
+			}
+			r.queue.send(queue.Message{ID: fmt.Sprint("keyless", i), Body: []byte(`{"amount":1}`)},
+				message(fmt.Sprint("fine", i), `{"amount":2}`))
+		}
+		w := r.start()
+		elapse(20 * time.Minute)
+		w.stop()
+		got := w.Counts()
+		if got.Refused[deadletter.MissingKey] != 3 || got.DeadLettered[deadletter.MissingKey] != 3 ||
+			got.Outcomes[dedupe.OutcomeMismatch] != 3 || got.DeadLettered[deadletter.KeyReuse] != 3 {
+			t.Errorf("got %+v, want three missing keys and three reused ones", got)
+		}
+		if got.Panicked != 3 || got.Ran != got.Outcomes[dedupe.OutcomeClaimed] {
+			t.Errorf("got %+v, want three panics, and one run for each claim", got)
+		}
+		for _, o := range []dedupe.Outcome{dedupe.OutcomeReplay, dedupe.OutcomeFailed, dedupe.OutcomePending} {
+			if got.Outcomes[o] == 0 {
+				t.Errorf("got no event with the outcome %v, want some", o)
+			}
+		}
+	})
 }
 
 // A dead letter that could not be made is a nack in the counts, and the refusal is counted all the same.
@@ -135,39 +82,25 @@ func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
 	})
 }
 
-func TestRatiosOfNothing(t *testing.T) {
-	t.Parallel()
-	var n observe.Counts
-	if n.MissingKeyRatio() != 0 || n.ReplayRatio() != 0 || n.BusyRatio() != 0 || n.MismatchRatio() != 0 {
-		t.Error("a ratio of nothing is not 0")
-	}
-	if !strings.Contains(n.String(), "deliveries 0") {
-		t.Errorf("the report of nothing:\n%s", n)
-	}
-}
-
 // A body that decodes and has no digest is refused as one that does not decode, once, whatever else is wrong with its
 // message.
 func TestCountsOfBodiesWithoutDigest(t *testing.T) {
-	for _, trial := range []string{"", "a trial"} {
-		inBubble(t, func(t *testing.T, r *rig) {
-			r.cfg.ObserveOnly = observe.Only(trial)
-			const text = `{"amount":1,"amount":2}`
-			old := message("old", text)
-			sentAgo(30 * 24 * time.Hour)(&old)
-			r.queue.send(message("k", text), old)
-			w := r.start()
-			elapse(5 * time.Second)
-			w.stop()
-			want := map[string]int64{deadletter.MalformedBody: 1, deadletter.OlderThanWindow: 1}
-			if n := w.Counts(); !maps.Equal(n.Refused, want) {
-				t.Errorf("observe only %q: refused %v, want %v", trial, n.Refused, want)
-			}
-		})
-	}
+	inBubble(t, func(t *testing.T, r *rig) {
+		const text = `{"amount":1,"amount":2}`
+		old := message("old", text)
+		sentAgo(30 * 24 * time.Hour)(&old)
+		r.queue.send(message("k", text), old)
+		w := r.start()
+		elapse(5 * time.Second)
+		w.stop()
+		want := map[string]int{deadletter.MalformedBody: 1, deadletter.OlderThanWindow: 1}
+		if n := w.Counts(); !maps.Equal(n.Refused, want) {
+			t.Errorf("refused %v, want %v", n.Refused, want)
+		}
+	})
 }
 
-// Messages nacked behind a failed or slow head made no claim, so they do not affect the claim ratios.
+// Messages nacked behind a failed or slow head made no claim, so their events have no outcome.
 func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 	for name, head := range map[string]func(context.Context, int) error{
 		"fails once": func(_ context.Context, run int) error {
@@ -192,17 +125,14 @@ func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 				w.stop()
 				r.wantEmpty()
 				n := w.Counts()
-				if n.BusyRatio() != 0 || n.HandedBack < 4 || n.Claimed != n.Ran {
-					t.Errorf("busy %d of %d claims answered, want none, and four that were handed back\n%s",
-						n.Busy, n.Claimed+n.Busy, n)
+				busy, claimed := n.Outcomes[dedupe.OutcomeBusy], n.Outcomes[dedupe.OutcomeClaimed]
+				if busy != 0 || n.HandedBack < 4 || claimed != n.Ran {
+					t.Errorf("got %+v, want none busy, and four that were handed back", n)
 				}
 				for _, e := range r.told("m-b")[:1] {
 					if !e.HandedBack || e.Outcome != 0 || e.Disposition != queue.Nacked {
 						t.Errorf("told %+v, want it handed back without a claim", e)
 					}
-				}
-				if !strings.Contains(n.String(), "handed back unseen") {
-					t.Errorf("the report does not tell of it:\n%s", n)
 				}
 			})
 		})
@@ -221,8 +151,8 @@ func TestCountsOfCopiesOfWhatRuns(t *testing.T) {
 		w := r.start()
 		elapse(time.Minute)
 		w.stop()
-		if n := w.Counts(); n.Busy != 1 || n.HandedBack != 0 {
-			t.Errorf("%d busy and %d handed back, want the copy busy\n%s", n.Busy, n.HandedBack, n)
+		if n := w.Counts(); n.Outcomes[dedupe.OutcomeBusy] != 1 || n.HandedBack != 0 {
+			t.Errorf("got %+v, want the copy busy, and nothing handed back", n)
 		}
 	})
 }

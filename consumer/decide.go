@@ -6,8 +6,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// AfterClaim decides what happens to a message whose key could not be claimed. It changes nothing.
-func (j *Job) AfterClaim(a dedupe.Answer) (d queue.Disposal) {
+// afterClaim decides what happens to a message whose key could not be claimed.
+func (j *Job) afterClaim(a dedupe.Answer) (d queue.Disposal) {
 	attempts := a.Record.Attempt
 	switch a.Outcome { //nolint:exhaustive // A claim has no other outcomes, and a nack is always safe.
 	case dedupe.OutcomeReplay:
@@ -32,9 +32,8 @@ func (j *Job) AfterClaim(a dedupe.Answer) (d queue.Disposal) {
 	return d
 }
 
-// AfterRun decides what happens to a message after its handler has run, even if the outcome was not recorded. It
-// changes nothing.
-func (j *Job) AfterRun(op *dedupe.Operation, r *dedupe.Report) queue.Disposal {
+// afterRun decides what happens to a message after its handler has run, even if the outcome was not recorded.
+func (j *Job) afterRun(op *dedupe.Operation, r *dedupe.Report) queue.Disposal {
 	d := queue.Disposal{Disposition: queue.Abandoned}
 	switch {
 	case r.Err != nil: // The outcome is not recorded, or another worker owns the operation now.

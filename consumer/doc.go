@@ -44,7 +44,6 @@
 //
 // # Optional packages
 //
-//   - consumer/observe shows what a consumer would do, while every delivery still runs.
 //   - consumer/pathcheck finds bridges that strip attributes. Every consumer answers its test messages.
 //   - limit slows down tenants that create too many keys.
 //   - telemetry turns [Event] and [Health] into metrics and traces.

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -97,37 +96,32 @@ func TestSQS24_DelayIsTheQueuesAndHasAnEnd(t *testing.T) {
 }
 
 // A message that waits behind a thirteen-hour handler goes to another worker after twelve hours. Its expired delivery
-// must not start, even in observe-only mode.
+// must not start.
 func TestNothingStartsAfterTwelveHoursBehindAHead(t *testing.T) {
-	for _, trial := range []string{"", "a trial"} {
-		t.Run(trial, func(t *testing.T) {
-			inFIFOCloud(t, func(t *testing.T, r *rig) {
-				r.cfg.ObserveOnly = observe.Only(trial)
-				r.cloud.access.Visibility = 10 * time.Minute // for fewer calls
-				r.cfg.Ledger.Lease = 10 * time.Minute
-				r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-					if op.Key().ID == "a" && r.ran("a") == 1 {
-						return "done", wait(ctx, 13*time.Hour)
-					}
-					return "done", nil
-				}
-				ids := r.cloud.toGroup("g", "a", "b", "c")
-				one := r.start()
-				elapse(11*time.Hour + 30*time.Minute)
-				two := r.start()
-				elapse(3 * time.Hour)
-				one.stop()
-				two.stop()
-				r.cloud.wantEmpty()
-				for _, id := range []string{"b", "c"} {
-					r.wantRuns(id, 1)
-				}
-				for _, e := range r.told(ids[1]) {
-					if e.Ran && e.Duration > time.Hour {
-						t.Errorf("told %+v, want it run on a delivery that is not over", e)
-					}
-				}
-			})
-		})
-	}
+	inFIFOCloud(t, func(t *testing.T, r *rig) {
+		r.cloud.access.Visibility = 10 * time.Minute // for fewer calls
+		r.cfg.Ledger.Lease = 10 * time.Minute
+		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			if op.Key().ID == "a" && r.ran("a") == 1 {
+				return "done", wait(ctx, 13*time.Hour)
+			}
+			return "done", nil
+		}
+		ids := r.cloud.toGroup("g", "a", "b", "c")
+		one := r.start()
+		elapse(11*time.Hour + 30*time.Minute)
+		two := r.start()
+		elapse(3 * time.Hour)
+		one.stop()
+		two.stop()
+		r.cloud.wantEmpty()
+		for _, id := range []string{"b", "c"} {
+			r.wantRuns(id, 1)
+		}
+		for _, e := range r.told(ids[1]) {
+			if e.Ran && e.Duration > time.Hour {
+				t.Errorf("told %+v, want it run on a delivery that is not over", e)
+			}
+		}
+	})
 }

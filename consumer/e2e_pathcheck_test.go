@@ -11,7 +11,6 @@ import (
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/consumer/pathcheck"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -30,46 +29,44 @@ func (c *cloud) sendCheck(check *pathcheck.Check, stripped ...string) {
 
 // S37: on SQS and DynamoDB, a path check reports the attributes that a bridge strips, including the key.
 func TestPathCheckInTheCloud(t *testing.T) {
-	for _, trial := range []string{"", "a trial"} {
-		inCloud(t, func(t *testing.T, r *rig) {
-			r.cfg.Tenant, r.cfg.ObserveOnly = consumer.TenantAttribute("Tenant"), observe.Only(trial)
-			w := r.start()
-			for _, stripped := range [][]string{
-				nil,
-				{"Tenant"},
-				{queue.DefaultKeyAttribute},
-				{queue.DefaultKeyAttribute, "Tenant", queue.DefaultCreatedAtAttribute},
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.cfg.Tenant = consumer.TenantAttribute("Tenant")
+		w := r.start()
+		for _, stripped := range [][]string{
+			nil,
+			{"Tenant"},
+			{queue.DefaultKeyAttribute},
+			{queue.DefaultKeyAttribute, "Tenant", queue.DefaultCreatedAtAttribute},
+		} {
+			check := newCheck(t, pathcheck.Config{TenantAttribute: "Tenant"})
+			r.cloud.sendCheck(check, stripped...)
+			a, err := await(t, check, r.cloud.records())
+			if err != nil {
+				t.Fatal(err)
+			}
+			for name, part := range map[string]pathcheck.Value{
+				queue.DefaultKeyAttribute: a.Key, "Tenant": a.Tenant, queue.DefaultCreatedAtAttribute: a.CreatedAt,
 			} {
-				check := newCheck(t, pathcheck.Config{TenantAttribute: "Tenant"})
-				r.cloud.sendCheck(check, stripped...)
-				a, err := await(t, check, r.cloud.records())
-				if err != nil {
-					t.Fatal(err)
+				want := pathcheck.Equal
+				if slices.Contains(stripped, name) {
+					want = pathcheck.Missing
 				}
-				for name, part := range map[string]pathcheck.Value{
-					queue.DefaultKeyAttribute: a.Key, "Tenant": a.Tenant, queue.DefaultCreatedAtAttribute: a.CreatedAt,
-				} {
-					want := pathcheck.Equal
-					if slices.Contains(stripped, name) {
-						want = pathcheck.Missing
-					}
-					if part.State != want || part.Attribute != name {
-						t.Errorf("stripped %q: %s is told as %+v, want %s", stripped, name, part, want)
-					}
-				}
-				if a.OK() != (len(stripped) == 0) || a.SentAt.IsZero() || a.ReceivedAt.Before(a.SentAt) {
-					t.Errorf("stripped %q: arrival %+v", stripped, a)
+				if part.State != want || part.Attribute != name {
+					t.Errorf("stripped %q: %s is told as %+v, want %s", stripped, name, part, want)
 				}
 			}
-			elapse(time.Minute)
-			w.stop()
-			r.wantNoHandler()
-			r.cloud.wantEmpty()
-			if n := w.Counts(); n.PathChecks != 4 || n.MissingKeyRatio() != 0 {
-				t.Errorf("counts %+v, want four checks and no missing key", n)
+			if a.OK() != (len(stripped) == 0) || a.SentAt.IsZero() || a.ReceivedAt.Before(a.SentAt) {
+				t.Errorf("stripped %q: arrival %+v", stripped, a)
 			}
-		})
-	}
+		}
+		elapse(time.Minute)
+		w.stop()
+		r.wantNoHandler()
+		r.cloud.wantEmpty()
+		if n := w.Counts(); n.PathChecks != 4 || len(n.Refused) != 0 {
+			t.Errorf("counts %+v, want four checks and no missing key", n)
+		}
+	})
 }
 
 // SNS wraps the message in an envelope. A worker that opens envelopes answers the check. Any other worker dead-letters

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -22,8 +21,8 @@ func (r *rig) returns(id string, body []byte) {
 		runs++
 		return dedupe.Result{ContentType: "application/json", Body: body}, nil
 	})
-	var tally observe.Tally
-	r.cfg.Observe = tally.Observe
+	var counted tally
+	r.cfg.Observe = counted.Observe
 	c, err := consumer.New(operation, r.cloud.source(), r.cloud.records(), h, r.cfg)
 	if err != nil {
 		r.t.Fatal(err)
@@ -34,8 +33,8 @@ func (r *rig) returns(id string, body []byte) {
 		elapse(time.Minute)
 	}
 	w.stop()
-	if counts := tally.Counts(); runs != 1 || counts.Replayed != 1 {
-		r.t.Errorf("%d runs, %d replays, want one of each", runs, counts.Replayed)
+	if n := counted.Counts(); runs != 1 || n.Outcomes[dedupe.OutcomeReplay] != 1 {
+		r.t.Errorf("%d runs, %d replays, want one of each", runs, n.Outcomes[dedupe.OutcomeReplay])
 	}
 	r.cloud.wantEmpty()
 }

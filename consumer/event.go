@@ -30,16 +30,6 @@ type Event struct {
 	PathCheck  bool // It was a test message of package pathcheck.
 	Unsent     bool // Its outgoing messages could not be sent, or the sending could not be recorded.
 	Sent       int  // the number of outgoing messages that were sent
-
-	WouldHave Verdict // set only in observe-only mode, and only if the delivery had its turn
-}
-
-// A Verdict says what a consumer in observe-only mode would otherwise have done.
-type Verdict struct {
-	Disposition queue.Disposition // 0: it would have waited for the store
-	Reason      string            // a code of package deadletter or observe, or empty
-	Runs        bool              // The handler would have run.
-	Err         error             // the refusal or the store's error
 }
 
 // LogValue implements [slog.LogValuer]. It hides the raw key and leaves out what did not happen.
@@ -60,9 +50,6 @@ func (e Event) LogValue() slog.Value {
 	add(e.Sent > 0, slog.Int("sent", e.Sent))
 	add(e.Unsent, slog.Bool("unsent", true))
 	add(e.Reason != "", slog.String("reason", e.Reason))
-	v := e.WouldHave
-	add(v != Verdict{},
-		slog.Group("would_have", "disposition", v.Disposition.String(), "reason", v.Reason, "runs", v.Runs))
 	add(e.Err != nil, slog.Any("err", e.Err))
 	return slog.GroupValue(attrs...)
 }

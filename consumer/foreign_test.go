@@ -7,27 +7,23 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 )
 
 func TestUSR21_ForeignDrainingErrorHasABackoff(t *testing.T) {
-	for _, observeOnly := range []string{"", "a trial"} {
-		inBubble(t, func(t *testing.T, r *rig) {
-			r.cfg.ObserveOnly = observe.Only(observeOnly)
-			r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-				if r.ran("k") > 1 {
-					return "done", nil
-				}
-				return "", fmt.Errorf("another worker: %w", dedupe.ErrDraining)
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			if r.ran("k") > 1 {
+				return "done", nil
 			}
-			r.queue.send(message("k", `{"amount":1}`))
-			r.work(time.Minute)
-			if got := r.first("m-k").Delay; got == 0 {
-				t.Errorf("ObserveOnly %q: got no delay, want a back-off", observeOnly)
-			}
-		})
-	}
+			return "", fmt.Errorf("another worker: %w", dedupe.ErrDraining)
+		}
+		r.queue.send(message("k", `{"amount":1}`))
+		r.work(time.Minute)
+		if got := r.first("m-k").Delay; got == 0 {
+			t.Error("got no delay, want a back-off")
+		}
+	})
 }
 
 func TestUSR21_LedgerCopiesItsHeaders(t *testing.T) {

@@ -323,3 +323,26 @@ func TestHoldThatIsOver(t *testing.T) {
 		w.stop()
 	})
 }
+
+// The hold ends while the claim is on its way: the handler is not started on it, and nothing is unknown.
+func TestHoldThatEndsDuringTheClaim(t *testing.T) {
+	for _, e := range []error{queue.ErrHandedOver, queue.ErrNotHeld} {
+		t.Run(e.Error(), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.cfg.OnAbandoned = dedupe.Reconcile
+				r.store.takes = 12 * time.Second
+				r.queue.faults.extend = func(*queue.Message) error { return fmt.Errorf("the queue: %w", e) }
+				r.queue.send(message("k", `{"amount":1}`))
+				w := r.start()
+				elapse(5 * time.Second)
+				r.store.mu.Lock()
+				r.store.takes = 0 // of the calls after the claim
+				r.store.mu.Unlock()
+				elapse(15 * time.Second)
+				r.wantRuns("k", 0)
+				r.wantState("k", dedupe.StateReleased)
+				w.stop()
+			})
+		})
+	}
+}

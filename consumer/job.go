@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
-	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/consumer/pathcheck"
@@ -14,7 +13,7 @@ import (
 )
 
 // A Process decides what happens to a message. Applications need neither Process nor [Job]:
-// they are the extension point for packages observe and limit.
+// they are the extension point for package limit.
 type Process func(*Job) queue.Disposal
 
 // A KeyLimiter may delay messages before their keys are claimed.
@@ -29,11 +28,11 @@ type Job struct {
 
 	Ledger    *dedupe.Ledger
 	Event     Event               // filled in along the way; its Key is set from the start
-	Refusal   *deadletter.Refusal // why the message can never run, or nil
-	PathCheck *pathcheck.Probe    // nil for an ordinary message
 	OnClaimed func(dedupe.Record) // if set, called between a successful claim and the handler
 
 	c           *Consumer
+	refusal     *deadletter.Refusal // why the message can never run, or nil
+	pathCheck   *pathcheck.Probe    // nil for an ordinary message
 	request     dedupe.Request
 	handler     dedupe.Handler
 	history     deadletter.History
@@ -45,19 +44,19 @@ type Job struct {
 
 func (c *Consumer) newJob(d *queue.Delivery) *Job {
 	m := d.Message
-	j := &Job{Delivery: d, Ledger: c.ledger, PathCheck: c.pathChecks.Match(m), c: c}
-	j.Event = Event{MessageID: m.ID, Group: m.Group, PathCheck: j.PathCheck != nil}
-	if j.Event.Key, j.Refusal = c.readKey(m); j.Refusal == nil {
-		j.Event.TooOld, j.Refusal = c.checkAge(m)
+	j := &Job{Delivery: d, Ledger: c.ledger, pathCheck: c.pathChecks.Match(m), c: c}
+	j.Event = Event{MessageID: m.ID, Group: m.Group, PathCheck: j.pathCheck != nil}
+	if j.Event.Key, j.refusal = c.readKey(m); j.refusal == nil {
+		j.Event.TooOld, j.refusal = c.checkAge(m)
 	}
-	if j.Refusal == nil && c.cfg.ObserveOnly == nil {
+	if j.refusal == nil {
 		d.Key = j.Event.Key.StoreID()
 	}
-	if j.Refusal == nil && c.cfg.Tenant.attribute != "" {
+	if j.refusal == nil && c.cfg.Tenant.attribute != "" {
 		d.Tenant = j.Event.Key.Tenant
 	}
-	if j.PathCheck != nil { // It is answered even if its attributes were stripped.
-		j.Refusal = nil
+	if j.pathCheck != nil { // It is answered even if its attributes were stripped.
+		j.refusal = nil
 	}
 	return j
 }
@@ -70,40 +69,37 @@ func (j *Job) KeyHash() string {
 	return j.Event.Key.Hash()
 }
 
-// Refuse dead-letters a message that can never run.
-func (j *Job) Refuse(reason string, err error) queue.Disposal {
-	j.Refusal = &deadletter.Refusal{Reason: reason, Err: err}
-	j.Event.Err = j.Refusal
+// refuse dead-letters a message that can never run.
+func (j *Job) refuse(reason string, err error) queue.Disposal {
+	j.refusal = &deadletter.Refusal{Reason: reason, Err: err}
+	j.Event.Err = j.refusal
 	return deadLetter(reason, err.Error())
 }
 
-// Decode calls the application's decoder and returns the handler for this message.
-func (j *Job) Decode() (dedupe.Handler, error) {
+// decode calls the application's decoder and returns the handler for this message.
+func (j *Job) decode() (dedupe.Handler, error) {
 	j.decoding = true
 	handler, err := j.c.handler.decode(j.Message)
 	j.decoding = false
 	return handler, err
 }
 
-// RunHandler runs handler for op and records the outcome. For bestEffort, see [dedupe.RunOptions].
-func (j *Job) RunHandler(op *dedupe.Operation, handler dedupe.Handler, bestEffort time.Duration) (r dedupe.Report) {
+// runHandler runs the handler for op and records the outcome.
+func (j *Job) runHandler(op *dedupe.Operation) (r dedupe.Report) {
 	call := func(ctx context.Context, op *dedupe.Operation) (res dedupe.Result, err error) {
-		j.CallHandler(ctx, func() { res, err = handler(context.WithValue(ctx, messageKey{}, j.Message), op) })
+		j.CallHandler(ctx, func() { res, err = j.handler(context.WithValue(ctx, messageKey{}, j.Message), op) })
 		return res, err
 	}
 	j.Supervise(func(s queue.Signals) {
 		opts := dedupe.RunOptions{
 			Abandon: s.Abandon, OutcomeContext: s.Grace, OnStart: j.CancelOnLoss, Unwritten: j.noteUnwritten,
 			Revoked: func() bool { return j.Lost() != nil }, Probe: j.Probing(), ProviderUp: j.ProviderUp(),
-			BestEffort: bestEffort,
-		}
-		if bestEffort == 0 {
-			opts.OnGoexit = func(r dedupe.Report) {
+			OnGoexit: func(r dedupe.Report) {
 				j.afterGoexit = func() queue.Disposal {
 					j.noteRun(r.HandlerErr)
 					return j.conclude(op, &r)
 				}
-			}
+			},
 		}
 		r = op.Run(s.Context, call, opts)
 		j.sendIfAbandoned(s, &r)

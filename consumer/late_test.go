@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/queue"
@@ -101,18 +100,16 @@ func openInPlace(m *queue.Message) (string, error) {
 	return string(m.Body), nil
 }
 
-// It decodes anew after an outage of the store. The fingerprint is taken after it where claims are only observed, and
-// of a duplicate that older rules knew.
+// It decodes anew after an outage of the store. A duplicate that older rules knew is fingerprinted after the decoder.
 func TestDecoderMayWorkInPlace(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		rules := fingerprint.Config{Format: fingerprint.Raw}
-		work := func(id, trial string, during func()) {
+		work := func(id string, during func()) {
 			c, err := consumer.New(operation, r.queue, r.store,
 				consumer.Decode(openInPlace, func(ctx context.Context, op *dedupe.Operation, _ string) (string, error) {
 					return r.run(ctx, op, order{})
 				}), consumer.Config{
 					OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Fingerprint: rules},
-					Advanced: consumer.Advanced{ObserveOnly: observe.Only(trial)},
 				})
 			if err != nil {
 				t.Fatal(err)
@@ -125,14 +122,14 @@ func TestDecoderMayWorkInPlace(t *testing.T) {
 			elapse(time.Minute)
 			w.stop()
 		}
-		work("first", "a trial", func() {})
+		work("first", func() {})
 		r.store.fail(errBroken)
-		work("second", "", func() {
+		work("second", func() {
 			elapse(2 * time.Second)
 			r.store.fail(nil)
 		})
 		rules = fingerprint.Config{Format: fingerprint.Raw, Version: "2", Previous: []fingerprint.Config{rules}}
-		work("third", "", func() {})
+		work("third", func() {})
 		r.wantRuns("a", 1)
 		r.wantEmpty()
 		if dead := r.queue.letters(); len(dead) > 0 {

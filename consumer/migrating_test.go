@@ -47,8 +47,8 @@ func TestHandlerAsksTheFormerTable(t *testing.T) {
 	})
 }
 
-// docs/migrating.md says to remove any marker that the old code sets before the work. Otherwise a retry mistakes its
-// own marker for a duplicate's, and records work that was never done.
+// docs/migrating.md says to stop writing a marker before the work. Otherwise a retry mistakes its own
+// marker for a duplicate's, and records work that was never done.
 func TestFormerMarkBeforeTheWorkLosesIt(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		seen, worked := false, 0

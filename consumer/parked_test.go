@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -186,9 +185,8 @@ func TestHandleStopsHidingAMessageThatItHasAbandoned(t *testing.T) {
 	})
 }
 
-func TestObserveOnlyDoesNotHoardRetriesThatSucceed(t *testing.T) {
+func TestRetriesThatSucceedAreNotHoarded(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.ObserveOnly = observe.Only("test")
 		r.answer("k", time.Second, nil)
 		r.sendMany("k", 200)
 		r.redeliver()

@@ -14,7 +14,6 @@ import (
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/consumer/pathcheck"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
@@ -109,54 +108,52 @@ func TestPathCheckTellsWhatArrived(t *testing.T) {
 			m.Body, _ = json.MarshalIndent(v, "", "\t") // sorted names, other white space
 		}, nil, equal, equal, equal},
 	} {
-		for _, trial := range []string{"", "a trial"} {
-			t.Run(c.name+" "+trial, func(t *testing.T) {
-				inBubble(t, func(t *testing.T, r *rig) {
-					log := &page{}
-					r.cfg.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-					r.cfg.Tenant, r.cfg.ObserveOnly = consumer.TenantAttribute("Tenant"), observe.Only(trial)
-					if c.cfg != nil {
-						c.cfg(&r.cfg)
+		t.Run(c.name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				log := &page{}
+				r.cfg.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+				r.cfg.Tenant = consumer.TenantAttribute("Tenant")
+				if c.cfg != nil {
+					c.cfg(&r.cfg)
+				}
+				check := newCheck(t, pathcheck.Config{TenantAttribute: "Tenant"})
+				m := checkMessage(check)
+				c.bridge(&m)
+				r.queue.send(m)
+				w := r.start()
+				a, err := await(t, check, r.store)
+				w.stop()
+				if err != nil {
+					t.Fatal(err)
+				}
+				if a.Key.State != c.key || a.Tenant.State != c.tenant || a.CreatedAt.State != c.time {
+					t.Errorf("got key %+v, tenant %+v, time %+v; want %s, %s, %s",
+						a.Key, a.Tenant, a.CreatedAt, c.key, c.tenant, c.time)
+				}
+				want := c.key == equal && c.tenant == equal && c.time == equal
+				if a.OK() != want || strings.Contains(a.String(), "not all arrived") == want {
+					t.Errorf("OK is %v, want %v:\n%s", a.OK(), want, a)
+				}
+				if a.Operation != operation || len(a.Attributes) != len(m.Attributes) ||
+					a.Receives != 1 || a.SentAt.IsZero() {
+					t.Errorf("arrival %+v, want the operation, the names of attributes and the broker's word", a)
+				}
+				r.wantNoHandler()
+				r.wantEmpty()
+				e := r.first("check")
+				if !e.PathCheck || e.Disposition != queue.Acked {
+					t.Errorf("told %+v, want a path check that was acked", e)
+				}
+				if n := w.Counts(); n.PathChecks != 1 || n.Refused[deadletter.MissingKey] != 0 || n.Ran != 0 {
+					t.Errorf("counts %+v, want one path check and nothing else", n)
+				}
+				for _, secret := range m.Attributes {
+					if strings.Contains(log.String()+a.String(), string(secret.Value)) {
+						t.Errorf("the value of %s is told:\n%s%s", secret.Name, log, a)
 					}
-					check := newCheck(t, pathcheck.Config{TenantAttribute: "Tenant"})
-					m := checkMessage(check)
-					c.bridge(&m)
-					r.queue.send(m)
-					w := r.start()
-					a, err := await(t, check, r.store)
-					w.stop()
-					if err != nil {
-						t.Fatal(err)
-					}
-					if a.Key.State != c.key || a.Tenant.State != c.tenant || a.CreatedAt.State != c.time {
-						t.Errorf("got key %+v, tenant %+v, time %+v; want %s, %s, %s",
-							a.Key, a.Tenant, a.CreatedAt, c.key, c.tenant, c.time)
-					}
-					want := c.key == equal && c.tenant == equal && c.time == equal
-					if a.OK() != want || strings.Contains(a.String(), "not all arrived") == want {
-						t.Errorf("OK is %v, want %v:\n%s", a.OK(), want, a)
-					}
-					if a.Operation != operation || len(a.Attributes) != len(m.Attributes) ||
-						a.Receives != 1 || a.SentAt.IsZero() {
-						t.Errorf("arrival %+v, want the operation, the names of attributes and the broker's word", a)
-					}
-					r.wantNoHandler()
-					r.wantEmpty()
-					e := r.first("check")
-					if !e.PathCheck || e.Disposition != queue.Acked || e.WouldHave != (consumer.Verdict{}) {
-						t.Errorf("told %+v, want a path check that was acked", e)
-					}
-					if n := w.Counts(); n.PathChecks != 1 || n.Refused[deadletter.MissingKey] != 0 || n.Ran != 0 {
-						t.Errorf("counts %+v, want one path check and nothing else", n)
-					}
-					for _, secret := range m.Attributes {
-						if strings.Contains(log.String()+a.String(), string(secret.Value)) {
-							t.Errorf("the value of %s is told:\n%s%s", secret.Name, log, a)
-						}
-					}
-				})
+				}
 			})
-		}
+		})
 	}
 }
 
@@ -181,26 +178,22 @@ func TestPathCheckIsAnsweredOnce(t *testing.T) {
 
 // A store that is out for a while delays the answer; the message is kept meanwhile.
 func TestPathCheckWaitsForTheStore(t *testing.T) {
-	for _, trial := range []string{"", "a trial"} {
-		inBubble(t, func(t *testing.T, r *rig) {
-			r.cfg.ObserveOnly = observe.Only(trial)
-			r.store.fail(errBroken)
-			check := newCheck(t, pathcheck.Config{})
-			r.queue.send(checkMessage(check))
-			w := r.start()
-			elapse(20 * time.Second)
-			r.wantNoHandler()
-			r.store.script(nil, nil)
-			// In observe-only mode each try of the outage was a receive, and lengthened the next wait.
-			elapse(2 * time.Minute)
-			if a, err := await(t, check, r.store); err != nil || !a.OK() {
-				t.Errorf("got %v and %v, want the answer after the outage", a, err)
-			}
-			elapse(time.Minute)
-			w.stop()
-			r.wantEmpty()
-		})
-	}
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.store.fail(errBroken)
+		check := newCheck(t, pathcheck.Config{})
+		r.queue.send(checkMessage(check))
+		w := r.start()
+		elapse(20 * time.Second)
+		r.wantNoHandler()
+		r.store.script(nil, nil)
+		elapse(2 * time.Minute)
+		if a, err := await(t, check, r.store); err != nil || !a.OK() {
+			t.Errorf("got %v and %v, want the answer after the outage", a, err)
+		}
+		elapse(time.Minute)
+		w.stop()
+		r.wantEmpty()
+	})
 }
 
 // A tenant that the worker asks for and the check does not send is told as that.

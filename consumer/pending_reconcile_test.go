@@ -3,13 +3,11 @@ package consumer_test
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
@@ -159,22 +157,6 @@ func TestReconcilerInCountsAndHealth(t *testing.T) {
 			t.Error("it runs after the stop")
 		}
 	})
-}
-
-func TestReportOfCountsTellsOfTheSender(t *testing.T) {
-	t.Parallel()
-	c := observe.Counts{Sent: 4711, Unsent: 4712}
-	for n := 4711; n <= 4712; n++ {
-		wantInReport(t, c, fmt.Sprint(n), true)
-	}
-	wantInReport(t, observe.Counts{}, "outgoing", false)
-}
-
-func wantInReport(t *testing.T, c observe.Counts, what string, want bool) {
-	t.Helper()
-	if strings.Contains(c.String(), what) != want {
-		t.Errorf("%q in the report is not %v:\n%s", what, want, c)
-	}
 }
 
 // What is completed costs the reconciler nothing: no read for a run that ended, nor for a duplicate of it.

@@ -60,7 +60,7 @@ func (j queueJob) Run() queue.Disposal {
 			j.c.log.Error("the Start callback failed; the message goes on without its values", "err", err)
 		}
 	}
-	return j.c.process(j.Job)
+	return j.process()
 }
 
 func (j queueJob) Recover(fault error) queue.Disposal {
@@ -69,7 +69,7 @@ func (j queueJob) Recover(fault error) queue.Disposal {
 		return finish()
 	}
 	if j.decoding {
-		return j.Refuse(deadletter.MalformedBody, fmt.Errorf("the decoder %w", fault))
+		return j.refuse(deadletter.MalformedBody, fmt.Errorf("the decoder %w", fault))
 	}
 	j.c.log.Error("a message could not be processed", "err", fault)
 	j.Event.Err, j.Event.Panicked = fmt.Errorf("processing the message %w", fault), true
@@ -102,8 +102,8 @@ func (j queueJob) Settled(ctx context.Context, d queue.Disposal, err error) {
 	if err != nil {
 		e.Err = errors.Join(e.Err, err)
 	}
-	if j.Refusal != nil {
-		e.Refused = j.Refusal.Reason
+	if j.refusal != nil {
+		e.Refused = j.refusal.Reason
 	}
 	if d.Disposition == queue.DeadLettered {
 		e.Reason = d.Reason

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 )
@@ -56,9 +55,6 @@ func TestReconcilerInTheConfiguration(t *testing.T) {
 	})
 	good := reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
 	for want, cfg := range map[string]consumer.Config{
-		"ObserveOnly excludes Reconciler": {
-			Reconciler: by, Reconcile: good, Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")},
-		},
 		"without a Reconciler": {Reconcile: good},
 		"AskAfter":             {Reconciler: by},
 	} {

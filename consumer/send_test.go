@@ -12,7 +12,6 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
@@ -280,43 +279,13 @@ func TestOutgoingThatIsLostIsADeadLetter(t *testing.T) {
 
 func TestSenderInTheConfiguration(t *testing.T) {
 	t.Parallel()
-	send := func(context.Context, outbox.Dispatch) error { return nil }
-	for name, c := range map[string]struct {
-		cfg  consumer.Config
-		want string
-	}{
-		"two senders": {
-			consumer.Config{
-				Ledger:   dedupe.Config{Outbox: outbox.New(outbox.SendFunc(send))},
-				Advanced: consumer.Advanced{Sender: outbox.SendFunc(send)},
-			},
-			"Sender and Ledger.Outbox",
-		},
-		"observed": {
-			consumer.Config{
-				Advanced: consumer.Advanced{Sender: outbox.SendFunc(send), ObserveOnly: observe.Only("a trial")},
-			},
-			"ObserveOnly excludes Sender",
-		},
-		"observed, ledger": {
-			consumer.Config{
-				Ledger:   dedupe.Config{Outbox: outbox.New(outbox.SendFunc(send))},
-				Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")},
-			},
-			"ObserveOnly excludes Sender",
-		},
-		"observed together": {
-			consumer.Config{
-				Ledger:   dedupe.Config{Transactional: true},
-				Advanced: consumer.Advanced{ObserveOnly: observe.Only("a trial")},
-			},
-			"ObserveOnly excludes Ledger.Transactional",
-		},
-	} {
-		c.cfg.OnAbandoned = dedupe.Rerun
-		_, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), c.cfg)
-		if err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: New returned %v, want an error that says %q", name, err, c.want)
-		}
+	send := outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return nil })
+	_, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), consumer.Config{
+		OnAbandoned: dedupe.Rerun,
+		Ledger:      dedupe.Config{Outbox: outbox.New(send)},
+		Advanced:    consumer.Advanced{Sender: send},
+	})
+	if want := "Sender and Ledger.Outbox"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want an error that says %q", err, want)
 	}
 }

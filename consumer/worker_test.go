@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -44,7 +43,7 @@ type rig struct {
 	events  []consumer.Event
 	running int
 	maxRun  int
-	tallies map[*consumer.Consumer]*observe.Tally
+	tallies map[*consumer.Consumer]*tally
 }
 
 func newRig(t *testing.T) *rig {
@@ -52,7 +51,7 @@ func newRig(t *testing.T) *rig {
 	r := &rig{
 		t: t, operation: operation, queue: newQueue(30 * time.Second), store: newRegister(), runs: map[string]int{},
 	}
-	r.tallies = map[*consumer.Consumer]*observe.Tally{}
+	r.tallies = map[*consumer.Consumer]*tally{}
 	r.store.journal = r.queue.journal
 	r.cfg.OnAbandoned, r.cfg.Ledger.DownstreamMemory = dedupe.Rerun, dedupe.Forever
 	r.cfg.Ledger.AttemptBound = 5 // The default would keep a failing operation going for hours.
@@ -71,12 +70,12 @@ func (r *rig) consumer() *consumer.Consumer {
 		src = r.queue
 	}
 	cfg := r.cfg
-	told, tally := cfg.Observe, &observe.Tally{}
+	told, counted := cfg.Observe, &tally{}
 	cfg.Observe = func(ctx context.Context, e consumer.Event) {
 		r.mu.Lock()
 		r.events = append(r.events, e)
 		r.mu.Unlock()
-		tally.Observe(ctx, e)
+		counted.Observe(ctx, e)
 		if told != nil {
 			told(ctx, e)
 		}
@@ -87,7 +86,7 @@ func (r *rig) consumer() *consumer.Consumer {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.tallies[w] = tally
+	r.tallies[w] = counted
 	return w
 }
 
@@ -112,7 +111,7 @@ func (r *rig) run(ctx context.Context, op *dedupe.Operation, o order) (string, e
 // worker is a running consumer.
 type worker struct {
 	*consumer.Consumer
-	*observe.Tally // set by rig.start
+	*tally // set by rig.start
 
 	t      *testing.T
 	cancel context.CancelFunc
@@ -126,7 +125,7 @@ func (r *rig) start() *worker {
 	w := startWorker(r.t, r.consumer())
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	w.Tally = r.tallies[w.Consumer]
+	w.tally = r.tallies[w.Consumer]
 	return w
 }
 

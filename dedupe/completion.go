@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
@@ -52,15 +51,12 @@ func (op *Operation) finishResult(ctx context.Context, res *Result) {
 		}
 	}
 	op.mu.Unlock()
-	cancel := func() {}
-	switch {
-	case op.ledger.cfg.Results == nil: // Nothing can block.
-	case op.bestEffort > 0:
-		ctx, cancel = op.outcomeContext(ctx)
-	default: // A worker that stops needs the other half of the time for the record.
+	if op.ledger.cfg.Results != nil { // Otherwise nothing can block.
+		// A worker that stops needs the other half of the time for the record.
+		var cancel context.CancelFunc
 		ctx, cancel = retry.Outlive(ctx, op.ledger.cfg.OutcomeTimeout/2)
+		defer cancel()
 	}
-	defer cancel()
 	*res = op.ledger.keep(ctx, op.claim, op.owner, *res)
 }
 
@@ -80,9 +76,6 @@ type Transaction interface {
 // It calls join at once, under the same lock as [Operation.Finish]. join gets the ledger's store and the transaction
 // so far (nil at first), and returns the transaction to use. If the handler fails, the transaction is discarded.
 func (op *Operation) CompleteWith(join func(Store, Transaction) (Transaction, error)) error {
-	if op.observesOnly() {
-		return op.wrap("together", fmt.Errorf("%w: observe-only mode cannot commit a transaction", ErrSetup))
-	}
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	if op.ended {

@@ -15,50 +15,48 @@ import (
 // A panic in the store counts as a failed write. The process survives, and the handler's outcome is not lost.
 func TestStoreThatPanics(t *testing.T) {
 	t.Parallel()
-	for name, opts := range map[string]dedupe.RunOptions{"usual": {}, "beside": {BestEffort: time.Second}} {
-		for _, at := range []string{"renew", "begin", "complete"} {
-			t.Run(name+" "+at, func(t *testing.T) {
-				t.Parallel()
-				var log strings.Builder
-				var told []string
-				cfg := byMode["marked"]
-				cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-				cfg.Observe = func(_ context.Context, o dedupe.Observation) {
-					if o.Err != nil {
-						told = append(told, o.Event)
+	for _, at := range []string{"renew", "begin", "complete"} {
+		t.Run(at, func(t *testing.T) {
+			t.Parallel()
+			var log strings.Builder
+			var told []string
+			cfg := byMode["marked"]
+			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+			cfg.Observe = func(_ context.Context, o dedupe.Observation) {
+				if o.Err != nil {
+					told = append(told, o.Event)
+				}
+			}
+			bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+				var broken atomic.Bool
+				ln.before = func(dedupe.Record) {
+					if broken.Load() {
+						panic("card of Jane Roe")
 					}
 				}
-				bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
-					var broken atomic.Bool
-					ln.before = func(dedupe.Record) {
-						if broken.Load() {
-							panic("card of Jane Roe")
+				a := claim(t, l, bodyA)
+				var beginErr error
+				s := a.Operation.Run(t.Context(),
+					func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+						broken.Store(true)
+						switch at {
+						case "begin":
+							_, beginErr = op.Begin(ctx, "charge")
+						case "renew":
+							time.Sleep(30 * time.Second) // a renewal is due in between
 						}
-					}
-					a := claim(t, l, bodyA)
-					var beginErr error
-					s := a.Operation.Run(t.Context(),
-						func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-							broken.Store(true)
-							switch at {
-							case "begin":
-								_, beginErr = op.Begin(ctx, "charge")
-							case "renew":
-								time.Sleep(30 * time.Second) // a renewal is due in between
-							}
-							broken.Store(at == "complete")
-							return dedupe.Result{}, nil
-						}, opts)
-					wantPanicTold(t, at, s, told, log.String())
-					if failed := beginErr != nil; at == "begin" && failed != (opts.BestEffort == 0) {
-						t.Errorf("Begin gave %v", beginErr)
-					}
-					if rec := ln.Get(key); rec.State != s.State {
-						t.Errorf("the record is %v, and the settlement says %v", rec.State, s.State)
-					}
-				})
+						broken.Store(at == "complete")
+						return dedupe.Result{}, nil
+					}, dedupe.RunOptions{})
+				wantPanicTold(t, at, s, told, log.String())
+				if at == "begin" && beginErr == nil {
+					t.Error("got no error from Begin, want one")
+				}
+				if rec := ln.Get(key); rec.State != s.State {
+					t.Errorf("the record is %v, and the settlement says %v", rec.State, s.State)
+				}
 			})
-		}
+		})
 	}
 }
 

@@ -77,9 +77,6 @@ func (op *Operation) extendLease(ctx context.Context, ev Event, again func(int) 
 
 // renew has a timeout, because a hanging call must not hide the end of the trust.
 func (op *Operation) renew(ctx context.Context, timeout time.Duration) error {
-	if op.bestEffort > 0 {
-		timeout = min(timeout, op.bestEffort) // The handler may be waiting for the lock in Undone.
-	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := op.writing.lock(ctx); err != nil {
@@ -110,7 +107,7 @@ type heartbeat struct {
 	op      *Operation
 	ctx     context.Context //nolint:containedctx // the handler's, for its values
 	cancel  context.CancelCauseFunc
-	first   *time.Timer // nil if the run has no claim
+	first   *time.Timer
 	abandon <-chan struct{}
 	logged  error
 
@@ -125,10 +122,8 @@ func (op *Operation) startHeartbeat(
 	ctx context.Context, cancel context.CancelCauseFunc, abandon <-chan struct{},
 ) *heartbeat {
 	h := &heartbeat{op: op, ctx: ctx, cancel: cancel, abandon: abandon}
-	if !op.unclaimed {
-		//nolint:contextcheck // h holds ctx.
-		h.first = time.AfterFunc(h.withinTrust(op.ledger.cfg.RenewEvery-time.Since(op.wroteAt)), h.run)
-	}
+	//nolint:contextcheck // h holds ctx.
+	h.first = time.AfterFunc(h.withinTrust(op.ledger.cfg.RenewEvery-time.Since(op.wroteAt)), h.run)
 	return h
 }
 
@@ -176,9 +171,7 @@ func (h *heartbeat) withinTrust(wait time.Duration) time.Duration {
 }
 
 func (h *heartbeat) interrupt(cause error) {
-	if !h.op.observesOnly() {
-		h.cancel(cause)
-	}
+	h.cancel(cause)
 	if !errors.Is(cause, h.logged) {
 		h.logged = cause
 		h.op.log().WarnContext(context.WithoutCancel(h.ctx), "a running handler no longer has its lease", "err", cause)
@@ -187,9 +180,7 @@ func (h *heartbeat) interrupt(cause error) {
 
 // stop waits for a renewal that is under way, and ends the handler's context. It may be called twice.
 func (h *heartbeat) stop() {
-	if h.first != nil {
-		h.first.Stop()
-	}
+	h.first.Stop()
 	h.mu.Lock()
 	h.stopped = true
 	h.mu.Unlock()

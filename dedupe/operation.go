@@ -8,7 +8,6 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/guard"
@@ -23,15 +22,12 @@ type Operation struct {
 	messageID   string
 	claim       *Record // the record at the time of the claim
 	claimedAt   time.Time
-	unclaimed   bool
 	probe       bool
 	providerUp  bool
-	bestEffort  time.Duration
 	onUnwritten func(error)
 	outcomeCtx  context.Context //nolint:containedctx // see RunOptions.OutcomeContext
 
-	trust    trust
-	unmarked atomic.Bool // a best-effort Begin could not write its mark
+	trust trust
 
 	// writing allows one write at a time, so that a renewal cannot conflict with the completion.
 	// It guards the fields below it.
@@ -101,9 +97,6 @@ func (op *Operation) Begin(ctx context.Context, step string) (Step, error) {
 	op.mu.Lock()
 	op.begun = addOnce(op.begun, step)
 	op.mu.Unlock()
-	if op.observesOnly() {
-		return op.beginBestEffort(ctx, step), nil
-	}
 	if cfg := &op.ledger.cfg; cfg.OnAbandoned == Rerun && cfg.DownstreamMemory == 0 {
 		op.log().ErrorContext(ctx, "a step was refused", "err", errNoMemory)
 		return Step{}, op.wrap("begin", errNoMemory)

@@ -20,16 +20,6 @@ func (op *Operation) recordOutcome(ctx context.Context, res *Result, herr error,
 		op.discard(ctx) // The next attempt must not meet this one's locks.
 	}
 	ev := op.outcomeEvent(res, herr)
-	if op.unclaimed {
-		describe(r, ev, herr)
-		r.Record = *op.rec
-		r.State = r.Record.State
-		r.Record.Reason = reason(herr)
-		if herr == nil {
-			r.Record.Result, r.Record.Outgoing = res, len(res.Outgoing)
-		}
-		return
-	}
 	ctx, cancel := op.outcomeContext(ctx)
 	defer cancel()
 	op.mu.Lock()
@@ -46,7 +36,8 @@ func (op *Operation) recordOutcome(ctx context.Context, res *Result, herr error,
 			ev, herr = Complete{}, nil // An earlier try, whose answer was lost, was committed meanwhile.
 		}
 	}
-	describe(r, ev, herr)
+	r.Event, r.HandlerErr, r.Unavailable = ev.Name(), herr, isUnavailable(herr)
+	_, r.Delay = classify(herr)
 	r.State, r.Outcome = StateInProgress, OutcomeLost
 	switch {
 	case err != nil:
@@ -57,12 +48,6 @@ func (op *Operation) recordOutcome(ctx context.Context, res *Result, herr error,
 		r.State, r.Outcome = w.Next.State, w.Outcome
 	}
 	r.Record = *w.Next
-}
-
-// describe puts what the handler said into the report.
-func describe(r *Report, ev Event, herr error) {
-	r.Event, r.HandlerErr, r.Unavailable = ev.Name(), herr, isUnavailable(herr)
-	_, r.Delay = classify(herr)
 }
 
 // outcomeEvent translates the handler's return. [Rules.Step] decides what the event means in the record's mode.
@@ -121,10 +106,7 @@ func withUndone(ev Event, steps []string) Event {
 
 // outcomeContext outlives ctx, because a worker that stops must still record its outcomes.
 func (op *Operation) outcomeContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	switch {
-	case op.bestEffort > 0:
-		return context.WithTimeout(context.WithoutCancel(ctx), op.bestEffort)
-	case op.outcomeCtx != nil && ctx.Err() == nil: // Once ctx has ended, the shared context may have no time left.
+	if op.outcomeCtx != nil && ctx.Err() == nil { // Once ctx has ended, the shared context may have no time left.
 		return op.outcomeCtx, func() {}
 	}
 	return retry.Outlive(ctx, op.ledger.cfg.OutcomeTimeout)

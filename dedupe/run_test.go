@@ -104,23 +104,18 @@ func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 func TestTiedHandlerIsInterrupted(t *testing.T) {
 	t.Parallel()
 	reason := errors.New("the message is gone")
-	for name, beside := range map[string]time.Duration{"usual": 0, "beside": time.Second} {
-		t.Run(name, func(t *testing.T) {
-			bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
-				a := claim(t, l, bodyA)
-				s := a.Operation.Run(t.Context(), lasting(time.Minute), dedupe.RunOptions{
-					OnStart: func(end context.CancelCauseFunc) {
-						time.AfterFunc(time.Second, func() { end(reason) })
-					},
-					BestEffort: beside,
-				})
-				if !errors.Is(s.HandlerErr, reason) || s.Err != nil || ln.Get(key).State != dedupe.StateReleased {
-					t.Errorf("got %v, %v and %v, want it interrupted and released",
-						s.HandlerErr, s.Err, ln.Get(key).State)
-				}
-			})
+	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		a := claim(t, l, bodyA)
+		s := a.Operation.Run(t.Context(), lasting(time.Minute), dedupe.RunOptions{
+			OnStart: func(end context.CancelCauseFunc) {
+				time.AfterFunc(time.Second, func() { end(reason) })
+			},
 		})
-	}
+		if !errors.Is(s.HandlerErr, reason) || s.Err != nil || ln.Get(key).State != dedupe.StateReleased {
+			t.Errorf("got %v, %v and %v, want it interrupted and released",
+				s.HandlerErr, s.Err, ln.Get(key).State)
+		}
+	})
 }
 
 // A renewal that failed once must not be the last one.

@@ -341,11 +341,6 @@ func TestTogetherNeedsAStoreThatCan(t *testing.T) {
 		t.Errorf("got %v, want that the store cannot", err)
 	}
 	b := newBooks()
-	l := newLedger(t, b, byTransaction)
-	err := together(l.Unclaimed(dedupe.Unclaimed{Request: dedupe.Request{Key: key}}), entry{"cash"})
-	if !errors.Is(err, dedupe.ErrSetup) {
-		t.Errorf("a shadow: got %v, want that nothing is committed", err)
-	}
 	if _, err := dedupe.NewLedger(b, dedupe.Config{OnAbandoned: dedupe.Reconcile, Transactional: true}); err == nil {
 		t.Error("Transactional in mode reconcile is accepted")
 	}

@@ -25,8 +25,6 @@ type Config struct {
 	// Backoff returns the delay of a nack after a transient failure in the nth delivery, counted from 1.
 	// The default doubles from 1 s to 10 min.
 	Backoff func(n int) time.Duration
-	// KeepWaiting keeps messages behind a slow handler, instead of nacking them after ten seconds.
-	KeepWaiting bool
 	// Logger gets failures and the progress of a stop. Default: none.
 	Logger *slog.Logger
 }

@@ -61,14 +61,11 @@ func (d *Delivery) Started() bool { return d.started.Load() }
 // Skipped reports whether the worker nacks the delivery before its turn, because an earlier one failed or is slow.
 func (d *Delivery) Skipped() bool { return d.skipped }
 
-// Stopping reports whether the worker was told to stop.
-func (d *Delivery) Stopping() bool { return isClosed(d.w.stopped) }
+// stopping reports whether the worker was told to stop.
+func (d *Delivery) stopping() bool { return isClosed(d.w.stopped) }
 
 // Interrupted reports whether the worker's stop ended the handler's context, or kept the handler from starting.
-func (d *Delivery) Interrupted() bool { return d.w.work.Err() != nil || d.Stopping() && !d.Started() }
-
-// Go is [Worker.Go].
-func (d *Delivery) Go(f func(stop context.Context)) { d.w.Go(f) }
+func (d *Delivery) Interrupted() bool { return d.w.work.Err() != nil || d.stopping() && !d.Started() }
 
 // Lost returns why the delivery is no longer this worker's, or nil. The error wraps [ErrNotHeld].
 func (d *Delivery) Lost() error {

@@ -23,7 +23,7 @@ func Handle(ctx context.Context, source Source, p Processor, cfg Config, message
 	if err != nil {
 		return err
 	}
-	w.finite, w.cfg.KeepWaiting = true, true
+	w.finite = true
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	w.begin(ctx)

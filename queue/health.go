@@ -111,8 +111,8 @@ func (w *Worker) receivingRecoveredLocked(lastAnswer time.Time) bool {
 
 func (w *Worker) stalledLocked(h Health, movedAt time.Time) error {
 	patience := max(w.cfg.StallAfter, w.cfg.StoreTimeout+time.Minute)
-	// Messages may wait for a healthy handler as long as it takes: for its slot, or behind it in its lane.
-	busy := h.Running > h.HungHandlers && (h.Running >= w.cfg.Workers || w.cfg.KeepWaiting)
+	// Messages may wait for the slot of a healthy handler as long as it takes.
+	busy := h.Running > h.HungHandlers && h.Running >= w.cfg.Workers
 	waits := slices.ContainsFunc(w.held, w.shouldMoveLocked)
 	if still := time.Since(movedAt); still >= patience && (waits && !busy || h.LeftBehind >= w.cfg.Workers) {
 		return fmt.Errorf("nothing has moved for %v: %d messages are held, %d handlers run, "+

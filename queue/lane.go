@@ -69,7 +69,7 @@ func (w *Worker) skipIfSlowLocked(d *Delivery, now time.Time) {
 	l, reasons := d.lane, w.circuit.reasons
 	outage := reasons&storeDown != 0 || reasons&handBack == 0 && (reasons&providerDown != 0 || d.aside)
 	since := latest(l.since, w.circuit.clearedAt)
-	if outage || w.cfg.KeepWaiting || l.skipping != nil || l.head.state == settling {
+	if outage || w.finite || l.skipping != nil || l.head.state == settling {
 		return
 	}
 	if !w.dueLocked(since.Add(laneWait), now) {
@@ -113,7 +113,7 @@ func (w *Worker) skip(deliveries []*Delivery, delay time.Duration) {
 // keepPlaceLocked notes that a message went back to the queue, and returns how long it may stay away.
 func (w *Worker) keepPlaceLocked(d *Delivery) time.Duration {
 	wait := d.returnsAfter()
-	if d.Stopping() { // The message will not return to this worker.
+	if d.stopping() { // The message will not return to this worker.
 		w.order.done(d.lane, d)
 	} else {
 		w.order.back(d.lane, d, !d.skipped, wait, time.Now())

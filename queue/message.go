@@ -25,6 +25,7 @@ type Message struct {
 	// Hint may explain why attributes are missing, and what to do about it. It never quotes the message.
 	Hint string
 	// Fault says why the source could not read the message. It never quotes the message.
+	// No handler may get such a message.
 	Fault error
 	// DeadFor is the reason code of a message that is or was a dead letter. It is empty if unknown.
 	DeadFor string

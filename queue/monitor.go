@@ -90,7 +90,7 @@ func (w *Worker) checkLocked(d *Delivery, now time.Time) {
 }
 
 func (w *Worker) leaveBehindIfHungLocked(d *Delivery, now time.Time) {
-	if d.leftBehind || d.Stopping() || !d.hung() {
+	if d.leftBehind || d.stopping() || !d.hung() {
 		return
 	}
 	if d.hungSince = cmp.Or(d.hungSince, now); w.dueLocked(d.hungSince.Add(w.cfg.Grace), now) {

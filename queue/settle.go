@@ -62,13 +62,10 @@ func (d *Delivery) deadLetterFailed() {
 		s.Disposal, s.err = Disposal{Disposition: Abandoned}, err
 		return
 	}
-	s.Disposal = Disposal{Disposition: Nacked, Delay: d.Retry().Delay, Attempts: s.Attempts}
+	s.Disposal = Disposal{Disposition: Nacked, Delay: d.w.cfg.Backoff(max(d.Message.Receives, 1)), Attempts: s.Attempts}
 	if errors.Is(err, ErrNoDeadLetter) || errors.Is(err, ErrCopied) || errors.Is(err, ErrSetup) {
 		s.Delay = 5 * time.Minute // A quick retry would not help.
 	}
 	d.tellSource()
 	s.err = errors.Join(err, s.err)
 }
-
-// Retry returns a nack whose delay grows with the number of deliveries: see [Config].Backoff.
-func (d *Delivery) Retry() Disposal { return Nack(d.w.cfg.Backoff(max(d.Message.Receives, 1))) }

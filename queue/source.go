@@ -69,8 +69,6 @@ var (
 	ErrNoDeadLetter = errors.New("the message has no place among the dead letters")
 	// ErrCopied means that the dead letter was written, but the original is still there. Each retry adds a copy.
 	ErrCopied = errors.New("the dead letter is made, but its message could not be removed")
-	// ErrStub is the [Message].Fault of a placeholder for an oversized or unreadable message. No handler may get it.
-	ErrStub = errors.New("it is a stub")
 	// ErrSetup means that only a person can fix the problem, such as a missing queue. It equals dedupe.ErrSetup.
 	ErrSetup = sentinel.ErrSetup
 )

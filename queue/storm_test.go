@@ -192,7 +192,7 @@ type job struct {
 }
 
 func (j *job) KeyHash() string                       { return j.Key }
-func (j *job) Recover(error) queue.Disposal          { return j.Retry() }
+func (j *job) Recover(error) queue.Disposal          { return j.backOff() }
 func (*job) Explain(d queue.Disposal) queue.Disposal { return d }
 
 func (j *job) Settled(context.Context, queue.Disposal, error) {
@@ -260,11 +260,15 @@ func (j *job) checkStart() {
 	}
 }
 
+func (j *job) backOff() queue.Disposal {
+	return queue.Nack(retry.Doubled(time.Second, 10*time.Minute, max(j.Message.Receives, 1)-1))
+}
+
 func (j *job) decide() queue.Disposal {
 	s, end := j.s, queue.Acked
 	switch {
 	case !j.Started() || s.chance(j.Key, 10):
-		return j.Retry()
+		return j.backOff()
 	case s.providerDown.Load() || s.chance(j.Key, 5) || j.Tenant == "bad" && !s.calm.Load():
 		return j.ProviderFailed(errStorm, time.Duration(s.roll(j.Key, 10)/9)*10*time.Minute, s.chance(j.Key, 10))
 	case s.chance(j.Key, 5):

@@ -32,7 +32,7 @@ const detached = -1
 // So f must not touch what Settled uses. When f does return, Supervise ends the goroutine.
 func (d *Delivery) Supervise(f func(Signals)) {
 	s := Signals{Context: d.Context(), Grace: d.withValues(d.w.grace), Abandon: d.w.abandon}
-	if d.Stopping() {
+	if d.stopping() {
 		s.Context = ended(s.Context, sentinel.ErrDraining)
 	} else if err := d.Lost(); err != nil {
 		s.Context = ended(s.Context, err)

@@ -22,13 +22,6 @@ func (t *Telemetry) delivered(ctx context.Context, e consumer.Event) {
 	if e.Limited {
 		t.count.limited.Add(ctx, 1, t.of(labels{operation: l.operation, tenant: l.tenant}).add...)
 	}
-	if v := e.WouldHave; v.Disposition != 0 || v.Reason != "" {
-		would := labels{operation: l.operation, disposition: "waited", reason: v.Reason}
-		if v.Disposition != 0 {
-			would.disposition = v.Disposition.String()
-		}
-		t.count.verdicts.Add(ctx, 1, t.of(would).add...)
-	}
 	t.count.consumed.Add(ctx, 1, t.of(labels{messaging: true, operation: l.operation}).add...)
 	if e.Sent > 0 {
 		t.count.sent.Add(ctx, int64(e.Sent), t.of(labels{operation: l.operation}).add...)

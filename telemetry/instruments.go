@@ -13,7 +13,6 @@ type instruments struct {
 	deliveries  metric.Int64Counter
 	deadLetters metric.Int64Counter
 	limited     metric.Int64Counter
-	verdicts    metric.Int64Counter
 	decisions   metric.Int64Counter
 	incidents   metric.Int64Counter
 	store       metric.Float64Histogram
@@ -56,8 +55,6 @@ func newInstruments(m metric.Meter) (i instruments, err error) {
 			"Dead-lettered messages, by reason."),
 		limited: counter("claimonce.deliveries.limited", "{delivery}",
 			"Deliveries delayed because their tenant creates too many keys."),
-		verdicts: counter("claimonce.verdicts", "{delivery}",
-			"Observe-only deliveries, by what enforcement would have done."),
 		decisions: counter("claimonce.decisions", "{decision}",
 			"Decisions about records, by event, states before and after, and outcome."),
 		incidents: counter("claimonce.incidents", "{incident}",

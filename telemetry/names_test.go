@@ -18,7 +18,6 @@ import (
 	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
@@ -103,10 +102,6 @@ func tellAll(ctx context.Context, cfg consumer.Config) {
 		})
 	}
 	cfg.Observe(ctx, consumer.Event{Key: key, PathCheck: true, Disposition: queue.Acked})
-	cfg.Observe(ctx, consumer.Event{
-		Key: key, Disposition: queue.Acked,
-		WouldHave: consumer.Verdict{Disposition: queue.Acked, Reason: observe.Replayed},
-	})
 	for _, err := range []error{nil, context.DeadlineExceeded} {
 		cfg.Ledger.Observe(ctx, dedupe.Observation{
 			Key: key, Event: "claim", Outcome: dedupe.OutcomeClaimed, StoreTime: time.Second, Err: err,

@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/claimonce/claimonce/queue"
 )
 
 // These headers are added to dead letters and to records in the Retry topic.
@@ -89,8 +87,8 @@ func (p *past) read(h kgo.RecordHeader) {
 	}
 }
 
-var errStub = fmt.Errorf("%w: the value was too large or unreadable; %s says where the record is, "+
-	"as long as that topic keeps it", queue.ErrStub, HeaderSource)
+var errStub = fmt.Errorf("it is a stub: the value was too large or unreadable; %s says where the record is, "+
+	"as long as that topic keeps it", HeaderSource)
 
 func (p *past) time(h kgo.RecordHeader) time.Time {
 	t, err := time.Parse(timeLayout, string(h.Value))

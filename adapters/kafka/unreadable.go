@@ -6,8 +6,6 @@ import (
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/claimonce/claimonce/queue"
 )
 
 // largestBatch is the default limit of a batch after decompression.
@@ -64,7 +62,7 @@ func (s *Source) admitUnreadable(batch *kgo.ErrDecompressTooLarge) {
 	fault := fmt.Errorf("the batch at %s of %s is damaged or too large to decompress; have its records sent again in "+
 		"smaller batches, or raise kgo.MaxDecompressBatchBytes in Config.Options and move the group back", span, p)
 	s.cfg.Logger.Error("a batch cannot be read; a stub goes to the dead-letter topic", "err", fault)
-	fault = fmt.Errorf("%w: %w", queue.ErrStub, fault)
+	fault = fmt.Errorf("it is a stub: %w", fault)
 	if p.tracker != nil {
 		p.tracker.DropRestored() // An earlier owner may have finished the first record, but not the others.
 	}

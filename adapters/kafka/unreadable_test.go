@@ -17,7 +17,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -173,7 +172,7 @@ func TestSEC01_PartitionWithoutItsOffsetStaysInHealth(t *testing.T) {
 	})
 }
 
-// A consumer that only observes refuses nothing, and may ack the record that stands for the batch.
+// A program that uses the source without a consumer may ack the record that stands for the batch.
 func TestSEC01_AckOfABatchWritesItsStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -191,18 +190,5 @@ func TestSEC01_AckOfABatchWritesItsStub(t *testing.T) {
 			t.Errorf("got %v, %d dead letters and position %d, want one stub and 3",
 				err, len(x.dead()), x.committed()[0])
 		}
-	})
-}
-
-func TestSEC01_ObserveOnlyRunsNoStub(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
-		x.cfg.ObserveOnly = observe.Only("trial")
-		x.handle = func(_ context.Context, _ *dedupe.Operation, m *queue.Message) error { return m.Fault }
-		x.sendBatch(zeros(3, 1000), kgo.WithCompressor(damaged{}))
-		x.produce(job("a", "after", 0))
-		x.start()
-		x.await("the record after the batch has run", time.Minute, func() bool { return x.ran()["after"] == 1 })
 	})
 }

@@ -14,8 +14,6 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
-
-	"github.com/claimonce/claimonce/queue"
 )
 
 // memberTaken is the member of AttributeAll that holds a folded attribute.
@@ -64,8 +62,8 @@ func (p *past) read(name string, v types.MessageAttributeValue) error {
 		}
 	case strings.EqualFold(name, AttributeStub):
 		p.original[AttributeStub] = v
-		return fmt.Errorf("%w; join the bodies in the order of %s to get the message as JSON",
-			queue.ErrStub, AttributeStub)
+		return fmt.Errorf("it is a stub; join the bodies in the order of %s to get the message as JSON",
+			AttributeStub)
 	}
 	return nil
 }

@@ -48,9 +48,9 @@ func (p *Probe) Claim(ctx context.Context) (dedupe.Answer, error) {
 	return l.Claim(ctx, req)
 }
 
-// Answer records what arrived, given the result of Claim. For bestEffort, see [dedupe.RunOptions].
+// Answer records what arrived, given the result of Claim.
 // The disposal is always valid. The error explains one that is not an ack.
-func (p *Probe) Answer(d *queue.Delivery, a dedupe.Answer, bestEffort time.Duration) (queue.Disposal, error) {
+func (p *Probe) Answer(d *queue.Delivery, a dedupe.Answer) (queue.Disposal, error) {
 	if a.Outcome == dedupe.OutcomeReplay {
 		return queue.Disposal{Disposition: queue.Acked}, nil
 	}
@@ -60,7 +60,7 @@ func (p *Probe) Answer(d *queue.Delivery, a dedupe.Answer, bestEffort time.Durat
 	}
 	r := a.Operation.Run(d.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 		return dedupe.JSONResult(storedArrival{Version: 1, Arrival: p.arrival(d.Message)}), nil
-	}, dedupe.RunOptions{BestEffort: bestEffort})
+	}, dedupe.RunOptions{})
 	switch {
 	case r.Err != nil:
 		return queue.Disposal{Disposition: queue.Abandoned}, r.Err

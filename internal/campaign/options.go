@@ -58,7 +58,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs.StringVar(&kind, "provider", string(psp.Plain), "plain pays each time it is asked, "+
 		"and is asked what it has paid; voids can promise never to execute a key, and pauses are longer then")
 	fs.BoolVar(&o.planted, "planted", false,
-		"workers run every delivery, whatever the records say: the campaign must fail")
+		"workers keep no records, so they run every delivery: the campaign must fail")
 	fs.BoolVar(&o.own, "own", false,
 		"SQS and DynamoDB of package awstest instead of servers by other people: for many operations on a slow machine")
 	fs.StringVar(&o.page, "page", "", "write a page about this run, and those in -results, to this file")

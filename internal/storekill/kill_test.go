@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/consumer/observe"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -41,13 +41,21 @@ func TestStoreIsKilled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	queue := newQueue(ctx, t)
+	q := newQueue(ctx, t)
 	ran := &runs{
 		of: map[string]int{}, reached: map[int]chan struct{}{100: make(chan struct{}), 200: make(chan struct{})},
 	}
-	var tally observe.Tally
+	var acked atomic.Int64
+	count := func(_ context.Context, e consumer.Event) {
+		if e.Disposition == queue.Acked {
+			acked.Add(1)
+		}
+		if e.Disposition == queue.DeadLettered {
+			t.Errorf("got a dead letter for %s, want none", e.Reason)
+		}
+	}
 	cfg := consumer.Config{
-		Observe: tally.Observe, OnAbandoned: dedupe.Rerun, Workers: 8,
+		Observe: count, OnAbandoned: dedupe.Rerun, Workers: 8,
 		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		// A claim that was written, and whose answer was lost with the server, holds its key for so long.
 		Ledger: dedupe.Config{
@@ -55,7 +63,7 @@ func TestStoreIsKilled(t *testing.T) {
 			OwnerMargin: 3 * time.Second, SkewMargin: 2 * time.Second,
 		},
 	}
-	w, err := consumer.New("pay", queue.source, unchecked{store}, consumer.Raw(ran.handle), cfg)
+	w, err := consumer.New("pay", q.source, unchecked{store}, consumer.Raw(ran.handle), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,16 +98,13 @@ func TestStoreIsKilled(t *testing.T) {
 		server.start(ctx, t)
 		until(ctx, t, func() bool { return w.Health().Ready() })
 	}
-	until(ctx, t, func() bool { return tally.Counts().Acked >= messages })
+	until(ctx, t, func() bool { return acked.Load() >= messages })
 	stop()
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
-	if n := queue.left(ctx, t, queue.url) + queue.left(ctx, t, queue.dead); n != 0 {
+	if n := q.left(ctx, t, q.url) + q.left(ctx, t, q.dead); n != 0 {
 		t.Errorf("%d messages are left, or are dead letters", n)
-	}
-	if c := tally.Counts(); len(c.DeadLettered) != 0 {
-		t.Errorf("dead letters: %v", c.DeadLettered)
 	}
 	for i := range messages {
 		id := fmt.Sprint("k", i)

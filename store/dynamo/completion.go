@@ -16,8 +16,8 @@ import (
 // If these writes are the handler's only effect, set [dedupe.Config].Transactional. Mode [dedupe.Rerun] is then
 // exactly once, whatever the timing.
 //
-// The error wraps [dedupe.ErrSetup] in observe-only mode, or if the ledger's store is not a [Transactor]. DynamoDB
-// judges the writes only after the handler has returned: see [dedupe.Operation.OnRejected].
+// The error wraps [dedupe.ErrSetup] if the ledger's store is not a [Transactor]. DynamoDB judges the writes only
+// after the handler has returned: see [dedupe.Operation.OnRejected].
 func Together(op *dedupe.Operation, writes ...types.TransactWriteItem) error {
 	return op.CompleteWith(func(store dedupe.Store, sofar dedupe.Transaction) (dedupe.Transaction, error) {
 		t, err := transactorOf(store)

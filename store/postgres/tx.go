@@ -25,8 +25,7 @@ import (
 // handler's error and wraps [dedupe.ErrRejected]. [dedupe.Operation.OnRejected] sees it if a deferred constraint or
 // trigger was the cause (SQLSTATE class 22, 23 or P0). Any other cause is [dedupe.ErrAborted].
 //
-// Tx returns f's error unchanged. It fails with [dedupe.ErrSetup] in observe-only mode, or unless the ledger's store is
-// or embeds a [*Store].
+// Tx returns f's error unchanged. It fails with [dedupe.ErrSetup] unless the ledger's store is or embeds a [*Store].
 func Tx[R any](ctx context.Context, op *dedupe.Operation, f func(tx pgx.Tx) (R, error)) (R, error) {
 	begin := func(ctx context.Context, s *Store) (pgx.Tx, error) {
 		return s.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
