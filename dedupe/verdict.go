@@ -117,12 +117,12 @@ func RetryAfter(err error, delay time.Duration) error {
 	return &retryError{err: err, delay: max(delay, 0)}
 }
 
-// AsksForRetry reports whether err is marked with [RetryAfter], [NotCommitted] or [Unavailable],
+// AsksForRetry reports whether err is marked with [RetryAfter], [NotCommitted], [RetryWithNewKey] or [Unavailable],
 // and not with [Permanent] or [Unknown].
 func AsksForRetry(err error) bool {
 	v, _ := classify(err)
 	_, delayed := errors.AsType[*retryError](err)
-	return v == verdictNotCommitted || v == verdictPlain && delayed || isUnavailable(err)
+	return v == verdictNotCommitted || v == verdictNewKey || v == verdictPlain && delayed || isUnavailable(err)
 }
 
 // classify searches all wrapped and joined errors. The most cautious verdict and the longest delay win.

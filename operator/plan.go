@@ -33,7 +33,8 @@ func (d *Desk) Plan(rec dedupe.Record, dec Decision) (Plan, error) {
 	dec.By.Name = "preview" // The rules treat a decision without a name as a reconciler's.
 	ev := dec.event(rec)
 	if _, ok := ev.(dedupe.Resolve); ok && finished(rec) {
-		return Plan{}, fmt.Errorf("%w %s: its outcome is known; only release or forget can overrule it",
+		return Plan{}, fmt.Errorf("%w %s: its outcome is known; to correct a completed operation, resolve it with "+
+			"a result; only release or forget lets it run again",
 			dedupe.ErrRefused, rec.State)
 	}
 	next, err := Preview(d.Ledger, rec, ev)

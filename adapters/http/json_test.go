@@ -40,6 +40,7 @@ func TestH2_ErrorsMeanWhatTheyMeanOnAQueue(t *testing.T) {
 		{nil, edge.Fail(200, "declined", "No."), "422 declined", "422 declined replayed"},
 		{nil, dedupe.Permanent(errDown), "422 operation_failed", "422 operation_failed replayed"},
 		{nil, dedupe.NotCommitted(errDown), "503 not_committed retry", "201"},
+		{nil, dedupe.RetryWithNewKey(errDown), "503 not_committed retry", "201"},
 		{nil, dedupe.Unavailable(errDown), "503 not_committed retry", "201"},
 		{nil, errDown, "500 handler_failed retry", "201"},
 		{nil, dedupe.Unknown(errDown), pending, pending},

@@ -49,7 +49,7 @@ func (a *app) decide(ctx context.Context, rec dedupe.Record, dec operator.Decisi
 		return refused("it took effect at %s, and a release would repeat that. If you want this, add --second-effect",
 			timestamp(a.now(), rec.ClaimedAt))
 	case plan.NeedsResend && dec.Resend == "":
-		return usage("its message is gone: say who sends it again, for example --resend 'the shop'")
+		return usage("nothing runs it by itself: say who sends it again, for example --resend 'the shop'")
 	case !a.asJSON:
 		a.printPlan(plan)
 	}
