@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,6 +19,8 @@ type attempt struct {
 	resp *http.Response
 	head []byte // the first maxHead bytes of the response's body
 	err  error
+	// repeated says that Base sent the request more than once. The response tells nothing about the earlier copies.
+	repeated bool
 }
 
 func (t *Transport) attempt(req *http.Request, body []byte) attempt {
@@ -28,7 +32,9 @@ func (t *Transport) attempt(req *http.Request, body []byte) attempt {
 	defer timer.Stop()
 
 	// With GetBody, http.Transport would add uncounted retries of its own: see its documentation.
-	try := req.Clone(ctx)
+	// It can still repeat a request without a body, so the copies are counted.
+	var copies atomic.Int32
+	try := req.Clone(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { copies.Add(1) }}))
 	try.Body, try.GetBody, try.ContentLength = http.NoBody, nil, int64(len(body))
 	if len(body) > 0 {
 		try.Body = io.NopCloser(bytes.NewReader(body))
@@ -45,7 +51,7 @@ func (t *Transport) attempt(req *http.Request, body []byte) attempt {
 		_ = resp.Body.Close()
 		return attempt{err: err}
 	}
-	return attempt{resp: resp, head: head}
+	return attempt{resp: resp, head: head, repeated: copies.Load() > 1}
 }
 
 func (a attempt) close() {

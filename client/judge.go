@@ -25,7 +25,7 @@ func (a attempt) judge(doubt bool) verdict {
 	switch m := httpstatus.Read(status, a.resp.Header, a.head); {
 	case m.Outcome == httpstatus.Unknown:
 		return verdict{retry: m.Retry, unknown: true}
-	case !doubt, m.Replayed, status < 300, status == http.StatusPaymentRequired:
+	case !doubt && !a.repeated, m.Replayed, status < 300:
 		return verdict{retry: m.Retry}
 	default:
 		// A gateway may have sent this response, or the earlier attempt may have caused it ("locked", "exists").

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -38,6 +39,32 @@ func TestH6S8OnlyRequestsWithAKeyAreRepeated(t *testing.T) {
 		if got.err == nil || posts.Load() != want {
 			t.Errorf("%s: got %+v after %d requests, want an error after %d", header, got, posts.Load(), want)
 		}
+	}
+}
+
+// If a reused connection dies, net/http repeats a request without a body by itself.
+func TestHiddenRepeatLeavesADoubt(t *testing.T) {
+	t.Parallel()
+	var posts atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if posts.Add(1) == 2 {
+			panic(http.ErrAbortHandler)
+		}
+		w.WriteHeader(http.StatusLocked)
+	}))
+	defer server.Close()
+	transport := patient(server.Client().Transport)
+	if got := post(t.Context(), transport, server.URL, "Idempotency-Key"); got.status != http.StatusLocked {
+		t.Fatalf("got %+v, want 423", got)
+	}
+	req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL, nil)
+	req.Header.Set("Idempotency-Key", "k")
+	resp, err := transport.RoundTrip(req)
+	if err == nil {
+		_ = resp.Body.Close()
+	}
+	if !errors.Is(err, client.ErrUnknown) {
+		t.Errorf("got %v, want ErrUnknown", err)
 	}
 }
 

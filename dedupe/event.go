@@ -17,7 +17,9 @@ type Claim struct {
 	Fingerprint string
 	Role        Role
 	// Equivalent holds digests of the same request under older schemes, so that new settings cause no false mismatch.
-	Equivalent    []string
+	Equivalent []string
+	// Unaddressed is the digest of an HTTP request's method and body alone. Only a redirected record needs it.
+	Unaddressed   string
 	Mode          Mode
 	Transactional bool
 	Trace         string // see [Record].Trace
@@ -84,8 +86,8 @@ type Release struct {
 	Uncounted bool
 	Delay     time.Duration // the requested delay before redelivery
 	Undone    []string
-	// Redirected says that an HTTP edge sent the client to another address, where it will use the same key.
-	Redirected bool
+	// Unaddressed is set if an HTTP edge sent the client to another address with the same key: see [Claim].
+	Unaddressed string
 	// For CauseGivenUp, Claim is the claim that may still be in flight. Expected is the revision that it expects, or ""
 	// if it expects no record.
 	Claim    *Claim

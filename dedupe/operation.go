@@ -20,7 +20,8 @@ type Operation struct {
 	key         Key
 	owner       string
 	messageID   string
-	claim       *Record // the record at the time of the claim
+	unaddressed func(*Record) string // set only for an HTTP request
+	claim       *Record              // the record at the time of the claim
 	claimedAt   time.Time
 	probe       bool
 	providerUp  bool

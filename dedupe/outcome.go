@@ -73,12 +73,15 @@ func (op *Operation) outcomeEvent(res *Result, herr error) Event {
 	case unstarted:
 		cause = CauseNeverStarted
 	}
-	return Release{
+	release := Release{
 		Owner: owner, Cause: cause, Reason: why, Draining: interrupted, Delay: delay, MessageID: op.messageID,
 		NewKey: v == verdictNewKey, Partial: cause == CauseNotCommitted && op.OpenSteps() > 1,
-		Uncounted:  op.probe || !op.providerUp && isUnavailable(herr),
-		Redirected: errors.Is(herr, sentinel.ErrRedirected),
+		Uncounted: op.probe || !op.providerUp && isUnavailable(herr),
 	}
+	if op.unaddressed != nil && errors.Is(herr, sentinel.ErrRedirected) {
+		release.Unaddressed = op.unaddressed(op.claim)
+	}
+	return release
 }
 
 // withUndone makes an outcome close the marks of the undone steps.

@@ -158,7 +158,7 @@ type Record struct {
 	Schema        int
 	Key           Key
 	Fingerprint   string // digest of the first request; empty only after an operator's forget
-	RedirectedTo  string // digest of the same request at the address that a 307 or 308 named; "*" until it arrives
+	RedirectedTo  string // digest of the request after a 307 or 308; [Claim].Unaddressed until it arrives
 	Role          Role   // of the request that Fingerprint belongs to
 	State         State
 	Mode          Mode   // of the last claim; it decides whether an abandoned run is repeated

@@ -1,6 +1,7 @@
 package dedupe
 
 import (
+	"cmp"
 	"strings"
 	"time"
 )
@@ -183,6 +184,7 @@ func (m *machine) release(e Release) decision {
 		}
 		next.MayHaveEffect = next.MayHaveEffect || hidesEffects(next)
 	}
+	next.RedirectedTo = cmp.Or(e.Unaddressed, next.RedirectedTo)
 	if needsNobody(next) {
 		return m.releaseQuietly(next, e)
 	}

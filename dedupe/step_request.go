@@ -7,31 +7,28 @@ import (
 
 // This file has the rules for which requests share a record, and for the releases of an HTTP edge.
 
-// anyRequest is a record's RedirectedTo until the client has followed the redirect.
-const anyRequest = "*"
-
 func (m *machine) sameRequest(e Claim) bool {
-	released := m.rec.State == StateReleased
-	if released && m.rec.Fingerprint == "" { // Only an operator's forget leaves none. Any request may then use the key.
-		return true
+	if m.rec.State == StateReleased && m.rec.Fingerprint == "" {
+		return true // Only an operator's forget leaves no fingerprint. Any request may then use the key.
 	}
-	return m.rec.Role == e.Role && (e.matches(m.rec.Fingerprint) || released && m.rec.RedirectedTo == anyRequest ||
-		m.rec.RedirectedTo != "" && e.matches(m.rec.RedirectedTo))
+	to := m.rec.RedirectedTo
+	return m.rec.Role == e.Role && (e.matches(m.rec.Fingerprint) || to != "" && (e.matches(to) || to == e.Unaddressed))
 }
 
 func (e Claim) matches(fingerprint string) bool {
 	return fingerprint == e.Fingerprint || slices.Contains(e.Equivalent, fingerprint)
 }
 
-// bindRequest notes the claim's request in a record that was open to any. After a redirect the first fingerprint stays,
-// because downstream keys contain it, and because a client's retry starts at the old address.
+// bindRequest notes the claim's request in a forgotten record, or its address in a redirected one. After a redirect the
+// first fingerprint stays, because downstream keys contain it, and because a client's retry starts at the old address.
 func bindRequest(next *Record, e Claim) {
 	switch {
 	case next.Fingerprint == "":
 		next.Fingerprint, next.Role, next.RedirectedTo = e.Fingerprint, e.Role, ""
-	case next.RedirectedTo == anyRequest && len(e.Equivalent) > 0:
+	case e.matches(next.Fingerprint): // Another copy of the request may still be on its way to the new address.
+	case len(e.Equivalent) > 0:
 		next.RedirectedTo = e.Equivalent[0] // Both fingerprints must have one scheme.
-	case next.RedirectedTo == anyRequest:
+	default:
 		next.RedirectedTo = e.Fingerprint
 	}
 }
@@ -46,8 +43,5 @@ func needsNobody(rec *Record) bool {
 func (m *machine) releaseQuietly(next *Record, e Release) decision {
 	next = m.toReleased(giveBack(next), e.Reason, 0)
 	next.AttentionAt = time.Time{}
-	if e.Redirected {
-		next.RedirectedTo = anyRequest
-	}
 	return m.write(next, OutcomeApplied)
 }

@@ -30,6 +30,8 @@ func (rt *route) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if x.response.sent { // Only a broken connection can still tell the client not to trust the response.
+		// A deadline in the past breaks it even if a middleware, such as gin's Recovery, swallows the panic.
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0))
 		panic(http.ErrAbortHandler)
 	}
 	w.Header().Set(httpstatus.HeaderProblem, p.code)

@@ -41,11 +41,23 @@ func bodyDigest(contentType string, body []byte) [sha256.Size]byte {
 }
 
 func canonicalForm(text string) string {
-	fields, err := url.ParseQuery(text)
-	if err != nil {
-		return text
+	fields := url.Values{}
+	for pair := range strings.SplitSeq(text, "&") {
+		field, err := url.ParseQuery(pair)
+		if err != nil {
+			return text
+		}
+		for name := range field {
+			fields.Add(listName(name), field.Encode())
+		}
 	}
 	return fields.Encode()
+}
+
+// listName gives p[][to] and p[][cents] one name, because their order tells Rails which of them belong together.
+func listName(field string) string {
+	name, _, _ := strings.Cut(field, "[]")
+	return name
 }
 
 // canonicalParts leaves out the boundary, which many clients choose anew for each attempt.
@@ -53,7 +65,7 @@ func canonicalParts(body []byte, boundary string) []byte {
 	parts, fields := multipart.NewReader(bytes.NewReader(body), boundary), url.Values{}
 	for {
 		part, err := parts.NextRawPart()
-		if err == io.EOF && len(fields) > 0 { //nolint:errorlint // A wrapped EOF means a missing last boundary.
+		if err == io.EOF && len(fields) > 0 { // A wrapped EOF means a missing last boundary.
 			return []byte(fields.Encode())
 		}
 		if err != nil {
@@ -64,6 +76,6 @@ func canonicalParts(body []byte, boundary string) []byte {
 		if _, err := io.Copy(digest, part); err != nil {
 			return body
 		}
-		fields.Add(part.FormName(), string(digest.Sum(nil)))
+		fields.Add(listName(part.FormName()), string(digest.Sum(nil)))
 	}
 }

@@ -74,3 +74,19 @@ func TestMultipartIsComparedByItsParts(t *testing.T) {
 	r.want("200", key("broken"), upload(), body("one"))
 	r.want(reuse, key("broken"), upload(), body("two"))
 }
+
+// Rails gives the cents to Ann in the first order, and to Bob in the second.
+func TestFieldsOfAListKeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	const ann, bob, cents = "p[][to]=ann&", "p[][to]=bob&", "p%5B%5D[cents]=900&"
+	r, form := newRig(t, memory.New()), header("Content-Type", "application/x-www-form-urlencoded")
+	r.connect(r.once(say(200, "")))
+	r.want("200", form, body(ann+cents+bob+"a[x]=1&a[y]=2"))
+	r.want("200 replayed", form, body("a[y]=2&a[x]=1&"+ann+cents+bob))
+	r.want(reuse, form, body(ann+bob+cents+"a[x]=1&a[y]=2"))
+	r.want(reuse, form, body(ann+"p[][fee]=900&"+bob+"a[x]=1&a[y]=2"))
+	r.want("200", key("query"), target("/", ann+cents+bob))
+	r.want(reuse, key("query"), target("/", ann+bob+cents))
+	r.want("200", key("parts"), upload("p[][to] f ann", "p[][cents] f 900", "p[][to] f bob"))
+	r.want(reuse, key("parts"), upload("p[][to] f ann", "p[][to] f bob", "p[][cents] f 900"))
+}

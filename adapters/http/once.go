@@ -23,6 +23,8 @@ import (
 //   - 5xx and panics prove nothing. The [dedupe.Mode] decides whether a retry runs again or the outcome is unknown.
 //     The same goes for 499, for any other 4xx that asks for a retry, and for a handler that writes no response.
 //
+// A 307, 308 or 4xx must mean that nothing was charged. After a payment, redirect with 303.
+//
 // If the lease is lost, the handler's context ends. After that, anything but a success counts as a 5xx.
 //
 // Queries, JSON, forms and multipart bodies are compared by value, and any other body by its bytes.
@@ -35,9 +37,9 @@ func (e *Edge) Once(operation string, h http.Handler) http.Handler {
 	rt.prepare = func(_ context.Context, x *exchange, body []byte) (dedupe.Request, dedupe.Handler, error) {
 		target := canonicalTarget(x.r.URL)
 		req, err := e.ledger.EdgeRequest(x.key, x.r.Method, target, body)
-		if err != nil { // The body is not JSON. No URI holds a space, so this target cannot collide with another.
-			target = fmt.Sprintf("%s %x", target, bodyDigest(x.r.Header.Get("Content-Type"), body))
-			req, err = e.ledger.EdgeRequest(x.key, x.r.Method, target, nil)
+		if err != nil { // The body is not JSON. Its digest joins the method, which holds no space and survives a 307.
+			method := fmt.Sprintf("%s %x", x.r.Method, bodyDigest(x.r.Header.Get("Content-Type"), body))
+			req, err = e.ledger.EdgeRequest(x.key, method, target, nil)
 		}
 		return req, func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 			return x.call(ctx, op, h, body)
@@ -89,6 +91,9 @@ func Operation(r *http.Request) *dedupe.Operation {
 
 // verdict translates a response into the error that a queue's handler would return.
 func verdict(op *dedupe.Operation, outcome httpstatus.Outcome, err error) error {
+	if outcome == httpstatus.Redirected {
+		err = fmt.Errorf("%w: %w", err, sentinel.ErrRedirected)
+	}
 	switch {
 	case outcome == httpstatus.Done:
 		return nil
@@ -96,8 +101,6 @@ func verdict(op *dedupe.Operation, outcome httpstatus.Outcome, err error) error 
 		return dedupe.Permanent(err)
 	case outcome == httpstatus.Unknown, op.OpenSteps() > 0:
 		return err // An open step is better evidence than a status: a 408 may follow a charge.
-	case outcome == httpstatus.Redirected:
-		err = fmt.Errorf("%w: %w", err, sentinel.ErrRedirected)
 	}
 	return dedupe.NotCommitted(err)
 }

@@ -77,6 +77,9 @@ func (r *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return conn, rw, err
 }
 
+// CloseNotify never fires, because a client that hangs up does not stop the handler. gin's Stream needs the method.
+func (*recorder) CloseNotify() <-chan bool { return nil }
+
 // Unwrap lets an [http.ResponseController] set deadlines.
 func (r *recorder) Unwrap() http.ResponseWriter { return r.client }
 

@@ -98,9 +98,11 @@ func (x *exchange) checkAge() *problem {
 // readBody reads the whole body before the claim, so a slow or broken upload holds no key.
 func (x *exchange) readBody() ([]byte, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(x.w, cmp.Or[io.ReadCloser](x.r.Body, http.NoBody), x.cfg.MaxBody))
-	hadBody := x.r.ContentLength > 0 || len(x.r.PostForm) > 0 || x.r.MultipartForm != nil
+	// An empty body of unknown length cannot be told from a consumed one.
+	hadBody := x.r.ContentLength != 0 || len(x.r.PostForm) > 0 || x.r.MultipartForm != nil
 	if err == nil && len(body) == 0 && hadBody { // All such requests would have one fingerprint.
-		err = errors.New("a middleware of the server has consumed the body; it must restore Request.Body")
+		err = errors.New("the body is missing: send Content-Length: 0 for an empty body; " +
+			"if a middleware of the server has consumed the body, it must restore Request.Body")
 	}
 	return body, err
 }

@@ -73,6 +73,18 @@ func TestBrokenUploadsClaimNothing(t *testing.T) {
 	r.wantRecord(dedupe.StateAbsent, 0)
 }
 
+func TestConsumedBodyOfUnknownLengthIsRefused(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	h := r.once(say(201, receipt))
+	r.listen(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		_, _ = io.Copy(io.Discard, req.Body)
+		h.ServeHTTP(w, req)
+	}))
+	r.want("400 body_malformed") // The test's client sends chunks.
+	r.want("201", noBody)
+}
+
 // Proxies repeat a PUT or DELETE by themselves. Under an invented key, the repeat would pay again.
 func TestS38_EveryMethodThatChangesSomethingNeedsAKey(t *testing.T) {
 	t.Parallel()

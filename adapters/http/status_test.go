@@ -89,38 +89,6 @@ func TestRefusalDoesNotHideAnEarlierAttempt(t *testing.T) {
 	r.want(pending)
 }
 
-func TestKeyFollowsARedirect(t *testing.T) {
-	t.Parallel()
-	for _, status := range []int{307, 308} {
-		r := newRig(t, memory.New())
-		r.listen(r.once(func(w http.ResponseWriter, req *http.Request) {
-			if next, moved := map[string]string{"/payments": "/v2", "/v2": "/v3"}[req.URL.Path]; moved {
-				http.Redirect(w, req, next, status)
-			} else {
-				say(201, receipt)(w, req)
-			}
-		}))
-		r.want("201", noBody)
-		r.want("201 replayed", noBody) // A retry starts at the old address again.
-		r.want("201 replayed", noBody, func(req *http.Request) { req.URL.Path = "/v3" })
-		r.want("422 idempotency_key_reuse")
-		r.wantRecord(dedupe.StateCompleted, 3)
-	}
-}
-
-// noBody lets the test's client follow redirects, because it cannot send a body twice.
-func noBody(r *http.Request) { r.Body = http.NoBody }
-
-func TestRedirectAdmitsNoOtherRequestAfterAPossibleEffect(t *testing.T) {
-	t.Parallel()
-	r := newRig(t, memory.New(), mode(dedupe.Rerun))
-	r.connect(r.once(say(500, "")))
-	r.want("500 retry")
-	r.connect(r.once(say(308, "")))
-	r.want("308")
-	r.want("422 idempotency_key_reuse", body(`{"cents":1}`))
-}
-
 // The attention list pages people, so callers must not be able to fill it.
 func TestRequestsWithoutAnEffectNeedNoPerson(t *testing.T) {
 	t.Parallel()

@@ -32,17 +32,22 @@ var answers = map[string][2]string{
 	"panic":       {"500 handler_failed", pending},
 }
 
+func newEdge(t *testing.T) *edge.Edge {
+	t.Helper()
+	e, err := edge.New(memory.New(), edge.Config{
+		OneTenant: true,
+		Ledger:    dedupe.Config{OnAbandoned: dedupe.Reconcile, Logger: slog.New(slog.DiscardHandler)},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e
+}
+
 func testRecipe(t *testing.T, mount recipe) {
 	for order, want := range answers {
-		e, err := edge.New(memory.New(), edge.Config{
-			OneTenant: true,
-			Ledger:    dedupe.Config{OnAbandoned: dedupe.Reconcile, Logger: slog.New(slog.DiscardHandler)},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
 		charges := 0
-		router := mount(e, func(r *http.Request) {
+		router := mount(newEdge(t), func(r *http.Request) {
 			if charges++; edge.Operation(r) == nil {
 				t.Errorf("%s: got no operation in the handler, want one", order)
 			}

@@ -2,8 +2,11 @@ package routers_test
 
 import (
 	"errors"
+	"fmt"
+	"io"
 	"math"
 	"net/http"
+	"net/http/httptest"
 	"testing"
 
 	"github.com/gin-gonic/gin"
@@ -50,4 +53,39 @@ func TestEdgeUnderGin(t *testing.T) {
 		router.POST("/payments/:order", onceGin(router, e, "pay", pay))
 		return router
 	})
+}
+
+// gin's Recovery swallows the panic with which the edge aborts a response.
+func TestGinStreamEndsCleanlyOnlyIfItIsRecorded(t *testing.T) {
+	t.Parallel()
+	router := gin.New()
+	router.Use(gin.RecoveryWithWriter(io.Discard))
+	router.POST("/:order", onceGin(router, newEdge(t), "pay", func(c *gin.Context) {
+		c.Stream(func(io.Writer) bool {
+			c.SSEvent("done", "paid")
+			return false
+		})
+		if c.Param("order") == "panic" {
+			panic("bug")
+		}
+	}))
+	for _, http2 := range []bool{false, true} {
+		server := httptest.NewUnstartedServer(router)
+		server.EnableHTTP2 = http2
+		server.StartTLS()
+		t.Cleanup(server.Close)
+		for order, wantClean := range map[string]bool{"paid": true, "panic": false} {
+			req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL+"/"+order, nil)
+			req.Header.Set("Idempotency-Key", fmt.Sprint(order, http2))
+			var text []byte
+			resp, err := server.Client().Do(req)
+			if err == nil {
+				text, err = io.ReadAll(resp.Body)
+				_ = resp.Body.Close()
+			}
+			if (err == nil) != wantClean || wantClean && string(text) != "event:done\ndata:paid\n\n" {
+				t.Errorf("%s, HTTP/2 %t: got %q and %v, want a clean end: %t", order, http2, text, err, wantClean)
+			}
+		}
+	}
 }
