@@ -202,3 +202,22 @@ func TestBeginAfterTheRun(t *testing.T) {
 		})
 	}
 }
+
+func TestFailedBeginClosesOnlyAMarkThatItAdded(t *testing.T) {
+	t.Parallel()
+	for earlier, want := range map[bool]dedupe.State{false: dedupe.StateReleased, true: dedupe.StateUnknown} {
+		bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+			inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+				if earlier {
+					begin(ctx, t, op, "charge")
+				}
+				ln.fail(loseAnswer, loseAnswer, loseAnswer)
+				_, err := op.Begin(ctx, "charge")
+				return err
+			})
+			if got := ln.Get(key).State; got != want {
+				t.Errorf("begun earlier: %v: got state %v, want %v", earlier, got, want)
+			}
+		})
+	}
+}

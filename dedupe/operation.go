@@ -134,6 +134,9 @@ func (op *Operation) mark(ctx context.Context, step string) (*Record, error) {
 	}
 	ev := Begin{Owner: op.owner, Step: step, Undone: slices.Clone(op.undone)}
 	if err := op.extendLease(ctx, ev, retrying(ctx, claimTries)); err != nil {
+		if op.rec.Mode != Rerun && markIndex(op.rec.Marks, step) < 0 {
+			op.undone = addOnce(op.undone, step) // The mark may have landed, but no effect will follow it.
+		}
 		return nil, err
 	}
 	// If the step was undone earlier, the next write must not close its new mark.
