@@ -39,19 +39,24 @@ func (t *Table) Confirm(ctx context.Context, server string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
-	conn, err := t.Pool.Acquire(ctx)
-	if err == nil {
-		defer conn.Release()
-		var answered string
-		if answered, err = commitEmpty(ctx, conn.Conn().PgConn()); err == nil && answered != server {
-			t.Pool.Reset() // Some connections may still lead to the old primary.
-			err = errors.New("the primary has changed or restarted")
-		}
-	}
-	if err != nil {
+	if err := t.rounds.await(ctx, server, func() error { return t.confirm(ctx, server) }); err != nil {
 		return fmt.Errorf("no confirmation from the synchronous standby: %w", Explain(ctx, err))
 	}
 	return nil
+}
+
+func (t *Table) confirm(ctx context.Context, server string) error {
+	conn, err := t.Pool.Acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Release()
+	answered, err := commitEmpty(ctx, conn.Conn().PgConn())
+	if err == nil && answered != server {
+		t.Pool.Reset() // Some connections may still lead to the old primary.
+		return errors.New("the primary has changed or restarted")
+	}
+	return err
 }
 
 // commitEmpty reads the server's messages itself. After a cancelled wait, the server sends a warning and then reports

@@ -15,6 +15,7 @@ type Table struct {
 	Name string // without a schema
 
 	fullName atomic.Pointer[string]
+	rounds   rounds
 }
 
 const selectFullName = `SELECT format('%I.%s.%I', current_database(), relnamespace::regnamespace, relname)

@@ -38,7 +38,7 @@ const (
 type answer struct {
 	written bool
 	record  dedupe.Record // the stored record, or the written one after a swap
-	server  string        // for pgtable.Table.Confirm
+	server  string        // for pgtable.Table.Confirm; "" if the answer needs no confirmation
 }
 
 // Load implements [dedupe.Store].
@@ -68,6 +68,16 @@ func (s *Store) durable(ctx context.Context, a answer, err error) (dedupe.Record
 	return a.record, err
 }
 
+// onlyStale reports whether a write met an earlier renewal or mark of its own attempt. Such a conflict needs no
+// confirmation: it proves no success, and the owner answers it with another write. If the conflict waited for the
+// standby, the owner could not learn the revision, and so could not write its outcome during an outage.
+func onlyStale(stored, next dedupe.Record) bool {
+	// A claim must wait, because a claim that meets its own token lets the handler run.
+	claims := next.State == dedupe.StateInProgress && len(next.Marks) == 0 && next.OwnerWroteAt.Equal(next.ClaimedAt)
+	return !claims && stored.State == dedupe.StateInProgress &&
+		stored.Owner == next.Owner && stored.Revision != next.Revision
+}
+
 // maxWrites ends the tries if a trigger or a row security policy silently drops the write.
 const maxWrites = 100
 
@@ -95,6 +105,9 @@ func (s *Store) swap(
 			a.record = next
 			return a, nil
 		case !expect.Met(a.record):
+			if onlyStale(a.record, next) {
+				a.server = ""
+			}
 			return a, dedupe.ErrConflict
 		}
 		// The record has expired, or the statement lost a race and its snapshot does not show the winner yet.

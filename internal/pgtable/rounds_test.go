@@ -1,0 +1,48 @@
+package pgtable
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+)
+
+func TestCallersShareOnlyALaterSuccessOnTheirServer(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		servers []string // of the callers that arrive during the first round
+		rounds  []error  // the results of all rounds
+	}{
+		"the running round is too early": {[]string{"a"}, []error{nil, nil}},
+		"the next round serves all":      {[]string{"a", "a", "a"}, []error{nil, nil}},
+		"a failure serves nobody":        {[]string{"a", "a", "a"}, []error{nil, context.Canceled, nil}},
+		"another server":                 {[]string{"a", "b"}, []error{nil, nil, nil}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var r rounds
+				standby, running := make(chan error), 0
+				for _, server := range append([]string{"a"}, c.servers...) {
+					go func() {
+						var own error
+						confirm := func() error { running++; own = <-standby; running--; return own }
+						if err := r.await(t.Context(), server, confirm); !errors.Is(err, own) {
+							t.Errorf("got error %v, want %v", err, own)
+						}
+					}()
+					synctest.Wait()
+				}
+				for i, result := range c.rounds {
+					if running != 1 {
+						t.Fatalf("round %d: got %d confirmations at once, want 1", i+1, running)
+					}
+					standby <- result
+					synctest.Wait()
+				}
+				if running != 0 {
+					t.Errorf("got more than %d rounds", len(c.rounds))
+				}
+			})
+		})
+	}
+}
