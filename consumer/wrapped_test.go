@@ -55,7 +55,7 @@ func TestWrapperThatHidesAStoresSafeguardsIsRefused(t *testing.T) {
 	}
 	loop := &decorator{}
 	loop.next = loop
-	const all = "hides Check, ClockSkew, FetchResult, FindResult; embed the concrete type"
+	const all = "hides Check, ClockSkew; embed the concrete type"
 	for name, c := range map[string]struct {
 		store dedupe.Store
 		want  string

@@ -174,7 +174,7 @@ func TestDoOmitsWhatCannotBeStored(t *testing.T) {
 	}
 }
 
-// A replay has no value if the operation was resolved without a body, or its separately stored result is gone.
+// A replay has no value if the operation was resolved without a body.
 func TestDoReplaysWithoutABody(t *testing.T) {
 	t.Parallel()
 	for name, res := range map[string]*dedupe.Result{

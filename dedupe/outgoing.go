@@ -42,9 +42,8 @@ func (l *Ledger) Dispatch(ctx context.Context, rec Record, replayed bool) (Recor
 	if !rec.Undispatched() {
 		return rec, nil
 	}
-	res, err := l.wholeResult(ctx, rec)
-	switch {
-	case err != nil:
+	var err error
+	switch res := cloneResult(rec.Result); { // Publish decodes in place.
 	case len(res.Outgoing) != rec.Outgoing:
 		err = fmt.Errorf("%w: only %d of %d messages are stored: send them by hand, then dismiss the record",
 			ErrNoResult, len(res.Outgoing), rec.Outgoing)

@@ -132,10 +132,7 @@ type Result struct {
 	Blob       string
 	BlobDigest []byte
 
-	// Apart is the store's note of where it keeps Headers, Body and Outgoing, which are then empty here: see
-	// [ResultFetcher]. Writing a record with Apart set leaves that part unchanged.
-	Apart string
-	// Unavailable means that the store no longer finds the part that it kept apart. It is never stored.
+	// Unavailable means that the blob is missing or damaged. Only [Ledger.Result] sets it; it is never stored.
 	Unavailable bool
 }
 

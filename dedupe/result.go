@@ -90,7 +90,7 @@ func withoutBody(res Result, why string) Result {
 func (l *Ledger) replayable(res Result) Result {
 	unshare(&res)
 	res.ValidUntil = res.ValidUntil.UTC().Truncate(time.Millisecond)
-	res.Encoding, res.Size, res.Blob, res.BlobDigest, res.Apart, res.Unavailable = "", 0, "", nil, "", false
+	res.Encoding, res.Size, res.Blob, res.BlobDigest, res.Unavailable = "", 0, "", nil, false
 	maps.DeleteFunc(res.Headers, func(name, _ string) bool {
 		return !oneOf(name, "Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language",
 			"Content-Security-Policy", "ETag", "Last-Modified", "Link", "Location", "Vary", "X-Content-Type-Options",
@@ -118,7 +118,7 @@ func oneOf(header string, names ...string) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(header, name) })
 }
 
-// Result returns the answer for a duplicate of a completed operation. A large result costs an extra read or two.
+// Result returns the answer for a duplicate of a completed operation. Only a body in a blob store costs a call.
 //
 // Omitted and Unavailable say why a body is missing. If the handler restricted the replay, Omitted is
 // "not_replayable", "not_regenerated" or "no_longer_valid".
@@ -126,9 +126,9 @@ func oneOf(header string, names ...string) bool {
 // The error wraps [ErrRefused] unless the record is completed, or failed with a result. It wraps [ErrSetup] if
 // [Config].Results cannot decode the result. After any other error, a later call may succeed.
 func (l *Ledger) Result(ctx context.Context, rec Record) (Result, error) {
-	res, err := l.storedResult(ctx, rec)
+	res, err := l.storedResult(rec)
 	switch {
-	case err != nil, rec.Result == nil, res.Unavailable:
+	case err != nil, rec.Result == nil:
 	case l.cfg.Results != nil:
 		res, err = l.cfg.Results.Fetch(ctx, l, rec, res)
 	case res.Blob != "":
@@ -139,12 +139,12 @@ func (l *Ledger) Result(ctx context.Context, rec Record) (Result, error) {
 	if err != nil {
 		return Result{}, &Error{Op: "result", Key: rec.Key, Err: err}
 	}
-	res.Encoding, res.Size, res.Outgoing, res.Apart = "", 0, nil, ""
+	res.Encoding, res.Size, res.Outgoing = "", 0, nil
 	return res, nil
 }
 
 // storedResult withholds a body that must not be replayed.
-func (l *Ledger) storedResult(ctx context.Context, rec Record) (Result, error) {
+func (l *Ledger) storedResult(rec Record) (Result, error) {
 	switch res := rec.Result; {
 	case rec.State != StateCompleted && (rec.State != StateFailed || res == nil):
 		return Result{}, fmt.Errorf("%w %s: only a completed operation has a result", ErrRefused, rec.State)
@@ -157,21 +157,5 @@ func (l *Ledger) storedResult(ctx context.Context, rec Record) (Result, error) {
 	case !res.ValidUntil.IsZero() && !l.Now().Before(res.ValidUntil):
 		return withoutBody(*res, "no_longer_valid"), nil
 	}
-	return l.wholeResult(ctx, rec)
-}
-
-// wholeResult includes the part that the store keeps outside the record.
-func (l *Ledger) wholeResult(ctx context.Context, rec Record) (Result, error) {
-	if rec.Result.Apart == "" {
-		return *cloneResult(rec.Result), nil
-	}
-	f, ok := l.store.(ResultFetcher)
-	if !ok {
-		return Result{}, fmt.Errorf("%w: the result is kept apart, and this store cannot fetch it", ErrSetup)
-	}
-	res, err := f.FetchResult(ctx, rec)
-	if err != nil {
-		return Result{}, fmt.Errorf("fetching the result: %w", err)
-	}
-	return res, nil
+	return *cloneResult(rec.Result), nil
 }

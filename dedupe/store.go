@@ -18,15 +18,12 @@ import (
 //  4. A store reads no clock, starts no goroutine and closes no client that it was given. It shares no slice or map
 //     with its caller. It may delete a record after ExpiresAt, never before.
 //  5. The id of a record encodes tenant, operation and key without ambiguity, as [Key.StoreID] does.
-//  6. Every duplicate pays for the record's size. So a store may keep a large Result.Body apart, and write it before or
-//     with the record. If that part goes missing, the store sets Result.Unavailable; it never answers with an empty
-//     body.
-//  7. A record of a newer [SchemaVersion] gets an error wrapping [ErrNewerSchema] and is never overwritten.
-//  8. [Lister], [Browser], [SkewMeter], [ResultFetcher] and [ResultFinder] are optional. So is a method
-//     Check(context.Context) error, which a consumer calls before it starts.
+//  6. A record of a newer [SchemaVersion] gets an error wrapping [ErrNewerSchema] and is never overwritten.
+//  7. [Lister], [Browser] and [SkewMeter] are optional. So is a method Check(context.Context) error, which a consumer
+//     calls before it starts.
 //
 // To wrap a store, embed its concrete type, because this interface hides the optional methods. [NewLedger] refuses a
-// struct that hides Check, ClockSkew, FetchResult or FindResult of a store in one of its fields.
+// struct that hides Check or ClockSkew of a store in one of its fields.
 //
 // All methods are safe for concurrent use. When the context ends, they return promptly with an error that wraps the
 // context's error and is not a conflict. Package storetest checks a store against this contract.
@@ -42,7 +39,6 @@ type Store interface {
 type Expect struct {
 	revision string
 	absentAt int64
-	byOwner  bool
 }
 
 // AtRevision expects the stored record to have this revision.
@@ -56,15 +52,6 @@ func (e Expect) Revision() (revision string, ok bool) { return e.revision, e.rev
 
 // ExpiredBy gives the time of an expected absence in seconds since the epoch.
 func (e Expect) ExpiredBy() int64 { return e.absentAt }
-
-// ByOwner marks the write as the owner's own completion, for a [ResultFinder]. The condition stays the same.
-func (e Expect) ByOwner() Expect {
-	e.byOwner = true
-	return e
-}
-
-// FromOwner reports whether e was made by [Expect.ByOwner].
-func (e Expect) FromOwner() bool { return e.byOwner }
 
 // Met reports whether a stored record meets the expectation. A store's own condition must agree with it.
 func (e Expect) Met(stored Record) bool { return e.met(&stored) }
@@ -81,19 +68,4 @@ type SkewMeter interface {
 	// ClockSkew is how far this machine's clock was ahead of the server's (negative: behind) at the last
 	// call, to about a second; ok is false before the first one.
 	ClockSkew() (skew time.Duration, ok bool)
-}
-
-// A ResultFetcher is a [Store] that returns records without their large results: see [Result.Apart].
-type ResultFetcher interface {
-	// FetchResult returns the whole result of a record whose Result.Apart is set, and leaves Apart set. If the part is
-	// gone, the result has no body and is Unavailable.
-	FetchResult(ctx context.Context, rec Record) (Result, error)
-}
-
-// A ResultFinder is a [Store] that writes a large result before it writes the completed record.
-type ResultFinder interface {
-	// FindResult returns the result that the record's last owner stored before it died, with Apart set. The reconciler
-	// takes it as proof that the handler succeeded. So it must find only writes with [Expect.FromOwner], never the
-	// leftovers of a reconciler's or operator's refused write.
-	FindResult(ctx context.Context, rec Record) (res Result, ok bool, err error)
 }

@@ -68,17 +68,9 @@ func (r *rig) Swap(ctx context.Context, k dedupe.Key, e dedupe.Expect, next dedu
 	return r.Store.Swap(ctx, k, e, next)
 }
 
-func (r *rig) FetchResult(ctx context.Context, rec dedupe.Record) (dedupe.Result, error) {
-	return r.Store.(dedupe.ResultFetcher).FetchResult(ctx, rec)
-}
-
-// The edge neither checks its store nor looks for lost results, and these tests have one clock.
+// The edge does not check its store, and these tests have one clock.
 func (*rig) Check(context.Context) error      { return nil }
 func (*rig) ClockSkew() (time.Duration, bool) { return 0, false }
-
-func (*rig) FindResult(context.Context, dedupe.Record) (dedupe.Result, bool, error) {
-	return dedupe.Result{}, false, nil
-}
 
 func (r *rig) send(context.Context, outbox.Dispatch) error {
 	if r.senderDown.Load() {

@@ -17,7 +17,7 @@ type Request struct {
 const (
 	doRefuse  = "refuse"  // the first attempt fails before any effect
 	doDecline = "decline" // fails for good, and is dead-lettered
-	doLarge   = "large"   // has a result that needs an item of its own
+	doLarge   = "large"   // has a result of several write units
 )
 
 // A message is part of the load. Even numbers go to the queue, odd ones to the topic. On each, ten in a hundred are

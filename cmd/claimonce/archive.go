@@ -23,7 +23,7 @@ window, --remove deletes only its result. Duplicates are then answered without o
 
 A table's TTL deletes records within days of their expiry, so archive at least once per window. If
 you interrupt archive, it says how to continue. It costs half a read unit for each 4 KiB of the
-table, plus the reads of separately stored results.`,
+table.`,
 		Example: `  claimonce archive --to refunds-2026.jsonl --older-than 7d
   claimonce archive --to refunds-2026.jsonl --remove`,
 	}

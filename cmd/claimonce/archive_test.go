@@ -81,7 +81,7 @@ func TestArchiveStripsWhatNeverExpires(t *testing.T) {
 		}
 		items := func() int { return len(r.server.Table("claimonce").Items) }
 		out := r.does("archive --remove --to "+file, 0)
-		if !strings.Contains(out, "2 records copied") || strings.Contains(out, "without") || items() != 3 {
+		if !strings.Contains(out, "2 records copied") || strings.Contains(out, "without") || items() != 2 {
 			t.Errorf("got %q and %d items, want nothing taken out within the window", out, items())
 		}
 		time.Sleep(30 * 24 * time.Hour)

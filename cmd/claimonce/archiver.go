@@ -73,14 +73,7 @@ func (r *archiver) write(ctx context.Context, recs []dedupe.Record, now time.Tim
 			return err
 		}
 		line := archived{view: r.viewOf(rec), ArchivedAt: now.UTC().Truncate(time.Millisecond)}
-		if rec.Result != nil {
-			res := *rec.Result
-			if store, ok := r.store.(dedupe.ResultFetcher); ok && res.Apart != "" {
-				var err error
-				if res, err = store.FetchResult(ctx, rec); err != nil {
-					return err
-				}
-			}
+		if res := rec.Result; res != nil {
 			line.Stored = &storedResult{res.Headers, res.Body, res.Encoding, res.Size, res.Blob, res.BlobDigest}
 		}
 		if err := json.NewEncoder(w).Encode(line); err != nil {

@@ -107,7 +107,7 @@ func TestUSR20_ResolveCorrectsAStoredResult(t *testing.T) {
 		r.leave("k", true, nil)
 		r.does("table create --audit-table trail", 0)
 		digest := r.wantState(keyOf("k"), dedupe.StateCompleted).Fingerprint
-		var long strings.Builder // stored in an item of its own
+		var long strings.Builder
 		for i := range 2000 {
 			fmt.Fprint(&long, i+1)
 		}

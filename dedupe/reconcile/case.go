@@ -97,29 +97,6 @@ func (c *Case) Resolve(ctx context.Context, to dedupe.State, res *dedupe.Result,
 		res = new(c.ledger.Keep(ctx, c.Record, c.Record.TakenBy, *res))
 		res.Outgoing = all
 	}
-	return c.apply(ctx, dedupe.Resolve{To: to, Result: res, Reason: reason})
-}
-
-// ResolveReturned completes the operation if the owner had stored a large result and then died before it wrote the
-// record. ok is false if there is no such result. It costs a read and a write, or nothing if the store is not a
-// [dedupe.ResultFinder].
-func (c *Case) ResolveReturned(ctx context.Context) (rec dedupe.Record, ok bool, err error) {
-	finder, ok := c.ledger.Store().(dedupe.ResultFinder)
-	if !ok {
-		return c.Record, false, nil
-	}
-	res, ok, err := finder.FindResult(ctx, c.Record)
-	if err != nil {
-		return c.Record, false, &dedupe.Error{Op: "resolve", Key: c.Record.Key, Err: err}
-	}
-	if !ok {
-		return c.Record, false, nil
-	}
-	rec, err = c.apply(ctx, dedupe.Resolve{To: dedupe.StateCompleted, Result: &res})
-	return rec, err == nil, err
-}
-
-func (c *Case) apply(ctx context.Context, e dedupe.Resolve) (dedupe.Record, error) {
-	e.Token, e.Voided = c.Record.TakenBy, c.voids
+	e := dedupe.Resolve{Token: c.Record.TakenBy, To: to, Result: res, Reason: reason, Voided: c.voids}
 	return c.ledger.Apply(ctx, c.Record, e)
 }

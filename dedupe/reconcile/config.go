@@ -45,9 +45,9 @@ type Config struct {
 	// take 2.8 h. If a scan cannot keep up, the runner reports [KindScanLate]. Then raise ScanRate or ScanEvery, or let
 	// only a few processes scan, at a higher rate. Default 1 h.
 	ScanEvery time.Duration
-	// ScanRate is the most items that the scan reads per second, results stored apart included. DynamoDB bills half a
-	// read unit per 4 KiB. So 100 items a second cost 13 units a second at 1 KiB each, 1,250 at 100 KiB, and 5,000 at
-	// the largest size. Default 100.
+	// ScanRate is the most records that the scan reads per second. DynamoDB bills half a read unit per 4 KiB. So 100
+	// records a second cost 13 units a second at 1 KiB each, 1,250 at 100 KiB, and 5,000 at the largest size.
+	// Default 100.
 	ScanRate int
 	// Segments is the number of parts that the scan divides the table into. Each costs at least one call. A runner
 	// starts at the beginning of a random segment, so a process must live long enough to finish one or two. By default

@@ -39,8 +39,8 @@
 //
 // # What it costs
 //
-// Each pass reads the list and every record that may be due. A question costs one write. Its answer costs another, or
-// two with a large result. The scan reads every record once: see [Config].ScanRate.
+// Each pass reads the list and every record that may be due. A question costs one write. Its answer costs another.
+// The scan reads every record once: see [Config].ScanRate.
 //
 // # Many runners
 //

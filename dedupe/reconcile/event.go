@@ -13,7 +13,6 @@ type Kind string
 // Kinds of an [Event].
 const (
 	KindResolved     Kind = "resolved"      // an answer was written: see State
-	KindReturned     Kind = "returned"      // completed without a question, from the handler's stored result
 	KindStillUnknown Kind = "still_unknown" // asked, and nobody knows yet; Err if the question failed
 	KindHung         Kind = "hung"          // the question ignored its timeout; its answer will be discarded
 	KindDiscarded    Kind = "discarded"     // the record changed during the question, so the answer was discarded
@@ -29,7 +28,7 @@ const (
 
 func kinds() []Kind {
 	return []Kind{
-		KindResolved, KindReturned, KindStillUnknown, KindHung, KindDiscarded, KindGivenUp,
+		KindResolved, KindStillUnknown, KindHung, KindDiscarded, KindGivenUp,
 		KindListed, KindDispatched, KindNotSent, KindError, KindScanLate,
 	}
 }
@@ -47,7 +46,6 @@ type Event struct {
 // Counts are a runner's totals since it was made.
 type Counts struct {
 	Completed, Released, Failed int64 // resolved, by answer
-	Returned                    int64 // completed without a question
 	StillUnknown                int64
 	Hung                        int64 // questions that did not return in time; a part of StillUnknown
 	HungNow                     int64 // of these, those that have not returned yet
@@ -92,7 +90,6 @@ func (c *counters) of(kind Kind) int64 { return c.byKind[kind].Load() }
 func (c *counters) counts() Counts {
 	return Counts{
 		Completed: c.completed.Load(), Released: c.released.Load(), Failed: c.failed.Load(),
-		Returned:     c.of(KindReturned),
 		StillUnknown: c.of(KindStillUnknown) + c.of(KindHung), Hung: c.of(KindHung),
 		Discarded: c.of(KindDiscarded), GivenUp: c.of(KindGivenUp),
 		Listed: c.of(KindListed), Dispatched: c.of(KindDispatched), NotSent: c.of(KindNotSent), Errors: c.of(KindError),
@@ -103,7 +100,6 @@ func (c Counts) minus(o Counts) Counts {
 	c.Completed -= o.Completed
 	c.Released -= o.Released
 	c.Failed -= o.Failed
-	c.Returned -= o.Returned
 	c.StillUnknown -= o.StillUnknown
 	c.Hung -= o.Hung
 	c.Discarded -= o.Discarded

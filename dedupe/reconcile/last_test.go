@@ -72,19 +72,3 @@ func TestAnAnswerIsNotLost(t *testing.T) {
 		})
 	}
 }
-
-// Where the store does not say at once whether the handler had returned, it is asked again: the take is counted
-// already.
-func TestAStoreThatDoesNotSayAtOnce(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		fail := 2
-		l, b := newLedger(t, returned{Store: memory.New(), fail: &fail}, dedupe.Reconcile), newBank()
-		dies(t, l, 1, begins(t, b, true))
-		time.Sleep(5 * time.Minute)
-		c, err := newRunner(t, l, reconcile.LookUp(b.lookUp), settings).RunOnce(t.Context())
-		if err != nil || c.Completed != 1 || c.Errors != 0 {
-			t.Errorf("%+v, %v; want completed", c, err)
-		}
-	})
-}

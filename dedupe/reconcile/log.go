@@ -14,8 +14,6 @@ func (r *Runner) log(ctx context.Context, e Event) {
 	switch e.Kind {
 	case KindResolved:
 		text = "an unknown outcome was resolved"
-	case KindReturned:
-		text = "an unknown outcome was resolved: its handler had returned without an error"
 	case KindDispatched:
 		text = "messages of a completed operation were sent by the reconciler"
 	case KindStillUnknown:

@@ -30,32 +30,12 @@ func (r *Runner) resolve(ctx context.Context, rec dedupe.Record) next {
 	again := next{at: local(r.ledger, c.Record.TakenUntil.Add(margin+time.Millisecond)), stage: c.Record.AttentionAt}
 	timed, cancel := context.WithTimeout(ctx, r.cfg.AskTimeout) // All that follows must fit into the lease.
 	defer cancel()
-	if then, ok := r.returned(ctx, timed, c, again); ok {
-		return then
-	}
 	if r.ledger.Now().Before(c.Record.AskFrom(r.cfg.AskAfter)) { // its owner wrote between the read and the take
 		return again
 	}
 	began := time.Now()
 	answer, err := r.ask(timed, Question{Record: c.Record, voids: r.voids, taken: c, steps: &stepsAsked{}})
 	return r.answered(ctx, c, answer, err, time.Since(began), again)
-}
-
-// returned resolves the case without a question if the store has the handler's result. It retries store errors for half
-// of AskTimeout, because the take already counts towards GiveUp.
-func (r *Runner) returned(ctx, timed context.Context, c *Case, again next) (then next, ok bool) {
-	timed, cancel := context.WithTimeout(timed, r.cfg.AskTimeout/2)
-	defer cancel()
-	var rec dedupe.Record
-	tries, err := retried(timed, func() (err error) {
-		rec, ok, err = c.ResolveReturned(timed)
-		return err
-	})
-	if err == nil && !ok {
-		return next{}, false
-	}
-	e := Event{Kind: KindReturned, Key: c.Record.Key, Questions: c.Record.Questions}
-	return r.written(ctx, e, wrote{rec, dedupe.StateCompleted, tries, err}, again), true
 }
 
 func (r *Runner) answered(ctx context.Context, c *Case, a Answer, err error, took time.Duration, again next) next {
@@ -78,6 +58,7 @@ func (r *Runner) answered(ctx context.Context, c *Case, a Answer, err error, too
 }
 
 // write retries, because a lost answer costs another question, and this may have been the last.
+// After a success it sends the record's messages.
 func (r *Runner) write(ctx context.Context, c *Case, a Answer, took time.Duration, again next) next {
 	kept, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTime)
 	defer cancel()
@@ -86,39 +67,27 @@ func (r *Runner) write(ctx context.Context, c *Case, a Answer, took time.Duratio
 		rec, err = c.Resolve(kept, a.to, a.result, a.reason)
 		return err
 	})
+	ctx = context.WithoutCancel(ctx)
 	e := Event{Kind: KindResolved, Key: c.Record.Key, Questions: c.Record.Questions, Took: took}
-	return r.written(context.WithoutCancel(ctx), e, wrote{rec, a.to, tries, err}, again)
-}
-
-// wrote is the result of writing an answer.
-type wrote struct {
-	rec   dedupe.Record
-	to    dedupe.State
-	tries int
-	err   error
-}
-
-// written reports how the write ended. After a success it sends the record's messages.
-func (r *Runner) written(ctx context.Context, e Event, w wrote, again next) next {
-	if errors.Is(w.err, dedupe.ErrConflict) && w.tries > 1 { // The conflict may be with our own earlier try.
+	if errors.Is(err, dedupe.ErrConflict) && tries > 1 { // The conflict may be with our own earlier try.
 		reading, cancel := context.WithTimeout(ctx, writeTime)
-		if rec, err := r.ledger.Load(reading, e.Key); err == nil && rec.State == w.to {
-			w.rec, w.err = rec, nil
+		if stored, loadErr := r.ledger.Load(reading, e.Key); loadErr == nil && stored.State == a.to {
+			rec, err = stored, nil
 		}
 		cancel()
 	}
 	switch {
-	case errors.Is(w.err, dedupe.ErrConflict):
-		e.Kind, e.State, e.Err = KindDiscarded, dedupe.StateUnknown, w.err
+	case errors.Is(err, dedupe.ErrConflict):
+		e.Kind, e.State, e.Err = KindDiscarded, dedupe.StateUnknown, err
 		r.report(ctx, e)
 		return now() // The changed record may need a new question.
-	case w.err != nil:
-		r.failed(ctx, e.Key, dedupe.StateUnknown, w.err)
+	case err != nil:
+		r.failed(ctx, e.Key, dedupe.StateUnknown, err)
 		return again
 	}
-	e.State = w.rec.State
+	e.State = rec.State
 	r.report(ctx, e)
-	return r.dispatch(context.WithoutCancel(ctx), w.rec, 0, min(r.cfg.AskTimeout, writeTime))
+	return r.dispatch(ctx, rec, 0, min(r.cfg.AskTimeout, writeTime))
 }
 
 // dispatch sends a completed operation's unsent messages. failed counts the failures in a row so far.

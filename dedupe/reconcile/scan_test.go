@@ -141,26 +141,6 @@ func TestMessagesOfAnAnswer(t *testing.T) {
 	})
 }
 
-// A result that was written before its worker died proves that the handler had returned: no question is asked.
-func TestReturnedHandlersAreNotAskedAbout(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		store := returned{Store: memory.New(), of: map[string]dedupe.Result{"k-1": dedupe.JSONResult("kept")}}
-		l, b := newLedger(t, store, dedupe.Reconcile), newBank()
-		dies(t, l, 1, begins(t, b, false))
-		dies(t, l, 2, begins(t, b, false))
-		time.Sleep(5 * time.Minute)
-		c, err := newRunner(t, l, reconcile.LookUp(b.lookUp), settings).RunOnce(t.Context())
-		if err != nil || c.Returned != 1 || c.Released != 1 || b.questions() != 1 {
-			t.Errorf("%+v, %v, %d questions; want one known, one asked about", c, err, b.questions())
-		}
-		rec, _ := l.Load(t.Context(), keyOf(1))
-		if rec.State != dedupe.StateCompleted || string(rec.Result.Body) != `"kept"` {
-			t.Errorf("%+v, want completed with what was kept", rec)
-		}
-	})
-}
-
 // A store that fails in any call is tried again, and ends nothing.
 func TestStoreOutage(t *testing.T) {
 	t.Parallel()

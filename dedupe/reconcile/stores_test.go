@@ -105,23 +105,6 @@ func (s longList) List(ctx context.Context, q dedupe.Query) (got dedupe.Listing,
 // bare lists nothing.
 type bare struct{ dedupe.Store }
 
-// returned knows that the handlers of some operations had returned.
-type returned struct {
-	*memory.Store
-
-	of   map[string]dedupe.Result
-	fail *int // so often FindResult fails
-}
-
-func (s returned) FindResult(_ context.Context, rec dedupe.Record) (dedupe.Result, bool, error) {
-	if s.fail != nil && *s.fail > 0 {
-		*s.fail--
-		return dedupe.Result{}, false, errDown
-	}
-	res, ok := s.of[rec.Key.ID]
-	return res, ok, nil
-}
-
 // faultySegment panics when one of its segments is looked through.
 type faultySegment struct {
 	*memory.Store

@@ -13,8 +13,6 @@ locals {
   leading_keys = {
     for name, worker in var.workers : name => concat(
       local.record_ids[name],
-      # Large results have items of their own.
-      [for id in local.record_ids[name] : "r*${id}"],
       # Workers use these ids to check the table and to answer claimonce doctor.
       [for operation in worker.operations : "0:${length(operation)}:${operation}~probe"],
       ["~check", "0:20:claimonce-path-check*"],

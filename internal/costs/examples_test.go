@@ -22,17 +22,16 @@ func TestWorkedExamples(t *testing.T) {
 	for name, e := range map[string]struct {
 		operations, duplicates float64
 		run, again             string
-		read                   bool
 	}{
 		"refunds, one `Begin`": {
-			1_000_000, 10_000, "the same with one `Begin`", "duplicate after completion", false,
+			1_000_000, 10_000, "the same with one `Begin`", "duplicate after completion",
 		},
 		"payouts, results of 10 KiB": {
-			100_000, 1_000, "operation with a result of 10 KiB", "duplicate of that, result read", true,
+			100_000, 1_000, "operation with a result of 10 KiB", "duplicate of that, result read",
 		},
 		"events, no marks, small resu": {
 			100_000_000, 30_000_000, "operation with a small result: claim, completion",
-			"duplicate after completion", false,
+			"duplicate after completion",
 		},
 	} {
 		run, ok := of[e.run]
@@ -44,9 +43,6 @@ func TestWorkedExamples(t *testing.T) {
 		line, _, _ = strings.Cut(line, "\n")
 		want := []string{
 			grouped(e.operations*run.write + e.duplicates*again.write), grouped(e.operations + e.duplicates),
-		}
-		if e.read {
-			want = append(want, grouped(e.duplicates*again.read))
 		}
 		for _, n := range want {
 			if !found || !strings.Contains(line, " "+n) {

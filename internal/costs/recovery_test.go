@@ -31,15 +31,15 @@ func recovery() []path {
 		{
 			"the same with one record, still unknown", lostLongAgo,
 			asks(reconcile.StillUnknown("")),
-			cost{requests: 19, write: 1, read: 10},
+			cost{requests: 18, write: 1, read: 9},
 		},
 		{
 			"the same, resolved as completed", lostLongAgo, asks(reconcile.CommittedJSON("re_1")),
-			cost{requests: 20, write: 3, read: 10, index: 1},
+			cost{requests: 19, write: 3, read: 9, index: 1},
 		},
 		{
 			"the same, resolved as not committed", lostLongAgo, asks(reconcile.NotCommitted("none")),
-			cost{requests: 20, write: 4, read: 10, index: 2},
+			cost{requests: 19, write: 4, read: 9, index: 2},
 		},
 	}
 }

@@ -72,11 +72,7 @@ func (s *clocked) expect(e dedupe.Expect) dedupe.Expect {
 	if _, ok := e.Revision(); ok {
 		return e
 	}
-	at := dedupe.AbsentAt(time.Unix(e.ExpiredBy(), 0).Add(time.Duration(s.p.ahead.Load())))
-	if e.FromOwner() {
-		return at.ByOwner()
-	}
-	return at
+	return dedupe.AbsentAt(time.Unix(e.ExpiredBy(), 0).Add(time.Duration(s.p.ahead.Load())))
 }
 
 // Load implements [dedupe.Store].

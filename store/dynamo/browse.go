@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// Browse returns one page of whole records, including expired ones, without separately stored results. It makes one
-// Scan call, billed at half a read unit per 4 KiB scanned. Records that change meanwhile may be missed or out of date.
+// Browse returns one page of whole records, including expired ones. It makes one Scan call, billed at half a read unit
+// per 4 KiB scanned. Records that change meanwhile may be missed or out of date.
 //
 // q.Unreadable gets an [ItemError], whose Attribute is "id" if the item belongs to no operation.
 func (s *Store) Browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, error) {
@@ -26,8 +26,8 @@ func (s *Store) Browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, er
 
 func (s *Store) browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, error) {
 	c := condition{
-		expression: "attribute_exists(#state) AND #schema <= :schema", // a separate result has no state
-		names:      map[string]string{"#state": attrState, "#schema": attrSchema},
+		expression: "#schema <= :schema",
+		names:      map[string]string{"#schema": attrSchema},
 		values:     item{":schema": numberValue(dedupe.SchemaVersion)},
 	}
 	if len(q.States) > 0 {
@@ -36,6 +36,7 @@ func (s *Store) browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, er
 			names[i] = ":s" + strconv.Itoa(i)
 			c.values[names[i]] = textValue(st.String())
 		}
+		c.names["#state"] = attrState
 		c.expression += " AND #state IN (" + strings.Join(names, ", ") + ")"
 	}
 	if !q.ClaimedBefore.IsZero() {
@@ -102,8 +103,8 @@ func (s *Store) page(
 	return out, next, nil
 }
 
-// Size returns the approximate number of items in the table, including separately stored results. DynamoDB updates the
-// count about every six hours. Size needs the permission dynamodb:DescribeTable.
+// Size returns the approximate number of items in the table. DynamoDB updates the count about every six hours. Size
+// needs the permission dynamodb:DescribeTable.
 func (s *Store) Size(ctx context.Context) (int64, error) {
 	t, err := s.describe(ctx)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // What cannot be read is no record that is found, and is told of to who asks: what is damaged, and what another program
-// wrote. Results apart are neither.
+// wrote.
 func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

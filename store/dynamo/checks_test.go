@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"maps"
 	"reflect"
 	"slices"
@@ -53,8 +52,6 @@ func newEnv(t *testing.T, client *dynamodb.Client) env {
 // store's: see package storetest. Each has its own key.
 func checks() map[string]func(*testing.T, env) {
 	return map[string]func(*testing.T, env){
-		"result apart":                checkResultApart,
-		"result of what was sent":     checkSent,
 		"DDB12 largest result":        checkLargest,
 		"newer schema":                checkNewerSchema,
 		"DDB05 foreign expiry":        checkForeignExpiry,
@@ -122,28 +119,9 @@ func (e env) load(t *testing.T, key dedupe.Key) dedupe.Record {
 
 func (e env) wantStored(t *testing.T, key dedupe.Key, want dedupe.Record) {
 	t.Helper()
-	want = whole(t, e.store, want)
-	if got := whole(t, e.store, e.load(t, key)); !reflect.DeepEqual(got, want) {
+	if got := e.load(t, key); !reflect.DeepEqual(got, want) {
 		t.Errorf("stored is\n%+v, result %+v\nwant\n%+v, result %+v", got, got.Result, want, want.Result)
 	}
-}
-
-// whole brings along what is kept apart, so that a record can be compared with the one that was written.
-func whole(t *testing.T, s *dynamo.Store, rec dedupe.Record) dedupe.Record {
-	t.Helper()
-	if rec.Result == nil || rec.Result.Apart == "" {
-		return rec
-	}
-	if rec.Result.Body != nil || rec.Result.Headers != nil || rec.Result.Outgoing != nil {
-		t.Errorf("a result apart is brought along: %+v", rec.Result)
-	}
-	res, err := s.FetchResult(t.Context(), rec)
-	if err != nil {
-		t.Fatal(err)
-	}
-	rec, res.Apart = rec.Clone(), ""
-	rec.Result = &res
-	return rec
 }
 
 // item gives what is stored as it is; nil if nothing is.
@@ -166,25 +144,6 @@ func (e env) putItem(t *testing.T, it dynamo.Item) {
 	}
 }
 
-func (e env) deleteItem(t *testing.T, id string) {
-	t.Helper()
-	if _, err := e.client.DeleteItem(t.Context(), &dynamodb.DeleteItemInput{
-		TableName: &e.table, Key: dynamo.Item{"id": &types.AttributeValueMemberS{Value: id}},
-	}); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// apart gives the id of a record's result apart.
-func (e env) apart(t *testing.T, key dedupe.Key) string {
-	t.Helper()
-	_, id, err := dynamo.Decode(key, e.item(t, key.StoreID()))
-	if err != nil || id == "" {
-		t.Fatalf("the record points to no result apart: %q, %v", id, err)
-	}
-	return id
-}
-
 func sampleAt(t *testing.T, key dedupe.Key) dedupe.Record {
 	t.Helper()
 	rec := sample(t, "claimed")
@@ -192,44 +151,12 @@ func sampleAt(t *testing.T, key dedupe.Key) dedupe.Record {
 	return rec
 }
 
-func checkResultApart(t *testing.T, e env) {
-	rec := sample(t, "large")
-	e.put(t, dedupe.AbsentAt(noon), rec)
-	id := e.apart(t, rec.Key)
-	part := e.item(t, id)
-	got, want := fmt.Sprint(wireValue(t, part["expires_at"])),
-		fmt.Sprint(wireValue(t, e.item(t, rec.Key.StoreID())["expires_at"]))
-	if got != want {
-		t.Errorf("the result expires at %s, want with its record at %s", got, want)
-	}
-	unavailable := rec.Clone()
-	unavailable.Result.Headers, unavailable.Result.Body, unavailable.Result.Unavailable = nil, nil, true
-
-	other := rec.Clone()
-	other.Result.Body[0] = 'X'
-	_, forged := mustItems(t, other)
-	forged["id"] = &types.AttributeValueMemberS{Value: id}
-	e.putItem(t, forged)
-	e.wantStored(t, rec.Key, unavailable)
-
-	e.deleteItem(t, id)
-	e.wantStored(t, rec.Key, unavailable)
-	current, err := e.store.Swap(t.Context(), rec.Key, dedupe.AbsentAt(noon), sampleAt(t, rec.Key))
-	current = whole(t, e.store, current)
-	if !errors.Is(err, dedupe.ErrConflict) || !reflect.DeepEqual(current, unavailable) {
-		t.Errorf("the conflict shows\n%+v, %v\nwant a result that is unavailable", current.Result, err)
-	}
-
-	e.putItem(t, part)
-	e.wantStored(t, rec.Key, rec)
-}
-
 func checkLargest(t *testing.T, e env) {
 	rec := sample(t, "completed")
 	rec.Result = &dedupe.Result{Status: 200, Body: []byte(strings.Repeat("x", 390<<10))}
-	_, part := mustItems(t, rec)
-	rec.Result.Body = append(rec.Result.Body, strings.Repeat("y", dynamo.ItemLimit-dynamo.ItemSize(part))...)
-	e.put(t, dedupe.AbsentAt(noon).ByOwner(), rec)
+	rec.Reason = "y"
+	rec.Reason += strings.Repeat("y", dynamo.ItemLimit-dynamo.ItemSize(mustEncode(t, rec)))
+	e.put(t, dedupe.AbsentAt(noon), rec)
 	e.wantStored(t, rec.Key, rec)
 
 	before := sample(t, "claimed")
@@ -267,7 +194,7 @@ func checkNewerSchema(t *testing.T, e env) {
 }
 
 func checkForeignExpiry(t *testing.T, e env) {
-	it, _ := mustItems(t, sample(t, "completed"))
+	it := mustEncode(t, sample(t, "completed"))
 	it["expires_at"] = &types.AttributeValueMemberN{Value: "1796126400123"}
 	e.putItem(t, it)
 	_, loadErr := e.store.Load(t.Context(), keyOf(t))
@@ -314,7 +241,7 @@ func checkLongKey(t *testing.T, e env) {
 func checkIndexed(t *testing.T, e env) {
 	rec := fullRecord()
 	rec.Key = keyOf(t)
-	record, _ := mustItems(t, rec)
+	record := mustEncode(t, rec)
 	listed := func() bool {
 		out, err := e.client.Query(t.Context(), &dynamodb.QueryInput{
 			TableName: &e.table, IndexName: aws.String(dynamo.AttentionIndex),

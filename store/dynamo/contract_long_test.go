@@ -14,7 +14,7 @@ func TestStoreKeepsTheContractWhereRefusalsBringNoItem(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	storetest.Run(t, storetest.Rig{
-		Open:       func() (dedupe.Store, error) { return r.silent(t), nil },
-		DropResult: r.dropResult, ReadsAfterRefusal: true,
+		Open:              func() (dedupe.Store, error) { return r.silent(t), nil },
+		ReadsAfterRefusal: true,
 	})
 }

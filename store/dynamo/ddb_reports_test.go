@@ -320,13 +320,12 @@ func TestDDB13_SizeOfTheRecordIsToldFromThatOfOthers(t *testing.T) {
 		at int
 		is error
 	}{
-		"the record": {0, dedupe.ErrTooLarge}, "its result": {1, dedupe.ErrTooLarge},
-		"another": {2, dedupe.ErrRejected},
+		"the record": {0, dedupe.ErrTooLarge}, "another": {1, dedupe.ErrRejected},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r till) {
 				_, next, expect := r.claimed(t, "large")
-				codes := []string{"None", "None", "None"}
+				codes := []string{"None", "None"}
 				codes[c.at] = "ValidationError"
 				body := strings.ReplaceAll(reasons(codes...), `"why"`,
 					`"Item size has exceeded the maximum allowed size"`)

@@ -110,8 +110,8 @@ func (d *decoder) expiry() time.Time {
 	return time.Unix(n, 0).UTC()
 }
 
-// decode turns an item into a record. For a separately stored result, Result holds only the record's own fields and the
-// pointer. The schema is checked first, because nothing else in an item of a newer schema can be interpreted.
+// decode turns an item into a record. The schema is checked first, because nothing else in an item of a newer schema
+// can be interpreted.
 func decode(key dedupe.Key, it item) (rec dedupe.Record, err error) {
 	d := &decoder{item: it}
 	schema := int(d.number(attrSchema))
@@ -145,14 +145,9 @@ func decode(key dedupe.Key, it item) (rec dedupe.Record, err error) {
 		AttentionAt: d.millis(attrAttentionAt), FirstAttemptAt: d.millis(attrFirstAttempt),
 		CreatedAt: d.millis(attrCreatedAt), ClaimedAt: d.millis(attrClaimedAt), ExpiresAt: d.expiry(),
 	}
-	var where *pointer
-	rec.Result, where = d.result()
+	rec.Result = d.result()
 	if d.err != nil {
 		return dedupe.Record{}, d.err
-	}
-	if where != nil {
-		where.expires = expiryOf(&rec) // record and part share one expiry
-		rec.Result.Apart = where.note()
 	}
 	return rec, nil
 }

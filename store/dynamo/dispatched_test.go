@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sort"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// What an operation is to send keeps its record, and the item beside it, from expiring. Once it is sent both expire,
-// and nothing else is left: an item that stays is paid for, and holds what a customer was answered, for ever.
+// Unsent messages keep their record from expiring. Once they are sent it must expire, because it holds what a customer
+// was answered.
 func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 	t.Parallel()
 	reply := dedupe.Outgoing{To: "replies", Body: []byte("done")}
@@ -75,8 +76,8 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 				if _, err := l.Dispatch(t.Context(), rec, false); err != nil {
 					t.Fatal(err)
 				}
-				if kept, all := r.lasting(t); kept != 0 || all != 2 {
-					t.Errorf("%d of %d items never expire, want none of 2", kept, all)
+				if kept, all := r.lasting(t); kept != 0 || all != 1 {
+					t.Errorf("%d of %d items never expire, want none of 1", kept, all)
 				}
 				pass(6*24*time.Hour + 23*time.Hour) // until shortly before the record is forgotten
 				if got := replayed(t, l, want(t, l, key, `{}`, dedupe.OutcomeReplay)); got != string(large.Body) {
@@ -85,57 +86,6 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 			})
 		})
 	}
-}
-
-// checkSent is the same for two ways, and every server: its own item of the result expires with the record.
-func checkSent(t *testing.T, e env) {
-	sender := outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return nil })
-	for _, replay := range []bool{false, true} {
-		l, key := newLedger(t, e.store, dedupe.Config{Outbox: outbox.New(sender)}), keyOf(t)
-		key.ID += fmt.Sprint(replay)
-		set := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation.Run(t.Context(),
-			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-				return dedupe.Result{Body: []byte(noise(1, 5000))}, outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
-			}, dedupe.RunOptions{})
-		rec := set.Record
-		if replay {
-			rec = want(t, l, key, `{}`, dedupe.OutcomeReplay).Record
-		}
-		if _, err := l.Dispatch(t.Context(), rec, replay); err != nil {
-			t.Fatal(err)
-		}
-		part, record := e.item(t, e.apart(t, key)), e.item(t, key.StoreID())
-		got, want := fmt.Sprint(wireValue(t, part["expires_at"])), fmt.Sprint(wireValue(t, record["expires_at"]))
-		if got != want || record["expires_at"] == nil {
-			t.Errorf("sent by a duplicate %t: the result expires at %s, want with its record at %s", replay, got, want)
-		}
-	}
-}
-
-// A try of the completion that was lost on its way, and lands once the messages are sent, does not make its result stay
-// for ever.
-func TestLateCompletionKeepsNothingForEver(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
-		claimed := sample(t, "claimed")
-		r.put(t, dedupe.AbsentAt(noon), claimed)
-		completed := claimed.Clone()
-		completed.State, completed.Revision, completed.Outgoing, completed.LockedUntil = dedupe.StateCompleted,
-			"rev-C", 1, noon
-		completed.Result = &dedupe.Result{Body: []byte(noise(1, 5000)), Outgoing: []dedupe.Outgoing{{To: "replies"}}}
-		expect := dedupe.AtRevision(claimed.Revision).ByOwner()
-		r.put(t, expect, completed)
-		sent := completed.Clone()
-		sent.Revision, sent.DispatchedAt, sent.ExpiresAt = "rev-D", noon, noon.Add(time.Hour)
-		r.put(t, dedupe.AtRevision(completed.Revision), sent)
-		if _, err := r.store.Swap(t.Context(), completed.Key, expect, completed); !errors.Is(err, dedupe.ErrConflict) {
-			t.Errorf("the late try: got %v, want a conflict", err)
-		}
-		if kept, all := r.lasting(t); kept != 0 || all != 2 {
-			t.Errorf("%d of %d items never expire, want none of 2", kept, all)
-		}
-	})
 }
 
 // lasting counts the items that never expire.
@@ -151,4 +101,38 @@ func (r rig) lasting(t *testing.T) (lasting, all int) {
 		}
 	}
 	return lasting, len(out.Items)
+}
+
+// Result and messages share one item. Near its limit the body may be left out, but the operation completes, every
+// message goes out, and the record still has room to say so.
+func TestMessagesSurviveAResultThatFillsTheItem(t *testing.T) {
+	t.Parallel()
+	message := dedupe.Outgoing{To: "replies", Body: make([]byte, outbox.MaxBytes-100)}
+	r, sent := newRig(t), 0
+	sender := outbox.SendFunc(func(_ context.Context, d outbox.Dispatch) error {
+		sent = len(d.Messages[0].Body)
+		return nil
+	})
+	l := newLedger(t, r.store, dedupe.Config{MaxResult: 1 << 20, Outbox: outbox.New(sender)})
+	leftOut := func(size int) bool {
+		key := dedupe.Key{Operation: "refund", ID: fmt.Sprint(size)}
+		want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation.Run(t.Context(),
+			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{Body: make([]byte, size)}, outbox.Send(ctx, op, message)
+			}, dedupe.RunOptions{})
+		sent = 0
+		rec, err := l.Dispatch(t.Context(), r.load(t, key), true)
+		if err != nil || rec.State != dedupe.StateCompleted || rec.Undispatched() || sent != len(message.Body) {
+			t.Fatalf("a body of %d bytes: got %v, %v and %d bytes sent, want all sent", size, rec.State, err, sent)
+		}
+		omitted := rec.Result.Omitted == dedupe.OmittedTooLarge
+		if got := len(rec.Result.Body); omitted && got != 0 || !omitted && got != size {
+			t.Fatalf("a body of %d bytes: got %d stored, want all, or none and the reason", size, got)
+		}
+		return omitted
+	}
+	// The search tries the largest body that is kept, and the next larger one.
+	if first := sort.Search(dynamo.ItemLimit, leftOut); first <= 256<<10 || first == dynamo.ItemLimit {
+		t.Errorf("bodies are left out from %d bytes on, want between the default MaxResult and an item's size", first)
+	}
 }

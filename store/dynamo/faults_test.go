@@ -16,18 +16,11 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
-
-// ofRecords are the puts of records, and not those of results apart, which compare a digest.
-func ofRecords(c awstest.Call) bool { return !strings.Contains(string(c.Body), "#digest") }
-
-// ofResults are the reads of results apart.
-func ofResults(c awstest.Call) bool { return strings.Contains(string(c.Body), `{"id":{"S":"r`) }
 
 // The first try lands, its answer is lost, and the SDK's repeat is refused by it.
 func TestDDB01_ARepeatRefusedByItsOwnFirstTryIsSuccess(t *testing.T) {
@@ -35,20 +28,15 @@ func TestDDB01_ARepeatRefusedByItsOwnFirstTryIsSuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		l, key, runs := newLedger(t, r.store, dedupe.Config{}), keyOf(t), 0
-		drop := func(operation string) {
-			f := awstest.DropAnswer(operation).Once()
-			f.Match = ofRecords
-			r.server.Inject(f)
-		}
-		drop("PutItem")
+		r.server.Inject(awstest.DropAnswer("PutItem").Once())
 		var a dedupe.Answer
 		r.requests(t, "claim", 2, func() { a = claim(t, l, key, `{}`) })
 		if a.Outcome != dedupe.OutcomeClaimed {
 			t.Fatalf("the claim is %v, want claimed: it met itself", a.Outcome)
 		}
-		drop("PutItem")
+		r.server.Inject(awstest.DropAnswer("PutItem").Once())
 		var set dedupe.Report
-		r.requests(t, "completion with a result apart", 1+2, func() { // and what was just written is not read back
+		r.requests(t, "completion", 2, func() { // and what was just written is not read back
 			set = a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				runs++
 				return dedupe.Result{Body: []byte(noise(1, 3000))}, nil
@@ -150,9 +138,7 @@ func TestDDB17_StaleReadsNeverHideTheWinner(t *testing.T) {
 				pass(10 * time.Millisecond)
 				want(t, l, key, `{}`, dedupe.OutcomeBusy)
 				run(t, op, dedupe.Result{Body: make([]byte, 3000)}, nil)
-				if a := want(t, l, key, `{}`, dedupe.OutcomeReplay); a.Record.Result.Unavailable {
-					t.Error("the result apart was read from the past")
-				}
+				want(t, l, key, `{}`, dedupe.OutcomeReplay)
 				if rec, err := l.Load(t.Context(), key); err != nil || rec.State != dedupe.StateCompleted {
 					t.Errorf("Load finds %v, %v, want completed", rec.State, err)
 				}
@@ -250,7 +236,7 @@ func TestDDB20_StalledAttemptIsRefusedByItsSuccessor(t *testing.T) {
 
 func TestLIF18_LateOutcomeNeverReplacesTheSuccessors(t *testing.T) {
 	t.Parallel()
-	for name, size := range map[string]int{"results inside": 10, "results apart": 5000} {
+	for name, size := range map[string]int{"small results": 10, "large results": 5000} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) { lateOutcome(t, newRig(t), size) })
@@ -300,71 +286,6 @@ func lateOutcome(t *testing.T, r rig, size int) {
 	if late.Fence() >= successor.Fence() {
 		t.Errorf("the fence went from %d to %d, want it to rise", late.Fence(), successor.Fence())
 	}
-}
-
-// A reconciler settles a record while its owner, late, reports another result: whoever wins, its own result is
-// replayed.
-func TestTwoResultsOfOneOwnerDoNotMix(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
-		owner := sample(t, "completed")
-		owner.Result.Body = []byte(strings.Repeat("A", 5000))
-		reconciler := owner.Clone()
-		reconciler.Revision, reconciler.Result.Body = "rev-R", []byte(strings.Repeat("R", 5000))
-		r.put(t, dedupe.AbsentAt(noon), reconciler)
-		_, err := r.store.Swap(t.Context(), owner.Key, dedupe.AtRevision("rev-B"), owner)
-		if !errors.Is(err, dedupe.ErrConflict) {
-			t.Fatalf("got %v, want a conflict", err)
-		}
-		r.wantStored(t, owner.Key, reconciler)
-	})
-}
-
-// A crash between the two puts leaves a result without a completion: it says whose it is, and expires.
-func TestResultWithoutCompletionSaysWhoseItIs(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
-		claimed := sample(t, "claimed")
-		r.put(t, dedupe.AbsentAt(noon), claimed)
-		rec := sample(t, "large")
-		f := awstest.FailBefore("PutItem", 500, "InternalServerError")
-		f.Match = ofRecords
-		r.server.Inject(f)
-		_, err := r.store.Swap(t.Context(), rec.Key, dedupe.AtRevision(claimed.Revision).ByOwner(), rec)
-		if err == nil || errors.Is(err, dedupe.ErrConflict) {
-			t.Fatalf("got %v, want an error that leaves it open", err)
-		}
-		r.wantStored(t, rec.Key, claimed)
-		_, part := mustItems(t, rec)
-		left := r.item(t, part["id"].(*types.AttributeValueMemberS).Value)
-		if !equalJSON(t, wireMap(t, left), wireMap(t, part)) || left["owner"] == nil || left["expires_at"] == nil {
-			t.Errorf("left is %v, want the result with its owner and expiry", left)
-		}
-	})
-}
-
-// A result that cannot be read for the moment is an error, not a missing one.
-func TestUnreadableResultIsNoMissingResult(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
-		rec := sample(t, "large")
-		r.put(t, dedupe.AbsentAt(noon), rec)
-		f := awstest.FailBefore("GetItem", 500, "InternalServerError")
-		f.Match = ofResults
-		remove := r.server.Inject(f)
-		stored := r.load(t, rec.Key)
-		if got, err := r.store.FetchResult(t.Context(), stored); err == nil {
-			t.Errorf("FetchResult: got %+v, want an error", got)
-		}
-		if got, ok, err := r.store.FindResult(t.Context(), sample(t, "claimed")); err == nil || ok {
-			t.Errorf("FindResult: got %+v, %t, want an error", got, ok)
-		}
-		remove()
-		r.wantStored(t, rec.Key, rec)
-	})
 }
 
 func TestCallsAreRepeatedAFewTimesOnly(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"strings"
 	"testing"
 	"time"
 	"unicode/utf8"
@@ -70,16 +69,13 @@ func FuzzRoundTrip(f *testing.F) {
 				Headers: map[string]string{header: reason, owner: id}, Body: body,
 			}
 		}
-		record, part, err := dynamo.Items(&rec)
+		record, err := dynamo.Encode(&rec)
 		if err != nil {
 			t.Skip("refused: ", err)
 		}
-		got, apart, err := dynamo.Decode(rec.Key, unwire(t, wire(t, record)))
+		got, err := dynamo.Decode(rec.Key, unwire(t, wire(t, record)))
 		if err != nil {
 			t.Fatalf("what was written cannot be read: %v", err)
-		}
-		if apart != "" {
-			got.Result = resultOf(t, rec.Key, part)
 		}
 		if !reflect.DeepEqual(got, rec) {
 			t.Errorf("got\n%+v, result %+v\nwant\n%+v, result %+v", got, got.Result, rec, rec.Result)
@@ -87,22 +83,10 @@ func FuzzRoundTrip(f *testing.F) {
 	})
 }
 
-// resultOf reads the result of an item in which it is apart.
-func resultOf(tb testing.TB, key dedupe.Key, part dynamo.Item) *dedupe.Result {
-	tb.Helper()
-	host, _ := mustItems(tb, dedupe.Record{Schema: 1, Key: key, State: dedupe.StateCompleted})
-	host["result"] = unwire(tb, wire(tb, part))["result"]
-	rec, _, err := dynamo.Decode(key, host)
-	if err != nil {
-		tb.Fatalf("the result apart cannot be read: %v", err)
-	}
-	return rec.Result
-}
-
 // FuzzDecode: no item makes the decoder panic, and one that is read is written back to an equal record.
 func FuzzDecode(f *testing.F) {
 	for _, rec := range samples() {
-		record, _, err := dynamo.Items(&rec)
+		record, err := dynamo.Encode(&rec)
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -117,8 +101,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
-		stored, _, _ := strings.Cut(string(file), "\n}\n") // a result apart follows
-		f.Add([]byte(stored + "\n}"))
+		f.Add(file)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		var raw map[string]json.RawMessage
@@ -134,15 +117,15 @@ func FuzzDecode(f *testing.F) {
 			it[name] = v
 		}
 		key := fullRecord().Key
-		rec, apart, err := dynamo.Decode(key, it)
-		if err != nil || apart != "" {
+		rec, err := dynamo.Decode(key, it)
+		if err != nil {
 			return
 		}
-		record, part, err := dynamo.Items(&rec)
-		if err != nil || part != nil {
+		record, err := dynamo.Encode(&rec)
+		if err != nil {
 			return
 		}
-		again, _, err := dynamo.Decode(key, record)
+		again, err := dynamo.Decode(key, record)
 		if err != nil || !reflect.DeepEqual(again, rec) {
 			t.Errorf("read %+v, written and read again %+v, %v", rec, again, err)
 		}

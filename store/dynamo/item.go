@@ -132,7 +132,7 @@ func (e *encoder) millis(name string, t time.Time) {
 	}
 }
 
-// encode makes the item of a record, without its result.
+// encode makes the item of a record.
 func encode(rec *dedupe.Record) (item, error) {
 	e := encoder{ // preallocate, because growing is costly
 		item: make(item, 24), texts: make([]types.AttributeValueMemberS, 0, 12),
@@ -178,10 +178,13 @@ func encode(rec *dedupe.Record) (item, error) {
 	} else if rec.AwaitsRelay() {
 		e.text(attrShard, relayPrefix+shardName(shardOf(rec.Key)))
 	}
-	return e.item, nil
+	if rec.Result != nil {
+		e.item[attrResult] = &types.AttributeValueMemberM{Value: encodeResult(*rec.Result)}
+	}
+	return e.item, checkSize(e.item)
 }
 
-// identity encodes the attributes that a record shares with its separate result.
+// identity encodes the key, schema, owner and expiry.
 func (e *encoder) identity(rec *dedupe.Record) error {
 	e.text(attrID, rec.Key.StoreID())
 	e.set(attrSchema, int64(rec.Schema))

@@ -82,7 +82,7 @@ func checkOperation(t *testing.T, e env) {
 
 func checkResultBytes(t *testing.T, e env) {
 	body := `{"at":1556893286484340854, "id":9007199254740993,"x":0.1 ,"y":1e22,"z":100.00}`
-	for name, filling := range map[string]string{"inside": "", "apart": noise(1, 2000)} {
+	for name, filling := range map[string]string{"small": "", "large": noise(1, 2000)} {
 		t.Run(name, func(t *testing.T) {
 			key := keyOf(t)
 			op := want(t, newLedger(t, e.store, dedupe.Config{}), key, `{}`, dedupe.OutcomeClaimed).Operation

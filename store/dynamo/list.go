@@ -24,7 +24,7 @@ var errPage = errors.New("the page token is not from this store: begin with \"\"
 // calls, and an empty shard costs half a read unit. Unknown outcomes have the first eight shards to themselves.
 // The relay's list has sixteen more shards in the same index.
 //
-// Any other query is a Scan of at most a megabyte or Limit items, results that are stored apart included.
+// Any other query is a Scan of at most a megabyte or Limit items.
 // It costs half a read unit for each 4 KiB read.
 func (s *Store) List(ctx context.Context, q dedupe.Query) (found dedupe.Listing, err error) {
 	what := "scan"

@@ -35,7 +35,7 @@ func pages(t *testing.T, page func(page string) (dedupe.Listing, error)) (ids []
 	}
 }
 
-// many are records of all states, with every combination of what a scan looks at, some with results apart.
+// many are records of all states, with every combination of what a scan looks at, some with large results.
 func many(rnd *rand.Rand, n int) []dedupe.Record {
 	recs := make([]dedupe.Record, n)
 	some := func(at time.Time) time.Time {
@@ -104,8 +104,7 @@ func TestListingUnknownOutcomesReadsNoOtherRecord(t *testing.T) {
 	})
 }
 
-// The filter expression and Finds say the same, to the millisecond; segments divide the table; results apart are no
-// records.
+// The filter expression and Finds say the same, to the millisecond; segments divide the table.
 func TestScanFindsWhatFindsSays(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

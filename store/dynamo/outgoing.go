@@ -1,10 +1,6 @@
 package dynamo
 
 import (
-	"hash"
-	"strconv"
-	"time"
-
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -80,20 +76,4 @@ func (d *decoder) outgoing(name string) []dedupe.Outgoing {
 		}
 	}
 	return messages
-}
-
-func putOutgoing(h hash.Hash, messages []dedupe.Outgoing) {
-	put(h, strconv.FormatBool(messages == nil), strconv.Itoa(len(messages)))
-	for _, m := range messages {
-		put(h, m.To, m.Key, m.Group, m.ID, m.Encoding, strconv.Itoa(m.Size), millisText(m.CreatedAt))
-		putPairs(h, m.Attributes)
-		put(h, strconv.FormatBool(m.Body == nil), string(m.Body))
-	}
-}
-
-func millisText(t time.Time) string {
-	if t.IsZero() {
-		return ""
-	}
-	return strconv.FormatInt(t.UnixMilli(), 10)
 }

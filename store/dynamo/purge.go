@@ -15,8 +15,8 @@ import (
 // purgers is the number of concurrent deletes.
 const purgers = 8
 
-// Purge deletes the expired records and separate results of one page. Each delete is conditional on expiry, so a key
-// that was claimed again keeps its new record. Purge needs dynamodb:Scan and dynamodb:DeleteItem.
+// Purge deletes the expired records of one page. Each delete is conditional on expiry, so a key that was claimed again
+// keeps its new record. Purge needs dynamodb:Scan and dynamodb:DeleteItem.
 //
 // It is safe to interrupt Purge and run it again.
 func (s *Store) Purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error) {
@@ -79,22 +79,14 @@ func (s *Store) purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error
 	return done, failed
 }
 
-// Remove deletes a record that has expired by the given time, along with any separate result. Call it after archiving
-// the record. done is false if the record has not expired, has changed, or is already gone.
+// Remove deletes a record that has expired by the given time. Call it after archiving the record. done is false if the
+// record has not expired, has changed, or is already gone.
 func (s *Store) Remove(ctx context.Context, rec dedupe.Record, expiredBy time.Time) (done bool, err error) {
 	c := condition{
 		expression: attrExpiresAt + " <= :by AND " + attrRevision + " = :revision",
 		values:     item{":by": numberValue(expiredBy.Unix()), ":revision": textValue(rec.Revision)},
 	}
 	done, err = s.deleteIf(ctx, textValue(rec.Key.StoreID()), c)
-	if err == nil && done && rec.Result != nil && rec.Result.Apart != "" {
-		var where pointer
-		if where, err = pointerOf(rec.Result.Apart); err == nil {
-			_, err = s.deleteIf(ctx, textValue(where.id), condition{
-				expression: attrExpiresAt + " <= :by", values: item{":by": numberValue(expiredBy.Unix())},
-			})
-		}
-	}
 	if err != nil {
 		return done, s.failed("delete a record of", err)
 	}

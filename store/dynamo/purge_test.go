@@ -16,7 +16,7 @@ import (
 // over is when records here expire: in whole seconds, as they are stored.
 var over = noon.Truncate(time.Second)
 
-// Browse gives the records that were asked for, whole, and no results apart.
+// Browse gives the records that were asked for, whole.
 func TestBrowseGivesWholeRecords(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -76,7 +76,7 @@ func (r rig) purge(t *testing.T, by time.Time, limit int) (deleted int) {
 	}
 }
 
-// S26: what has expired goes, with its result apart, and nothing else does.
+// S26: what has expired goes, and nothing else does.
 func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -90,15 +90,15 @@ func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 			}
 		}
 		looked, err := r.store.Purge(t.Context(), dedupe.Purge{ExpiredBy: over, DryRun: true})
-		if err != nil || looked.Deleted < old {
-			t.Errorf("a look: got %+v, %v, want %d at least", looked, err, old)
+		if err != nil || looked.Deleted != old {
+			t.Errorf("a look: got %+v, %v, want %d", looked, err, old)
 		}
 		items := len(r.server.Table(r.table).Items)
 		if got := r.purge(t, over.Add(-time.Second), 7); got != 0 {
 			t.Errorf("deleted %d before the time", got)
 		}
-		if got := r.purge(t, over, 7); got < old || len(r.server.Table(r.table).Items) != items-got {
-			t.Errorf("deleted %d items, want %d records and their results", got, old)
+		if got := r.purge(t, over, 7); got != old || len(r.server.Table(r.table).Items) != items-got {
+			t.Errorf("deleted %d items, want %d", got, old)
 		}
 		left, _, _ := pages(t, func(page string) (dedupe.Listing, error) {
 			return r.store.Browse(t.Context(), dedupe.Browse{Page: page})
@@ -205,10 +205,6 @@ func TestStripLeavesTheRecord(t *testing.T) {
 			if done, err := r.store.Strip(t.Context(), c.rec); err != nil || done != c.want {
 				t.Errorf("revision %s, expires %v: got %v, %v, want %v",
 					c.rec.Revision, c.rec.ExpiresAt, done, err, c.want)
-			}
-			items := len(r.server.Table(r.table).Items)
-			if items != 2 && !c.want && r.load(t, rec.Key).Revision == copied.Revision {
-				t.Errorf("%d items are left of a record that was to stay as it is", items)
 			}
 		}
 		left := r.load(t, rec.Key)

@@ -29,9 +29,9 @@ func wantEncodedAsByTheSDK(t *testing.T, in *dynamodb.PutItemInput) {
 func TestEverySampleIsEncodedAsByTheSDK(t *testing.T) {
 	t.Parallel()
 	for _, rec := range samples() {
-		record, part := mustItems(t, rec)
+		record := mustEncode(t, rec)
 		wantEncodedAsByTheSDK(t, &dynamodb.PutItemInput{
-			TableName: aws.String("records"), Item: record, ExpressionAttributeValues: part,
+			TableName: aws.String("records"), Item: record, ExpressionAttributeValues: record,
 		})
 	}
 }

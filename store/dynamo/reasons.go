@@ -12,7 +12,7 @@ import (
 
 // cancelled interprets a cancelled transaction. The record's reason decides if it is clear; otherwise the worst does.
 func (s *Store) cancelled(
-	ctx context.Context, expect dedupe.Expect, next *dedupe.Record, err *types.TransactionCanceledException, own int,
+	ctx context.Context, expect dedupe.Expect, next *dedupe.Record, err *types.TransactionCanceledException,
 ) (*dedupe.Record, error) {
 	reasons := err.CancellationReasons
 	if len(reasons) > 0 && aws.ToString(reasons[0].Code) == reasonCondition {
@@ -30,7 +30,7 @@ func (s *Store) cancelled(
 		return s.byRecord(ctx, expect, next, fmt.Errorf("nothing was written, the server does not say why: %w", err))
 	}
 	c := &CancelledError{
-		Index: max(i-own, -1), Code: aws.ToString(reasons[i].Code),
+		Index: i - 1, Code: aws.ToString(reasons[i].Code),
 		Message: aws.ToString(reasons[i].Message), Item: reasons[i].Item, err: err,
 	}
 	if c.Is(dedupe.ErrRejected) {

@@ -1,21 +1,16 @@
 package dynamo
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
-	"hash"
 	"maps"
 	"slices"
-	"strconv"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// Members of the attribute result. A separate result is stored whole in its own item. The record then omits headers,
-// body and messages, and gains the last two members of this list.
+// Members of the attribute result.
 const (
 	resStatus      = "status"       // N
 	resContentType = "content_type" // S
@@ -24,13 +19,11 @@ const (
 	resBody        = "body"         // B
 	resReplay      = "replay"       // S
 	resValidUntil  = "valid_until"  // N
-	resOutgoing    = "outgoing"     // L of M: see outgoing.go; empty where they are apart
+	resOutgoing    = "outgoing"     // L of M: see outgoing.go
 	resEncoding    = "encoding"     // S
 	resSize        = "size"         // N
 	resBlob        = "blob"         // S
 	resBlobDigest  = "blob_digest"  // B
-	resApart       = "apart"        // S, the id of the other item
-	resDigest      = "digest"       // B, SHA-256 of the whole result: see digestOf
 )
 
 // resMembers lists the members that this release knows.
@@ -38,10 +31,9 @@ var resMembers = map[string]bool{ //nolint:gochecknoglobals // never written
 	resStatus: true, resContentType: true, resOmitted: true, resHeaders: true,
 	resBody: true, resReplay: true, resValidUntil: true,
 	resOutgoing: true, resEncoding: true, resSize: true, resBlob: true,
-	resBlobDigest: true, resApart: true, resDigest: true,
+	resBlobDigest: true,
 }
 
-// encodeResult encodes the content of a result, without the pointer to its part.
 func encodeResult(res dedupe.Result) item {
 	e := encoder{item: item{}}
 	e.number(resStatus, int64(res.Status))
@@ -78,15 +70,15 @@ func (e *encoder) pairs(name string, v map[string]string) {
 }
 
 // result reads the attribute result; nil where there is none.
-func (d *decoder) result() (*dedupe.Result, *pointer) {
+func (d *decoder) result() *dedupe.Result {
 	v, ok := d.item[attrResult]
 	if !ok {
-		return nil, nil
+		return nil
 	}
 	m, ok := v.(*types.AttributeValueMemberM)
 	if !ok {
 		d.fail(attrResult, "is no map")
-		return nil, nil
+		return nil
 	}
 	in := &decoder{item: m.Value}
 	in.onlyKnown("result", resMembers)
@@ -96,14 +88,10 @@ func (d *decoder) result() (*dedupe.Result, *pointer) {
 		Size: int(in.number(resSize)), Blob: in.text(resBlob), BlobDigest: in.bytes(resBlobDigest),
 		Headers: in.pairs(resHeaders), Body: in.bytes(resBody), Outgoing: in.outgoing(resOutgoing),
 	}
-	where := in.pointer()
-	if where != nil {
-		res.Headers, res.Body, res.Outgoing = nil, nil, nil
-	}
 	if d.under(attrResult, in) {
-		return nil, nil
+		return nil
 	}
-	return res, where
+	return res
 }
 
 // onlyKnown refuses unknown members. A later release may add one that the result needs, such as a body in another form.
@@ -166,45 +154,4 @@ func (d *decoder) bytes(name string) []byte {
 		return []byte{}
 	}
 	return b.Value
-}
-
-// digestOf hashes every field of a result with its length, so that different results get different digests. It does not
-// hash the attributes, because servers may format a number in several ways. It skips Apart, which is only a location.
-func digestOf(res dedupe.Result) []byte {
-	h := sha256.New()
-	plain := isPlain(res)
-	if !plain { // digests stored by the first release must stay valid
-		put(h, "claimonce result 2",
-			string(res.Replay), millisText(res.ValidUntil), res.Encoding, strconv.Itoa(res.Size), res.Blob)
-		put(h, strconv.FormatBool(res.BlobDigest == nil), string(res.BlobDigest))
-		putOutgoing(h, res.Outgoing)
-	}
-	put(h, strconv.Itoa(res.Status))
-	put(h, res.ContentType)
-	put(h, res.Omitted)
-	putPairs(h, res.Headers)
-	put(h, strconv.FormatBool(res.Body == nil))
-	_, _ = h.Write(res.Body) // the last one needs no length
-	return h.Sum(nil)
-}
-
-// isPlain reports whether a result uses only the fields of the first release.
-func isPlain(res dedupe.Result) bool {
-	return res.Replay == "" && res.ValidUntil.IsZero() && res.Outgoing == nil &&
-		res.Encoding == "" && res.Size == 0 && res.Blob == "" &&
-		res.BlobDigest == nil
-}
-
-func put(h hash.Hash, parts ...string) {
-	for _, p := range parts {
-		_, _ = h.Write(binary.BigEndian.AppendUint64(nil, uint64(len(p))))
-		_, _ = h.Write([]byte(p))
-	}
-}
-
-func putPairs(h hash.Hash, v map[string]string) {
-	put(h, strconv.FormatBool(v == nil), strconv.Itoa(len(v)))
-	for _, name := range slices.Sorted(maps.Keys(v)) {
-		put(h, name, v[name])
-	}
 }

@@ -1,10 +1,36 @@
 package dynamo
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/dedupe"
 )
+
+const (
+	// itemLimit: https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/Constraints.html
+	itemLimit = 400 << 10
+	// idLimit of a partition key, in bytes: same page.
+	idLimit = 2048
+	// resultLimit leaves room for the other attributes at their largest. A completed record still grows, for example
+	// when its messages are marked as sent, and that write must fit too.
+	resultLimit = itemLimit - 9<<10
+)
+
+// checkSize refuses an item that DynamoDB cannot hold. The ledger then completes the operation without the body.
+func checkSize(it item) error {
+	if n := itemSize(it); n > itemLimit {
+		return fmt.Errorf("%w: an item of %d bytes with its names, where DynamoDB holds %d",
+			dedupe.ErrTooLarge, n, itemLimit)
+	}
+	if n := valueSize(it[attrResult]); n > resultLimit {
+		return fmt.Errorf("%w: a result of %d bytes with its headers and messages, where an item has room for %d",
+			dedupe.ErrTooLarge, n, resultLimit)
+	}
+	return nil
+}
 
 // itemSize is what an item counts for billing and for the limit, by
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/CapacityUnitCalculations.html

@@ -19,13 +19,13 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// MaxWith is the most writes that [Store.SwapWith] accepts. A transaction holds 100, and the record and a separate
-// result need two. See https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_TransactWriteItems.html
-const MaxWith = 98
+// MaxWith is the most writes that [Store.SwapWith] accepts. A transaction holds 100, and the record needs one.
+// See https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_TransactWriteItems.html
+const MaxWith = 99
 
 // SwapWith commits a [Store.Swap] and other writes in one TransactWriteItems, which costs twice the units of single
-// writes. The transaction includes a separately stored result. Every retry must pass the same writes: see
-// [dedupe.Transaction]. Without other writes, SwapWith is a plain Swap.
+// writes. Every retry must pass the same writes: see [dedupe.Transaction]. Without other writes, SwapWith is a plain
+// Swap.
 //
 // If one of the other writes is refused, the error wraps [dedupe.ErrRejected] and a [*CancelledError]. If no retry can
 // help, it wraps [dedupe.ErrSetup]. For example, a write to the records' own table is refused before any call. SwapWith
@@ -46,19 +46,19 @@ func (s *Store) SwapWith(
 func (s *Store) swapWith(
 	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next *dedupe.Record, with []types.TransactWriteItem,
 ) (*dedupe.Record, error) {
-	record, part, err := encodeFor(key, next)
+	record, err := encodeFor(key, next)
 	if err == nil {
-		err = s.checkWith(with, record, part)
+		err = s.checkWith(with, next.Key)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if part != nil { // see ownWrites
-		relocate(record, part, partID(next, digestOf(*next.Result)))
-	} else if err := s.ready(ctx, expect, next, record, nil); err != nil {
-		return nil, err
-	}
-	own := s.ownWrites(expect, record, part)
+	c := conditionOf(expect)
+	own := []types.TransactWriteItem{{Put: &types.Put{
+		TableName: &s.table, Item: record,
+		ConditionExpression: &c.expression, ExpressionAttributeNames: c.names, ExpressionAttributeValues: c.values,
+		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
+	}}}
 	in := &dynamodb.TransactWriteItemsInput{
 		ClientRequestToken: aws.String(tokenOf(next)), TransactItems: append(own, with...),
 	}
@@ -68,28 +68,12 @@ func (s *Store) swapWith(
 		if !ok {
 			return s.uncancelled(ctx, expect, next, err)
 		}
-		current, err := s.cancelled(ctx, expect, next, cancelled, len(own))
+		current, err := s.cancelled(ctx, expect, next, cancelled)
 		if c, ok := errors.AsType[*CancelledError](err); !ok || c.Code != reasonConflict ||
 			try == conflictTries || !pause(ctx, try) {
 			return current, err
 		}
 	}
-}
-
-// ownWrites returns the record's write, then that of a separate result. The result belongs inside the transaction,
-// because here a handler's return proves no effect. It uses the id that [Store.FindResult] ignores, so its put needs no
-// condition. A failure of such a condition could not be told from the record's.
-func (s *Store) ownWrites(expect dedupe.Expect, record, part item) []types.TransactWriteItem {
-	c := conditionOf(expect)
-	own := []types.TransactWriteItem{{Put: &types.Put{
-		TableName: &s.table, Item: record,
-		ConditionExpression: &c.expression, ExpressionAttributeNames: c.names, ExpressionAttributeValues: c.values,
-		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
-	}}}
-	if part != nil {
-		own = append(own, types.TransactWriteItem{Put: &types.Put{TableName: &s.table, Item: part}})
-	}
-	return own
 }
 
 // tokenOf is the same for every retry of a write. DynamoDB remembers it for ten minutes (API reference of

@@ -14,7 +14,7 @@ import (
 // checkWith refuses writes that must not accompany a record, or that DynamoDB would refuse with an unhelpful message.
 // Nothing is sent. It counts as a rejection because every retry brings the same writes, so waiting would only hold the
 // lease.
-func (s *Store) checkWith(with []types.TransactWriteItem, own ...item) error {
+func (s *Store) checkWith(with []types.TransactWriteItem, own dedupe.Key) error {
 	if len(with) > MaxWith {
 		return fmt.Errorf("%w: %w: %d writes beside the record, at most %d are possible in one transaction: "+
 			"move some writes out of it", dedupe.ErrRejected, dedupe.ErrSetup, len(with), MaxWith)
@@ -27,7 +27,7 @@ func (s *Store) checkWith(with []types.TransactWriteItem, own ...item) error {
 	return nil
 }
 
-func (s *Store) checkWrite(w types.TransactWriteItem, own []item) error {
+func (s *Store) checkWrite(w types.TransactWriteItem, own dedupe.Key) error {
 	table, n := target(w)
 	switch {
 	case n != 1:
@@ -41,11 +41,8 @@ func (s *Store) checkWrite(w types.TransactWriteItem, own []item) error {
 		return fmt.Errorf("it writes to %s, which holds the records and nothing else: use a table of your own", table)
 	}
 	// DynamoDB refuses two operations on one item.
-	id, _ := textOf(w.ConditionCheck.Key[attrID])
-	for _, it := range own {
-		if owned, ok := textOf(it[attrID]); ok && owned == id {
-			return errors.New("it checks the very record that is written, whose condition is the store's: leave it out")
-		}
+	if id, _ := textOf(w.ConditionCheck.Key[attrID]); id == own.StoreID() {
+		return errors.New("it checks the very record that is written, whose condition is the store's: leave it out")
 	}
 	return nil
 }

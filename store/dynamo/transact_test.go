@@ -125,7 +125,7 @@ func checkTransactions(t *testing.T, r till) {
 	rival := next.Clone()
 	rival.Revision = "rev-" + rand.Text()
 	if current, err := r.swapWith(t, expect, rival, r.add("s-1")); !errors.Is(err, dedupe.ErrConflict) ||
-		!reflect.DeepEqual(whole(t, r.store, current), next) {
+		!reflect.DeepEqual(current, next) {
 		t.Errorf("a rival: got %+v, %v, want a conflict that shows the winner", current, err)
 	}
 	_, err = r.swapWith(t, dedupe.AtRevision(next.Revision), rival, r.add("s-1"), r.sold("s-2"))
@@ -153,7 +153,7 @@ func TestTransactionWritesAllOrNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r till) {
 				_, next, expect := r.claimed(t, name)
-				r.requests(t, "the transaction, a result apart with it", 1, func() {
+				r.requests(t, "the transaction", 1, func() {
 					got, err := r.swapWith(t, expect, next, r.add("s-1"), r.sold("s-2"))
 					if err != nil || !reflect.DeepEqual(got, next) {
 						t.Fatalf("got %+v, %v, want what was written", got, err)
@@ -217,7 +217,7 @@ func TestDDB13_ConflictShowsTheWinner(t *testing.T) {
 				r.put(t, expect, winner)
 				current, err := r.swapWith(t, expect, next, with(r))
 				if !errors.Is(err, dedupe.ErrConflict) || errors.Is(err, dedupe.ErrRejected) ||
-					!reflect.DeepEqual(whole(t, r.store, current), winner) {
+					!reflect.DeepEqual(current, winner) {
 					t.Errorf("got %+v, %v, want a conflict that shows the winner with its result", current, err)
 				}
 				if n := r.count(t, "s-1"); n != "0" {
@@ -340,7 +340,7 @@ func TestOtherWritesUnderOneTokenAreNoticed(t *testing.T) {
 			t.Errorf("got %q, %v, want a conflict with what landed", current.Revision, err)
 		}
 		// The token is used, and yet the record is as it was.
-		record, _ := mustItems(t, claim)
+		record := mustEncode(t, claim)
 		r.putItem(t, record)
 		_, err = r.swapWith(t, expect, next, r.add("s-2"))
 		if !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), "give the same ones") {
@@ -370,7 +370,7 @@ func TestWritesThatCannotBeBesideARecordAreRefusedWithoutACall(t *testing.T) {
 		two := r.add("s-1")
 		two.Delete = &types.Delete{TableName: &r.sales, Key: dynamo.Item{"sale": text("s-2")}}
 		for name, with := range map[string][]types.TransactWriteItem{
-			"at most 98":             many,
+			"at most 99":             many,
 			"write 1":                {r.add("s-1"), {}},
 			"2 of Put":               {two},
 			"names no table":         {{Delete: &types.Delete{Key: key}}},

@@ -100,10 +100,10 @@ func endingContext(p *probe) {
 			p.wantEnded("a context that ends during Swap", err, context.Canceled)
 		}
 		got := hs[1].load(before.Key)
-		switch d := hs[1].differs(got, after); {
+		switch d := diff(got, after); {
 		case err == nil && d != "":
 			p.errorf("Swap succeeded although its context ended, and Load differs: %s", d)
-		case d != "" && hs[1].differs(got, before) != "":
+		case d != "" && diff(got, before) != "":
 			p.errorf("a context that ended during Swap left neither the old record nor the new one: %s", d)
 		}
 	}

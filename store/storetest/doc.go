@@ -13,10 +13,9 @@
 // rules outside a test and returns an error. Use it to examine a server before trusting it, or to test the rules on
 // deliberately broken stores.
 //
-// Rules use random keys and delete nothing, except through [Rig.DropResult]. So one table serves all rules, even in
-// repeated or concurrent runs. A run makes about 5,000 calls if each takes a few milliseconds. Faster stores get up to
-// 20,000, because the races run for a set time. Stores read no clock, so no rule waits for one. Listings may lag, so
-// they are retried for a second.
+// Rules use random keys and delete nothing. So one table serves all rules, even in repeated or concurrent runs. A run
+// makes about 5,000 calls if each takes a few milliseconds. Faster stores get up to 20,000, because the races run for a
+// set time. Stores read no clock, so no rule waits for one. Listings may lag, so they are retried for a second.
 //
 // # What is not tested
 //
@@ -24,12 +23,11 @@
 //   - That the store leaves its client open. The rig does not expose the client.
 //   - That it starts no goroutine at all. One started on opening or at the first call is assumed to be the client's.
 //     A leak on every call is detected.
-//   - [dedupe.Result].Unavailable, without [Rig.DropResult].
 //   - Races that did not happen during the run. All handles are in one process.
 //   - That nothing is deleted before its ExpiresAt, over more time than the run takes.
-//   - [dedupe.SkewMeter] and [dynamo.Transactor]. Listing, scanning, and fetching and finding results are checked if
-//     the store has the methods. Otherwise their rules are skipped, with the reason. A method with the right name but
-//     the wrong signature breaks its rule, because nothing would call it.
+//   - [dedupe.SkewMeter] and [dynamo.Transactor]. Listing and scanning are checked if the store has the method List.
+//     Otherwise their rules are skipped, with the reason. A List with the wrong signature breaks these rules, because
+//     nothing would call it.
 //   - Details of one kind of store, such as indexes, item limits and set-up.
 //
 // Cover these in the store's own tests.

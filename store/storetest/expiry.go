@@ -97,7 +97,7 @@ func expiredIsShown(p *probe) {
 		stored := completed(newKey(), longAgo())
 		h.swap(dedupe.AbsentAt(longAgo()), stored)
 		handle{h.Store, q}.conflict("of an expired record", dedupe.AtRevision(newRevision()), next(stored), stored)
-		if d := h.differs(h.load(stored.Key), stored); d != "" {
+		if d := diff(h.load(stored.Key), stored); d != "" {
 			q.errorf("Load of an expired record: %s", d)
 		}
 		found := q.problems()

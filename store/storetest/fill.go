@@ -17,10 +17,10 @@ type filler struct {
 }
 
 // leave reports whether a rule cannot choose a field freely. Such a field is part of the identity or the condition,
-// names itself, belongs to the store, or is never stored.
+// names itself, or is never stored.
 func leave(path string) bool {
 	switch path {
-	case "Schema", "Key", "State", "Revision", "Result.Apart", "Result.Unavailable":
+	case "Schema", "Key", "State", "Revision", "Result.Unavailable":
 		return true
 	}
 	return false

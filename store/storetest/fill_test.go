@@ -31,15 +31,14 @@ func zeros(path string, v reflect.Value) (names []string) {
 	return names
 }
 
-// Unavailable is never stored, and Apart is the store's own; everything else must be filled, or a store that drops it
-// would pass.
+// Unavailable is never stored. Everything else must be filled, or a store that drops it would pass.
 func TestEveryFieldIsFilled(t *testing.T) {
 	t.Parallel()
 	rec, problems := storetest.Filled()
 	if len(problems) > 0 {
 		t.Errorf("got problems %q, want none", problems)
 	}
-	got, want := zeros("", reflect.ValueOf(rec)), []string{"Result.Apart", "Result.Unavailable"}
+	got, want := zeros("", reflect.ValueOf(rec)), []string{"Result.Unavailable"}
 	if !slices.Equal(got, want) {
 		t.Errorf("the fields %q are not filled, want only %q", got, want)
 	}
@@ -73,7 +72,7 @@ func TestEachFieldIsFilledAlone(t *testing.T) {
 			t.Errorf("%s is not among the fields %q", want, got)
 		}
 	}
-	for _, without := range []string{"Key", "Revision", "Result.Apart", "Result.Unavailable", "Marks", "Result"} {
+	for _, without := range []string{"Key", "Revision", "Result.Unavailable", "Marks", "Result"} {
 		if slices.Contains(got, without) {
 			t.Errorf("%s is among the fields that are filled alone", without)
 		}

@@ -178,7 +178,7 @@ func (h *history) compare(store handle, shown dedupe.Record, a answer) {
 	h.mu.Unlock()
 	if !ok && a.revision != "" {
 		h.p.errorf("got revision %q, which was never written", a.revision)
-	} else if d := store.differs(shown, want); d != "" {
+	} else if d := diff(shown, want); d != "" {
 		h.p.errorf("revision %q differs from what was written: %s", a.revision, d)
 	}
 }

@@ -146,7 +146,7 @@ func (p *probe) apart(keys []dedupe.Key) {
 		recs[key] = rec
 	}
 	for key, rec := range recs {
-		if d := hs[1].differs(hs[1].load(key), rec); d != "" {
+		if d := diff(hs[1].load(key), rec); d != "" {
 			p.errorf("key %s: Load shows another record: %s", written(key), d)
 		}
 	}
@@ -169,7 +169,7 @@ func noUTF8(p *probe) {
 			stored, loadErr := h.Load(p.ctx, key)
 			switch {
 			case err == nil && loadErr == nil:
-				if d := h.differs(stored, rec); d != "" {
+				if d := diff(stored, rec); d != "" {
 					p.errorf("key %s was stored as another: %s", written(key), d)
 				}
 			case !errors.Is(err, dedupe.ErrMalformedKey) || !errors.Is(loadErr, dedupe.ErrMalformedKey):

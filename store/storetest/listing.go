@@ -11,8 +11,6 @@ import (
 const (
 	ruleTroubled = "lists troubled"
 	ruleScan     = "scan"
-	ruleBack     = "written back"
-	ruleFound    = "found results"
 )
 
 func listingRules() []Rule {
@@ -28,13 +26,6 @@ func listingRules() []Rule {
 			"Lister, scan: the pages of all segments hold what the query finds, each once, and no others, " +
 				"without results.",
 			scans,
-		},
-		{ruleBack, "ResultFetcher: rewriting a loaded record keeps its separately stored result.", writesBack},
-		{
-			ruleFound,
-			"ResultFinder: nothing is found but what a write of the owner itself had put before its " +
-				"record was refused.",
-			findsResults,
 		},
 	}
 }
@@ -206,20 +197,5 @@ func scans(p *probe) {
 			}
 			return differ(what, found, own, q.Finds)
 		})
-	}
-}
-
-func writesBack(p *probe) {
-	hs := p.handles(2)
-	_, _ = ability[dedupe.ResultFetcher](p, hs[1].Store) // the rule also applies to stores without it
-	for _, size := range []int{10, 3000, 100 << 10} {
-		rec := completed(newKey(), noon())
-		rec.Result.Body = noise(size)
-		hs[0].swap(dedupe.AbsentAt(noon()), rec)
-		back := hs[1].load(rec.Key)
-		back.Revision, back.DispatchedAt = newRevision(), noon()
-		hs[1].swap(dedupe.AtRevision(rec.Revision), back)
-		rec.Revision, rec.DispatchedAt = back.Revision, back.DispatchedAt
-		hs[0].stored(fmt.Sprintf("a result of %d bytes, written back as it was read", size), rec.Key, rec)
 	}
 }

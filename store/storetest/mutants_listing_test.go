@@ -1,10 +1,8 @@
 package storetest_test
 
 import (
-	"bytes"
 	"context"
-	"errors"
-	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -104,48 +102,7 @@ func listingMutants() map[string]breakage {
 				return l
 			}
 		}),
-		"written back, the result is lost": {
-			rules: []string{"written back"},
-			make: func() func() (dedupe.Store, error) {
-				return shared(&lazy{Store: memory.New(), parts: map[string][]byte{}, forgetful: true})
-			},
-		},
 	}
-}
-
-// lazy keeps large bodies apart, and brings them only when it is asked to.
-type lazy struct {
-	*memory.Store
-
-	parts     map[string][]byte
-	forgetful bool
-}
-
-func (s *lazy) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
-	next = next.Clone()
-	switch {
-	case next.Result == nil:
-	case next.Result.Apart != "" && s.forgetful:
-		s.parts[next.Result.Apart] = nil
-	case len(next.Result.Body) > 1000:
-		id := fmt.Sprint(len(s.parts))
-		s.parts[id] = bytes.Clone(next.Result.Body)
-		next.Result.Apart, next.Result.Body, next.Result.Headers = id, nil, nil
-	}
-	return s.Store.Swap(ctx, key, expect, next)
-}
-
-func (s *lazy) FetchResult(_ context.Context, rec dedupe.Record) (dedupe.Result, error) {
-	body, ok := s.parts[rec.Result.Apart]
-	if !ok {
-		return dedupe.Result{}, errors.New("no such part")
-	}
-	res := *rec.Clone().Result
-	// All that the rule's results have.
-	res.Body, res.Headers = bytes.Clone(body), map[string]string{"ETag": `"1"`, "Location": "/refunds/1"}
-	return res, nil
 }
 
 // The listing rules ask nothing of a store that can list nothing, and say so.
@@ -155,6 +112,40 @@ func TestListingRulesAreForThoseWhoCan(t *testing.T) {
 		err := ruleNamed(t, rule).Check(t.Context(), storetest.Rig{Open: shared(struct{ dedupe.Store }{memory.New()})})
 		if err != nil {
 			t.Errorf("%s: got %v, want nothing asked", rule, err)
+		}
+	}
+}
+
+// misspelt has the method List, but not the signature of a Lister.
+type misspelt struct{ dedupe.Store }
+
+func (misspelt) List(context.Context, *dedupe.Query) (dedupe.Listing, error) {
+	return dedupe.Listing{}, nil
+}
+
+// A method that is none of the interface's would never be called, and nobody would know.
+func TestAbilitiesWithAnotherSignatureAreNoticed(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"lists troubled", "scan"} {
+		err := ruleNamed(t, name).Check(t.Context(), storetest.Rig{Open: shared(misspelt{memory.New()})})
+		if err == nil || !strings.Contains(err.Error(), "a method List, but does not implement dedupe.") {
+			t.Errorf("%s: got %v, want it to speak of List", name, err)
+		}
+	}
+}
+
+// What a store cannot do is skipped and named, not passed over.
+func TestRulesOfAbilitiesSayWhatTheyDidNotAsk(t *testing.T) {
+	t.Parallel()
+	none := storetest.Rig{Open: shared(struct{ dedupe.Store }{memory.New()})}
+	all := storetest.Rig{Open: shared(memory.New())}
+	for _, name := range []string{"lists troubled", "scan"} {
+		rule := ruleNamed(t, name)
+		if got := storetest.Unasked(rule, none); got != "the store does not implement dedupe.Lister" {
+			t.Errorf("%s: got %q, want it to name Lister", name, got)
+		}
+		if got := storetest.Unasked(rule, all); got != "" {
+			t.Errorf("%s, of a store that can: got %q", name, got)
 		}
 	}
 }

@@ -170,7 +170,7 @@ func paths(t reflect.Type, above []string) map[string]bool {
 	for _, f := range reflect.VisibleFields(t) {
 		path := append(slices.Clone(above), f.Name)
 		switch {
-		case slices.Contains([]string{"Schema", "Key", "State", "Revision", "Apart", "Unavailable"}, f.Name):
+		case slices.Contains([]string{"Schema", "Key", "State", "Revision", "Unavailable"}, f.Name):
 			continue // other rules are theirs
 		case f.Type.Kind() == reflect.Pointer:
 			maps.Copy(all, paths(f.Type.Elem(), path))

@@ -60,7 +60,7 @@ func all() map[string]breakage {
 	for _, part := range []map[string]breakage{
 		registerMutants(), expiryMutants(), fieldMutants(), resultMutants(),
 		copyMutants(), idMutants(), schemaMutants(), contextMutants(), workerMutants(),
-		raceMutants(), goroutineMutants(), listingMutants(), foundMutants(),
+		raceMutants(), goroutineMutants(), listingMutants(),
 	} {
 		maps.Copy(list, part)
 	}
@@ -122,7 +122,6 @@ func TestEachRuleHasAMutant(t *testing.T) {
 	for _, b := range all() {
 		named = append(named, b.rules...)
 	}
-	named = append(named, "unavailable results") // see TestUnavailableResults: it needs more than a store
 	for _, rule := range storetest.Rules() {
 		if !slices.Contains(named, rule.Name) {
 			t.Errorf("no mutant breaks %q", rule.Name)

@@ -104,43 +104,9 @@ func (h handle) load(key dedupe.Key) dedupe.Record {
 	return rec
 }
 
-// whole fetches a separately stored result, so that a record can be compared with the one that was written.
-func (h handle) whole(ctx context.Context, rec dedupe.Record) (dedupe.Record, error) {
-	if rec.Result == nil || rec.Result.Apart == "" {
-		return rec, nil
-	}
-	if rec.Result.Body != nil || rec.Result.Headers != nil || rec.Result.Outgoing != nil {
-		h.p.errorf("a result with Apart %q still holds data that should be stored separately", rec.Result.Apart)
-	}
-	f, ok := h.Store.(dedupe.ResultFetcher)
-	if !ok {
-		return rec, errors.New("Result.Apart is set, and the store is not a ResultFetcher")
-	}
-	res, err := f.FetchResult(ctx, rec.Clone())
-	if err != nil {
-		return rec, fmt.Errorf("FetchResult: %w", err)
-	}
-	if res.Apart != rec.Result.Apart {
-		h.p.errorf("FetchResult gives Apart %q, want it as in the record: %q", res.Apart, rec.Result.Apart)
-	}
-	rec = rec.Clone()
-	res.Apart = ""
-	rec.Result = &res
-	return rec, nil
-}
-
-// differs compares a record that the store gave with what was written.
-func (h handle) differs(got, want dedupe.Record) string {
-	got, err := h.whole(h.p.ctx, got)
-	if err != nil {
-		return err.Error()
-	}
-	return diff(got, want)
-}
-
 // stored checks that the record under key equals want.
 func (h handle) stored(what string, key dedupe.Key, want dedupe.Record) {
-	if d := h.differs(h.load(key), want); d != "" {
+	if d := diff(h.load(key), want); d != "" {
 		h.p.errorf("%s: Load differs from what was written: %s", what, d)
 	}
 }
@@ -153,7 +119,7 @@ func (h handle) conflict(what string, expect dedupe.Expect, next, want dedupe.Re
 			what, expectation(expect), err)
 		return
 	}
-	if d := h.differs(current, want); d != "" {
+	if d := diff(current, want); d != "" {
 		h.p.errorf("%s: the conflict did not return the stored record: %s", what, d)
 	}
 }

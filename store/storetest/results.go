@@ -19,7 +19,7 @@ func resultRules() []Rule {
 		},
 		{
 			"large results",
-			"A store may keep a large Result.Body apart; it never answers with an empty body, or with a part of one.",
+			"Records round-trip exactly: a large body never comes back empty, cut or mixed up with another.",
 			largeResults,
 		},
 		{"too large", "If a record is too large to store, the error wraps ErrTooLarge.", tooLarge},

@@ -1,7 +1,6 @@
 package storetest
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -24,9 +23,6 @@ type Rig struct {
 	// be replaced before the retry is answered, because another caller saw it or it expired. The caller learns only of
 	// the last attempt. The setting has no effect unless responses are lost.
 	Repeats bool
-	// DropResult deletes the separately stored Result.Body of a key, as an operator or an out-of-order deletion might.
-	// Set it only if the store keeps a large body (32 KiB here) separately. If it is nil, its rule checks nothing.
-	DropResult func(ctx context.Context, key dedupe.Key) error
 	// Artifacts is an existing folder for pictures of histories that are not linearizable. The default is the test's
 	// artifact folder under -artifacts, and otherwise [os.TempDir].
 	Artifacts string

@@ -19,7 +19,7 @@ type Rule struct {
 // Rules lists all rules in the order in which they run, the most basic first.
 func Rules() []Rule {
 	return slices.Concat(
-		registerRules(), expiryRules(), fieldRules(), resultRules(), apartRules(),
+		registerRules(), expiryRules(), fieldRules(), resultRules(),
 		listingRules(), copyRules(), idRules(), schemaRules(), contextRules(),
 		goroutineRules(), workerRules(), historyRules(),
 	)
@@ -27,17 +27,8 @@ func Rules() []Rule {
 
 // unasked returns the reason to skip the rule, or "" if it applies.
 func (r Rule) unasked(rig Rig) string {
-	switch r.Name {
-	case ruleUnavailable:
-		if rig.DropResult == nil {
-			return "the rig has no DropResult"
-		}
-	case ruleTroubled, ruleScan:
+	if r.Name == ruleTroubled || r.Name == ruleScan {
 		return lacks[dedupe.Lister](rig)
-	case ruleBack:
-		return lacks[dedupe.ResultFetcher](rig)
-	case ruleFound:
-		return lacks[dedupe.ResultFinder](rig)
 	}
 	return ""
 }

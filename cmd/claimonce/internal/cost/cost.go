@@ -25,7 +25,6 @@ type Prices struct{ Write, Read, Storage, SQS, FIFO float64 }
 const (
 	recordBytes = 600 // a finished record with a short key and no result, including DynamoDB's overhead
 	inlineBytes = 450 // the largest result that fits into the record's write unit
-	partBytes   = 230 // the overhead of a separately stored result
 	month       = 30 * 24 * time.Hour
 )
 
@@ -40,15 +39,14 @@ type Bill struct {
 	Money       float64 `json:"money"`
 }
 
+// units returns the cost of a write that stores the completed record, or that the record refuses.
+func (l Load) units() float64 { return 1 + math.Ceil(float64(l.Result-inlineBytes)/1024) }
+
 // Writes returns the write units of one operation.
 func (l Load) Writes() float64 {
-	n := 2 + float64(l.Steps) // claim and completion
-	part := 0.0
-	if l.Result > inlineBytes {
-		part = math.Ceil(float64(l.Result+partBytes) / 1024)
-	}
-	if n += part; l.Messages > 0 {
-		n += 1 + part // Record the sending, and rewrite the result's item with its expiry.
+	n := 1 + float64(l.Steps) + l.units() // claim, steps and completion
+	if l.Messages > 0 {
+		n += l.units() // The record is written again when its messages are sent.
 	}
 	return n
 }
@@ -57,13 +55,10 @@ func (l Load) Writes() float64 {
 func (l Load) Bill() Bill {
 	b := Bill{Operations: l.Rate * month.Seconds()}
 	deliveries := b.Operations * (1 + l.Duplicates)
-	b.WriteUnits = b.Operations * (l.Writes() + l.Duplicates)
+	b.WriteUnits = b.Operations * (l.Writes() + l.Duplicates*l.units())
 	// A reconciler reads the attention list every minute and scans every hour.
 	b.Items = l.Rate * l.Window.Seconds()
 	size := float64(recordBytes + l.Result)
-	if l.Result > inlineBytes {
-		b.Items, size = 2*b.Items, (recordBytes+partBytes+float64(l.Result))/2
-	}
 	scans := min(month.Hours(), month.Seconds()*100/max(b.Items, 1))
 	b.ReadUnits = 8*month.Minutes() + scans*max(128, b.Items*size/8192)
 	b.SQSRequests = deliveries*2/l.Batch + b.Operations*float64(l.Messages)

@@ -1,0 +1,51 @@
+package dynamo_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+// A write that can never be accepted ends the completion as rejected, and does not hold the lease until somebody mends
+// it.
+func TestDDB13_MalformedWriteIsRejected(t *testing.T) {
+	t.Parallel()
+	for name, w := range map[string]types.TransactWriteItem{
+		"no table": {Put: &types.Put{Item: map[string]types.AttributeValue{}}},
+		"expression": {
+			Update: &types.Update{
+				TableName:        aws.String("sales"),
+				Key:              map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "x"}},
+				UpdateExpression: aws.String("SET"),
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				l, key := newLedger(t, r.store, dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true}), keyOf(t)
+				op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
+				start := time.Now()
+				set := op.Run(t.Context(), func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+					return dedupe.Result{}, dynamo.Together(op, w)
+				}, dedupe.RunOptions{})
+				if set.State != dedupe.StateReleased || set.Err != nil ||
+					set.HandlerErr == nil || !strings.Contains(set.HandlerErr.Error(), "write") {
+					t.Errorf("got %v, %v, %v; want it released with the reason", set.State, set.Err, set.HandlerErr)
+				}
+				if took := time.Since(start); took > 10*time.Second {
+					t.Errorf("it took %v", took)
+				}
+			})
+		})
+	}
+}
