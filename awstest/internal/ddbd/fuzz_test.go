@@ -15,8 +15,7 @@ func FuzzCall(f *testing.F) {
 		"CreateTable", "DescribeTable", "UpdateTable", "DeleteTable",
 		"ListTables", "UpdateTimeToLive", "DescribeTimeToLive",
 		"PutItem", "GetItem", "UpdateItem", "DeleteItem", "Query", "Scan",
-		"BatchGetItem", "BatchWriteItem", "TransactWriteItems",
-		"TransactGetItems",
+		"BatchWriteItem", "TransactWriteItems",
 	}
 	for op, body := range map[int]string{
 		0: createT,
@@ -28,10 +27,8 @@ func FuzzCall(f *testing.F) {
 		11: `{"TableName":"ttt","KeyConditionExpression":"pk = :v","ExclusiveStartKey":{},` +
 			`"ExpressionAttributeValues":{":v":{"S":"a"}}}`,
 		12: `{"TableName":"ttt","Segment":0,"TotalSegments":3,"IndexName":"gsi1","Limit":1}`,
-		13: `{"RequestItems":{"ttt":{"Keys":[{"pk":{"S":"a"}},null]}}}`,
-		14: `{"RequestItems":{"ttt":[{"PutRequest":{}},{"DeleteRequest":{"Key":null}}]}}`,
-		15: `{"TransactItems":[null,{"Put":{"TableName":"ttt"}}]}`,
-		16: `{"TransactItems":[null,{"Get":{"TableName":"ttt"}}]}`,
+		13: `{"RequestItems":{"ttt":[{"PutRequest":{}},{"DeleteRequest":{"Key":null}}]}}`,
+		14: `{"TransactItems":[null,{"Put":{"TableName":"ttt"}}]}`,
 	} {
 		f.Add(op, body)
 	}

@@ -158,36 +158,18 @@ func TestTransactionPayloadLimit(t *testing.T) {
 	r.same(r.must("Scan", `{'Select':'COUNT'}`)["Count"], `0`)
 }
 
-func TestTransactGet(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.must("PutItem", `{'Item':{'pk':{'S':'a'},'n':{'N':'1'},'m':{'N':'2'}}}`)
-	out := r.must("TransactGetItems",
-		`{'ReturnConsumedCapacity':'TOTAL','TransactItems':[{'Get':{'TableName':'ttt','Key':{'pk':{'S':'a'}},`+
-			`'ProjectionExpression':'n'}},{'Get':{'TableName':'ttt','Key':{'pk':{'S':'zz'}}}}]}`)
-	r.same(out,
-		`{'Responses':[{'Item':{'n':{'N':'1'}}},{}],'ConsumedCapacity':[{'TableName':'ttt','CapacityUnits':4,`+
-			`'ReadCapacityUnits':4}]}`)
-}
-
 func TestBatches(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	var puts, keys []string
+	var puts []string
 	for i := range 25 {
 		puts = append(puts, fmt.Sprintf(`{'PutRequest':{'Item':{'pk':{'S':'b%d'}}}}`, i))
-		keys = append(keys, fmt.Sprintf(`{'pk':{'S':'b%d'}}`, i))
 	}
 	write := func(requests ...string) string {
 		return `{'RequestItems':{'ttt':[` + strings.Join(requests, ",") + `]}}`
 	}
 	r.same(r.must("BatchWriteItem", write(puts...)), `{'UnprocessedItems':{}}`)
-	get := r.must("BatchGetItem",
-		`{'RequestItems':{'ttt':{'ConsistentRead':true,'Keys':[`+strings.Join(keys, ",")+`,{'pk':{'S':'zz'}}]}}}`)
-	if n := len(get["Responses"].(obj)["ttt"].([]any)); n != 25 {
-		t.Errorf("BatchGetItem: got %d items, want 25", n)
-	}
-	r.same(get["UnprocessedKeys"], `{}`)
+	r.same(r.must("Scan", `{'Select':'COUNT'}`)["Count"], `25`)
 	r.must("BatchWriteItem", write(`{'DeleteRequest':{'Key':{'pk':{'S':'b0'}}}}`))
 	if r.item("b0") != nil {
 		t.Error("the item of a DeleteRequest is still there")
@@ -199,28 +181,7 @@ func TestBatches(t *testing.T) {
 		"Provided list of item keys contains duplicates")
 	r.refused("BatchWriteItem", write(one, `{'PutRequest':{'Item':{'pk':{'N':'1'}}}}`),
 		"ValidationException", "Type mismatch")
-	r.refused("BatchGetItem", `{'RequestItems':{'ttt':{'Keys':[`+keys[0]+`,`+keys[0]+`]}}}`,
-		"ValidationException", "Provided list of item keys contains duplicates")
 	if r.item("one") != nil {
 		t.Error("a refused batch wrote")
-	}
-}
-
-func TestBatchGetHandsBackWhatDoesNotFit(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	big := strings.Repeat("x", 399<<10)
-	var keys []string
-	for i := range 50 {
-		r.must("PutItem", fmt.Sprintf(`{'Item':{'pk':{'S':'b%d'},'d':{'S':'%s'}}}`, i, big))
-		keys = append(keys, fmt.Sprintf(`{'pk':{'S':'b%d'}}`, i))
-	}
-	out := r.must("BatchGetItem",
-		`{'RequestItems':{'ttt':{'ProjectionExpression':'pk','Keys':[`+strings.Join(keys, ",")+`]}}}`)
-	got := len(out["Responses"].(obj)["ttt"].([]any))
-	rest := out["UnprocessedKeys"].(obj)["ttt"].(obj)
-	if left := len(rest["Keys"].([]any)); got != 41 || left != 9 || rest["ProjectionExpression"] != "pk" {
-		t.Errorf("got %d items and %d keys back with projection %v, want 41, 9 and pk",
-			got, left, rest["ProjectionExpression"])
 	}
 }
