@@ -88,7 +88,8 @@ func (s *simulation) moves(d demand) bool {
 	case dedupe.StateCompleted:
 		return rec.Undispatched()
 	case dedupe.StateUnknown:
-		return s.row.asks && rec.Questions < 30
+		// A decline in doubt waits for a person, so no reconciler asks about it.
+		return s.row.asks && rec.Questions < 30 && rec.NeedsAttention&dedupe.AttentionDeclined == 0
 	default:
 		return false
 	}
