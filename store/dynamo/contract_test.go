@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-
 	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store/dynamo"

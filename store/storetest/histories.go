@@ -99,7 +99,7 @@ func (h *history) work(worker int, store handle, random *rand.Rand) {
 		a, shown, err := perform(ctx, store, key, c, rec)
 		returned := h.ticks.Add(1)
 		if a.kind != nobodyKnows {
-			h.compare(store, shown, a)
+			h.compare(shown, a)
 			seen[key] = append(seen[key], a.revision)
 		} else if ctx.Err() == nil {
 			h.failed(err)
@@ -172,7 +172,7 @@ func (h *history) failed(err error) {
 }
 
 // compare checks that a returned record equals the one written under its revision.
-func (h *history) compare(store handle, shown dedupe.Record, a answer) {
+func (h *history) compare(shown dedupe.Record, a answer) {
 	h.mu.Lock()
 	want, ok := h.written[a.revision]
 	h.mu.Unlock()
