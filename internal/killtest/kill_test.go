@@ -120,8 +120,8 @@ func endOf(rec dedupe.Record) ending {
 		return completed
 	case rec.State == dedupe.StateFailed:
 		return failed
-	case rec.State == dedupe.StateReleased && rec.NeedsAttention&dedupe.AttentionExhausted != 0:
-		return exhausted
+	case rec.State == dedupe.StateUnknown && rec.NeedsAttention&dedupe.AttentionDeclined != 0:
+		return undecided
 	}
 	return ""
 }
@@ -157,7 +157,7 @@ func (w *world) compare(ctx context.Context, t *testing.T, rec dedupe.Record) {
 	if end := endOf(rec); end != w.row.end {
 		t.Errorf("it ended %s, want %s", end, w.row.end)
 	}
-	if listed := rec.NeedsAttention != 0; listed != (w.row.end == exhausted) {
+	if listed := rec.NeedsAttention != 0; listed != (w.row.end == undecided) {
 		t.Errorf("the record is on the operators' list: %v", listed)
 	}
 	if dead := !w.empty(ctx, t, w.queue+"-dlq"); dead != (w.row.end != completed) {

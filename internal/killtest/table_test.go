@@ -75,8 +75,8 @@ type ending string
 
 const (
 	completed ending = "completed"
-	failed    ending = "failed"    // and its message is a dead letter
-	exhausted ending = "exhausted" // and on the operators' list, its message a dead letter
+	failed    ending = "failed"  // and its message is a dead letter
+	undecided ending = "unknown" // and on the operators' list, its message a dead letter
 )
 
 // What a later delivery, or a reconciler, does.
@@ -99,7 +99,7 @@ const (
 	nothing     = "Nothing is left to do"
 	failedYes   = "The next delivery is dead-lettered with the stored cause"
 	declinedNo  = "The reconciler voids the key. The provider declines the rerun"
-	doubtful    = "A lookup cannot rule out a late payment, so the handler reruns until its attempts are used up"
+	doubtful    = "A lookup cannot rule out a late payment, so the declined rerun goes to a person"
 	tooLateOnce = "The reconciler asks too early, and the handler reruns. The provider recognises the late request"
 	tooLatePaid = "The reconciler asks too early, and the handler reruns. **Both requests pay**: raise `AskAfter`"
 	tooLateVoid = "The reconciler voids the key, and the handler reruns. The provider refuses the late request"
@@ -246,7 +246,7 @@ func (w worker) declined() []row {
 	if w.kind == psp.Voids {
 		before.voids = 1
 	} else {
-		before.runs, before.end, before.how = 0, exhausted, doubtful // an exhausted record counts anew
+		before.end, before.how = undecided, doubtful
 	}
 	return []row{
 		before, {worker: w, declines: true, point: killpoint.CompletionUnseen, runs: 1, end: failed, how: failedYes},
