@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // A fact is an AWS behaviour that this module relies on. docs/internals/aws-facts.md describes it under the same id.
@@ -70,6 +71,7 @@ func (k kind) String() string {
 }
 
 // judge turns the error of a check into a verdict. reason is that of the list of known differences.
+// A reason that begins with "sometimes" describes a race in the server, so its fact may also hold.
 func judge(f fact, err error, reason string, listed bool) verdict {
 	v := verdict{fact: f}
 	_, skip := errors.AsType[*skipped](err)
@@ -77,7 +79,7 @@ func judge(f fact, err error, reason string, listed bool) verdict {
 	switch {
 	case skip:
 		v.kind, v.seen = unchecked, err.Error()
-	case err == nil && listed:
+	case err == nil && listed && !strings.HasPrefix(reason, "sometimes "):
 		v.kind, v.seen = unexpected, "take it off the list of known differences, where it says: "+reason
 	case err == nil:
 		v.kind = holds

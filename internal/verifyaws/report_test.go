@@ -40,6 +40,15 @@ func TestJudge(t *testing.T) {
 	}
 }
 
+func TestRaceThatIsListedMayHold(t *testing.T) {
+	t.Parallel()
+	for err, want := range map[error]kind{nil: holds, seen("two won"): known} {
+		if v := judge(fact{id: "A1"}, err, "sometimes two claims win", true); v.kind != want {
+			t.Errorf("after %v: got %v, want %v", err, v.kind, want)
+		}
+	}
+}
+
 func TestReportHasALineAFactAndTheCounts(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
