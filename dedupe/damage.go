@@ -37,7 +37,8 @@ func validate(r *Record) error {
 
 // validateTimes checks the two times that decide whether an operation may run again.
 func validateTimes(r *Record, open bool) error {
-	// A clock that is set back can end a lease before ClaimedAt. But a running owner's last write always renews it.
+	// ClaimedAt alone is not enough, because the clock may have been set back since the claim. While a record is in
+	// progress, its lease always ends after the owner's last write.
 	endsBeforeClaim := r.State == StateInProgress &&
 		r.LockedUntil.Before(r.ClaimedAt) && r.LockedUntil.Before(r.OwnerWroteAt)
 	var wrong string

@@ -107,7 +107,7 @@ func (m *machine) fail(e Fail) decision {
 // A reconciler cannot help: its look-up would release the operation, and the provider would decline it again.
 func (m *machine) declinedInDoubt(next *Record, reason string) decision {
 	switch {
-	case next.Mode == Rerun: // Another run does no harm.
+	case next.Mode == Rerun: // This mode allows another run, so a redrive needs no release.
 		return m.write(m.exhausted(next, reason), OutcomeExhausted)
 	case next.NeedsAttention&AttentionDeclined != 0:
 		return m.stay(OutcomeRepeated)

@@ -130,7 +130,7 @@ func (a *Advice) released(rec dedupe.Record) {
 	if hasMessage(rec) {
 		a.offer(VerbRedrive, "Its message is a dead letter", thenRedriven)
 	}
-	if refusedOnly(rec) && !rec.FirstAttemptAt.IsZero() { // It has run since its last release.
+	if releasedWithoutEffect(rec) && !rec.FirstAttemptAt.IsZero() { // It has run since its last release.
 		a.offer(VerbRelease, "The provider repeats an old refusal", thenNewKeys)
 	}
 	a.offer(VerbDismiss, "Nobody needs it any more", thenDismissed)

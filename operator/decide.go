@@ -78,13 +78,6 @@ func finished(rec dedupe.Record) bool {
 	return rec.State == dedupe.StateCompleted || rec.State == dedupe.StateFailed
 }
 
-// refusedOnly reports whether the operation may run again, and no attempt has had an effect.
-func refusedOnly(rec dedupe.Record) bool {
-	return rec.State == dedupe.StateReleased && !rec.MayHaveEffect
-}
-
-func outcomeKnown(rec dedupe.Record) bool { return finished(rec) || refusedOnly(rec) }
-
 // event translates the decision for the rules. They refuse the empty Override that an unknown verb gives.
 func (dec Decision) event(rec dedupe.Record) dedupe.Event {
 	resolve := func(to dedupe.State, res *dedupe.Result) dedupe.Event {

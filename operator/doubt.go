@@ -35,3 +35,10 @@ func redriveCanPayAgain(rec dedupe.Record, now time.Time) bool {
 func releasedInDoubt(rec dedupe.Record) bool {
 	return rec.MayHaveEffect && !rec.FirstAttemptAt.IsZero()
 }
+
+// releasedWithoutEffect reports whether the operation may run again, and no attempt has had an effect.
+func releasedWithoutEffect(rec dedupe.Record) bool {
+	return rec.State == dedupe.StateReleased && !rec.MayHaveEffect
+}
+
+func outcomeKnown(rec dedupe.Record) bool { return finished(rec) || releasedWithoutEffect(rec) }

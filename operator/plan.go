@@ -56,7 +56,7 @@ func consequence(verb Verb, rec dedupe.Record) string {
 	if verb == VerbDismiss && rec.Undispatched() {
 		return thenDropped
 	}
-	if verb == VerbRelease && refusedOnly(rec) {
+	if verb == VerbRelease && releasedWithoutEffect(rec) {
 		return thenNewKeys
 	}
 	return map[Verb]string{
@@ -67,7 +67,7 @@ func consequence(verb Verb, rec dedupe.Record) string {
 
 func warning(dec Decision, rec dedupe.Record) string {
 	switch verb := dec.Verb; {
-	case verb == VerbRelease && refusedOnly(rec):
+	case verb == VerbRelease && releasedWithoutEffect(rec):
 		return "Its handler reported that no attempt had an effect. If that is wrong, new keys cause a second one."
 	case verb == VerbRelease && !finished(rec):
 		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
