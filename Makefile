@@ -2,7 +2,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
-include tools/versions.env
+include proof/tools/versions.env
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/claimonce
 GOLANGCI = $(CACHE)/golangci-lint/$(GOLANGCI_LINT_VERSION)-$(shell go env GOVERSION)/golangci-lint
 COMPOSE = docker compose -f localstack/docker-compose.yml $(if $(LOCALSTACK_TAG),-f localstack/with-token.yml)
@@ -59,7 +59,7 @@ integration: ## run the integration tests; starts ministack by itself, no contai
 	bash .ci/run integration
 
 .PHONY: alerts
-alerts: ## have Prometheus's promtool read and test deploy/prometheus, the dashboard's queries and the worker's metrics, and Terraform the module
+alerts: ## have Prometheus's promtool read and test ops/deploy/prometheus, the dashboard's queries and the worker's metrics, and Terraform the module
 	bash .ci/run alerts
 
 .PHONY: kafka
@@ -72,22 +72,22 @@ bench: ## what the Kafka source costs beside the bare client
 
 .PHONY: bench-compare
 bench-compare: ## compare claimonce with a hand-written loop and its peers, on a quiet machine; writes docs/comparison.md (ARGS=-help)
-	cd bench && GOFLAGS=-mod=mod go run . compare -out ../docs $(ARGS)
+	cd proof/bench && GOFLAGS=-mod=mod go run . compare -out ../../docs $(ARGS)
 
 .PHONY: bench-scale
 bench-scale: ## how claimonce scales with handlers, latency, processes and records; writes docs/scaling.md (ARGS=-help)
-	cd bench && GOFLAGS=-mod=mod go run . scale -out ../docs $(ARGS)
+	cd proof/bench && GOFLAGS=-mod=mod go run . scale -out ../../docs $(ARGS)
 
 .PHONY: bench-check
-bench-check: ## fail if a message costs more allocations or calls than bench/figures.txt says
-	cd bench && GOFLAGS=-mod=mod go run . check $(ARGS)
+bench-check: ## fail if a message costs more allocations or calls than proof/bench/figures.txt says
+	cd proof/bench && GOFLAGS=-mod=mod go run . check $(ARGS)
 
 .PHONY: soak
-soak: ## half an hour of steady load through one worker; fails if memory or goroutines grow; writes docs/proof/soak.md (ARGS='-for 5m')
-	cd bench && GOFLAGS=-mod=mod go run . soak $(ARGS)
+soak: ## half an hour of steady load through one worker; fails if memory or goroutines grow; writes proof/runs/soak.md (ARGS='-for 5m')
+	cd proof/bench && GOFLAGS=-mod=mod go run . soak $(ARGS)
 
 .PHONY: kill
-kill: ## kill workers at every point of docs/internals/killpoints.md, on awstest and on ministack
+kill: ## kill workers at every point of proof/docs/killpoints.md, on awstest and on ministack
 	bash .ci/run kill
 
 .PHONY: proof
@@ -95,7 +95,7 @@ proof: ## try every interleaving of one operation, whole workers in 2,000 storms
 	bash .ci/run proof campaign
 
 .PHONY: campaign
-campaign: ## kill and pause workers on SQS, DynamoDB and Kafka while calls get lost, and count effects (ARGS='-operations 100000 -duration 30m'; go run ./internal/campaign -help)
+campaign: ## kill and pause workers on SQS, DynamoDB and Kafka while calls get lost, and count effects (ARGS='-operations 100000 -duration 30m'; go run ./proof/campaign -help)
 	CLAIMONCE_CAMPAIGN_ARGS='$(ARGS)' bash .ci/run campaign
 
 .PHONY: second
@@ -103,12 +103,12 @@ second: ## run the integration tests against dynalite, moto and LocalStack's SQS
 	bash .ci/run second
 
 .PHONY: awsfacts
-awsfacts: ## check docs/internals/aws-facts.md against awstest, ministack, LocalStack's SQS, moto and dynalite
+awsfacts: ## check proof/docs/aws-facts.md against awstest, ministack, LocalStack's SQS, moto and dynalite
 	bash .ci/run awsfacts
 
 .PHONY: verify-aws
-verify-aws: ## check docs/internals/aws-facts.md against your AWS account: makes a table and queues of its own, deletes them (ARGS=-yes asks nothing)
-	go run ./internal/verifyaws $(ARGS)
+verify-aws: ## check proof/docs/aws-facts.md against your AWS account: makes a table and queues of its own, deletes them (ARGS=-yes asks nothing)
+	go run ./proof/verifyaws $(ARGS)
 
 .PHONY: localstack
 localstack: ## set up a queue and a table on ministack and run the worker there
@@ -139,11 +139,11 @@ down: ## stop both; their data stays in volumes (make down ARGS=--volumes drops 
 
 .PHONY: kafka-up
 kafka-up: ## start Apache Kafka on 127.0.0.1 (ARGS='--nodes 3' for three) and print what tests need to find it
-	@bash tools/kafka/kafka.sh up $(ARGS)
+	@bash proof/tools/kafka/kafka.sh up $(ARGS)
 
 .PHONY: kafka-down
 kafka-down: ## stop it and delete its data
-	@bash tools/kafka/kafka.sh down
+	@bash proof/tools/kafka/kafka.sh down
 
 .PHONY: gate
 gate: ## run the checks that every change must pass

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 // crashes are operations whose worker is killed before the effect (A), after it (B), and after it while the bank does

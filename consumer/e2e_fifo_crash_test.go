@@ -12,7 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 )
 
 var errKilled = errors.New("killed by the test")

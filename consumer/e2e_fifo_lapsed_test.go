@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 // Only the visibility calls fail, and they fail slowly. The first payment outlasts its visibility timeout.

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 // ordered is a world in which the order of effects is kept for each group: a key is its group's letter and a number.

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 // DDB-01 with messages to send: answers to completion and dispatch are lost; one run, and every message with one id.

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 // unaware is a connection whose server goes on with a call after the caller has hung up, as SQS does with a poll.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 // S15, DDB-01: the handler's only effect is a write in the completion's transaction. However often answers are lost it

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/limit"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/limit"
 	"github.com/claimonce/claimonce/queue"
 )
 

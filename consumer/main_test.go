@@ -3,7 +3,7 @@ package consumer_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/gctest"
+	"github.com/claimonce/claimonce/internal/testkit/gctest"
 )
 
 func TestMain(m *testing.M) {

@@ -52,7 +52,7 @@
 // The ledger writes the decision if the record is unchanged, and otherwise asks Step again. Stores know no rules.
 //
 // To change a rule, edit a step*.go file and the matching row in a table_*_test.go file. "make golden" then rewrites
-// docs/internals/state-machine.md. The tests of internal/modelcheck search for crashes and races that break the new
+// proof/docs/state-machine.md. The tests of proof/modelcheck search for crashes and races that break the new
 // rule.
 //
 // # Reading order

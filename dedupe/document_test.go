@@ -76,7 +76,7 @@ func TestStateMachineDocument(t *testing.T) {
 			fmt.Fprintf(&b, "| %s | %s |\n", c.events, c.want)
 		}
 	}
-	golden(t, filepath.Join("..", "docs", "internals", "state-machine.md"), b.String())
+	golden(t, filepath.Join("..", "proof", "docs", "state-machine.md"), b.String())
 }
 
 // Every test and story that docs/guarantees.md cites must exist.
@@ -88,8 +88,8 @@ func TestGuaranteesNameWhatExists(t *testing.T) {
 	}
 	var files []string
 	for _, folder := range []string{
-		".", "outbox", "reconcile", "../consumer", "../adapters/*", "../client", "../store/postgres",
-		"../internal/producertest",
+		".", "outbox", "reconcile", "../consumer", "../adapters/*", "../adapters/http/client", "../store/postgres",
+		"../proof/producertest",
 	} {
 		some, err := filepath.Glob(filepath.Join(folder, "*_test.go"))
 		if err != nil {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // attemptWith runs one attempt that begins the steps and returns herr. It gives the downstream key of the last step.

@@ -1,6 +1,6 @@
 package dedupe_test
 
-import "github.com/claimonce/claimonce/dedupe/internal/ledgertest"
+import "github.com/claimonce/claimonce/internal/testkit/ledgertest"
 
 type (
 	panicking  = ledgertest.Panicking

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 )
 
 // FuzzStep applies random events to one record, and checks the invariants after each step.

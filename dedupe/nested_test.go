@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // The error of a nested operation says nothing about the outer handler's effect. The outer operation must neither rerun

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // OPS-08: whatever goes wrong, neither a raw key nor the payload is in an error or a log line.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // entry is an application's write. It adds one to an account, and is refused if the account is closed.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/retry"
-	"github.com/claimonce/claimonce/internal/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 	"github.com/claimonce/claimonce/queue"
 )
 

@@ -3,7 +3,7 @@
 
 CACHE="${XDG_CACHE_HOME:-$HOME/.cache}/claimonce"
 # shellcheck source=/dev/null
-. tools/versions.env
+. proof/tools/versions.env
 
 golangci_path() {
   # Built per Go release too: a linter built by an older Go refuses a module that asks for a newer one.
@@ -37,7 +37,7 @@ npm_ci() { have node npm && retry npm ci --prefix "$1" --ignore-scripts --no-aud
 # venv_path NAME is where tools/python/NAME.txt is installed; its name changes with the lock file and the interpreter.
 venv_path() {
   local digest
-  digest=$({ cat "tools/python/$1.txt" && python3 -V; } | sha256sum | cut -c 1-16)
+  digest=$({ cat "proof/tools/python/$1.txt" && python3 -V; } | sha256sum | cut -c 1-16)
   printf '%s/venv/%s-%s' "$CACHE" "$1" "$digest"
 }
 
@@ -47,12 +47,12 @@ need_venv() {
   [ -e "$path/complete" ] && return 0
   rm -rf "$path" # half an installation of a run that was ended
   python3 -m venv "$path" || return 1
-  retry "$path/bin/python" -m pip install --quiet --require-hashes -r "tools/python/$1.txt" || return 1
+  retry "$path/bin/python" -m pip install --quiet --require-hashes -r "proof/tools/python/$1.txt" || return 1
   touch "$path/complete"
 }
 
 dynalite_path() {
-  printf '%s/dynalite/%s' "$CACHE" "$(sha256sum tools/dynalite/package-lock.json | cut -c 1-16)"
+  printf '%s/dynalite/%s' "$CACHE" "$(sha256sum proof/tools/dynalite/package-lock.json | cut -c 1-16)"
 }
 
 need_dynalite() {
@@ -60,7 +60,7 @@ need_dynalite() {
   path=$(dynalite_path)
   [ -e "$path/complete" ] && return 0
   mkdir -p "$path" || return 1
-  cp tools/dynalite/package.json tools/dynalite/package-lock.json "$path/" || return 1
+  cp proof/tools/dynalite/package.json proof/tools/dynalite/package-lock.json "$path/" || return 1
   npm_ci "$path" || return 1
   touch "$path/complete"
 }

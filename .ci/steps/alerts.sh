@@ -1,11 +1,11 @@
-# What deploy/ has: rules, their tests and the dashboard's queries, read by Prometheus's own promtool; the worker's metrics, by its linter of names; and the Terraform module.
+# What ops/deploy/ has: rules, their tests and the dashboard's queries, read by Prometheus's own promtool; the worker's metrics, by its linter of names; and the Terraform module.
 # shellcheck shell=bash
 
 step_alerts() {
   terraform_checks
   check "install promtool $PROMETHEUS_VERSION" need_promtool || return
-  check 'promtool accepts the rules' "$(promtool_path)" check rules --lint=all --lint-fatal deploy/prometheus/claimonce.rules.yml
-  check 'each alert fires when it should, and only then' "$(promtool_path)" test rules deploy/prometheus/claimonce.test.yml
+  check 'promtool accepts the rules' "$(promtool_path)" check rules --lint=all --lint-fatal ops/deploy/prometheus/claimonce.rules.yml
+  check 'each alert fires when it should, and only then' "$(promtool_path)" test rules ops/deploy/prometheus/claimonce.test.yml
   check "Prometheus can evaluate the dashboard's queries" dashboard_queries
   check 'promtool accepts the metrics of examples/worker' worker_metrics
 }
@@ -23,7 +23,7 @@ need_promtool() {
 
 # Each query becomes a rule, since those promtool reads.
 dashboard_queries() {
-  python3 .ci/lib/dashboard.py deploy/grafana/claimonce.json >"$RUN_DIR/dashboard.yml"
+  python3 .ci/lib/dashboard.py ops/deploy/grafana/claimonce.json >"$RUN_DIR/dashboard.yml"
   "$(promtool_path)" check rules --lint=none "$RUN_DIR/dashboard.yml"
 }
 

@@ -5,7 +5,7 @@
 step_bench() {
   check 'bench: go vet' in_bench go vet "${BENCH_PACKAGES[@]}"
   if check "install golangci-lint $GOLANGCI_LINT_VERSION" need_golangci; then
-    check 'bench: golangci-lint' in_bench "$(golangci_path)" run -c ../.golangci.yml "${BENCH_PACKAGES[@]}"
+    check 'bench: golangci-lint' in_bench "$(golangci_path)" run -c ../../.golangci.yml "${BENCH_PACKAGES[@]}"
   fi
   check 'bench: go test' in_bench go test "${BENCH_PACKAGES[@]}"
   check 'what a message costs has not grown' in_bench timeout 600 go run . check
@@ -22,4 +22,4 @@ finds_a_leak() {
 
 BENCH_PACKAGES=(. ./byhand ./contest ./contenders/... ./guard ./report ./server ./soak ./task)
 
-in_bench() (cd bench && GOFLAGS=-mod=mod "$@")
+in_bench() (cd proof/bench && GOFLAGS=-mod=mod "$@")

@@ -3,19 +3,19 @@
 
 step_deps() {
   check 'the core compiles from the standard library alone' only_from std \
-    ./dedupe/... ./operator ./console ./queue ./consumer ./adapters/http ./awstest ./audit
-  check 'SQS and DynamoDB compile the AWS SDK and nothing else' only_from aws ./dedupe ./consumer ./adapters/sqs ./operator/sqs ./store/dynamo ./store/s3blob ./audit/dynamo
+    ./dedupe/... ./ops/operator ./ops/console ./queue ./consumer ./adapters/http ./localstack/awstest ./ops/audit
+  check 'SQS and DynamoDB compile the AWS SDK and nothing else' only_from aws ./dedupe ./consumer ./adapters/sqs ./ops/operator/sqs ./store/dynamo ./store/s3blob ./ops/audit/dynamo
   check 'Kafka and DynamoDB compile franz-go with its compression, the AWS SDK and nothing else' only_from kafka ./consumer ./adapters/kafka ./store/dynamo
-  check 'PostgreSQL compiles pgx and nothing else' only_from pgx ./consumer ./store/postgres ./audit/postgres
-  check 'the client compiles cenkalti/backoff and nothing else' only_from backoff ./client
+  check 'PostgreSQL compiles pgx and nothing else' only_from pgx ./consumer ./store/postgres ./store/postgres/audittrail
+  check 'the client compiles cenkalti/backoff and nothing else' only_from backoff ./adapters/http/client
   check 'queue does not compile dedupe' without dedupe ./queue ./adapters/memory
-  check 'operator does not compile consumer' without consumer ./operator/...
+  check 'operator does not compile consumer' without consumer ./ops/operator/...
   check 'adapters do not compile consumer' without consumer ./adapters/...
   check 'the Kafka for tests is compiled by tests and examples alone' without_kfake
   check 'the command line and a worker compile no test server' without_awstest ./cmd/claimonce ./examples/quickstart
   check 'the library of the command line is compiled by that alone' without_cobra
   check 'OpenTelemetry is compiled by who imports telemetry, and its SDK by examples alone' only_telemetry
-  check 'a program without S3 does not compile it' without_s3 ./consumer ./adapters/sqs ./store/dynamo ./audit/dynamo
+  check 'a program without S3 does not compile it' without_s3 ./consumer ./adapters/sqs ./store/dynamo ./ops/audit/dynamo
 }
 
 only_telemetry() {
@@ -23,7 +23,7 @@ only_telemetry() {
   mapfile -t packages < <(go list ./... | grep -vE '^github.com/claimonce/claimonce/(examples|telemetry)(/|$)')
   compiled=$(go list -deps "${packages[@]}")
   if grep -E '^go.opentelemetry.io/|^github.com/prometheus/' <<<"$compiled"; then return 1; fi
-  ! go list -deps ./telemetry | grep -E '^go.opentelemetry.io/otel/(sdk|exporters)(/|$)|^github.com/prometheus/|^github.com/(aws|twmb)/'
+  ! go list -deps ./ops/telemetry | grep -E '^go.opentelemetry.io/otel/(sdk|exporters)(/|$)|^github.com/prometheus/|^github.com/(aws|twmb)/'
 }
 
 without() { # OWN_PACKAGE PACKAGE...

@@ -34,10 +34,10 @@ have() {
 
 scripts_parse() {
   local file
-  for file in .ci/run .ci/*.sh .ci/lib/*.sh .ci/steps/*.sh tools/kafka/*.sh bench/peers/*/*.sh; do bash -n "$file"; done
+  for file in .ci/run .ci/*.sh .ci/lib/*.sh .ci/steps/*.sh proof/tools/kafka/*.sh proof/bench/peers/*/*.sh; do bash -n "$file"; done
   for file in localstack/ready.d/*.sh; do sh -n "$file"; done
   if command -v shellcheck >/dev/null; then
-    shellcheck --severity=warning .ci/run .ci/*.sh .ci/lib/*.sh .ci/steps/*.sh tools/kafka/*.sh bench/peers/*/*.sh localstack/ready.d/*.sh
+    shellcheck --severity=warning .ci/run .ci/*.sh .ci/lib/*.sh .ci/steps/*.sh proof/tools/kafka/*.sh proof/bench/peers/*/*.sh localstack/ready.d/*.sh
   fi
 }
 
@@ -56,7 +56,7 @@ tidy() {
 # A lock file made behind a mirror would send everybody to that mirror.
 locks_neutral() {
   if grep -nE '"resolved"|index-url|find-links|trusted-host|https?://[^" ]*\.(whl|tgz|tar\.gz)' \
-    tools/python/*.txt tools/*/package-lock.json; then
+    proof/tools/python/*.txt proof/tools/*/package-lock.json; then
     return 1
   fi
 }

@@ -6,14 +6,14 @@ SLOW='TestServerContract|TestServerContractOfAFIFOQueue|TestSQS13_ServerDeviatio
 
 step_integration() {
   local port url folder
-  for folder in store/dynamo store/s3blob audit/dynamo adapters/sqs; do
+  for folder in store/dynamo store/s3blob ops/audit/dynamo adapters/sqs; do
     check "$folder has integration tests" tagged_files integration "$folder"
   done
   check 'install ministack' need_venv ministack || return
   port=$(free_port)
   url=http://127.0.0.1:$port
   if check 'start ministack' start_ministack "$port"; then
-    EXCEPT=$SLOW integration_tests ministack "$url" "$url" . ':!adapters/kafka' ':!internal/kafkastorm'
+    EXCEPT=$SLOW integration_tests ministack "$url" "$url" . ':!adapters/kafka' ':!proof/kafkastorm'
     AWS_ENDPOINT_URL=$url check 'localstack/setup on ministack' go run ./localstack/setup
     AWS_ENDPOINT_URL=$url check 'examples/worker on ministack: every operation took effect once' worker_pays_once
   fi

@@ -13,7 +13,7 @@ on_kafka() { # NODES
     eval "$(kafka_variables)"
     check 'examples/worker over Kafka: every operation took effect once' \
       worker_pays_once -source kafka -brokers "$CLAIMONCE_KAFKA_BROKERS"
-    integration_tests 'Apache Kafka' '' '' adapters/kafka internal/kafkastorm
+    integration_tests 'Apache Kafka' '' '' adapters/kafka proof/kafkastorm
   fi
   stop_kafka
 }

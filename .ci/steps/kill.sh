@@ -1,4 +1,4 @@
-# Workers killed with SIGKILL at each numbered point of their flow: docs/internals/killpoints.md, line by line, on our own servers and on
+# Workers killed with SIGKILL at each numbered point of their flow: proof/docs/killpoints.md, line by line, on our own servers and on
 # one by other people. And a store killed under its worker, by one that keeps its tables on the disk.
 # shellcheck shell=bash
 
@@ -14,11 +14,11 @@ step_kill() {
   stop ministack
   if check 'install dynalite' need_dynalite; then
     CLAIMONCE_DYNALITE="$(dynalite_path)/node_modules/dynalite/cli.js" \
-      tests 'a store that is killed under its worker' -- go test -json -count=1 -timeout 10m -tags kill ./internal/storekill
+      tests 'a store that is killed under its worker' -- go test -json -count=1 -timeout 10m -tags kill ./proof/storekill
   fi
 }
 
 kill_tests() { # TITLE SQS DYNAMO
   CLAIMONCE_SQS_ENDPOINT=$2 CLAIMONCE_DYNAMO_ENDPOINT=$3 \
-    tests "$1" -- go test -json -count=1 -timeout 20m -tags kill ./internal/killtest
+    tests "$1" -- go test -json -count=1 -timeout 20m -tags kill ./proof/killtest
 }

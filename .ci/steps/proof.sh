@@ -1,7 +1,7 @@
 # What is proved by trying everything up to a bound. Each part adds its lines to the table that is printed at the end.
 # shellcheck shell=bash
 
-# REPORT is in the names of tests that show a line of docs/internals/reports.md.
+# REPORT is in the names of tests that show a line of proof/docs/reports.md.
 REPORT='(SQS|DDB|KAF|FPR|KEY|LIF|OPS|USR|SEC)[0-9][0-9]'
 
 PROOF_TABLE=$RUN_DIR/proof.table
@@ -24,9 +24,9 @@ compute_proof() {
   [ ! -e "$PROOF_TABLE" ] || return 0
   : >"$PROOF_TABLE"
   CLAIMONCE_PROOF_TABLE=$PROOF_TABLE beside histories -- \
-    go test -json -count=1 -timeout 60m -tags proof -run '^Test(Histories|Hostile)' ./store/dynamo ./internal/hostile
+    go test -json -count=1 -timeout 60m -tags proof -run '^Test(Histories|Hostile)' ./store/dynamo ./proof/hostile
   CLAIMONCE_PROOF_TABLE=$PROOF_TABLE beside proof -- \
-    go test -json -count=1 -timeout 60m -tags proof ./internal/modelcheck ./internal/simulation
+    go test -json -count=1 -timeout 60m -tags proof ./proof/modelcheck ./proof/simulation
 }
 
 # On a server by other people too.

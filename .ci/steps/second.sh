@@ -15,14 +15,14 @@ step_second() {
   if check 'install dynalite' need_dynalite; then
     port=$(free_port)
     if check 'start dynalite' start_dynalite "$port"; then
-      integration_tests 'dynalite' '' "http://127.0.0.1:$port" store/dynamo audit/dynamo
+      integration_tests 'dynalite' '' "http://127.0.0.1:$port" store/dynamo ops/audit/dynamo
     fi
     stop dynalite
   fi
   if check 'install moto' need_venv moto; then
     port=$(free_port)
     if check 'start moto' start_moto "$port"; then
-      integration_tests 'moto' "http://127.0.0.1:$port" "http://127.0.0.1:$port" store/dynamo store/s3blob audit/dynamo adapters/sqs
+      integration_tests 'moto' "http://127.0.0.1:$port" "http://127.0.0.1:$port" store/dynamo store/s3blob ops/audit/dynamo adapters/sqs
     fi
     stop moto
   fi

@@ -4,18 +4,18 @@
 # Terraform is used if it is there, and not installed: it comes in no package, and building it takes longer than all else of this step.
 terraform_checks() {
   if ! command -v terraform >/dev/null; then
-    printf 'skip  deploy/terraform: terraform is not installed\n'
+    printf 'skip  ops/deploy/terraform: terraform is not installed\n'
     SKIPPED=$((SKIPPED + 1))
     return
   fi
-  check 'deploy/terraform is formatted' terraform fmt -check -diff -recursive deploy/terraform
+  check 'ops/deploy/terraform is formatted' terraform fmt -check -diff -recursive ops/deploy/terraform
   check "build what stands in for Terraform's AWS provider" terraform_provider || return
-  check 'Terraform accepts deploy/terraform, and its tests pass' terraform_test
+  check 'Terraform accepts ops/deploy/terraform, and its tests pass' terraform_test
 }
 
 # A nested module: the commands for ./... at the root do not reach it.
 terraform_provider() (
-  cd tools/terraform
+  cd proof/tools/terraform
   retry go mod download
   go vet ./...
   go build -o "$RUN_DIR/provider/terraform-provider-aws" .
@@ -23,5 +23,5 @@ terraform_provider() (
 
 terraform_test() {
   printf 'provider_installation {\n  dev_overrides {\n    "hashicorp/aws" = "%s"\n  }\n}\n' "$RUN_DIR/provider" >"$RUN_DIR/terraform.rc"
-  TF_CLI_CONFIG_FILE="$RUN_DIR/terraform.rc" CHECKPOINT_DISABLE=1 terraform -chdir=deploy/terraform test -no-color
+  TF_CLI_CONFIG_FILE="$RUN_DIR/terraform.rc" CHECKPOINT_DISABLE=1 terraform -chdir=ops/deploy/terraform test -no-color
 }

@@ -3,8 +3,8 @@
 
 step_test() {
   local package
-  for package in dedupe dedupe/reconcile consumer keys store/memory store/dynamo adapters/memory adapters/sqs adapters/kafka adapters/adaptertest store/storetest store/s3blob audit audit/dynamo telemetry awstest \
-    internal/verifyaws internal/killtest internal/psp internal/killpoint internal/costs internal/modelcheck internal/simulation internal/campaign examples/worker examples/ledger examples/refund examples/payout examples/sealed \
+  for package in dedupe dedupe/reconcile consumer keys store/memory store/dynamo adapters/memory adapters/sqs adapters/kafka adapters/adaptertest store/storetest store/s3blob audit ops/audit/dynamo telemetry awstest \
+    proof/verifyaws proof/killtest internal/testkit/psp internal/testkit/killpoint proof/costs proof/modelcheck proof/simulation proof/campaign examples/worker examples/ledger examples/refund examples/payout examples/sealed \
     examples/sqsloop; do
     check "$package has tests" has_tests "$package"
   done

@@ -12,14 +12,14 @@ import (
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtest"
 	"github.com/claimonce/claimonce/store/postgres"
+	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 func database(t *testing.T) *pgxpool.Pool {
 	t.Helper()
 	pool := pgtest.Pool(t)
-	if err := postgres.CreateTable(t.Context(), pool); err != nil {
+	if _, err := postgres.CreateTable(t.Context(), pool); err != nil {
 		t.Fatal(err)
 	}
 	return pool

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
-	"github.com/claimonce/claimonce/client"
+	"github.com/claimonce/claimonce/adapters/http/client"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store/memory"
 )

@@ -3,7 +3,7 @@ package kafka_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/gctest"
+	"github.com/claimonce/claimonce/internal/testkit/gctest"
 )
 
 func TestMain(m *testing.M) {

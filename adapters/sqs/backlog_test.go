@@ -7,7 +7,7 @@ import (
 	"time"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 const receiveTime = 10 * time.Millisecond

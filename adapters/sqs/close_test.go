@@ -10,7 +10,7 @@ import (
 	"time"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 func closed(t *testing.T, s *adapter.Source) {

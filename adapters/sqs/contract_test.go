@@ -10,7 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 func TestContract(t *testing.T) {

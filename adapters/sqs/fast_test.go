@@ -21,7 +21,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 // serveVariable makes the test's program a server: the answers of a server in the same process are hardly ever lost.

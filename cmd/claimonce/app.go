@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/term"
 
-	"github.com/claimonce/claimonce/console"
 	"github.com/claimonce/claimonce/internal/awsenv"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // app holds what the commands share. Tests replace its connections to the outside.

@@ -7,9 +7,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/spf13/cobra"
 
-	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // A recordStore is what the commands need from the table of records.

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
-	"github.com/claimonce/claimonce/console"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 func (a *app) console() *cobra.Command {

@@ -10,11 +10,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/claimonce/claimonce/console"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/consoletest"
-	"github.com/claimonce/claimonce/internal/policytest"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/policytest"
+	"github.com/claimonce/claimonce/ops/console"
 )
 
 // serve stands in for [console.Serve].

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // decision completes a command that changes one record. Its own flags write to dec.

@@ -10,7 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
 
-	auditdynamo "github.com/claimonce/claimonce/audit/dynamo"
+	auditdynamo "github.com/claimonce/claimonce/ops/audit/dynamo"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 

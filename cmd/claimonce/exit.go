@@ -7,7 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // Exit codes. Scripts depend on them, so their meanings never change.

@@ -10,8 +10,8 @@ import (
 	"io"
 	"os"
 
-	"github.com/claimonce/claimonce/audit"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // follow prints the entries that are appended to a file. After a rotation it continues with the new file.

@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 )
 

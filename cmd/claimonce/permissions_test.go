@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/doctor"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 // findings are what the doctor says, as a script gets it.

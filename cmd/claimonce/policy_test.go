@@ -11,9 +11,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/spf13/cobra"
 
-	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/internal/consoletest"
-	"github.com/claimonce/claimonce/internal/policytest"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/policytest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 var resources = map[string]policytest.Resource{

@@ -4,13 +4,16 @@ import (
 	"cmp"
 	"context"
 	"regexp"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	auditpostgres "github.com/claimonce/claimonce/audit/postgres"
-	"github.com/claimonce/claimonce/internal/pgtable"
 	"github.com/claimonce/claimonce/store/postgres"
+	"github.com/claimonce/claimonce/store/postgres/audittrail"
 )
+
+// postgresTimeout is the timeout that the store gives its own calls.
+const postgresTimeout = 10 * time.Second
 
 // postgresURL is not the flag's default, because --help would then print its password.
 func (a *app) postgresURL() string { return cmp.Or(a.postgres, a.env("CLAIMONCE_POSTGRES")) }
@@ -28,7 +31,7 @@ func (a *app) openPostgres(ctx context.Context) (backend, error) {
 		return backend{}, usage("both PostgreSQL and a DynamoDB table are set, by flags or CLAIMONCE_ variables: " +
 			"remove one. To choose a PostgreSQL schema, add search_path to the URL")
 	}
-	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, pgtable.CallTimeout)
+	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, postgresTimeout)
 	pool, err := pgxpool.NewWithConfig(ctx, cfg)
 	if err != nil {
 		return backend{}, err
@@ -36,9 +39,11 @@ func (a *app) openPostgres(ctx context.Context) (backend, error) {
 	a.cleanups = append(a.cleanups, pool.Close)
 	a.table, a.auditTable = "claimonce_records", "claimonce_audit"
 	return backend{
-		store: postgres.New(pool), audit: auditpostgres.New(pool),
+		store: postgres.New(pool), audit: audittrail.New(pool),
 		identify: func(ctx context.Context) (role string, err error) {
-			err = pgtable.Query(ctx, pool, `SELECT session_user`, nil, &role)
+			ctx, cancel := context.WithTimeout(ctx, postgresTimeout)
+			defer cancel()
+			err = pool.QueryRow(ctx, `SELECT session_user`).Scan(&role)
 			return role, err
 		},
 		createTables: func(ctx context.Context) ([]tableReport, error) { return a.createPostgresTables(ctx, pool) },
@@ -47,10 +52,11 @@ func (a *app) openPostgres(ctx context.Context) (backend, error) {
 
 func (a *app) createPostgresTables(ctx context.Context, pool *pgxpool.Pool) (reports []tableReport, err error) {
 	reports = []tableReport{{Table: a.table}, {Table: a.auditTable}}
-	for i, schema := range []string{postgres.Schema, auditpostgres.Schema} {
-		if reports[i].Created, err = pgtable.Create(ctx, pool, reports[i].Table, schema); err != nil {
-			return nil, err
-		}
+	if reports[0].Created, err = postgres.CreateTable(ctx, pool); err != nil {
+		return nil, err
+	}
+	if reports[1].Created, err = audittrail.CreateTable(ctx, pool); err != nil {
+		return nil, err
 	}
 	if err := a.store.Check(ctx); err != nil {
 		reports[0].Problems = []string{err.Error()}

@@ -14,9 +14,9 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/consoletest"
-	"github.com/claimonce/claimonce/internal/pgtest"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/store/postgres"
+	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 // onPostgres returns a terminal in real time, without any AWS.

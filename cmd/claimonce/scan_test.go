@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 func TestPurgeTellsHowToGoOn(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/audit"
+	"github.com/claimonce/claimonce/ops/audit"
 )
 
 func (r *rig) poseAsAWS(request *http.Request) (*http.Response, error) {

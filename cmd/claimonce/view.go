@@ -4,10 +4,10 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/claimonce/claimonce/audit"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // view is a record as --json prints it. Scripts depend on the JSON names.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // keysOf runs a request, and returns the keys of its step and its messages, by the step's name or the destination.

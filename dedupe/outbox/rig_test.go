@@ -3,8 +3,8 @@ package outbox_test
 import (
 	"errors"
 
-	"github.com/claimonce/claimonce/dedupe/internal/ledgertest"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
 const bodyA = ledgertest.Body

@@ -1,6 +1,6 @@
 package results_test
 
-import "github.com/claimonce/claimonce/dedupe/internal/ledgertest"
+import "github.com/claimonce/claimonce/internal/testkit/ledgertest"
 
 type (
 	blobs      = ledgertest.Blobs

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/internal/ledgertest"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
 const bodyA = ledgertest.Body

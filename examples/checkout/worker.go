@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/examples/checkout/internal/demo"
-	"github.com/claimonce/claimonce/internal/psp"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 

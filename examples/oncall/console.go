@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/claimonce/claimonce/console"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/operator"
+	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/ops/operator"
 )
 
 func openConsole(ctx context.Context, n *night, stdout io.Writer) error {

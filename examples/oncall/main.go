@@ -14,7 +14,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stage"
+	"github.com/claimonce/claimonce/internal/testkit/stage"
 )
 
 func main() { stage.Main("oncall", run) }

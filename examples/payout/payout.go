@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/examples/internal/rows"
-	"github.com/claimonce/claimonce/internal/psp"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
 )
 
 // Payout is a request to pay somebody.

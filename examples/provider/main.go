@@ -18,7 +18,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/psp"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
 )
 
 func main() {

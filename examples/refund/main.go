@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/examples/internal/rows"
-	"github.com/claimonce/claimonce/internal/psp"
-	"github.com/claimonce/claimonce/internal/stage"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
+	"github.com/claimonce/claimonce/internal/testkit/stage"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 

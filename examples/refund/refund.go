@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/examples/internal/rows"
-	"github.com/claimonce/claimonce/internal/psp"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
 )
 
 // Refund is a request to pay an amount back.

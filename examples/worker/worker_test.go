@@ -15,7 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 type summary struct {

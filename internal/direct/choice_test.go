@@ -20,7 +20,7 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/claimonce/claimonce/internal/direct"
-	"github.com/claimonce/claimonce/internal/directtest"
+	"github.com/claimonce/claimonce/internal/testkit/directtest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 

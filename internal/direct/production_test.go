@@ -22,7 +22,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
-	"github.com/claimonce/claimonce/internal/directtest"
+	"github.com/claimonce/claimonce/internal/testkit/directtest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 

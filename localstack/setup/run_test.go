@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/awstest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 // TestRunTwiceThenDiffer takes the program's whole way over the SDK to a server. Not parallel: it sets the environment.

@@ -12,9 +12,9 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 // Several workers write one record again and again, each time with a sale beside it, while answers and requests are

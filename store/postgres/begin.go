@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtable"
+	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
 var errNoConnection = errors.New("no connection became free within 10 s: look for locks, or raise pool_max_conns")

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtable"
 	"github.com/claimonce/claimonce/store/internal/strip"
+	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
 // Browse implements [dedupe.Browser] with one query. It reads up to 1,000 rows by default.

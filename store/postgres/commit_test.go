@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtest"
+	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 func TestP1_EachEntryIsBookedOnceWhenCommitsAreLost(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/pgtest"
 	"github.com/claimonce/claimonce/store/postgres"
+	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 // onEachConnection runs a statement on the pool's open connections. New connections are not affected.

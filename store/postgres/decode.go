@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtable"
+	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
 // decode reads the column record. Its errors name a field, never a value, because values may be personal data.

@@ -9,7 +9,7 @@ import (
 	"unicode"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtable"
+	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
 // idOf hashes the key. The ids are then spread evenly, so that a segment of a scan is a range of the primary key.

@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtable"
+	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
 // List implements [dedupe.Lister] with one query. A page has up to 1,000 rows by default. It leaves out records that

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtest"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 // An outage is a bank whose standby a test cuts off. The pool in observer stays free for looking at the primary.

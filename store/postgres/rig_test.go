@@ -18,8 +18,8 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtest"
 	"github.com/claimonce/claimonce/store/postgres"
+	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 // A bank is a store and the application's table of entries, in a schema of their own.

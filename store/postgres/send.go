@@ -8,7 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/pgtable"
+	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
 // SendTx stores messages in your own transaction, with one statement. They are sent if, and only if, you commit.

@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtest"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store/postgres/pgtest"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 

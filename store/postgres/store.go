@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtable"
 	"github.com/claimonce/claimonce/internal/skew"
+	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
 // Schema is the SQL that creates the table and its indexes.
@@ -21,9 +21,9 @@ var Schema string
 const tableName = "claimonce_records"
 
 // CreateTable runs [Schema] unless the table exists. Several processes may call it at once.
-func CreateTable(ctx context.Context, pool *pgxpool.Pool) error {
-	_, err := pgtable.Create(ctx, pool, tableName, Schema)
-	return wrap("create the table", err)
+func CreateTable(ctx context.Context, pool *pgxpool.Pool) (created bool, err error) {
+	created, err = pgtable.Create(ctx, pool, tableName, Schema)
+	return created, wrap("create the table", err)
 }
 
 // A Store is a [dedupe.Store] in PostgreSQL. It is safe for concurrent use. Make only one for each pool.

@@ -12,15 +12,18 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtest"
 	"github.com/claimonce/claimonce/store/postgres"
+	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 func TestManyProcessesCreateTheTableAtOnce(t *testing.T) {
 	t.Parallel()
 	pool, errs := pgtest.Pool(t), make(chan error, 8)
 	for range cap(errs) {
-		go func() { errs <- postgres.CreateTable(t.Context(), pool) }()
+		go func() {
+			_, err := postgres.CreateTable(t.Context(), pool)
+			errs <- err
+		}()
 	}
 	for range cap(errs) {
 		wantErr(t, <-errs, nil)

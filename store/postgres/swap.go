@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtable"
+	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
 // These statements all return the server's time, whether they wrote, and otherwise the stored record.

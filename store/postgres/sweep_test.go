@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtest"
+	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 func TestP3_SweepDeletesOnlyExpiredRecords(t *testing.T) {

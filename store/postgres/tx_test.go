@@ -16,9 +16,9 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/pgtest"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/postgres"
+	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 func twoConnections(cfg *pgxpool.Config) { cfg.MaxConns = 2 }

@@ -5,7 +5,7 @@ package storetest_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
 )

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
 )

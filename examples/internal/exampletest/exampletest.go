@@ -10,10 +10,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
-	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/psp"
-	"github.com/claimonce/claimonce/internal/stage"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
+	"github.com/claimonce/claimonce/internal/testkit/stage"
+	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 

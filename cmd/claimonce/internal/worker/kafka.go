@@ -18,8 +18,8 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/operator"
-	operatorkafka "github.com/claimonce/claimonce/operator/kafka"
+	"github.com/claimonce/claimonce/ops/operator"
+	operatorkafka "github.com/claimonce/claimonce/ops/operator/kafka"
 )
 
 // Kafka says where a topic is and how to sign in.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/operator"
-	operatorsqs "github.com/claimonce/claimonce/operator/sqs"
+	"github.com/claimonce/claimonce/ops/operator"
+	operatorsqs "github.com/claimonce/claimonce/ops/operator/sqs"
 )
 
 // ErrNoDeadLetters means that neither the queue nor a flag names a dead-letter queue.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/psp"
-	"github.com/claimonce/claimonce/internal/stage"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
+	"github.com/claimonce/claimonce/internal/testkit/stage"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/claimonce/claimonce/client"
+	"github.com/claimonce/claimonce/adapters/http/client"
 	"github.com/claimonce/claimonce/internal/retry"
 )
 

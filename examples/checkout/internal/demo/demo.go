@@ -14,7 +14,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/claimonce/claimonce/internal/stage"
+	"github.com/claimonce/claimonce/internal/testkit/stage"
 )
 
 // Shop is the application.

@@ -10,9 +10,9 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/claimonce/claimonce/awstest"
-	"github.com/claimonce/claimonce/client"
+	"github.com/claimonce/claimonce/adapters/http/client"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
 // storm plays n payments and n kills, lets the shop recover, and prints the report.

@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/ops/telemetry"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/telemetry"
 )
 
 // metrics serves the worker's metrics to Prometheus.

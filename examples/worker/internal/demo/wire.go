@@ -19,8 +19,8 @@ import (
 
 	memsource "github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/awstest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store/dynamo"
 	memstore "github.com/claimonce/claimonce/store/memory"

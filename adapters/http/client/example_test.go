@@ -1,0 +1,60 @@
+package client_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"time"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/adapters/http/client"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// The server charges, and its response gets lost. The retry gets the stored response.
+func Example() {
+	server := flakyServer()
+	defer server.Close()
+
+	req, err := http.NewRequest(http.MethodPost, server.URL, strings.NewReader(`{"cents":100}`))
+	if err != nil {
+		log.Fatal(err)
+	}
+	req.Header.Set("Idempotency-Key", "order-1042")
+
+	c := &http.Client{Transport: &client.Transport{Backoff: time.Millisecond}}
+	resp, err := c.Do(req)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer func() { _ = resp.Body.Close() }()
+	fmt.Println(resp.Status, "replayed:", resp.Header.Get("Idempotent-Replayed"))
+	// Output:
+	// charged 100 cents
+	// 201 Created replayed: true
+}
+
+func flakyServer() *httptest.Server {
+	e, err := edge.New(memory.New(), edge.Config{OneTenant: true, Ledger: dedupe.Config{OnAbandoned: dedupe.Reconcile}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	pay := edge.JSON(e, "pay", http.StatusCreated,
+		func(_ context.Context, _ *dedupe.Operation, p struct {
+			Cents int `json:"cents"`
+		},
+		) (string, error) {
+			fmt.Println("charged", p.Cents, "cents")
+			return "receipt", nil
+		})
+	var first sync.Once
+	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		pay.ServeHTTP(w, r)
+		first.Do(func() { panic(http.ErrAbortHandler) })
+	}))
+}

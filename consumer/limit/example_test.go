@@ -1,0 +1,24 @@
+package limit_test
+
+import (
+	"fmt"
+
+	"github.com/claimonce/claimonce/consumer/limit"
+)
+
+// Each tenant has its own limit, so a flood from one leaves the others alone.
+func Example() {
+	keys, err := limit.New(limit.Config{PerSecond: 1.0 / 3600, Burst: 2})
+	if err != nil {
+		panic(err)
+	}
+
+	// A consumer makes these calls once you set its KeyLimit to keys.
+	keys.Made("acme")
+	keys.Made("acme")
+	fmt.Println("acme:", keys.Free("acme"))
+	fmt.Println("globex:", keys.Free("globex"))
+	// Output:
+	// acme: false
+	// globex: true
+}

@@ -1,0 +1,146 @@
+//go:build long
+
+package keys_test
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe/keys"
+)
+
+// The test binary is also the other processes that some tests need.
+const (
+	childMode = "KEYS_TEST_CHILD"
+	childDir  = "KEYS_TEST_DIR"
+	childOp   = "operation"
+)
+
+func TestMain(m *testing.M) {
+	switch os.Getenv(childMode) {
+	case "":
+		os.Exit(m.Run())
+	case "make":
+		os.Exit(childMake())
+	case "pending":
+		os.Exit(childPending())
+	default:
+		panic("unknown child")
+	}
+}
+
+// waitForStart makes all children start in one instant: when the parent closes
+// the pipe.
+func waitForStart() { _, _ = io.Copy(io.Discard, os.Stdin) }
+
+func childMake() int {
+	waitForStart()
+	out := bufio.NewWriter(os.Stdout)
+	for _, maker := range makers() {
+		for range 1000 {
+			key, err := maker.make()
+			if err != nil {
+				fmt.Fprintln(os.Stderr, err)
+				return 1
+			}
+			fmt.Fprintln(out, key)
+		}
+	}
+	if out.Flush() != nil {
+		return 1
+	}
+	return 0
+}
+
+func childPending() int {
+	waitForStart()
+	saver, err := keys.File(os.Getenv(childDir))
+	if err == nil {
+		var key string
+		if key, err = keys.For(context.Background(), saver, childOp, nil); err == nil {
+			fmt.Fprintln(os.Stdout, key)
+			return 0
+		}
+	}
+	fmt.Fprintln(os.Stderr, err)
+	return 1
+}
+
+// children runs n processes, lets all of them start, and returns the lines that
+// each wrote.
+func children(t *testing.T, n int, env ...string) [][]string {
+	t.Helper()
+	start, release, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := make([][]string, n)
+	var done sync.WaitGroup
+	for i := range n {
+		cmd := exec.CommandContext(t.Context(), os.Args[0])
+		cmd.Env = append(os.Environ(), env...)
+		cmd.Stdin = start
+		var out, problems strings.Builder
+		cmd.Stdout, cmd.Stderr = &out, &problems
+		if err := cmd.Start(); err != nil {
+			t.Error(err)
+			continue
+		}
+		done.Go(func() {
+			if err := cmd.Wait(); err != nil {
+				t.Errorf("child: %v: %s", err, problems.String())
+			}
+			lines[i] = strings.Fields(out.String())
+		})
+	}
+	if err := errors.Join(start.Close(), release.Close()); err != nil {
+		t.Error(err)
+	}
+	done.Wait()
+	return lines
+}
+
+func TestS1_FileRaceOfProcesses(t *testing.T) {
+	t.Parallel()
+	for range 5 {
+		dir := filepath.Join(t.TempDir(), "made by the first of them")
+		want := ""
+		for _, lines := range children(t, 8, childMode+"=pending", childDir+"="+dir) {
+			if len(lines) != 1 || want != "" && lines[0] != want {
+				t.Fatalf("got %q, want the key %q", lines, want)
+			}
+			want = lines[0]
+		}
+		if got := keyFor(t, newFile(t, dir), childOp); got != want {
+			t.Errorf("afterwards: got key %q, want %q", got, want)
+		}
+	}
+}
+
+func TestKEY12_ManyProcesses(t *testing.T) {
+	t.Parallel()
+	const processes = 50
+	seen := map[string]struct{}{}
+	for _, lines := range children(t, processes, childMode+"=make") {
+		for _, key := range lines {
+			seen[key] = struct{}{}
+		}
+	}
+	if want := processes * 1000 * len(makers()); len(seen) != want {
+		t.Errorf("got %d different keys, want %d", len(seen), want)
+	}
+}
+
+func TestKEY10_ManyGoroutinesMakeMillionsOfKeys(t *testing.T) {
+	t.Parallel()
+	wantDistinctKeys(t, 64, 10_000)
+}

@@ -1,9 +1,0 @@
-//go:build !proof && !race
-
-package modelcheck_test
-
-import "github.com/claimonce/claimonce/internal/modelcheck"
-
-const ledgerTroubles = 2 // at a time
-
-func bounds(r row) []modelcheck.World { return []modelcheck.World{r.world(small(r.mode, r.psp))} }

@@ -1,0 +1,146 @@
+// Package consoletest holds the fixtures of all tests that use the console.
+package consoletest
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"sync/atomic"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// All is every right.
+const All = console.See | console.SeeResults | console.Decide | console.Redrive
+
+// ErrDown is the error of a part that a test has broken.
+var ErrDown = errors.New("the server is down")
+
+// A World is a console with a counting store, queue and trail.
+type World struct {
+	Console *console.Console
+	Config  console.Config
+	Store   *Store
+	Queue   *Queue
+	Trail   *Trail
+	t       testing.TB
+}
+
+// New builds a world without records.
+func New(t testing.TB, changes ...func(*console.Config)) *World {
+	w := &World{t: t, Store: &Store{Store: memory.New()}, Trail: &Trail{}}
+	ledger, err := dedupe.NewLedger(w.Store, dedupe.Config{
+		OnAbandoned: dedupe.RerunUnlessBegun,
+		Observe: func(ctx context.Context, o dedupe.Observation) {
+			if o.From != o.To {
+				Must(t, w.Trail.Memory.Append(ctx, []audit.Entry{audit.EntryOf(o)}))
+			}
+		},
+	})
+	Must(t, err)
+	w.Queue = newQueue(t, w.Store)
+	w.Config = console.Config{Who: who, Desk: &operator.Desk{
+		Ledger: ledger, Trail: w.Trail, Archive: w.Trail, Queues: map[string]operator.Queue{"refund": w.Queue},
+	}}
+	for _, change := range changes {
+		change(&w.Config)
+	}
+	w.Console, err = console.New(w.Config)
+	Must(t, err)
+	t.Cleanup(func() { Must(t, w.Console.Close(context.WithoutCancel(t.Context()))) })
+	return w
+}
+
+type personKey struct{}
+
+func who(r *http.Request) (console.Person, error) {
+	p, ok := r.Context().Value(personKey{}).(console.Person)
+	if !ok {
+		return console.Person{Name: "mallory", Rights: All}, errors.New("not signed in")
+	}
+	return p, nil
+}
+
+// Must ends the test on an error.
+func Must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Equal reports a difference.
+func Equal[T comparable](t testing.TB, what string, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+// Key returns a refund's key.
+func Key(id string) dedupe.Key { return dedupe.Key{Operation: "refund", ID: id} }
+
+// Run runs a refund that begins a step, and then returns the result "IBAN-DE89" or the failure.
+func (w *World) Run(id string, failure error) {
+	_, _ = dedupe.Do(w.t.Context(), w.Config.Desk.Ledger, Key(id), []byte("{}"),
+		func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			_, err := op.Begin(ctx, "pay-back")
+			Must(w.t, err)
+			return "IBAN-DE89", failure
+		})
+}
+
+// Unknown stores refunds whose outcome is unknown.
+func (w *World) Unknown(ids ...string) {
+	for _, id := range ids {
+		w.Run(id, errors.New("no answer"))
+	}
+}
+
+// Record reads a refund's record, uncounted.
+func (w *World) Record(id string) dedupe.Record {
+	rec, err := w.Store.Store.Load(w.t.Context(), Key(id))
+	Must(w.t, err)
+	return rec
+}
+
+// Edit stores a changed record with a new revision, uncounted. Changing its key makes a copy.
+func (w *World) Edit(id string, change func(*dedupe.Record)) {
+	rec := w.Record(id)
+	rec.Revision += "2"
+	change(&rec)
+	w.Store.Delete(rec.Key)
+	_, err := w.Store.Store.Swap(w.t.Context(), rec.Key, dedupe.AbsentAt(rec.CreatedAt), rec)
+	Must(w.t, err)
+}
+
+// WantState checks the state of refunds.
+func (w *World) WantState(want dedupe.State, ids ...string) {
+	w.t.Helper()
+	for _, id := range ids {
+		Equal(w.t, "state of "+id, w.Record(id).State, want)
+	}
+}
+
+// A Trail counts the console's entries.
+type Trail struct {
+	audit.Memory
+	Appends atomic.Int64
+	Before  func(audit.Entry) error // may fail or delay an append
+}
+
+// Append implements [audit.Sink].
+func (t *Trail) Append(ctx context.Context, entries []audit.Entry) error {
+	if t.Before != nil {
+		if err := t.Before(entries[0]); err != nil {
+			return err
+		}
+	}
+	t.Appends.Add(1)
+	return t.Memory.Append(ctx, entries)
+}

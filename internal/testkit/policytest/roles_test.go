@@ -1,0 +1,197 @@
+package policytest_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	sqstypes "github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/policytest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+// send sends one message for each key; "" is one without a key.
+func (r *rig) send(url string, keys ...string) {
+	r.Helper()
+	for i, key := range keys {
+		in := &awssqs.SendMessageInput{QueueUrl: &url, MessageBody: aws.String("1")}
+		if key != "" {
+			in.MessageAttributes = map[string]sqstypes.MessageAttributeValue{
+				queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &key},
+			}
+		}
+		if strings.HasSuffix(url, ".fifo") {
+			in.MessageGroupId = aws.String(fmt.Sprint("group-", i))
+			in.MessageDeduplicationId = aws.String(fmt.Sprint(time.Now().UnixNano(), "-", i))
+		}
+		if _, err := r.queues.SendMessage(r.Context(), in); err != nil {
+			r.Fatal(err)
+		}
+	}
+}
+
+// work runs a worker for an hour. Its check of table and queue must find nothing to say of what the module makes.
+func (r *rig) work(
+	url string, store dedupe.Store, cfg consumer.Config,
+	handle func(context.Context, *dedupe.Operation, int) (string, error),
+) {
+	r.Helper()
+	source, err := sqs.New(r.queues, url, sqs.Config{})
+	if err != nil {
+		r.Fatal(err)
+	}
+	c, err := consumer.New("refund", source, store, consumer.JSON(handle), cfg)
+	if err != nil {
+		r.Fatal(err)
+	}
+	if err := c.Check(r.Context()); err != nil {
+		r.Errorf("the worker's check: %v", err)
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), time.Hour)
+	defer cancel()
+	if err := c.Run(ctx); err != nil {
+		r.Error(err)
+	}
+}
+
+// refund is slow, large, declined or lost, as its key says.
+func refund(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
+	kind, _, _ := strings.Cut(op.Key().ID, "-")
+	if kind == "early" {
+		return "", dedupe.NotCommitted(errors.New("the provider is down"))
+	}
+	if _, err := op.Begin(ctx, "pay-back"); err != nil {
+		return "", err
+	}
+	switch kind {
+	case "slow":
+		time.Sleep(5 * time.Minute)
+	case "large":
+		return noise(50_000), nil
+	case "declined":
+		return "", dedupe.Permanent(errors.New("the account is closed"))
+	case "lost":
+		return "", errors.New("connection reset")
+	}
+	return "re_1", nil
+}
+
+// noise is what compression does not make small.
+func noise(n int) string {
+	b, x := make([]byte, n), uint32(1)
+	for i := range b {
+		x = x*1664525 + 1013904223
+		b[i] = 'a' + byte(x>>24)%26
+	}
+	return string(b)
+}
+
+// book commits an entry of the application's together with the completion. There can be one only: the second is
+// refused.
+func book(_ context.Context, op *dedupe.Operation, _ int) (string, error) {
+	op.OnRejected(dedupe.Permanent)
+	return "booked", dynamo.Together(op, types.TransactWriteItem{Put: &types.Put{
+		TableName:           aws.String(books),
+		Item:                map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "entry"}},
+		ConditionExpression: aws.String("attribute_not_exists(id)"),
+	}})
+}
+
+func TestPolicyOfTheWorker(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		_, err := r.tables.CreateTable(r.Context(), &dynamodb.CreateTableInput{
+			TableName: aws.String(books), BillingMode: types.BillingModePayPerRequest,
+			AttributeDefinitions: []types.AttributeDefinition{
+				{AttributeName: aws.String("id"), AttributeType: types.ScalarAttributeTypeS},
+			},
+			KeySchema: []types.KeySchemaElement{
+				{AttributeName: aws.String("id"), KeyType: types.KeyTypeHash},
+			},
+		})
+		if err != nil {
+			r.Fatal(err)
+		}
+		standard := policytest.MakeQueues(r.T, r.queues, "refunds")
+		fifo := policytest.MakeQueues(r.T, r.queues, "refunds.fifo")
+		var calls []awstest.Call
+		record := func(
+			url string, cfg dynamo.Config, c consumer.Config,
+			handle func(context.Context, *dedupe.Operation, int) (string, error), keys ...string,
+		) {
+			r.send(url, keys...)
+			r.server.ResetCalls()
+			r.work(url, r.store(cfg), c, handle)
+			calls = append(calls, r.server.Calls()...)
+		}
+		marks := consumer.Config{
+			OnAbandoned: dedupe.RerunUnlessBegun, Advanced: consumer.Advanced{PendingBound: time.Minute},
+		}
+		// Calls that take time let others gather behind them, as on a network.
+		r.server.Inject(awstest.Delay("", 5*time.Millisecond, 0))
+		for i, url := range []string{standard, fifo, standard, standard, standard} {
+			var keys []string
+			for _, kind := range []string{"plain", "slow", "large", "declined", "lost", "early", "a", "b", "c", "d"} {
+				keys = append(keys, fmt.Sprint(kind, "-", i))
+			}
+			for n := range 40 { // so many duplicates at a time that they are read together too
+				keys = append(keys, fmt.Sprint("plain-", i, "-", n))
+			}
+			keys = append(append(keys, ""), keys...)
+			record(url, dynamo.Config{SDKOnly: i == 2, ReadFirst: i == 3}, marks, refund, keys...)
+		}
+		record(standard, dynamo.Config{}, consumer.Config{
+			OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Transactional: true},
+		}, book, "first", "second", "first")
+		policytest.Compare(r.T, "worker", calls, named, *rewrite)
+	})
+}
+
+func TestPolicyOfTheReconciler(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		url := policytest.MakeQueues(r.T, r.queues, "refunds")
+		r.send(url, "lost-1", "lost-2", "large-1", "plain-1")
+		r.work(url, r.store(dynamo.Config{}), consumer.Config{
+			OnAbandoned: dedupe.RerunUnlessBegun, Advanced: consumer.Advanced{PendingBound: time.Minute},
+		}, refund)
+		r.server.ResetCalls()
+		store := r.store(dynamo.Config{})
+		if err := store.Check(r.Context()); err != nil {
+			r.Error(err)
+		}
+		ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+		if err != nil {
+			r.Fatal(err)
+		}
+		by := reconcile.LookUp(func(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
+			if q.Key().ID == "lost-1" {
+				return reconcile.CommittedJSON("re_1"), nil
+			}
+			return reconcile.NotCommitted("the provider has none"), nil
+		})
+		runner, err := reconcile.New(ledger, "refund", by,
+			reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute})
+		if err != nil {
+			r.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), 3*time.Hour)
+		defer cancel()
+		if err := runner.Run(ctx); err != nil {
+			r.Error(err)
+		}
+		policytest.Compare(r.T, "reconciler", r.server.Calls(), named, *rewrite)
+	})
+}

@@ -1,0 +1,54 @@
+// Package awstest runs SQS and DynamoDB in your process. Use it to test workers, or in programs that must run with
+// nothing installed.
+//
+//	server := awstest.New(awstest.Config{})
+//	cfg := aws.Config{
+//		Region:       "us-east-1",
+//		Credentials:  credentials.NewStaticCredentialsProvider("test", "test", ""),
+//		HTTPClient:   server.Client(),                     // no socket: calls run in the caller's goroutine
+//		BaseEndpoint: aws.String("http://aws.invalid"),    // any host
+//	}
+//	queue, table := sqs.NewFromConfig(cfg), dynamodb.NewFromConfig(cfg)
+//
+// Inside a testing/synctest bubble, the in-memory client runs the whole stack on fake time: a one-hour visibility
+// timeout passes at once. Create the server inside the bubble too, because a bubble has its own clock and its
+// goroutines cannot be woken from outside. To serve other processes, use [Server.Listen].
+//
+// # Faults
+//
+// [Server.Inject] adds faults. A call can fail before or after it is applied, lose its request or response, be slow, be
+// throttled, or fail for part of a batch. Hooks pause a call at a chosen moment. For deduplication, the most important
+// fault is a lost response to a write that was applied.
+//
+// # Inspecting state
+//
+// [Server.Queue] and [Server.Table] show the contents of a queue or table without receiving or reading them.
+// [Server.Calls] and [Server.Count] show the requests. [Server.Usage] shows what DynamoDB would have billed.
+//
+// # Supported features
+//
+// The server speaks the JSON protocols of the current SDKs.
+//
+// Its SQS has standard and FIFO queues, both deduplication scopes, attempt ids, delays, dead-letter queues and move
+// tasks. It enforces all rules for attributes, sizes and batches.
+//
+// Its DynamoDB has:
+//   - condition, update, key-condition, filter and projection expressions
+//   - global secondary indexes, batch writes and parallel scans
+//   - transactions with tokens and cancellation reasons
+//   - exact 38-digit numbers, TTL calls and billed capacity
+//
+// # Limits
+//
+// SQS stores policies but does not enforce them. Counts are exact, standard queues deliver in arrival order, and purges
+// and moves take effect at once.
+//
+// DynamoDB lacks local secondary indexes, streams, backups, PartiQL, BatchGetItem and TransactGetItems. Expired items
+// stay until a test calls [Server.DeleteExpired]; on AWS they may stay for days.
+//
+// A Server is one account in one region, in memory. It checks no signatures. It does not simulate load: there are no
+// partitions, and only injected faults limit throughput.
+//
+// proof/verifyaws checks this server against the AWS behaviour that claimonce relies on. Random call sequences (test
+// tag integration) compare it with other servers. Where they differ, the documentation decides.
+package awstest

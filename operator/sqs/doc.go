@@ -1,9 +1,0 @@
-// Package sqs lets an [operator.Desk] count and redrive the dead letters of an SQS queue.
-//
-//	desk.Queues["refund"] = sqs.Queue{Client: client, URL: queueURL, Consumer: refunds}
-//
-// SQS cannot show a message without delivering it. A look therefore raises each letter's receive count, and hides the
-// letter from others until the batch is closed, for at most 15 minutes.
-//
-// In deploy/terraform/policies, viewer.json allows counting and operator.json allows a redrive.
-package sqs

@@ -1,0 +1,41 @@
+// Package audit keeps a trail of what happened to operations: who claimed, finished, took over or overrode them, and
+// when. A trail is append-only and has its own retention, so it outlives the [dedupe.Record].
+//
+//	file, err := audit.OpenFile("audit.jsonl", audit.FileConfig{})
+//	trail, err := audit.New(file, audit.Config{Logger: logger})
+//	ledger, err := dedupe.NewLedger(store, dedupe.Config{
+//		OnAbandoned: dedupe.RerunUnlessBegun,
+//		Observe:     trail.Observe,
+//	})
+//	…
+//	err = trail.Close(ctx) // after the workers have ended
+//
+// To combine it with other observers, such as metrics, use [dedupe.Observers].
+//
+// # What is in it
+//
+// The trail has an [Entry] for:
+//   - every change of an operation's state
+//   - every decision of an operator, even a refused one
+//   - every incident
+//   - every outcome whose write failed and may or may not have been stored
+//
+// Set [Config.Everything] to add unsuccessful claims, renewals and step marks. The trail never holds payloads, results
+// or error texts. Keys are hashed unless [Config.RawKeys] is set. Hashing does not protect short or guessable keys.
+//
+// # What it costs the worker
+//
+// [Trail.Observe] puts an entry into a buffer. One goroutine appends the entries to the [Sink], in order. If the sink
+// is slow, fails, panics or hangs, the caller waits at most [Config.Wait], and only while the buffer is full. Entries
+// that do not fit are dropped, counted ([Trail.Counts]) and logged. An [EventDropped] entry marks their place.
+//
+// # What it cannot promise
+//
+// An entry is buffered in memory after the record is written. A killed process therefore loses entries: usually those
+// of the last Linger, at most Buffer plus Batch. No entry marks this loss, but you can detect it. In a complete trail
+// each entry's From equals the previous To, and the IDs of one process are numbered without gaps. Only the record
+// decides whether an operation runs, never the trail.
+//
+// Sinks: [Log], [JSONLines], [File], and package ops/audit/dynamo for a DynamoDB table.
+// A sink that is also a [Reader] returns one operation's history, or all decisions since a given time.
+package audit

@@ -1,0 +1,181 @@
+package dynamo_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/config"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/tabletest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/ops/audit/dynamo"
+)
+
+// environment is that of a process which has nothing but what is expired: no profile, no metadata service.
+func environment(t *testing.T, vars map[string]string) {
+	t.Helper()
+	for _, name := range []string{
+		"AWS_PROFILE", "AWS_REGION", "AWS_DEFAULT_REGION",
+		"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN",
+		"AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_DYNAMODB",
+		"AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+		"AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+	} {
+		t.Setenv(name, vars[name])
+	}
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	t.Setenv("AWS_CONFIG_FILE", t.TempDir()+"/none")
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", t.TempDir()+"/none")
+}
+
+func serve(t *testing.T, h http.Handler) string {
+	t.Helper()
+	s := httptest.NewServer(h)
+	t.Cleanup(s.Close)
+	return s.URL
+}
+
+// local are the variables for a server, without those named.
+func local(url string, without ...string) map[string]string {
+	vars := map[string]string{
+		"AWS_ENDPOINT_URL": url, "AWS_REGION": "eu-central-1",
+		"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+	}
+	for _, name := range without {
+		delete(vars, name)
+	}
+	return vars
+}
+
+func TestOpenUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the environment
+	server := awstest.New(awstest.Config{})
+	made(t, clientOf(server), dynamo.Config{})
+	url := serve(t, server)
+	for name, c := range map[string]struct {
+		vars map[string]string
+		opts []func(*config.LoadOptions) error
+	}{
+		"all": {local(url), nil},
+		"no region": {
+			map[string]string{
+				"AWS_ENDPOINT_URL_DYNAMODB": url, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+			}, nil,
+		},
+		"options": {local("http://127.0.0.1:1"), []func(*config.LoadOptions) error{config.WithBaseEndpoint(url)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			environment(t, c.vars)
+			server.ResetCalls()
+			table, err := dynamo.Open(t.Context(), "audit", dynamo.Config{Retention: dynamo.KeepForever}, c.opts...)
+			if err != nil || server.Count("") != 1 || server.Count("DescribeTable") != 1 {
+				t.Fatalf("got %v, by %d calls", err, server.Count(""))
+			}
+			if err := table.Append(t.Context(), tabletest.Entries(tabletest.Key(1), 3)); err != nil {
+				t.Fatal(err)
+			}
+			got, err := table.History(t.Context(), tabletest.Key(1))
+			tabletest.WantOrder(t, got, err, 3)
+			if item, ok := server.Table("audit").Items[0]["expires_at"]; ok {
+				t.Errorf("the settings are lost: expires_at is %v", item)
+			}
+		})
+	}
+}
+
+func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets the environment
+	server := awstest.New(awstest.Config{})
+	create(t, clientOf(server), "wrong", "", "id", "S")
+	url := serve(t, server)
+	for name, c := range map[string]struct {
+		vars  map[string]string
+		table string
+		cfg   dynamo.Config
+		says  []string
+		setup bool // it wraps ErrSetup
+	}{
+		"missing table": {
+			local(url), "audit",
+			dynamo.Config{},
+			[]string{"table audit in region eu-central-1", "no such table, Setup makes it"},
+			true,
+		},
+		"wrong table": {
+			local(url), "wrong", dynamo.Config{}, []string{"table wrong in region eu-central-1", "its key is id"}, true,
+		},
+		"no credentials": {
+			local(url, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "audit",
+			dynamo.Config{},
+			[]string{"table audit", "no credentials: set AWS_PROFILE"},
+			true,
+		},
+		"no region": {
+			local("", "AWS_REGION"), "audit",
+			dynamo.Config{},
+			[]string{"table audit", "no region: set AWS_REGION"},
+			true,
+		},
+		"no local region": {local(url, "AWS_REGION"), "audit", dynamo.Config{}, []string{
+			"table audit in region us-east-1",
+		}, true},
+		"no profile": {
+			map[string]string{"AWS_PROFILE": "nobody"},
+			"audit",
+			dynamo.Config{},
+			[]string{"table audit", "nobody"},
+			true,
+		},
+		"no name":      {local(url), "", dynamo.Config{}, []string{"no name"}, false},
+		"bad settings": {local(url), "audit", dynamo.Config{Retention: -5}, []string{"Retention is -5ns"}, false},
+		"no server": {
+			local("http://127.0.0.1:1"), "audit",
+			dynamo.Config{},
+			[]string{"table audit in region eu-central-1", "refused"},
+			false,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			environment(t, c.vars)
+			_, err := dynamo.Open(t.Context(), c.table, c.cfg)
+			for _, part := range c.says {
+				if !strings.Contains(fmt.Sprint(err), part) {
+					t.Errorf("got %v\nwant it to say %q", err, part)
+				}
+			}
+			if errors.Is(err, dedupe.ErrSetup) != c.setup {
+				t.Errorf("got %v, set-up: want %v", err, c.setup)
+			}
+		})
+	}
+}
+
+// A worker needs no more than to write.
+func TestOpenDoesNotNeedToDescribeTheTable(t *testing.T) { //nolint:paralleltest // sets the environment
+	server := awstest.New(awstest.Config{})
+	made(t, clientOf(server), dynamo.Config{})
+	server.Inject(awstest.FailBefore("DescribeTable", 400, "AccessDeniedException"))
+	environment(t, local(serve(t, server)))
+	table, err := dynamo.Open(t.Context(), "audit", dynamo.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := table.Append(t.Context(), tabletest.Entries(tabletest.Key(1), 1)); err != nil {
+		t.Error(err)
+	}
+}
+
+// A worker that is told to stop while it starts has no fault of its set-up.
+func TestOpenThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) { //nolint:paralleltest // sets the environment
+	environment(t, local("http://127.0.0.1:1"))
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err := dynamo.Open(ctx, "audit", dynamo.Config{})
+	if !errors.Is(err, context.Canceled) || errors.Is(err, dedupe.ErrSetup) {
+		t.Errorf("got %v, want the context's end and nothing else", err)
+	}
+}

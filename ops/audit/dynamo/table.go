@@ -1,0 +1,142 @@
+package dynamo
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/ops/audit"
+)
+
+// KeepForever as a [Config.Retention] stores entries without an expiry.
+const KeepForever time.Duration = -1
+
+const (
+	attrOperation = "operation"
+	attrEntryAt   = "entry_at"
+	attrExpiresAt = "expires_at"
+	attrEntry     = "entry" // JSON
+	droppedID     = "dropped"
+	decisionsID   = "decisions"
+	maxPuts       = 25 // of a BatchWriteItem
+	layout        = "2006-01-02T15:04:05.000000000Z"
+)
+
+// Config holds the settings of a [Table]. A zero field means its default.
+type Config struct {
+	// Retention is the minimum time an entry is kept, counted from the entry's time. TTL works in whole seconds and may
+	// delete the entry days later. Use [KeepForever] to never delete. Default 400 days.
+	Retention time.Duration
+}
+
+// A Table is an [audit.Sink] on a DynamoDB table. It is safe for concurrent use.
+type Table struct {
+	client *dynamodb.Client
+	table  string
+	cfg    Config
+}
+
+var _ audit.Sink = (*Table)(nil)
+
+// New builds a sink with a copy of the client. It makes no call.
+func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
+	var errs []error
+	if client == nil {
+		errs = append(errs, errors.New("the client is nil: make one with dynamodb.NewFromConfig"))
+	}
+	if table == "" {
+		errs = append(errs, errors.New("the table has no name"))
+	}
+	if cfg.Retention < 0 && cfg.Retention != KeepForever {
+		errs = append(errs, fmt.Errorf("%s is %v; it must be positive, 0 for the default, or KeepForever",
+			"Retention", cfg.Retention))
+	}
+	if len(errs) > 0 {
+		return nil, fmt.Errorf("audit/dynamo: the sink cannot be built: %w", errors.Join(errs...))
+	}
+	if cfg.Retention == 0 {
+		cfg.Retention = 400 * 24 * time.Hour
+	}
+	own := dynamodb.New(client.Options(), func(o *dynamodb.Options) { o.HTTPClient = awshttp.Wrap(o.HTTPClient) })
+	return &Table{client: own, table: table, cfg: cfg}, nil
+}
+
+// Append implements [audit.Sink]. It makes one BatchWriteItem call per 25 entries, and retries unprocessed entries with
+// back-off until ctx ends. An entry costs one write unit per KB, rounded up. Most entries are under 1 KB.
+// An operator's entry is stored twice, so that [Table.Decisions] needs no index.
+func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
+	puts := make([]types.WriteRequest, 0, len(entries))
+	for _, e := range entries {
+		it, err := t.item(e)
+		if err != nil {
+			return fmt.Errorf("%w: %w", audit.ErrRefused, err)
+		}
+		puts = append(puts, types.WriteRequest{PutRequest: &types.PutRequest{Item: it}})
+		if e.Operator != "" {
+			it = maps.Clone(it)
+			it[attrOperation] = text(decisionsID)
+			puts = append(puts, types.WriteRequest{PutRequest: &types.PutRequest{Item: it}})
+		}
+	}
+	for batch := range slices.Chunk(puts, maxPuts) {
+		if err := t.write(ctx, batch); err != nil {
+			return t.failed("append to", causeOf(err))
+		}
+	}
+	return nil
+}
+
+func (t *Table) write(ctx context.Context, puts []types.WriteRequest) error {
+	for wait := 50 * time.Millisecond; ; wait = min(2*wait, time.Second) {
+		out, err := t.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{
+			RequestItems: map[string][]types.WriteRequest{t.table: puts},
+		})
+		if err != nil {
+			return err
+		}
+		if puts = out.UnprocessedItems[t.table]; len(puts) == 0 {
+			return nil
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return fmt.Errorf("%d entries are left unprocessed: %w", len(puts), ctx.Err())
+		}
+	}
+}
+
+func (t *Table) item(e audit.Entry) (map[string]types.AttributeValue, error) {
+	data, err := json.Marshal(e)
+	if err != nil {
+		return nil, err
+	}
+	it := map[string]types.AttributeValue{
+		attrOperation: text(partition(e)), attrEntryAt: text(e.Time.UTC().Format(layout) + " " + e.ID),
+		attrEntry: text(string(data)),
+	}
+	if t.cfg.Retention != KeepForever {
+		end := e.Time.Add(t.cfg.Retention).Add(time.Second - 1) // TTL counts whole seconds, so round up
+		it[attrExpiresAt] = &types.AttributeValueMemberN{Value: strconv.FormatInt(end.Unix(), 10)}
+	}
+	return it, nil
+}
+
+// partition returns an entry's partition key. Only an operation's key starts with a digit.
+func partition(e audit.Entry) string {
+	if e.Event == audit.EventDropped {
+		return droppedID
+	}
+	return dedupe.Key{Tenant: e.Tenant, Operation: e.Operation, ID: e.KeyHash}.StoreID()
+}
+
+func text(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }

@@ -1,0 +1,188 @@
+package dynamo_test
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/tabletest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/audit/dynamo"
+)
+
+// The answer of the first batch is lost, so that its entries are written twice.
+func TestHistoryOfOneOperationIsOneQuery(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server := awstest.New(awstest.Config{})
+		table := made(t, clientOf(server), dynamo.Config{})
+		server.Inject(awstest.DropAnswer("BatchWriteItem").Once())
+		tabletest.Work(t, table, 20) // 40 entries: two batches
+		server.ResetCalls()
+		tabletest.WantHistory(t, table, tabletest.Key(7))
+		if n := server.Count(""); n != 1 {
+			t.Errorf("%d calls", n)
+		}
+		got, err := table.History(t.Context(), dedupe.Key{
+			Tenant: "other", Operation: "refund", ID: tabletest.Key(7).ID,
+		})
+		if err != nil || len(got) > 0 {
+			t.Errorf("another tenant's: got %+v, %v", got, err)
+		}
+	})
+}
+
+func TestAHistoryOfSeveralPagesIsReadToItsEndInOrder(t *testing.T) {
+	t.Parallel()
+	server := awstest.New(awstest.Config{})
+	table, list := made(t, clientOf(server), dynamo.Config{}), tabletest.Entries(tabletest.Key(1), 1500)
+	for i := range list {
+		list[i].Reason = strings.Repeat("x", 1000)
+	}
+	if err := table.Append(t.Context(), list); err != nil {
+		t.Fatal(err)
+	}
+	server.ResetCalls()
+	got, err := table.History(t.Context(), tabletest.Key(1))
+	tabletest.WantOrder(t, got, err, len(list))
+	if n := server.Count("Query"); n < 2 {
+		t.Errorf("%d queries for 1.5 MB", n)
+	}
+}
+
+func TestNoAttributeQuotesTheKey(t *testing.T) {
+	t.Parallel()
+	client := clientOf(awstest.New(awstest.Config{}))
+	tabletest.Append(t, made(t, client, dynamo.Config{}), tabletest.Entries(tabletest.Key(1), 1)...)
+	it, id := item(t, client), dedupe.Key{Tenant: "acme", Operation: "refund", ID: tabletest.Key(1).Hash()}.StoreID()
+	if v, ok := it["operation"].(*types.AttributeValueMemberS); !ok || v.Value != id {
+		t.Errorf("got the partition %+v, want %s", it["operation"], id)
+	}
+	if strings.Contains(fmt.Sprint(it["operation"], it["entry_at"], it["entry"]), "jane") {
+		t.Errorf("the item shows the key: %v", it)
+	}
+}
+
+func TestTableKeepsTheContract(t *testing.T) {
+	t.Parallel()
+	tabletest.Run(t, func(t *testing.T) tabletest.Table {
+		server := awstest.New(awstest.Config{})
+		server.StaleReads(time.Hour) // Only consistent reads see what was appended.
+		return made(t, clientOf(server), dynamo.Config{})
+	})
+}
+
+// item is the only one of the table.
+func item(t *testing.T, client *dynamodb.Client) map[string]types.AttributeValue {
+	t.Helper()
+	out, err := client.Scan(t.Context(), &dynamodb.ScanInput{TableName: aws.String("audit")})
+	if err != nil || len(out.Items) != 1 {
+		t.Fatalf("got %v, %v, want one item", out, err)
+	}
+	return out.Items[0]
+}
+
+// TTL counts whole seconds; an entry goes at the first one at which its retention is over.
+func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
+	t.Parallel()
+	noon := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	for name, c := range map[string]struct {
+		at        time.Time
+		retention time.Duration
+		want      time.Time // zero: never
+	}{
+		"default":             {noon, 0, noon.AddDate(0, 0, 400)},
+		"whole":               {noon, time.Hour, noon.Add(time.Hour)},
+		"within a second":     {noon.Add(1), time.Hour, noon.Add(time.Hour + time.Second)},
+		"end of a second":     {noon.Add(time.Second - 1), time.Hour, noon.Add(time.Hour + time.Second)},
+		"less than a second":  {noon, time.Millisecond, noon.Add(time.Second)},
+		"together whole":      {noon.Add(time.Second / 2), time.Second / 2, noon.Add(time.Second)},
+		"as long as there is": {noon, 1<<63 - 1, noon.Add(1<<63 - 1).Truncate(time.Second).Add(time.Second)},
+		"for ever":            {noon, dynamo.KeepForever, time.Time{}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			server := awstest.New(awstest.Config{})
+			client := clientOf(server)
+			table, e := made(t, client, dynamo.Config{Retention: c.retention}),
+				tabletest.Entries(tabletest.Key(1), 1)[0]
+			e.Time = c.at
+			if err := table.Append(t.Context(), []audit.Entry{e}); err != nil {
+				t.Fatal(err)
+			}
+			got := item(t, client)["expires_at"]
+			if c.want.IsZero() {
+				if got != nil || server.DeleteExpired(noon.AddDate(1000, 0, 0)) != 0 {
+					t.Errorf("got %v, want no end", got)
+				}
+				return
+			}
+			if n, ok := got.(*types.AttributeValueMemberN); !ok || n.Value != strconv.FormatInt(c.want.Unix(), 10) {
+				t.Errorf("got %+v, want %d", got, c.want.Unix())
+			}
+			early, late := server.DeleteExpired(c.at.Add(1)), server.DeleteExpired(c.want.Add(time.Second))
+			if early != 0 || late != 1 {
+				t.Errorf("%d expired at once, %d at the end", early, late)
+			}
+		})
+	}
+}
+
+func TestErrorsSayWhatToDo(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server := awstest.New(awstest.Config{})
+		table := made(t, clientOf(server), dynamo.Config{})
+		for code, c := range map[string]struct {
+			is   error
+			says string
+		}{
+			"ResourceNotFoundException":   {dedupe.ErrSetup, "there is no such table"},
+			"AccessDeniedException":       {dedupe.ErrSetup, "lack the permission"},
+			"UnrecognizedClientException": {dedupe.ErrSetup, "are not accepted"},
+			"ValidationException":         {dedupe.ErrSetup, "other keys"},
+			"InternalServerError":         {nil, "InternalServerError"},
+		} {
+			remove := server.Inject(awstest.FailBefore("", 400, code))
+			_, read := table.History(t.Context(), tabletest.Key(1))
+			for _, err := range []error{table.Append(t.Context(), tabletest.Entries(tabletest.Key(1), 1)), read} {
+				for _, part := range []string{c.says, "table audit in region eu-central-1"} {
+					if err == nil || !strings.Contains(err.Error(), part) {
+						t.Errorf("%s: got %v, want it to say %q", code, err, part)
+					}
+				}
+				if errors.Is(err, dedupe.ErrSetup) != (c.is != nil) || errors.Is(err, audit.ErrRefused) {
+					t.Errorf("%s: got %v", code, err)
+				}
+			}
+			remove()
+		}
+	})
+}
+
+// The whole batch is refused for one entry; the trail then finds out which.
+func TestAnEntryThatCanNeverBeKeptIsRefused(t *testing.T) {
+	t.Parallel()
+	table := made(t, clientOf(awstest.New(awstest.Config{})), dynamo.Config{})
+	for name, change := range map[string]func(*audit.Entry){
+		"item":     func(e *audit.Entry) { e.Reason = strings.Repeat("x", 500<<10) },
+		"no JSON":  func(e *audit.Entry) { e.Time = time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC) },
+		"sort key": func(e *audit.Entry) { e.ID = strings.Repeat("x", 2000) },
+	} {
+		list := tabletest.Entries(tabletest.Key(1), 3)
+		change(&list[1])
+		if err := table.Append(t.Context(), list); !errors.Is(err, audit.ErrRefused) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}

@@ -1,0 +1,162 @@
+package audit_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+	"unicode/utf8"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/audit"
+)
+
+// seen gives the entries that a trail makes of observations.
+func seen(t *testing.T, cfg audit.Config, observations ...dedupe.Observation) (entries []audit.Entry) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		sink := &kept{}
+		trail := start(t, sink, cfg)
+		for _, o := range observations {
+			trail.Observe(t.Context(), o)
+		}
+		if err := trail.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		entries = sink.entries
+	})
+	return entries
+}
+
+func TestEverythingAddsWhatChangesNothing(t *testing.T) {
+	t.Parallel()
+	down := errors.New("down")
+	still := func(event string, outcome dedupe.Outcome, err error) dedupe.Observation {
+		return dedupe.Observation{
+			Event: event, From: dedupe.StateInProgress, To: dedupe.StateInProgress, Outcome: outcome, Err: err,
+		}
+	}
+	with := func(change func(*dedupe.Observation)) dedupe.Observation {
+		o := still("claim", dedupe.OutcomeBusy, nil)
+		change(&o)
+		return o
+	}
+	for name, c := range map[string]struct {
+		o       dedupe.Observation
+		matters bool
+	}{
+		"change of state":         {settled("k"), true},
+		"duplicate":               {still("claim", dedupe.OutcomeBusy, nil), false},
+		"renewal":                 {still("renew", dedupe.OutcomeApplied, nil), false},
+		"mark":                    {still("begin", dedupe.OutcomeApplied, nil), false},
+		"sent":                    {still("dispatched", dedupe.OutcomeApplied, nil), false},
+		"claim in an outage":      {still("claim", 0, down), false},
+		"renewal in an outage":    {still("renew", 0, down), false},
+		"mark in an outage":       {still("begin", 0, down), false},
+		"sending in an outage":    {still("dispatched", 0, down), false},
+		"outcome in an outage":    {still("complete", 0, down), true},
+		"release in an outage":    {still("release", 0, down), true},
+		"outcome that had landed": {still("complete", dedupe.OutcomeRepeated, nil), true},
+		"mark that had landed":    {still("begin", dedupe.OutcomeRepeated, nil), false},
+		"lost":                    {still("complete", dedupe.OutcomeLost, nil), false},
+		"incident":                {with(func(o *dedupe.Observation) { o.Note = dedupe.NoteAbandoned }), true},
+		"refused decision": {
+			with(func(o *dedupe.Observation) { o.Operator, o.Outcome = "kim", dedupe.OutcomeRefused }), true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if n := len(seen(t, audit.Config{}, c.o)); (n == 1) != c.matters {
+				t.Errorf("%d entries", n)
+			}
+			if n := len(seen(t, audit.Config{Everything: true}, c.o)); n != 1 {
+				t.Errorf("%d entries with Everything", n)
+			}
+		})
+	}
+}
+
+// A duplicate that was answered from the result is the example that the documentation gives.
+func TestEverythingShowsAnsweredDuplicates(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		sink := &kept{}
+		trail := start(t, sink, audit.Config{Everything: true})
+		l := ledger(t, trail)
+		run(t, l, "k")
+		run(t, l, "k")
+		if err := trail.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		n := len(sink.entries)
+		if n != 3 || sink.entries[2].Outcome != "replay" || sink.entries[2].From != sink.entries[2].To {
+			t.Errorf("got %+v", sink.entries)
+		}
+	})
+}
+
+func TestEntrySaysWhyTheWriteIsOpenInOneWord(t *testing.T) {
+	t.Parallel()
+	for err, want := range map[error]string{
+		dedupe.ErrConflict: "conflict", dedupe.ErrSetup: "setup",
+		dedupe.ErrTooLarge: "too_large", dedupe.ErrRejected: "rejected",
+		dedupe.ErrNewerSchema: "newer_schema", context.DeadlineExceeded: "timeout", context.Canceled: "canceled",
+		errors.New("result {iban: DE00} is bad"): "store",
+	} {
+		o := settled("k")
+		o.Err, o.Outcome, o.To = fmt.Errorf("writing {iban: DE00}: %w", err), 0, o.From
+		e := seen(t, audit.Config{}, o)
+		if len(e) != 1 || e[0].Error != want || e[0].Outcome != "" || strings.Contains(fmt.Sprintf("%+v", e), "DE00") {
+			t.Errorf("%v: got %+v, want %s", err, e, want)
+		}
+	}
+}
+
+func TestEntryNamesEachNoteAlsoOneThatItDoesNotKnow(t *testing.T) {
+	t.Parallel()
+	var all dedupe.Note
+	for bit := dedupe.Note(1); bit != 0; bit <<= 1 {
+		all |= bit
+	}
+	want := []string{"abandoned", "contradicted", "effect_by_lost_owner", "nothing_begun", "forsaken", "other"}
+	for note, want := range map[dedupe.Note][]string{
+		all: want, dedupe.NoteForsaken: {"forsaken"},
+		dedupe.NoteContradicted | dedupe.NoteNothingBegun: {"contradicted", "nothing_begun"}, 0: nil,
+	} {
+		o := settled("k")
+		o.Note = note
+		if e := seen(t, audit.Config{}, o); len(e) != 1 || !slices.Equal(e[0].Notes, want) {
+			t.Errorf("%b: got %+v, want %q", note, e, want)
+		}
+	}
+}
+
+func TestWhatPeopleWriteIsBoundedAndText(t *testing.T) {
+	t.Parallel()
+	o := settled("k")
+	o.Operator, o.Reason, o.Resend = strings.Repeat("é", 5000), "a\xffb", strings.Repeat("x", 1024)
+	e := seen(t, audit.Config{}, o)[0]
+	if n := len(e.Operator); n > 1024 || n < 1000 || !utf8.ValidString(e.Operator) {
+		t.Errorf("%d bytes, valid: %v", n, utf8.ValidString(e.Operator))
+	}
+	if e.Reason != "ab" || e.Resend != o.Resend {
+		t.Errorf("got %q and %q", e.Reason, e.Resend)
+	}
+}
+
+func TestEntryHasTheTimeInUTCAndWhatTheRecordSays(t *testing.T) {
+	t.Parallel()
+	o := settled("k")
+	o.Fingerprint, o.Attempt, o.Status, o.Duration = "f", 3, 201, 5*time.Second
+	e := seen(t, audit.Config{}, o)[0]
+	if e.Time.Location() != time.UTC || e.Time.IsZero() || e.Fingerprint != "f" ||
+		e.Attempt != 3 || e.Status != 201 || e.Duration != 5*time.Second ||
+		e.KeyHash != o.Key.Hash() || e.Tenant != "acme" || e.Operation != "refund" ||
+		e.Key != "" || e.From != "in_progress" || e.To != "completed" {
+		t.Errorf("got %+v", e)
+	}
+}

@@ -1,0 +1,98 @@
+package console_test
+
+import (
+	"encoding/hex"
+	"fmt"
+	"math"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+// "Rule N" in these tests refers to the list in docs/adr/0030-a-server-rendered-console.md.
+
+type world = consoletest.World
+
+// scene runs a parallel test in fake time, with the unknown refund order-17.
+func scene(t *testing.T, test func(*testing.T, *world), changes ...func(*console.Config)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := consoletest.New(t, changes...)
+		w.Unknown("order-17")
+		w.Store.Writes.Store(0)
+		test(t, w)
+	})
+}
+
+func pass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+func operation(id string) string {
+	return "operation?id=" + url.QueryEscape(consoletest.Key(id).StoreID())
+}
+
+// O1, rule 11.
+func TestWorksUnderAnyPrefixWithoutJavaScript(t *testing.T) {
+	t.Parallel()
+	for _, prefix := range []string{"", "/admin/claimonce"} {
+		consoletest.Tour(t, prefix, func(pages http.Handler) http.Handler { return http.StripPrefix(prefix, pages) })
+	}
+}
+
+func TestNewNamesEveryWrongSetting(t *testing.T) {
+	t.Parallel()
+	_, err := console.New(console.Config{Hosts: []string{"https://admin.example.com"}})
+	for _, want := range []string{"set Desk", "set Who", "is no host name"} {
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestALedgerAloneGivesAReadOnlyConsoleForThisMachine(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Open("").Has("read-only", "cannot tell whether workers run").
+			Click("order-17").Has("You may not decide", "A worker claimed it", "reads no audit table").
+			Click("Dead letters").Has("No queue is configured").
+			Click("Decisions").Has("reads no audit table")
+		proxied := w.Open("").Send("GET", "", nil, func(r *http.Request) {
+			r.Header.Set("X-Forwarded-For", "192.0.2.1")
+		})
+		consoletest.Equal(t, "through a local proxy", proxied.Status, http.StatusUnauthorized)
+		remote := w.Open("").Send("GET", "", nil, func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" })
+		consoletest.Equal(t, "another machine", remote.Lacks("order-17").Status, http.StatusUnauthorized)
+	}, func(c *console.Config) { *c = console.Config{Desk: &operator.Desk{Ledger: c.Desk.Ledger}} })
+}
+
+// The formula is that of https://www.w3.org/TR/WCAG22/#dfn-contrast-ratio.
+func TestTextHasEnoughContrastInBothThemes(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		css := w.Open("assets/base.css").Body
+		brightness := func(name string, theme int) float64 {
+			rgb, err := hex.DecodeString(
+				regexp.MustCompile(`--` + name + `: light-dark\(#(\w+), #(\w+)`).FindStringSubmatch(css)[1+theme])
+			consoletest.Must(t, err)
+			linear := func(c byte) float64 { return math.Pow((float64(c)/255+0.055)/1.055, 2.4) }
+			return 0.2126*linear(rgb[0]) + 0.7152*linear(rgb[1]) + 0.0722*linear(rgb[2]) + 0.05
+		}
+		for text := range strings.FieldsSeq("text muted info good warn bad") {
+			for ground := range strings.FieldsSeq("page card well info-wash good-wash warn-wash bad-wash") {
+				for theme := range 2 {
+					if r := brightness(text, theme) / brightness(ground, theme); max(r, 1/r) < 4.5 {
+						t.Errorf("%s on %s, theme %d: got %.1f, want 4.5", text, ground, theme, max(r, 1/r))
+					}
+				}
+			}
+		}
+	})
+}

@@ -1,0 +1,114 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+// itemOf names a record at the revision that a page shows.
+func itemOf(rec dedupe.Record) string { return rec.Revision + " " + rec.Key.StoreID() }
+
+func (c *Console) previewDecision(ctx context.Context, v visit) (page, error) {
+	f, err := c.planDecision(ctx, v)
+	return f.page(http.StatusOK), err
+}
+
+func (c *Console) decide(ctx context.Context, v visit) (page, error) {
+	f, err := c.planDecision(ctx, v)
+	if err != nil {
+		return page{}, err
+	}
+	return c.carryOut(ctx, v, f), nil
+}
+
+// planDecision costs one read for each row.
+func (c *Console) planDecision(ctx context.Context, v visit) (confirmation, error) {
+	f := confirmation{Path: "decide", Verb: v.field("verb"), Reason: v.field("reason"), Resend: v.field("resend")}
+	items, err := v.items()
+	for _, item := range items {
+		revision, id, _ := strings.Cut(item, " ")
+		switch rec, err := c.load(ctx, id); {
+		case err != nil:
+			f.Skipped = append(f.Skipped, skipped(rec.Key, err.Error()))
+		case rec.Revision != revision:
+			f.Skipped = append(f.Skipped, c.overtaken(ctx, rec.Key))
+		default:
+			c.addDecision(&f, rec)
+		}
+	}
+	return f, err
+}
+
+// addDecision accepts only the choices that the advice offers. Overruling a completion is left to the command line.
+func (c *Console) addDecision(f *confirmation, rec dedupe.Record) {
+	dec := operator.Decision{Verb: operator.Verb(f.Verb), Revision: rec.Revision, Resend: f.Resend}
+	advice := c.desk.Advise(rec)
+	i := slices.IndexFunc(advice.Choices, func(choice operator.Choice) bool { return choice.Verb == dec.Verb })
+	plan, err := c.desk.Plan(rec, dec)
+	if i < 0 || err != nil {
+		f.Skipped = append(f.Skipped, skipped(rec.Key, "It does not allow this. "+strings.Join(advice.Text, " ")))
+		return
+	}
+	choice, proposed := advice.Choices[i], c.cfg.SecondPerson && plan.CanPayAgain
+	f.Title, f.Button, f.NeedsResend = choice.When, buttonFor(dec.Verb), f.NeedsResend || plan.NeedsResend
+	f.warn(plan.Warning)
+	if proposed {
+		f.Button = "Propose"
+		f.warn("This can pay again, so a second person must approve it.")
+	}
+	do := func(ctx context.Context, by operator.Actor) outcome {
+		if dec.By = by; proposed {
+			return c.propose(ctx, rec.Key.Hash(), proposal{Decision: dec, Plan: plan, Title: choice.When})
+		}
+		return c.write(ctx, plan, dec)
+	}
+	f.Ready = append(f.Ready, step{itemOf(rec), rec, plan.After, plan.Then, do})
+}
+
+func buttonFor(verb operator.Verb) string {
+	words := map[string]string{"resolve": "Mark as completed", "release": "Let it run again", "fail": "Mark as failed"}
+	return cmp.Or(words[string(verb)], sentence(string(verb)))
+}
+
+func (c *Console) write(ctx context.Context, plan operator.Plan, dec operator.Decision) outcome {
+	c.deciding.Lock()
+	after, err := c.desk.Decide(ctx, plan.Before, dec)
+	c.deciding.Unlock()
+	if errors.Is(err, dedupe.ErrConflict) {
+		return c.overtaken(ctx, plan.Before.Key)
+	}
+	if err == nil {
+		c.watcher.remember(after)
+		c.proposals.put(after.Key.Hash(), proposal{})
+	}
+	if plan.Redelivery > 0 {
+		plan.Then += " Expect its message within " + span(plan.Redelivery) + ". If it is a dead letter, redrive it."
+	}
+	return outcomeOf(plan.Before.Key, plan.Then, err)
+}
+
+// overtaken tells a person that the record has changed, and who was faster.
+func (c *Console) overtaken(ctx context.Context, key dedupe.Key) outcome {
+	c.deciding.Lock()
+	defer c.deciding.Unlock()
+	text := "It has changed since you saw it, so nothing was written."
+	rec, err := c.load(ctx, key.StoreID())
+	if err != nil {
+		return skipped(key, text)
+	}
+	text += " Its state now: " + strings.ToLower(stateLabel(rec.State).Text) + "."
+	for _, e := range slices.Backward(c.storyOf(ctx, rec).Events) {
+		if e.Operator != "" && e.Outcome == dedupe.OutcomeApplied.String() {
+			return skipped(key, fmt.Sprintf("%s %s decided %s: “%s”", text, e.Operator, ago(e.Time), e.Reason))
+		}
+	}
+	return skipped(key, text)
+}

@@ -1,0 +1,166 @@
+package console_test
+
+import (
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+const runAgain = "It had no effect and should run again"
+
+// O3.
+func TestTheChoicesAreThoseOfPackageOperator(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		p := w.Open(operation("order-17"))
+		for _, choice := range w.Config.Desk.Advise(w.Record("order-17")).Choices {
+			plan, err := w.Config.Desk.Plan(w.Record("order-17"), operator.Decision{Verb: choice.Verb})
+			consoletest.Must(t, err)
+			p.Click(choice.When).Has(plan.Then, plan.Warning)
+		}
+		p.Click("It took effect").Press("Mark as completed", "reason=paid")
+		form := fullForm(w)
+		form.Set("verb", "forget")
+		form.Set("resend", "me")
+		p.Send("POST", "decide", form).Has("does not allow this")
+		w.WantState(dedupe.StateCompleted, "order-17")
+	})
+}
+
+// O1, S30.
+func TestTheStoryHasAttemptsAndPeople(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		pass(time.Minute)
+		w.Open(operation("order-17")).Has("claimed it", "began the step", "became unknown", `class="story"`).
+			Click(runAgain).Press("Let it run again", "reason=not listed", "name=eve")
+		pass(time.Minute)
+		w.Run("order-17", nil)
+		w.Open(operation("order-17")).Lacks("no outcome is recorded").Has("https://logs.example/order-17",
+			"Attempt 1", "became unknown", ">ann<", "may run again", "not listed", "Attempt 2", "It took effect")
+		pass(48 * time.Hour)
+		w.Open("decisions").Has("No decisions").Get("?days=7").Has("not listed")
+	}, func(c *console.Config) {
+		c.Links = func(r dedupe.Record) []console.Link {
+			return []console.Link{{Text: "Logs", URL: "https://logs.example/" + r.Key.ID}}
+		}
+	})
+}
+
+func TestADecisionNeedsAReasonAndAnAuditEntry(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		p := w.Open(operation("order-17")).Click("It took effect").
+			Press("Mark as completed", "reason= ").Has("Give a reason")
+		w.Trail.Before = func(audit.Entry) error { return consoletest.ErrDown }
+		p.Press("Mark as completed", "reason=paid").Has("Error", "the server is down")
+		wantUntouched(t, w)
+
+		w.Trail.Before = func(e audit.Entry) error {
+			if e.Outcome == audit.OutcomeIntended {
+				return nil
+			}
+			return consoletest.ErrDown
+		}
+		p.Press("Mark as completed", "reason=paid").Has("Done, but not fully audited").
+			Click("Decisions").Has("no outcome is recorded")
+	})
+}
+
+// Rule 5. The record is unknown again, but the provider's answer was about an earlier attempt.
+func TestAChangedRecordIsNotDecided(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		seen := w.Open(operation("order-17"))
+		preview := seen.Click(runAgain)
+		w.Edit("order-17", func(r *dedupe.Record) { r.Attempt++ })
+		seen.Click(runAgain).Has("changed since you saw it").Lacks("Let it run again")
+		preview.Press("Let it run again", "reason=not listed").Has("changed since you saw it")
+		wantUntouched(t, w)
+	})
+}
+
+func TestOfTwoPeopleOneWritesAndTheOtherSeesWho(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		ann := w.Open(operation("order-17")).Click("It took effect")
+		w.Console, _ = console.New(w.Config)
+		bob := w.Open(operation("order-17")).As("bob").Click(runAgain)
+		// Ann decides after Bob's console has checked the revision, just before it writes.
+		w.Trail.Before = func(audit.Entry) error {
+			w.Trail.Before = nil
+			ann.Press("Mark as completed", "reason=re_91").Has("Done")
+			return nil
+		}
+		bob.Press("Let it run again", "reason=not listed").Has("Skipped", "completed", "ann decided", "re_91")
+		consoletest.Equal(t, "writes", w.Store.Writes.Load(), 1)
+	})
+}
+
+func TestManyPeopleAtOneConsoleCauseOneWrite(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		preview := w.Open(operation("order-17")).Click("It took effect")
+		var people sync.WaitGroup
+		var told atomic.Int64
+		for range 8 {
+			people.Go(func() {
+				if strings.Contains(preview.Press("Mark as completed", "reason=paid").Body, "ann decided") {
+					told.Add(1)
+				}
+			})
+		}
+		people.Wait()
+		consoletest.Equal(t, "writes", w.Store.Writes.Load(), 1)
+		consoletest.Equal(t, "people told who was faster", told.Load(), 7)
+	})
+}
+
+// Rules 5 and 6.
+func TestABulkDecisionTouchesOnlyTheRowsThatWereSeen(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		pass(time.Second)
+		w.Unknown("a", "b", "changed")
+		p := w.Open("").Press("It took effect")
+		w.Unknown("late")
+		p = p.Press("Do the first one, then ask again", "reason=listed").Has("1 done", "3 left")
+		w.WantState(dedupe.StateUnknown, "a", "b", "changed")
+		p = p.Press("Preview the rest").Press("Do all 3", "count=4").Has("type the number")
+		w.Edit("changed", func(*dedupe.Record) {})
+		p = p.Press("Do all 3", "count=3")
+		w.Tab("bob", console.See).Get(p.URL.String()).Has("2 done, 1 skipped", "listed")
+		for _, n := range []int{0, 101} {
+			form := url.Values{"verb": {"resolve"}, "reason": {"all"}, "all": {"yes"}, "item": make([]string, n)}
+			p.Send("POST", "decide", form).Has("between 1 and 100")
+		}
+		w.WantState(dedupe.StateCompleted, "order-17", "a", "b")
+		w.WantState(dedupe.StateUnknown, "changed", "late")
+	})
+}
+
+// Rule 12.
+func TestAwkwardKeysCanBeOpenedAndDecided(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		long := strings.Repeat("k", 1024)
+		for _, id := range []string{"a/b", "a%2Fb", "a#b", "0:1:ab", " a b ", "..", "a+b&c=?", `"><img>`, long} {
+			w.Edit("order-17", func(r *dedupe.Record) { r.Key.ID = id })
+			p := w.Open("").Click(id)
+			consoletest.Equal(t, "path", p.URL.Path, "/operation")
+			consoletest.Equal(t, "injected markup", strings.Contains(p.Body, "<img>"), false)
+			p.Click("It took effect").Press("Mark as completed", "reason=paid")
+			w.WantState(dedupe.StateCompleted, id)
+		}
+	})
+}
+
+// S30: a record keeps only 200 bytes of a reason.
+func TestALongReasonIsAuditedWhole(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		reason := strings.Repeat("paid", 100)
+		w.Open("").Press("It took effect").Press("Mark as completed", "reason="+reason).
+			Click("Decisions").Lacks("no outcome is recorded").Has(reason)
+	})
+}

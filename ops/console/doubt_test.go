@@ -1,0 +1,146 @@
+package console_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/console"
+)
+
+// exhausted is the record of an operation that used up its attempts without an effect.
+func exhausted(r *dedupe.Record) {
+	r.State, r.NeedsAttention, r.Attempt, r.Marks = dedupe.StateReleased, dedupe.AttentionExhausted, 0, nil
+}
+
+// inDoubt is the record that mode Rerun leaves after a timeout and then a decline.
+func inDoubt(r *dedupe.Record) {
+	exhausted(r)
+	r.Mode, r.MayHaveEffect = dedupe.Rerun, true
+}
+
+func previewRedrive(w *world) consoletest.Page { return look(w).Press("Preview the redrive") }
+
+func wantSent(t *testing.T, w *world, want string) {
+	t.Helper()
+	consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), want)
+}
+
+// A failure expires, and it tells an HTTP client to use a new key.
+func TestFailingAnUnknownOutcomeNeedsASecondPerson(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		p := w.Open(operation("order-17")).Click("It had no effect and must never run").Has("under a new key").
+			Press("Propose", "reason=closed").Has("Proposed")
+		w.WantState(dedupe.StateUnknown, "order-17")
+		p.As("bob").Click("order-17").Has("Proposed to mark it as failed").Press("Approve").Has("Done")
+		w.WantState(dedupe.StateFailed, "order-17")
+	}, secondPerson)
+}
+
+func TestDismissingADoubtNeedsASecondPerson(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Edit("order-17", inDoubt)
+		w.Open(operation("order-17")).Has("may have taken effect", "It took effect").
+			Click("Nobody needs it any more").Has("may have taken effect").Press("Propose", "reason=old")
+		consoletest.Equal(t, "writes", w.Store.Writes.Load(), 0)
+		w.Edit("order-17", func(r *dedupe.Record) { r.MayHaveEffect = false })
+		w.Open(operation("order-17")).Click("Nobody needs it any more").Press("Dismiss", "reason=old").Has("Done")
+	}, secondPerson)
+}
+
+func TestARedriveThatCanPayAgainNeedsASecondPerson(t *testing.T) {
+	t.Parallel()
+	for says, change := range map[string]func(*dedupe.Record){
+		"an earlier attempt may have taken effect": inDoubt,
+		"it has no record": func(r *dedupe.Record) {
+			r.ExpiresAt = time.Now().Add(-time.Hour)
+		},
+		"last run has no outcome": func(r *dedupe.Record) {
+			r.State, r.Mode, r.LockedUntil = dedupe.StateInProgress, dedupe.Rerun, time.Now().Add(-time.Hour)
+			r.ClaimedAt = r.LockedUntil.Add(-time.Minute)
+		},
+		"its record expires soon": func(r *dedupe.Record) {
+			r.State, r.ExpiresAt = dedupe.StateCompleted, time.Now().Add(time.Minute)
+		},
+		"failed permanently": func(r *dedupe.Record) { r.State = dedupe.StateFailed },
+	} {
+		t.Run(says, func(t *testing.T) {
+			scene(t, func(t *testing.T, w *world) {
+				w.Edit("order-17", change)
+				w.Queue.Add("order-17")
+				p := look(w).Has("It can pay again", says).Press("Preview the redrive")
+				p.Press("Propose", "reason=fixed").Has("Proposed")
+				p.As("Ann").Press("Propose", "reason=fixed").Has("Proposed")
+				wantSent(t, w, "[]")
+				consoletest.Equal(t, "writes", w.Store.Writes.Load(), 0)
+				p.As("bob").Get("./").Has("Waiting for a second person").Click("The dead letter of order-17").
+					Has("Ann proposes to redrive it").Press("Preview the redrive").
+					Press("Approve and redrive", "reason=checked").Has("Done").
+					Click("Decisions").Has("Started a redrive", "bob", "checked (proposed by Ann: fixed)", "Proposed")
+				wantSent(t, w, "[order-17]")
+				w.Open("").Lacks("Waiting for a second person")
+			}, secondPerson)
+		})
+	}
+}
+
+func TestOnlyACurrentProposalLetsADeciderRedrive(t *testing.T) {
+	t.Parallel()
+	for name, spoil := range map[string]func(*world, *console.Rights){
+		"expired":  func(*world, *console.Rights) { pass(61 * time.Minute) },
+		"changed":  func(w *world, _ *console.Rights) { w.Edit("order-17", inDoubt) },
+		"no right": func(_ *world, r *console.Rights) { *r = console.See | console.Redrive },
+	} {
+		t.Run(name, func(t *testing.T) {
+			scene(t, func(t *testing.T, w *world) {
+				w.Edit("order-17", inDoubt)
+				w.Queue.Add("order-17")
+				previewRedrive(w).Press("Propose", "reason=fixed")
+				w.Open("letters").Press("Stop looking")
+				rights := consoletest.All
+				spoil(w, &rights)
+				w.Tab("bob", rights).Get("letters").Press("Look at up to 50").Press("Preview the redrive").
+					Press("Propose", "reason=checked").Has("Proposed")
+				wantSent(t, w, "[]")
+			}, secondPerson)
+		})
+	}
+}
+
+func TestOnePersonRedrivesAnOperationWithoutDoubt(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Run("paid", nil)
+		w.Edit("order-17", func(r *dedupe.Record) { exhausted(r); r.Key.ID = "harmless" })
+		propose(w).Press("Approve") // Two people have answered this doubt already.
+		w.Queue.Add("paid", "harmless", "order-17")
+		look(w).Lacks("can pay again").Press("Preview the redrive").Press("Do all 3", "reason=fixed", "count=3")
+		wantSent(t, w, "[paid harmless order-17]")
+	}, secondPerson)
+}
+
+func TestARedriveShowsTheDoubtWithoutASecondPerson(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Edit("order-17", inDoubt)
+		w.Queue.Add("order-17")
+		look(w).Has("It can pay again").Press("Preview the redrive").Has("may have taken effect", "Ask the provider").
+			Press("Redrive", "reason=not listed").Has("Done")
+	})
+}
+
+// The record changes after the console's own check, while the audit entry is being stored.
+func TestADoubtThatArisesAfterTheLookStopsTheRedrive(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Edit("order-17", exhausted)
+		w.Queue.Add("order-17")
+		p := previewRedrive(w)
+		w.Trail.Before = func(audit.Entry) error {
+			w.Edit("order-17", inDoubt)
+			return nil
+		}
+		p.Press("Redrive", "reason=fixed").Has("Skipped", "has changed")
+		wantSent(t, w, "[]")
+	}, secondPerson)
+}

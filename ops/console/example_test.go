@@ -1,0 +1,40 @@
+package console_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"net/http"
+	"net/http/httptest"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+func ExampleNew() {
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	if err != nil {
+		log.Fatal(err)
+	}
+	trail := new(audit.Memory) // In production, use ops/audit/dynamo or store/postgres/audittrail.
+	pages, err := console.New(console.Config{
+		Desk:  &operator.Desk{Ledger: ledger, Trail: trail, Archive: trail},
+		Hosts: []string{"admin.example.com"},
+		Who: func(*http.Request) (console.Person, error) { // Check your own session here.
+			return console.Person{Name: "ann", Rights: console.See | console.Decide}, nil
+		},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	mux := http.NewServeMux()
+	mux.Handle("/admin/claimonce/", http.StripPrefix("/admin/claimonce", pages))
+
+	response := httptest.NewRecorder()
+	mux.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "https://admin.example.com/admin/claimonce/", nil))
+	fmt.Println(response.Code, pages.Close(context.Background()))
+	// Output: 200 <nil>
+}

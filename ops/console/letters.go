@@ -1,0 +1,47 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+type lettersPage struct {
+	At      time.Time
+	None    bool // The last look found no dead letter.
+	Include operator.Include
+	Queues  []queueLetters
+}
+
+type queueLetters struct {
+	queueState
+	ByReason map[string][]letter
+	By       string
+	Until    time.Time
+	FIFO     bool
+}
+
+// include treats a failed operation's redrive as the decision that it contains: it releases the record.
+func (c *Console) include(p Person) operator.Include {
+	return operator.Include{Failed: p.may(Decide), Malformed: true}
+}
+
+func (c *Console) showLetters(ctx context.Context, v visit) (page, error) {
+	s := c.watcher.look(ctx)
+	p := lettersPage{At: s.tried, None: v.form.Has("none"), Include: c.include(v.Person)}
+	for _, state := range s.Queues {
+		t := c.trays[state.Operation]
+		t.mu.Lock()
+		q := queueLetters{state, map[string][]letter{}, t.by, t.until, t.batch != nil && t.batch.FIFO}
+		for _, l := range t.letters {
+			l.Proposal = c.proposalFor(l)
+			reason := spelled(cmp.Or(l.Reason, "moved by the broker"))
+			q.ByReason[reason] = append(q.ByReason[reason], l)
+		}
+		t.mu.Unlock()
+		p.Queues = append(p.Queues, q)
+	}
+	return page{template: "letters", Title: "Dead letters", Data: p}, nil
+}

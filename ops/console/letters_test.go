@@ -1,0 +1,115 @@
+package console_test
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/ops/console"
+)
+
+func look(w *world) consoletest.Page { return w.Open("letters").Press("Look at up to 50") }
+
+func fail(w *world) consoletest.Page {
+	return w.Open(operation("order-17")).Click("It had no effect and must never run").
+		Press("Mark as failed", "reason=account closed")
+}
+
+// Rules 5 and 7.
+func TestARedriveSendsOnlySafeUnchangedLetters(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Queue.Add("order-17", "a", "changed", "b")
+		p := look(w).Has("order-17", "It must stay").Lacks("IBAN").Press("Preview the redrive")
+		w.Unknown("changed")
+		p.Press("Do all 3", "reason=fixed", "count=3").Has("2 done, 1 skipped")
+		p.Press("Do all 3", "reason=fixed", "count=3").Has("were redriven or handed back")
+		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a b]")
+	})
+}
+
+func TestARedriveStopsAtAnErrorAndKeepsTheLetters(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Queue.Add("a", "b")
+		w.Queue.SendErr = consoletest.ErrDown
+		p := look(w).Press("Preview the redrive").Press("Do all 2", "reason=fixed", "count=2").Has("1 error", "1 left")
+		w.Queue.SendErr = nil
+		p.Click("Dead letters").Press("Preview the redrive").Press("Do all 2", "reason=fixed", "count=2").Has("2 done")
+		consoletest.Equal(t, "closes", w.Queue.Closes.Load(), 1)
+	})
+}
+
+func TestRedrivingAFailureNeedsTheRightToDecide(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		fail(w)
+		w.Queue.Add("order-17")
+		p := look(w).Press("Preview the redrive").Has("new provider keys")
+		forged := w.Tab("bob", console.See|console.Redrive)
+		forged.Body = p.Body
+		forged.Press("Redrive", "reason=reopened").Has("Skipped")
+		w.WantState(dedupe.StateFailed, "order-17")
+		p.Press("Redrive", "reason=reopened").Has("Done")
+		w.WantState(dedupe.StateReleased, "order-17")
+	})
+}
+
+func TestHeldLettersAreHandedBack(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		look(w).Has("No dead letter arrived")
+		w.Queue.Add("a")
+		for _, end := range []func(consoletest.Page){
+			func(p consoletest.Page) { p.Press("Stop looking") },
+			func(consoletest.Page) { pass(15 * time.Minute) },
+			func(consoletest.Page) { consoletest.Must(t, w.Console.Close(t.Context())) },
+		} {
+			p := look(w).Press("Look again").Has("15 min")
+			end(p)
+			consoletest.Equal(t, "closes", w.Queue.Closes.Load(), w.Queue.Opens.Load())
+			p.Press("Preview the redrive").Has("That did not work")
+		}
+	})
+}
+
+func TestManyPeopleRedriveALetterOnce(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Queue.Add("a", "order-17")
+		preview := look(w).Press("Preview the redrive")
+		var people sync.WaitGroup
+		for _, page := range []string{"", "letters", "decisions", "search?q=order", operation("order-17")} {
+			people.Go(func() { preview.Press("Redrive", "reason=fixed") })
+			people.Go(func() { w.Open(page).Reads() })
+		}
+		people.Wait()
+		consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a]")
+	})
+}
+
+func TestAnUnreadableRecordHoldsBackOnlyItsOwnLetter(t *testing.T) {
+	t.Parallel()
+	for want, change := range map[string]func(*dedupe.Record){
+		"newer version":      func(r *dedupe.Record) { r.Schema = dedupe.SchemaVersion + 1 },
+		"has no fingerprint": func(r *dedupe.Record) { r.State, r.Fingerprint = dedupe.StateFailed, "" },
+	} {
+		t.Run(want, func(t *testing.T) {
+			scene(t, func(t *testing.T, w *world) {
+				w.Edit("order-17", change)
+				w.Queue.Add("a", "order-17", "b")
+				look(w).Has("order-17", "It must stay", want).Lacks("Select order-17").
+					Press("Preview the redrive").Press("Do all 2", "reason=fixed", "count=2")
+				consoletest.Equal(t, "redriven", fmt.Sprint(w.Queue.Sent), "[a b]")
+			})
+		})
+	}
+}
+
+func TestAnOutageEndsALookButDamageDoesNot(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Queue.Add("a")
+		w.Store.LoadErr = consoletest.ErrDown
+		look(w).Has("That did not work").Lacks("It must stay")
+		w.Store.LoadErr = dedupe.ErrDamaged
+		look(w).Has("It must stay", "is damaged").Lacks("Select a")
+	})
+}

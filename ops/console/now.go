@@ -1,0 +1,133 @@
+package console
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+// nowPage answers one question: do I have to do something?
+type nowPage struct {
+	snapshot
+	Verdict   verdict
+	Groups    []group
+	Proposals []proposal
+	More      int // listed operations beyond the rows shown
+	Dead      int
+	Long      bool // The groups do not fit on one screen.
+	Waits     []bar
+	Trend     *trend
+}
+
+type verdict struct{ Tone, Text, Detail string }
+
+// A group holds the rows that have one cause.
+type group struct {
+	label
+	Hint    string
+	Urgent  bool
+	Rows    []row
+	Choices []operator.Choice
+}
+
+func (c *Console) showNow(ctx context.Context, _ visit) (page, error) {
+	s := c.watcher.look(ctx)
+	n := nowPage{
+		snapshot: s, Groups: c.groupRows(s.rows), More: max(0, len(s.waiting)-maxRows), Long: len(s.rows) > 8,
+		Proposals: slices.DeleteFunc(c.proposals.all(), proposal.over),
+		Waits:     histogram(s.waiting), Trend: trendOf(s.samples),
+	}
+	for _, q := range s.Queues {
+		n.Dead += int(max(0, q.Dead))
+	}
+	var urgent []row
+	for _, g := range n.Groups {
+		if g.Urgent {
+			urgent = append(urgent, g.Rows...)
+		}
+	}
+	n.Verdict = n.judge(urgent)
+	return page{template: "now", Title: n.Verdict.Text, Data: n}, nil
+}
+
+// groupRows puts the most harmful cause first.
+func (c *Console) groupRows(rows []row) (groups []group) {
+	unread := group{label: label{"Could not be read", toneBad}, Urgent: true}
+	byCause := make(map[operator.Cause][]row)
+	for _, r := range rows {
+		if r.Err != nil {
+			unread.Rows = append(unread.Rows, r)
+			continue
+		}
+		cause := c.desk.Advise(r.Record).Cause
+		byCause[cause] = append(byCause[cause], r)
+	}
+	if unread.Rows != nil {
+		groups = append(groups, unread)
+	}
+	for _, cause := range slices.Sorted(maps.Keys(byCause)) {
+		g := group{label: label{Text: cause.String()}, Hint: hintFor(cause), Rows: byCause[cause]}
+		if g.Urgent = cause.NeedsPerson(); g.Urgent {
+			g.Tone, g.Choices = toneWarn, c.desk.Advise(g.Rows[0].Record).Choices
+		}
+		groups = append(groups, g)
+	}
+	return groups
+}
+
+// judge gives the all-clear only if the console could see everything.
+func (n nowPage) judge(urgent []row) verdict {
+	uncounted := func(q queueState) bool { return q.Err != nil || q.Dead < 0 }
+	stalled := func(q queueState) bool { return q.Waiting != 0 && q.InFlight == 0 }
+	unwatched := func(q queueState) bool { return q.Waiting != 0 && q.InFlight < 0 }
+	switch {
+	case n.Err != nil:
+		return verdict{toneBad, "Cannot tell what needs you", "The console could not read the attention list."}
+	case n.More > 0:
+		text := counted(len(n.waiting), "operation") + " are waiting"
+		if n.partial {
+			text = "At least " + text
+		}
+		oldest := slices.MinFunc(n.waiting, func(a, b dedupe.Record) int {
+			return a.AttentionAt.Compare(b.AttentionAt)
+		})
+		return verdict{toneWarn, text, waited(oldest)}
+	case len(urgent) > 0:
+		oldest := slices.MinFunc(urgent, func(a, b row) int { return a.AttentionAt.Compare(b.AttentionAt) })
+		return verdict{toneWarn, needYou(len(urgent), "operation"), waited(oldest.Record)}
+	case n.OthersErr != nil:
+		return verdict{toneBad, "Cannot tell what needs you", "The console read only a part of the attention list."}
+	case len(n.Proposals) > 0:
+		return verdict{toneWarn, needYou(len(n.Proposals), "proposal"), "A second person must agree."}
+	case n.Dead > 0:
+		return verdict{toneWarn, needYou(n.Dead, "dead letter"), "No operation waits for a decision."}
+	case n.UnsentErr != nil:
+		return verdict{toneBad, "Cannot count the unsent messages", "No operation waits for a decision."}
+	case n.partial:
+		return verdict{toneBad, "Cannot count the unsent messages", "There are too many. Check that a relay runs."}
+	case slices.ContainsFunc(n.Queues, uncounted):
+		return verdict{toneBad, "Cannot count the dead letters", "No operation waits for a decision."}
+	case slices.ContainsFunc(n.Queues, stalled):
+		return verdict{toneWarn, "Messages wait, but none is in flight", "If this lasts, check that your workers run."}
+	case slices.ContainsFunc(n.Queues, unwatched):
+		return verdict{toneGood, "No operation needs you", "This console cannot tell whether workers run."}
+	case len(n.Queues) == 0:
+		return verdict{toneGood, "No operation needs you", "This console does not watch queues or dead letters."}
+	}
+	return verdict{toneGood, "Nothing needs you", "No operation waits for a decision, and there are no dead letters."}
+}
+
+func needYou(n int, noun string) string {
+	if n == 1 {
+		return counted(n, noun) + " needs you"
+	}
+	return counted(n, noun) + " need you"
+}
+
+func waited(oldest dedupe.Record) string {
+	return "The oldest has waited " + span(time.Since(oldest.AttentionAt)) + "."
+}

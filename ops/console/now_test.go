@@ -1,0 +1,131 @@
+package console_test
+
+import (
+	"net/http"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/ops/console"
+)
+
+// O2, rule 3.
+func TestFiftyTabsShareOneLook(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Store.Loads.Store(0)
+		for range 6 {
+			var tabs sync.WaitGroup
+			for range 50 {
+				tabs.Go(func() { consoletest.Equal(t, "status", w.Open("").Status, http.StatusOK) })
+			}
+			tabs.Wait()
+			pass(5 * time.Second)
+		}
+		pass(time.Hour)
+		consoletest.Equal(t, "looks in 30 s and an unwatched hour", w.Store.Looks.Load(), 3)
+		consoletest.Equal(t, "looks at the relay's list", w.Store.RelayLooks.Load(), 3)
+		consoletest.Equal(t, "loads", w.Store.Loads.Load(), 1)
+		wantUntouched(t, w)
+	})
+}
+
+func addTenThousand(w *world) {
+	for i := range 9999 {
+		w.Edit("order-17", func(r *dedupe.Record) {
+			r.Key.ID, r.AttentionAt = strconv.Itoa(i), r.AttentionAt.Add(-time.Duration(i*7919%9999)*time.Second)
+		})
+	}
+}
+
+func TestTenThousandOperationsCostAHundredLoads(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		addTenThousand(w)
+		w.Store.Loads.Store(0)
+		w.Open("").Has("10,000 operations are waiting", "9,900 more")
+		consoletest.Equal(t, "loads", w.Store.Loads.Load(), 100)
+	})
+}
+
+// Each round has a new console, so nothing is cached. The aim is 200 ms.
+func BenchmarkTenThousandOperations(b *testing.B) {
+	w := consoletest.New(b)
+	w.Unknown("order-17")
+	addTenThousand(w)
+	for b.Loop() {
+		w.Console, _ = console.New(w.Config)
+		w.Open("").Has("10,000")
+	}
+}
+
+// Rule 9.
+func TestAFailedLookKeepsTheOldListAndShowsItsAge(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Open("")
+		pass(8 * time.Second)
+		w.Open("").Has("Looked", `data-age="8"`, "00:00:00 UTC")
+		w.Store.ListErr = consoletest.ErrDown
+		pass(5 * time.Minute)
+		w.Open("").Has("Cannot tell", "the server is down", "5 min ago", "stale", "order-17")
+		w.Store.ListErr = nil
+		pass(10 * time.Second)
+		w.Open("").Has("1 operation needs you", "waited 5 min", "Waiting operations").Lacks("stale")
+	})
+}
+
+func taken(r *dedupe.Record) { r.TakenBy, r.TakenUntil = "reconciler", time.Now().Add(time.Minute) }
+
+// Rule 10.
+func TestNoFalseAllClear(t *testing.T) {
+	t.Parallel()
+	for want, change := range map[string]func(*world){
+		"Cannot tell":             func(w *world) { w.Store.ListErr = consoletest.ErrDown },
+		"Could not be read":       func(w *world) { w.Store.LoadErr = consoletest.ErrDown },
+		"Cannot count":            func(w *world) { w.Queue.DepthErr = consoletest.ErrDown },
+		"none is in flight":       func(w *world) { w.Queue.Waiting = 240 },
+		"whether workers run":     func(w *world) { w.Queue.Waiting, w.Queue.InFlight = 240, -1 }, // Kafka
+		"1 dead letter needs you": func(w *world) { w.Queue.Add("order-18") },
+		"1 operation needs you": func(w *world) {
+			w.Edit("order-17", func(r *dedupe.Record) { r.TakenUntil = time.Now() })
+		},
+	} {
+		t.Run(want, func(t *testing.T) {
+			scene(t, func(t *testing.T, w *world) {
+				w.Edit("order-17", taken)
+				w.Open("").Has("Nothing needs you", "The reconciler is asking")
+				change(w)
+				pass(10 * time.Second)
+				w.Open("").Has(want).Lacks("Nothing needs you")
+			})
+		})
+	}
+}
+
+// Rule 10. The console has read the record before it joined the attention list.
+func TestAnEarlierReadDoesNotHideAnUnknownOutcome(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		unknown := w.Record("order-17")
+		w.Edit("order-17", func(r *dedupe.Record) {
+			r.State, r.NeedsAttention, r.AttentionAt = dedupe.StateInProgress, 0, time.Time{}
+		})
+		pass(time.Hour)
+		w.Open(operation("order-17"))
+		w.Edit("order-17", func(r *dedupe.Record) { *r = unknown })
+		w.Open("").Has("1 operation needs you")
+	})
+}
+
+// S23, S29.
+func TestTheMostHarmfulAndOldestComeFirst(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		for _, id := range []string{"order-3", "order-2"} {
+			pass(time.Minute)
+			w.Unknown(id)
+		}
+		w.Edit("order-17", taken)
+		w.Open("").Has("2 operations need you", "waited 1 min",
+			"Outcome unknown", "order-3", "order-2", "The reconciler is asking", "order-17")
+	})
+}

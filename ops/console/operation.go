@@ -1,0 +1,71 @@
+package console
+
+import (
+	"context"
+	"slices"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+type operationPage struct {
+	dedupe.Record
+	Advice   operator.Advice
+	Ask      bool // Only the provider knows the outcome.
+	Story    story
+	Links    []Link
+	Proposal *proposal
+	Shown    *dedupe.Result // the stored result, if the person asked for it
+}
+
+// load reads the record that a store id names.
+func (c *Console) load(ctx context.Context, id string) (dedupe.Record, error) {
+	key, err := dedupe.ParseStoreID(id)
+	if err != nil || !c.cfg.Scope.Has(key) {
+		return dedupe.Record{Key: key}, operator.ErrNotFound
+	}
+	rec, err := c.desk.Load(ctx, key)
+	if err != nil {
+		return dedupe.Record{Key: key}, err
+	}
+	c.keys.put(key.Hash(), key)
+	c.watcher.remember(rec)
+	return rec, nil
+}
+
+func (c *Console) showOperation(ctx context.Context, v visit) (page, error) {
+	rec, err := c.load(ctx, v.form.Get("id"))
+	if err != nil {
+		return page{}, err
+	}
+	return c.operationPage(ctx, rec, nil), nil
+}
+
+func (c *Console) showResult(ctx context.Context, v visit) (page, error) {
+	rec, err := c.load(ctx, v.form.Get("id"))
+	if err != nil {
+		return page{}, err
+	}
+	if err := c.desk.Announce(ctx, operator.Actor{Name: v.Name}, eventViewResult, rec); err != nil {
+		return page{}, err
+	}
+	result, err := c.desk.Result(ctx, rec)
+	if err != nil {
+		return page{}, err
+	}
+	return c.operationPage(ctx, rec, &result), nil
+}
+
+func (c *Console) operationPage(ctx context.Context, rec dedupe.Record, shown *dedupe.Result) page {
+	o := operationPage{Record: rec, Advice: c.desk.Advise(rec), Story: c.storyOf(ctx, rec), Shown: shown}
+	o.Ask = slices.ContainsFunc(o.Advice.Choices, func(c operator.Choice) bool {
+		return c.Verb == operator.VerbResolve
+	})
+	if c.cfg.Links != nil {
+		o.Links = c.cfg.Links(rec)
+	}
+	if p, _ := c.proposals.get(rec.Key.Hash()); !p.over() {
+		o.Proposal = &p
+	}
+	return page{template: "operation", Title: rec.Key.ID, Data: o}
+}

@@ -1,0 +1,118 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+const redriveTitle = "Send back to the queue"
+
+func (c *Console) previewRedrive(_ context.Context, v visit, t *tray) (page, error) {
+	f, err := c.planRedrive(v, t)
+	return f.page(http.StatusOK), err
+}
+
+func (c *Console) redrive(ctx context.Context, v visit, t *tray) (page, error) {
+	f, err := c.planRedrive(v, t)
+	if err != nil {
+		return page{}, err
+	}
+	return c.carryOut(ctx, v, f), nil
+}
+
+// planRedrive follows the batch's order, not the form's.
+func (c *Console) planRedrive(v visit, t *tray) (confirmation, error) {
+	f := confirmation{
+		Path: "redrive", Operation: v.form.Get("operation"), Reason: v.field("reason"),
+		Title: redriveTitle, Button: "Redrive",
+	}
+	items, err := v.items()
+	for _, l := range t.letters {
+		switch {
+		case !slices.Contains(items, l.Item):
+		case !l.Goes(c.include(v.Person)):
+			f.Skipped = append(f.Skipped, skipped(l.Record.Key, l.Why))
+		default:
+			c.addRedrive(&f, v.Person, t, l)
+		}
+	}
+	if len(f.Ready)+len(f.Skipped) < len(items) {
+		err = statusError{http.StatusConflict, "Some of these dead letters were redriven or handed back. Look again."}
+	}
+	return f, err
+}
+
+// addRedrive adds a plain redrive, a proposal, or the approval of another person's proposal.
+func (c *Console) addRedrive(f *confirmation, who Person, t *tray, l letter) {
+	s := step{Item: l.Item, Before: l.Record, Then: l.Why}
+	s.do = func(ctx context.Context, by operator.Actor) outcome { return c.sendBack(ctx, t, l, by, c.include(who)) }
+	if l.Fate == operator.FateFailed {
+		s.Then = "its record is released, and it runs again"
+		plan, _ := c.desk.Plan(l.Record, operator.Decision{Verb: operator.VerbRelease}) // The write checks again.
+		f.warn(plan.Warning)
+	}
+	if l.CanPayAgain {
+		f.warn("This can pay again. Ask the provider first whether an earlier attempt took effect.")
+	}
+	switch p, send := c.proposalFor(l), s.do; {
+	case !c.cfg.SecondPerson || !l.CanPayAgain:
+	case p != nil && !p.isBy(who) && who.may(Decide):
+		f.Button, s.Then = "Approve and redrive", "You approve the proposal of "+p.By.Name+". "+sentence(s.Then)
+		s.do = func(ctx context.Context, by operator.Actor) outcome {
+			by.Reason += " (" + p.credit() + ")"
+			return send(ctx, by)
+		}
+	default:
+		f.Button, s.Then = "Propose", "A second person must approve. "+sentence(s.Then)
+		s.do = func(ctx context.Context, by operator.Actor) outcome {
+			return c.propose(ctx, l.proposalID(), proposal{
+				Decision: operator.Decision{Verb: operator.VerbRedrive, By: by},
+				Plan:     operator.Plan{Before: l.Record}, Title: redriveTitle,
+			})
+		}
+	}
+	f.Ready = append(f.Ready, s)
+}
+
+// proposalID stays the same in a later look, so the second person need not answer while the letters are held.
+func (l letter) proposalID() string { return l.Record.Key.Hash() + " " + l.Message.ID }
+
+// proposalFor returns the open proposal to redrive this letter with the record that it has now, or nil.
+func (c *Console) proposalFor(l letter) *proposal {
+	p, _ := c.proposals.get(l.proposalID())
+	if p.over() || p.Before.Key != l.Record.Key || p.Before.Revision != l.Record.Revision {
+		return nil
+	}
+	return &p
+}
+
+func (c *Console) sendBack(ctx context.Context, t *tray, l letter, by operator.Actor, in operator.Include) outcome {
+	key := l.Record.Key
+	changed := skipped(key, "Its record has changed since the look. Look at the dead letters again.")
+	switch rec, err := c.load(ctx, key.StoreID()); {
+	case err != nil && !errors.Is(err, operator.ErrNotFound):
+		return outcomeOf(key, "", err)
+	case rec.Revision != l.Record.Revision:
+		return changed
+	}
+	err := t.batch.Redrive(ctx, l.Letter, by, in)
+	if errors.Is(err, dedupe.ErrConflict) {
+		return changed
+	}
+	o := outcomeOf(key, "It is back in the queue for a worker to take.", err)
+	if o.Tone != toneBad {
+		t.letters = slices.DeleteFunc(t.letters, func(held letter) bool { return held.Item == l.Item })
+		if p := c.proposalFor(l); p != nil {
+			p.answered.Store(true)
+		}
+	}
+	if len(t.letters) == 0 {
+		c.emptyTray(ctx, t)
+	}
+	return o
+}

@@ -1,0 +1,123 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+const (
+	readTimeout  = 8 * time.Second // less than the script waits for a refresh
+	writeTimeout = 2 * time.Minute
+	maxForm      = 1 << 20 // bytes
+)
+
+type route struct {
+	pattern string
+	needs   Rights
+	handle  func(context.Context, visit) (page, error)
+}
+
+// routes is the only place that grants access. All paths have one segment, so relative links work on every page.
+func (c *Console) routes() []route {
+	return []route{
+		{"GET /{$}", See, c.showNow},
+		{"GET /operation", See, c.showOperation},
+		{"GET /search", See, c.search},
+		{"GET /scan", See, c.showScan},
+		{"GET /letters", See, c.showLetters},
+		{"GET /decisions", See, c.showDecisions},
+		{"GET /report", See, c.showReport},
+		{"POST /theme", See, setTheme},
+		{"POST /result", SeeResults, c.showResult},
+		{"GET /preview-decide", Decide, c.previewDecision},
+		{"POST /preview-decide", Decide, c.previewDecision}, // A hundred keys do not fit into a URL.
+		{"POST /decide", Decide, c.decide},
+		{"POST /approve", Decide, c.approve},
+		{"POST /reject", Decide, c.reject},
+		{"POST /scan", Decide, c.startScan},
+		{"POST /stop-scan", Decide, c.stopScan},
+		{"POST /look", Redrive, c.withTray(c.lookAtLetters)},
+		{"POST /hand-back", Redrive, c.withTray(c.handBack)},
+		{"POST /preview-redrive", Redrive, c.withTray(c.previewRedrive)},
+		{"POST /redrive", Redrive, c.withTray(c.redrive)},
+	}
+}
+
+// A visit is a request that has passed all checks.
+type visit struct {
+	Person
+	form url.Values
+}
+
+func (v visit) field(name string) string { return strings.TrimSpace(v.form.Get(name)) }
+
+// A statusError is a request's own fault, in words for the person.
+type statusError struct {
+	status int
+	text   string
+}
+
+func (e statusError) Error() string { return e.text }
+
+func (c *Console) guarded(rt route) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		r.Body = http.MaxBytesReader(w, r.Body, maxForm)
+		var p page
+		v, err := c.check(r, rt.needs)
+		if err == nil {
+			p, err = c.run(r, rt, v)
+		}
+		if err != nil {
+			p = c.errorPage(r.Context(), err)
+		}
+		c.render(w, r, v.Person, p)
+	}
+}
+
+func (c *Console) check(r *http.Request, needs Rights) (visit, error) {
+	person, err := c.identify(r)
+	if err != nil {
+		c.cfg.Logger.WarnContext(r.Context(), "console: request refused", "err", err)
+		return visit{}, statusError{http.StatusUnauthorized, "You are not signed in."}
+	}
+	if !person.may(See | needs) {
+		err = statusError{http.StatusForbidden, "You lack the right to do this. Nothing was changed."}
+	} else if r.ParseForm() != nil {
+		err = statusError{http.StatusBadRequest, "The form is damaged or too large. Nothing was changed."}
+	}
+	return visit{person, r.Form}, err
+}
+
+func (c *Console) run(r *http.Request, rt route, v visit) (page, error) {
+	c.serving.RLock()
+	defer c.serving.RUnlock()
+	if c.closed {
+		return page{}, statusError{http.StatusServiceUnavailable, "The console has stopped."}
+	}
+	timeout := readTimeout
+	if r.Method == http.MethodPost {
+		timeout = writeTimeout
+	}
+	// A closed tab must not cut off a decision, or a look that other tabs share.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), timeout)
+	defer cancel()
+	return rt.handle(ctx, v)
+}
+
+func (c *Console) errorPage(ctx context.Context, err error) page {
+	p := page{template: "error", Title: "That did not work", status: http.StatusBadGateway, Data: err.Error()}
+	if known, ok := errors.AsType[statusError](err); ok {
+		p.status = known.status
+	} else if errors.Is(err, operator.ErrNotFound) {
+		p.status, p.Title = http.StatusNotFound, "No such operation"
+	} else {
+		c.cfg.Logger.ErrorContext(ctx, "console: request failed", "err", err)
+	}
+	return p
+}

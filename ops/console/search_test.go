@@ -1,0 +1,61 @@
+package console_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+)
+
+func TestSearchFindsKeysIDsAndHashes(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Run("order-16", nil)
+		w.Open("search?q=hash:"+consoletest.Key("order-17").Hash()).Has("<h1>order-17", "Unknown")
+		w.Open("search?q=" + consoletest.Key("order-17").Hash()).Click("order-17").Has("Unknown")
+		w.Open("search?q=r-17").Click("order-17").Has("Unknown")
+		w.Open("search?q=order-16").Has("Name the operation")
+		w.Open("search?q=order-16&operation=refund").Has("Completed")
+		w.Open("search?q=0:6:refundorder-16").Has("Completed")
+		w.Open("search?q=order-1x&operation=refund").Has("No record has this key")
+		w.Store.LoadErr = consoletest.ErrDown
+		w.Open("search?q=0:6:refundorder-16").Has("the server is down")
+		consoletest.Equal(t, "scans", w.Store.Scans.Load(), 0)
+	})
+}
+
+func TestAScanHasAPriceARateAStopButtonAndABudget(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		w.Run("order-16", nil)
+		w.Store.EmptyPages = 1500
+		offer := w.Open("search?q=hash:"+consoletest.Key("order-16").Hash()).Has("100,000,000 records", "$0.02")
+		offer.Press("Start the scan")
+		p := offer.Press("Start the scan").Has("Scanning")
+		pass(1900 * time.Millisecond)
+		p.Press("Stop")
+		pass(time.Hour)
+		consoletest.Equal(t, "pages of one scan in two seconds", w.Store.Scans.Load(), 4)
+		for _, why := range []string{"was stopped", "used up its budget"} {
+			w.Open("scan").Has(why).Press("Continue the scan")
+			pass(time.Hour)
+		}
+		w.Open("scan").Has("Found", "1,500,000").Click("order-16").Has("Completed")
+	})
+}
+
+// S31: a client chooses its key, so a pasted key may be the id or hash of somebody else's operation.
+func TestSearchDoesNotGuessWhatAKeyMeans(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		victim := consoletest.Key("order-17")
+		w.Open(operation(victim.ID))
+		for _, id := range []string{victim.StoreID(), "hash:" + victim.Hash()} {
+			w.Open("search?tenant=evil&operation=refund&q=" + id).Lacks("<h1>order-17")
+			w.Unknown(id)
+			pass(time.Minute)
+			for _, scope := range []string{"", "&operation=refund"} {
+				p := w.Open("search?q=" + id + scope)
+				p.Click(id).Has("<h1>" + id)
+				p.Click(victim.ID).Has("<h1>order-17")
+			}
+		}
+	})
+}

@@ -1,0 +1,97 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+const (
+	maxLetters = 50
+	maxHold    = 15 * time.Minute
+)
+
+// A tray holds the dead letters that somebody has received from one queue. All people see the same tray.
+type tray struct {
+	mu      sync.Mutex
+	batch   *operator.Batch // nil if nothing is held
+	letters []letter        // those not yet redriven, in the batch's order
+	by      string
+	until   time.Time
+	timer   *time.Timer
+}
+
+type letter struct {
+	operator.Letter
+	Item     string    // random, so that an old form cannot name a letter of a later look
+	Proposal *proposal // set only for a page
+}
+
+// withTray locks the tray that the form names.
+func (c *Console) withTray(
+	handle func(context.Context, visit, *tray) (page, error),
+) func(context.Context, visit) (page, error) {
+	return func(ctx context.Context, v visit) (page, error) {
+		t, ok := c.trays[v.form.Get("operation")]
+		if !ok {
+			return page{}, statusError{http.StatusNotFound, "This console has no such queue."}
+		}
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		return handle(ctx, v, t)
+	}
+}
+
+func (c *Console) lookAtLetters(ctx context.Context, v visit, t *tray) (page, error) {
+	if err := t.handBack(ctx); err != nil {
+		return page{}, err
+	}
+	selection := operator.Selection{Scope: c.cfg.Scope, Limit: maxLetters}
+	batch, err := c.desk.Look(ctx, c.desk.Queues[v.form.Get("operation")], selection)
+	if err != nil {
+		return page{}, err
+	}
+	t.batch, t.by, t.until = batch, v.Name, cmp.Or(batch.Until, time.Now().Add(maxHold))
+	for _, l := range batch.Letters {
+		t.letters = append(t.letters, letter{Letter: l, Item: rand.Text()})
+	}
+	t.timer = time.AfterFunc(time.Until(t.until), func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if t.batch == batch {
+			c.emptyTray(context.WithoutCancel(ctx), t)
+		}
+	})
+	if len(t.letters) == 0 {
+		return page{location: "letters?none"}, t.handBack(ctx)
+	}
+	return page{location: "letters"}, nil
+}
+
+func (c *Console) handBack(ctx context.Context, _ visit, t *tray) (page, error) {
+	defer c.watcher.outdated.Store(true)
+	return page{location: "letters"}, t.handBack(ctx)
+}
+
+// emptyTray only logs a failure, because the broker shows the letters again by itself.
+func (c *Console) emptyTray(ctx context.Context, t *tray) {
+	if err := t.handBack(ctx); err != nil {
+		c.cfg.Logger.WarnContext(ctx, "console: dead letters were not handed back", "err", err)
+	}
+}
+
+// handBack needs the lock.
+func (t *tray) handBack(ctx context.Context) error {
+	batch := t.batch
+	if batch == nil {
+		return nil
+	}
+	t.timer.Stop()
+	t.batch, t.letters = nil, nil
+	return batch.Close(ctx)
+}

@@ -1,0 +1,157 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+const (
+	lookEvery   = 10 * time.Second
+	reloadEvery = time.Minute
+	backlogTime = 5 * time.Second // for the lists that can be very long; the rest of readTimeout is for the rows
+	maxRows     = 100
+	maxSamples  = 360 // an hour of looks
+)
+
+// A watcher shares one look at the attention list and the queues among all tabs. Requests drive it, so a console that
+// nobody watches makes no calls.
+type watcher struct {
+	desk   *operator.Desk
+	scope  operator.Scope
+	queues []string // the operations whose queues are in the scope
+	// hideCounts keeps a queue's counts from one tenant's people, because a broker counts all tenants together.
+	hideCounts bool
+
+	outdated atomic.Bool // A person has changed something, so the next request looks at once.
+	records  recent[row] // by store id
+
+	mu   sync.Mutex
+	last snapshot
+}
+
+// A snapshot is the result of a look. It is never changed afterwards.
+type snapshot struct {
+	At        time.Time // of the last look that succeeded
+	Err       error     // of the last look
+	OthersErr error     // The last look could list the unknown outcomes, but not the rest of the attention list.
+	UnsentErr error     // The last look could not read the relay's list.
+	Queues    []queueState
+	tried     time.Time
+	waiting   []dedupe.Record // keys and times only: unknown outcomes, other records, then unsent messages
+	partial   bool            // A list was not read to its end.
+	rows      []row           // the first maxRows of waiting
+	samples   []sample
+}
+
+type row struct {
+	dedupe.Record
+	Err    error
+	loaded time.Time
+}
+
+func (r row) listed() bool { return r.NeedsAttention != 0 || r.AwaitsRelay() }
+
+type queueState struct {
+	operator.Depth
+	Operation string
+	Err       error
+}
+
+type sample struct {
+	at      time.Time
+	waiting int
+}
+
+func (w *watcher) look(ctx context.Context) snapshot {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.outdated.Swap(false) && time.Since(w.last.tried) < lookEvery {
+		return w.last
+	}
+	w.last.tried = time.Now()
+	s := &w.last
+	var calls sync.WaitGroup
+	s.Queues = make([]queueState, len(w.queues))
+	for i, operation := range w.queues {
+		calls.Go(func() { s.Queues[i] = w.count(ctx, operation) })
+	}
+	unknown, err := w.desk.Unknown(ctx, w.scope)
+	if s.Err, s.OthersErr, s.UnsentErr = err, nil, nil; err == nil {
+		// Unknown outcomes come first, so that no backlog can push one off the page.
+		s.At, s.waiting = s.tried, slices.Concat(unknown, w.listBacklog(ctx, s, unknown))
+		s.rows = w.loadRows(ctx, s.waiting[:min(len(s.waiting), maxRows)])
+		if s.OthersErr == nil && s.UnsentErr == nil { // Otherwise the count is too low, and looks like a recovery.
+			s.samples = append(s.samples[max(0, len(s.samples)-maxSamples):], sample{s.At, len(s.waiting)})
+		}
+	}
+	calls.Wait()
+	return *s
+}
+
+// listBacklog returns the rest of the attention list and then the unsent messages. It notes in s what may be missing.
+func (w *watcher) listBacklog(ctx context.Context, s *snapshot, unknown []dedupe.Record) []dedupe.Record {
+	ctx, cancel := context.WithTimeout(ctx, backlogTime)
+	defer cancel()
+	listed := make(map[dedupe.Key]bool, len(unknown))
+	for _, rec := range unknown {
+		listed[rec.Key] = true
+	}
+	others, othersErr := w.desk.Waiting(ctx, w.scope)
+	unsent, more, unsentErr := w.desk.Unsent(ctx, w.scope)
+	s.OthersErr, s.UnsentErr, s.partial = othersErr, unsentErr, more || othersErr != nil || unsentErr != nil
+	return append(slices.DeleteFunc(others, func(rec dedupe.Record) bool { return listed[rec.Key] }), unsent...)
+}
+
+// count never hides a zero, which is true for every tenant.
+func (w *watcher) count(ctx context.Context, operation string) queueState {
+	depth, err := w.desk.Queues[operation].Depth(ctx)
+	for _, n := range []*int64{&depth.Waiting, &depth.InFlight, &depth.Dead} {
+		if *n > 0 && w.hideCounts {
+			*n = -1
+		}
+	}
+	return queueState{depth, operation, err}
+}
+
+func (w *watcher) loadRows(ctx context.Context, listed []dedupe.Record) []row {
+	const lanes = 8
+	rows := make([]row, len(listed))
+	var calls sync.WaitGroup
+	for lane := range lanes {
+		calls.Go(func() {
+			for i := lane; i < len(rows); i += lanes {
+				rows[i] = w.loadRow(ctx, listed[i])
+			}
+		})
+	}
+	calls.Wait()
+	// The list can lag behind the records.
+	return slices.DeleteFunc(rows, func(r row) bool { return r.Err == nil && !r.listed() })
+}
+
+// loadRow reuses only a record that needs a person. An outdated "nothing to do" could send the person back to bed.
+func (w *watcher) loadRow(ctx context.Context, listed dedupe.Record) row {
+	known, _ := w.records.get(listed.Key.StoreID())
+	current := known.listed() && known.AttentionAt.Equal(listed.AttentionAt)
+	if current && time.Since(known.loaded) < reloadEvery && w.desk.Advise(known.Record).Cause.NeedsPerson() {
+		return known
+	}
+	rec, err := w.desk.Ledger.Load(ctx, listed.Key)
+	if err != nil {
+		return row{Record: listed, Err: err}
+	}
+	return w.remember(rec)
+}
+
+func (w *watcher) remember(rec dedupe.Record) row {
+	rec.Result = nil // Lists show no results, which can be large.
+	r := row{Record: rec, loaded: time.Now()}
+	w.records.put(rec.Key.StoreID(), r)
+	return r
+}

@@ -1,0 +1,96 @@
+package console
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/operator"
+)
+
+// The tones are classes of the style sheet. The empty tone is grey.
+const (
+	toneInfo = "info"
+	toneGood = "good"
+	toneWarn = "warn"
+	toneBad  = "bad"
+)
+
+// A label pairs a colour with words, so that colour never stands alone.
+type label struct{ Text, Tone string }
+
+func stateLabel(s dedupe.State) label {
+	return map[dedupe.State]label{
+		dedupe.StateAbsent:     {"No record", ""},
+		dedupe.StateInProgress: {"In progress", toneInfo},
+		dedupe.StateReleased:   {"May run again", toneInfo},
+		dedupe.StateCompleted:  {"Completed", toneGood},
+		dedupe.StateFailed:     {"Failed", toneBad},
+		dedupe.StateUnknown:    {"Unknown", toneWarn},
+	}[s]
+}
+
+func hintFor(cause operator.Cause) string {
+	switch cause {
+	case operator.CauseUnknown, operator.CauseAbandoned:
+		return "Open each one, and ask the provider whether it took effect."
+	case operator.CauseExhausted:
+		return "Fix the cause, then redrive the dead letter."
+	case operator.CauseUnsent:
+		return "Check that a relay runs and can reach the broker."
+	case operator.CauseReleased:
+		return "Wait for the message, or redrive it if it is a dead letter."
+	case operator.CauseAsking, operator.CauseRetrying, operator.CauseNone:
+	}
+	return "There is nothing to do."
+}
+
+func span(d time.Duration) string {
+	switch {
+	case d < time.Minute:
+		return fmt.Sprintf("%d s", max(0, d/time.Second))
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%d min", d/time.Minute)
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%d h", d/time.Hour)
+	}
+	return fmt.Sprintf("%d days", d/(24*time.Hour))
+}
+
+func ago(t time.Time) string {
+	if left := time.Until(t); left > time.Second {
+		return "in " + span(left)
+	}
+	return span(time.Since(t)) + " ago"
+}
+
+// number groups digits. A negative count means that nobody can tell.
+func number[N int | int64](n N) string {
+	switch {
+	case n < 0:
+		return "?"
+	case n < 1000:
+		return strconv.Itoa(int(n))
+	}
+	return fmt.Sprintf("%s,%03d", number(n/1000), n%1000)
+}
+
+func counted(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return number(n) + " " + noun
+}
+
+// sentence capitalises an error or a reason.
+func sentence(text string) string {
+	if text == "" || text[0] < 'a' || text[0] > 'z' {
+		return text
+	}
+	return strings.ToUpper(text[:1]) + text[1:]
+}
+
+// spelled turns a code such as attempts_exhausted into words.
+func spelled(code string) string { return sentence(strings.ReplaceAll(code, "_", " ")) }

@@ -1,0 +1,35 @@
+# The command line changes nothing on AWS without this table. Its keys are those of package ops/audit/dynamo.
+resource "aws_dynamodb_table" "audit" {
+  name                        = "${var.table_name}-audit"
+  billing_mode                = "PAY_PER_REQUEST"
+  hash_key                    = "operation"
+  range_key                   = "entry_at"
+  deletion_protection_enabled = var.deletion_protection
+
+  attribute {
+    name = "operation"
+    type = "S"
+  }
+
+  attribute {
+    name = "entry_at"
+    type = "S"
+  }
+
+  ttl {
+    attribute_name = "expires_at"
+    enabled        = true
+  }
+
+  point_in_time_recovery {
+    enabled = true
+  }
+
+  dynamic "server_side_encryption" {
+    for_each = var.kms_key_arn == null ? [] : [var.kms_key_arn]
+    content {
+      enabled     = true
+      kms_key_arn = server_side_encryption.value
+    }
+  }
+}

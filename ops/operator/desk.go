@@ -1,0 +1,52 @@
+package operator
+
+import (
+	"context"
+	"errors"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/ops/audit"
+)
+
+// A Desk holds everything that an operator works with. Only Ledger is required.
+// A Desk is safe for concurrent use as long as its fields do not change.
+type Desk struct {
+	Ledger *dedupe.Ledger
+	// Trail stores the audit entries of all decisions, in place of the ledger's Observe callback.
+	// It must be safe for concurrent use. A desk without a Trail is read-only.
+	Trail audit.Sink
+	// Archive reads the audit trail back.
+	Archive audit.Reader
+	// Queues are the queues or topics, by the name of their operation.
+	Queues map[string]Queue
+}
+
+// ErrNotFound means that there is no such record.
+var ErrNotFound = errors.New("nothing is stored under this key: it was never claimed here, or its record has expired")
+
+// Load returns a record, or [ErrNotFound]. It costs one read.
+func (d *Desk) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+	rec, err := d.Ledger.Load(ctx, key)
+	if err == nil && rec.State == dedupe.StateAbsent {
+		err = ErrNotFound
+	}
+	return rec, err
+}
+
+// Result reads a stored result. It also unpacks a compressed result if the ledger has no Results setting.
+// It writes no audit entry: use [Desk.Announce] for that.
+func (d *Desk) Result(ctx context.Context, rec dedupe.Record) (_ dedupe.Result, err error) {
+	cfg := d.Ledger.Config()
+	if cfg.Results == nil {
+		// Only this copy gets a Keeper. A decision must not store a format that the workers cannot read.
+		if cfg.Results, err = results.New(results.Config{}); err != nil {
+			return dedupe.Result{}, err
+		}
+	}
+	reader, err := dedupe.NewLedger(d.Ledger.Store(), cfg)
+	if err != nil {
+		return dedupe.Result{}, err
+	}
+	return reader.Result(ctx, rec)
+}

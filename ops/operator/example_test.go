@@ -1,0 +1,49 @@
+package operator_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// Ann finds an unknown refund and resolves it. Bob saw the same record, but decides too late.
+func Example() {
+	ctx, key := context.Background(), dedupe.Key{Operation: "refund", ID: "order-17"}
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile})
+	if err != nil {
+		log.Fatal(err)
+	}
+	_, _ = dedupe.Do(ctx, ledger, key, []byte(`{}`), func(context.Context, *dedupe.Operation) (string, error) {
+		return "", errors.New("the provider timed out")
+	})
+
+	desk := &operator.Desk{Ledger: ledger, Trail: &audit.Memory{}}
+	waiting, _, err := desk.List(ctx, operator.Filter{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	seen := waiting[0]
+	for _, choice := range desk.Advise(seen).Choices {
+		fmt.Printf("%s: %s\n", choice.When, choice.Verb)
+	}
+
+	ann := operator.Actor{Name: "ann", Reason: "the provider shows it"}
+	rec, err := desk.Decide(ctx, seen, operator.Decision{Verb: operator.VerbResolve, By: ann, Revision: seen.Revision})
+	fmt.Println(rec.State, err)
+
+	bob := operator.Actor{Name: "bob", Reason: "I cannot find it"}
+	_, err = desk.Decide(ctx, seen, operator.Decision{Verb: operator.VerbRelease, By: bob, Revision: seen.Revision})
+	fmt.Println("too late:", errors.Is(err, dedupe.ErrConflict))
+	// Output:
+	// It took effect: resolve
+	// It had no effect and should run again: release
+	// It had no effect and must never run: fail
+	// completed <nil>
+	// too late: true
+}

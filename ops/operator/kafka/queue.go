@@ -1,0 +1,62 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A Queue implements [operator.Queue]. It connects for each call and is safe for concurrent use.
+type Queue struct {
+	// Config is the worker's configuration. It must name one topic and a DeadLetter topic.
+	// Group is used only to count the waiting messages, and may be empty.
+	Config kafka.Config
+	// Consumer is the topic's consumer. It need not run.
+	Consumer operator.Consumer
+	// RedriveGroup remembers the redriven letters. Default [RedriveGroupPrefix] plus the dead-letter topic's name.
+	RedriveGroup string
+}
+
+// RedriveGroupPrefix starts the name of the default redrive group.
+const RedriveGroupPrefix = "claimonce-redrive-"
+
+const (
+	joinTime = 15 * time.Second // how long a new group member may wait for its first record
+	maxHeld  = 1 << 17
+)
+
+func (q Queue) redriveGroup() string {
+	return cmp.Or(q.RedriveGroup, RedriveGroupPrefix+q.Config.DeadLetter)
+}
+
+func (q Queue) check() error {
+	if len(q.Config.Brokers) == 0 || len(q.Config.Topics) != 1 || q.Config.DeadLetter == "" || q.Consumer == nil {
+		return fmt.Errorf("operator/kafka: %w: set Consumer, Brokers, DeadLetter and exactly one topic", queue.ErrSetup)
+	}
+	return nil
+}
+
+// Open implements [operator.Queue]. Letters are held until the source is closed.
+func (q Queue) Open(context.Context) (*operator.Route, error) {
+	if err := q.check(); err != nil {
+		return nil, err
+	}
+	topic := q.Config.Topics[0]
+	dead, err := kafka.New(kafka.Config{
+		Brokers: q.Config.Brokers, Options: q.Config.Options, Logger: q.Config.Logger,
+		Group: q.redriveGroup(), Topics: []string{q.Config.DeadLetter}, Order: kafka.OrderNone, MaxRecords: maxHeld,
+		DeadLetter: topic, // This makes the source check that it may write to the destination.
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &operator.Route{
+		Name: topic, Consumer: q.Consumer, Dead: dead, Join: joinTime,
+		Send: func(ctx context.Context, m *queue.Message, _ []string) error { return dead.Redrive(ctx, m, topic) },
+	}, nil
+}

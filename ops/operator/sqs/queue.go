@@ -1,0 +1,107 @@
+package sqs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+	"time"
+
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/internal/sqsattr"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A Queue implements [operator.Queue]. It is safe for concurrent use.
+type Queue struct {
+	Client   *awssqs.Client
+	URL      string            // the worker's queue
+	Consumer operator.Consumer // the queue's consumer; it need not run
+	// Config is the worker's configuration, of which Envelope, DeadLetterURL and Logger are used.
+	// Without a DeadLetterURL, each call first reads the queue's redrive policy.
+	Config sqs.Config
+}
+
+const (
+	holdTime = 15 * time.Minute
+	pollTime = 2 * time.Second
+	// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html
+	longestRetention = 14 * 24 * time.Hour
+)
+
+// Depth implements [operator.Queue] with two GetQueueAttributes calls. Dead includes letters that somebody holds.
+func (q Queue) Depth(ctx context.Context) (operator.Depth, error) {
+	const (
+		visible = types.QueueAttributeNameApproximateNumberOfMessages
+		delayed = types.QueueAttributeNameApproximateNumberOfMessagesDelayed
+		hidden  = types.QueueAttributeNameApproximateNumberOfMessagesNotVisible
+	)
+	deadURL, err := q.deadLetterURL(ctx)
+	if err != nil {
+		return operator.Depth{}, err
+	}
+	home, err := sqsattr.Get(ctx, q.Client, q.URL)
+	dead, deadErr := sqsattr.Get(ctx, q.Client, deadURL)
+	if err = cmp.Or(err, deadErr); err != nil {
+		return operator.Depth{}, fmt.Errorf("operator/sqs: count the messages of %s: %w", path.Base(q.URL), err)
+	}
+	return operator.Depth{
+		Waiting:  int64(home.Int(visible) + home.Int(delayed)),
+		InFlight: int64(home.Int(hidden)),
+		Dead:     int64(dead.Int(visible) + dead.Int(hidden)),
+	}, nil
+}
+
+// Open implements [operator.Queue].
+func (q Queue) Open(ctx context.Context) (*operator.Route, error) {
+	deadURL, err := q.deadLetterURL(ctx)
+	if err != nil {
+		return nil, err
+	}
+	cfg := sqs.Config{
+		Envelope: q.Config.Envelope, Logger: q.Config.Logger, Visibility: holdTime, WaitTime: pollTime,
+	}
+	fifo := strings.HasSuffix(q.URL, ".fifo")
+	if fifo { // SQS gave these dead letters a new time, so assume the greatest age that they can have.
+		home, err := sqsattr.Get(ctx, q.Client, q.URL)
+		if err != nil && awsenv.MissingPermission(err) == "" {
+			return nil, fmt.Errorf("operator/sqs: read the retention of %s: %w", path.Base(q.URL), err)
+		}
+		cfg.KeptBefore = cmp.Or(home.Duration(types.QueueAttributeNameMessageRetentionPeriod), longestRetention)
+	}
+	dead, err := sqs.New(q.Client, deadURL, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return &operator.Route{
+		Name: path.Base(q.URL), Consumer: q.Consumer, Dead: dead, Hold: holdTime, FIFO: fifo,
+		Send: func(ctx context.Context, m *queue.Message, keep []string) error {
+			return dead.Redrive(ctx, m, q.URL, keep...)
+		},
+	}, nil
+}
+
+func (q Queue) deadLetterURL(ctx context.Context) (string, error) {
+	switch {
+	case q.Client == nil || q.URL == "" || q.Consumer == nil:
+		return "", fmt.Errorf("operator/sqs: %w: set Client, URL and Consumer", queue.ErrSetup)
+	case q.Config.DeadLetterURL != "":
+		return q.Config.DeadLetterURL, nil
+	}
+	home, err := sqs.New(q.Client, q.URL, sqs.Config{})
+	if err != nil {
+		return "", err
+	}
+	url, err := home.DeadLetterURL(ctx)
+	if err == nil && url == "" {
+		err = fmt.Errorf("operator/sqs: %w: %s has no redrive policy; set Config.DeadLetterURL", queue.ErrSetup, q.URL)
+	}
+	return url, errors.Join(err, home.Close(ctx))
+}

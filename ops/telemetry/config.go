@@ -1,0 +1,74 @@
+package telemetry
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/metric"
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
+)
+
+// Name is the name of the instrumentation scope.
+const Name = "github.com/claimonce/claimonce/ops/telemetry"
+
+// Values for [Config.System], from OpenTelemetry's semantic conventions.
+const (
+	SQS   = "aws.sqs"
+	Kafka = "kafka"
+)
+
+// Config holds the settings of a [Telemetry]. The zero value of every field but System means its default.
+type Config struct {
+	// System names where messages come from: [SQS], [Kafka], or another name. Required.
+	System string
+	// Destination names the queue or topic. Leave it empty if each process or tenant has its own.
+	Destination string
+
+	// Tenants is how many tenants get their own series, in order of arrival. The rest count as "other".
+	// Default 0: tenants are not told apart.
+	Tenants int
+	// NewTraces starts a trace for each delivery and links it to the producer's trace. Use it if messages are queued
+	// for a long time.
+	NewTraces bool
+
+	// Logger gets an Info event for each change of state and each answered duplicate. Default: none.
+	// docs/operations.md lists the fields.
+	Logger *slog.Logger
+
+	// MeterProvider and TracerProvider default to OpenTelemetry's global ones.
+	MeterProvider  metric.MeterProvider
+	TracerProvider trace.TracerProvider
+	// Propagator reads a message's trace from its attributes. Default: W3C's traceparent and tracestate.
+	Propagator propagation.TextMapPropagator
+}
+
+func (c Config) withDefaults() Config {
+	if c.MeterProvider == nil {
+		c.MeterProvider = otel.GetMeterProvider()
+	}
+	if c.TracerProvider == nil {
+		c.TracerProvider = otel.GetTracerProvider()
+	}
+	if c.Propagator == nil {
+		c.Propagator = propagation.TraceContext{}
+	}
+	return c
+}
+
+// mostTenants stays below the SDK's limit of about 2,000 series for each instrument.
+const mostTenants = 1000
+
+func (c Config) validate() error {
+	var errs []error
+	bad := func(wrong bool, format string, args ...any) {
+		if wrong {
+			errs = append(errs, fmt.Errorf(format, args...))
+		}
+	}
+	bad(c.System == "", "System is empty; name where messages come from, for example telemetry.SQS")
+	bad(c.Tenants < 0 || c.Tenants > mostTenants, "Tenants is %d; it must be from 0 to %d", c.Tenants, mostTenants)
+	return errors.Join(errs...)
+}

@@ -1,0 +1,52 @@
+package telemetry_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/ops/telemetry"
+)
+
+// S29: one event for each change of state, with fields that are documented, and no key in it.
+func TestS29_OneEventForEachTransition(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var text bytes.Buffer
+		r := newRig(t, telemetry.Config{Logger: slog.New(slog.NewJSONHandler(&text, nil))})
+		r.queue.Send(message("secret-key", `{"amount":1}`, "Tenant", "acme"))
+		cfg := consumer.Config{Tenant: consumer.TenantAttribute("Tenant")}
+		r.work(time.Minute, done, cfg) // over renewals, which change no state
+		r.queue.Send(message("secret-key", `{"amount":1}`, "Tenant", "acme"))
+		r.work(time.Minute, done, cfg)
+		if strings.Contains(text.String(), "secret") {
+			t.Errorf("the key is in the log: %s", text.String())
+		}
+		book, said := read(t, runbooks), ""
+		for line := range strings.Lines(text.String()) {
+			var e map[string]any
+			if err := json.Unmarshal([]byte(line), &e); err != nil {
+				t.Fatal(err)
+			}
+			said += e["event"].(string) + ": " + e["from"].(string) + " → " + e["to"].(string) + "\n"
+			for name := range e {
+				if name != slog.TimeKey && name != slog.LevelKey &&
+					name != slog.MessageKey && !strings.Contains(book, "`"+name+"`") {
+					t.Errorf("%s does not list the field %s", runbooks, name)
+				}
+			}
+			if e["trace_id"] == nil || e["tenant"] != "acme" {
+				t.Errorf("no trace or tenant in %s", line)
+			}
+		}
+		want := "claim: absent → in_progress\ncomplete: in_progress → completed\nclaim: completed → completed\n"
+		if said != want {
+			t.Errorf("got\n%swant\n%s", said, want)
+		}
+	})
+}

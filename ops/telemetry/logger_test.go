@@ -1,0 +1,34 @@
+package telemetry_test
+
+import (
+	"log/slog"
+	"testing"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/ops/telemetry"
+)
+
+type loggingSender struct {
+	outbox.Sender
+
+	logger *slog.Logger
+}
+
+func (s *loggingSender) InheritLogger(l *slog.Logger) { s.logger = l }
+
+func TestUSR23_TracedSenderInheritsTheLogger(t *testing.T) {
+	t.Parallel()
+	tel, err := telemetry.New(telemetry.Config{System: telemetry.SQS})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var s loggingSender
+	traced, ok := tel.Consumer(consumer.Config{Advanced: consumer.Advanced{Sender: &s}}).Sender.(consumer.LogInheritor)
+	if ok {
+		traced.InheritLogger(slog.New(slog.NewTextHandler(t.Output(), nil)))
+	}
+	if s.logger == nil {
+		t.Error("got no logger, want the consumer's")
+	}
+}

@@ -1,0 +1,264 @@
+package telemetry_test
+
+import (
+	"context"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	exporter "go.opentelemetry.io/otel/exporters/prometheus"
+	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
+
+	memsource "github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/ops/telemetry"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// exported are the names that a Prometheus sees, each with its labels and their values.
+type exported map[string]map[string]map[string]bool
+
+func (x exported) add(name, label, value string) {
+	if x[name] == nil {
+		x[name] = map[string]map[string]bool{}
+	}
+	if x[name][label] == nil {
+		x[name][label] = map[string]bool{}
+	}
+	x[name][label][value] = true
+}
+
+// everything has all that can happen told once, and gives what is exported of it.
+func everything(t *testing.T) exported {
+	t.Helper()
+	registry := prometheus.NewRegistry()
+	reader, err := exporter.New(exporter.WithRegisterer(registry), exporter.WithoutScopeInfo())
+	if err != nil {
+		t.Fatal(err)
+	}
+	tel, err := telemetry.New(telemetry.Config{
+		System: telemetry.Kafka, Destination: "refunds", Tenants: 1,
+		MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader)),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	tellAll(t.Context(), tel.Consumer(consumer.Config{}))
+	trail, err := audit.New(audit.Log(nil), audit.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = trail.Close(t.Context()) }()
+	partitions := func() []telemetry.Partition { return []telemetry.Partition{{Topic: "refunds", End: 1}} }
+	batches := func() (calls, entries int64) { return 1, 10 }
+	for _, err := range []error{
+		tel.WatchAudit(trail), telemetry.WatchPartitions(tel, partitions), tel.WatchBatches("sqs", batches),
+	} {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	watched(t, tel, registry)
+	families, err := registry.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := exported{}
+	for _, f := range families {
+		names := []string{f.GetName()}
+		if f.GetMetric()[0].GetHistogram() != nil {
+			names = []string{f.GetName() + "_bucket", f.GetName() + "_sum", f.GetName() + "_count"}
+			all.add(names[0], "le", "")
+		}
+		for _, name := range names {
+			all.add(name, "job", "") // the Prometheus adds it
+			for _, m := range f.GetMetric() {
+				for _, l := range m.GetLabel() {
+					all.add(name, l.GetName(), l.GetValue())
+				}
+			}
+		}
+	}
+	return all
+}
+
+func tellAll(ctx context.Context, cfg consumer.Config) {
+	key := dedupe.Key{Tenant: "acme", Operation: operation, ID: "k"}
+	for o := dedupe.Outcome(0); o <= dedupe.OutcomeMismatch; o++ {
+		started := cfg.Start(ctx, &queue.Message{ID: "m"})
+		cfg.Observe(started, consumer.Event{
+			Key: key, Outcome: o, Disposition: queue.DeadLettered,
+			Reason: deadletter.Failed, Ran: true, Sent: 1, Limited: true,
+		})
+	}
+	cfg.Observe(ctx, consumer.Event{Key: key, PathCheck: true, Disposition: queue.Acked})
+	for _, err := range []error{nil, context.DeadlineExceeded} {
+		cfg.Ledger.Observe(ctx, dedupe.Observation{
+			Key: key, Event: "claim", Outcome: dedupe.OutcomeClaimed, StoreTime: time.Second, Err: err,
+		})
+	}
+	cfg.Reconcile.Observe(ctx, reconcile.Event{
+		Kind: reconcile.KindResolved, Key: key, State: dedupe.StateCompleted, Took: time.Second,
+	})
+}
+
+// watched adds a consumer whose reconciler has looked at everything once.
+func watched(t *testing.T, tel *telemetry.Telemetry, registry *prometheus.Registry) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		never := func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+			return reconcile.StillUnknown(""), nil
+		}
+		w, err := consumer.New(operation, memsource.New(memsource.Config{}).Source(),
+			memory.New(), consumer.JSON(done), tel.Consumer(consumer.Config{
+				OnAbandoned: dedupe.Rerun, Reconciler: reconcile.LookUp(never),
+				Reconcile: reconcile.Config{
+					ProviderTimeout: time.Second, AskAfter: time.Minute, ScanEvery: time.Minute, Segments: 1,
+				},
+			}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := tel.Watch(operation, w); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error, 1)
+		go func() { ended <- w.Run(ctx) }()
+		time.Sleep(10 * time.Minute)
+		if _, err := registry.Gather(); err != nil { // while it runs
+			t.Error(err)
+		}
+		cancel()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+var (
+	word     = regexp.MustCompile(`\b(claimonce|messaging)[_:][a-z0-9_:]+`)
+	selector = regexp.MustCompile(`\b((?:claimonce|messaging)_[a-z0-9_]+)\{([^}]*)\}`)
+	matcher  = regexp.MustCompile(`([a-z_]+)\s*(=~|!~|!=|=)\s*"([^"]*)"`)
+	recorded = regexp.MustCompile(`record: (\S+)`)
+	alert    = regexp.MustCompile(`alert: (\S+)`)
+)
+
+func read(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+const (
+	rules     = "../deploy/prometheus/claimonce.rules.yml"
+	ruleTests = "../deploy/prometheus/claimonce.test.yml"
+	dashboard = "../deploy/grafana/claimonce.json"
+	runbooks  = "../../docs/operations.md"
+)
+
+// A metric that is renamed, or a label value, would make alerts silent: nothing else says so.
+func TestRulesAndDashboardNameWhatIsExported(t *testing.T) {
+	t.Parallel()
+	all := everything(t)
+	known := map[string]bool{}
+	for name, labels := range all {
+		known[name] = true
+		for label := range labels {
+			known[label] = true
+		}
+	}
+	for _, m := range recorded.FindAllStringSubmatch(read(t, rules), -1) {
+		known[m[1]] = true
+	}
+	for _, path := range []string{rules, ruleTests, dashboard, runbooks} {
+		text := strings.ReplaceAll(read(t, path), `\"`, `"`)
+		for _, name := range word.FindAllString(text, -1) {
+			if !known[name] && (path != runbooks || !known[name+"_bucket"]) { // for people a histogram is one metric
+				t.Errorf("%s: nothing exports %s", path, name)
+			}
+		}
+		for _, s := range selector.FindAllStringSubmatch(text, -1) {
+			checkSelector(t, path, all[s[1]], s)
+		}
+	}
+}
+
+// What is measured and nobody can look up is of little use.
+func TestEveryMetricIsDocumented(t *testing.T) {
+	t.Parallel()
+	book := read(t, runbooks)
+	for name := range everything(t) {
+		for _, suffix := range []string{"_bucket", "_sum", "_count"} {
+			name = strings.TrimSuffix(name, suffix)
+		}
+		if name != "target_info" && !strings.Contains(book, "`"+name+"`") {
+			t.Errorf("%s does not list %s", runbooks, name)
+		}
+	}
+}
+
+func checkSelector(t *testing.T, path string, labels map[string]map[string]bool, s []string) {
+	t.Helper()
+	for _, m := range matcher.FindAllStringSubmatch(s[2], -1) {
+		name, value := m[1], m[3]
+		if name == "instance" || name == "job" || name == "le" ||
+			strings.HasPrefix(value, "$") || strings.HasPrefix(name, "messaging_") {
+			continue
+		}
+		for one := range strings.SplitSeq(value, "|") {
+			if !labels[name][one] {
+				t.Errorf("%s: %s never has %s=%q", path, s[1], name, one)
+			}
+		}
+	}
+}
+
+// Every alert has a test and a runbook, and every runbook an alert.
+func TestAlertsHaveRunbooks(t *testing.T) {
+	t.Parallel()
+	book, tests := read(t, runbooks), read(t, ruleTests)
+	var names []string
+	for _, m := range alert.FindAllStringSubmatch(read(t, rules), -1) {
+		names = append(names, m[1])
+		if !strings.Contains(book, "\n### "+m[1]+"\n") {
+			t.Errorf("%s has no section %s", runbooks, m[1])
+		}
+		if !strings.Contains(tests, `alertname="`+m[1]+`"`) {
+			t.Errorf("%s does not test %s", ruleTests, m[1])
+		}
+	}
+	for _, m := range regexp.MustCompile(`(?m)^### (Claimonce\w+)$`).FindAllStringSubmatch(book, -1) {
+		if !slices.Contains(names, m[1]) {
+			t.Errorf("%s has a section for %s, which is no alert", runbooks, m[1])
+		}
+	}
+}
+
+func TestAlertsLinkToTheirRunbooks(t *testing.T) {
+	t.Parallel()
+	text := read(t, rules)
+	bodies := alert.Split(text, -1)[1:]
+	if len(bodies) == 0 {
+		t.Fatalf("%s has no alerts", rules)
+	}
+	for i, m := range alert.FindAllStringSubmatch(text, -1) {
+		want := "runbook_url: " + strings.TrimPrefix(runbooks, "../../") + "#" + strings.ToLower(m[1]) + "\n"
+		if !strings.Contains(bodies[i], want) {
+			t.Errorf("%s lacks the line %q", m[1], want)
+		}
+	}
+}

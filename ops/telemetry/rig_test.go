@@ -1,0 +1,179 @@
+package telemetry_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
+	"go.opentelemetry.io/otel/sdk/metric/metricdata"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+	"go.opentelemetry.io/otel/trace"
+
+	memsource "github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/telemetry"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+const operation = "refund"
+
+// rig is a worker whose telemetry is kept in memory. It lives inside a bubble.
+type rig struct {
+	*telemetry.Telemetry
+
+	t      *testing.T
+	reader *sdkmetric.ManualReader
+	spans  *tracetest.SpanRecorder
+	tracer trace.Tracer
+	queue  *memsource.Queue
+	store  dedupe.Store
+}
+
+func newRig(t *testing.T, cfg telemetry.Config) *rig {
+	t.Helper()
+	r := &rig{
+		t: t, reader: sdkmetric.NewManualReader(), spans: tracetest.NewSpanRecorder(),
+		queue: memsource.New(memsource.Config{}), store: slow{memory.New()},
+	}
+	if cfg.System == "" {
+		cfg.System = telemetry.SQS
+	}
+	cfg.MeterProvider = sdkmetric.NewMeterProvider(sdkmetric.WithReader(r.reader))
+	cfg.TracerProvider = sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(r.spans))
+	r.tracer = cfg.TracerProvider.Tracer("application")
+	var err error
+	if r.Telemetry, err = telemetry.New(cfg); err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// slow takes a moment for each write, as any store does but one in fake time.
+type slow struct{ *memory.Store }
+
+func (s slow) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
+	time.Sleep(time.Millisecond)
+	return s.Store.Swap(ctx, key, expect, next)
+}
+
+type refund struct {
+	Amount int `json:"amount"`
+}
+
+type handler = func(ctx context.Context, op *dedupe.Operation, r refund) (string, error)
+
+// work runs a worker for a time.
+func (r *rig) work(d time.Duration, h handler, cfg consumer.Config) {
+	r.t.Helper()
+	if cfg.OnAbandoned == 0 {
+		cfg.OnAbandoned = dedupe.Rerun
+	}
+	w, err := consumer.New(operation, r.queue.Source(), r.store, consumer.JSON(h), r.Consumer(cfg))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	if err := r.Watch(operation, w); err != nil {
+		r.t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(r.t.Context())
+	done := make(chan error, 1)
+	go func() { done <- w.Run(ctx) }()
+	time.Sleep(d)
+	cancel()
+	if err := <-done; err != nil {
+		r.t.Error(err)
+	}
+}
+
+func message(key, body string, more ...string) memsource.Message {
+	m := memsource.Message{Attributes: map[string]string{}, Body: []byte(body)}
+	if key != "" {
+		m.Attributes[queue.DefaultKeyAttribute] = key
+	}
+	for i := 0; i < len(more); i += 2 {
+		m.Attributes[more[i]] = more[i+1]
+	}
+	return m
+}
+
+// series is one line of what is exported: the value, of a histogram the number of values.
+type series struct {
+	name   string
+	labels attribute.Set
+	value  float64
+}
+
+func (s series) has(want ...attribute.KeyValue) bool {
+	for _, a := range want {
+		if v, ok := s.labels.Value(a.Key); !ok || v != a.Value {
+			return false
+		}
+	}
+	return true
+}
+
+// collect reads all metrics.
+func (r *rig) collect() (all []series) {
+	r.t.Helper()
+	var got metricdata.ResourceMetrics
+	if err := r.reader.Collect(context.Background(), &got); err != nil {
+		r.t.Fatal(err)
+	}
+	for _, scope := range got.ScopeMetrics {
+		for _, m := range scope.Metrics {
+			switch d := m.Data.(type) {
+			case metricdata.Sum[int64]:
+				all = points(all, m.Name, d.DataPoints)
+			case metricdata.Gauge[int64]:
+				all = points(all, m.Name, d.DataPoints)
+			case metricdata.Gauge[float64]:
+				all = points(all, m.Name, d.DataPoints)
+			case metricdata.Histogram[float64]:
+				for _, p := range d.DataPoints {
+					all = append(all, series{m.Name, p.Attributes, float64(p.Count)})
+				}
+			default:
+				r.t.Fatalf("%s holds a %T, which this test does not read", m.Name, d)
+			}
+		}
+	}
+	return all
+}
+
+func points[N int64 | float64](all []series, name string, points []metricdata.DataPoint[N]) []series {
+	for _, p := range points {
+		all = append(all, series{name, p.Attributes, float64(p.Value)})
+	}
+	return all
+}
+
+// sum adds up the series of a metric that have these labels.
+func (r *rig) sum(name string, want ...attribute.KeyValue) (sum float64) {
+	r.t.Helper()
+	for _, s := range r.collect() {
+		if s.name == name && s.has(want...) {
+			sum += s.value
+		}
+	}
+	return sum
+}
+
+// spanOf gives the spans of one key's deliveries, in order.
+func (r *rig) spansOf(id string) (all []sdktrace.ReadOnlySpan) {
+	hash := dedupe.Key{Operation: operation, ID: id}.Hash()
+	for _, s := range r.spans.Ended() {
+		for _, a := range s.Attributes() {
+			if a.Key == "claimonce.key.hash" && a.Value.AsString() == hash {
+				all = append(all, s)
+			}
+		}
+	}
+	return all
+}

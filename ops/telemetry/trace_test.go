@@ -1,0 +1,217 @@
+package telemetry_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.opentelemetry.io/otel/codes"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/ops/telemetry"
+)
+
+// Two attempts of a producer, each with a trace of its own, and one key.
+const (
+	firstTrace  = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+	secondTrace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
+)
+
+func traceID(parent string) string { return strings.Split(parent, "-")[1] }
+
+func textOf(s sdktrace.ReadOnlySpan, name string) string {
+	for _, a := range s.Attributes() {
+		if string(a.Key) == name {
+			return a.Value.String()
+		}
+	}
+	return ""
+}
+
+// S9: the trace is the message's, the key is the operation's; a duplicate's span leads to the run that it repeats, also
+// on another worker.
+func TestS9_DuplicatesAreLinkedToTheFirstRun(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, telemetry.Config{Destination: "refunds"})
+		var inHandler trace.SpanContext
+		r.queue.Send(message("k", `{"amount":1}`, "Traceparent", firstTrace))
+		r.work(time.Second, func(ctx context.Context, _ *dedupe.Operation, _ refund) (string, error) {
+			inHandler = trace.SpanContextFromContext(ctx)
+			return "done", nil
+		}, consumer.Config{})
+		r.queue.Send(message("k", `{"amount":1}`, "traceparent", secondTrace))
+		r.work(time.Second, done, consumer.Config{}) // another worker
+		spans := r.spansOf("k")
+		if len(spans) != 2 {
+			t.Fatalf("%d spans of the key, want one a delivery", len(spans))
+		}
+		first, second := spans[0], spans[1]
+		got := first.SpanContext().TraceID().String()
+		if got != traceID(firstTrace) || first.Name() != "process refunds" ||
+			first.SpanKind() != trace.SpanKindConsumer {
+			t.Errorf("the first run: %s, a %v in the trace %s, want the message's", first.Name(), first.SpanKind(), got)
+		}
+		if inHandler.SpanID() != first.SpanContext().SpanID() {
+			t.Error("the handler did not run under the span of its delivery")
+		}
+		if got := second.SpanContext().TraceID().String(); got != traceID(secondTrace) {
+			t.Errorf("the duplicate is in the trace %s, want its own message's", got)
+		}
+		linked := false
+		for _, l := range second.Links() {
+			linked = linked || l.SpanContext.SpanID() == first.SpanContext().SpanID() &&
+				l.SpanContext.TraceID() == first.SpanContext().TraceID()
+		}
+		if !linked || textOf(second, "claimonce.replayed") != "true" {
+			t.Errorf("the duplicate's links are %v, want the first run's span", second.Links())
+		}
+	})
+}
+
+// A trace is no key: a message that has only that is refused.
+func TestS9_ATraceIsNoKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, telemetry.Config{})
+		r.queue.Send(message("", `{"amount":1}`, "traceparent", firstTrace))
+		r.work(time.Second, done, consumer.Config{})
+		if dead := r.queue.DeadLetters(); len(dead) != 1 || dead[0].Letter.Reason != deadletter.MissingKey {
+			t.Errorf("got %+v, want one dead letter without a key", dead)
+		}
+	})
+}
+
+// Without a trace in the message, or if new ones are asked for, each delivery is a trace of its own, whatever started
+// the worker.
+func TestNewTraces(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, telemetry.Config{NewTraces: true})
+		r.queue.Send(message("a", `{"amount":1}`, "traceparent", firstTrace), message("b", `{"amount":1}`))
+		r.work(time.Second, done, consumer.Config{})
+		a, b := r.spansOf("a")[0], r.spansOf("b")[0]
+		if a.Parent().IsValid() || b.Parent().IsValid() || a.SpanContext().TraceID() == b.SpanContext().TraceID() {
+			t.Errorf("parents %v and %v, want none", a.Parent(), b.Parent())
+		}
+		if l := a.Links(); len(l) != 1 || l[0].SpanContext.TraceID().String() != traceID(firstTrace) {
+			t.Errorf("links %v, want the message's trace", l)
+		}
+	})
+}
+
+// Errors of handlers may quote a payload, and keys may hold personal data.
+func TestSpansHoldNoSecrets(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, telemetry.Config{})
+		r.queue.Send(message("secret-key", `{"amount":1}`))
+		r.work(100*time.Millisecond, func(context.Context, *dedupe.Operation, refund) (string, error) {
+			return "", dedupe.Permanent(errors.New("secret-card"))
+		}, consumer.Config{OnAbandoned: dedupe.Reconcile})
+		s := r.spansOf("secret-key")
+		if len(s) == 0 || s[0].Status().Code != codes.Error || textOf(s[0], "error.type") != deadletter.Failed {
+			t.Fatalf("got %v, want one with the error %s", s, deadletter.Failed)
+		}
+		for _, span := range s {
+			text := span.Status().Description
+			for _, a := range span.Attributes() {
+				text += " " + a.Value.String()
+			}
+			for _, e := range span.Events() {
+				for _, a := range e.Attributes {
+					text += " " + a.Value.String()
+				}
+			}
+			if strings.Contains(text, "secret") {
+				t.Errorf("a span says %s", text)
+			}
+		}
+	})
+}
+
+// Without a consumer it is the caller's own span that is linked.
+func TestDoIsLinkedToo(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, telemetry.Config{})
+	ledger, err := dedupe.NewLedger(r.store, r.Ledger(dedupe.Config{OnAbandoned: dedupe.Rerun}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var ids []trace.SpanID
+	for range 2 {
+		ctx, span := r.tracer.Start(t.Context(), "request")
+		ids = append(ids, span.SpanContext().SpanID())
+		_, err := dedupe.Do(ctx, ledger, dedupe.Key{Operation: operation, ID: "k"}, []byte(`{"amount":1}`),
+			func(context.Context, *dedupe.Operation) (string, error) {
+				return "done", nil
+			})
+		if err != nil {
+			t.Fatal(err)
+		}
+		span.End()
+	}
+	links := r.spans.Ended()[1].Links()
+	if len(links) != 1 || links[0].SpanContext.SpanID() != ids[0] {
+		t.Errorf("the second call's links are %v, want the first call's span", links)
+	}
+}
+
+// ten refuses an eleventh attribute, as SQS does.
+type ten struct{ sent *[]dedupe.Outgoing }
+
+func (ten) Check(d outbox.Dispatch) error {
+	for _, m := range d.Messages {
+		if len(m.Attributes) > 10 {
+			return errors.New("too many attributes")
+		}
+	}
+	return nil
+}
+
+func (s ten) Send(_ context.Context, d outbox.Dispatch) error {
+	*s.sent = append(*s.sent, d.Messages...)
+	return nil
+}
+
+// What an operation sends goes on with its trace, unless there is no room; its key is its own.
+func TestOutgoingMessagesCarryTheTrace(t *testing.T) {
+	t.Parallel()
+	full := map[string]string{}
+	for name := range strings.SplitSeq("a b c d e f g h i j", " ") {
+		full[name] = name
+	}
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, telemetry.Config{})
+		var sent []dedupe.Outgoing
+		r.queue.Send(message("k", `{"amount":1}`, "traceparent", firstTrace))
+		r.work(time.Second, func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
+			return "done", errors.Join(outbox.Send(ctx, op, dedupe.Outgoing{To: "a"}),
+				outbox.Send(ctx, op, dedupe.Outgoing{To: "b", Attributes: map[string]string{"traceparent": "mine"}}))
+		}, consumer.Config{Advanced: consumer.Advanced{Sender: ten{&sent}}})
+		r.queue.Send(message("full", `{"amount":1}`, "traceparent", firstTrace))
+		r.work(time.Second, func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
+			return "done", outbox.Send(ctx, op, dedupe.Outgoing{To: "c", Attributes: full})
+		}, consumer.Config{Advanced: consumer.Advanced{Sender: ten{&sent}}})
+		if len(sent) != 3 {
+			t.Fatalf("%d messages were sent, want 3", len(sent))
+		}
+		if got := sent[0].Attributes["traceparent"]; !strings.Contains(got, traceID(firstTrace)) || sent[0].ID == "" {
+			t.Errorf("the first one has the trace %q, want the operation's", got)
+		}
+		if got := sent[1].Attributes["traceparent"]; got != "mine" {
+			t.Errorf("the second one has the trace %q, want the handler's own", got)
+		}
+		if got := len(sent[2].Attributes); got != 10 {
+			t.Errorf("the third one has %d attributes, want its ten", got)
+		}
+	})
+}

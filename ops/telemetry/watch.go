@@ -1,0 +1,96 @@
+package telemetry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel/metric"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/ops/audit"
+)
+
+// making collects new instruments and their errors.
+type making struct {
+	meter metric.Meter
+	all   []metric.Observable
+	errs  []error
+}
+
+func (m *making) gauge(name, unit, text string) metric.Int64ObservableGauge {
+	g, err := m.meter.Int64ObservableGauge(name, metric.WithUnit(unit), metric.WithDescription(text))
+	m.all, m.errs = append(m.all, g), append(m.errs, err)
+	return g
+}
+
+func (m *making) seconds(name, text string) metric.Float64ObservableGauge {
+	g, err := m.meter.Float64ObservableGauge(name, metric.WithUnit("s"), metric.WithDescription(text))
+	m.all, m.errs = append(m.all, g), append(m.errs, err)
+	return g
+}
+
+func (m *making) counter(name, unit, text string) metric.Int64ObservableCounter {
+	c, err := m.meter.Int64ObservableCounter(name, metric.WithUnit(unit), metric.WithDescription(text))
+	m.all, m.errs = append(m.all, c), append(m.errs, err)
+	return c
+}
+
+// register has f called at each collection.
+func (m *making) register(f metric.Callback) error {
+	if err := errors.Join(m.errs...); err != nil {
+		return fmt.Errorf("telemetry: making the instruments: %w", err)
+	}
+	if _, err := m.meter.RegisterCallback(f, m.all...); err != nil {
+		return fmt.Errorf("telemetry: %w", err)
+	}
+	return nil
+}
+
+// Watch exports a consumer's [consumer.Health] as gauges. Call it once for each consumer, with its operation name.
+func (t *Telemetry) Watch(operation string, c *consumer.Consumer) error {
+	m := &making{meter: t.meter}
+	g := newGauges(m, operation)
+	var first sync.Once
+	return m.register(func(ctx context.Context, o metric.Observer) error {
+		first.Do(func() { t.beginAtZero(ctx, operation) })
+		h := c.Health()
+		g.observeWorker(o, &h)
+		g.observeReconciler(o, &h)
+		return nil
+	})
+}
+
+func one(works bool) int64 {
+	if works {
+		return 1
+	}
+	return 0
+}
+
+// since returns the seconds since t, or 0 if t is zero.
+func since(t time.Time) float64 {
+	if t.IsZero() {
+		return 0
+	}
+	return max(time.Since(t).Seconds(), 0)
+}
+
+// WatchAudit exports how many audit entries were appended, dropped or refused, and how many are waiting.
+func (t *Telemetry) WatchAudit(trail *audit.Trail) error {
+	m := &making{meter: t.meter}
+	entries := m.counter("claimonce.audit.entries", "{entry}", "Audit entries that were appended, dropped or refused.")
+	waiting := m.gauge("claimonce.audit.waiting", "{entry}", "Entries that are not appended yet.")
+	kind := func(name string) metric.MeasurementOption { return metric.WithAttributes(kindKey.String(name)) }
+	appended, dropped, refused := kind("appended"), kind("dropped"), kind("refused")
+	return m.register(func(_ context.Context, o metric.Observer) error {
+		c := trail.Counts()
+		o.ObserveInt64(entries, c.Appended, appended)
+		o.ObserveInt64(entries, c.Dropped, dropped)
+		o.ObserveInt64(entries, c.Refused, refused)
+		o.ObserveInt64(waiting, int64(c.Waiting))
+		return nil
+	})
+}

@@ -1,0 +1,76 @@
+package byhand
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/proof/bench/task"
+)
+
+// A Queue receives ten messages at a time and deletes ten at a time.
+type Queue struct {
+	client *sqs.Client
+	url    string
+	done   chan string
+	idle   chan struct{}
+}
+
+const (
+	batch = 10
+	flush = 100 * time.Millisecond
+)
+
+// OpenQueue starts the deletes; Close ends them.
+func OpenQueue(cfg aws.Config, url string) *Queue {
+	q := &Queue{client: sqs.NewFromConfig(cfg), url: url, done: make(chan string, batch), idle: make(chan struct{})}
+	go func() {
+		defer close(q.idle)
+		DeleteInBatches(q.done, q.delete)
+	}()
+	return q
+}
+
+// Receive waits for messages, as long as the context lasts.
+func (q *Queue) Receive(ctx context.Context) ([]types.Message, error) {
+	out, err := q.client.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{
+		QueueUrl: &q.url, MaxNumberOfMessages: batch, WaitTimeSeconds: 20,
+		MessageAttributeNames: []string{task.KeyAttribute},
+	})
+	if err != nil && ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("receiving: %w", err)
+	}
+	return out.Messages, nil
+}
+
+// Key is the operation's.
+func Key(m types.Message) string {
+	return aws.ToString(m.MessageAttributes[task.KeyAttribute].StringValue)
+}
+
+// Delete acknowledges a message, soon and together with others.
+func (q *Queue) Delete(m types.Message) { q.done <- aws.ToString(m.ReceiptHandle) }
+
+// Close deletes what is left.
+func (q *Queue) Close() {
+	close(q.done)
+	<-q.idle
+}
+
+// delete: what it does not achieve is delivered again, and found done.
+func (q *Queue) delete(handles []string) {
+	entries := make([]types.DeleteMessageBatchRequestEntry, len(handles))
+	for i := range handles {
+		entries[i] = types.DeleteMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), ReceiptHandle: &handles[i]}
+	}
+	_, _ = q.client.DeleteMessageBatch(context.Background(),
+		&sqs.DeleteMessageBatchInput{QueueUrl: &q.url, Entries: entries})
+}

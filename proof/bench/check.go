@@ -1,0 +1,78 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/proof/bench/contest"
+	"github.com/claimonce/claimonce/proof/bench/guard"
+)
+
+// check compares allocations and calls per message with the committed figures. It ignores times, which vary by machine.
+func check(ctx context.Context, args []string) error {
+	flags := flag.NewFlagSet("check", flag.ContinueOnError)
+	file := flags.String("figures", "figures.txt", "the committed figures")
+	rewrite := flags.Bool("rewrite", false, "write them anew")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	hall, err := contest.Open(ctx)
+	if err != nil {
+		return err
+	}
+	got := guard.Figures{}
+	var errs []error
+	for _, c := range contest.Select(contest.Own(), "claimonce") {
+		errs = append(errs, least(ctx, hall, c, got))
+	}
+	if err := errors.Join(append(errs, hall.Close())...); err != nil {
+		return err
+	}
+	if *rewrite {
+		return got.Write(*file)
+	}
+	want, err := guard.Read(*file)
+	if err != nil {
+		return err
+	}
+	problems, better := want.Compare(got)
+	for _, line := range better {
+		fmt.Fprintln(os.Stdout, line)
+	}
+	if len(problems) > 0 {
+		return fmt.Errorf("a message costs more than %s says; if that has to be, write it anew with: "+
+			"make bench-check ARGS=-rewrite\n%s", *file, strings.Join(problems, "\n"))
+	}
+	fmt.Fprintf(os.Stdout, "%d figures are as %s says\n", len(want), *file)
+	return nil
+}
+
+// least takes the lowest of three runs: what else the machine does adds polls and repeats, and takes none away.
+func least(ctx context.Context, hall *contest.Hall, c contest.Contender, into guard.Figures) error {
+	if err := hall.Build(ctx, c); err != nil {
+		return err
+	}
+	p := contest.Plan{Workers: 50}
+	p.Messages = 2000
+	// Slow calls fill the batches equally on every machine.
+	p.Latency, p.Deletes, p.Receives = 10*time.Millisecond, 10*time.Millisecond, 10*time.Millisecond
+	for range 3 {
+		r, err := hall.Run(ctx, c, p)
+		if err != nil {
+			return err
+		}
+		f := contest.Sum(c, []contest.Run{r})
+		name := c.Transport + " " + c.Name
+		into.Least(name+": allocations", f.Mallocs)
+		if c.Transport == "SQS" {
+			into.Least(name+": calls", f.AllCalls())
+			into.Least(name+": write units", f.Units)
+		}
+	}
+	return nil
+}

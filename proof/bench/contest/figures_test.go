@@ -1,0 +1,46 @@
+package contest_test
+
+import (
+	"testing"
+
+	"github.com/claimonce/claimonce/proof/bench/contest"
+	"github.com/claimonce/claimonce/proof/bench/server"
+	"github.com/claimonce/claimonce/proof/bench/task"
+)
+
+func TestSumTakesMediansForEachMessage(t *testing.T) {
+	t.Parallel()
+	var runs []contest.Run
+	for _, cpu := range []float64{9, 1, 2} { // one round was disturbed
+		r := contest.Run{
+			Report: task.Report{CPU: cpu, Wall: 2, Mallocs: 5000},
+			Tally:  server.Tally{Calls: map[string]int{"PutItem": 2000}},
+		}
+		r.Plan.Messages = 1000
+		runs = append(runs, r)
+	}
+	f := contest.Sum(contest.Contender{}, runs)
+	if f.CPU != 2000 || f.CPUMin != 1000 || f.CPUMax != 9000 {
+		t.Errorf("CPU: got %v (%v to %v) µs, want 2000 (1000 to 9000)", f.CPU, f.CPUMin, f.CPUMax)
+	}
+	if f.Throughput != 500 || f.Mallocs != 5 || f.AllCalls() != 2 {
+		t.Errorf("got %v messages/s, %v allocations, %v calls, want 500, 5 and 2",
+			f.Throughput, f.Mallocs, f.AllCalls())
+	}
+}
+
+func TestEveryContenderSaysWhatItLacks(t *testing.T) {
+	t.Parallel()
+	for _, c := range contest.Peers() {
+		if c.Lacks == "" {
+			t.Errorf("%s over %s has figures without what it does not guarantee", c.Name, c.Transport)
+		}
+	}
+	for wanted, n := range map[string]int{
+		"sqs claimonce": 2, "sqs loop,sqs claimonce": 3, "": len(contest.Own()), "nobody": 0,
+	} {
+		if got := len(contest.Select(contest.Own(), wanted)); got != n {
+			t.Errorf("%q selects %d contenders, want %d", wanted, got, n)
+		}
+	}
+}

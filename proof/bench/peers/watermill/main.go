@@ -1,0 +1,50 @@
+// Command watermill runs Watermill's router and Deduplicator on a DynamoDB repository. It brings its own SQS
+// subscriber, because the project's is not published where this module gets its dependencies.
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/claimonce/claimonce/proof/bench/byhand"
+	"github.com/claimonce/claimonce/proof/bench/task"
+)
+
+func main() { task.Main(run) }
+
+func run(ctx context.Context, t task.Task, lap *task.Lap) error {
+	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
+	if err != nil {
+		return fmt.Errorf("the router: %w", err)
+	}
+	cfg := t.AWS()
+	repo := &repository{table: byhand.Open(cfg, t.Table), completes: t.Variant == task.CompletionByHand}
+	router.AddMiddleware((&middleware.Deduplicator{
+		KeyFactory: middleware.NewMessageHasherFromMetadataField(task.KeyAttribute),
+		Repository: repo, Timeout: 10 * time.Second,
+	}).Middleware)
+	router.AddConsumerHandler("refund", t.QueueURL, newSubscriber(cfg, t.Workers), func(m *message.Message) error {
+		receipt, err := lap.HandleBody(m.Payload)
+		if err != nil || !repo.completes {
+			return err
+		}
+		return repo.complete(context.WithoutCancel(m.Context()), m.Metadata[task.KeyAttribute], receipt)
+	})
+	lap.Begin()
+	go func() {
+		<-ctx.Done()
+		if err := router.Close(); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+		}
+	}()
+	if err := router.Run(context.WithoutCancel(ctx)); err != nil {
+		return fmt.Errorf("the router: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,122 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/claimonce/claimonce/proof/bench/task"
+)
+
+const (
+	partitions = 8
+	keys       = 1000 // of Kafka: what is ordered
+)
+
+// A broker has one topic, and one for dead letters. The consumer group has the topic's name.
+type broker struct {
+	own     *kfake.Cluster // nil: somebody else's
+	client  *kgo.Client
+	addrs   []string
+	topic   string
+	records int
+	asked   map[string]*kfake.FaultHandle
+}
+
+func newBroker(ctx context.Context, o Order) (*broker, error) {
+	b := &broker{
+		addrs:   o.Brokers,
+		topic:   "refunds-" + strconv.FormatInt(time.Now().UnixNano(), 36),
+		records: o.Messages,
+		asked:   map[string]*kfake.FaultHandle{},
+	}
+	if len(o.Brokers) == 0 {
+		var err error
+		if b.own, err = kfake.NewCluster(kfake.NumBrokers(1)); err != nil {
+			return nil, fmt.Errorf("the broker: %w", err)
+		}
+		b.addrs = b.own.ListenAddrs()
+	}
+	if err := b.fill(ctx, o.Messages); err != nil {
+		b.close()
+		return nil, err
+	}
+	if b.own != nil {
+		for _, k := range []kmsg.Key{kmsg.Fetch, kmsg.OffsetCommit, kmsg.Heartbeat} {
+			b.asked[k.Name()] = b.own.Fault(kfake.Fault{Keys: []kmsg.Key{k}, Observe: true, Count: -1})
+		}
+	}
+	return b, nil
+}
+
+func (b *broker) fill(ctx context.Context, records int) error {
+	var err error
+	if b.client, err = kgo.NewClient(kgo.SeedBrokers(b.addrs...), kgo.DefaultProduceTopic(b.topic)); err != nil {
+		return fmt.Errorf("the client: %w", err)
+	}
+	retention := "604800000" // a week
+	made, err := kadm.NewClient(b.client).CreateTopics(ctx, partitions, -1,
+		map[string]*string{"retention.ms": &retention}, b.topic, b.topic+"-dead")
+	if err == nil {
+		err = made.Error()
+	}
+	if err != nil {
+		return fmt.Errorf("the topics: %w", err)
+	}
+	first := kgo.FirstErrPromise{}
+	for i := range records {
+		b.client.Produce(ctx, &kgo.Record{
+			Key: []byte(strconv.Itoa(i % keys)), Value: []byte(body(i)),
+			Headers: []kgo.RecordHeader{{Key: task.KeyAttribute, Value: []byte(key(i))}},
+		}, first.Promise())
+	}
+	if err := first.Err(); err != nil {
+		return fmt.Errorf("producing: %w", err)
+	}
+	return nil
+}
+
+func (b *broker) task() task.Task {
+	return task.Task{Brokers: b.addrs, Topic: b.topic, DeadLetter: b.topic + "-dead"}
+}
+
+// left: committed positions say what was done.
+func (b *broker) left(ctx context.Context) (int, error) {
+	offsets, err := kadm.NewClient(b.client).FetchOffsets(ctx, b.topic)
+	if err != nil {
+		return 0, fmt.Errorf("the committed positions: %w", err)
+	}
+	n := b.records
+	offsets.Each(func(o kadm.OffsetResponse) { n -= int(max(0, o.At)) })
+	return n, nil
+}
+
+func (b *broker) tally(ctx context.Context) (Tally, error) {
+	n, err := b.left(ctx)
+	if err != nil {
+		return Tally{}, err
+	}
+	t := Tally{Left: n, Calls: map[string]int{}}
+	for name, n := range b.asked {
+		t.Calls[name] = n.Hits()
+	}
+	return t, nil
+}
+
+func (b *broker) close() {
+	if b.client != nil {
+		if b.own == nil {
+			_, _ = kadm.NewClient(b.client).DeleteTopics(context.Background(), b.topic, b.topic+"-dead")
+		}
+		b.client.Close()
+	}
+	if b.own != nil {
+		b.own.Close()
+	}
+}

@@ -1,0 +1,187 @@
+package soak
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"time"
+
+	"github.com/claimonce/claimonce/proof/bench/contest"
+	"github.com/claimonce/claimonce/proof/bench/server"
+)
+
+// WorkerCommand is how this program is told to be the worker.
+const WorkerCommand = "soak-worker"
+
+// A Result is what a run found.
+type Result struct {
+	Plan    Plan
+	Samples []Sample
+	Sum     Sum
+	Sent    int
+}
+
+// settle is how long the worker may take for what is left when the load ends: the longest way is a second attempt.
+const settle = 2 * time.Minute
+
+// Run does all of it. Besides growth, which [Result.Trends] tells, a lost or repeated operation is an error.
+func Run(ctx context.Context, p Plan) (Result, error) {
+	r := Result{Plan: p}
+	queue, err := contest.Open(ctx)
+	if err != nil {
+		return r, err
+	}
+	topic, err := contest.Open(ctx) // a server for one transport each
+	if err != nil {
+		return r, errors.Join(err, queue.Close())
+	}
+	err = r.run(ctx, queue, topic)
+	return r, errors.Join(err, queue.Close(), topic.Close())
+}
+
+func (r *Result) run(ctx context.Context, queue, topic *contest.Hall) error {
+	q, err := queue.Ask(server.Order{Transport: "SQS"})
+	if err != nil {
+		return err
+	}
+	t, err := topic.Ask(server.Order{Transport: "Kafka"})
+	if err != nil {
+		return err
+	}
+	s, err := newSender(*q.Task, *t.Task)
+	if err != nil {
+		return err
+	}
+	defer s.topic.Close()
+	alive, died := context.WithCancel(ctx) // without a worker there is nothing to wait for
+	defer died()
+	w, err := startWorker(ctx, work{r.Plan, *q.Task, *t.Task}, died)
+	if err != nil {
+		return err
+	}
+	timed, cancel := context.WithTimeout(alive, r.Plan.For)
+	defer cancel()
+	err = errors.Join(s.steadily(timed, r.Plan.Rate), ctx.Err())
+	if err == nil {
+		err = emptied(alive, queue, topic, s)
+	}
+	out, ended := w.end()
+	r.Sum, r.Sent = out.sum, s.next
+	for _, one := range out.samples { // what comes later is no load
+		if one.After <= r.Plan.For {
+			r.Samples = append(r.Samples, one)
+		}
+	}
+	if err := errors.Join(err, ended); err != nil {
+		return err
+	}
+	if r.Sum != s.want {
+		return fmt.Errorf("%d operations took effect, and %d should have, once each (check sums %x and %x)",
+			r.Sum.Effects, s.want.Effects, r.Sum.Check, s.want.Check)
+	}
+	return nil
+}
+
+// emptied waits until no message is left.
+func emptied(ctx context.Context, queue, topic *contest.Hall, s *sender) error {
+	ctx, cancel := context.WithTimeout(ctx, settle)
+	defer cancel()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		q, err := queue.Ask(server.Order{Tally: true, Left: true})
+		if err != nil {
+			return err
+		}
+		t, err := topic.Ask(server.Order{Tally: true, Left: true})
+		if err != nil {
+			return err
+		}
+		// The server was not told of any records, so its Left is minus the number committed.
+		records := s.records + t.Tally.Left
+		if q.Tally.Left == 0 && records == 0 {
+			return nil
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return fmt.Errorf("%d messages and %d records are left %v after the last was sent",
+				q.Tally.Left, records, settle)
+		}
+	}
+}
+
+type worker struct {
+	process *exec.Cmd
+	in      io.Closer
+	done    chan output
+}
+
+type output struct {
+	samples []Sample
+	sum     Sum
+	err     error
+}
+
+func startWorker(ctx context.Context, w work, died func()) (*worker, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("finding this program: %w", err)
+	}
+	arg, err := json.Marshal(w)
+	if err != nil {
+		return nil, fmt.Errorf("the task: %w", err)
+	}
+	cmd := exec.CommandContext(ctx, self, WorkerCommand, string(arg)) //nolint:gosec // this program
+	cmd.Stderr = os.Stderr
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		return nil, fmt.Errorf("the worker: %w", err)
+	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return nil, fmt.Errorf("the worker: %w", err)
+	}
+	if err := cmd.Start(); err != nil {
+		return nil, fmt.Errorf("the worker: %w", err)
+	}
+	run := &worker{process: cmd, in: in, done: make(chan output, 1)}
+	go func() {
+		run.done <- read(out)
+		died()
+	}()
+	return run, nil
+}
+
+func read(r io.Reader) output {
+	var o output
+	for lines := json.NewDecoder(r); ; {
+		var l line
+		if err := lines.Decode(&l); errors.Is(err, io.EOF) {
+			return o
+		} else if err != nil {
+			o.err = fmt.Errorf("the worker's samples: %w", err)
+			return o
+		}
+		if l.Sample != nil {
+			o.samples = append(o.samples, *l.Sample)
+		}
+		if l.Sum != nil {
+			o.sum = *l.Sum
+		}
+	}
+}
+
+// end has the worker stop in good order. What it printed must be read before its exit is waited for.
+func (w *worker) end() (output, error) {
+	_ = w.in.Close()
+	o := <-w.done
+	if err := w.process.Wait(); err != nil {
+		return o, fmt.Errorf("the worker: %w", err)
+	}
+	return o, o.err
+}

@@ -1,0 +1,143 @@
+package soak
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/proof/bench/task"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+// work is the worker's only argument.
+type work struct {
+	Plan         Plan
+	Queue, Topic task.Task
+}
+
+// A line is what the worker prints: samples, and its account at the end.
+type line struct {
+	Sample *Sample `json:",omitempty"`
+	Sum    *Sum    `json:",omitempty"`
+}
+
+// Worker is the process that is measured. It ends when its input does.
+func Worker(ctx context.Context, arg string, in io.Reader, out io.Writer) error {
+	var w work
+	if err := json.Unmarshal([]byte(arg), &w); err != nil {
+		return fmt.Errorf("the task: %w", err)
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	go func() {
+		_, _ = io.Copy(io.Discard, in)
+		stop()
+	}()
+	l := &ledger{plant: w.Plan.Plant}
+	consumers, err := w.consumers(l)
+	if err != nil {
+		return err
+	}
+	lines := json.NewEncoder(out)
+	var running sync.WaitGroup
+	ended := make([]error, len(consumers))
+	for i, c := range consumers {
+		running.Go(func() {
+			defer stop() // one alone is not the load
+			ended[i] = c.Run(ctx)
+		})
+	}
+	err = sample(ctx, w.Plan.Every, l, lines)
+	stop()
+	running.Wait()
+	sum := l.account()
+	return errors.Join(errors.Join(ended...), err, lines.Encode(line{Sum: &sum}))
+}
+
+// consumers: one for each transport, each with a mode and a way to write records of its own.
+func (w work) consumers(l *ledger) ([]*consumer.Consumer, error) {
+	cfg := w.Queue.AWS()
+	// Dead letters are part of the load, so hide the warnings about them.
+	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
+	one, err := dynamo.New(dynamodb.NewFromConfig(cfg), w.Queue.Table, dynamo.Config{})
+	if err != nil {
+		return nil, err
+	}
+	bySDK, err := dynamo.New(dynamodb.NewFromConfig(cfg), w.Queue.Table, dynamo.Config{SDKOnly: true})
+	if err != nil {
+		return nil, err
+	}
+	queue, err := sqs.New(awssqs.NewFromConfig(cfg), w.Queue.QueueURL, sqs.Config{
+		Logger: logger, WaitTime: time.Second, // The stop waits for the last poll.
+	})
+	if err != nil {
+		return nil, err
+	}
+	topic, err := kafka.New(kafka.Config{
+		Brokers: w.Topic.Brokers, Group: w.Topic.Topic, Topics: []string{w.Topic.Topic},
+		DeadLetter: w.Topic.DeadLetter, Logger: logger,
+	})
+	if err != nil {
+		return nil, err
+	}
+	refund := consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r Request) (string, error) {
+		if _, err := op.Begin(ctx, "pay"); err != nil {
+			return "", err
+		}
+		return l.run(op, r)
+	})
+	first, err := consumer.New("refund", queue, one, refund, consumer.Config{
+		OnAbandoned: dedupe.RerunUnlessBegun, Logger: logger,
+	})
+	if err != nil {
+		return nil, err
+	}
+	payout := consumer.JSON(func(_ context.Context, op *dedupe.Operation, r Request) (string, error) {
+		return l.run(op, r)
+	})
+	second, err := consumer.New("payout", topic, bySDK, payout, consumer.Config{
+		OnAbandoned: dedupe.Rerun, Logger: logger, Ledger: dedupe.Config{DownstreamMemory: dedupe.Forever},
+	})
+	return []*consumer.Consumer{first, second}, err
+}
+
+// A ledger counts effects.
+type ledger struct {
+	mu    sync.Mutex
+	sum   Sum
+	plant int
+	kept  [][]byte
+}
+
+func (l *ledger) run(op *dedupe.Operation, r Request) (string, error) {
+	answer, err := handle(op, r)
+	if err != nil {
+		return "", err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sum.add(r.Number)
+	if l.plant > 0 {
+		l.kept = append(l.kept, make([]byte, l.plant))
+	}
+	return answer, nil
+}
+
+func (l *ledger) account() Sum {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.sum
+}

@@ -1,0 +1,135 @@
+package costs_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+const (
+	table    = "records"
+	ownTable = "books" // of the application
+)
+
+// A rig is a table and two queues in the process.
+type rig struct {
+	t              *testing.T
+	server         *awstest.Server
+	queues         *awssqs.Client
+	store          *dynamo.Store
+	ledger         *dedupe.Ledger
+	standard, fifo string // URLs
+	send           func(context.Context, outbox.Dispatch) error
+}
+
+// inBubble runs a test on fake time.
+func inBubble(t *testing.T, f func(t *testing.T, r *rig)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { f(t, newRig(t)) })
+}
+
+func newRig(t *testing.T) *rig {
+	t.Helper()
+	r := &rig{t: t, server: awstest.New(awstest.Config{})}
+	cfg := aws.Config{
+		Region: "eu-west-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		HTTPClient: r.server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
+	}
+	r.queues = awssqs.NewFromConfig(cfg)
+	r.standard = r.makeQueue("replies", nil)
+	r.fifo = r.makeQueue("replies.fifo", map[string]string{"FifoQueue": "true"})
+	tables := dynamodb.NewFromConfig(cfg)
+	if _, err := tables.CreateTable(t.Context(), &dynamodb.CreateTableInput{
+		TableName: aws.String(ownTable), BillingMode: types.BillingModePayPerRequest,
+		AttributeDefinitions: []types.AttributeDefinition{
+			{AttributeName: aws.String("id"), AttributeType: types.ScalarAttributeTypeS},
+		},
+		KeySchema: []types.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: types.KeyTypeHash}},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if rep, err := dynamo.Setup(t.Context(), tables, table); err != nil || len(rep.Problems) > 0 {
+		t.Fatalf("the table cannot be made: %v %q", err, rep.Problems)
+	}
+	var err error
+	if r.store, err = dynamo.New(tables, table, dynamo.Config{}); err != nil {
+		t.Fatal(err)
+	}
+	sender, err := sqs.NewSender(r.queues, sqs.SenderConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.send = sender.Send
+	r.ledger, err = dedupe.NewLedger(r.store, dedupe.Config{
+		Results:     keeper(t, results.Config{}),
+		OnAbandoned: dedupe.RerunUnlessBegun,
+		Outbox: outbox.New(outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
+			return r.send(ctx, d)
+		})),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func (r *rig) makeQueue(name string, attributes map[string]string) string {
+	r.t.Helper()
+	out, err := r.queues.CreateQueue(r.t.Context(), &awssqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return aws.ToString(out.QueueUrl)
+}
+
+// handler is what one operation does.
+type handler func(context.Context, *dedupe.Operation) (string, error)
+
+// do runs an operation, or a duplicate of it.
+func (r *rig) do(amount int, fn handler) error {
+	r.t.Helper()
+	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "01JH0000000000000000000000"}
+	_, err := dedupe.Do(r.t.Context(), r.ledger, key, fmt.Appendf(nil, `{"amount":%d}`, amount), fn)
+	return err
+}
+
+// cost is what was asked of DynamoDB and SQS, in requests and in units of capacity.
+type cost struct {
+	requests           int
+	write, read, index float64
+	sqs                int
+}
+
+func (r *rig) total() cost {
+	u, own := r.server.Usage(table), r.server.Usage(ownTable)
+	return cost{u.Requests, u.Write + own.Write, u.Read + own.Read, u.IndexWrite, r.server.Count("SendMessageBatch")}
+}
+
+// costOf is what f costs.
+func (r *rig) costOf(f func()) cost {
+	before := r.total()
+	f()
+	n := r.total()
+	return cost{
+		n.requests - before.requests, n.write - before.write,
+		n.read - before.read, n.index - before.index, n.sqs - before.sqs,
+	}
+}
+
+func (c cost) String() string {
+	return fmt.Sprintf("| %d | %g | %g | %g | %d |", c.requests, c.write, c.read, c.index, c.sqs)
+}

@@ -1,0 +1,85 @@
+package doctest_test
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+func TestAdoptingPageShowsCompiledCode(t *testing.T) {
+	t.Parallel()
+	wantCompiled(t, "../../docs/adopting.md", "adopting_test.go")
+}
+
+// The old consumer has paid "old", and the first lookup of each refund fails. Each message arrives twice.
+func TestLookupKeepsOldWorkFromRunningAgain(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile} {
+		synctest.Test(t, func(t *testing.T) {
+			provider := &referenceProvider{paid: map[string]int{"old": 1}, asked: map[string]bool{}}
+			q := memory.New(memory.Config{})
+			for _, id := range []string{"old", "new", "old", "new"} {
+				q.Send(memory.Message{
+					Attributes: map[string]string{"Idempotency-Key": id}, Body: []byte(`{"Reference":"` + id + `"}`),
+				})
+			}
+			config := consumer.Config{OnAbandoned: mode, DownstreamMemory: dedupe.Forever, Workers: 1}
+			worker, err := consumer.New("refund", q.Source(), records.New(), refundUnlessPaid(provider), config)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+			if err := worker.Run(ctx); err != nil {
+				t.Fatal(err)
+			}
+			left := q.Len() + len(q.DeadLetters())
+			if want := map[string]int{"old": 1, "new": 1}; !maps.Equal(provider.paid, want) || left != 0 {
+				t.Errorf("%v: got payments %v and %d unacked messages, want %v and 0", mode, provider.paid, left, want)
+			}
+		})
+	}
+}
+
+func refundUnlessPaid(provider *referenceProvider) consumer.Handler {
+	return consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r struct{ Reference string }) (string, error) {
+		id, err := provider.FindRefund(ctx, r.Reference) // the reference that your old consumer sent
+		if err != nil {
+			return "", dedupe.NotCommitted(err)
+		}
+		if id != "" {
+			return id, nil // The record answers from now on.
+		}
+		step, err := op.Begin(ctx, "pay-back")
+		if err != nil {
+			return "", err
+		}
+		provider.paid[r.Reference]++
+		return step.Key(), nil
+	})
+}
+
+// referenceProvider pays every request, and finds refunds by the application's reference.
+type referenceProvider struct {
+	paid  map[string]int
+	asked map[string]bool
+}
+
+func (p *referenceProvider) FindRefund(_ context.Context, reference string) (string, error) {
+	if !p.asked[reference] {
+		p.asked[reference] = true
+		return "", errors.New("timeout")
+	}
+	if p.paid[reference] == 0 {
+		return "", nil
+	}
+	return "re_" + reference, nil
+}

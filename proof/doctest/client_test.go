@@ -1,0 +1,35 @@
+package doctest_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"testing"
+
+	"github.com/claimonce/claimonce/adapters/http/client"
+	"github.com/claimonce/claimonce/dedupe/keys"
+)
+
+func TestClientPageCompiles(t *testing.T) {
+	t.Parallel()
+	wantCompiled(t, "../../docs/client.md", "client_test.go")
+}
+
+func _(ctx context.Context, saver keys.Saver, req *http.Request) error {
+	c := &http.Client{Transport: &client.Transport{}}
+
+	key, err := keys.For(ctx, saver, "order-1042", keys.New) // Saved before the first attempt, reused after a restart.
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Idempotency-Key", key)
+
+	resp, err := c.Do(req)
+	if errors.Is(err, client.ErrUnknown) {
+		return nil // This is no failure. The order stays pending: send it again later with this key.
+	}
+	if err != nil {
+		return err
+	}
+	return resp.Body.Close()
+}

@@ -1,0 +1,83 @@
+package doctest_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/store/dynamo"
+	"github.com/claimonce/claimonce/store/postgres"
+)
+
+func TestPagesOnPostgresAndTheProducerAreCompiled(t *testing.T) {
+	t.Parallel()
+	wantCompiled(t, "../../docs/postgres.md", "databases_test.go")
+	wantCompiled(t, "../../docs/producer.md", "databases_test.go")
+}
+
+type Entry struct {
+	ID     string
+	Amount int
+}
+
+var _ = consumer.JSON(book)
+
+func book(ctx context.Context, op *dedupe.Operation, e Entry) (int64, error) {
+	return postgres.Tx(ctx, op, func(tx pgx.Tx) (id int64, err error) {
+		err = tx.QueryRow(ctx, `INSERT INTO entries (key, amount) VALUES ($1, $2) RETURNING id`,
+			op.Key().ID, e.Amount).Scan(&id)
+		return id, err
+	})
+}
+
+func _(ctx context.Context, pool *pgxpool.Pool, logger *slog.Logger, sender outbox.Sender) error {
+	store, err := postgres.Open(ctx, pool) // a *pgxpool.Pool
+	if err != nil {
+		return err // says what to fix: a missing table or privilege, a replica, synchronous_commit = off
+	}
+	go store.RunSweeper(ctx, logger) // PostgreSQL has no TTL
+	ledger, err := dedupe.NewLedger(store, dedupe.Config{
+		OnAbandoned: dedupe.Rerun, Outbox: outbox.New(sender), Logger: logger, // an SQS or Kafka sender
+	})
+	if err != nil {
+		return err
+	}
+	relay, err := outbox.NewRelay(ledger, outbox.RelayConfig{Operations: []string{"request-payout"}})
+	if err != nil {
+		return err
+	}
+	go relay.Run(ctx)
+	return nil
+}
+
+func _(ctx context.Context, pool *pgxpool.Pool, ledger *dedupe.Ledger, payout Entry, queueURL string) error {
+	var body []byte
+	key := dedupe.Key{Operation: "request-payout", ID: payout.ID} // not the worker's operation name
+	message := dedupe.Outgoing{To: queueURL, Body: body}
+	err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+		if err := postgres.SendTx(ctx, ledger, tx, key, message); err != nil {
+			return err
+		}
+		_, err := tx.Exec(ctx, `INSERT INTO payouts (id, amount) VALUES ($1, $2)`, payout.ID, payout.Amount)
+		return err
+	})
+	if err != nil && !errors.Is(err, outbox.ErrDuplicate) {
+		return err // safe to retry with the same key
+	}
+	_ = outbox.Flush(ctx, ledger, key) // sends now; if that fails, the relay sends
+	return nil
+}
+
+func _(ctx context.Context, ledger *dedupe.Ledger, putPayout *types.Put, key dedupe.Key) error {
+	var message dedupe.Outgoing
+	err := dynamo.SendTx(ctx, ledger, []types.TransactWriteItem{{Put: putPayout}}, key, message)
+	return err
+}

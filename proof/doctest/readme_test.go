@@ -1,0 +1,140 @@
+package doctest_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+func TestConsolePageShowsCompiledCode(t *testing.T) {
+	t.Parallel()
+	wantCompiled(t, "../../docs/console.md", "../../ops/console/example_test.go")
+}
+
+func TestWorkerPageShowsCompiledCode(t *testing.T) {
+	t.Parallel()
+	wantCompiled(t, "../../docs/using.md", "readme_test.go", "provider_test.go")
+}
+
+// Every Go block of the README is compiled, here or in the quick start.
+func TestReadmeShowsTheExample(t *testing.T) {
+	t.Parallel()
+	wantCompiled(t, "../../README.md", "readme_test.go", "../../examples/quickstart/main.go", "../../examples/api/main.go")
+}
+
+// wantCompiled checks that each Go block of a page is part of one of the sources.
+func wantCompiled(t *testing.T, page string, sources ...string) {
+	t.Helper()
+	compiled := readCode(t, sources...)
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readCode(t, page), -1)
+	if len(blocks) == 0 {
+		t.Errorf("got no Go block in %s, want some", page)
+	}
+	for _, block := range blocks {
+		if !strings.Contains(compiled, block[1]) {
+			t.Errorf("no compiled file has this block of %s:\n%s", page, block[1])
+		}
+	}
+}
+
+// readCode joins files, without their tabs.
+func readCode(t *testing.T, paths ...string) string {
+	t.Helper()
+	var all strings.Builder
+	for _, path := range paths {
+		all.WriteString(read(t, path))
+	}
+	return strings.ReplaceAll(all.String(), "\t", "")
+}
+
+func TestReadmeReconcilerPaysOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		provider := &silentProvider{paid: map[string]string{}}
+		config := consumer.Config{
+			OnAbandoned: dedupe.RerunUnlessBegun,
+			Reconciler: reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
+				for _, key := range q.DownstreamKeys("pay-back") {
+					id, err := provider.FindRefund(ctx, key)
+					if err != nil {
+						return reconcile.Answer{}, err // Ask again later.
+					}
+					if id != "" {
+						return reconcile.CommittedJSON(id), nil // It was paid.
+					}
+				}
+				return reconcile.NotCommitted("no such refund"), nil // Run it again.
+			}),
+			Reconcile: reconcile.Config{
+				ProviderTimeout: 30 * time.Second, // The longest a request can need to take effect.
+				AskAfter:        2 * time.Minute,  // Counted from the end of the worker's claim.
+			},
+			Logger: slog.Default(),
+		}
+		config.Logger = nil
+		q := memory.New(memory.Config{})
+		m := memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")}
+		q.Send(m, m)
+		worker, err := consumer.New("refund", q.Source(), records.New(), consumer.JSON(provider.refund), config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		if err := worker.Run(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if left := q.Len() + len(q.DeadLetters()); provider.requests != 2 || left != 0 {
+			t.Errorf("got %d requests and %d unacked messages, want 2 (one lost, one paid) and 0",
+				provider.requests, left)
+		}
+	})
+}
+
+// silentProvider loses the first request, pays all others, and never answers.
+type silentProvider struct {
+	mu       sync.Mutex
+	requests int
+	paid     map[string]string
+}
+
+func (p *silentProvider) refund(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
+	step, err := op.Begin(ctx, "pay-back")
+	if err != nil {
+		return "", err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.requests++; p.requests > 1 {
+		p.paid[step.Key()] = "re_1"
+	}
+	return "", errors.New("timeout")
+}
+
+func (p *silentProvider) FindRefund(_ context.Context, key string) (string, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.paid[key], nil
+}
+
+// The Kafka block needs a broker, so it is only compiled.
+func _(ctx context.Context) (*kafka.Source, error) {
+	source, err := kafka.Open(ctx, kafka.Config{
+		Brokers: []string{"localhost:9092"}, Group: "refunds",
+		Topics: []string{"refunds"}, DeadLetter: "refunds.dead",
+	})
+	return source, err
+}

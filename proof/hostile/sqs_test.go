@@ -1,0 +1,145 @@
+package hostile_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+const (
+	table = "records"
+	mib   = 1 << 20
+)
+
+// What SQS itself refuses, such as control characters, never gets so far.
+func ownOfSQS() map[string]func(*shot, int) {
+	return map[string]func(*shot, int){
+		"good, a number as the key": func(s *shot, n int) {
+			s.setKey(fmt.Sprint(n))
+			s.attrs[0].Name = "Number " + s.attrs[0].Name
+		},
+		"good, a mebibyte": rarely(func(s *shot, n int) {
+			s.body = fmt.Appendf(nil, `{"n":%d,"x":%q}`, n, strings.Repeat("x", mib-1000))
+		}),
+		"nearly a mebibyte": rarely(func(s *shot, _ int) {
+			s.body, s.reason = []byte(strings.Repeat("[", mib-2000)), deadletter.MalformedBody
+		}),
+		"a whole mebibyte": rarely(func(s *shot, _ int) {
+			s.attrs, s.body, s.reason = nil, []byte(strings.Repeat("x", mib)), deadletter.MissingTenant
+		}),
+		"an attribute of a long name": func(s *shot, _ int) {
+			s.attrs = append(s.attrs, text(strings.Repeat("a", 256), strings.Repeat("v", 100_000)))
+		},
+	}
+}
+
+type cloud struct {
+	server *awstest.Server
+	queues *awssqs.Client
+	tables *dynamodb.Client
+	url    string
+}
+
+func newCloud(t *testing.T) *cloud {
+	t.Helper()
+	server := awstest.New(awstest.Config{Region: "eu-west-1"})
+	cfg := aws.Config{
+		Region: "eu-west-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		HTTPClient: server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
+	}
+	c := &cloud{server: server, queues: awssqs.NewFromConfig(cfg), tables: dynamodb.NewFromConfig(cfg)}
+	if _, err := dynamo.Setup(t.Context(), c.tables, table); err != nil {
+		t.Fatal(err)
+	}
+	c.queue(t, "dead", nil)
+	c.url = c.queue(t, "work", map[string]string{
+		"RedrivePolicy": `{"deadLetterTargetArn":"arn:aws:sqs:eu-west-1:000000000000:dead","maxReceiveCount":"5"}`,
+	})
+	return c
+}
+
+func (c *cloud) queue(t *testing.T, name string, attributes map[string]string) string {
+	t.Helper()
+	out, err := c.queues.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return *out.QueueUrl
+}
+
+func (c *cloud) store(t *testing.T) *dynamo.Store {
+	t.Helper()
+	s, err := dynamo.New(c.tables, table, dynamo.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func (c *cloud) send(t *testing.T, s *shot) (id string) {
+	t.Helper()
+	attrs := map[string]types.MessageAttributeValue{}
+	for _, a := range s.attrs {
+		name, number := strings.CutPrefix(a.Name, "Number ")
+		v := types.MessageAttributeValue{DataType: aws.String("String"), StringValue: aws.String(string(a.Value))}
+		if number {
+			v.DataType = aws.String("Number")
+		}
+		if a.Binary {
+			v = types.MessageAttributeValue{DataType: aws.String("Binary"), BinaryValue: a.Value}
+		}
+		attrs[name] = v
+	}
+	out, err := c.queues.SendMessage(t.Context(), &awssqs.SendMessageInput{
+		QueueUrl: &c.url, MessageBody: aws.String(string(s.body)), MessageAttributes: attrs,
+	})
+	if err != nil {
+		t.Fatalf("%s: %v", s.kind, err)
+	}
+	return *out.MessageId
+}
+
+func TestHostileMessagesOverSQS(t *testing.T) {
+	overSQS(t, "SQS", 1, sqs.Config{}, ownOfSQS(), func(s *shot) *shot { return s })
+}
+
+func overSQS(
+	t *testing.T, name string, part int, cfg sqs.Config, own map[string]func(*shot, int), wrapped func(*shot) *shot,
+) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		c, j := newCloud(t), newJudge(malformed/part)
+		for _, s := range salvo(messages/part, own) {
+			for range 1 + s.copies {
+				j.expects(c.send(t, wrapped(&s)), &s)
+			}
+		}
+		source, err := sqs.New(c.queues, c.url, cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		j.work(t, name, source, c.store(t), func() int { return len(c.server.Messages("work")) })
+		dead := 0
+		for _, m := range c.server.Messages("dead") {
+			// An oversized message becomes several stubs.
+			if part := m.Attributes[sqs.AttributeStub]; part == "" || strings.Contains(part, " 1/") {
+				dead++
+			}
+		}
+		if dead != j.dead {
+			t.Errorf("%d are dead letters, want %d", dead, j.dead)
+		}
+	})
+}

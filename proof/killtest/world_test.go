@@ -1,0 +1,215 @@
+//go:build kill
+
+package killtest_test
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/internal/awshttp"
+	"github.com/claimonce/claimonce/internal/testkit/killpoint"
+	"github.com/claimonce/claimonce/internal/testkit/stage"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+// place is the servers and programs that all rows share.
+type place struct {
+	sqs, dynamo string // endpoints
+	bin         string // folder of the examples' programs
+}
+
+// newPlace builds the programs and finds the servers: in this process, unless the environment names others.
+func newPlace(t *testing.T) place {
+	t.Helper()
+	p := place{
+		sqs: os.Getenv("CLAIMONCE_SQS_ENDPOINT"), dynamo: os.Getenv("CLAIMONCE_DYNAMO_ENDPOINT"), bin: t.TempDir(),
+	}
+	if p.sqs == "" || p.dynamo == "" {
+		l, err := awstest.New(awstest.Config{}).Listen("127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = l.Close() })
+		p.sqs, p.dynamo = l.URL(), l.URL()
+	}
+	build := exec.CommandContext(t.Context(), "go", "build", "-o", p.bin+string(filepath.Separator),
+		"./examples/provider", "./examples/refund", "./examples/payout", "./examples/ledger")
+	build.Dir = filepath.Join("..", "..")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("building the examples: %v\n%s", err, out)
+	}
+	return p
+}
+
+func (p place) config(endpoint string) aws.Config {
+	return aws.Config{
+		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+		BaseEndpoint: &endpoint,
+		// The SDK's own loses answers now and then, and what it then receives or sends again would be counted.
+		HTTPClient: awshttp.Wrap(nil),
+	}
+}
+
+// world is what one row has for itself.
+type world struct {
+	place
+	row            row
+	dir            string
+	queue, replies string // URLs
+	records, own   string // tables
+	provider       string // URL; empty: none
+	bank           *exec.Cmd
+
+	messages *awssqs.Client
+	tables   *dynamodb.Client
+	store    *dynamo.Store
+}
+
+func (p place) newWorld(t *testing.T, r row) *world {
+	t.Helper()
+	w := &world{place: p, row: r, dir: t.TempDir()}
+	id := strings.ToLower(rand.Text()[:10])
+	w.records, w.own = "records-"+id, "own-"+id
+	w.messages, w.tables = awssqs.NewFromConfig(p.config(p.sqs)), dynamodb.NewFromConfig(p.config(p.dynamo))
+	var err error
+	if w.queue, w.replies, err = stage.MakeQueues(t.Context(), w.messages, "work-"+id, "replies-"+id); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := dynamo.Setup(t.Context(), w.tables, w.records); err != nil {
+		t.Fatal(err)
+	}
+	if err := stage.MakeTable(t.Context(), w.tables, w.own); err != nil {
+		t.Fatal(err)
+	}
+	if w.store, err = dynamo.New(w.tables, w.records, dynamo.Config{}); err != nil {
+		t.Fatal(err)
+	}
+	if r.kind != "" {
+		w.startProvider(t)
+	}
+	return w
+}
+
+func (w *world) journal() string { return filepath.Join(w.dir, "journal") }
+
+func (w *world) startProvider(t *testing.T) {
+	t.Helper()
+	w.bank = exec.CommandContext(context.WithoutCancel(t.Context()), filepath.Join(w.bin, "provider"),
+		"-kind", string(w.row.kind), "-journal", w.journal(), "-memory",
+		memory.String(), "-hold", w.row.fault.hold().String())
+	w.bank.Stderr = t.Output()
+	out, err := w.bank.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := w.bank.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(w.stopProvider)
+	line, err := bufio.NewReader(out).ReadString('\n')
+	if err != nil {
+		t.Fatalf("the provider says no address: %v", err)
+	}
+	w.provider = strings.TrimSpace(line)
+}
+
+// stopProvider kills it: its journal is to stand that too.
+func (w *world) stopProvider() {
+	_ = w.bank.Process.Kill()
+	_ = w.bank.Wait()
+}
+
+// memory is how long a forgetful provider knows a key: less than it takes until a second run.
+const memory = 2 * time.Second
+
+// command is the worker, to be killed at a point, or not if it is "".
+func (w *world) command(t *testing.T, killAt string) *exec.Cmd {
+	t.Helper()
+	args := []string{
+		"-queue", w.queue, "-table", w.records, "-own", w.own, "-replies", w.replies, "-provider", w.provider,
+		"-on-abandoned", w.row.mode.String(),
+	}
+	if w.row.forgets {
+		args = append(args, "-memory", (memory / 2).String())
+	}
+	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), filepath.Join(w.bin, w.row.name), args...)
+	cmd.Env = []string{
+		"HOME=" + w.dir, "AWS_REGION=us-east-1", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
+		"AWS_ENDPOINT_URL_SQS=" + w.sqs, "AWS_ENDPOINT_URL_DYNAMODB=" + w.dynamo,
+		killpoint.Env + "=" + killAt, "GOMAXPROCS=1",
+	}
+	cmd.Stderr = t.Output()
+	return cmd
+}
+
+// dies runs a worker until it has killed itself.
+func (w *world) dies(ctx context.Context, t *testing.T, at killpoint.Point) {
+	t.Helper()
+	cmd := w.command(t, at.String())
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	died := make(chan error, 1)
+	go func() { died <- cmd.Wait() }()
+	select {
+	case err := <-died:
+		exit, ok := errors.AsType[*exec.ExitError](err)
+		if !ok {
+			t.Fatalf("the worker ended with %v before it came to %v", err, at)
+		}
+		if s, ok := exit.Sys().(syscall.WaitStatus); !ok || !s.Signaled() || s.Signal() != syscall.SIGKILL {
+			t.Fatalf("the worker ended with %v, not by its kill at %v", err, at)
+		}
+	case <-ctx.Done():
+		_ = cmd.Process.Kill()
+		err := <-died
+		t.Fatalf("the worker did not come to %v: %v; it ended with %v", at, context.Cause(ctx), err)
+	}
+}
+
+// survivor runs a worker that is not killed, until end asks it to stop.
+func (w *world) survivor(t *testing.T) (end func()) {
+	t.Helper()
+	cmd := w.command(t, "")
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	ended := false
+	t.Cleanup(func() {
+		if !ended {
+			_ = cmd.Process.Kill()
+			_ = cmd.Wait()
+		}
+	})
+	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil || strings.TrimSpace(line) != stage.Running {
+		t.Fatalf("the worker does not run: it says %q, %v", line, err)
+	}
+	return func() {
+		ended = true
+		if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
+			t.Error(err)
+		}
+		if err := cmd.Wait(); err != nil {
+			t.Errorf("the worker that was not killed ended with %v", err)
+		}
+	}
+}

@@ -1,0 +1,182 @@
+package modelcheck_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/proof/modelcheck"
+)
+
+var errCut = errors.New("connection reset")
+
+// A register is what a store must be and no more.
+type register struct {
+	mu  sync.Mutex
+	rec dedupe.Record
+}
+
+func (r *register) Load(context.Context, dedupe.Key) (dedupe.Record, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.rec.Clone(), nil
+}
+
+func (r *register) Swap(
+	_ context.Context, _ dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !expect.Met(r.rec) {
+		return r.rec.Clone(), dedupe.ErrConflict
+	}
+	r.rec = next.Clone()
+	return next.Clone(), nil
+}
+
+// A process is a worker with the real ledger, and with trouble at each of its calls.
+type process struct {
+	life *life
+	name string
+
+	mu     sync.Mutex
+	paused bool // or dead: nothing that it does arrives
+	dead   bool
+	end    context.CancelFunc
+}
+
+// dies ends all that it tries, as a process that is gone does; the ledger's own patience ends a while after.
+func (p *process) dies() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.paused, p.dead = true, true
+	p.end()
+}
+
+func (p *process) pause(on bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.paused = on || p.dead
+}
+
+func (p *process) reaches() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !p.paused
+}
+
+func (p *process) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+	if !p.reaches() {
+		return dedupe.Record{}, errCut
+	}
+	return p.life.store.Load(ctx, key)
+}
+
+// What can happen to a write, beside nothing.
+const (
+	answerLost = iota + 1
+	neverSent
+	stoppedBefore // the process stands still until its lease is over for all
+	stoppedAfter
+	othersBefore // another delivery comes, and what it can do it does
+	othersAfter
+	askedBefore // long after, a reconciler settles what is unknown or abandoned
+	askedAfter
+	diesBefore
+	diesAfter
+	troubles
+)
+
+func (p *process) Swap(
+	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+) (dedupe.Record, error) {
+	if !p.reaches() {
+		return dedupe.Record{}, errCut
+	}
+	trouble := 0
+	if !p.life.renews(next) { // whose order among the others' calls is nobody's choice
+		trouble = p.life.choice.pick(troubles)
+	}
+	switch trouble {
+	case neverSent:
+		p.life.say(p, "call is lost")
+		return dedupe.Record{}, errCut
+	case diesBefore:
+		p.life.say(p, "dies before its write")
+		p.dies()
+		return dedupe.Record{}, errCut
+	case stoppedBefore, othersBefore, askedBefore:
+		p.standsStill(trouble)
+	}
+	current, err := p.life.store.Swap(ctx, key, expect, next)
+	how := "writes"
+	if err != nil {
+		how = "finds that the record changed, and does not write"
+	}
+	p.life.say(p, fmt.Sprintf("%s %v, attempt %d", how, next.State, next.Attempt))
+	switch trouble {
+	case answerLost:
+		p.life.say(p, "gets no answer")
+		return dedupe.Record{}, errCut
+	case diesAfter:
+		p.life.say(p, "dies after its write")
+		p.dies()
+		return dedupe.Record{}, errCut
+	case stoppedAfter, othersAfter, askedAfter:
+		p.standsStill(trouble - 1)
+	}
+	return current, err
+}
+
+// standsStill is a process that is stopped while the world goes on.
+func (p *process) standsStill(trouble int) {
+	p.pause(true)
+	defer p.pause(false)
+	p.life.say(p, "stands still")
+	switch trouble {
+	case stoppedBefore:
+		time.Sleep(p.life.rules.Lease + 2*p.life.rules.SkewMargin)
+	case othersBefore:
+		p.life.deliver()
+	case askedBefore:
+		time.Sleep(p.life.rules.Lease + settle)
+		p.life.reconcile()
+		p.life.deliver()
+	}
+	p.life.say(p, "goes on")
+}
+
+// renews: the write changes nothing but the lease.
+func (l *life) renews(next dedupe.Record) bool {
+	now, _ := l.store.Load(context.Background(), next.Key)
+	return now.State == dedupe.StateInProgress && next.State == now.State &&
+		next.Owner == now.Owner && len(next.Marks) == len(now.Marks)
+}
+
+func (l *life) say(p *process, what string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	fmt.Fprintf(&l.log, "%9s  %s %s\n", time.Since(l.began).Round(time.Second), p.name, what)
+}
+
+// A life is that of one operation.
+type life struct {
+	mode   dedupe.Mode
+	psp    modelcheck.Provider
+	choice *chooser
+	store  *register
+	rules  dedupe.Rules
+	began  time.Time
+
+	mu      sync.Mutex
+	log     strings.Builder
+	workers int
+	depth   int
+	known   map[string]bool // keys that were executed
+	void    map[string]bool // and those that never will be
+	effects int
+}

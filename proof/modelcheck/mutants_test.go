@@ -1,0 +1,76 @@
+package modelcheck_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/proof/modelcheck"
+)
+
+// A mutant is Step with one rule broken: what it is given, or what it answers, is changed.
+type mutant struct {
+	name   string
+	breaks modelcheck.Promise
+	mode   dedupe.Mode
+	psp    modelcheck.Provider
+	with   func(*modelcheck.World) // more than small gives
+	before func(r *dedupe.Rules, rec *dedupe.Record, ev *dedupe.Event, now *time.Time)
+	after  func(rec dedupe.Record, ev dedupe.Event, now time.Time, d *dedupe.Decision)
+}
+
+func (m mutant) step(r dedupe.Rules, rec dedupe.Record, ev dedupe.Event, now time.Time) dedupe.Decision {
+	given := rec
+	if m.before != nil {
+		m.before(&r, &given, &ev, &now)
+	}
+	d := r.Step(given, ev, now)
+	if !d.Write {
+		d.Next = rec
+	}
+	if m.after != nil {
+		m.after(rec, ev, now, &d)
+	}
+	return d
+}
+
+func (m mutant) world() modelcheck.World {
+	w := small(m.mode, m.psp)
+	if m.with != nil {
+		m.with(&w)
+	}
+	return w
+}
+
+// TestMutantsAreCaught breaks one rule at a time. With the real Step, a search that goes two steps further must not
+// find what gives the mutant away.
+func TestMutantsAreCaught(t *testing.T) {
+	t.Parallel()
+	all := mutants()
+	t.Cleanup(func() {
+		if !t.Failed() {
+			report(t, fmt.Sprintf("%11d  mutants of Step, all caught\n", len(all)))
+		}
+	})
+	for _, m := range all {
+		t.Run(m.name, func(t *testing.T) {
+			t.Parallel()
+			w := m.world()
+			story, steps := modelcheck.Story(w, m.step, m.breaks)
+			if story == "" {
+				t.Fatalf("not noticed; it should break: %v", m.breaks)
+			}
+			t.Logf("%s\n%s", m.name, story)
+			w.Steps = steps + 2
+			if both := modelcheck.Search(w, modelcheck.Real, m.breaks).All() & m.breaks; both != 0 {
+				t.Errorf("the real Step breaks it too: %v", both)
+			}
+		})
+	}
+}
+
+func is[E dedupe.Event](ev dedupe.Event) bool {
+	_, ok := ev.(E)
+	return ok
+}

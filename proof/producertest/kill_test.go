@@ -1,0 +1,89 @@
+//go:build integration
+
+package producertest_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/killpoint"
+	"github.com/claimonce/claimonce/localstack/awstest"
+)
+
+// envAddress makes a test play the process that is killed.
+const envAddress = "PRODUCERTEST_ADDRESS"
+
+func reach(p killpoint.Point) {
+	killer, _ := killpoint.FromEnv()
+	killer.Here(p)
+}
+
+func TestH7_KilledOnDynamoDB(t *testing.T) {
+	t.Parallel()
+	survivesKills(t, func() string {
+		server := httptest.NewServer(awstest.New(awstest.Config{}))
+		t.Cleanup(server.Close)
+		return server.URL
+	}, func(t *testing.T, address string) database { return onDynamo(t, address, &http.Client{}) })
+}
+
+// survivesKills kills a producer at each point, and then its successor, which repeats the work and runs a relay.
+func survivesKills(
+	t *testing.T, create func() string, open func(*testing.T, string) database, more ...killpoint.Point,
+) {
+	if address := os.Getenv(envAddress); address != "" {
+		victim(t, open(t, address))
+		return
+	}
+	for _, point := range append(more, killpoint.BeforeOutgoing, killpoint.OutgoingUnseen) {
+		address, b := create(), &broker{}
+		sent := kill(t, address, point) + kill(t, address, point)
+		db := open(t, address)
+		for range 2 {
+			wantErr(t, newRelay(t, db.ledger(t, b.send), 1).Pass(t.Context()), nil)
+		}
+		committed, want := 1, ""
+		if point == killpoint.BeforeCompletion {
+			committed = 0
+		}
+		db.want(t, b, committed, committed)
+		if point == killpoint.OutgoingUnseen {
+			want = strings.Repeat(describe(b.got[0]), 2)
+		}
+		if sent != want {
+			t.Errorf("%v: the killed processes sent %q, want %q", point, sent, want)
+		}
+	}
+}
+
+func describe(o dedupe.Outgoing) string { return fmt.Sprintln(o.To, o.ID, o.Key, string(o.Body)) }
+
+func victim(t *testing.T, db database) {
+	l := db.ledger(t, func(_ context.Context, d outbox.Dispatch) error {
+		reach(killpoint.BeforeOutgoing)
+		fmt.Fprint(os.Stdout, describe(d.Messages[0]))
+		reach(killpoint.OutgoingUnseen)
+		return nil
+	})
+	wantErr(t, db.produce(l, key, payout, true), outbox.ErrDuplicate) // Only a successor lives to see this.
+	wantErr(t, newRelay(t, l, 1).Pass(t.Context()), nil)
+}
+
+// kill runs a victim and returns what it has sent.
+func kill(t *testing.T, address string, point killpoint.Point) string {
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	cmd.Env = append(os.Environ(), envAddress+"="+address, killpoint.Env+"="+point.String())
+	out, err := cmd.Output()
+	if cmd.ProcessState == nil || cmd.ProcessState.Exited() {
+		t.Fatalf("%v: got %v, want a killed process\n%s", point, err, out)
+	}
+	return string(out)
+}

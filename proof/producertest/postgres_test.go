@@ -1,0 +1,129 @@
+//go:build integration
+
+package producertest_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/killpoint"
+	"github.com/claimonce/claimonce/store/postgres"
+	"github.com/claimonce/claimonce/store/postgres/pgtest"
+)
+
+const insertPayout = `INSERT INTO payouts DEFAULT VALUES`
+
+func onPostgres(t *testing.T, address string) database {
+	ctx, pool := t.Context(), pgtest.Connect(t, address)
+	pgtest.Exec(t, pool, postgres.Schema+`CREATE TABLE IF NOT EXISTS payouts ()`)
+	return database{
+		store: postgres.New(pool),
+		produce: func(l *dedupe.Ledger, key dedupe.Key, o dedupe.Outgoing, commit bool) error {
+			err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+				_, err := tx.Exec(ctx, insertPayout)
+				return cmp.Or(err, postgres.SendTx(ctx, l, tx, key, o), beforeCommit(commit))
+			})
+			if err != nil {
+				return err
+			}
+			return outbox.Flush(ctx, l, key)
+		},
+		rows: func() int { return pgtest.Value[int](t, pool, `SELECT count(*) FROM payouts`) },
+	}
+}
+
+func beforeCommit(commit bool) error {
+	if reach(killpoint.BeforeCompletion); !commit {
+		return dedupe.ErrRejected
+	}
+	return nil
+}
+
+func TestH7_ProducerOnPostgres(t *testing.T) {
+	t.Parallel()
+	producesOnce(t, onPostgres(t, pgtest.URL(t)))
+}
+
+func TestH7_ProducerBehindPgBouncer(t *testing.T) {
+	t.Parallel()
+	producesOnce(t, onPostgres(t, pgtest.BouncerURL(t)))
+}
+
+// S1, S34: the message keeps its key and its age, so that the receiver can refuse it as too old.
+func TestP3_UnsentMessageOutlivesTheWindow(t *testing.T) {
+	t.Parallel()
+	address, b := pgtest.URL(t), &broker{}
+	db, store := onPostgres(t, address), postgres.New(pgtest.Connect(t, address))
+	down := func(context.Context, outbox.Dispatch) error { return io.EOF }
+	wantErr(t, db.produce(database{store: lastYear{store}}.ledger(t, down), key, payout, true), io.EOF)
+	_, err := store.Sweep(t.Context())
+	wantErr(t, cmp.Or(err, newRelay(t, db.ledger(t, b.send), 0).Pass(t.Context())), nil)
+	db.want(t, b, 1, 1)
+	if got := b.got[0]; got.Key == "" || time.Since(got.CreatedAt) < year/2 {
+		t.Errorf("got the key %q from %v, want one from last year", got.Key, got.CreatedAt)
+	}
+}
+
+const year = 365 * 24 * time.Hour
+
+// lastYear sets a ledger's clock back.
+type lastYear struct{ *postgres.Store }
+
+func (lastYear) ClockSkew() (time.Duration, bool) { return year, true }
+
+func TestH7_ProducerOnDatabaseSQL(t *testing.T) {
+	t.Parallel()
+	ctx, address := t.Context(), pgtest.URL(t)
+	db, std := onPostgres(t, address), stdlib.OpenDBFromPool(pgtest.Connect(t, address))
+	db.produce = func(l *dedupe.Ledger, key dedupe.Key, o dedupe.Outgoing, commit bool) error {
+		tx, err := std.BeginTx(ctx, nil)
+		if err != nil {
+			return err
+		}
+		_, err = tx.ExecContext(ctx, insertPayout)
+		if err = cmp.Or(err, postgres.SendSQLTx(ctx, l, tx, key, o), beforeCommit(commit)); err != nil {
+			return errors.Join(err, tx.Rollback())
+		}
+		return cmp.Or(tx.Commit(), outbox.Flush(ctx, l, key))
+	}
+	producesOnce(t, db)
+}
+
+func TestH7_HandlerCommitsRowAnswerAndMessageAtOnce(t *testing.T) {
+	t.Parallel()
+	address, b := pgtest.URL(t), &broker{}
+	db := onPostgres(t, address)
+	l := db.ledger(t, b.send)
+	req, err := l.EdgeRequest(key, "POST", "/payouts", payout.Body)
+	wantErr(t, err, nil)
+	claimed, err := l.Claim(t.Context(), req)
+	wantErr(t, err, nil)
+	claimed.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+		return postgres.Tx(ctx, op, func(tx pgx.Tx) (dedupe.Result, error) {
+			_, err := tx.Exec(ctx, insertPayout)
+			return dedupe.Result{Status: 202}, cmp.Or(err, outbox.Send(ctx, op, payout))
+		})
+	}, dedupe.RunOptions{})
+	const oneCommit = `SELECT p.xmin = r.xmin AND record #> '{result,status}' = '202'
+		FROM payouts p, claimonce_records r`
+	if !pgtest.Value[bool](t, pgtest.Connect(t, address), oneCommit) {
+		t.Error("the row and the answer come from different transactions")
+	}
+	db.want(t, b, 1, 0) // Nobody has dispatched, as after a crash.
+	wantErr(t, newRelay(t, l, 1).Pass(t.Context()), nil)
+	db.want(t, b, 1, 1)
+}
+
+func TestH7_KilledOnPostgres(t *testing.T) {
+	t.Parallel()
+	survivesKills(t, func() string { return pgtest.URL(t) }, onPostgres, killpoint.BeforeCompletion)
+}

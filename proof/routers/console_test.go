@@ -1,0 +1,33 @@
+// Package routers_test mounts the HTTP edge and the console in other routers.
+// It is a module, so that these routers stay out of users' builds.
+package routers_test
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/gin-gonic/gin"
+	"github.com/go-chi/chi/v5"
+
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+)
+
+const prefix = "/admin/claimonce"
+
+func TestConsoleUnderGin(t *testing.T) {
+	t.Parallel()
+	consoletest.Tour(t, prefix, func(pages http.Handler) http.Handler {
+		router := gin.New()
+		router.Any(prefix+"/*page", gin.WrapH(http.StripPrefix(prefix, pages)))
+		return router
+	})
+}
+
+func TestConsoleUnderChi(t *testing.T) {
+	t.Parallel()
+	consoletest.Tour(t, prefix, func(pages http.Handler) http.Handler {
+		router := chi.NewRouter()
+		router.Mount(prefix, http.StripPrefix(prefix, pages))
+		return router
+	})
+}

@@ -1,0 +1,10 @@
+// Package simulation runs whole workers through storms of faults, in fake time. It uses the real consumer, ledger,
+// adapters and store on in-process servers.
+//
+// A seed decides the requests and their timing, each call's faults, and which worker dies, pauses or has its clock
+// changed. After the storm the system must come to rest. Books that claimonce never sees then show whether each
+// operation took effect as docs/guarantees.md promises. proof/docs/simulation.md says how, and how exactly, a seed
+// repeats.
+//
+// Read rows_test.go (the promises), then simulation_test.go (one seed), link_test.go (the faults) and verdict_test.go.
+package simulation

@@ -1,0 +1,198 @@
+package simulation_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	adapter "github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/queue"
+)
+
+const workQueue, deadQueue, fifoSuffix = "work", "dead", ".fifo"
+
+// sqsQueue is the transport over SQS.
+type sqsQueue struct {
+	s          *simulation
+	work, dead string // names
+	url        string
+
+	mu     sync.Mutex
+	handed map[string]awstest.Message // by receipt handle
+}
+
+func newQueue(s *simulation) (*sqsQueue, error) {
+	q := &sqsQueue{s: s, work: workQueue, dead: deadQueue, handed: map[string]awstest.Message{}}
+	if s.fifo != nil {
+		q.work, q.dead = workQueue+fifoSuffix, deadQueue+fifoSuffix
+	}
+	policy := `{"deadLetterTargetArn":"` + arn(q.dead) + `","maxReceiveCount":1000}`
+	_, err := q.make(q.dead, map[string]string{"MessageRetentionPeriod": "1209600"})
+	if err == nil {
+		q.url, err = q.make(q.work, map[string]string{"VisibilityTimeout": "30", "RedrivePolicy": policy})
+	}
+	return q, err
+}
+
+func (q *sqsQueue) make(name string, attributes map[string]string) (url string, err error) {
+	if q.s.fifo != nil {
+		attributes["FifoQueue"] = "true"
+	}
+	out, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).CreateQueue(context.Background(),
+		&sqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
+	if err != nil {
+		return "", err
+	}
+	return *out.QueueUrl, nil
+}
+
+func arn(name string) string { return "arn:aws:sqs:us-east-1:000000000000:" + name }
+
+func (q *sqsQueue) source(p *process) (queue.Source, error) {
+	cfg := adapter.Config{SDKOnly: q.s.dice.about(p.name + " source").one(4)}
+	return adapter.New(sqs.NewFromConfig(q.s.aws(link{p, q})), q.url, cfg)
+}
+
+func (q *sqsQueue) send(ctx context.Context, p *process, o order) error {
+	in := &sqs.SendMessageInput{
+		QueueUrl: &q.url, MessageBody: aws.String(o.body()),
+		MessageAttributes: map[string]types.MessageAttributeValue{
+			queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: aws.String(o.key)},
+		},
+	}
+	if q.s.fifo != nil {
+		in.MessageGroupId, in.MessageDeduplicationId = aws.String(groupOf(o.key)), aws.String(rand.Text())
+	}
+	_, err := sqs.NewFromConfig(q.s.aws(link{p, q})).SendMessage(ctx, in)
+	return err
+}
+
+func (q *sqsQueue) left() int { return len(q.s.server.Messages(q.work)) }
+
+func (q *sqsQueue) letters() (all []letter) {
+	for _, m := range q.s.server.Messages(q.dead) {
+		all = append(all, letter{
+			orderOf(m.Attributes[queue.DefaultKeyAttribute], m.Body), m.Attributes[adapter.AttributeReason],
+		})
+	}
+	return all
+}
+
+// redrive is what an operator does when all is well again.
+func (q *sqsQueue) redrive() error {
+	_, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).StartMessageMoveTask(context.Background(),
+		&sqs.StartMessageMoveTaskInput{
+			SourceArn: aws.String(arn(q.dead)), DestinationArn: aws.String(arn(q.work)),
+		})
+	return err
+}
+
+// RoundTrip implements [http.RoundTripper]: the server's side of all links. Here is seen what really happens to
+// messages, whatever a worker is told, and here SQS takes the liberty to deliver again what is being worked on.
+func (q *sqsQueue) RoundTrip(r *http.Request) (*http.Response, error) {
+	_, call, _ := strings.Cut(r.Header.Get("X-Amz-Target"), ".")
+	ordered := q.s.fifo != nil && call == "SendMessage"
+	if call != "ReceiveMessage" && !strings.HasPrefix(call, "DeleteMessage") && !ordered {
+		return q.s.server.Client().Do(r)
+	}
+	sent, err := read(r)
+	if err != nil {
+		return nil, err
+	}
+	r.Body = io.NopCloser(bytes.NewReader(sent))
+	if ordered {
+		return q.s.fifo.send(r, sent)
+	}
+	before := map[string]awstest.Message{}
+	if call != "ReceiveMessage" {
+		before = q.present()
+	}
+	res, err := q.s.server.Client().Do(r)
+	if err != nil || res.StatusCode != http.StatusOK {
+		return res, err
+	}
+	if call != "ReceiveMessage" {
+		return res, q.deleted(sent, before)
+	}
+	answer, err := io.ReadAll(res.Body)
+	res.Body = io.NopCloser(bytes.NewReader(answer))
+	if err == nil {
+		err = q.handOut(answer)
+	}
+	return res, err
+}
+
+func (q *sqsQueue) present() map[string]awstest.Message {
+	all := map[string]awstest.Message{}
+	for _, m := range q.s.server.Messages(q.work) {
+		all[m.ID] = m
+	}
+	return all
+}
+
+func (q *sqsQueue) handOut(answer []byte) error {
+	var got struct {
+		Messages []struct{ MessageId, ReceiptHandle string }
+	}
+	if err := json.Unmarshal(answer, &got); err != nil || len(got.Messages) == 0 {
+		return err
+	}
+	present := q.present()
+	for _, m := range got.Messages {
+		q.mu.Lock()
+		q.handed[m.ReceiptHandle] = present[m.MessageId]
+		q.mu.Unlock()
+		c := q.s.dice.about("redelivery " + present[m.MessageId].Attributes[queue.DefaultKeyAttribute])
+		if q.s.stormy.Load() && c.one(8) {
+			q.s.all.Go(func() { q.again(m.ReceiptHandle, c.upTo(20*time.Second)) })
+		}
+	}
+	return nil
+}
+
+// again makes a message visible that somebody has.
+func (q *sqsQueue) again(handle string, after time.Duration) {
+	<-time.After(after)
+	_, err := sqs.NewFromConfig(q.s.aws(q.s.server.Client())).ChangeMessageVisibility(context.Background(),
+		&sqs.ChangeMessageVisibilityInput{
+			QueueUrl: &q.url, ReceiptHandle: &handle, VisibilityTimeout: 0,
+		})
+	if err == nil { // else it is gone, or somebody else's by now
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.s.note("queue", q.handed[handle].Attributes[queue.DefaultKeyAttribute], "delivers the message again")
+	}
+}
+
+// deleted looks at what a deletion removed.
+func (q *sqsQueue) deleted(request []byte, before map[string]awstest.Message) error {
+	var in struct {
+		ReceiptHandle string
+		Entries       []struct{ ReceiptHandle string }
+	}
+	if err := json.Unmarshal(request, &in); err != nil {
+		return err
+	}
+	after := q.present()
+	for _, e := range append(in.Entries, struct{ ReceiptHandle string }{in.ReceiptHandle}) {
+		q.mu.Lock()
+		m, ok := q.handed[e.ReceiptHandle]
+		q.mu.Unlock()
+		_, was := before[m.ID]
+		if _, is := after[m.ID]; ok && was && !is {
+			q.s.gone(orderOf(m.Attributes[queue.DefaultKeyAttribute], m.Body))
+		}
+	}
+	return nil
+}

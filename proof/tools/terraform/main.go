@@ -1,0 +1,75 @@
+// Command terraform-provider-aws replaces the real provider when CI tests ops/deploy/terraform. Terraform needs a
+// provider's schema even if all resources are mocked. This one only declares the module's arguments, as of version
+// 6.25.
+package main
+
+import (
+	"strings"
+
+	"github.com/hashicorp/terraform-plugin-sdk/v2/helper/schema"
+	"github.com/hashicorp/terraform-plugin-sdk/v2/plugin"
+)
+
+func main() {
+	resources := map[string]*schema.Resource{
+		"aws_dynamodb_table": resource("name! billing_mode hash_key range_key deletion_protection_enabled:bool "+
+			"stream_enabled:bool stream_view_type arn=", map[string]block{
+			"attribute":              {many, "name! type!"},
+			"global_secondary_index": {many, "name! hash_key! range_key projection_type!"},
+			"ttl":                    {1, "attribute_name enabled:bool"},
+			"point_in_time_recovery": {1, "enabled:bool!"},
+			"server_side_encryption": {1, "enabled:bool! kms_key_arn"},
+			"replica":                {many, "region_name! point_in_time_recovery:bool"},
+		}),
+		"aws_sqs_queue": resource(`name fifo_queue:bool max_message_size:int message_retention_seconds:int
+			receive_wait_time_seconds:int visibility_timeout_seconds:int
+			sqs_managed_sse_enabled:bool redrive_policy arn= url=`, nil),
+		"aws_cloudwatch_metric_alarm": resource(`alarm_name! alarm_description namespace metric_name dimensions:map
+			statistic period:int evaluation_periods:int!
+			comparison_operator! threshold:float treat_missing_data alarm_actions:set ok_actions:set`, nil),
+		"aws_iam_policy": resource("name description policy! arn=", nil),
+	}
+	plugin.Serve(&plugin.ServeOpts{ProviderFunc: func() *schema.Provider {
+		return &schema.Provider{ResourcesMap: resources}
+	}})
+}
+
+// block is one inside a resource.
+type block struct {
+	most      int
+	arguments string
+}
+
+const many = 0
+
+func resource(arguments string, blocks map[string]block) *schema.Resource {
+	all := schemaOf(arguments)
+	for name, b := range blocks {
+		all[name] = &schema.Schema{
+			Type:     schema.TypeSet,
+			Optional: true,
+			MaxItems: b.most,
+			Elem:     &schema.Resource{Schema: schemaOf(b.arguments)},
+		}
+	}
+	return &schema.Resource{Schema: all}
+}
+
+// schemaOf parses arguments such as "name! period:int arn=": a required one, a typed one, and one that AWS computes.
+func schemaOf(arguments string) map[string]*schema.Schema {
+	types := map[string]schema.ValueType{
+		"": schema.TypeString, "bool": schema.TypeBool, "int": schema.TypeInt,
+		"float": schema.TypeFloat, "map": schema.TypeMap, "set": schema.TypeSet,
+	}
+	all := map[string]*schema.Schema{}
+	for a := range strings.FieldsSeq(arguments) {
+		name, kind, _ := strings.Cut(strings.TrimRight(a, "!="), ":")
+		s := &schema.Schema{Type: types[kind], Required: strings.HasSuffix(a, "!"), Computed: strings.HasSuffix(a, "=")}
+		s.Optional = !s.Required && !s.Computed
+		if s.Type == schema.TypeMap || s.Type == schema.TypeSet {
+			s.Elem = &schema.Schema{Type: schema.TypeString}
+		}
+		all[name] = s
+	}
+	return all
+}

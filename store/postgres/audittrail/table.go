@@ -1,0 +1,114 @@
+package audittrail
+
+import (
+	"context"
+	_ "embed" // for schema.sql
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
+)
+
+// Schema is the SQL that creates the table and its indexes.
+//
+//go:embed schema.sql
+var Schema string
+
+const tableName = "claimonce_audit"
+
+// CreateTable runs [Schema] unless the table exists. Several processes may call it at once.
+func CreateTable(ctx context.Context, pool *pgxpool.Pool) (created bool, err error) {
+	created, err = pgtable.Create(ctx, pool, tableName, Schema)
+	return created, wrap("create the table", err)
+}
+
+// A Table is an [audit.Sink] and an [audit.Reader]. It is safe for concurrent use.
+type Table struct{ table pgtable.Table }
+
+// New returns a table without calling the database. The table never closes the pool.
+func New(pool *pgxpool.Pool) *Table { return &Table{pgtable.Table{Pool: pool, Name: tableName}} }
+
+// Open is [New] followed by [Table.Check].
+func Open(ctx context.Context, pool *pgxpool.Pool) (*Table, error) {
+	t := New(pool)
+	if err := t.Check(ctx); err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+// Check looks for the table. If it is missing, the error wraps [dedupe.ErrSetup].
+func (t *Table) Check(ctx context.Context) error {
+	name, err := t.table.FullName(ctx)
+	if err == nil {
+		err = pgtable.Query(ctx, t.table.Pool, `SELECT $1::text::regclass::text`, []any{name}, new(string))
+	}
+	return wrap("check", err)
+}
+
+const insertEntry = `INSERT INTO claimonce_audit (time, id, key_hash, event, operator, entry)
+	VALUES ($1, $2, $3, $4, nullif($5, ''), $6) ON CONFLICT DO NOTHING`
+
+// Append implements [audit.Sink] with one round trip and one commit, and one more of each to wait for a synchronous
+// standby. A repeated entry is stored once.
+func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
+	insert, err := t.table.Qualify(ctx, insertEntry)
+	if err != nil {
+		return wrap("append", err)
+	}
+	var batch pgx.Batch
+	for _, e := range entries {
+		data, err := json.Marshal(e)
+		if err != nil {
+			return wrap("append", errors.Join(audit.ErrRefused, err))
+		}
+		batch.Queue(insert, e.Time, e.ID, e.KeyHash, e.Event, pgtable.Escape(e.Operator), string(data))
+	}
+	var server string
+	batch.Queue(`SELECT ` + pgtable.ServerWithoutWait).QueryRow(func(row pgx.Row) error { return row.Scan(&server) })
+	ctx, cancel := context.WithTimeout(ctx, pgtable.CallTimeout)
+	defer cancel()
+	if err = pgtable.Explain(ctx, t.table.Pool.SendBatch(ctx, &batch).Close()); err == nil {
+		err = t.table.Confirm(ctx, server)
+	}
+	t.table.ResetIfReadOnly(err)
+	if errors.Is(err, dedupe.ErrTooLarge) {
+		err = errors.Join(audit.ErrRefused, err)
+	}
+	return wrap("append", err)
+}
+
+const sweepBatch = `WITH deleted AS (
+	DELETE FROM claimonce_audit WHERE (time, id) IN (
+		SELECT time, id FROM claimonce_audit WHERE time < now() - $1::interval ORDER BY time LIMIT $2) RETURNING 1
+) SELECT count(*), count(*) FROM deleted`
+
+// Sweep deletes the entries that are older than retention by the database's clock, 1,000 with each statement.
+// It needs the privileges SELECT and DELETE.
+func (t *Table) Sweep(ctx context.Context, retention time.Duration) (deleted int, err error) {
+	if retention < time.Hour { // This catches an unset value, and a number of days without a unit.
+		return 0, fmt.Errorf("audittrail: sweep: the retention is %v; it must be at least an hour", retention)
+	}
+	deleted, err = t.table.Sweep(ctx, sweepBatch, retention)
+	return deleted, wrap("sweep", err)
+}
+
+// RunSweeper calls [Table.Sweep] now and about once a minute, until ctx ends. Errors go to the logger, if there is one.
+func (t *Table) RunSweeper(ctx context.Context, retention time.Duration, logger *slog.Logger) {
+	pgtable.RunSweeper(ctx, logger, func(ctx context.Context) (int, error) { return t.Sweep(ctx, retention) })
+}
+
+func wrap(what string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("audittrail: %s: %w", what, err)
+}

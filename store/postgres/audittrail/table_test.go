@@ -1,0 +1,95 @@
+//go:build integration
+
+package audittrail_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/tabletest"
+	"github.com/claimonce/claimonce/store/postgres/audittrail"
+	"github.com/claimonce/claimonce/store/postgres/pgtest"
+)
+
+func made(t *testing.T, pool *pgxpool.Pool) *audittrail.Table {
+	t.Helper()
+	if _, err := audittrail.Open(t.Context(), pool); !errors.Is(err, dedupe.ErrSetup) {
+		t.Fatalf("without a table: got %v, want ErrSetup", err)
+	}
+	_, createErr := audittrail.CreateTable(t.Context(), pool)
+	table, err := audittrail.Open(t.Context(), pool)
+	if err := errors.Join(createErr, err); err != nil {
+		t.Fatal(err)
+	}
+	return table
+}
+
+func TestTableKeepsTheContract(t *testing.T) {
+	t.Parallel()
+	tabletest.Run(t, func(t *testing.T) tabletest.Table { return made(t, pgtest.Pool(t)) })
+}
+
+func TestTableKeepsTheContractBehindPgBouncer(t *testing.T) {
+	t.Parallel()
+	open := func(t *testing.T) *audittrail.Table { return made(t, pgtest.Connect(t, pgtest.BouncerURL(t))) }
+	tabletest.Run(t, func(t *testing.T) tabletest.Table { return open(t) })
+	keepsEntriesForTheRetention(t, open(t))
+}
+
+func TestAppendNeedsOnlyInsert(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.Connect(t, pgtest.URL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	table := made(t, pool)
+	pgtest.Exec(t, pool, fmt.Sprintf(`CREATE ROLE %[1]s; GRANT USAGE ON SCHEMA %[1]s TO %[1]s;
+		GRANT INSERT ON claimonce_audit TO %[1]s; SET ROLE %[1]s`, pgtest.Value[string](t, pool, `SHOW search_path`)))
+	if err := table.Check(t.Context()); err != nil {
+		t.Error(err)
+	}
+	tabletest.Append(t, table, tabletest.Entries(tabletest.Key(1), 2)...)
+	if _, err := table.Sweep(t.Context(), time.Hour); !errors.Is(err, dedupe.ErrSetup) {
+		t.Errorf("a writer sweeps: got %v, want ErrSetup", err)
+	}
+}
+
+func TestSweepKeepsEntriesForTheRetention(t *testing.T) {
+	t.Parallel()
+	keepsEntriesForTheRetention(t, made(t, pgtest.Pool(t)))
+}
+
+func keepsEntriesForTheRetention(t *testing.T, table *audittrail.Table) {
+	list := tabletest.Entries(tabletest.Key(1), 1200)
+	for i := range list {
+		list[i].Time = time.Now().AddDate(0, 0, -2*i)
+	}
+	tabletest.Append(t, table, list...)
+	if _, err := table.Sweep(t.Context(), 400); err == nil {
+		t.Error("a retention of 400 ns was accepted")
+	}
+	if deleted, err := table.Sweep(t.Context(), 24*time.Hour); deleted != len(list)-1 || err != nil {
+		t.Errorf("got %d deleted and error %v, want all but one", deleted, err)
+	}
+	got, err := table.History(t.Context(), tabletest.Key(1))
+	tabletest.WantOrder(t, got, err, 1)
+}
+
+// An operator's change follows its entry. A failover must not keep the change and lose the entry.
+func TestAppendWaitsForTheStandby(t *testing.T) {
+	t.Parallel()
+	pair := pgtest.NewPair(t)
+	table, entries := made(t, pgtest.Connect(t, pair.Primary)), tabletest.Entries(tabletest.Key(1), 1)
+	pair.Cut()
+	stop := pair.Repeat(pgtest.Cancel)
+	for try := range 2 { // The second try finds the entry, and writes nothing.
+		if table.Append(t.Context(), entries) == nil {
+			t.Errorf("try %d: got no error without the standby", try+1)
+		}
+	}
+	stop()
+	pair.Reconnect()
+	tabletest.Append(t, table, entries...)
+}
