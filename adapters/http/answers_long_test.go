@@ -9,6 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
+	"github.com/claimonce/claimonce/internal/testkit/edgetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -26,5 +27,5 @@ func TestH1_AnswersOnDynamoDB(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	testAnswers(t, store)
+	edgetest.Answers(t, store)
 }

@@ -16,10 +16,10 @@ type order struct{ Cents int }
 
 // typed serves a function that returns res and err.
 func (r *rig) typed(res any, err error) {
-	r.connect(edge.JSON(r.edge, "pay", 201, func(ctx context.Context, _ *dedupe.Operation, o order) (any, error) {
-		r.runs.Add(1)
+	r.Connect(edge.JSON(r.Edge, "pay", 201, func(ctx context.Context, _ *dedupe.Operation, o order) (any, error) {
+		r.Runs.Add(1)
 		if path := edge.Request(ctx).URL.Path; o.Cents != 4200 || path != "/payments" {
-			r.t.Errorf("got %v at %s, want the request", o, path)
+			r.T.Errorf("got %v at %s, want the request", o, path)
 		}
 		return res, err
 	}))
@@ -48,9 +48,9 @@ func TestH2_ErrorsMeanWhatTheyMeanOnAQueue(t *testing.T) {
 	} {
 		r := newRig(t, memory.New())
 		r.typed(c.res, c.err)
-		r.want(c.first)
+		r.Want(c.first)
 		r.typed("ch_2", nil)
-		r.want(c.later)
+		r.Want(c.later)
 	}
 }
 
@@ -58,7 +58,7 @@ func TestHandlerSetsRetryAfter(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
 	r.typed(nil, dedupe.RetryAfter(errDown, 2100*time.Millisecond))
-	if got := r.post().header.Get("Retry-After"); got != "3" {
+	if got := r.Post().Header.Get("Retry-After"); got != "3" {
 		t.Errorf("got Retry-After %q, want 3", got)
 	}
 }
@@ -68,7 +68,7 @@ func TestMalformedJSONClaimsNothing(t *testing.T) {
 	r := newRig(t, memory.New())
 	r.typed("ch_1", nil)
 	for _, text := range []string{"", "{", "secret", `{"cents":"secret"}`, `{"cents":1,"cents":2}`, "{}{}"} {
-		r.want("400 body_malformed", body(text))
+		r.Want("400 body_malformed", body(text))
 	}
-	r.wantRecord(dedupe.StateAbsent, 0)
+	r.WantRecord(dedupe.StateAbsent, 0)
 }

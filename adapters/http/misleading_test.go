@@ -20,13 +20,13 @@ func TestH4_InterruptedHandlerProvesNothing(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, memory.New())
 			loseLease := func(_ http.ResponseWriter, req *http.Request) {
-				r.storeDown.Store(true)
+				r.StoreDown.Store(true)
 				<-req.Context().Done()
-				r.storeDown.Store(false)
+				r.StoreDown.Store(false)
 			}
-			r.connect(r.once(append(steps{begin, loseLease}, end...)...))
-			r.want(pending)
-			r.wantRecord(dedupe.StateUnknown, 1)
+			r.Connect(r.Once(append(steps{begin, loseLease}, end...)...))
+			r.Want(pending)
+			r.WantRecord(dedupe.StateUnknown, 1)
 		})
 	}
 }
@@ -36,10 +36,10 @@ func TestH4_OpenStepOutweighsAStatus(t *testing.T) {
 	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
 		for _, status := range []int{403, 408} {
 			r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.OnAbandoned = mode })
-			r.connect(r.once(begin, say(status, "")))
-			r.want(pending)
-			r.want(pending)
-			r.wantRecord(dedupe.StateUnknown, 1)
+			r.Connect(r.Once(begin, say(status, "")))
+			r.Want(pending)
+			r.Want(pending)
+			r.WantRecord(dedupe.StateUnknown, 1)
 		}
 	}
 }
@@ -47,8 +47,8 @@ func TestH4_OpenStepOutweighsAStatus(t *testing.T) {
 func TestInvalidStatusIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	r.connect(r.once(say(0, "an error without a status")))
-	r.want(crashed)
+	r.Connect(r.Once(say(0, "an error without a status")))
+	r.Want(crashed)
 }
 
 func TestFlushedResponseIsNotWholeBeforeItIsRecorded(t *testing.T) {
@@ -58,8 +58,8 @@ func TestFlushedResponseIsNotWholeBeforeItIsRecorded(t *testing.T) {
 		"broken": {events, length, say(201, "ok")}, crashed: {events, say(204, "")},
 	} {
 		r := newRig(t, memory.New())
-		r.listen(r.once(append(handler, flush, crash)...))
-		r.want(want)
+		r.Listen(r.Once(append(handler, flush, crash)...))
+		r.Want(want)
 	}
 }
 
@@ -71,9 +71,9 @@ func TestS3_RetryOutlivesAChangeOfTheBodysType(t *testing.T) {
 	} {
 		r := newRig(t, memory.New())
 		r.typed("ch_1", first)
-		r.post()
-		r.connect(edge.JSON(r.edge, "pay", 201, stricter))
-		r.want(want)
+		r.Post()
+		r.Connect(edge.JSON(r.Edge, "pay", 201, stricter))
+		r.Want(want)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestS3_RetryOutlivesAChangeOfTheBodysType(t *testing.T) {
 func TestS4_FormThatAMiddlewareHasConsumed(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	r.connect(r.once())
-	r.want("400 body_malformed", body("cents=1"), header("Content-Type", "application/x-www-form-urlencoded"),
+	r.Connect(r.Once())
+	r.Want("400 body_malformed", body("cents=1"), header("Content-Type", "application/x-www-form-urlencoded"),
 		func(req *http.Request) { req.FormValue("csrf") })
 }

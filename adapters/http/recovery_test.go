@@ -19,16 +19,16 @@ func TestH4_SlowHandlerKeepsItsClaim(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.Lease = time.Minute })
-		r.connect(r.once(func(http.ResponseWriter, *http.Request) {
+		r.Connect(r.Once(func(http.ResponseWriter, *http.Request) {
 			for i, want := range []string{"1", "5", "30"} {
 				time.Sleep([]time.Duration{0, 10 * time.Second, time.Hour}[i])
-				if got := r.want("409 request_in_progress retry").header.Get("Retry-After"); got != want {
+				if got := r.Want("409 request_in_progress retry").Header.Get("Retry-After"); got != want {
 					t.Errorf("got Retry-After %q, want %s", got, want)
 				}
 			}
 		}, say(200, "")))
-		r.want("200")
-		r.wantRecord(dedupe.StateCompleted, 1)
+		r.Want("200")
+		r.WantRecord(dedupe.StateCompleted, 1)
 	})
 }
 
@@ -37,13 +37,13 @@ func TestS20_WaitIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, memory.New(), func(c *edge.Config) { c.Wait = time.Second })
 		work := func(http.ResponseWriter, *http.Request) { time.Sleep(1500 * time.Millisecond) }
-		r.connect(r.once(work, say(200, "")))
+		r.Connect(r.Once(work, say(200, "")))
 		first := make(chan answer)
-		go func() { first <- r.post() }()
+		go func() { first <- r.Post() }()
 		synctest.Wait()
-		r.want("409 request_in_progress retry")
-		r.want("200 replayed")
-		r.collect(first, 1, "200")
+		r.Want("409 request_in_progress retry")
+		r.Want("200 replayed")
+		r.Collect(first, 1, "200")
 	})
 }
 
@@ -51,13 +51,13 @@ func TestUnrecordedSuccessIsNotReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, memory.New())
-		outage := func(http.ResponseWriter, *http.Request) { r.storeDown.Store(true) }
-		r.connect(r.once(begin, say(201, receipt), outage))
-		r.want(pending)
-		r.storeDown.Store(false)
+		outage := func(http.ResponseWriter, *http.Request) { r.StoreDown.Store(true) }
+		r.Connect(r.Once(begin, say(201, receipt), outage))
+		r.Want(pending)
+		r.StoreDown.Store(false)
 		time.Sleep(2 * time.Hour)
-		r.want(pending)
-		r.wantRecord(dedupe.StateUnknown, 1)
+		r.Want(pending)
+		r.WantRecord(dedupe.StateUnknown, 1)
 	})
 }
 
@@ -73,10 +73,10 @@ func TestReconciledOutcomeReachesTheClient(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, memory.New())
 			r.typed(nil, dedupe.Unknown(errDown))
-			r.want(pending)
+			r.Want(pending)
 			r.reconcile(found)
 			r.typed("ch_2", nil)
-			r.want(want)
+			r.Want(want)
 		})
 	}
 }
@@ -87,12 +87,12 @@ func (r *rig) reconcile(found reconcile.Answer) {
 	ask := reconcile.Void(func(context.Context, reconcile.Question) (reconcile.Answer, error) { return found, nil })
 	runner, err := reconcile.New(ledger, "pay", ask, reconcile.Config{ProviderTimeout: 1, AskAfter: time.Minute})
 	if err := errors.Join(ledgerErr, err); err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(r.t.Context(), 2*time.Hour)
+	ctx, cancel := context.WithTimeout(r.T.Context(), 2*time.Hour)
 	defer cancel()
 	if err := runner.Run(ctx); err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 }
 
@@ -100,45 +100,45 @@ func TestOperatorReleasesARequestThatUsedUpItsAttempts(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.AttemptBound = 1 })
 	r.typed(nil, dedupe.Unknown(errDown))
-	r.want(pending)
+	r.Want(pending)
 	release := dedupe.Resolve{To: dedupe.StateReleased, Operator: "ann"}
-	if _, err := r.edge.Ledger().Apply(t.Context(), r.wantRecord(dedupe.StateUnknown, 1), release); err != nil {
+	if _, err := r.Edge.Ledger().Apply(t.Context(), r.WantRecord(dedupe.StateUnknown, 1), release); err != nil {
 		t.Fatal(err)
 	}
 	r.typed("ch_1", nil)
-	r.want("503 attempts_exhausted retry")
-	r.want("201")
-	r.want("201 replayed")
+	r.Want("503 attempts_exhausted retry")
+	r.Want("201")
+	r.Want("201 replayed")
 }
 
 func TestStatusesInTheOtherModes(t *testing.T) {
 	t.Parallel()
 	for mode, after500 := range map[dedupe.Mode]string{dedupe.Rerun: "500 retry", dedupe.Reconcile: "500"} {
 		r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.OnAbandoned = mode })
-		r.connect(r.once(say(429, "")))
-		r.want("429")
-		r.connect(r.once(say(500, "")))
-		r.want(after500)
-		r.connect(r.once(say(402, ""))) // The 500 may have charged, so the client must not hear "declined".
-		r.want(pending)
+		r.Connect(r.Once(say(429, "")))
+		r.Want("429")
+		r.Connect(r.Once(say(500, "")))
+		r.Want(after500)
+		r.Connect(r.Once(say(402, ""))) // The 500 may have charged, so the client must not hear "declined".
+		r.Want(pending)
 	}
 }
 
 func TestH7_SuccessWaitsForTheOutgoingMessages(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	r.connect(r.once(enqueue, say(202, receipt)))
-	r.senderDown.Store(true)
-	r.want("503 outgoing_unsent retry")
-	r.want("503 outgoing_unsent retry")
-	r.senderDown.Store(false)
-	r.want("202 replayed")
-	r.want("202 replayed")
-	r.wantRecord(dedupe.StateCompleted, 1)
+	r.Connect(r.Once(enqueue, say(202, receipt)))
+	r.SenderDown.Store(true)
+	r.Want("503 outgoing_unsent retry")
+	r.Want("503 outgoing_unsent retry")
+	r.SenderDown.Store(false)
+	r.Want("202 replayed")
+	r.Want("202 replayed")
+	r.WantRecord(dedupe.StateCompleted, 1)
 
-	r.connect(r.once(enqueue, say(402, "")))
-	r.want("402", key("declined"))
-	if got := r.sent.Load(); got != 1 {
+	r.Connect(r.Once(enqueue, say(402, "")))
+	r.Want("402", key("declined"))
+	if got := r.Sent.Load(); got != 1 {
 		t.Errorf("got %d messages, want only the accepted request's", got)
 	}
 }
@@ -160,18 +160,18 @@ func (s pickyStore) Swap(ctx context.Context, k dedupe.Key, e dedupe.Expect, r d
 func TestFailureIsRecordedEvenIfItsResponseDoesNotFit(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, pickyStore{memory.New(), dedupe.ErrTooLarge})
-	r.connect(r.once(say(402, "declined")))
-	r.want("402")
-	r.want("402 operation_failed replayed")
+	r.Connect(r.Once(say(402, "declined")))
+	r.Want("402")
+	r.Want("402 operation_failed replayed")
 }
 
 func TestRejectedTransactionHidesTheHandlersSuccess(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, pickyStore{memory.New(), dedupe.ErrRejected})
-	r.connect(r.once(say(201, receipt)))
-	r.want("500 handler_failed retry")
-	r.connect(r.once(say(201, receipt), func(_ http.ResponseWriter, r *http.Request) {
+	r.Connect(r.Once(say(201, receipt)))
+	r.Want("500 handler_failed retry")
+	r.Connect(r.Once(say(201, receipt), func(_ http.ResponseWriter, r *http.Request) {
 		edge.Operation(r).OnRejected(dedupe.Permanent)
 	}))
-	r.want("422 operation_failed")
+	r.Want("422 operation_failed")
 }

@@ -14,18 +14,18 @@ func TestKeyFollowsARedirect(t *testing.T) {
 	t.Parallel()
 	for _, status := range []int{307, 308} {
 		r := newRig(t, memory.New())
-		r.listen(r.once(func(w http.ResponseWriter, req *http.Request) {
+		r.Listen(r.Once(func(w http.ResponseWriter, req *http.Request) {
 			if next, moved := map[string]string{"/payments": "/v2", "/v2": "/v3"}[req.URL.Path]; moved {
 				http.Redirect(w, req, next, status)
 			} else {
 				say(201, receipt)(w, req)
 			}
 		}))
-		r.want("201", noBody)
-		r.want("201 replayed", noBody) // A retry starts at the old address again.
-		r.want("201 replayed", noBody, func(req *http.Request) { req.URL.Path = "/v3" })
-		r.want("422 idempotency_key_reuse")
-		r.wantRecord(dedupe.StateCompleted, 3)
+		r.Want("201", noBody)
+		r.Want("201 replayed", noBody) // A retry starts at the old address again.
+		r.Want("201 replayed", noBody, func(req *http.Request) { req.URL.Path = "/v3" })
+		r.Want("422 idempotency_key_reuse")
+		r.WantRecord(dedupe.StateCompleted, 3)
 	}
 }
 
@@ -35,26 +35,26 @@ func noBody(r *http.Request) { r.Body = http.NoBody }
 func TestRedirectAdmitsNoOtherRequestAfterAPossibleEffect(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New(), mode(dedupe.Rerun))
-	r.connect(r.once(say(500, "")))
-	r.want("500 retry")
-	r.connect(r.once(say(308, "")))
-	r.want("308")
-	r.want("422 idempotency_key_reuse", body(`{"cents":1}`))
+	r.Connect(r.Once(say(500, "")))
+	r.Want("500 retry")
+	r.Connect(r.Once(say(308, "")))
+	r.Want("308")
+	r.Want("422 idempotency_key_reuse", body(`{"cents":1}`))
 }
 
 func TestOnlyTheSameMethodAndBodyFollowARedirect(t *testing.T) {
 	t.Parallel()
 	for first, other := range map[string]string{payment: `{"cents":1}`, "cents=4200": "cents=1"} {
 		r, moved := newRig(t, memory.New()), target("/v2", "")
-		r.connect(r.once(say(307, "")))
-		r.want("307", body(first))
-		r.connect(r.once(say(201, receipt)))
-		r.want(reuse, body(other))
-		r.want(reuse, body(other), moved)
-		r.want(reuse, body(first), moved, method(http.MethodPut))
-		r.want("201", body(first), moved)
-		r.want("201 replayed", body(first))
-		r.want(reuse, body(first), target("/v3", ""))
+		r.Connect(r.Once(say(307, "")))
+		r.Want("307", body(first))
+		r.Connect(r.Once(say(201, receipt)))
+		r.Want(reuse, body(other))
+		r.Want(reuse, body(other), moved)
+		r.Want(reuse, body(first), moved, method(http.MethodPut))
+		r.Want("201", body(first), moved)
+		r.Want("201 replayed", body(first))
+		r.Want(reuse, body(first), target("/v3", ""))
 	}
 }
 
@@ -65,14 +65,14 @@ func TestKeyFollowsARedirectAfterAPossibleEffect(t *testing.T) {
 		r := newRig(t, memory.New(), mode(dedupe.Rerun), func(c *edge.Config) {
 			c.Ledger.DownstreamMemory = dedupe.Forever
 		})
-		r.connect(r.once(say(503, "")))
-		r.want("503 retry")
-		providerKey := r.wantRecord(dedupe.StateReleased, 1).DownstreamKey("charge", 0)
-		r.connect(r.once(redirect...))
-		r.want("307")
-		r.connect(r.once(say(201, receipt)))
-		r.want("201", target("/v2", ""))
-		if got := r.wantRecord(dedupe.StateCompleted, 3).DownstreamKey("charge", 0); got != providerKey {
+		r.Connect(r.Once(say(503, "")))
+		r.Want("503 retry")
+		providerKey := r.WantRecord(dedupe.StateReleased, 1).DownstreamKey("charge", 0)
+		r.Connect(r.Once(redirect...))
+		r.Want("307")
+		r.Connect(r.Once(say(201, receipt)))
+		r.Want("201", target("/v2", ""))
+		if got := r.WantRecord(dedupe.StateCompleted, 3).DownstreamKey("charge", 0); got != providerKey {
 			t.Errorf("got the downstream key %s, want %s", got, providerKey)
 		}
 	}
@@ -82,16 +82,16 @@ func TestKeyFollowsARedirectUnderNewFingerprintSettings(t *testing.T) {
 	t.Parallel()
 	store := memory.New()
 	old := newRig(t, store)
-	old.connect(old.once(say(429, "")))
-	old.want("429")
+	old.Connect(old.Once(say(429, "")))
+	old.Want("429")
 	r := newRig(t, store, func(c *edge.Config) {
 		c.Ledger.Fingerprint = fingerprint.Config{Version: "2", Previous: []fingerprint.Config{{}}}
 	})
-	r.tenant = old.tenant
-	r.connect(r.once(say(307, "")))
-	r.want("307")
-	r.connect(r.once(say(201, receipt)))
-	r.want("201", target("/v2", ""))
-	r.want("201 replayed", target("/v2", ""))
-	r.want("201 replayed")
+	r.Tenant = old.Tenant
+	r.Connect(r.Once(say(307, "")))
+	r.Want("307")
+	r.Connect(r.Once(say(201, receipt)))
+	r.Want("201", target("/v2", ""))
+	r.Want("201 replayed", target("/v2", ""))
+	r.Want("201 replayed")
 }

@@ -48,12 +48,12 @@ func TestBrokerOutageIsHiddenOnlyIfARelayWillSend(t *testing.T) {
 				var r *rig
 				r = newRig(t, listingStore{memory.New(), c.listErr}, func(cfg *edge.Config) {
 					cfg.Ledger.Outbox = outbox.New(outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
-						return cmp.Or(c.sendErr, r.send(ctx, d))
+						return cmp.Or(c.sendErr, r.Send(ctx, d))
 					}))
 				})
-				r.connect(r.once(enqueue, say(202, receipt)))
-				r.senderDown.Store(true)
-				ledger := r.edge.Ledger()
+				r.Connect(r.Once(enqueue, say(202, receipt)))
+				r.SenderDown.Store(true)
+				ledger := r.Edge.Ledger()
 				if c.foreign {
 					ledger, _ = dedupe.NewLedger(memory.New(), ledger.Config())
 				}
@@ -62,20 +62,16 @@ func TestBrokerOutageIsHiddenOnlyIfARelayWillSend(t *testing.T) {
 				if c.stopped {
 					stop()
 				}
-				r.want(cmp.Or(c.want, unsent))
+				r.Want(cmp.Or(c.want, unsent))
 
-				r.senderDown.Store(false)
+				r.SenderDown.Store(false)
 				time.Sleep(time.Minute)
-				if got := r.sent.Load(); c.want != "" && got != 1 {
+				if got := r.Sent.Load(); c.want != "" && got != 1 {
 					t.Errorf("got %d messages after the outage, want 1", got)
 				}
 			})
 		})
 	}
-}
-
-func (r *rig) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
-	return r.Store.(dedupe.Lister).List(ctx, q)
 }
 
 func startRelay(t *testing.T, l *dedupe.Ledger, operation string) (stop func()) {

@@ -17,7 +17,7 @@ import (
 
 // H2: this one function serves the edge and the worker.
 func (r *rig) pay(context.Context, *dedupe.Operation, order) (int32, error) {
-	return r.runs.Add(1), nil
+	return r.Runs.Add(1), nil
 }
 
 // deliver gives a worker the request's key and body, and returns its queue.
@@ -25,25 +25,25 @@ func (r *rig) pay(context.Context, *dedupe.Operation, order) (int32, error) {
 func (r *rig) deliver() *broker.Queue {
 	q := broker.New(broker.Config{})
 	q.Send(broker.Message{
-		Attributes: map[string]string{"Idempotency-Key": r.key().ID, "Account": r.tenant}, Body: []byte(payment),
+		Attributes: map[string]string{"Idempotency-Key": r.Key().ID, "Account": r.Tenant}, Body: []byte(payment),
 	})
 	source := q.Source()
-	batch, receiveErr := source.Receive(r.t.Context(), 1)
+	batch, receiveErr := source.Receive(r.T.Context(), 1)
 	worker, err := consumer.New("pay", source, r.Store, consumer.JSON(r.pay), consumer.Config{
 		OnAbandoned: dedupe.Rerun, Tenant: consumer.TenantAttribute("Account"),
 	})
 	if err := errors.Join(receiveErr, err); err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
-	preview, err := operator.PreviewRedrive(r.t.Context(), worker, batch[0])
+	preview, err := operator.PreviewRedrive(r.T.Context(), worker, batch[0])
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
-	if _, err := worker.Handle(r.t.Context(), batch); err != nil {
-		r.t.Fatal(err)
+	if _, err := worker.Handle(r.T.Context(), batch); err != nil {
+		r.T.Fatal(err)
 	}
 	if dead := len(q.DeadLetters()); (preview.Fate == operator.FateStays) != (dead > 0) {
-		r.t.Errorf("got the preview %q and %d dead letters, want them to agree", preview.Why, dead)
+		r.T.Errorf("got the preview %q and %d dead letters, want them to agree", preview.Why, dead)
 	}
 	return q
 }
@@ -51,16 +51,16 @@ func (r *rig) deliver() *broker.Queue {
 func TestUSR27_WorkerRefusesAnEdgesRecord(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	r.connect(edge.JSON(r.edge, "pay", 202, r.pay))
-	r.want("202")
+	r.Connect(edge.JSON(r.Edge, "pay", 202, r.pay))
+	r.Want("202")
 	dead := r.deliver().DeadLetters()
 	if len(dead) != 1 || dead[0].Letter.Reason != deadletter.SharedName ||
 		!strings.Contains(dead[0].Letter.Detail, "rename the route's operation") {
 		t.Errorf("got the dead letters %+v, want one that says what to rename", dead)
 	}
-	ledger, rec := r.edge.Ledger(), r.wantRecord(dedupe.StateCompleted, 1)
-	a, err := ledger.Claim(t.Context(), dedupe.Request{Key: r.key(), Digest: rec.Fingerprint})
-	if err = errors.Join(err, a.Err(r.key())); !errors.Is(err, dedupe.ErrOtherRole) {
+	ledger, rec := r.Edge.Ledger(), r.WantRecord(dedupe.StateCompleted, 1)
+	a, err := ledger.Claim(t.Context(), dedupe.Request{Key: r.Key(), Digest: rec.Fingerprint})
+	if err = errors.Join(err, a.Err(r.Key())); !errors.Is(err, dedupe.ErrOtherRole) {
 		t.Errorf("with an equal fingerprint: got %v, want %v", err, dedupe.ErrOtherRole)
 	}
 
@@ -69,7 +69,7 @@ func TestUSR27_WorkerRefusesAnEdgesRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.deliver()
-	if role := r.wantRecord(dedupe.StateCompleted, 2).Role; role != dedupe.RolePerform {
+	if role := r.WantRecord(dedupe.StateCompleted, 2).Role; role != dedupe.RolePerform {
 		t.Errorf("got the role %q, want the worker's", role)
 	}
 }
@@ -78,10 +78,10 @@ func TestUSR27_WorkerRefusesAnEdgesRecord(t *testing.T) {
 func TestUSR27_EdgeRefusesAWorkersRecord(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	r.connect(edge.JSON(r.edge, "accept", 202, r.pay))
-	r.want("202")
+	r.Connect(edge.JSON(r.Edge, "accept", 202, r.pay))
+	r.Want("202")
 	r.deliver()
-	r.connect(edge.JSON(r.edge, "pay", 202, r.pay))
-	r.want("500 operation_name_shared")
-	r.wantRecord(dedupe.StateCompleted, 2)
+	r.Connect(edge.JSON(r.Edge, "pay", 202, r.pay))
+	r.Want("500 operation_name_shared")
+	r.WantRecord(dedupe.StateCompleted, 2)
 }

@@ -13,6 +13,7 @@ import (
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/adapters/http/client"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/edgetest"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -26,15 +27,15 @@ func TestHandlerThatWroteNothingProvesNothing(t *testing.T) {
 	t.Parallel()
 	for m, want := range map[dedupe.Mode]string{dedupe.Rerun: crashed, dedupe.Reconcile: pending} {
 		r := newRig(t, memory.New(), mode(m))
-		r.connect(r.once())
-		r.want(want)
-		r.want(want)
-		rec, err := r.Load(t.Context(), r.key())
+		r.Connect(r.Once())
+		r.Want(want)
+		r.Want(want)
+		rec, err := r.Load(t.Context(), r.Key())
 		if err != nil || !rec.MayHaveEffect && rec.State != dedupe.StateUnknown {
 			t.Errorf("%v: got %v and %v, want a record that allows for an effect", m, rec.State, err)
 		}
-		if !strings.Contains(r.log.String(), "wrote no response") {
-			t.Errorf("%v: got the log %q, want the cause", m, &r.log)
+		if !strings.Contains(r.Log.String(), "wrote no response") {
+			t.Errorf("%v: got the log %q, want the cause", m, &r.Log)
 		}
 	}
 }
@@ -51,16 +52,16 @@ func TestResponseThatAsksForARetryIsNoFailure(t *testing.T) {
 		{say(410, `{"code":"older_than_window"}`)},
 	} {
 		r := newRig(t, memory.New(), mode(dedupe.Reconcile))
-		r.connect(r.once(handler...))
-		r.want(pending)
-		r.wantRecord(dedupe.StateUnknown, 1)
+		r.Connect(r.Once(handler...))
+		r.Want(pending)
+		r.WantRecord(dedupe.StateUnknown, 1)
 	}
 }
 
 // proxyTo forwards requests to a service, as a gateway does.
 func proxyTo(service http.Handler) http.HandlerFunc {
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: "service.test"})
-	proxy.Transport = direct{service}
+	proxy.Transport = edgetest.Direct{Handler: service}
 	return proxy.ServeHTTP
 }
 
@@ -68,25 +69,25 @@ func TestUnknownOutcomeSurvivesAGateway(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		service, gateway := newRig(t, memory.New()), newRig(t, memory.New(), mode(dedupe.Reconcile))
-		front := gateway.once(proxyTo(service.once(begin, say(408, ""))))
+		front := gateway.Once(proxyTo(service.Once(begin, say(408, ""))))
 		req, _ := http.NewRequest(http.MethodPost, "http://gateway.test/payments", strings.NewReader(payment))
-		req.Header = http.Header{"Account": {gateway.tenant}, "Idempotency-Key": {gateway.key().ID}}
-		resp, err := (&client.Transport{Base: direct{front}}).RoundTrip(req)
+		req.Header = http.Header{"Account": {gateway.Tenant}, "Idempotency-Key": {gateway.Key().ID}}
+		resp, err := (&client.Transport{Base: edgetest.Direct{Handler: front}}).RoundTrip(req)
 		if !errors.Is(err, client.ErrUnknown) {
 			_ = resp.Body.Close()
 			t.Errorf("got %s, want ErrUnknown", resp.Status)
 		}
-		gateway.wantRecord(dedupe.StateUnknown, 1)
+		gateway.WantRecord(dedupe.StateUnknown, 1)
 	})
 }
 
 func TestRefusalDoesNotHideAnEarlierAttempt(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New(), mode(dedupe.Rerun))
-	r.connect(r.once(say(500, "")))
-	r.want("500 retry")
-	r.connect(r.once(say(404, ""))) // The first attempt may have deleted it.
-	r.want(pending)
+	r.Connect(r.Once(say(500, "")))
+	r.Want("500 retry")
+	r.Connect(r.Once(say(404, ""))) // The first attempt may have deleted it.
+	r.Want(pending)
 }
 
 // The attention list pages people, so callers must not be able to fill it.
@@ -94,11 +95,11 @@ func TestRequestsWithoutAnEffectNeedNoPerson(t *testing.T) {
 	t.Parallel()
 	for _, status := range []int{307, 308, 401, 403, 404, 405, 407, 408, 413, 421, 425, 429, 500} {
 		r := newRig(t, memory.New())
-		r.connect(r.once(say(status, "")))
+		r.Connect(r.Once(say(status, "")))
 		for range dedupe.DefaultAttemptBound {
-			r.post()
+			r.Post()
 		}
-		rec := r.wantRecord(dedupe.StateReleased, dedupe.DefaultAttemptBound)
+		rec := r.WantRecord(dedupe.StateReleased, dedupe.DefaultAttemptBound)
 		overdue := dedupe.Query{WaitingSince: time.Now().AddDate(1, 0, 0)} // A reconciler would list such a record.
 		if rec.NeedsAttention != 0 || overdue.Finds(rec) || rec.ExpiresAt.IsZero() {
 			t.Errorf("%d: got %+v, want a record that expires without attention", status, rec)
@@ -109,11 +110,11 @@ func TestRequestsWithoutAnEffectNeedNoPerson(t *testing.T) {
 func TestRequestsThatMayHaveHadAnEffectNeedAPerson(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New(), mode(dedupe.Rerun), func(c *edge.Config) { c.Ledger.AttemptBound = 2 })
-	r.connect(r.once(say(500, "")))
-	r.post()
-	r.connect(r.once(say(429, "")))
-	r.want("429")
-	if r.wantRecord(dedupe.StateReleased, 2).NeedsAttention == 0 {
+	r.Connect(r.Once(say(500, "")))
+	r.Post()
+	r.Connect(r.Once(say(429, "")))
+	r.Want("429")
+	if r.WantRecord(dedupe.StateReleased, 2).NeedsAttention == 0 {
 		t.Error("got no attention, want the record on the list")
 	}
 }
@@ -121,9 +122,9 @@ func TestRequestsThatMayHaveHadAnEffectNeedAPerson(t *testing.T) {
 func TestProtocolsWithoutAStatusAreRefused(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	r.connect(r.once(set("Grpc-Status", "14"), say(200, "")))
+	r.Connect(r.Once(set("Grpc-Status", "14"), say(200, "")))
 	for _, kind := range []string{"grpc", "GRPC-web+proto", "grpc-web-text", "connect+json", "graphql"} {
-		r.want("415 protocol_unsupported", header("Content-Type", "application/"+kind))
+		r.Want("415 protocol_unsupported", header("Content-Type", "application/"+kind))
 	}
-	r.wantRecord(dedupe.StateAbsent, 0)
+	r.WantRecord(dedupe.StateAbsent, 0)
 }

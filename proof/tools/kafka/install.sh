@@ -10,7 +10,7 @@ LOCK=$HERE/jars.sha256
 VERSION=$(sed -n 's|.*<kafka.version>\(.*\)</kafka.version>.*|\1|p' "$HERE/pom.xml")
 JARS=${XDG_CACHE_HOME:-$HOME/.cache}/claimonce/kafka/$VERSION
 # shellcheck source=.ci/lib/retry.sh
-. "$HERE/../../.ci/lib/retry.sh"
+. "$HERE/../../../.ci/lib/retry.sh"
 
 main() {
   if [ "${1:-}" != lock ] && complete "$JARS"; then

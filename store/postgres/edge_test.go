@@ -1,6 +1,6 @@
 //go:build integration
 
-package edge_test
+package postgres_test
 
 import (
 	"net/http"
@@ -12,6 +12,7 @@ import (
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/edgetest"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
@@ -27,7 +28,7 @@ func database(t *testing.T) *pgxpool.Pool {
 
 func TestH1_AnswersOnPostgreSQL(t *testing.T) {
 	t.Parallel()
-	testAnswers(t, postgres.New(database(t)))
+	edgetest.Answers(t, postgres.New(database(t)))
 }
 
 func TestS15_OnlyASuccessCommitsTheHandlersTransaction(t *testing.T) {
@@ -42,16 +43,16 @@ func TestS15_OnlyASuccessCommitsTheHandlersTransaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	for status, later := range map[int]string{201: "201 replayed", 402: "402 replayed", 500: "500 retry"} {
-		r := &rig{t: t, edge: e}
-		r.listen(r.once(func(_ http.ResponseWriter, req *http.Request) {
+		r := &edgetest.Rig{T: t, Edge: e}
+		r.Listen(r.Once(func(_ http.ResponseWriter, req *http.Request) {
 			if _, err := postgres.Tx(req.Context(), edge.Operation(req), func(tx pgx.Tx) (any, error) {
 				return tx.Exec(req.Context(), "INSERT INTO payments VALUES ($1)", status)
 			}); err != nil {
 				t.Error(err)
 			}
-		}, say(status, "")))
-		r.post(key(later[:3]))
-		r.want(later, key(later[:3]))
+		}, edgetest.Say(status, "")))
+		r.Post(edgetest.Key(later[:3]))
+		r.Want(later, edgetest.Key(later[:3]))
 	}
 	if got := pgtest.Value[string](t, pool, "SELECT array_agg(status)::text FROM payments"); got != "{201}" {
 		t.Errorf("got the rows %s, want {201}", got)

@@ -1,0 +1,49 @@
+package edgetest
+
+import (
+	"fmt"
+	"net/http"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+)
+
+// Steps make a handler: see [Rig.Once].
+type Steps = []http.HandlerFunc
+
+// Begin announces a charge.
+func Begin(_ http.ResponseWriter, r *http.Request) {
+	if _, err := edge.Operation(r).Begin(r.Context(), "charge"); err != nil {
+		panic(err)
+	}
+}
+
+// Enqueue adds an outgoing message.
+func Enqueue(_ http.ResponseWriter, r *http.Request) {
+	if err := outbox.Send(r.Context(), edge.Operation(r), dedupe.Outgoing{To: "charges"}); err != nil {
+		panic(err)
+	}
+}
+
+// Crash panics.
+func Crash(http.ResponseWriter, *http.Request) { panic(ErrDown) }
+
+// Flush flushes the response.
+func Flush(w http.ResponseWriter, _ *http.Request) { w.(http.Flusher).Flush() }
+
+// Set sets a response header.
+func Set(name, value string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { w.Header().Set(name, value) }
+}
+
+// Events makes the response a stream, which a flush sends at once.
+var Events = Set("Content-Type", "text/event-stream")
+
+// Say writes a response.
+func Say(status int, body string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(status)
+		fmt.Fprint(w, body)
+	}
+}
