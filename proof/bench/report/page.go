@@ -24,7 +24,7 @@ type Page struct {
 const head = `# claimonce beside others
 
 Written by ` + "`make bench-compare`" + `; how it measures, and what each figure means, is in
-[proof/bench/README.md](../bench/README.md). Figures of different runs cannot be
+[proof/bench/README.md](../proof/bench/README.md). Figures of different runs cannot be
 compared with each other, the ratios within one can.
 
 %s. Medians of %d rounds, %d handlers at a time, over SQS %d messages a run and over Kafka %d%s.

@@ -34,7 +34,7 @@ type Scaling struct {
 const scalingHead = `# How claimonce scales
 
 Written by ` + "`make bench-scale`" + `; how it measures, and what each figure means, is in
-[proof/bench/README.md](../bench/README.md), what follows from it in [performance.md](performance.md).
+[proof/bench/README.md](../proof/bench/README.md), what follows from it in [performance.md](performance.md).
 Server and workers share the processors, so that messages a second have a bound that is this machine's.
 
 %s. Medians of %d rounds of up to %d messages over SQS.

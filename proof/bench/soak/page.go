@@ -29,7 +29,7 @@ a 6,000-byte result, and one has no key.
 
 const foot = `
 The trend excludes the first fifth of the run, while buffers and pools warm up.
-The run fails if a figure [grows significantly](../../bench/soak/trend.go) and by more than a twentieth.
+The run fails if a figure [grows significantly](../bench/soak/trend.go) and by more than a twentieth.
 To see it fail, plant a leak:
 ` + "`make soak ARGS='-for 3m -plant 64 -out /tmp'`" + ` makes the handler keep 64 bytes of each message.
 `
