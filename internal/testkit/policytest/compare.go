@@ -26,11 +26,11 @@ func Compare(t *testing.T, role string, calls []awstest.Call, named map[string]R
 	want = append(want, '\n')
 	file := "policies/" + role + ".json"
 	if rewrite {
-		if err := os.WriteFile(filepath.Join(module, file), want, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(module(), file), want, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	got, err := fs.ReadFile(os.DirFS(module), file)
+	got, err := fs.ReadFile(os.DirFS(module()), file)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,13 +13,19 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// module is the path of the Terraform module from a package two folders deep.
-const module = "../../../ops/deploy/terraform"
+// module returns the path of the Terraform module. The tests that call it are two or three folders deep.
+func module() string {
+	const path = "../../ops/deploy/terraform"
+	if _, err := os.Stat(path); err == nil {
+		return path
+	}
+	return "../" + path
+}
 
 // Read reads a JSON file of the module, as Terraform does.
 func Read(t *testing.T, file string, into any) {
 	t.Helper()
-	data, err := fs.ReadFile(os.DirFS(module), file)
+	data, err := fs.ReadFile(os.DirFS(module()), file)
 	if err == nil {
 		err = json.Unmarshal(data, into)
 	}
