@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs each fuzz target of the module for a while: bash .ci/fuzz.sh 30s. go test takes one target of one package at a time.
+# Runs each fuzz target for a while: bash .ci/fuzz.sh 30s. go test takes only one target at a time.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

@@ -1,5 +1,4 @@
-# Tests that compute, beside a step that waits. They keep their own time, so that it matters to none of them how much of a processor it gets, and they
-# run at the lowest priority, so that nothing which is punctual notices.
+# Runs tests that compute beside a step that waits. They use fake time, and run at the lowest priority.
 # shellcheck shell=bash
 
 # beside NAME COMMAND... starts a command that prints go test -json.

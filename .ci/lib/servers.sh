@@ -4,18 +4,28 @@
 export AWS_REGION=us-east-1 AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test AWS_EC2_METADATA_DISABLED=true
 unset AWS_PROFILE AWS_SESSION_TOKEN AWS_ENDPOINT_URL AWS_ENDPOINT_URL_SQS AWS_ENDPOINT_URL_DYNAMODB AWS_ENDPOINT_URL_S3
 
+# with_server NAME COMMAND... installs a server, starts it on a free port, runs COMMAND... URL, and stops the server.
+with_server() {
+  local port install=(need_venv "$1")
+  [ "$1" != dynalite ] || install=(need_dynalite)
+  check "install $1" "${install[@]}" || return
+  port=$(free_port)
+  if check "start $1" "start_$1" "$port"; then "${@:2}" "http://127.0.0.1:$port"; fi
+  stop "$1"
+}
+
 start_ministack() { # PORT
   start_server ministack "$1" "http://127.0.0.1:$1/_localstack/health" \
     env BIND_HOST=127.0.0.1 GATEWAY_PORT="$1" SERVICES=sqs,dynamodb,sns,s3 LOG_LEVEL=WARNING TMPDIR="$RUN_DIR" \
     "$(venv_path ministack)/bin/ministack"
 }
 
-# LocalStack's own SQS and SNS. Its DynamoDB is DynamoDB Local, which it would have to download. Nothing is reported to its makers or
-# fetched, and the file system that its container has is in the run's directory.
+# Only SQS and SNS: LocalStack would have to download its DynamoDB. It reports nothing and fetches nothing.
 start_localstack() { # PORT
   start_server localstack "$1" "http://127.0.0.1:$1/_localstack/health" \
-    env GATEWAY_LISTEN="127.0.0.1:$1" LOCALSTACK_HOST="127.0.0.1:$1" SERVICES=sqs,sns STRICT_SERVICE_LOADING=1 EAGER_SERVICE_LOADING=1 \
-    SQS_ENDPOINT_STRATEGY=path DISABLE_EVENTS=1 SKIP_SSL_CERT_DOWNLOAD=1 DNS_ADDRESS=0 FILESYSTEM_ROOT="$RUN_DIR/localstack" TMPDIR="$RUN_DIR" \
+    env GATEWAY_LISTEN="127.0.0.1:$1" LOCALSTACK_HOST="127.0.0.1:$1" SERVICES=sqs,sns \
+    STRICT_SERVICE_LOADING=1 EAGER_SERVICE_LOADING=1 SQS_ENDPOINT_STRATEGY=path DISABLE_EVENTS=1 \
+    SKIP_SSL_CERT_DOWNLOAD=1 DNS_ADDRESS=0 FILESYSTEM_ROOT="$RUN_DIR/localstack" TMPDIR="$RUN_DIR" \
     "$(venv_path localstack)/bin/python" .ci/lib/loopback.py
 }
 
@@ -25,7 +35,8 @@ start_moto() { # PORT
 
 start_dynalite() { # PORT
   start_server dynalite "$1" "http://127.0.0.1:$1/" \
-    node "$(dynalite_path)/node_modules/dynalite/cli.js" --host 127.0.0.1 --port "$1" --createTableMs 0 --deleteTableMs 0
+    node "$(dynalite_path)/node_modules/dynalite/cli.js" --host 127.0.0.1 --port "$1" \
+    --createTableMs 0 --deleteTableMs 0
 }
 
 # start_server NAME PORT HEALTH COMMAND... writes NAME.pid and NAME.log into the run's directory.

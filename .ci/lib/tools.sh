@@ -18,8 +18,6 @@ need_golangci() {
   GOBIN=${path%/*} retry go install "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$GOLANGCI_LINT_VERSION"
 }
 
-need_modules() { retry go mod download; }
-
 # apt_install PACKAGE... installs Debian packages on a CI machine. A person's machine is left as it is.
 apt_install() {
   if [ "${CI:-}" != true ] || ! command -v apt-get >/dev/null; then
@@ -34,7 +32,7 @@ apt_install() {
 # npm_ci FOLDER installs its lock file. Native parts ship prebuilt, so no package's script has to run.
 npm_ci() { have node npm && retry npm ci --prefix "$1" --ignore-scripts --no-audit --no-fund --loglevel=error; }
 
-# venv_path NAME is where tools/python/NAME.txt is installed; its name changes with the lock file and the interpreter.
+# venv_path NAME is where proof/tools/python/NAME.txt is installed. It changes with the lock file and the interpreter.
 venv_path() {
   local digest
   digest=$({ cat "proof/tools/python/$1.txt" && python3 -V; } | sha256sum | cut -c 1-16)

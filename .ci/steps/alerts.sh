@@ -1,11 +1,12 @@
-# What ops/deploy/ has: rules, their tests and the dashboard's queries, read by Prometheus's own promtool; the worker's metrics, by its linter of names; and the Terraform module.
+# Checks ops/deploy and the worker's metrics with Prometheus's promtool and with Terraform.
 # shellcheck shell=bash
 
 step_alerts() {
+  local rules=ops/deploy/prometheus/claimonce
   terraform_checks
   check "install promtool $PROMETHEUS_VERSION" need_promtool || return
-  check 'promtool accepts the rules' "$(promtool_path)" check rules --lint=all --lint-fatal ops/deploy/prometheus/claimonce.rules.yml
-  check 'each alert fires when it should, and only then' "$(promtool_path)" test rules ops/deploy/prometheus/claimonce.test.yml
+  check 'promtool accepts the rules' "$(promtool_path)" check rules --lint=all --lint-fatal "$rules.rules.yml"
+  check 'each alert fires when it should, and only then' "$(promtool_path)" test rules "$rules.test.yml"
   check "Prometheus can evaluate the dashboard's queries" dashboard_queries
   check 'promtool accepts the metrics of examples/worker' worker_metrics
 }
@@ -18,7 +19,8 @@ need_promtool() {
   path=$(promtool_path)
   [ -x "$path" ] && return 0
   mkdir -p "${path%/*}" || return 1
-  GOBIN=${path%/*} retry go install -tags remove_all_sd "github.com/prometheus/prometheus/cmd/promtool@$PROMETHEUS_VERSION"
+  GOBIN=${path%/*} retry go install -tags remove_all_sd \
+    "github.com/prometheus/prometheus/cmd/promtool@$PROMETHEUS_VERSION"
 }
 
 # Each query becomes a rule, since those promtool reads.
@@ -31,7 +33,8 @@ worker_metrics() {
   local pid url='' try
   go build -o "$RUN_DIR/metrics-worker" ./examples/worker
   : >"$RUN_DIR/metrics.err" # the loop below may read it before the worker has started
-  env -u AWS_ENDPOINT_URL "$RUN_DIR/metrics-worker" -json -source memory -store memory -metrics 127.0.0.1:0 >/dev/null 2>"$RUN_DIR/metrics.err" &
+  env -u AWS_ENDPOINT_URL "$RUN_DIR/metrics-worker" -json -source memory -store memory -metrics 127.0.0.1:0 \
+    >/dev/null 2>"$RUN_DIR/metrics.err" &
   pid=$!
   for ((try = 0; try < 120; try++)); do
     url=$(sed -n 's/^metrics: \(http[^ ]*\) .*/\1/p' "$RUN_DIR/metrics.err")

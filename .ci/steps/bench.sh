@@ -1,5 +1,4 @@
-# What a message costs, in allocations and calls, beside the committed figures. bench is a module of its own: ./... at the root does not reach it. Its
-# peers are left out, since nothing but a comparison needs their modules. GOFLAGS: its go.mod follows the root's by itself.
+# Compares the allocations and calls of a message with the committed figures. Only a comparison builds the peers.
 # shellcheck shell=bash
 
 step_bench() {
@@ -15,11 +14,13 @@ step_bench() {
 # The real run takes half an hour: make soak. This shows that it runs, and can fail.
 finds_a_leak() {
   local said
-  said=$(in_bench timeout 300 go run . soak -for 15s -plant 20000 -out "$RUN_DIR/soak" 2>&1) && { printf 'it passed:\n%s\n' "$said" && return 1; }
+  said=$(in_bench timeout 300 go run . soak -for 15s -plant 20000 -out "$RUN_DIR/soak" 2>&1) &&
+    { printf 'it passed:\n%s\n' "$said" && return 1; }
   printf '%s\n' "$said"
   grep -q 'grows with the messages' <<<"$said"
 }
 
 BENCH_PACKAGES=(. ./byhand ./contest ./contenders/... ./guard ./report ./server ./soak ./task)
 
-in_bench() (cd proof/bench && GOFLAGS=-mod=mod "$@")
+# -mod=mod lets this module's go.mod follow the root's.
+in_bench() (cd proof/bench && GOWORK=off GOFLAGS=-mod=mod "$@")

@@ -1,18 +1,11 @@
-# Workers killed and paused on servers by other people while everything around them goes wrong: proof/campaign. ARGS of make campaign come in
-# CLAIMONCE_CAMPAIGN_ARGS.
+# Runs proof/campaign on other people's servers. CLAIMONCE_CAMPAIGN_ARGS holds the ARGS of make campaign.
 # shellcheck shell=bash
 
 step_campaign() {
-  local port
-  check 'install ministack' need_venv ministack || return
   check 'install Kafka' need_kafka || return
   check 'build campaign and provider' go build -o "$RUN_DIR/bin/" ./proof/campaign ./examples/provider || return
-  port=$(free_port)
-  if check 'start ministack' start_ministack "$port" && check 'start Kafka' start_kafka 1; then
-    campaigns "http://127.0.0.1:$port"
-  fi
+  if check 'start Kafka' start_kafka 1; then with_server ministack campaigns; fi
   stop_kafka
-  stop ministack
 }
 
 campaigns() { # ENDPOINT
@@ -32,7 +25,8 @@ campaigns() { # ENDPOINT
 
 campaign_servers() {
   printf 'SQS and DynamoDB are ministack %s, Kafka is Apache Kafka %s with one node' \
-    "$(sed -n 's/^ministack==\([^ ]*\).*/\1/p' proof/tools/python/ministack.txt)" "$(sed -n 's|.*<kafka.version>\(.*\)</kafka.version>.*|\1|p' proof/tools/kafka/pom.xml)"
+    "$(sed -n 's/^ministack==\([^ ]*\).*/\1/p' proof/tools/python/ministack.txt)" \
+    "$(sed -n 's|.*<kafka.version>\(.*\)</kafka.version>.*|\1|p' proof/tools/kafka/pom.xml)"
 }
 
 planted() {

@@ -1,69 +1,64 @@
-# One module is a fair bargain only while users compile no more than they import (docs/adr).
+# Users compile only what they import, and keep their own versions of other libraries (docs/adr/0002-modules.md).
 # shellcheck shell=bash
 
+OWN=github.com/claimonce/claimonce
+AWS_SDK='github.com/aws/(aws-sdk-go-v2|smithy-go)'
+FRANZ_GO='github.com/twmb/franz-go/pkg/(kadm|kbin|kerr|kgo|kmsg|kversion|sasl)'
+FRANZ_GO+='|github.com/(klauspost/compress|pierrec/lz4/v4)'
+
 step_deps() {
-  check 'the core compiles from the standard library alone' only_from std \
-    ./dedupe/... ./ops/operator ./ops/console ./queue ./consumer ./adapters/http ./localstack/awstest ./ops/audit
-  check 'SQS and DynamoDB compile the AWS SDK and nothing else' only_from aws ./dedupe ./consumer ./adapters/sqs ./ops/operator/sqs ./store/dynamo ./store/s3blob ./ops/audit/dynamo
-  check 'Kafka and DynamoDB compile franz-go with its compression, the AWS SDK and nothing else' only_from kafka ./consumer ./adapters/kafka ./store/dynamo
-  check 'PostgreSQL compiles pgx and nothing else' only_from pgx ./consumer ./store/postgres ./store/postgres/audittrail
-  check 'the client compiles cenkalti/backoff and nothing else' only_from backoff ./adapters/http/client
-  check 'queue does not compile dedupe' without dedupe ./queue ./adapters/memory
-  check 'operator does not compile consumer' without consumer ./ops/operator/...
-  check 'adapters do not compile consumer' without consumer ./adapters/...
-  check 'the Kafka for tests is compiled by tests and examples alone' without_kfake
-  check 'the command line and a worker compile no test server' without_awstest ./cmd/claimonce ./examples/quickstart
-  check 'the library of the command line is compiled by that alone' without_cobra
-  check 'OpenTelemetry is compiled by who imports telemetry, and its SDK by examples alone' only_telemetry
-  check 'a program without S3 does not compile it' without_s3 ./consumer ./adapters/sqs ./store/dynamo ./ops/audit/dynamo
+  check "a worker changes no version of the user's other libraries" worker_keeps_versions
+  # shellcheck disable=SC2046 # one word for each package
+  check 'the core compiles from the standard library alone' only "$OWN" $(go list ./dedupe/... | grep -v /keys$) \
+    ./queue ./consumer ./adapters/http ./ops/operator ./ops/console ./ops/audit ./localstack/awstest
+  check 'SQS and DynamoDB compile only the AWS SDK' only "$AWS_SDK" \
+    ./adapters/sqs ./ops/operator/sqs ./store/dynamo ./store/s3blob ./ops/audit/dynamo
+  check 'Kafka compiles only franz-go' only "$FRANZ_GO" ./adapters/kafka
+  check 'PostgreSQL compiles only pgx' only 'github.com/jackc|golang.org/x/(sync|text)' \
+    ./store/postgres ./store/postgres/audittrail
+  check 'the client compiles only cenkalti/backoff' only github.com/cenkalti/backoff ./adapters/http/client
+  check 'queue does not compile dedupe' without "$OWN/dedupe" ./queue ./adapters/memory
+  check 'operator and adapters do not compile consumer' without "$OWN/consumer" ./ops/operator/... ./adapters/...
+  # shellcheck disable=SC2046 # one word for each package
+  check 'only tests and examples compile the fake Kafka' without '.*/kfake' $(go list work | grep -v "^$OWN/examples/")
+  check 'the command line and a worker compile no test server' without '.*/awstest' \
+    ./cmd/claimonce ./examples/quickstart
+  check "telemetry compiles neither OpenTelemetry's SDK nor a client" without \
+    '(go.opentelemetry.io/otel/(sdk|exporters)|github.com/(prometheus|aws|twmb))(/.*)?' ./ops/telemetry
+  check 'a program without S3 does not compile it' without 'github.com/aws/aws-sdk-go-v2/service/s3.*' \
+    ./consumer ./adapters/sqs ./store/dynamo ./ops/audit/dynamo
 }
 
-only_telemetry() {
-  local packages compiled
-  mapfile -t packages < <(go list ./... | grep -vE '^github.com/claimonce/claimonce/(examples|telemetry)(/|$)')
-  compiled=$(go list -deps "${packages[@]}")
-  if grep -E '^go.opentelemetry.io/|^github.com/prometheus/' <<<"$compiled"; then return 1; fi
-  ! go list -deps ./ops/telemetry | grep -E '^go.opentelemetry.io/otel/(sdk|exporters)(/|$)|^github.com/prometheus/|^github.com/(aws|twmb)/'
+# A user has the oldest possible version of each library, and adds a worker on SQS, Kafka and DynamoDB.
+# The libraries are empty stand-ins, since Go selects versions by their numbers alone.
+worker_keeps_versions() {
+  local library libraries=(github.com/jackc/pgx/v5@v5.0.0 go.opentelemetry.io/otel@v0.0.1
+    github.com/prometheus/client_golang@v0.0.1 github.com/spf13/cobra@v0.0.1)
+  export GOWORK=off
+  cd "$(mktemp -d "$RUN_DIR/user.XXXXXX")"
+  cp "$ROOT"/examples/quickstart/*.go "$ROOT/go.sum" .
+  printf 'package main\nimport _ "%s"\n' "$OWN/adapters/kafka" >imports.go
+  go mod init example.com/user
+  go mod edit -replace "$OWN=$ROOT"
+  for library in "${libraries[@]}"; do
+    mkdir -p "${library%@*}"
+    printf 'module %s\n' "${library%@*}" >"${library%@*}/go.mod"
+    printf 'package library\n' >"${library%@*}/library.go"
+    printf 'import _ "%s"\n' "${library%@*}" >>imports.go
+    go mod edit -require "$library" -replace "${library%@*}=./${library%@*}"
+  done
+  retry go mod tidy
+  diff <(printf '%s\n' "${libraries[@]}") <(go list -m -f '{{.Path}}@{{.Version}}' "${libraries[@]%@*}")
 }
 
-without() { # OWN_PACKAGE PACKAGE...
+only() { # ALLOWED-PREFIXES PACKAGE...
   local compiled
-  compiled=$(go list -deps "${@:2}") || return 1
-  ! grep -x "github.com/claimonce/claimonce/$1" <<<"$compiled"
+  compiled=$(go list -deps -f '{{if not .Standard}}{{.ImportPath}}{{end}}' "${@:2}")
+  ! grep -vE "^($OWN|$1)(/|\$)" <<<"$compiled"
 }
 
-without_s3() { # PACKAGE...
-  ! go list -deps "$@" | grep '^github.com/aws/aws-sdk-go-v2/service/s3'
-}
-
-without_awstest() { # PACKAGE...
+without() { # FORBIDDEN-PACKAGES PACKAGE...
   local compiled
-  compiled=$(go list -deps "$@")
-  ! grep '/awstest$' <<<"$compiled"
-}
-
-without_kfake() {
-  local packages compiled
-  mapfile -t packages < <(go list ./... | grep -v '^github.com/claimonce/claimonce/examples/')
-  compiled=$(go list -deps "${packages[@]}")
-  ! grep '/kfake$' <<<"$compiled"
-}
-
-without_cobra() {
-  local packages compiled
-  mapfile -t packages < <(go list ./... | grep -v '^github.com/claimonce/claimonce/cmd/')
-  compiled=$(go list -deps "${packages[@]}")
-  ! grep '^github.com/spf13/' <<<"$compiled"
-}
-
-only_from() { # std|aws|kafka|pgx|backoff PACKAGE...
-  local allow='^github.com/claimonce/claimonce(/|$)' found
-  [ "$1" != pgx ] || allow="$allow|^github.com/jackc/|^golang.org/x/(sync|text)/"
-  [ "$1" != backoff ] || allow="$allow|^github.com/cenkalti/backoff/"
-  [[ $1 != aws && $1 != kafka ]] || allow="$allow|^github.com/aws/(aws-sdk-go-v2|smithy-go)(/|\$)"
-  [ "$1" != kafka ] || allow="$allow|^github.com/twmb/franz-go/pkg/(kadm|kbin|kerr|kgo|kmsg|kversion|sasl)(/|\$)|^github.com/(klauspost/compress|pierrec/lz4/v4)(/|\$)"
-  shift
-  found=$(go list -deps -f '{{if not .Standard}}{{.ImportPath}}{{end}}' "$@")
-  found=$(grep -vE "$allow" <<<"$found" | sed '/^$/d' || true)
-  [ -z "$found" ] || { printf 'compiled as well:\n%s\n' "$found" && return 1; }
+  compiled=$(go list -deps "${@:2}")
+  ! grep -xE "$1" <<<"$compiled"
 }

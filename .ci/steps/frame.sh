@@ -1,4 +1,4 @@
-# What holds the repository together: scripts that parse, lock files that name no registry, a compose file of the right shape.
+# Checks of the repository itself: scripts, modules, lock files, links and the compose file.
 # shellcheck shell=bash
 
 step_frame() {
@@ -6,8 +6,9 @@ step_frame() {
   check 'shell scripts parse' scripts_parse
   check 'only a crash of the race detector earns a second run' python3 .ci/lib/racecrash_test.py
   check 'lock files name no registry' locks_neutral
-  check 'modules download' need_modules
-  check 'go.mod and go.sum are tidy' tidy
+  check 'modules download' retry go mod download
+  check 'go.work lists every module' modules_listed
+  check 'every go.mod and go.sum is tidy' in_each_module tidy
   check 'modules are what go.sum says' go mod verify
   check 'no Go file over 500 lines' short_files
   check 'tests sleep in fake time only' sleep_in_bubbles
@@ -33,12 +34,16 @@ have() {
 }
 
 scripts_parse() {
-  local file
-  for file in .ci/run .ci/*.sh .ci/lib/*.sh .ci/steps/*.sh proof/tools/kafka/*.sh proof/bench/peers/*/*.sh; do bash -n "$file"; done
+  local file scripts=(.ci/run .ci/*.sh .ci/*/*.sh proof/tools/kafka/*.sh proof/bench/peers/*/*.sh)
+  for file in "${scripts[@]}"; do bash -n "$file"; done
   for file in localstack/ready.d/*.sh; do sh -n "$file"; done
-  if command -v shellcheck >/dev/null; then
-    shellcheck --severity=warning .ci/run .ci/*.sh .ci/lib/*.sh .ci/steps/*.sh proof/tools/kafka/*.sh proof/bench/peers/*/*.sh localstack/ready.d/*.sh
-  fi
+  if command -v shellcheck >/dev/null; then shellcheck --severity=warning "${scripts[@]}" localstack/ready.d/*.sh; fi
+}
+
+# No step would run the tests of a module that is neither in go.work nor known to be outside.
+modules_listed() {
+  diff <(git ls-files --cached --others --exclude-standard '*go.mod' | sort) \
+    <({ modules && printf '%s\n' "${OUTSIDE_WORK[@]}"; } | sed "s|\$|/go.mod|; s|^$ROOT/||" | sort)
 }
 
 # A diff is a finding; a failure without one is the registry's, and worth another try.
@@ -74,11 +79,12 @@ short_files() {
 sleep_in_bubbles() {
   local file
   git grep -l 'time\.Sleep(' -- '*_test.go' | while read -r file; do
-    grep -qlE 'testing/synctest' "$(dirname "$file")"/*_test.go || { printf 'sleeps in real time: %s\n' "$file"; exit 1; }
+    grep -qlE 'testing/synctest' "$(dirname "$file")"/*_test.go ||
+      { printf 'sleeps in real time: %s\n' "$file"; exit 1; }
   done
 }
 
-# Benchmarks may start processes, since go test ./... does not run them.
+# Benchmarks may start processes, since a plain go test does not run them.
 processes_tagged() {
   local untagged
   untagged=$(git grep -l '"os/exec"' -- '*_test.go' ':!*bench_test.go' |

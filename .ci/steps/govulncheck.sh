@@ -1,4 +1,4 @@
-# Looks for known vulnerabilities in the code that the module calls. GOVULNDB names a mirror of the database.
+# Looks for known vulnerabilities in the code that the modules call. GOVULNDB names a mirror of the database.
 # shellcheck shell=bash
 
 step_govulncheck() {
@@ -12,5 +12,5 @@ step_govulncheck() {
     SKIPPED=$((SKIPPED + 1))
     return
   fi
-  check 'no known vulnerability is reachable' "$bin/govulncheck" -db "$database" ./...
+  check 'no known vulnerability is reachable' "$bin/govulncheck" -db "$database" work
 }

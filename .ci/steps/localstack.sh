@@ -1,16 +1,14 @@
-# The set-up program, the worker and the page of localstack/, against ministack and Kafka on the ports that the page names.
+# Runs the setup program, the worker and the commands of localstack/README.md, on the ports that the page names.
 # shellcheck shell=bash
 
 LOCAL_ENDPOINT=http://127.0.0.1:4566
 LOCAL_QUEUE=$LOCAL_ENDPOINT/000000000000/claimonce-refunds
 
 step_localstack() {
-  local kind port
+  local kind
   if check 'localstack/README.md: the server that needs Go alone' start_local; then
     check 'localstack/setup on it' setup_local
-    if check 'examples/worker on it' run_worker_as ''; then
-      check 'examples/worker on it: every operation took effect once' python3 .ci/lib/worker.py "$RUN_DIR/kind.out"
-    fi
+    check 'examples/worker on it: every operation took effect once' local_worker
   fi
   stop local
   check 'install ministack' need_venv ministack || return
@@ -19,25 +17,14 @@ step_localstack() {
     check 'localstack/setup again changes nothing' setup_local
     check 'localstack/setup names what differs' setup_names_difference
     check 'localstack/ready.d/10-claimonce.sh runs the set-up program' ready_hook
-    if check 'examples/worker over SQS and DynamoDB' run_worker first; then
-      check 'examples/worker: every operation took effect once' python3 .ci/lib/worker.py "$RUN_DIR/first.out"
-    fi
+    check 'examples/worker over SQS and DynamoDB: every operation took effect once' same_requests first
     for kind in -sns -fifo '-fifo -sns'; do
-      if check "examples/worker $kind" run_worker_as "$kind"; then
-        check "examples/worker $kind: every operation took effect once" python3 .ci/lib/worker.py "$RUN_DIR/kind.out"
-      fi
+      # shellcheck disable=SC2086 # one word for each flag
+      check "examples/worker $kind: every operation took effect once" local_worker $kind
     done
-    if check 'examples/worker again, same requests' run_worker again; then
-      check 'examples/worker: the second run paid nothing' python3 .ci/lib/worker.py "$RUN_DIR/again.out"
-      check 'the provider was asked once an operation over both runs' same_ledger
-    fi
-    if check 'install LocalStack' need_venv localstack; then
-      port=$(free_port)
-      if check 'start LocalStack' start_localstack "$port" && check 'examples/worker over the SQS of LocalStack' run_worker_on_localstack "$port"; then
-        check 'examples/worker over the SQS of LocalStack: every operation took effect once' python3 .ci/lib/worker.py "$RUN_DIR/localstack.out"
-      fi
-      stop localstack
-    fi
+    check 'examples/worker again, same requests: it paid nothing' same_requests again
+    check 'the provider was asked once an operation over both runs' cmp "$RUN_DIR/first.ledger" "$RUN_DIR/again.ledger"
+    with_server localstack check "examples/worker on LocalStack's SQS: every operation took effect once" on_localstack
   fi
   stop ministack
   # The page's commands are run where both servers are; without one of them, they would only fail for another reason.
@@ -79,28 +66,17 @@ ready_hook() {
   CLAIMONCE_SETUP="$RUN_DIR/setup" AWS_ENDPOINT_URL=$LOCAL_ENDPOINT sh localstack/ready.d/10-claimonce.sh
 }
 
+local_worker() { AWS_ENDPOINT_URL=$LOCAL_ENDPOINT worker_pays_once "$@"; } # FLAG...
+
 # Both runs send the same keys (-run) to one provider's books (-ledger), so that the second meets only duplicates.
-# timeout signals the whole group, so that the program that go run started ends with it.
-run_worker() { # NAME
-  AWS_ENDPOINT_URL=$LOCAL_ENDPOINT timeout 300 go run ./examples/worker -json -source sqs -store dynamo \
-    -queue-url "$LOCAL_QUEUE" -table claimonce -run ci -ledger "$RUN_DIR/ledger" >"$RUN_DIR/$1.out" || return
-  cat "$RUN_DIR/$1.out"
+same_requests() { # NAME
+  local_worker -source sqs -store dynamo -queue-url "$LOCAL_QUEUE" -table claimonce -run ci -ledger "$RUN_DIR/ledger"
   cp "$RUN_DIR/ledger" "$RUN_DIR/$1.ledger"
 }
 
-# With fresh keys, on the queue that the flags ask for.
-run_worker_as() { # FLAGS
-  # shellcheck disable=SC2086
-  AWS_ENDPOINT_URL=$LOCAL_ENDPOINT timeout 300 go run ./examples/worker -json $1 >"$RUN_DIR/kind.out" || return
-  cat "$RUN_DIR/kind.out"
+# ministack keeps the records, because LocalStack would have to download its DynamoDB.
+on_localstack() { # URL
+  export AWS_ENDPOINT_URL=$LOCAL_ENDPOINT AWS_ENDPOINT_URL_SQS=$1
+  go run ./localstack/setup
+  worker_pays_once
 }
-
-# Records are kept by ministack: LocalStack would have to download its DynamoDB.
-run_worker_on_localstack() { # PORT
-  export AWS_ENDPOINT_URL=$LOCAL_ENDPOINT AWS_ENDPOINT_URL_SQS="http://127.0.0.1:$1"
-  go run ./localstack/setup || return
-  timeout 300 go run ./examples/worker -json >"$RUN_DIR/localstack.out" || return
-  cat "$RUN_DIR/localstack.out"
-}
-
-same_ledger() { cmp "$RUN_DIR/first.ledger" "$RUN_DIR/again.ledger"; }

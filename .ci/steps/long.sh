@@ -6,6 +6,6 @@ step_long() {
   local packages
   # TestRunInAnotherProcess is the child process of other tests.
   EXCEPT=TestRunInAnotherProcess tagged_run 'processes and real time' long .
-  mapfile -t packages < <(git grep -l --untracked '/seedtest"' -- '*_test.go' | sed 's|^|./|; s|/[^/]*$||' | sort -u)
+  mapfile -t packages < <(packages_matching '/seedtest"' '*_test.go')
   tests 'other seeds' -- "${GO_TEST_RACE[@]}" -timeout 20m "${packages[@]}"
 }

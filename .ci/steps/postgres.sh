@@ -1,4 +1,4 @@
-# The integration tests with "postgres" in their path. Each test binary starts its own server: see store/postgres/pgtest.
+# The integration tests with "postgres" in their path. Each test binary starts its own server with pgtest.
 # shellcheck shell=bash
 
 # These tests wait in real time, reconnect a thousand times, or need PgBouncer or a standby: they are the second tier.

@@ -10,10 +10,11 @@ step_proof() {
   compute_proof # unless an earlier step has
   joined proof 'every interleaving of one operation; whole workers in storms'
   joined histories 'histories, hostile input'
-  histories_elsewhere
+  with_server ministack histories_on_ministack
   # shellcheck disable=SC2046 # one word for each package
   CLAIMONCE_PROOF_TABLE=$PROOF_TABLE tests 'all reports' -- \
-    go test -json -count=1 -timeout 15m -tags long -run "^TestEveryReportHasItsTest\$|$REPORT" ./docs $(packages_of_reports)
+    go test -json -count=1 -timeout 15m -tags long -run "^TestEveryReportHasItsTest\$|$REPORT" \
+    ./proof/doctest $(packages_of_reports)
   CLAIMONCE_PROOF_TABLE=$PROOF_TABLE check 'fuzzing' bash .ci/fuzz.sh 2s
   printf '\n'
   cat "$PROOF_TABLE"
@@ -29,21 +30,14 @@ compute_proof() {
     go test -json -count=1 -timeout 60m -tags proof ./proof/modelcheck ./proof/simulation
 }
 
-# On a server by other people too.
-histories_elsewhere() {
-  local port
-  check 'install ministack' need_venv ministack || return
-  port=$(free_port)
-  if check 'start ministack' start_ministack "$port"; then
-    CLAIMONCE_PROOF_TABLE=$PROOF_TABLE CLAIMONCE_DYNAMO_ENDPOINT=http://127.0.0.1:$port tests 'histories on ministack' -- \
-      go test -json -count=1 -timeout 10m -tags 'integration proof' -run '^TestIntegrationHistories$' ./store/dynamo
-  fi
-  stop ministack
+histories_on_ministack() { # URL
+  CLAIMONCE_PROOF_TABLE=$PROOF_TABLE CLAIMONCE_DYNAMO_ENDPOINT=$1 tests 'histories on ministack' -- \
+    go test -json -count=1 -timeout 10m -tags 'integration proof' -run '^TestIntegrationHistories$' ./store/dynamo
 }
 
 # Where the steps `test` and `long` came before this one, they have run all of them.
 packages_of_reports() {
   if [ "$(printf '%s\n' "${TIMES[@]}" | grep -cE '^(test|long) ')" -lt 2 ]; then
-    git grep -lE "^func Test[A-Za-z0-9_]*$REPORT" -- '*_test.go' | xargs -n 1 dirname | sort -u | sed 's|^|./|'
+    packages_matching "^func Test[A-Za-z0-9_]*$REPORT" '*_test.go'
   fi
 }

@@ -8,6 +8,7 @@ step_readme() {
   check 'examples/worker -source kafka: every operation took effect once' worker_pays_once -source kafka
 }
 
+# timeout signals the whole group, so that the program that go run started ends with it.
 worker_pays_once() { # FLAG...
   timeout 300 go run ./examples/worker -json "$@" | tee "$RUN_DIR/worker.out"
   python3 .ci/lib/worker.py "$RUN_DIR/worker.out"

@@ -3,5 +3,5 @@
 
 step_routers() {
   # -mod=mod lets this module's go.mod follow the root's. The tag leaves out a codec of gin's that is slow to build.
-  check "other people's routers" go -C proof/routers test -mod=mod -tags nomsgpack ./...
+  GOWORK=off check "other people's routers" go -C proof/routers test -mod=mod -tags nomsgpack ./...
 }

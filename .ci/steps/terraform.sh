@@ -1,7 +1,7 @@
-# The Terraform module: read, planned and applied by Terraform itself, with every resource mocked. Part of the step alerts.
+# Terraform plans and applies our module, with every resource mocked. Part of the step alerts.
 # shellcheck shell=bash
 
-# Terraform is used if it is there, and not installed: it comes in no package, and building it takes longer than all else of this step.
+# Terraform is not installed for this check: no package has it, and building it takes too long.
 terraform_checks() {
   if ! command -v terraform >/dev/null; then
     printf 'skip  ops/deploy/terraform: terraform is not installed\n'
@@ -13,15 +13,16 @@ terraform_checks() {
   check 'Terraform accepts ops/deploy/terraform, and its tests pass' terraform_test
 }
 
-# A nested module: the commands for ./... at the root do not reach it.
 terraform_provider() (
   cd proof/tools/terraform
+  export GOWORK=off
   retry go mod download
   go vet ./...
   go build -o "$RUN_DIR/provider/terraform-provider-aws" .
 )
 
 terraform_test() {
-  printf 'provider_installation {\n  dev_overrides {\n    "hashicorp/aws" = "%s"\n  }\n}\n' "$RUN_DIR/provider" >"$RUN_DIR/terraform.rc"
+  printf 'provider_installation {\n  dev_overrides {\n    "hashicorp/aws" = "%s"\n  }\n}\n' \
+    "$RUN_DIR/provider" >"$RUN_DIR/terraform.rc"
   TF_CLI_CONFIG_FILE="$RUN_DIR/terraform.rc" CHECKPOINT_DISABLE=1 terraform -chdir=ops/deploy/terraform test -no-color
 }

@@ -3,12 +3,13 @@
 
 step_test() {
   local package
-  for package in dedupe dedupe/reconcile consumer keys store/memory store/dynamo adapters/memory adapters/sqs adapters/kafka adapters/adaptertest store/storetest store/s3blob audit ops/audit/dynamo telemetry awstest \
-    proof/verifyaws proof/killtest internal/testkit/psp internal/testkit/killpoint proof/costs proof/modelcheck proof/simulation proof/campaign examples/worker examples/ledger examples/refund examples/payout examples/sealed \
-    examples/sqsloop; do
+  for package in dedupe dedupe/{reconcile,keys} consumer store/{memory,dynamo,storetest,s3blob} \
+    adapters/{memory,sqs,kafka,adaptertest} ops/{audit,audit/dynamo,telemetry} localstack/awstest \
+    proof/{verifyaws,killtest,costs,modelcheck,simulation,campaign} internal/testkit/{psp,killpoint} \
+    examples/{worker,ledger,refund,payout,sealed,sqsloop}; do
     check "$package has tests" has_tests "$package"
   done
-  tests 'go test -race' -- "${GO_TEST_RACE[@]}" -timeout 20m ./...
+  tests 'go test -race' -- "${GO_TEST_RACE[@]}" -timeout 20m work
 }
 
 has_tests() { compgen -G "$1/*_test.go" >/dev/null || { printf 'no test in %s\n' "$1" && return 1; }; }

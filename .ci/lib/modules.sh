@@ -1,0 +1,20 @@
+# The modules of go.work. The pattern "work" names all their packages, while ./... stops at the first nested go.mod.
+# shellcheck shell=bash
+
+# These modules have heavy dependencies. They stay outside go.work, and their steps run with GOWORK=off.
+# shellcheck disable=SC2034 # the step frame uses it
+OUTSIDE_WORK=(proof/bench proof/routers proof/tools/terraform)
+
+modules() { go list -m -f '{{.Dir}}'; }
+
+# in_each_module COMMAND... runs the command in every module alone, as its users get it.
+in_each_module() {
+  local folders folder
+  folders=$(modules) || return
+  while read -r folder; do
+    (cd "$folder" && GOWORK=off "$@") || { printf 'failed in %s\n' "$folder" && return 1; }
+  done <<<"$folders"
+}
+
+# packages_matching REGEXP PATHSPEC prints the folders that have a matching file, as patterns for the go command.
+packages_matching() { git grep -l --untracked -E "$1" -- "$2" | sed 's|^|./|; s|/[^/]*$||' | sort -u; }
