@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -27,7 +28,7 @@ func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Eve
 	if b.outage != nil && (errors.Is(b.outage, queue.ErrSetup) || ctx.Err() != nil || len(messages) == 0) {
 		return nil, b.outage
 	}
-	if err := queue.Handle(ctx, c.source, b, c.worker.Config(), messages); err != nil {
+	if err := worker.Handle(ctx, c.source, b, c.worker.Config(), messages); err != nil {
 		return nil, c.wrap(err)
 	}
 	events := make([]Event, len(b.jobs))
@@ -47,22 +48,22 @@ func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Eve
 type batch struct {
 	processor
 
-	jobs   []*Job
+	jobs   []*job
 	outage error // why the check failed; then no job may run
 }
 
-func (b *batch) Accept(d *queue.Delivery) queue.Job {
+func (b *batch) Accept(d *worker.Delivery) worker.Job {
 	j := b.c.newJob(d)
 	b.jobs = append(b.jobs, j)
 	if b.outage != nil {
-		return uncheckedJob{queueJob{j}, b.outage}
+		return uncheckedJob{j, b.outage}
 	}
-	return queueJob{j}
+	return j
 }
 
 // An uncheckedJob only nacks its message. Left alone, the message would use up a delivery with each visibility timeout.
 type uncheckedJob struct {
-	queueJob
+	*job
 
 	err error
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // handleAll passes all visible messages to Handle. The bubble fails the test if a goroutine is left.
@@ -111,7 +112,7 @@ func TestHandleRecordsOutcomesAfterItsContextEnds(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		wantDispositions(t, r.handleAll(ctx, r.consumer()), "acked nacked abandoned")
-		r.wantState("paid", dedupe.StateCompleted)
+		r.wantState("paid", store.StateCompleted)
 		if got := r.store.record(keyOf("cut")).Attempt; got != 0 {
 			t.Errorf("got %d attempts, want the interrupted one given back", got)
 		}

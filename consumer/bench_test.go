@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -83,21 +84,21 @@ func BenchmarkByHand(b *testing.B) {
 	}
 }
 
-func byHand(ctx context.Context, src *endless, store dedupe.Store, m *queue.Message) error {
-	rec := dedupe.Record{
+func byHand(ctx context.Context, src *endless, records store.Store, m *queue.Message) error {
+	rec := store.Record{
 		Key:   dedupe.Key{Operation: "pay", ID: string(m.Attributes[0].Value)},
-		State: dedupe.StateInProgress, Revision: rand.Text(),
+		State: store.StateInProgress, Revision: rand.Text(),
 	}
-	if _, err := store.Swap(ctx, rec.Key, dedupe.AbsentAt(time.Now()), rec); err != nil {
+	if _, err := records.Swap(ctx, rec.Key, store.AbsentAt(time.Now()), rec); err != nil {
 		return err
 	}
 	var o order
 	if err := json.Unmarshal(m.Body, &o); err != nil {
 		return err
 	}
-	expect := dedupe.AtRevision(rec.Revision)
-	rec.State, rec.Revision, rec.Result = dedupe.StateCompleted, rand.Text(), &dedupe.Result{Body: []byte(`"ok"`)}
-	if _, err := store.Swap(ctx, rec.Key, expect, rec); err != nil {
+	expect := store.AtRevision(rec.Revision)
+	rec.State, rec.Revision, rec.Result = store.StateCompleted, rand.Text(), &dedupe.Result{Body: []byte(`"ok"`)}
+	if _, err := records.Swap(ctx, rec.Key, expect, rec); err != nil {
 		return err
 	}
 	_, ackErr := src.Settle(ctx, m, queue.Disposal{Disposition: queue.Acked})

@@ -20,6 +20,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -213,7 +214,7 @@ func queueName(url string) string {
 	return url
 }
 
-func (c *cloud) record(key dedupe.Key) dedupe.Record {
+func (c *cloud) record(key dedupe.Key) store.Record {
 	c.t.Helper()
 	rec, err := c.records().Load(c.t.Context(), key)
 	if err != nil {
@@ -222,7 +223,7 @@ func (c *cloud) record(key dedupe.Key) dedupe.Record {
 	return rec
 }
 
-func (c *cloud) wantState(key dedupe.Key, want dedupe.State) dedupe.Record {
+func (c *cloud) wantState(key dedupe.Key, want store.State) store.Record {
 	c.t.Helper()
 	rec := c.record(key)
 	if rec.State != want {

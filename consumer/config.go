@@ -74,7 +74,8 @@ type Advanced struct {
 	PendingBound time.Duration
 	// PendingGroups says whether a group waits for a message whose outcome is unknown. Default [PendingBlock].
 	PendingGroups PendingGroups
-	// StallAfter is [queue.Config].StallAfter. Default 5 min, and never less than Ledger.Lease plus a minute.
+	// StallAfter is how long the worker may make no progress before [Health].Stalled is set.
+	// Default 5 min, minimum 2 min, and never less than Ledger.Lease plus a minute.
 	StallAfter time.Duration
 
 	// AcceptShortWindow allows a Ledger.Window that is shorter than the source's longest redelivery.

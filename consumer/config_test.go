@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestNewReportsAllProblemsAtOnce(t *testing.T) {
@@ -256,7 +257,7 @@ func TestTenants(t *testing.T) {
 		r.wantRuns("k", 2)
 		for _, who := range []string{"a", "b"} {
 			got := r.store.record(dedupe.Key{Tenant: who, Operation: operation, ID: "k"})
-			if got.State != dedupe.StateCompleted {
+			if got.State != store.StateCompleted {
 				t.Errorf("record of tenant %s is %s", who, got.State)
 			}
 		}
@@ -269,7 +270,7 @@ func TestFixedTenant(t *testing.T) {
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(time.Second)
 		got := r.store.record(dedupe.Key{Tenant: "acme", Operation: operation, ID: "k"})
-		if got.State != dedupe.StateCompleted {
+		if got.State != store.StateCompleted {
 			t.Errorf("record of the tenant is %s", got.State)
 		}
 	})

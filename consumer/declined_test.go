@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store"
 	records "github.com/claimonce/claimonce/store/memory"
 )
 
@@ -54,7 +55,7 @@ func TestDeclineAfterALookUpGoesToAPersonAtOnce(t *testing.T) {
 			t.Errorf("got %d records left to people, want 1", got)
 		}
 		rec, err := worker.Ledger().Load(t.Context(), dedupe.Key{Operation: "payout", ID: "order-17"})
-		if err != nil || rec.State != dedupe.StateUnknown || rec.Questions != 0 {
+		if err != nil || rec.State != store.StateUnknown || rec.Questions != 0 {
 			t.Errorf("got %+v, %v, want an unknown record that no reconciler has taken", rec, err)
 		}
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // startFetching starts a worker whose decoder returns the error of fetch.
@@ -91,6 +92,6 @@ func TestUSR03_DuplicateNeedsNoPayload(t *testing.T) {
 		r.wantRuns("k", 1)
 		r.wantDead("other", deadletter.KeyReuse)
 		r.wantDead("m-new", deadletter.MalformedBody)
-		r.wantState("new", dedupe.StateAbsent)
+		r.wantState("new", store.StateAbsent)
 	})
 }

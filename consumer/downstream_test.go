@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestRetriesEndWhenTheProviderForgetsTheKey(t *testing.T) {
@@ -23,6 +24,6 @@ func TestRetriesEndWhenTheProviderForgetsTheKey(t *testing.T) {
 		if got := r.ran("k"); got < 2 {
 			t.Errorf("got %d runs, want retries while the provider remembers the key", got)
 		}
-		r.wantState("k", dedupe.StateUnknown)
+		r.wantState("k", store.StateUnknown)
 	})
 }

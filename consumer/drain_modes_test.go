@@ -8,6 +8,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-12: in each mode, a stop interrupts the handler, and the next worker finishes the operation.
@@ -15,15 +16,15 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 	for name, c := range map[string]struct {
 		mode   dedupe.Mode
 		begins bool
-		state  dedupe.State
+		state  store.State
 		runs   int // in all
 	}{
-		"rerun":                {dedupe.Rerun, false, dedupe.StateReleased, 2},
-		"rerun, nothing begun": {dedupe.RerunUnlessBegun, false, dedupe.StateReleased, 2},
-		"rerun unless, begun":  {dedupe.RerunUnlessBegun, true, dedupe.StateUnknown, 1},
-		"reconcile":            {dedupe.Reconcile, false, dedupe.StateUnknown, 1},
-		"unknown, it says":     {dedupe.RerunUnlessBegun, true, dedupe.StateUnknown, 1},
-		"not committed":        {dedupe.RerunUnlessBegun, true, dedupe.StateReleased, 2},
+		"rerun":                {dedupe.Rerun, false, store.StateReleased, 2},
+		"rerun, nothing begun": {dedupe.RerunUnlessBegun, false, store.StateReleased, 2},
+		"rerun unless, begun":  {dedupe.RerunUnlessBegun, true, store.StateUnknown, 1},
+		"reconcile":            {dedupe.Reconcile, false, store.StateUnknown, 1},
+		"unknown, it says":     {dedupe.RerunUnlessBegun, true, store.StateUnknown, 1},
+		"not committed":        {dedupe.RerunUnlessBegun, true, store.StateReleased, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -60,12 +61,12 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 					t.Errorf("attempt %d, want it given back", rec.Attempt)
 				}
 				e := r.first("m-k")
-				if e.Disposition != queue.Nacked || (e.Delay == 0) != (c.state == dedupe.StateReleased) {
+				if e.Disposition != queue.Nacked || (e.Delay == 0) != (c.state == store.StateReleased) {
 					t.Errorf("told %+v", e)
 				}
 				r.work(time.Hour)
 				r.wantRuns("k", c.runs)
-				r.wantState("k", dedupe.StateCompleted)
+				r.wantState("k", store.StateCompleted)
 				r.wantEmpty()
 			})
 		})

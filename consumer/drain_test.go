@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestDrainLetsHandlersFinish(t *testing.T) {
@@ -63,7 +64,7 @@ func TestDrainCancelsAndReleasesUncounted(t *testing.T) {
 			t.Errorf("the handler's context ended with %v, want ErrDraining", cause.get())
 		}
 		rec := r.store.record(keyOf("k"))
-		if rec.State != dedupe.StateReleased || rec.Attempt != 0 {
+		if rec.State != store.StateReleased || rec.Attempt != 0 {
 			t.Errorf("record %s at attempt %d, want released and the attempt given back", rec.State, rec.Attempt)
 		}
 		if e := r.first("m-k"); e.Disposition != queue.Nacked || e.Delay != 0 {
@@ -95,7 +96,7 @@ func TestLIF12_ShutdownIsNoFailure(t *testing.T) {
 		r.work(time.Second)
 		r.wantEmpty()
 		for i := range 20 {
-			r.wantState(fmt.Sprint("k", i), dedupe.StateCompleted)
+			r.wantState(fmt.Sprint("k", i), store.StateCompleted)
 		}
 	})
 }
@@ -116,7 +117,7 @@ func TestDrainLeavesHandlersBehindThatIgnoreIt(t *testing.T) {
 		if e := r.first("m-k"); e.Disposition != queue.Abandoned {
 			t.Errorf("told %+v, want it left alone", e)
 		}
-		r.wantState("k", dedupe.StateInProgress)
+		r.wantState("k", store.StateInProgress)
 		if n := r.queue.count("ack") + r.queue.count("nack"); n != 0 {
 			t.Errorf("%d calls for a message whose handler may still run, want none", n)
 		}
@@ -146,7 +147,7 @@ func TestDrainIsBoundedWhileTheStoreHangs(t *testing.T) {
 func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		woken := make(chan struct{})
-		r.store.script(func(call, _ string, _ dedupe.Record) error {
+		r.store.script(func(call, _ string, _ store.Record) error {
 			if call == "load" {
 				<-woken
 			}
@@ -229,7 +230,7 @@ func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
 				w.stop()
 				r.wantRuns("k", 0)
 				rec := r.store.record(keyOf("k"))
-				if rec.State != dedupe.StateReleased || rec.Attempt != 0 || rec.MayHaveEffect {
+				if rec.State != store.StateReleased || rec.Attempt != 0 || rec.MayHaveEffect {
 					t.Errorf("record %+v, want it released, uncounted and not doubtful", rec)
 				}
 				if e := r.first("m-k"); e.Disposition != queue.Nacked || e.Delay != 0 || e.Ran {
@@ -290,7 +291,7 @@ func TestOutcomeOfAHandlerThatReturnsLateInAStop(t *testing.T) {
 		w := r.start()
 		elapse(time.Second)
 		w.stop()
-		if rec := r.store.record(keyOf("k")); rec.State != dedupe.StateCompleted {
+		if rec := r.store.record(keyOf("k")); rec.State != store.StateCompleted {
 			t.Errorf("the record is %s, want completed", rec.State)
 		}
 	})

@@ -10,6 +10,8 @@ import (
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // killed runs a worker until the given number of handlers block on the channel, and then cuts off all its calls. Call
@@ -31,7 +33,7 @@ func (r *rig) killed(at chan struct{}, handlers int, after time.Duration) (end f
 func listed(t *testing.T, l *dedupe.Ledger) (keys []dedupe.Key) {
 	t.Helper()
 	for page := ""; ; {
-		got, err := l.List(t.Context(), dedupe.Query{Attention: true, Page: page, Limit: 10})
+		got, err := ledgertest.Engine(l).List(t.Context(), store.Query{Attention: true, Page: page, Limit: 10})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -71,12 +73,12 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 				if mode == dedupe.Rerun { // at least once
 					r.wantRuns("k", 2)
 					b.wantEffects(t, "k", 2)
-					r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+					r.cloud.wantState(keyOf("k"), store.StateCompleted)
 					r.cloud.wantEmpty()
 					return
 				}
 				r.wantRuns("k", 1)
-				r.cloud.wantState(keyOf("k"), dedupe.StateUnknown)
+				r.cloud.wantState(keyOf("k"), store.StateUnknown)
 				d := r.cloud.wantDead(deadletter.Pending, `{"amount":1}`)
 				if !strings.Contains(d.Attributes[adapter.AttributeHistory], `"state":"unknown"`) {
 					t.Errorf("the dead letter says %v, want the state", d.Attributes)
@@ -88,7 +90,7 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 				r.cfg.Reconciler, r.cfg.Reconcile = b.lookUp(), reconciling()
 				w = r.start()
 				elapse(10 * time.Second)
-				r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+				r.cloud.wantState(keyOf("k"), store.StateCompleted)
 				r.cloud.redrive()
 				elapse(time.Minute)
 				w.stop()

@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // crashes are operations whose worker is killed before the effect (A), after it (B), and after it while the bank does
@@ -114,7 +115,7 @@ func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
 
 					c.all(func(id string, _, _ bool) { c.bank.silence(id, false) })
 					c.settle(t, r)
-					c.all(func(id string, paid, _ bool) { r.cloud.wantState(keyOf(id), dedupe.StateCompleted) })
+					c.all(func(id string, paid, _ bool) { r.cloud.wantState(keyOf(id), store.StateCompleted) })
 					c.all(func(id string, _, _ bool) { c.bank.wantEffects(t, id, 1) })
 					r.cloud.wantEmpty()
 				})
@@ -137,10 +138,10 @@ func (c *crashes) settle(t *testing.T, r *rig) {
 func (c *crashes) check(t *testing.T, r *rig, told *settlements) {
 	t.Helper()
 	c.all(func(id string, paid, known bool) {
-		state, runs, settled := dedupe.StateCompleted, 1, 1
+		state, runs, settled := store.StateCompleted, 1, 1
 		switch {
 		case !known:
-			state, settled = dedupe.StateUnknown, 0
+			state, settled = store.StateUnknown, 0
 		case !paid:
 			runs = 2
 		}

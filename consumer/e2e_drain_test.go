@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-11: the worker stops mid-handler on a queue that allows one receive. Given time, the handler finishes. Otherwise
@@ -33,7 +34,7 @@ func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 				w = r.start()
 				elapse(time.Minute)
 				if runs == 2 {
-					rec := r.cloud.wantState(keyOf("k"), dedupe.StateReleased)
+					rec := r.cloud.wantState(keyOf("k"), store.StateReleased)
 					if rec.Attempt != 0 || rec.NeedsAttention != 0 || len(r.cloud.letters()) != 1 {
 						t.Errorf("record %+v and %d dead letters, want no attempt counted and the queue's own letter",
 							rec, len(r.cloud.letters()))
@@ -43,7 +44,7 @@ func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 				}
 				w.stop()
 				r.wantRuns("k", runs)
-				r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+				r.cloud.wantState(keyOf("k"), store.StateCompleted)
 				r.cloud.wantEmpty()
 			})
 		})

@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-10: a long poll is answered with ten messages 200 ms after the stop began. They go back at once, in order and
@@ -41,7 +42,7 @@ func TestLIF10_FIFOPollAnsweredAfterTheStop(t *testing.T) {
 		stopped := time.Now()
 		for _, id := range want {
 			r.wantRuns(id, 0)
-			r.cloud.wantState(keyOf(id), dedupe.StateAbsent)
+			r.cloud.wantState(keyOf(id), store.StateAbsent)
 		}
 		other := r.start()
 		elapse(3 * time.Second)
@@ -71,7 +72,7 @@ func TestLIF11_FIFOStopWithTimeToFinish(t *testing.T) {
 			t.Errorf("the stop took %v, want what was left of the handler", took)
 		}
 		r.wantRuns("a1", 1)
-		r.cloud.wantState(keyOf("a1"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("a1"), store.StateCompleted)
 		r.cloud.wantEmpty()
 		// In order: nothing is received any more, the outcome, the delete.
 		names, _ := r.cloud.operations("ReceiveMessage", "PutItem", "DeleteMessageBatch")
@@ -86,12 +87,12 @@ func TestLIF11_FIFOStopWithTimeToFinish(t *testing.T) {
 func TestLIF11_FIFOStopWithoutTimeToFinish(t *testing.T) {
 	for _, c := range []struct {
 		mode  dedupe.Mode
-		state dedupe.State
+		state store.State
 		order []string
 	}{
-		{dedupe.Rerun, dedupe.StateReleased, []string{"a1", "a1", "a2"}},
-		{dedupe.RerunUnlessBegun, dedupe.StateReleased, []string{"a1", "a1", "a2"}},
-		{dedupe.Reconcile, dedupe.StateUnknown, []string{"a1"}},
+		{dedupe.Rerun, store.StateReleased, []string{"a1", "a1", "a2"}},
+		{dedupe.RerunUnlessBegun, store.StateReleased, []string{"a1", "a1", "a2"}},
+		{dedupe.Reconcile, store.StateUnknown, []string{"a1"}},
 	} {
 		t.Run(c.mode.String(), func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *rig) {
@@ -147,7 +148,7 @@ func TestFIFOPendingGroups(t *testing.T) {
 				w := r.start()
 				elapse(5 * time.Minute)
 				for _, id := range []string{"a1", "b1"} {
-					if rec := r.cloud.wantState(keyOf(id), dedupe.StateUnknown); rec.AttentionAt.IsZero() {
+					if rec := r.cloud.wantState(keyOf(id), store.StateUnknown); rec.AttentionAt.IsZero() {
 						t.Errorf("record %s is on nobody's list", id)
 					}
 				}

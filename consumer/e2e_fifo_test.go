@@ -21,6 +21,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // inFIFOCloud runs a test with a rig between a FIFO queue and a table.
@@ -90,7 +91,7 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 		ids := r.cloud.toGroup("a", "a1", "a2")
 		w := r.start()
 		elapse(32 * time.Second)
-		r.cloud.wantState(keyOf("a1"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("a1"), store.StateCompleted)
 		ran := slices.IndexFunc(r.told(ids[0]), func(e consumer.Event) bool { return e.Ran })
 		if e := r.told(ids[0])[ran]; e.Disposition != queue.Acked || !errors.Is(e.Err, queue.ErrNotHeld) {
 			t.Errorf("told %+v, want an ack that failed since the message was no longer held", e)
@@ -103,7 +104,7 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 		w.stop()
 		for i, id := range []string{"a1", "a2"} {
 			r.wantRuns(id, 1)
-			if rec := r.cloud.wantState(keyOf(id), dedupe.StateCompleted); rec.Attempt != 1 {
+			if rec := r.cloud.wantState(keyOf(id), store.StateCompleted); rec.Attempt != 1 {
 				t.Errorf("%d attempts of %s are counted, want 1", rec.Attempt, id)
 			}
 			es := r.told(ids[i])
@@ -137,7 +138,7 @@ func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 					t.Fatal("the queue took the second message for the first: this test is of nothing")
 				}
 				elapse(30 * time.Second)
-				r.cloud.wantState(keyOf("k"), dedupe.StateInProgress)
+				r.cloud.wantState(keyOf("k"), store.StateInProgress)
 				for _, e := range r.told(again) {
 					if e.Disposition != queue.Nacked || e.Outcome != dedupe.OutcomeBusy {
 						t.Errorf("told %+v while the first runs, want it busy", e)
@@ -238,7 +239,7 @@ func TestSQS21_FIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
 			t.Errorf("the group ran %q, want a again, then b and c", got)
 		}
 		for i, id := range []string{"a", "b", "c"} {
-			rec := r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
+			rec := r.cloud.wantState(keyOf(id), store.StateCompleted)
 			if rec.Attempt != map[bool]int{true: 2, false: 1}[i == 0] {
 				t.Errorf("%d attempts of %s", rec.Attempt, id)
 			}

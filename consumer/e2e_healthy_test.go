@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // OPS-11: handlers run for ten minutes, with a reconciler on that looks at everything all the time. Their leases run,
@@ -71,7 +72,7 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 					id := fmt.Sprint("k", i)
 					r.wantRuns(id, 1)
 					b.wantEffects(t, id, 1)
-					rec := r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
+					rec := r.cloud.wantState(keyOf(id), store.StateCompleted)
 					if rec.Attempt != 1 || rec.Generation != 0 {
 						t.Errorf("%s: attempt %d, generation %d, want it untouched", id, rec.Attempt, rec.Generation)
 					}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // SQS hides a message for twelve hours at most. A handler that runs longer goes on under the lease of its record,
@@ -30,7 +31,7 @@ func TestHandlerOfThirteenHours(t *testing.T) {
 		one.stop()
 		two.stop()
 		r.wantRuns("k", 1)
-		r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("k"), store.StateCompleted)
 		r.cloud.wantEmpty()
 		var busy, replayed int
 		for _, e := range r.told(id) {

@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // SQS-08: a FIFO queue refuses the delete, since the handle has expired, after the work was done: an ack that failed,
@@ -45,7 +46,7 @@ func TestSQS08_ExpiredHandleAtTheDelete(t *testing.T) {
 		elapse(5 * time.Minute)
 		w.stop()
 		r.wantRuns("k", 1)
-		if rec := c.wantState(keyOf("k"), dedupe.StateCompleted); rec.Attempt != 1 {
+		if rec := c.wantState(keyOf("k"), store.StateCompleted); rec.Attempt != 1 {
 			t.Errorf("got attempt %d, want 1: a failed ack is no failed handler", rec.Attempt)
 		}
 		es := r.told(*out.MessageId)

@@ -17,7 +17,9 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // topic is a Kafka topic of two partitions, which a rig's workers consume as one group.
@@ -222,7 +224,7 @@ func TestLIF04_CrashPointsOverKafka(t *testing.T) {
 				} {
 					r.wantRuns(id, runs)
 					b.wantEffects(t, id, 1)
-					r.wantState(id, dedupe.StateCompleted)
+					r.wantState(id, store.StateCompleted)
 				}
 				if got := r.order(); slices.Index(got, "unpaid") > slices.Index(got, "after-unpaid") {
 					t.Errorf("ran %q, want a key's records in order", got)
@@ -239,15 +241,15 @@ func TestLIF04_CrashPointsOverKafka(t *testing.T) {
 func (r *rig) claimed(id string) *dedupe.Operation {
 	r.t.Helper()
 	l := r.consumer().Ledger()
-	req, err := l.Request(keyOf(id), []byte(`{"amount":1}`))
+	req, err := ledgertest.Engine(l).Request(keyOf(id), []byte(`{"amount":1}`))
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	a, err := l.Claim(r.t.Context(), req)
+	a, err := ledgertest.Engine(l).Claim(r.t.Context(), req)
 	if err != nil || a.Outcome != dedupe.OutcomeClaimed {
 		r.t.Fatalf("claim: %v, %v", a.Outcome, err)
 	}
-	return a.Operation
+	return (*dedupe.Operation)(a.Operation)
 }
 
 // produce appends records of one Kafka key to the first partition.

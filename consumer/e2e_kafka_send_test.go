@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -77,7 +78,7 @@ func TestS14_MessageSentTwiceToKafkaRunsOnce(t *testing.T) {
 }
 
 // refundAndTell makes one refund, whose message is sent twice.
-func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, records dedupe.Store) {
+func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, records store.Store) {
 	t.Helper()
 	sender, err := kafka.OpenSender(t.Context(), kafka.SenderConfig{Brokers: broker.ListenAddrs(), Options: options})
 	if err != nil {
@@ -102,7 +103,7 @@ func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, recor
 }
 
 // workFor runs a worker for a minute and returns how many messages it acked.
-func workFor(t *testing.T, name string, source queue.Source, records dedupe.Store, sender outbox.Sender,
+func workFor(t *testing.T, name string, source queue.Source, records store.Store, sender outbox.Sender,
 	handle func(context.Context, *dedupe.Operation, string) (string, error),
 ) int {
 	t.Helper()

@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A handler runs for 30 s with a lease of 10 s. The trouble starts at 11 s.
@@ -29,7 +30,7 @@ func TestUSR04_HandlerLearnsWhyItsLeaseEnded(t *testing.T) {
 	}
 	takeover := func(r *rig) {
 		rec := r.cloud.record(keyOf("k"))
-		expect := dedupe.AtRevision(rec.Revision)
+		expect := store.AtRevision(rec.Revision)
 		rec.Owner, rec.Revision = "another", "another"
 		if _, err := r.cloud.records().Swap(r.t.Context(), rec.Key, expect, rec); err != nil {
 			r.t.Error(err)

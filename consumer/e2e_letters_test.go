@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // SQS-17: a message with exactly ten attributes whose handler fails for good is dead-lettered with its key, under
@@ -64,7 +65,7 @@ func TestSQS17_TenAttributesThroughAWorker(t *testing.T) {
 		}
 		r.work(time.Minute)
 		r.wantRuns("k", 2)
-		r.cloud.wantState(dedupe.Key{Tenant: "t", Operation: operation, ID: "k"}, dedupe.StateCompleted)
+		r.cloud.wantState(dedupe.Key{Tenant: "t", Operation: operation, ID: "k"}, store.StateCompleted)
 		r.cloud.wantEmpty()
 	})
 }
@@ -90,7 +91,7 @@ func TestLIF10_PollThatIsAnsweredAfterTheStop(t *testing.T) {
 		}
 		r.wantNothingRan()
 		for _, k := range keys {
-			r.cloud.wantState(keyOf(k), dedupe.StateAbsent)
+			r.cloud.wantState(keyOf(k), store.StateAbsent)
 		}
 		two := r.start()
 		elapse(2 * time.Second)

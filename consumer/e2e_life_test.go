@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-01: a worker dies between claim and completion. Its record keeps others off for the lease, not for the window,
@@ -31,7 +32,7 @@ func TestLIF01_KilledWorker(t *testing.T) {
 				r.wantRuns("k", 1)
 				w := r.start()
 				elapse(10 * time.Second) // the lease runs
-				r.cloud.wantState(keyOf("k"), dedupe.StateInProgress)
+				r.cloud.wantState(keyOf("k"), store.StateInProgress)
 				r.wantRuns("k", 1)
 				if len(r.cloud.left()) != 1 {
 					t.Error("the message is gone while its outcome is open")
@@ -40,14 +41,14 @@ func TestLIF01_KilledWorker(t *testing.T) {
 				w.stop()
 				if mode == dedupe.Reconcile {
 					r.wantRuns("k", 1)
-					r.cloud.wantState(keyOf("k"), dedupe.StateUnknown)
+					r.cloud.wantState(keyOf("k"), store.StateUnknown)
 					if len(r.cloud.left()) != 1 || len(r.cloud.letters()) != 0 {
 						t.Error("want the message kept until its outcome is settled")
 					}
 					return
 				}
 				r.wantRuns("k", 2)
-				r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+				r.cloud.wantState(keyOf("k"), store.StateCompleted)
 				r.cloud.wantEmpty()
 			})
 		})
@@ -79,7 +80,7 @@ func TestKilledWorkerAfterALongRun(t *testing.T) {
 				defer w.stop()
 				elapse(c.within)
 				r.wantRuns("k", c.run+1)
-				r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+				r.cloud.wantState(keyOf("k"), store.StateCompleted)
 				r.cloud.wantEmpty()
 			})
 		})
@@ -120,14 +121,14 @@ func TestLIF02_PlainErrorAndNotCommitted(t *testing.T) {
 	for _, c := range []struct {
 		mode  dedupe.Mode
 		err   error
-		state dedupe.State
+		state store.State
 		runs  int
 	}{
-		{dedupe.Rerun, errPlain, dedupe.StateCompleted, 2},
-		{dedupe.Reconcile, errPlain, dedupe.StateUnknown, 1},
-		{dedupe.RerunUnlessBegun, errPlain, dedupe.StateUnknown, 1},
-		{dedupe.Reconcile, dedupe.NotCommitted(errPlain), dedupe.StateCompleted, 2},
-		{dedupe.RerunUnlessBegun, fmt.Errorf("wrapped: %w", dedupe.NotCommitted(errPlain)), dedupe.StateCompleted, 2},
+		{dedupe.Rerun, errPlain, store.StateCompleted, 2},
+		{dedupe.Reconcile, errPlain, store.StateUnknown, 1},
+		{dedupe.RerunUnlessBegun, errPlain, store.StateUnknown, 1},
+		{dedupe.Reconcile, dedupe.NotCommitted(errPlain), store.StateCompleted, 2},
+		{dedupe.RerunUnlessBegun, fmt.Errorf("wrapped: %w", dedupe.NotCommitted(errPlain)), store.StateCompleted, 2},
 	} {
 		t.Run(fmt.Sprint(c.mode, c.state), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
@@ -181,7 +182,7 @@ func TestLIF15_CloudPanic(t *testing.T) {
 		w.stop()
 		for _, id := range []string{"k1", "k2", "k4", "k5"} {
 			r.wantRuns(id, 1)
-			r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
+			r.cloud.wantState(keyOf(id), store.StateCompleted)
 		}
 		r.wantRuns("k3", 2)
 		m := r.cloud.wantDead(deadletter.Exhausted, `{"amount":`+secretCard+`}`)
@@ -228,13 +229,13 @@ func TestLIF18_StalledWorkerWakesAfterATakeover(t *testing.T) {
 		plug.pull()
 		b := r.start()
 		elapse(5 * time.Minute)
-		r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("k"), store.StateCompleted)
 		plug.put()
 		close(woken)
 		elapse(time.Minute)
 		a.stop()
 		b.stop()
-		rec := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+		rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
 		if rec.Result == nil || string(rec.Result.Body) != `"RB"` {
 			t.Errorf("the result is %+v, want B's", rec.Result)
 		}

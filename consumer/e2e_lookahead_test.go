@@ -11,8 +11,10 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // For each kind of dead letter, the preview matches what a redrive really does.
@@ -61,7 +63,7 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 		elapse(3 * time.Hour)
 		w.stop()
 		if _, err := operator.Resolve(t.Context(), w.Ledger(), seen(t, w.Ledger(), keyOf("settled")),
-			"ann", "paid", dedupe.StateCompleted, nil); err != nil {
+			"ann", "paid", store.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
 		if n := len(r.cloud.letters()); n != len(want) {
@@ -132,7 +134,7 @@ func TestRedriveRefusesWhatIsTooOld(t *testing.T) {
 		if err != nil || d.Fate != operator.FateRuns || !strings.Contains(d.Why, "another name") {
 			t.Errorf("got %+v, %v, want it to run, and a word about the record that is not there", d, err)
 		}
-		elapse(c.Ledger().Rules().Window)
+		elapse(ledgertest.Engine(c.Ledger()).Rules().Window)
 		if d, err := operator.PreviewRedrive(t.Context(), c, m); err != nil ||
 			d.Fate != operator.FateStays || d.Reason != deadletter.OlderThanWindow {
 			t.Errorf("got %+v, %v, want it refused for its age", d, err)

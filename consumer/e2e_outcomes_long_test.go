@@ -14,14 +14,15 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // outcome is one way in which a call of the bank can end for the handler that made it.
 type outcome struct {
 	err    error
-	paid   bool         // what really happened
-	before dedupe.State // what a redelivery finds, before anybody was asked
-	runs   int          // by then
+	paid   bool        // what really happened
+	before store.State // what a redelivery finds, before anybody was asked
+	runs   int         // by then
 }
 
 func dial(err error) error {
@@ -32,30 +33,30 @@ func outcomes() map[string]outcome {
 	reset := &net.OpError{Op: "write", Net: "tcp", Err: os.NewSyscallError("write", syscall.ECONNRESET)}
 	noHost := &net.DNSError{Err: "no such host", Name: "bank.invalid", IsNotFound: true}
 	return map[string]outcome{
-		"deadline":               {fmt.Errorf("charge: %w", context.DeadlineExceeded), true, dedupe.StateUnknown, 1},
-		"deadline-unpaid":        {fmt.Errorf("charge: %w", context.DeadlineExceeded), false, dedupe.StateUnknown, 1},
-		"reset":                  {fmt.Errorf("charge: %w", reset), true, dedupe.StateUnknown, 1},
-		"reset-joined":           {errors.Join(io.ErrUnexpectedEOF, reset), false, dedupe.StateUnknown, 1},
-		"status-504":             {errors.New("status 504"), true, dedupe.StateUnknown, 1},
-		"status-500":             {errors.New("status 500"), false, dedupe.StateUnknown, 1},
-		"refused-but-undeclared": {dial(syscall.ECONNREFUSED), false, dedupe.StateUnknown, 1},
+		"deadline":               {fmt.Errorf("charge: %w", context.DeadlineExceeded), true, store.StateUnknown, 1},
+		"deadline-unpaid":        {fmt.Errorf("charge: %w", context.DeadlineExceeded), false, store.StateUnknown, 1},
+		"reset":                  {fmt.Errorf("charge: %w", reset), true, store.StateUnknown, 1},
+		"reset-joined":           {errors.Join(io.ErrUnexpectedEOF, reset), false, store.StateUnknown, 1},
+		"status-504":             {errors.New("status 504"), true, store.StateUnknown, 1},
+		"status-500":             {errors.New("status 500"), false, store.StateUnknown, 1},
+		"refused-but-undeclared": {dial(syscall.ECONNREFUSED), false, store.StateUnknown, 1},
 		"refused": {
-			fmt.Errorf("charge: %w", dedupe.NotCommitted(dial(syscall.ECONNREFUSED))), false, dedupe.StateCompleted, 2,
+			fmt.Errorf("charge: %w", dedupe.NotCommitted(dial(syscall.ECONNREFUSED))), false, store.StateCompleted, 2,
 		},
 		"refused-joined": {
-			errors.Join(io.EOF, dedupe.NotCommitted(dial(syscall.ECONNREFUSED))), false, dedupe.StateCompleted, 2,
+			errors.Join(io.EOF, dedupe.NotCommitted(dial(syscall.ECONNREFUSED))), false, store.StateCompleted, 2,
 		},
-		"no-such-host": {dedupe.NotCommitted(noHost), false, dedupe.StateCompleted, 2},
+		"no-such-host": {dedupe.NotCommitted(noHost), false, store.StateCompleted, 2},
 		"permanent": {
-			fmt.Errorf("charge: %w", dedupe.Permanent(errPlain)), false, dedupe.StateFailed, 1,
+			fmt.Errorf("charge: %w", dedupe.Permanent(errPlain)), false, store.StateFailed, 1,
 		},
 		"permanent-joined": {
-			errors.Join(errPlain, fmt.Errorf("charge: %w", dedupe.Permanent(errPlain))), false, dedupe.StateFailed, 1,
+			errors.Join(errPlain, fmt.Errorf("charge: %w", dedupe.Permanent(errPlain))), false, store.StateFailed, 1,
 		},
-		"unknown": {dedupe.Unknown(errPlain), true, dedupe.StateUnknown, 1},
+		"unknown": {dedupe.Unknown(errPlain), true, store.StateUnknown, 1},
 		"unknown-with-a-rejection": {
 			fmt.Errorf("two: %w", errors.Join(dedupe.NotCommitted(errPlain), dedupe.Unknown(errPlain))),
-			true, dedupe.StateUnknown, 1,
+			true, store.StateUnknown, 1,
 		},
 	}
 }
@@ -103,14 +104,14 @@ func TestLIF05_WhatErrorsProveInTheCloud(t *testing.T) {
 				w.stop()
 				failed := 0
 				for id, o := range all {
-					if o.before == dedupe.StateFailed {
+					if o.before == store.StateFailed {
 						failed++
 						b.wantEffects(t, id, 0)
-						r.cloud.wantState(keyOf(id), dedupe.StateFailed)
+						r.cloud.wantState(keyOf(id), store.StateFailed)
 						continue
 					}
 					b.wantEffects(t, id, 1)
-					r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
+					r.cloud.wantState(keyOf(id), store.StateCompleted)
 					if o.paid {
 						r.wantRuns(id, 1)
 					} else {

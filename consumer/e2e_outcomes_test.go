@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-07 on queue and table: each is delivered three times. What failed for a moment runs again; what failed for good
@@ -31,9 +32,9 @@ func TestLIF07_TransientAndPermanentInTheCloud(t *testing.T) {
 		w := r.start()
 		elapse(10 * time.Minute)
 		r.wantRuns("transient", 2)
-		r.cloud.wantState(keyOf("transient"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("transient"), store.StateCompleted)
 		r.wantRuns("declined", 1)
-		rec := r.cloud.wantState(keyOf("declined"), dedupe.StateFailed)
+		rec := r.cloud.wantState(keyOf("declined"), store.StateFailed)
 		if left := time.Until(rec.ExpiresAt); left > time.Hour {
 			t.Errorf("the failure is remembered for another %v, want the hour that was configured", left)
 		}
@@ -51,7 +52,7 @@ func TestLIF07_TransientAndPermanentInTheCloud(t *testing.T) {
 		elapse(time.Minute)
 		w.stop()
 		r.wantRuns("declined", 2)
-		r.cloud.wantState(keyOf("declined"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("declined"), store.StateCompleted)
 		r.cloud.wantEmpty()
 	})
 }

@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestCloudClaimedIsCompletedBeforeItIsDeleted(t *testing.T) {
@@ -27,7 +29,7 @@ func TestCloudClaimedIsCompletedBeforeItIsDeleted(t *testing.T) {
 		if e := r.first(id); e.Disposition != queue.Acked || !e.Ran {
 			t.Errorf("told %+v", e)
 		}
-		r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("k"), store.StateCompleted)
 		r.cloud.wantEmpty()
 	})
 }
@@ -85,14 +87,14 @@ func TestSQS20_PendingRecordOfADeadWorker(t *testing.T) {
 				w.stop()
 				if mode == dedupe.Reconcile {
 					r.wantRuns("k", 0)
-					r.cloud.wantState(keyOf("k"), dedupe.StateUnknown)
+					r.cloud.wantState(keyOf("k"), store.StateUnknown)
 					if len(r.cloud.left()) != 1 {
 						t.Error("the message is gone although its outcome is unknown")
 					}
 					return
 				}
 				r.wantRuns("k", 1)
-				r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+				r.cloud.wantState(keyOf("k"), store.StateCompleted)
 				r.cloud.wantEmpty()
 			})
 		})
@@ -103,11 +105,11 @@ func TestSQS20_PendingRecordOfADeadWorker(t *testing.T) {
 func die(t *testing.T, r *rig, id string) {
 	t.Helper()
 	l := r.consumer().Ledger()
-	req, err := l.Request(dedupe.Key{Operation: r.operation, ID: id}, []byte(`{"amount":1}`))
+	req, err := ledgertest.Engine(l).Request(dedupe.Key{Operation: r.operation, ID: id}, []byte(`{"amount":1}`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a, err := l.Claim(t.Context(), req); err != nil || a.Outcome != dedupe.OutcomeClaimed {
+	if a, err := ledgertest.Engine(l).Claim(t.Context(), req); err != nil || a.Outcome != dedupe.OutcomeClaimed {
 		t.Fatalf("claim: %v, %v", a.Outcome, err)
 	}
 }
@@ -120,7 +122,7 @@ func TestSQS22_DeleteFails(t *testing.T) {
 		id := r.cloud.keyed("k", `{"amount":1}`)
 		w := r.start()
 		elapse(10 * time.Second)
-		r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("k"), store.StateCompleted)
 		elapse(30 * time.Second)
 		remove()
 		elapse(2 * time.Minute)

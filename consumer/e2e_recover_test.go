@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // DDB-01 with messages to send: answers to completion and dispatch are lost; one run, and every message with one id.
@@ -24,7 +25,7 @@ func TestDDB01_LostAnswersOfAnOperationThatSends(t *testing.T) {
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.work(10 * time.Minute)
 		r.wantRuns("k", 1)
-		r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("k"), store.StateCompleted)
 		ids := out.ids()
 		if len(ids) == 0 || ids[0] != ids[len(ids)-1] {
 			t.Errorf("sent %q, want one id", ids)
@@ -46,7 +47,7 @@ func TestLIF01_KilledWorkerIsReconciled(t *testing.T) {
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.work(time.Hour)
 		r.wantRuns("k", 0)
-		r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("k"), store.StateCompleted)
 		r.cloud.wantEmpty()
 	})
 }

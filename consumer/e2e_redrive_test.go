@@ -12,8 +12,10 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // OPS-01: dead letters of each kind are redriven after a fix. Failed attempts run again, completed operations are
@@ -69,15 +71,15 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		}
 		r.cloud.keyed("settled", `{"amount":1}`) // its producer sends it again before the redrive
 		elapse(5 * time.Second)
-		r.cloud.wantState(keyOf("settled"), dedupe.StateCompleted)
-		_, err := operator.Override(t.Context(), w.Ledger(), seen(t, w.Ledger(), keyOf("declined")), dedupe.Override{
-			Action: dedupe.ActionRelease, Operator: "ops", Reason: "the account was opened", Resend: "ops",
+		r.cloud.wantState(keyOf("settled"), store.StateCompleted)
+		_, err := operator.Override(t.Context(), w.Ledger(), seen(t, w.Ledger(), keyOf("declined")), rules.Override{
+			Action: rules.ActionRelease, Operator: "ops", Reason: "the account was opened", Resend: "ops",
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, id := range []string{"paid", "unpaid"} {
-			r.cloud.wantState(keyOf(id), dedupe.StateUnknown)
+			r.cloud.wantState(keyOf(id), store.StateUnknown)
 		}
 
 		r.cloud.redrive()
@@ -91,7 +93,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		} {
 			r.wantRuns(id, c.runs)
 			b.wantEffects(t, id, 1)
-			r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
+			r.cloud.wantState(keyOf(id), store.StateCompleted)
 			if e := last(id); e.Disposition != queue.Acked || e.Replayed != c.replayed {
 				t.Errorf("%s: told %+v, want it acked, replayed %v", id, e, c.replayed)
 			}
@@ -128,6 +130,6 @@ func TestOPS01_RedriveOfWhatNobodyKnows(t *testing.T) {
 			t.Error("nothing was asked meanwhile")
 		}
 		r.wantRuns("k", 1)
-		r.cloud.wantState(keyOf("k"), dedupe.StateUnknown)
+		r.cloud.wantState(keyOf("k"), store.StateUnknown)
 	})
 }

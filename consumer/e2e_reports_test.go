@@ -14,8 +14,12 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // redrive moves all dead letters back to the work queue, as the console's button does.
@@ -77,7 +81,7 @@ func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
 					}
 					w.stop()
 					for i := range n {
-						rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), dedupe.StateReleased)
+						rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateReleased)
 						if rec.Attempt != 0 || rec.NeedsAttention != 0 {
 							t.Errorf(
 								"record %s at attempt %d, troubled %b: want the attempt given back and nobody alarmed",
@@ -92,7 +96,7 @@ func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
 					r.work(10 * time.Second)
 					for i := range n {
 						id := fmt.Sprint("k", i)
-						r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
+						r.cloud.wantState(keyOf(id), store.StateCompleted)
 						r.wantRuns(id, 2)
 					}
 					r.cloud.wantEmpty()
@@ -106,18 +110,18 @@ func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
 func (r *rig) elsewhere(id string) (end func(error)) {
 	r.t.Helper()
 	l := r.consumer().Ledger()
-	req, err := l.Request(keyOf(id), []byte(`{"amount":1}`))
+	req, err := ledgertest.Engine(l).Request(keyOf(id), []byte(`{"amount":1}`))
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	a, err := l.Claim(r.t.Context(), req)
+	a, err := ledgertest.Engine(l).Claim(r.t.Context(), req)
 	if err != nil || a.Outcome != dedupe.OutcomeClaimed {
 		r.t.Fatalf("claim elsewhere: %v, %v", a.Outcome, err)
 	}
 	return func(how error) {
-		a.Operation.Run(r.t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.JSONResult("elsewhere"), how
-		}, dedupe.RunOptions{})
+		ledgertest.Run(r.t.Context(), a.Operation, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return engine.JSONResult("elsewhere"), how
+		})
 	}
 }
 
@@ -139,7 +143,7 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 			}
 			r.wantRuns("k", runs)
 		}
-		decide := func(o dedupe.Override) {
+		decide := func(o rules.Override) {
 			t.Helper()
 			o.Operator, o.Reason, o.Resend = "ops", "a test", "ops"
 			if _, err := operator.Override(t.Context(), w.Ledger(), seen(t, w.Ledger(), key), o); err != nil {
@@ -154,17 +158,17 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 		elapse(2 * time.Minute) // the copy that met it in progress comes back
 		r.cloud.wantEmpty()
 
-		decide(dedupe.Override{Action: dedupe.ActionRelease})
+		decide(rules.Override{Action: rules.ActionRelease})
 		step("released by an operator", dedupe.OutcomeClaimed, queue.Acked, 1)
 		step("completed here", dedupe.OutcomeReplay, queue.Acked, 1)
 
-		decide(dedupe.Override{Action: dedupe.ActionRelease})
+		decide(rules.Override{Action: rules.ActionRelease})
 		end = r.elsewhere("k")
 		end(errPlain)
-		r.cloud.wantState(key, dedupe.StateUnknown)
+		r.cloud.wantState(key, store.StateUnknown)
 		step("unknown", dedupe.OutcomePending, queue.Nacked, 1)
 		_, err := operator.Resolve(t.Context(), w.Ledger(), seen(t, w.Ledger(), key),
-			"ops", "asked the provider", dedupe.StateCompleted, nil)
+			"ops", "asked the provider", store.StateCompleted, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -177,7 +181,7 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 		rec := r.cloud.record(key)
 		elapse(time.Until(rec.ExpiresAt) - time.Minute)
 		step("a minute before it expires", dedupe.OutcomeReplay, queue.Acked, 1)
-		elapse(time.Minute + 2*w.Ledger().Rules().SkewMargin)
+		elapse(time.Minute + 2*ledgertest.Engine(w.Ledger()).Rules().SkewMargin)
 		step("after it expired", dedupe.OutcomeClaimed, queue.Acked, 2)
 		r.cloud.wantEmpty()
 	})
@@ -221,15 +225,15 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 			t.Fatalf("dead letters %v, want two exhausted, one failed, one pending", reasons)
 		}
 		r.wantRuns("exhausted", 3)
-		rec := r.cloud.wantState(keyOf("exhausted"), dedupe.StateReleased)
-		if rec.NeedsAttention&dedupe.AttentionExhausted == 0 {
+		rec := r.cloud.wantState(keyOf("exhausted"), store.StateReleased)
+		if rec.NeedsAttention&store.AttentionExhausted == 0 {
 			t.Error("the exhausted one is not on the operators' list")
 		}
 
 		mended.Store(true)
 		r.cloud.keyed("settled", `{"amount":1}`) // its producer sends it again before the redrive
 		elapse(5 * time.Second)
-		r.cloud.wantState(keyOf("settled"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("settled"), store.StateCompleted)
 		r.wantRuns("settled", 4)
 
 		r.cloud.redrive()
@@ -238,7 +242,7 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		if e := last("exhausted"); e.Disposition != queue.Acked || !e.Ran || e.Replayed {
 			t.Errorf("exhausted: told %+v, want it run and acked", e)
 		}
-		if rec := r.cloud.wantState(keyOf("exhausted"), dedupe.StateCompleted); rec.NeedsAttention != 0 {
+		if rec := r.cloud.wantState(keyOf("exhausted"), store.StateCompleted); rec.NeedsAttention != 0 {
 			t.Error("the completed one is still on the operators' list")
 		}
 		r.wantRuns("exhausted", 4)
@@ -260,20 +264,20 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		}
 
 		l := w.Ledger()
-		if _, err := operator.Override(t.Context(), l, seen(t, l, keyOf("declined")), dedupe.Override{
-			Action: dedupe.ActionRelease, Operator: "ops", Reason: "the account was opened", Resend: "ops",
+		if _, err := operator.Override(t.Context(), l, seen(t, l, keyOf("declined")), rules.Override{
+			Action: rules.ActionRelease, Operator: "ops", Reason: "the account was opened", Resend: "ops",
 		}); err != nil {
 			t.Fatal(err)
 		}
 		_, err := operator.Resolve(t.Context(), l, seen(t, l, keyOf("unknown")),
-			"ops", "charged, says the provider", dedupe.StateCompleted, nil)
+			"ops", "charged, says the provider", store.StateCompleted, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		r.cloud.redrive()
 		elapse(2 * time.Hour)
 		r.wantRuns("declined", 2)
-		r.cloud.wantState(keyOf("declined"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("declined"), store.StateCompleted)
 		if e := last("unknown"); !e.Replayed || e.Disposition != queue.Acked {
 			t.Errorf("unknown: told %+v, want the outcome replayed", e)
 		}

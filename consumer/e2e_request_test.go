@@ -16,8 +16,10 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // FPR-13: a fresh process gets the same key with the same request and with another one, in both orders, in every state.
@@ -25,20 +27,20 @@ func TestFPR13_KeyReusedForAnotherRequest(t *testing.T) {
 	same, other := `{"amount":1}`, `{"amount":2}`
 	for _, c := range []struct {
 		name   string
-		state  dedupe.State
+		state  store.State
 		handle func(context.Context, *dedupe.Operation, order) (string, error)
 	}{
-		{"in progress elsewhere", dedupe.StateInProgress, nil},
-		{"completed", dedupe.StateCompleted, nil},
-		{"failed", dedupe.StateFailed, func(context.Context, *dedupe.Operation, order) (string, error) {
+		{"in progress elsewhere", store.StateInProgress, nil},
+		{"completed", store.StateCompleted, nil},
+		{"failed", store.StateFailed, func(context.Context, *dedupe.Operation, order) (string, error) {
 			return "", dedupe.Permanent(errors.New("declined"))
 		}},
-		{"released", dedupe.StateReleased, func(context.Context, *dedupe.Operation, order) (string, error) {
+		{"released", store.StateReleased, func(context.Context, *dedupe.Operation, order) (string, error) {
 			return "", dedupe.RetryAfter(errPlain, time.Hour)
 		}},
 	} {
 		for _, bodies := range [][]string{{same, other}, {other, same}} {
-			if c.state == dedupe.StateReleased {
+			if c.state == store.StateReleased {
 				bodies = []string{other} // the same request may run again
 			}
 			t.Run(fmt.Sprintf("%s, then %s", c.name, bodies[0]), func(t *testing.T) {
@@ -53,7 +55,7 @@ func TestFPR13_KeyReusedForAnotherRequest(t *testing.T) {
 						}
 					}
 					runs := 1
-					if c.state == dedupe.StateInProgress {
+					if c.state == store.StateInProgress {
 						die(t, r, "k")
 						runs = 0
 					} else {
@@ -134,11 +136,11 @@ func TestFPR16_ExcludingEverythingIsRefused(t *testing.T) {
 // once.
 func TestFPR19_CorrectedMessage(t *testing.T) {
 	bad, fixed := `{"amount":0}`, `{"amount":5}`
-	for _, state := range []dedupe.State{dedupe.StateCompleted, dedupe.StateFailed} {
+	for _, state := range []store.State{store.StateCompleted, store.StateFailed} {
 		t.Run(state.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				r.handle = func(_ context.Context, _ *dedupe.Operation, o order) (string, error) {
-					if o.Amount == 0 && state == dedupe.StateFailed {
+					if o.Amount == 0 && state == store.StateFailed {
 						return "", dedupe.Permanent(errors.New("no amount"))
 					}
 					return fmt.Sprint("paid ", o.Amount), nil
@@ -152,8 +154,8 @@ func TestFPR19_CorrectedMessage(t *testing.T) {
 				r.cloud.wantDead(deadletter.KeyReuse, fixed)
 				r.wantRuns("k", 1)
 				r.cloud.keyed("k-2", fixed) // a new key
-				_, err := operator.Override(t.Context(), w.Ledger(), seen(t, w.Ledger(), keyOf("k")), dedupe.Override{
-					Action: dedupe.ActionForget, Operator: "anna", Reason: "wrong amount", Resend: "the shop",
+				_, err := operator.Override(t.Context(), w.Ledger(), seen(t, w.Ledger(), keyOf("k")), rules.Override{
+					Action: rules.ActionForget, Operator: "anna", Reason: "wrong amount", Resend: "the shop",
 				})
 				if err != nil {
 					t.Fatal(err)
@@ -164,7 +166,7 @@ func TestFPR19_CorrectedMessage(t *testing.T) {
 				w.stop()
 				r.wantRuns("k", 2)
 				r.wantRuns("k-2", 1)
-				rec := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+				rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
 				if rec.Result == nil || string(rec.Result.Body) != `"paid 5"` {
 					t.Errorf("record %+v, want the corrected result", rec)
 				}
@@ -287,8 +289,8 @@ func TestKEY08_OneEventForTwoConsumers(t *testing.T) {
 		w2.stop()
 		charge.wantRuns("k", 1)
 		email.wantRuns("k", 1)
-		charge.cloud.wantState(keyOf("k"), dedupe.StateFailed)
-		email.cloud.wantState(dedupe.Key{Operation: "email", ID: "k"}, dedupe.StateCompleted)
+		charge.cloud.wantState(keyOf("k"), store.StateFailed)
+		email.cloud.wantState(dedupe.Key{Operation: "email", ID: "k"}, store.StateCompleted)
 		email.cloud.wantEmpty()
 	})
 }

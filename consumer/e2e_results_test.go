@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // returns runs a worker whose handler returns a result's bytes, and gives it the same message twice.
@@ -85,7 +86,7 @@ func TestDDB12_ResultThatNoItemHolds(t *testing.T) {
 				r.cfg.Ledger.MaxResult = c.bound
 				id, body := strings.Repeat("k", 255), noise(c.size)
 				r.returns(id, body)
-				rec := r.cloud.wantState(keyOf(id), dedupe.StateCompleted)
+				rec := r.cloud.wantState(keyOf(id), store.StateCompleted)
 				got, err := r.consumer().Ledger().Result(t.Context(), rec)
 				if err != nil || (got.Omitted == "") != c.kept || c.kept != (string(got.Body) == string(body)) {
 					t.Errorf("got %d bytes, left out for %q, %v; want them kept: %v",

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-12: twenty handlers that a shutdown cancels after their effect began, or may have. They are neither failed nor
@@ -53,7 +54,7 @@ func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 					}
 					w.stop()
 					for i := range n {
-						if rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), dedupe.StateUnknown); rec.Attempt != 0 {
+						if rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateUnknown); rec.Attempt != 0 {
 							t.Errorf("%s: %d attempts are counted, want the one given back", rec.Key.ID, rec.Attempt)
 						}
 					}
@@ -67,7 +68,7 @@ func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 						if paid(i) {
 							runs = 1
 						}
-						if rec := r.cloud.wantState(keyOf(id), dedupe.StateCompleted); rec.Attempt != runs-1 {
+						if rec := r.cloud.wantState(keyOf(id), store.StateCompleted); rec.Attempt != runs-1 {
 							t.Errorf("%s: %d attempts are counted, want %d", id, rec.Attempt, runs-1)
 						}
 						r.wantRuns(id, runs)

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // notification is a message as SNS delivers it without raw delivery.
@@ -49,7 +50,7 @@ func TestSQS14_NotificationAndRawMessageAreOne(t *testing.T) {
 				first := sends[0]()
 				w := r.start()
 				elapse(5 * time.Second)
-				digest := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted).Fingerprint
+				digest := r.cloud.wantState(keyOf("k"), store.StateCompleted).Fingerprint
 				second := sends[1]()
 				elapse(5 * time.Second)
 				w.stop()

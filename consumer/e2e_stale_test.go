@@ -7,7 +7,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-22: a result holds a URL that is valid for 15 minutes, and the window is 24 hours. Duplicates after 5, 16 and 60
@@ -19,8 +21,8 @@ func TestLIF22_AResultThatExpiresBeforeItsRecordInTheCloud(t *testing.T) {
 				r.cfg.Ledger.Window, r.cfg.AcceptShortWindow = 24*time.Hour, "as in the report"
 				if fresh {
 					r.cfg.Ledger.Results = keeper(t, results.Config{
-						Regenerate: func(context.Context, dedupe.Record) (dedupe.Result, error) {
-							return dedupe.JSONResult("fresh"), nil
+						Regenerate: func(context.Context, store.Record) (dedupe.Result, error) {
+							return engine.JSONResult("fresh"), nil
 						},
 					})
 				}
@@ -38,7 +40,7 @@ func TestLIF22_AResultThatExpiresBeforeItsRecordInTheCloud(t *testing.T) {
 					if e := r.first(id); !e.Replayed || e.Disposition != queue.Acked {
 						t.Errorf("after %v: told %+v, want it answered by replay", after, e)
 					}
-					res, err := w.Ledger().Result(t.Context(), r.cloud.wantState(keyOf("k"), dedupe.StateCompleted))
+					res, err := w.Ledger().Result(t.Context(), r.cloud.wantState(keyOf("k"), store.StateCompleted))
 					switch stale := after > 15*time.Minute; {
 					case !stale && (err != nil || string(res.Body) != `"signed"`):
 						t.Errorf("after %v: got %s, %v, want the stored result", after, res.Body, err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // wakings are what a worker may do that was stopped in its handler past its lease.
@@ -89,13 +90,13 @@ func TestLIF18_StalledWorkerWakesAfterAReconciliation(t *testing.T) {
 					plug.pull()
 					b := r.start()
 					elapse(10 * time.Minute)
-					before := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+					before := r.cloud.wantState(keyOf("k"), store.StateCompleted)
 					plug.put()
 					close(s.woken)
 					elapse(10 * time.Minute)
 					a.stop()
 					b.stop()
-					rec := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+					rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
 					if rec.Revision != before.Revision || rec.Result == nil || string(rec.Result.Body) != `"RB"` {
 						t.Errorf("record %+v, want it as B left it", rec)
 					}
@@ -127,14 +128,14 @@ func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
 				plug.pull()
 				second := r.start()
 				elapse(10 * time.Minute)
-				before := r.cloud.wantState(keyOf("k"), dedupe.StateInProgress)
+				before := r.cloud.wantState(keyOf("k"), store.StateInProgress)
 				if before.Attempt != 2 {
 					t.Fatalf("attempt %d is in progress, want the second", before.Attempt)
 				}
 				plug.put()
 				close(s.woken)
 				elapse(2 * time.Minute)
-				after := r.cloud.wantState(keyOf("k"), dedupe.StateInProgress)
+				after := r.cloud.wantState(keyOf("k"), store.StateInProgress)
 				if after.Owner != before.Owner || after.Attempt != 2 ||
 					after.Fence != before.Fence || after.LockedUntil.Before(time.Now()) {
 					t.Errorf("record %+v, want the second attempt's with its lease running", after)
@@ -142,7 +143,7 @@ func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
 				elapse(20 * time.Minute)
 				first.stop()
 				second.stop()
-				rec := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+				rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
 				if rec.Result == nil || string(rec.Result.Body) != `"RB"` {
 					t.Errorf("the result is %+v, want the second attempt's", rec.Result)
 				}

@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // DDB-01: the claim's put is applied and its answer lost; the SDK's own repeat fails its condition against it.
@@ -33,7 +34,7 @@ func TestDDB01_LostAnswerOfTheClaim(t *testing.T) {
 				if len(es) != 1 || es[0].Outcome != dedupe.OutcomeClaimed || es[0].Disposition != queue.Acked {
 					t.Errorf("told %+v, want one run, not a rival", es)
 				}
-				if rec := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted); rec.Attempt != 1 {
+				if rec := r.cloud.wantState(keyOf("k"), store.StateCompleted); rec.Attempt != 1 {
 					t.Errorf("%d attempts are counted, want 1", rec.Attempt)
 				}
 				r.cloud.wantEmpty()
@@ -52,7 +53,7 @@ func TestDDB01_LostAnswerOfTheCompletion(t *testing.T) {
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.work(5 * time.Minute)
 		r.wantRuns("k", 1)
-		r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+		r.cloud.wantState(keyOf("k"), store.StateCompleted)
 		r.cloud.wantEmpty()
 	})
 }
@@ -66,10 +67,10 @@ func TestDDB04_ExpiredItemStillThere(t *testing.T) {
 		r.work(time.Second)
 		elapse(15*day + time.Minute) // the window, its margins and the rounding up
 		if rec, err := r.consumer().Ledger().Load(t.Context(), keyOf("k")); err != nil ||
-			rec.State != dedupe.StateAbsent {
+			rec.State != store.StateAbsent {
 			t.Errorf("the lookup says %s, %v, want not found", rec.State, err)
 		}
-		if rec := r.cloud.record(keyOf("k")); rec.State != dedupe.StateCompleted {
+		if rec := r.cloud.record(keyOf("k")); rec.State != store.StateCompleted {
 			t.Fatalf("the item is %s, want it to be there still", rec.State)
 		}
 		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
@@ -82,7 +83,7 @@ func TestDDB04_ExpiredItemStillThere(t *testing.T) {
 		one.stop()
 		two.stop()
 		r.wantRuns("k", 2)
-		rec := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+		rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
 		if rec.Attempt != 1 || rec.Result == nil || string(rec.Result.Body) != `"again"` {
 			t.Errorf("record %+v, want a new one", rec)
 		}

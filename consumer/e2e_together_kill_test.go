@@ -15,6 +15,7 @@ import (
 	ddb "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -158,7 +159,7 @@ func TestTogetherOfAKilledWorker(t *testing.T) {
 				elapse(time.Minute)
 				w.stop()
 				r.wantRuns("k", c.runs)
-				r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+				r.cloud.wantState(keyOf("k"), store.StateCompleted)
 				r.cloud.wantBalance("7")
 				r.cloud.wantEmpty()
 			})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // S15, DDB-01: the handler's only effect is a write in the completion's transaction. However often answers are lost it
@@ -28,7 +29,7 @@ func TestDDB01_TogetherWhoseAnswersAreLost(t *testing.T) {
 			r.cloud.keyed("k", `{"amount":1}`)
 			r.work(5 * time.Minute)
 			r.wantRuns("k", 1)
-			r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+			r.cloud.wantState(keyOf("k"), store.StateCompleted)
 			r.cloud.wantBalance("7")
 			r.cloud.wantEmpty()
 		})

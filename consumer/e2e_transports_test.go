@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 const overSQS, overKafka = "SQS", "Kafka"
@@ -165,7 +166,7 @@ func (b *both) wantFirst(transport string, keys ...string) {
 			b.t.Errorf("%s ran over %q and was replayed over %q, want one of each; first %q",
 				key, b.ran[key], b.replayed[key], transport)
 		}
-		b.wantState(keyOf(key), dedupe.StateCompleted)
+		b.wantState(keyOf(key), store.StateCompleted)
 	}
 }
 
@@ -185,8 +186,8 @@ func TestOneRequestHasOneFingerprintOverTwoTransports(t *testing.T) {
 				b.toTopic(body, "two")
 				elapse(time.Minute)
 				stop()
-				one := b.wantState(keyOf("one"), dedupe.StateCompleted)
-				two := b.wantState(keyOf("two"), dedupe.StateCompleted)
+				one := b.wantState(keyOf("one"), store.StateCompleted)
+				two := b.wantState(keyOf("two"), store.StateCompleted)
 				if one.Fingerprint == "" || one.Fingerprint != two.Fingerprint {
 					t.Errorf("got the fingerprint %q over SQS and %q over Kafka, want the same",
 						one.Fingerprint, two.Fingerprint)

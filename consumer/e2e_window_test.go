@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // OPS-07: outcomes are remembered for 15 minutes, but a message can come back for 4 days, and from the dead-letter
@@ -146,7 +147,7 @@ func TestOPS07_ExpiryCountsFromTheCompletion(t *testing.T) {
 		r.cloud.keyed("k", `{"amount":1}`)
 		w := r.start()
 		elapse(20 * time.Minute)
-		rec := r.cloud.wantState(keyOf("k"), dedupe.StateCompleted)
+		rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
 		if rec.ExpiresAt.Before(began.Add(25 * time.Minute)) {
 			t.Errorf("the record expires %v after the claim, want 15 minutes after its completion at 10",
 				rec.ExpiresAt.Sub(began))

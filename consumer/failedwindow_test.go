@@ -7,6 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-07: a failure is replayed for as long as failures are remembered and not longer; what may be retried was never
@@ -27,7 +28,7 @@ func TestLIF07_FailuresAreForgottenSooner(t *testing.T) {
 		w := r.start()
 		elapse(30 * time.Minute)
 		r.wantRuns("transient", 2)
-		r.wantState("transient", dedupe.StateCompleted)
+		r.wantState("transient", store.StateCompleted)
 		r.wantDead("m-declined", deadletter.Failed)
 		r.queue.redrive()
 		elapse(time.Minute)
@@ -38,6 +39,6 @@ func TestLIF07_FailuresAreForgottenSooner(t *testing.T) {
 		elapse(time.Minute)
 		w.stop()
 		r.wantRuns("declined", 2)
-		r.wantState("declined", dedupe.StateCompleted)
+		r.wantState("declined", store.StateCompleted)
 	})
 }

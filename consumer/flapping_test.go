@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A store that accepts reads but refuses writes counts as one outage, although every ping succeeds. The outage is
@@ -19,7 +19,7 @@ func TestWritesAloneFailingIsOneFault(t *testing.T) {
 		for i := range 5 {
 			r.queue.send(message(fmt.Sprint("k", i), `{"amount":1}`))
 		}
-		r.store.script(func(call, _ string, _ dedupe.Record) error {
+		r.store.script(func(call, _ string, _ store.Record) error {
 			if call != "load" {
 				return errBroken
 			}

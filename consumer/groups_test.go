@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -443,8 +444,8 @@ func TestPendingSkipIsForGroupsOnly(t *testing.T) {
 			t.Errorf("dead letter %+v, want what to do, the key and the attempts", d.Disposal)
 		}
 		rec := r.store.record(keyOf("bad-head"))
-		if rec.State != dedupe.StateUnknown ||
-			rec.NeedsAttention&dedupe.AttentionUnknown == 0 || rec.AttentionAt.IsZero() {
+		if rec.State != store.StateUnknown ||
+			rec.NeedsAttention&store.AttentionUnknown == 0 || rec.AttentionAt.IsZero() {
 			t.Errorf("record %+v, want it unknown and listed", rec)
 		}
 		r.wantRuns("next", 1)

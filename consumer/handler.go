@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/jsonvalue"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -18,7 +19,7 @@ import (
 // and [dedupe.RetryAfter]. A source may cap the delay of a retry. SQS allows 12 hours.
 type Handler struct {
 	format fingerprint.Format
-	decode func(*queue.Message) (dedupe.Handler, error)
+	decode func(*queue.Message) (engine.Handler, error)
 }
 
 // JSON makes a handler for bodies that are one JSON value each. The result of f is stored as JSON.
@@ -60,31 +61,31 @@ func Decode[T, R any](
 	if decode == nil || f == nil {
 		return Handler{} // New reports it.
 	}
-	return Handler{format: fingerprint.Raw, decode: func(m *queue.Message) (dedupe.Handler, error) {
+	return Handler{format: fingerprint.Raw, decode: func(m *queue.Message) (engine.Handler, error) {
 		sent := m.Body
 		m.Body = bytes.Clone(sent) // The decoder may decrypt in place, but the original is needed again.
 		v, err := decode(m)
 		m.Body = sent
-		if err != nil && dedupe.AsksForRetry(err) {
+		if err != nil && engine.AsksForRetry(err) {
 			return failedDecoding(err), nil
 		}
 		if err != nil {
 			return nil, err
 		}
-		return func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			r, err := f(ctx, op, v)
+		return func(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
+			r, err := f(ctx, (*dedupe.Operation)(op), v)
 			if err != nil {
 				return dedupe.Result{}, err
 			}
-			return dedupe.JSONResult(r), nil
+			return engine.JSONResult(r), nil
 		}, nil
 	}}
 }
 
 // failedDecoding stands in for the handler of a message that could not be decoded.
 // The record then counts and bounds the attempts, as for any other failure.
-func failedDecoding(err error) dedupe.Handler {
-	return func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+func failedDecoding(err error) engine.Handler {
+	return func(context.Context, *engine.Operation) (dedupe.Result, error) {
 		return dedupe.Result{}, dedupe.NotCommitted(fmt.Errorf("decoding the message: %w", err))
 	}
 }
@@ -94,11 +95,11 @@ func Raw(f func(ctx context.Context, op *dedupe.Operation, m *queue.Message) (de
 	if f == nil {
 		return Handler{} // New reports it.
 	}
-	return Handler{format: fingerprint.Raw, decode: func(m *queue.Message) (dedupe.Handler, error) {
-		return func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+	return Handler{format: fingerprint.Raw, decode: func(m *queue.Message) (engine.Handler, error) {
+		return func(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
 			defer func(sent []byte) { m.Body = sent }(m.Body)
 			m.Body = bytes.Clone(m.Body) // f may change it, but the message runs again after an outage.
-			return f(ctx, op, m)
+			return f(ctx, (*dedupe.Operation)(op), m)
 		}, nil
 	}}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Visibility 30 s, handlers of ten minutes: nothing is delivered twice, neither what runs nor what waits.
@@ -219,7 +220,7 @@ func TestCompletedIsAckedAlthoughTheMessageWasLost(t *testing.T) {
 		if e := r.first("m-k"); e.Disposition != queue.Acked {
 			t.Errorf("told %+v, want it acked", e)
 		}
-		r.wantState("k", dedupe.StateCompleted)
+		r.wantState("k", store.StateCompleted)
 	})
 }
 
@@ -340,7 +341,7 @@ func TestHoldThatEndsDuringTheClaim(t *testing.T) {
 				r.store.mu.Unlock()
 				elapse(15 * time.Second)
 				r.wantRuns("k", 0)
-				r.wantState("k", dedupe.StateReleased)
+				r.wantState("k", store.StateReleased)
 				w.stop()
 			})
 		})

@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // hang makes the handlers of keys that begin with "deaf" lose their messages and ignore that, until release is called.
@@ -51,7 +52,7 @@ func TestHandlerLeftBehindKeepsItsLeaseButNotItsSlot(t *testing.T) {
 		release()
 		elapse(time.Hour)
 		r.wantRuns("deaf", 1)
-		r.wantState("deaf", dedupe.StateCompleted)
+		r.wantState("deaf", store.StateCompleted)
 		r.wantEmpty()
 	})
 }
@@ -82,7 +83,7 @@ func TestOutcomeIsWrittenEvenAfterRunHasReturned(t *testing.T) {
 		r.work(time.Second)
 		release()
 		elapse(time.Minute)
-		r.wantState("deaf0", dedupe.StateCompleted)
+		r.wantState("deaf0", store.StateCompleted)
 		if events := r.told("m-deaf0"); len(events) != 1 || events[0].Disposition != queue.Abandoned {
 			t.Errorf("got %+v, want one event: abandoned", events)
 		}

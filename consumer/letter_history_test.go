@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A dead letter tells its operation's history, so that whoever opens it needs no second place to look.
@@ -18,28 +19,28 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 		end     error
 		steps   []string // begun
 		reason  string
-		state   dedupe.State
+		state   store.State
 		open    string
 		tries   int
 		redrive string
 	}{
 		"failed": {
-			dedupe.Permanent(errPlain), nil, deadletter.Failed, dedupe.StateFailed, "", 1, "release the record first",
+			dedupe.Permanent(errPlain), nil, deadletter.Failed, store.StateFailed, "", 1, "release the record first",
 		},
 		"exhausted": {
-			errPlain, nil, deadletter.Exhausted, dedupe.StateReleased, "", 3, "back to its queue to run it again",
+			errPlain, nil, deadletter.Exhausted, store.StateReleased, "", 3, "back to its queue to run it again",
 		},
 		"not committed": {
 			dedupe.NotCommitted(errPlain),
 			[]string{"charge"},
 			deadletter.Exhausted,
-			dedupe.StateReleased, "", 3, "to run it again",
+			store.StateReleased, "", 3, "to run it again",
 		},
 		"unknown": {
 			errPlain,
 			[]string{"reserve", "charge"},
 			deadletter.Pending,
-			dedupe.StateUnknown, "reserve,charge", 1, "resolve the record",
+			store.StateUnknown, "reserve,charge", 1, "resolve the record",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -79,13 +80,13 @@ func TestDeadLetterOfARefusalSaysWhatToDo(t *testing.T) {
 		r.store.put(r.abandoned("k", dedupe.Rerun, 1))
 		r.queue.send(queue.Message{ID: "keyless", Body: []byte(`{}`)}, message("k", `{"amount":2}`))
 		r.work(time.Minute)
-		if d := r.wantDead("keyless", deadletter.MissingKey); d.State != dedupe.StateAbsent ||
+		if d := r.wantDead("keyless", deadletter.MissingKey); d.State != store.StateAbsent ||
 			!strings.Contains(d.Redrive, "correct the producer") {
 			t.Errorf("dead letter %+v", d.Disposal)
 		}
 		// Of another request's record nothing is told but its state.
 		d := r.wantDead("m-k", deadletter.KeyReuse)
-		if d.State != dedupe.StateInProgress || d.Steps != "" ||
+		if d.State != store.StateInProgress || d.Steps != "" ||
 			!d.FirstAttemptAt.IsZero() || !strings.Contains(d.Redrive, "new key") {
 			t.Errorf("dead letter %+v", d.Disposal)
 		}

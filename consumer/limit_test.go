@@ -134,17 +134,14 @@ type rashLimit struct {
 	fails int32
 }
 
-func (c *rashLimit) Limit(next consumer.Process) consumer.Process {
-	return func(j *consumer.Job) queue.Disposal {
-		if j.Event.Limited {
-			return next(j)
-		}
-		if c.calls.Add(1) <= c.fails {
-			panic("not ready")
-		}
-		j.Event.Limited = true
-		return queue.Postpone(time.Second)
+func (*rashLimit) Free(string) bool { return false }
+func (*rashLimit) Made(string)      {}
+
+func (c *rashLimit) Reserve(string, time.Duration) (time.Duration, bool) {
+	if c.calls.Add(1) <= c.fails {
+		panic("not ready")
 	}
+	return time.Second, true
 }
 
 // A limit that lets all wait, or panics, holds up nothing: each message that waits has a place, and gives it back.

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/wrapper"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A LogInheritor is a source, store or sender that can use the consumer's logger.
@@ -65,7 +65,7 @@ type summary struct {
 	first sync.Once
 }
 
-func (j *Job) addToSummary(ctx context.Context) {
+func (j *job) addToSummary(ctx context.Context) {
 	switch e, s := &j.Event, &j.c.summary; {
 	case e.PathCheck:
 	case e.Disposition == queue.Acked && e.Ran:
@@ -77,14 +77,14 @@ func (j *Job) addToSummary(ctx context.Context) {
 		s.duplicates.Add(1)
 	case e.Disposition == queue.DeadLettered:
 		s.deadLettered.Add(1)
-	case j.history.State == dedupe.StateUnknown:
+	case j.history.State == store.StateUnknown:
 		s.unknown.Add(1)
 	default:
 		s.returned.Add(1)
 	}
 }
 
-func (j *Job) logDeadLetter(ctx context.Context, d queue.Disposal) {
+func (j *job) logDeadLetter(ctx context.Context, d queue.Disposal) {
 	args := []any{
 		"message_id", j.Message.ID, "key_hash", d.KeyHash, "reason", d.Reason, "attempts", d.Attempts,
 		"state", j.history.State.String(), "steps", j.history.Steps, "redrive", j.history.Redrive,

@@ -8,8 +8,8 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestUSR23_SourceInheritsTheLoggerUnlessItHasOne(t *testing.T) {
@@ -41,7 +41,7 @@ func TestUSR23_SourceInheritsTheLoggerUnlessItHasOne(t *testing.T) {
 }
 
 type inheritor struct {
-	dedupe.Store
+	store.Store
 	outbox.Sender
 
 	logger *slog.Logger

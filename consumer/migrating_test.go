@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // What docs/migrating.md advises for a table that another program kept: the handler asks it before the effect.
@@ -37,10 +38,10 @@ func TestHandlerAsksTheFormerTable(t *testing.T) {
 		if len(paid) != 1 || paid["new"] != 1 {
 			t.Errorf("paid %v, want the new one, once", paid)
 		}
-		r.wantState("new", dedupe.StateCompleted)
-		r.wantState("lost", dedupe.StateUnknown)
+		r.wantState("new", store.StateCompleted)
+		r.wantState("lost", store.StateUnknown)
 		rec := r.store.record(keyOf("done"))
-		if rec.State != dedupe.StateCompleted || rec.Result == nil || string(rec.Result.Body) != `"former receipt"` {
+		if rec.State != store.StateCompleted || rec.Result == nil || string(rec.Result.Body) != `"former receipt"` {
 			t.Errorf("got %+v, want it completed with the former result", rec)
 		}
 		r.wantRuns("done", 1)
@@ -66,7 +67,7 @@ func TestFormerMarkBeforeTheWorkLosesIt(t *testing.T) {
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(time.Minute)
 		r.wantRuns("k", 2)
-		r.wantState("k", dedupe.StateCompleted)
+		r.wantState("k", store.StateCompleted)
 		if worked != 0 {
 			t.Errorf("the work was done %d times: the page's warning is out of date", worked)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestFunctionsThatAreNil(t *testing.T) {
@@ -69,6 +70,6 @@ func TestHealthTellsOfUnwrittenOutcomes(t *testing.T) {
 			t.Errorf("health %+v, want nothing of it once it is written", h)
 		}
 		w.stop()
-		r.wantState("k", dedupe.StateCompleted)
+		r.wantState("k", store.StateCompleted)
 	})
 }

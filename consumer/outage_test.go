@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Claims fail for ten minutes: nothing runs, nothing more is received, what is held stays hidden, and no receive count
@@ -61,7 +62,7 @@ func TestOutageOfWritesBurnsNothing(t *testing.T) {
 		for i := range 20 {
 			r.queue.send(message(fmt.Sprint("k", i), `{"amount":1}`))
 		}
-		r.store.script(func(call, _ string, _ dedupe.Record) error {
+		r.store.script(func(call, _ string, _ store.Record) error {
 			if call != "load" {
 				return errBroken
 			}
@@ -120,7 +121,7 @@ func TestOutageDuringCompletion(t *testing.T) {
 		elapse(time.Minute)
 		w.stop()
 		r.wantRuns("k", 1)
-		r.wantState("k", dedupe.StateCompleted)
+		r.wantState("k", store.StateCompleted)
 		r.wantEmpty()
 		if n := len(r.queue.entry("m-k").receives); n != 1 {
 			t.Errorf("received %d times, want once", n)
@@ -151,7 +152,7 @@ func TestOutageDuringCompletionOutlivesTheLossOfTheMessage(t *testing.T) {
 		elapse(10 * time.Minute)
 		w.stop()
 		r.wantRuns("k", 1)
-		r.wantState("k", dedupe.StateCompleted)
+		r.wantState("k", store.StateCompleted)
 		r.wantEmpty()
 	})
 }
@@ -160,7 +161,7 @@ func TestOutageDuringCompletionOutlivesTheLossOfTheMessage(t *testing.T) {
 func TestDDB01_LostAnswersOfClaims(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		lost := 0
-		r.store.script(nil, func(call, _ string, _ dedupe.Record) error {
+		r.store.script(nil, func(call, _ string, _ store.Record) error {
 			if call == "swap in_progress" && lost < 2 {
 				lost++
 				return errBroken
@@ -181,7 +182,7 @@ func TestDDB01_LostAnswersOfClaims(t *testing.T) {
 func TestDDB19_ThrottledClaims(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		n := 0
-		r.store.script(func(string, string, dedupe.Record) error {
+		r.store.script(func(string, string, store.Record) error {
 			n++
 			if n%10 < 3 {
 				return errBroken
@@ -207,7 +208,7 @@ func TestDDB19_ThrottledClaims(t *testing.T) {
 // A record that cannot be read is one message's trouble, not the worker's.
 func TestUnreadableRecordStopsNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.store.script(func(_, id string, _ dedupe.Record) error {
+		r.store.script(func(_, id string, _ store.Record) error {
 			if strings.HasPrefix(id, "bad") {
 				return errBroken
 			}
@@ -240,7 +241,7 @@ func TestBrownOutOfOneKeyBurnsNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var out atomic.Bool
 		out.Store(true)
-		r.store.script(func(_, id string, _ dedupe.Record) error {
+		r.store.script(func(_, id string, _ store.Record) error {
 			if out.Load() && id == "hot" {
 				return errBroken
 			}
@@ -306,7 +307,7 @@ func TestProbeStartsAnewAfterAnOutage(t *testing.T) {
 func TestOPS04_OneErrorOnClaim(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		failed := 0
-		r.store.script(func(string, string, dedupe.Record) error {
+		r.store.script(func(string, string, store.Record) error {
 			if failed < 4 { // more than the ledger repeats by itself
 				failed++
 				return errBroken

@@ -11,6 +11,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-05: an ambiguous error makes the outcome unknown, an unsent request is retried, and a permanent error fails the
@@ -18,19 +20,19 @@ import (
 func TestLIF05_WhatErrorsProve(t *testing.T) {
 	for name, c := range map[string]struct {
 		err   error
-		state dedupe.State
+		state store.State
 		runs  int
 	}{
-		"deadline, wrapped":   {fmt.Errorf("charge: %w", context.DeadlineExceeded), dedupe.StateUnknown, 1},
-		"reset after a write": {fmt.Errorf("charge: %w", syscall.ECONNRESET), dedupe.StateUnknown, 1},
-		"504":                 {errors.New("status 504"), dedupe.StateUnknown, 1},
-		"500":                 {errors.New("status 500"), dedupe.StateUnknown, 1},
+		"deadline, wrapped":   {fmt.Errorf("charge: %w", context.DeadlineExceeded), store.StateUnknown, 1},
+		"reset after a write": {fmt.Errorf("charge: %w", syscall.ECONNRESET), store.StateUnknown, 1},
+		"504":                 {errors.New("status 504"), store.StateUnknown, 1},
+		"500":                 {errors.New("status 500"), store.StateUnknown, 1},
 		"refused": {
-			fmt.Errorf("dial: %w", dedupe.NotCommitted(syscall.ECONNREFUSED)), dedupe.StateCompleted, 2,
+			fmt.Errorf("dial: %w", dedupe.NotCommitted(syscall.ECONNREFUSED)), store.StateCompleted, 2,
 		},
-		"refused, joined":    {errors.Join(io.EOF, dedupe.NotCommitted(errPlain)), dedupe.StateCompleted, 2},
-		"permanent, wrapped": {fmt.Errorf("charge: %w", dedupe.Permanent(errPlain)), dedupe.StateFailed, 1},
-		"unknown, joined":    {errors.Join(io.EOF, dedupe.Unknown(errPlain)), dedupe.StateUnknown, 1},
+		"refused, joined":    {errors.Join(io.EOF, dedupe.NotCommitted(errPlain)), store.StateCompleted, 2},
+		"permanent, wrapped": {fmt.Errorf("charge: %w", dedupe.Permanent(errPlain)), store.StateFailed, 1},
+		"unknown, joined":    {errors.Join(io.EOF, dedupe.Unknown(errPlain)), store.StateUnknown, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -58,9 +60,9 @@ func TestLIF22_DuplicatesOfAResultThatIsNoLongerValid(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		made := 0
 		r.cfg.Ledger.Results = keeper(t, results.Config{
-			Regenerate: func(context.Context, dedupe.Record) (dedupe.Result, error) {
+			Regenerate: func(context.Context, store.Record) (dedupe.Result, error) {
 				made++
-				return dedupe.JSONResult("fresh"), nil
+				return engine.JSONResult("fresh"), nil
 			},
 		})
 		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {

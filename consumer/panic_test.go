@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-15: five messages, the third panics with a nil dereference.
@@ -40,14 +41,14 @@ func TestLIF15_PanicCostsItsMessageOnly(t *testing.T) {
 				extends, lease := r.queue.count("extend"), r.store.callsFor("k3")
 				for _, id := range []string{"k1", "k2", "k4", "k5"} {
 					r.wantRuns(id, 1)
-					r.wantState(id, dedupe.StateCompleted)
+					r.wantState(id, store.StateCompleted)
 				}
 				if mode == dedupe.Rerun {
 					r.wantRuns("k3", 2)
 					r.wantDead("m-k3", deadletter.Exhausted)
 				} else {
 					r.wantRuns("k3", 1)
-					r.wantState("k3", dedupe.StateUnknown)
+					r.wantState("k3", store.StateUnknown)
 				}
 				if e := r.first("m-k3"); !e.Panicked || !e.Ran {
 					t.Errorf("told %+v, want a panic", e)

@@ -17,7 +17,8 @@ import (
 	"github.com/claimonce/claimonce/consumer/pathcheck"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
-	store "github.com/claimonce/claimonce/store/memory"
+	"github.com/claimonce/claimonce/store"
+	db "github.com/claimonce/claimonce/store/memory"
 )
 
 func newCheck(t *testing.T, cfg pathcheck.Config) *pathcheck.Check {
@@ -35,7 +36,7 @@ func checkMessage(check *pathcheck.Check) queue.Message {
 }
 
 // await asks for a minute.
-func await(t *testing.T, check *pathcheck.Check, s dedupe.Store) (pathcheck.Arrival, error) {
+func await(t *testing.T, check *pathcheck.Check, s store.Store) (pathcheck.Arrival, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -251,7 +252,7 @@ func TestPathCheckSaysWhereToLook(t *testing.T) {
 // A worker that received the check but could not answer is distinguished from a missing worker.
 func TestPathCheckTellsOfAnAnswerOnItsWay(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.store.script(func(call, _ string, _ dedupe.Record) error {
+		r.store.script(func(call, _ string, _ store.Record) error {
 			if call == "swap completed" {
 				return errBroken
 			}
@@ -328,7 +329,7 @@ func TestPathCheckRefusesWhatCannotBeSent(t *testing.T) {
 // The path check also works with the in-memory queue and store.
 func TestPathCheckInMemory(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		queue, records := memory.New(memory.Config{}), store.New()
+		queue, records := memory.New(memory.Config{}), db.New()
 		w, err := consumer.New(operation, queue.Source(), records, consumer.JSON(r.run), consumer.Config{
 			OnAbandoned: dedupe.Reconcile, Tenant: consumer.TenantAttribute("Tenant"),
 		})

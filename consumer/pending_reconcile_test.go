@@ -10,6 +10,8 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // reconciling are settings that are due soon: 30 s after the end of the lease.
@@ -50,7 +52,7 @@ func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
 				r.queue.send(message("k", `{"amount":1}`))
 				r.work(12 * time.Hour)
 				r.wantRuns("k", 1)
-				r.wantState("k", dedupe.StateCompleted)
+				r.wantState("k", store.StateCompleted)
 				r.wantEmpty()
 				got := r.queue.entry("m-k").receives
 				if len(got) != len(asked)+1 || len(asked) != c.unknown+1 {
@@ -78,9 +80,9 @@ func TestRedeliveryTellsTheReconciler(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		req, err := dead.Request(keyOf("k"), []byte(`{"amount":1}`))
+		req, err := ledgertest.Engine(dead).Request(keyOf("k"), []byte(`{"amount":1}`))
 		if err == nil {
-			_, err = dead.Claim(t.Context(), req)
+			_, err = ledgertest.Engine(dead).Claim(t.Context(), req)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -93,7 +95,7 @@ func TestRedeliveryTellsTheReconciler(t *testing.T) {
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(10 * time.Minute)
 		r.wantRuns("k", 0)
-		r.wantState("k", dedupe.StateCompleted)
+		r.wantState("k", store.StateCompleted)
 		r.wantEmpty()
 	})
 }
@@ -119,7 +121,7 @@ func TestPendingBacksOffWhereNobodyAsks(t *testing.T) {
 		elapse(3 * time.Hour)
 		w.stop()
 		r.wantDead("m-k", deadletter.Pending)
-		r.wantState("k", dedupe.StateUnknown)
+		r.wantState("k", store.StateUnknown)
 	})
 }
 

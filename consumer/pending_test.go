@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
@@ -22,7 +23,7 @@ func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
 		w := r.start()
 		elapse(23 * time.Hour)
 		r.wantRuns("k", 1)
-		r.wantState("k", dedupe.StateUnknown)
+		r.wantState("k", store.StateUnknown)
 		if dead := r.queue.letters(); len(dead) != 0 {
 			t.Errorf("dead letters %+v within the bound", dead)
 		}
@@ -38,8 +39,8 @@ func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
 			t.Errorf("dead letter %+v, want the cause and what to do", d.Disposal)
 		}
 		rec := r.store.record(keyOf("k"))
-		if rec.NeedsAttention&dedupe.AttentionUnknown == 0 ||
-			rec.AttentionAt.IsZero() || rec.State != dedupe.StateUnknown {
+		if rec.NeedsAttention&store.AttentionUnknown == 0 ||
+			rec.AttentionAt.IsZero() || rec.State != store.StateUnknown {
 			t.Errorf("record %+v, want it unknown and listed", rec)
 		}
 		r.pendingDelays()
@@ -79,7 +80,7 @@ func TestPendingIsListedBeforeItIsDeadLettered(t *testing.T) {
 }
 
 func TestPendingThatIsSettledRunsOrReplays(t *testing.T) {
-	for _, to := range []dedupe.State{dedupe.StateCompleted, dedupe.StateReleased} {
+	for _, to := range []store.State{store.StateCompleted, store.StateReleased} {
 		t.Run(to.String(), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.cfg.OnAbandoned = dedupe.Reconcile
@@ -100,11 +101,11 @@ func TestPendingThatIsSettledRunsOrReplays(t *testing.T) {
 				elapse(3 * time.Hour)
 				w.stop()
 				want := 1
-				if to == dedupe.StateReleased {
+				if to == store.StateReleased {
 					want = 2
 				}
 				r.wantRuns("k", want)
-				r.wantState("k", dedupe.StateCompleted)
+				r.wantState("k", store.StateCompleted)
 				r.wantEmpty()
 			})
 		})
@@ -132,7 +133,7 @@ func TestRerunUnlessBegunFollowsTheMark(t *testing.T) {
 				r.work(time.Hour)
 				if begins {
 					r.wantRuns("k", 1)
-					r.wantState("k", dedupe.StateUnknown)
+					r.wantState("k", store.StateUnknown)
 					return
 				}
 				r.wantRuns("k", 2)

@@ -11,14 +11,16 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
-// processor implements [queue.Processor] without adding its methods to the API of Consumer.
+// processor implements [worker.Processor] without adding its methods to the API of Consumer.
 type processor struct{ c *Consumer }
 
-func (p processor) Check(ctx context.Context) error    { return p.c.check(ctx) }
-func (p processor) Accept(d *queue.Delivery) queue.Job { return queueJob{p.c.newJob(d)} }
+func (p processor) Check(ctx context.Context) error      { return p.c.check(ctx) }
+func (p processor) Accept(d *worker.Delivery) worker.Job { return p.c.newJob(d) }
 
 func (p processor) Start(ctx context.Context) {
 	p.c.logStart(ctx)
@@ -30,7 +32,7 @@ func (p processor) Start(ctx context.Context) {
 // Ping reads a record that nobody writes. With a message's own key, one damaged record would look like an outage.
 func (p processor) Ping(ctx context.Context) error {
 	_, err := p.c.ledger.Load(ctx, dedupe.Key{Operation: p.c.operation, ID: "~probe"})
-	if errors.Is(err, dedupe.ErrNewerSchema) {
+	if errors.Is(err, store.ErrNewerSchema) {
 		return nil
 	}
 	return err
@@ -50,10 +52,7 @@ func (c *Consumer) runReconciler(stop context.Context) {
 	}
 }
 
-// queueJob implements [queue.Job] without adding its methods to the API of Job.
-type queueJob struct{ *Job }
-
-func (j queueJob) Run() queue.Disposal {
+func (j *job) Run() queue.Disposal {
 	if start := j.c.cfg.Start; start != nil && !j.hasValues {
 		j.hasValues = true
 		if err := guard.Call(func() { j.SetValues(cmp.Or(start(j.Context(), j.Message), j.Context())) }); err != nil {
@@ -63,10 +62,10 @@ func (j queueJob) Run() queue.Disposal {
 	return j.process()
 }
 
-func (j queueJob) Recover(fault error) queue.Disposal {
-	if finish := j.afterGoexit; finish != nil {
+func (j *job) Recover(fault error) queue.Disposal {
+	if run := j.afterGoexit; run != nil {
 		j.afterGoexit = nil
-		return finish()
+		return j.conclude(run.op, &run.report)
 	}
 	if j.decoding {
 		return j.refuse(deadletter.MalformedBody, fmt.Errorf("the decoder %w", fault))
@@ -76,7 +75,7 @@ func (j queueJob) Recover(fault error) queue.Disposal {
 	return queue.Disposal{Disposition: queue.Abandoned}
 }
 
-func (j queueJob) Explain(d queue.Disposal) queue.Disposal {
+func (j *job) Explain(d queue.Disposal) queue.Disposal {
 	e := &j.Event
 	if j.Skipped() && e.Group == "" { // It waited behind a duplicate, so a claim would have said "busy".
 		e.Outcome = dedupe.OutcomeBusy
@@ -95,7 +94,7 @@ func (j queueJob) Explain(d queue.Disposal) queue.Disposal {
 	return d
 }
 
-func (j queueJob) Settled(ctx context.Context, d queue.Disposal, err error) {
+func (j *job) Settled(ctx context.Context, d queue.Disposal, err error) {
 	e := &j.Event
 	e.Disposition, e.Delay, e.Duration = d.Disposition, d.Delay, time.Since(j.Received)
 	e.Ran, e.HandedBack = e.Ran || j.Started(), j.Skipped() && e.Group != ""

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // fakeQueue is a broker in memory with visibility timeouts, groups, delays and dead letters, whose calls can be made to
@@ -73,8 +73,8 @@ func parseHistory(text string) history {
 		panic(err)
 	}
 	h.FirstAttemptAt = h.First
-	for _, s := range []dedupe.State{
-		dedupe.StateInProgress, dedupe.StateCompleted, dedupe.StateFailed, dedupe.StateReleased, dedupe.StateUnknown,
+	for _, s := range []store.State{
+		store.StateInProgress, store.StateCompleted, store.StateFailed, store.StateReleased, store.StateUnknown,
 	} {
 		if s.String() == h.State {
 			h.history.State = s

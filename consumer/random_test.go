@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 	"github.com/claimonce/claimonce/queue"
-	store "github.com/claimonce/claimonce/store/memory"
+	"github.com/claimonce/claimonce/store"
+	db "github.com/claimonce/claimonce/store/memory"
 )
 
 // dice decides what fails. It is used by many goroutines.
@@ -39,30 +40,30 @@ func (d *dice) upTo(most time.Duration) time.Duration {
 
 // flakyStore fails before a write, or after it, and takes its time.
 type flakyStore struct {
-	*store.Store
+	*db.Store
 
 	dice *dice
 }
 
-func (s flakyStore) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (s flakyStore) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	if s.dice.roll(0.05) {
-		return dedupe.Record{}, errBroken
+		return store.Record{}, errBroken
 	}
 	return s.Store.Load(ctx, key)
 }
 
 func (s flakyStore) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if s.dice.roll(0.1) {
-		return dedupe.Record{}, errBroken
+		return store.Record{}, errBroken
 	}
 	if err := wait(ctx, s.dice.upTo(100*time.Millisecond)); err != nil {
-		return dedupe.Record{}, err
+		return store.Record{}, err
 	}
 	rec, err := s.Store.Swap(ctx, key, expect, next)
 	if s.dice.roll(0.1) {
-		return dedupe.Record{}, errBroken // the answer is lost
+		return store.Record{}, errBroken // the answer is lost
 	}
 	return rec, err
 }
@@ -123,7 +124,7 @@ func TestRandomFaults(t *testing.T) {
 func randomFaults(t *testing.T, seed uint64, groups int) {
 	const keys = 40
 	d := newDice(seed)
-	queue, records := memory.New(memory.Config{}), store.New()
+	queue, records := memory.New(memory.Config{}), db.New()
 	for i := range keys * 3 {
 		m := memory.Message{
 			Body: []byte(`{"amount":1}`), Attributes: map[string]string{"Idempotency-Key": fmt.Sprint("k", i%keys)},

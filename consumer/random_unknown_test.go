@@ -14,7 +14,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
-	store "github.com/claimonce/claimonce/store/memory"
+	"github.com/claimonce/claimonce/store"
+	db "github.com/claimonce/claimonce/store/memory"
 )
 
 // The same with a provider that recognises no key and often does not answer: what is unknown is asked about beside the
@@ -32,7 +33,7 @@ func TestRandomFaultsOfAProvider(t *testing.T) {
 func randomProvider(t *testing.T, seed uint64, groups int) {
 	const keys = 20
 	b := &moody{dice: newDice(seed), paid: map[string]int{}, replies: map[string]map[string]bool{}}
-	queue, records := memory.New(memory.Config{}), store.New()
+	queue, records := memory.New(memory.Config{}), db.New()
 	for i := range keys * 3 {
 		m := memory.Message{
 			Body: []byte(`{"amount":1}`), Attributes: map[string]string{"Idempotency-Key": fmt.Sprint("k", i%keys)},
@@ -78,7 +79,7 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 		}
 	}
 	for rec := range records.All() {
-		if rec.State != dedupe.StateCompleted || rec.Undispatched() {
+		if rec.State != store.StateCompleted || rec.Undispatched() {
 			t.Errorf("%v is left %v, with %d messages sent at %v", rec.Key, rec.State, rec.Outgoing, rec.DispatchedAt)
 		}
 	}

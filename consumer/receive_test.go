@@ -13,6 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // OPS-03: a poller that fails at once does not spin, its log is bounded, health says why, and it recovers.
@@ -198,7 +199,7 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 		w.stop()
 		r.wantRuns("k", 1)
 		rec := r.store.record(keyOf("k"))
-		if rec.State != dedupe.StateCompleted || rec.Attempt != 1 {
+		if rec.State != store.StateCompleted || rec.Attempt != 1 {
 			t.Errorf("record %s at attempt %d, want it completed in the first", rec.State, rec.Attempt)
 		}
 		es := r.told("m-k")

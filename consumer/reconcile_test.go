@@ -9,6 +9,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-03, LIF-04: an outcome that nobody knows is asked for, and the waiting message is answered by it: replayed where
@@ -38,7 +39,7 @@ func TestLIF04_ReconcilerAnswersTheWaitingMessage(t *testing.T) {
 				elapse(time.Hour)
 				w.stop()
 				r.wantRuns("k", c.runs)
-				r.wantState("k", dedupe.StateCompleted)
+				r.wantState("k", store.StateCompleted)
 				r.wantEmpty()
 				if n := w.Health().Reconciled; n.Completed+n.Released != 1 {
 					t.Errorf("reconciled %+v, want one settled", n)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // rebalancing takes every delivery back a second after it was received, and counts what it is told to leave.
@@ -50,7 +51,7 @@ func TestRevocationCostsNoAttempt(t *testing.T) {
 			t.Fatalf("%d runs, want more than the attempt bound", n)
 		}
 		rec := seen(t, r.consumer().Ledger(), keyOf("k"))
-		if rec.State != dedupe.StateReleased || rec.Attempt != 0 || rec.NeedsAttention != 0 {
+		if rec.State != store.StateReleased || rec.Attempt != 0 || rec.NeedsAttention != 0 {
 			t.Errorf("the record is %v after attempt %d, troubled %d; want released with no attempt counted",
 				rec.State, rec.Attempt, rec.NeedsAttention)
 		}

@@ -14,8 +14,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 const (
@@ -26,9 +28,9 @@ const (
 const secret = `{"amount":1,"card":"` + secretCard + `"}`
 
 // secretly is an abandoned record of the secret request.
-func (r *rig) secretly(mode dedupe.Mode, attempt int) dedupe.Record {
+func (r *rig) secretly(mode dedupe.Mode, attempt int) store.Record {
 	rec := r.abandoned(secretKey, mode, attempt)
-	req, err := r.consumer().Ledger().Request(rec.Key, []byte(secret))
+	req, err := ledgertest.Engine(r.consumer().Ledger()).Request(rec.Key, []byte(secret))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -75,7 +77,7 @@ func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 			r.handle = func(context.Context, *dedupe.Operation, order) (string, error) { panic(secret + secretKey) }
 		}},
 		{"completion fails", func(r *rig) {
-			r.store.script(func(call, _ string, _ dedupe.Record) error {
+			r.store.script(func(call, _ string, _ store.Record) error {
 				if call == "swap completed" {
 					return errBroken
 				}

@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // postOffice is a sender that can fail and keeps what it was given.
@@ -161,7 +162,7 @@ func TestOutgoingThatCannotBeSentForADay(t *testing.T) {
 		r.wantRuns("k", 1)
 		d := r.wantDead("m-k", deadletter.OutgoingUnsent)
 		n := len(r.told("m-k"))
-		if n < 24 || n > 70 || d.State != dedupe.StateCompleted || !strings.Contains(d.Redrive, "replayed") {
+		if n < 24 || n > 70 || d.State != store.StateCompleted || !strings.Contains(d.Redrive, "replayed") {
 			t.Errorf("%d receives and the dead letter %+v; want about 35 of them, and what to do", n, d.Disposal)
 		}
 		again := message("k", `{"amount":1}`)
@@ -265,13 +266,13 @@ func TestOutgoingThatIsLostIsADeadLetter(t *testing.T) {
 		var out postOffice
 		r.cfg.Sender = outbox.SendFunc(out.send)
 		rec := r.abandoned("k", dedupe.Rerun, 1)
-		rec.State, rec.Outgoing, rec.Result = dedupe.StateCompleted, 1, &dedupe.Result{}
+		rec.State, rec.Outgoing, rec.Result = store.StateCompleted, 1, &dedupe.Result{}
 		r.store.put(rec)
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(time.Minute)
 		r.wantRuns("k", 0)
 		d := r.wantDead("m-k", deadletter.OutgoingLost)
-		if !strings.Contains(d.Redrive, "by hand") || d.State != dedupe.StateCompleted {
+		if !strings.Contains(d.Redrive, "by hand") || d.State != store.StateCompleted {
 			t.Errorf("dead letter %+v, want what to do", d.Disposal)
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -24,8 +25,8 @@ func (s skewed) ClockSkew() (time.Duration, bool) { return s.ahead, true }
 // A clock that is an hour slow must not make a message look younger than its record. Both use the store's clock.
 func TestSlowClockRunsNothingOlderThanTheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, store, runs := memqueue.New(memqueue.Config{Retention: 24 * time.Hour}), memory.New(), 0
-		work := func(s dedupe.Store) {
+		q, records, runs := memqueue.New(memqueue.Config{Retention: 24 * time.Hour}), memory.New(), 0
+		work := func(s store.Store) {
 			c, err := consumer.New(operation, q.Source(), s,
 				consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) {
 					runs++
@@ -44,11 +45,11 @@ func TestSlowClockRunsNothingOlderThanTheWindow(t *testing.T) {
 			queue.DefaultKeyAttribute: "k", queue.DefaultCreatedAtAttribute: time.Now().UTC().Format(time.RFC3339),
 		}}
 		q.Send(m)
-		work(store)
+		work(records)
 		// By the right clock it is older than the window now, by one an hour slow it is not.
 		time.Sleep(24*time.Hour + 29*time.Minute)
 		q.Send(m)
-		work(skewed{store, -time.Hour})
+		work(skewed{records, -time.Hour})
 		if runs != 1 {
 			t.Errorf("it ran %d times, want once: its record has expired, and it is too old", runs)
 		}

@@ -4,13 +4,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // panics makes the store panic in what on says, and otherwise fail with an error, nil for none.
 func (r *rig) panics(on func(call string) bool, otherwise error) {
-	r.store.script(func(call, _ string, _ dedupe.Record) error {
+	r.store.script(func(call, _ string, _ store.Record) error {
 		if on(call) {
 			r.store.asking.Unlock() // the script is asked under it
 			panic("a nil map")

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // register is a store whose calls can be made to fail by script: before they do anything, or after, so that the answer
@@ -15,35 +16,35 @@ type register struct {
 
 	asking sync.Mutex // held while a script is asked
 	mu     sync.Mutex
-	recs   map[string]dedupe.Record
+	recs   map[string]store.Record
 	calls  map[string]int // of a key's id
 	total  int
-	before func(call, id string, next dedupe.Record) error
-	after  func(call, id string, next dedupe.Record) error
+	before func(call, id string, next store.Record) error
+	after  func(call, id string, next store.Record) error
 	takes  time.Duration
 	check  error
 }
 
 func newRegister() *register {
-	return &register{journal: &journal{}, recs: map[string]dedupe.Record{}, calls: map[string]int{}}
+	return &register{journal: &journal{}, recs: map[string]store.Record{}, calls: map[string]int{}}
 }
 
 func (s *register) Check(context.Context) error { return s.check }
 
 // fail makes every call fail while it is not nil.
 func (s *register) fail(err error) {
-	s.script(func(string, string, dedupe.Record) error { return err }, nil)
+	s.script(func(string, string, store.Record) error { return err }, nil)
 }
 
-func (s *register) script(before, after func(call, id string, next dedupe.Record) error) {
+func (s *register) script(before, after func(call, id string, next store.Record) error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.before, s.after = before, after
 }
 
-func (s *register) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
-	if err := s.ask(ctx, "load", key, dedupe.Record{}); err != nil {
-		return dedupe.Record{}, err
+func (s *register) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
+	if err := s.ask(ctx, "load", key, store.Record{}); err != nil {
+		return store.Record{}, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -51,11 +52,11 @@ func (s *register) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, err
 }
 
 func (s *register) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	call := "swap " + next.State.String()
 	if err := s.ask(ctx, call, key, next); err != nil {
-		return dedupe.Record{}, err
+		return store.Record{}, err
 	}
 	s.mu.Lock()
 	stored, after := s.recs[key.StoreID()], s.after
@@ -70,16 +71,16 @@ func (s *register) Swap(
 		err := after(call, key.ID, next)
 		s.asking.Unlock()
 		if err != nil {
-			return dedupe.Record{}, err
+			return store.Record{}, err
 		}
 	}
 	if !ok {
-		return stored.Clone(), dedupe.ErrConflict
+		return stored.Clone(), store.ErrConflict
 	}
 	return next, nil
 }
 
-func (s *register) ask(ctx context.Context, call string, key dedupe.Key, next dedupe.Record) error {
+func (s *register) ask(ctx context.Context, call string, key dedupe.Key, next store.Record) error {
 	s.mu.Lock()
 	s.calls[key.ID]++
 	s.total++
@@ -103,13 +104,13 @@ func (s *register) ask(ctx context.Context, call string, key dedupe.Key, next de
 	return ctx.Err()
 }
 
-func (s *register) put(rec dedupe.Record) {
+func (s *register) put(rec store.Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.recs[rec.Key.StoreID()] = rec
 }
 
-func (s *register) record(key dedupe.Key) dedupe.Record {
+func (s *register) record(key dedupe.Key) store.Record {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.recs[key.StoreID()].Clone()

@@ -12,7 +12,9 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // inBubble runs a test with a rig in a synctest bubble, which ends only when no goroutine is left.
@@ -71,7 +73,7 @@ func TestFailedIsDeadLetteredWithTheStoredCause(t *testing.T) {
 		elapse(time.Second)
 		w.stop()
 		r.wantRuns("k", 1)
-		r.wantState("k", dedupe.StateFailed)
+		r.wantState("k", store.StateFailed)
 		for _, id := range []string{"m-k", "copy"} {
 			d := r.wantDead(id, deadletter.Failed)
 			if d.Detail != "card declined" || d.KeyHash != keyOf("k").Hash() || d.Attempts != 1 {
@@ -95,7 +97,7 @@ func TestExhaustedAtTheReleaseIsDeadLettered(t *testing.T) {
 			t.Errorf("dead letter %+v, want three attempts, the cause and how to redrive", d.Disposal)
 		}
 		rec := r.store.record(keyOf("k"))
-		if rec.State != dedupe.StateReleased || rec.NeedsAttention&dedupe.AttentionExhausted == 0 || rec.Attempt != 0 {
+		if rec.State != store.StateReleased || rec.NeedsAttention&store.AttentionExhausted == 0 || rec.Attempt != 0 {
 			t.Errorf("record %+v, want it released, listed as exhausted, and at attempt 0", rec)
 		}
 		r.queue.redrive()
@@ -136,11 +138,11 @@ func TestExhaustedAtTheClaimIsDeadLettered(t *testing.T) {
 }
 
 // abandoned is a record whose owner died an hour ago, of the request that message("…", `{"amount":1}`) makes.
-func (r *rig) abandoned(id string, mode dedupe.Mode, attempt int) dedupe.Record {
+func (r *rig) abandoned(id string, mode dedupe.Mode, attempt int) store.Record {
 	ago := time.Now().Add(-time.Hour).UTC()
-	return dedupe.Record{
-		Schema: dedupe.SchemaVersion, Key: keyOf(id), Fingerprint: r.digest(id),
-		State: dedupe.StateInProgress, Mode: mode,
+	return store.Record{
+		Schema: store.SchemaVersion, Key: keyOf(id), Fingerprint: r.digest(id),
+		State: store.StateInProgress, Mode: mode,
 		Revision: "r1", Owner: "dead", Fence: ago.UnixMilli(), Attempt: attempt, LockedUntil: ago.Add(time.Minute),
 		OwnerWroteAt: ago, FirstAttemptAt: ago, CreatedAt: ago, ClaimedAt: ago,
 	}
@@ -148,7 +150,7 @@ func (r *rig) abandoned(id string, mode dedupe.Mode, attempt int) dedupe.Record 
 
 func (r *rig) digest(id string) string {
 	r.t.Helper()
-	req, err := r.consumer().Ledger().Request(keyOf(id), []byte(`{"amount":1}`))
+	req, err := ledgertest.Engine(r.consumer().Ledger()).Request(keyOf(id), []byte(`{"amount":1}`))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -166,7 +168,7 @@ func TestPermanentWhileDoubtfulHasAReasonOfItsOwn(t *testing.T) {
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(time.Hour)
 		r.wantRuns("k", 2)
-		r.wantState("k", dedupe.StateReleased)
+		r.wantState("k", store.StateReleased)
 		if d := r.wantDead("m-k", deadletter.Permanent); !strings.Contains(d.Detail, "card declined") {
 			t.Errorf("dead letter %+v, want the cause", d.Disposal)
 		}
@@ -227,7 +229,7 @@ func TestRetryAfterSetsTheDelay(t *testing.T) {
 func TestNewerSchemaGoesBackAndStopsNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		rec := r.abandoned("newer", dedupe.Rerun, 1)
-		rec.Schema = dedupe.SchemaVersion + 1
+		rec.Schema = store.SchemaVersion + 1
 		r.store.put(rec)
 		r.queue.send(message("newer", `{"amount":1}`))
 		w := r.start()
@@ -241,7 +243,7 @@ func TestNewerSchemaGoesBackAndStopsNothing(t *testing.T) {
 		r.wantRuns("k", 1)
 		r.wantRuns("newer", 0)
 		e := r.first("m-newer")
-		if e.Disposition != queue.Nacked || !errors.Is(e.Err, dedupe.ErrNewerSchema) || e.Delay < time.Minute {
+		if e.Disposition != queue.Nacked || !errors.Is(e.Err, store.ErrNewerSchema) || e.Delay < time.Minute {
 			t.Errorf("told %+v, want it handed back for a lease with the cause", e)
 		}
 		if got := r.store.record(keyOf("newer")); got.Revision != "r1" {
@@ -257,19 +259,19 @@ func TestBusyIsReceivedEverMoreRarely(t *testing.T) {
 		other := r.consumer() // another process: it meets this one in the store only
 		claimed := make(chan struct{})
 		go func() {
-			req, err := other.Ledger().Request(keyOf("k"), []byte(`{"amount":1}`))
+			req, err := ledgertest.Engine(other.Ledger()).Request(keyOf("k"), []byte(`{"amount":1}`))
 			if err != nil {
 				t.Error(err)
 			}
-			a, err := other.Ledger().Claim(t.Context(), req)
+			a, err := ledgertest.Engine(other.Ledger()).Claim(t.Context(), req)
 			if err != nil {
 				t.Error(err)
 			}
 			close(claimed)
-			a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			ledgertest.Run(t.Context(), a.Operation, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				elapse(5 * time.Hour)
 				return dedupe.Result{}, nil
-			}, dedupe.RunOptions{})
+			})
 		}()
 		<-claimed
 		r.queue.send(message("k", `{"amount":1}`))

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestUSR06_UnusableRecordIsReported(t *testing.T) {
 	failWith := func(err error) func(*rig) {
 		return func(r *rig) {
-			r.store.script(func(_, id string, _ dedupe.Record) error {
+			r.store.script(func(_, id string, _ store.Record) error {
 				if id == "k" {
 					return err
 				}
@@ -22,8 +23,8 @@ func TestUSR06_UnusableRecordIsReported(t *testing.T) {
 		}
 	}
 	for name, spoil := range map[string]func(*rig){
-		"damaged":      failWith(dedupe.ErrDamaged),
-		"newer schema": failWith(dedupe.ErrNewerSchema),
+		"damaged":      failWith(store.ErrDamaged),
+		"newer schema": failWith(store.ErrNewerSchema),
 		"fails alone":  failWith(errPlain),
 		"fingerprint settings changed": func(r *rig) {
 			r.store.put(r.abandoned("k", dedupe.Rerun, 1))
@@ -49,7 +50,7 @@ func TestUSR06_UnusableRecordIsReported(t *testing.T) {
 					t.Errorf("got %d unusable records, want 1", got)
 				}
 				r.store.fail(nil)
-				r.store.put(dedupe.Record{Key: keyOf("k")})
+				r.store.put(store.Record{Key: keyOf("k")})
 				elapse(20 * time.Minute)
 				if got := w.Health().UnusableRecords; got != 0 {
 					t.Errorf("after the repair: got %d unusable records, want 0", got)

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // docs/upgrading.md says to raise the window before the retention. A record keeps the window that it was written with,
@@ -23,7 +23,7 @@ func TestRaisedWindowMakesNoRecordLastLonger(t *testing.T) {
 					attr(queue.DefaultCreatedAtAttribute, time.Now().UTC().Format(time.RFC3339)))
 				r.queue.send(m)
 				r.work(time.Second)
-				r.wantState("k", dedupe.StateCompleted)
+				r.wantState("k", store.StateCompleted)
 				elapse(c.after)
 				r.cfg.Ledger.Window = 4 * time.Hour
 				r.queue.send(m)

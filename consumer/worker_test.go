@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // operation is the name of the work in these tests.
@@ -62,7 +63,7 @@ func newRig(t *testing.T) *rig {
 // consumer builds a worker; several of one rig are workers of one service.
 func (r *rig) consumer() *consumer.Consumer {
 	r.t.Helper()
-	src, records := r.src, dedupe.Store(r.store)
+	src, records := r.src, store.Store(r.store)
 	switch {
 	case r.cloud != nil:
 		src, records = r.cloud.source(), r.cloud.records()
@@ -202,7 +203,7 @@ func (r *rig) wantRuns(id string, want int) {
 	}
 }
 
-func (r *rig) wantState(id string, want dedupe.State) {
+func (r *rig) wantState(id string, want store.State) {
 	r.t.Helper()
 	if got := r.store.record(keyOf(id)).State; got != want {
 		r.t.Errorf("record %s is %s, want %s", id, got, want)

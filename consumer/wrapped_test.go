@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -33,20 +34,20 @@ func TestWrappedSourceKeepsItsHeartbeat(t *testing.T) {
 }
 
 // A decorator keeps its store in a field without embedding it.
-type decorator struct{ next dedupe.Store }
+type decorator struct{ next store.Store }
 
-func (d *decorator) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (d *decorator) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	return d.next.Load(ctx, key)
 }
 
-func (d *decorator) Swap(ctx context.Context, k dedupe.Key, e dedupe.Expect, r dedupe.Record) (dedupe.Record, error) {
+func (d *decorator) Swap(ctx context.Context, k dedupe.Key, e store.Expect, r store.Record) (store.Record, error) {
 	return d.next.Swap(ctx, k, e, r)
 }
 
 func TestWrapperThatHidesAStoresSafeguardsIsRefused(t *testing.T) {
 	t.Parallel()
 	type (
-		abstract struct{ dedupe.Store }
+		abstract struct{ store.Store }
 		concrete struct{ *dynamo.Store }
 	)
 	table, err := dynamo.New(dynamodb.New(dynamodb.Options{Region: "us-east-1"}), "records", dynamo.Config{})
@@ -57,7 +58,7 @@ func TestWrapperThatHidesAStoresSafeguardsIsRefused(t *testing.T) {
 	loop.next = loop
 	const all = "hides Check, ClockSkew; embed the concrete type"
 	for name, c := range map[string]struct {
-		store dedupe.Store
+		store store.Store
 		want  string
 	}{
 		"embedded interface": {abstract{table}, all},
@@ -81,7 +82,7 @@ func TestWrapperThatHidesTheLoggerIsReported(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var log page
 		r.cfg.Logger, r.cfg.Sender = slog.New(slog.NewTextHandler(&log, nil)), struct{ outbox.Sender }{&inheritor{}}
-		store := struct{ dedupe.Store }{&inheritor{}}
+		store := struct{ store.Store }{&inheritor{}}
 		if _, err := consumer.New(operation, r.queue, store, consumer.JSON(r.run), r.cfg); err != nil {
 			t.Fatal(err)
 		}

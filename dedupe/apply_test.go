@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
 // Anybody can read the owner's token from a record. Apply must not let them act as the owner.
@@ -11,7 +13,8 @@ func TestApplyRefusesAnOwnersEvents(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["reconcile"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
 		seen := claim(t, l, bodyA).Record
-		_, err := l.Apply(t.Context(), seen, dedupe.Release{Owner: seen.Owner, Cause: dedupe.CauseNotCommitted})
+		_, err := ledgertest.Engine(l).Apply(t.Context(), seen,
+			rules.Release{Owner: seen.Owner, Cause: rules.CauseNotCommitted})
 		if now := lookedAt(t.Context(), l, key); err == nil || now.Revision != seen.Revision {
 			t.Errorf("got %v and state %v, want an error and no write", err, now.State)
 		}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 func begin(ctx context.Context, t *testing.T, op *dedupe.Operation, name string) dedupe.Step {
@@ -62,9 +64,9 @@ func TestBeginNeedsTheLease(t *testing.T) {
 			t.Run(name+", "+mode, func(t *testing.T) {
 				bubble(t, byMode[mode], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 					op := claim(t, l, bodyA).Operation // no renewals beside it
-					cut(ln, op)
-					if step, err := op.Begin(t.Context(), "charge"); err == nil || step.Key() != "" {
-						t.Errorf("got step %q, %v; want an error and no key", step.Key(), err)
+					cut(ln, (*dedupe.Operation)(op))
+					if step, err := op.Begin(t.Context(), "charge"); err == nil || step != "" {
+						t.Errorf("got step %q, %v; want an error and no key", step, err)
 					}
 				})
 			})
@@ -77,7 +79,7 @@ func TestBeginInRerunCostsNoCall(t *testing.T) {
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		op := claim(t, l, bodyA).Operation
 		ln.Calls()
-		begin(t.Context(), t, op, "charge")
+		begin(t.Context(), t, (*dedupe.Operation)(op), "charge")
 		if loads, swaps := ln.Calls(); loads+swaps != 0 {
 			t.Errorf("%d calls, want none", loads+swaps)
 		}
@@ -98,12 +100,12 @@ func TestBeginRefusesBadSteps(t *testing.T) {
 			}
 		}
 		for i := range 32 {
-			begin(t.Context(), t, op, fmt.Sprintf("step.%d", i))
+			begin(t.Context(), t, (*dedupe.Operation)(op), fmt.Sprintf("step.%d", i))
 		}
 		if _, err := op.Begin(t.Context(), "one-more"); err == nil {
 			t.Error("a 33rd step was accepted: records must stay small")
 		}
-		begin(t.Context(), t, op, "step.7") // begun before, so no further mark
+		begin(t.Context(), t, (*dedupe.Operation)(op), "step.7") // begun before, so no further mark
 		if n := len(ln.Get(key).Marks); n != 32 {
 			t.Errorf("%d marks, want 32", n)
 		}
@@ -116,23 +118,23 @@ func TestUndone(t *testing.T) {
 	for name, c := range map[string]struct {
 		last func(ctx context.Context, t *testing.T, op *dedupe.Operation)
 		err  error
-		want dedupe.State
+		want store.State
 	}{
-		"undone, then an error":  {nil, errors.New("boom"), dedupe.StateReleased},
-		"undone, then Permanent": {nil, dedupe.Permanent(errors.New("boom")), dedupe.StateFailed},
+		"undone, then an error":  {nil, errors.New("boom"), store.StateReleased},
+		"undone, then Permanent": {nil, dedupe.Permanent(errors.New("boom")), store.StateFailed},
 		"undone, a renewal, then error": {
 			func(context.Context, *testing.T, *dedupe.Operation) { time.Sleep(time.Minute) },
-			errors.New("boom"), dedupe.StateReleased,
+			errors.New("boom"), store.StateReleased,
 		},
-		"begun again, then an error":    {beginAgain(0), errors.New("boom"), dedupe.StateUnknown},
-		"begun again, a renewal, error": {beginAgain(time.Minute), errors.New("boom"), dedupe.StateUnknown},
+		"begun again, then an error":    {beginAgain(0), errors.New("boom"), store.StateUnknown},
+		"begun again, a renewal, error": {beginAgain(time.Minute), errors.New("boom"), store.StateUnknown},
 		"begun again, and not committed": {
-			beginAgain(time.Minute), dedupe.NotCommitted(errors.New("boom")), dedupe.StateReleased,
+			beginAgain(time.Minute), dedupe.NotCommitted(errors.New("boom")), store.StateReleased,
 		},
-		"begun again, then success":       {beginAgain(time.Minute), nil, dedupe.StateCompleted},
-		"another is open, then an error":  {beginOther, errors.New("boom"), dedupe.StateUnknown},
-		"another is open, not committed":  {beginOther, dedupe.NotCommitted(errors.New("boom")), dedupe.StateReleased},
-		"another is open, then Permanent": {beginOther, dedupe.Permanent(errors.New("boom")), dedupe.StateFailed},
+		"begun again, then success":       {beginAgain(time.Minute), nil, store.StateCompleted},
+		"another is open, then an error":  {beginOther, errors.New("boom"), store.StateUnknown},
+		"another is open, not committed":  {beginOther, dedupe.NotCommitted(errors.New("boom")), store.StateReleased},
+		"another is open, then Permanent": {beginOther, dedupe.Permanent(errors.New("boom")), store.StateFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, byMode["marked"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
@@ -181,7 +183,7 @@ func TestOperationIsSafeForConcurrentUse(t *testing.T) {
 			wg.Wait()
 			return nil
 		})
-		if s.State != dedupe.StateCompleted {
+		if s.State != store.StateCompleted {
 			t.Errorf("got %v, want completed", s.State)
 		}
 	})
@@ -194,7 +196,7 @@ func TestBeginAfterTheRun(t *testing.T) {
 		t.Run(mode, func(t *testing.T) {
 			bubble(t, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 				op := claim(t, l, bodyA).Operation
-				op.Run(t.Context(), returning(nil), dedupe.RunOptions{})
+				ledgertest.Run(t.Context(), op, returning(nil))
 				if _, err := op.Begin(t.Context(), "charge"); !errors.Is(err, dedupe.ErrLeaseLost) {
 					t.Errorf("got %v, want %v", err, dedupe.ErrLeaseLost)
 				}
@@ -205,7 +207,7 @@ func TestBeginAfterTheRun(t *testing.T) {
 
 func TestFailedBeginClosesOnlyAMarkThatItAdded(t *testing.T) {
 	t.Parallel()
-	for earlier, want := range map[bool]dedupe.State{false: dedupe.StateReleased, true: dedupe.StateUnknown} {
+	for earlier, want := range map[bool]store.State{false: store.StateReleased, true: store.StateUnknown} {
 		bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 			inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 				if earlier {

@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // verdictOf formats a table cell: the outcome and, after a write, the new state and every changed field.
-func verdictOf(before dedupe.Record, d dedupe.Decision, now time.Time) string {
+func verdictOf(before store.Record, d rules.Decision, now time.Time) string {
 	var b strings.Builder
 	b.WriteString(d.Outcome.String())
 	if d.RetryAfter != 0 {
@@ -18,7 +20,7 @@ func verdictOf(before dedupe.Record, d dedupe.Decision, now time.Time) string {
 	}
 	if d.Write {
 		b.WriteString(" → " + d.Next.State.String())
-		if cs := changes(before, d.Next, now); len(cs) > 0 {
+		if cs := changes(before, *d.Next, now); len(cs) > 0 {
 			b.WriteString(": " + strings.Join(cs, ", "))
 		}
 	}
@@ -48,7 +50,7 @@ func notes(n dedupe.Note) string {
 }
 
 // changes names every field that differs, so that no change can hide: a field without words of its own is shown raw.
-func changes(before, after dedupe.Record, now time.Time) []string {
+func changes(before, after store.Record, now time.Time) []string {
 	a, b := reflect.ValueOf(before), reflect.ValueOf(after)
 	var out []string
 	for i := range a.NumField() {
@@ -62,7 +64,7 @@ func changes(before, after dedupe.Record, now time.Time) []string {
 	return out
 }
 
-func changed(field string, before, after dedupe.Record, now time.Time) string {
+func changed(field string, before, after store.Record, now time.Time) string {
 	switch field {
 	case "Key":
 		return "KEY CHANGED"
@@ -115,7 +117,7 @@ func changed(field string, before, after dedupe.Record, now time.Time) string {
 }
 
 // changedTime uses short names: the owner was heard, the lease ends, the list begins.
-func changedTime(field string, after dedupe.Record, now time.Time) string {
+func changedTime(field string, after store.Record, now time.Time) string {
 	var name string
 	var t time.Time
 	switch field {
@@ -140,9 +142,9 @@ func changedTime(field string, after dedupe.Record, now time.Time) string {
 }
 
 // changedByClaim leaves out what every first write sets, and shows it if it is wrong.
-func changedByClaim(field string, before, after dedupe.Record, now time.Time) string {
+func changedByClaim(field string, before, after store.Record, now time.Time) string {
 	switch {
-	case field == "Schema" && after.Schema == dedupe.SchemaVersion && before.State == dedupe.StateAbsent:
+	case field == "Schema" && after.Schema == store.SchemaVersion && before.State == store.StateAbsent:
 		return ""
 	case field == "ClaimedAt" && after.ClaimedAt.Equal(now):
 		return ""
@@ -152,14 +154,14 @@ func changedByClaim(field string, before, after dedupe.Record, now time.Time) st
 	return "WRONG " + field
 }
 
-func changedFence(before, after dedupe.Record, now time.Time) string {
+func changedFence(before, after store.Record, now time.Time) string {
 	if after.Fence == max(before.Fence+1, now.UnixMilli()) {
 		return "fence"
 	}
 	return fmt.Sprintf("WRONG fence %d, was %d", after.Fence, before.Fence)
 }
 
-func changedResult(after dedupe.Record) string {
+func changedResult(after store.Record) string {
 	if after.Result == nil {
 		return "no result"
 	}
@@ -197,15 +199,15 @@ func orNone(name, value string) string {
 	return name + " " + value
 }
 
-func troubles(t dedupe.Attention) string {
+func troubles(t store.Attention) string {
 	var names []string
-	if t&dedupe.AttentionExhausted != 0 {
+	if t&store.AttentionExhausted != 0 {
 		names = append(names, "exhausted")
 	}
-	if t&dedupe.AttentionUnknown != 0 {
+	if t&store.AttentionUnknown != 0 {
 		names = append(names, "unknown")
 	}
-	if t&dedupe.AttentionDeclined != 0 {
+	if t&store.AttentionDeclined != 0 {
 		names = append(names, "declined")
 	}
 	if len(names) == 0 {
@@ -214,7 +216,7 @@ func troubles(t dedupe.Attention) string {
 	return strings.Join(names, " and ")
 }
 
-func marksOf(r dedupe.Record) string {
+func marksOf(r store.Record) string {
 	if len(r.Marks) == 0 {
 		return "cleared"
 	}

@@ -10,13 +10,17 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 const bodyA, bodyB = `{"amount":100}`, `{"amount":900}`
 
 // returning is a handler that returns at once.
-func returning(err error) dedupe.Handler {
+func returning(err error) ledgertest.Handler {
 	return func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 		return dedupe.Result{Status: 200, Body: []byte(`"done"`)}, err
 	}
@@ -27,7 +31,7 @@ func finish(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) {
 	t.Helper()
 	a := claimKey(t, l, k, body)
 	wantOutcome(t, a, dedupe.OutcomeClaimed)
-	if s := a.Operation.Run(t.Context(), returning(nil), dedupe.RunOptions{}); s.State != dedupe.StateCompleted {
+	if s := ledgertest.Run(t.Context(), a.Operation, returning(nil)); s.State != store.StateCompleted {
 		t.Fatalf("run: %+v", s)
 	}
 }
@@ -52,11 +56,11 @@ func TestCallsPerClaim(t *testing.T) {
 		calls("mismatch", 0, 1)
 		_, _ = a.Operation.Begin(t.Context(), "charge")
 		calls("mark", 0, 1)
-		a.Operation.Run(t.Context(), returning(dedupe.NotCommitted(errors.New("no"))), dedupe.RunOptions{})
+		ledgertest.Run(t.Context(), a.Operation, returning(dedupe.NotCommitted(errors.New("no"))))
 		calls("release that exhausts", 0, 1)
 		a = claim(t, l, bodyA)
 		calls("claim of a released record", 0, 2)
-		a.Operation.Run(t.Context(), returning(nil), dedupe.RunOptions{})
+		ledgertest.Run(t.Context(), a.Operation, returning(nil))
 		calls("completion", 0, 1)
 		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeReplay)
 		calls("duplicate", 0, 1)
@@ -94,11 +98,12 @@ func TestDDB01_OwnWriteIsNoRival(t *testing.T) {
 					t.Errorf("attempt %d, stored %d; want 1", a.Operation.Attempt(), rec.Attempt)
 				}
 				runs := 0
-				s := a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-					runs++
-					return dedupe.Result{}, nil
-				}, dedupe.RunOptions{})
-				if s.State != dedupe.StateCompleted || runs != 1 {
+				s := ledgertest.Run(t.Context(), a.Operation,
+					func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+						runs++
+						return dedupe.Result{}, nil
+					})
+				if s.State != store.StateCompleted || runs != 1 {
 					t.Errorf("got %v after %d runs, want completed after 1", s.State, runs)
 				}
 			})
@@ -111,27 +116,27 @@ func TestClaimGivenUp(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name   string
-		first  dedupe.Record // what is stored before
+		first  store.Record // what is stored before
 		faults []fault
-		state  dedupe.State
+		state  store.State
 	}{
-		{"landed", dedupe.Record{}, []fault{loseAnswer, loseAnswer, loseAnswer}, dedupe.StateReleased},
-		{"not landed", dedupe.Record{}, []fault{neverArrives, neverArrives, neverArrives}, dedupe.StateReleased},
-		{"delayed", dedupe.Record{}, []fault{delayed, delayed, delayed}, dedupe.StateReleased},
+		{"landed", store.Record{}, []fault{loseAnswer, loseAnswer, loseAnswer}, store.StateReleased},
+		{"not landed", store.Record{}, []fault{neverArrives, neverArrives, neverArrives}, store.StateReleased},
+		{"delayed", store.Record{}, []fault{delayed, delayed, delayed}, store.StateReleased},
 		{
 			"delayed, of a released record", released(),
 			[]fault{noFault, delayed, delayed, delayed},
-			dedupe.StateReleased,
+			store.StateReleased,
 		},
 		{
 			"delayed takeover", abandoned(dedupe.Rerun),
 			[]fault{noFault, delayed, delayed, delayed},
-			dedupe.StateInProgress,
+			store.StateInProgress,
 		},
 		{
 			"landed takeover", abandoned(dedupe.Rerun),
 			[]fault{noFault, loseAnswer, loseAnswer, loseAnswer},
-			dedupe.StateReleased,
+			store.StateReleased,
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -139,12 +144,12 @@ func TestClaimGivenUp(t *testing.T) {
 				ln := &line{register: newRegister()}
 				l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Rerun})
 				req := request(t, l, key, bodyA)
-				if c.first.State != dedupe.StateAbsent {
+				if c.first.State != store.StateAbsent {
 					c.first.Fingerprint = req.Digest
 					ln.Put(atNow(c.first))
 				}
 				ln.fail(c.faults...)
-				a, err := l.Claim(t.Context(), req)
+				a, err := ledgertest.Engine(l).Claim(t.Context(), req)
 				if !errors.Is(err, errStore) || a.Operation != nil {
 					t.Fatalf("got %v, %v; want the store's error", a.Outcome, err)
 				}
@@ -153,7 +158,7 @@ func TestClaimGivenUp(t *testing.T) {
 				if rec.State != c.state {
 					t.Errorf("the record is %v, want %v", rec.State, c.state)
 				}
-				if rec.State == dedupe.StateInProgress && rec.Owner != c.first.Owner {
+				if rec.State == store.StateInProgress && rec.Owner != c.first.Owner {
 					t.Error("a claim landed whose handler never started")
 				}
 				if a := claim(t, l, bodyA); a.Outcome != dedupe.OutcomeClaimed ||
@@ -167,7 +172,7 @@ func TestClaimGivenUp(t *testing.T) {
 }
 
 // atNow shifts a record of the table from noon to the present.
-func atNow(r dedupe.Record) dedupe.Record {
+func atNow(r store.Record) store.Record {
 	shift := time.Now().UTC().Truncate(time.Second).Sub(noon)
 	for _, at := range []*time.Time{
 		&r.LockedUntil, &r.OwnerWroteAt, &r.TakenUntil, &r.AttentionAt,
@@ -188,11 +193,11 @@ func TestClaimGivenUpSinceItsContextEnded(t *testing.T) {
 		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Reconcile})
 		ctx, cancel := context.WithCancel(t.Context())
 		ln.fail(loseAnswer)
-		ln.before = func(dedupe.Record) { cancel() }
-		if _, err := l.Claim(ctx, request(t, l, key, bodyA)); err == nil {
+		ln.before = func(store.Record) { cancel() }
+		if _, err := ledgertest.Engine(l).Claim(ctx, request(t, l, key, bodyA)); err == nil {
 			t.Fatal("a claim succeeded after its context had ended")
 		}
-		if rec := ln.Get(key); rec.State != dedupe.StateReleased || rec.Attempt != 0 {
+		if rec := ln.Get(key); rec.State != store.StateReleased || rec.Attempt != 0 {
 			t.Errorf("the record is %v with attempt %d; want released, 0", rec.State, rec.Attempt)
 		}
 	})
@@ -208,7 +213,7 @@ func TestClaimGivenUpInBoundedTime(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		started := time.Now()
-		_, err := l.Claim(ctx, request(t, l, key, bodyA))
+		_, err := ledgertest.Engine(l).Claim(ctx, request(t, l, key, bodyA))
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want the context's error", err)
 		}
@@ -229,19 +234,19 @@ func TestClaimRefusesBadRequests(t *testing.T) {
 	undigested.Digest = ""
 	for _, c := range []struct {
 		name string
-		req  dedupe.Request
+		req  engine.Request
 		want error
 	}{
 		{"missing key", missing, dedupe.ErrMissingKey},
 		{"malformed key", malformed, dedupe.ErrMalformedKey},
 		{"no digest", undigested, nil},
 	} {
-		a, err := l.Claim(t.Context(), c.req)
+		a, err := ledgertest.Engine(l).Claim(t.Context(), c.req)
 		if err == nil || a.Operation != nil || c.want != nil && !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, %v; want %v", c.name, a.Outcome, err, c.want)
 		}
 	}
-	if _, err := l.Request(key, []byte("no JSON")); !errors.Is(err, fingerprint.ErrMalformed) {
+	if _, err := ledgertest.Engine(l).Request(key, []byte("no JSON")); !errors.Is(err, fingerprint.ErrMalformed) {
 		t.Errorf("malformed body: got %v, want %v", err, fingerprint.ErrMalformed)
 	}
 	if loads, swaps := reg.Calls(); loads+swaps > 0 {
@@ -251,23 +256,23 @@ func TestClaimRefusesBadRequests(t *testing.T) {
 
 func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 	t.Parallel()
-	newer := with(running(dedupe.Rerun), func(r *dedupe.Record) {
-		r.Schema = dedupe.SchemaVersion + 1
+	newer := with(running(dedupe.Rerun), func(r *store.Record) {
+		r.Schema = store.SchemaVersion + 1
 		r.LockedUntil = ago(time.Hour)
 	})
 	reg := newRegister()
 	reg.Put(newer)
 	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun})
-	_, err := l.Claim(t.Context(), request(t, l, key, bodyA))
-	_, terr := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+	_, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, bodyA))
+	_, terr := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
 	_, rerr := operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
-		"ann", "looked", dedupe.StateCompleted, nil)
-	_, oerr := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), dedupe.Override{
-		Action: dedupe.ActionRelease, Operator: "ann", Reason: "looked", Resend: "ann",
+		"ann", "looked", store.StateCompleted, nil)
+	_, oerr := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{
+		Action: rules.ActionRelease, Operator: "ann", Reason: "looked", Resend: "ann",
 	})
 	for what, err := range map[string]error{"claim": err, "take": terr, "resolve": rerr, "override": oerr} {
-		if !errors.Is(err, dedupe.ErrNewerSchema) {
-			t.Errorf("%s: got %v, want %v", what, err, dedupe.ErrNewerSchema)
+		if !errors.Is(err, store.ErrNewerSchema) {
+			t.Errorf("%s: got %v, want %v", what, err, store.ErrNewerSchema)
 		}
 	}
 	if got := reg.Get(key); got.Revision != newer.Revision {
@@ -291,7 +296,7 @@ func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
 			if a.Outcome != dedupe.OutcomeBusy || a.RetryAfter <= 0 {
 				t.Errorf("clock ahead by %v: got %v after %v, want busy", ahead, a.Outcome, a.RetryAfter)
 			}
-			_, err := reconcile.Take(t.Context(), bad, key, reconcile.TakeOptions{})
+			_, err := reconcile.Take(t.Context(), ledgertest.Engine(bad), key, reconcile.TakeOptions{})
 			if !errors.Is(err, dedupe.ErrRefused) {
 				t.Errorf("clock ahead by %v: take: got %v, want refused", ahead, err)
 			}
@@ -317,20 +322,20 @@ func TestLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ln := &line{register: newRegister()}
 		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Rerun, Window: time.Hour})
-		want := func(state dedupe.State) {
+		want := func(state store.State) {
 			t.Helper()
 			rec, err := l.Load(t.Context(), key)
 			if err != nil || rec.State != state || rec.Key != key {
 				t.Errorf("got %v %v %v, want %v", rec.State, rec.Key, err, state)
 			}
 		}
-		want(dedupe.StateAbsent)
+		want(store.StateAbsent)
 		finish(t, l, key, bodyA)
-		want(dedupe.StateCompleted)
+		want(store.StateCompleted)
 		time.Sleep(time.Hour + 11*time.Second)
-		want(dedupe.StateAbsent)
+		want(store.StateAbsent)
 		ln.skew = time.Hour // by the store's clock, the window has not passed
-		want(dedupe.StateCompleted)
+		want(store.StateCompleted)
 		ln.set(neverArrives)
 		if _, err := l.Load(t.Context(), key); !errors.Is(err, errStore) {
 			t.Errorf("got %v, want the store's error", err)

@@ -9,7 +9,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/setting"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Config holds the settings of a [Ledger]. You must set OnAbandoned. Every other zero value means the default.
@@ -44,11 +47,11 @@ type Config struct {
 	// Content-Language, Content-Security-Policy, ETag, Last-Modified, Link, Location, Vary and X-Content-Type-Options.
 	// Set-Cookie, Date and hop-by-hop headers are refused.
 	ReplayHeaders []string
-	// Results compresses, encrypts, offloads or regenerates results: see package results. Default: none.
-	Results Keeper
-	// Outbox lets handlers send messages: see package outbox. Default: none.
-	Outbox Outbox
-	// Transactional declares that handlers have no effect outside the completion's [Transaction].
+	// Results compresses, encrypts, offloads or regenerates results: make it with results.New. Default: none.
+	Results engine.Keeper
+	// Outbox lets handlers send messages: make it with outbox.New. Default: none.
+	Outbox engine.Outbox
+	// Transactional declares that handlers have no effect outside the completion's [store.Transaction].
 	// A failed attempt then leaves no doubt. It requires mode Rerun.
 	Transactional bool
 	// Trace returns the caller's trace, such as a W3C traceparent, in at most 128 bytes.
@@ -76,9 +79,6 @@ type Config struct {
 	AttentionAfter time.Duration
 }
 
-// Config returns the ledger's settings with the defaults filled in. Do not change the slices in it.
-func (l *Ledger) Config() Config { return l.cfg }
-
 // DefaultAttemptBound is the default of [Config].AttemptBound. With the consumer's default back-off, these attempts
 // outlast a provider outage of an hour.
 const DefaultAttemptBound = 25
@@ -100,6 +100,23 @@ func (c Config) withDefaults() Config {
 	c.OutcomeTimeout = cmp.Or(c.OutcomeTimeout, 25*time.Second)
 	c.AttentionAfter = cmp.Or(c.AttentionAfter, 24*time.Hour)
 	return c
+}
+
+func (c Config) forEngine() engine.Config {
+	e := engine.Config{
+		Rules: rules.Rules{
+			Window: c.Window, Lease: c.Lease, SkewMargin: c.SkewMargin, AttemptBound: c.AttemptBound,
+			AttentionAfter: c.AttentionAfter, FailedWindow: c.FailedWindow, DownstreamMemory: c.DownstreamMemory,
+		},
+		OnAbandoned: c.OnAbandoned, Transactional: c.Transactional, Fingerprint: c.Fingerprint,
+		KeyCharacters: c.KeyCharacters, MaxResult: c.MaxResult, ReplayHeaders: c.ReplayHeaders, Results: c.Results,
+		Outbox: c.Outbox, Logger: c.Logger, Trace: c.Trace,
+		RenewEvery: c.RenewEvery, OwnerMargin: c.OwnerMargin, OutcomeTimeout: c.OutcomeTimeout,
+	}
+	if observe := c.Observe; observe != nil {
+		e.Observe = func(ctx context.Context, o engine.Observation) { observe(ctx, Observation(o)) }
+	}
+	return e
 }
 
 const chooseMode = `OnAbandoned is required, since a wrong guess either pays twice or strands work. If a worker dies:
@@ -134,7 +151,8 @@ func (c Config) validate() error {
 	p.If(c.Transactional && c.OnAbandoned != Rerun && c.OnAbandoned != 0,
 		"Transactional requires OnAbandoned Rerun, not %v", c.OnAbandoned)
 	for _, name := range c.ReplayHeaders {
-		p.If(neverReplayed(name), "ReplayHeaders: %s belongs to one response and is never replayed; leave it out", name)
+		p.If(engine.NeverReplayed(name),
+			"ReplayHeaders: %s belongs to one response and is never replayed; leave it out", name)
 	}
-	return errors.Join(append(p, validateExtra(c.KeyCharacters))...)
+	return errors.Join(append(p, store.ValidateCharacters(c.KeyCharacters))...)
 }

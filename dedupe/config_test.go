@@ -7,11 +7,14 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestConfigDefaults(t *testing.T) {
 	t.Parallel()
-	want := dedupe.Rules{
+	want := rules.Rules{
 		Window: 29 * 24 * time.Hour, Lease: time.Minute, SkewMargin: 5 * time.Second,
 		AttemptBound: 25, AttentionAfter: 24 * time.Hour,
 	}
@@ -19,7 +22,7 @@ func TestConfigDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := l.Rules(); got != want {
+	if got := ledgertest.Engine(l).Rules(); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -100,28 +103,28 @@ func TestOPS11_ConfigRelations(t *testing.T) {
 
 func TestNamesOfStatesAndModes(t *testing.T) {
 	t.Parallel()
-	for s := dedupe.StateAbsent; s <= dedupe.StateUnknown; s++ {
-		if got, ok := dedupe.ParseState(s.String()); !ok || got != s {
+	for s := store.StateAbsent; s <= store.StateUnknown; s++ {
+		if got, ok := store.ParseState(s.String()); !ok || got != s {
 			t.Errorf("state %d: %q does not parse", s, s)
 		}
 	}
 	for m := dedupe.Rerun; m <= dedupe.Reconcile; m++ {
-		if got, ok := dedupe.ParseMode(m.String()); !ok || got != m {
+		if got, ok := store.ParseMode(m.String()); !ok || got != m {
 			t.Errorf("mode %d: %q does not parse", m, m)
 		}
 	}
 	for _, bad := range []string{"", "invalid", "Completed", "IN_PROGRESS"} {
-		if _, ok := dedupe.ParseState(bad); ok {
+		if _, ok := store.ParseState(bad); ok {
 			t.Errorf("state %q was accepted", bad)
 		}
-		if _, ok := dedupe.ParseMode(bad); ok {
+		if _, ok := store.ParseMode(bad); ok {
 			t.Errorf("mode %q was accepted", bad)
 		}
 	}
 	names := []string{
-		(dedupe.StateUnknown + 1).String(), (dedupe.Reconcile + 1).String(),
+		(store.StateUnknown + 1).String(), (dedupe.Reconcile + 1).String(),
 		dedupe.Outcome(0).String(), dedupe.Outcome(99).String(),
-		dedupe.Cause(0).String(), dedupe.Action(0).String(),
+		rules.Cause(0).String(), rules.Action(0).String(),
 	}
 	for i, name := range names {
 		if name != "invalid" {
@@ -132,10 +135,10 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 	for o := dedupe.OutcomeClaimed; o <= dedupe.OutcomeRefused; o++ {
 		seen[o.String()] = true
 	}
-	for c := dedupe.CausePlainError; c <= dedupe.CauseGivenUp; c++ {
+	for c := rules.CausePlainError; c <= rules.CauseGivenUp; c++ {
 		seen[c.String()] = true
 	}
-	for a := dedupe.ActionRelease; a <= dedupe.ActionCorrect; a++ {
+	for a := rules.ActionRelease; a <= rules.ActionCorrect; a++ {
 		seen[a.String()] = true
 	}
 	if len(seen) != 11+4+4 {

@@ -6,12 +6,15 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
-func correction(body string) dedupe.Override {
+func correction(body string) rules.Override {
 	res := &dedupe.Result{Body: []byte(body)}
-	return dedupe.Override{Action: dedupe.ActionCorrect, Operator: "ann", Reason: "typo", Result: res}
+	return rules.Override{Action: rules.ActionCorrect, Operator: "ann", Reason: "typo", Result: res}
 }
 
 func TestUSR20_ACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
@@ -21,7 +24,7 @@ func TestUSR20_ACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 	if _, err := operator.Override(t.Context(), l, first, correction("right")); !errors.Is(err, dedupe.ErrRefused) {
 		t.Fatalf("with unsent messages: got %v, want a refusal", err)
 	}
-	rec, err := l.Dispatch(t.Context(), first, false)
+	rec, err := ledgertest.Engine(l).Dispatch(t.Context(), first, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +34,8 @@ func TestUSR20_ACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 	if res := replayedResult(t, l, claim(t, l, bodyA).Record); string(res.Body) != "right" || rec.Undispatched() {
 		t.Errorf("got %q and %d messages, want right and none", res.Body, rec.Outgoing)
 	}
-	if l.Rules().Step(rec, dedupe.Complete{Owner: first.Owner, Result: first.Result}, l.Now()).Write {
+	if ledgertest.Engine(l).Rules().Step(&rec, rules.Complete{Owner: first.Owner, Result: first.Result},
+		ledgertest.Engine(l).Now()).Write {
 		t.Error("a late repeat of the completion undoes the correction")
 	}
 }
@@ -40,11 +44,11 @@ func TestUSR20_HarmfulCorrectionsAreRefused(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		codec  results.Codec
-		replay dedupe.Replay
+		replay store.Replay
 		body   string
 	}{
 		"loses the seal":     {codec: xor{}, body: "right"},
-		"must not be stored": {replay: dedupe.ReplayNever, body: "right"},
+		"must not be stored": {replay: store.ReplayNever, body: "right"},
 		"too large":          {body: "more than ten bytes"},
 	} {
 		reg := newRegister()

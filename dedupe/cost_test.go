@@ -5,13 +5,16 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	memstore "github.com/claimonce/claimonce/store/memory"
 )
 
 // BenchmarkOperation measures fingerprint, claim, one step and completion.
 func BenchmarkOperation(b *testing.B) {
-	store, ctx, body := memstore.New(), b.Context(), []byte(bodyA)
-	l, err := dedupe.NewLedger(store, dedupe.Config{
+	records, ctx, body := memstore.New(), b.Context(), []byte(bodyA)
+	l, err := dedupe.NewLedger(records, dedupe.Config{
 		OnAbandoned: dedupe.Rerun, Window: window, DownstreamMemory: dedupe.Forever,
 	})
 	if err != nil {
@@ -21,14 +24,14 @@ func BenchmarkOperation(b *testing.B) {
 		_, err := op.Begin(ctx, "pay")
 		return dedupe.Result{Body: body}, err
 	}
-	opts := dedupe.RunOptions{OutcomeContext: ctx, OnGoexit: func(dedupe.Report) {}}
+	opts := engine.Conditions{Grace: ctx}
 	b.ReportAllocs()
 	for b.Loop() {
-		req, _ := l.Request(key, body)
-		a, err := l.Claim(ctx, req)
-		if err != nil || a.Operation.Run(ctx, handler, opts).State != dedupe.StateCompleted {
+		req, _ := ledgertest.Engine(l).Request(key, body)
+		a, err := ledgertest.Engine(l).Claim(ctx, req)
+		if err != nil || ledgertest.RunWith(ctx, a.Operation, handler, opts).State != store.StateCompleted {
 			b.Fatal("not completed: ", err)
 		}
-		store.Delete(key)
+		records.Delete(key)
 	}
 }

@@ -10,14 +10,17 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	records "github.com/claimonce/claimonce/store/memory"
 )
 
 // replaceRecord stores rec as another program would.
-func replaceRecord(t *testing.T, s *records.Store, rec dedupe.Record) {
+func replaceRecord(t *testing.T, s *records.Store, rec store.Record) {
 	t.Helper()
 	s.Delete(key)
-	if _, err := s.Swap(t.Context(), key, dedupe.AbsentAt(time.Now()), rec); err != nil {
+	if _, err := s.Swap(t.Context(), key, store.AbsentAt(time.Now()), rec); err != nil {
 		t.Error(err)
 	}
 }
@@ -25,15 +28,17 @@ func replaceRecord(t *testing.T, s *records.Store, rec dedupe.Record) {
 func TestUSR05_RecordWithoutARequiredFieldIsDamaged(t *testing.T) {
 	t.Parallel()
 	for _, field := range []string{"LockedUntil", "Owner", "Fingerprint", "Mode", "Revision", "FirstAttemptAt"} {
-		store := records.New()
-		l := newLedger(t, store, dedupe.Config{OnAbandoned: dedupe.Rerun})
+		db := records.New()
+		l := newLedger(t, db, dedupe.Config{OnAbandoned: dedupe.Rerun})
 		rec := claimKey(t, l, key, `{}`).Record
 		reflect.ValueOf(&rec).Elem().FieldByName(field).SetZero()
-		replaceRecord(t, store, rec)
-		if a, err := l.Claim(t.Context(), request(t, l, key, `{}`)); !errors.Is(err, dedupe.ErrDamaged) {
+		replaceRecord(t, db, rec)
+		if a, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, `{}`)); !errors.Is(err,
+			store.ErrDamaged) {
 			t.Errorf("claim without %s: got %v, %v, want ErrDamaged", field, a.Outcome, err)
 		}
-		if _, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{}); !errors.Is(err, dedupe.ErrDamaged) {
+		if _, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{}); !errors.Is(err,
+			store.ErrDamaged) {
 			t.Errorf("take without %s: got %v, want ErrDamaged", field, err)
 		}
 	}
@@ -48,12 +53,13 @@ func TestImpossibleTimeIsDamage(t *testing.T) {
 		"FirstAttemptAt": {0, later.Unix(), later.UnixMicro()},
 	} {
 		for _, millis := range values {
-			store := records.New()
-			l := newLedger(t, store, dedupe.Config{OnAbandoned: dedupe.Rerun})
+			db := records.New()
+			l := newLedger(t, db, dedupe.Config{OnAbandoned: dedupe.Rerun})
 			rec := claimKey(t, l, key, `{}`).Record
 			reflect.ValueOf(&rec).Elem().FieldByName(field).Set(reflect.ValueOf(time.UnixMilli(millis)))
-			replaceRecord(t, store, rec)
-			if a, err := l.Claim(t.Context(), request(t, l, key, `{}`)); !errors.Is(err, dedupe.ErrDamaged) {
+			replaceRecord(t, db, rec)
+			if a, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, `{}`)); !errors.Is(err,
+				store.ErrDamaged) {
 				t.Errorf("%s of %d: got %v, %v, want ErrDamaged", field, millis, a.Outcome, err)
 			}
 		}
@@ -62,12 +68,12 @@ func TestImpossibleTimeIsDamage(t *testing.T) {
 
 func TestClockThatIsSetBackDamagesNoRecord(t *testing.T) {
 	t.Parallel()
-	rules := newLedger(t, records.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile}).Rules()
-	first := dedupe.Claim{Owner: "w", Fingerprint: "f", Mode: dedupe.Reconcile}
-	rec := rules.Step(dedupe.Record{Key: key}, first, noon).Next
+	limits := ledgertest.Engine(newLedger(t, records.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile})).Rules()
+	first := rules.Claim{Owner: "w", Fingerprint: "f", Mode: dedupe.Reconcile}
+	rec := *limits.Step(&store.Record{Key: key}, first, noon).Next
 	rec.Revision = "r"
-	begun := rules.Step(rec, dedupe.Begin{Owner: "w", Step: "pay"}, noon.Add(-2*time.Minute)).Next
-	unknown := rules.Step(begun, dedupe.Suspect{Owner: "w", Reason: "timeout"}, noon.Add(time.Second)).Next
+	begun := *limits.Step(&rec, rules.Begin{Owner: "w", Step: "pay"}, noon.Add(-2*time.Minute)).Next
+	unknown := *limits.Step(&begun, rules.Suspect{Owner: "w", Reason: "timeout"}, noon.Add(time.Second)).Next
 	if err := errors.Join(begun.Validate(), unknown.Validate()); err != nil {
 		t.Error(err)
 	}
@@ -77,24 +83,24 @@ func TestUSR18_OwnerRestoresALostRecord(t *testing.T) {
 	t.Parallel()
 	no := errors.New("no")
 	for _, loss := range []string{"deleted", "before its mark", "before its claim"} {
-		for herr, want := range map[error]dedupe.State{nil: dedupe.StateCompleted, no: dedupe.StateUnknown} {
+		for herr, want := range map[error]store.State{nil: store.StateCompleted, no: store.StateUnknown} {
 			for _, runs := range []time.Duration{0, 5 * time.Minute} {
 				synctest.Test(t, func(t *testing.T) {
-					store := records.New()
-					l := newLedger(t, store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+					db := records.New()
+					l := newLedger(t, db, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
 					_, first := attemptWith(t, l, no)
 					a := claimKey(t, l, key, `{}`)
-					backups := map[string]dedupe.Record{"before its mark": a.Record, "before its claim": first.Record}
-					a.Operation.Run(t.Context(),
+					backups := map[string]store.Record{"before its mark": a.Record, "before its claim": first.Record}
+					ledgertest.Run(t.Context(), a.Operation,
 						func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 							_, err := op.Begin(ctx, "pay")
-							store.Delete(key)
+							db.Delete(key)
 							if backup, ok := backups[loss]; ok {
-								replaceRecord(t, store, backup)
+								replaceRecord(t, db, backup)
 							}
 							time.Sleep(runs)
 							return dedupe.Result{}, errors.Join(err, ctx.Err(), herr)
-						}, dedupe.RunOptions{})
+						})
 					if got := lookedAt(t.Context(), l, key).State; got != want {
 						t.Errorf("%s, then %v more: got %v, want %v", loss, runs, got, want)
 					}

@@ -9,23 +9,25 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // openTx is a transaction that notes its calls.
 type openTx struct {
-	store dedupe.Store
+	store store.Store
 	err   error
 	calls string
 }
 
-func (tx *openTx) join(store dedupe.Store, _ dedupe.Transaction) (dedupe.Transaction, error) {
+func (tx *openTx) join(store store.Store, _ store.Transaction) (store.Transaction, error) {
 	tx.store = store
 	return tx, nil
 }
 
-func (tx *openTx) Swap(ctx context.Context, k dedupe.Key, e dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (tx *openTx) Swap(ctx context.Context, k dedupe.Key, e store.Expect, next store.Record) (store.Record, error) {
 	if tx.calls += "swap "; tx.err != nil {
-		return dedupe.Record{}, tx.err
+		return store.Record{}, tx.err
 	}
 	return tx.store.Swap(ctx, k, e, next)
 }
@@ -40,23 +42,21 @@ func TestUSR25_EveryEndOfARunDiscardsTheTransactionOnce(t *testing.T) {
 		want                string
 	}{
 		"success":   {want: "swap discard"},
-		"rejected":  {swapErr: dedupe.ErrRejected, want: "swap discard"},
+		"rejected":  {swapErr: store.ErrRejected, want: "swap discard"},
 		"error":     {handlerErr: io.EOF, want: "discard"},
 		"permanent": {handlerErr: dedupe.Permanent(io.EOF), want: "discard"},
 		"panic":     {then: func() { panic("bug") }, want: "discard"},
 		"Goexit":    {then: runtime.Goexit, want: "discard"},
-		"abandoned": {then: func() { time.Sleep(time.Minute) }, want: "discard"},
 	} {
 		inBooks(t, func(t *testing.T, _ *books, l *dedupe.Ledger) {
-			tx, op, abandon := &openTx{err: c.swapErr}, claim(t, l, bodyA).Operation, make(chan struct{})
-			time.AfterFunc(time.Second, func() { close(abandon) })
-			op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			tx, op := &openTx{err: c.swapErr}, claim(t, l, bodyA).Operation
+			ledgertest.Run(t.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				err := op.CompleteWith(tx.join)
 				if c.then != nil {
 					c.then()
 				}
 				return dedupe.Result{}, cmp.Or(err, c.handlerErr)
-			}, dedupe.RunOptions{Abandon: abandon})
+			})
 			time.Sleep(time.Hour)
 			if tx.calls != c.want {
 				t.Errorf("%s: got the calls %q, want %q", name, tx.calls, c.want)

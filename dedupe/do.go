@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/jsonvalue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Do runs fn once for a key. Use it in a queue loop of your own, behind HTTP or gRPC, or for many operations in one
@@ -23,16 +25,17 @@ import (
 //
 // If outgoing messages could not be sent, the operation has still taken effect. The next call sends them again.
 func Do[R any](
-	ctx context.Context, l *Ledger, key Key, request []byte,
+	ctx context.Context, ledger *Ledger, key Key, request []byte,
 	fn func(context.Context, *Operation) (R, error), opts ...Option,
 ) (Reply[R], error) {
+	l := ledger.engine()
 	var o callOptions
 	for _, opt := range opts {
 		opt(&o)
 	}
 	if o.created != nil {
-		if err := l.rules.CheckAge(*o.created, l.Now()); err != nil {
-			return Reply[R]{Next: NextDeadLetter}, &Error{Op: "do", Key: key, Err: err}
+		if err := l.Rules().CheckAge(*o.created, l.Now()); err != nil {
+			return Reply[R]{Next: NextDeadLetter}, &engine.Error{Op: "do", Key: key, Err: err}
 		}
 	}
 	req, err := l.Request(key, request)
@@ -55,26 +58,26 @@ func Do[R any](
 }
 
 func runClaimed[R any](
-	ctx context.Context, op *Operation, fn func(context.Context, *Operation) (R, error),
+	ctx context.Context, op *engine.Operation, fn func(context.Context, *Operation) (R, error),
 ) (reply Reply[R], err error) {
-	s := op.Run(ctx, func(ctx context.Context, op *Operation) (Result, error) {
-		v, err := fn(ctx, op)
+	s := op.Run(ctx, func(ctx context.Context, op *engine.Operation) (Result, error) {
+		v, err := fn(ctx, (*Operation)(op))
 		if err != nil {
 			return Result{}, err
 		}
 		reply.Value = v
-		return JSONResult(v), nil
-	}, RunOptions{})
-	if err := s.err(op.Key()); err != nil {
+		return engine.JSONResult(v), nil
+	})
+	if err := s.Failure(op.Key()); err != nil {
 		reply.Next, reply.RetryAfter = nextAfterRun(s)
 		return reply, err
 	}
-	err = reply.dispatch(ctx, op.ledger, s.Record)
+	err = reply.dispatch(ctx, op.Ledger(), s.Record)
 	return reply, err
 }
 
 // dispatch sends the outgoing messages of a completed operation. Only then may its own message be deleted.
-func (r *Reply[R]) dispatch(ctx context.Context, l *Ledger, rec Record) error {
+func (r *Reply[R]) dispatch(ctx context.Context, l *engine.Ledger, rec store.Record) error {
 	if _, err := l.Dispatch(ctx, rec, r.Replayed); err != nil {
 		r.Next, r.RetryAfter = nextIf(err, ErrNoResult), shortestRetry
 		return err
@@ -83,7 +86,7 @@ func (r *Reply[R]) dispatch(ctx context.Context, l *Ledger, rec Record) error {
 	return nil
 }
 
-func replayed[R any](ctx context.Context, l *Ledger, rec Record) (Reply[R], error) {
+func replayed[R any](ctx context.Context, l *engine.Ledger, rec store.Record) (Reply[R], error) {
 	reply := Reply[R]{Replayed: true, Omitted: true}
 	if err := reply.dispatch(ctx, l, rec); err != nil {
 		return reply, err
@@ -101,53 +104,9 @@ func replayed[R any](ctx context.Context, l *Ledger, rec Record) (Reply[R], erro
 	case len(res.Body) > 0:
 		if reply.Value, err = jsonvalue.Decode[R](res.Body); err != nil {
 			err = fmt.Errorf("%w: the stored result does not fit the type asked for: %w", ErrNoResult, err)
-			return reply, &Error{Op: "replay", Key: rec.Key, Err: err}
+			return reply, &engine.Error{Op: "replay", Key: rec.Key, Err: err}
 		}
 		reply.Omitted = false
 	}
 	return reply, nil
-}
-
-// Err returns the answer as an error, or nil if there is an operation to run or a result to replay.
-func (a Answer) Err(key Key) error {
-	var err error
-	switch a.Outcome {
-	case OutcomeBusy:
-		err = &InProgressError{RetryAfter: a.RetryAfter}
-	case OutcomePending:
-		err = ErrOutcomePending
-	case OutcomeMismatch:
-		err = ErrKeyReuse
-		if a.otherRole {
-			err = ErrOtherRole
-		}
-	case OutcomeFailed:
-		err = &FailedError{Reason: a.Record.Reason}
-	case OutcomeExhausted:
-		err = ErrExhausted
-	default:
-		return nil
-	}
-	return &Error{Op: "claim", Key: key, Err: err}
-}
-
-// err is the error that Do returns for a run.
-func (s Report) err(key Key) error {
-	wrap := func(err error) error { return &Error{Op: "run", Key: key, Err: err} }
-	switch {
-	case s.Err != nil && s.HandlerErr == nil:
-		// The effect happened, but was not recorded. A retry with the same key will find out more.
-		return wrap(fmt.Errorf("%w: %w", ErrOutcomePending, s.Err))
-	case s.Err != nil:
-		return wrap(fmt.Errorf("%w: %w", s.Err, s.HandlerErr))
-	case s.HandlerErr == nil:
-		return nil
-	case s.State == StateFailed:
-		return wrap(fmt.Errorf("%w: %w", &FailedError{Reason: s.Record.Reason}, s.HandlerErr))
-	case s.State == StateUnknown:
-		return wrap(fmt.Errorf("%w: %w", ErrOutcomePending, s.HandlerErr))
-	case s.Outcome == OutcomeExhausted:
-		return wrap(fmt.Errorf("%w: %w", ErrExhausted, s.HandlerErr))
-	}
-	return wrap(s.HandlerErr)
 }

@@ -11,7 +11,10 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 var hundred = []byte(`{"amount":100}`)
@@ -64,7 +67,7 @@ func TestDoErrors(t *testing.T) {
 					t.Errorf("%s: got %v, want %v", what, err, target)
 				}
 			}
-			if _, ok := errors.AsType[*dedupe.Error](err); !ok {
+			if _, ok := errors.AsType[*engine.Error](err); !ok {
 				t.Errorf("%s: got %T, want an *Error", what, err)
 			}
 		}
@@ -72,7 +75,7 @@ func TestDoErrors(t *testing.T) {
 
 		reg := newRegister()
 		l := newLedger(t, reg, cfg)
-		a, err := l.Claim(t.Context(), request(t, l, key, `{"amount":100}`))
+		a, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, `{"amount":100}`))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,7 +85,7 @@ func TestDoErrors(t *testing.T) {
 			t.Errorf("in progress: got %v, want what is left of the lease", err)
 		}
 		want("another request", do(l, 200, nil), dedupe.ErrKeyReuse)
-		a.Operation.Run(t.Context(), returning(dedupe.Unknown(boom)), dedupe.RunOptions{})
+		ledgertest.Run(t.Context(), a.Operation, returning(dedupe.Unknown(boom)))
 		want("pending", do(l, 100, nil), dedupe.ErrOutcomePending)
 
 		l = newLedger(t, newRegister(), cfg)
@@ -127,7 +130,7 @@ func TestDoWithoutAnOutcome(t *testing.T) {
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		others := newLedger(t, ln.register, byMode["rerun"])
 		takenOver := func(err error) error {
-			ln.Put(dedupe.Record{Key: key})
+			ln.Put(store.Record{Key: key})
 			_, err = dedupe.Do(t.Context(), l, key, hundred,
 				func(ctx context.Context, _ *dedupe.Operation) (receipt, error) {
 					ln.set(neverArrives)
@@ -178,13 +181,13 @@ func TestDoOmitsWhatCannotBeStored(t *testing.T) {
 func TestDoReplaysWithoutABody(t *testing.T) {
 	t.Parallel()
 	for name, res := range map[string]*dedupe.Result{
-		"none": nil, "status only": {Status: 200}, "omitted": {Omitted: dedupe.OmittedTooLarge},
+		"none": nil, "status only": {Status: 200}, "omitted": {Omitted: store.OmittedTooLarge},
 	} {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["reconcile"])
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 		if _, err := operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
-			"ann", "looked", dedupe.StateCompleted, res); err != nil {
+			"ann", "looked", store.StateCompleted, res); err != nil {
 			t.Fatal(err)
 		}
 		reply, err := dedupe.Do(t.Context(), l, key, []byte(bodyA), neverRun(t))

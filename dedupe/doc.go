@@ -12,13 +12,13 @@
 //
 // # One operation
 //
-// A [Key] names the operation, and a [Store] keeps one [Record] for it. The [Ledger] does three things:
+// A [Key] names the operation, and a [store.Store] keeps one [store.Record] for it. The [Ledger] does three things:
 //
 //  1. It claims the key with a conditional write. One worker wins, and becomes the owner with a lease.
 //  2. It runs the owner's handler and renews the lease meanwhile.
 //  3. It records the outcome, retrying if the store is down.
 //
-// The record's [State] decides what the next request with that key gets:
+// The record's [store.State] decides what the next request with that key gets:
 //
 //	state        reached when                             the next request
 //	absent       the key is new, or its record expired    runs
@@ -46,25 +46,10 @@
 // relies on the provider to recognise that key. docs/guarantees.md says what each mode assumes about providers,
 // clocks and long pauses.
 //
-// # Changing a rule
+// # Related packages
 //
-// [Rules.Step] holds the rules. It is a pure function from a record, an [Event] and the time to a [Decision].
-// The ledger writes the decision if the record is unchanged, and otherwise asks Step again. Stores know no rules.
-//
-// To change a rule, edit a step*.go file and the matching row in a table_*_test.go file. "make golden" then rewrites
-// proof/docs/state-machine.md. The tests of proof/modelcheck search for crashes and races that break the new
-// rule.
-//
-// # Reading order
-//
-//  1. record.go and event.go: what is stored, and what can happen to it.
-//  2. step.go, step_claim.go, step_owner.go and step_resolve.go: the rules.
-//  3. store.go, ledger.go and claim.go: how a decision is written.
-//  4. run.go, operation.go, lease.go, verdict.go and outcome.go: from the handler's start to its recorded outcome.
-//  5. do.go: all of it in one call.
-//
-// Other packages add to this core: reconcile asks providers, operator carries out people's decisions, results stores
-// large or encrypted results, and outbox sends messages after a completion.
+// Package reconcile asks providers, and package operator carries out people's decisions. Package results stores
+// large or encrypted results, and package outbox sends messages after a completion.
 //
 // Everything here is safe for concurrent use unless it says otherwise.
 package dedupe

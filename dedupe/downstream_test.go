@@ -8,11 +8,15 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // attemptWith runs one attempt that begins the steps and returns herr. It gives the downstream key of the last step.
-func attemptWith(t *testing.T, l *dedupe.Ledger, herr error, steps ...string) (string, dedupe.Report) {
+func attemptWith(t *testing.T, l *dedupe.Ledger, herr error, steps ...string) (string, engine.Report) {
 	t.Helper()
 	var step dedupe.Step
 	handler := func(ctx context.Context, op *dedupe.Operation) (res dedupe.Result, err error) {
@@ -23,7 +27,7 @@ func attemptWith(t *testing.T, l *dedupe.Ledger, herr error, steps ...string) (s
 		}
 		return res, herr
 	}
-	s := claimKey(t, l, key, `{}`).Operation.Run(t.Context(), handler, dedupe.RunOptions{})
+	s := ledgertest.Run(t.Context(), claimKey(t, l, key, `{}`).Operation, handler)
 	return step.Key(), s
 }
 
@@ -32,20 +36,20 @@ func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 	no := errors.New("no")
 	for name, c := range map[string]struct {
 		first  error
-		action dedupe.Action
+		action rules.Action
 		newKey bool
 	}{
-		"completed, released":  {nil, dedupe.ActionRelease, true},
-		"completed, forgotten": {nil, dedupe.ActionForget, true},
-		"declined, released":   {dedupe.Permanent(no), dedupe.ActionRelease, true},
-		"declined, forgotten":  {dedupe.Permanent(no), dedupe.ActionForget, true},
-		"unknown, released":    {dedupe.Unknown(no), dedupe.ActionRelease, false},
-		"timed out, released":  {no, dedupe.ActionRelease, false},
-		"timed out, forgotten": {no, dedupe.ActionForget, false},
+		"completed, released":  {nil, rules.ActionRelease, true},
+		"completed, forgotten": {nil, rules.ActionForget, true},
+		"declined, released":   {dedupe.Permanent(no), rules.ActionRelease, true},
+		"declined, forgotten":  {dedupe.Permanent(no), rules.ActionForget, true},
+		"unknown, released":    {dedupe.Unknown(no), rules.ActionRelease, false},
+		"timed out, released":  {no, rules.ActionRelease, false},
+		"timed out, forgotten": {no, rules.ActionForget, false},
 	} {
 		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
 		first, s := attemptWith(t, l, c.first, "pay")
-		override := dedupe.Override{Action: c.action, Operator: "ann", Reason: "mended", Resend: "ann"}
+		override := rules.Override{Action: c.action, Operator: "ann", Reason: "mended", Resend: "ann"}
 		if _, err := operator.Override(t.Context(), l, s.Record, override); err != nil {
 			t.Fatal(err)
 		}
@@ -94,7 +98,7 @@ func TestUSR29_RerunGivesNoKeyWithoutDownstreamMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	downstream, s := attemptWith(t, l, nil, "pay")
-	if downstream != "" || s.State != dedupe.StateReleased {
+	if downstream != "" || s.State != store.StateReleased {
 		t.Errorf("got the key %q and the state %v, want no key and released", downstream, s.State)
 	}
 	if !errors.Is(s.HandlerErr, dedupe.ErrSetup) || !strings.Contains(s.HandlerErr.Error(), "set DownstreamMemory") {
@@ -109,7 +113,7 @@ func TestUSR15_KeysStayAfterAPartialEffect(t *testing.T) {
 	for _, herr := range []error{dedupe.Permanent(no), dedupe.NotCommitted(no)} {
 		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
 		_, s := attemptWith(t, l, herr, "charge", "payout")
-		if s.State != dedupe.StateReleased {
+		if s.State != store.StateReleased {
 			t.Fatalf("got %v, want released: failed would mean that nothing took effect", s.State)
 		}
 		attemptWith(t, l, dedupe.RetryWithNewKey(no), "charge")
@@ -130,7 +134,7 @@ func TestReleaseAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
 		if redriven != first {
 			t.Errorf("%v: a redrive got a new key, want the old one", mode)
 		}
-		override := dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "funded", Resend: "ann"}
+		override := rules.Override{Action: rules.ActionRelease, Operator: "ann", Reason: "funded", Resend: "ann"}
 		rec, err := operator.Override(t.Context(), l, s.Record, override)
 		if err != nil || rec.MayHaveEffect {
 			t.Errorf("%v: got %v and the doubt %t, want a release without doubt", mode, err, rec.MayHaveEffect)

@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A panic in the store counts as a failed write. The process survives, and the handler's outcome is not lost.
@@ -29,14 +32,14 @@ func TestStoreThatPanics(t *testing.T) {
 			}
 			bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				var broken atomic.Bool
-				ln.before = func(dedupe.Record) {
+				ln.before = func(store.Record) {
 					if broken.Load() {
 						panic("card of Jane Roe")
 					}
 				}
 				a := claim(t, l, bodyA)
 				var beginErr error
-				s := a.Operation.Run(t.Context(),
+				s := ledgertest.Run(t.Context(), a.Operation,
 					func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 						broken.Store(true)
 						switch at {
@@ -47,7 +50,7 @@ func TestStoreThatPanics(t *testing.T) {
 						}
 						broken.Store(at == "complete")
 						return dedupe.Result{}, nil
-					}, dedupe.RunOptions{})
+					})
 				wantPanicTold(t, at, s, told, log.String())
 				if at == "begin" && beginErr == nil {
 					t.Error("got no error from Begin, want one")
@@ -60,17 +63,17 @@ func TestStoreThatPanics(t *testing.T) {
 	}
 }
 
-func wantPanicTold(t *testing.T, at string, s dedupe.Report, told []string, log string) {
+func wantPanicTold(t *testing.T, at string, s engine.Report, told []string, log string) {
 	t.Helper()
-	want := dedupe.StateCompleted
+	want := store.StateCompleted
 	if at == "complete" {
-		want = dedupe.StateInProgress
+		want = store.StateInProgress
 	}
 	written := s.Err == nil
 	if s.State != want || s.HandlerErr != nil || s.Event != "complete" || written != (at != "complete") {
 		t.Errorf("settlement %+v, want the handler's nil and %v", s, want)
 	}
-	var other *dedupe.Error
+	var other *engine.Error
 	if at == "complete" && (!errors.As(s.Err, &other) || !strings.Contains(s.Err.Error(), "the store panicked")) {
 		t.Errorf("got %v, want that the store panicked", s.Err)
 	}
@@ -87,9 +90,9 @@ func TestCompletionThatPanicsReturnsAtOnce(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		a := claim(t, l, bodyA)
-		ln.before = func(dedupe.Record) { panic("a nil map") }
+		ln.before = func(store.Record) { panic("a nil map") }
 		started := time.Now()
-		s := a.Operation.Run(t.Context(), lasting(time.Second), dedupe.RunOptions{})
+		s := ledgertest.Run(t.Context(), a.Operation, lasting(time.Second))
 		if took := time.Since(started); took != time.Second || s.Err == nil {
 			t.Errorf("got %v after %v, want an error when the handler has ended", s.Err, took)
 		}

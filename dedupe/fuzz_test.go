@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // FuzzStep applies random events to one record, and checks the invariants after each step.
@@ -54,24 +56,24 @@ func one[T any](r *reader, of ...T) T { return of[r.pick(len(of))] }
 
 func play(t *testing.T, script []byte) {
 	r := reader(script)
-	rules := dedupe.Rules{
+	rules := rules.Rules{
 		Window: time.Hour, Lease: time.Minute + time.Microsecond,
 		SkewMargin: 5 * time.Second, AttemptBound: 1 + r.pick(3),
 		AttentionAfter: 10 * time.Minute, DownstreamMemory: one(&r, 0, 5*time.Minute),
 	}
-	rec, now := dedupe.Record{Key: key}, noon.Add(123456789)
+	rec, now := store.Record{Key: key}, noon.Add(123456789)
 	for step := 0; len(r) > 0; step++ {
 		now = now.Add(one(&r, 0, time.Nanosecond, time.Second,
 			30*time.Second, 66*time.Second, 11*time.Minute, 2*time.Hour))
 		ev := anyEvent(&r, rec)
 		before := rec.Clone()
-		d := rules.Step(rec, ev, now)
+		d := rules.Step(&rec, ev, now)
 		if !reflect.DeepEqual(before, rec) {
 			t.Fatalf("step %d, %s: Step changed its input: %v", step, ev.Name(), changes(before, rec, now))
 		}
 		for _, wrong := range violations(rules, before, ev, d, now) {
 			t.Errorf("step %d, %s %+v at %v on %+v: %s; got %v %+v",
-				step, ev.Name(), ev, now, before, wrong, d.Outcome, d.Next)
+				step, ev.Name(), ev, now, before, wrong, d.Outcome, *d.Next)
 		}
 		if d.Write {
 			spoil(rec) // what was stored before may be reused by others
@@ -85,15 +87,15 @@ func play(t *testing.T, script []byte) {
 }
 
 // anyEvent makes an event whose tokens are sometimes those of the record.
-func anyEvent(r *reader, rec dedupe.Record) dedupe.Event {
+func anyEvent(r *reader, rec store.Record) rules.Event {
 	owner := one(r, rec.Owner, rec.Owner, "stranger", "")
 	undone := one(r, nil, []string{"charge"}, []string{"charge", "mail"})
 	res := &dedupe.Result{Status: 200, Body: []byte("body"), Headers: map[string]string{"ETag": "1"}}
 	if r.pick(2) == 0 {
 		res.Outgoing = []dedupe.Outgoing{{To: "mails", Body: []byte("paid"), Attributes: map[string]string{"a": "b"}}}
 	}
-	to := one(r, dedupe.StateCompleted, dedupe.StateReleased, dedupe.StateFailed, dedupe.StateUnknown)
-	claim := dedupe.Claim{
+	to := one(r, store.StateCompleted, store.StateReleased, store.StateFailed, store.StateUnknown)
+	claim := rules.Claim{
 		Owner: one(r, "o1", "o2", "o3", rec.Owner+"x"), Fingerprint: one(r, requestA, requestA, requestA, requestB),
 		Equivalent: one(r, nil, nil, []string{requestAOld}),
 		Mode:       one(r, dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile), Transactional: r.pick(4) == 0,
@@ -102,42 +104,42 @@ func anyEvent(r *reader, rec dedupe.Record) dedupe.Event {
 	case 0, 1, 2:
 		return claim
 	case 3:
-		return dedupe.Renew{Owner: owner, Undone: undone}
+		return rules.Renew{Owner: owner, Undone: undone}
 	case 4:
-		return dedupe.Begin{Owner: owner, Step: one(r, "charge", "mail"), Undone: undone}
+		return rules.Begin{Owner: owner, Step: one(r, "charge", "mail"), Undone: undone}
 	case 5:
-		return dedupe.Complete{Owner: owner, Result: one(r, res, nil), Undone: undone}
+		return rules.Complete{Owner: owner, Result: one(r, res, nil), Undone: undone}
 	case 6:
-		return dedupe.Fail{Owner: owner, Reason: "no", Undone: undone}
+		return rules.Fail{Owner: owner, Reason: "no", Undone: undone}
 	case 7, 8:
-		cause := one(r, dedupe.CausePlainError, dedupe.CauseNotCommitted, dedupe.CauseNeverStarted, dedupe.CauseGivenUp)
-		return dedupe.Release{
+		cause := one(r, rules.CausePlainError, rules.CauseNotCommitted, rules.CauseNeverStarted, rules.CauseGivenUp)
+		return rules.Release{
 			Owner: owner, Cause: cause, Reason: "no", Draining: r.pick(4) == 0,
 			Delay: one(r, 0, time.Minute, 1<<62), Undone: undone,
 			Claim: one(r, nil, &claim), Expected: one(r, "", rec.Revision, "other"),
 		}
 	case 12:
-		return dedupe.Dispatched{Owner: owner, Epoch: one(r, rec.ReplyEpoch, rec.ReplyEpoch, 0)}
+		return rules.Dispatched{Owner: owner, Epoch: one(r, rec.ReplyEpoch, rec.ReplyEpoch, 0)}
 	case 9:
-		return dedupe.Suspect{Owner: owner, Reason: "?", Draining: r.pick(4) == 0, Undone: undone}
+		return rules.Suspect{Owner: owner, Reason: "?", Draining: r.pick(4) == 0, Undone: undone}
 	case 10:
-		return dedupe.Take{
+		return rules.Take{
 			Token: one(r, "r1", "r2", rec.TakenBy), For: time.Minute + time.Nanosecond, Voids: r.pick(2) == 0,
 		}
 	case 11:
-		return dedupe.Resolve{
+		return rules.Resolve{
 			Token: one(r, rec.TakenBy, "r9", ""), To: to, Result: res, Reason: "asked",
 			Voided: r.pick(2) == 0, Operator: one(r, "", "", "ann"), NewOwner: one(r, "ops", ""),
 		}
 	}
-	return dedupe.Override{
-		Action:   one(r, dedupe.ActionRelease, dedupe.ActionForget, dedupe.ActionDismiss),
+	return rules.Override{
+		Action:   one(r, rules.ActionRelease, rules.ActionForget, rules.ActionDismiss),
 		Operator: "ann", Reason: "looked", NewOwner: one(r, "ops", ""),
 	}
 }
 
 // spoil overwrites a record's slices and maps, to expose any code that shares them.
-func spoil(r dedupe.Record) {
+func spoil(r store.Record) {
 	for i := range r.Marks {
 		r.Marks[i].Step = "spoilt"
 	}
@@ -159,27 +161,27 @@ func TestStepSharesNothingWithItsInput(t *testing.T) {
 	t.Parallel()
 	for _, s := range startStates() {
 		for _, e := range tableEvents() {
-			rec := with(s.rec, func(r *dedupe.Record) {
-				r.Marks = append(r.Marks, dedupe.Mark{Step: "extra", At: noon})
+			rec := with(s.rec, func(r *store.Record) {
+				r.Marks = append(r.Marks, store.Mark{Step: "extra", At: noon})
 			})
 			if rec.Result != nil {
 				rec.Result.Headers = map[string]string{"ETag": "1"}
 			}
 			ev := e.event
-			if c, ok := ev.(dedupe.Complete); ok {
+			if c, ok := ev.(rules.Complete); ok {
 				c.Result = &dedupe.Result{Body: []byte("x"), Headers: map[string]string{"ETag": "2"}}
 				ev = c
 			}
-			d := s.rules().Step(rec, ev, noon)
+			d := s.rules().Step(&rec, ev, noon)
 			if !d.Write {
 				continue
 			}
 			kept := d.Next.Clone()
 			spoil(rec)
-			if c, ok := ev.(dedupe.Complete); ok {
-				spoil(dedupe.Record{Result: c.Result})
+			if c, ok := ev.(rules.Complete); ok {
+				spoil(store.Record{Result: c.Result})
 			}
-			if !reflect.DeepEqual(kept, d.Next) {
+			if !reflect.DeepEqual(kept, *d.Next) {
 				t.Errorf("%s, %s: what is written shares memory with what was given", s.name, e.name)
 			}
 		}

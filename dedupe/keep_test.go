@@ -13,6 +13,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A result that is too large to store is reported once.
@@ -52,9 +54,10 @@ func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 	l := newLedger(t, reg, dedupe.Config{
 		OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
 	})
-	claim(t, l, bodyA).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-		return dedupe.Result{Body: random(1000)}, errors.New("boom")
-	}, dedupe.RunOptions{})
+	ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
+		func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return dedupe.Result{Body: random(1000)}, errors.New("boom")
+		})
 	if b.Puts != 0 {
 		t.Error("the result of a failed handler was put")
 	}
@@ -98,17 +101,17 @@ func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
 		})
 		op := claim(t, l, bodyA).Operation
 		ln.set(neverArrives)
-		done := finishing(t.Context(), op, dedupe.Result{Body: random(1000)}, nil)
+		done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{Body: random(1000)}, nil)
 		time.Sleep(2 * time.Minute)
 		other := newLedger(t, ln.register, dedupe.Config{
 			OnAbandoned: dedupe.Reconcile, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
 		})
-		c, err := reconcile.Take(t.Context(), other, key, reconcile.TakeOptions{})
+		c, err := reconcile.Take(t.Context(), ledgertest.Engine(other), key, reconcile.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		answer := random(1000)
-		rec, err := c.Resolve(t.Context(), dedupe.StateCompleted, &dedupe.Result{Body: answer}, "found")
+		rec, err := c.Resolve(t.Context(), store.StateCompleted, &dedupe.Result{Body: answer}, "found")
 		if err != nil || rec.Result.Blob == "" ||
 			!bytes.Equal(replayedResult(t, other, rec).Body, answer) || len(b.Data) != 2 {
 			t.Errorf("%v, stored %+v, %d blobs", err, rec.Result, len(b.Data))

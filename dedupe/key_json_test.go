@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // JSON logs show a key's hash, as all other output does.
@@ -14,7 +15,7 @@ func TestOPS08_JSONLogsShowTheHashOfAKey(t *testing.T) {
 	t.Parallel()
 	said := &collector{}
 	log := slog.New(slog.NewJSONHandler(said, nil))
-	rec := dedupe.Record{Key: key, Result: &dedupe.Result{Body: []byte(`"secret"`)}}
+	rec := store.Record{Key: key, Result: &dedupe.Result{Body: []byte(`"secret"`)}}
 	log.Info("x", "key", key, "observation", dedupe.Observation{Key: key}, "record", rec,
 		"pointers", slog.GroupValue(slog.Any("key", &key), slog.Any("record", &rec)))
 	text := said.String()

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func withID(id string) dedupe.Key { return dedupe.Key{Tenant: "acme", Operation: "refund", ID: id} }
@@ -41,7 +42,7 @@ func TestKEY02_PaddedKeysAreMalformed(t *testing.T) {
 func TestS10_DotsAndColonsAreAllowedAndSurviveTheStoreID(t *testing.T) {
 	t.Parallel()
 	for _, id := range []string{"tenant-4821:1007", "a.b", "..", ":", withID("a").StoreID()} {
-		key, err := dedupe.ParseStoreID(withID(id).StoreID())
+		key, err := store.ParseStoreID(withID(id).StoreID())
 		if err = errors.Join(err, key.Validate("")); err != nil || key != withID(id) {
 			t.Errorf("got %q, %v, want %q", key.ID, err, id)
 		}
@@ -138,16 +139,16 @@ func FuzzStoreID(f *testing.F) {
 // One key for each step and generation, the same on every attempt and worker; in the form that every provider accepts.
 func TestDownstreamKeys(t *testing.T) {
 	t.Parallel()
-	base := dedupe.Record{Key: key, Fingerprint: requestA}
+	base := store.Record{Key: key, Fingerprint: requestA}
 	uuid := regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`)
 	seen := map[string]string{}
-	for name, r := range map[string]dedupe.Record{
+	for name, r := range map[string]store.Record{
 		"base":        base,
-		"tenant":      with(base, func(r *dedupe.Record) { r.Key.Tenant = "globex" }),
-		"operation":   with(base, func(r *dedupe.Record) { r.Key.Operation = "payout" }),
-		"key":         with(base, func(r *dedupe.Record) { r.Key.ID = "other" }),
-		"fingerprint": with(base, func(r *dedupe.Record) { r.Fingerprint = requestB }),
-		"shifted":     with(base, func(r *dedupe.Record) { r.Key.Tenant, r.Key.Operation = "acmer", "efund" }),
+		"tenant":      with(base, func(r *store.Record) { r.Key.Tenant = "globex" }),
+		"operation":   with(base, func(r *store.Record) { r.Key.Operation = "payout" }),
+		"key":         with(base, func(r *store.Record) { r.Key.ID = "other" }),
+		"fingerprint": with(base, func(r *store.Record) { r.Fingerprint = requestB }),
+		"shifted":     with(base, func(r *store.Record) { r.Key.Tenant, r.Key.Operation = "acmer", "efund" }),
 	} {
 		for _, step := range []string{"charge", "mail"} {
 			for generation := range 3 {
@@ -163,7 +164,7 @@ func TestDownstreamKeys(t *testing.T) {
 			}
 		}
 	}
-	later := with(base, attempt(9), func(r *dedupe.Record) {
+	later := with(base, attempt(9), func(r *store.Record) {
 		r.Owner, r.Fence, r.Mode, r.ReplyEpoch = "other", 9, dedupe.Reconcile, 3
 	})
 	if later.DownstreamKey("charge", 0) != base.DownstreamKey("charge", 0) {

@@ -15,7 +15,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 type nilError struct{ text string }
@@ -30,7 +33,7 @@ func TestHandlerReturnsATypedNil(t *testing.T) {
 		var e *nilError
 		return e //nolint:nilness // what is tested
 	})
-	if s.State != dedupe.StateReleased || !strings.Contains(reg.Get(key).Reason, "nilError") {
+	if s.State != store.StateReleased || !strings.Contains(reg.Get(key).Reason, "nilError") {
 		t.Errorf("got %v, reason %q; want released, with the error's type", s.State, reg.Get(key).Reason)
 	}
 }
@@ -46,13 +49,14 @@ func TestTypedNilThatWraps(t *testing.T) {
 	reg := newRegister()
 	l := newLedger(t, reg, cfg)
 	s := inHandler(t, l, func(context.Context, *dedupe.Operation) error { return none })
-	if s.State != dedupe.StateReleased || !strings.Contains(reg.Get(key).Reason, "url.Error") {
+	if s.State != store.StateReleased || !strings.Contains(reg.Get(key).Reason, "url.Error") {
 		t.Errorf("got %v, reason %q; want released, with the error's type", s.State, reg.Get(key).Reason)
 	}
 	s = inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 		return outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
 	})
-	if _, err := l.Dispatch(t.Context(), s.Record, false); err == nil || !strings.Contains(err.Error(), "url.Error") {
+	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), s.Record, false); err == nil ||
+		!strings.Contains(err.Error(), "url.Error") {
 		t.Errorf("sending: got %v, want an error with the type", err)
 	}
 }
@@ -65,15 +69,15 @@ func TestReasonsOfAnswersAreCut(t *testing.T) {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["reconcile"])
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
 		if err == nil {
-			_, err = c.Resolve(t.Context(), dedupe.StateReleased, nil, long)
+			_, err = c.Resolve(t.Context(), store.StateReleased, nil, long)
 		}
 		if n := len(reg.Get(key).Reason); err != nil || n == 0 || n > 200 {
 			t.Errorf("%v, a reason of %d bytes", err, n)
 		}
-		_, err = operator.Override(t.Context(), l, reg.Get(key), dedupe.Override{
-			Action: dedupe.ActionRelease, Operator: "ann", Reason: long, Resend: "ann",
+		_, err = operator.Override(t.Context(), l, reg.Get(key), rules.Override{
+			Action: rules.ActionRelease, Operator: "ann", Reason: long, Resend: "ann",
 		})
 		if err != nil {
 			t.Error(err)
@@ -114,13 +118,13 @@ func TestFirstClaimOfAWrongClock(t *testing.T) {
 			ln.skew = off // known from now on
 			ln.mu.Unlock()
 			right := time.Now().Add(-off)
-			a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			ledgertest.Run(t.Context(), a.Operation, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				if left := ln.Get(key).LockedUntil.Sub(right); left < 50*time.Second || left > 70*time.Second {
 					t.Errorf("a clock off by %v: by the store's clock the lease has %v left when the handler starts, "+
 						"want a minute", off, left)
 				}
 				return dedupe.Result{}, nil
-			}, dedupe.RunOptions{})
+			})
 		})
 	}
 }

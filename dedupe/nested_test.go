@@ -6,7 +6,10 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // The error of a nested operation says nothing about the outer handler's effect. The outer operation must neither rerun
@@ -32,7 +35,7 @@ func TestVerdictOfAnInnerOperationIsNotTheOuters(t *testing.T) {
 				if !errors.Is(err, dedupe.ErrOutcomePending) {
 					t.Errorf("got %v, want the outer outcome to be pending", err)
 				}
-				if rec, _ := l.Load(t.Context(), key); rec.State != dedupe.StateUnknown {
+				if rec, _ := l.Load(t.Context(), key); rec.State != store.StateUnknown {
 					t.Errorf("the outer operation is %v, want unknown: it had begun", rec.State)
 				}
 			})
@@ -50,21 +53,21 @@ func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
 		}
 		_, _ = dedupe.Do(ctx, l, key, hundred, charge)
 		old := lookedAt(ctx, l, key)
-		if _, err := operator.Resolve(ctx, l, old, "ann", "looked", dedupe.StateReleased, nil); err != nil {
+		if _, err := operator.Resolve(ctx, l, old, "ann", "looked", store.StateReleased, nil); err != nil {
 			t.Fatal(err)
 		}
 		_, _ = dedupe.Do(ctx, l, key, hundred, charge) // unknown again, and this time it may have charged
 		for name, err := range map[string]error{
-			"resolve": second(operator.Resolve(ctx, l, old, "bob", "looked yesterday", dedupe.StateReleased, nil)),
-			"override": second(operator.Override(ctx, l, old, dedupe.Override{
-				Action: dedupe.ActionRelease, Operator: "bob", Reason: "old", Resend: "bob",
+			"resolve": second(operator.Resolve(ctx, l, old, "bob", "looked yesterday", store.StateReleased, nil)),
+			"override": second(operator.Override(ctx, l, old, rules.Override{
+				Action: rules.ActionRelease, Operator: "bob", Reason: "old", Resend: "bob",
 			})),
 		} {
-			if !errors.Is(err, dedupe.ErrConflict) {
+			if !errors.Is(err, store.ErrConflict) {
 				t.Errorf("%s on an old view: got %v, want ErrConflict", name, err)
 			}
 		}
-		if rec := lookedAt(ctx, l, key); rec.State != dedupe.StateUnknown {
+		if rec := lookedAt(ctx, l, key); rec.State != store.StateUnknown {
 			t.Errorf("the record is %v, want unknown", rec.State)
 		}
 	})
@@ -77,7 +80,7 @@ func (angry) MarshalJSON() ([]byte, error) { panic("no") }
 // The effect has happened: a result that cannot be encoded is left out, whatever way it fails.
 func TestResultWhoseEncodingPanicsIsOmitted(t *testing.T) {
 	t.Parallel()
-	if res := dedupe.JSONResult(angry{}); res.Omitted != dedupe.OmittedNotEncodable || res.Body != nil {
+	if res := engine.JSONResult(angry{}); res.Omitted != store.OmittedNotEncodable || res.Body != nil {
 		t.Errorf("got %+v, want an omitted result", res)
 	}
 }

@@ -3,20 +3,20 @@ package dedupe
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // An Observation describes one decision, for metrics, logs and the audit trail.
 type Observation struct {
 	Key         Key
 	Fingerprint string // empty unless it was made with a secret: see [fingerprint.Keyed]
-	Event       string
-	From, To    State
+	Event       string // what happened, such as claim, renew, begin, complete or resolve
+	From, To    store.State
 	Outcome     Outcome
 	Note        Note
 	Attempt     int
@@ -72,71 +72,37 @@ func Observers(all ...func(context.Context, Observation)) func(context.Context, 
 	}
 }
 
-// observe reports and logs a decision. claimedAt is zero unless the event is an owner's.
-func (l *Ledger) observe(ctx context.Context, ev Event, w *applied, err error, claimedAt time.Time) {
-	if l.cfg.Observe == nil && w.Note == 0 && w.Next.State != StateUnknown {
-		return // There is nothing to report or to log.
-	}
-	if err != nil {
-		// The write may not have landed, so the decision must not be counted.
-		w = &applied{decision: decision{Next: w.Before}, Before: w.Before, Waited: w.Waited}
-	}
-	o := Observation{
-		Key: w.Before.Key, Event: ev.Name(), From: w.Before.State, To: w.Next.State,
-		Outcome: w.Outcome, Note: w.Note, Attempt: w.Next.Attempt, Trace: w.Next.Trace,
-		StoreTime: w.Waited, Err: err,
-	}
-	if !claimedAt.IsZero() {
-		o.Duration = time.Since(claimedAt)
-	}
-	if fingerprint.Keyed(w.Next.Fingerprint) {
-		o.Fingerprint = w.Next.Fingerprint
-	}
-	if e, ok := ev.(Resolve); ok {
-		o.Operator, o.Reason = e.Operator, e.Reason
-	}
-	if e, ok := ev.(Override); ok {
-		o.Operator, o.Reason, o.Resend = e.Operator, e.Reason, e.Resend
-	}
-	if w.Next.Result != nil {
-		o.Status = w.Next.Result.Status
-	}
-	l.notify(ctx, o)
-	warn := func(text string, attrs ...any) {
-		scope := []any{"tenant", o.Key.Tenant, "operation", o.Key.Operation, "key_hash", o.Key.Hash()}
-		l.cfg.Logger.WarnContext(ctx, text, append(scope, attrs...)...)
-	}
-	if w.Note&(NoteAbandoned|NoteContradicted|NoteEffectByLostOwner) != 0 {
-		warn(incident(w.Note), "event", o.Event, "from", o.From.String(), "to", o.To.String(),
-			"outcome", o.Outcome.String(), "attempt", o.Attempt)
-	}
-	if w.Write && o.To == StateUnknown && o.From != StateUnknown {
-		warn("outcome unknown: the operation may have taken effect; a reconciler or a person must resolve it",
-			"event", o.Event, "attempt", o.Attempt)
-	}
-	if w.Note&NoteNothingBegun != 0 {
-		warn("completed without Begin: in mode rerun_unless_begun an effect without a mark may be repeated")
-	}
-}
+// An Outcome is the answer to a claim or another event. Its String method gives the name that logs use.
+type Outcome = rules.Outcome
 
-// notify guards the Observe callback. A panic or runtime.Goexit in it must not stop a renewal or lose an outcome.
-func (l *Ledger) notify(ctx context.Context, o Observation) {
-	if l.cfg.Observe == nil {
-		return
-	}
-	shared := o // Only this copy moves to the heap, so a ledger without Observe allocates nothing.
-	if err := guard.Call(func() { l.cfg.Observe(ctx, shared) }); err != nil {
-		l.cfg.Logger.ErrorContext(ctx, "the Observe callback failed", "operation", o.Key.Operation, "event", o.Event,
-			"err", fmt.Errorf("it %w", err))
-	}
-}
+// The outcomes. A claim has one of the first seven.
+const (
+	OutcomeClaimed   = rules.OutcomeClaimed   // the caller owns the operation and is to run it
+	OutcomeReplay    = rules.OutcomeReplay    // completed: answer from the stored result
+	OutcomeFailed    = rules.OutcomeFailed    // failed: answer from the stored failure
+	OutcomeBusy      = rules.OutcomeBusy      // another owner is presumed alive
+	OutcomePending   = rules.OutcomePending   // unknown: to be reconciled
+	OutcomeExhausted = rules.OutcomeExhausted // out of attempts: dead-letter it; operators see it listed
+	OutcomeMismatch  = rules.OutcomeMismatch  // same key, other request or role: refused for good
+	OutcomeApplied   = rules.OutcomeApplied   // the event was recorded
+	OutcomeRepeated  = rules.OutcomeRepeated  // it had been recorded before; nothing to do
+	OutcomeLost      = rules.OutcomeLost      // the record is not the caller's (any more)
+	OutcomeRefused   = rules.OutcomeRefused   // the record's state does not allow it
+)
 
-func incident(n Note) string {
-	switch {
-	case n&NoteEffectByLostOwner != 0:
-		return "effect by lost owner: a worker reports an effect of an operation that is no longer its own"
-	case n&NoteContradicted != 0:
-		return "resolution contradicted: the owner's late outcome differs from how the record was resolved"
-	}
-	return "lease passed without an outcome: the previous worker died or stalled"
-}
+// A Note reports incidents, in addition to the outcome.
+type Note = rules.Note
+
+// Notes are bit flags.
+const (
+	// NoteAbandoned means that a lease expired without an outcome.
+	NoteAbandoned = rules.NoteAbandoned
+	// NoteContradicted means that the owner's late outcome differs from how the record was resolved.
+	NoteContradicted = rules.NoteContradicted
+	// NoteEffectByLostOwner means that a worker reports an effect of an operation that it no longer owns.
+	NoteEffectByLostOwner = rules.NoteEffectByLostOwner
+	// NoteNothingBegun means that a handler in mode RerunUnlessBegun completed without calling Begin.
+	NoteNothingBegun = rules.NoteNothingBegun
+	// NoteForsaken means that no message came to run a released operation again.
+	NoteForsaken = rules.NoteForsaken
+)

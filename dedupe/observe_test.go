@@ -12,6 +12,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A callback that ends its goroutine, as FailNow does, must not silently stop the lease renewals.
@@ -22,16 +25,16 @@ func TestObserveThatEndsItsGoroutine(t *testing.T) {
 	cfg.Logger = slog.New(slog.NewTextHandler(said, nil))
 	cfg.Observe = func(context.Context, dedupe.Observation) { runtime.Goexit() }
 	bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		settled := make(chan dedupe.Report, 1)
+		settled := make(chan engine.Report, 1)
 		op := claim(t, l, bodyA).Operation
-		go func() { settled <- op.Run(t.Context(), lasting(5*time.Minute), dedupe.RunOptions{}) }()
+		go func() { settled <- ledgertest.Run(t.Context(), op, lasting(5*time.Minute)) }()
 		for range 4 {
 			time.Sleep(time.Minute)
 			if rec := ln.Get(key); !rec.LockedUntil.After(time.Now()) {
 				t.Fatalf("the lease lapsed at %v", rec.LockedUntil)
 			}
 		}
-		if s := <-settled; s.State != dedupe.StateCompleted {
+		if s := <-settled; s.State != store.StateCompleted {
 			t.Errorf("got %v, %v, want completed", s.State, s.Err)
 		}
 	})
@@ -53,7 +56,8 @@ func TestObserveIsWaitedFor(t *testing.T) {
 		}
 	}
 	bubble(t, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
-		_, err := l.Claim(context.WithValue(t.Context(), name{}, "caller"), request(t, l, key, bodyA))
+		_, err := ledgertest.Engine(l).Claim(context.WithValue(t.Context(), name{}, "caller"),
+			request(t, l, key, bodyA))
 		if err != nil || seen.Load() != 1 {
 			t.Errorf("got %v and %d observations by the time the claim returned, want 1", err, seen.Load())
 		}
@@ -75,7 +79,7 @@ func TestRenewalThatTheLedgerCancelsIsNoStoreError(t *testing.T) {
 		bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 			op := claim(t, l, bodyA).Operation
 			ln.fail(hangs)
-			if s := op.Run(t.Context(), lasting(runs), dedupe.RunOptions{}); s.State != dedupe.StateCompleted {
+			if s := ledgertest.Run(t.Context(), op, lasting(runs)); s.State != store.StateCompleted {
 				t.Errorf("got %v, %v, want completed", s.State, s.Err)
 			}
 		})
@@ -94,11 +98,11 @@ type misconfigured struct {
 }
 
 func (m *misconfigured) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if m.broken.Load() {
 		m.calls.Add(1)
-		return dedupe.Record{}, fmt.Errorf("no table: %w", dedupe.ErrSetup)
+		return store.Record{}, fmt.Errorf("no table: %w", dedupe.ErrSetup)
 	}
 	return m.line.Swap(ctx, key, expect, next)
 }
@@ -110,7 +114,7 @@ func TestDDB13_ErrorOfTheSetUpIsNotRepeatedAtOnce(t *testing.T) {
 		m := &misconfigured{line: ln}
 		l := newLedger(t, m, byMode["rerun"])
 		m.broken.Store(true)
-		_, err := l.Claim(t.Context(), request(t, l, key, bodyA))
+		_, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, bodyA))
 		if !errors.Is(err, dedupe.ErrSetup) || m.calls.Load() != 2 {
 			t.Errorf("got %v after %d calls, want one, and one that gives the claim up", err, m.calls.Load())
 		}
@@ -118,14 +122,14 @@ func TestDDB13_ErrorOfTheSetUpIsNotRepeatedAtOnce(t *testing.T) {
 		op := claim(t, l, bodyA).Operation
 		m.broken.Store(true)
 		m.calls.Store(0)
-		settled := make(chan dedupe.Report, 1)
-		go func() { settled <- op.Run(t.Context(), returning(nil), dedupe.RunOptions{}) }()
+		settled := make(chan engine.Report, 1)
+		go func() { settled <- ledgertest.Run(t.Context(), op, returning(nil)) }()
 		time.Sleep(time.Minute)
 		if n := m.calls.Load(); n < 10 || n > 60 {
 			t.Errorf("%d calls in a minute, want it tried again, with pauses", n)
 		}
 		m.broken.Store(false)
-		if s := <-settled; s.State != dedupe.StateCompleted {
+		if s := <-settled; s.State != store.StateCompleted {
 			t.Errorf("got %v, %v, want completed once it is mended", s.State, s.Err)
 		}
 	})

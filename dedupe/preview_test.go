@@ -7,8 +7,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/operator"
-	store "github.com/claimonce/claimonce/store/memory"
+	"github.com/claimonce/claimonce/store"
+	records "github.com/claimonce/claimonce/store/memory"
 )
 
 // A preview writes nothing. It shows the same result, or the same refusal, as the real decision.
@@ -17,36 +19,36 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(noon))
 		for _, s := range startStates() {
-			for _, ev := range []dedupe.Event{
-				dedupe.Resolve{To: dedupe.StateCompleted, Operator: "ann", Reason: "seen"},
-				dedupe.Resolve{To: dedupe.StateReleased, Operator: "ann", Reason: "seen"},
-				dedupe.Override{Action: dedupe.ActionRelease, Operator: "ann", Reason: "seen", Resend: "ann"},
-				dedupe.Override{Action: dedupe.ActionForget, Operator: "ann", Reason: "seen", Resend: "ann"},
-				dedupe.Override{Action: dedupe.ActionDismiss, Operator: "ann", Reason: "seen"},
+			for _, ev := range []rules.Event{
+				rules.Resolve{To: store.StateCompleted, Operator: "ann", Reason: "seen"},
+				rules.Resolve{To: store.StateReleased, Operator: "ann", Reason: "seen"},
+				rules.Override{Action: rules.ActionRelease, Operator: "ann", Reason: "seen", Resend: "ann"},
+				rules.Override{Action: rules.ActionForget, Operator: "ann", Reason: "seen", Resend: "ann"},
+				rules.Override{Action: rules.ActionDismiss, Operator: "ann", Reason: "seen"},
 			} {
-				reg := store.New()
+				reg := records.New()
 				l, err := dedupe.NewLedger(reg, dedupe.Config{OnAbandoned: dedupe.Reconcile})
 				if err != nil {
 					t.Fatal(err)
 				}
 				rec := s.rec
-				rec.Schema, rec.Revision = dedupe.SchemaVersion, "r1"
-				if rec.State != dedupe.StateAbsent {
-					if _, err := reg.Swap(t.Context(), rec.Key, dedupe.AbsentAt(noon), rec); err != nil {
+				rec.Schema, rec.Revision = store.SchemaVersion, "r1"
+				if rec.State != store.StateAbsent {
+					if _, err := reg.Swap(t.Context(), rec.Key, store.AbsentAt(noon), rec); err != nil {
 						t.Fatal(err)
 					}
 				}
 				previewed, ferr := operator.Preview(l, rec, ev)
 				if now, err := reg.Load(t.Context(), rec.Key); err != nil || now.State != s.rec.State ||
-					now.Revision != "r1" && s.rec.State != dedupe.StateAbsent {
+					now.Revision != "r1" && s.rec.State != store.StateAbsent {
 					t.Fatalf("%s, %s: got %+v, %v after looking ahead, want nothing written",
 						s.name, ev.Name(), now, err)
 				}
-				var done dedupe.Record
+				var done store.Record
 				switch e := ev.(type) {
-				case dedupe.Resolve:
+				case rules.Resolve:
 					done, err = operator.Resolve(t.Context(), l, rec, e.Operator, e.Reason, e.To, nil)
-				case dedupe.Override:
+				case rules.Override:
 					done, err = operator.Override(t.Context(), l, rec, e)
 				}
 				if (err == nil) != (ferr == nil) ||

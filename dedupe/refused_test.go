@@ -13,29 +13,32 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // decisions are what reconcilers and people ask for, by name.
-func decisions() map[string]func(context.Context, *dedupe.Ledger, dedupe.Record) error {
-	m := map[string]func(context.Context, *dedupe.Ledger, dedupe.Record) error{
-		"take": func(ctx context.Context, l *dedupe.Ledger, _ dedupe.Record) error {
-			_, err := reconcile.Take(ctx, l, key, reconcile.TakeOptions{})
+func decisions() map[string]func(context.Context, *dedupe.Ledger, store.Record) error {
+	m := map[string]func(context.Context, *dedupe.Ledger, store.Record) error{
+		"take": func(ctx context.Context, l *dedupe.Ledger, _ store.Record) error {
+			_, err := reconcile.Take(ctx, ledgertest.Engine(l), key, reconcile.TakeOptions{})
 			return err
 		},
 	}
-	for _, to := range []dedupe.State{
-		dedupe.StateCompleted, dedupe.StateFailed, dedupe.StateReleased, dedupe.StateUnknown,
+	for _, to := range []store.State{
+		store.StateCompleted, store.StateFailed, store.StateReleased, store.StateUnknown,
 	} {
-		m["resolve to "+to.String()] = func(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record) error {
+		m["resolve to "+to.String()] = func(ctx context.Context, l *dedupe.Ledger, seen store.Record) error {
 			return second(operator.Resolve(ctx, l, seen, "ann", "looked", to, nil))
 		}
 	}
-	for _, action := range []dedupe.Action{
-		dedupe.ActionRelease, dedupe.ActionForget, dedupe.ActionDismiss, dedupe.Action(9),
+	for _, action := range []rules.Action{
+		rules.ActionRelease, rules.ActionForget, rules.ActionDismiss, rules.Action(9),
 	} {
-		m["override: "+action.String()] = func(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record) error {
-			return second(operator.Override(ctx, l, seen, dedupe.Override{
+		m["override: "+action.String()] = func(ctx context.Context, l *dedupe.Ledger, seen store.Record) error {
+			return second(operator.Override(ctx, l, seen, rules.Override{
 				Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
 			}))
 		}
@@ -52,8 +55,8 @@ func TestEveryRefusalSaysWhy(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				reg := newRegister()
 				l := newLedger(t, reg, byMode["reconcile"])
-				seen := dedupe.Record{Key: key}
-				if s.rec.State != dedupe.StateAbsent {
+				seen := store.Record{Key: key}
+				if s.rec.State != store.StateAbsent {
 					seen = atNow(s.rec)
 					reg.Put(seen)
 				}
@@ -77,23 +80,23 @@ func TestEveryRefusalSaysWhy(t *testing.T) {
 
 func TestRefusalsSayWhatToDo(t *testing.T) {
 	t.Parallel()
-	running := func(r *dedupe.Record) { r.LockedUntil = in(10 * time.Second) }
-	over := func(r *dedupe.Record) { r.LockedUntil = ago(time.Minute) }
-	inProgress := func(changes ...change) dedupe.Record {
-		return with(unknown(dedupe.RerunUnlessBegun), append([]change{func(r *dedupe.Record) {
-			r.State, r.Marks, r.NeedsAttention, r.AttentionAt, r.TakenBy, r.TakenUntil = dedupe.StateInProgress,
+	running := func(r *store.Record) { r.LockedUntil = in(10 * time.Second) }
+	over := func(r *store.Record) { r.LockedUntil = ago(time.Minute) }
+	inProgress := func(changes ...change) store.Record {
+		return with(unknown(dedupe.RerunUnlessBegun), append([]change{func(r *store.Record) {
+			r.State, r.Marks, r.NeedsAttention, r.AttentionAt, r.TakenBy, r.TakenUntil = store.StateInProgress,
 				nil, 0, time.Time{}, "", time.Time{}
 		}}, changes...)...)
 	}
-	taken := with(unknown(dedupe.Reconcile), func(r *dedupe.Record) {
+	taken := with(unknown(dedupe.Reconcile), func(r *store.Record) {
 		r.TakenBy, r.TakenUntil = "another", in(time.Minute)
 	})
 	for name, c := range map[string]struct {
-		rec    dedupe.Record
+		rec    store.Record
 		decide string
 		want   string
 	}{
-		"nothing is stored":    {dedupe.Record{Key: key}, "resolve to completed", "nothing is stored"},
+		"nothing is stored":    {store.Record{Key: key}, "resolve to completed", "nothing is stored"},
 		"another reconciler's": {taken, "take", "another reconciler has it until 2000-01-01T00:01:05Z"},
 		"alive":                {inProgress(running), "take", "presumed alive until 2000-01-01T00:00:15Z"},
 		"alive, by a person": {
@@ -116,7 +119,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				reg, seen := newRegister(), c.rec
-				if seen.State != dedupe.StateAbsent {
+				if seen.State != store.StateAbsent {
 					seen = atNow(seen)
 					reg.Put(seen)
 				}
@@ -136,7 +139,7 @@ func TestTakeWithABadClockSaysSo(t *testing.T) {
 		claim(t, l, bodyA)
 		time.Sleep(time.Hour)
 		ln.skew = time.Minute
-		_, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+		_, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
 		if !errors.Is(err, dedupe.ErrRefused) || !strings.Contains(err.Error(), "clock is off") {
 			t.Errorf("got %v, want that the clock is off", err)
 		}
@@ -146,19 +149,19 @@ func TestTakeWithABadClockSaysSo(t *testing.T) {
 // If a reconciler's or operator's result is too large, the resolution is stored without it.
 func TestSettlementNeverFailsForSize(t *testing.T) {
 	t.Parallel()
-	for name, resolve := range map[string]func(*testing.T, *dedupe.Ledger, *dedupe.Result) (dedupe.Record, error){
-		"reconciler": func(t *testing.T, l *dedupe.Ledger, res *dedupe.Result) (dedupe.Record, error) {
+	for name, resolve := range map[string]func(*testing.T, *dedupe.Ledger, *dedupe.Result) (store.Record, error){
+		"reconciler": func(t *testing.T, l *dedupe.Ledger, res *dedupe.Result) (store.Record, error) {
 			t.Helper()
-			c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+			c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
 			if err != nil {
 				t.Fatal(err)
 			}
-			return c.Resolve(t.Context(), dedupe.StateCompleted, res, "found")
+			return c.Resolve(t.Context(), store.StateCompleted, res, "found")
 		},
-		"operator": func(t *testing.T, l *dedupe.Ledger, res *dedupe.Result) (dedupe.Record, error) {
+		"operator": func(t *testing.T, l *dedupe.Ledger, res *dedupe.Result) (store.Record, error) {
 			t.Helper()
 			return operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
-				"ann", "found", dedupe.StateCompleted, res)
+				"ann", "found", store.StateCompleted, res)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -167,11 +170,11 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 				l := newLedger(t, small{ln}, byMode["reconcile"])
 				inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 				rec, err := resolve(t, l, &dedupe.Result{Status: 201, Body: []byte(incompressible(1000))})
-				if err != nil || rec.State != dedupe.StateCompleted || ln.Get(key).State != dedupe.StateCompleted {
+				if err != nil || rec.State != store.StateCompleted || ln.Get(key).State != store.StateCompleted {
 					t.Fatalf("got %v, %v, want completed", rec.State, err)
 				}
 				res := ln.Get(key).Result
-				if res.Omitted != dedupe.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
+				if res.Omitted != store.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
 					t.Errorf("stored %+v, want the status and that the body is omitted", res)
 				}
 			})
@@ -183,10 +186,10 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 type small struct{ *line }
 
 func (b small) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if next.Result != nil && len(next.Result.Body) > 100 {
-		return dedupe.Record{}, fmt.Errorf("small: %w", dedupe.ErrTooLarge)
+		return store.Record{}, fmt.Errorf("small: %w", store.ErrTooLarge)
 	}
 	return b.line.Swap(ctx, key, expect, next)
 }

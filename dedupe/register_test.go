@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A fault is what happens to one write on its way.
@@ -30,8 +31,8 @@ type line struct {
 	always fault
 	slow   time.Duration // the next answer comes that late
 	late   []func() error
-	skew   time.Duration            // what the line says of the clock; 0: nothing
-	before func(next dedupe.Record) // each write
+	skew   time.Duration           // what the line says of the clock; 0: nothing
+	before func(next store.Record) // each write
 }
 
 func (l *line) fail(faults ...fault) {
@@ -60,25 +61,25 @@ func (l *line) down() bool {
 	return l.always == neverArrives || l.always == hangs
 }
 
-// ClockSkew implements [dedupe.SkewMeter].
+// ClockSkew implements [store.SkewMeter].
 func (l *line) ClockSkew() (time.Duration, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.skew, l.skew != 0
 }
 
-func (l *line) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (l *line) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	if l.down() {
-		return dedupe.Record{}, errStore
+		return store.Record{}, errStore
 	}
 	return l.register.Load(ctx, key)
 }
 
 func (l *line) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if err := ctx.Err(); err != nil {
-		return dedupe.Record{}, err
+		return store.Record{}, err
 	}
 	if l.before != nil {
 		l.before(next)
@@ -92,16 +93,16 @@ func (l *line) Swap(
 }
 
 func (l *line) swap(
-	ctx context.Context, f fault, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, f fault, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	switch f {
 	case neverArrives:
-		return dedupe.Record{}, errStore
+		return store.Record{}, errStore
 	case tooLarge:
-		return dedupe.Record{}, dedupe.ErrTooLarge
+		return store.Record{}, store.ErrTooLarge
 	case hangs:
 		<-ctx.Done()
-		return dedupe.Record{}, ctx.Err()
+		return store.Record{}, ctx.Err()
 	case delayed:
 		l.mu.Lock()
 		l.late = append(l.late, func() error {
@@ -109,12 +110,12 @@ func (l *line) swap(
 			return err
 		})
 		l.mu.Unlock()
-		return dedupe.Record{}, errStore
+		return store.Record{}, errStore
 	}
 	current, err := l.register.Swap(ctx, key, expect, next)
 	switch {
 	case f == loseAnswer:
-		return dedupe.Record{}, errStore
+		return store.Record{}, errStore
 	case f == repeatedSDK && err == nil:
 		return l.register.Swap(ctx, key, expect, next)
 	}

@@ -3,7 +3,9 @@ package dedupe
 import (
 	"time"
 
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Reply is the answer of [Do]. Next, RetryAfter and Replayed are valid even if Do returns an error.
@@ -41,18 +43,18 @@ const (
 // nextIf dead-letters a message if err is one of the final errors. Never pass it a handler's error: that may wrap
 // the refusal of another operation.
 func nextIf(err error, final ...error) Next {
-	if isAny(err, final...) {
+	if engine.IsAny(err, final...) {
 		return NextDeadLetter
 	}
 	return NextRetry
 }
 
 // nextAfterRun is for a run that did not complete.
-func nextAfterRun(s Report) (Next, time.Duration) {
+func nextAfterRun(s engine.Report) (Next, time.Duration) {
 	switch {
 	case s.Err != nil:
 		return NextRetry, shortestRetry
-	case s.State == StateFailed || s.Outcome == OutcomeExhausted:
+	case s.State == store.StateFailed || s.Outcome == OutcomeExhausted:
 		return NextDeadLetter, 0
 	case s.Delay > 0:
 		return NextRetry, s.Delay
@@ -62,7 +64,7 @@ func nextAfterRun(s Report) (Next, time.Duration) {
 }
 
 // nextAfterClaim is for a claim that gave nothing to run and no value to replay.
-func nextAfterClaim(a Answer, now time.Time) (Next, time.Duration) {
+func nextAfterClaim(a engine.Answer, now time.Time) (Next, time.Duration) {
 	if a.Outcome != OutcomeBusy && a.Outcome != OutcomePending {
 		return NextDeadLetter, 0
 	}

@@ -10,7 +10,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // wantNext calls Do with a handler that returns err.
@@ -35,8 +37,8 @@ func TestUSR24_DoSaysWhatBecomesOfTheMessage(t *testing.T) {
 		"declined":                  {dedupe.Permanent(boom), dead, dead},
 		"unknown":                   {dedupe.Unknown(boom), retry, retry},
 		"exhausted":                 {boom, retry, dead},
-		"refusal of an inner Do":    {&dedupe.Error{Err: dedupe.ErrKeyReuse}, retry, dead},
-		"lost value of an inner Do": {&dedupe.Error{Err: dedupe.ErrNoResult}, retry, dead},
+		"refusal of an inner Do":    {&engine.Error{Err: dedupe.ErrKeyReuse}, retry, dead},
+		"lost value of an inner Do": {&engine.Error{Err: dedupe.ErrNoResult}, retry, dead},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, AttemptBound: 2}
@@ -105,7 +107,7 @@ func TestUSR24_PaidWithoutAUsableResultIsDeleted(t *testing.T) {
 		bubble(t, byMode["reconcile"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			wantNext(t, l, errors.New("timeout"), dedupe.NextRetry)
 			seen, res := lookedAt(t.Context(), l, key), &dedupe.Result{Body: []byte(body)}
-			if _, err := operator.Resolve(t.Context(), l, seen, "ann", "paid", dedupe.StateCompleted, res); err != nil {
+			if _, err := operator.Resolve(t.Context(), l, seen, "ann", "paid", store.StateCompleted, res); err != nil {
 				t.Fatal(err)
 			}
 			reply, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t))

@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // bubble is a worker's ledger over a line of its own, in a synctest bubble.
@@ -22,7 +25,7 @@ func bubble(t *testing.T, cfg dedupe.Config, f func(t *testing.T, ln *line, l *d
 }
 
 // lasting is a handler that takes a while, unless it is told to stop.
-func lasting(d time.Duration) dedupe.Handler {
+func lasting(d time.Duration) ledgertest.Handler {
 	return func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
 		select {
 		case <-time.After(d):
@@ -38,13 +41,13 @@ func TestLeaseIsRenewedForTenMinutes(t *testing.T) {
 	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		other := newLedger(t, ln.register, byMode["reconcile"])
 		a := claim(t, l, bodyA)
-		done := make(chan dedupe.Report, 1)
-		go func() { done <- a.Operation.Run(t.Context(), lasting(10*time.Minute), dedupe.RunOptions{}) }()
+		done := make(chan engine.Report, 1)
+		go func() { done <- ledgertest.Run(t.Context(), a.Operation, lasting(10*time.Minute)) }()
 		for range 10*60 - 1 {
 			time.Sleep(time.Second)
 			wantOutcome(t, claim(t, other, bodyA), dedupe.OutcomeBusy)
 		}
-		if s := <-done; s.State != dedupe.StateCompleted || s.Err != nil {
+		if s := <-done; s.State != store.StateCompleted || s.Err != nil {
 			t.Errorf("got %v, %v; want completed", s.State, s.Err)
 		}
 		before := ln.Get(key)
@@ -72,19 +75,19 @@ func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 			t.Run(name+", "+kind, func(t *testing.T) {
 				bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 					a := claim(t, l, bodyA)
-					lease := l.Rules().Lease
+					lease := ledgertest.Engine(l).Rules().Lease
 					ln.set(f)
 					var stopped time.Time
 					var cause error
-					s := make(chan dedupe.Report, 1)
+					s := make(chan engine.Report, 1)
 					go func() {
-						s <- a.Operation.Run(t.Context(),
+						s <- ledgertest.Run(t.Context(), a.Operation,
 							func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 								<-ctx.Done()
 								stopped, cause = time.Now(), context.Cause(ctx)
 								ln.set(noFault)
 								return dedupe.Result{}, cause
-							}, dedupe.RunOptions{})
+							})
 					}()
 					set := <-s
 					if !errors.Is(cause, dedupe.ErrLeaseExpired) || !errors.Is(set.HandlerErr, dedupe.ErrLeaseExpired) {
@@ -106,12 +109,12 @@ func TestTiedHandlerIsInterrupted(t *testing.T) {
 	reason := errors.New("the message is gone")
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		a := claim(t, l, bodyA)
-		s := a.Operation.Run(t.Context(), lasting(time.Minute), dedupe.RunOptions{
-			OnStart: func(end context.CancelCauseFunc) {
-				time.AfterFunc(time.Second, func() { end(reason) })
-			},
-		})
-		if !errors.Is(s.HandlerErr, reason) || s.Err != nil || ln.Get(key).State != dedupe.StateReleased {
+		ctx, end := a.Operation.Start(t.Context(), nil)
+		time.AfterFunc(time.Second, func() { end(reason) })
+		a.Operation.Call(ctx, lasting(time.Minute).Call)
+		var s engine.Report
+		a.Operation.Finish(t.Context(), engine.Conditions{}, &s)
+		if !errors.Is(s.HandlerErr, reason) || s.Err != nil || ln.Get(key).State != store.StateReleased {
 			t.Errorf("got %v, %v and %v, want it interrupted and released",
 				s.HandlerErr, s.Err, ln.Get(key).State)
 		}
@@ -128,8 +131,8 @@ func TestRenewalGoesOnAfterErrors(t *testing.T) {
 			bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				a := claim(t, l, bodyA)
 				ln.fail(faults...)
-				s := a.Operation.Run(t.Context(), lasting(5*time.Minute), dedupe.RunOptions{})
-				if s.State != dedupe.StateCompleted || s.HandlerErr != nil {
+				s := ledgertest.Run(t.Context(), a.Operation, lasting(5*time.Minute))
+				if s.State != store.StateCompleted || s.HandlerErr != nil {
 					t.Errorf("got %v, %v; want completed", s.State, s.HandlerErr)
 				}
 			})
@@ -144,16 +147,16 @@ func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
 		a := claim(t, l, bodyA)
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(time.Second, func() { cancel(dedupe.ErrDraining) })
-		done := make(chan dedupe.Report, 1)
+		done := make(chan engine.Report, 1)
 		go func() {
-			done <- a.Operation.Run(ctx, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			done <- ledgertest.Run(ctx, a.Operation, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				time.Sleep(3 * time.Minute)
 				return dedupe.Result{}, errors.New("stopped")
-			}, dedupe.RunOptions{})
+			})
 		}()
 		time.Sleep(2 * time.Minute)
 		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeBusy)
-		if s := <-done; s.State != dedupe.StateReleased || s.Record.Attempt != 0 {
+		if s := <-done; s.State != store.StateReleased || s.Record.Attempt != 0 {
 			t.Errorf("got %v with attempt %d; want released, uncounted", s.State, s.Record.Attempt)
 		}
 	})
@@ -171,12 +174,12 @@ func TestLIF18_LateWorkerCannotOverwrite(t *testing.T) {
 		}
 		slow := &line{register: ln.register}
 		first := claim(t, newLedger(t, slow, cfg), bodyA).Operation
-		release, done := make(chan struct{}), make(chan dedupe.Report, 1)
+		release, done := make(chan struct{}), make(chan engine.Report, 1)
 		go func() {
-			done <- first.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			done <- ledgertest.Run(t.Context(), first, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				<-release // ignores its context
 				return dedupe.Result{Body: []byte("RA")}, nil
-			}, dedupe.RunOptions{})
+			})
 		}()
 		slow.set(neverArrives)
 		time.Sleep(66 * time.Second)
@@ -184,9 +187,9 @@ func TestLIF18_LateWorkerCannotOverwrite(t *testing.T) {
 		if second.Fence() <= first.Fence() {
 			t.Errorf("fence %d after %d; want it to rise", second.Fence(), first.Fence())
 		}
-		second.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+		ledgertest.Run(t.Context(), second, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			return dedupe.Result{Body: []byte("RB")}, nil
-		}, dedupe.RunOptions{})
+		})
 		slow.set(noFault)
 		close(release)
 		s := <-done
@@ -208,17 +211,18 @@ func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		first := claim(t, l, bodyA).Operation
 		release := make(chan struct{})
-		done := make(chan dedupe.Report, 1)
+		done := make(chan engine.Report, 1)
 		go func() {
 			ln.set(neverArrives)
-			done <- first.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-				<-release
-				_, err := op.Begin(ctx, "charge")
-				if !errors.Is(err, dedupe.ErrLeaseExpired) && !errors.Is(err, context.Canceled) {
-					t.Errorf("begin of the stalled attempt: got %v, want it refused", err)
-				}
-				return dedupe.Result{Body: []byte("first")}, nil
-			}, dedupe.RunOptions{})
+			done <- ledgertest.Run(t.Context(), first,
+				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+					<-release
+					_, err := op.Begin(ctx, "charge")
+					if !errors.Is(err, dedupe.ErrLeaseExpired) && !errors.Is(err, context.Canceled) {
+						t.Errorf("begin of the stalled attempt: got %v, want it refused", err)
+					}
+					return dedupe.Result{Body: []byte("first")}, nil
+				})
 		}()
 		time.Sleep(66 * time.Second)
 		same := newLedger(t, ln.register, byMode["rerun"]) // another line, so that the stalled one stays cut
@@ -229,10 +233,10 @@ func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
 			t.Errorf("the stalled attempt: got %v, want it refused", s.Err)
 		}
 		rec := ln.Get(key)
-		if rec.State != dedupe.StateInProgress || rec.Attempt != 2 {
+		if rec.State != store.StateInProgress || rec.Attempt != 2 {
 			t.Errorf("attempt 2 was disturbed: %v, attempt %d", rec.State, rec.Attempt)
 		}
-		if s := second.Run(t.Context(), returning(nil), dedupe.RunOptions{}); s.State != dedupe.StateCompleted {
+		if s := ledgertest.Run(t.Context(), second, returning(nil)); s.State != store.StateCompleted {
 			t.Errorf("attempt 2: got %v, want completed", s.State)
 		}
 	})
@@ -265,7 +269,7 @@ func TestLIF01_KilledWorkerBlocksForALeaseOnly(t *testing.T) {
 // A panic and runtime.Goexit are plain errors, and end nothing but the handler.
 func TestHandlerThatDoesNotReturn(t *testing.T) {
 	t.Parallel()
-	for name, handler := range map[string]dedupe.Handler{
+	for name, handler := range map[string]ledgertest.Handler{
 		"panic": func(context.Context, *dedupe.Operation) (dedupe.Result, error) { panic("card 4111") },
 		"nil reference": func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			var p *int
@@ -276,12 +280,12 @@ func TestHandlerThatDoesNotReturn(t *testing.T) {
 			return dedupe.Result{}, nil
 		},
 	} {
-		for mode, want := range map[string]dedupe.State{
-			"rerun": dedupe.StateReleased, "marked": dedupe.StateReleased, "reconcile": dedupe.StateUnknown,
+		for mode, want := range map[string]store.State{
+			"rerun": store.StateReleased, "marked": store.StateReleased, "reconcile": store.StateUnknown,
 		} {
 			t.Run(name+", "+mode, func(t *testing.T) {
 				bubble(t, byMode[mode], func(t *testing.T, _ *line, l *dedupe.Ledger) {
-					s := claim(t, l, bodyA).Operation.Run(t.Context(), handler, dedupe.RunOptions{})
+					s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, handler)
 					if _, ok := errors.AsType[*dedupe.PanicError](s.HandlerErr); !ok {
 						t.Errorf("got %v, want a *PanicError", s.HandlerErr)
 					}
@@ -294,44 +298,17 @@ func TestHandlerThatDoesNotReturn(t *testing.T) {
 	}
 }
 
-// A process that is about to end does not wait for a handler that ignores its context, and says nothing of its outcome.
-func TestAbandon(t *testing.T) {
-	t.Parallel()
-	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		abandon, release := make(chan struct{}), make(chan struct{})
-		a := claim(t, l, bodyA)
-		time.AfterFunc(time.Minute, func() { close(abandon) })
-		s := a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-			<-release
-			return dedupe.Result{}, nil
-		}, dedupe.RunOptions{Abandon: abandon})
-		if s.Err == nil || s.State != dedupe.StateInProgress || s.Outcome != dedupe.OutcomeLost {
-			t.Errorf("got %+v, want no outcome", s)
-		}
-		rec := ln.Get(key)
-		if rec.State != dedupe.StateInProgress {
-			t.Errorf("the record is %v, want in_progress", rec.State)
-		}
-		time.Sleep(10 * time.Minute)
-		if after := ln.Get(key); after.Revision != rec.Revision {
-			t.Error("the abandoned run was still renewed")
-		}
-		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeClaimed) // nothing was begun
-		close(release)
-	})
-}
-
 // If a claim is answered too late to trust its lease, the handler does not start and the attempt does not count.
 func TestNeverStarted(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		a := claim(t, l, bodyA)
 		time.Sleep(55 * time.Second)
-		s := a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+		s := ledgertest.Run(t.Context(), a.Operation, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			t.Error("the handler was started")
 			return dedupe.Result{}, nil
-		}, dedupe.RunOptions{})
-		if s.State != dedupe.StateReleased || ln.Get(key).Attempt != 0 ||
+		})
+		if s.State != store.StateReleased || ln.Get(key).Attempt != 0 ||
 			!errors.Is(s.HandlerErr, dedupe.ErrLeaseExpired) {
 			t.Errorf("got %v, attempt %d, %v; want released, uncounted", s.State, ln.Get(key).Attempt, s.HandlerErr)
 		}
@@ -345,8 +322,8 @@ func TestNotStartedSinceTheContextIsOver(t *testing.T) {
 		a := claim(t, l, bodyA)
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(dedupe.ErrDraining)
-		s := a.Operation.Run(ctx, returning(nil), dedupe.RunOptions{})
-		if s.State != dedupe.StateReleased || ln.Get(key).Attempt != 0 || !errors.Is(s.HandlerErr, dedupe.ErrDraining) {
+		s := ledgertest.Run(ctx, a.Operation, returning(nil))
+		if s.State != store.StateReleased || ln.Get(key).Attempt != 0 || !errors.Is(s.HandlerErr, dedupe.ErrDraining) {
 			t.Errorf("got %v, attempt %d, %v; want released, uncounted", s.State, ln.Get(key).Attempt, s.HandlerErr)
 		}
 	})
@@ -369,7 +346,7 @@ func TestInnerOperationNeverStarted(t *testing.T) {
 			}
 			return err
 		})
-		if s.State != dedupe.StateUnknown {
+		if s.State != store.StateUnknown {
 			t.Errorf("got %v, want unknown: the outer one had begun", s.State)
 		}
 	})

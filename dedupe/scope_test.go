@@ -8,7 +8,11 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestKEY06_TenantsDoNotMeet(t *testing.T) {
@@ -24,8 +28,8 @@ func TestKEY06_TenantsDoNotMeet(t *testing.T) {
 		if a.Record.Result != nil {
 			t.Errorf("one tenant sees another's result: %+v", a.Record)
 		}
-		a.Operation.Run(t.Context(), returning(errors.New("again")), dedupe.RunOptions{})
-		reg.Put(dedupe.Record{Key: other})
+		ledgertest.Run(t.Context(), a.Operation, returning(errors.New("again")))
+		reg.Put(store.Record{Key: other})
 	}
 }
 
@@ -35,7 +39,7 @@ func TestKEY08_OneEventForSeveralOperations(t *testing.T) {
 	charge, mail := key, key
 	charge.Operation, mail.Operation = "charge", "mail"
 	a := claimKey(t, l, mail, bodyA)
-	a.Operation.Run(t.Context(), returning(dedupe.Permanent(errors.New("no such address"))), dedupe.RunOptions{})
+	ledgertest.Run(t.Context(), a.Operation, returning(dedupe.Permanent(errors.New("no such address"))))
 	finish(t, l, charge, bodyA)
 	wantOutcome(t, claimKey(t, l, charge, bodyA), dedupe.OutcomeReplay)
 	wantOutcome(t, claimKey(t, l, mail, bodyA), dedupe.OutcomeFailed)
@@ -49,7 +53,8 @@ func TestKEY14_RepublishedIntentIsADuplicate(t *testing.T) {
 	wantOutcome(t, claim(t, l, ` { "amount" : 1e2 } `), dedupe.OutcomeReplay)
 	keyless := key
 	keyless.ID = ""
-	if _, err := l.Claim(t.Context(), request(t, l, keyless, bodyA)); !errors.Is(err, dedupe.ErrMissingKey) {
+	if _, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, keyless, bodyA)); !errors.Is(err,
+		dedupe.ErrMissingKey) {
 		t.Errorf("without a key: got %v, want %v", err, dedupe.ErrMissingKey)
 	}
 }
@@ -59,7 +64,7 @@ func TestFPR13_OtherRequestIsRefusedInEveryState(t *testing.T) {
 	t.Parallel()
 	for _, s := range startStates() {
 		rec := atNow(s.rec)
-		if rec.State == dedupe.StateAbsent || rec.Fingerprint == "" || s.rules().ExpiredAt(rec, time.Now()) {
+		if rec.State == store.StateAbsent || rec.Fingerprint == "" || s.rules().ExpiredAt(rec, time.Now()) {
 			continue
 		}
 		reg := newRegister()
@@ -111,7 +116,7 @@ func TestFPR17_OnlyThePayloadCounts(t *testing.T) {
 	finish(t, l, key, `{"id":1,"payload":{"amount":1}}`)
 	wantOutcome(t, claim(t, l, `{"id":2,"payload":{"amount":1}}`), dedupe.OutcomeReplay)
 	wantOutcome(t, claim(t, l, `{"id":2,"payload":{"amount":2}}`), dedupe.OutcomeMismatch)
-	if _, err := l.Request(key, []byte(`{"id":3}`)); !errors.Is(err, fingerprint.ErrMalformed) {
+	if _, err := ledgertest.Engine(l).Request(key, []byte(`{"id":3}`)); !errors.Is(err, fingerprint.ErrMalformed) {
 		t.Errorf("a body without the payload: got %v, want %v", err, fingerprint.ErrMalformed)
 	}
 }
@@ -122,8 +127,8 @@ func TestFPR19_CorrectedRequestHasAWayIn(t *testing.T) {
 	l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
 	finish(t, l, key, bodyA)
 	wantOutcome(t, claim(t, l, bodyB), dedupe.OutcomeMismatch)
-	_, err := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), dedupe.Override{
-		Action: dedupe.ActionForget, Operator: "ann", Reason: "wrong amount", Resend: "ann",
+	_, err := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{
+		Action: rules.ActionForget, Operator: "ann", Reason: "wrong amount", Resend: "ann",
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -156,21 +161,22 @@ func TestOlderSchemesAreStillRecognised(t *testing.T) {
 		b := claim(t, after, bodyA)
 		wantOutcome(t, b, dedupe.OutcomeClaimed)
 		again, err := b.Operation.Begin(t.Context(), "charge")
-		if err != nil || again.Key() != step.Key() || reg.Get(key).Fingerprint != stored {
-			t.Errorf("the downstream key changed with the rules: %v %v, %v", step.Key(), again.Key(), err)
+		if err != nil || again != step || reg.Get(key).Fingerprint != stored {
+			t.Errorf("the downstream key changed with the rules: %v %v, %v", step, again, err)
 		}
 
 		// The other way round, in a rolling deploy: the older worker cannot tell, and must not guess.
 		other := key
 		other.ID = "other"
 		finish(t, after, other, bodyA)
-		_, err = before.Claim(t.Context(), request(t, before, other, bodyA))
-		if !errors.Is(err, dedupe.ErrNewerSchema) {
-			t.Errorf("got %v, want %v", err, dedupe.ErrNewerSchema)
+		_, err = ledgertest.Engine(before).Claim(t.Context(), request(t, before, other, bodyA))
+		if !errors.Is(err, store.ErrNewerSchema) {
+			t.Errorf("got %v, want %v", err, store.ErrNewerSchema)
 		}
-		_, err = before.Claim(t.Context(), dedupe.Request{Key: other, Digest: request(t, before, other, bodyA).Digest})
-		if !errors.Is(err, dedupe.ErrNewerSchema) {
-			t.Errorf("without the body: got %v, want %v", err, dedupe.ErrNewerSchema)
+		_, err = ledgertest.Engine(before).Claim(t.Context(),
+			engine.Request{Key: other, Digest: request(t, before, other, bodyA).Digest})
+		if !errors.Is(err, store.ErrNewerSchema) {
+			t.Errorf("without the body: got %v, want %v", err, store.ErrNewerSchema)
 		}
 	})
 }

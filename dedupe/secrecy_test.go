@@ -15,7 +15,11 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // OPS-08: whatever goes wrong, neither a raw key nor the payload is in an error or a log line.
@@ -44,11 +48,11 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		}
 		strict := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Rerun})
 		add(strict.ValidateKey(secret))
-		_, err := strict.Claim(ctx, dedupe.Request{Key: secret, Digest: "x"})
+		_, err := ledgertest.Engine(strict).Claim(ctx, engine.Request{Key: secret, Digest: "x"})
 		add(err)
-		_, err = l.Claim(ctx, dedupe.Request{Key: secret})
+		_, err = ledgertest.Engine(l).Claim(ctx, engine.Request{Key: secret})
 		add(err)
-		_, err = l.Request(secret, []byte(body+card))
+		_, err = ledgertest.Engine(l).Request(secret, []byte(body+card))
 		add(err)
 		_, err = dedupe.Do(ctx, l, secret, []byte(body+card),
 			func(context.Context, *dedupe.Operation) (int, error) { return 0, nil })
@@ -56,7 +60,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 
 		// The store, a mismatch, another owner.
 		ln.fail(neverArrives, neverArrives, neverArrives, neverArrives)
-		_, err = l.Claim(ctx, request(t, l, secret, body))
+		_, err = ledgertest.Engine(l).Claim(ctx, request(t, l, secret, body))
 		add(err)
 		op := claimKey(t, l, secret, body).Operation
 		for _, b := range []string{body, `{"card":1}`} {
@@ -70,8 +74,8 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		// A panic, a bad step, a lost lease, an exhausted operation.
 		_, err = op.Begin(ctx, card+" "+secretID)
 		_ = err // a step's name is the application's own word
-		s := op.Run(ctx,
-			func(context.Context, *dedupe.Operation) (dedupe.Result, error) { panic(body) }, dedupe.RunOptions{})
+		s := ledgertest.Run(ctx, op,
+			func(context.Context, *dedupe.Operation) (dedupe.Result, error) { panic(body) })
 		add(s.HandlerErr)
 		op = claimKey(t, l, secret, body).Operation
 		ln.set(neverArrives)
@@ -80,16 +84,16 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(claimKey(t, l, secret, body).Err(secret))
 		_, err = op.Begin(ctx, "charge")
 		add(err)
-		s = op.Run(ctx, returning(nil), dedupe.RunOptions{})
+		s = ledgertest.Run(ctx, op, returning(nil))
 		add(s.Err)
 		add(s.HandlerErr)
 
 		// Reconcilers, operators, a replay that does not fit.
-		_, err = reconcile.Take(ctx, l, secret, reconcile.TakeOptions{})
+		_, err = reconcile.Take(ctx, ledgertest.Engine(l), secret, reconcile.TakeOptions{})
 		add(err)
-		_, err = operator.Resolve(ctx, l, lookedAt(ctx, l, secret), "ann", "looked", dedupe.StateReleased, nil)
+		_, err = operator.Resolve(ctx, l, lookedAt(ctx, l, secret), "ann", "looked", store.StateReleased, nil)
 		add(err)
-		_, err = operator.Override(ctx, l, lookedAt(ctx, l, secret), dedupe.Override{})
+		_, err = operator.Override(ctx, l, lookedAt(ctx, l, secret), rules.Override{})
 		add(err)
 		_, err = dedupe.Do(ctx, l, secret, []byte(body),
 			func(context.Context, *dedupe.Operation) (json.Number, error) { return card, nil })
@@ -164,7 +168,7 @@ func TestErrorCodes(t *testing.T) {
 			t.Errorf("got %q, want %q", err, want)
 		}
 	}
-	_, ok := errors.AsType[*fingerprint.Error](&dedupe.Error{Op: "claim", Key: key, Err: &fingerprint.Error{}})
+	_, ok := errors.AsType[*fingerprint.Error](&engine.Error{Op: "claim", Key: key, Err: &fingerprint.Error{}})
 	if !ok {
 		t.Error("an *Error hides its cause")
 	}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // The write that marks messages as sent is retried after a lost response. Of two concurrent writes, one applies.
@@ -24,13 +26,15 @@ func TestDispatchedIsWrittenOnce(t *testing.T) {
 			bubble(t, office.Config(dedupe.Rerun), func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 				ln.fail(f)
-				if _, err := l.Dispatch(t.Context(), rec, false); err != nil || ln.Get(key).Undispatched() {
+				if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); err != nil ||
+					ln.Get(key).Undispatched() {
 					t.Fatalf("%v, unsent %v", err, ln.Get(key).Undispatched())
 				}
 				at := ln.Get(key).DispatchedAt
 				time.Sleep(time.Minute)
 				// Another finder, with the record as it was before.
-				if _, err := l.Dispatch(t.Context(), rec, true); err != nil || !ln.Get(key).DispatchedAt.Equal(at) {
+				if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, true); err != nil ||
+					!ln.Get(key).DispatchedAt.Equal(at) {
 					t.Errorf("%v, recorded again at %v", err, ln.Get(key).DispatchedAt)
 				}
 			})
@@ -45,10 +49,10 @@ func TestMessagesOutliveALargeResult(t *testing.T) {
 	ln := &line{register: newRegister()}
 	l := newLedger(t, bounded{ln}, office.Config(dedupe.Rerun))
 	rec := completing(t, l, dedupe.Result{Status: 201, Body: []byte(incompressible(3000))}, sendingTo(t, "mails"))
-	if rec.Result.Omitted != dedupe.OmittedTooLarge || !rec.Undispatched() {
+	if rec.Result.Omitted != store.OmittedTooLarge || !rec.Undispatched() {
 		t.Fatalf("got %+v, %d to send", rec.Result, rec.Outgoing)
 	}
-	if _, err := l.Dispatch(t.Context(), rec, false); err != nil || len(office.Sent) != 1 {
+	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); err != nil || len(office.Sent) != 1 {
 		t.Errorf("%v, sent %d", err, len(office.Sent))
 	}
 }
@@ -61,7 +65,7 @@ func TestTakeOfASeenRecord(t *testing.T) {
 	inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 	seen := lookedAt(t.Context(), l, key)
 	reg.Calls()
-	c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{Seen: &seen})
+	c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{Seen: &seen})
 	if loads, swaps := reg.Calls(); err != nil || loads != 0 || swaps != 1 {
 		t.Errorf("%v after %d reads and %d writes, want one write", err, loads, swaps)
 	}
@@ -79,14 +83,14 @@ func TestParseStoreID(t *testing.T) {
 		{Tenant: "ü", Operation: "é", ID: "ß"},
 		{},
 	} {
-		if got, err := dedupe.ParseStoreID(k.StoreID()); err != nil || got != k {
+		if got, err := store.ParseStoreID(k.StoreID()); err != nil || got != k {
 			t.Errorf("%q: got %#v, %v", k.StoreID(), got, err)
 		}
 	}
 	for _, id := range []string{
 		"", "3", "3:ab", "-1:", "03:abc1:d", "1:a", "1:a2:b", "r5:owner", "+1:a1:b", "999999999999999999999:a",
 	} {
-		if got, err := dedupe.ParseStoreID(id); err == nil {
+		if got, err := store.ParseStoreID(id); err == nil {
 			t.Errorf("%q: got %#v, want an error", id, got)
 		}
 	}
@@ -96,7 +100,7 @@ func FuzzParseStoreID(f *testing.F) {
 	f.Add("4:acme6:refundk1")
 	f.Add("0:0:")
 	f.Fuzz(func(t *testing.T, id string) {
-		if k, err := dedupe.ParseStoreID(id); err == nil && k.StoreID() != id {
+		if k, err := store.ParseStoreID(id); err == nil && k.StoreID() != id {
 			t.Errorf("%q is parsed as %#v, whose id is %q", id, k, k.StoreID())
 		}
 	})

@@ -12,14 +12,17 @@ import (
 	"unicode/utf8"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // finishing runs a handler that returns a result, beside what happens to the store meanwhile.
-func finishing(ctx context.Context, op *dedupe.Operation, res dedupe.Result, err error) <-chan dedupe.Report {
-	done := make(chan dedupe.Report, 1)
+func finishing(ctx context.Context, op *dedupe.Operation, res dedupe.Result, err error) <-chan engine.Report {
+	done := make(chan engine.Report, 1)
 	go func() {
-		done <- op.Run(ctx,
-			func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return res, err }, dedupe.RunOptions{})
+		done <- ledgertest.Run(ctx, (*engine.Operation)(op),
+			func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return res, err })
 	}()
 	return done
 }
@@ -32,14 +35,14 @@ func TestCompletionOutlivesALongOutage(t *testing.T) {
 			bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				op := claim(t, l, bodyA).Operation
 				ln.set(f)
-				done := finishing(t.Context(), op, dedupe.Result{Status: 201}, nil)
+				done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{Status: 201}, nil)
 				time.Sleep(10 * time.Minute)
 				ln.set(noFault)
 				s := <-done
-				if s.Err != nil || s.State != dedupe.StateCompleted {
+				if s.Err != nil || s.State != store.StateCompleted {
 					t.Fatalf("got %v, %v; want completed", s.State, s.Err)
 				}
-				if rec := ln.Get(key); rec.State != dedupe.StateCompleted || rec.Result.Status != 201 {
+				if rec := ln.Get(key); rec.State != store.StateCompleted || rec.Result.Status != 201 {
 					t.Errorf("the record is %v, %v", rec.State, rec.Result)
 				}
 			})
@@ -55,11 +58,11 @@ func TestCompletionIsWrittenOnTheRuntimesContext(t *testing.T) {
 		settle, over := context.WithCancel(t.Context())
 		op := claim(t, l, bodyA).Operation
 		ln.set(neverArrives)
-		done := make(chan dedupe.Report, 1)
+		done := make(chan engine.Report, 1)
 		go func() {
-			done <- op.Run(work, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			done <- ledgertest.RunWith(work, op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, nil
-			}, dedupe.RunOptions{OutcomeContext: settle})
+			}, engine.Conditions{Grace: settle})
 		}()
 		time.Sleep(time.Minute)
 		stop()
@@ -81,14 +84,14 @@ func TestLeaseIsRenewedWhileTheCompletionCannotLand(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, others *dedupe.Ledger) {
 		var mended atomic.Bool
-		l := newLedger(t, refusing{ln.register, dedupe.StateCompleted, &mended}, byMode["rerun"])
-		done := finishing(t.Context(), claim(t, l, bodyA).Operation, dedupe.Result{}, nil)
+		l := newLedger(t, refusing{ln.register, store.StateCompleted, &mended}, byMode["rerun"])
+		done := finishing(t.Context(), (*dedupe.Operation)(claim(t, l, bodyA).Operation), dedupe.Result{}, nil)
 		for range 10 {
 			time.Sleep(30 * time.Second)
 			wantOutcome(t, claim(t, others, bodyA), dedupe.OutcomeBusy)
 		}
 		mended.Store(true)
-		if s := <-done; s.State != dedupe.StateCompleted {
+		if s := <-done; s.State != store.StateCompleted {
 			t.Errorf("got %v, %v; want completed", s.State, s.Err)
 		}
 	})
@@ -98,15 +101,15 @@ func TestLeaseIsRenewedWhileTheCompletionCannotLand(t *testing.T) {
 type refusing struct {
 	*register
 
-	state  dedupe.State
+	state  store.State
 	mended *atomic.Bool
 }
 
 func (r refusing) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if next.State == r.state && !r.mended.Load() {
-		return dedupe.Record{}, errStore
+		return store.Record{}, errStore
 	}
 	return r.register.Swap(ctx, key, expect, next)
 }
@@ -118,7 +121,7 @@ func TestSettlingEndsAWhileAfterTheContext(t *testing.T) {
 		op := claim(t, l, bodyA).Operation
 		ctx, cancel := context.WithCancel(t.Context())
 		ln.set(neverArrives)
-		done := finishing(ctx, op, dedupe.Result{}, nil)
+		done := finishing(ctx, (*dedupe.Operation)(op), dedupe.Result{}, nil)
 		time.Sleep(time.Minute)
 		started := time.Now()
 		cancel()
@@ -126,10 +129,10 @@ func TestSettlingEndsAWhileAfterTheContext(t *testing.T) {
 		if took := time.Since(started); took < 25*time.Second || took > 31*time.Second {
 			t.Errorf("gave up after %v, want 25 s", took)
 		}
-		if s.Err == nil || s.State != dedupe.StateInProgress || s.Outcome != dedupe.OutcomeLost || s.HandlerErr != nil {
+		if s.Err == nil || s.State != store.StateInProgress || s.Outcome != dedupe.OutcomeLost || s.HandlerErr != nil {
 			t.Errorf("got %+v, want no outcome", s)
 		}
-		if rec := ln.Get(key); rec.State != dedupe.StateInProgress {
+		if rec := ln.Get(key); rec.State != store.StateInProgress {
 			t.Errorf("a completion that could not be written was followed by %v", rec.State)
 		}
 	})
@@ -140,7 +143,7 @@ func TestCompletionIsRefusedAfterATakeover(t *testing.T) {
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		op := claim(t, l, bodyA).Operation
 		ln.set(neverArrives)
-		done := finishing(t.Context(), op, dedupe.Result{Status: 1}, nil)
+		done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{Status: 1}, nil)
 		time.Sleep(66 * time.Second)
 		second := claim(t, newLedger(t, ln.register, byMode["rerun"]), bodyA)
 		wantOutcome(t, second, dedupe.OutcomeClaimed)
@@ -149,7 +152,7 @@ func TestCompletionIsRefusedAfterATakeover(t *testing.T) {
 		if s.Outcome != dedupe.OutcomeLost || !errors.Is(s.Err, dedupe.ErrLeaseLost) {
 			t.Errorf("got %v, %v; want lost", s.Outcome, s.Err)
 		}
-		if rec := ln.Get(key); rec.State != dedupe.StateInProgress || rec.Attempt != 2 {
+		if rec := ln.Get(key); rec.State != store.StateInProgress || rec.Attempt != 2 {
 			t.Errorf("the successor was disturbed: %v, attempt %d", rec.State, rec.Attempt)
 		}
 	})
@@ -162,14 +165,14 @@ func TestOutcomeWhoseAnswersAreLostIsRecognised(t *testing.T) {
 	for name, c := range map[string]struct {
 		mode string
 		err  error
-		want dedupe.State
+		want store.State
 		out  dedupe.Outcome
 	}{
-		"completion":          {"rerun", nil, dedupe.StateCompleted, dedupe.OutcomeApplied},
-		"failure":             {"rerun", dedupe.Permanent(boom), dedupe.StateFailed, dedupe.OutcomeApplied},
-		"release":             {"marked", boom, dedupe.StateReleased, dedupe.OutcomeApplied},
-		"doubt":               {"reconcile", boom, dedupe.StateUnknown, dedupe.OutcomeApplied},
-		"release, bound of 1": {"bound", boom, dedupe.StateReleased, dedupe.OutcomeExhausted},
+		"completion":          {"rerun", nil, store.StateCompleted, dedupe.OutcomeApplied},
+		"failure":             {"rerun", dedupe.Permanent(boom), store.StateFailed, dedupe.OutcomeApplied},
+		"release":             {"marked", boom, store.StateReleased, dedupe.OutcomeApplied},
+		"doubt":               {"reconcile", boom, store.StateUnknown, dedupe.OutcomeApplied},
+		"release, bound of 1": {"bound", boom, store.StateReleased, dedupe.OutcomeExhausted},
 	} {
 		for _, outage := range []time.Duration{time.Second, 10 * time.Minute} {
 			t.Run(fmt.Sprintf("%s, %v", name, outage), func(t *testing.T) {
@@ -180,7 +183,7 @@ func TestOutcomeWhoseAnswersAreLostIsRecognised(t *testing.T) {
 				bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 					op := claim(t, l, bodyA).Operation
 					ln.set(loseAnswer)
-					done := finishing(t.Context(), op, dedupe.Result{}, c.err)
+					done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{}, c.err)
 					time.Sleep(outage)
 					ln.set(noFault)
 					s := <-done
@@ -208,13 +211,13 @@ func TestResultTooLargeForTheStore(t *testing.T) {
 			cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 2000}
 			ln := &line{register: newRegister()}
 			l := newLedger(t, bounded{ln}, cfg)
-			s := claim(t, l, bodyA).Operation.Run(t.Context(),
+			s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 					return res, nil
-				}, dedupe.RunOptions{})
+				})
 			rec := ln.Get(key)
-			if s.State != dedupe.StateCompleted || rec.Result == nil ||
-				rec.Result.Omitted != dedupe.OmittedTooLarge || rec.Result.Status != 200 {
+			if s.State != store.StateCompleted || rec.Result == nil ||
+				rec.Result.Omitted != store.OmittedTooLarge || rec.Result.Status != 200 {
 				t.Errorf("got %v, %v, stored %+v; want completed without what was too large",
 					s.State, s.Err, rec.Result)
 			}
@@ -226,10 +229,10 @@ func TestResultTooLargeForTheStore(t *testing.T) {
 type bounded struct{ *line }
 
 func (b bounded) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if r := next.Result; r != nil && len(r.Body)+len(r.ContentType)+len(fmt.Sprint(r.Headers)) > 500 {
-		return dedupe.Record{}, fmt.Errorf("item of 600 bytes: %w", dedupe.ErrTooLarge)
+		return store.Record{}, fmt.Errorf("item of 600 bytes: %w", store.ErrTooLarge)
 	}
 	return b.register.Swap(ctx, key, expect, next)
 }
@@ -242,9 +245,10 @@ func TestStoredHeaders(t *testing.T) {
 	headers := map[string]string{
 		"location": "/1", "X-Receipt": "7", "Set-Cookie": "sid=1", "Date": "now", "X-Other": "1",
 	}
-	claim(t, l, bodyA).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-		return dedupe.Result{Headers: headers}, nil
-	}, dedupe.RunOptions{})
+	ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
+		func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return dedupe.Result{Headers: headers}, nil
+		})
 	got := reg.Get(key).Result.Headers
 	if len(got) != 2 || got["location"] != "/1" || got["X-Receipt"] != "7" || len(headers) != 5 {
 		t.Errorf("stored %v; want location and X-Receipt", got)
@@ -259,7 +263,7 @@ func TestReasonIsCut(t *testing.T) {
 	} {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["rerun"])
-		claim(t, l, bodyA).Operation.Run(t.Context(), returning(errors.New(text)), dedupe.RunOptions{})
+		ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, returning(errors.New(text)))
 		if got := reg.Get(key).Reason; len(got) > 200 || len(got) < 199 || !utf8.ValidString(got) {
 			t.Errorf("stored a reason of %d bytes, valid %v", len(got), utf8.ValidString(got))
 		}
@@ -273,82 +277,82 @@ func TestVerdicts(t *testing.T) {
 	wrap := func(err error) error { return fmt.Errorf("a: %w", fmt.Errorf("b: %w", err)) }
 	for name, c := range map[string]struct {
 		err                         error
-		rerun, marked, begun, recon dedupe.State
+		rerun, marked, begun, recon store.State
 	}{
 		"plain": {
-			boom, dedupe.StateReleased, dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown,
+			boom, store.StateReleased, store.StateReleased, store.StateUnknown, store.StateUnknown,
 		},
 		"deadline": {
-			context.DeadlineExceeded, dedupe.StateReleased,
-			dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown,
+			context.DeadlineExceeded, store.StateReleased,
+			store.StateReleased, store.StateUnknown, store.StateUnknown,
 		},
 		"cancelled": {
-			wrap(context.Canceled), dedupe.StateReleased,
-			dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown,
+			wrap(context.Canceled), store.StateReleased,
+			store.StateReleased, store.StateUnknown, store.StateUnknown,
 		},
 		"not committed": {
-			dedupe.NotCommitted(boom), dedupe.StateReleased,
-			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased,
+			dedupe.NotCommitted(boom), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
 		},
 		"not committed, wrapped": {
-			wrap(dedupe.NotCommitted(boom)), dedupe.StateReleased,
-			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased,
+			wrap(dedupe.NotCommitted(boom)), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
 		},
 		"not committed, joined": {
-			errors.Join(boom, dedupe.NotCommitted(boom)), dedupe.StateReleased,
-			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased,
+			errors.Join(boom, dedupe.NotCommitted(boom)), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
 		},
 		"permanent": {
-			dedupe.Permanent(boom), dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed,
+			dedupe.Permanent(boom), store.StateFailed, store.StateFailed, store.StateFailed, store.StateFailed,
 		},
 		"permanent, wrapped": {
-			wrap(dedupe.Permanent(wrap(boom))), dedupe.StateFailed,
-			dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed,
+			wrap(dedupe.Permanent(wrap(boom))), store.StateFailed,
+			store.StateFailed, store.StateFailed, store.StateFailed,
 		},
 		"permanent and not committed": {
 			errors.Join(dedupe.NotCommitted(boom), dedupe.Permanent(boom)),
-			dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed,
+			store.StateFailed, store.StateFailed, store.StateFailed, store.StateFailed,
 		},
 		"unknown": {
-			dedupe.Unknown(boom), dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown,
+			dedupe.Unknown(boom), store.StateUnknown, store.StateUnknown, store.StateUnknown, store.StateUnknown,
 		},
 		"unknown, in a not committed": {
-			dedupe.NotCommitted(wrap(dedupe.Unknown(boom))), dedupe.StateUnknown,
-			dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown,
+			dedupe.NotCommitted(wrap(dedupe.Unknown(boom))), store.StateUnknown,
+			store.StateUnknown, store.StateUnknown, store.StateUnknown,
 		},
 		"unknown, joined to a permanent": {
-			errors.Join(dedupe.Permanent(boom), wrap(dedupe.Unknown(boom))), dedupe.StateUnknown,
-			dedupe.StateUnknown, dedupe.StateUnknown, dedupe.StateUnknown,
+			errors.Join(dedupe.Permanent(boom), wrap(dedupe.Unknown(boom))), store.StateUnknown,
+			store.StateUnknown, store.StateUnknown, store.StateUnknown,
 		},
 		// Of two tries the first timed out, and only the second is known to have had no effect.
 		"a time-out joined to a not committed": {
 			errors.Join(wrap(context.DeadlineExceeded), dedupe.NotCommitted(boom)),
-			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown,
+			store.StateReleased, store.StateReleased, store.StateUnknown, store.StateUnknown,
 		},
 		"a reset joined to a permanent": {
 			fmt.Errorf("%w, then %w", &net.OpError{Op: "read", Err: errors.New("reset")}, dedupe.Permanent(boom)),
-			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown,
+			store.StateReleased, store.StateReleased, store.StateUnknown, store.StateUnknown,
 		},
 		"no connection joined to a permanent": {
 			errors.Join(&net.OpError{Op: "dial", Err: errors.New("refused")}, dedupe.Permanent(boom)),
-			dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed, dedupe.StateFailed,
+			store.StateFailed, store.StateFailed, store.StateFailed, store.StateFailed,
 		},
 		"a time-out in a not committed": {
-			dedupe.NotCommitted(errors.Join(boom, context.DeadlineExceeded)), dedupe.StateReleased,
-			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased,
+			dedupe.NotCommitted(errors.Join(boom, context.DeadlineExceeded)), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
 		},
 		"retry after, plain": {
-			dedupe.RetryAfter(boom, time.Hour), dedupe.StateReleased,
-			dedupe.StateReleased, dedupe.StateUnknown, dedupe.StateUnknown,
+			dedupe.RetryAfter(boom, time.Hour), store.StateReleased,
+			store.StateReleased, store.StateUnknown, store.StateUnknown,
 		},
 		"retry after, not committed": {
-			dedupe.RetryAfter(dedupe.NotCommitted(boom), time.Hour), dedupe.StateReleased,
-			dedupe.StateReleased, dedupe.StateReleased, dedupe.StateReleased,
+			dedupe.RetryAfter(dedupe.NotCommitted(boom), time.Hour), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for mode, want := range map[string]dedupe.State{
+			for mode, want := range map[string]store.State{
 				"rerun": c.rerun, "marked": c.marked, "begun": c.begun, "reconcile": c.recon,
 			} {
 				cfg := byMode[strings.Replace(mode, "begun", "marked", 1)]
@@ -384,8 +388,8 @@ func TestRetryAfterIsADelay(t *testing.T) {
 		{boom, 0},
 	} {
 		reg := newRegister()
-		s := claim(t, newLedger(t, reg, byMode["rerun"]), bodyA).Operation.Run(t.Context(),
-			returning(c.err), dedupe.RunOptions{})
+		s := ledgertest.Run(t.Context(), claim(t, newLedger(t, reg, byMode["rerun"]), bodyA).Operation,
+			returning(c.err))
 		rec := reg.Get(key)
 		if listed := rec.AttentionAt.Sub(rec.OwnerWroteAt); s.Delay != c.want || listed != 24*time.Hour+c.want {
 			t.Errorf("%v: got a delay of %v, listed after %v; want %v", c.err, s.Delay, listed, c.want)

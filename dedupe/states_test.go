@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // The table's numbers. They are small, so that its cells can be read.
@@ -32,12 +34,12 @@ const (
 // A startState is one row group of the table: what is stored when the event happens.
 type startState struct {
 	name   string
-	rec    dedupe.Record
+	rec    store.Record
 	memory time.Duration // Rules.DownstreamMemory; 0: rule off
 }
 
-func (s startState) rules() dedupe.Rules {
-	return dedupe.Rules{
+func (s startState) rules() rules.Rules {
+	return rules.Rules{
 		Window: window, Lease: lease, SkewMargin: skewMargin, AttemptBound: attemptBound,
 		AttentionAfter: attentionAfter, DownstreamMemory: s.memory,
 	}
@@ -45,11 +47,11 @@ func (s startState) rules() dedupe.Rules {
 
 // startStates lists every class of records that the rules tell apart, in the order of the document.
 func startStates() []startState {
-	begun := []dedupe.Mark{{Step: "charge", At: ago(30 * time.Second)}}
-	begunTwice := append(begun[:1:1], dedupe.Mark{Step: "mail", At: ago(20 * time.Second)})
-	closedOne := []dedupe.Mark{{Step: "charge", At: ago(30 * time.Second), Undone: true}, begunTwice[1]}
+	begun := []store.Mark{{Step: "charge", At: ago(30 * time.Second)}}
+	begunTwice := append(begun[:1:1], store.Mark{Step: "mail", At: ago(20 * time.Second)})
+	closedOne := []store.Mark{{Step: "charge", At: ago(30 * time.Second), Undone: true}, begunTwice[1]}
 	return []startState{
-		{name: "absent", rec: dedupe.Record{Key: key}},
+		{name: "absent", rec: store.Record{Key: key}},
 		{name: "expired, was completed", rec: expire(completed())},
 		{name: "expired, was failed", rec: expire(failed())},
 		{name: "expired, was released", rec: expire(released())},
@@ -165,19 +167,19 @@ func startStates() []startState {
 		{name: "completed", rec: completed()},
 		{
 			name: "completed, past its expiry by less than the margin",
-			rec:  with(completed(), func(r *dedupe.Record) { r.ExpiresAt = ago(skewMargin - time.Second) }),
+			rec:  with(completed(), func(r *store.Record) { r.ExpiresAt = ago(skewMargin - time.Second) }),
 		},
 		{name: "completed, generation raised", rec: with(completed(), generation(1))},
 		{
 			name: "completed by somebody who did not know its result",
-			rec: with(completed(), func(r *dedupe.Record) {
-				r.Result = &dedupe.Result{Omitted: dedupe.OmittedNotKnown}
+			rec: with(completed(), func(r *store.Record) {
+				r.Result = &dedupe.Result{Omitted: store.OmittedNotKnown}
 			}),
 		},
 		{name: "completed, messages to send", rec: sending()},
 		{
 			name: "completed, messages sent",
-			rec: with(sending(), func(r *dedupe.Record) {
+			rec: with(sending(), func(r *store.Record) {
 				r.DispatchedAt, r.ExpiresAt = ago(time.Minute), in(window-time.Minute)
 			}),
 		},
@@ -185,11 +187,11 @@ func startStates() []startState {
 	}
 }
 
-func windowOf(d time.Duration) change { return func(r *dedupe.Record) { r.Window = d } }
+func windowOf(d time.Duration) change { return func(r *store.Record) { r.Window = d } }
 
-type change func(*dedupe.Record)
+type change func(*store.Record)
 
-func with(rec dedupe.Record, changes ...change) dedupe.Record {
+func with(rec store.Record, changes ...change) store.Record {
 	rec = rec.Clone()
 	for _, c := range changes {
 		c(&rec)
@@ -198,57 +200,57 @@ func with(rec dedupe.Record, changes ...change) dedupe.Record {
 }
 
 // claimedBefore is what any record has in common whose first attempt was half an hour ago.
-func claimedBefore(mode dedupe.Mode) dedupe.Record {
+func claimedBefore(mode dedupe.Mode) store.Record {
 	at := ago(30 * time.Minute)
-	return dedupe.Record{
-		Schema: dedupe.SchemaVersion, Key: key, Fingerprint: requestA, Mode: mode,
+	return store.Record{
+		Schema: store.SchemaVersion, Key: key, Fingerprint: requestA, Mode: mode,
 		Revision: "r1", Owner: "own", Fence: at.UnixMilli(), Attempt: 1, Window: window,
 		LockedUntil: at.Add(lease), OwnerWroteAt: at, FirstAttemptAt: at, CreatedAt: at, ClaimedAt: at,
 	}
 }
 
-func running(mode dedupe.Mode) dedupe.Record {
+func running(mode dedupe.Mode) store.Record {
 	r := claimedBefore(mode)
-	r.State, r.OwnerWroteAt, r.LockedUntil = dedupe.StateInProgress, ago(10*time.Second), in(50*time.Second)
+	r.State, r.OwnerWroteAt, r.LockedUntil = store.StateInProgress, ago(10*time.Second), in(50*time.Second)
 	return r
 }
 
-func abandoned(mode dedupe.Mode) dedupe.Record {
+func abandoned(mode dedupe.Mode) store.Record {
 	return with(running(mode), leaseEnded(skewMargin+time.Millisecond))
 }
 
-func released() dedupe.Record {
+func released() store.Record {
 	r := claimedBefore(dedupe.RerunUnlessBegun)
-	r.State, r.Reason, r.AttentionAt, r.ExpiresAt = dedupe.StateReleased,
+	r.State, r.Reason, r.AttentionAt, r.ExpiresAt = store.StateReleased,
 		"boom", in(attentionAfter-time.Hour), in(window-time.Hour)
 	return r
 }
 
-func settledRelease() dedupe.Record {
-	return with(released(), func(r *dedupe.Record) {
-		r.Marks = []dedupe.Mark{{Step: "charge", At: ago(40 * time.Minute)}}
+func settledRelease() store.Record {
+	return with(released(), func(r *store.Record) {
+		r.Marks = []store.Mark{{Step: "charge", At: ago(40 * time.Minute)}}
 		r.Mode, r.NeedsAttention, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = dedupe.Reconcile,
-			dedupe.AttentionUnknown, ago(time.Hour), time.Time{}, time.Time{}
+			store.AttentionUnknown, ago(time.Hour), time.Time{}, time.Time{}
 	})
 }
 
-func unknown(mode dedupe.Mode) dedupe.Record {
+func unknown(mode dedupe.Mode) store.Record {
 	r := claimedBefore(mode)
-	r.State, r.Reason, r.NeedsAttention, r.AttentionAt = dedupe.StateUnknown,
-		"timed out", dedupe.AttentionUnknown, ago(20*time.Minute)
+	r.State, r.Reason, r.NeedsAttention, r.AttentionAt = store.StateUnknown,
+		"timed out", store.AttentionUnknown, ago(20*time.Minute)
 	return r
 }
 
-func completed() dedupe.Record {
+func completed() store.Record {
 	r := claimedBefore(dedupe.RerunUnlessBegun)
-	r.State, r.Result, r.ExpiresAt = dedupe.StateCompleted,
+	r.State, r.Result, r.ExpiresAt = store.StateCompleted,
 		&dedupe.Result{Status: 200, Body: []byte(`{"id":1}`)}, in(window-time.Hour)
 	return r
 }
 
 // sending carries one message; an override has raised the number that its id contains.
-func sending() dedupe.Record {
-	return with(completed(), func(r *dedupe.Record) {
+func sending() store.Record {
+	return with(completed(), func(r *store.Record) {
 		r.ExpiresAt = time.Time{}
 		r.Result.Outgoing, r.Outgoing, r.ReplyEpoch = []dedupe.Outgoing{
 			{To: "replies", ID: "m1", Body: []byte("paid"), Attributes: map[string]string{"a": "b"}},
@@ -256,48 +258,48 @@ func sending() dedupe.Record {
 	})
 }
 
-func failed() dedupe.Record {
+func failed() store.Record {
 	r := claimedBefore(dedupe.RerunUnlessBegun)
-	r.State, r.Reason, r.ExpiresAt = dedupe.StateFailed, "declined", in(window-time.Hour)
+	r.State, r.Reason, r.ExpiresAt = store.StateFailed, "declined", in(window-time.Hour)
 	return r
 }
 
 // expire gives the last moment at which the record counts as expired, margin included.
-func expire(r dedupe.Record) dedupe.Record { r.ExpiresAt = ago(skewMargin); return r }
+func expire(r store.Record) store.Record { r.ExpiresAt = ago(skewMargin); return r }
 
-func doubtful(r *dedupe.Record)      { r.MayHaveEffect = true }
-func transactional(r *dedupe.Record) { r.Transactional = true }
-func forgotten(r *dedupe.Record) {
+func doubtful(r *store.Record)      { r.MayHaveEffect = true }
+func transactional(r *store.Record) { r.Transactional = true }
+func forgotten(r *store.Record) {
 	r.ReplyEpoch++
 	r.Fingerprint, r.MayHaveEffect, r.FirstAttemptAt = "", true, time.Time{}
 }
 
-func exhausted(r *dedupe.Record) {
-	r.NeedsAttention, r.AttentionAt = dedupe.AttentionExhausted, ago(time.Hour)
+func exhausted(r *store.Record) {
+	r.NeedsAttention, r.AttentionAt = store.AttentionExhausted, ago(time.Hour)
 }
 
 func waitedUntil(before time.Duration) change {
-	return func(r *dedupe.Record) { r.AttentionAt = ago(before) }
+	return func(r *store.Record) { r.AttentionAt = ago(before) }
 }
 
-func attempt(n int) change { return func(r *dedupe.Record) { r.Attempt = n } }
-func marks(ms []dedupe.Mark) change {
-	return func(r *dedupe.Record) { r.Marks = ms }
+func attempt(n int) change { return func(r *store.Record) { r.Attempt = n } }
+func marks(ms []store.Mark) change {
+	return func(r *store.Record) { r.Marks = ms }
 }
 
 func tried(before time.Duration) change {
-	return func(r *dedupe.Record) { r.FirstAttemptAt = ago(before) }
+	return func(r *store.Record) { r.FirstAttemptAt = ago(before) }
 }
 
 func leaseEnded(before time.Duration) change {
-	return func(r *dedupe.Record) { r.LockedUntil, r.OwnerWroteAt = ago(before), ago(before+lease) }
+	return func(r *store.Record) { r.LockedUntil, r.OwnerWroteAt = ago(before), ago(before+lease) }
 }
 
 // A record whose generation was raised never expires.
 func generation(n int) change {
-	return func(r *dedupe.Record) { r.Generation, r.ExpiresAt = n, time.Time{} }
+	return func(r *store.Record) { r.Generation, r.ExpiresAt = n, time.Time{} }
 }
 
 func takenFor(left time.Duration) change {
-	return func(r *dedupe.Record) { r.TakenBy, r.TakenUntil, r.Questions = "rec", in(left), 1 }
+	return func(r *store.Record) { r.TakenBy, r.TakenUntil, r.Questions = "rec", in(left), 1 }
 }

@@ -74,12 +74,12 @@ func TestStepCells(t *testing.T) {
 			t.Parallel()
 			for _, e := range tableEvents() {
 				before := s.rec.Clone()
-				d := s.rules().Step(s.rec, e.event, noon)
+				d := s.rules().Step(&s.rec, e.event, noon)
 				if got, want := verdictOf(s.rec, d, noon), expected[s.name][e.name]; got != want {
 					t.Errorf("%s (%s):\n got %s\nwant %s", e.name, e.about, got, want)
 				}
-				if !d.Write && !reflect.DeepEqual(d.Next, before) {
-					t.Errorf("%s: nothing is written, but Next differs: %v", e.name, changes(before, d.Next, noon))
+				if !d.Write && !reflect.DeepEqual(*d.Next, before) {
+					t.Errorf("%s: nothing is written, but Next differs: %v", e.name, changes(before, *d.Next, noon))
 				}
 				if !reflect.DeepEqual(s.rec, before) {
 					t.Errorf("%s: Step changed its input: %v", e.name, changes(before, s.rec, noon))

@@ -10,7 +10,11 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // entry is an application's write. It adds one to an account, and is refused if the account is closed.
@@ -32,10 +36,10 @@ func newBooks() *books {
 }
 
 func (b *books) SwapWith(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []entry,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record, with []entry,
+) (store.Record, error) {
 	if err := ctx.Err(); err != nil {
-		return dedupe.Record{}, err
+		return store.Record{}, err
 	}
 	f, slow := b.next()
 	if slow > 0 {
@@ -43,7 +47,7 @@ func (b *books) SwapWith(
 	}
 	switch f {
 	case neverArrives:
-		return dedupe.Record{}, errStore
+		return store.Record{}, errStore
 	case delayed:
 		b.line.mu.Lock()
 		b.late = append(b.late, func() error {
@@ -51,28 +55,28 @@ func (b *books) SwapWith(
 			return err
 		})
 		b.line.mu.Unlock()
-		return dedupe.Record{}, errStore
+		return store.Record{}, errStore
 	}
 	current, err := b.commit(key, expect, next, with)
 	if f == loseAnswer {
-		return dedupe.Record{}, errStore
+		return store.Record{}, errStore
 	}
 	return current, err
 }
 
-func (b *books) commit(key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []entry) (dedupe.Record, error) {
+func (b *books) commit(key dedupe.Key, expect store.Expect, next store.Record, with []entry) (store.Record, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.commits++
 	if b.setup != nil {
-		return dedupe.Record{}, b.setup
+		return store.Record{}, b.setup
 	}
 	if stored := b.Get(key); !expect.Met(stored) {
-		return stored, dedupe.ErrConflict
+		return stored, store.ErrConflict
 	}
 	for _, w := range with {
 		if b.closed[w.account] {
-			return dedupe.Record{}, fmt.Errorf("account %s: %w", w.account, dedupe.ErrRejected)
+			return store.Record{}, fmt.Errorf("account %s: %w", w.account, store.ErrRejected)
 		}
 	}
 	for _, w := range with {
@@ -95,8 +99,8 @@ type booking struct {
 }
 
 func (b booking) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	return b.books.SwapWith(ctx, key, expect, next, b.entries)
 }
 
@@ -104,7 +108,7 @@ func (booking) Discard(context.Context) {}
 
 // together is the function that a store's package offers to handlers.
 func together(op *dedupe.Operation, e entry) error {
-	return op.CompleteWith(func(store dedupe.Store, sofar dedupe.Transaction) (dedupe.Transaction, error) {
+	return op.CompleteWith(func(store store.Store, sofar store.Transaction) (store.Transaction, error) {
 		b, ok := store.(*books)
 		if !ok {
 			return nil, dedupe.ErrSetup
@@ -117,7 +121,7 @@ func together(op *dedupe.Operation, e entry) error {
 var byTransaction = dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true}
 
 // posting is a handler that books one entry with its completion.
-func posting(accounts ...string) dedupe.Handler {
+func posting(accounts ...string) ledgertest.Handler {
 	return func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 		for _, a := range accounts {
 			if err := together(op, entry{a}); err != nil {
@@ -157,9 +161,9 @@ func TestTogetherCommitsOnce(t *testing.T) {
 			inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 				op := claim(t, l, bodyA).Operation
 				b.fail(faults...)
-				s := op.Run(t.Context(), posting("cash", "fees"), dedupe.RunOptions{})
+				s := ledgertest.Run(t.Context(), op, posting("cash", "fees"))
 				_ = b.arrive()
-				if s.Err != nil || s.State != dedupe.StateCompleted || b.Get(key).State != dedupe.StateCompleted {
+				if s.Err != nil || s.State != store.StateCompleted || b.Get(key).State != store.StateCompleted {
 					t.Errorf("got %v, %v, want completed", s.State, s.Err)
 				}
 				if b.balance("cash") != 1 || b.balance("fees") != 1 {
@@ -178,10 +182,10 @@ func TestTogetherRejected(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 		b.closed["fees"] = true
-		s := claim(t, l, bodyA).Operation.Run(t.Context(), posting("cash", "fees"), dedupe.RunOptions{})
+		s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, posting("cash", "fees"))
 		rec := b.Get(key)
-		if s.State != dedupe.StateReleased || s.Event != "release" ||
-			!errors.Is(s.HandlerErr, dedupe.ErrRejected) || rec.MayHaveEffect {
+		if s.State != store.StateReleased || s.Event != "release" ||
+			!errors.Is(s.HandlerErr, store.ErrRejected) || rec.MayHaveEffect {
 			t.Fatalf("got %v by %s, %v, doubtful %v; want released without a doubt",
 				s.State, s.Event, s.HandlerErr, rec.MayHaveEffect)
 		}
@@ -189,8 +193,8 @@ func TestTogetherRejected(t *testing.T) {
 			t.Fatalf("half of the transaction was written, or it was tried in vain: %d times", b.commits)
 		}
 		b.closed["fees"] = false
-		s = claim(t, l, bodyA).Operation.Run(t.Context(), posting("cash", "fees"), dedupe.RunOptions{})
-		if s.State != dedupe.StateCompleted || b.balance("cash") != 1 {
+		s = ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, posting("cash", "fees"))
+		if s.State != store.StateCompleted || b.balance("cash") != 1 {
 			t.Errorf("got %v, booked %d times, want completed and once", s.State, b.balance("cash"))
 		}
 	})
@@ -200,14 +204,14 @@ func TestTogetherRejectedForGood(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 		b.closed["cash"] = true
-		s := claim(t, l, bodyA).Operation.Run(t.Context(),
+		s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				op.OnRejected(func(err error) error {
 					return dedupe.Permanent(fmt.Errorf("the account is closed: %w", err))
 				})
 				return posting("cash")(ctx, op)
-			}, dedupe.RunOptions{})
-		if s.State != dedupe.StateFailed || s.Event != "fail" || b.Get(key).State != dedupe.StateFailed {
+			})
+		if s.State != store.StateFailed || s.Event != "fail" || b.Get(key).State != store.StateFailed {
 			t.Errorf("got %v by %s, want failed", s.State, s.Event)
 		}
 	})
@@ -224,12 +228,12 @@ func TestTogetherRejectedIsNeverDone(t *testing.T) {
 			t.Parallel()
 			inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 				b.closed["cash"] = true
-				s := claim(t, l, bodyA).Operation.Run(t.Context(),
+				s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
 					func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 						op.OnRejected(f)
 						return posting("cash")(ctx, op)
-					}, dedupe.RunOptions{})
-				if s.State != dedupe.StateReleased || !errors.Is(s.HandlerErr, dedupe.ErrRejected) {
+					})
+				if s.State != store.StateReleased || !errors.Is(s.HandlerErr, store.ErrRejected) {
 					t.Errorf("got %v, %v; want released", s.State, s.HandlerErr)
 				}
 			})
@@ -241,8 +245,8 @@ func TestTogetherRejectedIsNeverDone(t *testing.T) {
 func TestTogetherLandsAfterARejection(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
-		b.before = func(next dedupe.Record) {
-			if next.State == dedupe.StateReleased {
+		b.before = func(next store.Record) {
+			if next.State == store.StateReleased {
 				b.mu.Lock()
 				b.closed["cash"] = false
 				b.mu.Unlock()
@@ -252,11 +256,11 @@ func TestTogetherLandsAfterARejection(t *testing.T) {
 		op := claim(t, l, bodyA).Operation
 		b.closed["cash"] = true
 		b.fail(delayed)
-		s := op.Run(t.Context(), posting("cash"), dedupe.RunOptions{})
-		if s.State != dedupe.StateCompleted || s.HandlerErr != nil || s.Event != "complete" {
+		s := ledgertest.Run(t.Context(), op, posting("cash"))
+		if s.State != store.StateCompleted || s.HandlerErr != nil || s.Event != "complete" {
 			t.Errorf("got %v by %s, %v; want completed", s.State, s.Event, s.HandlerErr)
 		}
-		if b.balance("cash") != 1 || b.Get(key).State != dedupe.StateCompleted {
+		if b.balance("cash") != 1 || b.Get(key).State != store.StateCompleted {
 			t.Errorf("booked %d times, record %v; want once and completed", b.balance("cash"), b.Get(key).State)
 		}
 	})
@@ -269,21 +273,21 @@ func TestTogetherLostToAnotherIsNoRelease(t *testing.T) {
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 		op := claim(t, l, bodyA).Operation
 		b.fail(loseAnswer)
-		b.before = func(dedupe.Record) {}
-		done := make(chan dedupe.Report)
-		go func() { done <- op.Run(t.Context(), posting("cash"), dedupe.RunOptions{}) }()
+		b.before = func(store.Record) {}
+		done := make(chan engine.Report)
+		go func() { done <- ledgertest.Run(t.Context(), op, posting("cash")) }()
 		// Between the lost answer and the next try, a person lets it run again.
-		for b.Get(key).State != dedupe.StateCompleted {
+		for b.Get(key).State != store.StateCompleted {
 			time.Sleep(time.Millisecond)
 		}
-		_, err := operator.Override(t.Context(), l, b.Get(key), dedupe.Override{
-			Action: dedupe.ActionRelease, Operator: "ann", Reason: "test", Resend: "ann",
+		_, err := operator.Override(t.Context(), l, b.Get(key), rules.Override{
+			Action: rules.ActionRelease, Operator: "ann", Reason: "test", Resend: "ann",
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		s := <-done
-		if s.Outcome != dedupe.OutcomeLost || b.Get(key).State != dedupe.StateReleased || b.Get(key).Attempt != 0 {
+		if s.Outcome != dedupe.OutcomeLost || b.Get(key).State != store.StateReleased || b.Get(key).Attempt != 0 {
 			t.Errorf("got %v, record %v; want lost and the record as the operator left it", s.Outcome, b.Get(key).State)
 		}
 	})
@@ -295,12 +299,12 @@ func TestTogetherAfterATakeover(t *testing.T) {
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 		late := claim(t, l, bodyA).Operation
 		time.Sleep(2 * time.Minute)
-		s := claim(t, l, bodyA).Operation.Run(t.Context(), posting("cash"), dedupe.RunOptions{})
-		if s.State != dedupe.StateCompleted || s.Record.MayHaveEffect {
+		s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, posting("cash"))
+		if s.State != store.StateCompleted || s.Record.MayHaveEffect {
 			t.Fatalf("got %v, want completed", s.State)
 		}
-		first := late.Run(t.Context(), posting("cash"), dedupe.RunOptions{})
-		if first.State == dedupe.StateCompleted || b.balance("cash") != 1 {
+		first := ledgertest.Run(t.Context(), late, posting("cash"))
+		if first.State == store.StateCompleted || b.balance("cash") != 1 {
 			t.Errorf("the late worker: %v, booked %d times", first.State, b.balance("cash"))
 		}
 	})
@@ -315,11 +319,11 @@ func TestTogetherLeavesNoDoubt(t *testing.T) {
 			l := newLedger(t, b, dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: transactional})
 			claim(t, l, bodyA)
 			time.Sleep(2 * time.Minute)
-			s := claim(t, l, bodyA).Operation.Run(t.Context(),
+			s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 					return dedupe.Result{}, dedupe.Permanent(errors.New("declined"))
-				}, dedupe.RunOptions{})
-			want := map[bool]dedupe.State{true: dedupe.StateFailed, false: dedupe.StateReleased}[transactional]
+				})
+			want := map[bool]store.State{true: store.StateFailed, false: store.StateReleased}[transactional]
 			if s.State != want {
 				t.Errorf("transactional %v: got %v, want %v", transactional, s.State, want)
 			}
@@ -330,11 +334,11 @@ func TestTogetherLeavesNoDoubt(t *testing.T) {
 func TestTogetherNeedsAStoreThatCan(t *testing.T) {
 	t.Parallel()
 	try := func(l *dedupe.Ledger) (err error) {
-		claim(t, l, bodyA).Operation.Run(t.Context(),
+		ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
 			func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				err = together(op, entry{"cash"})
 				return dedupe.Result{}, err
-			}, dedupe.RunOptions{})
+			})
 		return err
 	}
 	if err := try(newLedger(t, newRegister(), byTransaction)); !errors.Is(err, dedupe.ErrSetup) {
@@ -352,13 +356,13 @@ func TestTogetherWaitsForTheSetUp(t *testing.T) {
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 		op := claim(t, l, bodyA).Operation
 		b.setup = dedupe.ErrSetup
-		done := make(chan dedupe.Report)
-		go func() { done <- op.Run(t.Context(), posting("cash"), dedupe.RunOptions{}) }()
+		done := make(chan engine.Report)
+		go func() { done <- ledgertest.Run(t.Context(), op, posting("cash")) }()
 		time.Sleep(50 * time.Second)
 		b.mu.Lock()
 		b.setup = nil
 		b.mu.Unlock()
-		if s := <-done; s.State != dedupe.StateCompleted || b.balance("cash") != 1 {
+		if s := <-done; s.State != store.StateCompleted || b.balance("cash") != 1 {
 			t.Errorf("got %v, %v, booked %d times; want completed once the table is there",
 				s.State, s.Err, b.balance("cash"))
 		}
@@ -374,9 +378,9 @@ func TestTogetherWhoseSetUpNeverComes(t *testing.T) {
 		var told []error
 		began := time.Now()
 		op := claim(t, l, bodyA).Operation
-		s := op.Run(t.Context(), posting("cash"),
-			dedupe.RunOptions{Unwritten: func(err error) { told = append(told, err) }})
-		if s.State != dedupe.StateReleased || !errors.Is(s.HandlerErr, dedupe.ErrRejected) ||
+		s := ledgertest.RunWith(t.Context(), op, posting("cash"),
+			engine.Conditions{Unwritten: func(err error) { told = append(told, err) }})
+		if s.State != store.StateReleased || !errors.Is(s.HandlerErr, store.ErrRejected) ||
 			!errors.Is(s.HandlerErr, dedupe.ErrSetup) || s.Record.MayHaveEffect {
 			t.Errorf("got %v by %s, %v; want released, with the reason", s.State, s.Event, s.HandlerErr)
 		}
@@ -404,8 +408,8 @@ func TestTogetherIsNotRefusedByAnOutage(t *testing.T) {
 			b.mu.Unlock()
 			b.set(noFault)
 		})
-		s := op.Run(t.Context(), posting("cash"), dedupe.RunOptions{})
-		if s.State != dedupe.StateCompleted || b.balance("cash") != 1 {
+		s := ledgertest.Run(t.Context(), op, posting("cash"))
+		if s.State != store.StateCompleted || b.balance("cash") != 1 {
 			t.Errorf("got %v, %v, booked %d times, want completed after the outage", s.State, s.Err, b.balance("cash"))
 		}
 	})

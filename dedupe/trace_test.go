@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 type tracing struct{}
@@ -26,13 +28,13 @@ func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 	cfg.Observe = func(_ context.Context, o dedupe.Observation) { seen = append(seen, o) }
 	bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		under := func(name string) context.Context { return context.WithValue(t.Context(), tracing{}, name) }
-		a, err := l.Claim(under("first"), request(t, l, key, bodyA))
+		a, err := ledgertest.Engine(l).Claim(under("first"), request(t, l, key, bodyA))
 		if err != nil {
 			t.Fatal(err)
 		}
-		a.Operation.Run(t.Context(), returning(nil), dedupe.RunOptions{})
+		ledgertest.Run(t.Context(), a.Operation, returning(nil))
 		for _, name := range []string{"second", "panic", strings.Repeat("long", 40)} {
-			a, err = l.Claim(under(name), request(t, l, key, bodyA))
+			a, err = ledgertest.Engine(l).Claim(under(name), request(t, l, key, bodyA))
 			if err != nil || a.Outcome != dedupe.OutcomeReplay {
 				t.Fatalf("trace %.10s: got %v, %v, want a replay", name, a.Outcome, err)
 			}
@@ -43,7 +45,8 @@ func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 		}
 		other := key
 		other.ID = "other"
-		if _, err := l.Claim(under(strings.Repeat("long", 40)), request(t, l, other, bodyA)); err != nil {
+		if _, err := ledgertest.Engine(l).Claim(under(strings.Repeat("long", 40)),
+			request(t, l, other, bodyA)); err != nil {
 			t.Fatal(err)
 		}
 		if got := ln.Get(other).Trace; got != "" {
@@ -56,8 +59,8 @@ func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 type slow struct{ *line }
 
 func (s slow) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	time.Sleep(time.Second)
 	return s.line.Swap(ctx, key, expect, next)
 }

@@ -10,11 +10,14 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 	t.Parallel()
-	type options = dedupe.RunOptions
+	type options = engine.Conditions
 	plain, timeout := errors.New("503"), context.DeadlineExceeded
 	out := dedupe.Unavailable(plain)
 	for name, c := range map[string]struct {
@@ -33,17 +36,17 @@ func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 		"timeout, rerun":    {"rerun", 1, dedupe.Unavailable(timeout), options{}, "released 0 unavailable effect"},
 		"joined, rerun":     {"rerun", 1, errors.Join(timeout, out), options{}, "released 0 unavailable effect"},
 		"permanent":         {"marked", 1, dedupe.Permanent(out), options{}, "failed 1"},
-		"another operation": {"marked", 0, &dedupe.Error{Err: out}, options{}, "released 1"},
+		"another operation": {"marked", 0, &engine.Error{Err: out}, options{}, "released 1"},
 		"provider up":       {"marked", 1, out, options{ProviderUp: true}, "released 1 unavailable"},
 		"probe":             {"marked", 0, plain, options{Probe: true}, "released 0"},
 		"probe, unknown":    {"marked", 1, plain, options{Probe: true}, "unknown 1"},
-		"revoked":           {"marked", 0, plain, options{Revoked: func() bool { return true }}, "released 0"},
-		"not revoked":       {"marked", 0, plain, options{Revoked: func() bool { return false }}, "released 1"},
+		"revoked":           {"marked", 0, plain, options{Revoked: true}, "released 0"},
+		"not revoked":       {"marked", 0, plain, options{Revoked: false}, "released 1"},
 	} {
 		cfg := byMode[c.mode]
 		cfg.DownstreamMemory = dedupe.Forever
 		bubble(t, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
-			r := claim(t, l, bodyA).Operation.Run(t.Context(),
+			r := ledgertest.RunWith(t.Context(), claim(t, l, bodyA).Operation,
 				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 					for _, step := range []string{"a", "b"}[:c.steps] {
 						if _, err := op.Begin(ctx, step); err != nil {
@@ -59,8 +62,8 @@ func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 			if r.Record.MayHaveEffect {
 				got += " effect"
 			}
-			if got != c.want || dedupe.AsksForRetry(c.err) != r.Unavailable {
-				t.Errorf("%s: got %q, want %q; asks for a retry: %v", name, got, c.want, dedupe.AsksForRetry(c.err))
+			if got != c.want || engine.AsksForRetry(c.err) != r.Unavailable {
+				t.Errorf("%s: got %q, want %q; asks for a retry: %v", name, got, c.want, engine.AsksForRetry(c.err))
 			}
 		})
 	}
@@ -83,13 +86,17 @@ func TestHandlerOnTheCallersGoroutine(t *testing.T) {
 		bubble(t, byMode["rerun"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			op, got := claim(t, l, bodyA).Operation, make(chan string)
 			go func() {
-				got <- "returned " +
-					op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-						c.do()
-						return dedupe.Result{}, nil
-					}, dedupe.RunOptions{
-						OnGoexit: func(r dedupe.Report) { got <- "exited " + r.State.String() },
-					}).State.String()
+				how, r := "exited ", engine.Report{}
+				defer func() {
+					op.Finish(t.Context(), engine.Conditions{}, &r)
+					got <- how + r.State.String()
+				}()
+				ctx, _ := op.Start(t.Context(), nil)
+				op.Call(ctx, func(context.Context, *engine.Operation) (dedupe.Result, error) {
+					c.do()
+					return dedupe.Result{}, nil
+				})
+				how = "returned "
 			}()
 			if got := <-got; got != c.want {
 				t.Errorf("%s: got %q, want %q", name, got, c.want)
@@ -102,19 +109,22 @@ func TestAbandonedHandlerLosesItsLeaseButNotItsOutcome(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		abandon := make(chan struct{})
-		r := claim(t, l, bodyA).Operation.Run(t.Context(),
-			func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
-				time.Sleep(time.Minute + time.Millisecond)
-				close(abandon)
-				before := ln.Get(key).Revision
-				time.Sleep(10 * time.Minute)
-				renewed := ln.Get(key).Revision != before
-				if renewed || !errors.Is(context.Cause(ctx), dedupe.ErrLeaseExpired) {
-					t.Errorf("renewed: %v; the context ended with %v", renewed, context.Cause(ctx))
-				}
-				return dedupe.Result{}, nil
-			}, dedupe.RunOptions{Abandon: abandon, OnGoexit: func(dedupe.Report) {}})
-		if r.State != dedupe.StateCompleted {
+		op := claim(t, l, bodyA).Operation
+		ctx, _ := op.Start(t.Context(), abandon)
+		op.Call(ctx, func(ctx context.Context, _ *engine.Operation) (dedupe.Result, error) {
+			time.Sleep(time.Minute + time.Millisecond)
+			close(abandon)
+			before := ln.Get(key).Revision
+			time.Sleep(10 * time.Minute)
+			renewed := ln.Get(key).Revision != before
+			if renewed || !errors.Is(context.Cause(ctx), dedupe.ErrLeaseExpired) {
+				t.Errorf("renewed: %v; the context ended with %v", renewed, context.Cause(ctx))
+			}
+			return dedupe.Result{}, nil
+		})
+		var r engine.Report
+		op.Finish(t.Context(), engine.Conditions{}, &r)
+		if r.State != store.StateCompleted {
 			t.Errorf("got %v, %v; want completed", r.State, r.Err)
 		}
 	})

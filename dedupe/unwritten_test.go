@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // An unwritten outcome occupies a worker slot. It is logged at once and then every minute, and reported to the runtime.
@@ -25,17 +28,16 @@ func TestUnwrittenOutcomeIsTold(t *testing.T) {
 		ln.set(neverArrives)
 		time.AfterFunc(10*time.Minute, func() { ln.set(noFault) })
 		var errs, nils int
-		s := op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+		s := ledgertest.RunWith(t.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			return dedupe.Result{}, nil
-		},
-			dedupe.RunOptions{Unwritten: func(err error) {
-				if err != nil {
-					errs++
-				} else {
-					nils++
-				}
-			}})
-		if s.State != dedupe.StateCompleted || errs < 10 || nils != 1 {
+		}, engine.Conditions{Unwritten: func(err error) {
+			if err != nil {
+				errs++
+			} else {
+				nils++
+			}
+		}})
+		if s.State != store.StateCompleted || errs < 10 || nils != 1 {
 			t.Errorf("got %v, %v; told %d errors and %d times that it is over; want many and once",
 				s.State, s.Err, errs, nils)
 		}
@@ -56,11 +58,10 @@ func TestOneFailedTryIsNotTold(t *testing.T) {
 		})
 		op := claim(t, l, bodyA).Operation
 		ln.fail(loseAnswer)
-		s := op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+		s := ledgertest.RunWith(t.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			return dedupe.Result{}, nil
-		},
-			dedupe.RunOptions{Unwritten: func(err error) { t.Errorf("told %v", err) }})
-		if s.State != dedupe.StateCompleted || log.Len() > 0 {
+		}, engine.Conditions{Unwritten: func(err error) { t.Errorf("told %v", err) }})
+		if s.State != store.StateCompleted || log.Len() > 0 {
 			t.Errorf("got %v, logged %q", s.State, log.String())
 		}
 	})

@@ -11,6 +11,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A worker of a story is a process with a line to the register. Its handler does what it is told, step by step.
@@ -37,7 +40,7 @@ type handlerRun struct {
 
 func newWorker(w *world, name string) *worker {
 	p := &worker{world: w, name: name, line: &line{register: w.reg}}
-	p.line.before = func(next dedupe.Record) { w.call(next.TakenBy, name) }
+	p.line.before = func(next store.Record) { w.call(next.TakenBy, name) }
 	cfg := w.cfg
 	cfg.Window = cmp.Or(cfg.Window, window)
 	cfg.Observe = func(_ context.Context, o dedupe.Observation) {
@@ -117,7 +120,7 @@ func (p *worker) claim(other bool) {
 		cancel: cancel, abandon: make(chan struct{}),
 	}
 	p.run, p.runs = run, append(p.runs, run)
-	p.line.before = func(next dedupe.Record) {
+	p.line.before = func(next store.Record) {
 		p.world.call(next.Owner, name) // a token not yet known is that of the claim on its way
 		p.world.call(next.TakenBy, name)
 	}
@@ -127,7 +130,7 @@ func (p *worker) claim(other bool) {
 		}
 	}
 	go func() {
-		a, err := p.ledger.Claim(ctx, p.request(other))
+		a, err := ledgertest.Engine(p.ledger).Claim(ctx, p.request(other))
 		if err != nil {
 			say("claim: %s", result(err, ""))
 			return
@@ -136,23 +139,23 @@ func (p *worker) claim(other bool) {
 	}()
 }
 
-func (p *worker) request(other bool) dedupe.Request {
+func (p *worker) request(other bool) engine.Request {
 	body := `{"amount":100}`
 	if other {
 		body = `{"amount":900}`
 	}
-	req, err := p.ledger.Request(key, []byte(body))
+	req, err := ledgertest.Engine(p.ledger).Request(key, []byte(body))
 	if err != nil {
 		p.world.t.Error(err)
 	}
 	return req
 }
 
-func (p *worker) answer(ctx context.Context, run *handlerRun, a dedupe.Answer, say func(string, ...any)) {
+func (p *worker) answer(ctx context.Context, run *handlerRun, a engine.Answer, say func(string, ...any)) {
 	switch a.Outcome {
 	case dedupe.OutcomeClaimed:
 		say("claimed, attempt %d", a.Operation.Attempt())
-		s := a.Operation.Run(ctx, run.handle(say), dedupe.RunOptions{Abandon: run.abandon})
+		s := ledgertest.RunUntil(ctx, a.Operation, run.handle(say), run.abandon)
 		run.over.Store(true)
 		if s.Err != nil {
 			say("%s: %s", s.Event, result(s.Err, ""))
@@ -169,7 +172,7 @@ func (p *worker) answer(ctx context.Context, run *handlerRun, a dedupe.Answer, s
 }
 
 // handle is a handler that waits to be told. It ignores its context, as a handler in a blocking call does.
-func (r *handlerRun) handle(say func(string, ...any)) dedupe.Handler {
+func (r *handlerRun) handle(say func(string, ...any)) ledgertest.Handler {
 	return func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 		stop := context.AfterFunc(ctx, func() {
 			if !r.over.Load() {
@@ -256,7 +259,7 @@ func (p *worker) reconcile(verb string, args []string) {
 	ctx := context.Background()
 	switch verb {
 	case "take":
-		c, err := reconcile.Take(ctx, p.ledger, key, reconcile.TakeOptions{
+		c, err := reconcile.Take(ctx, ledgertest.Engine(p.ledger), key, reconcile.TakeOptions{
 			For: time.Minute, Voids: len(args) > 0 && args[0] == "voids",
 		})
 		p.say("take: %s", result(err, "taken"))
@@ -271,9 +274,9 @@ func (p *worker) reconcile(verb string, args []string) {
 		}
 		p.say("voided, paid %d in all", p.world.provider.paid)
 	case "resolve":
-		state, _ := dedupe.ParseState(args[0])
+		state, _ := store.ParseState(args[0])
 		var res *dedupe.Result
-		if state == dedupe.StateCompleted {
+		if state == store.StateCompleted {
 			res = &dedupe.Result{Status: 299}
 		}
 		_, err := p.taken.Resolve(ctx, state, res, "asked the provider")

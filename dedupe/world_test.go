@@ -13,7 +13,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A world is what a story happens in: one register, workers and reconcilers with a line of their own to it, a provider.
@@ -82,7 +85,7 @@ func (w *world) command(words []string) {
 	case "advance": // lets time pass
 		time.Sleep(w.duration(args[0]))
 	case "delete": // the store's own deletion of an expired record
-		w.reg.Put(dedupe.Record{Key: key})
+		w.reg.Put(store.Record{Key: key})
 	case "provider": // forgets: every key it has seen
 		w.provider.seen = map[string]bool{}
 	case "operator":
@@ -99,7 +102,7 @@ func (w *world) configure(args []string) {
 		name, value, _ := strings.Cut(a, "=")
 		switch name {
 		case "mode":
-			mode, ok := dedupe.ParseMode(value)
+			mode, ok := store.ParseMode(value)
 			if !ok {
 				w.t.Fatalf("mode %q", value)
 			}
@@ -135,13 +138,13 @@ func (w *world) operator(what string) {
 	ledger := newLedger(w.t, w.reg, dedupe.Config{OnAbandoned: dedupe.Reconcile, Window: window})
 	ctx := context.Background()
 	var err error
-	if state, ok := dedupe.ParseState(what); ok {
+	if state, ok := store.ParseState(what); ok {
 		_, err = operator.Resolve(ctx, ledger, lookedAt(ctx, ledger, key), "ann", "looked at the provider", state, nil)
 	} else {
-		action := map[string]dedupe.Action{
-			"release": dedupe.ActionRelease, "forget": dedupe.ActionForget, "dismiss": dedupe.ActionDismiss,
+		action := map[string]rules.Action{
+			"release": rules.ActionRelease, "forget": rules.ActionForget, "dismiss": rules.ActionDismiss,
 		}[what]
-		_, err = operator.Override(ctx, ledger, lookedAt(ctx, ledger, key), dedupe.Override{
+		_, err = operator.Override(ctx, ledger, lookedAt(ctx, ledger, key), rules.Override{
 			Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
 		})
 	}
@@ -153,7 +156,7 @@ func result(err error, fine string) string {
 	if err == nil {
 		return fine
 	}
-	if e, ok := errors.AsType[*dedupe.Error](err); ok {
+	if e, ok := errors.AsType[*engine.Error](err); ok {
 		return "refused: " + e.Err.Error()
 	}
 	return "refused: " + err.Error()
@@ -169,8 +172,8 @@ func (w *world) noteRecord() {
 	w.say("record: %s", w.describe(rec))
 }
 
-func (w *world) describe(r dedupe.Record) string {
-	if r.State == dedupe.StateAbsent {
+func (w *world) describe(r store.Record) string {
+	if r.State == store.StateAbsent {
 		return "absent"
 	}
 	parts := []string{r.State.String() + " " + w.name(r.Owner, "nobody"), fmt.Sprintf("attempt %d", r.Attempt)}
@@ -185,16 +188,16 @@ func (w *world) describe(r dedupe.Record) string {
 	add(r.ReplyEpoch > 0, "reply epoch %d", r.ReplyEpoch)
 	add(r.MayHaveEffect, "doubtful")
 	add(r.NeedsAttention != 0, "troubled: %s", troubles(r.NeedsAttention))
-	add(r.State == dedupe.StateInProgress, "lease to %s", w.at(r.LockedUntil))
+	add(r.State == store.StateInProgress, "lease to %s", w.at(r.LockedUntil))
 	add(r.TakenBy != "", "taken by %s to %s", w.name(r.TakenBy, "?"), w.at(r.TakenUntil))
-	add(!r.AttentionAt.IsZero() && r.State != dedupe.StateInProgress, "listed at %s", w.at(r.AttentionAt))
+	add(!r.AttentionAt.IsZero() && r.State != store.StateInProgress, "listed at %s", w.at(r.AttentionAt))
 	add(!r.ExpiresAt.IsZero(), "expires at %s", w.at(r.ExpiresAt))
-	add(r.State == dedupe.StateCompleted, "result %s", resultOf(r))
+	add(r.State == store.StateCompleted, "result %s", resultOf(r))
 	add(r.Reason != "", "reason %q", r.Reason)
 	return strings.Join(parts, ", ")
 }
 
-func resultOf(r dedupe.Record) string {
+func resultOf(r store.Record) string {
 	switch {
 	case r.Result == nil:
 		return "unknown"

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/setting"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Config holds the settings of an [Edge]. You must set Ledger.OnAbandoned, and either Tenant or OneTenant.
@@ -42,11 +44,11 @@ type Config struct {
 // An Edge protects routes. It is safe for concurrent use and needs no closing.
 type Edge struct {
 	cfg    Config
-	ledger *dedupe.Ledger
+	ledger *engine.Ledger
 }
 
 // New builds an edge. It makes no calls, and its error names every wrong setting.
-func New(store dedupe.Store, cfg Config) (*Edge, error) {
+func New(store store.Store, cfg Config) (*Edge, error) {
 	cfg.MaxBody = cmp.Or(cfg.MaxBody, 1<<20)
 	cfg.StoreTimeout = cmp.Or(cfg.StoreTimeout, 10*time.Second)
 	//nolint:forbidigo // net/http logs a handler's panic by default. Adding an edge must not silence it.
@@ -64,11 +66,11 @@ func New(store dedupe.Store, cfg Config) (*Edge, error) {
 	if err = errors.Join(append(problems, err)...); err != nil {
 		return nil, fmt.Errorf("edge: cannot be built: %w", err)
 	}
-	return &Edge{cfg: cfg, ledger: ledger}, nil
+	return &Edge{cfg: cfg, ledger: (*engine.Ledger)(ledger)}, nil
 }
 
 // Ledger returns the edge's ledger, for a reconciler or an operator.
-func (e *Edge) Ledger() *dedupe.Ledger { return e.ledger }
+func (e *Edge) Ledger() *dedupe.Ledger { return (*dedupe.Ledger)(e.ledger) }
 
 // A route is one protected operation.
 type route struct {
@@ -77,7 +79,7 @@ type route struct {
 	operation string
 	status    int // for a result that has none
 	// prepare fingerprints the body and returns the handler for it. An error means that the body is malformed.
-	prepare func(ctx context.Context, x *exchange, body []byte) (dedupe.Request, dedupe.Handler, error)
+	prepare func(ctx context.Context, x *exchange, body []byte) (engine.Request, engine.Handler, error)
 }
 
 // route panics on a bad name, as http.ServeMux does on a bad pattern.

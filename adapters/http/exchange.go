@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/httpstatus"
 	"github.com/claimonce/claimonce/internal/sentinel"
+	"github.com/claimonce/claimonce/store"
 )
 
 // An exchange is one request and its response. Its methods either respond or return the problem to respond with.
@@ -65,7 +67,7 @@ func (x *exchange) serve(ctx context.Context) *problem {
 }
 
 // refused explains a claim that gave nothing to run and nothing to replay.
-func (x *exchange) refused(ctx context.Context, a dedupe.Answer) *problem {
+func (x *exchange) refused(ctx context.Context, a engine.Answer) *problem {
 	// Most runs end long before their lease does, so the wait starts short and grows with the run.
 	wait := min(x.ledger.Now().Sub(a.Record.ClaimedAt)/2, 30*time.Second)
 	switch err := a.Err(x.key); {
@@ -85,7 +87,7 @@ func (x *exchange) refused(ctx context.Context, a dedupe.Answer) *problem {
 		"This key was used for a different request, which may have taken effect. Only a new operation gets a new key.")
 }
 
-func (x *exchange) replay(ctx context.Context, rec dedupe.Record) *problem {
+func (x *exchange) replay(ctx context.Context, rec store.Record) *problem {
 	if p := x.dispatch(ctx, rec, true); p != nil {
 		return p
 	}
@@ -103,12 +105,12 @@ func (x *exchange) replay(ctx context.Context, rec dedupe.Record) *problem {
 }
 
 // respond sends the result of a completed or failed operation.
-func (x *exchange) respond(rec dedupe.Record, res dedupe.Result) *problem {
+func (x *exchange) respond(rec store.Record, res dedupe.Result) *problem {
 	switch {
 	case rec.Result != nil && res.Omitted == "" && !res.Unavailable:
 		x.write(res)
 		return nil
-	case rec.State == dedupe.StateCompleted:
+	case rec.State == store.StateCompleted:
 		return final(http.StatusOK, "result_omitted", "The operation took effect, but its response is not available.")
 	}
 	status := http.StatusUnprocessableEntity
@@ -132,7 +134,7 @@ func (x *exchange) write(res dedupe.Result) {
 
 // dispatch withholds success until the outgoing messages are sent, because the client's retry sends them again.
 // If a running relay will send them, the client need not retry.
-func (x *exchange) dispatch(ctx context.Context, rec dedupe.Record, replayed bool) *problem {
+func (x *exchange) dispatch(ctx context.Context, rec store.Record, replayed bool) *problem {
 	ctx, cancel := context.WithTimeout(ctx, x.cfg.StoreTimeout)
 	defer cancel()
 	if _, err := x.ledger.Dispatch(ctx, rec, replayed); err != nil {

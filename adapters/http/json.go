@@ -8,7 +8,9 @@ import (
 	"net/http"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/jsonvalue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // JSON protects a function that consumer.JSON would take too. Its value is sent as JSON with the given 2xx status.
@@ -28,7 +30,7 @@ func JSON[T, R any](
 		panic(fmt.Errorf("edge: the status of %q is %d; use a 2xx status", operation, status))
 	}
 	rt, decode := e.route(operation, status), jsonvalue.Decoder[T]()
-	rt.prepare = func(ctx context.Context, x *exchange, body []byte) (dedupe.Request, dedupe.Handler, error) {
+	rt.prepare = func(ctx context.Context, x *exchange, body []byte) (engine.Request, engine.Handler, error) {
 		req, err := e.ledger.EdgeRequest(x.key, x.r.Method, canonicalTarget(x.r.URL), body)
 		if err != nil {
 			return req, nil, err
@@ -38,12 +40,12 @@ func JSON[T, R any](
 			refuse, err := x.refuseBody(ctx, err)
 			return req, refuse, err
 		}
-		return req, func(ctx context.Context, op *dedupe.Operation) (res dedupe.Result, _ error) {
-			value, err := f(context.WithValue(ctx, requestKey{}, x.r), op, v)
+		return req, func(ctx context.Context, op *engine.Operation) (res dedupe.Result, _ error) {
+			value, err := f(context.WithValue(ctx, requestKey{}, x.r), (*dedupe.Operation)(op), v)
 			if failure, ok := errors.AsType[*failError](err); ok {
 				res = failure.result(&e.cfg)
 			} else if err == nil {
-				res = dedupe.JSONResult(value)
+				res = engine.JSONResult(value)
 				res.Status = cmp.Or(res.Status, status)
 			}
 			return res, err
@@ -54,11 +56,11 @@ func JSON[T, R any](
 
 // refuseBody returns misfit if the key is unused. Otherwise the body may have fitted before a deployment, and a 400
 // would hide a payment. So the record answers first, and the returned handler only refuses a rerun.
-func (x *exchange) refuseBody(ctx context.Context, misfit error) (dedupe.Handler, error) {
-	if rec, err := x.ledger.Load(ctx, x.key); err == nil && rec.State == dedupe.StateAbsent {
+func (x *exchange) refuseBody(ctx context.Context, misfit error) (engine.Handler, error) {
+	if rec, err := x.ledger.Load(ctx, x.key); err == nil && rec.State == store.StateAbsent {
 		return nil, misfit
 	}
-	return func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+	return func(context.Context, *engine.Operation) (dedupe.Result, error) {
 		return badBody(misfit).result(&x.cfg), dedupe.Permanent(misfit)
 	}, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -34,7 +35,7 @@ func TestH2_ErrorsMeanWhatTheyMeanOnAQueue(t *testing.T) {
 	}{
 		{"ch_1", nil, "201", "201 replayed"},
 		{dedupe.Result{Status: 202}, nil, "202", "202 replayed"},
-		{dedupe.Result{Body: []byte("token"), Replay: dedupe.ReplayNever}, nil, "201", omitted}, // S22
+		{dedupe.Result{Body: []byte("token"), Replay: store.ReplayNever}, nil, "201", omitted}, // S22
 		{math.NaN(), nil, "200 result_omitted", omitted},
 		{nil, edge.Fail(402, "declined", "No."), "402 declined", "402 declined replayed"},
 		{nil, edge.Fail(200, "declined", "No."), "422 declined", "422 declined replayed"},
@@ -70,5 +71,5 @@ func TestMalformedJSONClaimsNothing(t *testing.T) {
 	for _, text := range []string{"", "{", "secret", `{"cents":"secret"}`, `{"cents":1,"cents":2}`, "{}{}"} {
 		r.Want("400 body_malformed", body(text))
 	}
-	r.WantRecord(dedupe.StateAbsent, 0)
+	r.WantRecord(store.StateAbsent, 0)
 }

@@ -8,6 +8,7 @@ import (
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -26,7 +27,7 @@ func TestH4_InterruptedHandlerProvesNothing(t *testing.T) {
 			}
 			r.Connect(r.Once(append(steps{begin, loseLease}, end...)...))
 			r.Want(pending)
-			r.WantRecord(dedupe.StateUnknown, 1)
+			r.WantRecord(store.StateUnknown, 1)
 		})
 	}
 }
@@ -39,7 +40,7 @@ func TestH4_OpenStepOutweighsAStatus(t *testing.T) {
 			r.Connect(r.Once(begin, say(status, "")))
 			r.Want(pending)
 			r.Want(pending)
-			r.WantRecord(dedupe.StateUnknown, 1)
+			r.WantRecord(store.StateUnknown, 1)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"net/http"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/httpstatus"
 	"github.com/claimonce/claimonce/internal/sentinel"
 )
@@ -34,15 +35,15 @@ import (
 // result_omitted. Informational responses and trailers are not supported.
 func (e *Edge) Once(operation string, h http.Handler) http.Handler {
 	rt := e.route(operation, http.StatusOK)
-	rt.prepare = func(_ context.Context, x *exchange, body []byte) (dedupe.Request, dedupe.Handler, error) {
+	rt.prepare = func(_ context.Context, x *exchange, body []byte) (engine.Request, engine.Handler, error) {
 		target := canonicalTarget(x.r.URL)
 		req, err := e.ledger.EdgeRequest(x.key, x.r.Method, target, body)
 		if err != nil { // The body is not JSON. Its digest joins the method, which holds no space and survives a 307.
 			method := fmt.Sprintf("%s %x", x.r.Method, bodyDigest(x.r.Header.Get("Content-Type"), body))
 			req, err = e.ledger.EdgeRequest(x.key, method, target, nil)
 		}
-		return req, func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			return x.call(ctx, op, h, body)
+		return req, func(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
+			return x.call(ctx, (*dedupe.Operation)(op), h, body)
 		}, err
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -55,7 +56,7 @@ func (e *Edge) Once(operation string, h http.Handler) http.Handler {
 	})
 }
 
-// call runs h as a [dedupe.Handler].
+// call runs h as an [engine.Handler].
 func (x *exchange) call(ctx context.Context, op *dedupe.Operation, h http.Handler, body []byte) (dedupe.Result, error) {
 	r := x.r.WithContext(context.WithValue(ctx, operationKey{}, op))
 	r.Body = io.NopCloser(bytes.NewReader(body))
@@ -99,7 +100,7 @@ func verdict(op *dedupe.Operation, outcome httpstatus.Outcome, err error) error 
 		return nil
 	case outcome == httpstatus.Declined:
 		return dedupe.Permanent(err)
-	case outcome == httpstatus.Unknown, op.OpenSteps() > 0:
+	case outcome == httpstatus.Unknown, (*engine.Operation)(op).OpenSteps() > 0:
 		return err // An open step is better evidence than a status: a 408 may follow a charge.
 	}
 	return dedupe.NotCommitted(err)

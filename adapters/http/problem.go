@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 )
 
 // A problem is a response of the edge itself. Each code has a section in docs/http.md.
@@ -46,7 +47,7 @@ func badBody(err error) *problem {
 	if _, ok := errors.AsType[net.Error](err); ok || errors.Is(err, io.ErrUnexpectedEOF) {
 		return retryable(http.StatusRequestTimeout, "body_incomplete", "The body did not arrive in full.", 0)
 	}
-	if e, ok := errors.AsType[*dedupe.Error](err); ok {
+	if e, ok := errors.AsType[*engine.Error](err); ok {
 		err = e.Err // The wrapper names the tenant and the operation, which are the server's business.
 	}
 	return final(http.StatusBadRequest, "body_malformed", err.Error())
@@ -62,14 +63,14 @@ func (p *problem) result(cfg *Config) dedupe.Result {
 	if p.retryAfter > 0 {
 		headers["Retry-After"] = fmt.Sprintf("%.0f", math.Ceil(p.retryAfter.Seconds()))
 	}
-	res := dedupe.JSONResult(map[string]any{
+	res := engine.JSONResult(map[string]any{
 		"type": kind, "title": http.StatusText(p.status), "status": p.status,
 		"code": p.code, "detail": p.detail, "retryable": p.retryAfter > 0,
 	})
 	res.ContentType = "application/problem+json"
 	// An SDK would take result_omitted in the format of an error for a failure, and its caller would pay again.
 	if cfg.ProblemBody != nil && p.status >= http.StatusBadRequest {
-		res = dedupe.JSONResult(cfg.ProblemBody(p.status, p.code, p.detail))
+		res = engine.JSONResult(cfg.ProblemBody(p.status, p.code, p.detail))
 	}
 	res.Status, res.Headers = p.status, headers
 	return res

@@ -11,6 +11,9 @@ import (
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -28,7 +31,7 @@ func TestH4_SlowHandlerKeepsItsClaim(t *testing.T) {
 			}
 		}, say(200, "")))
 		r.Want("200")
-		r.WantRecord(dedupe.StateCompleted, 1)
+		r.WantRecord(store.StateCompleted, 1)
 	})
 }
 
@@ -57,7 +60,7 @@ func TestUnrecordedSuccessIsNotReported(t *testing.T) {
 		r.StoreDown.Store(false)
 		time.Sleep(2 * time.Hour)
 		r.Want(pending)
-		r.WantRecord(dedupe.StateUnknown, 1)
+		r.WantRecord(store.StateUnknown, 1)
 	})
 }
 
@@ -101,8 +104,9 @@ func TestOperatorReleasesARequestThatUsedUpItsAttempts(t *testing.T) {
 	r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.AttemptBound = 1 })
 	r.typed(nil, dedupe.Unknown(errDown))
 	r.Want(pending)
-	release := dedupe.Resolve{To: dedupe.StateReleased, Operator: "ann"}
-	if _, err := r.Edge.Ledger().Apply(t.Context(), r.WantRecord(dedupe.StateUnknown, 1), release); err != nil {
+	release := rules.Resolve{To: store.StateReleased, Operator: "ann"}
+	if _, err := ledgertest.Engine(r.Edge.Ledger()).Apply(t.Context(), r.WantRecord(store.StateUnknown, 1),
+		release); err != nil {
 		t.Fatal(err)
 	}
 	r.typed("ch_1", nil)
@@ -134,7 +138,7 @@ func TestH7_SuccessWaitsForTheOutgoingMessages(t *testing.T) {
 	r.SenderDown.Store(false)
 	r.Want("202 replayed")
 	r.Want("202 replayed")
-	r.WantRecord(dedupe.StateCompleted, 1)
+	r.WantRecord(store.StateCompleted, 1)
 
 	r.Connect(r.Once(enqueue, say(402, "")))
 	r.Want("402", key("declined"))
@@ -145,21 +149,21 @@ func TestH7_SuccessWaitsForTheOutgoingMessages(t *testing.T) {
 
 // A pickyStore refuses every record whose result has a body.
 type pickyStore struct {
-	dedupe.Store
+	store.Store
 
 	refusal error
 }
 
-func (s pickyStore) Swap(ctx context.Context, k dedupe.Key, e dedupe.Expect, r dedupe.Record) (dedupe.Record, error) {
+func (s pickyStore) Swap(ctx context.Context, k dedupe.Key, e store.Expect, r store.Record) (store.Record, error) {
 	if r.Result != nil && len(r.Result.Body) > 0 {
-		return dedupe.Record{}, s.refusal
+		return store.Record{}, s.refusal
 	}
 	return s.Store.Swap(ctx, k, e, r)
 }
 
 func TestFailureIsRecordedEvenIfItsResponseDoesNotFit(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, pickyStore{memory.New(), dedupe.ErrTooLarge})
+	r := newRig(t, pickyStore{memory.New(), store.ErrTooLarge})
 	r.Connect(r.Once(say(402, "declined")))
 	r.Want("402")
 	r.Want("402 operation_failed replayed")
@@ -167,7 +171,7 @@ func TestFailureIsRecordedEvenIfItsResponseDoesNotFit(t *testing.T) {
 
 func TestRejectedTransactionHidesTheHandlersSuccess(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, pickyStore{memory.New(), dedupe.ErrRejected})
+	r := newRig(t, pickyStore{memory.New(), store.ErrRejected})
 	r.Connect(r.Once(say(201, receipt)))
 	r.Want("500 handler_failed retry")
 	r.Connect(r.Once(say(201, receipt), func(_ http.ResponseWriter, r *http.Request) {

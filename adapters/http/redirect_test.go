@@ -7,6 +7,7 @@ import (
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -25,7 +26,7 @@ func TestKeyFollowsARedirect(t *testing.T) {
 		r.Want("201 replayed", noBody) // A retry starts at the old address again.
 		r.Want("201 replayed", noBody, func(req *http.Request) { req.URL.Path = "/v3" })
 		r.Want("422 idempotency_key_reuse")
-		r.WantRecord(dedupe.StateCompleted, 3)
+		r.WantRecord(store.StateCompleted, 3)
 	}
 }
 
@@ -67,12 +68,12 @@ func TestKeyFollowsARedirectAfterAPossibleEffect(t *testing.T) {
 		})
 		r.Connect(r.Once(say(503, "")))
 		r.Want("503 retry")
-		providerKey := r.WantRecord(dedupe.StateReleased, 1).DownstreamKey("charge", 0)
+		providerKey := r.WantRecord(store.StateReleased, 1).DownstreamKey("charge", 0)
 		r.Connect(r.Once(redirect...))
 		r.Want("307")
 		r.Connect(r.Once(say(201, receipt)))
 		r.Want("201", target("/v2", ""))
-		if got := r.WantRecord(dedupe.StateCompleted, 3).DownstreamKey("charge", 0); got != providerKey {
+		if got := r.WantRecord(store.StateCompleted, 3).DownstreamKey("charge", 0); got != providerKey {
 			t.Errorf("got the downstream key %s, want %s", got, providerKey)
 		}
 	}

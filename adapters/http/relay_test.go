@@ -10,6 +10,8 @@ import (
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -20,9 +22,9 @@ type listingStore struct {
 	err error
 }
 
-func (s listingStore) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+func (s listingStore) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	if s.err != nil {
-		return dedupe.Listing{}, s.err
+		return store.Listing{}, s.err
 	}
 	return s.Store.List(ctx, q)
 }
@@ -55,7 +57,7 @@ func TestBrokerOutageIsHiddenOnlyIfARelayWillSend(t *testing.T) {
 				r.SenderDown.Store(true)
 				ledger := r.Edge.Ledger()
 				if c.foreign {
-					ledger, _ = dedupe.NewLedger(memory.New(), ledger.Config())
+					ledger = ledgertest.Twin(t, ledger, memory.New())
 				}
 				stop := startRelay(t, ledger, cmp.Or(c.operation, "pay"))
 				defer stop()

@@ -13,6 +13,7 @@ import (
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -70,7 +71,7 @@ func TestBrokenUploadsClaimNothing(t *testing.T) {
 	cut, client := io.Pipe()
 	client.CloseWithError(io.ErrUnexpectedEOF)
 	r.Want("408 body_incomplete retry", func(r *http.Request) { r.Body = cut })
-	r.WantRecord(dedupe.StateAbsent, 0)
+	r.WantRecord(store.StateAbsent, 0)
 }
 
 func TestConsumedBodyOfUnknownLengthIsRefused(t *testing.T) {
@@ -98,7 +99,7 @@ func TestS38_EveryMethodThatChangesSomethingNeedsAKey(t *testing.T) {
 		}
 	}
 	r.Want("400 idempotency_key_missing", method(http.MethodGet), key()) // JSON's function always gets an operation.
-	r.WantRecord(dedupe.StateAbsent, 10)
+	r.WantRecord(store.StateAbsent, 10)
 }
 
 func TestReadWithoutAKeyBypassesTheStore(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/edgetest"
+	"github.com/claimonce/claimonce/store"
 )
 
 type (
@@ -28,7 +28,7 @@ var (
 	kib, errDown              = edgetest.KiB, edgetest.ErrDown
 )
 
-func newRig(t *testing.T, store dedupe.Store, edits ...func(*edge.Config)) *rig {
+func newRig(t *testing.T, store store.Store, edits ...func(*edge.Config)) *rig {
 	t.Helper()
 	return &rig{edgetest.New(t, store, edits...)}
 }

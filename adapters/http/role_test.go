@@ -11,7 +11,11 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -58,18 +62,19 @@ func TestUSR27_WorkerRefusesAnEdgesRecord(t *testing.T) {
 		!strings.Contains(dead[0].Letter.Detail, "rename the route's operation") {
 		t.Errorf("got the dead letters %+v, want one that says what to rename", dead)
 	}
-	ledger, rec := r.Edge.Ledger(), r.WantRecord(dedupe.StateCompleted, 1)
-	a, err := ledger.Claim(t.Context(), dedupe.Request{Key: r.Key(), Digest: rec.Fingerprint})
+	ledger, rec := r.Edge.Ledger(), r.WantRecord(store.StateCompleted, 1)
+	a, err := ledgertest.Engine(ledger).Claim(t.Context(), engine.Request{Key: r.Key(), Digest: rec.Fingerprint})
 	if err = errors.Join(err, a.Err(r.Key())); !errors.Is(err, dedupe.ErrOtherRole) {
 		t.Errorf("with an equal fingerprint: got %v, want %v", err, dedupe.ErrOtherRole)
 	}
 
 	// The dead letter's advice works.
-	if _, err := ledger.Apply(t.Context(), rec, dedupe.Override{Action: dedupe.ActionForget}); err != nil {
+	if _, err := ledgertest.Engine(ledger).Apply(t.Context(), rec,
+		rules.Override{Action: rules.ActionForget}); err != nil {
 		t.Fatal(err)
 	}
 	r.deliver()
-	if role := r.WantRecord(dedupe.StateCompleted, 2).Role; role != dedupe.RolePerform {
+	if role := r.WantRecord(store.StateCompleted, 2).Role; role != store.RolePerform {
 		t.Errorf("got the role %q, want the worker's", role)
 	}
 }
@@ -83,5 +88,5 @@ func TestUSR27_EdgeRefusesAWorkersRecord(t *testing.T) {
 	r.deliver()
 	r.Connect(edge.JSON(r.Edge, "pay", 202, r.pay))
 	r.Want("500 operation_name_shared")
-	r.WantRecord(dedupe.StateCompleted, 2)
+	r.WantRecord(store.StateCompleted, 2)
 }

@@ -6,19 +6,22 @@ import (
 	"net/http"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // run answers the request that owns the claim. The record decides the answer: a client never hears of a success or a
 // final failure that was not recorded.
-func (x *exchange) run(ctx context.Context, op *dedupe.Operation, handler dedupe.Handler) *problem {
+func (x *exchange) run(ctx context.Context, op *engine.Operation, handler engine.Handler) *problem {
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	var res dedupe.Result
-	r := op.Run(running, func(ctx context.Context, op *dedupe.Operation) (_ dedupe.Result, err error) {
+	r := op.Run(running, func(ctx context.Context, op *engine.Operation) (_ dedupe.Result, err error) {
 		defer stop() // This starts the OutcomeTimeout. Otherwise the request would last as long as a store's outage.
 		res, err = handler(ctx, op)
 		return res, err
-	}, dedupe.RunOptions{})
+	})
 
 	crash, panicked := errors.AsType[*dedupe.PanicError](r.HandlerErr)
 	if panicked {
@@ -30,7 +33,7 @@ func (x *exchange) run(ctx context.Context, op *dedupe.Operation, handler dedupe
 		return outcomePending(0)
 	case panicked:
 		return handlerFailed(0)
-	case r.State != dedupe.StateCompleted && r.State != dedupe.StateFailed:
+	case r.State != store.StateCompleted && r.State != store.StateFailed:
 		return x.unfinished(ctx, r)
 	}
 	if p := x.dispatch(ctx, r.Record, false); p != nil {
@@ -45,18 +48,18 @@ func (x *exchange) run(ctx context.Context, op *dedupe.Operation, handler dedupe
 }
 
 // unfinished answers a run that left the operation released or unknown.
-func (x *exchange) unfinished(ctx context.Context, r dedupe.Report) *problem {
-	if r.Event == (dedupe.Fail{}).Name() { // This attempt was declined, but an earlier one may have taken effect.
+func (x *exchange) unfinished(ctx context.Context, r engine.Report) *problem {
+	if r.Event == (rules.Fail{}).Name() { // This attempt was declined, but an earlier one may have taken effect.
 		return outcomePending(0)
 	}
 	if status, ok := errors.AsType[statusError](r.HandlerErr); ok {
 		final4xx := status/100 == 4 && !x.response.meaning().Retry
 		// Such a status would tell the client that nothing happened.
-		if status < 500 && r.State == dedupe.StateUnknown || final4xx && r.Record.MayHaveEffect {
+		if status < 500 && r.State == store.StateUnknown || final4xx && r.Record.MayHaveEffect {
 			return outcomePending(0)
 		}
 		header := x.response.written
-		if status >= 500 && r.State == dedupe.StateReleased && header.Get("Retry-After") == "" {
+		if status >= 500 && r.State == store.StateReleased && header.Get("Retry-After") == "" {
 			header.Set("Retry-After", "1")
 		}
 		x.response.send()
@@ -65,9 +68,9 @@ func (x *exchange) unfinished(ctx context.Context, r dedupe.Report) *problem {
 	// The error's text may quote the request, so it stays in the record.
 	x.logError(ctx, "the handler failed; the record has the reason", "state", r.State.String())
 	switch {
-	case r.State == dedupe.StateUnknown:
+	case r.State == store.StateUnknown:
 		return outcomePending(r.Delay)
-	case dedupe.AsksForRetry(r.HandlerErr) && !r.Record.MayHaveEffect:
+	case engine.AsksForRetry(r.HandlerErr) && !r.Record.MayHaveEffect:
 		return retryable(http.StatusServiceUnavailable, "not_committed", "The operation has had no effect.", r.Delay)
 	}
 	return handlerFailed(r.Delay)

@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/http/client"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/edgetest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -31,7 +32,7 @@ func TestHandlerThatWroteNothingProvesNothing(t *testing.T) {
 		r.Want(want)
 		r.Want(want)
 		rec, err := r.Load(t.Context(), r.Key())
-		if err != nil || !rec.MayHaveEffect && rec.State != dedupe.StateUnknown {
+		if err != nil || !rec.MayHaveEffect && rec.State != store.StateUnknown {
 			t.Errorf("%v: got %v and %v, want a record that allows for an effect", m, rec.State, err)
 		}
 		if !strings.Contains(r.Log.String(), "wrote no response") {
@@ -54,7 +55,7 @@ func TestResponseThatAsksForARetryIsNoFailure(t *testing.T) {
 		r := newRig(t, memory.New(), mode(dedupe.Reconcile))
 		r.Connect(r.Once(handler...))
 		r.Want(pending)
-		r.WantRecord(dedupe.StateUnknown, 1)
+		r.WantRecord(store.StateUnknown, 1)
 	}
 }
 
@@ -77,7 +78,7 @@ func TestUnknownOutcomeSurvivesAGateway(t *testing.T) {
 			_ = resp.Body.Close()
 			t.Errorf("got %s, want ErrUnknown", resp.Status)
 		}
-		gateway.WantRecord(dedupe.StateUnknown, 1)
+		gateway.WantRecord(store.StateUnknown, 1)
 	})
 }
 
@@ -99,8 +100,8 @@ func TestRequestsWithoutAnEffectNeedNoPerson(t *testing.T) {
 		for range dedupe.DefaultAttemptBound {
 			r.Post()
 		}
-		rec := r.WantRecord(dedupe.StateReleased, dedupe.DefaultAttemptBound)
-		overdue := dedupe.Query{WaitingSince: time.Now().AddDate(1, 0, 0)} // A reconciler would list such a record.
+		rec := r.WantRecord(store.StateReleased, dedupe.DefaultAttemptBound)
+		overdue := store.Query{WaitingSince: time.Now().AddDate(1, 0, 0)} // A reconciler would list such a record.
 		if rec.NeedsAttention != 0 || overdue.Finds(rec) || rec.ExpiresAt.IsZero() {
 			t.Errorf("%d: got %+v, want a record that expires without attention", status, rec)
 		}
@@ -114,7 +115,7 @@ func TestRequestsThatMayHaveHadAnEffectNeedAPerson(t *testing.T) {
 	r.Post()
 	r.Connect(r.Once(say(429, "")))
 	r.Want("429")
-	if r.WantRecord(dedupe.StateReleased, 2).NeedsAttention == 0 {
+	if r.WantRecord(store.StateReleased, 2).NeedsAttention == 0 {
 		t.Error("got no attention, want the record on the list")
 	}
 }
@@ -126,5 +127,5 @@ func TestProtocolsWithoutAStatusAreRefused(t *testing.T) {
 	for _, kind := range []string{"grpc", "GRPC-web+proto", "grpc-web-text", "connect+json", "graphql"} {
 		r.Want("415 protocol_unsupported", header("Content-Type", "application/"+kind))
 	}
-	r.WantRecord(dedupe.StateAbsent, 0)
+	r.WantRecord(store.StateAbsent, 0)
 }

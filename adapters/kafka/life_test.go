@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-10 and LIF-12: a worker is told to stop while it polls and handlers run that honour their context. No attempt is
@@ -89,20 +90,20 @@ func TestPanicsAreBoundedLIF15(t *testing.T) {
 
 // forgetful writes, and then loses every third answer.
 type forgetful struct {
-	dedupe.Store
+	store.Store
 
 	n atomic.Int32
 }
 
 var errTimeout = errors.New("no answer in time")
 
-// Swap implements [dedupe.Store].
+// Swap implements [store.Store].
 func (s *forgetful) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	r, err := s.Store.Swap(ctx, key, expect, next)
 	if s.n.Add(1)%3 == 0 {
-		return dedupe.Record{}, errTimeout
+		return store.Record{}, errTimeout
 	}
 	return r, err
 }

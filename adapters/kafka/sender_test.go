@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // An office is a sender and its broker, in fake time.
@@ -244,7 +245,7 @@ func TestSenderSendsWhatItsCheckAccepts(t *testing.T) {
 		}
 		o.Body = noise(low)
 		d := dispatch(o)
-		d.Key.ID, d.Key.Tenant = strings.Repeat("i", 255), strings.Repeat("t", dedupe.MaxScopeLength)
+		d.Key.ID, d.Key.Tenant = strings.Repeat("i", 255), strings.Repeat("t", store.MaxScopeLength)
 		if err := x.Send(t.Context(), d); err != nil || low < 900_000 {
 			t.Errorf("a body of %d bytes: %v", low, err)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 const keyHeader = queue.DefaultKeyAttribute
@@ -27,7 +28,7 @@ type team struct {
 	*broker
 
 	t      *testing.T
-	store  dedupe.Store
+	store  store.Store
 	kafka  kafka.Config
 	cfg    consumer.Config
 	handle func(ctx context.Context, op *dedupe.Operation, m *queue.Message) error
@@ -84,17 +85,17 @@ var errDead = errors.New("the process is dead")
 
 // mortal is the store as a process reaches it.
 type mortal struct {
-	dedupe.Store
+	store.Store
 
 	m *member
 }
 
-// Swap implements [dedupe.Store].
+// Swap implements [store.Store].
 func (s mortal) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if s.m.dead.Load() {
-		return dedupe.Record{}, errDead
+		return store.Record{}, errDead
 	}
 	return s.Store.Swap(ctx, key, expect, next)
 }

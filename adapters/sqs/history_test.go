@@ -10,15 +10,15 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // The history is there where it has room, and never the reason why other attributes are put together.
 func TestDeadLetterTellsItsHistory(t *testing.T) {
 	t.Parallel()
 	past := deadletter.History{
-		State:          dedupe.StateUnknown,
+		State:          store.StateUnknown,
 		FirstAttemptAt: time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC), Steps: "charge", Redrive: "settle the record",
 	}
 	letter := queue.Disposal{
@@ -43,7 +43,7 @@ func TestDeadLetterTellsItsHistory(t *testing.T) {
 			t.Errorf("beside %d attributes: got history %q in %d, want %q", own, h, len(got), history)
 		}
 	}
-	past.State = dedupe.StateAbsent
+	past.State = store.StateAbsent
 	letter.History = past.String()
 	if got, err := adapter.Letter(nil, letter, 4096); err != nil || got[adapter.AttributeHistory].StringValue != nil {
 		t.Errorf("got %v, %v, want no history where no record was looked at", got, err)

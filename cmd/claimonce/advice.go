@@ -6,10 +6,11 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // printAdvice prints each choice as a command that the user can copy.
-func (a *app) printAdvice(rec dedupe.Record) {
+func (a *app) printAdvice(rec store.Record) {
 	advice := a.desk.Advise(rec)
 	fmt.Fprintf(a.out, "\n%s\n", strings.Join(advice.Text, "\n"))
 	for _, c := range advice.Choices {
@@ -17,10 +18,10 @@ func (a *app) printAdvice(rec dedupe.Record) {
 	}
 }
 
-func (a *app) commandFor(rec dedupe.Record, verb operator.Verb) string {
+func (a *app) commandFor(rec store.Record, verb operator.Verb) string {
 	if verb == operator.VerbRedrive {
 		command := redriveCommand(rec.Key)
-		if rec.State == dedupe.StateFailed {
+		if rec.State == store.StateFailed {
 			command += " --failed --reason '…'"
 		}
 		// A record does not say which broker its message came from.

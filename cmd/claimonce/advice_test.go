@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func (r *rig) wantSays(line string, want ...string) {
@@ -71,19 +72,19 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 			"redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue refunds --failed "+
 				"--reason open --yes", "new downstream keys")
 		s.work(time.Minute)
-		s.wantState(keyOf("order-declined"), dedupe.StateFailed)
+		s.wantState(keyOf("order-declined"), store.StateFailed)
 		s.does("release order-declined -o refund -t acme --reason x --resend me --yes", 0)
 		s.leave("order-declined", true, errReset)
 		s.does("release order-declined -o refund -t acme --reason x --yes", 0)
 		s.send("order-declined")
 		s.work(time.Minute)
-		s.wantState(keyOf("order-declined"), dedupe.StateUnknown)
+		s.wantState(keyOf("order-declined"), store.StateUnknown)
 		s.wantSays("list --attention", "the account is closed (declined")
 		s.wantSays("inspect order-declined -o refund -t acme",
 			"(declined, but an earlier attempt may have taken effect)", "It was released before and ran again",
 			"until a person resolves it")
 		s.does("fail order-declined -o refund -t acme --reason unpaid --yes", 0)
-		s.wantState(keyOf("order-declined"), dedupe.StateFailed)
+		s.wantState(keyOf("order-declined"), store.StateFailed)
 	})
 }
 

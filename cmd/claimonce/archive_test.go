@@ -13,6 +13,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // S33: what is archived can be read, results too, and only what has expired leaves the table.
@@ -70,11 +72,12 @@ func TestArchiveStripsWhatNeverExpires(t *testing.T) {
 		l := r.ledger(dedupe.Config{OnAbandoned: dedupe.Reconcile})
 		for id, size := range map[string]int{"small": 10, "large": 5000} {
 			r.leave(id, true, errReset)
-			c, err := reconcile.Take(t.Context(), l, keyOf(id), reconcile.TakeOptions{For: time.Minute, Voids: true})
+			c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), keyOf(id),
+				reconcile.TakeOptions{For: time.Minute, Voids: true})
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = c.Resolve(t.Context(), dedupe.StateCompleted, &dedupe.Result{Status: 200, Body: noise(size)}, "")
+			_, err = c.Resolve(t.Context(), store.StateCompleted, &dedupe.Result{Status: 200, Body: noise(size)}, "")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -94,9 +97,9 @@ func TestArchiveStripsWhatNeverExpires(t *testing.T) {
 			t.Errorf("again: got %q, want nothing to do", out)
 		}
 		for _, id := range []string{"small", "large"} {
-			rec := r.wantState(keyOf(id), dedupe.StateCompleted)
+			rec := r.wantState(keyOf(id), store.StateCompleted)
 			res, err := l.Result(t.Context(), rec)
-			if err != nil || res.Omitted != dedupe.OmittedArchived || res.Status != 200 || rec.Generation != 1 {
+			if err != nil || res.Omitted != store.OmittedArchived || res.Status != 200 || rec.Generation != 1 {
 				t.Errorf("%s: generation %d, result %+v, %v", id, rec.Generation, res, err)
 			}
 		}

@@ -8,7 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 )
 
 // archived is one line of an archive: a record and its stored result. A sealed result stays sealed.
@@ -42,7 +43,7 @@ type archiver struct {
 
 func (r *archiver) page(ctx context.Context, at string) (next string, read int, _ error) {
 	now := r.now()
-	q := dedupe.Browse{Page: at, States: []dedupe.State{dedupe.StateCompleted, dedupe.StateFailed}}
+	q := store.Browse{Page: at, States: []store.State{store.StateCompleted, store.StateFailed}}
 	if r.olderThan > 0 {
 		q.ClaimedBefore = now.Add(-r.olderThan)
 	}
@@ -50,8 +51,8 @@ func (r *archiver) page(ctx context.Context, at string) (next string, read int, 
 	if err != nil {
 		return "", 0, err
 	}
-	recs := slices.DeleteFunc(page.Records, func(rec dedupe.Record) bool {
-		return rec.Result != nil && rec.Result.Omitted == dedupe.OmittedArchived
+	recs := slices.DeleteFunc(page.Records, func(rec store.Record) bool {
+		return rec.Result != nil && rec.Result.Omitted == store.OmittedArchived
 	})
 	if err := r.write(ctx, recs, now); err != nil {
 		return "", page.Read, err
@@ -66,7 +67,7 @@ func (r *archiver) page(ctx context.Context, at string) (next string, read int, 
 }
 
 // write returns only when the lines are on disk, because the caller may then delete the records.
-func (r *archiver) write(ctx context.Context, recs []dedupe.Record, now time.Time) error {
+func (r *archiver) write(ctx context.Context, recs []store.Record, now time.Time) error {
 	w := bufio.NewWriter(r.file)
 	for _, rec := range recs {
 		if err := pace(ctx, r.rate); err != nil {
@@ -87,8 +88,8 @@ func (r *archiver) write(ctx context.Context, recs []dedupe.Record, now time.Tim
 }
 
 // prune deletes an archived record or its result, if the table no longer needs it.
-func (r *archiver) prune(ctx context.Context, rec dedupe.Record, now time.Time) (err error) {
-	rules := r.desk.Ledger.Rules()
+func (r *archiver) prune(ctx context.Context, rec store.Record, now time.Time) (err error) {
+	rules := (*engine.Ledger)(r.desk.Ledger).Rules()
 	done, n := false, &r.removed
 	switch {
 	case !r.remove:

@@ -8,23 +8,25 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A recordStore is what the commands need from the table of records.
 type recordStore interface {
-	dedupe.Store
-	dedupe.Browser
+	store.Store
+	store.Browser
 	Check(ctx context.Context) error
 	pruner
 }
 
 // A pruner deletes what the table no longer needs.
 type pruner interface {
-	Purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error)
-	Remove(ctx context.Context, rec dedupe.Record, expiredBy time.Time) (done bool, err error)
-	Strip(ctx context.Context, rec dedupe.Record) (done bool, err error)
+	Purge(ctx context.Context, p store.Purge) (store.Purged, error)
+	Remove(ctx context.Context, rec store.Record, expiredBy time.Time) (done bool, err error)
+	Strip(ctx context.Context, rec store.Record) (done bool, err error)
 }
 
 // An auditStore is what the commands need from the audit table.
@@ -71,4 +73,4 @@ func (a *app) connect(ctx context.Context) (err error) {
 	return err
 }
 
-func (a *app) now() time.Time { return a.desk.Ledger.Now() }
+func (a *app) now() time.Time { return (*engine.Ledger)(a.desk.Ledger).Now() }

@@ -11,10 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/policytest"
 	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/store"
 )
 
 // serve stands in for [console.Serve].
@@ -62,7 +62,7 @@ func TestO1_TheConsoleRedrivesOnSQS(t *testing.T) {
 		})
 		r.wantSays("redrive -o refund -t acme --queue refunds", "0 to send back, 1 stay") // It was handed back.
 		s.work(time.Minute)
-		r.wantState(keyOf("order-1"), dedupe.StateCompleted)
+		r.wantState(keyOf("order-1"), store.StateCompleted)
 	})
 }
 
@@ -112,7 +112,7 @@ func (r *rig) wantSameDecisions() {
 		b.Get("decisions").Reads("ann", "ticket 4711")
 		b.Get("search?q=4:acme6:refundclicked").Reads("It took effect.", "ticket 4711")
 	})
-	r.wantState(keyOf("clicked"), dedupe.StateCompleted)
+	r.wantState(keyOf("clicked"), store.StateCompleted)
 	entries := func(id string) string {
 		pattern := keyOf(id).Hash() + "(.*)"
 		lines := regexp.MustCompile(pattern).FindAllString(r.does("decisions", 0), -1)

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // decision completes a command that changes one record. Its own flags write to dec.
@@ -40,7 +40,7 @@ func (a *app) decision(cmd *cobra.Command, dec *operator.Decision) *cobra.Comman
 	return cmd
 }
 
-func (a *app) decide(ctx context.Context, rec dedupe.Record, dec operator.Decision, c *consent) error {
+func (a *app) decide(ctx context.Context, rec store.Record, dec operator.Decision, c *consent) error {
 	plan, err := a.desk.Plan(rec, dec)
 	switch {
 	case err != nil:
@@ -95,7 +95,7 @@ func (a *app) printPlan(p operator.Plan) {
 	}
 }
 
-func (a *app) printIfJSON(rec dedupe.Record) error {
+func (a *app) printIfJSON(rec store.Record) error {
 	if !a.asJSON {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func keyOf(id string) dedupe.Key { return dedupe.Key{Tenant: "acme", Operation: "refund", ID: id} }
@@ -44,11 +45,11 @@ func TestAnUnknownOutcomeIsFoundUnderstoodAndResolved(t *testing.T) {
 		r.does("list --attention", 0)
 		r.does("inspect 4:acme6:refundorder-17", 0)
 		r.does("resolve 4:acme6:refundorder-17 --reason re~91~is~in~the~provider's~list", 0)
-		r.wantState(keyOf("order-17"), dedupe.StateUnknown)
+		r.wantState(keyOf("order-17"), store.StateUnknown)
 		r.does("resolve 4:acme6:refundorder-17 --reason re~91~is~in~the~provider's~list --yes", 0)
-		r.wantState(keyOf("order-17"), dedupe.StateCompleted)
+		r.wantState(keyOf("order-17"), store.StateCompleted)
 		r.does("release order-18 -o refund -t acme --reason not~in~its~list --yes", 0)
-		r.wantState(keyOf("order-18"), dedupe.StateReleased)
+		r.wantState(keyOf("order-18"), store.StateReleased)
 		r.leave("order-18", true, nil) // its message comes again
 		r.does("list --attention", 0)
 		r.does("inspect 4:acme6:refundorder-18", 0)
@@ -67,11 +68,11 @@ func TestDecisionsAskOnATerminal(t *testing.T) {
 		for _, no := range []string{"", "no\n", "y\n"} {
 			r.input = no
 			r.does(line, exitRefused)
-			r.wantState(keyOf("k"), dedupe.StateUnknown)
+			r.wantState(keyOf("k"), store.StateUnknown)
 		}
 		r.input = "yes\n"
 		r.does(line, 0)
-		if rec := r.wantState(keyOf("k"), dedupe.StateFailed); rec.Reason != "closed" {
+		if rec := r.wantState(keyOf("k"), store.StateFailed); rec.Reason != "closed" {
 			t.Errorf("got the reason %q", rec.Reason)
 		}
 	})
@@ -98,7 +99,7 @@ func TestAQuestionCanBeInterrupted(t *testing.T) {
 		if code, _, errs := r.runIn(ctx, "fail k -o refund -t acme --reason closed --apply"); code != exitStopped {
 			t.Errorf("exit %d, %s; want %d", code, errs, exitStopped)
 		}
-		r.wantState(keyOf("k"), dedupe.StateUnknown)
+		r.wantState(keyOf("k"), store.StateUnknown)
 	})
 }
 
@@ -106,7 +107,7 @@ func TestUSR20_ResolveCorrectsAStoredResult(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("k", true, nil)
 		r.does("table create --audit-table trail", 0)
-		digest := r.wantState(keyOf("k"), dedupe.StateCompleted).Fingerprint
+		digest := r.wantState(keyOf("k"), store.StateCompleted).Fingerprint
 		var long strings.Builder
 		for i := range 2000 {
 			fmt.Fprint(&long, i+1)

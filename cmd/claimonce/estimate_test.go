@@ -7,6 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/cost"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
 // The estimate counts as a server does that bills as DynamoDB does.
@@ -16,18 +17,19 @@ func TestEstimateIsWhatIsBilled(t *testing.T) {
 			before := r.server.Usage("claimonce").Write
 			l := r.ledger(dedupe.Config{})
 			key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprintf("%026d", i)}
-			req, err := l.Request(key, []byte("1"))
+			req, err := ledgertest.Engine(l).Request(key, []byte("1"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			a, err := l.Claim(t.Context(), req)
+			a, err := ledgertest.Engine(l).Claim(t.Context(), req)
 			if err != nil {
 				t.Fatal(err)
 			}
-			s := a.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-				_, err := op.Begin(ctx, "charge")
-				return dedupe.Result{Body: noise(size)}, err
-			}, dedupe.RunOptions{})
+			s := ledgertest.Run(t.Context(), a.Operation,
+				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+					_, err := op.Begin(ctx, "charge")
+					return dedupe.Result{Body: noise(size)}, err
+				})
 			if s.Err != nil {
 				t.Fatal(s.Err)
 			}

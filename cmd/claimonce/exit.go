@@ -8,6 +8,7 @@ import (
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Exit codes. Scripts depend on them, so their meanings never change.
@@ -59,7 +60,7 @@ func (a *app) exit(ctx context.Context, err error) int {
 		code = exitUsage
 	case ctx.Err() != nil:
 		code = exitStopped
-	case errors.Is(err, dedupe.ErrRefused), errors.Is(err, dedupe.ErrConflict):
+	case errors.Is(err, dedupe.ErrRefused), errors.Is(err, store.ErrConflict):
 		code = exitRefused
 	}
 	a.warn(err)

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // fields prints the fields of a record that are set, the most useful first.
@@ -74,7 +74,7 @@ func (f fields) attempts(v view) {
 		f.time("first attempt", v.FirstAttemptAt)
 	}
 	f.time("last claim", v.ClaimedAt)
-	if v.State == dedupe.StateInProgress.String() || v.State == dedupe.StateUnknown.String() {
+	if v.State == store.StateInProgress.String() || v.State == store.StateUnknown.String() {
 		f.time("lease until", v.LockedUntil)
 	}
 }

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 func (a *app) inspect() *cobra.Command {
@@ -40,12 +40,12 @@ With --audit-table it also shows the operation's history.`,
 	return cmd
 }
 
-func (a *app) printRecord(ctx context.Context, rec dedupe.Record, withResult bool) (err error) {
+func (a *app) printRecord(ctx context.Context, rec store.Record, withResult bool) (err error) {
 	v := a.viewOf(rec)
 	if withResult {
 		v.Fingerprint = rec.Fingerprint
 	}
-	if withResult && (rec.State == dedupe.StateCompleted || rec.Result != nil) {
+	if withResult && (rec.State == store.StateCompleted || rec.Result != nil) {
 		res, err := a.desk.Result(ctx, rec)
 		if err != nil {
 			return err

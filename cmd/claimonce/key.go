@@ -13,6 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 func (a *app) scopeFlags(cmd *cobra.Command, s *operator.Scope) {
@@ -27,8 +28,8 @@ var bareHash = regexp.MustCompile(`^[0-9a-f]{16}$`)
 // find loads the record that a KEY argument names. With scan, it searches the whole table for a hash.
 func (a *app) find(
 	ctx context.Context, cmd *cobra.Command, s operator.Scope, arg string, scan bool,
-) (dedupe.Record, error) {
-	if whole, err := dedupe.ParseStoreID(arg); err == nil && s.Operation != "" && !cmd.Flags().Changed("operation") {
+) (store.Record, error) {
+	if whole, err := store.ParseStoreID(arg); err == nil && s.Operation != "" && !cmd.Flags().Changed("operation") {
 		s.Operation = whole.Operation // An id overrides the default operation, but never the tenant.
 	}
 	keys, hash := s.Parse(arg)
@@ -51,10 +52,10 @@ func (a *app) find(
 		"this hash is not on the attention list; to search the whole table: claimonce inspect %s --scan", arg)}
 }
 
-func (a *app) scanForHash(ctx context.Context, s operator.Scope, hash string) (dedupe.Record, error) {
+func (a *app) scanForHash(ctx context.Context, s operator.Scope, hash string) (store.Record, error) {
 	var key dedupe.Key
 	err := a.scan(ctx, "", func(from string) (string, int, error) {
-		page, err := a.store.Browse(ctx, dedupe.Browse{Page: from})
+		page, err := a.store.Browse(ctx, store.Browse{Page: from})
 		for _, rec := range page.Records {
 			if rec.Key.Hash() == hash && s.Has(rec.Key) {
 				key, page.Next = rec.Key, ""
@@ -63,7 +64,7 @@ func (a *app) scanForHash(ctx context.Context, s operator.Scope, hash string) (d
 		return page.Next, page.Read, err
 	})
 	if key.ID == "" {
-		return dedupe.Record{}, cmp.Or(err, operator.ErrNotFound)
+		return store.Record{}, cmp.Or(err, operator.ErrNotFound)
 	}
 	return a.desk.Load(ctx, key)
 }

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A log line has only the hash of a key: with that alone its operation is found, and its history shown.
@@ -47,7 +47,7 @@ func TestAKeyCannotPoseAsAnotherOperation(t *testing.T) {
 			r.wantSays("inspect -t acme --json --operation= "+id, `"id":"`+victim.StoreID())
 			r.does("release -t acme --reason unpaid --yes "+keyOf(id).StoreID(), 0)
 		}
-		r.wantState(victim, dedupe.StateUnknown)
+		r.wantState(victim, store.StateUnknown)
 		r.env["CLAIMONCE_OPERATION"] = "payout" // A default operation does not get in the way of a whole id.
 		r.leave("done", false, nil)
 		r.does("inspect -t acme "+keyOf("done").StoreID(), 0)

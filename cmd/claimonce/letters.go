@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // letterView is a dead letter as --json prints it.
@@ -64,7 +64,7 @@ func (a *app) printLetters(letters []operator.Letter, in operator.Include, now t
 				verdict = "goes!"
 				risky++
 			}
-			if l.Record.State == dedupe.StateAbsent && !l.Unreadable {
+			if l.Record.State == store.StateAbsent && !l.Unreadable {
 				v.State = "-"
 			}
 			line(verdict, age(now, v.SentAt), cmp.Or(v.DeadFor, "-"), v.State, cmp.Or(v.ID, "-"), v.Why)

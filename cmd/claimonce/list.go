@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 func (a *app) list() *cobra.Command {
@@ -34,10 +34,10 @@ state it scans the table until it has found --limit operations, at half a read u
 	f.IntVar(&filter.Limit, "limit", 100, "show at most this many")
 	_ = cmd.RegisterFlagCompletionFunc("state", cobra.FixedCompletions(states, cobra.ShellCompDirectiveNoFileComp))
 	cmd.PreRunE = func(*cobra.Command, []string) error {
-		switch filter.State, _ = dedupe.ParseState(*state); {
+		switch filter.State, _ = store.ParseState(*state); {
 		case *attention == (*state != ""):
 			return usage("say what to list: --attention or --state, but not both")
-		case *state != "" && filter.State == dedupe.StateAbsent:
+		case *state != "" && filter.State == store.StateAbsent:
 			return usage("--state is %q; the states are %s", *state, strings.Join(states, ", "))
 		case filter.Limit < 1:
 			return usage("--limit is %d; it must be positive", filter.Limit)
@@ -54,7 +54,7 @@ state it scans the table until it has found --limit operations, at half a read u
 	return cmd
 }
 
-func (a *app) printList(recs []dedupe.Record, more bool) error {
+func (a *app) printList(recs []store.Record, more bool) error {
 	if a.asJSON {
 		return printEach(a, recs, a.viewOf)
 	}

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Whoever makes a mistake at night is told what to do instead, and nothing happens.
@@ -67,8 +67,8 @@ func TestMistakesAreExplained(t *testing.T) {
 				t.Errorf("claimonce %s: exit %d, %q, %q; want %d and %q", c.line, code, out, errs, c.code, c.says)
 			}
 		}
-		r.wantState(keyOf("lost"), dedupe.StateUnknown)
-		r.wantState(keyOf("done"), dedupe.StateCompleted)
+		r.wantState(keyOf("lost"), store.StateUnknown)
+		r.wantState(keyOf("done"), store.StateCompleted)
 	})
 }
 
@@ -78,12 +78,12 @@ func TestNoDecisionWithoutATrail(t *testing.T) {
 		r.leave("lost", true, errReset)
 		const line = "resolve lost -o refund -t acme --reason paid --yes"
 		r.does(line+" --audit-table none", exitFailed)
-		r.wantState(keyOf("lost"), dedupe.StateUnknown)
+		r.wantState(keyOf("lost"), store.StateUnknown)
 		delete(r.env, "XDG_STATE_HOME")
 		if out := r.does(line, exitFailed); !strings.Contains(out, "--audit-table") {
 			t.Errorf("got %q, want it to name --audit-table", out)
 		}
-		r.wantState(keyOf("lost"), dedupe.StateUnknown)
+		r.wantState(keyOf("lost"), store.StateUnknown)
 		r.does("table create --audit-table trail", 0)
 		r.does(line+" --audit-table trail", 0)
 		items := r.server.Table("trail").Items

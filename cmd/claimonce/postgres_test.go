@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
@@ -39,7 +40,7 @@ func TestPostgresDecidesNothingWithoutATrail(t *testing.T) {
 			t.Errorf("%s: got %q, want it to say how to create the table", line, out)
 		}
 	}
-	r.wantState(keyOf("lost"), dedupe.StateUnknown)
+	r.wantState(keyOf("lost"), store.StateUnknown)
 	r.wantSays("table create", "table claimonce_records: ok\ntable claimonce_audit: created")
 	r.does("table check", 0)
 }
@@ -61,11 +62,11 @@ func TestO3_PostgresOperatorLooksAndDecides(t *testing.T) {
 
 	pgtest.Exec(t, pool, `GRANT UPDATE ON claimonce_records TO `+role)
 	r.does(fail, exitFailed)
-	r.wantState(keyOf("lost"), dedupe.StateUnknown) // No decision is made that cannot be audited.
+	r.wantState(keyOf("lost"), store.StateUnknown) // No decision is made that cannot be audited.
 
 	pgtest.Exec(t, pool, `GRANT INSERT ON claimonce_audit TO `+role)
 	r.does(fail, 0)
-	r.wantState(keyOf("lost"), dedupe.StateFailed)
+	r.wantState(keyOf("lost"), store.StateFailed)
 	r.wantSameDecisions()
 	r.wantSays("decisions", role)
 }
@@ -77,13 +78,13 @@ func TestArchivesAndPurgesBehindPgBouncer(t *testing.T) { archivesAndPurges(t, p
 func archivesAndPurges(t *testing.T, newURL func(testing.TB) string) {
 	r, pool := onPostgres(t, newURL)
 	old := time.Now().AddDate(0, -2, 0)
-	for id, rec := range map[string]dedupe.Record{
-		"completed": {State: dedupe.StateCompleted, ExpiresAt: old},
-		"released":  {State: dedupe.StateReleased, ExpiresAt: old},
-		"voided":    {State: dedupe.StateCompleted, Generation: 1, Result: &dedupe.Result{Body: []byte("1")}},
+	for id, rec := range map[string]store.Record{
+		"completed": {State: store.StateCompleted, ExpiresAt: old},
+		"released":  {State: store.StateReleased, ExpiresAt: old},
+		"voided":    {State: store.StateCompleted, Generation: 1, Result: &dedupe.Result{Body: []byte("1")}},
 	} {
-		rec.Schema, rec.Key, rec.Revision, rec.ClaimedAt = dedupe.SchemaVersion, keyOf(id), "1", old
-		if _, err := r.store.Swap(t.Context(), rec.Key, dedupe.AbsentAt(old), rec); err != nil {
+		rec.Schema, rec.Key, rec.Revision, rec.ClaimedAt = store.SchemaVersion, keyOf(id), "1", old
+		if _, err := r.store.Swap(t.Context(), rec.Key, store.AbsentAt(old), rec); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -113,8 +114,8 @@ func TestPostgresRedrivesByTheRecord(t *testing.T) {
 	}
 	r.does("redrive -o refund --failed --reason reopened --yes --limit 2 --idle 5m "+
 		"--topic refunds --dead-letters refunds.dead --brokers "+brokers, exitRefused)
-	r.wantState(dedupe.Key{Operation: "refund", ID: "lost"}, dedupe.StateUnknown)
-	r.wantState(dedupe.Key{Operation: "refund", ID: "declined"}, dedupe.StateReleased)
+	r.wantState(dedupe.Key{Operation: "refund", ID: "lost"}, store.StateUnknown)
+	r.wantState(dedupe.Key{Operation: "refund", ID: "declined"}, store.StateReleased)
 	r.wantRedriven(client, "declined")
 	r.wantSays("decisions", "reopened")
 }

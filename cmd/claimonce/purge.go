@@ -7,8 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 func (a *app) purge() *cobra.Command {
@@ -42,8 +43,8 @@ a write unit for each KiB deleted.`,
 func (a *app) purgeTable(ctx context.Context, s scanFlags, dryRun bool) error {
 	read, deleted := 0, 0
 	err := a.scan(ctx, s.from, func(at string) (string, int, error) {
-		page, err := a.store.Purge(ctx, dedupe.Purge{
-			Page: at, ExpiredBy: a.desk.Ledger.Rules().AbsenceTime(a.now()), DryRun: dryRun,
+		page, err := a.store.Purge(ctx, store.Purge{
+			Page: at, ExpiredBy: (*engine.Ledger)(a.desk.Ledger).Rules().AbsenceTime(a.now()), DryRun: dryRun,
 			Wait: func(ctx context.Context) error { return pace(ctx, s.rate) },
 		})
 		read, deleted = read+page.Read, deleted+page.Deleted

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 type redriveFlags struct {
@@ -131,7 +131,7 @@ func (a *app) sendBack(ctx context.Context, r *redriveFlags, batch *operator.Bat
 		switch id := sanitize(l.Message.ID); {
 		case errors.Is(err, queue.ErrNotHeld): // The confirmation took too long. The message is not lost.
 			a.warn(fmt.Errorf("message %s is no longer held and was not sent: run this again", id))
-		case errors.Is(err, dedupe.ErrConflict):
+		case errors.Is(err, store.ErrConflict):
 			a.warn(fmt.Errorf("message %s was not sent, because its record has changed: run this again", id))
 		case err != nil:
 			return err

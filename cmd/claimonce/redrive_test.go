@@ -20,6 +20,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -143,9 +144,9 @@ func TestADeadLetterIsRedrivenAndRunsOnce(t *testing.T) {
 				t.Errorf("%s ran %d times more, want %d", id, got, more)
 			}
 		}
-		s.wantState(keyOf("order-1"), dedupe.StateCompleted)
-		s.wantState(keyOf("order-declined"), dedupe.StateCompleted)
-		s.wantState(keyOf("order-lost"), dedupe.StateUnknown)
+		s.wantState(keyOf("order-1"), store.StateCompleted)
+		s.wantState(keyOf("order-declined"), store.StateCompleted)
+		s.wantState(keyOf("order-lost"), store.StateUnknown)
 		if s.dead() != 2 {
 			t.Errorf("%d dead letters are left, want the two that must stay", s.dead())
 		}

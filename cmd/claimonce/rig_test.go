@@ -24,6 +24,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -33,7 +34,7 @@ var rewrite = flag.Bool("rewrite", false, "write golden files anew")
 type rig struct {
 	t      *testing.T
 	server *awstest.Server
-	store  dedupe.Store // in place of DynamoDB
+	store  store.Store // in place of DynamoDB
 	env    map[string]string
 	kafka  []kgo.Opt
 	visit  func(b consoletest.Page) // uses the console while it runs
@@ -165,7 +166,7 @@ func (r *rig) ledger(cfg dedupe.Config) *dedupe.Ledger {
 	return l
 }
 
-func (r *rig) wantState(key dedupe.Key, want dedupe.State) dedupe.Record {
+func (r *rig) wantState(key dedupe.Key, want store.State) store.Record {
 	r.t.Helper()
 	rec, err := r.ledger(dedupe.Config{}).Load(r.t.Context(), key)
 	if err != nil || rec.State != want {

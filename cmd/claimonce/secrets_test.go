@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestSEC03_OnlyKeyedFingerprintsLeaveTheStore(t *testing.T) {
@@ -31,7 +31,7 @@ func TestSEC03_OnlyKeyedFingerprintsLeaveTheStore(t *testing.T) {
 				}
 				outputs = append(outputs, string(data))
 			}
-			digest := r.wantState(keyOf("k"), dedupe.StateCompleted).Fingerprint
+			digest := r.wantState(keyOf("k"), store.StateCompleted).Fingerprint
 			for _, out := range outputs {
 				if got, want := strings.Contains(out, digest), secret != nil; got != want {
 					t.Errorf("fingerprint shown: got %t, want %t in %s", got, want, out)

@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 func (a *app) tail() *cobra.Command {
@@ -76,7 +77,7 @@ func (a *app) watch(ctx context.Context, s operator.Scope, every time.Duration) 
 	return nil
 }
 
-func (a *app) printChanges(ctx context.Context, before map[dedupe.Key]bool, found []dedupe.Record) map[dedupe.Key]bool {
+func (a *app) printChanges(ctx context.Context, before map[dedupe.Key]bool, found []store.Record) map[dedupe.Key]bool {
 	now := map[dedupe.Key]bool{}
 	for _, rec := range found {
 		now[rec.Key] = true

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestTailTellsWhatChanges(t *testing.T) {
@@ -22,7 +23,7 @@ func TestTailTellsWhatChanges(t *testing.T) {
 		}()
 		time.Sleep(65 * time.Second)
 		_, err := operator.Resolve(t.Context(), r.ledger(dedupe.Config{}),
-			r.wantState(keyOf("k"), dedupe.StateUnknown), "ann", "paid", dedupe.StateCompleted, nil)
+			r.wantState(keyOf("k"), store.StateUnknown), "ann", "paid", store.StateCompleted, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

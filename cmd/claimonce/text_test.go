@@ -8,9 +8,9 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -27,13 +27,13 @@ func wantHarmless(t *testing.T, out string) {
 func TestSEC05_ATenantCannotSteerTheTerminal(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("k", true, errReset)
-		rec := r.wantState(keyOf("k"), dedupe.StateUnknown)
+		rec := r.wantState(keyOf("k"), store.StateUnknown)
 		rec.Key.Tenant, rec.Reason, rec.Marks[0].Step = hostile, hostile, hostile
-		store, err := dynamo.New(dynamodb.NewFromConfig(r.aws()), "claimonce", dynamo.Config{})
+		records, err := dynamo.New(dynamodb.NewFromConfig(r.aws()), "claimonce", dynamo.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := store.Swap(t.Context(), rec.Key, dedupe.AbsentAt(time.Now()), rec); err != nil {
+		if _, err := records.Swap(t.Context(), rec.Key, store.AbsentAt(time.Now()), rec); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)

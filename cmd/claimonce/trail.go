@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // actorFlags adds the flags of a command that writes audit entries. Without reasonHelp there is no --reason.
@@ -81,7 +82,7 @@ func (a *app) announceTable(ctx context.Context, by operator.Actor, command stri
 	if err := a.openTrail(ctx); err != nil {
 		return err
 	}
-	return a.desk.Announce(ctx, by, command, dedupe.Record{Key: dedupe.Key{Operation: "table " + a.table}})
+	return a.desk.Announce(ctx, by, command, store.Record{Key: dedupe.Key{Operation: "table " + a.table}})
 }
 
 // A signedSink adds the caller's verified identity to each entry, because --by accepts any name.

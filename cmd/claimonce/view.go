@@ -4,10 +4,10 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // view is a record as --json prints it. Scripts depend on the JSON names.
@@ -64,13 +64,13 @@ type resultView struct {
 	Body        []byte `json:"body,omitempty"`    // with --result; in base64
 }
 
-func (a *app) viewOf(rec dedupe.Record) view {
+func (a *app) viewOf(rec store.Record) view {
 	v := view{
 		ID: rec.Key.StoreID(), Tenant: rec.Key.Tenant, Operation: rec.Key.Operation, Key: rec.Key.ID,
 		KeyHash: rec.Key.Hash(), Role: string(rec.Role), UnderWay: a.desk.Advise(rec).Cause == operator.CauseRetrying,
 		State: rec.State.String(), Reason: rec.Reason,
-		Exhausted:  rec.NeedsAttention&dedupe.AttentionExhausted != 0,
-		WasUnknown: rec.NeedsAttention&dedupe.AttentionUnknown != 0, AttentionAt: rec.AttentionAt,
+		Exhausted:  rec.NeedsAttention&store.AttentionExhausted != 0,
+		WasUnknown: rec.NeedsAttention&store.AttentionUnknown != 0, AttentionAt: rec.AttentionAt,
 		Attempt: rec.Attempt, MayHaveEffect: rec.MayHaveEffect, CreatedAt: rec.CreatedAt,
 		FirstAttemptAt: rec.FirstAttemptAt, ClaimedAt: rec.ClaimedAt,
 		LockedUntil: rec.LockedUntil, TakenUntil: rec.TakenUntil, Questions: rec.Questions, ExpiresAt: rec.ExpiresAt,

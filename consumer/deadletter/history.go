@@ -5,13 +5,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A History says what happened to a dead letter's operation. It contains neither the key nor the payload.
 type History struct {
 	// State is the record's state when the message was moved. It is StateAbsent if no record was read.
-	State dedupe.State
+	State store.State
 	// FirstAttemptAt is when this series of attempts began. It is zero if unknown.
 	FirstAttemptAt time.Time
 	// Steps lists the steps that may have taken effect, in order and separated by commas.
@@ -23,9 +23,9 @@ type History struct {
 }
 
 // HistoryOf returns the history in a record. The caller sets Redrive and Replayed.
-func HistoryOf(rec dedupe.Record) History {
+func HistoryOf(rec store.Record) History {
 	h := History{State: rec.State, FirstAttemptAt: rec.FirstAttemptAt}
-	if rec.State != dedupe.StateReleased || rec.MayHaveEffect { // Otherwise the steps had no effect.
+	if rec.State != store.StateReleased || rec.MayHaveEffect { // Otherwise the steps had no effect.
 		h.Steps = strings.Join(rec.OpenMarks(), ",")
 	}
 	return h
@@ -33,7 +33,7 @@ func HistoryOf(rec dedupe.Record) History {
 
 // String returns the JSON object that is stored with the dead letter, or "" if there is neither a state nor advice.
 func (h History) String() string {
-	if h.State == dedupe.StateAbsent && h.Redrive == "" {
+	if h.State == store.StateAbsent && h.Redrive == "" {
 		return ""
 	}
 	out := struct {
@@ -43,7 +43,7 @@ func (h History) String() string {
 		Redrive  string `json:"redrive,omitempty"`
 		Replayed bool   `json:"replayed,omitempty"`
 	}{Replayed: h.Replayed, Steps: h.Steps, Redrive: h.Redrive}
-	if h.State != dedupe.StateAbsent {
+	if h.State != store.StateAbsent {
 		out.State = h.State.String()
 	}
 	if !h.FirstAttemptAt.IsZero() {

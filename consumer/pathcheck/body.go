@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 )
 
 // marker is the first member of a check's body. It also names the operation of a check's record.
@@ -60,8 +62,9 @@ func isToken(s string) bool {
 }
 
 // newLedger returns a silent ledger without a limit on attempts, so that a check never becomes an incident.
-func newLedger(store dedupe.Store) (*dedupe.Ledger, error) {
-	return dedupe.NewLedger(store, dedupe.Config{
+func newLedger(store store.Store) (*engine.Ledger, error) {
+	l, err := dedupe.NewLedger(store, dedupe.Config{
 		OnAbandoned: dedupe.Rerun, Window: 24 * time.Hour, OutcomeTimeout: 5 * time.Second, AttemptBound: math.MaxInt32,
 	})
+	return (*engine.Ledger)(l), err
 }

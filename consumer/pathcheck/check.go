@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Check is one test message. Make a new one for each try.
@@ -69,20 +70,20 @@ var ErrNotArrived = errors.New("no worker has answered the path check")
 
 // Await polls the workers' store until the answer is there. Give ctx a deadline beyond the path's usual delay.
 // If ctx ends first, the error wraps [ErrNotArrived] and says where to look. You may then call Await again.
-func (c *Check) Await(ctx context.Context, store dedupe.Store) (Arrival, error) {
+func (c *Check) Await(ctx context.Context, records store.Store) (Arrival, error) {
 	started, backoff := time.Now(), retry.Backoff{Base: 100 * time.Millisecond, Top: 2 * time.Second}
 	advice := "look among the dead letters, where a wrapped or changed body ends up; " +
 		"check the filter policies of subscriptions and pipes, whether the message still waits in a queue, " +
 		"whether workers of this operation run, and whether they use this store"
 	var storeErr error
 	for again := true; again; again = retry.Sleep(ctx, backoff.Next()) {
-		rec, err := store.Load(ctx, c.body.recordKey(c.body.Operation))
+		rec, err := records.Load(ctx, c.body.recordKey(c.body.Operation))
 		switch {
-		case errors.Is(err, dedupe.ErrSetup), errors.Is(err, dedupe.ErrNewerSchema):
+		case errors.Is(err, dedupe.ErrSetup), errors.Is(err, store.ErrNewerSchema):
 			return Arrival{}, fmt.Errorf("pathcheck: %w", err)
-		case err == nil && rec.State == dedupe.StateCompleted:
-			return readArrival(ctx, store, rec)
-		case err == nil && rec.State != dedupe.StateAbsent:
+		case err == nil && rec.State == store.StateCompleted:
+			return readArrival(ctx, records, rec)
+		case err == nil && rec.State != store.StateAbsent:
 			advice = "the message arrived, but the worker could not write its answer yet: wait again, and read its log"
 		}
 		if err == nil || ctx.Err() == nil {
@@ -97,7 +98,7 @@ func (c *Check) Await(ctx context.Context, store dedupe.Store) (Arrival, error) 
 	return Arrival{}, err
 }
 
-func readArrival(ctx context.Context, store dedupe.Store, rec dedupe.Record) (Arrival, error) {
+func readArrival(ctx context.Context, store store.Store, rec store.Record) (Arrival, error) {
 	l, err := newLedger(store)
 	if err != nil {
 		return Arrival{}, fmt.Errorf("pathcheck: %w", err)

@@ -8,14 +8,17 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Responder is the worker's side of a check. Package consumer sets one up from its own settings.
 type Responder struct {
 	Operation      string
-	Store          dedupe.Store
+	Store          store.Store
 	MessageIDAsKey bool
 
 	KeyAttribute, OldKeyAttribute, TenantAttribute, CreatedAtAttribute string
@@ -36,36 +39,36 @@ func (r *Responder) Match(m *queue.Message) *Probe {
 }
 
 // Claim claims the record for the answer.
-func (p *Probe) Claim(ctx context.Context) (dedupe.Answer, error) {
+func (p *Probe) Claim(ctx context.Context) (engine.Answer, error) {
 	l, err := newLedger(p.r.Store)
 	if err != nil {
-		return dedupe.Answer{}, err
+		return engine.Answer{}, err
 	}
 	req, err := l.Request(p.sent.recordKey(p.r.Operation), []byte("{}"))
 	if err != nil {
-		return dedupe.Answer{}, err
+		return engine.Answer{}, err
 	}
 	return l.Claim(ctx, req)
 }
 
 // Answer records what arrived, given the result of Claim.
 // The disposal is always valid. The error explains one that is not an ack.
-func (p *Probe) Answer(d *queue.Delivery, a dedupe.Answer) (queue.Disposal, error) {
+func (p *Probe) Answer(d *worker.Delivery, a engine.Answer) (queue.Disposal, error) {
 	if a.Outcome == dedupe.OutcomeReplay {
 		return queue.Disposal{Disposition: queue.Acked}, nil
 	}
 	if a.Operation == nil {
 		wait := retry.Spread(max(a.RetryAfter, time.Second))
-		return queue.Nack(wait), errors.New("a copy of the path check is being answered")
+		return worker.Nack(wait), errors.New("a copy of the path check is being answered")
 	}
-	r := a.Operation.Run(d.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-		return dedupe.JSONResult(storedArrival{Version: 1, Arrival: p.arrival(d.Message)}), nil
-	}, dedupe.RunOptions{})
+	r := a.Operation.Run(d.Context(), func(context.Context, *engine.Operation) (dedupe.Result, error) {
+		return engine.JSONResult(storedArrival{Version: 1, Arrival: p.arrival(d.Message)}), nil
+	})
 	switch {
 	case r.Err != nil:
 		return queue.Disposal{Disposition: queue.Abandoned}, r.Err
-	case r.State != dedupe.StateCompleted:
-		return queue.Nack(time.Second), r.HandlerErr
+	case r.State != store.StateCompleted:
+		return worker.Nack(time.Second), r.HandlerErr
 	}
 	return queue.Disposal{Disposition: queue.Acked}, nil
 }

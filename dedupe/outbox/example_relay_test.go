@@ -8,23 +8,24 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
 func ExampleRelay() {
-	ctx, store := context.Background(), memory.New()
+	ctx, records := context.Background(), memory.New()
 	sender := outbox.SendFunc(func(_ context.Context, d outbox.Dispatch) error {
 		_, err := fmt.Fprintln(os.Stdout, "sent to", d.Messages[0].To)
 		return err
 	})
-	ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(sender)})
+	ledger, err := dedupe.NewLedger(records, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(sender)})
 	if err != nil {
 		log.Fatal(err)
 	}
 
 	// This stands for a producer that called postgres.SendTx, committed and died.
 	key := dedupe.Key{Operation: "request-payout", ID: "4711"}
-	swap := func(e dedupe.Expect, next dedupe.Record) (dedupe.Record, error) { return store.Swap(ctx, key, e, next) }
+	swap := func(e store.Expect, next store.Record) (store.Record, error) { return records.Swap(ctx, key, e, next) }
 	if err := outbox.Stage(ctx, ledger, key, []dedupe.Outgoing{{To: "payouts"}}, swap); err != nil {
 		log.Fatal(err)
 	}

@@ -9,7 +9,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // keysOf runs a request, and returns the keys of its step and its messages, by the step's name or the destination.
@@ -61,8 +63,8 @@ func TestReleaseOfAnOpenOutcomeKeepsTheMessageKey(t *testing.T) {
 		replica := emptyLedger(t)
 		claim(t, replica, bodyA)
 		time.Sleep(time.Hour)
-		_, err := operator.Override(t.Context(), replica, lookedAt(t.Context(), replica, key), dedupe.Override{
-			Action: dedupe.ActionRelease, Operator: "ann", Reason: "failover", Resend: "ann",
+		_, err := operator.Override(t.Context(), replica, lookedAt(t.Context(), replica, key), rules.Override{
+			Action: rules.ActionRelease, Operator: "ann", Reason: "failover", Resend: "ann",
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -103,7 +105,7 @@ func TestProducersMessageKeyIgnoresTheBody(t *testing.T) {
 	var keys []string
 	for _, body := range []string{`{"row":7}`, `{"row":40}`} {
 		err := outbox.Stage(t.Context(), emptyLedger(t), key, []dedupe.Outgoing{{To: "payouts", Body: []byte(body)}},
-			func(_ dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+			func(_ store.Expect, next store.Record) (store.Record, error) {
 				keys = append(keys, next.Result.Outgoing[0].Key)
 				return next, nil
 			})

@@ -10,6 +10,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // What is to be sent does not vanish with the window, and is remembered for a window once it is sent.
@@ -22,7 +24,7 @@ func TestUnsentMessagesDoNotExpire(t *testing.T) {
 		time.Sleep(30 * 24 * time.Hour)
 		a := claim(t, l, bodyA)
 		wantOutcome(t, a, dedupe.OutcomeReplay)
-		rec, err := l.Dispatch(t.Context(), rec, true)
+		rec, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, true)
 		left := time.Until(rec.ExpiresAt)
 		if err != nil || len(office.Sent) != 1 || left < 29*24*time.Hour || left > 30*24*time.Hour {
 			t.Errorf("%v, sent %d times, remembered for %v; want a window from now", err, len(office.Sent), left)
@@ -36,23 +38,23 @@ func TestLateOwnersMessagesAreSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		office, reg := &postOffice{}, newRegister()
 		l := newLedger(t, reg, office.Config(dedupe.Reconcile))
-		s := claim(t, l, bodyA).Operation.Run(t.Context(),
+		s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
 			func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				sendingTo(t, "mails")(op)
 				rec := reg.Get(key)
 				rec.LockedUntil, rec.OwnerWroteAt = time.Now().Add(-time.Hour), time.Now().Add(-time.Hour)
 				reg.Put(rec) // as if it had been paused
-				c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+				c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
 				if err == nil {
-					_, err = c.Resolve(t.Context(), dedupe.StateCompleted,
+					_, err = c.Resolve(t.Context(), store.StateCompleted,
 						&dedupe.Result{Body: []byte("found")}, "found")
 				}
 				return dedupe.Result{Body: []byte("own")}, err
-			}, dedupe.RunOptions{})
-		if s.State != dedupe.StateCompleted || !s.Record.Undispatched() || string(reg.Get(key).Result.Body) != "own" {
+			})
+		if s.State != store.StateCompleted || !s.Record.Undispatched() || string(reg.Get(key).Result.Body) != "own" {
 			t.Fatalf("got %v, %v, unsent %v", s.State, s.Err, s.Record.Undispatched())
 		}
-		if _, err := l.Dispatch(t.Context(), s.Record, false); err != nil || len(office.Sent) != 1 {
+		if _, err := ledgertest.Engine(l).Dispatch(t.Context(), s.Record, false); err != nil || len(office.Sent) != 1 {
 			t.Errorf("%v, sent %d times", err, len(office.Sent))
 		}
 	})
@@ -66,7 +68,7 @@ func TestSendAfterTheHandlerReturnedIsRefused(t *testing.T) {
 		if outbox.Send(t.Context(), op, dedupe.Outgoing{To: "payouts"}) == nil {
 			t.Errorf("%s: got nil from Send, want an error", when)
 		}
-		if op.CompleteWith(func(dedupe.Store, dedupe.Transaction) (tx dedupe.Transaction, _ error) {
+		if op.CompleteWith(func(store.Store, store.Transaction) (tx store.Transaction, _ error) {
 			return tx, nil
 		}) == nil {
 			t.Errorf("%s: got nil from CompleteWith, want an error", when)
@@ -85,13 +87,13 @@ func TestSendAfterTheHandlerReturnedIsRefused(t *testing.T) {
 
 // onOutcome calls a function while an outcome is written.
 type onOutcome struct {
-	dedupe.Store
+	store.Store
 
 	call func()
 }
 
-func (s onOutcome) Swap(ctx context.Context, k dedupe.Key, e dedupe.Expect, r dedupe.Record) (dedupe.Record, error) {
-	if r.State != dedupe.StateInProgress {
+func (s onOutcome) Swap(ctx context.Context, k dedupe.Key, e store.Expect, r store.Record) (store.Record, error) {
+	if r.State != store.StateInProgress {
 		s.call()
 	}
 	return s.Store.Swap(ctx, k, e, r)

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/guard"
 )
 
@@ -46,16 +47,16 @@ type Outbox struct {
 }
 
 // New returns the value for [dedupe.Config].Outbox: an [Outbox], or nil if s is nil.
-func New(s Sender) dedupe.Outbox {
+func New(s Sender) engine.Outbox {
 	if s == nil {
 		return nil
 	}
 	return Outbox{s, &sync.Map{}}
 }
 
-// Publish implements [dedupe.Outbox]. It decodes the messages in place, and sends none unless all can be decoded.
+// Publish is for the ledger. It decodes the messages in place, and sends none unless all can be decoded.
 func (b Outbox) Publish(
-	ctx context.Context, l *dedupe.Ledger, key dedupe.Key, stored []dedupe.Outgoing, replayed bool,
+	ctx context.Context, l *engine.Ledger, key dedupe.Key, stored []dedupe.Outgoing, replayed bool,
 ) error {
 	enc, err := encoderOf(l)
 	if err != nil {
@@ -91,7 +92,7 @@ type encoder interface {
 }
 
 // encoderOf refuses a Keeper that knows only results. Otherwise a wrapper would silently turn off encryption.
-func encoderOf(l *dedupe.Ledger) (encoder, error) {
+func encoderOf(l *engine.Ledger) (encoder, error) {
 	switch k := l.Config().Results.(type) {
 	case nil:
 		return plain{}, nil

@@ -14,7 +14,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Messages go out once the completion is written, in order, and are recorded; nobody sends them again.
@@ -26,7 +29,7 @@ func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 	if len(office.Sent) != 0 || !rec.Undispatched() || rec.Outgoing != 2 {
 		t.Fatalf("sent %d before anybody asked; the record says %d to send", len(office.Sent), rec.Outgoing)
 	}
-	rec, err := l.Dispatch(t.Context(), rec, false)
+	rec, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false)
 	if err != nil || rec.Undispatched() || reg.Get(key).Undispatched() || len(office.Sent) != 1 {
 		t.Fatalf("%v, still to send: %v, sent %d", err, rec.Undispatched(), len(office.Sent))
 	}
@@ -46,7 +49,7 @@ func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 		t.Error("two messages have one id")
 	}
 	reg.Calls()
-	again, err := l.Dispatch(t.Context(), claim(t, l, bodyA).Record, true)
+	again, err := ledgertest.Engine(l).Dispatch(t.Context(), claim(t, l, bodyA).Record, true)
 	if err != nil || again.Undispatched() || len(office.Sent) != 1 {
 		t.Errorf("%v, sent %d times", err, len(office.Sent))
 	}
@@ -61,10 +64,11 @@ func TestMessagesAreSentAgainWithTheSameIDs(t *testing.T) {
 	office, reg := &postOffice{Fail: []error{errStore}}, newRegister()
 	l := newLedger(t, reg, office.Config(dedupe.Rerun))
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-	if _, err := l.Dispatch(t.Context(), rec, false); !errors.Is(err, errStore) || !reg.Get(key).Undispatched() {
+	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); !errors.Is(err, errStore) ||
+		!reg.Get(key).Undispatched() {
 		t.Fatalf("got %v, unsent %v; want the sender's error, and unsent still", err, reg.Get(key).Undispatched())
 	}
-	if _, err := l.Dispatch(t.Context(), claim(t, l, bodyA).Record, true); err != nil {
+	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), claim(t, l, bodyA).Record, true); err != nil {
 		t.Fatal(err)
 	}
 	first, second := office.Sent[0], office.Sent[1]
@@ -83,8 +87,8 @@ func TestMessagesOfAnOverrideAreNew(t *testing.T) {
 	office, reg := &postOffice{}, newRegister()
 	l := newLedger(t, reg, office.Config(dedupe.Rerun))
 	before := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-	_, err := operator.Override(t.Context(), l, before, dedupe.Override{
-		Action: dedupe.ActionRelease, Operator: "ann", Reason: "lost", Resend: "ann",
+	_, err := operator.Override(t.Context(), l, before, rules.Override{
+		Action: rules.ActionRelease, Operator: "ann", Reason: "lost", Resend: "ann",
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -93,13 +97,13 @@ func TestMessagesOfAnOverrideAreNew(t *testing.T) {
 		t.Errorf("released with %d messages", rec.Outgoing)
 	}
 	after := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-	if _, err := l.Dispatch(t.Context(), before, true); err != nil {
+	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), before, true); err != nil {
 		t.Fatal(err)
 	}
 	if !reg.Get(key).Undispatched() {
 		t.Error("the messages of the second run pass for sent, since those of the first were")
 	}
-	if _, err := l.Dispatch(t.Context(), after, false); err != nil {
+	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), after, false); err != nil {
 		t.Fatal(err)
 	}
 	if reg.Get(key).Undispatched() {
@@ -120,7 +124,7 @@ func TestNothingIsSentOfAFailedHandler(t *testing.T) {
 			sendingTo(t, "mails")(op)
 			return herr
 		})
-		_, err := l.Dispatch(t.Context(), s.Record, false)
+		_, err := ledgertest.Engine(l).Dispatch(t.Context(), s.Record, false)
 		if err != nil || len(office.Sent) != 0 || reg.Get(key).Outgoing != 0 {
 			t.Errorf("%v: sent %d, %d stored, %v", herr, len(office.Sent), reg.Get(key).Outgoing, err)
 		}
@@ -192,7 +196,7 @@ func TestMessagesAreSealed(t *testing.T) {
 	if strings.Contains(string(reg.Get(key).Result.Outgoing[0].Body), "paid") {
 		t.Error("the record holds the body as it is")
 	}
-	_, err := l.Dispatch(t.Context(), rec, false)
+	_, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false)
 	if err != nil || string(office.Sent[0].Messages[0].Body) != "paid" || office.Sent[0].Messages[0].Encoding != "" {
 		t.Errorf("%v, sent %+v", err, office.Sent)
 	}
@@ -231,18 +235,18 @@ func TestAReconcilersAnswerSends(t *testing.T) {
 		office, reg := &postOffice{}, newRegister()
 		l := newLedger(t, reg, office.Config(dedupe.Reconcile))
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := c.Send(t.Context(), dedupe.Outgoing{To: "mails", Body: []byte("paid")}); err != nil {
 			t.Fatal(err)
 		}
-		rec, err := c.Resolve(t.Context(), dedupe.StateCompleted, nil, "found")
+		rec, err := c.Resolve(t.Context(), store.StateCompleted, nil, "found")
 		if err != nil || !rec.Undispatched() {
 			t.Fatalf("%v, unsent %v", err, rec.Undispatched())
 		}
-		if _, err := l.Dispatch(t.Context(), rec, true); err != nil || len(office.Sent) != 1 {
+		if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, true); err != nil || len(office.Sent) != 1 {
 			t.Errorf("%v, sent %d", err, len(office.Sent))
 		}
 	})
@@ -255,7 +259,7 @@ func TestMessagesThatAreGoneAreNotSent(t *testing.T) {
 	l := newLedger(t, reg, office.Config(dedupe.Rerun))
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	rec.Result.Outgoing = nil
-	_, err := l.Dispatch(t.Context(), rec, true)
+	_, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, true)
 	if !errors.Is(err, dedupe.ErrNoResult) || !reg.Get(key).Undispatched() || len(office.Sent) != 0 {
 		t.Errorf("got %v, unsent %v", err, reg.Get(key).Undispatched())
 	}
@@ -279,7 +283,7 @@ func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 		last.Messages[0].Attributes["Kind"] != "receipt" {
 		t.Errorf("the sender was asked about %+v", p.asked)
 	}
-	_, err := l.Dispatch(t.Context(), rec, false)
+	_, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false)
 	if err != nil || len(p.Sent) != 1 || len(p.Sent[0].Messages) != 1 || string(p.Sent[0].Messages[0].Body) != "paid" {
 		t.Errorf("%v; sent %+v, want the message that was taken, as it was given", err, p.Sent)
 	}
@@ -294,7 +298,7 @@ func TestSenderPanics(t *testing.T) {
 		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { panic("boom") })),
 	})
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-	if _, err := l.Dispatch(t.Context(), rec, false); err == nil || !reg.Get(key).Undispatched() {
+	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); err == nil || !reg.Get(key).Undispatched() {
 		t.Errorf("got %v, unsent %v", err, reg.Get(key).Undispatched())
 	}
 }
@@ -303,16 +307,16 @@ func TestSenderPanics(t *testing.T) {
 // refused.
 func TestOutgoingOfAnAnswersResult(t *testing.T) {
 	t.Parallel()
-	for name, settle := range map[string]func(context.Context, *dedupe.Ledger, *dedupe.Result) (dedupe.Record, error){
-		"a person": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (dedupe.Record, error) {
-			return operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "found it", dedupe.StateCompleted, res)
+	for name, settle := range map[string]func(context.Context, *dedupe.Ledger, *dedupe.Result) (store.Record, error){
+		"a person": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (store.Record, error) {
+			return operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "found it", store.StateCompleted, res)
 		},
-		"a reconciler": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (dedupe.Record, error) {
-			c, err := reconcile.Take(ctx, l, key, reconcile.TakeOptions{For: time.Millisecond})
+		"a reconciler": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (store.Record, error) {
+			c, err := reconcile.Take(ctx, ledgertest.Engine(l), key, reconcile.TakeOptions{For: time.Millisecond})
 			if err != nil {
-				return dedupe.Record{}, err
+				return store.Record{}, err
 			}
-			return c.Resolve(ctx, dedupe.StateCompleted, res, "found it")
+			return c.Resolve(ctx, store.StateCompleted, res, "found it")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -323,7 +327,7 @@ func TestOutgoingOfAnAnswersResult(t *testing.T) {
 				inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 				if _, err := settle(t.Context(), l,
 					&dedupe.Result{Outgoing: []dedupe.Outgoing{{Body: []byte("to nobody")}}}); err == nil ||
-					reg.Get(key).State != dedupe.StateUnknown {
+					reg.Get(key).State != store.StateUnknown {
 					t.Errorf("a message to nobody was taken: %v, %v", err, reg.Get(key).State)
 				}
 				time.Sleep(time.Minute)
@@ -333,7 +337,7 @@ func TestOutgoingOfAnAnswersResult(t *testing.T) {
 				if err != nil || !rec.Undispatched() {
 					t.Fatalf("%v, unsent %v", err, rec.Undispatched())
 				}
-				_, err = l.Dispatch(t.Context(), rec, true)
+				_, err = ledgertest.Engine(l).Dispatch(t.Context(), rec, true)
 				if err != nil || len(office.Sent) != 1 || string(office.Sent[0].Messages[0].Body) != "paid" ||
 					office.Sent[0].Messages[0].ID == "" {
 					t.Errorf("%v, sent %+v", err, office.Sent)

@@ -9,29 +9,33 @@ import (
 	"fmt"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // ErrDuplicate means that an earlier transaction has stored the same messages under this key. The work is done.
 var ErrDuplicate = errors.New("these messages were already stored")
 
 // Stage stores messages without a handler, as an operation that is completed from the start. It is for stores:
-// applications call postgres.SendTx or dynamo.SendTx. swap is [dedupe.Store.Swap] in the application's transaction.
+// applications call postgres.SendTx or dynamo.SendTx. swap is [store.Store.Swap] in the application's transaction.
 //
 // If the key was used within the ledger's window, the error wraps [ErrDuplicate], or [dedupe.ErrKeyReuse] if the
 // messages differ.
 func Stage(
-	ctx context.Context, l *dedupe.Ledger, key dedupe.Key, messages []dedupe.Outgoing,
-	swap func(expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error),
+	ctx context.Context, ledger *dedupe.Ledger, key dedupe.Key, messages []dedupe.Outgoing,
+	swap func(expect store.Expect, next store.Record) (store.Record, error),
 ) error {
+	l := (*engine.Ledger)(ledger)
 	claim, err := claimFor(l, key, messages)
 	if err != nil {
 		return err
 	}
-	rules, now := l.Rules(), l.Now()
-	seen, expect := dedupe.Record{}, dedupe.AbsentAt(rules.AbsenceTime(now))
+	now := l.Now()
+	seen, expect := store.Record{}, store.AbsentAt(l.Rules().AbsenceTime(now))
 	for {
 		seen.Key = key
-		d := rules.Step(seen, claim, now)
+		d := l.Rules().Step(&seen, claim, now)
 		switch {
 		case d.Next.Role != claim.Role:
 			return dedupe.ErrOtherRole
@@ -41,15 +45,15 @@ func Stage(
 			return dedupe.ErrKeyReuse
 		}
 		// The ids must not depend on the fingerprint. It covers the bodies, which may differ after a failover.
-		work := d.Next
+		work := *d.Next
 		work.Fingerprint = ""
 		var res dedupe.Result
 		if res.Outgoing, err = Append(ctx, l, work, nil, messages...); err != nil {
 			return err
 		}
-		next := rules.Step(d.Next, dedupe.Complete{Owner: claim.Owner, Result: &res}, now).Next
+		next := l.Rules().Step(d.Next, rules.Complete{Owner: claim.Owner, Result: &res}, now).Next
 		next.Revision = rand.Text()
-		if seen, err = swap(expect, next); !errors.Is(err, dedupe.ErrConflict) || seen.State == dedupe.StateAbsent {
+		if seen, err = swap(expect, *next); !errors.Is(err, store.ErrConflict) || seen.State == store.StateAbsent {
 			return err
 		}
 		if seen.Owner == claim.Owner { // The store repeated a call whose answer was lost.
@@ -58,21 +62,21 @@ func Stage(
 		if err := seen.Validate(); err != nil {
 			return err
 		}
-		expect = dedupe.AtRevision(seen.Revision) // An operator may have released the key.
+		expect = store.AtRevision(seen.Revision) // An operator may have released the key.
 	}
 }
 
-func claimFor(l *dedupe.Ledger, key dedupe.Key, messages []dedupe.Outgoing) (dedupe.Claim, error) {
+func claimFor(l *engine.Ledger, key dedupe.Key, messages []dedupe.Outgoing) (rules.Claim, error) {
 	if len(messages) == 0 {
-		return dedupe.Claim{}, errors.New("give at least one message")
+		return rules.Claim{}, errors.New("give at least one message")
 	}
 	content := sha256.New()
 	for _, o := range messages { // Attributes are left out, because a retry has another trace.
 		fmt.Fprintf(content, "%x %x %x %x\n", o.To, o.Key, o.Group, o.Body)
 	}
 	req, err := l.Request(key, fmt.Appendf(nil, `{"messages":"%x"}`, content.Sum(nil)))
-	return dedupe.Claim{
-		Owner: rand.Text(), Fingerprint: req.Digest, Role: dedupe.RoleAccept, Mode: dedupe.Rerun, Transactional: true,
+	return rules.Claim{
+		Owner: rand.Text(), Fingerprint: req.Digest, Role: store.RoleAccept, Mode: dedupe.Rerun, Transactional: true,
 	}, cmp.Or(l.ValidateKey(key), err)
 }
 
@@ -80,10 +84,10 @@ func claimFor(l *dedupe.Ledger, key dedupe.Key, messages []dedupe.Outgoing) (ded
 // It sends only committed messages, so it is safe after a rollback or a COMMIT without an answer.
 // It costs one read, one call of the Sender and one write. After an error, a [Relay] sends the messages.
 func Flush(ctx context.Context, l *dedupe.Ledger, key dedupe.Key) error {
-	return flush(ctx, l, key, false)
+	return flush(ctx, (*engine.Ledger)(l), key, false)
 }
 
-func flush(ctx context.Context, l *dedupe.Ledger, key dedupe.Key, replayed bool) error {
+func flush(ctx context.Context, l *engine.Ledger, key dedupe.Key, replayed bool) error {
 	rec, err := l.Load(ctx, key)
 	if err == nil {
 		_, err = l.Dispatch(ctx, rec, replayed)

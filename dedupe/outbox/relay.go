@@ -12,8 +12,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/setting"
+	"github.com/claimonce/claimonce/store"
 )
 
 // RelayConfig holds the settings of a [Relay].
@@ -31,7 +33,7 @@ type RelayConfig struct {
 // A Relay is safe for concurrent use, and any number of processes may run one. Two relays may send the same message,
 // with the same id and idempotency key. Messages of different keys can overtake each other, even in one group.
 type Relay struct {
-	ledger *dedupe.Ledger
+	ledger *engine.Ledger
 	cfg    RelayConfig
 	tries  tries
 }
@@ -44,16 +46,16 @@ const (
 // NewRelay builds a relay. Its error lists every wrong setting.
 func NewRelay(l *dedupe.Ledger, cfg RelayConfig) (*Relay, error) {
 	cfg.Every, cfg.Operations = cmp.Or(cfg.Every, 10*time.Second), slices.Clone(cfg.Operations)
-	_, lists := l.Store().(dedupe.Lister)
+	_, lists := (*engine.Ledger)(l).Store().(store.Lister)
 	var problems setting.Problems
-	problems.If(!lists, "the store %T cannot list its records", l.Store())
-	problems.If(l.Config().Outbox == nil, "the ledger has no Outbox; set it with outbox.New")
+	problems.If(!lists, "the store %T cannot list its records", (*engine.Ledger)(l).Store())
+	problems.If((*engine.Ledger)(l).Config().Outbox == nil, "the ledger has no Outbox; set it with outbox.New")
 	problems.If(len(cfg.Operations) == 0, "Operations is empty; name the operations whose messages to send")
 	problems.Duration("Every", cfg.Every)
 	if err := errors.Join(problems...); err != nil {
 		return nil, fmt.Errorf("outbox: the relay cannot be built: %w", err)
 	}
-	return &Relay{ledger: l, cfg: cfg, tries: tries{last: map[dedupe.Key]try{}}}, nil
+	return &Relay{ledger: (*engine.Ledger)(l), cfg: cfg, tries: tries{last: map[dedupe.Key]try{}}}, nil
 }
 
 // Run makes passes until ctx ends. It reports failures to the ledger's logger.
@@ -85,7 +87,7 @@ func (r *Relay) announce(working bool) {
 }
 
 // relayed reports whether a running relay will find the unsent messages of this ledger and key.
-func (b Outbox) relayed(l *dedupe.Ledger, key dedupe.Key) (found bool) {
+func (b Outbox) relayed(l *engine.Ledger, key dedupe.Key) (found bool) {
 	if b.relays != nil {
 		b.relays.Range(func(v, _ any) bool {
 			r, _ := v.(*Relay)
@@ -107,8 +109,8 @@ func (r *Relay) Pass(ctx context.Context) error {
 // list returns the waiting keys, oldest first. After an error it returns those that it has found so far.
 func (r *Relay) list(ctx context.Context) (keys []dedupe.Key, err error) {
 	since, due := map[dedupe.Key]time.Time{}, r.ledger.Now().Add(-r.cfg.Every)
-	for q := (dedupe.Query{Relay: true}); ; {
-		var page dedupe.Listing
+	for q := (store.Query{Relay: true}); ; {
+		var page store.Listing
 		page, err = r.ledger.List(ctx, q)
 		for _, rec := range page.Records {
 			if slices.Contains(r.cfg.Operations, rec.Key.Operation) && !rec.AttentionAt.After(due) {

@@ -13,13 +13,14 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
 // A shop has a relay and a broker. The broker takes a second for each call, and notes when it accepts each body.
 type shop struct {
-	dedupe.Store
-	dedupe.Lister
+	store.Store
+	store.Lister
 
 	ledger *dedupe.Ledger
 	relay  *outbox.Relay
@@ -42,9 +43,9 @@ func newShop(t *testing.T) *shop {
 	return s
 }
 
-func (s *shop) Swap(ctx context.Context, k dedupe.Key, e dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s *shop) Swap(ctx context.Context, k dedupe.Key, e store.Expect, next store.Record) (store.Record, error) {
 	if s.readOnly {
-		return dedupe.Record{}, errStore
+		return store.Record{}, errStore
 	}
 	return s.Store.Swap(ctx, k, e, next)
 }
@@ -69,7 +70,7 @@ func (s *shop) send(_ context.Context, d outbox.Dispatch) (err error) {
 func (s *shop) leave(t *testing.T, id string, messages ...dedupe.Outgoing) {
 	t.Helper()
 	k := dedupe.Key{Operation: "ship", ID: id}
-	swap := func(e dedupe.Expect, r dedupe.Record) (dedupe.Record, error) { return s.Swap(t.Context(), k, e, r) }
+	swap := func(e store.Expect, r store.Record) (store.Record, error) { return s.Swap(t.Context(), k, e, r) }
 	if err := outbox.Stage(t.Context(), s.ledger, k, messages, swap); err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Limits for one operation. Its messages and the largest result must fit into one DynamoDB item.
@@ -24,11 +26,11 @@ const (
 // Call it before the effect if you can: if the message is refused, nothing has happened yet.
 // After the handler has returned, Send returns an error.
 func Send(ctx context.Context, op *dedupe.Operation, o dedupe.Outgoing) (err error) {
-	late := op.Finish(func(rec dedupe.Record, res *dedupe.Result) {
-		res.Outgoing, err = Append(ctx, op.Ledger(), rec, res.Outgoing, o)
+	late := (*engine.Operation)(op).Amend(func(rec store.Record, res *dedupe.Result) {
+		res.Outgoing, err = Append(ctx, (*engine.Operation)(op).Ledger(), rec, res.Outgoing, o)
 	})
 	if err = cmp.Or(late, err); err != nil {
-		return &dedupe.Error{Op: "send", Key: op.Key(), Err: err}
+		return &engine.Error{Op: "send", Key: op.Key(), Err: err}
 	}
 	return nil
 }
@@ -36,7 +38,7 @@ func Send(ctx context.Context, op *dedupe.Operation, o dedupe.Outgoing) (err err
 // Append is [Send] for reconcilers and operators. It checks and encodes messages for rec, and appends them to a copy
 // of list. After an error it returns list unchanged.
 func Append(
-	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, list []dedupe.Outgoing, messages ...dedupe.Outgoing,
+	ctx context.Context, l *engine.Ledger, rec store.Record, list []dedupe.Outgoing, messages ...dedupe.Outgoing,
 ) ([]dedupe.Outgoing, error) {
 	all := slices.Clip(list)
 	for _, o := range messages {
@@ -65,7 +67,7 @@ func Append(
 	return all, nil
 }
 
-func check(l *dedupe.Ledger, key dedupe.Key, o dedupe.Outgoing) (err error) {
+func check(l *engine.Ledger, key dedupe.Key, o dedupe.Outgoing) (err error) {
 	box, _ := l.Config().Outbox.(Outbox)
 	switch {
 	case box.Sender == nil:
@@ -87,7 +89,7 @@ func check(l *dedupe.Ledger, key dedupe.Key, o dedupe.Outgoing) (err error) {
 
 // messageID is a downstream key, so the same work has the same ids even after its record is lost. It leaves out what
 // may differ between two runs: the time, the body, a queue's region, and the messages to other destinations.
-func messageID(rec dedupe.Record, earlier []dedupe.Outgoing, o dedupe.Outgoing) string {
+func messageID(rec store.Record, earlier []dedupe.Outgoing, o dedupe.Outgoing) string {
 	name, position := path.Base(o.To), 0
 	for _, e := range earlier {
 		if path.Base(e.To) == name {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // maxAgenda limits the agenda. The list or the scan finds dropped records again.
@@ -61,7 +62,7 @@ func (a *agenda) first(now time.Time) (key dedupe.Key, due bool, next time.Time)
 }
 
 // later reports whether a record is being worked on or is not due yet, so that it need not be read.
-func (a *agenda) later(rec dedupe.Record, now time.Time) bool {
+func (a *agenda) later(rec store.Record, now time.Time) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	e := a.entries[rec.Key]

@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Reconciler knows, or can ask, whether an operation took effect. It is safe for concurrent use.
@@ -41,37 +43,37 @@ func (f Void) Ask(ctx context.Context, q Question) (Answer, error) { return f(ct
 
 // An Answer is what a [Reconciler] found. The zero Answer says nothing and counts as a fault.
 type Answer struct {
-	to     dedupe.State
+	to     store.State
 	result *dedupe.Result
 	reason string
 }
 
 // Committed says that the operation took effect. Duplicates are answered with res.
 func Committed(res dedupe.Result) Answer {
-	return Answer{to: dedupe.StateCompleted, result: &res}
+	return Answer{to: store.StateCompleted, result: &res}
 }
 
 // CommittedJSON is [Committed] with a value as JSON.
-func CommittedJSON(v any) Answer { return Committed(dedupe.JSONResult(v)) }
+func CommittedJSON(v any) Answer { return Committed(engine.JSONResult(v)) }
 
 // CommittedUnseen says that the operation took effect with an unknown result. Duplicates are answered without one.
-func CommittedUnseen() Answer { return Answer{to: dedupe.StateCompleted} }
+func CommittedUnseen() Answer { return Answer{to: store.StateCompleted} }
 
 // NotCommitted says that the operation had no effect and will have none. The next delivery runs it again.
 func NotCommitted(reason string) Answer {
-	return Answer{to: dedupe.StateReleased, reason: reason}
+	return Answer{to: store.StateReleased, reason: reason}
 }
 
 // Failed is like [NotCommitted], but the operation must not run again. Only a [Reconciler] that voids may say so.
-func Failed(reason string) Answer { return Answer{to: dedupe.StateFailed, reason: reason} }
+func Failed(reason string) Answer { return Answer{to: store.StateFailed, reason: reason} }
 
 // StillUnknown says that the provider does not know yet: it is asked again after a back-off.
 func StillUnknown(reason string) Answer {
-	return Answer{to: dedupe.StateUnknown, reason: reason}
+	return Answer{to: store.StateUnknown, reason: reason}
 }
 
 // State returns the state that the answer gives the record, or StateAbsent for the zero Answer.
-func (a Answer) State() dedupe.State { return a.to }
+func (a Answer) State() store.State { return a.to }
 
 // Reason returns the reason given with the answer.
 func (a Answer) Reason() string { return a.reason }
@@ -79,7 +81,7 @@ func (a Answer) Reason() string { return a.reason }
 // A Question is one operation whose outcome the reconciler must find out.
 type Question struct {
 	// Record as it was taken. Its Key, Fingerprint and Marks say what was to happen.
-	Record dedupe.Record
+	Record store.Record
 
 	voids bool
 	taken *Case

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Backlog counts the operation's records in the last reading of the attention list and the last scan. It is meant for
@@ -76,8 +76,8 @@ func (r *Runner) scanned(t *tally) {
 	*t = tally{}
 }
 
-func (t *tally) countAbandoned(rec dedupe.Record) {
-	if rec.State == dedupe.StateInProgress {
+func (t *tally) countAbandoned(rec store.Record) {
+	if rec.State == store.StateInProgress {
 		t.add(rec.LockedUntil, false, false)
 	}
 }

@@ -9,7 +9,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -28,7 +30,7 @@ func TestBacklog(t *testing.T) {
 		for id := range 2 {
 			suspects(t, l, id)
 		}
-		since := l.Now()
+		since := ledgertest.Engine(l).Now()
 		dies(t, l, 2, func(context.Context, *dedupe.Operation) {})
 		defer running(t, r)()
 		time.Sleep(2 * time.Second)
@@ -51,14 +53,14 @@ func TestBacklog(t *testing.T) {
 func TestBacklogTellsUnknownOutcomesFromOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store := memory.New()
-		l := newLedger(t, store, dedupe.Reconcile)
+		records := memory.New()
+		l := newLedger(t, records, dedupe.Reconcile)
 		suspects(t, l, "unknown")
 		down := func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			return dedupe.Result{}, errors.New("down")
 		}
-		once := ledgerWith(t, store, dedupe.Config{OnAbandoned: dedupe.Rerun, AttemptBound: 1})
-		claim(t, once, "exhausted").Operation.Run(t.Context(), down, dedupe.RunOptions{})
+		once := ledgerWith(t, records, dedupe.Config{OnAbandoned: dedupe.Rerun, AttemptBound: 1})
+		ledgertest.Run(t.Context(), claim(t, once, "exhausted").Operation, down)
 		never := func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 			return reconcile.StillUnknown("ask again"), nil
 		}
@@ -74,7 +76,7 @@ func TestBacklogTellsUnknownOutcomesFromOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := operator.Resolve(t.Context(), l, seen, "ann", "looked", dedupe.StateCompleted, nil); err != nil {
+		if _, err := operator.Resolve(t.Context(), l, seen, "ann", "looked", store.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Minute)

@@ -10,6 +10,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // ErrListed means that an operation could run again, but no message came for it. It is now on the attention list.
@@ -18,9 +21,9 @@ var ErrListed = errors.New("no message came to run it again, so it was listed fo
 // A Case is an operation with an unknown outcome that one reconciler has taken. No other reconciler asks about it
 // meanwhile. A [Runner] handles cases for you; use [Take] only in a loop of your own.
 type Case struct {
-	Record dedupe.Record
+	Record store.Record
 
-	ledger *dedupe.Ledger
+	ledger *engine.Ledger
 	voids  bool
 
 	mu  sync.Mutex // guards out
@@ -32,7 +35,7 @@ type TakeOptions struct {
 	// For is how long the reconciler may take to answer. Default: the ledger's Lease.
 	For time.Duration
 	// Seen is the record, if the caller has loaded it already. It saves a read.
-	Seen *dedupe.Record
+	Seen *store.Record
 	// Voids declares that the reconciler makes the provider refuse the downstream keys used so far.
 	// Take then raises the record's generation, and the reconciler must void the keys of every lower one.
 	Voids bool
@@ -43,29 +46,29 @@ type TakeOptions struct {
 //
 // The error wraps [dedupe.ErrRefused] if there is nothing to reconcile: the outcome is known, the owner is alive,
 // another reconciler has the record, or the operation may run again. In the last case it may wrap [ErrListed] too.
-func Take(ctx context.Context, l *dedupe.Ledger, key dedupe.Key, opts TakeOptions) (*Case, error) {
+func Take(ctx context.Context, l *engine.Ledger, key dedupe.Key, opts TakeOptions) (*Case, error) {
 	if opts.For <= 0 {
 		opts.For = l.Rules().Lease
 	}
-	var rec dedupe.Record
+	var rec store.Record
 	var err error
 	if opts.Seen != nil {
 		rec = *opts.Seen
 	} else if rec, err = l.Store().Load(ctx, key); err != nil {
-		return nil, &dedupe.Error{Op: "take", Key: key, Err: err}
+		return nil, &engine.Error{Op: "take", Key: key, Err: err}
 	}
 	rec.Key = key
-	if rec, err = l.Apply(ctx, rec, dedupe.Take{Token: rand.Text(), For: opts.For, Voids: opts.Voids}); err != nil {
+	if rec, err = l.Apply(ctx, rec, rules.Take{Token: rand.Text(), For: opts.For, Voids: opts.Voids}); err != nil {
 		return nil, err
 	}
-	if rec.State != dedupe.StateUnknown {
+	if rec.State != store.StateUnknown {
 		err = fmt.Errorf("%w %s: %w; send its message again", dedupe.ErrRefused, rec.State, ErrListed)
-		return nil, &dedupe.Error{Op: "take", Key: key, Err: err}
+		return nil, &engine.Error{Op: "take", Key: key, Err: err}
 	}
 	return &Case{Record: rec, ledger: l, voids: opts.Voids}, nil
 }
 
-// AskFrom returns the earliest time at which the provider's answer can be trusted: see [dedupe.Record.AskFrom].
+// AskFrom returns the earliest time at which the provider's answer can be trusted: see [store.Record.AskFrom].
 func (c *Case) AskFrom(wait time.Duration) time.Time { return c.Record.AskFrom(wait) }
 
 // Send adds an outgoing message, which is stored if the case is resolved as completed. It is safe for concurrent use.
@@ -73,7 +76,7 @@ func (c *Case) Send(ctx context.Context, o dedupe.Outgoing) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.out, err = outbox.Append(ctx, c.ledger, c.Record, c.out, o); err != nil {
-		return &dedupe.Error{Op: "send", Key: c.Record.Key, Err: err}
+		return &engine.Error{Op: "send", Key: c.Record.Key, Err: err}
 	}
 	return nil
 }
@@ -81,22 +84,22 @@ func (c *Case) Send(ctx context.Context, o dedupe.Outgoing) (err error) {
 // Resolve records the provider's answer with one write: StateCompleted with a result, StateReleased for "not
 // committed", or StateFailed with a reason. Only a reconciler that voids may answer StateFailed.
 //
-// If the record has changed since [Take], the error wraps [dedupe.ErrConflict]. Discard the answer and ask again.
-func (c *Case) Resolve(ctx context.Context, to dedupe.State, res *dedupe.Result, reason string) (dedupe.Record, error) {
+// If the record has changed since [Take], the error wraps [store.ErrConflict]. Discard the answer and ask again.
+func (c *Case) Resolve(ctx context.Context, to store.State, res *dedupe.Result, reason string) (store.Record, error) {
 	c.mu.Lock()
 	out := c.out
 	c.mu.Unlock()
 	if res == nil && len(out) > 0 {
-		res = &dedupe.Result{Omitted: dedupe.OmittedNotKnown}
+		res = &dedupe.Result{Omitted: store.OmittedNotKnown}
 	}
 	if res != nil {
 		all, err := outbox.Append(ctx, c.ledger, c.Record, out, res.Outgoing...)
 		if err != nil {
-			return c.Record, &dedupe.Error{Op: "resolve", Key: c.Record.Key, Err: err}
+			return c.Record, &engine.Error{Op: "resolve", Key: c.Record.Key, Err: err}
 		}
 		res = new(c.ledger.Keep(ctx, c.Record, c.Record.TakenBy, *res))
 		res.Outgoing = all
 	}
-	e := dedupe.Resolve{Token: c.Record.TakenBy, To: to, Result: res, Reason: reason, Voided: c.voids}
+	e := rules.Resolve{Token: c.Record.TakenBy, To: to, Result: res, Reason: reason, Voided: c.voids}
 	return c.ledger.Apply(ctx, c.Record, e)
 }

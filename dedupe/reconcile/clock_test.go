@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -44,9 +45,10 @@ func TestTheScanOnAClockThatIsWrong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := skewed{memory.New(), 30 * time.Hour}
 		l, w := newLedger(t, store, dedupe.Rerun), &watch{}
-		claim(t, l, 1).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.Result{}, context.DeadlineExceeded
-		}, dedupe.RunOptions{})
+		ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
+			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{}, context.DeadlineExceeded
+			})
 		stop := running(t, newRunner(t, l, reconcile.LookUp(newBank().lookUp),
 			with(func(c *reconcile.Config) { c.Observe = w.observe })))
 		time.Sleep(20 * time.Hour)

@@ -7,7 +7,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
 )
 
 // NeverScan as [Config].ScanEvery turns the scan off. Use it if another process scans.
@@ -95,7 +95,7 @@ func (c Config) withDefaults() Config {
 const longest = 100 * 366 * 24 * time.Hour
 
 // validate reports every problem at once.
-func (c Config) validate(rules dedupe.Rules) error {
+func (c Config) validate(rules rules.Rules) error {
 	var errs []error
 	bad := func(wrong bool, format string, args ...any) {
 		if wrong {

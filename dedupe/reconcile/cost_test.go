@@ -10,6 +10,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -20,10 +23,10 @@ func TestLookingAgainInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, b, w := newLedger(t, memory.New(), dedupe.Reconcile), newBank(), &watch{}
 		dies(t, l, "taken", begins(t, b, true))
-		claim(t, l, "released").Operation.Run(t.Context(),
+		ledgertest.Run(t.Context(), claim(t, l, "released").Operation,
 			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, dedupe.NotCommitted(errors.New("busy"))
-			}, dedupe.RunOptions{})
+			})
 		time.Sleep(5 * time.Minute)
 		silent := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 			return reconcile.StillUnknown(""), nil
@@ -38,7 +41,7 @@ func TestLookingAgainInTime(t *testing.T) {
 		r.Hint(keyOf("taken"))
 		r.Hint(keyOf("released"))
 		time.Sleep(time.Minute)
-		if got := stateOf(t, l, "taken"); got != dedupe.StateCompleted {
+		if got := stateOf(t, l, "taken"); got != store.StateCompleted {
 			t.Errorf("taken by another: %v, want completed as soon as it was free", got)
 		}
 		time.Sleep(24 * time.Hour)
@@ -61,11 +64,11 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			ledgertest.Run(t.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				<-report
 				store.failing(func(string) error { return nil })
 				return dedupe.Result{}, errors.New("no answer")
-			}, dedupe.RunOptions{})
+			})
 			wrote = time.Now()
 		}()
 		mine := &counted{Store: store.Store}
@@ -101,14 +104,15 @@ func TestWhatIsNotOursIsNotRead(t *testing.T) {
 		l := newLedger(t, store, dedupe.Reconcile)
 		for i, operation := range []string{"other", "other", "pay"} {
 			key := dedupe.Key{Operation: operation, ID: fmt.Sprint("k-", i)}
-			a, err := l.Claim(t.Context(), dedupe.Request{Key: key, Digest: "v1:same"})
+			a, err := ledgertest.Engine(l).Claim(t.Context(), engine.Request{Key: key, Digest: "v1:same"})
 			if err != nil {
 				t.Fatal(err)
 			}
 			if i > 0 { // one stays in progress, one is listed
-				a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-					return dedupe.Result{}, dedupe.Unknown(errors.New("no answer"))
-				}, dedupe.RunOptions{})
+				ledgertest.Run(t.Context(), a.Operation,
+					func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+						return dedupe.Result{}, dedupe.Unknown(errors.New("no answer"))
+					})
 			}
 		}
 		silent := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
@@ -185,7 +189,7 @@ func TestObserveAndStop(t *testing.T) {
 		})))
 		time.Sleep(time.Minute)
 		stop()
-		if got := stateOf(t, l, 1); got != dedupe.StateCompleted || w.of(reconcile.KindError) != 0 {
+		if got := stateOf(t, l, 1); got != store.StateCompleted || w.of(reconcile.KindError) != 0 {
 			t.Errorf("%v, told %+v; want completed and no error", got, w.events)
 		}
 	})

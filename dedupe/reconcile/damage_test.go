@@ -9,35 +9,36 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
 // The scan finds an abandoned record, and the attention list finds an unknown one.
 func TestDamagedRecordIsReportedOnceAndResolvedAfterItsRepair(t *testing.T) {
 	t.Parallel()
-	for _, state := range []dedupe.State{dedupe.StateInProgress, dedupe.StateUnknown} {
+	for _, state := range []store.State{store.StateInProgress, store.StateUnknown} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
-			store := memory.New()
-			l := newLedger(t, store, dedupe.Reconcile)
-			if state == dedupe.StateUnknown {
+			records := memory.New()
+			l := newLedger(t, records, dedupe.Reconcile)
+			if state == store.StateUnknown {
 				suspects(t, l, 1)
 			} else {
 				claim(t, l, 1)
 			}
-			setOwner(t, store, "")
+			setOwner(t, records, "")
 			stop := running(t, newRunner(t, l, reconcile.LookUp(newBank().lookUp), with(func(c *reconcile.Config) {
 				c.ScanEvery = time.Hour
 				c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 			})))
 			time.Sleep(6 * time.Hour)
-			setOwner(t, store, "restored")
+			setOwner(t, records, "restored")
 			time.Sleep(2 * time.Hour)
 			stop()
 			if n := strings.Count(log.String(), "\n"); n != 1 || !strings.Contains(log.String(), "must repair") {
 				t.Errorf("%v: got %d warnings, want one that asks for a repair:\n%.300s", state, n, log.String())
 			}
-			if got := stateOf(t, l, 1); got != dedupe.StateReleased {
+			if got := stateOf(t, l, 1); got != store.StateReleased {
 				t.Errorf("%v: got %v after the repair, want released", state, got)
 			}
 		})
@@ -45,14 +46,14 @@ func TestDamagedRecordIsReportedOnceAndResolvedAfterItsRepair(t *testing.T) {
 }
 
 // setOwner changes the record as another program would.
-func setOwner(t *testing.T, store *memory.Store, owner string) {
+func setOwner(t *testing.T, records *memory.Store, owner string) {
 	t.Helper()
-	rec, err := store.Load(t.Context(), keyOf(1))
+	rec, err := records.Load(t.Context(), keyOf(1))
 	if err != nil {
 		t.Fatal(err)
 	}
 	rec.Owner = owner
-	if _, err := store.Swap(t.Context(), rec.Key, dedupe.AtRevision(rec.Revision), rec); err != nil {
+	if _, err := records.Swap(t.Context(), rec.Key, store.AtRevision(rec.Revision), rec); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Three runners of three processes over one table: found by the index and by the scan, asked about once, settled once,
@@ -47,7 +48,7 @@ func TestLIF04_ThreeRunnersOverOneTable(t *testing.T) {
 			stop()
 		}
 		for i := range 40 {
-			want := map[bool]dedupe.State{true: dedupe.StateCompleted, false: dedupe.StateReleased}[i%2 == 0]
+			want := map[bool]store.State{true: store.StateCompleted, false: store.StateReleased}[i%2 == 0]
 			if got := stateOf(t, l, i); got != want {
 				t.Errorf("operation %d is %v, want %v", i, got, want)
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -42,7 +43,7 @@ func TestFinishedRecordsCostNothing(t *testing.T) {
 		open, server := newTable(t)
 		l, b := newLedger(t, open(), dedupe.RerunUnlessBegun), newBank()
 		for i := range 200 {
-			if got := pay(t, l, b, i); got != dedupe.StateCompleted {
+			if got := pay(t, l, b, i); got != store.StateCompleted {
 				t.Fatal(got)
 			}
 		}

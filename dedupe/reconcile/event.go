@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Kind says what became of a record.
@@ -37,7 +38,7 @@ func kinds() []Kind {
 type Event struct {
 	Kind      Kind
 	Key       dedupe.Key
-	State     dedupe.State  // of the record afterwards, as far as it is known
+	State     store.State   // of the record afterwards, as far as it is known
 	Questions int           // how often it was asked about, this time included
 	Took      time.Duration // how long the question or the scan took
 	Err       error         // may come from Ask and quote a payload
@@ -75,13 +76,13 @@ func (c *counters) add(e Event) {
 		return
 	}
 	switch e.State {
-	case dedupe.StateCompleted:
+	case store.StateCompleted:
 		c.completed.Add(1)
-	case dedupe.StateReleased:
+	case store.StateReleased:
 		c.released.Add(1)
-	case dedupe.StateFailed:
+	case store.StateFailed:
 		c.failed.Add(1)
-	case dedupe.StateAbsent, dedupe.StateInProgress, dedupe.StateUnknown: // no answer
+	case store.StateAbsent, store.StateInProgress, store.StateUnknown: // no answer
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -34,7 +35,7 @@ func TestAQuestionThatHangsIsNotPutAgain(t *testing.T) {
 			time.Sleep(time.Hour)
 			suspects(t, l, i)
 			time.Sleep(10 * time.Minute)
-			if got := stateOf(t, l, i); got != dedupe.StateReleased {
+			if got := stateOf(t, l, i); got != store.StateReleased {
 				t.Fatalf("%v after %d h, want released: %+v", got, i, r.Counts())
 			}
 		}
@@ -43,7 +44,7 @@ func TestAQuestionThatHangsIsNotPutAgain(t *testing.T) {
 		}
 		close(hang)
 		time.Sleep(2 * time.Hour)
-		if got := stateOf(t, l, "hangs"); got != dedupe.StateReleased || asked.Load() != 2 {
+		if got := stateOf(t, l, "hangs"); got != store.StateReleased || asked.Load() != 2 {
 			t.Errorf("%v after %d questions, want released by a second one", got, asked.Load())
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 const (
@@ -26,7 +27,7 @@ func (r *Runner) list(ctx context.Context, page string, looks int, f found, t *t
 		*t = tally{}
 	}
 	for {
-		got, err := r.ledger.List(ctx, dedupe.Query{Attention: true, Page: page, Limit: listPage})
+		got, err := r.ledger.List(ctx, store.Query{Attention: true, Page: page, Limit: listPage})
 		if err != nil {
 			return page, err
 		}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func (r *Runner) log(ctx context.Context, e Event) {
@@ -56,9 +57,9 @@ func (r *Runner) log(ctx context.Context, e Event) {
 // storeProblem tells one unusable record from a store that fails.
 func storeProblem(err error) (slog.Level, string) {
 	switch {
-	case errors.Is(err, dedupe.ErrDamaged):
+	case errors.Is(err, store.ErrDamaged):
 		return slog.LevelError, "a record is damaged; a person must repair it"
-	case errors.Is(err, dedupe.ErrNewerSchema):
+	case errors.Is(err, store.ErrNewerSchema):
 		return slog.LevelWarn, "a record was written by a newer version; it is left to a newer reconciler"
 	}
 	return slog.LevelWarn, "the reconciler's call to the store failed; retrying"

@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -30,10 +31,10 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 			})),
 		})
 		suspects(t, l, 1)
-		claim(t, l, 2).Operation.Run(t.Context(),
+		ledgertest.Run(t.Context(), claim(t, l, 2).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
-			}, dedupe.RunOptions{})
+			})
 		time.Sleep(5 * time.Minute)
 		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 			return reconcile.Answer{}, secret

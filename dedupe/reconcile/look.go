@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 )
 
 // look does the work that is due for one record and returns when to look again. It starts nothing after ctx has ended.
@@ -17,13 +19,13 @@ func (r *Runner) look(ctx, begun context.Context, key dedupe.Key, known next) ne
 	rec, err := r.ledger.Load(ctx, key)
 	switch {
 	case err != nil:
-		return r.failed(ctx, key, dedupe.StateAbsent, err)
+		return r.failed(ctx, key, store.StateAbsent, err)
 	case rec.Undispatched():
 		if r.rest.has(unsent(rec)) {
 			return next{}
 		}
 		return r.dispatch(begun, rec, known.unsent, r.cfg.AskTimeout)
-	case rec.State == dedupe.StateUnknown:
+	case rec.State == store.StateUnknown:
 		r.rest.add(unknown(rec))
 	}
 	from, what := r.due(rec)
@@ -48,7 +50,7 @@ func (r *Runner) look(ctx, begun context.Context, key dedupe.Key, known next) ne
 }
 
 // local converts the ledger's time to this machine's, which timers use.
-func local(l *dedupe.Ledger, at time.Time) time.Time { return time.Now().Add(at.Sub(l.Now())) }
+func local(l *engine.Ledger, at time.Time) time.Time { return time.Now().Add(at.Sub(l.Now())) }
 
 func (r *Runner) soon() next { return next{at: time.Now().Add(r.cfg.Backoff)} }
 
@@ -65,40 +67,40 @@ const (
 )
 
 // due returns the work that a record needs, and from when.
-func (r *Runner) due(rec dedupe.Record) (from time.Time, what duty) {
+func (r *Runner) due(rec store.Record) (from time.Time, what duty) {
 	margin := r.ledger.Rules().SkewMargin
 	what = take
 	switch rec.State {
-	case dedupe.StateUnknown:
-		if rec.NeedsAttention&dedupe.AttentionDeclined != 0 {
+	case store.StateUnknown:
+		if rec.NeedsAttention&store.AttentionDeclined != 0 {
 			return time.Time{}, leave
 		}
 		from = r.AskFrom(rec)
 		if rec.Questions >= r.cfg.GiveUp {
 			what = giveUp
 		}
-	case dedupe.StateInProgress:
+	case store.StateInProgress:
 		from = rec.AskFrom(r.cfg.AskAfter) // The lease is over by then, because AskAfter exceeds the margin.
-	case dedupe.StateReleased:
+	case store.StateReleased:
 		if rec.NeedsAttention != 0 || rec.AttentionAt.IsZero() {
 			return time.Time{}, leave
 		}
 		from = rec.AttentionAt.Add(margin)
-	case dedupe.StateAbsent, dedupe.StateCompleted, dedupe.StateFailed:
+	case store.StateAbsent, store.StateCompleted, store.StateFailed:
 		return time.Time{}, leave
 	}
 	return from.Add(time.Millisecond), what // the rules ask for "after", and times are kept to the millisecond
 }
 
 // leave remembers that a record waits for a person, so that later passes do not load it.
-func (r *Runner) leave(rec dedupe.Record) {
+func (r *Runner) leave(rec store.Record) {
 	if rec.NeedsAttention != 0 {
 		r.rest.add(listed(rec))
 	}
 }
 
 // givenUp leaves a record to people. Every runner reports that once, because the one that asked last may have died.
-func (r *Runner) givenUp(ctx context.Context, rec dedupe.Record) {
+func (r *Runner) givenUp(ctx context.Context, rec store.Record) {
 	r.leave(rec)
 	if r.told.add(asked(rec)) {
 		r.report(ctx, Event{Kind: KindGivenUp, Key: rec.Key, State: rec.State, Questions: rec.Questions})
@@ -107,7 +109,7 @@ func (r *Runner) givenUp(ctx context.Context, rec dedupe.Record) {
 
 // AskFrom returns the earliest time for the next question about an unknown record: after [Config].AskAfter and after
 // the last reconciler's lease. Compare it with [dedupe.Ledger.Now]. It ignores [Config].GiveUp.
-func (r *Runner) AskFrom(rec dedupe.Record) time.Time {
+func (r *Runner) AskFrom(rec store.Record) time.Time {
 	from := rec.AskFrom(r.cfg.AskAfter)
 	if rec.TakenBy != "" {
 		if again := rec.TakenUntil.Add(r.ledger.Rules().SkewMargin); again.After(from) {
@@ -118,12 +120,12 @@ func (r *Runner) AskFrom(rec dedupe.Record) time.Time {
 }
 
 // failed reports a store error and plans another look, which will show whether a write landed.
-func (r *Runner) failed(ctx context.Context, key dedupe.Key, state dedupe.State, err error) next {
+func (r *Runner) failed(ctx context.Context, key dedupe.Key, state store.State, err error) next {
 	if ctx.Err() != nil { // not the store's fault
 		return next{}
 	}
 	e := Event{Kind: KindError, Key: key, State: state, Err: err}
-	if errors.Is(err, dedupe.ErrDamaged) || errors.Is(err, dedupe.ErrNewerSchema) {
+	if errors.Is(err, store.ErrDamaged) || errors.Is(err, store.ErrNewerSchema) {
 		if r.told.add(unusable(key, err)) {
 			r.report(ctx, e)
 		}

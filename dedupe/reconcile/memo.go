@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // maxMemo bounds a memo: some 10 MB.
@@ -28,17 +29,17 @@ func newMark(what string, key dedupe.Key, at time.Time, by string) mark {
 }
 
 // listed marks one stay of a record on the attention list.
-func listed(rec dedupe.Record) mark { return newMark("listed", rec.Key, rec.AttentionAt, "") }
+func listed(rec store.Record) mark { return newMark("listed", rec.Key, rec.AttentionAt, "") }
 
 // unknown marks a listed record with an unknown outcome. It shares a memo with listed, which stops a record from being
 // loaded, so both are forgotten and learnt again together.
-func unknown(rec dedupe.Record) mark { return newMark("unknown", rec.Key, rec.AttentionAt, "") }
+func unknown(rec store.Record) mark { return newMark("unknown", rec.Key, rec.AttentionAt, "") }
 
 // unsent is a completion whose messages are to be sent.
-func unsent(rec dedupe.Record) mark { return newMark("unsent", rec.Key, rec.LockedUntil, "") }
+func unsent(rec store.Record) mark { return newMark("unsent", rec.Key, rec.LockedUntil, "") }
 
 // asked is the last question about a record.
-func asked(rec dedupe.Record) mark { return newMark("asked", rec.Key, time.Time{}, rec.TakenBy) }
+func asked(rec store.Record) mark { return newMark("asked", rec.Key, time.Time{}, rec.TakenBy) }
 
 // unusable is one reason why a record cannot be read or changed.
 func unusable(key dedupe.Key, why error) mark {

@@ -11,7 +11,10 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -19,8 +22,8 @@ import (
 func TestAnswerIsDiscardedWhenTheOwnerReports(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store, w, b := &counted{Store: memory.New()}, &watch{}, newBank()
-		l := newLedger(t, store, dedupe.Reconcile)
+		records, w, b := &counted{Store: memory.New()}, &watch{}, newBank()
+		l := newLedger(t, records, dedupe.Reconcile)
 		asked, reported := make(chan struct{}), make(chan struct{})
 		by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
 			close(asked)
@@ -28,22 +31,22 @@ func TestAnswerIsDiscardedWhenTheOwnerReports(t *testing.T) {
 			return b.lookUp(ctx, q) // the bank knows of nothing: a wrong answer by now
 		})
 		op := claim(t, l, 1).Operation
-		store.failing(func(string) error { return errDown }) // cut off, so that its lease passes
+		records.failing(func(string) error { return errDown }) // cut off, so that its lease passes
 		go func() {
 			defer close(reported)
-			op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			ledgertest.Run(t.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				<-asked
-				store.failing(func(string) error { return nil })
-				return dedupe.JSONResult("its own"), nil
-			}, dedupe.RunOptions{})
+				records.failing(func(string) error { return nil })
+				return engine.JSONResult("its own"), nil
+			})
 		}()
-		other := newLedger(t, store.Store, dedupe.Reconcile)
+		other := newLedger(t, records.Store, dedupe.Reconcile)
 		defer running(t, newRunner(t, other, by, with(func(c *reconcile.Config) {
 			c.ScanEvery, c.Segments, c.Observe = time.Second, 1, w.observe
 		})))()
 		time.Sleep(10 * time.Minute)
 		rec, err := other.Load(t.Context(), keyOf(1))
-		if err != nil || rec.State != dedupe.StateCompleted || string(rec.Result.Body) != `"its own"` {
+		if err != nil || rec.State != store.StateCompleted || string(rec.Result.Body) != `"its own"` {
 			t.Errorf("%+v, %v; want completed by its owner", rec, err)
 		}
 		if w.of(reconcile.KindDiscarded) != 1 || w.of(reconcile.KindResolved) != 0 || b.questions() != 1 {
@@ -56,8 +59,8 @@ func TestAnswerIsDiscardedWhenTheOwnerReports(t *testing.T) {
 func TestLateBeginIsRefusedAfterTheTake(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store := &counted{Store: memory.New()}
-		l, b := newLedger(t, store, dedupe.Reconcile), newBank()
+		records := &counted{Store: memory.New()}
+		l, b := newLedger(t, records, dedupe.Reconcile), newBank()
 		asked, answer := make(chan struct{}), make(chan struct{})
 		by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
 			close(asked)
@@ -66,7 +69,7 @@ func TestLateBeginIsRefusedAfterTheTake(t *testing.T) {
 		})
 		var late error
 		op := claim(t, l, 1).Operation
-		store.failing(func(call string) error { // cut off from the store: renewals fail
+		records.failing(func(call string) error { // cut off from the store: renewals fail
 			if call == "swap" {
 				return errDown
 			}
@@ -75,25 +78,25 @@ func TestLateBeginIsRefusedAfterTheTake(t *testing.T) {
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			op.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+			ledgertest.Run(t.Context(), op, func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				<-asked
 				_, late = op.Begin(context.WithoutCancel(ctx), step)
 				return dedupe.Result{}, late
-			}, dedupe.RunOptions{})
+			})
 		}()
 		time.Sleep(70 * time.Second)
-		other := newLedger(t, store.Store, dedupe.Reconcile)
+		other := newLedger(t, records.Store, dedupe.Reconcile)
 		defer running(t,
 			newRunner(t, other, by, with(func(c *reconcile.Config) { c.ScanEvery, c.Segments = time.Second, 1 })))()
 		<-asked
-		store.failing(func(string) error { return nil })
+		records.failing(func(string) error { return nil })
 		<-ended
 		close(answer)
 		time.Sleep(time.Minute)
 		if late == nil || !errors.Is(late, dedupe.ErrLeaseLost) {
 			t.Errorf("a late begin got %v, want %v", late, dedupe.ErrLeaseLost)
 		}
-		if got := pay(t, other, b, 1); got != dedupe.StateCompleted || b.payments() != 1 {
+		if got := pay(t, other, b, 1); got != store.StateCompleted || b.payments() != 1 {
 			t.Errorf("%v with %d payments, want completed with 1", got, b.payments())
 		}
 	})
@@ -121,7 +124,7 @@ func TestVoidedKeysStayDead(t *testing.T) {
 		if b.pay(old) {
 			t.Error("the request that was on its way was paid")
 		}
-		if got := pay(t, l, b, 1); got != dedupe.StateCompleted || b.paid[old] != 0 || b.payments() != 1 {
+		if got := pay(t, l, b, 1); got != store.StateCompleted || b.paid[old] != 0 || b.payments() != 1 {
 			t.Errorf("%v with %v; want completed, by another key", got, b.paid)
 		}
 	})
@@ -138,7 +141,7 @@ func TestFailedByAVoid(t *testing.T) {
 			return reconcile.Failed("declined"), nil
 		})
 		c, err := newRunner(t, l, by, settings).RunOnce(t.Context())
-		if err != nil || c.Failed != 1 || stateOf(t, l, 1) != dedupe.StateFailed {
+		if err != nil || c.Failed != 1 || stateOf(t, l, 1) != store.StateFailed {
 			t.Errorf("%+v, %v, %v; want failed", c, err, stateOf(t, l, 1))
 		}
 	})
@@ -156,7 +159,7 @@ func TestRandomDeathsAndPauses(t *testing.T) {
 func randomRun(t *testing.T, seed uint64) {
 	t.Helper()
 	const operations = 12
-	store, b := memory.New(), newBank()
+	records, b := memory.New(), newBank()
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	mode := []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile}[rnd.IntN(2)]
 	var mu sync.Mutex
@@ -166,14 +169,14 @@ func randomRun(t *testing.T, seed uint64) {
 		return rnd.IntN(n)
 	}
 	for range 2 {
-		r := newRunner(t, newLedger(t, store, mode), reconcile.Void(b.voids), with(func(c *reconcile.Config) {
+		r := newRunner(t, newLedger(t, records, mode), reconcile.Void(b.voids), with(func(c *reconcile.Config) {
 			c.ScanEvery, c.Segments, c.Every = time.Minute, 2, 20*time.Second
 		}))
 		defer running(t, r)()
 	}
 	var all sync.WaitGroup
 	for range 3 {
-		l := newLedger(t, store, mode)
+		l := newLedger(t, records, mode)
 		all.Go(func() {
 			for range 400 {
 				attempt(t, l, b, dice)
@@ -183,12 +186,12 @@ func randomRun(t *testing.T, seed uint64) {
 	}
 	all.Wait()
 	time.Sleep(2 * time.Hour)
-	l := newLedger(t, store, mode)
+	l := newLedger(t, records, mode)
 	for id := range operations {
-		if got := stateOf(t, l, id); got == dedupe.StateUnknown || got == dedupe.StateInProgress {
+		if got := stateOf(t, l, id); got == store.StateUnknown || got == store.StateInProgress {
 			t.Errorf("seed %d: operation %d stays %v", seed, id, got)
 		}
-		if got := pay(t, l, b, id); got != dedupe.StateCompleted {
+		if got := pay(t, l, b, id); got != store.StateCompleted {
 			t.Errorf("seed %d: operation %d ends %v", seed, id, got)
 		}
 	}
@@ -206,7 +209,7 @@ func attempt(t *testing.T, l *dedupe.Ledger, b *bank, dice func(int) int) {
 		return
 	}
 	gone := make(chan struct{})
-	op.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+	ledgertest.RunUntil(t.Context(), op, func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 		s, err := op.Begin(ctx, step)
 		if err != nil {
 			return dedupe.Result{}, err
@@ -226,6 +229,6 @@ func attempt(t *testing.T, l *dedupe.Ledger, b *bank, dice func(int) int) {
 		if fate == 2 {
 			return dedupe.Result{}, errors.New("no answer")
 		}
-		return dedupe.JSONResult("paid"), nil
-	}, dedupe.RunOptions{Abandon: gone})
+		return engine.JSONResult("paid"), nil
+	}, gone)
 }

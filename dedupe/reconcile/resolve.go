@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // writeTime is the time allowed for writing an answer, and again for sending its messages, even during a stop.
@@ -13,13 +14,13 @@ const writeTime = 10 * time.Second
 
 // resolve takes the record, asks and writes the answer. The reconciler's lease doubles as the back-off, which therefore
 // survives a restart: "still unknown" writes nothing, and the next question waits for the lease to end.
-func (r *Runner) resolve(ctx context.Context, rec dedupe.Record) next {
+func (r *Runner) resolve(ctx context.Context, rec store.Record) next {
 	margin := r.ledger.Rules().SkewMargin
 	lease := max(r.cfg.pause(rec.Questions), r.cfg.AskTimeout+hangGrace+writeTime+margin)
 	c, err := Take(ctx, r.ledger, rec.Key, TakeOptions{For: lease, Voids: r.voids, Seen: &rec})
 	switch {
 	case errors.Is(err, ErrListed):
-		r.report(ctx, Event{Kind: KindListed, Key: rec.Key, State: dedupe.StateReleased})
+		r.report(ctx, Event{Kind: KindListed, Key: rec.Key, State: store.StateReleased})
 		return next{}
 	case errors.Is(err, dedupe.ErrRefused): // There is nothing to ask: see Take.
 		return next{}
@@ -40,10 +41,10 @@ func (r *Runner) resolve(ctx context.Context, rec dedupe.Record) next {
 
 func (r *Runner) answered(ctx context.Context, c *Case, a Answer, err error, took time.Duration, again next) next {
 	e := Event{
-		Kind: KindStillUnknown, Key: c.Record.Key, State: dedupe.StateUnknown, Questions: c.Record.Questions,
+		Kind: KindStillUnknown, Key: c.Record.Key, State: store.StateUnknown, Questions: c.Record.Questions,
 		Took: took, Err: err,
 	}
-	if err == nil && a.to != dedupe.StateUnknown {
+	if err == nil && a.to != store.StateUnknown {
 		return r.write(ctx, c, a, took, again)
 	}
 	if errors.Is(err, errHung) {
@@ -62,14 +63,14 @@ func (r *Runner) answered(ctx context.Context, c *Case, a Answer, err error, too
 func (r *Runner) write(ctx context.Context, c *Case, a Answer, took time.Duration, again next) next {
 	kept, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTime)
 	defer cancel()
-	var rec dedupe.Record
+	var rec store.Record
 	tries, err := retried(kept, func() (err error) {
 		rec, err = c.Resolve(kept, a.to, a.result, a.reason)
 		return err
 	})
 	ctx = context.WithoutCancel(ctx)
 	e := Event{Kind: KindResolved, Key: c.Record.Key, Questions: c.Record.Questions, Took: took}
-	if errors.Is(err, dedupe.ErrConflict) && tries > 1 { // The conflict may be with our own earlier try.
+	if errors.Is(err, store.ErrConflict) && tries > 1 { // The conflict may be with our own earlier try.
 		reading, cancel := context.WithTimeout(ctx, writeTime)
 		if stored, loadErr := r.ledger.Load(reading, e.Key); loadErr == nil && stored.State == a.to {
 			rec, err = stored, nil
@@ -77,12 +78,12 @@ func (r *Runner) write(ctx context.Context, c *Case, a Answer, took time.Duratio
 		cancel()
 	}
 	switch {
-	case errors.Is(err, dedupe.ErrConflict):
-		e.Kind, e.State, e.Err = KindDiscarded, dedupe.StateUnknown, err
+	case errors.Is(err, store.ErrConflict):
+		e.Kind, e.State, e.Err = KindDiscarded, store.StateUnknown, err
 		r.report(ctx, e)
 		return now() // The changed record may need a new question.
 	case err != nil:
-		r.failed(ctx, e.Key, dedupe.StateUnknown, err)
+		r.failed(ctx, e.Key, store.StateUnknown, err)
 		return again
 	}
 	e.State = rec.State
@@ -91,7 +92,7 @@ func (r *Runner) write(ctx context.Context, c *Case, a Answer, took time.Duratio
 }
 
 // dispatch sends a completed operation's unsent messages. failed counts the failures in a row so far.
-func (r *Runner) dispatch(ctx context.Context, rec dedupe.Record, failed int, limit time.Duration) next {
+func (r *Runner) dispatch(ctx context.Context, rec store.Record, failed int, limit time.Duration) next {
 	if !rec.Undispatched() {
 		return next{}
 	}

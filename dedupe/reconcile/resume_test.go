@@ -10,15 +10,18 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
 // suspects leaves a record that is on the list: its handler says that nobody can know.
 func suspects(t *testing.T, l *dedupe.Ledger, id any) {
 	t.Helper()
-	claim(t, l, id).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-		return dedupe.Result{}, dedupe.Unknown(errors.New("no answer"))
-	}, dedupe.RunOptions{})
+	ledgertest.Run(t.Context(), claim(t, l, id).Operation,
+		func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return dedupe.Result{}, dedupe.Unknown(errors.New("no answer"))
+		})
 }
 
 // What a stop kept from being read is nobody's to leave to people: the next pass looks at it.
@@ -52,15 +55,16 @@ func TestOPS12_WhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
 func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store, b := memory.New(), newBank()
-		l, mine := newLedger(t, store, dedupe.Reconcile), &counted{Store: store}
+		records, b := memory.New(), newBank()
+		l, mine := newLedger(t, records, dedupe.Reconcile), &counted{Store: records}
 		suspects(t, l, 1)
 		time.Sleep(5 * time.Minute)
 		taken := false
 		mine.failing(func(call string) error {
 			if call == "swap" && !taken { // between this runner's read and its take
 				taken = true
-				_, err := reconcile.Take(t.Context(), l, keyOf(1), reconcile.TakeOptions{For: time.Minute})
+				_, err := reconcile.Take(t.Context(), ledgertest.Engine(l), keyOf(1),
+					reconcile.TakeOptions{For: time.Minute})
 				if err != nil {
 					t.Error(err)
 				}
@@ -70,7 +74,7 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 		stop := running(t, newRunner(t, newLedger(t, mine, dedupe.Reconcile), reconcile.LookUp(b.lookUp), settings))
 		time.Sleep(3 * time.Minute)
 		stop()
-		if got := stateOf(t, l, 1); !taken || got != dedupe.StateReleased {
+		if got := stateOf(t, l, 1); !taken || got != store.StateReleased {
 			t.Errorf("%v (taken by another: %t), want released", got, taken)
 		}
 	})
@@ -117,10 +121,10 @@ func TestSendingEnds(t *testing.T) {
 				return ctx.Err()
 			})),
 		}), newBank()
-		claim(t, l, 1).Operation.Run(t.Context(),
+		ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
-			}, dedupe.RunOptions{})
+			})
 		cfg := with(func(c *reconcile.Config) {
 			c.Workers, c.ScanEvery, c.Segments = 1, time.Second, 1
 		})
@@ -129,7 +133,7 @@ func TestSendingEnds(t *testing.T) {
 		time.Sleep(time.Second)
 		suspects(t, l, 2)
 		time.Sleep(5 * time.Minute)
-		if got := stateOf(t, l, 2); got != dedupe.StateReleased {
+		if got := stateOf(t, l, 2); got != store.StateReleased {
 			t.Errorf("another record is %v, want released meanwhile", got)
 		}
 	})

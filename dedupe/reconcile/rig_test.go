@@ -12,6 +12,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 const step = "charge"
@@ -20,12 +23,12 @@ const step = "charge"
 // last write.
 var settings = reconcile.Config{ProviderTimeout: 30 * time.Second, AskAfter: time.Minute}
 
-func newLedger(t *testing.T, store dedupe.Store, mode dedupe.Mode) *dedupe.Ledger {
+func newLedger(t *testing.T, store store.Store, mode dedupe.Mode) *dedupe.Ledger {
 	t.Helper()
 	return ledgerWith(t, store, dedupe.Config{OnAbandoned: mode})
 }
 
-func ledgerWith(t *testing.T, store dedupe.Store, cfg dedupe.Config) *dedupe.Ledger {
+func ledgerWith(t *testing.T, store store.Store, cfg dedupe.Config) *dedupe.Ledger {
 	t.Helper()
 	cfg.DownstreamMemory = cmp.Or(cfg.DownstreamMemory, dedupe.Forever)
 	l, err := dedupe.NewLedger(store, cfg)
@@ -46,9 +49,9 @@ func newRunner(t *testing.T, l *dedupe.Ledger, by reconcile.Reconciler, cfg reco
 
 func keyOf(id any) dedupe.Key { return dedupe.Key{Operation: "pay", ID: fmt.Sprintf("k-%v", id)} }
 
-func claim(t *testing.T, l *dedupe.Ledger, id any) dedupe.Answer {
+func claim(t *testing.T, l *dedupe.Ledger, id any) engine.Answer {
 	t.Helper()
-	a, err := l.Claim(t.Context(), dedupe.Request{Key: keyOf(id), Digest: "v1:same"})
+	a, err := ledgertest.Engine(l).Claim(t.Context(), engine.Request{Key: keyOf(id), Digest: "v1:same"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,12 +68,12 @@ func dies(t *testing.T, l *dedupe.Ledger, id any, handler func(ctx context.Conte
 	if op == nil {
 		t.Fatalf("%v: not claimed", id)
 	}
-	op.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+	ledgertest.RunUntil(t.Context(), op, func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 		defer close(done)
 		handler(ctx, op)
 		<-ctx.Done()
 		return dedupe.Result{}, ctx.Err()
-	}, dedupe.RunOptions{Abandon: gone})
+	}, gone)
 	<-done
 }
 
@@ -89,25 +92,26 @@ func begins(t *testing.T, b *bank, pays bool) func(context.Context, *dedupe.Oper
 }
 
 // pay runs an operation to its end, as a redelivery would; it reports the state afterwards.
-func pay(t *testing.T, l *dedupe.Ledger, b *bank, id any) dedupe.State {
+func pay(t *testing.T, l *dedupe.Ledger, b *bank, id any) store.State {
 	t.Helper()
 	a := claim(t, l, id)
 	if a.Operation == nil {
 		return a.Record.State
 	}
-	return a.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-		s, err := op.Begin(ctx, step)
-		if err != nil {
-			return dedupe.Result{}, err
-		}
-		if !b.pay(s.Key()) {
-			return dedupe.Result{}, dedupe.NotCommitted(errors.New("the key is void"))
-		}
-		return dedupe.JSONResult("paid"), nil
-	}, dedupe.RunOptions{}).State
+	return ledgertest.Run(t.Context(), a.Operation,
+		func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+			s, err := op.Begin(ctx, step)
+			if err != nil {
+				return dedupe.Result{}, err
+			}
+			if !b.pay(s.Key()) {
+				return dedupe.Result{}, dedupe.NotCommitted(errors.New("the key is void"))
+			}
+			return engine.JSONResult("paid"), nil
+		}).State
 }
 
-func stateOf(t *testing.T, l *dedupe.Ledger, id any) dedupe.State {
+func stateOf(t *testing.T, l *dedupe.Ledger, id any) store.State {
 	t.Helper()
 	rec, err := l.Load(t.Context(), keyOf(id))
 	if err != nil {

@@ -11,6 +11,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -51,14 +53,14 @@ func TestLIF04_CrashBeforeAndAfterTheEffect(t *testing.T) {
 					defer running(t, newRunner(t, l, c.by(b), settings))()
 				}
 				time.Sleep(2 * time.Minute)
-				if got := stateOf(t, l, "before"); got != dedupe.StateReleased {
+				if got := stateOf(t, l, "before"); got != store.StateReleased {
 					t.Errorf("before the effect: %v, want released", got)
 				}
 				rec, _ := l.Load(t.Context(), keyOf("after"))
-				if rec.State != dedupe.StateCompleted || string(rec.Result.Body) != `"found"` {
+				if rec.State != store.StateCompleted || string(rec.Result.Body) != `"found"` {
 					t.Errorf("after the effect: %+v, want completed with what the bank says", rec)
 				}
-				if got := pay(t, l, b, "before"); got != dedupe.StateCompleted {
+				if got := pay(t, l, b, "before"); got != store.StateCompleted {
 					t.Errorf("run again: %v, want completed", got)
 				}
 				time.Sleep(time.Hour)
@@ -74,8 +76,8 @@ func TestLIF04_CrashBeforeAndAfterTheEffect(t *testing.T) {
 func TestLIF03_TheHandlersChoice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store, b := memory.New(), newBank()
-		held, again := newLedger(t, store, dedupe.RerunUnlessBegun), newLedger(t, store, dedupe.Rerun)
+		records, b := memory.New(), newBank()
+		held, again := newLedger(t, records, dedupe.RerunUnlessBegun), newLedger(t, records, dedupe.Rerun)
 		dies(t, held, "held", begins(t, b, true))
 		dies(t, again, "again", begins(t, b, true))
 		w := &watch{}
@@ -86,16 +88,16 @@ func TestLIF03_TheHandlersChoice(t *testing.T) {
 		})
 		defer running(t, newRunner(t, held, silent, cfg))()
 		time.Sleep(66 * time.Second)
-		if got := pay(t, again, b, "again"); got != dedupe.StateCompleted || b.payments() != 3 {
+		if got := pay(t, again, b, "again"); got != store.StateCompleted || b.payments() != 3 {
 			t.Errorf("at least once: %v with %d payments, want completed with 3", got, b.payments())
 		}
 		for range 10 {
-			if got := pay(t, held, b, "held"); got != dedupe.StateUnknown {
+			if got := pay(t, held, b, "held"); got != store.StateUnknown {
 				t.Fatalf("at most once: %v, want unknown", got)
 			}
 			time.Sleep(time.Hour)
 		}
-		found, err := held.List(t.Context(), dedupe.Query{Attention: true})
+		found, err := ledgertest.Engine(held).List(t.Context(), store.Query{Attention: true})
 		if err != nil || len(found.Records) != 1 || b.payments() != 3 {
 			t.Errorf("listed %v, %v, %d payments; want one listed and 3 payments", found.Records, err, b.payments())
 		}
@@ -114,15 +116,15 @@ func TestOPS11_ALiveLeaseIsNeverTouched(t *testing.T) {
 		cfg.Every, cfg.ScanEvery, cfg.Segments = time.Second, time.Second, 1
 		r := newRunner(t, l, reconcile.Void(b.voids), cfg)
 		defer running(t, r)()
-		got := claim(t, l, 1).Operation.Run(t.Context(),
+		got := ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				for range 600 {
 					r.Hint(op.Key())
 					time.Sleep(time.Second)
 				}
 				return dedupe.Result{}, ctx.Err()
-			}, dedupe.RunOptions{})
-		if got.State != dedupe.StateCompleted || b.questions() != 0 {
+			})
+		if got.State != store.StateCompleted || b.questions() != 0 {
 			t.Errorf("%v after %d questions, want completed and none: %v", got.State, b.questions(), got.Err)
 		}
 	})
@@ -213,7 +215,7 @@ func TestOPS12_AfterAnOutage(t *testing.T) {
 		if free := first.Released + second.Released; free != 200 {
 			t.Errorf("%d released, want 200", free)
 		}
-		if got := stateOf(t, l, 7); got != dedupe.StateUnknown || first.Hung+second.Hung == 0 {
+		if got := stateOf(t, l, 7); got != store.StateUnknown || first.Hung+second.Hung == 0 {
 			t.Errorf("the one whose question hangs is %v, %+v; want unknown and told", got, second)
 		}
 		if b.payments() != 300 {
@@ -272,7 +274,7 @@ func TestAnswersThatSettleNothing(t *testing.T) {
 				if _, err := r.RunOnce(t.Context()); err != nil {
 					t.Fatal(err)
 				}
-				if got := stateOf(t, l, 1); got != dedupe.StateUnknown {
+				if got := stateOf(t, l, 1); got != store.StateUnknown {
 					t.Errorf("%v, want unknown", got)
 				}
 				if len(w.events) != 1 || w.events[0].Kind != c.kind || w.events[0].Err == nil ||

@@ -11,6 +11,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -20,31 +22,32 @@ func TestWhatNoListHolds(t *testing.T) {
 	for name, c := range map[string]struct {
 		mode     dedupe.Mode
 		leave    func(t *testing.T, l *dedupe.Ledger, b *bank)
-		want     dedupe.State
+		want     store.State
 		troubled bool
 	}{
 		"in progress, reconcile": {dedupe.Reconcile, func(t *testing.T, l *dedupe.Ledger, b *bank) {
 			t.Helper()
 			dies(t, l, 1, begins(t, b, true))
-		}, dedupe.StateCompleted, false},
+		}, store.StateCompleted, false},
 		"in progress, begun": {dedupe.RerunUnlessBegun, func(t *testing.T, l *dedupe.Ledger, b *bank) {
 			t.Helper()
 			dies(t, l, 1, begins(t, b, true))
-		}, dedupe.StateCompleted, false},
+		}, store.StateCompleted, false},
 		"in progress, nothing begun": {dedupe.RerunUnlessBegun, func(t *testing.T, l *dedupe.Ledger, _ *bank) {
 			t.Helper()
 			dies(t, l, 1, func(context.Context, *dedupe.Operation) {})
-		}, dedupe.StateReleased, true},
+		}, store.StateReleased, true},
 		"in progress, rerun": {dedupe.Rerun, func(t *testing.T, l *dedupe.Ledger, _ *bank) {
 			t.Helper()
 			dies(t, l, 1, func(context.Context, *dedupe.Operation) {})
-		}, dedupe.StateReleased, true},
+		}, store.StateReleased, true},
 		"released": {dedupe.Rerun, func(t *testing.T, l *dedupe.Ledger, _ *bank) {
 			t.Helper()
-			claim(t, l, 1).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-				return dedupe.Result{}, errors.New("boom")
-			}, dedupe.RunOptions{})
-		}, dedupe.StateReleased, true},
+			ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
+				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+					return dedupe.Result{}, errors.New("boom")
+				})
+		}, store.StateReleased, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -54,7 +57,7 @@ func TestWhatNoListHolds(t *testing.T) {
 				defer running(t, newRunner(t, l, reconcile.LookUp(b.lookUp),
 					with(func(c *reconcile.Config) { c.Observe = w.observe })))()
 				time.Sleep(20 * time.Hour)
-				if c.troubled && stateOf(t, l, 1) == dedupe.StateReleased && w.of(reconcile.KindListed) != 0 {
+				if c.troubled && stateOf(t, l, 1) == store.StateReleased && w.of(reconcile.KindListed) != 0 {
 					t.Errorf("listed before AttentionAfter had passed")
 				}
 				time.Sleep(10 * time.Hour)
@@ -92,11 +95,11 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 		}
 		l, w := ledgerWith(t, memory.New(),
 			dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(send))}), &watch{}
-		claim(t, l, 1).Operation.Run(t.Context(),
+		ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, errors.Join(outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")}),
 					outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("two")}))
-			}, dedupe.RunOptions{})
+			})
 		defer running(t, newRunner(t, l, reconcile.LookUp(newBank().lookUp), with(func(c *reconcile.Config) {
 			c.ScanEvery, c.Segments, c.Observe = 10*time.Second, 1, w.observe
 		})))()
@@ -197,7 +200,7 @@ func TestStoreThatListsNothing(t *testing.T) {
 		defer running(t, r)()
 		r.Hint(keyOf(1))
 		time.Sleep(time.Second)
-		if got := stateOf(t, l, 1); got != dedupe.StateCompleted || w.of(reconcile.KindError) == 0 {
+		if got := stateOf(t, l, 1); got != store.StateCompleted || w.of(reconcile.KindError) == 0 {
 			t.Errorf("%v after %+v; want completed, and the list told of", got, w.told())
 		}
 	})

@@ -9,7 +9,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -21,9 +23,10 @@ func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
 		// As when the scan finds a worker that stalls, which then gives its operation back.
 		"released, to be looked at in a day": func(t *testing.T, l *dedupe.Ledger, r *reconcile.Runner) {
 			t.Helper()
-			claim(t, l, 1).Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-				return dedupe.Result{}, errDown
-			}, dedupe.RunOptions{})
+			ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
+				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+					return dedupe.Result{}, errDown
+				})
 			r.Hint(keyOf(1))
 			time.Sleep(time.Minute)
 		},
@@ -33,7 +36,7 @@ func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
 			time.Sleep(6 * time.Hour)
 			rec, err := l.Load(t.Context(), keyOf(1))
 			if err == nil {
-				_, err = operator.Resolve(t.Context(), l, rec, "ann", "the bank says no", dedupe.StateReleased, nil)
+				_, err = operator.Resolve(t.Context(), l, rec, "ann", "the bank says no", store.StateReleased, nil)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -60,7 +63,7 @@ func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
 				claim(t, l, 1) // its message comes back
 				r.Hint(keyOf(1))
 				time.Sleep(3 * time.Minute)
-				if got := stateOf(t, l, 1); got != dedupe.StateCompleted {
+				if got := stateOf(t, l, 1); got != store.StateCompleted {
 					t.Errorf("four minutes after its worker died it is %v, want completed", got)
 				}
 			})

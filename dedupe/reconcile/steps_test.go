@@ -9,6 +9,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -34,7 +36,7 @@ func TestAnAnswerAboutOtherStepsIsRefused(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				l, w := newLedger(t, memory.New(), c.mode), &watch{}
-				claim(t, l, 1).Operation.Run(t.Context(),
+				ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 					func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 						for _, step := range []string{"pay-back", "notify"} {
 							if _, err := op.Begin(ctx, step); err != nil {
@@ -42,7 +44,7 @@ func TestAnAnswerAboutOtherStepsIsRefused(t *testing.T) {
 							}
 						}
 						return dedupe.Result{}, dedupe.Unknown(context.DeadlineExceeded)
-					}, dedupe.RunOptions{})
+					})
 				answer := func(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
 					for _, step := range c.asks {
 						q.DownstreamKeys(step)
@@ -62,9 +64,9 @@ func TestAnAnswerAboutOtherStepsIsRefused(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				want := dedupe.StateReleased
+				want := store.StateReleased
 				if c.refused {
-					want = dedupe.StateUnknown
+					want = store.StateUnknown
 				}
 				if got := stateOf(t, l, 1); got != want || len(w.events) != 1 {
 					t.Fatalf("%v, told %+v; want %v", got, w.events, want)

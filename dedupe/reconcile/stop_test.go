@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -19,10 +20,10 @@ func TestQuestionsAreDrained(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		needs, want time.Duration
-		state       dedupe.State
+		state       store.State
 	}{
-		"in time": {4 * time.Second, 4 * time.Second, dedupe.StateCompleted},
-		"cut off": {time.Hour, 15 * time.Second, dedupe.StateUnknown},
+		"in time": {4 * time.Second, 4 * time.Second, store.StateCompleted},
+		"cut off": {time.Hour, 15 * time.Second, store.StateUnknown},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -89,13 +90,13 @@ func TestAGoroutineThatEnds(t *testing.T) {
 		t.Run(where, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				store, b := &counted{Store: memory.New()}, newBank()
-				l := newLedger(t, store, dedupe.Reconcile)
+				records, b := &counted{Store: memory.New()}, newBank()
+				l := newLedger(t, records, dedupe.Reconcile)
 				suspects(t, l, 1)
 				time.Sleep(5 * time.Minute)
 				var ended atomic.Bool // by whichever goroutine of the runner comes first
 				silent := true
-				store.failing(func(call string) error {
+				records.failing(func(call string) error {
 					if call == "load" && where == "load" && ended.CompareAndSwap(false, true) {
 						runtime.Goexit()
 					}
@@ -121,7 +122,7 @@ func TestAGoroutineThatEnds(t *testing.T) {
 				})))
 				time.Sleep(10 * time.Minute)
 				stop()
-				if got := stateOf(t, l, 1); got != dedupe.StateReleased || !ended.Load() {
+				if got := stateOf(t, l, 1); got != store.StateReleased || !ended.Load() {
 					t.Errorf("%v (ended: %t), want released", got, ended.Load())
 				}
 			})

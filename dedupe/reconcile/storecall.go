@@ -8,6 +8,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store"
 )
 
 // contained calls f and turns a panic of the store into an error.
@@ -32,8 +33,8 @@ func retried(ctx context.Context, f func() error) (tries int, err error) {
 // final reports whether a retry would get the same error.
 func final(err error) bool {
 	for _, answer := range []error{
-		dedupe.ErrConflict, dedupe.ErrRefused, dedupe.ErrTooLarge, dedupe.ErrRejected,
-		dedupe.ErrSetup, dedupe.ErrNewerSchema, dedupe.ErrDamaged,
+		store.ErrConflict, dedupe.ErrRefused, store.ErrTooLarge, store.ErrRejected,
+		dedupe.ErrSetup, store.ErrNewerSchema, store.ErrDamaged,
 	} {
 		if errors.Is(err, answer) {
 			return true

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -28,19 +29,19 @@ func (s *counted) err(call string) error {
 	return nil
 }
 
-func (s *counted) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (s *counted) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	s.loads.Add(1)
 	if err := s.err("load"); err != nil {
-		return dedupe.Record{}, err
+		return store.Record{}, err
 	}
 	return s.Store.Load(ctx, key)
 }
 
 func (s *counted) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if err := s.err("swap"); err != nil {
-		return dedupe.Record{}, err
+		return store.Record{}, err
 	}
 	cur, err := s.Store.Swap(ctx, key, expect, next)
 	if err == nil {
@@ -49,13 +50,13 @@ func (s *counted) Swap(
 	return cur, err
 }
 
-func (s *counted) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+func (s *counted) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	call := "scan"
 	if q.Attention {
 		call, q.Limit = "troubled", min(q.Limit, 3) // short pages
 	}
 	if err := s.err(call); err != nil {
-		return dedupe.Listing{}, err
+		return store.Listing{}, err
 	}
 	return s.Store.List(ctx, q)
 }
@@ -80,21 +81,21 @@ type longList struct {
 
 const listedRecords = 12_500
 
-func (s longList) Load(_ context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (s longList) Load(_ context.Context, key dedupe.Key) (store.Record, error) {
 	s.loads.Add(1)
-	return dedupe.Record{
-		Schema: dedupe.SchemaVersion, Key: key, State: dedupe.StateReleased,
-		NeedsAttention: dedupe.AttentionExhausted, AttentionAt: s.at,
+	return store.Record{
+		Schema: store.SchemaVersion, Key: key, State: store.StateReleased,
+		NeedsAttention: store.AttentionExhausted, AttentionAt: s.at,
 	}, nil
 }
 
-func (s longList) List(ctx context.Context, q dedupe.Query) (got dedupe.Listing, err error) {
+func (s longList) List(ctx context.Context, q store.Query) (got store.Listing, err error) {
 	if !q.Attention {
 		return s.counted.List(ctx, q)
 	}
 	first, _ := strconv.Atoi(q.Page)
 	for i := first; i < min(first+q.Limit, listedRecords); i++ {
-		got.Records = append(got.Records, dedupe.Record{Key: keyOf(i), AttentionAt: s.at})
+		got.Records = append(got.Records, store.Record{Key: keyOf(i), AttentionAt: s.at})
 	}
 	if first+q.Limit < listedRecords {
 		got.Next = strconv.Itoa(first + q.Limit)
@@ -103,7 +104,7 @@ func (s longList) List(ctx context.Context, q dedupe.Query) (got dedupe.Listing,
 }
 
 // bare lists nothing.
-type bare struct{ dedupe.Store }
+type bare struct{ store.Store }
 
 // faultySegment panics when one of its segments is looked through.
 type faultySegment struct {
@@ -112,7 +113,7 @@ type faultySegment struct {
 	segment int
 }
 
-func (s *faultySegment) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+func (s *faultySegment) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	if !q.Attention && q.Segment == s.segment {
 		panic("a fault of the store")
 	}

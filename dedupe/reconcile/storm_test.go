@@ -13,7 +13,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -96,11 +99,11 @@ func (s *storm) check(seed uint64) {
 	l := s.ledger()
 	for id := range stormOperations {
 		state := s.deliver(l, id)
-		for tries := 0; tries < 20 && state != dedupe.StateCompleted; tries++ {
+		for tries := 0; tries < 20 && state != store.StateCompleted; tries++ {
 			time.Sleep(10 * time.Minute)
 			state = s.deliver(l, id)
 		}
-		if got := s.sentOf(id); state != dedupe.StateCompleted || len(got) != 1 {
+		if got := s.sentOf(id); state != store.StateCompleted || len(got) != 1 {
 			s.t.Errorf("seed %d, %v: operation %d ends %v and sent %v, want it completed, and one message",
 				seed, s.mode, id, state, got)
 		}
@@ -163,28 +166,28 @@ func (s *storm) reconciler() reconcile.Reconciler {
 }
 
 // deliver is one delivery of an operation's message.
-func (s *storm) deliver(l *dedupe.Ledger, id int) dedupe.State {
-	a, err := l.Claim(s.t.Context(), dedupe.Request{Key: keyOf(id), Digest: "v1:same"})
+func (s *storm) deliver(l *dedupe.Ledger, id int) store.State {
+	a, err := ledgertest.Engine(l).Claim(s.t.Context(), engine.Request{Key: keyOf(id), Digest: "v1:same"})
 	if err != nil {
-		return dedupe.StateAbsent
+		return store.StateAbsent
 	}
 	rec := a.Record
 	if a.Operation != nil {
 		gone := make(chan struct{})
-		set := a.Operation.Run(s.t.Context(),
-			s.handler(sync.OnceFunc(func() { close(gone) })), dedupe.RunOptions{Abandon: gone})
+		set := ledgertest.RunUntil(s.t.Context(), a.Operation,
+			s.handler(sync.OnceFunc(func() { close(gone) })), gone)
 		if rec = set.Record; set.Err != nil || !s.store.isFair() && s.dice.n(4) == 0 { // or it dies before it can send
-			return dedupe.StateAbsent
+			return store.StateAbsent
 		}
 	}
 	if rec.Undispatched() {
-		_, _ = l.Dispatch(s.t.Context(), rec, a.Operation == nil)
+		_, _ = ledgertest.Engine(l).Dispatch(s.t.Context(), rec, a.Operation == nil)
 	}
 	return rec.State
 }
 
 // handler pays, unless its worker dies, fails or sleeps.
-func (s *storm) handler(die func()) dedupe.Handler {
+func (s *storm) handler(die func()) ledgertest.Handler {
 	const beforeMark, afterMark, pauses, afterPayment, noAnswer, well = 0, 1, 4, 5, 6, 10
 	fate := s.dice.n(well)
 	if s.store.isFair() {
@@ -217,6 +220,6 @@ func (s *storm) handler(die func()) dedupe.Handler {
 		case noAnswer:
 			return dedupe.Result{}, errDown
 		}
-		return dedupe.JSONResult("paid"), nil
+		return engine.JSONResult("paid"), nil
 	}
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -19,8 +21,8 @@ import (
 func TestBackOffAndGivingUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store := memory.New()
-		l, w := newLedger(t, store, dedupe.Reconcile), &watch{}
+		records := memory.New()
+		l, w := newLedger(t, records, dedupe.Reconcile), &watch{}
 		dies(t, l, 1, begins(t, newBank(), false))
 		var at []time.Time
 		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
@@ -30,7 +32,7 @@ func TestBackOffAndGivingUp(t *testing.T) {
 		cfg := with(func(c *reconcile.Config) { c.GiveUp, c.Every, c.Observe = 10, time.Second, w.observe })
 		var stops []func()
 		for range 3 {
-			r := newRunner(t, newLedger(t, store, dedupe.Reconcile), by, cfg)
+			r := newRunner(t, newLedger(t, records, dedupe.Reconcile), by, cfg)
 			stops = append(stops, running(t, r))
 		}
 		time.Sleep(48 * time.Hour)
@@ -51,7 +53,7 @@ func TestBackOffAndGivingUp(t *testing.T) {
 			t.Errorf("told %d given up, %d still unknown; want 3, one by each runner, and 10",
 				w.of(reconcile.KindGivenUp), w.of(reconcile.KindStillUnknown))
 		}
-		found, err := l.List(t.Context(), dedupe.Query{Attention: true})
+		found, err := ledgertest.Engine(l).List(t.Context(), store.Query{Attention: true})
 		if err != nil || len(found.Records) != 1 {
 			t.Errorf("listed %v, %v; want it listed for people", found.Records, err)
 		}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -35,15 +37,16 @@ func TestTheQuestionWaitsForTheSettleTime(t *testing.T) {
 				var want time.Duration
 				if late == 0 {
 					want = 120 * time.Second
-					op.Run(t.Context(), func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
-						<-ctx.Done()
-						return dedupe.Result{}, ctx.Err()
-					}, dedupe.RunOptions{Abandon: gone})
+					ledgertest.RunUntil(t.Context(), op,
+						func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
+							<-ctx.Done()
+							return dedupe.Result{}, ctx.Err()
+						}, gone)
 				} else {
-					op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+					ledgertest.Run(t.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 						time.Sleep(late)
 						return dedupe.Result{}, context.DeadlineExceeded
-					}, dedupe.RunOptions{})
+					})
 					// The lease was renewed last at 60 s, so that it ends at 120 s, later than the owner's word.
 					want = 180 * time.Second
 				}
@@ -64,8 +67,8 @@ func TestTheQuestionWaitsForTheSettleTime(t *testing.T) {
 func TestHint(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store := &counted{Store: memory.New()}
-		l, b := newLedger(t, store, dedupe.Reconcile), newBank()
+		records := &counted{Store: memory.New()}
+		l, b := newLedger(t, records, dedupe.Reconcile), newBank()
 		dies(t, l, 1, begins(t, b, true))
 		time.Sleep(70 * time.Second)
 		claim(t, l, 1) // found abandoned
@@ -73,20 +76,20 @@ func TestHint(t *testing.T) {
 			with(func(c *reconcile.Config) { c.Every, c.ScanEvery = 24*time.Hour, reconcile.NeverScan }))
 		defer running(t, r)()
 		synctest.Wait() // the first reading of the list is over
-		store.loads.Store(0)
+		records.loads.Store(0)
 		for range 45 {
 			r.Hint(keyOf(1))
 			r.Hint(dedupe.Key{Operation: "another", ID: "k-1"})
 			time.Sleep(time.Second)
 		}
-		if got := stateOf(t, l, 1); got != dedupe.StateUnknown {
+		if got := stateOf(t, l, 1); got != store.StateUnknown {
 			t.Fatalf("%v before the settle time is over", got)
 		}
-		if n := store.loads.Load(); n > 2 { // this test's own, and at most one
+		if n := records.loads.Load(); n > 2 { // this test's own, and at most one
 			t.Errorf("%d reads for 90 hints", n)
 		}
 		time.Sleep(10 * time.Second)
-		if got := stateOf(t, l, 1); got != dedupe.StateCompleted {
+		if got := stateOf(t, l, 1); got != store.StateCompleted {
 			t.Errorf("%v, want completed", got)
 		}
 	})
@@ -115,7 +118,7 @@ func TestEnd(t *testing.T) {
 		<-asked
 		stop()
 		a, c := stateOf(t, l, "answered"), stateOf(t, l, "cancelled")
-		if a != dedupe.StateCompleted || c != dedupe.StateUnknown {
+		if a != store.StateCompleted || c != store.StateUnknown {
 			t.Errorf("%v and %v, want completed and unknown", a, c)
 		}
 	})

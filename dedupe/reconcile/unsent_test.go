@@ -11,6 +11,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -36,10 +38,10 @@ func TestWhatCannotBeSent(t *testing.T) {
 						return c.err
 					})),
 				})
-				claim(t, l, 1).Operation.Run(t.Context(),
+				ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 					func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 						return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
-					}, dedupe.RunOptions{})
+					})
 				if c.lost {
 					loseOutgoing(t, store, keyOf(1))
 				}
@@ -64,15 +66,15 @@ func TestWhatCannotBeSent(t *testing.T) {
 	}
 }
 
-func loseOutgoing(t *testing.T, store dedupe.Store, key dedupe.Key) {
+func loseOutgoing(t *testing.T, records store.Store, key dedupe.Key) {
 	t.Helper()
-	rec, err := store.Load(t.Context(), key)
+	rec, err := records.Load(t.Context(), key)
 	if err != nil {
 		t.Fatal(err)
 	}
 	was := rec.Revision
 	rec.Revision, rec.Result.Outgoing = "lost", nil
-	if _, err := store.Swap(t.Context(), key, dedupe.AtRevision(was), rec); err != nil {
+	if _, err := records.Swap(t.Context(), key, store.AtRevision(was), rec); err != nil {
 		t.Fatal(err)
 	}
 }

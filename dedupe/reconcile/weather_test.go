@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -50,32 +51,32 @@ func (w *weather) isFair() bool {
 	return w.fair
 }
 
-// Load implements [dedupe.Store].
-func (w *weather) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+// Load implements [store.Store].
+func (w *weather) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	if !w.isFair() && w.dice.n(30) == 0 {
-		return dedupe.Record{}, errDown
+		return store.Record{}, errDown
 	}
 	return w.Store.Load(ctx, key)
 }
 
-// Swap implements [dedupe.Store].
+// Swap implements [store.Store].
 func (w *weather) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	next = next.Clone()
-	lands := func() (dedupe.Record, error) { return w.Store.Swap(context.WithoutCancel(ctx), key, expect, next) }
+	lands := func() (store.Record, error) { return w.Store.Swap(context.WithoutCancel(ctx), key, expect, next) }
 	if w.isFair() {
 		return lands()
 	}
 	switch w.dice.n(30) {
 	case 0: // never arrives
-		return dedupe.Record{}, errDown
+		return store.Record{}, errDown
 	case 1, 2: // the answer is lost
 		_, _ = lands()
-		return dedupe.Record{}, errDown
+		return store.Record{}, errDown
 	case 3, 4: // arrives when nobody waits any more
 		time.AfterFunc(w.dice.seconds(300), func() { _, _ = lands() })
-		return dedupe.Record{}, errDown
+		return store.Record{}, errDown
 	case 5, 6: // the answer takes longer than a lease, perhaps
 		current, err := lands()
 		t := time.NewTimer(w.dice.seconds(100))
@@ -84,7 +85,7 @@ func (w *weather) Swap(
 		case <-t.C:
 			return current, err
 		case <-ctx.Done():
-			return dedupe.Record{}, ctx.Err()
+			return store.Record{}, ctx.Err()
 		}
 	}
 	return lands()

@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A BlobStore stores bodies that are too large for a record: see store/s3blob. Both methods are safe for concurrent
@@ -43,7 +45,7 @@ func digestOf(b []byte) []byte {
 
 // blobExpiry is a day after the record's expiry. If the completion is written more than a day late, the blob may expire
 // first. Duplicates are then still recognised, but their result is Unavailable.
-func blobExpiry(l *dedupe.Ledger, rec dedupe.Record) time.Time {
+func blobExpiry(l *engine.Ledger, rec store.Record) time.Time {
 	if rec.Generation > 0 {
 		return time.Time{} // Such a record never expires.
 	}
@@ -55,7 +57,7 @@ func (k *Keeper) putBlob(ctx context.Context, id string, data []byte, expires ti
 	backoff := retry.Backoff{Base: 100 * time.Millisecond, Top: 5 * time.Second}
 	for {
 		err := guard.Readable(k.cfg.Blobs.Put(ctx, id, data, expires))
-		if err == nil || errors.Is(err, dedupe.ErrTooLarge) || !retry.Sleep(ctx, backoff.Next()) {
+		if err == nil || errors.Is(err, store.ErrTooLarge) || !retry.Sleep(ctx, backoff.Next()) {
 			return err
 		}
 	}
@@ -63,7 +65,7 @@ func (k *Keeper) putBlob(ctx context.Context, id string, data []byte, expires ti
 
 // getBlob fills in the body. If the blob is missing or damaged, it marks the result Unavailable.
 func (k *Keeper) getBlob(
-	ctx context.Context, l *dedupe.Ledger, key dedupe.Key, res dedupe.Result,
+	ctx context.Context, l *engine.Ledger, key dedupe.Key, res dedupe.Result,
 ) (dedupe.Result, error) {
 	if k.cfg.Blobs == nil {
 		return res, fmt.Errorf("%w: the result is in a blob store: set results.Config.Blobs", dedupe.ErrSetup)

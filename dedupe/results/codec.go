@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Codec encrypts and authenticates the bodies of results and outgoing messages. Its methods must be safe for
@@ -71,7 +73,7 @@ func (k *Keeper) DecodeMessage(ctx context.Context, key dedupe.Key, n int, o *de
 }
 
 // LosesSeal reports whether rec has a sealed result, and l has no [Keeper] with a Codec to seal a replacement.
-func LosesSeal(l *dedupe.Ledger, rec dedupe.Record) bool {
+func LosesSeal(l *engine.Ledger, rec store.Record) bool {
 	k, ok := l.Config().Results.(*Keeper)
 	return rec.Result != nil && sealed(rec.Result.Encoding) && (!ok || k.cfg.Codec == nil)
 }

@@ -8,6 +8,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestSEC04_ForgedMessagesAreNotSent(t *testing.T) {
@@ -29,7 +32,7 @@ func TestSEC04_ForgedMessagesAreNotSent(t *testing.T) {
 		office, l := sealing(t)
 		rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails", "books"))
 		forge(rec.Result.Outgoing)
-		if _, err := l.Dispatch(t.Context(), rec, true); err == nil || len(office.Sent) > 0 {
+		if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, true); err == nil || len(office.Sent) > 0 {
 			t.Errorf("%s: got %v and sent %v, want an error and nothing sent", name, err, office.Sent)
 		}
 	}
@@ -38,14 +41,14 @@ func TestSEC04_ForgedMessagesAreNotSent(t *testing.T) {
 func TestSEC04_ForgedResultsAreNotReplayed(t *testing.T) {
 	t.Parallel()
 	location := map[string]string{"Location": "mallory"}
-	for name, forge := range map[string]func(r *dedupe.Record){
-		"unsealed":         func(r *dedupe.Record) { r.Result.Encoding = "" },
-		"a message's body": func(r *dedupe.Record) { r.Result.Body = r.Result.Outgoing[0].Body },
-		"another record":   func(r *dedupe.Record) { r.Key.Tenant = "mallory" },
-		"status":           func(r *dedupe.Record) { r.Result.Status = 402 },
-		"content type":     func(r *dedupe.Record) { r.Result.ContentType = "text/html" },
-		"header":           func(r *dedupe.Record) { r.Result.Headers = location },
-		"header alone":     func(r *dedupe.Record) { r.Result = &dedupe.Result{Headers: location} },
+	for name, forge := range map[string]func(r *store.Record){
+		"unsealed":         func(r *store.Record) { r.Result.Encoding = "" },
+		"a message's body": func(r *store.Record) { r.Result.Body = r.Result.Outgoing[0].Body },
+		"another record":   func(r *store.Record) { r.Key.Tenant = "mallory" },
+		"status":           func(r *store.Record) { r.Result.Status = 402 },
+		"content type":     func(r *store.Record) { r.Result.ContentType = "text/html" },
+		"header":           func(r *store.Record) { r.Result.Headers = location },
+		"header alone":     func(r *store.Record) { r.Result = &dedupe.Result{Headers: location} },
 	} {
 		_, l := sealing(t)
 		rec := completing(t, l, dedupe.Result{Body: []byte("IBAN")}, sendingTo(t, "mails"))
@@ -68,7 +71,8 @@ func TestSEC04_NilBodiesSurviveSealing(t *testing.T) {
 	if res := replayedResult(t, l, rec); res.Body != nil || res.Headers["Location"] != "/1" {
 		t.Errorf("got %+v, want the header and no body", res)
 	}
-	if _, err := l.Dispatch(t.Context(), rec, false); err != nil || office.Sent[0].Messages[0].Body != nil {
+	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); err != nil ||
+		office.Sent[0].Messages[0].Body != nil {
 		t.Errorf("got %v and sent %v, want a nil body", err, office.Sent)
 	}
 }
@@ -103,7 +107,8 @@ func TestLedgerWithoutKeeperHandsOutNothingEncoded(t *testing.T) {
 		if res, err := bare.Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) || res.Body != nil {
 			t.Errorf("%s result: got %d bytes and %v, want only ErrSetup", name, len(res.Body), err)
 		}
-		if _, err := bare.Dispatch(t.Context(), rec, true); !errors.Is(err, dedupe.ErrSetup) || len(office.Sent) > 0 {
+		if _, err := ledgertest.Engine(bare).Dispatch(t.Context(), rec, true); !errors.Is(err, dedupe.ErrSetup) ||
+			len(office.Sent) > 0 {
 			t.Errorf("%s message: got %d sent and %v, want only ErrSetup", name, len(office.Sent), err)
 		}
 	}
@@ -113,14 +118,14 @@ func TestLedgerWithoutKeeperHandsOutNothingEncoded(t *testing.T) {
 func TestFaultyKeeperStoresNothingInClear(t *testing.T) {
 	t.Parallel()
 	cfg := (&postOffice{}).Config(dedupe.Rerun)
-	cfg.Results = struct{ dedupe.Keeper }{}
+	cfg.Results = struct{ engine.Keeper }{}
 	l := newLedger(t, newRegister(), cfg)
 	rec := completing(t, l, dedupe.Result{Body: []byte("secret")}, func(op *dedupe.Operation) {
 		if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: "mails"}); !errors.Is(err, dedupe.ErrSetup) {
 			t.Errorf("send: got %v, want ErrSetup", err)
 		}
 	})
-	if rec.Result.Omitted != dedupe.OmittedNotKept || rec.Result.Body != nil {
+	if rec.Result.Omitted != store.OmittedNotKept || rec.Result.Body != nil {
 		t.Errorf("got %+v, want the body left out", rec.Result)
 	}
 }

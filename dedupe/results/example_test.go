@@ -7,14 +7,16 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
 // An export runs once. Its download link is never stored, so a duplicate gets a fresh one.
 func Example() {
 	keeper, err := results.New(results.Config{
-		Regenerate: func(_ context.Context, rec dedupe.Record) (dedupe.Result, error) {
-			return dedupe.JSONResult("a fresh link to " + rec.Key.ID), nil
+		Regenerate: func(_ context.Context, rec store.Record) (dedupe.Result, error) {
+			return engine.JSONResult("a fresh link to " + rec.Key.ID), nil
 		},
 	})
 	if err != nil {
@@ -25,7 +27,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	export := func(_ context.Context, op *dedupe.Operation) (string, error) {
-		results.Replay(op, dedupe.ReplayRegenerated)
+		results.Replay(op, store.ReplayRegenerated)
 		return "the first link to " + op.Key().ID, nil
 	}
 	key := dedupe.Key{Operation: "export", ID: "report-17"}

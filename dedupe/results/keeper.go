@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/store"
 )
 
 // OmittedNotSealed is the [dedupe.Result].Omitted of a body that the codec failed to seal.
@@ -25,7 +27,7 @@ type Config struct {
 	AcceptUnsealed bool
 	// Regenerate makes a fresh result for a duplicate: see [Replay] and [ValidUntil]. Use rec.Key to find your business
 	// record. An error goes to the caller that asked for the result. Default: the duplicate gets no body.
-	Regenerate func(ctx context.Context, rec dedupe.Record) (dedupe.Result, error)
+	Regenerate func(ctx context.Context, rec store.Record) (dedupe.Result, error)
 }
 
 // A Keeper is the value for [dedupe.Config].Results. It is safe for concurrent use.
@@ -42,9 +44,9 @@ func New(cfg Config) (*Keeper, error) {
 	return &Keeper{cfg: cfg}, nil
 }
 
-// Keep implements [dedupe.Keeper].
+// Keep is for the ledger. It returns res as it is to be stored.
 func (k *Keeper) Keep(
-	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, writer string, res dedupe.Result,
+	ctx context.Context, l *engine.Ledger, rec store.Record, writer string, res dedupe.Result,
 ) (dedupe.Result, error) {
 	cfg := l.Config()
 	if k.cfg.Codec == nil && (k.cfg.Blobs == nil || len(res.Body) <= cfg.MaxResult) {
@@ -82,12 +84,12 @@ func (k *Keeper) encodes(res dedupe.Result) bool {
 	return res.Body != nil || k.cfg.Codec != nil && len(res.Headers) > 0
 }
 
-// Fetch implements [dedupe.Keeper].
+// Fetch is for the ledger. It is the inverse of Keep.
 func (k *Keeper) Fetch(
-	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, res dedupe.Result,
+	ctx context.Context, l *engine.Ledger, rec store.Record, res dedupe.Result,
 ) (_ dedupe.Result, err error) {
 	expired := !res.ValidUntil.IsZero() && !l.Now().Before(res.ValidUntil)
-	if k.cfg.Regenerate != nil && (expired || res.Replay == dedupe.ReplayRegenerated) {
+	if k.cfg.Regenerate != nil && (expired || res.Replay == store.ReplayRegenerated) {
 		return k.regenerate(ctx, rec.Clone())
 	}
 	if res.Blob != "" {
@@ -101,7 +103,7 @@ func (k *Keeper) Fetch(
 	return res, err
 }
 
-func (k *Keeper) regenerate(ctx context.Context, rec dedupe.Record) (res dedupe.Result, err error) {
+func (k *Keeper) regenerate(ctx context.Context, rec store.Record) (res dedupe.Result, err error) {
 	if err = guard.Err(func() (err error) { res, err = k.cfg.Regenerate(ctx, rec); return err }); err != nil {
 		return dedupe.Result{}, fmt.Errorf("regenerating the result: %w", err)
 	}
@@ -110,12 +112,12 @@ func (k *Keeper) regenerate(ctx context.Context, rec dedupe.Record) (res dedupe.
 
 // Replay sets what duplicates of the operation get. It is for handlers that do not return a [dedupe.Result].
 // Call it before the handler returns.
-func Replay(op *dedupe.Operation, r dedupe.Replay) {
-	_ = op.Finish(func(_ dedupe.Record, res *dedupe.Result) { res.Replay = r })
+func Replay(op *dedupe.Operation, r store.Replay) {
+	_ = (*engine.Operation)(op).Amend(func(_ store.Record, res *dedupe.Result) { res.Replay = r })
 }
 
 // ValidUntil sets when the operation's result expires. Later duplicates get a regenerated result, or no body.
 // Call it before the handler returns.
 func ValidUntil(op *dedupe.Operation, t time.Time) {
-	_ = op.Finish(func(_ dedupe.Record, res *dedupe.Result) { res.ValidUntil = t })
+	_ = (*engine.Operation)(op).Amend(func(_ store.Record, res *dedupe.Result) { res.ValidUntil = t })
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Whatever is done to a body on its way, a duplicate gets back what was returned.
@@ -72,12 +74,12 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 		body []byte
 		want string
 	}{
-		"no blob store": {dedupe.Config{}, big, dedupe.OmittedTooLarge},
+		"no blob store": {dedupe.Config{}, big, store.OmittedTooLarge},
 		"blob store down": {
-			dedupe.Config{Results: keeper(t, results.Config{Blobs: &blobs{Down: broken}})}, big, dedupe.OmittedNotKept,
+			dedupe.Config{Results: keeper(t, results.Config{Blobs: &blobs{Down: broken}})}, big, store.OmittedNotKept,
 		},
 		"blob store panics": {
-			dedupe.Config{Results: keeper(t, results.Config{Blobs: panicking{}})}, big, dedupe.OmittedNotKept,
+			dedupe.Config{Results: keeper(t, results.Config{Blobs: panicking{}})}, big, store.OmittedNotKept,
 		},
 		"codec fails": {
 			dedupe.Config{Results: keeper(t, results.Config{Codec: xor{Fail: broken}})},
@@ -142,14 +144,14 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 		},
 		"throttled for a time": {20 * time.Second, errStore, false, "", 30 * time.Second},
 		"refused for good": {
-			time.Hour, fmt.Errorf("%w: AccessDenied", dedupe.ErrSetup), false, dedupe.OmittedNotKept, 30 * time.Second,
+			time.Hour, fmt.Errorf("%w: AccessDenied", dedupe.ErrSetup), false, store.OmittedNotKept, 30 * time.Second,
 		},
 		"throttled while it stops": {300 * time.Millisecond, errStore, true, "", 2500 * time.Millisecond},
 		"throttled, and the end came": {
-			20 * time.Second, errStore, true, dedupe.OmittedNotKept, 2500 * time.Millisecond,
+			20 * time.Second, errStore, true, store.OmittedNotKept, 2500 * time.Millisecond,
 		},
 		"too large for it": {
-			time.Hour, fmt.Errorf("%w: EntityTooLarge", dedupe.ErrTooLarge), false, dedupe.OmittedTooLarge, 0,
+			time.Hour, fmt.Errorf("%w: EntityTooLarge", store.ErrTooLarge), false, store.OmittedTooLarge, 0,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -167,15 +169,15 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 				ctx, stop := context.WithCancel(t.Context())
 				defer stop()
 				started := time.Now()
-				s := claim(t, l, bodyA).Operation.Run(ctx,
+				s := ledgertest.Run(ctx, claim(t, l, bodyA).Operation,
 					func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 						if c.stops {
 							stop()
 						}
 						return dedupe.Result{Body: []byte(incompressible(1000))}, nil
-					}, dedupe.RunOptions{})
+					})
 				took := time.Since(started)
-				if s.State != dedupe.StateCompleted || s.Record.Result.Omitted != c.want ||
+				if s.State != store.StateCompleted || s.Record.Result.Omitted != c.want ||
 					(s.Record.Result.Blob != "") != (c.want == "") {
 					t.Errorf("after %v: %v, stored %+v, want it omitted as %q", took, s.State, s.Record.Result, c.want)
 				}
@@ -257,12 +259,12 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 // all the same.
 func TestLIF22_ReplayPolicies(t *testing.T) {
 	t.Parallel()
-	fresh := func(_ context.Context, rec dedupe.Record) (dedupe.Result, error) {
+	fresh := func(_ context.Context, rec store.Record) (dedupe.Result, error) {
 		return dedupe.Result{Status: rec.Result.Status, Body: []byte("anew for " + rec.Key.ID)}, nil
 	}
 	for name, c := range map[string]struct {
 		set        func(*dedupe.Operation)
-		regenerate func(context.Context, dedupe.Record) (dedupe.Result, error)
+		regenerate func(context.Context, store.Record) (dedupe.Result, error)
 		at         map[time.Duration]string // what a duplicate gets then; in brackets: why nothing
 		stored     bool
 	}{
@@ -283,13 +285,13 @@ func TestLIF22_ReplayPolicies(t *testing.T) {
 			true,
 		},
 		"regenerated": {
-			replay(dedupe.ReplayRegenerated), fresh, map[time.Duration]string{0: "anew for refund-4711"}, false,
+			replay(store.ReplayRegenerated), fresh, map[time.Duration]string{0: "anew for refund-4711"}, false,
 		},
 		"regenerated, no hook": {
-			replay(dedupe.ReplayRegenerated), nil, map[time.Duration]string{0: "(not_regenerated)"}, false,
+			replay(store.ReplayRegenerated), nil, map[time.Duration]string{0: "(not_regenerated)"}, false,
 		},
 		"never": {
-			replay(dedupe.ReplayNever), fresh, map[time.Duration]string{0: "(not_replayable)"}, false,
+			replay(store.ReplayNever), fresh, map[time.Duration]string{0: "(not_replayable)"}, false,
 		},
 		"a policy that is none": {replay("nevr"), fresh, map[time.Duration]string{0: "(not_replayable)"}, false},
 	} {
@@ -330,14 +332,14 @@ func TestLIF22_ReplayPolicies(t *testing.T) {
 // An error in making it anew goes to whoever asked, and changes nothing.
 func TestRegenerateFails(t *testing.T) {
 	t.Parallel()
-	for name, f := range map[string]func(context.Context, dedupe.Record) (dedupe.Result, error){
-		"error": func(context.Context, dedupe.Record) (dedupe.Result, error) { return dedupe.Result{}, errStore },
-		"panic": func(context.Context, dedupe.Record) (dedupe.Result, error) { panic("boom") },
+	for name, f := range map[string]func(context.Context, store.Record) (dedupe.Result, error){
+		"error": func(context.Context, store.Record) (dedupe.Result, error) { return dedupe.Result{}, errStore },
+		"panic": func(context.Context, store.Record) (dedupe.Result, error) { panic("boom") },
 	} {
 		l := newLedger(t, newRegister(), dedupe.Config{
 			OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Regenerate: f}),
 		})
-		rec := completing(t, l, dedupe.Result{Body: []byte("url")}, replay(dedupe.ReplayRegenerated))
+		rec := completing(t, l, dedupe.Result{Body: []byte("url")}, replay(store.ReplayRegenerated))
 		if _, err := l.Result(t.Context(), rec); err == nil {
 			t.Errorf("%s: no error", name)
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 const bodyA = ledgertest.Body
@@ -23,7 +24,7 @@ func validFor(d time.Duration) func(*dedupe.Operation) {
 	return func(op *dedupe.Operation) { results.ValidUntil(op, time.Now().Add(d)) }
 }
 
-func replay(r dedupe.Replay) func(*dedupe.Operation) {
+func replay(r store.Replay) func(*dedupe.Operation) {
 	return func(op *dedupe.Operation) { results.Replay(op, r) }
 }
 

@@ -14,6 +14,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Codecs and blob stores that misbehave cost the result, never the completion, and leave no renewal behind.
@@ -71,24 +73,25 @@ func TestWhatHangsIsBounded(t *testing.T) {
 			MaxResult: 10, Logger: slog.New(slog.DiscardHandler),
 		})
 		omitted := func(id, body string) string {
-			reply, err := l.Request(dedupe.Key{Operation: "refund", ID: id}, []byte("1"))
+			reply, err := ledgertest.Engine(l).Request(dedupe.Key{Operation: "refund", ID: id}, []byte("1"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			a, err := l.Claim(t.Context(), reply)
+			a, err := ledgertest.Engine(l).Claim(t.Context(), reply)
 			if err != nil {
 				t.Fatal(err)
 			}
-			s := a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-				return dedupe.Result{Body: []byte(body)}, nil
-			}, dedupe.RunOptions{})
-			if s.State != dedupe.StateCompleted {
+			s := ledgertest.Run(t.Context(), a.Operation,
+				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+					return dedupe.Result{Body: []byte(body)}, nil
+				})
+			if s.State != store.StateCompleted {
 				t.Fatalf("got %v, %v; want it completed", s.State, s.Err)
 			}
 			return s.Record.Result.Omitted
 		}
 		for i := range 200 {
-			if got := omitted(fmt.Sprint("large-", i), "a body of more than ten bytes"); got != dedupe.OmittedNotKept {
+			if got := omitted(fmt.Sprint("large-", i), "a body of more than ten bytes"); got != store.OmittedNotKept {
 				t.Fatalf("%d: omitted %q, want it not kept", i, got)
 			}
 		}
@@ -114,18 +117,18 @@ func TestAnswerSurvivesWhatKeepsResults(t *testing.T) {
 			MaxResult: 10, Logger: slog.New(slog.DiscardHandler),
 		})
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-		c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		_, err = c.Resolve(ctx, dedupe.StateCompleted,
+		_, err = c.Resolve(ctx, store.StateCompleted,
 			&dedupe.Result{Body: []byte("a body of more than ten bytes")}, "found")
 		if err != nil {
 			t.Error(err)
 		}
-		if rec := reg.Get(key); rec.State != dedupe.StateCompleted || rec.Result.Omitted == "" || ctx.Err() != nil {
+		if rec := reg.Get(key); rec.State != store.StateCompleted || rec.Result.Omitted == "" || ctx.Err() != nil {
 			t.Errorf("got %v with %+v, want completed without a body, in time", rec.State, rec.Result)
 		}
 	})

@@ -14,6 +14,7 @@ import (
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -28,7 +29,7 @@ func main() {
 	log.Fatal((&http.Server{Addr: *addr, Handler: mux, ReadTimeout: time.Minute}).ListenAndServe())
 }
 
-func routes(store dedupe.Store) (http.Handler, error) {
+func routes(store store.Store) (http.Handler, error) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /unprotected/payments", pay)
 

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/examples/checkout/internal/demo"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -54,7 +55,7 @@ func runAPI(ctx context.Context, env demo.Env) error {
 	return demo.Serve(ctx, mux)
 }
 
-func newEdge(env demo.Env, store dedupe.Store, sender outbox.Sender) (*edge.Edge, error) {
+func newEdge(env demo.Env, store store.Store, sender outbox.Sender) (*edge.Edge, error) {
 	return edge.New(store, edge.Config{
 		Tenant: demo.Customer, // Use your own authentication.
 		Ledger: env.QuickLedger(dedupe.Config{
@@ -100,12 +101,12 @@ func (a api) payment(ctx context.Context, key dedupe.Key) (Payment, error) {
 	switch rec, err := a.ledger.Load(ctx, key); {
 	case err != nil:
 		return Payment{}, err
-	case rec.State == dedupe.StateCompleted:
+	case rec.State == store.StateCompleted:
 		result, err := a.ledger.Result(ctx, rec)
 		return Payment{Status: "paid", Receipt: result.Body}, err
-	case rec.State == dedupe.StateFailed:
+	case rec.State == store.StateFailed:
 		return Payment{Status: "failed"}, nil
-	case rec.State == dedupe.StateUnknown:
+	case rec.State == store.StateUnknown:
 		return Payment{Status: "confirming"}, nil
 	}
 	return Payment{Status: "pending"}, nil

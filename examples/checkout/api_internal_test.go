@@ -12,6 +12,7 @@ import (
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/examples/checkout/internal/demo"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -25,8 +26,8 @@ func TestOrderIsRefusedAfterACrashOfTheAPI(t *testing.T) {
 		}
 		const order = `{"item":"tea"}`
 		key := dedupe.Key{Tenant: "ann", Operation: operationAccept, ID: "order-1"}
-		crashed, requestErr := e.Ledger().EdgeRequest(key, http.MethodPost, "/", []byte(order))
-		_, err = e.Ledger().Claim(t.Context(), crashed)
+		crashed, requestErr := ledgertest.Engine(e.Ledger()).EdgeRequest(key, http.MethodPost, "/", []byte(order))
+		_, err = ledgertest.Engine(e.Ledger()).Claim(t.Context(), crashed)
 		if err := errors.Join(requestErr, err); err != nil {
 			t.Fatal(err)
 		}

@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 func openConsole(ctx context.Context, n *night, stdout io.Writer) error {
@@ -25,7 +25,7 @@ func openConsole(ctx context.Context, n *night, stdout io.Writer) error {
 		Desk:  n.desk,
 		Scope: operator.Scope{Operation: "refund"},
 		Who:   func(*http.Request) (console.Person, error) { return you, nil }, // Serve's token keeps others out.
-		Links: func(dedupe.Record) []console.Link {
+		Links: func(store.Record) []console.Link {
 			return []console.Link{{Text: "Open the provider's dashboard", URL: dashboard.URL}}
 		},
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -71,7 +72,7 @@ func run(ctx context.Context, out io.Writer) error {
 }
 
 // ledger returns a ledger that seals its results.
-func ledger(store dedupe.Store, seal string, keys map[string][]byte) (*dedupe.Ledger, error) {
+func ledger(store store.Store, seal string, keys map[string][]byte) (*dedupe.Ledger, error) {
 	codec, err := newCodec(seal, keys)
 	if err != nil {
 		return nil, err
@@ -95,7 +96,7 @@ func answer(ctx context.Context, out io.Writer, what string, l *dedupe.Ledger, k
 }
 
 // show prints the stored data.
-func show(ctx context.Context, out io.Writer, store dedupe.Store, key dedupe.Key) error {
+func show(ctx context.Context, out io.Writer, store store.Store, key dedupe.Key) error {
 	rec, err := store.Load(ctx, key)
 	if err != nil {
 		return err

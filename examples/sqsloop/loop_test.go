@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 const (
@@ -80,7 +81,7 @@ func TestUSR24_LoopNeverRepeatsAnUnknownRefund(t *testing.T) {
 
 		rec, err := r.ledger.Load(t.Context(), dedupe.Key{Operation: "refund", ID: "k"})
 		r.must(err)
-		_, err = operator.Resolve(t.Context(), r.ledger, rec, "ann", "paid", dedupe.StateCompleted, nil)
+		_, err = operator.Resolve(t.Context(), r.ledger, rec, "ann", "paid", store.StateCompleted, nil)
 		r.must(err)
 		r.send("k", body)
 		r.work(time.Minute)

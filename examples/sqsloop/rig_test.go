@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -24,7 +25,7 @@ type rig struct {
 
 	t           *testing.T
 	server      *awstest.Server
-	store       dedupe.Store
+	store       store.Store
 	suffix      string // of the queues' names
 	failure     error  // of the provider
 	sent, calls int

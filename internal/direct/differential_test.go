@@ -14,9 +14,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/directtest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -127,7 +127,7 @@ func TestBothPathsTreatEveryResponseAlike(t *testing.T) {
 func TestRetryAfterALostResponseMeetsItsOwnRevision(t *testing.T) {
 	t.Parallel()
 	got := wantSame(t, callers["put"], func(s *server) { s.script = []fault{faults["lost"], faults["refusal"]} })
-	if !regexp.MustCompile(`(?s:attempt=2.*)Revision:r1.*` + dedupe.ErrConflict.Error()).MatchString(got) {
+	if !regexp.MustCompile(`(?s:attempt=2.*)Revision:r1.*` + store.ErrConflict.Error()).MatchString(got) {
 		t.Errorf("got %s, want a second attempt and a conflict with revision r1", got)
 	}
 }

@@ -23,6 +23,7 @@ import (
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -180,10 +181,10 @@ func typesOf(err error) string {
 	return names
 }
 
-func claim(ctx context.Context, store *dynamo.Store) (dedupe.Record, error) {
-	rec := dedupe.Record{
-		Key: dedupe.Key{Operation: "refund", ID: "k"}, Schema: dedupe.SchemaVersion,
-		State: dedupe.StateInProgress, Revision: "r1",
+func claim(ctx context.Context, records *dynamo.Store) (store.Record, error) {
+	rec := store.Record{
+		Key: dedupe.Key{Operation: "refund", ID: "k"}, Schema: store.SchemaVersion,
+		State: store.StateInProgress, Revision: "r1",
 	}
-	return store.Swap(ctx, rec.Key, dedupe.AbsentAt(time.Unix(1, 0)), rec)
+	return records.Swap(ctx, rec.Key, store.AbsentAt(time.Unix(1, 0)), rec)
 }

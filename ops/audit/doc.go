@@ -1,5 +1,5 @@
 // Package audit keeps a trail of what happened to operations: who claimed, finished, took over or overrode them, and
-// when. A trail is append-only and has its own retention, so it outlives the [dedupe.Record].
+// when. A trail is append-only and has its own retention, so it outlives the [store.Record].
 //
 //	file, err := audit.OpenFile("audit.jsonl", audit.FileConfig{})
 //	trail, err := audit.New(file, audit.Config{Logger: logger})

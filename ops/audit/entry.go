@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // EventDropped is the Event of an entry that marks missing entries. Either the buffer was full, or the sink refused an
@@ -84,7 +86,7 @@ func matters(o dedupe.Observation) bool {
 		return false
 	}
 	switch o.Event { // A repeat means that an earlier try landed. The trail has only that try's error.
-	case dedupe.Claim{}.Name(), dedupe.Renew{}.Name(), dedupe.Begin{}.Name(), dedupe.Dispatched{}.Name():
+	case rules.Claim{}.Name(), rules.Renew{}.Name(), rules.Begin{}.Name(), rules.Dispatched{}.Name():
 		return false
 	}
 	return true
@@ -121,11 +123,11 @@ func causeOf(err error) string {
 		err  error
 		name string
 	}{
-		{dedupe.ErrConflict, "conflict"},
+		{store.ErrConflict, "conflict"},
 		{dedupe.ErrSetup, "setup"},
-		{dedupe.ErrTooLarge, "too_large"},
-		{dedupe.ErrRejected, "rejected"},
-		{dedupe.ErrNewerSchema, "newer_schema"},
+		{store.ErrTooLarge, "too_large"},
+		{store.ErrRejected, "rejected"},
+		{store.ErrNewerSchema, "newer_schema"},
 		{context.DeadlineExceeded, "timeout"},
 		{context.Canceled, "canceled"},
 	} {

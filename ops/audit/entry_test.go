@@ -13,6 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/store"
 )
 
 // seen gives the entries that a trail makes of observations.
@@ -37,7 +38,7 @@ func TestEverythingAddsWhatChangesNothing(t *testing.T) {
 	down := errors.New("down")
 	still := func(event string, outcome dedupe.Outcome, err error) dedupe.Observation {
 		return dedupe.Observation{
-			Event: event, From: dedupe.StateInProgress, To: dedupe.StateInProgress, Outcome: outcome, Err: err,
+			Event: event, From: store.StateInProgress, To: store.StateInProgress, Outcome: outcome, Err: err,
 		}
 	}
 	with := func(change func(*dedupe.Observation)) dedupe.Observation {
@@ -102,9 +103,9 @@ func TestEverythingShowsAnsweredDuplicates(t *testing.T) {
 func TestEntrySaysWhyTheWriteIsOpenInOneWord(t *testing.T) {
 	t.Parallel()
 	for err, want := range map[error]string{
-		dedupe.ErrConflict: "conflict", dedupe.ErrSetup: "setup",
-		dedupe.ErrTooLarge: "too_large", dedupe.ErrRejected: "rejected",
-		dedupe.ErrNewerSchema: "newer_schema", context.DeadlineExceeded: "timeout", context.Canceled: "canceled",
+		store.ErrConflict: "conflict", dedupe.ErrSetup: "setup",
+		store.ErrTooLarge: "too_large", store.ErrRejected: "rejected",
+		store.ErrNewerSchema: "newer_schema", context.DeadlineExceeded: "timeout", context.Canceled: "canceled",
 		errors.New("result {iban: DE00} is bad"): "store",
 	} {
 		o := settled("k")

@@ -15,14 +15,15 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/store"
 )
 
 // settled is what the ledger tells of an operation that has been completed.
 func settled(id string) dedupe.Observation {
 	return dedupe.Observation{
 		Key:   dedupe.Key{Tenant: "acme", Operation: "refund", ID: id},
-		Event: "complete", From: dedupe.StateInProgress,
-		To: dedupe.StateCompleted, Outcome: dedupe.OutcomeApplied, Attempt: 1,
+		Event: "complete", From: store.StateInProgress,
+		To: store.StateCompleted, Outcome: dedupe.OutcomeApplied, Attempt: 1,
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
 )
@@ -120,7 +121,7 @@ func TestAnOperatorsDecisionIsInTheTrailAndRawKeysOnlyIfWanted(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := dedupe.Override{Action: dedupe.ActionRelease, Operator: "kim", Reason: "paid back", Resend: "ops"}
+		o := rules.Override{Action: rules.ActionRelease, Operator: "kim", Reason: "paid back", Resend: "ops"}
 		if _, err := operator.Override(t.Context(), l, rec, o); err != nil {
 			t.Fatal(err)
 		}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A bar is one column of the histogram, in the units of its SVG.
@@ -16,7 +16,7 @@ type bar struct {
 }
 
 // histogram shows how long the listed operations have waited.
-func histogram(waiting []dedupe.Record) []bar {
+func histogram(waiting []store.Record) []bar {
 	const pitch, height = 47, 48
 	if len(waiting) == 0 {
 		return nil

@@ -14,6 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A confirmation is an action on the rows that a form lists. Decisions and redrives both go from a preview, through a
@@ -34,7 +35,7 @@ type confirmation struct {
 // A step is the action on one row.
 type step struct {
 	Item          string // names the row as the person saw it
-	Before, After dedupe.Record
+	Before, After store.Record
 	Then          string
 	do            func(context.Context, operator.Actor) outcome
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Config holds the settings of a [Console]. With only Desk set, the console is read-only and serves only this machine.
@@ -33,7 +34,7 @@ type Config struct {
 	// Decide must approve it within an hour. SecondPerson needs Who.
 	SecondPerson bool
 	// Links returns links for an operation's page: to the provider, logs or a trace. It is called concurrently.
-	Links func(dedupe.Record) []Link
+	Links func(store.Record) []Link
 	// Logger is told of failed requests. Default: none.
 	Logger *slog.Logger
 }

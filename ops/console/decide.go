@@ -11,10 +11,11 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // itemOf names a record at the revision that a page shows.
-func itemOf(rec dedupe.Record) string { return rec.Revision + " " + rec.Key.StoreID() }
+func itemOf(rec store.Record) string { return rec.Revision + " " + rec.Key.StoreID() }
 
 func (c *Console) previewDecision(ctx context.Context, v visit) (page, error) {
 	f, err := c.planDecision(ctx, v)
@@ -48,7 +49,7 @@ func (c *Console) planDecision(ctx context.Context, v visit) (confirmation, erro
 }
 
 // addDecision accepts only the choices that the advice offers. Overruling a completion is left to the command line.
-func (c *Console) addDecision(f *confirmation, rec dedupe.Record) {
+func (c *Console) addDecision(f *confirmation, rec store.Record) {
 	dec := operator.Decision{Verb: operator.Verb(f.Verb), Revision: rec.Revision, Resend: f.Resend}
 	advice := c.desk.Advise(rec)
 	i := slices.IndexFunc(advice.Choices, func(choice operator.Choice) bool { return choice.Verb == dec.Verb })
@@ -82,7 +83,7 @@ func (c *Console) write(ctx context.Context, plan operator.Plan, dec operator.De
 	c.deciding.Lock()
 	after, err := c.desk.Decide(ctx, plan.Before, dec)
 	c.deciding.Unlock()
-	if errors.Is(err, dedupe.ErrConflict) {
+	if errors.Is(err, store.ErrConflict) {
 		return c.overtaken(ctx, plan.Before.Key)
 	}
 	if err == nil {

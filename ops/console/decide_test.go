@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 const runAgain = "It had no effect and should run again"
@@ -31,7 +31,7 @@ func TestTheChoicesAreThoseOfPackageOperator(t *testing.T) {
 		form.Set("verb", "forget")
 		form.Set("resend", "me")
 		p.Send("POST", "decide", form).Has("does not allow this")
-		w.WantState(dedupe.StateCompleted, "order-17")
+		w.WantState(store.StateCompleted, "order-17")
 	})
 }
 
@@ -48,7 +48,7 @@ func TestTheStoryHasAttemptsAndPeople(t *testing.T) {
 		pass(48 * time.Hour)
 		w.Open("decisions").Has("No decisions").Get("?days=7").Has("not listed")
 	}, func(c *console.Config) {
-		c.Links = func(r dedupe.Record) []console.Link {
+		c.Links = func(r store.Record) []console.Link {
 			return []console.Link{{Text: "Logs", URL: "https://logs.example/" + r.Key.ID}}
 		}
 	})
@@ -78,7 +78,7 @@ func TestAChangedRecordIsNotDecided(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		seen := w.Open(operation("order-17"))
 		preview := seen.Click(runAgain)
-		w.Edit("order-17", func(r *dedupe.Record) { r.Attempt++ })
+		w.Edit("order-17", func(r *store.Record) { r.Attempt++ })
 		seen.Click(runAgain).Has("changed since you saw it").Lacks("Let it run again")
 		preview.Press("Let it run again", "reason=not listed").Has("changed since you saw it")
 		wantUntouched(t, w)
@@ -127,17 +127,17 @@ func TestABulkDecisionTouchesOnlyTheRowsThatWereSeen(t *testing.T) {
 		p := w.Open("").Press("It took effect")
 		w.Unknown("late")
 		p = p.Press("Do the first one, then ask again", "reason=listed").Has("1 done", "3 left")
-		w.WantState(dedupe.StateUnknown, "a", "b", "changed")
+		w.WantState(store.StateUnknown, "a", "b", "changed")
 		p = p.Press("Preview the rest").Press("Do all 3", "count=4").Has("type the number")
-		w.Edit("changed", func(*dedupe.Record) {})
+		w.Edit("changed", func(*store.Record) {})
 		p = p.Press("Do all 3", "count=3")
 		w.Tab("bob", console.See).Get(p.URL.String()).Has("2 done, 1 skipped", "listed")
 		for _, n := range []int{0, 101} {
 			form := url.Values{"verb": {"resolve"}, "reason": {"all"}, "all": {"yes"}, "item": make([]string, n)}
 			p.Send("POST", "decide", form).Has("between 1 and 100")
 		}
-		w.WantState(dedupe.StateCompleted, "order-17", "a", "b")
-		w.WantState(dedupe.StateUnknown, "changed", "late")
+		w.WantState(store.StateCompleted, "order-17", "a", "b")
+		w.WantState(store.StateUnknown, "changed", "late")
 	})
 }
 
@@ -146,12 +146,12 @@ func TestAwkwardKeysCanBeOpenedAndDecided(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		long := strings.Repeat("k", 1024)
 		for _, id := range []string{"a/b", "a%2Fb", "a#b", "0:1:ab", " a b ", "..", "a+b&c=?", `"><img>`, long} {
-			w.Edit("order-17", func(r *dedupe.Record) { r.Key.ID = id })
+			w.Edit("order-17", func(r *store.Record) { r.Key.ID = id })
 			p := w.Open("").Click(id)
 			consoletest.Equal(t, "path", p.URL.Path, "/operation")
 			consoletest.Equal(t, "injected markup", strings.Contains(p.Body, "<img>"), false)
 			p.Click("It took effect").Press("Mark as completed", "reason=paid")
-			w.WantState(dedupe.StateCompleted, id)
+			w.WantState(store.StateCompleted, id)
 		}
 	})
 }

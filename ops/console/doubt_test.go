@@ -9,15 +9,16 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/store"
 )
 
 // exhausted is the record of an operation that used up its attempts without an effect.
-func exhausted(r *dedupe.Record) {
-	r.State, r.NeedsAttention, r.Attempt, r.Marks = dedupe.StateReleased, dedupe.AttentionExhausted, 0, nil
+func exhausted(r *store.Record) {
+	r.State, r.NeedsAttention, r.Attempt, r.Marks = store.StateReleased, store.AttentionExhausted, 0, nil
 }
 
 // inDoubt is the record that mode Rerun leaves after a timeout and then a decline.
-func inDoubt(r *dedupe.Record) {
+func inDoubt(r *store.Record) {
 	exhausted(r)
 	r.Mode, r.MayHaveEffect = dedupe.Rerun, true
 }
@@ -34,9 +35,9 @@ func TestFailingAnUnknownOutcomeNeedsASecondPerson(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		p := w.Open(operation("order-17")).Click("It had no effect and must never run").Has("under a new key").
 			Press("Propose", "reason=closed").Has("Proposed")
-		w.WantState(dedupe.StateUnknown, "order-17")
+		w.WantState(store.StateUnknown, "order-17")
 		p.As("bob").Click("order-17").Has("Proposed to mark it as failed").Press("Approve").Has("Done")
-		w.WantState(dedupe.StateFailed, "order-17")
+		w.WantState(store.StateFailed, "order-17")
 	}, secondPerson)
 }
 
@@ -46,26 +47,26 @@ func TestDismissingADoubtNeedsASecondPerson(t *testing.T) {
 		w.Open(operation("order-17")).Has("may have taken effect", "It took effect").
 			Click("Nobody needs it any more").Has("may have taken effect").Press("Propose", "reason=old")
 		consoletest.Equal(t, "writes", w.Store.Writes.Load(), 0)
-		w.Edit("order-17", func(r *dedupe.Record) { r.MayHaveEffect = false })
+		w.Edit("order-17", func(r *store.Record) { r.MayHaveEffect = false })
 		w.Open(operation("order-17")).Click("Nobody needs it any more").Press("Dismiss", "reason=old").Has("Done")
 	}, secondPerson)
 }
 
 func TestARedriveThatCanPayAgainNeedsASecondPerson(t *testing.T) {
 	t.Parallel()
-	for says, change := range map[string]func(*dedupe.Record){
+	for says, change := range map[string]func(*store.Record){
 		"an earlier attempt may have taken effect": inDoubt,
-		"it has no record": func(r *dedupe.Record) {
+		"it has no record": func(r *store.Record) {
 			r.ExpiresAt = time.Now().Add(-time.Hour)
 		},
-		"last run has no outcome": func(r *dedupe.Record) {
-			r.State, r.Mode, r.LockedUntil = dedupe.StateInProgress, dedupe.Rerun, time.Now().Add(-time.Hour)
+		"last run has no outcome": func(r *store.Record) {
+			r.State, r.Mode, r.LockedUntil = store.StateInProgress, dedupe.Rerun, time.Now().Add(-time.Hour)
 			r.ClaimedAt = r.LockedUntil.Add(-time.Minute)
 		},
-		"its record expires soon": func(r *dedupe.Record) {
-			r.State, r.ExpiresAt = dedupe.StateCompleted, time.Now().Add(time.Minute)
+		"its record expires soon": func(r *store.Record) {
+			r.State, r.ExpiresAt = store.StateCompleted, time.Now().Add(time.Minute)
 		},
-		"failed permanently": func(r *dedupe.Record) { r.State = dedupe.StateFailed },
+		"failed permanently": func(r *store.Record) { r.State = store.StateFailed },
 	} {
 		t.Run(says, func(t *testing.T) {
 			scene(t, func(t *testing.T, w *world) {
@@ -113,7 +114,7 @@ func TestOnlyACurrentProposalLetsADeciderRedrive(t *testing.T) {
 func TestOnePersonRedrivesAnOperationWithoutDoubt(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Run("paid", nil)
-		w.Edit("order-17", func(r *dedupe.Record) { exhausted(r); r.Key.ID = "harmless" })
+		w.Edit("order-17", func(r *store.Record) { exhausted(r); r.Key.ID = "harmless" })
 		propose(w).Press("Approve") // Two people have answered this doubt already.
 		w.Queue.Add("paid", "harmless", "order-17")
 		look(w).Lacks("can pay again").Press("Preview the redrive").Press("Do all 3", "reason=fixed", "count=3")

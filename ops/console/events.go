@@ -8,6 +8,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // The audit events that only the console writes.
@@ -40,7 +41,7 @@ func eventsOf(entries []audit.Entry) (events []event) {
 }
 
 func describe(e audit.Entry) label {
-	to, _ := dedupe.ParseState(e.To)
+	to, _ := store.ParseState(e.To)
 	switch state := stateLabel(to); {
 	case e.Error == "conflict":
 		return label{"Not written: the record had changed", ""}

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/store"
 )
 
 func look(w *world) consoletest.Page { return w.Open("letters").Press("Look at up to 50") }
@@ -49,9 +49,9 @@ func TestRedrivingAFailureNeedsTheRightToDecide(t *testing.T) {
 		forged := w.Tab("bob", console.See|console.Redrive)
 		forged.Body = p.Body
 		forged.Press("Redrive", "reason=reopened").Has("Skipped")
-		w.WantState(dedupe.StateFailed, "order-17")
+		w.WantState(store.StateFailed, "order-17")
 		p.Press("Redrive", "reason=reopened").Has("Done")
-		w.WantState(dedupe.StateReleased, "order-17")
+		w.WantState(store.StateReleased, "order-17")
 	})
 }
 
@@ -88,9 +88,9 @@ func TestManyPeopleRedriveALetterOnce(t *testing.T) {
 
 func TestAnUnreadableRecordHoldsBackOnlyItsOwnLetter(t *testing.T) {
 	t.Parallel()
-	for want, change := range map[string]func(*dedupe.Record){
-		"newer version":      func(r *dedupe.Record) { r.Schema = dedupe.SchemaVersion + 1 },
-		"has no fingerprint": func(r *dedupe.Record) { r.State, r.Fingerprint = dedupe.StateFailed, "" },
+	for want, change := range map[string]func(*store.Record){
+		"newer version":      func(r *store.Record) { r.Schema = store.SchemaVersion + 1 },
+		"has no fingerprint": func(r *store.Record) { r.State, r.Fingerprint = store.StateFailed, "" },
 	} {
 		t.Run(want, func(t *testing.T) {
 			scene(t, func(t *testing.T, w *world) {
@@ -109,7 +109,7 @@ func TestAnOutageEndsALookButDamageDoesNot(t *testing.T) {
 		w.Queue.Add("a")
 		w.Store.LoadErr = consoletest.ErrDown
 		look(w).Has("That did not work").Lacks("It must stay")
-		w.Store.LoadErr = dedupe.ErrDamaged
+		w.Store.LoadErr = store.ErrDamaged
 		look(w).Has("It must stay", "is damaged").Lacks("Select a")
 	})
 }

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // nowPage answers one question: do I have to do something?
@@ -92,7 +92,7 @@ func (n nowPage) judge(urgent []row) verdict {
 		if n.partial {
 			text = "At least " + text
 		}
-		oldest := slices.MinFunc(n.waiting, func(a, b dedupe.Record) int {
+		oldest := slices.MinFunc(n.waiting, func(a, b store.Record) int {
 			return a.AttentionAt.Compare(b.AttentionAt)
 		})
 		return verdict{toneWarn, text, waited(oldest)}
@@ -128,6 +128,6 @@ func needYou(n int, noun string) string {
 	return counted(n, noun) + " need you"
 }
 
-func waited(oldest dedupe.Record) string {
+func waited(oldest store.Record) string {
 	return "The oldest has waited " + span(time.Since(oldest.AttentionAt)) + "."
 }

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/store"
 )
 
 // O2, rule 3.
@@ -34,7 +34,7 @@ func TestFiftyTabsShareOneLook(t *testing.T) {
 
 func addTenThousand(w *world) {
 	for i := range 9999 {
-		w.Edit("order-17", func(r *dedupe.Record) {
+		w.Edit("order-17", func(r *store.Record) {
 			r.Key.ID, r.AttentionAt = strconv.Itoa(i), r.AttentionAt.Add(-time.Duration(i*7919%9999)*time.Second)
 		})
 	}
@@ -75,7 +75,7 @@ func TestAFailedLookKeepsTheOldListAndShowsItsAge(t *testing.T) {
 	})
 }
 
-func taken(r *dedupe.Record) { r.TakenBy, r.TakenUntil = "reconciler", time.Now().Add(time.Minute) }
+func taken(r *store.Record) { r.TakenBy, r.TakenUntil = "reconciler", time.Now().Add(time.Minute) }
 
 // Rule 10.
 func TestNoFalseAllClear(t *testing.T) {
@@ -88,7 +88,7 @@ func TestNoFalseAllClear(t *testing.T) {
 		"whether workers run":     func(w *world) { w.Queue.Waiting, w.Queue.InFlight = 240, -1 }, // Kafka
 		"1 dead letter needs you": func(w *world) { w.Queue.Add("order-18") },
 		"1 operation needs you": func(w *world) {
-			w.Edit("order-17", func(r *dedupe.Record) { r.TakenUntil = time.Now() })
+			w.Edit("order-17", func(r *store.Record) { r.TakenUntil = time.Now() })
 		},
 	} {
 		t.Run(want, func(t *testing.T) {
@@ -107,12 +107,12 @@ func TestNoFalseAllClear(t *testing.T) {
 func TestAnEarlierReadDoesNotHideAnUnknownOutcome(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		unknown := w.Record("order-17")
-		w.Edit("order-17", func(r *dedupe.Record) {
-			r.State, r.NeedsAttention, r.AttentionAt = dedupe.StateInProgress, 0, time.Time{}
+		w.Edit("order-17", func(r *store.Record) {
+			r.State, r.NeedsAttention, r.AttentionAt = store.StateInProgress, 0, time.Time{}
 		})
 		pass(time.Hour)
 		w.Open(operation("order-17"))
-		w.Edit("order-17", func(r *dedupe.Record) { *r = unknown })
+		w.Edit("order-17", func(r *store.Record) { *r = unknown })
 		w.Open("").Has("1 operation needs you")
 	})
 }

@@ -6,10 +6,11 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 type operationPage struct {
-	dedupe.Record
+	store.Record
 	Advice   operator.Advice
 	Ask      bool // Only the provider knows the outcome.
 	Story    story
@@ -19,14 +20,14 @@ type operationPage struct {
 }
 
 // load reads the record that a store id names.
-func (c *Console) load(ctx context.Context, id string) (dedupe.Record, error) {
-	key, err := dedupe.ParseStoreID(id)
+func (c *Console) load(ctx context.Context, id string) (store.Record, error) {
+	key, err := store.ParseStoreID(id)
 	if err != nil || !c.cfg.Scope.Has(key) {
-		return dedupe.Record{Key: key}, operator.ErrNotFound
+		return store.Record{Key: key}, operator.ErrNotFound
 	}
 	rec, err := c.desk.Load(ctx, key)
 	if err != nil {
-		return dedupe.Record{Key: key}, err
+		return store.Record{Key: key}, err
 	}
 	c.keys.put(key.Hash(), key)
 	c.watcher.remember(rec)
@@ -56,7 +57,7 @@ func (c *Console) showResult(ctx context.Context, v visit) (page, error) {
 	return c.operationPage(ctx, rec, &result), nil
 }
 
-func (c *Console) operationPage(ctx context.Context, rec dedupe.Record, shown *dedupe.Result) page {
+func (c *Console) operationPage(ctx context.Context, rec store.Record, shown *dedupe.Result) page {
 	o := operationPage{Record: rec, Advice: c.desk.Advise(rec), Story: c.storyOf(ctx, rec), Shown: shown}
 	o.Ask = slices.ContainsFunc(o.Advice.Choices, func(c operator.Choice) bool {
 		return c.Verb == operator.VerbResolve

@@ -5,14 +5,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // addOlder adds exhausted operations that have waited longer than the unknown refund.
 func addOlder(w *world, n int) {
 	for i := range n {
-		w.Edit("order-17", func(r *dedupe.Record) {
+		w.Edit("order-17", func(r *store.Record) {
 			exhausted(r)
 			r.Key.ID, r.AttentionAt = strconv.Itoa(i), r.AttentionAt.Add(-time.Hour)
 		})

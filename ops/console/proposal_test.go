@@ -4,10 +4,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/store"
 )
 
 func secondPerson(c *console.Config) { c.SecondPerson = true }
@@ -25,9 +25,9 @@ func TestPayingAgainNeedsASecondPerson(t *testing.T) {
 		w.Trail.Before = func(audit.Entry) error { return consoletest.ErrDown }
 		p.Press("Approve").Has("the server is down")
 		w.Trail.Before = nil
-		w.WantState(dedupe.StateUnknown, "order-17")
+		w.WantState(store.StateUnknown, "order-17")
 		p.Press("Approve").Has("Done").Click("Decisions").Has("Decided", "bob", "proposed by ann: not listed")
-		w.WantState(dedupe.StateReleased, "order-17")
+		w.WantState(store.StateReleased, "order-17")
 	}, secondPerson)
 }
 
@@ -37,12 +37,12 @@ func TestAnOutdatedProposalCannotBeApproved(t *testing.T) {
 			func(p consoletest.Page) { p.Press("Reject").Has("Rejected a proposal") },
 			func(consoletest.Page) { pass(61 * time.Minute) },
 			func(consoletest.Page) { propose(w) },
-			func(consoletest.Page) { w.Edit("order-17", func(*dedupe.Record) {}) },
+			func(consoletest.Page) { w.Edit("order-17", func(*store.Record) {}) },
 		} {
 			p := propose(w)
 			outdate(p)
 			p.Press("Approve")
-			w.WantState(dedupe.StateUnknown, "order-17")
+			w.WantState(store.StateUnknown, "order-17")
 		}
 	}, secondPerson)
 }
@@ -55,6 +55,6 @@ func TestFailingFirstDoesNotAvoidTheSecondPerson(t *testing.T) {
 			Press("Propose", "reason=retry").Has("Say who sends").Press("Propose", "resend=me").Has("Proposed")
 		previewRedrive(w).Press("Propose", "reason=retry").Has("Proposed")
 		wantSent(t, w, "[]")
-		w.WantState(dedupe.StateFailed, "order-17")
+		w.WantState(store.StateFailed, "order-17")
 	}, secondPerson)
 }

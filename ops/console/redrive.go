@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 const redriveTitle = "Send back to the queue"
@@ -101,7 +101,7 @@ func (c *Console) sendBack(ctx context.Context, t *tray, l letter, by operator.A
 		return changed
 	}
 	err := t.batch.Redrive(ctx, l.Letter, by, in)
-	if errors.Is(err, dedupe.ErrConflict) {
+	if errors.Is(err, store.ErrConflict) {
 		return changed
 	}
 	o := outcomeOf(key, "It is back in the queue for a worker to take.", err)

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 const (
@@ -28,7 +30,7 @@ type scanOffer struct {
 }
 
 func (c *Console) offerScan(ctx context.Context) *scanOffer {
-	store, ok := c.desk.Ledger.Store().(dedupe.Browser)
+	store, ok := (*engine.Ledger)(c.desk.Ledger).Store().(store.Browser)
 	if !ok {
 		return nil
 	}
@@ -53,7 +55,7 @@ type scanState struct {
 }
 
 func (c *Console) startScan(ctx context.Context, v visit) (page, error) {
-	store, ok := c.desk.Ledger.Store().(dedupe.Browser)
+	store, ok := (*engine.Ledger)(c.desk.Ledger).Store().(store.Browser)
 	hash := v.field("hash")
 	if !ok || hash == "" {
 		return page{}, statusError{http.StatusBadRequest, "A scan needs a hash, and a store that can be scanned."}
@@ -81,9 +83,9 @@ func (c *Console) startScan(ctx context.Context, v visit) (page, error) {
 	return page{location: "scan"}, nil
 }
 
-func (s *scanner) run(ctx context.Context, store dedupe.Browser, scope operator.Scope, state *scanState) error {
+func (s *scanner) run(ctx context.Context, records store.Browser, scope operator.Scope, state *scanState) error {
 	for limit := state.Read + scanBudget; state.Read < limit; {
-		got, err := store.Browse(ctx, dedupe.Browse{Page: state.next, Limit: scanPage})
+		got, err := records.Browse(ctx, store.Browse{Page: state.next, Limit: scanPage})
 		if err != nil {
 			return err
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/console"
@@ -51,7 +52,7 @@ func sharedQueue(t *testing.T) (*world, *awstest.Server) {
 	consoletest.Must(t, err)
 	handler := consumer.JSON(func(context.Context, *dedupe.Operation, struct{}) (string, error) { return "", nil })
 	return consoletest.New(t, func(c *console.Config) {
-		worker, err := consumer.New("refund", source, c.Desk.Ledger.Store(), handler,
+		worker, err := consumer.New("refund", source, ledgertest.Engine(c.Desk.Ledger).Store(), handler,
 			consumer.Config{OnAbandoned: dedupe.Reconcile, Tenant: consumer.TenantAttribute("Tenant")})
 		consoletest.Must(t, err)
 		c.Scope.Tenant, c.Hosts = "acme", []string{"localhost"}

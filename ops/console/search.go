@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 type searchPage struct {
@@ -53,7 +54,7 @@ func (c *Console) search(ctx context.Context, v visit) (page, error) {
 	return page{template: "search", Title: "Search", Data: s}, cmp.Or(listed.Err, listed.OthersErr, listed.UnsentErr)
 }
 
-func (s *searchPage) match(waiting []dedupe.Record, fits func(dedupe.Key) bool) {
+func (s *searchPage) match(waiting []store.Record, fits func(dedupe.Key) bool) {
 	for i := 0; i < len(waiting) && len(s.Matches) < maxRows; i++ {
 		if key := waiting[i].Key; s.Has(key) && fits(key) && !slices.Contains(s.Matches, key) {
 			s.Matches = append(s.Matches, key)

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A story is an operation's timeline.
@@ -23,7 +23,7 @@ type chapter struct {
 	Events []event
 }
 
-func (c *Console) storyOf(ctx context.Context, rec dedupe.Record) story {
+func (c *Console) storyOf(ctx context.Context, rec store.Record) story {
 	s := story{Missing: "This console reads no audit table, so earlier attempts and decisions are missing."}
 	if c.desk.Archive != nil {
 		entries, err := c.desk.Archive.History(ctx, rec.Key)
@@ -35,7 +35,7 @@ func (c *Console) storyOf(ctx context.Context, rec dedupe.Record) story {
 	if !slices.ContainsFunc(s.Events, event.isClaim) {
 		s.Missing = cmp.Or(s.Missing, "The audit trail has no entries from workers, so this is only the last attempt.")
 		s.insert(audit.Entry{Time: rec.ClaimedAt, Event: "claim"}, label{"A worker claimed it", toneInfo})
-		if rec.State == dedupe.StateUnknown {
+		if rec.State == store.StateUnknown {
 			s.insert(audit.Entry{Time: rec.AttentionAt}, label{"It joined the attention list", toneWarn})
 		}
 	}

@@ -5,15 +5,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/console"
+	"github.com/claimonce/claimonce/store"
 )
 
 // addUnsent stores a producer's record with one unsent message.
 func addUnsent(w *world, id string) {
-	w.Edit("order-17", func(r *dedupe.Record) {
-		r.Key.ID, r.State, r.Role, r.Outgoing = id, dedupe.StateCompleted, dedupe.RoleAccept, 1
+	w.Edit("order-17", func(r *store.Record) {
+		r.Key.ID, r.State, r.Role, r.Outgoing = id, store.StateCompleted, store.RoleAccept, 1
 		r.NeedsAttention, r.AttentionAt = 0, time.Now()
 	})
 }
@@ -31,7 +31,7 @@ func TestUnsentMessagesAppearOnceTheRelayIsLate(t *testing.T) {
 		consoletest.Equal(t, "loads", w.Store.Loads.Load(), 1)
 		wantUntouched(t, w)
 		w.Open(operation("order-17")).Has("A relay").Click("You sent them by hand").Has("drops its unsent messages")
-		w.Edit("order-17", func(r *dedupe.Record) { r.DispatchedAt, r.AttentionAt = time.Now(), time.Time{} })
+		w.Edit("order-17", func(r *store.Record) { r.DispatchedAt, r.AttentionAt = time.Now(), time.Time{} })
 		pass(10 * time.Second)
 		w.Open("").Has("Nothing needs you")
 	})
@@ -43,7 +43,7 @@ func TestABacklogOfUnsentMessagesDoesNotHideAnUnknownOutcome(t *testing.T) {
 			addUnsent(w, strconv.Itoa(i))
 		}
 		pass(time.Hour)
-		w.Edit("order-17", func(r *dedupe.Record) { r.AttentionAt = time.Now() })
+		w.Edit("order-17", func(r *store.Record) { r.AttentionAt = time.Now() })
 		w.Open("").Has("At least", "waited 60 min", "Outcome unknown", "order-17", "Messages not sent").Lacks("5,001")
 	})
 }
@@ -52,7 +52,7 @@ func TestABacklogOutsideTheScopeDoesNotHideAnUnknownOutcome(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		addUnsent(w, "first")
 		for i := range 9000 {
-			w.Edit("first", func(r *dedupe.Record) { r.Key.Operation, r.Key.ID = "accept", strconv.Itoa(i) })
+			w.Edit("first", func(r *store.Record) { r.Key.Operation, r.Key.ID = "accept", strconv.Itoa(i) })
 		}
 		w.Store.Delete(consoletest.Key("first"))
 		w.Store.ListTime = time.Second // Reading the whole backlog would outlast the request.

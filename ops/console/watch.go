@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 const (
@@ -43,14 +44,14 @@ type snapshot struct {
 	UnsentErr error     // The last look could not read the relay's list.
 	Queues    []queueState
 	tried     time.Time
-	waiting   []dedupe.Record // keys and times only: unknown outcomes, other records, then unsent messages
-	partial   bool            // A list was not read to its end.
-	rows      []row           // the first maxRows of waiting
+	waiting   []store.Record // keys and times only: unknown outcomes, other records, then unsent messages
+	partial   bool           // A list was not read to its end.
+	rows      []row          // the first maxRows of waiting
 	samples   []sample
 }
 
 type row struct {
-	dedupe.Record
+	store.Record
 	Err    error
 	loaded time.Time
 }
@@ -95,7 +96,7 @@ func (w *watcher) look(ctx context.Context) snapshot {
 }
 
 // listBacklog returns the rest of the attention list and then the unsent messages. It notes in s what may be missing.
-func (w *watcher) listBacklog(ctx context.Context, s *snapshot, unknown []dedupe.Record) []dedupe.Record {
+func (w *watcher) listBacklog(ctx context.Context, s *snapshot, unknown []store.Record) []store.Record {
 	ctx, cancel := context.WithTimeout(ctx, backlogTime)
 	defer cancel()
 	listed := make(map[dedupe.Key]bool, len(unknown))
@@ -105,7 +106,7 @@ func (w *watcher) listBacklog(ctx context.Context, s *snapshot, unknown []dedupe
 	others, othersErr := w.desk.Waiting(ctx, w.scope)
 	unsent, more, unsentErr := w.desk.Unsent(ctx, w.scope)
 	s.OthersErr, s.UnsentErr, s.partial = othersErr, unsentErr, more || othersErr != nil || unsentErr != nil
-	return append(slices.DeleteFunc(others, func(rec dedupe.Record) bool { return listed[rec.Key] }), unsent...)
+	return append(slices.DeleteFunc(others, func(rec store.Record) bool { return listed[rec.Key] }), unsent...)
 }
 
 // count never hides a zero, which is true for every tenant.
@@ -119,7 +120,7 @@ func (w *watcher) count(ctx context.Context, operation string) queueState {
 	return queueState{depth, operation, err}
 }
 
-func (w *watcher) loadRows(ctx context.Context, listed []dedupe.Record) []row {
+func (w *watcher) loadRows(ctx context.Context, listed []store.Record) []row {
 	const lanes = 8
 	rows := make([]row, len(listed))
 	var calls sync.WaitGroup
@@ -136,7 +137,7 @@ func (w *watcher) loadRows(ctx context.Context, listed []dedupe.Record) []row {
 }
 
 // loadRow reuses only a record that needs a person. An outdated "nothing to do" could send the person back to bed.
-func (w *watcher) loadRow(ctx context.Context, listed dedupe.Record) row {
+func (w *watcher) loadRow(ctx context.Context, listed store.Record) row {
 	known, _ := w.records.get(listed.Key.StoreID())
 	current := known.listed() && known.AttentionAt.Equal(listed.AttentionAt)
 	if current && time.Since(known.loaded) < reloadEvery && w.desk.Advise(known.Record).Cause.NeedsPerson() {
@@ -149,7 +150,7 @@ func (w *watcher) loadRow(ctx context.Context, listed dedupe.Record) row {
 	return w.remember(rec)
 }
 
-func (w *watcher) remember(rec dedupe.Record) row {
+func (w *watcher) remember(rec store.Record) row {
 	rec.Result = nil // Lists show no results, which can be large.
 	r := row{Record: rec, loaded: time.Now()}
 	w.records.put(rec.Key.StoreID(), r)

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // The tones are classes of the style sheet. The empty tone is grey.
@@ -21,14 +21,14 @@ const (
 // A label pairs a colour with words, so that colour never stands alone.
 type label struct{ Text, Tone string }
 
-func stateLabel(s dedupe.State) label {
-	return map[dedupe.State]label{
-		dedupe.StateAbsent:     {"No record", ""},
-		dedupe.StateInProgress: {"In progress", toneInfo},
-		dedupe.StateReleased:   {"May run again", toneInfo},
-		dedupe.StateCompleted:  {"Completed", toneGood},
-		dedupe.StateFailed:     {"Failed", toneBad},
-		dedupe.StateUnknown:    {"Unknown", toneWarn},
+func stateLabel(s store.State) label {
+	return map[store.State]label{
+		store.StateAbsent:     {"No record", ""},
+		store.StateInProgress: {"In progress", toneInfo},
+		store.StateReleased:   {"May run again", toneInfo},
+		store.StateCompleted:  {"Completed", toneGood},
+		store.StateFailed:     {"Failed", toneBad},
+		store.StateUnknown:    {"Unknown", toneWarn},
 	}[s]
 }
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Advice explains a record to the person on call.
@@ -34,31 +34,31 @@ const (
 )
 
 // Advise says what a whole record means and what a person can do. It makes no call.
-func (d *Desk) Advise(rec dedupe.Record) Advice {
-	a := Advice{Cause: causeOf(rec, d.Ledger.Rules(), d.Ledger.Now())}
+func (d *Desk) Advise(rec store.Record) Advice {
+	a := Advice{Cause: causeOf(rec, d.ledger().Rules(), d.ledger().Now())}
 	switch rec.State {
-	case dedupe.StateUnknown:
+	case store.StateUnknown:
 		a.unknown(rec)
-	case dedupe.StateInProgress:
-		a.inProgress(rec, rec.LockedUntil.Add(d.Ledger.Rules().SkewMargin))
-	case dedupe.StateReleased:
+	case store.StateInProgress:
+		a.inProgress(rec, rec.LockedUntil.Add(d.ledger().Rules().SkewMargin))
+	case store.StateReleased:
 		a.released(rec)
-	case dedupe.StateCompleted:
+	case store.StateCompleted:
 		a.completed(rec)
-	case dedupe.StateFailed:
+	case store.StateFailed:
 		a.say("It failed without an effect.", thenFailed, "You can still let it run.")
 		if hasMessage(rec) {
 			a.offer(VerbRedrive, "Its message is a dead letter", thenRedriven)
 		}
 		a.offer(VerbRelease, "Somebody will send it again", thenReleased)
-	case dedupe.StateAbsent:
+	case store.StateAbsent:
 		a.say("Nothing is stored under this key.")
 	}
 	return a
 }
 
 // hasMessage is false for an HTTP request, which only its client can repeat.
-func hasMessage(rec dedupe.Record) bool { return rec.Role != dedupe.RoleAccept }
+func hasMessage(rec store.Record) bool { return rec.Role != store.RoleAccept }
 
 func (a *Advice) say(sentences ...string) { a.Text = append(a.Text, sentences...) }
 
@@ -66,9 +66,9 @@ func (a *Advice) offer(verb Verb, when, then string) {
 	a.Choices = append(a.Choices, Choice{verb, when, then})
 }
 
-func (a *Advice) unknown(rec dedupe.Record) {
+func (a *Advice) unknown(rec store.Record) {
 	who := "a reconciler or a person"
-	if rec.NeedsAttention&dedupe.AttentionDeclined != 0 {
+	if rec.NeedsAttention&store.AttentionDeclined != 0 {
 		who = "a person"
 	}
 	a.say("Nobody knows whether it took effect.", "It waits until "+who+" resolves it.")
@@ -81,7 +81,7 @@ func (a *Advice) unknown(rec dedupe.Record) {
 	a.askProvider(rec)
 }
 
-func (a *Advice) inProgress(rec dedupe.Record, takeover time.Time) {
+func (a *Advice) inProgress(rec store.Record, takeover time.Time) {
 	if a.Cause == CauseAbandoned {
 		a.say("Its worker is gone.", "The next delivery or a reconciler normally takes over.")
 		a.askProvider(rec)
@@ -91,7 +91,7 @@ func (a *Advice) inProgress(rec dedupe.Record, takeover time.Time) {
 		"If that worker has died, another can take over after "+takeover.UTC().Format(time.RFC3339)+".")
 }
 
-func (a *Advice) askProvider(rec dedupe.Record) {
+func (a *Advice) askProvider(rec store.Record) {
 	if len(rec.OpenMarks()) > 0 {
 		a.say("To resolve it yourself, look it up at the provider by the provider's key.")
 	} else {
@@ -102,7 +102,7 @@ func (a *Advice) askProvider(rec dedupe.Record) {
 	a.offer(VerbFail, "It had no effect and must never run", thenFailed)
 }
 
-func (a *Advice) released(rec dedupe.Record) {
+func (a *Advice) released(rec store.Record) {
 	switch {
 	case rec.Fingerprint == "":
 		a.say("An operator freed the key.", thenForgotten)
@@ -136,7 +136,7 @@ func (a *Advice) released(rec dedupe.Record) {
 	a.offer(VerbDismiss, "Nobody needs it any more", thenDismissed)
 }
 
-func (a *Advice) completed(rec dedupe.Record) {
+func (a *Advice) completed(rec store.Record) {
 	if a.Cause != CauseUnsent {
 		a.say("It took effect.", thenCompleted)
 		return

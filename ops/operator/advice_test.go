@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestS23_AdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
@@ -18,7 +19,7 @@ func TestS23_AdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 		declined, harmless := dedupe.Permanent(errDown), dedupe.NotCommitted(errDown)
 		forget := operator.Decision{Verb: operator.VerbForget}
 		var d *operator.Desk
-		var r dedupe.Record
+		var r store.Record
 		for i, c := range []struct {
 			outcome error
 			change  func()
@@ -28,16 +29,16 @@ func TestS23_AdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 			{errDown, func() {}, operator.CauseUnknown, answers},
 			{errDown, func() { r.TakenUntil = soon }, operator.CauseAsking, answers},
 			{errDown, func() { r.TakenUntil, r.AttentionAt = soon, past }, operator.CauseUnknown, answers},
-			{errDown, func() { r.State = dedupe.StateInProgress }, operator.CauseRetrying, "[]"},
+			{errDown, func() { r.State = store.StateInProgress }, operator.CauseRetrying, "[]"},
 			{
-				errDown, func() { r.State, r.ClaimedAt, r.LockedUntil = dedupe.StateInProgress, past, past },
+				errDown, func() { r.State, r.ClaimedAt, r.LockedUntil = store.StateInProgress, past, past },
 				operator.CauseAbandoned, answers,
 			},
 			{harmless, func() {}, operator.CauseExhausted, "[redrive release dismiss]"},
-			{harmless, func() { r.Role = dedupe.RoleAccept }, operator.CauseExhausted, "[release dismiss]"},
+			{harmless, func() { r.Role = store.RoleAccept }, operator.CauseExhausted, "[release dismiss]"},
 			{harmless, func() { r = must(d.Plan(r, forget)).After }, operator.CauseExhausted, "[redrive dismiss]"},
 			{declined, func() {}, operator.CauseNone, "[redrive release]"},
-			{declined, func() { r.Role = dedupe.RoleAccept }, operator.CauseNone, "[release]"},
+			{declined, func() { r.Role = store.RoleAccept }, operator.CauseNone, "[release]"},
 			{nil, func() {}, operator.CauseNone, "[]"},
 			{nil, func() { r.Outgoing = 1 }, operator.CauseUnsent, "[dismiss]"},
 		} {

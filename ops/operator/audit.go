@@ -11,8 +11,11 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/store"
 )
 
 // An Actor says who acts, and why.
@@ -48,7 +51,7 @@ const (
 
 // Announce stores an audit entry that says what a person is about to do with rec. Do not act if it fails.
 // It waits up to 10 s. [Desk.Decide] and [Batch.Redrive] call it themselves.
-func (d *Desk) Announce(ctx context.Context, by Actor, event string, rec dedupe.Record) error {
+func (d *Desk) Announce(ctx context.Context, by Actor, event string, rec store.Record) error {
 	switch {
 	case d.Trail == nil:
 		return ErrNoTrail
@@ -60,7 +63,7 @@ func (d *Desk) Announce(ctx context.Context, by Actor, event string, rec dedupe.
 	})
 	e.ID, e.Outcome = announcementID+rand.Text(), audit.OutcomeIntended
 	// A dead letter can name any tenant, and the entry must still fit.
-	e.Tenant = strings.ToValidUTF8(e.Tenant[:min(len(e.Tenant), dedupe.MaxScopeLength)], "")
+	e.Tenant = strings.ToValidUTF8(e.Tenant[:min(len(e.Tenant), store.MaxScopeLength)], "")
 	if rec.Key.ID == "" {
 		e.KeyHash, e.From, e.To = "", "", ""
 	}
@@ -73,23 +76,23 @@ func (d *Desk) Announce(ctx context.Context, by Actor, event string, rec dedupe.
 }
 
 // write applies an announced decision and audits its outcome.
-func (d *Desk) write(ctx context.Context, rec dedupe.Record, dec Decision) (dedupe.Record, error) {
+func (d *Desk) write(ctx context.Context, rec store.Record, dec Decision) (store.Record, error) {
 	var unaudited error
-	cfg := d.Ledger.Config()
-	cfg.Observe = func(ctx context.Context, o dedupe.Observation) {
+	cfg := d.ledger().Config()
+	cfg.Observe = func(ctx context.Context, o engine.Observation) {
 		o.Reason = dec.By.Reason // The ledger has shortened it for the record.
-		unaudited = d.auditOutcome(ctx, o)
+		unaudited = d.auditOutcome(ctx, dedupe.Observation(o))
 	}
-	ledger, err := dedupe.NewLedger(d.Ledger.Store(), cfg)
+	ledger, err := engine.New(d.ledger().Store(), cfg)
 	if err != nil {
 		return rec, err
 	}
 	ev := dec.event(rec)
-	if e, ok := ev.(dedupe.Resolve); ok {
-		rec, err = Resolve(ctx, ledger, rec, e.Operator, e.Reason, e.To, e.Result)
+	if e, ok := ev.(rules.Resolve); ok {
+		rec, err = Resolve(ctx, (*dedupe.Ledger)(ledger), rec, e.Operator, e.Reason, e.To, e.Result)
 	} else {
-		o, _ := ev.(dedupe.Override)
-		rec, err = Override(ctx, ledger, rec, o)
+		o, _ := ev.(rules.Override)
+		rec, err = Override(ctx, (*dedupe.Ledger)(ledger), rec, o)
 	}
 	return rec, cmp.Or(err, unaudited)
 }

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Batch holds the dead letters of one [Desk.Look]. Use it from one goroutine at a time.
@@ -46,7 +48,7 @@ func (l Letter) Goes(in Include) bool {
 // message.
 //
 // The error wraps [dedupe.ErrRefused] if the letter must stay, and [queue.ErrNotHeld] if the batch no longer holds it.
-// It wraps [dedupe.ErrConflict] if the record has changed since the look, and now allows a second effect.
+// It wraps [store.ErrConflict] if the record has changed since the look, and now allows a second effect.
 // After an [UnauditedError] the letter has been sent.
 func (b *Batch) Redrive(ctx context.Context, l Letter, by Actor, in Include) error {
 	switch {
@@ -59,7 +61,7 @@ func (b *Batch) Redrive(ctx context.Context, l Letter, by Actor, in Include) err
 		return err
 	}
 	rec, err := b.reload(ctx, l)
-	if err == nil && l.Fate == FateFailed && rec.State == dedupe.StateFailed {
+	if err == nil && l.Fate == FateFailed && rec.State == store.StateFailed {
 		// The release comes before the send, or the message would meet the stored failure again.
 		_, err = b.desk.write(ctx, rec, Decision{Verb: VerbRelease, By: by, Resend: by.Name + ", by redrive"})
 	}
@@ -71,11 +73,11 @@ func (b *Batch) Redrive(ctx context.Context, l Letter, by Actor, in Include) err
 
 // reload refuses a risk that the person has not seen. A harmless change passes, because an earlier letter with the same
 // key causes one.
-func (b *Batch) reload(ctx context.Context, l Letter) (dedupe.Record, error) {
+func (b *Batch) reload(ctx context.Context, l Letter) (store.Record, error) {
 	ledger := b.route.Consumer.Ledger()
 	rec, err := ledger.Load(ctx, l.Record.Key)
 	seen := l.CanPayAgain && rec.Revision == l.Record.Revision
-	if err == nil && !seen && redriveCanPayAgain(rec, ledger.Now()) {
+	if err == nil && !seen && redriveCanPayAgain(rec, (*engine.Ledger)(ledger).Now()) {
 		err = ErrChanged
 	}
 	return rec, err

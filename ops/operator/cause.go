@@ -3,7 +3,8 @@ package operator
 import (
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Cause says why an operation waits.
@@ -33,7 +34,7 @@ func (c Cause) String() string {
 func (c Cause) NeedsPerson() bool { return c < CauseAsking }
 
 // WaitingSince returns when a record joined the attention list. For other records it returns the last claim.
-func WaitingSince(rec dedupe.Record) time.Time {
+func WaitingSince(rec store.Record) time.Time {
 	if rec.NeedsAttention != 0 {
 		return rec.AttentionAt
 	}
@@ -43,12 +44,12 @@ func WaitingSince(rec dedupe.Record) time.Time {
 // reconcilerGrace stops a reconciler that never gets an answer from hiding an unknown outcome.
 const reconcilerGrace = time.Hour
 
-func causeOf(rec dedupe.Record, rules dedupe.Rules, now time.Time) Cause {
-	running, waited := rec.State == dedupe.StateInProgress, now.Sub(rec.AttentionAt)
+func causeOf(rec store.Record, rules rules.Rules, now time.Time) Cause {
+	running, waited := rec.State == store.StateInProgress, now.Sub(rec.AttentionAt)
 	switch {
-	case rec.State == dedupe.StateUnknown && now.Before(rec.TakenUntil) && waited < reconcilerGrace:
+	case rec.State == store.StateUnknown && now.Before(rec.TakenUntil) && waited < reconcilerGrace:
 		return CauseAsking
-	case rec.State == dedupe.StateUnknown:
+	case rec.State == store.StateUnknown:
 		return CauseUnknown
 	case running && now.After(rec.LockedUntil.Add(rules.SkewMargin)):
 		return CauseAbandoned
@@ -58,7 +59,7 @@ func causeOf(rec dedupe.Record, rules dedupe.Rules, now time.Time) Cause {
 		return CauseNone
 	case running, betweenAttempts(rec) && waited <= rules.AttentionAfter:
 		return CauseRetrying
-	case rec.NeedsAttention&dedupe.AttentionExhausted != 0:
+	case rec.NeedsAttention&store.AttentionExhausted != 0:
 		return CauseExhausted
 	}
 	return CauseReleased
@@ -66,6 +67,6 @@ func causeOf(rec dedupe.Record, rules dedupe.Rules, now time.Time) Cause {
 
 // betweenAttempts reports whether the record's own worker released it for a retry. An exhausted record has no counted
 // attempts, and a resolved one was last written by somebody else.
-func betweenAttempts(rec dedupe.Record) bool {
+func betweenAttempts(rec store.Record) bool {
 	return rec.Attempt > 0 && !rec.FirstAttemptAt.IsZero() && rec.AttentionAt.Equal(rec.OwnerWroteAt)
 }

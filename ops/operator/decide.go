@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Verb names an operator's action. Its value is the command's name and the Event of the first audit entry.
@@ -38,16 +40,16 @@ type Decision struct {
 var (
 	// ErrIncomplete means that a required field is empty. The error's text names the field.
 	ErrIncomplete = errors.New("the decision is incomplete")
-	// ErrChanged means that the record is no longer the one that the person saw. It wraps [dedupe.ErrConflict].
-	ErrChanged = fmt.Errorf("%w: the record has changed since it was shown", dedupe.ErrConflict)
+	// ErrChanged means that the record is no longer the one that the person saw. It wraps [store.ErrConflict].
+	ErrChanged = fmt.Errorf("%w: the record has changed since it was shown", store.ErrConflict)
 )
 
 // Decide stores an audit entry, writes the decision, and stores a second entry with the outcome.
 // It returns the new record.
 //
-// The record is unchanged after [ErrNoTrail], [ErrIncomplete], [dedupe.ErrRefused] and [dedupe.ErrConflict].
+// The record is unchanged after [ErrNoTrail], [ErrIncomplete], [dedupe.ErrRefused] and [store.ErrConflict].
 // The decision stands after an [UnauditedError]. After any other error, load the record to see what happened.
-func (d *Desk) Decide(ctx context.Context, rec dedupe.Record, dec Decision) (dedupe.Record, error) {
+func (d *Desk) Decide(ctx context.Context, rec store.Record, dec Decision) (store.Record, error) {
 	plan, err := d.Plan(rec, dec)
 	if err = cmp.Or(err, dec.check(plan)); err != nil {
 		return rec, err
@@ -74,36 +76,36 @@ func (dec Decision) check(p Plan) error {
 
 func blank(s string) bool { return strings.TrimSpace(s) == "" }
 
-func finished(rec dedupe.Record) bool {
-	return rec.State == dedupe.StateCompleted || rec.State == dedupe.StateFailed
+func finished(rec store.Record) bool {
+	return rec.State == store.StateCompleted || rec.State == store.StateFailed
 }
 
 // event translates the decision for the rules. They refuse the empty Override that an unknown verb gives.
-func (dec Decision) event(rec dedupe.Record) dedupe.Event {
-	resolve := func(to dedupe.State, res *dedupe.Result) dedupe.Event {
-		return dedupe.Resolve{To: to, Result: res, Operator: dec.By.Name, Reason: dec.By.Reason}
+func (dec Decision) event(rec store.Record) rules.Event {
+	resolve := func(to store.State, res *dedupe.Result) rules.Event {
+		return rules.Resolve{To: to, Result: res, Operator: dec.By.Name, Reason: dec.By.Reason}
 	}
-	o := dedupe.Override{Operator: dec.By.Name, Reason: dec.By.Reason, Resend: dec.Resend}
+	o := rules.Override{Operator: dec.By.Name, Reason: dec.By.Reason, Resend: dec.Resend}
 	switch dec.Verb {
 	case VerbResolve:
-		if dec.Result == nil || rec.State != dedupe.StateCompleted {
-			return resolve(dedupe.StateCompleted, dec.Result)
+		if dec.Result == nil || rec.State != store.StateCompleted {
+			return resolve(store.StateCompleted, dec.Result)
 		}
-		o.Action, o.Result = dedupe.ActionCorrect, new(*dec.Result)
+		o.Action, o.Result = rules.ActionCorrect, new(*dec.Result)
 		if rec.Result != nil {
 			o.Result.Status = cmp.Or(o.Result.Status, rec.Result.Status)
 		}
 	case VerbRelease:
 		if !outcomeKnown(rec) {
-			return resolve(dedupe.StateReleased, nil)
+			return resolve(store.StateReleased, nil)
 		}
-		o.Action = dedupe.ActionRelease
+		o.Action = rules.ActionRelease
 	case VerbFail:
-		return resolve(dedupe.StateFailed, nil)
+		return resolve(store.StateFailed, nil)
 	case VerbForget:
-		o.Action = dedupe.ActionForget
+		o.Action = rules.ActionForget
 	case VerbDismiss:
-		o.Action = dedupe.ActionDismiss
+		o.Action = rules.ActionDismiss
 	case VerbRedrive:
 	}
 	return o

@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestS30_TheEntryPrecedesTheDecision(t *testing.T) {
@@ -45,12 +46,12 @@ func TestO3_EachSafeguardStopsASecondPayment(t *testing.T) {
 		"no name":       {func() { dec.By.Name = " " }, operator.ErrIncomplete},
 		"no reason":     {func() { dec.By.Reason = " " }, operator.ErrIncomplete},
 		"no revision":   {func() { dec.Revision = "" }, operator.ErrIncomplete},
-		"old revision":  {func() { dec.Revision = "old" }, dedupe.ErrConflict},
+		"old revision":  {func() { dec.Revision = "old" }, store.ErrConflict},
 		"no resend":     {func() { dec.Resend = " " }, operator.ErrIncomplete},
 		"not confirmed": {func() { dec.SecondEffect = false }, operator.ErrIncomplete},
 		"unknown verb":  {func() { dec.Verb = "delete" }, dedupe.ErrRefused},
 	} {
-		var rec dedupe.Record
+		var rec store.Record
 		d, rec = newDesk(nil)
 		dec = operator.Decision{
 			Verb: operator.VerbRelease, By: ann, Revision: rec.Revision, Resend: "the shop", SecondEffect: true,
@@ -60,7 +61,7 @@ func TestO3_EachSafeguardStopsASecondPayment(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 		if c.want != nil {
-			wantState(t, d, dedupe.StateCompleted)
+			wantState(t, d, store.StateCompleted)
 		}
 	}
 }
@@ -85,7 +86,7 @@ func TestS30_AnOutcomeEntryIsRetriedAndThenReturned(t *testing.T) {
 			if unaudited != lost || err != nil && !strings.Contains(err.Error(), `"to":"failed"`) {
 				t.Errorf("got %v, want an error with the entry: %t", err, lost)
 			}
-			wantState(t, d, dedupe.StateFailed)
+			wantState(t, d, store.StateFailed)
 		})
 	}
 }
@@ -144,7 +145,7 @@ func TestAResultCanFollowItsResolution(t *testing.T) {
 	}
 }
 
-func wantWarning(t *testing.T, desk *operator.Desk, rec dedupe.Record, verb operator.Verb, want string) {
+func wantWarning(t *testing.T, desk *operator.Desk, rec store.Record, verb operator.Verb, want string) {
 	t.Helper()
 	if got := must(desk.Plan(rec, operator.Decision{Verb: verb})).Warning; !strings.Contains(got, want) {
 		t.Errorf("%s when %s: got the warning %q, want %q", verb, rec.State, got, want)

@@ -6,7 +6,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Desk holds everything that an operator works with. Only Ledger is required.
@@ -22,13 +24,15 @@ type Desk struct {
 	Queues map[string]Queue
 }
 
+func (d *Desk) ledger() *engine.Ledger { return (*engine.Ledger)(d.Ledger) }
+
 // ErrNotFound means that there is no such record.
 var ErrNotFound = errors.New("nothing is stored under this key: it was never claimed here, or its record has expired")
 
 // Load returns a record, or [ErrNotFound]. It costs one read.
-func (d *Desk) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (d *Desk) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	rec, err := d.Ledger.Load(ctx, key)
-	if err == nil && rec.State == dedupe.StateAbsent {
+	if err == nil && rec.State == store.StateAbsent {
 		err = ErrNotFound
 	}
 	return rec, err
@@ -36,15 +40,15 @@ func (d *Desk) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) 
 
 // Result reads a stored result. It also unpacks a compressed result if the ledger has no Results setting.
 // It writes no audit entry: use [Desk.Announce] for that.
-func (d *Desk) Result(ctx context.Context, rec dedupe.Record) (_ dedupe.Result, err error) {
-	cfg := d.Ledger.Config()
+func (d *Desk) Result(ctx context.Context, rec store.Record) (_ dedupe.Result, err error) {
+	cfg := d.ledger().Config()
 	if cfg.Results == nil {
 		// Only this copy gets a Keeper. A decision must not store a format that the workers cannot read.
 		if cfg.Results, err = results.New(results.Config{}); err != nil {
 			return dedupe.Result{}, err
 		}
 	}
-	reader, err := dedupe.NewLedger(d.Ledger.Store(), cfg)
+	reader, err := engine.New(d.ledger().Store(), cfg)
 	if err != nil {
 		return dedupe.Result{}, err
 	}

@@ -21,7 +21,7 @@
 //	rec, err = desk.Decide(ctx, rec, decision)
 //
 // [Desk.Decide] stores an audit entry before it writes the record. If the trail is down, nothing is decided.
-// If the record has changed, the error wraps [dedupe.ErrConflict]. If the rules forbid the decision, for example
+// If the record has changed, the error wraps [store.ErrConflict]. If the rules forbid the decision, for example
 // because the worker is alive, the error wraps [dedupe.ErrRefused].
 //
 // # Redrive dead letters

@@ -9,6 +9,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -39,7 +40,7 @@ func Example() {
 
 	bob := operator.Actor{Name: "bob", Reason: "I cannot find it"}
 	_, err = desk.Decide(ctx, seen, operator.Decision{Verb: operator.VerbRelease, By: bob, Revision: seen.Revision})
-	fmt.Println("too late:", errors.Is(err, dedupe.ErrConflict))
+	fmt.Println("too late:", errors.Is(err, store.ErrConflict))
 	// Output:
 	// It took effect: resolve
 	// It had no effect and should run again: release

@@ -5,7 +5,9 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Fate is what would happen to a dead letter if it were moved back to its queue.
@@ -23,10 +25,10 @@ const (
 // A Redrive is the result of [PreviewRedrive].
 type Redrive struct {
 	Fate   Fate
-	Why    string        // the explanation, and what to do
-	Reason string        // why it would be refused, or why it is a dead letter; empty if the broker moved it
-	Record dedupe.Record // the current record, with as much of the key as the message gives
-	Keep   []string      // the attributes that the redriven copy needs
+	Why    string       // the explanation, and what to do
+	Reason string       // why it would be refused, or why it is a dead letter; empty if the broker moved it
+	Record store.Record // the current record, with as much of the key as the message gives
+	Keep   []string     // the attributes that the redriven copy needs
 
 	// CanPayAgain means that the record does not rule out a second effect if the letter goes back. That is so unless
 	// the operation is completed, had no effect, or was released by a person or a reconciler and has not run since.
@@ -44,7 +46,7 @@ type Consumer interface {
 // It does not decode or compare the body, but believes the dead letter's reason.
 func PreviewRedrive(ctx context.Context, c Consumer, m *queue.Message) (Redrive, error) {
 	key, refusal := c.Identify(m)
-	r := Redrive{Reason: m.DeadFor, Record: dedupe.Record{Key: key}, Keep: c.Attributes()}
+	r := Redrive{Reason: m.DeadFor, Record: store.Record{Key: key}, Keep: c.Attributes()}
 	if refusal != nil {
 		r.Reason, r.Why = refusal.Reason, refusal.Err.Error()+"; "+deadletter.Advice(refusal.Reason)
 		return r, nil //nolint:nilerr // The refusal is the answer.
@@ -56,39 +58,39 @@ func PreviewRedrive(ctx context.Context, c Consumer, m *queue.Message) (Redrive,
 	if err != nil {
 		return r, err
 	}
-	r.Record, r.CanPayAgain = rec, redriveCanPayAgain(rec, c.Ledger().Now())
+	r.Record, r.CanPayAgain = rec, redriveCanPayAgain(rec, (*engine.Ledger)(c.Ledger()).Now())
 	r.Fate, r.Why = fateOf(m.DeadFor, rec, r.CanPayAgain)
 	return r, nil
 }
 
 // fateOf trusts the record over the reason, because somebody may have resolved the record since.
-func fateOf(reason string, rec dedupe.Record, canPayAgain bool) (Fate, string) {
+func fateOf(reason string, rec store.Record, canPayAgain bool) (Fate, string) {
 	switch {
 	case reason == deadletter.MissingTenant && rec.Key.Tenant == "":
 		return FateRefused, "the worker expects a tenant: add --tenant-attribute; " +
 			"if the worker no longer needs one, redrive with --malformed"
-	case rec.Role != dedupe.RolePerform && rec.Fingerprint != "":
+	case rec.Role != store.RolePerform && rec.Fingerprint != "":
 		return FateStays, deadletter.Advice(deadletter.SharedName)
-	case reason == deadletter.KeyReuse && rec.State != dedupe.StateAbsent && rec.Fingerprint != "",
+	case reason == deadletter.KeyReuse && rec.State != store.StateAbsent && rec.Fingerprint != "",
 		reason == deadletter.OutgoingLost && rec.Undispatched():
 		return FateStays, deadletter.Advice(reason)
 	case reason == deadletter.MalformedBody:
 		return FateRefused, deadletter.Advice(reason)
-	case rec.State == dedupe.StateUnknown:
+	case rec.State == store.StateUnknown:
 		return FateStays, "nobody knows whether it took effect: " + deadletter.Advice(deadletter.Pending)
-	case rec.State == dedupe.StateFailed:
+	case rec.State == store.StateFailed:
 		return FateFailed, "it failed permanently: " + deadletter.Advice(deadletter.Failed)
-	case rec.State == dedupe.StateCompleted && rec.Undispatched():
+	case rec.State == store.StateCompleted && rec.Undispatched():
 		return FateAnswered, "it took effect; its outgoing messages will be sent"
-	case rec.State == dedupe.StateCompleted && canPayAgain:
+	case rec.State == store.StateCompleted && canPayAgain:
 		return FateAnswered, "it took effect, but its record expires soon and may not answer it"
-	case rec.State == dedupe.StateCompleted:
+	case rec.State == store.StateCompleted:
 		return FateAnswered, "it took effect, so its record answers it"
-	case rec.State == dedupe.StateInProgress:
+	case rec.State == store.StateInProgress:
 		return FateAnswered, "its last run has no outcome yet, and may have taken effect"
-	case rec.State == dedupe.StateAbsent && hadRecord(reason):
+	case rec.State == store.StateAbsent && hadRecord(reason):
 		return FateRuns, "it runs again unchecked: its record is gone, or the operation has another name"
-	case rec.State == dedupe.StateAbsent:
+	case rec.State == store.StateAbsent:
 		return FateRuns, "it runs again: it has no record, so it never ran or its record has expired"
 	case canPayAgain:
 		return FateRuns, "it runs again, but an earlier attempt may have taken effect"

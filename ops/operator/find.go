@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 var (
@@ -30,7 +31,7 @@ func (s Scope) Parse(text string) (keys []dedupe.Key, hash string) {
 	if s.Operation != "" {
 		keys = append(keys, dedupe.Key{Tenant: s.Tenant, Operation: s.Operation, ID: text})
 	}
-	if key, err := dedupe.ParseStoreID(text); err == nil && s.Has(key) {
+	if key, err := store.ParseStoreID(text); err == nil && s.Has(key) {
 		keys = append(keys, key)
 	}
 	if rest, ok := strings.CutPrefix(text, "hash:"); ok {
@@ -41,26 +42,26 @@ func (s Scope) Parse(text string) (keys []dedupe.Key, hash string) {
 
 // Find loads the one record that text names in the scope. It costs one read for each meaning, plus [Desk.Waiting] for a
 // hash. It never scans, so a hash that is not on the attention list gives [ErrNotFound].
-func (d *Desk) Find(ctx context.Context, s Scope, text string) (dedupe.Record, error) {
+func (d *Desk) Find(ctx context.Context, s Scope, text string) (store.Record, error) {
 	keys, hash := s.Parse(text)
 	if hash != "" {
 		waiting, err := d.Waiting(ctx, s)
-		if i := slices.IndexFunc(waiting, func(rec dedupe.Record) bool { return rec.Key.Hash() == hash }); i >= 0 {
+		if i := slices.IndexFunc(waiting, func(rec store.Record) bool { return rec.Key.Hash() == hash }); i >= 0 {
 			keys = append(keys, waiting[i].Key)
 		} else if err != nil {
-			return dedupe.Record{}, err
+			return store.Record{}, err
 		}
 	} else if len(keys) == 0 {
-		return dedupe.Record{}, ErrNoOperation
+		return store.Record{}, ErrNoOperation
 	}
-	found, missing := dedupe.Record{}, ErrNotFound
+	found, missing := store.Record{}, ErrNotFound
 	for _, key := range keys {
 		switch rec, err := d.Load(ctx, key); {
 		case errors.Is(err, ErrNotFound):
 		case err != nil:
-			return dedupe.Record{}, err
+			return store.Record{}, err
 		case missing == nil:
-			return dedupe.Record{}, ErrAmbiguous
+			return store.Record{}, ErrAmbiguous
 		default:
 			found, missing = rec, nil
 		}

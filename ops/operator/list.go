@@ -8,22 +8,23 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Waiting returns the attention list, the longest waiting first. Only Key and AttentionAt are set, and the list may lag
 // behind recent writes. It reads no records: on DynamoDB it costs 16 index queries. After an error the list is partial.
-func (d *Desk) Waiting(ctx context.Context, s Scope) ([]dedupe.Record, error) {
-	return d.listed(ctx, s, dedupe.Query{Attention: true})
+func (d *Desk) Waiting(ctx context.Context, s Scope) ([]store.Record, error) {
+	return d.listed(ctx, s, store.Query{Attention: true})
 }
 
 // Unknown is like [Desk.Waiting], for the unknown outcomes alone. On DynamoDB it costs 8 index queries.
-func (d *Desk) Unknown(ctx context.Context, s Scope) ([]dedupe.Record, error) {
-	return d.listed(ctx, s, dedupe.Query{Attention: true, Unknown: true})
+func (d *Desk) Unknown(ctx context.Context, s Scope) ([]store.Record, error) {
+	return d.listed(ctx, s, store.Query{Attention: true, Unknown: true})
 }
 
-func (d *Desk) listed(ctx context.Context, s Scope, q dedupe.Query) (found []dedupe.Record, _ error) {
+func (d *Desk) listed(ctx context.Context, s Scope, q store.Query) (found []store.Record, _ error) {
 	for {
-		page, err := d.Ledger.List(ctx, q)
+		page, err := d.ledger().List(ctx, q)
 		for _, rec := range page.Records {
 			if s.Has(rec.Key) {
 				found = append(found, rec)
@@ -36,16 +37,16 @@ func (d *Desk) listed(ctx context.Context, s Scope, q dedupe.Query) (found []ded
 	}
 }
 
-func oldestFirst(a, b dedupe.Record) int { return a.AttentionAt.Compare(b.AttentionAt) }
+func oldestFirst(a, b store.Record) int { return a.AttentionAt.Compare(b.AttentionAt) }
 
-// Unsent is like [Desk.Waiting], for records that have awaited a relay for a minute: see [dedupe.Record.AwaitsRelay].
+// Unsent is like [Desk.Waiting], for records that have awaited a relay for a minute: see [store.Record.AwaitsRelay].
 // A broker outage can leave millions, so Unsent stops once it has found 1,000 or read 5,000. It then reports that
 // there may be more, even if it has found none: the records that it read may be too young or outside the scope.
-func (d *Desk) Unsent(ctx context.Context, s Scope) (found []dedupe.Record, more bool, err error) {
+func (d *Desk) Unsent(ctx context.Context, s Scope) (found []store.Record, more bool, err error) {
 	const enough, mostRead = 1000, 5000
-	due, read := d.Ledger.Now().Add(-time.Minute), 0
-	for q := (dedupe.Query{Relay: true, Limit: enough}); ; {
-		page, err := d.Ledger.List(ctx, q)
+	due, read := d.ledger().Now().Add(-time.Minute), 0
+	for q := (store.Query{Relay: true, Limit: enough}); ; {
+		page, err := d.ledger().List(ctx, q)
 		for _, rec := range page.Records {
 			if s.Has(rec.Key) && !rec.AttentionAt.After(due) {
 				found = append(found, rec)
@@ -63,7 +64,7 @@ func (d *Desk) Unsent(ctx context.Context, s Scope) (found []dedupe.Record, more
 type Filter struct {
 	Scope
 
-	State     dedupe.State  // the zero value selects the attention list
+	State     store.State   // the zero value selects the attention list
 	OlderThan time.Duration // the least time since the last claim
 	Limit     int           // the most records to return; default 100
 }
@@ -71,13 +72,13 @@ type Filter struct {
 // List returns whole records, and whether there may be more. The attention list starts with the unknown outcomes.
 //
 // The unknown state costs [Desk.Unknown] plus one read per record, and the attention list adds [Desk.Waiting].
-// Any other state scans the store, which must be a [dedupe.Browser].
-func (d *Desk) List(ctx context.Context, f Filter) (found []dedupe.Record, more bool, err error) {
+// Any other state scans the store, which must be a [store.Browser].
+func (d *Desk) List(ctx context.Context, f Filter) (found []store.Record, more bool, err error) {
 	f.Limit = cmp.Or(max(f.Limit, 0), 100)
-	queries := []dedupe.Query{{Attention: true, Unknown: true}}
-	if f.State == dedupe.StateAbsent {
-		queries = append(queries, dedupe.Query{Attention: true})
-	} else if f.State != dedupe.StateUnknown {
+	queries := []store.Query{{Attention: true, Unknown: true}}
+	if f.State == store.StateAbsent {
+		queries = append(queries, store.Query{Attention: true})
+	} else if f.State != store.StateUnknown {
 		return d.scan(ctx, f)
 	}
 	loaded := map[dedupe.Key]bool{}
@@ -86,7 +87,7 @@ func (d *Desk) List(ctx context.Context, f Filter) (found []dedupe.Record, more 
 		if err != nil {
 			return nil, false, err
 		}
-		for _, listed := range slices.DeleteFunc(waiting, func(rec dedupe.Record) bool { return loaded[rec.Key] }) {
+		for _, listed := range slices.DeleteFunc(waiting, func(rec store.Record) bool { return loaded[rec.Key] }) {
 			if len(found) == f.Limit {
 				return found, true, nil
 			}
@@ -94,7 +95,7 @@ func (d *Desk) List(ctx context.Context, f Filter) (found []dedupe.Record, more 
 			if err != nil {
 				return nil, false, err
 			}
-			if loaded[rec.Key] = true; f.admits(rec, d.Ledger.Now()) {
+			if loaded[rec.Key] = true; f.admits(rec, d.ledger().Now()) {
 				found = append(found, rec)
 			}
 		}
@@ -103,27 +104,28 @@ func (d *Desk) List(ctx context.Context, f Filter) (found []dedupe.Record, more 
 }
 
 // admits checks a loaded record, because the attention list may lag behind it.
-func (f Filter) admits(rec dedupe.Record, now time.Time) bool {
+func (f Filter) admits(rec store.Record, now time.Time) bool {
 	old := f.OlderThan == 0 || now.Sub(rec.ClaimedAt) >= f.OlderThan
-	return rec.NeedsAttention != 0 && old && (f.State == dedupe.StateAbsent || rec.State == f.State)
+	return rec.NeedsAttention != 0 && old && (f.State == store.StateAbsent || rec.State == f.State)
 }
 
-func (d *Desk) scan(ctx context.Context, f Filter) (found []dedupe.Record, more bool, err error) {
-	store, ok := d.Ledger.Store().(dedupe.Browser)
+func (d *Desk) scan(ctx context.Context, f Filter) (found []store.Record, more bool, err error) {
+	records, ok := d.ledger().Store().(store.Browser)
 	if !ok {
-		return nil, false, fmt.Errorf("operator: %w: the store %T cannot be scanned", dedupe.ErrSetup, d.Ledger.Store())
+		return nil, false, fmt.Errorf("operator: %w: the store %T cannot be scanned", dedupe.ErrSetup,
+			d.ledger().Store())
 	}
-	q, now := dedupe.Browse{States: []dedupe.State{f.State}}, d.Ledger.Now()
+	q, now := store.Browse{States: []store.State{f.State}}, d.ledger().Now()
 	if f.OlderThan > 0 {
 		q.ClaimedBefore = now.Add(-f.OlderThan)
 	}
 	for {
-		page, err := store.Browse(ctx, q)
+		page, err := records.Browse(ctx, q)
 		if err != nil {
 			return nil, false, err
 		}
 		for _, rec := range page.Records {
-			if f.Has(rec.Key) && !d.Ledger.Rules().ExpiredAt(rec, now) {
+			if f.Has(rec.Key) && !d.ledger().Rules().ExpiredAt(rec, now) {
 				found = append(found, rec)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Selection says which dead letters [Desk.Look] returns.
@@ -22,7 +23,7 @@ type Selection struct {
 }
 
 func (s Selection) has(key dedupe.Key, m *queue.Message) bool {
-	_, err := dedupe.ParseStoreID(key.ID)
+	_, err := store.ParseStoreID(key.ID)
 	return s.Scope.Has(key) && (len(s.Reasons) == 0 || slices.Contains(s.Reasons, m.DeadFor)) &&
 		(len(s.Keys) == 0 || slices.Contains(s.Keys, key.StoreID()) || err != nil && slices.Contains(s.Keys, key.ID))
 }
@@ -101,9 +102,9 @@ func (r *Route) handBack(ctx context.Context, messages []*queue.Message) {
 func (r *Route) preview(ctx context.Context, m *queue.Message) (Letter, error) {
 	p, err := PreviewRedrive(ctx, r.Consumer, m)
 	switch {
-	case errors.Is(err, dedupe.ErrNewerSchema):
+	case errors.Is(err, store.ErrNewerSchema):
 		p.Why = "a newer version of claimonce wrote its record: look again with that version"
-	case errors.Is(err, dedupe.ErrDamaged):
+	case errors.Is(err, store.ErrDamaged):
 		p.Why = "its record is damaged: repair it, then look again (" + err.Error() + ")"
 	default:
 		return Letter{Redrive: p, Message: m}, err

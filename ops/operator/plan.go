@@ -5,11 +5,13 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Plan is the preview of a [Decision].
 type Plan struct {
-	Before, After dedupe.Record
+	Before, After store.Record
 	Then          string // the consequence, as a sentence
 	Warning       string // what to consider first; may be empty
 
@@ -26,13 +28,13 @@ type Plan struct {
 
 // Plan previews a decision. It makes no call, and only the Verb is required.
 // Its error wraps [dedupe.ErrRefused] if the rules forbid the decision, and is [ErrChanged] for another Revision.
-func (d *Desk) Plan(rec dedupe.Record, dec Decision) (Plan, error) {
+func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 	if dec.Revision != "" && dec.Revision != rec.Revision {
 		return Plan{}, ErrChanged
 	}
 	dec.By.Name = "preview" // The rules treat a decision without a name as a reconciler's.
 	ev := dec.event(rec)
-	if _, ok := ev.(dedupe.Resolve); ok && finished(rec) {
+	if _, ok := ev.(rules.Resolve); ok && finished(rec) {
 		return Plan{}, fmt.Errorf("%w %s: its outcome is known; to correct a completed operation, resolve it with "+
 			"a result; only release or forget lets it run again",
 			dedupe.ErrRefused, rec.State)
@@ -46,13 +48,13 @@ func (d *Desk) Plan(rec dedupe.Record, dec Decision) (Plan, error) {
 		CanPayAgain: decisionCanPayAgain(rec, next), NeedsResend: dec.Verb == VerbForget,
 	}
 	if dec.Verb == VerbRelease {
-		p.NeedsResend, p.NeedsSecondEffect = outcomeKnown(rec), rec.State == dedupe.StateCompleted
-		p.Redelivery = redelivery(rec, d.Ledger.Now())
+		p.NeedsResend, p.NeedsSecondEffect = outcomeKnown(rec), rec.State == store.StateCompleted
+		p.Redelivery = redelivery(rec, d.ledger().Now())
 	}
 	return p, nil
 }
 
-func consequence(verb Verb, rec dedupe.Record) string {
+func consequence(verb Verb, rec store.Record) string {
 	if verb == VerbDismiss && rec.Undispatched() {
 		return thenDropped
 	}
@@ -65,7 +67,7 @@ func consequence(verb Verb, rec dedupe.Record) string {
 	}[verb]
 }
 
-func warning(dec Decision, rec dedupe.Record) string {
+func warning(dec Decision, rec store.Record) string {
 	switch verb := dec.Verb; {
 	case verb == VerbRelease && releasedWithoutEffect(rec):
 		return "Its handler reported that no attempt had an effect. If that is wrong, new keys cause a second one."
@@ -78,9 +80,9 @@ func warning(dec Decision, rec dedupe.Record) string {
 		return "An earlier attempt may have taken effect. Once the record has expired, nothing shows that."
 	case verb == VerbResolve && dec.Result == nil:
 		return "Duplicates get no result, and the handler's outgoing messages are not sent."
-	case rec.State == dedupe.StateFailed:
+	case rec.State == store.StateFailed:
 		return "A failed operation runs again with new provider keys. Make sure that it had no effect."
-	case rec.State != dedupe.StateCompleted:
+	case rec.State != store.StateCompleted:
 		return ""
 	case verb == VerbResolve:
 		return "This replaces the stored result and drops its headers."
@@ -91,12 +93,12 @@ func warning(dec Decision, rec dedupe.Record) string {
 }
 
 // redelivery assumes a consumer's default back-off: a message waits as long again as it has waited so far.
-func redelivery(rec dedupe.Record, now time.Time) time.Duration {
+func redelivery(rec store.Record, now time.Time) time.Duration {
 	if outcomeKnown(rec) || !hasMessage(rec) {
 		return 0
 	}
 	since := rec.ClaimedAt
-	if rec.State == dedupe.StateUnknown {
+	if rec.State == store.StateUnknown {
 		since = WaitingSince(rec)
 	}
 	wait := min(max(now.Sub(since), 30*time.Second), time.Hour)

@@ -7,7 +7,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Queue is a queue or topic together with its dead letters. Packages ops/operator/sqs and ops/operator/kafka implement it.
+// A Queue is a queue or topic together with its dead letters. Packages operator/sqs and operator/kafka implement it.
 // It must be safe for concurrent use.
 type Queue interface {
 	// Depth counts messages without receiving any.

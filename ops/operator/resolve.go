@@ -9,6 +9,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 var (
@@ -19,54 +22,54 @@ var (
 // Resolve records the outcome of an operation that is unknown, abandoned or released. It costs one write.
 // to is StateCompleted, StateFailed or StateReleased. res may be nil; its Outgoing messages are stored to be sent.
 func Resolve(
-	ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, who, reason string, to dedupe.State, res *dedupe.Result,
-) (dedupe.Record, error) {
-	e := dedupe.Resolve{To: to, Reason: reason, Operator: who, NewOwner: rand.Text()}
+	ctx context.Context, l *dedupe.Ledger, seen store.Record, who, reason string, to store.State, res *dedupe.Result,
+) (store.Record, error) {
+	e := rules.Resolve{To: to, Reason: reason, Operator: who, NewOwner: rand.Text()}
 	err := errAnonymous
 	if who != "" && reason != "" {
-		e.Result, err = keepAnswer(ctx, l, seen, e.NewOwner, res)
+		e.Result, err = keepAnswer(ctx, (*engine.Ledger)(l), seen, e.NewOwner, res)
 	}
 	if err != nil {
-		return dedupe.Record{}, &dedupe.Error{Op: e.Name(), Key: seen.Key, Err: err}
+		return store.Record{}, &engine.Error{Op: e.Name(), Key: seen.Key, Err: err}
 	}
-	return l.Apply(ctx, seen, e)
+	return (*engine.Ledger)(l).Apply(ctx, seen, e)
 }
 
 // Override releases, forgets, dismisses or corrects a record. It costs one write.
 // Operator and Reason are required. A release or a forget also needs Resend.
-func Override(ctx context.Context, l *dedupe.Ledger, seen dedupe.Record, o dedupe.Override) (dedupe.Record, error) {
+func Override(ctx context.Context, l *dedupe.Ledger, seen store.Record, o rules.Override) (store.Record, error) {
 	o.NewOwner = rand.Text()
 	var err error
 	switch {
-	case o.Resend == "" && o.Action != dedupe.ActionDismiss && o.Action != dedupe.ActionCorrect:
+	case o.Resend == "" && o.Action != rules.ActionDismiss && o.Action != rules.ActionCorrect:
 		err = errNoResend
 	case o.Operator == "" || o.Reason == "":
 		err = errAnonymous
-	case o.Action == dedupe.ActionCorrect && o.Result != nil:
-		o.Result, err = keepCorrection(ctx, l, seen, o)
+	case o.Action == rules.ActionCorrect && o.Result != nil:
+		o.Result, err = keepCorrection(ctx, (*engine.Ledger)(l), seen, o)
 	}
 	if err != nil {
-		return dedupe.Record{}, &dedupe.Error{Op: o.Name(), Key: seen.Key, Err: err}
+		return store.Record{}, &engine.Error{Op: o.Name(), Key: seen.Key, Err: err}
 	}
-	return l.Apply(ctx, seen, o)
+	return (*engine.Ledger)(l).Apply(ctx, seen, o)
 }
 
-// Preview returns the record that a [dedupe.Resolve] or a [dedupe.Override] would write now, or the rules' refusal.
+// Preview returns the record that a [rules.Resolve] or a [rules.Override] would write now, or the rules' refusal.
 // It calls neither the store nor the Observe callback.
-func Preview(l *dedupe.Ledger, seen dedupe.Record, ev dedupe.Event) (dedupe.Record, error) {
+func Preview(l *dedupe.Ledger, seen store.Record, ev rules.Event) (store.Record, error) {
 	if err := seen.Validate(); err != nil {
-		return seen, &dedupe.Error{Op: ev.Name(), Key: seen.Key, Err: err}
+		return seen, &engine.Error{Op: ev.Name(), Key: seen.Key, Err: err}
 	}
-	d := l.Rules().Step(seen, ev, l.Now())
+	d := (*engine.Ledger)(l).Rules().Step(&seen, ev, (*engine.Ledger)(l).Now())
 	if err := d.Refusal(); err != nil {
-		return seen, &dedupe.Error{Op: ev.Name(), Key: seen.Key, Err: err}
+		return seen, &engine.Error{Op: ev.Name(), Key: seen.Key, Err: err}
 	}
-	return d.Next, nil
+	return *d.Next, nil
 }
 
 // keepAnswer prepares a result and its messages for the store.
 func keepAnswer(
-	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, writer string, res *dedupe.Result,
+	ctx context.Context, l *engine.Ledger, rec store.Record, writer string, res *dedupe.Result,
 ) (_ *dedupe.Result, err error) {
 	if res == nil {
 		return nil, nil
@@ -80,7 +83,7 @@ func keepAnswer(
 
 // keepCorrection prepares the new result for the store. It fails if the body would be lost or lose its seal.
 func keepCorrection(
-	ctx context.Context, l *dedupe.Ledger, rec dedupe.Record, o dedupe.Override,
+	ctx context.Context, l *engine.Ledger, rec store.Record, o rules.Override,
 ) (*dedupe.Result, error) {
 	if results.LosesSeal(l, rec) {
 		return nil, fmt.Errorf("%w %s: its result is sealed; correct it from a program that has the Codec",

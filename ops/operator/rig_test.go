@@ -8,6 +8,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -18,7 +19,7 @@ var (
 )
 
 // newDesk returns a desk with one refund, whose handler has returned outcome.
-func newDesk(outcome error) (*operator.Desk, dedupe.Record) {
+func newDesk(outcome error) (*operator.Desk, store.Record) {
 	ctx, trail := context.Background(), &audit.Memory{}
 	ledger := must(dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile, AttemptBound: 1}))
 	_, _ = dedupe.Do(ctx, ledger, key, []byte(`{}`), func(context.Context, *dedupe.Operation) (string, error) {
@@ -41,7 +42,7 @@ func (s sink) Append(ctx context.Context, entries []audit.Entry) error { return 
 
 func brokenSink(context.Context, audit.Entry) error { return errDown }
 
-func wantState(t *testing.T, d *operator.Desk, want dedupe.State) {
+func wantState(t *testing.T, d *operator.Desk, want store.State) {
 	t.Helper()
 	if got := must(d.Load(t.Context(), key)).State; got != want {
 		t.Errorf("got %s, want %s", got, want)

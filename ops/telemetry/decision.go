@@ -8,6 +8,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Kinds of incidents: the values of claimonce.kind in claimonce.incidents. docs/operations.md has their runbooks.
@@ -65,15 +67,15 @@ func (t *Telemetry) decided(ctx context.Context, o dedupe.Observation) {
 
 // repeats reports whether the observation is of a duplicate request.
 func repeats(o dedupe.Observation) bool {
-	return o.Event == (dedupe.Claim{}).Name() && o.Outcome != dedupe.OutcomeClaimed
+	return o.Event == (rules.Claim{}).Name() && o.Outcome != dedupe.OutcomeClaimed
 }
 
 // incidentsOf lists an observation's incidents. It does not allocate if there are none.
 func incidentsOf(o dedupe.Observation) (kinds []string) {
-	if o.To == dedupe.StateUnknown && o.From != dedupe.StateUnknown {
+	if o.To == store.StateUnknown && o.From != store.StateUnknown {
 		kinds = append(kinds, OutcomeUnknown)
 	}
-	if o.Outcome == dedupe.OutcomeLost && (o.Event == (dedupe.Renew{}).Name() || o.Event == (dedupe.Begin{}).Name()) {
+	if o.Outcome == dedupe.OutcomeLost && (o.Event == (rules.Renew{}).Name() || o.Event == (rules.Begin{}).Name()) {
 		kinds = append(kinds, LeaseLost)
 	}
 	if o.Note == 0 {

@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/telemetry"
+	"github.com/claimonce/claimonce/store"
 )
 
 // wantAfter checks a metric while the worker runs.
@@ -47,13 +48,13 @@ func TestProviderOutageBlamesOnlyTheProvider(t *testing.T) {
 }
 
 // noRenewals lets every lease expire.
-type noRenewals struct{ dedupe.Store }
+type noRenewals struct{ store.Store }
 
 func (s noRenewals) Swap(
-	ctx context.Context, k dedupe.Key, e dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
-	if next.State == dedupe.StateInProgress && next.OwnerWroteAt.After(next.ClaimedAt) {
-		return dedupe.Record{}, errors.New("throttled")
+	ctx context.Context, k dedupe.Key, e store.Expect, next store.Record,
+) (store.Record, error) {
+	if next.State == store.StateInProgress && next.OwnerWroteAt.After(next.ClaimedAt) {
+		return store.Record{}, errors.New("throttled")
 	}
 	return s.Store.Swap(ctx, k, e, next)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/ops/telemetry"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 func done(context.Context, *dedupe.Operation, refund) (string, error) { return "done", nil }
@@ -174,7 +175,7 @@ func TestCountingAllocatesLittle(t *testing.T) {
 		Key: key, MessageID: "m", Disposition: queue.Acked, Outcome: dedupe.OutcomeClaimed, Ran: true,
 	}
 	decision := dedupe.Observation{
-		Key: key, Event: "claim", To: dedupe.StateInProgress,
+		Key: key, Event: "claim", To: store.StateInProgress,
 		Outcome: dedupe.OutcomeClaimed, StoreTime: time.Millisecond,
 	}
 	ctx := t.Context()

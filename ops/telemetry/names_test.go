@@ -22,6 +22,7 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/telemetry"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -108,7 +109,7 @@ func tellAll(ctx context.Context, cfg consumer.Config) {
 		})
 	}
 	cfg.Reconcile.Observe(ctx, reconcile.Event{
-		Kind: reconcile.KindResolved, Key: key, State: dedupe.StateCompleted, Took: time.Second,
+		Kind: reconcile.KindResolved, Key: key, State: store.StateCompleted, Took: time.Second,
 	})
 }
 

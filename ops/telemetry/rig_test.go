@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/telemetry"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -31,7 +32,7 @@ type rig struct {
 	spans  *tracetest.SpanRecorder
 	tracer trace.Tracer
 	queue  *memsource.Queue
-	store  dedupe.Store
+	store  store.Store
 }
 
 func newRig(t *testing.T, cfg telemetry.Config) *rig {
@@ -57,8 +58,8 @@ func newRig(t *testing.T, cfg telemetry.Config) *rig {
 type slow struct{ *memory.Store }
 
 func (s slow) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	time.Sleep(time.Millisecond)
 	return s.Store.Swap(ctx, key, expect, next)
 }

@@ -162,24 +162,6 @@ func (t *filled) measure(ctx context.Context, operations, workers int) error {
 	return err
 }
 
-func once(ctx context.Context, ledger *dedupe.Ledger, key dedupe.Key) error {
-	req, err := ledger.Request(key, []byte(`{"charge":"ch_1","amount":100}`))
-	if err != nil {
-		return err
-	}
-	a, err := ledger.Claim(ctx, req)
-	if err != nil {
-		return err
-	}
-	if a.Outcome != dedupe.OutcomeClaimed {
-		return fmt.Errorf("a new key was answered by %v", a.Outcome)
-	}
-	s := a.Operation.Run(ctx, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-		return dedupe.Result{Body: []byte(`{"id":"re_1"}`)}, nil
-	}, dedupe.RunOptions{})
-	return s.Err
-}
-
 // together runs f for each worker and waits for all.
 func together(workers int, f func(worker int) error) error {
 	errs := make([]error, workers)
@@ -194,4 +176,15 @@ func together(workers int, f func(worker int) error) error {
 func median(of []float64) float64 {
 	sorted := slices.Sorted(slices.Values(of))
 	return sorted[len(sorted)/2]
+}
+
+func once(ctx context.Context, ledger *dedupe.Ledger, key dedupe.Key) error {
+	reply, err := dedupe.Do(ctx, ledger, key, []byte(`{"charge":"ch_1","amount":100}`),
+		func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return dedupe.Result{Body: []byte(`{"id":"re_1"}`)}, nil
+		})
+	if reply.Replayed {
+		return fmt.Errorf("the new key %v was answered from its record", key)
+	}
+	return err
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A book holds the workers' reports. A worker killed between a write and its report leaves a gap, so the book is no
@@ -44,7 +44,7 @@ func (b *book) hear(line string) {
 }
 
 // settled counts unknown outcomes by how they were resolved, and lists them.
-func (b *book) settled(records map[string]dedupe.State) (by map[string]int, list string) {
+func (b *book) settled(records map[string]store.State) (by map[string]int, list string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	by = map[string]int{}

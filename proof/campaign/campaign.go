@@ -13,6 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store"
 )
 
 // campaign sends all operations, waits for them to finish, and counts the effects.
@@ -169,7 +170,7 @@ func (s *scene) drain(ctx context.Context) error {
 	for end := time.Now().Add(bound); time.Now().Before(end); {
 		queue, topic, _, err := s.backlog(ctx)
 		if err == nil && queue+topic == 0 {
-			troubled, err := s.store.List(ctx, dedupe.Query{Attention: true, Limit: 1})
+			troubled, err := s.store.List(ctx, store.Query{Attention: true, Limit: 1})
 			if err == nil && len(troubled.Records) == 0 {
 				return nil
 			}

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Verdict is what the provider's journal and the records say about the operations that were asked for.
@@ -27,7 +27,7 @@ type Verdict struct {
 
 // judge compares requests, payments and records. made maps each requested key to whether the provider declines it. paid
 // counts payments by key.
-func judge(made map[string]bool, paid map[string]int, records map[string]dedupe.State) (v Verdict, wrong []string) {
+func judge(made map[string]bool, paid map[string]int, records map[string]store.State) (v Verdict, wrong []string) {
 	v.Operations = len(made)
 	note := func(n *int, by int, key, what string) {
 		*n += by
@@ -40,11 +40,11 @@ func judge(made map[string]bool, paid map[string]int, records map[string]dedupe.
 			note(&v.Double, n-1, key, "paid more than once")
 		}
 		switch {
-		case state != dedupe.StateCompleted && state != dedupe.StateFailed, n == 0 && !made[key]:
+		case state != store.StateCompleted && state != store.StateFailed, n == 0 && !made[key]:
 			note(&v.Lost, 1, key, "lost")
-		case (n > 0) != (state == dedupe.StateCompleted):
+		case (n > 0) != (state == store.StateCompleted):
 			note(&v.Contradicted, 1, key, "record and journal differ")
-		case state == dedupe.StateFailed:
+		case state == store.StateFailed:
 			v.Failed++
 		}
 	}
@@ -72,8 +72,8 @@ func (s *scene) judge(ctx context.Context, began time.Time, p *producer, c *crew
 	for _, r := range bank.Ledger() {
 		paid[r.Operation]++
 	}
-	records := map[string]dedupe.State{}
-	for q := (dedupe.Browse{}); ; {
+	records := map[string]store.State{}
+	for q := (store.Browse{}); ; {
 		page, err := s.store.Browse(ctx, q)
 		if err != nil {
 			return result{}, err

@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // What the campaign would overlook, it could not prove.
@@ -14,10 +14,10 @@ func TestJudge(t *testing.T) {
 		"denied": false, "declined": true, "paid though declined": true,
 	}
 	paid := map[string]int{"once": 1, "twice": 3, "open": 1, "denied": 1, "paid though declined": 1, "nobody's": 1}
-	records := map[string]dedupe.State{
-		"once": dedupe.StateCompleted, "twice": dedupe.StateCompleted,
-		"never": dedupe.StateCompleted, "open": dedupe.StateUnknown,
-		"denied": dedupe.StateFailed, "declined": dedupe.StateFailed, "paid though declined": dedupe.StateFailed,
+	records := map[string]store.State{
+		"once": store.StateCompleted, "twice": store.StateCompleted,
+		"never": store.StateCompleted, "open": store.StateUnknown,
+		"denied": store.StateFailed, "declined": store.StateFailed, "paid though declined": store.StateFailed,
 	}
 	got, wrong := judge(made, paid, records)
 	want := Verdict{Operations: 7, Effects: 8, Double: 2, Failed: 1, Lost: 2, Contradicted: 2, Strange: 1}

@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 )
 
 // operate plays an operator who checks the list now and then. If the provider cannot void keys, a refund that was once
@@ -18,18 +20,18 @@ import (
 func operate(ctx context.Context, ledger *dedupe.Ledger, b *book) {
 	for retry.Sleep(ctx, 5*time.Second) {
 		for page, first := "", true; first || page != ""; first = false {
-			list, err := ledger.List(ctx, dedupe.Query{Attention: true, Page: page, Limit: 100})
+			list, err := (*engine.Ledger)(ledger).List(ctx, store.Query{Attention: true, Page: page, Limit: 100})
 			if err != nil {
 				break
 			}
 			for _, r := range list.Records {
 				rec, err := ledger.Load(ctx, r.Key)
-				if err != nil || rec.State != dedupe.StateUnknown ||
+				if err != nil || rec.State != store.StateUnknown ||
 					!strings.Contains(rec.Reason, psp.ErrDeclined.Error()) {
 					continue
 				}
 				if _, err := operator.Resolve(ctx, ledger, rec, "the campaign's operator",
-					"declined", dedupe.StateFailed, nil); err == nil {
+					"declined", store.StateFailed, nil); err == nil {
 					b.hear(fmt.Sprintf("%s %s operator failed", saysSettled, rec.Key.ID))
 				}
 			}

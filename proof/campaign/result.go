@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A result is the outcome of one run, as stored in the -results file.
@@ -41,7 +41,7 @@ type result struct {
 }
 
 func (s *scene) count(
-	began time.Time, v Verdict, p *producer, c *crew, records map[string]dedupe.State, written int64,
+	began time.Time, v Verdict, p *producer, c *crew, records map[string]store.State, written int64,
 ) result {
 	r := result{
 		Seed: s.seed, Duration: s.duration, Trouble: s.options.trouble, Pause: s.pause, Own: s.own, Began: began.UTC(),

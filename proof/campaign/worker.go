@@ -26,6 +26,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/directtest"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -68,7 +69,7 @@ func work(ctx context.Context, source string) error {
 	env.HTTPClient = directtest.Watch(awshttp.Wrap(env.HTTPClient), false, func(string, ...any) {
 		fmt.Fprintln(os.Stdout, detour)
 	})
-	store, err := dynamo.New(dynamodb.NewFromConfig(env), os.Getenv(byName), dynamo.Config{
+	db, err := dynamo.New(dynamodb.NewFromConfig(env), os.Getenv(byName), dynamo.Config{
 		CallTimeout: callTimeout, ReadFirst: source == overKafka,
 	})
 	if err != nil {
@@ -79,7 +80,7 @@ func work(ctx context.Context, source string) error {
 		return err
 	}
 	b := business{psp.NewClient(os.Getenv(byBank), bankTimeout, nil)}
-	var records dedupe.Store = store
+	var records store.Store = db
 	if os.Getenv(byPlanted) != "" {
 		records = forgetful{}
 	}
@@ -93,11 +94,11 @@ func work(ctx context.Context, source string) error {
 // forgetful is the planted defect: a store that accepts every write and keeps nothing, so every delivery runs.
 type forgetful struct{}
 
-func (forgetful) Load(context.Context, dedupe.Key) (dedupe.Record, error) {
-	return dedupe.Record{}, nil
+func (forgetful) Load(context.Context, dedupe.Key) (store.Record, error) {
+	return store.Record{}, nil
 }
 
-func (forgetful) Swap(_ context.Context, _ dedupe.Key, _ dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (forgetful) Swap(_ context.Context, _ dedupe.Key, _ store.Expect, next store.Record) (store.Record, error) {
 	return next, nil
 }
 
@@ -175,9 +176,9 @@ func delivered(_ context.Context, e consumer.Event) {
 func decided(_ context.Context, o dedupe.Observation) {
 	switch {
 	case o.Err != nil || o.From == o.To:
-	case o.To == dedupe.StateUnknown:
+	case o.To == store.StateUnknown:
 		fmt.Fprintf(os.Stdout, "%s %s %s\n", saysUnknown, o.Key.ID, o.Event)
-	case o.From == dedupe.StateUnknown:
+	case o.From == store.StateUnknown:
 		fmt.Fprintf(os.Stdout, "%s %s %s %s\n", saysSettled, o.Key.ID, o.Event, o.To)
 	}
 }

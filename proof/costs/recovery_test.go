@@ -6,6 +6,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
 // recovery are the paths of what went wrong, and of what takes long.
@@ -52,9 +53,9 @@ func slow(context.Context, *dedupe.Operation) (string, error) {
 // dies is a claim of which nothing is heard again.
 func dies(r *rig) {
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "01JH0000000000000000000000"}
-	req, err := r.ledger.Request(key, []byte(`{"amount":1}`))
+	req, err := ledgertest.Engine(r.ledger).Request(key, []byte(`{"amount":1}`))
 	if err == nil {
-		_, err = r.ledger.Claim(r.t.Context(), req)
+		_, err = ledgertest.Engine(r.ledger).Claim(r.t.Context(), req)
 	}
 	if err != nil {
 		r.t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 )
 
 func newProviderClient() *http.Client {
@@ -56,12 +57,12 @@ func TestAdviceOnRefusedConnectionsNeverPaysTwice(t *testing.T) {
 		if err := postKeyed(t.Context(), client, provider.URL+"/earlier"); err != nil {
 			t.Fatal(err)
 		}
-		if err := postKeyed(t.Context(), client, provider.URL+"/pay"); paid.Load() != 1 || dedupe.AsksForRetry(err) {
+		if err := postKeyed(t.Context(), client, provider.URL+"/pay"); paid.Load() != 1 || engine.AsksForRetry(err) {
 			t.Errorf("a provider that %s: got %d payments and %v, want one and no retry", name, paid.Load(), err)
 		}
 		provider.Close()
 	}
-	if err := postKeyed(t.Context(), newProviderClient(), deadHost); !dedupe.AsksForRetry(err) {
+	if err := postKeyed(t.Context(), newProviderClient(), deadHost); !engine.AsksForRetry(err) {
 		t.Errorf("a provider that is down: got %v, want Unavailable", err)
 	}
 }

@@ -32,7 +32,8 @@ func TestWorkerPageShowsCompiledCode(t *testing.T) {
 // Every Go block of the README is compiled, here or in the quick start.
 func TestReadmeShowsTheExample(t *testing.T) {
 	t.Parallel()
-	wantCompiled(t, "../../README.md", "readme_test.go", "../../examples/quickstart/main.go", "../../examples/api/main.go")
+	wantCompiled(t, "../../README.md", "readme_test.go", "../../examples/quickstart/main.go",
+		"../../examples/api/main.go")
 }
 
 // wantCompiled checks that each Go block of a page is part of one of the sources.

@@ -21,6 +21,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
+	"github.com/claimonce/claimonce/store"
 )
 
 // atOnce is how many rows run at a time: they wait for leases most of the time.
@@ -74,7 +75,7 @@ func (w *world) send(ctx context.Context, t *testing.T) {
 }
 
 // settled waits until the operation has its outcome, its messages are out, and the queue is empty.
-func (w *world) settled(ctx context.Context, t *testing.T) dedupe.Record {
+func (w *world) settled(ctx context.Context, t *testing.T) store.Record {
 	t.Helper()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
@@ -114,13 +115,13 @@ func (w *world) arrived(ctx context.Context, t *testing.T) {
 }
 
 // endOf is "" while an operation has none.
-func endOf(rec dedupe.Record) ending {
+func endOf(rec store.Record) ending {
 	switch {
-	case rec.State == dedupe.StateCompleted:
+	case rec.State == store.StateCompleted:
 		return completed
-	case rec.State == dedupe.StateFailed:
+	case rec.State == store.StateFailed:
 		return failed
-	case rec.State == dedupe.StateUnknown && rec.NeedsAttention&dedupe.AttentionDeclined != 0:
+	case rec.State == store.StateUnknown && rec.NeedsAttention&store.AttentionDeclined != 0:
 		return undecided
 	}
 	return ""
@@ -147,7 +148,7 @@ func (w *world) empty(ctx context.Context, t *testing.T, queue string) bool {
 }
 
 // compare looks at what really happened.
-func (w *world) compare(ctx context.Context, t *testing.T, rec dedupe.Record) {
+func (w *world) compare(ctx context.Context, t *testing.T, rec store.Record) {
 	t.Helper()
 	check := func(what string, got, want int) {
 		if got != want {
@@ -252,7 +253,7 @@ func (w *world) sent(ctx context.Context, t *testing.T) (all, different int) {
 	}
 }
 
-func (w *world) result(ctx context.Context, t *testing.T, rec dedupe.Record) string {
+func (w *world) result(ctx context.Context, t *testing.T, rec store.Record) string {
 	t.Helper()
 	l, err := dedupe.NewLedger(w.store, dedupe.Config{OnAbandoned: w.row.mode})
 	if err != nil {

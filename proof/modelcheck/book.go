@@ -3,18 +3,19 @@ package modelcheck
 import (
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
-// A Step is [dedupe.Rules.Step], or a faulty variant that the search must catch.
-type Step func(r dedupe.Rules, rec dedupe.Record, ev dedupe.Event, now time.Time) dedupe.Decision
+// A Step is [rules.Rules.Step], or a faulty variant that the search must catch.
+type Step func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision
 
 // A book numbers the shapes of records and caches Step's decisions about them. Step is pure, so one call per case is
 // enough. That makes millions of states cheap.
 type book struct {
 	step   Step
-	rules  dedupe.Rules
-	events [verbs]dedupe.Event
+	rules  rules.Rules
+	events [verbs]rules.Event
 
 	ids     map[shape]uint16
 	shapes  []shape
@@ -27,7 +28,7 @@ type book struct {
 type answer struct {
 	known   bool
 	write   bool
-	outcome dedupe.Outcome
+	outcome rules.Outcome
 	owner   party
 	next    uint16
 	broken  Promise
@@ -56,7 +57,7 @@ const (
 
 func (s skew) ahead() time.Duration { return [skews]time.Duration{0, margin, 4 * tick}[s] }
 
-func newBook(step Step, r dedupe.Rules, mode dedupe.Mode, transactional bool) *book {
+func newBook(step Step, r rules.Rules, mode store.Mode, transactional bool) *book {
 	b := &book{step: step, rules: r, ids: map[shape]uint16{}}
 	for v := claim; v < verbs; v++ {
 		b.events[v] = v.event(mode, transactional)
@@ -113,7 +114,7 @@ func (b *book) decide(id uint16, v verb, owns bool, s skew) answer {
 	if !d.Write {
 		return a
 	}
-	a.next = b.number(shapeOf(d.Next))
+	a.next = b.number(shapeOf(*d.Next))
 	switch {
 	case d.Next.Owner == nobody:
 		a.owner = nobodys

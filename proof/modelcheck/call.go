@@ -1,6 +1,9 @@
 package modelcheck
 
-import "github.com/claimonce/claimonce/dedupe"
+import (
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
 
 // call makes the store call that worker i waits for. Delaying it models a slow or retried call.
 func (m *model) call(s *state, i int) {
@@ -14,7 +17,7 @@ func (m *model) call(s *state, i int) {
 	if w.claimed != 0 && !w.orphaned { // as does one whose first try has not arrived yet
 		n := *s
 		m.store(&n, w.claimed, callers, i)
-		m.hears(&n, i, answer{write: true, outcome: dedupe.OutcomeClaimed, next: n.record}, right)
+		m.hears(&n, i, answer{write: true, outcome: rules.OutcomeClaimed, next: n.record}, right)
 		m.notAnswered(s, i)
 		return
 	}
@@ -36,7 +39,7 @@ func (m *model) call(s *state, i int) {
 		d := told(i, w.doing, a, c)
 		d.does = "gets no answer, though it was written"
 		m.tell(d, lost)
-		if w.doing == claim && a.outcome == dedupe.OutcomeClaimed && w.claimed == 0 {
+		if w.doing == claim && a.outcome == rules.OutcomeClaimed && w.claimed == 0 {
 			late := before
 			late.spent.calls++
 			l := &late.workers[i]
@@ -54,17 +57,17 @@ func (m *model) counts(s *state) bool {
 }
 
 // outcomeOf returns the outcome of a call that landed.
-func (m *model) outcomeOf(s *state, v verb) dedupe.Outcome {
+func (m *model) outcomeOf(s *state, v verb) rules.Outcome {
 	state := m.shape(s).state
 	switch {
 	case v != claim:
-		return dedupe.OutcomeApplied
-	case state == dedupe.StateInProgress:
-		return dedupe.OutcomeClaimed
-	case state == dedupe.StateUnknown:
-		return dedupe.OutcomePending
+		return rules.OutcomeApplied
+	case state == store.StateInProgress:
+		return rules.OutcomeClaimed
+	case state == store.StateUnknown:
+		return rules.OutcomePending
 	}
-	return dedupe.OutcomeExhausted
+	return rules.OutcomeExhausted
 }
 
 // notAnswered gives up a claim. That takes one more call, which may fail too.
@@ -97,13 +100,13 @@ func (m *model) notAnswered(s *state, i int) {
 func (m *model) hears(s *state, i int, a answer, c skew) {
 	w := &s.workers[i]
 	d := told(i, w.doing, a, c)
-	applied := a.outcome == dedupe.OutcomeApplied || a.outcome == dedupe.OutcomeRepeated
+	applied := a.outcome == rules.OutcomeApplied || a.outcome == rules.OutcomeRepeated
 	switch {
 	case w.doing == begin:
 		m.begun(s, i, a, applied)
-	case w.doing == claim && a.outcome == dedupe.OutcomeClaimed:
+	case w.doing == claim && a.outcome == rules.OutcomeClaimed:
 		m.claimed(s, i)
-	case w.doing == claim && a.outcome == dedupe.OutcomePending && w.owns:
+	case w.doing == claim && a.outcome == rules.OutcomePending && w.owns:
 		w.calls(neverStarted) // a reconciler found it abandoned before it knew that it had won
 	default:
 		w.ends()

@@ -3,7 +3,7 @@ package modelcheck
 import (
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
 )
 
 // Time passes by a tick, a day or a window. That reaches the moments before, at and after each time that a rule checks.
@@ -29,8 +29,8 @@ const trusted = 2
 // now is an arbitrary whole second. Step always sees this time.
 func now() time.Time { return time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC) }
 
-func rules(attempts int, forgets bool) dedupe.Rules {
-	r := dedupe.Rules{
+func limits(attempts int, forgets bool) rules.Rules {
+	r := rules.Rules{
 		Window: window, Lease: lease, SkewMargin: margin, AttemptBound: attempts, AttentionAfter: attention,
 	}
 	if forgets {

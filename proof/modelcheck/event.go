@@ -1,6 +1,9 @@
 package modelcheck
 
-import "github.com/claimonce/claimonce/dedupe"
+import (
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
 
 // A verb is one variant of an event.
 type verb uint8
@@ -53,36 +56,36 @@ func (v verb) String() string {
 func (v verb) byPeople() bool { return v >= operatorCompleted }
 
 // event returns the verb's event. The caller always has the same token; the record decides whether it is the owner.
-func (v verb) event(mode dedupe.Mode, transactional bool) dedupe.Event {
-	c := dedupe.Claim{Owner: mine, Fingerprint: request, Mode: mode, Transactional: transactional}
-	release := func(cause dedupe.Cause) dedupe.Release { return dedupe.Release{Owner: mine, Cause: cause} }
-	givenUp := func(expected string) dedupe.Release {
-		return dedupe.Release{Owner: mine, Cause: dedupe.CauseGivenUp, Claim: &c, Expected: expected}
+func (v verb) event(mode store.Mode, transactional bool) rules.Event {
+	c := rules.Claim{Owner: mine, Fingerprint: request, Mode: mode, Transactional: transactional}
+	release := func(cause rules.Cause) rules.Release { return rules.Release{Owner: mine, Cause: cause} }
+	givenUp := func(expected string) rules.Release {
+		return rules.Release{Owner: mine, Cause: rules.CauseGivenUp, Claim: &c, Expected: expected}
 	}
-	resolve := func(to dedupe.State, voided bool) dedupe.Resolve {
-		return dedupe.Resolve{Token: theirs, To: to, Voided: voided}
+	resolve := func(to store.State, voided bool) rules.Resolve {
+		return rules.Resolve{Token: theirs, To: to, Voided: voided}
 	}
-	operator := func(to dedupe.State) dedupe.Resolve {
-		return dedupe.Resolve{To: to, Operator: "ann", NewOwner: nobody}
+	operator := func(to store.State) rules.Resolve {
+		return rules.Resolve{To: to, Operator: "ann", NewOwner: nobody}
 	}
-	override := func(a dedupe.Action) dedupe.Override {
-		return dedupe.Override{Action: a, Operator: "ann", Resend: "ann", NewOwner: nobody}
+	override := func(a rules.Action) rules.Override {
+		return rules.Override{Action: a, Operator: "ann", Resend: "ann", NewOwner: nobody}
 	}
-	return [verbs]dedupe.Event{
-		claim: c, renew: dedupe.Renew{Owner: mine}, begin: dedupe.Begin{Owner: mine, Step: step},
-		complete: dedupe.Complete{Owner: mine, Result: &dedupe.Result{Status: 200}}, fail: dedupe.Fail{Owner: mine},
-		plainError:   release(dedupe.CausePlainError),
-		drained:      dedupe.Release{Owner: mine, Cause: dedupe.CausePlainError, Draining: true},
-		notCommitted: release(dedupe.CauseNotCommitted), neverStarted: release(dedupe.CauseNeverStarted),
-		suspect: dedupe.Suspect{Owner: mine},
+	return [verbs]rules.Event{
+		claim: c, renew: rules.Renew{Owner: mine}, begin: rules.Begin{Owner: mine, Step: step},
+		complete: rules.Complete{Owner: mine, Result: &store.Result{Status: 200}}, fail: rules.Fail{Owner: mine},
+		plainError:   release(rules.CausePlainError),
+		drained:      rules.Release{Owner: mine, Cause: rules.CausePlainError, Draining: true},
+		notCommitted: release(rules.CauseNotCommitted), neverStarted: release(rules.CauseNeverStarted),
+		suspect: rules.Suspect{Owner: mine},
 		giveUp:  givenUp(""), giveUpKnown: givenUp(current), giveUpBefore: givenUp("r0"),
-		take:             dedupe.Take{Token: mine, For: answering},
-		takeVoids:        dedupe.Take{Token: mine, For: answering, Voids: true},
-		resolveCompleted: resolve(dedupe.StateCompleted, false), resolveReleased: resolve(dedupe.StateReleased, false),
-		resolveFailed: resolve(dedupe.StateFailed, true), voidReleased: resolve(dedupe.StateReleased, true),
-		operatorCompleted: operator(dedupe.StateCompleted), operatorReleased: operator(dedupe.StateReleased),
-		operatorFailed:  operator(dedupe.StateFailed),
-		overrideRelease: override(dedupe.ActionRelease), overrideForget: override(dedupe.ActionForget),
-		dismiss: override(dedupe.ActionDismiss),
+		take:             rules.Take{Token: mine, For: answering},
+		takeVoids:        rules.Take{Token: mine, For: answering, Voids: true},
+		resolveCompleted: resolve(store.StateCompleted, false), resolveReleased: resolve(store.StateReleased, false),
+		resolveFailed: resolve(store.StateFailed, true), voidReleased: resolve(store.StateReleased, true),
+		operatorCompleted: operator(store.StateCompleted), operatorReleased: operator(store.StateReleased),
+		operatorFailed:  operator(store.StateFailed),
+		overrideRelease: override(rules.ActionRelease), overrideForget: override(rules.ActionForget),
+		dismiss: override(rules.ActionDismiss),
 	}[v]
 }

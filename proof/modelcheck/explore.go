@@ -3,7 +3,8 @@ package modelcheck
 import (
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Result is what a search found.
@@ -16,8 +17,8 @@ type Result struct {
 }
 
 // Real is the function that is checked.
-func Real(r dedupe.Rules, rec dedupe.Record, ev dedupe.Event, now time.Time) dedupe.Decision {
-	return r.Step(rec, ev, now)
+func Real(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
+	return r.Step(&rec, ev, now)
 }
 
 // Search explores all states, breadth first. If until is not 0, it stops once all those promises are broken.

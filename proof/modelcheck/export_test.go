@@ -5,17 +5,17 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Compare lets a whole record and its shape go the same random way, and says where they part; "" if they do not. It is
 // what the model stands on: that no rule looks at what a shape leaves out.
 func Compare(seed uint64, steps int) string {
 	r := rand.New(rand.NewPCG(seed, 1))
-	modes := [...]dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile}
+	modes := [...]store.Mode{store.Rerun, store.RerunUnlessBegun, store.Reconcile}
 	mode := modes[r.IntN(len(modes))]
-	b := newBook(Real, rules(1+r.IntN(3), r.IntN(2) == 0), mode, mode == dedupe.Rerun && r.IntN(2) == 0)
-	whole, id := dedupe.Record{Key: dedupe.Key{Tenant: "t", Operation: "o", ID: keyOf}}, uint16(absent)
+	b := newBook(Real, limits(1+r.IntN(3), r.IntN(2) == 0), mode, mode == store.Rerun && r.IntN(2) == 0)
+	whole, id := store.Record{Key: store.Key{Tenant: "t", Operation: "o", ID: keyOf}}, uint16(absent)
 	owned := true // by somebody who may still report
 	for n := range steps {
 		before := b.shapes[id]
@@ -37,7 +37,7 @@ func Compare(seed uint64, steps int) string {
 				continue
 			}
 			owns := owned && r.IntN(2) == 0
-			d := b.rules.Step(asOwnedBy(whole, owns), b.events[v], now().Add(s.ahead()))
+			d := b.rules.Step(new(asOwnedBy(whole, owns)), b.events[v], now().Add(s.ahead()))
 			a := b.ask(id, v, owns, s)
 			did = fmt.Sprintf("%v (owner: %v, %v ahead)", v, owns, s.ahead())
 			if a.outcome != d.Outcome || a.write != d.Write {
@@ -45,7 +45,7 @@ func Compare(seed uint64, steps int) string {
 					n, did, before, a.outcome, d.Outcome)
 			}
 			if d.Write {
-				whole, id = d.Next, a.next
+				whole, id = *d.Next, a.next
 				// After an override, only a claim owns it again.
 				owned = whole.Owner == mine || owned && whole.Owner != nobody
 			}
@@ -58,8 +58,8 @@ func Compare(seed uint64, steps int) string {
 	return ""
 }
 
-func asOwnedBy(rec dedupe.Record, owns bool) dedupe.Record {
-	if rec.State == dedupe.StateAbsent {
+func asOwnedBy(rec store.Record, owns bool) store.Record {
+	if rec.State == store.StateAbsent {
 		return rec
 	}
 	rec.Revision = current
@@ -73,7 +73,7 @@ func asOwnedBy(rec dedupe.Record, owns bool) dedupe.Record {
 }
 
 // earlier moves all times of a record back, which is the same as letting time pass.
-func earlier(rec dedupe.Record, d time.Duration) dedupe.Record {
+func earlier(rec store.Record, d time.Duration) store.Record {
 	for _, t := range []*time.Time{
 		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
 		&rec.FirstAttemptAt, &rec.CreatedAt, &rec.ClaimedAt, &rec.ExpiresAt,
@@ -91,7 +91,7 @@ type fields shape
 
 // seen leaves out what only a later doubt of the owner would show.
 func (s shape) seen() shape {
-	if s.state != dedupe.StateInProgress && s.state != dedupe.StateUnknown {
+	if s.state != store.StateInProgress && s.state != store.StateUnknown {
 		s.locked, s.wrote = unset, unset
 	}
 	return s

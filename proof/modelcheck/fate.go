@@ -1,19 +1,22 @@
 package modelcheck
 
-import "github.com/claimonce/claimonce/dedupe"
+import (
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
 
 // broken says which promises a state breaks.
 func (m *model) broken(s *state) (p Promise) {
 	x := m.shape(s)
 	key := uint8(1) << x.generation
-	claimable := m.book.ask(s.record, claim, false, right).outcome == dedupe.OutcomeClaimed
+	claimable := m.book.ask(s.record, claim, false, right).outcome == rules.OutcomeClaimed
 	recognised := s.psp.known&key != 0
 	if s.psp.effects > s.psp.wanted {
 		p |= Once
 	}
-	nothingRuns := x.state == dedupe.StateAbsent || x.state == dedupe.StateReleased
+	nothingRuns := x.state == store.StateAbsent || x.state == store.StateReleased
 	if s.psp.effects >= s.psp.wanted && !s.over &&
-		(x.state == dedupe.StateFailed || nothingRuns && claimable && !recognised) {
+		(x.state == store.StateFailed || nothingRuns && claimable && !recognised) {
 		p |= NoFalseNothing
 	}
 	if nothingRuns && s.psp.void&key != 0 {
@@ -46,9 +49,9 @@ func (b *book) stranded(id uint16) bool {
 
 func (b *book) isStranded(id uint16) bool {
 	s := b.shapes[id]
-	dismissed := s.state == dedupe.StateReleased && s.attention == unset
+	dismissed := s.state == store.StateReleased && s.attention == unset
 	expires := s.expires < instant(window) // nothing that could run it is left
-	if s.state == dedupe.StateAbsent || s.state == dedupe.StateCompleted || s.state == dedupe.StateFailed ||
+	if s.state == store.StateAbsent || s.state == store.StateCompleted || s.state == store.StateFailed ||
 		dismissed || expires && s.ended() {
 		return false
 	}
@@ -60,5 +63,5 @@ func (b *book) isStranded(id uint16) bool {
 		}
 	}
 	a := b.ask(then, operatorCompleted, false, right)
-	return !a.write || b.shapes[a.next].state != dedupe.StateCompleted
+	return !a.write || b.shapes[a.next].state != store.StateCompleted
 }

@@ -11,13 +11,16 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/proof/modelcheck"
+	"github.com/claimonce/claimonce/store"
 )
 
 // settle is how long a reconciler waits: longer than any time-out here.
 const settle = time.Minute
 
-var key = dedupe.Key{Tenant: "t", Operation: "refund", ID: "k"}
+var key = store.Key{Tenant: "t", Operation: "refund", ID: "k"}
 
 // TestLedgerUnderEveryFault drives the real ledger, not a model of it: one operation, and trouble at any of its calls,
 // in every combination. However it goes, the operation takes effect once, and its record says so in the end.
@@ -25,18 +28,18 @@ func TestLedgerUnderEveryFault(t *testing.T) {
 	t.Parallel()
 	for _, r := range []struct {
 		name string
-		mode dedupe.Mode
+		mode store.Mode
 		psp  modelcheck.Provider
 	}{
-		{"rerun, recognises", dedupe.Rerun, modelcheck.Recognises},
-		{"rerun_unless_begun, plain, looks up", dedupe.RerunUnlessBegun, modelcheck.Plain},
-		{"rerun_unless_begun, voids", dedupe.RerunUnlessBegun, modelcheck.Voids},
-		{"reconcile, plain, looks up", dedupe.Reconcile, modelcheck.Plain},
-		{"reconcile, voids", dedupe.Reconcile, modelcheck.Voids},
+		{"rerun, recognises", store.Rerun, modelcheck.Recognises},
+		{"rerun_unless_begun, plain, looks up", store.RerunUnlessBegun, modelcheck.Plain},
+		{"rerun_unless_begun, voids", store.RerunUnlessBegun, modelcheck.Voids},
+		{"reconcile, plain, looks up", store.Reconcile, modelcheck.Plain},
+		{"reconcile, voids", store.Reconcile, modelcheck.Voids},
 	} {
 		runs := everyScript(ledgerTroubles, func(c *chooser) bool {
 			l := live(t, r.mode, r.psp, c)
-			if rec := l.store.rec; l.effects != 1 || rec.State != dedupe.StateCompleted {
+			if rec := l.store.rec; l.effects != 1 || rec.State != store.StateCompleted {
 				t.Errorf("%s, choices %v: %d effects, and the record says %v\n%s",
 					r.name, c.script, l.effects, rec.State, l.log.String())
 			}
@@ -51,7 +54,7 @@ func TestLedgerWithoutPromise(t *testing.T) {
 	t.Parallel()
 	twice := ""
 	everyScript(1, func(c *chooser) bool {
-		if l := live(t, dedupe.Rerun, modelcheck.Plain, c); l.effects > 1 {
+		if l := live(t, store.Rerun, modelcheck.Plain, c); l.effects > 1 {
 			twice = l.log.String()
 		}
 		return twice == ""
@@ -62,12 +65,12 @@ func TestLedgerWithoutPromise(t *testing.T) {
 	t.Log("\n" + twice)
 }
 
-func live(t *testing.T, mode dedupe.Mode, psp modelcheck.Provider, c *chooser) *life {
+func live(t *testing.T, mode store.Mode, psp modelcheck.Provider, c *chooser) *life {
 	t.Helper()
 	l := &life{mode: mode, psp: psp, choice: c, store: &register{}, known: map[string]bool{}, void: map[string]bool{}}
 	synctest.Test(t, func(*testing.T) {
 		l.began = time.Now()
-		l.rules = l.ledger(&process{life: l}).Rules()
+		l.rules = ledgertest.Engine(l.ledger(&process{life: l})).Rules()
 		l.lead()
 	})
 	return l
@@ -85,7 +88,7 @@ func (l *life) ledger(p *process) *dedupe.Ledger {
 func (l *life) lead() {
 	for range 12 {
 		l.deliver()
-		if l.store.rec.State == dedupe.StateCompleted {
+		if l.store.rec.State == store.StateCompleted {
 			return
 		}
 		time.Sleep(l.rules.Lease + settle)
@@ -105,28 +108,28 @@ func (l *life) deliver() {
 	defer cancel()
 	p := &process{life: l, name: "worker " + strconv.Itoa(l.workers), end: cancel}
 	ledger := l.ledger(p)
-	req, err := ledger.Request(key, []byte(`{"amount":1}`))
+	req, err := ledgertest.Engine(ledger).Request(key, []byte(`{"amount":1}`))
 	if err != nil {
 		panic(err)
 	}
-	a, err := ledger.Claim(ctx, req)
-	if err != nil || a.Outcome != dedupe.OutcomeClaimed {
+	a, err := ledgertest.Engine(ledger).Claim(ctx, req)
+	if err != nil || a.Outcome != rules.OutcomeClaimed {
 		return
 	}
-	a.Operation.Run(ctx, func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+	ledgertest.Run(ctx, a.Operation, func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
 		return l.handle(ctx, p, op)
-	}, dedupe.RunOptions{})
+	})
 }
 
 var errTimeout = errors.New("time-out")
 
-func (l *life) handle(ctx context.Context, p *process, op *dedupe.Operation) (dedupe.Result, error) {
+func (l *life) handle(ctx context.Context, p *process, op *dedupe.Operation) (store.Result, error) {
 	step, err := op.Begin(ctx, "charge")
 	if err != nil {
-		return dedupe.Result{}, err
+		return store.Result{}, err
 	}
 	if !p.reaches() {
-		return dedupe.Result{}, errCut
+		return store.Result{}, errCut
 	}
 	answers := 5 // the last one is not for a plain provider: nothing is promised there of a pause after the last check
 	if l.psp == modelcheck.Plain {
@@ -135,18 +138,18 @@ func (l *life) handle(ctx context.Context, p *process, op *dedupe.Operation) (de
 	switch l.choice.pick(answers) {
 	case 1:
 		l.pay(p, step.Key())
-		return dedupe.Result{}, errTimeout
+		return store.Result{}, errTimeout
 	case 2:
-		return dedupe.Result{}, errTimeout
+		return store.Result{}, errTimeout
 	case 3:
-		return dedupe.Result{}, dedupe.NotCommitted(errors.New("try again"))
+		return store.Result{}, dedupe.NotCommitted(errors.New("try again"))
 	case 4:
 		p.standsStill(askedBefore)
 	}
 	if !l.pay(p, step.Key()) {
-		return dedupe.Result{}, dedupe.NotCommitted(errors.New("the key is void"))
+		return store.Result{}, dedupe.NotCommitted(errors.New("the key is void"))
 	}
-	return dedupe.Result{Status: 200}, nil
+	return store.Result{Status: 200}, nil
 }
 
 // pay is false if the key is void.
@@ -168,8 +171,9 @@ func (l *life) pay(p *process, key string) bool {
 func (l *life) reconcile() {
 	ctx := context.Background()
 	ledger := l.ledger(&process{life: l, name: "reconciler", end: func() {}})
-	c, err := reconcile.Take(ctx, ledger, key, reconcile.TakeOptions{Voids: l.psp == modelcheck.Voids})
-	if err != nil || ledger.Now().Before(c.AskFrom(settle)) {
+	c, err := reconcile.Take(ctx, ledgertest.Engine(ledger), key,
+		reconcile.TakeOptions{Voids: l.psp == modelcheck.Voids})
+	if err != nil || ledgertest.Engine(ledger).Now().Before(c.AskFrom(settle)) {
 		return
 	}
 	if l.psp == modelcheck.Voids {
@@ -177,9 +181,9 @@ func (l *life) reconcile() {
 			l.void[older] = true
 		}
 	}
-	to, result := dedupe.StateReleased, (*dedupe.Result)(nil)
+	to, result := store.StateReleased, (*store.Result)(nil)
 	if l.effects > 0 {
-		to, result = dedupe.StateCompleted, &dedupe.Result{Status: 200}
+		to, result = store.StateCompleted, &store.Result{Status: 200}
 	}
 	_, _ = c.Resolve(ctx, to, result, "looked") // a conflict is an answer that came too late
 }

@@ -8,8 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/proof/modelcheck"
+	"github.com/claimonce/claimonce/store"
 )
 
 var errCut = errors.New("connection reset")
@@ -17,22 +18,22 @@ var errCut = errors.New("connection reset")
 // A register is what a store must be and no more.
 type register struct {
 	mu  sync.Mutex
-	rec dedupe.Record
+	rec store.Record
 }
 
-func (r *register) Load(context.Context, dedupe.Key) (dedupe.Record, error) {
+func (r *register) Load(context.Context, store.Key) (store.Record, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.rec.Clone(), nil
 }
 
 func (r *register) Swap(
-	_ context.Context, _ dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	_ context.Context, _ store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !expect.Met(r.rec) {
-		return r.rec.Clone(), dedupe.ErrConflict
+		return r.rec.Clone(), store.ErrConflict
 	}
 	r.rec = next.Clone()
 	return next.Clone(), nil
@@ -69,9 +70,9 @@ func (p *process) reaches() bool {
 	return !p.paused
 }
 
-func (p *process) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (p *process) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	if !p.reaches() {
-		return dedupe.Record{}, errCut
+		return store.Record{}, errCut
 	}
 	return p.life.store.Load(ctx, key)
 }
@@ -92,10 +93,10 @@ const (
 )
 
 func (p *process) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if !p.reaches() {
-		return dedupe.Record{}, errCut
+		return store.Record{}, errCut
 	}
 	trouble := 0
 	if !p.life.renews(next) { // whose order among the others' calls is nobody's choice
@@ -104,11 +105,11 @@ func (p *process) Swap(
 	switch trouble {
 	case neverSent:
 		p.life.say(p, "call is lost")
-		return dedupe.Record{}, errCut
+		return store.Record{}, errCut
 	case diesBefore:
 		p.life.say(p, "dies before its write")
 		p.dies()
-		return dedupe.Record{}, errCut
+		return store.Record{}, errCut
 	case stoppedBefore, othersBefore, askedBefore:
 		p.standsStill(trouble)
 	}
@@ -121,11 +122,11 @@ func (p *process) Swap(
 	switch trouble {
 	case answerLost:
 		p.life.say(p, "gets no answer")
-		return dedupe.Record{}, errCut
+		return store.Record{}, errCut
 	case diesAfter:
 		p.life.say(p, "dies after its write")
 		p.dies()
-		return dedupe.Record{}, errCut
+		return store.Record{}, errCut
 	case stoppedAfter, othersAfter, askedAfter:
 		p.standsStill(trouble - 1)
 	}
@@ -151,9 +152,9 @@ func (p *process) standsStill(trouble int) {
 }
 
 // renews: the write changes nothing but the lease.
-func (l *life) renews(next dedupe.Record) bool {
+func (l *life) renews(next store.Record) bool {
 	now, _ := l.store.Load(context.Background(), next.Key)
-	return now.State == dedupe.StateInProgress && next.State == now.State &&
+	return now.State == store.StateInProgress && next.State == now.State &&
 		next.Owner == now.Owner && len(next.Marks) == len(now.Marks)
 }
 
@@ -165,11 +166,11 @@ func (l *life) say(p *process, what string) {
 
 // A life is that of one operation.
 type life struct {
-	mode   dedupe.Mode
+	mode   store.Mode
 	psp    modelcheck.Provider
 	choice *chooser
 	store  *register
-	rules  dedupe.Rules
+	rules  rules.Rules
 	began  time.Time
 
 	mu      sync.Mutex

@@ -5,29 +5,30 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/proof/modelcheck"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A mutant is Step with one rule broken: what it is given, or what it answers, is changed.
 type mutant struct {
 	name   string
 	breaks modelcheck.Promise
-	mode   dedupe.Mode
+	mode   store.Mode
 	psp    modelcheck.Provider
 	with   func(*modelcheck.World) // more than small gives
-	before func(r *dedupe.Rules, rec *dedupe.Record, ev *dedupe.Event, now *time.Time)
-	after  func(rec dedupe.Record, ev dedupe.Event, now time.Time, d *dedupe.Decision)
+	before func(r *rules.Rules, rec *store.Record, ev *rules.Event, now *time.Time)
+	after  func(rec store.Record, ev rules.Event, now time.Time, d *rules.Decision)
 }
 
-func (m mutant) step(r dedupe.Rules, rec dedupe.Record, ev dedupe.Event, now time.Time) dedupe.Decision {
+func (m mutant) step(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) rules.Decision {
 	given := rec
 	if m.before != nil {
 		m.before(&r, &given, &ev, &now)
 	}
-	d := r.Step(given, ev, now)
+	d := r.Step(&given, ev, now)
 	if !d.Write {
-		d.Next = rec
+		d.Next = &rec
 	}
 	if m.after != nil {
 		m.after(rec, ev, now, &d)
@@ -70,7 +71,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	}
 }
 
-func is[E dedupe.Event](ev dedupe.Event) bool {
+func is[E rules.Event](ev rules.Event) bool {
 	_, ok := ev.(E)
 	return ok
 }

@@ -4,7 +4,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Promise is an invariant. Promises are bit flags.
@@ -60,54 +61,55 @@ func (p Promise) String() string {
 }
 
 // brokenBy checks a single decision. [model.broken] checks the promises that need the whole state.
-func (b *book) brokenBy(rec dedupe.Record, v verb, owns bool, s skew, d dedupe.Decision) (p Promise) {
+func (b *book) brokenBy(rec store.Record, v verb, owns bool, s skew, d rules.Decision) (p Promise) {
 	// Expiry is judged by a correct clock.
-	counts := rec.State != dedupe.StateAbsent && (rec.ExpiresAt.IsZero() || rec.ExpiresAt.After(now()))
+	counts := rec.State != store.StateAbsent && (rec.ExpiresAt.IsZero() || rec.ExpiresAt.After(now()))
 	byOwner := v > claim && v < lastOfOwner && v != giveUp && v != giveUpKnown && v != giveUpBefore
 	add := func(broken bool, which Promise) {
 		if broken {
 			p |= which
 		}
 	}
-	add(counts && s != broken && rec.State == dedupe.StateCompleted && !v.byPeople() && d.Write &&
-		d.Next.State != dedupe.StateCompleted, CompletedStays)
+	add(counts && s != broken && rec.State == store.StateCompleted && !v.byPeople() && d.Write &&
+		d.Next.State != store.StateCompleted, CompletedStays)
 	add(byOwner && !owns && d.Write, OwnersOnly)
-	add(owns && counts && d.Outcome == dedupe.OutcomeLost &&
+	add(owns && counts && d.Outcome == rules.OutcomeLost &&
 		(v == complete || v == suspect && openOrReleased(rec.State)), OwnerHeard)
-	add(d.Outcome == dedupe.OutcomeReplay && rec.State != dedupe.StateCompleted, AckedFinished)
-	add(v == complete && d.Outcome != dedupe.OutcomeLost && d.Next.State != dedupe.StateCompleted, AckedFinished)
-	must := d.Outcome == dedupe.OutcomeExhausted || d.Next.State == dedupe.StateUnknown
+	add(d.Outcome == rules.OutcomeReplay && rec.State != store.StateCompleted, AckedFinished)
+	add(v == complete && d.Outcome != rules.OutcomeLost && d.Next.State != store.StateCompleted, AckedFinished)
+	must := d.Outcome == rules.OutcomeExhausted || d.Next.State == store.StateUnknown
 	add(d.Write && must && (d.Next.NeedsAttention == 0 || d.Next.AttentionAt.IsZero()), NoneStranded)
 	add(d.Write && !b.fenceRises(rec, v, s, counts), FenceRises)
 	if v == claim && counts && rec.Fingerprint != "" && s != broken {
-		c, _ := b.events[claim].(dedupe.Claim)
+		c, _ := b.events[claim].(rules.Claim)
 		c.Fingerprint = other
 		o := b.step(b.rules, rec, c, now().Add(s.ahead()))
-		add(o.Write || o.Outcome != dedupe.OutcomeMismatch, OneRequest)
+		add(o.Write || o.Outcome != rules.OutcomeMismatch, OneRequest)
 	}
 	return p
 }
 
-func openOrReleased(s dedupe.State) bool {
-	return s == dedupe.StateInProgress || s == dedupe.StateUnknown || s == dedupe.StateReleased
+func openOrReleased(s store.State) bool {
+	return s == store.StateInProgress || s == store.StateUnknown || s == store.StateReleased
 }
 
 // fenceRises tries the fences that the record can have. Shapes omit the fence, so it also checks that nothing else
 // depends on it.
-func (b *book) fenceRises(rec dedupe.Record, v verb, s skew, counts bool) bool {
+func (b *book) fenceRises(rec store.Record, v verb, s skew, counts bool) bool {
 	latest := now()
 	if !counts {
 		latest = now().Add(-window + 2*margin) // its last claim came before its outcome
 	}
-	if rec.State == dedupe.StateAbsent || s == broken {
+	if rec.State == store.StateAbsent || s == broken {
 		return true
 	}
 	plain := b.step(b.rules, rec, b.events[v], now().Add(s.ahead()))
 	for _, before := range []time.Duration{day, tick, 0, -margin, -margin - time.Millisecond} {
 		rec.Fence = latest.Add(-before).UnixMilli()
 		d := b.step(b.rules, rec, b.events[v], now().Add(s.ahead()))
-		claimed := v == claim && d.Next.State == dedupe.StateInProgress
-		if d.Next.Fence < rec.Fence || claimed && d.Next.Fence == rec.Fence || shapeOf(d.Next) != shapeOf(plain.Next) {
+		claimed := v == claim && d.Next.State == store.StateInProgress
+		if d.Next.Fence < rec.Fence || claimed && d.Next.Fence == rec.Fence ||
+			shapeOf(*d.Next) != shapeOf(*plain.Next) {
 			return false
 		}
 	}

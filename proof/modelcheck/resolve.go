@@ -1,6 +1,6 @@
 package modelcheck
 
-import "github.com/claimonce/claimonce/dedupe"
+import "github.com/claimonce/claimonce/store"
 
 // reconcile tries a reconciler's next moves: take the record, ask the provider, write the answer, or stop.
 func (m *model) reconcile(s *state, j int) {
@@ -50,7 +50,7 @@ func (m *model) takes(s *state, j int) {
 		}
 		n.spent.takes++
 		n.spent.clocks += one(c == broken)
-		if m.shape(&n).state == dedupe.StateUnknown {
+		if m.shape(&n).state == store.StateUnknown {
 			n.asking[j] = asker{at: taken, current: true, below: m.shape(&n).generation}
 		}
 		m.tell(deed{who: theReconciler, verb: v, result: said.outcome, clock: c, broken: said.broken}, n)
@@ -99,7 +99,7 @@ func (m *model) operate(s *state) {
 			}
 		}
 	}
-	waited := m.book.mayAsk(s.record, right) && (shape.state != dedupe.StateReleased || !s.underWay())
+	waited := m.book.mayAsk(s.record, right) && (shape.state != store.StateReleased || !s.underWay())
 	switch {
 	case waited && done:
 		decides(s.psp.wanted, operatorCompleted)

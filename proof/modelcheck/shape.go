@@ -3,20 +3,20 @@ package modelcheck
 import (
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A shape is the part of a record that the rules depend on: two records of one shape have the same future. The workers
 // track who owns the record. TestShapesKeepWhatCounts compares shapes with whole records along random histories.
 type shape struct {
-	state         dedupe.State
-	mode          dedupe.Mode
+	state         store.State
+	mode          store.Mode
 	transactional bool
 	forgotten     bool // no fingerprint
 	unknownResult bool // completed by somebody who did not know the result
 	taken         bool
 	doubtful      bool
-	trouble       dedupe.Attention
+	trouble       store.Attention
 	attempt       uint8
 	generation    uint8
 	begun, undone bool
@@ -34,24 +34,24 @@ const (
 	current = "r1"     // the revision that is stored
 )
 
-func (s shape) record(owner string) dedupe.Record {
-	rec := dedupe.Record{Key: dedupe.Key{Tenant: "t", Operation: "o", ID: keyOf}}
-	if s.state == dedupe.StateAbsent {
+func (s shape) record(owner string) store.Record {
+	rec := store.Record{Key: store.Key{Tenant: "t", Operation: "o", ID: keyOf}}
+	if s.state == store.StateAbsent {
 		return rec
 	}
-	rec.Schema, rec.State, rec.Mode, rec.Transactional = dedupe.SchemaVersion, s.state, s.mode, s.transactional
+	rec.Schema, rec.State, rec.Mode, rec.Transactional = store.SchemaVersion, s.state, s.mode, s.transactional
 	rec.Revision, rec.Owner, rec.Fingerprint = current, owner, request
 	if s.forgotten {
 		rec.Fingerprint = ""
 	}
-	if s.state == dedupe.StateCompleted && !s.unknownResult {
-		rec.Result = &dedupe.Result{Status: 200}
+	if s.state == store.StateCompleted && !s.unknownResult {
+		rec.Result = &store.Result{Status: 200}
 	}
 	if s.taken {
 		rec.TakenBy = theirs
 	}
 	if s.begun {
-		rec.Marks = []dedupe.Mark{{Step: step, At: now(), Undone: s.undone}}
+		rec.Marks = []store.Mark{{Step: step, At: now(), Undone: s.undone}}
 	}
 	rec.MayHaveEffect, rec.NeedsAttention = s.doubtful, s.trouble
 	rec.Attempt, rec.Generation, rec.Window, rec.Fence = int(s.attempt), int(s.generation), window, 1
@@ -60,10 +60,10 @@ func (s shape) record(owner string) dedupe.Record {
 	return rec
 }
 
-func shapeOf(rec dedupe.Record) shape {
+func shapeOf(rec store.Record) shape {
 	s := shape{
 		state: rec.State, mode: rec.Mode, transactional: rec.Transactional,
-		forgotten: rec.Fingerprint == "", unknownResult: rec.State == dedupe.StateCompleted && rec.Result == nil,
+		forgotten: rec.Fingerprint == "", unknownResult: rec.State == store.StateCompleted && rec.Result == nil,
 		taken: rec.TakenBy != "", doubtful: rec.MayHaveEffect, trouble: rec.NeedsAttention,
 		attempt: uint8(rec.Attempt), generation: uint8(rec.Generation), //nolint:gosec // the search bounds both
 		begun:  len(rec.Marks) > 0,
@@ -83,13 +83,13 @@ func (s shape) later(d time.Duration) shape {
 
 // plain drops the details that no longer affect any rule.
 func (s shape) plain() shape {
-	if s.state == dedupe.StateAbsent {
+	if s.state == store.StateAbsent {
 		return shape{locked: unset, wrote: unset, takenUntil: unset, attention: unset, first: unset, expires: unset}
 	}
-	if s.ended() && s.state != dedupe.StateReleased {
+	if s.ended() && s.state != store.StateReleased {
 		s.locked, s.wrote = unset, unset
 	}
-	if s.state == dedupe.StateReleased && s.first == unset {
+	if s.state == store.StateReleased && s.first == unset {
 		// Only a late doubt makes it unknown, and counts from itself.
 		if s.wrote = unset; s.locked < 0 {
 			s.locked = unset
@@ -99,7 +99,7 @@ func (s shape) plain() shape {
 	case s.wrote == unset || s.locked == unset:
 	case s.wrote <= s.locked:
 		s.wrote = unset
-	case s.state == dedupe.StateUnknown:
+	case s.state == store.StateUnknown:
 		s.locked = unset
 	}
 	const waited, tomorrow = instant(askAfter), instant(attention)
@@ -123,6 +123,6 @@ func (s shape) plain() shape {
 
 // ended reports whether the record may be forgotten after its window.
 func (s *shape) ended() bool {
-	return s.state == dedupe.StateCompleted || s.state == dedupe.StateFailed ||
-		s.state == dedupe.StateReleased && s.trouble&dedupe.AttentionUnknown == 0
+	return s.state == store.StateCompleted || s.state == store.StateFailed ||
+		s.state == store.StateReleased && s.trouble&store.AttentionUnknown == 0
 }

@@ -3,15 +3,15 @@ package modelcheck_test
 import (
 	"fmt"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/proof/modelcheck"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A row is a line of docs/guarantees.md, "By mode and provider": what holds, and where it says not, a promise that must
 // be seen broken.
 type row struct {
 	name   string
-	mode   dedupe.Mode
+	mode   store.Mode
 	psp    modelcheck.Provider
 	pause  modelcheck.Pause
 	with   func(*modelcheck.World)
@@ -30,19 +30,19 @@ func (r row) world(w modelcheck.World) modelcheck.World {
 func table() []row {
 	twice := modelcheck.Once | modelcheck.NoFalseNothing
 	rows := []row{
-		{name: "rerun, plain: at least once", mode: dedupe.Rerun, psp: modelcheck.Plain, breaks: twice},
-		{name: "rerun, voids: at least once", mode: dedupe.Rerun, psp: modelcheck.Voids, breaks: twice},
-		{name: "rerun, plain: all else", mode: dedupe.Rerun, psp: modelcheck.Plain, beside: twice},
-		{name: "rerun, recognises", mode: dedupe.Rerun, psp: modelcheck.Recognises, pause: modelcheck.Any},
-		{name: "rerun, forgets", mode: dedupe.Rerun, psp: modelcheck.Forgets, pause: modelcheck.Short},
+		{name: "rerun, plain: at least once", mode: store.Rerun, psp: modelcheck.Plain, breaks: twice},
+		{name: "rerun, voids: at least once", mode: store.Rerun, psp: modelcheck.Voids, breaks: twice},
+		{name: "rerun, plain: all else", mode: store.Rerun, psp: modelcheck.Plain, beside: twice},
+		{name: "rerun, recognises", mode: store.Rerun, psp: modelcheck.Recognises, pause: modelcheck.Any},
+		{name: "rerun, forgets", mode: store.Rerun, psp: modelcheck.Forgets, pause: modelcheck.Short},
 		{
-			name: "rerun, forgets, a pause of any length", mode: dedupe.Rerun,
+			name: "rerun, forgets, a pause of any length", mode: store.Rerun,
 			psp: modelcheck.Forgets, pause: modelcheck.Any, breaks: twice,
 		},
-		{name: "rerun, transaction", mode: dedupe.Rerun, psp: modelcheck.Transaction, pause: modelcheck.Any},
+		{name: "rerun, transaction", mode: store.Rerun, psp: modelcheck.Transaction, pause: modelcheck.Any},
 	}
 	own := len(rows)
-	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
+	for _, mode := range []store.Mode{store.RerunUnlessBegun, store.Reconcile} {
 		rows = append(rows, []row{
 			{
 				name: "plain, nobody answers: at most once, with any clock",
@@ -72,7 +72,7 @@ func table() []row {
 }
 
 // small is what go test tries: two workers with two deliveries each, and one of each fault.
-func small(mode dedupe.Mode, p modelcheck.Provider) modelcheck.World {
+func small(mode store.Mode, p modelcheck.Provider) modelcheck.World {
 	return modelcheck.World{
 		Mode: mode, Provider: p, Workers: 2, Deliveries: 2, Attempts: 2,
 		Crashes: 1, LostCalls: 1, BadRequests: 1, Reconcilers: 1, Takes: 1,

@@ -1,6 +1,6 @@
 package modelcheck
 
-import "github.com/claimonce/claimonce/dedupe"
+import "github.com/claimonce/claimonce/store"
 
 // work tries the next moves of worker i.
 func (m *model) work(s *state, i int) {
@@ -149,7 +149,7 @@ func (m *model) claimed(s *state, i int) {
 	case w.trust >= trusted:
 		w.calls(neverStarted)
 		return
-	case m.Mode == dedupe.Reconcile && m.Provider == Plain:
+	case m.Mode == store.Reconcile && m.Provider == Plain:
 		w.at = acting // such handlers keep no marks
 	default:
 		w.at = running

@@ -1,6 +1,9 @@
 package modelcheck
 
-import "github.com/claimonce/claimonce/dedupe"
+import (
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
 
 // A Provider says how the provider treats a downstream key.
 type Provider uint8
@@ -26,7 +29,7 @@ const (
 
 // A World bounds a search: a mode, a provider, and the number of faults of each kind.
 type World struct {
-	Mode     dedupe.Mode
+	Mode     store.Mode
 	Provider Provider
 	Pause    Pause
 	FastOnes bool // clocks may be fast by the margin
@@ -48,7 +51,7 @@ type model struct {
 }
 
 func newModel(w World, step Step) *model {
-	b := newBook(step, rules(w.Attempts, w.Provider == Forgets), w.Mode, w.Provider == Transaction)
+	b := newBook(step, limits(w.Attempts, w.Provider == Forgets), w.Mode, w.Provider == Transaction)
 	return &model{World: w, book: b}
 }
 
@@ -66,7 +69,7 @@ type deed struct {
 	who    int8 // a worker, or one of those below
 	does   string
 	verb   verb
-	result dedupe.Outcome
+	result rules.Outcome
 	clock  skew
 	broken Promise
 }

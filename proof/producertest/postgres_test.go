@@ -16,6 +16,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
@@ -43,7 +45,7 @@ func onPostgres(t *testing.T, address string) database {
 
 func beforeCommit(commit bool) error {
 	if reach(killpoint.BeforeCompletion); !commit {
-		return dedupe.ErrRejected
+		return store.ErrRejected
 	}
 	return nil
 }
@@ -103,16 +105,17 @@ func TestH7_HandlerCommitsRowAnswerAndMessageAtOnce(t *testing.T) {
 	address, b := pgtest.URL(t), &broker{}
 	db := onPostgres(t, address)
 	l := db.ledger(t, b.send)
-	req, err := l.EdgeRequest(key, "POST", "/payouts", payout.Body)
+	req, err := ledgertest.Engine(l).EdgeRequest(key, "POST", "/payouts", payout.Body)
 	wantErr(t, err, nil)
-	claimed, err := l.Claim(t.Context(), req)
+	claimed, err := ledgertest.Engine(l).Claim(t.Context(), req)
 	wantErr(t, err, nil)
-	claimed.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-		return postgres.Tx(ctx, op, func(tx pgx.Tx) (dedupe.Result, error) {
-			_, err := tx.Exec(ctx, insertPayout)
-			return dedupe.Result{Status: 202}, cmp.Or(err, outbox.Send(ctx, op, payout))
+	ledgertest.Run(t.Context(), claimed.Operation,
+		func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+			return postgres.Tx(ctx, op, func(tx pgx.Tx) (dedupe.Result, error) {
+				_, err := tx.Exec(ctx, insertPayout)
+				return dedupe.Result{Status: 202}, cmp.Or(err, outbox.Send(ctx, op, payout))
+			})
 		})
-	}, dedupe.RunOptions{})
 	const oneCommit = `SELECT p.xmin = r.xmin AND record #> '{result,status}' = '202'
 		FROM payouts p, claimonce_records r`
 	if !pgtest.Value[bool](t, pgtest.Connect(t, address), oneCommit) {

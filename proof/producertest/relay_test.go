@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestH7_RelaySendsLeftoversWithoutAScan(t *testing.T) {
@@ -80,7 +81,7 @@ func TestH7_SilentDestinationDoesNotStarveTheRelay(t *testing.T) {
 
 func TestNewRelayListsEveryProblem(t *testing.T) {
 	t.Parallel()
-	l, err := dedupe.NewLedger(struct{ dedupe.Store }{}, dedupe.Config{OnAbandoned: dedupe.Rerun})
+	l, err := dedupe.NewLedger(struct{ store.Store }{}, dedupe.Config{OnAbandoned: dedupe.Rerun})
 	wantErr(t, err, nil)
 	_, err = outbox.NewRelay(l, outbox.RelayConfig{Every: -1})
 	for _, want := range []string{"cannot list", "Outbox", "Operations", "Every"} {

@@ -12,6 +12,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 var (
@@ -21,7 +24,7 @@ var (
 
 // A database is a store with a business table beside it.
 type database struct {
-	store dedupe.Store
+	store store.Store
 	// produce adds a business row and the message in one transaction, and sends the message as the docs say.
 	// If commit is false, the transaction fails.
 	produce func(l *dedupe.Ledger, key dedupe.Key, o dedupe.Outgoing, commit bool) error
@@ -79,7 +82,7 @@ func wantErr(t *testing.T, got, want error) {
 func producesOnce(t *testing.T, db database) {
 	b := &broker{}
 	l := db.ledger(t, b.send)
-	wantErr(t, db.produce(l, key, payout, false), dedupe.ErrRejected)
+	wantErr(t, db.produce(l, key, payout, false), store.ErrRejected)
 	wantErr(t, db.produce(l, dedupe.Key{Operation: key.Operation}, payout, true), dedupe.ErrMissingKey)
 	wantErr(t, outbox.Flush(t.Context(), l, key), nil)
 	db.want(t, b, 0, 0)
@@ -102,7 +105,8 @@ func producesOnce(t *testing.T, db database) {
 	// A key that an operator has made the ledger forget sends a new message, here a large one.
 	rec, err := l.Load(t.Context(), key)
 	wantErr(t, err, nil)
-	_, err = l.Apply(t.Context(), rec, dedupe.Override{Action: dedupe.ActionForget, NewOwner: "operator"})
+	_, err = ledgertest.Engine(l).Apply(t.Context(), rec,
+		rules.Override{Action: rules.ActionForget, NewOwner: "operator"})
 	wantErr(t, err, nil)
 	large := dedupe.Outgoing{To: payout.To, Body: make([]byte, 90<<10)}
 	wantErr(t, db.produce(l, key, large, true), nil)

@@ -9,6 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -26,17 +27,17 @@ type clocked struct {
 
 // A sight is a record as it is stored and as the process saw it: what the process leaves as it is goes back as it was,
 // though the clock was set since.
-type sight struct{ stored, shown dedupe.Record }
+type sight struct{ stored, shown store.Record }
 
-func times(r *dedupe.Record) []*time.Time {
+func times(r *store.Record) []*time.Time {
 	return []*time.Time{
 		&r.LockedUntil, &r.OwnerWroteAt, &r.TakenUntil, &r.DispatchedAt,
 		&r.AttentionAt, &r.FirstAttemptAt, &r.CreatedAt, &r.ClaimedAt, &r.ExpiresAt,
 	}
 }
 
-func (s *clocked) show(key dedupe.Key, stored dedupe.Record, err error) (dedupe.Record, error) {
-	if err != nil && !errors.Is(err, dedupe.ErrConflict) {
+func (s *clocked) show(key dedupe.Key, stored store.Record, err error) (store.Record, error) {
+	if err != nil && !errors.Is(err, store.ErrConflict) {
 		return stored, err
 	}
 	shown := stored.Clone()
@@ -51,7 +52,7 @@ func (s *clocked) show(key dedupe.Key, stored dedupe.Record, err error) (dedupe.
 	return shown, err
 }
 
-func (s *clocked) write(key dedupe.Key, next dedupe.Record) dedupe.Record {
+func (s *clocked) write(key dedupe.Key, next store.Record) store.Record {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	seen, out := s.seen[key], next.Clone()
@@ -68,37 +69,37 @@ func (s *clocked) write(key dedupe.Key, next dedupe.Record) dedupe.Record {
 	return out
 }
 
-func (s *clocked) expect(e dedupe.Expect) dedupe.Expect {
+func (s *clocked) expect(e store.Expect) store.Expect {
 	if _, ok := e.Revision(); ok {
 		return e
 	}
-	return dedupe.AbsentAt(time.Unix(e.ExpiredBy(), 0).Add(time.Duration(s.p.ahead.Load())))
+	return store.AbsentAt(time.Unix(e.ExpiredBy(), 0).Add(time.Duration(s.p.ahead.Load())))
 }
 
-// Load implements [dedupe.Store].
-func (s *clocked) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+// Load implements [store.Store].
+func (s *clocked) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	rec, err := s.Store.Load(ctx, key)
 	return s.show(key, rec, err)
 }
 
-// Swap implements [dedupe.Store].
+// Swap implements [store.Store].
 func (s *clocked) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	rec, err := s.Store.Swap(ctx, key, s.expect(expect), s.write(key, next))
 	return s.show(key, rec, err)
 }
 
 // SwapWith implements [dynamo.Transactor].
 func (s *clocked) SwapWith(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []types.TransactWriteItem,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record, with []types.TransactWriteItem,
+) (store.Record, error) {
 	rec, err := s.Store.SwapWith(ctx, key, s.expect(expect), s.write(key, next), with)
 	return s.show(key, rec, err)
 }
 
-// List implements [dedupe.Lister].
-func (s *clocked) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+// List implements [store.Lister].
+func (s *clocked) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	for _, t := range []*time.Time{&q.LockedBefore, &q.WaitingSince} {
 		if !t.IsZero() {
 			*t = t.Add(time.Duration(s.p.ahead.Load()))
@@ -108,7 +109,7 @@ func (s *clocked) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, err
 	return s.list(l), err
 }
 
-func (s *clocked) list(l dedupe.Listing) dedupe.Listing {
+func (s *clocked) list(l store.Listing) store.Listing {
 	for i := range l.Records {
 		for _, t := range times(&l.Records[i]) {
 			if !t.IsZero() {
@@ -119,7 +120,7 @@ func (s *clocked) list(l dedupe.Listing) dedupe.Listing {
 	return l
 }
 
-// ClockSkew implements [dedupe.SkewMeter]: a clock that was set since the last answer is not noticed before the next
+// ClockSkew implements [store.SkewMeter]: a clock that was set since the last answer is not noticed before the next
 // one.
 func (s *clocked) ClockSkew() (time.Duration, bool) {
 	ahead, ok := s.Store.ClockSkew()

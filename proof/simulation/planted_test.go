@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 func rowNamed(t *testing.T, name string) row {
@@ -38,7 +39,7 @@ func TestStormsFindWhatIsWrong(t *testing.T) {
 	}{
 		"a store without conditions": {
 			row: "reconcile, plain, nobody answers", want: "took effect more than once",
-			plant: planted{store: func(s *clocked) dedupe.Store { return unconditional{s} }},
+			plant: planted{store: func(s *clocked) store.Store { return unconditional{s} }},
 		},
 		"a consumer that acks what it has only received": {
 			row: "rerun, recognises", want: "was removed, though",
@@ -57,11 +58,11 @@ func TestStormsFindWhatIsWrong(t *testing.T) {
 		},
 		"a store that mixes up results": {
 			row: "rerun, recognises", want: "completed with a result that is not its effect's",
-			plant: planted{store: func(s *clocked) dedupe.Store { return mixing{s} }},
+			plant: planted{store: func(s *clocked) store.Store { return mixing{s} }},
 		},
 		"a store that takes one request for another": {
 			row: "rerun, recognises", want: "was removed, though",
-			plant: planted{store: func(s *clocked) dedupe.Store { return agreeable{s} }},
+			plant: planted{store: func(s *clocked) store.Store { return agreeable{s} }},
 		},
 		"at least once taken for once": {
 			row: "rerun, plain", want: "took effect more than once", bend: func(r *row) { r.once = true },
@@ -97,11 +98,11 @@ func TestStormsFindWhatIsWrong(t *testing.T) {
 type unconditional struct{ *clocked }
 
 func (s unconditional) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	rec, err := s.clocked.Swap(ctx, key, expect, next)
-	if _, known := expect.Revision(); !known && errors.Is(err, dedupe.ErrConflict) {
-		return s.clocked.Swap(ctx, key, dedupe.AtRevision(rec.Revision), next)
+	if _, known := expect.Revision(); !known && errors.Is(err, store.ErrConflict) {
+		return s.clocked.Swap(ctx, key, store.AtRevision(rec.Revision), next)
 	}
 	return rec, err
 }
@@ -144,8 +145,8 @@ func (s groupless) Receive(ctx context.Context, limit int) ([]*queue.Message, er
 type mixing struct{ *clocked }
 
 func (s mixing) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if next = next.Clone(); next.Result != nil {
 		next.Result.Body = []byte(`{"id":"somebody else's"}`)
 	}
@@ -156,10 +157,10 @@ func (s mixing) Swap(
 type agreeable struct{ *clocked }
 
 func (s agreeable) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	rec, err := s.clocked.Swap(ctx, key, expect, next)
-	if errors.Is(err, dedupe.ErrConflict) {
+	if errors.Is(err, store.ErrConflict) {
 		rec.Fingerprint = next.Fingerprint
 	}
 	return rec, err

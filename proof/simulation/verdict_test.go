@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // gone is told of each message that leaves the queue for good: what it asks for was done, or it is a dead letter.
@@ -83,13 +84,13 @@ func (s *simulation) moves(d demand) bool {
 		return true
 	}
 	switch rec := s.record(d.key); rec.State {
-	case dedupe.StateInProgress:
+	case store.StateInProgress:
 		return !s.stranded(rec)
-	case dedupe.StateCompleted:
+	case store.StateCompleted:
 		return rec.Undispatched()
-	case dedupe.StateUnknown:
+	case store.StateUnknown:
 		// A decline in doubt waits for a person, so no reconciler asks about it.
-		return s.row.asks && rec.Questions < 30 && rec.NeedsAttention&dedupe.AttentionDeclined == 0
+		return s.row.asks && rec.Questions < 30 && rec.NeedsAttention&store.AttentionDeclined == 0
 	default:
 		return false
 	}
@@ -97,12 +98,12 @@ func (s *simulation) moves(d demand) bool {
 
 // stranded: the last run died with a copy of a message that is a dead letter already, and no reconciler is there to
 // find the record. It goes on when an operator brings the dead letter back.
-func (s *simulation) stranded(rec dedupe.Record) bool {
+func (s *simulation) stranded(rec store.Record) bool {
 	return !s.row.asks && time.Since(rec.LockedUntil) > 10*time.Minute && s.transport.left() == 0 &&
 		slices.ContainsFunc(s.transport.letters(), func(l letter) bool { return l.key == rec.Key.ID })
 }
 
-func (s *simulation) record(key string) dedupe.Record {
+func (s *simulation) record(key string) store.Record {
 	rec, err := s.records.Load(context.Background(), dedupe.Key{Operation: operationName, ID: key})
 	if err != nil {
 		s.t.Fatal(err)
@@ -131,13 +132,13 @@ func (s *simulation) check(all []demand, last bool) {
 		bad(len(paid) > 1 && slices.ContainsFunc(paid, func(p payment) bool { return p.amount != paid[0].amount }),
 			"two requests took effect under one key")
 		switch rec.State {
-		case dedupe.StateCompleted:
+		case store.StateCompleted:
 			bad(!slices.ContainsFunc(paid, func(p payment) bool { return p.id == s.result(rec) }),
 				"completed with a result that is not its effect's: "+s.result(rec))
 			bad(len(s.repliesOf(d.key)) != 1, "completed, and did not send its one reply")
-		case dedupe.StateFailed:
+		case store.StateFailed:
 			bad(len(paid) > 0, "failed after an effect")
-		case dedupe.StateUnknown, dedupe.StateReleased:
+		case store.StateUnknown, store.StateReleased:
 			bad(!listed[d.key], "open, and on nobody's list")
 			bad(last && s.row.ends() && d.fate != "declined" && d.fate != "poor", "never settled")
 		default:
@@ -150,7 +151,7 @@ func (s *simulation) check(all []demand, last bool) {
 func (s *simulation) listed() map[string]bool {
 	all := map[string]bool{}
 	for page := ""; ; {
-		got, err := s.records.List(context.Background(), dedupe.Query{Attention: true, Page: page, Limit: 100})
+		got, err := s.records.List(context.Background(), store.Query{Attention: true, Page: page, Limit: 100})
 		if err != nil {
 			s.t.Fatal(err)
 		}
@@ -163,7 +164,7 @@ func (s *simulation) listed() map[string]bool {
 	}
 }
 
-func (s *simulation) result(rec dedupe.Record) string {
+func (s *simulation) result(rec store.Record) string {
 	var r receipt
 	if rec.Result == nil || json.Unmarshal(rec.Result.Body, &r) != nil {
 		return "none"
@@ -183,7 +184,7 @@ func (s *simulation) again(all []demand) {
 	producer := s.process("producer")
 	type before struct {
 		runs, paid, refused int
-		state               dedupe.State
+		state               store.State
 	}
 	refused := func(o order) (n int) {
 		for _, l := range s.transport.letters() {
@@ -213,7 +214,7 @@ func (s *simulation) again(all []demand) {
 			third.amount = paid[0].amount
 		}
 		third.amount += 5000
-		if w.state == dedupe.StateCompleted && (s.ran(d.key) != w.runs || len(s.payments(d.key)) != w.paid) {
+		if w.state == store.StateCompleted && (s.ran(d.key) != w.runs || len(s.payments(d.key)) != w.paid) {
 			s.complain(d.key, "ran again for a duplicate although it was completed")
 		}
 		if refused(third) == w.refused {

@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -41,7 +42,7 @@ func (s *simulation) start() *process {
 		<-time.After(time.Second)
 	}
 	clock := &clocked{Store: records, p: p, seen: map[dedupe.Key]sight{}}
-	store := dedupe.Store(clock)
+	store := store.Store(clock)
 	if s.planted.store != nil {
 		store = s.planted.store(clock)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -37,7 +38,7 @@ func TestStoreIsKilled(t *testing.T) {
 	if _, err := dynamo.Setup(ctx, tables, "records"); err != nil {
 		t.Fatal(err)
 	}
-	store, err := dynamo.New(tables, "records", dynamo.Config{})
+	records, err := dynamo.New(tables, "records", dynamo.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +64,7 @@ func TestStoreIsKilled(t *testing.T) {
 			OwnerMargin: 3 * time.Second, SkewMargin: 2 * time.Second,
 		},
 	}
-	w, err := consumer.New("pay", q.source, unchecked{store}, consumer.Raw(ran.handle), cfg)
+	w, err := consumer.New("pay", q.source, unchecked{records}, consumer.Raw(ran.handle), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,8 +109,8 @@ func TestStoreIsKilled(t *testing.T) {
 	}
 	for i := range messages {
 		id := fmt.Sprint("k", i)
-		rec, err := store.Load(ctx, dedupe.Key{Operation: "pay", ID: id})
-		if err != nil || rec.State != dedupe.StateCompleted || ran.of[id] != 1 {
+		rec, err := records.Load(ctx, dedupe.Key{Operation: "pay", ID: id})
+		if err != nil || rec.State != store.StateCompleted || ran.of[id] != 1 {
 			t.Errorf("%s ran %d times, its record is %v, %v; want one run, completed", id, ran.of[id], rec.State, err)
 		}
 	}

@@ -9,26 +9,26 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Browse returns one page of whole records, including expired ones. It makes one Scan call, billed at half a read unit
 // per 4 KiB scanned. Records that change meanwhile may be missed or out of date.
 //
 // q.Unreadable gets an [ItemError], whose Attribute is "id" if the item belongs to no operation.
-func (s *Store) Browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, error) {
+func (s *Store) Browse(ctx context.Context, q store.Browse) (store.Listing, error) {
 	found, err := s.browse(ctx, q)
 	if err != nil {
-		return dedupe.Listing{}, s.failed("browse", err)
+		return store.Listing{}, s.failed("browse", err)
 	}
 	return found, nil
 }
 
-func (s *Store) browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, error) {
+func (s *Store) browse(ctx context.Context, q store.Browse) (store.Listing, error) {
 	c := condition{
 		expression: "#schema <= :schema",
 		names:      map[string]string{"#schema": attrSchema},
-		values:     item{":schema": numberValue(dedupe.SchemaVersion)},
+		values:     item{":schema": numberValue(store.SchemaVersion)},
 	}
 	if len(q.States) > 0 {
 		names := make([]string, len(q.States))
@@ -48,9 +48,9 @@ func (s *Store) browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, er
 	}
 	out, next, err := s.page(ctx, q.Page, q.Limit, c)
 	if err != nil {
-		return dedupe.Listing{}, err
+		return store.Listing{}, err
 	}
-	found := dedupe.Listing{Read: int(out.ScannedCount), Next: next}
+	found := store.Listing{Read: int(out.ScannedCount), Next: next}
 	for _, it := range out.Items {
 		rec, err := browsed(it)
 		if err == nil {
@@ -64,15 +64,15 @@ func (s *Store) browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, er
 }
 
 // browsed decodes an item, which another program may have written.
-func browsed(it item) (dedupe.Record, error) {
+func browsed(it item) (store.Record, error) {
 	d := &decoder{item: it}
-	key, err := dedupe.ParseStoreID(d.text(attrID))
+	key, err := store.ParseStoreID(d.text(attrID))
 	if err == nil {
 		return decode(key, it)
 	}
 	d.expiry()
 	d.fail(attrID, "does not belong to an operation: another program wrote it")
-	return dedupe.Record{}, d.err
+	return store.Record{}, d.err
 }
 
 // page is one Scan call of the whole table.

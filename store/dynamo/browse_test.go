@@ -8,7 +8,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -17,7 +17,7 @@ import (
 func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	r.put(t, dedupe.AbsentAt(noon), sample(t, "large"))
+	r.put(t, store.AbsentAt(noon), sample(t, "large"))
 	text := func(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
 	number := func(s string) types.AttributeValue { return &types.AttributeValueMemberN{Value: s} }
 	const millis = "1767225600000"
@@ -40,7 +40,7 @@ func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 		}
 	}
 	got := map[string]string{}
-	found, err := r.store.Browse(t.Context(), dedupe.Browse{Unreadable: func(id string, err error) {
+	found, err := r.store.Browse(t.Context(), store.Browse{Unreadable: func(id string, err error) {
 		if item, ok := errors.AsType[*dynamo.ItemError](err); ok {
 			got[id] = item.Attribute
 		}
@@ -53,7 +53,7 @@ func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 		t.Errorf("found %d records, %v, and could not read %v; want 1 record, and %v",
 			len(found.Records), err, got, want)
 	}
-	if found, err = r.store.Browse(t.Context(), dedupe.Browse{}); err != nil || len(found.Records) != 1 {
+	if found, err = r.store.Browse(t.Context(), store.Browse{}); err != nil || len(found.Records) != 1 {
 		t.Errorf("found %d records, %v; want 1", len(found.Records), err)
 	}
 }

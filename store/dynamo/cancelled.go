@@ -6,7 +6,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Codes of cancellation reasons, from
@@ -23,7 +23,7 @@ const (
 
 // CancelledError reports a transaction that wrote nothing, with the most important reason. It wraps the SDK's error.
 //
-// It matches [dedupe.ErrRejected] if one of the application's writes was refused permanently, and [dedupe.ErrSetup] if
+// It matches [store.ErrRejected] if one of the application's writes was refused permanently, and [store.ErrSetup] if
 // a write can never be accepted in its present form. It matches neither if a retry may succeed. Retry a
 // TransactionConflict after a moment, and ThrottlingError or ProvisionedThroughputExceeded after a back-off.
 type CancelledError struct {
@@ -72,11 +72,11 @@ func (e *CancelledError) Is(target error) bool {
 	others := e.Index >= 0
 	tooLarge := e.Code == reasonValidation && saysTooLarge(e.Message)
 	switch target {
-	case dedupe.ErrRejected:
+	case store.ErrRejected:
 		return others && (e.Code == reasonCondition || e.Code == reasonCollection || e.Code == reasonValidation)
-	case dedupe.ErrTooLarge:
+	case store.ErrTooLarge:
 		return !others && tooLarge
-	case dedupe.ErrSetup:
+	case store.ErrSetup:
 		return e.Code == reasonValidation && !tooLarge || e.Code == reasonCollection && !others
 	}
 	return false

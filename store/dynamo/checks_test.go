@@ -16,7 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -81,9 +81,9 @@ func runChecks(t *testing.T, client *dynamodb.Client, faults map[string]string) 
 }
 
 // keyOf is a key of its own for each test.
-func keyOf(t *testing.T) dedupe.Key {
+func keyOf(t *testing.T) store.Key {
 	t.Helper()
-	return dedupe.Key{Tenant: "acme", Operation: "refund", ID: strings.Map(func(r rune) rune {
+	return store.Key{Tenant: "acme", Operation: "refund", ID: strings.Map(func(r rune) rune {
 		if strings.ContainsRune("/ ,#", r) {
 			return '_'
 		}
@@ -91,7 +91,7 @@ func keyOf(t *testing.T) dedupe.Key {
 	}, t.Name())}
 }
 
-func sample(t *testing.T, name string) dedupe.Record {
+func sample(t *testing.T, name string) store.Record {
 	t.Helper()
 	rec, ok := samples()[name]
 	if !ok {
@@ -101,14 +101,14 @@ func sample(t *testing.T, name string) dedupe.Record {
 	return rec
 }
 
-func (e env) put(t *testing.T, expect dedupe.Expect, rec dedupe.Record) {
+func (e env) put(t *testing.T, expect store.Expect, rec store.Record) {
 	t.Helper()
 	if _, err := e.store.Swap(t.Context(), rec.Key, expect, rec); err != nil {
 		t.Fatalf("Swap: %v", err)
 	}
 }
 
-func (e env) load(t *testing.T, key dedupe.Key) dedupe.Record {
+func (e env) load(t *testing.T, key store.Key) store.Record {
 	t.Helper()
 	rec, err := e.store.Load(t.Context(), key)
 	if err != nil {
@@ -117,7 +117,7 @@ func (e env) load(t *testing.T, key dedupe.Key) dedupe.Record {
 	return rec
 }
 
-func (e env) wantStored(t *testing.T, key dedupe.Key, want dedupe.Record) {
+func (e env) wantStored(t *testing.T, key store.Key, want store.Record) {
 	t.Helper()
 	if got := e.load(t, key); !reflect.DeepEqual(got, want) {
 		t.Errorf("stored is\n%+v, result %+v\nwant\n%+v, result %+v", got, got.Result, want, want.Result)
@@ -144,7 +144,7 @@ func (e env) putItem(t *testing.T, it dynamo.Item) {
 	}
 }
 
-func sampleAt(t *testing.T, key dedupe.Key) dedupe.Record {
+func sampleAt(t *testing.T, key store.Key) store.Record {
 	t.Helper()
 	rec := sample(t, "claimed")
 	rec.Key, rec.Revision = key, "rev-of-the-loser"
@@ -153,18 +153,18 @@ func sampleAt(t *testing.T, key dedupe.Key) dedupe.Record {
 
 func checkLargest(t *testing.T, e env) {
 	rec := sample(t, "completed")
-	rec.Result = &dedupe.Result{Status: 200, Body: []byte(strings.Repeat("x", 390<<10))}
+	rec.Result = &store.Result{Status: 200, Body: []byte(strings.Repeat("x", 390<<10))}
 	rec.Reason = "y"
 	rec.Reason += strings.Repeat("y", dynamo.ItemLimit-dynamo.ItemSize(mustEncode(t, rec)))
-	e.put(t, dedupe.AbsentAt(noon), rec)
+	e.put(t, store.AbsentAt(noon), rec)
 	e.wantStored(t, rec.Key, rec)
 
 	before := sample(t, "claimed")
 	before.Key.ID += "-too-large"
-	e.put(t, dedupe.AbsentAt(noon), before)
+	e.put(t, store.AbsentAt(noon), before)
 	rec.Key, rec.Result.Body = before.Key, append(rec.Result.Body, "12345678901"...) // the key is longer too
-	_, err := e.store.Swap(t.Context(), rec.Key, dedupe.AtRevision(before.Revision), rec)
-	if !errors.Is(err, dedupe.ErrTooLarge) {
+	_, err := e.store.Swap(t.Context(), rec.Key, store.AtRevision(before.Revision), rec)
+	if !errors.Is(err, store.ErrTooLarge) {
 		t.Errorf("got %v, want ErrTooLarge", err)
 	}
 	e.wantStored(t, before.Key, before)
@@ -172,19 +172,19 @@ func checkLargest(t *testing.T, e env) {
 
 func checkNewerSchema(t *testing.T, e env) {
 	newer := sample(t, "completed")
-	newer.Schema = dedupe.SchemaVersion + 1
-	e.put(t, dedupe.AbsentAt(noon), newer)
+	newer.Schema = store.SchemaVersion + 1
+	e.put(t, store.AbsentAt(noon), newer)
 	stored := e.item(t, newer.Key.StoreID())
-	if _, err := e.store.Load(t.Context(), newer.Key); !errors.Is(err, dedupe.ErrNewerSchema) {
+	if _, err := e.store.Load(t.Context(), newer.Key); !errors.Is(err, store.ErrNewerSchema) {
 		t.Errorf("Load: got %v, want ErrNewerSchema", err)
 	}
-	for name, expect := range map[string]dedupe.Expect{
-		"its revision": dedupe.AtRevision(newer.Revision), "another": dedupe.AtRevision("rev-A"),
-		"absence":                     dedupe.AbsentAt(noon),
-		"absence, and it has expired": dedupe.AbsentAt(newer.ExpiresAt.Add(time.Hour)),
+	for name, expect := range map[string]store.Expect{
+		"its revision": store.AtRevision(newer.Revision), "another": store.AtRevision("rev-A"),
+		"absence":                     store.AbsentAt(noon),
+		"absence, and it has expired": store.AbsentAt(newer.ExpiresAt.Add(time.Hour)),
 	} {
 		_, err := e.store.Swap(t.Context(), newer.Key, expect, sample(t, "released"))
-		if !errors.Is(err, dedupe.ErrNewerSchema) {
+		if !errors.Is(err, store.ErrNewerSchema) {
 			t.Errorf("Swap expecting %s: got %v, want ErrNewerSchema", name, err)
 		}
 	}
@@ -198,10 +198,10 @@ func checkForeignExpiry(t *testing.T, e env) {
 	it["expires_at"] = &types.AttributeValueMemberN{Value: "1796126400123"}
 	e.putItem(t, it)
 	_, loadErr := e.store.Load(t.Context(), keyOf(t))
-	_, claimErr := e.store.Swap(t.Context(), keyOf(t), dedupe.AbsentAt(noon), sample(t, "claimed"))
+	_, claimErr := e.store.Swap(t.Context(), keyOf(t), store.AbsentAt(noon), sample(t, "claimed"))
 	for what, err := range map[string]error{"Load": loadErr, "Swap": claimErr} {
 		bad, ok := errors.AsType[*dynamo.ItemError](err)
-		if !ok || bad.Attribute != "expires_at" || errors.Is(err, dedupe.ErrConflict) {
+		if !ok || bad.Attribute != "expires_at" || errors.Is(err, store.ErrConflict) {
 			t.Errorf("%s: got %v, want an ItemError about expires_at and no conflict", what, err)
 		}
 	}
@@ -210,30 +210,30 @@ func checkForeignExpiry(t *testing.T, e env) {
 func checkTenants(t *testing.T, e env) {
 	first := sample(t, "completed")
 	first.Result.Body = []byte("a secret of acme")
-	e.put(t, dedupe.AbsentAt(noon), first)
-	for _, key := range []dedupe.Key{
+	e.put(t, store.AbsentAt(noon), first)
+	for _, key := range []store.Key{
 		{Tenant: "evil", Operation: first.Key.Operation, ID: first.Key.ID},
 		{Tenant: "acme6:refund", Operation: "refund", ID: first.Key.ID},
 		{Tenant: "", Operation: "acme", ID: "6:refund" + first.Key.ID},
 		{Tenant: "acme", Operation: "refun", ID: "d" + first.Key.ID},
 	} {
-		if got := e.load(t, key); got.State != dedupe.StateAbsent {
+		if got := e.load(t, key); got.State != store.StateAbsent {
 			t.Errorf("%v sees a record of %v", key, first.Key)
 		}
 		next := sampleAt(t, key)
-		e.put(t, dedupe.AbsentAt(noon), next)
+		e.put(t, store.AbsentAt(noon), next)
 		e.wantStored(t, key, next)
 	}
 	e.wantStored(t, first.Key, first)
 }
 
 func checkLongKey(t *testing.T, e env) {
-	rec := sampleAt(t, dedupe.Key{Operation: "refund", ID: strings.Repeat("k", 2048)})
-	_, err := e.store.Swap(t.Context(), rec.Key, dedupe.AbsentAt(noon), rec)
-	if !errors.Is(err, dedupe.ErrMalformedKey) {
+	rec := sampleAt(t, store.Key{Operation: "refund", ID: strings.Repeat("k", 2048)})
+	_, err := e.store.Swap(t.Context(), rec.Key, store.AbsentAt(noon), rec)
+	if !errors.Is(err, store.ErrMalformedKey) {
 		t.Errorf("Swap: got %v, want ErrMalformedKey", err)
 	}
-	if _, err := e.store.Load(t.Context(), rec.Key); !errors.Is(err, dedupe.ErrMalformedKey) {
+	if _, err := e.store.Load(t.Context(), rec.Key); !errors.Is(err, store.ErrMalformedKey) {
 		t.Errorf("Load: got %v, want ErrMalformedKey", err)
 	}
 }
@@ -259,13 +259,13 @@ func checkIndexed(t *testing.T, e env) {
 			return ok && id.Value == rec.Key.StoreID()
 		})
 	}
-	e.put(t, dedupe.AbsentAt(noon), rec)
+	e.put(t, store.AbsentAt(noon), rec)
 	if !listed() {
 		t.Errorf("a troubled record is not listed")
 	}
 	next := rec.Clone()
 	next.NeedsAttention, next.Revision = 0, "rev-next"
-	e.put(t, dedupe.AtRevision(rec.Revision), next)
+	e.put(t, store.AtRevision(rec.Revision), next)
 	if listed() {
 		t.Errorf("a record without trouble is still listed")
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -113,7 +114,7 @@ func TestSkewStopsTakeovers(t *testing.T) {
 		want(t, newLedger(t, r.store, dedupe.Config{}), key, `{}`, dedupe.OutcomeClaimed)
 		pass(2 * time.Minute)
 		ahead := newLedger(t, r.skewed(t, func() time.Duration { return -2 * time.Minute }, 0, false), dedupe.Config{})
-		want(t, ahead, dedupe.Key{Operation: "refund", ID: "first"}, `{}`, dedupe.OutcomeClaimed)
+		want(t, ahead, store.Key{Operation: "refund", ID: "first"}, `{}`, dedupe.OutcomeClaimed)
 		want(t, ahead, key, `{}`, dedupe.OutcomeBusy)
 		want(t, newLedger(t, r.store, dedupe.Config{}), key, `{}`, dedupe.OutcomeClaimed)
 	})

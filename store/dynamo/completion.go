@@ -8,25 +8,26 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Together commits the application's writes in one transaction with the operation's completion. Call it in the
 // handler, once or several times. If the handler returns an error, nothing is written.
 //
-// If these writes are the handler's only effect, set [dedupe.Config].Transactional. Mode [dedupe.Rerun] is then
+// If these writes are the handler's only effect, set [dedupe.Config].Transactional. Mode [store.Rerun] is then
 // exactly once, whatever the timing.
 //
-// The error wraps [dedupe.ErrSetup] if the ledger's store is not a [Transactor]. DynamoDB judges the writes only
+// The error wraps [store.ErrSetup] if the ledger's store is not a [Transactor]. DynamoDB judges the writes only
 // after the handler has returned: see [dedupe.Operation.OnRejected].
 func Together(op *dedupe.Operation, writes ...types.TransactWriteItem) error {
-	return op.CompleteWith(func(store dedupe.Store, sofar dedupe.Transaction) (dedupe.Transaction, error) {
-		t, err := transactorOf(store)
+	return op.CompleteWith(func(records store.Store, sofar store.Transaction) (store.Transaction, error) {
+		t, err := transactorOf(records)
 		if err != nil {
 			return nil, err
 		}
 		earlier, ok := sofar.(transaction)
 		if !ok && sofar != nil {
-			return nil, fmt.Errorf("%w: the operation already has a transaction of type %T", dedupe.ErrSetup, sofar)
+			return nil, fmt.Errorf("%w: the operation already has a transaction of type %T", store.ErrSetup, sofar)
 		}
 		return transaction{t, slices.Concat(earlier.writes, writes)}, nil
 	})
@@ -35,15 +36,15 @@ func Together(op *dedupe.Operation, writes ...types.TransactWriteItem) error {
 // A Transactor is a [Store], or a wrapper that passes [Store.SwapWith] on.
 type Transactor interface {
 	SwapWith(
-		ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []types.TransactWriteItem,
-	) (current dedupe.Record, err error)
+		ctx context.Context, key store.Key, expect store.Expect, next store.Record, with []types.TransactWriteItem,
+	) (current store.Record, err error)
 }
 
-func transactorOf(store dedupe.Store) (Transactor, error) {
-	if t, ok := store.(Transactor); ok {
+func transactorOf(records store.Store) (Transactor, error) {
+	if t, ok := records.(Transactor); ok {
 		return t, nil
 	}
-	return nil, fmt.Errorf("%w: the store %T cannot commit DynamoDB writes", dedupe.ErrSetup, store)
+	return nil, fmt.Errorf("%w: the store %T cannot commit DynamoDB writes", store.ErrSetup, records)
 }
 
 type transaction struct {
@@ -52,8 +53,8 @@ type transaction struct {
 }
 
 func (t transaction) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	return t.store.SwapWith(ctx, key, expect, next, t.writes)
 }
 

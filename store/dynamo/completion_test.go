@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -15,14 +16,14 @@ func TestTogetherCommitsTheWritesOfAllCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newTill(t)
-		sell := func(store dedupe.Store) error {
+		sell := func(store store.Store) error {
 			_, err := dedupe.Do(t.Context(), newLedger(t, store, dedupe.Config{}), keyOf(t), []byte(`{}`),
 				func(_ context.Context, op *dedupe.Operation) (string, error) {
 					return "sold", errors.Join(dynamo.Together(op, r.add("a")), dynamo.Together(op, r.add("b")))
 				})
 			return err
 		}
-		if err := sell(memory.New()); !errors.Is(err, dedupe.ErrSetup) {
+		if err := sell(memory.New()); !errors.Is(err, store.ErrSetup) {
 			t.Errorf("another store: got %v, want ErrSetup", err)
 		}
 		if err := sell(r.store); err != nil || r.count(t, "a") != "1" || r.count(t, "b") != "1" {

@@ -5,7 +5,7 @@ package dynamo_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
@@ -14,7 +14,7 @@ func TestStoreKeepsTheContractWhereRefusalsBringNoItem(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	storetest.Run(t, storetest.Rig{
-		Open:              func() (dedupe.Store, error) { return r.silent(t), nil },
+		Open:              func() (store.Store, error) { return r.silent(t), nil },
 		ReadsAfterRefusal: true,
 	})
 }

@@ -4,16 +4,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
 // opener opens the store for one more worker each time.
-func (e env) opener(t *testing.T, cfg dynamo.Config) func() (dedupe.Store, error) {
+func (e env) opener(t *testing.T, cfg dynamo.Config) func() (store.Store, error) {
 	t.Helper()
-	return func() (dedupe.Store, error) { return newStore(t, e.client, e.table, cfg) }
+	return func() (store.Store, error) { return newStore(t, e.client, e.table, cfg) }
 }
 
 // Reads that are not consistent are old here, by more than passes between a write and the look at it.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -55,20 +56,20 @@ func TestDDB13_EveryReasonIsToldApart(t *testing.T) {
 			[]string{"ThrottlingError", "TransactionConflict"}, -1, "ThrottlingError", nil, "back off", 1,
 		},
 		"validation": {
-			[]string{"ValidationError", "None"}, -1, "ValidationError", []error{dedupe.ErrSetup}, "mend", 1,
+			[]string{"ValidationError", "None"}, -1, "ValidationError", []error{store.ErrSetup}, "mend", 1,
 		},
 		"collection": {
 			[]string{"None", "ItemCollectionSizeLimitExceeded"},
 			0,
 			"ItemCollectionSizeLimitExceeded",
-			[]error{dedupe.ErrRejected},
+			[]error{store.ErrRejected},
 			"full", 2,
 		},
 		"own collection": {
 			[]string{"ItemCollectionSizeLimitExceeded", "None"},
 			-1,
 			"ItemCollectionSizeLimitExceeded",
-			[]error{dedupe.ErrSetup},
+			[]error{store.ErrSetup},
 			"local index", 1,
 		},
 		"another's throughput": {
@@ -80,40 +81,40 @@ func TestDDB13_EveryReasonIsToldApart(t *testing.T) {
 		"another's validation": {
 			[]string{"None", "ValidationError"},
 			0, "ValidationError",
-			[]error{dedupe.ErrSetup, dedupe.ErrRejected},
+			[]error{store.ErrSetup, store.ErrRejected},
 			"mend", 2,
 		},
 		"another's condition": {
 			[]string{"None", "ConditionalCheckFailed"},
 			0,
 			"ConditionalCheckFailed",
-			[]error{dedupe.ErrRejected},
+			[]error{store.ErrRejected},
 			"not met", 2,
 		},
 		"another's condition, own busy": {
 			[]string{"TransactionConflict", "ConditionalCheckFailed"},
 			0,
 			"ConditionalCheckFailed",
-			[]error{dedupe.ErrRejected},
+			[]error{store.ErrRejected},
 			"not met", 2,
 		},
 		"validation before conditions": {
 			[]string{"None", "ThrottlingError", "ConditionalCheckFailed", "ValidationError"},
 			2, "ValidationError",
-			[]error{dedupe.ErrSetup, dedupe.ErrRejected},
+			[]error{store.ErrSetup, store.ErrRejected},
 			"mend", 2,
 		},
 		"condition before collection": {
 			[]string{"None", "ItemCollectionSizeLimitExceeded", "ConditionalCheckFailed"},
 			1, "ConditionalCheckFailed",
-			[]error{dedupe.ErrRejected},
+			[]error{store.ErrRejected},
 			"not met", 2,
 		},
 		"collection before throttling": {
 			[]string{"ThrottlingError", "ItemCollectionSizeLimitExceeded"},
 			0,
 			"ItemCollectionSizeLimitExceeded",
-			[]error{dedupe.ErrRejected},
+			[]error{store.ErrRejected},
 			"full", 2,
 		},
 		"throttling before conflicts": {
@@ -130,10 +131,10 @@ func TestDDB13_EveryReasonIsToldApart(t *testing.T) {
 				if *requests != c.requests {
 					t.Errorf("%d requests, want %d", *requests, c.requests)
 				}
-				if conflict := c.code == ""; errors.Is(err, dedupe.ErrConflict) != conflict {
+				if conflict := c.code == ""; errors.Is(err, store.ErrConflict) != conflict {
 					t.Fatalf("got %v, want a conflict: %v", err, conflict)
 				}
-				for _, sentinel := range []error{dedupe.ErrSetup, dedupe.ErrRejected, dedupe.ErrTooLarge} {
+				for _, sentinel := range []error{store.ErrSetup, store.ErrRejected, store.ErrTooLarge} {
 					if want := slices.Contains(c.is, sentinel); errors.Is(err, sentinel) != want {
 						t.Errorf("%v: is it %v? %v, want %v", err, sentinel, !want, want)
 					}
@@ -191,14 +192,14 @@ func TestDDB13_CancellationWithoutReasonsIsDecidedByTheRecord(t *testing.T) {
 		with := []types.TransactWriteItem{r.add("s-1")}
 		for range 2 {
 			_, err := s.SwapWith(t.Context(), next.Key, expect, next, with)
-			if err == nil || errors.Is(err, dedupe.ErrConflict) || errors.Is(err, dedupe.ErrRejected) {
+			if err == nil || errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrRejected) {
 				t.Errorf("the record is as it was: got %v, want an error that is no verdict", err)
 			}
 		}
 		r.wantStored(t, next.Key, claim)
 		r.put(t, expect, next)
 		current, err := s.SwapWith(t.Context(), next.Key, expect, next, with)
-		if !errors.Is(err, dedupe.ErrConflict) || !reflect.DeepEqual(current, next) {
+		if !errors.Is(err, store.ErrConflict) || !reflect.DeepEqual(current, next) {
 			t.Errorf("the record is another: got %+v, %v, want a conflict that shows it", current, err)
 		}
 	})
@@ -211,7 +212,7 @@ func TestDDB13_RefusalIsOpenWhileTheRecordCannotBeRead(t *testing.T) {
 		s, _ := r.answers(t, "TransactWriteItems", reasons("None", "ConditionalCheckFailed"))
 		r.server.Inject(awstest.FailBefore("GetItem", 500, "InternalServerError"))
 		_, err := s.SwapWith(t.Context(), next.Key, expect, next, []types.TransactWriteItem{r.add("s-1")})
-		if err == nil || errors.Is(err, dedupe.ErrRejected) || errors.Is(err, dedupe.ErrConflict) {
+		if err == nil || errors.Is(err, store.ErrRejected) || errors.Is(err, store.ErrConflict) {
 			t.Errorf("got %v, want an error that leaves it open", err)
 		}
 	})
@@ -247,9 +248,9 @@ func TestDDB13_ErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 				}
 				s, _ := r.answers(t, "PutItem", many...)
 				rec := sample(t, "claimed")
-				_, err := s.Swap(t.Context(), rec.Key, dedupe.AbsentAt(noon), rec)
-				if err == nil || errors.Is(err, dedupe.ErrConflict) ||
-					errors.Is(err, dedupe.ErrSetup) != c.setup || errors.Is(err, dedupe.ErrTooLarge) {
+				_, err := s.Swap(t.Context(), rec.Key, store.AbsentAt(noon), rec)
+				if err == nil || errors.Is(err, store.ErrConflict) ||
+					errors.Is(err, store.ErrSetup) != c.setup || errors.Is(err, store.ErrTooLarge) {
 					t.Errorf("Swap: got %v, want an error that is no conflict; of the set-up: %v", err, c.setup)
 				}
 				l, key, runs := newLedger(t, s, dedupe.Config{}), keyOf(t), 0
@@ -258,8 +259,8 @@ func TestDDB13_ErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 						runs++
 						return 1, nil
 					})
-				if err == nil || errors.Is(err, dedupe.ErrInProgress) || errors.Is(err, dedupe.ErrConflict) ||
-					errors.Is(err, dedupe.ErrSetup) != c.setup || runs != 0 {
+				if err == nil || errors.Is(err, dedupe.ErrInProgress) || errors.Is(err, store.ErrConflict) ||
+					errors.Is(err, store.ErrSetup) != c.setup || runs != 0 {
 					t.Errorf("Do: got %v after %d runs, want the store's error and none", err, runs)
 				}
 				if !strings.Contains(err.Error(), code) {
@@ -279,7 +280,7 @@ func TestDDB13_AWriteThatMeetsATransactionIsTriedAgain(t *testing.T) {
 		s, requests := r.answers(t, "PutItem", body, body, body)
 		rec := sample(t, "claimed")
 		started := time.Now()
-		if _, err := s.Swap(t.Context(), rec.Key, dedupe.AbsentAt(noon), rec); err != nil || *requests != 4 {
+		if _, err := s.Swap(t.Context(), rec.Key, store.AbsentAt(noon), rec); err != nil || *requests != 4 {
 			t.Errorf("got %v after %d requests, want success after 4", err, *requests)
 		}
 		if took := time.Since(started); took < 100*time.Millisecond || took > time.Second {
@@ -303,8 +304,8 @@ func TestDDB13_RefusalByItsOwnEffectIsSuccess(t *testing.T) {
 				}
 				s, _ := r.answers(t, "TransactWriteItems", reasons(own, "None", "ConditionalCheckFailed"))
 				current, err := s.SwapWith(t.Context(), next.Key, expect, next, with)
-				if !errors.Is(err, dedupe.ErrConflict) ||
-					errors.Is(err, dedupe.ErrRejected) || !reflect.DeepEqual(current, next) {
+				if !errors.Is(err, store.ErrConflict) ||
+					errors.Is(err, store.ErrRejected) || !reflect.DeepEqual(current, next) {
 					t.Errorf("got %+v, %v, want a conflict with its own write", current, err)
 				}
 			})
@@ -320,7 +321,7 @@ func TestDDB13_SizeOfTheRecordIsToldFromThatOfOthers(t *testing.T) {
 		at int
 		is error
 	}{
-		"the record": {0, dedupe.ErrTooLarge}, "another": {1, dedupe.ErrRejected},
+		"the record": {0, store.ErrTooLarge}, "another": {1, store.ErrRejected},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r till) {
@@ -332,7 +333,7 @@ func TestDDB13_SizeOfTheRecordIsToldFromThatOfOthers(t *testing.T) {
 				s, _ := r.answers(t, "TransactWriteItems", body)
 				_, err := s.SwapWith(t.Context(), next.Key, expect, next, []types.TransactWriteItem{r.add("s-1")})
 				for _, sentinel := range []error{
-					dedupe.ErrTooLarge, dedupe.ErrRejected, dedupe.ErrSetup, dedupe.ErrConflict,
+					store.ErrTooLarge, store.ErrRejected, store.ErrSetup, store.ErrConflict,
 				} {
 					if want := errors.Is(c.is, sentinel); errors.Is(err, sentinel) != want {
 						t.Errorf("got %v; is it %v? want %v", err, sentinel, want)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // ItemError reports an item that is not in this package's format. The store never treats such an item as absent and
@@ -22,8 +22,8 @@ func (e *ItemError) Error() string {
 	return fmt.Sprintf("attribute %s of the stored item %s; repair or delete the item", e.Attribute, e.Problem)
 }
 
-// Is matches [dedupe.ErrDamaged].
-func (e *ItemError) Is(target error) bool { return target == dedupe.ErrDamaged }
+// Is matches [store.ErrDamaged].
+func (e *ItemError) Is(target error) bool { return target == store.ErrDamaged }
 
 // decoder remembers its first error.
 type decoder struct {
@@ -112,28 +112,28 @@ func (d *decoder) expiry() time.Time {
 
 // decode turns an item into a record. The schema is checked first, because nothing else in an item of a newer schema
 // can be interpreted.
-func decode(key dedupe.Key, it item) (rec dedupe.Record, err error) {
+func decode(key store.Key, it item) (rec store.Record, err error) {
 	d := &decoder{item: it}
 	schema := int(d.number(attrSchema))
 	switch {
 	case d.err != nil:
-		return dedupe.Record{}, d.err
-	case schema > dedupe.SchemaVersion:
-		return dedupe.Record{}, fmt.Errorf("%w: it has schema %d, this program knows %d",
-			dedupe.ErrNewerSchema, schema, dedupe.SchemaVersion)
+		return store.Record{}, d.err
+	case schema > store.SchemaVersion:
+		return store.Record{}, fmt.Errorf("%w: it has schema %d, this program knows %d",
+			store.ErrNewerSchema, schema, store.SchemaVersion)
 	}
 	if _, ok := it[attrSchema]; !ok {
 		d.fail(attrSchema, "is missing: it was not written by this library")
 	}
-	stored := dedupe.Key{Tenant: d.text(attrTenant), Operation: d.text(attrOperation), ID: d.text(attrKey)}
+	stored := store.Key{Tenant: d.text(attrTenant), Operation: d.text(attrOperation), ID: d.text(attrKey)}
 	if stored != key {
 		d.fail(attrKey, "does not fit the item's id")
 	}
-	rec = dedupe.Record{
+	rec = store.Record{
 		Schema: schema, Key: key, Fingerprint: d.text(attrFingerprint), State: d.state(), Mode: d.mode(),
 		Transactional: d.flag(attrTransactional), Revision: d.text(attrRevision), Owner: d.text(attrOwner),
 		Fence: d.number(attrFence), Attempt: int(d.number(attrAttempt)),
-		Role: dedupe.Role(d.text(attrRole)), Trace: d.text(attrTrace), Generation: int(d.number(attrGeneration)),
+		Role: store.Role(d.text(attrRole)), Trace: d.text(attrTrace), Generation: int(d.number(attrGeneration)),
 		KeyEpoch: int(d.number(attrKeyEpoch)), ExhaustedBy: d.text(attrExhaustedBy),
 		RedirectedTo: d.text(attrRedirectedTo),
 		ReplyEpoch:   int(d.number(attrReplyEpoch)), Marks: d.marks(), Reason: d.text(attrReason),
@@ -147,40 +147,40 @@ func decode(key dedupe.Key, it item) (rec dedupe.Record, err error) {
 	}
 	rec.Result = d.result()
 	if d.err != nil {
-		return dedupe.Record{}, d.err
+		return store.Record{}, d.err
 	}
 	return rec, nil
 }
 
-func (d *decoder) state() dedupe.State {
-	st, ok := dedupe.ParseState(d.text(attrState))
-	if !ok || st == dedupe.StateAbsent {
+func (d *decoder) state() store.State {
+	st, ok := store.ParseState(d.text(attrState))
+	if !ok || st == store.StateAbsent {
 		d.fail(attrState, "is not a known state")
 	}
 	return st
 }
 
-func (d *decoder) mode() dedupe.Mode {
+func (d *decoder) mode() store.Mode {
 	s := d.text(attrMode)
 	if s == "" {
 		return 0
 	}
-	m, ok := dedupe.ParseMode(s)
+	m, ok := store.ParseMode(s)
 	if !ok {
 		d.fail(attrMode, "is not a known recovery mode")
 	}
 	return m
 }
 
-func (d *decoder) troubled() dedupe.Attention {
+func (d *decoder) troubled() store.Attention {
 	n := d.number(attrTroubled)
 	if n != n&0xff {
 		d.fail(attrTroubled, "holds unknown bits")
 	}
-	return dedupe.Attention(n & 0xff)
+	return store.Attention(n & 0xff)
 }
 
-func (d *decoder) marks() []dedupe.Mark {
+func (d *decoder) marks() []store.Mark {
 	v, ok := d.item[attrMarks]
 	if !ok {
 		return nil
@@ -190,7 +190,7 @@ func (d *decoder) marks() []dedupe.Mark {
 		d.fail(attrMarks, "is no list")
 		return nil
 	}
-	marks := make([]dedupe.Mark, 0, len(list.Value))
+	marks := make([]store.Mark, 0, len(list.Value))
 	for _, e := range list.Value {
 		m, ok := e.(*types.AttributeValueMemberM)
 		if !ok {
@@ -198,7 +198,7 @@ func (d *decoder) marks() []dedupe.Mark {
 			return nil
 		}
 		one := &decoder{item: m.Value}
-		marks = append(marks, dedupe.Mark{
+		marks = append(marks, store.Mark{
 			Step: one.text(markStep), At: one.millis(markAt), Undone: one.flag(markUndone),
 		})
 		if one.err != nil {

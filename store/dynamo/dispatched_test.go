@@ -14,6 +14,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -21,41 +23,42 @@ import (
 // was answered.
 func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 	t.Parallel()
-	reply := dedupe.Outgoing{To: "replies", Body: []byte("done")}
-	large := dedupe.Result{Body: []byte(noise(1, 5000))}
-	runs := func(t *testing.T, l *dedupe.Ledger, key dedupe.Key, before func(*dedupe.Operation) error) dedupe.Record {
+	reply := store.Outgoing{To: "replies", Body: []byte("done")}
+	large := store.Result{Body: []byte(noise(1, 5000))}
+	runs := func(t *testing.T, l *dedupe.Ledger, key store.Key, before func(*dedupe.Operation) error) store.Record {
 		t.Helper()
-		set := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation.Run(t.Context(),
-			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+		set := ledgertest.Run(t.Context(), want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation,
+			func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
 				return large, errors.Join(outbox.Send(ctx, op, reply), before(op))
-			}, dedupe.RunOptions{})
+			})
 		if set.Err != nil || !set.Record.Undispatched() {
 			t.Fatalf("settled as %v, %v; want it completed with a message to send", set.State, set.Err)
 		}
 		return set.Record
 	}
 	plain := func(*dedupe.Operation) error { return nil }
-	for name, completed := range map[string]func(*testing.T, till, *dedupe.Ledger, dedupe.Key) dedupe.Record{
-		"by its run": func(t *testing.T, _ till, l *dedupe.Ledger, key dedupe.Key) dedupe.Record {
+	for name, completed := range map[string]func(*testing.T, till, *dedupe.Ledger, store.Key) store.Record{
+		"by its run": func(t *testing.T, _ till, l *dedupe.Ledger, key store.Key) store.Record {
 			return runs(t, l, key, plain)
 		},
-		"by a duplicate": func(t *testing.T, _ till, l *dedupe.Ledger, key dedupe.Key) dedupe.Record {
+		"by a duplicate": func(t *testing.T, _ till, l *dedupe.Ledger, key store.Key) store.Record {
 			runs(t, l, key, plain)
 			return want(t, l, key, `{}`, dedupe.OutcomeReplay).Record
 		},
-		"in a transaction": func(t *testing.T, r till, l *dedupe.Ledger, key dedupe.Key) dedupe.Record {
+		"in a transaction": func(t *testing.T, r till, l *dedupe.Ledger, key store.Key) store.Record {
 			return runs(t, l, key, func(op *dedupe.Operation) error { return dynamo.Together(op, r.add("s-1")) })
 		},
-		"by a reconciler": func(t *testing.T, _ till, l *dedupe.Ledger, key dedupe.Key) dedupe.Record {
-			run(t, want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, dedupe.Result{}, dedupe.Unknown(errPlain))
-			c, err := reconcile.Take(t.Context(), l, key, reconcile.TakeOptions{})
+		"by a reconciler": func(t *testing.T, _ till, l *dedupe.Ledger, key store.Key) store.Record {
+			run(t, (*dedupe.Operation)(want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation), store.Result{},
+				dedupe.Unknown(errPlain))
+			c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
 			if err == nil {
 				err = c.Send(t.Context(), reply)
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
-			rec, err := c.Resolve(t.Context(), dedupe.StateCompleted, &large, "")
+			rec, err := c.Resolve(t.Context(), store.StateCompleted, &large, "")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -73,7 +76,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 					t.Errorf("%d of %d items expire before the message is sent, want none", all-kept, all)
 				}
 				pass(time.Hour)
-				if _, err := l.Dispatch(t.Context(), rec, false); err != nil {
+				if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); err != nil {
 					t.Fatal(err)
 				}
 				if kept, all := r.lasting(t); kept != 0 || all != 1 {
@@ -107,7 +110,7 @@ func (r rig) lasting(t *testing.T) (lasting, all int) {
 // message goes out, and the record still has room to say so.
 func TestMessagesSurviveAResultThatFillsTheItem(t *testing.T) {
 	t.Parallel()
-	message := dedupe.Outgoing{To: "replies", Body: make([]byte, outbox.MaxBytes-100)}
+	message := store.Outgoing{To: "replies", Body: make([]byte, outbox.MaxBytes-100)}
 	r, sent := newRig(t), 0
 	sender := outbox.SendFunc(func(_ context.Context, d outbox.Dispatch) error {
 		sent = len(d.Messages[0].Body)
@@ -115,17 +118,17 @@ func TestMessagesSurviveAResultThatFillsTheItem(t *testing.T) {
 	})
 	l := newLedger(t, r.store, dedupe.Config{MaxResult: 1 << 20, Outbox: outbox.New(sender)})
 	leftOut := func(size int) bool {
-		key := dedupe.Key{Operation: "refund", ID: fmt.Sprint(size)}
-		want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation.Run(t.Context(),
-			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-				return dedupe.Result{Body: make([]byte, size)}, outbox.Send(ctx, op, message)
-			}, dedupe.RunOptions{})
+		key := store.Key{Operation: "refund", ID: fmt.Sprint(size)}
+		ledgertest.Run(t.Context(), want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation,
+			func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
+				return store.Result{Body: make([]byte, size)}, outbox.Send(ctx, op, message)
+			})
 		sent = 0
-		rec, err := l.Dispatch(t.Context(), r.load(t, key), true)
-		if err != nil || rec.State != dedupe.StateCompleted || rec.Undispatched() || sent != len(message.Body) {
+		rec, err := ledgertest.Engine(l).Dispatch(t.Context(), r.load(t, key), true)
+		if err != nil || rec.State != store.StateCompleted || rec.Undispatched() || sent != len(message.Body) {
 			t.Fatalf("a body of %d bytes: got %v, %v and %d bytes sent, want all sent", size, rec.State, err, sent)
 		}
-		omitted := rec.Result.Omitted == dedupe.OmittedTooLarge
+		omitted := rec.Result.Omitted == store.OmittedTooLarge
 		if got := len(rec.Result.Body); omitted && got != 0 || !omitted && got != size {
 			t.Fatalf("a body of %d bytes: got %d stored, want all, or none and the reason", size, got)
 		}

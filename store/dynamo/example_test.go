@@ -7,6 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -17,11 +18,11 @@ func Example() {
 	if _, err := dynamo.Setup(ctx, client, "claimonce"); err != nil {
 		log.Fatal(err)
 	}
-	store, err := dynamo.New(client, "claimonce", dynamo.Config{})
+	records, err := dynamo.New(client, "claimonce", dynamo.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
-	ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+	ledger, err := dedupe.NewLedger(records, dedupe.Config{OnAbandoned: dedupe.Reconcile})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -30,7 +31,7 @@ func Example() {
 		fmt.Println("paying")
 		return "re_1", nil
 	}
-	key := dedupe.Key{Operation: "refund", ID: "order-17"}
+	key := store.Key{Operation: "refund", ID: "order-17"}
 	for range 2 {
 		reply, err := dedupe.Do(ctx, ledger, key, []byte(`{"cents":4200}`), refund)
 		if err != nil {

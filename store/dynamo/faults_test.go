@@ -18,7 +18,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -29,20 +32,21 @@ func TestDDB01_ARepeatRefusedByItsOwnFirstTryIsSuccess(t *testing.T) {
 		r := newRig(t)
 		l, key, runs := newLedger(t, r.store, dedupe.Config{}), keyOf(t), 0
 		r.server.Inject(awstest.DropAnswer("PutItem").Once())
-		var a dedupe.Answer
+		var a engine.Answer
 		r.requests(t, "claim", 2, func() { a = claim(t, l, key, `{}`) })
 		if a.Outcome != dedupe.OutcomeClaimed {
 			t.Fatalf("the claim is %v, want claimed: it met itself", a.Outcome)
 		}
 		r.server.Inject(awstest.DropAnswer("PutItem").Once())
-		var set dedupe.Report
+		var set engine.Report
 		r.requests(t, "completion", 2, func() { // and what was just written is not read back
-			set = a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-				runs++
-				return dedupe.Result{Body: []byte(noise(1, 3000))}, nil
-			}, dedupe.RunOptions{})
+			set = ledgertest.Run(t.Context(), a.Operation,
+				func(context.Context, *dedupe.Operation) (store.Result, error) {
+					runs++
+					return store.Result{Body: []byte(noise(1, 3000))}, nil
+				})
 		})
-		if set.State != dedupe.StateCompleted || set.Outcome != dedupe.OutcomeApplied || runs != 1 {
+		if set.State != store.StateCompleted || set.Outcome != dedupe.OutcomeApplied || runs != 1 {
 			t.Errorf("settled as %v, %v after %d runs, want completed and applied after one",
 				set.State, set.Outcome, runs)
 		}
@@ -57,8 +61,8 @@ func TestDDB01_TheStoreShowsTheCallerItsOwnRevision(t *testing.T) {
 		r := newRig(t)
 		rec := sample(t, "claimed")
 		r.server.Inject(awstest.DropAnswer("PutItem").Once())
-		current, err := r.store.Swap(t.Context(), rec.Key, dedupe.AbsentAt(noon), rec)
-		if !errors.Is(err, dedupe.ErrConflict) || current.Revision != rec.Revision {
+		current, err := r.store.Swap(t.Context(), rec.Key, store.AbsentAt(noon), rec)
+		if !errors.Is(err, store.ErrConflict) || current.Revision != rec.Revision {
 			t.Errorf("got %q, %v, want a conflict that shows %q", current.Revision, err, rec.Revision)
 		}
 	})
@@ -70,20 +74,21 @@ func TestDDB04_ExpiredRecordIsClaimedAnewByOne(t *testing.T) {
 		r := newRig(t)
 		l, key := newLedger(t, r.store, dedupe.Config{}), keyOf(t)
 		op := want(t, l, key, `{"n":1}`, dedupe.OutcomeClaimed).Operation
-		run(t, op, dedupe.Result{}, nil)
+		run(t, (*dedupe.Operation)(op), store.Result{}, nil)
 		stored := r.load(t, key)
 		pass(time.Until(stored.ExpiresAt) + 6*time.Second) // beyond the skew margin; TTL has not deleted it
 		if r.item(t, key.StoreID()) == nil {
 			t.Fatal("the expired item is gone")
 		}
-		if rec, err := l.Load(t.Context(), key); err != nil || rec.State != dedupe.StateAbsent {
+		if rec, err := l.Load(t.Context(), key); err != nil || rec.State != store.StateAbsent {
 			t.Errorf("Load finds %v, %v, want nothing: it has expired", rec.State, err)
 		}
 		var claimed, busy atomic.Int32
 		var wg sync.WaitGroup
 		for range 2 {
 			wg.Go(func() {
-				a, err := newLedger(t, r.again(t), dedupe.Config{}).Claim(t.Context(), request(t, l, key, `{"n":2}`))
+				a, err := ledgertest.Engine(newLedger(t, r.again(t), dedupe.Config{})).Claim(t.Context(),
+					request(t, l, key, `{"n":2}`))
 				switch {
 				case err == nil && a.Outcome == dedupe.OutcomeClaimed:
 					claimed.Add(1)
@@ -108,9 +113,10 @@ func TestDDB05_StoredExpiryIsTheWindowInSeconds(t *testing.T) {
 		r := newRig(t)
 		l, key := newLedger(t, r.store, dedupe.Config{Window: 24 * time.Hour}), keyOf(t)
 		pass(300 * time.Millisecond)
-		run(t, want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, dedupe.Result{}, nil)
+		run(t, (*dedupe.Operation)(want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation), store.Result{}, nil)
 		at := r.load(t, key).ExpiresAt
-		least, most := time.Now().Add(24*time.Hour), time.Now().Add(24*time.Hour+l.Rules().SkewMargin+time.Second)
+		least, most := time.Now().Add(24*time.Hour),
+			time.Now().Add(24*time.Hour+ledgertest.Engine(l).Rules().SkewMargin+time.Second)
 		if at.Before(least) || at.After(most) {
 			t.Errorf("expires at %v, want between %v and %v", at, least, most)
 		}
@@ -129,17 +135,17 @@ func TestDDB17_StaleReadsNeverHideTheWinner(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newRig(t)
 				r.server.StaleReads(500 * time.Millisecond)
-				store := dedupe.Store(r.store)
+				records := store.Store(r.store)
 				if !brings {
-					store = r.silent(t)
+					records = r.silent(t)
 				}
-				l, key := newLedger(t, store, dedupe.Config{}), keyOf(t)
+				l, key := newLedger(t, records, dedupe.Config{}), keyOf(t)
 				op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
 				pass(10 * time.Millisecond)
 				want(t, l, key, `{}`, dedupe.OutcomeBusy)
-				run(t, op, dedupe.Result{Body: make([]byte, 3000)}, nil)
+				run(t, (*dedupe.Operation)(op), store.Result{Body: make([]byte, 3000)}, nil)
 				want(t, l, key, `{}`, dedupe.OutcomeReplay)
-				if rec, err := l.Load(t.Context(), key); err != nil || rec.State != dedupe.StateCompleted {
+				if rec, err := l.Load(t.Context(), key); err != nil || rec.State != store.StateCompleted {
 					t.Errorf("Load finds %v, %v, want completed", rec.State, err)
 				}
 			})
@@ -164,7 +170,7 @@ func TestDDB19_ThrottledOperationsAreAllDoneOnce(t *testing.T) {
 		remove := r.server.Inject(f)
 		ids := map[string]bool{}
 		for i := range 10_000 {
-			ids[dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprint("k-", i)}.StoreID()] = true
+			ids[store.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprint("k-", i)}.StoreID()] = true
 		}
 		if len(ids) != 10_000 {
 			t.Errorf("10,000 operations share %d partition keys", len(ids))
@@ -172,12 +178,12 @@ func TestDDB19_ThrottledOperationsAreAllDoneOnce(t *testing.T) {
 		const operations = 200
 		runs, refused := map[string]int{}, 0
 		for i := range operations {
-			key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprint("k-", i)}
+			key := store.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprint("k-", i)}
 			for tries := 0; runs[key.ID] == 0; tries++ { // the message comes back
 				if tries > 20 {
 					t.Fatalf("%s was not done in %d tries", key.ID, tries)
 				}
-				a, err := l.Claim(t.Context(), request(t, l, key, `{}`))
+				a, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, `{}`))
 				if err != nil {
 					refused++
 					pass(time.Second)
@@ -186,10 +192,11 @@ func TestDDB19_ThrottledOperationsAreAllDoneOnce(t *testing.T) {
 				if a.Outcome != dedupe.OutcomeClaimed || a.Record.Attempt != 1 {
 					t.Fatalf("%v, attempt %d, want claimed as the first attempt", a.Outcome, a.Record.Attempt)
 				}
-				a.Operation.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-					runs[key.ID]++
-					return dedupe.Result{}, nil
-				}, dedupe.RunOptions{})
+				ledgertest.Run(t.Context(), a.Operation,
+					func(context.Context, *dedupe.Operation) (store.Result, error) {
+						runs[key.ID]++
+						return store.Result{}, nil
+					})
 			}
 		}
 		remove()
@@ -220,7 +227,7 @@ func TestDDB20_StalledAttemptIsRefusedByItsSuccessor(t *testing.T) {
 		for name, herr := range map[string]error{
 			"completion": nil, "failure": dedupe.Permanent(errPlain), "release": dedupe.NotCommitted(errPlain),
 		} {
-			if set := settleOnly(t, first, herr); set.Err == nil {
+			if set := settleOnly(t, (*dedupe.Operation)(first), herr); set.Err == nil {
 				t.Errorf("its %s was accepted: %v", name, set.Outcome)
 			}
 		}
@@ -228,7 +235,8 @@ func TestDDB20_StalledAttemptIsRefusedByItsSuccessor(t *testing.T) {
 		if first.Fence() >= second.Fence() {
 			t.Errorf("the fence went from %d to %d, want it to rise", first.Fence(), second.Fence())
 		}
-		if set := run(t, second, dedupe.Result{Body: []byte("second")}, nil); set.State != dedupe.StateCompleted {
+		if set := run(t, (*dedupe.Operation)(second), store.Result{Body: []byte("second")},
+			nil); set.State != store.StateCompleted {
 			t.Errorf("the successor settled as %v, %v", set.State, set.Err)
 		}
 	})
@@ -253,20 +261,22 @@ func lateOutcome(t *testing.T, r rig, size int) {
 	}
 	key := keyOf(t)
 	late := want(t, newLedger(t, stalled, dedupe.Config{}), key, `{}`, dedupe.OutcomeClaimed).Operation
-	resume, settled := make(chan struct{}), make(chan dedupe.Report, 1)
+	resume, settled := make(chan struct{}), make(chan engine.Report, 1)
 	var cause error
 	go func() {
-		settled <- late.Run(t.Context(), func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
-			<-resume
-			cause = context.Cause(ctx)
-			return dedupe.Result{Body: []byte(noise(1, size))}, nil
-		}, dedupe.RunOptions{})
+		settled <- ledgertest.Run(t.Context(), late,
+			func(ctx context.Context, _ *dedupe.Operation) (store.Result, error) {
+				<-resume
+				cause = context.Cause(ctx)
+				return store.Result{Body: []byte(noise(1, size))}, nil
+			})
 	}()
 	paused.Store(true)
 	pass(2 * time.Minute)
 	l := newLedger(t, r.store, dedupe.Config{})
 	successor := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
-	if set := run(t, successor, dedupe.Result{Body: []byte(noise(2, size))}, nil); set.State != dedupe.StateCompleted {
+	if set := run(t, (*dedupe.Operation)(successor), store.Result{Body: []byte(noise(2, size))},
+		nil); set.State != store.StateCompleted {
 		t.Fatalf("the successor settled as %v, %v", set.State, set.Err)
 	}
 	before := r.load(t, key)
@@ -321,7 +331,7 @@ func TestServerThatNeverAnswersIsGivenUp(t *testing.T) {
 		r := newRig(t)
 		r.server.Inject(awstest.Delay("PutItem", 0, time.Hour))
 		started := time.Now()
-		_, err := r.store.Swap(t.Context(), keyOf(t), dedupe.AbsentAt(noon), sample(t, "claimed"))
+		_, err := r.store.Swap(t.Context(), keyOf(t), store.AbsentAt(noon), sample(t, "claimed"))
 		if err == nil || errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want an error that is not the caller's deadline", err)
 		}
@@ -330,7 +340,7 @@ func TestServerThatNeverAnswersIsGivenUp(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err = r.store.Swap(ctx, keyOf(t), dedupe.AbsentAt(noon), sample(t, "claimed"))
+		_, err = r.store.Swap(ctx, keyOf(t), store.AbsentAt(noon), sample(t, "claimed"))
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want the caller's deadline", err)
 		}
@@ -378,8 +388,8 @@ func TestServersRefusalOfASizeIsTooLarge(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = s.Swap(t.Context(), keyOf(t), dedupe.AbsentAt(noon), sample(t, "claimed"))
-		if errors.Is(err, dedupe.ErrTooLarge) != tooLarge || err == nil {
+		_, err = s.Swap(t.Context(), keyOf(t), store.AbsentAt(noon), sample(t, "claimed"))
+		if errors.Is(err, store.ErrTooLarge) != tooLarge || err == nil {
 			t.Errorf("%s: got %v, want too large: %v", message, err, tooLarge)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -44,14 +44,14 @@ func FuzzRoundTrip(f *testing.F) {
 		if !utf8.ValidString(tenant + operation + id) {
 			t.Skip("refused before it is encoded")
 		}
-		rec := dedupe.Record{
-			Schema: 1, Key: dedupe.Key{Tenant: tenant, Operation: operation, ID: id},
+		rec := store.Record{
+			Schema: 1, Key: store.Key{Tenant: tenant, Operation: operation, ID: id},
 			Revision: revision, Owner: owner, Reason: reason,
-			Fingerprint: reason, TakenBy: owner, State: dedupe.State(state%5) + 1,
-			Mode: dedupe.Mode(mode % 4), Fence: fence, Attempt: attempt,
+			Fingerprint: reason, TakenBy: owner, State: store.State(state%5) + 1,
+			Mode: store.Mode(mode % 4), Fence: fence, Attempt: attempt,
 			Generation: attempt / 2, ReplyEpoch: -attempt / 2, Transactional: has,
-			MayHaveEffect: !has, NeedsAttention: dedupe.Attention(state),
-			Marks: []dedupe.Mark{{Step: header, At: time.UnixMilli(millis).UTC(), Undone: has}, {Step: owner}},
+			MayHaveEffect: !has, NeedsAttention: store.Attention(state),
+			Marks: []store.Mark{{Step: header, At: time.UnixMilli(millis).UTC(), Undone: has}, {Step: owner}},
 		}
 		for _, at := range []*time.Time{
 			&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
@@ -64,7 +64,7 @@ func FuzzRoundTrip(f *testing.F) {
 			rec.ExpiresAt = time.Unix(expires, 0).UTC()
 		}
 		if has {
-			rec.Result = &dedupe.Result{
+			rec.Result = &store.Result{
 				Status: attempt, ContentType: reason, Omitted: owner,
 				Headers: map[string]string{header: reason, owner: id}, Body: body,
 			}

@@ -9,22 +9,22 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Attributes of a record's item. Unset ones are left out to keep items small. Times are N, in milliseconds since 1970,
 // except for expires_at. Never change the meaning of a released name: two versions read each other's items during every
 // rolling deploy. testdata/schema1 keeps items of this version forever.
 const (
-	attrID            = "id"     // S, the partition key: dedupe.Key.StoreID, which begins with a digit
+	attrID            = "id"     // S, the partition key: store.Key.StoreID, which begins with a digit
 	attrSchema        = "schema" // N, always there: the conditions of writes compare it
 	attrTenant        = "tenant" // S; with the next two, what the id was made of
 	attrOperation     = "operation"
 	attrKey           = "key"
 	attrFingerprint   = "fingerprint"    // S
 	attrRedirectedTo  = "redirected_to"  // S
-	attrState         = "state"          // S, dedupe.State.String
-	attrMode          = "mode"           // S, dedupe.Mode.String
+	attrState         = "state"          // S, store.State.String
+	attrMode          = "mode"           // S, store.Mode.String
 	attrTransactional = "transactional"  // BOOL
 	attrRevision      = "revision"       // S
 	attrOwner         = "owner"          // S
@@ -48,7 +48,7 @@ const (
 	attrDispatchedAt  = "dispatched_at"  // N
 	attrWindow        = "window"         // N, milliseconds
 	attrDoubtful      = "doubtful"       // BOOL
-	attrTroubled      = "troubled"       // N, the bits of dedupe.Attention
+	attrTroubled      = "troubled"       // N, the bits of store.Attention
 	attrAttentionAt   = "attention_at"   // N, the sort key of the attention index
 	attrFirstAttempt  = "first_attempt_at"
 	attrCreatedAt     = "created_at"
@@ -133,7 +133,7 @@ func (e *encoder) millis(name string, t time.Time) {
 }
 
 // encode makes the item of a record.
-func encode(rec *dedupe.Record) (item, error) {
+func encode(rec *store.Record) (item, error) {
 	e := encoder{ // preallocate, because growing is costly
 		item: make(item, 24), texts: make([]types.AttributeValueMemberS, 0, 12),
 		numbers: make([]types.AttributeValueMemberN, 0, 12),
@@ -185,7 +185,7 @@ func encode(rec *dedupe.Record) (item, error) {
 }
 
 // identity encodes the key, schema, owner and expiry.
-func (e *encoder) identity(rec *dedupe.Record) error {
+func (e *encoder) identity(rec *store.Record) error {
 	e.text(attrID, rec.Key.StoreID())
 	e.set(attrSchema, int64(rec.Schema))
 	e.text(attrTenant, rec.Key.Tenant)
@@ -204,7 +204,7 @@ func (e *encoder) identity(rec *dedupe.Record) error {
 }
 
 // expiryOf returns the value of expires_at, rounded up, or 0 for no expiry.
-func expiryOf(rec *dedupe.Record) int64 {
+func expiryOf(rec *store.Record) int64 {
 	if rec.ExpiresAt.IsZero() {
 		return 0
 	}
@@ -215,20 +215,20 @@ func expiryOf(rec *dedupe.Record) int64 {
 	return at
 }
 
-func shardOf(key dedupe.Key) uint32 {
+func shardOf(key store.Key) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(key.StoreID()))
 	return h.Sum32() % shards
 }
 
-func attentionShard(rec *dedupe.Record) uint32 {
-	if rec.State == dedupe.StateUnknown {
+func attentionShard(rec *store.Record) uint32 {
+	if rec.State == store.StateUnknown {
 		return shardOf(rec.Key) % unknownShards
 	}
 	return unknownShards + shardOf(rec.Key)%(shards-unknownShards)
 }
 
-func (e *encoder) marks(marks []dedupe.Mark) {
+func (e *encoder) marks(marks []store.Mark) {
 	if marks == nil {
 		return
 	}

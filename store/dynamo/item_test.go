@@ -14,13 +14,13 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write golden items that are missing; those that exist never change")
 
-func mustEncode(tb testing.TB, rec dedupe.Record) dynamo.Item {
+func mustEncode(tb testing.TB, rec store.Record) dynamo.Item {
 	tb.Helper()
 	it, err := dynamo.Encode(&rec)
 	if err != nil {
@@ -57,7 +57,7 @@ func TestGoldenItemsOfSchema1(t *testing.T) {
 
 func TestUnsetFieldsAreLeftOut(t *testing.T) {
 	t.Parallel()
-	record := mustEncode(t, dedupe.Record{Key: dedupe.Key{Operation: "o", ID: "k"}, State: dedupe.StateReleased})
+	record := mustEncode(t, store.Record{Key: store.Key{Operation: "o", ID: "k"}, State: store.StateReleased})
 	got := slices.Sorted(maps.Keys(record))
 	if want := []string{"id", "key", "operation", "schema", "state"}; !slices.Equal(got, want) {
 		t.Errorf("got attributes %q, want %q", got, want)
@@ -81,7 +81,7 @@ func TestTroubledRecordsSpreadOverAllShards(t *testing.T) {
 	t.Parallel()
 	seen := map[uint32]int{}
 	for i := range 1600 {
-		seen[dynamo.ShardOf(dedupe.Key{
+		seen[dynamo.ShardOf(store.Key{
 			Operation: "o", ID: strings.Repeat("k", i%7) + string(rune('a'+i%26)) + time.Duration(i).String(),
 		})]++
 	}
@@ -165,7 +165,7 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 			if !ok || bad.Attribute != c.blamed {
 				t.Fatalf("got error %v, want an ItemError about %s", err, c.blamed)
 			}
-			if !reflect.DeepEqual(got, dedupe.Record{}) {
+			if !reflect.DeepEqual(got, store.Record{}) {
 				t.Errorf("got a part of the record: %+v", got)
 			}
 			if strings.Contains(err.Error(), rec.Key.ID) || strings.Contains(err.Error(), "sleeping") {
@@ -181,7 +181,7 @@ func TestNewerSchemaIsJudgedBeforeAnythingElse(t *testing.T) {
 		"schema": &types.AttributeValueMemberN{Value: "2"}, "state": &types.AttributeValueMemberS{Value: "sleeping"},
 		"expires_at": &types.AttributeValueMemberS{Value: "soon"},
 	}
-	if _, err := dynamo.Decode(dedupe.Key{}, newer); !errors.Is(err, dedupe.ErrNewerSchema) {
+	if _, err := dynamo.Decode(store.Key{}, newer); !errors.Is(err, store.ErrNewerSchema) {
 		t.Errorf("got %v, want ErrNewerSchema", err)
 	}
 }

@@ -11,7 +11,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -26,16 +29,16 @@ type fast struct {
 // ClockSkew knows nothing, unlike that of measuring.
 func (fast) ClockSkew() (time.Duration, bool) { return 0, false }
 
-func (f fast) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (f fast) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	rec, err := f.Store.Load(ctx, key)
 	return shifted(rec, -f.ahead), err
 }
 
 func (f fast) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if _, ok := expect.Revision(); !ok {
-		expect = dedupe.AbsentAt(time.Unix(expect.ExpiredBy(), 0).Add(f.ahead))
+		expect = store.AbsentAt(time.Unix(expect.ExpiredBy(), 0).Add(f.ahead))
 	}
 	current, err := f.Store.Swap(ctx, key, expect, shifted(next, f.ahead))
 	return shifted(current, -f.ahead), err
@@ -46,7 +49,7 @@ type measuring struct{ fast }
 
 func (m measuring) ClockSkew() (time.Duration, bool) { return m.ahead, true }
 
-func shifted(rec dedupe.Record, d time.Duration) dedupe.Record {
+func shifted(rec store.Record, d time.Duration) store.Record {
 	rec = rec.Clone()
 	for _, t := range []*time.Time{
 		&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,
@@ -87,7 +90,7 @@ func acceptedCompletion(o dedupe.Observation) bool {
 }
 
 func takeover(o dedupe.Observation) bool {
-	return o.Event == "claim" && o.Outcome == dedupe.OutcomeClaimed && o.From == dedupe.StateInProgress
+	return o.Event == "claim" && o.Outcome == dedupe.OutcomeClaimed && o.From == store.StateInProgress
 }
 
 func effectByLostOwner(o dedupe.Observation) bool { return o.Note&dedupe.NoteEffectByLostOwner != 0 }
@@ -114,7 +117,7 @@ func TestDDB07_AFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 					Lease: 8 * time.Second, RenewEvery: 2 * time.Second,
 					OwnerMargin: time.Second, SkewMargin: c.margin, Observe: told.observe,
 				}
-				contender := dedupe.Store(fast{r.again(t), 10 * time.Second})
+				contender := store.Store(fast{r.again(t), 10 * time.Second})
 				if c.measured {
 					contender = measuring{fast{r.again(t), 10 * time.Second}}
 				}
@@ -136,22 +139,23 @@ func TestDDB07_AFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 // contend runs the holder, which ignores that it is told to stop, and reports whether the contender took over.
 func contend(t *testing.T, holder, contender *dedupe.Ledger) (taken bool) {
 	t.Helper()
-	key, settled := keyOf(t), make(chan dedupe.Report, 1)
+	key, settled := keyOf(t), make(chan engine.Report, 1)
 	op := want(t, holder, key, `{}`, dedupe.OutcomeClaimed).Operation
 	var cause error
 	go func() {
-		settled <- op.Run(t.Context(), func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
-			pass(30 * time.Second)
-			cause = context.Cause(ctx)
-			return dedupe.Result{Body: []byte("holder")}, nil
-		}, dedupe.RunOptions{})
+		settled <- ledgertest.Run(t.Context(), op,
+			func(ctx context.Context, _ *dedupe.Operation) (store.Result, error) {
+				pass(30 * time.Second)
+				cause = context.Cause(ctx)
+				return store.Result{Body: []byte("holder")}, nil
+			})
 	}()
 	winner := "holder"
 	for range 29 {
 		pass(time.Second)
 		if a := claim(t, contender, key, `{}`); a.Outcome == dedupe.OutcomeClaimed {
 			taken, winner = true, "contender"
-			run(t, a.Operation, dedupe.Result{Body: []byte("contender")}, nil)
+			run(t, (*dedupe.Operation)(a.Operation), store.Result{Body: []byte("contender")}, nil)
 		}
 	}
 	set := <-settled
@@ -169,14 +173,14 @@ func contend(t *testing.T, holder, contender *dedupe.Ledger) (taken bool) {
 func TestDDB08_ANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		mode    dedupe.Mode
+		mode    store.Mode
 		begun   bool
 		outcome dedupe.Outcome
 	}{
-		"rerun":                             {dedupe.Rerun, false, dedupe.OutcomeClaimed},
-		"rerun unless begun, nothing begun": {dedupe.RerunUnlessBegun, false, dedupe.OutcomeClaimed},
-		"rerun unless begun, begun":         {dedupe.RerunUnlessBegun, true, dedupe.OutcomePending},
-		"reconcile":                         {dedupe.Reconcile, false, dedupe.OutcomePending},
+		"rerun":                             {store.Rerun, false, dedupe.OutcomeClaimed},
+		"rerun unless begun, nothing begun": {store.RerunUnlessBegun, false, dedupe.OutcomeClaimed},
+		"rerun unless begun, begun":         {store.RerunUnlessBegun, true, dedupe.OutcomePending},
+		"reconcile":                         {store.Reconcile, false, dedupe.OutcomePending},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -189,7 +193,7 @@ func TestDDB08_ANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 				}
 				op := want(t, process(), key, `{}`, dedupe.OutcomeClaimed).Operation
 				if c.begun {
-					begun(t, op, "charge")
+					begun(t, (*dedupe.Operation)(op), "charge")
 				}
 				started := time.Now()
 				// At 31 s the lease is over by the holder's clock, which may be slow by the margin: the claim says how
@@ -242,13 +246,14 @@ func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
 			Lease: 10 * time.Second, RenewEvery: 2 * time.Second, OwnerMargin: 2 * time.Second, Observe: told.observe,
 		}
 		l, other, key := newLedger(t, r.store, cfg), newLedger(t, r.again(t), cfg), keyOf(t)
-		op, settled := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, make(chan dedupe.Report, 1)
+		op, settled := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation, make(chan engine.Report, 1)
 		go func() {
-			settled <- op.Run(t.Context(), func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
-				runs++
-				pass(20 * time.Second)
-				return dedupe.Result{}, context.Cause(ctx)
-			}, dedupe.RunOptions{})
+			settled <- ledgertest.Run(t.Context(), op,
+				func(ctx context.Context, _ *dedupe.Operation) (store.Result, error) {
+					runs++
+					pass(20 * time.Second)
+					return store.Result{}, context.Cause(ctx)
+				})
 		}()
 		for range 19 {
 			pass(time.Second)
@@ -257,7 +262,7 @@ func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
 			}
 			want(t, other, key, `{}`, dedupe.OutcomeBusy)
 		}
-		if set := <-settled; set.State != dedupe.StateCompleted || runs != 1 {
+		if set := <-settled; set.State != store.StateCompleted || runs != 1 {
 			t.Errorf("settled as %v (%v, %v) after %d runs, want completed after one",
 				set.State, set.Err, set.HandlerErr, runs)
 		}
@@ -271,7 +276,7 @@ func TestDDB10_RenewalsGoOnAfterErrors(t *testing.T) {
 }
 
 // lockedUntil looks at the item without the store.
-func lockedUntil(t *testing.T, r rig, key dedupe.Key) time.Time {
+func lockedUntil(t *testing.T, r rig, key store.Key) time.Time {
 	t.Helper()
 	var n struct{ N json.Number }
 	raw, err := json.Marshal(wireValue(t, r.item(t, key.StoreID())["locked_until"]))

@@ -7,15 +7,18 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // Checks through the ledger, for every server.
 
-func newLedger(t *testing.T, s dedupe.Store, cfg dedupe.Config) *dedupe.Ledger {
+func newLedger(t *testing.T, s store.Store, cfg dedupe.Config) *dedupe.Ledger {
 	t.Helper()
 	if cfg.OnAbandoned == 0 {
-		cfg.OnAbandoned = dedupe.Rerun
+		cfg.OnAbandoned = store.Rerun
 	}
 	l, err := dedupe.NewLedger(s, cfg)
 	if err != nil {
@@ -24,18 +27,18 @@ func newLedger(t *testing.T, s dedupe.Store, cfg dedupe.Config) *dedupe.Ledger {
 	return l
 }
 
-func request(t *testing.T, l *dedupe.Ledger, key dedupe.Key, body string) dedupe.Request {
+func request(t *testing.T, l *dedupe.Ledger, key store.Key, body string) engine.Request {
 	t.Helper()
-	req, err := l.Request(key, []byte(body))
+	req, err := ledgertest.Engine(l).Request(key, []byte(body))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return req
 }
 
-func claim(t *testing.T, l *dedupe.Ledger, key dedupe.Key, body string) dedupe.Answer {
+func claim(t *testing.T, l *dedupe.Ledger, key store.Key, body string) engine.Answer {
 	t.Helper()
-	a, err := l.Claim(t.Context(), request(t, l, key, body))
+	a, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, body))
 	if err != nil {
 		t.Fatalf("Claim: %v", err)
 	}
@@ -43,7 +46,7 @@ func claim(t *testing.T, l *dedupe.Ledger, key dedupe.Key, body string) dedupe.A
 }
 
 // want claims and fails the test if the outcome is another.
-func want(t *testing.T, l *dedupe.Ledger, key dedupe.Key, body string, outcome dedupe.Outcome) dedupe.Answer {
+func want(t *testing.T, l *dedupe.Ledger, key store.Key, body string, outcome dedupe.Outcome) engine.Answer {
 	t.Helper()
 	a := claim(t, l, key, body)
 	if a.Outcome != outcome {
@@ -52,10 +55,10 @@ func want(t *testing.T, l *dedupe.Ledger, key dedupe.Key, body string, outcome d
 	return a
 }
 
-func run(t *testing.T, op *dedupe.Operation, res dedupe.Result, herr error) dedupe.Report {
+func run(t *testing.T, op *dedupe.Operation, res store.Result, herr error) engine.Report {
 	t.Helper()
-	return op.Run(t.Context(),
-		func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return res, herr }, dedupe.RunOptions{})
+	return ledgertest.Run(t.Context(), (*engine.Operation)(op),
+		func(context.Context, *dedupe.Operation) (store.Result, error) { return res, herr })
 }
 
 // again is a store as another process has it.
@@ -72,7 +75,8 @@ func checkOperation(t *testing.T, e env) {
 	l, key := newLedger(t, e.store, dedupe.Config{}), keyOf(t)
 	op := want(t, l, key, `{"a":1}`, dedupe.OutcomeClaimed).Operation
 	want(t, l, key, `{"a":1}`, dedupe.OutcomeBusy)
-	if set := run(t, op, dedupe.Result{Body: []byte("done")}, nil); set.State != dedupe.StateCompleted {
+	if set := run(t, (*dedupe.Operation)(op), store.Result{Body: []byte("done")},
+		nil); set.State != store.StateCompleted {
 		t.Fatalf("settled as %+v, want completed", set)
 	}
 	if a := want(t, l, key, `{"a":1}`, dedupe.OutcomeReplay); string(a.Record.Result.Body) != "done" {
@@ -86,7 +90,7 @@ func checkResultBytes(t *testing.T, e env) {
 		t.Run(name, func(t *testing.T) {
 			key := keyOf(t)
 			op := want(t, newLedger(t, e.store, dedupe.Config{}), key, `{}`, dedupe.OutcomeClaimed).Operation
-			run(t, op, dedupe.Result{Body: []byte(body + filling)}, nil)
+			run(t, (*dedupe.Operation)(op), store.Result{Body: []byte(body + filling)}, nil)
 			a := want(t, newLedger(t, e.again(t), dedupe.Config{}), key, `{}`, dedupe.OutcomeReplay)
 			if got := replayed(t, newLedger(t, e.again(t), dedupe.Config{}), a); got != body+filling {
 				t.Errorf("replayed %q, want the bytes that the handler returned: %q", got, body)
@@ -107,16 +111,16 @@ func checkCompletionTooLarge(t *testing.T, e env) {
 		t.Run(name, func(t *testing.T) {
 			l, key, runs := newLedger(t, e.store, dedupe.Config{MaxResult: c.largest}), keyOf(t), 0
 			op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
-			set := op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			set := ledgertest.Run(t.Context(), op, func(context.Context, *dedupe.Operation) (store.Result, error) {
 				runs++
-				return dedupe.Result{Status: 201, Body: []byte(noise(1, c.body))}, nil
-			}, dedupe.RunOptions{})
-			if set.State != dedupe.StateCompleted || set.Err != nil || runs != 1 {
+				return store.Result{Status: 201, Body: []byte(noise(1, c.body))}, nil
+			})
+			if set.State != store.StateCompleted || set.Err != nil || runs != 1 {
 				t.Fatalf("settled as %v (%v) after %d runs, want completed after one", set.State, set.Err, runs)
 			}
 			a := want(t, l, key, `{}`, dedupe.OutcomeReplay)
 			res := a.Record.Result
-			if res == nil || res.Omitted != dedupe.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
+			if res == nil || res.Omitted != store.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
 				t.Errorf("replayed %+v, want the status and that the body is omitted", res)
 			}
 		})
@@ -131,7 +135,7 @@ func noise(seed byte, size int) string {
 }
 
 // replayed is what a duplicate is answered with.
-func replayed(t *testing.T, l *dedupe.Ledger, a dedupe.Answer) string {
+func replayed(t *testing.T, l *dedupe.Ledger, a engine.Answer) string {
 	t.Helper()
 	res, err := l.Result(t.Context(), a.Record)
 	if err != nil {
@@ -153,25 +157,25 @@ func checkFreshProcess(t *testing.T, e env) {
 	}{
 		"completed": {func(t *testing.T, op *dedupe.Operation) {
 			t.Helper()
-			run(t, op, dedupe.Result{Body: []byte("secret")}, nil)
+			run(t, op, store.Result{Body: []byte("secret")}, nil)
 		}, dedupe.OutcomeReplay},
 		"failed": {func(t *testing.T, op *dedupe.Operation) {
 			t.Helper()
-			run(t, op, dedupe.Result{}, dedupe.Permanent(errors.New("declined")))
+			run(t, op, store.Result{}, dedupe.Permanent(errors.New("declined")))
 		}, dedupe.OutcomeFailed},
 		"in progress": {func(*testing.T, *dedupe.Operation) {}, dedupe.OutcomeBusy},
 		"unknown": {func(t *testing.T, op *dedupe.Operation) {
 			t.Helper()
-			run(t, op, dedupe.Result{}, dedupe.Unknown(errors.New("timeout")))
+			run(t, op, store.Result{}, dedupe.Unknown(errors.New("timeout")))
 		}, dedupe.OutcomePending},
 		"released": {func(t *testing.T, op *dedupe.Operation) {
 			t.Helper()
-			run(t, op, dedupe.Result{}, dedupe.NotCommitted(errors.New("refused")))
+			run(t, op, store.Result{}, dedupe.NotCommitted(errors.New("refused")))
 		}, dedupe.OutcomeClaimed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			key := keyOf(t)
-			c.settle(t, want(t, fresh(t), key, first, dedupe.OutcomeClaimed).Operation)
+			c.settle(t, (*dedupe.Operation)(want(t, fresh(t), key, first, dedupe.OutcomeClaimed).Operation))
 			before := e.load(t, key)
 			a := want(t, fresh(t), key, second, dedupe.OutcomeMismatch)
 			if a.Record.Result != nil || a.Record.Reason != "" || a.Record.Fingerprint != "" {

@@ -13,12 +13,12 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 var errPage = errors.New("the page token is not from this store: begin with \"\", then give Next as it is")
 
-// List implements [dedupe.Lister] with one eventually consistent call.
+// List implements [store.Lister] with one eventually consistent call.
 //
 // The attention list is a Query of one of the index's sixteen shards. The whole list therefore takes at least sixteen
 // calls, and an empty shard costs half a read unit. Unknown outcomes have the first eight shards to themselves.
@@ -26,7 +26,7 @@ var errPage = errors.New("the page token is not from this store: begin with \"\"
 //
 // Any other query is a Scan of at most a megabyte or Limit items.
 // It costs half a read unit for each 4 KiB read.
-func (s *Store) List(ctx context.Context, q dedupe.Query) (found dedupe.Listing, err error) {
+func (s *Store) List(ctx context.Context, q store.Query) (found store.Listing, err error) {
 	what := "scan"
 	if q.Attention || q.Relay {
 		what = "list " + AttentionIndex + " of"
@@ -35,19 +35,19 @@ func (s *Store) List(ctx context.Context, q dedupe.Query) (found dedupe.Listing,
 		found, err = s.scan(ctx, q)
 	}
 	if err != nil {
-		return dedupe.Listing{}, s.failed(what, err)
+		return store.Listing{}, s.failed(what, err)
 	}
 	return found, nil
 }
 
-func (s *Store) index(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+func (s *Store) index(ctx context.Context, q store.Query) (store.Listing, error) {
 	prefix := relayPrefix
 	if q.Attention {
 		prefix = ""
 	}
 	shard, start, err := troublePage(prefix, q.Page)
 	if err != nil {
-		return dedupe.Listing{}, err
+		return store.Listing{}, err
 	}
 	in := &dynamodb.QueryInput{
 		TableName: &s.table, IndexName: aws.String(AttentionIndex), ExclusiveStartKey: start,
@@ -61,15 +61,15 @@ func (s *Store) index(ctx context.Context, q dedupe.Query) (dedupe.Listing, erro
 		return err
 	})
 	if err != nil {
-		return dedupe.Listing{}, err
+		return store.Listing{}, err
 	}
-	found := dedupe.Listing{Read: int(out.ScannedCount)}
+	found := store.Listing{Read: int(out.ScannedCount)}
 	for _, it := range out.Items {
 		d := &decoder{item: it}
-		key, kerr := dedupe.ParseStoreID(d.text(attrID))
+		key, kerr := store.ParseStoreID(d.text(attrID))
 		at := d.millis(attrAttentionAt)
 		if kerr == nil && d.err == nil { // skip other programs' items
-			found.Records = append(found.Records, dedupe.Record{Key: key, AttentionAt: at})
+			found.Records = append(found.Records, store.Record{Key: key, AttentionAt: at})
 		}
 	}
 	found.Next = nextTrouble(shard, out.LastEvaluatedKey)
@@ -118,19 +118,19 @@ func nextTrouble(shard uint32, last item) string {
 		base64.RawURLEncoding.EncodeToString([]byte(d.text(attrID))))
 }
 
-func (s *Store) scan(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+func (s *Store) scan(ctx context.Context, q store.Query) (store.Listing, error) {
 	of := max(q.Of, 1)
 	start, err := base64.RawURLEncoding.DecodeString(q.Page)
 	switch {
 	case err != nil:
-		return dedupe.Listing{}, errPage
+		return store.Listing{}, errPage
 	case q.Segment < 0 || q.Segment >= of || of > 1_000_000:
-		return dedupe.Listing{}, fmt.Errorf("segment %d of %d: count them from 0, and take at most 1,000,000",
+		return store.Listing{}, fmt.Errorf("segment %d of %d: count them from 0, and take at most 1,000,000",
 			q.Segment, of)
 	}
 	f := filterOf(q)
 	if f.expression == "" {
-		return dedupe.Listing{}, nil // nothing is asked for
+		return store.Listing{}, nil // nothing is asked for
 	}
 	in := &dynamodb.ScanInput{
 		TableName: &s.table, Limit: limitOf(q.Limit),
@@ -147,7 +147,7 @@ func (s *Store) scan(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 		return err
 	})
 	if err != nil {
-		return dedupe.Listing{}, err
+		return store.Listing{}, err
 	}
 	return listed(q, out), nil
 }
@@ -159,33 +159,33 @@ func limitOf(n int) *int32 {
 	return aws.Int32(int32(min(n, 1_000_000)))
 }
 
-// scanned lists the attributes that [dedupe.Listing] promises or that identify our items. "state" is a reserved word.
+// scanned lists the attributes that [store.Listing] promises or that identify our items. "state" is a reserved word.
 func scanned() []string {
 	return []string{
 		attrID, "#schema", "#state", attrLockedUntil, attrTroubled, attrAttentionAt, attrOutgoing, attrDispatchedAt,
 	}
 }
 
-// filterOf is [dedupe.Query.Finds] as an expression. It saves network traffic, but no read units.
-func filterOf(q dedupe.Query) condition {
+// filterOf is [store.Query.Finds] as an expression. It saves network traffic, but no read units.
+func filterOf(q store.Query) condition {
 	c := condition{names: map[string]string{"#schema": attrSchema, "#state": attrState}, values: item{}}
 	var clauses []string
-	add := func(state dedupe.State, name, expression string) {
+	add := func(state store.State, name, expression string) {
 		clauses = append(clauses, "#state = :"+name+" AND "+expression) // AND binds closer than OR
 		c.values[":"+name] = textValue(state.String())
 	}
 	if !q.LockedBefore.IsZero() {
-		add(dedupe.StateInProgress, "running",
+		add(store.StateInProgress, "running",
 			"(attribute_not_exists("+attrLockedUntil+") OR "+attrLockedUntil+" < :locked)")
 		c.values[":locked"] = numberValue(millisUp(q.LockedBefore))
 	}
 	if !q.WaitingSince.IsZero() {
-		add(dedupe.StateReleased, "released",
+		add(store.StateReleased, "released",
 			"attribute_not_exists("+attrTroubled+") AND "+attrAttentionAt+" < :waiting")
 		c.values[":waiting"] = numberValue(millisUp(q.WaitingSince))
 	}
 	if q.Undispatched {
-		add(dedupe.StateCompleted, "completed", attrOutgoing+" > :none AND attribute_not_exists("+attrDispatchedAt+")")
+		add(store.StateCompleted, "completed", attrOutgoing+" > :none AND attribute_not_exists("+attrDispatchedAt+")")
 		c.values[":none"] = numberValue(0)
 	}
 	switch len(clauses) {
@@ -196,16 +196,16 @@ func filterOf(q dedupe.Query) condition {
 	default:
 		c.expression = "(" + strings.Join(clauses, " OR ") + ") AND #schema <= :schema"
 	}
-	c.values[":schema"] = numberValue(dedupe.SchemaVersion)
+	c.values[":schema"] = numberValue(store.SchemaVersion)
 	return c
 }
 
-func listed(q dedupe.Query, out *dynamodb.ScanOutput) dedupe.Listing {
-	found := dedupe.Listing{Read: int(out.ScannedCount)}
+func listed(q store.Query, out *dynamodb.ScanOutput) store.Listing {
+	found := store.Listing{Read: int(out.ScannedCount)}
 	for _, it := range out.Items {
 		d := &decoder{item: it}
-		key, err := dedupe.ParseStoreID(d.text(attrID))
-		rec := dedupe.Record{
+		key, err := store.ParseStoreID(d.text(attrID))
+		rec := store.Record{
 			Schema: int(d.number(attrSchema)), Key: key, State: d.state(),
 			LockedUntil: d.millis(attrLockedUntil), NeedsAttention: d.troubled(),
 			AttentionAt: d.millis(attrAttentionAt), Outgoing: int(d.number(attrOutgoing)),

@@ -10,11 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // pages calls until there is no next page, and gives the ids of the keys that were found.
-func pages(t *testing.T, page func(page string) (dedupe.Listing, error)) (ids []string, calls, read int) {
+func pages(t *testing.T, page func(page string) (store.Listing, error)) (ids []string, calls, read int) {
 	t.Helper()
 	for next := ""; ; {
 		found, err := page(next)
@@ -36,8 +36,8 @@ func pages(t *testing.T, page func(page string) (dedupe.Listing, error)) (ids []
 }
 
 // many are records of all states, with every combination of what a scan looks at, some with large results.
-func many(rnd *rand.Rand, n int) []dedupe.Record {
-	recs := make([]dedupe.Record, n)
+func many(rnd *rand.Rand, n int) []store.Record {
+	recs := make([]store.Record, n)
 	some := func(at time.Time) time.Time {
 		if rnd.IntN(3) == 0 {
 			return time.Time{}
@@ -49,7 +49,7 @@ func many(rnd *rand.Rand, n int) []dedupe.Record {
 		rec.Key.ID = fmt.Sprintf("k-%04d", i)
 		rec.LockedUntil, rec.AttentionAt = some(noon), some(noon)
 		rec.Outgoing, rec.DispatchedAt = rnd.IntN(3), some(noon)
-		if rec.NeedsAttention = dedupe.Attention(rnd.IntN(4)); rec.NeedsAttention != 0 {
+		if rec.NeedsAttention = store.Attention(rnd.IntN(4)); rec.NeedsAttention != 0 {
 			rec.AttentionAt = noon.Add(time.Duration(i) * time.Second)
 		}
 		recs[i] = rec
@@ -64,14 +64,14 @@ func TestTroubledListsAllOfThem(t *testing.T) {
 		r := newRig(t)
 		var want []string
 		for _, rec := range many(rand.New(rand.NewPCG(1, 1)), 300) {
-			r.put(t, dedupe.AbsentAt(noon), rec)
+			r.put(t, store.AbsentAt(noon), rec)
 			if rec.NeedsAttention != 0 {
 				want = append(want, rec.Key.ID)
 			}
 		}
 		for _, limit := range []int{0, 1, 7, 1000} {
-			got, calls, read := pages(t, func(page string) (dedupe.Listing, error) {
-				return r.store.List(t.Context(), dedupe.Query{Attention: true, Page: page, Limit: limit})
+			got, calls, read := pages(t, func(page string) (store.Listing, error) {
+				return r.store.List(t.Context(), store.Query{Attention: true, Page: page, Limit: limit})
 			})
 			if !slices.Equal(got, want) || read != len(want) {
 				t.Errorf("limit %d: listed %d of %d records, read %d", limit, len(got), len(want), read)
@@ -86,15 +86,15 @@ func TestTroubledListsAllOfThem(t *testing.T) {
 func TestListingUnknownOutcomesReadsNoOtherRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r, q := newRig(t), dedupe.Query{Attention: true, Unknown: true}
+		r, q := newRig(t), store.Query{Attention: true, Unknown: true}
 		var want []string
 		for _, rec := range many(rand.New(rand.NewPCG(1, 1)), 300) {
-			r.put(t, dedupe.AbsentAt(noon), rec)
+			r.put(t, store.AbsentAt(noon), rec)
 			if q.Finds(rec) {
 				want = append(want, rec.Key.ID)
 			}
 		}
-		got, calls, read := pages(t, func(page string) (dedupe.Listing, error) {
+		got, calls, read := pages(t, func(page string) (store.Listing, error) {
 			q.Page = page
 			return r.store.List(t.Context(), q)
 		})
@@ -112,10 +112,10 @@ func TestScanFindsWhatFindsSays(t *testing.T) {
 		rnd := rand.New(rand.NewPCG(2, 2))
 		recs := many(rnd, 300)
 		for _, rec := range recs {
-			r.put(t, dedupe.AbsentAt(noon), rec)
+			r.put(t, store.AbsentAt(noon), rec)
 		}
 		for range 60 {
-			q := dedupe.Query{Of: rnd.IntN(4), Limit: rnd.IntN(50), Undispatched: rnd.IntN(2) == 0}
+			q := store.Query{Of: rnd.IntN(4), Limit: rnd.IntN(50), Undispatched: rnd.IntN(2) == 0}
 			bound := func() time.Time {
 				return []time.Time{
 					{}, noon, noon.Add(time.Millisecond), noon.Add(-time.Microsecond), noon.Add(time.Microsecond),
@@ -129,7 +129,7 @@ func TestScanFindsWhatFindsSays(t *testing.T) {
 				}
 			}
 			for q.Segment = range max(q.Of, 1) {
-				ids, _, _ := pages(t, func(page string) (dedupe.Listing, error) {
+				ids, _, _ := pages(t, func(page string) (store.Listing, error) {
 					q.Page = page
 					return r.store.List(t.Context(), q)
 				})
@@ -148,22 +148,22 @@ func TestPagesOfOthersAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		for _, page := range []string{"x", "10", "0.", "0.x.", "0.1", "0.1.!", "!"} {
-			_, err := r.store.List(t.Context(), dedupe.Query{Attention: true, Page: page})
+			_, err := r.store.List(t.Context(), store.Query{Attention: true, Page: page})
 			if err == nil || !strings.Contains(err.Error(), "Next") {
 				t.Errorf("troubled %q: got %v, want an error that says what to give", page, err)
 			}
 		}
-		for _, q := range []dedupe.Query{
+		for _, q := range []store.Query{
 			{Page: "!", Undispatched: true},
 			{Segment: 1, Undispatched: true},
 			{Segment: -1, Undispatched: true},
 			{Segment: 2, Of: 2, Undispatched: true},
 		} {
-			if _, err := r.store.List(t.Context(), q); err == nil || errors.Is(err, dedupe.ErrSetup) {
+			if _, err := r.store.List(t.Context(), q); err == nil || errors.Is(err, store.ErrSetup) {
 				t.Errorf("scan %+v: got %v, want an error", q, err)
 			}
 		}
-		found, err := r.store.List(t.Context(), dedupe.Query{})
+		found, err := r.store.List(t.Context(), store.Query{})
 		if err != nil || found.Next != "" || r.server.Count("") != 0 {
 			t.Errorf("nothing asked for: got %+v, %v after %d calls; want nothing for nothing",
 				found, err, r.server.Count(""))

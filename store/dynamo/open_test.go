@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -121,7 +122,7 @@ func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel /
 					t.Errorf("got %v\nwant it to say %q", err, part)
 				}
 			}
-			if person := name != "no name" && name != "no server"; errors.Is(err, dedupe.ErrSetup) != person {
+			if person := name != "no name" && name != "no server"; errors.Is(err, store.ErrSetup) != person {
 				t.Errorf("got %v\nwant ErrSetup: %t, since a program waits for the rest to come back", err, person)
 			}
 		})
@@ -146,7 +147,7 @@ func TestOpenThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := dynamo.Open(ctx, "records")
-	if !errors.Is(err, context.Canceled) || errors.Is(err, dedupe.ErrSetup) ||
+	if !errors.Is(err, context.Canceled) || errors.Is(err, store.ErrSetup) ||
 		strings.Contains(err.Error(), "credentials") {
 		t.Errorf("got %v, want the context's end and nothing else", err)
 	}

@@ -3,7 +3,7 @@ package dynamo
 import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Members of a message in the result's member outgoing.
@@ -25,7 +25,7 @@ var outMembers = map[string]bool{ //nolint:gochecknoglobals // never written
 	outID: true, outEncoding: true, outSize: true, outCreatedAt: true,
 }
 
-func (e *encoder) outgoing(name string, messages []dedupe.Outgoing) {
+func (e *encoder) outgoing(name string, messages []store.Outgoing) {
 	if messages == nil {
 		return
 	}
@@ -46,7 +46,7 @@ func (e *encoder) outgoing(name string, messages []dedupe.Outgoing) {
 	e.item[name] = &types.AttributeValueMemberL{Value: list}
 }
 
-func (d *decoder) outgoing(name string) []dedupe.Outgoing {
+func (d *decoder) outgoing(name string) []store.Outgoing {
 	v, ok := d.item[name]
 	if !ok {
 		return nil
@@ -56,7 +56,7 @@ func (d *decoder) outgoing(name string) []dedupe.Outgoing {
 		d.fail(name, "is no list")
 		return nil
 	}
-	messages := make([]dedupe.Outgoing, 0, len(list.Value))
+	messages := make([]store.Outgoing, 0, len(list.Value))
 	for _, e := range list.Value {
 		m, ok := e.(*types.AttributeValueMemberM)
 		if !ok {
@@ -65,7 +65,7 @@ func (d *decoder) outgoing(name string) []dedupe.Outgoing {
 		}
 		in := &decoder{item: m.Value}
 		in.onlyKnown("message", outMembers)
-		messages = append(messages, dedupe.Outgoing{
+		messages = append(messages, store.Outgoing{
 			To: in.text(outTo), Key: in.text(outKey), Group: in.text(outGroup),
 			Attributes: in.pairs(outAttributes), Body: in.bytes(outBody),
 			ID: in.text(outID), Encoding: in.text(outEncoding),

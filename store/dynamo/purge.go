@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // purgers is the number of concurrent deletes.
@@ -19,7 +19,7 @@ const purgers = 8
 // keeps its new record. Purge needs dynamodb:Scan and dynamodb:DeleteItem.
 //
 // It is safe to interrupt Purge and run it again.
-func (s *Store) Purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error) {
+func (s *Store) Purge(ctx context.Context, p store.Purge) (store.Purged, error) {
 	done, err := s.purge(ctx, p)
 	if err != nil {
 		return done, s.failed("purge", err)
@@ -27,23 +27,23 @@ func (s *Store) Purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error
 	return done, nil
 }
 
-func (s *Store) purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error) {
+func (s *Store) purge(ctx context.Context, p store.Purge) (store.Purged, error) {
 	if p.ExpiredBy.IsZero() {
-		return dedupe.Purged{}, errors.New("ExpiredBy is not set; take Rules.AbsenceTime of now")
+		return store.Purged{}, errors.New("ExpiredBy is not set; take Rules.AbsenceTime of now")
 	}
 	c := condition{
 		expression: attrExpiresAt + " <= :by AND #schema <= :schema", // one of a newer schema is left alone
 		names:      map[string]string{"#schema": attrSchema},
-		values:     item{":by": numberValue(p.ExpiredBy.Unix()), ":schema": numberValue(dedupe.SchemaVersion)},
+		values:     item{":by": numberValue(p.ExpiredBy.Unix()), ":schema": numberValue(store.SchemaVersion)},
 	}
 	out, next, err := s.page(ctx, p.Page, p.Limit, c)
 	if err != nil {
-		return dedupe.Purged{Next: p.Page}, err
+		return store.Purged{Next: p.Page}, err
 	}
 	if p.DryRun {
-		return dedupe.Purged{Next: next, Read: int(out.ScannedCount), Deleted: len(out.Items)}, nil
+		return store.Purged{Next: next, Read: int(out.ScannedCount), Deleted: len(out.Items)}, nil
 	}
-	done := dedupe.Purged{Next: p.Page, Read: int(out.ScannedCount)} // advance only when the whole page is done
+	done := store.Purged{Next: p.Page, Read: int(out.ScannedCount)} // advance only when the whole page is done
 	var mu sync.Mutex
 	var failed error
 	var all sync.WaitGroup
@@ -81,7 +81,7 @@ func (s *Store) purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error
 
 // Remove deletes a record that has expired by the given time. Call it after archiving the record. done is false if the
 // record has not expired, has changed, or is already gone.
-func (s *Store) Remove(ctx context.Context, rec dedupe.Record, expiredBy time.Time) (done bool, err error) {
+func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Time) (done bool, err error) {
 	c := condition{
 		expression: attrExpiresAt + " <= :by AND " + attrRevision + " = :revision",
 		values:     item{":by": numberValue(expiredBy.Unix()), ":revision": textValue(rec.Revision)},

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // over is when records here expire: in whole seconds, as they are stored.
@@ -23,13 +23,13 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 		r := newRig(t)
 		recs := many(rand.New(rand.NewPCG(3, 3)), 200)
 		for _, rec := range recs {
-			r.put(t, dedupe.AbsentAt(noon), rec)
+			r.put(t, store.AbsentAt(noon), rec)
 		}
-		for _, q := range []dedupe.Browse{
+		for _, q := range []store.Browse{
 			{},
 			{Limit: 7},
-			{States: []dedupe.State{dedupe.StateReleased}},
-			{States: []dedupe.State{dedupe.StateCompleted, dedupe.StateFailed}, Limit: 50},
+			{States: []store.State{store.StateReleased}},
+			{States: []store.State{store.StateCompleted, store.StateFailed}, Limit: 50},
 			{ClaimedBefore: noon},
 			{ClaimedBefore: noon.Add(-365 * 24 * time.Hour)},
 		} {
@@ -40,11 +40,11 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 					want = append(want, rec.Key.ID)
 				}
 			}
-			got, _, _ := pages(t, func(page string) (dedupe.Listing, error) {
+			got, _, _ := pages(t, func(page string) (store.Listing, error) {
 				q.Page = page
 				found, err := r.store.Browse(t.Context(), q)
 				for _, rec := range found.Records {
-					i := slices.IndexFunc(recs, func(x dedupe.Record) bool { return x.Key == rec.Key })
+					i := slices.IndexFunc(recs, func(x store.Record) bool { return x.Key == rec.Key })
 					if recs[i].Reason != rec.Reason || recs[i].Fence != rec.Fence {
 						t.Errorf("got %+v, want it whole: %+v", rec, recs[i])
 					}
@@ -55,7 +55,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 				t.Errorf("%+v: found %d, want %d", q, len(got), len(want))
 			}
 		}
-		if _, err := r.store.Browse(t.Context(), dedupe.Browse{Page: "!"}); err == nil {
+		if _, err := r.store.Browse(t.Context(), store.Browse{Page: "!"}); err == nil {
 			t.Error("a page of somebody else's is accepted")
 		}
 	})
@@ -65,7 +65,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 func (r rig) purge(t *testing.T, by time.Time, limit int) (deleted int) {
 	t.Helper()
 	for page := ""; ; {
-		done, err := r.store.Purge(t.Context(), dedupe.Purge{Page: page, Limit: limit, ExpiredBy: by})
+		done, err := r.store.Purge(t.Context(), store.Purge{Page: page, Limit: limit, ExpiredBy: by})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -84,12 +84,12 @@ func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 		var old int
 		for i, rec := range many(rand.New(rand.NewPCG(4, 4)), 100) {
 			rec.ExpiresAt = []time.Time{{}, over, over.Add(time.Second)}[i%3]
-			r.put(t, dedupe.AbsentAt(over.Add(-time.Hour)), rec)
+			r.put(t, store.AbsentAt(over.Add(-time.Hour)), rec)
 			if i%3 == 1 {
 				old++
 			}
 		}
-		looked, err := r.store.Purge(t.Context(), dedupe.Purge{ExpiredBy: over, DryRun: true})
+		looked, err := r.store.Purge(t.Context(), store.Purge{ExpiredBy: over, DryRun: true})
 		if err != nil || looked.Deleted != old {
 			t.Errorf("a look: got %+v, %v, want %d", looked, err, old)
 		}
@@ -100,8 +100,8 @@ func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 		if got := r.purge(t, over, 7); got != old || len(r.server.Table(r.table).Items) != items-got {
 			t.Errorf("deleted %d items, want %d", got, old)
 		}
-		left, _, _ := pages(t, func(page string) (dedupe.Listing, error) {
-			return r.store.Browse(t.Context(), dedupe.Browse{Page: page})
+		left, _, _ := pages(t, func(page string) (store.Listing, error) {
+			return r.store.Browse(t.Context(), store.Browse{Page: page})
 		})
 		if len(left) != 100-old {
 			t.Errorf("%d records are left, want %d", len(left), 100-old)
@@ -116,11 +116,11 @@ func TestPurgeKeepsWhatIsClaimedMeanwhile(t *testing.T) {
 		r := newRig(t)
 		rec := samples()["completed"]
 		rec.ExpiresAt = over
-		r.put(t, dedupe.AbsentAt(over), rec)
+		r.put(t, store.AbsentAt(over), rec)
 		next := samples()["claimed"]
 		next.Key, next.ExpiresAt = rec.Key, time.Time{}
-		done, err := r.store.Purge(t.Context(), dedupe.Purge{ExpiredBy: over, Wait: func(context.Context) error {
-			r.put(t, dedupe.AbsentAt(over), next)
+		done, err := r.store.Purge(t.Context(), store.Purge{ExpiredBy: over, Wait: func(context.Context) error {
+			r.put(t, store.AbsentAt(over), next)
 			return nil
 		}})
 		if err != nil || done.Deleted != 0 {
@@ -139,14 +139,14 @@ func TestPurgeGoesOnWhereItFailed(t *testing.T) {
 		r := newRig(t)
 		rec := samples()["completed"]
 		rec.ExpiresAt = over
-		r.put(t, dedupe.AbsentAt(over), rec)
+		r.put(t, store.AbsentAt(over), rec)
 		remove := r.server.Inject(awstest.FailBefore("DeleteItem", 400, "AccessDeniedException"))
-		if done, err := r.store.Purge(t.Context(), dedupe.Purge{ExpiredBy: over}); err == nil || done.Deleted != 0 {
+		if done, err := r.store.Purge(t.Context(), store.Purge{ExpiredBy: over}); err == nil || done.Deleted != 0 {
 			t.Errorf("got %+v, %v, want an error", done, err)
 		}
 		remove()
 		stop := errors.New("stop")
-		_, err := r.store.Purge(t.Context(), dedupe.Purge{
+		_, err := r.store.Purge(t.Context(), store.Purge{
 			ExpiredBy: over, Wait: func(context.Context) error { return stop },
 		})
 		if !errors.Is(err, stop) {
@@ -155,7 +155,7 @@ func TestPurgeGoesOnWhereItFailed(t *testing.T) {
 		if got := r.purge(t, over, 0); got != 1 {
 			t.Errorf("deleted %d, want it at last", got)
 		}
-		if _, err := r.store.Purge(t.Context(), dedupe.Purge{}); err == nil {
+		if _, err := r.store.Purge(t.Context(), store.Purge{}); err == nil {
 			t.Error("purged without a time")
 		}
 	})
@@ -168,12 +168,12 @@ func TestRemoveDeletesWhatWasCopied(t *testing.T) {
 		r := newRig(t)
 		rec := samples()["large"]
 		rec.ExpiresAt = over
-		r.put(t, dedupe.AbsentAt(over), rec)
+		r.put(t, store.AbsentAt(over), rec)
 		copied := r.load(t, rec.Key)
 		other := copied.Clone()
 		other.Revision = "another"
 		for _, c := range []struct {
-			rec  dedupe.Record
+			rec  store.Record
 			by   time.Time
 			want bool
 		}{{copied, over.Add(-time.Second), false}, {other, over, false}, {copied, over, true}, {copied, over, false}} {
@@ -194,12 +194,12 @@ func TestStripLeavesTheRecord(t *testing.T) {
 		r := newRig(t)
 		expires, rec := samples()["large"], samples()["large"]
 		rec.ExpiresAt, rec.Generation, rec.DispatchedAt = time.Time{}, 2, noon
-		r.put(t, dedupe.AbsentAt(over), rec)
+		r.put(t, store.AbsentAt(over), rec)
 		copied := r.load(t, rec.Key)
 		other := copied.Clone()
 		other.Revision = "another"
 		for _, c := range []struct {
-			rec  dedupe.Record
+			rec  store.Record
 			want bool
 		}{{expires, false}, {other, false}, {copied, true}, {copied, false}} {
 			if done, err := r.store.Strip(t.Context(), c.rec); err != nil || done != c.want {
@@ -209,8 +209,8 @@ func TestStripLeavesTheRecord(t *testing.T) {
 		}
 		left := r.load(t, rec.Key)
 		n := len(r.server.Table(r.table).Items)
-		if n != 1 || left.Generation != 2 || left.State != dedupe.StateCompleted ||
-			left.Result.Omitted != dedupe.OmittedArchived {
+		if n != 1 || left.Generation != 2 || left.State != store.StateCompleted ||
+			left.Result.Omitted != store.OmittedArchived {
 			t.Errorf("left are %d items and %+v, want the record alone, without its result", n, left)
 		}
 	})

@@ -7,13 +7,13 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // cancelled interprets a cancelled transaction. The record's reason decides if it is clear; otherwise the worst does.
 func (s *Store) cancelled(
-	ctx context.Context, expect dedupe.Expect, next *dedupe.Record, err *types.TransactionCanceledException,
-) (*dedupe.Record, error) {
+	ctx context.Context, expect store.Expect, next *store.Record, err *types.TransactionCanceledException,
+) (*store.Record, error) {
 	reasons := err.CancellationReasons
 	if len(reasons) > 0 && aws.ToString(reasons[0].Code) == reasonCondition {
 		it := reasons[0].Item
@@ -33,7 +33,7 @@ func (s *Store) cancelled(
 		Index: i - 1, Code: aws.ToString(reasons[i].Code),
 		Message: aws.ToString(reasons[i].Message), Item: reasons[i].Item, err: err,
 	}
-	if c.Is(dedupe.ErrRejected) {
+	if c.Is(store.ErrRejected) {
 		// An earlier attempt may have succeeded, and its effect may be what refuses this retry. When another write is
 		// at fault, the response does not say whether the record's condition was checked.
 		return s.byRecord(ctx, expect, next, c)

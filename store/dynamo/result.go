@@ -7,7 +7,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Members of the attribute result.
@@ -34,7 +34,7 @@ var resMembers = map[string]bool{ //nolint:gochecknoglobals // never written
 	resBlobDigest: true,
 }
 
-func encodeResult(res dedupe.Result) item {
+func encodeResult(res store.Result) item {
 	e := encoder{item: item{}}
 	e.number(resStatus, int64(res.Status))
 	e.text(resContentType, res.ContentType)
@@ -70,7 +70,7 @@ func (e *encoder) pairs(name string, v map[string]string) {
 }
 
 // result reads the attribute result; nil where there is none.
-func (d *decoder) result() *dedupe.Result {
+func (d *decoder) result() *store.Result {
 	v, ok := d.item[attrResult]
 	if !ok {
 		return nil
@@ -82,9 +82,9 @@ func (d *decoder) result() *dedupe.Result {
 	}
 	in := &decoder{item: m.Value}
 	in.onlyKnown("result", resMembers)
-	res := &dedupe.Result{
+	res := &store.Result{
 		Status: int(in.number(resStatus)), ContentType: in.text(resContentType), Omitted: in.text(resOmitted),
-		Replay: dedupe.Replay(in.text(resReplay)), ValidUntil: in.millis(resValidUntil), Encoding: in.text(resEncoding),
+		Replay: store.Replay(in.text(resReplay)), ValidUntil: in.millis(resValidUntil), Encoding: in.text(resEncoding),
 		Size: int(in.number(resSize)), Blob: in.text(resBlob), BlobDigest: in.bytes(resBlobDigest),
 		Headers: in.pairs(resHeaders), Body: in.bytes(resBody), Outgoing: in.outgoing(resOutgoing),
 	}
@@ -98,7 +98,7 @@ func (d *decoder) result() *dedupe.Result {
 func (d *decoder) onlyKnown(what string, members map[string]bool) {
 	for name := range d.item {
 		if !members[name] {
-			d.err = fmt.Errorf("%w: the %s has the member %s", dedupe.ErrNewerSchema, what, name)
+			d.err = fmt.Errorf("%w: the %s has the member %s", store.ErrNewerSchema, what, name)
 			return
 		}
 	}

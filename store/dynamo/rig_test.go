@@ -15,8 +15,11 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/directtest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -103,11 +106,12 @@ func begun(t *testing.T, op *dedupe.Operation, step string) {
 }
 
 // settleOnly writes the outcome alone, without time for a renewal.
-func settleOnly(t *testing.T, op *dedupe.Operation, herr error) dedupe.Report {
+func settleOnly(t *testing.T, op *dedupe.Operation, herr error) engine.Report {
 	t.Helper()
-	return op.Run(t.Context(), func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-		return dedupe.Result{}, herr
-	}, dedupe.RunOptions{})
+	return ledgertest.Run(t.Context(), (*engine.Operation)(op),
+		func(context.Context, *dedupe.Operation) (store.Result, error) {
+			return store.Result{}, herr
+		})
 }
 
 // newStore is dynamo.New, but the test fails if a put does not take the path that cfg asks for.
@@ -131,4 +135,4 @@ func unhurried(cfg dynamo.Config) dynamo.Config {
 var paths = map[string]dynamo.Config{"direct path": {}, "SDK only": {SDKOnly: true}}
 
 // keyAt is the key of the i-th operation.
-func keyAt(i int) dedupe.Key { return dedupe.Key{Operation: "refund", ID: fmt.Sprint("k", i)} }
+func keyAt(i int) store.Key { return store.Key{Operation: "refund", ID: fmt.Sprint("k", i)} }

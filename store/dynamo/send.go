@@ -8,6 +8,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 )
 
 // SendTx commits your writes and the messages in one TransactWriteItems, and then sends the messages with
@@ -19,20 +21,20 @@ import (
 // error. [Store.SwapWith] describes the other errors and the limits.
 func SendTx(
 	ctx context.Context, l *dedupe.Ledger, writes []types.TransactWriteItem,
-	key dedupe.Key, messages ...dedupe.Outgoing,
+	key store.Key, messages ...store.Outgoing,
 ) error {
-	t, err := transactorOf(l.Store())
+	t, err := transactorOf((*engine.Ledger)(l).Store())
 	if err != nil {
 		return err
 	}
-	err = outbox.Stage(ctx, l, key, messages, func(expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+	err = outbox.Stage(ctx, l, key, messages, func(expect store.Expect, next store.Record) (store.Record, error) {
 		return t.SwapWith(ctx, key, expect, next, writes)
 	})
 	if err != nil {
 		return fmt.Errorf("dynamo: send: %w", err)
 	}
 	if outbox.Flush(ctx, l, key) != nil {
-		l.Config().Logger.WarnContext(ctx, "committed messages are left to the relay", "key", key)
+		(*engine.Ledger)(l).Config().Logger.WarnContext(ctx, "committed messages are left to the relay", "key", key)
 	}
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -235,7 +236,7 @@ func TestDDB22_MissingTableMidRunIsSaidAndOver(t *testing.T) {
 					t.Errorf("%s: got %v, want it to say %q", code, err, part)
 				}
 			}
-			if errors.Is(err, dedupe.ErrConflict) || ran > 0 {
+			if errors.Is(err, store.ErrConflict) || ran > 0 {
 				t.Errorf("%s: taken for a conflict, or run: %v, %d runs", code, err, ran)
 			}
 			if strings.Contains(fmt.Sprint(err), key.ID) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 const (
@@ -23,11 +23,11 @@ const (
 func checkSize(it item) error {
 	if n := itemSize(it); n > itemLimit {
 		return fmt.Errorf("%w: an item of %d bytes with its names, where DynamoDB holds %d",
-			dedupe.ErrTooLarge, n, itemLimit)
+			store.ErrTooLarge, n, itemLimit)
 	}
 	if n := valueSize(it[attrResult]); n > resultLimit {
 		return fmt.Errorf("%w: a result of %d bytes with its headers and messages, where an item has room for %d",
-			dedupe.ErrTooLarge, n, resultLimit)
+			store.ErrTooLarge, n, resultLimit)
 	}
 	return nil
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -51,19 +51,19 @@ func TestDDB12_SizeIsCheckedBeforeTheWriteWithAllMetadata(t *testing.T) {
 	t.Parallel()
 	rec := samples()["completed"]
 	rec.Key.ID = strings.Repeat("k", 255)
-	rec.Result = &dedupe.Result{Body: []byte(strings.Repeat("x", 390<<10))}
+	rec.Result = &store.Result{Body: []byte(strings.Repeat("x", 390<<10))}
 	rec.Reason = "x"
 	rec.Reason += strings.Repeat("x", dynamo.ItemLimit-dynamo.ItemSize(mustEncode(t, rec)))
 	if _, err := dynamo.Encode(&rec); err != nil {
 		t.Errorf("an item of exactly the limit: %v", err)
 	}
 	rec.Result.Body = append(rec.Result.Body, 'x')
-	if _, err := dynamo.Encode(&rec); !errors.Is(err, dedupe.ErrTooLarge) {
+	if _, err := dynamo.Encode(&rec); !errors.Is(err, store.ErrTooLarge) {
 		t.Errorf("one byte more than the limit: got %v, want ErrTooLarge", err)
 	}
 	rec = samples()["claimed"]
 	rec.Reason = strings.Repeat("x", dynamo.ItemLimit)
-	if _, err := dynamo.Encode(&rec); !errors.Is(err, dedupe.ErrTooLarge) {
+	if _, err := dynamo.Encode(&rec); !errors.Is(err, store.ErrTooLarge) {
 		t.Errorf("a record without a result: got %v, want ErrTooLarge", err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/smithy-go"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // MaxWith is the most writes that [Store.SwapWith] accepts. A transaction holds 100, and the record needs one.
@@ -24,15 +24,15 @@ import (
 const MaxWith = 99
 
 // SwapWith commits a [Store.Swap] and other writes in one TransactWriteItems, which costs twice the units of single
-// writes. Every retry must pass the same writes: see [dedupe.Transaction]. Without other writes, SwapWith is a plain
+// writes. Every retry must pass the same writes: see [store.Transaction]. Without other writes, SwapWith is a plain
 // Swap.
 //
-// If one of the other writes is refused, the error wraps [dedupe.ErrRejected] and a [*CancelledError]. If no retry can
-// help, it wraps [dedupe.ErrSetup]. For example, a write to the records' own table is refused before any call. SwapWith
+// If one of the other writes is refused, the error wraps [store.ErrRejected] and a [*CancelledError]. If no retry can
+// help, it wraps [store.ErrSetup]. For example, a write to the records' own table is refused before any call. SwapWith
 // retries a collision with another transaction a few times within a second. It does not retry throttling.
 func (s *Store) SwapWith(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []types.TransactWriteItem,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record, with []types.TransactWriteItem,
+) (store.Record, error) {
 	if len(with) == 0 {
 		return s.Swap(ctx, key, expect, next)
 	}
@@ -44,8 +44,8 @@ func (s *Store) SwapWith(
 }
 
 func (s *Store) swapWith(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next *dedupe.Record, with []types.TransactWriteItem,
-) (*dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next *store.Record, with []types.TransactWriteItem,
+) (*store.Record, error) {
 	record, err := encodeFor(key, next)
 	if err == nil {
 		err = s.checkWith(with, next.Key)
@@ -78,7 +78,7 @@ func (s *Store) swapWith(
 
 // tokenOf is the same for every retry of a write. DynamoDB remembers it for ten minutes (API reference of
 // TransactWriteItems). A later retry conflicts with its own revision.
-func tokenOf(next *dedupe.Record) string {
+func tokenOf(next *store.Record) string {
 	sum := sha256.Sum256([]byte("claimonce transaction 1\x00" + next.Revision + "\x00" + next.Key.StoreID()))
 	return base64.RawURLEncoding.EncodeToString(sum[:24]) // 32 characters, of 36 allowed
 }
@@ -96,14 +96,14 @@ func (s *Store) transact(ctx context.Context, in *dynamodb.TransactWriteItemsInp
 	switch coded.ErrorCode() {
 	case "ValidationException":
 		return fmt.Errorf("%w: a write beside the record is malformed, or the table is not as it should be, "+
-			"which Check explains: %w", dedupe.ErrSetup, err)
+			"which Check explains: %w", store.ErrSetup, err)
 	case "ResourceNotFoundException":
 		return fmt.Errorf("%w: one of its tables is not there (%s): %w",
-			dedupe.ErrSetup, strings.Join(tablesOf(in.TransactItems), ", "), err)
+			store.ErrSetup, strings.Join(tablesOf(in.TransactItems), ", "), err)
 	case "AccessDeniedException":
 		return fmt.Errorf("%w: the credentials lack a permission: "+
 			"a transaction needs dynamodb:PutItem on the records' table, and for each "+
-			"other write its own, for example UpdateItem or ConditionCheckItem: %w", dedupe.ErrSetup, err)
+			"other write its own, for example UpdateItem or ConditionCheckItem: %w", store.ErrSetup, err)
 	}
 	return s.explained(err)
 }
@@ -120,29 +120,29 @@ func tablesOf(writes []types.TransactWriteItem) []string {
 
 // uncancelled handles errors other than a cancellation. Most leave it unknown whether the transaction committed.
 func (s *Store) uncancelled(
-	ctx context.Context, expect dedupe.Expect, next *dedupe.Record, err error,
-) (*dedupe.Record, error) {
+	ctx context.Context, expect store.Expect, next *store.Record, err error,
+) (*store.Record, error) {
 	if _, mismatch := errors.AsType[*types.IdempotentParameterMismatchException](err); mismatch {
 		return s.byRecord(ctx, expect, next, fmt.Errorf(
 			"%w: this write of the record was sent before with other writes beside it: "+
-				"give the same ones in every repeat: %w", dedupe.ErrSetup, err))
+				"give the same ones in every repeat: %w", store.ErrSetup, err))
 	}
 	if coded, ok := errors.AsType[smithy.APIError](err); ok && coded.ErrorCode() == "ValidationException" {
 		// DynamoDB always refuses malformed writes before it checks any condition, so no retry can help.
-		return s.byRecord(ctx, expect, next, fmt.Errorf("%w: %w", dedupe.ErrRejected, err))
+		return s.byRecord(ctx, expect, next, fmt.Errorf("%w: %w", store.ErrRejected, err))
 	}
 	return nil, err
 }
 
 // byRecord reads the record to learn the outcome. The error stands only if the record is still as expected.
 func (s *Store) byRecord(
-	ctx context.Context, expect dedupe.Expect, next *dedupe.Record, unwritten error,
-) (*dedupe.Record, error) {
+	ctx context.Context, expect store.Expect, next *store.Record, unwritten error,
+) (*store.Record, error) {
 	it, err := s.get(ctx, next.Key.StoreID())
 	if err != nil {
 		return nil, fmt.Errorf("%v; whether it was written cannot be read: %w", unwritten, err)
 	}
-	var rec dedupe.Record
+	var rec store.Record
 	if len(it) > 0 {
 		if rec, err = decode(next.Key, it); err != nil {
 			return nil, err

@@ -8,26 +8,26 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // checkWith refuses writes that must not accompany a record, or that DynamoDB would refuse with an unhelpful message.
 // Nothing is sent. It counts as a rejection because every retry brings the same writes, so waiting would only hold the
 // lease.
-func (s *Store) checkWith(with []types.TransactWriteItem, own dedupe.Key) error {
+func (s *Store) checkWith(with []types.TransactWriteItem, own store.Key) error {
 	if len(with) > MaxWith {
 		return fmt.Errorf("%w: %w: %d writes beside the record, at most %d are possible in one transaction: "+
-			"move some writes out of it", dedupe.ErrRejected, dedupe.ErrSetup, len(with), MaxWith)
+			"move some writes out of it", store.ErrRejected, store.ErrSetup, len(with), MaxWith)
 	}
 	for i, w := range with {
 		if err := s.checkWrite(w, own); err != nil {
-			return fmt.Errorf("%w: %w: write %d beside the record: %w", dedupe.ErrRejected, dedupe.ErrSetup, i, err)
+			return fmt.Errorf("%w: %w: write %d beside the record: %w", store.ErrRejected, store.ErrSetup, i, err)
 		}
 	}
 	return nil
 }
 
-func (s *Store) checkWrite(w types.TransactWriteItem, own dedupe.Key) error {
+func (s *Store) checkWrite(w types.TransactWriteItem, own store.Key) error {
 	table, n := target(w)
 	switch {
 	case n != 1:

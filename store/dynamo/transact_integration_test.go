@@ -10,7 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/smithy-go"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestIntegrationTransactions(t *testing.T) {
@@ -30,10 +30,10 @@ func TestIntegrationTransactions(t *testing.T) {
 func checkNoTransactions(t *testing.T, r till) {
 	t.Helper()
 	claim, next := sample(t, "claimed"), sample(t, "completed")
-	r.put(t, dedupe.AbsentAt(noon), claim)
-	_, err := r.swapWith(t, dedupe.AtRevision(claim.Revision), next, r.add("s-1"))
+	r.put(t, store.AbsentAt(noon), claim)
+	_, err := r.swapWith(t, store.AtRevision(claim.Revision), next, r.add("s-1"))
 	api, ok := errors.AsType[smithy.APIError](err)
-	if !ok || api.ErrorCode() != "UnknownOperationException" || errors.Is(err, dedupe.ErrConflict) {
+	if !ok || api.ErrorCode() != "UnknownOperationException" || errors.Is(err, store.ErrConflict) {
 		t.Errorf("got %v, want the server's own error", err)
 	}
 	r.wantStored(t, claim.Key, claim)

@@ -11,6 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -35,10 +37,11 @@ func TestDDB13_MalformedWriteIsRejected(t *testing.T) {
 				l, key := newLedger(t, r.store, dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true}), keyOf(t)
 				op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
 				start := time.Now()
-				set := op.Run(t.Context(), func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-					return dedupe.Result{}, dynamo.Together(op, w)
-				}, dedupe.RunOptions{})
-				if set.State != dedupe.StateReleased || set.Err != nil ||
+				set := ledgertest.Run(t.Context(), op,
+					func(_ context.Context, op *dedupe.Operation) (store.Result, error) {
+						return store.Result{}, dynamo.Together(op, w)
+					})
+				if set.State != store.StateReleased || set.Err != nil ||
 					set.HandlerErr == nil || !strings.Contains(set.HandlerErr.Error(), "write") {
 					t.Errorf("got %v, %v, %v; want it released with the reason", set.State, set.Err, set.HandlerErr)
 				}

@@ -12,9 +12,9 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Several workers write one record again and again, each time with a sale beside it, while answers and requests are
@@ -35,11 +35,11 @@ func TestEveryRecordHasTheWritesBesideItOnce(t *testing.T) {
 				for w := range 3 {
 					workers.Go(func() {
 						random := rand.New(rand.NewPCG(seed, uint64(w)))
-						current := dedupe.Record{Revision: "rev-B"}
+						current := store.Record{Revision: "rev-B"}
 						for i := range 12 {
 							next := rec.Clone()
 							next.Revision = fmt.Sprintf("rev-%d-%d", w, i)
-							current = r.insist(t, random, dedupe.AtRevision(current.Revision), next)
+							current = r.insist(t, random, store.AtRevision(current.Revision), next)
 							mu.Lock()
 							sent[next.Revision], stored[current.Revision] = true, true
 							mu.Unlock()
@@ -79,16 +79,16 @@ func lossy(r till, seed uint64) {
 // insist repeats one write until the record says what became of it, as the ledger does, now and then only after the
 // token is forgotten. It gives the record as it is then.
 func (r till) insist(
-	t *testing.T, random *rand.Rand, expect dedupe.Expect, next dedupe.Record,
-) (current dedupe.Record) {
+	t *testing.T, random *rand.Rand, expect store.Expect, next store.Record,
+) (current store.Record) {
 	t.Helper()
 	with := []types.TransactWriteItem{r.add(next.Revision), r.sold(next.Revision + "-new")}
 	for range 100 {
 		current, err := r.store.SwapWith(t.Context(), next.Key, expect, next, with)
 		switch {
-		case err == nil || errors.Is(err, dedupe.ErrConflict):
+		case err == nil || errors.Is(err, store.ErrConflict):
 			return current
-		case errors.Is(err, dedupe.ErrRejected) || errors.Is(err, dedupe.ErrSetup):
+		case errors.Is(err, store.ErrRejected) || errors.Is(err, store.ErrSetup):
 			t.Errorf("%s: %v", next.Revision, err)
 		}
 		pass(time.Duration(random.IntN(100)) * time.Millisecond)

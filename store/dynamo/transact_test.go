@@ -16,8 +16,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -93,17 +93,17 @@ func (r till) count(t *testing.T, sale string) string {
 }
 
 // claimed stores a claim and gives its completion, not yet written.
-func (r till) claimed(t *testing.T, name string) (claim, completion dedupe.Record, expect dedupe.Expect) {
+func (r till) claimed(t *testing.T, name string) (claim, completion store.Record, expect store.Expect) {
 	t.Helper()
 	claim, completion = sample(t, "claimed"), sample(t, name)
-	r.put(t, dedupe.AbsentAt(noon), claim)
+	r.put(t, store.AbsentAt(noon), claim)
 	r.server.ResetCalls()
-	return claim, completion, dedupe.AtRevision(claim.Revision)
+	return claim, completion, store.AtRevision(claim.Revision)
 }
 
 func (r till) swapWith(
-	t *testing.T, expect dedupe.Expect, next dedupe.Record, with ...types.TransactWriteItem,
-) (dedupe.Record, error) {
+	t *testing.T, expect store.Expect, next store.Record, with ...types.TransactWriteItem,
+) (store.Record, error) {
 	t.Helper()
 	return r.store.SwapWith(t.Context(), next.Key, expect, next, with)
 }
@@ -112,25 +112,25 @@ func (r till) swapWith(
 func checkTransactions(t *testing.T, r till) {
 	claim, next := sample(t, "claimed"), sample(t, "large")
 	next.Revision = "rev-" + rand.Text() // servers remember the token that is made of it, over runs
-	r.put(t, dedupe.AbsentAt(noon), claim)
-	expect := dedupe.AtRevision(claim.Revision)
+	r.put(t, store.AbsentAt(noon), claim)
+	expect := store.AtRevision(claim.Revision)
 	if _, err := r.swapWith(t, expect, next, r.add("s-1"), r.sold("s-2")); err != nil {
 		t.Fatal(err)
 	}
 	r.wantStored(t, next.Key, next)
 	repeated, err := r.swapWith(t, expect, next, r.add("s-1"), r.sold("s-2"))
-	if own := errors.Is(err, dedupe.ErrConflict) && repeated.Revision == next.Revision; err != nil && !own {
+	if own := errors.Is(err, store.ErrConflict) && repeated.Revision == next.Revision; err != nil && !own {
 		t.Errorf("the repeat: %q, %v, want success, or a conflict with its own revision", repeated.Revision, err)
 	}
 	rival := next.Clone()
 	rival.Revision = "rev-" + rand.Text()
-	if current, err := r.swapWith(t, expect, rival, r.add("s-1")); !errors.Is(err, dedupe.ErrConflict) ||
+	if current, err := r.swapWith(t, expect, rival, r.add("s-1")); !errors.Is(err, store.ErrConflict) ||
 		!reflect.DeepEqual(current, next) {
 		t.Errorf("a rival: got %+v, %v, want a conflict that shows the winner", current, err)
 	}
-	_, err = r.swapWith(t, dedupe.AtRevision(next.Revision), rival, r.add("s-1"), r.sold("s-2"))
+	_, err = r.swapWith(t, store.AtRevision(next.Revision), rival, r.add("s-1"), r.sold("s-2"))
 	c, ok := errors.AsType[*dynamo.CancelledError](err)
-	if !ok || !errors.Is(err, dedupe.ErrRejected) || c.Index != 1 || c.Code != "ConditionalCheckFailed" {
+	if !ok || !errors.Is(err, store.ErrRejected) || c.Index != 1 || c.Code != "ConditionalCheckFailed" {
 		t.Errorf("another write's condition: got %v, want it rejected", err)
 	}
 	r.wantStored(t, next.Key, next)
@@ -171,13 +171,13 @@ func TestTransactionWritesAllOrNothing(t *testing.T) {
 func TestTransactionClaimsWhatIsAbsent(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		rec := sample(t, "claimed")
-		if _, err := r.swapWith(t, dedupe.AbsentAt(noon), rec, r.add("s-1")); err != nil {
+		if _, err := r.swapWith(t, store.AbsentAt(noon), rec, r.add("s-1")); err != nil {
 			t.Fatal(err)
 		}
 		rival := rec
 		rival.Revision = "another"
-		current, err := r.swapWith(t, dedupe.AbsentAt(noon), rival, r.add("s-1"))
-		if !errors.Is(err, dedupe.ErrConflict) || current.Revision != rec.Revision {
+		current, err := r.swapWith(t, store.AbsentAt(noon), rival, r.add("s-1"))
+		if !errors.Is(err, store.ErrConflict) || current.Revision != rec.Revision {
 			t.Errorf("got %q, %v, want a conflict with the first", current.Revision, err)
 		}
 		if n := r.count(t, "s-1"); n != "1" {
@@ -216,7 +216,7 @@ func TestDDB13_ConflictShowsTheWinner(t *testing.T) {
 				winner.Revision = "rev-W"
 				r.put(t, expect, winner)
 				current, err := r.swapWith(t, expect, next, with(r))
-				if !errors.Is(err, dedupe.ErrConflict) || errors.Is(err, dedupe.ErrRejected) ||
+				if !errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrRejected) ||
 					!reflect.DeepEqual(current, winner) {
 					t.Errorf("got %+v, %v, want a conflict that shows the winner with its result", current, err)
 				}
@@ -238,7 +238,7 @@ func TestDDB13_RefusalOfAnotherWriteIsNoConflict(t *testing.T) {
 		}
 		_, err := r.swapWith(t, expect, next, r.add("s-2"), other)
 		c, ok := errors.AsType[*dynamo.CancelledError](err)
-		if !ok || !errors.Is(err, dedupe.ErrRejected) || errors.Is(err, dedupe.ErrConflict) {
+		if !ok || !errors.Is(err, store.ErrRejected) || errors.Is(err, store.ErrConflict) {
 			t.Fatalf("got %v, want that a write beside the record was refused", err)
 		}
 		if c.Index != 1 || c.Code != "ConditionalCheckFailed" || !reflect.DeepEqual(c.Item["sale"], text("s-1")) {
@@ -255,7 +255,7 @@ func TestDDB13_RefusalOfAnotherWriteIsNoConflict(t *testing.T) {
 		released := sample(t, "released")
 		released.Revision = "rev-R"
 		r.put(t, expect, released)
-		if _, err := r.swapWith(t, expect, next, r.add("s-2")); !errors.Is(err, dedupe.ErrConflict) {
+		if _, err := r.swapWith(t, expect, next, r.add("s-2")); !errors.Is(err, store.ErrConflict) {
 			t.Errorf("a transaction that comes after the release: %v, want a conflict", err)
 		}
 	})
@@ -273,13 +273,13 @@ func TestTransactionWhoseAnswerWasLostIsAppliedOnce(t *testing.T) {
 				// It is its own sale that refuses its repeat.
 				with := []types.TransactWriteItem{r.add("s-1"), r.sold("s-2")}
 				if _, err := r.swapWith(t, expect, next, with...); err == nil ||
-					errors.Is(err, dedupe.ErrConflict) || errors.Is(err, dedupe.ErrRejected) {
+					errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrRejected) {
 					t.Errorf("got %v, want an error that leaves it open", err)
 				}
 				remove()
 				pass(later)
 				current, err := r.swapWith(t, expect, next, with...)
-				if own := errors.Is(err, dedupe.ErrConflict) && current.Revision == next.Revision; err != nil && !own {
+				if own := errors.Is(err, store.ErrConflict) && current.Revision == next.Revision; err != nil && !own {
 					t.Errorf("the repeat: %q, %v, want success, or a conflict with its own revision",
 						current.Revision, err)
 				}
@@ -315,12 +315,12 @@ func TestTransactionTokensDiffer(t *testing.T) {
 		}
 		second := first
 		second.Revision = "rev-2"
-		if _, err := r.swapWith(t, dedupe.AtRevision(first.Revision), second, r.add("s-1")); err != nil {
+		if _, err := r.swapWith(t, store.AtRevision(first.Revision), second, r.add("s-1")); err != nil {
 			t.Fatal(err)
 		}
 		elsewhere := first
 		elsewhere.Key.ID = "another"
-		if _, err := r.swapWith(t, dedupe.AbsentAt(noon), elsewhere, r.add("s-1")); err != nil {
+		if _, err := r.swapWith(t, store.AbsentAt(noon), elsewhere, r.add("s-1")); err != nil {
 			t.Fatal(err)
 		}
 		if n := r.count(t, "s-1"); n != "3" {
@@ -336,14 +336,14 @@ func TestOtherWritesUnderOneTokenAreNoticed(t *testing.T) {
 			t.Fatal(err)
 		}
 		current, err := r.swapWith(t, expect, next, r.add("s-2"))
-		if !errors.Is(err, dedupe.ErrConflict) || current.Revision != next.Revision {
+		if !errors.Is(err, store.ErrConflict) || current.Revision != next.Revision {
 			t.Errorf("got %q, %v, want a conflict with what landed", current.Revision, err)
 		}
 		// The token is used, and yet the record is as it was.
 		record := mustEncode(t, claim)
 		r.putItem(t, record)
 		_, err = r.swapWith(t, expect, next, r.add("s-2"))
-		if !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), "give the same ones") {
+		if !errors.Is(err, store.ErrSetup) || !strings.Contains(err.Error(), "give the same ones") {
 			t.Errorf("got %v, want that the writes must be the same", err)
 		}
 		if n := r.count(t, "s-2"); n != "0" {
@@ -382,7 +382,7 @@ func TestWritesThatCannotBeBesideARecordAreRefusedWithoutACall(t *testing.T) {
 		} {
 			r.requests(t, name, 0, func() {
 				_, err := r.swapWith(t, expect, next, with...)
-				if !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), name) {
+				if !errors.Is(err, store.ErrSetup) || !strings.Contains(err.Error(), name) {
 					t.Errorf("got %v, want it to say %q", err, name)
 				}
 			})
@@ -412,8 +412,8 @@ func TestErrorsOfATransactionNameWhatItNeeds(t *testing.T) {
 				_, next, expect := r.claimed(t, "completed")
 				r.server.Inject(awstest.FailBefore("TransactWriteItems", 400, code))
 				_, err := r.swapWith(t, expect, next, r.add("s-1"), r.add("s-2"))
-				if err == nil || errors.Is(err, dedupe.ErrSetup) != c.setup || errors.Is(err, dedupe.ErrConflict) ||
-					errors.Is(err, dedupe.ErrRejected) != (code == "ValidationException") {
+				if err == nil || errors.Is(err, store.ErrSetup) != c.setup || errors.Is(err, store.ErrConflict) ||
+					errors.Is(err, store.ErrRejected) != (code == "ValidationException") {
 					t.Errorf("got %v, want an error of the set-up: %v", err, c.setup)
 				}
 				if !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), code) {
@@ -427,10 +427,10 @@ func TestErrorsOfATransactionNameWhatItNeeds(t *testing.T) {
 func TestTransactionsRefuseWhatSwapsRefuse(t *testing.T) {
 	inBubble(t, func(t *testing.T, r till) {
 		rec := sample(t, "claimed")
-		for name, key := range map[string]dedupe.Key{
+		for name, key := range map[string]store.Key{
 			"another": {Operation: "refund", ID: "x"}, "no UTF-8": {Operation: "refund", ID: "\xff"},
 		} {
-			_, err := r.store.SwapWith(t.Context(), key, dedupe.AbsentAt(noon),
+			_, err := r.store.SwapWith(t.Context(), key, store.AbsentAt(noon),
 				rec, []types.TransactWriteItem{r.add("s")})
 			if err == nil {
 				t.Errorf("key %s was accepted", name)

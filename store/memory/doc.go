@@ -1,4 +1,4 @@
-// Package memory is an in-memory [dedupe.Store] for tests and experiments. Its records are lost when the process ends.
+// Package memory is an in-memory [store.Store] for tests and experiments. Its records are lost when the process ends.
 //
 // It is also the reference implementation: read it first if you write a store of your own.
 package memory

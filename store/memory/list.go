@@ -7,16 +7,16 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // defaultPage is the page size if a query sets none.
 const defaultPage = 100
 
-// List implements [dedupe.Lister]. A page may look at all records.
-func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+// List implements [store.Lister]. A page may look at all records.
+func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	if err := ctx.Err(); err != nil {
-		return dedupe.Listing{}, fmt.Errorf("memory: list: %w", err)
+		return store.Listing{}, fmt.Errorf("memory: list: %w", err)
 	}
 	if q.Attention || q.Relay {
 		return s.list(q), nil
@@ -24,19 +24,19 @@ func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 	return s.scan(q)
 }
 
-func (s *Store) list(q dedupe.Query) dedupe.Listing {
-	var found dedupe.Listing
+func (s *Store) list(q store.Query) store.Listing {
+	var found store.Listing
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range s.after(q.Page) {
 		rec := e.rec
-		if !q.Finds(*rec) || rec.Schema > dedupe.SchemaVersion {
+		if !q.Finds(*rec) || rec.Schema > store.SchemaVersion {
 			continue
 		}
 		if len(found.Records) == orDefault(q.Limit) {
 			return found
 		}
-		found.Records = append(found.Records, dedupe.Record{Key: rec.Key, AttentionAt: rec.AttentionAt})
+		found.Records = append(found.Records, store.Record{Key: rec.Key, AttentionAt: rec.AttentionAt})
 		found.Read++
 		found.Next = e.id
 	}
@@ -44,12 +44,12 @@ func (s *Store) list(q dedupe.Query) dedupe.Listing {
 	return found
 }
 
-func (s *Store) scan(q dedupe.Query) (dedupe.Listing, error) {
+func (s *Store) scan(q store.Query) (store.Listing, error) {
 	if q.Segment < 0 || q.Segment >= max(q.Of, 1) {
-		return dedupe.Listing{}, fmt.Errorf("memory: scan: segment %d of %d: count them from 0",
+		return store.Listing{}, fmt.Errorf("memory: scan: segment %d of %d: count them from 0",
 			q.Segment, max(q.Of, 1))
 	}
-	var found dedupe.Listing
+	var found store.Listing
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range s.after(q.Page) {
@@ -61,7 +61,7 @@ func (s *Store) scan(q dedupe.Query) (dedupe.Listing, error) {
 		}
 		found.Read++
 		found.Next = e.id
-		if rec := *e.rec; rec.Schema <= dedupe.SchemaVersion && q.Finds(rec) {
+		if rec := *e.rec; rec.Schema <= store.SchemaVersion && q.Finds(rec) {
 			rec = rec.Clone()
 			rec.Result = nil
 			found.Records = append(found.Records, rec)
@@ -73,7 +73,7 @@ func (s *Store) scan(q dedupe.Query) (dedupe.Listing, error) {
 
 type entry struct {
 	id  string
-	rec *dedupe.Record
+	rec *store.Record
 }
 
 // after returns the records that follow a page, in the order of their ids. The caller holds the lock.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -14,16 +14,16 @@ import (
 func TestStoreKeepsTheContract(t *testing.T) {
 	t.Parallel()
 	s := memory.New()
-	storetest.Run(t, storetest.Rig{Open: func() (dedupe.Store, error) { return s, nil }})
+	storetest.Run(t, storetest.Rig{Open: func() (store.Store, error) { return s, nil }})
 }
 
-func record(id string) dedupe.Record {
-	return dedupe.Record{
-		Schema: dedupe.SchemaVersion, Key: dedupe.Key{Tenant: "t", Operation: "refund", ID: id},
-		State:    dedupe.StateCompleted,
+func record(id string) store.Record {
+	return store.Record{
+		Schema: store.SchemaVersion, Key: store.Key{Tenant: "t", Operation: "refund", ID: id},
+		State:    store.StateCompleted,
 		Revision: "r1", ExpiresAt: time.Date(2001, 12, 1, 12, 0, 0, 0, time.UTC),
-		Marks:  []dedupe.Mark{{Step: "charge"}},
-		Result: &dedupe.Result{Body: []byte("body"), Headers: map[string]string{"ETag": "1"}},
+		Marks:  []store.Mark{{Step: "charge"}},
+		Result: &store.Result{Body: []byte("body"), Headers: map[string]string{"ETag": "1"}},
 	}
 }
 
@@ -32,7 +32,7 @@ func filled(t *testing.T, ids ...string) *memory.Store {
 	t.Helper()
 	s := memory.New()
 	for _, id := range ids {
-		if _, err := s.Swap(t.Context(), record(id).Key, dedupe.AbsentAt(time.Unix(0, 0)), record(id)); err != nil {
+		if _, err := s.Swap(t.Context(), record(id).Key, store.AbsentAt(time.Unix(0, 0)), record(id)); err != nil {
 			t.Fatalf("Swap: %v", err)
 		}
 	}
@@ -44,7 +44,7 @@ func TestAllGivesEveryRecordInOrder(t *testing.T) {
 	s := filled(t, "k-2", "k-1", "k-3")
 	all := s.All()
 	s.Delete(record("k-3").Key) // All is of the moment of its call
-	want := []dedupe.Record{record("k-1"), record("k-2"), record("k-3")}
+	want := []store.Record{record("k-1"), record("k-2"), record("k-3")}
 	if got := slices.Collect(all); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -58,7 +58,7 @@ func TestAllGivesCopies(t *testing.T) {
 		rec.Result.Body[0] = 'X'
 		rec.Result.Headers["ETag"] = "2"
 	}
-	if got, want := slices.Collect(s.All()), []dedupe.Record{record("k-1")}; !reflect.DeepEqual(got, want) {
+	if got, want := slices.Collect(s.All()), []store.Record{record("k-1")}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want what was written: %+v", got, want)
 	}
 }
@@ -68,10 +68,10 @@ func TestDeleteForgetsOneRecord(t *testing.T) {
 	s := filled(t, "k-1", "k-2")
 	s.Delete(record("k-1").Key)
 	s.Delete(record("k-3").Key)
-	if got, err := s.Load(t.Context(), record("k-1").Key); err != nil || got.State != dedupe.StateAbsent {
+	if got, err := s.Load(t.Context(), record("k-1").Key); err != nil || got.State != store.StateAbsent {
 		t.Errorf("got %+v, %v, want nothing", got, err)
 	}
-	if got, want := slices.Collect(s.All()), []dedupe.Record{record("k-2")}; !reflect.DeepEqual(got, want) {
+	if got, want := slices.Collect(s.All()), []store.Record{record("k-2")}; !reflect.DeepEqual(got, want) {
 		t.Errorf("left is %+v, want the other record", got)
 	}
 }
@@ -80,11 +80,11 @@ func TestListingsFollowAddsAndDeletes(t *testing.T) {
 	t.Parallel()
 	s := memory.New()
 	listed := func() int { return len(slices.Collect(s.All())) }
-	key := dedupe.Key{Operation: "refund"}
+	key := store.Key{Operation: "refund"}
 	for want := 1; want <= 2; want++ {
 		key.ID += "k"
-		rec := dedupe.Record{Key: key, State: dedupe.StateInProgress, Revision: "r"}
-		if _, err := s.Swap(t.Context(), key, dedupe.AbsentAt(time.Now()), rec); err != nil || listed() != want {
+		rec := store.Record{Key: key, State: store.StateInProgress, Revision: "r"}
+		if _, err := s.Swap(t.Context(), key, store.AbsentAt(time.Now()), rec); err != nil || listed() != want {
 			t.Fatalf("got %d records, %v, want %d", listed(), err, want)
 		}
 	}

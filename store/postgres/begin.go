@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
@@ -17,7 +19,7 @@ func beginInSlot[T transaction](
 	ctx context.Context, op *dedupe.Operation, s *Store, begin func(context.Context, *Store) (T, error),
 ) (tx T, err error) {
 	if cap(s.slots) == 0 {
-		return tx, fmt.Errorf("postgres: %w: a transaction needs pool_max_conns of at least 2", dedupe.ErrSetup)
+		return tx, fmt.Errorf("postgres: %w: a transaction needs pool_max_conns of at least 2", store.ErrSetup)
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, pgtable.CallTimeout, errNoConnection)
 	defer cancel()
@@ -33,7 +35,7 @@ func beginInSlot[T transaction](
 	switch {
 	case !errors.Is(context.Cause(ctx), errNoConnection):
 		return tx, wrap("begin", pgtable.Explain(ctx, err))
-	case op.Ledger().Config().Transactional:
+	case (*engine.Operation)(op).Ledger().Config().Transactional:
 		return tx, dedupe.Unavailable(wrap("begin", errNoConnection))
 	}
 	return tx, wrap("begin", errNoConnection) // The handler may already have called a provider.

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/internal/strip"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
-// Browse implements [dedupe.Browser] with one query. It reads up to 1,000 rows by default.
-func (s *Store) Browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, error) {
+// Browse implements [store.Browser] with one query. It reads up to 1,000 rows by default.
+func (s *Store) Browse(ctx context.Context, q store.Browse) (store.Listing, error) {
 	var states []string
 	for _, state := range q.States {
 		states = append(states, state.String())
@@ -23,7 +23,7 @@ func (s *Store) Browse(ctx context.Context, q dedupe.Browse) (dedupe.Listing, er
 	return found, wrap("browse", err)
 }
 
-// Size implements [dedupe.Browser]. It reads the server's statistics, which lag by some seconds.
+// Size implements [store.Browser]. It reads the server's statistics, which lag by some seconds.
 func (s *Store) Size(ctx context.Context) (rows int64, err error) {
 	name, err := s.table.FullName(ctx)
 	if err == nil {
@@ -35,34 +35,34 @@ func (s *Store) Size(ctx context.Context) (rows int64, err error) {
 
 // Purge deletes the expired records of one page, with two statements. A key that was claimed again keeps its record.
 // A whole purge reads every row, so prefer [Store.Sweep] for routine work.
-func (s *Store) Purge(ctx context.Context, p dedupe.Purge) (dedupe.Purged, error) {
+func (s *Store) Purge(ctx context.Context, p store.Purge) (store.Purged, error) {
 	if p.ExpiredBy.IsZero() {
-		return dedupe.Purged{}, errors.New("postgres: purge: ExpiredBy is not set; take Rules.AbsenceTime of now")
+		return store.Purged{}, errors.New("postgres: purge: ExpiredBy is not set; take Rules.AbsenceTime of now")
 	}
 	found, err := s.read(ctx, page{
 		after: p.Page, limit: p.Limit, args: []any{p.ExpiredBy},
 		record: `CASE WHEN expires_at <= $4 THEN record - 'result' END`,
 	})
-	done := dedupe.Purged{Next: found.Next, Read: found.Read, Deleted: len(found.Records)}
+	done := store.Purged{Next: found.Next, Read: found.Read, Deleted: len(found.Records)}
 	if err == nil && !p.DryRun {
 		done.Deleted, err = s.remove(ctx, p, found.Records...)
 	}
 	if err != nil {
-		return dedupe.Purged{Next: p.Page}, wrap("purge", err)
+		return store.Purged{Next: p.Page}, wrap("purge", err)
 	}
 	return done, nil
 }
 
 // Remove deletes a record that has expired by the given time. Call it after archiving the record.
 // done is false if the record has not expired, has changed, or is already gone.
-func (s *Store) Remove(ctx context.Context, rec dedupe.Record, expiredBy time.Time) (done bool, err error) {
-	deleted, err := s.remove(ctx, dedupe.Purge{ExpiredBy: expiredBy}, rec)
+func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Time) (done bool, err error) {
+	deleted, err := s.remove(ctx, store.Purge{ExpiredBy: expiredBy}, rec)
 	return deleted == 1, wrap("remove", err)
 }
 
 // Strip removes the result from a completed record that never expires because a reconciler voided some of its keys.
 // Call it after archiving the record. done is false for any other record, or if the record has changed.
-func (s *Store) Strip(ctx context.Context, rec dedupe.Record) (done bool, err error) {
+func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err error) {
 	return strip.Result(ctx, s, rec)
 }
 
@@ -71,7 +71,7 @@ const deleteUnchanged = `WITH deleted AS (
 	WHERE r.id = seen.id AND record ->> 'revision' = seen.revision AND expires_at <= $3 RETURNING 1
 ) SELECT count(*) FROM deleted`
 
-func (s *Store) remove(ctx context.Context, p dedupe.Purge, records ...dedupe.Record) (deleted int, err error) {
+func (s *Store) remove(ctx context.Context, p store.Purge, records ...store.Record) (deleted int, err error) {
 	ids, revisions := make([][]byte, len(records)), make([]string, len(records))
 	for i, rec := range records {
 		if p.Wait != nil {

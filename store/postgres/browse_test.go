@@ -9,24 +9,24 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestBrowseFiltersAndPages(t *testing.T) {
 	t.Parallel()
 	b, now := newBank(t), time.Now()
-	for id, rec := range map[string]dedupe.Record{
-		"a":       {State: dedupe.StateCompleted, ClaimedAt: now.Add(-time.Hour)},
-		"b":       {State: dedupe.StateUnknown, ClaimedAt: now.Add(-time.Hour)},
-		"c":       {State: dedupe.StateUnknown, ClaimedAt: now},
-		"newer":   {State: dedupe.StateUnknown, Schema: dedupe.SchemaVersion + 1},
+	for id, rec := range map[string]store.Record{
+		"a":       {State: store.StateCompleted, ClaimedAt: now.Add(-time.Hour)},
+		"b":       {State: store.StateUnknown, ClaimedAt: now.Add(-time.Hour)},
+		"c":       {State: store.StateUnknown, ClaimedAt: now},
+		"newer":   {State: store.StateUnknown, Schema: store.SchemaVersion + 1},
 		"damaged": {},
 	} {
-		rec.Key = dedupe.Key{Operation: "book", ID: id}
+		rec.Key = store.Key{Operation: "book", ID: id}
 		b.put(t, rec)
 	}
-	unknown := []dedupe.State{dedupe.StateUnknown}
-	for want, q := range map[string]dedupe.Browse{
+	unknown := []store.State{store.StateUnknown}
+	for want, q := range map[string]store.Browse{
 		"!abc": {Limit: 2}, "!bc": {States: unknown}, "!ab": {ClaimedBefore: now},
 		"!b": {States: unknown, ClaimedBefore: now, Limit: 1},
 	} {
@@ -52,15 +52,15 @@ func TestPurgeSparesAKeyThatIsClaimedMeanwhile(t *testing.T) {
 	t.Parallel()
 	b, now := newBank(t), time.Now()
 	for id, days := range map[string]int{key.ID: -1, "expired": -1, "alive": 1} {
-		k := dedupe.Key{Tenant: key.Tenant, Operation: key.Operation, ID: id}
-		b.put(t, dedupe.Record{Key: k, State: dedupe.StateCompleted, ExpiresAt: now.AddDate(0, 0, days)})
+		k := store.Key{Tenant: key.Tenant, Operation: key.Operation, ID: id}
+		b.put(t, store.Record{Key: k, State: store.StateCompleted, ExpiresAt: now.AddDate(0, 0, days)})
 	}
 	claimAgain := func(context.Context) error {
 		_, err := b.do(t, key, bookWithPgx(b, succeed))
 		return err
 	}
-	for i, want := range []dedupe.Purged{{Read: 3, Deleted: 2}, {Read: 3, Deleted: 1}, {Read: 2}} {
-		got, err := b.store.Purge(t.Context(), dedupe.Purge{ExpiredBy: now, DryRun: i == 0, Wait: claimAgain})
+	for i, want := range []store.Purged{{Read: 3, Deleted: 2}, {Read: 3, Deleted: 1}, {Read: 2}} {
+		got, err := b.store.Purge(t.Context(), store.Purge{ExpiredBy: now, DryRun: i == 0, Wait: claimAgain})
 		if got != want || err != nil {
 			t.Errorf("purge %d: got %+v and error %v, want %+v", i, got, err, want)
 		}

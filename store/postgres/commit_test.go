@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
@@ -23,7 +24,7 @@ func booksOnceWhenCommitsAreLost(t *testing.T, address func(testing.TB) string) 
 		const operations = 100
 		p := &proxy{marker: aCommit, faults: []fault{loseRequest, loseAnswer, none}}
 		b := bankOn(t, pgtest.Connect(t, address(t), p.install))
-		b.bookEach(t, operations, book(b, succeed), func(err error) bool { return errors.Is(err, dedupe.ErrRejected) })
+		b.bookEach(t, operations, book(b, succeed), func(err error) bool { return errors.Is(err, store.ErrRejected) })
 		if p.seen.Load() <= operations {
 			t.Error("no COMMIT was lost")
 		}
@@ -51,7 +52,7 @@ func TestSilentConnectionDoesNotKeepTheRecordLocked(t *testing.T) {
 	t.Parallel()
 	p := &proxy{marker: aCommit, faults: []fault{goSilent, none}}
 	b := newBank(t, p.install)
-	for _, want := range []error{dedupe.ErrRejected, nil} {
+	for _, want := range []error{store.ErrRejected, nil} {
 		_, err := b.do(t, key, bookWithPgx(b, succeed))
 		wantErr(t, err, want)
 	}
@@ -65,7 +66,7 @@ func TestDeferredConstraintRejectsTheCompletion(t *testing.T) {
 		pgtest.Exec(t, b.pool, `ALTER TABLE entries ADD UNIQUE (key) INITIALLY DEFERRED`)
 		pgtest.Exec(t, b.pool, insertEntry, key.ID)
 		_, err := b.do(t, key, book(b, succeed))
-		wantErr(t, err, dedupe.ErrRejected)
+		wantErr(t, err, store.ErrRejected)
 		if cause, ok := errors.AsType[*pgconn.PgError](err); !ok || cause.Code != "23505" {
 			t.Errorf("got %v, want a unique violation", err)
 		}
@@ -97,11 +98,11 @@ func TestRecordChangesDuringTheTransaction(t *testing.T) {
 
 func TestOnlyARefusedWriteFailsForGood(t *testing.T) {
 	t.Parallel()
-	for atCommit, want := range map[string]dedupe.State{
-		`RAISE 'overdrawn'`:       dedupe.StateFailed,
-		`RAISE unique_violation`:  dedupe.StateFailed,
-		`RAISE deadlock_detected`: dedupe.StateReleased,
-		`PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(60)`: dedupe.StateReleased,
+	for atCommit, want := range map[string]store.State{
+		`RAISE 'overdrawn'`:       store.StateFailed,
+		`RAISE unique_violation`:  store.StateFailed,
+		`RAISE deadlock_detected`: store.StateReleased,
+		`PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(60)`: store.StateReleased,
 	} {
 		b := newBank(t)
 		b.atCommit(t, atCommit)

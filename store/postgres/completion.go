@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
@@ -18,7 +18,7 @@ type transaction interface {
 	Rollback(ctx context.Context) error
 }
 
-// A completion is a [dedupe.Transaction]: a handler's open transaction that waits for the record.
+// A completion is a [store.Transaction]: a handler's open transaction that waits for the record.
 type completion struct {
 	store *Store
 	tx    transaction // nil while the handler uses it, and once it has ended
@@ -27,12 +27,12 @@ type completion struct {
 
 // Swap writes the record last, so that the lease can be renewed on another connection until then.
 func (c *completion) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if c.tx != nil {
 		a, err := c.commit(ctx, key, expect, next)
 		current, err := c.store.durable(ctx, a, err)
-		if err == nil || errors.Is(err, dedupe.ErrConflict) { // After a conflict, the ledger may decide again.
+		if err == nil || errors.Is(err, store.ErrConflict) { // After a conflict, the ledger may decide again.
 			return current, wrap("commit", err)
 		}
 		c.cause = err
@@ -45,19 +45,19 @@ func (c *completion) Swap(
 	case err != nil:
 		return current, wrap("find the outcome of a commit", err)
 	case expect.Met(current):
-		return dedupe.Record{}, fmt.Errorf("postgres: rolled back: %w: %w", kindOf(c.cause), c.cause)
+		return store.Record{}, fmt.Errorf("postgres: rolled back: %w: %w", kindOf(c.cause), c.cause)
 	}
-	return current, wrap("commit", dedupe.ErrConflict)
+	return current, wrap("commit", store.ErrConflict)
 }
 
 // kindOf tells refused writes from bad luck, so that a restart of the server does not fail an operation for good.
 func kindOf(cause error) error {
 	for _, class := range []string{"22", "23", "P0"} { // bad data, a constraint, a trigger's RAISE
 		if strings.HasPrefix(pgtable.Code(cause), class) {
-			return dedupe.ErrRejected
+			return store.ErrRejected
 		}
 	}
-	return dedupe.ErrAborted
+	return store.ErrAborted
 }
 
 // limitIdle makes the server roll back if the worker freezes or is cut off before its COMMIT. Otherwise the record
@@ -65,7 +65,7 @@ func kindOf(cause error) error {
 const limitIdle = `SELECT set_config('idle_in_transaction_session_timeout', '10s', true)`
 
 func (c *completion) commit(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
 ) (answer, error) {
 	if err := pgtable.Query(ctx, c.tx, limitIdle, nil, new(string)); err != nil {
 		return answer{}, err

@@ -15,6 +15,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
@@ -61,7 +64,7 @@ func TestStoreKeepsItsTableUnderAnotherSearchPath(t *testing.T) {
 	})
 	wantErr(t, err, nil)
 	wantErr(t, pgx.BeginFunc(t.Context(), customer.pool, func(tx pgx.Tx) error {
-		return postgres.SendTx(t.Context(), ledger, tx, numbered(1), dedupe.Outgoing{To: "entries"})
+		return postgres.SendTx(t.Context(), ledger, tx, numbered(1), store.Outgoing{To: "entries"})
 	}), nil)
 	if err := outbox.Flush(t.Context(), ledger, numbered(1)); err != nil || sent != 1 {
 		t.Errorf("got %d messages and error %v, want 1 message", sent, err)
@@ -97,7 +100,7 @@ func TestSendTxRefusesAnotherDatabase(t *testing.T) {
 	wantErr(t, pgx.BeginFunc(t.Context(), other, func(tx pgx.Tx) error {
 		_, err := tx.Exec(t.Context(), "CREATE SCHEMA "+schema+";"+postgres.Schema)
 		wantErr(t, err, nil)
-		if postgres.SendTx(t.Context(), ledger, tx, key, dedupe.Outgoing{To: "entries"}) == nil {
+		if postgres.SendTx(t.Context(), ledger, tx, key, store.Outgoing{To: "entries"}) == nil {
 			t.Error("got no error for a message that no relay will find")
 		}
 		return io.EOF
@@ -108,30 +111,30 @@ func TestWaitForAConnectionEnds(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		cfg         dedupe.Config
-		want        dedupe.State
+		want        store.State
 		unavailable bool
 	}{
-		"no other effect":  {dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true}, dedupe.StateReleased, true},
-		"after a provider": {dedupe.Config{OnAbandoned: dedupe.Reconcile}, dedupe.StateUnknown, false},
+		"no other effect":  {dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true}, store.StateReleased, true},
+		"after a provider": {dedupe.Config{OnAbandoned: dedupe.Reconcile}, store.StateUnknown, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := newBank(t, twoConnections)
 			ledger, err := dedupe.NewLedger(b.store, c.cfg)
 			wantErr(t, err, nil)
-			wait := func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+			wait := func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
 				if !c.cfg.Transactional {
 					_, _ = op.Begin(ctx, "pay")
 				}
 				_, err := bookWithPgx(b, succeed)(ctx, op)
-				return dedupe.Result{}, err
+				return store.Result{}, err
 			}
-			req, _ := ledger.Request(key, []byte(`{}`))
-			a, err := ledger.Claim(t.Context(), req)
+			req, _ := ledgertest.Engine(ledger).Request(key, []byte(`{}`))
+			a, err := ledgertest.Engine(ledger).Claim(t.Context(), req)
 			wantErr(t, err, nil)
-			var r dedupe.Report
+			var r engine.Report
 			_, _ = b.do(t, numbered(1), bookWithPgx(b, func() error { // This holds the only free connection.
-				r = a.Operation.Run(t.Context(), wait, dedupe.RunOptions{})
+				r = ledgertest.Run(t.Context(), a.Operation, wait)
 				return nil
 			}))
 			if r.State != c.want || r.Unavailable != c.unavailable {

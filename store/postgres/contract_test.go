@@ -7,21 +7,21 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
 func TestP1_StoreKeepsTheContract(t *testing.T) {
 	b := newBank(t)
-	storetest.Run(t, storetest.Rig{Open: func() (dedupe.Store, error) { return postgres.New(b.pool), nil }})
+	storetest.Run(t, storetest.Rig{Open: func() (store.Store, error) { return postgres.New(b.pool), nil }})
 }
 
 func TestP1_StoreKeepsTheContractWhenCommitsAreLost(t *testing.T) {
 	p := &proxy{marker: aRecord, faults: []fault{3: loseAnswer, 10: loseRequest}}
 	b := newBank(t, p.install)
 	storetest.Run(t, storetest.Rig{
-		Repeats: true, Open: func() (dedupe.Store, error) { return repeating{b.store}, nil },
+		Repeats: true, Open: func() (store.Store, error) { return repeating{b.store}, nil },
 	})
 	if p.seen.Load() == 0 {
 		t.Error("the proxy saw no write")
@@ -32,13 +32,13 @@ func TestP1_StoreKeepsTheContractWhenCommitsAreLost(t *testing.T) {
 type repeating struct{ *postgres.Store }
 
 func (s repeating) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	before, _ := s.Load(ctx, key)
 	current, err := s.Store.Swap(ctx, key, expect, next)
 	for errors.Is(err, errCut) {
 		current, err = s.Store.Swap(ctx, key, expect, next)
-		unreadable := next.Schema > dedupe.SchemaVersion && errors.Is(err, dedupe.ErrNewerSchema)
+		unreadable := next.Schema > store.SchemaVersion && errors.Is(err, store.ErrNewerSchema)
 		if unreadable || current.Revision == next.Revision && before.Revision != next.Revision {
 			return next, nil
 		}

@@ -9,27 +9,27 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
 // decode reads the column record. Its errors name a field, never a value, because values may be personal data.
-func decode(stored []byte) (dedupe.Record, error) {
+func decode(stored []byte) (store.Record, error) {
 	var document any
 	d := json.NewDecoder(bytes.NewReader(stored))
 	d.UseNumber()
 	if err := d.Decode(&document); err != nil {
-		return dedupe.Record{}, fmt.Errorf("%w: it is not JSON", dedupe.ErrDamaged)
+		return store.Record{}, fmt.Errorf("%w: it is not JSON", store.ErrDamaged)
 	}
-	var rec dedupe.Record
+	var rec store.Record
 	err := fromJSON(document, reflect.ValueOf(&rec).Elem())
 	switch {
-	case rec.Schema > dedupe.SchemaVersion: // Schema is the first field, so it is set even after an error.
-		return dedupe.Record{}, dedupe.ErrNewerSchema
+	case rec.Schema > store.SchemaVersion: // Schema is the first field, so it is set even after an error.
+		return store.Record{}, store.ErrNewerSchema
 	case err != nil:
-		return dedupe.Record{}, fmt.Errorf("%w: %w", dedupe.ErrDamaged, err)
-	case rec.Schema == 0 || rec.State == dedupe.StateAbsent || rec.Revision == "":
-		return dedupe.Record{}, fmt.Errorf("%w: restore its schema, state and revision", dedupe.ErrDamaged)
+		return store.Record{}, fmt.Errorf("%w: %w", store.ErrDamaged, err)
+	case rec.Schema == 0 || rec.State == store.StateAbsent || rec.Revision == "":
+		return store.Record{}, fmt.Errorf("%w: restore its schema, state and revision", store.ErrDamaged)
 	}
 	return rec, nil
 }
@@ -74,10 +74,10 @@ func fromText(text string, to reflect.Value) bool {
 		*p, err = time.Parse(time.RFC3339Nano, text)
 	case *time.Duration:
 		*p, err = time.ParseDuration(text)
-	case *dedupe.State:
-		*p, ok = dedupe.ParseState(text)
-	case *dedupe.Mode:
-		*p, ok = dedupe.ParseMode(text)
+	case *store.State:
+		*p, ok = store.ParseState(text)
+	case *store.Mode:
+		*p, ok = store.ParseMode(text)
 	case *[]byte:
 		*p = []byte(text)
 	default:

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
@@ -71,7 +72,7 @@ func likeBun(code string) error { return bunError{map[byte]string{'C': code}} }
 func withoutCode(string) error  { return io.ErrNoProgress }
 
 // execWith runs a statement in SQLTx, and returns the record's state. A rejection fails for good.
-func (b bank) execWith(t *testing.T, errorOf func(string) error, statement string) dedupe.State {
+func (b bank) execWith(t *testing.T, errorOf func(string) error, statement string) store.State {
 	t.Helper()
 	db := sql.OpenDB(otherDriver{stdlib.GetConnector(*b.pool.Config().ConnConfig), errorOf})
 	defer func() { wantErr(t, db.Close(), nil) }()
@@ -89,9 +90,9 @@ func (b bank) execWith(t *testing.T, errorOf func(string) error, statement strin
 
 func TestOwnCommitIsNoticedWithAnyDriver(t *testing.T) {
 	t.Parallel()
-	for statement, want := range map[string]dedupe.State{
-		`INSERT INTO entries (key) VALUES (''); COMMIT`: dedupe.StateUnknown,
-		`SELECT 1/0`: dedupe.StateReleased,
+	for statement, want := range map[string]store.State{
+		`INSERT INTO entries (key) VALUES (''); COMMIT`: store.StateUnknown,
+		`SELECT 1/0`: store.StateReleased,
 	} {
 		if got := newBank(t).execWith(t, withoutCode, statement); got != want {
 			t.Errorf("%s: got %v, want %v", statement, got, want)
@@ -103,7 +104,7 @@ func TestRejectionIsRecognisedWithBunsDriver(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)
 	b.atCommit(t, `RAISE unique_violation`)
-	if got := b.execWith(t, likeBun, `INSERT INTO entries (key) VALUES ('')`); got != dedupe.StateFailed {
+	if got := b.execWith(t, likeBun, `INSERT INTO entries (key) VALUES ('')`); got != store.StateFailed {
 		t.Errorf("got %v, want failed", got)
 	}
 }

@@ -8,18 +8,18 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
 // idOf hashes the key. The ids are then spread evenly, so that a segment of a scan is a range of the primary key.
-func idOf(key dedupe.Key) []byte {
+func idOf(key store.Key) []byte {
 	sum := sha256.Sum256([]byte(key.StoreID()))
 	return sum[:]
 }
 
 // columnsOf returns the parameters that insertRecord and updateRecord share.
-func columnsOf(rec dedupe.Record) ([]any, error) {
+func columnsOf(rec store.Record) ([]any, error) {
 	document, err := json.Marshal(toJSON(reflect.ValueOf(rec)))
 	return []any{
 		idOf(rec.Key), string(document), rec.NeedsAttention != 0, rec.AwaitsRelay(),
@@ -40,7 +40,7 @@ func toJSON(v reflect.Value) any {
 	switch x := v.Interface().(type) {
 	case time.Time:
 		return x.UTC()
-	case dedupe.State, dedupe.Mode, time.Duration:
+	case store.State, store.Mode, time.Duration:
 		return fmt.Sprint(x)
 	case []byte:
 		return pgtable.Escape(string(x))

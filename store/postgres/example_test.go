@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
@@ -18,11 +19,11 @@ func ExampleTx() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	store, err := postgres.Open(ctx, pool)
+	records, err := postgres.Open(ctx, pool)
 	if err != nil {
 		log.Fatal(err)
 	}
-	ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true})
+	ledger, err := dedupe.NewLedger(records, dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -33,7 +34,7 @@ func ExampleTx() {
 		})
 	}
 	for range 2 { // Both calls get the same id, and one row is inserted.
-		reply, err := dedupe.Do(ctx, ledger, dedupe.Key{Operation: "book", ID: "entry-1"}, []byte(`{}`), book)
+		reply, err := dedupe.Do(ctx, ledger, store.Key{Operation: "book", ID: "entry-1"}, []byte(`{}`), book)
 		log.Println(reply.Value, err)
 	}
 }

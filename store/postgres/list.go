@@ -14,13 +14,13 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
-// List implements [dedupe.Lister] with one query. A page has up to 1,000 rows by default. It leaves out records that
+// List implements [store.Lister] with one query. A page has up to 1,000 rows by default. It leaves out records that
 // are damaged or of a newer schema. It does not wait for a standby, so load a record before you act on it.
-func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	p := page{after: q.Page, limit: q.Limit, record: "record - 'result'"}
 	switch {
 	case q.Attention && q.Unknown:
@@ -30,13 +30,13 @@ func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 	case q.Relay:
 		p.where = "awaits_relay"
 	case q.Segment < 0 || q.Segment >= max(q.Of, 1):
-		return dedupe.Listing{}, fmt.Errorf("postgres: list: segment %d of %d: count them from 0", q.Segment, q.Of)
+		return store.Listing{}, fmt.Errorf("postgres: list: segment %d of %d: count them from 0", q.Segment, q.Of)
 	default:
 		p.segment, p.of = q.Segment, q.Of
 		p.record = `CASE WHEN state <> 'completed' OR record ? 'outgoing' THEN record - 'result' END`
 	}
 	found, err := s.read(ctx, p)
-	found.Records = slices.DeleteFunc(found.Records, func(rec dedupe.Record) bool { return !q.Finds(rec) })
+	found.Records = slices.DeleteFunc(found.Records, func(rec store.Record) bool { return !q.Finds(rec) })
 	return found, wrap("list", err)
 }
 
@@ -51,7 +51,7 @@ type page struct {
 	damaged     func(id string, err error)
 }
 
-func (s *Store) read(ctx context.Context, p page) (found dedupe.Listing, err error) {
+func (s *Store) read(ctx context.Context, p page) (found store.Listing, err error) {
 	from, to := segmentStart(p.segment, p.of), segmentStart(p.segment+1, p.of)
 	if p.after != "" {
 		if from, err = hex.DecodeString(p.after); err != nil || len(from) != sha256.Size {
@@ -74,13 +74,13 @@ func (s *Store) read(ctx context.Context, p page) (found dedupe.Listing, err err
 		}
 		if rec, err := decode(stored); err == nil {
 			found.Records = append(found.Records, rec)
-		} else if p.damaged != nil && errors.Is(err, dedupe.ErrDamaged) {
+		} else if p.damaged != nil && errors.Is(err, store.ErrDamaged) {
 			p.damaged(hex.EncodeToString(id), err)
 		}
 		return nil
 	})
 	if err != nil {
-		return dedupe.Listing{}, pgtable.Explain(ctx, err)
+		return store.Listing{}, pgtable.Explain(ctx, err)
 	}
 	if found.Read == limit {
 		found.Next = hex.EncodeToString(id)

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
@@ -33,17 +34,17 @@ func TestP3_ClaimOfAnExpiredKeyRacesAtEveryIsolationLevel(t *testing.T) {
 	const reclaim = `UPDATE claimonce_records
 		SET expires_at = NULL, record = record - 'expires_at' || '{"revision":"2"}'`
 	for _, level := range []string{"read committed", "repeatable read", "serializable"} {
-		for rival, want := range map[string]error{`DELETE FROM claimonce_records`: nil, reclaim: dedupe.ErrConflict} {
+		for rival, want := range map[string]error{`DELETE FROM claimonce_records`: nil, reclaim: store.ErrConflict} {
 			b := newBank(t, func(cfg *pgxpool.Config) {
 				cfg.ConnConfig.RuntimeParams["default_transaction_isolation"] = level
 			})
-			b.put(t, dedupe.Record{Key: key, State: dedupe.StateCompleted, ExpiresAt: time.Now().AddDate(0, 0, -1)})
+			b.put(t, store.Record{Key: key, State: store.StateCompleted, ExpiresAt: time.Now().AddDate(0, 0, -1)})
 			b.rival(t, rival)
 			if deleted, err := b.store.Sweep(t.Context()); deleted != 0 || err != nil {
 				t.Errorf("%s: got %d deleted and error %v, want the locked row skipped", level, deleted, err)
 			}
-			claim := dedupe.Record{Schema: dedupe.SchemaVersion, Key: key, State: dedupe.StateInProgress, Revision: "3"}
-			_, err := b.store.Swap(t.Context(), key, dedupe.AbsentAt(time.Now()), claim)
+			claim := store.Record{Schema: store.SchemaVersion, Key: key, State: store.StateInProgress, Revision: "3"}
+			_, err := b.store.Swap(t.Context(), key, store.AbsentAt(time.Now()), claim)
 			wantErr(t, err, want)
 		}
 	}
@@ -59,6 +60,6 @@ func TestP2_SerializableHandlerIsRetriedAfterARenewal(t *testing.T) {
 			return 0, cmp.Or(err, renewErr)
 		})
 	})
-	wantErr(t, err, dedupe.ErrAborted)
+	wantErr(t, err, store.ErrAborted)
 	b.wantEntries(t, 0)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
@@ -31,7 +32,9 @@ type bank struct {
 
 const insertEntry = `INSERT INTO entries (key) VALUES ($1) RETURNING id`
 
-var key = dedupe.Key{Tenant: "acme", Operation: "book", ID: "entry-1"}
+var key = store.Key{Tenant: "acme", Operation: "book", ID: "entry-1"}
+
+var transactional = dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true, AttemptBound: 100}
 
 func newBank(t *testing.T, edits ...func(*pgxpool.Config)) bank {
 	t.Helper()
@@ -41,18 +44,16 @@ func newBank(t *testing.T, edits ...func(*pgxpool.Config)) bank {
 func bankOn(t *testing.T, pool *pgxpool.Pool) bank {
 	t.Helper()
 	pgtest.Exec(t, pool, postgres.Schema+`CREATE TABLE entries (id bigserial PRIMARY KEY, key text NOT NULL)`)
-	store, err := postgres.Open(t.Context(), pool)
+	records, err := postgres.Open(t.Context(), pool)
 	wantErr(t, err, nil)
-	ledger, err := dedupe.NewLedger(store, dedupe.Config{
-		OnAbandoned: dedupe.Rerun, Transactional: true, AttemptBound: 100,
-	})
+	ledger, err := dedupe.NewLedger(records, transactional)
 	wantErr(t, err, nil)
-	return bank{pool, store, ledger}
+	return bank{pool, records, ledger}
 }
 
 type handler = func(context.Context, *dedupe.Operation) (int64, error)
 
-func (b bank) do(t *testing.T, key dedupe.Key, h handler) (int64, error) {
+func (b bank) do(t *testing.T, key store.Key, h handler) (int64, error) {
 	reply, err := dedupe.Do(t.Context(), b.ledger, key, []byte(`{}`), h)
 	return reply.Value, err
 }
@@ -81,7 +82,7 @@ func (b bank) bookEach(t *testing.T, n int, h handler, again func(error) bool) {
 	}
 }
 
-func numbered(i int) dedupe.Key { return dedupe.Key{Operation: "book", ID: strconv.Itoa(i)} }
+func numbered(i int) store.Key { return store.Key{Operation: "book", ID: strconv.Itoa(i)} }
 
 func (b bank) wantEntries(t *testing.T, want int) {
 	t.Helper()
@@ -90,10 +91,10 @@ func (b bank) wantEntries(t *testing.T, want int) {
 	}
 }
 
-func (b bank) put(t *testing.T, rec dedupe.Record) {
+func (b bank) put(t *testing.T, rec store.Record) {
 	t.Helper()
-	rec.Schema, rec.Revision = cmp.Or(rec.Schema, dedupe.SchemaVersion), "1"
-	_, err := b.store.Swap(t.Context(), rec.Key, dedupe.AbsentAt(time.Now()), rec)
+	rec.Schema, rec.Revision = cmp.Or(rec.Schema, store.SchemaVersion), "1"
+	_, err := b.store.Swap(t.Context(), rec.Key, store.AbsentAt(time.Now()), rec)
 	wantErr(t, err, nil)
 }
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -34,7 +34,7 @@ func TestP1_EachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
 
 func TestP1_StoreKeepsTheContractBehindPgBouncer(t *testing.T) {
 	b := bankOn(t, pgtest.Connect(t, pgtest.BouncerURL(t)))
-	storetest.Run(t, storetest.Rig{Open: func() (dedupe.Store, error) { return b.store, nil }})
+	storetest.Run(t, storetest.Rig{Open: func() (store.Store, error) { return b.store, nil }})
 }
 
 func TestP2_LostCommitsBehindPgBouncer(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 // stdlib.OpenDBFromPool of pgx does. It costs one more round trip than Tx.
 //
 // OnRejected needs the error codes of pgx, lib/pq or bun's pgdriver. With another driver, every failed commit is
-// [dedupe.ErrAborted].
+// [store.ErrAborted].
 func SQLTx[R any](ctx context.Context, op *dedupe.Operation, db *sql.DB, f func(tx *sql.Tx) (R, error)) (R, error) {
 	var lock string
 	begin := func(ctx context.Context, s *Store) (_ sqlTx, err error) {

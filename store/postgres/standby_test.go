@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 	"github.com/claimonce/claimonce/store/storetest"
@@ -109,7 +110,7 @@ func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
 		t.Parallel()
 		pair := pgtest.NewPair(t)
 		first := bankOn(t, pgtest.Connect(t, pair.Primary))
-		b := process(t, first.pool, first.ledger.Config())
+		b := process(t, first.pool, transactional)
 		stop := pair.Repeat(pgtest.Cancel)
 		ctx, leave := context.WithCancel(t.Context())
 		defer leave()
@@ -137,7 +138,7 @@ func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
 // After a restart, the primary shows the commits that were still waiting.
 func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
 	t.Parallel()
-	pair, sent, message := pgtest.NewPair(t), 0, dedupe.Outgoing{To: "entries"}
+	pair, sent, message := pgtest.NewPair(t), 0, store.Outgoing{To: "entries"}
 	b := process(t, bankOn(t, pgtest.Connect(t, pair.Primary)).pool, dedupe.Config{
 		OnAbandoned: dedupe.Rerun,
 		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { sent++; return nil })),
@@ -213,9 +214,9 @@ func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
 func TestStoreKeepsTheContractWithAStandby(t *testing.T) {
 	pair := pgtest.NewPair(t)
 	b := bankOn(t, pgtest.Connect(t, pair.Primary))
-	storetest.Run(t, storetest.Rig{Open: func() (dedupe.Store, error) { return b.store, nil }})
+	storetest.Run(t, storetest.Rig{Open: func() (store.Store, error) { return b.store, nil }})
 
-	b.put(t, dedupe.Record{Key: key, State: dedupe.StateCompleted})
+	b.put(t, store.Record{Key: key, State: store.StateCompleted})
 	for _, address := range []string{pair.Primary, pair.Standby} {
 		reader := pgtest.Connect(t, address+"&role=pg_read_all_data&default_transaction_read_only=on")
 		_, err := postgres.New(reader).Load(t.Context(), key)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/skew"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
@@ -26,7 +26,7 @@ func CreateTable(ctx context.Context, pool *pgxpool.Pool) (created bool, err err
 	return created, wrap("create the table", err)
 }
 
-// A Store is a [dedupe.Store] in PostgreSQL. It is safe for concurrent use. Make only one for each pool.
+// A Store is a [store.Store] in PostgreSQL. It is safe for concurrent use. Make only one for each pool.
 type Store struct {
 	pool  *pgxpool.Pool
 	table *pgtable.Table
@@ -64,7 +64,7 @@ SELECT coalesce(string_agg(advice, '; '), '') FROM (VALUES
 ) AS checks (wrong, advice) WHERE wrong`
 
 // Check verifies that the table exists and can be written durably. Otherwise the error wraps
-// [dedupe.ErrSetup] and says what to do.
+// [store.ErrSetup] and says what to do.
 func (s *Store) Check(ctx context.Context) error {
 	var problems string
 	name, err := s.table.FullName(ctx)
@@ -72,12 +72,12 @@ func (s *Store) Check(ctx context.Context) error {
 		err = pgtable.Query(ctx, s.pool, selectProblems, []any{name}, &problems)
 	}
 	if problems != "" {
-		err = fmt.Errorf("%w: %s", dedupe.ErrSetup, problems)
+		err = fmt.Errorf("%w: %s", store.ErrSetup, problems)
 	}
 	return wrap("check", err)
 }
 
-// ClockSkew implements [dedupe.SkewMeter].
+// ClockSkew implements [store.SkewMeter].
 func (s *Store) ClockSkew() (time.Duration, bool) { return s.clock.Ahead() }
 
 func wrap(what string, err error) error {

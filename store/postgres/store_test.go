@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
@@ -43,7 +43,7 @@ func TestOpenSaysWhatToFix(t *testing.T) {
 		b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 		pgtest.Exec(t, b.pool, mistake)
 		_, err := postgres.Open(t.Context(), b.pool)
-		if !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(err.Error(), advice) {
+		if !errors.Is(err, store.ErrSetup) || !strings.Contains(err.Error(), advice) {
 			t.Errorf("%s: got %v, want ErrSetup with %q", mistake, err, advice)
 		}
 	}
@@ -55,11 +55,11 @@ func TestP1_StoredFormIsReadableAndStable(t *testing.T) {
 	stored, err := os.ReadFile("testdata/record.json")
 	wantErr(t, err, nil)
 	b := newBank(t)
-	b.put(t, dedupe.Record{Key: key, State: dedupe.StateReleased})
+	b.put(t, store.Record{Key: key, State: store.StateReleased})
 	pgtest.Exec(t, b.pool, `UPDATE claimonce_records SET record = $1`, stored)
 	rec, err := b.store.Load(t.Context(), key)
 	wantErr(t, err, nil)
-	_, err = b.store.Swap(t.Context(), key, dedupe.AtRevision(rec.Revision), rec)
+	_, err = b.store.Swap(t.Context(), key, store.AtRevision(rec.Revision), rec)
 	wantErr(t, err, nil)
 
 	got := pgtest.Value[string](t, b.pool, `SELECT concat_ws(' ', left(encode(id, 'hex'), 16), tenant, operation, key,
@@ -85,10 +85,10 @@ func TestDamagedRecordNeverLooksAbsent(t *testing.T) {
 		`record || '{"attempt":"secret"}'`, `record || '{"marks":[1]}'`, `record || '{"expires_at":{}}'`,
 		`record || '{"reason":"base64:secret!"}'`, `record || '{"result":{"headers":{"secret":1}}}'`,
 	} {
-		b.put(t, dedupe.Record{Key: key, State: dedupe.StateCompleted})
+		b.put(t, store.Record{Key: key, State: store.StateCompleted})
 		pgtest.Exec(t, b.pool, `UPDATE claimonce_records SET record = `+damage)
 		_, err := b.store.Load(t.Context(), key)
-		if !errors.Is(err, dedupe.ErrDamaged) || strings.Contains(err.Error(), "secret") {
+		if !errors.Is(err, store.ErrDamaged) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: got %v, want ErrDamaged without the value", damage, err)
 		}
 		pgtest.Exec(t, b.pool, `DELETE FROM claimonce_records`)

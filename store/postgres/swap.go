@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
@@ -37,21 +37,21 @@ const (
 // An answer is the result of one of these statements.
 type answer struct {
 	written bool
-	record  dedupe.Record // the stored record, or the written one after a swap
-	server  string        // for pgtable.Table.Confirm; "" if the answer needs no confirmation
+	record  store.Record // the stored record, or the written one after a swap
+	server  string       // for pgtable.Table.Confirm; "" if the answer needs no confirmation
 }
 
-// Load implements [dedupe.Store].
-func (s *Store) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+// Load implements [store.Store].
+func (s *Store) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	a, err := s.run(ctx, s.pool, selectRecord, idOf(key))
 	rec, err := s.durable(ctx, a, err)
 	return rec, wrap("load", err)
 }
 
-// Swap implements [dedupe.Store].
+// Swap implements [store.Store].
 func (s *Store) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	a, err := s.swap(ctx, s.pool, key, expect, next)
 	current, err := s.durable(ctx, a, err)
 	return current, wrap("swap", err)
@@ -59,10 +59,10 @@ func (s *Store) Swap(
 
 // durable returns the answer's record and err once the record would survive a failover. Every record that callers act
 // on must pass here: they would otherwise pay, ack or send because of a write that only the primary has.
-func (s *Store) durable(ctx context.Context, a answer, err error) (dedupe.Record, error) {
-	if a.record.State != dedupe.StateAbsent {
+func (s *Store) durable(ctx context.Context, a answer, err error) (store.Record, error) {
+	if a.record.State != store.StateAbsent {
 		if err := s.table.Confirm(ctx, a.server); err != nil {
-			return dedupe.Record{}, err
+			return store.Record{}, err
 		}
 	}
 	return a.record, err
@@ -71,10 +71,10 @@ func (s *Store) durable(ctx context.Context, a answer, err error) (dedupe.Record
 // onlyStale reports whether a write met an earlier renewal or mark of its own attempt. Such a conflict needs no
 // confirmation: it proves no success, and the owner answers it with another write. If the conflict waited for the
 // standby, the owner could not learn the revision, and so could not write its outcome during an outage.
-func onlyStale(stored, next dedupe.Record) bool {
+func onlyStale(stored, next store.Record) bool {
 	// A claim must wait, because a claim that meets its own token lets the handler run.
-	claims := next.State == dedupe.StateInProgress && len(next.Marks) == 0 && next.OwnerWroteAt.Equal(next.ClaimedAt)
-	return !claims && stored.State == dedupe.StateInProgress &&
+	claims := next.State == store.StateInProgress && len(next.Marks) == 0 && next.OwnerWroteAt.Equal(next.ClaimedAt)
+	return !claims && stored.State == store.StateInProgress &&
 		stored.Owner == next.Owner && stored.Revision != next.Revision
 }
 
@@ -82,7 +82,7 @@ func onlyStale(stored, next dedupe.Record) bool {
 const maxWrites = 100
 
 func (s *Store) swap(
-	ctx context.Context, db pgtable.Querier, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
+	ctx context.Context, db pgtable.Querier, key store.Key, expect store.Expect, next store.Record,
 ) (answer, error) {
 	if key != next.Key {
 		return answer{}, errors.New("the record has another key")
@@ -93,7 +93,7 @@ func (s *Store) swap(
 	}
 	revision, _ := expect.Revision()
 	for range maxWrites {
-		statement, more := updateRecord, []any{pgtable.Escape(revision), dedupe.SchemaVersion}
+		statement, more := updateRecord, []any{pgtable.Escape(revision), store.SchemaVersion}
 		if revision == "" {
 			statement, more = insertRecord, []any{sweepAfter(next)}
 		}
@@ -108,7 +108,7 @@ func (s *Store) swap(
 			if onlyStale(a.record, next) {
 				a.server = ""
 			}
-			return a, dedupe.ErrConflict
+			return a, store.ErrConflict
 		}
 		// The record has expired, or the statement lost a race and its snapshot does not show the winner yet.
 		// See https://www.postgresql.org/docs/current/transaction-iso.html#XACT-READ-COMMITTED

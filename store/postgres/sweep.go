@@ -6,13 +6,13 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
 // sweepAfter estimates at the claim when a record will have expired. The column is indexed, so workers never update it.
 // Their updates then touch no index: https://www.postgresql.org/docs/current/storage-hot.html
-func sweepAfter(rec dedupe.Record) time.Time {
+func sweepAfter(rec store.Record) time.Time {
 	return cmp.Or(rec.ExpiresAt, rec.ClaimedAt.Add(rec.Window).Add(time.Hour))
 }
 
@@ -35,7 +35,7 @@ SELECT count(*), count(*) FILTER (WHERE expired) FROM due`
 //
 // Sweeping only frees space: an expired record counts as absent anyway.
 func (s *Store) Sweep(ctx context.Context) (deleted int, err error) {
-	deleted, err = s.table.Sweep(ctx, sweepBatch, dedupe.SchemaVersion)
+	deleted, err = s.table.Sweep(ctx, sweepBatch, store.SchemaVersion)
 	return deleted, wrap("sweep", err)
 }
 

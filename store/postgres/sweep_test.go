@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
@@ -19,14 +20,14 @@ func TestP3_SweepDeletesOnlyExpiredRecords(t *testing.T) {
 	t.Parallel()
 	b, now := newBank(t), time.Now()
 	old := now.AddDate(0, 0, -30)
-	for id, rec := range map[string]dedupe.Record{
-		"expired":      {State: dedupe.StateCompleted, ExpiresAt: old},
-		"just expired": {State: dedupe.StateCompleted, ExpiresAt: now},
-		"later":        {State: dedupe.StateCompleted, ExpiresAt: now.AddDate(0, 0, 1)},
-		"newer":        {State: dedupe.StateCompleted, ExpiresAt: old, Schema: dedupe.SchemaVersion + 1},
-		"unknown":      {State: dedupe.StateUnknown},
+	for id, rec := range map[string]store.Record{
+		"expired":      {State: store.StateCompleted, ExpiresAt: old},
+		"just expired": {State: store.StateCompleted, ExpiresAt: now},
+		"later":        {State: store.StateCompleted, ExpiresAt: now.AddDate(0, 0, 1)},
+		"newer":        {State: store.StateCompleted, ExpiresAt: old, Schema: store.SchemaVersion + 1},
+		"unknown":      {State: store.StateUnknown},
 	} {
-		rec.Key = dedupe.Key{Operation: "book", ID: id}
+		rec.Key = store.Key{Operation: "book", ID: id}
 		b.put(t, rec)
 	}
 	pgtest.Exec(t, b.pool, `UPDATE claimonce_records SET sweep_after = $1`, old)
@@ -48,7 +49,7 @@ func TestP3_SweepDeletesOnlyExpiredRecords(t *testing.T) {
 func TestP3_SweeperFindsARecordByItsClaim(t *testing.T) {
 	t.Parallel()
 	b, old := newBank(t), time.Now().AddDate(0, 0, -30)
-	b.put(t, dedupe.Record{Key: key, State: dedupe.StateInProgress, ClaimedAt: old, Window: time.Hour})
+	b.put(t, store.Record{Key: key, State: store.StateInProgress, ClaimedAt: old, Window: time.Hour})
 	pgtest.Exec(t, b.pool, `UPDATE claimonce_records SET expires_at = $1`, old.Add(time.Hour))
 	go b.store.RunSweeper(t.Context(), nil)
 	for pgtest.Value[bool](t, b.pool, `SELECT EXISTS (TABLE claimonce_records)`) {

@@ -8,13 +8,15 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Tx runs f in a transaction that is committed after the handler has returned, together with the operation's result and
 // outgoing messages. If f or the handler fails or panics, or another worker has taken over, it is rolled back.
 // Call Tx once, as the handler's last step. f must not keep the transaction. If f ends it, the outcome is unknown.
 //
-// If these writes are the handler's only effect, set [dedupe.Config].Transactional. Mode [dedupe.Rerun] is then
+// If these writes are the handler's only effect, set [dedupe.Config].Transactional. Mode [store.Rerun] is then
 // exactly once, whatever the timing.
 //
 // The transaction is READ COMMITTED and takes a connection of the store's pool. Tx waits while all connections but one
@@ -22,10 +24,10 @@ import (
 // It adds three round trips to f's own.
 //
 // If the answer to COMMIT is lost, the store reads the record to learn the outcome. A failed commit counts as the
-// handler's error and wraps [dedupe.ErrRejected]. [dedupe.Operation.OnRejected] sees it if a deferred constraint or
-// trigger was the cause (SQLSTATE class 22, 23 or P0). Any other cause is [dedupe.ErrAborted].
+// handler's error and wraps [store.ErrRejected]. [dedupe.Operation.OnRejected] sees it if a deferred constraint or
+// trigger was the cause (SQLSTATE class 22, 23 or P0). Any other cause is [store.ErrAborted].
 //
-// Tx returns f's error unchanged. It fails with [dedupe.ErrSetup] unless the ledger's store is or embeds a [*Store].
+// Tx returns f's error unchanged. It fails with [store.ErrSetup] unless the ledger's store is or embeds a [*Store].
 func Tx[R any](ctx context.Context, op *dedupe.Operation, f func(tx pgx.Tx) (R, error)) (R, error) {
 	begin := func(ctx context.Context, s *Store) (pgx.Tx, error) {
 		return s.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
@@ -56,7 +58,7 @@ var errUnfinished = errors.New("the handler returned before its call of Tx did")
 func join[T transaction, R any](
 	ctx context.Context, op *dedupe.Operation, begin func(context.Context, *Store) (T, error), f func(T) (R, error),
 ) (result R, err error) {
-	s, err := storeOf(op.Ledger())
+	s, err := storeOf((*engine.Operation)(op).Ledger())
 	if err != nil {
 		return result, err
 	}
@@ -86,20 +88,20 @@ func join[T transaction, R any](
 }
 
 // replace changes the operation's transaction from old to next.
-func replace(op *dedupe.Operation, old, next dedupe.Transaction) error {
-	return op.CompleteWith(func(_ dedupe.Store, current dedupe.Transaction) (dedupe.Transaction, error) {
+func replace(op *dedupe.Operation, old, next store.Transaction) error {
+	return op.CompleteWith(func(_ store.Store, current store.Transaction) (store.Transaction, error) {
 		if current != old {
-			return nil, fmt.Errorf("%w: the operation already has a transaction: put all writes in it", dedupe.ErrSetup)
+			return nil, fmt.Errorf("%w: the operation already has a transaction: put all writes in it", store.ErrSetup)
 		}
 		return next, nil
 	})
 }
 
-func storeOf(l *dedupe.Ledger) (*Store, error) {
+func storeOf(l *engine.Ledger) (*Store, error) {
 	if s, ok := l.Store().(interface{ self() *Store }); ok {
 		return s.self(), nil
 	}
-	return nil, fmt.Errorf("postgres: %w: the store is a %T: use a *postgres.Store", dedupe.ErrSetup, l.Store())
+	return nil, fmt.Errorf("postgres: %w: the store is a %T: use a *postgres.Store", store.ErrSetup, l.Store())
 }
 
 // self lets storeOf see through a wrapper that embeds the store.

@@ -16,6 +16,8 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
@@ -116,7 +118,7 @@ func TestNestedTxIsRefusedBeforeItBegins(t *testing.T) {
 	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		return postgres.Tx(ctx, op, func(pgx.Tx) (int64, error) { return inner(ctx, op) })
 	})
-	wantErr(t, err, dedupe.ErrSetup)
+	wantErr(t, err, store.ErrSetup)
 }
 
 func TestP2_HandlerThatReturnsBeforeItsTxIsNotCompleted(t *testing.T) {
@@ -127,7 +129,7 @@ func TestP2_HandlerThatReturnsBeforeItsTxIsNotCompleted(t *testing.T) {
 		go func() { _, _ = slow(ctx, op) }()
 		return 0, <-inside
 	})
-	wantErr(t, err, dedupe.ErrRejected)
+	wantErr(t, err, store.ErrRejected)
 }
 
 func TestTxRefusesWhatCannotWork(t *testing.T) {
@@ -138,15 +140,14 @@ func TestTxRefusesWhatCannotWork(t *testing.T) {
 		_, _ = book(ctx, op)
 		return book(ctx, op)
 	})
-	wantErr(t, err, dedupe.ErrSetup)
+	wantErr(t, err, store.ErrSetup)
 
 	_, err = newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 }).do(t, key, book)
-	wantErr(t, err, dedupe.ErrSetup)
+	wantErr(t, err, store.ErrSetup)
 
-	b.ledger, err = dedupe.NewLedger(memory.New(), b.ledger.Config())
-	wantErr(t, err, nil)
+	b.ledger = ledgertest.Twin(t, b.ledger, memory.New())
 	_, err = b.do(t, key, book)
-	wantErr(t, err, dedupe.ErrSetup)
+	wantErr(t, err, store.ErrSetup)
 	b.wantEntries(t, 0)
 }
 
@@ -156,7 +157,7 @@ func TestWorksWithoutPreparedStatements(t *testing.T) {
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		b := newBank(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.DefaultQueryExecMode = mode })
 		_, doErr := b.do(t, key, bookWithPgx(b, succeed))
-		_, listErr := b.store.List(t.Context(), dedupe.Query{Attention: true})
+		_, listErr := b.store.List(t.Context(), store.Query{Attention: true})
 		_, sweepErr := b.store.Sweep(t.Context())
 		wantErr(t, errors.Join(doErr, listErr, sweepErr), nil)
 		b.wantEntries(t, 1)

@@ -7,8 +7,8 @@ import (
 
 	"github.com/aws/smithy-go"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/store"
 )
 
 func (s *Store) call(ctx context.Context, do func(context.Context) error) error {
@@ -38,20 +38,20 @@ func explained(err error) error {
 		return fmt.Errorf("%w: %w", results.ErrNoBlob, err)
 	case "NoSuchBucket":
 		return fmt.Errorf("%w: there is no such bucket: check the name and the region, or make it: %w",
-			dedupe.ErrSetup, err)
+			store.ErrSetup, err)
 	case "PermanentRedirect", "AuthorizationHeaderMalformed":
-		return fmt.Errorf("%w: the bucket is in another region: set AWS_REGION to that one: %w", dedupe.ErrSetup, err)
+		return fmt.Errorf("%w: the bucket is in another region: set AWS_REGION to that one: %w", store.ErrSetup, err)
 	case "AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken":
 		return fmt.Errorf("%w: the credentials are not accepted, "+
 			"or lack a permission (a store needs s3:PutObject and s3:GetObject on the objects, "+
 			"and s3:ListBucket on the bucket, without which S3 hides that an object is missing), "+
-			"or Config.Owner does not own the bucket: %w", dedupe.ErrSetup, err)
+			"or Config.Owner does not own the bucket: %w", store.ErrSetup, err)
 	case "InvalidObjectState":
 		return fmt.Errorf("%w: the object was moved to an archive, "+
 			"by a life-cycle rule or an archive tier of Intelligent-Tiering: restore it with "+
-			"aws s3api restore-object, and change the rule, which Check names: %w", dedupe.ErrSetup, err)
+			"aws s3api restore-object, and change the rule, which Check names: %w", store.ErrSetup, err)
 	case "EntityTooLarge":
-		return fmt.Errorf("%w: %w", dedupe.ErrTooLarge, err)
+		return fmt.Errorf("%w: %w", store.ErrTooLarge, err)
 	}
 	return err
 }

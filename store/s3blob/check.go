@@ -12,13 +12,13 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/aws/smithy-go"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Check verifies the bucket's life-cycle rules and lists all problems in one error. It makes one call, which needs
 // s3:GetLifecycleConfiguration.
 //
-// The error wraps [dedupe.ErrSetup] if blobs would be deleted too early or moved to an unreadable archive. It wraps
+// The error wraps [store.ErrSetup] if blobs would be deleted too early or moved to an unreadable archive. It wraps
 // [ErrNeverDeleted] if the only problem is that expired blobs stay; results are safe then. Check does not cover the
 // archive tiers of S3 Intelligent-Tiering, which are a separate bucket setting.
 func (s *Store) Check(ctx context.Context) error {
@@ -61,7 +61,7 @@ func (s *Store) judge(rules []types.LifecycleRule) error {
 	}
 	switch {
 	case len(problems) > 0:
-		return fmt.Errorf("%w: it cannot be used as it is:\n\t%s", dedupe.ErrSetup, strings.Join(problems, "\n\t"))
+		return fmt.Errorf("%w: it cannot be used as it is:\n\t%s", store.ErrSetup, strings.Join(problems, "\n\t"))
 	case !deletes:
 		return fmt.Errorf("%w: set one with the prefix %s and Expiration of %d days, "+
 			"as the documentation of s3blob shows", ErrNeverDeleted, s.expiring(), s.days())

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/s3blob"
 )
 
@@ -40,7 +40,7 @@ func moves(prefix, class, when string) string {
 func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 	t.Parallel()
 	good := rule(under("blobs/expires/"), days(17))
-	fine, tooEarly, never := error(nil), dedupe.ErrSetup, s3blob.ErrNeverDeleted
+	fine, tooEarly, never := error(nil), store.ErrSetup, s3blob.ErrNeverDeleted
 	const tagged = "<Filter><And><Prefix>blobs/expires/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag></And></Filter>"
 	for name, c := range map[string]struct {
 		rules []string
@@ -113,7 +113,7 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 			if !errors.Is(err, c.want) { // of nil, nothing else than nil is it
 				t.Errorf("got %v, want %v", err, c.want)
 			}
-			if errors.Is(c.want, never) && errors.Is(err, dedupe.ErrSetup) {
+			if errors.Is(c.want, never) && errors.Is(err, store.ErrSetup) {
 				t.Errorf("got %v, want it to be no reason not to start", err)
 			}
 		})

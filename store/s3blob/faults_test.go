@@ -17,8 +17,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/s3blob"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -155,10 +155,10 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 		status int
 		want   error
 	}{
-		"NoSuchBucket": {404, dedupe.ErrSetup}, "AccessDenied": {403, dedupe.ErrSetup},
+		"NoSuchBucket": {404, store.ErrSetup}, "AccessDenied": {403, store.ErrSetup},
 		"NoSuchKey":          {404, results.ErrNoBlob},
-		"InvalidAccessKeyId": {403, dedupe.ErrSetup}, "EntityTooLarge": {400, dedupe.ErrTooLarge},
-		"InvalidObjectState": {403, dedupe.ErrSetup},
+		"InvalidAccessKeyId": {403, store.ErrSetup}, "EntityTooLarge": {400, store.ErrTooLarge},
+		"InvalidObjectState": {403, store.ErrSetup},
 	} {
 		t.Run(code, func(t *testing.T) {
 			t.Parallel()

@@ -14,8 +14,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/s3blob"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -56,7 +56,7 @@ func TestIntegrationCheckReadsTheRulesOfTheBucket(t *testing.T) {
 	if err := s.Check(t.Context()); !errors.Is(err, s3blob.ErrNeverDeleted) {
 		t.Errorf("without a rule: got %v, want ErrNeverDeleted", err)
 	}
-	for days, want := range map[int32]error{16: dedupe.ErrSetup, 17: nil} {
+	for days, want := range map[int32]error{16: store.ErrSetup, 17: nil} {
 		_, err := client.PutBucketLifecycleConfiguration(t.Context(), &s3.PutBucketLifecycleConfigurationInput{
 			Bucket: &name,
 			LifecycleConfiguration: &types.BucketLifecycleConfiguration{Rules: []types.LifecycleRule{{
@@ -82,7 +82,7 @@ func TestIntegrationABucketThatIsNotThereIsSetup(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = s.Get(t.Context(), "aa/"+strings.Repeat("a", 64))
-	if !errors.Is(err, dedupe.ErrSetup) || errors.Is(err, results.ErrNoBlob) {
+	if !errors.Is(err, store.ErrSetup) || errors.Is(err, results.ErrNoBlob) {
 		t.Errorf("got %v, want ErrSetup", err)
 	}
 }

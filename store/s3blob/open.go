@@ -8,9 +8,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Open opens a bucket using the SDK's usual environment (profile, region, AWS_ENDPOINT_URL and so on). opts change how
@@ -21,7 +21,7 @@ import (
 func Open(ctx context.Context, bucket string, cfg Config, opts ...func(*config.LoadOptions) error) (*Store, error) {
 	env, emulated, err := awsenv.Load(ctx, "S3", opts...)
 	if err != nil && ctx.Err() == nil {
-		err = fmt.Errorf("%w: %w", dedupe.ErrSetup, err)
+		err = fmt.Errorf("%w: %w", store.ErrSetup, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("s3blob: open bucket %s: %w", bucket, err)

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/s3blob"
 )
 
@@ -91,7 +91,7 @@ func TestOpenSaysWhatIsMissing(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
 			s, err := s3blob.Open(ctx, "results", s3blob.Config{})
-			if s != nil || err == nil || errors.Is(err, dedupe.ErrSetup) != c.setup ||
+			if s != nil || err == nil || errors.Is(err, store.ErrSetup) != c.setup ||
 				!strings.Contains(err.Error(), c.says) {
 				t.Errorf("got %v, want an error that speaks of %q, of the set-up: %t", err, c.says, c.setup)
 			}

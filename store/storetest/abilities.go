@@ -3,12 +3,12 @@ package storetest
 import (
 	"reflect"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // ability returns the store as the optional interface T, if it implements it. A method with the right name but the
 // wrong signature is a failure, because callers would silently ignore it.
-func ability[T any](p *probe, s dedupe.Store) (able T, ok bool) {
+func ability[T any](p *probe, s store.Store) (able T, ok bool) {
 	if able, ok = s.(T); ok {
 		return able, true
 	}

@@ -5,7 +5,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // parts are bodies that are kept apart.
@@ -22,7 +22,7 @@ func (p *parts) set(name string, body []byte) {
 	p.bodies[name] = bytes.Clone(body)
 }
 
-func (p *parts) join(rec dedupe.Record) dedupe.Record {
+func (p *parts) join(rec store.Record) store.Record {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if body, ok := p.bodies[rec.Owner]; ok && rec.Result != nil {
@@ -35,21 +35,21 @@ func (p *parts) join(rec dedupe.Record) dedupe.Record {
 // bare is a store of references: it copies nothing but what it is told to.
 type bare struct {
 	mu      sync.Mutex
-	records map[string]dedupe.Record
-	id      func(dedupe.Key) string
-	in, out func(dedupe.Record) dedupe.Record // how records are copied
-	yield   func()                            // between test and write, where it is not nil
+	records map[string]store.Record
+	id      func(store.Key) string
+	in, out func(store.Record) store.Record // how records are copied
+	yield   func()                          // between test and write, where it is not nil
 }
 
 func newBare() *bare {
 	return &bare{
-		records: map[string]dedupe.Record{}, id: dedupe.Key.StoreID, in: dedupe.Record.Clone, out: dedupe.Record.Clone,
+		records: map[string]store.Record{}, id: store.Key.StoreID, in: store.Record.Clone, out: store.Record.Clone,
 	}
 }
 
-func (b *bare) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (b *bare) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	if err := ctx.Err(); err != nil {
-		return dedupe.Record{}, err
+		return store.Record{}, err
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -57,16 +57,16 @@ func (b *bare) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) 
 }
 
 func (b *bare) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if err := ctx.Err(); err != nil {
-		return dedupe.Record{}, err
+		return store.Record{}, err
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	stored := b.records[b.id(key)]
 	if !expect.Met(stored) {
-		return b.out(stored), dedupe.ErrConflict
+		return b.out(stored), store.ErrConflict
 	}
 	if b.yield != nil {
 		b.mu.Unlock()
@@ -80,7 +80,7 @@ func (b *bare) Swap(
 
 // bareOf breaks a bare store.
 func bareOf(rule string, change func(*bare)) breakage {
-	return breakage{rules: []string{rule}, make: func() func() (dedupe.Store, error) {
+	return breakage{rules: []string{rule}, make: func() func() (store.Store, error) {
 		b := newBare()
 		change(b)
 		return shared(b)

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A barrier releases workers at the same moment. Closing a channel would wake them one by one, too far apart to hit the
@@ -37,7 +37,7 @@ func (b *barrier) wait() {
 func (p *probe) storm(hs []handle) (stop func()) {
 	rec := completed(newKey(), noon())
 	rec.Result.Body = noise(64 << 10) // copying this under the lock makes others queue up
-	hs[0].swap(dedupe.AbsentAt(noon()), rec)
+	hs[0].swap(store.AbsentAt(noon()), rec)
 	var over atomic.Bool
 	var wg sync.WaitGroup
 	for _, h := range hs {

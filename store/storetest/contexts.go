@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func contextRules() []Rule {
@@ -34,15 +34,15 @@ func endedContext(p *probe) {
 	} {
 		rec := completed(newKey(), noon())
 		p.promptly(what, func() {
-			_, err := h.Swap(c.ctx, rec.Key, dedupe.AbsentAt(noon()), rec)
+			_, err := h.Swap(c.ctx, rec.Key, store.AbsentAt(noon()), rec)
 			p.wantEnded(what+": Swap", err, c.want)
 			_, err = h.Load(c.ctx, rec.Key)
 			p.wantEnded(what+": Load", err, c.want)
 		})
-		h.stored("a swap with "+what, rec.Key, dedupe.Record{})
-		h.swap(dedupe.AbsentAt(noon()), rec)
+		h.stored("a swap with "+what, rec.Key, store.Record{})
+		h.swap(store.AbsentAt(noon()), rec)
 		p.promptly(what, func() {
-			_, err := h.Swap(c.ctx, rec.Key, dedupe.AtRevision(newRevision()), next(rec))
+			_, err := h.Swap(c.ctx, rec.Key, store.AtRevision(newRevision()), next(rec))
 			p.wantEnded(what+": Swap that would be refused", err, c.want)
 		})
 	}
@@ -50,7 +50,7 @@ func endedContext(p *probe) {
 
 // wantEnded checks for a context's error. It must not wrap ErrConflict, or callers would mistake it for an answer.
 func (p *probe) wantEnded(what string, err, want error) {
-	if !errors.Is(err, want) || errors.Is(err, dedupe.ErrConflict) {
+	if !errors.Is(err, want) || errors.Is(err, store.ErrConflict) {
 		p.errorf("%s: got error %v, want one that wraps %q and is not a conflict", what, err, want)
 	}
 }
@@ -77,7 +77,7 @@ func endingContext(p *probe) {
 	const tries = 30
 	for i := range tries {
 		before := claimed(newKey())
-		hs[0].swap(dedupe.AbsentAt(noon()), before)
+		hs[0].swap(store.AbsentAt(noon()), before)
 		after := completed(before.Key, noon())
 		if i%2 == 0 { // a store may handle large results differently
 			after.Result.Body = noise(5000)
@@ -85,15 +85,15 @@ func endingContext(p *probe) {
 		given := after.Clone()
 		ctx, cancel := context.WithCancel(p.ctx)
 		timer := time.AfterFunc(time.Duration(random.IntN(100*(i+1)))*time.Microsecond, cancel)
-		var shown dedupe.Record
+		var shown store.Record
 		var err error
 		p.promptly("a context that ends during Swap", func() {
-			shown, err = hs[0].Swap(ctx, after.Key, dedupe.AtRevision(before.Revision), given)
+			shown, err = hs[0].Swap(ctx, after.Key, store.AtRevision(before.Revision), given)
 		})
 		timer.Stop()
 		cancel()
 		spoil(given)
-		if errors.Is(err, dedupe.ErrConflict) && shown.Revision == after.Revision {
+		if errors.Is(err, store.ErrConflict) && shown.Revision == after.Revision {
 			err = nil // the store retried the call
 		}
 		if err != nil {

@@ -3,7 +3,7 @@ package storetest
 import (
 	"errors"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func copyRules() []Rule {
@@ -19,9 +19,9 @@ func copyRules() []Rule {
 }
 
 // spoil modifies all memory that a record points to.
-func spoil(rec dedupe.Record) {
+func spoil(rec store.Record) {
 	for i := range rec.Marks {
-		rec.Marks[i] = dedupe.Mark{Step: "spoiled"}
+		rec.Marks[i] = store.Mark{Step: "spoiled"}
 	}
 	if rec.Result == nil {
 		return
@@ -34,22 +34,22 @@ func spoil(rec dedupe.Record) {
 }
 
 // shapes are records whose bodies a store may treat in different ways.
-func shapes() map[string]dedupe.Record {
+func shapes() map[string]store.Record {
 	small, large := completed(newKey(), noon()), completed(newKey(), noon())
 	large.Result.Body = noise(5000)
-	return map[string]dedupe.Record{"a small result": small, "a large result": large}
+	return map[string]store.Record{"a small result": small, "a large result": large}
 }
 
 func leavesGiven(p *probe) {
 	h := p.open()
 	for what, want := range shapes() {
 		given := want.Clone()
-		h.swap(dedupe.AbsentAt(noon()), given)
+		h.swap(store.AbsentAt(noon()), given)
 		if d := diff(given, want); d != "" {
 			p.errorf("%s was changed by Swap: %s", what, d)
 		}
 		given = want.Clone()
-		_, _ = h.Swap(p.ctx, given.Key, dedupe.AtRevision(newRevision()), given)
+		_, _ = h.Swap(p.ctx, given.Key, store.AtRevision(newRevision()), given)
 		if d := diff(given, want); d != "" {
 			p.errorf("%s was changed by a Swap that was refused: %s", what, d)
 		}
@@ -60,13 +60,13 @@ func copiesIn(p *probe) {
 	h := p.open()
 	for what, want := range shapes() {
 		given := want.Clone()
-		h.swap(dedupe.AbsentAt(noon()), given)
+		h.swap(store.AbsentAt(noon()), given)
 		spoil(given)
 		h.stored(what+" was changed by its caller after it was written", want.Key, want)
 
 		given = next(want)
 		given.Marks, given.Result = want.Clone().Marks, want.Clone().Result
-		_, _ = h.Swap(p.ctx, given.Key, dedupe.AtRevision(newRevision()), given)
+		_, _ = h.Swap(p.ctx, given.Key, store.AtRevision(newRevision()), given)
 		spoil(given)
 		h.stored(what+" was changed by its caller after another was refused", want.Key, want)
 	}
@@ -76,7 +76,7 @@ func copiesOut(p *probe) {
 	h := p.open()
 	for what, want := range shapes() {
 		given := want.Clone()
-		returned, err := h.Swap(p.ctx, want.Key, dedupe.AbsentAt(noon()), given)
+		returned, err := h.Swap(p.ctx, want.Key, store.AbsentAt(noon()), given)
 		if err != nil {
 			p.fatalf("Swap on absent: got error %q, want success", err)
 		}
@@ -84,13 +84,13 @@ func copiesOut(p *probe) {
 		h.stored(what+" was modified through Swap's result", want.Key, want)
 		spoil(h.load(want.Key))
 		h.stored(what+" was modified through Load's result", want.Key, want)
-		current, err := h.Swap(p.ctx, want.Key, dedupe.AtRevision(newRevision()), next(want))
-		if !errors.Is(err, dedupe.ErrConflict) {
+		current, err := h.Swap(p.ctx, want.Key, store.AtRevision(newRevision()), next(want))
+		if !errors.Is(err, store.ErrConflict) {
 			p.fatalf("Swap at another revision: got error %v, want one that wraps ErrConflict", err)
 		}
 		spoil(current)
 		h.stored(what+" was modified through a conflict's result", want.Key, want)
-		current, _ = h.Swap(p.ctx, want.Key, dedupe.AbsentAt(longAgo()), given.Clone())
+		current, _ = h.Swap(p.ctx, want.Key, store.AbsentAt(longAgo()), given.Clone())
 		spoil(current)
 		h.stored(what+" was modified through a repeated Swap's result", want.Key, want)
 	}

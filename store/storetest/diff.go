@@ -8,19 +8,19 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // diff names the fields in which got differs from want, with both values, or returns "". The comparison is strict: nil
 // differs from empty, and the same instant differs between time zones.
-func diff(got, want dedupe.Record) string {
+func diff(got, want store.Record) string {
 	if reflect.DeepEqual(got, want) {
 		return ""
 	}
-	if want.State == dedupe.StateAbsent && got.State != dedupe.StateAbsent {
+	if want.State == store.StateAbsent && got.State != store.StateAbsent {
 		return fmt.Sprintf("got a record of revision %q in state %v, want none", got.Revision, got.State)
 	}
-	if got.State == dedupe.StateAbsent && want.State != dedupe.StateAbsent {
+	if got.State == store.StateAbsent && want.State != store.StateAbsent {
 		return fmt.Sprintf("got none, want the record of revision %q", want.Revision)
 	}
 	return strings.Join(differences("", reflect.ValueOf(got), reflect.ValueOf(want)), "; ")
@@ -28,7 +28,7 @@ func diff(got, want dedupe.Record) string {
 
 func differences(path string, got, want reflect.Value) []string {
 	switch {
-	case got.Type() == reflect.TypeFor[time.Time]() || got.Type() == reflect.TypeFor[dedupe.Key]():
+	case got.Type() == reflect.TypeFor[time.Time]() || got.Type() == reflect.TypeFor[store.Key]():
 	case got.Kind() == reflect.Struct:
 		var all []string
 		for _, f := range reflect.VisibleFields(got.Type()) {

@@ -1,11 +1,11 @@
-// Package storetest checks that a [dedupe.Store] keeps its contract.
+// Package storetest checks that a [store.Store] keeps its contract.
 //
 // The author of a store writes one test:
 //
 //	func TestStoreKeepsTheContract(t *testing.T) {
 //		table := newTable(t)
 //		storetest.Run(t, storetest.Rig{
-//			Open: func() (dedupe.Store, error) { return mystore.New(table) },
+//			Open: func() (store.Store, error) { return mystore.New(table) },
 //		})
 //	}
 //
@@ -25,7 +25,7 @@
 //     A leak on every call is detected.
 //   - Races that did not happen during the run. All handles are in one process.
 //   - That nothing is deleted before its ExpiresAt, over more time than the run takes.
-//   - [dedupe.SkewMeter] and [dynamo.Transactor]. Listing and scanning are checked if the store has the method List.
+//   - [store.SkewMeter] and [dynamo.Transactor]. Listing and scanning are checked if the store has the method List.
 //     Otherwise their rules are skipped, with the reason. A List with the wrong signature breaks these rules, because
 //     nothing would call it.
 //   - Details of one kind of store, such as indexes, item limits and set-up.

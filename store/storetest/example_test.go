@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -15,7 +15,7 @@ func TestMemoryKeepsTheContract(t *testing.T) {
 	t.Parallel()
 	s := memory.New() // a store on a database would be opened on one fresh table here
 	storetest.Run(t, storetest.Rig{
-		Open: func() (dedupe.Store, error) { return s, nil },
+		Open: func() (store.Store, error) { return s, nil },
 	})
 }
 
@@ -23,7 +23,7 @@ func TestMemoryKeepsTheContract(t *testing.T) {
 func ExampleCheck() {
 	s := memory.New()
 	err := storetest.Check(context.Background(), storetest.Rig{
-		Open: func() (dedupe.Store, error) { return s, nil },
+		Open: func() (store.Store, error) { return s, nil },
 	})
 	for _, f := range storetest.Failures(err) {
 		fmt.Println(f.Rule.Name, "is broken:", f.Rule.Sentence)

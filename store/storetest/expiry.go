@@ -3,7 +3,7 @@ package storetest
 import (
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func expiryRules() []Rule {
@@ -42,8 +42,8 @@ func expiry(p *probe) {
 		// At the second time, the number of seconds since 1970 gains a digit.
 		for _, expires := range []time.Time{noon(), time.Date(2001, 9, 9, 1, 46, 40, 0, time.UTC)} {
 			stored := completed(newKey(), expires)
-			h.swap(dedupe.AbsentAt(expires), stored)
-			rec, expect := next(stored), dedupe.AbsentAt(expires.Add(c.at))
+			h.swap(store.AbsentAt(expires), stored)
+			rec, expect := next(stored), store.AbsentAt(expires.Add(c.at))
 			if !c.expired {
 				h.conflict(what, expect, rec, stored)
 				h.stored(what, rec.Key, stored)
@@ -61,12 +61,12 @@ func expiry(p *probe) {
 
 func noExpiry(p *probe) {
 	h := p.open()
-	for state := dedupe.StateInProgress; state <= dedupe.StateUnknown; state++ {
+	for state := store.StateInProgress; state <= store.StateUnknown; state++ {
 		stored := claimed(newKey())
 		stored.State = state
-		h.swap(dedupe.AbsentAt(noon()), stored)
+		h.swap(store.AbsentAt(noon()), stored)
 		for _, at := range []time.Time{time.Unix(1, 0), noon(), noon().AddDate(1000, 0, 0)} {
-			h.conflict(state.String()+" without expiry", dedupe.AbsentAt(at), next(stored), stored)
+			h.conflict(state.String()+" without expiry", store.AbsentAt(at), next(stored), stored)
 		}
 		h.stored(state.String()+" without expiry", stored.Key, stored)
 	}
@@ -75,12 +75,12 @@ func noExpiry(p *probe) {
 func noClock(p *probe) {
 	h := p.open()
 	past, future := completed(newKey(), longAgo()), completed(newKey(), noon())
-	h.swap(dedupe.AbsentAt(longAgo()), past)
+	h.swap(store.AbsentAt(longAgo()), past)
 	h.conflict("long expired by any clock, but not at the time given",
-		dedupe.AbsentAt(longAgo().Add(-time.Second)), next(past), past)
-	h.swap(dedupe.AbsentAt(noon()), future)
+		store.AbsentAt(longAgo().Add(-time.Second)), next(past), past)
+	h.swap(store.AbsentAt(noon()), future)
 	replaced := next(future)
-	h.swap(dedupe.AbsentAt(noon()), replaced) // expired only at the given time
+	h.swap(store.AbsentAt(noon()), replaced) // expired only at the given time
 	h.stored("expired at the time given", future.Key, replaced)
 }
 
@@ -95,8 +95,8 @@ func expiredIsShown(p *probe) {
 	for i := range tries {
 		q := &probe{ctx: p.ctx, rig: p.rig}
 		stored := completed(newKey(), longAgo())
-		h.swap(dedupe.AbsentAt(longAgo()), stored)
-		handle{h.Store, q}.conflict("of an expired record", dedupe.AtRevision(newRevision()), next(stored), stored)
+		h.swap(store.AbsentAt(longAgo()), stored)
+		handle{h.Store, q}.conflict("of an expired record", store.AtRevision(newRevision()), next(stored), stored)
 		if d := diff(h.load(stored.Key), stored); d != "" {
 			q.errorf("Load of an expired record: %s", d)
 		}

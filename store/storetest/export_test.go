@@ -3,11 +3,11 @@ package storetest
 import (
 	"reflect"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Filled is a record as the rules fill it, with what they found wrong.
-func Filled() (dedupe.Record, []string) {
+func Filled() (store.Record, []string) {
 	p := &probe{}
 	return p.filled("", plain), p.problems()
 }
@@ -26,4 +26,4 @@ func FieldsOf[T any]() []string { return fieldsOf("", reflect.TypeFor[T]()) }
 func Unasked(r Rule, rig Rig) string { return r.unasked(rig) }
 
 // Diff compares two records as the rules do.
-func Diff(got, want dedupe.Record) string { return diff(got, want) }
+func Diff(got, want store.Record) string { return diff(got, want) }

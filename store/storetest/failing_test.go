@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -19,16 +19,16 @@ func TestNoRuleIsKeptByAStoreThatAnswersWithErrorsAlone(t *testing.T) {
 		without []string // rules without such a call
 	}{
 		"loads fail": {func(m *mutant, err error) {
-			m.load = func(context.Context, dedupe.Key) (dedupe.Record, error) { return dedupe.Record{}, err }
+			m.load = func(context.Context, store.Key) (store.Record, error) { return store.Record{}, err }
 		}, []string{"refusal shows what is stored", "leaves what it is given"}},
 		"swaps fail": {func(m *mutant, err error) {
-			m.swap = func(context.Context, dedupe.Key, dedupe.Expect, dedupe.Record) (dedupe.Record, error) {
-				return dedupe.Record{}, err
+			m.swap = func(context.Context, store.Key, store.Expect, store.Record) (store.Record, error) {
+				return store.Record{}, err
 			}
 		}, []string{"absent"}},
 	} {
 		for _, failure := range []error{
-			errors.New("connection reset"), context.Canceled, dedupe.ErrNewerSchema, dedupe.ErrMalformedKey,
+			errors.New("connection reset"), context.Canceled, store.ErrNewerSchema, store.ErrMalformedKey,
 		} {
 			t.Run(name+": "+failure.Error(), func(t *testing.T) {
 				t.Parallel()

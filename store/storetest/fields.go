@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func fieldRules() []Rule {
@@ -22,13 +22,13 @@ func fieldRules() []Rule {
 }
 
 // trip writes a record and reads it back through another handle, both with Load and from a conflict.
-func (p *probe) trip(what string, hs []handle, rec dedupe.Record) {
-	if current, err := hs[0].Swap(p.ctx, rec.Key, dedupe.AbsentAt(noon()), rec); err != nil {
+func (p *probe) trip(what string, hs []handle, rec store.Record) {
+	if current, err := hs[0].Swap(p.ctx, rec.Key, store.AbsentAt(noon()), rec); err != nil {
 		p.errorf("%s: Swap on absent: got error %v and revision %q, want success", what, err, current.Revision)
 		return
 	}
 	hs[1].stored(what, rec.Key, rec)
-	hs[1].conflict(what, dedupe.AtRevision(newRevision()), next(rec), rec)
+	hs[1].conflict(what, store.AtRevision(newRevision()), next(rec), rec)
 }
 
 func plain(n int) string { return fmt.Sprint("text ", n) }
@@ -36,26 +36,26 @@ func plain(n int) string { return fmt.Sprint("text ", n) }
 func fields(p *probe) {
 	hs := p.handles(2)
 	p.trip("all fields are set", hs, p.filled("", plain))
-	for _, path := range fieldsOf("", reflect.TypeFor[dedupe.Record]()) {
+	for _, path := range fieldsOf("", reflect.TypeFor[store.Record]()) {
 		p.trip("only "+path+" is set", hs, p.filled(path, plain))
 	}
 }
 
 func states(p *probe) {
 	hs := p.handles(2)
-	for state := dedupe.StateInProgress; state <= dedupe.StateUnknown; state++ {
+	for state := store.StateInProgress; state <= store.StateUnknown; state++ {
 		rec := claimed(newKey())
 		rec.State = state
 		p.trip(state.String(), hs, rec)
 	}
-	for mode := dedupe.Rerun; mode <= dedupe.Reconcile; mode++ {
+	for mode := store.Rerun; mode <= store.Reconcile; mode++ {
 		rec := claimed(newKey())
 		rec.Mode = mode
 		p.trip(mode.String(), hs, rec)
 	}
-	for trouble := range dedupe.Attention(4) {
+	for trouble := range store.Attention(4) {
 		rec := claimed(newKey())
-		rec.State, rec.NeedsAttention, rec.AttentionAt = dedupe.StateReleased, trouble, noon().Add(time.Hour)
+		rec.State, rec.NeedsAttention, rec.AttentionAt = store.StateReleased, trouble, noon().Add(time.Hour)
 		p.trip(fmt.Sprint("attention flags ", trouble), hs, rec)
 		rec.Key = newKey()
 		rec.AttentionAt = time.Time{}
@@ -126,15 +126,15 @@ func marks(p *probe) {
 	hs := p.handles(2)
 	for what, n := range map[string]int{"an empty list": 0, "one": 1, "two of one name": 2, "many": 60} {
 		rec := claimed(newKey())
-		rec.Marks = make([]dedupe.Mark, n)
+		rec.Marks = make([]store.Mark, n)
 		for i := range rec.Marks {
-			rec.Marks[i] = dedupe.Mark{
+			rec.Marks[i] = store.Mark{
 				Step: fmt.Sprint("step ", 100-i/2), At: noon().Add(-time.Duration(i) * time.Minute), Undone: i%3 == 1,
 			}
 		}
 		p.trip("marks: "+what, hs, rec)
 	}
 	rec := claimed(newKey())
-	rec.Marks = []dedupe.Mark{{}, {Undone: true}}
+	rec.Marks = []store.Mark{{}, {Undone: true}}
 	p.trip("marks without a name or time", hs, rec)
 }

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A filler gives every field of a record a distinct value. It uses reflection, so new fields are checked automatically.
@@ -43,11 +43,11 @@ func (f *filler) fill(path string, v reflect.Value, only string) {
 	case time.Duration:
 		v.Set(reflect.ValueOf(time.Duration(f.n)*time.Hour + 789*time.Millisecond))
 		return
-	case dedupe.Mode:
-		v.Set(reflect.ValueOf(dedupe.RerunUnlessBegun))
+	case store.Mode:
+		v.Set(reflect.ValueOf(store.RerunUnlessBegun))
 		return
-	case dedupe.Attention:
-		v.Set(reflect.ValueOf(dedupe.AttentionExhausted | dedupe.AttentionUnknown))
+	case store.Attention:
+		v.Set(reflect.ValueOf(store.AttentionExhausted | store.AttentionUnknown))
 		return
 	case []byte:
 		v.SetBytes([]byte(f.text(f.n)))
@@ -128,9 +128,9 @@ func fieldsOf(path string, t reflect.Type) []string {
 }
 
 // filled returns a completed record with all fields set. If only names a field, it sets that and the required fields.
-func (p *probe) filled(only string, text func(n int) string) dedupe.Record {
-	rec := dedupe.Record{
-		Schema: dedupe.SchemaVersion, Key: newKey(), State: dedupe.StateCompleted, Revision: newRevision(),
+func (p *probe) filled(only string, text func(n int) string) store.Record {
+	rec := store.Record{
+		Schema: store.SchemaVersion, Key: newKey(), State: store.StateCompleted, Revision: newRevision(),
 	}
 	f := &filler{text: text}
 	f.fill("", reflect.ValueOf(&rec).Elem(), only)

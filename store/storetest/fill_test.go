@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
@@ -21,9 +21,9 @@ func zeros(path string, v reflect.Value) (names []string) {
 		for i := range v.Len() {
 			names = append(names, zeros(path, v.Index(i))...)
 		}
-	case v.Type() == reflect.TypeFor[dedupe.Record](),
-		v.Type() == reflect.TypeFor[dedupe.Result](), v.Type() == reflect.TypeFor[dedupe.Mark](),
-		v.Type() == reflect.TypeFor[dedupe.Outgoing]():
+	case v.Type() == reflect.TypeFor[store.Record](),
+		v.Type() == reflect.TypeFor[store.Result](), v.Type() == reflect.TypeFor[store.Mark](),
+		v.Type() == reflect.TypeFor[store.Outgoing]():
 		for _, f := range reflect.VisibleFields(v.Type()) {
 			names = append(names, zeros(strings.TrimPrefix(path+"."+f.Name, "."), v.FieldByIndex(f.Index))...)
 		}
@@ -63,7 +63,7 @@ func TestFieldsOfUnknownKindsAreReported(t *testing.T) {
 
 func TestEachFieldIsFilledAlone(t *testing.T) {
 	t.Parallel()
-	got := storetest.FieldsOf[dedupe.Record]()
+	got := storetest.FieldsOf[store.Record]()
 	for _, want := range []string{
 		"Fingerprint", "Marks.Step", "Marks.At", "Marks.Undone",
 		"Result.Headers", "Result.Body", "ExpiresAt", "NeedsAttention",
@@ -86,7 +86,7 @@ func TestDifferencesNameTheField(t *testing.T) {
 	if d := storetest.Diff(want.Clone(), want); d != "" {
 		t.Errorf("a copy differs: %s", d)
 	}
-	for path := range paths(reflect.TypeFor[dedupe.Record](), nil) {
+	for path := range paths(reflect.TypeFor[store.Record](), nil) {
 		got := want.Clone()
 		zeroField(&got, strings.Split(path, ".")...)
 		if d := storetest.Diff(got, want); !strings.HasPrefix(d, path+": got ") || strings.Contains(d, "; ") {
@@ -98,7 +98,7 @@ func TestDifferencesNameTheField(t *testing.T) {
 	if d, want := storetest.Diff(got, want), "Marks[1].Undone: got false, want true"; d != want {
 		t.Errorf("got difference %q, want %q", d, want)
 	}
-	if d := storetest.Diff(dedupe.Record{}, want); !strings.HasPrefix(d, "got none, want the record of revision") {
+	if d := storetest.Diff(store.Record{}, want); !strings.HasPrefix(d, "got none, want the record of revision") {
 		t.Errorf("got difference %q, want that there is none", d)
 	}
 }

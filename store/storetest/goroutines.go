@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func goroutineRules() []Rule {
@@ -23,12 +23,12 @@ func goroutines(p *probe) {
 	const calls, patience, step = 24, 2 * time.Second, 20 * time.Millisecond
 	h, label := p.open(), rand.Text()
 	rec := completed(newKey(), noon())
-	h.swap(dedupe.AbsentAt(noon()), rec)
+	h.swap(store.AbsentAt(noon()), rec)
 	pprof.Do(p.ctx, pprof.Labels("storetest", label), func(context.Context) { // new goroutines inherit the label
 		for range calls {
 			changed := completed(rec.Key, noon())
-			h.swap(dedupe.AtRevision(rec.Revision), changed)
-			h.conflict("between", dedupe.AtRevision(rec.Revision), next(rec), changed)
+			h.swap(store.AtRevision(rec.Revision), changed)
+			h.conflict("between", store.AtRevision(rec.Revision), next(rec), changed)
 			h.stored("between", rec.Key, changed)
 			rec = changed
 		}

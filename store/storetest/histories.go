@@ -11,7 +11,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func historyRules() []Rule {
@@ -34,15 +34,15 @@ const (
 // A history records the calls that workers made on a few keys.
 type history struct {
 	p    *probe
-	keys []dedupe.Key
+	keys []store.Key
 	// ticks orders the starts and ends of calls. A clock could give many the same time, and in a bubble all of them.
 	// Each unordered pair doubles the search.
 	ticks atomic.Int64
 
 	mu      sync.Mutex
-	written map[string]dedupe.Record // by revision
-	seen    map[string]int64         // when each revision was first seen
-	calls   map[dedupe.Key][]porcupine.Operation
+	written map[string]store.Record // by revision
+	seen    map[string]int64        // when each revision was first seen
+	calls   map[store.Key][]porcupine.Operation
 	unknown int
 	failure error // from a call with an unknown outcome
 }
@@ -52,9 +52,9 @@ func linearizable(p *probe) {
 	for n := range histories {
 		h := &history{
 			p:       p,
-			written: map[string]dedupe.Record{},
+			written: map[string]store.Record{},
 			seen:    map[string]int64{},
-			calls:   map[dedupe.Key][]porcupine.Operation{},
+			calls:   map[store.Key][]porcupine.Operation{},
 		}
 		for range historyKeys {
 			h.keys = append(h.keys, newKey())
@@ -89,14 +89,14 @@ func linearizable(p *probe) {
 }
 
 // work makes random calls and remembers what it saw, as a worker does.
-func (h *history) work(worker int, store handle, random *rand.Rand) {
-	seen := map[dedupe.Key][]string{}
+func (h *history) work(worker int, records handle, random *rand.Rand) {
+	seen := map[store.Key][]string{}
 	for range callsEach {
 		key := h.keys[random.IntN(len(h.keys))]
 		c, rec := h.choose(random, key, seen[key])
 		ctx, cancel := h.context(random)
 		called := h.ticks.Add(1)
-		a, shown, err := perform(ctx, store, key, c, rec)
+		a, shown, err := perform(ctx, records, key, c, rec)
 		returned := h.ticks.Add(1)
 		if a.kind != nobodyKnows {
 			h.compare(shown, a)
@@ -118,9 +118,9 @@ func (h *history) context(random *rand.Rand) (context.Context, context.CancelFun
 }
 
 // choose picks the next call. It prefers a swap at the latest revision seen, which is likely to succeed.
-func (h *history) choose(random *rand.Rand, key dedupe.Key, seen []string) (call, dedupe.Record) {
+func (h *history) choose(random *rand.Rand, key store.Key, seen []string) (call, store.Record) {
 	if random.IntN(10) < 3 {
-		return call{}, dedupe.Record{}
+		return call{}, store.Record{}
 	}
 	rec := claimed(key)
 	if random.IntN(2) == 0 {
@@ -129,14 +129,14 @@ func (h *history) choose(random *rand.Rand, key dedupe.Key, seen []string) (call
 	c := call{
 		swap:   true,
 		next:   cell{revision: rec.Revision},
-		expect: dedupe.AbsentAt(noon().Add(time.Duration(random.IntN(5)-2) * time.Hour)),
+		expect: store.AbsentAt(noon().Add(time.Duration(random.IntN(5)-2) * time.Hour)),
 	}
 	if !rec.ExpiresAt.IsZero() {
 		c.next.expires = rec.ExpiresAt.Unix()
 	}
 	if n := len(seen); n > 0 && random.IntN(10) < 7 {
 		if revision := seen[max(n-1-random.IntN(2)*random.IntN(3), 0)]; revision != "" {
-			c.expect = dedupe.AtRevision(revision)
+			c.expect = store.AtRevision(revision)
 		}
 	}
 	h.mu.Lock()
@@ -146,23 +146,23 @@ func (h *history) choose(random *rand.Rand, key dedupe.Key, seen []string) (call
 }
 
 func perform(
-	ctx context.Context, store handle, key dedupe.Key, c call, rec dedupe.Record,
-) (answer, dedupe.Record, error) {
+	ctx context.Context, records handle, key store.Key, c call, rec store.Record,
+) (answer, store.Record, error) {
 	if !c.swap {
-		shown, err := store.Load(ctx, key)
+		shown, err := records.Load(ctx, key)
 		if err != nil {
-			return answer{kind: nobodyKnows}, dedupe.Record{}, err
+			return answer{kind: nobodyKnows}, store.Record{}, err
 		}
 		return answer{kind: loaded, revision: shown.Revision}, shown, nil
 	}
-	shown, err := store.Swap(ctx, key, c.expect, rec)
+	shown, err := records.Swap(ctx, key, c.expect, rec)
 	switch {
 	case err == nil:
 		return answer{kind: swapped, revision: rec.Revision}, rec, nil
-	case errors.Is(err, dedupe.ErrConflict):
+	case errors.Is(err, store.ErrConflict):
 		return answer{kind: refused, revision: shown.Revision}, shown, err
 	}
-	return answer{kind: nobodyKnows}, dedupe.Record{}, err
+	return answer{kind: nobodyKnows}, store.Record{}, err
 }
 
 func (h *history) failed(err error) {
@@ -172,7 +172,7 @@ func (h *history) failed(err error) {
 }
 
 // compare checks that a returned record equals the one written under its revision.
-func (h *history) compare(shown dedupe.Record, a answer) {
+func (h *history) compare(shown store.Record, a answer) {
 	h.mu.Lock()
 	want, ok := h.written[a.revision]
 	h.mu.Unlock()
@@ -185,7 +185,7 @@ func (h *history) compare(shown dedupe.Record, a answer) {
 
 // record adds a call to the history. A call with an unknown outcome gets no end time, because it may still be stored.
 // Its worker continues under a new id.
-func (h *history) record(worker int, key dedupe.Key, c call, a answer, called, returned int64) {
+func (h *history) record(worker int, key store.Key, c call, a answer, called, returned int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	c.start, c.end = called, returned

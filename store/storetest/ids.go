@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func idRules() []Rule {
@@ -32,8 +32,8 @@ func idRules() []Rule {
 }
 
 // lookalikes returns distinct keys, built from k, that a careless encoding would confuse.
-func lookalikes(k string) []dedupe.Key {
-	keys := []dedupe.Key{
+func lookalikes(k string) []store.Key {
+	keys := []store.Key{
 		{Tenant: "acme", Operation: "refund", ID: k},
 		{Tenant: "evil", Operation: "refund", ID: k},
 		{Operation: "refund", ID: k},
@@ -58,10 +58,10 @@ func lookalikes(k string) []dedupe.Key {
 	for _, sep := range []string{"/", ":", "#", "|", ",", "\x00", "\x1f", "%", "_", "-", ".", " "} {
 		keys = append(
 			keys,
-			dedupe.Key{Tenant: "a" + sep + "b", Operation: "c", ID: k},
-			dedupe.Key{Tenant: "a", Operation: "b" + sep + "c", ID: k},
-			dedupe.Key{Tenant: "a", Operation: "b", ID: "c" + sep + k},
-			dedupe.Key{Operation: "a", ID: "b" + sep + "c" + sep + k},
+			store.Key{Tenant: "a" + sep + "b", Operation: "c", ID: k},
+			store.Key{Tenant: "a", Operation: "b" + sep + "c", ID: k},
+			store.Key{Tenant: "a", Operation: "b", ID: "c" + sep + k},
+			store.Key{Operation: "a", ID: "b" + sep + "c" + sep + k},
 		)
 	}
 	// Common escapes for separators.
@@ -71,8 +71,8 @@ func lookalikes(k string) []dedupe.Key {
 	for _, escaped := range escapes {
 		keys = append(
 			keys,
-			dedupe.Key{Tenant: "a" + escaped + "b", Operation: "c", ID: k},
-			dedupe.Key{Tenant: "a", Operation: "b", ID: "c" + escaped + k},
+			store.Key{Tenant: "a" + escaped + "b", Operation: "c", ID: k},
+			store.Key{Tenant: "a", Operation: "b", ID: "c" + escaped + k},
 		)
 	}
 	for _, id := range []string{
@@ -81,24 +81,24 @@ func lookalikes(k string) []dedupe.Key {
 		"é" + k, "e\u0301" + k, "É" + k, "%41" + k, "A" + k, `\u0041` + k,
 		"ß" + k, "ss" + k, "i" + k, "ı" + k, "Ａ" + k, "\ufffd" + k,
 	} {
-		keys = append(keys, dedupe.Key{Tenant: "acme", Operation: "refund", ID: id})
+		keys = append(keys, store.Key{Tenant: "acme", Operation: "refund", ID: id})
 	}
 	for _, scope := range []string{"Acme", "ACME", "acme ", " acme", "acme\x00", "ácme", "a\u0301cme"} {
 		keys = append(
 			keys,
-			dedupe.Key{Tenant: scope, Operation: "refund", ID: k},
-			dedupe.Key{Tenant: "acme", Operation: scope, ID: k},
+			store.Key{Tenant: scope, Operation: "refund", ID: k},
+			store.Key{Tenant: "acme", Operation: scope, ID: k},
 		)
 	}
 	// These differ only beyond the point where a short column would truncate them.
-	long := strings.Repeat("x", dedupe.MaxScopeLength-1)
+	long := strings.Repeat("x", store.MaxScopeLength-1)
 	for _, end := range []string{"y", "z"} {
 		keys = append(
 			keys,
-			dedupe.Key{Tenant: long + end, Operation: "refund", ID: k},
-			dedupe.Key{Tenant: "acme", Operation: long + end, ID: k},
-			dedupe.Key{
-				Tenant: "acme", Operation: "refund", ID: k + strings.Repeat("x", dedupe.MaxKeyLength-1-len(k)) + end,
+			store.Key{Tenant: long + end, Operation: "refund", ID: k},
+			store.Key{Tenant: "acme", Operation: long + end, ID: k},
+			store.Key{
+				Tenant: "acme", Operation: "refund", ID: k + strings.Repeat("x", store.MaxKeyLength-1-len(k)) + end,
 			},
 		)
 	}
@@ -115,28 +115,28 @@ func randomIDs(p *probe) {
 	for range 14 {
 		text.WriteByte(alphabet[random.IntN(len(alphabet))])
 	}
-	var keys []dedupe.Key
+	var keys []store.Key
 	own, s := rand.Text(), text.String()
 	for tenant := range 8 {
 		for end := tenant + 1; end < min(tenant+8, len(s)); end++ {
-			keys = append(keys, dedupe.Key{Tenant: s[:tenant], Operation: s[tenant:end], ID: s[end:] + own})
+			keys = append(keys, store.Key{Tenant: s[:tenant], Operation: s[tenant:end], ID: s[end:] + own})
 		}
 	}
 	p.apart(keys)
 }
 
 // apart writes a record under each key, then checks that each is still there.
-func (p *probe) apart(keys []dedupe.Key) {
+func (p *probe) apart(keys []store.Key) {
 	hs := p.handles(2)
-	recs := map[dedupe.Key]dedupe.Record{}
+	recs := map[store.Key]store.Record{}
 	for _, key := range keys {
 		if _, again := recs[key]; again {
 			p.fatalf("storetest made the key %s twice", written(key))
 		}
 		rec := claimed(key)
-		current, err := hs[0].Swap(p.ctx, key, dedupe.AbsentAt(noon()), rec)
+		current, err := hs[0].Swap(p.ctx, key, store.AbsentAt(noon()), rec)
 		switch {
-		case errors.Is(err, dedupe.ErrConflict):
+		case errors.Is(err, store.ErrConflict):
 			p.errorf("key %s is new, but collides with the record of key %s", written(key), written(current.Key))
 			continue
 		case err != nil:
@@ -153,26 +153,26 @@ func (p *probe) apart(keys []dedupe.Key) {
 }
 
 // written formats a key in full, which is safe for test keys.
-func written(k dedupe.Key) string { return fmt.Sprintf("(%q, %q, %q)", k.Tenant, k.Operation, k.ID) }
+func written(k store.Key) string { return fmt.Sprintf("(%q, %q, %q)", k.Tenant, k.Operation, k.ID) }
 
 func noUTF8(p *probe) {
 	h := p.open()
 	own := rand.Text()
 	for _, bad := range []string{"\xff", "\xfe", "caf\xe9", "\xed\xa0\x80", "\xc0\xaf", "\xf0\x9f"} {
-		for _, key := range []dedupe.Key{
+		for _, key := range []store.Key{
 			{Tenant: "acme", Operation: "refund", ID: bad + own},
 			{Tenant: bad, Operation: "refund", ID: own},
 			{Tenant: "acme", Operation: bad, ID: own},
 		} {
 			rec := claimed(key)
-			_, err := h.Swap(p.ctx, key, dedupe.AbsentAt(noon()), rec)
+			_, err := h.Swap(p.ctx, key, store.AbsentAt(noon()), rec)
 			stored, loadErr := h.Load(p.ctx, key)
 			switch {
 			case err == nil && loadErr == nil:
 				if d := diff(stored, rec); d != "" {
 					p.errorf("key %s was stored as another: %s", written(key), d)
 				}
-			case !errors.Is(err, dedupe.ErrMalformedKey) || !errors.Is(loadErr, dedupe.ErrMalformedKey):
+			case !errors.Is(err, store.ErrMalformedKey) || !errors.Is(loadErr, store.ErrMalformedKey):
 				p.errorf("key %s: got error %v from Swap and %v from Load, want both nil or both ErrMalformedKey",
 					written(key), err, loadErr)
 			}
@@ -183,17 +183,17 @@ func noUTF8(p *probe) {
 func keyOfAnother(p *probe) {
 	h := p.open()
 	one, another := newKey(), newKey()
-	for what, key := range map[string]dedupe.Key{
+	for what, key := range map[string]store.Key{
 		"another ID": another, "another tenant": {Tenant: "evil", Operation: one.Operation, ID: one.ID},
 		"no tenant": {Operation: one.Operation, ID: one.ID},
 	} {
-		_, err := h.Swap(p.ctx, key, dedupe.AbsentAt(noon()), claimed(one))
-		if err == nil || errors.Is(err, dedupe.ErrConflict) {
+		_, err := h.Swap(p.ctx, key, store.AbsentAt(noon()), claimed(one))
+		if err == nil || errors.Is(err, store.ErrConflict) {
 			p.errorf("Swap under a key with %s than the record's: got error %v, want one that is not a conflict",
 				what, err)
 		}
-		h.stored("a record of another key was refused", key, dedupe.Record{})
-		h.stored("a record was refused under another key", one, dedupe.Record{})
+		h.stored("a record of another key was refused", key, store.Record{})
+		h.stored("a record was refused under another key", one, store.Record{})
 	}
-	h.swap(dedupe.AbsentAt(noon()), claimed(one)) // its own key must work
+	h.swap(store.AbsentAt(noon()), claimed(one)) // its own key must work
 }

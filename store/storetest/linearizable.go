@@ -9,7 +9,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // resolve closes calls with an unknown outcome: a write that another call saw was stored by then. Each call left open
@@ -29,7 +29,7 @@ func (h *history) resolve(ops []porcupine.Operation) (open int) {
 }
 
 // decide looks for an order of the calls that explains all answers.
-func (h *history) decide(key dedupe.Key) {
+func (h *history) decide(key store.Key) {
 	const patience, bearable = 20 * time.Second, 14
 	m := model(h.tries(h.calls[key])) // before resolve, which shortens calls that may still be retried
 	if open := h.resolve(h.calls[key]); open > bearable {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 const (
@@ -32,8 +32,8 @@ func listingRules() []Rule {
 
 // inPages collects the records of this rule's own keys; others may be in the table.
 func (p *probe) inPages(
-	what string, own map[dedupe.Key]dedupe.Record, page func(page string) (dedupe.Listing, error),
-) (found []dedupe.Record) {
+	what string, own map[store.Key]store.Record, page func(page string) (store.Listing, error),
+) (found []store.Record) {
 	const most = 100_000
 	for next, n := "", 0; ; n++ {
 		got, err := page(next)
@@ -74,9 +74,9 @@ func (p *probe) eventually(look func() string) {
 
 // differ checks that each expected record was found exactly once.
 func differ(
-	what string, found []dedupe.Record, own map[dedupe.Key]dedupe.Record, want func(dedupe.Record) bool,
+	what string, found []store.Record, own map[store.Key]store.Record, want func(store.Record) bool,
 ) string {
-	times := map[dedupe.Key]int{}
+	times := map[store.Key]int{}
 	for _, rec := range found {
 		times[rec.Key]++
 	}
@@ -94,11 +94,11 @@ func differ(
 }
 
 // several returns records in every state and with every reason for attention, dated around noon.
-func several() map[dedupe.Key]dedupe.Record {
-	own := map[dedupe.Key]dedupe.Record{}
+func several() map[store.Key]store.Record {
+	own := map[store.Key]store.Record{}
 	for _, by := range []time.Duration{-time.Millisecond, 0, time.Millisecond} {
-		for state := dedupe.StateInProgress; state <= dedupe.StateUnknown; state++ {
-			for trouble := range dedupe.Attention(3) {
+		for state := store.StateInProgress; state <= store.StateUnknown; state++ {
+			for trouble := range store.Attention(3) {
 				rec := completed(newKey(), noon())
 				rec.State, rec.NeedsAttention = state, trouble
 				rec.LockedUntil, rec.AttentionAt = noon().Add(by), noon().Add(by)
@@ -113,27 +113,27 @@ func several() map[dedupe.Key]dedupe.Record {
 	return own
 }
 
-func (h handle) putAll(own map[dedupe.Key]dedupe.Record) {
+func (h handle) putAll(own map[store.Key]store.Record) {
 	for _, rec := range own {
-		h.swap(dedupe.AbsentAt(noon()), rec)
+		h.swap(store.AbsentAt(noon()), rec)
 		h.stored("to be listed", rec.Key, rec)
 	}
 }
 
 func listsTroubled(p *probe) {
 	hs := p.handles(2)
-	l, ok := ability[dedupe.Lister](p, hs[1].Store)
+	l, ok := ability[store.Lister](p, hs[1].Store)
 	if !ok {
 		return
 	}
 	own := several()
 	hs[0].putAll(own)
-	troubled := func(rec dedupe.Record) bool { return rec.NeedsAttention != 0 }
-	for _, q := range []dedupe.Query{{}, {Limit: 1}, {Limit: 5}, {Unknown: true}, {Unknown: true, Limit: 1}} {
+	troubled := func(rec store.Record) bool { return rec.NeedsAttention != 0 }
+	for _, q := range []store.Query{{}, {Limit: 1}, {Limit: 5}, {Unknown: true}, {Unknown: true, Limit: 1}} {
 		what := fmt.Sprintf("the attention list, at most %d a page, only unknown outcomes: %t", q.Limit, q.Unknown)
 		q.Attention = true
 		look := func() string {
-			found := p.inPages(what, own, func(page string) (dedupe.Listing, error) {
+			found := p.inPages(what, own, func(page string) (store.Listing, error) {
 				q.Page = page
 				return l.List(p.ctx, q)
 			})
@@ -150,12 +150,12 @@ func listsTroubled(p *probe) {
 	for key, rec := range own { // clear the need for attention
 		n := rec.Clone()
 		n.Revision, n.NeedsAttention = newRevision(), 0
-		hs[0].swap(dedupe.AtRevision(rec.Revision), n)
+		hs[0].swap(store.AtRevision(rec.Revision), n)
 		own[key] = n
 	}
 	p.eventually(func() string {
-		found := p.inPages("the attention list", own, func(page string) (dedupe.Listing, error) {
-			return l.List(p.ctx, dedupe.Query{Attention: true, Page: page})
+		found := p.inPages("the attention list", own, func(page string) (store.Listing, error) {
+			return l.List(p.ctx, store.Query{Attention: true, Page: page})
 		})
 		return differ("the attention list, after all were resolved", found, own, troubled)
 	})
@@ -163,13 +163,13 @@ func listsTroubled(p *probe) {
 
 func scans(p *probe) {
 	hs := p.handles(2)
-	s, ok := ability[dedupe.Lister](p, hs[1].Store)
+	s, ok := ability[store.Lister](p, hs[1].Store)
 	if !ok {
 		return
 	}
 	own := several()
 	hs[0].putAll(own)
-	for i, q := range []dedupe.Query{
+	for i, q := range []store.Query{
 		{LockedBefore: noon()},
 		{WaitingSince: noon(), Of: 3},
 		{Undispatched: true, Limit: 2},
@@ -185,14 +185,14 @@ func scans(p *probe) {
 	} {
 		what := fmt.Sprintf("Scan %d, %d segments, at most %d a page", i, max(q.Of, 1), q.Limit)
 		p.eventually(func() string {
-			var found []dedupe.Record
+			var found []store.Record
 			for segment := range max(q.Of, 1) {
-				found = append(found, p.inPages(what, own, func(page string) (dedupe.Listing, error) {
+				found = append(found, p.inPages(what, own, func(page string) (store.Listing, error) {
 					q.Segment, q.Page = segment, page
 					return s.List(p.ctx, q)
 				})...)
 			}
-			if slices.ContainsFunc(found, func(rec dedupe.Record) bool { return rec.Result != nil }) {
+			if slices.ContainsFunc(found, func(rec store.Record) bool { return rec.Result != nil }) {
 				return what + ": a listed record includes its result"
 			}
 			return differ(what, found, own, q.Finds)

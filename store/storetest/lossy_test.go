@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -36,8 +36,8 @@ type lossy struct {
 }
 
 func (l *lossy) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	l.mu.Lock()
 	land := l.delayed
 	l.delayed = nil
@@ -48,10 +48,10 @@ func (l *lossy) Swap(
 	lost := errors.New("connection reset")
 	switch l.calls.Add(1) % 12 {
 	case 1:
-		return dedupe.Record{}, lost
+		return store.Record{}, lost
 	case 2:
 		_, _ = l.Store.Swap(ctx, key, expect, next)
-		return dedupe.Record{}, lost
+		return store.Record{}, lost
 	case 3:
 		next := next.Clone()
 		l.mu.Lock()
@@ -62,7 +62,7 @@ func (l *lossy) Swap(
 				_ = overwrite(late, l.Store, current, next)
 			}
 		}
-		return dedupe.Record{}, lost
+		return store.Record{}, lost
 	}
 	return l.Store.Swap(ctx, key, expect, next)
 }
@@ -74,10 +74,10 @@ type lagging struct {
 	conflicts bool // shows it in conflicts, not in loads
 
 	mu  sync.Mutex
-	old map[dedupe.Key]dedupe.Record
+	old map[store.Key]store.Record
 }
 
-func (l *lagging) late(key dedupe.Key, now dedupe.Record) dedupe.Record {
+func (l *lagging) late(key store.Key, now store.Record) store.Record {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	was, ok := l.old[key]
@@ -88,7 +88,7 @@ func (l *lagging) late(key dedupe.Key, now dedupe.Record) dedupe.Record {
 	return now
 }
 
-func (l *lagging) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (l *lagging) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	rec, err := l.Store.Load(ctx, key)
 	if err != nil || l.conflicts {
 		return rec, err
@@ -97,10 +97,10 @@ func (l *lagging) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, erro
 }
 
 func (l *lagging) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	current, err := l.Store.Swap(ctx, key, expect, next)
-	if l.conflicts && errors.Is(err, dedupe.ErrConflict) {
+	if l.conflicts && errors.Is(err, store.ErrConflict) {
 		current = l.late(key, current)
 	}
 	return current, err

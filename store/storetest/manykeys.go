@@ -3,7 +3,7 @@ package storetest
 import (
 	"sync"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // manyKeys has concurrent workers create their own keys and then update them. It catches stores that lose writes by
@@ -11,20 +11,20 @@ import (
 func manyKeys(p *probe) {
 	const workers, each = 16, 12
 	hs := p.handles(4)
-	recs := make([]dedupe.Record, workers*each)
-	expect := make([]dedupe.Expect, len(recs))
+	recs := make([]store.Record, workers*each)
+	expect := make([]store.Expect, len(recs))
 	for i := range recs {
-		recs[i], expect[i] = claimed(newKey()), dedupe.AbsentAt(noon())
+		recs[i], expect[i] = claimed(newKey()), store.AbsentAt(noon())
 	}
 	p.atOnce(hs, workers, recs, expect)
 	for i, rec := range recs {
-		recs[i], expect[i] = completed(rec.Key, noon()), dedupe.AtRevision(rec.Revision)
+		recs[i], expect[i] = completed(rec.Key, noon()), store.AtRevision(rec.Revision)
 	}
 	p.atOnce(hs, workers, recs, expect)
 }
 
 // atOnce has the workers write the records concurrently, and then checks each record.
-func (p *probe) atOnce(hs []handle, workers int, recs []dedupe.Record, expect []dedupe.Expect) {
+func (p *probe) atOnce(hs []handle, workers int, recs []store.Record, expect []store.Expect) {
 	start := newBarrier(workers)
 	var wg sync.WaitGroup
 	for worker := range workers {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // cell is a key's state in the model: the stored revision, or "" if there is none, and its expiry.
@@ -18,7 +18,7 @@ type cell struct {
 // call is a Load, or a Swap of next.
 type call struct {
 	swap       bool
-	expect     dedupe.Expect
+	expect     store.Expect
 	next       cell
 	start, end int64 // in ticks
 }
@@ -111,7 +111,7 @@ func step(s cell, in call, out answer) (ok bool, after cell) {
 	return false, s
 }
 
-func met(e dedupe.Expect, s cell) bool {
+func met(e store.Expect, s cell) bool {
 	if revision, ok := e.Revision(); ok {
 		return s.revision == revision
 	}

@@ -6,12 +6,12 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 type calls = []porcupine.Operation
 
-func swapCall(start, end int64, expect dedupe.Expect, revision string, a answer) porcupine.Operation {
+func swapCall(start, end int64, expect store.Expect, revision string, a answer) porcupine.Operation {
 	return call{swap: true, expect: expect, next: cell{revision: revision}, start: start, end: end}.answered(0, a)
 }
 
@@ -37,7 +37,7 @@ func TestTriesDoNotWidenTheSearch(t *testing.T) {
 	ops := calls{loadCall(100, 101, "never written")}
 	for i := range int64(workers) {
 		expired := cell{revision: fmt.Sprint(i), expires: 1}
-		c := call{swap: true, expect: dedupe.AbsentAt(noon()), next: expired, start: i, end: 50 + i}
+		c := call{swap: true, expect: store.AbsentAt(noon()), next: expired, start: i, end: 50 + i}
 		ops = append(ops, c.answered(0, answer{kind: swapped}))
 	}
 	m, steps := retrying(ops), 0
@@ -53,7 +53,7 @@ func TestTriesDoNotWidenTheSearch(t *testing.T) {
 
 func TestATryIsStoredOnlyDuringItsCallAndUnderItsCondition(t *testing.T) {
 	t.Parallel()
-	absent, at, done := dedupe.AbsentAt(noon()), dedupe.AtRevision, answer{kind: swapped}
+	absent, at, done := store.AbsentAt(noon()), store.AtRevision, answer{kind: swapped}
 	first := swapCall(1, 2, absent, "a", done)
 	retried := swapCall(10, 20, at("a"), "b", answer{refused, "c"})
 	replaced := swapCall(12, 13, at("b"), "c", done)

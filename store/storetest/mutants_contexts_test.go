@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -14,16 +14,16 @@ func schemaMutants() map[string]breakage {
 		"a newer schema is read":        bareOf("newer schema is not read", func(*bare) {}),
 		"a newer schema is overwritten": bareOf("newer schema is not overwritten", func(*bare) {}),
 		"a newer schema is a conflict": answering("newer schema is not read",
-			func(current dedupe.Record, err error, _ dedupe.Record) (dedupe.Record, error) {
-				if errors.Is(err, dedupe.ErrNewerSchema) {
-					err = errors.Join(err, dedupe.ErrConflict)
+			func(current store.Record, err error, _ store.Record) (store.Record, error) {
+				if errors.Is(err, store.ErrNewerSchema) {
+					err = errors.Join(err, store.ErrConflict)
 				}
 				return current, err
 			}),
 		"a newer schema is absent": broken("newer schema is not read", func(m *mutant) {
-			m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+			m.load = func(ctx context.Context, key store.Key) (store.Record, error) {
 				rec, err := m.Store.Load(ctx, key)
-				if errors.Is(err, dedupe.ErrNewerSchema) {
+				if errors.Is(err, store.ErrNewerSchema) {
 					err = nil
 				}
 				return rec, err
@@ -31,11 +31,11 @@ func schemaMutants() map[string]breakage {
 		}),
 		"a newer schema is another error": {
 			rules: []string{"newer schema is not read", "newer schema is not overwritten"},
-			make: func() func() (dedupe.Store, error) {
+			make: func() func() (store.Store, error) {
 				m := mutant{Store: memory.New()}
-				m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+				m.load = func(ctx context.Context, key store.Key) (store.Record, error) {
 					rec, err := m.Store.Load(ctx, key)
-					if errors.Is(err, dedupe.ErrNewerSchema) {
+					if errors.Is(err, store.ErrNewerSchema) {
 						err = errors.New("connection reset")
 					}
 					return rec, err
@@ -45,11 +45,11 @@ func schemaMutants() map[string]breakage {
 		},
 		"an expired newer schema is replaced": broken("newer schema is not overwritten", func(m *mutant) {
 			m.swap = func(
-				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-			) (dedupe.Record, error) {
+				ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+			) (store.Record, error) {
 				_, err := m.Store.Load(ctx, key)
 				_, ok := expect.Revision()
-				if errors.Is(err, dedupe.ErrNewerSchema) && !ok && expect.ExpiredBy() > time.Now().Unix() {
+				if errors.Is(err, store.ErrNewerSchema) && !ok && expect.ExpiredBy() > time.Now().Unix() {
 					m.Delete(key)
 				}
 				return m.Store.Swap(ctx, key, expect, next)
@@ -61,17 +61,17 @@ func schemaMutants() map[string]breakage {
 func contextMutants() map[string]breakage {
 	return map[string]breakage{
 		"contexts are ignored": broken("ended context", func(m *mutant) {
-			m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+			m.load = func(ctx context.Context, key store.Key) (store.Record, error) {
 				return m.Store.Load(context.WithoutCancel(ctx), key)
 			}
 			m.swap = func(
-				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-			) (dedupe.Record, error) {
+				ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+			) (store.Record, error) {
 				return m.Store.Swap(context.WithoutCancel(ctx), key, expect, next)
 			}
 		}),
 		"an ended context has no cause": answering("ended context",
-			func(current dedupe.Record, err error, _ dedupe.Record) (dedupe.Record, error) {
+			func(current store.Record, err error, _ store.Record) (store.Record, error) {
 				if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 					err = errors.New("request failed")
 				}
@@ -79,41 +79,41 @@ func contextMutants() map[string]breakage {
 			}),
 		"an ended context is a conflict": broken("ended context", func(m *mutant) {
 			m.swap = func(
-				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-			) (dedupe.Record, error) {
+				ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+			) (store.Record, error) {
 				current, err := m.Store.Swap(ctx, key, expect, next)
 				if err != nil && ctx.Err() != nil {
-					err = errors.Join(dedupe.ErrConflict, ctx.Err())
+					err = errors.Join(store.ErrConflict, ctx.Err())
 				}
 				return current, err
 			}
 		}),
 		"a context that ends is a conflict": broken("context ends during a call", func(m *mutant) {
 			m.swap = func(
-				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-			) (dedupe.Record, error) {
+				ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+			) (store.Record, error) {
 				current, err := m.Store.Swap(ctx, key, expect, next)
 				if next.Result != nil && len(next.Result.Body) == 5000 && ended(ctx) {
-					return dedupe.Record{}, errors.Join(dedupe.ErrConflict, ctx.Err())
+					return store.Record{}, errors.Join(store.ErrConflict, ctx.Err())
 				}
 				return current, err
 			}
 		}),
 		"an ended context writes all the same": broken("ended context", func(m *mutant) {
 			m.swap = func(
-				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-			) (dedupe.Record, error) {
+				ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+			) (store.Record, error) {
 				current, err := m.Store.Swap(context.WithoutCancel(ctx), key, expect, next)
 				if ctx.Err() != nil {
-					return dedupe.Record{}, ctx.Err()
+					return store.Record{}, ctx.Err()
 				}
 				return current, err
 			}
 		}),
 		"a context that ends leaves half": broken("context ends during a call", func(m *mutant) {
 			m.swap = func(
-				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-			) (dedupe.Record, error) {
+				ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+			) (store.Record, error) {
 				if ctx.Done() == nil || next.Result == nil || len(next.Result.Body) != 5000 {
 					return m.Store.Swap(ctx, key, expect, next)
 				}
@@ -123,32 +123,32 @@ func contextMutants() map[string]breakage {
 					return current, err
 				}
 				if ended(ctx) {
-					return dedupe.Record{}, ctx.Err()
+					return store.Record{}, ctx.Err()
 				}
-				return m.Store.Swap(ctx, key, dedupe.AtRevision(half.Revision), next)
+				return m.Store.Swap(ctx, key, store.AtRevision(half.Revision), next)
 			}
 		}),
 		"a write outlives its context and reads what its caller has": broken("context ends during a call",
 			func(m *mutant) {
 				late := func() {}
-				m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+				m.load = func(ctx context.Context, key store.Key) (store.Record, error) {
 					late()
 					return m.Store.Load(ctx, key)
 				}
 				m.swap = func(
-					ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-				) (dedupe.Record, error) {
+					ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+				) (store.Record, error) {
 					if ctx.Done() == nil || next.Result == nil || !ended(ctx) {
 						return m.Store.Swap(ctx, key, expect, next)
 					}
 					late = func() { _, _ = m.Store.Swap(context.WithoutCancel(ctx), key, expect, next) }
-					return dedupe.Record{}, ctx.Err()
+					return store.Record{}, ctx.Err()
 				}
 			}),
 		"a context that ends is another error": broken("context ends during a call", func(m *mutant) {
 			m.swap = func(
-				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-			) (dedupe.Record, error) {
+				ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+			) (store.Record, error) {
 				current, err := m.Store.Swap(ctx, key, expect, next)
 				if err == nil && next.Result != nil && len(next.Result.Body) == 5000 && ended(ctx) {
 					err = errors.New("connection closed")

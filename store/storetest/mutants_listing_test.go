@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -15,12 +15,12 @@ import (
 type lister struct {
 	*memory.Store
 
-	troubled func(l dedupe.Listing) dedupe.Listing
-	query    func(q dedupe.Query) dedupe.Query
-	scanned  func(l dedupe.Listing) dedupe.Listing
+	troubled func(l store.Listing) store.Listing
+	query    func(q store.Query) store.Query
+	scanned  func(l store.Listing) store.Listing
 }
 
-func (s lister) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+func (s lister) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	if q.Attention {
 		l, err := s.Store.List(ctx, q)
 		if s.troubled != nil {
@@ -39,7 +39,7 @@ func (s lister) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 }
 
 func lists(rule string, change func(s *lister)) breakage {
-	return breakage{rules: []string{rule}, make: func() func() (dedupe.Store, error) {
+	return breakage{rules: []string{rule}, make: func() func() (store.Store, error) {
 		s := lister{Store: memory.New()}
 		change(&s)
 		return shared(s)
@@ -47,13 +47,13 @@ func lists(rule string, change func(s *lister)) breakage {
 }
 
 func listingMutants() map[string]breakage {
-	without := func(l dedupe.Listing) dedupe.Listing {
+	without := func(l store.Listing) store.Listing {
 		if len(l.Records) > 0 {
 			l.Records = l.Records[1:]
 		}
 		return l
 	}
-	twice := func(l dedupe.Listing) dedupe.Listing {
+	twice := func(l store.Listing) store.Listing {
 		l.Records = append(l.Records, l.Records...)
 		return l
 	}
@@ -61,10 +61,10 @@ func listingMutants() map[string]breakage {
 		"the list leaves one out": lists("lists troubled", func(s *lister) { s.troubled = without }),
 		"the list repeats itself": lists("lists troubled", func(s *lister) { s.troubled = twice }),
 		"the list has no next page": lists("lists troubled", func(s *lister) {
-			s.troubled = func(l dedupe.Listing) dedupe.Listing { l.Next = ""; return l }
+			s.troubled = func(l store.Listing) store.Listing { l.Next = ""; return l }
 		}),
 		"the list has no time": lists("lists troubled", func(s *lister) {
-			s.troubled = func(l dedupe.Listing) dedupe.Listing {
+			s.troubled = func(l store.Listing) store.Listing {
 				for i := range l.Records {
 					l.Records[i].AttentionAt = time.Time{}
 				}
@@ -74,30 +74,30 @@ func listingMutants() map[string]breakage {
 		"the scan leaves one out": lists("scan", func(s *lister) { s.scanned = without }),
 		"the scan repeats itself": lists("scan", func(s *lister) { s.scanned = twice }),
 		"the scan has no next page": lists("scan", func(s *lister) {
-			s.scanned = func(l dedupe.Listing) dedupe.Listing { l.Next = ""; return l }
+			s.scanned = func(l store.Listing) store.Listing { l.Next = ""; return l }
 		}),
 		"the scan knows no segments": lists("scan", func(s *lister) {
-			s.query = func(q dedupe.Query) dedupe.Query { q.Segment, q.Of = 0, 1; return q }
+			s.query = func(q store.Query) store.Query { q.Segment, q.Of = 0, 1; return q }
 		}),
 		"the scan rounds times": lists("scan", func(s *lister) {
-			s.query = func(q dedupe.Query) dedupe.Query {
+			s.query = func(q store.Query) store.Query {
 				q.LockedBefore = q.LockedBefore.Truncate(time.Millisecond)
 				return q
 			}
 		}),
 		"the scan does not look for waiting ones": lists("scan", func(s *lister) {
-			s.query = func(q dedupe.Query) dedupe.Query { q.WaitingSince = time.Time{}; return q }
+			s.query = func(q store.Query) store.Query { q.WaitingSince = time.Time{}; return q }
 		}),
 		"the scan does not look for messages": lists("scan", func(s *lister) {
-			s.query = func(q dedupe.Query) dedupe.Query { q.Undispatched = false; return q }
+			s.query = func(q store.Query) store.Query { q.Undispatched = false; return q }
 		}),
 		"the relay gets no list": lists("scan", func(s *lister) {
-			s.query = func(q dedupe.Query) dedupe.Query { q.Relay = false; return q }
+			s.query = func(q store.Query) store.Query { q.Relay = false; return q }
 		}),
 		"the scan brings results": lists("scan", func(s *lister) {
-			s.scanned = func(l dedupe.Listing) dedupe.Listing {
+			s.scanned = func(l store.Listing) store.Listing {
 				for i := range l.Records {
-					l.Records[i].Result = &dedupe.Result{}
+					l.Records[i].Result = &store.Result{}
 				}
 				return l
 			}
@@ -109,7 +109,7 @@ func listingMutants() map[string]breakage {
 func TestListingRulesAreForThoseWhoCan(t *testing.T) {
 	t.Parallel()
 	for _, rule := range []string{"lists troubled", "scan"} {
-		err := ruleNamed(t, rule).Check(t.Context(), storetest.Rig{Open: shared(struct{ dedupe.Store }{memory.New()})})
+		err := ruleNamed(t, rule).Check(t.Context(), storetest.Rig{Open: shared(struct{ store.Store }{memory.New()})})
 		if err != nil {
 			t.Errorf("%s: got %v, want nothing asked", rule, err)
 		}
@@ -117,10 +117,10 @@ func TestListingRulesAreForThoseWhoCan(t *testing.T) {
 }
 
 // misspelt has the method List, but not the signature of a Lister.
-type misspelt struct{ dedupe.Store }
+type misspelt struct{ store.Store }
 
-func (misspelt) List(context.Context, *dedupe.Query) (dedupe.Listing, error) {
-	return dedupe.Listing{}, nil
+func (misspelt) List(context.Context, *store.Query) (store.Listing, error) {
+	return store.Listing{}, nil
 }
 
 // A method that is none of the interface's would never be called, and nobody would know.
@@ -128,7 +128,7 @@ func TestAbilitiesWithAnotherSignatureAreNoticed(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"lists troubled", "scan"} {
 		err := ruleNamed(t, name).Check(t.Context(), storetest.Rig{Open: shared(misspelt{memory.New()})})
-		if err == nil || !strings.Contains(err.Error(), "a method List, but does not implement dedupe.") {
+		if err == nil || !strings.Contains(err.Error(), "a method List, but does not implement store.") {
 			t.Errorf("%s: got %v, want it to speak of List", name, err)
 		}
 	}
@@ -137,11 +137,11 @@ func TestAbilitiesWithAnotherSignatureAreNoticed(t *testing.T) {
 // What a store cannot do is skipped and named, not passed over.
 func TestRulesOfAbilitiesSayWhatTheyDidNotAsk(t *testing.T) {
 	t.Parallel()
-	none := storetest.Rig{Open: shared(struct{ dedupe.Store }{memory.New()})}
+	none := storetest.Rig{Open: shared(struct{ store.Store }{memory.New()})}
 	all := storetest.Rig{Open: shared(memory.New())}
 	for _, name := range []string{"lists troubled", "scan"} {
 		rule := ruleNamed(t, name)
-		if got := storetest.Unasked(rule, none); got != "the store does not implement dedupe.Lister" {
+		if got := storetest.Unasked(rule, none); got != "the store does not implement store.Lister" {
 			t.Errorf("%s: got %q, want it to name Lister", name, got)
 		}
 		if got := storetest.Unasked(rule, all); got != "" {

@@ -8,49 +8,49 @@ import (
 	"runtime"
 	"sync"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // hasty tests what it has read and writes afterwards, with nothing that blocks between.
 type hasty struct {
-	read  func(id string) dedupe.Record
-	write func(id string, rec dedupe.Record)
+	read  func(id string) store.Record
+	write func(id string, rec store.Record)
 }
 
-func (h hasty) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (h hasty) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	if err := ctx.Err(); err != nil {
-		return dedupe.Record{}, err
+		return store.Record{}, err
 	}
 	return h.read(key.StoreID()), nil
 }
 
 func (h hasty) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	stored, err := h.Load(ctx, key)
 	switch {
 	case err != nil:
 		return stored, err
 	case key != next.Key:
-		return dedupe.Record{}, errors.New("record of another key")
+		return store.Record{}, errors.New("record of another key")
 	case !expect.Met(stored):
-		return stored, dedupe.ErrConflict
+		return stored, store.ErrConflict
 	}
 	h.write(key.StoreID(), next.Clone())
 	return next, nil
 }
 
 // lockedTwice is right in its reads and in its writes.
-func lockedTwice() dedupe.Store {
+func lockedTwice() store.Store {
 	var mu sync.Mutex
-	records := map[string]dedupe.Record{}
+	records := map[string]store.Record{}
 	return hasty{
-		read: func(id string) dedupe.Record {
+		read: func(id string) store.Record {
 			mu.Lock()
 			defer mu.Unlock()
 			return records[id].Clone()
 		},
-		write: func(id string, rec dedupe.Record) {
+		write: func(id string, rec store.Record) {
 			mu.Lock()
 			defer mu.Unlock()
 			records[id] = rec
@@ -63,35 +63,35 @@ func lockedTwice() dedupe.Store {
 type paged struct {
 	locks [64]sync.Mutex // of keys
 	mu    sync.Mutex
-	pages [4]map[string]dedupe.Record
+	pages [4]map[string]store.Record
 }
 
-func (p *paged) read(id string) map[string]dedupe.Record {
+func (p *paged) read(id string) map[string]store.Record {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return maps.Clone(p.pages[sum(id)%4])
 }
 
-func (p *paged) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (p *paged) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	if err := ctx.Err(); err != nil {
-		return dedupe.Record{}, err
+		return store.Record{}, err
 	}
 	return p.read(key.StoreID())[key.StoreID()].Clone(), nil
 }
 
 func (p *paged) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	id := key.StoreID()
 	lock := &p.locks[sum(id)%64]
 	lock.Lock()
 	defer lock.Unlock()
 	page := p.read(id)
 	if stored := page[id].Clone(); !expect.Met(stored) {
-		return stored, dedupe.ErrConflict
+		return stored, store.ErrConflict
 	}
 	if page == nil {
-		page = map[string]dedupe.Record{}
+		page = map[string]store.Record{}
 	}
 	page[id] = next.Clone()
 	runtime.Gosched() // as it waits for its disk
@@ -107,11 +107,11 @@ func raceMutants() map[string]breakage {
 	return map[string]breakage{
 		"keys of one page lose each other's writes": {
 			rules: []string{"many keys at a time"},
-			make: func() func() (dedupe.Store, error) {
+			make: func() func() (store.Store, error) {
 				return shared(&paged{})
 			},
 		},
-		"tests under one lock, writes under the next": {rules: races(), make: func() func() (dedupe.Store, error) {
+		"tests under one lock, writes under the next": {rules: races(), make: func() func() (store.Store, error) {
 			return shared(lockedTwice())
 		}},
 	}

@@ -11,60 +11,60 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // fieldMutants drop each field of a record, also those that it will get one day.
 func fieldMutants() map[string]breakage {
 	list := map[string]breakage{
-		"modes are numbers from zero": storing("states", func(rec *dedupe.Record) {
-			if rec.Mode == dedupe.Rerun {
+		"modes are numbers from zero": storing("states", func(rec *store.Record) {
+			if rec.Mode == store.Rerun {
 				rec.Mode = 0
 			}
 		}),
-		"trouble is a flag": storing("states", func(rec *dedupe.Record) {
+		"trouble is a flag": storing("states", func(rec *store.Record) {
 			rec.NeedsAttention = min(rec.NeedsAttention, 1)
 		}),
-		"trouble needs a time": storing("states", func(rec *dedupe.Record) {
+		"trouble needs a time": storing("states", func(rec *store.Record) {
 			if rec.AttentionAt.IsZero() {
 				rec.NeedsAttention = 0
 			}
 		}),
-		"unknown is stored as released": storing("states", func(rec *dedupe.Record) {
-			if rec.State == dedupe.StateUnknown {
-				rec.State = dedupe.StateReleased
+		"unknown is stored as released": storing("states", func(rec *store.Record) {
+			if rec.State == store.StateUnknown {
+				rec.State = store.StateReleased
 			}
 		}),
-		"numbers are floats":   storing("numbers", func(rec *dedupe.Record) { rec.Fence = int64(float64(rec.Fence)) }),
-		"attempts of one byte": storing("numbers", func(rec *dedupe.Record) { rec.Attempt = int(uint8(rec.Attempt)) }),
-		"times to the second": storing("times", func(rec *dedupe.Record) {
+		"numbers are floats":   storing("numbers", func(rec *store.Record) { rec.Fence = int64(float64(rec.Fence)) }),
+		"attempts of one byte": storing("numbers", func(rec *store.Record) { rec.Attempt = int(uint8(rec.Attempt)) }),
+		"times to the second": storing("times", func(rec *store.Record) {
 			rec.ClaimedAt = rec.ClaimedAt.Truncate(time.Second)
 		}),
-		"times of 32 bits": storing("times", func(rec *dedupe.Record) {
+		"times of 32 bits": storing("times", func(rec *store.Record) {
 			rec.CreatedAt = rec.CreatedAt.Add(-time.Duration(rec.CreatedAt.Unix()>>31) << 31 * time.Second)
 		}),
-		"times of another zone": storing("times", func(rec *dedupe.Record) {
+		"times of another zone": storing("times", func(rec *store.Record) {
 			rec.LockedUntil = rec.LockedUntil.In(time.FixedZone("", 3600))
 		}),
-		"expiry is rounded down to the minute": storing("times", func(rec *dedupe.Record) {
+		"expiry is rounded down to the minute": storing("times", func(rec *store.Record) {
 			rec.ExpiresAt = rec.ExpiresAt.Truncate(time.Minute)
 		}),
-		"a reason is made UTF-8": storing("text", func(rec *dedupe.Record) {
+		"a reason is made UTF-8": storing("text", func(rec *store.Record) {
 			rec.Reason = strings.ToValidUTF8(rec.Reason, "\ufffd")
 		}),
-		"a reason ends at NUL": storing("text", func(rec *dedupe.Record) {
+		"a reason ends at NUL": storing("text", func(rec *store.Record) {
 			rec.Reason, _, _ = strings.Cut(rec.Reason, "\x00")
 		}),
-		"a reason is trimmed": storing("text", func(rec *dedupe.Record) {
+		"a reason is trimmed": storing("text", func(rec *store.Record) {
 			rec.Reason = strings.TrimSpace(rec.Reason)
 		}),
-		"a reason is composed": storing("text", func(rec *dedupe.Record) {
+		"a reason is composed": storing("text", func(rec *store.Record) {
 			rec.Reason = strings.ReplaceAll(rec.Reason, "e\u0301", "é")
 		}),
-		"step names are UTF-8": storing("text", func(rec *dedupe.Record) {
-			rec.Marks = slices.DeleteFunc(rec.Marks, func(m dedupe.Mark) bool { return !utf8.ValidString(m.Step) })
+		"step names are UTF-8": storing("text", func(rec *store.Record) {
+			rec.Marks = slices.DeleteFunc(rec.Marks, func(m store.Mark) bool { return !utf8.ValidString(m.Step) })
 		}),
-		"header names without case": storing("text", func(rec *dedupe.Record) {
+		"header names without case": storing("text", func(rec *store.Record) {
 			if rec.Result != nil && rec.Result.Headers != nil {
 				lower := map[string]string{}
 				for name, value := range rec.Result.Headers {
@@ -73,26 +73,26 @@ func fieldMutants() map[string]breakage {
 				rec.Result.Headers = lower
 			}
 		}),
-		"no marks for an empty list": storing("marks", func(rec *dedupe.Record) {
+		"no marks for an empty list": storing("marks", func(rec *store.Record) {
 			if len(rec.Marks) == 0 {
 				rec.Marks = nil
 			}
 		}),
-		"marks by name": storing("marks", func(rec *dedupe.Record) {
-			slices.SortStableFunc(rec.Marks, func(a, b dedupe.Mark) int { return strings.Compare(a.Step, b.Step) })
+		"marks by name": storing("marks", func(rec *store.Record) {
+			slices.SortStableFunc(rec.Marks, func(a, b store.Mark) int { return strings.Compare(a.Step, b.Step) })
 		}),
-		"one mark for each name": storing("marks", func(rec *dedupe.Record) {
-			rec.Marks = slices.CompactFunc(rec.Marks, func(a, b dedupe.Mark) bool { return a.Step == b.Step })
+		"one mark for each name": storing("marks", func(rec *store.Record) {
+			rec.Marks = slices.CompactFunc(rec.Marks, func(a, b store.Mark) bool { return a.Step == b.Step })
 		}),
-		"fifty marks": storing("marks", func(rec *dedupe.Record) { rec.Marks = rec.Marks[:min(len(rec.Marks), 50)] }),
+		"fifty marks": storing("marks", func(rec *store.Record) { rec.Marks = rec.Marks[:min(len(rec.Marks), 50)] }),
 	}
-	for path := range paths(reflect.TypeFor[dedupe.Record](), nil) {
-		list["drops "+path] = storing("fields", func(rec *dedupe.Record) {
+	for path := range paths(reflect.TypeFor[store.Record](), nil) {
+		list["drops "+path] = storing("fields", func(rec *store.Record) {
 			zeroField(rec, strings.Split(path, ".")...)
 		})
 		list["conflicts without "+path] = answering("fields",
-			func(current dedupe.Record, err error, _ dedupe.Record) (dedupe.Record, error) {
-				if errors.Is(err, dedupe.ErrConflict) {
+			func(current store.Record, err error, _ store.Record) (store.Record, error) {
+				if errors.Is(err, store.ErrConflict) {
 					zeroField(&current, strings.Split(path, ".")...)
 				}
 				return current, err
@@ -100,23 +100,23 @@ func fieldMutants() map[string]breakage {
 	}
 	for _, name := range []string{"Schema", "Key", "State", "Revision"} {
 		list["loads without "+name] = broken("write", func(m *mutant) {
-			m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+			m.load = func(ctx context.Context, key store.Key) (store.Record, error) {
 				rec, err := m.Store.Load(ctx, key)
 				zeroField(&rec, name)
 				return rec, err
 			}
 		})
 		list["conflicts without "+name] = answering("refusal shows what is stored",
-			func(current dedupe.Record, err error, _ dedupe.Record) (dedupe.Record, error) {
-				if errors.Is(err, dedupe.ErrConflict) {
+			func(current store.Record, err error, _ store.Record) (store.Record, error) {
+				if errors.Is(err, store.ErrConflict) {
 					zeroField(&current, name)
 				}
 				return current, err
 			})
 	}
 	maps.Copy(list, cutMutants())
-	for path := range paths(reflect.TypeFor[dedupe.Mark](), nil) {
-		list["drops a mark's "+path] = storing("fields", func(rec *dedupe.Record) {
+	for path := range paths(reflect.TypeFor[store.Mark](), nil) {
+		list["drops a mark's "+path] = storing("fields", func(rec *store.Record) {
 			for i := range rec.Marks {
 				reflect.ValueOf(&rec.Marks[i]).Elem().FieldByName(path).SetZero()
 			}
@@ -127,15 +127,15 @@ func fieldMutants() map[string]breakage {
 
 // cutMutants keep texts in columns that are too short for some.
 func cutMutants() map[string]breakage {
-	cut := func(n int, field func(rec *dedupe.Record) *string) breakage {
-		return storing("text", func(rec *dedupe.Record) {
+	cut := func(n int, field func(rec *store.Record) *string) breakage {
+		return storing("text", func(rec *store.Record) {
 			if s := field(rec); s != nil {
 				*s = (*s)[:min(len(*s), n)]
 			}
 		})
 	}
-	ofResult := func(field func(res *dedupe.Result) *string) func(rec *dedupe.Record) *string {
-		return func(rec *dedupe.Record) *string {
+	ofResult := func(field func(res *store.Result) *string) func(rec *store.Record) *string {
+		return func(rec *store.Record) *string {
 			if rec.Result == nil {
 				return nil
 			}
@@ -143,20 +143,20 @@ func cutMutants() map[string]breakage {
 		}
 	}
 	return map[string]breakage{
-		"reasons of 64 bytes":        cut(64, func(rec *dedupe.Record) *string { return &rec.Reason }),
-		"reasons of 255 bytes":       cut(255, func(rec *dedupe.Record) *string { return &rec.Reason }),
-		"owners of 40 bytes":         cut(40, func(rec *dedupe.Record) *string { return &rec.Owner }),
-		"reconcilers of 40 bytes":    cut(40, func(rec *dedupe.Record) *string { return &rec.TakenBy }),
-		"fingerprints of 64 bytes":   cut(64, func(rec *dedupe.Record) *string { return &rec.Fingerprint }),
-		"content types of 255 bytes": cut(255, ofResult(func(res *dedupe.Result) *string { return &res.ContentType })),
-		"omissions of 16 bytes":      cut(16, ofResult(func(res *dedupe.Result) *string { return &res.Omitted })),
-		"steps of 32 bytes": cut(32, func(rec *dedupe.Record) *string {
+		"reasons of 64 bytes":        cut(64, func(rec *store.Record) *string { return &rec.Reason }),
+		"reasons of 255 bytes":       cut(255, func(rec *store.Record) *string { return &rec.Reason }),
+		"owners of 40 bytes":         cut(40, func(rec *store.Record) *string { return &rec.Owner }),
+		"reconcilers of 40 bytes":    cut(40, func(rec *store.Record) *string { return &rec.TakenBy }),
+		"fingerprints of 64 bytes":   cut(64, func(rec *store.Record) *string { return &rec.Fingerprint }),
+		"content types of 255 bytes": cut(255, ofResult(func(res *store.Result) *string { return &res.ContentType })),
+		"omissions of 16 bytes":      cut(16, ofResult(func(res *store.Result) *string { return &res.Omitted })),
+		"steps of 32 bytes": cut(32, func(rec *store.Record) *string {
 			if len(rec.Marks) == 0 {
 				return nil
 			}
 			return &rec.Marks[0].Step
 		}),
-		"reasons of 255 characters": storing("text", func(rec *dedupe.Record) {
+		"reasons of 255 characters": storing("text", func(rec *store.Record) {
 			if r := []rune(rec.Reason); len(r) > 255 {
 				rec.Reason = string(r[:255])
 			}
@@ -182,7 +182,7 @@ func paths(t reflect.Type, above []string) map[string]bool {
 
 // changingBody changes the bodies that are longer than some bytes.
 func changingBody(rule string, longer int, change func([]byte) []byte) breakage {
-	return storing(rule, func(rec *dedupe.Record) {
+	return storing(rule, func(rec *store.Record) {
 		if rec.Result != nil && len(rec.Result.Body) > longer {
 			rec.Result.Body = change(rec.Result.Body)
 		}
@@ -190,32 +190,32 @@ func changingBody(rule string, longer int, change func([]byte) []byte) breakage 
 }
 
 func resultMutants() map[string]breakage {
-	onResult := func(rule string, change func(res *dedupe.Result)) breakage {
-		return storing(rule, func(rec *dedupe.Record) {
+	onResult := func(rule string, change func(res *store.Result)) breakage {
+		return storing(rule, func(rec *store.Record) {
 			if rec.Result != nil {
 				change(rec.Result)
 			}
 		})
 	}
 	return map[string]breakage{
-		"no body for an empty one": onResult("bodies", func(res *dedupe.Result) {
+		"no body for an empty one": onResult("bodies", func(res *store.Result) {
 			res.Body = append([]byte(nil), res.Body...)
 		}),
-		"an empty body for none": onResult("bodies", func(res *dedupe.Result) {
+		"an empty body for none": onResult("bodies", func(res *store.Result) {
 			res.Body = append([]byte{}, res.Body...)
 		}),
-		"no headers for an empty map": onResult("bodies", func(res *dedupe.Result) {
+		"no headers for an empty map": onResult("bodies", func(res *store.Result) {
 			if len(res.Headers) == 0 {
 				res.Headers = nil
 			}
 		}),
-		"no result for an empty one": storing("bodies", func(rec *dedupe.Record) {
+		"no result for an empty one": storing("bodies", func(rec *store.Record) {
 			if rec.Result != nil && reflect.ValueOf(*rec.Result).IsZero() {
 				rec.Result = nil
 			}
 		}),
-		"results are said to be unavailable": onResult("bodies", func(res *dedupe.Result) { res.Unavailable = true }),
-		"headers joined by lines": onResult("bodies", func(res *dedupe.Result) {
+		"results are said to be unavailable": onResult("bodies", func(res *store.Result) { res.Unavailable = true }),
+		"headers joined by lines": onResult("bodies", func(res *store.Result) {
 			for name, value := range res.Headers {
 				res.Headers[name], _, _ = strings.Cut(value, "\r\n")
 			}
@@ -236,10 +236,10 @@ func resultMutants() map[string]breakage {
 		"too large, and it is gone": tooLargeIsGone(),
 		"keys of 255 bytes": broken("longest key", func(m *mutant) {
 			m.swap = func(
-				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-			) (dedupe.Record, error) {
+				ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+			) (store.Record, error) {
 				if len(key.StoreID()) > 600 {
-					return dedupe.Record{}, errors.New("value too long")
+					return store.Record{}, errors.New("value too long")
 				}
 				return m.Store.Swap(ctx, key, expect, next)
 			}
@@ -252,10 +252,10 @@ func resultMutants() map[string]breakage {
 func limited(rule string, refusal error) breakage {
 	return broken(rule, func(m *mutant) {
 		m.swap = func(
-			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-		) (dedupe.Record, error) {
+			ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+		) (store.Record, error) {
 			if next.Result != nil && len(next.Result.Body) > 1<<20 {
-				return dedupe.Record{}, refusal
+				return store.Record{}, refusal
 			}
 			return m.Store.Swap(ctx, key, expect, next)
 		}
@@ -265,11 +265,11 @@ func limited(rule string, refusal error) breakage {
 func tooLargeIsGone() breakage {
 	return broken("too large", func(m *mutant) {
 		m.swap = func(
-			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-		) (dedupe.Record, error) {
+			ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+		) (store.Record, error) {
 			if next.Result != nil && len(next.Result.Body) > 1<<20 {
 				m.Delete(key)
-				return dedupe.Record{}, dedupe.ErrTooLarge
+				return store.Record{}, store.ErrTooLarge
 			}
 			return m.Store.Swap(ctx, key, expect, next)
 		}
@@ -282,15 +282,15 @@ func resultsByOwner() breakage {
 	return broken("large results", func(m *mutant) {
 		parts := newParts()
 		m.swap = func(
-			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-		) (dedupe.Record, error) {
+			ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+		) (store.Record, error) {
 			if next.Result != nil && len(next.Result.Body) > 1024 {
 				parts.set(next.Owner, next.Result.Body)
 			}
 			current, err := m.Store.Swap(ctx, key, expect, next)
 			return parts.join(current), err
 		}
-		m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+		m.load = func(ctx context.Context, key store.Key) (store.Record, error) {
 			rec, err := m.Store.Load(ctx, key)
 			return parts.join(rec), err
 		}

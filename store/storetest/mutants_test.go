@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -19,11 +19,11 @@ import (
 type mutant struct {
 	*memory.Store
 
-	load func(ctx context.Context, key dedupe.Key) (dedupe.Record, error)
-	swap func(ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record) (dedupe.Record, error)
+	load func(ctx context.Context, key store.Key) (store.Record, error)
+	swap func(ctx context.Context, key store.Key, expect store.Expect, next store.Record) (store.Record, error)
 }
 
-func (m mutant) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+func (m mutant) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	if m.load == nil {
 		return m.Store.Load(ctx, key)
 	}
@@ -31,8 +31,8 @@ func (m mutant) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error)
 }
 
 func (m mutant) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	if m.swap == nil {
 		return m.Store.Swap(ctx, key, expect, next)
 	}
@@ -41,13 +41,13 @@ func (m mutant) Swap(
 
 // breakage makes a broken store and names rules that must notice.
 type breakage struct {
-	make  func() func() (dedupe.Store, error)
+	make  func() func() (store.Store, error)
 	rules []string
 }
 
 // broken breaks one store that all handles share.
 func broken(rule string, change func(m *mutant)) breakage {
-	return breakage{rules: []string{rule}, make: func() func() (dedupe.Store, error) {
+	return breakage{rules: []string{rule}, make: func() func() (store.Store, error) {
 		m := mutant{Store: memory.New()}
 		change(&m)
 		return shared(m)
@@ -130,11 +130,11 @@ func TestEachRuleHasAMutant(t *testing.T) {
 }
 
 // storing changes records before they are written.
-func storing(rule string, change func(rec *dedupe.Record)) breakage {
+func storing(rule string, change func(rec *store.Record)) breakage {
 	return broken(rule, func(m *mutant) {
 		m.swap = func(
-			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-		) (dedupe.Record, error) {
+			ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+		) (store.Record, error) {
 			next = next.Clone()
 			change(&next)
 			return m.Store.Swap(ctx, key, expect, next)
@@ -144,12 +144,12 @@ func storing(rule string, change func(rec *dedupe.Record)) breakage {
 
 // answering changes what a swap answers.
 func answering(
-	rule string, change func(current dedupe.Record, err error, next dedupe.Record) (dedupe.Record, error),
+	rule string, change func(current store.Record, err error, next store.Record) (store.Record, error),
 ) breakage {
 	return broken(rule, func(m *mutant) {
 		m.swap = func(
-			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-		) (dedupe.Record, error) {
+			ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+		) (store.Record, error) {
 			current, err := m.Store.Swap(ctx, key, expect, next)
 			return change(current, err, next)
 		}
@@ -157,31 +157,31 @@ func answering(
 }
 
 // judging replaces the test of the expectation. It is not atomic; the rules of one worker do not notice.
-func judging(rule string, met func(expect dedupe.Expect, stored dedupe.Record) bool) breakage {
+func judging(rule string, met func(expect store.Expect, stored store.Record) bool) breakage {
 	return broken(rule, func(m *mutant) {
 		m.swap = func(
-			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-		) (dedupe.Record, error) {
+			ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+		) (store.Record, error) {
 			stored, err := m.Store.Load(ctx, key)
 			switch {
 			case err != nil:
-				return dedupe.Record{}, err
+				return store.Record{}, err
 			case !met(expect, stored):
-				return stored, dedupe.ErrConflict
+				return stored, store.ErrConflict
 			}
-			return dedupe.Record{}, overwrite(ctx, m.Store, stored, next)
+			return store.Record{}, overwrite(ctx, m.Store, stored, next)
 		}
 	})
 }
 
 // overwrite puts next in the place of stored, whatever is expected.
-func overwrite(ctx context.Context, s dedupe.Store, stored, next dedupe.Record) error {
-	expect := dedupe.AbsentAt(never)
-	if stored.State != dedupe.StateAbsent {
-		expect = dedupe.AtRevision(stored.Revision)
+func overwrite(ctx context.Context, s store.Store, stored, next store.Record) error {
+	expect := store.AbsentAt(never)
+	if stored.State != store.StateAbsent {
+		expect = store.AtRevision(stored.Revision)
 	}
 	_, err := s.Swap(ctx, next.Key, expect, next)
-	if errors.Is(err, dedupe.ErrConflict) {
+	if errors.Is(err, store.ErrConflict) {
 		stored, err = s.Load(ctx, next.Key)
 		if err == nil {
 			return overwrite(ctx, s, stored, next)
@@ -190,7 +190,7 @@ func overwrite(ctx context.Context, s dedupe.Store, stored, next dedupe.Record) 
 	return err
 }
 
-func zeroField(rec *dedupe.Record, path ...string) {
+func zeroField(rec *store.Record, path ...string) {
 	v := reflect.ValueOf(rec).Elem()
 	for _, name := range path {
 		if v.Kind() == reflect.Pointer {

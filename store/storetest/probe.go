@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A probe runs one rule and collects its problems, so that rules work both in tests and in programs.
@@ -67,7 +67,7 @@ func (p *probe) problems() []string {
 
 // A handle adds assertions to a store.
 type handle struct {
-	dedupe.Store
+	store.Store
 
 	p *probe
 }
@@ -90,13 +90,13 @@ func (p *probe) handles(n int) []handle {
 }
 
 // swap ends the rule on any error.
-func (h handle) swap(expect dedupe.Expect, next dedupe.Record) {
+func (h handle) swap(expect store.Expect, next store.Record) {
 	if _, err := h.Swap(h.p.ctx, next.Key, expect, next); err != nil {
 		h.p.fatalf("Swap %s, expecting %s: got error %q, want success", next.Key, expectation(expect), err)
 	}
 }
 
-func (h handle) load(key dedupe.Key) dedupe.Record {
+func (h handle) load(key store.Key) store.Record {
 	rec, err := h.Load(h.p.ctx, key)
 	if err != nil {
 		h.p.fatalf("Load %s: got error %q, want a record", key, err)
@@ -105,16 +105,16 @@ func (h handle) load(key dedupe.Key) dedupe.Record {
 }
 
 // stored checks that the record under key equals want.
-func (h handle) stored(what string, key dedupe.Key, want dedupe.Record) {
+func (h handle) stored(what string, key store.Key, want store.Record) {
 	if d := diff(h.load(key), want); d != "" {
 		h.p.errorf("%s: Load differs from what was written: %s", what, d)
 	}
 }
 
 // conflict checks that a swap is refused and returns want.
-func (h handle) conflict(what string, expect dedupe.Expect, next, want dedupe.Record) {
+func (h handle) conflict(what string, expect store.Expect, next, want store.Record) {
 	current, err := h.Swap(h.p.ctx, next.Key, expect, next)
-	if !errors.Is(err, dedupe.ErrConflict) {
+	if !errors.Is(err, store.ErrConflict) {
 		h.p.errorf("%s: Swap expecting %s: got error %v, want one that wraps ErrConflict",
 			what, expectation(expect), err)
 		return
@@ -124,7 +124,7 @@ func (h handle) conflict(what string, expect dedupe.Expect, next, want dedupe.Re
 	}
 }
 
-func expectation(e dedupe.Expect) string {
+func expectation(e store.Expect) string {
 	if revision, ok := e.Revision(); ok {
 		return fmt.Sprintf("revision %q", revision)
 	}
@@ -132,8 +132,8 @@ func expectation(e dedupe.Expect) string {
 }
 
 // newKey returns a random, unused key.
-func newKey() dedupe.Key {
-	return dedupe.Key{Tenant: "acme", Operation: "refund", ID: "storetest-" + rand.Text()}
+func newKey() store.Key {
+	return store.Key{Tenant: "acme", Operation: "refund", ID: "storetest-" + rand.Text()}
 }
 
 func newRevision() string { return rand.Text() }

@@ -5,21 +5,21 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A contest is one key that several workers swap concurrently.
 type contest struct {
-	key         dedupe.Key
-	expect      dedupe.Expect
-	tries, seen []dedupe.Record
+	key         store.Key
+	expect      store.Expect
+	tries, seen []store.Record
 	errs        []error
 }
 
 // race first has many workers swap one key, as on a server. Then a few workers swap a few keys repeatedly, because an
 // in-process store has under a microsecond between its check and its write. If the store holds no lock for long, two
 // processors hit that gap once in a hundred rounds. If it does, a storm widens the gap.
-func (p *probe) race(before func(handle, dedupe.Key) dedupe.Expect) {
+func (p *probe) race(before func(handle, store.Key) store.Expect) {
 	const rounds, workers = 6, 16
 	hs := p.handles(4)
 	for range rounds {
@@ -44,13 +44,13 @@ func (p *probe) repeat(least, still int, round func()) {
 }
 
 // round has every worker swap every key. Each worker starts with a different key.
-func (p *probe) round(hs []handle, workers, keys int, before func(handle, dedupe.Key) dedupe.Expect) {
+func (p *probe) round(hs []handle, workers, keys int, before func(handle, store.Key) store.Expect) {
 	contests := make([]contest, keys)
 	for i := range contests {
 		c := contest{
 			key:   newKey(),
-			tries: make([]dedupe.Record, workers),
-			seen:  make([]dedupe.Record, workers),
+			tries: make([]store.Record, workers),
+			seen:  make([]store.Record, workers),
 			errs:  make([]error, workers),
 		}
 		c.expect = before(hs[0], c.key)
@@ -77,13 +77,13 @@ func (p *probe) round(hs []handle, workers, keys int, before func(handle, dedupe
 }
 
 // judge checks for exactly one winner. Like the ledger, it counts a conflict with the worker's own revision as a win.
-func (p *probe) judge(stored dedupe.Record, c contest) {
-	var winners []dedupe.Record
+func (p *probe) judge(stored store.Record, c contest) {
+	var winners []store.Record
 	for i, err := range c.errs {
 		switch {
-		case err == nil, errors.Is(err, dedupe.ErrConflict) && c.seen[i].Revision == c.tries[i].Revision:
+		case err == nil, errors.Is(err, store.ErrConflict) && c.seen[i].Revision == c.tries[i].Revision:
 			winners = append(winners, c.tries[i])
-		case !errors.Is(err, dedupe.ErrConflict):
+		case !errors.Is(err, store.ErrConflict):
 			p.errorf("concurrent Swap: got error %v, want success or ErrConflict", err)
 		}
 	}
@@ -95,7 +95,7 @@ func (p *probe) judge(stored dedupe.Record, c contest) {
 		p.errorf("the stored record is not the winner's: %s", d)
 	}
 	for i, err := range c.errs {
-		if errors.Is(err, dedupe.ErrConflict) {
+		if errors.Is(err, store.ErrConflict) {
 			if d := diff(c.seen[i], winners[0]); d != "" {
 				p.errorf("a losing Swap did not return the winner's record: %s", d)
 			}

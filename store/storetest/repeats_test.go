@@ -7,8 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -20,8 +20,8 @@ func TestRepeatsOfCallsThatLandedAreNoFault(t *testing.T) {
 		var calls atomic.Int64
 		m := mutant{Store: memory.New()}
 		m.swap = func(
-			ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-		) (dedupe.Record, error) {
+			ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+		) (store.Record, error) {
 			if calls.Add(1)%5 == 0 {
 				_, _ = m.Store.Swap(ctx, key, expect, next) // its answer is lost
 				runtime.Gosched()                           // others write

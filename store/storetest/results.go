@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func resultRules() []Rule {
@@ -40,7 +40,7 @@ func bodies(p *probe) {
 	for i := range all {
 		all[i] = byte(i)
 	}
-	for what, res := range map[string]*dedupe.Result{
+	for what, res := range map[string]*store.Result{
 		"no result":            nil,
 		"an empty result":      {},
 		"no body, no headers":  {Status: 204},
@@ -48,7 +48,7 @@ func bodies(p *probe) {
 		"a body of one zero":   {Status: 200, Body: []byte{0}},
 		"every byte":           {Status: 200, Body: all},
 		"no headers in a map":  {Status: 200, Headers: map[string]string{}, Body: []byte("x")},
-		"an omitted body":      {Status: 200, Omitted: dedupe.OmittedTooLarge},
+		"an omitted body":      {Status: 200, Omitted: store.OmittedTooLarge},
 		"a content type alone": {ContentType: "text/plain"},
 		"names that differ by case, are empty, or have an empty value": {
 			Headers: map[string]string{
@@ -85,10 +85,10 @@ func largeResults(p *probe) {
 	first.Result.Body = noise(3000)
 	second := completed(first.Key, noon())
 	second.Owner, second.Result.Body = first.Owner, noise(3000)
-	hs[0].swap(dedupe.AbsentAt(noon()), first)
-	hs[0].conflict("another result of the same owner is refused", dedupe.AtRevision(newRevision()), second, first)
+	hs[0].swap(store.AbsentAt(noon()), first)
+	hs[0].conflict("another result of the same owner is refused", store.AtRevision(newRevision()), second, first)
 	hs[1].stored("another result of the same owner was refused", first.Key, first)
-	hs[0].swap(dedupe.AtRevision(first.Revision), second)
+	hs[0].swap(store.AtRevision(first.Revision), second)
 	hs[1].stored("another result of the same owner", first.Key, second)
 }
 
@@ -96,20 +96,20 @@ func largeResults(p *probe) {
 func tooLarge(p *probe) {
 	h := p.open()
 	before := claimed(newKey())
-	h.swap(dedupe.AbsentAt(noon()), before)
+	h.swap(store.AbsentAt(noon()), before)
 	rec := completed(before.Key, noon())
 	rec.Result.Body = noise(3 << 20)
-	_, err := h.Swap(p.ctx, rec.Key, dedupe.AtRevision(before.Revision), rec)
+	_, err := h.Swap(p.ctx, rec.Key, store.AtRevision(before.Revision), rec)
 	switch {
 	case err == nil:
 		h.stored("a body of 3 MiB", rec.Key, rec)
-	case !errors.Is(err, dedupe.ErrTooLarge):
+	case !errors.Is(err, store.ErrTooLarge):
 		p.errorf("a body of 3 MiB: got error %v, want success or one that wraps ErrTooLarge", err)
 	default:
 		h.stored("a body of 3 MiB was refused", rec.Key, before)
 		small := rec.Clone()
-		small.Result = &dedupe.Result{Status: rec.Result.Status, Omitted: dedupe.OmittedTooLarge}
-		h.swap(dedupe.AtRevision(before.Revision), small)
+		small.Result = &store.Result{Status: rec.Result.Status, Omitted: store.OmittedTooLarge}
+		h.swap(store.AtRevision(before.Revision), small)
 		h.stored("the completion without its body", rec.Key, small)
 	}
 }
@@ -119,9 +119,9 @@ func longestKey(p *probe) {
 	for what, char := range map[string]string{"of ASCII": "k", "of four bytes each": "\U0001F600"} {
 		key := newKey()
 		for _, part := range []*string{&key.Tenant, &key.Operation} {
-			*part += strings.Repeat(char, (dedupe.MaxScopeLength-len(*part))/len(char))
+			*part += strings.Repeat(char, (store.MaxScopeLength-len(*part))/len(char))
 		}
-		key.ID += strings.Repeat(char, dedupe.MaxKeyLength-len(key.ID)) // it is ASCII so far
+		key.ID += strings.Repeat(char, store.MaxKeyLength-len(key.ID)) // it is ASCII so far
 		p.trip("the longest key "+what, hs, claimed(key))
 
 		rec := completed(key, noon())

@@ -6,14 +6,14 @@ import (
 	"os"
 	"slices"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Rig says how to reach the store under test.
 type Rig struct {
 	// Open returns a new handle on the same data, as another worker would get. It is called several times, even
 	// concurrently, but never after Run or Check returns. Handles are not closed: see the contract.
-	Open func() (dedupe.Store, error)
+	Open func() (store.Store, error)
 	// Known lists, by name, the rules that this store or its server is known to break.
 	Known map[string]Known
 	// ReadsAfterRefusal means that the server does not return the record that refused a Swap, so the store makes a

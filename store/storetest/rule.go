@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Rule is one thing that every store must do.
 type Rule struct {
 	Name     string // names the subtest, and the entry in [Rig.Known]
-	Sentence string // what the contract of [dedupe.Store] says
+	Sentence string // what the contract of [store.Store] says
 
 	run func(*probe)
 }
@@ -28,7 +28,7 @@ func Rules() []Rule {
 // unasked returns the reason to skip the rule, or "" if it applies.
 func (r Rule) unasked(rig Rig) string {
 	if r.Name == ruleTroubled || r.Name == ruleScan {
-		return lacks[dedupe.Lister](rig)
+		return lacks[store.Lister](rig)
 	}
 	return ""
 }

@@ -3,7 +3,7 @@ package storetest
 import (
 	"errors"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 func schemaRules() []Rule {
@@ -22,36 +22,36 @@ func schemaRules() []Rule {
 }
 
 // newer stores a record with a later schema. Swap must write its record whatever the schema is.
-func (h handle) newer() dedupe.Record {
+func (h handle) newer() store.Record {
 	rec := completed(newKey(), noon())
-	rec.Schema = dedupe.SchemaVersion + 1
-	h.swap(dedupe.AbsentAt(noon()), rec)
+	rec.Schema = store.SchemaVersion + 1
+	h.swap(store.AbsentAt(noon()), rec)
 	return rec
 }
 
-func wantNewer(p *probe, what string, rec dedupe.Record, err error) {
-	if !errors.Is(err, dedupe.ErrNewerSchema) || errors.Is(err, dedupe.ErrConflict) {
+func wantNewer(p *probe, what string, rec store.Record, err error) {
+	if !errors.Is(err, store.ErrNewerSchema) || errors.Is(err, store.ErrConflict) {
 		p.errorf("%s: got error %v, want one that wraps ErrNewerSchema and is not a conflict", what, err)
 	}
-	if d := diff(rec, dedupe.Record{}); d != "" {
+	if d := diff(rec, store.Record{}); d != "" {
 		p.errorf("%s: %s: a record with a newer schema must not be returned", what, d)
 	}
 }
 
 // attempts are swaps that would replace the record if its schema were not newer, and one that would not.
-func attempts(newer dedupe.Record) map[string]dedupe.Expect {
-	return map[string]dedupe.Expect{
-		"its revision":                   dedupe.AtRevision(newer.Revision),
-		"absence, where it has expired":  dedupe.AbsentAt(newer.ExpiresAt.AddDate(1, 0, 0)),
-		"another revision":               dedupe.AtRevision(newRevision()),
-		"absence, where it still counts": dedupe.AbsentAt(longAgo()),
+func attempts(newer store.Record) map[string]store.Expect {
+	return map[string]store.Expect{
+		"its revision":                   store.AtRevision(newer.Revision),
+		"absence, where it has expired":  store.AbsentAt(newer.ExpiresAt.AddDate(1, 0, 0)),
+		"another revision":               store.AtRevision(newRevision()),
+		"absence, where it still counts": store.AbsentAt(longAgo()),
 	}
 }
 
 // readsThisSchema catches a store that passes both schema rules because it can read nothing.
 func (h handle) readsThisSchema() {
 	rec := completed(newKey(), noon())
-	h.swap(dedupe.AbsentAt(noon()), rec)
+	h.swap(store.AbsentAt(noon()), rec)
 	h.stored("a record of this schema", rec.Key, rec)
 }
 
@@ -64,11 +64,11 @@ func newerIsNotRead(p *probe) {
 	for what, expect := range attempts(newer) {
 		newer = h.newer()
 		rec, err := h.Swap(p.ctx, newer.Key, expect, next(newer))
-		if errors.Is(err, dedupe.ErrConflict) || err == nil {
+		if errors.Is(err, store.ErrConflict) || err == nil {
 			wantNewer(p, "Swap expecting "+what, rec, err)
 			continue
 		}
-		wantNewer(p, "Swap expecting "+what, dedupe.Record{}, err)
+		wantNewer(p, "Swap expecting "+what, store.Record{}, err)
 	}
 }
 
@@ -76,16 +76,16 @@ func newerStays(p *probe) {
 	h := p.open()
 	h.readsThisSchema()
 	seen, failure := false, error(nil)
-	for what := range attempts(dedupe.Record{}) {
+	for what := range attempts(store.Record{}) {
 		newer := h.newer()
 		expect := attempts(newer)[what]
 		_, _ = h.Swap(p.ctx, newer.Key, expect, next(newer))
 		// The newer record cannot be read. So a successful Load proves that it was overwritten.
 		rec, err := h.Load(p.ctx, newer.Key)
-		if seen = seen || err == nil || errors.Is(err, dedupe.ErrNewerSchema); !seen {
+		if seen = seen || err == nil || errors.Is(err, store.ErrNewerSchema); !seen {
 			failure = err
 		}
-		if err == nil && rec.Schema <= dedupe.SchemaVersion {
+		if err == nil && rec.Schema <= store.SchemaVersion {
 			p.errorf("Swap expecting %s: the newer record is gone; stored is revision %q of schema %d",
 				what, rec.Revision, rec.Schema)
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -44,7 +44,7 @@ func TestKnownFailuresAreExcusedAndNothingElse(t *testing.T) {
 	known := map[string]storetest.Known{"fields": {Why: "floats"}, "numbers": {Why: "floats"}}
 	storetest.Run(t, storetest.Rig{Open: numbersAreFloats(), Known: known})
 	for name, c := range map[string]struct {
-		open  func() (dedupe.Store, error)
+		open  func() (store.Store, error)
 		known map[string]storetest.Known
 		want  string // "": nothing is wrong
 	}{

@@ -10,15 +10,15 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
 // shared gives handles on one store.
-func shared(s dedupe.Store) func() (dedupe.Store, error) {
-	return func() (dedupe.Store, error) { return s, nil }
+func shared(s store.Store) func() (store.Store, error) {
+	return func() (store.Store, error) { return s, nil }
 }
 
 func TestRulesHaveNamesAndSentences(t *testing.T) {
@@ -36,15 +36,15 @@ func TestRulesHaveNamesAndSentences(t *testing.T) {
 }
 
 // numbersAreFloats breaks one rule.
-func numbersAreFloats() func() (dedupe.Store, error) {
+func numbersAreFloats() func() (store.Store, error) {
 	return fieldMutants()["numbers are floats"].make()
 }
 
 func TestHandlesThatCannotBeOpenedFailTheRule(t *testing.T) {
 	t.Parallel()
-	for name, open := range map[string]func() (dedupe.Store, error){
-		"an error": func() (dedupe.Store, error) { return nil, errors.New("no such table") },
-		"nothing":  func() (dedupe.Store, error) { return nil, nil },
+	for name, open := range map[string]func() (store.Store, error){
+		"an error": func() (store.Store, error) { return nil, errors.New("no such table") },
+		"nothing":  func() (store.Store, error) { return nil, nil },
 	} {
 		failures := storetest.Failures(storetest.Check(t.Context(), storetest.Rig{Open: open}))
 		if len(failures) != len(storetest.Rules()) {
@@ -56,7 +56,7 @@ func TestHandlesThatCannotBeOpenedFailTheRule(t *testing.T) {
 func TestPanicsFailTheRule(t *testing.T) {
 	t.Parallel()
 	m := mutant{Store: memory.New()}
-	m.load = func(context.Context, dedupe.Key) (dedupe.Record, error) { panic("index out of range") }
+	m.load = func(context.Context, store.Key) (store.Record, error) { panic("index out of range") }
 	err := ruleNamed(t, "absent").Check(t.Context(), storetest.Rig{Open: shared(m)})
 	if err == nil || !strings.Contains(err.Error(), "panic: index out of range") {
 		t.Errorf("got %v, want a failure that tells of the panic", err)
@@ -68,7 +68,7 @@ func TestCallsThatHangFailTheRule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		m := mutant{Store: memory.New()}
-		m.load = func(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+		m.load = func(ctx context.Context, key store.Key) (store.Record, error) {
 			if ctx.Err() != nil {
 				<-release // until the server's own timeout, say
 			}
@@ -109,13 +109,13 @@ func TestLostAnswersAreNoFault(t *testing.T) {
 func TestReadsAfterRefusals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		late := func() func() (dedupe.Store, error) {
+		late := func() func() (store.Store, error) {
 			m := mutant{Store: memory.New()}
 			m.swap = func(
-				ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-			) (dedupe.Record, error) {
+				ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+			) (store.Record, error) {
 				current, err := m.Store.Swap(ctx, key, expect, next)
-				if errors.Is(err, dedupe.ErrConflict) {
+				if errors.Is(err, store.ErrConflict) {
 					runtime.Gosched() // others write
 					if current, loadErr := m.Store.Load(ctx, key); loadErr == nil {
 						return current, err

@@ -1,8 +1,6 @@
 package storetest
 
-import (
-	"github.com/claimonce/claimonce/dedupe"
-)
+import "github.com/claimonce/claimonce/store"
 
 func workerRules() []Rule {
 	return []Rule{
@@ -41,33 +39,33 @@ func strongRead(p *probe) {
 		writer, reader, third := hs[i%3], hs[(i+1)%3], hs[(i+2)%3]
 		if i%10 == 0 {
 			rec = completed(newKey(), noon())
-			writer.swap(dedupe.AbsentAt(noon()), rec)
+			writer.swap(store.AbsentAt(noon()), rec)
 		} else {
 			changed := completed(rec.Key, noon())
-			writer.swap(dedupe.AtRevision(rec.Revision), changed)
+			writer.swap(store.AtRevision(rec.Revision), changed)
 			rec = changed
 		}
 		reader.stored("as the reader sees it", rec.Key, rec)
-		third.conflict("as a loser sees it", dedupe.AtRevision(newRevision()), next(rec), rec)
+		third.conflict("as a loser sees it", store.AtRevision(newRevision()), next(rec), rec)
 		reader.stored("as the reader sees it again", rec.Key, rec)
 	}
 }
 
 func claimRace(p *probe) {
-	p.race(func(handle, dedupe.Key) dedupe.Expect { return dedupe.AbsentAt(noon()) })
+	p.race(func(handle, store.Key) store.Expect { return store.AbsentAt(noon()) })
 }
 
 func revisionRace(p *probe) {
-	p.race(func(h handle, key dedupe.Key) dedupe.Expect {
+	p.race(func(h handle, key store.Key) store.Expect {
 		rec := claimed(key)
-		h.swap(dedupe.AbsentAt(noon()), rec)
-		return dedupe.AtRevision(rec.Revision)
+		h.swap(store.AbsentAt(noon()), rec)
+		return store.AtRevision(rec.Revision)
 	})
 }
 
 func expiredRace(p *probe) {
-	p.race(func(h handle, key dedupe.Key) dedupe.Expect {
-		h.swap(dedupe.AbsentAt(longAgo()), completed(key, noon()))
-		return dedupe.AbsentAt(noon())
+	p.race(func(h handle, key store.Key) store.Expect {
+		h.swap(store.AbsentAt(longAgo()), completed(key, noon()))
+		return store.AbsentAt(noon())
 	})
 }

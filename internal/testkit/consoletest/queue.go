@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 const keyAttribute = "Idempotency-Key"
@@ -26,7 +27,7 @@ type Queue struct {
 	consumer *consumer.Consumer
 }
 
-func newQueue(t testing.TB, store dedupe.Store) *Queue {
+func newQueue(t testing.TB, store store.Store) *Queue {
 	handler := consumer.JSON(func(context.Context, *dedupe.Operation, struct{}) (string, error) { return "", nil })
 	c, err := consumer.New("refund", memory.New(memory.Config{}).Source(), store, handler,
 		consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -22,16 +23,16 @@ type Store struct {
 	EmptyPages                  int           // how many pages a scan reads before it reaches the records
 }
 
-// Load implements [dedupe.Store].
-func (s *Store) Load(ctx context.Context, key dedupe.Key) (dedupe.Record, error) {
+// Load implements [store.Store].
+func (s *Store) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	if s.Loads.Add(1); s.LoadErr != nil {
-		return dedupe.Record{}, s.LoadErr
+		return store.Record{}, s.LoadErr
 	}
 	return s.Store.Load(ctx, key)
 }
 
 // Swap counts the writes that succeed.
-func (s *Store) Swap(ctx context.Context, key dedupe.Key, e dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (s *Store) Swap(ctx context.Context, key dedupe.Key, e store.Expect, next store.Record) (store.Record, error) {
 	rec, err := s.Store.Swap(ctx, key, e, next)
 	if err == nil {
 		s.Writes.Add(1)
@@ -39,8 +40,8 @@ func (s *Store) Swap(ctx context.Context, key dedupe.Key, e dedupe.Expect, next 
 	return rec, err
 }
 
-// List implements [dedupe.Lister].
-func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
+// List implements [store.Lister].
+func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	switch {
 	case !q.Attention && !q.Relay:
 		s.Scans.Add(1)
@@ -50,25 +51,25 @@ func (s *Store) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error
 		s.RelayLooks.Add(1)
 	}
 	if s.ListTime > 0 && !retry.Sleep(ctx, s.ListTime) {
-		return dedupe.Listing{}, ctx.Err()
+		return store.Listing{}, ctx.Err()
 	}
 	if s.ListErr != nil {
-		return dedupe.Listing{}, s.ListErr
+		return store.Listing{}, s.ListErr
 	}
 	if q.Relay && s.RelayErr != nil {
-		return dedupe.Listing{}, s.RelayErr
+		return store.Listing{}, s.RelayErr
 	}
 	return s.Store.List(ctx, q)
 }
 
-// Browse implements [dedupe.Browser].
-func (s *Store) Browse(_ context.Context, q dedupe.Browse) (dedupe.Listing, error) {
+// Browse implements [store.Browser].
+func (s *Store) Browse(_ context.Context, q store.Browse) (store.Listing, error) {
 	s.Scans.Add(1)
 	if page, _ := strconv.Atoi(q.Page); page < s.EmptyPages {
-		return dedupe.Listing{Next: strconv.Itoa(page + 1), Read: q.Limit}, nil
+		return store.Listing{Next: strconv.Itoa(page + 1), Read: q.Limit}, nil
 	}
-	return dedupe.Listing{Records: slices.Collect(s.All())}, nil
+	return store.Listing{Records: slices.Collect(s.All())}, nil
 }
 
-// Size implements [dedupe.Browser].
+// Size implements [store.Browser].
 func (*Store) Size(context.Context) (int64, error) { return 100_000_000, nil }

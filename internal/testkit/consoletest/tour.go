@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 var references = regexp.MustCompile(`(?:href|src|action)="([^"]*)"`)
@@ -37,7 +37,7 @@ func Tour(t *testing.T, prefix string, mount func(http.Handler) http.Handler) {
 		see(p.Click("Decisions"), "Started a redrive", "fixed", "order-17", "Decided: completed", "ann", "re_91")
 		see(p.Click("order-17"), "Completed")
 		see(p.Click("Now"), "Nothing needs you")
-		w.WantState(dedupe.StateCompleted, "order-17")
+		w.WantState(store.StateCompleted, "order-17")
 		Equal(t, "redriven", strings.Join(w.Queue.Sent, " "), "order-18")
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -103,24 +104,24 @@ func (w *World) Unknown(ids ...string) {
 }
 
 // Record reads a refund's record, uncounted.
-func (w *World) Record(id string) dedupe.Record {
+func (w *World) Record(id string) store.Record {
 	rec, err := w.Store.Store.Load(w.t.Context(), Key(id))
 	Must(w.t, err)
 	return rec
 }
 
 // Edit stores a changed record with a new revision, uncounted. Changing its key makes a copy.
-func (w *World) Edit(id string, change func(*dedupe.Record)) {
+func (w *World) Edit(id string, change func(*store.Record)) {
 	rec := w.Record(id)
 	rec.Revision += "2"
 	change(&rec)
 	w.Store.Delete(rec.Key)
-	_, err := w.Store.Store.Swap(w.t.Context(), rec.Key, dedupe.AbsentAt(rec.CreatedAt), rec)
+	_, err := w.Store.Store.Swap(w.t.Context(), rec.Key, store.AbsentAt(rec.CreatedAt), rec)
 	Must(w.t, err)
 }
 
 // WantState checks the state of refunds.
-func (w *World) WantState(want dedupe.State, ids ...string) {
+func (w *World) WantState(want store.State, ids ...string) {
 	w.t.Helper()
 	for _, id := range ids {
 		Equal(w.t, "state of "+id, w.Record(id).State, want)

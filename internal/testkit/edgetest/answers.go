@@ -11,11 +11,11 @@ import (
 	"time"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Answers checks every answer over real sockets, with 64 clients at a time.
-func Answers(t *testing.T, store dedupe.Store) {
+func Answers(t *testing.T, store store.Store) {
 	for _, o := range outcomes {
 		t.Run(o.name, func(t *testing.T) { o.test(New(t, store)) })
 	}
@@ -30,7 +30,7 @@ type outcome struct {
 	name         string
 	handler      Steps
 	first, later string // later is empty if the handler runs again
-	state        dedupe.State
+	state        store.State
 }
 
 // Summaries of answers that many tests expect.
@@ -41,31 +41,31 @@ const (
 )
 
 var outcomes = []outcome{
-	{"S3 success", Steps{Begin, Say(201, Receipt)}, "201", "201 replayed", dedupe.StateCompleted},
-	{"silence", nil, Crashed, "", dedupe.StateReleased},
-	{"silence after Begin", Steps{Begin}, Pending, Pending, dedupe.StateUnknown},
-	{"no UTF-8", Steps{latin1}, "200", "200 replayed", dedupe.StateCompleted},
-	{"3xx", Steps{Say(300, Receipt)}, "300", "300 replayed", dedupe.StateCompleted},
-	{"S19 declined", Steps{Begin, Say(402, "declined")}, "402", "402 replayed", dedupe.StateFailed},
-	{"declined at length", Steps{Say(402, KiB(20))}, "402", "402 replayed", dedupe.StateFailed},
-	{"declined, too large", Steps{Say(402, KiB(257))}, "402", "402 operation_failed replayed", dedupe.StateFailed},
-	{"401", Steps{Say(401, "")}, "401", "", dedupe.StateReleased},
-	{"403", Steps{Say(403, "")}, "403", "", dedupe.StateReleased},
-	{"404", Steps{Say(404, "")}, "404", "", dedupe.StateReleased},
-	{"408", Steps{Say(408, "")}, "408", "", dedupe.StateReleased},
-	{"425", Steps{Say(425, "")}, "425", "", dedupe.StateReleased},
-	{"429", Steps{Say(429, "")}, "429", "", dedupe.StateReleased},
-	{"500", Steps{Say(500, "")}, "500 retry", "", dedupe.StateReleased},
-	{"panic", Steps{Crash}, Crashed, "", dedupe.StateReleased},
-	{"H4 408 after Begin", Steps{Begin, Say(408, "")}, Pending, Pending, dedupe.StateUnknown},
-	{"H4 500 after Begin", Steps{Begin, Say(500, "")}, "500", Pending, dedupe.StateUnknown},
-	{"H4 panic after Begin", Steps{Begin, Say(201, ""), Crash}, Crashed, Pending, dedupe.StateUnknown},
-	{"too large to store", Steps{Say(201, KiB(257))}, "201", Omitted, dedupe.StateCompleted},
-	{"flushed", Steps{Say(201, Receipt), Flush}, "201", "201 replayed", dedupe.StateCompleted},
-	{"streamed", Steps{Events, Say(201, "a"), Flush, Say(201, "b")}, "201", "201 replayed", dedupe.StateCompleted},
-	{"panic after a flush", Steps{Begin, Flush, Crash}, Crashed, Pending, dedupe.StateUnknown},
-	{"panic in a stream", Steps{Begin, Events, Flush, Crash}, "broken", Pending, dedupe.StateUnknown},
-	{"hijacked", Steps{hijack}, "202", Omitted, dedupe.StateCompleted},
+	{"S3 success", Steps{Begin, Say(201, Receipt)}, "201", "201 replayed", store.StateCompleted},
+	{"silence", nil, Crashed, "", store.StateReleased},
+	{"silence after Begin", Steps{Begin}, Pending, Pending, store.StateUnknown},
+	{"no UTF-8", Steps{latin1}, "200", "200 replayed", store.StateCompleted},
+	{"3xx", Steps{Say(300, Receipt)}, "300", "300 replayed", store.StateCompleted},
+	{"S19 declined", Steps{Begin, Say(402, "declined")}, "402", "402 replayed", store.StateFailed},
+	{"declined at length", Steps{Say(402, KiB(20))}, "402", "402 replayed", store.StateFailed},
+	{"declined, too large", Steps{Say(402, KiB(257))}, "402", "402 operation_failed replayed", store.StateFailed},
+	{"401", Steps{Say(401, "")}, "401", "", store.StateReleased},
+	{"403", Steps{Say(403, "")}, "403", "", store.StateReleased},
+	{"404", Steps{Say(404, "")}, "404", "", store.StateReleased},
+	{"408", Steps{Say(408, "")}, "408", "", store.StateReleased},
+	{"425", Steps{Say(425, "")}, "425", "", store.StateReleased},
+	{"429", Steps{Say(429, "")}, "429", "", store.StateReleased},
+	{"500", Steps{Say(500, "")}, "500 retry", "", store.StateReleased},
+	{"panic", Steps{Crash}, Crashed, "", store.StateReleased},
+	{"H4 408 after Begin", Steps{Begin, Say(408, "")}, Pending, Pending, store.StateUnknown},
+	{"H4 500 after Begin", Steps{Begin, Say(500, "")}, "500", Pending, store.StateUnknown},
+	{"H4 panic after Begin", Steps{Begin, Say(201, ""), Crash}, Crashed, Pending, store.StateUnknown},
+	{"too large to store", Steps{Say(201, KiB(257))}, "201", Omitted, store.StateCompleted},
+	{"flushed", Steps{Say(201, Receipt), Flush}, "201", "201 replayed", store.StateCompleted},
+	{"streamed", Steps{Events, Say(201, "a"), Flush, Say(201, "b")}, "201", "201 replayed", store.StateCompleted},
+	{"panic after a flush", Steps{Begin, Flush, Crash}, Crashed, Pending, store.StateUnknown},
+	{"panic in a stream", Steps{Begin, Events, Flush, Crash}, "broken", Pending, store.StateUnknown},
+	{"hijacked", Steps{hijack}, "202", Omitted, store.StateCompleted},
 }
 
 // KiB returns n kibibytes of text.
@@ -123,13 +123,13 @@ func testRefusals(r *Rig) {
 	r.wantAll("400 created_at_malformed", Header("Operation-Created-At", "yesterday"))
 	r.wantAll("410 older_than_window", Header("Operation-Created-At", "2001-01-01T00:00:00Z"))
 	r.wantAll("503 store_unavailable retry")
-	r.WantRecord(dedupe.StateAbsent, 0)
+	r.WantRecord(store.StateAbsent, 0)
 
 	r.StoreDown.Store(false)
 	r.Want("201", Header("Operation-Created-At", time.Now().Format(time.RFC3339Nano)))
 	r.wantAll("422 idempotency_key_reuse", Body(`{"cents":1}`))
 	r.wantAll("201", func(req *http.Request) { req.Header.Set("Account", rand.Text()) })
-	r.WantRecord(dedupe.StateCompleted, 1+clients)
+	r.WantRecord(store.StateCompleted, 1+clients)
 }
 
 func testClientGone(r *Rig) {
@@ -144,5 +144,5 @@ func testClientGone(r *Rig) {
 	}))
 	r.Want("broken", func(req *http.Request) { *req = *req.WithContext(ctx) })
 	r.wantAll("201 replayed")
-	r.WantRecord(dedupe.StateCompleted, 1)
+	r.WantRecord(store.StateCompleted, 1)
 }

@@ -16,6 +16,7 @@ import (
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/store"
 )
 
 const clients = 64
@@ -31,7 +32,7 @@ var ErrDown = errors.New("down, with a secret")
 
 // A Rig is an edge with a tenant of its own. It is also the edge's store and sender, so that tests can break them.
 type Rig struct {
-	dedupe.Store
+	store.Store
 
 	T      *testing.T
 	Edge   *edge.Edge
@@ -45,7 +46,7 @@ type Rig struct {
 }
 
 // New builds an edge on the store.
-func New(t *testing.T, store dedupe.Store, edits ...func(*edge.Config)) *Rig {
+func New(t *testing.T, store store.Store, edits ...func(*edge.Config)) *Rig {
 	t.Helper()
 	r := &Rig{Store: store, T: t, Tenant: rand.Text()}
 	cfg := edge.Config{
@@ -66,16 +67,16 @@ func New(t *testing.T, store dedupe.Store, edits ...func(*edge.Config)) *Rig {
 }
 
 // Swap fails while StoreDown is set.
-func (r *Rig) Swap(ctx context.Context, k dedupe.Key, e dedupe.Expect, next dedupe.Record) (dedupe.Record, error) {
+func (r *Rig) Swap(ctx context.Context, k dedupe.Key, e store.Expect, next store.Record) (store.Record, error) {
 	if r.StoreDown.Load() {
-		return dedupe.Record{}, ErrDown
+		return store.Record{}, ErrDown
 	}
 	return r.Store.Swap(ctx, k, e, next)
 }
 
 // List lists the records of a store that can.
-func (r *Rig) List(ctx context.Context, q dedupe.Query) (dedupe.Listing, error) {
-	return r.Store.(dedupe.Lister).List(ctx, q)
+func (r *Rig) List(ctx context.Context, q store.Query) (store.Listing, error) {
+	return r.Store.(store.Lister).List(ctx, q)
 }
 
 // Check does nothing, because the edge does not check its store.
@@ -129,7 +130,7 @@ func (r *Rig) Key() dedupe.Key {
 }
 
 // WantRecord checks the record's state, and how often the handler has run.
-func (r *Rig) WantRecord(state dedupe.State, runs int32) dedupe.Record {
+func (r *Rig) WantRecord(state store.State, runs int32) store.Record {
 	r.T.Helper()
 	rec, err := r.Load(r.T.Context(), r.Key())
 	if err != nil || rec.State != state || r.Runs.Load() != runs {

@@ -11,25 +11,26 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // Store puts points around the writes of records. It embeds the whole store, so that none of its abilities gets lost.
-func (k *Killer) Store(s *dynamo.Store) dedupe.Store {
+func (k *Killer) Store(s *dynamo.Store) store.Store {
 	if k == nil {
 		return s
 	}
-	return &store{s, k}
+	return &records{s, k}
 }
 
-type store struct {
+type records struct {
 	*dynamo.Store
 	k *Killer
 }
 
-func (s *store) Swap(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+func (s *records) Swap(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	before, after := s.k.points(next)
 	s.k.Here(before)
 	current, err := s.Store.Swap(ctx, key, expect, next)
@@ -39,9 +40,9 @@ func (s *store) Swap(
 	return current, err
 }
 
-func (s *store) SwapWith(
-	ctx context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record, with []types.TransactWriteItem,
-) (dedupe.Record, error) {
+func (s *records) SwapWith(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record, with []types.TransactWriteItem,
+) (store.Record, error) {
 	before, after := s.k.points(next)
 	s.k.Here(before)
 	current, err := s.Store.SwapWith(ctx, key, expect, next, with)
@@ -52,12 +53,12 @@ func (s *store) SwapWith(
 }
 
 // points returns the kill points around a write, or 0 if it has none.
-func (k *Killer) points(next dedupe.Record) (before, after Point) {
+func (k *Killer) points(next store.Record) (before, after Point) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	marks, claimed := k.owners[next.Owner]
 	switch next.State {
-	case dedupe.StateInProgress:
+	case store.StateInProgress:
 		k.owners[next.Owner] = len(next.Marks)
 		switch {
 		case !claimed:
@@ -65,11 +66,11 @@ func (k *Killer) points(next dedupe.Record) (before, after Point) {
 		case len(next.Marks) > marks:
 			return BeforeMark, 0 // the point after it is the one before the effect
 		}
-	case dedupe.StateCompleted, dedupe.StateFailed:
+	case store.StateCompleted, store.StateFailed:
 		if next.DispatchedAt.IsZero() && next.TakenBy == "" && claimed {
 			return BeforeCompletion, CompletionUnseen
 		}
-	case dedupe.StateAbsent, dedupe.StateReleased, dedupe.StateUnknown:
+	case store.StateAbsent, store.StateReleased, store.StateUnknown:
 	}
 	return 0, 0
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Body is the request of most tests.
@@ -22,7 +24,7 @@ var ByMode = map[string]dedupe.Config{
 }
 
 // NewLedger returns a ledger whose provider remembers keys forever, unless cfg says otherwise.
-func NewLedger(t testing.TB, s dedupe.Store, cfg dedupe.Config) *dedupe.Ledger {
+func NewLedger(t testing.TB, s store.Store, cfg dedupe.Config) *dedupe.Ledger {
 	t.Helper()
 	cfg.DownstreamMemory = cmp.Or(cfg.DownstreamMemory, dedupe.Forever)
 	l, err := dedupe.NewLedger(s, cfg)
@@ -33,9 +35,9 @@ func NewLedger(t testing.TB, s dedupe.Store, cfg dedupe.Config) *dedupe.Ledger {
 }
 
 // Request fingerprints body.
-func Request(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) dedupe.Request {
+func Request(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) engine.Request {
 	t.Helper()
-	req, err := l.Request(k, []byte(body))
+	req, err := Engine(l).Request(k, []byte(body))
 	if err != nil {
 		t.Fatalf("request: %v", err)
 	}
@@ -43,15 +45,15 @@ func Request(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) dedupe.R
 }
 
 // Claim claims [Key] for a request with this body.
-func Claim(t testing.TB, l *dedupe.Ledger, body string) dedupe.Answer {
+func Claim(t testing.TB, l *dedupe.Ledger, body string) engine.Answer {
 	t.Helper()
 	return ClaimKey(t, l, Key, body)
 }
 
 // ClaimKey claims k for a request with this body.
-func ClaimKey(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) dedupe.Answer {
+func ClaimKey(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) engine.Answer {
 	t.Helper()
-	a, err := l.Claim(t.Context(), Request(t, l, k, body))
+	a, err := Engine(l).Claim(t.Context(), Request(t, l, k, body))
 	if err != nil {
 		t.Fatalf("claim: %v", err)
 	}
@@ -59,7 +61,7 @@ func ClaimKey(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) dedupe.
 }
 
 // WantOutcome checks the answer to a claim.
-func WantOutcome(t testing.TB, a dedupe.Answer, want dedupe.Outcome) {
+func WantOutcome(t testing.TB, a engine.Answer, want dedupe.Outcome) {
 	t.Helper()
 	if a.Outcome != want {
 		t.Fatalf("claim: got %v, want %v; the record is %s", a.Outcome, want, a.Record.State)
@@ -70,34 +72,44 @@ func WantOutcome(t testing.TB, a dedupe.Answer, want dedupe.Outcome) {
 }
 
 // InHandler claims [Key] and runs f as its handler.
-func InHandler(t *testing.T, l *dedupe.Ledger, f func(ctx context.Context, op *dedupe.Operation) error) dedupe.Report {
+func InHandler(t *testing.T, l *dedupe.Ledger, f func(ctx context.Context, op *dedupe.Operation) error) engine.Report {
 	t.Helper()
 	a := Claim(t, l, Body)
 	WantOutcome(t, a, dedupe.OutcomeClaimed)
-	return a.Operation.Run(t.Context(), func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+	return Run(t.Context(), a.Operation, func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 		return dedupe.Result{}, f(ctx, op)
-	}, dedupe.RunOptions{})
+	})
 }
 
 // Completing completes [Key] with res. The handler first calls each function of also.
-func Completing(t *testing.T, l *dedupe.Ledger, res dedupe.Result, also ...func(*dedupe.Operation)) dedupe.Record {
+func Completing(t *testing.T, l *dedupe.Ledger, res dedupe.Result, also ...func(*dedupe.Operation)) store.Record {
 	t.Helper()
-	s := Claim(t, l, Body).Operation.Run(t.Context(),
+	s := Run(t.Context(), Claim(t, l, Body).Operation,
 		func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 			for _, f := range also {
 				f(op)
 			}
 			return res, nil
-		}, dedupe.RunOptions{})
-	if s.State != dedupe.StateCompleted || s.Err != nil {
+		})
+	if s.State != store.StateCompleted || s.Err != nil {
 		t.Fatalf("got %v, %v, want completed", s.State, s.Err)
 	}
 	return s.Record
 }
 
 // LookedAt returns the record as a person sees it before deciding.
-func LookedAt(ctx context.Context, l *dedupe.Ledger, key dedupe.Key) dedupe.Record {
+func LookedAt(ctx context.Context, l *dedupe.Ledger, key dedupe.Key) store.Record {
 	rec, _ := l.Load(ctx, key)
 	rec.Key = key
 	return rec
+}
+
+// Twin returns a ledger with the settings of l on another store.
+func Twin(t testing.TB, l *dedupe.Ledger, s store.Store) *dedupe.Ledger {
+	t.Helper()
+	twin, err := engine.New(s, Engine(l).Config())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return (*dedupe.Ledger)(twin)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Blobs is a blob store in memory.
@@ -143,7 +144,7 @@ func Incompressible(n int) string {
 }
 
 // ReplayedResult returns the result that a duplicate gets.
-func ReplayedResult(t *testing.T, l *dedupe.Ledger, rec dedupe.Record) dedupe.Result {
+func ReplayedResult(t *testing.T, l *dedupe.Ledger, rec store.Record) dedupe.Result {
 	t.Helper()
 	res, err := l.Result(t.Context(), rec)
 	if err != nil {

@@ -6,48 +6,49 @@ import (
 	"sync"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Register is the smallest possible store: a map with compare-and-swap.
 type Register struct {
 	mu      sync.Mutex
-	records map[string]dedupe.Record
+	records map[string]store.Record
 	swaps   int
 	loads   int
 }
 
-// Load implements [dedupe.Store].
-func (r *Register) Load(_ context.Context, key dedupe.Key) (dedupe.Record, error) {
+// Load implements [store.Store].
+func (r *Register) Load(_ context.Context, key dedupe.Key) (store.Record, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.loads++
 	return r.records[key.StoreID()].Clone(), nil
 }
 
-// Swap implements [dedupe.Store].
+// Swap implements [store.Store].
 func (r *Register) Swap(
-	_ context.Context, key dedupe.Key, expect dedupe.Expect, next dedupe.Record,
-) (dedupe.Record, error) {
+	_ context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.swaps++
 	stored := r.records[key.StoreID()]
 	if !expect.Met(stored) {
-		return stored.Clone(), dedupe.ErrConflict
+		return stored.Clone(), store.ErrConflict
 	}
 	r.records[key.StoreID()] = next.Clone()
 	return next.Clone(), nil
 }
 
 // Get returns a record without counting a call.
-func (r *Register) Get(key dedupe.Key) dedupe.Record {
+func (r *Register) Get(key dedupe.Key) store.Record {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.records[key.StoreID()].Clone()
 }
 
 // Put stores a record without counting a call.
-func (r *Register) Put(rec dedupe.Record) {
+func (r *Register) Put(rec store.Record) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.records[rec.Key.StoreID()] = rec.Clone()
@@ -63,7 +64,7 @@ func (r *Register) Calls() (loads, swaps int) {
 }
 
 // NewRegister returns an empty store.
-func NewRegister() *Register { return &Register{records: map[string]dedupe.Record{}} }
+func NewRegister() *Register { return &Register{records: map[string]store.Record{}} }
 
 // ErrStore is the error of a call that may or may not have landed.
 var ErrStore = errors.New("connection reset")

@@ -21,6 +21,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/policytest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -46,7 +47,7 @@ func (r *rig) send(url string, keys ...string) {
 
 // work runs a worker for an hour. Its check of table and queue must find nothing to say of what the module makes.
 func (r *rig) work(
-	url string, store dedupe.Store, cfg consumer.Config,
+	url string, store store.Store, cfg consumer.Config,
 	handle func(context.Context, *dedupe.Operation, int) (string, error),
 ) {
 	r.Helper()

@@ -19,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -143,7 +144,7 @@ func Open(ctx context.Context, o Options, kind psp.Kind) (*Stage, error) {
 // Parts are what a consumer is made of.
 type Parts[T, R any] struct {
 	Queue   queue.Source
-	Store   dedupe.Store
+	Store   store.Store
 	Handler func(context.Context, *dedupe.Operation, T) (R, error)
 	Config  consumer.Config
 }
@@ -165,7 +166,7 @@ func Rehearse[T, R any](
 
 // quick shortens all times, and takes the mode from its flag.
 func (s *Stage) quick(cfg consumer.Config) consumer.Config {
-	if mode, ok := dedupe.ParseMode(s.options.Mode); ok {
+	if mode, ok := store.ParseMode(s.options.Mode); ok {
 		cfg.OnAbandoned = mode
 	}
 	cfg = Quick(cfg)

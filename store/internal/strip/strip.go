@@ -6,25 +6,25 @@ import (
 	"crypto/rand"
 	"errors"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Allowed reports whether the record has a result that expiry would never remove and that no dispatch needs.
-func Allowed(rec dedupe.Record) bool {
+func Allowed(rec store.Record) bool {
 	return rec.ExpiresAt.IsZero() && rec.Result != nil &&
-		rec.Result.Omitted != dedupe.OmittedArchived && !rec.Undispatched()
+		rec.Result.Omitted != store.OmittedArchived && !rec.Undispatched()
 }
 
 // Result writes the record without its result. done is false if that is not [Allowed] or the record has changed.
-func Result(ctx context.Context, s dedupe.Store, rec dedupe.Record) (done bool, err error) {
+func Result(ctx context.Context, s store.Store, rec store.Record) (done bool, err error) {
 	if !Allowed(rec) {
 		return false, nil
 	}
 	next := rec.Clone()
 	next.Revision, next.Outgoing = rand.Text(), 0
-	next.Result = &dedupe.Result{Status: rec.Result.Status, Omitted: dedupe.OmittedArchived}
-	_, err = s.Swap(ctx, rec.Key, dedupe.AtRevision(rec.Revision), next)
-	if errors.Is(err, dedupe.ErrConflict) {
+	next.Result = &store.Result{Status: rec.Result.Status, Omitted: store.OmittedArchived}
+	_, err = s.Swap(ctx, rec.Key, store.AtRevision(rec.Revision), next)
+	if errors.Is(err, store.ErrConflict) {
 		return false, nil
 	}
 	return err == nil, err

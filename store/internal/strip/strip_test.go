@@ -3,13 +3,13 @@ package strip_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/internal/strip"
 )
 
 func TestResponseOfAFailureIsNotKeptForEver(t *testing.T) {
 	t.Parallel()
-	if !strip.Allowed(dedupe.Record{State: dedupe.StateFailed, Result: &dedupe.Result{Status: 402}}) {
+	if !strip.Allowed(store.Record{State: store.StateFailed, Result: &store.Result{Status: 402}}) {
 		t.Error("the result of a failure that never expires cannot be removed")
 	}
 }

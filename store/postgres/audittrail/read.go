@@ -5,12 +5,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/store"
 )
 
 // History implements [audit.Reader] with one indexed query.
-func (t *Table) History(ctx context.Context, key dedupe.Key) ([]audit.Entry, error) {
+func (t *Table) History(ctx context.Context, key store.Key) ([]audit.Entry, error) {
 	entries, err := t.read(ctx, `key_hash = $1`, key.Hash())
 	// The hash has only 64 bits. A collision must not show another tenant's entries.
 	return slices.DeleteFunc(entries, func(e audit.Entry) bool {

@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/audit"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
@@ -45,7 +45,7 @@ func Open(ctx context.Context, pool *pgxpool.Pool) (*Table, error) {
 	return t, nil
 }
 
-// Check looks for the table. If it is missing, the error wraps [dedupe.ErrSetup].
+// Check looks for the table. If it is missing, the error wraps [store.ErrSetup].
 func (t *Table) Check(ctx context.Context) error {
 	name, err := t.table.FullName(ctx)
 	if err == nil {
@@ -80,7 +80,7 @@ func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 		err = t.table.Confirm(ctx, server)
 	}
 	t.table.ResetIfReadOnly(err)
-	if errors.Is(err, dedupe.ErrTooLarge) {
+	if errors.Is(err, store.ErrTooLarge) {
 		err = errors.Join(audit.ErrRefused, err)
 	}
 	return wrap("append", err)

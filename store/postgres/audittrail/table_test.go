@@ -10,15 +10,15 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/tabletest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/audittrail"
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 func made(t *testing.T, pool *pgxpool.Pool) *audittrail.Table {
 	t.Helper()
-	if _, err := audittrail.Open(t.Context(), pool); !errors.Is(err, dedupe.ErrSetup) {
+	if _, err := audittrail.Open(t.Context(), pool); !errors.Is(err, store.ErrSetup) {
 		t.Fatalf("without a table: got %v, want ErrSetup", err)
 	}
 	_, createErr := audittrail.CreateTable(t.Context(), pool)
@@ -51,7 +51,7 @@ func TestAppendNeedsOnlyInsert(t *testing.T) {
 		t.Error(err)
 	}
 	tabletest.Append(t, table, tabletest.Entries(tabletest.Key(1), 2)...)
-	if _, err := table.Sweep(t.Context(), time.Hour); !errors.Is(err, dedupe.ErrSetup) {
+	if _, err := table.Sweep(t.Context(), time.Hour); !errors.Is(err, store.ErrSetup) {
 		t.Errorf("a writer sweeps: got %v, want ErrSetup", err)
 	}
 }

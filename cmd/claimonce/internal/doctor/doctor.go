@@ -11,14 +11,15 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Config says what to check.
 type Config struct {
 	Worker   *worker.Settings
-	Store    dedupe.Store
+	Store    store.Store
 	Table    string
 	DynamoDB *dynamodb.Client // nil if the store is not DynamoDB
 
@@ -62,7 +63,7 @@ func (c *checkup) run(ctx context.Context) error {
 		return nil
 	}
 	c.errors(cons.Check(ctx))
-	c.clock(cons.Ledger().Rules().SkewMargin)
+	c.clock((*engine.Ledger)(cons.Ledger()).Rules().SkewMargin)
 	c.records(ctx, cons.Ledger())
 	if c.Sample && c.Worker.Queue == "" {
 		c.sampleTopic(ctx, cons)
@@ -93,7 +94,7 @@ func (c *checkup) source(ctx context.Context) (queue.Source, error) {
 }
 
 func (c *checkup) clock(margin time.Duration) {
-	meter, ok := c.Store.(dedupe.SkewMeter)
+	meter, ok := c.Store.(store.SkewMeter)
 	if !ok {
 		return
 	}

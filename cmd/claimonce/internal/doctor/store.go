@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -22,15 +23,15 @@ func (c *checkup) records(ctx context.Context, ledger *dedupe.Ledger) {
 		}
 		return
 	}
-	never := dedupe.Record{
-		Schema: dedupe.SchemaVersion, Key: key, State: dedupe.StateReleased, Revision: "claimonce-doctor",
+	never := store.Record{
+		Schema: store.SchemaVersion, Key: key, State: store.StateReleased, Revision: "claimonce-doctor",
 	}
-	_, err := c.Store.Swap(ctx, key, dedupe.AtRevision("none"), never)
-	if !c.deniedRecords(err) && !errors.Is(err, dedupe.ErrConflict) {
+	_, err := c.Store.Swap(ctx, key, store.AtRevision("none"), never)
+	if !c.deniedRecords(err) && !errors.Is(err, store.ErrConflict) {
 		c.errors(err)
 	}
 	c.waiting(ctx, ledger, c.described(ctx))
-	if store, ok := c.Store.(dedupe.Browser); ok {
+	if store, ok := c.Store.(store.Browser); ok {
 		c.sampleStore(ctx, store)
 	}
 }
@@ -58,9 +59,9 @@ type unreadable struct {
 }
 
 // sampleStore checks some items, whatever wrote them.
-func (c *checkup) sampleStore(ctx context.Context, store dedupe.Browser) {
+func (c *checkup) sampleStore(ctx context.Context, records store.Browser) {
 	faults := map[string]unreadable{}
-	page, err := store.Browse(ctx, dedupe.Browse{Limit: sampledItems, Unreadable: func(id string, err error) {
+	page, err := records.Browse(ctx, store.Browse{Limit: sampledItems, Unreadable: func(id string, err error) {
 		fault := err.Error()
 		item, known := errors.AsType[*dynamo.ItemError](err)
 		if known {
@@ -90,7 +91,7 @@ func (c *checkup) sampleStore(ctx context.Context, store dedupe.Browser) {
 }
 
 // spelling warns if the operation has no records. A misspelt name would otherwise pass every check.
-func (c *checkup) spelling(sample []dedupe.Record) {
+func (c *checkup) spelling(sample []store.Record) {
 	if len(sample) == 0 {
 		return // A new table is empty.
 	}

@@ -17,9 +17,9 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
 	operatorkafka "github.com/claimonce/claimonce/ops/operator/kafka"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Kafka says where a topic is and how to sign in.
@@ -65,7 +65,7 @@ func (s *Settings) KafkaConfig(group string) kafka.Config {
 	}
 }
 
-func (s *Settings) kafkaQueue(ctx context.Context, store dedupe.Store, logger *slog.Logger) (operator.Queue, error) {
+func (s *Settings) kafkaQueue(ctx context.Context, store store.Store, logger *slog.Logger) (operator.Queue, error) {
 	group := cmp.Or(s.Kafka.RedriveGroup, operatorkafka.RedriveGroupPrefix+s.DeadLetters)
 	cfg := s.KafkaConfig(group)
 	cfg.Logger = logger

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Settings describe a worker. It receives from SQS if Queue is set, and otherwise from Kafka.
@@ -48,7 +49,7 @@ func (s *Settings) Check() error {
 }
 
 // Consumer builds the worker's consumer.
-func (s *Settings) Consumer(source queue.Source, store dedupe.Store) (*consumer.Consumer, error) {
+func (s *Settings) Consumer(source queue.Source, store store.Store) (*consumer.Consumer, error) {
 	cfg := consumer.Config{
 		OnAbandoned: dedupe.Reconcile, KeyAttribute: s.KeyAttribute, Ledger: s.Ledger,
 		Advanced: consumer.Advanced{OldKeyAttribute: s.OldKeyAttribute, CreatedAtAttribute: s.CreatedAtAttribute},
@@ -66,7 +67,7 @@ func (s *Settings) Consumer(source queue.Source, store dedupe.Store) (*consumer.
 }
 
 // OpenQueue finds the worker's queue or topic and its dead letters. It leaves nothing to close.
-func (s *Settings) OpenQueue(ctx context.Context, store dedupe.Store, logger *slog.Logger) (operator.Queue, error) {
+func (s *Settings) OpenQueue(ctx context.Context, store store.Store, logger *slog.Logger) (operator.Queue, error) {
 	if s.Queue == "" {
 		return s.kafkaQueue(ctx, store, logger)
 	}

@@ -13,9 +13,9 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
 	operatorsqs "github.com/claimonce/claimonce/ops/operator/sqs"
+	"github.com/claimonce/claimonce/store"
 )
 
 // ErrNoDeadLetters means that neither the queue nor a flag names a dead-letter queue.
@@ -33,7 +33,7 @@ func (s *Settings) SQSConfig(ctx context.Context) (url string, cfg sqs.Config, e
 	return url, cfg, err
 }
 
-func (s *Settings) sqsQueue(ctx context.Context, store dedupe.Store, logger *slog.Logger) (operator.Queue, error) {
+func (s *Settings) sqsQueue(ctx context.Context, store store.Store, logger *slog.Logger) (operator.Queue, error) {
 	url, cfg, err := s.SQSConfig(ctx)
 	if err != nil {
 		return nil, err

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -44,14 +44,14 @@ func (r report) verdict() error {
 
 // countUnresolved counts the records of the API and the worker that still need work.
 func countUnresolved(ctx context.Context) (unresolved int, _ error) {
-	store, err := dynamo.Open(ctx, table)
+	records, err := dynamo.Open(ctx, table)
 	if err != nil {
 		return 0, err
 	}
-	for q := (dedupe.Browse{}); ; {
-		page, err := store.Browse(ctx, q)
+	for q := (store.Browse{}); ; {
+		page, err := records.Browse(ctx, q)
 		for _, rec := range page.Records {
-			if rec.State != dedupe.StateCompleted || rec.Undispatched() {
+			if rec.State != store.StateCompleted || rec.Undispatched() {
 				unresolved++
 			}
 		}

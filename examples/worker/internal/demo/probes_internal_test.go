@@ -5,12 +5,11 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/queue"
 )
 
 func TestProbeNamesTheProviderButNotItsError(t *testing.T) {
 	t.Parallel()
-	h := consumer.Health{Health: queue.Health{Receiving: true, ProviderErr: errors.New("card 4242424242424242")}}
+	h := consumer.Health{Receiving: true, ProviderErr: errors.New("card 4242424242424242")}
 	if got, want := state(h), "waiting for the provider"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/examples/worker/internal/bank"
+	"github.com/claimonce/claimonce/store"
 )
 
 // summary compares the records with the provider's ledger.
@@ -42,15 +43,15 @@ func summarise(ctx context.Context, ledger *dedupe.Ledger, watch *tracker, provi
 			return s, err
 		}
 		switch rec.State {
-		case dedupe.StateCompleted:
+		case store.StateCompleted:
 			s.Operations++
-		case dedupe.StateFailed:
+		case store.StateFailed:
 			s.Failed++
-		case dedupe.StateUnknown:
+		case store.StateUnknown:
 			s.Unknown++
-		case dedupe.StateInProgress:
+		case store.StateInProgress:
 			s.InFlight++
-		case dedupe.StateAbsent, dedupe.StateReleased:
+		case store.StateAbsent, store.StateReleased:
 		}
 	}
 	s.Effects, s.DoubleEffects = provider.Effects(ids)

@@ -9,15 +9,15 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/examples/worker/internal/bank"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Env holds the parts that the demo gives to the application.
 type Env struct {
 	Source queue.Source
-	Store  dedupe.Store
+	Store  store.Store
 	Bank   *bank.Bank
 	Logger *slog.Logger
 	// Tune shortens the waits of a configuration and adds the demo's observers.

@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // tracker counts the consumer's events and detects the end of the run.
@@ -76,7 +77,7 @@ func (t *tracker) transition(_ context.Context, o dedupe.Observation) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if o.To == dedupe.StateUnknown {
+	if o.To == store.StateUnknown {
 		t.unknown[o.Key] = true
 	} else {
 		delete(t.unknown, o.Key)

@@ -19,9 +19,9 @@ import (
 
 	memsource "github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 	memstore "github.com/claimonce/claimonce/store/memory"
 )
@@ -29,7 +29,7 @@ import (
 // parts are the source, the store and the producer of a run.
 type parts struct {
 	source queue.Source
-	store  dedupe.Store
+	store  store.Store
 	send   func(context.Context, []request) (ids []string, err error)
 	where  string // describes the source and the store
 }
@@ -128,7 +128,7 @@ func sqsQueue(ctx context.Context, o options, local *embedded) (queue.Source, se
 	return src, sendSQS(client, url, o), "the " + kind + " " + url, err
 }
 
-func dynamoTable(ctx context.Context, o options, local *embedded) (dedupe.Store, string, error) {
+func dynamoTable(ctx context.Context, o options, local *embedded) (store.Store, string, error) {
 	if o.table == "" && !endpointSet("DYNAMODB") {
 		client := dynamodb.NewFromConfig(local.config())
 		if _, err := dynamo.Setup(ctx, client, defaultTable); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
 )
 
 // CallTimeout ends a call on a connection that went silent, in time for a retry within the default lease.
@@ -68,7 +68,7 @@ func Create(ctx context.Context, pool *pgxpool.Pool, table, schema string) (crea
 	return created && err == nil, Explain(ctx, err)
 }
 
-// Explain adds [dedupe.ErrSetup] and advice to an error that only a person can fix.
+// Explain adds [store.ErrSetup] and advice to an error that only a person can fix.
 func Explain(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("%w: %w", ctx.Err(), err)
@@ -88,11 +88,11 @@ func Explain(ctx context.Context, err error) error {
 	case "26000", "42P05": // a prepared statement is missing, or exists already
 		advice = "behind a connection pooler, add default_query_exec_mode=exec to the URL"
 	case "54000": // program_limit_exceeded
-		return fmt.Errorf("%w: %w", dedupe.ErrTooLarge, err)
+		return fmt.Errorf("%w: %w", store.ErrTooLarge, err)
 	default:
 		return err
 	}
-	return fmt.Errorf("%w: %w: %s", dedupe.ErrSetup, err, advice)
+	return fmt.Errorf("%w: %w: %s", store.ErrSetup, err, advice)
 }
 
 const escaped = "base64:"

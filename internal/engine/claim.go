@@ -1,0 +1,184 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// An Answer is the result of [Ledger.Claim].
+type Answer struct {
+	// Outcome is one of OutcomeClaimed, Replay, Failed, Busy, Pending, Exhausted and Mismatch.
+	Outcome rules.Outcome
+	// Record is the stored record. For OutcomeMismatch it shows only state and times, never another request's result.
+	Record store.Record
+	// Operation is set only for OutcomeClaimed. The caller must run it.
+	Operation *Operation
+	// RetryAfter is what is left of another owner's lease, for OutcomeBusy.
+	RetryAfter time.Duration
+	// Replayed says that the record already held this final answer: a result, a failure, or exhausted attempts.
+	Replayed bool
+
+	otherRole bool
+}
+
+// claimTries is how often a claim whose answer was lost is repeated before it is given up.
+const claimTries = 3
+
+// Claim asks to own an operation. It costs one conditional write, or two if the record is released or abandoned.
+//
+// After an error, do not run the handler. The error wraps [store.ErrMissingKey], [store.ErrMalformedKey],
+// [store.ErrNewerSchema] or the store's error. If the claim may have landed, Claim first tries to release it, which can
+// outlast ctx by a few seconds.
+func (l *Ledger) Claim(ctx context.Context, req Request) (a Answer, err error) {
+	err = l.ValidateKey(req.Key)
+	if err == nil && req.Digest == "" {
+		err = errors.New("the request has no digest; make it with Ledger.Request")
+	}
+	if err != nil {
+		return a, &Error{Op: "claim", Key: req.Key, Err: err}
+	}
+	started := time.Now()
+	var tried casAttempts
+	claim := rules.Claim{
+		Owner: tried.tokens.next(), Fingerprint: req.Digest, Role: req.role, MessageID: req.MessageID,
+		Mode: l.cfg.OnAbandoned, Transactional: l.cfg.Transactional, Trace: l.trace(ctx),
+	}
+	ev := rules.Event(claim)
+	w, err := l.advance(ctx, &store.Record{Key: req.Key}, req.against(ev), retrying(ctx, claimTries), &tried)
+	l.observe(ctx, ev, w, err, time.Time{})
+	if err != nil {
+		l.giveUp(ctx, claim, w)
+		return a, &Error{Op: "claim", Key: req.Key, Err: err}
+	}
+	a.Outcome, a.RetryAfter = w.Outcome, w.RetryAfter
+	a.Replayed = w.Outcome == rules.OutcomeReplay || w.Outcome == rules.OutcomeFailed ||
+		w.Outcome == rules.OutcomeExhausted && !w.Write
+	switch {
+	case w.Outcome == rules.OutcomeClaimed:
+		a.Operation = newOperation(l, w.Next, started)
+		a.Operation.messageID, a.Operation.tokens = req.MessageID, tried.tokens
+		if req.role == store.RoleAccept {
+			a.Operation.unaddressed = req.unaddressed
+		}
+	case w.Outcome == rules.OutcomeMismatch:
+		w.Next, a.otherRole = redacted(w.Next), w.Next.Role != req.role
+	case w.Outcome == rules.OutcomePending && w.Next.Owner == claim.Owner:
+		// The store answered so late that somebody has already found this claim abandoned.
+		w.Next = l.neverRan(ctx, claim, w.Next)
+	}
+	a.Record = *w.Next
+	return a, nil
+}
+
+// giveUp releases a claim that may have landed although its answer never came. It tries once, even if ctx has ended. If
+// that fails, the lease runs out as after a crash.
+func (l *Ledger) giveUp(ctx context.Context, c rules.Claim, w *applied) {
+	if !w.Write || w.Next.Owner != c.Owner {
+		return // No claim was sent.
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), giveUpTime)
+	defer cancel()
+	expected, _ := w.Expect.Revision()
+	ev := rules.Release{Owner: c.Owner, Cause: rules.CauseGivenUp, Reason: "claim given up", Claim: &c,
+		Expected: expected}
+	out, err := l.advance(ctx, w.Next, sameEvent(ev), func(int) bool { return false }, &casAttempts{})
+	l.observe(ctx, ev, out, err, time.Time{})
+}
+
+const giveUpTime = 3 * time.Second
+
+// neverRan releases an unknown record whose handler never started. If that fails, a reconciler resolves the record. The
+// caller gets OutcomePending either way.
+func (l *Ledger) neverRan(ctx context.Context, c rules.Claim, rec *store.Record) *store.Record {
+	ev := rules.Release{Owner: c.Owner, Cause: rules.CauseNeverStarted, Reason: "the claim's answer came too late"}
+	w, err := l.advance(ctx, rec, sameEvent(ev), retrying(ctx, claimTries), &casAttempts{})
+	l.observe(ctx, ev, w, err, time.Time{})
+	if err != nil {
+		return rec
+	}
+	return w.Next
+}
+
+// retrying allows a number of tries in all with a short pause between them, while ctx lasts.
+func retrying(ctx context.Context, tries int) func(int) bool {
+	return func(try int) bool {
+		return try < tries && retry.Sleep(ctx, time.Duration(try)*50*time.Millisecond)
+	}
+}
+
+// maxTrace limits the bytes that a trace adds to each record.
+const maxTrace = 128
+
+// trace calls Config.Trace. A faulty callback must not fail the operation.
+func (l *Ledger) trace(ctx context.Context) string {
+	if l.cfg.Trace == nil {
+		return ""
+	}
+	var name string
+	if err := guard.Call(func() { name = l.cfg.Trace(ctx) }); err != nil {
+		l.cfg.Logger.WarnContext(ctx, "the Trace callback failed; the operation goes on without a trace", "err", err)
+		return ""
+	}
+	if len(name) > maxTrace {
+		return ""
+	}
+	return name
+}
+
+// redacted returns the fields that a caller with a different request may see.
+func redacted(r *store.Record) *store.Record {
+	return &store.Record{
+		Schema: r.Schema, Key: r.Key, Role: r.Role, State: r.State, Attempt: r.Attempt,
+		LockedUntil: r.LockedUntil, CreatedAt: r.CreatedAt, ClaimedAt: r.ClaimedAt, ExpiresAt: r.ExpiresAt,
+	}
+}
+
+// ClaimWithin repeats [Ledger.Claim] while another attempt runs. atMost limits only the pauses, because a
+// claim that is cut off may still be written.
+func (l *Ledger) ClaimWithin(ctx context.Context, req Request, atMost time.Duration) (Answer, error) {
+	if atMost <= 0 {
+		return l.Claim(ctx, req)
+	}
+	waiting, cancel := context.WithTimeout(ctx, atMost)
+	defer cancel()
+	backoff := newBackoff()
+	for {
+		a, err := l.Claim(ctx, req)
+		if err != nil || a.Outcome != rules.OutcomeBusy || waiting.Err() != nil {
+			return a, err
+		}
+		retry.Sleep(waiting, backoff.Next()) // When the time is up, one last claim follows.
+		if ctx.Err() != nil {
+			return a, nil
+		}
+	}
+}
+
+// Err returns the answer as an error, or nil if there is an operation to run or a result to replay.
+func (a Answer) Err(key store.Key) error {
+	var err error
+	switch a.Outcome {
+	case rules.OutcomeBusy:
+		err = &InProgressError{RetryAfter: a.RetryAfter}
+	case rules.OutcomePending:
+		err = ErrOutcomePending
+	case rules.OutcomeMismatch:
+		err = ErrKeyReuse
+		if a.otherRole {
+			err = ErrOtherRole
+		}
+	case rules.OutcomeFailed:
+		err = &FailedError{Reason: a.Record.Reason}
+	case rules.OutcomeExhausted:
+		err = ErrExhausted
+	default:
+		return nil
+	}
+	return &Error{Op: "claim", Key: key, Err: err}
+}

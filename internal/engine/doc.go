@@ -1,0 +1,14 @@
+// Package engine carries out the rules: it claims keys, keeps leases, runs handlers and records their outcomes.
+//
+// Applications use package dedupe, whose Ledger and Operation are this package's types with fewer methods.
+// A conversion such as (*engine.Ledger)(l) gives the other packages of claimonce all methods, and costs nothing.
+//
+// # Reading order
+//
+//  1. write.go: the only loop that writes a decision.
+//  2. request.go and claim.go: from a key and a body to an [Operation].
+//  3. run.go, operation.go and lease.go: the handler's start, its steps and its lease.
+//  4. verdict.go and outcome.go: from the handler's error to its recorded outcome.
+//
+// Everything here is safe for concurrent use unless it says otherwise.
+package engine

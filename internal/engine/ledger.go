@@ -1,0 +1,90 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A Ledger applies the [rules.Rules] to the records in a [store.Store]. It is safe for concurrent use.
+type Ledger struct {
+	store  store.Store
+	skew   store.SkewMeter // nil if the store has none
+	cfg    Config
+	digest *fingerprint.Digester
+}
+
+// Config holds a ledger's settings, with the defaults filled in. dedupe.Config explains and checks them.
+type Config struct {
+	rules.Rules
+
+	OnAbandoned   store.Mode
+	Transactional bool
+	Fingerprint   fingerprint.Config
+	KeyCharacters string
+	MaxResult     int
+	ReplayHeaders []string
+	Results       Keeper
+	Outbox        Outbox
+	Logger        *slog.Logger
+	Trace         func(context.Context) string
+	Observe       func(context.Context, Observation)
+
+	RenewEvery, OwnerMargin, OutcomeTimeout time.Duration
+}
+
+// New builds a ledger.
+func New(records store.Store, cfg Config) (*Ledger, error) {
+	digest, err := fingerprint.New(cfg.Fingerprint)
+	if err = errors.Join(err, checkWrapper(records)); err != nil {
+		return nil, err
+	}
+	l := &Ledger{store: records, cfg: cfg, digest: digest}
+	l.skew, _ = records.(store.SkewMeter)
+	return l, nil
+}
+
+// Config returns the ledger's settings. Do not change the slices in it.
+func (l *Ledger) Config() Config { return l.cfg }
+
+// Rules returns the ledger's rules.
+func (l *Ledger) Rules() rules.Rules { return l.cfg.Rules }
+
+// Store returns the store, so that other packages can look for its optional interfaces.
+func (l *Ledger) Store() store.Store { return l.store }
+
+// ValidateKey is [store.Key.Validate] with the ledger's KeyCharacters.
+func (l *Ledger) ValidateKey(key store.Key) error { return key.Validate(l.cfg.KeyCharacters) }
+
+// Load reads a record with strong consistency. If it is missing or has expired, only the Key is set.
+func (l *Ledger) Load(ctx context.Context, key store.Key) (store.Record, error) {
+	rec, err := l.store.Load(ctx, key)
+	if err != nil {
+		return store.Record{Key: key}, &Error{Op: "load", Key: key, Err: err}
+	}
+	if l.cfg.ExpiredAt(rec, l.Now()) {
+		rec = store.Record{}
+	}
+	rec.Key = key
+	return rec, nil
+}
+
+// List returns one page of records. The error wraps [store.ErrSetup] if the store is not a [store.Lister].
+func (l *Ledger) List(ctx context.Context, q store.Query) (store.Listing, error) {
+	lister, ok := l.store.(store.Lister)
+	if !ok {
+		return store.Listing{}, fmt.Errorf("dedupe: list: %w: the store %T cannot list its records", store.ErrSetup,
+			l.store)
+	}
+	found, err := lister.List(ctx, q)
+	if err != nil {
+		return store.Listing{}, fmt.Errorf("dedupe: list: %w", err)
+	}
+	return found, nil
+}

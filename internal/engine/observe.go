@@ -1,0 +1,100 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// An Observation is dedupe.Observation, which explains the fields.
+type Observation struct {
+	Key         store.Key
+	Fingerprint string
+	Event       string
+	From, To    store.State
+	Outcome     rules.Outcome
+	Note        rules.Note
+	Attempt     int
+	Status      int
+	Trace       string
+	Duration    time.Duration
+	StoreTime   time.Duration
+	Operator    string
+	Reason      string
+	Resend      string
+	Err         error
+}
+
+// observe reports and logs a decision. claimedAt is zero unless the event is an owner's.
+func (l *Ledger) observe(ctx context.Context, ev rules.Event, w *applied, err error, claimedAt time.Time) {
+	if l.cfg.Observe == nil && w.Note == 0 && w.Next.State != store.StateUnknown {
+		return // There is nothing to report or to log.
+	}
+	if err != nil {
+		// The write may not have landed, so the decision must not be counted.
+		w = &applied{Decision: rules.Decision{Next: w.Before}, Before: w.Before, Waited: w.Waited}
+	}
+	o := Observation{
+		Key: w.Before.Key, Event: ev.Name(), From: w.Before.State, To: w.Next.State,
+		Outcome: w.Outcome, Note: w.Note, Attempt: w.Next.Attempt, Trace: w.Next.Trace,
+		StoreTime: w.Waited, Err: err,
+	}
+	if !claimedAt.IsZero() {
+		o.Duration = time.Since(claimedAt)
+	}
+	if fingerprint.Keyed(w.Next.Fingerprint) {
+		o.Fingerprint = w.Next.Fingerprint
+	}
+	if e, ok := ev.(rules.Resolve); ok {
+		o.Operator, o.Reason = e.Operator, e.Reason
+	}
+	if e, ok := ev.(rules.Override); ok {
+		o.Operator, o.Reason, o.Resend = e.Operator, e.Reason, e.Resend
+	}
+	if w.Next.Result != nil {
+		o.Status = w.Next.Result.Status
+	}
+	l.notify(ctx, o)
+	warn := func(text string, attrs ...any) {
+		scope := []any{"tenant", o.Key.Tenant, "operation", o.Key.Operation, "key_hash", o.Key.Hash()}
+		l.cfg.Logger.WarnContext(ctx, text, append(scope, attrs...)...)
+	}
+	if w.Note&(rules.NoteAbandoned|rules.NoteContradicted|rules.NoteEffectByLostOwner) != 0 {
+		warn(incident(w.Note), "event", o.Event, "from", o.From.String(), "to", o.To.String(),
+			"outcome", o.Outcome.String(), "attempt", o.Attempt)
+	}
+	if w.Write && o.To == store.StateUnknown && o.From != store.StateUnknown {
+		warn("outcome unknown: the operation may have taken effect; a reconciler or a person must resolve it",
+			"event", o.Event, "attempt", o.Attempt)
+	}
+	if w.Note&rules.NoteNothingBegun != 0 {
+		warn("completed without Begin: in mode rerun_unless_begun an effect without a mark may be repeated")
+	}
+}
+
+// notify guards the Observe callback. A panic or runtime.Goexit in it must not stop a renewal or lose an outcome.
+func (l *Ledger) notify(ctx context.Context, o Observation) {
+	if l.cfg.Observe == nil {
+		return
+	}
+	shared := o // Only this copy moves to the heap, so a ledger without Observe allocates nothing.
+	if err := guard.Call(func() { l.cfg.Observe(ctx, shared) }); err != nil {
+		l.cfg.Logger.ErrorContext(ctx, "the Observe callback failed", "operation", o.Key.Operation, "event", o.Event,
+			"err", fmt.Errorf("it %w", err))
+	}
+}
+
+func incident(n rules.Note) string {
+	switch {
+	case n&rules.NoteEffectByLostOwner != 0:
+		return "effect by lost owner: a worker reports an effect of an operation that is no longer its own"
+	case n&rules.NoteContradicted != 0:
+		return "resolution contradicted: the owner's late outcome differs from how the record was resolved"
+	}
+	return "lease passed without an outcome: the previous worker died or stalled"
+}

@@ -1,0 +1,142 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/sentinel"
+	"github.com/claimonce/claimonce/store"
+)
+
+// recordOutcome writes the handler's result or error into the record, and fills r.
+func (op *Operation) recordOutcome(ctx context.Context, res *store.Result, herr error, r *Report) {
+	if herr == nil {
+		defer op.discard(ctx)
+	} else {
+		op.discard(ctx) // The next attempt must not meet this one's locks.
+	}
+	ev := op.outcomeEvent(res, herr)
+	ctx, cancel := op.outcomeContext(ctx)
+	defer cancel()
+	op.mu.Lock()
+	tx, onRejected := op.tx, op.onRejected
+	op.mu.Unlock()
+	tried := &casAttempts{tx: tx}
+	w, err := op.writeOutcome(ctx, ev, tried)
+	if herr == nil && errors.Is(err, store.ErrRejected) {
+		// The transaction was refused, so the handler has failed after all.
+		herr = rejection(err, onRejected)
+		ev = op.outcomeEvent(nil, herr)
+		w, err = op.writeOutcome(ctx, ev, tried)
+		if err == nil && w.Next.State == store.StateCompleted && w.Outcome != rules.OutcomeLost {
+			ev, herr = rules.Complete{}, nil // An earlier try, whose answer was lost, was committed meanwhile.
+		}
+	}
+	r.Event, r.HandlerErr, r.Unavailable = ev.Name(), herr, isUnavailable(herr)
+	_, r.Delay = classify(herr)
+	r.State, r.Outcome = store.StateInProgress, rules.OutcomeLost
+	switch {
+	case err != nil:
+		w.Next, r.Err = op.rec, op.wrap(r.Event, err)
+	case w.Outcome == rules.OutcomeLost:
+		r.Err = op.wrap(r.Event, ErrLeaseLost)
+	default:
+		r.State, r.Outcome = w.Next.State, w.Outcome
+	}
+	r.Record = *w.Next
+}
+
+// outcomeEvent translates the handler's return. [rules.Rules.Step] decides what the event means in the record's mode.
+func (op *Operation) outcomeEvent(res *store.Result, herr error) rules.Event {
+	v, delay := classify(herr)
+	owner, why := op.owner, reason(herr)
+	// Only the outermost error speaks of this run. It may wrap the error of another operation that the handler ran.
+	_, interrupted := herr.(*interruptedError) //nolint:errorlint // see above
+	_, unstarted := herr.(*neverStartedError)  //nolint:errorlint // see above
+	cause := rules.CausePlainError
+	switch {
+	case herr == nil:
+		return rules.Complete{Owner: owner, Result: res}
+	case v == verdictPermanent:
+		if res != nil && res.Status == 0 {
+			res = nil
+		}
+		return rules.Fail{Owner: owner, Reason: why, Result: res, MessageID: op.messageID, Partial: op.OpenSteps() > 1}
+	case v == verdictUnknown:
+		return rules.Suspect{Owner: owner, Reason: why, Draining: interrupted}
+	case v == verdictNotCommitted, v == verdictNewKey:
+		cause = rules.CauseNotCommitted
+	case unstarted:
+		cause = rules.CauseNeverStarted
+	}
+	release := rules.Release{
+		Owner: owner, Cause: cause, Reason: why, Draining: interrupted, Delay: delay, MessageID: op.messageID,
+		NewKey: v == verdictNewKey, Partial: cause == rules.CauseNotCommitted && op.OpenSteps() > 1,
+		Uncounted: op.conditions.Probe || !op.conditions.ProviderUp && isUnavailable(herr),
+	}
+	if op.unaddressed != nil && errors.Is(herr, sentinel.ErrRedirected) {
+		release.Unaddressed = op.unaddressed(op.claim)
+	}
+	return release
+}
+
+// withUndone makes an outcome close the marks of the undone steps.
+func withUndone(ev rules.Event, steps []string) rules.Event {
+	if len(steps) == 0 {
+		return ev
+	}
+	switch e := ev.(type) {
+	case rules.Complete:
+		e.Undone = steps
+		return e
+	case rules.Fail:
+		e.Undone = steps
+		return e
+	case rules.Suspect:
+		e.Undone = steps
+		return e
+	case rules.Release:
+		e.Undone = steps
+		return e
+	case rules.Begin, rules.Claim, rules.Dispatched, rules.Override, rules.Renew, rules.Resolve, rules.Take:
+		// These are not outcomes.
+	}
+	return ev
+}
+
+// outcomeContext outlives ctx, because a worker that stops must still record its outcomes.
+func (op *Operation) outcomeContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if op.conditions.Grace != nil && ctx.Err() == nil { // Once ctx has ended, the shared context may have no time left.
+		return op.conditions.Grace, func() {}
+	}
+	return retry.Outlive(ctx, op.ledger.cfg.OutcomeTimeout)
+}
+
+// reason is the text that the record keeps of a handler's error.
+func reason(err error) string {
+	if err == nil {
+		return ""
+	}
+	var text string
+	if fault := guard.Call(func() { text = err.Error() }); fault != nil {
+		text = fmt.Sprintf("an error of type %T whose Error method panics", err)
+	}
+	return cutReason(text)
+}
+
+func cutReason(s string) string {
+	cut := rules.MaxReason
+	if s = strings.ToValidUTF8(s, "?"); len(s) <= cut {
+		return s
+	}
+	for !utf8.RuneStart(s[cut]) {
+		cut--
+	}
+	return s[:cut]
+}

@@ -1,0 +1,50 @@
+package engine
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A Report says how a run ended.
+type Report struct {
+	// State is the record's new state, or StateInProgress if Err is set.
+	State store.State
+	// Event names the outcome: complete, fail, release or suspect.
+	Event string
+	// Outcome is OutcomeApplied, OutcomeRepeated, OutcomeExhausted or OutcomeLost.
+	Outcome rules.Outcome
+	// Record is the last known record.
+	Record store.Record
+	// Delay is the handler's [RetryAfter], or 0.
+	Delay time.Duration
+	// Unavailable says that the handler returned [Unavailable]. State may be unknown all the same.
+	Unavailable bool
+	// HandlerErr is the handler's error, or a [*PanicError].
+	HandlerErr error
+	// Err says why no outcome was recorded. Neither ack nor nack the message then: the record's mode recovers it.
+	Err error
+}
+
+// Failure returns why the run did not complete the operation, or nil.
+func (s *Report) Failure(key store.Key) error {
+	wrap := func(err error) error { return &Error{Op: "run", Key: key, Err: err} }
+	switch {
+	case s.Err != nil && s.HandlerErr == nil:
+		// The effect happened, but was not recorded. A retry with the same key will find out more.
+		return wrap(fmt.Errorf("%w: %w", ErrOutcomePending, s.Err))
+	case s.Err != nil:
+		return wrap(fmt.Errorf("%w: %w", s.Err, s.HandlerErr))
+	case s.HandlerErr == nil:
+		return nil
+	case s.State == store.StateFailed:
+		return wrap(fmt.Errorf("%w: %w", &FailedError{Reason: s.Record.Reason}, s.HandlerErr))
+	case s.State == store.StateUnknown:
+		return wrap(fmt.Errorf("%w: %w", ErrOutcomePending, s.HandlerErr))
+	case s.Outcome == rules.OutcomeExhausted:
+		return wrap(fmt.Errorf("%w: %w", ErrExhausted, s.HandlerErr))
+	}
+	return wrap(s.HandlerErr)
+}

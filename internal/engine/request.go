@@ -1,0 +1,88 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A Request is the key and the fingerprint that a claim is made for. Make it with [Ledger.Request].
+type Request struct {
+	Key    store.Key
+	Digest string
+	// MessageID is the broker's id of the message, if there is one. After a message has used up the attempts, its
+	// redeliveries get OutcomeExhausted. A redrive has another id, so it runs again.
+	MessageID string
+
+	role store.Role
+	// These recompute the digest if the stored record uses another scheme.
+	digester       *fingerprint.Digester
+	method, target string
+	body           []byte
+}
+
+// Format prints only the key's hash and scope, so the body cannot reach a log.
+func (r Request) Format(f fmt.State, _ rune) { fmt.Fprint(f, "request ", r.Key) }
+
+func (r Request) digestAs(scheme string) (string, error) {
+	if r.digester == nil {
+		return "", fingerprint.ErrUnknownScheme
+	}
+	return r.digester.DigestAs(scheme, fingerprint.Request{
+		Tenant: r.Key.Tenant, Operation: r.Key.Operation, Method: r.method, Path: r.target, Body: r.body,
+	})
+}
+
+// unaddressed returns the digest of the method and the body under rec's scheme, or "" if that scheme refuses the body.
+func (r Request) unaddressed(rec *store.Record) string {
+	r.target = "any target" // No URI holds a space.
+	digest, _ := r.digestAs(fingerprint.SchemeOf(rec.Fingerprint))
+	return digest
+}
+
+// Request computes a body's fingerprint. Its errors wrap [fingerprint.ErrMalformed].
+// Do not change body before the claim is made.
+func (l *Ledger) Request(key store.Key, body []byte) (Request, error) {
+	return l.digested(Request{Key: key, body: body})
+}
+
+// EdgeRequest is [Ledger.Request] for [store.RoleAccept]. The fingerprint also covers method and target (path and
+// query).
+func (l *Ledger) EdgeRequest(key store.Key, method, target string, body []byte) (Request, error) {
+	return l.digested(Request{Key: key, role: store.RoleAccept, method: method, target: target, body: body})
+}
+
+func (l *Ledger) digested(r Request) (_ Request, err error) {
+	r.digester = l.digest
+	if r.Digest, err = r.digestAs(l.digest.Scheme()); err != nil {
+		return Request{}, &Error{Op: "fingerprint", Key: r.Key, Err: err}
+	}
+	return r, nil
+}
+
+// against gives the [rules.Claim] the request's digest under the stored record's scheme, if that scheme differs. An
+// unknown scheme is an error, because the requests cannot be compared.
+func (r Request) against(claim rules.Event) eventFor {
+	return func(rec *store.Record) (rules.Event, error) {
+		with, _ := claim.(rules.Claim)
+		if rec.RedirectedTo != "" {
+			with.Unaddressed = r.unaddressed(rec)
+		}
+		scheme := fingerprint.SchemeOf(rec.Fingerprint)
+		if rec.Fingerprint == "" || scheme == fingerprint.SchemeOf(r.Digest) {
+			return with, nil
+		}
+		digest, err := r.digestAs(scheme)
+		if errors.Is(err, fingerprint.ErrUnknownScheme) {
+			return claim, fmt.Errorf("%w, or with other settings: %w %.64q; list them in Fingerprint.Previous",
+				store.ErrNewerSchema, fingerprint.ErrUnknownScheme, scheme)
+		}
+		if err == nil { // If the older scheme refuses the body, it cannot be the same request.
+			with.Equivalent = []string{digest}
+		}
+		return with, nil
+	}
+}

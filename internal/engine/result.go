@@ -1,0 +1,151 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A Keeper transforms results on their way to and from the store. Package results has one that compresses, encrypts
+// and uses a blob store. A Keeper must be safe for concurrent use.
+type Keeper interface {
+	// Keep returns res as it is to be stored in rec. writer is the unique token of whoever made the result.
+	// Keep must limit its own duration, and return within a second after ctx ends.
+	// After an error the operation completes without a body; the returned Omitted may name the reason.
+	Keep(ctx context.Context, l *Ledger, rec store.Record, writer string, res store.Result) (store.Result, error)
+	// Fetch is the inverse of Keep. res is the stored result of rec, without its body if that must not be replayed.
+	Fetch(ctx context.Context, l *Ledger, rec store.Record, res store.Result) (store.Result, error)
+}
+
+// Keep prepares a reconciler's or an operator's result for the store; [Operation.Run] does so for handlers.
+// writer is the caller's unique token. Keep never fails: if the body cannot be stored, Omitted says why.
+func (l *Ledger) Keep(ctx context.Context, rec store.Record, writer string, res store.Result) store.Result {
+	if end, ok := ctx.Deadline(); ok { // Leave half of the time for the write that follows.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/2-time.Second)
+		defer cancel()
+	}
+	return l.keep(ctx, &rec, writer, res)
+}
+
+func (l *Ledger) keep(ctx context.Context, rec *store.Record, writer string, res store.Result) store.Result {
+	kept, err := l.callKeeper(ctx, rec, writer, l.replayable(res))
+	if err == nil && len(kept.Body) > l.cfg.MaxResult {
+		err = fmt.Errorf("%w: MaxResult is %d bytes", store.ErrTooLarge, l.cfg.MaxResult)
+	}
+	if err != nil {
+		res = l.replayable(res)
+		res.Omitted = kept.Omitted
+		return l.dropBody(ctx, rec.Key, res, err)
+	}
+	return kept
+}
+
+func (l *Ledger) callKeeper(
+	ctx context.Context, rec *store.Record, writer string, res store.Result,
+) (_ store.Result, err error) {
+	if l.cfg.Results == nil {
+		return res, nil
+	}
+	defer guard.Recover(&err, "the Keeper")
+	return l.cfg.Results.Keep(ctx, l, *rec, writer, res)
+}
+
+// dropBody logs why a body cannot be stored, and returns a result that fits any store.
+// Outgoing messages stay, because they are effects. Package outbox limits their size.
+func (l *Ledger) dropBody(ctx context.Context, key store.Key, res store.Result, err error) store.Result {
+	log, why := l.logFor(key).ErrorContext, cmp.Or(res.Omitted, store.OmittedNotKept)
+	if errors.Is(err, store.ErrTooLarge) {
+		log, why = l.logFor(key).WarnContext, store.OmittedTooLarge
+		err = fmt.Errorf("%w; adjust Config.MaxResult, or give Config.Results a blob store", err)
+	}
+	// A logger that panics must not cost the completion.
+	_ = guard.Call(func() {
+		log(ctx, "a result is left out; the operation still completes", "why", why, "size", len(res.Body), "err", err)
+	})
+	small := withoutBody(res, why)
+	small.Outgoing = res.Outgoing
+	return small
+}
+
+func withoutBody(res store.Result, why string) store.Result {
+	return store.Result{Status: res.Status, Omitted: why, Replay: res.Replay, ValidUntil: res.ValidUntil}
+}
+
+// replayable copies the parts of a result that duplicates may see.
+func (l *Ledger) replayable(res store.Result) store.Result {
+	res = *res.Clone()
+	res.ValidUntil = res.ValidUntil.UTC().Truncate(time.Millisecond)
+	res.Encoding, res.Size, res.Blob, res.BlobDigest, res.Unavailable = "", 0, "", nil, false
+	maps.DeleteFunc(res.Headers, func(name, _ string) bool {
+		return !oneOf(name, "Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language",
+			"Content-Security-Policy", "ETag", "Last-Modified", "Link", "Location", "Vary", "X-Content-Type-Options",
+		) && !oneOf(name, l.cfg.ReplayHeaders...)
+	})
+	if len(res.Headers) == 0 {
+		res.Headers = nil
+	}
+	if res.Replay != store.ReplayStored {
+		res.Body, res.Headers = nil, nil
+		if res.Replay != store.ReplayRegenerated {
+			res.Replay = store.ReplayNever // This is the safe reading of a misspelt value.
+		}
+	}
+	return res
+}
+
+// NeverReplayed reports whether a header belongs to one client, moment or connection (RFC 9110, section 7.6.1).
+func NeverReplayed(header string) bool {
+	return oneOf(header, "Set-Cookie", "Set-Cookie2", "Date", "Connection", "Keep-Alive", "Proxy-Authenticate",
+		"Proxy-Authorization", "Proxy-Connection", "TE", "Trailer", "Transfer-Encoding", "Upgrade", "Content-Length")
+}
+
+func oneOf(header string, names ...string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(header, name) })
+}
+
+// Result returns the answer for a duplicate of a completed operation.
+func (l *Ledger) Result(ctx context.Context, rec store.Record) (store.Result, error) {
+	res, err := l.storedResult(rec)
+	switch {
+	case err != nil, rec.Result == nil:
+	case l.cfg.Results != nil:
+		res, err = l.cfg.Results.Fetch(ctx, l, rec, res)
+	case res.Blob != "":
+		err = fmt.Errorf("%w: the result is in a blob store: set Config.Results as its writer did", store.ErrSetup)
+	case res.Encoding != "" && res.Body != nil:
+		err = fmt.Errorf("%w: the body is encoded as %q: set Config.Results as its writer did", store.ErrSetup,
+			res.Encoding)
+	}
+	if err != nil {
+		return store.Result{}, &Error{Op: "result", Key: rec.Key, Err: err}
+	}
+	res.Encoding, res.Size, res.Outgoing = "", 0, nil
+	return res, nil
+}
+
+// storedResult withholds a body that must not be replayed.
+func (l *Ledger) storedResult(rec store.Record) (store.Result, error) {
+	switch res := rec.Result; {
+	case rec.State != store.StateCompleted && (rec.State != store.StateFailed || res == nil):
+		return store.Result{}, fmt.Errorf("%w %s: only a completed operation has a result", rules.ErrRefused, rec.State)
+	case res == nil:
+		return store.Result{Omitted: store.OmittedNotKnown}, nil
+	case res.Replay == store.ReplayRegenerated:
+		return withoutBody(*res, "not_regenerated"), nil
+	case res.Replay != store.ReplayStored:
+		return withoutBody(*res, "not_replayable"), nil
+	case !res.ValidUntil.IsZero() && !l.Now().Before(res.ValidUntil):
+		return withoutBody(*res, "no_longer_valid"), nil
+	}
+	return *rec.Result.Clone(), nil
+}

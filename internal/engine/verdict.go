@@ -1,0 +1,161 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"time"
+)
+
+// verdict is what a handler's error says about its effect, from the least to the most cautious.
+type verdict uint8
+
+const (
+	verdictPlain verdict = iota // proves nothing
+	verdictNewKey
+	verdictNotCommitted
+	verdictPermanent
+	verdictUnknown
+)
+
+type verdictError struct {
+	err     error
+	verdict verdict
+}
+
+func (e *verdictError) Error() string { return e.err.Error() }
+func (e *verdictError) Unwrap() error { return e.err }
+
+type retryError struct {
+	err   error
+	delay time.Duration
+}
+
+func (e *retryError) Error() string { return e.err.Error() }
+func (e *retryError) Unwrap() error { return e.err }
+
+// NotCommitted is dedupe.NotCommitted.
+func NotCommitted(err error) error { return withVerdict(err, verdictNotCommitted) }
+
+// Unavailable is dedupe.Unavailable.
+func Unavailable(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case mayHaveArrived(&unavailableError{err}):
+		return &unavailableError{err}
+	}
+	return &unavailableError{NotCommitted(err)}
+}
+
+type unavailableError struct{ error }
+
+func (e *unavailableError) Unwrap() error { return e.error }
+
+// isUnavailable reports whether err is marked with [Unavailable], and not with [Permanent] or [Unknown].
+func isUnavailable(err error) bool {
+	if v, _ := classify(err); v > verdictNotCommitted {
+		return false
+	}
+	switch e := err.(type) { //nolint:errorlint // as in classify
+	case *Error:
+		return false
+	case *unavailableError:
+		return true
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(e.Unwrap(), isUnavailable)
+	}
+	return err != nil && isUnavailable(errors.Unwrap(err))
+}
+
+// RetryWithNewKey is dedupe.RetryWithNewKey.
+func RetryWithNewKey(err error) error { return withVerdict(err, verdictNewKey) }
+
+// Permanent is dedupe.Permanent.
+func Permanent(err error) error { return withVerdict(err, verdictPermanent) }
+
+// Unknown is dedupe.Unknown.
+func Unknown(err error) error { return withVerdict(err, verdictUnknown) }
+
+func withVerdict(err error, v verdict) error {
+	if err == nil {
+		return nil
+	}
+	return &verdictError{err: err, verdict: v}
+}
+
+// RetryAfter is dedupe.RetryAfter.
+func RetryAfter(err error, delay time.Duration) error {
+	if err == nil {
+		return nil
+	}
+	return &retryError{err: err, delay: max(delay, 0)}
+}
+
+// AsksForRetry reports whether err is marked with [RetryAfter], [NotCommitted], [RetryWithNewKey] or [Unavailable],
+// and not with [Permanent] or [Unknown].
+func AsksForRetry(err error) bool {
+	v, _ := classify(err)
+	_, delayed := errors.AsType[*retryError](err)
+	return v == verdictNotCommitted || v == verdictNewKey || v == verdictPlain && delayed || isUnavailable(err)
+}
+
+// classify searches all wrapped and joined errors. The most cautious verdict and the longest delay win.
+// It skips an [*Error], which speaks of another operation that the handler ran.
+func classify(err error) (v verdict, delay time.Duration) {
+	switch e := err.(type) { //nolint:errorlint // walks the tree itself, node by node
+	case *Error:
+		return verdictPlain, 0
+	case *verdictError:
+		v = e.verdict
+	case *retryError:
+		delay = e.delay
+	}
+	switch e := err.(type) { //nolint:errorlint // as above
+	case interface{ Unwrap() error }:
+		cv, cd := classify(e.Unwrap())
+		return max(v, cv), max(delay, cd)
+	case interface{ Unwrap() []error }:
+		cv, cd := classifyAll(e.Unwrap())
+		return max(v, cv), max(delay, cd)
+	}
+	return v, delay
+}
+
+// classifyAll classifies joined errors. If one of them may have reached the provider (a timeout, say), it ignores
+// NotCommitted and Permanent in the others: they describe another try.
+func classifyAll(errs []error) (v verdict, delay time.Duration) {
+	open := false
+	for _, err := range errs {
+		cv, cd := classify(err)
+		v, delay = max(v, cv), max(delay, cd)
+		open = open || cv == verdictPlain && mayHaveArrived(err)
+	}
+	if open && v != verdictUnknown {
+		v = verdictPlain
+	}
+	return v, delay
+}
+
+// mayHaveArrived reports whether err is a timeout, a cancellation, or a network error after connecting.
+func mayHaveArrived(err error) bool {
+	switch e := err.(type) { //nolint:errorlint // as in classify
+	case *Error:
+		return false
+	case *unavailableError:
+		// This is the error of a call. net/http reports a cut answer as EOF, and a cancellation by its cause.
+		return mayHaveArrived(e.error) ||
+			IsAny(e, io.EOF, io.ErrUnexpectedEOF, ErrDraining, ErrLeaseLost, ErrLeaseExpired)
+	case *net.OpError:
+		return e.Op != "dial"
+	case interface{ Unwrap() error }:
+		if inner := e.Unwrap(); inner != nil {
+			return mayHaveArrived(inner)
+		}
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(e.Unwrap(), mayHaveArrived)
+	}
+	return IsAny(err, context.DeadlineExceeded, context.Canceled)
+}

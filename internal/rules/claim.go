@@ -1,0 +1,113 @@
+package rules
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+func (m *machine) claim(e Claim) Decision {
+	if m.absent() {
+		return m.write(m.fresh(e), OutcomeClaimed)
+	}
+	if !m.sameRequest(e) {
+		return m.stay(OutcomeMismatch)
+	}
+	switch m.rec.State {
+	case store.StateCompleted:
+		return m.stay(OutcomeReplay)
+	case store.StateFailed:
+		return m.stay(OutcomeFailed)
+	case store.StateUnknown:
+		return m.stay(OutcomePending)
+	case store.StateReleased:
+		return m.claimReleased(e)
+	case store.StateAbsent, store.StateInProgress:
+	}
+	return m.claimInProgress(e)
+}
+
+// fresh returns the record of a first attempt. Its fence is the time, so it exceeds that of any expired record.
+func (m *machine) fresh(e Claim) *store.Record {
+	return &store.Record{
+		Key: m.rec.Key, Fingerprint: e.Fingerprint, Role: e.Role, State: store.StateInProgress,
+		Mode: e.Mode, Transactional: e.Transactional, Trace: e.Trace,
+		Owner: e.Owner, Fence: m.now.UnixMilli(), Attempt: 1, Window: m.Window.Truncate(time.Millisecond),
+		LockedUntil: m.after(m.Lease), OwnerWroteAt: m.now,
+		FirstAttemptAt: m.now, CreatedAt: m.now, ClaimedAt: m.now,
+	}
+}
+
+func (m *machine) claimReleased(e Claim) Decision {
+	switch {
+	case e.MessageID != "" && e.MessageID == m.rec.ExhaustedBy:
+		return m.stay(OutcomeExhausted)
+	case m.providerForgot(m.rec.MayHaveEffect):
+		return m.write(m.toUnknown(clone(m.rec), reasonForgotten), OutcomePending)
+	case m.rec.Attempt >= m.AttemptBound:
+		// Resolving gives no attempt back. Otherwise a poisoned message could crash workers for ever.
+		return m.write(m.exhausted(clone(m.rec), m.rec.Reason), OutcomeExhausted)
+	}
+	return m.write(m.nextAttempt(e), OutcomeClaimed)
+}
+
+func (m *machine) claimInProgress(e Claim) Decision {
+	if m.owns(e.Owner) {
+		// The caller meets its own claim, for example because the store's answer was lost.
+		return m.stay(OutcomeClaimed)
+	}
+	if !m.leaseOver() {
+		d := m.stay(OutcomeBusy)
+		d.RetryAfter = m.rec.LockedUntil.Add(m.SkewMargin).Sub(m.now)
+		return d
+	}
+	d := m.claimAbandoned(e)
+	d.Note |= NoteAbandoned
+	return d
+}
+
+// claimAbandoned decides what follows a crash. Unless a rerun is safe, the record becomes unknown and nothing runs.
+func (m *machine) claimAbandoned(e Claim) Decision {
+	if !rerunAllowed(m.rec) {
+		return m.write(m.toUnknown(clone(m.rec), reasonAbandoned), OutcomePending)
+	}
+	left := clone(m.rec)
+	left.MayHaveEffect = left.MayHaveEffect || hidesEffects(left)
+	switch {
+	case m.providerForgot(left.MayHaveEffect):
+		return m.write(m.toUnknown(left, reasonForgotten), OutcomePending)
+	case left.Attempt >= m.AttemptBound:
+		return m.write(m.exhausted(left, reasonAbandoned), OutcomeExhausted)
+	}
+	next := m.nextAttempt(e)
+	next.MayHaveEffect = left.MayHaveEffect
+	return m.write(next, OutcomeClaimed)
+}
+
+// nextAttempt counts the attempt at its start, so that a handler that kills its process is counted too.
+// The stored fingerprint stays, because downstream keys contain it.
+func (m *machine) nextAttempt(e Claim) *store.Record {
+	next := withoutResult(leaveState(clone(m.rec)))
+	bindRequest(next, e)
+	next.State, next.Mode, next.Transactional = store.StateInProgress, e.Mode, e.Transactional
+	next.Trace = e.Trace
+	next.Owner, next.Fence = e.Owner, max(next.Fence+1, m.now.UnixMilli())
+	next.Attempt++
+	next.Window = max(next.Window, m.Window.Truncate(time.Millisecond))
+	next.Marks, next.Reason = nil, ""
+	next.LockedUntil, next.OwnerWroteAt, next.ClaimedAt = m.after(m.Lease), m.now, m.now
+	if next.FirstAttemptAt.IsZero() {
+		next.FirstAttemptAt = m.now
+	}
+	next.ExpiresAt = time.Time{}
+	if next.NeedsAttention == 0 {
+		next.AttentionAt = time.Time{}
+	}
+	return next
+}
+
+// Reasons that the rules themselves write into a record.
+const (
+	reasonAbandoned = "lease passed without an outcome"
+	reasonForgotten = "the provider may have forgotten an earlier attempt"
+)

@@ -1,0 +1,205 @@
+package rules
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/internal/enum"
+	"github.com/claimonce/claimonce/store"
+)
+
+// An Event is something that happens to a record. [Rules.Step] says what becomes of it.
+//
+//sumtype:decl
+type Event interface {
+	// Name is the event's name in documentation, logs and scripts.
+	Name() string
+	event()
+}
+
+// Claim asks to own the operation and to run it.
+type Claim struct {
+	Owner       string // made fresh for each claim
+	Fingerprint string
+	Role        store.Role
+	// Equivalent holds digests of the same request under older schemes, so that new settings cause no false mismatch.
+	Equivalent []string
+	// Unaddressed is the digest of an HTTP request's method and body alone. Only a redirected record needs it.
+	Unaddressed   string
+	Mode          store.Mode
+	Transactional bool
+	Trace         string // see [store.Record].Trace
+	MessageID     string // see [engine.Request]
+}
+
+// Renew extends the owner's lease. In all events of an owner, Undone names the steps that had no effect.
+type Renew struct {
+	Owner  string
+	Undone []string
+}
+
+// Begin marks that the owner is about to perform the effect called Step, and renews the lease.
+type Begin struct {
+	Owner  string
+	Step   string
+	Undone []string
+}
+
+// Complete records that the operation took effect.
+type Complete struct {
+	Owner  string
+	Result *store.Result
+	Undone []string
+}
+
+// Fail records that the operation ended for good without an effect.
+type Fail struct {
+	Owner     string
+	MessageID string // see [engine.Request]
+	Reason    string
+	Undone    []string
+	Result    *store.Result // the answer for duplicates, if there is one
+	Partial   bool          // several steps are open: mode Rerun has no marks to show it
+}
+
+// Cause says why a run is released.
+type Cause uint8
+
+// Causes of a [Release].
+const (
+	CausePlainError   Cause = iota + 1 // the handler returned an error or panicked: proves nothing
+	CauseNotCommitted                  // the handler says that its last step had no effect
+	CauseNeverStarted                  // the handler was never started; not counted
+	CauseGivenUp                       // a claim whose answer never came: see rule 2 of [store.Store]; not counted
+)
+
+// String gives the cause's name as documented.
+func (c Cause) String() string {
+	return enum.Name(c-1, "plain_error", "not_committed", "never_started", "given_up")
+}
+
+// Release gives the operation back, if its cause and the record's mode and marks allow it.
+type Release struct {
+	Owner     string
+	Cause     Cause
+	MessageID string // see [engine.Request]
+	Partial   bool   // for CauseNotCommitted: see [Fail]
+	NewKey    bool   // for CauseNotCommitted: see [engine.RetryWithNewKey]
+	Reason    string
+	// Draining means that the worker was stopping. The attempt is not counted, because a deployment is no failure.
+	Draining bool
+	// Uncounted gives the attempt back too, but not if the outcome becomes unknown: see [engine.Unavailable].
+	Uncounted bool
+	Delay     time.Duration // the requested delay before redelivery
+	Undone    []string
+	// Unaddressed is set if an HTTP edge sent the client to another address with the same key: see [Claim].
+	Unaddressed string
+	// For CauseGivenUp, Claim is the claim that may still be in flight. Expected is the revision that it expects, or ""
+	// if it expects no record.
+	Claim    *Claim
+	Expected string
+}
+
+// Suspect records that the owner cannot know whether its effect happened.
+type Suspect struct {
+	Owner    string
+	Reason   string
+	Draining bool // see [Release]
+	Undone   []string
+}
+
+// Take gives a reconciler its own lease on an unknown or abandoned record, before it asks the provider. If the
+// operation may run again but no message has come for AttentionAfter, Take puts it on the attention list instead.
+type Take struct {
+	Token string
+	For   time.Duration
+	Voids bool // the reconciler makes the provider refuse the keys of older generations
+}
+
+// Resolve supplies a missing outcome. It comes from the reconciler that took the record, or from an operator.
+type Resolve struct {
+	Token    string      // of the Take; not needed by an operator
+	To       store.State // StateCompleted, StateReleased or StateFailed
+	Result   *store.Result
+	Reason   string
+	Voided   bool   // the provider now refuses the older downstream keys
+	Operator string // who, if a person decides
+	NewOwner string // replaces the owner token if an operator resolves a released record
+}
+
+// Action is what an operator's [Override] does.
+type Action uint8
+
+// Actions of an [Override].
+const (
+	ActionRelease Action = iota + 1 // may run again; with new downstream keys unless an attempt is in doubt
+	ActionForget                    // drops the fingerprint: a corrected request may use the key
+	ActionDismiss                   // takes a released record off the attention list, or drops unsent messages
+	ActionCorrect                   // replaces the result of a completed record; nothing runs or is sent
+)
+
+// String gives the action's name as documented.
+func (a Action) String() string { return enum.Name(a-1, "release", "forget", "dismiss", "correct") }
+
+// Override is an operator's decision that overrules the record. It is audited.
+type Override struct {
+	Action   Action
+	Operator string
+	Reason   string
+	Resend   string        // who sends the message again
+	Result   *store.Result // the right result, for ActionCorrect
+	NewOwner string        // replaces the owner token, so that the old owner's late report is refused
+}
+
+// Dispatched records that the messages of a completed operation were sent.
+type Dispatched struct {
+	Owner string // the token of the run that made the messages
+	Epoch int    // the ReplyEpoch of that run
+}
+
+func (Claim) event()      {}
+func (Renew) event()      {}
+func (Begin) event()      {}
+func (Complete) event()   {}
+func (Fail) event()       {}
+func (Release) event()    {}
+func (Suspect) event()    {}
+func (Take) event()       {}
+func (Resolve) event()    {}
+func (Override) event()   {}
+func (Dispatched) event() {}
+
+// Name implements [Event].
+func (Claim) Name() string { return "claim" }
+
+// Name implements [Event].
+func (Renew) Name() string { return "renew" }
+
+// Name implements [Event].
+func (Begin) Name() string { return "begin" }
+
+// Name implements [Event].
+func (Complete) Name() string { return "complete" }
+
+// Name implements [Event].
+func (Fail) Name() string { return "fail" }
+
+// Name implements [Event].
+func (Release) Name() string { return "release" }
+
+// Name implements [Event].
+func (Suspect) Name() string { return "suspect" }
+
+// Name implements [Event].
+func (Take) Name() string { return "take" }
+
+// Name implements [Event].
+func (Resolve) Name() string { return "resolve" }
+
+// Name implements [Event].
+func (Override) Name() string { return "override" }
+
+// Name implements [Event].
+func (Dispatched) Name() string { return "dispatched" }
+
+// MaxReason keeps the record small, even if an error quotes a whole response.
+const MaxReason = 200

@@ -1,0 +1,237 @@
+package rules
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// This file has the rules for the owner, who holds the token of the last claim. Ownership outlasts the lease and ends
+// when the token is replaced, because a late report is better evidence than any guess.
+
+func (m *machine) renew(e Renew) Decision {
+	if m.absent() || m.rec.State != store.StateInProgress || !m.owns(e.Owner) {
+		return m.stay(OutcomeLost)
+	}
+	next := m.owned(e.Undone)
+	next.LockedUntil = m.after(m.Lease)
+	return m.write(next, OutcomeApplied)
+}
+
+func (m *machine) begin(e Begin) Decision {
+	if m.absent() || m.rec.State != store.StateInProgress || !m.owns(e.Owner) {
+		return m.stay(OutcomeLost)
+	}
+	if m.providerForgot(m.rec.MayHaveEffect) {
+		// The claim came in time, but by now the provider would treat the effect as a new one.
+		return m.stay(OutcomeLost)
+	}
+	if m.rec.Mode == store.Rerun {
+		return m.stay(OutcomeApplied) // This mode needs no marks.
+	}
+	next := m.owned(e.Undone)
+	next.LockedUntil = m.after(m.Lease)
+	if i := markIndex(next.Marks, e.Step); i >= 0 {
+		next.Marks[i].Undone = false
+		return m.write(next, OutcomeRepeated)
+	}
+	next.Marks = append(next.Marks, store.Mark{Step: e.Step, At: m.now})
+	return m.write(next, OutcomeApplied)
+}
+
+func (m *machine) complete(e Complete) Decision {
+	if m.rec.State == store.StateCompleted && m.owns(e.Owner) {
+		if m.knowsMore(e.Result) {
+			d := m.write(m.toCompleted(m.owned(e.Undone), e.Result), OutcomeApplied)
+			if d.Next.Outgoing > 0 { // Its messages will go out late.
+				d.Note = NoteContradicted
+			}
+			return d
+		}
+		return m.stay(OutcomeRepeated)
+	}
+	if m.absent() || m.rec.State == store.StateCompleted || !m.owns(e.Owner) {
+		d := m.stay(OutcomeLost)
+		d.Note = NoteEffectByLostOwner
+		return d
+	}
+	next := m.owned(e.Undone)
+	var note Note
+	switch m.rec.State {
+	case store.StateReleased, store.StateFailed:
+		// Somebody resolved it differently, but nobody has claimed it since. The owner knows better.
+		note = NoteContradicted
+	case store.StateInProgress, store.StateUnknown:
+		if next.Mode == store.RerunUnlessBegun && len(next.Marks) == 0 {
+			note = NoteNothingBegun
+		}
+	case store.StateAbsent, store.StateCompleted:
+	}
+	d := m.write(m.toCompleted(next, e.Result), OutcomeApplied)
+	d.Note = note
+	return d
+}
+
+// knowsMore reports whether the owner brings a result or messages that whoever resolved the record did not have.
+func (m *machine) knowsMore(res *store.Result) bool {
+	if m.rec.Outgoing > 0 || res == nil {
+		return false
+	}
+	return len(res.Outgoing) > 0 || notKnown(m.rec.Result) && !notKnown(res)
+}
+
+func notKnown(res *store.Result) bool { return res == nil || res.Omitted == store.OmittedNotKnown }
+
+func (m *machine) fail(e Fail) Decision {
+	if m.rec.State == store.StateFailed && m.owns(e.Owner) {
+		return m.stay(OutcomeRepeated)
+	}
+	if !m.reportable(e.Owner) {
+		return m.stay(OutcomeLost)
+	}
+	next := m.owned(e.Undone)
+	next.MayHaveEffect = next.MayHaveEffect || e.Partial && hidesEffects(next)
+	switch {
+	case countOpen(next.Marks) > 1:
+		// The failure concerns only the last step. Earlier steps may have taken effect.
+		return m.suspected(next, declined(e.Reason, "step"), false)
+	case next.MayHaveEffect:
+		return m.declinedInDoubt(next, declined(e.Reason, "attempt"))
+	}
+	next = m.toFailed(next, e.Reason)
+	next.Result = e.Result.Clone()
+	return m.write(next, OutcomeApplied)
+}
+
+// declinedInDoubt hands the record to a person, because "failed" would promise that no attempt had an effect.
+// A reconciler cannot help: its look-up would release the operation, and the provider would decline it again.
+func (m *machine) declinedInDoubt(next *store.Record, reason string) Decision {
+	switch {
+	case next.Mode == store.Rerun: // This mode allows another run, so a redrive needs no release.
+		return m.write(m.exhausted(next, reason), OutcomeExhausted)
+	case next.NeedsAttention&store.AttentionDeclined != 0:
+		return m.stay(OutcomeRepeated)
+	}
+	next = m.toUnknown(next, reason)
+	next.NeedsAttention |= store.AttentionDeclined
+	return m.write(next, OutcomeApplied)
+}
+
+// declined explains why a permanent error did not make the record failed.
+func declined(reason, earlier string) string {
+	tail := " (declined, but an earlier " + earlier + " may have taken effect)"
+	if len(reason)+len(tail) > MaxReason {
+		reason = strings.ToValidUTF8(reason[:MaxReason-len(tail)], "")
+	}
+	return reason + tail
+}
+
+// reportable reports whether this owner may still record an outcome.
+func (m *machine) reportable(owner string) bool {
+	return !m.absent() && m.owns(owner) && (m.rec.State == store.StateInProgress || m.rec.State == store.StateUnknown)
+}
+
+// suspected makes the outcome unknown. A draining worker's attempt is not counted, or a deployment could use up the
+// last attempt.
+func (m *machine) suspected(next *store.Record, reason string, draining bool) Decision {
+	if m.rec.State == store.StateUnknown {
+		return m.stay(OutcomeRepeated)
+	}
+	if draining {
+		next = giveBack(next)
+	}
+	return m.write(m.toUnknown(next, reason), OutcomeApplied)
+}
+
+func (m *machine) suspect(e Suspect) Decision {
+	// The owner's doubt also overrules a release, as long as nobody has claimed the record since.
+	late := !m.absent() && m.owns(e.Owner) && m.rec.State == store.StateReleased
+	if !late && !m.reportable(e.Owner) {
+		return m.stay(OutcomeLost)
+	}
+	d := m.suspected(m.owned(e.Undone), e.Reason, e.Draining)
+	if late {
+		d.Note = NoteContradicted
+	}
+	return d
+}
+
+func (m *machine) release(e Release) Decision {
+	if !m.reportable(e.Owner) {
+		if e.Cause == CauseGivenUp {
+			return m.giveUp(e)
+		}
+		return m.stay(OutcomeLost)
+	}
+	next := m.owned(e.Undone)
+	uncounted := e.Draining || e.Uncounted
+	switch e.Cause {
+	case CauseNeverStarted, CauseGivenUp:
+		uncounted = true
+	case CauseNotCommitted:
+		if countOpen(next.Marks) > 1 {
+			return m.suspected(next, e.Reason, e.Draining)
+		}
+		next.MayHaveEffect = next.MayHaveEffect || e.Partial && hidesEffects(next)
+		if e.NewKey && !next.MayHaveEffect {
+			next.KeyEpoch++
+		}
+	case CausePlainError:
+		fallthrough
+	default: // An invalid cause proves nothing either.
+		if !rerunAllowed(next) {
+			return m.suspected(next, e.Reason, e.Draining)
+		}
+		next.MayHaveEffect = next.MayHaveEffect || hidesEffects(next)
+	}
+	next.RedirectedTo = cmp.Or(e.Unaddressed, next.RedirectedTo)
+	if needsNobody(next) {
+		return m.releaseQuietly(next, e)
+	}
+	if uncounted {
+		return m.write(m.toReleased(giveBack(next), e.Reason, e.Delay), OutcomeApplied)
+	}
+	return m.countedRelease(next, e.Reason, e.Delay)
+}
+
+// giveBack uncounts the attempt.
+func giveBack(next *store.Record) *store.Record {
+	next.Attempt = max(next.Attempt-1, 0)
+	return next
+}
+
+// giveUp changes the record so that a claim still in flight fails when it arrives. Otherwise the record would be in
+// progress without a handler.
+func (m *machine) giveUp(e Release) Decision {
+	switch {
+	case e.Expected != "" && m.rec.Revision == e.Expected:
+		return m.write(clone(m.rec), OutcomeApplied) // Only the revision changes.
+	case e.Expected == "" && e.Claim != nil && m.absent():
+		return m.write(m.tombstone(*e.Claim, e.Reason), OutcomeApplied)
+	}
+	return m.stay(OutcomeLost)
+}
+
+// tombstone is a released record in place of a claim that never ran.
+func (m *machine) tombstone(e Claim, reason string) *store.Record {
+	next := m.fresh(e)
+	next.Attempt = 0
+	next.FirstAttemptAt, next.LockedUntil = time.Time{}, time.Time{}
+	return m.toReleased(next, reason, 0)
+}
+
+func countOpen(marks []store.Mark) (n int) {
+	for _, m := range marks {
+		if !m.Undone {
+			n++
+		}
+	}
+	return n
+}
+
+func markIndex(marks []store.Mark, step string) int {
+	return slices.IndexFunc(marks, func(m store.Mark) bool { return m.Step == step })
+}

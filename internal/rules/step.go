@@ -1,0 +1,255 @@
+package rules
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// Rules are the settings that [Rules.Step] needs. dedupe.Config has their defaults.
+type Rules struct {
+	Window           time.Duration // how long an outcome is remembered
+	Lease            time.Duration // how long an owner is presumed alive after its last write
+	SkewMargin       time.Duration // how far two clocks may differ
+	AttemptBound     int           // attempts before an operation is exhausted
+	AttentionAfter   time.Duration // how long a released record waits before it is on the attention list
+	FailedWindow     time.Duration // how long a failure is remembered; 0: as long as Window
+	DownstreamMemory time.Duration // how long the provider recognises a downstream key; 0: rule off
+}
+
+// A Decision is the result of [Rules.Step]. Its record is shared: to change it, clone it first.
+type Decision struct {
+	Next       *store.Record // what the record becomes; equal to the present one if Write is false
+	Outcome    Outcome       // what the caller is told
+	Write      bool          // Next must be written, provided that the stored record is unchanged
+	RetryAfter time.Duration // for OutcomeBusy: the rest of the other owner's lease, plus the skew margin
+	Note       Note
+	Why        string    // why the event was refused, and what to do: see [Decision.Refusal]
+	Until      time.Time // when to try a refused event again, if that is known
+}
+
+// Step is the state machine: it decides what an event does to a record. It holds every rule, does no I/O and reads no
+// clock. The caller gives Next a new revision before writing it.
+//
+// rec is the stored record, or a zero Record with only its Key. Step does not change it.
+func (r Rules) Step(rec *store.Record, ev Event, now time.Time) Decision {
+	m := machine{Rules: r, rec: rec, now: now.UTC().Truncate(time.Millisecond)}
+	switch e := ev.(type) {
+	case Claim:
+		return m.claim(e).by(e.MessageID)
+	case Renew:
+		return m.renew(e)
+	case Begin:
+		return m.begin(e)
+	case Complete:
+		return m.complete(e)
+	case Fail:
+		return m.fail(e).by(e.MessageID)
+	case Release:
+		return m.release(e).by(e.MessageID)
+	case Suspect:
+		return m.suspect(e)
+	case Take:
+		return m.take(e)
+	case Resolve:
+		return m.resolve(e)
+	case Override:
+		return m.override(e)
+	case Dispatched:
+		return m.dispatched(e)
+	}
+	return m.refuse("there is no such event")
+}
+
+// by remembers which message used up the attempts, in case its worker dies before the message is deleted.
+func (d Decision) by(messageID string) Decision {
+	if d.Write && d.Outcome == OutcomeExhausted {
+		d.Next.ExhaustedBy = messageID
+	}
+	return d
+}
+
+// ExpiredAt reports whether a record has expired. An expired record counts as absent.
+func (r Rules) ExpiredAt(rec store.Record, now time.Time) bool {
+	return rec.State != store.StateAbsent && store.AbsentAt(r.AbsenceTime(now)).Met(rec)
+}
+
+// AbsenceTime returns the time that a claim passes to [store.AbsentAt]. The skew margin is added when ExpiresAt is
+// written and subtracted here, so that neither a fast nor a slow clock ends a window early.
+func (r Rules) AbsenceTime(now time.Time) time.Time { return now.Add(-r.SkewMargin) }
+
+// machine is one call of Step. It never changes rec. Its helpers change the clone called next in place.
+type machine struct {
+	Rules
+
+	rec *store.Record
+	now time.Time
+}
+
+func (m *machine) stay(o Outcome) Decision { return Decision{Next: m.rec, Outcome: o} }
+
+func (m *machine) refuse(why string) Decision {
+	return Decision{Next: m.rec, Outcome: OutcomeRefused, Why: why}
+}
+
+func (m *machine) refuseUntil(t time.Time, why string) Decision {
+	d := m.refuse(why)
+	d.Until = t.Add(m.SkewMargin)
+	return d
+}
+
+func (m *machine) write(next *store.Record, o Outcome) Decision {
+	next.Schema = store.SchemaVersion
+	return Decision{Next: next, Outcome: o, Write: true}
+}
+
+func (m *machine) absent() bool {
+	return store.AbsentAt(m.AbsenceTime(m.now)).Met(*m.rec)
+}
+
+func (m *machine) owns(owner string) bool { return owner != "" && owner == m.rec.Owner }
+
+// leaseOver allows for the skew margin, because the owner's clock may be slow.
+func (m *machine) leaseOver() bool {
+	return m.rec.State == store.StateInProgress && m.now.After(m.rec.LockedUntil.Add(m.SkewMargin))
+}
+
+// rerunAllowed reports whether an interrupted attempt may be repeated. The record's mode decides, not the caller's, so
+// that deploying a looser mode repeats nothing.
+func rerunAllowed(rec *store.Record) bool {
+	return rec.Mode == store.Rerun || rec.Mode == store.RerunUnlessBegun && countOpen(rec.Marks) == 0
+}
+
+// hidesEffects reports whether an attempt can have had an effect that the record does not show.
+func hidesEffects(rec *store.Record) bool { return rec.Mode == store.Rerun && !rec.Transactional }
+
+// after returns a future time, to the millisecond. It adds the durations one by one, because their sum may overflow.
+func (m *machine) after(ds ...time.Duration) time.Time {
+	t := m.now
+	for _, d := range ds {
+		t = t.Add(d)
+	}
+	return t.Truncate(time.Millisecond)
+}
+
+func (m *machine) expiry(rec *store.Record) time.Time {
+	// After expiry a claim would start again at generation 0, whose downstream keys are void for ever.
+	if rec.Generation > 0 {
+		return time.Time{}
+	}
+	// An operator's or reconciler's ledger may have a shorter window than the consumer needs.
+	window := max(m.Window, rec.Window)
+	if rec.State == store.StateFailed && m.FailedWindow > 0 {
+		window = m.FailedWindow
+	}
+	t := m.now.Add(window).Add(m.SkewMargin)
+	if whole := t.Truncate(time.Second); whole.Before(t) {
+		return whole.Add(time.Second)
+	}
+	return t
+}
+
+// owned copies the record for a write by its owner, and closes the marks of the undone steps.
+func (m *machine) owned(undone []string) *store.Record {
+	next := clone(m.rec)
+	for _, step := range undone {
+		if i := markIndex(next.Marks, step); i >= 0 {
+			next.Marks[i].Undone = true
+		}
+	}
+	next.OwnerWroteAt = m.now
+	return next
+}
+
+// leaveState clears the fields that belong to the record's previous state.
+func leaveState(next *store.Record) *store.Record {
+	next.TakenBy, next.TakenUntil, next.Questions = "", time.Time{}, 0
+	next.ExhaustedBy = ""
+	next.NeedsAttention &^= store.AttentionDeclined
+	return next
+}
+
+// withoutResult drops the result and its outgoing messages.
+func withoutResult(next *store.Record) *store.Record {
+	next.Result, next.Outgoing, next.DispatchedAt = nil, 0, time.Time{}
+	return next
+}
+
+func (m *machine) toCompleted(next *store.Record, res *store.Result) *store.Record {
+	next = leaveState(next)
+	next.State, next.Reason, next.Marks = store.StateCompleted, "", nil
+	if res != nil {
+		next.Result, next.Outgoing = res.Clone(), len(res.Outgoing)
+	}
+	next.MayHaveEffect, next.NeedsAttention, next.AttentionAt = false, 0, time.Time{}
+	next.ExpiresAt = m.expiry(next)
+	if next.Undispatched() {
+		next.ExpiresAt = time.Time{} // Unsent messages must not expire.
+		if next.Role == store.RoleAccept {
+			next.AttentionAt = m.now // See Record.AwaitsRelay.
+		}
+	}
+	return next
+}
+
+func (m *machine) toFailed(next *store.Record, reason string) *store.Record {
+	next = withoutResult(leaveState(next))
+	next.State, next.Reason, next.Marks = store.StateFailed, reason, nil
+	next.MayHaveEffect, next.NeedsAttention, next.AttentionAt = false, 0, time.Time{}
+	next.ExpiresAt = m.expiry(next)
+	return next
+}
+
+// toUnknown keeps the lease and the marks for the reconciler, and the owner because it may still report. The record
+// never expires, since it is the evidence that an effect may have happened.
+func (m *machine) toUnknown(next *store.Record, reason string) *store.Record {
+	next = leaveState(next)
+	next.State, next.Reason = store.StateUnknown, reason
+	next.NeedsAttention |= store.AttentionUnknown
+	next.AttentionAt, next.ExpiresAt = m.now, time.Time{}
+	return next
+}
+
+// toReleased lets the operation run again. Unless its outcome was ever unknown, the record expires with the window. By
+// then its messages are refused as too old anyway.
+func (m *machine) toReleased(next *store.Record, reason string, delay time.Duration) *store.Record {
+	next = withoutResult(leaveState(next))
+	next.State, next.Reason = store.StateReleased, reason
+	next.AttentionAt = m.after(max(delay, 0), m.AttentionAfter)
+	if next.NeedsAttention != 0 {
+		next.AttentionAt = m.now
+	}
+	next.ExpiresAt = time.Time{}
+	if next.NeedsAttention&store.AttentionUnknown == 0 {
+		next.ExpiresAt = m.expiry(next)
+	}
+	return next
+}
+
+// exhausted puts the record on the attention list and resets its attempts, so that a redrive runs it again. The owner
+// may still report late. The message is dead-lettered only after this write, so a crash in between loses nothing.
+func (m *machine) exhausted(next *store.Record, reason string) *store.Record {
+	next.Attempt = 0
+	next.NeedsAttention |= store.AttentionExhausted
+	return m.toReleased(next, reason, 0)
+}
+
+// countedRelease is a release after a run that counts as an attempt.
+func (m *machine) countedRelease(next *store.Record, reason string, delay time.Duration) Decision {
+	if next.Attempt >= m.AttemptBound {
+		return m.write(m.exhausted(next, reason), OutcomeExhausted)
+	}
+	return m.write(m.toReleased(next, reason, delay), OutcomeApplied)
+}
+
+// providerForgot reports whether the provider may have forgotten the key of an attempt that may have had an effect.
+func (m *machine) providerForgot(mayHaveEffect bool) bool {
+	return m.DownstreamMemory > 0 && mayHaveEffect && !m.rec.FirstAttemptAt.IsZero() &&
+		m.now.After(m.rec.FirstAttemptAt.Add(m.DownstreamMemory))
+}
+
+func clone(r *store.Record) *store.Record {
+	c := new(store.Record)
+	store.CopyRecord(c, r)
+	return c
+}

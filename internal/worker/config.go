@@ -1,0 +1,56 @@
+package worker
+
+import (
+	"cmp"
+	"log/slog"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/setting"
+)
+
+// Config holds the settings of a [Worker]. A zero value means the default.
+type Config struct {
+	// Workers is how many jobs run at a time. Default 16. "Room" in the package comment says how many more may wait.
+	Workers int
+	// Drain is how long handlers may go on after a stop, before their contexts end. Default 25 s.
+	Drain time.Duration
+	// Grace is how long jobs may then take to record what happened. Default 5 s.
+	Grace time.Duration
+	// StoreTimeout limits calls made with [Delivery.StoreContext]. Default 1 min.
+	StoreTimeout time.Duration
+	// StallAfter is how long the worker may make no progress before [Health].Stalled is set.
+	// Default 5 min, minimum 2 min. The worker always allows a minute more than StoreTimeout.
+	StallAfter time.Duration
+	// Backoff returns the delay of a nack after a transient failure in the nth delivery, counted from 1.
+	// The default doubles from 1 s to 10 min.
+	Backoff func(n int) time.Duration
+	// Logger gets failures and the progress of a stop. Default: none.
+	Logger *slog.Logger
+}
+
+func (c Config) withDefaults() Config {
+	c.Workers = cmp.Or(c.Workers, 16)
+	c.Drain = cmp.Or(c.Drain, 25*time.Second)
+	c.Grace = cmp.Or(c.Grace, 5*time.Second)
+	c.StoreTimeout = cmp.Or(c.StoreTimeout, time.Minute)
+	c.StallAfter = cmp.Or(c.StallAfter, 5*time.Minute)
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	if c.Backoff == nil {
+		c.Backoff = func(n int) time.Duration { return retry.Doubled(time.Second, 10*time.Minute, n-1) }
+	}
+	return c
+}
+
+func (c Config) problems() (p setting.Problems) {
+	const maxWorkers = 100_000
+	p.If(c.Workers < 0, "Workers is %d; it must be positive (0 means the default)", c.Workers)
+	p.If(c.Workers > maxWorkers, "Workers is %d; it must be at most %d: start more processes", c.Workers, maxWorkers)
+	p.Duration("Drain", c.Drain)
+	p.Duration("Grace", c.Grace)
+	p.Duration("StoreTimeout", c.StoreTimeout)
+	p.Duration("StallAfter", c.StallAfter)
+	// The retries of one message, or one hanging call, can take that long in a healthy worker.
+	p.If(c.StallAfter > 0 && c.StallAfter < 2*time.Minute, "StallAfter is %v; it must be at least 2m", c.StallAfter)
+	return p
+}

@@ -1,0 +1,99 @@
+package worker
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A Delivery is a message that the worker holds, from its arrival until it is settled. Its methods are for its [Job].
+type Delivery struct {
+	Message  *queue.Message
+	Received time.Time
+	// Key orders deliveries that have no group: those with the same non-empty Key run one at a time.
+	Key string
+	// Tenant keeps one tenant's failures from stopping the others. Leave it empty if there is only one.
+	Tenant string
+
+	w           *Worker
+	job         Job
+	lane        *lane
+	size        int    // of the body
+	backsBefore uint64 // order.backs when the receive began
+
+	// Worker.mu guards these.
+	state                state
+	aside, leftBehind    bool
+	probing, providerUp  bool
+	index                int       // in Worker.held
+	next                 *Delivery // in its fifo
+	notBefore, hungSince time.Time
+	extendAt             time.Time // zero if no extension is to come
+	decidedAt            time.Time // when its job returned for the last time
+	extension            *extension
+	failuresBefore       uint64 // provider.failures when the job began
+	failedAt             uint64 // provider.failures after its own last failure, or 0
+
+	// These belong to the goroutine that runs or settles the delivery.
+	end                              settlement
+	skipping                         <-chan struct{} // lane.skipping when the settling began
+	values                           context.Context //nolint:containedctx // See SetValues.
+	failures                         storeFailures
+	providerErr                      error
+	skipped, succeeded, failedBefore bool
+
+	started     atomic.Bool
+	startWithin atomic.Int64 // nanoseconds after Received; 0 if there is no visibility timeout
+	supervision atomic.Int64 // see detached
+	lost        atomic.Pointer[error]
+	handler     runningHandler
+}
+
+var (
+	errRevoked         = fmt.Errorf("%w: the source took it back", queue.ErrNotHeld)
+	errVisibilityEnded = fmt.Errorf("%w: its visibility timeout ended before its handler started", queue.ErrNotHeld)
+)
+
+// Started reports whether the handler was called in this run of the job.
+func (d *Delivery) Started() bool { return d.started.Load() }
+
+// Skipped reports whether the worker nacks the delivery before its turn, because an earlier one failed or is slow.
+func (d *Delivery) Skipped() bool { return d.skipped }
+
+// stopping reports whether the worker was told to stop.
+func (d *Delivery) stopping() bool { return isClosed(d.w.stopped) }
+
+// Interrupted reports whether the worker's stop ended the handler's context, or kept the handler from starting.
+func (d *Delivery) Interrupted() bool { return d.w.work.Err() != nil || d.stopping() && !d.Started() }
+
+// Lost returns why the delivery is no longer this worker's, or nil. The error wraps [queue.ErrNotHeld].
+func (d *Delivery) Lost() error {
+	switch cause := d.lost.Load(); {
+	case cause != nil:
+		return *cause
+	case d.overdue():
+		return errVisibilityEnded
+	case isClosed(d.Message.Revoked), isClosed(d.Message.HandedOver) && !d.Started():
+		return errRevoked // The monitor may not have noticed yet.
+	}
+	return nil
+}
+
+func (d *Delivery) loseLocked(cause error) {
+	if d.lost.CompareAndSwap(nil, &cause) {
+		d.extendAt = time.Time{}
+		d.handler.interrupt(cause)
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

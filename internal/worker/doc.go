@@ -1,0 +1,51 @@
+// Package worker is the runtime of a consumer. It receives messages, keeps their order, runs them and stops cleanly.
+// It knows nothing about idempotency records.
+//
+// # Life of a message
+//
+//  1. The [Worker] receives from the [queue.Source] while it has room (receive.go, room.go).
+//  2. Each message becomes a [Delivery], and the [Processor] makes a [Job] for it (processor.go).
+//  3. The delivery joins a lane, a waiting line for its group or, without a group, for its key (order.go).
+//  4. At the head of its lane, it waits for one of [Config].Workers slots (schedule.go).
+//  5. A goroutine of the pool runs the job, which returns a [queue.Disposal] (pool.go).
+//  6. The same goroutine frees the slot and settles the message with the source (settle.go).
+//
+// [Handle] does steps 2 to 6 for one batch that the caller has received.
+//
+// One timer watches all held messages and has their visibility timeouts extended (monitor.go, heartbeat.go).
+// One mutex guards all scheduling. Callers of a method named ...Locked must hold it.
+//
+// # Room
+//
+// A worker holds Workers + 10 messages. If its handlers are so quick that they would wait for the broker, it prefetches
+// up to 2 × Workers more (prefetch.go).
+//
+// It also sets aside up to 256 messages or 32 MiB, so that new work can pass them.
+// These are messages that wait for the provider, and retries while retries keep failing.
+//
+// # Order
+//
+// A lane runs one delivery at a time, and lanes run in parallel. If the head of a lane is nacked, the deliveries behind
+// it are nacked too, and return no earlier than the head. They are also nacked after the head has run for ten seconds,
+// so that they don't take up the room that other lanes need (lane.go).
+// A waiting delivery whose visibility timeout has ended is abandoned instead, and a redelivery takes its place.
+//
+// # Failures
+//
+// No failure ends a running worker. [Worker.Health] reports the current problems.
+//
+//   - If Receive fails, the worker retries with a back-off.
+//   - If the store is down, nothing is received or started. Held messages stay hidden, so the outage doesn't push them
+//     towards the dead-letter queue (store.go, circuit.go).
+//   - If the provider is unavailable, messages stay hidden too, until a probe succeeds (provider.go, probe.go).
+//   - If the broker takes a message back, the handler's context ends (delivery.go).
+//   - A handler that ignores its ended context is left behind. Other messages get its slot and its room (pool.go).
+//   - A panic in a job or a source costs only that call.
+//   - A message that cannot be dead-lettered is nacked. It is never deleted.
+//
+// # Stopping
+//
+// When the context of [Worker.Run] ends, the worker stops receiving and nacks the messages that have not started.
+// Running handlers get [Config].Drain to finish. Then their contexts end, and they get [Config].Grace to record what
+// happened. The worker leaves the remaining handlers behind and closes the source (drain.go).
+package worker

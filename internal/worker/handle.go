@@ -1,0 +1,40 @@
+package worker
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/claimonce/claimonce/queue"
+)
+
+// Handle runs and settles one batch that the caller has received from source. It differs from [Worker.Run] as follows:
+//
+//   - It neither receives from the source nor closes it. It calls only the processor's Accept method.
+//   - It does not wait for a store or provider that is down. It nacks the message for 15 s, 2 min, 16 min and then
+//     an hour, so that five deliveries outlast an outage of an hour.
+//   - When ctx ends, the handlers' contexts end at once. Drain does not apply.
+//
+// No goroutine outlives the call, unless a handler, store or source still hangs after ctx has ended and Grace is over.
+// After an error, no message was touched.
+func Handle(ctx context.Context, source queue.Source, p Processor, cfg Config, messages []*queue.Message) error {
+	if i := slices.Index(messages, nil); i >= 0 {
+		return fmt.Errorf("message %d of the batch is nil", i)
+	}
+	w, err := New(source, p, cfg)
+	if err != nil {
+		return err
+	}
+	w.finite = true
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	w.begin(ctx)
+	w.accept(messages, 0)
+	w.background.Go(func() {
+		w.unsettled.Wait()
+		stop()
+	})
+	<-ctx.Done()
+	w.drain(0)
+	return nil
+}

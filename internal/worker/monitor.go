@@ -1,0 +1,144 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"time"
+)
+
+// monitor is the one timer for all held deliveries. It makes no calls itself, so a call that hangs delays nobody else.
+type monitor struct {
+	timer   *time.Timer
+	at      time.Time // when it fires; zero if it is not set
+	restsTo time.Time // It does not fire before this, so that checking many deliveries stays cheap.
+	// watchers has a goroutine for each Revoked or HandedOver channel. A partition's messages share one.
+	watchers map[<-chan struct{}]context.CancelFunc
+}
+
+const (
+	// checkEvery is the longest pause while anything is held. It is how soon a hung handler is noticed.
+	checkEvery = 5 * time.Second
+	// watchAfter saves the watcher for messages that are done quickly.
+	watchAfter = 10 * time.Millisecond
+)
+
+// checkAtLocked makes the monitor look at all deliveries no later than t.
+func (w *Worker) checkAtLocked(t time.Time) {
+	m := &w.monitor
+	if t = latest(t, m.restsTo); len(w.held) == 0 || !m.at.IsZero() && !t.Before(m.at) {
+		return
+	}
+	m.at = t
+	switch wait := time.Until(t); {
+	case wait <= 0:
+		w.background.Go(w.checkAll)
+	case m.timer == nil:
+		m.timer = time.AfterFunc(wait, w.checkAll)
+	default:
+		m.timer.Reset(wait)
+	}
+}
+
+// dueLocked reports whether t has come. If not, the monitor will look again at t.
+func (w *Worker) dueLocked(t, now time.Time) bool {
+	if now.Before(t) {
+		w.checkAtLocked(t)
+		return false
+	}
+	return true
+}
+
+func (w *Worker) checkAll() {
+	if isClosed(w.abandon) { // The remaining deliveries are stuck, and must become visible to other workers.
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Now()
+	w.monitor.at, w.monitor.restsTo = time.Time{}, now.Add(time.Duration(len(w.held)/100)*time.Millisecond)
+	w.checkAtLocked(now.Add(checkEvery))
+	w.watchLocked() // This comes first, so that a channel that closes during the check causes another.
+	for _, d := range w.held {
+		w.checkLocked(d, now)
+	}
+	w.dueLocked(w.provider.nextProbe, now)
+	w.callLocked()
+}
+
+func (w *Worker) checkLocked(d *Delivery, now time.Time) {
+	if isClosed(d.Message.Revoked) {
+		d.loseLocked(errRevoked)
+	}
+	if !d.extendAt.IsZero() && d.extension == nil && w.dueLocked(d.extendAt, now) {
+		d.startExtensionLocked()
+	}
+	switch d.state {
+	case behind:
+		w.skipIfSlowLocked(d, now)
+	case ready, parked:
+		w.dismissLocked(d)
+	case delayed:
+		if !w.dismissLocked(d) && w.dueLocked(d.notBefore, now) {
+			w.movedAt = now
+			w.readyLocked(d)
+		}
+	case running:
+		w.leaveBehindIfHungLocked(d, now)
+	case settling:
+	}
+}
+
+func (w *Worker) leaveBehindIfHungLocked(d *Delivery, now time.Time) {
+	if d.leftBehind || d.stopping() || !d.hung() {
+		return
+	}
+	if d.hungSince = cmp.Or(d.hungSince, now); w.dueLocked(d.hungSince.Add(w.cfg.Grace), now) {
+		w.setLeftBehindLocked(d, true)
+		w.logLater(slog.LevelError, "a handler ignores its ended context; other messages get its slot",
+			"key_hash", d.job.KeyHash(), "left_behind", w.health.LeftBehind)
+	}
+}
+
+// watchLocked keeps exactly one watcher for each open channel of the held messages.
+func (w *Worker) watchLocked() {
+	m := &w.monitor
+	old := m.watchers
+	m.watchers = map[<-chan struct{}]context.CancelFunc{}
+	for _, d := range w.held {
+		for _, c := range [...]<-chan struct{}{d.Message.Revoked, d.Message.HandedOver} {
+			if !m.unwatched(c) || isClosed(c) {
+				continue
+			}
+			if m.watchers[c] = old[c]; old[c] == nil {
+				m.watchers[c] = w.watch(c)
+			}
+			delete(old, c)
+		}
+	}
+	for _, stop := range old {
+		stop()
+	}
+}
+
+func (m *monitor) unwatched(c <-chan struct{}) bool { return c != nil && m.watchers[c] == nil }
+
+func (w *Worker) watch(c <-chan struct{}) (stop context.CancelFunc) {
+	ctx, stop := context.WithCancel(context.Background())
+	w.background.Go(func() {
+		select {
+		case <-c:
+			w.checkAll()
+		case <-ctx.Done():
+		}
+	})
+	return stop
+}
+
+// stopMonitorLocked is called when nothing is held any more.
+func (w *Worker) stopMonitorLocked() {
+	w.watchLocked()
+	if w.monitor.timer != nil {
+		w.monitor.timer.Stop()
+	}
+}

@@ -1,0 +1,64 @@
+package worker
+
+import (
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/queue"
+)
+
+func inGroup(id string) *Delivery { return &Delivery{Message: &queue.Message{ID: id, Group: "g"}} }
+
+// A long line forgets messages that are away. It must not forget one that has come back meanwhile.
+func TestLongLineKeepsHeldMessages(t *testing.T) {
+	t.Parallel()
+	var o order
+	l := o.join(inGroup("head"))
+	for i := 1; i <= maxLine; i++ {
+		o.join(inGroup(strconv.Itoa(i)))
+	}
+	all := l.deliveries()
+	for _, h := range all[1:maxLine] {
+		o.back(l, h, false, 0, time.Time{})
+	}
+	again := inGroup(all[maxLine-1].Message.ID)
+	o.join(again)
+	o.back(l, all[maxLine], false, 0, time.Time{})
+	if !slices.Contains(l.deliveries(), again) {
+		t.Error("the redelivered message left its lane, so nobody would ever ack it")
+	}
+}
+
+func TestMessageWithoutIDDoesNotJumpTheLine(t *testing.T) {
+	t.Parallel()
+	var o order
+	a, b, c := inGroup(""), inGroup(""), inGroup("")
+	l := o.join(a)
+	o.join(b)
+	o.back(l, a, true, 0, time.Time{})
+	o.join(c)
+	if !slices.Equal(l.deliveries(), []*Delivery{b, c}) {
+		t.Error("the newest message is not last in its lane")
+	}
+}
+
+// A message loses its place after a failed ack, or when another worker had it. The source still knows the order.
+func TestMessageThatLostItsPlaceIsNotOvertaken(t *testing.T) {
+	t.Parallel()
+	for _, sameAnswer := range []bool{true, false} {
+		var o order
+		gone, first, second := inGroup("second"), inGroup("first"), inGroup("second")
+		l := o.join(gone)
+		o.back(l, gone, false, 0, time.Time{})
+		if !sameAnswer {
+			first.backsBefore, first.Message.Receives, second.Received = o.backs, 2, time.Unix(1, 0)
+		}
+		o.join(first)
+		o.join(second)
+		if !slices.Equal(l.deliveries(), []*Delivery{first, second}) {
+			t.Errorf("same answer: %v: the second message overtakes the first", sameAnswer)
+		}
+	}
+}

@@ -1,0 +1,140 @@
+package worker
+
+import (
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A pool is the set of goroutines that run jobs. Each one runs a job, settles its message and takes the next.
+// Only running a job takes one of the Workers slots, so a slow ack holds up no other message.
+type pool struct {
+	busy    int  // slots in use
+	idle    int  // goroutines waiting for work
+	calling bool // A goroutine is on its way to take work.
+	closed  bool
+	work    sync.Cond
+	alive   sync.WaitGroup
+}
+
+// callLocked gets a goroutine if a job may be able to start. It calls only one, which calls the next in turn.
+// So quick jobs run one after the other on the same goroutine, and wake nobody in vain.
+func (w *Worker) callLocked() {
+	p := &w.pool
+	if p.calling || !w.hasWorkLocked() {
+		return
+	}
+	p.calling = true
+	if p.idle > 0 {
+		p.idle--
+		p.work.Signal()
+		return
+	}
+	p.alive.Add(1)
+	go w.serve()
+}
+
+// serve is the life of one goroutine. If a handler ends it, callLocked starts another when there is work.
+func (w *Worker) serve() {
+	var current *Delivery // nil while idle, so that a settled message can be collected
+	defer func() {
+		if current == nil || current.supervision.Load() != detached { // Otherwise the drain no longer waits for it.
+			w.pool.alive.Done()
+		}
+	}()
+	for current = w.take(true); current != nil; current = w.take(false) {
+		current.run() // It does not return if the delivery was detached.
+		current = nil
+	}
+}
+
+// take waits for a delivery and a slot. It returns nil when the pool is closed.
+func (w *Worker) take(called bool) *Delivery {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for p := &w.pool; !p.closed; called = true {
+		p.calling = p.calling && !called
+		if d := w.nextLocked(); d != nil {
+			p.busy++
+			d.state, d.failuresBefore = running, w.provider.failures
+			w.callLocked()
+			return d
+		}
+		p.idle++
+		p.work.Wait()
+	}
+	return nil
+}
+
+// run runs the job and acts on its decision, even if the job panics or ends the goroutine.
+func (d *Delivery) run() {
+	guard.Finally(func() {
+		if lost := d.Lost(); lost != nil {
+			d.end.Disposition, d.end.err = queue.Abandoned, lost
+		} else {
+			d.end.Disposal = d.job.Run()
+		}
+	}, d.afterRun)
+}
+
+func (d *Delivery) afterRun(fault error) {
+	if d.supervision.Load() == detached {
+		return
+	}
+	if fault != nil {
+		d.end.Disposal = queue.Disposal{Disposition: queue.Abandoned} // in case Recover fails too
+		_ = guard.Call(func() { d.end.Disposal = d.job.Recover(fault) })
+	}
+	if d.w.freeSlot(d) {
+		d.finish()
+	}
+}
+
+// freeSlot reports whether the delivery is to be settled now. Otherwise its job will run again.
+func (w *Worker) freeSlot(d *Delivery) (settle bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	defer w.callLocked()
+	if d.hungSince = (time.Time{}); d.leftBehind {
+		w.setLeftBehindLocked(d, false)
+	}
+	w.pool.busy--
+	w.movedAt = time.Now()
+	w.judgeProviderLocked(d)
+	if d.end.Disposition != postponed {
+		d.state, d.skipping, d.decidedAt = settling, d.lane.skipping, w.movedAt
+		return true
+	}
+	d.started.Store(false) // No lease protects the message any more.
+	d.notBefore = w.movedAt.Add(d.end.Delay)
+	if d.state == running {
+		d.state = delayed
+	}
+	if !w.dismissLocked(d) {
+		w.checkAtLocked(d.notBefore)
+	}
+	return false
+}
+
+// setLeftBehindLocked gives the slot and the room of a hung handler to other messages, or takes them back.
+// The handler's lane stays closed, and its job goes on if it ever returns.
+func (w *Worker) setLeftBehindLocked(d *Delivery, left bool) {
+	change := -1
+	if d.leftBehind = left; left {
+		change = 1
+	}
+	w.health.LeftBehind += change
+	w.pool.busy -= change
+	w.movedAt = time.Now()
+	w.blockLocked(tooManyHung, w.health.LeftBehind >= w.cfg.Workers)
+}
+
+func (w *Worker) closePool() {
+	w.mu.Lock()
+	w.pool.closed = true
+	w.pool.work.Broadcast()
+	w.mu.Unlock()
+	w.pool.alive.Wait()
+}

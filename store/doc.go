@@ -1,0 +1,8 @@
+// Package store is the contract between claimonce and a database, and the [Record] that it keeps for each [Key].
+//
+// Applications pass a store from package dynamo, postgres or memory to a consumer or a ledger. They need this package
+// only to read records.
+//
+// To support another database, implement [Store] and check it with package storetest. A store is a register with two
+// methods, and knows no rules. Reconcilers and operators also need it to be a [Lister].
+package store

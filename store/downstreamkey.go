@@ -1,0 +1,43 @@
+package store
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+)
+
+// downstreamScheme separates these digests from every other use of SHA-256 and from later schemes.
+const downstreamScheme = "claimonce downstream key 1"
+
+// DownstreamKey returns the idempotency key to give to a provider. It is the same for every attempt and worker. It
+// depends on tenant, operation, key, request, step, generation and KeyEpoch. It has the form of a UUID (version 8, RFC
+// 9562 section 5.8), which providers accept.
+func (r Record) DownstreamKey(step string, generation int) string {
+	text := make([]byte, 0, 512) // This usually avoids an allocation.
+	for _, part := range [...]string{downstreamScheme, r.Key.Tenant, r.Key.Operation, r.Key.ID, r.Fingerprint, step} {
+		text = binary.BigEndian.AppendUint64(text, uint64(len(part)))
+		text = append(text, part...)
+	}
+	text = binary.BigEndian.AppendUint64(text, uint64(max(generation, 0)))
+	if r.KeyEpoch > 0 {
+		text = binary.BigEndian.AppendUint64(text, uint64(r.KeyEpoch))
+	}
+	b := sha256.Sum256(text)
+	b[6] = b[6]&0x0f | 0x80
+	b[8] = b[8]&0x3f | 0x80
+	text = hex.AppendEncode(text[:0], b[:4])
+	for _, group := range [...][]byte{b[4:6], b[6:8], b[8:10], b[10:16]} {
+		text = hex.AppendEncode(append(text, '-'), group)
+	}
+	return string(text)
+}
+
+// DownstreamKeys returns a step's keys of all generations, newest first, for a reconciler to ask about. Keys of an
+// earlier KeyEpoch are left out, because their outcome is known.
+func (r Record) DownstreamKeys(step string) []string {
+	keys := make([]string, 0, r.Generation+1)
+	for g := r.Generation; g >= 0; g-- {
+		keys = append(keys, r.DownstreamKey(step, g))
+	}
+	return keys
+}

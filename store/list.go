@@ -1,0 +1,62 @@
+package store
+
+import (
+	"context"
+	"time"
+)
+
+// A Lister is a [Store] that can find records without their keys. Reconcilers and operators need one.
+type Lister interface {
+	// List returns one page of the records that q finds, of all tenants and operations, in any order. Any page may be
+	// short or empty. A page may lag behind recent writes, so load a record before you act on it.
+	List(ctx context.Context, q Query) (Listing, error)
+}
+
+// A Query asks for one of two lists, which is cheap, or for a scan, which reads every record.
+type Query struct {
+	Page  string // "" for the first page, then the Next of the last Listing
+	Limit int    // the most records to read; 0 leaves it to the store
+
+	// Attention asks for the records whose NeedsAttention is set. Unknown narrows them to [StateUnknown], so that
+	// no backlog can hide those. The fields below are then ignored.
+	Attention, Unknown bool
+	// Relay asks for the records that await a relay: see [Record.AwaitsRelay]. The fields below are then ignored.
+	Relay bool
+
+	// A scan finds the records that meet any of these conditions. A zero value finds none.
+	LockedBefore time.Time // in progress, with LockedUntil before this time
+	WaitingSince time.Time // released, not on the attention list, with AttentionAt set and before this time
+	Undispatched bool      // see [Record.Undispatched]
+
+	// Segment limits a scan to one of Of parts of the store, counted from 0. If Of is 0, there is one part.
+	Segment, Of int
+}
+
+// Finds reports whether the query asks for a record. A store's filter must agree with it.
+func (q Query) Finds(rec Record) bool {
+	if q.Attention {
+		return rec.NeedsAttention != 0 && (!q.Unknown || rec.State == StateUnknown)
+	}
+	if q.Relay {
+		return rec.AwaitsRelay()
+	}
+	switch rec.State {
+	case StateInProgress:
+		return rec.LockedUntil.Before(q.LockedBefore)
+	case StateReleased:
+		return rec.NeedsAttention == 0 && !rec.AttentionAt.IsZero() && rec.AttentionAt.Before(q.WaitingSince)
+	case StateCompleted:
+		return q.Undispatched && rec.Undispatched()
+	case StateAbsent, StateFailed, StateUnknown:
+	}
+	return false
+}
+
+// A Listing is one page of records.
+type Listing struct {
+	// Records are partial and never hold a result. The two lists promise only Key and AttentionAt.
+	// A scan also sets at least State, LockedUntil, NeedsAttention, Outgoing and DispatchedAt.
+	Records []Record
+	Next    string // the next page, or "" after the last
+	Read    int    // how many records the store read, found or not
+}

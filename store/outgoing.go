@@ -1,0 +1,37 @@
+package store
+
+import "time"
+
+// An Outgoing is a message that is stored with an operation's completion and sent afterwards: see package outbox.
+type Outgoing struct {
+	// To is the destination: a queue's URL for SQS, a topic for Kafka.
+	To string
+	// Key is the message's idempotency key. If it uses Config.KeyCharacters, the receiver must allow them too.
+	// Default: ID. Like a step's key, it stays the same for the same work, even if the record is lost. It changes if an
+	// operator lets a completed operation run again.
+	Key string
+	// Group is the group of a FIFO queue, or the key of a Kafka record. It orders the messages of one operation.
+	// Messages of different operations can overtake each other, so give them a version if their order matters.
+	// Include the tenant: a stuck message holds up its whole group. Default: a group for each tenant and Key.
+	Group      string
+	Attributes map[string]string
+	Body       []byte
+
+	// Package outbox sets the other fields.
+
+	ID        string    // the same each time this message is sent
+	Encoding  string    // as in [Result]; a sender never sees it
+	Size      int       // of Body before encoding
+	CreatedAt time.Time // when the handler added the message
+}
+
+// AwaitsRelay reports whether the record has unsent messages that no redelivery will send: see outbox.Relay.
+// Stores index these records. A worker's records are left out, because the index would cost them two more writes.
+func (r Record) AwaitsRelay() bool {
+	return r.Undispatched() && r.NeedsAttention == 0 && !r.AttentionAt.IsZero()
+}
+
+// Undispatched reports whether the operation took effect and its messages are still to be sent.
+func (r Record) Undispatched() bool {
+	return r.State == StateCompleted && r.Outgoing > 0 && r.DispatchedAt.IsZero()
+}

@@ -1,0 +1,108 @@
+package store
+
+import (
+	"log/slog"
+	"slices"
+	"time"
+)
+
+// SchemaVersion is the version of [Record] that this release writes. A record of a newer version is left alone:
+// see [ErrNewerSchema].
+const SchemaVersion = 1
+
+// A Mark says that the owner was about to perform an effect: it is written before the effect.
+type Mark struct {
+	Step   string    // the name given to Begin
+	At     time.Time // when, to the millisecond
+	Undone bool      // the handler declared that this step has no effect (any more)
+}
+
+// A Record is everything that is stored about one operation. Times are in UTC, to the millisecond; zero means unset.
+//
+// A store may use any encoding that returns an equal record. Nil slices and maps differ from empty ones, which
+// encoding/gob loses. Strings may hold any bytes, which encoding/json loses: encode them as bytes, and refuse keys that
+// are not UTF-8 with [ErrMalformedKey].
+type Record struct {
+	Schema        int
+	Key           Key
+	Fingerprint   string // digest of the first request; empty only after an operator's forget
+	RedirectedTo  string // digest of the request after a 307 or 308; until it arrives, of its method and body
+	Role          Role   // of the request that Fingerprint belongs to
+	State         State
+	Mode          Mode   // of the last claim; it decides whether an abandoned run is repeated
+	Transactional bool   // the last run commits its effect together with the completion
+	Revision      string // random and new with every write
+	Owner         string // the token of the last claim; survives release and resolution
+	Fence         int64  // rises with every claim, even after expiry; for downstream systems
+	Attempt       int    // the number of claims that count towards the attempt bound
+	Trace         string // the trace of the last claim, so that duplicates can link to it
+	Generation    int    // part of downstream keys; raised by a reconciler that voids the older ones
+	KeyEpoch      int    // part of downstream keys; raised for a new run after a known outcome
+	ExhaustedBy   string // the message that used up the attempts: its redelivery does not run again
+	ReplyEpoch    int    // tells the runs apart when messages are marked as sent; raised by a release or forget
+	Marks         []Mark
+	Result        *Result // of a completed operation, or an HTTP route's answer for a failure
+	Reason        string  // the stored failure, or why it was released or is unknown
+
+	LockedUntil  time.Time // the end of the owner's lease
+	OwnerWroteAt time.Time // the owner's last write: see [Record.AskFrom]
+	TakenBy      string    // the token of the reconciler that has taken the record
+	TakenUntil   time.Time // the end of that reconciler's lease
+	Questions    int       // how often a reconciler took it since its outcome became unknown
+
+	Outgoing     int       // how many messages the result carries
+	DispatchedAt time.Time // when they were sent; zero until then
+
+	Window         time.Duration // the longest window of any ledger that claimed it
+	MayHaveEffect  bool          // an earlier attempt may have had, or may still get, an effect
+	NeedsAttention Attention     // not 0 while the record is on the attention list
+	AttentionAt    time.Time     // when it began, or will begin, to need attention
+
+	// FirstAttemptAt is when the current series of attempts began. A reconciler's or operator's release ends a series.
+	FirstAttemptAt time.Time
+	CreatedAt      time.Time
+	ClaimedAt      time.Time
+	ExpiresAt      time.Time // rounded up to whole seconds, as DynamoDB's TTL needs
+}
+
+// Clone returns a deep copy.
+func (r Record) Clone() (c Record) {
+	CopyRecord(&c, &r)
+	return c
+}
+
+// CopyRecord is [Record.Clone] for a store's hot path: it puts no record on the stack.
+func CopyRecord(to, from *Record) {
+	*to = *from
+	to.Marks, to.Result = slices.Clone(from.Marks), from.Result.Clone()
+}
+
+// AskFrom returns the earliest time at which the provider's answer can be trusted. That is wait after the end of the
+// lease or after the owner's last write, whichever is later. wait must exceed the skew margin plus the provider's
+// timeout, so that no request is still in flight.
+func (r Record) AskFrom(wait time.Duration) time.Time {
+	from := r.LockedUntil
+	if r.OwnerWroteAt.After(from) {
+		from = r.OwnerWroteAt
+	}
+	return from.Add(wait)
+}
+
+// OpenMarks lists the steps that were begun and not declared undone, in the order of their marks.
+func (r Record) OpenMarks() []string {
+	var open []string
+	for _, m := range r.Marks {
+		if !m.Undone {
+			open = append(open, m.Step)
+		}
+	}
+	return open
+}
+
+// LogValue implements [slog.LogValuer]. It keeps the key's ID and the result out of logs.
+func (r Record) LogValue() slog.Value {
+	return slog.GroupValue(
+		slog.Any("key", r.Key), slog.String("state", r.State.String()), slog.String("mode", r.Mode.String()),
+		slog.String("revision", r.Revision), slog.Int("attempt", r.Attempt), slog.String("reason", r.Reason),
+	)
+}

@@ -1,0 +1,71 @@
+package store
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// A Result is what a completed operation returned. Duplicates are answered with it.
+//
+// A [Record] holds the stored form, whose Body may be encoded or kept elsewhere. Read it with the ledger's Result.
+type Result struct {
+	Status      int // an application or HTTP status; 0 if there is none
+	ContentType string
+	Headers     map[string]string // by allow list; never Set-Cookie, Date or hop-by-hop ones
+	Body        []byte            // kept byte for byte
+	// Omitted says why Body was not stored, for example "too_large". The operation is completed anyway.
+	Omitted string
+	// Replay says whether duplicates get this Body.
+	Replay Replay
+	// ValidUntil is when Body goes stale, as a signed URL does. Zero means never.
+	ValidUntil time.Time
+	// Outgoing are the messages to send once the operation has completed. Handlers add them with package outbox. Only
+	// reconcilers and operators set this field themselves.
+	Outgoing []Outgoing
+
+	// Encoding names what was done to Body, in that order, joined by "+": "gzip", the codec's name, or both.
+	Encoding string
+	// Size is the length of Body before encoding, or 0 without an Encoding.
+	Size int
+	// Blob is the encoded Body's id in a blob store: see package results. BlobDigest is its SHA-256.
+	Blob       string
+	BlobDigest []byte
+
+	// Unavailable means that the blob is missing or damaged. Only the ledger's Result sets it; it is never stored.
+	Unavailable bool
+}
+
+// Values of [Result].Omitted: why a completed operation has no stored body. [Ledger.Result] names three more.
+const (
+	OmittedTooLarge     = "too_large"     // the body exceeds Config.MaxResult or the store's limit
+	OmittedNotEncodable = "not_encodable" // the handler's value cannot be encoded as JSON
+	OmittedNotKept      = "not_kept"      // the Keeper failed
+	OmittedNotKnown     = "not_known"     // a reconciler or an operator resolved the operation without a result
+	OmittedArchived     = "archived"      // an operator moved it to an archive
+)
+
+// Replay says how the duplicates of a completed operation are answered. They never run the handler.
+type Replay string
+
+// The ways to replay. Their values are stored.
+const (
+	ReplayStored      Replay = ""           // with the stored body
+	ReplayRegenerated Replay = "regenerate" // with a body that package results makes again; none is stored
+	ReplayNever       Replay = "never"      // without a body, which is not stored; for a one-time token, say
+)
+
+// Clone returns a deep copy, or nil for nil.
+func (r *Result) Clone() *Result {
+	if r == nil {
+		return nil
+	}
+	c := *r
+	c.Body, c.Headers, c.BlobDigest = slices.Clone(r.Body), maps.Clone(r.Headers), slices.Clone(r.BlobDigest)
+	c.Outgoing = slices.Clone(r.Outgoing)
+	for i := range c.Outgoing {
+		o := &c.Outgoing[i]
+		o.Attributes, o.Body = maps.Clone(o.Attributes), slices.Clone(o.Body)
+	}
+	return &c
+}

@@ -1,0 +1,77 @@
+package store
+
+import "github.com/claimonce/claimonce/internal/enum"
+
+// State says where an operation stands. Expiry is not a state, because it depends on the time.
+type State uint8
+
+// The states. Stores keep their names, not their numbers.
+const (
+	StateAbsent     State = iota // nothing stored: the zero value
+	StateInProgress              // claimed; the owner is presumed alive until LockedUntil
+	StateReleased                // not running; the same request may claim it again
+	StateCompleted               // took effect; the result is replayed
+	StateFailed                  // ended for good without an effect; the failure is replayed
+	StateUnknown                 // the effect may have happened; a reconciler or a person must find out
+)
+
+// String gives the state's name as documented and stored.
+func (s State) String() string {
+	return enum.Name(s, "absent", "in_progress", "released", "completed", "failed", "unknown")
+}
+
+// ParseState is the inverse of [State.String]; ok is false for anything else.
+func ParseState(s string) (state State, ok bool) {
+	for st := StateAbsent; st <= StateUnknown; st++ {
+		if st.String() == s {
+			return st, true
+		}
+	}
+	return StateAbsent, false
+}
+
+// Mode says what may run again after a worker has died. The application chooses it: see dedupe.Mode.
+type Mode uint8
+
+// The recovery modes. Stores keep their names, not their numbers.
+const (
+	Rerun            Mode = iota + 1 // run the handler again
+	RerunUnlessBegun                 // run it again only if it had begun no effect
+	Reconcile                        // always treat the outcome as unknown
+)
+
+// String gives the mode's name as documented and stored.
+func (m Mode) String() string { return enum.Name(m-1, "rerun", "rerun_unless_begun", "reconcile") }
+
+// ParseMode is the inverse of [Mode.String]; ok is false for anything else.
+func ParseMode(s string) (mode Mode, ok bool) {
+	for m := Rerun; m <= Reconcile; m++ {
+		if m.String() == s {
+			return m, true
+		}
+	}
+	return 0, false
+}
+
+// A Role says what a completion means. The two roles never share a record: a worker would take "accepted" for
+// "performed", and skip the work.
+type Role string
+
+// The roles. Their values are stored.
+const (
+	RolePerform Role = ""       // a consumer, or [dedupe.Do]
+	RoleAccept  Role = "accept" // an HTTP edge or a producer
+)
+
+// Attention says why a record is on the attention list, which reconcilers and operators read.
+// Only a completion, a failure or an operator's dismissal clears it, so that a retry cannot hide the problem.
+type Attention uint8
+
+// The reasons for attention are bit flags.
+const (
+	AttentionExhausted Attention = 1 << iota // the attempts are used up, or no message came for the next one
+	AttentionUnknown                         // the outcome is or was unknown
+	// AttentionDeclined marks an unknown record that only a person can resolve: the provider has declined it, but an
+	// earlier attempt may have taken effect. It ends with the state.
+	AttentionDeclined
+)
