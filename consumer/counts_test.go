@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// S11: first runs, replays and refusals are told apart in events.
+// First runs, replays and refusals are told apart in events.
 func TestEventsTellOutcomesApart(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.cfg.OnAbandoned, r.cfg.PendingBound = dedupe.RerunUnlessBegun, time.Minute

@@ -41,7 +41,7 @@ func (f *forgetful) Send(ctx context.Context, d outbox.Dispatch) error {
 
 // An operation's message to a Kafka topic is the next worker's operation: sent twice, it runs once, for the tenant that
 // asked.
-func TestS14_MessageSentTwiceToKafkaRunsOnce(t *testing.T) {
+func TestMessageSentTwiceToKafkaRunsOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var network kfake.VirtualNetwork

@@ -27,7 +27,7 @@ func (c *cloud) sendCheck(check *pathcheck.Check, stripped ...string) {
 	c.send(string(check.Body()), attrs)
 }
 
-// S37: on SQS and DynamoDB, a path check reports the attributes that a bridge strips, including the key.
+// On SQS and DynamoDB, a path check reports the attributes that a bridge strips, including the key.
 func TestPathCheckInTheCloud(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cfg.Tenant = consumer.TenantAttribute("Tenant")

@@ -121,7 +121,7 @@ func (r *rig) startDying(d *deathbed) *worker {
 	return r.start()
 }
 
-// S15: a worker is killed between the handler's return and its completion. Whether the transaction is lost, has landed
+// A worker is killed between the handler's return and its completion. Whether the transaction is lost, has landed
 // unseen, or lands while another worker has the operation or has completed it: the entry is there once.
 func TestTogetherOfAKilledWorker(t *testing.T) {
 	for name, c := range map[string]struct {

@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// S15, DDB-01: the handler's only effect is a write in the completion's transaction. However often answers are lost it
+// DDB-01: the handler's only effect is a write in the completion's transaction. However often answers are lost it
 // counts once.
 func TestDDB01_TogetherWhoseAnswersAreLost(t *testing.T) {
 	for _, lost := range []int{0, 1, 4, 10} {

@@ -162,7 +162,7 @@ func TestOPS07_ExpiryCountsFromTheCompletion(t *testing.T) {
 	})
 }
 
-// S34: a message's age counts from when it was sent, so a delay in the queue does not make it younger.
+// A message's age counts from when it was sent, so a delay in the queue does not make it younger.
 func TestDelayedMessageIsAsOldAsItsSending(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.cloud.set(r.cloud.queue, "DelaySeconds", "900")
@@ -178,7 +178,7 @@ func TestDelayedMessageIsAsOldAsItsSending(t *testing.T) {
 	})
 }
 
-// S34: a redriven dead letter keeps its age, although SQS gives it a new timestamp.
+// A redriven dead letter keeps its age, although SQS gives it a new timestamp.
 func TestOldDeadLetterThatIsMovedBack(t *testing.T) {
 	for name, c := range map[string]struct {
 		after  time.Duration

@@ -27,9 +27,9 @@ func ofTenant(tenant, key string) queue.Message {
 	return m
 }
 
-// S31: one tenant floods the queue with new keys. It is slowed down, others go on, and nothing is dead-lettered or
+// One tenant floods the queue with new keys. It is slowed down, others go on, and nothing is dead-lettered or
 // counted as an attempt.
-func TestS31_FloodingTenantIsSlowedDown(t *testing.T) {
+func TestFloodingTenantIsSlowedDown(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		limited(t, r, 10)
 		const flood = 1500

@@ -14,7 +14,7 @@ import (
 	records "github.com/claimonce/claimonce/store/memory"
 )
 
-func TestS5_AWorkerNeverMergesTenantsByDefault(t *testing.T) {
+func TestAWorkerNeverMergesTenantsByDefault(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		setting consumer.Tenant

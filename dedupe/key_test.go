@@ -39,7 +39,7 @@ func TestKEY02_PaddedKeysAreMalformed(t *testing.T) {
 	}
 }
 
-func TestS10_DotsAndColonsAreAllowedAndSurviveTheStoreID(t *testing.T) {
+func TestDotsAndColonsAreAllowedAndSurviveTheStoreID(t *testing.T) {
 	t.Parallel()
 	for _, id := range []string{"tenant-4821:1007", "a.b", "..", ":", withID("a").StoreID()} {
 		key, err := store.ParseStoreID(withID(id).StoreID())

@@ -5,7 +5,7 @@ step_checkout() {
   local program=$RUN_DIR/checkout
   check 'build the checkout' go build -o "$program" ./examples/checkout || return
   check 'a worker that guesses is caught charging twice' checkout_catches "$program"
-  check 'H4, H5, H7: one charge for each of 1,000 payments, through 1,000 kills' "$program" -json
+  check 'one charge for each of 1,000 payments, through 1,000 kills' "$program" -json
 }
 
 checkout_catches() { # PROGRAM

@@ -2,7 +2,7 @@
 # shellcheck shell=bash
 
 # These tests wait in real time, reconnect a thousand times, or need PgBouncer or a standby: they are the second tier.
-PG_FAULTS='TestP1_StoreKeepsTheContractWhenCommitsAreLost|TestSilentConnectionDoesNotKeepTheRecordLocked'
+PG_FAULTS='TestStoreKeepsTheContractWhenCommitsAreLost|TestSilentConnectionDoesNotKeepTheRecordLocked'
 PG_FAULTS+='|TestPostgresRedrivesByTheRecord|Test.*ServerCrashes|Test.*PgBouncer|Test.*Standby.*'
 PG_FAULTS+='|TestWaitForAConnectionEnds'
 

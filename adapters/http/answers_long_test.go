@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-func TestH1_AnswersOnDynamoDB(t *testing.T) {
+func TestAnswersOnDynamoDB(t *testing.T) {
 	t.Parallel()
 	client := dynamodb.New(dynamodb.Options{
 		Region: "us-east-1", BaseEndpoint: aws.String("http://aws.invalid"),

@@ -7,7 +7,7 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-func TestH1_AnswersInMemory(t *testing.T) {
+func TestAnswersInMemory(t *testing.T) {
 	t.Parallel()
 	edgetest.Answers(t, memory.New())
 }

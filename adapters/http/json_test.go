@@ -26,7 +26,7 @@ func (r *rig) typed(res any, err error) {
 	}))
 }
 
-func TestH2_ErrorsMeanWhatTheyMeanOnAQueue(t *testing.T) {
+func TestErrorsMeanWhatTheyMeanOnAQueue(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		res          any
@@ -35,7 +35,7 @@ func TestH2_ErrorsMeanWhatTheyMeanOnAQueue(t *testing.T) {
 	}{
 		{"ch_1", nil, "201", "201 replayed"},
 		{dedupe.Result{Status: 202}, nil, "202", "202 replayed"},
-		{dedupe.Result{Body: []byte("token"), Replay: store.ReplayNever}, nil, "201", omitted}, // S22
+		{dedupe.Result{Body: []byte("token"), Replay: store.ReplayNever}, nil, "201", omitted},
 		{math.NaN(), nil, "200 result_omitted", omitted},
 		{nil, edge.Fail(402, "declined", "No."), "402 declined", "402 declined replayed"},
 		{nil, edge.Fail(200, "declined", "No."), "422 declined", "422 declined replayed"},

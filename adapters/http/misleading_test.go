@@ -15,7 +15,7 @@ import (
 // These tests look for answers that mislead a client. A false success loses a payment, and a false failure doubles it.
 
 // Many handlers take the end of their context for a hang-up. They return in silence, or answer 499.
-func TestH4_InterruptedHandlerProvesNothing(t *testing.T) {
+func TestInterruptedHandlerProvesNothing(t *testing.T) {
 	t.Parallel()
 	for _, end := range []steps{nil, {say(499, "")}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -32,7 +32,7 @@ func TestH4_InterruptedHandlerProvesNothing(t *testing.T) {
 	}
 }
 
-func TestH4_OpenStepOutweighsAStatus(t *testing.T) {
+func TestOpenStepOutweighsAStatus(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
 		for _, status := range []int{403, 408} {
@@ -64,7 +64,7 @@ func TestFlushedResponseIsNotWholeBeforeItIsRecorded(t *testing.T) {
 	}
 }
 
-func TestS3_RetryOutlivesAChangeOfTheBodysType(t *testing.T) {
+func TestRetryOutlivesAChangeOfTheBodysType(t *testing.T) {
 	t.Parallel()
 	stricter := func(context.Context, *dedupe.Operation, struct{ Cents string }) (int, error) { panic("ran") }
 	for want, first := range map[string]error{
@@ -79,7 +79,7 @@ func TestS3_RetryOutlivesAChangeOfTheBodysType(t *testing.T) {
 }
 
 // A chunked request has no Content-Length that would show the loss.
-func TestS4_FormThatAMiddlewareHasConsumed(t *testing.T) {
+func TestFormThatAMiddlewareHasConsumed(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
 	r.Connect(r.Once())

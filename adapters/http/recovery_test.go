@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// S19: Retry-After follows the run, not the lease.
-func TestH4_SlowHandlerKeepsItsClaim(t *testing.T) {
+// Retry-After follows the run, not the lease.
+func TestSlowHandlerKeepsItsClaim(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.Lease = time.Minute })
@@ -35,7 +35,7 @@ func TestH4_SlowHandlerKeepsItsClaim(t *testing.T) {
 	})
 }
 
-func TestS20_WaitIsBounded(t *testing.T) {
+func TestWaitIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, memory.New(), func(c *edge.Config) { c.Wait = time.Second })
@@ -128,7 +128,7 @@ func TestStatusesInTheOtherModes(t *testing.T) {
 	}
 }
 
-func TestH7_SuccessWaitsForTheOutgoingMessages(t *testing.T) {
+func TestSuccessWaitsForTheOutgoingMessages(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
 	r.Connect(r.Once(enqueue, say(202, receipt)))

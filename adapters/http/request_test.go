@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-func TestS8_SpellingsOfAKey(t *testing.T) {
+func TestSpellingsOfAKey(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.KeyCharacters = `\` })
 	r.Connect(r.Once(say(200, "")))
@@ -33,8 +33,8 @@ func TestS8_SpellingsOfAKey(t *testing.T) {
 	}
 }
 
-// S9: trace headers change with every attempt, and do not count.
-func TestS18_FingerprintCoversMethodPathQueryAndBody(t *testing.T) {
+// Trace headers change with every attempt, and do not count.
+func TestFingerprintCoversMethodPathQueryAndBody(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
 	takesAny := func(context.Context, *dedupe.Operation, any) (int, error) { return 1, nil }
@@ -87,7 +87,7 @@ func TestConsumedBodyOfUnknownLengthIsRefused(t *testing.T) {
 }
 
 // Proxies repeat a PUT or DELETE by themselves. Under an invented key, the repeat would pay again.
-func TestS38_EveryMethodThatChangesSomethingNeedsAKey(t *testing.T) {
+func TestEveryMethodThatChangesSomethingNeedsAKey(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
 	for _, h := range []http.Handler{r.Once(begin, enqueue, say(200, "")), edge.JSON(r.Edge, "typed", 200, r.pay)} {
@@ -112,8 +112,8 @@ func TestReadWithoutAKeyBypassesTheStore(t *testing.T) {
 	r.Want("200", method(http.MethodGet), key())
 }
 
-// S32: forgetting the tenant is not possible.
-func TestH3_NewNamesEveryWrongSetting(t *testing.T) {
+// Forgetting the tenant is not possible.
+func TestNewNamesEveryWrongSetting(t *testing.T) {
 	t.Parallel()
 	_, err := edge.New(nil, edge.Config{Wait: -1, MaxBody: -1, StoreTimeout: -1})
 	for _, want := range []string{"OneTenant", "Wait", "MaxBody", "StoreTimeout", "OnAbandoned", "store is nil"} {

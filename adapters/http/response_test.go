@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-func TestS3_HeadersOfAReplay(t *testing.T) {
+func TestHeadersOfAReplay(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
 	h := r.Once(func(w http.ResponseWriter, _ *http.Request) {
@@ -67,7 +67,7 @@ func TestProblemBase(t *testing.T) {
 	}
 }
 
-func TestS31_FailuresAreLoggedWithoutKeyOrPayload(t *testing.T) {
+func TestFailuresAreLoggedWithoutKeyOrPayload(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
 	r.Connect(r.Once(crash))

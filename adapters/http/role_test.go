@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// H2: this one function serves the edge and the worker.
+// This one function serves the edge and the worker.
 func (r *rig) pay(context.Context, *dedupe.Operation, order) (int32, error) {
 	return r.Runs.Add(1), nil
 }
@@ -79,7 +79,7 @@ func TestUSR27_WorkerRefusesAnEdgesRecord(t *testing.T) {
 	}
 }
 
-// H5: under two operation names, one key serves both.
+// Under two operation names, one key serves both.
 func TestUSR27_EdgeRefusesAWorkersRecord(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())

@@ -90,7 +90,7 @@ func dispatch(messages ...dedupe.Outgoing) outbox.Dispatch {
 	return outbox.Dispatch{Key: dedupe.Key{Tenant: "acme", Operation: "refund", ID: "request-1"}, Messages: messages}
 }
 
-func TestS14_OutgoingMessageCarriesKeyTenantAndTime(t *testing.T) {
+func TestOutgoingMessageCarriesKeyTenantAndTime(t *testing.T) {
 	t.Parallel()
 	for _, replayed := range []bool{false, true} {
 		inOffice(t, func(t *testing.T, x *office) {

@@ -9,8 +9,8 @@ import (
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 )
 
-// S34: whatever tools made of a dead letter, the next one of it is as old, and refused if this one is.
-func FuzzS34_NextDeadLetter(f *testing.F) {
+// Whatever tools made of a dead letter, the next one of it is as old, and refused if this one is.
+func FuzzNextDeadLetter(f *testing.F) {
 	const early = "1999-12-01T00:00:00Z"
 	f.Add("", early, 3)
 	f.Add(`{"Claimonce-Sent":"`+early+`"}`, "", 9)

@@ -225,7 +225,7 @@ func TestDeadLetterThatCannotBeRead(t *testing.T) {
 	})
 }
 
-// S34: a dead letter that comes back has a new time of sending by SQS, and is as old as it was before all the same.
+// A dead letter that comes back has a new time of sending by SQS, and is as old as it was before all the same.
 func TestSentTimeSurvivesADeadLetter(t *testing.T) {
 	for name, attributes := range map[string]int{"in an attribute": 0, "folded": 9, "folded with another": 10} {
 		t.Run(name, func(t *testing.T) {

@@ -49,7 +49,7 @@ func bodies(msgs []awstest.Message) (all []string) {
 	return all
 }
 
-func TestS14_OutgoingMessageCarriesKeyTenantAndTime(t *testing.T) {
+func TestOutgoingMessageCarriesKeyTenantAndTime(t *testing.T) {
 	t.Parallel()
 	for _, replayed := range []bool{false, true} {
 		inBubble(t, func(t *testing.T, r *rig) {

@@ -12,9 +12,9 @@ import (
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 )
 
-// S34: a tool rewrote the time of sending. The dead letter of that is not made young by being moved back, however
+// A tool rewrote the time of sending. The dead letter of that is not made young by being moved back, however
 // often.
-func TestS34_UnreadableTimeIsNotReplaced(t *testing.T) {
+func TestUnreadableTimeIsNotReplaced(t *testing.T) {
 	for name, stamp := range map[string]types.MessageAttributeValue{
 		"no zone":    value("String", "2020-01-31T12:00:00"),
 		"other text": value("String", "31.01.2020 12:00"),
@@ -58,8 +58,8 @@ func TestS34_UnreadableTimeIsNotReplaced(t *testing.T) {
 	}
 }
 
-// S34: what cannot be read of a dead letter of ten attributes is not overwritten.
-func TestS34_UnreadableFoldIsNotOverwritten(t *testing.T) {
+// What cannot be read of a dead letter of ten attributes is not overwritten.
+func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 	for _, removed := range []int{1, 3} {
 		t.Run(fmt.Sprint(10-removed, " beside"), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
@@ -106,7 +106,7 @@ func TestS34_UnreadableFoldIsNotOverwritten(t *testing.T) {
 }
 
 // A time that cannot be read stays where it is, and what else there is stays with it.
-func TestS34_AnUnreadableTimeKeepsTheFold(t *testing.T) {
+func TestAnUnreadableTimeKeepsTheFold(t *testing.T) {
 	const readable = `"Attributes":{"X":{"Type":"String","Value":"v"}}`
 	for name, attrs := range map[string]values{
 		"beside": {
@@ -151,8 +151,8 @@ func TestS34_AnUnreadableTimeKeepsTheFold(t *testing.T) {
 	}
 }
 
-// S34: of two times of sending the earlier one counts, wherever it stands.
-func TestS34_TheFoldHidesNoTime(t *testing.T) {
+// Of two times of sending the earlier one counts, wherever it stands.
+func TestTheFoldHidesNoTime(t *testing.T) {
 	const early, late = "1999-12-01T00:00:00Z", "1999-12-31T00:00:00Z"
 	for folded, beside := range map[string]string{
 		`{"Claimonce-Reason":"x"}`:           early,

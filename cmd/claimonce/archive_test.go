@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// S33: what is archived can be read, results too, and only what has expired leaves the table.
+// What is archived can be read, results too, and only what has expired leaves the table.
 func TestArchiveCopiesBeforeItRemoves(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "archive")
 	onCall(t, func(t *testing.T, r *rig) {

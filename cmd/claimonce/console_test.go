@@ -46,7 +46,7 @@ func previewRedrive(b consoletest.Page) consoletest.Page {
 	return b.Get("letters").Press("Look at up to 50").Press("Preview the redrive")
 }
 
-func TestO1_TheConsoleRedrivesOnSQS(t *testing.T) {
+func TestTheConsoleRedrivesOnSQS(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		s := openShop(r)
 		s.down = true
@@ -67,7 +67,7 @@ func TestO1_TheConsoleRedrivesOnSQS(t *testing.T) {
 }
 
 // The first letter has no key, so it stays and holds the group's offset back. The count must still fall.
-func TestO1_TheConsoleRedrivesOnKafka(t *testing.T) {
+func TestTheConsoleRedrivesOnKafka(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		client, brokers := openTopics(r, "refunds", "refunds.dead")
 		r.produceDeadLetter(client, "", deadletter.Exhausted)
@@ -76,7 +76,7 @@ func TestO1_TheConsoleRedrivesOnKafka(t *testing.T) {
 		r.console(flags+" --group workers --decide", func(b consoletest.Page) {
 			b.Get("").Reads(" 0 waiting 2 dead letters")
 			if groups, err := kadm.NewClient(client).ListGroups(t.Context()); err != nil || len(groups) != 0 {
-				t.Errorf("O2: got the groups %v, %v, want counting to join none", groups, err)
+				t.Errorf("got the groups %v, %v, want counting to join none", groups, err)
 			}
 			previewRedrive(b).Press("Redrive", "reason=fixed").Reads("Done")
 			time.Sleep(time.Minute) // A periodic commit passes. The last commit must still record the redrive.
@@ -87,7 +87,7 @@ func TestO1_TheConsoleRedrivesOnKafka(t *testing.T) {
 	})
 }
 
-func TestO3_ConsoleAndCommandLineDecideAlike(t *testing.T) {
+func TestConsoleAndCommandLineDecideAlike(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
 		r.does("table create", 0)
@@ -123,7 +123,7 @@ func (r *rig) wantSameDecisions() {
 	}
 }
 
-// O2: the viewer's policy is what the read-only console and the reading commands call.
+// The viewer's policy is what the read-only console and the reading commands call.
 func TestPolicyOfTheViewer(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		openShop(r)

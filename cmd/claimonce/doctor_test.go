@@ -325,7 +325,7 @@ func TestDoctorTellsPeople(t *testing.T) {
 	})
 }
 
-// S37: a probe shows whether key, tenant and time arrive at a worker that runs, and that none does.
+// A probe shows whether key, tenant and time arrive at a worker that runs, and that none does.
 func TestDoctorProbesTheRealPath(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		s := openShop(r)

@@ -34,7 +34,7 @@ func TestAnOperationIsFoundByTheHashInALog(t *testing.T) {
 	})
 }
 
-// S31: a client chooses its key, so a pasted key may be the id or hash of somebody else's operation.
+// A client chooses its key, so a pasted key may be the id or hash of somebody else's operation.
 func TestAKeyCannotPoseAsAnotherOperation(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("lost", true, errReset)

@@ -46,7 +46,7 @@ func TestPostgresDecidesNothingWithoutATrail(t *testing.T) {
 }
 
 // The role has only the privileges that docs/postgres.md lists.
-func TestO3_PostgresOperatorLooksAndDecides(t *testing.T) {
+func TestPostgresOperatorLooksAndDecides(t *testing.T) {
 	r, pool := onPostgres(t, pgtest.URL)
 	role := pgtest.Value[string](t, pool, `SHOW search_path`)
 	pgtest.Exec(t, pool, fmt.Sprintf(`CREATE ROLE %[1]s LOGIN; GRANT USAGE ON SCHEMA %[1]s TO %[1]s;

@@ -13,7 +13,7 @@ import (
 
 var secret = []byte("0123456789abcdef")
 
-func TestS18_EveryFieldCounts(t *testing.T) {
+func TestEveryFieldCounts(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	// Moving a character from one field to the next must show.
@@ -48,7 +48,7 @@ func TestS18_EveryFieldCounts(t *testing.T) {
 	}
 }
 
-func TestS18_Scheme(t *testing.T) {
+func TestScheme(t *testing.T) {
 	t.Parallel()
 	for want, cfg := range map[string]fingerprint.Config{
 		`1j`:                 {},
@@ -71,7 +71,7 @@ func TestS18_Scheme(t *testing.T) {
 }
 
 // Forgetting to change Version must not turn old records into mismatches.
-func TestS18_ChangedRulesChangeTheScheme(t *testing.T) {
+func TestChangedRulesChangeTheScheme(t *testing.T) {
 	t.Parallel()
 	configs := []fingerprint.Config{
 		{Version: "1"},
@@ -102,7 +102,7 @@ func TestS18_ChangedRulesChangeTheScheme(t *testing.T) {
 	}
 }
 
-func TestS18_PreviousRules(t *testing.T) {
+func TestPreviousRules(t *testing.T) {
 	t.Parallel()
 	oldest := fingerprint.Config{Version: "1"}
 	older := fingerprint.Config{Version: "2", Volatile: []string{"/sent_at"}, Previous: []fingerprint.Config{oldest}}
@@ -123,7 +123,7 @@ func TestS18_PreviousRules(t *testing.T) {
 }
 
 // Current rules that are listed as previous ones too keep their own limits.
-func TestS18_CurrentRulesComeFirst(t *testing.T) {
+func TestCurrentRulesComeFirst(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{Previous: []fingerprint.Config{{MaxBody: 3}}})
 	want := digest(t, d, `{"a":1}`)
@@ -218,7 +218,7 @@ func TestDigester_ConcurrentUse(t *testing.T) {
 	wg.Wait()
 }
 
-func TestS31_NothingSecretIsShown(t *testing.T) {
+func TestNothingSecretIsShown(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{Secret: []byte("TOPSECRETTOPSECRET"), Volatile: []string{"/a"}})
 	cfg := fingerprint.Config{Secret: []byte("TOPSECRETTOPSECRET"), Version: "v"}

@@ -41,7 +41,7 @@ func files(t *testing.T, dir string) []string {
 	return names
 }
 
-func TestS1_FileReusesTheKeyAfterARestart(t *testing.T) {
+func TestFileReusesTheKeyAfterARestart(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "pending")
 	first := keyFor(t, newFile(t, dir), "refund-1")
@@ -58,7 +58,7 @@ func TestS1_FileReusesTheKeyAfterARestart(t *testing.T) {
 	}
 }
 
-func TestS1_FileRaceOfGoroutines(t *testing.T) {
+func TestFileRaceOfGoroutines(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	got := make([]string, 32)
@@ -85,7 +85,7 @@ func TestS1_FileRaceOfGoroutines(t *testing.T) {
 
 // What a crash leaves: the temporary file, half written, or complete but not
 // linked yet, or linked but not removed yet.
-func TestS1_FileCrashInTheMiddle(t *testing.T) {
+func TestFileCrashInTheMiddle(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	saver := newFile(t, dir)
@@ -112,7 +112,7 @@ func TestS1_FileCrashInTheMiddle(t *testing.T) {
 
 // A damaged file must not be answered by a new key: the lost one may have been
 // sent.
-func TestS1_FileDamaged(t *testing.T) {
+func TestFileDamaged(t *testing.T) {
 	t.Parallel()
 	for _, content := range []string{"", "\n", "half", "two\nlines\n", "key\nrest"} {
 		dir := t.TempDir()

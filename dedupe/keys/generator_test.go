@@ -27,7 +27,7 @@ var forms = map[string]*regexp.Regexp{
 	"Token":  regexp.MustCompile(`^[A-Za-z0-9_-]{21}[AQgw]$`),
 }
 
-func TestS10_KeysFitTheDefaultRule(t *testing.T) {
+func TestKeysFitTheDefaultRule(t *testing.T) {
 	t.Parallel()
 	rule := regexp.MustCompile(`^[A-Za-z0-9_-]{1,255}$`)
 	for _, maker := range append(makers(), namedMaker{"UUIDv4", keys.New}, namedMaker{"UUIDv4", keys.UUIDv4},
@@ -44,7 +44,7 @@ func TestS10_KeysFitTheDefaultRule(t *testing.T) {
 // Every bit that is not fixed by the form or by the clock must be seen as 0 and
 // as 1 within one millisecond; a counter or a cut-off source would leave some
 // the same.
-func TestS7_RandomBits(t *testing.T) {
+func TestRandomBits(t *testing.T) {
 	t.Parallel()
 	for _, maker := range makers() {
 		t.Run(maker.name, func(t *testing.T) {
@@ -96,7 +96,7 @@ func decode(t *testing.T, form string, maker namedMaker) [16]byte {
 	return id
 }
 
-func TestS7_TimeIsInTheKey(t *testing.T) {
+func TestTimeIsInTheKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		for range 3 {
@@ -207,7 +207,7 @@ func TestKEY12_ShortReadsAreCompleted(t *testing.T) {
 	}
 }
 
-func TestS7_TimesThatDoNotFitAreRefused(t *testing.T) {
+func TestTimesThatDoNotFitAreRefused(t *testing.T) {
 	t.Parallel()
 	for ms, ok := range map[int64]bool{-1: false, 0: true, 1<<48 - 1: true, 1 << 48: false} {
 		got, err := keys.Milliseconds(time.UnixMilli(ms))
@@ -218,7 +218,7 @@ func TestS7_TimesThatDoNotFitAreRefused(t *testing.T) {
 }
 
 // oklog/ulid switches to counting for such a source.
-func TestS7_NoMonotonicMode(t *testing.T) {
+func TestNoMonotonicMode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := keys.Generator{Rand: ulid.Monotonic(rand.Reader, 1)}

@@ -15,7 +15,7 @@ func (f saverFunc) LoadOrSave(ctx context.Context, operation, candidate string) 
 	return f(ctx, operation, candidate)
 }
 
-func TestS1_ForUsesWhatWasSavedFirst(t *testing.T) {
+func TestForUsesWhatWasSavedFirst(t *testing.T) {
 	t.Parallel()
 	var offered string
 	saver := saverFunc(func(_ context.Context, operation, candidate string) (string, error) {
@@ -28,7 +28,7 @@ func TestS1_ForUsesWhatWasSavedFirst(t *testing.T) {
 	}
 }
 
-func TestS1_ForNeverReturnsAKeyThatIsNotSaved(t *testing.T) {
+func TestForNeverReturnsAKeyThatIsNotSaved(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("broken")
 	fails := saverFunc(func(_ context.Context, _, candidate string) (string, error) { return candidate, broken })

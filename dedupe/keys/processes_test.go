@@ -109,7 +109,7 @@ func children(t *testing.T, n int, env ...string) [][]string {
 	return lines
 }
 
-func TestS1_FileRaceOfProcesses(t *testing.T) {
+func TestFileRaceOfProcesses(t *testing.T) {
 	t.Parallel()
 	for range 5 {
 		dir := filepath.Join(t.TempDir(), "made by the first of them")

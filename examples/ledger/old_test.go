@@ -15,9 +15,9 @@ import (
 	"github.com/claimonce/claimonce/examples/internal/exampletest"
 )
 
-// S35: a duplicate that comes when the record has expired is refused by the entry's own condition, and the balance
+// A duplicate that comes when the record has expired is refused by the entry's own condition, and the balance
 // stays.
-func TestS35_OldDuplicateIsRefused(t *testing.T) {
+func TestOldDuplicateIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const window = 24 * time.Hour

@@ -12,9 +12,9 @@ import (
 	"github.com/claimonce/claimonce/examples/internal/rows"
 )
 
-// S35: a duplicate that comes when the record has expired is found by the application's own row, under both keys, and
+// A duplicate that comes when the record has expired is found by the application's own row, under both keys, and
 // this provider would pay again.
-func TestS35_OldDuplicateIsFound(t *testing.T) {
+func TestOldDuplicateIsFound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const window = 24 * time.Hour

@@ -51,7 +51,6 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 	})
 }
 
-// O2, rules 1, 2 and 4.
 func TestNoGETScansReceivesOrWrites(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Queue.Add("order-18")
@@ -127,7 +126,6 @@ func TestPagesStayOnTheirHost(t *testing.T) {
 	})
 }
 
-// S31, rule 7.
 func TestAResultNeedsAClickAndAnAuditEntry(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Run("order-16", nil)

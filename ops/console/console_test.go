@@ -41,7 +41,6 @@ func operation(id string) string {
 	return "operation?id=" + url.QueryEscape(consoletest.Key(id).StoreID())
 }
 
-// O1, rule 11.
 func TestWorksUnderAnyPrefixWithoutJavaScript(t *testing.T) {
 	t.Parallel()
 	for _, prefix := range []string{"", "/admin/claimonce"} {

@@ -17,7 +17,6 @@ import (
 
 const runAgain = "It had no effect and should run again"
 
-// O3.
 func TestTheChoicesAreThoseOfPackageOperator(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		p := w.Open(operation("order-17"))
@@ -35,7 +34,6 @@ func TestTheChoicesAreThoseOfPackageOperator(t *testing.T) {
 	})
 }
 
-// O1, S30.
 func TestTheStoryHasAttemptsAndPeople(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		pass(time.Minute)
@@ -156,7 +154,7 @@ func TestAwkwardKeysCanBeOpenedAndDecided(t *testing.T) {
 	})
 }
 
-// S30: a record keeps only 200 bytes of a reason.
+// A record keeps only 200 bytes of a reason.
 func TestALongReasonIsAuditedWhole(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		reason := strings.Repeat("paid", 100)

@@ -12,7 +12,6 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// O2, rule 3.
 func TestFiftyTabsShareOneLook(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Store.Loads.Store(0)
@@ -117,7 +116,6 @@ func TestAnEarlierReadDoesNotHideAnUnknownOutcome(t *testing.T) {
 	})
 }
 
-// S23, S29.
 func TestTheMostHarmfulAndOldestComeFirst(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		for _, id := range []string{"order-3", "order-2"} {

@@ -42,7 +42,7 @@ func TestAScanHasAPriceARateAStopButtonAndABudget(t *testing.T) {
 	})
 }
 
-// S31: a client chooses its key, so a pasted key may be the id or hash of somebody else's operation.
+// A client chooses its key, so a pasted key may be the id or hash of somebody else's operation.
 func TestSearchDoesNotGuessWhatAKeyMeans(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		victim := consoletest.Key("order-17")

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestS23_AdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
+func TestAdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const answers = "[resolve release fail]"

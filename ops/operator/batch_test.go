@@ -9,7 +9,7 @@ import (
 )
 
 // Both callers filter first, so only this test shows that the batch checks for itself. It has no route to send on.
-func TestO3_ABatchRefusesLettersThatMustStay(t *testing.T) {
+func TestABatchRefusesLettersThatMustStay(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		fate operator.Fate

@@ -15,14 +15,14 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestS30_TheEntryPrecedesTheDecision(t *testing.T) {
+func TestTheEntryPrecedesTheDecision(t *testing.T) {
 	t.Parallel()
 	d, rec := newDesk(errDown)
 	var got []string
 	d.Trail = sink(func(ctx context.Context, e audit.Entry) error {
 		got = append(got, fmt.Sprint(e.Operator, " ", e.Outcome, " ", must(d.Load(ctx, key)).State))
 		if strings.Contains(fmt.Sprint(e), key.ID) {
-			t.Errorf("S31: got %v, want no raw key", e)
+			t.Errorf("got %v, want no raw key", e)
 		}
 		return nil
 	})
@@ -32,7 +32,7 @@ func TestS30_TheEntryPrecedesTheDecision(t *testing.T) {
 	}
 }
 
-func TestO3_EachSafeguardStopsASecondPayment(t *testing.T) {
+func TestEachSafeguardStopsASecondPayment(t *testing.T) {
 	t.Parallel()
 	var d *operator.Desk
 	var dec operator.Decision
@@ -66,7 +66,7 @@ func TestO3_EachSafeguardStopsASecondPayment(t *testing.T) {
 	}
 }
 
-func TestS30_AnOutcomeEntryIsRetriedAndThenReturned(t *testing.T) {
+func TestAnOutcomeEntryIsRetriedAndThenReturned(t *testing.T) {
 	t.Parallel()
 	for failures, lost := range map[int]bool{3: false, 1000: true} {
 		synctest.Test(t, func(t *testing.T) {

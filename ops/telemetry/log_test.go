@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/ops/telemetry"
 )
 
-// S29: one event for each change of state, with fields that are documented, and no key in it.
-func TestS29_OneEventForEachTransition(t *testing.T) {
+// One event for each change of state, with fields that are documented, and no key in it.
+func TestOneEventForEachTransition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var text bytes.Buffer

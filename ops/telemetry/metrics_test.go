@@ -22,8 +22,8 @@ import (
 
 func done(context.Context, *dedupe.Operation, refund) (string, error) { return "done", nil }
 
-// The ratios of row S29 can be computed from one counter, and its numbers are those of the deliveries.
-func TestS29_DeliveriesByWhatBecameOfThem(t *testing.T) {
+// The ratios of replays and refusals can be computed from one counter, and its numbers are those of the deliveries.
+func TestDeliveriesByWhatBecameOfThem(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, telemetry.Config{Destination: "refunds"})
@@ -109,8 +109,8 @@ func TestIncidents(t *testing.T) {
 	})
 }
 
-// S29: how many outcomes are unknown is a number of its own, beside all that needs attention.
-func TestS29_UnknownOutcomesAreCounted(t *testing.T) {
+// How many outcomes are unknown is a number of its own, beside all that needs attention.
+func TestUnknownOutcomesAreCounted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, telemetry.Config{})

@@ -36,9 +36,9 @@ func textOf(s sdktrace.ReadOnlySpan, name string) string {
 	return ""
 }
 
-// S9: the trace is the message's, the key is the operation's; a duplicate's span leads to the run that it repeats, also
+// The trace is the message's, the key is the operation's; a duplicate's span leads to the run that it repeats, also
 // on another worker.
-func TestS9_DuplicatesAreLinkedToTheFirstRun(t *testing.T) {
+func TestDuplicatesAreLinkedToTheFirstRun(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, telemetry.Config{Destination: "refunds"})
@@ -78,7 +78,7 @@ func TestS9_DuplicatesAreLinkedToTheFirstRun(t *testing.T) {
 }
 
 // A trace is no key: a message that has only that is refused.
-func TestS9_ATraceIsNoKey(t *testing.T) {
+func TestATraceIsNoKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, telemetry.Config{})

@@ -16,7 +16,7 @@ import (
 
 // A worker's outgoing messages are another worker's operations: sent twice, each runs once, with key, tenant and time
 // by default settings.
-func TestS14_OutgoingMessagesAreNextWorkersOperations(t *testing.T) {
+func TestOutgoingMessagesAreNextWorkersOperations(t *testing.T) {
 	t.Parallel()
 	for _, fifo := range []bool{false, true} {
 		inBubble(t, func(t *testing.T, r *rig) {

@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A worker killed at each point, or left without an answer: one charge, and everything settled (Q5, Q8, S23, S35, S36).
+// A worker killed at each point, or left without an answer: one charge, and everything settled.
 func TestKillPoints(t *testing.T) {
 	t.Parallel()
 	place := newPlace(t)

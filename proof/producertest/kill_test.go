@@ -26,7 +26,7 @@ func reach(p killpoint.Point) {
 	killer.Here(p)
 }
 
-func TestH7_KilledOnDynamoDB(t *testing.T) {
+func TestKilledOnDynamoDB(t *testing.T) {
 	t.Parallel()
 	survivesKills(t, func() string {
 		server := httptest.NewServer(awstest.New(awstest.Config{}))

@@ -50,18 +50,18 @@ func beforeCommit(commit bool) error {
 	return nil
 }
 
-func TestH7_ProducerOnPostgres(t *testing.T) {
+func TestProducerOnPostgres(t *testing.T) {
 	t.Parallel()
 	producesOnce(t, onPostgres(t, pgtest.URL(t)))
 }
 
-func TestH7_ProducerBehindPgBouncer(t *testing.T) {
+func TestProducerBehindPgBouncer(t *testing.T) {
 	t.Parallel()
 	producesOnce(t, onPostgres(t, pgtest.BouncerURL(t)))
 }
 
-// S1, S34: the message keeps its key and its age, so that the receiver can refuse it as too old.
-func TestP3_UnsentMessageOutlivesTheWindow(t *testing.T) {
+// The message keeps its key and its age, so that the receiver can refuse it as too old.
+func TestUnsentMessageOutlivesTheWindow(t *testing.T) {
 	t.Parallel()
 	address, b := pgtest.URL(t), &broker{}
 	db, store := onPostgres(t, address), postgres.New(pgtest.Connect(t, address))
@@ -82,7 +82,7 @@ type lastYear struct{ *postgres.Store }
 
 func (lastYear) ClockSkew() (time.Duration, bool) { return year, true }
 
-func TestH7_ProducerOnDatabaseSQL(t *testing.T) {
+func TestProducerOnDatabaseSQL(t *testing.T) {
 	t.Parallel()
 	ctx, address := t.Context(), pgtest.URL(t)
 	db, std := onPostgres(t, address), stdlib.OpenDBFromPool(pgtest.Connect(t, address))
@@ -100,7 +100,7 @@ func TestH7_ProducerOnDatabaseSQL(t *testing.T) {
 	producesOnce(t, db)
 }
 
-func TestH7_HandlerCommitsRowAnswerAndMessageAtOnce(t *testing.T) {
+func TestHandlerCommitsRowAnswerAndMessageAtOnce(t *testing.T) {
 	t.Parallel()
 	address, b := pgtest.URL(t), &broker{}
 	db := onPostgres(t, address)
@@ -126,7 +126,7 @@ func TestH7_HandlerCommitsRowAnswerAndMessageAtOnce(t *testing.T) {
 	db.want(t, b, 1, 1)
 }
 
-func TestH7_KilledOnPostgres(t *testing.T) {
+func TestKilledOnPostgres(t *testing.T) {
 	t.Parallel()
 	survivesKills(t, func() string { return pgtest.URL(t) }, onPostgres, killpoint.BeforeCompletion)
 }

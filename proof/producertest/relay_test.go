@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestH7_RelaySendsLeftoversWithoutAScan(t *testing.T) {
+func TestRelaySendsLeftoversWithoutAScan(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db, server := inProcess(t)
@@ -47,7 +47,7 @@ func TestH7_RelaySendsLeftoversWithoutAScan(t *testing.T) {
 	})
 }
 
-func TestH7_SilentDestinationDoesNotStarveTheRelay(t *testing.T) {
+func TestSilentDestinationDoesNotStarveTheRelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const stuck = 80

@@ -76,7 +76,7 @@ func (r rig) purge(t *testing.T, by time.Time, limit int) (deleted int) {
 	}
 }
 
-// S26: what has expired goes, and nothing else does.
+// What has expired goes, and nothing else does.
 func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
-func TestP1_EachEntryIsBookedOnceWhenCommitsAreLost(t *testing.T) {
+func TestEachEntryIsBookedOnceWhenCommitsAreLost(t *testing.T) {
 	t.Parallel()
 	booksOnceWhenCommitsAreLost(t, pgtest.URL)
 }
@@ -32,7 +32,7 @@ func booksOnceWhenCommitsAreLost(t *testing.T, address func(testing.TB) string) 
 }
 
 // The trigger holds the COMMIT until somebody waits for it. A store that did not wait would report a rejection.
-func TestP1_LostAnswerWaitsForASlowCommit(t *testing.T) {
+func TestLostAnswerWaitsForASlowCommit(t *testing.T) {
 	t.Parallel()
 	p := &proxy{marker: aCommit, faults: []fault{loseAnswer}}
 	b := newBank(t, p.install)

@@ -12,12 +12,12 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-func TestP1_StoreKeepsTheContract(t *testing.T) {
+func TestStoreKeepsTheContract(t *testing.T) {
 	b := newBank(t)
 	storetest.Run(t, storetest.Rig{Open: func() (store.Store, error) { return postgres.New(b.pool), nil }})
 }
 
-func TestP1_StoreKeepsTheContractWhenCommitsAreLost(t *testing.T) {
+func TestStoreKeepsTheContractWhenCommitsAreLost(t *testing.T) {
 	p := &proxy{marker: aRecord, faults: []fault{3: loseAnswer, 10: loseRequest}}
 	b := newBank(t, p.install)
 	storetest.Run(t, storetest.Rig{

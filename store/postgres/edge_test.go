@@ -26,12 +26,12 @@ func database(t *testing.T) *pgxpool.Pool {
 	return pool
 }
 
-func TestH1_AnswersOnPostgreSQL(t *testing.T) {
+func TestAnswersOnPostgreSQL(t *testing.T) {
 	t.Parallel()
 	edgetest.Answers(t, postgres.New(database(t)))
 }
 
-func TestS15_OnlyASuccessCommitsTheHandlersTransaction(t *testing.T) {
+func TestOnlyASuccessCommitsTheHandlersTransaction(t *testing.T) {
 	t.Parallel()
 	pool := database(t)
 	pgtest.Exec(t, pool, "CREATE TABLE payments (status int)")

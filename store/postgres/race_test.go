@@ -29,7 +29,7 @@ func (b bank) rival(t *testing.T, statement string) {
 	wantErr(t, err, nil)
 }
 
-func TestP3_ClaimOfAnExpiredKeyRacesAtEveryIsolationLevel(t *testing.T) {
+func TestClaimOfAnExpiredKeyRacesAtEveryIsolationLevel(t *testing.T) {
 	t.Parallel()
 	const reclaim = `UPDATE claimonce_records
 		SET expires_at = NULL, record = record - 'expires_at' || '{"revision":"2"}'`
@@ -50,7 +50,7 @@ func TestP3_ClaimOfAnExpiredKeyRacesAtEveryIsolationLevel(t *testing.T) {
 	}
 }
 
-func TestP2_SerializableHandlerIsRetriedAfterARenewal(t *testing.T) {
+func TestSerializableHandlerIsRetriedAfterARenewal(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)
 	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {

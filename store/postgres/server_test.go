@@ -17,7 +17,7 @@ import (
 )
 
 // If one of its processes is killed, PostgreSQL ends all others and recovers from its log. So the test runs alone.
-func TestP1_EachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
+func TestEachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		b := newBank(t)
 		// Three COMMITs kill their own process. A folder remembers each, because the database will not.
@@ -32,12 +32,12 @@ func TestP1_EachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
 	})
 }
 
-func TestP1_StoreKeepsTheContractBehindPgBouncer(t *testing.T) {
+func TestStoreKeepsTheContractBehindPgBouncer(t *testing.T) {
 	b := bankOn(t, pgtest.Connect(t, pgtest.BouncerURL(t)))
 	storetest.Run(t, storetest.Rig{Open: func() (store.Store, error) { return b.store, nil }})
 }
 
-func TestP2_LostCommitsBehindPgBouncer(t *testing.T) {
+func TestLostCommitsBehindPgBouncer(t *testing.T) {
 	t.Parallel()
 	booksOnceWhenCommitsAreLost(t, pgtest.BouncerURL)
 }

@@ -50,7 +50,7 @@ func TestOpenSaysWhatToFix(t *testing.T) {
 }
 
 // The stored names come from Go's field names. If this test fails after a rename, keep the old name in snakeCase.
-func TestP1_StoredFormIsReadableAndStable(t *testing.T) {
+func TestStoredFormIsReadableAndStable(t *testing.T) {
 	t.Parallel()
 	stored, err := os.ReadFile("testdata/record.json")
 	wantErr(t, err, nil)

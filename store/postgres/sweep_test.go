@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
-func TestP3_SweepDeletesOnlyExpiredRecords(t *testing.T) {
+func TestSweepDeletesOnlyExpiredRecords(t *testing.T) {
 	t.Parallel()
 	b, now := newBank(t), time.Now()
 	old := now.AddDate(0, 0, -30)
@@ -46,7 +46,7 @@ func TestP3_SweepDeletesOnlyExpiredRecords(t *testing.T) {
 	}
 }
 
-func TestP3_SweeperFindsARecordByItsClaim(t *testing.T) {
+func TestSweeperFindsARecordByItsClaim(t *testing.T) {
 	t.Parallel()
 	b, old := newBank(t), time.Now().AddDate(0, 0, -30)
 	b.put(t, store.Record{Key: key, State: store.StateInProgress, ClaimedAt: old, Window: time.Hour})
@@ -57,7 +57,7 @@ func TestP3_SweeperFindsARecordByItsClaim(t *testing.T) {
 	}
 }
 
-func TestP3_CompletionsTouchNoIndexAndDuplicatesWriteNothing(t *testing.T) {
+func TestCompletionsTouchNoIndexAndDuplicatesWriteNothing(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	const operations = 200

@@ -25,7 +25,7 @@ import (
 
 func twoConnections(cfg *pgxpool.Config) { cfg.MaxConns = 2 }
 
-func TestP2_USR25_FailedHandlerLeavesNoTransactionOpen(t *testing.T) {
+func TestUSR25_FailedHandlerLeavesNoTransactionOpen(t *testing.T) {
 	t.Parallel()
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		b := newBank(t, twoConnections)
@@ -89,7 +89,7 @@ func TestHandlerCannotCommitUnnoticed(t *testing.T) {
 }
 
 // A retry would repeat the committed writes, and a completion would lack the rolled back ones.
-func TestP2_StatementThatEndsTheTransactionIsNoticed(t *testing.T) {
+func TestStatementThatEndsTheTransactionIsNoticed(t *testing.T) {
 	t.Parallel()
 	for _, statement := range []string{`BEGIN; INSERT INTO entries (key) VALUES (''); COMMIT; SELECT 1/0`, `ROLLBACK`} {
 		b := newBank(t)
@@ -121,7 +121,7 @@ func TestNestedTxIsRefusedBeforeItBegins(t *testing.T) {
 	wantErr(t, err, store.ErrSetup)
 }
 
-func TestP2_HandlerThatReturnsBeforeItsTxIsNotCompleted(t *testing.T) {
+func TestHandlerThatReturnsBeforeItsTxIsNotCompleted(t *testing.T) {
 	t.Parallel()
 	b, inside := newBank(t), make(chan error)
 	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {

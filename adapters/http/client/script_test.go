@@ -40,7 +40,7 @@ func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
 		s.t.Errorf("got %q with %v, want the same body and key in each attempt", body, r.Header)
 	}
 	if r.Header.Add("Request-Id", "new"); len(r.Header["Request-Id"]) != 1 {
-		s.t.Error("S9: got the request id of an earlier attempt, want none")
+		s.t.Error("got the request id of an earlier attempt, want none")
 	}
 	parts := strings.Split(s.answers[min(len(s.times), len(s.answers)-1)], "|")
 	s.times = append(s.times, time.Now())

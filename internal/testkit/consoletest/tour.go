@@ -12,7 +12,7 @@ import (
 
 var references = regexp.MustCompile(`(?:href|src|action)="([^"]*)"`)
 
-// Tour resolves a refund and redrives a dead letter without JavaScript (O1). mount puts the console under the prefix.
+// Tour resolves a refund and redrives a dead letter without JavaScript. mount puts the console under the prefix.
 // Every reference on the way must stay under that prefix.
 func Tour(t *testing.T, prefix string, mount func(http.Handler) http.Handler) {
 	synctest.Test(t, func(t *testing.T) {

@@ -19,8 +19,8 @@ func Answers(t *testing.T, store store.Store) {
 	for _, o := range outcomes {
 		t.Run(o.name, func(t *testing.T) { o.test(New(t, store)) })
 	}
-	t.Run("S6, S21, H3 refusals", func(t *testing.T) { testRefusals(New(t, store)) })
-	t.Run("H4 client gone, S20 duplicates wait", func(t *testing.T) {
+	t.Run("refusals", func(t *testing.T) { testRefusals(New(t, store)) })
+	t.Run("client gone, duplicates wait", func(t *testing.T) {
 		testClientGone(New(t, store, func(c *edge.Config) { c.Wait = time.Hour }))
 	})
 }
@@ -41,12 +41,12 @@ const (
 )
 
 var outcomes = []outcome{
-	{"S3 success", Steps{Begin, Say(201, Receipt)}, "201", "201 replayed", store.StateCompleted},
+	{"success", Steps{Begin, Say(201, Receipt)}, "201", "201 replayed", store.StateCompleted},
 	{"silence", nil, Crashed, "", store.StateReleased},
 	{"silence after Begin", Steps{Begin}, Pending, Pending, store.StateUnknown},
 	{"no UTF-8", Steps{latin1}, "200", "200 replayed", store.StateCompleted},
 	{"3xx", Steps{Say(300, Receipt)}, "300", "300 replayed", store.StateCompleted},
-	{"S19 declined", Steps{Begin, Say(402, "declined")}, "402", "402 replayed", store.StateFailed},
+	{"declined", Steps{Begin, Say(402, "declined")}, "402", "402 replayed", store.StateFailed},
 	{"declined at length", Steps{Say(402, KiB(20))}, "402", "402 replayed", store.StateFailed},
 	{"declined, too large", Steps{Say(402, KiB(257))}, "402", "402 operation_failed replayed", store.StateFailed},
 	{"401", Steps{Say(401, "")}, "401", "", store.StateReleased},
@@ -57,9 +57,9 @@ var outcomes = []outcome{
 	{"429", Steps{Say(429, "")}, "429", "", store.StateReleased},
 	{"500", Steps{Say(500, "")}, "500 retry", "", store.StateReleased},
 	{"panic", Steps{Crash}, Crashed, "", store.StateReleased},
-	{"H4 408 after Begin", Steps{Begin, Say(408, "")}, Pending, Pending, store.StateUnknown},
-	{"H4 500 after Begin", Steps{Begin, Say(500, "")}, "500", Pending, store.StateUnknown},
-	{"H4 panic after Begin", Steps{Begin, Say(201, ""), Crash}, Crashed, Pending, store.StateUnknown},
+	{"408 after Begin", Steps{Begin, Say(408, "")}, Pending, Pending, store.StateUnknown},
+	{"500 after Begin", Steps{Begin, Say(500, "")}, "500", Pending, store.StateUnknown},
+	{"panic after Begin", Steps{Begin, Say(201, ""), Crash}, Crashed, Pending, store.StateUnknown},
 	{"too large to store", Steps{Say(201, KiB(257))}, "201", Omitted, store.StateCompleted},
 	{"flushed", Steps{Say(201, Receipt), Flush}, "201", "201 replayed", store.StateCompleted},
 	{"streamed", Steps{Events, Say(201, "a"), Flush, Say(201, "b")}, "201", "201 replayed", store.StateCompleted},
@@ -85,7 +85,7 @@ func hijack(w http.ResponseWriter, _ *http.Request) {
 	_ = conn.Close()
 }
 
-// S4: another request is refused in every state. S11: the key is echoed, and replays are marked.
+// Another request is refused in every state. The key is echoed, and replays are marked.
 func (o outcome) test(r *Rig) {
 	proceed, ended := make(chan struct{}), make(chan struct{}, 4*clients)
 	h := r.Once(append(Steps{r.WaitFor(proceed)}, o.handler...)...)

@@ -53,8 +53,8 @@ func wantCharges(t *testing.T, when string, p *psp.Provider, n int) {
 	}
 }
 
-// Q8: the provider charges, and its answer comes when nobody waits for it any more.
-func TestQ8_TimeoutAfterTheCharge(t *testing.T) {
+// The provider charges, and its answer comes when nobody waits for it any more.
+func TestTimeoutAfterTheCharge(t *testing.T) {
 	t.Parallel()
 	inBubble(t, psp.Plain, func(t *testing.T, p *psp.Provider, c *psp.Client) {
 		givesUp(t, c, "k", "ref_timeout")
@@ -62,8 +62,8 @@ func TestQ8_TimeoutAfterTheCharge(t *testing.T) {
 	})
 }
 
-// Q8: the request is on its way for longer than the client waits, and then charges. The next one is not late.
-func TestQ8_LateCharge(t *testing.T) {
+// The request is on its way for longer than the client waits, and then charges. The next one is not late.
+func TestLateCharge(t *testing.T) {
 	t.Parallel()
 	inBubble(t, psp.Voids, func(t *testing.T, p *psp.Provider, c *psp.Client) {
 		givesUp(t, c, "k", "ref_late")
@@ -83,8 +83,8 @@ func TestQ8_LateCharge(t *testing.T) {
 	})
 }
 
-// Q8: a key that is voided while its request is on its way is never charged.
-func TestQ8_LateChargeOfAVoidedKey(t *testing.T) {
+// A key that is voided while its request is on its way is never charged.
+func TestLateChargeOfAVoidedKey(t *testing.T) {
 	t.Parallel()
 	inBubble(t, psp.Voids, func(t *testing.T, p *psp.Provider, c *psp.Client) {
 		givesUp(t, c, "k", "ref_late")
@@ -98,7 +98,7 @@ func TestQ8_LateChargeOfAVoidedKey(t *testing.T) {
 }
 
 // What a look-up saw too early does not stay true: it is what the settle time is for.
-func TestQ8_LateChargeAfterALookUp(t *testing.T) {
+func TestLateChargeAfterALookUp(t *testing.T) {
 	t.Parallel()
 	inBubble(t, psp.Plain, func(t *testing.T, p *psp.Provider, c *psp.Client) {
 		givesUp(t, c, "k", "ref_late")

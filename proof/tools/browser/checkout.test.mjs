@@ -32,12 +32,12 @@ test('checkout', async (t) => {
     await screenshot(page, `checkout-${name.replace(/\W+/g, '-')}`);
   });
 
-  await scenario('H5, S35: a double click', 'tok_ok', async (page) => {
+  await scenario('a double click', 'tok_ok', async (page) => {
     await page.dblclick('#pay');
     await shows(page, '#log', 'replayed');
   });
 
-  await scenario('S1: a reload before the response, and after the receipt', 'tok_ok', async (page) => {
+  await scenario('a reload before the response, and after the receipt', 'tok_ok', async (page) => {
     await stop(page, 'network');
     await page.click('#pay');
     await shows(page, '#charges', '1');
@@ -50,7 +50,7 @@ test('checkout', async (t) => {
     assert.equal(await page.textContent('dl'), receipt);
   });
 
-  await scenario('H4: a lost connection', 'tok_ok', async (page) => {
+  await scenario('a lost connection', 'tok_ok', async (page) => {
     await stop(page, 'network');
     await page.context().setOffline(true);
     await page.click('#pay');
@@ -94,7 +94,7 @@ test('checkout', async (t) => {
     await page.click('#pay');
   });
 
-  await scenario('S31: a stolen key reveals no receipt', 'tok_ok', async (page, t) => {
+  await scenario('a stolen key reveals no receipt', 'tok_ok', async (page, t) => {
     await page.click('#pay');
     await status(page, 'paid');
     const thief = await open(t, browser, url);

@@ -65,7 +65,7 @@ test('console', async (t) => {
       viewport: { width: 375, height: 720 }, javaScriptEnabled: false, colorScheme: 'dark',
     },
   })) {
-    await t.test(`O1: a newcomer gets every order refunded once, ${name}`, async (t) => {
+    await t.test(`a newcomer gets every order refunded once, ${name}`, async (t) => {
       const page = await night(t, browser, options);
       await see(page, '4 operations need you', 'now');
       await resolve(page, 'order-17');
