@@ -2,72 +2,58 @@ package consumer
 
 import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
 // afterClaim decides what happens to a message whose key could not be claimed.
-func (j *job) afterClaim(a engine.Answer) (d queue.Disposal) {
-	attempts := a.Record.Attempt
-	switch a.Outcome { //nolint:exhaustive // A claim has no other outcomes, and a nack is always safe.
-	case dedupe.OutcomeReplay:
+func (j *job) afterClaim(a *engine.Answer) (d queue.Disposal) {
+	fate, rec := a.Fate(), &a.Record
+	switch {
+	case fate == engine.FateDone:
 		d.Disposition = queue.Acked
-	case dedupe.OutcomeBusy:
+	case fate.Final():
+		d = finalLetter(fate, rec)
+	case fate == engine.FatePending:
+		d = j.pending(*rec, j.waitedEnough(*rec))
+	case fate == engine.FateBusy:
 		d = worker.Nack(j.delayWhileBusy(a))
-	case dedupe.OutcomePending:
-		d = j.pending(a.Record, j.waitedEnough(a.Record))
-	case dedupe.OutcomeFailed:
-		d = deadLetter(deadletter.Failed, a.Record.Reason)
-	case dedupe.OutcomeExhausted:
-		d, attempts = exhausted(deadletter.Exhausted, a.Record), j.c.ledger.Rules().AttemptBound
-	case dedupe.OutcomeMismatch:
-		d = deadLetter(deadletter.KeyReuse, "the key was used for another request; send this one under a new key")
-		if a.Record.Role != store.RolePerform {
-			d = deadLetter(deadletter.SharedName, deadletter.Advice(deadletter.SharedName))
-		}
 	default:
 		d = worker.Nack(j.c.attemptDelay(1))
 	}
-	d.Attempts = attempts
+	if d.Attempts = rec.Attempt; fate == engine.FateExhausted { // The record has already started to count anew.
+		d.Attempts = j.c.ledger.Rules().AttemptBound
+	}
 	return d
 }
 
 // afterRun decides what happens to a message after its handler has run, even if the outcome was not recorded.
-func (j *job) afterRun(op *engine.Operation, r *engine.Report) queue.Disposal {
-	d := queue.Disposal{Disposition: queue.Abandoned}
-	switch {
-	case r.Err != nil: // The outcome is not recorded, or another worker owns the operation now.
-	case r.State == store.StateCompleted:
+func (j *job) afterRun(op *engine.Operation, r *engine.Report) (d queue.Disposal) {
+	switch fate := r.Fate(); {
+	case fate == engine.FateDone:
 		d.Disposition = queue.Acked
-	case j.Lost() != nil: // A late ack does no harm, but anything else could disturb the message's next worker.
-	case r.Outcome == dedupe.OutcomeExhausted && r.Event == (rules.Fail{}).Name():
-		d = exhausted(deadletter.Permanent, r.Record)
-	case r.Outcome == dedupe.OutcomeExhausted:
-		d = exhausted(deadletter.Exhausted, r.Record)
-	case r.State == store.StateFailed:
-		d = deadLetter(deadletter.Failed, r.Record.Reason)
-	case r.State == store.StateUnknown:
+	case fate == engine.FateUnrecorded, j.Lost() != nil:
+		// A late ack does no harm, but anything else could disturb the message's next worker.
+		d.Disposition = queue.Abandoned
+	case fate.Final():
+		d = finalLetter(fate, &r.Record)
+	case fate == engine.FatePending:
 		d = j.pending(r.Record, false)
-	case r.State == store.StateReleased && j.Interrupted():
+	case j.Interrupted():
 		d = worker.Nack(0)
-	case r.State == store.StateReleased && r.Delay > 0:
+	case r.Delay > 0:
 		d = worker.Nack(r.Delay)
-	case r.State == store.StateReleased:
+	default:
 		d = worker.Nack(j.c.attemptDelay(r.Record.Attempt))
 	}
-	d.Attempts = op.Attempt() // An exhausted record has already started to count anew.
+	d.Attempts = op.Attempt()
 	return d
 }
 
 // pending lets a message wait until its unknown outcome is resolved.
 func (j *job) pending(rec store.Record, giveUp bool) queue.Disposal {
-	if rec.NeedsAttention&store.AttentionDeclined != 0 { // No reconciler will answer.
-		return exhausted(deadletter.Permanent, rec)
-	}
 	if giveUp || j.Message.Group != "" && j.c.cfg.PendingGroups == PendingSkip {
 		return deadLetter(deadletter.Pending,
 			"the outcome is unknown ("+rec.Reason+"); resolve the record, then move the message back to its queue")
@@ -83,8 +69,19 @@ func (j *job) waitedEnough(rec store.Record) bool {
 	return j.c.unknownFor(rec) >= j.c.cfg.PendingBound
 }
 
-func exhausted(reason string, rec store.Record) queue.Disposal {
-	return deadLetter(reason, rec.Reason+"; "+deadletter.Advice(reason))
+// finalLetter words the dead letter for a final fate.
+func finalLetter(fate engine.Fate, rec *store.Record) queue.Disposal {
+	switch fate { //nolint:exhaustive // The other fates are not final.
+	case engine.FateDeclined:
+		return deadLetter(deadletter.Permanent, rec.Reason+"; "+deadletter.Advice(deadletter.Permanent))
+	case engine.FateExhausted:
+		return deadLetter(deadletter.Exhausted, rec.Reason+"; "+deadletter.Advice(deadletter.Exhausted))
+	case engine.FateKeyReuse:
+		return deadLetter(deadletter.KeyReuse, "the key was used for another request; send this one under a new key")
+	case engine.FateSharedName:
+		return deadLetter(deadletter.SharedName, deadletter.Advice(deadletter.SharedName))
+	}
+	return deadLetter(deadletter.Failed, rec.Reason)
 }
 
 func deadLetter(reason, detail string) queue.Disposal {

@@ -6,16 +6,15 @@
 //	})
 //	err = c.Run(ctx)
 //
-// It joins two packages. Package [queue] receives messages, keeps their order and stops cleanly.
-// Package [dedupe] keeps a record for each key and decides whether the handler may run.
-// If you receive batches yourself, call [Consumer.Handle] instead of Run.
+// The consumer receives messages, keeps their order and stops cleanly. Package dedupe keeps a record for each key and
+// decides whether the handler may run. If you receive batches yourself, call [Consumer.Handle] instead of Run.
 //
 // # Life of a message
 //
-//  1. Read the key from the attribute "Idempotency-Key" (identify.go).
-//  2. Decode the body (handler.go).
-//  3. Claim the key. If the claim succeeds, run the handler and record its outcome (enforce in process.go).
-//  4. Decide from the record what happens to the message (decide.go).
+//  1. Read the key from the attribute "Idempotency-Key".
+//  2. Decode the body.
+//  3. Claim the key. If the claim succeeds, run the handler and record its outcome.
+//  4. Decide from the record what happens to the message.
 //
 // The record is written before the message is acked. A crash in between costs one redelivery, which finds the record.
 //
@@ -45,6 +44,6 @@
 // # Optional packages
 //
 //   - consumer/pathcheck finds bridges that strip attributes. Every consumer answers its test messages.
-//   - limit slows down tenants that create too many keys.
-//   - telemetry turns [Event] and [Health] into metrics and traces.
+//   - consumer/limit slows down tenants that create too many keys.
+//   - ops/telemetry turns [Event] and [Health] into metrics and traces.
 package consumer

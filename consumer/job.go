@@ -1,15 +1,11 @@
 package consumer
 
 import (
-	"context"
-	"errors"
 	"sync/atomic"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/consumer/pathcheck"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -72,44 +68,4 @@ func (j *job) decode() (engine.Handler, error) {
 	handler, err := j.c.handler.decode(j.Message)
 	j.decoding = false
 	return handler, err
-}
-
-// runHandler runs the handler for op, records the outcome, and fills r.
-func (j *job) runHandler(op *engine.Operation, r *engine.Report) {
-	run := j.StartRun()
-	defer j.EndRun()
-	known := engine.Conditions{
-		Probe: j.Probing(), ProviderUp: j.ProviderUp(), Grace: run.Grace, Unwritten: j.noteUnwritten,
-	}
-	ctx, cancel := op.Start(run.Context, run.Abandon)
-	returned := false
-	defer func() { // It is deferred, because the handler may end the goroutine.
-		known.Revoked = j.Lost() != nil
-		op.Finish(run.Context, known, r)
-		j.sendIfAbandoned(run, r)
-		if !returned {
-			j.afterGoexit = &endedRun{op, *r}
-		}
-	}()
-	if ctx != nil {
-		j.StartHandler(ctx, cancel)
-		defer j.EndHandler()
-		op.Call(context.WithValue(ctx, messageKey{}, j.Message), j.handler)
-	}
-	returned = true
-}
-
-// An endedRun has its outcome recorded, but no decision about its message.
-type endedRun struct {
-	op     *engine.Operation
-	report engine.Report
-}
-
-func (j *job) noteRun(err error) {
-	j.Event.Ran, j.Event.Err = j.Event.Ran || j.Started(), err
-	if p, ok := errors.AsType[*dedupe.PanicError](err); ok {
-		j.Event.Panicked = true
-		j.c.log.Error("handler panicked",
-			"key_hash", j.KeyHash(), "panic", guard.Text(p.Value), "stack", string(p.Stack))
-	}
 }

@@ -12,13 +12,13 @@
 //
 // # One operation
 //
-// A [Key] names the operation, and a [store.Store] keeps one [store.Record] for it. The [Ledger] does three things:
+// A [Key] names the operation, and a store keeps one [store.Record] for it. The [Ledger] does three things:
 //
 //  1. It claims the key with a conditional write. One worker wins, and becomes the owner with a lease.
 //  2. It runs the owner's handler and renews the lease meanwhile.
 //  3. It records the outcome, retrying if the store is down.
 //
-// The record's [store.State] decides what the next request with that key gets:
+// The record's state decides what the next request with that key gets:
 //
 //	state        reached when                             the next request
 //	absent       the key is new, or its record expired    runs

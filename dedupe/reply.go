@@ -5,7 +5,6 @@ import (
 
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
-	"github.com/claimonce/claimonce/store"
 )
 
 // A Reply is the answer of [Do]. Next, RetryAfter and Replayed are valid even if Do returns an error.
@@ -51,10 +50,10 @@ func nextIf(err error, final ...error) Next {
 
 // nextAfterRun is for a run that did not complete.
 func nextAfterRun(s engine.Report) (Next, time.Duration) {
-	switch {
-	case s.Err != nil:
+	switch fate := s.Fate(); {
+	case fate == engine.FateUnrecorded:
 		return NextRetry, shortestRetry
-	case s.State == store.StateFailed || s.Outcome == OutcomeExhausted:
+	case fate.Final():
 		return NextDeadLetter, 0
 	case s.Delay > 0:
 		return NextRetry, s.Delay
@@ -65,7 +64,7 @@ func nextAfterRun(s engine.Report) (Next, time.Duration) {
 
 // nextAfterClaim is for a claim that gave nothing to run and no value to replay.
 func nextAfterClaim(a engine.Answer, now time.Time) (Next, time.Duration) {
-	if a.Outcome != OutcomeBusy && a.Outcome != OutcomePending {
+	if a.Fate().Final() {
 		return NextDeadLetter, 0
 	}
 	// The wait doubles with each delivery, because a queue allows only so many receives.
