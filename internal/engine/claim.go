@@ -85,8 +85,10 @@ func (l *Ledger) giveUp(ctx context.Context, c rules.Claim, w *applied) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), giveUpTime)
 	defer cancel()
 	expected, _ := w.Expect.Revision()
-	ev := rules.Release{Owner: c.Owner, Cause: rules.CauseGivenUp, Reason: "claim given up", Claim: &c,
-		Expected: expected}
+	ev := rules.Release{
+		Owner: c.Owner, Cause: rules.CauseGivenUp, Reason: "claim given up", Claim: &c,
+		Expected: expected,
+	}
 	out, err := l.advance(ctx, w.Next, sameEvent(ev), func(int) bool { return false }, &casAttempts{})
 	l.observe(ctx, ev, out, err, time.Time{})
 }

@@ -67,8 +67,10 @@ func (d *Delivery) deadLetterFailed() {
 		s.Disposal, s.err = queue.Disposal{Disposition: queue.Abandoned}, err
 		return
 	}
-	s.Disposal = queue.Disposal{Disposition: queue.Nacked, Delay: d.w.cfg.Backoff(max(d.Message.Receives, 1)),
-		Attempts: s.Attempts}
+	s.Disposal = queue.Disposal{
+		Disposition: queue.Nacked, Delay: d.w.cfg.Backoff(max(d.Message.Receives, 1)),
+		Attempts: s.Attempts,
+	}
 	if errors.Is(err, queue.ErrNoDeadLetter) || errors.Is(err, queue.ErrCopied) || errors.Is(err, queue.ErrSetup) {
 		s.Delay = 5 * time.Minute // A quick retry would not help.
 	}

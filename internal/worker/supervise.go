@@ -72,9 +72,10 @@ type runningHandler struct {
 // must still be recorded.
 func (d *Delivery) StartHandler(ctx context.Context, cancel context.CancelCauseFunc) {
 	d.started.Store(true)
-	d.handler.mu.Lock()
-	defer d.handler.mu.Unlock()
-	d.handler.ctx, d.handler.cancel = ctx, cancel
+	h := &d.handler
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.ctx, h.cancel = ctx, cancel
 	if cause := d.lost.Load(); cause != nil {
 		cancel(*cause)
 	}
@@ -82,9 +83,10 @@ func (d *Delivery) StartHandler(ctx context.Context, cancel context.CancelCauseF
 
 // EndHandler must be deferred after StartHandler.
 func (d *Delivery) EndHandler() {
-	d.handler.mu.Lock()
-	defer d.handler.mu.Unlock()
-	d.handler.ctx = nil
+	h := &d.handler
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.ctx = nil
 }
 
 func (h *runningHandler) interrupt(cause error) {
