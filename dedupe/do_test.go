@@ -85,7 +85,7 @@ func TestDoErrors(t *testing.T) {
 			t.Errorf("in progress: got %v, want what is left of the lease", err)
 		}
 		want("another request", do(l, 200, nil), dedupe.ErrKeyReuse)
-		ledgertest.Run(t.Context(), a.Operation, returning(dedupe.Unknown(boom)))
+		ledgertest.Run(t.Context(), a.Operation, ledgertest.Returning(dedupe.Unknown(boom)))
 		want("pending", do(l, 100, nil), dedupe.ErrOutcomePending)
 
 		l = newLedger(t, newRegister(), cfg)
@@ -128,16 +128,16 @@ func TestDoErrors(t *testing.T) {
 func TestDoWithoutAnOutcome(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		others := newLedger(t, ln.register, byMode["rerun"])
+		others := newLedger(t, ln.Register, byMode["rerun"])
 		takenOver := func(err error) error {
 			ln.Put(store.Record{Key: key})
 			_, err = dedupe.Do(t.Context(), l, key, hundred,
 				func(ctx context.Context, _ *dedupe.Operation) (receipt, error) {
-					ln.set(neverArrives)
+					ln.Set(ledgertest.NeverArrives)
 					<-ctx.Done()
 					time.Sleep(11 * time.Second)
 					a := claim(t, others, bodyA)
-					ln.set(noFault)
+					ln.Set(ledgertest.NoFault)
 					wantOutcome(t, a, dedupe.OutcomeClaimed)
 					return receipt{}, err
 				})

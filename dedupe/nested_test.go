@@ -8,6 +8,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -43,9 +44,21 @@ func TestVerdictOfAnInnerOperationIsNotTheOuters(t *testing.T) {
 	}
 }
 
+type angry struct{}
+
+func (angry) MarshalJSON() ([]byte, error) { panic("no") }
+
+// The effect has happened: a result that cannot be encoded is left out, whatever way it fails.
+func TestResultWhoseEncodingPanicsIsOmitted(t *testing.T) {
+	t.Parallel()
+	if res := engine.JSONResult(angry{}); res.Omitted != store.OmittedNotEncodable || res.Body != nil {
+		t.Errorf("got %+v, want an omitted result", res)
+	}
+}
+
 // An operator's decision is refused if the record has changed since the operator read it.
 func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
-	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	ledgertest.InBubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		ctx := t.Context()
 		charge := func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
 			_, err := op.Begin(ctx, "charge")
@@ -73,14 +86,4 @@ func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
 	})
 }
 
-type angry struct{}
-
-func (angry) MarshalJSON() ([]byte, error) { panic("no") }
-
-// The effect has happened: a result that cannot be encoded is left out, whatever way it fails.
-func TestResultWhoseEncodingPanicsIsOmitted(t *testing.T) {
-	t.Parallel()
-	if res := engine.JSONResult(angry{}); res.Omitted != store.OmittedNotEncodable || res.Body != nil {
-		t.Errorf("got %+v, want an omitted result", res)
-	}
-}
+func second(_ store.Record, err error) error { return err }

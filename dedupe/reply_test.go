@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -59,9 +60,9 @@ func TestUSR24_DoSaysHowLongToWait(t *testing.T) {
 				t.Errorf("got a wait of %v, want %v", got, want)
 			}
 		}
-		ln.set(neverArrives)
+		ln.Set(ledgertest.NeverArrives)
 		wantWait(nil, 30*time.Second)
-		ln.set(noFault)
+		ln.Set(ledgertest.NoFault)
 		wantWait(dedupe.RetryAfter(dedupe.NotCommitted(errors.New("busy")), 3*time.Hour), 3*time.Hour)
 		claim(t, l, string(hundred))
 		wantWait(nil, 65*time.Second)

@@ -3,7 +3,8 @@
 
 step_test() {
   local package
-  for package in dedupe dedupe/{reconcile,keys} consumer store/{memory,dynamo,storetest,s3blob} \
+  for package in dedupe dedupe/{reconcile,keys} consumer internal/{rules,engine,worker} store \
+    store/{memory,dynamo,storetest,s3blob} \
     adapters/{memory,sqs,kafka,adaptertest} ops/{audit,audit/dynamo,telemetry} localstack/awstest \
     proof/{verifyaws,killtest,costs,modelcheck,simulation,campaign} internal/testkit/{psp,killpoint} \
     examples/{worker,ledger,refund,payout,sealed,sqsloop}; do

@@ -1,4 +1,4 @@
-// Package ledgertest holds the fixtures that the tests of dedupe, results and outbox share.
+// Package ledgertest holds the fixtures that the tests of the ledger share.
 package ledgertest
 
 import (

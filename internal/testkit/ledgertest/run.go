@@ -53,3 +53,10 @@ func RunUntil(ctx context.Context, op *engine.Operation, h Handler, died <-chan 
 	op.Finish(ctx, engine.Conditions{}, &r)
 	return r
 }
+
+// Returning is a handler that returns at once.
+func Returning(err error) Handler {
+	return func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+		return dedupe.Result{Status: 200, Body: []byte(`"done"`)}, err
+	}
+}

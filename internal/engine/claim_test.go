@@ -1,0 +1,235 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+const bodyB = `{"amount":900}`
+
+// finish claims and completes.
+func finish(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) {
+	t.Helper()
+	a := claimKey(t, l, k, body)
+	wantOutcome(t, a, dedupe.OutcomeClaimed)
+	if s := ledgertest.Run(t.Context(), a.Operation, returning(nil)); s.State != store.StateCompleted {
+		t.Fatalf("run: %+v", s)
+	}
+}
+
+// A claim costs one conditional write if the key is new, expired, in progress or finished.
+func TestCallsPerClaim(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		reg := newRegister()
+		l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, AttemptBound: 1})
+		calls := func(what string, loads, swaps int) {
+			t.Helper()
+			if gotLoads, gotSwaps := reg.Calls(); gotLoads != loads || gotSwaps != swaps {
+				t.Errorf("%s: %d loads and %d writes, want %d and %d", what, gotLoads, gotSwaps, loads, swaps)
+			}
+		}
+		a := claim(t, l, bodyA)
+		calls("fresh claim", 0, 1)
+		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeBusy)
+		calls("busy", 0, 1)
+		wantOutcome(t, claim(t, l, bodyB), dedupe.OutcomeMismatch)
+		calls("mismatch", 0, 1)
+		_, _ = a.Operation.Begin(t.Context(), "charge")
+		calls("mark", 0, 1)
+		ledgertest.Run(t.Context(), a.Operation, returning(dedupe.NotCommitted(errors.New("no"))))
+		calls("release that exhausts", 0, 1)
+		a = claim(t, l, bodyA)
+		calls("claim of a released record", 0, 2)
+		ledgertest.Run(t.Context(), a.Operation, returning(nil))
+		calls("completion", 0, 1)
+		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeReplay)
+		calls("duplicate", 0, 1)
+		time.Sleep(30 * 24 * time.Hour)
+		claim(t, l, bodyA)
+		calls("expired key", 0, 1)
+		time.Sleep(66 * time.Second)
+		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeExhausted)
+		calls("exhausted at a claim", 0, 2)
+		claim(t, l, bodyA)
+		calls("redrive", 0, 2)
+	})
+}
+
+func TestDDB01_OwnWriteIsNoRival(t *testing.T) {
+	t.Parallel()
+	for name, faults := range map[string][]fault{
+		"the ledger repeats":      {loseAnswer},
+		"and once more":           {loseAnswer, loseAnswer},
+		"the store's own client":  {ledgertest.RepeatedBySDK},
+		"lost on its way, then":   {neverArrives, loseAnswer},
+		"late, after the repeat":  {delayed},
+		"both of them repeat":     {loseAnswer, ledgertest.RepeatedBySDK},
+		"late, and the next lost": {delayed, loseAnswer},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ln := &line{Register: newRegister()}
+				l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Rerun})
+				ln.Fail(faults...)
+				a := claim(t, l, bodyA)
+				wantOutcome(t, a, dedupe.OutcomeClaimed)
+				ln.Arrive()
+				if rec := ln.Get(key); a.Operation.Attempt() != 1 || rec.Attempt != 1 {
+					t.Errorf("attempt %d, stored %d; want 1", a.Operation.Attempt(), rec.Attempt)
+				}
+				runs := 0
+				s := ledgertest.Run(t.Context(), a.Operation,
+					func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+						runs++
+						return dedupe.Result{}, nil
+					})
+				if s.State != store.StateCompleted || runs != 1 {
+					t.Errorf("got %v after %d runs, want completed after 1", s.State, runs)
+				}
+			})
+		})
+	}
+}
+
+// The worker's context has ended, but the claim may have landed: the release goes out on a context of its own.
+func TestClaimGivenUpSinceItsContextEnded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ln := &line{Register: newRegister()}
+		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+		ctx, cancel := context.WithCancel(t.Context())
+		ln.Fail(loseAnswer)
+		ln.Before = func(store.Record) { cancel() }
+		if _, err := ledgertest.Engine(l).Claim(ctx, request(t, l, key, bodyA)); err == nil {
+			t.Fatal("a claim succeeded after its context had ended")
+		}
+		if rec := ln.Get(key); rec.State != store.StateReleased || rec.Attempt != 0 {
+			t.Errorf("the record is %v with attempt %d; want released, 0", rec.State, rec.Attempt)
+		}
+	})
+}
+
+// The try is bounded: a store that hangs must not hold the worker.
+func TestClaimGivenUpInBoundedTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ln := &line{Register: newRegister()}
+		ln.Set(ledgertest.Hangs)
+		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		started := time.Now()
+		_, err := ledgertest.Engine(l).Claim(ctx, request(t, l, key, bodyA))
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want the context's error", err)
+		}
+		if took := time.Since(started); took > 5*time.Second {
+			t.Errorf("gave up after %v", took)
+		}
+	})
+}
+
+func TestClaimRefusesBadRequests(t *testing.T) {
+	t.Parallel()
+	reg := newRegister()
+	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun})
+	good := request(t, l, key, bodyA)
+	missing, malformed, undigested := good, good, good
+	missing.Key.ID = ""
+	malformed.Key.ID = "a b"
+	undigested.Digest = ""
+	for _, c := range []struct {
+		name string
+		req  engine.Request
+		want error
+	}{
+		{"missing key", missing, dedupe.ErrMissingKey},
+		{"malformed key", malformed, dedupe.ErrMalformedKey},
+		{"no digest", undigested, nil},
+	} {
+		a, err := ledgertest.Engine(l).Claim(t.Context(), c.req)
+		if err == nil || a.Operation != nil || c.want != nil && !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, %v; want %v", c.name, a.Outcome, err, c.want)
+		}
+	}
+	if _, err := ledgertest.Engine(l).Request(key, []byte("no JSON")); !errors.Is(err, fingerprint.ErrMalformed) {
+		t.Errorf("malformed body: got %v, want %v", err, fingerprint.ErrMalformed)
+	}
+	if loads, swaps := reg.Calls(); loads+swaps > 0 {
+		t.Errorf("%d calls to the store for requests that cannot be accepted", loads+swaps)
+	}
+}
+
+// A machine whose clock is known to be wrong takes nothing over, even if the lease looks expired. It writes times by
+// the store's clock, so its leases and windows do not end early.
+func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
+	t.Parallel()
+	for _, ahead := range []time.Duration{time.Minute, -time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			reg := newRegister()
+			good, skewed := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun}),
+				&line{Register: reg, Skew: ahead}
+			bad := newLedger(t, skewed, dedupe.Config{OnAbandoned: dedupe.Rerun})
+			claim(t, good, bodyA)
+			time.Sleep(4 * time.Minute)
+			a := claim(t, bad, bodyA)
+			if a.Outcome != dedupe.OutcomeBusy || a.RetryAfter <= 0 {
+				t.Errorf("clock ahead by %v: got %v after %v, want busy", ahead, a.Outcome, a.RetryAfter)
+			}
+			_, err := reconcile.Take(t.Context(), ledgertest.Engine(bad), key, reconcile.TakeOptions{})
+			if !errors.Is(err, dedupe.ErrRefused) {
+				t.Errorf("clock ahead by %v: take: got %v, want refused", ahead, err)
+			}
+			skewed.Skew = 4 * time.Second // within the margin
+			wantOutcome(t, claim(t, bad, bodyA), dedupe.OutcomeClaimed)
+
+			other := key
+			other.ID = "other"
+			skewed.Skew = ahead
+			finish(t, bad, other, bodyA)
+			rec := reg.Get(other)
+			serverNow := time.Now().Add(-ahead).UTC()
+			if off := rec.ClaimedAt.Sub(serverNow).Abs(); off > time.Second {
+				t.Errorf("clock ahead by %v: the record was written %v off the store's clock", ahead, off)
+			}
+		})
+	}
+}
+
+// Load treats an expired record as absent, even if it is still stored.
+func TestLoad(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ln := &line{Register: newRegister()}
+		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Rerun, Window: time.Hour})
+		want := func(state store.State) {
+			t.Helper()
+			rec, err := l.Load(t.Context(), key)
+			if err != nil || rec.State != state || rec.Key != key {
+				t.Errorf("got %v %v %v, want %v", rec.State, rec.Key, err, state)
+			}
+		}
+		want(store.StateAbsent)
+		finish(t, l, key, bodyA)
+		want(store.StateCompleted)
+		time.Sleep(time.Hour + 11*time.Second)
+		want(store.StateAbsent)
+		ln.Skew = time.Hour // by the store's clock, the window has not passed
+		want(store.StateCompleted)
+		ln.Set(neverArrives)
+		if _, err := l.Load(t.Context(), key); !errors.Is(err, errStore) {
+			t.Errorf("got %v, want the store's error", err)
+		}
+	})
+}

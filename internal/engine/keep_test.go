@@ -1,0 +1,124 @@
+package engine_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A result that is too large to store is reported once.
+func TestResultsLeftOutAreLogged(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		cfg  dedupe.Config
+		body string
+		want string
+	}{
+		"too large, no blob store": {dedupe.Config{MaxResult: 100}, incompressible(1000), "level=WARN"},
+		"not kept": {
+			dedupe.Config{MaxResult: 100, Results: keeper(t, results.Config{Blobs: panicking{}})},
+			incompressible(1000), "level=ERROR",
+		},
+		"refused by the store": {dedupe.Config{}, incompressible(1000), "level=WARN"},
+		"kept":                 {dedupe.Config{MaxResult: 100}, "small", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var said bytes.Buffer
+			c.cfg.OnAbandoned, c.cfg.Logger = dedupe.Rerun, slog.New(slog.NewTextHandler(&said, nil))
+			completing(t, newLedger(t, bounded{&line{Register: newRegister()}}, c.cfg),
+				dedupe.Result{Body: []byte(c.body)})
+			got := strings.Count(said.String(), "left out")
+			if got != min(len(c.want), 1) || !strings.Contains(said.String(), c.want) {
+				t.Errorf("logged %q, want one line with %q", said.String(), c.want)
+			}
+		})
+	}
+}
+
+// A record whose generation was raised is kept, and so is its blob. Of a handler that fails nothing is kept.
+func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
+	t.Parallel()
+	b, reg := newBlobs(), newRegister()
+	l := newLedger(t, reg, dedupe.Config{
+		OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
+	})
+	ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
+		func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return dedupe.Result{Body: random(1000)}, errors.New("boom")
+		})
+	if b.Puts != 0 {
+		t.Error("the result of a failed handler was put")
+	}
+	raised := reg.Get(key)
+	raised.Generation, raised.ExpiresAt = 1, time.Time{}
+	reg.Put(raised)
+	rec := completing(t, l, dedupe.Result{Body: random(1000)})
+	if expires := b.Expires[rec.Result.Blob]; !expires.IsZero() || !rec.ExpiresAt.IsZero() {
+		t.Errorf("the blob expires %v, the record %v; want never", expires, rec.ExpiresAt)
+	}
+}
+
+// Failures may be remembered for a shorter time than results.
+func TestLIF07_FailedWindow(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, FailedWindow: time.Hour})
+		inHandler(t, l, func(context.Context, *dedupe.Operation) error {
+			return dedupe.Permanent(errors.New("declined"))
+		})
+		time.Sleep(59 * time.Minute)
+		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeFailed)
+		time.Sleep(2 * time.Minute)
+		completing(t, l, dedupe.Result{Status: 201})
+		time.Sleep(48 * time.Hour)
+		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeReplay)
+	})
+	_, err := dedupe.NewLedger(newRegister(), dedupe.Config{
+		OnAbandoned: dedupe.Rerun, Window: time.Hour, FailedWindow: 2 * time.Hour,
+	})
+	if err == nil {
+		t.Error("a FailedWindow longer than Window is accepted")
+	}
+}
+
+// A reconciler's large answer does not replace the blob of the owner, whose completion may still arrive.
+func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b, ln := newBlobs(), &line{Register: newRegister()}
+		l := newLedger(t, ln, dedupe.Config{
+			OnAbandoned: dedupe.Reconcile, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
+		})
+		op := claim(t, l, bodyA).Operation
+		ln.Set(neverArrives)
+		done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{Body: random(1000)}, nil)
+		time.Sleep(2 * time.Minute)
+		other := newLedger(t, ln.Register, dedupe.Config{
+			OnAbandoned: dedupe.Reconcile, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
+		})
+		c, err := reconcile.Take(t.Context(), ledgertest.Engine(other), key, reconcile.TakeOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		answer := random(1000)
+		rec, err := c.Resolve(t.Context(), store.StateCompleted, &dedupe.Result{Body: answer}, "found")
+		if err != nil || rec.Result.Blob == "" ||
+			!bytes.Equal(replayedResult(t, other, rec).Body, answer) || len(b.Data) != 2 {
+			t.Errorf("%v, stored %+v, %d blobs", err, rec.Result, len(b.Data))
+		}
+		ln.Set(noFault)
+		<-done
+	})
+}

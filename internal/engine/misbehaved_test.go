@@ -1,0 +1,155 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math"
+	"net/url"
+	"runtime"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
+)
+
+type nilError struct{ text string }
+
+func (e *nilError) Error() string { return e.text }
+
+// A typed nil is a plain error like any other.
+func TestHandlerReturnsATypedNil(t *testing.T) {
+	t.Parallel()
+	reg := newRegister()
+	s := inHandler(t, newLedger(t, reg, byMode["rerun"]), func(context.Context, *dedupe.Operation) error {
+		var e *nilError
+		return e //nolint:nilness // what is tested
+	})
+	if s.State != store.StateReleased || !strings.Contains(reg.Get(key).Reason, "nilError") {
+		t.Errorf("got %v, reason %q; want released, with the error's type", s.State, reg.Get(key).Reason)
+	}
+}
+
+// An error whose Unwrap method panics counts as a plain error, also if a sender returns it.
+func TestTypedNilThatWraps(t *testing.T) {
+	t.Parallel()
+	var none *url.Error
+	cfg := dedupe.Config{
+		OnAbandoned: dedupe.Rerun,
+		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return none })),
+	}
+	reg := newRegister()
+	l := newLedger(t, reg, cfg)
+	s := inHandler(t, l, func(context.Context, *dedupe.Operation) error { return none })
+	if s.State != store.StateReleased || !strings.Contains(reg.Get(key).Reason, "url.Error") {
+		t.Errorf("got %v, reason %q; want released, with the error's type", s.State, reg.Get(key).Reason)
+	}
+	s = inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+		return outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
+	})
+	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), s.Record, false); err == nil ||
+		!strings.Contains(err.Error(), "url.Error") {
+		t.Errorf("sending: got %v, want an error with the type", err)
+	}
+}
+
+// Whatever somebody gives as a reason, the record stays small enough to be written.
+func TestReasonsOfAnswersAreCut(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		long := strings.Repeat("é", 210_000)
+		reg := newRegister()
+		l := newLedger(t, reg, byMode["reconcile"])
+		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
+		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+		if err == nil {
+			_, err = c.Resolve(t.Context(), store.StateReleased, nil, long)
+		}
+		if n := len(reg.Get(key).Reason); err != nil || n == 0 || n > 200 {
+			t.Errorf("%v, a reason of %d bytes", err, n)
+		}
+		_, err = operator.Override(t.Context(), l, reg.Get(key), rules.Override{
+			Action: rules.ActionRelease, Operator: "ann", Reason: long, Resend: "ann",
+		})
+		if err != nil {
+			t.Error(err)
+		}
+		if n := len(reg.Get(key).Reason); n == 0 || n > 200 {
+			t.Errorf("an operator's reason has %d bytes", n)
+		}
+	})
+}
+
+// One observer's panic keeps nothing from the others.
+func TestObserversAreIndependent(t *testing.T) {
+	t.Parallel()
+	var heard int
+	l := newLedger(t, newRegister(), dedupe.Config{
+		OnAbandoned: dedupe.Rerun, Logger: slog.New(slog.DiscardHandler),
+		Observe: dedupe.Observers(
+			func(context.Context, dedupe.Observation) { panic("boom") },
+			func(context.Context, dedupe.Observation) { runtime.Goexit() },
+			func(context.Context, dedupe.Observation) { heard++ },
+		),
+	})
+	completing(t, l, dedupe.Result{})
+	if heard < 2 {
+		t.Errorf("the last observer heard of %d events, want the claim and the completion", heard)
+	}
+}
+
+// The first response reveals that the local clock is an hour slow. The lease is rewritten before the handler starts.
+func TestFirstClaimOfAWrongClock(t *testing.T) {
+	t.Parallel()
+	for _, off := range []time.Duration{-time.Hour, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			ln := &line{Register: newRegister()}
+			l := newLedger(t, ln, byMode["reconcile"])
+			a := claim(t, l, bodyA)
+			ln.Mu.Lock()
+			ln.Skew = off // known from now on
+			ln.Mu.Unlock()
+			right := time.Now().Add(-off)
+			ledgertest.Run(t.Context(), a.Operation, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+				if left := ln.Get(key).LockedUntil.Sub(right); left < 50*time.Second || left > 70*time.Second {
+					t.Errorf("a clock off by %v: by the store's clock the lease has %v left when the handler starts, "+
+						"want a minute", off, left)
+				}
+				return dedupe.Result{}, nil
+			})
+		})
+	}
+}
+
+// Huge durations would overflow when added. They are refused, and the error says what to use instead.
+func TestDurationsWithoutMeasure(t *testing.T) {
+	t.Parallel()
+	const huge = time.Duration(math.MaxInt64)
+	for name, cfg := range map[string]dedupe.Config{
+		"Window": {Window: huge}, "FailedWindow": {Window: huge, FailedWindow: huge - 1},
+		"Lease": {Lease: huge, Window: huge}, "OwnerMargin": {OwnerMargin: huge},
+		"SkewMargin": {SkewMargin: huge}, "AttentionAfter": {AttentionAfter: huge},
+		"DownstreamMemory": {DownstreamMemory: huge}, "OutcomeTimeout": {OutcomeTimeout: huge},
+		"RenewEvery": {RenewEvery: huge},
+	} {
+		cfg.OnAbandoned = dedupe.Rerun
+		_, err := dedupe.NewLedger(newRegister(), cfg)
+		if err == nil || !strings.Contains(err.Error(), name+" is") || !strings.Contains(err.Error(), "years") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+	_, err := dedupe.NewLedger(newRegister(), dedupe.Config{
+		OnAbandoned: dedupe.Rerun, Window: 50 * 365 * 24 * time.Hour,
+	})
+	if err != nil {
+		t.Errorf("fifty years are refused: %v", err)
+	}
+}

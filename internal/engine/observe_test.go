@@ -1,0 +1,136 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A callback that ends its goroutine, as FailNow does, must not silently stop the lease renewals.
+func TestObserveThatEndsItsGoroutine(t *testing.T) {
+	t.Parallel()
+	said := &collector{}
+	cfg := byMode["rerun"]
+	cfg.Logger = slog.New(slog.NewTextHandler(said, nil))
+	cfg.Observe = func(context.Context, dedupe.Observation) { runtime.Goexit() }
+	bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		settled := make(chan engine.Report, 1)
+		op := claim(t, l, bodyA).Operation
+		go func() { settled <- ledgertest.Run(t.Context(), op, lasting(5*time.Minute)) }()
+		for range 4 {
+			time.Sleep(time.Minute)
+			if rec := ln.Get(key); !rec.LockedUntil.After(time.Now()) {
+				t.Fatalf("the lease lapsed at %v", rec.LockedUntil)
+			}
+		}
+		if s := <-settled; s.State != store.StateCompleted {
+			t.Errorf("got %v, %v, want completed", s.State, s.Err)
+		}
+	})
+	if text := said.String(); !strings.Contains(text, "it ended its goroutine") {
+		t.Errorf("logged %q, want what happened", text)
+	}
+}
+
+// Observations come before the call returns, with the caller's context.
+func TestObserveIsWaitedFor(t *testing.T) {
+	t.Parallel()
+	type name struct{}
+	var seen atomic.Int32
+	cfg := byMode["rerun"]
+	cfg.Observe = func(ctx context.Context, _ dedupe.Observation) {
+		time.Sleep(time.Second)
+		if ctx.Value(name{}) == "caller" {
+			seen.Add(1)
+		}
+	}
+	bubble(t, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+		_, err := ledgertest.Engine(l).Claim(context.WithValue(t.Context(), name{}, "caller"),
+			request(t, l, key, bodyA))
+		if err != nil || seen.Load() != 1 {
+			t.Errorf("got %v and %d observations by the time the claim returned, want 1", err, seen.Load())
+		}
+	})
+}
+
+// The ledger cancels a renewal that is under way when the handler returns. A renewal that times out is a real error.
+func TestRenewalThatTheLedgerCancelsIsNoStoreError(t *testing.T) {
+	t.Parallel()
+	const renewEvery = 20 * time.Second
+	for runs, want := range map[time.Duration]int32{renewEvery + time.Second: 0, 2*renewEvery + time.Second: 1} {
+		var failures atomic.Int32
+		cfg := byMode["rerun"]
+		cfg.Observe = func(_ context.Context, o dedupe.Observation) {
+			if o.Err != nil {
+				failures.Add(1)
+			}
+		}
+		bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+			op := claim(t, l, bodyA).Operation
+			ln.Fail(ledgertest.Hangs)
+			if s := ledgertest.Run(t.Context(), op, lasting(runs)); s.State != store.StateCompleted {
+				t.Errorf("got %v, %v, want completed", s.State, s.Err)
+			}
+		})
+		if got := failures.Load(); got != want {
+			t.Errorf("a handler of %v: got %d store errors, want %d", runs, got, want)
+		}
+	}
+}
+
+// failing store: what only a person can mend.
+type misconfigured struct {
+	*line
+
+	broken atomic.Bool
+	calls  atomic.Int32
+}
+
+func (m *misconfigured) Swap(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	if m.broken.Load() {
+		m.calls.Add(1)
+		return store.Record{}, fmt.Errorf("no table: %w", dedupe.ErrSetup)
+	}
+	return m.line.Swap(ctx, key, expect, next)
+}
+
+// A setup error needs a person, so a claim is not retried. An outcome is retried slowly until the setup is fixed.
+func TestDDB13_ErrorOfTheSetUpIsNotRepeatedAtOnce(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, _ *dedupe.Ledger) {
+		m := &misconfigured{line: ln}
+		l := newLedger(t, m, byMode["rerun"])
+		m.broken.Store(true)
+		_, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, bodyA))
+		if !errors.Is(err, dedupe.ErrSetup) || m.calls.Load() != 2 {
+			t.Errorf("got %v after %d calls, want one, and one that gives the claim up", err, m.calls.Load())
+		}
+		m.broken.Store(false)
+		op := claim(t, l, bodyA).Operation
+		m.broken.Store(true)
+		m.calls.Store(0)
+		settled := make(chan engine.Report, 1)
+		go func() { settled <- ledgertest.Run(t.Context(), op, returning(nil)) }()
+		time.Sleep(time.Minute)
+		if n := m.calls.Load(); n < 10 || n > 60 {
+			t.Errorf("%d calls in a minute, want it tried again, with pauses", n)
+		}
+		m.broken.Store(false)
+		if s := <-settled; s.State != store.StateCompleted {
+			t.Errorf("got %v, %v, want completed once it is mended", s.State, s.Err)
+		}
+	})
+}

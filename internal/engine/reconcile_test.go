@@ -1,0 +1,89 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// The answer is bound to the write that took the record: any change in between makes it void.
+func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
+		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+		if err != nil || c.Record.TakenUntil.Sub(c.Record.OwnerWroteAt) != time.Minute {
+			t.Fatalf("got %+v, %v; want it taken for the lease", c, err)
+		}
+		changed := ln.Get(key)
+		changed.Revision = "another"
+		ln.Put(changed)
+		if _, err := c.Resolve(t.Context(), store.StateReleased, nil, "asked"); !errors.Is(err, store.ErrConflict) {
+			t.Errorf("got %v, want %v", err, store.ErrConflict)
+		}
+		if rec := ln.Get(key); rec.State != store.StateUnknown {
+			t.Errorf("the record is %v, want unknown", rec.State)
+		}
+	})
+}
+
+// Answers lost on their way are recognised.
+func TestReconcileWithLostAnswers(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
+		ln.Fail(loseAnswer)
+		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{Voids: true})
+		if err != nil || c.Record.Generation != 1 {
+			t.Fatalf("take: got %+v, %v; want generation 1", c, err)
+		}
+		ln.Fail(loseAnswer)
+		rec, err := c.Resolve(t.Context(), store.StateFailed, nil, "voided")
+		if err != nil || rec.State != store.StateFailed {
+			t.Fatalf("resolve: got %v, %v; want failed", rec.State, err)
+		}
+	})
+}
+
+// A failed write is not observed as a decision. Otherwise it could be counted twice, or without having happened.
+func TestObservationOfAFailedWrite(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, _ *dedupe.Ledger) {
+		var seen []dedupe.Observation
+		cfg := byMode["rerun"]
+		cfg.Observe = func(_ context.Context, o dedupe.Observation) { seen = append(seen, o) }
+		l := newLedger(t, ln, cfg)
+		ln.Set(neverArrives)
+		_, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, bodyA))
+		if !errors.Is(err, errStore) {
+			t.Fatalf("got %v, want the store's error", err)
+		}
+		if len(seen) != 2 { // the claim, and its release
+			t.Fatalf("%d observations, want 2", len(seen))
+		}
+		for _, o := range seen {
+			if o.Outcome != 0 || o.From != o.To || o.Err == nil || o.Note != 0 || o.Key != key {
+				t.Errorf("got %+v; want the error alone", o)
+			}
+		}
+	})
+}
+
+// A callback that panics must not end a worker.
+func TestObserveThatPanics(t *testing.T) {
+	t.Parallel()
+	cfg := byMode["rerun"]
+	cfg.Observe = func(context.Context, dedupe.Observation) { panic("no") }
+	bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, lasting(time.Minute))
+		if s.State != store.StateCompleted || ln.Get(key).State != store.StateCompleted {
+			t.Errorf("got %v, want completed", s.State)
+		}
+	})
+}

@@ -1,0 +1,343 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// lasting is a handler that takes a while, unless it is told to stop.
+func lasting(d time.Duration) ledgertest.Handler {
+	return func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
+		select {
+		case <-time.After(d):
+			return dedupe.Result{}, nil
+		case <-ctx.Done():
+			return dedupe.Result{}, context.Cause(ctx)
+		}
+	}
+}
+
+func TestLeaseIsRenewedForTenMinutes(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		other := newLedger(t, ln.Register, byMode["reconcile"])
+		a := claim(t, l, bodyA)
+		done := make(chan engine.Report, 1)
+		go func() { done <- ledgertest.Run(t.Context(), a.Operation, lasting(10*time.Minute)) }()
+		for range 10*60 - 1 {
+			time.Sleep(time.Second)
+			wantOutcome(t, claim(t, other, bodyA), dedupe.OutcomeBusy)
+		}
+		if s := <-done; s.State != store.StateCompleted || s.Err != nil {
+			t.Errorf("got %v, %v; want completed", s.State, s.Err)
+		}
+		before := ln.Get(key)
+		time.Sleep(time.Hour)
+		if after := ln.Get(key); after.Revision != before.Revision {
+			t.Error("the lease was renewed after the run")
+		}
+	})
+}
+
+// If renewals fail for any reason, the handler is cancelled before another worker can take over.
+func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
+	t.Parallel()
+	for name, cfg := range map[string]dedupe.Config{
+		"defaults": {OnAbandoned: dedupe.Rerun},
+		"long lease": {
+			OnAbandoned: dedupe.Rerun, Lease: 20 * time.Minute, OwnerMargin: time.Second, SkewMargin: 2 * time.Second,
+		},
+		"long and few": {
+			OnAbandoned: dedupe.Rerun, Lease: time.Hour, RenewEvery: 19 * time.Minute,
+			OwnerMargin: time.Millisecond, SkewMargin: 2 * time.Second,
+		},
+	} {
+		for kind, f := range map[string]fault{"refused": neverArrives, "hangs": ledgertest.Hangs} {
+			t.Run(name+", "+kind, func(t *testing.T) {
+				bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+					a := claim(t, l, bodyA)
+					lease := ledgertest.Engine(l).Rules().Lease
+					ln.Set(f)
+					var stopped time.Time
+					var cause error
+					s := make(chan engine.Report, 1)
+					go func() {
+						s <- ledgertest.Run(t.Context(), a.Operation,
+							func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+								<-ctx.Done()
+								stopped, cause = time.Now(), context.Cause(ctx)
+								ln.Set(noFault)
+								return dedupe.Result{}, cause
+							})
+					}()
+					set := <-s
+					if !errors.Is(cause, dedupe.ErrLeaseExpired) || !errors.Is(set.HandlerErr, dedupe.ErrLeaseExpired) {
+						t.Errorf("cause %v, want %v", cause, dedupe.ErrLeaseExpired)
+					}
+					end := ln.Get(key).ClaimedAt.Add(lease)
+					if late := stopped.Sub(end); late >= 0 {
+						t.Errorf("the handler was told to stop %v after its lease", late)
+					}
+				})
+			})
+		}
+	}
+}
+
+// A runtime may interrupt the handler, with a reason of its own. The outcome is written all the same.
+func TestTiedHandlerIsInterrupted(t *testing.T) {
+	t.Parallel()
+	reason := errors.New("the message is gone")
+	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		a := claim(t, l, bodyA)
+		ctx, end := a.Operation.Start(t.Context(), nil)
+		time.AfterFunc(time.Second, func() { end(reason) })
+		a.Operation.Call(ctx, lasting(time.Minute).Call)
+		var s engine.Report
+		a.Operation.Finish(t.Context(), engine.Conditions{}, &s)
+		if !errors.Is(s.HandlerErr, reason) || s.Err != nil || ln.Get(key).State != store.StateReleased {
+			t.Errorf("got %v, %v and %v, want it interrupted and released",
+				s.HandlerErr, s.Err, ln.Get(key).State)
+		}
+	})
+}
+
+// A renewal that failed once must not be the last one.
+func TestRenewalGoesOnAfterErrors(t *testing.T) {
+	t.Parallel()
+	for name, faults := range map[string][]fault{
+		"lost": {neverArrives, neverArrives}, "answers lost": {loseAnswer, loseAnswer},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+				a := claim(t, l, bodyA)
+				ln.Fail(faults...)
+				s := ledgertest.Run(t.Context(), a.Operation, lasting(5*time.Minute))
+				if s.State != store.StateCompleted || s.HandlerErr != nil {
+					t.Errorf("got %v, %v; want completed", s.State, s.HandlerErr)
+				}
+			})
+		})
+	}
+}
+
+// Renewals go on while a handler that was told to stop winds down, so that nobody starts beside it.
+func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		a := claim(t, l, bodyA)
+		ctx, cancel := context.WithCancelCause(t.Context())
+		time.AfterFunc(time.Second, func() { cancel(dedupe.ErrDraining) })
+		done := make(chan engine.Report, 1)
+		go func() {
+			done <- ledgertest.Run(ctx, a.Operation, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+				time.Sleep(3 * time.Minute)
+				return dedupe.Result{}, errors.New("stopped")
+			})
+		}()
+		time.Sleep(2 * time.Minute)
+		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeBusy)
+		if s := <-done; s.State != store.StateReleased || s.Record.Attempt != 0 {
+			t.Errorf("got %v with attempt %d; want released, uncounted", s.State, s.Record.Attempt)
+		}
+	})
+}
+
+func TestLIF18_LateWorkerCannotOverwrite(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		var lost atomic.Int32
+		cfg := byMode["rerun"]
+		cfg.Observe = func(_ context.Context, o dedupe.Observation) {
+			if o.Note&dedupe.NoteEffectByLostOwner != 0 {
+				lost.Add(1)
+			}
+		}
+		slow := &line{Register: ln.Register}
+		first := claim(t, newLedger(t, slow, cfg), bodyA).Operation
+		release, done := make(chan struct{}), make(chan engine.Report, 1)
+		go func() {
+			done <- ledgertest.Run(t.Context(), first, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+				<-release // ignores its context
+				return dedupe.Result{Body: []byte("RA")}, nil
+			})
+		}()
+		slow.Set(neverArrives)
+		time.Sleep(66 * time.Second)
+		second := claim(t, l, bodyA).Operation
+		if second.Fence() <= first.Fence() {
+			t.Errorf("fence %d after %d; want it to rise", second.Fence(), first.Fence())
+		}
+		ledgertest.Run(t.Context(), second, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return dedupe.Result{Body: []byte("RB")}, nil
+		})
+		slow.Set(noFault)
+		close(release)
+		s := <-done
+		if s.Outcome != dedupe.OutcomeLost || !errors.Is(s.Err, dedupe.ErrLeaseLost) || s.HandlerErr != nil {
+			t.Errorf("the late completion: got %v, %v; want lost", s.Outcome, s.Err)
+		}
+		if lost.Load() != 1 {
+			t.Errorf("%d effects by lost owners were observed, want 1", lost.Load())
+		}
+		if got := string(ln.Get(key).Result.Body); got != "RB" {
+			t.Errorf("the stored result is %q, want RB", got)
+		}
+	})
+}
+
+// The token is made for each claim, so that a stalled attempt does not pass for its own successor on the same worker.
+func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		first := claim(t, l, bodyA).Operation
+		release := make(chan struct{})
+		done := make(chan engine.Report, 1)
+		go func() {
+			ln.Set(neverArrives)
+			done <- ledgertest.Run(t.Context(), first,
+				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+					<-release
+					_, err := op.Begin(ctx, "charge")
+					if !errors.Is(err, dedupe.ErrLeaseExpired) && !errors.Is(err, context.Canceled) {
+						t.Errorf("begin of the stalled attempt: got %v, want it refused", err)
+					}
+					return dedupe.Result{Body: []byte("first")}, nil
+				})
+		}()
+		time.Sleep(66 * time.Second)
+		same := newLedger(t, ln.Register, byMode["rerun"]) // another line, so that the stalled one stays cut
+		second := claim(t, same, bodyA).Operation
+		ln.Set(noFault)
+		close(release)
+		if s := <-done; !errors.Is(s.Err, dedupe.ErrLeaseLost) {
+			t.Errorf("the stalled attempt: got %v, want it refused", s.Err)
+		}
+		rec := ln.Get(key)
+		if rec.State != store.StateInProgress || rec.Attempt != 2 {
+			t.Errorf("attempt 2 was disturbed: %v, attempt %d", rec.State, rec.Attempt)
+		}
+		if s := ledgertest.Run(t.Context(), second, returning(nil)); s.State != store.StateCompleted {
+			t.Errorf("attempt 2: got %v, want completed", s.State)
+		}
+	})
+}
+
+// A killed worker blocks its key for a lease, not for the window.
+func TestLIF01_KilledWorkerBlocksForALeaseOnly(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		cfg  dedupe.Config
+		want dedupe.Outcome
+	}{
+		"rerun": {byMode["rerun"], dedupe.OutcomeClaimed}, "nothing begun": {byMode["marked"], dedupe.OutcomeClaimed},
+		"reconcile": {byMode["reconcile"], dedupe.OutcomePending},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.cfg.Lease, c.cfg.Window = 30*time.Second, 72*time.Hour
+			bubble(t, c.cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+				claim(t, l, bodyA)
+				time.Sleep(10 * time.Second)
+				a := claim(t, l, bodyA)
+				wantOutcome(t, a, dedupe.OutcomeBusy)
+				time.Sleep(a.RetryAfter + time.Millisecond)
+				wantOutcome(t, claim(t, l, bodyA), c.want)
+			})
+		})
+	}
+}
+
+// A panic and runtime.Goexit are plain errors, and end nothing but the handler.
+func TestHandlerThatDoesNotReturn(t *testing.T) {
+	t.Parallel()
+	for name, handler := range map[string]ledgertest.Handler{
+		"panic": func(context.Context, *dedupe.Operation) (dedupe.Result, error) { panic("card 4111") },
+		"nil reference": func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			var p *int
+			return dedupe.Result{Status: *p}, nil
+		},
+		"goexit": func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			runtime.Goexit()
+			return dedupe.Result{}, nil
+		},
+	} {
+		for mode, want := range map[string]store.State{
+			"rerun": store.StateReleased, "marked": store.StateReleased, "reconcile": store.StateUnknown,
+		} {
+			t.Run(name+", "+mode, func(t *testing.T) {
+				bubble(t, byMode[mode], func(t *testing.T, _ *line, l *dedupe.Ledger) {
+					s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, handler)
+					if _, ok := errors.AsType[*dedupe.PanicError](s.HandlerErr); !ok {
+						t.Errorf("got %v, want a *PanicError", s.HandlerErr)
+					}
+					if s.State != want || s.Err != nil {
+						t.Errorf("got %v, %v; want %v", s.State, s.Err, want)
+					}
+				})
+			})
+		}
+	}
+}
+
+// If a claim is answered too late to trust its lease, the handler does not start and the attempt does not count.
+func TestNeverStarted(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		a := claim(t, l, bodyA)
+		time.Sleep(55 * time.Second)
+		s := ledgertest.Run(t.Context(), a.Operation, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			t.Error("the handler was started")
+			return dedupe.Result{}, nil
+		})
+		if s.State != store.StateReleased || ln.Get(key).Attempt != 0 ||
+			!errors.Is(s.HandlerErr, dedupe.ErrLeaseExpired) {
+			t.Errorf("got %v, attempt %d, %v; want released, uncounted", s.State, ln.Get(key).Attempt, s.HandlerErr)
+		}
+	})
+}
+
+// A run whose context is over before it starts is given back too: a worker that stops must not use up attempts.
+func TestNotStartedSinceTheContextIsOver(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		a := claim(t, l, bodyA)
+		ctx, cancel := context.WithCancelCause(t.Context())
+		cancel(dedupe.ErrDraining)
+		s := ledgertest.Run(ctx, a.Operation, returning(nil))
+		if s.State != store.StateReleased || ln.Get(key).Attempt != 0 || !errors.Is(s.HandlerErr, dedupe.ErrDraining) {
+			t.Errorf("got %v, attempt %d, %v; want released, uncounted", s.State, ln.Get(key).Attempt, s.HandlerErr)
+		}
+	})
+}
+
+// A handler may run another operation inside. That the inner one was never started says nothing of the outer one.
+func TestInnerOperationNeverStarted(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		inner := key
+		inner.ID = "inner"
+		slow := &line{Register: ln.Register, Slow: 56 * time.Second}
+		innerLedger := newLedger(t, slow, byMode["marked"])
+		s := inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+			begin(ctx, t, op, "charge")
+			_, err := dedupe.Do(ctx, innerLedger, inner, []byte("1"),
+				func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
+			if !errors.Is(err, dedupe.ErrLeaseExpired) {
+				t.Errorf("the inner operation: got %v, want %v", err, dedupe.ErrLeaseExpired)
+			}
+			return err
+		})
+		if s.State != store.StateUnknown {
+			t.Errorf("got %v, want unknown: the outer one had begun", s.State)
+		}
+	})
+}

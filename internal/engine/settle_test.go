@@ -1,0 +1,424 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// finishing runs a handler that returns a result, beside what happens to the store meanwhile.
+func finishing(ctx context.Context, op *dedupe.Operation, res dedupe.Result, err error) <-chan engine.Report {
+	done := make(chan engine.Report, 1)
+	go func() {
+		done <- ledgertest.Run(ctx, (*engine.Operation)(op),
+			func(context.Context, *dedupe.Operation) (dedupe.Result, error) { return res, err })
+	}()
+	return done
+}
+
+// The effect happened; an outage far longer than the lease must not lose its completion.
+func TestCompletionOutlivesALongOutage(t *testing.T) {
+	t.Parallel()
+	for name, f := range map[string]fault{"refused": neverArrives, "answers lost": loseAnswer} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+				op := claim(t, l, bodyA).Operation
+				ln.Set(f)
+				done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{Status: 201}, nil)
+				time.Sleep(10 * time.Minute)
+				ln.Set(noFault)
+				s := <-done
+				if s.Err != nil || s.State != store.StateCompleted {
+					t.Fatalf("got %v, %v; want completed", s.State, s.Err)
+				}
+				if rec := ln.Get(key); rec.State != store.StateCompleted || rec.Result.Status != 201 {
+					t.Errorf("the record is %v, %v", rec.State, rec.Result)
+				}
+			})
+		})
+	}
+}
+
+// The write of an outcome is retried until the runtime's own context ends.
+func TestCompletionIsWrittenOnTheRuntimesContext(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		work, stop := context.WithCancel(t.Context())
+		settle, over := context.WithCancel(t.Context())
+		op := claim(t, l, bodyA).Operation
+		ln.Set(neverArrives)
+		done := make(chan engine.Report, 1)
+		go func() {
+			done <- ledgertest.RunWith(work, op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+				return dedupe.Result{}, nil
+			}, engine.Conditions{Grace: settle})
+		}()
+		time.Sleep(time.Minute)
+		stop()
+		time.Sleep(10 * time.Minute)
+		select {
+		case s := <-done:
+			t.Fatalf("given up while it could be written: %v", s.Err)
+		default:
+		}
+		over()
+		if s := <-done; s.Err == nil {
+			t.Errorf("got %v; want an error, since nothing was written", s.State)
+		}
+	})
+}
+
+// The lease is still renewed while the completion is retried, so other workers cannot take the operation over.
+func TestLeaseIsRenewedWhileTheCompletionCannotLand(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, others *dedupe.Ledger) {
+		var mended atomic.Bool
+		l := newLedger(t, refusing{ln.Register, store.StateCompleted, &mended}, byMode["rerun"])
+		done := finishing(t.Context(), (*dedupe.Operation)(claim(t, l, bodyA).Operation), dedupe.Result{}, nil)
+		for range 10 {
+			time.Sleep(30 * time.Second)
+			wantOutcome(t, claim(t, others, bodyA), dedupe.OutcomeBusy)
+		}
+		mended.Store(true)
+		if s := <-done; s.State != store.StateCompleted {
+			t.Errorf("got %v, %v; want completed", s.State, s.Err)
+		}
+	})
+}
+
+// refusing fails every write to one state until it is mended.
+type refusing struct {
+	*ledgertest.Register
+
+	state  store.State
+	mended *atomic.Bool
+}
+
+func (r refusing) Swap(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	if next.State == r.state && !r.mended.Load() {
+		return store.Record{}, errStore
+	}
+	return r.Register.Swap(ctx, key, expect, next)
+}
+
+// At shutdown the outcome is retried for a while. Then the run returns without releasing the key.
+func TestSettlingEndsAWhileAfterTheContext(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		op := claim(t, l, bodyA).Operation
+		ctx, cancel := context.WithCancel(t.Context())
+		ln.Set(neverArrives)
+		done := finishing(ctx, (*dedupe.Operation)(op), dedupe.Result{}, nil)
+		time.Sleep(time.Minute)
+		started := time.Now()
+		cancel()
+		s := <-done
+		if took := time.Since(started); took < 25*time.Second || took > 31*time.Second {
+			t.Errorf("gave up after %v, want 25 s", took)
+		}
+		if s.Err == nil || s.State != store.StateInProgress || s.Outcome != dedupe.OutcomeLost || s.HandlerErr != nil {
+			t.Errorf("got %+v, want no outcome", s)
+		}
+		if rec := ln.Get(key); rec.State != store.StateInProgress {
+			t.Errorf("a completion that could not be written was followed by %v", rec.State)
+		}
+	})
+}
+
+func TestCompletionIsRefusedAfterATakeover(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		op := claim(t, l, bodyA).Operation
+		ln.Set(neverArrives)
+		done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{Status: 1}, nil)
+		time.Sleep(66 * time.Second)
+		second := claim(t, newLedger(t, ln.Register, byMode["rerun"]), bodyA)
+		wantOutcome(t, second, dedupe.OutcomeClaimed)
+		ln.Set(noFault)
+		s := <-done
+		if s.Outcome != dedupe.OutcomeLost || !errors.Is(s.Err, dedupe.ErrLeaseLost) {
+			t.Errorf("got %v, %v; want lost", s.Outcome, s.Err)
+		}
+		if rec := ln.Get(key); rec.State != store.StateInProgress || rec.Attempt != 2 {
+			t.Errorf("the successor was disturbed: %v, attempt %d", rec.State, rec.Attempt)
+		}
+	})
+}
+
+// Every outcome whose answers are lost is recognised when it is tried again, however many rounds that takes.
+func TestOutcomeWhoseAnswersAreLostIsRecognised(t *testing.T) {
+	t.Parallel()
+	boom := errors.New("boom")
+	for name, c := range map[string]struct {
+		mode string
+		err  error
+		want store.State
+		out  dedupe.Outcome
+	}{
+		"completion":          {"rerun", nil, store.StateCompleted, dedupe.OutcomeApplied},
+		"failure":             {"rerun", dedupe.Permanent(boom), store.StateFailed, dedupe.OutcomeApplied},
+		"release":             {"marked", boom, store.StateReleased, dedupe.OutcomeApplied},
+		"doubt":               {"reconcile", boom, store.StateUnknown, dedupe.OutcomeApplied},
+		"release, bound of 1": {"bound", boom, store.StateReleased, dedupe.OutcomeExhausted},
+	} {
+		for _, outage := range []time.Duration{time.Second, 10 * time.Minute} {
+			t.Run(fmt.Sprintf("%s, %v", name, outage), func(t *testing.T) {
+				cfg := byMode[c.mode]
+				if c.mode == "bound" {
+					cfg = dedupe.Config{OnAbandoned: dedupe.Rerun, AttemptBound: 1}
+				}
+				bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+					op := claim(t, l, bodyA).Operation
+					ln.Set(loseAnswer)
+					done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{}, c.err)
+					time.Sleep(outage)
+					ln.Set(noFault)
+					s := <-done
+					if s.Err != nil || s.State != c.want || s.Outcome != c.out {
+						t.Errorf("got %v, %v, %v; want %v, %v", s.State, s.Outcome, s.Err, c.want, c.out)
+					}
+				})
+			})
+		}
+	}
+}
+
+// A store that can never hold the result gets a small one, whatever made it large.
+func TestResultTooLargeForTheStore(t *testing.T) {
+	t.Parallel()
+	big := incompressible(1000)
+	for name, res := range map[string]dedupe.Result{
+		"body":                    {Status: 200, Body: []byte(big)},
+		"headers":                 {Status: 200, Headers: map[string]string{"Location": big}},
+		"headers, body left out":  {Status: 200, Headers: map[string]string{"Location": big}, Omitted: "secret"},
+		"content type":            {Status: 200, ContentType: big},
+		"body above the config's": {Status: 200, Body: []byte(incompressible(4000))},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 2000}
+			ln := &line{Register: newRegister()}
+			l := newLedger(t, bounded{ln}, cfg)
+			s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
+				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+					return res, nil
+				})
+			rec := ln.Get(key)
+			if s.State != store.StateCompleted || rec.Result == nil ||
+				rec.Result.Omitted != store.OmittedTooLarge || rec.Result.Status != 200 {
+				t.Errorf("got %v, %v, stored %+v; want completed without what was too large",
+					s.State, s.Err, rec.Result)
+			}
+		})
+	}
+}
+
+// bounded holds no more than 500 bytes of a result.
+type bounded struct{ *line }
+
+func (b bounded) Swap(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	if r := next.Result; r != nil && len(r.Body)+len(r.ContentType)+len(fmt.Sprint(r.Headers)) > 500 {
+		return store.Record{}, fmt.Errorf("item of 600 bytes: %w", store.ErrTooLarge)
+	}
+	return b.Register.Swap(ctx, key, expect, next)
+}
+
+// Only headers that may be replayed are stored, and the application's own map is left as it is.
+func TestStoredHeaders(t *testing.T) {
+	t.Parallel()
+	reg := newRegister()
+	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, ReplayHeaders: []string{"x-receipt"}})
+	headers := map[string]string{
+		"location": "/1", "X-Receipt": "7", "Set-Cookie": "sid=1", "Date": "now", "X-Other": "1",
+	}
+	ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
+		func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return dedupe.Result{Headers: headers}, nil
+		})
+	got := reg.Get(key).Result.Headers
+	if len(got) != 2 || got["location"] != "/1" || got["X-Receipt"] != "7" || len(headers) != 5 {
+		t.Errorf("stored %v; want location and X-Receipt", got)
+	}
+}
+
+// The stored reason stays small and valid, however long and wild the error is.
+func TestReasonIsCut(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{
+		"a" + strings.Repeat("ä", 500), "a" + strings.Repeat("\xffb", 500), strings.Repeat("x", 201),
+	} {
+		reg := newRegister()
+		l := newLedger(t, reg, byMode["rerun"])
+		ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, returning(errors.New(text)))
+		if got := reg.Get(key).Reason; len(got) > 200 || len(got) < 199 || !utf8.ValidString(got) {
+			t.Errorf("stored a reason of %d bytes, valid %v", len(got), utf8.ValidString(got))
+		}
+	}
+}
+
+// An error's verdict survives wrapping and joining, and the most cautious verdict wins.
+func TestVerdicts(t *testing.T) {
+	t.Parallel()
+	boom := errors.New("boom")
+	wrap := func(err error) error { return fmt.Errorf("a: %w", fmt.Errorf("b: %w", err)) }
+	for name, c := range map[string]struct {
+		err                         error
+		rerun, marked, begun, recon store.State
+	}{
+		"plain": {
+			boom, store.StateReleased, store.StateReleased, store.StateUnknown, store.StateUnknown,
+		},
+		"deadline": {
+			context.DeadlineExceeded, store.StateReleased,
+			store.StateReleased, store.StateUnknown, store.StateUnknown,
+		},
+		"cancelled": {
+			wrap(context.Canceled), store.StateReleased,
+			store.StateReleased, store.StateUnknown, store.StateUnknown,
+		},
+		"not committed": {
+			dedupe.NotCommitted(boom), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
+		},
+		"not committed, wrapped": {
+			wrap(dedupe.NotCommitted(boom)), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
+		},
+		"not committed, joined": {
+			errors.Join(boom, dedupe.NotCommitted(boom)), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
+		},
+		"permanent": {
+			dedupe.Permanent(boom), store.StateFailed, store.StateFailed, store.StateFailed, store.StateFailed,
+		},
+		"permanent, wrapped": {
+			wrap(dedupe.Permanent(wrap(boom))), store.StateFailed,
+			store.StateFailed, store.StateFailed, store.StateFailed,
+		},
+		"permanent and not committed": {
+			errors.Join(dedupe.NotCommitted(boom), dedupe.Permanent(boom)),
+			store.StateFailed, store.StateFailed, store.StateFailed, store.StateFailed,
+		},
+		"unknown": {
+			dedupe.Unknown(boom), store.StateUnknown, store.StateUnknown, store.StateUnknown, store.StateUnknown,
+		},
+		"unknown, in a not committed": {
+			dedupe.NotCommitted(wrap(dedupe.Unknown(boom))), store.StateUnknown,
+			store.StateUnknown, store.StateUnknown, store.StateUnknown,
+		},
+		"unknown, joined to a permanent": {
+			errors.Join(dedupe.Permanent(boom), wrap(dedupe.Unknown(boom))), store.StateUnknown,
+			store.StateUnknown, store.StateUnknown, store.StateUnknown,
+		},
+		// Of two tries the first timed out, and only the second is known to have had no effect.
+		"a time-out joined to a not committed": {
+			errors.Join(wrap(context.DeadlineExceeded), dedupe.NotCommitted(boom)),
+			store.StateReleased, store.StateReleased, store.StateUnknown, store.StateUnknown,
+		},
+		"a reset joined to a permanent": {
+			fmt.Errorf("%w, then %w", &net.OpError{Op: "read", Err: errors.New("reset")}, dedupe.Permanent(boom)),
+			store.StateReleased, store.StateReleased, store.StateUnknown, store.StateUnknown,
+		},
+		"no connection joined to a permanent": {
+			errors.Join(&net.OpError{Op: "dial", Err: errors.New("refused")}, dedupe.Permanent(boom)),
+			store.StateFailed, store.StateFailed, store.StateFailed, store.StateFailed,
+		},
+		"a time-out in a not committed": {
+			dedupe.NotCommitted(errors.Join(boom, context.DeadlineExceeded)), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
+		},
+		"retry after, plain": {
+			dedupe.RetryAfter(boom, time.Hour), store.StateReleased,
+			store.StateReleased, store.StateUnknown, store.StateUnknown,
+		},
+		"retry after, not committed": {
+			dedupe.RetryAfter(dedupe.NotCommitted(boom), time.Hour), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for mode, want := range map[string]store.State{
+				"rerun": c.rerun, "marked": c.marked, "begun": c.begun, "reconcile": c.recon,
+			} {
+				cfg := byMode[strings.Replace(mode, "begun", "marked", 1)]
+				s := inHandler(t, newLedger(t, newRegister(), cfg),
+					func(ctx context.Context, op *dedupe.Operation) error {
+						if mode == "begun" {
+							begin(ctx, t, op, "charge")
+						}
+						return c.err
+					})
+				if s.State != want || s.Err != nil || !errors.Is(s.HandlerErr, c.err) {
+					t.Errorf("%s: got %v, %v; want %v", mode, s.State, s.Err, want)
+				}
+			}
+		})
+	}
+}
+
+func TestRetryAfterIsADelay(t *testing.T) {
+	t.Parallel()
+	boom := errors.New("boom")
+	for _, c := range []struct {
+		err  error
+		want time.Duration
+	}{
+		{dedupe.RetryAfter(boom, time.Hour), time.Hour},
+		{
+			fmt.Errorf("x: %w", errors.Join(dedupe.RetryAfter(boom, time.Minute), dedupe.RetryAfter(boom, time.Hour))),
+			time.Hour,
+		},
+		{dedupe.NotCommitted(dedupe.RetryAfter(boom, time.Hour)), time.Hour},
+		{dedupe.RetryAfter(boom, -time.Hour), 0},
+		{boom, 0},
+	} {
+		reg := newRegister()
+		s := ledgertest.Run(t.Context(), claim(t, newLedger(t, reg, byMode["rerun"]), bodyA).Operation,
+			returning(c.err))
+		rec := reg.Get(key)
+		if listed := rec.AttentionAt.Sub(rec.OwnerWroteAt); s.Delay != c.want || listed != 24*time.Hour+c.want {
+			t.Errorf("%v: got a delay of %v, listed after %v; want %v", c.err, s.Delay, listed, c.want)
+		}
+	}
+	for name, err := range map[string]error{
+		"NotCommitted": dedupe.NotCommitted(nil), "Permanent": dedupe.Permanent(nil),
+		"Unknown": dedupe.Unknown(nil), "RetryAfter": dedupe.RetryAfter(nil, 1),
+	} {
+		if err != nil {
+			t.Errorf("%s of nil is %v, want nil", name, err)
+		}
+	}
+}
+
+// The lease and the window are two settings, and an error after a possible effect never frees the key by itself.
+func TestLIF02_ErrorAfterAnEffectKeepsTheRecord(t *testing.T) {
+	t.Parallel()
+	l := newLedger(t, newRegister(), byMode["marked"])
+	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+		begin(ctx, t, op, "charge")
+		return errors.New("lost the connection")
+	})
+	wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomePending)
+
+	l = newLedger(t, newRegister(), byMode["marked"])
+	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+		begin(ctx, t, op, "charge")
+		return dedupe.NotCommitted(errors.New("connection refused"))
+	})
+	wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeClaimed)
+}

@@ -1,0 +1,131 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
+	t.Parallel()
+	type options = engine.Conditions
+	plain, timeout := errors.New("503"), context.DeadlineExceeded
+	out := dedupe.Unavailable(plain)
+	for name, c := range map[string]struct {
+		mode  string
+		steps int
+		err   error
+		opts  options
+		want  string
+	}{
+		"one step":          {"marked", 1, out, options{}, "released 0 unavailable"},
+		"wrapped":           {"reconcile", 0, fmt.Errorf("pay: %w", out), options{}, "released 0 unavailable"},
+		"two steps":         {"marked", 2, out, options{}, "unknown 1 unavailable"},
+		"two steps, rerun":  {"rerun", 2, out, options{}, "released 0 unavailable effect"},
+		"timeout":           {"marked", 1, dedupe.Unavailable(timeout), options{}, "unknown 1 unavailable"},
+		"cut answer":        {"marked", 1, dedupe.Unavailable(io.EOF), options{}, "unknown 1 unavailable"},
+		"timeout, rerun":    {"rerun", 1, dedupe.Unavailable(timeout), options{}, "released 0 unavailable effect"},
+		"joined, rerun":     {"rerun", 1, errors.Join(timeout, out), options{}, "released 0 unavailable effect"},
+		"permanent":         {"marked", 1, dedupe.Permanent(out), options{}, "failed 1"},
+		"another operation": {"marked", 0, &engine.Error{Err: out}, options{}, "released 1"},
+		"provider up":       {"marked", 1, out, options{ProviderUp: true}, "released 1 unavailable"},
+		"probe":             {"marked", 0, plain, options{Probe: true}, "released 0"},
+		"probe, unknown":    {"marked", 1, plain, options{Probe: true}, "unknown 1"},
+		"revoked":           {"marked", 0, plain, options{Revoked: true}, "released 0"},
+		"not revoked":       {"marked", 0, plain, options{Revoked: false}, "released 1"},
+	} {
+		cfg := byMode[c.mode]
+		cfg.DownstreamMemory = dedupe.Forever
+		bubble(t, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+			r := ledgertest.RunWith(t.Context(), claim(t, l, bodyA).Operation,
+				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+					for _, step := range []string{"a", "b"}[:c.steps] {
+						if _, err := op.Begin(ctx, step); err != nil {
+							t.Error(err)
+						}
+					}
+					return dedupe.Result{}, c.err
+				}, c.opts)
+			got := fmt.Sprint(r.State, r.Record.Attempt)
+			if r.Unavailable {
+				got += " unavailable"
+			}
+			if r.Record.MayHaveEffect {
+				got += " effect"
+			}
+			if got != c.want || engine.AsksForRetry(c.err) != r.Unavailable {
+				t.Errorf("%s: got %q, want %q; asks for a retry: %v", name, got, c.want, engine.AsksForRetry(c.err))
+			}
+		})
+	}
+	if dedupe.Unavailable(nil) != nil {
+		t.Error("nil did not stay nil")
+	}
+}
+
+func TestHandlerOnTheCallersGoroutine(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		do   func()
+		want string
+	}{
+		"return": {func() {}, "returned completed"},
+		"panic":  {func() { panic("no") }, "returned released"},
+		"exit":   {runtime.Goexit, "exited released"},
+		"both":   {func() { defer func() { panic("no") }(); runtime.Goexit() }, "exited released"},
+	} {
+		bubble(t, byMode["rerun"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
+			op, got := claim(t, l, bodyA).Operation, make(chan string)
+			go func() {
+				how, r := "exited ", engine.Report{}
+				defer func() {
+					op.Finish(t.Context(), engine.Conditions{}, &r)
+					got <- how + r.State.String()
+				}()
+				ctx, _ := op.Start(t.Context(), nil)
+				op.Call(ctx, func(context.Context, *engine.Operation) (dedupe.Result, error) {
+					c.do()
+					return dedupe.Result{}, nil
+				})
+				how = "returned "
+			}()
+			if got := <-got; got != c.want {
+				t.Errorf("%s: got %q, want %q", name, got, c.want)
+			}
+		})
+	}
+}
+
+func TestAbandonedHandlerLosesItsLeaseButNotItsOutcome(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		abandon := make(chan struct{})
+		op := claim(t, l, bodyA).Operation
+		ctx, _ := op.Start(t.Context(), abandon)
+		op.Call(ctx, func(ctx context.Context, _ *engine.Operation) (dedupe.Result, error) {
+			time.Sleep(time.Minute + time.Millisecond)
+			close(abandon)
+			before := ln.Get(key).Revision
+			time.Sleep(10 * time.Minute)
+			renewed := ln.Get(key).Revision != before
+			if renewed || !errors.Is(context.Cause(ctx), dedupe.ErrLeaseExpired) {
+				t.Errorf("renewed: %v; the context ended with %v", renewed, context.Cause(ctx))
+			}
+			return dedupe.Result{}, nil
+		})
+		var r engine.Report
+		op.Finish(t.Context(), engine.Conditions{}, &r)
+		if r.State != store.StateCompleted {
+			t.Errorf("got %v, %v; want completed", r.State, r.Err)
+		}
+	})
+}

@@ -1,0 +1,160 @@
+package rules_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
+	records "github.com/claimonce/claimonce/store/memory"
+)
+
+// An unanswered claim is released. Even if its write lands, nobody waits for a handler that never started.
+func TestClaimGivenUp(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name   string
+		first  store.Record // what is stored before
+		faults []fault
+		state  store.State
+	}{
+		{"landed", store.Record{}, []fault{loseAnswer, loseAnswer, loseAnswer}, store.StateReleased},
+		{"not landed", store.Record{}, []fault{neverArrives, neverArrives, neverArrives}, store.StateReleased},
+		{"delayed", store.Record{}, []fault{delayed, delayed, delayed}, store.StateReleased},
+		{
+			"delayed, of a released record", released(),
+			[]fault{noFault, delayed, delayed, delayed},
+			store.StateReleased,
+		},
+		{
+			"delayed takeover", abandoned(store.Rerun),
+			[]fault{noFault, delayed, delayed, delayed},
+			store.StateInProgress,
+		},
+		{
+			"landed takeover", abandoned(store.Rerun),
+			[]fault{noFault, loseAnswer, loseAnswer, loseAnswer},
+			store.StateReleased,
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ln := &line{Register: newRegister()}
+				l := newLedger(t, ln, dedupe.Config{OnAbandoned: store.Rerun})
+				req := request(t, l, key, bodyA)
+				if c.first.State != store.StateAbsent {
+					c.first.Fingerprint = req.Digest
+					ln.Put(atNow(c.first))
+				}
+				ln.Fail(c.faults...)
+				a, err := ledgertest.Engine(l).Claim(t.Context(), req)
+				if !errors.Is(err, errStore) || a.Operation != nil {
+					t.Fatalf("got %v, %v; want the store's error", a.Outcome, err)
+				}
+				ln.Arrive()
+				rec := ln.Get(key)
+				if rec.State != c.state {
+					t.Errorf("the record is %v, want %v", rec.State, c.state)
+				}
+				if rec.State == store.StateInProgress && rec.Owner != c.first.Owner {
+					t.Error("a claim landed whose handler never started")
+				}
+				if a := claim(t, l, bodyA); a.Outcome != rules.OutcomeClaimed ||
+					a.Operation.Attempt() != c.first.Attempt+1 {
+					t.Errorf("the next claim gets %v, attempt %d; want claimed, %d",
+						a.Outcome, a.Record.Attempt, c.first.Attempt+1)
+				}
+			})
+		})
+	}
+}
+
+// atNow shifts a record of the table from noon to the present.
+func atNow(r store.Record) store.Record {
+	shift := time.Now().UTC().Truncate(time.Second).Sub(noon)
+	for _, at := range []*time.Time{
+		&r.LockedUntil, &r.OwnerWroteAt, &r.TakenUntil, &r.AttentionAt,
+		&r.FirstAttemptAt, &r.CreatedAt, &r.ClaimedAt, &r.ExpiresAt,
+	} {
+		if !at.IsZero() {
+			*at = at.Add(shift)
+		}
+	}
+	return r
+}
+
+func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
+	t.Parallel()
+	newer := with(running(store.Rerun), func(r *store.Record) {
+		r.Schema = store.SchemaVersion + 1
+		r.LockedUntil = ago(time.Hour)
+	})
+	reg := newRegister()
+	reg.Put(newer)
+	l := newLedger(t, reg, dedupe.Config{OnAbandoned: store.Rerun})
+	_, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, bodyA))
+	_, terr := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+	_, rerr := operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
+		"ann", "looked", store.StateCompleted, nil)
+	_, oerr := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{
+		Action: rules.ActionRelease, Operator: "ann", Reason: "looked", Resend: "ann",
+	})
+	for what, err := range map[string]error{"claim": err, "take": terr, "resolve": rerr, "override": oerr} {
+		if !errors.Is(err, store.ErrNewerSchema) {
+			t.Errorf("%s: got %v, want %v", what, err, store.ErrNewerSchema)
+		}
+	}
+	if got := reg.Get(key); got.Revision != newer.Revision {
+		t.Error("a record of a newer version was overwritten")
+	}
+}
+
+func TestClockThatIsSetBackDamagesNoRecord(t *testing.T) {
+	t.Parallel()
+	limits := ledgertest.Engine(newLedger(t, records.New(), dedupe.Config{OnAbandoned: store.Reconcile})).Rules()
+	first := rules.Claim{Owner: "w", Fingerprint: "f", Mode: store.Reconcile}
+	rec := *limits.Step(&store.Record{Key: key}, first, noon).Next
+	rec.Revision = "r"
+	begun := *limits.Step(&rec, rules.Begin{Owner: "w", Step: "pay"}, noon.Add(-2*time.Minute)).Next
+	unknown := *limits.Step(&begun, rules.Suspect{Owner: "w", Reason: "timeout"}, noon.Add(time.Second)).Next
+	if err := errors.Join(begun.Validate(), unknown.Validate()); err != nil {
+		t.Error(err)
+	}
+}
+
+// The same key with another request is refused in every state, tells nothing of the first one, and changes nothing.
+func TestFPR13_OtherRequestIsRefusedInEveryState(t *testing.T) {
+	t.Parallel()
+	for _, s := range startStates() {
+		rec := atNow(s.rec)
+		if rec.State == store.StateAbsent || rec.Fingerprint == "" || s.rules().ExpiredAt(rec, time.Now()) {
+			continue
+		}
+		reg := newRegister()
+		l := newLedger(t, reg, dedupe.Config{
+			OnAbandoned: store.Rerun, AttemptBound: attemptBound, DownstreamMemory: s.memory,
+		})
+		rec.Fingerprint = request(t, l, key, bodyA).Digest
+		rec.Reason = "card 4111"
+		reg.Put(rec)
+		a := claim(t, l, `{"amount":900}`)
+		wantOutcome(t, a, rules.OutcomeMismatch)
+		if got := reg.Get(key); got.Revision != rec.Revision {
+			t.Errorf("%s: a mismatch changed the record", s.name)
+		}
+		r := a.Record
+		if r.Result != nil || r.Reason != "" || r.Fingerprint != "" ||
+			r.Owner != "" || r.Revision != "" || r.Marks != nil {
+			t.Errorf("%s: a mismatch tells of the other request: %+v", s.name, r)
+		}
+		if !errors.Is(a.Err(key), dedupe.ErrKeyReuse) {
+			t.Errorf("%s: got %v, want %v", s.name, a.Err(key), dedupe.ErrKeyReuse)
+		}
+	}
+}

@@ -1,0 +1,155 @@
+package rules_test
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A namedEvent is one column of the table.
+type namedEvent struct {
+	name  string
+	about string // for the document
+	event rules.Event
+}
+
+// tableEvents lists every event in every variant that the rules tell apart.
+func tableEvents() []namedEvent {
+	claim := rules.Claim{Owner: "new", Fingerprint: requestA, Mode: store.Reconcile}
+	other, own, older := claim, claim, claim
+	other.Fingerprint = requestB
+	own.Owner = "own"
+	older.Fingerprint, older.Equivalent = "v2:a", []string{requestAOld, requestA}
+	stranger := rules.Claim{Owner: "lost", Fingerprint: requestA, Mode: store.Reconcile}
+	res := &store.Result{Status: 201, Body: []byte(`{"id":2}`)}
+	release := func(owner string, c rules.Cause) rules.Release {
+		return rules.Release{Owner: owner, Cause: c, Reason: "busy", Delay: time.Minute}
+	}
+	draining := func(c rules.Cause) rules.Release {
+		e := release("own", c)
+		e.Draining = true
+		return e
+	}
+	givenUp := func(expected string) rules.Release {
+		return rules.Release{
+			Owner: "lost", Cause: rules.CauseGivenUp, Reason: "given up", Claim: &stranger, Expected: expected,
+		}
+	}
+	reconciler := func(to store.State, voided bool) rules.Resolve {
+		return rules.Resolve{Token: "rec", To: to, Result: resultFor(to, res), Reason: "asked", Voided: voided}
+	}
+	operator := func(to store.State) rules.Resolve {
+		return rules.Resolve{To: to, Result: resultFor(to, res), Reason: "looked", Operator: "ann", NewOwner: "ops"}
+	}
+	override := func(a rules.Action) rules.Override {
+		return rules.Override{Action: a, Operator: "ann", Reason: "looked", Resend: "ann", NewOwner: "ops"}
+	}
+	undone := []string{"charge", "mail"}
+	return []namedEvent{
+		{"claim", "a new claim for the same request, in mode reconcile", claim},
+		{"claim other", "a new claim for another request", other},
+		{"claim own", "the owner retries its claim after a lost response", own},
+		{"claim older", "a new claim whose digest under an older scheme is the stored one", older},
+		{"renew", "renewal by the owner", rules.Renew{Owner: "own"}},
+		{"renew undone", "renewal by the owner, all its steps undone", rules.Renew{Owner: "own", Undone: undone}},
+		{"renew stranger", "renewal by a former owner", rules.Renew{Owner: "old"}},
+		{"begin", "Begin of a new step by the owner", rules.Begin{Owner: "own", Step: "ship"}},
+		{"begin again", "Begin of the step charge by the owner", rules.Begin{Owner: "own", Step: "charge"}},
+		{"begin stranger", "Begin by a former owner", rules.Begin{Owner: "old", Step: "charge"}},
+		{"complete", "completion by the owner", rules.Complete{Owner: "own", Result: res}},
+		{"complete stranger", "completion by a former owner", rules.Complete{Owner: "old", Result: res}},
+		{"fail", "Permanent, by the owner", rules.Fail{Owner: "own", Reason: "refused"}},
+		{
+			"fail undone", "Permanent, by the owner, all its steps undone",
+			rules.Fail{Owner: "own", Reason: "refused", Undone: undone},
+		},
+		{"fail stranger", "Permanent, by a former owner", rules.Fail{Owner: "old", Reason: "refused"}},
+		{
+			"release error", "a plain error or panic of the owner's handler, another try in a minute",
+			release("own", rules.CausePlainError),
+		},
+		{"release undone", "the same, all its steps undone", func() rules.Release {
+			r := release("own", rules.CausePlainError)
+			r.Undone = undone
+			return r
+		}()},
+		{"release not committed", "NotCommitted, by the owner", release("own", rules.CauseNotCommitted)},
+		{"release drain", "a plain error of the owner's handler, whose worker stops", draining(rules.CausePlainError)},
+		{
+			"release drain not committed", "NotCommitted, by the owner, whose worker stops",
+			draining(rules.CauseNotCommitted),
+		},
+		{"release never started", "the owner's handler was never started", release("own", rules.CauseNeverStarted)},
+		{
+			"release given up", "the owner cancels a claim that got no response",
+			release("own", rules.CauseGivenUp),
+		},
+		{"release stranger", "a plain error of a former owner", release("old", rules.CausePlainError)},
+		{"given up, absence expected", "a cancelled claim that expected no record", givenUp("")},
+		{"given up, revision expected", "a cancelled claim that expected the current revision", givenUp("r1")},
+		{"given up, other revision", "a cancelled claim that expected an older revision", givenUp("r0")},
+		{"suspect", "Unknown, by the owner", rules.Suspect{Owner: "own", Reason: "reset"}},
+		{
+			"suspect drain", "Unknown, by the owner, whose worker stops",
+			rules.Suspect{Owner: "own", Reason: "reset", Draining: true},
+		},
+		{"suspect stranger", "Unknown, by a former owner", rules.Suspect{Owner: "old", Reason: "reset"}},
+		{"take", "a LookUp reconciler takes a one-minute lease", rules.Take{Token: "new", For: time.Minute}},
+		{
+			"take voids", "a Void reconciler takes a one-minute lease",
+			rules.Take{Token: "new", For: time.Minute, Voids: true},
+		},
+		{
+			"take again", "the same reconciler repeats its take",
+			rules.Take{Token: "rec", For: time.Minute, Voids: true},
+		},
+		{"resolve completed", "the leasing reconciler: committed", reconciler(store.StateCompleted, false)},
+		{"resolve released", "the same: not committed", reconciler(store.StateReleased, false)},
+		{"resolve failed", "the same: failed, without a void", reconciler(store.StateFailed, false)},
+		{"resolve voided", "the same, after a void: not committed", reconciler(store.StateReleased, true)},
+		{"resolve voided failed", "the same, after a void: failed", reconciler(store.StateFailed, true)},
+		{"resolve unknown", "the same: no verdict", reconciler(store.StateUnknown, true)},
+		{
+			"resolve stranger", "a reconciler without the lease: not committed",
+			rules.Resolve{Token: "old", To: store.StateReleased, Voided: true},
+		},
+		{"resolve nobody", "no reconciler and no operator", rules.Resolve{To: store.StateReleased, Voided: true}},
+		{"operator completed", "an operator: committed", operator(store.StateCompleted)},
+		{"operator released", "an operator: not committed", operator(store.StateReleased)},
+		{"operator failed", "an operator: failed", operator(store.StateFailed)},
+		{"operator unknown", "an operator: no verdict", operator(store.StateUnknown)},
+		{"dispatched", "the messages of the owner's run were sent", rules.Dispatched{Owner: "own", Epoch: 1}},
+		{"dispatched before", "the messages of an earlier run were sent", rules.Dispatched{Owner: "own"}},
+		{
+			"dispatched stranger", "the messages of a former owner's run were sent",
+			rules.Dispatched{Owner: "old", Epoch: 1},
+		},
+		{"override release", "an operator lets it run again, whatever the record says", override(rules.ActionRelease)},
+		{"override forget", "an operator lets another request use the key", override(rules.ActionForget)},
+		{"override dismiss", "an operator takes it off the list", override(rules.ActionDismiss)},
+	}
+}
+
+func resultFor(to store.State, res *store.Result) *store.Result {
+	if to == store.StateCompleted {
+		return res
+	}
+	return nil
+}
+
+// groups are names for events that often share a cell.
+var groups = map[string]string{
+	// No record but a completed one has messages to send.
+	"former owners": "renew stranger; begin stranger; fail stranger; release stranger; suspect stranger; " +
+		"dispatched; dispatched before; dispatched stranger",
+	"beats":    "renew; renew undone; begin; begin again",
+	"failures": "fail; fail undone",
+	"releases": "release error; release undone; release not committed; release drain; " +
+		"release drain not committed; release never started; release given up",
+	"takes": "take; take voids; take again",
+	"answers": "resolve completed; resolve released; resolve failed; resolve voided; " +
+		"resolve voided failed; resolve unknown; resolve stranger; resolve nobody",
+	"operator's answers": "operator completed; operator released; operator failed; operator unknown",
+	"overrides":          "override release; override forget; override dismiss",
+}

@@ -1,0 +1,158 @@
+package rules_test
+
+import (
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// violations lists what is wrong with one step.
+func violations(limits rules.Rules, rec store.Record, ev rules.Event, d rules.Decision, now time.Time) []string {
+	var wrong []string
+	must := func(ok bool, what string) {
+		if !ok {
+			wrong = append(wrong, what)
+		}
+	}
+	next := *d.Next
+	expired := !rec.ExpiresAt.IsZero() && !rec.ExpiresAt.After(now.Add(-limits.SkewMargin))
+	_, override := ev.(rules.Override)
+	must(d.Write || reflect.DeepEqual(rec, next), "nothing is written, but Next differs")
+	must(next.Fence >= rec.Fence, "the fence falls")
+	must(next.Generation >= rec.Generation, "the generation falls")
+	must(next.KeyEpoch <= rec.KeyEpoch || !rec.MayHaveEffect,
+		"the downstream keys change although an attempt is in doubt")
+	must(next.Key == rec.Key, "the key changes")
+	must(!d.Write || next.Schema == store.SchemaVersion, "written without the schema version")
+	must(rec.State != store.StateCompleted || next.State == store.StateCompleted || expired || override,
+		"completed is left")
+	must(rec.State != store.StateUnknown || next.State != store.StateInProgress, "unknown runs again")
+	must(d.Outcome != rules.OutcomeMismatch || !d.Write, "a mismatch writes")
+	must(d.Outcome != rules.OutcomeLost || !d.Write, "what is lost is written")
+	must(d.Outcome != rules.OutcomeRefused || !d.Write, "what is refused is written")
+	must(next.ExpiresAt.IsZero() || mayExpire(next), "it carries expires_at, but must never expire")
+	must(!next.ExpiresAt.IsZero() || !mayExpire(next) || next.Generation > 0, "it never expires, but should")
+	must(next.ExpiresAt.Nanosecond() == 0, "expires_at is not in whole seconds")
+	must(!d.Write || next.ExpiresAt.IsZero() || next.ExpiresAt.Equal(rec.ExpiresAt) ||
+		!next.ExpiresAt.Before(now.Add(limits.Window)), "the window is cut short")
+	must(next.State != store.StateInProgress || next.Attempt >= 1 && next.Attempt <= limits.AttemptBound,
+		"it runs without or beyond the count of attempts")
+	must(next.State != store.StateUnknown ||
+		next.NeedsAttention&store.AttentionUnknown != 0 && !next.AttentionAt.IsZero(), "unknown, and on no list")
+	must(next.State != store.StateReleased || !next.AttentionAt.IsZero() || isDismiss(ev) || !d.Write || isGivenUp(ev),
+		"released, and on no list for ever")
+	must(!isStranger(rec, ev) || !d.Write, "a stranger writes")
+	messages := next.Result != nil && len(next.Result.Outgoing) > 0
+	must(next.Outgoing == 0 || next.State == store.StateCompleted && messages, "it counts messages that are not there")
+	must(!messages || next.Outgoing == len(next.Result.Outgoing), "its messages are not counted")
+	must(next.DispatchedAt.IsZero() || next.Outgoing > 0, "sent, though there was nothing to send")
+	must(!isDispatched(ev) || !d.Write || rec.Undispatched() && !next.Undispatched(),
+		"sent, though it was or is still to be sent")
+	must(next.Questions == 0 || next.State == store.StateUnknown, "questions are counted of what is settled")
+	for _, at := range []time.Time{
+		next.DispatchedAt, next.LockedUntil, next.OwnerWroteAt, next.TakenUntil,
+		next.AttentionAt, next.FirstAttemptAt, next.CreatedAt, next.ClaimedAt,
+	} {
+		must(at.Equal(at.Truncate(time.Millisecond)) && at.Location() == time.UTC,
+			"a time is not in UTC to the millisecond")
+	}
+	if c, ok := ev.(rules.Claim); ok {
+		outcome, state := naiveClaim(limits, rec, c, now)
+		must(d.Outcome == outcome && next.State == state,
+			"a naive reading of the claim rules says "+outcome.String()+", "+state.String())
+	}
+	return wrong
+}
+
+func mayExpire(r store.Record) bool {
+	switch r.State {
+	case store.StateCompleted, store.StateFailed:
+		return r.Generation == 0 && !r.Undispatched()
+	case store.StateReleased:
+		return r.Generation == 0 && r.NeedsAttention&store.AttentionUnknown == 0
+	}
+	return false
+}
+
+func isDismiss(ev rules.Event) bool {
+	o, ok := ev.(rules.Override)
+	return ok && o.Action == rules.ActionDismiss
+}
+
+func isDispatched(ev rules.Event) bool {
+	_, ok := ev.(rules.Dispatched)
+	return ok
+}
+
+func isGivenUp(ev rules.Event) bool {
+	r, ok := ev.(rules.Release)
+	return ok && r.Cause == rules.CauseGivenUp
+}
+
+// isStranger: an owner's event under a token that is not the record's.
+func isStranger(rec store.Record, ev rules.Event) bool {
+	switch e := ev.(type) {
+	case rules.Renew:
+		return e.Owner != rec.Owner || e.Owner == ""
+	case rules.Begin:
+		return e.Owner != rec.Owner || e.Owner == ""
+	case rules.Complete:
+		return e.Owner != rec.Owner || e.Owner == ""
+	case rules.Fail:
+		return e.Owner != rec.Owner || e.Owner == ""
+	case rules.Suspect:
+		return e.Owner != rec.Owner || e.Owner == ""
+	case rules.Release:
+		return e.Cause != rules.CauseGivenUp && (e.Owner != rec.Owner || e.Owner == "")
+	case rules.Dispatched:
+		return e.Owner != rec.Owner || e.Owner == ""
+	case rules.Resolve:
+		return e.Operator == "" && (e.Token != rec.TakenBy || e.Token == "")
+	}
+	return false
+}
+
+// naiveClaim reads the rules of a claim from the design's tables, top to bottom, without looking at how Step is made.
+func naiveClaim(limits rules.Rules, rec store.Record, c rules.Claim, now time.Time) (rules.Outcome, store.State) {
+	now = now.Truncate(time.Millisecond)
+	late := func(t time.Time, by time.Duration) bool { return now.Sub(t) > by }
+	tooLate := limits.DownstreamMemory != 0 && !rec.FirstAttemptAt.IsZero() &&
+		late(rec.FirstAttemptAt, limits.DownstreamMemory)
+	fits := rec.Fingerprint == c.Fingerprint || slices.Contains(c.Equivalent, rec.Fingerprint) ||
+		rec.State == store.StateReleased && rec.Fingerprint == ""
+	begun := slices.ContainsFunc(rec.Marks, func(m store.Mark) bool { return !m.Undone })
+	switch {
+	case rec.State == store.StateAbsent:
+		return rules.OutcomeClaimed, store.StateInProgress
+	case !rec.ExpiresAt.IsZero() && rec.ExpiresAt.Unix() <= now.Add(-limits.SkewMargin).Unix():
+		return rules.OutcomeClaimed, store.StateInProgress
+	case !fits:
+		return rules.OutcomeMismatch, rec.State
+	case rec.State == store.StateCompleted:
+		return rules.OutcomeReplay, rec.State
+	case rec.State == store.StateFailed:
+		return rules.OutcomeFailed, rec.State
+	case rec.State == store.StateUnknown:
+		return rules.OutcomePending, rec.State
+	case rec.State == store.StateReleased && rec.MayHaveEffect && tooLate:
+		return rules.OutcomePending, store.StateUnknown
+	case rec.State == store.StateReleased && rec.Attempt >= limits.AttemptBound:
+		return rules.OutcomeExhausted, store.StateReleased
+	case rec.State == store.StateReleased:
+		return rules.OutcomeClaimed, store.StateInProgress
+	case c.Owner == rec.Owner:
+		return rules.OutcomeClaimed, store.StateInProgress
+	case !late(rec.LockedUntil, limits.SkewMargin):
+		return rules.OutcomeBusy, store.StateInProgress
+	case rec.Mode == store.Reconcile, rec.Mode == store.RerunUnlessBegun && begun:
+		return rules.OutcomePending, store.StateUnknown
+	case tooLate && (rec.MayHaveEffect || rec.Mode == store.Rerun && !rec.Transactional):
+		return rules.OutcomePending, store.StateUnknown
+	case rec.Attempt >= limits.AttemptBound:
+		return rules.OutcomeExhausted, store.StateReleased
+	}
+	return rules.OutcomeClaimed, store.StateInProgress
+}

@@ -1,0 +1,108 @@
+package rules_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestTakeRefusesWhatIsNotToBeReconciled(t *testing.T) {
+	t.Parallel()
+	for _, s := range startStates() {
+		reg := newRegister()
+		l := newLedger(t, reg, byMode["reconcile"])
+		if s.rec.State != store.StateAbsent {
+			reg.Put(atNow(s.rec))
+		}
+		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{For: time.Minute})
+		switch taken := reg.Get(key).TakenBy != s.rec.TakenBy; {
+		case taken && (err != nil || c == nil || c.Record.State != store.StateUnknown):
+			t.Errorf("%s: taken, but got %v, %v", s.name, c, err)
+		case !taken && (!errors.Is(err, rules.ErrRefused) || c != nil):
+			t.Errorf("%s: not taken, but got %v, %v", s.name, c, err)
+		}
+	}
+}
+
+// The provider is asked only after every request that the owner could have sent has ended.
+func TestAskFrom(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		locked, wrote, want time.Duration
+	}{
+		"doubted in its lease": {50 * time.Second, 10 * time.Second, 80 * time.Second},
+		"doubted late":         {50 * time.Second, 70 * time.Second, 100 * time.Second},
+	} {
+		taken := reconcile.Case{
+			Record: with(unknown(store.Reconcile), func(r *store.Record) {
+				r.LockedUntil, r.OwnerWroteAt = in(c.locked), in(c.wrote)
+			}),
+		}
+		if got := taken.AskFrom(30 * time.Second); !got.Equal(in(c.want)) {
+			t.Errorf("%s: got %v, want %v", name, got.Sub(noon), c.want)
+		}
+	}
+}
+
+func TestOperatorsSayWhoAndWhy(t *testing.T) {
+	t.Parallel()
+	var seen []dedupe.Observation
+	cfg := byMode["reconcile"]
+	cfg.Observe = func(_ context.Context, o dedupe.Observation) { seen = append(seen, o) }
+	reg := newRegister()
+	reg.Put(atNow(unknown(store.Reconcile)))
+	l := newLedger(t, reg, cfg)
+	ctx := t.Context()
+	for name, err := range map[string]error{
+		"resolve without who": second(operator.Resolve(ctx, l,
+			lookedAt(ctx, l, key), "", "looked", store.StateReleased, nil)),
+		"resolve without why": second(operator.Resolve(ctx, l,
+			lookedAt(ctx, l, key), "ann", "", store.StateReleased, nil)),
+		"override without who": second(operator.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
+			Action: rules.ActionRelease, Reason: "looked", Resend: "ann",
+		})),
+		"override without why": second(operator.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
+			Action: rules.ActionRelease, Operator: "ann", Resend: "ann",
+		})),
+		"override without resend": second(operator.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
+			Action: rules.ActionRelease, Operator: "ann", Reason: "looked",
+		})),
+	} {
+		if err == nil || errors.Is(err, rules.ErrRefused) {
+			t.Errorf("%s: got %v, want an error that asks for it", name, err)
+		}
+	}
+	if _, swaps := reg.Calls(); swaps+len(seen) > 0 {
+		t.Errorf("%d writes and %d observations of incomplete decisions", swaps, len(seen))
+	}
+	if _, err := operator.Resolve(ctx, l, lookedAt(ctx, l, key),
+		"ann", "phoned", store.StateReleased, nil); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := operator.Override(ctx, l, lookedAt(ctx, l, key),
+		rules.Override{Action: rules.ActionDismiss, Operator: "bob", Reason: "purged"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := operator.Override(ctx, l, lookedAt(ctx, l, key),
+		rules.Override{Action: rules.ActionForget, Operator: "eve", Reason: "wrong", Resend: "eve"}); err != nil {
+		t.Fatal(err)
+	}
+	if len(seen) != 3 || seen[0].Operator != "ann" || seen[0].Reason != "phoned" ||
+		seen[1].Operator != "bob" || seen[2].Resend != "eve" {
+		t.Errorf("observed %+v; want who, why, and who sends again", seen)
+	}
+	err := second(operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "again", store.StateReleased, nil))
+	if !errors.Is(err, rules.ErrRefused) || seen[3].Outcome != rules.OutcomeRefused || seen[3].Err != nil {
+		t.Errorf("a refusal is an outcome, not a failure of the store: %+v", seen[3])
+	}
+}
+
+func second(_ store.Record, err error) error { return err }

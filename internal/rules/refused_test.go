@@ -1,0 +1,195 @@
+package rules_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
+)
+
+// decisions are what reconcilers and people ask for, by name.
+func decisions() map[string]func(context.Context, *dedupe.Ledger, store.Record) error {
+	m := map[string]func(context.Context, *dedupe.Ledger, store.Record) error{
+		"take": func(ctx context.Context, l *dedupe.Ledger, _ store.Record) error {
+			_, err := reconcile.Take(ctx, ledgertest.Engine(l), key, reconcile.TakeOptions{})
+			return err
+		},
+	}
+	for _, to := range []store.State{
+		store.StateCompleted, store.StateFailed, store.StateReleased, store.StateUnknown,
+	} {
+		m["resolve to "+to.String()] = func(ctx context.Context, l *dedupe.Ledger, seen store.Record) error {
+			return second(operator.Resolve(ctx, l, seen, "ann", "looked", to, nil))
+		}
+	}
+	for _, action := range []rules.Action{
+		rules.ActionRelease, rules.ActionForget, rules.ActionDismiss, rules.Action(9),
+	} {
+		m["override: "+action.String()] = func(ctx context.Context, l *dedupe.Ledger, seen store.Record) error {
+			return second(operator.Override(ctx, l, seen, rules.Override{
+				Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
+			}))
+		}
+	}
+	return m
+}
+
+// In whatever state a decision is refused, the error says which state and what to do.
+func TestEveryRefusalSaysWhy(t *testing.T) {
+	t.Parallel()
+	says := map[string]bool{}
+	for _, s := range startStates() {
+		for name, decide := range decisions() {
+			synctest.Test(t, func(t *testing.T) {
+				reg := newRegister()
+				l := newLedger(t, reg, byMode["reconcile"])
+				seen := store.Record{Key: key}
+				if s.rec.State != store.StateAbsent {
+					seen = atNow(s.rec)
+					reg.Put(seen)
+				}
+				err := decide(t.Context(), l, seen)
+				if !errors.Is(err, rules.ErrRefused) {
+					return
+				}
+				_, why, ok := strings.Cut(err.Error(), rules.ErrRefused.Error())
+				_, why, also := strings.Cut(why, ": ")
+				if !ok || !also || len(why) < 10 {
+					t.Errorf("%s, %s: the error %q does not say why", s.name, name, err)
+				}
+				says[why] = true
+			})
+		}
+	}
+	if len(says) < 8 {
+		t.Errorf("only %d reasons are told apart: %q", len(says), slices.Sorted(maps.Keys(says)))
+	}
+}
+
+func TestRefusalsSayWhatToDo(t *testing.T) {
+	t.Parallel()
+	running := func(r *store.Record) { r.LockedUntil = in(10 * time.Second) }
+	over := func(r *store.Record) { r.LockedUntil = ago(time.Minute) }
+	inProgress := func(changes ...change) store.Record {
+		return with(unknown(store.RerunUnlessBegun), append([]change{func(r *store.Record) {
+			r.State, r.Marks, r.NeedsAttention, r.AttentionAt, r.TakenBy, r.TakenUntil = store.StateInProgress,
+				nil, 0, time.Time{}, "", time.Time{}
+		}}, changes...)...)
+	}
+	taken := with(unknown(store.Reconcile), func(r *store.Record) {
+		r.TakenBy, r.TakenUntil = "another", in(time.Minute)
+	})
+	for name, c := range map[string]struct {
+		rec    store.Record
+		decide string
+		want   string
+	}{
+		"nothing is stored":    {store.Record{Key: key}, "resolve to completed", "nothing is stored"},
+		"another reconciler's": {taken, "take", "another reconciler has it until 2000-01-01T00:01:05Z"},
+		"alive":                {inProgress(running), "take", "presumed alive until 2000-01-01T00:00:15Z"},
+		"alive, by a person": {
+			inProgress(running), "override: release", "presumed alive until 2000-01-01T00:00:15Z",
+		},
+		"may run again":     {inProgress(over), "take", "the next delivery of its message"},
+		"released":          {released(), "take", "waits for its message until"},
+		"released, listed":  {with(released(), exhausted), "take", "send its message again"},
+		"released again":    {released(), "resolve to released", "released already"},
+		"settled":           {completed(), "take", "its outcome is known"},
+		"settled, answered": {completed(), "resolve to failed", "with Override, as claimonce release does"},
+		"no answer": {
+			unknown(store.Reconcile), "resolve to unknown", "completed, failed or released, not unknown",
+		},
+		"forgotten before settled":  {unknown(store.Reconcile), "override: forget", "resolve it first"},
+		"dismissed before released": {unknown(store.Reconcile), "override: dismiss", "only a released record"},
+		"no action":                 {released(), "override: invalid", "no such action"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				reg, seen := newRegister(), c.rec
+				if seen.State != store.StateAbsent {
+					seen = atNow(seen)
+					reg.Put(seen)
+				}
+				err := decisions()[c.decide](t.Context(), newLedger(t, reg, byMode["reconcile"]), seen)
+				if !errors.Is(err, rules.ErrRefused) || !strings.Contains(fmt.Sprint(err), c.want) {
+					t.Errorf("got %v, want it to say %q", err, c.want)
+				}
+			})
+		})
+	}
+}
+
+// A clock that is known to be off takes nothing, and says so.
+func TestTakeWithABadClockSaysSo(t *testing.T) {
+	t.Parallel()
+	ledgertest.InBubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		claim(t, l, bodyA)
+		time.Sleep(time.Hour)
+		ln.Skew = time.Minute
+		_, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+		if !errors.Is(err, rules.ErrRefused) || !strings.Contains(err.Error(), "clock is off") {
+			t.Errorf("got %v, want that the clock is off", err)
+		}
+	})
+}
+
+// If a reconciler's or operator's result is too large, the resolution is stored without it.
+func TestSettlementNeverFailsForSize(t *testing.T) {
+	t.Parallel()
+	for name, resolve := range map[string]func(*testing.T, *dedupe.Ledger, *store.Result) (store.Record, error){
+		"reconciler": func(t *testing.T, l *dedupe.Ledger, res *store.Result) (store.Record, error) {
+			t.Helper()
+			c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c.Resolve(t.Context(), store.StateCompleted, res, "found")
+		},
+		"operator": func(t *testing.T, l *dedupe.Ledger, res *store.Result) (store.Record, error) {
+			t.Helper()
+			return operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
+				"ann", "found", store.StateCompleted, res)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ledgertest.InBubble(t, byMode["reconcile"], func(t *testing.T, ln *line, _ *dedupe.Ledger) {
+				l := newLedger(t, small{ln}, byMode["reconcile"])
+				inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
+				rec, err := resolve(t, l, &store.Result{Status: 201, Body: []byte(incompressible(1000))})
+				if err != nil || rec.State != store.StateCompleted || ln.Get(key).State != store.StateCompleted {
+					t.Fatalf("got %v, %v, want completed", rec.State, err)
+				}
+				res := ln.Get(key).Result
+				if res.Omitted != store.OmittedTooLarge || res.Status != 201 || len(res.Body) > 0 {
+					t.Errorf("stored %+v, want the status and that the body is omitted", res)
+				}
+			})
+		})
+	}
+}
+
+// small refuses records with a large body, like a store whose own limit is below MaxResult.
+type small struct{ *line }
+
+func (b small) Swap(
+	ctx context.Context, key store.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	if next.Result != nil && len(next.Result.Body) > 100 {
+		return store.Record{}, fmt.Errorf("small: %w", store.ErrTooLarge)
+	}
+	return b.line.Swap(ctx, key, expect, next)
+}

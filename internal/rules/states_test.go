@@ -1,0 +1,304 @@
+package rules_test
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// The table's numbers. They are small, so that its cells can be read.
+const (
+	window         = 7 * 24 * time.Hour
+	lease          = time.Minute
+	skewMargin     = 5 * time.Second
+	attemptBound   = 3
+	attentionAfter = 24 * time.Hour
+	memory         = time.Hour // where a state has the rule on
+)
+
+// noon is the time of every event of the table.
+var noon = time.Date(2026, 6, 1, 12, 0, 0, 0, time.UTC)
+
+func ago(d time.Duration) time.Time { return noon.Add(-d) }
+func in(d time.Duration) time.Time  { return noon.Add(d) }
+
+// Digests of two requests, and of the first one under an older scheme.
+const (
+	requestA    = "v1:a"
+	requestB    = "v1:b"
+	requestAOld = "v0:a"
+)
+
+// A startState is one row group of the table: what is stored when the event happens.
+type startState struct {
+	name   string
+	rec    store.Record
+	memory time.Duration // Rules.DownstreamMemory; 0: rule off
+}
+
+func (s startState) rules() rules.Rules {
+	return rules.Rules{
+		Window: window, Lease: lease, SkewMargin: skewMargin, AttemptBound: attemptBound,
+		AttentionAfter: attentionAfter, DownstreamMemory: s.memory,
+	}
+}
+
+// startStates lists every class of records that the rules tell apart, in the order of the document.
+func startStates() []startState {
+	begun := []store.Mark{{Step: "charge", At: ago(30 * time.Second)}}
+	begunTwice := append(begun[:1:1], store.Mark{Step: "mail", At: ago(20 * time.Second)})
+	closedOne := []store.Mark{{Step: "charge", At: ago(30 * time.Second), Undone: true}, begunTwice[1]}
+	return []startState{
+		{name: "absent", rec: store.Record{Key: key}},
+		{name: "expired, was completed", rec: expire(completed())},
+		{name: "expired, was failed", rec: expire(failed())},
+		{name: "expired, was released", rec: expire(released())},
+
+		{name: "released", rec: released()},
+		{name: "released, claimed for a shorter window than this ledger's", rec: with(released(), windowOf(window/2))},
+		{
+			name: "released, doubtful, first attempt longer ago than the provider's memory",
+			rec:  with(released(), doubtful, tried(2*time.Hour)), memory: memory,
+		},
+		{
+			name: "released, doubtful, first attempt within the provider's memory",
+			rec:  with(released(), doubtful, tried(memory)), memory: memory,
+		},
+		{
+			name: "released, not doubtful, first attempt longer ago than the provider's memory",
+			rec:  with(released(), tried(2*time.Hour)), memory: memory,
+		},
+		{
+			name: "released, doubtful, first attempt long ago, the provider's memory not configured",
+			rec:  with(released(), doubtful, tried(48*time.Hour)),
+		},
+		{
+			name: "released, attempt bound reached by settled attempts",
+			rec:  with(settledRelease(), attempt(attemptBound)),
+		},
+		{name: "released out of unknown by a void", rec: with(settledRelease(), generation(1))},
+		{name: "released, exhausted", rec: with(released(), attempt(0), exhausted)},
+		{name: "released, fingerprint forgotten by an operator", rec: with(released(), forgotten)},
+		{name: "released, nobody came to run it", rec: with(released(), waitedUntil(skewMargin+time.Millisecond))},
+		{
+			name: "released, nobody came to run it, by less than the margin",
+			rec:  with(released(), waitedUntil(skewMargin)),
+		},
+
+		{name: "in_progress, rerun, lease running", rec: running(store.Rerun)},
+		{name: "in_progress, rerun in a transaction, lease running", rec: with(running(store.Rerun), transactional)},
+		{name: "in_progress, rerun, doubtful, lease running", rec: with(running(store.Rerun), doubtful)},
+		{
+			name: "in_progress, rerun, doubtful, first attempt longer ago than the provider's memory, lease running",
+			rec:  with(running(store.Rerun), doubtful, tried(2*time.Hour)), memory: memory,
+		},
+		{
+			name: "in_progress, rerun, last attempt, lease running",
+			rec:  with(running(store.Rerun), attempt(attemptBound)),
+		},
+		{name: "in_progress, nothing begun, lease running", rec: running(store.RerunUnlessBegun)},
+		{name: "in_progress, begun, lease running", rec: with(running(store.RerunUnlessBegun), marks(begun))},
+		{
+			name: "in_progress, begun, doubtful, lease running",
+			rec:  with(running(store.RerunUnlessBegun), marks(begun), doubtful),
+		},
+		{
+			name: "in_progress, two steps begun, lease running",
+			rec:  with(running(store.RerunUnlessBegun), marks(begunTwice)),
+		},
+		{
+			name: "in_progress, two steps begun, one of them undone, lease running",
+			rec:  with(running(store.RerunUnlessBegun), marks(closedOne)),
+		},
+		{name: "in_progress, reconcile, lease running", rec: running(store.Reconcile)},
+
+		{
+			name: "in_progress, rerun, lease over within the margin",
+			rec:  with(running(store.Rerun), leaseEnded(skewMargin)),
+		},
+		{name: "in_progress, rerun, lease over", rec: abandoned(store.Rerun)},
+		{name: "in_progress, rerun in a transaction, lease over", rec: with(abandoned(store.Rerun), transactional)},
+		{
+			name: "in_progress, rerun, last attempt, lease over",
+			rec:  with(abandoned(store.Rerun), attempt(attemptBound)),
+		},
+		{
+			name: "in_progress, rerun, first attempt longer ago than the provider's memory, lease over",
+			rec:  with(abandoned(store.Rerun), tried(2*time.Hour)), memory: memory,
+		},
+		{
+			name: "in_progress, rerun, lease over for longer than a redelivery takes",
+			rec:  with(abandoned(store.Rerun), leaseEnded(skewMargin+attentionAfter+time.Millisecond)),
+		},
+		{name: "in_progress, nothing begun, lease over", rec: abandoned(store.RerunUnlessBegun)},
+		{
+			name: "in_progress, begun and undone, lease over",
+			rec:  with(abandoned(store.RerunUnlessBegun), marks(closedOne[:1])),
+		},
+		{
+			name: "in_progress, nothing begun, last attempt, lease over",
+			rec:  with(abandoned(store.RerunUnlessBegun), attempt(attemptBound)),
+		},
+		{name: "in_progress, begun, lease over", rec: with(abandoned(store.RerunUnlessBegun), marks(begun))},
+		{
+			name: "in_progress, reconcile, last attempt, lease over",
+			rec:  with(abandoned(store.Reconcile), attempt(attemptBound)),
+		},
+
+		{name: "unknown, begun", rec: with(unknown(store.RerunUnlessBegun), marks(begun))},
+		{
+			name: "unknown, begun, claimed for a longer window than this ledger's",
+			rec:  with(unknown(store.RerunUnlessBegun), marks(begun), windowOf(2*window)),
+		},
+		{name: "unknown, begun, doubtful", rec: with(unknown(store.RerunUnlessBegun), marks(begun), doubtful)},
+		{name: "unknown, rerun, doubtful", rec: with(unknown(store.Rerun), doubtful)},
+		{name: "unknown, two steps begun", rec: with(unknown(store.RerunUnlessBegun), marks(begunTwice))},
+		{
+			name: "unknown, reconcile, taken by a reconciler",
+			rec:  with(unknown(store.Reconcile), takenFor(10*time.Second)),
+		},
+		{
+			name: "unknown, reconcile, the reconciler's lease over",
+			rec:  with(unknown(store.Reconcile), takenFor(-skewMargin-time.Millisecond)),
+		},
+
+		{name: "completed", rec: completed()},
+		{
+			name: "completed, past its expiry by less than the margin",
+			rec:  with(completed(), func(r *store.Record) { r.ExpiresAt = ago(skewMargin - time.Second) }),
+		},
+		{name: "completed, generation raised", rec: with(completed(), generation(1))},
+		{
+			name: "completed by somebody who did not know its result",
+			rec: with(completed(), func(r *store.Record) {
+				r.Result = &store.Result{Omitted: store.OmittedNotKnown}
+			}),
+		},
+		{name: "completed, messages to send", rec: sending()},
+		{
+			name: "completed, messages sent",
+			rec: with(sending(), func(r *store.Record) {
+				r.DispatchedAt, r.ExpiresAt = ago(time.Minute), in(window-time.Minute)
+			}),
+		},
+		{name: "failed", rec: failed()},
+	}
+}
+
+func windowOf(d time.Duration) change { return func(r *store.Record) { r.Window = d } }
+
+type change func(*store.Record)
+
+func with(rec store.Record, changes ...change) store.Record {
+	rec = rec.Clone()
+	for _, c := range changes {
+		c(&rec)
+	}
+	return rec
+}
+
+// claimedBefore is what any record has in common whose first attempt was half an hour ago.
+func claimedBefore(mode store.Mode) store.Record {
+	at := ago(30 * time.Minute)
+	return store.Record{
+		Schema: store.SchemaVersion, Key: key, Fingerprint: requestA, Mode: mode,
+		Revision: "r1", Owner: "own", Fence: at.UnixMilli(), Attempt: 1, Window: window,
+		LockedUntil: at.Add(lease), OwnerWroteAt: at, FirstAttemptAt: at, CreatedAt: at, ClaimedAt: at,
+	}
+}
+
+func running(mode store.Mode) store.Record {
+	r := claimedBefore(mode)
+	r.State, r.OwnerWroteAt, r.LockedUntil = store.StateInProgress, ago(10*time.Second), in(50*time.Second)
+	return r
+}
+
+func abandoned(mode store.Mode) store.Record {
+	return with(running(mode), leaseEnded(skewMargin+time.Millisecond))
+}
+
+func released() store.Record {
+	r := claimedBefore(store.RerunUnlessBegun)
+	r.State, r.Reason, r.AttentionAt, r.ExpiresAt = store.StateReleased,
+		"boom", in(attentionAfter-time.Hour), in(window-time.Hour)
+	return r
+}
+
+func settledRelease() store.Record {
+	return with(released(), func(r *store.Record) {
+		r.Marks = []store.Mark{{Step: "charge", At: ago(40 * time.Minute)}}
+		r.Mode, r.NeedsAttention, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = store.Reconcile,
+			store.AttentionUnknown, ago(time.Hour), time.Time{}, time.Time{}
+	})
+}
+
+func unknown(mode store.Mode) store.Record {
+	r := claimedBefore(mode)
+	r.State, r.Reason, r.NeedsAttention, r.AttentionAt = store.StateUnknown,
+		"timed out", store.AttentionUnknown, ago(20*time.Minute)
+	return r
+}
+
+func completed() store.Record {
+	r := claimedBefore(store.RerunUnlessBegun)
+	r.State, r.Result, r.ExpiresAt = store.StateCompleted,
+		&store.Result{Status: 200, Body: []byte(`{"id":1}`)}, in(window-time.Hour)
+	return r
+}
+
+// sending carries one message; an override has raised the number that its id contains.
+func sending() store.Record {
+	return with(completed(), func(r *store.Record) {
+		r.ExpiresAt = time.Time{}
+		r.Result.Outgoing, r.Outgoing, r.ReplyEpoch = []store.Outgoing{
+			{To: "replies", ID: "m1", Body: []byte("paid"), Attributes: map[string]string{"a": "b"}},
+		}, 1, 1
+	})
+}
+
+func failed() store.Record {
+	r := claimedBefore(store.RerunUnlessBegun)
+	r.State, r.Reason, r.ExpiresAt = store.StateFailed, "declined", in(window-time.Hour)
+	return r
+}
+
+// expire gives the last moment at which the record counts as expired, margin included.
+func expire(r store.Record) store.Record { r.ExpiresAt = ago(skewMargin); return r }
+
+func doubtful(r *store.Record)      { r.MayHaveEffect = true }
+func transactional(r *store.Record) { r.Transactional = true }
+func forgotten(r *store.Record) {
+	r.ReplyEpoch++
+	r.Fingerprint, r.MayHaveEffect, r.FirstAttemptAt = "", true, time.Time{}
+}
+
+func exhausted(r *store.Record) {
+	r.NeedsAttention, r.AttentionAt = store.AttentionExhausted, ago(time.Hour)
+}
+
+func waitedUntil(before time.Duration) change {
+	return func(r *store.Record) { r.AttentionAt = ago(before) }
+}
+
+func attempt(n int) change { return func(r *store.Record) { r.Attempt = n } }
+func marks(ms []store.Mark) change {
+	return func(r *store.Record) { r.Marks = ms }
+}
+
+func tried(before time.Duration) change {
+	return func(r *store.Record) { r.FirstAttemptAt = ago(before) }
+}
+
+func leaseEnded(before time.Duration) change {
+	return func(r *store.Record) { r.LockedUntil, r.OwnerWroteAt = ago(before), ago(before+lease) }
+}
+
+// A record whose generation was raised never expires.
+func generation(n int) change {
+	return func(r *store.Record) { r.Generation, r.ExpiresAt = n, time.Time{} }
+}
+
+func takenFor(left time.Duration) change {
+	return func(r *store.Record) { r.TakenBy, r.TakenUntil, r.Questions = "rec", in(left), 1 }
+}

@@ -1,0 +1,237 @@
+package store_test
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
+)
+
+func withID(id string) store.Key { return store.Key{Tenant: "acme", Operation: "refund", ID: id} }
+
+// An empty or blank key counts as missing. Otherwise all messages without a key would share a record.
+func TestKEY01_BlankKeysAreMissing(t *testing.T) {
+	t.Parallel()
+	for _, id := range []string{"", " ", "\t", "\n", "\u00a0", "\u200b", "\ufeff", "\u3000", " \t\u200b", "\u2028"} {
+		if err := withID(id).Validate(""); !errors.Is(err, store.ErrMissingKey) {
+			t.Errorf("key %q: got %v, want %v", id, err, store.ErrMissingKey)
+		}
+	}
+}
+
+// Padding and quotes are refused, never trimmed: two producers could trim differently.
+func TestKEY02_PaddedKeysAreMalformed(t *testing.T) {
+	t.Parallel()
+	for _, id := range []string{
+		" abc", "abc ", "\tabc", "abc\n", `"abc"`, "'abc'", "abc\u200b", "\ufeffabc", "a\u00a0c",
+	} {
+		err := withID(id).Validate("")
+		if !errors.Is(err, store.ErrMalformedKey) || errors.Is(err, store.ErrMissingKey) {
+			t.Errorf("key %q: got %v, want %v", id, err, store.ErrMalformedKey)
+		}
+	}
+	if err := withID("abc").Validate(""); err != nil {
+		t.Errorf("key abc: %v", err)
+	}
+}
+
+func TestDotsAndColonsAreAllowedAndSurviveTheStoreID(t *testing.T) {
+	t.Parallel()
+	for _, id := range []string{"tenant-4821:1007", "a.b", "..", ":", withID("a").StoreID()} {
+		key, err := store.ParseStoreID(withID(id).StoreID())
+		if err = errors.Join(err, key.Validate("")); err != nil || key != withID(id) {
+			t.Errorf("got %q, %v, want %q", key.ID, err, id)
+		}
+	}
+}
+
+func TestKEY04_HostileKeys(t *testing.T) {
+	t.Parallel()
+	hostile := []string{
+		"abc\nlevel=ERROR msg=forged", "a\x00b", "a\x1b[31mb", "a#b", "a;b",
+		"a/b", "../b", "%00", "a\U0001F600b", "a\xffb", "a,b", "a\u009bb",
+	}
+	for _, id := range hostile {
+		err := withID(id).Validate("")
+		if !errors.Is(err, store.ErrMalformedKey) {
+			t.Errorf("key %q: got %v, want %v", id, err, store.ErrMalformedKey)
+		}
+		if err != nil && (strings.Contains(err.Error(), id) || strings.ContainsAny(err.Error(), "\x00\x1b\n")) {
+			t.Errorf("key %q: the error quotes it: %q", id, err)
+		}
+	}
+	// Widened, such keys are stored safely; what would let a forged line or two spellings through cannot be allowed at
+	// all.
+	for _, id := range []string{"a#b", "a:b", "a/b", "a.b", "a\U0001F600b"} {
+		if err := withID(id).Validate("#:/.\U0001F600"); err != nil {
+			t.Errorf("key %q with a wider alphabet: %v", id, err)
+		}
+	}
+	for _, extra := range []string{
+		"\n", "\x00", "\x1b", "\x7f", "\u0085", "\u009b", " ", "\u00a0",
+		"\u200b", "\u202e", "\u2060", "\u00ad", `"`, "'", "\xff", "\ufffd",
+	} {
+		_, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: store.Rerun, KeyCharacters: "." + extra})
+		if err == nil {
+			t.Errorf("KeyCharacters %q was accepted", extra)
+		}
+	}
+}
+
+func TestKeyBounds(t *testing.T) {
+	t.Parallel()
+	long := strings.Repeat("x", 255)
+	for name, c := range map[string]struct {
+		key   store.Key
+		extra string
+		want  error
+	}{
+		"longest key":         {withID(long), "", nil},
+		"too long a key":      {withID(long + "x"), "", store.ErrMalformedKey},
+		"255 wide characters": {withID(strings.Repeat("é", 255)), "é", nil},
+		"256 wide characters": {withID(strings.Repeat("é", 256)), "é", store.ErrMalformedKey},
+		"no tenant":           {store.Key{Operation: "refund", ID: "a"}, "", nil},
+		"no operation":        {store.Key{Tenant: "acme", ID: "a"}, "", store.ErrMalformedKey},
+		"longest scope":       {store.Key{Tenant: long[:128], Operation: long[:128], ID: "a"}, "", nil},
+		"too long a tenant": {
+			store.Key{Tenant: long[:129], Operation: "refund", ID: "a"}, "", store.ErrMalformedKey,
+		},
+		"too long an op":       {store.Key{Operation: long[:129], ID: "a"}, "", store.ErrMalformedKey},
+		"tenant not UTF-8":     {store.Key{Tenant: "\xff", Operation: "refund", ID: "a"}, "", store.ErrMalformedKey},
+		"operation not UTF-8":  {store.Key{Operation: "\xff", ID: "a"}, "", store.ErrMalformedKey},
+		"key not UTF-8, extra": {withID("a\xff"), "\ufffd", store.ErrMalformedKey},
+	} {
+		if err := c.key.Validate(c.extra); c.want == nil && err != nil || !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+	}
+	err := store.Key{Tenant: "\xff", ID: ""}.Validate("")
+	for _, want := range []string{"tenant", "operation", "empty"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("not every problem is reported: %v", err)
+		}
+	}
+}
+
+// Different keys never share a store id.
+func FuzzStoreID(f *testing.F) {
+	f.Add("a", "b", "c", "ab", "", "c")
+	f.Add("1:a", "b", "c", "", "1:a1:b", "c")
+	f.Add("", "1:x", "y", "1", ":x", "y")
+	f.Add("t", "ab", "c", "t", "a", "bc")
+	f.Add("t", "a:", "b", "t", "a", ":b")
+	f.Add("é", "b", "c", "\xc3", "\xa9b", "c")
+	f.Fuzz(func(t *testing.T, t1, o1, k1, t2, o2, k2 string) {
+		a, b := store.Key{Tenant: t1, Operation: o1, ID: k1}, store.Key{Tenant: t2, Operation: o2, ID: k2}
+		if (a == b) != (a.StoreID() == b.StoreID()) {
+			t.Errorf("%q and %q: ids %q and %q", []string{t1, o1, k1}, []string{t2, o2, k2}, a.StoreID(), b.StoreID())
+		}
+		if (a == b) != (a.Hash() == b.Hash()) {
+			t.Errorf("%q and %q have one hash", []string{t1, o1, k1}, []string{t2, o2, k2})
+		}
+	})
+}
+
+// One key for each step and generation, the same on every attempt and worker; in the form that every provider accepts.
+func TestDownstreamKeys(t *testing.T) {
+	t.Parallel()
+	base := store.Record{Key: key, Fingerprint: "v1:a"}
+	uuid := regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`)
+	seen := map[string]string{}
+	for name, r := range map[string]store.Record{
+		"base":        base,
+		"tenant":      with(base, func(r *store.Record) { r.Key.Tenant = "globex" }),
+		"operation":   with(base, func(r *store.Record) { r.Key.Operation = "payout" }),
+		"key":         with(base, func(r *store.Record) { r.Key.ID = "other" }),
+		"fingerprint": with(base, func(r *store.Record) { r.Fingerprint = "v1:b" }),
+		"shifted":     with(base, func(r *store.Record) { r.Key.Tenant, r.Key.Operation = "acmer", "efund" }),
+	} {
+		for _, step := range []string{"charge", "mail"} {
+			for generation := range 3 {
+				k := r.DownstreamKey(step, generation)
+				what := fmt.Sprintf("%s, %s, %d", name, step, generation)
+				if !uuid.MatchString(k) {
+					t.Errorf("%s: %q is no UUID of version 8", what, k)
+				}
+				if other, twice := seen[k]; twice {
+					t.Errorf("%s and %s have one key", what, other)
+				}
+				seen[k] = what
+			}
+		}
+	}
+	later := with(base, func(r *store.Record) {
+		r.Attempt = 9
+		r.Owner, r.Fence, r.Mode, r.ReplyEpoch = "other", 9, store.Reconcile, 3
+	})
+	if later.DownstreamKey("charge", 0) != base.DownstreamKey("charge", 0) {
+		t.Error("the key differs between attempts")
+	}
+	// Stored at providers: it may never change.
+	if got, want := base.DownstreamKey("charge", 0), goldenDownstreamKey; got != want {
+		t.Errorf("got %s, want %s as in every release", got, want)
+	}
+	third := with(base, func(r *store.Record) { r.Generation = 2 })
+	got := third.DownstreamKeys("charge")
+	if len(got) != 3 || got[0] != third.DownstreamKey("charge", 2) || got[2] != third.DownstreamKey("charge", 0) {
+		t.Errorf("got %v, want those of generations 2, 1, 0", got)
+	}
+}
+
+func with(rec store.Record, change func(*store.Record)) store.Record {
+	change(&rec)
+	return rec
+}
+
+// Made outside this program, from the description of DownstreamKey.
+const goldenDownstreamKey = "c661b985-75a3-819c-bf7a-229942bd0d24"
+
+func TestSEC05_ScopesWithControlCharactersAreRefused(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]error{
+		"a\x1b[2J": store.ErrMalformedKey, "a\n": store.ErrMalformedKey, "a\u009b": store.ErrMalformedKey,
+		"a\u202e": store.ErrMalformedKey, "a\u2028": store.ErrMalformedKey, "Müller & Söhne €": nil,
+	} {
+		for _, k := range []store.Key{{Tenant: name, Operation: "pay", ID: "1"}, {Operation: name, ID: "1"}} {
+			if err := k.Validate(""); !errors.Is(err, want) {
+				t.Errorf("%v: got %v, want %v", k, err, want)
+			}
+		}
+	}
+}
+
+func TestParseStoreID(t *testing.T) {
+	t.Parallel()
+	for _, k := range []store.Key{
+		key,
+		{Operation: "o", ID: "i"},
+		{Tenant: "3:a", Operation: "10:b", ID: "2:cc1:d"},
+		{Tenant: "ü", Operation: "é", ID: "ß"},
+		{},
+	} {
+		if got, err := store.ParseStoreID(k.StoreID()); err != nil || got != k {
+			t.Errorf("%q: got %#v, %v", k.StoreID(), got, err)
+		}
+	}
+	for _, id := range []string{
+		"", "3", "3:ab", "-1:", "03:abc1:d", "1:a", "1:a2:b", "r5:owner", "+1:a1:b", "999999999999999999999:a",
+	} {
+		if got, err := store.ParseStoreID(id); err == nil {
+			t.Errorf("%q: got %#v, want an error", id, got)
+		}
+	}
+}
+
+func FuzzParseStoreID(f *testing.F) {
+	f.Add("4:acme6:refundk1")
+	f.Add("0:0:")
+	f.Fuzz(func(t *testing.T, id string) {
+		if k, err := store.ParseStoreID(id); err == nil && k.StoreID() != id {
+			t.Errorf("%q is parsed as %#v, whose id is %q", id, k, k.StoreID())
+		}
+	})
+}
