@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -84,9 +83,6 @@ type Advanced struct {
 	// AcceptOlderThanWindow runs messages whose records may have expired. Set it to your reason, which is logged.
 	AcceptOlderThanWindow string
 
-	// Sender publishes the messages given to [outbox.Send], between the completion and the ack. It has 30 s.
-	// If it fails, later deliveries send them all again with the same ids, for up to PendingBound.
-	Sender outbox.Sender
 	// KeyLimit slows down tenants that create many keys. Use limit.New.
 	KeyLimit KeyLimiter
 	// Start adds values, such as a span, to the contexts of a delivery. It is called once, before the claim.

@@ -7,7 +7,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -33,9 +32,6 @@ func (c Config) withDefaults(source queue.Traits, h Handler) Config {
 	l.Window = cmp.Or(l.Window, source.Window)
 	l.OutcomeTimeout = cmp.Or(l.OutcomeTimeout, 5*time.Second)
 	l.Logger = cmp.Or(l.Logger, c.Logger)
-	if l.Outbox == nil && c.Sender != nil {
-		l.Outbox, c.Sender = outbox.New(c.Sender), nil
-	}
 	// Volatile and Select imply a JSON body, whoever decodes it.
 	if f := &l.Fingerprint; h.format == fingerprint.Raw && len(f.Volatile) == 0 && f.Select == "" {
 		f.Format = fingerprint.Raw
@@ -66,7 +62,6 @@ func (c Config) problems(operation string) (p setting.Problems) {
 		"Reconcile is set without a Reconciler")
 	p.If(c.Drain > 0 && c.Reconcile.Drain > c.Drain,
 		"Reconcile.Drain (%v) is above Drain (%v), so a stop would not wait for it", c.Reconcile.Drain, c.Drain)
-	p.If(c.Sender != nil, "Sender and Ledger.Outbox are both set; set the former only")
 	const differ = "Ledger.%[1]s (%[2]v) and %[1]s (%[3]v) differ; set the latter only"
 	p.If(c.OnAbandoned != 0 && c.OnAbandoned != c.Ledger.OnAbandoned,
 		differ, "OnAbandoned", c.Ledger.OnAbandoned, c.OnAbandoned)

@@ -24,12 +24,12 @@ import (
 
 // forgetful loses the first answer: the messages are there, and nobody knows.
 type forgetful struct {
-	outbox.Sender
+	store.Sender
 
 	calls atomic.Int32
 }
 
-func (f *forgetful) Send(ctx context.Context, d outbox.Dispatch) error {
+func (f *forgetful) Send(ctx context.Context, d store.Dispatch) error {
 	if err := f.Sender.Send(ctx, d); err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, recor
 }
 
 // workFor runs a worker for a minute and returns how many messages it acked.
-func workFor(t *testing.T, name string, source queue.Source, records store.Store, sender outbox.Sender,
+func workFor(t *testing.T, name string, source queue.Source, records store.Store, sender store.Sender,
 	handle func(context.Context, *dedupe.Operation, string) (string, error),
 ) int {
 	t.Helper()
@@ -117,7 +117,7 @@ func workFor(t *testing.T, name string, source queue.Source, records store.Store
 				acked.Add(1)
 			}
 		},
-		Advanced: consumer.Advanced{Sender: sender},
+		Ledger: dedupe.Config{Sender: sender},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 func TestDDB01_LostAnswersOfAnOperationThatSends(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		var out postOffice
-		r.cfg.Sender, r.handle = outbox.SendFunc(out.send), replies
+		r.cfg.Ledger.Sender, r.handle = outbox.SendFunc(out.send), replies
 		drop := awstest.DropAnswer("PutItem")
 		drop.Times = 8
 		drop.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), `"completed"`) }

@@ -58,7 +58,7 @@ func TestLIF22_AResultThatExpiresBeforeItsRecordInTheCloud(t *testing.T) {
 	}
 }
 
-func keeper(t *testing.T, cfg results.Config) *results.Keeper {
+func keeper(t *testing.T, cfg results.Config) results.Keeper {
 	t.Helper()
 	k, err := results.New(cfg)
 	if err != nil {

@@ -93,7 +93,7 @@ func TestOutcomeIsWrittenEvenAfterRunHasReturned(t *testing.T) {
 func TestLateOutcomeStillSendsItsMessages(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var calls atomic.Int32
-		r.cfg.Sender = outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
+		r.cfg.Ledger.Sender = outbox.SendFunc(func(context.Context, store.Dispatch) error {
 			if calls.Add(1) == 1 {
 				return errBroken
 			}

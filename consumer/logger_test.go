@@ -8,7 +8,6 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -42,7 +41,7 @@ func TestUSR23_SourceInheritsTheLoggerUnlessItHasOne(t *testing.T) {
 
 type inheritor struct {
 	store.Store
-	outbox.Sender
+	store.Sender
 
 	logger *slog.Logger
 }
@@ -52,7 +51,7 @@ func (i *inheritor) InheritLogger(l *slog.Logger) { i.logger = l }
 func TestUSR23_StoreAndSenderInheritTheLogger(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var store, sender inheritor
-		r.cfg.Logger, r.cfg.Sender = slog.New(slog.NewTextHandler(t.Output(), nil)), &sender
+		r.cfg.Logger, r.cfg.Ledger.Sender = slog.New(slog.NewTextHandler(t.Output(), nil)), &sender
 		if _, err := consumer.New(operation, r.queue, &store, consumer.JSON(r.run), r.cfg); err != nil {
 			t.Fatal(err)
 		}

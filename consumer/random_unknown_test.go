@@ -47,12 +47,11 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 		c, err := consumer.New(operation, flakySource{queue.Source(), b.dice},
 			flakyStore{records, b.dice}, consumer.JSON(b.handle), consumer.Config{
 				OnAbandoned: dedupe.RerunUnlessBegun, Workers: 4,
-				Drain: 5 * time.Second, Ledger: dedupe.Config{AttemptBound: 1000},
+				Drain: 5 * time.Second, Ledger: dedupe.Config{AttemptBound: 1000, Sender: outbox.SendFunc(b.send)},
 				Reconciler: reconcile.LookUp(b.find),
 				Reconcile: reconcile.Config{
 					ProviderTimeout: mostMoody, AskAfter: 2 * mostMoody, ScanEvery: 10 * time.Minute, Segments: 4,
 				},
-				Advanced: consumer.Advanced{Sender: outbox.SendFunc(b.send)},
 			})
 		if err != nil {
 			t.Fatal(err)
@@ -142,7 +141,7 @@ func (b *moody) find(ctx context.Context, q reconcile.Question) (reconcile.Answe
 	return reconcile.NotCommitted("no payment"), nil
 }
 
-func (b *moody) send(_ context.Context, d outbox.Dispatch) error {
+func (b *moody) send(_ context.Context, d store.Dispatch) error {
 	if b.dice.roll(0.3) {
 		return errBroken
 	}

@@ -179,7 +179,7 @@ func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
 		r.cfg.Ledger.Observe = func(_ context.Context, o dedupe.Observation) {
 			fmt.Fprintf(&out, "observation %+v %#v\n", o, o)
 		}
-		r.cfg.Sender = outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
+		r.cfg.Ledger.Sender = outbox.SendFunc(func(context.Context, store.Dispatch) error {
 			if d.roll(0.5) {
 				return errBroken
 			}

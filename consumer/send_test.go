@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
@@ -21,12 +20,12 @@ import (
 // postOffice is a sender that can fail and keeps what it was given.
 type postOffice struct {
 	mu    sync.Mutex
-	sent  []outbox.Dispatch
+	sent  []store.Dispatch
 	calls int
 	fail  func(call int) error // before it does something
 }
 
-func (o *postOffice) send(_ context.Context, d outbox.Dispatch) error {
+func (o *postOffice) send(_ context.Context, d store.Dispatch) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.calls++
@@ -39,7 +38,7 @@ func (o *postOffice) send(_ context.Context, d outbox.Dispatch) error {
 	return nil
 }
 
-func (o *postOffice) all() []outbox.Dispatch {
+func (o *postOffice) all() []store.Dispatch {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Clone(o.sent)
@@ -63,7 +62,7 @@ func replies(ctx context.Context, op *dedupe.Operation, _ order) (string, error)
 func TestOutgoingIsSentAfterTheCompletionAndBeforeTheAck(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var out postOffice
-		r.cfg.Sender = outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
+		r.cfg.Ledger.Sender = outbox.SendFunc(func(ctx context.Context, d store.Dispatch) error {
 			r.queue.journal.add("send %s", d.Messages[0].Body)
 			return out.send(ctx, d)
 		})
@@ -114,7 +113,7 @@ func TestOutgoingThatFailsHoldsUpTheAck(t *testing.T) {
 			}
 			return nil
 		}}
-		r.cfg.Sender, r.handle = outbox.SendFunc(out.send), replies
+		r.cfg.Ledger.Sender, r.handle = outbox.SendFunc(out.send), replies
 		r.cfg.Backoff, r.cfg.BackoffMax = 8*time.Second, 16*time.Second
 		r.queue.send(message("k", `{"amount":1}`))
 		w := r.start()
@@ -156,7 +155,7 @@ func TestOutgoingThatCannotBeSentForADay(t *testing.T) {
 			}
 			return errors.Join(errBroken, dedupe.ErrNoResult) // of a ledger of the sender's own
 		}}
-		r.cfg.Sender, r.handle = outbox.SendFunc(out.send), replies
+		r.cfg.Ledger.Sender, r.handle = outbox.SendFunc(out.send), replies
 		r.queue.send(message("k", `{"amount":1}`))
 		r.work(48 * time.Hour)
 		r.wantRuns("k", 1)
@@ -182,7 +181,7 @@ func TestOutgoingOfALostMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		revoked := make(chan struct{})
 		r.src = revoking{r.queue, revoked}
-		r.cfg.Sender, r.handle = outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
+		r.cfg.Ledger.Sender, r.handle = outbox.SendFunc(func(context.Context, store.Dispatch) error {
 			close(revoked)
 			return errBroken
 		}), replies
@@ -202,7 +201,7 @@ func TestOutgoingOfAWorkerThatDied(t *testing.T) {
 				inBubble(t, func(t *testing.T, r *rig) {
 					var out postOffice
 					died := make(chan struct{})
-					r.cfg.Sender = outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
+					r.cfg.Ledger.Sender = outbox.SendFunc(func(ctx context.Context, d store.Dispatch) error {
 						if out.calls > 0 {
 							return out.send(ctx, d)
 						}
@@ -242,7 +241,7 @@ func TestOutgoingOfAWorkerThatDied(t *testing.T) {
 func TestOutgoingIsSentDuringTheStop(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var out postOffice
-		r.cfg.Sender = outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
+		r.cfg.Ledger.Sender = outbox.SendFunc(func(ctx context.Context, d store.Dispatch) error {
 			if err := wait(ctx, 28*time.Second); err != nil {
 				return err
 			}
@@ -264,7 +263,7 @@ func TestOutgoingIsSentDuringTheStop(t *testing.T) {
 func TestOutgoingThatIsLostIsADeadLetter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var out postOffice
-		r.cfg.Sender = outbox.SendFunc(out.send)
+		r.cfg.Ledger.Sender = outbox.SendFunc(out.send)
 		rec := r.abandoned("k", dedupe.Rerun, 1)
 		rec.State, rec.Outgoing, rec.Result = store.StateCompleted, 1, &dedupe.Result{}
 		r.store.put(rec)
@@ -276,17 +275,4 @@ func TestOutgoingThatIsLostIsADeadLetter(t *testing.T) {
 			t.Errorf("dead letter %+v, want what to do", d.Disposal)
 		}
 	})
-}
-
-func TestSenderInTheConfiguration(t *testing.T) {
-	t.Parallel()
-	send := outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return nil })
-	_, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), consumer.Config{
-		OnAbandoned: dedupe.Rerun,
-		Ledger:      dedupe.Config{Outbox: outbox.New(send)},
-		Advanced:    consumer.Advanced{Sender: send},
-	})
-	if want := "Sender and Ledger.Outbox"; err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("got %v, want an error that says %q", err, want)
-	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestSendersErrorIsLoggedWithoutItsText(t *testing.T) {
@@ -17,7 +18,7 @@ func TestSendersErrorIsLoggedWithoutItsText(t *testing.T) {
 		var log page
 		r.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		r.cfg.Observe = func(_ context.Context, e consumer.Event) { fmt.Fprintln(&log, e.Err) }
-		r.cfg.Sender = outbox.SendFunc(func(_ context.Context, d outbox.Dispatch) error {
+		r.cfg.Ledger.Sender = outbox.SendFunc(func(_ context.Context, d store.Dispatch) error {
 			return fmt.Errorf("the broker refuses %s of %s", d.Messages[0].Body, d.Key.ID)
 		})
 		r.handle = replies

@@ -11,7 +11,6 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -81,7 +80,8 @@ func TestWrapperThatHidesTheLoggerIsReported(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *rig) {
 		var log page
-		r.cfg.Logger, r.cfg.Sender = slog.New(slog.NewTextHandler(&log, nil)), struct{ outbox.Sender }{&inheritor{}}
+		r.cfg.Logger, r.cfg.Ledger.Sender = slog.New(slog.NewTextHandler(&log, nil)),
+			struct{ store.Sender }{&inheritor{}}
 		store := struct{ store.Store }{&inheritor{}}
 		if _, err := consumer.New(operation, r.queue, store, consumer.JSON(r.run), r.cfg); err != nil {
 			t.Fatal(err)

@@ -49,8 +49,9 @@ type Config struct {
 	ReplayHeaders []string
 	// Results compresses, encrypts, offloads or regenerates results: make it with results.New. Default: none.
 	Results engine.Keeper
-	// Outbox lets handlers send messages: make it with outbox.New. Default: none.
-	Outbox engine.Outbox
+	// Sender publishes the messages given to outbox.Send, after the completion. If it fails, a duplicate sends them all
+	// again with the same ids. A consumer gives it 30 s, and retries for up to its PendingBound. Default: none.
+	Sender store.Sender
 	// Transactional declares that handlers have no effect outside the completion's [store.Transaction].
 	// A failed attempt then leaves no doubt. It requires mode Rerun.
 	Transactional bool
@@ -110,7 +111,7 @@ func (c Config) forEngine() engine.Config {
 		},
 		OnAbandoned: c.OnAbandoned, Transactional: c.Transactional, Fingerprint: c.Fingerprint,
 		KeyCharacters: c.KeyCharacters, MaxResult: c.MaxResult, ReplayHeaders: c.ReplayHeaders, Results: c.Results,
-		Outbox: c.Outbox, Logger: c.Logger, Trace: c.Trace,
+		Sender: c.Sender, Logger: c.Logger, Trace: c.Trace,
 		RenewEvery: c.RenewEvery, OwnerMargin: c.OwnerMargin, OutcomeTimeout: c.OutcomeTimeout,
 	}
 	if observe := c.Observe; observe != nil {

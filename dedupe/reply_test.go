@@ -76,8 +76,8 @@ func TestUSR24_DoSaysHowLongToWait(t *testing.T) {
 func TestUSR24_MessageStaysUntilItsRepliesAreSent(t *testing.T) {
 	t.Parallel()
 	down := errors.New("down")
-	sender := outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return down })
-	bubble(t, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(sender)},
+	sender := outbox.SendFunc(func(context.Context, store.Dispatch) error { return down })
+	bubble(t, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: sender},
 		func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			send := func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
 				return receipt{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})

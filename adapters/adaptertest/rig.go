@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -86,33 +87,20 @@ type Dead struct {
 }
 
 func (r *Rig) validate() error {
-	var all []error
-	bad := func(format string, args ...any) { all = append(all, fmt.Errorf(format, args...)) }
-	if r.New == nil {
-		bad("New is nil: give it a function that makes an empty queue")
-	}
-	if r.Visibility < time.Second {
-		bad("Visibility is %v; the checks need a second at least", r.Visibility)
-	}
-	if r.Grain <= 0 {
-		bad("Grain is %v; name the unit in which the broker counts delays", r.Grain)
-	}
-	if r.Attributes < 0 || r.BodyBytes < 0 || r.ValueBytes < 0 {
-		bad("Attributes, BodyBytes and ValueBytes are %d, %d and %d; they must be positive (0 means the default)",
-			r.Attributes, r.BodyBytes, r.ValueBytes)
-	}
-	if r.PollTime < 0 {
-		bad("PollTime is %v; it must be positive (0 means the default)", r.PollTime)
-	}
+	var p setting.Problems
+	p.If(r.New == nil, "New is nil: give it a function that makes an empty queue")
+	p.If(r.Visibility < time.Second, "Visibility is %v; the checks need a second at least", r.Visibility)
+	p.If(r.Grain <= 0, "Grain is %v; name the unit in which the broker counts delays", r.Grain)
+	p.If(r.Attributes < 0 || r.BodyBytes < 0 || r.ValueBytes < 0,
+		"Attributes, BodyBytes and ValueBytes are %d, %d and %d; they must be positive (0 means the default)",
+		r.Attributes, r.BodyBytes, r.ValueBytes)
+	p.If(r.PollTime < 0, "PollTime is %v; it must be positive (0 means the default)", r.PollTime)
 	for name, k := range r.Known {
-		if !slices.ContainsFunc(Promises(), func(p Promise) bool { return p.Name == name }) {
-			bad("Known lists %q, which is not a promise: see Promises for their names", name)
-		}
-		if k.Why == "" {
-			bad("it does not say why %q is broken: set Why", name)
-		}
+		p.If(!slices.ContainsFunc(Promises(), func(p Promise) bool { return p.Name == name }),
+			"Known lists %q, which is not a promise: see Promises for their names", name)
+		p.If(k.Why == "", "it does not say why %q is broken: set Why", name)
 	}
-	if err := errors.Join(all...); err != nil {
+	if err := errors.Join(p...); err != nil {
 		return fmt.Errorf("adaptertest: the rig: %w", err)
 	}
 	return nil

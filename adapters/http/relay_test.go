@@ -49,9 +49,9 @@ func TestBrokerOutageIsHiddenOnlyIfARelayWillSend(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var r *rig
 				r = newRig(t, listingStore{memory.New(), c.listErr}, func(cfg *edge.Config) {
-					cfg.Ledger.Outbox = outbox.New(outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
+					cfg.Ledger.Sender = outbox.SendFunc(func(ctx context.Context, d store.Dispatch) error {
 						return cmp.Or(c.sendErr, r.Send(ctx, d))
-					}))
+					})
 				})
 				r.Connect(r.Once(enqueue, say(202, receipt)))
 				r.SenderDown.Store(true)

@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"errors"
-	"fmt"
 	"log/slog"
 	"regexp"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/internal/latelog"
+	"github.com/claimonce/claimonce/internal/setting"
 )
 
 // Order says which records of a partition wait for each other.
@@ -101,29 +101,24 @@ func (c Config) withDefaults() Config {
 }
 
 func (c Config) validate() error {
-	var errs []error
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	bad(len(c.Brokers) == 0, "Brokers is empty; give at least one address, such as localhost:9092")
-	bad(c.Group == "", "Group is empty; name the consumer group")
-	bad(len(c.Topics) == 0, "Topics is empty; name what to consume")
-	bad(c.DeadLetter == "",
+	var p setting.Problems
+	p.If(len(c.Brokers) == 0, "Brokers is empty; give at least one address, such as localhost:9092")
+	p.If(c.Group == "", "Group is empty; name the consumer group")
+	p.If(len(c.Topics) == 0, "Topics is empty; name what to consume")
+	p.If(c.DeadLetter == "",
 		"DeadLetter is empty; name a topic for messages that cannot run, or they would block their partition")
 	for _, topic := range c.allTopics() {
-		bad(topic != "" && !isTopic(topic),
+		p.If(topic != "" && !isTopic(topic),
 			"the topic %q has an invalid name; use 1 to 249 letters, digits, full stops, _ and -", topic)
 	}
-	bad(slices.Contains(c.Topics, ""), "Topics contains an empty name")
-	bad(slices.Contains(c.Topics, c.DeadLetter), "DeadLetter is one of Topics: dead letters would come back for ever")
-	bad(c.Retry != "" && (c.Retry == c.DeadLetter || slices.Contains(c.Topics, c.Retry)),
+	p.If(slices.Contains(c.Topics, ""), "Topics contains an empty name")
+	p.If(slices.Contains(c.Topics, c.DeadLetter), "DeadLetter is one of Topics: dead letters would come back for ever")
+	p.If(c.Retry != "" && (c.Retry == c.DeadLetter || slices.Contains(c.Topics, c.Retry)),
 		"Retry is one of the other topics; give it one of its own")
-	bad(c.Order > OrderNone, "Order is %d; it is OrderKey, OrderPartition or OrderNone", c.Order)
-	bad(c.MaxRecords < 0 || c.MaxRecords > 1<<20,
+	p.If(c.Order > OrderNone, "Order is %d; it is OrderKey, OrderPartition or OrderNone", c.Order)
+	p.If(c.MaxRecords < 0 || c.MaxRecords > 1<<20,
 		"MaxRecords is %d; it must be positive, and at most %d (0 means the default)", c.MaxRecords, 1<<20)
-	bad(c.MaxBytes < 0, "MaxBytes is %d; it must be positive (0 means the default)", c.MaxBytes)
+	p.If(c.MaxBytes < 0, "MaxBytes is %d; it must be positive (0 means the default)", c.MaxBytes)
 	for _, d := range []struct {
 		name string
 		time.Duration
@@ -134,9 +129,9 @@ func (c Config) validate() error {
 		{"Retention", c.Retention},
 		{"StallAfter", c.StallAfter},
 	} {
-		bad(d.Duration < 0, "%s is %v; it must be positive (0 means the default)", d.name, d.Duration)
+		p.If(d.Duration < 0, "%s is %v; it must be positive (0 means the default)", d.name, d.Duration)
 	}
-	return errors.Join(errs...)
+	return errors.Join(p...)
 }
 
 // allTopics returns every topic that the source reads or writes.

@@ -11,19 +11,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
-// Check implements [outbox.Sender]. It wraps [queue.ErrSetup] if Kafka would refuse a message, so the handler learns of
+// Check implements [store.Sender]. It wraps [queue.ErrSetup] if Kafka would refuse a message, so the handler learns of
 // it before the operation completes. Check makes no call. So it cannot detect a missing topic, or one that takes less
 // than [SenderConfig].MaxBytes.
-func (s *Sender) Check(d outbox.Dispatch) error {
+func (s *Sender) Check(d store.Dispatch) error {
 	_, err := s.records(d)
 	return err
 }
 
-func (s *Sender) records(d outbox.Dispatch) (all []*kgo.Record, err error) {
+func (s *Sender) records(d store.Dispatch) (all []*kgo.Record, err error) {
 	for i, o := range d.Messages {
 		if err := s.check(o); err != nil {
 			return nil, fmt.Errorf("kafka: outgoing message %d of %d: %w", i+1, len(d.Messages), err)
@@ -34,27 +35,22 @@ func (s *Sender) records(d outbox.Dispatch) (all []*kgo.Record, err error) {
 }
 
 func (s *Sender) check(o dedupe.Outgoing) error {
-	var errs []error
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	bad(!isTopic(o.To), "To is %q, which is not a topic name: it has 1 to 249 letters, digits, full stops, _ and -",
+	var p setting.Problems
+	p.If(!isTopic(o.To), "To is %q, which is not a topic name: it has 1 to 249 letters, digits, full stops, _ and -",
 		o.To)
 	size := len(o.Body) + len(o.Group)
 	for name, v := range o.Attributes {
 		size += len(name) + len(v) + headerFraming
 		why := badName(name)
-		bad(why != "", "the header's name %q %s", name, why)
-		bad(s.isReserved(name), "the header %s is set by the sender", name)
+		p.If(why != "", "the header's name %q %s", name, why)
+		p.If(s.isReserved(name), "the header %s is set by the sender", name)
 	}
-	bad(size > s.cfg.MaxBytes-ownRoom, "body, group and headers have %d bytes; "+
+	p.If(size > s.cfg.MaxBytes-ownRoom, "body, group and headers have %d bytes; "+
 		"the sender takes %d, of which %d are its own: keep the data elsewhere and send "+
 		"a reference, or raise max.message.bytes of all topics that are sent to, and SenderConfig.MaxBytes",
 		size, s.cfg.MaxBytes, ownRoom)
-	if len(errs) > 0 {
-		return fmt.Errorf("to the topic %s: %w: %w", o.To, queue.ErrSetup, errors.Join(errs...))
+	if len(p) > 0 {
+		return fmt.Errorf("to the topic %s: %w: %w", o.To, queue.ErrSetup, errors.Join(p...))
 	}
 	return nil
 }
@@ -85,7 +81,7 @@ func (s *Sender) isReserved(name string) bool {
 
 // record converts a message. Without a group it uses the message's key, so that all copies reach one partition.
 // It adds the tenant, because customers choose keys and must not hold each other up.
-func (s *Sender) record(d outbox.Dispatch, o dedupe.Outgoing) *kgo.Record {
+func (s *Sender) record(d store.Dispatch, o dedupe.Outgoing) *kgo.Record {
 	r := &kgo.Record{Topic: o.To, Key: []byte(o.Group), Value: o.Body}
 	if o.Group == "" {
 		r.Key = []byte(dedupe.Key{Tenant: d.Key.Tenant, ID: o.Key}.StoreID())

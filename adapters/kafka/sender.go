@@ -11,16 +11,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Sender publishes [outbox.Send] messages to Kafka. [dedupe.Outgoing].To is the topic.
 //
 //	sender, err := kafka.OpenSender(ctx, kafka.SenderConfig{Brokers: []string{"localhost:9092"}})
 //	defer sender.Close(context.Background()) // after the consumer's Run
-//	cfg := consumer.Config{OnAbandoned: …, Advanced: consumer.Advanced{Sender: sender}}
+//	cfg := consumer.Config{OnAbandoned: …, Ledger: dedupe.Config{Sender: sender}}
 //
 // # Headers
 //
@@ -111,7 +111,7 @@ func (s *Sender) Close(ctx context.Context) error {
 // An error that wraps [queue.ErrSetup] says what to fix. A failing topic does not hold up other topics.
 //
 // Send ends with ctx, and gives each message at most 20 s.
-func (s *Sender) Send(ctx context.Context, d outbox.Dispatch) error {
+func (s *Sender) Send(ctx context.Context, d store.Dispatch) error {
 	all, err := s.records(d)
 	if err != nil {
 		return guard.Loggable(err)

@@ -2,12 +2,12 @@ package kafka
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -65,25 +65,20 @@ func (c SenderConfig) reserved() []string {
 }
 
 func (c SenderConfig) validate() error {
-	var errs []error
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	bad(len(c.Brokers) == 0, "Brokers is empty; give at least one address, such as localhost:9092")
-	bad(c.MaxBytes < 2*ownRoom || c.MaxBytes > largestProduce,
+	var p setting.Problems
+	p.If(len(c.Brokers) == 0, "Brokers is empty; give at least one address, such as localhost:9092")
+	p.If(c.MaxBytes < 2*ownRoom || c.MaxBytes > largestProduce,
 		"MaxBytes is %d; it must be from %d to %d (0 means the default)", c.MaxBytes, 2*ownRoom, largestProduce)
 	seen := map[string]bool{}
 	for _, name := range c.reserved() {
 		why, low := badName(name), strings.ToLower(name)
-		bad(why != "", "the header's name %q %s", name, why)
-		bad(seen[low], "%q names two headers; "+
+		p.If(why != "", "the header's name %q %s", name, why)
+		p.If(seen[low], "%q names two headers; "+
 			"KeyAttribute, TenantAttribute and CreatedAtAttribute must differ from each other, from %s and from %s",
 			name, HeaderOperationKey, HeaderReplayed)
 		seen[low] = true
 	}
-	return errors.Join(errs...)
+	return errors.Join(p...)
 }
 
 // senderOwns maps each option that the sender must control to advice for the user.

@@ -15,7 +15,6 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -86,8 +85,8 @@ func outgoing(to, group string, n int) dedupe.Outgoing {
 	}
 }
 
-func dispatch(messages ...dedupe.Outgoing) outbox.Dispatch {
-	return outbox.Dispatch{Key: dedupe.Key{Tenant: "acme", Operation: "refund", ID: "request-1"}, Messages: messages}
+func dispatch(messages ...dedupe.Outgoing) store.Dispatch {
+	return store.Dispatch{Key: dedupe.Key{Tenant: "acme", Operation: "refund", ID: "request-1"}, Messages: messages}
 }
 
 func TestOutgoingMessageCarriesKeyTenantAndTime(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/internal/latelog"
+	"github.com/claimonce/claimonce/internal/setting"
 )
 
 // Config holds the settings of a [Source]. A zero field means its default.
@@ -60,32 +61,26 @@ func (c Config) withDefaults() Config {
 }
 
 func (c Config) validate(queueURL string) error {
-	var errs []error
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	bad(!isURL(queueURL), "the queue's URL %q names no queue; "+
+	var p setting.Problems
+	p.If(!isURL(queueURL), "the queue's URL %q names no queue; "+
 		"it looks like https://sqs.eu-west-1.amazonaws.com/123456789012/refunds", queueURL)
-	bad(c.DeadLetterURL != "" && !isURL(c.DeadLetterURL),
+	p.If(c.DeadLetterURL != "" && !isURL(c.DeadLetterURL),
 		"DeadLetterURL %q names no queue; it looks like the queue's own URL", c.DeadLetterURL)
-	if err := sameKind(queueURL, c.DeadLetterURL); err != nil {
-		errs = append(errs, fmt.Errorf("DeadLetterURL: %w", err))
-	}
-	bad(c.DeadLetterURL != "" && c.DeadLetterURL == queueURL,
+	err := sameKind(queueURL, c.DeadLetterURL)
+	p.If(err != nil, "DeadLetterURL: %w", err)
+	p.If(c.DeadLetterURL != "" && c.DeadLetterURL == queueURL,
 		"DeadLetterURL is the queue itself: dead letters would come back for ever")
-	bad(c.Envelope != 0 && c.Envelope != SNS, "Envelope is %d, which is invalid; leave it out, or set it to sqs.SNS",
+	p.If(c.Envelope != 0 && c.Envelope != SNS, "Envelope is %d, which is invalid; leave it out, or set it to sqs.SNS",
 		c.Envelope)
-	bad(c.Visibility != 0 &&
+	p.If(c.Visibility != 0 &&
 		(c.Visibility < minVisibility || c.Visibility > maxVisibility || c.Visibility%time.Second != 0),
 		"Visibility is %v; SQS takes whole seconds, here from %v to %v", c.Visibility, minVisibility, maxVisibility)
-	bad(c.KeptBefore < 0 || c.KeptBefore > longestRetention, "KeptBefore is %v; SQS keeps messages for up to %v",
+	p.If(c.KeptBefore < 0 || c.KeptBefore > longestRetention, "KeptBefore is %v; SQS keeps messages for up to %v",
 		c.KeptBefore, longestRetention)
-	bad(c.WaitTime < 0 || c.WaitTime > maxWait || c.WaitTime%time.Second != 0,
+	p.If(c.WaitTime < 0 || c.WaitTime > maxWait || c.WaitTime%time.Second != 0,
 		"WaitTime is %v; SQS takes whole seconds up to %v", c.WaitTime, maxWait)
-	bad(c.GatherTime < 0, "GatherTime is %v; it must be positive (0 means the default)", c.GatherTime)
-	return errors.Join(errs...)
+	p.If(c.GatherTime < 0, "GatherTime is %v; it must be positive (0 means the default)", c.GatherTime)
+	return errors.Join(p...)
 }
 
 // validateClient rejects client settings that would fail every call, or every poll of an empty queue.

@@ -10,8 +10,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A post is an outgoing message as SQS takes it.
@@ -27,49 +28,45 @@ const ownRoom = 2 << 10
 // letterRoom is how much less than 1 MiB a work queue should accept, so that the reason fits into a dead letter.
 const letterRoom = 8 << 10
 
-// Check implements [outbox.Sender].
+// Check implements [store.Sender].
 // It wraps [queue.ErrSetup] if SQS would refuse a message, so the handler learns of it before the operation completes.
 // Check makes no call. So it cannot detect a missing queue, or one that takes less than 1 MiB.
-func (s *Sender) Check(d outbox.Dispatch) error {
+func (s *Sender) Check(d store.Dispatch) error {
 	_, err := s.posts(d)
 	return err
 }
 
 func (s *Sender) check(o dedupe.Outgoing) error {
-	var errs []error
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
+	var p setting.Problems
 	region := regionOf(o.To)
-	bad(!isURL(o.To), "To is %q, which is not a queue URL; "+
+	p.If(!isURL(o.To), "To is %q, which is not a queue URL; "+
 		"it looks like https://sqs.eu-west-1.amazonaws.com/123456789012/replies", o.To)
-	bad(region != "" && region != s.client.Options().Region,
+	p.If(region != "" && region != s.client.Options().Region,
 		"the queue is in region %s, but the sender's client is set to %q; give that region a sender of its own",
 		region, s.client.Options().Region)
-	bad(len(o.Body) == 0, "the body is empty, which SQS refuses")
-	bad(!textOK(string(o.Body)),
+	p.If(len(o.Body) == 0, "the body is empty, which SQS refuses")
+	p.If(!textOK(string(o.Body)),
 		"the body has characters that SQS rejects; encode it, for example as base64")
-	bad(o.Group != "" && !isGroup(o.Group), "Group must have up to 128 letters, digits and ASCII marks, without spaces")
-	bad(len(o.Attributes) > maxAttributes-len(s.cfg.reserved()),
+	p.If(o.Group != "" && !isGroup(o.Group),
+		"Group must have up to 128 letters, digits and ASCII marks, without spaces")
+	p.If(len(o.Attributes) > maxAttributes-len(s.cfg.reserved()),
 		"it has %d attributes; SQS takes %d, of which %d are the sender's: put them into the body",
 		len(o.Attributes), maxAttributes, len(s.cfg.reserved()))
 	size := len(o.Body)
 	for name, v := range o.Attributes {
 		size += len(name) + len(v) + len(stringType)
 		why := badName(name)
-		bad(why != "", "the attribute's name %q %s", name, why)
-		bad(s.isReserved(name), "the attribute %s is set by the sender", name)
-		bad(v == "", "the attribute %s is empty, which SQS refuses: leave it out", name)
-		bad(!textOK(v), "the attribute %s has characters that SQS rejects", name)
+		p.If(why != "", "the attribute's name %q %s", name, why)
+		p.If(s.isReserved(name), "the attribute %s is set by the sender", name)
+		p.If(v == "", "the attribute %s is empty, which SQS refuses: leave it out", name)
+		p.If(!textOK(v), "the attribute %s has characters that SQS rejects", name)
 	}
 	const limit = largestMessage - ownRoom - letterRoom
-	bad(size > limit,
+	p.If(size > limit,
 		"body and attributes have %d bytes, the limit is %d: keep the data elsewhere and send a reference",
 		size, limit)
-	if len(errs) > 0 {
-		return fmt.Errorf("sqs: message to %s: %w: %w", nameOf(o.To), queue.ErrSetup, errors.Join(errs...))
+	if len(p) > 0 {
+		return fmt.Errorf("sqs: message to %s: %w: %w", nameOf(o.To), queue.ErrSetup, errors.Join(p...))
 	}
 	return nil
 }
@@ -85,7 +82,7 @@ func (s *Sender) isReserved(name string) bool {
 
 const stringType = "String"
 
-func (s *Sender) post(d outbox.Dispatch, o dedupe.Outgoing) (post, error) {
+func (s *Sender) post(d store.Dispatch, o dedupe.Outgoing) (post, error) {
 	if err := s.check(o); err != nil {
 		return post{}, err
 	}

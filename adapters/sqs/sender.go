@@ -7,16 +7,16 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/awshttp"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Sender publishes [outbox.Send] messages to standard and FIFO queues. [dedupe.Outgoing].To is the queue's URL.
 //
 //	sender, err := sqs.OpenSender(ctx, sqs.SenderConfig{})
-//	cfg := consumer.Config{OnAbandoned: …, Advanced: consumer.Advanced{Sender: sender}}
+//	cfg := consumer.Config{OnAbandoned: …, Ledger: dedupe.Config{Sender: sender}}
 //
 // # Attributes
 //
@@ -81,7 +81,7 @@ func NewSender(client *sqs.Client, cfg SenderConfig) (*Sender, error) {
 // Send publishes an operation's messages and returns when SQS has accepted them.
 // It sends nothing if [Sender.Check] would fail. After any other error, some messages may be unsent.
 // An error that wraps [queue.ErrSetup] says what to fix. A failing queue does not hold up other queues.
-func (s *Sender) Send(ctx context.Context, d outbox.Dispatch) error {
+func (s *Sender) Send(ctx context.Context, d store.Dispatch) error {
 	all, err := s.posts(d)
 	if err != nil {
 		return guard.Loggable(err)
@@ -101,7 +101,7 @@ func (s *Sender) Send(ctx context.Context, d outbox.Dispatch) error {
 	return guard.Loggable(errors.Join(errs...))
 }
 
-func (s *Sender) posts(d outbox.Dispatch) (all []post, err error) {
+func (s *Sender) posts(d store.Dispatch) (all []post, err error) {
 	for i, o := range d.Messages {
 		p, err := s.post(d, o)
 		if err != nil {

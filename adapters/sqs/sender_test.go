@@ -15,9 +15,9 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 func (r *rig) sender() *adapter.Sender {
@@ -38,8 +38,8 @@ func outgoing(to string, n int) dedupe.Outgoing {
 	}
 }
 
-func dispatch(messages ...dedupe.Outgoing) outbox.Dispatch {
-	return outbox.Dispatch{Key: dedupe.Key{Tenant: "acme", Operation: "refund", ID: "request-1"}, Messages: messages}
+func dispatch(messages ...dedupe.Outgoing) store.Dispatch {
+	return store.Dispatch{Key: dedupe.Key{Tenant: "acme", Operation: "refund", ID: "request-1"}, Messages: messages}
 }
 
 func bodies(msgs []awstest.Message) (all []string) {

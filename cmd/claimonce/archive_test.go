@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -72,8 +72,8 @@ func TestArchiveStripsWhatNeverExpires(t *testing.T) {
 		l := r.ledger(dedupe.Config{OnAbandoned: dedupe.Reconcile})
 		for id, size := range map[string]int{"small": 10, "large": 5000} {
 			r.leave(id, true, errReset)
-			c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), keyOf(id),
-				reconcile.TakeOptions{For: time.Minute, Voids: true})
+			c, err := engine.Take(t.Context(), ledgertest.Engine(l), keyOf(id),
+				engine.TakeOptions{For: time.Minute, Voids: true})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,19 +1,20 @@
 // Package outbox sends messages if, and only if, an operation takes effect: a reply, or the next piece of work.
 //
-// Set a consumer's Sender, or give a ledger an [Outbox]. Then call [Send] in the handler:
+// Set [dedupe.Config].Sender, which is Ledger.Sender in a consumer's or an edge's settings.
+// Then call [Send] in the handler:
 //
-//	cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(sender)}
+//	cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: sender}
 //
 //	err := outbox.Send(ctx, op, dedupe.Outgoing{To: "receipts", Body: receipt})
 //
-// The SQS and Kafka adapters each have a [Sender].
+// The SQS and Kafka adapters each have a [store.Sender].
 //
 // # Life of a message
 //
 //  1. Send checks the message and gives it an id. Nothing leaves the process yet.
 //  2. If the handler succeeds, one write stores the completion and the messages. If it fails, they are dropped.
-//  3. [dedupe.Ledger.Dispatch] passes the messages to the Sender, and then marks them as sent.
-//     Consumers and [dedupe.Do] call it before the incoming message is acked.
+//  3. The ledger passes the messages to the Sender, and then marks them as sent.
+//     This happens before the incoming message is acked.
 //
 // If the worker dies or the Sender fails in step 3, the next duplicate or a reconciler repeats that step. The handler
 // does not run again. A message can therefore arrive twice, but always with the same id and idempotency key.

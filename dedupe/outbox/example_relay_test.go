@@ -14,11 +14,11 @@ import (
 
 func ExampleRelay() {
 	ctx, records := context.Background(), memory.New()
-	sender := outbox.SendFunc(func(_ context.Context, d outbox.Dispatch) error {
+	sender := outbox.SendFunc(func(_ context.Context, d store.Dispatch) error {
 		_, err := fmt.Fprintln(os.Stdout, "sent to", d.Messages[0].To)
 		return err
 	})
-	ledger, err := dedupe.NewLedger(records, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(sender)})
+	ledger, err := dedupe.NewLedger(records, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: sender})
 	if err != nil {
 		log.Fatal(err)
 	}

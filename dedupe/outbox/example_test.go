@@ -7,16 +7,17 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
 // A refund is requested twice, and its receipt is sent once.
 func Example() {
-	sender := outbox.SendFunc(func(_ context.Context, d outbox.Dispatch) error {
+	sender := outbox.SendFunc(func(_ context.Context, d store.Dispatch) error {
 		fmt.Printf("to %s: %s\n", d.Messages[0].To, d.Messages[0].Body)
 		return nil
 	})
-	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(sender)})
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: sender})
 	if err != nil {
 		log.Fatal(err)
 	}

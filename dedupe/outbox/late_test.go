@@ -9,7 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -44,7 +44,7 @@ func TestLateOwnersMessagesAreSent(t *testing.T) {
 				rec := reg.Get(key)
 				rec.LockedUntil, rec.OwnerWroteAt = time.Now().Add(-time.Hour), time.Now().Add(-time.Hour)
 				reg.Put(rec) // as if it had been paused
-				c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+				c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 				if err == nil {
 					_, err = c.Resolve(t.Context(), store.StateCompleted,
 						&dedupe.Result{Body: []byte("found")}, "found")

@@ -12,8 +12,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
@@ -141,10 +141,10 @@ func TestMalformedMessages(t *testing.T) {
 		"nowhere": {dedupe.Outgoing{}, "no destination"},
 		"bad key": {dedupe.Outgoing{To: "q", Key: "a b"}, "own key"},
 		"too large": {
-			dedupe.Outgoing{To: "q", Body: []byte(incompressible(outbox.MaxBytes * 2))}, "send where it is",
+			dedupe.Outgoing{To: "q", Body: []byte(incompressible(engine.MaxBytes * 2))}, "send where it is",
 		},
 		"large values": {
-			dedupe.Outgoing{To: "q", Attributes: map[string]string{"a": strings.Repeat("x", outbox.MaxBytes)}},
+			dedupe.Outgoing{To: "q", Attributes: map[string]string{"a": strings.Repeat("x", engine.MaxBytes)}},
 			"send where it is",
 		},
 	} {
@@ -158,7 +158,7 @@ func TestMalformedMessages(t *testing.T) {
 	}
 	l := newLedger(t, newRegister(), (&postOffice{}).Config(dedupe.Rerun))
 	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-		half := dedupe.Outgoing{To: "q", Body: random(outbox.MaxBytes * 3 / 5)}
+		half := dedupe.Outgoing{To: "q", Body: random(engine.MaxBytes * 3 / 5)}
 		err := errors.Join(outbox.Send(ctx, op, half), outbox.Send(ctx, op, half))
 		if err == nil || !strings.Contains(err.Error(), "send where it is") {
 			t.Errorf("two that are too large together: got %v", err)
@@ -166,7 +166,7 @@ func TestMalformedMessages(t *testing.T) {
 		return errors.New("again")
 	})
 	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-		for range outbox.MaxMessages {
+		for range engine.MaxMessages {
 			if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "q"}); err != nil {
 				t.Error(err)
 			}
@@ -235,7 +235,7 @@ func TestAReconcilersAnswerSends(t *testing.T) {
 		office, reg := &postOffice{}, newRegister()
 		l := newLedger(t, reg, office.Config(dedupe.Reconcile))
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -269,7 +269,7 @@ func TestMessagesThatAreGoneAreNotSent(t *testing.T) {
 func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 	t.Parallel()
 	p, reg := &picky{}, newRegister()
-	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(p)})
+	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: p})
 	rec := completing(t, l, dedupe.Result{}, func(op *dedupe.Operation) {
 		for _, to := range []string{"nowhere", "panics"} {
 			if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: to, Body: []byte("paid")}); err == nil {
@@ -295,7 +295,7 @@ func TestSenderPanics(t *testing.T) {
 	reg := newRegister()
 	l := newLedger(t, reg, dedupe.Config{
 		OnAbandoned: dedupe.Rerun,
-		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { panic("boom") })),
+		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { panic("boom") }),
 	})
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); err == nil || !reg.Get(key).Undispatched() {
@@ -312,7 +312,7 @@ func TestOutgoingOfAnAnswersResult(t *testing.T) {
 			return operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "found it", store.StateCompleted, res)
 		},
 		"a reconciler": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (store.Record, error) {
-			c, err := reconcile.Take(ctx, ledgertest.Engine(l), key, reconcile.TakeOptions{For: time.Millisecond})
+			c, err := engine.Take(ctx, ledgertest.Engine(l), key, engine.TakeOptions{For: time.Millisecond})
 			if err != nil {
 				return store.Record{}, err
 			}

@@ -48,7 +48,7 @@ func Stage(
 		work := *d.Next
 		work.Fingerprint = ""
 		var res dedupe.Result
-		if res.Outgoing, err = Append(ctx, l, work, nil, messages...); err != nil {
+		if res.Outgoing, err = l.Append(ctx, work, nil, messages...); err != nil {
 			return err
 		}
 		next := l.Rules().Step(d.Next, rules.Complete{Owner: claim.Owner, Result: &res}, now).Next

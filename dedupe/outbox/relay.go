@@ -49,7 +49,7 @@ func NewRelay(l *dedupe.Ledger, cfg RelayConfig) (*Relay, error) {
 	_, lists := (*engine.Ledger)(l).Store().(store.Lister)
 	var problems setting.Problems
 	problems.If(!lists, "the store %T cannot list its records", (*engine.Ledger)(l).Store())
-	problems.If((*engine.Ledger)(l).Config().Outbox == nil, "the ledger has no Outbox; set it with outbox.New")
+	problems.If((*engine.Ledger)(l).Config().Sender == nil, "the ledger has no Sender; set it in its Config")
 	problems.If(len(cfg.Operations) == 0, "Operations is empty; name the operations whose messages to send")
 	problems.Duration("Every", cfg.Every)
 	if err := errors.Join(problems...); err != nil {
@@ -62,10 +62,14 @@ func NewRelay(l *dedupe.Ledger, cfg RelayConfig) (*Relay, error) {
 //
 // While Run can list the records, HTTP routes on the same ledger report success during a broker outage.
 func (r *Relay) Run(ctx context.Context) {
-	defer r.announce(false)
+	defer r.ledger.AnnounceRelay(r, nil)
 	for {
 		keys, err := r.list(ctx)
-		r.announce(err == nil)
+		if err == nil {
+			r.ledger.AnnounceRelay(r, r.cfg.Operations)
+		} else {
+			r.ledger.AnnounceRelay(r, nil)
+		}
 		if err = errors.Join(err, r.sendAll(ctx, keys)); err != nil && ctx.Err() == nil {
 			r.ledger.Config().Logger.ErrorContext(ctx, "the relay has left messages unsent", "err", err)
 		}
@@ -73,29 +77,6 @@ func (r *Relay) Run(ctx context.Context) {
 			return
 		}
 	}
-}
-
-// announce tells the ledger's Outbox whether it can count on this relay.
-func (r *Relay) announce(working bool) {
-	switch box, _ := r.ledger.Config().Outbox.(Outbox); {
-	case box.relays == nil:
-	case working:
-		box.relays.Store(r, true)
-	default:
-		box.relays.Delete(r)
-	}
-}
-
-// relayed reports whether a running relay will find the unsent messages of this ledger and key.
-func (b Outbox) relayed(l *engine.Ledger, key dedupe.Key) (found bool) {
-	if b.relays != nil {
-		b.relays.Range(func(v, _ any) bool {
-			r, _ := v.(*Relay)
-			found = r.ledger == l && slices.Contains(r.cfg.Operations, key.Operation)
-			return !found
-		})
-	}
-	return found
 }
 
 // Pass tries the waiting keys, oldest first, eight at a time and for up to 30 s each. A failing key does not stop the
@@ -144,7 +125,7 @@ func (r *Relay) sendAll(ctx context.Context, keys []dedupe.Key) error {
 			break
 		}
 		workers.Go(func() {
-			ctx, cancel := context.WithTimeout(context.WithValue(ctx, acceptedKey{}, accepted), relayTimeout)
+			ctx, cancel := context.WithTimeout(engine.WithAccepted(ctx, accepted), relayTimeout)
 			defer cancel()
 			if err := flush(ctx, r.ledger, keys[i], true); err != nil && failed.Add(1) == 1 {
 				first = err

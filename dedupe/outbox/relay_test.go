@@ -35,7 +35,7 @@ func newShop(t *testing.T) *shop {
 	t.Helper()
 	store := memory.New()
 	s := &shop{Store: store, Lister: store, got: map[string][]time.Time{}}
-	s.ledger = newLedger(t, s, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(s.send))})
+	s.ledger = newLedger(t, s, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: outbox.SendFunc(s.send)})
 	var err error
 	if s.relay, err = outbox.NewRelay(s.ledger, outbox.RelayConfig{Operations: []string{"ship"}}); err != nil {
 		t.Fatal(err)
@@ -51,7 +51,7 @@ func (s *shop) Swap(ctx context.Context, k dedupe.Key, e store.Expect, next stor
 }
 
 // send stops a group at its first refused message, as real senders do.
-func (s *shop) send(_ context.Context, d outbox.Dispatch) (err error) {
+func (s *shop) send(_ context.Context, d store.Dispatch) (err error) {
 	time.Sleep(time.Second)
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -3,8 +3,8 @@ package outbox_test
 import (
 	"errors"
 
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 const bodyA = ledgertest.Body
@@ -12,10 +12,10 @@ const bodyA = ledgertest.Body
 // picky is a sender that refuses what its destination would.
 type picky struct {
 	postOffice
-	asked []outbox.Dispatch
+	asked []store.Dispatch
 }
 
-func (p *picky) Check(d outbox.Dispatch) error {
+func (p *picky) Check(d store.Dispatch) error {
 	p.asked = append(p.asked, d)
 	switch d.Messages[0].To {
 	case "nowhere":

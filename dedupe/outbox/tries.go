@@ -1,8 +1,6 @@
 package outbox
 
 import (
-	"cmp"
-	"context"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -22,9 +20,6 @@ type try struct {
 	at       time.Time
 	accepted *sync.Map // the ids of the messages that the Sender has accepted
 }
-
-// acceptedKey carries a try's accepted ids in the context, through the ledger to [Outbox.Publish].
-type acceptedKey struct{}
 
 func (t *tries) keepOnly(waiting map[dedupe.Key]time.Time) {
 	t.mu.Lock()
@@ -54,32 +49,4 @@ func (t *tries) take(key dedupe.Key, mayRepeat bool) (accepted *sync.Map, ok boo
 	}
 	t.last[key] = try{at: time.Now(), accepted: last.accepted}
 	return last.accepted, true
-}
-
-// sendRest passes each message to the Sender alone, to learn which are accepted, and skips those in later tries.
-// Otherwise one broken destination would flood the others. Groups go in parallel, and each stops at its first failure.
-func (b Outbox) sendRest(ctx context.Context, d Dispatch, accepted *sync.Map) error {
-	groups := map[[2]string][]int{}
-	for i, o := range d.Messages {
-		if _, done := accepted.Load(o.ID); !done {
-			name := [2]string{o.To, cmp.Or(o.Group, o.Key)}
-			groups[name] = append(groups[name], i)
-		}
-	}
-	errs := make([]error, len(d.Messages))
-	var tasks sync.WaitGroup
-	for _, group := range groups {
-		tasks.Go(func() {
-			for _, i := range group {
-				one := d
-				one.Messages = d.Messages[i : i+1 : i+1]
-				if errs[i] = b.send(ctx, one); errs[i] != nil {
-					return
-				}
-				accepted.Store(d.Messages[i].ID, true)
-			}
-		})
-	}
-	tasks.Wait()
-	return cmp.Or(errs...)
 }

@@ -84,7 +84,7 @@ type Question struct {
 	Record store.Record
 
 	voids bool
-	taken *Case
+	taken *engine.Case
 	steps *stepsAsked // shared by copies
 }
 

@@ -3,11 +3,11 @@ package reconcile
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/setting"
 )
 
 // NeverScan as [Config].ScanEvery turns the scan off. Use it if another process scans.
@@ -35,7 +35,7 @@ type Config struct {
 	// defaults are 30 s for Backoff and 1 h for BackoffMax.
 	Backoff, BackoffMax time.Duration
 	// GiveUp is the number of questions after which a record is left to people. It stays unknown and on the attention
-	// list, and the runner reports [KindGivenUp]. Every [Take] counts, even if a stop, a crash or a store error cuts
+	// list, and the runner reports [KindGivenUp]. Every question counts, even if a stop, a crash or a store error cuts
 	// the question off. Default 30, which takes about a day.
 	GiveUp int
 	// Workers is how many records are worked on at a time. Default 4.
@@ -96,15 +96,10 @@ const longest = 100 * 366 * 24 * time.Hour
 
 // validate reports every problem at once.
 func (c Config) validate(rules rules.Rules) error {
-	var errs []error
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	bad(c.ProviderTimeout <= 0, "ProviderTimeout is %v; say for how long a request can still take effect",
+	var p setting.Problems
+	p.If(c.ProviderTimeout <= 0, "ProviderTimeout is %v; say for how long a request can still take effect",
 		c.ProviderTimeout)
-	bad(c.AskAfter <= rules.SkewMargin+c.ProviderTimeout,
+	p.If(c.AskAfter <= rules.SkewMargin+c.ProviderTimeout,
 		"AskAfter is %v; it must exceed SkewMargin (%v) plus ProviderTimeout (%v), "+
 			"else a request may still be on its way when its outcome is asked for",
 		c.AskAfter, rules.SkewMargin, c.ProviderTimeout)
@@ -118,20 +113,22 @@ func (c Config) validate(rules rules.Rules) error {
 		{"Backoff", c.Backoff},
 		{"BackoffMax", c.BackoffMax},
 	} {
-		bad(d.value <= 0, "%s is %v; it must be positive (0 means the default)", d.name, d.value)
+		p.If(d.value <= 0, "%s is %v; it must be positive (0 means the default)", d.name, d.value)
 	}
 	most := max(c.ProviderTimeout, c.AskAfter, c.Every, c.AskTimeout, c.Drain, c.Backoff, c.BackoffMax, c.ScanEvery)
-	bad(most > longest, "a setting is %v; none may be longer than a hundred years, since such times are added up", most)
-	bad(c.BackoffMax < c.Backoff, "BackoffMax is %v; it must be at least Backoff, which is %v", c.BackoffMax, c.Backoff)
-	bad(c.ScanEvery <= 0 && c.ScanEvery != NeverScan,
+	p.If(most > longest, "a setting is %v; none may be longer than a hundred years, since such times are added up",
+		most)
+	p.If(c.BackoffMax < c.Backoff, "BackoffMax is %v; it must be at least Backoff, which is %v", c.BackoffMax,
+		c.Backoff)
+	p.If(c.ScanEvery <= 0 && c.ScanEvery != NeverScan,
 		"ScanEvery is %v; it must be positive, 0 for the default, or NeverScan", c.ScanEvery)
 	for _, n := range []struct {
 		name  string
 		value int
 	}{{"GiveUp", c.GiveUp}, {"Workers", c.Workers}, {"ScanRate", c.ScanRate}, {"Segments", c.Segments}} {
-		bad(n.value <= 0, "%s is %d; it must be positive (0 means the default)", n.name, n.value)
+		p.If(n.value <= 0, "%s is %d; it must be positive (0 means the default)", n.name, n.value)
 	}
-	return errors.Join(errs...)
+	return errors.Join(p...)
 }
 
 // pause returns the back-off after the given number of tries.

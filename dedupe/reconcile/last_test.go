@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -20,8 +21,8 @@ func TestALastQuestionIsNotLostWithoutAWord(t *testing.T) {
 		l, b, w := newLedger(t, memory.New(), dedupe.Reconcile), newBank(), &watch{}
 		suspects(t, l, 1)
 		time.Sleep(5 * time.Minute)
-		_, err := reconcile.Take(t.Context(), ledgertest.Engine(l), keyOf(1),
-			reconcile.TakeOptions{For: 10 * time.Minute})
+		_, err := engine.Take(t.Context(), ledgertest.Engine(l), keyOf(1),
+			engine.TakeOptions{For: 10 * time.Minute})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
 
@@ -26,9 +27,9 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 		secret := errors.New("no such card of Jane Roe")
 		l := ledgerWith(t, memory.New(), dedupe.Config{
 			OnAbandoned: dedupe.Reconcile,
-			Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
+			Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error {
 				return secret
-			})),
+			}),
 		})
 		suspects(t, l, 1)
 		ledgertest.Run(t.Context(), claim(t, l, 2).Operation,

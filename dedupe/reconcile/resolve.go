@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -17,12 +18,12 @@ const writeTime = 10 * time.Second
 func (r *Runner) resolve(ctx context.Context, rec store.Record) next {
 	margin := r.ledger.Rules().SkewMargin
 	lease := max(r.cfg.pause(rec.Questions), r.cfg.AskTimeout+hangGrace+writeTime+margin)
-	c, err := Take(ctx, r.ledger, rec.Key, TakeOptions{For: lease, Voids: r.voids, Seen: &rec})
+	c, err := engine.Take(ctx, r.ledger, rec.Key, engine.TakeOptions{For: lease, Voids: r.voids, Seen: &rec})
 	switch {
-	case errors.Is(err, ErrListed):
+	case errors.Is(err, engine.ErrListed):
 		r.report(ctx, Event{Kind: KindListed, Key: rec.Key, State: store.StateReleased})
 		return next{}
-	case errors.Is(err, dedupe.ErrRefused): // There is nothing to ask: see Take.
+	case errors.Is(err, dedupe.ErrRefused): // There is nothing to ask: see engine.Take.
 		return next{}
 	case err != nil:
 		return r.failed(ctx, rec.Key, rec.State, err)
@@ -39,7 +40,9 @@ func (r *Runner) resolve(ctx context.Context, rec store.Record) next {
 	return r.answered(ctx, c, answer, err, time.Since(began), again)
 }
 
-func (r *Runner) answered(ctx context.Context, c *Case, a Answer, err error, took time.Duration, again next) next {
+func (r *Runner) answered(
+	ctx context.Context, c *engine.Case, a Answer, err error, took time.Duration, again next,
+) next {
 	e := Event{
 		Kind: KindStillUnknown, Key: c.Record.Key, State: store.StateUnknown, Questions: c.Record.Questions,
 		Took: took, Err: err,
@@ -60,7 +63,7 @@ func (r *Runner) answered(ctx context.Context, c *Case, a Answer, err error, too
 
 // write retries, because a lost answer costs another question, and this may have been the last.
 // After a success it sends the record's messages.
-func (r *Runner) write(ctx context.Context, c *Case, a Answer, took time.Duration, again next) next {
+func (r *Runner) write(ctx context.Context, c *engine.Case, a Answer, took time.Duration, again next) next {
 	kept, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTime)
 	defer cancel()
 	var rec store.Record

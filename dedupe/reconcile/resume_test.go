@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -63,8 +64,8 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 		mine.failing(func(call string) error {
 			if call == "swap" && !taken { // between this runner's read and its take
 				taken = true
-				_, err := reconcile.Take(t.Context(), ledgertest.Engine(l), keyOf(1),
-					reconcile.TakeOptions{For: time.Minute})
+				_, err := engine.Take(t.Context(), ledgertest.Engine(l), keyOf(1),
+					engine.TakeOptions{For: time.Minute})
 				if err != nil {
 					t.Error(err)
 				}
@@ -116,10 +117,10 @@ func TestSendingEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, b := ledgerWith(t, memory.New(), dedupe.Config{
 			OnAbandoned: dedupe.Reconcile,
-			Outbox: outbox.New(outbox.SendFunc(func(ctx context.Context, _ outbox.Dispatch) error {
+			Sender: outbox.SendFunc(func(ctx context.Context, _ store.Dispatch) error {
 				<-ctx.Done()
 				return ctx.Err()
-			})),
+			}),
 		}), newBank()
 		ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {

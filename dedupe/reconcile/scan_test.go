@@ -83,7 +83,7 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sent, down atomic.Int64
 		down.Store(1)
-		send := func(_ context.Context, d outbox.Dispatch) error {
+		send := func(_ context.Context, d store.Dispatch) error {
 			if down.Load() > 0 {
 				return errors.New("no queue")
 			}
@@ -94,7 +94,7 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 			return nil
 		}
 		l, w := ledgerWith(t, memory.New(),
-			dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(outbox.SendFunc(send))}), &watch{}
+			dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: outbox.SendFunc(send)}), &watch{}
 		ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, errors.Join(outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")}),
@@ -127,10 +127,10 @@ func TestMessagesOfAnAnswer(t *testing.T) {
 		cfg := with(func(*reconcile.Config) {})
 		l := ledgerWith(t, memory.New(), dedupe.Config{
 			OnAbandoned: dedupe.Reconcile,
-			Outbox: outbox.New(outbox.SendFunc(func(_ context.Context, d outbox.Dispatch) error {
+			Sender: outbox.SendFunc(func(_ context.Context, d store.Dispatch) error {
 				got = append(got, d.Messages...)
 				return nil
-			})),
+			}),
 		})
 		dies(t, l, 1, begins(t, newBank(), true))
 		by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {

@@ -118,7 +118,7 @@ func (s *storm) check(seed uint64) {
 }
 
 func (s *storm) ledger() *dedupe.Ledger {
-	return ledgerWith(s.t, s.store, dedupe.Config{OnAbandoned: s.mode, Outbox: outbox.New(outbox.SendFunc(s.send))})
+	return ledgerWith(s.t, s.store, dedupe.Config{OnAbandoned: s.mode, Sender: outbox.SendFunc(s.send)})
 }
 
 // sentOf is what was sent for an operation, while runners still send for others.
@@ -130,7 +130,7 @@ func (s *storm) sentOf(id int) map[string]int {
 
 var receipt = dedupe.Outgoing{To: "replies", Body: []byte("done")}
 
-func (s *storm) send(_ context.Context, d outbox.Dispatch) error {
+func (s *storm) send(_ context.Context, d store.Dispatch) error {
 	if !s.store.isFair() && s.dice.n(5) == 0 {
 		return errDown
 	}

@@ -31,19 +31,19 @@ func TestWhatCannotBeSent(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w, store := &watch{}, memory.New()
-				l := ledgerWith(t, store, dedupe.Config{
+				w, records := &watch{}, memory.New()
+				l := ledgerWith(t, records, dedupe.Config{
 					OnAbandoned: dedupe.Rerun,
-					Outbox: outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error {
+					Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error {
 						return c.err
-					})),
+					}),
 				})
 				ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 					func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 						return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
 					})
 				if c.lost {
-					loseOutgoing(t, store, keyOf(1))
+					loseOutgoing(t, records, keyOf(1))
 				}
 				time.Sleep(5 * time.Minute)
 				r := newRunner(t, l, reconcile.LookUp(newBank().lookUp),

@@ -53,7 +53,7 @@ func blobExpiry(l *engine.Ledger, rec store.Record) time.Time {
 }
 
 // putBlob retries until ctx ends, even after ErrSetup: a rotation of credentials looks like a missing permission.
-func (k *Keeper) putBlob(ctx context.Context, id string, data []byte, expires time.Time) error {
+func (k *keeping) putBlob(ctx context.Context, id string, data []byte, expires time.Time) error {
 	backoff := retry.Backoff{Base: 100 * time.Millisecond, Top: 5 * time.Second}
 	for {
 		err := guard.Readable(k.cfg.Blobs.Put(ctx, id, data, expires))
@@ -64,7 +64,7 @@ func (k *Keeper) putBlob(ctx context.Context, id string, data []byte, expires ti
 }
 
 // getBlob fills in the body. If the blob is missing or damaged, it marks the result Unavailable.
-func (k *Keeper) getBlob(
+func (k *keeping) getBlob(
 	ctx context.Context, l *engine.Ledger, key dedupe.Key, res dedupe.Result,
 ) (dedupe.Result, error) {
 	if k.cfg.Blobs == nil {

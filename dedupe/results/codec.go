@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -58,22 +57,21 @@ func (v envelope) binding(key dedupe.Key, e encoded) []byte {
 	return h.Sum(nil)
 }
 
-// EncodeMessage compresses and seals an operation's nth outgoing message, counted from 0. Package outbox calls it.
-func (k *Keeper) EncodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.Outgoing) error {
+// EncodeMessage implements [engine.Keeper].
+func (k *keeping) EncodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.Outgoing) error {
 	e, err := k.encode(ctx, key, o.Body, messageEnvelope(*o, n))
 	o.Body, o.Encoding, o.Size = e.body, e.encoding, e.size
 	return err
 }
 
-// DecodeMessage is the inverse of [Keeper.EncodeMessage].
-func (k *Keeper) DecodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.Outgoing) error {
+// DecodeMessage implements [engine.Keeper].
+func (k *keeping) DecodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.Outgoing) error {
 	body, err := k.decode(ctx, key, encoded{o.Body, o.Encoding, o.Size}, messageEnvelope(*o, n))
 	o.Body, o.Encoding, o.Size = body, "", 0
 	return err
 }
 
-// LosesSeal reports whether rec has a sealed result, and l has no [Keeper] with a Codec to seal a replacement.
-func LosesSeal(l *engine.Ledger, rec store.Record) bool {
-	k, ok := l.Config().Results.(*Keeper)
-	return rec.Result != nil && sealed(rec.Result.Encoding) && (!ok || k.cfg.Codec == nil)
+// LosesSeal implements [engine.Keeper].
+func (k *keeping) LosesSeal(rec store.Record) bool {
+	return rec.Result != nil && sealed(rec.Result.Encoding) && k.cfg.Codec == nil
 }

@@ -114,17 +114,13 @@ func TestLedgerWithoutKeeperHandsOutNothingEncoded(t *testing.T) {
 	}
 }
 
-// This Keeper cannot seal messages, and its Keep panics.
+// This Keeper's Keep panics.
 func TestFaultyKeeperStoresNothingInClear(t *testing.T) {
 	t.Parallel()
 	cfg := (&postOffice{}).Config(dedupe.Rerun)
 	cfg.Results = struct{ engine.Keeper }{}
 	l := newLedger(t, newRegister(), cfg)
-	rec := completing(t, l, dedupe.Result{Body: []byte("secret")}, func(op *dedupe.Operation) {
-		if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: "mails"}); !errors.Is(err, dedupe.ErrSetup) {
-			t.Errorf("send: got %v, want ErrSetup", err)
-		}
-	})
+	rec := completing(t, l, dedupe.Result{Body: []byte("secret")}, func(*dedupe.Operation) {})
 	if rec.Result.Omitted != store.OmittedNotKept || rec.Result.Body != nil {
 		t.Errorf("got %+v, want the body left out", rec.Result)
 	}

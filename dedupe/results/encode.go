@@ -49,7 +49,7 @@ func sealed(encoding string) bool {
 }
 
 // encode compresses before it seals, because sealed bytes do not compress.
-func (k *Keeper) encode(ctx context.Context, key dedupe.Key, plain []byte, v envelope) (encoded, error) {
+func (k *keeping) encode(ctx context.Context, key dedupe.Key, plain []byte, v envelope) (encoded, error) {
 	e := encoded{body: plain}
 	if small := compressed(plain); small != nil {
 		e = encoded{small, gzipName, len(plain)}
@@ -91,7 +91,7 @@ func compressed(plain []byte) []byte {
 }
 
 // decode is the inverse of encode.
-func (k *Keeper) decode(ctx context.Context, key dedupe.Key, e encoded, v envelope) ([]byte, error) {
+func (k *keeping) decode(ctx context.Context, key dedupe.Key, e encoded, v envelope) ([]byte, error) {
 	if k.cfg.Codec != nil && !k.cfg.AcceptUnsealed && !sealed(e.encoding) {
 		return nil, errUnsealed
 	}

@@ -30,22 +30,24 @@ type Config struct {
 	Regenerate func(ctx context.Context, rec store.Record) (dedupe.Result, error)
 }
 
-// A Keeper is the value for [dedupe.Config].Results. It is safe for concurrent use.
-type Keeper struct {
+// A Keeper is the value for [dedupe.Config].Results. Make it with [New]. Its methods are only for the ledger.
+type Keeper = engine.Keeper
+
+type keeping struct {
 	cfg     Config
 	hanging atomic.Int64 // calls of the codec or the blob store that timed out and have not returned
 }
 
 // New checks the settings and returns a Keeper.
-func New(cfg Config) (*Keeper, error) {
+func New(cfg Config) (Keeper, error) {
 	if cfg.Codec != nil && !usableCodecName(cfg.Codec) {
 		return nil, errors.New("results: Codec.Name must be 1 to 32 characters of a-z 0-9 _ - and not gzip")
 	}
-	return &Keeper{cfg: cfg}, nil
+	return &keeping{cfg: cfg}, nil
 }
 
-// Keep is for the ledger. It returns res as it is to be stored.
-func (k *Keeper) Keep(
+// Keep implements [engine.Keeper].
+func (k *keeping) Keep(
 	ctx context.Context, l *engine.Ledger, rec store.Record, writer string, res dedupe.Result,
 ) (dedupe.Result, error) {
 	cfg := l.Config()
@@ -67,7 +69,7 @@ func (k *Keeper) Keep(
 	})
 }
 
-func (k *Keeper) encodeResult(ctx context.Context, key dedupe.Key, res dedupe.Result) (dedupe.Result, error) {
+func (k *keeping) encodeResult(ctx context.Context, key dedupe.Key, res dedupe.Result) (dedupe.Result, error) {
 	if !k.encodes(res) {
 		return res, nil
 	}
@@ -80,12 +82,12 @@ func (k *Keeper) encodeResult(ctx context.Context, key dedupe.Key, res dedupe.Re
 }
 
 // encodes reports whether a result has a body, or headers that the codec must authenticate.
-func (k *Keeper) encodes(res dedupe.Result) bool {
+func (k *keeping) encodes(res dedupe.Result) bool {
 	return res.Body != nil || k.cfg.Codec != nil && len(res.Headers) > 0
 }
 
-// Fetch is for the ledger. It is the inverse of Keep.
-func (k *Keeper) Fetch(
+// Fetch implements [engine.Keeper].
+func (k *keeping) Fetch(
 	ctx context.Context, l *engine.Ledger, rec store.Record, res dedupe.Result,
 ) (_ dedupe.Result, err error) {
 	expired := !res.ValidUntil.IsZero() && !l.Now().Before(res.ValidUntil)
@@ -103,7 +105,7 @@ func (k *Keeper) Fetch(
 	return res, err
 }
 
-func (k *Keeper) regenerate(ctx context.Context, rec store.Record) (res dedupe.Result, err error) {
+func (k *keeping) regenerate(ctx context.Context, rec store.Record) (res dedupe.Result, err error) {
 	if err = guard.Err(func() (err error) { res, err = k.cfg.Regenerate(ctx, rec); return err }); err != nil {
 		return dedupe.Result{}, fmt.Errorf("regenerating the result: %w", err)
 	}

@@ -23,7 +23,7 @@ var (
 )
 
 // inTime leaves keep behind if it ignores the end of ctx. A hanging call then costs the result, but not the completion.
-func (k *Keeper) inTime(ctx context.Context, keep func() (dedupe.Result, error)) (dedupe.Result, error) {
+func (k *keeping) inTime(ctx context.Context, keep func() (dedupe.Result, error)) (dedupe.Result, error) {
 	if k.hanging.Load() >= maxHanging {
 		return dedupe.Result{}, errAllHang
 	}

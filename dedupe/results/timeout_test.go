@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -117,7 +117,7 @@ func TestAnswerSurvivesWhatKeepsResults(t *testing.T) {
 			MaxResult: 10, Logger: slog.New(slog.DiscardHandler),
 		})
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -55,13 +55,13 @@ func runAPI(ctx context.Context, env demo.Env) error {
 	return demo.Serve(ctx, mux)
 }
 
-func newEdge(env demo.Env, store store.Store, sender outbox.Sender) (*edge.Edge, error) {
-	return edge.New(store, edge.Config{
+func newEdge(env demo.Env, records store.Store, sender store.Sender) (*edge.Edge, error) {
+	return edge.New(records, edge.Config{
 		Tenant: demo.Customer, // Use your own authentication.
 		Ledger: env.QuickLedger(dedupe.Config{
 			OnAbandoned:   dedupe.Rerun,
 			Transactional: true, // accept has no effect until its completion is stored.
-			Outbox:        outbox.New(sender),
+			Sender:        sender,
 			Logger:        env.Logger,
 		}),
 	})

@@ -47,7 +47,7 @@ func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
 		OnAbandoned: dedupe.Reconcile,
 		Reconciler:  reconcile.Void(p.ask),
 		Reconcile:   reconcile.Config{ProviderTimeout: stage.ProviderTimeout, AskAfter: 6 * time.Second},
-		Advanced:    consumer.Advanced{Sender: sender},
+		Ledger:      dedupe.Config{Sender: sender},
 	}
 	parts := stage.Rehearse(s, queue, store, p.handle, cfg)
 	return consumer.New(operation, parts.Queue, parts.Store, consumer.JSON(parts.Handler), parts.Config)

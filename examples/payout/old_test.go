@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/examples/internal/exampletest"
 	"github.com/claimonce/claimonce/examples/internal/rows"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A duplicate that comes when the record has expired is found by the application's own row, under both keys, and
@@ -19,7 +19,7 @@ func TestOldDuplicateIsFound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const window = 24 * time.Hour
 		rig := exampletest.New(t, dedupe.Config{
-			OnAbandoned: dedupe.Reconcile, Window: window, Outbox: outbox.New(told{}),
+			OnAbandoned: dedupe.Reconcile, Window: window, Sender: told{},
 		})
 		key := dedupe.Key{Operation: operation, ID: "order-1"}
 		work := payouts{
@@ -38,6 +38,6 @@ func TestOldDuplicateIsFound(t *testing.T) {
 // told is whoever hears of payouts.
 type told struct{}
 
-func (told) Check(outbox.Dispatch) error { return nil }
+func (told) Check(store.Dispatch) error { return nil }
 
-func (told) Send(context.Context, outbox.Dispatch) error { return nil }
+func (told) Send(context.Context, store.Dispatch) error { return nil }

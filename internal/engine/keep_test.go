@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -108,7 +108,7 @@ func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
 		other := newLedger(t, ln.Register, dedupe.Config{
 			OnAbandoned: dedupe.Reconcile, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
 		})
-		c, err := reconcile.Take(t.Context(), ledgertest.Engine(other), key, reconcile.TakeOptions{})
+		c, err := engine.Take(t.Context(), ledgertest.Engine(other), key, engine.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

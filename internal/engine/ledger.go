@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
@@ -18,6 +19,7 @@ type Ledger struct {
 	skew   store.SkewMeter // nil if the store has none
 	cfg    Config
 	digest *fingerprint.Digester
+	relays sync.Map // the operations of each working relay
 }
 
 // Config holds a ledger's settings, with the defaults filled in. dedupe.Config explains and checks them.
@@ -31,7 +33,7 @@ type Config struct {
 	MaxResult     int
 	ReplayHeaders []string
 	Results       Keeper
-	Outbox        Outbox
+	Sender        store.Sender
 	Logger        *slog.Logger
 	Trace         func(context.Context) string
 	Observe       func(context.Context, Observation)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
@@ -44,7 +44,7 @@ func TestTypedNilThatWraps(t *testing.T) {
 	var none *url.Error
 	cfg := dedupe.Config{
 		OnAbandoned: dedupe.Rerun,
-		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return none })),
+		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { return none }),
 	}
 	reg := newRegister()
 	l := newLedger(t, reg, cfg)
@@ -69,7 +69,7 @@ func TestReasonsOfAnswersAreCut(t *testing.T) {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["reconcile"])
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 		if err == nil {
 			_, err = c.Resolve(t.Context(), store.StateReleased, nil, long)
 		}

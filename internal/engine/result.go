@@ -15,8 +15,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A Keeper transforms results on their way to and from the store. Package results has one that compresses, encrypts
-// and uses a blob store. A Keeper must be safe for concurrent use.
+// A Keeper compresses, encrypts and offloads bodies on their way to the store. Package results implements it.
+// It is safe for concurrent use.
 type Keeper interface {
 	// Keep returns res as it is to be stored in rec. writer is the unique token of whoever made the result.
 	// Keep must limit its own duration, and return within a second after ctx ends.
@@ -24,6 +24,12 @@ type Keeper interface {
 	Keep(ctx context.Context, l *Ledger, rec store.Record, writer string, res store.Result) (store.Result, error)
 	// Fetch is the inverse of Keep. res is the stored result of rec, without its body if that must not be replayed.
 	Fetch(ctx context.Context, l *Ledger, rec store.Record, res store.Result) (store.Result, error)
+	// EncodeMessage compresses and seals an operation's nth outgoing message, counted from 0.
+	EncodeMessage(ctx context.Context, key store.Key, n int, o *store.Outgoing) error
+	// DecodeMessage is the inverse of EncodeMessage.
+	DecodeMessage(ctx context.Context, key store.Key, n int, o *store.Outgoing) error
+	// LosesSeal reports whether rec has a sealed result, and the Keeper has no codec to seal a replacement.
+	LosesSeal(rec store.Record) bool
 }
 
 // Keep prepares a reconciler's or an operator's result for the store; [Operation.Run] does so for handlers.

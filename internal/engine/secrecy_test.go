@@ -14,7 +14,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -89,7 +88,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(s.HandlerErr)
 
 		// Reconcilers, operators, a replay that does not fit.
-		_, err = reconcile.Take(ctx, ledgertest.Engine(l), secret, reconcile.TakeOptions{})
+		_, err = engine.Take(ctx, ledgertest.Engine(l), secret, engine.TakeOptions{})
 		add(err)
 		_, err = operator.Resolve(ctx, l, lookedAt(ctx, l, secret), "ann", "looked", store.StateReleased, nil)
 		add(err)

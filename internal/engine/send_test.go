@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -63,7 +63,7 @@ func TestTakeOfASeenRecord(t *testing.T) {
 	inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 	seen := lookedAt(t.Context(), l, key)
 	reg.Calls()
-	c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{Seen: &seen})
+	c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{Seen: &seen})
 	if loads, swaps := reg.Calls(); err != nil || loads != 0 || swaps != 1 {
 		t.Errorf("%v after %d reads and %d writes, want one write", err, loads, swaps)
 	}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -23,7 +22,7 @@ type worker struct {
 	name   string
 	line   *line
 	ledger *dedupe.Ledger
-	taken  *reconcile.Case
+	taken  *engine.Case
 
 	run  *handlerRun // of its latest claim
 	runs []*handlerRun
@@ -260,7 +259,7 @@ func (p *worker) reconcile(verb string, args []string) {
 	ctx := context.Background()
 	switch verb {
 	case "take":
-		c, err := reconcile.Take(ctx, ledgertest.Engine(p.ledger), key, reconcile.TakeOptions{
+		c, err := engine.Take(ctx, ledgertest.Engine(p.ledger), key, engine.TakeOptions{
 			For: time.Minute, Voids: len(args) > 0 && args[0] == "voids",
 		})
 		p.say("take: %s", result(err, "taken"))

@@ -15,6 +15,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/sns"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/internal/setting"
 )
 
 const fifo = ".fifo"
@@ -61,35 +63,21 @@ func parse(args []string, stderr io.Writer) (options, error) {
 
 // validate reports all problems at once.
 func (o options) validate() error {
-	var problems []error
-	bad := func(format string, args ...any) { problems = append(problems, fmt.Errorf(format, args...)) }
-	if o.local && (o.endpoint != "" || o.region != "" || o.topic != "") {
-		bad("-local starts its own server, without SNS: leave out -endpoint, -region and -topic")
-	}
-	if o.port != 0 && !o.local {
-		bad("-port needs -local")
-	}
-	if o.queue == "" && o.table == "" {
-		bad("nothing to do: give -queue, -table or both a name")
-	}
-	if o.queue != "" && o.queue == o.dlq {
-		bad("-queue and -dlq are both %q: a queue cannot be its own dead-letter queue", o.queue)
-	}
-	if o.queue != "" && strings.HasSuffix(o.queue, fifo) != strings.HasSuffix(o.dlq, fifo) {
-		bad("-queue %q and -dlq %q: SQS wants both or neither to end in %s", o.queue, o.dlq, fifo)
-	}
-	switch {
-	case o.topic == "" && o.raw:
-		bad("-raw says how a topic delivers: give -topic a name with it")
-	case o.topic != "" && o.queue == "":
-		bad("-topic %q delivers to the queue: give -queue a name with it", o.topic)
-	case o.topic != "" && strings.HasSuffix(o.topic, fifo) != strings.HasSuffix(o.queue, fifo):
-		bad("-topic %q and -queue %q: let both or neither end in %s, or order is lost", o.topic, o.queue, fifo)
-	}
-	if o.maxReceives < 1 || o.maxReceives > 1000 {
-		bad("-max-receive-count %d: SQS accepts 1 to 1000", o.maxReceives)
-	}
-	return errors.Join(problems...)
+	var p setting.Problems
+	p.If(o.local && (o.endpoint != "" || o.region != "" || o.topic != ""),
+		"-local starts its own server, without SNS: leave out -endpoint, -region and -topic")
+	p.If(o.port != 0 && !o.local, "-port needs -local")
+	p.If(o.queue == "" && o.table == "", "nothing to do: give -queue, -table or both a name")
+	p.If(o.queue != "" && o.queue == o.dlq, "-queue and -dlq are both %q: a queue cannot be its own dead-letter queue",
+		o.queue)
+	p.If(o.queue != "" && strings.HasSuffix(o.queue, fifo) != strings.HasSuffix(o.dlq, fifo),
+		"-queue %q and -dlq %q: SQS wants both or neither to end in %s", o.queue, o.dlq, fifo)
+	p.If(o.topic == "" && o.raw, "-raw says how a topic delivers: give -topic a name with it")
+	p.If(o.topic != "" && o.queue == "", "-topic %q delivers to the queue: give -queue a name with it", o.topic)
+	p.If(o.topic != "" && o.queue != "" && strings.HasSuffix(o.topic, fifo) != strings.HasSuffix(o.queue, fifo),
+		"-topic %q and -queue %q: let both or neither end in %s, or order is lost", o.topic, o.queue, fifo)
+	p.If(o.maxReceives < 1 || o.maxReceives > 1000, "-max-receive-count %d: SQS accepts 1 to 1000", o.maxReceives)
+	return errors.Join(p...)
 }
 
 // aws loads the SDK's configuration. It checks region and credentials, because the SDK's own errors are unclear.

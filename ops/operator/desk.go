@@ -40,17 +40,22 @@ func (d *Desk) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 
 // Result reads a stored result. It also unpacks a compressed result if the ledger has no Results setting.
 // It writes no audit entry: use [Desk.Announce] for that.
-func (d *Desk) Result(ctx context.Context, rec store.Record) (_ dedupe.Result, err error) {
+func (d *Desk) Result(ctx context.Context, rec store.Record) (dedupe.Result, error) {
 	cfg := d.ledger().Config()
-	if cfg.Results == nil {
-		// Only this copy gets a Keeper. A decision must not store a format that the workers cannot read.
-		if cfg.Results, err = results.New(results.Config{}); err != nil {
-			return dedupe.Result{}, err
-		}
-	}
+	cfg.Results = keeperOf(d.ledger())
 	reader, err := engine.New(d.ledger().Store(), cfg)
 	if err != nil {
 		return dedupe.Result{}, err
 	}
 	return reader.Result(ctx, rec)
+}
+
+// keeperOf returns the ledger's Keeper, or one that only compresses. Use it only to read: a decision must not store a
+// format that the workers cannot read.
+func keeperOf(l *engine.Ledger) results.Keeper {
+	k := l.Config().Results
+	if k == nil {
+		k, _ = results.New(results.Config{}) // Only a Codec can be wrong.
+	}
+	return k
 }

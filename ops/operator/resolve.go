@@ -7,8 +7,6 @@ import (
 	"fmt"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
@@ -75,7 +73,7 @@ func keepAnswer(
 		return nil, nil
 	}
 	given := *res
-	if given.Outgoing, err = outbox.Append(ctx, l, rec, nil, res.Outgoing...); err != nil {
+	if given.Outgoing, err = l.Append(ctx, rec, nil, res.Outgoing...); err != nil {
 		return nil, err
 	}
 	return new(l.Keep(ctx, rec, writer, given)), nil
@@ -85,7 +83,7 @@ func keepAnswer(
 func keepCorrection(
 	ctx context.Context, l *engine.Ledger, rec store.Record, o rules.Override,
 ) (*dedupe.Result, error) {
-	if results.LosesSeal(l, rec) {
+	if keeperOf(l).LosesSeal(rec) {
 		return nil, fmt.Errorf("%w %s: its result is sealed; correct it from a program that has the Codec",
 			dedupe.ErrRefused, rec.State)
 	}

@@ -2,13 +2,14 @@ package telemetry
 
 import (
 	"errors"
-	"fmt"
 	"log/slog"
 
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/metric"
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/claimonce/claimonce/internal/setting"
 )
 
 // Name is the name of the instrumentation scope.
@@ -62,13 +63,8 @@ func (c Config) withDefaults() Config {
 const mostTenants = 1000
 
 func (c Config) validate() error {
-	var errs []error
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	bad(c.System == "", "System is empty; name where messages come from, for example telemetry.SQS")
-	bad(c.Tenants < 0 || c.Tenants > mostTenants, "Tenants is %d; it must be from 0 to %d", c.Tenants, mostTenants)
-	return errors.Join(errs...)
+	var p setting.Problems
+	p.If(c.System == "", "System is empty; name where messages come from, for example telemetry.SQS")
+	p.If(c.Tenants < 0 || c.Tenants > mostTenants, "Tenants is %d; it must be from 0 to %d", c.Tenants, mostTenants)
+	return errors.Join(p...)
 }

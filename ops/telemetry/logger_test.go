@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/telemetry"
+	"github.com/claimonce/claimonce/store"
 )
 
 type loggingSender struct {
-	outbox.Sender
+	store.Sender
 
 	logger *slog.Logger
 }
@@ -24,7 +25,7 @@ func TestUSR23_TracedSenderInheritsTheLogger(t *testing.T) {
 		t.Fatal(err)
 	}
 	var s loggingSender
-	traced, ok := tel.Consumer(consumer.Config{Advanced: consumer.Advanced{Sender: &s}}).Sender.(consumer.LogInheritor)
+	traced, ok := tel.Consumer(consumer.Config{Ledger: dedupe.Config{Sender: &s}}).Ledger.Sender.(consumer.LogInheritor)
 	if ok {
 		traced.InheritLogger(slog.New(slog.NewTextHandler(t.Output(), nil)))
 	}

@@ -9,25 +9,25 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/store"
 )
 
 // sender adds the delivery's trace to outgoing messages. It does not change their keys.
 type sender struct {
-	outbox.Sender
+	store.Sender
 
 	trace propagation.TextMapPropagator
 }
 
-func (t *Telemetry) sender(s outbox.Sender) outbox.Sender {
+func (t *Telemetry) sender(s store.Sender) store.Sender {
 	if s == nil {
 		return nil
 	}
 	return sender{s, t.cfg.Propagator}
 }
 
-// Send implements [outbox.Sender]. It omits the trace if that would break a limit, such as the ten attributes of SQS.
-func (s sender) Send(ctx context.Context, d outbox.Dispatch) error {
+// Send implements [store.Sender]. It omits the trace if that would break a limit, such as the ten attributes of SQS.
+func (s sender) Send(ctx context.Context, d store.Dispatch) error {
 	found := propagation.MapCarrier{}
 	s.trace.Inject(ctx, found)
 	if len(found) == 0 {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -67,7 +66,6 @@ func (t *Telemetry) Consumer(cfg consumer.Config) consumer.Config {
 			told(ctx, e)
 		}
 	}
-	cfg.Sender = t.sender(cfg.Sender)
 	cfg.Ledger = t.Ledger(cfg.Ledger)
 	cfg.Reconcile = t.Reconciler(cfg.Reconcile)
 	return cfg
@@ -75,9 +73,7 @@ func (t *Telemetry) Consumer(cfg consumer.Config) consumer.Config {
 
 // Ledger adds the callbacks to a ledger's settings. Use it if you have no consumer, as with [dedupe.Do].
 func (t *Telemetry) Ledger(cfg dedupe.Config) dedupe.Config {
-	if box, ok := cfg.Outbox.(outbox.Outbox); ok {
-		cfg.Outbox = outbox.New(t.sender(box.Sender))
-	}
+	cfg.Sender = t.sender(cfg.Sender)
 	if cfg.Trace == nil {
 		cfg.Trace = traceOf
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/ops/telemetry"
+	"github.com/claimonce/claimonce/store"
 )
 
 // Two attempts of a producer, each with a trace of its own, and one key.
@@ -168,7 +169,7 @@ func TestDoIsLinkedToo(t *testing.T) {
 // ten refuses an eleventh attribute, as SQS does.
 type ten struct{ sent *[]dedupe.Outgoing }
 
-func (ten) Check(d outbox.Dispatch) error {
+func (ten) Check(d store.Dispatch) error {
 	for _, m := range d.Messages {
 		if len(m.Attributes) > 10 {
 			return errors.New("too many attributes")
@@ -177,7 +178,7 @@ func (ten) Check(d outbox.Dispatch) error {
 	return nil
 }
 
-func (s ten) Send(_ context.Context, d outbox.Dispatch) error {
+func (s ten) Send(_ context.Context, d store.Dispatch) error {
 	*s.sent = append(*s.sent, d.Messages...)
 	return nil
 }
@@ -196,11 +197,11 @@ func TestOutgoingMessagesCarryTheTrace(t *testing.T) {
 		r.work(time.Second, func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
 			return "done", errors.Join(outbox.Send(ctx, op, dedupe.Outgoing{To: "a"}),
 				outbox.Send(ctx, op, dedupe.Outgoing{To: "b", Attributes: map[string]string{"traceparent": "mine"}}))
-		}, consumer.Config{Advanced: consumer.Advanced{Sender: ten{&sent}}})
+		}, consumer.Config{Ledger: dedupe.Config{Sender: ten{&sent}}})
 		r.queue.Send(message("full", `{"amount":1}`, "traceparent", firstTrace))
 		r.work(time.Second, func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
 			return "done", outbox.Send(ctx, op, dedupe.Outgoing{To: "c", Attributes: full})
-		}, consumer.Config{Advanced: consumer.Advanced{Sender: ten{&sent}}})
+		}, consumer.Config{Ledger: dedupe.Config{Sender: ten{&sent}}})
 		if len(sent) != 3 {
 			t.Fatalf("%d messages were sent, want 3", len(sent))
 		}

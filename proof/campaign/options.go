@@ -5,12 +5,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"flag"
-	"fmt"
 	"io"
 	"os"
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 )
 
@@ -68,12 +68,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	if err := fs.Parse(args); err != nil {
 		return o, err
 	}
-	var errs []error
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
+	var p setting.Problems
 	o.provider = psp.Kind(kind)
 	if o.pause == 0 {
 		o.pause = 13 * time.Second
@@ -81,19 +76,20 @@ func parse(args []string, stderr io.Writer) (options, error) {
 			o.pause = 2 * settle
 		}
 	}
-	bad(fs.NArg() > 0, "unexpected argument %q", fs.Arg(0))
-	bad(o.operations < 0 || o.duration <= 0 || o.trouble <= 0, "-operations, -duration and -trouble must be positive")
-	bad(o.pause <= shortest, "-pause is %v; a pause is to be longer than a lease and its margin, %v", o.pause, shortest)
-	bad(o.workers < 2, "-workers is %d; at least one for SQS and one for Kafka are needed", o.workers)
-	bad(o.provider != psp.Plain && o.provider != psp.Voids, "-provider is %q; use plain or voids", kind)
-	bad(o.operations == 0 && (o.results == "" || o.page == ""), "without operations, -results and -page are needed")
-	bad(o.operations > 0 && (o.sqs == "" || o.dynamo == "" || o.brokers[0] == "" || o.bank == ""),
+	p.If(fs.NArg() > 0, "unexpected argument %q", fs.Arg(0))
+	p.If(o.operations < 0 || o.duration <= 0 || o.trouble <= 0, "-operations, -duration and -trouble must be positive")
+	p.If(o.pause <= shortest, "-pause is %v; a pause is to be longer than a lease and its margin, %v", o.pause,
+		shortest)
+	p.If(o.workers < 2, "-workers is %d; at least one for SQS and one for Kafka are needed", o.workers)
+	p.If(o.provider != psp.Plain && o.provider != psp.Voids, "-provider is %q; use plain or voids", kind)
+	p.If(o.operations == 0 && (o.results == "" || o.page == ""), "without operations, -results and -page are needed")
+	p.If(o.operations > 0 && (o.sqs == "" || o.dynamo == "" || o.brokers[0] == "" || o.bank == ""),
 		"the servers are not known: run this by make campaign, which starts them")
-	bad(len(o.brokers) > 1, "one Kafka node is expected, since one proxy stands before it")
+	p.If(len(o.brokers) > 1, "one Kafka node is expected, since one proxy stands before it")
 	if o.seed == 0 {
 		var b [4]byte
 		_, _ = rand.Read(b[:]) // it never fails
 		o.seed = uint64(binary.BigEndian.Uint32(b[:]))
 	}
-	return o, errors.Join(errs...)
+	return o, errors.Join(p...)
 }

@@ -133,7 +133,7 @@ func scans(r *rig) {
 	}
 }
 
-func keeper(t *testing.T, cfg results.Config) *results.Keeper {
+func keeper(t *testing.T, cfg results.Config) results.Keeper {
 	t.Helper()
 	k, err := results.New(cfg)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A worker's outgoing messages are another worker's operations: sent twice, each runs once, with key, tenant and time
@@ -28,8 +28,8 @@ func TestOutgoingMessagesAreNextWorkersOperations(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var sent outbox.Dispatch
-			r.send = func(ctx context.Context, d outbox.Dispatch) error {
+			var sent store.Dispatch
+			r.send = func(ctx context.Context, d store.Dispatch) error {
 				sent = d
 				return sender.Send(ctx, d)
 			}

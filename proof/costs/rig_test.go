@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -33,7 +34,7 @@ type rig struct {
 	store          *dynamo.Store
 	ledger         *dedupe.Ledger
 	standard, fifo string // URLs
-	send           func(context.Context, outbox.Dispatch) error
+	send           func(context.Context, store.Dispatch) error
 }
 
 // inBubble runs a test on fake time.
@@ -77,9 +78,9 @@ func newRig(t *testing.T) *rig {
 	r.ledger, err = dedupe.NewLedger(r.store, dedupe.Config{
 		Results:     keeper(t, results.Config{}),
 		OnAbandoned: dedupe.RerunUnlessBegun,
-		Outbox: outbox.New(outbox.SendFunc(func(ctx context.Context, d outbox.Dispatch) error {
+		Sender: outbox.SendFunc(func(ctx context.Context, d store.Dispatch) error {
 			return r.send(ctx, d)
-		})),
+		}),
 	})
 	if err != nil {
 		t.Fatal(err)

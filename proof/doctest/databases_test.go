@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/postgres"
 )
@@ -38,14 +39,14 @@ func book(ctx context.Context, op *dedupe.Operation, e Entry) (int64, error) {
 	})
 }
 
-func _(ctx context.Context, pool *pgxpool.Pool, logger *slog.Logger, sender outbox.Sender) error {
+func _(ctx context.Context, pool *pgxpool.Pool, logger *slog.Logger, sender store.Sender) error {
 	store, err := postgres.Open(ctx, pool) // a *pgxpool.Pool
 	if err != nil {
 		return err // says what to fix: a missing table or privilege, a replica, synchronous_commit = off
 	}
 	go store.RunSweeper(ctx, logger) // PostgreSQL has no TTL
 	ledger, err := dedupe.NewLedger(store, dedupe.Config{
-		OnAbandoned: dedupe.Rerun, Outbox: outbox.New(sender), Logger: logger, // an SQS or Kafka sender
+		OnAbandoned: dedupe.Rerun, Sender: sender, Logger: logger, // an SQS or Kafka sender
 	})
 	if err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/proof/modelcheck"
@@ -171,8 +171,8 @@ func (l *life) pay(p *process, key string) bool {
 func (l *life) reconcile() {
 	ctx := context.Background()
 	ledger := l.ledger(&process{life: l, name: "reconciler", end: func() {}})
-	c, err := reconcile.Take(ctx, ledgertest.Engine(ledger), key,
-		reconcile.TakeOptions{Voids: l.psp == modelcheck.Voids})
+	c, err := engine.Take(ctx, ledgertest.Engine(ledger), key,
+		engine.TakeOptions{Voids: l.psp == modelcheck.Voids})
 	if err != nil || ledgertest.Engine(ledger).Now().Before(c.AskFrom(settle)) {
 		return
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // envAddress makes a test play the process that is killed.
@@ -67,7 +68,7 @@ func survivesKills(
 func describe(o dedupe.Outgoing) string { return fmt.Sprintln(o.To, o.ID, o.Key, string(o.Body)) }
 
 func victim(t *testing.T, db database) {
-	l := db.ledger(t, func(_ context.Context, d outbox.Dispatch) error {
+	l := db.ledger(t, func(_ context.Context, d store.Dispatch) error {
 		reach(killpoint.BeforeOutgoing)
 		fmt.Fprint(os.Stdout, describe(d.Messages[0]))
 		reach(killpoint.OutgoingUnseen)

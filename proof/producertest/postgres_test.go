@@ -64,10 +64,10 @@ func TestProducerBehindPgBouncer(t *testing.T) {
 func TestUnsentMessageOutlivesTheWindow(t *testing.T) {
 	t.Parallel()
 	address, b := pgtest.URL(t), &broker{}
-	db, store := onPostgres(t, address), postgres.New(pgtest.Connect(t, address))
-	down := func(context.Context, outbox.Dispatch) error { return io.EOF }
-	wantErr(t, db.produce(database{store: lastYear{store}}.ledger(t, down), key, payout, true), io.EOF)
-	_, err := store.Sweep(t.Context())
+	db, records := onPostgres(t, address), postgres.New(pgtest.Connect(t, address))
+	down := func(context.Context, store.Dispatch) error { return io.EOF }
+	wantErr(t, db.produce(database{store: lastYear{records}}.ledger(t, down), key, payout, true), io.EOF)
+	_, err := records.Sweep(t.Context())
 	wantErr(t, cmp.Or(err, newRelay(t, db.ledger(t, b.send), 0).Pass(t.Context())), nil)
 	db.want(t, b, 1, 1)
 	if got := b.got[0]; got.Key == "" || time.Since(got.CreatedAt) < year/2 {

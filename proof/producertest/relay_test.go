@@ -20,7 +20,7 @@ func TestRelaySendsLeftoversWithoutAScan(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db, server := inProcess(t)
-		down := db.ledger(t, func(context.Context, outbox.Dispatch) error { return io.EOF })
+		down := db.ledger(t, func(context.Context, store.Dispatch) error { return io.EOF })
 		server.Inject(awstest.DropAnswer("TransactWriteItems").Once())
 		for i := range 40 {
 			wantErr(t, db.produce(down, dedupe.Key{Operation: key.Operation, ID: strconv.Itoa(i)}, payout, true), nil)
@@ -52,7 +52,7 @@ func TestSilentDestinationDoesNotStarveTheRelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const stuck = 80
 		db, _ := inProcess(t)
-		down := db.ledger(t, func(context.Context, outbox.Dispatch) error { return io.EOF })
+		down := db.ledger(t, func(context.Context, store.Dispatch) error { return io.EOF })
 		leave := func(i int, o dedupe.Outgoing) {
 			wantErr(t, db.produce(down, dedupe.Key{Operation: key.Operation, ID: strconv.Itoa(i)}, o, true), nil)
 		}
@@ -60,7 +60,7 @@ func TestSilentDestinationDoesNotStarveTheRelay(t *testing.T) {
 			leave(i, dedupe.Outgoing{To: "silent"})
 		}
 		b, repaired := &broker{}, time.Now().Add(20*time.Minute)
-		go newRelay(t, db.ledger(t, func(ctx context.Context, d outbox.Dispatch) error {
+		go newRelay(t, db.ledger(t, func(ctx context.Context, d store.Dispatch) error {
 			if d.Messages[0].To == "silent" && time.Now().Before(repaired) {
 				<-ctx.Done()
 				return ctx.Err()
@@ -84,7 +84,7 @@ func TestNewRelayListsEveryProblem(t *testing.T) {
 	l, err := dedupe.NewLedger(struct{ store.Store }{}, dedupe.Config{OnAbandoned: dedupe.Rerun})
 	wantErr(t, err, nil)
 	_, err = outbox.NewRelay(l, outbox.RelayConfig{Every: -1})
-	for _, want := range []string{"cannot list", "Outbox", "Operations", "Every"} {
+	for _, want := range []string{"cannot list", "Sender", "Operations", "Every"} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want it to mention %q", err, want)
 		}

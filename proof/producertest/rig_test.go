@@ -38,7 +38,7 @@ type broker struct {
 	refuses string // a destination
 }
 
-func (b *broker) send(_ context.Context, d outbox.Dispatch) error {
+func (b *broker) send(_ context.Context, d store.Dispatch) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if d.Messages[0].To == b.refuses {
@@ -50,7 +50,7 @@ func (b *broker) send(_ context.Context, d outbox.Dispatch) error {
 
 func (db database) ledger(t *testing.T, send outbox.SendFunc) *dedupe.Ledger {
 	t.Helper()
-	l, err := dedupe.NewLedger(db.store, dedupe.Config{OnAbandoned: dedupe.Rerun, Outbox: outbox.New(send)})
+	l, err := dedupe.NewLedger(db.store, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: send})
 	wantErr(t, err, nil)
 	return l
 }

@@ -70,8 +70,9 @@ func (s *simulation) settings(p *process) consumer.Config {
 		OnAbandoned: s.row.mode, Workers: 4, Observe: s.observe(p),
 		Ledger: dedupe.Config{
 			AttemptBound: s.bound, Transactional: s.row.kind == "", DownstreamMemory: dedupe.Forever,
+			Sender: outbox.SendFunc(s.reply(p)),
 		},
-		Advanced: consumer.Advanced{PendingBound: 30 * time.Minute, Sender: outbox.SendFunc(s.reply(p))},
+		Advanced: consumer.Advanced{PendingBound: 30 * time.Minute},
 	}
 	if s.row.kind == psp.Forgets {
 		cfg.Ledger.DownstreamMemory = memory / 2
@@ -87,8 +88,8 @@ func (s *simulation) settings(p *process) consumer.Config {
 }
 
 // reply is where operations send that they took effect.
-func (s *simulation) reply(p *process) func(context.Context, outbox.Dispatch) error {
-	return func(_ context.Context, d outbox.Dispatch) error {
+func (s *simulation) reply(p *process) func(context.Context, store.Dispatch) error {
+	return func(_ context.Context, d store.Dispatch) error {
 		if err := p.awake(); err != nil {
 			return err
 		}

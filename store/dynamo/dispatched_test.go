@@ -13,7 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -51,7 +51,7 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 		"by a reconciler": func(t *testing.T, _ till, l *dedupe.Ledger, key store.Key) store.Record {
 			run(t, (*dedupe.Operation)(want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation), store.Result{},
 				dedupe.Unknown(errPlain))
-			c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+			c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 			if err == nil {
 				err = c.Send(t.Context(), reply)
 			}
@@ -69,8 +69,8 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				r := newTill(t)
-				sender := outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return nil })
-				l, key := newLedger(t, r.store, dedupe.Config{Outbox: outbox.New(sender)}), keyOf(t)
+				sender := outbox.SendFunc(func(context.Context, store.Dispatch) error { return nil })
+				l, key := newLedger(t, r.store, dedupe.Config{Sender: sender}), keyOf(t)
 				rec := completed(t, r, l, key)
 				if kept, all := r.lasting(t); kept != all {
 					t.Errorf("%d of %d items expire before the message is sent, want none", all-kept, all)
@@ -110,13 +110,13 @@ func (r rig) lasting(t *testing.T) (lasting, all int) {
 // message goes out, and the record still has room to say so.
 func TestMessagesSurviveAResultThatFillsTheItem(t *testing.T) {
 	t.Parallel()
-	message := store.Outgoing{To: "replies", Body: make([]byte, outbox.MaxBytes-100)}
+	message := store.Outgoing{To: "replies", Body: make([]byte, engine.MaxBytes-100)}
 	r, sent := newRig(t), 0
-	sender := outbox.SendFunc(func(_ context.Context, d outbox.Dispatch) error {
+	sender := outbox.SendFunc(func(_ context.Context, d store.Dispatch) error {
 		sent = len(d.Messages[0].Body)
 		return nil
 	})
-	l := newLedger(t, r.store, dedupe.Config{MaxResult: 1 << 20, Outbox: outbox.New(sender)})
+	l := newLedger(t, r.store, dedupe.Config{MaxResult: 1 << 20, Sender: sender})
 	leftOut := func(size int) bool {
 		key := store.Key{Operation: "refund", ID: fmt.Sprint(size)}
 		ledgertest.Run(t.Context(), want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation,

@@ -60,7 +60,7 @@ func TestStoreKeepsItsTableUnderAnotherSearchPath(t *testing.T) {
 	elsewhere := "SET search_path = " + pgtest.Value[string](t, customer.pool, `SHOW search_path`)
 	ledger, err := dedupe.NewLedger(b.store, dedupe.Config{
 		OnAbandoned: dedupe.Rerun,
-		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { sent++; return nil })),
+		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { sent++; return nil }),
 	})
 	wantErr(t, err, nil)
 	wantErr(t, pgx.BeginFunc(t.Context(), customer.pool, func(tx pgx.Tx) error {
@@ -94,7 +94,7 @@ func TestSendTxRefusesAnotherDatabase(t *testing.T) {
 	})
 	ledger, err := dedupe.NewLedger(b.store, dedupe.Config{
 		OnAbandoned: dedupe.Rerun,
-		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { return nil })),
+		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { return nil }),
 	})
 	wantErr(t, err, nil)
 	wantErr(t, pgx.BeginFunc(t.Context(), other, func(tx pgx.Tx) error {

@@ -141,7 +141,7 @@ func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
 	pair, sent, message := pgtest.NewPair(t), 0, store.Outgoing{To: "entries"}
 	b := process(t, bankOn(t, pgtest.Connect(t, pair.Primary)).pool, dedupe.Config{
 		OnAbandoned: dedupe.Rerun,
-		Outbox:      outbox.New(outbox.SendFunc(func(context.Context, outbox.Dispatch) error { sent++; return nil })),
+		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { sent++; return nil }),
 	})
 	send := func(tx pgx.Tx) error { return postgres.SendTx(t.Context(), b.ledger, tx, key, message) }
 	pair.Cut()

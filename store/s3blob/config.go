@@ -3,11 +3,12 @@ package s3blob
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"github.com/claimonce/claimonce/internal/setting"
 )
 
 // Config holds the settings of a [Store]. A zero field means its default.
@@ -42,20 +43,15 @@ func (c Config) withDefaults() Config {
 }
 
 func (c Config) validate() error {
-	var errs []error
-	bad := func(is bool, format string, args ...any) {
-		if is {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	bad(c.Owner != "" && (len(c.Owner) != 12 || strings.Trim(c.Owner, "0123456789") != ""),
+	var p setting.Problems
+	p.If(c.Owner != "" && (len(c.Owner) != 12 || strings.Trim(c.Owner, "0123456789") != ""),
 		"Owner is %q; it must be the 12 digits of an AWS account", c.Owner)
-	bad(c.MaxAttempts < 0, "MaxAttempts is %d; it must be positive (0 means the default)", c.MaxAttempts)
-	bad(c.CallTimeout < 0, "CallTimeout is %v; it must be positive (0 means the default)", c.CallTimeout)
-	bad(c.Window < 0, "Window is %v; it must be positive (0 means the default)", c.Window)
-	bad(strings.HasPrefix(c.Prefix, "/"), "Prefix is %q; it must not begin with a slash", c.Prefix)
-	bad(len(c.Prefix) > 512, "Prefix has %d bytes; at most 512 are possible", len(c.Prefix))
-	bad(c.KMSKey != "" && !strings.HasPrefix(string(c.Encryption), "aws:kms"),
+	p.If(c.MaxAttempts < 0, "MaxAttempts is %d; it must be positive (0 means the default)", c.MaxAttempts)
+	p.If(c.CallTimeout < 0, "CallTimeout is %v; it must be positive (0 means the default)", c.CallTimeout)
+	p.If(c.Window < 0, "Window is %v; it must be positive (0 means the default)", c.Window)
+	p.If(strings.HasPrefix(c.Prefix, "/"), "Prefix is %q; it must not begin with a slash", c.Prefix)
+	p.If(len(c.Prefix) > 512, "Prefix has %d bytes; at most 512 are possible", len(c.Prefix))
+	p.If(c.KMSKey != "" && !strings.HasPrefix(string(c.Encryption), "aws:kms"),
 		"KMSKey is set, but Encryption is %q: set it to aws:kms", c.Encryption)
-	return errors.Join(errs...)
+	return errors.Join(p...)
 }

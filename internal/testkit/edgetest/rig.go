@@ -53,7 +53,7 @@ func New(t *testing.T, store store.Store, edits ...func(*edge.Config)) *Rig {
 		Tenant: func(r *http.Request) string { return r.Header.Get("Account") }, StoreTimeout: time.Hour,
 		Ledger: dedupe.Config{
 			OnAbandoned: dedupe.RerunUnlessBegun, Lease: time.Hour, OutcomeTimeout: time.Hour,
-			Outbox: outbox.New(outbox.SendFunc(r.Send)), Logger: slog.New(slog.NewTextHandler(&r.Log, nil)),
+			Sender: outbox.SendFunc(r.Send), Logger: slog.New(slog.NewTextHandler(&r.Log, nil)),
 		},
 	}
 	for _, edit := range edits {
@@ -86,7 +86,7 @@ func (*Rig) Check(context.Context) error { return nil }
 func (*Rig) ClockSkew() (time.Duration, bool) { return 0, false }
 
 // Send counts outgoing messages. It fails while SenderDown is set.
-func (r *Rig) Send(context.Context, outbox.Dispatch) error {
+func (r *Rig) Send(context.Context, store.Dispatch) error {
 	if r.SenderDown.Load() {
 		return ErrDown
 	}

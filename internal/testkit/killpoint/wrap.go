@@ -8,7 +8,6 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -124,14 +123,14 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // Sender puts points around the sending of messages.
-func (k *Killer) Sender(by outbox.Sender) outbox.Sender { return sender{by, k} }
+func (k *Killer) Sender(by store.Sender) store.Sender { return sender{by, k} }
 
 type sender struct {
-	outbox.Sender
+	store.Sender
 	k *Killer
 }
 
-func (s sender) Send(ctx context.Context, d outbox.Dispatch) error {
+func (s sender) Send(ctx context.Context, d store.Dispatch) error {
 	s.k.Here(BeforeOutgoing)
 	err := s.Sender.Send(ctx, d)
 	s.k.Here(OutgoingUnseen)

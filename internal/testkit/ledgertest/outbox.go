@@ -8,17 +8,18 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/store"
 )
 
 // PostOffice is a sender that keeps its messages. The next calls return the errors in Fail, but still send.
 type PostOffice struct {
 	mu   sync.Mutex
-	Sent []outbox.Dispatch
+	Sent []store.Dispatch
 	Fail []error
 }
 
-// Send implements [outbox.Sender].
-func (p *PostOffice) Send(_ context.Context, d outbox.Dispatch) error {
+// Send implements [store.Sender].
+func (p *PostOffice) Send(_ context.Context, d store.Dispatch) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.Sent = append(p.Sent, d)
@@ -32,7 +33,7 @@ func (p *PostOffice) Send(_ context.Context, d outbox.Dispatch) error {
 
 // Config returns a config that sends through p.
 func (p *PostOffice) Config(mode dedupe.Mode) dedupe.Config {
-	return dedupe.Config{OnAbandoned: mode, Outbox: outbox.New(outbox.SendFunc(p.Send))}
+	return dedupe.Config{OnAbandoned: mode, Sender: outbox.SendFunc(p.Send)}
 }
 
 // SendingTo returns a function that sends one message to each destination.

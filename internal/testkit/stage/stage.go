@@ -155,8 +155,8 @@ func Rehearse[T, R any](
 	s *Stage, queue *sqs.Source, store *dynamo.Store,
 	handler func(context.Context, *dedupe.Operation, T) (R, error), cfg consumer.Config,
 ) Parts[T, R] {
-	if cfg.Sender != nil {
-		cfg.Sender = s.kill.Sender(cfg.Sender)
+	if cfg.Ledger.Sender != nil {
+		cfg.Ledger.Sender = s.kill.Sender(cfg.Ledger.Sender)
 	}
 	if cfg.Reconciler != nil {
 		cfg.Reconciler = s.kill.Reconciler(cfg.Reconciler)

@@ -1,4 +1,4 @@
-package reconcile
+package engine
 
 import (
 	"context"
@@ -8,9 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -19,15 +16,15 @@ import (
 var ErrListed = errors.New("no message came to run it again, so it was listed for people")
 
 // A Case is an operation with an unknown outcome that one reconciler has taken. No other reconciler asks about it
-// meanwhile. A [Runner] handles cases for you; use [Take] only in a loop of your own.
+// meanwhile.
 type Case struct {
 	Record store.Record
 
-	ledger *engine.Ledger
+	ledger *Ledger
 	voids  bool
 
 	mu  sync.Mutex // guards out
-	out []dedupe.Outgoing
+	out []store.Outgoing
 }
 
 // TakeOptions are the options of [Take].
@@ -44,9 +41,9 @@ type TakeOptions struct {
 // Take reserves a record whose outcome is unknown or whose lease has expired. Call it before you ask the provider:
 // after this write, the old owner's Begin fails. It costs a read and a write.
 //
-// The error wraps [dedupe.ErrRefused] if there is nothing to reconcile: the outcome is known, the owner is alive,
+// The error wraps [rules.ErrRefused] if there is nothing to reconcile: the outcome is known, the owner is alive,
 // another reconciler has the record, or the operation may run again. In the last case it may wrap [ErrListed] too.
-func Take(ctx context.Context, l *engine.Ledger, key dedupe.Key, opts TakeOptions) (*Case, error) {
+func Take(ctx context.Context, l *Ledger, key store.Key, opts TakeOptions) (*Case, error) {
 	if opts.For <= 0 {
 		opts.For = l.Rules().Lease
 	}
@@ -55,15 +52,15 @@ func Take(ctx context.Context, l *engine.Ledger, key dedupe.Key, opts TakeOption
 	if opts.Seen != nil {
 		rec = *opts.Seen
 	} else if rec, err = l.Store().Load(ctx, key); err != nil {
-		return nil, &engine.Error{Op: "take", Key: key, Err: err}
+		return nil, &Error{Op: "take", Key: key, Err: err}
 	}
 	rec.Key = key
 	if rec, err = l.Apply(ctx, rec, rules.Take{Token: rand.Text(), For: opts.For, Voids: opts.Voids}); err != nil {
 		return nil, err
 	}
 	if rec.State != store.StateUnknown {
-		err = fmt.Errorf("%w %s: %w; send its message again", dedupe.ErrRefused, rec.State, ErrListed)
-		return nil, &engine.Error{Op: "take", Key: key, Err: err}
+		err = fmt.Errorf("%w %s: %w; send its message again", rules.ErrRefused, rec.State, ErrListed)
+		return nil, &Error{Op: "take", Key: key, Err: err}
 	}
 	return &Case{Record: rec, ledger: l, voids: opts.Voids}, nil
 }
@@ -72,11 +69,11 @@ func Take(ctx context.Context, l *engine.Ledger, key dedupe.Key, opts TakeOption
 func (c *Case) AskFrom(wait time.Duration) time.Time { return c.Record.AskFrom(wait) }
 
 // Send adds an outgoing message, which is stored if the case is resolved as completed. It is safe for concurrent use.
-func (c *Case) Send(ctx context.Context, o dedupe.Outgoing) (err error) {
+func (c *Case) Send(ctx context.Context, o store.Outgoing) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.out, err = outbox.Append(ctx, c.ledger, c.Record, c.out, o); err != nil {
-		return &engine.Error{Op: "send", Key: c.Record.Key, Err: err}
+	if c.out, err = c.ledger.Append(ctx, c.Record, c.out, o); err != nil {
+		return &Error{Op: "send", Key: c.Record.Key, Err: err}
 	}
 	return nil
 }
@@ -85,17 +82,17 @@ func (c *Case) Send(ctx context.Context, o dedupe.Outgoing) (err error) {
 // committed", or StateFailed with a reason. Only a reconciler that voids may answer StateFailed.
 //
 // If the record has changed since [Take], the error wraps [store.ErrConflict]. Discard the answer and ask again.
-func (c *Case) Resolve(ctx context.Context, to store.State, res *dedupe.Result, reason string) (store.Record, error) {
+func (c *Case) Resolve(ctx context.Context, to store.State, res *store.Result, reason string) (store.Record, error) {
 	c.mu.Lock()
 	out := c.out
 	c.mu.Unlock()
 	if res == nil && len(out) > 0 {
-		res = &dedupe.Result{Omitted: store.OmittedNotKnown}
+		res = &store.Result{Omitted: store.OmittedNotKnown}
 	}
 	if res != nil {
-		all, err := outbox.Append(ctx, c.ledger, c.Record, out, res.Outgoing...)
+		all, err := c.ledger.Append(ctx, c.Record, out, res.Outgoing...)
 		if err != nil {
-			return c.Record, &engine.Error{Op: "resolve", Key: c.Record.Key, Err: err}
+			return c.Record, &Error{Op: "resolve", Key: c.Record.Key, Err: err}
 		}
 		res = new(c.ledger.Keep(ctx, c.Record, c.Record.TakenBy, *res))
 		res.Outgoing = all

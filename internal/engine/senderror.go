@@ -1,4 +1,4 @@
-package outbox
+package engine
 
 import (
 	"context"
@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/sentinel"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A sendError stands for a Sender's error, and is safe to log however it is wrapped.
@@ -21,7 +21,7 @@ func (e sendError) Error() string {
 	if safe := slog.LogValuer(nil); errors.As(e.cause, &safe) {
 		return slog.AnyValue(safe).Resolve().String()
 	}
-	for _, known := range []error{context.DeadlineExceeded, context.Canceled, dedupe.ErrSetup} {
+	for _, known := range []error{context.DeadlineExceeded, context.Canceled, store.ErrSetup} {
 		if errors.Is(e.cause, known) {
 			return "the Sender failed: " + known.Error()
 		}
@@ -38,7 +38,7 @@ func (e sendError) Is(target error) bool {
 	if target == sentinel.ErrRelayed {
 		return e.relayed
 	}
-	return target != dedupe.ErrNoResult && errors.Is(e.cause, target)
+	return target != ErrNoResult && errors.Is(e.cause, target)
 }
 
 func (e sendError) As(target any) bool { return errors.As(e.cause, target) }

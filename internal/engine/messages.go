@@ -1,0 +1,98 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/store"
+)
+
+// Limits for one operation. Its messages and the largest result must fit into one DynamoDB item.
+const (
+	MaxMessages = 10
+	MaxBytes    = 96 << 10 // all bodies, attributes and names, as stored
+)
+
+// Append checks and encodes messages for rec, and appends them to a copy of list.
+// After an error it returns list unchanged.
+func (l *Ledger) Append(
+	ctx context.Context, rec store.Record, list []store.Outgoing, messages ...store.Outgoing,
+) ([]store.Outgoing, error) {
+	all := slices.Clip(list)
+	for _, o := range messages {
+		if err := l.checkMessage(rec.Key, o); err != nil {
+			return list, err
+		}
+		n := len(all)
+		if n >= MaxMessages {
+			return list, fmt.Errorf("an operation sends at most %d messages: let another worker fan out", MaxMessages)
+		}
+		o.ID, o.CreatedAt = messageID(rec, all, o), l.Now().UTC().Truncate(time.Millisecond)
+		o.Key, o.Encoding, o.Size = cmp.Or(o.Key, o.ID), "", 0
+		all = append(all, cloneMessage(o))
+		if l.cfg.Results == nil {
+			continue
+		}
+		if err := l.cfg.Results.EncodeMessage(ctx, rec.Key, n, &all[n]); err != nil {
+			return list, err
+		}
+	}
+	if size := sizeOf(all); size > MaxBytes {
+		return list, fmt.Errorf("the operation's messages have %d bytes, at most %d are allowed: "+
+			"keep the data elsewhere and send where it is", size, MaxBytes)
+	}
+	return all, nil
+}
+
+func (l *Ledger) checkMessage(key store.Key, o store.Outgoing) (err error) {
+	switch {
+	case l.cfg.Sender == nil:
+		return fmt.Errorf("%w: nobody would send the message: set the ledger's Config.Sender", store.ErrSetup)
+	case o.To == "":
+		return errors.New("the message names no destination in To")
+	case o.Key != "":
+		if err := l.ValidateKey(store.Key{Operation: key.Operation, ID: o.Key}); err != nil {
+			return fmt.Errorf("the message's own key: %w", err)
+		}
+	}
+	d := store.Dispatch{Key: key, Messages: []store.Outgoing{cloneMessage(o)}}
+	if fault := guard.Call(func() { err = guard.Readable(l.cfg.Sender.Check(d)) }); fault != nil {
+		return fmt.Errorf("the sender's check %w", fault)
+	}
+	return err
+}
+
+// messageID is a downstream key, so the same work has the same ids even after its record is lost. It leaves out what
+// may differ between two runs: the time, the body, a queue's region, and the messages to other destinations.
+func messageID(rec store.Record, earlier []store.Outgoing, o store.Outgoing) string {
+	name, position := path.Base(o.To), 0
+	for _, e := range earlier {
+		if path.Base(e.To) == name {
+			position++
+		}
+	}
+	// No step has a colon in its name. The generation is 0, because a reconciler voids keys only at a provider.
+	return rec.DownstreamKey(fmt.Sprintf("message:%q:%d:%q", name, position, o.Key), 0)
+}
+
+func sizeOf(messages []store.Outgoing) (size int) {
+	for _, o := range messages {
+		size += len(o.To) + len(o.Key) + len(o.Group) + len(o.Body)
+		for name, value := range o.Attributes {
+			size += len(name) + len(value)
+		}
+	}
+	return size
+}
+
+func cloneMessage(o store.Outgoing) store.Outgoing {
+	o.Attributes, o.Body = maps.Clone(o.Attributes), slices.Clone(o.Body)
+	return o
+}
