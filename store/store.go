@@ -19,8 +19,8 @@ import (
 //     with its caller. It may delete a record after ExpiresAt, never before.
 //  5. The id of a record encodes tenant, operation and key without ambiguity, as [Key.StoreID] does.
 //  6. A record of a newer [SchemaVersion] gets an error wrapping [ErrNewerSchema] and is never overwritten.
-//  7. [Lister], [Browser] and [SkewMeter] are optional. So is a method Check(context.Context) error, which a consumer
-//     calls before it starts.
+//  7. [Lister] and [SkewMeter] are optional. So is a method Check(context.Context) error, which a consumer calls before
+//     it starts. With a method Size(context.Context) (int64, error), the console shows a record count before a scan.
 //
 // To wrap a store, embed its concrete type, because this interface hides the optional methods. dedupe.NewLedger refuses
 // a struct that hides Check or ClockSkew of a store in one of its fields.

@@ -43,11 +43,11 @@ type archiver struct {
 
 func (r *archiver) page(ctx context.Context, at string) (next string, read int, _ error) {
 	now := r.now()
-	q := store.Browse{Page: at, States: []store.State{store.StateCompleted, store.StateFailed}}
+	q := store.Query{Whole: true, Page: at, States: []store.State{store.StateCompleted, store.StateFailed}}
 	if r.olderThan > 0 {
 		q.ClaimedBefore = now.Add(-r.olderThan)
 	}
-	page, err := r.store.Browse(ctx, q)
+	page, err := r.store.List(ctx, q)
 	if err != nil {
 		return "", 0, err
 	}

@@ -17,7 +17,8 @@ import (
 // A recordStore is what the commands need from the table of records.
 type recordStore interface {
 	store.Store
-	store.Browser
+	store.Lister
+	Size(ctx context.Context) (int64, error)
 	Check(ctx context.Context) error
 	pruner
 }

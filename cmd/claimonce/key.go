@@ -55,7 +55,7 @@ func (a *app) find(
 func (a *app) scanForHash(ctx context.Context, s operator.Scope, hash string) (store.Record, error) {
 	var key dedupe.Key
 	err := a.scan(ctx, "", func(from string) (string, int, error) {
-		page, err := a.store.Browse(ctx, store.Browse{Page: from})
+		page, err := a.store.List(ctx, store.Query{Whole: true, Page: from})
 		for _, rec := range page.Records {
 			if rec.Key.Hash() == hash && s.Has(rec.Key) {
 				key, page.Next = rec.Key, ""

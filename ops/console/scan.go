@@ -29,12 +29,19 @@ type scanOffer struct {
 	Dollars            float64
 }
 
+type sizer interface {
+	Size(ctx context.Context) (int64, error)
+}
+
 func (c *Console) offerScan(ctx context.Context) *scanOffer {
-	store, ok := (*engine.Ledger)(c.desk.Ledger).Store().(store.Browser)
+	records, ok := (*engine.Ledger)(c.desk.Ledger).Store().(store.Lister)
 	if !ok {
 		return nil
 	}
-	size, _ := store.Size(ctx) // The budget bounds the cost even without the estimate.
+	var size int64
+	if counter, ok := records.(sizer); ok {
+		size, _ = counter.Size(ctx) // The budget bounds the cost even without the estimate.
+	}
 	return &scanOffer{size, scanBudget, scanRate, scanBudget * dollarsPerRecord}
 }
 
@@ -55,7 +62,7 @@ type scanState struct {
 }
 
 func (c *Console) startScan(ctx context.Context, v visit) (page, error) {
-	store, ok := (*engine.Ledger)(c.desk.Ledger).Store().(store.Browser)
+	store, ok := (*engine.Ledger)(c.desk.Ledger).Store().(store.Lister)
 	hash := v.field("hash")
 	if !ok || hash == "" {
 		return page{}, statusError{http.StatusBadRequest, "A scan needs a hash, and a store that can be scanned."}
@@ -83,9 +90,9 @@ func (c *Console) startScan(ctx context.Context, v visit) (page, error) {
 	return page{location: "scan"}, nil
 }
 
-func (s *scanner) run(ctx context.Context, records store.Browser, scope operator.Scope, state *scanState) error {
+func (s *scanner) run(ctx context.Context, records store.Lister, scope operator.Scope, state *scanState) error {
 	for limit := state.Read + scanBudget; state.Read < limit; {
-		got, err := records.Browse(ctx, store.Browse{Page: state.next, Limit: scanPage})
+		got, err := records.List(ctx, store.Query{Whole: true, Page: state.next, Limit: scanPage})
 		if err != nil {
 			return err
 		}

@@ -3,7 +3,6 @@ package operator
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -72,7 +71,7 @@ type Filter struct {
 // List returns whole records, and whether there may be more. The attention list starts with the unknown outcomes.
 //
 // The unknown state costs [Desk.Unknown] plus one read per record, and the attention list adds [Desk.Waiting].
-// Any other state scans the store, which must be a [store.Browser].
+// Any other state scans the store.
 func (d *Desk) List(ctx context.Context, f Filter) (found []store.Record, more bool, err error) {
 	f.Limit = cmp.Or(max(f.Limit, 0), 100)
 	queries := []store.Query{{Attention: true, Unknown: true}}
@@ -110,17 +109,12 @@ func (f Filter) admits(rec store.Record, now time.Time) bool {
 }
 
 func (d *Desk) scan(ctx context.Context, f Filter) (found []store.Record, more bool, err error) {
-	records, ok := d.ledger().Store().(store.Browser)
-	if !ok {
-		return nil, false, fmt.Errorf("operator: %w: the store %T cannot be scanned", dedupe.ErrSetup,
-			d.ledger().Store())
-	}
-	q, now := store.Browse{States: []store.State{f.State}}, d.ledger().Now()
+	q, now := store.Query{Whole: true, States: []store.State{f.State}}, d.ledger().Now()
 	if f.OlderThan > 0 {
 		q.ClaimedBefore = now.Add(-f.OlderThan)
 	}
 	for {
-		page, err := records.Browse(ctx, q)
+		page, err := d.ledger().List(ctx, q)
 		if err != nil {
 			return nil, false, err
 		}

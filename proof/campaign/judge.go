@@ -73,8 +73,8 @@ func (s *scene) judge(ctx context.Context, began time.Time, p *producer, c *crew
 		paid[r.Operation]++
 	}
 	records := map[string]store.State{}
-	for q := (store.Browse{}); ; {
-		page, err := s.store.Browse(ctx, q)
+	for q := (store.Query{Whole: true}); ; {
+		page, err := s.store.List(ctx, q)
 		if err != nil {
 			return result{}, err
 		}

@@ -12,19 +12,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Browse returns one page of whole records, including expired ones. It makes one Scan call, billed at half a read unit
-// per 4 KiB scanned. Records that change meanwhile may be missed or out of date.
-//
-// q.Unreadable gets an [ItemError], whose Attribute is "id" if the item belongs to no operation.
-func (s *Store) Browse(ctx context.Context, q store.Browse) (store.Listing, error) {
-	found, err := s.browse(ctx, q)
-	if err != nil {
-		return store.Listing{}, s.failed("browse", err)
-	}
-	return found, nil
-}
-
-func (s *Store) browse(ctx context.Context, q store.Browse) (store.Listing, error) {
+// browse answers a query for whole records.
+func (s *Store) browse(ctx context.Context, q store.Query) (store.Listing, error) {
 	c := condition{
 		expression: "#schema <= :schema",
 		names:      map[string]string{"#schema": attrSchema},

@@ -40,7 +40,7 @@ func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 		}
 	}
 	got := map[string]string{}
-	found, err := r.store.Browse(t.Context(), store.Browse{Unreadable: func(id string, err error) {
+	found, err := r.store.List(t.Context(), store.Query{Whole: true, Unreadable: func(id string, err error) {
 		if item, ok := errors.AsType[*dynamo.ItemError](err); ok {
 			got[id] = item.Attribute
 		}
@@ -53,7 +53,7 @@ func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
 		t.Errorf("found %d records, %v, and could not read %v; want 1 record, and %v",
 			len(found.Records), err, got, want)
 	}
-	if found, err = r.store.Browse(t.Context(), store.Browse{}); err != nil || len(found.Records) != 1 {
+	if found, err = r.store.List(t.Context(), store.Query{Whole: true}); err != nil || len(found.Records) != 1 {
 		t.Errorf("found %d records, %v; want 1", len(found.Records), err)
 	}
 }

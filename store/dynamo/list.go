@@ -24,14 +24,17 @@ var errPage = errors.New("the page token is not from this store: begin with \"\"
 // calls, and an empty shard costs half a read unit. Unknown outcomes have the first eight shards to themselves.
 // The relay's list has sixteen more shards in the same index.
 //
-// Any other query is a Scan of at most a megabyte or Limit items.
-// It costs half a read unit for each 4 KiB read.
+// Any other query is a Scan of at most a megabyte or Limit items. It costs half a read unit for each 4 KiB read.
+// q.Unreadable gets an [ItemError], whose Attribute is "id" if the item belongs to no operation.
 func (s *Store) List(ctx context.Context, q store.Query) (found store.Listing, err error) {
 	what := "scan"
-	if q.Attention || q.Relay {
+	switch {
+	case q.Attention || q.Relay:
 		what = "list " + AttentionIndex + " of"
 		found, err = s.index(ctx, q)
-	} else {
+	case q.Whole:
+		found, err = s.browse(ctx, q)
+	default:
 		found, err = s.scan(ctx, q)
 	}
 	if err != nil {

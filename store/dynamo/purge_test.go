@@ -16,7 +16,7 @@ import (
 // over is when records here expire: in whole seconds, as they are stored.
 var over = noon.Truncate(time.Second)
 
-// Browse gives the records that were asked for, whole.
+// A Whole query gives the records that were asked for, whole.
 func TestBrowseGivesWholeRecords(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -25,7 +25,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 		for _, rec := range recs {
 			r.put(t, store.AbsentAt(noon), rec)
 		}
-		for _, q := range []store.Browse{
+		for _, q := range []store.Query{
 			{},
 			{Limit: 7},
 			{States: []store.State{store.StateReleased}},
@@ -42,7 +42,8 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 			}
 			got, _, _ := pages(t, func(page string) (store.Listing, error) {
 				q.Page = page
-				found, err := r.store.Browse(t.Context(), q)
+				q.Whole = true
+				found, err := r.store.List(t.Context(), q)
 				for _, rec := range found.Records {
 					i := slices.IndexFunc(recs, func(x store.Record) bool { return x.Key == rec.Key })
 					if recs[i].Reason != rec.Reason || recs[i].Fence != rec.Fence {
@@ -55,7 +56,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 				t.Errorf("%+v: found %d, want %d", q, len(got), len(want))
 			}
 		}
-		if _, err := r.store.Browse(t.Context(), store.Browse{Page: "!"}); err == nil {
+		if _, err := r.store.List(t.Context(), store.Query{Whole: true, Page: "!"}); err == nil {
 			t.Error("a page of somebody else's is accepted")
 		}
 	})
@@ -101,7 +102,7 @@ func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 			t.Errorf("deleted %d items, want %d", got, old)
 		}
 		left, _, _ := pages(t, func(page string) (store.Listing, error) {
-			return r.store.Browse(t.Context(), store.Browse{Page: page})
+			return r.store.List(t.Context(), store.Query{Whole: true, Page: page})
 		})
 		if len(left) != 100-old {
 			t.Errorf("%d records are left, want %d", len(left), 100-old)

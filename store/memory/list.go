@@ -21,6 +21,9 @@ func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) 
 	if q.Attention || q.Relay {
 		return s.list(q), nil
 	}
+	if q.Whole {
+		q.Segment, q.Of = 0, 0
+	}
 	return s.scan(q)
 }
 
@@ -62,8 +65,9 @@ func (s *Store) scan(q store.Query) (store.Listing, error) {
 		found.Read++
 		found.Next = e.id
 		if rec := *e.rec; rec.Schema <= store.SchemaVersion && q.Finds(rec) {
-			rec = rec.Clone()
-			rec.Result = nil
+			if rec = rec.Clone(); !q.Whole {
+				rec.Result = nil
+			}
 			found.Records = append(found.Records, rec)
 		}
 	}

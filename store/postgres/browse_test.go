@@ -26,14 +26,15 @@ func TestBrowseFiltersAndPages(t *testing.T) {
 		b.put(t, rec)
 	}
 	unknown := []store.State{store.StateUnknown}
-	for want, q := range map[string]store.Browse{
+	for want, q := range map[string]store.Query{
 		"!abc": {Limit: 2}, "!bc": {States: unknown}, "!ab": {ClaimedBefore: now},
 		"!b": {States: unknown, ClaimedBefore: now, Limit: 1},
 	} {
 		var got []string
 		q.Unreadable = func(string, error) { got = append(got, "!") }
 		for more := true; more; more = q.Page != "" {
-			page, err := b.store.Browse(t.Context(), q)
+			q.Whole = true
+			page, err := b.store.List(t.Context(), q)
 			wantErr(t, err, nil)
 			for _, rec := range page.Records {
 				got = append(got, rec.Key.ID)

@@ -29,6 +29,8 @@ func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) 
 		p.where = "needs_attention"
 	case q.Relay:
 		p.where = "awaits_relay"
+	case q.Whole:
+		return s.browse(ctx, q)
 	case q.Segment < 0 || q.Segment >= max(q.Of, 1):
 		return store.Listing{}, fmt.Errorf("postgres: list: segment %d of %d: count them from 0", q.Segment, q.Of)
 	default:
@@ -38,6 +40,29 @@ func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) 
 	found, err := s.read(ctx, p)
 	found.Records = slices.DeleteFunc(found.Records, func(rec store.Record) bool { return !q.Finds(rec) })
 	return found, wrap("list", err)
+}
+
+// browse answers a query for whole records.
+func (s *Store) browse(ctx context.Context, q store.Query) (store.Listing, error) {
+	var states []string
+	for _, state := range q.States {
+		states = append(states, state.String())
+	}
+	found, err := s.read(ctx, page{
+		after: q.Page, limit: q.Limit, damaged: q.Unreadable, args: []any{states, orNull(q.ClaimedBefore)},
+		record: `CASE WHEN (state = ANY ($4) AND claimed_at < $5) IS NOT FALSE THEN record END`, // NULL matches all.
+	})
+	return found, wrap("list", err)
+}
+
+// Size estimates the number of records from the server's statistics, which lag by some seconds.
+func (s *Store) Size(ctx context.Context) (rows int64, err error) {
+	name, err := s.table.FullName(ctx)
+	if err == nil {
+		const statement = `SELECT n_live_tup FROM pg_stat_user_tables WHERE relid = $1::text::regclass`
+		err = pgtable.Query(ctx, s.pool, statement, []any{name}, &rows)
+	}
+	return rows, wrap("size", err)
 }
 
 // A page is a run of rows in the order of their ids.

@@ -24,7 +24,7 @@ func listingRules() []Rule {
 		{
 			ruleScan,
 			"Lister, scan: the pages of all segments hold what the query finds, each once, and no others, " +
-				"without results.",
+				"with results only if it asks for whole records.",
 			scans,
 		},
 	}
@@ -182,6 +182,7 @@ func scans(p *probe) {
 		},
 		{LockedBefore: noon().Add(time.Hour)},
 		{Relay: true, Limit: 1},
+		{Whole: true, States: []store.State{store.StateCompleted, store.StateFailed}},
 	} {
 		what := fmt.Sprintf("Scan %d, %d segments, at most %d a page", i, max(q.Of, 1), q.Limit)
 		p.eventually(func() string {
@@ -192,8 +193,8 @@ func scans(p *probe) {
 					return s.List(p.ctx, q)
 				})...)
 			}
-			if slices.ContainsFunc(found, func(rec store.Record) bool { return rec.Result != nil }) {
-				return what + ": a listed record includes its result"
+			if slices.ContainsFunc(found, func(rec store.Record) bool { return (rec.Result != nil) != q.Whole }) {
+				return fmt.Sprintf("%s: a record includes its result: got %t, want %t", what, !q.Whole, q.Whole)
 			}
 			return differ(what, found, own, q.Finds)
 		})

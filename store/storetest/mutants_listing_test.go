@@ -94,6 +94,9 @@ func listingMutants() map[string]breakage {
 		"the relay gets no list": lists("scan", func(s *lister) {
 			s.query = func(q store.Query) store.Query { q.Relay = false; return q }
 		}),
+		"the scan has no whole records": lists("scan", func(s *lister) {
+			s.query = func(q store.Query) store.Query { q.Whole = false; return q }
+		}),
 		"the scan brings results": lists("scan", func(s *lister) {
 			s.scanned = func(l store.Listing) store.Listing {
 				for i := range l.Records {

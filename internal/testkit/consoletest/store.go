@@ -43,6 +43,8 @@ func (s *Store) Swap(ctx context.Context, key dedupe.Key, e store.Expect, next s
 // List implements [store.Lister].
 func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) {
 	switch {
+	case q.Whole:
+		return s.whole(q), nil
 	case !q.Attention && !q.Relay:
 		s.Scans.Add(1)
 	case q.Page == "" && q.Attention && !q.Unknown:
@@ -62,14 +64,13 @@ func (s *Store) List(ctx context.Context, q store.Query) (store.Listing, error) 
 	return s.Store.List(ctx, q)
 }
 
-// Browse implements [store.Browser].
-func (s *Store) Browse(_ context.Context, q store.Browse) (store.Listing, error) {
+func (s *Store) whole(q store.Query) store.Listing {
 	s.Scans.Add(1)
 	if page, _ := strconv.Atoi(q.Page); page < s.EmptyPages {
-		return store.Listing{Next: strconv.Itoa(page + 1), Read: q.Limit}, nil
+		return store.Listing{Next: strconv.Itoa(page + 1), Read: q.Limit}
 	}
-	return store.Listing{Records: slices.Collect(s.All())}, nil
+	return store.Listing{Records: slices.Collect(s.All())}
 }
 
-// Size implements [store.Browser].
+// Size pretends that the table is large.
 func (*Store) Size(context.Context) (int64, error) { return 100_000_000, nil }

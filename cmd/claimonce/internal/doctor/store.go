@@ -31,7 +31,7 @@ func (c *checkup) records(ctx context.Context, ledger *dedupe.Ledger) {
 		c.errors(err)
 	}
 	c.waiting(ctx, ledger, c.described(ctx))
-	if store, ok := c.Store.(store.Browser); ok {
+	if store, ok := c.Store.(store.Lister); ok {
 		c.sampleStore(ctx, store)
 	}
 }
@@ -59,9 +59,9 @@ type unreadable struct {
 }
 
 // sampleStore checks some items, whatever wrote them.
-func (c *checkup) sampleStore(ctx context.Context, records store.Browser) {
+func (c *checkup) sampleStore(ctx context.Context, records store.Lister) {
 	faults := map[string]unreadable{}
-	page, err := records.Browse(ctx, store.Browse{Limit: sampledItems, Unreadable: func(id string, err error) {
+	note := func(id string, err error) {
 		fault := err.Error()
 		item, known := errors.AsType[*dynamo.ItemError](err)
 		if known {
@@ -73,7 +73,8 @@ func (c *checkup) sampleStore(ctx context.Context, records store.Browser) {
 		}
 		u.count++
 		faults[fault] = u
-	}})
+	}
+	page, err := records.List(ctx, store.Query{Whole: true, Limit: sampledItems, Unreadable: note})
 	if err != nil && !c.denied(err, false, "the table "+c.Table,
 		"neither doctor nor a reconciler can scan the records") {
 		c.errors(err)

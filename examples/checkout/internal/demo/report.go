@@ -48,8 +48,8 @@ func countUnresolved(ctx context.Context) (unresolved int, _ error) {
 	if err != nil {
 		return 0, err
 	}
-	for q := (store.Browse{}); ; {
-		page, err := records.Browse(ctx, q)
+	for q := (store.Query{Whole: true}); ; {
+		page, err := records.List(ctx, q)
 		for _, rec := range page.Records {
 			if rec.State != store.StateCompleted || rec.Undispatched() {
 				unresolved++

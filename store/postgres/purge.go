@@ -10,29 +10,6 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pgtable"
 )
 
-// Browse implements [store.Browser] with one query. It reads up to 1,000 rows by default.
-func (s *Store) Browse(ctx context.Context, q store.Browse) (store.Listing, error) {
-	var states []string
-	for _, state := range q.States {
-		states = append(states, state.String())
-	}
-	found, err := s.read(ctx, page{
-		after: q.Page, limit: q.Limit, damaged: q.Unreadable, args: []any{states, orNull(q.ClaimedBefore)},
-		record: `CASE WHEN (state = ANY ($4) AND claimed_at < $5) IS NOT FALSE THEN record END`, // NULL matches all.
-	})
-	return found, wrap("browse", err)
-}
-
-// Size implements [store.Browser]. It reads the server's statistics, which lag by some seconds.
-func (s *Store) Size(ctx context.Context) (rows int64, err error) {
-	name, err := s.table.FullName(ctx)
-	if err == nil {
-		const statement = `SELECT n_live_tup FROM pg_stat_user_tables WHERE relid = $1::text::regclass`
-		err = pgtable.Query(ctx, s.pool, statement, []any{name}, &rows)
-	}
-	return rows, wrap("size", err)
-}
-
 // Purge deletes the expired records of one page, with two statements. A key that was claimed again keeps its record.
 // A whole purge reads every row, so prefer [Store.Sweep] for routine work.
 func (s *Store) Purge(ctx context.Context, p store.Purge) (store.Purged, error) {
