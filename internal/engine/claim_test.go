@@ -9,7 +9,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
@@ -187,7 +186,7 @@ func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
 			if a.Outcome != dedupe.OutcomeBusy || a.RetryAfter <= 0 {
 				t.Errorf("clock ahead by %v: got %v after %v, want busy", ahead, a.Outcome, a.RetryAfter)
 			}
-			_, err := reconcile.Take(t.Context(), ledgertest.Engine(bad), key, reconcile.TakeOptions{})
+			_, err := engine.Take(t.Context(), ledgertest.Engine(bad), key, engine.TakeOptions{})
 			if !errors.Is(err, dedupe.ErrRefused) {
 				t.Errorf("clock ahead by %v: take: got %v, want refused", ahead, err)
 			}

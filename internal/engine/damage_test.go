@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	records "github.com/claimonce/claimonce/store/memory"
@@ -36,7 +36,7 @@ func TestUSR05_RecordWithoutARequiredFieldIsDamaged(t *testing.T) {
 			store.ErrDamaged) {
 			t.Errorf("claim without %s: got %v, %v, want ErrDamaged", field, a.Outcome, err)
 		}
-		if _, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{}); !errors.Is(err,
+		if _, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{}); !errors.Is(err,
 			store.ErrDamaged) {
 			t.Errorf("take without %s: got %v, want ErrDamaged", field, err)
 		}

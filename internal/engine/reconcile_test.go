@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -17,7 +17,7 @@ func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
-		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 		if err != nil || c.Record.TakenUntil.Sub(c.Record.OwnerWroteAt) != time.Minute {
 			t.Fatalf("got %+v, %v; want it taken for the lease", c, err)
 		}
@@ -39,7 +39,7 @@ func TestReconcileWithLostAnswers(t *testing.T) {
 	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 		ln.Fail(loseAnswer)
-		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{Voids: true})
+		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{Voids: true})
 		if err != nil || c.Record.Generation != 1 {
 			t.Fatalf("take: got %+v, %v; want generation 1", c, err)
 		}

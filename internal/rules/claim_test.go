@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
@@ -99,7 +99,7 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 	reg.Put(newer)
 	l := newLedger(t, reg, dedupe.Config{OnAbandoned: store.Rerun})
 	_, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, bodyA))
-	_, terr := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+	_, terr := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 	_, rerr := operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
 		"ann", "looked", store.StateCompleted, nil)
 	_, oerr := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{

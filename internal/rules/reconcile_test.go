@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
@@ -22,7 +22,7 @@ func TestTakeRefusesWhatIsNotToBeReconciled(t *testing.T) {
 		if s.rec.State != store.StateAbsent {
 			reg.Put(atNow(s.rec))
 		}
-		c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{For: time.Minute})
+		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{For: time.Minute})
 		switch taken := reg.Get(key).TakenBy != s.rec.TakenBy; {
 		case taken && (err != nil || c == nil || c.Record.State != store.StateUnknown):
 			t.Errorf("%s: taken, but got %v, %v", s.name, c, err)
@@ -41,7 +41,7 @@ func TestAskFrom(t *testing.T) {
 		"doubted in its lease": {50 * time.Second, 10 * time.Second, 80 * time.Second},
 		"doubted late":         {50 * time.Second, 70 * time.Second, 100 * time.Second},
 	} {
-		taken := reconcile.Case{
+		taken := engine.Case{
 			Record: with(unknown(store.Reconcile), func(r *store.Record) {
 				r.LockedUntil, r.OwnerWroteAt = in(c.locked), in(c.wrote)
 			}),

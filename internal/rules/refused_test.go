@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
@@ -23,7 +23,7 @@ import (
 func decisions() map[string]func(context.Context, *dedupe.Ledger, store.Record) error {
 	m := map[string]func(context.Context, *dedupe.Ledger, store.Record) error{
 		"take": func(ctx context.Context, l *dedupe.Ledger, _ store.Record) error {
-			_, err := reconcile.Take(ctx, ledgertest.Engine(l), key, reconcile.TakeOptions{})
+			_, err := engine.Take(ctx, ledgertest.Engine(l), key, engine.TakeOptions{})
 			return err
 		},
 	}
@@ -139,7 +139,7 @@ func TestTakeWithABadClockSaysSo(t *testing.T) {
 		claim(t, l, bodyA)
 		time.Sleep(time.Hour)
 		ln.Skew = time.Minute
-		_, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+		_, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 		if !errors.Is(err, rules.ErrRefused) || !strings.Contains(err.Error(), "clock is off") {
 			t.Errorf("got %v, want that the clock is off", err)
 		}
@@ -152,7 +152,7 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 	for name, resolve := range map[string]func(*testing.T, *dedupe.Ledger, *store.Result) (store.Record, error){
 		"reconciler": func(t *testing.T, l *dedupe.Ledger, res *store.Result) (store.Record, error) {
 			t.Helper()
-			c, err := reconcile.Take(t.Context(), ledgertest.Engine(l), key, reconcile.TakeOptions{})
+			c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 			if err != nil {
 				t.Fatal(err)
 			}
