@@ -100,7 +100,7 @@ func (r *Rig) crowd(edits ...Edit) <-chan Answer {
 	return answers
 }
 
-// collect expects n equal answers, and returns the first.
+// Collect expects n equal answers, and returns the first.
 func (r *Rig) Collect(answers <-chan Answer, n int, summary string) (first Answer) {
 	r.T.Helper()
 	for i := range n {
