@@ -10,21 +10,22 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
 // handleAll passes all visible messages to Handle. The bubble fails the test if a goroutine is left.
 func (r *rig) handleAll(ctx context.Context, c *consumer.Consumer) []consumer.Event {
-	r.t.Helper()
-	msgs, _, _ := r.queue.take(1000)
+	r.T.Helper()
+	msgs, _, _ := r.Queue.Take(1000)
 	events, err := c.Handle(ctx, msgs)
 	if err != nil || len(events) != len(msgs) {
-		r.t.Fatalf("got %d events and %v, want %d", len(events), err, len(msgs))
+		r.T.Fatalf("got %d events and %v, want %d", len(events), err, len(msgs))
 	}
 	for i, e := range events {
 		if e.MessageID != msgs[i].ID {
-			r.t.Errorf("event %d is about %s, want %s", i, e.MessageID, msgs[i].ID)
+			r.T.Errorf("event %d is about %s, want %s", i, e.MessageID, msgs[i].ID)
 		}
 	}
 	return events
@@ -43,22 +44,22 @@ func wantDispositions(t *testing.T, events []consumer.Event, want string) {
 
 func TestHandleSettlesEachMessageAndKeepsGroupsInOrder(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Key().ID == "b" && op.Attempt() == 1 {
 				return "", errPlain
 			}
 			return "done", wait(ctx, 2*time.Minute) // longer than the visibility timeout and the lease
 		}
-		c := r.consumer()
+		c := r.Consumer()
 		r.handleAll(t.Context(), c) // an empty batch
-		r.queue.send(message("k", `{}`), message("k", `{}`), message("bad", `{`))
-		r.queue.send(grouped("g", "a", "b", "c")...)
+		r.Queue.Send(message("k", `{}`), message("k", `{}`), message("bad", `{`))
+		r.Queue.Send(workertest.Grouped("g", "a", "b", "c")...)
 		wantDispositions(t, r.handleAll(t.Context(), c), "acked acked dead-lettered acked nacked nacked")
-		r.wantRuns("k", 1)
-		r.wantRuns("c", 0)
+		r.WantRuns("k", 1)
+		r.WantRuns("c", 0)
 		elapse(time.Minute)
 		wantDispositions(t, r.handleAll(t.Context(), c), "acked acked")
-		if r.queue.left() != 0 || r.queue.closed {
+		if r.Queue.Left() != 0 || r.Queue.Closed {
 			t.Error("want the queue empty and the source open")
 		}
 	})
@@ -66,28 +67,28 @@ func TestHandleSettlesEachMessageAndKeepsGroupsInOrder(t *testing.T) {
 
 func TestHandleRunsAtMostWorkersHandlers(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.Workers = 3
-		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+		r.Config.Workers = 3
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "done", wait(ctx, 5*time.Second)
 		}
 		for i := range 50 {
-			r.queue.send(message(fmt.Sprint("k", i), `{}`))
+			r.Queue.Send(message(fmt.Sprint("k", i), `{}`))
 		}
-		r.handleAll(t.Context(), r.consumer())
-		r.wantEmpty()
-		if r.maxRun != 3 {
-			t.Errorf("got %d handlers at a time, want 3", r.maxRun)
+		r.handleAll(t.Context(), r.Consumer())
+		r.WantEmpty()
+		if r.MaxRun != 3 {
+			t.Errorf("got %d handlers at a time, want 3", r.MaxRun)
 		}
 	})
 }
 
 func TestHandleDoesNotWaitForTheStore(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.store.fail(errBroken)
-		r.queue.send(message("k", `{}`))
+		r.Store.Fail(errBroken)
+		r.Queue.Send(message("k", `{}`))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		e := r.handleAll(ctx, r.consumer())[0]
+		e := r.handleAll(ctx, r.Consumer())[0]
 		if e.Disposition != queue.Nacked || e.Delay == 0 || !errors.Is(e.Err, errBroken) || ctx.Err() != nil {
 			t.Errorf("got %+v, want a prompt nack with a delay and the store's error", e)
 		}
@@ -98,7 +99,7 @@ func TestHandleRecordsOutcomesAfterItsContextEnds(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		stuck := make(chan struct{})
 		defer close(stuck)
-		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			<-ctx.Done()
 			switch op.Key().ID {
 			case "paid":
@@ -108,12 +109,12 @@ func TestHandleRecordsOutcomesAfterItsContextEnds(t *testing.T) {
 			}
 			return "", ctx.Err()
 		}
-		r.queue.send(message("paid", `{}`), message("cut", `{}`), message("deaf", `{}`))
+		r.Queue.Send(message("paid", `{}`), message("cut", `{}`), message("deaf", `{}`))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		wantDispositions(t, r.handleAll(ctx, r.consumer()), "acked nacked abandoned")
-		r.wantState("paid", store.StateCompleted)
-		if got := r.store.record(keyOf("cut")).Attempt; got != 0 {
+		wantDispositions(t, r.handleAll(ctx, r.Consumer()), "acked nacked abandoned")
+		r.WantState("paid", store.StateCompleted)
+		if got := r.Store.Record(keyOf("cut")).Attempt; got != 0 {
 			t.Errorf("got %d attempts, want the interrupted one given back", got)
 		}
 	})
@@ -121,17 +122,25 @@ func TestHandleRecordsOutcomesAfterItsContextEnds(t *testing.T) {
 
 func TestHandleTouchesNothingAfterAnError(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.queue.send(message("k", `{}`))
-		msgs, _, _ := r.queue.take(1)
-		if _, err := r.consumer().Handle(t.Context(), append(msgs, nil)); err == nil {
+		r.Queue.Send(message("k", `{}`))
+		msgs, _, _ := r.Queue.Take(1)
+		if _, err := r.Consumer().Handle(t.Context(), append(msgs, nil)); err == nil {
 			t.Error("a nil message was accepted")
 		}
-		r.store.check = dedupe.ErrSetup
-		if _, err := r.consumer().Handle(t.Context(), msgs); !errors.Is(err, dedupe.ErrSetup) {
+		r.Store.CheckErr = dedupe.ErrSetup
+		if _, err := r.Consumer().Handle(t.Context(), msgs); !errors.Is(err, dedupe.ErrSetup) {
 			t.Errorf("got %v, want the failed check", err)
 		}
-		if got := r.queue.journal.all(); len(got) != 0 {
+		if got := r.Queue.Journal.All(); len(got) != 0 {
 			t.Errorf("got %q, want nothing done", got)
 		}
+	})
+}
+
+func TestHandleDoesNotWaitForTheProvider(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Outage(time.Hour)
+		r.Queue.Send(message("k0", `{"amount":1}`))
+		wantDispositions(t, r.handleAll(t.Context(), r.Consumer()), "nacked")
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -87,7 +88,7 @@ func TestNewRefuses(t *testing.T) {
 			if c.change != nil {
 				c.change(&cfg)
 			}
-			_, err := consumer.New(c.operation, newQueue(time.Second), newRegister(), noop(), cfg)
+			_, err := consumer.New(c.operation, workertest.NewQueue(time.Second), workertest.NewStore(), noop(), cfg)
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("New returned %v, want an error that says %q", err, c.want)
 			}
@@ -101,14 +102,14 @@ func noop() consumer.Handler {
 
 // redelivering is a source that knows its longest redelivery and recommends a window.
 type redelivering struct {
-	*fakeQueue
+	*workertest.Queue
 
 	longest, window time.Duration
 	err             error
 }
 
 func (s redelivering) Describe() queue.Traits {
-	t := s.fakeQueue.Describe()
+	t := s.Queue.Describe()
 	t.Window = s.window
 	t.MaxRedelivery = func(context.Context) (time.Duration, error) { return s.longest, s.err }
 	return t
@@ -143,25 +144,25 @@ func TestWindowAgainstRedelivery(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				var log page
-				r.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-				c.source.fakeQueue = r.queue
-				r.src, r.cfg.Ledger.Window, r.cfg.AcceptShortWindow = c.source, c.window, c.accept
+				r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+				c.source.Queue = r.Queue
+				r.Source, r.Config.Ledger.Window, r.Config.AcceptShortWindow = c.source, c.window, c.accept
 				if c.want == nil {
-					r.queue.send(message("k", `{"amount":1}`))
-					r.work(time.Second)
-					r.wantRuns("k", 1)
+					r.Queue.Send(message("k", `{"amount":1}`))
+					r.Work(time.Second)
+					r.WantRuns("k", 1)
 					if got := strings.Contains(log.String(), c.accept); !got {
 						t.Errorf("the log does not give the reason %q: %s", c.accept, log.String())
 					}
 					return
 				}
-				err := r.consumer().Run(t.Context())
+				err := r.Consumer().Run(t.Context())
 				for _, part := range c.want {
 					if err == nil || !strings.Contains(err.Error(), part) {
 						t.Errorf("Run returned %v, want it to say %q", err, part)
 					}
 				}
-				if r.queue.count("receive") != 0 {
+				if r.Queue.Count("receive") != 0 {
 					t.Error("messages were received although the set-up cannot work")
 				}
 			})
@@ -171,26 +172,26 @@ func TestWindowAgainstRedelivery(t *testing.T) {
 
 // checked is a source with a check.
 type checked struct {
-	*fakeQueue
+	*workertest.Queue
 
 	err error
 }
 
 func (s checked) Describe() queue.Traits {
-	t := s.fakeQueue.Describe()
+	t := s.Queue.Describe()
 	t.Check = func(context.Context) error { return s.err }
 	return t
 }
 
 // recovering is a source whose check fails for a while, as in a rolling deploy.
 type recovering struct {
-	*fakeQueue
+	*workertest.Queue
 
 	fails int
 }
 
 func (s *recovering) Describe() queue.Traits {
-	t := s.fakeQueue.Describe()
+	t := s.Queue.Describe()
 	t.Check = s.check
 	return t
 }
@@ -204,12 +205,12 @@ func (s *recovering) check(context.Context) error {
 
 func TestTroubleAtTheStartPasses(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		src := &recovering{fakeQueue: r.queue, fails: 5}
-		r.src = src
-		r.queue.send(message("k", `{"amount":1}`))
-		r.work(time.Minute)
-		r.wantRuns("k", 1)
-		r.wantEmpty()
+		src := &recovering{Queue: r.Queue, fails: 5}
+		r.Source = src
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Minute)
+		r.WantRuns("k", 1)
+		r.WantEmpty()
 		if src.fails >= 0 {
 			t.Errorf("started although the check had not succeeded")
 		}
@@ -218,9 +219,9 @@ func TestTroubleAtTheStartPasses(t *testing.T) {
 
 func TestStoppedWhileTheStartIsInTrouble(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.src = &recovering{fakeQueue: r.queue, fails: 1000}
-		r.work(time.Minute)
-		if n := r.queue.count("receive"); n != 0 {
+		r.Source = &recovering{Queue: r.Queue, fails: 1000}
+		r.Work(time.Minute)
+		if n := r.Queue.Count("receive"); n != 0 {
 			t.Errorf("%d receives, want none", n)
 		}
 	})
@@ -229,16 +230,16 @@ func TestStoppedWhileTheStartIsInTrouble(t *testing.T) {
 func TestRunFailsFastOnWhatOnlyAPersonCanMend(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		noQueue := fmt.Errorf("%w: queue refunds does not exist", queue.ErrSetup)
-		r.src = checked{r.queue, noQueue}
-		r.store.check = errors.New("table claimonce does not exist in eu-west-1")
-		r.queue.faults.closing = func() error { return errBroken }
-		err := r.consumer().Run(t.Context())
-		for _, want := range []error{noQueue, queue.ErrSetup, r.store.check, errBroken} {
+		r.Source = checked{r.Queue, noQueue}
+		r.Store.CheckErr = errors.New("table claimonce does not exist in eu-west-1")
+		r.Queue.Faults.Closing = func() error { return errBroken }
+		err := r.Consumer().Run(t.Context())
+		for _, want := range []error{noQueue, queue.ErrSetup, r.Store.CheckErr, errBroken} {
 			if !errors.Is(err, want) {
 				t.Errorf("Run returned %v, want it to name %v too", err, want)
 			}
 		}
-		if !r.queue.closed || r.queue.count("receive") != 0 {
+		if !r.Queue.Closed || r.Queue.Count("receive") != 0 {
 			t.Error("want the source closed and nothing received")
 		}
 	})
@@ -247,16 +248,16 @@ func TestRunFailsFastOnWhatOnlyAPersonCanMend(t *testing.T) {
 // The same key under two tenants makes two operations. The tenant comes from the configured attribute.
 func TestTenants(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.Tenant = consumer.TenantAttribute("Tenant")
+		r.Config.Tenant = consumer.TenantAttribute("Tenant")
 		for _, who := range []string{"a", "b"} {
 			m := message("k", `{"amount":1}`)
 			m.Attributes = append(m.Attributes, attr("tenant", who))
-			r.queue.send(m)
+			r.Queue.Send(m)
 		}
-		r.work(time.Second)
-		r.wantRuns("k", 2)
+		r.Work(time.Second)
+		r.WantRuns("k", 2)
 		for _, who := range []string{"a", "b"} {
-			got := r.store.record(dedupe.Key{Tenant: who, Operation: operation, ID: "k"})
+			got := r.Store.Record(dedupe.Key{Tenant: who, Operation: operation, ID: "k"})
 			if got.State != store.StateCompleted {
 				t.Errorf("record of tenant %s is %s", who, got.State)
 			}
@@ -266,10 +267,10 @@ func TestTenants(t *testing.T) {
 
 func TestFixedTenant(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.Tenant = consumer.FixedTenant("acme")
-		r.queue.send(message("k", `{"amount":1}`))
-		r.work(time.Second)
-		got := r.store.record(dedupe.Key{Tenant: "acme", Operation: operation, ID: "k"})
+		r.Config.Tenant = consumer.FixedTenant("acme")
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Second)
+		got := r.Store.Record(dedupe.Key{Tenant: "acme", Operation: operation, ID: "k"})
 		if got.State != store.StateCompleted {
 			t.Errorf("record of the tenant is %s", got.State)
 		}
@@ -284,11 +285,11 @@ func TestKindsOfHandlers(t *testing.T) {
 		volatile []string
 		same     bool // whether another spelling of one JSON value is the same request
 	}{
-		{"JSON", func(r *rig) consumer.Handler { return consumer.JSON(r.run) }, nil, true},
-		{"Decode", func(r *rig) consumer.Handler { return consumer.Decode(decode, r.run) }, nil, false},
+		{"JSON", func(r *rig) consumer.Handler { return consumer.JSON(r.Run) }, nil, true},
+		{"Decode", func(r *rig) consumer.Handler { return consumer.Decode(decode, r.Run) }, nil, false},
 		{
 			"Decode with volatile members",
-			func(r *rig) consumer.Handler { return consumer.Decode(decode, r.run) },
+			func(r *rig) consumer.Handler { return consumer.Decode(decode, r.Run) },
 			[]string{"/sent"},
 			true,
 		},
@@ -296,30 +297,30 @@ func TestKindsOfHandlers(t *testing.T) {
 			return consumer.Raw(
 				func(ctx context.Context, op *dedupe.Operation, m *queue.Message) (dedupe.Result, error) {
 					if consumer.FromContext(ctx) != m {
-						r.t.Error("FromContext gives another message")
+						r.T.Error("FromContext gives another message")
 					}
-					s, err := r.run(ctx, op, order{})
+					s, err := r.Run(ctx, op, order{})
 					return dedupe.Result{Body: []byte(s)}, err
 				})
 		}, nil, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.cfg.Ledger.Fingerprint.Volatile = c.volatile
-				w, err := consumer.New(operation, r.queue, r.store, c.handler(r), r.cfg)
+				r.Config.Ledger.Fingerprint.Volatile = c.volatile
+				w, err := consumer.New(operation, r.Queue, r.Store, c.handler(r), r.Config)
 				if err != nil {
 					t.Fatal(err)
 				}
-				r.queue.send(message("k", `{"amount":1}`))
-				running := startWorker(t, w)
+				r.Queue.Send(message("k", `{"amount":1}`))
+				running := workertest.StartWorker(t, w)
 				elapse(time.Second)
 				again := message("k", `{"amount": 1}`)
 				again.ID = "again"
-				r.queue.send(again)
+				r.Queue.Send(again)
 				elapse(time.Second)
-				running.stop()
-				r.wantRuns("k", 1)
-				if got := len(r.queue.letters()) == 0; got != c.same {
+				running.Stop()
+				r.WantRuns("k", 1)
+				if got := len(r.Queue.Letters()) == 0; got != c.same {
 					t.Errorf("another spelling is the same request: %v, want %v", got, c.same)
 				}
 			})

@@ -12,20 +12,21 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
 
 // First runs, replays and refusals are told apart in events.
 func TestEventsTellOutcomesApart(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.OnAbandoned, r.cfg.PendingBound = dedupe.RerunUnlessBegun, time.Minute
-		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+		r.Config.OnAbandoned, r.Config.PendingBound = dedupe.RerunUnlessBegun, time.Minute
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			switch id := op.Key().ID; {
 			case strings.HasPrefix(id, "declined"):
 				return "", dedupe.Permanent(errors.New("declined"))
 			case strings.HasPrefix(id, "unknown"):
 				return "", dedupe.Unknown(errPlain)
-			case strings.HasPrefix(id, "panics") && r.ran(id) == 1:
+			case strings.HasPrefix(id, "panics") && r.Ran(id) == 1:
 				panic("a bug")
 			case strings.HasPrefix(id, "exhausted"):
 				return "", errPlain
@@ -37,15 +38,15 @@ func TestEventsTellOutcomesApart(t *testing.T) {
 				for copied := range 2 {
 					m := message(fmt.Sprint(id, i), `{"amount":1}`)
 					m.ID = fmt.Sprint(m.ID, copied)
-					r.queue.send(m)
+					r.Queue.Send(m)
 				}
 			}
-			r.queue.send(queue.Message{ID: fmt.Sprint("keyless", i), Body: []byte(`{"amount":1}`)},
+			r.Queue.Send(queue.Message{ID: fmt.Sprint("keyless", i), Body: []byte(`{"amount":1}`)},
 				message(fmt.Sprint("fine", i), `{"amount":2}`))
 		}
-		w := r.start()
+		w := r.Start()
 		elapse(20 * time.Minute)
-		w.stop()
+		w.Stop()
 		got := w.Counts()
 		if got.Refused[deadletter.MissingKey] != 3 || got.DeadLettered[deadletter.MissingKey] != 3 ||
 			got.Outcomes[dedupe.OutcomeMismatch] != 3 || got.DeadLettered[deadletter.KeyReuse] != 3 {
@@ -66,12 +67,12 @@ func TestEventsTellOutcomesApart(t *testing.T) {
 func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		log := &page{}
-		r.cfg.Logger = slog.New(slog.NewTextHandler(log, nil))
-		r.queue.faults.deadLetter = func(*queue.Message) error { return queue.ErrNoDeadLetter }
-		r.queue.send(queue.Message{ID: "m", Body: []byte(`{"amount":1}`)})
-		w := r.start()
+		r.Config.Logger = slog.New(slog.NewTextHandler(log, nil))
+		r.Queue.Faults.DeadLetter = func(*queue.Message) error { return queue.ErrNoDeadLetter }
+		r.Queue.Send(queue.Message{ID: "m", Body: []byte(`{"amount":1}`)})
+		w := r.Start()
 		elapse(time.Minute)
-		w.stop()
+		w.Stop()
 		if n := w.Counts(); n.Refused[deadletter.MissingKey] != 1 || n.Nacked != 1 || len(n.DeadLettered) != 0 {
 			t.Errorf("counts %+v, want a missing key, a nack, no dead letter", n)
 		}
@@ -89,10 +90,10 @@ func TestCountsOfBodiesWithoutDigest(t *testing.T) {
 		const text = `{"amount":1,"amount":2}`
 		old := message("old", text)
 		sentAgo(30 * 24 * time.Hour)(&old)
-		r.queue.send(message("k", text), old)
-		w := r.start()
+		r.Queue.Send(message("k", text), old)
+		w := r.Start()
 		elapse(5 * time.Second)
-		w.stop()
+		w.Stop()
 		want := map[string]int{deadletter.MalformedBody: 1, deadletter.OlderThanWindow: 1}
 		if n := w.Counts(); !maps.Equal(n.Refused, want) {
 			t.Errorf("refused %v, want %v", n.Refused, want)
@@ -113,23 +114,23 @@ func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if op.Key().ID == "a" {
-						return "done", head(ctx, r.ran("a"))
+						return "done", head(ctx, r.Ran("a"))
 					}
 					return "done", nil
 				}
-				r.queue.send(grouped("g", "a", "b", "c", "d", "e")...)
-				w := r.start()
+				r.Queue.Send(workertest.Grouped("g", "a", "b", "c", "d", "e")...)
+				w := r.Start()
 				elapse(10 * time.Minute)
-				w.stop()
-				r.wantEmpty()
+				w.Stop()
+				r.WantEmpty()
 				n := w.Counts()
 				busy, claimed := n.Outcomes[dedupe.OutcomeBusy], n.Outcomes[dedupe.OutcomeClaimed]
 				if busy != 0 || n.HandedBack < 4 || claimed != n.Ran {
 					t.Errorf("got %+v, want none busy, and four that were handed back", n)
 				}
-				for _, e := range r.told("m-b")[:1] {
+				for _, e := range r.Told("m-b")[:1] {
 					if !e.HandedBack || e.Outcome != 0 || e.Disposition != queue.Nacked {
 						t.Errorf("told %+v, want it handed back without a claim", e)
 					}
@@ -142,15 +143,15 @@ func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 // A duplicate of an operation that runs in this process is reported with the outcome that its claim would have had.
 func TestCountsOfCopiesOfWhatRuns(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "done", wait(ctx, 15*time.Second)
 		}
 		again := message("k", `{"amount":1}`)
 		again.ID = "again"
-		r.queue.send(message("k", `{"amount":1}`), again)
-		w := r.start()
+		r.Queue.Send(message("k", `{"amount":1}`), again)
+		w := r.Start()
 		elapse(time.Minute)
-		w.stop()
+		w.Stop()
 		if n := w.Counts(); n.Outcomes[dedupe.OutcomeBusy] != 1 || n.HandedBack != 0 {
 			t.Errorf("got %+v, want the copy busy, and nothing handed back", n)
 		}

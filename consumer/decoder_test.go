@@ -11,19 +11,20 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
 // startFetching starts a worker whose decoder returns the error of fetch.
-func (r *rig) startFetching(fetch func() error) *worker {
-	r.t.Helper()
+func (r *rig) startFetching(fetch func() error) *workertest.Worker {
+	r.T.Helper()
 	decode := func(*queue.Message) (order, error) { return order{}, fetch() }
-	c, err := consumer.New(operation, r.queue, r.store, consumer.Decode(decode, r.run), r.cfg)
+	c, err := consumer.New(operation, r.Queue, r.Store, consumer.Decode(decode, r.Run), r.Config)
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
-	return startWorker(r.t, c)
+	return workertest.StartWorker(r.T, c)
 }
 
 func TestUSR03_DecoderCanAskForARetry(t *testing.T) {
@@ -34,9 +35,9 @@ func TestUSR03_DecoderCanAskForARetry(t *testing.T) {
 			fmt.Errorf("fetching: %w", dedupe.RetryAfter(errPlain, time.Minute)),
 		} {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.cfg.OnAbandoned = mode
+				r.Config.OnAbandoned = mode
 				back := time.Now().Add(2 * time.Second)
-				r.queue.send(message("k", "s3://b/1"))
+				r.Queue.Send(message("k", "s3://b/1"))
 				w := r.startFetching(func() error {
 					if time.Now().Before(back) {
 						return later
@@ -44,9 +45,9 @@ func TestUSR03_DecoderCanAskForARetry(t *testing.T) {
 					return nil
 				})
 				elapse(2 * time.Minute)
-				w.stop()
-				r.wantRuns("k", 1)
-				r.wantEmpty()
+				w.Stop()
+				r.WantRuns("k", 1)
+				r.WantEmpty()
 			})
 		}
 	}
@@ -54,13 +55,13 @@ func TestUSR03_DecoderCanAskForARetry(t *testing.T) {
 
 func TestUSR03_DecoderRetriesAreDelayedAndBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.Ledger.AttemptBound = 2
-		r.queue.send(message("k", "s3://b/1"))
+		r.Config.Ledger.AttemptBound = 2
+		r.Queue.Send(message("k", "s3://b/1"))
 		w := r.startFetching(func() error { return dedupe.RetryAfter(errPlain, time.Minute) })
 		elapse(5 * time.Minute)
-		w.stop()
-		r.wantDead("m-k", deadletter.Exhausted)
-		if got := r.queue.entry("m-k").delays; !slices.Equal(got, []time.Duration{time.Minute}) {
+		w.Stop()
+		r.WantDead("m-k", deadletter.Exhausted)
+		if got := r.Queue.Entry("m-k").Delays; !slices.Equal(got, []time.Duration{time.Minute}) {
 			t.Errorf("got delays %v, want one minute", got)
 		}
 	})
@@ -68,9 +69,9 @@ func TestUSR03_DecoderRetriesAreDelayedAndBounded(t *testing.T) {
 
 func TestUSR03_DuplicateNeedsNoPayload(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.queue.send(message("k", "s3://b/1"))
+		r.Queue.Send(message("k", "s3://b/1"))
 		w := r.startFetching(func() error {
-			if r.ran("k") > 0 {
+			if r.Ran("k") > 0 {
 				return errors.New("NoSuchKey")
 			}
 			return nil
@@ -78,20 +79,20 @@ func TestUSR03_DuplicateNeedsNoPayload(t *testing.T) {
 		elapse(time.Second)
 		duplicate, other := message("k", "s3://b/1"), message("k", "s3://b/2")
 		duplicate.ID, other.ID = "duplicate", "other"
-		r.store.fail(errPlain) // The duplicate must wait for the store.
-		r.queue.send(duplicate)
+		r.Store.Fail(errPlain) // The duplicate must wait for the store.
+		r.Queue.Send(duplicate)
 		elapse(time.Second)
-		r.store.fail(nil)
+		r.Store.Fail(nil)
 		elapse(time.Minute)
-		r.wantEmpty()
+		r.WantEmpty()
 
-		r.queue.send(other)
-		r.queue.send(message("new", "s3://b/3"))
+		r.Queue.Send(other)
+		r.Queue.Send(message("new", "s3://b/3"))
 		elapse(time.Minute)
-		w.stop()
-		r.wantRuns("k", 1)
-		r.wantDead("other", deadletter.KeyReuse)
-		r.wantDead("m-new", deadletter.MalformedBody)
-		r.wantState("new", store.StateAbsent)
+		w.Stop()
+		r.WantRuns("k", 1)
+		r.WantDead("other", deadletter.KeyReuse)
+		r.WantDead("m-new", deadletter.MalformedBody)
+		r.WantState("new", store.StateAbsent)
 	})
 }

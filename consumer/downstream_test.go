@@ -11,19 +11,19 @@ import (
 
 func TestRetriesEndWhenTheProviderForgetsTheKey(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.DownstreamMemory, r.cfg.Ledger.DownstreamMemory = time.Minute, 0
-		r.cfg.Ledger.AttemptBound = 100
-		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+		r.Config.DownstreamMemory, r.Config.Ledger.DownstreamMemory = time.Minute, 0
+		r.Config.Ledger.AttemptBound = 100
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if _, err := op.Begin(ctx, "pay"); err != nil {
 				return "", err
 			}
 			return "", errPlain
 		}
-		r.queue.send(message("k", `{"amount":1}`))
-		r.work(10 * time.Minute)
-		if got := r.ran("k"); got < 2 {
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(10 * time.Minute)
+		if got := r.Ran("k"); got < 2 {
 			t.Errorf("got %d runs, want retries while the provider remembers the key", got)
 		}
-		r.wantState("k", store.StateUnknown)
+		r.WantState("k", store.StateUnknown)
 	})
 }

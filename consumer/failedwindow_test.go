@@ -14,31 +14,31 @@ import (
 // stored as one.
 func TestLIF07_FailuresAreForgottenSooner(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.Ledger.FailedWindow = time.Hour
-		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+		r.Config.Ledger.FailedWindow = time.Hour
+		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			switch {
-			case r.ran(op.Key().ID) > 1:
+			case r.Ran(op.Key().ID) > 1:
 				return "done", nil
 			case op.Key().ID == "declined":
 				return "", dedupe.Permanent(errPlain)
 			}
 			return "", errPlain
 		}
-		r.queue.send(message("declined", `{"amount":1}`), message("transient", `{"amount":1}`))
-		w := r.start()
+		r.Queue.Send(message("declined", `{"amount":1}`), message("transient", `{"amount":1}`))
+		w := r.Start()
 		elapse(30 * time.Minute)
-		r.wantRuns("transient", 2)
-		r.wantState("transient", store.StateCompleted)
-		r.wantDead("m-declined", deadletter.Failed)
-		r.queue.redrive()
+		r.WantRuns("transient", 2)
+		r.WantState("transient", store.StateCompleted)
+		r.WantDead("m-declined", deadletter.Failed)
+		r.Queue.Redrive()
 		elapse(time.Minute)
-		r.wantRuns("declined", 1) // replayed as failed
-		r.wantDead("m-declined-redriven", deadletter.Failed)
+		r.WantRuns("declined", 1) // replayed as failed
+		r.WantDead("m-declined-redriven", deadletter.Failed)
 		elapse(time.Hour)
-		r.queue.redrive()
+		r.Queue.Redrive()
 		elapse(time.Minute)
-		w.stop()
-		r.wantRuns("declined", 2)
-		r.wantState("declined", store.StateCompleted)
+		w.Stop()
+		r.WantRuns("declined", 2)
+		r.WantState("declined", store.StateCompleted)
 	})
 }

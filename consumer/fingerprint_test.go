@@ -12,17 +12,18 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
 
 // deploy runs a worker with this handler for a second.
 func (r *rig) deploy(h consumer.Handler) {
-	r.t.Helper()
-	c, err := consumer.New(operation, r.queue, r.store, h, r.cfg)
+	r.T.Helper()
+	c, err := consumer.New(operation, r.Queue, r.Store, h, r.Config)
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
-	defer startWorker(r.t, c).stop()
+	defer workertest.StartWorker(r.T, c).Stop()
 	elapse(time.Second)
 }
 
@@ -42,18 +43,18 @@ func TestUSR08_RecordsSurviveAChangeOfHandlerOrRules(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				var h consumer.Handler
 				for _, rel := range releases {
-					if h = consumer.JSON(r.run); rel.decodes {
-						h = consumer.Decode(func(*queue.Message) (order, error) { return order{}, nil }, r.run)
+					if h = consumer.JSON(r.Run); rel.decodes {
+						h = consumer.Decode(func(*queue.Message) (order, error) { return order{}, nil }, r.Run)
 					}
-					r.cfg.Ledger.Fingerprint = rel.rules
-					r.queue.send(message("k", `{"amount":1}`))
+					r.Config.Ledger.Fingerprint = rel.rules
+					r.Queue.Send(message("k", `{"amount":1}`))
 					r.deploy(h)
-					r.wantEmpty()
+					r.WantEmpty()
 				}
-				r.queue.send(message("k", `{"amount":2}`))
+				r.Queue.Send(message("k", `{"amount":2}`))
 				r.deploy(h)
-				r.wantDead("m-k", deadletter.KeyReuse)
-				r.wantRuns("k", 1)
+				r.WantDead("m-k", deadletter.KeyReuse)
+				r.WantRuns("k", 1)
 			})
 		})
 	}
@@ -62,18 +63,18 @@ func TestUSR08_RecordsSurviveAChangeOfHandlerOrRules(t *testing.T) {
 func TestUSR08_UnknownSchemeIsDeadLetteredAfterAWait(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		log := &page{}
-		r.cfg.Logger = slog.New(slog.NewTextHandler(log, nil))
+		r.Config.Logger = slog.New(slog.NewTextHandler(log, nil))
 		for _, version := range []string{"1", "2"} {
-			r.cfg.Ledger.Fingerprint.Version = version
-			r.queue.send(message("k", `{"amount":1}`))
-			r.work(15 * time.Minute)
+			r.Config.Ledger.Fingerprint.Version = version
+			r.Queue.Send(message("k", `{"amount":1}`))
+			r.Work(15 * time.Minute)
 		}
-		if n := r.queue.left(); n != 1 {
+		if n := r.Queue.Left(); n != 1 {
 			t.Fatalf("got %d queued messages, want 1 that waits for the end of a deploy", n)
 		}
-		r.work(time.Hour)
-		r.wantDead("m-k", deadletter.UnknownScheme)
-		r.wantRuns("k", 1)
+		r.Work(time.Hour)
+		r.WantDead("m-k", deadletter.UnknownScheme)
+		r.WantRuns("k", 1)
 		if !strings.Contains(log.String(), "Previous") {
 			t.Errorf("got the log %s, want it to name Previous", log)
 		}
@@ -82,10 +83,10 @@ func TestUSR08_UnknownSchemeIsDeadLetteredAfterAWait(t *testing.T) {
 
 func TestUSR12_BodyWithTwoAmountsIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.queue.send(message("k", `{"amount":1,"Amount":900}`))
-		r.work(time.Second)
-		r.wantDead("m-k", deadletter.MalformedBody)
-		r.wantRuns("k", 0)
+		r.Queue.Send(message("k", `{"amount":1,"Amount":900}`))
+		r.Work(time.Second)
+		r.WantDead("m-k", deadletter.MalformedBody)
+		r.WantRuns("k", 0)
 	})
 }
 
@@ -104,7 +105,7 @@ func wantExactNumber[T any](t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		const body = `{"IDs":[1234567890123456789]}`
 		var got []byte
-		r.queue.send(message("k", body))
+		r.Queue.Send(message("k", body))
 		r.deploy(consumer.JSON(func(_ context.Context, _ *dedupe.Operation, v T) (_ int, err error) {
 			got, err = json.Marshal(v)
 			return 0, err

@@ -32,12 +32,12 @@ func TestHintOfAMissingKeyOrTenant(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				if c.cfg != nil {
-					c.cfg(&r.cfg)
+					c.cfg(&r.Config)
 				}
-				r.queue.send(queue.Message{ID: "m", Body: []byte(`{"amount":1}`), Attributes: c.attributes, Hint: hint})
-				r.work(time.Second)
-				r.wantNothingRan()
-				if d := r.wantDead("m", c.reason); strings.Contains(d.Detail, hint) != c.told {
+				r.Queue.Send(queue.Message{ID: "m", Body: []byte(`{"amount":1}`), Attributes: c.attributes, Hint: hint})
+				r.Work(time.Second)
+				r.WantNothingRan()
+				if d := r.WantDead("m", c.reason); strings.Contains(d.Detail, hint) != c.told {
 					t.Errorf("got detail %q, want the hint in it: %v", d.Detail, c.told)
 				}
 			})
@@ -53,13 +53,13 @@ func TestFaultOfAMessageIsARefusal(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				fault := errors.New("two bodies in one")
-				r.queue.send(queue.Message{ID: "m", Body: []byte(`{"amount":1}`), Attributes: attributes, Fault: fault})
-				r.work(time.Second)
-				r.wantNothingRan()
-				if d := r.wantDead("m", deadletter.MalformedBody); !strings.Contains(d.Detail, fault.Error()) {
+				r.Queue.Send(queue.Message{ID: "m", Body: []byte(`{"amount":1}`), Attributes: attributes, Fault: fault})
+				r.Work(time.Second)
+				r.WantNothingRan()
+				if d := r.WantDead("m", deadletter.MalformedBody); !strings.Contains(d.Detail, fault.Error()) {
 					t.Errorf("got detail %q, want the fault", d.Detail)
 				}
-				if e := r.first("m"); !errors.Is(e.Err, fault) {
+				if e := r.First("m"); !errors.Is(e.Err, fault) {
 					t.Errorf("told the error %v, want the fault", e.Err)
 				}
 			})

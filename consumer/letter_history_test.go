@@ -45,8 +45,9 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.cfg.OnAbandoned, r.cfg.Ledger.AttemptBound, r.cfg.PendingBound = dedupe.RerunUnlessBegun, 3, time.Hour
-				r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+				r.Config.OnAbandoned, r.Config.Ledger.AttemptBound, r.Config.PendingBound = dedupe.RerunUnlessBegun, 3,
+					time.Hour
+				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 					for _, s := range c.steps {
 						if _, err := op.Begin(ctx, s); err != nil {
 							return "", err
@@ -55,9 +56,9 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 					return "", c.end
 				}
 				began := time.Now().UTC()
-				r.queue.send(message("k", `{"amount":1}`))
-				r.work(3 * time.Hour)
-				d := r.wantDead("m-k", c.reason)
+				r.Queue.Send(message("k", `{"amount":1}`))
+				r.Work(3 * time.Hour)
+				d := r.WantDead("m-k", c.reason)
 				if d.State != c.state || !d.FirstAttemptAt.Equal(began) || d.Steps != c.open ||
 					d.Attempts != c.tries || d.KeyHash != keyOf("k").Hash() {
 					t.Errorf("dead letter %+v, want state %s, first attempt at %s, steps %q, %d attempts",
@@ -74,18 +75,18 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 // What was refused without a look at a record has no history, but says what to do.
 func TestDeadLetterOfARefusalSaysWhatToDo(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 			return "", errors.New("not reached")
 		}
-		r.store.put(r.abandoned("k", dedupe.Rerun, 1))
-		r.queue.send(queue.Message{ID: "keyless", Body: []byte(`{}`)}, message("k", `{"amount":2}`))
-		r.work(time.Minute)
-		if d := r.wantDead("keyless", deadletter.MissingKey); d.State != store.StateAbsent ||
+		r.Store.Put(r.abandoned("k", dedupe.Rerun, 1))
+		r.Queue.Send(queue.Message{ID: "keyless", Body: []byte(`{}`)}, message("k", `{"amount":2}`))
+		r.Work(time.Minute)
+		if d := r.WantDead("keyless", deadletter.MissingKey); d.State != store.StateAbsent ||
 			!strings.Contains(d.Redrive, "correct the producer") {
 			t.Errorf("dead letter %+v", d.Disposal)
 		}
 		// Of another request's record nothing is told but its state.
-		d := r.wantDead("m-k", deadletter.KeyReuse)
+		d := r.WantDead("m-k", deadletter.KeyReuse)
 		if d.State != store.StateInProgress || d.Steps != "" ||
 			!d.FirstAttemptAt.IsZero() || !strings.Contains(d.Redrive, "new key") {
 			t.Errorf("dead letter %+v", d.Disposal)

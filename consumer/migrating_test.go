@@ -15,8 +15,8 @@ func TestHandlerAsksTheFormerTable(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		former := map[string]string{"done": "COMPLETED", "lost": "INPROGRESS"}
 		paid := map[string]int{}
-		r.cfg.OnAbandoned = dedupe.RerunUnlessBegun
-		r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+		r.Config.OnAbandoned = dedupe.RerunUnlessBegun
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			id := op.Key().ID
 			switch former[id] {
 			case "COMPLETED":
@@ -30,21 +30,21 @@ func TestHandlerAsksTheFormerTable(t *testing.T) {
 			paid[id]++
 			return "receipt", nil
 		}
-		r.cfg.Workers = 1
+		r.Config.Workers = 1
 		for _, id := range []string{"done", "done", "lost", "new", "new"} {
-			r.queue.send(message(id, `{"amount":1}`))
+			r.Queue.Send(message(id, `{"amount":1}`))
 		}
-		r.work(time.Minute)
+		r.Work(time.Minute)
 		if len(paid) != 1 || paid["new"] != 1 {
 			t.Errorf("paid %v, want the new one, once", paid)
 		}
-		r.wantState("new", store.StateCompleted)
-		r.wantState("lost", store.StateUnknown)
-		rec := r.store.record(keyOf("done"))
+		r.WantState("new", store.StateCompleted)
+		r.WantState("lost", store.StateUnknown)
+		rec := r.Store.Record(keyOf("done"))
 		if rec.State != store.StateCompleted || rec.Result == nil || string(rec.Result.Body) != `"former receipt"` {
 			t.Errorf("got %+v, want it completed with the former result", rec)
 		}
-		r.wantRuns("done", 1)
+		r.WantRuns("done", 1)
 	})
 }
 
@@ -53,7 +53,7 @@ func TestHandlerAsksTheFormerTable(t *testing.T) {
 func TestFormerMarkBeforeTheWorkLosesIt(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		seen, worked := false, 0
-		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if seen {
 				return "a duplicate", nil
 			}
@@ -64,10 +64,10 @@ func TestFormerMarkBeforeTheWorkLosesIt(t *testing.T) {
 			worked++
 			return "done", nil
 		}
-		r.queue.send(message("k", `{"amount":1}`))
-		r.work(time.Minute)
-		r.wantRuns("k", 2)
-		r.wantState("k", store.StateCompleted)
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Minute)
+		r.WantRuns("k", 2)
+		r.WantState("k", store.StateCompleted)
 		if worked != 0 {
 			t.Errorf("the work was done %d times: the page's warning is out of date", worked)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -23,8 +24,8 @@ func TestFunctionsThatAreNil(t *testing.T) {
 			func(context.Context, *dedupe.Operation, order) (string, error) { return "", nil }),
 		"Decode, handler": consumer.Decode(func(*queue.Message) (order, error) { return order{}, nil }, f),
 	} {
-		_, err := consumer.New(operation, newQueue(time.Second),
-			newRegister(), h, consumer.Config{OnAbandoned: dedupe.Rerun})
+		_, err := consumer.New(operation, workertest.NewQueue(time.Second),
+			workertest.NewStore(), h, consumer.Config{OnAbandoned: dedupe.Rerun})
 		if err == nil || !strings.Contains(err.Error(), "not nil") {
 			t.Errorf("%s: got %v, want the handler refused", name, err)
 		}
@@ -41,7 +42,7 @@ func TestSettingsWithoutMeasure(t *testing.T) {
 		"PendingBound":      {Advanced: consumer.Advanced{PendingBound: huge}},
 	} {
 		cfg.OnAbandoned = dedupe.Rerun
-		_, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), cfg)
+		_, err := consumer.New(operation, workertest.NewQueue(time.Second), workertest.NewStore(), noop(), cfg)
 		if err == nil || !strings.Contains(err.Error(), name+" is") {
 			t.Errorf("%s: got %v", name, err)
 		}
@@ -52,24 +53,24 @@ func TestSettingsWithoutMeasure(t *testing.T) {
 // written.
 func TestHealthTellsOfUnwrittenOutcomes(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			r.store.fail(errBroken)
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			r.Store.Fail(errBroken)
 			return "done", nil
 		}
-		r.queue.send(message("k", `{"amount":1}`))
-		w := r.start()
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
 		elapse(time.Minute)
 		h := w.Health()
 		since := time.Since(h.UnwrittenSince)
 		if h.Unwritten != 1 || !errors.Is(h.UnwrittenErr, errBroken) || since < 30*time.Second || since > time.Minute {
 			t.Errorf("health %+v, want one outcome that cannot be written for most of a minute", h)
 		}
-		r.store.fail(nil)
+		r.Store.Fail(nil)
 		elapse(time.Minute)
 		if h := w.Health(); h.Unwritten != 0 || h.UnwrittenErr != nil || !h.UnwrittenSince.IsZero() {
 			t.Errorf("health %+v, want nothing of it once it is written", h)
 		}
-		w.stop()
-		r.wantState("k", store.StateCompleted)
+		w.Stop()
+		r.WantState("k", store.StateCompleted)
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -36,19 +37,19 @@ func TestLIF05_WhatErrorsProve(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.cfg.OnAbandoned = dedupe.Reconcile
-				r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-					if r.ran("k") == 1 {
+				r.Config.OnAbandoned = dedupe.Reconcile
+				r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+					if r.Ran("k") == 1 {
 						return "", c.err
 					}
 					return "done", nil
 				}
 				copied := message("k", `{"amount":1}`)
 				copied.ID = "copy"
-				r.queue.send(message("k", `{"amount":1}`), copied)
-				r.work(time.Hour)
-				r.wantState("k", c.state)
-				r.wantRuns("k", c.runs)
+				r.Queue.Send(message("k", `{"amount":1}`), copied)
+				r.Work(time.Hour)
+				r.WantState("k", c.state)
+				r.WantRuns("k", c.runs)
 			})
 		})
 	}
@@ -59,18 +60,18 @@ func TestLIF05_WhatErrorsProve(t *testing.T) {
 func TestLIF22_DuplicatesOfAResultThatIsNoLongerValid(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		made := 0
-		r.cfg.Ledger.Results = keeper(t, results.Config{
+		r.Config.Ledger.Results = ledgertest.Keeper(t, results.Config{
 			Regenerate: func(context.Context, store.Record) (dedupe.Result, error) {
 				made++
 				return engine.JSONResult("fresh"), nil
 			},
 		})
-		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			results.ValidUntil(op, time.Now().Add(15*time.Minute))
 			return "signed", nil
 		}
-		r.queue.send(message("k", `{"amount":1}`))
-		w := r.start()
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
 		elapse(time.Second)
 		for _, c := range []struct {
 			after time.Duration
@@ -78,18 +79,18 @@ func TestLIF22_DuplicatesOfAResultThatIsNoLongerValid(t *testing.T) {
 		}{{5 * time.Minute, `"signed"`}, {11 * time.Minute, `"fresh"`}, {44 * time.Minute, `"fresh"`}} {
 			elapse(c.after)
 			before := made
-			r.queue.send(message("k", `{"amount":1}`))
+			r.Queue.Send(message("k", `{"amount":1}`))
 			elapse(time.Second)
 			if made != before {
 				t.Error("an ack asked for a fresh result")
 			}
-			res, err := w.Ledger().Result(t.Context(), r.store.record(keyOf("k")))
+			res, err := w.Ledger().Result(t.Context(), r.Store.Record(keyOf("k")))
 			if err != nil || string(res.Body) != c.want {
 				t.Errorf("result %s, %v, want %s", res.Body, err, c.want)
 			}
 		}
-		w.stop()
-		r.wantRuns("k", 1)
-		r.wantEmpty()
+		w.Stop()
+		r.WantRuns("k", 1)
+		r.WantEmpty()
 	})
 }

@@ -11,14 +11,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
 )
-
-// reconciling are settings that are due soon: 30 s after the end of the lease.
-func reconciling() reconcile.Config {
-	// The table is small.
-	return reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second, Segments: 2}
-}
 
 // A message that waits for its outcome is received once for each question, not more: it comes back when the answer is
 // there, and soon after.
@@ -35,9 +30,9 @@ func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
 		t.Run(fmt.Sprintf("settle %v, %v each, %d unknown", c.settle, c.takes, c.unknown), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				var asked []time.Time
-				r.cfg.OnAbandoned, r.cfg.Ledger.Lease = dedupe.Reconcile, c.lease
-				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: c.settle}
-				r.cfg.Reconciler = reconcile.LookUp(
+				r.Config.OnAbandoned, r.Config.Ledger.Lease = dedupe.Reconcile, c.lease
+				r.Config.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: c.settle}
+				r.Config.Reconciler = reconcile.LookUp(
 					func(ctx context.Context, _ reconcile.Question) (reconcile.Answer, error) {
 						asked = append(asked, time.Now())
 						if err := wait(ctx, c.takes); err != nil {
@@ -48,13 +43,13 @@ func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
 						}
 						return reconcile.CommittedJSON("found"), nil
 					})
-				r.handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
-				r.queue.send(message("k", `{"amount":1}`))
-				r.work(12 * time.Hour)
-				r.wantRuns("k", 1)
-				r.wantState("k", store.StateCompleted)
-				r.wantEmpty()
-				got := r.queue.entry("m-k").receives
+				r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
+				r.Queue.Send(message("k", `{"amount":1}`))
+				r.Work(12 * time.Hour)
+				r.WantRuns("k", 1)
+				r.WantState("k", store.StateCompleted)
+				r.WantEmpty()
+				got := r.Queue.Entry("m-k").Receives
 				if len(got) != len(asked)+1 || len(asked) != c.unknown+1 {
 					t.Fatalf("%d receives for the run and %d questions, want one each: received %v, asked %v",
 						len(got), len(asked), got, asked)
@@ -76,7 +71,7 @@ func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
 // A redelivery that meets what a dead worker left tells the reconciler at once, however rarely that reads its list.
 func TestRedeliveryTellsTheReconciler(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		dead, err := dedupe.NewLedger(r.store, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+		dead, err := dedupe.NewLedger(r.Store, dedupe.Config{OnAbandoned: dedupe.Reconcile})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,61 +82,61 @@ func TestRedeliveryTellsTheReconciler(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.cfg.OnAbandoned, r.cfg.Reconcile = dedupe.Reconcile, reconciling()
-		r.cfg.Reconcile.Every, r.cfg.Reconcile.ScanEvery = 24*time.Hour, reconcile.NeverScan
-		r.cfg.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+		r.Config.OnAbandoned, r.Config.Reconcile = dedupe.Reconcile, workertest.Reconciling()
+		r.Config.Reconcile.Every, r.Config.Reconcile.ScanEvery = 24*time.Hour, reconcile.NeverScan
+		r.Config.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 			return reconcile.CommittedJSON("found"), nil
 		})
-		r.queue.send(message("k", `{"amount":1}`))
-		r.work(10 * time.Minute)
-		r.wantRuns("k", 0)
-		r.wantState("k", store.StateCompleted)
-		r.wantEmpty()
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(10 * time.Minute)
+		r.WantRuns("k", 0)
+		r.WantState("k", store.StateCompleted)
+		r.WantEmpty()
 	})
 }
 
 // When the reconciler has given up, or does not come to ask, the message waits as it would without one.
 func TestPendingBacksOffWhereNobodyAsks(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.OnAbandoned = dedupe.Reconcile
-		r.cfg.Reconcile = reconciling()
-		r.cfg.Reconcile.GiveUp = 1
+		r.Config.OnAbandoned = dedupe.Reconcile
+		r.Config.Reconcile = workertest.Reconciling()
+		r.Config.Reconcile.GiveUp = 1
 		var asked atomic.Int32
-		r.cfg.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+		r.Config.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
 			asked.Add(1)
 			return reconcile.StillUnknown("never"), nil
 		})
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
-		r.queue.send(message("k", `{"amount":1}`))
-		w := r.start()
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
 		elapse(23 * time.Hour)
-		if n := len(r.queue.entry("m-k").receives); n < 20 || n > 40 || asked.Load() != 1 {
+		if n := len(r.Queue.Entry("m-k").Receives); n < 20 || n > 40 || asked.Load() != 1 {
 			t.Errorf("%d receives in a day, %d questions; want the doubling back-off and one question", n, asked.Load())
 		}
 		elapse(3 * time.Hour)
-		w.stop()
-		r.wantDead("m-k", deadletter.Pending)
-		r.wantState("k", store.StateUnknown)
+		w.Stop()
+		r.WantDead("m-k", deadletter.Pending)
+		r.WantState("k", store.StateUnknown)
 	})
 }
 
 // The reconciler's work shows in the counts and in Health.
 func TestReconcilerInCountsAndHealth(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.OnAbandoned, r.cfg.Reconcile = dedupe.Reconcile, reconciling()
+		r.Config.OnAbandoned, r.Config.Reconcile = dedupe.Reconcile, workertest.Reconciling()
 		release := make(chan struct{})
-		r.cfg.Reconciler = reconcile.LookUp(func(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
+		r.Config.Reconciler = reconcile.LookUp(func(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
 			if q.Key().ID == "hangs" {
 				<-release
 			}
 			return reconcile.CommittedJSON("found"), nil
 		})
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
-		r.queue.send(message("k", `{"amount":1}`), message("hangs", `{"amount":1}`))
-		if h := r.consumer().Health(); h.Reconciling {
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
+		r.Queue.Send(message("k", `{"amount":1}`), message("hangs", `{"amount":1}`))
+		if h := r.Consumer().Health(); h.Reconciling {
 			t.Error("it runs before the start")
 		}
-		w := r.start()
+		w := r.Start()
 		elapse(3 * time.Minute)
 		if h := w.Health(); !h.Reconciling || h.Reconciled.HungNow != 1 || !h.Ready() {
 			t.Errorf("health %+v, want it reconciling, with one question that hangs", h)
@@ -154,7 +149,7 @@ func TestReconcilerInCountsAndHealth(t *testing.T) {
 		if h := w.Health(); h.Reconciled.HungNow != 0 {
 			t.Errorf("%d questions hang, want none", h.Reconciled.HungNow)
 		}
-		w.stop()
+		w.Stop()
 		if w.Health().Reconciling {
 			t.Error("it runs after the stop")
 		}
@@ -164,18 +159,21 @@ func TestReconcilerInCountsAndHealth(t *testing.T) {
 // What is completed costs the reconciler nothing: no read for a run that ended, nor for a duplicate of it.
 func TestFinishedOperationsCostTheReconcilerNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.OnAbandoned, r.cfg.Reconciler, r.cfg.Reconcile = dedupe.Reconcile, newBank().lookUp(), reconciling()
+		r.Config.OnAbandoned, r.Config.Reconcile = dedupe.Reconcile, workertest.Reconciling()
+		r.Config.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+			return reconcile.NotCommitted("no payment"), nil
+		})
 		copied := message("k", `{"amount":1}`)
 		copied.ID = "copy"
-		r.queue.send(message("k", `{"amount":1}`))
-		w := r.start()
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
 		elapse(time.Second)
-		r.queue.send(copied)
+		r.Queue.Send(copied)
 		elapse(10 * time.Minute)
-		w.stop()
-		if n := r.store.callsFor("k"); n != 3 {
+		w.Stop()
+		if n := r.Store.CallsFor("k"); n != 3 {
 			t.Errorf("%d calls for the record, want claim, completion and the duplicate's claim", n)
 		}
-		r.wantEmpty()
+		r.WantEmpty()
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -17,28 +18,28 @@ import (
 
 func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.OnAbandoned = dedupe.Reconcile
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
-		r.queue.send(message("k", `{"amount":1}`))
-		w := r.start()
+		r.Config.OnAbandoned = dedupe.Reconcile
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
 		elapse(23 * time.Hour)
-		r.wantRuns("k", 1)
-		r.wantState("k", store.StateUnknown)
-		if dead := r.queue.letters(); len(dead) != 0 {
+		r.WantRuns("k", 1)
+		r.WantState("k", store.StateUnknown)
+		if dead := r.Queue.Letters(); len(dead) != 0 {
 			t.Errorf("dead letters %+v within the bound", dead)
 		}
-		if e := r.told("m-k")[1]; e.Disposition != queue.Nacked || e.Outcome != dedupe.OutcomePending {
+		if e := r.Told("m-k")[1]; e.Disposition != queue.Nacked || e.Outcome != dedupe.OutcomePending {
 			t.Errorf("told %+v, want pending and handed back", e)
 		}
 		elapse(3 * time.Hour)
-		w.stop()
-		r.wantRuns("k", 1)
-		d := r.wantDead("m-k", deadletter.Pending)
+		w.Stop()
+		r.WantRuns("k", 1)
+		d := r.WantDead("m-k", deadletter.Pending)
 		if !strings.Contains(d.Detail, "resolve the record") ||
 			!strings.Contains(d.Detail, errPlain.Error()) || d.KeyHash == "" {
 			t.Errorf("dead letter %+v, want the cause and what to do", d.Disposal)
 		}
-		rec := r.store.record(keyOf("k"))
+		rec := r.Store.Record(keyOf("k"))
 		if rec.NeedsAttention&store.AttentionUnknown == 0 ||
 			rec.AttentionAt.IsZero() || rec.State != store.StateUnknown {
 			t.Errorf("record %+v, want it unknown and listed", rec)
@@ -49,33 +50,33 @@ func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
 
 // pendingDelays: from 30 s to an hour, each at least as long as the outcome has been unknown.
 func (r *rig) pendingDelays() {
-	r.t.Helper()
-	e := r.queue.entry("m-k")
-	if n := len(e.delays); n < 20 || n > 40 {
-		r.t.Errorf("went back %d times in a day, want it doubled to an hour: %v", n, e.delays)
+	r.T.Helper()
+	e := r.Queue.Entry("m-k")
+	if n := len(e.Delays); n < 20 || n > 40 {
+		r.T.Errorf("went back %d times in a day, want it doubled to an hour: %v", n, e.Delays)
 	}
-	for i, d := range e.delays {
-		unknown := e.receives[i].Sub(e.receives[0])
+	for i, d := range e.Delays {
+		unknown := e.Receives[i].Sub(e.Receives[0])
 		least := min(max(unknown-time.Second, 30*time.Second), time.Hour)
 		if d < least || d > 66*time.Minute {
-			r.t.Errorf("unknown for %v it went back for %v, want %v to 66m", unknown, d, least)
+			r.T.Errorf("unknown for %v it went back for %v, want %v to 66m", unknown, d, least)
 		}
 	}
 }
 
 func TestPendingIsListedBeforeItIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.OnAbandoned = dedupe.Reconcile
-		r.cfg.PendingBound = time.Nanosecond
-		r.store.put(r.abandoned("k", dedupe.Reconcile, 1))
-		r.queue.send(message("k", `{"amount":1}`))
-		r.work(time.Hour)
-		got := r.queue.journal.all()
+		r.Config.OnAbandoned = dedupe.Reconcile
+		r.Config.PendingBound = time.Nanosecond
+		r.Store.Put(r.abandoned("k", dedupe.Reconcile, 1))
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Hour)
+		got := r.Queue.Journal.All()
 		want := []string{"store unknown k", "nack m-k", "dead m-k outcome_pending", "close"}
 		if !slices.Equal(got, want) {
 			t.Errorf("order of calls %q, want %q", got, want)
 		}
-		r.wantRuns("k", 0)
+		r.WantRuns("k", 0)
 	})
 }
 
@@ -83,30 +84,30 @@ func TestPendingThatIsSettledRunsOrReplays(t *testing.T) {
 	for _, to := range []store.State{store.StateCompleted, store.StateReleased} {
 		t.Run(to.String(), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.cfg.OnAbandoned = dedupe.Reconcile
-				r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-					if r.ran("k") == 1 {
+				r.Config.OnAbandoned = dedupe.Reconcile
+				r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+					if r.Ran("k") == 1 {
 						return "", errors.New("timed out")
 					}
 					return "done", nil
 				}
-				r.queue.send(message("k", `{"amount":1}`))
-				w := r.start()
+				r.Queue.Send(message("k", `{"amount":1}`))
+				w := r.Start()
 				elapse(time.Hour)
 				_, err := operator.Resolve(t.Context(), w.Ledger(),
-					seen(t, w.Ledger(), keyOf("k")), "anna", "looked it up", to, nil)
+					workertest.Seen(t, w.Ledger(), keyOf("k")), "anna", "looked it up", to, nil)
 				if err != nil {
 					t.Fatal(err)
 				}
 				elapse(3 * time.Hour)
-				w.stop()
+				w.Stop()
 				want := 1
 				if to == store.StateReleased {
 					want = 2
 				}
-				r.wantRuns("k", want)
-				r.wantState("k", store.StateCompleted)
-				r.wantEmpty()
+				r.WantRuns("k", want)
+				r.WantState("k", store.StateCompleted)
+				r.WantEmpty()
 			})
 		})
 	}
@@ -117,27 +118,27 @@ func TestRerunUnlessBegunFollowsTheMark(t *testing.T) {
 	for _, begins := range []bool{false, true} {
 		t.Run(map[bool]string{true: "begun", false: "nothing begun"}[begins], func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.cfg.OnAbandoned = dedupe.RerunUnlessBegun
-				r.handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+				r.Config.OnAbandoned = dedupe.RerunUnlessBegun
+				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if begins {
 						if _, err := op.Begin(ctx, "charge"); err != nil {
 							return "", err
 						}
 					}
-					if r.ran("k") == 1 {
+					if r.Ran("k") == 1 {
 						return "", errPlain
 					}
 					return "done", nil
 				}
-				r.queue.send(message("k", `{"amount":1}`))
-				r.work(time.Hour)
+				r.Queue.Send(message("k", `{"amount":1}`))
+				r.Work(time.Hour)
 				if begins {
-					r.wantRuns("k", 1)
-					r.wantState("k", store.StateUnknown)
+					r.WantRuns("k", 1)
+					r.WantState("k", store.StateUnknown)
 					return
 				}
-				r.wantRuns("k", 2)
-				r.wantEmpty()
+				r.WantRuns("k", 2)
+				r.WantEmpty()
 			})
 		})
 	}

@@ -3,8 +3,6 @@ package consumer_test
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,40 +11,21 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	db "github.com/claimonce/claimonce/store/memory"
 )
 
-// dice decides what fails. It is used by many goroutines.
-type dice struct {
-	mu  sync.Mutex
-	rng *rand.Rand
-}
-
-func newDice(seed uint64) *dice { return &dice{rng: rand.New(rand.NewPCG(seed, 1))} }
-
-func (d *dice) roll(chance float64) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.rng.Float64() < chance
-}
-
-func (d *dice) upTo(most time.Duration) time.Duration {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return time.Duration(d.rng.Int64N(int64(most)))
-}
-
 // flakyStore fails before a write, or after it, and takes its time.
 type flakyStore struct {
 	*db.Store
 
-	dice *dice
+	dice *workertest.Dice
 }
 
 func (s flakyStore) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
-	if s.dice.roll(0.05) {
+	if s.dice.Roll(0.05) {
 		return store.Record{}, errBroken
 	}
 	return s.Store.Load(ctx, key)
@@ -55,14 +34,14 @@ func (s flakyStore) Load(ctx context.Context, key dedupe.Key) (store.Record, err
 func (s flakyStore) Swap(
 	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
 ) (store.Record, error) {
-	if s.dice.roll(0.1) {
+	if s.dice.Roll(0.1) {
 		return store.Record{}, errBroken
 	}
-	if err := wait(ctx, s.dice.upTo(100*time.Millisecond)); err != nil {
+	if err := wait(ctx, s.dice.UpTo(100*time.Millisecond)); err != nil {
 		return store.Record{}, err
 	}
 	rec, err := s.Store.Swap(ctx, key, expect, next)
-	if s.dice.roll(0.1) {
+	if s.dice.Roll(0.1) {
 		return store.Record{}, errBroken // the answer is lost
 	}
 	return rec, err
@@ -72,24 +51,24 @@ func (s flakyStore) Swap(
 type flakySource struct {
 	*memory.Source
 
-	dice *dice
+	dice *workertest.Dice
 }
 
 func (s flakySource) call(f func() error) error {
-	if s.dice.roll(0.1) {
+	if s.dice.Roll(0.1) {
 		return errBroken
 	}
 	if err := f(); err != nil {
 		return err
 	}
-	if s.dice.roll(0.1) {
+	if s.dice.Roll(0.1) {
 		return errBroken
 	}
 	return nil
 }
 
 func (s flakySource) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
-	if s.dice.roll(0.1) {
+	if s.dice.Roll(0.1) {
 		return nil, errBroken
 	}
 	return s.Source.Receive(ctx, limit)
@@ -123,7 +102,7 @@ func TestRandomFaults(t *testing.T) {
 
 func randomFaults(t *testing.T, seed uint64, groups int) {
 	const keys = 40
-	d := newDice(seed)
+	d := workertest.NewDice(seed)
 	queue, records := memory.New(memory.Config{}), db.New()
 	for i := range keys * 3 {
 		m := memory.Message{
@@ -134,27 +113,27 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 		}
 		queue.Send(m)
 	}
-	w := &world{d: d, effects: map[string]int{}}
-	start := func() *worker {
+	w := &workertest.World{Dice: d, Effects: map[string]int{}}
+	start := func() *workertest.Worker {
 		c, err := consumer.New(operation, flakySource{queue.Source(), d},
-			flakyStore{records, d}, consumer.JSON(w.handle), consumer.Config{
+			flakyStore{records, d}, consumer.JSON(w.Handle), consumer.Config{
 				OnAbandoned: dedupe.Rerun, Workers: 4, Drain: 5 * time.Second,
-				Ledger: dedupe.Config{AttemptBound: 1000, OutcomeTimeout: longSettle},
+				Ledger: dedupe.Config{AttemptBound: 1000, OutcomeTimeout: workertest.LongSettle},
 			})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return startWorker(t, c)
+		return workertest.StartWorker(t, c)
 	}
-	workers := []*worker{start(), start(), start()}
+	workers := []*workertest.Worker{start(), start(), start()}
 	for i := range 20 { // deployments
-		elapse(d.upTo(20 * time.Second))
-		workers[i%3].stop()
+		elapse(d.UpTo(20 * time.Second))
+		workers[i%3].Stop()
 		workers[i%3] = start()
 	}
 	elapse(3 * time.Hour)
 	for _, w := range workers {
-		w.stop()
+		w.Stop()
 	}
 	if n := queue.Len(); n != 0 {
 		t.Errorf("%d messages are left", n)
@@ -164,35 +143,8 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 	}
 	for i := range keys {
 		id := fmt.Sprint("k", i)
-		if n := w.effects[id]; n != 1 {
+		if n := w.Effects[id]; n != 1 {
 			t.Errorf("%s took effect %d times, want once", id, n)
 		}
 	}
-}
-
-// longSettle is how long a worker that stops tries to write an outcome where calls fail at random: in the usual five
-// seconds all tries may fail, and then the next worker rightly does the work once more.
-const longSettle = time.Minute
-
-// world is where handlers have their effects.
-type world struct {
-	d       *dice
-	mu      sync.Mutex
-	effects map[string]int
-}
-
-func (w *world) handle(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-	if err := wait(ctx, w.d.upTo(15*time.Second)); err != nil {
-		return "", err // nothing has happened yet
-	}
-	if w.d.roll(0.2) {
-		return "", errPlain
-	}
-	if w.d.roll(0.1) {
-		panic("at random")
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.effects[op.Key().ID]++
-	return "done", nil
 }

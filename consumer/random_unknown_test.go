@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
 	db "github.com/claimonce/claimonce/store/memory"
 )
@@ -32,7 +33,7 @@ func TestRandomFaultsOfAProvider(t *testing.T) {
 
 func randomProvider(t *testing.T, seed uint64, groups int) {
 	const keys = 20
-	b := &moody{dice: newDice(seed), paid: map[string]int{}, replies: map[string]map[string]bool{}}
+	b := &moody{dice: workertest.NewDice(seed), paid: map[string]int{}, replies: map[string]map[string]bool{}}
 	queue, records := memory.New(memory.Config{}), db.New()
 	for i := range keys * 3 {
 		m := memory.Message{
@@ -43,7 +44,7 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 		}
 		queue.Send(m)
 	}
-	start := func() *worker {
+	start := func() *workertest.Worker {
 		c, err := consumer.New(operation, flakySource{queue.Source(), b.dice},
 			flakyStore{records, b.dice}, consumer.JSON(b.handle), consumer.Config{
 				OnAbandoned: dedupe.RerunUnlessBegun, Workers: 4,
@@ -56,17 +57,17 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return startWorker(t, c)
+		return workertest.StartWorker(t, c)
 	}
-	workers := []*worker{start(), start()}
+	workers := []*workertest.Worker{start(), start()}
 	for i := range 20 { // deployments
-		elapse(b.dice.upTo(time.Minute))
-		workers[i%2].stop()
+		elapse(b.dice.UpTo(time.Minute))
+		workers[i%2].Stop()
 		workers[i%2] = start()
 	}
 	elapse(20 * time.Hour)
 	for _, w := range workers {
-		w.stop()
+		w.Stop()
 	}
 	if n, dead := queue.Len(), queue.DeadLetters(); n != 0 || len(dead) != 0 {
 		t.Errorf("%d messages are left, and the dead letters %+v", n, dead)
@@ -86,7 +87,7 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 
 // moody is a provider, and whoever gets the replies.
 type moody struct {
-	dice    *dice
+	dice    *workertest.Dice
 	mu      sync.Mutex
 	paid    map[string]int
 	replies map[string]map[string]bool
@@ -101,16 +102,16 @@ func (b *moody) handle(ctx context.Context, op *dedupe.Operation, _ order) (stri
 	if err := outbox.Send(ctx, op, reply); err != nil {
 		return "", err
 	}
-	if b.dice.roll(0.2) {
+	if b.dice.Roll(0.2) {
 		return "", errPlain
 	}
 	if _, err := op.Begin(ctx, "pay"); err != nil {
 		return "", err
 	}
-	if b.dice.roll(0.1) {
+	if b.dice.Roll(0.1) {
 		return "", errPlain // nothing arrived, but who knows
 	}
-	arrives := b.dice.upTo(mostMoody)
+	arrives := b.dice.UpTo(mostMoody)
 	pay := func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -120,14 +121,14 @@ func (b *moody) handle(ctx context.Context, op *dedupe.Operation, _ order) (stri
 	if err := wait(ctx, arrives+time.Millisecond); err != nil {
 		return "", err
 	}
-	if b.dice.roll(0.2) {
+	if b.dice.Roll(0.2) {
 		panic("at random")
 	}
 	return "paid", nil
 }
 
 func (b *moody) find(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-	if b.dice.roll(0.3) {
+	if b.dice.Roll(0.3) {
 		return reconcile.Answer{}, errBroken
 	}
 	if err := q.Send(ctx, reply); err != nil {
@@ -142,7 +143,7 @@ func (b *moody) find(ctx context.Context, q reconcile.Question) (reconcile.Answe
 }
 
 func (b *moody) send(_ context.Context, d store.Dispatch) error {
-	if b.dice.roll(0.3) {
+	if b.dice.Roll(0.3) {
 		return errBroken
 	}
 	b.mu.Lock()

@@ -9,6 +9,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -24,23 +25,23 @@ func TestLIF04_ReconcilerAnswersTheWaitingMessage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.cfg.OnAbandoned = dedupe.Reconcile
-				r.cfg.Reconciler = reconcile.LookUp(
+				r.Config.OnAbandoned = dedupe.Reconcile
+				r.Config.Reconciler = reconcile.LookUp(
 					func(context.Context, reconcile.Question) (reconcile.Answer, error) { return c.answer, nil })
-				r.cfg.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
-				r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-					if r.ran("k") == 1 {
+				r.Config.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
+				r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+					if r.Ran("k") == 1 {
 						return "", errPlain
 					}
 					return "done", nil
 				}
-				r.queue.send(message("k", `{"amount":1}`))
-				w := r.start()
+				r.Queue.Send(message("k", `{"amount":1}`))
+				w := r.Start()
 				elapse(time.Hour)
-				w.stop()
-				r.wantRuns("k", c.runs)
-				r.wantState("k", store.StateCompleted)
-				r.wantEmpty()
+				w.Stop()
+				r.WantRuns("k", c.runs)
+				r.WantState("k", store.StateCompleted)
+				r.WantEmpty()
 				if n := w.Health().Reconciled; n.Completed+n.Released != 1 {
 					t.Errorf("reconciled %+v, want one settled", n)
 				}
@@ -60,7 +61,7 @@ func TestReconcilerInTheConfiguration(t *testing.T) {
 		"AskAfter":             {Reconciler: by},
 	} {
 		cfg.OnAbandoned = dedupe.Reconcile
-		_, err := consumer.New(operation, newQueue(time.Second), newRegister(), noop(), cfg)
+		_, err := consumer.New(operation, workertest.NewQueue(time.Second), workertest.NewStore(), noop(), cfg)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("New returned %v, want an error that says %q", err, want)
 		}

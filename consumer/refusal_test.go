@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -87,16 +88,16 @@ func TestRefusals(t *testing.T) {
 					c.change(&m)
 				}
 				if c.cfg != nil {
-					c.cfg(&r.cfg)
+					c.cfg(&r.Config)
 				}
-				r.queue.send(m)
-				r.work(time.Second)
-				r.wantNothingRan()
-				d := r.wantDead(m.ID, c.reason)
-				if d.Detail == "" || d.body != string(m.Body) {
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				r.WantNothingRan()
+				d := r.WantDead(m.ID, c.reason)
+				if d.Detail == "" || d.Body != string(m.Body) {
 					t.Errorf("dead letter %+v, want what is wrong and the whole body", d)
 				}
-				e := r.first(m.ID)
+				e := r.First(m.ID)
 				if e.Disposition != queue.DeadLettered || e.Reason != c.reason || e.Outcome != 0 {
 					t.Errorf("told %+v, want a dead letter and no claim", e)
 				}
@@ -106,20 +107,6 @@ func TestRefusals(t *testing.T) {
 			})
 		})
 	}
-}
-
-func (r *rig) wantNothingRan() {
-	r.t.Helper()
-	if ids := r.order(); len(ids) != 0 {
-		r.t.Errorf("the handler ran for %q, want it never to", ids)
-	}
-	if r.store.asked() != 0 {
-		r.t.Errorf("%d calls to the store, want none", r.store.asked())
-	}
-}
-
-func attrs(as ...queue.Attribute) func(*queue.Message) {
-	return func(m *queue.Message) { m.Attributes = as }
 }
 
 func body(s string) func(*queue.Message) {
@@ -154,13 +141,13 @@ func TestKeyAttribute(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.cfg.OldKeyAttribute = "X-Idempotency-Key"
+				r.Config.OldKeyAttribute = "X-Idempotency-Key"
 				m := message("x", `{"amount":1}`)
 				m.Attributes = c.attrs
-				r.queue.send(m)
-				r.work(time.Second)
-				r.wantRuns(c.want, 1)
-				r.wantEmpty()
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				r.WantRuns(c.want, 1)
+				r.WantEmpty()
 			})
 		})
 	}
@@ -170,13 +157,13 @@ func TestKeyAttribute(t *testing.T) {
 // two keys.
 func TestEmptyCanonicalKeyDoesNotFallBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.OldKeyAttribute = "X-Idempotency-Key"
+		r.Config.OldKeyAttribute = "X-Idempotency-Key"
 		m := message("x", `{"amount":1}`)
 		m.Attributes = []queue.Attribute{attr("X-Idempotency-Key", "old"), attr("Idempotency-Key", "")}
-		r.queue.send(m)
-		r.work(time.Second)
-		r.wantDead("m-x", deadletter.MissingKey)
-		r.wantNothingRan()
+		r.Queue.Send(m)
+		r.Work(time.Second)
+		r.WantDead("m-x", deadletter.MissingKey)
+		r.WantNothingRan()
 	})
 }
 
@@ -207,15 +194,15 @@ func TestAge(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.cfg.AcceptOlderThanWindow = c.accept
+				r.Config.AcceptOlderThanWindow = c.accept
 				m := message("k", `{"amount":1}`)
 				c.change(&m)
 				if c.name == "broker's time unknown" {
 					m.SentAt = time.Time{}
 				}
-				r.queue.send(m)
-				r.work(time.Second)
-				r.wantRuns("k", c.runs)
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				r.WantRuns("k", c.runs)
 			})
 		})
 	}
@@ -223,18 +210,18 @@ func TestAge(t *testing.T) {
 
 func TestMismatchIsDeadLetteredAndChangesNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.queue.send(message("k", `{"amount":1}`))
-		w := r.start()
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
 		elapse(time.Second)
-		before := r.store.record(keyOf("k"))
+		before := r.Store.Record(keyOf("k"))
 		other := message("k", `{"amount":2}`)
 		other.ID = "other"
-		r.queue.send(other)
+		r.Queue.Send(other)
 		elapse(time.Second)
-		w.stop()
-		r.wantRuns("k", 1)
-		r.wantDead("other", deadletter.KeyReuse)
-		after := r.store.record(keyOf("k"))
+		w.Stop()
+		r.WantRuns("k", 1)
+		r.WantDead("other", deadletter.KeyReuse)
+		after := r.Store.Record(keyOf("k"))
 		if after.Revision != before.Revision || after.Fingerprint != before.Fingerprint {
 			t.Errorf("record was changed from %+v to %+v", before, after)
 		}
@@ -244,14 +231,14 @@ func TestMismatchIsDeadLetteredAndChangesNothing(t *testing.T) {
 // A source without dead letters keeps what cannot run, and the worker goes on.
 func TestNoDeadLettererKeepsTheMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.src = bare{r.queue}
-		r.queue.send(message("", `{}`), message("k", `{"amount":1}`))
-		r.work(2 * time.Minute)
-		r.wantRuns("k", 1)
-		if r.queue.entry("m-").gone {
+		r.Source = workertest.Bare{Source: r.Queue}
+		r.Queue.Send(message("", `{}`), message("k", `{"amount":1}`))
+		r.Work(2 * time.Minute)
+		r.WantRuns("k", 1)
+		if r.Queue.Entry("m-").Gone {
 			t.Error("the message was removed without a copy")
 		}
-		if e := r.first("m-"); e.Disposition != queue.Nacked || e.Delay < time.Minute || e.Err == nil {
+		if e := r.First("m-"); e.Disposition != queue.Nacked || e.Delay < time.Minute || e.Err == nil {
 			t.Errorf("told %+v, want it handed back for a while, with the cause", e)
 		}
 	})
@@ -261,16 +248,16 @@ func TestFailedDeadLetterKeepsTheMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var broken atomic.Bool
 		broken.Store(true)
-		r.queue.faults.deadLetter = func(*queue.Message) error {
+		r.Queue.Faults.DeadLetter = func(*queue.Message) error {
 			if broken.Load() {
 				return errBroken
 			}
 			return nil
 		}
-		r.queue.send(message("", `{}`))
-		w := r.start()
+		r.Queue.Send(message("", `{}`))
+		w := r.Start()
 		elapse(time.Minute)
-		if e := r.first("m-"); e.Disposition != queue.Nacked || !errors.Is(e.Err, errBroken) || e.Reason != "" {
+		if e := r.First("m-"); e.Disposition != queue.Nacked || !errors.Is(e.Err, errBroken) || e.Reason != "" {
 			t.Errorf("told %+v, want it handed back with the cause", e)
 		}
 		if n := w.Health().SettleFailures; n == 0 {
@@ -278,8 +265,8 @@ func TestFailedDeadLetterKeepsTheMessage(t *testing.T) {
 		}
 		broken.Store(false)
 		elapse(10 * time.Minute)
-		w.stop()
-		r.wantDead("m-", deadletter.MissingKey)
+		w.Stop()
+		r.WantDead("m-", deadletter.MissingKey)
 	})
 }
 

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
@@ -17,65 +16,59 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// inBubble runs a test with a rig in a synctest bubble, which ends only when no goroutine is left.
-func inBubble(t *testing.T, f func(t *testing.T, r *rig)) {
-	t.Helper()
-	synctest.Test(t, func(t *testing.T) { f(t, newRig(t)) })
-}
-
 func TestClaimedIsCompletedBeforeItIsAcked(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.queue.send(message("k", `{"amount":1}`))
-		r.work(time.Second)
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Second)
 		want := []string{"store in_progress k", "run k", "store completed k", "ack m-k", "close"}
-		if got := r.queue.journal.all(); !slices.Equal(got, want) {
+		if got := r.Queue.Journal.All(); !slices.Equal(got, want) {
 			t.Errorf("order of calls %q, want %q", got, want)
 		}
-		e := r.first("m-k")
+		e := r.First("m-k")
 		if e.Disposition != queue.Acked || e.Outcome != dedupe.OutcomeClaimed ||
 			!e.Ran || e.Replayed || e.Err != nil || e.Key != keyOf("k") {
 			t.Errorf("told %+v, want a run that was acked", e)
 		}
-		r.wantEmpty()
+		r.WantEmpty()
 	})
 }
 
 func TestReplayIsAckedWithoutARun(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.queue.send(message("k", `{"amount":1}`))
-		w := r.start()
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
 		elapse(time.Second)
 		again := message("k", `{ "amount" : 1 }`)
 		again.ID = "again"
-		r.queue.send(again)
+		r.Queue.Send(again)
 		elapse(time.Second)
-		w.stop()
-		r.wantRuns("k", 1)
-		e := r.first("again")
+		w.Stop()
+		r.WantRuns("k", 1)
+		e := r.First("again")
 		if e.Disposition != queue.Acked || !e.Replayed || e.Ran || e.Outcome != dedupe.OutcomeReplay {
 			t.Errorf("told %+v, want a replay that was acked", e)
 		}
-		r.wantEmpty()
+		r.WantEmpty()
 	})
 }
 
 func TestFailedIsDeadLetteredWithTheStoredCause(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 			return "", dedupe.Permanent(errors.New("card declined"))
 		}
 		copied := message("k", `{"amount":1}`)
 		copied.ID = "copy"
-		r.queue.send(message("k", `{"amount":1}`))
-		w := r.start()
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
 		elapse(time.Second)
-		r.queue.send(copied)
+		r.Queue.Send(copied)
 		elapse(time.Second)
-		w.stop()
-		r.wantRuns("k", 1)
-		r.wantState("k", store.StateFailed)
+		w.Stop()
+		r.WantRuns("k", 1)
+		r.WantState("k", store.StateFailed)
 		for _, id := range []string{"m-k", "copy"} {
-			d := r.wantDead(id, deadletter.Failed)
+			d := r.WantDead(id, deadletter.Failed)
 			if d.Detail != "card declined" || d.KeyHash != keyOf("k").Hash() || d.Attempts != 1 {
 				t.Errorf("dead letter %+v, want the stored cause, the key's hash and one attempt", d.Disposal)
 			}
@@ -85,36 +78,36 @@ func TestFailedIsDeadLetteredWithTheStoredCause(t *testing.T) {
 
 func TestExhaustedAtTheReleaseIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.Ledger.AttemptBound = 3
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
-		r.queue.send(message("k", `{"amount":1}`))
-		w := r.start()
+		r.Config.Ledger.AttemptBound = 3
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
 		elapse(time.Hour)
-		r.wantRuns("k", 3)
-		d := r.wantDead("m-k", deadletter.Exhausted)
+		r.WantRuns("k", 3)
+		d := r.WantDead("m-k", deadletter.Exhausted)
 		if d.Attempts != 3 || !strings.Contains(d.Detail, errPlain.Error()) ||
 			!strings.Contains(d.Detail, "back to its queue") {
 			t.Errorf("dead letter %+v, want three attempts, the cause and how to redrive", d.Disposal)
 		}
-		rec := r.store.record(keyOf("k"))
+		rec := r.Store.Record(keyOf("k"))
 		if rec.State != store.StateReleased || rec.NeedsAttention&store.AttentionExhausted == 0 || rec.Attempt != 0 {
 			t.Errorf("record %+v, want it released, listed as exhausted, and at attempt 0", rec)
 		}
-		r.queue.redrive()
+		r.Queue.Redrive()
 		elapse(time.Hour)
-		w.stop()
-		r.wantRuns("k", 6) // a redrive is a new series
+		w.Stop()
+		r.WantRuns("k", 6) // a redrive is a new series
 	})
 }
 
 func TestExhaustedIsListedBeforeItIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.Ledger.AttemptBound = 1
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
-		r.queue.send(message("k", `{"amount":1}`))
-		r.work(time.Minute)
+		r.Config.Ledger.AttemptBound = 1
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Minute)
 		want := []string{"store in_progress k", "run k", "store released k", "dead m-k attempts_exhausted", "close"}
-		if got := r.queue.journal.all(); !slices.Equal(got, want) {
+		if got := r.Queue.Journal.All(); !slices.Equal(got, want) {
 			t.Errorf("order of calls %q, want %q", got, want)
 		}
 	})
@@ -123,15 +116,15 @@ func TestExhaustedIsListedBeforeItIsDeadLettered(t *testing.T) {
 // A worker that dies in its last attempt leaves a record that a claim finds exhausted.
 func TestExhaustedAtTheClaimIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.store.put(r.abandoned("k", dedupe.Rerun, 5))
-		r.queue.send(message("k", `{"amount":1}`))
-		r.work(time.Minute)
-		r.wantRuns("k", 0)
-		d := r.wantDead("m-k", deadletter.Exhausted)
+		r.Store.Put(r.abandoned("k", dedupe.Rerun, 5))
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Minute)
+		r.WantRuns("k", 0)
+		d := r.WantDead("m-k", deadletter.Exhausted)
 		if d.Attempts != 5 || !strings.Contains(d.Detail, "back to its queue") {
 			t.Errorf("dead letter %+v, want five attempts and how to redrive", d.Disposal)
 		}
-		if e := r.first("m-k"); e.Outcome != dedupe.OutcomeExhausted || e.Reason != deadletter.Exhausted {
+		if e := r.First("m-k"); e.Outcome != dedupe.OutcomeExhausted || e.Reason != deadletter.Exhausted {
 			t.Errorf("told %+v, want the outcome exhausted", e)
 		}
 	})
@@ -149,27 +142,27 @@ func (r *rig) abandoned(id string, mode dedupe.Mode, attempt int) store.Record {
 }
 
 func (r *rig) digest(id string) string {
-	r.t.Helper()
-	req, err := ledgertest.Engine(r.consumer().Ledger()).Request(keyOf(id), []byte(`{"amount":1}`))
+	r.T.Helper()
+	req, err := ledgertest.Engine(r.Consumer().Ledger()).Request(keyOf(id), []byte(`{"amount":1}`))
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 	return req.Digest
 }
 
 func TestPermanentWhileDoubtfulHasAReasonOfItsOwn(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			if r.ran("k") == 1 {
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			if r.Ran("k") == 1 {
 				return "", errPlain
 			}
 			return "", dedupe.Permanent(errors.New("card declined"))
 		}
-		r.queue.send(message("k", `{"amount":1}`))
-		r.work(time.Hour)
-		r.wantRuns("k", 2)
-		r.wantState("k", store.StateReleased)
-		if d := r.wantDead("m-k", deadletter.Permanent); !strings.Contains(d.Detail, "card declined") {
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Hour)
+		r.WantRuns("k", 2)
+		r.WantState("k", store.StateReleased)
+		if d := r.WantDead("m-k", deadletter.Permanent); !strings.Contains(d.Detail, "card declined") {
 			t.Errorf("dead letter %+v, want the cause", d.Disposal)
 		}
 	})
@@ -178,21 +171,21 @@ func TestPermanentWhileDoubtfulHasAReasonOfItsOwn(t *testing.T) {
 // The back-off doubles up to its bound. Jitter spreads fifty messages over the upper half of each delay.
 func TestReleasedComesBackAfterABackoff(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.cfg.Backoff, r.cfg.BackoffMax = 8*time.Second, 20*time.Second
-		r.handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+		r.Config.Backoff, r.Config.BackoffMax = 8*time.Second, 20*time.Second
+		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Attempt() < 5 {
 				return "", errPlain
 			}
 			return "done", nil
 		}
 		for i := range 50 {
-			r.queue.send(message(fmt.Sprint("k", i), `{"amount":1}`))
+			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
 		}
-		r.work(time.Hour)
-		r.wantEmpty()
+		r.Work(time.Hour)
+		r.WantEmpty()
 		longest, shortest := make([]time.Duration, 4), []time.Duration{time.Hour, time.Hour, time.Hour, time.Hour}
 		for i := range 50 {
-			delays := r.queue.entry(fmt.Sprint("m-k", i)).delays
+			delays := r.Queue.Entry(fmt.Sprint("m-k", i)).Delays
 			if len(delays) != 4 {
 				t.Fatalf("delays %v, want four", delays)
 			}
@@ -211,18 +204,18 @@ func TestReleasedComesBackAfterABackoff(t *testing.T) {
 
 func TestRetryAfterSetsTheDelay(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			if r.ran("k") == 1 {
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			if r.Ran("k") == 1 {
 				return "", dedupe.RetryAfter(errPlain, 77*time.Second)
 			}
 			return "done", nil
 		}
-		r.queue.send(message("k", `{"amount":1}`))
-		r.work(time.Hour)
-		if got := r.queue.entry("m-k").delays; !slices.Equal(got, []time.Duration{77 * time.Second}) {
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Hour)
+		if got := r.Queue.Entry("m-k").Delays; !slices.Equal(got, []time.Duration{77 * time.Second}) {
 			t.Errorf("delays %v, want 77s", got)
 		}
-		r.wantEmpty()
+		r.WantEmpty()
 	})
 }
 
@@ -230,23 +223,23 @@ func TestNewerSchemaGoesBackAndStopsNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		rec := r.abandoned("newer", dedupe.Rerun, 1)
 		rec.Schema = store.SchemaVersion + 1
-		r.store.put(rec)
-		r.queue.send(message("newer", `{"amount":1}`))
-		w := r.start()
+		r.Store.Put(rec)
+		r.Queue.Send(message("newer", `{"amount":1}`))
+		w := r.Start()
 		elapse(time.Second)
 		if h := w.Health(); h.StoreErr != nil || !h.Ready() {
 			t.Errorf("health %+v, want the gate open", h)
 		}
-		r.queue.send(message("k", `{"amount":1}`))
+		r.Queue.Send(message("k", `{"amount":1}`))
 		elapse(time.Second)
-		w.stop()
-		r.wantRuns("k", 1)
-		r.wantRuns("newer", 0)
-		e := r.first("m-newer")
+		w.Stop()
+		r.WantRuns("k", 1)
+		r.WantRuns("newer", 0)
+		e := r.First("m-newer")
 		if e.Disposition != queue.Nacked || !errors.Is(e.Err, store.ErrNewerSchema) || e.Delay < time.Minute {
 			t.Errorf("told %+v, want it handed back for a lease with the cause", e)
 		}
-		if got := r.store.record(keyOf("newer")); got.Revision != "r1" {
+		if got := r.Store.Record(keyOf("newer")); got.Revision != "r1" {
 			t.Errorf("the newer record was written: %+v", got)
 		}
 	})
@@ -256,7 +249,7 @@ func TestNewerSchemaGoesBackAndStopsNothing(t *testing.T) {
 // hour.
 func TestBusyIsReceivedEverMoreRarely(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		other := r.consumer() // another process: it meets this one in the store only
+		other := r.Consumer() // another process: it meets this one in the store only
 		claimed := make(chan struct{})
 		go func() {
 			req, err := ledgertest.Engine(other.Ledger()).Request(keyOf("k"), []byte(`{"amount":1}`))
@@ -274,16 +267,16 @@ func TestBusyIsReceivedEverMoreRarely(t *testing.T) {
 			})
 		}()
 		<-claimed
-		r.queue.send(message("k", `{"amount":1}`))
-		r.work(7 * time.Hour)
-		r.wantRuns("k", 0)
-		r.wantEmpty()
-		e := r.queue.entry("m-k")
-		if n := len(e.receives); n < 8 || n > 14 {
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(7 * time.Hour)
+		r.WantRuns("k", 0)
+		r.WantEmpty()
+		e := r.Queue.Entry("m-k")
+		if n := len(e.Receives); n < 8 || n > 14 {
 			t.Errorf("%d receives in five hours, want about the logarithm of an hour over a lease, and one an hour", n)
 		}
-		for i, d := range e.delays {
-			ran := e.receives[i].Sub(e.receives[0])
+		for i, d := range e.Delays {
+			ran := e.Receives[i].Sub(e.Receives[0])
 			if d < min(ran, time.Hour) || d < 40*time.Second || d > 66*time.Minute {
 				t.Errorf("after %v it went back for %v, want at least as long and at least the rest of the lease",
 					ran, d)

@@ -17,19 +17,19 @@ func TestRaisedWindowMakesNoRecordLastLonger(t *testing.T) {
 	}{"within the former window": {50 * time.Minute, 1}, "within the new one only": {2 * time.Hour, 2}} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.cfg.Ledger.Window = time.Hour
+				r.Config.Ledger.Window = time.Hour
 				m := message("k", `{"amount":1}`)
 				m.Attributes = append(m.Attributes,
 					attr(queue.DefaultCreatedAtAttribute, time.Now().UTC().Format(time.RFC3339)))
-				r.queue.send(m)
-				r.work(time.Second)
-				r.wantState("k", store.StateCompleted)
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				r.WantState("k", store.StateCompleted)
 				elapse(c.after)
-				r.cfg.Ledger.Window = 4 * time.Hour
-				r.queue.send(m)
-				r.work(time.Second)
-				r.wantRuns("k", c.runs)
-				r.wantEmpty()
+				r.Config.Ledger.Window = 4 * time.Hour
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				r.WantRuns("k", c.runs)
+				r.WantEmpty()
 			})
 		})
 	}

@@ -20,13 +20,13 @@ import (
 func TestWrappedSourceKeepsItsHeartbeat(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.src = struct{ queue.Source }{r.queue}
-		r.handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+		r.Source = struct{ queue.Source }{r.Queue}
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "", wait(ctx, 5*time.Minute)
 		}
-		r.queue.send(message("a", `{}`))
-		r.work(10 * time.Minute)
-		if got := len(r.events); got != 1 {
+		r.Queue.Send(message("a", `{}`))
+		r.Work(10 * time.Minute)
+		if got := len(r.Events); got != 1 {
 			t.Errorf("got %d deliveries, want 1", got)
 		}
 	})
@@ -80,10 +80,10 @@ func TestWrapperThatHidesTheLoggerIsReported(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *rig) {
 		var log page
-		r.cfg.Logger, r.cfg.Ledger.Sender = slog.New(slog.NewTextHandler(&log, nil)),
+		r.Config.Logger, r.Config.Ledger.Sender = slog.New(slog.NewTextHandler(&log, nil)),
 			struct{ store.Sender }{&inheritor{}}
 		store := struct{ store.Store }{&inheritor{}}
-		if _, err := consumer.New(operation, r.queue, store, consumer.JSON(r.run), r.cfg); err != nil {
+		if _, err := consumer.New(operation, r.Queue, store, consumer.JSON(r.Run), r.Config); err != nil {
 			t.Fatal(err)
 		}
 		if got := log.String(); strings.Count(got, "hides InheritLogger") != 2 {

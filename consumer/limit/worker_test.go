@@ -1,0 +1,162 @@
+package limit_test
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/limit"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+)
+
+func limited(t *testing.T, r *rig, perSecond float64) {
+	t.Helper()
+	keys, err := limit.New(limit.Config{PerSecond: perSecond})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Config.KeyLimit, r.Config.Tenant = keys, consumer.TenantAttribute("Tenant")
+}
+
+// One tenant floods the queue with new keys. It is slowed down, others go on, and nothing is dead-lettered or
+// counted as an attempt.
+func TestFloodingTenantIsSlowedDown(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		limited(t, r, 10)
+		const flood = 1500
+		for i := range flood {
+			r.Queue.Send(workertest.OfTenant("loud", fmt.Sprint("l", i)))
+		}
+		w := r.Start()
+		elapse(time.Second)
+		for i := range 10 {
+			r.Queue.Send(workertest.OfTenant("quiet", fmt.Sprint("q", i)))
+		}
+		elapse(2 * time.Second)
+		for i := range 10 {
+			r.WantRuns(fmt.Sprint("q", i), 1)
+		}
+		elapse(57 * time.Second)
+		if n := len(r.Order()) - 10; n < 300 || n > 60*10+10+26 {
+			t.Errorf("%d operations of the loud tenant ran in a minute, want about 600, and not more", n)
+		}
+		elapse(2 * time.Hour)
+		c := w.Counts()
+		w.Stop()
+		r.WantEmpty()
+		most := 0
+		for i := range flood {
+			id := fmt.Sprint("l", i)
+			r.WantRuns(id, 1)
+			if rec := r.Store.Record(dedupe.Key{Tenant: "loud", Operation: workertest.Operation,
+				ID: id}); rec.Attempt != 1 {
+				t.Errorf("%s has %d attempts, want 1", id, rec.Attempt)
+			}
+			most = max(most, len(r.Queue.Entry("m-"+id).Receives))
+		}
+		if most > 10 {
+			t.Errorf("a message was received %d times, want few: a queue's own bound would move it away", most)
+		}
+		if c.Limited == 0 {
+			t.Error("got no event of a limited delivery, want some")
+		}
+	})
+}
+
+// Duplicates, and attempts after the first, make no key: they pass a tenant's limit.
+func TestKnownKeysAreNotLimited(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		limited(t, r, 0.001)
+		r.Queue.Send(workertest.OfTenant("a", "k"))
+		w := r.Start()
+		elapse(time.Second)
+		r.Queue.Send(workertest.OfTenant("a", "new"))
+		elapse(time.Second)
+		for i := range 50 {
+			m := workertest.OfTenant("a", "k")
+			m.ID = fmt.Sprint("copy", i)
+			r.Queue.Send(m)
+		}
+		elapse(time.Second)
+		if n := r.Queue.Left(); n != 1 {
+			t.Errorf("%d messages are left after a second, want the one with a new key", n)
+		}
+		if e := r.First("copy49"); !e.Replayed || e.Limited {
+			t.Errorf("told %+v, want a replay that did not wait", e)
+		}
+		if e := r.First("m-new"); e.Disposition != queue.Nacked || !e.Limited || e.Delay < 15*time.Minute {
+			t.Errorf("told %+v, want it handed back until its tenant may make a key", e)
+		}
+		w.Stop()
+		r.WantRuns("new", 0)
+	})
+}
+
+// A few messages over the limit wait in the worker, without a redelivery. They do not delay a stop.
+func TestLimitedMessagesWaitHere(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		limited(t, r, 1)
+		for i := range 5 {
+			r.Queue.Send(workertest.OfTenant("a", fmt.Sprint("k", i)))
+		}
+		w := r.Start()
+		elapse(6 * time.Second)
+		for i := range 5 {
+			r.WantRuns(fmt.Sprint("k", i), 1)
+			if n := len(r.Queue.Entry(fmt.Sprint("m-k", i)).Receives); n != 1 {
+				t.Errorf("k%d was received %d times, want once", i, n)
+			}
+		}
+		for i := range 3 {
+			r.Queue.Send(workertest.OfTenant("a", fmt.Sprint("late", i)))
+		}
+		elapse(500 * time.Millisecond)
+		if took := w.Stop(); took != 0 {
+			t.Errorf("the stop took %v, want none to be waited for", took)
+		}
+		if dead := r.Queue.Letters(); len(dead) != 0 {
+			t.Errorf("dead letters: %+v", dead)
+		}
+	})
+}
+
+// rashLimit is an application's own limit that does not keep to what it was asked, and panics at first.
+type rashLimit struct {
+	calls atomic.Int32
+	fails int32
+}
+
+func (*rashLimit) Free(string) bool { return false }
+func (*rashLimit) Made(string)      {}
+
+func (c *rashLimit) Reserve(string, time.Duration) (time.Duration, bool) {
+	if c.calls.Add(1) <= c.fails {
+		panic("not ready")
+	}
+	return time.Second, true
+}
+
+// A limit that lets all wait, or panics, holds up nothing: each message that waits has a place, and gives it back.
+func TestRashLimit(t *testing.T) {
+	for _, fails := range []int32{0, 6} {
+		t.Run(fmt.Sprint("fails ", fails), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.KeyLimit = &rashLimit{fails: fails}
+				for i := range 12 {
+					r.Queue.Send(workertest.Message(fmt.Sprint("k", i), `{"amount":1}`))
+				}
+				w := r.Start()
+				elapse(10 * time.Minute)
+				if h := w.Health(); h.Held != 0 {
+					t.Errorf("health %+v, want nothing held after ten minutes", h)
+				}
+				w.Stop()
+				r.WantEmpty()
+			})
+		})
+	}
+}

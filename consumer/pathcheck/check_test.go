@@ -1,0 +1,337 @@
+package pathcheck_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/consumer/pathcheck"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+	db "github.com/claimonce/claimonce/store/memory"
+)
+
+// checkMessage is what the application sends.
+func checkMessage(check *pathcheck.Check) queue.Message {
+	return queue.Message{ID: "check", Attributes: check.Attributes(), Body: check.Body(), SentAt: time.Now()}
+}
+
+// A path check reports what happened to the key, the tenant and the time. It does not run the handler.
+func TestPathCheckTellsWhatArrived(t *testing.T) {
+	const equal, missing, changed = pathcheck.Equal, pathcheck.Missing, pathcheck.Changed
+	strip := func(names ...string) func(*queue.Message) {
+		return func(m *queue.Message) {
+			m.Attributes = slices.DeleteFunc(m.Attributes, func(a queue.Attribute) bool {
+				return slices.Contains(names, a.Name)
+			})
+		}
+	}
+	edit := func(f func(*queue.Attribute)) func(*queue.Message) {
+		return func(m *queue.Message) {
+			for i := range m.Attributes {
+				f(&m.Attributes[i])
+			}
+		}
+	}
+	for _, c := range []struct {
+		name              string
+		bridge            func(*queue.Message)
+		cfg               func(*consumer.Config)
+		key, tenant, time pathcheck.State
+	}{
+		{"nothing", func(*queue.Message) {}, nil, equal, equal, equal},
+		{
+			"other case of names", edit(func(a *queue.Attribute) { a.Name = strings.ToUpper(a.Name) }),
+			nil, equal, equal, equal,
+		},
+		{"all stripped", workertest.Attrs(), nil, missing, missing, missing},
+		{"key stripped", strip(queue.DefaultKeyAttribute), nil, missing, equal, equal},
+		{"tenant stripped", strip("Tenant"), nil, equal, missing, equal},
+		{"time stripped", strip(queue.DefaultCreatedAtAttribute), nil, equal, equal, missing},
+		{
+			"values quoted", edit(func(a *queue.Attribute) { a.Value = fmt.Appendf(nil, "%q", a.Value) }),
+			nil, changed, changed, changed,
+		},
+		{"declared binary", edit(func(a *queue.Attribute) { a.Binary = true }), nil, changed, changed, changed},
+		{"names changed", edit(func(a *queue.Attribute) { a.Name = "X-" + a.Name }), nil, missing, missing, missing},
+		{
+			"old name",
+			edit(func(a *queue.Attribute) { a.Name = strings.Replace(a.Name, "Idempotency", "X-Idempotency", 1) }),
+			func(c *consumer.Config) { c.OldKeyAttribute = "X-Idempotency-Key" }, equal, equal, equal,
+		},
+		{
+			"message id as key", func(*queue.Message) {},
+			func(c *consumer.Config) { c.MessageIDAsKey = true }, pathcheck.Ignored, equal, equal,
+		},
+		{
+			"fixed tenant", func(*queue.Message) {},
+			func(c *consumer.Config) { c.Tenant = consumer.FixedTenant("acme") }, equal, pathcheck.Ignored, equal,
+		},
+		{"body written anew", func(m *queue.Message) {
+			var v map[string]any
+			if err := json.Unmarshal(m.Body, &v); err != nil {
+				panic(err)
+			}
+			m.Body, _ = json.MarshalIndent(v, "", "\t") // sorted names, other white space
+		}, nil, equal, equal, equal},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				log := &workertest.Page{}
+				r.Config.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+				r.Config.Tenant = consumer.TenantAttribute("Tenant")
+				if c.cfg != nil {
+					c.cfg(&r.Config)
+				}
+				check := newCheck(t, pathcheck.Config{TenantAttribute: "Tenant"})
+				m := checkMessage(check)
+				c.bridge(&m)
+				r.Queue.Send(m)
+				w := r.Start()
+				a, err := await(t, check, r.Store)
+				w.Stop()
+				if err != nil {
+					t.Fatal(err)
+				}
+				if a.Key.State != c.key || a.Tenant.State != c.tenant || a.CreatedAt.State != c.time {
+					t.Errorf("got key %+v, tenant %+v, time %+v; want %s, %s, %s",
+						a.Key, a.Tenant, a.CreatedAt, c.key, c.tenant, c.time)
+				}
+				want := c.key == equal && c.tenant == equal && c.time == equal
+				if a.OK() != want || strings.Contains(a.String(), "not all arrived") == want {
+					t.Errorf("OK is %v, want %v:\n%s", a.OK(), want, a)
+				}
+				if a.Operation != workertest.Operation || len(a.Attributes) != len(m.Attributes) ||
+					a.Receives != 1 || a.SentAt.IsZero() {
+					t.Errorf("arrival %+v, want the operation, the names of attributes and the broker's word", a)
+				}
+				r.WantNoHandler()
+				r.WantEmpty()
+				e := r.First("check")
+				if !e.PathCheck || e.Disposition != queue.Acked {
+					t.Errorf("told %+v, want a path check that was acked", e)
+				}
+				if n := w.Counts(); n.PathChecks != 1 || n.Refused[deadletter.MissingKey] != 0 || n.Ran != 0 {
+					t.Errorf("counts %+v, want one path check and nothing else", n)
+				}
+				for _, secret := range m.Attributes {
+					if strings.Contains(log.String()+a.String(), string(secret.Value)) {
+						t.Errorf("the value of %s is told:\n%s%s", secret.Name, log, a)
+					}
+				}
+			})
+		})
+	}
+}
+
+// Another delivery of it is acked, and the first answer stands.
+func TestPathCheckIsAnsweredOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		check := newCheck(t, pathcheck.Config{})
+		again := checkMessage(check)
+		again.ID, again.Attributes = "again", nil
+		w := r.Start()
+		r.Queue.Send(checkMessage(check))
+		workertest.Elapse(time.Second)
+		r.Queue.Send(again)
+		workertest.Elapse(time.Second)
+		w.Stop()
+		r.WantEmpty()
+		if a, err := await(t, check, r.Store); err != nil || !a.OK() || a.Tenant.State != pathcheck.Unused {
+			t.Errorf("got %v and %v, want the first answer", a, err)
+		}
+	})
+}
+
+// A store that is out for a while delays the answer; the message is kept meanwhile.
+func TestPathCheckWaitsForTheStore(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Store.Fail(workertest.ErrBroken)
+		check := newCheck(t, pathcheck.Config{})
+		r.Queue.Send(checkMessage(check))
+		w := r.Start()
+		workertest.Elapse(20 * time.Second)
+		r.WantNoHandler()
+		r.Store.Script(nil, nil)
+		workertest.Elapse(2 * time.Minute)
+		if a, err := await(t, check, r.Store); err != nil || !a.OK() {
+			t.Errorf("got %v and %v, want the answer after the outage", a, err)
+		}
+		workertest.Elapse(time.Minute)
+		w.Stop()
+		r.WantEmpty()
+	})
+}
+
+// A tenant that the worker asks for and the check does not send is told as that.
+func TestPathCheckWithoutTheTenantThatIsAskedFor(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Tenant = consumer.TenantAttribute("Tenant")
+		check := newCheck(t, pathcheck.Config{})
+		r.Queue.Send(checkMessage(check))
+		w := r.Start()
+		a, err := await(t, check, r.Store)
+		w.Stop()
+		if err != nil || a.Tenant.State != pathcheck.Missing || !strings.Contains(a.String(), "TenantAttribute") {
+			t.Errorf("got %v and %v, want what to set", a, err)
+		}
+	})
+}
+
+// Where no worker answers, the error says where to look, and a later try may succeed.
+func TestPathCheckSaysWhereToLook(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		check := newCheck(t, pathcheck.Config{})
+		_, err := await(t, check, r.Store)
+		if !errors.Is(err, pathcheck.ErrNotArrived) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("got %v, want not arrived in time", err)
+		}
+		for _, want := range []string{
+			`"pay"`, "1m0s", "dead letters", "filter policies", "workers of this operation run", "this store",
+		} {
+			if !strings.Contains(err.Error(), want) {
+				t.Errorf("the error does not say %q: %v", want, err)
+			}
+		}
+		if n := r.Store.Asked(); n < 20 || n > 60 {
+			t.Errorf("the store was asked %d times in a minute, want a back-off to two seconds", n)
+		}
+		r.Store.Fail(workertest.ErrBroken)
+		if _, err := await(t, check, r.Store); !errors.Is(err, workertest.ErrBroken) ||
+			!errors.Is(err, pathcheck.ErrNotArrived) {
+			t.Errorf("got %v, want the store's own error in it", err)
+		}
+		r.Store.Fail(dedupe.ErrSetup)
+		_, err = await(t, check, r.Store)
+		if !errors.Is(err, dedupe.ErrSetup) || errors.Is(err, pathcheck.ErrNotArrived) {
+			t.Errorf("got %v, want it to end at once with what only a person can mend", err)
+		}
+		r.Store.Script(nil, nil)
+		r.Queue.Send(checkMessage(check))
+		w := r.Start()
+		if a, err := await(t, check, r.Store); err != nil || !a.OK() {
+			t.Errorf("got %v and %v, want the answer", a, err)
+		}
+		w.Stop()
+	})
+}
+
+// A worker that received the check but could not answer is distinguished from a missing worker.
+func TestPathCheckTellsOfAnAnswerOnItsWay(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Store.Script(func(call, _ string, _ store.Record) error {
+			if call == "swap completed" {
+				return workertest.ErrBroken
+			}
+			return nil
+		}, nil)
+		check := newCheck(t, pathcheck.Config{})
+		r.Queue.Send(checkMessage(check))
+		w := r.Start()
+		_, err := await(t, check, r.Store)
+		if !errors.Is(err, pathcheck.ErrNotArrived) || !strings.Contains(err.Error(), "the message arrived") {
+			t.Errorf("got %v, want that it arrived", err)
+		}
+		r.Store.Script(nil, nil)
+		if a, err := await(t, check, r.Store); err != nil || !a.OK() {
+			t.Errorf("got %v and %v, want the answer", a, err)
+		}
+		w.Stop()
+		r.WantEmpty()
+	})
+}
+
+// Only the strict form is a check: what an application sends is never swallowed.
+func TestPathCheckSwallowsNothingElse(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		form := string(newCheck(t, pathcheck.Config{}).Body())
+		for i, body := range []string{
+			`{"amount":1,"claimonce-path-check":"AAAAAAAAAAAAAAAAAAAAAA"}`,
+			`{"claimonce-path-check":"AAAAAAAAAAAAAAAAAAAAAA"}`,
+			`{"claimonce-path-check":"AAAAAAAAAAAAAAAAAAAAAA","amount":1}`,
+			strings.Replace(form, `"tenant":""`, `"tenant":1`, 1),
+			strings.Replace(form, `"tenant":""`, `"tenant":"","other":"1"`, 1),
+			strings.Replace(form, `"tenant":""`, `"other":""`, 1),
+			strings.Replace(form, `"operation":"pay"`, `"operation":""`, 1),
+			strings.Replace(form, `"created-at":"2`, `"created-at":"x2`, 1),
+			strings.Replace(form, `path-check":"`, `path-check":"A`, 1),
+			strings.Replace(form, `"claimonce-path-check"`, `"claimonce-path-checks"`, 1),
+		} {
+			if body == form {
+				t.Fatalf("body %d is a check's", i)
+			}
+			r.Queue.Send(workertest.Message(fmt.Sprint("k", i), body))
+		}
+		r.Handle = func(context.Context, *dedupe.Operation, workertest.Order) (string, error) { return "done", nil }
+		w := r.Start()
+		workertest.Elapse(time.Second)
+		w.Stop()
+		if n := w.Counts(); n.PathChecks != 0 || n.Ran != 10 {
+			t.Errorf("counts %+v, want ten messages run as any other", n)
+		}
+	})
+}
+
+func TestPathCheckRefusesWhatCannotBeSent(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		operation string
+		cfg       pathcheck.Config
+		want      string
+	}{
+		{"", pathcheck.Config{}, "operation"},
+		{"pay", pathcheck.Config{Tenant: "acme"}, "TenantAttribute"},
+		{"pay", pathcheck.Config{TenantAttribute: "T", Tenant: strings.Repeat("t", 129)}, "tenant"},
+	} {
+		if _, err := pathcheck.New(c.operation, c.cfg); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%q %+v: got %v, want an error that names %s", c.operation, c.cfg, err, c.want)
+		}
+	}
+	a, b := newCheck(t, pathcheck.Config{}), newCheck(t, pathcheck.Config{})
+	if string(a.Body()) == string(b.Body()) {
+		t.Error("two checks have one body")
+	}
+}
+
+// The path check also works with the in-memory queue and store.
+func TestPathCheckInMemory(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		queue, records := memory.New(memory.Config{}), db.New()
+		w, err := consumer.New(workertest.Operation, queue.Source(), records, consumer.JSON(r.Run), consumer.Config{
+			OnAbandoned: dedupe.Reconcile, Tenant: consumer.TenantAttribute("Tenant"),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		running := workertest.StartWorker(t, w)
+		for _, stripped := range []bool{false, true} {
+			check := newCheck(t, pathcheck.Config{TenantAttribute: "Tenant", Tenant: "acme"})
+			m := memory.Message{Body: check.Body(), Attributes: map[string]string{}}
+			for _, a := range check.Attributes() {
+				if !stripped || a.Name != "Tenant" {
+					m.Attributes[a.Name] = string(a.Value)
+				}
+			}
+			queue.Send(m)
+			if a, err := await(t, check, records); err != nil || a.OK() == stripped {
+				t.Errorf("stripped %v: got %v and %v", stripped, a, err)
+			}
+		}
+		running.Stop()
+		if queue.Len() != 0 || len(queue.DeadLetters()) != 0 {
+			t.Error("a check is left in the queue or among the dead letters")
+		}
+		r.WantNoHandler()
+	})
+}

@@ -1,0 +1,87 @@
+package workertest
+
+import (
+	"encoding/json"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// Grouped returns one message of a group for each id.
+func Grouped(group string, ids ...string) []queue.Message {
+	var ms []queue.Message
+	for _, id := range ids {
+		ms = append(ms, InGroup(group, Message(id, `{"amount":1}`)))
+	}
+	return ms
+}
+
+// OfTenant returns a message with the attribute Tenant.
+func OfTenant(tenant, key string) queue.Message {
+	m := Message(key, `{"amount":1}`)
+	m.Attributes = append(m.Attributes, Attr("Tenant", tenant))
+	return m
+}
+
+// DeadLetter is a message that the worker has dead-lettered.
+type DeadLetter struct {
+	id   string
+	Body string
+	queue.Disposal
+	deadletter.History
+}
+
+// parseHistory is the reverse of History.String.
+func parseHistory(text string) deadletter.History {
+	var h struct {
+		deadletter.History
+		State string
+		First time.Time `json:"first_attempt_at"`
+	}
+	if err := json.Unmarshal([]byte(text), &h); err != nil {
+		panic(err)
+	}
+	h.FirstAttemptAt = h.First
+	for _, s := range []store.State{
+		store.StateInProgress, store.StateCompleted, store.StateFailed, store.StateReleased, store.StateUnknown,
+	} {
+		if s.String() == h.State {
+			h.History.State = s
+		}
+	}
+	return h.History
+}
+
+// Message returns a message with a key and a JSON body.
+func Message(key, body string) queue.Message {
+	return queue.Message{
+		ID: "m-" + key, Attributes: []queue.Attribute{Attr(queue.DefaultKeyAttribute, key)}, Body: []byte(body),
+	}
+}
+
+// Attr returns an attribute.
+func Attr(name, value string) queue.Attribute {
+	return queue.Attribute{Name: name, Value: []byte(value)}
+}
+
+// InGroup puts m into a group.
+func InGroup(group string, m queue.Message) queue.Message {
+	m.Group = group
+	return m
+}
+
+// Attrs returns a function that replaces a message's attributes.
+func Attrs(as ...queue.Attribute) func(*queue.Message) {
+	return func(m *queue.Message) { m.Attributes = as }
+}
+
+// No log, error or event may contain these.
+const (
+	SecretKey  = "jane@example.com-4242"
+	SecretCard = "4000056655665556" // too long for a goroutine number, an address or a hash to contain by chance
+)
+
+// Secret is a body that contains [SecretCard].
+const Secret = `{"amount":1,"card":"` + SecretCard + `"}`

@@ -1,0 +1,150 @@
+// Package workertest holds the rig and the fakes that the tests of consumer, internal/worker and proof/e2e share.
+package workertest
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// Operation is the name of the work in these tests.
+const Operation = "pay"
+
+// KeyOf returns the key of the operation with this id.
+func KeyOf(id string) dedupe.Key { return dedupe.Key{Operation: Operation, ID: id} }
+
+// Order is the payload of most messages.
+type Order struct {
+	Amount int `json:"amount"`
+}
+
+// Rig is a queue, a store and a consumer between them, with a handler that can be scripted and counts its runs. It
+// lives inside a synctest bubble.
+type Rig struct {
+	T         *testing.T
+	Operation string
+	Queue     *Queue
+	Store     *Store
+	Config    consumer.Config
+	Source    queue.Source // default: queue
+
+	// Open, if set, gives each worker its source and its store.
+	Open func() (queue.Source, store.Store)
+
+	Handle func(ctx context.Context, op *dedupe.Operation, o Order) (string, error)
+
+	Mu      sync.Mutex
+	runs    map[string]int
+	started []string
+	Events  []consumer.Event
+	running int
+	MaxRun  int
+	tallies map[*consumer.Consumer]*Tally
+}
+
+// NewRig returns a rig in mode Rerun, whose handler succeeds.
+func NewRig(t *testing.T) *Rig {
+	t.Helper()
+	r := &Rig{
+		T: t, Operation: Operation, Queue: NewQueue(30 * time.Second), Store: NewStore(), runs: map[string]int{},
+	}
+	r.tallies = map[*consumer.Consumer]*Tally{}
+	r.Store.journal = r.Queue.Journal
+	r.Config.OnAbandoned, r.Config.Ledger.DownstreamMemory = dedupe.Rerun, dedupe.Forever
+	r.Config.Ledger.AttemptBound = 5 // The default would keep a failing operation going for hours.
+	r.Handle = func(context.Context, *dedupe.Operation, Order) (string, error) { return "done", nil }
+	return r
+}
+
+// Consumer builds a worker. All workers of a rig belong to one service.
+func (r *Rig) Consumer() *consumer.Consumer {
+	r.T.Helper()
+	src, records := r.Source, store.Store(r.Store)
+	switch {
+	case r.Open != nil:
+		src, records = r.Open()
+	case src == nil:
+		src = r.Queue
+	}
+	cfg := r.Config
+	told, counted := cfg.Observe, &Tally{}
+	cfg.Observe = func(ctx context.Context, e consumer.Event) {
+		r.Mu.Lock()
+		r.Events = append(r.Events, e)
+		r.Mu.Unlock()
+		counted.Observe(ctx, e)
+		if told != nil {
+			told(ctx, e)
+		}
+	}
+	w, err := consumer.New(r.Operation, src, records, consumer.JSON(r.Run), cfg)
+	if err != nil {
+		r.T.Fatal(err)
+	}
+	r.Mu.Lock()
+	defer r.Mu.Unlock()
+	r.tallies[w] = counted
+	return w
+}
+
+// Run counts the run, and calls Handle.
+func (r *Rig) Run(ctx context.Context, op *dedupe.Operation, o Order) (string, error) {
+	id := op.Key().ID
+	r.Mu.Lock()
+	r.runs[id]++
+	r.started = append(r.started, id)
+	r.running++
+	r.MaxRun = max(r.MaxRun, r.running)
+	r.Mu.Unlock()
+	r.Queue.Journal.Add("run %s", id)
+	defer func() {
+		r.Mu.Lock()
+		defer r.Mu.Unlock()
+		r.running--
+	}()
+	return r.Handle(ctx, op, o)
+}
+
+// Ran returns how often the handler has run for an id.
+func (r *Rig) Ran(id string) int {
+	r.Mu.Lock()
+	defer r.Mu.Unlock()
+	return r.runs[id]
+}
+
+// Order returns the ids of all runs, in the order of their starts.
+func (r *Rig) Order() []string {
+	r.Mu.Lock()
+	defer r.Mu.Unlock()
+	return slices.Clone(r.started)
+}
+
+// Told gives the events of one message's id.
+func (r *Rig) Told(id string) []consumer.Event {
+	r.Mu.Lock()
+	defer r.Mu.Unlock()
+	var es []consumer.Event
+	for _, e := range r.Events {
+		if e.MessageID == id {
+			es = append(es, e)
+		}
+	}
+	return es
+}
+
+// First gives the first event of a message.
+func (r *Rig) First(id string) consumer.Event {
+	r.T.Helper()
+	es := r.Told(id)
+	if len(es) == 0 {
+		r.T.Fatalf("nothing was told of message %s; journal: %q", id, r.Queue.Journal.All())
+	}
+	return es[0]
+}

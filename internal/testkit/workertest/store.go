@@ -1,0 +1,138 @@
+package workertest
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
+)
+
+// Store is a store whose calls can be made to fail by script: before they do anything, or after, so that the answer
+// is lost.
+type Store struct {
+	journal *Journal
+
+	Asking   sync.Mutex // held while a script is asked
+	Mu       sync.Mutex
+	recs     map[string]store.Record
+	calls    map[string]int // of a key's id
+	total    int
+	before   func(call, id string, next store.Record) error
+	after    func(call, id string, next store.Record) error
+	Takes    time.Duration
+	CheckErr error
+}
+
+// NewStore returns an empty store.
+func NewStore() *Store {
+	return &Store{journal: &Journal{}, recs: map[string]store.Record{}, calls: map[string]int{}}
+}
+
+// Check returns CheckErr.
+func (s *Store) Check(context.Context) error { return s.CheckErr }
+
+// Fail makes every call fail while it is not nil.
+func (s *Store) Fail(err error) {
+	s.Script(func(string, string, store.Record) error { return err }, nil)
+}
+
+// Script sets the functions that may fail a call before and after it takes effect.
+func (s *Store) Script(before, after func(call, id string, next store.Record) error) {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	s.before, s.after = before, after
+}
+
+// Load implements [store.Store].
+func (s *Store) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
+	if err := s.ask(ctx, "load", key, store.Record{}); err != nil {
+		return store.Record{}, err
+	}
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	return s.recs[key.StoreID()].Clone(), nil
+}
+
+// Swap implements [store.Store].
+func (s *Store) Swap(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	call := "swap " + next.State.String()
+	if err := s.ask(ctx, call, key, next); err != nil {
+		return store.Record{}, err
+	}
+	s.Mu.Lock()
+	stored, after := s.recs[key.StoreID()], s.after
+	ok := expect.Met(stored)
+	if ok {
+		s.recs[key.StoreID()] = next.Clone()
+		s.journal.Add("store %s %s", next.State, key.ID)
+	}
+	s.Mu.Unlock()
+	if after != nil {
+		s.Asking.Lock()
+		err := after(call, key.ID, next)
+		s.Asking.Unlock()
+		if err != nil {
+			return store.Record{}, err
+		}
+	}
+	if !ok {
+		return stored.Clone(), store.ErrConflict
+	}
+	return next, nil
+}
+
+func (s *Store) ask(ctx context.Context, call string, key dedupe.Key, next store.Record) error {
+	s.Mu.Lock()
+	s.calls[key.ID]++
+	s.total++
+	before, takes := s.before, s.Takes
+	s.Mu.Unlock()
+	if takes > 0 {
+		select {
+		case <-time.After(takes):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if before != nil {
+		s.Asking.Lock()
+		err := before(call, key.ID, next)
+		s.Asking.Unlock()
+		if err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// Put stores a record without counting a call.
+func (s *Store) Put(rec store.Record) {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	s.recs[rec.Key.StoreID()] = rec
+}
+
+// Record returns a record without counting a call.
+func (s *Store) Record(key dedupe.Key) store.Record {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	return s.recs[key.StoreID()].Clone()
+}
+
+// CallsFor returns the number of calls for an id.
+func (s *Store) CallsFor(id string) int {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	return s.calls[id]
+}
+
+// Asked returns the number of all calls.
+func (s *Store) Asked() int {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	return s.total
+}

@@ -1,0 +1,332 @@
+package worker_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestDrainLetsHandlersFinish(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Workers = 2
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			elapse(20 * time.Second)
+			return "done", nil
+		}
+		for i := range 30 {
+			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
+		}
+		w := r.Start()
+		elapse(time.Second)
+		if took := w.Stop(); took != 19*time.Second {
+			t.Errorf("the stop took %v, want the 19s that handlers needed", took)
+		}
+		if got := len(r.Order()); got != 2 {
+			t.Errorf("%d handlers were started, want the two of before the stop", got)
+		}
+		acked, nacked := 0, 0
+		for _, e := range r.Events {
+			switch {
+			case e.Disposition == queue.Acked && e.Ran:
+				acked++
+			case e.Disposition == queue.Nacked && e.Delay == 0 && !e.Ran:
+				nacked++
+			}
+		}
+		if acked != 2 || nacked != 10 {
+			t.Errorf("%d acked and %d handed back at once, want 2 and the 10 that waited", acked, nacked)
+		}
+		if last := r.Queue.Journal.All(); last[len(last)-1] != "close" {
+			t.Errorf("the source was not closed last: %q", last[len(last)-1])
+		}
+	})
+}
+
+func TestDrainCancelsAndReleasesUncounted(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var cause reason
+		r.Handle = losing(&cause)
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Second)
+		if took := w.Stop(); took != 25*time.Second {
+			t.Errorf("the stop took %v, want the drain of 25s", took)
+		}
+		if !errors.Is(cause.get(), dedupe.ErrDraining) {
+			t.Errorf("the handler's context ended with %v, want ErrDraining", cause.get())
+		}
+		rec := r.Store.Record(keyOf("k"))
+		if rec.State != store.StateReleased || rec.Attempt != 0 {
+			t.Errorf("record %s at attempt %d, want released and the attempt given back", rec.State, rec.Attempt)
+		}
+		if e := r.First("m-k"); e.Disposition != queue.Nacked || e.Delay != 0 {
+			t.Errorf("told %+v, want it handed back at once", e)
+		}
+	})
+}
+
+// LIF-12: handlers that a shutdown cancelled are not counted as failures, even with one attempt allowed.
+func TestLIF12_ShutdownIsNoFailure(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Ledger.AttemptBound, r.Config.Workers = 1, 20
+		var draining atomic.Bool
+		draining.Store(true)
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			if draining.Load() {
+				<-ctx.Done()
+				return "", ctx.Err()
+			}
+			return "done", nil
+		}
+		for i := range 20 {
+			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
+		}
+		w := r.Start()
+		elapse(time.Second)
+		w.Stop()
+		draining.Store(false)
+		r.Work(time.Second)
+		r.WantEmpty()
+		for i := range 20 {
+			r.WantState(fmt.Sprint("k", i), store.StateCompleted)
+		}
+	})
+}
+
+func TestDrainLeavesHandlersBehindThatIgnoreIt(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		release := make(chan struct{})
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			<-release
+			return "too late", nil
+		}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Second)
+		if took := w.Stop(); took > 25*time.Second+5*time.Second+10*time.Second {
+			t.Errorf("the stop took %v, want it bounded", took)
+		}
+		if e := r.First("m-k"); e.Disposition != queue.Abandoned {
+			t.Errorf("told %+v, want it left alone", e)
+		}
+		r.WantState("k", store.StateInProgress)
+		if n := r.Queue.Count("ack") + r.Queue.Count("nack"); n != 0 {
+			t.Errorf("%d calls for a message whose handler may still run, want none", n)
+		}
+		close(release)
+	})
+}
+
+// A store that hangs through the whole shutdown does not hold it up.
+func TestDrainIsBoundedWhileTheStoreHangs(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":1}`))
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			r.Store.Mu.Lock()
+			r.Store.Takes = time.Hour
+			r.Store.Mu.Unlock()
+			return "done", nil
+		}
+		w := r.Start()
+		elapse(30 * time.Second)
+		if took := w.Stop(); took > 25*time.Second+5*time.Second+10*time.Second {
+			t.Errorf("the stop took %v, want it bounded", took)
+		}
+	})
+}
+
+// A store that ignores its context during a ping does not delay the shutdown.
+func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		woken := make(chan struct{})
+		r.Store.Script(func(call, _ string, _ store.Record) error {
+			if call == "load" {
+				<-woken
+			}
+			return errBroken
+		}, nil)
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Minute)
+		time.AfterFunc(time.Hour, func() { close(woken) })
+		if took := w.Stop(); took > 25*time.Second+5*time.Second+10*time.Second {
+			t.Errorf("the stop took %v, want it bounded", took)
+		}
+		<-woken
+	})
+}
+
+// LIF-10: a poll answered after the stop: its messages go back at once.
+func TestLIF10_LateAnswerIsHandedBack(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Visibility = 10 * time.Minute
+		r.Queue.Faults.Late = func() []*queue.Message {
+			elapse(200 * time.Millisecond)
+			for i := range 10 {
+				r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
+			}
+			ms, _, _ := r.Queue.Take(10)
+			return ms
+		}
+		w := r.Start()
+		elapse(time.Second)
+		if took := w.Stop(); took > time.Second {
+			t.Errorf("the stop took %v", took)
+		}
+		if got := r.Queue.Count("nack"); got != 10 || len(r.Order()) != 0 {
+			t.Errorf("%d handed back and %d run, want all 10 back", got, len(r.Order()))
+		}
+		if r.Store.Asked() != 0 {
+			t.Errorf("%d calls to the store, want none", r.Store.Asked())
+		}
+		r.Queue.Faults.Late = nil
+		r.Work(time.Second)
+		r.WantEmpty()
+	})
+}
+
+// Nothing starts after the stop, not even what waits for a slot that becomes free at the same moment.
+func TestNothingStartsAfterTheStop(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Workers = 20
+		var stopped atomic.Bool
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			if stopped.Load() {
+				t.Errorf("%s was started after the stop", op.Key().ID)
+			}
+			return "done", wait(ctx, 10*time.Second)
+		}
+		for i := range 200 {
+			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
+		}
+		w := r.Start()
+		elapse(10*time.Second - time.Nanosecond)
+		stopped.Store(true)
+		w.Stop()
+		if n := len(r.Order()); n != 20 {
+			t.Errorf("%d handlers were started, want 20", n)
+		}
+	})
+}
+
+// A claim that is on its way at the stop is given back when it is answered.
+func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
+	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile} {
+		t.Run(mode.String(), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.OnAbandoned = mode
+				r.Store.Takes = 4 * time.Second
+				r.Queue.Send(message("k", `{"amount":1}`))
+				w := r.Start()
+				elapse(time.Second)
+				w.Stop()
+				r.WantRuns("k", 0)
+				rec := r.Store.Record(keyOf("k"))
+				if rec.State != store.StateReleased || rec.Attempt != 0 || rec.MayHaveEffect {
+					t.Errorf("record %+v, want it released, uncounted and not doubtful", rec)
+				}
+				if e := r.First("m-k"); e.Disposition != queue.Nacked || e.Delay != 0 || e.Ran {
+					t.Errorf("told %+v, want it handed back at once, not run", e)
+				}
+			})
+		})
+	}
+}
+
+func TestGroupIsHandedBackInOrderAtTheStop(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			return "done", wait(ctx, 3*time.Second)
+		}
+		r.Queue.Send(grouped("g", "a", "b", "c")...)
+		w := r.Start()
+		elapse(time.Second)
+		w.Stop()
+		if got := r.Order(); !slices.Equal(got, []string{"a"}) {
+			t.Errorf("ran %q, want the head only", got)
+		}
+		if got := of(r.Queue.Journal.All(), "nack"); !slices.Equal(got, []string{"nack m-b", "nack m-c"}) {
+			t.Errorf("handed back %q, want the rest in order", got)
+		}
+		r.Work(time.Minute)
+		r.WantEmpty()
+	})
+}
+
+func TestRunReportsThatClosingFailedAndRunsOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Faults.Closing = func() error { return errBroken }
+		c := r.Consumer()
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error)
+		go func() { done <- c.Run(ctx) }()
+		elapse(time.Second)
+		cancel()
+		if err := <-done; !errors.Is(err, errBroken) {
+			t.Errorf("Run returned %v, want what closing failed with", err)
+		}
+		if err := c.Run(t.Context()); err == nil {
+			t.Error("a second Run was accepted")
+		}
+	})
+}
+
+// A handler that returns while a stop still waits for it has its outcome written.
+func TestOutcomeOfAHandlerThatReturnsLateInAStop(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			<-ctx.Done()
+			elapse(6 * time.Second) // it is left behind after 7 s
+			return "done", nil
+		}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Second)
+		w.Stop()
+		if rec := r.Store.Record(keyOf("k")); rec.State != store.StateCompleted {
+			t.Errorf("the record is %s, want completed", rec.State)
+		}
+	})
+}
+
+// Otherwise Run would return while the reconciler still waits for an answer.
+func TestReconcilerDrainsNoLongerThanItsWorker(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Drain = 2 * time.Second
+		r.Config.Reconcile = reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute}
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			return "", dedupe.Unknown(errPlain)
+		}
+		asked := make(chan context.Context, 1)
+		r.Config.Reconciler = reconcile.LookUp(func(ctx context.Context, _ reconcile.Question) (reconcile.Answer,
+			error) {
+			asked <- ctx
+			return reconcile.Answer{}, wait(ctx, time.Hour)
+		})
+		r.Queue.Send(message("k", `{}`))
+		w := r.Start()
+		question := <-asked
+		if w.Stop(); question.Err() == nil {
+			t.Error("the question outlives Run")
+		}
+
+		r.Config.Reconcile.Drain = time.Minute
+		_, err := consumer.New(workertest.Operation, r.Queue, r.Store, consumer.JSON(r.Run), r.Config)
+		if err == nil || !strings.Contains(err.Error(), "Reconcile.Drain (1m0s) is above Drain (2s)") {
+			t.Errorf("got %v, want the longer drain refused", err)
+		}
+	})
+}

@@ -1,0 +1,74 @@
+package worker_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+)
+
+// A stopping worker logs what it is waiting for.
+func TestDrainTellsItsProgress(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var log workertest.Page
+		r.Config.Logger, r.Config.Workers, r.Config.Drain = slog.New(slog.NewTextHandler(&log, nil)), 3, 23*time.Second
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, o order) (string, error) {
+			return "done", wait(ctx, time.Duration(o.Amount)*time.Second)
+		}
+		for i, amount := range []int{60, 8, 13} {
+			r.Queue.Send(message(fmt.Sprint("k", i), fmt.Sprintf(`{"amount":%d}`, amount)))
+		}
+		w := r.Start()
+		elapse(time.Second)
+		r.Queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":1}`)) // which wait
+		elapse(time.Microsecond)
+		w.Stop()
+		text := log.String()
+		for _, want := range []string{
+			`msg="stopping: nothing more is received or started" operation=pay`,
+			`msg="stopping: waiting for handlers" operation=pay running=3 held=3 left=18s then="their contexts end" ` +
+				`oldest_runs_for=6s oldest_key_hash=`,
+			`running=2 held=2 left=13s`,
+			`running=1 held=1 left=8s`,
+			`running=1 held=1 left=3s`,
+			`msg=stopped operation=pay took=23s held=0 received=5 acked=2 nacked=3 abandoned=0 dead_lettered=0`,
+		} {
+			if !strings.Contains(text, want) {
+				t.Errorf("the log does not say %s:\n%s", want, text)
+			}
+		}
+		if n := strings.Count(text, "waiting for handlers"); n != 4 {
+			t.Errorf("told %d times, want 4:\n%s", n, text)
+		}
+	})
+}
+
+func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var log workertest.Page
+		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		release := make(chan struct{})
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			<-release
+			return "too late", nil
+		}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Second)
+		w.Stop()
+		for _, want := range []string{
+			`left=2s then="they are left behind"`,
+			`msg=stopped operation=pay took=32s held=0 received=1 acked=0 nacked=0 abandoned=1 dead_lettered=0`,
+		} {
+			if !strings.Contains(log.String(), want) {
+				t.Errorf("the log does not say %s:\n%s", want, log.String())
+			}
+		}
+		close(release)
+	})
+}

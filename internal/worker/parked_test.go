@@ -1,0 +1,299 @@
+package worker_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// answer makes the handler take a while and return err for keys with the prefix.
+func (r *rig) answer(prefix string, takes time.Duration, err error) {
+	others := r.Handle
+	r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
+		if !strings.HasPrefix(op.Key().ID, prefix) {
+			return others(ctx, op, o)
+		}
+		elapse(takes)
+		return "done", err
+	}
+}
+
+// redeliver makes the next delivery of each waiting message its second.
+func (r *rig) redeliver() {
+	msgs, _, _ := r.Queue.Take(1000)
+	for _, m := range msgs {
+		_ = r.Queue.Nack(m, 0)
+	}
+}
+
+func TestProbeOfATenantPrefersAMessageThatHasNotFailed(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Outage(0)
+		r.Config.Tenant = consumer.TenantAttribute("Tenant")
+		r.sendMany("bad", 10)
+		defer r.Start().Stop()
+		elapse(61 * time.Second)
+		r.Queue.Send(workertest.OfTenant("bad", "good"))
+		elapse(15 * time.Second)
+		r.WantRuns("good", 1)
+	})
+}
+
+func TestBusyGroupBehindALongRetryAfterStopsNobody(t *testing.T) {
+	for _, successes := range []int{0, 1} { // A success ends the outage, but not the wait.
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.Queue.Eager = true
+			r.answer("bad", 0, dedupe.RetryAfter(dedupe.Unavailable(errPlain), 50*time.Minute))
+			r.Queue.Send(grouped("g", "bad")...)
+			w := r.Start()
+			defer w.Stop()
+			elapse(time.Second)
+			r.sendMany("k", successes)
+			elapse(time.Second)
+			for i := range 300 {
+				r.Queue.Send(grouped("g", fmt.Sprint("behind", i))...)
+			}
+			r.sendMany("good", 1)
+			elapse(15 * time.Second)
+			r.WantRuns("good0", 1)
+			r.WantRuns("behind0", 0)
+		})
+	}
+}
+
+func TestFailingRetriesDoNotKeepTheBreakerOpen(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Outage(0)
+		r.Config.Workers, r.Config.Backoff = 1, time.Hour
+		r.answer("retry", time.Second, errPlain)
+		r.sendMany("retry", 100)
+		r.redeliver()
+		r.sendMany("bad", 10)
+		defer r.Start().Stop()
+		elapse(time.Minute)
+		r.sendMany("bad-late", 1) // It ends the receive that began before the breaker opened.
+		elapse(time.Second)
+		r.sendMany("good", 1)
+		elapse(46 * time.Second)
+		r.WantRuns("good0", 1)
+	})
+}
+
+func TestOneFailureAmongManyRetriesOpensNoBreaker(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Workers, r.Config.Backoff = 2, time.Hour
+		r.answer("retry", time.Second, errPlain)
+		r.answer("bad", 5500*time.Millisecond, dedupe.Unavailable(errPlain))
+		r.sendMany("bad", 1)
+		r.sendMany("retry", 300)
+		r.redeliver()
+		r.Work(time.Minute)
+		r.WantRuns("retry40", 1)
+	})
+}
+
+func TestDeclinedProbesDoNotDelayTheRecovery(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		o := r.Outage(61 * time.Second)
+		r.answer("declined", 0, dedupe.Permanent(errPlain))
+		r.sendMany("k", 10)
+		defer r.Start().Stop()
+		elapse(61 * time.Second)
+		r.sendMany("declined", 5)
+		o.WantRecovery(10, 20)
+	})
+}
+
+func TestStoreFailuresDuringAnOutageCostNoDelivery(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		o := r.Outage(time.Hour)
+		r.Queue.Send(grouped("g", "a", "b")...)
+		defer r.Start().Stop()
+		for range 15 {
+			elapse(2*time.Minute + time.Millisecond)
+			r.Store.Fail(errBroken)
+			elapse(time.Minute)
+			r.Store.Fail(nil)
+		}
+		o.WantRecovery(2, 300)
+		if n := r.Queue.Count("nack"); n != 0 {
+			t.Errorf("got %d nacks, want none", n)
+		}
+	})
+}
+
+// SQS may accept an extension for a message that another worker has had in the meantime.
+func TestMessageThatWasVisibleDuringItsRunDoesNotRunAgain(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		began := time.Now()
+		r.Queue.Faults.Extend = func(*queue.Message) error {
+			if time.Since(began) < 27*time.Second { // The worker trusts nine tenths of the visibility timeout.
+				return errBroken
+			}
+			return nil
+		}
+		r.answer("k", 35*time.Second, dedupe.Unavailable(errPlain))
+		r.sendMany("k", 1)
+		r.Work(45 * time.Second)
+		r.WantRuns("k0", 1)
+	})
+}
+
+func TestOutageDoesNotHideAStuckWorker(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Outage(0)
+		stuck := make(chan struct{})
+		r.Config.Workers, r.Config.Start = 1, hangBefore("m-stuck0", stuck)
+		r.sendMany("bad", 1)
+		r.sendMany("stuck", 1)
+		w := r.Start()
+		defer w.Stop()
+		defer close(stuck)
+		if elapse(10 * time.Minute); w.Health().Live() {
+			t.Error("the worker counts as live, although it cannot even probe")
+		}
+	})
+}
+
+func hangBefore(id string, until <-chan struct{}) func(context.Context, *queue.Message) context.Context {
+	return func(ctx context.Context, m *queue.Message) context.Context {
+		if m.ID == id {
+			<-until
+		}
+		return ctx
+	}
+}
+
+func TestRetriesThatSucceedAreNotHoarded(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.answer("k", time.Second, nil)
+		r.sendMany("k", 200)
+		r.redeliver()
+		w := r.Start()
+		defer w.Stop()
+		if elapse(2500 * time.Millisecond); w.Health().Held > 26 {
+			t.Errorf("got %d held messages, want at most 26", w.Health().Held)
+		}
+	})
+}
+
+func TestRawHandlerMayWipeTheBodyOfAMessageThatRunsAgain(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Outage(5 * time.Second)
+		wipe := func(ctx context.Context, op *dedupe.Operation, m *queue.Message) (dedupe.Result, error) {
+			clear(m.Body)
+			_, err := r.Run(ctx, op, order{})
+			return dedupe.Result{}, err
+		}
+		c, err := consumer.New(workertest.Operation, r.Queue, r.Store, consumer.Raw(wipe), r.Config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.sendMany("k", 1)
+		defer workertest.StartWorker(t, c).Stop()
+		elapse(time.Minute)
+		r.WantEmpty()
+	})
+}
+
+func TestSuccessThatBeganBeforeTheOutageCostsOthersNoAttempt(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		o := r.Outage(5 * time.Minute)
+		r.answer("slow", 50*time.Second, nil)
+		r.sendMany("slow", 1)
+		defer r.Start().Stop()
+		elapse(time.Second)
+		r.sendMany("k", 5)
+		o.WantRecovery(5, 50)
+	})
+}
+
+func TestProbesRespectRetryAfter(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.answer("k", 0, dedupe.RetryAfter(dedupe.Unavailable(errPlain), 10*time.Minute))
+		r.sendMany("k", 1)
+		r.Work(15 * time.Minute)
+		r.WantRuns("k0", 2)
+	})
+}
+
+func TestDuplicatesDoNotUseUpTheProbes(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.sendMany("done", 5)
+		r.Work(time.Second)
+		o := r.Outage(61 * time.Second)
+		r.sendMany("k", 10)
+		defer r.Start().Stop()
+		elapse(61 * time.Second)
+		r.sendMany("done", 5)
+		o.WantRecovery(10, 20)
+	})
+}
+
+func TestProbeWithAnotherErrorCostsNoDelivery(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Outage(time.Hour)
+		r.answer("other", 0, errPlain)
+		r.sendMany("k", 10)
+		w := r.Start()
+		defer w.Stop()
+		elapse(time.Minute)
+		r.sendMany("other", 1)
+		if elapse(5 * time.Minute); r.Ran("other0") == 0 || r.Queue.Count("nack") != 0 {
+			t.Errorf("got %d runs and %d nacks, want it probed and kept", r.Ran("other0"), r.Queue.Count("nack"))
+		}
+		w.Pause()
+		if elapse(time.Second); w.Health().ProviderErr != nil {
+			t.Error("the worker still reports an outage, although it holds nothing to probe with")
+		}
+	})
+}
+
+func TestOnePoisonedMessageNeverOpensTheBreaker(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Outage(0)
+		r.sendMany("bad", 1)
+		defer r.Start().Stop()
+		elapse(10*time.Minute + time.Second)
+		r.sendMany("good", 1)
+		elapse(time.Second)
+		r.WantRuns("good0", 1)
+	})
+}
+
+func TestBreakerGetsPastMorePoisonThanItCanSetAside(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Outage(0)
+		r.Queue.Visibility = time.Hour
+		r.sendMany("bad", 260)
+		r.sendMany("good", 1)
+		r.Work(5 * time.Hour)
+		r.WantRuns("good0", 1)
+	})
+}
+
+func TestHandleStopsHidingAMessageThatItHasAbandoned(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		stuck := make(chan struct{})
+		defer close(stuck)
+		r.Config.Start = hangBefore("m-k0", stuck)
+		r.Queue.Send(message("k0", `{"amount":1}`))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		msgs, _, _ := r.Queue.Take(1)
+		events, err := r.Consumer().Handle(ctx, msgs)
+		if err != nil || len(events) != 1 || events[0].Disposition != queue.Abandoned {
+			t.Fatalf("got %+v and %v, want one abandoned message", events, err)
+		}
+		if elapse(time.Minute); r.Queue.Entry("m-k0").VisibleAt.After(time.Now()) {
+			t.Error("the message is still hidden")
+		}
+	})
+}

@@ -1,0 +1,244 @@
+package worker_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+)
+
+func TestPause(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Workers = 2
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			elapse(20 * time.Second)
+			return "done", nil
+		}
+		for i := range 30 {
+			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
+		}
+		w := r.Start()
+		elapse(time.Second)
+		w.Pause()
+		w.Pause() // no second one
+		elapse(time.Second)
+		h := w.Health()
+		if h.Held != 2 || h.Running != 2 ||
+			!h.PausedSince.Equal(time.Now().Add(-time.Second)) || !h.Ready() || !h.Live() {
+			t.Errorf("health %+v, want the two that run and no others, paused for a second, and nothing wrong", h)
+		}
+		if n := r.Queue.Count("nack"); n != 10 {
+			t.Errorf("%d messages went back, want the 10 that waited", n)
+		}
+		asked := r.Queue.Count("receive")
+		elapse(time.Hour)
+		if n := len(r.Order()); n != 2 || r.Queue.Count("receive") != asked {
+			t.Errorf(
+				"%d handlers were started, and the queue was asked %d times in the pause; "+
+					"want the two of before, and no call", n, r.Queue.Count("receive")-asked)
+		}
+		if h := w.Health(); h.Held != 0 || !h.Ready() || !h.Live() {
+			t.Errorf("health %+v, want nothing held and nothing wrong", h)
+		}
+		w.Resume()
+		w.Resume()
+		elapse(10 * time.Minute)
+		if h := w.Health(); !h.PausedSince.IsZero() {
+			t.Errorf("paused since %v after it was resumed", h.PausedSince)
+		}
+		w.Stop()
+		r.WantEmpty()
+		for i := range 30 {
+			r.WantRuns(fmt.Sprint("k", i), 1)
+		}
+	})
+}
+
+func TestPausedBeforeRun(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Send(message("k", `{"amount":1}`))
+		c := r.Consumer()
+		c.Resume()
+		c.Pause()
+		if h := c.Health(); h.Ready() || !h.Live() || h.PausedSince.IsZero() {
+			t.Errorf("health %+v before the start, want it paused, not ready, and nothing for a restart to mend", h)
+		}
+		w := workertest.StartWorker(t, c)
+		elapse(time.Hour)
+		if n := r.Queue.Count("receive"); n != 0 {
+			t.Errorf("the queue was asked %d times, want not at all", n)
+		}
+		w.Resume()
+		elapse(time.Second)
+		r.WantRuns("k", 1)
+		w.Pause()
+		if took := w.Stop(); took != 0 {
+			t.Errorf("the stop of a paused worker took %v", took)
+		}
+		r.WantEmpty()
+	})
+}
+
+// A pause during a store outage nacks the waiting messages. The outage is still reported.
+func TestPauseInAnOutage(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Store.Fail(errBroken)
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Minute)
+		w.Pause()
+		elapse(time.Second)
+		if h := w.Health(); h.Held != 0 || h.Ready() || !h.Live() {
+			t.Errorf("health %+v, want nothing held, and the store's fault", h)
+		}
+		w.Resume()
+		r.Store.Fail(nil)
+		elapse(time.Minute)
+		w.Stop()
+		r.WantRuns("k", 1)
+		r.WantEmpty()
+	})
+}
+
+// Groups keep their order over pauses, also where the source hands out what is behind a held message.
+func TestPausesKeepTheOrder(t *testing.T) {
+	for _, eager := range []bool{false, true} {
+		t.Run(fmt.Sprint("eager ", eager), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Queue.Eager, r.Config.Workers = eager, 3
+				r.Handle = func(ctx context.Context, _ *dedupe.Operation, o order) (string, error) {
+					return "done", wait(ctx, time.Duration(o.Amount)*7*time.Millisecond)
+				}
+				var want [4][]string
+				for i := range 120 {
+					id := fmt.Sprintf("g%d-%03d", i%4, i)
+					want[i%4] = append(want[i%4], id)
+					r.Queue.Send(inGroup(fmt.Sprint("g", i%4), message(id, fmt.Sprintf(`{"amount":%d}`, 1+i%5))))
+				}
+				w := r.Start()
+				for i := range 60 {
+					elapse(time.Duration(1+i%13) * 3 * time.Millisecond)
+					w.Pause()
+					elapse(time.Duration(i%3) * time.Millisecond)
+					w.Resume()
+				}
+				elapse(time.Minute)
+				w.Stop()
+				r.WantEmpty()
+				var got [4][]string
+				for _, id := range r.Order() {
+					got[id[1]-'0'] = append(got[id[1]-'0'], id)
+				}
+				for g := range want {
+					if !slices.Equal(got[g], want[g]) {
+						t.Errorf("group %d ran %q, want %q", g, got[g], want[g])
+					}
+				}
+			})
+		})
+	}
+}
+
+// polled is a queue that knows when the broker last answered, as real ones do.
+type polled struct {
+	*fakeQueue
+
+	answers time.Duration // how often; 0: never
+	silent  time.Time     // not later than that; zero: it goes on
+}
+
+func (p *polled) lastPoll() time.Time {
+	now := time.Now()
+	if !p.silent.IsZero() && now.After(p.silent) {
+		now = p.silent
+	}
+	if p.answers == 0 {
+		return time.Time{}
+	}
+	return now.Truncate(p.answers)
+}
+
+func (p *polled) Describe() queue.Traits {
+	t := p.fakeQueue.Describe()
+	t.LastPoll = p.lastPoll
+	return t
+}
+
+// A Receive that began before a pause returns the successor of a message that the pause nacked. The order still holds.
+func TestLateAnswerDoesNotOvertakeInAPause(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Eager, r.Config.Workers = true, 1
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			elapse(time.Second)
+			return "done", nil
+		}
+		r.Queue.Faults.Nack = func(*queue.Message) error {
+			elapse(10 * time.Millisecond) // until the answer below has been made
+			return nil
+		}
+		r.Queue.Faults.Late = func() []*queue.Message {
+			r.Queue.Send(inGroup("g", message("second", `{"amount":1}`)))
+			late, _, _ := r.Queue.Take(10)
+			elapse(50 * time.Millisecond)
+			r.Queue.Faults.Late = nil
+			return late
+		}
+		r.Queue.Send(message("runs", `{"amount":1}`))
+		w := r.Start()
+		elapse(100 * time.Millisecond)
+		r.Queue.Send(inGroup("g", message("first", `{"amount":1}`)))
+		elapse(100 * time.Millisecond)
+		w.Pause()
+		elapse(20 * time.Millisecond)
+		w.Resume()
+		if h := w.Health(); !h.Live() {
+			t.Errorf("stalled at the end of a pause: %v", h.Stalled)
+		}
+		elapse(time.Minute)
+		w.Stop()
+		if got, want := r.Order(), []string{"runs", "first", "second"}; !slices.Equal(got, want) {
+			t.Errorf("ran %q, want %q", got, want)
+		}
+	})
+}
+
+// A pause nacks a group's messages one by one. The first returns with a later one while the second is still being
+// nacked. The later message must wait for the second.
+func TestNothingOvertakesWhatIsStillOnItsWayBack(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Eager, r.Config.Workers = true, 1
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			elapse(time.Second)
+			return "done", nil
+		}
+		r.Queue.Faults.Nack = func(m *queue.Message) error {
+			if m.ID == "m-b" {
+				elapse(2 * time.Second)
+			}
+			return nil
+		}
+		r.Queue.Send(message("runs", `{"amount":1}`))
+		w := r.Start()
+		elapse(100 * time.Millisecond)
+		r.Queue.Send(grouped("g", "a", "b")...)
+		elapse(100 * time.Millisecond)
+		w.Pause()
+		elapse(100 * time.Millisecond)
+		r.Queue.Send(grouped("g", "c")...)
+		w.Resume()
+		elapse(time.Minute)
+		w.Stop()
+		if got, want := r.Order(), []string{"runs", "a", "b", "c"}; !slices.Equal(got, want) {
+			t.Errorf("ran %q, want %q", got, want)
+		}
+		if got := r.Queue.Entry("m-c").Delays; len(got) != 0 {
+			t.Errorf("c went back %d times, want it to wait in its place", len(got))
+		}
+		r.WantEmpty()
+	})
+}

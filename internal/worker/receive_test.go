@@ -1,0 +1,321 @@
+package worker_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// OPS-03: a poller that fails at once does not spin, its log is bounded, health says why, and it recovers.
+func TestOPS03_ReceiveThatFailsAtOnce(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		err  error
+	}{
+		{"queue missing", fmt.Errorf("%w: the queue does not exist", queue.ErrSetup)},
+		{"credentials missing", fmt.Errorf("%w: no credentials", queue.ErrSetup)},
+		{"access denied", fmt.Errorf("%w: access denied", queue.ErrSetup)},
+		{"DNS", errors.New("no such host")},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				var log workertest.Page
+				r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+				var failing atomic.Bool
+				failing.Store(true)
+				r.Queue.Faults.Receive = func(int) error {
+					if failing.Load() {
+						return c.err
+					}
+					return nil
+				}
+				w := r.Start()
+				elapse(30 * time.Second)
+				if n := r.Queue.Count("receive"); n < 4 || n > 15 {
+					t.Errorf("%d calls in 30s, want a back-off", n)
+				}
+				if n := strings.Count(log.String(), "\n"); n > 20 {
+					t.Errorf("%d lines in the log, want it bounded", n)
+				}
+				needs := strings.Contains(log.String(), "needs_a_person=true")
+				if needs != errors.Is(c.err, queue.ErrSetup) {
+					t.Errorf("the log says needs_a_person=%v", needs)
+				}
+				if h := w.Health(); h.Ready() || !errors.Is(h.ReceiveErr, c.err) {
+					t.Errorf("health %+v, want it not ready, with the cause", h)
+				}
+				failing.Store(false)
+				r.Queue.Send(message("k", `{"amount":1}`))
+				elapse(31 * time.Second)
+				if h := w.Health(); !h.Ready() {
+					t.Errorf("health %+v, want it ready within the cap of the back-off", h)
+				}
+				w.Stop()
+				r.WantRuns("k", 1)
+			})
+		})
+	}
+}
+
+func TestOPS04_OneErrorOnReceive(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Faults.Receive = func(call int) error {
+			if call == 2 {
+				return errors.New("ExpiredToken")
+			}
+			return nil
+		}
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			return "done", wait(ctx, 5*time.Second)
+		}
+		r.Queue.Send(message("a", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Second)
+		r.Queue.Send(message("b", `{"amount":1}`))
+		elapse(10 * time.Second)
+		if h := w.Health(); !h.Ready() || h.LastReceive.IsZero() {
+			t.Errorf("health %+v, want it ready", h)
+		}
+		w.Stop()
+		r.WantRuns("a", 1)
+		r.WantRuns("b", 1)
+		r.WantEmpty()
+	})
+}
+
+// One good answer ends the back-off: the next fault starts again with short pauses.
+func TestReceiveBackoffIsReset(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Faults.Receive = func(call int) error {
+			if call < 10 || call == 12 {
+				return errBroken
+			}
+			return nil
+		}
+		r.Queue.Send(message("a", `{"amount":1}`))
+		w := r.Start()
+		elapse(3 * time.Minute)
+		r.WantRuns("a", 1)
+		r.Queue.Send(message("b", `{"amount":1}`))
+		elapse(time.Millisecond)
+		r.Queue.Send(message("c", `{"amount":1}`))
+		elapse(time.Second)
+		w.Stop()
+		r.WantRuns("c", 1)
+	})
+}
+
+// An empty queue gives no sign but silence: the worker is ready at once, and ready again some time after a fault.
+func TestHealthOnAnEmptyQueue(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Faults.Receive = func(call int) error {
+			if call == 1 {
+				elapse(time.Minute)
+				return errBroken
+			}
+			return nil
+		}
+		w := r.Start()
+		elapse(time.Second)
+		if h := w.Health(); !h.Ready() {
+			t.Errorf("health %+v, want a new worker on an empty queue ready", h)
+		}
+		elapse(time.Minute)
+		if h := w.Health(); h.Ready() {
+			t.Errorf("health %+v, want it not ready after an error", h)
+		}
+		elapse(35 * time.Second)
+		if h := w.Health(); !h.Ready() {
+			t.Errorf("health %+v, want it ready again although nothing came", h)
+		}
+		w.Stop()
+		if h := w.Health(); h.Ready() {
+			t.Errorf("health %+v, want a stopped worker not ready", h)
+		}
+	})
+}
+
+// polling is a source that knows when its broker last answered.
+type polling struct {
+	*fakeQueue
+
+	at func() time.Time
+}
+
+func (p polling) Describe() queue.Traits {
+	t := p.fakeQueue.Describe()
+	t.LastPoll = p.at
+	return t
+}
+
+func TestHealthOfAPoller(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var last time.Time
+		r.Source = polling{r.Queue, func() time.Time { return last }}
+		r.Queue.Faults.Receive = func(call int) error {
+			if call == 1 {
+				return errBroken
+			}
+			return nil
+		}
+		w := r.Start()
+		elapse(time.Hour)
+		if h := w.Health(); h.Ready() {
+			t.Errorf("health %+v, want it not ready until the broker answers", h)
+		}
+		last = time.Now()
+		if h := w.Health(); !h.Ready() || !h.LastReceive.Equal(last) {
+			t.Errorf("health %+v, want it ready since %v", h, last)
+		}
+		w.Stop()
+	})
+}
+
+// A failed ack is no failed handler: the message comes back and is answered from the record.
+func TestAckFailureIsNoHandlerFailure(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Faults.Ack = func(m *queue.Message) error {
+			if m.Receives == 1 {
+				return errBroken
+			}
+			return nil
+		}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		w := r.Start()
+		elapse(time.Minute)
+		if h := w.Health(); h.SettleFailures != 1 {
+			t.Errorf("%d failures to settle messages, want 1", h.SettleFailures)
+		}
+		w.Stop()
+		r.WantRuns("k", 1)
+		rec := r.Store.Record(keyOf("k"))
+		if rec.State != store.StateCompleted || rec.Attempt != 1 {
+			t.Errorf("record %s at attempt %d, want it completed in the first", rec.State, rec.Attempt)
+		}
+		es := r.Told("m-k")
+		if len(es) != 2 || !errors.Is(es[0].Err, errBroken) || !es[1].Replayed {
+			t.Errorf("told %+v, want a failed ack, then a replay", es)
+		}
+		r.WantEmpty()
+	})
+}
+
+func TestNackFailureLeavesTheMessageToItsVisibility(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Queue.Faults.Nack = func(*queue.Message) error { return errBroken }
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			if r.Ran("k") == 1 {
+				return "", errPlain
+			}
+			return "done", nil
+		}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Minute)
+		r.WantRuns("k", 2)
+		r.WantEmpty()
+	})
+}
+
+// OPS-06: 100,000 messages are offered to a worker of zero-valued settings.
+func TestOPS06_WhatIsHeldIsBounded(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		body := []byte(`{"amount":1,"pad":"` + strings.Repeat("x", 200<<10) + `"}`) // shared by all
+		for i := range 100_000 {
+			m := message(fmt.Sprint("k", i), "")
+			m.Body = body
+			r.Queue.Entries = append(r.Queue.Entries, &workertest.Entry{Message: m, VisibleAt: time.Now()})
+		}
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			return "done", wait(ctx, time.Second)
+		}
+		var before, after runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&before)
+		w := r.Start()
+		elapse(10500 * time.Millisecond) // between two ends of handlers
+		runtime.GC()
+		runtime.ReadMemStats(&after)
+		if h := w.Health(); h.Held > 26 || h.Running > 16 || h.Running < 10 {
+			t.Errorf("health %+v, want at most 26 held and 16 running", h)
+		}
+		w.Stop()
+		if r.Queue.MaxHeld > 26 || r.MaxRun != 16 {
+			t.Errorf("%d held and %d running at most, want 26 and 16", r.Queue.MaxHeld, r.MaxRun)
+		}
+		if n := len(r.Order()); n < 9*16 {
+			t.Errorf("%d handlers in ten seconds, want 16 a second", n)
+		}
+		if grown := int64(after.HeapAlloc) - int64(before.HeapAlloc); grown > 32<<20 {
+			t.Errorf("the heap grew by %d bytes, want it flat", grown)
+		}
+	})
+}
+
+// careless breaks the promises of a source: it returns nothing without an error, and more than it was asked for.
+type careless struct {
+	*fakeQueue
+
+	empty atomic.Bool
+	more  int
+	calls atomic.Int32
+}
+
+func (c *careless) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+	c.calls.Add(1)
+	if c.empty.Load() {
+		return nil, ctx.Err()
+	}
+	return c.fakeQueue.Receive(ctx, limit+c.more)
+}
+
+func TestCarelessSource(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		src := &careless{fakeQueue: r.Queue, more: 100}
+		src.empty.Store(true)
+		r.Source = src
+		w := r.Start()
+		elapse(30 * time.Second)
+		if n := src.calls.Load(); n > 15 {
+			t.Errorf("%d calls in 30s of a source that returns nothing, want no spin", n)
+		}
+		src.empty.Store(false)
+		for i := range 300 {
+			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
+		}
+		elapse(time.Minute)
+		w.Stop()
+		r.WantEmpty()
+	})
+}
+
+// Brokers bill calls: a worker that is always busy receives in batches all the same.
+func TestBusyWorkerReceivesInBatches(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		d := workertest.NewDice(1)
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			return "done", wait(ctx, d.UpTo(400*time.Millisecond))
+		}
+		for i := range 2000 {
+			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
+		}
+		r.Work(20 * time.Second)
+		done := len(r.Order())
+		if done < 1000 {
+			t.Errorf("%d handlers in 20s, want every worker busy", done)
+		}
+		if n := r.Queue.Count("receive"); n > done/4 {
+			t.Errorf("%d calls for %d messages, want batches", n, done)
+		}
+	})
+}

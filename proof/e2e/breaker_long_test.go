@@ -1,0 +1,56 @@
+//go:build long
+
+package e2e_test
+
+import (
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestUSR16_AnHourOfOutageCostsNoDeadLetterAndNoAttempt(t *testing.T) {
+	for _, n := range []int{1, 40} {
+		inCloud(t, func(t *testing.T, r *rig) {
+			var log page
+			r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+			o, began := r.Outage(time.Hour), time.Now()
+			r.cloud.maxReceives(5)
+			r.cloud.sendMany("k", n)
+			w := r.Start()
+			defer w.Stop()
+			elapse(30*time.Minute + 7*time.Second) // between two probes
+			if h := w.Health(); !errors.Is(h.ProviderErr, errPlain) || h.Parked != n || !h.Ready() ||
+				!h.ProviderDownSince.Equal(began) {
+				t.Errorf("got %+v, want it ready, with %d messages that wait for the provider", h, n)
+			}
+			o.WantRecovery(n, 300)
+			r.cloud.wantEmpty()
+			if h := w.Health(); h.ProviderErr != nil || h.Parked != 0 {
+				t.Errorf("got %+v, want the outage over", h)
+			}
+			for _, want := range []string{"the provider is unavailable", "no longer waiting for the provider"} {
+				if got := strings.Count(log.String(), want); got != 1 {
+					t.Errorf("the log says %q %d times, want once", want, got)
+				}
+			}
+		})
+	}
+}
+
+func TestOutageSurvivesARestartAndMoreWorkers(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		o := r.Outage(time.Hour)
+		r.cloud.maxReceives(5)
+		r.cloud.sendMany("k", 30)
+		r.Work(25 * time.Minute)
+		defer r.Start().Stop()
+		elapse(25 * time.Minute)
+		defer r.Start().Stop()
+		defer r.Start().Stop()
+		r.cloud.sendMany("late", 30)
+		o.WantRecovery(60, 450)
+		r.cloud.wantEmpty()
+	})
+}

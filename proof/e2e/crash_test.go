@@ -1,0 +1,106 @@
+package e2e_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	adapter "github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// killed runs a worker until the given number of handlers block on the channel, and then cuts off all its calls. Call
+// end before the bubble ends.
+func (r *rig) killed(at chan struct{}, handlers int, after time.Duration) (end func()) {
+	r.T.Helper()
+	dead, plug := r.startPlugged()
+	elapse(after)
+	if got := dead.Health().Running; got != handlers {
+		r.T.Fatalf("%d handlers run before the kill, want %d", got, handlers)
+	}
+	plug.pull()
+	close(at)
+	dead.Cancel()
+	return func() { r.T.Logf("the killed worker ended with %v", <-dead.Done) }
+}
+
+// listed are the operations that need attention.
+func listed(t *testing.T, l *dedupe.Ledger) (keys []dedupe.Key) {
+	t.Helper()
+	for page := ""; ; {
+		got, err := ledgertest.Engine(l).List(t.Context(), store.Query{Attention: true, Page: page, Limit: 10})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, rec := range got.Records {
+			keys = append(keys, rec.Key)
+		}
+		if page = got.Next; page == "" {
+			return keys
+		}
+	}
+}
+
+// LIF-03: a handler asks its bank, exceeds its deadline and is killed. Whether it may run again is each handler's own
+// choice. Where it may not, its message is put aside with the reason, its record is listed, and after a redrive the
+// answer of the bank is its outcome.
+func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
+	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile} {
+		t.Run(mode.String(), func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				b, at := newBank(), make(chan struct{})
+				r.Config.OnAbandoned, r.Config.PendingBound = mode, time.Hour
+				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+					if err := b.pay(ctx, op); err != nil {
+						return "", err
+					}
+					if r.Ran("k") > 1 {
+						return "done", nil
+					}
+					<-at
+					return "", context.DeadlineExceeded
+				}
+				r.cloud.keyed("k", `{"amount":1}`)
+				defer r.killed(at, 1, 5*time.Second)()
+				w := r.Start()
+				elapse(2 * time.Hour)
+				w.Stop()
+				if mode == dedupe.Rerun { // at least once
+					r.WantRuns("k", 2)
+					b.wantEffects(t, "k", 2)
+					r.cloud.wantState(keyOf("k"), store.StateCompleted)
+					r.cloud.wantEmpty()
+					return
+				}
+				r.WantRuns("k", 1)
+				r.cloud.wantState(keyOf("k"), store.StateUnknown)
+				d := r.cloud.wantDead(deadletter.Pending, `{"amount":1}`)
+				if !strings.Contains(d.Attributes[adapter.AttributeHistory], `"state":"unknown"`) {
+					t.Errorf("the dead letter says %v, want the state", d.Attributes)
+				}
+				if got := listed(t, w.Ledger()); !slices.Equal(got, []dedupe.Key{keyOf("k")}) {
+					t.Errorf("listed %v, want the unknown one", got)
+				}
+
+				r.Config.Reconciler, r.Config.Reconcile = b.lookUp(), reconciling()
+				w = r.Start()
+				elapse(10 * time.Second)
+				r.cloud.wantState(keyOf("k"), store.StateCompleted)
+				r.cloud.redrive()
+				elapse(time.Minute)
+				w.Stop()
+				r.WantRuns("k", 1)
+				b.wantEffects(t, "k", 1)
+				r.cloud.wantEmpty()
+				if got := listed(t, w.Ledger()); len(got) != 0 {
+					t.Errorf("listed %v, want nobody alarmed any more", got)
+				}
+			})
+		})
+	}
+}

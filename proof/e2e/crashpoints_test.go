@@ -1,0 +1,161 @@
+//go:build long
+
+package e2e_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// crashes are operations whose worker is killed before the effect (A), after it (B), and after it while the bank does
+// not know yet (C).
+type crashes struct {
+	bank *bank
+	at   chan struct{}
+	n    int // of each
+}
+
+func (c *crashes) all(f func(id string, paid, known bool)) {
+	for i := range c.n {
+		f(fmt.Sprint("A", i), false, true)
+		f(fmt.Sprint("B", i), true, true)
+		f(fmt.Sprint("C", i), true, false)
+	}
+}
+
+func (c *crashes) handle(r *rig) func(context.Context, *dedupe.Operation, order) (string, error) {
+	return func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+		id := op.Key().ID
+		step, err := op.Begin(ctx, charge)
+		if err != nil {
+			return "", err
+		}
+		first := r.Ran(id) == 1
+		if first && id[0] == 'A' {
+			<-c.at
+			return "", errPlain
+		}
+		if err := c.bank.perform(op, step); err != nil {
+			return "", err
+		}
+		if first {
+			<-c.at
+		}
+		return "done", nil
+	}
+}
+
+// settlements counts what runners settled, by key.
+type settlements struct {
+	mu sync.Mutex
+	by map[string]int
+}
+
+func (s *settlements) observe(_ context.Context, e reconcile.Event) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if e.Kind == reconcile.KindResolved {
+		s.by[e.Key.ID]++
+	}
+}
+
+func (s *settlements) of(id string) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.by[id]
+}
+
+// LIF-04: crash points before and after the effect leave the same record. Two workers, each with a reconciler, meet
+// them at once, and later again.
+func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
+	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
+		for _, voids := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%v, voids %v", mode, voids), func(t *testing.T) {
+				inCloud(t, func(t *testing.T, r *rig) {
+					c := &crashes{bank: newBank(), at: make(chan struct{}), n: 5}
+					told := &settlements{by: map[string]int{}}
+					r.Config.OnAbandoned, r.Config.Workers, r.Config.Reconcile = mode, 3*c.n, reconciling()
+					r.Config.Reconcile.Observe = told.observe
+					r.Config.Reconcile.Every, r.Config.Reconcile.BackoffMax = 30*time.Second, 5*time.Minute
+					// By the list both reconcilers know of a record before it is due; both read it before either has
+					// it, and one asks for a while.
+					r.Config.Reconcile.AskAfter = time.Minute
+					r.cloud.server.Inject(awstest.Delay("GetItem", 0, 50*time.Millisecond))
+					c.bank.takes = 3 * time.Second
+					r.Config.Reconciler = c.bank.lookUp()
+					if voids {
+						r.Config.Reconciler = c.bank.voids()
+					}
+					r.Handle = c.handle(r)
+					c.all(func(id string, _, known bool) {
+						r.cloud.keyed(id, `{"amount":1}`)
+						c.bank.silence(id, !known)
+					})
+					defer r.killed(c.at, 3*c.n, 5*time.Second)()
+
+					c.settle(t, r)
+					c.check(t, r, told)
+					questions := map[string]int{}
+					c.all(func(id string, _, known bool) { questions[id] = c.bank.questions(id) })
+					c.settle(t, r) // once more: what is settled stays as it is
+					c.check(t, r, told)
+					c.all(func(id string, _, known bool) {
+						if got := c.bank.questions(id); known && got != questions[id] {
+							t.Errorf("%s: asked %d times, then %d", id, questions[id], got)
+						}
+					})
+
+					c.all(func(id string, _, _ bool) { c.bank.silence(id, false) })
+					c.settle(t, r)
+					c.all(func(id string, paid, _ bool) { r.cloud.wantState(keyOf(id), store.StateCompleted) })
+					c.all(func(id string, _, _ bool) { c.bank.wantEffects(t, id, 1) })
+					r.cloud.wantEmpty()
+				})
+			})
+		}
+	}
+}
+
+// settle runs two workers at once, each over connections of its own, whose reconcilers find all by the list as well.
+func (c *crashes) settle(t *testing.T, r *rig) {
+	t.Helper()
+	one, _ := r.startPlugged()
+	two, _ := r.startPlugged()
+	elapse(20 * time.Minute)
+	one.Stop()
+	two.Stop()
+}
+
+// check verifies that unpaid operations ran again, paid ones did not, and unknown ones stay unknown.
+func (c *crashes) check(t *testing.T, r *rig, told *settlements) {
+	t.Helper()
+	c.all(func(id string, paid, known bool) {
+		state, runs, settled := store.StateCompleted, 1, 1
+		switch {
+		case !known:
+			state, settled = store.StateUnknown, 0
+		case !paid:
+			runs = 2
+		}
+		rec := r.cloud.wantState(keyOf(id), state)
+		r.WantRuns(id, runs)
+		c.bank.wantEffects(t, id, 1)
+		if got := told.of(id); got != settled {
+			t.Errorf("%s: settled %d times, want %d", id, got, settled)
+		}
+		if known && c.bank.questions(id) != 1 {
+			t.Errorf("%s: asked %d times, want once", id, c.bank.questions(id))
+		}
+		if want := `"found"`; known && paid && (rec.Result == nil || string(rec.Result.Body) != want) {
+			t.Errorf("%s: the result is %+v, want the bank's", id, rec.Result)
+		}
+	})
+}

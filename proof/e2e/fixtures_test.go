@@ -1,0 +1,43 @@
+package e2e_test
+
+import (
+	"cmp"
+	"testing"
+
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+type (
+	order  = workertest.Order
+	page   = workertest.Page
+	worker = workertest.Worker
+)
+
+var (
+	elapse      = workertest.Elapse
+	errPlain    = workertest.ErrPlain
+	keyOf       = workertest.KeyOf
+	reconciling = workertest.Reconciling
+	wait        = workertest.Wait
+)
+
+// rig is the shared rig, with a cloud in place of its queue and its store.
+type rig struct {
+	*workertest.Rig
+
+	cloud *cloud
+}
+
+func newRig(t *testing.T) *rig {
+	t.Helper()
+	r := &rig{Rig: workertest.NewRig(t)}
+	r.Open = func() (queue.Source, store.Store) {
+		if r.cloud == nil {
+			return cmp.Or[queue.Source](r.Source, r.Queue), r.Store
+		}
+		return r.cloud.source(), r.cloud.records()
+	}
+	return r
+}

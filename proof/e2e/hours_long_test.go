@@ -1,0 +1,128 @@
+//go:build long
+
+package e2e_test
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// SQS hides a message for twelve hours at most. A handler that runs longer goes on under the lease of its record,
+// whoever gets the message meanwhile.
+func TestHandlerOfThirteenHours(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		var log page
+		r.cloud.access.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		r.cloud.access.Visibility = 10 * time.Minute // for fewer calls
+		r.Config.Ledger.Lease = 10 * time.Minute
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			return "done", wait(ctx, 13*time.Hour)
+		}
+		id := r.cloud.keyed("k", `{"amount":1}`)
+		one, two := r.Start(), r.Start()
+		elapse(16 * time.Hour)
+		one.Stop()
+		two.Stop()
+		r.WantRuns("k", 1)
+		r.cloud.wantState(keyOf("k"), store.StateCompleted)
+		r.cloud.wantEmpty()
+		var busy, replayed int
+		for _, e := range r.Told(id) {
+			switch {
+			case e.Outcome == dedupe.OutcomeBusy:
+				busy++
+			case e.Replayed:
+				replayed++
+			case e.Disposition == queue.DeadLettered || e.Disposition == queue.Abandoned:
+				t.Errorf("told %+v", e)
+			}
+		}
+		if busy == 0 || busy > 20 {
+			t.Errorf("got %d deliveries while it ran past the limit, want a few", busy)
+		}
+		if n := strings.Count(log.String(), "can be hidden no longer"); n != 1 {
+			t.Errorf("got %d warnings in %s, want one", n, log.String())
+		}
+	})
+}
+
+// SQS-24 on a standard queue: the queue waits for the next attempt, not the worker, which holds nothing meanwhile and
+// runs others. It waits for twelve hours at most: a longer delay ends then, and the attempt is made early.
+func TestSQS24_DelayIsTheQueuesAndHasAnEnd(t *testing.T) {
+	for asked, want := range map[time.Duration]time.Duration{
+		5 * time.Minute: 5 * time.Minute, 24 * time.Hour: 12 * time.Hour,
+	} {
+		t.Run(asked.String(), func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				r.Config.Workers = 1
+				var began, second time.Time
+				r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+					switch {
+					case op.Key().ID == "other":
+					case r.Ran("k") == 1:
+						began = time.Now()
+						return "", dedupe.RetryAfter(errPlain, asked)
+					default:
+						second = time.Now()
+					}
+					return "done", nil
+				}
+				r.cloud.keyed("k", `{"amount":1}`)
+				one, two := r.Start(), r.Start()
+				elapse(2 * time.Minute)
+				r.cloud.keyed("other", `{"amount":1}`)
+				elapse(time.Second)
+				r.WantRuns("other", 1)
+				if held := one.Health().Held + two.Health().Held; held != 0 {
+					t.Errorf("%d messages are held while the queue waits, want none", held)
+				}
+				elapse(want + time.Minute)
+				one.Stop()
+				two.Stop()
+				r.WantRuns("k", 2)
+				if d := second.Sub(began); d < want-time.Minute || d > want+time.Minute {
+					t.Errorf("the second attempt came after %v, want %v", d, want)
+				}
+				r.cloud.wantEmpty()
+			})
+		})
+	}
+}
+
+// A message that waits behind a thirteen-hour handler goes to another worker after twelve hours. Its expired delivery
+// must not start.
+func TestNothingStartsAfterTwelveHoursBehindAHead(t *testing.T) {
+	inFIFOCloud(t, func(t *testing.T, r *rig) {
+		r.cloud.access.Visibility = 10 * time.Minute // for fewer calls
+		r.Config.Ledger.Lease = 10 * time.Minute
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			if op.Key().ID == "a" && r.Ran("a") == 1 {
+				return "done", wait(ctx, 13*time.Hour)
+			}
+			return "done", nil
+		}
+		ids := r.cloud.toGroup("g", "a", "b", "c")
+		one := r.Start()
+		elapse(11*time.Hour + 30*time.Minute)
+		two := r.Start()
+		elapse(3 * time.Hour)
+		one.Stop()
+		two.Stop()
+		r.cloud.wantEmpty()
+		for _, id := range []string{"b", "c"} {
+			r.WantRuns(id, 1)
+		}
+		for _, e := range r.Told(ids[1]) {
+			if e.Ran && e.Duration > time.Hour {
+				t.Errorf("told %+v, want it run on a delivery that is not over", e)
+			}
+		}
+	})
+}

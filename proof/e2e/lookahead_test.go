@@ -1,0 +1,163 @@
+package e2e_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	adapter "github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// For each kind of dead letter, the preview matches what a redrive really does.
+func TestRedriveForeseesWhatHappens(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.Config.OnAbandoned, r.Config.Ledger.AttemptBound, r.Config.PendingBound = dedupe.RerunUnlessBegun, 2,
+			time.Minute
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			switch op.Key().ID {
+			case "declined":
+				return "", dedupe.Permanent(errors.New("no such account"))
+			case "unknown", "settled":
+				if _, err := op.Begin(ctx, "charge"); err != nil {
+					return "", err
+				}
+			case "reused":
+				return "done", nil
+			}
+			return "", errPlain
+		}
+		want := map[string]struct {
+			fate operator.Fate
+			runs int // more
+			dead string
+		}{
+			"exhausted": {operator.FateRuns, 2, deadletter.Exhausted},
+			"declined":  {operator.FateFailed, 0, deadletter.Failed},
+			"unknown":   {operator.FateStays, 0, deadletter.Pending},
+			"settled":   {operator.FateAnswered, 0, ""},
+			"reused":    {operator.FateStays, 0, deadletter.KeyReuse},
+			"garbled":   {operator.FateRefused, 0, deadletter.MalformedBody},
+			"no key":    {operator.FateStays, 0, deadletter.MissingKey},
+		}
+		for id := range want {
+			switch id {
+			case "garbled":
+				r.cloud.keyed(id, `{"amount":`)
+			case "no key":
+				r.cloud.send(`{"amount":1}`, nil)
+			default:
+				r.cloud.keyed(id, `{"amount":1}`)
+			}
+		}
+		w := r.Start()
+		elapse(time.Minute)
+		r.cloud.keyed("reused", `{"amount":2}`)
+		elapse(3 * time.Hour)
+		w.Stop()
+		if _, err := operator.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("settled")),
+			"ann", "paid", store.StateCompleted, nil); err != nil {
+			t.Fatal(err)
+		}
+		if n := len(r.cloud.letters()); n != len(want) {
+			t.Fatalf("%d dead letters, want %d", n, len(want))
+		}
+
+		next := r.Consumer()
+		dead, err := adapter.New(r.cloud.sqs, r.cloud.dead, adapter.Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ran := map[string]int{}
+		for left := len(want); left > 0; {
+			ms, err := dead.Receive(t.Context(), 10)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range ms {
+				left--
+				id, ok, _ := m.Attribute(queue.DefaultKeyAttribute)
+				if !ok {
+					id = "no key"
+				}
+				d, err := operator.PreviewRedrive(t.Context(), next, m)
+				if err != nil || d.Fate != want[id].fate || d.Why == "" {
+					t.Errorf("%s: got %+v, %v, want the fate %d", id, d, err, want[id].fate)
+				}
+				ran[id] = r.Ran(id)
+				if err := dead.Redrive(t.Context(), m, r.cloud.queue, d.Keep...); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		if err := dead.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		w = r.Start()
+		elapse(3 * time.Hour)
+		w.Stop()
+		still := map[string]bool{}
+		for _, m := range r.cloud.letters() {
+			id := m.Attributes[queue.DefaultKeyAttribute]
+			if id == "" {
+				id = "no key"
+			}
+			still[id] = true
+			if got := m.Attributes[adapter.AttributeReason]; got != want[id].dead {
+				t.Errorf("%s: dead again for %q, want %q", id, got, want[id].dead)
+			}
+		}
+		for id, c := range want {
+			if still[id] != (c.dead != "") || r.Ran(id)-ran[id] != c.runs {
+				t.Errorf("%s: dead again %v, %d more runs; want %+v", id, still[id], r.Ran(id)-ran[id], c)
+			}
+		}
+	})
+}
+
+// A dead letter older than the window stays, whatever its record says: that one may have expired.
+func TestRedriveRefusesWhatIsTooOld(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		c := r.Consumer()
+		m := &queue.Message{
+			Attributes: []queue.Attribute{{Name: queue.DefaultKeyAttribute, Value: []byte("k")}},
+			SentAt:     time.Now(), DeadFor: deadletter.Exhausted,
+		}
+		d, err := operator.PreviewRedrive(t.Context(), c, m)
+		if err != nil || d.Fate != operator.FateRuns || !strings.Contains(d.Why, "another name") {
+			t.Errorf("got %+v, %v, want it to run, and a word about the record that is not there", d, err)
+		}
+		elapse(ledgertest.Engine(c.Ledger()).Rules().Window)
+		if d, err := operator.PreviewRedrive(t.Context(), c, m); err != nil ||
+			d.Fate != operator.FateStays || d.Reason != deadletter.OlderThanWindow {
+			t.Errorf("got %+v, %v, want it refused for its age", d, err)
+		}
+	})
+}
+
+// The worker has refused the message for lack of a tenant, but the preview was not told to expect one.
+func TestRedriveDoesNotPromiseARunWithoutTheTenant(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		m := &queue.Message{
+			Attributes: []queue.Attribute{{Name: queue.DefaultKeyAttribute, Value: []byte("k")}},
+			SentAt:     time.Now(), DeadFor: deadletter.MissingTenant,
+		}
+		d, err := operator.PreviewRedrive(t.Context(), r.Consumer(), m)
+		if err != nil || d.Fate != operator.FateRefused || !strings.Contains(d.Why, "--tenant-attribute") {
+			t.Errorf("got %+v, %v, want it refused with a word about the flag", d, err)
+		}
+		r.Config.Tenant = consumer.FixedTenant("all")
+		if d, err := operator.PreviewRedrive(t.Context(), r.Consumer(), m); err != nil || d.Fate != operator.FateRuns {
+			t.Errorf("got %+v, %v, want it to run with a fixed tenant", d, err)
+		}
+	})
+}

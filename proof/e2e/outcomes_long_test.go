@@ -1,0 +1,130 @@
+//go:build long
+
+package e2e_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
+)
+
+// outcome is one way in which a call of the bank can end for the handler that made it.
+type outcome struct {
+	err    error
+	paid   bool        // what really happened
+	before store.State // what a redelivery finds, before anybody was asked
+	runs   int         // by then
+}
+
+func dial(err error) error {
+	return &net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", err)}
+}
+
+func outcomes() map[string]outcome {
+	reset := &net.OpError{Op: "write", Net: "tcp", Err: os.NewSyscallError("write", syscall.ECONNRESET)}
+	noHost := &net.DNSError{Err: "no such host", Name: "bank.invalid", IsNotFound: true}
+	return map[string]outcome{
+		"deadline":               {fmt.Errorf("charge: %w", context.DeadlineExceeded), true, store.StateUnknown, 1},
+		"deadline-unpaid":        {fmt.Errorf("charge: %w", context.DeadlineExceeded), false, store.StateUnknown, 1},
+		"reset":                  {fmt.Errorf("charge: %w", reset), true, store.StateUnknown, 1},
+		"reset-joined":           {errors.Join(io.ErrUnexpectedEOF, reset), false, store.StateUnknown, 1},
+		"status-504":             {errors.New("status 504"), true, store.StateUnknown, 1},
+		"status-500":             {errors.New("status 500"), false, store.StateUnknown, 1},
+		"refused-but-undeclared": {dial(syscall.ECONNREFUSED), false, store.StateUnknown, 1},
+		"refused": {
+			fmt.Errorf("charge: %w", dedupe.NotCommitted(dial(syscall.ECONNREFUSED))), false, store.StateCompleted, 2,
+		},
+		"refused-joined": {
+			errors.Join(io.EOF, dedupe.NotCommitted(dial(syscall.ECONNREFUSED))), false, store.StateCompleted, 2,
+		},
+		"no-such-host": {dedupe.NotCommitted(noHost), false, store.StateCompleted, 2},
+		"permanent": {
+			fmt.Errorf("charge: %w", dedupe.Permanent(errPlain)), false, store.StateFailed, 1,
+		},
+		"permanent-joined": {
+			errors.Join(errPlain, fmt.Errorf("charge: %w", dedupe.Permanent(errPlain))), false, store.StateFailed, 1,
+		},
+		"unknown": {dedupe.Unknown(errPlain), true, store.StateUnknown, 1},
+		"unknown-with-a-rejection": {
+			fmt.Errorf("two: %w", errors.Join(dedupe.NotCommitted(errPlain), dedupe.Unknown(errPlain))),
+			true, store.StateUnknown, 1,
+		},
+	}
+}
+
+// LIF-05 on SQS and DynamoDB: if an error leaves the outcome open, the bank is asked. Each due payment is made once.
+func TestLIF05_WhatErrorsProveInTheCloud(t *testing.T) {
+	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
+		t.Run(mode.String(), func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				b, all := newBank(), outcomes()
+				r.Config.OnAbandoned, r.Config.Reconciler, r.Config.Reconcile = mode, b.lookUp(), reconciling()
+				r.Config.Reconcile.AskAfter = 10 * time.Minute
+				r.Config.Backoff, r.Config.BackoffMax = time.Second, time.Second
+				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+					o := all[op.Key().ID]
+					switch {
+					case r.Ran(op.Key().ID) > 1 || o.paid:
+						if err := b.pay(ctx, op); err != nil {
+							return "", err
+						}
+					default:
+						if _, err := op.Begin(ctx, charge); err != nil {
+							return "", err
+						}
+					}
+					if r.Ran(op.Key().ID) > 1 {
+						return "done", nil
+					}
+					return "", o.err
+				}
+				for id := range all {
+					r.cloud.keyed(id, `{"amount":1}`)
+				}
+				w := r.Start()
+				elapse(time.Minute)
+				for id := range all {
+					r.cloud.keyed(id, `{"amount":1}`) // delivered again
+				}
+				elapse(4 * time.Minute)
+				for id, o := range all {
+					r.WantRuns(id, o.runs)
+					r.cloud.wantState(keyOf(id), o.before)
+				}
+				elapse(3 * time.Hour)
+				w.Stop()
+				failed := 0
+				for id, o := range all {
+					if o.before == store.StateFailed {
+						failed++
+						b.wantEffects(t, id, 0)
+						r.cloud.wantState(keyOf(id), store.StateFailed)
+						continue
+					}
+					b.wantEffects(t, id, 1)
+					r.cloud.wantState(keyOf(id), store.StateCompleted)
+					if o.paid {
+						r.WantRuns(id, 1)
+					} else {
+						r.WantRuns(id, 2)
+					}
+				}
+				if got := len(r.cloud.left()); got != 0 {
+					t.Errorf("%d messages are left, want none", got)
+				}
+				if got := len(r.cloud.letters()); got != 2*failed {
+					t.Errorf("%d dead letters, want the %d failed ones and their copies", got, failed)
+				}
+			})
+		})
+	}
+}

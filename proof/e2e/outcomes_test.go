@@ -1,0 +1,58 @@
+package e2e_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
+)
+
+// LIF-07 on queue and table: each is delivered three times. What failed for a moment runs again; what failed for good
+// is replayed as failed, for as long as failures are remembered.
+func TestLIF07_TransientAndPermanentInTheCloud(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.Config.OnAbandoned, r.Config.Ledger.FailedWindow = dedupe.RerunUnlessBegun, time.Hour
+		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+			switch {
+			case r.Ran(op.Key().ID) > 1:
+				return "done", nil
+			case op.Key().ID == "declined":
+				return "", dedupe.Permanent(errors.New("no such account"))
+			}
+			return "", dedupe.NotCommitted(errPlain)
+		}
+		for range 3 {
+			r.cloud.keyed("transient", `{"amount":1}`)
+			r.cloud.keyed("declined", `{"amount":1}`)
+		}
+		w := r.Start()
+		elapse(10 * time.Minute)
+		r.WantRuns("transient", 2)
+		r.cloud.wantState(keyOf("transient"), store.StateCompleted)
+		r.WantRuns("declined", 1)
+		rec := r.cloud.wantState(keyOf("declined"), store.StateFailed)
+		if left := time.Until(rec.ExpiresAt); left > time.Hour {
+			t.Errorf("the failure is remembered for another %v, want the hour that was configured", left)
+		}
+		if l, d := len(r.cloud.left()), len(r.cloud.letters()); l != 0 || d != 3 {
+			t.Fatalf("%d messages left and %d dead letters, want none and the three failed", l, d)
+		}
+		r.cloud.redrive()
+		elapse(time.Minute)
+		r.WantRuns("declined", 1)
+		for _, m := range r.cloud.letters() {
+			r.cloud.wantDead(deadletter.Failed, m.Body)
+		}
+		elapse(time.Hour)
+		r.cloud.redrive()
+		elapse(time.Minute)
+		w.Stop()
+		r.WantRuns("declined", 2)
+		r.cloud.wantState(keyOf("declined"), store.StateCompleted)
+		r.cloud.wantEmpty()
+	})
+}

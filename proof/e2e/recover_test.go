@@ -1,0 +1,54 @@
+package e2e_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// DDB-01 with messages to send: answers to completion and dispatch are lost; one run, and every message with one id.
+func TestDDB01_LostAnswersOfAnOperationThatSends(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		var out workertest.PostOffice
+		r.Config.Ledger.Sender, r.Handle = outbox.SendFunc(out.Send), workertest.Replies
+		drop := awstest.DropAnswer("PutItem")
+		drop.Times = 8
+		drop.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), `"completed"`) }
+		r.cloud.server.Inject(drop)
+		r.cloud.keyed("k", `{"amount":1}`)
+		r.Work(10 * time.Minute)
+		r.WantRuns("k", 1)
+		r.cloud.wantState(keyOf("k"), store.StateCompleted)
+		ids := out.IDs()
+		if len(ids) == 0 || ids[0] != ids[len(ids)-1] {
+			t.Errorf("sent %q, want one id", ids)
+		}
+		r.cloud.wantEmpty()
+	})
+}
+
+// LIF-01 with a reconciler: a worker that is killed in mid-handler leaves an outcome that is asked for, and the message
+// is answered by it.
+func TestLIF01_KilledWorkerIsReconciled(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.Config.OnAbandoned = dedupe.Reconcile
+		r.Config.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+			return reconcile.CommittedJSON("found"), nil
+		})
+		r.Config.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
+		die(t, r, "k")
+		r.cloud.keyed("k", `{"amount":1}`)
+		r.Work(time.Hour)
+		r.WantRuns("k", 0)
+		r.cloud.wantState(keyOf("k"), store.StateCompleted)
+		r.cloud.wantEmpty()
+	})
+}

@@ -1,0 +1,99 @@
+package e2e_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// returns runs a worker whose handler returns a result's bytes, and gives it the same message twice.
+func (r *rig) returns(id string, body []byte) {
+	r.T.Helper()
+	runs := 0
+	h := consumer.Raw(func(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
+		runs++
+		return dedupe.Result{ContentType: "application/json", Body: body}, nil
+	})
+	var counted workertest.Tally
+	r.Config.Observe = counted.Observe
+	c, err := consumer.New(workertest.Operation, r.cloud.source(), r.cloud.records(), h, r.Config)
+	if err != nil {
+		r.T.Fatal(err)
+	}
+	w := workertest.StartWorker(r.T, c)
+	for range 2 {
+		r.cloud.keyed(id, `{"amount":1}`)
+		elapse(time.Minute)
+	}
+	w.Stop()
+	if n := counted.Counts(); runs != 1 || n.Outcomes[dedupe.OutcomeReplay] != 1 {
+		r.T.Errorf("%d runs, %d replays, want one of each", runs, n.Outcomes[dedupe.OutcomeReplay])
+	}
+	r.cloud.wantEmpty()
+}
+
+// DDB-15: the numbers of a result come back in another process spelled as the handler spelled them.
+func TestDDB15_NumbersOfAResultComeBackAsTheyWere(t *testing.T) {
+	const numbers = `{"at": 1556893286484340854, "id": 9007199254740993, "rate": 0.1, "far": 1e22, "sum": 100.00, ` +
+		`"pad": "%s"}`
+	for name, pad := range map[string]int{"small": 0, "large": 5000} {
+		t.Run(name, func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				want := fmt.Sprintf(numbers, strings.Repeat("x", pad/2)+fmt.Sprintf("%x", noise(pad)))
+				r.returns("k", []byte(want))
+				another := r.Consumer().Ledger()
+				rec, err := another.Load(t.Context(), keyOf("k"))
+				if err != nil {
+					t.Fatal(err)
+				}
+				if got, err := another.Result(t.Context(), rec); err != nil || string(got.Body) != want {
+					t.Errorf("got %.200q, %v, want %.200q", got.Body, err, want)
+				}
+			})
+		})
+	}
+}
+
+// noise cannot be compressed, and is the same each time.
+func noise(n int) []byte {
+	b, d := make([]byte, n), rand.NewChaCha8([32]byte{1})
+	_, _ = d.Read(b)
+	return b
+}
+
+// DDB-12: a result that no item of the table can hold costs the operation nothing but the result: it is completed, says
+// so, and is not run again.
+func TestDDB12_ResultThatNoItemHolds(t *testing.T) {
+	for name, c := range map[string]struct {
+		size, bound int
+		kept        bool
+	}{
+		"beyond the default bound":                {500 << 10, 0, false},
+		"beyond an item, though within the bound": {500 << 10, 1 << 20, false},
+		"an item but for key and metadata":        {400<<10 - 100, 1 << 20, false},
+		"almost an item, with a long key":         {390 << 10, 1 << 20, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				r.Config.Ledger.MaxResult = c.bound
+				id, body := strings.Repeat("k", 255), noise(c.size)
+				r.returns(id, body)
+				rec := r.cloud.wantState(keyOf(id), store.StateCompleted)
+				got, err := r.Consumer().Ledger().Result(t.Context(), rec)
+				if err != nil || (got.Omitted == "") != c.kept || c.kept != (string(got.Body) == string(body)) {
+					t.Errorf("got %d bytes, left out for %q, %v; want them kept: %v",
+						len(got.Body), got.Omitted, err, c.kept)
+				}
+			})
+		})
+	}
+}

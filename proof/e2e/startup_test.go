@@ -1,0 +1,103 @@
+package e2e_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store/dynamo"
+)
+
+func TestUSR07_OnlyASetupFaultEndsTheStart(t *testing.T) {
+	for code, want := range map[string]error{
+		"ThrottlingException": nil, "ProvisionedThroughputExceededException": nil, "RequestLimitExceeded": nil,
+		"InternalServerError": nil, "TransactionConflictException": nil,
+		"AccessDeniedException": queue.ErrSetup, "ValidationException": queue.ErrSetup,
+	} {
+		inCloud(t, func(t *testing.T, r *rig) {
+			for _, call := range []string{"DescribeTable", "GetItem"} { // A role that may not describe tries a read.
+				r.cloud.server.Inject(awstest.FailBefore(call, http.StatusBadRequest, code).Once())
+			}
+			r.wantStart(t, dynamo.Config{MaxAttempts: 1}, code, want)
+		})
+	}
+}
+
+// wantStart runs a worker, which must fail with want or else handle a message.
+func (r *rig) wantStart(t *testing.T, cfg dynamo.Config, code string, want error) {
+	t.Helper()
+	s, err := dynamo.New(r.cloud.dynamo, table, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := consumer.New(workertest.Operation, r.cloud.source(), s, consumer.JSON(r.Run), r.Config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.cloud.keyed("k", `{"amount":1}`)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	if err := c.Run(ctx); !errors.Is(err, want) {
+		t.Errorf("%s: got %v, want %v", code, err, want)
+	}
+	if want == nil {
+		r.WantRuns("k", 1)
+	}
+}
+
+func TestUSR07_BusyCredentialServiceIsNoSetupFault(t *testing.T) {
+	for cause, want := range map[error]bool{
+		&smithy.GenericAPIError{Code: "Throttling"}: false,
+		&smithyhttp.ResponseError{
+			Response: &smithyhttp.Response{Response: &http.Response{StatusCode: http.StatusServiceUnavailable}},
+		}: false,
+		errors.New("no such profile"): true,
+	} {
+		inCloud(t, func(t *testing.T, r *rig) {
+			r.cloud.cfg.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+				return aws.Credentials{}, cause
+			})
+			r.cloud.use(r.cloud.server.Client())
+			if err := r.Consumer().Check(t.Context()); err == nil || errors.Is(err, queue.ErrSetup) != want {
+				t.Errorf("got %v, want a set-up fault: %v", err, want)
+			}
+		})
+	}
+}
+
+// creating reports every table as being created.
+type creating struct{ base *http.Client }
+
+func (c creating) Do(r *http.Request) (*http.Response, error) {
+	res, err := c.base.Do(r)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = res.Body.Close() }()
+	body, err := io.ReadAll(res.Body)
+	res.Body = io.NopCloser(strings.NewReader(strings.ReplaceAll(string(body), "ACTIVE", "CREATING")))
+	res.Header.Del("X-Amz-Crc32")
+	return res, err
+}
+
+func TestUSR07_TableBeingCreatedIsNoSetupFault(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.cloud.use(creating{r.cloud.server.Client()})
+		err := r.Consumer().Check(t.Context())
+		if err == nil || errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), "CREATING") {
+			t.Errorf("got %v, want a passing error that names the status", err)
+		}
+	})
+}

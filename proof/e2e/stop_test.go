@@ -1,0 +1,97 @@
+package e2e_test
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/localstack/awstest"
+)
+
+// unaware is a connection whose server goes on with a call after the caller has hung up, as SQS does with a poll.
+type unaware struct{ base *http.Client }
+
+func (u unaware) Do(r *http.Request) (*http.Response, error) {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return nil, err
+	}
+	detached := r.Clone(context.WithoutCancel(r.Context()))
+	detached.Body = io.NopCloser(bytes.NewReader(body))
+	var res *http.Response
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		res, err = u.base.Do(detached) //nolint:bodyclose // The caller closes it, and it holds only memory.
+	}()
+	select {
+	case <-done:
+		return res, err
+	case <-r.Context().Done():
+		return nil, r.Context().Err()
+	}
+}
+
+func TestCleanStopHidesNoMessage(t *testing.T) {
+	t.Parallel()
+	for _, drain := range []time.Duration{0, time.Second} {
+		inCloud(t, func(t *testing.T, r *rig) {
+			r.Config.Drain = drain
+			r.cloud.use(unaware{r.cloud.server.Client()})
+			w := r.Start()
+			elapse(time.Second)
+			w.Cancel()
+			elapse(16 * time.Second)
+			r.cloud.keyed("late", `{}`)
+			elapse(time.Second)
+			w.Stop()
+			if r.cloud.left()[0].InFlight {
+				t.Errorf("Drain %v: the stopped worker's poll hides the message", drain)
+			}
+		})
+	}
+}
+
+// The wait for a poll runs beside the drain, and ends even if SQS never answers.
+func TestStopFitsIntoThirtySeconds(t *testing.T) {
+	t.Parallel()
+	for _, work := range []time.Duration{0, 24 * time.Second} {
+		inCloud(t, func(t *testing.T, r *rig) {
+			r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+				return "done", wait(ctx, 21*time.Second+work)
+			}
+			r.cloud.keyed("k", `{}`)
+			w := r.Start()
+			elapse(time.Second)
+			r.cloud.server.Inject(awstest.Delay("ReceiveMessage", time.Hour, 0))
+			elapse(20 * time.Second)
+			if took := w.Stop(); took >= 30*time.Second {
+				t.Errorf("with %v of work left, the stop took %v", work, took)
+			}
+			r.cloud.wantEmpty()
+		})
+	}
+}
+
+// The bubble fails the test if the call outlives Run.
+func TestStopDoesNotWaitToExtendADeletedMessage(t *testing.T) {
+	t.Parallel()
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.cloud.access.WaitTime = time.Second
+		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			return "done", wait(ctx, 11*time.Second) // The extension is due after 10 s.
+		}
+		r.cloud.keyed("k", `{}`)
+		r.cloud.server.Inject(awstest.Delay("ChangeMessageVisibilityBatch", time.Hour, 0).Once())
+		w := r.Start()
+		elapse(12 * time.Second)
+		if took := w.Stop(); took > time.Second {
+			t.Errorf("the stop took %v, want at most the poll's second", took)
+		}
+		r.cloud.wantEmpty()
+	})
+}

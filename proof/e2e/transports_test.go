@@ -1,0 +1,199 @@
+package e2e_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+const overSQS, overKafka = "SQS", "Kafka"
+
+// both is one operation that is asked for over two transports: a service on each, one table, one operation name.
+type both struct {
+	*cloud
+
+	brokers []string
+	options []kgo.Opt
+
+	mu       sync.Mutex
+	ran      map[string][]string // transports by the operation's key
+	replayed map[string][]string
+	letters  []consumer.Event
+}
+
+func onBoth(t *testing.T, f func(t *testing.T, b *both)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		var network kfake.VirtualNetwork
+		broker, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092), kfake.ListenFn(network.Listen),
+			kfake.SeedTopics(4, "work"), kfake.SeedTopics(1, "dead"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer broker.Close()
+		f(t, &both{
+			cloud: newCloud(t, awstest.New(awstest.Config{}), "work"), brokers: broker.ListenAddrs(),
+			options: []kgo.Opt{kgo.Dialer(network.DialContext), kgo.DisableClientMetrics()},
+			ran:     map[string][]string{}, replayed: map[string][]string{},
+		})
+	})
+}
+
+// start starts both services.
+func (b *both) start(h consumer.Handler) (stop func()) {
+	b.t.Helper()
+	topic, err := kafka.Open(b.t.Context(), kafka.Config{
+		Brokers: b.brokers, Group: "g", Topics: []string{"work"}, DeadLetter: "dead", Options: b.options,
+	})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	one, two := b.service(overSQS, b.source(), h), b.service(overKafka, topic, h)
+	elapse(10 * time.Second) // the group has its partitions
+	return func() {
+		one.Stop()
+		two.Stop()
+	}
+}
+
+func (b *both) service(transport string, source queue.Source, h consumer.Handler) *worker {
+	b.t.Helper()
+	c, err := consumer.New(workertest.Operation, source, b.records(), h, consumer.Config{
+		OnAbandoned: dedupe.Reconcile,
+		Observe: func(_ context.Context, e consumer.Event) {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			switch {
+			case e.Ran:
+				b.ran[e.Key.ID] = append(b.ran[e.Key.ID], transport)
+			case e.Replayed:
+				b.replayed[e.Key.ID] = append(b.replayed[e.Key.ID], transport)
+			case e.Disposition == queue.DeadLettered:
+				b.letters = append(b.letters, e)
+			}
+		},
+	})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return workertest.StartWorker(b.t, c)
+}
+
+// toTopic sends one record for each key.
+func (b *both) toTopic(body string, keys ...string) {
+	b.t.Helper()
+	producer, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(b.brokers...)}, b.options...)...)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	defer producer.Close()
+	var records []*kgo.Record
+	for _, key := range keys {
+		records = append(records, &kgo.Record{
+			Topic: "work", Key: []byte(key), Value: []byte(body),
+			Headers: []kgo.RecordHeader{{Key: queue.DefaultKeyAttribute, Value: []byte(key)}},
+		})
+	}
+	if err := producer.ProduceSync(b.t.Context(), records...).FirstErr(); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+func (b *both) toQueue(body string, keys ...string) {
+	b.t.Helper()
+	for _, key := range keys {
+		b.keyed(key, body)
+	}
+}
+
+// An operation that is asked for over SQS and over Kafka takes effect once, whichever comes first; the other is
+// answered from the record.
+func TestOneOperationOverTwoTransportsRunsOnce(t *testing.T) {
+	onBoth(t, func(t *testing.T, b *both) {
+		const each = 100
+		var sqsFirst, kafkaFirst, atOnce []string
+		for i := range each {
+			sqsFirst = append(sqsFirst, fmt.Sprint("sqs-first-", i))
+			kafkaFirst = append(kafkaFirst, fmt.Sprint("kafka-first-", i))
+			atOnce = append(atOnce, fmt.Sprint("at-once-", i))
+		}
+		stop := b.start(consumer.JSON(func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+			return "done", wait(ctx, 300*time.Millisecond)
+		}))
+		// One request as two producers write it.
+		const viaSQS, viaKafka = `{"amount":700,"to":"a"}`, `{ "to": "a", "amount": 700 }`
+		b.toQueue(viaSQS, sqsFirst...)
+		b.toTopic(viaKafka, kafkaFirst...)
+		elapse(time.Minute)
+		var sending sync.WaitGroup
+		sending.Go(func() { b.toQueue(viaSQS, slices.Concat(atOnce, kafkaFirst)...) })
+		sending.Go(func() { b.toTopic(viaKafka, slices.Concat(atOnce, sqsFirst)...) })
+		sending.Wait()
+		elapse(10 * time.Minute)
+		stop()
+
+		b.wantEmpty()
+		if len(b.letters) > 0 {
+			t.Errorf("%d dead letters, the first %+v", len(b.letters), b.letters[0])
+		}
+		b.wantFirst(overSQS, sqsFirst...)
+		b.wantFirst(overKafka, kafkaFirst...)
+		b.wantFirst("", atOnce...)
+	})
+}
+
+// wantFirst: the handler ran for one transport, the named one if any, and the other was answered from the record.
+func (b *both) wantFirst(transport string, keys ...string) {
+	b.t.Helper()
+	for _, key := range keys {
+		all := slices.Sorted(slices.Values(slices.Concat(b.ran[key], b.replayed[key])))
+		if len(b.ran[key]) != 1 || !slices.Equal(all, []string{overKafka, overSQS}) ||
+			transport != "" && b.ran[key][0] != transport {
+			b.t.Errorf("%s ran over %q and was replayed over %q, want one of each; first %q",
+				key, b.ran[key], b.replayed[key], transport)
+		}
+		b.wantState(keyOf(key), store.StateCompleted)
+	}
+}
+
+// A fingerprint does not depend on the transport, whether it covers JSON or raw bytes.
+func TestOneRequestHasOneFingerprintOverTwoTransports(t *testing.T) {
+	for name, h := range map[string]consumer.Handler{
+		"JSON": consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) { return "done", nil }),
+		"bytes": consumer.Raw(func(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
+			return dedupe.Result{}, nil
+		}),
+	} {
+		t.Run(name, func(t *testing.T) {
+			onBoth(t, func(t *testing.T, b *both) {
+				stop := b.start(h)
+				const body = `{"amount":7,"note":"für 10 € · ✓"}`
+				b.toQueue(body, "one")
+				b.toTopic(body, "two")
+				elapse(time.Minute)
+				stop()
+				one := b.wantState(keyOf("one"), store.StateCompleted)
+				two := b.wantState(keyOf("two"), store.StateCompleted)
+				if one.Fingerprint == "" || one.Fingerprint != two.Fingerprint {
+					t.Errorf("got the fingerprint %q over SQS and %q over Kafka, want the same",
+						one.Fingerprint, two.Fingerprint)
+				}
+			})
+		})
+	}
+}
