@@ -10,8 +10,8 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -94,7 +94,7 @@ func TestPendingThatIsSettledRunsOrReplays(t *testing.T) {
 				r.Queue.Send(message("k", `{"amount":1}`))
 				w := r.Start()
 				elapse(time.Hour)
-				_, err := operator.Resolve(t.Context(), w.Ledger(),
+				_, err := decision.Resolve(t.Context(), w.Ledger(),
 					workertest.Seen(t, w.Ledger(), keyOf("k")), "anna", "looked it up", to, nil)
 				if err != nil {
 					t.Fatal(err)

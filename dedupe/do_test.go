@@ -11,9 +11,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -186,7 +186,7 @@ func TestDoReplaysWithoutABody(t *testing.T) {
 		reg := newRegister()
 		l := newLedger(t, reg, byMode["reconcile"])
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
-		if _, err := operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
+		if _, err := decision.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
 			"ann", "looked", store.StateCompleted, res); err != nil {
 			t.Fatal(err)
 		}

@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -66,13 +66,13 @@ func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
 		}
 		_, _ = dedupe.Do(ctx, l, key, hundred, charge)
 		old := lookedAt(ctx, l, key)
-		if _, err := operator.Resolve(ctx, l, old, "ann", "looked", store.StateReleased, nil); err != nil {
+		if _, err := decision.Resolve(ctx, l, old, "ann", "looked", store.StateReleased, nil); err != nil {
 			t.Fatal(err)
 		}
 		_, _ = dedupe.Do(ctx, l, key, hundred, charge) // unknown again, and this time it may have charged
 		for name, err := range map[string]error{
-			"resolve": second(operator.Resolve(ctx, l, old, "bob", "looked yesterday", store.StateReleased, nil)),
-			"override": second(operator.Override(ctx, l, old, rules.Override{
+			"resolve": second(decision.Resolve(ctx, l, old, "bob", "looked yesterday", store.StateReleased, nil)),
+			"override": second(decision.Override(ctx, l, old, rules.Override{
 				Action: rules.ActionRelease, Operator: "bob", Reason: "old", Resend: "bob",
 			})),
 		} {

@@ -10,9 +10,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -108,7 +108,7 @@ func TestUSR24_PaidWithoutAUsableResultIsDeleted(t *testing.T) {
 		bubble(t, byMode["reconcile"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			wantNext(t, l, errors.New("timeout"), dedupe.NextRetry)
 			seen, res := lookedAt(t.Context(), l, key), &dedupe.Result{Body: []byte(body)}
-			if _, err := operator.Resolve(t.Context(), l, seen, "ann", "paid", store.StateCompleted, res); err != nil {
+			if _, err := decision.Resolve(t.Context(), l, seen, "ann", "paid", store.StateCompleted, res); err != nil {
 				t.Fatal(err)
 			}
 			reply, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t))

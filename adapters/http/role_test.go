@@ -12,9 +12,9 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -39,14 +39,14 @@ func (r *rig) deliver() *broker.Queue {
 	if err := errors.Join(receiveErr, err); err != nil {
 		r.T.Fatal(err)
 	}
-	preview, err := operator.PreviewRedrive(r.T.Context(), worker, batch[0])
+	preview, err := oncall.PreviewRedrive(r.T.Context(), worker, batch[0])
 	if err != nil {
 		r.T.Fatal(err)
 	}
 	if _, err := worker.Handle(r.T.Context(), batch); err != nil {
 		r.T.Fatal(err)
 	}
-	if dead := len(q.DeadLetters()); (preview.Fate == operator.FateStays) != (dead > 0) {
+	if dead := len(q.DeadLetters()); (preview.Fate == oncall.FateStays) != (dead > 0) {
 		r.T.Errorf("got the preview %q and %d dead letters, want them to agree", preview.Why, dead)
 	}
 	return q

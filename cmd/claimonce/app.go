@@ -12,8 +12,8 @@ import (
 	"golang.org/x/term"
 
 	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/console"
-	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // app holds what the commands share. Tests replace its connections to the outside.
@@ -37,7 +37,7 @@ type app struct {
 	postgres                     string // the flag only; see postgresURL
 	asJSON                       bool
 
-	desk     *operator.Desk
+	desk     oncall.Desk
 	cleanups []func()
 }
 

@@ -70,7 +70,7 @@ func (a *app) connect(ctx context.Context) (err error) {
 	const leastWindow = 7 * 24 * time.Hour
 	// This ledger never claims, so its mode does not matter.
 	ledger, err := dedupe.NewLedger(a.store, dedupe.Config{OnAbandoned: dedupe.Reconcile, Window: leastWindow})
-	a.desk = &operator.Desk{Ledger: ledger, Archive: a.audit}
+	a.desk.Desk = &operator.Desk{Ledger: ledger, Archive: a.audit}
 	return err
 }
 

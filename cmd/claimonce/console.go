@@ -42,7 +42,7 @@ It listens only on loopback. To reach it from another machine, set --listen and 
 			return err
 		}
 		return a.serve(ctx, *listen, console.Config{
-			Desk: a.desk, Scope: w.Scope, Logger: a.logger(),
+			Desk: a.desk.Desk, Scope: w.Scope, Logger: a.logger(),
 			Who: func(*http.Request) (console.Person, error) { return person, nil },
 		}, a.printAddress)
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -32,14 +33,14 @@ func (a *app) find(
 	if whole, err := store.ParseStoreID(arg); err == nil && s.Operation != "" && !cmd.Flags().Changed("operation") {
 		s.Operation = whole.Operation // An id overrides the default operation, but never the tenant.
 	}
-	keys, hash := s.Parse(arg)
+	keys, hash := oncall.Parse(s, arg)
 	rec, err := a.desk.Find(ctx, s, arg)
 	switch {
-	case errors.Is(err, operator.ErrNoOperation) && bareHash.MatchString(arg):
+	case errors.Is(err, oncall.ErrNoOperation) && bareHash.MatchString(arg):
 		return rec, usage("%w: add --operation, or write hash:%s if this is a hash from a log", err, arg)
-	case errors.Is(err, operator.ErrNoOperation):
+	case errors.Is(err, oncall.ErrNoOperation):
 		return rec, usage(`%w: add --operation (and --tenant), or copy the id from "claimonce list"`, err)
-	case errors.Is(err, operator.ErrAmbiguous):
+	case errors.Is(err, oncall.ErrAmbiguous):
 		return rec, usage("%w: write %s for the first, or add --operation= for the second", err, shellID(keys[0]))
 	case !errors.Is(err, operator.ErrNotFound):
 		return rec, err

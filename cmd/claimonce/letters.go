@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -23,7 +23,7 @@ type letterView struct {
 	CanPayAgain bool `json:"can_pay_again,omitempty"`
 }
 
-func viewOfLetter(l operator.Letter, in operator.Include) letterView {
+func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
 	v := letterView{
 		Message: l.Message.ID, DeadFor: l.Message.DeadFor, State: l.Record.State.String(),
 		SentAt: l.Message.SentAt, Goes: l.Goes(in), Why: l.Why, CanPayAgain: l.Goes(in) && l.CanPayAgain,
@@ -34,18 +34,18 @@ func viewOfLetter(l operator.Letter, in operator.Include) letterView {
 	switch {
 	case l.Unreadable:
 		v.State = "unreadable"
-	case l.Fate == operator.FateFailed && v.Goes:
+	case l.Fate == oncall.FateFailed && v.Goes:
 		v.Why = "its failed record is released, then it runs again with new downstream keys"
-	case l.Fate == operator.FateFailed:
+	case l.Fate == oncall.FateFailed:
 		v.Why = "it failed permanently (" + l.Record.Reason + "); to run it anyway, add --failed"
 	}
 	return v
 }
 
 // printLetters prints what a redrive would do with each dead letter.
-func (a *app) printLetters(letters []operator.Letter, in operator.Include, now time.Time) error {
+func (a *app) printLetters(letters []oncall.Letter, in oncall.Include, now time.Time) error {
 	if a.asJSON {
-		return printEach(a, letters, func(l operator.Letter) letterView { return viewOfLetter(l, in) })
+		return printEach(a, letters, func(l oncall.Letter) letterView { return viewOfLetter(l, in) })
 	}
 	if len(letters) == 0 {
 		fmt.Fprintln(a.out, "no dead letters found")

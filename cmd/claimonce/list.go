@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -66,10 +68,10 @@ func (a *app) printList(recs []store.Record, more bool) error {
 		line("WAITING", "STATE", "OPERATION", "TENANT", "WHY", "ID")
 		for _, rec := range recs {
 			why := truncate(rec.Reason, 50)
-			if c := a.desk.Advise(rec).Cause; c == operator.CauseRetrying || c == operator.CauseAbandoned {
+			if c := a.desk.Advise(rec).Cause; c == oncall.CauseRetrying || c == oncall.CauseAbandoned {
 				why = strings.ToLower(c.String()) // The stored reason is about an earlier attempt.
 			}
-			waiting := age(a.now(), operator.WaitingSince(rec))
+			waiting := age(a.now(), decision.WaitingSince(rec))
 			line(waiting, rec.State.String(), rec.Key.Operation, rec.Key.Tenant, why, shellID(rec.Key))
 		}
 	})

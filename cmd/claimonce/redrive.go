@@ -12,15 +12,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
 type redriveFlags struct {
-	operator.Selection
+	oncall.Selection
 
-	include operator.Include
+	include oncall.Include
 	by      operator.Actor
 	rate    float64
 	consent *consent
@@ -92,11 +93,11 @@ func (r *redriveFlags) check() error {
 	return nil
 }
 
-func (a *app) redriveBatch(ctx context.Context, r *redriveFlags, batch *operator.Batch) error {
+func (a *app) redriveBatch(ctx context.Context, r *redriveFlags, batch *oncall.Batch) error {
 	if err := a.printLetters(batch.Letters, r.include, a.now()); err != nil {
 		return err
 	}
-	going := slices.DeleteFunc(slices.Clone(batch.Letters), func(l operator.Letter) bool { return !l.Goes(r.include) })
+	going := slices.DeleteFunc(slices.Clone(batch.Letters), func(l oncall.Letter) bool { return !l.Goes(r.include) })
 	if len(going) > 0 {
 		ok, err := r.consent.given(ctx, a, fmt.Sprintf("%d to send back.", len(going)))
 		if ok {
@@ -114,7 +115,7 @@ func (a *app) redriveBatch(ctx context.Context, r *redriveFlags, batch *operator
 	return nil
 }
 
-func (a *app) sendBack(ctx context.Context, r *redriveFlags, batch *operator.Batch, letters []operator.Letter) error {
+func (a *app) sendBack(ctx context.Context, r *redriveFlags, batch *oncall.Batch, letters []oncall.Letter) error {
 	if err := a.openTrail(ctx); err != nil {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -22,7 +22,7 @@ func TestTailTellsWhatChanges(t *testing.T) {
 			over <- out
 		}()
 		time.Sleep(65 * time.Second)
-		_, err := operator.Resolve(t.Context(), r.ledger(dedupe.Config{}),
+		_, err := decision.Resolve(t.Context(), r.ledger(dedupe.Config{}),
 			r.wantState(keyOf("k"), store.StateUnknown), "ann", "paid", store.StateCompleted, nil)
 		if err != nil {
 			t.Fatal(err)

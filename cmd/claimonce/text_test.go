@@ -8,7 +8,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -53,8 +53,8 @@ func TestSEC05_ATenantCannotSteerTheTerminal(t *testing.T) {
 
 func TestSEC05_ADeadLetterCannotSteerTheTerminal(t *testing.T) {
 	var out strings.Builder
-	letters := []operator.Letter{{Message: &queue.Message{DeadFor: hostile}, Redrive: operator.Redrive{Why: hostile}}}
-	if err := (&app{out: &out}).printLetters(letters, operator.Include{}, time.Time{}); err != nil {
+	letters := []oncall.Letter{{Message: &queue.Message{DeadFor: hostile}, Redrive: oncall.Redrive{Why: hostile}}}
+	if err := (&app{out: &out}).printLetters(letters, oncall.Include{}, time.Time{}); err != nil {
 		t.Fatal(err)
 	}
 	wantHarmless(t, out.String())

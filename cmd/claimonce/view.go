@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -67,7 +67,7 @@ type resultView struct {
 func (a *app) viewOf(rec store.Record) view {
 	v := view{
 		ID: rec.Key.StoreID(), Tenant: rec.Key.Tenant, Operation: rec.Key.Operation, Key: rec.Key.ID,
-		KeyHash: rec.Key.Hash(), Role: string(rec.Role), UnderWay: a.desk.Advise(rec).Cause == operator.CauseRetrying,
+		KeyHash: rec.Key.Hash(), Role: string(rec.Role), UnderWay: a.desk.Advise(rec).Cause == oncall.CauseRetrying,
 		State: rec.State.String(), Reason: rec.Reason,
 		Exhausted:  rec.NeedsAttention&store.AttentionExhausted != 0,
 		WasUnknown: rec.NeedsAttention&store.AttentionUnknown != 0, AttentionAt: rec.AttentionAt,

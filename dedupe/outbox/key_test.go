@@ -9,8 +9,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -63,7 +63,7 @@ func TestReleaseOfAnOpenOutcomeKeepsTheMessageKey(t *testing.T) {
 		replica := emptyLedger(t)
 		claim(t, replica, bodyA)
 		time.Sleep(time.Hour)
-		_, err := operator.Override(t.Context(), replica, lookedAt(t.Context(), replica, key), rules.Override{
+		_, err := decision.Override(t.Context(), replica, lookedAt(t.Context(), replica, key), rules.Override{
 			Action: rules.ActionRelease, Operator: "ann", Reason: "failover", Resend: "ann",
 		})
 		if err != nil {

@@ -13,10 +13,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -87,7 +87,7 @@ func TestMessagesOfAnOverrideAreNew(t *testing.T) {
 	office, reg := &postOffice{}, newRegister()
 	l := newLedger(t, reg, office.Config(dedupe.Rerun))
 	before := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
-	_, err := operator.Override(t.Context(), l, before, rules.Override{
+	_, err := decision.Override(t.Context(), l, before, rules.Override{
 		Action: rules.ActionRelease, Operator: "ann", Reason: "lost", Resend: "ann",
 	})
 	if err != nil {
@@ -309,7 +309,7 @@ func TestOutgoingOfAnAnswersResult(t *testing.T) {
 	t.Parallel()
 	for name, settle := range map[string]func(context.Context, *dedupe.Ledger, *dedupe.Result) (store.Record, error){
 		"a person": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (store.Record, error) {
-			return operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "found it", store.StateCompleted, res)
+			return decision.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "found it", store.StateCompleted, res)
 		},
 		"a reconciler": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (store.Record, error) {
 			c, err := engine.Take(ctx, ledgertest.Engine(l), key, engine.TakeOptions{For: time.Millisecond})

@@ -9,8 +9,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -76,7 +76,7 @@ func TestBacklogTellsUnknownOutcomesFromOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := operator.Resolve(t.Context(), l, seen, "ann", "looked", store.StateCompleted, nil); err != nil {
+		if _, err := decision.Resolve(t.Context(), l, seen, "ann", "looked", store.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Minute)

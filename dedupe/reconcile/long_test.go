@@ -7,7 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -44,7 +44,7 @@ func TestWhatComesBackFromPeople(t *testing.T) {
 		suspects(t, l, 1)
 		rec, err := l.Load(t.Context(), keyOf(1))
 		if err == nil { // released, and still on the list
-			_, err = operator.Resolve(t.Context(), l, rec, "ann", "it is not there", store.StateReleased, nil)
+			_, err = decision.Resolve(t.Context(), l, rec, "ann", "it is not there", store.StateReleased, nil)
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -9,8 +9,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -36,7 +36,7 @@ func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
 			time.Sleep(6 * time.Hour)
 			rec, err := l.Load(t.Context(), keyOf(1))
 			if err == nil {
-				_, err = operator.Resolve(t.Context(), l, rec, "ann", "the bank says no", store.StateReleased, nil)
+				_, err = decision.Resolve(t.Context(), l, rec, "ann", "the bank says no", store.StateReleased, nil)
 			}
 			if err != nil {
 				t.Fatal(err)

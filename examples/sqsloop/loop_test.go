@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/operator"
-	"github.com/claimonce/claimonce/store"
 )
 
 const (
@@ -81,7 +81,10 @@ func TestUSR24_LoopNeverRepeatsAnUnknownRefund(t *testing.T) {
 
 		rec, err := r.ledger.Load(t.Context(), dedupe.Key{Operation: "refund", ID: "k"})
 		r.must(err)
-		_, err = operator.Resolve(t.Context(), r.ledger, rec, "ann", "paid", store.StateCompleted, nil)
+		desk := operator.Desk{Ledger: r.ledger, Trail: &audit.Memory{}}
+		_, err = desk.Decide(t.Context(), rec, operator.Decision{
+			Verb: operator.VerbResolve, By: operator.Actor{Name: "ann", Reason: "paid"}, Revision: rec.Revision,
+		})
 		r.must(err)
 		r.send("k", body)
 		r.work(time.Minute)

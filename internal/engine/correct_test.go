@@ -6,9 +6,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -21,14 +21,14 @@ func TestUSR20_ACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 	t.Parallel()
 	_, l := sealing(t)
 	first := completing(t, l, dedupe.Result{Body: []byte("wrong")}, sendingTo(t, "mails"))
-	if _, err := operator.Override(t.Context(), l, first, correction("right")); !errors.Is(err, dedupe.ErrRefused) {
+	if _, err := decision.Override(t.Context(), l, first, correction("right")); !errors.Is(err, dedupe.ErrRefused) {
 		t.Fatalf("with unsent messages: got %v, want a refusal", err)
 	}
 	rec, err := ledgertest.Engine(l).Dispatch(t.Context(), first, false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if rec, err = operator.Override(t.Context(), l, rec, correction("right")); err != nil {
+	if rec, err = decision.Override(t.Context(), l, rec, correction("right")); err != nil {
 		t.Fatal(err)
 	}
 	if res := replayedResult(t, l, claim(t, l, bodyA).Record); string(res.Body) != "right" || rec.Undispatched() {
@@ -57,7 +57,7 @@ func TestUSR20_HarmfulCorrectionsAreRefused(t *testing.T) {
 		})
 		rec := completing(t, worker, dedupe.Result{Body: []byte("wrong"), Replay: c.replay})
 		other := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 10})
-		_, err := operator.Override(t.Context(), other, rec, correction(c.body))
+		_, err := decision.Override(t.Context(), other, rec, correction(c.body))
 		if err == nil || reg.Get(key).Revision != rec.Revision {
 			t.Errorf("%s: got %v, want an error and no write", name, err)
 		}

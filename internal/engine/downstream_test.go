@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -50,7 +50,7 @@ func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
 		first, s := attemptWith(t, l, c.first, "pay")
 		override := rules.Override{Action: c.action, Operator: "ann", Reason: "mended", Resend: "ann"}
-		if _, err := operator.Override(t.Context(), l, s.Record, override); err != nil {
+		if _, err := decision.Override(t.Context(), l, s.Record, override); err != nil {
 			t.Fatal(err)
 		}
 		second, s := attemptWith(t, l, dedupe.Unknown(no), "pay")
@@ -135,7 +135,7 @@ func TestReleaseAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
 			t.Errorf("%v: a redrive got a new key, want the old one", mode)
 		}
 		override := rules.Override{Action: rules.ActionRelease, Operator: "ann", Reason: "funded", Resend: "ann"}
-		rec, err := operator.Override(t.Context(), l, s.Record, override)
+		rec, err := decision.Override(t.Context(), l, s.Record, override)
 		if err != nil || rec.MayHaveEffect {
 			t.Errorf("%v: got %v and the doubt %t, want a release without doubt", mode, err, rec.MayHaveEffect)
 		}

@@ -14,10 +14,10 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -76,7 +76,7 @@ func TestReasonsOfAnswersAreCut(t *testing.T) {
 		if n := len(reg.Get(key).Reason); err != nil || n == 0 || n > 200 {
 			t.Errorf("%v, a reason of %d bytes", err, n)
 		}
-		_, err = operator.Override(t.Context(), l, reg.Get(key), rules.Override{
+		_, err = decision.Override(t.Context(), l, reg.Get(key), rules.Override{
 			Action: rules.ActionRelease, Operator: "ann", Reason: long, Resend: "ann",
 		})
 		if err != nil {

@@ -8,10 +8,10 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -96,7 +96,7 @@ func TestFPR19_CorrectedRequestHasAWayIn(t *testing.T) {
 	l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
 	finish(t, l, key, bodyA)
 	wantOutcome(t, claim(t, l, bodyB), dedupe.OutcomeMismatch)
-	_, err := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{
+	_, err := decision.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{
 		Action: rules.ActionForget, Operator: "ann", Reason: "wrong amount", Resend: "ann",
 	})
 	if err != nil {

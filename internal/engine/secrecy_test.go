@@ -14,10 +14,10 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -90,9 +90,9 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		// Reconcilers, operators, a replay that does not fit.
 		_, err = engine.Take(ctx, ledgertest.Engine(l), secret, engine.TakeOptions{})
 		add(err)
-		_, err = operator.Resolve(ctx, l, lookedAt(ctx, l, secret), "ann", "looked", store.StateReleased, nil)
+		_, err = decision.Resolve(ctx, l, lookedAt(ctx, l, secret), "ann", "looked", store.StateReleased, nil)
 		add(err)
-		_, err = operator.Override(ctx, l, lookedAt(ctx, l, secret), rules.Override{})
+		_, err = decision.Override(ctx, l, lookedAt(ctx, l, secret), rules.Override{})
 		add(err)
 		_, err = dedupe.Do(ctx, l, secret, []byte(body),
 			func(context.Context, *dedupe.Operation) (json.Number, error) { return card, nil })

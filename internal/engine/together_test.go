@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -280,7 +280,7 @@ func TestTogetherLostToAnotherIsNoRelease(t *testing.T) {
 		for b.Get(key).State != store.StateCompleted {
 			time.Sleep(time.Millisecond)
 		}
-		_, err := operator.Override(t.Context(), l, b.Get(key), rules.Override{
+		_, err := decision.Override(t.Context(), l, b.Get(key), rules.Override{
 			Action: rules.ActionRelease, Operator: "ann", Reason: "test", Resend: "ann",
 		})
 		if err != nil {

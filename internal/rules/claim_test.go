@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 	records "github.com/claimonce/claimonce/store/memory"
 )
@@ -100,9 +100,9 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 	l := newLedger(t, reg, dedupe.Config{OnAbandoned: store.Rerun})
 	_, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, bodyA))
 	_, terr := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
-	_, rerr := operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
+	_, rerr := decision.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
 		"ann", "looked", store.StateCompleted, nil)
-	_, oerr := operator.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{
+	_, oerr := decision.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{
 		Action: rules.ActionRelease, Operator: "ann", Reason: "looked", Resend: "ann",
 	})
 	for what, err := range map[string]error{"claim": err, "take": terr, "resolve": rerr, "override": oerr} {

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 	records "github.com/claimonce/claimonce/store/memory"
 )
@@ -38,7 +38,7 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				previewed, ferr := operator.Preview(l, rec, ev)
+				previewed, ferr := decision.Preview(l, rec, ev)
 				if now, err := reg.Load(t.Context(), rec.Key); err != nil || now.State != s.rec.State ||
 					now.Revision != "r1" && s.rec.State != store.StateAbsent {
 					t.Fatalf("%s, %s: got %+v, %v after looking ahead, want nothing written",
@@ -47,9 +47,9 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 				var done store.Record
 				switch e := ev.(type) {
 				case rules.Resolve:
-					done, err = operator.Resolve(t.Context(), l, rec, e.Operator, e.Reason, e.To, nil)
+					done, err = decision.Resolve(t.Context(), l, rec, e.Operator, e.Reason, e.To, nil)
 				case rules.Override:
-					done, err = operator.Override(t.Context(), l, rec, e)
+					done, err = decision.Override(t.Context(), l, rec, e)
 				}
 				if (err == nil) != (ferr == nil) ||
 					err != nil && (err.Error() != ferr.Error() || !errors.Is(ferr, rules.ErrRefused)) {

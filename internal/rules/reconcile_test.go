@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -62,17 +62,17 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	l := newLedger(t, reg, cfg)
 	ctx := t.Context()
 	for name, err := range map[string]error{
-		"resolve without who": second(operator.Resolve(ctx, l,
+		"resolve without who": second(decision.Resolve(ctx, l,
 			lookedAt(ctx, l, key), "", "looked", store.StateReleased, nil)),
-		"resolve without why": second(operator.Resolve(ctx, l,
+		"resolve without why": second(decision.Resolve(ctx, l,
 			lookedAt(ctx, l, key), "ann", "", store.StateReleased, nil)),
-		"override without who": second(operator.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
+		"override without who": second(decision.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
 			Action: rules.ActionRelease, Reason: "looked", Resend: "ann",
 		})),
-		"override without why": second(operator.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
+		"override without why": second(decision.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
 			Action: rules.ActionRelease, Operator: "ann", Resend: "ann",
 		})),
-		"override without resend": second(operator.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
+		"override without resend": second(decision.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
 			Action: rules.ActionRelease, Operator: "ann", Reason: "looked",
 		})),
 	} {
@@ -83,15 +83,15 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	if _, swaps := reg.Calls(); swaps+len(seen) > 0 {
 		t.Errorf("%d writes and %d observations of incomplete decisions", swaps, len(seen))
 	}
-	if _, err := operator.Resolve(ctx, l, lookedAt(ctx, l, key),
+	if _, err := decision.Resolve(ctx, l, lookedAt(ctx, l, key),
 		"ann", "phoned", store.StateReleased, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := operator.Override(ctx, l, lookedAt(ctx, l, key),
+	if _, err := decision.Override(ctx, l, lookedAt(ctx, l, key),
 		rules.Override{Action: rules.ActionDismiss, Operator: "bob", Reason: "purged"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := operator.Override(ctx, l, lookedAt(ctx, l, key),
+	if _, err := decision.Override(ctx, l, lookedAt(ctx, l, key),
 		rules.Override{Action: rules.ActionForget, Operator: "eve", Reason: "wrong", Resend: "eve"}); err != nil {
 		t.Fatal(err)
 	}
@@ -99,7 +99,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 		seen[1].Operator != "bob" || seen[2].Resend != "eve" {
 		t.Errorf("observed %+v; want who, why, and who sends again", seen)
 	}
-	err := second(operator.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "again", store.StateReleased, nil))
+	err := second(decision.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "again", store.StateReleased, nil))
 	if !errors.Is(err, rules.ErrRefused) || seen[3].Outcome != rules.OutcomeRefused || seen[3].Err != nil {
 		t.Errorf("a refusal is an outcome, not a failure of the store: %+v", seen[3])
 	}

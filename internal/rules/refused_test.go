@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -31,14 +31,14 @@ func decisions() map[string]func(context.Context, *dedupe.Ledger, store.Record) 
 		store.StateCompleted, store.StateFailed, store.StateReleased, store.StateUnknown,
 	} {
 		m["resolve to "+to.String()] = func(ctx context.Context, l *dedupe.Ledger, seen store.Record) error {
-			return second(operator.Resolve(ctx, l, seen, "ann", "looked", to, nil))
+			return second(decision.Resolve(ctx, l, seen, "ann", "looked", to, nil))
 		}
 	}
 	for _, action := range []rules.Action{
 		rules.ActionRelease, rules.ActionForget, rules.ActionDismiss, rules.Action(9),
 	} {
 		m["override: "+action.String()] = func(ctx context.Context, l *dedupe.Ledger, seen store.Record) error {
-			return second(operator.Override(ctx, l, seen, rules.Override{
+			return second(decision.Override(ctx, l, seen, rules.Override{
 				Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
 			}))
 		}
@@ -160,7 +160,7 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 		},
 		"operator": func(t *testing.T, l *dedupe.Ledger, res *store.Result) (store.Record, error) {
 			t.Helper()
-			return operator.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
+			return decision.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
 				"ann", "found", store.StateCompleted, res)
 		},
 	} {

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -140,12 +140,12 @@ func (w *world) operator(what string) {
 	ctx := context.Background()
 	var err error
 	if state, ok := store.ParseState(what); ok {
-		_, err = operator.Resolve(ctx, ledger, lookedAt(ctx, ledger, key), "ann", "looked at the provider", state, nil)
+		_, err = decision.Resolve(ctx, ledger, lookedAt(ctx, ledger, key), "ann", "looked at the provider", state, nil)
 	} else {
 		action := map[string]rules.Action{
 			"release": rules.ActionRelease, "forget": rules.ActionForget, "dismiss": rules.ActionDismiss,
 		}[what]
-		_, err = operator.Override(ctx, ledger, lookedAt(ctx, ledger, key), rules.Override{
+		_, err = decision.Override(ctx, ledger, lookedAt(ctx, ledger, key), rules.Override{
 			Action: action, Operator: "ann", Reason: "looked", Resend: "ann",
 		})
 	}

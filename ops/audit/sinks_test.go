@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/ops/operator"
 )
 
 // full writes the first bytes of its first call only.
@@ -122,7 +122,7 @@ func TestAnOperatorsDecisionIsInTheTrailAndRawKeysOnlyIfWanted(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := rules.Override{Action: rules.ActionRelease, Operator: "kim", Reason: "paid back", Resend: "ops"}
-		if _, err := operator.Override(t.Context(), l, rec, o); err != nil {
+		if _, err := decision.Override(t.Context(), l, rec, o); err != nil {
 			t.Fatal(err)
 		}
 		if err := trail.Close(t.Context()); err != nil {

@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -61,7 +62,7 @@ func (cfg Config) validate() error {
 // A Console is an [http.Handler] that works under any prefix. It is safe for concurrent use.
 type Console struct {
 	cfg     Config
-	desk    *operator.Desk
+	desk    oncall.Desk
 	mux     http.ServeMux
 	origins http.CrossOriginProtection
 	pages   *template.Template
@@ -86,13 +87,13 @@ func New(cfg Config) (*Console, error) {
 		return nil, fmt.Errorf("console: %w", err)
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	c := &Console{cfg: cfg, desk: cfg.Desk, pages: pages, trays: map[string]*tray{}}
+	c := &Console{cfg: cfg, desk: oncall.Desk{Desk: cfg.Desk}, pages: pages, trays: map[string]*tray{}}
 	for operation := range cfg.Desk.Queues {
 		if cfg.Scope.Has(dedupe.Key{Tenant: cfg.Scope.Tenant, Operation: operation}) {
 			c.trays[operation] = &tray{}
 		}
 	}
-	c.watcher = watcher{desk: cfg.Desk, scope: cfg.Scope, queues: slices.Sorted(maps.Keys(c.trays))}
+	c.watcher = watcher{desk: c.desk, scope: cfg.Scope, queues: slices.Sorted(maps.Keys(c.trays))}
 	// Without Hosts the console serves this machine, whose user can ask the broker anyway.
 	c.watcher.hideCounts = cfg.Scope.Tenant != "" && len(cfg.Hosts) > 0
 	c.mux.HandleFunc("GET /assets/{file}", serveAsset)

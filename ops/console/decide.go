@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -52,7 +53,7 @@ func (c *Console) planDecision(ctx context.Context, v visit) (confirmation, erro
 func (c *Console) addDecision(f *confirmation, rec store.Record) {
 	dec := operator.Decision{Verb: operator.Verb(f.Verb), Revision: rec.Revision, Resend: f.Resend}
 	advice := c.desk.Advise(rec)
-	i := slices.IndexFunc(advice.Choices, func(choice operator.Choice) bool { return choice.Verb == dec.Verb })
+	i := slices.IndexFunc(advice.Choices, func(choice oncall.Choice) bool { return choice.Verb == dec.Verb })
 	plan, err := c.desk.Plan(rec, dec)
 	if i < 0 || err != nil {
 		f.Skipped = append(f.Skipped, skipped(rec.Key, "It does not allow this. "+strings.Join(advice.Text, " ")))

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
@@ -20,7 +21,7 @@ const runAgain = "It had no effect and should run again"
 func TestTheChoicesAreThoseOfPackageOperator(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		p := w.Open(operation("order-17"))
-		for _, choice := range w.Config.Desk.Advise(w.Record("order-17")).Choices {
+		for _, choice := range (oncall.Desk{Desk: w.Config.Desk}).Advise(w.Record("order-17")).Choices {
 			plan, err := w.Config.Desk.Plan(w.Record("order-17"), operator.Decision{Verb: choice.Verb})
 			consoletest.Must(t, err)
 			p.Click(choice.When).Has(plan.Then, plan.Warning)

@@ -5,13 +5,13 @@ import (
 	"context"
 	"time"
 
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/oncall"
 )
 
 type lettersPage struct {
 	At      time.Time
 	None    bool // The last look found no dead letter.
-	Include operator.Include
+	Include oncall.Include
 	Queues  []queueLetters
 }
 
@@ -24,8 +24,8 @@ type queueLetters struct {
 }
 
 // include treats a failed operation's redrive as the decision that it contains: it releases the record.
-func (c *Console) include(p Person) operator.Include {
-	return operator.Include{Failed: p.may(Decide), Malformed: true}
+func (c *Console) include(p Person) oncall.Include {
+	return oncall.Include{Failed: p.may(Decide), Malformed: true}
 }
 
 func (c *Console) showLetters(ctx context.Context, v visit) (page, error) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -31,7 +31,7 @@ type group struct {
 	Hint    string
 	Urgent  bool
 	Rows    []row
-	Choices []operator.Choice
+	Choices []oncall.Choice
 }
 
 func (c *Console) showNow(ctx context.Context, _ visit) (page, error) {
@@ -57,7 +57,7 @@ func (c *Console) showNow(ctx context.Context, _ visit) (page, error) {
 // groupRows puts the most harmful cause first.
 func (c *Console) groupRows(rows []row) (groups []group) {
 	unread := group{label: label{"Could not be read", toneBad}, Urgent: true}
-	byCause := make(map[operator.Cause][]row)
+	byCause := make(map[oncall.Cause][]row)
 	for _, r := range rows {
 		if r.Err != nil {
 			unread.Rows = append(unread.Rows, r)

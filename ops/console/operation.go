@@ -5,13 +5,14 @@ import (
 	"slices"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
 type operationPage struct {
 	store.Record
-	Advice   operator.Advice
+	Advice   oncall.Advice
 	Ask      bool // Only the provider knows the outcome.
 	Story    story
 	Links    []Link
@@ -59,7 +60,7 @@ func (c *Console) showResult(ctx context.Context, v visit) (page, error) {
 
 func (c *Console) operationPage(ctx context.Context, rec store.Record, shown *dedupe.Result) page {
 	o := operationPage{Record: rec, Advice: c.desk.Advise(rec), Story: c.storyOf(ctx, rec), Shown: shown}
-	o.Ask = slices.ContainsFunc(o.Advice.Choices, func(c operator.Choice) bool {
+	o.Ask = slices.ContainsFunc(o.Advice.Choices, func(c oncall.Choice) bool {
 		return c.Verb == operator.VerbResolve
 	})
 	if c.cfg.Links != nil {

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -51,7 +52,7 @@ func (c *Console) planRedrive(v visit, t *tray) (confirmation, error) {
 func (c *Console) addRedrive(f *confirmation, who Person, t *tray, l letter) {
 	s := step{Item: l.Item, Before: l.Record, Then: l.Why}
 	s.do = func(ctx context.Context, by operator.Actor) outcome { return c.sendBack(ctx, t, l, by, c.include(who)) }
-	if l.Fate == operator.FateFailed {
+	if l.Fate == oncall.FateFailed {
 		s.Then = "its record is released, and it runs again"
 		plan, _ := c.desk.Plan(l.Record, operator.Decision{Verb: operator.VerbRelease}) // The write checks again.
 		f.warn(plan.Warning)
@@ -91,7 +92,7 @@ func (c *Console) proposalFor(l letter) *proposal {
 	return &p
 }
 
-func (c *Console) sendBack(ctx context.Context, t *tray, l letter, by operator.Actor, in operator.Include) outcome {
+func (c *Console) sendBack(ctx context.Context, t *tray, l letter, by operator.Actor, in oncall.Include) outcome {
 	key := l.Record.Key
 	changed := skipped(key, "Its record has changed since the look. Look at the dead letters again.")
 	switch rec, err := c.load(ctx, key.StoreID()); {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -30,7 +31,7 @@ func (c *Console) search(ctx context.Context, v visit) (page, error) {
 	if s.Query == "" {
 		return page{location: "./"}, nil
 	}
-	keys, hash := s.Parse(s.Query)
+	keys, hash := oncall.Parse(s.Scope, s.Query)
 	s.Hash, s.Ask = hash, hash == "" && len(keys) == 0
 	if key, ok := c.keys.get(hash); ok && s.Has(key) {
 		keys = append(keys, key)

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/oncall"
 )
 
 const (
@@ -19,15 +19,15 @@ const (
 // A tray holds the dead letters that somebody has received from one queue. All people see the same tray.
 type tray struct {
 	mu      sync.Mutex
-	batch   *operator.Batch // nil if nothing is held
-	letters []letter        // those not yet redriven, in the batch's order
+	batch   *oncall.Batch // nil if nothing is held
+	letters []letter      // those not yet redriven, in the batch's order
 	by      string
 	until   time.Time
 	timer   *time.Timer
 }
 
 type letter struct {
-	operator.Letter
+	oncall.Letter
 	Item     string    // random, so that an old form cannot name a letter of a later look
 	Proposal *proposal // set only for a page
 }
@@ -51,7 +51,7 @@ func (c *Console) lookAtLetters(ctx context.Context, v visit, t *tray) (page, er
 	if err := t.handBack(ctx); err != nil {
 		return page{}, err
 	}
-	selection := operator.Selection{Scope: c.cfg.Scope, Limit: maxLetters}
+	selection := oncall.Selection{Scope: c.cfg.Scope, Limit: maxLetters}
 	batch, err := c.desk.Look(ctx, c.desk.Queues[v.form.Get("operation")], selection)
 	if err != nil {
 		return page{}, err

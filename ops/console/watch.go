@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -23,7 +24,7 @@ const (
 // A watcher shares one look at the attention list and the queues among all tabs. Requests drive it, so a console that
 // nobody watches makes no calls.
 type watcher struct {
-	desk   *operator.Desk
+	desk   oncall.Desk
 	scope  operator.Scope
 	queues []string // the operations whose queues are in the scope
 	// hideCounts keeps a queue's counts from one tenant's people, because a broker counts all tenants together.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -32,17 +32,17 @@ func stateLabel(s store.State) label {
 	}[s]
 }
 
-func hintFor(cause operator.Cause) string {
+func hintFor(cause oncall.Cause) string {
 	switch cause {
-	case operator.CauseUnknown, operator.CauseAbandoned:
+	case oncall.CauseUnknown, oncall.CauseAbandoned:
 		return "Open each one, and ask the provider whether it took effect."
-	case operator.CauseExhausted:
+	case oncall.CauseExhausted:
 		return "Fix the cause, then redrive the dead letter."
-	case operator.CauseUnsent:
+	case oncall.CauseUnsent:
 		return "Check that a relay runs and can reach the broker."
-	case operator.CauseReleased:
+	case oncall.CauseReleased:
 		return "Wait for the message, or redrive it if it is a dead letter."
-	case operator.CauseAsking, operator.CauseRetrying, operator.CauseNone:
+	case oncall.CauseAsking, oncall.CauseRetrying, oncall.CauseNone:
 	}
 	return "There is nothing to do."
 }

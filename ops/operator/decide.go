@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -22,7 +23,7 @@ const (
 	VerbFail    Verb = "fail"    // It had no effect and must never run.
 	VerbForget  Verb = "forget"  // A different request may use its key.
 	VerbDismiss Verb = "dismiss" // Nobody needs to watch it, or to send its outgoing messages.
-	VerbRedrive Verb = "redrive" // Its dead letter goes back. This is not a Decision: see [Batch.Redrive].
+	VerbRedrive Verb = "redrive" // Its dead letter goes back. Only the console and the command line do that.
 )
 
 // A Decision is a person's change to one record.
@@ -57,7 +58,7 @@ func (d *Desk) Decide(ctx context.Context, rec store.Record, dec Decision) (stor
 	if err := d.Announce(ctx, dec.By, string(dec.Verb), rec); err != nil {
 		return rec, err
 	}
-	return d.write(ctx, rec, dec)
+	return decision.Write(ctx, d.ledger(), d.Trail, rec, dec.event(rec), dec.By.Reason)
 }
 
 func (dec Decision) check(p Plan) error {
@@ -76,10 +77,6 @@ func (dec Decision) check(p Plan) error {
 
 func blank(s string) bool { return strings.TrimSpace(s) == "" }
 
-func finished(rec store.Record) bool {
-	return rec.State == store.StateCompleted || rec.State == store.StateFailed
-}
-
 // event translates the decision for the rules. They refuse the empty Override that an unknown verb gives.
 func (dec Decision) event(rec store.Record) rules.Event {
 	resolve := func(to store.State, res *dedupe.Result) rules.Event {
@@ -96,7 +93,7 @@ func (dec Decision) event(rec store.Record) rules.Event {
 			o.Result.Status = cmp.Or(o.Result.Status, rec.Result.Status)
 		}
 	case VerbRelease:
-		if !outcomeKnown(rec) {
+		if !decision.OutcomeKnown(rec) {
 			return resolve(store.StateReleased, nil)
 		}
 		o.Action = rules.ActionRelease

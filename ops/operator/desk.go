@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
@@ -36,26 +35,4 @@ func (d *Desk) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 		err = ErrNotFound
 	}
 	return rec, err
-}
-
-// Result reads a stored result. It also unpacks a compressed result if the ledger has no Results setting.
-// It writes no audit entry: use [Desk.Announce] for that.
-func (d *Desk) Result(ctx context.Context, rec store.Record) (dedupe.Result, error) {
-	cfg := d.ledger().Config()
-	cfg.Results = keeperOf(d.ledger())
-	reader, err := engine.New(d.ledger().Store(), cfg)
-	if err != nil {
-		return dedupe.Result{}, err
-	}
-	return reader.Result(ctx, rec)
-}
-
-// keeperOf returns the ledger's Keeper, or one that only compresses. Use it only to read: a decision must not store a
-// format that the workers cannot read.
-func keeperOf(l *engine.Ledger) results.Keeper {
-	k := l.Config().Results
-	if k == nil {
-		k, _ = results.New(results.Config{}) // Only a Codec can be wrong.
-	}
-	return k
 }

@@ -1,15 +1,12 @@
-// Package operator holds the rules of on-call work: which operations need a person, what the person can do, and how a
-// decision is made safely. The command line and the console are both built on it, so they decide alike.
+// Package operator lists the operations that need a person, and records that person's decision safely.
+// The command line and the console are both built on it, so they decide alike.
 //
-// # Find and explain
+// # List
 //
-// A [Desk] joins a ledger with an audit trail and the queues:
+// A [Desk] joins a ledger with an audit trail and the queues. Give it to the console, or use it in your own program:
 //
 //	desk := &operator.Desk{Ledger: ledger, Trail: auditTable}
 //	waiting, more, err := desk.List(ctx, operator.Filter{})
-//	advice := desk.Advise(waiting[0])
-//
-// [Advice] is data: a [Cause], some sentences and a list of choices. [Desk.Find] looks up a key, an id or a hash.
 //
 // # Decide
 //
@@ -24,16 +21,10 @@
 // If the record has changed, the error wraps [store.ErrConflict]. If the rules forbid the decision, for example
 // because the worker is alive, the error wraps [dedupe.ErrRefused].
 //
-// # Redrive dead letters
+// A [Plan] says in CanPayAgain whether a second effect may follow. A desk does not enforce an approval for that; the
+// console can.
 //
-// A [Queue] counts dead letters without receiving them. [Desk.Look] receives some and gives each a [Fate].
-// [Batch.Redrive] sends one back, and [Batch.Close] hands back the rest.
+// # Dead letters
 //
-// A [Plan] and a [Letter] both say in CanPayAgain whether a second effect may follow. A desk does not enforce an
-// approval for that; the console can.
-//
-// # Without a desk
-//
-// [Resolve], [Override], [Preview] and [PreviewRedrive] are for programs that decide by themselves. They store no audit
-// entry first: a decision goes to the ledger's Observe callback afterwards. They are safe for concurrent use.
+// With a [Queue] in Desk.Queues, the console counts and redrives an operation's dead letters.
 package operator

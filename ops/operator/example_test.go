@@ -30,9 +30,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	seen := waiting[0]
-	for _, choice := range desk.Advise(seen).Choices {
-		fmt.Printf("%s: %s\n", choice.When, choice.Verb)
-	}
+	fmt.Println(seen.State)
 
 	ann := operator.Actor{Name: "ann", Reason: "the provider shows it"}
 	rec, err := desk.Decide(ctx, seen, operator.Decision{Verb: operator.VerbResolve, By: ann, Revision: seen.Revision})
@@ -42,9 +40,7 @@ func Example() {
 	_, err = desk.Decide(ctx, seen, operator.Decision{Verb: operator.VerbRelease, By: bob, Revision: seen.Revision})
 	fmt.Println("too late:", errors.Is(err, store.ErrConflict))
 	// Output:
-	// It took effect: resolve
-	// It had no effect and should run again: release
-	// It had no effect and must never run: fail
+	// unknown
 	// completed <nil>
 	// too late: true
 }

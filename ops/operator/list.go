@@ -38,27 +38,6 @@ func (d *Desk) listed(ctx context.Context, s Scope, q store.Query) (found []stor
 
 func oldestFirst(a, b store.Record) int { return a.AttentionAt.Compare(b.AttentionAt) }
 
-// Unsent is like [Desk.Waiting], for records that have awaited a relay for a minute: see [store.Record.AwaitsRelay].
-// A broker outage can leave millions, so Unsent stops once it has found 1,000 or read 5,000. It then reports that
-// there may be more, even if it has found none: the records that it read may be too young or outside the scope.
-func (d *Desk) Unsent(ctx context.Context, s Scope) (found []store.Record, more bool, err error) {
-	const enough, mostRead = 1000, 5000
-	due, read := d.ledger().Now().Add(-time.Minute), 0
-	for q := (store.Query{Relay: true, Limit: enough}); ; {
-		page, err := d.ledger().List(ctx, q)
-		for _, rec := range page.Records {
-			if s.Has(rec.Key) && !rec.AttentionAt.After(due) {
-				found = append(found, rec)
-			}
-		}
-		read += page.Read
-		if q.Page = page.Next; err != nil || q.Page == "" || len(found) >= enough || read >= mostRead {
-			slices.SortStableFunc(found, oldestFirst)
-			return found, q.Page != "", err
-		}
-	}
-}
-
 // A Filter selects records for [Desk.List].
 type Filter struct {
 	Scope

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -34,21 +35,21 @@ func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 	}
 	dec.By.Name = "preview" // The rules treat a decision without a name as a reconciler's.
 	ev := dec.event(rec)
-	if _, ok := ev.(rules.Resolve); ok && finished(rec) {
+	if _, ok := ev.(rules.Resolve); ok && decision.Finished(rec) {
 		return Plan{}, fmt.Errorf("%w %s: its outcome is known; to correct a completed operation, resolve it with "+
 			"a result; only release or forget lets it run again",
 			dedupe.ErrRefused, rec.State)
 	}
-	next, err := Preview(d.Ledger, rec, ev)
+	next, err := decision.Preview(d.Ledger, rec, ev)
 	if err != nil {
 		return Plan{}, err
 	}
 	p := Plan{
 		Before: rec, After: next, Then: consequence(dec.Verb, rec), Warning: warning(dec, rec),
-		CanPayAgain: decisionCanPayAgain(rec, next), NeedsResend: dec.Verb == VerbForget,
+		CanPayAgain: decision.CanPayAgain(rec, next), NeedsResend: dec.Verb == VerbForget,
 	}
 	if dec.Verb == VerbRelease {
-		p.NeedsResend, p.NeedsSecondEffect = outcomeKnown(rec), rec.State == store.StateCompleted
+		p.NeedsResend, p.NeedsSecondEffect = decision.OutcomeKnown(rec), rec.State == store.StateCompleted
 		p.Redelivery = redelivery(rec, d.ledger().Now())
 	}
 	return p, nil
@@ -56,22 +57,22 @@ func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 
 func consequence(verb Verb, rec store.Record) string {
 	if verb == VerbDismiss && rec.Undispatched() {
-		return thenDropped
+		return decision.ThenDropped
 	}
-	if verb == VerbRelease && releasedWithoutEffect(rec) {
-		return thenNewKeys
+	if verb == VerbRelease && decision.ReleasedWithoutEffect(rec) {
+		return decision.ThenNewKeys
 	}
 	return map[Verb]string{
-		VerbResolve: thenCompleted, VerbRelease: thenReleased, VerbFail: thenFailed,
-		VerbForget: thenForgotten, VerbDismiss: thenDismissed, VerbRedrive: thenRedriven,
+		VerbResolve: decision.ThenCompleted, VerbRelease: decision.ThenReleased, VerbFail: decision.ThenFailed,
+		VerbForget: decision.ThenForgotten, VerbDismiss: decision.ThenDismissed, VerbRedrive: decision.ThenRedriven,
 	}[verb]
 }
 
 func warning(dec Decision, rec store.Record) string {
 	switch verb := dec.Verb; {
-	case verb == VerbRelease && releasedWithoutEffect(rec):
+	case verb == VerbRelease && decision.ReleasedWithoutEffect(rec):
 		return "Its handler reported that no attempt had an effect. If that is wrong, new keys cause a second one."
-	case verb == VerbRelease && !finished(rec):
+	case verb == VerbRelease && !decision.Finished(rec):
 		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
 	case verb == VerbFail:
 		return "Make sure that no request to the provider is still in flight. It could still take effect. " +
@@ -94,12 +95,12 @@ func warning(dec Decision, rec store.Record) string {
 
 // redelivery assumes a consumer's default back-off: a message waits as long again as it has waited so far.
 func redelivery(rec store.Record, now time.Time) time.Duration {
-	if outcomeKnown(rec) || !hasMessage(rec) {
+	if decision.OutcomeKnown(rec) || !decision.HasMessage(rec) {
 		return 0
 	}
 	since := rec.ClaimedAt
 	if rec.State == store.StateUnknown {
-		since = WaitingSince(rec)
+		since = decision.WaitingSince(rec)
 	}
 	wait := min(max(now.Sub(since), 30*time.Second), time.Hour)
 	return (wait + wait/10).Round(time.Second)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -29,4 +31,11 @@ type Route struct {
 	Hold time.Duration // how long a received dead letter stays hidden from others; 0 means until Dead is closed
 	Join time.Duration // the extra time that the first dead letter may take to arrive
 	FIFO bool          // dead letters arrive in order, and a held one hides the rest of its group
+}
+
+// A Consumer is the part of a consumer.Consumer that the preview of a redrive needs.
+type Consumer interface {
+	Identify(m *queue.Message) (dedupe.Key, *deadletter.Refusal)
+	Attributes() []string
+	Ledger() *dedupe.Ledger
 }

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -30,7 +30,7 @@ func operate(ctx context.Context, ledger *dedupe.Ledger, b *book) {
 					!strings.Contains(rec.Reason, psp.ErrDeclined.Error()) {
 					continue
 				}
-				if _, err := operator.Resolve(ctx, ledger, rec, "the campaign's operator",
+				if _, err := decision.Resolve(ctx, ledger, rec, "the campaign's operator",
 					"declined", store.StateFailed, nil); err == nil {
 					b.hear(fmt.Sprintf("%s %s operator failed", saysSettled, rec.Key.ID))
 				}

@@ -11,9 +11,10 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -37,17 +38,17 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 			return "", errPlain
 		}
 		want := map[string]struct {
-			fate operator.Fate
+			fate oncall.Fate
 			runs int // more
 			dead string
 		}{
-			"exhausted": {operator.FateRuns, 2, deadletter.Exhausted},
-			"declined":  {operator.FateFailed, 0, deadletter.Failed},
-			"unknown":   {operator.FateStays, 0, deadletter.Pending},
-			"settled":   {operator.FateAnswered, 0, ""},
-			"reused":    {operator.FateStays, 0, deadletter.KeyReuse},
-			"garbled":   {operator.FateRefused, 0, deadletter.MalformedBody},
-			"no key":    {operator.FateStays, 0, deadletter.MissingKey},
+			"exhausted": {oncall.FateRuns, 2, deadletter.Exhausted},
+			"declined":  {oncall.FateFailed, 0, deadletter.Failed},
+			"unknown":   {oncall.FateStays, 0, deadletter.Pending},
+			"settled":   {oncall.FateAnswered, 0, ""},
+			"reused":    {oncall.FateStays, 0, deadletter.KeyReuse},
+			"garbled":   {oncall.FateRefused, 0, deadletter.MalformedBody},
+			"no key":    {oncall.FateStays, 0, deadletter.MissingKey},
 		}
 		for id := range want {
 			switch id {
@@ -64,7 +65,7 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 		r.cloud.keyed("reused", `{"amount":2}`)
 		elapse(3 * time.Hour)
 		w.Stop()
-		if _, err := operator.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("settled")),
+		if _, err := decision.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("settled")),
 			"ann", "paid", store.StateCompleted, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -89,7 +90,7 @@ func TestRedriveForeseesWhatHappens(t *testing.T) {
 				if !ok {
 					id = "no key"
 				}
-				d, err := operator.PreviewRedrive(t.Context(), next, m)
+				d, err := oncall.PreviewRedrive(t.Context(), next, m)
 				if err != nil || d.Fate != want[id].fate || d.Why == "" {
 					t.Errorf("%s: got %+v, %v, want the fate %d", id, d, err, want[id].fate)
 				}
@@ -132,13 +133,13 @@ func TestRedriveRefusesWhatIsTooOld(t *testing.T) {
 			Attributes: []queue.Attribute{{Name: queue.DefaultKeyAttribute, Value: []byte("k")}},
 			SentAt:     time.Now(), DeadFor: deadletter.Exhausted,
 		}
-		d, err := operator.PreviewRedrive(t.Context(), c, m)
-		if err != nil || d.Fate != operator.FateRuns || !strings.Contains(d.Why, "another name") {
+		d, err := oncall.PreviewRedrive(t.Context(), c, m)
+		if err != nil || d.Fate != oncall.FateRuns || !strings.Contains(d.Why, "another name") {
 			t.Errorf("got %+v, %v, want it to run, and a word about the record that is not there", d, err)
 		}
 		elapse(ledgertest.Engine(c.Ledger()).Rules().Window)
-		if d, err := operator.PreviewRedrive(t.Context(), c, m); err != nil ||
-			d.Fate != operator.FateStays || d.Reason != deadletter.OlderThanWindow {
+		if d, err := oncall.PreviewRedrive(t.Context(), c, m); err != nil ||
+			d.Fate != oncall.FateStays || d.Reason != deadletter.OlderThanWindow {
 			t.Errorf("got %+v, %v, want it refused for its age", d, err)
 		}
 	})
@@ -151,12 +152,12 @@ func TestRedriveDoesNotPromiseARunWithoutTheTenant(t *testing.T) {
 			Attributes: []queue.Attribute{{Name: queue.DefaultKeyAttribute, Value: []byte("k")}},
 			SentAt:     time.Now(), DeadFor: deadletter.MissingTenant,
 		}
-		d, err := operator.PreviewRedrive(t.Context(), r.Consumer(), m)
-		if err != nil || d.Fate != operator.FateRefused || !strings.Contains(d.Why, "--tenant-attribute") {
+		d, err := oncall.PreviewRedrive(t.Context(), r.Consumer(), m)
+		if err != nil || d.Fate != oncall.FateRefused || !strings.Contains(d.Why, "--tenant-attribute") {
 			t.Errorf("got %+v, %v, want it refused with a word about the flag", d, err)
 		}
 		r.Config.Tenant = consumer.FixedTenant("all")
-		if d, err := operator.PreviewRedrive(t.Context(), r.Consumer(), m); err != nil || d.Fate != operator.FateRuns {
+		if d, err := oncall.PreviewRedrive(t.Context(), r.Consumer(), m); err != nil || d.Fate != oncall.FateRuns {
 			t.Errorf("got %+v, %v, want it to run with a fixed tenant", d, err)
 		}
 	})

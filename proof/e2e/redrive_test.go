@@ -12,9 +12,9 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -74,7 +74,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		r.cloud.keyed("settled", `{"amount":1}`) // its producer sends it again before the redrive
 		elapse(5 * time.Second)
 		r.cloud.wantState(keyOf("settled"), store.StateCompleted)
-		_, err := operator.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("declined")),
+		_, err := decision.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("declined")),
 			rules.Override{
 				Action: rules.ActionRelease, Operator: "ops", Reason: "the account was opened", Resend: "ops",
 			})

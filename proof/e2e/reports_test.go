@@ -14,11 +14,11 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -147,7 +147,7 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 		decide := func(o rules.Override) {
 			t.Helper()
 			o.Operator, o.Reason, o.Resend = "ops", "a test", "ops"
-			if _, err := operator.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), key),
+			if _, err := decision.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), key),
 				o); err != nil {
 				t.Fatal(err)
 			}
@@ -169,7 +169,7 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 		end(errPlain)
 		r.cloud.wantState(key, store.StateUnknown)
 		step("unknown", dedupe.OutcomePending, queue.Nacked, 1)
-		_, err := operator.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), key),
+		_, err := decision.Resolve(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), key),
 			"ops", "asked the provider", store.StateCompleted, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -266,12 +266,12 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 		}
 
 		l := w.Ledger()
-		if _, err := operator.Override(t.Context(), l, workertest.Seen(t, l, keyOf("declined")), rules.Override{
+		if _, err := decision.Override(t.Context(), l, workertest.Seen(t, l, keyOf("declined")), rules.Override{
 			Action: rules.ActionRelease, Operator: "ops", Reason: "the account was opened", Resend: "ops",
 		}); err != nil {
 			t.Fatal(err)
 		}
-		_, err := operator.Resolve(t.Context(), l, workertest.Seen(t, l, keyOf("unknown")),
+		_, err := decision.Resolve(t.Context(), l, workertest.Seen(t, l, keyOf("unknown")),
 			"ops", "charged, says the provider", store.StateCompleted, nil)
 		if err != nil {
 			t.Fatal(err)

@@ -16,9 +16,9 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
-	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -155,7 +155,7 @@ func TestFPR19_CorrectedMessage(t *testing.T) {
 				r.cloud.wantDead(deadletter.KeyReuse, fixed)
 				r.WantRuns("k", 1)
 				r.cloud.keyed("k-2", fixed) // a new key
-				_, err := operator.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("k")),
+				_, err := decision.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("k")),
 					rules.Override{
 						Action: rules.ActionForget, Operator: "anna", Reason: "wrong amount", Resend: "the shop",
 					})

@@ -1,4 +1,4 @@
-// Package kafka lets an [operator.Desk] count and redrive the dead letters of a Kafka topic.
+// Package kafka lets the console and the command line count and redrive the dead letters of a Kafka topic.
 //
 //	desk.Queues["refund"] = kafka.Queue{Config: sourceConfig, Consumer: refunds}
 //

@@ -1,4 +1,4 @@
-// Package sqs lets an [operator.Desk] count and redrive the dead letters of an SQS queue.
+// Package sqs lets the console and the command line count and redrive the dead letters of an SQS queue.
 //
 //	desk.Queues["refund"] = sqs.Queue{Client: client, URL: queueURL, Consumer: refunds}
 //

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -35,14 +36,14 @@ func (c *checkup) messages(ctx context.Context, cons operator.Consumer, got []*q
 	c.checked(fmt.Sprintf("%d of its messages", len(got)))
 	counts := map[Finding]int{}
 	for _, m := range got {
-		preview, err := operator.PreviewRedrive(ctx, cons, m)
+		preview, err := oncall.PreviewRedrive(ctx, cons, m)
 		if err != nil {
 			if !c.deniedRecords(err) {
 				c.errors(err)
 			}
 			continue
 		}
-		if preview.Fate == operator.FateStays && preview.Reason != "" && preview.Record.State == 0 {
+		if preview.Fate == oncall.FateStays && preview.Reason != "" && preview.Record.State == 0 {
 			why := strings.TrimSuffix(preview.Why, "; "+deadletter.Advice(preview.Reason))
 			counts[Finding{true, "would be refused: " + why, ""}]++
 			continue

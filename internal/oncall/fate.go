@@ -1,11 +1,12 @@
-package operator
+package oncall
 
 import (
 	"context"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -35,16 +36,9 @@ type Redrive struct {
 	CanPayAgain bool
 }
 
-// A Consumer is the part of a consumer.Consumer that [PreviewRedrive] needs.
-type Consumer interface {
-	Identify(m *queue.Message) (dedupe.Key, *deadletter.Refusal)
-	Attributes() []string
-	Ledger() *dedupe.Ledger
-}
-
 // PreviewRedrive says what c would do with a dead letter. It costs one read and writes nothing.
 // It does not decode or compare the body, but believes the dead letter's reason.
-func PreviewRedrive(ctx context.Context, c Consumer, m *queue.Message) (Redrive, error) {
+func PreviewRedrive(ctx context.Context, c operator.Consumer, m *queue.Message) (Redrive, error) {
 	key, refusal := c.Identify(m)
 	r := Redrive{Reason: m.DeadFor, Record: store.Record{Key: key}, Keep: c.Attributes()}
 	if refusal != nil {
@@ -58,7 +52,7 @@ func PreviewRedrive(ctx context.Context, c Consumer, m *queue.Message) (Redrive,
 	if err != nil {
 		return r, err
 	}
-	r.Record, r.CanPayAgain = rec, redriveCanPayAgain(rec, (*engine.Ledger)(c.Ledger()).Now())
+	r.Record, r.CanPayAgain = rec, decision.RedriveCanPayAgain(rec, (*engine.Ledger)(c.Ledger()).Now())
 	r.Fate, r.Why = fateOf(m.DeadFor, rec, r.CanPayAgain)
 	return r, nil
 }

@@ -1,4 +1,4 @@
-package operator
+package oncall
 
 import (
 	"cmp"
@@ -9,17 +9,18 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
 // A Selection says which dead letters [Desk.Look] returns.
 type Selection struct {
-	Scope   Scope         // only letters in this scope
-	Limit   int           // the most letters to return; default 50
-	Idle    time.Duration // stop when no letter has arrived for this long; default 5 s
-	Reasons []string      // only letters with one of these reasons
-	Keys    []string      // only letters with one of these bare keys or whole ids; what looks like an id is an id
+	Scope   operator.Scope // only letters in this scope
+	Limit   int            // the most letters to return; default 50
+	Idle    time.Duration  // stop when no letter has arrived for this long; default 5 s
+	Reasons []string       // only letters with one of these reasons
+	Keys    []string       // only letters with one of these bare keys or whole ids; what looks like an id is an id
 }
 
 func (s Selection) has(key dedupe.Key, m *queue.Message) bool {
@@ -30,7 +31,7 @@ func (s Selection) has(key dedupe.Key, m *queue.Message) bool {
 
 // Look receives dead letters and previews the redrive of the selected ones, at one read each. Those stay hidden from
 // others until you close the batch. The rest are handed back, unless the route has no Hold. The batch outlives ctx.
-func (d *Desk) Look(ctx context.Context, q Queue, s Selection) (*Batch, error) {
+func (d Desk) Look(ctx context.Context, q operator.Queue, s Selection) (*Batch, error) {
 	s.Limit, s.Idle = cmp.Or(max(s.Limit, 0), 50), cmp.Or(max(s.Idle, 0), 5*time.Second)
 	route, err := q.Open(ctx)
 	if err != nil {
@@ -40,7 +41,7 @@ func (d *Desk) Look(ctx context.Context, q Queue, s Selection) (*Batch, error) {
 	if route.Hold > 0 {
 		b.Until = time.Now().Add(route.Hold)
 	}
-	if b.Letters, err = route.receive(ctx, s); err != nil {
+	if b.Letters, err = receive(ctx, route, s); err != nil {
 		return nil, errors.Join(err, b.Close(ctx))
 	}
 	// Sorting restores each group's order. On a FIFO queue it would break it: SQS resets the time of a moved message.
@@ -50,7 +51,7 @@ func (d *Desk) Look(ctx context.Context, q Queue, s Selection) (*Batch, error) {
 	return b, nil
 }
 
-func (r *Route) receive(ctx context.Context, s Selection) ([]Letter, error) {
+func receive(ctx context.Context, r *operator.Route, s Selection) ([]Letter, error) {
 	var letters []Letter
 	var others []*queue.Message // They stay hidden until the end, or they would arrive again and again.
 	seen := map[string]bool{}
@@ -69,7 +70,7 @@ func (r *Route) receive(ctx context.Context, s Selection) ([]Letter, error) {
 				continue
 			}
 			if key, _ := r.Consumer.Identify(m); s.has(key, m) {
-				l, err := r.preview(ctx, m)
+				l, err := preview(ctx, r, m)
 				if err != nil {
 					return nil, err
 				}
@@ -81,13 +82,13 @@ func (r *Route) receive(ctx context.Context, s Selection) ([]Letter, error) {
 		}
 	}
 	if r.Hold > 0 { // Otherwise nobody else can receive from this source before it is closed.
-		r.handBack(ctx, others)
+		handBack(ctx, r, others)
 	}
 	return letters, nil
 }
 
 // handBack nacks many letters at once, so that the source can batch them.
-func (r *Route) handBack(ctx context.Context, messages []*queue.Message) {
+func handBack(ctx context.Context, r *operator.Route, messages []*queue.Message) {
 	for some := range slices.Chunk(messages, 100) {
 		var calls sync.WaitGroup
 		for _, m := range some {
@@ -99,7 +100,7 @@ func (r *Route) handBack(ctx context.Context, messages []*queue.Message) {
 }
 
 // preview keeps one unreadable record from hiding the other letters.
-func (r *Route) preview(ctx context.Context, m *queue.Message) (Letter, error) {
+func preview(ctx context.Context, r *operator.Route, m *queue.Message) (Letter, error) {
 	p, err := PreviewRedrive(ctx, r.Consumer, m)
 	switch {
 	case errors.Is(err, store.ErrNewerSchema):

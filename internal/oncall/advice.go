@@ -1,9 +1,11 @@
-package operator
+package oncall
 
 import (
 	"slices"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -16,25 +18,15 @@ type Advice struct {
 
 // A Choice is one next step. The command line prints it as a command, and the console shows it as a button.
 type Choice struct {
-	Verb Verb
+	Verb operator.Verb
 	When string // the situation that calls for it, as a label
 	Then string // its consequence, as a sentence
 }
 
-const (
-	thenCompleted = "Duplicates are answered from the record, and nothing runs again."
-	thenFailed    = "Duplicates get the failure until the record expires."
-	thenReleased  = "The next message or request with this key runs."
-	thenNewKeys   = "The next message or request with this key runs with new provider keys."
-	thenForgotten = "The next message or request with this key runs, even with different content."
-	thenDismissed = "It leaves the attention list. It still runs if its message arrives."
-	thenDropped   = "Its outgoing messages are never sent."
-	thenRedriven  = "Redrive it: the message goes back to the queue and runs."
-	nothingToDo   = "There is nothing to do."
-)
+const nothingToDo = "There is nothing to do."
 
 // Advise says what a whole record means and what a person can do. It makes no call.
-func (d *Desk) Advise(rec store.Record) Advice {
+func (d Desk) Advise(rec store.Record) Advice {
 	a := Advice{Cause: causeOf(rec, d.ledger().Rules(), d.ledger().Now())}
 	switch rec.State {
 	case store.StateUnknown:
@@ -46,23 +38,20 @@ func (d *Desk) Advise(rec store.Record) Advice {
 	case store.StateCompleted:
 		a.completed(rec)
 	case store.StateFailed:
-		a.say("It failed without an effect.", thenFailed, "You can still let it run.")
-		if hasMessage(rec) {
-			a.offer(VerbRedrive, "Its message is a dead letter", thenRedriven)
+		a.say("It failed without an effect.", decision.ThenFailed, "You can still let it run.")
+		if decision.HasMessage(rec) {
+			a.offer(operator.VerbRedrive, "Its message is a dead letter", decision.ThenRedriven)
 		}
-		a.offer(VerbRelease, "Somebody will send it again", thenReleased)
+		a.offer(operator.VerbRelease, "Somebody will send it again", decision.ThenReleased)
 	case store.StateAbsent:
 		a.say("Nothing is stored under this key.")
 	}
 	return a
 }
 
-// hasMessage is false for an HTTP request, which only its client can repeat.
-func hasMessage(rec store.Record) bool { return rec.Role != store.RoleAccept }
-
 func (a *Advice) say(sentences ...string) { a.Text = append(a.Text, sentences...) }
 
-func (a *Advice) offer(verb Verb, when, then string) {
+func (a *Advice) offer(verb operator.Verb, when, then string) {
 	a.Choices = append(a.Choices, Choice{verb, when, then})
 }
 
@@ -97,16 +86,16 @@ func (a *Advice) askProvider(rec store.Record) {
 	} else {
 		a.say("To resolve it yourself, ask the provider what happened.")
 	}
-	a.offer(VerbResolve, "It took effect", thenCompleted)
-	a.offer(VerbRelease, "It had no effect and should run again", thenReleased)
-	a.offer(VerbFail, "It had no effect and must never run", thenFailed)
+	a.offer(operator.VerbResolve, "It took effect", decision.ThenCompleted)
+	a.offer(operator.VerbRelease, "It had no effect and should run again", decision.ThenReleased)
+	a.offer(operator.VerbFail, "It had no effect and must never run", decision.ThenFailed)
 }
 
 func (a *Advice) released(rec store.Record) {
 	switch {
 	case rec.Fingerprint == "":
-		a.say("An operator freed the key.", thenForgotten)
-	case !hasMessage(rec):
+		a.say("An operator freed the key.", decision.ThenForgotten)
+	case !decision.HasMessage(rec):
 		a.say("It runs again when its HTTP client repeats the request.")
 	case a.Cause == CauseRetrying:
 		a.say("Its last attempt failed, and it will be retried automatically. " + nothingToDo)
@@ -122,23 +111,23 @@ func (a *Advice) released(rec store.Record) {
 	if !a.Cause.NeedsPerson() {
 		return
 	}
-	if releasedInDoubt(rec) {
+	if decision.ReleasedInDoubt(rec) {
 		a.Text = slices.Insert(a.Text, 0, "An earlier attempt may have taken effect.", "Ask the provider first.")
-		a.offer(VerbResolve, "It took effect", thenCompleted)
-		a.offer(VerbFail, "It had no effect and must never run", thenFailed)
+		a.offer(operator.VerbResolve, "It took effect", decision.ThenCompleted)
+		a.offer(operator.VerbFail, "It had no effect and must never run", decision.ThenFailed)
 	}
-	if hasMessage(rec) {
-		a.offer(VerbRedrive, "Its message is a dead letter", thenRedriven)
+	if decision.HasMessage(rec) {
+		a.offer(operator.VerbRedrive, "Its message is a dead letter", decision.ThenRedriven)
 	}
-	if releasedWithoutEffect(rec) && !rec.FirstAttemptAt.IsZero() { // It has run since its last release.
-		a.offer(VerbRelease, "The provider repeats an old refusal", thenNewKeys)
+	if decision.ReleasedWithoutEffect(rec) && !rec.FirstAttemptAt.IsZero() { // It has run since its last release.
+		a.offer(operator.VerbRelease, "The provider repeats an old refusal", decision.ThenNewKeys)
 	}
-	a.offer(VerbDismiss, "Nobody needs it any more", thenDismissed)
+	a.offer(operator.VerbDismiss, "Nobody needs it any more", decision.ThenDismissed)
 }
 
 func (a *Advice) completed(rec store.Record) {
 	if a.Cause != CauseUnsent {
-		a.say("It took effect.", thenCompleted)
+		a.say("It took effect.", decision.ThenCompleted)
 		return
 	}
 	sender := "The next delivery"
@@ -146,5 +135,5 @@ func (a *Advice) completed(rec store.Record) {
 		sender = "A relay"
 	}
 	a.say("It took effect, but its outgoing messages are not sent yet.", sender+" or a reconciler sends them.")
-	a.offer(VerbDismiss, "You sent them by hand", thenDropped)
+	a.offer(operator.VerbDismiss, "You sent them by hand", decision.ThenDropped)
 }

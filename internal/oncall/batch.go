@@ -1,14 +1,18 @@
-package operator
+package oncall
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -20,8 +24,8 @@ type Batch struct {
 	FIFO    bool      // more letters may wait behind these in their groups
 	Until   time.Time // when the broker shows the letters to others again; zero means at Close
 
-	desk  *Desk
-	route *Route
+	desk  Desk
+	route *operator.Route
 }
 
 // A Letter is a dead letter with the preview of its redrive.
@@ -34,7 +38,7 @@ type Letter struct {
 
 // Include adds letters to a redrive that would otherwise stay.
 type Include struct {
-	Failed    bool // [FateFailed]: release the record first. This needs a reason and can pay again: see [Plan].
+	Failed    bool // [FateFailed]: release the record first. This needs a reason and can pay again.
 	Malformed bool // [FateRefused]: the consumer has been fixed
 }
 
@@ -49,23 +53,26 @@ func (l Letter) Goes(in Include) bool {
 //
 // The error wraps [dedupe.ErrRefused] if the letter must stay, and [queue.ErrNotHeld] if the batch no longer holds it.
 // It wraps [store.ErrConflict] if the record has changed since the look, and now allows a second effect.
-// After an [UnauditedError] the letter has been sent.
-func (b *Batch) Redrive(ctx context.Context, l Letter, by Actor, in Include) error {
+// After an [operator.UnauditedError] the letter has been sent.
+func (b *Batch) Redrive(ctx context.Context, l Letter, by operator.Actor, in Include) error {
 	switch {
 	case !l.Goes(in):
 		return fmt.Errorf("%w %s: %s", dedupe.ErrRefused, l.Record.State, l.Why)
-	case l.Fate == FateFailed && blank(by.Reason):
-		return errNoReason
+	case l.Fate == FateFailed && strings.TrimSpace(by.Reason) == "":
+		return fmt.Errorf("%w: give a reason", operator.ErrIncomplete)
 	}
-	if err := b.desk.Announce(ctx, by, string(VerbRedrive), l.Record); err != nil {
+	if err := b.desk.Announce(ctx, by, string(operator.VerbRedrive), l.Record); err != nil {
 		return err
 	}
 	rec, err := b.reload(ctx, l)
 	if err == nil && l.Fate == FateFailed && rec.State == store.StateFailed {
 		// The release comes before the send, or the message would meet the stored failure again.
-		_, err = b.desk.write(ctx, rec, Decision{Verb: VerbRelease, By: by, Resend: by.Name + ", by redrive"})
+		release := rules.Override{
+			Action: rules.ActionRelease, Operator: by.Name, Reason: by.Reason, Resend: by.Name + ", by redrive",
+		}
+		_, err = decision.Write(ctx, b.desk.ledger(), b.desk.Trail, rec, release, by.Reason)
 	}
-	if _, released := errors.AsType[*UnauditedError](err); err != nil && !released {
+	if _, released := errors.AsType[*operator.UnauditedError](err); err != nil && !released {
 		return err
 	}
 	return cmp.Or(b.route.Send(ctx, l.Message, l.Keep), err)
@@ -77,15 +84,15 @@ func (b *Batch) reload(ctx context.Context, l Letter) (store.Record, error) {
 	ledger := b.route.Consumer.Ledger()
 	rec, err := ledger.Load(ctx, l.Record.Key)
 	seen := l.CanPayAgain && rec.Revision == l.Record.Revision
-	if err == nil && !seen && redriveCanPayAgain(rec, (*engine.Ledger)(ledger).Now()) {
-		err = ErrChanged
+	if err == nil && !seen && decision.RedriveCanPayAgain(rec, (*engine.Ledger)(ledger).Now()) {
+		err = operator.ErrChanged
 	}
 	return rec, err
 }
 
 // Close hands the remaining letters back. It tries for up to 10 s, even if ctx has ended. A second call does no harm.
 func (b *Batch) Close(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), decision.CallTimeout)
 	defer cancel()
 	return b.route.Dead.Close(ctx)
 }

@@ -1,4 +1,4 @@
-package operator
+package decision
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
@@ -83,7 +84,7 @@ func keepAnswer(
 func keepCorrection(
 	ctx context.Context, l *engine.Ledger, rec store.Record, o rules.Override,
 ) (*dedupe.Result, error) {
-	if keeperOf(l).LosesSeal(rec) {
+	if KeeperOf(l).LosesSeal(rec) {
 		return nil, fmt.Errorf("%w %s: its result is sealed; correct it from a program that has the Codec",
 			dedupe.ErrRefused, rec.State)
 	}
@@ -92,4 +93,14 @@ func keepCorrection(
 		return nil, fmt.Errorf("the new result cannot be stored (%s); check MaxResult, Blobs and Codec", kept.Omitted)
 	}
 	return &kept, nil
+}
+
+// KeeperOf returns the ledger's Keeper, or one that only compresses. Use it only to read: a decision must not store a
+// format that the workers cannot read.
+func KeeperOf(l *engine.Ledger) results.Keeper {
+	k := l.Config().Results
+	if k == nil {
+		k, _ = results.New(results.Config{}) // Only a Codec can be wrong.
+	}
+	return k
 }

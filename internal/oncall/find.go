@@ -1,4 +1,4 @@
-package operator
+package oncall
 
 import (
 	"context"
@@ -7,27 +7,20 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
 
 var (
 	// ErrNoOperation means that a bare key was given without the name of its operation.
 	ErrNoOperation = errors.New("the key needs an operation")
-	// ErrAmbiguous means that a text names two records: see [Scope.Parse].
+	// ErrAmbiguous means that a text names two records: see [Parse].
 	ErrAmbiguous = errors.New("this is the key of one operation, and the id or hash of another")
 )
 
-// A Scope narrows a search. An empty field matches everything.
-type Scope struct{ Tenant, Operation string }
-
-// Has reports whether a key is in the scope.
-func (s Scope) Has(k dedupe.Key) bool {
-	return (s.Operation == "" || k.Operation == s.Operation) && (s.Tenant == "" || k.Tenant == s.Tenant)
-}
-
 // Parse returns everything that text can mean in the scope: a bare key, a whole [dedupe.Key.StoreID], or "hash:" and a
 // [dedupe.Key.Hash]. There can be two meanings, because a client may choose a key that looks like an id or a hash.
-func (s Scope) Parse(text string) (keys []dedupe.Key, hash string) {
+func Parse(s operator.Scope, text string) (keys []dedupe.Key, hash string) {
 	if s.Operation != "" {
 		keys = append(keys, dedupe.Key{Tenant: s.Tenant, Operation: s.Operation, ID: text})
 	}
@@ -40,10 +33,10 @@ func (s Scope) Parse(text string) (keys []dedupe.Key, hash string) {
 	return keys, hash
 }
 
-// Find loads the one record that text names in the scope. It costs one read for each meaning, plus [Desk.Waiting] for a
-// hash. It never scans, so a hash that is not on the attention list gives [ErrNotFound].
-func (d *Desk) Find(ctx context.Context, s Scope, text string) (store.Record, error) {
-	keys, hash := s.Parse(text)
+// Find loads the one record that text names in the scope. It costs one read for each meaning, plus the attention list
+// for a hash. It never scans, so a hash that is not on that list gives [operator.ErrNotFound].
+func (d Desk) Find(ctx context.Context, s operator.Scope, text string) (store.Record, error) {
+	keys, hash := Parse(s, text)
 	if hash != "" {
 		waiting, err := d.Waiting(ctx, s)
 		if i := slices.IndexFunc(waiting, func(rec store.Record) bool { return rec.Key.Hash() == hash }); i >= 0 {
@@ -54,10 +47,10 @@ func (d *Desk) Find(ctx context.Context, s Scope, text string) (store.Record, er
 	} else if len(keys) == 0 {
 		return store.Record{}, ErrNoOperation
 	}
-	found, missing := store.Record{}, ErrNotFound
+	found, missing := store.Record{}, operator.ErrNotFound
 	for _, key := range keys {
 		switch rec, err := d.Load(ctx, key); {
-		case errors.Is(err, ErrNotFound):
+		case errors.Is(err, operator.ErrNotFound):
 		case err != nil:
 			return store.Record{}, err
 		case missing == nil:

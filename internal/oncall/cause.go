@@ -1,4 +1,4 @@
-package operator
+package oncall
 
 import (
 	"time"
@@ -32,14 +32,6 @@ func (c Cause) String() string {
 
 // NeedsPerson reports whether the operation may wait forever unless a person acts.
 func (c Cause) NeedsPerson() bool { return c < CauseAsking }
-
-// WaitingSince returns when a record joined the attention list. For other records it returns the last claim.
-func WaitingSince(rec store.Record) time.Time {
-	if rec.NeedsAttention != 0 {
-		return rec.AttentionAt
-	}
-	return rec.ClaimedAt
-}
 
 // reconcilerGrace stops a reconciler that never gets an answer from hiding an unknown outcome.
 const reconcilerGrace = time.Hour

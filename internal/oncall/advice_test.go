@@ -1,4 +1,4 @@
-package operator_test
+package oncall_test
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -23,28 +24,28 @@ func TestAdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 		for i, c := range []struct {
 			outcome error
 			change  func()
-			cause   operator.Cause
+			cause   oncall.Cause
 			verbs   string
 		}{
-			{errDown, func() {}, operator.CauseUnknown, answers},
-			{errDown, func() { r.TakenUntil = soon }, operator.CauseAsking, answers},
-			{errDown, func() { r.TakenUntil, r.AttentionAt = soon, past }, operator.CauseUnknown, answers},
-			{errDown, func() { r.State = store.StateInProgress }, operator.CauseRetrying, "[]"},
+			{errDown, func() {}, oncall.CauseUnknown, answers},
+			{errDown, func() { r.TakenUntil = soon }, oncall.CauseAsking, answers},
+			{errDown, func() { r.TakenUntil, r.AttentionAt = soon, past }, oncall.CauseUnknown, answers},
+			{errDown, func() { r.State = store.StateInProgress }, oncall.CauseRetrying, "[]"},
 			{
 				errDown, func() { r.State, r.ClaimedAt, r.LockedUntil = store.StateInProgress, past, past },
-				operator.CauseAbandoned, answers,
+				oncall.CauseAbandoned, answers,
 			},
-			{harmless, func() {}, operator.CauseExhausted, "[redrive release dismiss]"},
-			{harmless, func() { r.Role = store.RoleAccept }, operator.CauseExhausted, "[release dismiss]"},
-			{harmless, func() { r = must(d.Plan(r, forget)).After }, operator.CauseExhausted, "[redrive dismiss]"},
-			{declined, func() {}, operator.CauseNone, "[redrive release]"},
-			{declined, func() { r.Role = store.RoleAccept }, operator.CauseNone, "[release]"},
-			{nil, func() {}, operator.CauseNone, "[]"},
-			{nil, func() { r.Outgoing = 1 }, operator.CauseUnsent, "[dismiss]"},
+			{harmless, func() {}, oncall.CauseExhausted, "[redrive release dismiss]"},
+			{harmless, func() { r.Role = store.RoleAccept }, oncall.CauseExhausted, "[release dismiss]"},
+			{harmless, func() { r = must(d.Plan(r, forget)).After }, oncall.CauseExhausted, "[redrive dismiss]"},
+			{declined, func() {}, oncall.CauseNone, "[redrive release]"},
+			{declined, func() { r.Role = store.RoleAccept }, oncall.CauseNone, "[release]"},
+			{nil, func() {}, oncall.CauseNone, "[]"},
+			{nil, func() { r.Outgoing = 1 }, oncall.CauseUnsent, "[dismiss]"},
 		} {
 			d, r = newDesk(c.outcome)
 			c.change()
-			advice := d.Advise(r)
+			advice := oncall.Desk{Desk: d}.Advise(r)
 			var verbs []operator.Verb
 			for _, choice := range advice.Choices {
 				verbs = append(verbs, choice.Verb)
