@@ -51,6 +51,7 @@ func TestEveryRouteNeedsItsRight(t *testing.T) {
 	})
 }
 
+// Rules 1, 2 and 4.
 func TestNoGETScansReceivesOrWrites(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Queue.Add("order-18")
@@ -126,6 +127,7 @@ func TestPagesStayOnTheirHost(t *testing.T) {
 	})
 }
 
+// Rule 7.
 func TestAResultNeedsAClickAndAnAuditEntry(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Run("order-16", nil)

@@ -41,6 +41,7 @@ func operation(id string) string {
 	return "operation?id=" + url.QueryEscape(consoletest.Key(id).StoreID())
 }
 
+// Rule 11.
 func TestWorksUnderAnyPrefixWithoutJavaScript(t *testing.T) {
 	t.Parallel()
 	for _, prefix := range []string{"", "/admin/claimonce"} {

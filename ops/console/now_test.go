@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// Rule 3.
 func TestFiftyTabsShareOneLook(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Store.Loads.Store(0)

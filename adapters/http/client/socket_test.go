@@ -22,7 +22,7 @@ func patient(base http.RoundTripper) *client.Transport {
 }
 
 // The first attempt reuses a connection. If such a connection dies, net/http may repeat a request by itself.
-func TestH6S8OnlyRequestsWithAKeyAreRepeated(t *testing.T) {
+func TestOnlyRequestsWithAKeyAreRepeated(t *testing.T) {
 	t.Parallel()
 	for header, want := range map[string]int32{"Request-Id": 1, "Idempotency-Key": 3, "X-Idempotency-Key": 3} {
 		var posts atomic.Int32

@@ -88,7 +88,7 @@ var table = map[string]struct{ attempts, status int }{
 	"308|Location: https://shop.test > 200":   {1, unknown},
 }
 
-func TestS28H6RetryTable(t *testing.T) {
+func TestRetryTable(t *testing.T) {
 	t.Parallel()
 	for answers, want := range table {
 		synctest.Test(t, func(t *testing.T) {
@@ -101,7 +101,7 @@ func TestS28H6RetryTable(t *testing.T) {
 	}
 }
 
-func TestH6RetryAfter(t *testing.T) {
+func TestRetryAfter(t *testing.T) {
 	t.Parallel()
 	const day = "Sat, 01 Jan 2000 " // Fake time starts on this day.
 	for value, want := range map[string]time.Duration{
@@ -120,7 +120,7 @@ func TestH6RetryAfter(t *testing.T) {
 }
 
 // The odds that 500 fair pauses miss a quarter of their range are below 1e-60.
-func TestH6FullJitterGrowsOnTopOfRetryAfter(t *testing.T) {
+func TestFullJitterGrowsOnTopOfRetryAfter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var quarters [5][4]bool
