@@ -40,11 +40,12 @@
 //
 // # Limits
 //
-// SQS stores policies but does not enforce them. Counts are exact, standard queues deliver in arrival order, and purges
-// and moves take effect at once.
+// SQS stores access and redrive-allow policies but does not enforce them, and it ignores tags. Counts are exact, and
+// standard queues deliver in arrival order. Purges and moves take effect at once, so a move cannot be listed or
+// cancelled.
 //
-// DynamoDB lacks local secondary indexes, streams, backups, PartiQL, BatchGetItem and TransactGetItems. Expired items
-// stay until a test calls [Server.DeleteExpired]; on AWS they may stay for days.
+// DynamoDB lacks local secondary indexes, streams, backups, PartiQL, BatchGetItem and TransactGetItems. UpdateTable can
+// only add an index. Expired items stay until a test calls [Server.DeleteExpired]; on AWS they may stay for days.
 //
 // A Server is one account in one region, in memory. It checks no signatures. It does not simulate load: there are no
 // partitions, and only injected faults limit throughput.

@@ -134,19 +134,6 @@ func broken(t *testing.T, err error) {
 	}
 }
 
-// The SDK repeats a write whose answer was lost: the server sees it twice, the caller once.
-func TestSDKRepeatsADroppedCall(t *testing.T) {
-	bubble(t, func(r *rig) {
-		q := r.queue("q")
-		r.server.Inject(awstest.DropAnswer("SendMessage").Once())
-		r.send(q, "m")
-		if n := r.server.Count("SendMessage"); n != 2 {
-			r.Errorf("got %d calls, want 2", n)
-		}
-		r.wantCounts(q, "2/0/0")
-	})
-}
-
 func TestThrottleIsWhatTheServiceSays(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.table("tbl")

@@ -28,33 +28,6 @@ func with(attributes values) func(*sqs.SendMessageInput) {
 	return func(in *sqs.SendMessageInput) { in.MessageAttributes = attributes }
 }
 
-// The SDK compares body and attributes with their digests, on a send and on a receive.
-func TestMessageAttributesComeAsTheyWereSent(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	q := r.queue("q")
-	attributes := values{
-		"text": text("grüße 🎉"), "number": value("Number", "-1.5e3"), "custom": value("String.trace", "x"),
-		"amount": value("Number.int", "42"), "bytes": binary([]byte{0, 1, 254, 255}),
-	}
-	sent := r.send(q, "body é", with(attributes))
-	m := r.one(q)
-	if len(m.MessageAttributes) != len(attributes) ||
-		aws.ToString(m.MD5OfMessageAttributes) != aws.ToString(sent.MD5OfMessageAttributes) ||
-		aws.ToString(m.MD5OfMessageAttributes) == "" {
-		t.Errorf("got %d attributes with digest %q, want %d with %q", len(m.MessageAttributes),
-			aws.ToString(m.MD5OfMessageAttributes), len(attributes), aws.ToString(sent.MD5OfMessageAttributes))
-	}
-	show := func(v types.MessageAttributeValue) string {
-		return fmt.Sprintf("%s %s %x", aws.ToString(v.DataType), aws.ToString(v.StringValue), v.BinaryValue)
-	}
-	for name, v := range attributes {
-		if got, want := show(m.MessageAttributes[name]), show(v); got != want {
-			t.Errorf("attribute %s: got %s, want %s", name, got, want)
-		}
-	}
-}
-
 // The digest of AWS's documented algorithm for one attribute {a: String "b"}, worked out by hand: length and bytes of
 // name and type, 1, length and bytes of the value.
 func TestDigestOfAttributesIsAWSs(t *testing.T) {

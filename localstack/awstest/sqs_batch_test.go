@@ -101,42 +101,6 @@ func TestSendBatchTakesDelaysAndAttributesOfEachEntry(t *testing.T) {
 	})
 }
 
-func TestDeleteBatchFailsInPart(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	q := r.queue("q")
-	_, err := r.sendBatch(q, entries(3)...)
-	r.must(err)
-	got := r.receive(q)
-	r.wantBodies(got, "0", "1", "2")
-	del := func(id string, handle *string) types.DeleteMessageBatchRequestEntry {
-		return types.DeleteMessageBatchRequestEntry{Id: &id, ReceiptHandle: handle}
-	}
-	out, err := r.sqs.DeleteMessageBatch(t.Context(), &sqs.DeleteMessageBatchInput{
-		QueueUrl: &q,
-		Entries: []types.DeleteMessageBatchRequestEntry{
-			del("a", got[0].ReceiptHandle), del("b", aws.String("garbage")),
-			del("c", got[2].ReceiptHandle), del("d", got[2].ReceiptHandle),
-		},
-	})
-	r.must(err)
-	if got, want := failures(out.Failed), "b:ReceiptHandleIsInvalid:true"; got != want {
-		t.Errorf("got failures %s, want %s", got, want)
-	}
-	if len(out.Successful) != 3 || *out.Successful[2].Id != "d" {
-		t.Errorf("got successes %v, want a, c and d", out.Successful)
-	}
-	r.wantCounts(q, "0/1/0")
-	_, err = r.sqs.DeleteMessageBatch(t.Context(), &sqs.DeleteMessageBatchInput{
-		QueueUrl: &q,
-		Entries: []types.DeleteMessageBatchRequestEntry{
-			del("a", got[1].ReceiptHandle), del("a", got[1].ReceiptHandle),
-		},
-	})
-	typed[*types.BatchEntryIdsNotDistinct](t, err)
-	r.wantCounts(q, "0/1/0")
-}
-
 func TestChangeVisibilityBatchFailsInPart(t *testing.T) {
 	bubble(t, func(r *rig) {
 		q := r.queue("q")

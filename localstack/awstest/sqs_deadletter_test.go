@@ -2,11 +2,9 @@ package awstest_test
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
@@ -149,56 +147,6 @@ func TestRedrivePolicyIsChecked(t *testing.T) {
 	}
 }
 
-func TestRedriveAllowPolicy(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	dead := r.queue("dead")
-	a, b := r.queue("a"), r.queue("b")
-	for policy, want := range map[string][2]bool{
-		"":                                 {true, true},
-		`{"redrivePermission":"allowAll"}`: {true, true},
-		`{"redrivePermission":"denyAll"}`:  {false, false},
-		`{"redrivePermission":"byQueue","sourceQueueArns":["` + r.arn(a) + `"]}`: {true, false},
-	} {
-		r.must(r.setAttributes(dead, "RedriveAllowPolicy", policy))
-		for i, q := range []string{a, b} {
-			if err := r.setAttributes(q, "RedrivePolicy", redriveTo(r.arn(dead), 1)); (err == nil) != want[i] {
-				t.Errorf("policy %s, queue %s: got %v, want accepted %v", policy, queueName(q), err, want[i])
-			}
-		}
-	}
-	for _, policy := range []string{
-		"x", `{}`, `{"redrivePermission":"byQueue"}`,
-		`{"redrivePermission":"allowAll","sourceQueueArns":["` + r.arn(a) + `"]}`,
-	} {
-		if err := r.setAttributes(dead, "RedriveAllowPolicy", policy); err == nil {
-			t.Errorf("policy %s: accepted", policy)
-		}
-	}
-}
-
-func TestListDeadLetterSourceQueues(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	dead, other := r.queue("dead"), r.queue("other")
-	var want []string
-	for _, name := range []string{"a", "b", "c"} {
-		want = append(want, r.queue(name, "RedrivePolicy", redriveTo(r.arn(dead), 1)))
-	}
-	r.queue("d", "RedrivePolicy", redriveTo(r.arn(other), 1))
-	pages := sqs.NewListDeadLetterSourceQueuesPaginator(r.sqs,
-		&sqs.ListDeadLetterSourceQueuesInput{QueueUrl: &dead, MaxResults: aws.Int32(2)})
-	var got []string
-	for pages.HasMorePages() {
-		out, err := pages.NextPage(t.Context())
-		r.must(err)
-		got = append(got, out.QueueUrls...)
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
-	}
-}
-
 func (r *rig) move(source, destination string) error {
 	in := &sqs.StartMessageMoveTaskInput{SourceArn: &source}
 	if destination != "" {
@@ -221,13 +169,6 @@ func TestMoveTaskBringsDeadLettersBack(t *testing.T) {
 			m.Attributes["SentTimestamp"] != "946684820000" || *m.MessageAttributes["k"].StringValue != "v" {
 			r.Errorf("got %v %v, want a new id and time, a count of 1, and the attribute", *m.MessageId, m.Attributes)
 		}
-		list, err := r.sqs.ListMessageMoveTasks(r.Context(),
-			&sqs.ListMessageMoveTasksInput{SourceArn: aws.String(r.arn(dead))})
-		r.must(err)
-		if len(list.Results) != 1 || *list.Results[0].Status != "COMPLETED" ||
-			list.Results[0].ApproximateNumberOfMessagesMoved != 1 {
-			r.Errorf("got %v, want one completed task of one message", list.Results)
-		}
 	})
 }
 
@@ -245,14 +186,6 @@ func TestMoveTaskLeavesWhatItCannotMove(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		r.must(r.move(r.arn(dead), "")) // it came from no queue
 		r.wantCounts(dead, "1/0/0")
-		list, err := r.sqs.ListMessageMoveTasks(r.Context(), &sqs.ListMessageMoveTasksInput{
-			SourceArn: aws.String(r.arn(dead)), MaxResults: aws.Int32(10),
-		})
-		r.must(err)
-		if len(list.Results) != 2 || list.Results[0].ApproximateNumberOfMessagesMoved != 0 ||
-			list.Results[1].ApproximateNumberOfMessagesMoved != 1 {
-			r.Errorf("got %v, want the newest task first", list.Results)
-		}
 	})
 }
 
@@ -265,13 +198,5 @@ func TestMoveTaskRefused(t *testing.T) {
 		coded(r.T, r.move(r.arn(work), ""), "InvalidParameterValue", "Dead Letter Queue")
 		coded(r.T, r.move(r.arn(dead), r.arn(dead)), "InvalidParameterValue", "another queue")
 		coded(r.T, r.move(r.arn(dead), r.arn(dead)+".fifo"), "InvalidParameterValue", "same type")
-		_, err := r.sqs.CancelMessageMoveTask(r.Context(),
-			&sqs.CancelMessageMoveTaskInput{TaskHandle: aws.String("none")})
-		typed[*types.ResourceNotFoundException](r.T, err)
-		out, err := r.sqs.StartMessageMoveTask(r.Context(),
-			&sqs.StartMessageMoveTaskInput{SourceArn: aws.String(r.arn(dead))})
-		r.must(err)
-		_, err = r.sqs.CancelMessageMoveTask(r.Context(), &sqs.CancelMessageMoveTaskInput{TaskHandle: out.TaskHandle})
-		coded(r.T, err, "InvalidParameterValue", "active")
 	})
 }

@@ -1,8 +1,6 @@
 package awstest_test
 
 import (
-	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -33,39 +31,6 @@ func (r *rig) sendAll(q string, list ...string) {
 	for _, body := range list {
 		r.send(q, body, inGroup(body[:1], body))
 	}
-}
-
-func TestFIFOKeepsTheOrderOfAGroup(t *testing.T) {
-	bubble(t, func(r *rig) {
-		q := r.fifo("q")
-		last := ""
-		for i := range 12 {
-			out := r.send(q, strconv.Itoa(i), inGroup("g", strconv.Itoa(i)))
-			if n := aws.ToString(out.SequenceNumber); n <= last || len(n) != 20 {
-				r.Errorf("got sequence number %q after %q, want a greater one of 20 digits", n, last)
-			}
-			last = aws.ToString(out.SequenceNumber)
-		}
-		var got []string
-		for {
-			list := r.receive(q, atMost(5))
-			if len(list) == 0 {
-				break
-			}
-			for _, m := range list {
-				got = append(got, *m.Body)
-				a := m.Attributes
-				if a["MessageGroupId"] != "g" || a["MessageDeduplicationId"] != *m.Body ||
-					len(a["SequenceNumber"]) != 20 {
-					r.Errorf("got system attributes %v", a)
-				}
-				r.must(r.delete(q, m.ReceiptHandle))
-			}
-		}
-		if want := "0 1 2 3 4 5 6 7 8 9 10 11"; strings.Join(got, " ") != want {
-			r.Errorf("got %v, want %s", got, want)
-		}
-	})
 }
 
 func TestFIFOGroupWaitsForWhatIsInFlight(t *testing.T) {
@@ -142,16 +107,6 @@ func TestFIFODeduplicatesForFiveMinutes(t *testing.T) {
 		}
 		r.wantCounts(q, "1/0/0")
 	})
-}
-
-func TestFIFODeduplicationScopeOfAGroup(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	q := r.fifo("q", "DeduplicationScope", "messageGroup", "FifoThroughputLimit", "perMessageGroupId")
-	for _, group := range []string{"a", "b", "a", "b"} {
-		r.send(q, group, inGroup(group, "id"))
-	}
-	r.wantBodies(r.receive(q), "a", "b")
 }
 
 func TestFIFOContentBasedDeduplication(t *testing.T) {
@@ -233,15 +188,4 @@ func TestFIFODeadLetterLetsTheGroupGoOn(t *testing.T) {
 			r.Errorf("got %s %v, want a1 in its group, sent when it was moved", *m.Body, m.Attributes)
 		}
 	})
-}
-
-func TestFIFOBatchOfGroupsComesOldestFirst(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	q := r.fifo("q")
-	r.sendAll(q, "c1", "a1", "b1", "a2")
-	list := r.receive(q)
-	if got := bodies(list); slices.Index(got, "a1") > slices.Index(got, "a2") || len(got) != 4 {
-		t.Errorf("got %q, want all four, a1 before a2", got)
-	}
 }

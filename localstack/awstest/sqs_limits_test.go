@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
-	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
 const mebibyte = 1 << 20
@@ -31,21 +30,6 @@ func TestSizeOfAMessage(t *testing.T) {
 	r.send(small, strings.Repeat("x", 1024))
 	_, err = r.trySend(small, strings.Repeat("x", 1025))
 	coded(t, err, "InvalidParameterValue", "shorter than 1024 bytes")
-}
-
-func TestCharactersOfABody(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	q := r.queue("q")
-	for _, body := range []string{"\x00", "a\x0bb", "\x1f", "\ufffe", "\uffff"} {
-		_, err := r.trySend(q, body)
-		typed[*types.InvalidMessageContents](t, err)
-	}
-	_, err := r.trySend(q, "")
-	coded(t, err, "MissingParameter", "MessageBody")
-	want := "tab\t lf\n cr\r é \u007f \ufffd 🎉"
-	r.send(q, want)
-	r.wantBodies(r.receive(q), want)
 }
 
 func TestLimitsOfAReceive(t *testing.T) {

@@ -147,22 +147,6 @@ func TestQueueThatDoesNotExist(t *testing.T) {
 			_, err := r.sqs.PurgeQueue(ctx, &sqs.PurgeQueueInput{QueueUrl: u})
 			return err
 		},
-		"ListQueueTags": func(u *string) error {
-			_, err := r.sqs.ListQueueTags(ctx, &sqs.ListQueueTagsInput{QueueUrl: u})
-			return err
-		},
-		"TagQueue": func(u *string) error {
-			_, err := r.sqs.TagQueue(ctx, &sqs.TagQueueInput{QueueUrl: u, Tags: pairs("a", "b")})
-			return err
-		},
-		"UntagQueue": func(u *string) error {
-			_, err := r.sqs.UntagQueue(ctx, &sqs.UntagQueueInput{QueueUrl: u, TagKeys: []string{"a"}})
-			return err
-		},
-		"ListDeadLetterSourceQueues": func(u *string) error {
-			_, err := r.sqs.ListDeadLetterSourceQueues(ctx, &sqs.ListDeadLetterSourceQueuesInput{QueueUrl: u})
-			return err
-		},
 	} {
 		t.Run(name, func(t *testing.T) { typed[*types.QueueDoesNotExist](t, call(&q)) })
 	}
@@ -185,23 +169,6 @@ func TestPurgeQueue(t *testing.T) {
 	r.must(r.delete(q, m.ReceiptHandle))
 	r.send(q, "after")
 	r.wantBodies(r.receive(q), "after")
-}
-
-func TestTags(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	out, err := r.sqs.CreateQueue(t.Context(),
-		&sqs.CreateQueueInput{QueueName: aws.String("q"), Tags: pairs("a", "1", "b", "2")})
-	r.must(err)
-	_, err = r.sqs.TagQueue(t.Context(), &sqs.TagQueueInput{QueueUrl: out.QueueUrl, Tags: pairs("b", "3", "c", "4")})
-	r.must(err)
-	_, err = r.sqs.UntagQueue(t.Context(), &sqs.UntagQueueInput{QueueUrl: out.QueueUrl, TagKeys: []string{"a", "none"}})
-	r.must(err)
-	tags, err := r.sqs.ListQueueTags(t.Context(), &sqs.ListQueueTagsInput{QueueUrl: out.QueueUrl})
-	r.must(err)
-	if !maps.Equal(tags.Tags, pairs("b", "3", "c", "4")) {
-		t.Errorf("got tags %v, want b 3 and c 4", tags.Tags)
-	}
 }
 
 func TestListQueues(t *testing.T) {

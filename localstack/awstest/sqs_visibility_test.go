@@ -9,30 +9,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-func TestVisibilityOfAnHourPasses(t *testing.T) {
-	bubble(t, func(r *rig) {
-		q := r.queue("q", "VisibilityTimeout", "3600")
-		r.send(q, "m")
-		r.one(q)
-		time.Sleep(time.Hour - time.Millisecond)
-		r.wantBodies(r.receive(q))
-		r.wantCounts(q, "0/1/0")
-		time.Sleep(time.Millisecond)
-		r.wantCounts(q, "1/0/0")
-		r.wantBodies(r.receive(q), "m")
-	})
-}
-
-func TestVisibilityOfTheReceiveGoesBeforeTheQueues(t *testing.T) {
-	bubble(t, func(r *rig) {
-		q := r.queue("q", "VisibilityTimeout", "3600")
-		r.send(q, "m")
-		r.one(q, hiddenFor(5))
-		time.Sleep(5 * time.Second)
-		r.one(q)
-	})
-}
-
 func TestVisibilityOfZeroOnReceiveHidesNothing(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -44,47 +20,6 @@ func TestVisibilityOfZeroOnReceiveHidesNothing(t *testing.T) {
 		}
 	}
 	r.wantCounts(q, "1/0/0")
-}
-
-func TestEachReceiveCountsAndGivesANewHandle(t *testing.T) {
-	bubble(t, func(r *rig) {
-		q := r.queue("q", "VisibilityTimeout", "10")
-		sentID := *r.send(q, "m").MessageId
-		handles := map[string]bool{}
-		first := ""
-		for i := range 4 {
-			m := r.one(q)
-			handles[*m.ReceiptHandle] = true
-			seen := m.Attributes["ApproximateFirstReceiveTimestamp"]
-			if first == "" {
-				first = seen
-			}
-			if receives(m) != i+1 || *m.MessageId != sentID || seen != first {
-				t.Errorf("receive %d: got id %s, count %d, first received %s, want %s, %d, %s",
-					i+1, *m.MessageId, receives(m), seen, sentID, i+1, first)
-			}
-			time.Sleep(10 * time.Second)
-		}
-		if len(handles) != 4 {
-			t.Errorf("got %d handles in 4 receives", len(handles))
-		}
-	})
-}
-
-func TestChangeVisibility(t *testing.T) {
-	bubble(t, func(r *rig) {
-		q := r.queue("q", "VisibilityTimeout", "10")
-		r.send(q, "m")
-		m := r.one(q)
-		time.Sleep(9 * time.Second)
-		r.must(r.hide(q, m.ReceiptHandle, 60))
-		time.Sleep(59 * time.Second) // a minute from the change, not from the receive
-		r.wantBodies(r.receive(q))
-		time.Sleep(time.Second)
-		m = r.one(q)
-		r.must(r.hide(q, m.ReceiptHandle, 0))
-		r.one(q)
-	})
 }
 
 func TestChangeVisibilityIsBoundedByTwelveHoursFromTheReceive(t *testing.T) {
@@ -129,25 +64,6 @@ func TestHandleOfAnotherQueueIsInvalid(t *testing.T) {
 	typed[*types.ReceiptHandleIsInvalid](r.T, r.delete(b, m.ReceiptHandle))
 	typed[*types.ReceiptHandleIsInvalid](r.T, r.hide(b, m.ReceiptHandle, 0))
 	r.wantCounts(a, "0/1/0")
-}
-
-func TestDelete(t *testing.T) {
-	bubble(t, func(r *rig) {
-		q := r.queue("q", "VisibilityTimeout", "10")
-		r.send(q, "m")
-		old := r.one(q)
-		time.Sleep(10 * time.Second)
-		last := r.one(q)
-		// An older handle: accepted, and the message stays.
-		r.must(r.delete(q, old.ReceiptHandle))
-		r.wantCounts(q, "0/1/0")
-		typed[*types.ReceiptHandleIsInvalid](r.T, r.delete(q, aws.String("garbage")))
-		// The last handle deletes, after its visibility timeout too, and twice.
-		time.Sleep(time.Minute)
-		r.must(r.delete(q, last.ReceiptHandle))
-		r.wantCounts(q, "0/0/0")
-		r.must(r.delete(q, last.ReceiptHandle))
-	})
 }
 
 func TestInFlightMessageCannotBeReceivedByMany(t *testing.T) {

@@ -22,7 +22,6 @@ const (
 	codeMismatch     = codePrefix + "IdempotentParameterMismatchException"
 	codeNotFound     = codePrefix + "ResourceNotFoundException"
 	codeInUse        = codePrefix + "ResourceInUseException"
-	codeLimit        = codePrefix + "LimitExceededException"
 	conditionMessage = "The conditional request failed"
 )
 

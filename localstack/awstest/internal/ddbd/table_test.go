@@ -18,12 +18,19 @@ func TestTableLifecycle(t *testing.T) {
 		`['ACTIVE','PAY_PER_REQUEST','ACTIVE']`)
 	r.same(table["TableArn"], `'arn:aws:dynamodb:us-east-1:000000000000:table/ttt'`)
 	r.must("DescribeTable", `{'TableName':'arn:aws:dynamodb:us-east-1:000000000000:table/ttt'}`)
+	r.must("PutItem", `{'Item':{'pk':{'S':'a'}}}`)
+	r.same(r.must("DescribeTable", `{}`)["Table"].(obj)["ItemCount"], `1`)
 	r.refused("CreateTable",
 		`{'TableName':'ttt','BillingMode':'PAY_PER_REQUEST',
 		'AttributeDefinitions':[{'AttributeName':'pk','AttributeType':'S'}],
 		'KeySchema':[{'AttributeName':'pk','KeyType':'HASH'}]}`, "ResourceInUseException", "Table already exists: ttt")
 	r.must("DeleteTable", `{}`)
 	r.refused("DescribeTable", `{}`, "ResourceNotFoundException", "Requested resource not found: Table: ttt not found")
+	r.must("CreateTable",
+		`{'TableName':'ttt','BillingMode':'PAY_PER_REQUEST','DeletionProtectionEnabled':true,
+		'AttributeDefinitions':[{'AttributeName':'pk','AttributeType':'S'}],
+		'KeySchema':[{'AttributeName':'pk','KeyType':'HASH'}]}`)
+	r.refused("DeleteTable", `{}`, "ValidationException", "protected against deletion")
 }
 
 func TestCreateTableRefusals(t *testing.T) {

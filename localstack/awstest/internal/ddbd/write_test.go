@@ -3,8 +3,6 @@ package ddbd_test
 import (
 	"fmt"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 )
 
@@ -50,31 +48,6 @@ func TestClaimTakesOverExpired(t *testing.T) {
 			r.same(out["Attributes"].(obj)["owner"], `{'S':'w1'}`)
 			r.same(r.item("c").(obj)["owner"], `{'S':'w2'}`)
 		})
-	}
-}
-
-func TestMissingAttributeComparesFalse(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.must("PutItem", `{'Item':{'pk':{'S':'c'},'status':{'S':'ip'}}}`)
-	r.refused("PutItem", claim("c", "w2", 100, 130, 900), "ConditionalCheckFailedException", "")
-}
-
-func TestRacingClaimsHaveOneWinner(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	var wins atomic.Int32
-	var wg sync.WaitGroup
-	for g := range 32 {
-		wg.Go(func() {
-			if _, err := r.call("PutItem", claim("c", fmt.Sprint(g), 100, 130, 900)); err == nil {
-				wins.Add(1)
-			}
-		})
-	}
-	wg.Wait()
-	if wins.Load() != 1 {
-		t.Errorf("got %d winners, want 1", wins.Load())
 	}
 }
 

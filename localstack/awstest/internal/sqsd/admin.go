@@ -22,7 +22,6 @@ type urlOutput struct {
 type createInput struct {
 	QueueName  string
 	Attributes map[string]string
-	Tags       map[string]string
 }
 
 const fifoSuffix = ".fifo"
@@ -65,7 +64,6 @@ func (s at) createQueue(in createInput) (any, *wire.Error) {
 		}
 		return urlOutput{s.url(old.name)}, nil
 	}
-	q.tags = maps.Clone(in.Tags)
 	s.queues[in.QueueName] = q
 	return urlOutput{s.url(q.name)}, nil
 }
@@ -76,8 +74,6 @@ type queueInput struct {
 	QueueOwnerAWSAccountID string `json:"QueueOwnerAWSAccountId"`
 	AttributeNames         []string
 	Attributes             map[string]string
-	Tags                   map[string]string
-	TagKeys                []string
 }
 
 func (s at) getQueueURL(in queueInput) (any, *wire.Error) {
@@ -93,14 +89,13 @@ func (s at) getQueueURL(in queueInput) (any, *wire.Error) {
 }
 
 type listInput struct {
-	QueueUrl        string // of a dead-letter queue
 	QueueNamePrefix string
 	MaxResults      *int
 	NextToken       string // the last name of the page before
 }
 
-// page gives the names after the token that are wanted, and the token of the next page.
-func (s *Server) page(in listInput, want func(*queue) bool) (names []string, next string, refusal *wire.Error) {
+// page gives the names after the token that have the prefix, and the token of the next page.
+func (s *Server) page(in listInput) (names []string, next string, refusal *wire.Error) {
 	limit := 1000
 	if in.MaxResults != nil {
 		if limit = *in.MaxResults; limit < 1 || limit > 1000 {
@@ -108,7 +103,7 @@ func (s *Server) page(in listInput, want func(*queue) bool) (names []string, nex
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.queues)) {
-		if name <= in.NextToken || !want(s.queues[name]) {
+		if name <= in.NextToken || !strings.HasPrefix(name, in.QueueNamePrefix) {
 			continue
 		}
 		if len(names) < limit {
@@ -134,7 +129,7 @@ func (s at) urls(names []string) []string {
 func (s at) listQueues(in listInput) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	names, next, err := s.page(in, func(q *queue) bool { return strings.HasPrefix(q.name, in.QueueNamePrefix) })
+	names, next, err := s.page(in)
 	if err != nil {
 		return nil, err
 	}
@@ -167,43 +162,4 @@ func (s at) purgeQueue(in queueInput) (any, *wire.Error) {
 		q.remove(m)
 	}
 	return nil, nil
-}
-
-func (s at) tagQueue(in queueInput) (any, *wire.Error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q, err := s.find(in.QueueUrl)
-	if err != nil {
-		return nil, err
-	}
-	if q.tags == nil {
-		q.tags = map[string]string{}
-	}
-	maps.Copy(q.tags, in.Tags)
-	return nil, nil
-}
-
-func (s at) untagQueue(in queueInput) (any, *wire.Error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q, err := s.find(in.QueueUrl)
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range in.TagKeys {
-		delete(q.tags, name)
-	}
-	return nil, nil
-}
-
-func (s at) listQueueTags(in queueInput) (any, *wire.Error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q, err := s.find(in.QueueUrl)
-	if err != nil {
-		return nil, err
-	}
-	return struct {
-		Tags map[string]string `json:",omitempty"`
-	}{maps.Clone(q.tags)}, nil
 }

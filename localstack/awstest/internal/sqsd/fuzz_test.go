@@ -15,9 +15,7 @@ func operations() []string {
 		"DeleteMessage", "DeleteMessageBatch", "ChangeMessageVisibility",
 		"ChangeMessageVisibilityBatch", "CreateQueue", "GetQueueUrl",
 		"ListQueues", "PurgeQueue", "GetQueueAttributes", "SetQueueAttributes",
-		"TagQueue", "UntagQueue", "ListQueueTags", "ListDeadLetterSourceQueues",
-		"StartMessageMoveTask", "CancelMessageMoveTask",
-		"ListMessageMoveTasks", "DeleteQueue", "AddPermission",
+		"StartMessageMoveTask", "DeleteQueue", "AddPermission",
 	}
 }
 
@@ -38,7 +36,6 @@ func FuzzCall(f *testing.F) {
 		`{"QueueUrl":"q","Attributes":{"RedriveAllowPolicy":"{\"redrivePermission\":\"byQueue\"}",` +
 			`"VisibilityTimeout":"1e3"}}`,
 		`{"SourceArn":"arn:aws:sqs:us-east-1:000000000000:dead","MaxResults":-1}`,
-		`{"QueueUrl":"q","TagKeys":["a"],"Tags":{"a":"b"}}`,
 	} {
 		for op := range operations() {
 			f.Add(op, body)

@@ -1,33 +1,23 @@
 package sqsd
 
 import (
-	"slices"
 	"strconv"
 	"time"
 
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
 )
 
-// moveTask is a redrive of dead letters. It finishes at once, whatever rate was requested.
-type moveTask struct {
-	handle string
-	in     moveInput
-	start  time.Time
-	moved  int
-}
-
 type moveInput struct {
 	SourceArn                    string
 	DestinationArn               string
 	MaxNumberOfMessagesPerSecond *int
-	MaxResults                   *int
-	TaskHandle                   string
 }
 
 type moveOutput struct {
 	TaskHandle string
 }
 
+// startMove redrives dead letters. It finishes at once, whatever rate was requested.
 func (s at) startMove(in moveInput) (any, *wire.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -40,7 +30,7 @@ func (s at) startMove(in moveInput) (any, *wire.Error) {
 	}
 	now := time.Now()
 	s.serial++
-	task := moveTask{handle: "move-" + strconv.FormatInt(s.serial, 10), in: in, start: now}
+	handle := "move-" + strconv.FormatInt(s.serial, 10)
 	for _, m := range source.all(now) {
 		to := target
 		if to == nil {
@@ -51,10 +41,8 @@ func (s at) startMove(in moveInput) (any, *wire.Error) {
 		}
 		source.remove(m)
 		s.arrive(to, m, now)
-		task.moved++
 	}
-	s.tasks = append(s.tasks, task)
-	return moveOutput{task.handle}, nil
+	return moveOutput{handle}, nil
 }
 
 // ends returns the queues of a move. A nil target sends each message back to its origin.
@@ -94,51 +82,4 @@ func (s *Server) arrive(to *queue, m *message, now time.Time) {
 		seq: s.serial, sent: now, visible: now.Add(to.seconds("DelaySeconds")),
 	}
 	to.insert(fresh, now)
-}
-
-func (s at) cancelMove(in moveInput) (any, *wire.Error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !slices.ContainsFunc(s.tasks, func(t moveTask) bool { return t.handle == in.TaskHandle }) {
-		return nil, refuse("ResourceNotFoundException", "Task does not exist.")
-	}
-	return nil, refuse("InvalidParameterValue", "Only active tasks can be cancelled.")
-}
-
-type moveEntry struct {
-	Status                            string
-	SourceArn                         string
-	DestinationArn                    string `json:",omitempty"`
-	MaxNumberOfMessagesPerSecond      *int   `json:",omitempty"`
-	ApproximateNumberOfMessagesMoved  int
-	ApproximateNumberOfMessagesToMove int
-	StartedTimestamp                  int64
-}
-
-// listMoves lists the newest tasks first. Only running tasks have a handle, so it returns none.
-func (s at) listMoves(in moveInput) (any, *wire.Error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.byARN(in.SourceArn) == nil {
-		return nil, refuse("ResourceNotFoundException",
-			"The resource that you specified for the SourceArn parameter doesn't exist.")
-	}
-	limit := 1
-	if in.MaxResults != nil {
-		if limit = *in.MaxResults; limit < 1 || limit > 10 {
-			return nil, badValue(limit, "MaxResults", "Must be between 1 and 10, if provided.")
-		}
-	}
-	out := []moveEntry{}
-	for _, t := range slices.Backward(s.tasks) {
-		if t.in.SourceArn == in.SourceArn && len(out) < limit {
-			out = append(out, moveEntry{
-				Status: "COMPLETED", SourceArn: t.in.SourceArn, DestinationArn: t.in.DestinationArn,
-				MaxNumberOfMessagesPerSecond:     t.in.MaxNumberOfMessagesPerSecond,
-				ApproximateNumberOfMessagesMoved: t.moved, ApproximateNumberOfMessagesToMove: t.moved,
-				StartedTimestamp: t.start.UnixMilli(),
-			})
-		}
-	}
-	return struct{ Results []moveEntry }{out}, nil
 }

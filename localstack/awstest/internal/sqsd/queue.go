@@ -16,7 +16,6 @@ type queue struct {
 	fifo              bool
 	attributes        map[string]string // as set or by default, in canonical form
 	redrive           redrive
-	tags              map[string]string
 	created, modified time.Time
 
 	byID   map[string]*message

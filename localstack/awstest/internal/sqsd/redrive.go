@@ -2,7 +2,6 @@ package sqsd
 
 import (
 	"encoding/json"
-	"slices"
 	"time"
 
 	"github.com/claimonce/claimonce/localstack/awstest/internal/wire"
@@ -52,44 +51,12 @@ func (s *Server) checkRedrive(q *queue, policy string) (string, *wire.Error) {
 		return "", bad("Dead letter target does not exist.")
 	case target.fifo != q.fifo:
 		return "", bad("Dead-letter queue must be same type of queue as the source.")
-	case !target.allows(s.arn(q.name)):
-		return "", bad("Dead-letter queue does not allow this source: see its RedriveAllowPolicy.")
 	}
 	canonical, err := json.Marshal(r)
 	if err != nil {
 		return "", bad(err.Error())
 	}
 	return string(canonical), nil
-}
-
-// allowPolicy says for which queues a queue may be the dead-letter queue.
-// https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-configure-dead-letter-queue-redrive.html
-type allowPolicy struct {
-	Permission string   `json:"redrivePermission"`
-	Sources    []string `json:"sourceQueueArns,omitempty"`
-}
-
-func checkAllow(policy string) (string, *wire.Error) {
-	var p allowPolicy
-	err := json.Unmarshal([]byte(policy), &p)
-	byQueue := p.Permission == "byQueue"
-	if err != nil || !byQueue && p.Permission != "allowAll" && p.Permission != "denyAll" ||
-		byQueue != (len(p.Sources) > 0) || len(p.Sources) > 10 {
-		return "", badValue(policy, "RedriveAllowPolicy",
-			"redrivePermission must be allowAll, denyAll, or byQueue with 1 to 10 sourceQueueArns.")
-	}
-	canonical, err := json.Marshal(p)
-	if err != nil {
-		return "", badValue(policy, "RedriveAllowPolicy", "%v", err)
-	}
-	return string(canonical), nil
-}
-
-func (q *queue) allows(arn string) bool {
-	var p allowPolicy
-	_ = json.Unmarshal([]byte(q.attributes["RedriveAllowPolicy"]), &p) // checked when it was set; none allows all
-	return p.Permission == "" || p.Permission == "allowAll" ||
-		p.Permission == "byQueue" && slices.Contains(p.Sources, arn)
 }
 
 // bury moves a message that has used up its receives to the dead-letter queue. The message keeps its id, attributes and
@@ -114,22 +81,4 @@ func (s *Server) bury(q *queue, m *message, now time.Time) bool {
 	}
 	target.insert(&moved, now)
 	return true
-}
-
-func (s at) listSources(in listInput) (any, *wire.Error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q, err := s.find(in.QueueUrl)
-	if err != nil {
-		return nil, err
-	}
-	arn := s.arn(q.name)
-	names, next, err := s.page(in, func(o *queue) bool { return o.redrive.Target == arn })
-	if err != nil {
-		return nil, err
-	}
-	return struct {
-		QueueUrls []string `json:"queueUrls"`
-		NextToken string   `json:",omitempty"`
-	}{s.urls(names), next}, nil
 }

@@ -16,7 +16,6 @@ type Server struct {
 
 	mu     sync.Mutex // never held while a call waits
 	queues map[string]*queue
-	tasks  []moveTask // in the order of their start
 	serial int64
 }
 
@@ -74,20 +73,8 @@ func (s at) callQueue(op string, body []byte) (any, *wire.Error) {
 		return run(body, s.getQueueAttributes)
 	case "SetQueueAttributes":
 		return run(body, s.setQueueAttributes)
-	case "TagQueue":
-		return run(body, s.tagQueue)
-	case "UntagQueue":
-		return run(body, s.untagQueue)
-	case "ListQueueTags":
-		return run(body, s.listQueueTags)
-	case "ListDeadLetterSourceQueues":
-		return run(body, s.listSources)
 	case "StartMessageMoveTask":
 		return run(body, s.startMove)
-	case "CancelMessageMoveTask":
-		return run(body, s.cancelMove)
-	case "ListMessageMoveTasks":
-		return run(body, s.listMoves)
 	}
 	return nil, refuse("UnknownOperationException", "the operation %s is not known to awstest", op)
 }

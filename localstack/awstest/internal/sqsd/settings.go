@@ -93,8 +93,6 @@ func (s *Server) canonical(q *queue, name, v string) (string, *wire.Error) {
 	switch {
 	case name == "RedrivePolicy" && v != "":
 		return s.checkRedrive(q, v)
-	case name == "RedriveAllowPolicy" && v != "":
-		return checkAllow(v)
 	case slices.Contains(otherSettings(), name):
 		return v, nil
 	}

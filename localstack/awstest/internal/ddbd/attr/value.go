@@ -70,9 +70,6 @@ type Value struct {
 // Item is a record: attribute names to values.
 type Item map[string]Value
 
-// String makes a string value.
-func String(s string) Value { return Value{Kind: KindS, Str: s} }
-
 // Num makes a number value.
 func Num(n Number) Value { return Value{Kind: KindN, Num: n} }
 
