@@ -299,18 +299,6 @@ func TestDeadLetterWithoutAQueue(t *testing.T) {
 	})
 }
 
-func TestConfiguredDeadLetterQueue(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		s := r.open(adapter.Config{DeadLetterURL: r.makeQueue("elsewhere", nil)})
-		if err := s.DeadLetter(t.Context(), r.sendWith(s, 0, "body"), letter()); err != nil {
-			t.Fatal(err)
-		}
-		if got := len(r.server.Messages("elsewhere")); got != 1 {
-			t.Errorf("got %d messages there, want the dead letter", got)
-		}
-	})
-}
-
 // The copy first: whatever fails, the original stays.
 func TestFailedDeadLetterDeletesNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {

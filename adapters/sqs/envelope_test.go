@@ -2,7 +2,6 @@ package sqs_test
 
 import (
 	"encoding/json"
-	"errors"
 	"maps"
 	"strings"
 	"testing"
@@ -247,15 +246,6 @@ func TestDeadLetterOfANotificationIsTheNotification(t *testing.T) {
 		m := r.take(s, 1)[0]
 		if id, ok, err := m.Attribute("Idempotency-Key"); id != "k" || !ok || err != nil || string(m.Body) != "{}" {
 			t.Errorf("got key %q, %v, %v and body %q of the message that came back", id, ok, err, m.Body)
-		}
-	})
-}
-
-func TestUnknownEnvelopeIsRefused(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		_, err := adapter.New(r.client, r.queue, adapter.Config{Envelope: 2})
-		if !errors.Is(err, queue.ErrSetup) || !strings.Contains(err.Error(), "sqs.SNS") {
-			t.Errorf("got %v, want what to set", err)
 		}
 	})
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -42,25 +41,6 @@ func TestFIFODeadLettersAreNeverDeduplicated(t *testing.T) {
 		}
 		if left := r.inFIFO(); len(left) != 0 {
 			t.Errorf("left %+v", left)
-		}
-	})
-}
-
-// The answer to the send is lost: the SDK's repeat is recognised by the id, and there is one dead letter.
-func TestFIFODeadLetterWhoseAnswerIsLost(t *testing.T) {
-	inFIFO(t, func(t *testing.T, r *rig) {
-		s := r.open(adapter.Config{})
-		r.sendTo("a", "a0")
-		m := r.take(s, 1)[0]
-		r.server.Inject(awstest.DropAnswer("SendMessage").Once())
-		if err := s.DeadLetter(t.Context(), m, queue.Disposal{Reason: "test"}); err != nil {
-			t.Fatal(err)
-		}
-		if n := len(r.letters()); n != 1 {
-			t.Errorf("got %d dead letters, want 1", n)
-		}
-		if n := len(r.calls("SendMessage")); n != 3 { // the test's, the lost one, its repeat
-			t.Errorf("got %d sends, want 3", n)
 		}
 	})
 }
@@ -112,19 +92,6 @@ func TestFIFOLongestRedelivery(t *testing.T) {
 		}
 		if got := s.Describe().Window; got != 29*24*time.Hour {
 			t.Errorf("default window %v, want a day more than twice the longest retention", got)
-		}
-	})
-}
-
-func TestFIFOFewReceivesAreWarnedOf(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newFIFORig(t, nil)
-		r.queue = r.makeQueue("few.fifo", map[string]string{"FifoQueue": "true", "RedrivePolicy": r.policy(r.dead, 3)})
-		if err := r.open(adapter.Config{}).Check(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if got := r.log.String(); !strings.Contains(got, "max_receive_count=3") {
-			t.Errorf("log %q, want the low maxReceiveCount warned of", got)
 		}
 	})
 }

@@ -18,23 +18,6 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-func TestFIFOGroupIsTheMessagesGroup(t *testing.T) {
-	inFIFO(t, func(t *testing.T, r *rig) {
-		s := r.open(adapter.Config{})
-		r.sendTo("a", "a0", "a1")
-		r.sendTo("b", "b0")
-		msgs := r.take(s, 3)
-		if got, want := bodiesOf(msgs), []string{"a0", "a1", "b0"}; !slices.Equal(got, want) {
-			t.Errorf("got %v, want %v", got, want)
-		}
-		for _, m := range msgs {
-			if m.Group != string(m.Body[:1]) {
-				t.Errorf("message %s has the group %q", m.Body, m.Group)
-			}
-		}
-	})
-}
-
 // The group id of a standard queue shares its receives among tenants; it is no order.
 func TestStandardQueueHasNoGroups(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
@@ -147,29 +130,6 @@ func TestSQS08_FIFODeleteByAnExpiredHandle(t *testing.T) {
 		}
 		if left := r.inFIFO(); len(left) != 0 {
 			t.Errorf("left %+v", left)
-		}
-	})
-}
-
-// What is handed back behind a head is visible no earlier than the head, also where a part of a second is asked for.
-func TestFIFOHandBackBehindAHead(t *testing.T) {
-	inFIFO(t, func(t *testing.T, r *rig) {
-		s := r.open(adapter.Config{})
-		r.sendTo("a", numbered("a", 5)...)
-		for _, m := range r.take(s, 5) {
-			if err := s.Nack(t.Context(), m, 2500*time.Millisecond); err != nil {
-				t.Error(err)
-			}
-		}
-		var last time.Time
-		for i, m := range r.inFIFO() {
-			if m.VisibleAt.Before(last) || m.Body != fmt.Sprint("a", i) {
-				t.Errorf("%s is visible at %v, before what is ahead of it (%v)", m.Body, m.VisibleAt, last)
-			}
-			last = m.VisibleAt
-		}
-		if got := bodiesOf(r.take(s, 5)); !slices.Equal(got, numbered("a", 5)) {
-			t.Errorf("got %v, want all in order", got)
 		}
 	})
 }

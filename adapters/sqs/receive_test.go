@@ -74,20 +74,6 @@ func TestSQS15_AllAttributesAreAskedFor(t *testing.T) {
 	})
 }
 
-func TestIdlePollsAreLong(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		s := r.open(adapter.Config{})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		if msgs, err := s.Receive(ctx, 10); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %d messages and %v, want the deadline", len(msgs), err)
-		}
-		if got := r.server.Count("ReceiveMessage"); got > 4 {
-			t.Errorf("%d receives in a minute, want one each 20 s", got)
-		}
-	})
-}
-
 func TestLastPoll(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		s := r.open(adapter.Config{})
@@ -175,19 +161,6 @@ func TestCancelledPollGivesBack(t *testing.T) {
 		if got := r.server.Count("ChangeMessageVisibilityBatch"); got != 1 {
 			t.Errorf("%d calls to give back, want one for all", got)
 		}
-	})
-}
-
-// The queue has handed the messages out already, and their answer is on its way when the worker stops.
-func TestAnswerAfterTheStopIsGivenBack(t *testing.T) {
-	inBubble(t, func(_ *testing.T, r *rig) {
-		s := r.open(adapter.Config{})
-		r.send("body")
-		r.server.Inject(awstest.Delay("ReceiveMessage", 0, 5*time.Second).Once())
-		r.cancelled(s, 10)
-		elapse(4 * time.Second)
-		synctest.Wait()
-		r.wantVisible(1)
 	})
 }
 

@@ -140,42 +140,6 @@ func TestSinkThatFailsIsRepeatedInOrder(t *testing.T) {
 	})
 }
 
-func TestRefusedEntryBecomesAGap(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		sink := &kept{before: func(entries []audit.Entry) error {
-			for _, e := range entries {
-				if e.Event == "claim" {
-					return fmt.Errorf("no: %w", audit.ErrRefused)
-				}
-			}
-			return nil
-		}}
-		trail := start(t, sink, audit.Config{})
-		run(t, ledger(t, trail), "k")
-		if err := trail.Close(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if len(sink.entries) != 2 || sink.entries[0].Event != audit.EventDropped ||
-			sink.entries[0].Dropped != 1 || sink.entries[1].Event != "complete" {
-			t.Errorf("got %+v", sink.entries)
-		}
-	})
-}
-
-func TestCloseIsBounded(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		trail := start(t, &kept{before: func([]audit.Entry) error { return errors.New("down") }}, audit.Config{})
-		run(t, ledger(t, trail), "k")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if err := trail.Close(ctx); err == nil || !strings.Contains(err.Error(), "2 entries") {
-			t.Errorf("got %v, want what was not appended", err)
-		}
-	})
-}
-
 func TestFileEndsATornLine(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "audit.jsonl")

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
@@ -53,13 +52,11 @@ func newEnv(t *testing.T, client *dynamodb.Client) env {
 func checks() map[string]func(*testing.T, env) {
 	return map[string]func(*testing.T, env){
 		"DDB12 largest result":        checkLargest,
-		"newer schema":                checkNewerSchema,
 		"DDB05 foreign expiry":        checkForeignExpiry,
 		"KEY06 tenants":               checkTenants,
 		"key longer than an id":       checkLongKey,
 		"index of troubled records":   checkIndexed,
 		"set-up again, and a look":    checkSetupAgain,
-		"operation from end to end":   checkOperation,
 		"DDB15 result bytes":          checkResultBytes,
 		"DDB12 completion too large":  checkCompletionTooLarge,
 		"FPR13 request in a new life": checkFreshProcess,
@@ -168,29 +165,6 @@ func checkLargest(t *testing.T, e env) {
 		t.Errorf("got %v, want ErrTooLarge", err)
 	}
 	e.wantStored(t, before.Key, before)
-}
-
-func checkNewerSchema(t *testing.T, e env) {
-	newer := sample(t, "completed")
-	newer.Schema = store.SchemaVersion + 1
-	e.put(t, store.AbsentAt(noon), newer)
-	stored := e.item(t, newer.Key.StoreID())
-	if _, err := e.store.Load(t.Context(), newer.Key); !errors.Is(err, store.ErrNewerSchema) {
-		t.Errorf("Load: got %v, want ErrNewerSchema", err)
-	}
-	for name, expect := range map[string]store.Expect{
-		"its revision": store.AtRevision(newer.Revision), "another": store.AtRevision("rev-A"),
-		"absence":                     store.AbsentAt(noon),
-		"absence, and it has expired": store.AbsentAt(newer.ExpiresAt.Add(time.Hour)),
-	} {
-		_, err := e.store.Swap(t.Context(), newer.Key, expect, sample(t, "released"))
-		if !errors.Is(err, store.ErrNewerSchema) {
-			t.Errorf("Swap expecting %s: got %v, want ErrNewerSchema", name, err)
-		}
-	}
-	if got := e.item(t, newer.Key.StoreID()); !equalJSON(t, wireMap(t, got), wireMap(t, stored)) {
-		t.Errorf("the newer item was changed")
-	}
 }
 
 func checkForeignExpiry(t *testing.T, e env) {

@@ -13,19 +13,6 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-func equalJSON(tb testing.TB, a, b any) bool {
-	tb.Helper()
-	x, err := json.Marshal(a)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	y, err := json.Marshal(b)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	return string(x) == string(y)
-}
-
 // FuzzRoundTrip: whatever a record holds comes back exactly, over the form that goes over the wire.
 func FuzzRoundTrip(f *testing.F) {
 	for _, rec := range samples() {

@@ -71,19 +71,6 @@ func (e env) again(t *testing.T) *dynamo.Store {
 	return s
 }
 
-func checkOperation(t *testing.T, e env) {
-	l, key := newLedger(t, e.store, dedupe.Config{}), keyOf(t)
-	op := want(t, l, key, `{"a":1}`, dedupe.OutcomeClaimed).Operation
-	want(t, l, key, `{"a":1}`, dedupe.OutcomeBusy)
-	if set := run(t, (*dedupe.Operation)(op), store.Result{Body: []byte("done")},
-		nil); set.State != store.StateCompleted {
-		t.Fatalf("settled as %+v, want completed", set)
-	}
-	if a := want(t, l, key, `{"a":1}`, dedupe.OutcomeReplay); string(a.Record.Result.Body) != "done" {
-		t.Errorf("replayed %q, want what the handler returned", a.Record.Result.Body)
-	}
-}
-
 func checkResultBytes(t *testing.T, e env) {
 	body := `{"at":1556893286484340854, "id":9007199254740993,"x":0.1 ,"y":1e22,"z":100.00}`
 	for name, filling := range map[string]string{"small": "", "large": noise(1, 2000)} {

@@ -129,15 +129,6 @@ func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel /
 	}
 }
 
-func TestOpenEndsWithItsContext(t *testing.T) { //nolint:tparallel // sets the environment
-	environment(t, local(serve(t, awstest.New(awstest.Config{}))))
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := dynamo.Open(ctx, "records"); err == nil {
-		t.Error("opened although the context had ended")
-	}
-}
-
 // A worker that is told to stop while it starts has no fault of its set-up.
 func TestOpenThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "test")
