@@ -4,8 +4,8 @@ import (
 	"sync/atomic"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/consumer/pathcheck"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/history"
 	"github.com/claimonce/claimonce/internal/worker"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -18,10 +18,10 @@ type job struct {
 
 	c           *Consumer
 	refusal     *deadletter.Refusal // why the message can never run, or nil
-	pathCheck   *pathcheck.Probe    // nil for an ordinary message
+	pathCheck   *pathProbe          // nil for an ordinary message
 	request     engine.Request
 	handler     engine.Handler
-	history     deadletter.History
+	history     history.History
 	afterGoexit *endedRun // set if the handler ended the goroutine
 	hasValues   bool      // Config.Start was called.
 	decoding    bool      // A panic now would be the decoder's.

@@ -89,8 +89,20 @@ func (j *job) logDeadLetter(ctx context.Context, d queue.Disposal) {
 		"message_id", j.Message.ID, "key_hash", d.KeyHash, "reason", d.Reason, "attempts", d.Attempts,
 		"state", j.history.State.String(), "steps", j.history.Steps, "redrive", j.history.Redrive,
 	}
-	if !deadletter.MayQuotePayload(d.Reason) {
+	if !mayQuotePayload(d.Reason) {
 		args = append(args, "detail", d.Detail)
 	}
 	j.c.log.WarnContext(ctx, "dead letter", args...)
+}
+
+// mayQuotePayload reports whether a dead letter's detail can come from the application's handler or decoder.
+// Such a detail must not be logged.
+func mayQuotePayload(reason string) bool {
+	switch reason {
+	case deadletter.MissingKey, deadletter.MalformedKey, deadletter.MissingTenant, deadletter.OlderThanWindow,
+		deadletter.MalformedCreated, deadletter.UnknownScheme, deadletter.KeyReuse,
+		deadletter.SharedName, deadletter.OutgoingLost, deadletter.OutgoingUnsent:
+		return false
+	}
+	return true
 }

@@ -1,34 +1,12 @@
 package adaptertest
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 )
-
-// Check tests every promise in turn and joins the failures: see [Failures]. It ends early with the context's error.
-// Use it in programs and for deliberately broken sources; tests use [Run].
-// With [Rig.FakeTime], call it inside a testing/synctest bubble.
-func Check(ctx context.Context, rig Rig) error {
-	if err := rig.validate(); err != nil {
-		return err
-	}
-	var all []error
-	for _, p := range Promises() {
-		o := p.ask(ctx, &rig)
-		if err := ctx.Err(); err != nil {
-			return errors.Join(append(all, err)...)
-		}
-		if err := p.verdict(o, &rig); err != nil {
-			all = append(all, err)
-		}
-	}
-	return errors.Join(all...)
-}
 
 // atOnce limits parallel checks, so that a broker on a small machine still answers within a visibility timeout.
 const atOnce = 8
@@ -85,12 +63,12 @@ func (p Promise) verdict(o outcome, rig *Rig) error {
 	switch {
 	case o.skipped != "" && isKnown:
 		const stale = "the rig says that it is broken (%s), but it is not asked for: %s; remove it from Known"
-		return &Failure{p, []string{fmt.Sprintf(stale, known.Why, o.skipped)}}
+		return &failure{p, []string{fmt.Sprintf(stale, known.Why, o.skipped)}}
 	case len(o.problems) > 0 && !isKnown:
-		return &Failure{p, o.problems}
+		return &failure{p, o.problems}
 	case len(o.problems) == 0 && isKnown && !known.Flaky:
 		const passed = "unexpected pass: the rig says that it is broken (%s); remove it from Known"
-		return &Failure{p, []string{fmt.Sprintf(passed, known.Why)}}
+		return &failure{p, []string{fmt.Sprintf(passed, known.Why)}}
 	}
 	return nil
 }

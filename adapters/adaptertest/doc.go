@@ -10,7 +10,6 @@
 //	}
 //
 // Each [Promise] is a subtest with its own queue. A failure begins with the broken promise.
-// [Check] does the same without a test and returns an error.
 //
 // The suite skips promises that do not apply. It goes by the source's [queue.Traits], by the [Rig], and by which
 // functions of the [Queue] are nil. Read the skipped tests in go test -v once. Workers compete for single messages

@@ -10,6 +10,7 @@ import (
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/history"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -17,7 +18,7 @@ import (
 // The history is there where it has room, and never the reason why other attributes are put together.
 func TestDeadLetterTellsItsHistory(t *testing.T) {
 	t.Parallel()
-	past := deadletter.History{
+	past := history.History{
 		State:          store.StateUnknown,
 		FirstAttemptAt: time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC), Steps: "charge", Redrive: "settle the record",
 	}

@@ -15,16 +15,16 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 // onPostgres returns a terminal in real time, without any AWS.
 func onPostgres(t *testing.T, newURL func(testing.TB) string) (*rig, *pgxpool.Pool) {
 	t.Parallel()
 	address := newURL(t)
-	pool := pgtest.Connect(t, address)
+	pool := pgtest.Open(t, pgxpool.New, address)
 	r := &rig{t: t, store: postgres.New(pool), env: map[string]string{"CLAIMONCE_OPERATOR": "ann"}}
 	r.wantSays("table create --postgres "+address, "table claimonce_records: created\ntable claimonce_audit: created")
 	r.env["CLAIMONCE_POSTGRES"] = address

@@ -18,14 +18,3 @@ func (r *Refusal) Error() string {
 
 // Unwrap returns Err.
 func (r *Refusal) Unwrap() error { return r.Err }
-
-// MayQuotePayload reports whether a dead letter's detail can come from the application's handler or decoder.
-// Such a detail must not be logged.
-func MayQuotePayload(reason string) bool {
-	switch reason {
-	case MissingKey, MalformedKey, MissingTenant, OlderThanWindow, MalformedCreated, UnknownScheme, KeyReuse,
-		SharedName, OutgoingLost, OutgoingUnsent:
-		return false
-	}
-	return true
-}

@@ -18,11 +18,6 @@ type Arrival struct {
 	Receives   int       `json:"receives"`    // the number of deliveries; 0 if unknown
 }
 
-type storedArrival struct {
-	Version int `json:"version"`
-	Arrival
-}
-
 // A Value describes the arrival of the key, the tenant or the time.
 type Value struct {
 	State     State

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/pathbody"
 	"github.com/claimonce/claimonce/internal/retry"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -16,7 +17,7 @@ import (
 
 // A Check is one test message. Make a new one for each try.
 type Check struct {
-	body body
+	body pathbody.Body
 	cfg  Config
 }
 
@@ -33,12 +34,12 @@ func New(operation string, cfg Config) (*Check, error) {
 	cfg.KeyAttribute = cmp.Or(cfg.KeyAttribute, queue.DefaultKeyAttribute)
 	cfg.CreatedAtAttribute = cmp.Or(cfg.CreatedAtAttribute, queue.DefaultCreatedAtAttribute)
 	if cfg.TenantAttribute != "" {
-		cfg.Tenant = cmp.Or(cfg.Tenant, "path-check-"+newToken())
+		cfg.Tenant = cmp.Or(cfg.Tenant, "path-check-"+pathbody.NewToken())
 	} else if cfg.Tenant != "" {
 		return nil, errors.New("pathcheck: Tenant is set without TenantAttribute; name the attribute that carries it")
 	}
-	b := body{
-		Token: newToken(), CreatedAt: time.Now().UTC().Format(time.RFC3339), Key: newToken(),
+	b := pathbody.Body{
+		Token: pathbody.NewToken(), CreatedAt: time.Now().UTC().Format(time.RFC3339), Key: pathbody.NewToken(),
 		Operation: operation, Tenant: cfg.Tenant,
 	}
 	if err := (dedupe.Key{Tenant: b.Tenant, Operation: operation, ID: b.Key}).Validate(""); err != nil {
@@ -77,7 +78,7 @@ func (c *Check) Await(ctx context.Context, records store.Store) (Arrival, error)
 		"whether workers of this operation run, and whether they use this store"
 	var storeErr error
 	for again := true; again; again = retry.Sleep(ctx, backoff.Next()) {
-		rec, err := records.Load(ctx, c.body.recordKey(c.body.Operation))
+		rec, err := records.Load(ctx, c.body.RecordKey(c.body.Operation))
 		switch {
 		case errors.Is(err, dedupe.ErrSetup), errors.Is(err, store.ErrNewerSchema):
 			return Arrival{}, fmt.Errorf("pathcheck: %w", err)
@@ -99,7 +100,7 @@ func (c *Check) Await(ctx context.Context, records store.Store) (Arrival, error)
 }
 
 func readArrival(ctx context.Context, store store.Store, rec store.Record) (Arrival, error) {
-	l, err := newLedger(store)
+	l, err := pathbody.NewLedger(store)
 	if err != nil {
 		return Arrival{}, fmt.Errorf("pathcheck: %w", err)
 	}
@@ -107,9 +108,9 @@ func readArrival(ctx context.Context, store store.Store, rec store.Record) (Arri
 	if err != nil {
 		return Arrival{}, fmt.Errorf("pathcheck: reading the answer: %w", err)
 	}
-	var s storedArrival
-	if json.Unmarshal(res.Body, &s) != nil {
+	var a Arrival
+	if json.Unmarshal(res.Body, &a) != nil {
 		return Arrival{}, errors.New("pathcheck: it arrived, but the answer cannot be read; use the workers' release")
 	}
-	return s.Arrival, nil
+	return a, nil
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/internal/setting"
 )
 
-// Name is the name of the instrumentation scope.
-const Name = "github.com/claimonce/claimonce/ops/telemetry"
+// scope is the name of the instrumentation scope.
+const scope = "github.com/claimonce/claimonce/ops/telemetry"
 
 // Values for [Config.System], from OpenTelemetry's semantic conventions.
 const (

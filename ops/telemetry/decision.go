@@ -14,18 +14,18 @@ import (
 
 // Kinds of incidents: the values of claimonce.kind in claimonce.incidents. docs/operations.md has their runbooks.
 const (
-	LeaseAbandoned     = "lease_abandoned"      // a lease expired without an outcome
-	LeaseLost          = "lease_lost"           // a running handler lost its lease
-	OutcomeUnknown     = "outcome_unknown"      // nobody knows whether it took effect
-	Contradicted       = "contradicted"         // an owner's outcome differs from the resolved one
-	EffectByLostOwner  = "effect_by_lost_owner" // a worker reported an effect after losing its lease
-	NothingBegun       = "nothing_begun"        // completed without Begin, in a mode that relies on it
-	Forsaken           = "forsaken"             // an operation awaits a retry that has not come
-	HandlerPanicked    = "handler_panicked"
-	OutgoingUnsent     = "outgoing_unsent" // outgoing messages could not be sent and will be retried
-	ReconcilerGaveUp   = "reconciler_gave_up"
-	ReconcilerHangs    = "reconciler_hangs" // a question to the provider did not return in time
-	ReconcilerScanLate = "reconciler_scan_late"
+	leaseAbandoned     = "lease_abandoned"      // a lease expired without an outcome
+	leaseLost          = "lease_lost"           // a running handler lost its lease
+	outcomeUnknown     = "outcome_unknown"      // nobody knows whether it took effect
+	contradicted       = "contradicted"         // an owner's outcome differs from the resolved one
+	effectByLostOwner  = "effect_by_lost_owner" // a worker reported an effect after losing its lease
+	nothingBegun       = "nothing_begun"        // completed without Begin, in a mode that relies on it
+	forsaken           = "forsaken"             // an operation awaits a retry that has not come
+	handlerPanicked    = "handler_panicked"
+	outgoingUnsent     = "outgoing_unsent" // outgoing messages could not be sent and will be retried
+	reconcilerGaveUp   = "reconciler_gave_up"
+	reconcilerHangs    = "reconciler_hangs" // a question to the provider did not return in time
+	reconcilerScanLate = "reconciler_scan_late"
 )
 
 func (t *Telemetry) incident(ctx context.Context, operation, kind string) {
@@ -73,10 +73,10 @@ func repeats(o dedupe.Observation) bool {
 // incidentsOf lists an observation's incidents. It does not allocate if there are none.
 func incidentsOf(o dedupe.Observation) (kinds []string) {
 	if o.To == store.StateUnknown && o.From != store.StateUnknown {
-		kinds = append(kinds, OutcomeUnknown)
+		kinds = append(kinds, outcomeUnknown)
 	}
 	if o.Outcome == dedupe.OutcomeLost && (o.Event == (rules.Renew{}).Name() || o.Event == (rules.Begin{}).Name()) {
-		kinds = append(kinds, LeaseLost)
+		kinds = append(kinds, leaseLost)
 	}
 	if o.Note == 0 {
 		return kinds
@@ -85,11 +85,11 @@ func incidentsOf(o dedupe.Observation) (kinds []string) {
 		note dedupe.Note
 		kind string
 	}{
-		{dedupe.NoteAbandoned, LeaseAbandoned},
-		{dedupe.NoteContradicted, Contradicted},
-		{dedupe.NoteEffectByLostOwner, EffectByLostOwner},
-		{dedupe.NoteNothingBegun, NothingBegun},
-		{dedupe.NoteForsaken, Forsaken},
+		{dedupe.NoteAbandoned, leaseAbandoned},
+		{dedupe.NoteContradicted, contradicted},
+		{dedupe.NoteEffectByLostOwner, effectByLostOwner},
+		{dedupe.NoteNothingBegun, nothingBegun},
+		{dedupe.NoteForsaken, forsaken},
 	} {
 		if o.Note&n.note != 0 {
 			kinds = append(kinds, n.kind)
@@ -110,10 +110,10 @@ func (t *Telemetry) reconciled(ctx context.Context, e reconcile.Event) {
 	}
 	switch e.Kind { //nolint:exhaustive // the others are as it should be, or told by the ledger too
 	case reconcile.KindGivenUp:
-		t.incident(ctx, l.operation, ReconcilerGaveUp)
+		t.incident(ctx, l.operation, reconcilerGaveUp)
 	case reconcile.KindHung:
-		t.incident(ctx, l.operation, ReconcilerHangs)
+		t.incident(ctx, l.operation, reconcilerHangs)
 	case reconcile.KindScanLate:
-		t.incident(ctx, l.operation, ReconcilerScanLate)
+		t.incident(ctx, l.operation, reconcilerScanLate)
 	}
 }

@@ -27,10 +27,10 @@ func (t *Telemetry) delivered(ctx context.Context, e consumer.Event) {
 		t.count.sent.Add(ctx, int64(e.Sent), t.of(labels{operation: l.operation}).add...)
 	}
 	if e.Panicked {
-		t.incident(ctx, l.operation, HandlerPanicked)
+		t.incident(ctx, l.operation, handlerPanicked)
 	}
 	if e.Unsent {
-		t.incident(ctx, l.operation, OutgoingUnsent)
+		t.incident(ctx, l.operation, outgoingUnsent)
 	}
 	d, ok := ctx.Value(deliveryKey{}).(*delivery)
 	if !ok {

@@ -99,8 +99,8 @@ func TestIncidents(t *testing.T) {
 			return "done", nil
 		}, consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun})
 		for kind, want := range map[string]float64{
-			telemetry.HandlerPanicked: 1, telemetry.OutcomeUnknown: 1,
-			telemetry.NothingBegun: 1, telemetry.LeaseAbandoned: 0,
+			"handler_panicked": 1, "outcome_unknown": 1,
+			"nothing_begun": 1, "lease_abandoned": 0,
 		} {
 			if got := r.sum("claimonce.incidents", attribute.String("claimonce.kind", kind)); got != want {
 				t.Errorf("%s: got %v, want %v", kind, got, want)

@@ -14,6 +14,7 @@ import (
 	exporter "go.opentelemetry.io/otel/exporters/prometheus"
 	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
 
+	"github.com/claimonce/claimonce/adapters/kafka"
 	memsource "github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
@@ -60,7 +61,7 @@ func everything(t *testing.T) exported {
 		t.Fatal(err)
 	}
 	defer func() { _ = trail.Close(t.Context()) }()
-	partitions := func() []telemetry.Partition { return []telemetry.Partition{{Topic: "refunds", End: 1}} }
+	partitions := func() []kafka.Partition { return []kafka.Partition{{Topic: "refunds", End: 1}} }
 	batches := func() (calls, entries int64) { return 1, 10 }
 	for _, err := range []error{
 		tel.WatchAudit(trail), telemetry.WatchPartitions(tel, partitions), tel.WatchBatches("sqs", batches),

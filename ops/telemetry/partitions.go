@@ -9,8 +9,8 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 )
 
-// A Partition mirrors the type in adapters/kafka, so that neither package imports the other.
-type Partition struct {
+// partition has the fields of kafka.Partition, so that neither package imports the other.
+type partition = struct {
 	Topic     string
 	Partition int32
 	Position  int64
@@ -21,33 +21,19 @@ type Partition struct {
 	Paused    bool
 }
 
-// partition is any type with the fields of Partition.
-type partition interface {
-	~struct {
-		Topic     string
-		Partition int32
-		Position  int64
-		Committed int64
-		End       int64
-		Open      int
-		Since     time.Time
-		Paused    bool
-	}
-}
-
 // WatchPartitions exports the lag of each Kafka partition, and how long its offset has stood still:
 //
 //	err = telemetry.WatchPartitions(tel, source.Partitions)
 //
 // For SQS, use CloudWatch's ApproximateNumberOfMessagesVisible and ApproximateAgeOfOldestMessage.
-func WatchPartitions[P partition](t *Telemetry, from func() []P) error {
+func WatchPartitions[P ~partition](t *Telemetry, from func() []P) error {
 	m := &making{meter: t.meter}
 	lag := m.gauge("claimonce.partition.lag", "{message}", "Messages of the partition that are not done.")
 	open := m.gauge("claimonce.partition.open", "{message}", "Messages that were read and are not done.")
 	still := m.seconds("claimonce.partition.stalled.age", "Time that the offset has stood still despite open work.")
 	return m.register(func(_ context.Context, o metric.Observer) error {
 		for _, one := range from() {
-			p := Partition(one)
+			p := partition(one)
 			of := metric.WithAttributes(
 				semconv.MessagingDestinationName(p.Topic),
 				semconv.MessagingDestinationPartitionID(strconv.Itoa(int(p.Partition))),

@@ -33,8 +33,8 @@ func New(cfg Config) (*Telemetry, error) {
 	}
 	t := &Telemetry{
 		cfg: cfg, cache: cache{made: map[labels]*options{}, tenants: map[string]bool{}},
-		meter:  cfg.MeterProvider.Meter(Name, metric.WithSchemaURL(semconv.SchemaURL)),
-		tracer: cfg.TracerProvider.Tracer(Name, trace.WithSchemaURL(semconv.SchemaURL)),
+		meter:  cfg.MeterProvider.Meter(scope, metric.WithSchemaURL(semconv.SchemaURL)),
+		tracer: cfg.TracerProvider.Tracer(scope, trace.WithSchemaURL(semconv.SchemaURL)),
 		messaging: []attribute.KeyValue{
 			semconv.MessagingSystemNameKey.String(cfg.System), semconv.MessagingOperationName("process"),
 		},

@@ -12,8 +12,8 @@ import (
 // Prometheus needs two readings for an increase, so it would miss the event that creates a counter.
 func (t *Telemetry) beginAtZero(ctx context.Context, operation string) {
 	for _, kind := range []string{
-		LeaseAbandoned, LeaseLost, OutcomeUnknown, Contradicted, EffectByLostOwner, NothingBegun, Forsaken,
-		HandlerPanicked, OutgoingUnsent, ReconcilerGaveUp, ReconcilerHangs, ReconcilerScanLate,
+		leaseAbandoned, leaseLost, outcomeUnknown, contradicted, effectByLostOwner, nothingBegun, forsaken,
+		handlerPanicked, outgoingUnsent, reconcilerGaveUp, reconcilerHangs, reconcilerScanLate,
 	} {
 		t.count.incidents.Add(ctx, 0, t.of(labels{operation: operation, kind: kind}).add...)
 	}

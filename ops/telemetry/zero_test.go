@@ -19,7 +19,7 @@ func TestWhatIsRareBeginsAtZero(t *testing.T) {
 		r := newRig(t, telemetry.Config{})
 		r.work(time.Second, done, consumer.Config{})
 		for name, label := range map[string]attribute.KeyValue{
-			"claimonce.incidents":    attribute.String("claimonce.kind", telemetry.EffectByLostOwner),
+			"claimonce.incidents":    attribute.String("claimonce.kind", "effect_by_lost_owner"),
 			"claimonce.dead_letters": attribute.String("claimonce.reason", deadletter.MissingKey),
 			"claimonce.deliveries":   attribute.String("claimonce.outcome", "replay"),
 		} {

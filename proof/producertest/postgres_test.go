@@ -11,21 +11,22 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 const insertPayout = `INSERT INTO payouts DEFAULT VALUES`
 
 func onPostgres(t *testing.T, address string) database {
-	ctx, pool := t.Context(), pgtest.Connect(t, address)
+	ctx, pool := t.Context(), pgtest.Open(t, pgxpool.New, address)
 	pgtest.Exec(t, pool, postgres.Schema+`CREATE TABLE IF NOT EXISTS payouts ()`)
 	return database{
 		store: postgres.New(pool),
@@ -64,7 +65,7 @@ func TestProducerBehindPgBouncer(t *testing.T) {
 func TestUnsentMessageOutlivesTheWindow(t *testing.T) {
 	t.Parallel()
 	address, b := pgtest.URL(t), &broker{}
-	db, records := onPostgres(t, address), postgres.New(pgtest.Connect(t, address))
+	db, records := onPostgres(t, address), postgres.New(pgtest.Open(t, pgxpool.New, address))
 	down := func(context.Context, store.Dispatch) error { return io.EOF }
 	wantErr(t, db.produce(database{store: lastYear{records}}.ledger(t, down), key, payout, true), io.EOF)
 	_, err := records.Sweep(t.Context())
@@ -85,7 +86,7 @@ func (lastYear) ClockSkew() (time.Duration, bool) { return year, true }
 func TestProducerOnDatabaseSQL(t *testing.T) {
 	t.Parallel()
 	ctx, address := t.Context(), pgtest.URL(t)
-	db, std := onPostgres(t, address), stdlib.OpenDBFromPool(pgtest.Connect(t, address))
+	db, std := onPostgres(t, address), stdlib.OpenDBFromPool(pgtest.Open(t, pgxpool.New, address))
 	db.produce = func(l *dedupe.Ledger, key dedupe.Key, o dedupe.Outgoing, commit bool) error {
 		tx, err := std.BeginTx(ctx, nil)
 		if err != nil {
@@ -118,7 +119,7 @@ func TestHandlerCommitsRowAnswerAndMessageAtOnce(t *testing.T) {
 		})
 	const oneCommit = `SELECT p.xmin = r.xmin AND record #> '{result,status}' = '202'
 		FROM payouts p, claimonce_records r`
-	if !pgtest.Value[bool](t, pgtest.Connect(t, address), oneCommit) {
+	if !pgtest.Value[bool](t, pgtest.Open(t, pgxpool.New, address), oneCommit) {
 		t.Error("the row and the answer come from different transactions")
 	}
 	db.want(t, b, 1, 0) // Nobody has dispatched, as after a crash.

@@ -10,8 +10,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/store/postgres/pgtest"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
 func TestEachEntryIsBookedOnceWhenCommitsAreLost(t *testing.T) {
@@ -23,7 +24,7 @@ func booksOnceWhenCommitsAreLost(t *testing.T, address func(testing.TB) string) 
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		const operations = 100
 		p := &proxy{marker: aCommit, faults: []fault{loseRequest, loseAnswer, none}}
-		b := bankOn(t, pgtest.Connect(t, address(t), p.install))
+		b := bankOn(t, pooltest.Connect(t, address(t), p.install))
 		b.bookEach(t, operations, book(b, succeed), func(err error) bool { return errors.Is(err, store.ErrRejected) })
 		if p.seen.Load() <= operations {
 			t.Error("no COMMIT was lost")

@@ -17,9 +17,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/pgtest"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
 // onEachConnection runs a statement on the pool's open connections. New connections are not affected.
@@ -89,7 +90,7 @@ func TestSendTxRefusesAnotherDatabase(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)
 	schema := pgtest.Value[string](t, b.pool, `SHOW search_path`)
-	other := pgtest.Connect(t, b.pool.Config().ConnString(), func(c *pgxpool.Config) {
+	other := pooltest.Connect(t, b.pool.Config().ConnString(), func(c *pgxpool.Config) {
 		c.ConnConfig.Database = "template1"
 	})
 	ledger, err := dedupe.NewLedger(b.store, dedupe.Config{

@@ -13,13 +13,14 @@ import (
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/edgetest"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/pgtest"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
 func database(t *testing.T) *pgxpool.Pool {
 	t.Helper()
-	pool := pgtest.Pool(t)
+	pool := pooltest.Pool(t)
 	if _, err := postgres.CreateTable(t.Context(), pool); err != nil {
 		t.Fatal(err)
 	}

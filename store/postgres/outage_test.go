@@ -10,12 +10,13 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/retry"
-	"github.com/claimonce/claimonce/store/postgres/pgtest"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
 // An outage is a bank whose standby a test cuts off. The pool in observer stays free for looking at the primary.
 type outage struct {
-	*pgtest.Pair
+	*pooltest.Pair
 	bank
 
 	observer bank
@@ -23,9 +24,9 @@ type outage struct {
 
 func newOutage(t *testing.T, cfg dedupe.Config) outage {
 	t.Helper()
-	pair := pgtest.NewPair(t)
-	o := outage{Pair: pair, observer: bankOn(t, pgtest.Connect(t, pair.Primary))}
-	o.bank = process(t, pgtest.Connect(t, pair.Primary), cfg)
+	pair := pooltest.NewPair(t)
+	o := outage{Pair: pair, observer: bankOn(t, pooltest.Connect(t, pair.Primary))}
+	o.bank = process(t, pooltest.Connect(t, pair.Primary), cfg)
 	return o
 }
 
@@ -77,7 +78,7 @@ func TestStepRunsAgainAfterABeginThatTheStandbyMissed(t *testing.T) {
 	o.endAfterOutcome(t, func() {
 		_, _ = o.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 			o.Cut()
-			defer o.Repeat(pgtest.Cancel)()
+			defer o.Repeat(pooltest.Cancel)()
 			_, err := op.Begin(ctx, "pay")
 			return 0, err
 		})

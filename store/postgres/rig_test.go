@@ -18,9 +18,10 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/pgtest"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
 // A bank is a store and the application's table of entries, in a schema of their own.
@@ -38,7 +39,7 @@ var transactional = dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true
 
 func newBank(t *testing.T, edits ...func(*pgxpool.Config)) bank {
 	t.Helper()
-	return bankOn(t, pgtest.Connect(t, pgtest.URL(t), edits...))
+	return bankOn(t, pooltest.Connect(t, pgtest.URL(t), edits...))
 }
 
 func bankOn(t *testing.T, pool *pgxpool.Pool) bank {

@@ -11,8 +11,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/store/postgres/pgtest"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
@@ -33,7 +34,7 @@ func TestEachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
 }
 
 func TestStoreKeepsTheContractBehindPgBouncer(t *testing.T) {
-	b := bankOn(t, pgtest.Connect(t, pgtest.BouncerURL(t)))
+	b := bankOn(t, pooltest.Connect(t, pgtest.BouncerURL(t)))
 	storetest.Run(t, storetest.Rig{Open: func() (store.Store, error) { return b.store, nil }})
 }
 

@@ -17,9 +17,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/pgtest"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
@@ -56,28 +57,28 @@ func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
 		pooler              bool
 	}{
 		"the store's timeout":  {interrupt: "SELECT"},
-		"cancel":               {interrupt: pgtest.Cancel},
-		"cancel and PgBouncer": {interrupt: pgtest.Cancel, pooler: true},
-		"cancel in silence":    {interrupt: pgtest.Cancel, settings: "&client_min_messages=error"},
-		"local commits":        {interrupt: pgtest.Cancel, settings: "&synchronous_commit=local"},
-		"terminate":            {interrupt: pgtest.Terminate},
+		"cancel":               {interrupt: pooltest.Cancel},
+		"cancel and PgBouncer": {interrupt: pooltest.Cancel, pooler: true},
+		"cancel in silence":    {interrupt: pooltest.Cancel, settings: "&client_min_messages=error"},
+		"local commits":        {interrupt: pooltest.Cancel, settings: "&synchronous_commit=local"},
+		"terminate":            {interrupt: pooltest.Terminate},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pair, provider, cfg := pgtest.NewPair(t), payer{}, dedupe.Config{OnAbandoned: dedupe.Reconcile}
+			pair, provider, cfg := pooltest.NewPair(t), payer{}, dedupe.Config{OnAbandoned: dedupe.Reconcile}
 			address := pair.Primary + c.settings
 			if c.pooler {
 				address = pgtest.Bouncer(t, address)
 			}
-			bankOn(t, pgtest.Connect(t, pair.Primary))
+			bankOn(t, pooltest.Connect(t, pair.Primary))
 			pair.Cut()
 			pair.Repeat(c.interrupt)
-			if process(t, pgtest.Connect(t, address), cfg).try(t, 15*time.Second, provider.pay) == nil {
+			if process(t, pooltest.Connect(t, address), cfg).try(t, 15*time.Second, provider.pay) == nil {
 				t.Error("got a success without the standby")
 			}
 			pair.Until(`SELECT count(*) = 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'`) // No session leaks.
 			pair.Promote()
-			_, err := process(t, pgtest.Connect(t, pair.Standby), cfg).do(t, key, provider.pay)
+			_, err := process(t, pooltest.Connect(t, pair.Standby), cfg).do(t, key, provider.pay)
 			if err != nil || provider.payments != 1 {
 				t.Errorf("got %d payments and error %v, want 1 payment", provider.payments, err)
 			}
@@ -87,11 +88,11 @@ func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
 
 func TestBeginWaitsForTheStandby(t *testing.T) {
 	t.Parallel()
-	pair := pgtest.NewPair(t)
-	b := process(t, bankOn(t, pgtest.Connect(t, pair.Primary)).pool, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+	pair := pooltest.NewPair(t)
+	b := process(t, bankOn(t, pooltest.Connect(t, pair.Primary)).pool, dedupe.Config{OnAbandoned: dedupe.Reconcile})
 	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		pair.Cut()
-		stop := pair.Repeat(pgtest.Cancel)
+		stop := pair.Repeat(pooltest.Cancel)
 		short, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
 		if _, err := op.Begin(short, "pay"); err == nil {
@@ -108,10 +109,10 @@ func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
 	t.Parallel()
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		t.Parallel()
-		pair := pgtest.NewPair(t)
-		first := bankOn(t, pgtest.Connect(t, pair.Primary))
+		pair := pooltest.NewPair(t)
+		first := bankOn(t, pooltest.Connect(t, pair.Primary))
 		b := process(t, first.pool, transactional)
-		stop := pair.Repeat(pgtest.Cancel)
+		stop := pair.Repeat(pooltest.Cancel)
 		ctx, leave := context.WithCancel(t.Context())
 		defer leave()
 		result := make(chan error, 1)
@@ -131,28 +132,28 @@ func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
 		_, err := first.do(t, key, book(first, succeed))
 		wantErr(t, err, nil)
 		pair.Promote()
-		bank{pool: pgtest.Connect(t, pair.Standby)}.wantEntries(t, 1)
+		bank{pool: pooltest.Connect(t, pair.Standby)}.wantEntries(t, 1)
 	})
 }
 
 // After a restart, the primary shows the commits that were still waiting.
 func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
 	t.Parallel()
-	pair, sent, message := pgtest.NewPair(t), 0, store.Outgoing{To: "entries"}
-	b := process(t, bankOn(t, pgtest.Connect(t, pair.Primary)).pool, dedupe.Config{
+	pair, sent, message := pooltest.NewPair(t), 0, store.Outgoing{To: "entries"}
+	b := process(t, bankOn(t, pooltest.Connect(t, pair.Primary)).pool, dedupe.Config{
 		OnAbandoned: dedupe.Rerun,
 		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { sent++; return nil }),
 	})
 	send := func(tx pgx.Tx) error { return postgres.SendTx(t.Context(), b.ledger, tx, key, message) }
 	pair.Cut()
-	stop := pair.Repeat(pgtest.Crash)
+	stop := pair.Repeat(pooltest.Crash)
 	_ = pgx.BeginFunc(t.Context(), b.pool, send)
 	stop()
 	for b.pool.Ping(t.Context()) != nil {
 		retry.Sleep(t.Context(), 50*time.Millisecond)
 	}
 	b.pool.Reset()
-	stop = pair.Repeat(pgtest.Cancel)
+	stop = pair.Repeat(pooltest.Cancel)
 	relay, err := outbox.NewRelay(b.ledger, outbox.RelayConfig{Operations: []string{key.Operation}, Every: 1})
 	wantErr(t, err, nil)
 	if flushErr, passErr := outbox.Flush(t.Context(), b.ledger, key), relay.Pass(t.Context()); sent != 0 {
@@ -186,13 +187,13 @@ type isClaim struct{}
 
 func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
 	t.Parallel()
-	pair := pgtest.NewPair(t)
-	bankOn(t, pgtest.Connect(t, pair.Primary))
+	pair := pooltest.NewPair(t)
+	bankOn(t, pooltest.Connect(t, pair.Primary))
 	pair.Cut()
-	pair.Repeat(pgtest.Cancel)
+	pair.Repeat(pooltest.Cancel)
 	var pool *pgxpool.Pool
-	standby, promoted := pgtest.Connect(t, pair.Standby), false
-	pool = pgtest.Connect(t, pair.Primary, func(cfg *pgxpool.Config) {
+	standby, promoted := pooltest.Connect(t, pair.Standby), false
+	pool = pooltest.Connect(t, pair.Primary, func(cfg *pgxpool.Config) {
 		cfg.ConnConfig.Tracer = afterClaim(sync.OnceFunc(func() { pair.Promote(); promoted = true; pool.Reset() }))
 		cfg.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
 			if promoted {
@@ -212,13 +213,13 @@ func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
 }
 
 func TestStoreKeepsTheContractWithAStandby(t *testing.T) {
-	pair := pgtest.NewPair(t)
-	b := bankOn(t, pgtest.Connect(t, pair.Primary))
+	pair := pooltest.NewPair(t)
+	b := bankOn(t, pooltest.Connect(t, pair.Primary))
 	storetest.Run(t, storetest.Rig{Open: func() (store.Store, error) { return b.store, nil }})
 
 	b.put(t, store.Record{Key: key, State: store.StateCompleted})
 	for _, address := range []string{pair.Primary, pair.Standby} {
-		reader := pgtest.Connect(t, address+"&role=pg_read_all_data&default_transaction_read_only=on")
+		reader := pooltest.Connect(t, address+"&role=pg_read_all_data&default_transaction_read_only=on")
 		_, err := postgres.New(reader).Load(t.Context(), key)
 		wantErr(t, err, nil)
 	}

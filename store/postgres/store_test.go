@@ -11,14 +11,15 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/pgtest"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
 func TestManyProcessesCreateTheTableAtOnce(t *testing.T) {
 	t.Parallel()
-	pool, errs := pgtest.Pool(t), make(chan error, 8)
+	pool, errs := pooltest.Pool(t), make(chan error, 8)
 	for range cap(errs) {
 		go func() {
 			_, err := postgres.CreateTable(t.Context(), pool)

@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/store/postgres/pgtest"
 )
 
 func TestSweepDeletesOnlyExpiredRecords(t *testing.T) {

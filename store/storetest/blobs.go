@@ -14,7 +14,7 @@ import (
 // A BlobRig says how to reach the blob store under test.
 type BlobRig struct {
 	// Open returns a new handle on the same blobs, as another worker would get. It is called several times, even
-	// concurrently, but never after RunBlobs or CheckBlobs returns. Handles are not closed.
+	// concurrently, but never after RunBlobs returns. Handles are not closed.
 	Open func() (results.BlobStore, error)
 	// Known lists, by name, the rules that this store or its server is known to break.
 	Known map[string]Known
@@ -48,14 +48,6 @@ type BlobRule struct {
 	run func(*blobProbe)
 }
 
-// Check runs one rule. It returns a [*Failure] if the rule fails, or passes although the rig lists it as broken.
-func (r BlobRule) Check(ctx context.Context, rig BlobRig) error {
-	if err := rig.validate(); err != nil {
-		return err
-	}
-	return r.verdict(r.problems(ctx, rig), rig)
-}
-
 // problems runs the rule and returns its violations.
 func (r BlobRule) problems(ctx context.Context, rig BlobRig) []string {
 	p := &blobProbe{probe: &probe{ctx: ctx}, rig: rig}
@@ -85,21 +77,4 @@ func RunBlobs(t *testing.T, rig BlobRig) {
 			}
 		})
 	}
-}
-
-// CheckBlobs runs all rules outside a test and returns the joined failures; see [Failures]. If ctx ends, it returns
-// early with the context's error.
-func CheckBlobs(ctx context.Context, rig BlobRig) error {
-	if err := rig.validate(); err != nil {
-		return err
-	}
-	var errs []error
-	for _, rule := range BlobRules() {
-		err := rule.Check(ctx, rig)
-		if ended := ctx.Err(); ended != nil { // the ended context caused any failure
-			return errors.Join(append(errs, ended)...)
-		}
-		errs = append(errs, err)
-	}
-	return errors.Join(errs...)
 }

@@ -1,8 +1,6 @@
 package storetest_test
 
 import (
-	"context"
-	"fmt"
 	"testing"
 
 	"github.com/claimonce/claimonce/store"
@@ -17,19 +15,4 @@ func TestMemoryKeepsTheContract(t *testing.T) {
 	storetest.Run(t, storetest.Rig{
 		Open: func() (store.Store, error) { return s, nil },
 	})
-}
-
-// A program looks at a server before it trusts it with payments.
-func ExampleCheck() {
-	s := memory.New()
-	err := storetest.Check(context.Background(), storetest.Rig{
-		Open: func() (store.Store, error) { return s, nil },
-	})
-	for _, f := range storetest.Failures(err) {
-		fmt.Println(f.Rule.Name, "is broken:", f.Rule.Sentence)
-	}
-	if err == nil {
-		fmt.Println("every rule is kept")
-	}
-	// Output: every rule is kept
 }

@@ -1,6 +1,8 @@
 package storetest
 
 import (
+	"context"
+	"errors"
 	"reflect"
 
 	"github.com/claimonce/claimonce/store"
@@ -27,3 +29,61 @@ func Unasked(r Rule, rig Rig) string { return r.unasked(rig) }
 
 // Diff compares two records as the rules do.
 func Diff(got, want store.Record) string { return diff(got, want) }
+
+type Failure = failure //nolint:errname // as the original
+
+// Check runs all rules and returns the joined failures; see [Failures]. If ctx ends, it returns early with the
+// context's error.
+func Check(ctx context.Context, rig Rig) error {
+	if err := rig.validate(); err != nil {
+		return err
+	}
+	var errs []error
+	for _, rule := range Rules() {
+		err := rule.Check(ctx, rig)
+		if ended := ctx.Err(); ended != nil { // the ended context caused any failure
+			return errors.Join(append(errs, ended)...)
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// Failures returns the failures in an error from [Check], and none for any other error.
+func Failures(err error) []*Failure {
+	if f, ok := errors.AsType[*Failure](err); ok && error(f) == err { //nolint:errorlint // only an unwrapped failure
+		return []*Failure{f}
+	}
+	var all []*Failure
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		for _, e := range joined.Unwrap() {
+			all = append(all, Failures(e)...)
+		}
+	}
+	return all
+}
+
+// CheckBlobs runs all rules and returns the joined failures; see [Failures]. If ctx ends, it returns
+// early with the context's error.
+func CheckBlobs(ctx context.Context, rig BlobRig) error {
+	if err := rig.validate(); err != nil {
+		return err
+	}
+	var errs []error
+	for _, rule := range BlobRules() {
+		err := rule.Check(ctx, rig)
+		if ended := ctx.Err(); ended != nil { // the ended context caused any failure
+			return errors.Join(append(errs, ended)...)
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// Check runs one rule. It returns a [*Failure] if the rule fails, or passes although the rig lists it as broken.
+func (r BlobRule) Check(ctx context.Context, rig BlobRig) error {
+	if err := rig.validate(); err != nil {
+		return err
+	}
+	return r.verdict(r.problems(ctx, rig), rig)
+}

@@ -2,13 +2,13 @@ package storetest
 
 import "strings"
 
-// A Failure reports a rule that failed, or that passed although the rig lists it as broken.
-type Failure struct { //nolint:errname // what a rule found, which Check happens to return
+// A failure reports a rule that failed, or that passed although the rig lists it as broken.
+type failure struct { //nolint:errname // first of all a finding
 	Rule     Rule
 	Problems []string // at least one
 }
 
 // Error returns the rule's sentence, followed by one problem per line.
-func (f *Failure) Error() string {
+func (f *failure) Error() string {
 	return f.Rule.Name + ": the contract says: " + f.Rule.Sentence + "\n\t" + strings.Join(f.Problems, "\n\t")
 }

@@ -39,7 +39,7 @@ func (r Rule) problems(ctx context.Context, rig Rig) []string {
 	return p.problemsOf(func() { r.run(p) })
 }
 
-// Check runs one rule. It returns a [*Failure] if the rule fails, or passes although the rig lists it as broken.
+// Check runs one rule. It returns an error if the rule fails, or passes although the rig lists it as broken.
 func (r Rule) Check(ctx context.Context, rig Rig) error {
 	if err := rig.validate(); err != nil {
 		return err
@@ -52,9 +52,9 @@ func (r Rule) verdict(problems []string, rig Rig) error {
 	known, isKnown := rig.Known[r.Name]
 	switch {
 	case len(problems) > 0 && !isKnown:
-		return &Failure{Rule: r, Problems: problems}
+		return &failure{Rule: r, Problems: problems}
 	case len(problems) == 0 && isKnown && !known.Flaky:
-		return &Failure{Rule: r, Problems: []string{
+		return &failure{Rule: r, Problems: []string{
 			fmt.Sprintf("unexpected pass: the rig says that it is broken (%s); remove it from Known", known.Why),
 		}}
 	}

@@ -1,8 +1,6 @@
 package storetest
 
 import (
-	"context"
-	"errors"
 	"flag"
 	"strings"
 	"testing"
@@ -40,35 +38,4 @@ func Run(t *testing.T, rig Rig) {
 func keepsArtifacts() bool {
 	f := flag.Lookup("test.artifacts")
 	return f != nil && f.Value.String() == "true"
-}
-
-// Check runs all rules and returns the joined failures; see [Failures]. If ctx ends, it returns early with the
-// context's error.
-func Check(ctx context.Context, rig Rig) error {
-	if err := rig.validate(); err != nil {
-		return err
-	}
-	var errs []error
-	for _, rule := range Rules() {
-		err := rule.Check(ctx, rig)
-		if ended := ctx.Err(); ended != nil { // the ended context caused any failure
-			return errors.Join(append(errs, ended)...)
-		}
-		errs = append(errs, err)
-	}
-	return errors.Join(errs...)
-}
-
-// Failures returns the failures in an error from [Check], and none for any other error.
-func Failures(err error) []*Failure {
-	if f, ok := errors.AsType[*Failure](err); ok && error(f) == err { //nolint:errorlint // only an unwrapped failure
-		return []*Failure{f}
-	}
-	var all []*Failure
-	if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		for _, e := range joined.Unwrap() {
-			all = append(all, Failures(e)...)
-		}
-	}
-	return all
 }

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/history"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -30,13 +30,13 @@ type DeadLetter struct {
 	id   string
 	Body string
 	queue.Disposal
-	deadletter.History
+	history.History
 }
 
 // parseHistory is the reverse of History.String.
-func parseHistory(text string) deadletter.History {
+func parseHistory(text string) history.History {
 	var h struct {
-		deadletter.History
+		history.History
 		State string
 		First time.Time `json:"first_attempt_at"`
 	}

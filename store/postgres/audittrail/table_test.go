@@ -10,10 +10,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/internal/testkit/tabletest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres/audittrail"
-	"github.com/claimonce/claimonce/store/postgres/pgtest"
+	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
 func made(t *testing.T, pool *pgxpool.Pool) *audittrail.Table {
@@ -31,19 +32,19 @@ func made(t *testing.T, pool *pgxpool.Pool) *audittrail.Table {
 
 func TestTableKeepsTheContract(t *testing.T) {
 	t.Parallel()
-	tabletest.Run(t, func(t *testing.T) tabletest.Table { return made(t, pgtest.Pool(t)) })
+	tabletest.Run(t, func(t *testing.T) tabletest.Table { return made(t, pooltest.Pool(t)) })
 }
 
 func TestTableKeepsTheContractBehindPgBouncer(t *testing.T) {
 	t.Parallel()
-	open := func(t *testing.T) *audittrail.Table { return made(t, pgtest.Connect(t, pgtest.BouncerURL(t))) }
+	open := func(t *testing.T) *audittrail.Table { return made(t, pooltest.Connect(t, pgtest.BouncerURL(t))) }
 	tabletest.Run(t, func(t *testing.T) tabletest.Table { return open(t) })
 	keepsEntriesForTheRetention(t, open(t))
 }
 
 func TestAppendNeedsOnlyInsert(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.Connect(t, pgtest.URL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	pool := pooltest.Connect(t, pgtest.URL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	table := made(t, pool)
 	pgtest.Exec(t, pool, fmt.Sprintf(`CREATE ROLE %[1]s; GRANT USAGE ON SCHEMA %[1]s TO %[1]s;
 		GRANT INSERT ON claimonce_audit TO %[1]s; SET ROLE %[1]s`, pgtest.Value[string](t, pool, `SHOW search_path`)))
@@ -58,7 +59,7 @@ func TestAppendNeedsOnlyInsert(t *testing.T) {
 
 func TestSweepKeepsEntriesForTheRetention(t *testing.T) {
 	t.Parallel()
-	keepsEntriesForTheRetention(t, made(t, pgtest.Pool(t)))
+	keepsEntriesForTheRetention(t, made(t, pooltest.Pool(t)))
 }
 
 func keepsEntriesForTheRetention(t *testing.T, table *audittrail.Table) {
@@ -80,10 +81,10 @@ func keepsEntriesForTheRetention(t *testing.T, table *audittrail.Table) {
 // An operator's change follows its entry. A failover must not keep the change and lose the entry.
 func TestAppendWaitsForTheStandby(t *testing.T) {
 	t.Parallel()
-	pair := pgtest.NewPair(t)
-	table, entries := made(t, pgtest.Connect(t, pair.Primary)), tabletest.Entries(tabletest.Key(1), 1)
+	pair := pooltest.NewPair(t)
+	table, entries := made(t, pooltest.Connect(t, pair.Primary)), tabletest.Entries(tabletest.Key(1), 1)
 	pair.Cut()
-	stop := pair.Repeat(pgtest.Cancel)
+	stop := pair.Repeat(pooltest.Cancel)
 	for try := range 2 { // The second try finds the entry, and writes nothing.
 		if table.Append(t.Context(), entries) == nil {
 			t.Errorf("try %d: got no error without the standby", try+1)

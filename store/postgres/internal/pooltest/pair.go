@@ -1,4 +1,4 @@
-package pgtest
+package pooltest
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 )
 
 const pairScript = `
@@ -37,11 +38,9 @@ type Pair struct {
 // NewPair starts both servers. Put "Standby" into the test's name, so that it runs in the CI step pgfaults.
 func NewPair(tb testing.TB) *Pair {
 	tb.Helper()
-	srv, err := start(initdb, pairScript, "")
-	need(tb, err)
-	tb.Cleanup(func() { _ = srv.lifeline.Close() })
-	address := "postgres:///postgres?user=postgres&pool_max_conns=8&search_path=public&host=" + srv.dir
-	p := &Pair{Primary: address + "/primary", Standby: address + "/standby", tb: tb, dir: srv.dir}
+	dir := pgtest.Start(tb, pgtest.Initdb, pairScript, "")
+	address := "postgres:///postgres?user=postgres&pool_max_conns=8&search_path=public&host=" + dir
+	p := &Pair{Primary: address + "/primary", Standby: address + "/standby", tb: tb, dir: dir}
 	p.primary, p.standby = Connect(tb, p.Primary), Connect(tb, p.Standby)
 	p.Reconnect()
 	return p
@@ -61,7 +60,7 @@ func (p *Pair) Reconnect() {
 
 // Promote makes the standby a primary without a standby. The old primary keeps running.
 func (p *Pair) Promote() {
-	if !Value[bool](p.tb, p.standby, `SELECT pg_promote(true, 300)`) {
+	if !pgtest.Value[bool](p.tb, p.standby, `SELECT pg_promote(true, 300)`) {
 		p.tb.Fatal("the standby was not promoted")
 	}
 }
@@ -91,13 +90,13 @@ func (p *Pair) Repeat(statement string) (stop func()) {
 const pollEvery = 20 * time.Millisecond
 
 func (p *Pair) follow(primary string) {
-	Exec(p.tb, p.standby, "ALTER SYSTEM SET primary_conninfo = '"+primary+"'")
-	Exec(p.tb, p.standby, "SELECT pg_reload_conf()")
+	pgtest.Exec(p.tb, p.standby, "ALTER SYSTEM SET primary_conninfo = '"+primary+"'")
+	pgtest.Exec(p.tb, p.standby, "SELECT pg_reload_conf()")
 }
 
 // Until waits until a query on the primary returns true.
 func (p *Pair) Until(condition string) {
-	for !Value[bool](p.tb, p.primary, condition) {
+	for !pgtest.Value[bool](p.tb, p.primary, condition) {
 		retry.Sleep(p.tb.Context(), pollEvery)
 	}
 }

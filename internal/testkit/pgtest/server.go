@@ -42,20 +42,29 @@ fi
 "$1/pg_ctl" -D "$dir/data" -m immediate stop >/dev/null 2>&1
 `
 
-const initdb = "/usr/lib/postgresql/*/bin/initdb"
+// Initdb is where Debian puts PostgreSQL's programs.
+const Initdb = "/usr/lib/postgresql/*/bin/initdb"
 
-func startPostgres() (server, error) { return start(initdb, postgresScript, "") }
+func startPostgres() (server, error) { return start(Initdb, postgresScript, "") }
 
-// start runs a script with the program's folder and arg. It looks for the program on the PATH first.
+// find looks for a program on the PATH first.
+func find(program string) (string, error) {
+	if path, err := exec.LookPath(filepath.Base(program)); err == nil {
+		return path, nil
+	}
+	found, _ := filepath.Glob(program)
+	if len(found) == 0 {
+		return "", fmt.Errorf("pgtest: %s was not found: %w", program, errNotInstalled)
+	}
+	return found[len(found)-1], nil
+}
+
+// start runs a script with the program's folder and arg.
 // The script must print its folder once the server is ready, and stop the server when its standard input ends.
 func start(program, script, arg string) (server, error) {
-	path, err := exec.LookPath(filepath.Base(program))
+	path, err := find(program)
 	if err != nil {
-		found, _ := filepath.Glob(program)
-		if len(found) == 0 {
-			return server{}, fmt.Errorf("pgtest: %s was not found: %w", program, errNotInstalled)
-		}
-		path = found[len(found)-1]
+		return server{}, err
 	}
 	args := []string{"sh", "-c", prelude + script, "pgtest", filepath.Dir(path), arg}
 	if os.Geteuid() == 0 { // PostgreSQL refuses to run as root, so it runs as nobody.

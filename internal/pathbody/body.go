@@ -1,4 +1,5 @@
-package pathcheck
+// Package pathbody is the message of a path check. Package pathcheck sends it, and package consumer answers it.
+package pathbody
 
 import (
 	"bytes"
@@ -18,8 +19,8 @@ import (
 // marker is the first member of a check's body. It also names the operation of a check's record.
 const marker = "claimonce-path-check"
 
-// body has its members in alphabetical order, so the marker stays first if a bridge sorts them.
-type body struct {
+// A Body has its members in alphabetical order, so the marker stays first if a bridge sorts them.
+type Body struct {
 	Token     string `json:"claimonce-path-check"`
 	CreatedAt string `json:"created-at"`
 	Key       string `json:"key"`
@@ -27,30 +28,31 @@ type body struct {
 	Tenant    string `json:"tenant"`
 }
 
-// parseBody accepts only a body with exactly the members of a check, each well formed.
+// Parse accepts only a body with exactly the members of a check, each well formed.
 // It sees every message, so it rejects ordinary ones by their first bytes.
-func parseBody(text []byte) (body, bool) {
+func Parse(text []byte) (Body, bool) {
 	rest, ok := bytes.CutPrefix(text, []byte("{"))
 	if !ok || !bytes.HasPrefix(bytes.TrimLeft(rest[:min(len(rest), 128)], " \t\r\n"), []byte(`"`+marker+`"`)) {
-		return body{}, false
+		return Body{}, false
 	}
 	var m map[string]string // A struct would not notice missing or extra members.
 	if json.Unmarshal(text, &m) != nil || len(m) != 5 {
-		return body{}, false
+		return Body{}, false
 	}
-	b := body{Token: m[marker], CreatedAt: m["created-at"], Key: m["key"], Operation: m["operation"]}
+	b := Body{Token: m[marker], CreatedAt: m["created-at"], Key: m["key"], Operation: m["operation"]}
 	b.Tenant, ok = m["tenant"]
 	_, err := time.Parse(time.RFC3339, b.CreatedAt)
 	return b, ok && err == nil && isToken(b.Token) && isToken(b.Key) && b.Operation != ""
 }
 
-// recordKey depends only on the body, because attributes may not arrive. In a fan-out, each operation has its own.
-func (b body) recordKey(operation string) dedupe.Key {
+// RecordKey depends only on the body, because attributes may not arrive. In a fan-out, each operation has its own.
+func (b Body) RecordKey(operation string) dedupe.Key {
 	sum := sha256.Sum256([]byte(operation))
 	return dedupe.Key{Operation: marker, ID: b.Token + "_" + hex.EncodeToString(sum[:8])}
 }
 
-func newToken() string {
+// NewToken returns a random value for a Body.
+func NewToken() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // It never fails.
 	return base64.RawURLEncoding.EncodeToString(b[:])
@@ -61,8 +63,8 @@ func isToken(s string) bool {
 	return err == nil && len(b) == 16
 }
 
-// newLedger returns a silent ledger without a limit on attempts, so that a check never becomes an incident.
-func newLedger(store store.Store) (*engine.Ledger, error) {
+// NewLedger returns a silent ledger without a limit on attempts, so that a check never becomes an incident.
+func NewLedger(store store.Store) (*engine.Ledger, error) {
 	l, err := dedupe.NewLedger(store, dedupe.Config{
 		OnAbandoned: dedupe.Rerun, Window: 24 * time.Hour, OutcomeTimeout: 5 * time.Second, AttemptBound: math.MaxInt32,
 	})

@@ -1,4 +1,5 @@
-package deadletter
+// Package history describes the operation behind a dead letter, in the form that is stored with the letter.
+package history
 
 import (
 	"encoding/json"
@@ -16,14 +17,14 @@ type History struct {
 	FirstAttemptAt time.Time
 	// Steps lists the steps that may have taken effect, in order and separated by commas.
 	Steps string
-	// Redrive says what to do next. It is usually the [Advice] for the reason.
+	// Redrive says what to do next. It is usually deadletter.Advice for the reason.
 	Redrive string
 	// Replayed means that the failure comes from the record. The handler did not run for this delivery.
 	Replayed bool
 }
 
-// HistoryOf returns the history in a record. The caller sets Redrive and Replayed.
-func HistoryOf(rec store.Record) History {
+// Of returns the history in a record. The caller sets Redrive and Replayed.
+func Of(rec store.Record) History {
 	h := History{State: rec.State, FirstAttemptAt: rec.FirstAttemptAt}
 	if rec.State != store.StateReleased || rec.MayHaveEffect { // Otherwise the steps had no effect.
 		h.Steps = strings.Join(rec.OpenMarks(), ",")

@@ -2,9 +2,8 @@ package pgtest
 
 import (
 	"fmt"
+	"net/url"
 	"testing"
-
-	"github.com/jackc/pgx/v5"
 )
 
 const bouncerScript = `
@@ -38,11 +37,10 @@ func BouncerURL(tb testing.TB) string {
 // Bouncer is [BouncerURL] for a server of your choice.
 func Bouncer(tb testing.TB, address string) string {
 	tb.Helper()
-	cfg, err := pgx.ParseConfig(address)
+	parsed, err := url.Parse(address)
 	need(tb, err)
-	srv, err := start("/usr/sbin/pgbouncer", bouncerScript, fmt.Sprintf(
-		"host=%s user=postgres connect_query='SET search_path = %s'", cfg.Host, cfg.RuntimeParams["search_path"]))
-	need(tb, err)
-	tb.Cleanup(func() { _ = srv.lifeline.Close() })
-	return "postgres:///postgres?user=postgres&pool_max_conns=8&default_query_exec_mode=exec&host=" + srv.dir
+	query := parsed.Query()
+	dir := Start(tb, "/usr/sbin/pgbouncer", bouncerScript, fmt.Sprintf(
+		"host=%s user=postgres connect_query='SET search_path = %s'", query.Get("host"), query.Get("search_path")))
+	return "postgres:///postgres?user=postgres&pool_max_conns=8&default_query_exec_mode=exec&host=" + dir
 }

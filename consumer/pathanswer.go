@@ -1,0 +1,136 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/consumer/pathcheck"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/pathbody"
+	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/worker"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A pathResponder is the worker's side of a path check.
+type pathResponder struct {
+	Operation      string
+	Store          store.Store
+	MessageIDAsKey bool
+
+	KeyAttribute, OldKeyAttribute, TenantAttribute, CreatedAtAttribute string
+}
+
+type storedArrival struct {
+	Version int `json:"version"`
+	pathcheck.Arrival
+}
+
+// A pathProbe is a check that has reached a worker.
+type pathProbe struct {
+	r    *pathResponder
+	sent pathbody.Body
+}
+
+// Match returns nil if m is an ordinary message.
+func (r *pathResponder) Match(m *queue.Message) *pathProbe {
+	if sent, ok := pathbody.Parse(m.Body); ok {
+		return &pathProbe{r: r, sent: sent}
+	}
+	return nil
+}
+
+// Claim claims the record for the answer.
+func (p *pathProbe) Claim(ctx context.Context) (engine.Answer, error) {
+	l, err := pathbody.NewLedger(p.r.Store)
+	if err != nil {
+		return engine.Answer{}, err
+	}
+	req, err := l.Request(p.sent.RecordKey(p.r.Operation), []byte("{}"))
+	if err != nil {
+		return engine.Answer{}, err
+	}
+	return l.Claim(ctx, req)
+}
+
+// Answer records what arrived, given the result of Claim.
+// The disposal is always valid. The error explains one that is not an ack.
+func (p *pathProbe) Answer(d *worker.Delivery, a engine.Answer) (queue.Disposal, error) {
+	if a.Outcome == dedupe.OutcomeReplay {
+		return queue.Disposal{Disposition: queue.Acked}, nil
+	}
+	if a.Operation == nil {
+		wait := retry.Spread(max(a.RetryAfter, time.Second))
+		return worker.Nack(wait), errors.New("a copy of the path check is being answered")
+	}
+	r := a.Operation.Run(d.Context(), func(context.Context, *engine.Operation) (dedupe.Result, error) {
+		return engine.JSONResult(storedArrival{Version: 1, Arrival: p.arrival(d.Message)}), nil
+	})
+	switch {
+	case r.Err != nil:
+		return queue.Disposal{Disposition: queue.Abandoned}, r.Err
+	case r.State != store.StateCompleted:
+		return worker.Nack(time.Second), r.HandlerErr
+	}
+	return queue.Disposal{Disposition: queue.Acked}, nil
+}
+
+func (p *pathProbe) arrival(m *queue.Message) pathcheck.Arrival {
+	a := pathcheck.Arrival{
+		Operation: p.r.Operation, Group: m.Group != "", Receives: m.Receives,
+		SentAt: m.SentAt.UTC(), ReceivedAt: time.Now().UTC(), Key: p.key(m), Tenant: p.tenant(m),
+		CreatedAt: compareAttribute(m, p.r.CreatedAtAttribute, p.sent.CreatedAt,
+			"the operation's age comes from the broker's time, which a redrive or a bridge resets"),
+	}
+	for _, attribute := range m.Attributes[:min(len(m.Attributes), 100)] {
+		a.Attributes = append(a.Attributes, attribute.Name)
+	}
+	return a
+}
+
+func (p *pathProbe) key(m *queue.Message) pathcheck.Value {
+	if p.r.MessageIDAsKey {
+		return pathcheck.Value{State: pathcheck.Ignored, Detail: "the worker takes the message's id as the key"}
+	}
+	v := compareAttribute(m, p.r.KeyAttribute, p.sent.Key, "messages are refused as "+deadletter.MissingKey)
+	if v.State == pathcheck.Missing && p.r.OldKeyAttribute != "" {
+		if old := compareAttribute(m, p.r.OldKeyAttribute, p.sent.Key, ""); old.State != pathcheck.Missing {
+			return old
+		}
+	}
+	return v
+}
+
+func (p *pathProbe) tenant(m *queue.Message) pathcheck.Value {
+	name := p.r.TenantAttribute
+	switch {
+	case name == "" && p.sent.Tenant == "":
+		return pathcheck.Value{State: pathcheck.Unused}
+	case name == "":
+		return pathcheck.Value{State: pathcheck.Ignored, Detail: "the worker takes no tenant from messages"}
+	case p.sent.Tenant == "":
+		return pathcheck.Value{
+			State: pathcheck.Missing, Attribute: name,
+			Detail: "the check sent none, but the worker asks for one: name TenantAttribute",
+		}
+	}
+	return compareAttribute(m, name, p.sent.Tenant, "messages are refused as "+deadletter.MissingTenant)
+}
+
+func compareAttribute(m *queue.Message, name, sent, ifMissing string) pathcheck.Value {
+	v := pathcheck.Value{State: pathcheck.Equal, Attribute: name}
+	switch got, ok, err := m.Attribute(name); {
+	case err != nil:
+		v.State, v.Detail = pathcheck.Changed, err.Error()
+	case !ok:
+		v.State, v.Detail = pathcheck.Missing, "stripped on the way, or sent under another name; "+ifMissing
+	case got != sent:
+		v.State, v.Detail = pathcheck.Changed, fmt.Sprintf("%d bytes arrived, %d were sent", len(got), len(sent))
+	}
+	return v
+}

@@ -1,0 +1,83 @@
+package pgtest
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+// URL returns the connection URL of a new, empty schema. Other processes can use it too. It already has a query.
+func URL(tb testing.TB) string {
+	tb.Helper()
+	srv, err := shared()
+	need(tb, err)
+	schema := "test_" + strings.ToLower(rand.Text())
+	psql, err := find("/usr/lib/postgresql/*/bin/psql")
+	need(tb, err)
+	create := exec.CommandContext(tb.Context(), psql, //nolint:gosec // our own arguments
+		"-X", "-h", srv.dir, "-U", "postgres", "-c", "CREATE SCHEMA "+schema, "postgres")
+	if output, err := create.CombinedOutput(); err != nil {
+		tb.Fatalf("creating a schema: %v: %s", err, output)
+	}
+	return "postgres:///postgres?user=postgres&pool_max_conns=8&host=" + srv.dir + "&search_path=" + schema
+}
+
+func need(tb testing.TB, err error) {
+	tb.Helper()
+	if errors.Is(err, errNotInstalled) && os.Getenv("CI") != "true" {
+		tb.Skip(err)
+	}
+	if err != nil {
+		tb.Fatal(err)
+	}
+}
+
+// Start runs a script that starts a server for one test, and returns the server's folder. See start for the script.
+func Start(tb testing.TB, program, script, arg string) string {
+	tb.Helper()
+	srv, err := start(program, script, arg)
+	need(tb, err)
+	tb.Cleanup(func() { _ = srv.lifeline.Close() })
+	return srv.dir
+}
+
+// Open returns a pool that is closed when the test ends. Pass pgxpool.New as open.
+func Open[P interface{ Close() }](tb testing.TB, open func(context.Context, string) (P, error), address string) P {
+	tb.Helper()
+	pool, err := open(tb.Context(), address)
+	need(tb, err)
+	tb.Cleanup(pool.Close)
+	return pool
+}
+
+// querier and execer are parts of a pgxpool.Pool.
+type querier[R any] interface {
+	QueryRow(ctx context.Context, query string, args ...any) R
+}
+
+type execer[R any] interface {
+	Exec(ctx context.Context, statement string, args ...any) (R, error)
+}
+
+// Exec runs statements that must succeed.
+func Exec[R any](tb testing.TB, pool execer[R], statement string, args ...any) {
+	tb.Helper()
+	if _, err := pool.Exec(tb.Context(), statement, args...); err != nil {
+		tb.Fatalf("%s: %v", statement, err)
+	}
+}
+
+// Value runs a query that must return one value.
+func Value[T any, R interface{ Scan(dest ...any) error }](
+	tb testing.TB, pool querier[R], query string, args ...any,
+) (v T) {
+	tb.Helper()
+	if err := pool.QueryRow(tb.Context(), query, args...).Scan(&v); err != nil {
+		tb.Fatalf("%s: %v", query, err)
+	}
+	return v
+}
