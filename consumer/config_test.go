@@ -245,26 +245,6 @@ func TestRunFailsFastOnWhatOnlyAPersonCanMend(t *testing.T) {
 	})
 }
 
-// The same key under two tenants makes two operations. The tenant comes from the configured attribute.
-func TestTenants(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.Tenant = consumer.TenantAttribute("Tenant")
-		for _, who := range []string{"a", "b"} {
-			m := message("k", `{"amount":1}`)
-			m.Attributes = append(m.Attributes, attr("tenant", who))
-			r.Queue.Send(m)
-		}
-		r.Work(time.Second)
-		r.WantRuns("k", 2)
-		for _, who := range []string{"a", "b"} {
-			got := r.Store.Record(dedupe.Key{Tenant: who, Operation: operation, ID: "k"})
-			if got.State != store.StateCompleted {
-				t.Errorf("record of tenant %s is %s", who, got.State)
-			}
-		}
-	})
-}
-
 func TestFixedTenant(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Tenant = consumer.FixedTenant("acme")

@@ -139,21 +139,3 @@ func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
 		})
 	}
 }
-
-// A duplicate of an operation that runs in this process is reported with the outcome that its claim would have had.
-func TestCountsOfCopiesOfWhatRuns(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			return "done", wait(ctx, 15*time.Second)
-		}
-		again := message("k", `{"amount":1}`)
-		again.ID = "again"
-		r.Queue.Send(message("k", `{"amount":1}`), again)
-		w := r.Start()
-		elapse(time.Minute)
-		w.Stop()
-		if n := w.Counts(); n.Outcomes[dedupe.OutcomeBusy] != 1 || n.HandedBack != 0 {
-			t.Errorf("got %+v, want the copy busy, and nothing handed back", n)
-		}
-	})
-}

@@ -2,7 +2,6 @@ package consumer_test
 
 import (
 	"context"
-	"errors"
 	"math"
 	"strings"
 	"testing"
@@ -12,7 +11,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/store"
 )
 
 func TestFunctionsThatAreNil(t *testing.T) {
@@ -47,30 +45,4 @@ func TestSettingsWithoutMeasure(t *testing.T) {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
-}
-
-// A handler whose outcome cannot be written holds its place: the worker's health says so, with the reason, until it is
-// written.
-func TestHealthTellsOfUnwrittenOutcomes(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			r.Store.Fail(errBroken)
-			return "done", nil
-		}
-		r.Queue.Send(message("k", `{"amount":1}`))
-		w := r.Start()
-		elapse(time.Minute)
-		h := w.Health()
-		since := time.Since(h.UnwrittenSince)
-		if h.Unwritten != 1 || !errors.Is(h.UnwrittenErr, errBroken) || since < 30*time.Second || since > time.Minute {
-			t.Errorf("health %+v, want one outcome that cannot be written for most of a minute", h)
-		}
-		r.Store.Fail(nil)
-		elapse(time.Minute)
-		if h := w.Health(); h.Unwritten != 0 || h.UnwrittenErr != nil || !h.UnwrittenSince.IsZero() {
-			t.Errorf("health %+v, want nothing of it once it is written", h)
-		}
-		w.Stop()
-		r.WantState("k", store.StateCompleted)
-	})
 }

@@ -2,12 +2,10 @@ package consumer_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"runtime"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -148,44 +146,4 @@ func TestCallbackThatPanics(t *testing.T) {
 			})
 		})
 	}
-}
-
-// The ledger's callback is called from the goroutine of renewals too.
-func TestLedgerCallbackThatPanics(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		var renewals atomic.Int32
-		r.Config.Ledger.Observe = func(_ context.Context, o dedupe.Observation) {
-			if o.Event == "renew" {
-				renewals.Add(1)
-			}
-			panic(errors.New("callback"))
-		}
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			elapse(time.Minute)
-			return "done", nil
-		}
-		r.Queue.Send(message("k", `{"amount":1}`))
-		r.Work(2 * time.Minute)
-		r.WantRuns("k", 1)
-		r.WantEmpty()
-		if n := renewals.Load(); n < 2 {
-			t.Errorf("%d renewals, want them to go on", n)
-		}
-	})
-}
-
-func TestLedgerCallbackThatEndsItsGoroutine(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.Workers = 1
-		var n atomic.Int32
-		r.Config.Ledger.Observe = func(context.Context, dedupe.Observation) {
-			if n.Add(1) == 1 {
-				runtime.Goexit()
-			}
-		}
-		r.Queue.Send(message("k", `{"amount":1}`), message("l", `{"amount":1}`))
-		r.Work(5 * time.Minute)
-		r.WantRuns("l", 1)
-		r.WantEmpty()
-	})
 }

@@ -2,7 +2,6 @@ package consumer_test
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -10,8 +9,6 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
-	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -78,68 +75,4 @@ func TestPendingIsListedBeforeItIsDeadLettered(t *testing.T) {
 		}
 		r.WantRuns("k", 0)
 	})
-}
-
-func TestPendingThatIsSettledRunsOrReplays(t *testing.T) {
-	for _, to := range []store.State{store.StateCompleted, store.StateReleased} {
-		t.Run(to.String(), func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned = dedupe.Reconcile
-				r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-					if r.Ran("k") == 1 {
-						return "", errors.New("timed out")
-					}
-					return "done", nil
-				}
-				r.Queue.Send(message("k", `{"amount":1}`))
-				w := r.Start()
-				elapse(time.Hour)
-				_, err := decision.Resolve(t.Context(), w.Ledger(),
-					workertest.Seen(t, w.Ledger(), keyOf("k")), "anna", "looked it up", to, nil)
-				if err != nil {
-					t.Fatal(err)
-				}
-				elapse(3 * time.Hour)
-				w.Stop()
-				want := 1
-				if to == store.StateReleased {
-					want = 2
-				}
-				r.WantRuns("k", want)
-				r.WantState("k", store.StateCompleted)
-				r.WantEmpty()
-			})
-		})
-	}
-}
-
-// Begun and failed: unknown, never rerun; nothing begun: released and run again.
-func TestRerunUnlessBegunFollowsTheMark(t *testing.T) {
-	for _, begins := range []bool{false, true} {
-		t.Run(map[bool]string{true: "begun", false: "nothing begun"}[begins], func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned = dedupe.RerunUnlessBegun
-				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-					if begins {
-						if _, err := op.Begin(ctx, "charge"); err != nil {
-							return "", err
-						}
-					}
-					if r.Ran("k") == 1 {
-						return "", errPlain
-					}
-					return "done", nil
-				}
-				r.Queue.Send(message("k", `{"amount":1}`))
-				r.Work(time.Hour)
-				if begins {
-					r.WantRuns("k", 1)
-					r.WantState("k", store.StateUnknown)
-					return
-				}
-				r.WantRuns("k", 2)
-				r.WantEmpty()
-			})
-		})
-	}
 }

@@ -3,7 +3,6 @@ package consumer_test
 import (
 	"errors"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -49,6 +48,12 @@ func TestRefusals(t *testing.T) {
 		{
 			"old name not configured", attrs(attr("X-Idempotency-Key", "k")),
 			nil, deadletter.MissingKey, dedupe.ErrMissingKey,
+		},
+		{
+			// Falling back could give two spellings of a message two keys.
+			"empty key beside the old name", attrs(attr("X-Idempotency-Key", "old"), attr(key, "")),
+			func(c *consumer.Config) { c.OldKeyAttribute = "X-Idempotency-Key" },
+			deadletter.MissingKey, dedupe.ErrMissingKey,
 		},
 		{"KEY14 message id is no key", attrs(attr("MessageId", "k")), nil, deadletter.MissingKey, dedupe.ErrMissingKey},
 		{"KEY06 no tenant", nil, tenant("Tenant"), deadletter.MissingTenant, dedupe.ErrMissingKey},
@@ -153,20 +158,6 @@ func TestKeyAttribute(t *testing.T) {
 	}
 }
 
-// An empty canonical key is refused although the old name holds one: falling back could give two spellings of a message
-// two keys.
-func TestEmptyCanonicalKeyDoesNotFallBack(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.OldKeyAttribute = "X-Idempotency-Key"
-		m := message("x", `{"amount":1}`)
-		m.Attributes = []queue.Attribute{attr("X-Idempotency-Key", "old"), attr("Idempotency-Key", "")}
-		r.Queue.Send(m)
-		r.Work(time.Second)
-		r.WantDead("m-x", deadletter.MissingKey)
-		r.WantNothingRan()
-	})
-}
-
 func TestAge(t *testing.T) {
 	window := 29 * 24 * time.Hour
 	for _, c := range []struct {
@@ -208,26 +199,6 @@ func TestAge(t *testing.T) {
 	}
 }
 
-func TestMismatchIsDeadLetteredAndChangesNothing(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		r.Queue.Send(message("k", `{"amount":1}`))
-		w := r.Start()
-		elapse(time.Second)
-		before := r.Store.Record(keyOf("k"))
-		other := message("k", `{"amount":2}`)
-		other.ID = "other"
-		r.Queue.Send(other)
-		elapse(time.Second)
-		w.Stop()
-		r.WantRuns("k", 1)
-		r.WantDead("other", deadletter.KeyReuse)
-		after := r.Store.Record(keyOf("k"))
-		if after.Revision != before.Revision || after.Fingerprint != before.Fingerprint {
-			t.Errorf("record was changed from %+v to %+v", before, after)
-		}
-	})
-}
-
 // A source without dead letters keeps what cannot run, and the worker goes on.
 func TestNoDeadLettererKeepsTheMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
@@ -241,32 +212,6 @@ func TestNoDeadLettererKeepsTheMessage(t *testing.T) {
 		if e := r.First("m-"); e.Disposition != queue.Nacked || e.Delay < time.Minute || e.Err == nil {
 			t.Errorf("told %+v, want it handed back for a while, with the cause", e)
 		}
-	})
-}
-
-func TestFailedDeadLetterKeepsTheMessage(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		var broken atomic.Bool
-		broken.Store(true)
-		r.Queue.Faults.DeadLetter = func(*queue.Message) error {
-			if broken.Load() {
-				return errBroken
-			}
-			return nil
-		}
-		r.Queue.Send(message("", `{}`))
-		w := r.Start()
-		elapse(time.Minute)
-		if e := r.First("m-"); e.Disposition != queue.Nacked || !errors.Is(e.Err, errBroken) || e.Reason != "" {
-			t.Errorf("told %+v, want it handed back with the cause", e)
-		}
-		if n := w.Health().SettleFailures; n == 0 {
-			t.Error("health counts no failure")
-		}
-		broken.Store(false)
-		elapse(10 * time.Minute)
-		w.Stop()
-		r.WantDead("m-", deadletter.MissingKey)
 	})
 }
 

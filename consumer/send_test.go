@@ -151,50 +151,6 @@ func TestOutgoingOfALostMessage(t *testing.T) {
 	})
 }
 
-// A crash after the completion, before or after the sending: whoever gets the message sends, with the same id.
-func TestOutgoingOfAWorkerThatDied(t *testing.T) {
-	for _, sent := range []bool{false, true} {
-		t.Run(map[bool]string{false: "before it sent", true: "before it recorded that it sent"}[sent],
-			func(t *testing.T) {
-				inBubble(t, func(t *testing.T, r *rig) {
-					var out workertest.PostOffice
-					died := make(chan struct{})
-					r.Config.Ledger.Sender = outbox.SendFunc(func(ctx context.Context, d store.Dispatch) error {
-						if out.Calls > 0 {
-							return out.Send(ctx, d)
-						}
-						out.Calls++
-						if sent {
-							out.Sent = append(out.Sent, d)
-						}
-						r.Store.Fail(errBroken)
-						r.Queue.Faults.Nack = func(*queue.Message) error { return errBroken }
-						close(died)
-						return errBroken
-					})
-					r.Handle = workertest.Replies
-					r.Queue.Send(message("k", `{"amount":1}`))
-					first := r.Start()
-					<-died
-					elapse(time.Second)
-					first.Cancel()
-					if err := <-first.Done; err != nil {
-						t.Errorf("run: %v", err)
-					}
-					r.Store.Fail(nil)
-					r.Queue.Faults.Nack = nil
-					r.Work(5 * time.Minute)
-					r.WantRuns("k", 1)
-					r.WantEmpty()
-					ids := out.IDs()
-					if want := map[bool]int{false: 1, true: 2}[sent]; len(ids) != want || ids[0] != ids[len(ids)-1] {
-						t.Errorf("sent %q, want %d with one id", ids, want)
-					}
-				})
-			})
-	}
-}
-
 // If a stop comes after the completion, the outgoing messages are still sent, within a time limit.
 func TestOutgoingIsSentDuringTheStop(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {

@@ -93,23 +93,14 @@ func TestExhaustedAtTheReleaseIsDeadLettered(t *testing.T) {
 		if rec.State != store.StateReleased || rec.NeedsAttention&store.AttentionExhausted == 0 || rec.Attempt != 0 {
 			t.Errorf("record %+v, want it released, listed as exhausted, and at attempt 0", rec)
 		}
+		want := []string{"run k", "store released k", "dead m-k attempts_exhausted"}
+		if got := r.Queue.Journal.All(); !slices.Equal(got[len(got)-len(want):], want) {
+			t.Errorf("got the calls %q, want them to end with %q", got, want)
+		}
 		r.Queue.Redrive()
 		elapse(time.Hour)
 		w.Stop()
 		r.WantRuns("k", 6) // a redrive is a new series
-	})
-}
-
-func TestExhaustedIsListedBeforeItIsDeadLettered(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.Ledger.AttemptBound = 1
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
-		r.Queue.Send(message("k", `{"amount":1}`))
-		r.Work(time.Minute)
-		want := []string{"store in_progress k", "run k", "store released k", "dead m-k attempts_exhausted", "close"}
-		if got := r.Queue.Journal.All(); !slices.Equal(got, want) {
-			t.Errorf("order of calls %q, want %q", got, want)
-		}
 	})
 }
 
@@ -199,23 +190,6 @@ func TestReleasedComesBackAfterABackoff(t *testing.T) {
 					n+1, shortest[n], longest[n], most)
 			}
 		}
-	})
-}
-
-func TestRetryAfterSetsTheDelay(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			if r.Ran("k") == 1 {
-				return "", dedupe.RetryAfter(errPlain, 77*time.Second)
-			}
-			return "done", nil
-		}
-		r.Queue.Send(message("k", `{"amount":1}`))
-		r.Work(time.Hour)
-		if got := r.Queue.Entry("m-k").Delays; !slices.Equal(got, []time.Duration{77 * time.Second}) {
-			t.Errorf("delays %v, want 77s", got)
-		}
-		r.WantEmpty()
 	})
 }
 

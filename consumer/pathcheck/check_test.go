@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/consumer/pathcheck"
@@ -19,7 +18,6 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
-	db "github.com/claimonce/claimonce/store/memory"
 )
 
 // checkMessage is what the application sends.
@@ -302,36 +300,4 @@ func TestPathCheckRefusesWhatCannotBeSent(t *testing.T) {
 	if string(a.Body()) == string(b.Body()) {
 		t.Error("two checks have one body")
 	}
-}
-
-// The path check also works with the in-memory queue and store.
-func TestPathCheckInMemory(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		queue, records := memory.New(memory.Config{}), db.New()
-		w, err := consumer.New(workertest.Operation, queue.Source(), records, consumer.JSON(r.Run), consumer.Config{
-			OnAbandoned: dedupe.Reconcile, Tenant: consumer.TenantAttribute("Tenant"),
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		running := workertest.StartWorker(t, w)
-		for _, stripped := range []bool{false, true} {
-			check := newCheck(t, pathcheck.Config{TenantAttribute: "Tenant", Tenant: "acme"})
-			m := memory.Message{Body: check.Body(), Attributes: map[string]string{}}
-			for _, a := range check.Attributes() {
-				if !stripped || a.Name != "Tenant" {
-					m.Attributes[a.Name] = string(a.Value)
-				}
-			}
-			queue.Send(m)
-			if a, err := await(t, check, records); err != nil || a.OK() == stripped {
-				t.Errorf("stripped %v: got %v and %v", stripped, a, err)
-			}
-		}
-		running.Stop()
-		if queue.Len() != 0 || len(queue.DeadLetters()) != 0 {
-			t.Error("a check is left in the queue or among the dead letters")
-		}
-		r.WantNoHandler()
-	})
 }

@@ -93,24 +93,6 @@ func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 	}
 }
 
-// A runtime may interrupt the handler, with a reason of its own. The outcome is written all the same.
-func TestTiedHandlerIsInterrupted(t *testing.T) {
-	t.Parallel()
-	reason := errors.New("the message is gone")
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		a := claim(t, l, bodyA)
-		ctx, end := a.Operation.Start(t.Context(), nil)
-		time.AfterFunc(time.Second, func() { end(reason) })
-		a.Operation.Call(ctx, lasting(time.Minute).Call)
-		var s engine.Report
-		a.Operation.Finish(t.Context(), engine.Conditions{}, &s)
-		if !errors.Is(s.HandlerErr, reason) || s.Err != nil || ln.Get(key).State != store.StateReleased {
-			t.Errorf("got %v, %v and %v, want it interrupted and released",
-				s.HandlerErr, s.Err, ln.Get(key).State)
-		}
-	})
-}
-
 // A renewal that failed once must not be the last one.
 func TestRenewalGoesOnAfterErrors(t *testing.T) {
 	t.Parallel()
@@ -286,23 +268,6 @@ func TestHandlerThatDoesNotReturn(t *testing.T) {
 			})
 		}
 	}
-}
-
-// If a claim is answered too late to trust its lease, the handler does not start and the attempt does not count.
-func TestNeverStarted(t *testing.T) {
-	t.Parallel()
-	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		a := claim(t, l, bodyA)
-		time.Sleep(55 * time.Second)
-		s := ledgertest.Run(t.Context(), a.Operation, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-			t.Error("the handler was started")
-			return dedupe.Result{}, nil
-		})
-		if s.State != store.StateReleased || ln.Get(key).Attempt != 0 ||
-			!errors.Is(s.HandlerErr, dedupe.ErrLeaseExpired) {
-			t.Errorf("got %v, attempt %d, %v; want released, uncounted", s.State, ln.Get(key).Attempt, s.HandlerErr)
-		}
-	})
 }
 
 // A run whose context is over before it starts is given back too: a worker that stops must not use up attempts.

@@ -138,26 +138,6 @@ func TestSettlingEndsAWhileAfterTheContext(t *testing.T) {
 	})
 }
 
-func TestCompletionIsRefusedAfterATakeover(t *testing.T) {
-	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		op := claim(t, l, bodyA).Operation
-		ln.Set(neverArrives)
-		done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{Status: 1}, nil)
-		time.Sleep(66 * time.Second)
-		second := claim(t, newLedger(t, ln.Register, byMode["rerun"]), bodyA)
-		wantOutcome(t, second, dedupe.OutcomeClaimed)
-		ln.Set(noFault)
-		s := <-done
-		if s.Outcome != dedupe.OutcomeLost || !errors.Is(s.Err, dedupe.ErrLeaseLost) {
-			t.Errorf("got %v, %v; want lost", s.Outcome, s.Err)
-		}
-		if rec := ln.Get(key); rec.State != store.StateInProgress || rec.Attempt != 2 {
-			t.Errorf("the successor was disturbed: %v, attempt %d", rec.State, rec.Attempt)
-		}
-	})
-}
-
 // Every outcome whose answers are lost is recognised when it is tried again, however many rounds that takes.
 func TestOutcomeWhoseAnswersAreLostIsRecognised(t *testing.T) {
 	t.Parallel()

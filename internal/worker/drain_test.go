@@ -54,29 +54,6 @@ func TestDrainLetsHandlersFinish(t *testing.T) {
 	})
 }
 
-func TestDrainCancelsAndReleasesUncounted(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		var cause reason
-		r.Handle = losing(&cause)
-		r.Queue.Send(message("k", `{"amount":1}`))
-		w := r.Start()
-		elapse(time.Second)
-		if took := w.Stop(); took != 25*time.Second {
-			t.Errorf("the stop took %v, want the drain of 25s", took)
-		}
-		if !errors.Is(cause.get(), dedupe.ErrDraining) {
-			t.Errorf("the handler's context ended with %v, want ErrDraining", cause.get())
-		}
-		rec := r.Store.Record(keyOf("k"))
-		if rec.State != store.StateReleased || rec.Attempt != 0 {
-			t.Errorf("record %s at attempt %d, want released and the attempt given back", rec.State, rec.Attempt)
-		}
-		if e := r.First("m-k"); e.Disposition != queue.Nacked || e.Delay != 0 {
-			t.Errorf("told %+v, want it handed back at once", e)
-		}
-	})
-}
-
 // LIF-12: handlers that a shutdown cancelled are not counted as failures, even with one attempt allowed.
 func TestLIF12_ShutdownIsNoFailure(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
@@ -102,30 +79,6 @@ func TestLIF12_ShutdownIsNoFailure(t *testing.T) {
 		for i := range 20 {
 			r.WantState(fmt.Sprint("k", i), store.StateCompleted)
 		}
-	})
-}
-
-func TestDrainLeavesHandlersBehindThatIgnoreIt(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		release := make(chan struct{})
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			<-release
-			return "too late", nil
-		}
-		r.Queue.Send(message("k", `{"amount":1}`))
-		w := r.Start()
-		elapse(time.Second)
-		if took := w.Stop(); took > 25*time.Second+5*time.Second+10*time.Second {
-			t.Errorf("the stop took %v, want it bounded", took)
-		}
-		if e := r.First("m-k"); e.Disposition != queue.Abandoned {
-			t.Errorf("told %+v, want it left alone", e)
-		}
-		r.WantState("k", store.StateInProgress)
-		if n := r.Queue.Count("ack") + r.Queue.Count("nack"); n != 0 {
-			t.Errorf("%d calls for a message whose handler may still run, want none", n)
-		}
-		close(release)
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A stopping worker logs what it is waiting for.
@@ -69,6 +70,7 @@ func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
 				t.Errorf("the log does not say %s:\n%s", want, log.String())
 			}
 		}
+		r.WantState("k", store.StateInProgress)
 		close(release)
 	})
 }

@@ -17,7 +17,7 @@ func TestWritesAloneFailingIsOneFault(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var log workertest.Page
 		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		for i := range 5 {
+		for i := range 20 {
 			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
 		}
 		r.Store.Script(func(call, _ string, _ store.Record) error {
@@ -28,11 +28,14 @@ func TestWritesAloneFailingIsOneFault(t *testing.T) {
 		}, nil)
 		w := r.Start()
 		elapse(time.Minute)
-		for range 100 {
+		for range 318 { // until ten minutes have passed
 			elapse(1700 * time.Millisecond)
 			if h := w.Health(); h.Ready() || h.StoreErr == nil {
 				t.Fatalf("ready %v, store error %v, while nothing can be written", h.Ready(), h.StoreErr)
 			}
+		}
+		if nacks, calls := r.Queue.Count("nack"), r.Store.Asked(); nacks != 0 || calls > 8000 {
+			t.Errorf("got %d nacks and %d calls to the store, want no nack, and a back-off", nacks, calls)
 		}
 		r.Store.Fail(nil)
 		elapse(2 * time.Minute)

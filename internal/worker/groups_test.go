@@ -156,47 +156,29 @@ func TestAHeadThatComesBehindItselfStaysAhead(t *testing.T) {
 	})
 }
 
-// If a head's nack fails, it returns after its visibility timeout. Its successors must not run earlier.
-func TestWhatIsBehindAHeadThatCouldNotBeHandedBack(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		r.Queue.Eager = true // this source does not keep it back
-		r.Queue.Faults.Nack = func(m *queue.Message) error {
-			if m.ID == "m-a" {
-				return errBroken
+// If a nack fails, the message returns after its visibility timeout. Its successors must not run earlier.
+func TestGroupWaitsForAMessageWhoseNackFailed(t *testing.T) {
+	for failing, next := range map[string]string{"m-a": "m-b", "m-b": "m-c"} {
+		inBubble(t, func(t *testing.T, r *rig) {
+			r.Queue.Eager = true // this source does not keep it back
+			r.Queue.Faults.Nack = func(m *queue.Message) error {
+				if m.ID == failing {
+					return errBroken
+				}
+				return nil
 			}
-			return nil
-		}
-		r.Handle = r.failsOnce("a", 0, time.Second)
-		r.Queue.Send(grouped("g", "a", "b")...)
-		r.Work(5 * time.Minute)
-		if got := r.Order(); !slices.Equal(got, []string{"a", "a", "b"}) {
-			t.Errorf("ran %q, want the head again first", got)
-		}
-		if got := r.Queue.Entry("m-b").Delays; len(got) == 0 || got[0] < 30*time.Second {
-			t.Errorf("b went back for %v, want the visibility of 30 s", got)
-		}
-		r.WantEmpty()
-	})
-}
-
-// The order also holds if a nack fails in the middle of the group.
-func TestWhatIsBehindOneThatCouldNotBeHandedBack(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		r.Queue.Eager = true
-		r.Queue.Faults.Nack = func(m *queue.Message) error {
-			if m.ID == "m-b" {
-				return errBroken
+			r.Handle = r.failsOnce("a", 0, time.Second)
+			r.Queue.Send(grouped("g", "a", "b", "c")...)
+			r.Work(5 * time.Minute)
+			if got := r.Order(); !slices.Equal(got, []string{"a", "a", "b", "c"}) {
+				t.Errorf("ran %q, want the head twice, then the others in order", got)
 			}
-			return nil
-		}
-		r.Handle = r.failsOnce("a", 0, time.Second)
-		r.Queue.Send(grouped("g", "a", "b", "c")...)
-		r.Work(5 * time.Minute)
-		if got := r.Order(); !slices.Equal(got, []string{"a", "a", "b", "c"}) {
-			t.Errorf("ran %q, want all in order", got)
-		}
-		r.WantEmpty()
-	})
+			if got := r.Queue.Entry(next).Delays; len(got) == 0 || got[0] < 30*time.Second {
+				t.Errorf("%s went back for %v, want the visibility of 30 s", next, got)
+			}
+			r.WantEmpty()
+		})
+	}
 }
 
 // A message joins its lane after the head was nacked, while the successors are still being nacked.

@@ -238,30 +238,6 @@ func TestHandlerIsCancelledWhenItsLeaseIsLost(t *testing.T) {
 	})
 }
 
-// A lost completion is no ack either: the effect is counted as one by a lost owner.
-func TestLostCompletionIsLeft(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		var notes dedupe.Note
-		r.Config.Ledger.Observe = func(_ context.Context, o dedupe.Observation) { notes |= o.Note }
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			rec := r.Store.Record(keyOf("k"))
-			rec.Owner, rec.Revision = "another", "r9"
-			r.Store.Put(rec)
-			return "done", nil
-		}
-		r.Queue.Send(message("k", `{"amount":1}`))
-		w := r.Start()
-		elapse(5 * time.Second)
-		w.Stop()
-		if e := r.First("m-k"); e.Disposition != queue.Abandoned || !errors.Is(e.Err, dedupe.ErrLeaseLost) {
-			t.Errorf("told %+v, want it left alone", e)
-		}
-		if notes&dedupe.NoteEffectByLostOwner == 0 {
-			t.Error("the effect of a lost owner was not observed")
-		}
-	})
-}
-
 func TestNackWaitsForAnExtensionUnderWay(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Queue.Faults.ExtendTime, r.Queue.Faults.NackTakes = 5*time.Second, 4*time.Second

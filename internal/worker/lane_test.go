@@ -134,6 +134,12 @@ func TestGroupWaitsWhileItsHeadCannotBeDeadLettered(t *testing.T) {
 		w := r.Start()
 		elapse(time.Minute)
 		r.WantRuns("b", 0)
+		if e := r.First("m-"); e.Disposition != queue.Nacked || !errors.Is(e.Err, errBroken) || e.Reason != "" {
+			t.Errorf("told %+v, want it handed back with the cause", e)
+		}
+		if w.Health().SettleFailures == 0 {
+			t.Error("health counts no failure")
+		}
 		broken.Store(false)
 		elapse(10 * time.Minute)
 		w.Stop()
@@ -245,8 +251,9 @@ func TestCopyBehindALongHeadIsHandedBack(t *testing.T) {
 		}
 		elapse(2 * time.Second)
 		got := r.First("early")
-		if got.Disposition != queue.Nacked || got.Outcome != dedupe.OutcomeBusy || got.Delay < 10*time.Second {
-			t.Errorf("told %+v, want it busy and handed back for as long as the head has run", got)
+		if got.Disposition != queue.Nacked || got.Outcome != dedupe.OutcomeBusy || got.HandedBack ||
+			got.Delay < 10*time.Second {
+			t.Errorf("told %+v, want it busy and nacked for as long as the head has run", got)
 		}
 		elapse(10 * time.Minute)
 		send("late")

@@ -56,33 +56,6 @@ func TestStoreOutageBurnsNothing(t *testing.T) {
 	})
 }
 
-// The store reads but refuses writes: the same, although the probe succeeds.
-func TestOutageOfWritesBurnsNothing(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		for i := range 20 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
-		r.Store.Script(func(call, _ string, _ store.Record) error {
-			if call != "load" {
-				return errBroken
-			}
-			return nil
-		}, nil)
-		w := r.Start()
-		elapse(10 * time.Minute)
-		if n := r.Queue.Count("nack"); n != 0 {
-			t.Errorf("%d messages handed back, want none", n)
-		}
-		if n := r.Store.Asked(); n > 8000 {
-			t.Errorf("%d calls to the store in ten minutes for 20 messages, want a back-off", n)
-		}
-		r.Store.Fail(nil)
-		elapse(2 * time.Minute)
-		w.Stop()
-		r.WantEmpty()
-	})
-}
-
 func TestNothingIsReceivedDuringAnOutage(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Store.Fail(errBroken)
@@ -104,6 +77,7 @@ func TestNothingIsReceivedDuringAnOutage(t *testing.T) {
 	})
 }
 
+// A handler whose outcome cannot be written holds its place and its message. Health says so, with the reason.
 func TestOutageDuringCompletion(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
@@ -117,8 +91,16 @@ func TestOutageDuringCompletion(t *testing.T) {
 		if n := r.Queue.Count("ack") + r.Queue.Count("nack"); n != 0 {
 			t.Errorf("the message was settled %d times before its outcome was written", n)
 		}
+		h := w.Health()
+		since := time.Since(h.UnwrittenSince).Minutes()
+		if h.Unwritten != 1 || !errors.Is(h.UnwrittenErr, errBroken) || since < 9.5 || since > 10 {
+			t.Errorf("health %+v, want one outcome that cannot be written for almost ten minutes", h)
+		}
 		r.Store.Fail(nil)
 		elapse(time.Minute)
+		if h := w.Health(); h.Unwritten != 0 || h.UnwrittenErr != nil || !h.UnwrittenSince.IsZero() {
+			t.Errorf("health %+v, want nothing of it once it is written", h)
+		}
 		w.Stop()
 		r.WantRuns("k", 1)
 		r.WantState("k", store.StateCompleted)

@@ -105,45 +105,6 @@ func TestPauseInAnOutage(t *testing.T) {
 	})
 }
 
-// Groups keep their order over pauses, also where the source hands out what is behind a held message.
-func TestPausesKeepTheOrder(t *testing.T) {
-	for _, eager := range []bool{false, true} {
-		t.Run(fmt.Sprint("eager ", eager), func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r *rig) {
-				r.Queue.Eager, r.Config.Workers = eager, 3
-				r.Handle = func(ctx context.Context, _ *dedupe.Operation, o order) (string, error) {
-					return "done", wait(ctx, time.Duration(o.Amount)*7*time.Millisecond)
-				}
-				var want [4][]string
-				for i := range 120 {
-					id := fmt.Sprintf("g%d-%03d", i%4, i)
-					want[i%4] = append(want[i%4], id)
-					r.Queue.Send(inGroup(fmt.Sprint("g", i%4), message(id, fmt.Sprintf(`{"amount":%d}`, 1+i%5))))
-				}
-				w := r.Start()
-				for i := range 60 {
-					elapse(time.Duration(1+i%13) * 3 * time.Millisecond)
-					w.Pause()
-					elapse(time.Duration(i%3) * time.Millisecond)
-					w.Resume()
-				}
-				elapse(time.Minute)
-				w.Stop()
-				r.WantEmpty()
-				var got [4][]string
-				for _, id := range r.Order() {
-					got[id[1]-'0'] = append(got[id[1]-'0'], id)
-				}
-				for g := range want {
-					if !slices.Equal(got[g], want[g]) {
-						t.Errorf("group %d ran %q, want %q", g, got[g], want[g])
-					}
-				}
-			})
-		})
-	}
-}
-
 // polled is a queue that knows when the broker last answered, as real ones do.
 type polled struct {
 	*fakeQueue

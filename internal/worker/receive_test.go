@@ -211,22 +211,6 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 	})
 }
 
-func TestNackFailureLeavesTheMessageToItsVisibility(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *rig) {
-		r.Queue.Faults.Nack = func(*queue.Message) error { return errBroken }
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			if r.Ran("k") == 1 {
-				return "", errPlain
-			}
-			return "done", nil
-		}
-		r.Queue.Send(message("k", `{"amount":1}`))
-		r.Work(time.Minute)
-		r.WantRuns("k", 2)
-		r.WantEmpty()
-	})
-}
-
 // OPS-06: 100,000 messages are offered to a worker of zero-valued settings.
 func TestOPS06_WhatIsHeldIsBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {

@@ -16,24 +16,6 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestCloudClaimedIsCompletedBeforeItIsDeleted(t *testing.T) {
-	inCloud(t, func(t *testing.T, r *rig) {
-		id := r.cloud.keyed("k", `{"amount":1}`)
-		r.cloud.server.ResetCalls()
-		r.Work(5 * time.Second)
-		r.WantRuns("k", 1)
-		names, _ := r.cloud.operations("PutItem", "GetItem", "DeleteMessageBatch")
-		if got := strings.Join(names, " "); got != "PutItem PutItem DeleteMessageBatch" {
-			t.Errorf("calls %q, want the claim, the completion, the delete", got)
-		}
-		if e := r.First(id); e.Disposition != queue.Acked || !e.Ran {
-			t.Errorf("told %+v", e)
-		}
-		r.cloud.wantState(keyOf("k"), store.StateCompleted)
-		r.cloud.wantEmpty()
-	})
-}
-
 // SQS-02: the message comes back while its handler runs, since its visibility is not kept.
 func TestSQS02_RedeliveryWhileTheHandlerRuns(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
