@@ -22,8 +22,7 @@ type Rig struct {
 	Visibility time.Duration
 	// Grain is the unit in which the broker counts delays.
 	Grain time.Duration
-	// FakeTime makes [Run] check each promise in a testing/synctest bubble, where messages must arrive on time. If you
-	// call [Check], create the bubble yourself.
+	// FakeTime makes [Run] check each promise in a testing/synctest bubble, where messages must arrive on time.
 	FakeTime bool
 
 	// Groups means that the queue keeps each group's messages in order.

@@ -9,6 +9,7 @@
 //  2. request.go and claim.go: from a key and a body to an [Operation].
 //  3. run.go, operation.go and lease.go: the handler's start, its steps and its lease.
 //  4. verdict.go and outcome.go: from the handler's error to its recorded outcome.
+//  5. messages.go and outgoing.go: outgoing messages. case.go: a reconciler's answer.
 //
 // Everything here is safe for concurrent use unless it says otherwise.
 package engine
