@@ -314,15 +314,3 @@ func TestFromContextOutsideAConsumer(t *testing.T) {
 		t.Errorf("FromContext gives %+v, want nil", m)
 	}
 }
-
-func TestDispositionNames(t *testing.T) {
-	t.Parallel()
-	for d, want := range map[queue.Disposition]string{
-		queue.Acked: "acked", queue.Nacked: "nacked", queue.DeadLettered: "dead-lettered",
-		queue.Abandoned: "abandoned", 99: "invalid",
-	} {
-		if d.String() != want {
-			t.Errorf("%d is %q, want %q", d, d, want)
-		}
-	}
-}

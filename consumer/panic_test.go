@@ -133,9 +133,7 @@ func TestCallbackThatPanics(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.Config.Workers = 1
 				r.Config.Observe = func(context.Context, consumer.Event) { faulty(how) }
-				for i := range 40 {
-					r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-				}
+				r.SendMany("k", 40)
 				w := r.Start()
 				elapse(time.Second)
 				if h := w.Health(); h.Held != 0 {

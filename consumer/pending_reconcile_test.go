@@ -43,7 +43,7 @@ func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
 						}
 						return reconcile.CommittedJSON("found"), nil
 					})
-				r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
+				r.Handle = workertest.Fails(errPlain)
 				r.Queue.Send(message("k", `{"amount":1}`))
 				r.Work(12 * time.Hour)
 				r.WantRuns("k", 1)
@@ -106,7 +106,7 @@ func TestPendingBacksOffWhereNobodyAsks(t *testing.T) {
 			asked.Add(1)
 			return reconcile.StillUnknown("never"), nil
 		})
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
+		r.Handle = workertest.Fails(errPlain)
 		r.Queue.Send(message("k", `{"amount":1}`))
 		w := r.Start()
 		elapse(23 * time.Hour)
@@ -131,7 +131,7 @@ func TestReconcilerInCountsAndHealth(t *testing.T) {
 			}
 			return reconcile.CommittedJSON("found"), nil
 		})
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
+		r.Handle = workertest.Fails(errPlain)
 		r.Queue.Send(message("k", `{"amount":1}`), message("hangs", `{"amount":1}`))
 		if h := r.Consumer().Health(); h.Reconciling {
 			t.Error("it runs before the start")

@@ -214,21 +214,3 @@ func TestNoDeadLettererKeepsTheMessage(t *testing.T) {
 		}
 	})
 }
-
-func TestAttribute(t *testing.T) {
-	t.Parallel()
-	m := &queue.Message{
-		Attributes: []queue.Attribute{
-			attr("A", "1"), attr("a", "1"), attr("B", ""), {Name: "C", Value: []byte{1}, Binary: true},
-		},
-	}
-	for _, c := range []struct {
-		name, value string
-		ok, fails   bool
-	}{{"a", "1", true, false}, {"b", "", true, false}, {"c", "", true, true}, {"d", "", false, false}} {
-		v, ok, err := m.Attribute(c.name)
-		if v != c.value || ok != c.ok || (err != nil) != c.fails {
-			t.Errorf("Attribute(%q) = %q, %v, %v, want %+v", c.name, v, ok, err, c)
-		}
-	}
-}

@@ -145,9 +145,7 @@ func TestEventsNameTheKeyByItsHash(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var log page
 		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			return "", dedupe.Permanent(errors.New("declined"))
-		}
+		r.Handle = workertest.Fails(dedupe.Permanent(errors.New("declined")))
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.Work(time.Second)
 		if want := "key_hash=" + keyOf("k").Hash(); !strings.Contains(log.String(), want) {

@@ -3,12 +3,15 @@ package consumer_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
@@ -187,6 +190,25 @@ func TestOutgoingThatIsLostIsADeadLetter(t *testing.T) {
 		d := r.WantDead("m-k", deadletter.OutgoingLost)
 		if !strings.Contains(d.Redrive, "by hand") || d.State != store.StateCompleted {
 			t.Errorf("dead letter %+v, want what to do", d.Disposal)
+		}
+	})
+}
+
+func TestSendersErrorIsLoggedWithoutItsText(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		var log page
+		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		r.Config.Observe = func(_ context.Context, e consumer.Event) { fmt.Fprintln(&log, e.Err) }
+		r.Config.Ledger.Sender = outbox.SendFunc(func(_ context.Context, d store.Dispatch) error {
+			return fmt.Errorf("the broker refuses %s of %s", d.Messages[0].Body, d.Key.ID)
+		})
+		r.Handle = workertest.Replies
+		r.Queue.Send(message("order-of-ann", `{"amount":1}`))
+		r.Work(10 * time.Second)
+		got := log.String()
+		if strings.Contains(got, "paid") || strings.Contains(got, "order-of-ann") ||
+			!strings.Contains(got, "*errors.errorString") {
+			t.Errorf("got the log %s, want the error's type, and neither payload nor key", got)
 		}
 	})
 }

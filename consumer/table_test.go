@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -54,9 +55,7 @@ func TestReplayIsAckedWithoutARun(t *testing.T) {
 
 func TestFailedIsDeadLetteredWithTheStoredCause(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			return "", dedupe.Permanent(errors.New("card declined"))
-		}
+		r.Handle = workertest.Fails(dedupe.Permanent(errors.New("card declined")))
 		copied := message("k", `{"amount":1}`)
 		copied.ID = "copy"
 		r.Queue.Send(message("k", `{"amount":1}`))
@@ -79,7 +78,7 @@ func TestFailedIsDeadLetteredWithTheStoredCause(t *testing.T) {
 func TestExhaustedAtTheReleaseIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Ledger.AttemptBound = 3
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
+		r.Handle = workertest.Fails(errPlain)
 		r.Queue.Send(message("k", `{"amount":1}`))
 		w := r.Start()
 		elapse(time.Hour)
@@ -169,9 +168,7 @@ func TestReleasedComesBackAfterABackoff(t *testing.T) {
 			}
 			return "done", nil
 		}
-		for i := range 50 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
+		r.SendMany("k", 50)
 		r.Work(time.Hour)
 		r.WantEmpty()
 		longest, shortest := make([]time.Duration, 4), []time.Duration{time.Hour, time.Hour, time.Hour, time.Hour}

@@ -146,9 +146,7 @@ func TestRashLimit(t *testing.T) {
 		t.Run(fmt.Sprint("fails ", fails), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.Config.KeyLimit = &rashLimit{fails: fails}
-				for i := range 12 {
-					r.Queue.Send(workertest.Message(fmt.Sprint("k", i), `{"amount":1}`))
-				}
+				r.SendMany("k", 12)
 				w := r.Start()
 				elapse(10 * time.Minute)
 				if h := w.Health(); h.Held != 0 {

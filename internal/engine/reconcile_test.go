@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -84,6 +85,19 @@ func TestObserveThatPanics(t *testing.T) {
 		s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, lasting(time.Minute))
 		if s.State != store.StateCompleted || ln.Get(key).State != store.StateCompleted {
 			t.Errorf("got %v, want completed", s.State)
+		}
+	})
+}
+
+// Anybody can read the owner's token from a record. Apply must not let them act as the owner.
+func TestApplyRefusesAnOwnersEvents(t *testing.T) {
+	t.Parallel()
+	bubble(t, byMode["reconcile"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
+		seen := claim(t, l, bodyA).Record
+		_, err := ledgertest.Engine(l).Apply(t.Context(), seen,
+			rules.Release{Owner: seen.Owner, Cause: rules.CauseNotCommitted})
+		if now := lookedAt(t.Context(), l, key); err == nil || now.Revision != seen.Revision {
+			t.Errorf("got %v and state %v, want an error and no write", err, now.State)
 		}
 	})
 }

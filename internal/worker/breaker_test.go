@@ -7,19 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
-
-func (r *rig) sendMany(prefix string, n int) {
-	for i := range n {
-		switch key := fmt.Sprint(prefix, i); {
-		case r.Config.Tenant == consumer.Tenant{}:
-			r.Queue.Send(message(key, `{"amount":1}`))
-		default:
-			r.Queue.Send(workertest.OfTenant(prefix, key))
-		}
-	}
-}
 
 func TestOutageWithABacklogCostsFewCallsAndBoundedMemory(t *testing.T) {
 	for name, tenant := range map[string]consumer.Tenant{"no tenants": {}, "two": consumer.TenantAttribute("Tenant")} {
@@ -27,8 +15,8 @@ func TestOutageWithABacklogCostsFewCallsAndBoundedMemory(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.Config.Tenant, r.Queue.Visibility = tenant, 10*time.Minute
 				o := r.Outage(time.Hour)
-				r.sendMany("a", 5)
-				r.sendMany("b", 595)
+				r.SendMany("a", 5)
+				r.SendMany("b", 595)
 				defer r.Start().Stop()
 				elapse(time.Hour + 20*time.Minute)
 				if paid, refused := o.Counts(); paid != 600 || refused > 300 || r.Queue.MaxHeld > 26+256 {
@@ -43,7 +31,7 @@ func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Outage(0)
 		r.Config.Ledger.AttemptBound, r.Config.Workers = 3, 1
-		r.sendMany("bad", 1)
+		r.SendMany("bad", 1)
 		defer r.Start().Stop()
 		for i := range 20 {
 			elapse(time.Minute + 100*time.Millisecond)
@@ -59,13 +47,13 @@ func TestFailingTenantStopsNoOtherTenant(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		o := r.Outage(0)
 		r.Config.Tenant = consumer.TenantAttribute("Tenant")
-		r.sendMany("bad", 600)
+		r.SendMany("bad", 600)
 		defer r.Start().Stop()
 		elapse(time.Minute)
 		if _, refused := o.Counts(); refused > 40 {
 			t.Errorf("got %d calls for the failing tenant, want few", refused)
 		}
-		r.sendMany("good", 20)
+		r.SendMany("good", 20)
 		elapse(time.Second)
 		if paid, _ := o.Counts(); paid != 20 {
 			t.Errorf("got %d payments of the other tenant after a second, want 20", paid)
@@ -77,8 +65,8 @@ func TestFailingTenantStopsNoOtherTenant(t *testing.T) {
 func TestBreakerGetsPastPoisonedMessages(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Outage(0)
-		r.sendMany("bad", 40)
-		r.sendMany("good", 1)
+		r.SendMany("bad", 40)
+		r.SendMany("good", 1)
 		r.Work(10 * time.Minute)
 		r.WantRuns("good0", 1)
 	})
@@ -87,7 +75,7 @@ func TestBreakerGetsPastPoisonedMessages(t *testing.T) {
 func TestOneReasonEndingDoesNotEndAnother(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		o := r.Outage(2 * time.Minute)
-		r.sendMany("k", 30)
+		r.SendMany("k", 30)
 		w := r.Start()
 		defer w.Stop()
 		elapse(time.Minute)

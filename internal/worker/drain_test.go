@@ -21,13 +21,8 @@ import (
 func TestDrainLetsHandlersFinish(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Workers = 2
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			elapse(20 * time.Second)
-			return "done", nil
-		}
-		for i := range 30 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
+		r.Handle = workertest.Blocks(20 * time.Second)
+		r.SendMany("k", 30)
 		w := r.Start()
 		elapse(time.Second)
 		if took := w.Stop(); took != 19*time.Second {
@@ -67,9 +62,7 @@ func TestLIF12_ShutdownIsNoFailure(t *testing.T) {
 			}
 			return "done", nil
 		}
-		for i := range 20 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
+		r.SendMany("k", 20)
 		w := r.Start()
 		elapse(time.Second)
 		w.Stop()
@@ -127,9 +120,7 @@ func TestLIF10_LateAnswerIsHandedBack(t *testing.T) {
 		r.Queue.Visibility = 10 * time.Minute
 		r.Queue.Faults.Late = func() []*queue.Message {
 			elapse(200 * time.Millisecond)
-			for i := range 10 {
-				r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-			}
+			r.SendMany("k", 10)
 			ms, _, _ := r.Queue.Take(10)
 			return ms
 		}
@@ -161,9 +152,7 @@ func TestNothingStartsAfterTheStop(t *testing.T) {
 			}
 			return "done", wait(ctx, 10*time.Second)
 		}
-		for i := range 200 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
+		r.SendMany("k", 200)
 		w := r.Start()
 		elapse(10*time.Second - time.Nanosecond)
 		stopped.Store(true)
@@ -200,9 +189,7 @@ func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
 
 func TestGroupIsHandedBackInOrderAtTheStop(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			return "done", wait(ctx, 3*time.Second)
-		}
+		r.Handle = workertest.Takes(3 * time.Second)
 		r.Queue.Send(grouped("g", "a", "b", "c")...)
 		w := r.Start()
 		elapse(time.Second)
@@ -260,9 +247,7 @@ func TestReconcilerDrainsNoLongerThanItsWorker(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Drain = 2 * time.Second
 		r.Config.Reconcile = reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute}
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			return "", dedupe.Unknown(errPlain)
-		}
+		r.Handle = workertest.Fails(dedupe.Unknown(errPlain))
 		asked := make(chan context.Context, 1)
 		r.Config.Reconciler = reconcile.LookUp(func(ctx context.Context, _ reconcile.Question) (reconcile.Answer,
 			error) {

@@ -22,10 +22,10 @@ func TestUSR26_NewWorkDoesNotWaitBehindRetries(t *testing.T) {
 			elapse(15 * time.Second)
 			return "", errPlain
 		}
-		r.sendMany("bad", 200)
+		r.SendMany("bad", 200)
 		defer r.Start().Stop()
 		elapse(5 * time.Minute)
-		r.sendMany("good", 20)
+		r.SendMany("good", 20)
 		elapse(16 * time.Second) // until a slot is free
 		for i := range 20 {
 			r.WantRuns(fmt.Sprint("good", i), 1)
@@ -42,8 +42,8 @@ func TestRetriesAreNotStarvedByNewWork(t *testing.T) {
 			}
 			return "done", nil
 		}
-		r.sendMany("bad", 1)
-		r.sendMany("good", 200)
+		r.SendMany("bad", 1)
+		r.SendMany("good", 200)
 		r.Work(90 * time.Second)
 		r.WantDead("m-bad0", deadletter.Exhausted)
 	})

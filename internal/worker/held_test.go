@@ -18,13 +18,8 @@ import (
 func TestVisibilityIsKeptWhileMessagesRunAndWait(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Workers = 2
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			elapse(10 * time.Minute)
-			return "done", nil
-		}
-		for i := range 6 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
+		r.Handle = workertest.Blocks(10 * time.Minute)
+		r.SendMany("k", 6)
 		w := r.Start()
 		elapse(9 * time.Minute)
 		if h := w.Health(); h.Held != 6 || h.Running != 2 {
@@ -67,9 +62,7 @@ func TestVisibilitySurvivesFailedExtensions(t *testing.T) {
 			calls = 0
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.Queue.Faults = faults
-				r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-					return "done", wait(ctx, 10*time.Minute)
-				}
+				r.Handle = workertest.Takes(10 * time.Minute)
 				r.Queue.Send(message("k", `{"amount":1}`))
 				w := r.Start()
 				elapse(11 * time.Minute)
@@ -178,9 +171,7 @@ func TestMessageThatWasRevokedBeforeItStartedIsNotStarted(t *testing.T) {
 		revoked := make(chan struct{})
 		close(revoked)
 		r.Source = workertest.Bare{Source: workertest.Revoking{Queue: r.Queue, Revoked: revoked}}
-		for i := range 100 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
+		r.SendMany("k", 100)
 		r.Work(time.Second)
 		if ids := r.Order(); len(ids) != 0 {
 			t.Errorf("ran %q, want nothing", ids)
@@ -263,9 +254,7 @@ func TestHoldThatIsOver(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Workers = 1
 		r.Queue.Faults.Extend = func(*queue.Message) error { return fmt.Errorf("the queue: %w", queue.ErrHandedOver) }
-		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			return "done", wait(ctx, 25*time.Second)
-		}
+		r.Handle = workertest.Takes(25 * time.Second)
 		r.Queue.Send(message("runs", `{"amount":1}`))
 		w := r.Start()
 		elapse(time.Millisecond)

@@ -45,9 +45,7 @@ func TestAgeIsJudgedAgainAfterAWait(t *testing.T) {
 // The claim is answered when little is left of its lease; then the store is well again.
 func TestClaimThatWasAnsweredLateKeepsItsLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			return "done", wait(ctx, 5*time.Minute)
-		}
+		r.Handle = workertest.Takes(5 * time.Minute)
 		r.Store.Takes = 40 * time.Second
 		r.Queue.Send(message("a", `{"amount":1}`))
 		w := r.Start()
@@ -79,9 +77,7 @@ func TestMessageGoesBackAfterADeadLetterThatHung(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Queue.Visibility = time.Hour
 		r.Source = deaf{r.Queue}
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			return "", dedupe.Permanent(errPlain)
-		}
+		r.Handle = workertest.Fails(dedupe.Permanent(errPlain))
 		r.Queue.Send(message("a", `{"amount":1}`))
 		r.Work(time.Minute)
 		if len(r.Queue.Entry("m-a").Delays) == 0 {

@@ -40,7 +40,7 @@ func TestHandlerLeftBehindKeepsItsLeaseButNotItsSlot(t *testing.T) {
 		w := r.Start()
 		defer w.Stop()
 		elapse(10 * time.Minute)
-		r.sendMany("k", 10)
+		r.SendMany("k", 10)
 		elapse(5*time.Second + time.Millisecond)
 		if h := w.Health(); h.LeftBehind != 1 || !h.Ready() || r.Queue.Left() != 2 {
 			t.Errorf("got %+v and %d messages left, want both slots at work", h, r.Queue.Left())
@@ -61,11 +61,11 @@ func TestReceivingStopsWhenAsManyAsWorkersAreLeftBehind(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Workers = 2
 		release := r.hang()
-		r.sendMany("deaf", 2)
+		r.SendMany("deaf", 2)
 		w := r.Start()
 		defer w.Stop()
 		elapse(time.Minute)
-		r.sendMany("k", 1)
+		r.SendMany("k", 1)
 		elapse(time.Minute)
 		if h := w.Health(); h.Ready() || len(r.Queue.Entry("m-k0").Receives) != 0 {
 			t.Errorf("got %+v, want it not ready and nothing received", h)
@@ -79,7 +79,7 @@ func TestReceivingStopsWhenAsManyAsWorkersAreLeftBehind(t *testing.T) {
 func TestOutcomeIsWrittenEvenAfterRunHasReturned(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		release := r.hang()
-		r.sendMany("deaf", 1)
+		r.SendMany("deaf", 1)
 		r.Work(time.Second)
 		release()
 		elapse(time.Minute)
@@ -104,7 +104,7 @@ func TestLateOutcomeStillSendsItsMessages(t *testing.T) {
 			elapse(5 * time.Minute)
 			return "late", err
 		}
-		r.sendMany("k", 1)
+		r.SendMany("k", 1)
 		r.Work(time.Second)
 		elapse(10 * time.Minute)
 		if r.Store.Record(keyOf("k0")).DispatchedAt.IsZero() || calls.Load() != 2 {

@@ -171,9 +171,7 @@ func TestDDB19_ThrottledClaims(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		for i := range 1000 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
+		r.SendMany("k", 1000)
 		r.Work(time.Hour)
 		r.WantEmpty()
 		for i := range 1000 {
@@ -196,9 +194,7 @@ func TestUnreadableRecordStopsNothing(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		for i := range 20 {
-			r.Queue.Send(message(fmt.Sprint("bad", i), `{"amount":1}`))
-		}
+		r.SendMany("bad", 20)
 		r.Queue.Send(message("first", `{"amount":1}`))
 		w := r.Start()
 		for i := range 100 {

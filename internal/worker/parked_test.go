@@ -37,7 +37,7 @@ func TestProbeOfATenantPrefersAMessageThatHasNotFailed(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Outage(0)
 		r.Config.Tenant = consumer.TenantAttribute("Tenant")
-		r.sendMany("bad", 10)
+		r.SendMany("bad", 10)
 		defer r.Start().Stop()
 		elapse(61 * time.Second)
 		r.Queue.Send(workertest.OfTenant("bad", "good"))
@@ -55,12 +55,12 @@ func TestBusyGroupBehindALongRetryAfterStopsNobody(t *testing.T) {
 			w := r.Start()
 			defer w.Stop()
 			elapse(time.Second)
-			r.sendMany("k", successes)
+			r.SendMany("k", successes)
 			elapse(time.Second)
 			for i := range 300 {
 				r.Queue.Send(grouped("g", fmt.Sprint("behind", i))...)
 			}
-			r.sendMany("good", 1)
+			r.SendMany("good", 1)
 			elapse(15 * time.Second)
 			r.WantRuns("good0", 1)
 			r.WantRuns("behind0", 0)
@@ -73,14 +73,14 @@ func TestFailingRetriesDoNotKeepTheBreakerOpen(t *testing.T) {
 		r.Outage(0)
 		r.Config.Workers, r.Config.Backoff = 1, time.Hour
 		r.answer("retry", time.Second, errPlain)
-		r.sendMany("retry", 100)
+		r.SendMany("retry", 100)
 		r.redeliver()
-		r.sendMany("bad", 10)
+		r.SendMany("bad", 10)
 		defer r.Start().Stop()
 		elapse(time.Minute)
-		r.sendMany("bad-late", 1) // It ends the receive that began before the breaker opened.
+		r.SendMany("bad-late", 1) // It ends the receive that began before the breaker opened.
 		elapse(time.Second)
-		r.sendMany("good", 1)
+		r.SendMany("good", 1)
 		elapse(46 * time.Second)
 		r.WantRuns("good0", 1)
 	})
@@ -91,8 +91,8 @@ func TestOneFailureAmongManyRetriesOpensNoBreaker(t *testing.T) {
 		r.Config.Workers, r.Config.Backoff = 2, time.Hour
 		r.answer("retry", time.Second, errPlain)
 		r.answer("bad", 5500*time.Millisecond, dedupe.Unavailable(errPlain))
-		r.sendMany("bad", 1)
-		r.sendMany("retry", 300)
+		r.SendMany("bad", 1)
+		r.SendMany("retry", 300)
 		r.redeliver()
 		r.Work(time.Minute)
 		r.WantRuns("retry40", 1)
@@ -103,10 +103,10 @@ func TestDeclinedProbesDoNotDelayTheRecovery(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		o := r.Outage(61 * time.Second)
 		r.answer("declined", 0, dedupe.Permanent(errPlain))
-		r.sendMany("k", 10)
+		r.SendMany("k", 10)
 		defer r.Start().Stop()
 		elapse(61 * time.Second)
-		r.sendMany("declined", 5)
+		r.SendMany("declined", 5)
 		o.WantRecovery(10, 20)
 	})
 }
@@ -140,7 +140,7 @@ func TestMessageThatWasVisibleDuringItsRunDoesNotRunAgain(t *testing.T) {
 			return nil
 		}
 		r.answer("k", 35*time.Second, dedupe.Unavailable(errPlain))
-		r.sendMany("k", 1)
+		r.SendMany("k", 1)
 		r.Work(45 * time.Second)
 		r.WantRuns("k0", 1)
 	})
@@ -151,8 +151,8 @@ func TestOutageDoesNotHideAStuckWorker(t *testing.T) {
 		r.Outage(0)
 		stuck := make(chan struct{})
 		r.Config.Workers, r.Config.Start = 1, hangBefore("m-stuck0", stuck)
-		r.sendMany("bad", 1)
-		r.sendMany("stuck", 1)
+		r.SendMany("bad", 1)
+		r.SendMany("stuck", 1)
 		w := r.Start()
 		defer w.Stop()
 		defer close(stuck)
@@ -174,7 +174,7 @@ func hangBefore(id string, until <-chan struct{}) func(context.Context, *queue.M
 func TestRetriesThatSucceedAreNotHoarded(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.answer("k", time.Second, nil)
-		r.sendMany("k", 200)
+		r.SendMany("k", 200)
 		r.redeliver()
 		w := r.Start()
 		defer w.Stop()
@@ -196,7 +196,7 @@ func TestRawHandlerMayWipeTheBodyOfAMessageThatRunsAgain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.sendMany("k", 1)
+		r.SendMany("k", 1)
 		defer workertest.StartWorker(t, c).Stop()
 		elapse(time.Minute)
 		r.WantEmpty()
@@ -207,10 +207,10 @@ func TestSuccessThatBeganBeforeTheOutageCostsOthersNoAttempt(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		o := r.Outage(5 * time.Minute)
 		r.answer("slow", 50*time.Second, nil)
-		r.sendMany("slow", 1)
+		r.SendMany("slow", 1)
 		defer r.Start().Stop()
 		elapse(time.Second)
-		r.sendMany("k", 5)
+		r.SendMany("k", 5)
 		o.WantRecovery(5, 50)
 	})
 }
@@ -218,7 +218,7 @@ func TestSuccessThatBeganBeforeTheOutageCostsOthersNoAttempt(t *testing.T) {
 func TestProbesRespectRetryAfter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.answer("k", 0, dedupe.RetryAfter(dedupe.Unavailable(errPlain), 10*time.Minute))
-		r.sendMany("k", 1)
+		r.SendMany("k", 1)
 		r.Work(15 * time.Minute)
 		r.WantRuns("k0", 2)
 	})
@@ -226,13 +226,13 @@ func TestProbesRespectRetryAfter(t *testing.T) {
 
 func TestDuplicatesDoNotUseUpTheProbes(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.sendMany("done", 5)
+		r.SendMany("done", 5)
 		r.Work(time.Second)
 		o := r.Outage(61 * time.Second)
-		r.sendMany("k", 10)
+		r.SendMany("k", 10)
 		defer r.Start().Stop()
 		elapse(61 * time.Second)
-		r.sendMany("done", 5)
+		r.SendMany("done", 5)
 		o.WantRecovery(10, 20)
 	})
 }
@@ -241,11 +241,11 @@ func TestProbeWithAnotherErrorCostsNoDelivery(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Outage(time.Hour)
 		r.answer("other", 0, errPlain)
-		r.sendMany("k", 10)
+		r.SendMany("k", 10)
 		w := r.Start()
 		defer w.Stop()
 		elapse(time.Minute)
-		r.sendMany("other", 1)
+		r.SendMany("other", 1)
 		if elapse(5 * time.Minute); r.Ran("other0") == 0 || r.Queue.Count("nack") != 0 {
 			t.Errorf("got %d runs and %d nacks, want it probed and kept", r.Ran("other0"), r.Queue.Count("nack"))
 		}
@@ -259,10 +259,10 @@ func TestProbeWithAnotherErrorCostsNoDelivery(t *testing.T) {
 func TestOnePoisonedMessageNeverOpensTheBreaker(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Outage(0)
-		r.sendMany("bad", 1)
+		r.SendMany("bad", 1)
 		defer r.Start().Stop()
 		elapse(10*time.Minute + time.Second)
-		r.sendMany("good", 1)
+		r.SendMany("good", 1)
 		elapse(time.Second)
 		r.WantRuns("good0", 1)
 	})
@@ -272,8 +272,8 @@ func TestBreakerGetsPastMorePoisonThanItCanSetAside(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Outage(0)
 		r.Queue.Visibility = time.Hour
-		r.sendMany("bad", 260)
-		r.sendMany("good", 1)
+		r.SendMany("bad", 260)
+		r.SendMany("good", 1)
 		r.Work(5 * time.Hour)
 		r.WantRuns("good0", 1)
 	})

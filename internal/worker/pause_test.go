@@ -1,13 +1,11 @@
 package worker_test
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -15,13 +13,8 @@ import (
 func TestPause(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Workers = 2
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			elapse(20 * time.Second)
-			return "done", nil
-		}
-		for i := range 30 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
+		r.Handle = workertest.Blocks(20 * time.Second)
+		r.SendMany("k", 30)
 		w := r.Start()
 		elapse(time.Second)
 		w.Pause()
@@ -134,10 +127,7 @@ func (p *polled) Describe() queue.Traits {
 func TestLateAnswerDoesNotOvertakeInAPause(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Queue.Eager, r.Config.Workers = true, 1
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			elapse(time.Second)
-			return "done", nil
-		}
+		r.Handle = workertest.Blocks(time.Second)
 		r.Queue.Faults.Nack = func(*queue.Message) error {
 			elapse(10 * time.Millisecond) // until the answer below has been made
 			return nil
@@ -173,10 +163,7 @@ func TestLateAnswerDoesNotOvertakeInAPause(t *testing.T) {
 func TestNothingOvertakesWhatIsStillOnItsWayBack(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Queue.Eager, r.Config.Workers = true, 1
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			elapse(time.Second)
-			return "done", nil
-		}
+		r.Handle = workertest.Blocks(time.Second)
 		r.Queue.Faults.Nack = func(m *queue.Message) error {
 			if m.ID == "m-b" {
 				elapse(2 * time.Second)

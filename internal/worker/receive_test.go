@@ -76,9 +76,7 @@ func TestOPS04_OneErrorOnReceive(t *testing.T) {
 			}
 			return nil
 		}
-		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			return "done", wait(ctx, 5*time.Second)
-		}
+		r.Handle = workertest.Takes(5 * time.Second)
 		r.Queue.Send(message("a", `{"amount":1}`))
 		w := r.Start()
 		elapse(time.Second)
@@ -220,9 +218,7 @@ func TestOPS06_WhatIsHeldIsBounded(t *testing.T) {
 			m.Body = body
 			r.Queue.Entries = append(r.Queue.Entries, &workertest.Entry{Message: m, VisibleAt: time.Now()})
 		}
-		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			return "done", wait(ctx, time.Second)
-		}
+		r.Handle = workertest.Takes(time.Second)
 		var before, after runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&before)
@@ -274,9 +270,7 @@ func TestCarelessSource(t *testing.T) {
 			t.Errorf("%d calls in 30s of a source that returns nothing, want no spin", n)
 		}
 		src.empty.Store(false)
-		for i := range 300 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
+		r.SendMany("k", 300)
 		elapse(time.Minute)
 		w.Stop()
 		r.WantEmpty()
@@ -290,9 +284,7 @@ func TestBusyWorkerReceivesInBatches(t *testing.T) {
 		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "done", wait(ctx, d.UpTo(400*time.Millisecond))
 		}
-		for i := range 2000 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
+		r.SendMany("k", 2000)
 		r.Work(20 * time.Second)
 		done := len(r.Order())
 		if done < 1000 {

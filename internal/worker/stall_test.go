@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -36,7 +37,7 @@ func TestNoStall(t *testing.T) {
 			}
 		}},
 		{"all messages fail", 20, func(r *rig) {
-			r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
+			r.Handle = workertest.Fails(errPlain)
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -79,9 +80,7 @@ func TestHungHandlersAreAStall(t *testing.T) {
 			<-release
 			return "done", nil
 		}
-		for i := range 5 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
+		r.SendMany("k", 5)
 		w := r.Start()
 		elapse(10 * time.Minute)
 		if h := w.Health(); !h.Live() || h.HungHandlers != 0 || !h.RunningSince.Equal(time.Now().Add(-10*time.Minute)) {
@@ -231,9 +230,7 @@ func TestPanickingLoggerLeavesNoHandler(t *testing.T) {
 func TestLiveWhileTheStoreIsSilent(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Ledger.Lease, r.Store.Takes = 20*time.Minute, 24*time.Hour
-		for i := range 5 {
-			r.Queue.Send(message(fmt.Sprint("k", i), `{"amount":1}`))
-		}
+		r.SendMany("k", 5)
 		w := r.Start()
 		for minute := range 60 {
 			elapse(time.Minute)

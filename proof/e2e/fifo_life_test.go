@@ -63,9 +63,7 @@ func TestLIF11_FIFOStopWithTimeToFinish(t *testing.T) {
 		r.cloud = newCloud(t, awstest.New(awstest.Config{}), "work")
 		r.cloud.useFIFO("30", 1)
 		r.Config.Drain, r.cloud.access.WaitTime = 10*time.Second, time.Second // A stop waits for the poll.
-		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			return "done", wait(ctx, 3*time.Second)
-		}
+		r.Handle = workertest.Takes(3 * time.Second)
 		r.cloud.toGroup("a", "a1")
 		w := r.Start()
 		elapse(time.Second)

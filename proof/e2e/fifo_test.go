@@ -128,9 +128,7 @@ func TestSQS11_FIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *rig) {
-				r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-					return "done", wait(ctx, 7*time.Minute)
-				}
+				r.Handle = workertest.Takes(7 * time.Minute)
 				first := r.cloud.deduplicated("a", "k", "id")
 				workers := []*worker{r.Start(), r.Start()}
 				elapse(6 * time.Minute)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -22,9 +23,7 @@ func TestHandlerOfThirteenHours(t *testing.T) {
 		r.cloud.access.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		r.cloud.access.Visibility = 10 * time.Minute // for fewer calls
 		r.Config.Ledger.Lease = 10 * time.Minute
-		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			return "done", wait(ctx, 13*time.Hour)
-		}
+		r.Handle = workertest.Takes(13 * time.Hour)
 		id := r.cloud.keyed("k", `{"amount":1}`)
 		one, two := r.Start(), r.Start()
 		elapse(16 * time.Hour)

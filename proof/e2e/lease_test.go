@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -86,9 +87,7 @@ func TestUSR18_RecordDeletedWhileItRuns(t *testing.T) {
 func TestUSR19_OnlyARedriveStartsAnew(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.Config.Ledger.AttemptBound = 2
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
-			return "", dedupe.NotCommitted(errPlain)
-		}
+		r.Handle = workertest.Fails(dedupe.NotCommitted(errPlain))
 		r.cloud.keyed("k", `{"amount":1}`)
 		w, plug := r.startPlugged()
 		die := func(context.Context, awstest.Call) { plug.pull(); w.Cancel() }

@@ -3,11 +3,14 @@ package e2e_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -54,5 +57,20 @@ func TestLIF07_TransientAndPermanentInTheCloud(t *testing.T) {
 		r.WantRuns("declined", 2)
 		r.cloud.wantState(keyOf("declined"), store.StateCompleted)
 		r.cloud.wantEmpty()
+	})
+}
+
+func TestUSR17_ReplayedFailureSaysSo(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		r.Handle = workertest.Fails(dedupe.Permanent(errPlain))
+		defer r.Start().Stop()
+		for i, want := range []bool{false, true} {
+			id := r.cloud.keyed("k", `{"amount":1}`)
+			elapse(time.Minute)
+			got, letter := r.First(id).Replayed, fmt.Sprint(r.cloud.letters()[i].Attributes)
+			if got != want || strings.Contains(letter, `"replayed":true`) != want {
+				t.Errorf("got Replayed %v and the dead letter %s, want %v in both", got, letter, want)
+			}
+		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -136,9 +137,7 @@ func TestSQS22_AnswerOfDeleteIsLost(t *testing.T) {
 func TestCloudVisibilityIsKept(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.Config.Workers = 2
-		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			return "done", wait(ctx, 10*time.Minute)
-		}
+		r.Handle = workertest.Takes(10 * time.Minute)
 		for i := range 6 {
 			r.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
 		}
@@ -161,9 +160,7 @@ func TestCloudVisibilityIsKept(t *testing.T) {
 // OPS-04: one error each on receive, on heartbeat and on claim, with three workers.
 func TestOPS04_OneErrorOfEachKind(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			return "done", wait(ctx, time.Minute)
-		}
+		r.Handle = workertest.Takes(time.Minute)
 		expired := func(op string) {
 			r.cloud.server.Inject(awstest.FailBefore(op, http.StatusForbidden, "ExpiredTokenException").Once())
 		}

@@ -115,7 +115,7 @@ func TestOPS01_RedriveOfWhatNobodyKnows(t *testing.T) {
 		b.silence("k", true)
 		r.Config.OnAbandoned, r.Config.PendingBound = dedupe.Reconcile, time.Hour
 		r.Config.Reconciler, r.Config.Reconcile = b.lookUp(), reconciling()
-		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) { return "", errPlain }
+		r.Handle = workertest.Fails(errPlain)
 		r.cloud.keyed("k", `{"amount":1}`)
 		w := r.Start()
 		defer w.Stop()

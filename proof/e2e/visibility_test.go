@@ -2,16 +2,26 @@ package e2e_test
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // hole is a connection on which nothing comes back while it is out.
@@ -69,5 +79,87 @@ func TestUSR01_WorkerCutOffFromSQSKeepsTheGroupsOrder(t *testing.T) {
 		if want := []string{"m1", "m3"}; !slices.Equal(effects, want) {
 			t.Errorf("got effects %q, want %q", effects, want)
 		}
+	})
+}
+
+// Only the visibility calls fail, and they fail slowly. The first payment outlasts its visibility timeout.
+// The others take no time, so they need no such call.
+func TestFIFOGroupGoesOnWhileVisibilityCallsFail(t *testing.T) {
+	t.Parallel()
+	const call = "ChangeMessageVisibilityBatch"
+	throttled, silent := awstest.Throttle(call), awstest.Delay(call, time.Hour, 0)
+	for name, c := range map[string]struct {
+		fault             awstest.Fault
+		seconds, messages int
+	}{
+		"throttled": {throttled, 5, 10},
+		"no answer": {silent, 30, 10},
+		// Such a small group never fills the worker, so there is always a fresh delivery behind the lapsed one.
+		"no answer, small group": {silent, 5, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				keys := strings.Split("abcdefghij"[:c.messages], "")
+				r.cloud.useFIFO(strconv.Itoa(c.seconds), 100)
+				r.cloud.toGroup("anna", keys...)
+				r.cloud.server.Inject(c.fault)
+				r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+					if op.Key().ID == "a" {
+						elapse(time.Duration(c.seconds) * time.Second * 3 / 2)
+					}
+					return "done", nil
+				}
+				w := r.Start()
+				elapse(5 * time.Minute)
+				if got := r.Order(); !slices.Equal(got, keys) {
+					t.Errorf("got runs %q, want %q", got, keys)
+				}
+				r.cloud.wantEmpty()
+				w.Stop()
+			})
+		})
+	}
+}
+
+// SQS-08: a FIFO queue refuses the delete, since the handle has expired, after the work was done: an ack that failed,
+// no attempt, and the redelivery is answered from the record.
+func TestSQS08_ExpiredHandleAtTheDelete(t *testing.T) {
+	inCloud(t, func(t *testing.T, r *rig) {
+		c := r.cloud
+		c.queue = c.makeQueue("pay.fifo", map[string]string{"FifoQueue": "true", "VisibilityTimeout": "30"})
+		r.Config.Ledger.Window = 30 * 24 * time.Hour
+		// No extension gets through, so that the visibility ends while the handler runs.
+		refuse := awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusInternalServerError, "InternalError")
+		refuse.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), `"VisibilityTimeout":30`) }
+		remove := c.server.Inject(refuse)
+		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+			elapse(31 * time.Second)
+			remove()
+			return "done", nil
+		}
+		out, err := c.sqs.SendMessage(t.Context(), &sqs.SendMessageInput{
+			QueueUrl: &c.queue, MessageBody: aws.String(`{"amount":1}`),
+			MessageGroupId: aws.String("g"), MessageDeduplicationId: aws.String("d"),
+			MessageAttributes: map[string]types.MessageAttributeValue{queue.DefaultKeyAttribute: stringValue("k")},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		w := r.Start()
+		elapse(5 * time.Minute)
+		w.Stop()
+		r.WantRuns("k", 1)
+		if rec := c.wantState(keyOf("k"), store.StateCompleted); rec.Attempt != 1 {
+			t.Errorf("got attempt %d, want 1: a failed ack is no failed handler", rec.Attempt)
+		}
+		es := r.Told(*out.MessageId)
+		if len(es) == 3 && es[0].HandedBack { // received again while the handler ran
+			es = es[1:]
+		}
+		if len(es) != 2 || !es[0].Ran || es[0].Disposition != queue.Acked || !errors.Is(es[0].Err, queue.ErrNotHeld) ||
+			!es[1].Replayed || es[1].Disposition != queue.Acked || es[1].Err != nil {
+			t.Errorf("told %+v, want an ack that failed for an expired handle, then a replay", es)
+		}
+		c.wantEmpty()
 	})
 }

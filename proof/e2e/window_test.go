@@ -1,7 +1,6 @@
 package e2e_test
 
 import (
-	"context"
 	"errors"
 	"log/slog"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -140,9 +140,7 @@ func (c *cloud) hide(t *testing.T, id string, d time.Duration) {
 func TestOPS07_ExpiryCountsFromTheCompletion(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		r.shortWindow()
-		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
-			return "done", wait(ctx, 10*time.Minute)
-		}
+		r.Handle = workertest.Takes(10 * time.Minute)
 		began := time.Now()
 		r.cloud.keyed("k", `{"amount":1}`)
 		w := r.Start()

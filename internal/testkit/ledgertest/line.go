@@ -120,6 +120,7 @@ func (l *Line) swap(
 		})
 		l.Mu.Unlock()
 		return store.Record{}, ErrStore
+	case NoFault, LoseAnswer, RepeatedBySDK: // The write lands.
 	}
 	current, err := l.Register.Swap(ctx, key, expect, next)
 	switch {

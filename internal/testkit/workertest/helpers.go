@@ -61,7 +61,9 @@ type Dice struct {
 }
 
 // NewDice returns dice with a fixed seed.
-func NewDice(seed uint64) *Dice { return &Dice{rng: rand.New(rand.NewPCG(seed, 1))} }
+func NewDice(seed uint64) *Dice {
+	return &Dice{rng: rand.New(rand.NewPCG(seed, 1))} //nolint:gosec // A test must be repeatable.
+}
 
 // Roll returns true with this probability.
 func (d *Dice) Roll(chance float64) bool {

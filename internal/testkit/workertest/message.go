@@ -2,8 +2,10 @@ package workertest
 
 import (
 	"encoding/json"
+	"fmt"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/history"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -85,3 +87,15 @@ const (
 
 // Secret is a body that contains [SecretCard].
 const Secret = `{"amount":1,"card":"` + SecretCard + `"}`
+
+// SendMany sends the keys prefix0, prefix1 and so on. If the worker has tenants, prefix is also their tenant.
+func (r *Rig) SendMany(prefix string, n int) {
+	for i := range n {
+		switch key := fmt.Sprint(prefix, i); {
+		case r.Config.Tenant == consumer.Tenant{}:
+			r.Queue.Send(Message(key, `{"amount":1}`))
+		default:
+			r.Queue.Send(OfTenant(prefix, key))
+		}
+	}
+}

@@ -38,7 +38,7 @@ type Rig struct {
 	// Open, if set, gives each worker its source and its store.
 	Open func() (queue.Source, store.Store)
 
-	Handle func(ctx context.Context, op *dedupe.Operation, o Order) (string, error)
+	Handle Handler
 
 	Mu      sync.Mutex
 	runs    map[string]int

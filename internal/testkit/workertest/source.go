@@ -168,6 +168,7 @@ func (q *Queue) Settle(_ context.Context, m *queue.Message, d queue.Disposal) (b
 		return false, q.Nack(m, d.Delay)
 	case queue.DeadLettered:
 		return false, q.deadLetter(m, d)
+	case queue.Abandoned: // The message returns after its visibility timeout.
 	}
 	return false, nil
 }

@@ -6,8 +6,30 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
 )
+
+func TestUSR16_ShortestBackoffsAddUpToAnHour(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Config.Ledger.AttemptBound = 0
+		r.Handle = workertest.Fails(errPlain)
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(3 * time.Hour)
+		r.WantRuns("k", dedupe.DefaultAttemptBound)
+		var shortest time.Duration
+		for i, got := range r.Queue.Entry("m-k").Delays {
+			most := min(time.Second<<i, 10*time.Minute)
+			if got < most/2 || got > most {
+				t.Errorf("delay after attempt %d: got %v, want %v to %v", i+1, got, most/2, most)
+			}
+			shortest += most / 2
+		}
+		if shortest <= time.Hour {
+			t.Errorf("with the worst jitter all attempts take %v, want more than an hour", shortest)
+		}
+	})
+}
 
 func TestRetriesEndWhenTheProviderForgetsTheKey(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {

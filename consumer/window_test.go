@@ -7,6 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -41,4 +42,31 @@ func TestLIF07_FailuresAreForgottenSooner(t *testing.T) {
 		r.WantRuns("declined", 2)
 		r.WantState("declined", store.StateCompleted)
 	})
+}
+
+// docs/upgrading.md says to raise the window before the retention. A record keeps the window that it was written with,
+// so a later duplicate finds nothing. Duplicates within the old window are still recognised.
+func TestRaisedWindowMakesNoRecordLastLonger(t *testing.T) {
+	for name, c := range map[string]struct {
+		after time.Duration
+		runs  int
+	}{"within the former window": {50 * time.Minute, 1}, "within the new one only": {2 * time.Hour, 2}} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.Ledger.Window = time.Hour
+				m := message("k", `{"amount":1}`)
+				m.Attributes = append(m.Attributes,
+					attr(queue.DefaultCreatedAtAttribute, time.Now().UTC().Format(time.RFC3339)))
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				r.WantState("k", store.StateCompleted)
+				elapse(c.after)
+				r.Config.Ledger.Window = 4 * time.Hour
+				r.Queue.Send(m)
+				r.Work(time.Second)
+				r.WantRuns("k", c.runs)
+				r.WantEmpty()
+			})
+		})
+	}
 }

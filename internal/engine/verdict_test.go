@@ -1,0 +1,168 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// An error's verdict survives wrapping and joining, and the most cautious verdict wins.
+func TestVerdicts(t *testing.T) {
+	t.Parallel()
+	boom := errors.New("boom")
+	wrap := func(err error) error { return fmt.Errorf("a: %w", fmt.Errorf("b: %w", err)) }
+	for name, c := range map[string]struct {
+		err                         error
+		rerun, marked, begun, recon store.State
+	}{
+		"plain": {
+			boom, store.StateReleased, store.StateReleased, store.StateUnknown, store.StateUnknown,
+		},
+		"deadline": {
+			context.DeadlineExceeded, store.StateReleased,
+			store.StateReleased, store.StateUnknown, store.StateUnknown,
+		},
+		"cancelled": {
+			wrap(context.Canceled), store.StateReleased,
+			store.StateReleased, store.StateUnknown, store.StateUnknown,
+		},
+		"not committed": {
+			dedupe.NotCommitted(boom), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
+		},
+		"not committed, wrapped": {
+			wrap(dedupe.NotCommitted(boom)), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
+		},
+		"not committed, joined": {
+			errors.Join(boom, dedupe.NotCommitted(boom)), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
+		},
+		"permanent": {
+			dedupe.Permanent(boom), store.StateFailed, store.StateFailed, store.StateFailed, store.StateFailed,
+		},
+		"permanent, wrapped": {
+			wrap(dedupe.Permanent(wrap(boom))), store.StateFailed,
+			store.StateFailed, store.StateFailed, store.StateFailed,
+		},
+		"permanent and not committed": {
+			errors.Join(dedupe.NotCommitted(boom), dedupe.Permanent(boom)),
+			store.StateFailed, store.StateFailed, store.StateFailed, store.StateFailed,
+		},
+		"unknown": {
+			dedupe.Unknown(boom), store.StateUnknown, store.StateUnknown, store.StateUnknown, store.StateUnknown,
+		},
+		"unknown, in a not committed": {
+			dedupe.NotCommitted(wrap(dedupe.Unknown(boom))), store.StateUnknown,
+			store.StateUnknown, store.StateUnknown, store.StateUnknown,
+		},
+		"unknown, joined to a permanent": {
+			errors.Join(dedupe.Permanent(boom), wrap(dedupe.Unknown(boom))), store.StateUnknown,
+			store.StateUnknown, store.StateUnknown, store.StateUnknown,
+		},
+		// Of two tries the first timed out, and only the second is known to have had no effect.
+		"a time-out joined to a not committed": {
+			errors.Join(wrap(context.DeadlineExceeded), dedupe.NotCommitted(boom)),
+			store.StateReleased, store.StateReleased, store.StateUnknown, store.StateUnknown,
+		},
+		"a reset joined to a permanent": {
+			fmt.Errorf("%w, then %w", &net.OpError{Op: "read", Err: errors.New("reset")}, dedupe.Permanent(boom)),
+			store.StateReleased, store.StateReleased, store.StateUnknown, store.StateUnknown,
+		},
+		"no connection joined to a permanent": {
+			errors.Join(&net.OpError{Op: "dial", Err: errors.New("refused")}, dedupe.Permanent(boom)),
+			store.StateFailed, store.StateFailed, store.StateFailed, store.StateFailed,
+		},
+		"a time-out in a not committed": {
+			dedupe.NotCommitted(errors.Join(boom, context.DeadlineExceeded)), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
+		},
+		"retry after, plain": {
+			dedupe.RetryAfter(boom, time.Hour), store.StateReleased,
+			store.StateReleased, store.StateUnknown, store.StateUnknown,
+		},
+		"retry after, not committed": {
+			dedupe.RetryAfter(dedupe.NotCommitted(boom), time.Hour), store.StateReleased,
+			store.StateReleased, store.StateReleased, store.StateReleased,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for mode, want := range map[string]store.State{
+				"rerun": c.rerun, "marked": c.marked, "begun": c.begun, "reconcile": c.recon,
+			} {
+				cfg := byMode[strings.Replace(mode, "begun", "marked", 1)]
+				s := inHandler(t, newLedger(t, newRegister(), cfg),
+					func(ctx context.Context, op *dedupe.Operation) error {
+						if mode == "begun" {
+							begin(ctx, t, op, "charge")
+						}
+						return c.err
+					})
+				if s.State != want || s.Err != nil || !errors.Is(s.HandlerErr, c.err) {
+					t.Errorf("%s: got %v, %v; want %v", mode, s.State, s.Err, want)
+				}
+			}
+		})
+	}
+}
+
+func TestRetryAfterIsADelay(t *testing.T) {
+	t.Parallel()
+	boom := errors.New("boom")
+	for _, c := range []struct {
+		err  error
+		want time.Duration
+	}{
+		{dedupe.RetryAfter(boom, time.Hour), time.Hour},
+		{
+			fmt.Errorf("x: %w", errors.Join(dedupe.RetryAfter(boom, time.Minute), dedupe.RetryAfter(boom, time.Hour))),
+			time.Hour,
+		},
+		{dedupe.NotCommitted(dedupe.RetryAfter(boom, time.Hour)), time.Hour},
+		{dedupe.RetryAfter(boom, -time.Hour), 0},
+		{boom, 0},
+	} {
+		reg := newRegister()
+		s := ledgertest.Run(t.Context(), claim(t, newLedger(t, reg, byMode["rerun"]), bodyA).Operation,
+			returning(c.err))
+		rec := reg.Get(key)
+		if listed := rec.AttentionAt.Sub(rec.OwnerWroteAt); s.Delay != c.want || listed != 24*time.Hour+c.want {
+			t.Errorf("%v: got a delay of %v, listed after %v; want %v", c.err, s.Delay, listed, c.want)
+		}
+	}
+	for name, err := range map[string]error{
+		"NotCommitted": dedupe.NotCommitted(nil), "Permanent": dedupe.Permanent(nil),
+		"Unknown": dedupe.Unknown(nil), "RetryAfter": dedupe.RetryAfter(nil, 1),
+	} {
+		if err != nil {
+			t.Errorf("%s of nil is %v, want nil", name, err)
+		}
+	}
+}
+
+// The lease and the window are two settings, and an error after a possible effect never frees the key by itself.
+func TestLIF02_ErrorAfterAnEffectKeepsTheRecord(t *testing.T) {
+	t.Parallel()
+	l := newLedger(t, newRegister(), byMode["marked"])
+	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+		begin(ctx, t, op, "charge")
+		return errors.New("lost the connection")
+	})
+	wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomePending)
+
+	l = newLedger(t, newRegister(), byMode["marked"])
+	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+		begin(ctx, t, op, "charge")
+		return dedupe.NotCommitted(errors.New("connection refused"))
+	})
+	wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeClaimed)
+}
