@@ -64,8 +64,7 @@ func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 			}
 		}},
 		{"panic", func(r *rig) {
-			r.Handle = func(context.Context, *dedupe.Operation, order) (string,
-				error) {
+			r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 				panic(workertest.Secret + secretKey)
 			}
 		}},
@@ -109,8 +108,7 @@ func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 				var out page
 				r.Config.Logger = slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))
 				r.Config.Ledger.KeyCharacters = "@."
-				r.Config.Observe = func(_ context.Context,
-					e consumer.Event) {
+				r.Config.Observe = func(_ context.Context, e consumer.Event) {
 					fmt.Fprintf(&out, "event %+v %#v\n", e, e)
 				}
 				r.Config.Ledger.Observe = func(_ context.Context, o dedupe.Observation) {

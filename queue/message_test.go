@@ -20,8 +20,10 @@ func TestAttribute(t *testing.T) {
 	t.Parallel()
 	m := &queue.Message{
 		Attributes: []queue.Attribute{
-			{Name: "A", Value: []byte("1")}, {Name: "a", Value: []byte("1")},
-			{Name: "B", Value: []byte("")}, {Name: "C", Value: []byte{1}, Binary: true},
+			{Name: "A", Value: []byte("1")},
+			{Name: "a", Value: []byte("1")},
+			{Name: "B", Value: []byte("")},
+			{Name: "C", Value: []byte{1}, Binary: true},
 		},
 	}
 	for _, c := range []struct {

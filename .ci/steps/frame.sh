@@ -8,6 +8,7 @@ step_frame() {
   check 'lock files name no registry' locks_neutral
   check 'modules download' retry go mod download
   check 'go.work lists every module' modules_listed
+  check "the library's go.mod replaces nothing" test -z "$(grep '^replace' go.mod)"
   check 'every go.mod and go.sum is tidy' in_each_module tidy
   check 'modules are what go.sum says' go mod verify
   check 'no Go file over 500 lines' short_files

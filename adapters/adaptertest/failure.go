@@ -3,7 +3,7 @@ package adaptertest
 import "strings"
 
 // A failure reports a promise that failed, or that held although the rig lists it as broken.
-type failure struct { //nolint:errname // first of all a finding
+type failure struct {
 	Promise  Promise
 	Problems []string // at least one
 }

@@ -52,8 +52,8 @@ func TestFloodingTenantIsSlowedDown(t *testing.T) {
 		for i := range flood {
 			id := fmt.Sprint("l", i)
 			r.WantRuns(id, 1)
-			if rec := r.Store.Record(dedupe.Key{Tenant: "loud", Operation: workertest.Operation,
-				ID: id}); rec.Attempt != 1 {
+			key := dedupe.Key{Tenant: "loud", Operation: workertest.Operation, ID: id}
+			if rec := r.Store.Record(key); rec.Attempt != 1 {
 				t.Errorf("%s has %d attempts, want 1", id, rec.Attempt)
 			}
 			most = max(most, len(r.Queue.Entry("m-"+id).Receives))

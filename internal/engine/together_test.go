@@ -49,12 +49,12 @@ func (b *books) SwapWith(
 	case neverArrives:
 		return store.Record{}, errStore
 	case delayed:
-		b.line.Mu.Lock()
+		b.Mu.Lock()
 		b.Late = append(b.Late, func() error {
 			_, err := b.commit(key, expect, next, with)
 			return err
 		})
-		b.line.Mu.Unlock()
+		b.Mu.Unlock()
 		return store.Record{}, errStore
 	}
 	current, err := b.commit(key, expect, next, with)

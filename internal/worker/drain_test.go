@@ -249,11 +249,11 @@ func TestReconcilerDrainsNoLongerThanItsWorker(t *testing.T) {
 		r.Config.Reconcile = reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute}
 		r.Handle = workertest.Fails(dedupe.Unknown(errPlain))
 		asked := make(chan context.Context, 1)
-		r.Config.Reconciler = reconcile.LookUp(func(ctx context.Context, _ reconcile.Question) (reconcile.Answer,
-			error) {
+		ask := func(ctx context.Context, _ reconcile.Question) (reconcile.Answer, error) {
 			asked <- ctx
 			return reconcile.Answer{}, wait(ctx, time.Hour)
-		})
+		}
+		r.Config.Reconciler = reconcile.LookUp(ask)
 		r.Queue.Send(message("k", `{}`))
 		w := r.Start()
 		question := <-asked

@@ -3,7 +3,7 @@ package storetest
 import "strings"
 
 // A failure reports a rule that failed, or that passed although the rig lists it as broken.
-type failure struct { //nolint:errname // first of all a finding
+type failure struct {
 	Rule     Rule
 	Problems []string // at least one
 }

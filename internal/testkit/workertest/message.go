@@ -91,10 +91,9 @@ const Secret = `{"amount":1,"card":"` + SecretCard + `"}`
 // SendMany sends the keys prefix0, prefix1 and so on. If the worker has tenants, prefix is also their tenant.
 func (r *Rig) SendMany(prefix string, n int) {
 	for i := range n {
-		switch key := fmt.Sprint(prefix, i); {
-		case r.Config.Tenant == consumer.Tenant{}:
+		if key := fmt.Sprint(prefix, i); r.Config.Tenant == (consumer.Tenant{}) {
 			r.Queue.Send(Message(key, `{"amount":1}`))
-		default:
+		} else {
 			r.Queue.Send(OfTenant(prefix, key))
 		}
 	}

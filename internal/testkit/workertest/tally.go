@@ -34,7 +34,7 @@ func (t *Tally) Observe(_ context.Context, e consumer.Event) {
 func (t *Tally) Counts() Counts {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	n := Counts{Outcomes: map[dedupe.Outcome]int{}, DeadLettered: map[string]int{}, Refused: map[string]int{}}
+	n := Counts{Outcomes: make(map[dedupe.Outcome]int), DeadLettered: map[string]int{}, Refused: map[string]int{}}
 	for _, e := range t.events {
 		for sum, happened := range map[*int]bool{
 			&n.Nacked: e.Disposition == queue.Nacked, &n.Ran: e.Ran, &n.Panicked: e.Panicked, &n.TooOld: e.TooOld,
