@@ -28,7 +28,7 @@ func (c *Consumer) Handle(ctx context.Context, messages []*queue.Message) ([]Eve
 	if b.outage != nil && (errors.Is(b.outage, queue.ErrSetup) || ctx.Err() != nil || len(messages) == 0) {
 		return nil, b.outage
 	}
-	if err := worker.Handle(ctx, c.source, b, c.worker.Config(), messages); err != nil {
+	if err := worker.Handle(ctx, c.cfg.Source, b, c.worker.Config(), messages); err != nil {
 		return nil, c.wrap(err)
 	}
 	events := make([]Event, len(b.jobs))

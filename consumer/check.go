@@ -14,7 +14,7 @@ import (
 func (c *Consumer) Check(ctx context.Context) error { return c.wrap(c.check(ctx)) }
 
 func (c *Consumer) check(ctx context.Context) (err error) {
-	if check := c.source.Describe().Check; check != nil {
+	if check := c.cfg.Source.Describe().Check; check != nil {
 		err = check(ctx)
 	}
 	err = errors.Join(err, c.checkStore(ctx), c.checkWindow(ctx))
@@ -34,7 +34,7 @@ func (c *Consumer) checkStore(ctx context.Context) error {
 
 // checkWindow makes sure that records outlive their messages. Otherwise a late duplicate would run again.
 func (c *Consumer) checkWindow(ctx context.Context) error {
-	ask := c.source.Describe().MaxRedelivery
+	ask := c.cfg.Source.Describe().MaxRedelivery
 	if ask == nil {
 		return nil
 	}

@@ -9,20 +9,21 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
-// Config holds the settings of a [Consumer]. Only OnAbandoned is required. A zero value means the default.
+// Config holds the settings of a [Consumer]. The first five are required. For the others, a zero value is the default.
 type Config struct {
-	// OnAbandoned decides what happens when a worker dies mid-operation or a handler returns a plain error.
-	// Choose [dedupe.Rerun], [dedupe.RerunUnlessBegun] or [dedupe.Reconcile].
-	OnAbandoned dedupe.Mode
-	// DownstreamMemory is how long the provider remembers an idempotency key, or [dedupe.Forever]. After that time, an
-	// operation that may have taken effect becomes unknown and does not run again. In mode Rerun, Begin requires it.
-	DownstreamMemory time.Duration
-	// Reconciler asks the provider about unknown outcomes. Default: none, so people must resolve them.
-	Reconciler reconcile.Reconciler
-	// Reconcile holds the Reconciler's settings. ProviderTimeout and AskAfter are required.
-	Reconcile reconcile.Config
+	// Operation names the work, such as "refund". Consumers with the same operation and store share their keys.
+	Operation string
+	// Source delivers the messages, for example sqs.Queue(url). A source serves one consumer.
+	Source queue.Source
+	// Store keeps the records, for example dynamo.Table(name).
+	Store store.Store
+	// Handler does the work. Make it with [Job], [JSON], [Decode] or [Raw].
+	Handler Handler
+	// Recovery says what happens if a worker dies during an effect, or if the handler returns a plain error.
+	Recovery dedupe.Recovery
 
 	// KeyAttribute names the attribute or header with the key, ignoring ASCII case. Default "Idempotency-Key".
 	// Don't name a trace or request id: it changes when the producer retries.
@@ -66,7 +67,7 @@ type Advanced struct {
 	// half. Defaults 1 s and 10 min, so the default Ledger.AttemptBound of 25 lasts 78 to 157 minutes.
 	Backoff, BackoffMax time.Duration
 	// PendingBackoff is the first delay of a message whose outcome is unknown. It doubles up to PendingBackoffMax.
-	// Defaults 30 s and 1 h. With a Reconciler, the message instead returns each time the provider has been asked.
+	// Defaults 30 s and 1 h. If the provider is asked, the message instead returns after each question.
 	PendingBackoff, PendingBackoffMax time.Duration
 	// PendingBound is how long a message waits for an unknown outcome before it is dead-lettered.
 	// Its record still needs attention then. Default: the source's recommendation, or 24 h.
@@ -83,6 +84,8 @@ type Advanced struct {
 	// AcceptOlderThanWindow runs messages whose records may have expired. Set it to your reason, which is logged.
 	AcceptOlderThanWindow string
 
+	// Reconciling tunes the reconciler, which runs if the Recovery is reconcile.LookUp or reconcile.Void.
+	Reconciling reconcile.Config
 	// KeyLimit slows down tenants that create many keys. Use limit.New.
 	KeyLimit KeyLimiter
 	// Start adds values, such as a span, to the contexts of a delivery. It is called once, before the claim.

@@ -7,11 +7,16 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/setting"
 	"github.com/claimonce/claimonce/queue"
 )
 
-func (c Config) withDefaults(source queue.Traits, h Handler) Config {
+func (c Config) withDefaults() Config {
+	var source queue.Traits
+	if c.Source != nil {
+		source = c.Source.Describe()
+	}
 	c.KeyAttribute = cmp.Or(c.KeyAttribute, queue.DefaultKeyAttribute)
 	c.CreatedAtAttribute = cmp.Or(c.CreatedAtAttribute, queue.DefaultCreatedAtAttribute)
 	c.Backoff = cmp.Or(c.Backoff, time.Second)
@@ -20,29 +25,32 @@ func (c Config) withDefaults(source queue.Traits, h Handler) Config {
 	c.PendingBackoffMax = cmp.Or(c.PendingBackoffMax, max(time.Hour, c.PendingBackoff))
 	c.PendingBound = cmp.Or(c.PendingBound, source.PendingBound, 24*time.Hour)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
-	c.Reconcile.Logger = cmp.Or(c.Reconcile.Logger, c.Logger)
+	c.Reconciling.Logger = cmp.Or(c.Reconciling.Logger, c.Logger)
 	c.Drain = cmp.Or(c.Drain, 25*time.Second)
-	if c.Reconciler != nil && c.Drain > 0 {
-		c.Reconcile.Drain = cmp.Or(c.Reconcile.Drain, min(c.Drain, 20*time.Second))
+	if c.Drain > 0 {
+		c.Reconciling.Drain = cmp.Or(c.Reconciling.Drain, min(c.Drain, 20*time.Second))
 	}
 
 	l := &c.Ledger
-	l.OnAbandoned = cmp.Or(l.OnAbandoned, c.OnAbandoned)
-	l.DownstreamMemory = cmp.Or(l.DownstreamMemory, c.DownstreamMemory)
 	l.Window = cmp.Or(l.Window, source.Window)
 	l.OutcomeTimeout = cmp.Or(l.OutcomeTimeout, 5*time.Second)
 	l.Logger = cmp.Or(l.Logger, c.Logger)
 	// Volatile and Select imply a JSON body, whoever decodes it.
-	if f := &l.Fingerprint; h.format == fingerprint.Raw && len(f.Volatile) == 0 && f.Select == "" {
+	if f := &l.Fingerprint; c.Handler.format == fingerprint.Raw && len(f.Volatile) == 0 && f.Select == "" {
 		f.Format = fingerprint.Raw
 	}
 	return c
 }
 
-func (c Config) problems(operation string) (p setting.Problems) {
-	err := dedupe.Key{Tenant: c.Tenant.fixed, Operation: operation, ID: "k"}.Validate("")
-	p.If(operation == "", "the operation name is empty; name the work, for example refund")
-	p.If(operation != "" && err != nil, "no key can have this operation and tenant: %w", err)
+func (c Config) problems() (p setting.Problems) {
+	p.If(c.Handler.decode == nil, "Handler is empty; pass a function that is not nil to Job, JSON, Decode or Raw")
+	plan := engine.PlanOf(c.Recovery)
+	p = append(p, plan.Check(c.Ledger.Transactional))
+	p.If(c.Handler.job && plan.NeedsSteps, "%s protects only effects inside steps, and a Job has none; "+
+		"use consumer.JSON with dedupe.Step, or choose dedupe.AtLeastOnce or dedupe.AtMostOnce", plan.Name)
+	err := dedupe.Key{Tenant: c.Tenant.fixed, Operation: c.Operation, ID: "k"}.Validate("")
+	p.If(c.Operation == "", "Operation is empty; name the work, for example refund")
+	p.If(c.Operation != "" && err != nil, "no key can have this operation and tenant: %w", err)
 	// An unset variable must not make all tenants share one scope.
 	p.If(c.Tenant.unnamed, "Tenant is set to an empty name; leave Tenant out for a system of one tenant")
 	p.If(c.MessageIDAsKey && (c.KeyAttribute != queue.DefaultKeyAttribute || c.OldKeyAttribute != ""),
@@ -58,14 +66,7 @@ func (c Config) problems(operation string) (p setting.Problems) {
 		"PendingBackoffMax (%v) is below PendingBackoff (%v)", c.PendingBackoffMax, c.PendingBackoff)
 	p.If(c.PendingGroups > PendingSkip, "PendingGroups is %v; it must be PendingBlock or PendingSkip", c.PendingGroups)
 
-	p.If(c.Reconciler == nil && (c.Reconcile.AskAfter != 0 || c.Reconcile.ProviderTimeout != 0),
-		"Reconcile is set without a Reconciler")
-	p.If(c.Drain > 0 && c.Reconcile.Drain > c.Drain,
-		"Reconcile.Drain (%v) is above Drain (%v), so a stop would not wait for it", c.Reconcile.Drain, c.Drain)
-	const differ = "Ledger.%[1]s (%[2]v) and %[1]s (%[3]v) differ; set the latter only"
-	p.If(c.OnAbandoned != 0 && c.OnAbandoned != c.Ledger.OnAbandoned,
-		differ, "OnAbandoned", c.Ledger.OnAbandoned, c.OnAbandoned)
-	p.If(c.DownstreamMemory != 0 && c.DownstreamMemory != c.Ledger.DownstreamMemory,
-		differ, "DownstreamMemory", c.Ledger.DownstreamMemory, c.DownstreamMemory)
+	p.If(c.Drain > 0 && c.Reconciling.Drain > c.Drain,
+		"Reconciling.Drain (%v) is above Drain (%v), so a stop would not wait for it", c.Reconciling.Drain, c.Drain)
 	return p
 }

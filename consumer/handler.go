@@ -13,13 +13,36 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A Handler decodes a message and performs its operation. Make one with [JSON], [Decode] or [Raw].
+// A Handler decodes a message and performs its operation. Make one with [Job], [JSON], [Decode] or [Raw].
+//
+// If the decoded value has a method Labels() map[string]string, its labels are stored with the claim, as plain text.
+// People and finders see them. A message with more than 256 bytes of names and values is dead-lettered.
 //
 // Mark an error to say what happened to the effect: see [dedupe.NotCommitted], [dedupe.Permanent], [dedupe.Unknown]
 // and [dedupe.RetryAfter]. A source may cap the delay of a retry. SQS allows 12 hours.
 type Handler struct {
 	format fingerprint.Format
-	decode func(*queue.Message) (engine.Handler, error)
+	job    bool
+	decode func(*queue.Message) (decoded, error)
+}
+
+// decoded is a message that is ready to run.
+type decoded struct {
+	run    engine.Handler
+	labels map[string]string
+}
+
+// Job makes a handler for JSON bodies that needs no steps and has no result, such as one that sends an e-mail.
+// Its Recovery must be [dedupe.AtLeastOnce] or [dedupe.AtMostOnce].
+func Job[T any](f func(ctx context.Context, v T) error) Handler {
+	if f == nil {
+		return Handler{} // New reports it.
+	}
+	h := JSON(func(ctx context.Context, _ *dedupe.Operation, v T) (dedupe.Result, error) {
+		return dedupe.Result{}, f(ctx, v)
+	})
+	h.job = true
+	return h
 }
 
 // JSON makes a handler for bodies that are one JSON value each. The result of f is stored as JSON.
@@ -61,24 +84,29 @@ func Decode[T, R any](
 	if decode == nil || f == nil {
 		return Handler{} // New reports it.
 	}
-	return Handler{format: fingerprint.Raw, decode: func(m *queue.Message) (engine.Handler, error) {
+	labelsOf := engine.LabelsOf[T]()
+	return Handler{format: fingerprint.Raw, decode: func(m *queue.Message) (d decoded, _ error) {
 		sent := m.Body
 		m.Body = bytes.Clone(sent) // The decoder may decrypt in place, but the original is needed again.
 		v, err := decode(m)
 		m.Body = sent
 		if err != nil && engine.AsksForRetry(err) {
-			return failedDecoding(err), nil
+			return decoded{run: failedDecoding(err)}, nil
 		}
 		if err != nil {
-			return nil, err
+			return d, err
 		}
-		return func(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
+		if labelsOf != nil {
+			d.labels = labelsOf(v)
+		}
+		d.run = func(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
 			r, err := f(ctx, (*dedupe.Operation)(op), v)
 			if err != nil {
 				return dedupe.Result{}, err
 			}
 			return engine.JSONResult(r), nil
-		}, nil
+		}
+		return d, nil
 	}}
 }
 
@@ -95,12 +123,13 @@ func Raw(f func(ctx context.Context, op *dedupe.Operation, m *queue.Message) (de
 	if f == nil {
 		return Handler{} // New reports it.
 	}
-	return Handler{format: fingerprint.Raw, decode: func(m *queue.Message) (engine.Handler, error) {
-		return func(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
+	return Handler{format: fingerprint.Raw, decode: func(m *queue.Message) (d decoded, _ error) {
+		d.run = func(ctx context.Context, op *engine.Operation) (dedupe.Result, error) {
 			defer func(sent []byte) { m.Body = sent }(m.Body)
 			m.Body = bytes.Clone(m.Body) // f may change it, but the message runs again after an outage.
 			return f(ctx, (*dedupe.Operation)(op), m)
-		}, nil
+		}
+		return d, nil
 	}}
 }
 

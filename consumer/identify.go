@@ -29,7 +29,7 @@ func (c *Consumer) Attributes() []string {
 }
 
 func (c *Consumer) readKey(m *queue.Message) (dedupe.Key, *deadletter.Refusal) {
-	key := dedupe.Key{Tenant: c.cfg.Tenant.fixed, Operation: c.operation}
+	key := dedupe.Key{Tenant: c.cfg.Tenant.fixed, Operation: c.cfg.Operation}
 	if m.Fault != nil { // The fault explains any missing attribute, so it comes first.
 		return key, refusal(deadletter.MalformedBody, m.Fault)
 	}

@@ -65,7 +65,10 @@ func (j *job) refuse(reason string, err error) queue.Disposal {
 // decode calls the application's decoder and returns the handler for this message.
 func (j *job) decode() (engine.Handler, error) {
 	j.decoding = true
-	handler, err := j.c.handler.decode(j.Message)
+	d, err := j.c.cfg.Handler.decode(j.Message)
 	j.decoding = false
-	return handler, err
+	if err == nil {
+		err = j.request.SetLabels(d.labels)
+	}
+	return d.run, err
 }

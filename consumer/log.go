@@ -47,7 +47,7 @@ func (c *Consumer) logStart(ctx context.Context) {
 	if s, ok := c.ledger.Store().(fmt.Stringer); ok {
 		store = s.String()
 	}
-	c.log.InfoContext(ctx, "receiving", "from", cmp.Or(c.source.Describe().Name, fmt.Sprintf("%T", c.source)),
+	c.log.InfoContext(ctx, "receiving", "from", cmp.Or(c.cfg.Source.Describe().Name, fmt.Sprintf("%T", c.cfg.Source)),
 		"workers", c.worker.Config().Workers, "store", store, "reconciler", c.reconciler != nil)
 	c.worker.Go(func(stop context.Context) {
 		for s := &c.summary; retry.Sleep(stop, time.Minute); {
@@ -87,7 +87,8 @@ func (j *job) addToSummary(ctx context.Context) {
 func (j *job) logDeadLetter(ctx context.Context, d queue.Disposal) {
 	args := []any{
 		"message_id", j.Message.ID, "key_hash", d.KeyHash, "reason", d.Reason, "attempts", d.Attempts,
-		"state", j.history.State.String(), "steps", j.history.Steps, "redrive", j.history.Redrive,
+		"state", j.history.State.String(), "in_doubt", j.history.InDoubt, "finished", j.history.Finished,
+		"redrive", j.history.Redrive,
 	}
 	if !mayQuotePayload(d.Reason) {
 		args = append(args, "detail", d.Detail)

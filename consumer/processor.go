@@ -31,7 +31,7 @@ func (p processor) Start(ctx context.Context) {
 
 // Ping reads a record that nobody writes. With a message's own key, one damaged record would look like an outage.
 func (p processor) Ping(ctx context.Context) error {
-	_, err := p.c.ledger.Load(ctx, dedupe.Key{Operation: p.c.operation, ID: "~probe"})
+	_, err := p.c.ledger.Load(ctx, dedupe.Key{Operation: p.c.cfg.Operation, ID: "~probe"})
 	if errors.Is(err, store.ErrNewerSchema) {
 		return nil
 	}

@@ -15,18 +15,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Config holds the settings of a [Ledger]. You must set OnAbandoned. Every other zero value means the default.
+// Config holds the settings of a [Ledger]. A zero value means the default.
 type Config struct {
-	// OnAbandoned decides what happens when a worker dies or a handler returns a plain error: see [Mode].
-	// Each claim stores it in the record, so it has no effect in a ledger that never claims.
-	OnAbandoned Mode
 	// Window is how long an outcome is remembered. It must exceed the time in which a message can come back.
 	// Default 29 days: SQS can keep a message for 14 days, and a FIFO dead-letter queue for 14 more.
 	Window time.Duration
-	// DownstreamMemory is how long the provider remembers an idempotency key, or [Forever]. If an attempt may have had
-	// an effect and this time has passed, the operation becomes unknown instead of running again.
-	// In mode Rerun, [Operation.Begin] requires it. In the other modes the default is Forever.
-	DownstreamMemory time.Duration
 	// AttemptBound is how many attempts an operation has before it is exhausted. Default 25.
 	// An HTTP request's attempts count only once one of them may have had an effect.
 	AttemptBound int
@@ -53,7 +46,7 @@ type Config struct {
 	// again with the same ids. A consumer gives it 30 s, and retries for up to its PendingBound. Default: none.
 	Sender store.Sender
 	// Transactional declares that handlers have no effect outside the completion's [store.Transaction].
-	// A failed attempt then leaves no doubt. It requires mode Rerun.
+	// A failed attempt then leaves no doubt. It requires [AtLeastOnce].
 	Transactional bool
 	// Trace returns the caller's trace, such as a W3C traceparent, in at most 128 bytes.
 	// A claim stores it, so that duplicates can be linked to the first run.
@@ -84,7 +77,7 @@ type Config struct {
 // outlast a provider outage of an hour.
 const DefaultAttemptBound = 25
 
-// Forever is the [Config].DownstreamMemory of a provider that never forgets an idempotency key.
+// Forever is the memory of a provider that never forgets an idempotency key: see [SameKey].
 // It is also the limit of every duration in a Config, so that their sums cannot overflow.
 const Forever time.Duration = 100 * 366 * 24 * time.Hour
 
@@ -107,9 +100,9 @@ func (c Config) forEngine() engine.Config {
 	e := engine.Config{
 		Rules: rules.Rules{
 			Window: c.Window, Lease: c.Lease, SkewMargin: c.SkewMargin, AttemptBound: c.AttemptBound,
-			AttentionAfter: c.AttentionAfter, FailedWindow: c.FailedWindow, DownstreamMemory: c.DownstreamMemory,
+			AttentionAfter: c.AttentionAfter, FailedWindow: c.FailedWindow,
 		},
-		OnAbandoned: c.OnAbandoned, Transactional: c.Transactional, Fingerprint: c.Fingerprint,
+		Transactional: c.Transactional, Fingerprint: c.Fingerprint,
 		KeyCharacters: c.KeyCharacters, MaxResult: c.MaxResult, ReplayHeaders: c.ReplayHeaders, Results: c.Results,
 		Sender: c.Sender, Logger: c.Logger, Trace: c.Trace,
 		RenewEvery: c.RenewEvery, OwnerMargin: c.OwnerMargin, OutcomeTimeout: c.OutcomeTimeout,
@@ -120,15 +113,10 @@ func (c Config) forEngine() engine.Config {
 	return e
 }
 
-const chooseMode = `OnAbandoned is required, since a wrong guess either pays twice or strands work. If a worker dies:
-	Rerun             run it again; for handlers that are idempotent, or write in the completion's transaction
-	RerunUnlessBegun  run it again only if nothing was begun; for handlers that call Begin before each effect
-	Reconcile         never run it again, and mark the outcome unknown; for handlers that do not call Begin`
 
 // validate reports every problem at once.
 func (c Config) validate() error {
 	var p setting.Problems
-	p.If(c.OnAbandoned < Rerun || c.OnAbandoned > Reconcile, chooseMode)
 	p.Duration("Window", c.Window)
 	p.Duration("Lease", c.Lease)
 	p.Duration("RenewEvery", c.RenewEvery)
@@ -137,7 +125,6 @@ func (c Config) validate() error {
 	p.Duration("OutcomeTimeout", c.OutcomeTimeout)
 	p.Duration("AttentionAfter", c.AttentionAfter)
 	p.Duration("FailedWindow", cmp.Or(c.FailedWindow, Forever))         // optional
-	p.Duration("DownstreamMemory", cmp.Or(c.DownstreamMemory, Forever)) // optional
 	p.If(c.AttemptBound < 0, "AttemptBound is %d; it must be positive (0 means the default)", c.AttemptBound)
 	p.If(c.MaxResult < 0, "MaxResult is %d; it must be positive (0 means the default)", c.MaxResult)
 	p.If(c.SkewMargin < 2*time.Second, "SkewMargin is %v; two healthy clocks can differ by 2s", c.SkewMargin)
@@ -149,8 +136,6 @@ func (c Config) validate() error {
 	p.If(c.Window <= c.Lease+2*c.SkewMargin,
 		"Window (%v) must be longer than Lease and twice SkewMargin (%v)", c.Window, c.Lease+2*c.SkewMargin)
 	p.If(c.FailedWindow > c.Window, "FailedWindow (%v) is longer than Window (%v)", c.FailedWindow, c.Window)
-	p.If(c.Transactional && c.OnAbandoned != Rerun && c.OnAbandoned != 0,
-		"Transactional requires OnAbandoned Rerun, not %v", c.OnAbandoned)
 	for _, name := range c.ReplayHeaders {
 		p.If(engine.NeverReplayed(name),
 			"ReplayHeaders: %s belongs to one response and is never replayed; leave it out", name)

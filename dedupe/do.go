@@ -16,6 +16,9 @@ import (
 // another request, and encoding/json drops unexported fields and invalid text. The request must be JSON, unless
 // [Config].Fingerprint has the format Raw.
 //
+// Under reconcile.LookUp or Void, a call that meets an unknown outcome asks the provider itself, once enough time has
+// passed. Until then it gets [ErrOutcomePending]. If no call comes, only a reconcile.Runner asks.
+//
 // In a queue loop, log the error and act on [Reply].Next; examples/sqsloop is a complete loop. Other callers can
 // match the error:
 //   - Retry later: [ErrInProgress], [ErrOutcomePending], [ErrLeaseLost], [ErrLeaseExpired], errors of fn or the store.
@@ -25,10 +28,13 @@ import (
 //
 // If outgoing messages could not be sent, the operation has still taken effect. The next call sends them again.
 func Do[R any](
-	ctx context.Context, ledger *Ledger, key Key, request []byte,
+	ctx context.Context, ledger *Ledger, key Key, request []byte, recovery Recovery,
 	fn func(context.Context, *Operation) (R, error), opts ...Option,
 ) (Reply[R], error) {
-	l := ledger.engine()
+	l, err := ledger.engine().With(recovery)
+	if err != nil {
+		return Reply[R]{RetryAfter: shortestRetry}, fmt.Errorf("dedupe: %w: %w", ErrSetup, err)
+	}
 	var o callOptions
 	for _, opt := range opts {
 		opt(&o)
@@ -39,6 +45,9 @@ func Do[R any](
 		}
 	}
 	req, err := l.Request(key, request)
+	if err == nil {
+		err = req.SetLabels(o.labels)
+	}
 	if err != nil {
 		return Reply[R]{Next: NextDeadLetter}, err
 	}

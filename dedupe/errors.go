@@ -30,13 +30,15 @@ var (
 	// ErrOlderThanWindow: the record of a first run may have expired, so a run could repeat the effect.
 	// A retry cannot help.
 	ErrOlderThanWindow = rules.ErrOlderThanWindow
+	// ErrDeclined: the provider refused a [Step] for good, so the handler may compensate its earlier steps.
+	ErrDeclined = engine.ErrDeclined
 	// ErrRefused: the record's state does not allow the call.
 	ErrRefused = rules.ErrRefused
 	// ErrSetup: a person must fix something, such as a missing table, queue or permission.
 	ErrSetup = store.ErrSetup
 )
 
-// Causes of a handler's cancelled context. [Operation.Begin] returns the first two as well.
+// Causes of a handler's cancelled context. [Step] returns the first two as well.
 var (
 	// ErrLeaseLost: another worker, a reconciler or an operator has taken the operation.
 	ErrLeaseLost = engine.ErrLeaseLost

@@ -101,7 +101,7 @@ const (
 	NoteContradicted = rules.NoteContradicted
 	// NoteEffectByLostOwner means that a worker reports an effect of an operation that it no longer owns.
 	NoteEffectByLostOwner = rules.NoteEffectByLostOwner
-	// NoteNothingBegun means that a handler in mode RerunUnlessBegun completed without calling Begin.
+	// NoteNothingBegun means that a handler under reconcile.LookUp or Void completed without a step.
 	NoteNothingBegun = rules.NoteNothingBegun
 	// NoteForsaken means that no message came to run a released operation again.
 	NoteForsaken = rules.NoteForsaken

@@ -1,7 +1,6 @@
 package dedupe
 
 import (
-	"context"
 
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
@@ -20,35 +19,6 @@ func (op *Operation) Attempt() int { return op.engine().Attempt() }
 
 // Fence rises with every claim of the key. A downstream system can stop a stale worker by refusing lower fences.
 func (op *Operation) Fence() int64 { return op.engine().Fence() }
-
-// A Step is one effect of an operation: see [Operation.Begin].
-type Step struct{ name, key string }
-
-// Name is the name given to Begin.
-func (s Step) Name() string { return s.name }
-
-// Key is the idempotency key for the provider: see [store.Record.DownstreamKey].
-func (s Step) Key() string { return s.key }
-
-// Begin marks in the record that an effect comes next. Call it right before the effect, and pass the step's key to the
-// provider. The same name gives the same step. Begin costs one write (none in mode Rerun), which also renews the lease.
-//
-// After an error, do not perform the effect. The error wraps [ErrLeaseLost], [ErrLeaseExpired], or the context's or the
-// store's error. In mode Rerun, it wraps [ErrSetup] unless [Config].DownstreamMemory is set.
-func (op *Operation) Begin(ctx context.Context, step string) (Step, error) {
-	key, err := op.engine().Begin(ctx, step)
-	if err != nil {
-		return Step{}, err
-	}
-	return Step{name: step, key: key}, nil
-}
-
-// Undone says that a step had no effect and never will, for example because the provider refused it.
-// It costs no call: the next write carries it.
-//
-// If you compensated a step, begin its retry under another name. The same name has the same downstream key, so the
-// provider would only repeat its old answer.
-func (op *Operation) Undone(step Step) { op.engine().Undone(step.name) }
 
 // OnRejected decides what happens if the store refuses one of the application's writes in the completion's transaction.
 // f gets an error that wraps [store.ErrRejected]. It returns the error that counts as the handler's, such as

@@ -12,11 +12,16 @@ type callOptions struct {
 	created   *time.Time
 	wait      time.Duration
 	messageID string
+	labels    map[string]string
 }
 
 // MessageID names the queue message that the call is for. If the message has used up its attempts and its delete is
 // lost, it gets [ErrExhausted] again instead of new attempts.
 func MessageID(id string) Option { return func(o *callOptions) { o.messageID = id } }
+
+// Labels describe the request to people and to finders, for example with its amount and account.
+// They are stored as plain text until the operation has an outcome. Do refuses more than 256 bytes of names and values.
+func Labels(labels map[string]string) Option { return func(o *callOptions) { o.labels = labels } }
 
 // CreatedAt makes Do refuse an operation that is older than the window, with [ErrOlderThanWindow].
 // Save the time with the key, and pass the same time on every attempt.
@@ -27,8 +32,8 @@ func CreatedAt(t time.Time) Option { return func(o *callOptions) { o.created = &
 // Wait makes Do wait for a running attempt before it returns [ErrInProgress]. Zero means one second, and a negative
 // value means no wait.
 //
-// If that attempt completes, Do returns its result. If it is released, Do runs fn, although in mode [Rerun] the attempt
-// may have had its effect. Do polls with a back-off from 100 ms, and each poll costs a claim.
+// If that attempt completes, Do returns its result. If it is released, Do runs fn, although under [AtLeastOnce] the
+// attempt may have had its effect. Do polls with a back-off from 100 ms, and each poll costs a claim.
 func Wait(atMost time.Duration) Option {
 	return func(o *callOptions) { o.wait = cmp.Or(atMost, time.Second) }
 }

@@ -10,7 +10,8 @@ import (
 const downstreamScheme = "claimonce downstream key 1"
 
 // DownstreamKey returns the idempotency key to give to a provider. It is the same for every attempt and worker. It
-// depends on tenant, operation, key, request, step, generation and KeyEpoch. It has the form of a UUID (version 8, RFC
+// depends on tenant, operation, key, request, step, generation and both epochs. It has the form of a UUID (version 8,
+// RFC
 // 9562 section 5.8), which providers accept.
 func (r Record) DownstreamKey(step string, generation int) string {
 	text := make([]byte, 0, 512) // This usually avoids an allocation.
@@ -19,8 +20,17 @@ func (r Record) DownstreamKey(step string, generation int) string {
 		text = append(text, part...)
 	}
 	text = binary.BigEndian.AppendUint64(text, uint64(max(generation, 0)))
-	if r.KeyEpoch > 0 {
-		text = binary.BigEndian.AppendUint64(text, uint64(r.KeyEpoch))
+	epoch := 0
+	for _, m := range r.Marks {
+		if m.Step == step {
+			epoch = m.Epoch
+		}
+	}
+	if r.KeyEpoch > 0 || epoch > 0 {
+		text = binary.BigEndian.AppendUint64(text, uint64(max(r.KeyEpoch, 0)))
+	}
+	if epoch > 0 {
+		text = binary.BigEndian.AppendUint64(text, uint64(epoch))
 	}
 	b := sha256.Sum256(text)
 	b[6] = b[6]&0x0f | 0x80
@@ -33,7 +43,7 @@ func (r Record) DownstreamKey(step string, generation int) string {
 }
 
 // DownstreamKeys returns a step's keys of all generations, newest first, for a reconciler to ask about. Keys of an
-// earlier KeyEpoch are left out, because their outcome is known.
+// earlier epoch are left out, because their outcome is known.
 func (r Record) DownstreamKeys(step string) []string {
 	keys := make([]string, 0, r.Generation+1)
 	for g := r.Generation; g >= 0; g-- {

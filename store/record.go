@@ -1,6 +1,7 @@
 package store
 
 import (
+	"maps"
 	"log/slog"
 	"slices"
 	"time"
@@ -9,13 +10,6 @@ import (
 // SchemaVersion is the version of [Record] that this release writes. A record of a newer version is left alone:
 // see [ErrNewerSchema].
 const SchemaVersion = 1
-
-// A Mark says that the owner was about to perform an effect: it is written before the effect.
-type Mark struct {
-	Step   string    // the name given to Begin
-	At     time.Time // when, to the millisecond
-	Undone bool      // the handler declared that this step has no effect (any more)
-}
 
 // A Record is everything that is stored about one operation. Times are in UTC, to the millisecond; zero means unset.
 //
@@ -40,7 +34,8 @@ type Record struct {
 	KeyEpoch      int    // part of downstream keys; raised for a new run after a known outcome
 	ExhaustedBy   string // the message that used up the attempts: its redelivery does not run again
 	ReplyEpoch    int    // tells the runs apart when messages are marked as sent; raised by a release or forget
-	Marks         []Mark
+	Marks         []Mark // the steps, in the order in which they were first begun
+	Labels map[string]string // plain text that describes the request; dropped with the outcome
 	Result        *Result // of a completed operation, or an HTTP route's answer for a failure
 	Reason        string  // the stored failure, or why it was released or is unknown
 
@@ -54,7 +49,7 @@ type Record struct {
 	DispatchedAt time.Time // when they were sent; zero until then
 
 	Window         time.Duration // the longest window of any ledger that claimed it
-	MayHaveEffect  bool          // an earlier attempt may have had, or may still get, an effect
+	MayHaveEffect  bool          // an earlier attempt may have had an effect beyond the finished steps
 	NeedsAttention Attention     // not 0 while the record is on the attention list
 	AttentionAt    time.Time     // when it began, or will begin, to need attention
 
@@ -74,7 +69,7 @@ func (r Record) Clone() (c Record) {
 // CopyRecord is [Record.Clone] for a store's hot path: it puts no record on the stack.
 func CopyRecord(to, from *Record) {
 	*to = *from
-	to.Marks, to.Result = slices.Clone(from.Marks), from.Result.Clone()
+	to.Marks, to.Labels, to.Result = slices.Clone(from.Marks), maps.Clone(from.Labels), from.Result.Clone()
 }
 
 // AskFrom returns the earliest time at which the provider's answer can be trusted. That is wait after the end of the
@@ -86,17 +81,6 @@ func (r Record) AskFrom(wait time.Duration) time.Time {
 		from = r.OwnerWroteAt
 	}
 	return from.Add(wait)
-}
-
-// OpenMarks lists the steps that were begun and not declared undone, in the order of their marks.
-func (r Record) OpenMarks() []string {
-	var open []string
-	for _, m := range r.Marks {
-		if !m.Undone {
-			open = append(open, m.Step)
-		}
-	}
-	return open
 }
 
 // LogValue implements [slog.LogValuer]. It keeps the key's ID and the result out of logs.

@@ -30,13 +30,13 @@ func ParseState(s string) (state State, ok bool) {
 	return StateAbsent, false
 }
 
-// Mode says what may run again after a worker has died. The application chooses it: see dedupe.Mode.
+// Mode says what may run again after a worker has died. The application chooses it: see dedupe.Recovery.
 type Mode uint8
 
 // The recovery modes. Stores keep their names, not their numbers.
 const (
 	Rerun            Mode = iota + 1 // run the handler again
-	RerunUnlessBegun                 // run it again only if it had begun no effect
+	RerunUnlessBegun                 // run it again unless a step is open
 	Reconcile                        // always treat the outcome as unknown
 )
 

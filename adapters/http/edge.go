@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Config holds the settings of an [Edge]. You must set Ledger.OnAbandoned, and either Tenant or OneTenant.
+// Config holds the settings of an [Edge]. You must set either Tenant or OneTenant.
 type Config struct {
 	// Tenant names whoever may see the response: usually the authenticated account. Never return a value that the
 	// client can choose. If it returns "", the request gets 403. It is called concurrently.
@@ -76,16 +76,18 @@ func (e *Edge) Ledger() *dedupe.Ledger { return (*dedupe.Ledger)(e.ledger) }
 type route struct {
 	*Edge
 
+	ledger    *engine.Ledger // with the route's recovery
 	operation string
 	status    int // for a result that has none
 	// prepare fingerprints the body and returns the handler for it. An error means that the body is malformed.
 	prepare func(ctx context.Context, x *exchange, body []byte) (engine.Request, engine.Handler, error)
 }
 
-// route panics on a bad name, as http.ServeMux does on a bad pattern.
-func (e *Edge) route(operation string, status int) *route {
-	if err := e.ledger.ValidateKey(dedupe.Key{Operation: operation, ID: "any"}); err != nil {
-		panic(fmt.Errorf("edge: %w", err))
+// route panics on a bad name or recovery, as http.ServeMux does on a bad pattern.
+func (e *Edge) route(operation string, recovery dedupe.Recovery, status int) *route {
+	ledger, err := e.ledger.With(recovery)
+	if err = errors.Join(err, e.ledger.ValidateKey(dedupe.Key{Operation: operation, ID: "any"})); err != nil {
+		panic(fmt.Errorf("edge: route %q: %w", operation, err))
 	}
-	return &route{Edge: e, operation: operation, status: status}
+	return &route{Edge: e, ledger: ledger, operation: operation, status: status}
 }

@@ -113,6 +113,10 @@ func (x *exchange) respond(rec store.Record, res dedupe.Result) *problem {
 	case rec.State == store.StateCompleted:
 		return final(http.StatusOK, "result_omitted", "The operation took effect, but its response is not available.")
 	}
+	if rec.HalfDone() {
+		return final(http.StatusUnprocessableEntity, "operation_failed",
+			"The operation was given up after a part of it had taken effect. Do not repeat it with a new key.")
+	}
 	status := http.StatusUnprocessableEntity
 	if rec.Result != nil {
 		status = rec.Result.Status

@@ -22,20 +22,24 @@ import (
 //
 //   - [dedupe.Permanent] gives 422 operation_failed, to duplicates too. Use [Fail] to tell the client more.
 //   - [dedupe.NotCommitted] and [dedupe.Unavailable] give 503 not_committed. [dedupe.RetryAfter] sets Retry-After.
-//   - Other errors give 500 handler_failed if the [dedupe.Mode] allows a rerun, and 409 outcome_pending if not.
+//   - Other errors give 500 handler_failed if the recovery allows a rerun, and 409 outcome_pending if not.
 func JSON[T, R any](
-	e *Edge, operation string, status int, f func(ctx context.Context, op *dedupe.Operation, v T) (R, error),
+	e *Edge, operation string, recovery dedupe.Recovery, status int,
+	f func(ctx context.Context, op *dedupe.Operation, v T) (R, error),
 ) http.Handler {
 	if status/100 != 2 {
 		panic(fmt.Errorf("edge: the status of %q is %d; use a 2xx status", operation, status))
 	}
-	rt, decode := e.route(operation, status), jsonvalue.Decoder[T]()
+	rt, decode, labelsOf := e.route(operation, recovery, status), jsonvalue.Decoder[T](), engine.LabelsOf[T]()
 	rt.prepare = func(ctx context.Context, x *exchange, body []byte) (engine.Request, engine.Handler, error) {
 		req, err := e.ledger.EdgeRequest(x.key, x.r.Method, canonicalTarget(x.r.URL), body)
 		if err != nil {
 			return req, nil, err
 		}
 		v, err := decode(body)
+		if err == nil && labelsOf != nil {
+			err = req.SetLabels(labelsOf(v))
+		}
 		if err != nil {
 			refuse, err := x.refuseBody(ctx, err)
 			return req, refuse, err

@@ -33,8 +33,8 @@ import (
 // The response is held back until it is recorded, even if the handler flushes. There are three exceptions: a flushed
 // text/event-stream, a body over 8 MiB, and a hijacked connection. The last two are not stored, so duplicates get
 // result_omitted. Informational responses and trailers are not supported.
-func (e *Edge) Once(operation string, h http.Handler) http.Handler {
-	rt := e.route(operation, http.StatusOK)
+func (e *Edge) Once(operation string, recovery dedupe.Recovery, h http.Handler) http.Handler {
+	rt := e.route(operation, recovery, http.StatusOK)
 	rt.prepare = func(_ context.Context, x *exchange, body []byte) (engine.Request, engine.Handler, error) {
 		target := canonicalTarget(x.r.URL)
 		req, err := e.ledger.EdgeRequest(x.key, x.r.Method, target, body)
@@ -75,7 +75,7 @@ func (x *exchange) call(ctx context.Context, op *dedupe.Operation, h http.Handle
 		return dedupe.Result{}, errSilent
 	}
 	res := x.response.result()
-	return res, verdict(op, m.Outcome, statusError(res.Status))
+	return res, verdict(m.Outcome, statusError(res.Status))
 }
 
 // net/http would take silence for 200. But some routers write a handler's error later, or to another writer.
@@ -83,7 +83,7 @@ var errSilent = errors.New("the handler wrote no response; call WriteHeader, or 
 
 type operationKey struct{}
 
-// Operation gives a handler behind [Edge.Once] its operation, for Begin, outbox.Send and transactions.
+// Operation gives a handler behind [Edge.Once] its operation, for dedupe.Step, outbox.Send and transactions.
 // It returns nil elsewhere, and for a GET, HEAD or OPTIONS without a key.
 func Operation(r *http.Request) *dedupe.Operation {
 	op, _ := r.Context().Value(operationKey{}).(*dedupe.Operation)
@@ -91,7 +91,7 @@ func Operation(r *http.Request) *dedupe.Operation {
 }
 
 // verdict translates a response into the error that a queue's handler would return.
-func verdict(op *dedupe.Operation, outcome httpstatus.Outcome, err error) error {
+func verdict(outcome httpstatus.Outcome, err error) error {
 	if outcome == httpstatus.Redirected {
 		err = fmt.Errorf("%w: %w", err, sentinel.ErrRedirected)
 	}
@@ -100,8 +100,8 @@ func verdict(op *dedupe.Operation, outcome httpstatus.Outcome, err error) error 
 		return nil
 	case outcome == httpstatus.Declined:
 		return dedupe.Permanent(err)
-	case outcome == httpstatus.Unknown, (*engine.Operation)(op).OpenSteps() > 0:
-		return err // An open step is better evidence than a status: a 408 may follow a charge.
+	case outcome == httpstatus.Unknown:
+		return err
 	}
 	return dedupe.NotCommitted(err)
 }

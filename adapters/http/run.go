@@ -55,7 +55,8 @@ func (x *exchange) unfinished(ctx context.Context, r engine.Report) *problem {
 	if status, ok := errors.AsType[statusError](r.HandlerErr); ok {
 		final4xx := status/100 == 4 && !x.response.meaning().Retry
 		// Such a status would tell the client that nothing happened.
-		if status < 500 && r.State == store.StateUnknown || final4xx && r.Record.MayHaveEffect {
+		if status < 500 && r.State == store.StateUnknown || final4xx && r.Record.MayHaveEffect ||
+			status < 500 && r.Record.HalfDone() {
 			return outcomePending(0)
 		}
 		header := x.response.written
@@ -70,7 +71,7 @@ func (x *exchange) unfinished(ctx context.Context, r engine.Report) *problem {
 	switch {
 	case r.State == store.StateUnknown:
 		return outcomePending(r.Delay)
-	case engine.AsksForRetry(r.HandlerErr) && !r.Record.MayHaveEffect:
+	case engine.AsksForRetry(r.HandlerErr) && !r.Record.MayHaveEffect && !r.Record.HalfDone():
 		return retryable(http.StatusServiceUnavailable, "not_committed", "The operation has had no effect.", r.Delay)
 	}
 	return handlerFailed(r.Delay)

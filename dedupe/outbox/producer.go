@@ -76,7 +76,7 @@ func claimFor(l *engine.Ledger, key dedupe.Key, messages []dedupe.Outgoing) (rul
 	}
 	req, err := l.Request(key, fmt.Appendf(nil, `{"messages":"%x"}`, content.Sum(nil)))
 	return rules.Claim{
-		Owner: rand.Text(), Fingerprint: req.Digest, Role: store.RoleAccept, Mode: dedupe.Rerun, Transactional: true,
+		Owner: rand.Text(), Fingerprint: req.Digest, Role: store.RoleAccept, Mode: store.Rerun, Transactional: true,
 	}, cmp.Or(l.ValidateKey(key), err)
 }
 

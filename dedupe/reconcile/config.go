@@ -2,27 +2,17 @@ package reconcile
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/setting"
 )
 
 // NeverScan as [Config].ScanEvery turns the scan off. Use it if another process scans.
 const NeverScan time.Duration = -1
 
-// Config holds the settings of a [Runner]. ProviderTimeout and AskAfter are required; the rest have defaults.
+// Config holds the settings of a [Runner]. A zero value means the default.
 type Config struct {
-	// ProviderTimeout is the longest time in which a handler's request can still take effect: the client's timeout plus
-	// however long the provider may work after that. Required.
-	ProviderTimeout time.Duration
-	// AskAfter is how long the runner waits before it asks, counted from the end of the owner's lease or from its last
-	// write, whichever is later. It must exceed the ledger's SkewMargin plus ProviderTimeout. Make it longer than any
-	// pause of a process that you want to survive. Required.
-	AskAfter time.Duration
-
 	// Every is how often the attention list is read. Default 1 min.
 	Every time.Duration
 	// AskTimeout is the timeout for a question, and for sending outgoing messages. Default 30 s.
@@ -54,8 +44,8 @@ type Config struct {
 	// it reads one every 14 s. Default 256.
 	Segments int
 
-	// Logger gets incidents, with keys as hashes. Errors from Ask and from a Sender may quote a payload, so only their
-	// type is logged. Default: none.
+	// Logger gets incidents, with keys as hashes. Errors from a finder and from a Sender may quote a payload, so only
+	// their type is logged. Default: none.
 	Logger *slog.Logger
 	// Observe gets every [Event]. It is called from many goroutines and must not block.
 	Observe func(ctx context.Context, e Event)
@@ -94,15 +84,8 @@ func (c Config) withDefaults() Config {
 // longest keeps sums of durations from overflowing.
 const longest = 100 * 366 * 24 * time.Hour
 
-// validate reports every problem at once.
-func (c Config) validate(rules rules.Rules) error {
-	var p setting.Problems
-	p.If(c.ProviderTimeout <= 0, "ProviderTimeout is %v; say for how long a request can still take effect",
-		c.ProviderTimeout)
-	p.If(c.AskAfter <= rules.SkewMargin+c.ProviderTimeout,
-		"AskAfter is %v; it must exceed SkewMargin (%v) plus ProviderTimeout (%v), "+
-			"else a request may still be on its way when its outcome is asked for",
-		c.AskAfter, rules.SkewMargin, c.ProviderTimeout)
+// problems reports every wrong setting at once.
+func (c Config) problems() (p setting.Problems) {
 	for _, d := range []struct {
 		name  string
 		value time.Duration
@@ -115,7 +98,7 @@ func (c Config) validate(rules rules.Rules) error {
 	} {
 		p.If(d.value <= 0, "%s is %v; it must be positive (0 means the default)", d.name, d.value)
 	}
-	most := max(c.ProviderTimeout, c.AskAfter, c.Every, c.AskTimeout, c.Drain, c.Backoff, c.BackoffMax, c.ScanEvery)
+	most := max(c.Every, c.AskTimeout, c.Drain, c.Backoff, c.BackoffMax, c.ScanEvery)
 	p.If(most > longest, "a setting is %v; none may be longer than a hundred years, since such times are added up",
 		most)
 	p.If(c.BackoffMax < c.Backoff, "BackoffMax is %v; it must be at least Backoff, which is %v", c.BackoffMax,
@@ -128,7 +111,7 @@ func (c Config) validate(rules rules.Rules) error {
 	}{{"GiveUp", c.GiveUp}, {"Workers", c.Workers}, {"ScanRate", c.ScanRate}, {"Segments", c.Segments}} {
 		p.If(n.value <= 0, "%s is %d; it must be positive (0 means the default)", n.name, n.value)
 	}
-	return errors.Join(p...)
+	return p
 }
 
 // pause returns the back-off after the given number of tries.

@@ -72,7 +72,7 @@ func (r *Runner) due(rec store.Record) (from time.Time, what duty) {
 	what = take
 	switch rec.State {
 	case store.StateUnknown:
-		if rec.NeedsAttention&store.AttentionDeclined != 0 {
+		if !r.finders.canAsk(rec, r.ledger.Now()) {
 			return time.Time{}, leave
 		}
 		from = r.AskFrom(rec)
@@ -80,7 +80,7 @@ func (r *Runner) due(rec store.Record) (from time.Time, what duty) {
 			what = giveUp
 		}
 	case store.StateInProgress:
-		from = rec.AskFrom(r.cfg.AskAfter) // The lease is over by then, because AskAfter exceeds the margin.
+		from = r.settled(rec) // The lease is over by then.
 	case store.StateReleased:
 		if rec.NeedsAttention != 0 || rec.AttentionAt.IsZero() {
 			return time.Time{}, leave
@@ -107,10 +107,10 @@ func (r *Runner) givenUp(ctx context.Context, rec store.Record) {
 	}
 }
 
-// AskFrom returns the earliest time for the next question about an unknown record: after [Config].AskAfter and after
+// AskFrom returns the earliest time for the next question about an unknown record: after the time to settle, and after
 // the last reconciler's lease. Compare it with [dedupe.Ledger.Now]. It ignores [Config].GiveUp.
 func (r *Runner) AskFrom(rec store.Record) time.Time {
-	from := rec.AskFrom(r.cfg.AskAfter)
+	from := r.settled(rec)
 	if rec.TakenBy != "" {
 		if again := rec.TakenUntil.Add(r.ledger.Rules().SkewMargin); again.After(from) {
 			return again

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -18,7 +19,8 @@ const writeTime = 10 * time.Second
 func (r *Runner) resolve(ctx context.Context, rec store.Record) next {
 	margin := r.ledger.Rules().SkewMargin
 	lease := max(r.cfg.pause(rec.Questions), r.cfg.AskTimeout+hangGrace+writeTime+margin)
-	c, err := engine.Take(ctx, r.ledger, rec.Key, engine.TakeOptions{For: lease, Voids: r.voids, Seen: &rec})
+	voids := r.finders.voids && rec.Mode == store.RerunUnlessBegun // Other records keep their keys.
+	c, err := engine.Take(ctx, r.ledger, rec.Key, engine.TakeOptions{For: lease, Voids: voids, Seen: &rec})
 	switch {
 	case errors.Is(err, engine.ErrListed):
 		r.report(ctx, Event{Kind: KindListed, Key: rec.Key, State: store.StateReleased})
@@ -32,22 +34,26 @@ func (r *Runner) resolve(ctx context.Context, rec store.Record) next {
 	again := next{at: local(r.ledger, c.Record.TakenUntil.Add(margin+time.Millisecond)), stage: c.Record.AttentionAt}
 	timed, cancel := context.WithTimeout(ctx, r.cfg.AskTimeout) // All that follows must fit into the lease.
 	defer cancel()
-	if r.ledger.Now().Before(c.Record.AskFrom(r.cfg.AskAfter)) { // its owner wrote between the read and the take
+	if r.ledger.Now().Before(r.settled(c.Record)) { // its owner wrote between the read and the take
 		return again
 	}
+	if !r.finders.canAsk(c.Record, r.ledger.Now()) || voids != r.finders.voids {
+		r.leave(c.Record)
+		return next{}
+	}
 	began := time.Now()
-	answer, err := r.ask(timed, Question{Record: c.Record, voids: r.voids, taken: c, steps: &stepsAsked{}})
+	answer, err := r.ask(timed, c.Record)
 	return r.answered(ctx, c, answer, err, time.Since(began), again)
 }
 
 func (r *Runner) answered(
-	ctx context.Context, c *engine.Case, a Answer, err error, took time.Duration, again next,
+	ctx context.Context, c *engine.Case, a rules.Resolve, err error, took time.Duration, again next,
 ) next {
 	e := Event{
 		Kind: KindStillUnknown, Key: c.Record.Key, State: store.StateUnknown, Questions: c.Record.Questions,
 		Took: took, Err: err,
 	}
-	if err == nil && a.to != store.StateUnknown {
+	if err == nil {
 		return r.write(ctx, c, a, took, again)
 	}
 	if errors.Is(err, errHung) {
@@ -63,19 +69,19 @@ func (r *Runner) answered(
 
 // write retries, because a lost answer costs another question, and this may have been the last.
 // After a success it sends the record's messages.
-func (r *Runner) write(ctx context.Context, c *engine.Case, a Answer, took time.Duration, again next) next {
+func (r *Runner) write(ctx context.Context, c *engine.Case, a rules.Resolve, took time.Duration, again next) next {
 	kept, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTime)
 	defer cancel()
 	var rec store.Record
 	tries, err := retried(kept, func() (err error) {
-		rec, err = c.Resolve(kept, a.to, a.result, a.reason)
+		rec, err = c.Resolve(kept, a)
 		return err
 	})
 	ctx = context.WithoutCancel(ctx)
 	e := Event{Kind: KindResolved, Key: c.Record.Key, Questions: c.Record.Questions, Took: took}
 	if errors.Is(err, store.ErrConflict) && tries > 1 { // The conflict may be with our own earlier try.
 		reading, cancel := context.WithTimeout(ctx, writeTime)
-		if stored, loadErr := r.ledger.Load(reading, e.Key); loadErr == nil && stored.State == a.to {
+		if stored, loadErr := r.ledger.Load(reading, e.Key); loadErr == nil && stored.State == a.To {
 			rec, err = stored, nil
 		}
 		cancel()

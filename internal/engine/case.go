@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/rules"
@@ -22,9 +21,6 @@ type Case struct {
 
 	ledger *Ledger
 	voids  bool
-
-	mu  sync.Mutex // guards out
-	out []store.Outgoing
 }
 
 // TakeOptions are the options of [Take].
@@ -39,7 +35,7 @@ type TakeOptions struct {
 }
 
 // Take reserves a record whose outcome is unknown or whose lease has expired. Call it before you ask the provider:
-// after this write, the old owner's Begin fails. It costs a read and a write.
+// after this write, the old owner can begin no step. It costs a read and a write.
 //
 // The error wraps [rules.ErrRefused] if there is nothing to reconcile: the outcome is known, the owner is alive,
 // another reconciler has the record, or the operation may run again. In the last case it may wrap [ErrListed] too.
@@ -65,38 +61,13 @@ func Take(ctx context.Context, l *Ledger, key store.Key, opts TakeOptions) (*Cas
 	return &Case{Record: rec, ledger: l, voids: opts.Voids}, nil
 }
 
-// AskFrom returns the earliest time at which the provider's answer can be trusted: see [store.Record.AskFrom].
-func (c *Case) AskFrom(wait time.Duration) time.Time { return c.Record.AskFrom(wait) }
-
-// Send adds an outgoing message, which is stored if the case is resolved as completed. It is safe for concurrent use.
-func (c *Case) Send(ctx context.Context, o store.Outgoing) (err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.out, err = c.ledger.Append(ctx, c.Record, c.out, o); err != nil {
-		return &Error{Op: "send", Key: c.Record.Key, Err: err}
-	}
-	return nil
-}
-
-// Resolve records the provider's answer with one write: StateCompleted with a result, StateReleased for "not
-// committed", or StateFailed with a reason. Only a reconciler that voids may answer StateFailed.
+// Resolve records the provider's answer with one write. It fills in the answer's Token and Voided.
 //
 // If the record has changed since [Take], the error wraps [store.ErrConflict]. Discard the answer and ask again.
-func (c *Case) Resolve(ctx context.Context, to store.State, res *store.Result, reason string) (store.Record, error) {
-	c.mu.Lock()
-	out := c.out
-	c.mu.Unlock()
-	if res == nil && len(out) > 0 {
-		res = &store.Result{Omitted: store.OmittedNotKnown}
+func (c *Case) Resolve(ctx context.Context, answer rules.Resolve) (store.Record, error) {
+	if answer.Result != nil {
+		answer.Result = new(c.ledger.Keep(ctx, c.Record, c.Record.TakenBy, *answer.Result))
 	}
-	if res != nil {
-		all, err := c.ledger.Append(ctx, c.Record, out, res.Outgoing...)
-		if err != nil {
-			return c.Record, &Error{Op: "resolve", Key: c.Record.Key, Err: err}
-		}
-		res = new(c.ledger.Keep(ctx, c.Record, c.Record.TakenBy, *res))
-		res.Outgoing = all
-	}
-	e := rules.Resolve{Token: c.Record.TakenBy, To: to, Result: res, Reason: reason, Voided: c.voids}
-	return c.ledger.Apply(ctx, c.Record, e)
+	answer.Token, answer.Voided = c.Record.TakenBy, c.voids
+	return c.ledger.Apply(ctx, c.Record, answer)
 }

@@ -40,6 +40,9 @@ func (l *Ledger) Claim(ctx context.Context, req Request) (a Answer, err error) {
 	if err == nil && req.Digest == "" {
 		err = errors.New("the request has no digest; make it with Ledger.Request")
 	}
+	if err == nil && l.cfg.Plan.Mode == 0 {
+		err = errNoRecovery
+	}
 	if err != nil {
 		return a, &Error{Op: "claim", Key: req.Key, Err: err}
 	}
@@ -47,7 +50,7 @@ func (l *Ledger) Claim(ctx context.Context, req Request) (a Answer, err error) {
 	var tried casAttempts
 	claim := rules.Claim{
 		Owner: tried.tokens.next(), Fingerprint: req.Digest, Role: req.role, MessageID: req.MessageID,
-		Mode: l.cfg.OnAbandoned, Transactional: l.cfg.Transactional, Trace: l.trace(ctx),
+		Mode: l.cfg.Plan.Mode, Transactional: l.cfg.Transactional, Trace: l.trace(ctx), Labels: req.labels,
 	}
 	ev := rules.Event(claim)
 	w, err := l.advance(ctx, &store.Record{Key: req.Key}, req.against(ev), retrying(ctx, claimTries), &tried)
@@ -62,7 +65,7 @@ func (l *Ledger) Claim(ctx context.Context, req Request) (a Answer, err error) {
 	switch {
 	case w.Outcome == rules.OutcomeClaimed:
 		a.Operation = newOperation(l, w.Next, started)
-		a.Operation.messageID, a.Operation.tokens = req.MessageID, tried.tokens
+		a.Operation.messageID, a.Operation.job, a.Operation.tokens = req.MessageID, req.Job, tried.tokens
 		if req.role == store.RoleAccept {
 			a.Operation.unaddressed = req.unaddressed
 		}
@@ -138,27 +141,6 @@ func redacted(r *store.Record) *store.Record {
 	return &store.Record{
 		Schema: r.Schema, Key: r.Key, Role: r.Role, State: r.State, Attempt: r.Attempt,
 		LockedUntil: r.LockedUntil, CreatedAt: r.CreatedAt, ClaimedAt: r.ClaimedAt, ExpiresAt: r.ExpiresAt,
-	}
-}
-
-// ClaimWithin repeats [Ledger.Claim] while another attempt runs. atMost limits only the pauses, because a
-// claim that is cut off may still be written.
-func (l *Ledger) ClaimWithin(ctx context.Context, req Request, atMost time.Duration) (Answer, error) {
-	if atMost <= 0 {
-		return l.Claim(ctx, req)
-	}
-	waiting, cancel := context.WithTimeout(ctx, atMost)
-	defer cancel()
-	backoff := newBackoff()
-	for {
-		a, err := l.Claim(ctx, req)
-		if err != nil || a.Outcome != rules.OutcomeBusy || waiting.Err() != nil {
-			return a, err
-		}
-		retry.Sleep(waiting, backoff.Next()) // When the time is up, one last claim follows.
-		if ctx.Err() != nil {
-			return a, nil
-		}
 	}
 }
 

@@ -13,13 +13,13 @@ import (
 // Amend adds to the result that is stored if the handler succeeds. Packages outbox and results are built on it.
 //
 // It calls edit at once with the claimed record and the additions so far. edit may set Outgoing, Replay and ValidUntil.
-// It runs under a lock, so it must not call Begin, Amend, CompleteWith or OnRejected.
-// Once the handler has returned, Amend returns an error and does not call edit.
+// It runs under a lock, so it must not call Step, Amend, CompleteWith or OnRejected.
+// Inside a step, or once the handler has returned, Amend returns an error and does not call edit.
 func (op *Operation) Amend(edit func(rec store.Record, additions *store.Result)) error {
 	op.mu.Lock()
 	defer op.mu.Unlock()
-	if op.ended {
-		return errEnded
+	if err := op.checkOpenLocked(); err != nil {
+		return err
 	}
 	if op.additions == nil {
 		op.additions = &store.Result{}
@@ -30,11 +30,16 @@ func (op *Operation) Amend(edit func(rec store.Record, additions *store.Result))
 
 var errEnded = errors.New("the run has ended: make this call before the handler returns")
 
-// end refuses further additions and transactions, because the completion would not contain them.
-func (op *Operation) end() {
-	op.mu.Lock()
-	defer op.mu.Unlock()
-	op.ended = true
+// checkOpenLocked refuses an addition to the completion that would be lost.
+func (op *Operation) checkOpenLocked() error {
+	switch {
+	case op.ended:
+		return errEnded
+	case op.steps.running != "":
+		return &misuseError{"make this call after the step " + op.steps.running +
+			" has returned: a later attempt skips a finished step, and with it this call"}
+	}
+	return nil
 }
 
 // finishResult merges the additions into the handler's result, and prepares it for the store.
@@ -65,8 +70,8 @@ func (op *Operation) finishResult(ctx context.Context, res *store.Result) {
 func (op *Operation) CompleteWith(join func(store.Store, store.Transaction) (store.Transaction, error)) error {
 	op.mu.Lock()
 	defer op.mu.Unlock()
-	if op.ended {
-		return op.wrap("together", errEnded)
+	if err := op.checkOpenLocked(); err != nil {
+		return op.wrap("together", err)
 	}
 	tx, err := join(op.ledger.store, op.tx)
 	if err != nil {

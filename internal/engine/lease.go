@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -66,11 +65,15 @@ func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func
 	switch {
 	case err != nil:
 		return err
-	case w.Outcome != rules.OutcomeApplied && w.Outcome != rules.OutcomeRepeated:
+	case w.Why == rules.ReasonForgotten:
+		return errForgotten
+	case w.Outcome == rules.OutcomeRefused:
+		return &misuseError{w.Why}
+	case w.Outcome != rules.OutcomeApplied:
 		op.trust.lose()
 		return ErrLeaseLost
 	case w.Write:
-		op.rec, op.wroteAt = w.Next, started
+		op.rec, op.ends, op.wroteAt = w.Next, nil, started
 		op.trust.extend(started, op.ledger.cfg.Lease-op.ledger.cfg.OwnerMargin)
 	}
 	return nil
@@ -84,13 +87,13 @@ func (op *Operation) renew(ctx context.Context, timeout time.Duration) error {
 		return err
 	}
 	defer op.writing.unlock()
-	return op.extendLease(ctx, rules.Renew{Owner: op.owner, Undone: slices.Clone(op.undone)}, noRetry)
+	return op.extendLease(ctx, rules.Renew{Owner: op.owner, Ends: op.ends}, noRetry)
 }
 
 // renewOnce tries to renew the lease before or after the handler, when no heartbeat runs.
 func (op *Operation) renewOnce(ctx context.Context) (renewed bool) {
 	started := time.Now()
-	w, err := op.write(ctx, rules.Renew{Owner: op.owner}, noRetry, &casAttempts{})
+	w, err := op.write(ctx, rules.Renew{Owner: op.owner, Ends: op.ends}, noRetry, &casAttempts{})
 	if err != nil || !w.Write {
 		return false
 	}

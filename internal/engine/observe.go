@@ -73,7 +73,7 @@ func (l *Ledger) observe(ctx context.Context, ev rules.Event, w *applied, err er
 			"event", o.Event, "attempt", o.Attempt)
 	}
 	if w.Note&rules.NoteNothingBegun != 0 {
-		warn("completed without Begin: in mode rerun_unless_begun an effect without a mark may be repeated")
+		warn("completed without a step: an effect outside dedupe.Step can be repeated")
 	}
 }
 

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime/debug"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -23,6 +21,7 @@ type Operation struct {
 	key         store.Key
 	owner       string
 	messageID   string
+	job bool
 	unaddressed func(*store.Record) string // set only for an HTTP request
 	claim       *store.Record              // the record at the time of the claim
 	claimedAt   time.Time
@@ -40,11 +39,11 @@ type Operation struct {
 	writing writeLock
 	rec     *store.Record
 	tokens  tokens // left over from the claim
-	undone  []string
+	ends []store.Mark // what has become of the steps since the last write
 	wroteAt time.Time // when the last successful write was first sent, by this machine's clock
 
 	mu         sync.Mutex // guards the fields below it
-	begun      []string   // all steps, whether or not their marks were written
+	steps stepsRun
 	additions  *store.Result
 	tx         store.Transaction
 	ended      bool // the handler has returned, or was abandoned
@@ -72,98 +71,6 @@ func (op *Operation) Fence() int64 { return op.claim.Fence }
 // Ledger is the ledger that runs the operation.
 func (op *Operation) Ledger() *Ledger { return op.ledger }
 
-// These limits keep a record small.
-const (
-	maxStepName = 64
-	maxSteps    = 32
-)
-
-var errNoMemory = fmt.Errorf("%w: mode Rerun relies on the provider to recognise step.Key(): "+
-	"set DownstreamMemory to how long it remembers a key, or to dedupe.Forever", store.ErrSetup)
-
-// Begin marks a step and returns its downstream key. After an error, the effect must not be performed.
-func (op *Operation) Begin(ctx context.Context, step string) (key string, err error) {
-	if !validStep(step) {
-		return "", op.wrap("begin", fmt.Errorf("step name %q: use 1 to %d characters of A-Z a-z 0-9 _ - . "+
-			"and the same name on every attempt", step, maxStepName))
-	}
-	op.mu.Lock()
-	op.begun = addOnce(op.begun, step)
-	op.mu.Unlock()
-	if cfg := &op.ledger.cfg; cfg.OnAbandoned == store.Rerun && cfg.DownstreamMemory == 0 {
-		op.log().ErrorContext(ctx, "a step was refused", "err", errNoMemory)
-		return "", op.wrap("begin", errNoMemory)
-	}
-	rec, err := op.mark(ctx, step)
-	if err == nil && op.trust.left() == 0 {
-		// The store answered too late. Another worker may already have concluded that nothing was begun.
-		err = op.trust.cause()
-	}
-	if err != nil {
-		return "", op.wrap("begin", err)
-	}
-	return rec.DownstreamKey(step, rec.Generation), nil
-}
-
-func validStep(step string) bool {
-	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-."
-	return step != "" && len(step) <= maxStepName && strings.Trim(step, allowed) == ""
-}
-
-func (op *Operation) mark(ctx context.Context, step string) (*store.Record, error) {
-	if ctx.Err() != nil { // Mode Rerun makes no call that would notice.
-		return nil, context.Cause(ctx)
-	}
-	if err := op.writing.lock(ctx); err != nil {
-		return nil, err
-	}
-	defer op.writing.unlock()
-	if len(op.rec.Marks) >= maxSteps && !hasMark(op.rec, step) {
-		return nil, fmt.Errorf("an attempt has at most %d steps", maxSteps)
-	}
-	ev := rules.Begin{Owner: op.owner, Step: step, Undone: slices.Clone(op.undone)}
-	if err := op.extendLease(ctx, ev, retrying(ctx, claimTries)); err != nil {
-		if op.rec.Mode != store.Rerun && !hasMark(op.rec, step) {
-			op.undone = addOnce(op.undone, step) // The mark may have landed, but no effect will follow it.
-		}
-		return nil, err
-	}
-	// If the step was undone earlier, the next write must not close its new mark.
-	op.undone = slices.DeleteFunc(op.undone, func(s string) bool { return s == step })
-	return op.rec, nil
-}
-
-// Undone closes a step's mark with the next write.
-func (op *Operation) Undone(step string) {
-	op.writing.mustLock()
-	defer op.writing.unlock()
-	op.undone = addOnce(op.undone, step)
-}
-
-func hasMark(rec *store.Record, step string) bool {
-	return slices.ContainsFunc(rec.Marks, func(m store.Mark) bool { return m.Step == step })
-}
-
-func addOnce(steps []string, step string) []string {
-	if slices.Contains(steps, step) {
-		return steps
-	}
-	return append(steps, step)
-}
-
-// OpenSteps counts the steps that were begun and not undone.
-func (op *Operation) OpenSteps() (n int) {
-	op.writing.mustLock()
-	defer op.writing.unlock()
-	op.mu.Lock()
-	defer op.mu.Unlock()
-	for _, step := range op.begun {
-		if !slices.Contains(op.undone, step) {
-			n++
-		}
-	}
-	return n
-}
 
 // errStorePanicked is not retried: the same call would panic again.
 var errStorePanicked = errors.New("the store panicked")

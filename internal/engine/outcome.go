@@ -67,7 +67,7 @@ func (op *Operation) outcomeEvent(res *store.Result, herr error) rules.Event {
 		if res != nil && res.Status == 0 {
 			res = nil
 		}
-		return rules.Fail{Owner: owner, Reason: why, Result: res, MessageID: op.messageID, Partial: op.OpenSteps() > 1}
+		return rules.Fail{Owner: owner, Reason: why, Result: res, MessageID: op.messageID, Job: op.job}
 	case v == verdictUnknown:
 		return rules.Suspect{Owner: owner, Reason: why, Draining: interrupted}
 	case v == verdictNotCommitted, v == verdictNewKey:
@@ -77,7 +77,6 @@ func (op *Operation) outcomeEvent(res *store.Result, herr error) rules.Event {
 	}
 	release := rules.Release{
 		Owner: owner, Cause: cause, Reason: why, Draining: interrupted, Delay: delay, MessageID: op.messageID,
-		NewKey: v == verdictNewKey, Partial: cause == rules.CauseNotCommitted && op.OpenSteps() > 1,
 		Uncounted: op.conditions.Probe || !op.conditions.ProviderUp && isUnavailable(herr),
 	}
 	if op.unaddressed != nil && errors.Is(herr, sentinel.ErrRedirected) {
@@ -86,26 +85,24 @@ func (op *Operation) outcomeEvent(res *store.Result, herr error) rules.Event {
 	return release
 }
 
-// withUndone makes an outcome close the marks of the undone steps.
-func withUndone(ev rules.Event, steps []string) rules.Event {
+// withEnds makes an outcome say how the steps have ended.
+func withEnds(ev rules.Event, steps []store.Mark) rules.Event {
 	if len(steps) == 0 {
 		return ev
 	}
 	switch e := ev.(type) {
-	case rules.Complete:
-		e.Undone = steps
-		return e
 	case rules.Fail:
-		e.Undone = steps
+		e.Ends = steps
 		return e
 	case rules.Suspect:
-		e.Undone = steps
+		e.Ends = steps
 		return e
 	case rules.Release:
-		e.Undone = steps
+		e.Ends = steps
 		return e
-	case rules.Begin, rules.Claim, rules.Dispatched, rules.Override, rules.Renew, rules.Resolve, rules.Take:
-		// These are not outcomes.
+	case rules.Begin, rules.Claim, rules.Complete, rules.Dispatched, rules.Override, rules.Renew, rules.Resolve,
+		rules.Take:
+		// A completion drops the steps, and the others are no outcomes.
 	}
 	return ev
 }

@@ -19,7 +19,7 @@ func (op *Operation) writeOutcome(ctx context.Context, ev rules.Event, tried *ca
 		return tried.last.unchanged(op.rec), err
 	}
 	defer op.writing.unlock()
-	ev = withUndone(ev, op.undone)
+	ev = withEnds(ev, op.ends)
 	backoff := newBackoff()
 	untilRenewal := func(int) bool {
 		return retry.Sleep(ctx, backoff.Next()) && time.Since(op.wroteAt) < op.ledger.cfg.RenewEvery

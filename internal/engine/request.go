@@ -17,6 +17,10 @@ type Request struct {
 	// redeliveries get OutcomeExhausted. A redrive has another id, so it runs again.
 	MessageID string
 
+	// Job says that the handler cannot have steps.
+	Job bool
+
+	labels map[string]string
 	role store.Role
 	// These recompute the digest if the stored record uses another scheme.
 	digester       *fingerprint.Digester

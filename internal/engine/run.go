@@ -84,8 +84,7 @@ func (op *Operation) Finish(ctx context.Context, c Conditions, r *Report) {
 	}
 	defer op.beat.stop() // After a panic, a leftover heartbeat would hold the lease for ever.
 	op.conditions = c
-	op.end()
-	res, err := &op.res, op.err
+	res, err := &op.res, op.end(op.err)
 	if err == nil {
 		op.finishResult(ctx, res) // A large result may take a while, so the heartbeat is still running.
 	} else if c.Revoked || errors.Is(context.Cause(op.beat.ctx), ErrDraining) {

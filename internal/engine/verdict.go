@@ -54,6 +54,11 @@ type unavailableError struct{ error }
 
 func (e *unavailableError) Unwrap() error { return e.error }
 
+// A doubtError comes from a step that may have taken effect. Of the marks inside it, only [Unknown] still counts.
+type doubtError struct{ error }
+
+func (e *doubtError) Unwrap() error { return e.error }
+
 // isUnavailable reports whether err is marked with [Unavailable], and not with [Permanent] or [Unknown].
 func isUnavailable(err error) bool {
 	if v, _ := classify(err); v > verdictNotCommitted {
@@ -108,6 +113,11 @@ func classify(err error) (v verdict, delay time.Duration) {
 	switch e := err.(type) { //nolint:errorlint // walks the tree itself, node by node
 	case *Error:
 		return verdictPlain, 0
+	case *doubtError:
+		if v, delay = classify(e.error); v != verdictUnknown {
+			v = verdictPlain
+		}
+		return v, delay
 	case *verdictError:
 		v = e.verdict
 	case *retryError:

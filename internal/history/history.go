@@ -15,8 +15,10 @@ type History struct {
 	State store.State
 	// FirstAttemptAt is when this series of attempts began. It is zero if unknown.
 	FirstAttemptAt time.Time
-	// Steps lists the steps that may have taken effect, in order and separated by commas.
-	Steps string
+	// InDoubt names the step that may have taken effect.
+	InDoubt string
+	// Finished lists the steps that have taken effect, in order and separated by commas.
+	Finished string
 	// Redrive says what to do next. It is usually deadletter.Advice for the reason.
 	Redrive string
 	// Replayed means that the failure comes from the record. The handler did not run for this delivery.
@@ -26,9 +28,16 @@ type History struct {
 // Of returns the history in a record. The caller sets Redrive and Replayed.
 func Of(rec store.Record) History {
 	h := History{State: rec.State, FirstAttemptAt: rec.FirstAttemptAt}
-	if rec.State != store.StateReleased || rec.MayHaveEffect { // Otherwise the steps had no effect.
-		h.Steps = strings.Join(rec.OpenMarks(), ",")
+	if step, ok := rec.Interrupted(); ok {
+		h.InDoubt = step.Step
 	}
+	var finished []string
+	for _, m := range rec.Marks {
+		if m.State == store.StepFinished {
+			finished = append(finished, m.Step)
+		}
+	}
+	h.Finished = strings.Join(finished, ",")
 	return h
 }
 
@@ -40,10 +49,11 @@ func (h History) String() string {
 	out := struct {
 		State    string `json:"state,omitempty"`
 		First    string `json:"first_attempt_at,omitempty"`
-		Steps    string `json:"steps,omitempty"`
+		InDoubt  string `json:"in_doubt,omitempty"`
+		Finished string `json:"finished,omitempty"`
 		Redrive  string `json:"redrive,omitempty"`
 		Replayed bool   `json:"replayed,omitempty"`
-	}{Replayed: h.Replayed, Steps: h.Steps, Redrive: h.Redrive}
+	}{Replayed: h.Replayed, InDoubt: h.InDoubt, Finished: h.Finished, Redrive: h.Redrive}
 	if h.State != store.StateAbsent {
 		out.State = h.State.String()
 	}

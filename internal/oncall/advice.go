@@ -81,7 +81,7 @@ func (a *Advice) inProgress(rec store.Record, takeover time.Time) {
 }
 
 func (a *Advice) askProvider(rec store.Record) {
-	if len(rec.OpenMarks()) > 0 {
+	if _, ok := rec.Interrupted(); ok {
 		a.say("To resolve it yourself, look it up at the provider by the provider's key.")
 	} else {
 		a.say("To resolve it yourself, ask the provider what happened.")

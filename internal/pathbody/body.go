@@ -66,7 +66,10 @@ func isToken(s string) bool {
 // NewLedger returns a silent ledger without a limit on attempts, so that a check never becomes an incident.
 func NewLedger(store store.Store) (*engine.Ledger, error) {
 	l, err := dedupe.NewLedger(store, dedupe.Config{
-		OnAbandoned: dedupe.Rerun, Window: 24 * time.Hour, OutcomeTimeout: 5 * time.Second, AttemptBound: math.MaxInt32,
+		Window: 24 * time.Hour, OutcomeTimeout: 5 * time.Second, AttemptBound: math.MaxInt32,
 	})
-	return (*engine.Ledger)(l), err
+	if err != nil {
+		return nil, err
+	}
+	return (*engine.Ledger)(l).With(dedupe.AtLeastOnce())
 }

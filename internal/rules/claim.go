@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"maps"
 	"time"
 
 	"github.com/claimonce/claimonce/store"
@@ -31,7 +32,7 @@ func (m *machine) claim(e Claim) Decision {
 func (m *machine) fresh(e Claim) *store.Record {
 	return &store.Record{
 		Key: m.rec.Key, Fingerprint: e.Fingerprint, Role: e.Role, State: store.StateInProgress,
-		Mode: e.Mode, Transactional: e.Transactional, Trace: e.Trace,
+		Mode: e.Mode, Transactional: e.Transactional, Trace: e.Trace, Labels: maps.Clone(e.Labels),
 		Owner: e.Owner, Fence: m.now.UnixMilli(), Attempt: 1, Window: m.Window.Truncate(time.Millisecond),
 		LockedUntil: m.after(m.Lease), OwnerWroteAt: m.now,
 		FirstAttemptAt: m.now, CreatedAt: m.now, ClaimedAt: m.now,
@@ -43,12 +44,12 @@ func (m *machine) claimReleased(e Claim) Decision {
 	case e.MessageID != "" && e.MessageID == m.rec.ExhaustedBy:
 		return m.stay(OutcomeExhausted)
 	case m.providerForgot(m.rec.MayHaveEffect):
-		return m.write(m.toUnknown(clone(m.rec), reasonForgotten), OutcomePending)
+		return m.write(m.toUnknown(clone(m.rec), ReasonForgotten), OutcomePending)
 	case m.rec.Attempt >= m.AttemptBound:
 		// Resolving gives no attempt back. Otherwise a poisoned message could crash workers for ever.
 		return m.write(m.exhausted(clone(m.rec), m.rec.Reason), OutcomeExhausted)
 	}
-	return m.write(m.nextAttempt(e), OutcomeClaimed)
+	return m.write(m.nextAttempt(clone(m.rec), e), OutcomeClaimed)
 }
 
 func (m *machine) claimInProgress(e Claim) Decision {
@@ -69,32 +70,37 @@ func (m *machine) claimInProgress(e Claim) Decision {
 // claimAbandoned decides what follows a crash. Unless a rerun is safe, the record becomes unknown and nothing runs.
 func (m *machine) claimAbandoned(e Claim) Decision {
 	if !rerunAllowed(m.rec) {
-		return m.write(m.toUnknown(clone(m.rec), reasonAbandoned), OutcomePending)
+		return m.write(m.toUnknown(clone(m.rec), ReasonAbandoned), OutcomePending)
 	}
 	left := clone(m.rec)
 	left.MayHaveEffect = left.MayHaveEffect || hidesEffects(left)
 	switch {
 	case m.providerForgot(left.MayHaveEffect):
-		return m.write(m.toUnknown(left, reasonForgotten), OutcomePending)
+		return m.write(m.toUnknown(left, ReasonForgotten), OutcomePending)
 	case left.Attempt >= m.AttemptBound:
-		return m.write(m.exhausted(left, reasonAbandoned), OutcomeExhausted)
+		return m.write(m.exhausted(left, ReasonAbandoned), OutcomeExhausted)
 	}
-	next := m.nextAttempt(e)
-	next.MayHaveEffect = left.MayHaveEffect
-	return m.write(next, OutcomeClaimed)
+	return m.write(m.nextAttempt(left, e), OutcomeClaimed)
 }
 
 // nextAttempt counts the attempt at its start, so that a handler that kills its process is counted too.
 // The stored fingerprint stays, because downstream keys contain it.
-func (m *machine) nextAttempt(e Claim) *store.Record {
-	next := withoutResult(leaveState(clone(m.rec)))
+func (m *machine) nextAttempt(next *store.Record, e Claim) *store.Record {
+	next = withoutResult(leaveState(next))
 	bindRequest(next, e)
 	next.State, next.Mode, next.Transactional = store.StateInProgress, e.Mode, e.Transactional
 	next.Trace = e.Trace
 	next.Owner, next.Fence = e.Owner, max(next.Fence+1, m.now.UnixMilli())
 	next.Attempt++
 	next.Window = max(next.Window, m.Window.Truncate(time.Millisecond))
-	next.Marks, next.Reason = nil, ""
+	if e.Labels != nil {
+		next.Labels = maps.Clone(e.Labels)
+	}
+	next.Reason = ""
+	closeSteps(next)
+	if i := interrupted(next); i >= 0 {
+		next.Marks[i].Text = "" // The refusal speaks only of the attempts so far.
+	}
 	next.LockedUntil, next.OwnerWroteAt, next.ClaimedAt = m.after(m.Lease), m.now, m.now
 	if next.FirstAttemptAt.IsZero() {
 		next.FirstAttemptAt = m.now
@@ -108,6 +114,6 @@ func (m *machine) nextAttempt(e Claim) *store.Record {
 
 // Reasons that the rules themselves write into a record.
 const (
-	reasonAbandoned = "lease passed without an outcome"
-	reasonForgotten = "the provider may have forgotten an earlier attempt"
+	ReasonAbandoned = "lease passed without an outcome"
+	ReasonForgotten = "the provider may have forgotten an earlier attempt"
 )

@@ -27,38 +27,43 @@ type Claim struct {
 	Unaddressed   string
 	Mode          store.Mode
 	Transactional bool
-	Trace         string // see [store.Record].Trace
-	MessageID     string // see [engine.Request]
+	Trace         string            // see [store.Record].Trace
+	MessageID     string            // see [engine.Request]
+	Labels        map[string]string // nil keeps those of an earlier claim
 }
 
-// Renew extends the owner's lease. In all events of an owner, Undone names the steps that had no effect.
+// Renew extends the owner's lease.
+//
+// In all events of an owner, Ends says what has become of its steps since its last write: see steps.go.
 type Renew struct {
-	Owner  string
-	Undone []string
+	Owner string
+	Ends  []store.Mark
 }
 
 // Begin marks that the owner is about to perform the effect called Step, and renews the lease.
 type Begin struct {
-	Owner  string
-	Step   string
-	Undone []string
+	Owner string
+	Step  string
+	Ends  []store.Mark
+	Seen  []string // the finished and declined steps whose ends this attempt's handler has got
+	// Memory is how long the provider remembers this step's key, if only that key protects it. 0 means no limit.
+	Memory time.Duration
 }
 
 // Complete records that the operation took effect.
 type Complete struct {
 	Owner  string
 	Result *store.Result
-	Undone []string
 }
 
-// Fail records that the operation ended for good without an effect.
+// Fail records that the handler has given the operation up for good.
 type Fail struct {
 	Owner     string
 	MessageID string // see [engine.Request]
 	Reason    string
-	Undone    []string
+	Ends      []store.Mark
 	Result    *store.Result // the answer for duplicates, if there is one
-	Partial   bool          // several steps are open: mode Rerun has no marks to show it
+	Job       bool          // it has no steps, so in mode Rerun an earlier doubt does not matter
 }
 
 // Cause says why a run is released.
@@ -67,7 +72,7 @@ type Cause uint8
 // Causes of a [Release].
 const (
 	CausePlainError   Cause = iota + 1 // the handler returned an error or panicked: proves nothing
-	CauseNotCommitted                  // the handler says that its last step had no effect
+	CauseNotCommitted                  // the handler says that this attempt had no effect beyond its finished steps
 	CauseNeverStarted                  // the handler was never started; not counted
 	CauseGivenUp                       // a claim whose answer never came: see rule 2 of [store.Store]; not counted
 )
@@ -82,15 +87,13 @@ type Release struct {
 	Owner     string
 	Cause     Cause
 	MessageID string // see [engine.Request]
-	Partial   bool   // for CauseNotCommitted: see [Fail]
-	NewKey    bool   // for CauseNotCommitted: see [engine.RetryWithNewKey]
 	Reason    string
 	// Draining means that the worker was stopping. The attempt is not counted, because a deployment is no failure.
 	Draining bool
 	// Uncounted gives the attempt back too, but not if the outcome becomes unknown: see [engine.Unavailable].
 	Uncounted bool
 	Delay     time.Duration // the requested delay before redelivery
-	Undone    []string
+	Ends      []store.Mark
 	// Unaddressed is set if an HTTP edge sent the client to another address with the same key: see [Claim].
 	Unaddressed string
 	// For CauseGivenUp, Claim is the claim that may still be in flight. Expected is the revision that it expects, or ""
@@ -104,7 +107,7 @@ type Suspect struct {
 	Owner    string
 	Reason   string
 	Draining bool // see [Release]
-	Undone   []string
+	Ends     []store.Mark
 }
 
 // Take gives a reconciler its own lease on an unknown or abandoned record, before it asks the provider. If the
@@ -117,9 +120,12 @@ type Take struct {
 
 // Resolve supplies a missing outcome. It comes from the reconciler that took the record, or from an operator.
 type Resolve struct {
-	Token    string      // of the Take; not needed by an operator
-	To       store.State // StateCompleted, StateReleased or StateFailed
-	Result   *store.Result
+	Token  string      // of the Take; not needed by an operator
+	To     store.State // StateCompleted, StateReleased or StateFailed
+	Result *store.Result
+	// Happened says that the interrupted step took effect, and ID is the provider's id. To must be StateReleased.
+	Happened bool
+	ID       string
 	Reason   string
 	Voided   bool   // the provider now refuses the older downstream keys
 	Operator string // who, if a person decides

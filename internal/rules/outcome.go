@@ -37,7 +37,7 @@ const (
 	NoteContradicted
 	// NoteEffectByLostOwner means that a worker reports an effect of an operation that it no longer owns.
 	NoteEffectByLostOwner
-	// NoteNothingBegun means that a handler in mode RerunUnlessBegun completed without calling Begin.
+	// NoteNothingBegun means that a handler in mode RerunUnlessBegun completed without a step.
 	NoteNothingBegun
 	// NoteForsaken means that no message came to run a released operation again.
 	NoteForsaken

@@ -16,36 +16,15 @@ func (m *machine) renew(e Renew) Decision {
 	if m.absent() || m.rec.State != store.StateInProgress || !m.owns(e.Owner) {
 		return m.stay(OutcomeLost)
 	}
-	next := m.owned(e.Undone)
+	next := m.owned(e.Ends)
 	next.LockedUntil = m.after(m.Lease)
-	return m.write(next, OutcomeApplied)
-}
-
-func (m *machine) begin(e Begin) Decision {
-	if m.absent() || m.rec.State != store.StateInProgress || !m.owns(e.Owner) {
-		return m.stay(OutcomeLost)
-	}
-	if m.providerForgot(m.rec.MayHaveEffect) {
-		// The claim came in time, but by now the provider would treat the effect as a new one.
-		return m.stay(OutcomeLost)
-	}
-	if m.rec.Mode == store.Rerun {
-		return m.stay(OutcomeApplied) // This mode needs no marks.
-	}
-	next := m.owned(e.Undone)
-	next.LockedUntil = m.after(m.Lease)
-	if i := markIndex(next.Marks, e.Step); i >= 0 {
-		next.Marks[i].Undone = false
-		return m.write(next, OutcomeRepeated)
-	}
-	next.Marks = append(next.Marks, store.Mark{Step: e.Step, At: m.now})
 	return m.write(next, OutcomeApplied)
 }
 
 func (m *machine) complete(e Complete) Decision {
 	if m.rec.State == store.StateCompleted && m.owns(e.Owner) {
 		if m.knowsMore(e.Result) {
-			d := m.write(m.toCompleted(m.owned(e.Undone), e.Result), OutcomeApplied)
+			d := m.write(m.toCompleted(m.owned(nil), e.Result), OutcomeApplied)
 			if d.Next.Outgoing > 0 { // Its messages will go out late.
 				d.Note = NoteContradicted
 			}
@@ -58,7 +37,7 @@ func (m *machine) complete(e Complete) Decision {
 		d.Note = NoteEffectByLostOwner
 		return d
 	}
-	next := m.owned(e.Undone)
+	next := m.owned(nil)
 	var note Note
 	switch m.rec.State {
 	case store.StateReleased, store.StateFailed:
@@ -90,16 +69,16 @@ func (m *machine) fail(e Fail) Decision {
 		return m.stay(OutcomeRepeated)
 	}
 	if !m.reportable(e.Owner) {
-		return m.stay(OutcomeLost)
+		return m.reportedLate(e.Owner, e.Ends)
 	}
-	next := m.owned(e.Undone)
-	next.MayHaveEffect = next.MayHaveEffect || e.Partial && hidesEffects(next)
+	next := m.owned(e.Ends)
 	switch {
-	case countOpen(next.Marks) > 1:
-		// The failure concerns only the last step. Earlier steps may have taken effect.
-		return m.suspected(next, declined(e.Reason, "step"), false)
-	case next.MayHaveEffect:
-		return m.declinedInDoubt(next, declined(e.Reason, "attempt"))
+	case hasOpen(next): // The handler cannot speak for a step that has not ended.
+		return m.release(Release{Owner: e.Owner, Cause: CausePlainError, Reason: e.Reason, Ends: e.Ends})
+	case next.MayHaveEffect && (!e.Job || next.Mode != store.Rerun || len(next.Marks) > 0):
+		return m.declinedInDoubt(next, declined(e.Reason, "an earlier attempt may have taken effect"))
+	case next.HalfDone(): // Nothing is in doubt, but "failed" would promise that nothing happened.
+		return m.write(m.exhausted(next, declined(e.Reason, "an earlier step has taken effect")), OutcomeExhausted)
 	}
 	next = m.toFailed(next, e.Reason)
 	next.Result = e.Result.Clone()
@@ -121,8 +100,8 @@ func (m *machine) declinedInDoubt(next *store.Record, reason string) Decision {
 }
 
 // declined explains why a permanent error did not make the record failed.
-func declined(reason, earlier string) string {
-	tail := " (declined, but an earlier " + earlier + " may have taken effect)"
+func declined(reason, but string) string {
+	tail := " (declined, but " + but + ")"
 	if len(reason)+len(tail) > MaxReason {
 		reason = strings.ToValidUTF8(reason[:MaxReason-len(tail)], "")
 	}
@@ -138,7 +117,10 @@ func (m *machine) reportable(owner string) bool {
 // last attempt.
 func (m *machine) suspected(next *store.Record, reason string, draining bool) Decision {
 	if m.rec.State == store.StateUnknown {
-		return m.stay(OutcomeRepeated)
+		if slices.Equal(next.Marks, m.rec.Marks) {
+			return m.stay(OutcomeRepeated)
+		}
+		return m.write(next, OutcomeApplied) // Whoever answers must know how the steps ended.
 	}
 	if draining {
 		next = giveBack(next)
@@ -150,9 +132,9 @@ func (m *machine) suspect(e Suspect) Decision {
 	// The owner's doubt also overrules a release, as long as nobody has claimed the record since.
 	late := !m.absent() && m.owns(e.Owner) && m.rec.State == store.StateReleased
 	if !late && !m.reportable(e.Owner) {
-		return m.stay(OutcomeLost)
+		return m.reportedLate(e.Owner, e.Ends)
 	}
-	d := m.suspected(m.owned(e.Undone), e.Reason, e.Draining)
+	d := m.suspected(m.owned(e.Ends), e.Reason, e.Draining)
 	if late {
 		d.Note = NoteContradicted
 	}
@@ -164,27 +146,17 @@ func (m *machine) release(e Release) Decision {
 		if e.Cause == CauseGivenUp {
 			return m.giveUp(e)
 		}
-		return m.stay(OutcomeLost)
+		return m.reportedLate(e.Owner, e.Ends)
 	}
-	next := m.owned(e.Undone)
+	next := m.owned(e.Ends)
 	uncounted := e.Draining || e.Uncounted
-	switch e.Cause {
-	case CauseNeverStarted, CauseGivenUp:
+	switch {
+	case e.Cause == CauseNeverStarted, e.Cause == CauseGivenUp:
 		uncounted = true
-	case CauseNotCommitted:
-		if countOpen(next.Marks) > 1 {
-			return m.suspected(next, e.Reason, e.Draining)
-		}
-		next.MayHaveEffect = next.MayHaveEffect || e.Partial && hidesEffects(next)
-		if e.NewKey && !next.MayHaveEffect {
-			next.KeyEpoch++
-		}
-	case CausePlainError:
-		fallthrough
-	default: // An invalid cause proves nothing either.
-		if !rerunAllowed(next) {
-			return m.suspected(next, e.Reason, e.Draining)
-		}
+	case e.Cause == CauseNotCommitted && !hasOpen(next): // The handler cannot speak for a step that has not ended.
+	case !rerunAllowed(next):
+		return m.suspected(next, e.Reason, e.Draining)
+	default:
 		next.MayHaveEffect = next.MayHaveEffect || hidesEffects(next)
 	}
 	next.RedirectedTo = cmp.Or(e.Unaddressed, next.RedirectedTo)
@@ -223,15 +195,3 @@ func (m *machine) tombstone(e Claim, reason string) *store.Record {
 	return m.toReleased(next, reason, 0)
 }
 
-func countOpen(marks []store.Mark) (n int) {
-	for _, m := range marks {
-		if !m.Undone {
-			n++
-		}
-	}
-	return n
-}
-
-func markIndex(marks []store.Mark, step string) int {
-	return slices.IndexFunc(marks, func(m store.Mark) bool { return m.Step == step })
-}

@@ -38,7 +38,7 @@ func bindRequest(next *store.Record, e Claim) {
 // needsNobody reports whether a released record belongs to an HTTP request that has never had an effect.
 // No message is waiting then, and the client knows that its request was not served.
 func needsNobody(rec *store.Record) bool {
-	return rec.Role == store.RoleAccept && !rec.MayHaveEffect && rec.NeedsAttention == 0
+	return rec.Role == store.RoleAccept && !rec.MayHaveEffect && !rec.HalfDone() && rec.NeedsAttention == 0
 }
 
 // releaseQuietly neither counts the attempt nor sets a date for attention. Otherwise any caller could page people.

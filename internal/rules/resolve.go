@@ -60,11 +60,11 @@ func (m *machine) takeAbandoned(e Take) Decision {
 	switch {
 	case !rerunAllowed(next):
 		// Once the record is unknown, the owner's late Begin is refused.
-		d = m.write(m.taken(m.toUnknown(next, reasonAbandoned), e), OutcomeApplied)
+		d = m.write(m.taken(m.toUnknown(next, ReasonAbandoned), e), OutcomeApplied)
 	case m.now.After(next.LockedUntil.Add(m.SkewMargin + m.AttentionAfter)):
 		// The operation may run again, but its message seems to be gone. A person must look.
 		next.MayHaveEffect = next.MayHaveEffect || hidesEffects(next)
-		d = m.write(m.exhausted(next, reasonAbandoned), OutcomeApplied)
+		d = m.write(m.exhausted(next, ReasonAbandoned), OutcomeApplied)
 	default:
 		return m.refuse("its lease is over, and the next delivery of its message will run it again")
 	}
@@ -98,8 +98,14 @@ func (m *machine) resolve(e Resolve) Decision {
 		return m.refuse("its outcome is known; a person may overrule it with Override, as claimonce release does")
 	case !byOperator && (m.rec.State != store.StateUnknown || e.Token == "" || e.Token != m.rec.TakenBy):
 		return m.refuse("it is not taken by this reconciler; take it first")
-	case m.rec.State == store.StateReleased && e.To == store.StateReleased:
+	case e.Happened && (e.To != store.StateReleased || interrupted(m.rec) < 0):
+		return m.refuse("no step was interrupted, so answer for the whole operation")
+	case len(e.ID) > MaxStepID:
+		return m.refuse("the provider's id is longer than 256 bytes")
+	case m.rec.State == store.StateReleased && e.To == store.StateReleased && !e.Happened && !refusedInDoubt(m.rec):
 		return m.refuse("it is released already")
+	case e.To == store.StateFailed && m.rec.HalfDone() && !byOperator:
+		return m.refuse("a step has taken effect, so only a person may answer failed")
 	case e.To == store.StateFailed && !e.Voided && !byOperator:
 		return m.refuse("a request in flight may still take effect, so answer released; " +
 			"only a person or a reconciler that voids may answer failed")
@@ -114,92 +120,23 @@ func (m *machine) resolve(e Resolve) Decision {
 	case store.StateFailed:
 		return m.write(m.toFailed(next, e.Reason), OutcomeApplied)
 	}
-	next.MayHaveEffect = !e.Voided || byOperator
+	return m.write(m.resumed(next, e), OutcomeApplied)
+}
+
+// resumed takes an answer for the interrupted step. The record stays listed until a delivery has run the rest.
+func (m *machine) resumed(next *store.Record, e Resolve) *store.Record {
+	byOperator := e.Operator != ""
+	switch i := interrupted(next); {
+	case e.Happened: // The attempt did not fail, and the handler needs another one to go on.
+		next.Marks[i].State, next.Marks[i].Text = store.StepFinished, e.ID
+		giveBack(next).MayHaveEffect = false
+	case byOperator && refusedInDoubt(next): // No earlier attempt took effect, so the refusal counts after all.
+		next.Marks[i].State = store.StepDeclined
+		giveBack(next).MayHaveEffect = false
+	default:
+		next.MayHaveEffect = !e.Voided || byOperator
+	}
 	next.NeedsAttention |= store.AttentionUnknown
 	next.FirstAttemptAt = time.Time{}
-	return m.write(m.toReleased(next, e.Reason, 0), OutcomeApplied)
-}
-
-func (m *machine) override(e Override) Decision {
-	open := m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress
-	next := clone(m.rec)
-	switch {
-	case m.absent():
-		return m.refuse(whyAbsent)
-	case m.rec.State == store.StateInProgress && !m.leaseOver():
-		return m.refuseUntil(m.rec.LockedUntil, whyAlive)
-	case e.Action == ActionRelease:
-		return m.overridden(next, e)
-	case e.Action == ActionCorrect:
-		return m.correct(e)
-	case e.Action == ActionForget && open:
-		return m.refuse("it may have had an effect: resolve it first, then forget it")
-	case e.Action == ActionForget:
-		next.Fingerprint = ""
-		return m.overridden(next, e)
-	case e.Action == ActionDismiss && m.rec.Undispatched(): // The messages were sent by hand, or are unwanted.
-		return m.write(m.sent(next), OutcomeApplied)
-	case e.Action == ActionDismiss && m.rec.State == store.StateReleased:
-		next.NeedsAttention, next.AttentionAt, next.ExpiresAt = 0, time.Time{}, m.expiry(next)
-		return m.write(next, OutcomeApplied)
-	case e.Action == ActionDismiss:
-		return m.refuse("only a released record or unsent messages can be dismissed; resolve an unknown outcome")
-	}
-	return m.refuse("there is no such action")
-}
-
-// correct replaces a stored result. The record stays completed throughout, so no duplicate can run.
-func (m *machine) correct(e Override) Decision {
-	switch {
-	case m.rec.State != store.StateCompleted:
-		return m.refuse("only a completed operation has a result to correct")
-	case e.Result == nil || len(e.Result.Outgoing) > 0:
-		return m.refuse("a correction needs a Result without outgoing messages")
-	case m.rec.Undispatched():
-		return m.refuse("its messages are not sent yet; wait for that, or dismiss them")
-	case m.rec.Result != nil && m.rec.Result.Replay != store.ReplayStored:
-		return m.refuse("its handler forbids storing the result")
-	}
-	next := withoutResult(clone(m.rec))
-	if m.rec.Outgoing > 0 {
-		// The sent messages go with the old result. A late repeat of the owner's completion must not bring them back.
-		next.Owner = e.NewOwner
-	}
-	return m.write(m.toCompleted(next, e.Result), OutcomeApplied)
-}
-
-// overridden starts a new series of attempts. The old owner can no longer report.
-func (m *machine) overridden(next *store.Record, e Override) Decision {
-	if m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress {
-		next.NeedsAttention |= store.AttentionUnknown
-	}
-	noEffect := m.rec.State == store.StateFailed || m.rec.State == store.StateReleased && !m.rec.MayHaveEffect
-	if noEffect || m.rec.State == store.StateCompleted {
-		// The provider would answer the old keys from memory. After a doubt, that memory prevents a second effect.
-		next.KeyEpoch++
-	}
-	next.MayHaveEffect = !noEffect
-	next.Owner, next.Attempt, next.FirstAttemptAt = e.NewOwner, 0, time.Time{}
-	next.Marks = nil
-	next.ReplyEpoch++
-	return m.write(m.toReleased(next, e.Reason, 0), OutcomeApplied)
-}
-
-func (m *machine) sent(next *store.Record) *store.Record {
-	next.DispatchedAt, next.AttentionAt = m.now, time.Time{}
-	if next.ExpiresAt.IsZero() {
-		next.ExpiresAt = m.expiry(next)
-	}
-	return next
-}
-
-// dispatched records that the messages were sent, unless an override or another run has replaced them since.
-func (m *machine) dispatched(e Dispatched) Decision {
-	switch {
-	case m.absent() || m.rec.State != store.StateCompleted || !m.owns(e.Owner) || m.rec.ReplyEpoch != e.Epoch:
-		return m.stay(OutcomeLost)
-	case !m.rec.Undispatched():
-		return m.stay(OutcomeRepeated)
-	}
-	return m.write(m.sent(clone(m.rec)), OutcomeApplied)
+	return m.toReleased(next, e.Reason, 0)
 }

@@ -117,11 +117,14 @@ func (m *machine) leaseOver() bool {
 // rerunAllowed reports whether an interrupted attempt may be repeated. The record's mode decides, not the caller's, so
 // that deploying a looser mode repeats nothing.
 func rerunAllowed(rec *store.Record) bool {
-	return rec.Mode == store.Rerun || rec.Mode == store.RerunUnlessBegun && countOpen(rec.Marks) == 0
+	return rec.Mode == store.Rerun || rec.Mode == store.RerunUnlessBegun && !hasOpen(rec)
 }
 
-// hidesEffects reports whether an attempt can have had an effect that the record does not show.
-func hidesEffects(rec *store.Record) bool { return rec.Mode == store.Rerun && !rec.Transactional }
+// hidesEffects reports whether an attempt that may be repeated can have had an effect beyond its finished steps.
+// Mode Rerun marks every step but the first, so a record without marks says nothing.
+func hidesEffects(rec *store.Record) bool {
+	return rec.Mode == store.Rerun && (hasOpen(rec) || len(rec.Marks) == 0 && !rec.Transactional)
+}
 
 // after returns a future time, to the millisecond. It adds the durations one by one, because their sum may overflow.
 func (m *machine) after(ds ...time.Duration) time.Time {
@@ -130,116 +133,6 @@ func (m *machine) after(ds ...time.Duration) time.Time {
 		t = t.Add(d)
 	}
 	return t.Truncate(time.Millisecond)
-}
-
-func (m *machine) expiry(rec *store.Record) time.Time {
-	// After expiry a claim would start again at generation 0, whose downstream keys are void for ever.
-	if rec.Generation > 0 {
-		return time.Time{}
-	}
-	// An operator's or reconciler's ledger may have a shorter window than the consumer needs.
-	window := max(m.Window, rec.Window)
-	if rec.State == store.StateFailed && m.FailedWindow > 0 {
-		window = m.FailedWindow
-	}
-	t := m.now.Add(window).Add(m.SkewMargin)
-	if whole := t.Truncate(time.Second); whole.Before(t) {
-		return whole.Add(time.Second)
-	}
-	return t
-}
-
-// owned copies the record for a write by its owner, and closes the marks of the undone steps.
-func (m *machine) owned(undone []string) *store.Record {
-	next := clone(m.rec)
-	for _, step := range undone {
-		if i := markIndex(next.Marks, step); i >= 0 {
-			next.Marks[i].Undone = true
-		}
-	}
-	next.OwnerWroteAt = m.now
-	return next
-}
-
-// leaveState clears the fields that belong to the record's previous state.
-func leaveState(next *store.Record) *store.Record {
-	next.TakenBy, next.TakenUntil, next.Questions = "", time.Time{}, 0
-	next.ExhaustedBy = ""
-	next.NeedsAttention &^= store.AttentionDeclined
-	return next
-}
-
-// withoutResult drops the result and its outgoing messages.
-func withoutResult(next *store.Record) *store.Record {
-	next.Result, next.Outgoing, next.DispatchedAt = nil, 0, time.Time{}
-	return next
-}
-
-func (m *machine) toCompleted(next *store.Record, res *store.Result) *store.Record {
-	next = leaveState(next)
-	next.State, next.Reason, next.Marks = store.StateCompleted, "", nil
-	if res != nil {
-		next.Result, next.Outgoing = res.Clone(), len(res.Outgoing)
-	}
-	next.MayHaveEffect, next.NeedsAttention, next.AttentionAt = false, 0, time.Time{}
-	next.ExpiresAt = m.expiry(next)
-	if next.Undispatched() {
-		next.ExpiresAt = time.Time{} // Unsent messages must not expire.
-		if next.Role == store.RoleAccept {
-			next.AttentionAt = m.now // See Record.AwaitsRelay.
-		}
-	}
-	return next
-}
-
-func (m *machine) toFailed(next *store.Record, reason string) *store.Record {
-	next = withoutResult(leaveState(next))
-	next.State, next.Reason, next.Marks = store.StateFailed, reason, nil
-	next.MayHaveEffect, next.NeedsAttention, next.AttentionAt = false, 0, time.Time{}
-	next.ExpiresAt = m.expiry(next)
-	return next
-}
-
-// toUnknown keeps the lease and the marks for the reconciler, and the owner because it may still report. The record
-// never expires, since it is the evidence that an effect may have happened.
-func (m *machine) toUnknown(next *store.Record, reason string) *store.Record {
-	next = leaveState(next)
-	next.State, next.Reason = store.StateUnknown, reason
-	next.NeedsAttention |= store.AttentionUnknown
-	next.AttentionAt, next.ExpiresAt = m.now, time.Time{}
-	return next
-}
-
-// toReleased lets the operation run again. Unless its outcome was ever unknown, the record expires with the window. By
-// then its messages are refused as too old anyway.
-func (m *machine) toReleased(next *store.Record, reason string, delay time.Duration) *store.Record {
-	next = withoutResult(leaveState(next))
-	next.State, next.Reason = store.StateReleased, reason
-	next.AttentionAt = m.after(max(delay, 0), m.AttentionAfter)
-	if next.NeedsAttention != 0 {
-		next.AttentionAt = m.now
-	}
-	next.ExpiresAt = time.Time{}
-	if next.NeedsAttention&store.AttentionUnknown == 0 {
-		next.ExpiresAt = m.expiry(next)
-	}
-	return next
-}
-
-// exhausted puts the record on the attention list and resets its attempts, so that a redrive runs it again. The owner
-// may still report late. The message is dead-lettered only after this write, so a crash in between loses nothing.
-func (m *machine) exhausted(next *store.Record, reason string) *store.Record {
-	next.Attempt = 0
-	next.NeedsAttention |= store.AttentionExhausted
-	return m.toReleased(next, reason, 0)
-}
-
-// countedRelease is a release after a run that counts as an attempt.
-func (m *machine) countedRelease(next *store.Record, reason string, delay time.Duration) Decision {
-	if next.Attempt >= m.AttemptBound {
-		return m.write(m.exhausted(next, reason), OutcomeExhausted)
-	}
-	return m.write(m.toReleased(next, reason, delay), OutcomeApplied)
 }
 
 // providerForgot reports whether the provider may have forgotten the key of an attempt that may have had an effect.

@@ -1,6 +1,7 @@
 package dynamo
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"time"
@@ -136,7 +137,8 @@ func decode(key store.Key, it item) (rec store.Record, err error) {
 		Role: store.Role(d.text(attrRole)), Trace: d.text(attrTrace), Generation: int(d.number(attrGeneration)),
 		KeyEpoch: int(d.number(attrKeyEpoch)), ExhaustedBy: d.text(attrExhaustedBy),
 		RedirectedTo: d.text(attrRedirectedTo),
-		ReplyEpoch:   int(d.number(attrReplyEpoch)), Marks: d.marks(), Reason: d.text(attrReason),
+		ReplyEpoch:   int(d.number(attrReplyEpoch)), Marks: d.marks(), Labels: d.pairs(attrLabels),
+		Reason:      d.text(attrReason),
 		LockedUntil: d.millis(attrLockedUntil), OwnerWroteAt: d.millis(attrOwnerWroteAt),
 		TakenBy: d.text(attrTakenBy), TakenUntil: d.millis(attrTakenUntil), Questions: int(d.number(attrAsks)),
 		Outgoing: int(d.number(attrOutgoing)), DispatchedAt: d.millis(attrDispatchedAt),
@@ -198,10 +200,12 @@ func (d *decoder) marks() []store.Mark {
 			return nil
 		}
 		one := &decoder{item: m.Value}
+		state, known := store.ParseStepState(cmp.Or(one.text(markState), store.StepOpen.String()))
 		marks = append(marks, store.Mark{
-			Step: one.text(markStep), At: one.millis(markAt), Undone: one.flag(markUndone),
+			Step: one.text(markStep), At: one.millis(markAt), State: state, Text: one.text(markText),
+			Epoch: int(one.number(markEpoch)),
 		})
-		if one.err != nil {
+		if one.err != nil || !known {
 			d.fail(attrMarks, "holds a mark that cannot be read")
 		}
 	}

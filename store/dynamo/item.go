@@ -36,7 +36,8 @@ const (
 	attrKeyEpoch      = "key_epoch"      // N
 	attrExhaustedBy   = "exhausted_by"   // S
 	attrReplyEpoch    = "reply_epoch"    // N
-	attrMarks         = "marks"          // L of M: step S, at N, undone BOOL
+	attrMarks         = "marks"          // L of M: step S, at N, state S (absent if open), text S, epoch N
+	attrLabels        = "labels"         // L of S: name, value, name, value, … by name
 	attrResult        = "result"         // M: see result.go
 	attrReason        = "reason"         // S
 	attrLockedUntil   = "locked_until"   // N
@@ -58,7 +59,7 @@ const (
 	// attrShard is S and there only while the record needs attention or awaits a relay, so the index is sparse.
 	attrShard = "attention_shard"
 
-	markStep, markAt, markUndone = "step", "at", "undone"
+	markStep, markAt, markState, markText, markEpoch = "step", "at", "state", "text", "epoch"
 )
 
 // shards spreads the index's partition key. Too few values would throttle the table's own writes when many records need
@@ -158,6 +159,7 @@ func encode(rec *store.Record) (item, error) {
 	e.text(attrExhaustedBy, rec.ExhaustedBy)
 	e.text(attrRedirectedTo, rec.RedirectedTo)
 	e.marks(rec.Marks)
+	e.pairs(attrLabels, rec.Labels)
 	e.text(attrReason, rec.Reason)
 	e.millis(attrLockedUntil, rec.LockedUntil)
 	e.millis(attrOwnerWroteAt, rec.OwnerWroteAt)
@@ -237,7 +239,11 @@ func (e *encoder) marks(marks []store.Mark) {
 		one := encoder{item: item{}}
 		one.text(markStep, m.Step)
 		one.millis(markAt, m.At)
-		one.flag(markUndone, m.Undone)
+		if m.State != store.StepOpen {
+			one.text(markState, m.State.String())
+		}
+		one.text(markText, m.Text)
+		one.number(markEpoch, int64(m.Epoch))
 		list = append(list, &types.AttributeValueMemberM{Value: one.item})
 	}
 	e.item[attrMarks] = &types.AttributeValueMemberL{Value: list}

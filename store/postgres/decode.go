@@ -78,6 +78,8 @@ func fromText(text string, to reflect.Value) bool {
 		*p, ok = store.ParseState(text)
 	case *store.Mode:
 		*p, ok = store.ParseMode(text)
+	case *store.StepState:
+		*p, ok = store.ParseStepState(text)
 	case *[]byte:
 		*p = []byte(text)
 	default:

@@ -40,7 +40,7 @@ func toJSON(v reflect.Value) any {
 	switch x := v.Interface().(type) {
 	case time.Time:
 		return x.UTC()
-	case store.State, store.Mode, time.Duration:
+	case store.State, store.Mode, store.StepState, time.Duration:
 		return fmt.Sprint(x)
 	case []byte:
 		return pgtable.Escape(string(x))

@@ -73,7 +73,8 @@ func (s *Store) durable(ctx context.Context, a answer, err error) (store.Record,
 // standby, the owner could not learn the revision, and so could not write its outcome during an outage.
 func onlyStale(stored, next store.Record) bool {
 	// A claim must wait, because a claim that meets its own token lets the handler run.
-	claims := next.State == store.StateInProgress && len(next.Marks) == 0 && next.OwnerWroteAt.Equal(next.ClaimedAt)
+	claims := next.State == store.StateInProgress && next.OwnerWroteAt.Equal(next.ClaimedAt) &&
+		!slices.ContainsFunc(next.Marks, func(m store.Mark) bool { return m.State == store.StepOpen })
 	return !claims && stored.State == store.StateInProgress &&
 		stored.Owner == next.Owner && stored.Revision != next.Revision
 }

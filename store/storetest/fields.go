@@ -129,12 +129,13 @@ func marks(p *probe) {
 		rec.Marks = make([]store.Mark, n)
 		for i := range rec.Marks {
 			rec.Marks[i] = store.Mark{
-				Step: fmt.Sprint("step ", 100-i/2), At: noon().Add(-time.Duration(i) * time.Minute), Undone: i%3 == 1,
+				Step: fmt.Sprint("step ", 100-i/2), At: noon().Add(-time.Duration(i) * time.Minute),
+				State: store.StepState(i % 5), Text: strings.Repeat("x", i%3), Epoch: i % 2,
 			}
 		}
 		p.trip("marks: "+what, hs, rec)
 	}
 	rec := claimed(newKey())
-	rec.Marks = []store.Mark{{}, {Undone: true}}
+	rec.Marks = []store.Mark{{}, {State: store.StepNotBegun}}
 	p.trip("marks without a name or time", hs, rec)
 }

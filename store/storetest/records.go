@@ -26,7 +26,7 @@ func completed(key store.Key, expires time.Time) store.Record {
 	rec.State, rec.ExpiresAt, rec.LockedUntil = store.StateCompleted, expires, time.Time{}
 	rec.Marks = []store.Mark{
 		{Step: "charge", At: noon()},
-		{Step: "mail", At: noon().Add(time.Millisecond), Undone: true},
+		{Step: "mail", At: noon().Add(time.Millisecond), State: store.StepFinished, Text: "m_1", Epoch: 2},
 	}
 	rec.Result = &store.Result{
 		Status: 201, ContentType: "application/json",

@@ -9,6 +9,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -29,8 +30,10 @@ type Queue struct {
 
 func newQueue(t testing.TB, store store.Store) *Queue {
 	handler := consumer.JSON(func(context.Context, *dedupe.Operation, struct{}) (string, error) { return "", nil })
-	c, err := consumer.New("refund", memory.New(memory.Config{}).Source(), store, handler,
-		consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	c, err := consumer.New(consumer.Config{
+		Operation: "refund", Source: memory.New(memory.Config{}).Source(), Store: store, Handler: handler,
+		Recovery: ledgertest.Marked(),
+	})
 	Must(t, err)
 	return &Queue{dead: memory.New(memory.Config{Visibility: time.Hour}), consumer: c}
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/ops/operator"
@@ -36,7 +37,6 @@ type World struct {
 func New(t testing.TB, changes ...func(*console.Config)) *World {
 	w := &World{t: t, Store: &Store{Store: memory.New()}, Trail: &Trail{}}
 	ledger, err := dedupe.NewLedger(w.Store, dedupe.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun,
 		Observe: func(ctx context.Context, o dedupe.Observation) {
 			if o.From != o.To {
 				Must(t, w.Trail.Memory.Append(ctx, []audit.Entry{audit.EntryOf(o)}))
@@ -88,11 +88,11 @@ func Key(id string) dedupe.Key { return dedupe.Key{Operation: "refund", ID: id} 
 
 // Run runs a refund that begins a step, and then returns the result "IBAN-DE89" or the failure.
 func (w *World) Run(id string, failure error) {
-	_, _ = dedupe.Do(w.t.Context(), w.Config.Desk.Ledger, Key(id), []byte("{}"),
+	_, _ = dedupe.Do(w.t.Context(), w.Config.Desk.Ledger, Key(id), []byte("{}"), ledgertest.Marked(),
 		func(ctx context.Context, op *dedupe.Operation) (string, error) {
-			_, err := op.Begin(ctx, "pay-back")
-			Must(w.t, err)
-			return "IBAN-DE89", failure
+			return dedupe.Step(ctx, op, "pay-back", func(context.Context, string) (string, error) {
+				return "IBAN-DE89", failure
+			})
 		})
 }
 

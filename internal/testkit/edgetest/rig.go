@@ -16,6 +16,7 @@ import (
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -34,12 +35,13 @@ var ErrDown = errors.New("down, with a secret")
 type Rig struct {
 	store.Store
 
-	T      *testing.T
-	Edge   *edge.Edge
-	Tenant string
-	URL    string
-	Client *http.Client
-	Log    bytes.Buffer
+	T        *testing.T
+	Edge     *edge.Edge
+	Tenant   string
+	Recovery dedupe.Recovery // of the routes that Once makes
+	URL      string
+	Client   *http.Client
+	Log      bytes.Buffer
 
 	Runs, Sent            atomic.Int32
 	StoreDown, SenderDown atomic.Bool
@@ -48,11 +50,11 @@ type Rig struct {
 // New builds an edge on the store.
 func New(t *testing.T, store store.Store, edits ...func(*edge.Config)) *Rig {
 	t.Helper()
-	r := &Rig{Store: store, T: t, Tenant: rand.Text()}
+	r := &Rig{Store: store, T: t, Tenant: rand.Text(), Recovery: ledgertest.Marked()}
 	cfg := edge.Config{
 		Tenant: func(r *http.Request) string { return r.Header.Get("Account") }, StoreTimeout: time.Hour,
 		Ledger: dedupe.Config{
-			OnAbandoned: dedupe.RerunUnlessBegun, Lease: time.Hour, OutcomeTimeout: time.Hour,
+			Lease: time.Hour, OutcomeTimeout: time.Hour,
 			Sender: outbox.SendFunc(r.Send), Logger: slog.New(slog.NewTextHandler(&r.Log, nil)),
 		},
 	}
@@ -116,7 +118,7 @@ func (d Direct) RoundTrip(req *http.Request) (*http.Response, error) {
 
 // Once protects a handler that consists of the given steps, and counts its runs.
 func (r *Rig) Once(steps ...http.HandlerFunc) http.Handler {
-	return r.Edge.Once("pay", http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+	return r.Edge.Once("pay", r.Recovery, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		r.Runs.Add(1)
 		for _, step := range steps {
 			step(w, req)

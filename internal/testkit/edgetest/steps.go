@@ -1,6 +1,7 @@
 package edgetest
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 
@@ -12,11 +13,11 @@ import (
 // Steps make a handler: see [Rig.Once].
 type Steps = []http.HandlerFunc
 
-// Begin announces a charge.
+// Begin makes a charge that gets no answer, and ignores that.
 func Begin(_ http.ResponseWriter, r *http.Request) {
-	if _, err := edge.Operation(r).Begin(r.Context(), "charge"); err != nil {
-		panic(err)
-	}
+	_, _ = dedupe.Step(r.Context(), edge.Operation(r), "charge", func(context.Context, string) (string, error) {
+		return "", ErrDown
+	})
 }
 
 // Enqueue adds an outgoing message.

@@ -137,26 +137,13 @@ func (s sender) Send(ctx context.Context, d store.Dispatch) error {
 	return err
 }
 
-// Reconciler puts points around each question.
-func (k *Killer) Reconciler(by reconcile.Reconciler) reconcile.Reconciler {
-	if k == nil {
-		return by
+// Finder puts points around each question.
+func (k *Killer) Finder(find reconcile.FindFunc) reconcile.FindFunc {
+	return func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+		k.Here(BeforeQuestion)
+		defer k.Here(BeforeSettlement)
+		return find(ctx, q)
 	}
-	return reconciler{by, k}
-}
-
-type reconciler struct {
-	by reconcile.Reconciler
-	k  *Killer
-}
-
-func (r reconciler) Voids() bool { return r.by.Voids() }
-
-func (r reconciler) Ask(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-	r.k.Here(BeforeQuestion)
-	answer, err := r.by.Ask(ctx, q)
-	r.k.Here(BeforeSettlement)
-	return answer, err
 }
 
 // Handler puts a point before the handler.

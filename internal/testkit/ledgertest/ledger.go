@@ -2,7 +2,6 @@
 package ledgertest
 
 import (
-	"cmp"
 	"context"
 	"testing"
 
@@ -16,23 +15,6 @@ const Body = `{"amount":100}`
 
 // Key is the key of most tests.
 var Key = dedupe.Key{Tenant: "acme", Operation: "refund", ID: "refund-4711"}
-
-// ByMode has one config for each mode.
-var ByMode = map[string]dedupe.Config{
-	"rerun": {OnAbandoned: dedupe.Rerun}, "marked": {OnAbandoned: dedupe.RerunUnlessBegun},
-	"reconcile": {OnAbandoned: dedupe.Reconcile},
-}
-
-// NewLedger returns a ledger whose provider remembers keys forever, unless cfg says otherwise.
-func NewLedger(t testing.TB, s store.Store, cfg dedupe.Config) *dedupe.Ledger {
-	t.Helper()
-	cfg.DownstreamMemory = cmp.Or(cfg.DownstreamMemory, dedupe.Forever)
-	l, err := dedupe.NewLedger(s, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
-}
 
 // Request fingerprints body.
 func Request(t testing.TB, l *dedupe.Ledger, k dedupe.Key, body string) engine.Request {

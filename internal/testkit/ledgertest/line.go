@@ -146,10 +146,12 @@ func (l *Line) Arrive() []error {
 }
 
 // InBubble runs f in a synctest bubble, with a ledger on a line of its own.
-func InBubble(t *testing.T, cfg dedupe.Config, f func(t *testing.T, ln *Line, l *dedupe.Ledger)) {
+func InBubble(
+	t *testing.T, recovery dedupe.Recovery, cfg dedupe.Config, f func(t *testing.T, ln *Line, l *dedupe.Ledger),
+) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		ln := &Line{Register: NewRegister()}
-		f(t, ln, NewLedger(t, ln, cfg))
+		f(t, ln, NewLedger(t, ln, recovery, cfg))
 	})
 }

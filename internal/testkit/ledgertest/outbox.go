@@ -32,8 +32,8 @@ func (p *PostOffice) Send(_ context.Context, d store.Dispatch) error {
 }
 
 // Config returns a config that sends through p.
-func (p *PostOffice) Config(mode dedupe.Mode) dedupe.Config {
-	return dedupe.Config{OnAbandoned: mode, Sender: outbox.SendFunc(p.Send)}
+func (p *PostOffice) Config() dedupe.Config {
+	return dedupe.Config{Sender: outbox.SendFunc(p.Send)}
 }
 
 // SendingTo returns a function that sends one message to each destination.
@@ -55,7 +55,7 @@ func SendingTo(t *testing.T, to ...string) func(*dedupe.Operation) {
 func Sealing(t *testing.T) (*PostOffice, *dedupe.Ledger) {
 	t.Helper()
 	office := &PostOffice{}
-	cfg := office.Config(dedupe.Rerun)
+	cfg := office.Config()
 	cfg.Results = Keeper(t, results.Config{Codec: XOR{}})
-	return office, NewLedger(t, NewRegister(), cfg)
+	return office, NewLedger(t, NewRegister(), dedupe.AtLeastOnce(), cfg)
 }

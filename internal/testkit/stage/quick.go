@@ -12,11 +12,9 @@ func Quick(cfg consumer.Config) consumer.Config {
 	cfg.Backoff, cfg.BackoffMax = 200*time.Millisecond, time.Second
 	cfg.PendingBackoff, cfg.PendingBackoffMax = 500*time.Millisecond, time.Second
 	cfg.Ledger = QuickLedger(cfg.Ledger)
-	if cfg.Reconciler != nil {
-		r := &cfg.Reconcile
-		r.Every, r.AskTimeout, r.Backoff, r.BackoffMax = time.Second, 2*time.Second, time.Second, 5*time.Second
-		r.ScanEvery, r.Segments = 5*time.Second, 1
-	}
+	r := &cfg.Reconciling
+	r.Every, r.AskTimeout, r.Backoff, r.BackoffMax = time.Second, 2*time.Second, time.Second, 5*time.Second
+	r.ScanEvery, r.Segments = 5*time.Second, 1
 	return cfg
 }
 

@@ -33,7 +33,7 @@ type Options struct {
 // An Example is a worker and the settings of its demonstration.
 type Example struct {
 	Name     string
-	Mode     dedupe.Mode // the default of -on-abandoned
+	Mode     store.Mode // the default of -on-abandoned
 	Worker   func(context.Context, *Stage) (*consumer.Consumer, error)
 	Provider psp.Kind  // empty means no provider
 	Messages []Message // sent only to an in-process queue
@@ -57,7 +57,7 @@ func (e Example) Run(ctx context.Context, args []string, stdout, stderr io.Write
 }
 
 // parse reads the [Options] from args.
-func parse(name string, mode dedupe.Mode, args []string, stderr io.Writer) (Options, error) {
+func parse(name string, mode store.Mode, args []string, stderr io.Writer) (Options, error) {
 	var o Options
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(stderr)
@@ -158,19 +158,13 @@ func Rehearse[T, R any](
 	if cfg.Ledger.Sender != nil {
 		cfg.Ledger.Sender = s.kill.Sender(cfg.Ledger.Sender)
 	}
-	if cfg.Reconciler != nil {
-		cfg.Reconciler = s.kill.Reconciler(cfg.Reconciler)
-	}
 	return Parts[T, R]{s.kill.Source(queue), s.kill.Store(store), killpoint.Handler(s.kill, handler), s.quick(cfg)}
 }
 
 // quick shortens all times, and takes the mode from its flag.
 func (s *Stage) quick(cfg consumer.Config) consumer.Config {
-	if mode, ok := store.ParseMode(s.options.Mode); ok {
-		cfg.OnAbandoned = mode
-	}
 	cfg = Quick(cfg)
-	cfg.Ledger.AttemptBound, cfg.Ledger.DownstreamMemory = 5, s.options.Memory
+	cfg.Ledger.AttemptBound = 5
 	cfg.Observe = func(_ context.Context, e consumer.Event) {
 		if s.local != nil {
 			s.local.seen(e)

@@ -35,12 +35,12 @@ func Work(t *testing.T, table Table, operations int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.Rerun, Observe: trail.Observe})
+	l, err := dedupe.NewLedger(memory.New(), dedupe.Config{Observe: trail.Observe})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range operations {
-		_, err := dedupe.Do(t.Context(), l, Key(i), []byte("1"),
+		_, err := dedupe.Do(t.Context(), l, Key(i), []byte("1"), dedupe.AtLeastOnce(),
 			func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
 		if err != nil {
 			t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
 // Outage is a provider that refuses every call for a time, and calls for keys that begin with "bad" for ever.
@@ -24,11 +24,8 @@ type Outage struct {
 // Outage makes the handler call a provider that is down for a time.
 func (r *Rig) Outage(lasts time.Duration) *Outage {
 	o := &Outage{r: r, until: time.Now().Add(lasts)}
-	r.Config.OnAbandoned, r.Config.Ledger.AttemptBound = dedupe.RerunUnlessBegun, 0
-	r.Handle = func(ctx context.Context, op *dedupe.Operation, _ Order) (string, error) {
-		if _, err := op.Begin(ctx, "pay"); err != nil {
-			return "", err
-		}
+	r.Config.Recovery, r.Config.Ledger.AttemptBound = ledgertest.Marked(), 0
+	pay := func(op *dedupe.Operation) (string, error) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if time.Now().Before(o.until) || strings.HasPrefix(op.Key().ID, "bad") {
@@ -40,6 +37,9 @@ func (r *Rig) Outage(lasts time.Duration) *Outage {
 		}
 		o.Paid = append(o.Paid, op.Key().ID)
 		return "done", nil
+	}
+	r.Handle = func(ctx context.Context, op *dedupe.Operation, _ Order) (string, error) {
+		return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return pay(op) })
 	}
 	return o
 }
@@ -64,12 +64,6 @@ func (o *Outage) Counts() (paid, refused int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return len(o.Paid), o.refused
-}
-
-// Reconciling returns settings under which the reconciler asks 30 s after a lease has ended.
-func Reconciling() reconcile.Config {
-	// The table is small.
-	return reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second, Segments: 2}
 }
 
 // LongSettle is how long a stopping worker tries to write an outcome while calls fail at random.

@@ -49,7 +49,7 @@ type Rig struct {
 	tallies map[*consumer.Consumer]*Tally
 }
 
-// NewRig returns a rig in mode Rerun, whose handler succeeds.
+// NewRig returns a rig under AtLeastOnce, whose handler succeeds.
 func NewRig(t *testing.T) *Rig {
 	t.Helper()
 	r := &Rig{
@@ -57,7 +57,7 @@ func NewRig(t *testing.T) *Rig {
 	}
 	r.tallies = map[*consumer.Consumer]*Tally{}
 	r.Store.journal = r.Queue.Journal
-	r.Config.OnAbandoned, r.Config.Ledger.DownstreamMemory = dedupe.Rerun, dedupe.Forever
+	r.Config.Recovery = dedupe.AtLeastOnce()
 	r.Config.Ledger.AttemptBound = 5 // The default would keep a failing operation going for hours.
 	r.Handle = func(context.Context, *dedupe.Operation, Order) (string, error) { return "done", nil }
 	return r
@@ -84,7 +84,7 @@ func (r *Rig) Consumer() *consumer.Consumer {
 			told(ctx, e)
 		}
 	}
-	w, err := consumer.New(r.Operation, src, records, consumer.JSON(r.Run), cfg)
+	w, err := New(r.Operation, src, records, consumer.JSON(r.Run), cfg)
 	if err != nil {
 		r.T.Fatal(err)
 	}
@@ -92,6 +92,14 @@ func (r *Rig) Consumer() *consumer.Consumer {
 	defer r.Mu.Unlock()
 	r.tallies[w] = counted
 	return w
+}
+
+// New is [consumer.New] for a config that lacks its first four settings.
+func New(
+	operation string, source queue.Source, records store.Store, h consumer.Handler, cfg consumer.Config,
+) (*consumer.Consumer, error) {
+	cfg.Operation, cfg.Source, cfg.Store, cfg.Handler = operation, source, records, h
+	return consumer.New(cfg)
 }
 
 // Run counts the run, and calls Handle.

@@ -1,0 +1,66 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// A Recovery is dedupe.Recovery. It has no exported field or method, so applications can only pass it on.
+type Recovery struct{ plan Plan }
+
+// A Plan is what a [Recovery] stands for.
+type Plan struct {
+	Name       string        // of the function that made it
+	Mode       store.Mode    // is stored with each claim
+	Memory     time.Duration // how long the provider recognises a key; 0 means for ever
+	NeedsSteps bool          // it protects only effects inside steps
+	Finders    Finders       // nil unless the provider is asked
+	Err        error         // why the choice is invalid
+}
+
+// Finders ask providers about interrupted steps. Package reconcile makes them.
+type Finders interface {
+	// Covers reports whether the step has a finder. memory is set if the step relies on its key alone.
+	Covers(step string) (memory time.Duration, ok bool)
+	// AskIfDue asks once about an unknown record, unless that is too early or somebody else is asking.
+	// It reports whether the record has changed.
+	AskIfDue(ctx context.Context, l *Ledger, rec store.Record) (changed bool)
+}
+
+// NewRecovery wraps a plan.
+func NewRecovery(p Plan) Recovery { return Recovery{p} }
+
+// PlanOf unwraps a plan.
+func PlanOf(r Recovery) Plan { return r.plan }
+
+var errNoRecovery = errors.New(`Recovery is required, because a wrong guess either pays twice or strands work. ` +
+	`If a worker dies during an effect:
+	dedupe.AtLeastOnce()    run it again
+	dedupe.AtMostOnce()     let a person decide
+	dedupe.SameKey(memory)  run it again with the same key, for a provider that accepts keys
+	reconcile.LookUp(...)   ask the provider`)
+
+// Check says why the plan cannot serve a ledger.
+func (p Plan) Check(transactional bool) error {
+	switch {
+	case p.Mode == 0:
+		return errNoRecovery
+	case transactional && p.Mode != store.Rerun:
+		return fmt.Errorf("a Transactional ledger leaves no doubt, so use dedupe.AtLeastOnce in place of %s", p.Name)
+	}
+	return p.Err
+}
+
+// With returns a ledger that can claim keys. It shares everything else with l.
+func (l *Ledger) With(r Recovery) (*Ledger, error) {
+	if err := r.plan.Check(l.cfg.Transactional); err != nil {
+		return nil, err
+	}
+	with := *l
+	with.cfg.Plan, with.cfg.DownstreamMemory = r.plan, r.plan.Memory
+	return &with, nil
+}

@@ -1,0 +1,157 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/wiretap"
+	"github.com/claimonce/claimonce/store"
+)
+
+// An Effect makes one request to a provider, and returns the provider's id.
+type Effect = func(ctx context.Context, key string) (id string, err error)
+
+// stepsRun is what one attempt has done with its steps.
+type stepsRun struct {
+	running string
+	seen    []string // finished or declined, now or by a replay
+	stop    error    // ends the attempt: later steps refuse, and it replaces the handler's return
+}
+
+// Step is dedupe.Step.
+func (op *Operation) Step(ctx context.Context, name string, effect Effect) (id string, _ error) {
+	seen, err := op.enterStep(ctx, name)
+	if err != nil {
+		return "", err
+	}
+	mark := markOf(op.claim, name)
+	if mark.State != store.StepFinished && mark.State != store.StepDeclined {
+		key, err := op.begin(ctx, name, seen)
+		if err != nil {
+			return "", op.notBegun(ctx, mark, err)
+		}
+		if mark, err = op.perform(ctx, name, key, effect); err != nil {
+			return "", err
+		}
+	}
+	op.leaveStep(name, nil)
+	if mark.State == store.StepDeclined {
+		return "", Permanent(&declinedError{mark.Text}) // The first attempt sees what every later one will see.
+	}
+	return mark.Text, nil
+}
+
+// begin saves the ends of earlier steps, marks this one, and returns its key.
+func (op *Operation) begin(ctx context.Context, step string, seen []string) (key string, err error) {
+	if ctx.Err() != nil { // Mode Rerun may make no call that would notice.
+		return "", context.Cause(ctx)
+	}
+	if err := op.writing.lock(ctx); err != nil {
+		return "", err
+	}
+	defer op.writing.unlock()
+	ev := rules.Begin{Owner: op.owner, Step: step, Ends: op.ends, Seen: seen}
+	if finders := op.ledger.cfg.Plan.Finders; finders != nil {
+		ev.Memory, _ = finders.Covers(step)
+	}
+	if err := op.extendLease(ctx, ev, retrying(ctx, claimTries)); err != nil {
+		return "", err
+	}
+	if op.trust.left() == 0 {
+		// The store answered too late. Another worker may already have concluded that nothing was begun.
+		return "", op.trust.cause()
+	}
+	return op.rec.DownstreamKey(step, op.rec.Generation), nil
+}
+
+var errForgotten = errors.New(rules.ReasonForgotten)
+
+// notBegun ends a step whose effect must not be performed. earlier is the step's mark at the time of the claim.
+func (op *Operation) notBegun(ctx context.Context, earlier store.Mark, err error) error {
+	_, refused := errors.AsType[*misuseError](err)
+	if errors.Is(err, errForgotten) {
+		op.leaveStep("", Unknown(err))
+		return op.wrap("step", err)
+	}
+	err = op.wrap("step", err)
+	switch {
+	case refused && earlier.State == store.StepNotBegun && !earlier.At.IsZero():
+		// An earlier attempt fell back from this step to another. The handler may do so again.
+		op.leaveStep("", nil)
+		return err
+	case refused:
+		op.log().ErrorContext(ctx, "a step was refused", "err", err)
+	default: // The mark may have landed, but no effect will follow it.
+		op.noteEnd(store.Mark{Step: earlier.Step, State: store.StepNotBegun})
+	}
+	op.leaveStep("", err)
+	return err
+}
+
+// perform calls the effect. It returns an error, and leaves the step, unless the step is finished or declined.
+// After a panic the step stays running, so it counts as interrupted even if the handler recovers.
+func (op *Operation) perform(ctx context.Context, name, key string, effect Effect) (store.Mark, error) {
+	ctx, tap := wiretap.Watch(ctx)
+	id, err := effect(ctx, key)
+	end, err := judge(id, guard.Readable(err), tap)
+	end.Step = name
+	mark := op.noteEnd(end)
+	switch mark.State {
+	case store.StepFinished, store.StepDeclined:
+		return mark, nil
+	case store.StepNotBegun:
+		op.leaveStep("", nil)
+		return mark, err
+	case store.StepOpen, store.StepInDoubt:
+	}
+	op.leaveStep("", err)
+	return mark, &doubtError{err}
+}
+
+// judge says how a step has ended. An Epoch of 1 asks for a new key.
+func judge(id string, err error, tap *wiretap.Tap) (store.Mark, error) {
+	v, _ := classify(err)
+	switch doubt := tap.Doubt(); {
+	case err == nil && len(id) > rules.MaxStepID:
+		return store.Mark{}, Unknown(&misuseError{fmt.Sprintf(
+			"the step took effect, but returned %d bytes; return only an id of at most %d", len(id), rules.MaxStepID)})
+	case err == nil:
+		return store.Mark{State: store.StepFinished, Text: id}, nil
+	case v == verdictPlain || v == verdictUnknown:
+		return store.Mark{}, err
+	case doubt != "":
+		return store.Mark{}, &doubtError{fmt.Errorf("%s, so this error proves nothing: %w", doubt, err)}
+	case v == verdictPermanent:
+		return store.Mark{State: store.StepDeclined, Text: cmp.Or(reason(err), "declined")}, err
+	case v == verdictNewKey:
+		return store.Mark{State: store.StepNotBegun, Epoch: 1}, err
+	}
+	return store.Mark{State: store.StepNotBegun}, err
+}
+
+// noteEnd keeps a step's end for the next write, and returns the mark that the rules make of it.
+func (op *Operation) noteEnd(end store.Mark) store.Mark {
+	op.writing.mustLock()
+	defer op.writing.unlock()
+	end.Epoch += markOf(op.rec, end.Step).Epoch
+	op.ends = append(slices.Clip(op.ends), end) // An event may still hold the earlier ends.
+	if end.State == store.StepFinished {
+		return end
+	}
+	return markOf(rules.WithEnds(op.rec, op.ends), end.Step)
+}
+
+// markOf returns a step's mark. A step without one was not begun, and has no time.
+func markOf(rec *store.Record, step string) store.Mark {
+	for _, m := range rec.Marks {
+		if m.Step == step {
+			return m
+		}
+	}
+	return store.Mark{Step: step, State: store.StepNotBegun}
+}

@@ -1,0 +1,105 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// This file keeps a handler from running its steps in a way that could repeat an effect.
+
+const maxStepName = 64
+
+// enterStep reserves the attempt for one step, and returns the steps whose ends the handler has got.
+func (op *Operation) enterStep(ctx context.Context, name string) (seen []string, _ error) {
+	op.mu.Lock()
+	defer op.mu.Unlock()
+	s := &op.steps
+	if op.ended {
+		return nil, op.wrap("step", errEnded)
+	}
+	if s.stop != nil {
+		return nil, op.wrap("step", fmt.Errorf("%s does not run, because the attempt is over: %w", name, s.stop))
+	}
+	if why := op.whyNotEnterLocked(name); why != "" {
+		s.stop = op.wrap("step", &misuseError{why})
+		op.log().ErrorContext(ctx, "a step was refused", "err", s.stop)
+		return nil, s.stop
+	}
+	s.running = name
+	return s.seen, nil
+}
+
+func (op *Operation) whyNotEnterLocked(name string) string {
+	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-."
+	switch s, plan := &op.steps, &op.ledger.cfg.Plan; {
+	case name == "" || len(name) > maxStepName || strings.Trim(name, allowed) != "":
+		return fmt.Sprintf("step name %q: use 1 to %d characters of A-Z a-z 0-9 _ - . "+
+			"and the same name on every attempt", name, maxStepName)
+	case s.running != "":
+		return fmt.Sprintf("the step %s began before %s had returned; run steps one after the other", name, s.running)
+	case slices.Contains(s.seen, name):
+		return fmt.Sprintf("the step %[1]s has already ended; in a loop, name the rounds %[1]s.0, %[1]s.1 and so on",
+			name)
+	case plan.Finders != nil:
+		if _, ok := plan.Finders.Covers(name); !ok {
+			return fmt.Sprintf("the step %s has no finder; add a reconcile.Step to reconcile.%s", name, plan.Name)
+		}
+	}
+	return ""
+}
+
+// leaveStep frees the attempt for the next step, unless stop ends it. ended names a finished or declined step.
+func (op *Operation) leaveStep(ended string, stop error) {
+	op.mu.Lock()
+	defer op.mu.Unlock()
+	s := &op.steps
+	if s.running = ""; ended != "" {
+		s.seen = append(s.seen, ended)
+	}
+	if stop != nil {
+		s.stop = stop // A doubt outweighs a misuse that happened meanwhile.
+	}
+}
+
+// end refuses further steps, additions and transactions. It returns the error that counts as the handler's.
+// A handler cannot hide a step in doubt or a misuse, with nil or with another error.
+func (op *Operation) end(returned error) error {
+	op.mu.Lock()
+	op.ended = true
+	running, stop := op.steps.running, op.steps.stop
+	op.mu.Unlock()
+	if running != "" {
+		op.noteEnd(store.Mark{Step: running, State: store.StepOpen})
+		stop = fmt.Errorf("the handler ended before its step %s had returned", running)
+	}
+	if stop == nil {
+		return returned
+	}
+	op.res = store.Result{}
+	if _, panicked := returned.(*PanicError); panicked { //nolint:errorlint // Only this run's own panic counts.
+		if v, _ := classify(stop); v == verdictUnknown {
+			return errors.Join(returned, stop)
+		}
+		return returned
+	}
+	return stop
+}
+
+// A misuseError says what a programmer must change. It is a plain error, so a rollback lets the operation go on.
+type misuseError struct{ why string }
+
+func (e *misuseError) Error() string        { return e.why }
+func (e *misuseError) Is(target error) bool { return target == store.ErrSetup }
+
+// ErrDeclined is matched by the error of a declined step.
+var ErrDeclined = errors.New("the step was declined")
+
+type declinedError struct{ text string }
+
+func (e *declinedError) Error() string        { return e.text }
+func (e *declinedError) Is(target error) bool { return target == ErrDeclined }

@@ -1,0 +1,96 @@
+package rules
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+func (m *machine) override(e Override) Decision {
+	open := m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress
+	next := clone(m.rec)
+	switch {
+	case m.absent():
+		return m.refuse(whyAbsent)
+	case m.rec.State == store.StateInProgress && !m.leaseOver():
+		return m.refuseUntil(m.rec.LockedUntil, whyAlive)
+	case e.Action == ActionRelease:
+		return m.overridden(next, e)
+	case e.Action == ActionCorrect:
+		return m.correct(e)
+	case e.Action == ActionForget && open:
+		return m.refuse("it may have had an effect: resolve it first, then forget it")
+	case e.Action == ActionForget && m.rec.HalfDone():
+		return m.refuse("a step has taken effect, so its key cannot serve another request; use a new key")
+	case e.Action == ActionForget:
+		next.Fingerprint, next.Marks, next.Labels = "", nil, nil
+		return m.overridden(next, e)
+	case e.Action == ActionDismiss && m.rec.Undispatched(): // The messages were sent by hand, or are unwanted.
+		return m.write(m.sent(next), OutcomeApplied)
+	case e.Action == ActionDismiss && m.rec.State == store.StateReleased:
+		next.NeedsAttention, next.AttentionAt, next.ExpiresAt = 0, time.Time{}, m.expiry(next)
+		return m.write(next, OutcomeApplied)
+	case e.Action == ActionDismiss:
+		return m.refuse("only a released record or unsent messages can be dismissed; resolve an unknown outcome")
+	}
+	return m.refuse("there is no such action")
+}
+
+// correct replaces a stored result. The record stays completed throughout, so no duplicate can run.
+func (m *machine) correct(e Override) Decision {
+	switch {
+	case m.rec.State != store.StateCompleted:
+		return m.refuse("only a completed operation has a result to correct")
+	case e.Result == nil || len(e.Result.Outgoing) > 0:
+		return m.refuse("a correction needs a Result without outgoing messages")
+	case m.rec.Undispatched():
+		return m.refuse("its messages are not sent yet; wait for that, or dismiss them")
+	case m.rec.Result != nil && m.rec.Result.Replay != store.ReplayStored:
+		return m.refuse("its handler forbids storing the result")
+	}
+	next := withoutResult(clone(m.rec))
+	if m.rec.Outgoing > 0 {
+		// The sent messages go with the old result. A late repeat of the owner's completion must not bring them back.
+		next.Owner = e.NewOwner
+	}
+	return m.write(m.toCompleted(next, e.Result), OutcomeApplied)
+}
+
+// overridden starts a new series of attempts. The old owner can no longer report.
+func (m *machine) overridden(next *store.Record, e Override) Decision {
+	if m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress {
+		next.NeedsAttention |= store.AttentionUnknown
+	}
+	noEffect := m.rec.State == store.StateFailed || m.rec.State == store.StateReleased && !m.rec.MayHaveEffect
+	if noEffect || m.rec.State == store.StateCompleted {
+		// The provider would answer the old keys from memory. After a doubt, that memory prevents a second effect.
+		next.KeyEpoch++
+	}
+	next.MayHaveEffect = !noEffect
+	next.Owner, next.Attempt, next.FirstAttemptAt = e.NewOwner, 0, time.Time{}
+	closeSteps(next)
+	if last := len(next.Marks) - 1; noEffect && last >= 0 && next.Marks[last].State == store.StepDeclined {
+		next.Marks[last].State, next.Marks[last].Text = store.StepNotBegun, "" // Nothing has compensated it yet.
+	}
+	next.ReplyEpoch++
+	return m.write(m.toReleased(next, e.Reason, 0), OutcomeApplied)
+}
+
+func (m *machine) sent(next *store.Record) *store.Record {
+	next.DispatchedAt, next.AttentionAt = m.now, time.Time{}
+	if next.ExpiresAt.IsZero() {
+		next.ExpiresAt = m.expiry(next)
+	}
+	return next
+}
+
+// dispatched records that the messages were sent, unless an override or another run has replaced them since.
+func (m *machine) dispatched(e Dispatched) Decision {
+	switch {
+	case m.absent() || m.rec.State != store.StateCompleted || !m.owns(e.Owner) || m.rec.ReplyEpoch != e.Epoch:
+		return m.stay(OutcomeLost)
+	case !m.rec.Undispatched():
+		return m.stay(OutcomeRepeated)
+	}
+	return m.write(m.sent(clone(m.rec)), OutcomeApplied)
+}

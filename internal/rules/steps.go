@@ -1,0 +1,173 @@
+package rules
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// This file has the rules for the steps of an operation.
+//
+// Steps run one at a time, so at most one is open or in doubt. MayHaveEffect is the doubt about that step.
+// If no mark names the step, the doubt passes to the next one that begins.
+
+// These limits keep a record small.
+const (
+	MaxSteps  = 32
+	MaxStepID = 256 // bytes
+)
+
+func (m *machine) begin(e Begin) Decision {
+	if m.absent() || m.rec.State != store.StateInProgress || !m.owns(e.Owner) {
+		return m.stay(OutcomeLost)
+	}
+	first := len(m.rec.Marks) == 0 && len(e.Ends) == 0
+	if first && m.rec.Mode == store.Rerun && !m.rec.Transactional && !m.providerForgot(m.rec.MayHaveEffect) {
+		return m.stay(OutcomeApplied) // The provider's key protects the step, and there is nothing to save.
+	}
+	next := m.owned(e.Ends)
+	if m.providerForgot(next.MayHaveEffect) {
+		// The claim came in time, but by now the provider would treat the effect as a new one.
+		return m.stay(OutcomeLost)
+	}
+	if why := whyNotBegin(next.Marks, e); why != "" {
+		return m.refuse(why)
+	}
+	next.LockedUntil = m.after(m.Lease)
+	i := markIndex(next.Marks, e.Step)
+	if i < 0 {
+		i, next.Marks = len(next.Marks), append(next.Marks, store.Mark{Step: e.Step, State: store.StepNotBegun})
+	}
+	mark := &next.Marks[i]
+	if mark.State == store.StepNotBegun {
+		mark.At = oldest(next, m.now)
+	}
+	switch {
+	case next.MayHaveEffect && e.Memory > 0 && m.now.After(mark.At.Add(e.Memory)):
+		return m.refuse(ReasonForgotten)
+	case mark.State == store.StepInDoubt && next.Mode == store.Rerun && len(e.Ends) == 0:
+		return m.stay(OutcomeApplied) // The record already says that this step may have taken effect.
+	}
+	mark.State = store.StepOpen
+	return m.write(next, OutcomeApplied)
+}
+
+// whyNotBegin refuses a step that could repeat an effect under another name, or follow its own compensation.
+func whyNotBegin(marks []store.Mark, e Begin) string {
+	for _, mark := range marks {
+		ended := mark.State == store.StepFinished || mark.State == store.StepDeclined
+		switch {
+		case mark.Step == e.Step && ended:
+			return fmt.Sprintf("the step %s is %s, and never runs again", e.Step, mark.State)
+		case mark.Step == e.Step, mark.State == store.StepNotBegun:
+		case !ended:
+			return fmt.Sprintf("the step %s may have taken effect, so it must end before %s begins; "+
+				"if you renamed or moved it, change it back", mark.Step, e.Step)
+		case !slices.Contains(e.Seen, mark.Step):
+			return fmt.Sprintf("the step %s is %s, but this attempt came to %s without it; "+
+				"if you renamed or moved it, change it back", mark.Step, mark.State, e.Step)
+		}
+	}
+	if len(marks) >= MaxSteps && markIndex(marks, e.Step) < 0 {
+		return fmt.Sprintf("an operation has at most %d steps; give each item its own operation", MaxSteps)
+	}
+	return ""
+}
+
+// owned copies the record for a write by its owner.
+func (m *machine) owned(ends []store.Mark) *store.Record {
+	next := WithEnds(m.rec, ends)
+	next.OwnerWroteAt = m.now
+	return next
+}
+
+// WithEnds returns a copy of the record that knows how the owner's steps have ended. An end may come twice.
+func WithEnds(rec *store.Record, ends []store.Mark) *store.Record {
+	next := clone(rec)
+	for _, end := range ends {
+		i := markIndex(next.Marks, end.Step)
+		if i < 0 {
+			unmarked := store.Mark{Step: end.Step, At: oldest(next, next.ClaimedAt), State: store.StepNotBegun}
+			i, next.Marks = len(next.Marks), append(next.Marks, unmarked)
+		}
+		mark, doubtful := &next.Marks[i], interrupted(next)
+		switch {
+		case mark.State == store.StepFinished, mark.State == store.StepDeclined:
+		case end.State == store.StepFinished:
+			mark.State, mark.Text, next.MayHaveEffect = end.State, end.Text, false
+		case end.State != store.StepOpen && next.MayHaveEffect && (doubtful < 0 || doubtful == i):
+			// An error speaks only of its own request. It is no decline, and no reason for a new key.
+			mark.State, mark.Text = store.StepInDoubt, end.Text
+		default:
+			mark.State, mark.Text, mark.Epoch = end.State, end.Text, max(mark.Epoch, end.Epoch)
+		}
+	}
+	return next
+}
+
+// oldest dates a step that begins at t. If it inherits a doubt, its first request may be as old as the record.
+func oldest(rec *store.Record, t time.Time) time.Time {
+	if rec.MayHaveEffect {
+		return rec.CreatedAt
+	}
+	return t
+}
+
+// reportedLate answers an owner who may no longer record an outcome. A step that it finished must not run again.
+func (m *machine) reportedLate(owner string, ends []store.Mark) Decision {
+	news := slices.ContainsFunc(ends, func(end store.Mark) bool {
+		i := markIndex(m.rec.Marks, end.Step)
+		return end.State == store.StepFinished && (i < 0 || m.rec.Marks[i].State != store.StepFinished)
+	})
+	d := m.stay(OutcomeLost)
+	switch {
+	case !news, m.owns(owner) && m.rec.State == store.StateCompleted:
+	case m.absent() || !m.owns(owner):
+		d.Note = NoteEffectByLostOwner
+	default: // Somebody has answered differently, but nobody has claimed the record since. The owner knows better.
+		next := m.owned(ends)
+		next.NeedsAttention |= store.AttentionUnknown
+		d = m.write(m.toReleased(next, "a step took effect after all", 0), OutcomeApplied)
+		d.Note = NoteContradicted
+	}
+	return d
+}
+
+// closeSteps ends an attempt's steps, once MayHaveEffect is decided.
+// A step that was not begun is kept only for its key, or to show that a later step has taken its place.
+func closeSteps(next *store.Record) {
+	if i := interrupted(next); i >= 0 && next.MayHaveEffect {
+		next.Marks[i].State = store.StepInDoubt
+	} else if i >= 0 {
+		next.Marks[i].State, next.Marks[i].Text = store.StepNotBegun, ""
+	}
+	for n := len(next.Marks); n > 0 && next.Marks[n-1].State == store.StepNotBegun && next.Marks[n-1].Epoch == 0; n-- {
+		next.Marks = next.Marks[:n-1]
+	}
+	if len(next.Marks) == 0 {
+		next.Marks = nil
+	}
+}
+
+// refusedInDoubt reports whether the provider has refused the interrupted step, but only after a doubt.
+func refusedInDoubt(rec *store.Record) bool {
+	i := interrupted(rec)
+	return i >= 0 && rec.Marks[i].Text != ""
+}
+
+// interrupted returns the index of the step that is open or in doubt, or -1.
+func interrupted(rec *store.Record) int {
+	return slices.IndexFunc(rec.Marks, func(m store.Mark) bool {
+		return m.State == store.StepOpen || m.State == store.StepInDoubt
+	})
+}
+
+func hasOpen(rec *store.Record) bool {
+	return slices.ContainsFunc(rec.Marks, func(m store.Mark) bool { return m.State == store.StepOpen })
+}
+
+func markIndex(marks []store.Mark, step string) int {
+	return slices.IndexFunc(marks, func(m store.Mark) bool { return m.Step == step })
+}

@@ -1,0 +1,109 @@
+package rules
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+func (m *machine) expiry(rec *store.Record) time.Time {
+	// After expiry a claim would start again at generation 0, whose downstream keys are void for ever.
+	if rec.Generation > 0 {
+		return time.Time{}
+	}
+	// An operator's or reconciler's ledger may have a shorter window than the consumer needs.
+	window := max(m.Window, rec.Window)
+	if rec.State == store.StateFailed && m.FailedWindow > 0 && !rec.HalfDone() {
+		window = m.FailedWindow
+	}
+	t := m.now.Add(window).Add(m.SkewMargin)
+	if whole := t.Truncate(time.Second); whole.Before(t) {
+		return whole.Add(time.Second)
+	}
+	return t
+}
+
+// leaveState clears the fields that belong to the record's previous state.
+func leaveState(next *store.Record) *store.Record {
+	next.TakenBy, next.TakenUntil, next.Questions = "", time.Time{}, 0
+	next.ExhaustedBy = ""
+	next.NeedsAttention &^= store.AttentionDeclined
+	return next
+}
+
+// withoutResult drops the result and its outgoing messages.
+func withoutResult(next *store.Record) *store.Record {
+	next.Result, next.Outgoing, next.DispatchedAt = nil, 0, time.Time{}
+	return next
+}
+
+func (m *machine) toCompleted(next *store.Record, res *store.Result) *store.Record {
+	next = leaveState(next)
+	next.State, next.Reason, next.Marks, next.Labels = store.StateCompleted, "", nil, nil
+	if res != nil {
+		next.Result, next.Outgoing = res.Clone(), len(res.Outgoing)
+	}
+	next.MayHaveEffect, next.NeedsAttention, next.AttentionAt = false, 0, time.Time{}
+	next.ExpiresAt = m.expiry(next)
+	if next.Undispatched() {
+		next.ExpiresAt = time.Time{} // Unsent messages must not expire.
+		if next.Role == store.RoleAccept {
+			next.AttentionAt = m.now // See Record.AwaitsRelay.
+		}
+	}
+	return next
+}
+
+func (m *machine) toFailed(next *store.Record, reason string) *store.Record {
+	next = withoutResult(leaveState(next))
+	next.State, next.Reason, next.Labels = store.StateFailed, reason, nil
+	next.MayHaveEffect, next.NeedsAttention, next.AttentionAt = false, 0, time.Time{}
+	if closeSteps(next); !next.HalfDone() { // A person may fail a half-done operation. Its steps must not be forgotten.
+		next.Marks = nil
+	}
+	next.ExpiresAt = m.expiry(next)
+	return next
+}
+
+// toUnknown keeps the lease and the marks for the reconciler, and the owner because it may still report. The record
+// never expires, since it is the evidence that an effect may have happened.
+func (m *machine) toUnknown(next *store.Record, reason string) *store.Record {
+	next = leaveState(next)
+	next.State, next.Reason = store.StateUnknown, reason
+	next.NeedsAttention |= store.AttentionUnknown
+	next.AttentionAt, next.ExpiresAt = m.now, time.Time{}
+	return next
+}
+
+// toReleased lets the operation run again. Unless it is half done or its outcome was ever unknown, the record expires
+// with the window. By then its messages are refused as too old anyway.
+func (m *machine) toReleased(next *store.Record, reason string, delay time.Duration) *store.Record {
+	next = withoutResult(leaveState(next))
+	next.State, next.Reason = store.StateReleased, reason
+	closeSteps(next)
+	next.AttentionAt = m.after(max(delay, 0), m.AttentionAfter)
+	if next.NeedsAttention != 0 {
+		next.AttentionAt = m.now
+	}
+	next.ExpiresAt = time.Time{}
+	if next.NeedsAttention&store.AttentionUnknown == 0 && !next.HalfDone() {
+		next.ExpiresAt = m.expiry(next)
+	}
+	return next
+}
+
+// exhausted puts the record on the attention list and resets its attempts, so that a redrive runs it again. The owner
+// may still report late. The message is dead-lettered only after this write, so a crash in between loses nothing.
+func (m *machine) exhausted(next *store.Record, reason string) *store.Record {
+	next.Attempt = 0
+	next.NeedsAttention |= store.AttentionExhausted
+	return m.toReleased(next, reason, 0)
+}
+
+// countedRelease is a release after a run that counts as an attempt.
+func (m *machine) countedRelease(next *store.Record, reason string, delay time.Duration) Decision {
+	if next.Attempt >= m.AttemptBound {
+		return m.write(m.exhausted(next, reason), OutcomeExhausted)
+	}
+	return m.write(m.toReleased(next, reason, delay), OutcomeApplied)
+}
