@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Headers that the edge sets.
@@ -108,4 +109,18 @@ func hints(h http.Header, text []byte) (code, advice string) {
 	}
 	return cmp.Or(h.Get(HeaderProblem), body.Code, body.Error.Code),
 		cmp.Or(h.Get("Stripe-Should-Retry"), h.Get("X-Should-Retry"), h.Get("Transient-Error"), advice)
+}
+
+// RetryAfter reads seconds or a date (RFC 9110, section 10.2.3). Anything else counts as 0.
+func RetryAfter(h http.Header) time.Duration {
+	text := h.Get("Retry-After")
+	if at, err := http.ParseTime(text); err == nil {
+		now, err := http.ParseTime(h.Get("Date")) // The server's clock may differ from ours.
+		if err != nil {
+			now = time.Now()
+		}
+		return max(0, at.Sub(now))
+	}
+	seconds, _ := strconv.ParseInt(text, 10, 32) // A number out of range gives the nearest one in range.
+	return time.Duration(max(0, seconds)) * time.Second
 }

@@ -39,8 +39,11 @@ func From(ctx context.Context) *Tap {
 	return t
 }
 
+// Left reports whether a try got a connection.
+func (t *Tap) Left() bool { return t.left.Load() > 0 }
+
 // NeverLeft reports whether net/http tried to send a request, and no try got a connection.
-func (t *Tap) NeverLeft() bool { return t.tried.Load() > 0 && t.left.Load() == 0 }
+func (t *Tap) NeverLeft() bool { return t.tried.Load() > 0 && !t.Left() }
 
 // Doubt says why the error of the last try cannot prove that nothing happened, or returns "".
 // An earlier try counts even if it was answered, because a trace shows no status.

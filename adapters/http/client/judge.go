@@ -3,8 +3,6 @@ package client
 import (
 	"crypto/tls"
 	"errors"
-	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/httpstatus"
@@ -34,19 +32,9 @@ func (a attempt) judge(doubt bool) verdict {
 	}
 }
 
-// retryAfter reads seconds or a date (RFC 9110, section 10.2.3). Anything else counts as 0.
 func (a attempt) retryAfter() time.Duration {
 	if a.resp == nil {
 		return 0
 	}
-	text := a.resp.Header.Get("Retry-After")
-	if at, err := http.ParseTime(text); err == nil {
-		now, err := http.ParseTime(a.resp.Header.Get("Date")) // The server's clock may differ from ours.
-		if err != nil {
-			now = time.Now()
-		}
-		return max(0, at.Sub(now))
-	}
-	seconds, _ := strconv.ParseInt(text, 10, 32) // A number out of range gives the nearest one in range.
-	return time.Duration(max(0, seconds)) * time.Second
+	return httpstatus.RetryAfter(a.resp.Header)
 }

@@ -1,0 +1,104 @@
+// Package provider turns the end of an HTTP call into the right error for a [dedupe.Step].
+//
+//	resp, err := client.Do(req) // req has the step's context.
+//	if err == nil {
+//		defer resp.Body.Close()
+//	}
+//	if err := provider.Error(ctx, resp, err); err != nil {
+//		return "", err
+//	}
+//
+// The error says what is known about the effect:
+//
+//	no request got a connection   dedupe.Unavailable   also if the dial timed out
+//	401, 403, 429                 dedupe.Unavailable   a wrong API key must not fail every payment in the queue
+//	400, 402, 422                 dedupe.Permanent     but a plain error if the response has Retry-After
+//	anything else                 a plain error        404 may come from a gateway, and 409 from a try that still runs
+//
+// Check these statuses against your provider's documentation, and correct them with a [Table].
+// The header Retry-After, in seconds or as a date, becomes [dedupe.RetryAfter].
+//
+// net/http and most SDKs repeat a request by themselves, and report only the last try. So the step stays in doubt if
+// an earlier request has left, whatever the last status is. The error is also plain if net/http did not get the step's
+// context, because nobody has then counted the requests.
+package provider
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/httpstatus"
+	"github.com/claimonce/claimonce/internal/wiretap"
+)
+
+// Error returns the error for a step whose call ended with resp and err. ctx is the step's context, and resp may be
+// nil. It returns nil if err is nil and the status is 2xx. It neither reads nor closes the body.
+func Error(ctx context.Context, resp *http.Response, err error) error {
+	return Table(nil).Error(ctx, resp, err)
+}
+
+// StatusError is [Error] for an SDK that hides the response. Pass 0 and nil for what the SDK does not tell you.
+func StatusError(ctx context.Context, status int, header http.Header, err error) error {
+	return Table(nil).StatusError(ctx, status, header, err)
+}
+
+// A Table changes the meaning of statuses for one provider. All other statuses keep their meaning.
+//
+//	bank := provider.Table{
+//		404: dedupe.Permanent,   // The account does not exist.
+//		503: dedupe.Unavailable, // This bank promises that nothing was booked.
+//		400: nil,                // This status proves nothing here.
+//	}
+//
+// Goroutines may share a table that no longer changes.
+type Table map[int]func(error) error
+
+// Error is the function [Error] with this table.
+func (t Table) Error(ctx context.Context, resp *http.Response, err error) error {
+	if resp == nil {
+		return t.StatusError(ctx, 0, nil, err)
+	}
+	return t.StatusError(ctx, resp.StatusCode, resp.Header, err)
+}
+
+// StatusError is the function [StatusError] with this table.
+func (t Table) StatusError(ctx context.Context, status int, header http.Header, err error) error {
+	if err == nil {
+		if status == 0 || status/100 == 2 {
+			return nil
+		}
+		err = fmt.Errorf("provider: status %d", status)
+	}
+	switch tap, mark := wiretap.From(ctx), t.meaning(status, header); {
+	case status == 0 && tap != nil && tap.NeverLeft():
+		// Unavailable alone would take the dial's timeout for a doubt.
+		return dedupe.Unavailable(dedupe.NotCommitted(err))
+	case status == 0 || mark == nil:
+	case tap == nil || !tap.Left():
+		err = fmt.Errorf("%w (this proves nothing, because net/http did not get the context of a step)", err)
+	default:
+		err = mark(err) // The step overrules this mark if an earlier request has left.
+	}
+	if delay := httpstatus.RetryAfter(header); delay > 0 {
+		return dedupe.RetryAfter(err, delay)
+	}
+	return err
+}
+
+// meaning returns the function that marks a status's error, or nil if the status proves nothing.
+func (t Table) meaning(status int, header http.Header) func(error) error {
+	if mark, ok := t[status]; ok {
+		return mark
+	}
+	switch status {
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests:
+		return dedupe.Unavailable
+	case http.StatusBadRequest, http.StatusPaymentRequired, http.StatusUnprocessableEntity:
+		if header.Get("Retry-After") == "" { // A provider that asks for a retry has not declined for good.
+			return dedupe.Permanent
+		}
+	}
+	return nil
+}
