@@ -17,7 +17,7 @@ func (c *Consumer) check(ctx context.Context) (err error) {
 	if check := c.cfg.Source.Describe().Check; check != nil {
 		err = check(ctx)
 	}
-	err = errors.Join(err, c.checkStore(ctx), c.checkWindow(ctx))
+	err = errors.Join(err, c.checkStore(ctx), c.checkWindow(ctx, err))
 	if reason := c.cfg.AcceptOlderThanWindow; reason != "" {
 		c.log.WarnContext(ctx, "messages older than the window are run: an effect may be repeated", "reason", reason)
 	}
@@ -33,12 +33,15 @@ func (c *Consumer) checkStore(ctx context.Context) error {
 }
 
 // checkWindow makes sure that records outlive their messages. Otherwise a late duplicate would run again.
-func (c *Consumer) checkWindow(ctx context.Context) error {
+func (c *Consumer) checkWindow(ctx context.Context, sourceErr error) error {
 	ask := c.cfg.Source.Describe().MaxRedelivery
 	if ask == nil {
 		return nil
 	}
 	longest, err := ask(ctx)
+	if err != nil && sourceErr != nil && err.Error() == sourceErr.Error() {
+		return nil // The source's own check has reported it.
+	}
 	if err != nil {
 		return fmt.Errorf("asking how long messages can come back: %w", err)
 	}

@@ -19,8 +19,8 @@ type refundReceipt struct {
 	ID string `json:"refund_id"`
 }
 
-// One request that was sent twice is paid once; the second message is answered from the stored result. With sqs.Open
-// and dynamo.Open in place of the two memory packages it is a worker for AWS.
+// One request that was sent twice is paid once; the second message is answered from the stored result. With sqs.Queue
+// and dynamo.Table in place of the two memory packages it is a worker for AWS.
 func Example() {
 	queue := memory.New(memory.Config{})
 	request := memory.Message{

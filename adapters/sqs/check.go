@@ -33,11 +33,12 @@ func (s *Source) maxRedelivery(ctx context.Context) (time.Duration, error) {
 // without an attempt.
 const fewReceives = 2 * dedupe.DefaultAttemptBound
 
-// Check verifies that the queue and its dead-letter queue exist, and that the worker may read their attributes.
+// Check verifies the settings and the SDK's environment. It also verifies that the queue and its dead-letter queue
+// exist, and that the worker may read their attributes.
 func (s *Source) Check(ctx context.Context) error {
 	f, err := s.known(ctx)
 	if err == nil {
-		s.warned.Do(func() { s.warn(ctx, f) }) // Open checks too
+		s.warned.Do(func() { s.warn(ctx, f) })
 	}
 	return err
 }

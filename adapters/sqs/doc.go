@@ -1,7 +1,7 @@
 // Package sqs is a [queue.Source] on an SQS queue, standard or FIFO. A [Sender] publishes outgoing messages.
 //
-//	source, err := sqs.Open(ctx, queueURL) // the SDK's usual environment
-//	source, err := sqs.OpenWith(ctx, queueURL, sqs.Config{Envelope: sqs.SNS})
+//	source := sqs.Queue(queueURL) // the SDK's usual environment
+//	source := sqs.Queue(queueURL, sqs.SNS)
 //	source, err := sqs.New(client, queueURL, sqs.Config{})
 //
 // # Calls
@@ -47,7 +47,7 @@
 // # Behind an SNS topic
 //
 // Without raw message delivery, SNS wraps body and attributes in a JSON envelope.
-// Set [Config].Envelope to [SNS] to accept both forms.
+// Pass [SNS] to [Queue] to accept both forms.
 // If you forget, the message has no key and is refused with a hint. A dead letter always keeps the envelope.
 //
 // # Stopping

@@ -53,7 +53,10 @@ func (s *Source) explainOf(what, name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	where := fmt.Sprintf("sqs: %s %s in region %s", what, name, s.client.Options().Region)
+	where := "sqs: " + what + " " + name
+	if s.connected.Done() {
+		where += " in region " + s.client.Options().Region
+	}
 	switch {
 	case errors.Is(err, queue.ErrNotHeld):
 	case handleIsOver(err):

@@ -58,6 +58,9 @@ func (s *Source) known(ctx context.Context) (facts, error) {
 }
 
 func (s *Source) ask(ctx context.Context) (facts, error) {
+	if err := s.connected.Do(ctx); err != nil {
+		return facts{}, err
+	}
 	attrs, err := s.attributes(ctx, s.url)
 	if err != nil {
 		return facts{}, err
@@ -158,9 +161,10 @@ func (s *Source) urlOf(ctx context.Context, arn string) (string, error) {
 	return aws.ToString(out.QueueUrl), nil
 }
 
+// visibility also makes sure that the client exists.
 func (s *Source) visibility(ctx context.Context) (time.Duration, error) {
 	if s.cfg.Visibility > 0 {
-		return s.cfg.Visibility, nil
+		return s.cfg.Visibility, s.connected.Do(ctx)
 	}
 	f, err := s.known(ctx)
 	return f.visibility, err

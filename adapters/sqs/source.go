@@ -9,17 +9,19 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
+	"github.com/claimonce/claimonce/internal/awsenv"
 	"github.com/claimonce/claimonce/internal/awshttp"
 	"github.com/claimonce/claimonce/queue"
 )
 
 // Source receives from one queue. It implements [queue.Source].
 type Source struct {
-	client *sqs.Client
 	url    string
 	cfg    Config
 	traits queue.Traits // the constant traits
 
+	connected   *awsenv.Once // The next three are nil until it is done.
+	client      *sqs.Client
 	receiveCall *receiveCall
 	deleteCall  *deleteCall
 
@@ -46,27 +48,47 @@ type Source struct {
 // New makes a source with a copy of the client, whose HTTP layer is hardened against losing messages.
 // The original stays the caller's. New makes no call, so use [Source.Check] to verify the queue.
 func New(client *sqs.Client, queueURL string, cfg Config) (*Source, error) {
+	s := newSource(queueURL, cfg)
+	if err := s.use(client); err != nil {
+		return nil, err
+	}
+	s.connected = awsenv.NewOnce(nil)
+	return s, nil
+}
+
+// newSource makes all that needs no client.
+func newSource(queueURL string, cfg Config) *Source {
 	cfg = cfg.withDefaults()
-	err := cfg.validate(queueURL)
-	if client == nil {
-		err = errors.Join(errors.New("the client is nil"), err)
-	} else {
-		err = errors.Join(cfg.validateClient(client.Options(), queueURL), err)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("sqs: %s: %w: %w", nameOf(queueURL), queue.ErrSetup, err)
-	}
 	s := &Source{url: queueURL, cfg: cfg, answers: make(chan *poll), pollGone: make(chan struct{}, 1)}
 	s.traits = queue.Traits{
 		Name: "the queue " + nameOf(queueURL), Window: defaultWindow(queueURL),
 		Check: s.Check, MaxRedelivery: s.maxRedelivery, LastPoll: s.polledAt,
 	}
 	s.open, s.end = context.WithCancel(context.Background())
-	s.client = sqs.New(client.Options(), func(o *sqs.Options) { o.HTTPClient = awshttp.Wrap(o.HTTPClient) })
-	s.receiveCall, s.deleteCall = s.newReceiveCall(), s.newDeleteCall()
 	s.deletes = newBatcher(cfg.GatherTime, s.deleteBatch)
 	s.hides = newBatcher(cfg.GatherTime, s.hideBatch)
-	return s, nil
+	return s
+}
+
+// use checks the settings and the client, and keeps a copy of the client.
+func (s *Source) use(client *sqs.Client) error {
+	err := errors.New("the client is nil")
+	if client != nil {
+		err = s.cfg.validateClient(client.Options(), s.url)
+	}
+	if err := s.unfit(errors.Join(err, s.cfg.validate(s.url))); err != nil {
+		return err
+	}
+	s.client = sqs.New(client.Options(), func(o *sqs.Options) { o.HTTPClient = awshttp.Wrap(o.HTTPClient) })
+	s.receiveCall, s.deleteCall = s.newReceiveCall(), s.newDeleteCall()
+	return nil
+}
+
+func (s *Source) unfit(problems error) error {
+	if problems == nil {
+		return nil
+	}
+	return fmt.Errorf("sqs: %s: %w: %w", nameOf(s.url), queue.ErrSetup, problems)
 }
 
 // Describe implements [queue.Source].

@@ -33,9 +33,9 @@ type api struct {
 }
 
 func runAPI(ctx context.Context, env demo.Env) error {
-	store, storeErr := dynamo.Open(ctx, env.Table)
+	store := dynamo.Table(env.Table)
 	sender, senderErr := sqs.OpenSender(ctx, sqs.SenderConfig{})
-	if err := errors.Join(storeErr, senderErr); err != nil {
+	if err := errors.Join(store.Check(ctx), senderErr); err != nil {
 		return err
 	}
 	e, err := newEdge(env, store, sender)

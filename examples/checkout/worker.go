@@ -36,11 +36,8 @@ type worker struct{ provider *psp.Client }
 
 func runWorker(ctx context.Context, env demo.Env) error {
 	// A short poll lets the demo end soon.
-	source, sourceErr := sqs.OpenWith(ctx, env.Queue, sqs.Config{WaitTime: time.Second})
-	store, storeErr := dynamo.Open(ctx, env.Table)
-	if err := errors.Join(sourceErr, storeErr); err != nil {
-		return err
-	}
+	source := sqs.Queue(env.Queue, sqs.Config{WaitTime: time.Second})
+	store := dynamo.Table(env.Table)
 	w := worker{env.Provider}
 	c, err := consumer.New(operationCharge, source, store, consumer.JSON(w.charge), env.Quick(consumer.Config{
 		Tenant:      consumer.TenantAttribute("Tenant"), // The API's sender passes the customer on.

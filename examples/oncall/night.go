@@ -94,14 +94,8 @@ func begin(ctx context.Context, p *provider) (*night, error) {
 
 // work starts the worker with very short delays, so that the incident happens within seconds.
 func (n *night) work(ctx context.Context, client *awssqs.Client, url string, trouble chan<- string) error {
-	source, err := sqs.OpenWith(ctx, url, sqs.Config{WaitTime: time.Second}) // A short poll lets the demo end soon.
-	if err != nil {
-		return err
-	}
-	store, err := dynamo.Open(ctx, table)
-	if err != nil {
-		return err
-	}
+	source := sqs.Queue(url, sqs.Config{WaitTime: time.Second}) // A short poll lets the demo end soon.
+	store := dynamo.Table(table)
 	w, err := consumer.New("refund", source, store, consumer.JSON(n.provider.refund), consumer.Config{
 		OnAbandoned: dedupe.RerunUnlessBegun,
 		Ledger:      dedupe.Config{AttemptBound: 2, Observe: n.audit},

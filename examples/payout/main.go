@@ -26,14 +26,8 @@ const operation = "payout"
 
 // worker builds the consumer, as your own program would. The stage supplies the addresses and the demo's settings.
 func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
-	queue, err := sqs.OpenWith(ctx, s.Queue, sqs.Config{WaitTime: time.Second}) // A short poll lets the demo end soon.
-	if err != nil {
-		return nil, err
-	}
-	store, err := dynamo.Open(ctx, s.Table)
-	if err != nil {
-		return nil, err
-	}
+	queue := sqs.Queue(s.Queue, sqs.Config{WaitTime: time.Second}) // A short poll lets the demo end soon.
+	store := dynamo.Table(s.Table)
 	sender, err := sqs.OpenSender(ctx, sqs.SenderConfig{})
 	if err != nil {
 		return nil, err

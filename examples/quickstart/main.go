@@ -3,7 +3,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"log"
 	"log/slog"
 	"os"
@@ -32,11 +31,8 @@ func refund(ctx context.Context, op *dedupe.Operation, r Refund) (string, error)
 }
 
 func run(ctx context.Context) error {
-	source, sourceErr := sqs.Open(ctx, os.Getenv("QUEUE_URL"))
-	store, storeErr := dynamo.Open(ctx, "claimonce")
-	if err := errors.Join(sourceErr, storeErr); err != nil {
-		return err
-	}
+	source := sqs.Queue(os.Getenv("QUEUE_URL"))
+	store := dynamo.Table("claimonce")
 	worker, err := consumer.New("refund", source, store, consumer.JSON(refund), consumer.Config{
 		OnAbandoned:      dedupe.Rerun,   // If a worker dies, run the refund again,
 		DownstreamMemory: 24 * time.Hour, // but only while the provider remembers the key.

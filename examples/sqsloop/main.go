@@ -38,10 +38,7 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
-	store, err := dynamo.Open(ctx, args[2])
-	if err != nil {
-		return err
-	}
+	store := dynamo.Table(args[2])
 	if err := store.Check(ctx); err != nil {
 		return err
 	}

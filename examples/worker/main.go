@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/examples/worker/internal/demo"
 )
 
-// Your own main would call sqs.Open, dynamo.Open and the worker's Run, as examples/quickstart does.
+// Your own main would call sqs.Queue, dynamo.Table and the worker's Run, as examples/quickstart does.
 func main() { demo.Main(newWorker) }
 
 // Never change these names while records exist. They are part of the keys in the table and at the provider.

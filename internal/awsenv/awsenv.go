@@ -1,4 +1,4 @@
-// Package awsenv reads the AWS SDK's usual environment for the Open functions. It reports problems before the SDK does.
+// Package awsenv reads the AWS SDK's usual environment. It reports problems before the SDK does.
 package awsenv
 
 import (

@@ -85,10 +85,7 @@ func publish(t *testing.T, out, topic string) {
 
 func receive(t *testing.T, out, queue string, cfg sqs.Config) {
 	t.Helper()
-	source, err := sqs.OpenWith(t.Context(), after(t, out, "\nqueue "+queue), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	source := sqs.Queue(after(t, out, "\nqueue "+queue), cfg)
 	defer func() {
 		if err := source.Close(t.Context()); err != nil {
 			t.Error(err)

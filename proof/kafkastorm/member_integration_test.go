@@ -50,10 +50,7 @@ func TestMain(m *testing.M) {
 }
 
 func member(ctx context.Context, protocol string) error {
-	store, err := dynamo.Open(ctx, table)
-	if err != nil {
-		return err
-	}
+	store := dynamo.Table(table)
 	name := os.Getenv(byName)
 	cfg := kafka.Config{
 		Brokers: strings.Split(os.Getenv(byBrokers), ","), Group: name,

@@ -124,7 +124,7 @@ const clientTimeout = time.Second
 const ProviderTimeout = clientTimeout + psp.DefaultHold
 
 // Open finds the parts. If no flag names a queue, it creates them in this process and points the SDK's environment at
-// them, so [sqs.Open] and [dynamo.Open] work as on AWS. An empty kind means no provider.
+// them, so [sqs.Queue] and [dynamo.Table] work as on AWS. An empty kind means no provider.
 func Open(ctx context.Context, o Options, kind psp.Kind) (*Stage, error) {
 	kill, err := killpoint.FromEnv()
 	if err != nil {

@@ -1,10 +1,10 @@
 output "table_name" {
-  description = "Name of the table of records, as dynamo.Open takes it."
+  description = "Name of the table of records, as dynamo.Table takes it."
   value       = aws_dynamodb_table.records.name
 }
 
 output "queue_urls" {
-  description = "URLs of the queues by their names, as sqs.Open takes them."
+  description = "URLs of the queues by their names, as sqs.Queue takes them."
   value       = { for name, queue in aws_sqs_queue.work : name => queue.url }
 }
 

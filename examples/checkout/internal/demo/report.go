@@ -44,10 +44,7 @@ func (r report) verdict() error {
 
 // countUnresolved counts the records of the API and the worker that still need work.
 func countUnresolved(ctx context.Context) (unresolved int, _ error) {
-	records, err := dynamo.Open(ctx, table)
-	if err != nil {
-		return 0, err
-	}
+	records := dynamo.Table(table)
 	for q := (store.Query{Whole: true}); ; {
 		page, err := records.List(ctx, q)
 		for _, rec := range page.Records {

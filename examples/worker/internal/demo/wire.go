@@ -141,8 +141,8 @@ func dynamoTable(ctx context.Context, o options, local *embedded) (store.Store, 
 	if table == "" {
 		table = defaultTable
 	}
-	s, err := dynamo.Open(ctx, table)
-	return s, "the DynamoDB table " + table, err
+	s := dynamo.Table(table)
+	return s, "the DynamoDB table " + table, s.Check(ctx)
 }
 
 // Names that localstack/setup gives by default.

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/aws/aws-sdk-go-v2/config"
-
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
@@ -47,19 +45,16 @@ func local(url string) map[string]string {
 	}
 }
 
-func TestOpenUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the environment
+func TestTableUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the environment
 	server := awstest.New(awstest.Config{})
 	environment(t, local(serve(t, server)))
 	if _, err := dynamo.Setup(t.Context(), clientOf(server), "records"); err != nil {
 		t.Fatal(err)
 	}
 	server.ResetCalls()
-	s, err := dynamo.Open(t.Context(), "records")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := server.Count(""); got != 1 || server.Count("DescribeTable") != 1 {
-		t.Errorf("Open made %d requests, want one DescribeTable", got)
+	s := dynamo.Table("records")
+	if got := server.Count(""); got != 0 || s.String() != "DynamoDB table records" {
+		t.Errorf("%v made %d requests, want none before it is used", s, got)
 	}
 	want(t, newLedger(t, s, dedupe.Config{}), keyOf(t), `{}`, dedupe.OutcomeClaimed)
 	want(t, newLedger(t, s, dedupe.Config{}), keyOf(t), `{}`, dedupe.OutcomeBusy)
@@ -83,46 +78,39 @@ func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel /
 	}
 	for name, c := range map[string]struct {
 		vars  map[string]string
-		opts  []func(*config.LoadOptions) error
 		table string
 		says  []string
 	}{
-		"missing table": {local(url), nil, "records", []string{
+		"missing table": {local(url), "records", []string{
 			"table records in region eu-central-1", "there is no such table", "claimonce table create --table records",
 		}},
-		"another region": {
-			local(url),
-			[]func(*config.LoadOptions) error{config.WithRegion("us-west-2")},
-			"records",
-			[]string{"in region us-west-2"},
-		},
-		"wrong table": {local(url), nil, "wrong", []string{"table wrong in region eu-central-1", "its key is pk"}},
+		"wrong table": {local(url), "wrong", []string{"table wrong in region eu-central-1", "its key is pk"}},
 		"access denied": {
-			local(refusing), nil, "records",
+			local(refusing), "records",
 			[]string{"table records in region eu-central-1", "lack a permission", "DescribeTable"},
 		},
-		"no credentials": {without("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), nil, "records", []string{
+		"no credentials": {without("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "records", []string{
 			"table records", "region eu-central-1", "no credentials: set AWS_PROFILE",
 		}},
 		"no region": {
-			without("AWS_REGION", "AWS_ENDPOINT_URL"), nil, "records",
+			without("AWS_REGION", "AWS_ENDPOINT_URL"), "records",
 			[]string{"table records", "no region: set AWS_REGION"},
 		},
-		"no profile": {map[string]string{"AWS_PROFILE": "nobody"}, nil, "records", []string{"table records", "nobody"}},
-		"no name":    {local(url), nil, "", []string{"no name"}},
+		"no profile": {map[string]string{"AWS_PROFILE": "nobody"}, "records", []string{"table records", "nobody"}},
+		"no name":    {local(url), "", []string{"no name"}},
 		"no server": {
-			local("http://127.0.0.1:1"), nil, "records", []string{"table records in region eu-central-1", "refused"},
+			local("http://127.0.0.1:1"), "records", []string{"table records in region eu-central-1", "refused"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			environment(t, c.vars)
-			_, err := dynamo.Open(t.Context(), c.table, c.opts...)
+			err := dynamo.Table(c.table).Check(t.Context())
 			for _, part := range c.says {
 				if err == nil || !strings.Contains(err.Error(), part) {
 					t.Errorf("got %v\nwant it to say %q", err, part)
 				}
 			}
-			if person := name != "no name" && name != "no server"; errors.Is(err, store.ErrSetup) != person {
+			if person := name != "no server"; errors.Is(err, store.ErrSetup) != person {
 				t.Errorf("got %v\nwant ErrSetup: %t, since a program waits for the rest to come back", err, person)
 			}
 		})
@@ -130,14 +118,14 @@ func TestDDB22_OpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel /
 }
 
 // A worker that is told to stop while it starts has no fault of its set-up.
-func TestOpenThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) {
+func TestTableThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "test")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
 	t.Setenv("AWS_REGION", "us-east-1")
 	t.Setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:1")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err := dynamo.Open(ctx, "records")
+	err := dynamo.Table("records").Check(ctx)
 	if !errors.Is(err, context.Canceled) || errors.Is(err, store.ErrSetup) ||
 		strings.Contains(err.Error(), "credentials") {
 		t.Errorf("got %v, want the context's end and nothing else", err)

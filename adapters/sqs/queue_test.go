@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// environment is what Open sees: nothing of the machine's own, save what env names.
+// environment is what Queue sees: nothing of the machine's own, save what env names.
 func environment(t *testing.T, env map[string]string) {
 	t.Helper()
 	nowhere := t.TempDir()
@@ -60,24 +60,21 @@ func listen(t *testing.T) (endpoint, queue string) {
 	return l.URL(), aws.ToString(out.QueueUrl)
 }
 
-func TestOpenNeedsARegion(t *testing.T) {
+func TestQueueNeedsARegion(t *testing.T) {
 	environment(t, map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
-	s, err := adapter.Open(t.Context(), "https://queues.example.com/1/work")
-	if s != nil {
-		t.Errorf("got a source beside the error")
-	}
+	err := adapter.Queue("https://queues.example.com/1/work").Check(t.Context())
 	wantError(t, err, true, "work", "no region", "set AWS_REGION", "AWS_PROFILE")
 }
 
-func TestOpenNeedsCredentials(t *testing.T) {
+func TestQueueNeedsCredentials(t *testing.T) {
 	endpoint, queue := listen(t)
 	environment(t, map[string]string{"AWS_ENDPOINT_URL": endpoint})
-	_, err := adapter.Open(t.Context(), queue)
+	err := adapter.Queue(queue).Check(t.Context())
 	wantError(t, err, true, "work", "no credentials", "AWS_PROFILE", "AWS_ACCESS_KEY_ID=test")
 }
 
 // Where no EC2 instance is, the question for its role takes seconds; beside a local server nobody is on one.
-func TestOpenAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
+func TestQueueAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 	endpoint, queue := listen(t)
 	var asked atomic.Int32
 	metadata := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -89,7 +86,7 @@ func TestOpenAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 		"AWS_ENDPOINT_URL": endpoint, "AWS_EC2_METADATA_DISABLED": "",
 		"AWS_EC2_METADATA_SERVICE_ENDPOINT": metadata.URL,
 	})
-	_, err := adapter.Open(t.Context(), queue)
+	err := adapter.Queue(queue).Check(t.Context())
 	wantError(t, err, true, "no credentials", "AWS_ACCESS_KEY_ID=test")
 	_, err = adapter.OpenSender(t.Context(), adapter.SenderConfig{})
 	wantError(t, err, true, "the sender", "no credentials", "AWS_ACCESS_KEY_ID=test")
@@ -98,49 +95,47 @@ func TestOpenAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 	}
 }
 
-func TestOpenNeedsAProfileThatExists(t *testing.T) {
+func TestQueueNeedsAProfileThatExists(t *testing.T) {
 	environment(t, map[string]string{"AWS_PROFILE": "missing"})
-	_, err := adapter.Open(t.Context(), goodURL)
+	err := adapter.Queue(goodURL).Check(t.Context())
 	wantError(t, err, true, "work", "the AWS configuration does not load", "missing")
 }
 
-func TestOpenChecksTheQueue(t *testing.T) {
+func TestQueueChecksTheQueue(t *testing.T) {
 	endpoint, queue := listen(t)
 	for _, name := range []string{"AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_SQS"} {
 		environment(t, map[string]string{name: endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
-		s, err := adapter.Open(t.Context(), queue)
+		s := adapter.Queue(queue)
+		err := s.Check(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := s.Close(t.Context()); err != nil {
 			t.Error(err)
 		}
-		s, err = adapter.Open(t.Context(), queue+"-missing")
-		if s != nil {
-			t.Errorf("got a source beside the error")
-		}
+		err = adapter.Queue(queue + "-missing").Check(t.Context())
 		// A local server needs no region.
 		wantError(t, err, true, "work-missing", "in region us-east-1", "does not exist")
 	}
 }
 
-func TestOpenTakesTheRegionOfTheURL(t *testing.T) {
+func TestQueueTakesTheRegionOfTheURL(t *testing.T) {
 	endpoint, _ := listen(t)
 	keys := map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	}
 	environment(t, keys)
 	const url = "https://sqs.ap-south-1.amazonaws.com/123456789012/missing"
-	_, err := adapter.Open(t.Context(), url)
+	err := adapter.Queue(url).Check(t.Context())
 	wantError(t, err, true, "in region ap-south-1")
 	keys["AWS_REGION"] = "eu-central-1"
 	environment(t, keys)
-	_, err = adapter.Open(t.Context(), url)
+	err = adapter.Queue(url).Check(t.Context())
 	// What is set counts, and a server that is not AWS has no regions in its URLs.
 	wantError(t, err, true, "in region eu-central-1")
 }
 
-func TestOpenWithSettings(t *testing.T) {
+func TestQueueWithSettings(t *testing.T) {
 	endpoint, queue := listen(t)
 	environment(t, map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
@@ -149,7 +144,8 @@ func TestOpenWithSettings(t *testing.T) {
 	settings := adapter.Config{
 		Visibility: 7 * time.Minute, Envelope: adapter.SNS, Logger: slog.New(slog.NewTextHandler(&out, nil)),
 	}
-	s, err := adapter.OpenWith(t.Context(), queue, settings)
+	s := adapter.Queue(queue, settings)
+	err := s.Check(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,19 +157,19 @@ func TestOpenWithSettings(t *testing.T) {
 		t.Errorf("got log %q, want the warning of the check", got)
 	}
 	settings.Visibility = time.Second
-	_, err = adapter.OpenWith(t.Context(), queue, settings)
+	err = adapter.Queue(queue, settings).Check(t.Context())
 	wantError(t, err, true, "Visibility is 1s")
 }
 
 // A worker that is told to stop while it starts has no fault of its set-up.
-func TestOpenThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) {
+func TestQueueThatIsCancelledDoesNotBlameTheCredentials(t *testing.T) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "test")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
 	t.Setenv("AWS_REGION", "us-east-1")
 	t.Setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:1")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err := adapter.Open(ctx, "http://127.0.0.1:1/000000000000/work")
+	err := adapter.Queue("http://127.0.0.1:1/000000000000/work").Check(ctx)
 	if !errors.Is(err, context.Canceled) || errors.Is(err, queue.ErrSetup) ||
 		strings.Contains(err.Error(), "credentials") {
 		t.Errorf("got %v, want the context's end and nothing else", err)

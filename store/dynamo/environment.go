@@ -1,0 +1,40 @@
+package dynamo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+
+	"github.com/claimonce/claimonce/internal/awsenv"
+	"github.com/claimonce/claimonce/store"
+)
+
+// Table returns a store for a table. It makes no call. The store reads the SDK's usual environment (profile, region,
+// AWS_ENDPOINT_URL and so on) when it first needs it. For your own client or other settings, use [New].
+//
+// A consumer calls [Store.Check] at its start. Elsewhere, call it yourself to learn of a wrong set-up before the first
+// request does. Either way, the error says what to do, and wraps [store.ErrSetup] if only a person can fix it.
+func Table(name string) *Store {
+	s := &Store{table: name, cfg: Config{}.withDefaults(), clock: &clock{}}
+	s.connected = awsenv.NewOnce(s.connect)
+	return s
+}
+
+var errNoName = errors.New("the table has no name")
+
+func (s *Store) connect(ctx context.Context) error {
+	env, _, err := awsenv.Load(ctx, "DYNAMODB")
+	if err != nil && ctx.Err() != nil { // A cancellation is not a set-up error.
+		return err
+	}
+	if s.table == "" {
+		err = errors.Join(errNoName, err)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", store.ErrSetup, err)
+	}
+	s.use(dynamodb.NewFromConfig(env))
+	return nil
+}
