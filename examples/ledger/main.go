@@ -1,5 +1,5 @@
-// Command ledger books each requested entry once, in mode Rerun. It writes the entry to its own table in one
-// transaction with the completion, so it needs no reconciler.
+// Command ledger books each requested entry once. It writes the entry to its own table in one transaction with the
+// completion, so an interrupted attempt can simply run again.
 //
 // Without flags everything runs in this process.
 package main
@@ -22,21 +22,16 @@ func main() { stage.Main(operation, run) }
 const operation = "ledger"
 
 // worker builds the consumer, as your own program would. The stage supplies the addresses and the demo's settings.
-func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
+func worker(_ context.Context, s *stage.Stage) (*consumer.Consumer, error) {
 	queue := sqs.Queue(s.Queue, sqs.Config{WaitTime: time.Second}) // A short poll lets the demo end soon.
 	store := dynamo.Table(s.Table)
-	cfg := consumer.Config{
-		OnAbandoned: dedupe.Rerun,
-		Ledger:      dedupe.Config{Transactional: true},
-	}
-	parts := stage.Rehearse(s, queue, store, books{table: s.Own}.book, cfg)
-	return consumer.New(operation, parts.Queue, parts.Store, consumer.JSON(parts.Handler), parts.Config)
+	return consumer.New(stage.Rehearse(s, queue, store, books{table: s.Own}.book, consumer.Config{
+		Operation: operation, Recovery: dedupe.AtLeastOnce(), Ledger: dedupe.Config{Transactional: true},
+	}))
 }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	return stage.Example{
-		Name: operation, Mode: dedupe.Rerun, Worker: worker, Messages: demo(),
-	}.Run(ctx, args, stdout, stderr)
+	return stage.Example{Name: operation, Worker: worker, Messages: demo()}.Run(ctx, args, stdout, stderr)
 }
 
 // demo returns the sample requests.

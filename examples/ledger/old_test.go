@@ -21,13 +21,11 @@ func TestOldDuplicateIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const window = 24 * time.Hour
-		rig := exampletest.New(t, dedupe.Config{
-			OnAbandoned: dedupe.Rerun, Transactional: true, Window: window,
-		})
+		rig := exampletest.New(t, dedupe.Config{Transactional: true, Window: window})
 		key := dedupe.Key{Operation: operation, ID: "entry-1"}
 		do := func() (dedupe.Reply[Booked], error) {
 			req := Entry{Account: "acc-1", Reference: "inv-1", Amount: "12.50"}
-			return dedupe.Do(t.Context(), rig.Ledger, key, []byte("{}"),
+			return dedupe.Do(t.Context(), rig.Ledger, key, []byte("{}"), dedupe.AtLeastOnce(),
 				func(ctx context.Context, op *dedupe.Operation) (Booked, error) {
 					return books{table: exampletest.OwnTable}.book(ctx, op, req)
 				})

@@ -1,5 +1,5 @@
-// Command refund pays each requested refund once, in mode RerunUnlessBegun. A refund that failed before Begin runs
-// again. After Begin, the reconciler first looks it up at the provider.
+// Command refund pays each requested refund once. If a worker dies during the payment, the reconciler looks the refund
+// up at the provider before anything runs again.
 //
 // Without flags, everything runs in this process. examples/provider runs the provider separately.
 package main
@@ -11,8 +11,6 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/examples/internal/rows"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
@@ -33,18 +31,13 @@ func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
 		return nil, err
 	}
 	r := refunds{provider: s.Provider, rows: own}
-	cfg := consumer.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun,
-		Reconciler:  reconcile.LookUp(r.ask),
-		Reconcile:   reconcile.Config{ProviderTimeout: stage.ProviderTimeout, AskAfter: 6 * time.Second},
-	}
-	parts := stage.Rehearse(s, queue, store, r.handle, cfg)
-	return consumer.New(operation, parts.Queue, parts.Store, consumer.JSON(parts.Handler), parts.Config)
+	return consumer.New(stage.Rehearse(s, queue, store, r.handle, consumer.Config{
+		Operation: operation, Recovery: r.recovery(stage.Settle),
+	}))
 }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	return stage.Example{
-		Name: operation, Mode: dedupe.RerunUnlessBegun, Worker: worker,
-		Provider: psp.Recognises, Messages: stage.Payments(),
+		Name: operation, Worker: worker, Provider: psp.Recognises, Messages: stage.Payments(),
 	}.Run(ctx, args, stdout, stderr)
 }

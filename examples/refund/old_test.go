@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,23 +11,43 @@ import (
 	"github.com/claimonce/claimonce/examples/internal/rows"
 )
 
-// A duplicate that comes when the record has expired is found by the application's own row, under both keys, and
-// this provider would pay again.
+// The application's own row finds a duplicate whose record has expired. This provider would pay again.
 func TestOldDuplicateIsFound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const window = 24 * time.Hour
-		rig := exampletest.New(t, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, Window: window})
+		rig := exampletest.New(t, dedupe.Config{Window: window})
 		key := dedupe.Key{Operation: operation, ID: "order-1"}
 		work := refunds{
 			provider: rig.Provider,
 			rows:     rows.Table[Receipt]{Client: rig.DynamoDB, Name: exampletest.OwnTable},
 		}
 		req := Refund{Reference: "inv-1", Amount: "12.50", Currency: "EUR"}
-		providerKey := exampletest.WantPaidOnce(t, rig, key, work.handle, req, func() { time.Sleep(2 * window) })
-		row, found, err := work.rows.Find(t.Context(), key)
-		if err != nil || !found || row.Key != key.ID || row.ProviderKey != providerKey {
-			t.Errorf("the row is %+v, %v, %v; want both keys, %s and %s", row, found, err, key.ID, providerKey)
+		do := func() dedupe.Reply[Receipt] {
+			t.Helper()
+			got, err := dedupe.Do(t.Context(), rig.Ledger, key, []byte("{}"), work.recovery(time.Minute),
+				func(ctx context.Context, op *dedupe.Operation) (Receipt, error) { return work.handle(ctx, op, req) })
+			if err != nil {
+				t.Fatal(err)
+			}
+			return got
+		}
+		first := do()
+		if within := do(); !within.Replayed {
+			t.Error("within the window, the duplicate is not answered from its record")
+		}
+		time.Sleep(2 * window)
+		if old := do(); old.Replayed || old.Value != first.Value {
+			t.Errorf("the old duplicate got %+v, replayed %v; want %+v, from the row alone",
+				old.Value, old.Replayed, first.Value)
+		}
+		paid := rig.Charges()
+		if len(paid) != 1 {
+			t.Fatalf("got %d charges, want 1", len(paid))
+		}
+		row, _, err := work.rows.Find(t.Context(), key)
+		if want := (Receipt{Refund: paid[0].ID, Key: key.ID}); err != nil || row != want {
+			t.Errorf("got the row %+v, %v; want %+v", row, err, want)
 		}
 	})
 }

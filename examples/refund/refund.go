@@ -4,7 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
@@ -19,12 +19,16 @@ type Refund struct {
 	Currency  string      `json:"currency"`
 }
 
-// Receipt is the stored result, which answers duplicates. The application's own row keeps both keys too, so they still
-// find the refund after its record has expired.
+// Labels are stored with the claim, so that a person sees them before deciding about a refund.
+func (r Refund) Labels() map[string]string {
+	return map[string]string{"reference": r.Reference, "amount": r.Amount.String() + " " + r.Currency}
+}
+
+// Receipt is the stored result, which answers duplicates. The application's own row keeps it too, so the key still
+// finds the refund after its record has expired.
 type Receipt struct {
-	Refund      string `json:"refund_id"`
-	Key         string `json:"idempotency_key"`
-	ProviderKey string `json:"provider_key"`
+	Refund string `json:"refund_id"`
+	Key    string `json:"idempotency_key"`
 }
 
 // stepPay names the handler's effect. It is part of the provider's key, so never rename it while records exist.
@@ -42,42 +46,40 @@ func (r refunds) handle(ctx context.Context, op *dedupe.Operation, req Refund) (
 	} else if found {
 		return old, nil // a duplicate whose record has expired
 	}
-	step, err := op.Begin(ctx, stepPay) // from here on, an error does not prove that nothing happened
+	id, err := dedupe.Step(ctx, op, stepPay, func(ctx context.Context, key string) (string, error) {
+		paid, err := r.provider.Pay(ctx, psp.Payment{
+			Key: key, Operation: op.Key().ID, Reference: req.Reference, Amount: req.Amount, Currency: req.Currency,
+		})
+		return paid.ID, mark(err)
+	})
 	if err != nil {
 		return Receipt{}, err
 	}
-	paid, err := r.provider.Pay(ctx, psp.Payment{
-		Key: step.Key(), Operation: op.Key().ID, Reference: req.Reference, Amount: req.Amount, Currency: req.Currency,
-	})
+	receipt := Receipt{Refund: id, Key: op.Key().ID}
+	return receipt, r.rows.Add(ctx, op.Key(), receipt) // If this fails, the next attempt gets the id without paying.
+}
+
+// mark says what an error of the provider proves.
+func mark(err error) error {
 	switch {
 	case errors.Is(err, psp.ErrDown):
-		// This client never repeats a request. With one that does, even a refused connection can follow a payment.
-		return Receipt{}, dedupe.Unavailable(err) // The worker waits until the provider is back.
+		return dedupe.Unavailable(err) // The worker waits until the provider is back.
 	case errors.Is(err, psp.ErrDeclined):
-		return Receipt{}, dedupe.Permanent(err)
-	case err != nil:
-		return Receipt{}, fmt.Errorf("refund: %w", err) // The provider may have paid. The reconciler finds out.
+		return dedupe.Permanent(err)
 	}
-	return r.done(ctx, op.Key(), paid)
+	return err // After any other error, the provider may have paid. The reconciler finds out.
 }
 
-// ask looks up an unknown refund. It runs only when no request can still arrive, so "not paid" stays true.
-func (r refunds) ask(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-	for _, key := range q.DownstreamKeys(stepPay) {
-		paid, err := r.provider.Find(ctx, key)
-		if err != nil {
-			return reconcile.Answer{}, err // asked again later
-		}
-		if len(paid) > 0 {
-			receipt, err := r.done(ctx, q.Key(), paid[0])
-			return reconcile.CommittedJSON(receipt), err
-		}
-	}
-	return reconcile.NotCommitted("the provider has not paid"), nil
+// recovery asks the provider about an interrupted refund, once no request can still arrive.
+// It does not use reconcile.LastStep, because the handler must still write its row.
+func (r refunds) recovery(settle time.Duration) dedupe.Recovery {
+	return reconcile.LookUp(settle, reconcile.Step(stepPay, r.find))
 }
 
-// done writes the application's row, for both the handler and the reconciler.
-func (r refunds) done(ctx context.Context, key dedupe.Key, paid psp.Receipt) (Receipt, error) {
-	receipt := Receipt{Refund: paid.ID, Key: key.ID, ProviderKey: paid.Key}
-	return receipt, r.rows.Add(ctx, key, receipt)
+func (r refunds) find(ctx context.Context, q reconcile.Question) (id string, found bool, err error) {
+	paid, err := r.provider.Find(ctx, q.Key)
+	if err != nil || len(paid) == 0 {
+		return "", false, err // After an error, the question is asked again later.
+	}
+	return paid[0].ID, true, nil
 }

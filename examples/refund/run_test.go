@@ -17,7 +17,8 @@ func TestExample(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"order-2      answered from its record",
+		"order-1      answered from its record",
+		"order-2      done",
 		"order-4      dead letter: operation_failed",
 		"7 messages for 6 operations\nthe provider paid 5 times\n" +
 			"rows of \"refund\" in the application's own table: 5\n",

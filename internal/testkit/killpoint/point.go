@@ -18,7 +18,7 @@ const Env = "CLAIMONCE_KILL_AT"
 // Point is a point of the flow of one message.
 type Point int
 
-// The points are in flow order; the last two belong to the reconciler. "Unseen" means that a call took effect but its
+// The points are in flow order; the last three belong to the reconciler. "Unseen" means that a call took effect but its
 // caller dies before it learns so.
 const (
 	BeforeClaim Point = iota + 1
@@ -35,6 +35,7 @@ const (
 	AckUnseen
 	BeforeQuestion
 	BeforeSettlement
+	SettlementUnseen
 	none
 )
 
@@ -42,7 +43,7 @@ var names = [none]string{ //nolint:gochecknoglobals // a table
 	"none", "before-claim", "claim-unseen", "before-handler", "before-mark",
 	"before-effect", "effect-unseen", "before-completion",
 	"completion-unseen", "before-outgoing", "outgoing-unseen", "before-ack",
-	"ack-unseen", "before-question", "before-settlement",
+	"ack-unseen", "before-question", "before-settlement", "settlement-unseen",
 }
 
 // String is the point's name.
@@ -67,8 +68,8 @@ type Killer struct {
 	at Point
 
 	mu     sync.Mutex
-	left   int            // how often the point is passed until then
-	owners map[string]int // marks that were written, by owner
+	left   int                 // how often the point is passed until then
+	owners map[string]progress // of the attempts that this process has claimed
 }
 
 // FromEnv returns a Killer for the point named in [Env], or nil if it names none.
@@ -91,7 +92,7 @@ func parse(value string) (*Killer, error) {
 	}
 	for _, p := range All() {
 		if p.String() == name {
-			return &Killer{at: p, left: n, owners: map[string]int{}}, nil
+			return &Killer{at: p, left: n, owners: map[string]progress{}}, nil
 		}
 	}
 	return nil, fmt.Errorf("%s=%s: no such point; there are %s", Env, value, strings.Join(names[1:], " "))

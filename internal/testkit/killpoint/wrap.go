@@ -4,75 +4,11 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
-
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/store/dynamo"
 )
-
-// Store puts points around the writes of records. It embeds the whole store, so that none of its abilities gets lost.
-func (k *Killer) Store(s *dynamo.Store) store.Store {
-	if k == nil {
-		return s
-	}
-	return &records{s, k}
-}
-
-type records struct {
-	*dynamo.Store
-	k *Killer
-}
-
-func (s *records) Swap(
-	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
-) (store.Record, error) {
-	before, after := s.k.points(next)
-	s.k.Here(before)
-	current, err := s.Store.Swap(ctx, key, expect, next)
-	if err == nil {
-		s.k.Here(after)
-	}
-	return current, err
-}
-
-func (s *records) SwapWith(
-	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record, with []types.TransactWriteItem,
-) (store.Record, error) {
-	before, after := s.k.points(next)
-	s.k.Here(before)
-	current, err := s.Store.SwapWith(ctx, key, expect, next, with)
-	if err == nil {
-		s.k.Here(after)
-	}
-	return current, err
-}
-
-// points returns the kill points around a write, or 0 if it has none.
-func (k *Killer) points(next store.Record) (before, after Point) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	marks, claimed := k.owners[next.Owner]
-	switch next.State {
-	case store.StateInProgress:
-		k.owners[next.Owner] = len(next.Marks)
-		switch {
-		case !claimed:
-			return BeforeClaim, ClaimUnseen
-		case len(next.Marks) > marks:
-			return BeforeMark, 0 // the point after it is the one before the effect
-		}
-	case store.StateCompleted, store.StateFailed:
-		if next.DispatchedAt.IsZero() && next.TakenBy == "" && claimed {
-			return BeforeCompletion, CompletionUnseen
-		}
-	case store.StateAbsent, store.StateReleased, store.StateUnknown:
-	}
-	return 0, 0
-}
 
 // Source puts points around the ack.
 func (k *Killer) Source(s *sqs.Source) queue.Source {
@@ -99,7 +35,7 @@ func (s *source) Settle(ctx context.Context, m *queue.Message, d queue.Disposal)
 	return moved, err
 }
 
-// Transport puts points around each payment.
+// Transport puts points around each payment, and before each question about one.
 func (k *Killer) Transport(t http.RoundTripper) http.RoundTripper {
 	if k == nil {
 		return t
@@ -114,6 +50,7 @@ type transport struct {
 
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method != http.MethodPost || r.URL.Path != "/payments" {
+		t.k.Here(BeforeQuestion)
 		return t.RoundTripper.RoundTrip(r)
 	}
 	t.k.Here(BeforeEffect)
@@ -135,15 +72,6 @@ func (s sender) Send(ctx context.Context, d store.Dispatch) error {
 	err := s.Sender.Send(ctx, d)
 	s.k.Here(OutgoingUnseen)
 	return err
-}
-
-// Finder puts points around each question.
-func (k *Killer) Finder(find reconcile.FindFunc) reconcile.FindFunc {
-	return func(ctx context.Context, q reconcile.Question) (string, bool, error) {
-		k.Here(BeforeQuestion)
-		defer k.Here(BeforeSettlement)
-		return find(ctx, q)
-	}
 }
 
 // Handler puts a point before the handler.

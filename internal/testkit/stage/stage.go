@@ -18,22 +18,18 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
-	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // Options are the flags that all examples have.
 type Options struct {
 	Queue, Table, Own, Replies, Provider string
-	Mode                                 string
-	Memory                               time.Duration
 }
 
 // An Example is a worker and the settings of its demonstration.
 type Example struct {
 	Name     string
-	Mode     store.Mode // the default of -on-abandoned
+	Flags    func(*flag.FlagSet) // adds the example's own flags; may be nil
 	Worker   func(context.Context, *Stage) (*consumer.Consumer, error)
 	Provider psp.Kind  // empty means no provider
 	Messages []Message // sent only to an in-process queue
@@ -41,7 +37,7 @@ type Example struct {
 
 // Run reads the flags in args, opens the stage and runs the worker.
 func (e Example) Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	o, err := parse(e.Name, e.Mode, args, stderr)
+	o, err := e.parse(args, stderr)
 	if err != nil {
 		return err
 	}
@@ -57,9 +53,9 @@ func (e Example) Run(ctx context.Context, args []string, stdout, stderr io.Write
 }
 
 // parse reads the [Options] from args.
-func parse(name string, mode store.Mode, args []string, stderr io.Writer) (Options, error) {
+func (e Example) parse(args []string, stderr io.Writer) (Options, error) {
 	var o Options
-	fs := flag.NewFlagSet(name, flag.ContinueOnError)
+	fs := flag.NewFlagSet(e.Name, flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	fs.StringVar(&o.Queue, "queue", "", "URL of the SQS queue; empty: everything is in this process, "+
 		"with some messages to show it. Endpoint and credentials are the AWS SDK's usual ones")
@@ -67,9 +63,9 @@ func parse(name string, mode store.Mode, args []string, stderr io.Writer) (Optio
 	fs.StringVar(&o.Own, "own", "entries", "DynamoDB table of the application's own, with a row for each effect")
 	fs.StringVar(&o.Replies, "replies", "", "URL of the SQS queue for outgoing messages")
 	fs.StringVar(&o.Provider, "provider", "", "URL of the payment provider; see examples/provider")
-	fs.StringVar(&o.Mode, "on-abandoned", mode.String(),
-		"rerun, rerun_unless_begun or reconcile: to see what the others would do")
-	fs.DurationVar(&o.Memory, "memory", dedupe.Forever, "how long the provider recognises a key")
+	if e.Flags != nil {
+		e.Flags(fs)
+	}
 	err := fs.Parse(args)
 	if err == nil && fs.NArg() > 0 {
 		err = fmt.Errorf("unexpected argument %q; all settings are flags, see -help", fs.Arg(0))
@@ -111,17 +107,16 @@ type Stage struct {
 	Own      string      // table of the application's own
 	Provider *psp.Client // of payments
 
-	kill    *killpoint.Killer
-	options Options
-	local   *local // nil with external servers
+	kill  *killpoint.Killer
+	local *local // nil with external servers
 }
 
 // clientTimeout is how long a worker waits for the provider. It is long enough for a busy machine, and well below the
 // delay of a late request.
 const clientTimeout = time.Second
 
-// ProviderTimeout is how long a request can be in flight: the client's timeout plus the provider's longest delay.
-const ProviderTimeout = clientTimeout + psp.DefaultHold
+// Settle is the time to pass to reconcile.LookUp: the client's timeout, the provider's longest delay and a margin.
+const Settle = clientTimeout + psp.DefaultHold + time.Second
 
 // Open finds the parts. If no flag names a queue, it creates them in this process and points the SDK's environment at
 // them, so [sqs.Queue] and [dynamo.Table] work as on AWS. An empty kind means no provider.
@@ -130,7 +125,7 @@ func Open(ctx context.Context, o Options, kind psp.Kind) (*Stage, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Stage{Queue: o.Queue, Replies: o.Replies, Table: o.Table, Own: o.Own, kill: kill, options: o}
+	s := &Stage{Queue: o.Queue, Replies: o.Replies, Table: o.Table, Own: o.Own, kill: kill}
 	if o.Queue == "" {
 		if s.local, err = openLocal(ctx, o, kind); err != nil {
 			return nil, err
@@ -141,28 +136,17 @@ func Open(ctx context.Context, o Options, kind psp.Kind) (*Stage, error) {
 	return s, nil
 }
 
-// Parts are what a consumer is made of.
-type Parts[T, R any] struct {
-	Queue   queue.Source
-	Store   store.Store
-	Handler func(context.Context, *dedupe.Operation, T) (R, error)
-	Config  consumer.Config
-}
-
-// Rehearse adapts a worker to the demonstration; leave it out of your own. It shortens minutes to seconds, adds points
-// where a test can kill the worker, and detects when the demonstration is done.
+// Rehearse sets the Source, Store and Handler of cfg for the demonstration. In your own worker, set them directly.
+// It shortens minutes to seconds, adds points where a test can kill the worker, and detects the demonstration's end.
 func Rehearse[T, R any](
 	s *Stage, queue *sqs.Source, store *dynamo.Store,
 	handler func(context.Context, *dedupe.Operation, T) (R, error), cfg consumer.Config,
-) Parts[T, R] {
+) consumer.Config {
 	if cfg.Ledger.Sender != nil {
 		cfg.Ledger.Sender = s.kill.Sender(cfg.Ledger.Sender)
 	}
-	return Parts[T, R]{s.kill.Source(queue), s.kill.Store(store), killpoint.Handler(s.kill, handler), s.quick(cfg)}
-}
-
-// quick shortens all times, and takes the mode from its flag.
-func (s *Stage) quick(cfg consumer.Config) consumer.Config {
+	cfg.Source, cfg.Store = s.kill.Source(queue), s.kill.Store(store)
+	cfg.Handler = consumer.JSON(killpoint.Handler(s.kill, handler))
 	cfg = Quick(cfg)
 	cfg.Ledger.AttemptBound = 5
 	cfg.Observe = func(_ context.Context, e consumer.Event) {
