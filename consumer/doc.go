@@ -1,13 +1,18 @@
 // Package consumer runs a handler once for each idempotency key, however often its message is delivered.
 //
-//	c, err := consumer.New("refund", source, store, consumer.JSON(refund), consumer.Config{
-//		OnAbandoned: dedupe.RerunUnlessBegun, // required
-//		Logger:      slog.Default(),
+//	err := consumer.Run(ctx, consumer.Config{
+//		Operation: "welcome-mail",
+//		Source:    sqs.Queue(url),
+//		Store:     dynamo.Table("claimonce"),
+//		Handler:   consumer.Job(send), // func(context.Context, Email) error
+//		Recovery:  dedupe.AtLeastOnce(),
 //	})
-//	err = c.Run(ctx)
+//
+// For a payment, use [JSON] in place of [Job], and call the provider inside a [dedupe.Step].
 //
 // The consumer receives messages, keeps their order and stops cleanly. Package dedupe keeps a record for each key and
-// decides whether the handler may run. If you receive batches yourself, call [Consumer.Handle] instead of Run.
+// decides whether the handler may run. Use [New] if you need [Consumer.Health] or [Consumer.Pause].
+// If you receive batches yourself, call [Consumer.Handle] instead of Run.
 //
 // # Life of a message
 //
@@ -29,16 +34,17 @@
 //	(the provider is down)  kept hidden until it is back, if the handler returns dedupe.Unavailable
 //
 // A message without a usable key or body is dead-lettered too. Package [deadletter] lists all reasons.
+// A dead letter names the steps that have taken effect. They never run again, not even after a redrive.
 //
 // # Unknown outcomes
 //
-// If a worker dies mid-refund and [Config].OnAbandoned allows no rerun, the record becomes unknown.
-// The [Config].Reconciler then asks the provider what happened. Without a reconciler, a person decides.
+// If a worker dies mid-refund and [Config].Recovery allows no rerun, the record becomes unknown.
+// Under reconcile.LookUp and reconcile.Void, the consumer then asks the provider. Otherwise a person decides.
 //
 // # Stopping
 //
 // A running handler gets [Config].Drain to finish. Then its context ends with [dedupe.ErrDraining].
-// An error after that does not count as an attempt. The next worker reruns the operation if OnAbandoned allows it.
+// An error after that does not count as an attempt. The next worker reruns the operation if the Recovery allows it.
 // Otherwise the outcome is unknown.
 //
 // # Optional packages

@@ -20,7 +20,7 @@ import (
 //
 //	sender, err := kafka.OpenSender(ctx, kafka.SenderConfig{Brokers: []string{"localhost:9092"}})
 //	defer sender.Close(context.Background()) // after the consumer's Run
-//	cfg := consumer.Config{OnAbandoned: …, Ledger: dedupe.Config{Sender: sender}}
+//	cfg.Ledger.Sender = sender // cfg is a consumer.Config
 //
 // # Headers
 //

@@ -2,7 +2,7 @@
 //
 //	q := memory.New(memory.Config{})
 //	q.Send(memory.Message{Body: body, Attributes: map[string]string{"Idempotency-Key": key}})
-//	w, err := consumer.New("refund", q.Source(), store, handler, cfg)
+//	cfg.Source = q.Source() // cfg is a consumer.Config
 //
 // Like SQS, it delivers at least once. A received message returns after its visibility timeout unless it is acked.
 // [Queue.Revoke] brings it back at once. Messages of one group come in order, and a hidden one blocks the rest.

@@ -16,7 +16,7 @@ import (
 // A Sender publishes [outbox.Send] messages to standard and FIFO queues. [dedupe.Outgoing].To is the queue's URL.
 //
 //	sender, err := sqs.OpenSender(ctx, sqs.SenderConfig{})
-//	cfg := consumer.Config{OnAbandoned: …, Ledger: dedupe.Config{Sender: sender}}
+//	cfg.Ledger.Sender = sender // cfg is a consumer.Config
 //
 // # Attributes
 //

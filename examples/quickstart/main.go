@@ -23,26 +23,21 @@ type Refund struct {
 }
 
 func refund(ctx context.Context, op *dedupe.Operation, r Refund) (string, error) {
-	step, err := op.Begin(ctx, "pay-back")
-	if err != nil {
-		return "", err
-	}
-	return pay(ctx, step.Key(), r) // Call your provider. Every retry has the same key.
+	return dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
+		return pay(ctx, key, r) // Call your provider. Every retry has the same key.
+	})
 }
 
 func run(ctx context.Context) error {
-	source := sqs.Queue(os.Getenv("QUEUE_URL"))
-	store := dynamo.Table("claimonce")
-	worker, err := consumer.New("refund", source, store, consumer.JSON(refund), consumer.Config{
-		OnAbandoned:      dedupe.Rerun,   // If a worker dies, run the refund again,
-		DownstreamMemory: 24 * time.Hour, // but only while the provider remembers the key.
-		Logger:           slog.Default(),
-		Observe:          logDelivery, // optional
+	return consumer.Run(ctx, consumer.Config{
+		Operation: "refund",
+		Source:    sqs.Queue(os.Getenv("QUEUE_URL")),
+		Store:     dynamo.Table("claimonce"),
+		Handler:   consumer.JSON(refund),
+		Recovery:  dedupe.SameKey(24 * time.Hour), // How long the provider remembers a key.
+		Logger:    slog.Default(),
+		Observe:   logDelivery, // optional
 	})
-	if err != nil {
-		return err
-	}
-	return worker.Run(ctx)
 }
 
 func logDelivery(_ context.Context, e consumer.Event) {

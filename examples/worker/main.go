@@ -8,8 +8,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"time"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
@@ -18,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/examples/worker/internal/demo"
 )
 
-// Your own main would call sqs.Queue, dynamo.Table and the worker's Run, as examples/quickstart does.
-func main() { demo.Main(newWorker) }
+// Your own main would pass the config to consumer.Run, with sqs.Queue and dynamo.Table. See examples/quickstart.
+func main() { demo.Main(config) }
 
 // Never change these names while records exist. They are part of the keys in the table and at the provider.
 const (
@@ -27,17 +25,20 @@ const (
 	stepPay   = "pay-back"
 )
 
-func newWorker(env demo.Env) (*consumer.Consumer, error) {
+// settle is the longest that a request can need to take effect. With a real provider, that is minutes.
+const settle = bank.Timeout
+
+func config(env demo.Env) consumer.Config {
 	r := refunds{bank: env.Bank}
-	cfg := consumer.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun,
-		Tenant:      consumer.TenantAttribute("Tenant"),
-		Reconciler:  reconcile.Void(r.reconcile),
-		Reconcile:   reconcile.Config{ProviderTimeout: bank.Timeout, AskAfter: 2 * time.Minute},
-		Logger:      env.Logger,
+	return consumer.Config{
+		Operation: operation,
+		Source:    env.Source,
+		Store:     env.Store,
+		Handler:   consumer.JSON(r.handle),
+		Recovery:  reconcile.Void(settle, reconcile.LastStep(stepPay, r.void)),
+		Tenant:    consumer.TenantAttribute("Tenant"),
+		Logger:    env.Logger,
 	}
-	cfg = env.Tune(cfg) // The demo shortens all waits and counts the deliveries.
-	return consumer.New(operation, env.Source, env.Store, consumer.JSON(r.handle), cfg)
 }
 
 // Refund is the body of a message.
@@ -48,41 +49,28 @@ type Refund struct {
 	Reason   string      `json:"reason,omitempty"`
 }
 
-// Receipt is the stored result. It answers every duplicate.
-type Receipt struct {
-	ID  string `json:"refund_id"`
-	Key string `json:"idempotency_key"`
-}
-
 type refunds struct{ bank *bank.Bank }
 
-// handle pays one refund. Its error tells claimonce whether money may have moved.
-func (r refunds) handle(ctx context.Context, op *dedupe.Operation, req Refund) (Receipt, error) {
+// handle pays one refund, and returns its id. That id is stored, and answers every duplicate.
+func (r refunds) handle(ctx context.Context, op *dedupe.Operation, req Refund) (string, error) {
 	if err := r.bank.Connect(req.Charge); err != nil {
-		return Receipt{}, dedupe.NotCommitted(err) // Nothing was sent, so a retry is safe.
+		return "", err // No step has begun, so a retry is safe.
 	}
-	step, err := op.Begin(ctx, stepPay) // From here on, a crash leaves the refund unknown.
-	if err != nil {
-		return Receipt{}, err
-	}
-	id, err := r.bank.Refund(ctx, bank.Request{Key: step.Key(), Reference: op.Key().StoreID(), Charge: req.Charge})
-	switch {
-	case errors.Is(err, bank.ErrVoided):
-		return Receipt{}, dedupe.NotCommitted(err) // The reconciler was faster. The retry gets a new key.
-	case errors.Is(err, bank.ErrDeclined):
-		return Receipt{}, dedupe.Permanent(err) // No retry can help.
-	case err != nil:
-		return Receipt{}, fmt.Errorf("refund: %w", err) // The bank may have paid. The reconciler finds out.
-	}
-	return Receipt{ID: id, Key: op.Key().ID}, nil
+	// The step's error tells claimonce whether money may have moved.
+	return dedupe.Step(ctx, op, stepPay, func(ctx context.Context, key string) (string, error) {
+		id, err := r.bank.Refund(ctx, bank.Request{Key: key, Reference: op.Key().StoreID(), Charge: req.Charge})
+		switch {
+		case errors.Is(err, bank.ErrVoided):
+			return "", dedupe.NotCommitted(err) // The reconciler was faster. The retry gets a new key.
+		case errors.Is(err, bank.ErrDeclined):
+			return "", dedupe.Permanent(err) // No retry can help.
+		}
+		return id, err // After any other error the bank may have paid. The reconciler finds out.
+	})
 }
 
-// reconcile resolves an unknown refund. It voids the keys used so far, so that a late request cannot be paid.
-func (r refunds) reconcile(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
-	for _, key := range q.DownstreamKeys(stepPay) {
-		if id, paid := r.bank.Void(key); paid {
-			return reconcile.CommittedJSON(Receipt{ID: id, Key: q.Key().ID}), nil
-		}
-	}
-	return reconcile.NotCommitted("the provider has not paid, and voided the key"), nil
+// void is called if a refund was interrupted. It makes the bank refuse the key, so that a late request cannot be paid.
+func (r refunds) void(_ context.Context, q reconcile.Question) (id string, paid bool, err error) {
+	id, paid = r.bank.Void(q.Key)
+	return id, paid, nil
 }

@@ -1,7 +1,7 @@
 // Package telemetry exports OpenTelemetry metrics and traces for consumers, ledgers and reconcilers.
 //
 //	tel, err := telemetry.New(telemetry.Config{System: telemetry.SQS, Destination: "refunds"})
-//	w, err := consumer.New("refund", source, store, consumer.JSON(refund), tel.Consumer(cfg))
+//	w, err := consumer.New(tel.Consumer(cfg))
 //	err = tel.Watch("refund", w)
 //
 // Without a consumer, use [Telemetry.Ledger] and [Telemetry.Reconciler].

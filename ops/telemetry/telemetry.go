@@ -67,7 +67,7 @@ func (t *Telemetry) Consumer(cfg consumer.Config) consumer.Config {
 		}
 	}
 	cfg.Ledger = t.Ledger(cfg.Ledger)
-	cfg.Reconcile = t.Reconciler(cfg.Reconcile)
+	cfg.Reconciling = t.Reconciler(cfg.Reconciling)
 	return cfg
 }
 

@@ -20,12 +20,10 @@ type Env struct {
 	Store  store.Store
 	Bank   *bank.Bank
 	Logger *slog.Logger
-	// Tune shortens the waits of a configuration and adds the demo's observers.
-	Tune func(consumer.Config) consumer.Config
 }
 
-// A Builder makes the application's worker.
-type Builder func(Env) (*consumer.Consumer, error)
+// A Builder returns the application's settings. The demo shortens their waits, and adds its observers.
+type Builder func(Env) consumer.Config
 
 // hurry shortens all waits, so that a run takes seconds. Keep the defaults in production.
 func hurry(cfg *consumer.Config) {
@@ -34,8 +32,7 @@ func hurry(cfg *consumer.Config) {
 	cfg.PendingBackoff, cfg.PendingBackoffMax = 500*time.Millisecond, time.Second
 	cfg.Ledger.Lease, cfg.Ledger.OwnerMargin, cfg.Ledger.SkewMargin = lease, lease/6, skew
 	cfg.Ledger.AttemptBound = 5
-	cfg.Reconcile.AskAfter = skew + bank.Timeout + 100*time.Millisecond
-	cfg.Reconcile.AskTimeout, cfg.Reconcile.Backoff = 5*time.Second, time.Second
+	cfg.Reconciling.AskTimeout, cfg.Reconciling.Backoff = 5*time.Second, time.Second
 }
 
 func run(ctx context.Context, build Builder, o options, stdout, stderr io.Writer) (err error) {
@@ -68,15 +65,13 @@ func run(ctx context.Context, build Builder, o options, stdout, stderr io.Writer
 	if o.log {
 		env.Logger = slog.New(slog.NewTextHandler(stderr, nil))
 	}
-	env.Tune = func(cfg consumer.Config) consumer.Config {
-		hurry(&cfg)
-		cfg.Workers, cfg.Observe, cfg.Ledger.Observe = o.workers, watch.delivery, watch.transition
-		if m != nil {
-			return m.Consumer(cfg)
-		}
-		return cfg
+	cfg := build(env)
+	hurry(&cfg)
+	cfg.Workers, cfg.Observe, cfg.Ledger.Observe = o.workers, watch.delivery, watch.transition
+	if m != nil {
+		cfg = m.Consumer(cfg)
 	}
-	w, err := build(env)
+	w, err := consumer.New(cfg)
 	if err != nil {
 		return err
 	}

@@ -142,7 +142,7 @@ func dynamoTable(ctx context.Context, o options, local *embedded) (store.Store, 
 		table = defaultTable
 	}
 	s := dynamo.Table(table)
-	return s, "the DynamoDB table " + table, s.Check(ctx)
+	return s, "the DynamoDB table " + table, s.Check(ctx) // No input is sent if the table is missing.
 }
 
 // Names that localstack/setup gives by default.
