@@ -1,6 +1,7 @@
 package killtest_test
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -9,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 )
@@ -53,36 +53,41 @@ func block() string {
 	for _, r := range table() {
 		if r.worker != last {
 			last = r.worker
-			fmt.Fprintf(&b, "\n## `%v`, provider: %s\n\nWorker: `examples/%s`.", r.mode, r.provider(), r.name)
+			fmt.Fprintf(&b, "\n## %s\n\nWorker: `%s`.", r.heading(), r.folder())
 			b.WriteString(
 				"\n\n| # | killed at | recovery | final state | effects | attempts | voided | messages |\n" +
 					"|---|---|---|---|---|---|---|---|\n")
 		}
 		number := "–"
-		if r.point != 0 {
-			number = strconv.Itoa(int(r.point))
+		if p := cmp.Or(r.then.point, r.point); p != 0 {
+			number = strconv.Itoa(int(p))
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %d | %d | %d | %d |\n",
-			number, r.where(), r.how, r.end, r.effect, r.runs, r.voids, r.sent)
+		effects := strconv.Itoa(r.effect)
+		if r.steps == 2 {
+			effects = strconv.Itoa(r.holds) + " + " + effects
+		}
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %d | %d | %d |\n",
+			number, r.where(), r.how, r.end, effects, r.runs, r.voids, r.sent)
 	}
 	b.WriteString("\n")
 	return b.String()
 }
 
-// Each point is in the table for each worker that comes by it, and nothing is paid twice but where the page says why:
-// by a plain provider, in mode Rerun, or asked before the settle time was over.
+// The table has every point and every fault. A step takes effect twice only at a plain provider, and only under
+// AtLeastOnce or if the settle time was too short.
 func TestTable(t *testing.T) {
 	t.Parallel()
 	points, faults, names := map[killpoint.Point]bool{}, map[fault]bool{}, map[string]bool{}
 	for _, r := range table() {
-		points[r.point], faults[r.fault] = true, true
+		points[r.point], points[r.then.point], faults[r.fault] = true, true, true
 		if names[r.String()] {
 			t.Errorf("two rows are named %v", r)
 		}
 		names[r.String()] = true
-		twice := r.kind == psp.Plain && (r.mode == dedupe.Rerun || r.fault == tooLate)
-		if want := map[bool]int{true: 0, false: 1}[r.declines]; r.effect != want && !twice {
-			t.Errorf("%v: %d effects", r, r.effect)
+		twice := r.kind == psp.Plain && (r.recovery == atLeastOnce || r.fault == tooLate)
+		want := map[bool]int{true: 0, false: 1}[r.declines]
+		if (r.effect != want || r.holds != r.steps/2) && !twice {
+			t.Errorf("%v: %d holds and %d effects", r, r.holds, r.effect)
 		}
 	}
 	for _, p := range killpoint.All() {

@@ -7,18 +7,16 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-	ddb "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
 	"github.com/claimonce/claimonce/store"
@@ -46,9 +44,9 @@ func TestKillPoints(t *testing.T) {
 			defer cancel()
 			w := place.newWorld(t, r)
 			w.send(ctx, t)
-			for _, at := range []killpoint.Point{r.first, r.point} {
-				if at != 0 {
-					w.dies(ctx, t, at)
+			for _, at := range []kill{r.kill, r.then} {
+				if at.point != 0 {
+					w.dies(ctx, t, r.env(at))
 				}
 			}
 			end := w.survivor(t)
@@ -84,6 +82,9 @@ func (w *world) settled(ctx context.Context, t *testing.T) store.Record {
 		if err == nil && endOf(rec) != "" && !rec.Undispatched() && w.empty(ctx, t, w.queue) {
 			return rec
 		}
+		if err == nil && rec.State == store.StateUnknown && endOf(rec) == "" && w.answers < w.row.answers {
+			w.answer(ctx, t, rec)
+		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -93,13 +94,15 @@ func (w *world) settled(ctx context.Context, t *testing.T) store.Record {
 	}
 }
 
+func (w *world) client() *psp.Client { return psp.NewClient(w.provider, 10*time.Second, nil) }
+
 // arrived waits until no request is on its way to the provider any more.
 func (w *world) arrived(ctx context.Context, t *testing.T) {
 	t.Helper()
 	if w.row.fault == 0 {
 		return
 	}
-	client := psp.NewClient(w.provider, 10*time.Second, nil)
+	client := w.client()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -123,6 +126,8 @@ func endOf(rec store.Record) ending {
 		return failed
 	case rec.State == store.StateUnknown && rec.NeedsAttention&store.AttentionDeclined != 0:
 		return undecided
+	case rec.State == store.StateReleased && rec.NeedsAttention&store.AttentionExhausted != 0 && rec.HalfDone():
+		return halfDone
 	}
 	return ""
 }
@@ -158,13 +163,16 @@ func (w *world) compare(ctx context.Context, t *testing.T, rec store.Record) {
 	if end := endOf(rec); end != w.row.end {
 		t.Errorf("it ended %s, want %s", end, w.row.end)
 	}
-	if listed := rec.NeedsAttention != 0; listed != (w.row.end == undecided) {
+	if listed := rec.NeedsAttention != 0; listed != (w.row.end == undecided || w.row.end == halfDone) {
 		t.Errorf("the record is on the operators' list: %v", listed)
 	}
 	if dead := !w.empty(ctx, t, w.queue+"-dlq"); dead != (w.row.end != completed) {
 		t.Errorf("there is a dead letter: %v", dead)
 	}
-	check("effects", w.effects(ctx, t), w.row.effect)
+	holds, payments := w.effects(ctx, t)
+	check("holds", len(holds), w.row.holds)
+	check("effects", len(payments), w.row.effect)
+	check("answers of a person", w.answers, w.row.answers)
 	check("attempts", rec.Attempt, w.row.runs)
 	check("voided generations", rec.Generation, w.row.voids)
 	sent, different := w.sent(ctx, t)
@@ -173,63 +181,9 @@ func (w *world) compare(ctx context.Context, t *testing.T, rec store.Record) {
 		t.Errorf("the messages have %d different keys, so that whoever gets them takes them for more than one",
 			different)
 	}
-	if w.row.end == completed && !strings.Contains(w.result(ctx, t, rec), key) {
-		t.Error("the stored result does not name the operation's key")
+	if w.row.end == completed {
+		w.wantResult(ctx, t, rec, payments)
 	}
-}
-
-// effects counts the charges in the provider's journal, which survives its kill, or the entries of the application's
-// own.
-func (w *world) effects(ctx context.Context, t *testing.T) int {
-	t.Helper()
-	if w.row.kind == "" {
-		out, err := w.tables.Scan(ctx, &dynamodb.ScanInput{TableName: &w.own, ConsistentRead: aws.Bool(true)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return entries(t, out.Items)
-	}
-	books := w.books(ctx, t)
-	w.stopProvider()
-	p, err := psp.Open(psp.Config{Kind: w.row.kind, Journal: w.journal()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = p.Close() }()
-	noted := 0
-	for _, paid := range p.Ledger() {
-		if paid.Operation != key {
-			t.Errorf("a payment for %q", paid.Operation)
-		}
-		if books[paid.Key] == key {
-			noted++
-		}
-	}
-	if ended := w.row.end == completed; ended != (noted > 0) || len(books) > 1 {
-		t.Errorf("the application's own rows are %v, provider's key and operation's; want one of a payment: %v",
-			books, ended)
-	}
-	return len(p.Ledger())
-}
-
-// books are the rows of the application's own table: the operation's key by the provider's.
-func (w *world) books(ctx context.Context, t *testing.T) map[string]string {
-	t.Helper()
-	out, err := w.tables.Scan(ctx, &dynamodb.ScanInput{TableName: &w.own, ConsistentRead: aws.Bool(true)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	rows := map[string]string{}
-	for _, item := range out.Items {
-		provider, _ := item["provider_key"].(*ddb.AttributeValueMemberS)
-		own, _ := item["idempotency_key"].(*ddb.AttributeValueMemberS)
-		if provider == nil || own == nil {
-			t.Errorf("a row without both keys: %v", item)
-			continue
-		}
-		rows[provider.Value] = own.Value
-	}
-	return rows
 }
 
 // sent counts outgoing messages and their different keys.
@@ -253,15 +207,14 @@ func (w *world) sent(ctx context.Context, t *testing.T) (all, different int) {
 	}
 }
 
-func (w *world) result(ctx context.Context, t *testing.T, rec store.Record) string {
+// wantResult checks that the stored result names an effect of the last step.
+func (w *world) wantResult(ctx context.Context, t *testing.T, rec store.Record, ids []string) {
 	t.Helper()
-	l, err := dedupe.NewLedger(w.store, dedupe.Config{OnAbandoned: w.row.mode})
+	res, err := w.ledger.Result(ctx, rec)
 	if err != nil {
 		t.Fatal(err)
 	}
-	res, err := l.Result(ctx, rec)
-	if err != nil {
-		t.Fatal(err)
+	if !slices.ContainsFunc(ids, func(id string) bool { return strings.Contains(string(res.Body), id) }) {
+		t.Errorf("got the result %s, want one of %q in it", res.Body, ids)
 	}
-	return string(res.Body)
 }

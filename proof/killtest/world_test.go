@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,8 +21,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/awshttp"
 	"github.com/claimonce/claimonce/internal/testkit/killpoint"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -30,7 +33,7 @@ import (
 // place is the servers and programs that all rows share.
 type place struct {
 	sqs, dynamo string // endpoints
-	bin         string // folder of the examples' programs
+	bin         string // folder of the programs
 }
 
 // newPlace builds the programs and finds the servers: in this process, unless the environment names others.
@@ -48,10 +51,10 @@ func newPlace(t *testing.T) place {
 		p.sqs, p.dynamo = l.URL(), l.URL()
 	}
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", p.bin+string(filepath.Separator),
-		"./examples/provider", "./examples/refund", "./examples/payout", "./examples/ledger")
+		"./examples/provider", "./examples/refund", "./examples/ledger", "./proof/killtest/subject")
 	build.Dir = filepath.Join("..", "..")
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("building the examples: %v\n%s", err, out)
+		t.Fatalf("building the programs: %v\n%s", err, out)
 	}
 	return p
 }
@@ -74,10 +77,12 @@ type world struct {
 	records, own   string // tables
 	provider       string // URL; empty: none
 	bank           *exec.Cmd
+	answers        int // of the person
 
 	messages *awssqs.Client
 	tables   *dynamodb.Client
 	store    *dynamo.Store
+	ledger   *dedupe.Ledger
 }
 
 func (p place) newWorld(t *testing.T, r row) *world {
@@ -97,6 +102,9 @@ func (p place) newWorld(t *testing.T, r row) *world {
 		t.Fatal(err)
 	}
 	if w.store, err = dynamo.New(w.tables, w.records, dynamo.Config{}); err != nil {
+		t.Fatal(err)
+	}
+	if w.ledger, err = dedupe.NewLedger(w.store, stage.QuickLedger(dedupe.Config{})); err != nil {
 		t.Fatal(err)
 	}
 	if r.kind != "" {
@@ -135,17 +143,20 @@ func (w *world) stopProvider() {
 }
 
 // memory is how long a forgetful provider knows a key: less than it takes until a second run.
-const memory = 2 * time.Second
+const memory = 4 * time.Second
 
 // command is the worker, to be killed at a point, or not if it is "".
 func (w *world) command(t *testing.T, killAt string) *exec.Cmd {
 	t.Helper()
 	args := []string{
 		"-queue", w.queue, "-table", w.records, "-own", w.own, "-replies", w.replies, "-provider", w.provider,
-		"-on-abandoned", w.row.mode.String(),
 	}
-	if w.row.forgets {
-		args = append(args, "-memory", (memory / 2).String())
+	if r := w.row; r.name == subject {
+		args = append(args, "-recovery", string(r.recovery),
+			fmt.Sprint("-reserve=", r.steps == 2), fmt.Sprint("-send=", r.sends))
+	}
+	if w.row.kind == psp.Forgets {
+		args = append(args, "-memory", memory.String())
 	}
 	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), filepath.Join(w.bin, w.row.name), args...)
 	cmd.Env = []string{
@@ -158,9 +169,9 @@ func (w *world) command(t *testing.T, killAt string) *exec.Cmd {
 }
 
 // dies runs a worker until it has killed itself.
-func (w *world) dies(ctx context.Context, t *testing.T, at killpoint.Point) {
+func (w *world) dies(ctx context.Context, t *testing.T, at string) {
 	t.Helper()
-	cmd := w.command(t, at.String())
+	cmd := w.command(t, at)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

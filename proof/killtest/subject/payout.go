@@ -1,0 +1,90 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
+	"github.com/claimonce/claimonce/internal/testkit/stage"
+)
+
+type request struct {
+	Reference string      `json:"reference"`
+	Amount    json.Number `json:"amount"`
+	Currency  string      `json:"currency"`
+}
+
+const (
+	stepReserve = "reserve"
+	stepPay     = "pay"
+)
+
+// payouts keeps no rows of its own, so only the record and the provider can prevent a second effect.
+type payouts struct {
+	choice          string
+	memory          time.Duration
+	reserves, sends bool
+
+	provider *psp.Client
+	replies  string
+}
+
+func (p *payouts) handle(ctx context.Context, op *dedupe.Operation, req request) (string, error) {
+	if p.reserves {
+		hold := req
+		hold.Reference = stepReserve // The journal tells the steps apart by this reference, which injects no fault.
+		if _, err := p.step(ctx, op, stepReserve, hold); err != nil {
+			return "", err
+		}
+	}
+	id, err := p.step(ctx, op, stepPay, req)
+	if err != nil || !p.sends {
+		return id, err
+	}
+	return id, outbox.Send(ctx, op, dedupe.Outgoing{To: p.replies, Body: []byte(id)})
+}
+
+func (p *payouts) step(ctx context.Context, op *dedupe.Operation, name string, req request) (string, error) {
+	return dedupe.Step(ctx, op, name, func(ctx context.Context, key string) (string, error) {
+		paid, err := p.provider.Pay(ctx, psp.Payment{
+			Key: key, Operation: op.Key().ID, Reference: req.Reference, Amount: req.Amount, Currency: req.Currency,
+		})
+		switch {
+		case errors.Is(err, psp.ErrDown), errors.Is(err, psp.ErrVoided):
+			return "", dedupe.NotCommitted(err)
+		case errors.Is(err, psp.ErrDeclined):
+			return "", dedupe.Permanent(err)
+		}
+		return paid.ID, err
+	})
+}
+
+// recovery returns no recovery for an unknown choice, so the consumer refuses to start.
+func (p *payouts) recovery() dedupe.Recovery {
+	find, void := finder(p.provider.Find), finder(p.provider.Void)
+	reserve, last := reconcile.Step(stepReserve, find), reconcile.LastStep(stepPay, find)
+	return map[string]dedupe.Recovery{
+		"AtLeastOnce": dedupe.AtLeastOnce(),
+		"AtMostOnce":  dedupe.AtMostOnce(),
+		"SameKey":     dedupe.SameKey(p.memory),
+		"LookUp":      reconcile.LookUp(stage.Settle, reserve, reconcile.Step(stepPay, find)),
+		"LastStep":    reconcile.LookUp(stage.Settle, reserve, last),
+		"Mixed":       reconcile.LookUp(stage.Settle, reconcile.SameKey(stepReserve, p.memory), last),
+		"Void":        reconcile.Void(stage.Settle, reconcile.Step(stepReserve, void), reconcile.Step(stepPay, void)),
+	}[p.choice]
+}
+
+func finder(ask func(ctx context.Context, key string) ([]psp.Receipt, error)) reconcile.FindFunc {
+	return func(ctx context.Context, q reconcile.Question) (id string, found bool, err error) {
+		paid, err := ask(ctx, q.Key)
+		if err != nil || len(paid) == 0 {
+			return "", false, err
+		}
+		return paid[0].ID, true, nil
+	}
+}

@@ -1,0 +1,136 @@
+package killtest_test
+
+import (
+	"fmt"
+
+	"github.com/claimonce/claimonce/internal/testkit/killpoint"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
+)
+
+// A worker is one program with one recovery and one kind of provider.
+type worker struct {
+	name     string // of the program
+	recovery recovery
+	kind     psp.Kind // "": its effect is a write in the completion's transaction
+	steps    int
+	sends    bool // an outgoing message
+}
+
+const subject = "subject"
+
+// A recovery is a value of the subject's flag -recovery.
+type recovery string
+
+const (
+	atLeastOnce recovery = "AtLeastOnce"
+	atMostOnce  recovery = "AtMostOnce"
+	sameKey     recovery = "SameKey"
+	lookUp      recovery = "LookUp"
+	lastStep    recovery = "LastStep" // LookUp, with reconcile.LastStep for the payment
+	mixed       recovery = "Mixed"    // the same, and reconcile.SameKey for the hold
+	void        recovery = "Void"
+)
+
+func workers() []worker {
+	return []worker{
+		{subject, atLeastOnce, psp.Plain, 1, false},
+		{subject, sameKey, psp.Recognises, 1, true},
+		{subject, sameKey, psp.Forgets, 1, false},
+		{subject, atMostOnce, psp.Plain, 1, true},
+		{subject, lookUp, psp.Plain, 1, true},
+		{subject, lastStep, psp.Plain, 1, false},
+		{"refund", lookUp, psp.Recognises, 1, false},
+		{subject, void, psp.Voids, 1, true},
+		{"ledger", atLeastOnce, "", 0, false},
+
+		{subject, atLeastOnce, psp.Plain, 2, false},
+		{subject, sameKey, psp.Recognises, 2, true},
+		{subject, sameKey, psp.Forgets, 2, false},
+		{subject, atMostOnce, psp.Plain, 2, true},
+		{subject, lookUp, psp.Plain, 2, true},
+		{subject, mixed, psp.Recognises, 2, false},
+		{subject, void, psp.Voids, 2, true},
+	}
+}
+
+// reruns reports whether an interrupted step runs again without an answer. Such a worker does not mark its first step.
+func (w worker) reruns() bool { return w.recovery == atLeastOnce || w.recovery == sameKey }
+
+// asks reports whether a reconciler asks about every step.
+func (w worker) asks() bool {
+	return w.recovery == lookUp || w.recovery == lastStep || w.recovery == void
+}
+
+// A kill is a point, and for the points of a step, the step's number.
+type kill struct {
+	point killpoint.Point
+	step  int
+}
+
+// kills lists where the worker is killed. Before its first effect and after its outcome, a worker with two steps does
+// the same as a worker with one, so those points are left out.
+func (w worker) kills() []kill {
+	if w.steps == 2 {
+		all := []kill{
+			{killpoint.EffectUnseen, 1},
+			{killpoint.BeforeMark, 2},
+			{killpoint.BeforeEffect, 2},
+			{killpoint.EffectUnseen, 2},
+			{killpoint.BeforeCompletion, 0},
+		}
+		if w.kind == psp.Forgets {
+			return all[2:] // The record cannot name its first step, so a person has no answer for that step.
+		}
+		return all
+	}
+	var all []kill
+	for p := killpoint.BeforeClaim; p <= killpoint.AckUnseen; p++ {
+		switch {
+		case p == killpoint.BeforeMark && w.reruns():
+		case p >= killpoint.BeforeMark && p <= killpoint.EffectUnseen:
+			if w.steps > 0 {
+				all = append(all, kill{p, 1})
+			}
+		case w.sends || p != killpoint.BeforeOutgoing && p != killpoint.OutgoingUnseen:
+			all = append(all, kill{p, 0})
+		}
+	}
+	return all
+}
+
+// interrupts returns the step whose end the record does not know after the kill, or 0. done says if it took effect.
+func (w worker) interrupts(k kill) (step int, done bool) {
+	switch k.point {
+	case killpoint.BeforeMark: // A step's mark also saves the end of the step before.
+		return k.step - 1, k.step > 1
+	case killpoint.BeforeEffect:
+		return k.step, false
+	case killpoint.EffectUnseen:
+		return k.step, true
+	case killpoint.BeforeCompletion:
+		return w.steps, w.steps > 0
+	}
+	return 0, false
+}
+
+// heading is the worker's heading on the page.
+func (w worker) heading() string {
+	name := map[recovery]string{
+		lastStep: "`LookUp` with `LastStep`", mixed: "`LookUp` with `SameKey` and `LastStep`",
+	}[w.recovery]
+	if name == "" {
+		name = "`" + string(w.recovery) + "`"
+	}
+	if w.kind == "" {
+		return name + ", with the effect in the completion's transaction"
+	}
+	return fmt.Sprintf("%s, %s, provider: %s", name, [...]string{1: "one step", 2: "two steps"}[w.steps], w.kind)
+}
+
+// folder is where the worker's program is.
+func (w worker) folder() string {
+	if w.name == subject {
+		return "proof/killtest/" + subject
+	}
+	return "examples/" + w.name
+}
