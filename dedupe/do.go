@@ -53,6 +53,9 @@ func Do[R any](
 	}
 	req.MessageID = o.messageID
 	a, err := l.ClaimWithin(ctx, req, o.wait)
+	if err == nil && l.AskIfDue(ctx, &a) {
+		a, err = l.ClaimWithin(ctx, req, o.wait)
+	}
 	switch {
 	case err != nil:
 		return Reply[R]{Next: nextIf(err, ErrMissingKey, ErrMalformedKey), RetryAfter: shortestRetry}, err

@@ -55,6 +55,11 @@ func (x *exchange) serve(ctx context.Context) *problem {
 		return badBody(err)
 	}
 	a, err := x.ledger.ClaimWithin(claiming, req, x.cfg.Wait)
+	if err == nil && x.ledger.AskIfDue(ctx, &a) { // A provider may need longer than StoreTimeout.
+		again, cancel := context.WithTimeout(ctx, x.cfg.Wait+x.cfg.StoreTimeout)
+		defer cancel()
+		a, err = x.ledger.ClaimWithin(again, req, x.cfg.Wait)
+	}
 	switch {
 	case err != nil:
 		return x.storeFailed(ctx, err)

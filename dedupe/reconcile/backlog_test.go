@@ -19,11 +19,8 @@ import (
 func TestBacklog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, memory.New(), dedupe.Reconcile)
-		never := func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-			return reconcile.StillUnknown("ask again"), nil
-		}
-		r := newRunner(t, l, reconcile.LookUp(never), with(func(c *reconcile.Config) { c.GiveUp = 1 }))
+		l := newLedger(t, memory.New(), marked)
+		r := newRunner(t, l, lookUp(closed), with(func(c *reconcile.Config) { c.GiveUp = 1 }))
 		if got := r.Backlog(); got != (reconcile.Backlog{}) {
 			t.Errorf("before it looked: %+v, want nothing", got)
 		}
@@ -31,7 +28,7 @@ func TestBacklog(t *testing.T) {
 			suspects(t, l, id)
 		}
 		since := ledgertest.Engine(l).Now()
-		dies(t, l, 2, func(context.Context, *dedupe.Operation) {})
+		dies(t, l, 2, begins(t, newBank(), false))
 		defer running(t, r)()
 		time.Sleep(2 * time.Second)
 		got := r.Backlog()
@@ -54,17 +51,14 @@ func TestBacklogTellsUnknownOutcomesFromOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		records := memory.New()
-		l := newLedger(t, records, dedupe.Reconcile)
+		l := newLedger(t, records, marked)
 		suspects(t, l, "unknown")
 		down := func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			return dedupe.Result{}, errors.New("down")
 		}
-		once := ledgerWith(t, records, dedupe.Config{OnAbandoned: dedupe.Rerun, AttemptBound: 1})
+		once := ledgertest.NewLedger(t, records, dedupe.AtLeastOnce(), dedupe.Config{AttemptBound: 1})
 		ledgertest.Run(t.Context(), claim(t, once, "exhausted").Operation, down)
-		never := func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-			return reconcile.StillUnknown("ask again"), nil
-		}
-		r := newRunner(t, l, reconcile.LookUp(never), with(func(c *reconcile.Config) { c.GiveUp = 1 }))
+		r := newRunner(t, l, lookUp(closed), with(func(c *reconcile.Config) { c.GiveUp = 1 }))
 		defer running(t, r)()
 		for _, wait := range []time.Duration{90 * time.Second, 3 * time.Hour} {
 			time.Sleep(wait)
@@ -90,14 +84,14 @@ func TestBacklogTellsUnknownOutcomesFromOthers(t *testing.T) {
 func TestBacklogOfAbandonedRuns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, memory.New(), dedupe.Reconcile)
+		l := newLedger(t, memory.New(), marked)
 		dies(t, l, 1, func(context.Context, *dedupe.Operation) {})
 		rec, err := l.Load(t.Context(), keyOf(1))
 		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Minute)
-		r := newRunner(t, l, reconcile.LookUp(newBank().lookUp), with(func(*reconcile.Config) {}))
+		r := newRunner(t, l, lookUp(newBank().lookUp), with(func(*reconcile.Config) {}))
 		if _, err := r.RunOnce(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -20,11 +20,11 @@ func TestTheSettleTimeOnAClockThatIsWrong(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				l, start := newLedger(t, skewed{memory.New(), ahead}, dedupe.Reconcile), time.Now()
+				l, start := newLedger(t, skewed{memory.New(), ahead}, marked), time.Now()
 				var asked []time.Duration
-				by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+				by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
 					asked = append(asked, time.Since(start))
-					return reconcile.StillUnknown(""), nil
+					return "", false, errClosed
 				})
 				suspects(t, l, 1)
 				stop := running(t, newRunner(t, l, by, with(func(c *reconcile.Config) { c.Every = time.Second })))
@@ -44,12 +44,12 @@ func TestTheScanOnAClockThatIsWrong(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store := skewed{memory.New(), 30 * time.Hour}
-		l, w := newLedger(t, store, dedupe.Rerun), &watch{}
+		l, w := newLedger(t, store, dedupe.AtLeastOnce()), &watch{}
 		ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, context.DeadlineExceeded
 			})
-		stop := running(t, newRunner(t, l, reconcile.LookUp(newBank().lookUp),
+		stop := running(t, newRunner(t, l, lookUp(newBank().lookUp),
 			with(func(c *reconcile.Config) { c.Observe = w.observe })))
 		time.Sleep(20 * time.Hour)
 		early := w.of(reconcile.KindListed)

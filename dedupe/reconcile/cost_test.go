@@ -21,20 +21,18 @@ import (
 func TestLookingAgainInTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b, w := newLedger(t, memory.New(), dedupe.Reconcile), newBank(), &watch{}
+		l, b, w := newLedger(t, memory.New(), marked), newBank(), &watch{}
 		dies(t, l, "taken", begins(t, b, true))
 		ledgertest.Run(t.Context(), claim(t, l, "released").Operation,
 			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, dedupe.NotCommitted(errors.New("busy"))
 			})
 		time.Sleep(5 * time.Minute)
-		silent := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-			return reconcile.StillUnknown(""), nil
-		})
+		silent := lookUp(closed)
 		if c, err := newRunner(t, l, silent, settings).RunOnce(t.Context()); err != nil || c.StillUnknown != 1 {
 			t.Fatalf("%+v, %v", c, err)
 		}
-		r := newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) {
+		r := newRunner(t, l, lookUp(b.lookUp), with(func(c *reconcile.Config) {
 			c.Every, c.ScanEvery, c.Observe = 100*time.Hour, reconcile.NeverScan, w.observe
 		}))
 		defer running(t, r)()
@@ -56,19 +54,19 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store, b := &counted{Store: memory.New()}, newBank()
-		l := newLedger(t, store, dedupe.Reconcile)
+		l := newLedger(t, store, marked)
 		report := make(chan struct{})
 		var wrote, asked time.Time
 		op := claim(t, l, 1).Operation
-		store.failing(func(string) error { return errDown }) // its renewals fail
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			ledgertest.Run(t.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			ledgertest.Run(t.Context(), op, inStep(func(context.Context, string) (string, error) {
+				store.failing(func(string) error { return errDown }) // its renewals fail
 				<-report
 				store.failing(func(string) error { return nil })
-				return dedupe.Result{}, errors.New("no answer")
-			})
+				return "", errClosed
+			}))
 			wrote = time.Now()
 		}()
 		mine := &counted{Store: store.Store}
@@ -79,12 +77,11 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 			}
 			return nil
 		})
-		by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
+		find := func(ctx context.Context, q reconcile.Question) (string, bool, error) {
 			asked = time.Now()
 			return b.lookUp(ctx, q)
-		})
-		r := newRunner(t, newLedger(t, mine, dedupe.Reconcile), by,
-			with(func(c *reconcile.Config) { c.AskAfter = 2 * time.Minute }))
+		}
+		r := newRunner(t, newLedger(t, mine, marked), reconcile.LookUp(2*time.Minute, reconcile.Step(step, find)), settings)
 		time.Sleep(4 * time.Minute)
 		stop := running(t, r)
 		r.Hint(keyOf(1))
@@ -101,7 +98,7 @@ func TestWhatIsNotOursIsNotRead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store, b := &counted{Store: memory.New()}, newBank()
-		l := newLedger(t, store, dedupe.Reconcile)
+		l := newLedger(t, store, marked)
 		for i, operation := range []string{"other", "other", "pay"} {
 			key := dedupe.Key{Operation: operation, ID: fmt.Sprint("k-", i)}
 			a, err := ledgertest.Engine(l).Claim(t.Context(), engine.Request{Key: key, Digest: "v1:same"})
@@ -110,14 +107,12 @@ func TestWhatIsNotOursIsNotRead(t *testing.T) {
 			}
 			if i > 0 { // one stays in progress, one is listed
 				ledgertest.Run(t.Context(), a.Operation,
-					func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-						return dedupe.Result{}, dedupe.Unknown(errors.New("no answer"))
-					})
+					inStep(func(context.Context, string) (string, error) { return "", errClosed }))
 			}
 		}
-		silent := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-			_, err := b.lookUp(ctx, q)
-			return reconcile.StillUnknown(""), err
+		silent := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+			_, _, _ = b.lookUp(ctx, q)
+			return closed(ctx, q)
 		})
 		store.loads.Store(0)
 		stop := running(t, newRunner(t, l, silent, with(func(c *reconcile.Config) {
@@ -139,7 +134,7 @@ func TestHintsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store := &counted{Store: memory.New()}
-		r := newRunner(t, newLedger(t, store, dedupe.Reconcile), reconcile.LookUp(newBank().lookUp), settings)
+		r := newRunner(t, newLedger(t, store, marked), lookUp(newBank().lookUp), settings)
 		for i := range 12_000 {
 			r.Hint(keyOf(i))
 		}
@@ -156,13 +151,13 @@ func TestHintsAreBounded(t *testing.T) {
 func TestScanIsPaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b := newLedger(t, memory.New(), dedupe.Reconcile), newBank()
+		l, b := newLedger(t, memory.New(), marked), newBank()
 		for i := range 1000 {
 			dies(t, l, i, begins(t, b, true))
 		}
 		time.Sleep(5 * time.Minute)
 		start := time.Now()
-		c, err := newRunner(t, l, reconcile.LookUp(b.lookUp),
+		c, err := newRunner(t, l, lookUp(b.lookUp),
 			with(func(c *reconcile.Config) { c.ScanRate, c.Segments = 50, 1 })).RunOnce(t.Context())
 		if err != nil || c.Completed != 1000 || b.questions() != 1000 {
 			t.Errorf("%+v, %v with %d questions; want 1000 completed", c, err, b.questions())
@@ -177,10 +172,10 @@ func TestScanIsPaced(t *testing.T) {
 func TestObserveAndStop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b, w := newLedger(t, memory.New(), dedupe.Reconcile), newBank(), &watch{}
+		l, b, w := newLedger(t, memory.New(), marked), newBank(), &watch{}
 		dies(t, l, 1, begins(t, b, true))
 		time.Sleep(5 * time.Minute)
-		stop := running(t, newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) {
+		stop := running(t, newRunner(t, l, lookUp(b.lookUp), with(func(c *reconcile.Config) {
 			c.ScanEvery, c.Segments = time.Second, 1
 			c.Observe = func(ctx context.Context, e reconcile.Event) {
 				w.observe(ctx, e)
@@ -199,16 +194,16 @@ func TestObserveAndStop(t *testing.T) {
 func TestLongestPause(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, memory.New(), dedupe.Reconcile)
+		l := newLedger(t, memory.New(), marked)
 		dies(t, l, 1, begins(t, newBank(), false))
 		var last time.Time
 		asked := 0
-		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+		by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
 			if asked++; asked > 10 && time.Since(last) < time.Hour {
 				t.Errorf("question %d after %v", asked, time.Since(last))
 			}
 			last = time.Now()
-			return reconcile.StillUnknown(""), nil
+			return "", false, errClosed
 		})
 		stop := running(t, newRunner(t, l, by, with(func(c *reconcile.Config) { c.GiveUp = 100 })))
 		time.Sleep(150 * time.Hour)

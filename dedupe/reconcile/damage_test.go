@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -20,14 +19,14 @@ func TestDamagedRecordIsReportedOnceAndResolvedAfterItsRepair(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
 			records := memory.New()
-			l := newLedger(t, records, dedupe.Reconcile)
+			l := newLedger(t, records, marked)
 			if state == store.StateUnknown {
 				suspects(t, l, 1)
 			} else {
-				claim(t, l, 1)
+				dies(t, l, 1, begins(t, newBank(), false))
 			}
 			setOwner(t, records, "")
-			stop := running(t, newRunner(t, l, reconcile.LookUp(newBank().lookUp), with(func(c *reconcile.Config) {
+			stop := running(t, newRunner(t, l, lookUp(newBank().lookUp), with(func(c *reconcile.Config) {
 				c.ScanEvery = time.Hour
 				c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 			})))

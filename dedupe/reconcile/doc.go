@@ -1,30 +1,31 @@
-// Package reconcile resolves unknown outcomes by asking the provider what happened.
+// Package reconcile asks a provider whether an interrupted step has taken effect. It never guesses.
 //
-// You write the question as a [LookUp], or as a [Void] if the provider can promise never to execute a key.
-// A [Runner] finds the unknown records, asks about each one and records the answer. It never guesses.
+// You write a finder for each step. It looks one key up:
 //
-//	ask := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-//		for _, key := range q.DownstreamKeys("charge") {
-//			charge, err := provider.Find(ctx, key)
-//			if err != nil {
-//				return reconcile.Answer{}, err // asked again later
-//			}
-//			if charge != nil {
-//				return reconcile.CommittedJSON(charge), nil
-//			}
-//		}
-//		return reconcile.NotCommitted("the provider knows none of its keys"), nil
-//	})
-//	cfg := reconcile.Config{ProviderTimeout: 30 * time.Second, AskAfter: 2 * time.Minute}
-//	runner, err := reconcile.New(ledger, "refund", ask, cfg)
-//	err = runner.Run(ctx)
+//	func findTransfer(ctx context.Context, q reconcile.Question) (id string, found bool, err error) {
+//		return bank.Find(ctx, q.Label("account"), q.Key)
+//	}
 //
-// Package consumer starts one by itself: see its Config.Reconciler.
+//	recovery := reconcile.LookUp(2*time.Minute,
+//		reconcile.Step("reserve", findHold), reconcile.LastStep("transfer", findTransfer))
+//
+// Use [Void] if the provider can promise never to execute a key. Pass the recovery to a consumer, which asks in the
+// background. The HTTP edge and dedupe.Do ask when a retry comes. Run a [Runner] beside them in case none comes.
+//
+// # What follows an answer
+//
+//   - Found: the step is finished, and the attempt is not counted. The next delivery runs the rest of the handler.
+//     Until then the record stays on the attention list. Only a [LastStep] completes the operation at once.
+//   - Not found: the next delivery runs the step again.
+//   - An error: the question is asked again later, up to [Config].GiveUp times.
+//
+// A person decides if no step was interrupted, if the step has no finder, or if the attempt ran under a recovery
+// without finders.
 //
 // # How an answer becomes safe
 //
-//  1. The runner waits for [Config].AskAfter, so that no request of the lost owner is still in flight.
-//  2. It takes the record with one write. From then on the old owner's Begin fails, and no other runner asks.
+//  1. The runner waits for the time to settle, so that no request of the lost owner is still in flight.
+//  2. It takes the record with one write. From then on the old owner can begin no step, and no other runner asks.
 //  3. It asks, and writes the answer only if the record is unchanged. Otherwise it discards the answer
 //     ([KindDiscarded]) and starts again.
 //

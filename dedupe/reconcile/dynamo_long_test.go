@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
@@ -19,7 +18,7 @@ func TestLIF04_ThreeRunnersOverOneTable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		open, server := newTable(t)
-		l, b := newLedger(t, open(), dedupe.RerunUnlessBegun), newBank()
+		l, b := newLedger(t, open(), marked), newBank()
 		for i := range 40 {
 			dies(t, l, i, begins(t, b, i%2 == 0))
 		}
@@ -37,8 +36,8 @@ func TestLIF04_ThreeRunnersOverOneTable(t *testing.T) {
 		w := &watch{}
 		var stops []func()
 		for range 3 {
-			r := newRunner(t, newLedger(t, open(), dedupe.RerunUnlessBegun),
-				reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) {
+			r := newRunner(t, newLedger(t, open(), marked),
+				lookUp(b.lookUp), with(func(c *reconcile.Config) {
 					c.Every, c.ScanEvery, c.Segments, c.Observe = 10*time.Second, time.Minute, 3, w.observe
 				}))
 			stops = append(stops, running(t, r))

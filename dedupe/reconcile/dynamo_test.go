@@ -9,7 +9,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
@@ -41,7 +40,7 @@ func TestFinishedRecordsCostNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		open, server := newTable(t)
-		l, b := newLedger(t, open(), dedupe.RerunUnlessBegun), newBank()
+		l, b := newLedger(t, open(), marked), newBank()
 		for i := range 200 {
 			if got := pay(t, l, b, i); got != store.StateCompleted {
 				t.Fatal(got)
@@ -49,7 +48,7 @@ func TestFinishedRecordsCostNothing(t *testing.T) {
 		}
 		before := server.Usage("claimonce")
 		server.ResetCalls()
-		r := newRunner(t, l, reconcile.LookUp(b.lookUp),
+		r := newRunner(t, l, lookUp(b.lookUp),
 			with(func(c *reconcile.Config) { c.ScanEvery = reconcile.NeverScan }))
 		if c, err := r.RunOnce(context.WithoutCancel(t.Context())); err != nil || c != (reconcile.Counts{}) {
 			t.Errorf("%+v, %v; want nothing found", c, err)

@@ -13,12 +13,12 @@ type Kind string
 
 // Kinds of an [Event].
 const (
-	KindResolved     Kind = "resolved"      // an answer was written: see State
-	KindStillUnknown Kind = "still_unknown" // asked, and nobody knows yet; Err if the question failed
+	KindResolved     Kind = "resolved"      // an answer was written: see Found and State
+	KindStillUnknown Kind = "still_unknown" // the question failed: see Err
 	KindHung         Kind = "hung"          // the question ignored its timeout; its answer will be discarded
 	KindDiscarded    Kind = "discarded"     // the record changed during the question, so the answer was discarded
 	KindGivenUp      Kind = "given_up"      // left to people after the last question; each runner reports it once
-	KindListed       Kind = "listed"        // no message came to run it again; it is now on the attention list
+	KindListed       Kind = "listed"        // left to people: nobody can be asked, or no message came: see State
 	KindDispatched   Kind = "dispatched"    // messages of a completed operation were sent
 	// KindNotSent means that outgoing messages could not be sent. The runner backs off and retries, unless Err wraps
 	// [dedupe.ErrNoResult] or [dedupe.ErrSetup]. Then only a redelivery or a restart tries again.
@@ -39,27 +39,30 @@ type Event struct {
 	Kind      Kind
 	Key       dedupe.Key
 	State     store.State   // of the record afterwards, as far as it is known
+	Found     bool          // the provider has the interrupted step; if State is released, the operation is half done
 	Questions int           // how often it was asked about, this time included
 	Took      time.Duration // how long the question or the scan took
-	Err       error         // may come from Ask and quote a payload
+	Err       error         // may come from a finder and quote a payload
 }
 
 // Counts are a runner's totals since it was made.
 type Counts struct {
-	Completed, Released, Failed int64 // resolved, by answer
-	StillUnknown                int64
-	Hung                        int64 // questions that did not return in time; a part of StillUnknown
-	HungNow                     int64 // of these, those that have not returned yet
-	Discarded                   int64
-	GivenUp                     int64
-	Listed                      int64
-	Dispatched, NotSent         int64
-	Errors                      int64
+	Completed           int64 // a LastStep was found
+	Found               int64 // another step was found, and the handler must still do the rest
+	Released            int64 // the step may run again: it was not found, or it relies on SameKey
+	StillUnknown        int64
+	Hung                int64 // questions that did not return in time; a part of StillUnknown
+	HungNow             int64 // of these, those that have not returned yet
+	Discarded           int64
+	GivenUp             int64
+	Listed              int64
+	Dispatched, NotSent int64
+	Errors              int64
 }
 
 type counters struct {
-	byKind                      map[Kind]*atomic.Int64 // never changed
-	completed, released, failed atomic.Int64
+	byKind                     map[Kind]*atomic.Int64 // never changed
+	completed, found, released atomic.Int64
 }
 
 func newCounters() *counters {
@@ -72,17 +75,14 @@ func newCounters() *counters {
 
 func (c *counters) add(e Event) {
 	c.byKind[e.Kind].Add(1)
-	if e.Kind != KindResolved {
-		return
-	}
-	switch e.State {
-	case store.StateCompleted:
+	switch {
+	case e.Kind != KindResolved:
+	case e.State == store.StateCompleted:
 		c.completed.Add(1)
-	case store.StateReleased:
+	case e.Found:
+		c.found.Add(1)
+	default:
 		c.released.Add(1)
-	case store.StateFailed:
-		c.failed.Add(1)
-	case store.StateAbsent, store.StateInProgress, store.StateUnknown: // no answer
 	}
 }
 
@@ -90,7 +90,7 @@ func (c *counters) of(kind Kind) int64 { return c.byKind[kind].Load() }
 
 func (c *counters) counts() Counts {
 	return Counts{
-		Completed: c.completed.Load(), Released: c.released.Load(), Failed: c.failed.Load(),
+		Completed: c.completed.Load(), Found: c.found.Load(), Released: c.released.Load(),
 		StillUnknown: c.of(KindStillUnknown) + c.of(KindHung), Hung: c.of(KindHung),
 		Discarded: c.of(KindDiscarded), GivenUp: c.of(KindGivenUp),
 		Listed: c.of(KindListed), Dispatched: c.of(KindDispatched), NotSent: c.of(KindNotSent), Errors: c.of(KindError),
@@ -100,7 +100,7 @@ func (c *counters) counts() Counts {
 func (c Counts) minus(o Counts) Counts {
 	c.Completed -= o.Completed
 	c.Released -= o.Released
-	c.Failed -= o.Failed
+	c.Found -= o.Found
 	c.StillUnknown -= o.StillUnknown
 	c.Hung -= o.Hung
 	c.Discarded -= o.Discarded

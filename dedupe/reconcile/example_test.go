@@ -2,6 +2,7 @@ package reconcile_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -10,39 +11,44 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// A provider that can be asked by key, and nothing else.
+// The provider ignores keys, but it can be searched by them.
 func ExampleLookUp() {
-	charges := map[string]string{} // at the provider, by idempotency key
-	ask := reconcile.LookUp(func(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
-		for _, key := range q.DownstreamKeys("charge") {
-			if id, ok := charges[key]; ok {
-				return reconcile.CommittedJSON(id), nil
-			}
-		}
-		return reconcile.NotCommitted("the provider knows none of its keys"), nil
-	})
-	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	charges := map[string]string{} // at the provider, by key
+	findCharge := func(_ context.Context, q reconcile.Question) (string, bool, error) {
+		id, found := charges[q.Key]
+		return id, found, nil
+	}
+	recovery := reconcile.LookUp(2*time.Minute, reconcile.LastStep("charge", findCharge))
+	pay := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		return dedupe.Step(ctx, op, "charge", func(_ context.Context, key string) (string, error) {
+			charges[key] = "ch_1"
+			fmt.Println("charged")
+			return "", errors.New("the answer was lost")
+		})
+	}
+
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
 	if err != nil {
 		panic(err)
 	}
-	_, err = reconcile.New(ledger, "refund", ask, reconcile.Config{
-		ProviderTimeout: 30 * time.Second,
-		AskAfter:        20 * time.Second, // too short: a request may still be on its way
-	})
-	fmt.Println(err)
-	// Output: reconcile: the runner cannot be built: AskAfter is 20s; it must exceed SkewMargin (5s) plus ProviderTimeout (30s), else a request may still be on its way when its outcome is asked for
+	for range 2 { // A call after three minutes would ask the provider, and return "ch_1".
+		key := dedupe.Key{Operation: "pay", ID: "order-17"}
+		_, err := dedupe.Do(context.Background(), ledger, key, []byte("4200"), recovery, pay)
+		fmt.Println("pending:", errors.Is(err, dedupe.ErrOutcomePending))
+	}
+	// Output:
+	// charged
+	// pending: true
+	// pending: true
 }
 
-// A provider that can be told never to execute a key: its "no" stays true, so that it may also say that an operation
-// failed.
+// The provider can be told never to execute a key. So "not found" stays true, even if a request arrives late.
 func ExampleVoid() {
-	cancelled := map[string]bool{}
-	_ = reconcile.Void(func(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
-		for _, step := range q.Steps() {
-			for _, key := range q.DownstreamKeys(step) {
-				cancelled[key] = true
-			}
-		}
-		return reconcile.NotCommitted("cancelled at the provider"), nil
-	})
+	charges, refused := map[string]string{}, map[string]bool{} // at the provider, by key
+	voidCharge := func(_ context.Context, q reconcile.Question) (string, bool, error) {
+		refused[q.Key] = true // Void first, then look.
+		id, found := charges[q.Key]
+		return id, found, nil
+	}
+	_ = reconcile.Void(30*time.Second, reconcile.Step("charge", voidCharge))
 }

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -18,15 +17,15 @@ import (
 func TestAQuestionThatHangsIsNotPutAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, memory.New(), dedupe.Reconcile)
+		l := newLedger(t, memory.New(), marked)
 		hang := make(chan struct{})
 		var asked atomic.Int64
-		by := reconcile.LookUp(func(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
-			if q.Key() == keyOf("hangs") {
+		by := lookUp(func(_ context.Context, q reconcile.Question) (string, bool, error) {
+			if q.Operation == keyOf("hangs") {
 				asked.Add(1)
 				<-hang
 			}
-			return reconcile.NotCommitted("none"), nil
+			return "", false, nil
 		})
 		r := newRunner(t, l, by, with(func(c *reconcile.Config) { c.Workers = 1 }))
 		defer running(t, r)()

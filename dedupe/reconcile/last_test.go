@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
@@ -18,7 +17,7 @@ import (
 func TestALastQuestionIsNotLostWithoutAWord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b, w := newLedger(t, memory.New(), dedupe.Reconcile), newBank(), &watch{}
+		l, b, w := newLedger(t, memory.New(), marked), newBank(), &watch{}
 		suspects(t, l, 1)
 		time.Sleep(5 * time.Minute)
 		_, err := engine.Take(t.Context(), ledgertest.Engine(l), keyOf(1),
@@ -26,7 +25,7 @@ func TestALastQuestionIsNotLostWithoutAWord(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := newRunner(t, l, reconcile.LookUp(b.lookUp),
+		r := newRunner(t, l, lookUp(b.lookUp),
 			with(func(c *reconcile.Config) { c.GiveUp, c.Observe = 1, w.observe }))
 		stop := running(t, r)
 		time.Sleep(10 * time.Minute)
@@ -52,10 +51,10 @@ func TestAnAnswerIsNotLost(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				store, w, b := &counted{Store: memory.New()}, &watch{}, newBank()
-				l := newLedger(t, store, dedupe.Reconcile)
+				l := newLedger(t, store, marked)
 				dies(t, l, 1, begins(t, b, true))
 				time.Sleep(5 * time.Minute)
-				by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
+				by := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
 					down := time.Now()
 					store.failing(func(c string) error {
 						if (c == call || c == "swap" && call != c && time.Since(down) > 0) &&

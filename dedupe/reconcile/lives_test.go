@@ -14,13 +14,13 @@ import (
 func TestTheScanOfShortLives(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b := newLedger(t, memory.New(), dedupe.Reconcile), newBank()
+		l, b := newLedger(t, memory.New(), marked), newBank()
 		for i := range 600 {
 			dies(t, l, i, begins(t, b, true))
 		}
 		time.Sleep(5 * time.Minute)
 		for range 1000 {
-			stop := running(t, newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) {
+			stop := running(t, newRunner(t, l, lookUp(b.lookUp), with(func(c *reconcile.Config) {
 				c.ScanRate, c.ScanEvery = 1, 10*time.Minute
 			})))
 			time.Sleep(20 * time.Second)
@@ -38,7 +38,7 @@ func TestTheScanGoesOnAfterAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store, b := &counted{Store: memory.New()}, newBank()
-		l := newLedger(t, store, dedupe.Reconcile)
+		l := newLedger(t, store, marked)
 		for i := range 200 {
 			dies(t, l, i, begins(t, b, true))
 		}
@@ -52,7 +52,7 @@ func TestTheScanGoesOnAfterAnError(t *testing.T) {
 			}
 			return nil
 		})
-		stop := running(t, newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) {
+		stop := running(t, newRunner(t, l, lookUp(b.lookUp), with(func(c *reconcile.Config) {
 			c.ScanRate, c.Segments, c.ScanEvery = 10, 1, time.Minute
 		})))
 		time.Sleep(time.Hour)
@@ -69,12 +69,12 @@ func TestTheScanPassesOverWhatItCannotRead(t *testing.T) {
 	for _, once := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			store, b := &faultySegment{Store: memory.New(), segment: 2}, newBank()
-			l := newLedger(t, store, dedupe.Reconcile)
+			l := newLedger(t, store, marked)
 			for i := range 100 {
 				dies(t, l, i, begins(t, b, true))
 			}
 			time.Sleep(5 * time.Minute)
-			r := newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) { c.Segments = 4 }))
+			r := newRunner(t, l, lookUp(b.lookUp), with(func(c *reconcile.Config) { c.Segments = 4 }))
 			if once {
 				if _, err := r.RunOnce(t.Context()); err == nil {
 					t.Error("no error, though a segment was not read")
@@ -96,11 +96,11 @@ func TestAScanThatTakesTooLong(t *testing.T) {
 	t.Parallel()
 	for records, want := range map[int]int{1200: 6, 400: 0} { // passes of 20 min in two hours
 		synctest.Test(t, func(t *testing.T) {
-			l, b, w := newLedger(t, memory.New(), dedupe.Rerun), newBank(), &watch{}
+			l, b, w := newLedger(t, memory.New(), dedupe.AtLeastOnce()), newBank(), &watch{}
 			for i := range records {
 				pay(t, l, b, i)
 			}
-			stop := running(t, newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) {
+			stop := running(t, newRunner(t, l, lookUp(b.lookUp), with(func(c *reconcile.Config) {
 				c.ScanRate, c.ScanEvery, c.Observe = 1, 10*time.Minute, w.observe
 			})))
 			time.Sleep(2 * time.Hour)
@@ -122,12 +122,12 @@ func TestAScanThatTakesTooLong(t *testing.T) {
 func TestSmallSegmentsArePaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b := newLedger(t, memory.New(), dedupe.Rerun), newBank()
+		l, b := newLedger(t, memory.New(), dedupe.AtLeastOnce()), newBank()
 		for i := range 1000 {
 			pay(t, l, b, i)
 		}
 		start := time.Now()
-		_, err := newRunner(t, l, reconcile.LookUp(b.lookUp),
+		_, err := newRunner(t, l, lookUp(b.lookUp),
 			with(func(c *reconcile.Config) { c.ScanRate = 50 })).RunOnce(t.Context())
 		if err != nil {
 			t.Error(err)

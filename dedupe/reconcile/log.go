@@ -15,13 +15,13 @@ func (r *Runner) log(ctx context.Context, e Event) {
 	switch e.Kind {
 	case KindResolved:
 		text = "an unknown outcome was resolved"
+		if e.Found && e.State == store.StateReleased {
+			text += ": the step took effect, and the next delivery does the rest"
+		}
 	case KindDispatched:
 		text = "messages of a completed operation were sent by the reconciler"
 	case KindStillUnknown:
-		text = "an outcome is still unknown; it is asked about again"
-		if e.Err != nil {
-			level = slog.LevelWarn
-		}
+		level, text = slog.LevelWarn, "an outcome is still unknown; it is asked about again"
 	case KindDiscarded:
 		level, text = slog.LevelWarn, "a record changed while it was asked about; the answer was thrown away"
 	case KindNotSent:
@@ -38,7 +38,10 @@ func (r *Runner) log(ctx context.Context, e Event) {
 	case KindGivenUp:
 		level, text = slog.LevelError, "an outcome is still unknown after the last question; a person must resolve it"
 	case KindListed:
-		level, text = slog.LevelError, "no message came to retry an operation; send it again, or dismiss it"
+		level, text = slog.LevelError, "no message came to retry an operation; send it again, or look at its steps"
+		if e.State == store.StateUnknown {
+			text = "an outcome is unknown, and no finder can ask about it; a person must resolve it"
+		}
 	}
 	attrs := []slog.Attr{slog.String("operation", e.Key.Operation)}
 	if e.Key.ID != "" {

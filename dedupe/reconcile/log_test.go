@@ -25,8 +25,7 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 		var b bytes.Buffer
 		logger := slog.New(slog.NewTextHandler(&b, nil))
 		secret := errors.New("no such card of Jane Roe")
-		l := ledgerWith(t, memory.New(), dedupe.Config{
-			OnAbandoned: dedupe.Reconcile,
+		l := ledgertest.NewLedger(t, memory.New(), marked, dedupe.Config{
 			Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error {
 				return secret
 			}),
@@ -37,8 +36,8 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 				return dedupe.Result{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")})
 			})
 		time.Sleep(5 * time.Minute)
-		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-			return reconcile.Answer{}, secret
+		by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
+			return "", false, secret
 		})
 		w := &watch{}
 		r := newRunner(t, l, by,

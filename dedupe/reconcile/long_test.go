@@ -5,7 +5,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/store"
@@ -17,8 +16,8 @@ func TestALongListOfWhatIsLeftToPeople(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store := longList{&counted{Store: memory.New()}, time.Now().Add(-time.Hour).Truncate(time.Millisecond)}
-		r := newRunner(t, newLedger(t, store, dedupe.Reconcile),
-			reconcile.LookUp(newBank().lookUp), with(func(c *reconcile.Config) {
+		r := newRunner(t, newLedger(t, store, marked),
+			lookUp(newBank().lookUp), with(func(c *reconcile.Config) {
 				c.ScanEvery = reconcile.NeverScan
 			}))
 		stop := running(t, r)
@@ -40,7 +39,7 @@ func TestALongListOfWhatIsLeftToPeople(t *testing.T) {
 func TestWhatComesBackFromPeople(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b := newLedger(t, memory.New(), dedupe.Reconcile), newBank()
+		l, b := newLedger(t, memory.New(), marked), newBank()
 		suspects(t, l, 1)
 		rec, err := l.Load(t.Context(), keyOf(1))
 		if err == nil { // released, and still on the list
@@ -49,7 +48,7 @@ func TestWhatComesBackFromPeople(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		stop := running(t, newRunner(t, l, reconcile.LookUp(b.lookUp),
+		stop := running(t, newRunner(t, l, lookUp(b.lookUp),
 			with(func(c *reconcile.Config) { c.ScanEvery = reconcile.NeverScan })))
 		time.Sleep(10 * time.Minute)
 		suspects(t, l, 1)

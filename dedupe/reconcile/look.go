@@ -24,7 +24,7 @@ func (r *Runner) look(ctx, begun context.Context, key dedupe.Key, known next) ne
 		if r.rest.has(unsent(rec)) {
 			return next{}
 		}
-		return r.dispatch(begun, rec, known.unsent, r.cfg.AskTimeout)
+		return r.dispatch(begun, rec, known.unsent)
 	case rec.State == store.StateUnknown:
 		r.rest.add(unknown(rec))
 	}

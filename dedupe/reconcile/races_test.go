@@ -11,7 +11,6 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/seedtest"
 	"github.com/claimonce/claimonce/store"
@@ -23,24 +22,24 @@ func TestAnswerIsDiscardedWhenTheOwnerReports(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		records, w, b := &counted{Store: memory.New()}, &watch{}, newBank()
-		l := newLedger(t, records, dedupe.Reconcile)
+		l := newLedger(t, records, marked)
 		asked, reported := make(chan struct{}), make(chan struct{})
-		by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
+		by := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
 			close(asked)
 			<-reported
 			return b.lookUp(ctx, q) // the bank knows of nothing: a wrong answer by now
 		})
 		op := claim(t, l, 1).Operation
-		records.failing(func(string) error { return errDown }) // cut off, so that its lease passes
 		go func() {
 			defer close(reported)
-			ledgertest.Run(t.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			ledgertest.Run(t.Context(), op, inStep(func(context.Context, string) (string, error) {
+				records.failing(func(string) error { return errDown }) // cut off, so that its lease passes
 				<-asked
 				records.failing(func(string) error { return nil })
-				return engine.JSONResult("its own"), nil
-			})
+				return "its own", nil
+			}))
 		}()
-		other := newLedger(t, records.Store, dedupe.Reconcile)
+		other := newLedger(t, records.Store, marked)
 		defer running(t, newRunner(t, other, by, with(func(c *reconcile.Config) {
 			c.ScanEvery, c.Segments, c.Observe = time.Second, 1, w.observe
 		})))()
@@ -60,36 +59,36 @@ func TestLateBeginIsRefusedAfterTheTake(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		records := &counted{Store: memory.New()}
-		l, b := newLedger(t, records, dedupe.Reconcile), newBank()
-		asked, answer := make(chan struct{}), make(chan struct{})
-		by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
+		l, b := newLedger(t, records, marked), newBank()
+		asked, back, answer := make(chan struct{}), make(chan struct{}), make(chan struct{})
+		by := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
 			close(asked)
 			<-answer
 			return b.lookUp(ctx, q)
 		})
 		var late error
 		op := claim(t, l, 1).Operation
-		records.failing(func(call string) error { // cut off from the store: renewals fail
-			if call == "swap" {
-				return errDown
-			}
-			return nil
-		})
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
 			ledgertest.Run(t.Context(), op, func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-				<-asked
-				_, late = op.Begin(context.WithoutCancel(ctx), step)
+				_, _ = dedupe.Step(ctx, op, step, func(context.Context, string) (string, error) {
+					records.failing(func(string) error { return errDown }) // cut off from the store: renewals fail
+					<-asked
+					return "", dedupe.NotCommitted(errClosed)
+				})
+				<-back
+				_, late = dedupe.Step(context.WithoutCancel(ctx), op, step, b.charge)
 				return dedupe.Result{}, late
 			})
 		}()
 		time.Sleep(70 * time.Second)
-		other := newLedger(t, records.Store, dedupe.Reconcile)
+		other := newLedger(t, records.Store, marked)
 		defer running(t,
 			newRunner(t, other, by, with(func(c *reconcile.Config) { c.ScanEvery, c.Segments = time.Second, 1 })))()
 		<-asked
 		records.failing(func(string) error { return nil })
+		close(back)
 		<-ended
 		close(answer)
 		time.Sleep(time.Minute)
@@ -107,17 +106,16 @@ func TestLateBeginIsRefusedAfterTheTake(t *testing.T) {
 func TestVoidedKeysStayDead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b := newLedger(t, memory.New(), dedupe.RerunUnlessBegun), newBank()
+		l, b := newLedger(t, memory.New(), marked), newBank()
 		var old string
 		dies(t, l, 1, func(ctx context.Context, op *dedupe.Operation) {
-			s, err := op.Begin(context.WithoutCancel(ctx), step)
-			if err != nil {
-				t.Error(err)
-			}
-			old = s.Key()
+			_, _ = dedupe.Step(context.WithoutCancel(ctx), op, step, func(_ context.Context, key string) (string, error) {
+				old = key
+				return "", errClosed
+			})
 		})
 		time.Sleep(5 * time.Minute)
-		r := newRunner(t, l, reconcile.Void(b.voids), settings)
+		r := newRunner(t, l, void(b.voids), settings)
 		if c, err := r.RunOnce(t.Context()); err != nil || c.Released != 1 {
 			t.Fatalf("%+v, %v; want one released", c, err)
 		}
@@ -126,23 +124,6 @@ func TestVoidedKeysStayDead(t *testing.T) {
 		}
 		if got := pay(t, l, b, 1); got != store.StateCompleted || b.paid[old] != 0 || b.payments() != 1 {
 			t.Errorf("%v with %v; want completed, by another key", got, b.paid)
-		}
-	})
-}
-
-// Only one that voids may say that it failed.
-func TestFailedByAVoid(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, memory.New(), dedupe.Reconcile)
-		dies(t, l, 1, begins(t, newBank(), false))
-		time.Sleep(5 * time.Minute)
-		by := reconcile.Void(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-			return reconcile.Failed("declined"), nil
-		})
-		c, err := newRunner(t, l, by, settings).RunOnce(t.Context())
-		if err != nil || c.Failed != 1 || stateOf(t, l, 1) != store.StateFailed {
-			t.Errorf("%+v, %v, %v; want failed", c, err, stateOf(t, l, 1))
 		}
 	})
 }
@@ -161,7 +142,8 @@ func randomRun(t *testing.T, seed uint64) {
 	const operations = 12
 	records, b := memory.New(), newBank()
 	rnd := rand.New(rand.NewPCG(seed, 1))
-	mode := []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile}[rnd.IntN(2)]
+	finder := []func(string, reconcile.FindFunc) reconcile.Finder{reconcile.Step, reconcile.LastStep}[rnd.IntN(2)]
+	recovery := reconcile.Void(settle, finder(step, b.voids))
 	var mu sync.Mutex
 	dice := func(n int) int {
 		mu.Lock()
@@ -169,14 +151,14 @@ func randomRun(t *testing.T, seed uint64) {
 		return rnd.IntN(n)
 	}
 	for range 2 {
-		r := newRunner(t, newLedger(t, records, mode), reconcile.Void(b.voids), with(func(c *reconcile.Config) {
+		r := newRunner(t, newLedger(t, records, recovery), recovery, with(func(c *reconcile.Config) {
 			c.ScanEvery, c.Segments, c.Every = time.Minute, 2, 20*time.Second
 		}))
 		defer running(t, r)()
 	}
 	var all sync.WaitGroup
 	for range 3 {
-		l := newLedger(t, records, mode)
+		l := newLedger(t, records, recovery)
 		all.Go(func() {
 			for range 400 {
 				attempt(t, l, b, dice)
@@ -186,7 +168,7 @@ func randomRun(t *testing.T, seed uint64) {
 	}
 	all.Wait()
 	time.Sleep(2 * time.Hour)
-	l := newLedger(t, records, mode)
+	l := newLedger(t, records, recovery)
 	for id := range operations {
 		if got := stateOf(t, l, id); got == store.StateUnknown || got == store.StateInProgress {
 			t.Errorf("seed %d: operation %d stays %v", seed, id, got)
@@ -209,26 +191,21 @@ func attempt(t *testing.T, l *dedupe.Ledger, b *bank, dice func(int) int) {
 		return
 	}
 	gone := make(chan struct{})
-	ledgertest.RunUntil(t.Context(), op, func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-		s, err := op.Begin(ctx, step)
-		if err != nil {
-			return dedupe.Result{}, err
-		}
+	ledgertest.RunUntil(t.Context(), op, inStep(func(ctx context.Context, key string) (string, error) {
 		fate := dice(6)
 		if fate == 0 { // dies between mark and effect; the effect may come hours later
 			close(gone)
 			time.Sleep(time.Duration(dice(7200)) * time.Second)
 		}
-		if !b.pay(s.Key()) {
-			return dedupe.Result{}, dedupe.NotCommitted(errors.New("the key is void"))
-		}
-		if fate == 1 {
+		id, err := b.charge(ctx, key)
+		switch {
+		case err != nil:
+		case fate == 1:
 			close(gone)
 			<-ctx.Done()
+		case fate == 2:
+			return "", errClosed
 		}
-		if fate == 2 {
-			return dedupe.Result{}, errors.New("no answer")
-		}
-		return engine.JSONResult("paid"), nil
-	}, gone)
+		return id, err
+	}), gone)
 }

@@ -131,6 +131,8 @@ func (all *finders) AskIfDue(ctx context.Context, l *engine.Ledger, rec store.Re
 			changed = changed || e.Kind == KindResolved || e.Kind == KindDiscarded
 		}}.withDefaults())
 	if from, what := r.due(rec); what == take && !l.Now().Before(from) {
+		ctx, cancel := context.WithTimeout(ctx, writeTime+r.cfg.AskTimeout) // The caller may have no deadline.
+		defer cancel()
 		r.resolve(ctx, rec)
 	}
 	return changed

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// writeTime is the time allowed for writing an answer, and again for sending its messages, even during a stop.
+// writeTime is the time allowed for writing an answer, even during a stop.
 const writeTime = 10 * time.Second
 
 // resolve takes the record, asks and writes the answer. The reconciler's lease doubles as the back-off, which therefore
@@ -19,8 +19,9 @@ const writeTime = 10 * time.Second
 func (r *Runner) resolve(ctx context.Context, rec store.Record) next {
 	margin := r.ledger.Rules().SkewMargin
 	lease := max(r.cfg.pause(rec.Questions), r.cfg.AskTimeout+hangGrace+writeTime+margin)
-	voids := r.finders.voids && rec.Mode == store.RerunUnlessBegun // Other records keep their keys.
-	c, err := engine.Take(ctx, r.ledger, rec.Key, engine.TakeOptions{For: lease, Voids: voids, Seen: &rec})
+	asks := r.finders.canAsk(rec, r.ledger.Now())
+	c, err := engine.Take(ctx, r.ledger, rec.Key,
+		engine.TakeOptions{For: lease, Voids: r.finders.voids, Seen: &rec, NoQuestion: !asks})
 	switch {
 	case errors.Is(err, engine.ErrListed):
 		r.report(ctx, Event{Kind: KindListed, Key: rec.Key, State: store.StateReleased})
@@ -31,15 +32,19 @@ func (r *Runner) resolve(ctx context.Context, rec store.Record) next {
 		return r.failed(ctx, rec.Key, rec.State, err)
 	}
 	r.rest.add(unknown(c.Record)) // An abandoned run has only now become unknown.
+	if !r.finders.canAsk(c.Record, r.ledger.Now()) {
+		r.leave(c.Record)
+		r.report(ctx, Event{Kind: KindListed, Key: rec.Key, State: store.StateUnknown, Questions: c.Record.Questions})
+		return next{}
+	}
+	if !asks { // Its owner began a step between the read and the take.
+		return now()
+	}
 	again := next{at: local(r.ledger, c.Record.TakenUntil.Add(margin+time.Millisecond)), stage: c.Record.AttentionAt}
 	timed, cancel := context.WithTimeout(ctx, r.cfg.AskTimeout) // All that follows must fit into the lease.
 	defer cancel()
 	if r.ledger.Now().Before(r.settled(c.Record)) { // its owner wrote between the read and the take
 		return again
-	}
-	if !r.finders.canAsk(c.Record, r.ledger.Now()) || voids != r.finders.voids {
-		r.leave(c.Record)
-		return next{}
 	}
 	began := time.Now()
 	answer, err := r.ask(timed, c.Record)
@@ -68,7 +73,6 @@ func (r *Runner) answered(
 }
 
 // write retries, because a lost answer costs another question, and this may have been the last.
-// After a success it sends the record's messages.
 func (r *Runner) write(ctx context.Context, c *engine.Case, a rules.Resolve, took time.Duration, again next) next {
 	kept, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTime)
 	defer cancel()
@@ -95,17 +99,14 @@ func (r *Runner) write(ctx context.Context, c *engine.Case, a rules.Resolve, too
 		r.failed(ctx, e.Key, store.StateUnknown, err)
 		return again
 	}
-	e.State = rec.State
+	e.State, e.Found = rec.State, a.Happened || a.To == store.StateCompleted
 	r.report(ctx, e)
-	return r.dispatch(ctx, rec, 0, min(r.cfg.AskTimeout, writeTime))
+	return next{}
 }
 
 // dispatch sends a completed operation's unsent messages. failed counts the failures in a row so far.
-func (r *Runner) dispatch(ctx context.Context, rec store.Record, failed int, limit time.Duration) next {
-	if !rec.Undispatched() {
-		return next{}
-	}
-	sending, cancel := context.WithTimeout(ctx, limit)
+func (r *Runner) dispatch(ctx context.Context, rec store.Record, failed int) next {
+	sending, cancel := context.WithTimeout(ctx, r.cfg.AskTimeout)
 	defer cancel()
 	done, err := r.ledger.Dispatch(sending, rec, true)
 	switch {

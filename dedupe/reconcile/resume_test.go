@@ -2,7 +2,6 @@ package reconcile_test
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,21 +15,12 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// suspects leaves a record that is on the list: its handler says that nobody can know.
-func suspects(t *testing.T, l *dedupe.Ledger, id any) {
-	t.Helper()
-	ledgertest.Run(t.Context(), claim(t, l, id).Operation,
-		func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-			return dedupe.Result{}, dedupe.Unknown(errors.New("no answer"))
-		})
-}
-
 // What a stop kept from being read is nobody's to leave to people: the next pass looks at it.
 func TestOPS12_WhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store, b := &counted{Store: memory.New()}, newBank()
-		l := newLedger(t, store, dedupe.Reconcile)
+		l := newLedger(t, store, marked)
 		suspects(t, l, 1)
 		time.Sleep(5 * time.Minute)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -41,7 +31,7 @@ func TestOPS12_WhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
 			}
 			return nil
 		})
-		r := newRunner(t, l, reconcile.LookUp(b.lookUp), settings)
+		r := newRunner(t, l, lookUp(b.lookUp), settings)
 		if c, _ := r.RunOnce(ctx); c.Released != 0 {
 			t.Fatalf("%+v, want none settled", c)
 		}
@@ -57,7 +47,7 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		records, b := memory.New(), newBank()
-		l, mine := newLedger(t, records, dedupe.Reconcile), &counted{Store: records}
+		l, mine := newLedger(t, records, marked), &counted{Store: records}
 		suspects(t, l, 1)
 		time.Sleep(5 * time.Minute)
 		taken := false
@@ -72,7 +62,7 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 			}
 			return nil
 		})
-		stop := running(t, newRunner(t, newLedger(t, mine, dedupe.Reconcile), reconcile.LookUp(b.lookUp), settings))
+		stop := running(t, newRunner(t, newLedger(t, mine, marked), lookUp(b.lookUp), settings))
 		time.Sleep(3 * time.Minute)
 		stop()
 		if got := stateOf(t, l, 1); !taken || got != store.StateReleased {
@@ -85,15 +75,15 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, memory.New(), dedupe.Reconcile)
+		l := newLedger(t, memory.New(), marked)
 		for i := range 5 {
 			suspects(t, l, i)
 		}
 		hang := make(chan struct{})
 		defer close(hang)
-		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+		by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
 			<-hang
-			return reconcile.Answer{}, nil
+			return "", false, nil
 		})
 		defer running(t, newRunner(t, l, by, with(func(c *reconcile.Config) { c.Workers, c.GiveUp = 1, 10 })))()
 		time.Sleep(48 * time.Hour)
@@ -115,8 +105,7 @@ func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 func TestSendingEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b := ledgerWith(t, memory.New(), dedupe.Config{
-			OnAbandoned: dedupe.Reconcile,
+		l, b := ledgertest.NewLedger(t, memory.New(), marked, dedupe.Config{
 			Sender: outbox.SendFunc(func(ctx context.Context, _ store.Dispatch) error {
 				<-ctx.Done()
 				return ctx.Err()
@@ -130,7 +119,7 @@ func TestSendingEnds(t *testing.T) {
 			c.Workers, c.ScanEvery, c.Segments = 1, time.Second, 1
 		})
 		time.Sleep(5 * time.Minute)
-		defer running(t, newRunner(t, l, reconcile.LookUp(b.lookUp), cfg))()
+		defer running(t, newRunner(t, l, lookUp(b.lookUp), cfg))()
 		time.Sleep(time.Second)
 		suspects(t, l, 2)
 		time.Sleep(5 * time.Minute)

@@ -1,7 +1,6 @@
 package reconcile_test
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,26 +18,32 @@ import (
 
 const step = "charge"
 
-// settings are short of nothing but surprises: lease 60 s, margin 5 s, so that a record is due 60 s + settle after its
-// last write.
-var settings = reconcile.Config{ProviderTimeout: 30 * time.Second, AskAfter: time.Minute}
+// settle and the skew margin of 5 s make a minute. So a record is due two minutes after its owner's last renewal.
+const settle = 55 * time.Second
 
-func newLedger(t *testing.T, store store.Store, mode dedupe.Mode) *dedupe.Ledger {
-	t.Helper()
-	return ledgerWith(t, store, dedupe.Config{OnAbandoned: mode})
+var (
+	settings reconcile.Config
+	marked   = ledgertest.Marked()
+)
+
+func lookUp(find reconcile.FindFunc) dedupe.Recovery {
+	return reconcile.LookUp(settle, reconcile.LastStep(step, find))
 }
 
-func ledgerWith(t *testing.T, store store.Store, cfg dedupe.Config) *dedupe.Ledger {
-	t.Helper()
-	cfg.DownstreamMemory = cmp.Or(cfg.DownstreamMemory, dedupe.Forever)
-	l, err := dedupe.NewLedger(store, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
+func void(find reconcile.FindFunc) dedupe.Recovery {
+	return reconcile.Void(settle, reconcile.LastStep(step, find))
 }
 
-func newRunner(t *testing.T, l *dedupe.Ledger, by reconcile.Reconciler, cfg reconcile.Config) *reconcile.Runner {
+var errClosed = errors.New("the bank does not answer")
+
+func closed(context.Context, reconcile.Question) (string, bool, error) { return "", false, errClosed }
+
+func newLedger(t *testing.T, store store.Store, recovery dedupe.Recovery) *dedupe.Ledger {
+	t.Helper()
+	return ledgertest.NewLedger(t, store, recovery, dedupe.Config{})
+}
+
+func newRunner(t *testing.T, l *dedupe.Ledger, by dedupe.Recovery, cfg reconcile.Config) *reconcile.Runner {
 	t.Helper()
 	r, err := reconcile.New(l, "pay", by, cfg)
 	if err != nil {
@@ -81,13 +86,30 @@ func dies(t *testing.T, l *dedupe.Ledger, id any, handler func(ctx context.Conte
 func begins(t *testing.T, b *bank, pays bool) func(context.Context, *dedupe.Operation) {
 	t.Helper()
 	return func(ctx context.Context, op *dedupe.Operation) {
-		s, err := op.Begin(context.WithoutCancel(ctx), step)
-		if err != nil {
-			t.Errorf("begin: %v", err)
+		_, err := dedupe.Step(context.WithoutCancel(ctx), op, step, func(_ context.Context, key string) (string, error) {
+			if pays {
+				b.pay(key)
+			}
+			return "", errClosed
+		})
+		if !errors.Is(err, errClosed) {
+			t.Errorf("step: %v", err)
 		}
-		if pays {
-			b.pay(s.Key())
-		}
+	}
+}
+
+// suspects leaves a record that is on the list, because its step got no answer.
+func suspects(t *testing.T, l *dedupe.Ledger, id any) {
+	t.Helper()
+	ledgertest.Run(t.Context(), claim(t, l, id).Operation,
+		inStep(func(context.Context, string) (string, error) { return "", errClosed }))
+}
+
+// inStep is a handler with one step, whose id it returns.
+func inStep(effect engine.Effect) ledgertest.Handler {
+	return func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+		id, err := dedupe.Step(ctx, op, step, effect)
+		return engine.JSONResult(id), err
 	}
 }
 
@@ -98,26 +120,21 @@ func pay(t *testing.T, l *dedupe.Ledger, b *bank, id any) store.State {
 	if a.Operation == nil {
 		return a.Record.State
 	}
-	return ledgertest.Run(t.Context(), a.Operation,
-		func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-			s, err := op.Begin(ctx, step)
-			if err != nil {
-				return dedupe.Result{}, err
-			}
-			if !b.pay(s.Key()) {
-				return dedupe.Result{}, dedupe.NotCommitted(errors.New("the key is void"))
-			}
-			return engine.JSONResult("paid"), nil
-		}).State
+	return ledgertest.Run(t.Context(), a.Operation, inStep(b.charge)).State
 }
 
-func stateOf(t *testing.T, l *dedupe.Ledger, id any) store.State {
+func recordOf(t *testing.T, l *dedupe.Ledger, id any) store.Record {
 	t.Helper()
 	rec, err := l.Load(t.Context(), keyOf(id))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return rec.State
+	return rec
+}
+
+func stateOf(t *testing.T, l *dedupe.Ledger, id any) store.State {
+	t.Helper()
+	return recordOf(t, l, id).State
 }
 
 // bank is a provider that recognises no key by itself: each request pays, unless its key is void.
@@ -155,27 +172,32 @@ func (b *bank) questions() int {
 	return len(b.asked)
 }
 
-func (b *bank) lookUp(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
-	return b.answer(q, false), nil
+func (b *bank) charge(_ context.Context, key string) (string, error) {
+	if !b.pay(key) {
+		return "", dedupe.NotCommitted(errors.New("the key is void"))
+	}
+	return "paid", nil
 }
 
-func (b *bank) voids(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
-	return b.answer(q, true), nil
+func (b *bank) lookUp(_ context.Context, q reconcile.Question) (string, bool, error) {
+	return b.answer(q, false)
 }
 
-func (b *bank) answer(q reconcile.Question, void bool) reconcile.Answer {
+func (b *bank) voids(_ context.Context, q reconcile.Question) (string, bool, error) {
+	return b.answer(q, true)
+}
+
+func (b *bank) answer(q reconcile.Question, void bool) (id string, found bool, _ error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.asked = append(b.asked, q.Key().ID)
-	for _, key := range q.DownstreamKeys(step) {
-		if void {
-			b.void[key] = true
-		}
-		if b.paid[key] > 0 {
-			return reconcile.CommittedJSON("found")
-		}
+	b.asked = append(b.asked, q.Operation.ID)
+	if void {
+		b.void[q.Key] = true
 	}
-	return reconcile.NotCommitted("the bank has no payment")
+	if b.paid[q.Key] > 0 {
+		return "found", true, nil
+	}
+	return "", false, nil
 }
 
 // watch keeps what a runner tells.

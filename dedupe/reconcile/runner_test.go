@@ -20,27 +20,14 @@ import (
 // once.
 func TestLIF04_CrashBeforeAndAfterTheEffect(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		mode dedupe.Mode
-		by   func(*bank) reconcile.Reconciler
-	}{
-		"begun, looked up": {
-			dedupe.RerunUnlessBegun, func(b *bank) reconcile.Reconciler { return reconcile.LookUp(b.lookUp) },
-		},
-		"begun, voided": {
-			dedupe.RerunUnlessBegun, func(b *bank) reconcile.Reconciler { return reconcile.Void(b.voids) },
-		},
-		"reconcile, looked up": {
-			dedupe.Reconcile, func(b *bank) reconcile.Reconciler { return reconcile.LookUp(b.lookUp) },
-		},
-		"reconcile, voided": {
-			dedupe.Reconcile, func(b *bank) reconcile.Reconciler { return reconcile.Void(b.voids) },
-		},
+	for name, by := range map[string]func(*bank) dedupe.Recovery{
+		"looked up": func(b *bank) dedupe.Recovery { return lookUp(b.lookUp) },
+		"voided":    func(b *bank) dedupe.Recovery { return void(b.voids) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				l, b := newLedger(t, memory.New(), c.mode), newBank()
+				l, b := newLedger(t, memory.New(), marked), newBank()
 				dies(t, l, "before", begins(t, b, false))
 				dies(t, l, "after", begins(t, b, true))
 				time.Sleep(66 * time.Second)
@@ -50,7 +37,7 @@ func TestLIF04_CrashBeforeAndAfterTheEffect(t *testing.T) {
 					}
 				}
 				for range 3 {
-					defer running(t, newRunner(t, l, c.by(b), settings))()
+					defer running(t, newRunner(t, l, by(b), settings))()
 				}
 				time.Sleep(2 * time.Minute)
 				if got := stateOf(t, l, "before"); got != store.StateReleased {
@@ -77,15 +64,13 @@ func TestLIF03_TheHandlersChoice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		records, b := memory.New(), newBank()
-		held, again := newLedger(t, records, dedupe.RerunUnlessBegun), newLedger(t, records, dedupe.Rerun)
+		held, again := newLedger(t, records, marked), newLedger(t, records, dedupe.AtLeastOnce())
 		dies(t, held, "held", begins(t, b, true))
 		dies(t, again, "again", begins(t, b, true))
 		w := &watch{}
 		cfg := settings
 		cfg.Observe = w.observe
-		silent := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-			return reconcile.StillUnknown("the bank does not answer"), nil
-		})
+		silent := lookUp(closed)
 		defer running(t, newRunner(t, held, silent, cfg))()
 		time.Sleep(66 * time.Second)
 		if got := pay(t, again, b, "again"); got != store.StateCompleted || b.payments() != 3 {
@@ -111,10 +96,10 @@ func TestLIF03_TheHandlersChoice(t *testing.T) {
 func TestOPS11_ALiveLeaseIsNeverTouched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b := newLedger(t, memory.New(), dedupe.Reconcile), newBank()
+		l, b := newLedger(t, memory.New(), marked), newBank()
 		cfg := settings
 		cfg.Every, cfg.ScanEvery, cfg.Segments = time.Second, time.Second, 1
-		r := newRunner(t, l, reconcile.Void(b.voids), cfg)
+		r := newRunner(t, l, void(b.voids), cfg)
 		defer running(t, r)()
 		got := ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
@@ -132,29 +117,24 @@ func TestOPS11_ALiveLeaseIsNeverTouched(t *testing.T) {
 
 func TestOPS11_SettingsThatCannotBeRight(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, memory.New(), dedupe.Reconcile)
-	by := reconcile.LookUp(newBank().lookUp)
+	l := newLedger(t, memory.New(), marked)
+	by := lookUp(newBank().lookUp)
 	for want, c := range map[string]struct {
 		l   *dedupe.Ledger
 		op  string
-		by  reconcile.Reconciler
+		by  dedupe.Recovery
 		cfg reconcile.Config
 	}{
-		"AskAfter is 0s": {l, "pay", by, reconcile.Config{ProviderTimeout: time.Second}},
-		"must exceed SkewMargin (5s)": {
-			l, "pay", by, reconcile.Config{ProviderTimeout: time.Minute, AskAfter: 65 * time.Second},
-		},
-		"ProviderTimeout is 0s":     {l, "pay", by, reconcile.Config{AskAfter: time.Minute}},
 		"the ledger is nil":         {nil, "pay", by, settings},
 		"the operation has no name": {l, "", by, settings},
-		"the reconciler is nil":     {l, "pay", nil, settings},
-		"give a LookUp or a Void":   {l, "pay", reconcile.Void(nil), settings},
+		"Recovery is required":      {l, "pay", dedupe.Recovery{}, settings},
+		"needs a function":          {l, "pay", void(nil), settings},
 		"Every is -1s":              {l, "pay", by, with(func(c *reconcile.Config) { c.Every = -time.Second })},
 		"AskTimeout is -1s":         {l, "pay", by, with(func(c *reconcile.Config) { c.AskTimeout = -time.Second })},
 		"BackoffMax is 1s":          {l, "pay", by, with(func(c *reconcile.Config) { c.BackoffMax = time.Second })},
 		"ScanEvery is -2ns":         {l, "pay", by, with(func(c *reconcile.Config) { c.ScanEvery = -2 })},
 		"than a hundred years": {
-			l, "pay", by, with(func(c *reconcile.Config) { c.ProviderTimeout = math.MaxInt64 }),
+			l, "pay", by, with(func(c *reconcile.Config) { c.Drain = math.MaxInt64 }),
 		},
 		"GiveUp is -1":  {l, "pay", by, with(func(c *reconcile.Config) { c.GiveUp = -1 })},
 		"Workers is -1": {l, "pay", by, with(func(c *reconcile.Config) { c.Workers = -1 })},
@@ -164,9 +144,11 @@ func TestOPS11_SettingsThatCannotBeRight(t *testing.T) {
 			t.Errorf("got %v, want an error with %q", err, want)
 		}
 	}
-	_, err := reconcile.New(l, "", nil, reconcile.Config{Workers: -1})
-	if err == nil || strings.Count(err.Error(), "\n") != 4 {
-		t.Errorf("got %v, want all five problems", err)
+	_, err := reconcile.New(l, "", dedupe.Recovery{}, reconcile.Config{Workers: -1})
+	for _, want := range []string{"Workers", "no name", "Recovery"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want all three problems", err)
+		}
 	}
 }
 
@@ -180,23 +162,23 @@ func with(f func(*reconcile.Config)) reconcile.Config {
 func TestOPS12_AfterAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b := newLedger(t, memory.New(), dedupe.RerunUnlessBegun), newBank()
+		l, b := newLedger(t, memory.New(), marked), newBank()
 		for i := range 500 {
 			dies(t, l, i, begins(t, b, i < 300))
 		}
 		hang := make(chan struct{})
 		defer close(hang)
 		stopped, stop := context.WithCancel(t.Context())
-		ask := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-			a, err := b.lookUp(ctx, q)
+		ask := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+			id, found, err := b.lookUp(ctx, q)
 			// Stopped somewhere in the middle; of two questions at once neither may see the count at 120.
 			if b.questions() >= 120 {
 				stop()
 			}
-			if q.Key() == keyOf(7) {
+			if q.Operation == keyOf(7) {
 				<-hang
 			}
-			return a, err
+			return id, found, err
 		})
 		r := newRunner(t, l, ask, with(func(c *reconcile.Config) { c.ScanRate = 100 }))
 		time.Sleep(10 * time.Minute)
@@ -231,43 +213,33 @@ func TestOPS12_AfterAnOutage(t *testing.T) {
 	})
 }
 
-// A wrong word, a panic, a hang and an error settle nothing.
+// A wrong id, a panic and an error settle nothing.
 func TestAnswersThatSettleNothing(t *testing.T) {
 	t.Parallel()
-	hang := make(chan struct{})
-	t.Cleanup(func() { close(hang) })
 	for name, c := range map[string]struct {
-		by   reconcile.Reconciler
+		by   dedupe.Recovery
 		kind reconcile.Kind
 		says string
 	}{
-		"nothing": {
-			reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-				return reconcile.Answer{}, nil
+		"too long an id": {
+			lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
+				return strings.Repeat("x", 257), true, nil
 			}),
-			reconcile.KindStillUnknown, "empty",
-		},
-		"failed without a void": {
-			reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-				return reconcile.Failed("declined"), nil
-			}),
-			reconcile.KindStillUnknown, "only a reconciler that voids",
+			reconcile.KindStillUnknown, "257 bytes",
 		},
 		"a panic": {
-			reconcile.Void(func(context.Context, reconcile.Question) (reconcile.Answer, error) { panic("secret") }),
+			void(func(context.Context, reconcile.Question) (string, bool, error) { panic("secret") }),
 			reconcile.KindStillUnknown, "panicked: a string",
 		},
 		"an error": {
-			reconcile.Void(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-				return reconcile.Committed(dedupe.Result{}), errors.New("503")
-			}),
+			void(func(context.Context, reconcile.Question) (string, bool, error) { return "id", true, errors.New("503") }),
 			reconcile.KindStillUnknown, "503",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				l, w := newLedger(t, memory.New(), dedupe.Reconcile), &watch{}
+				l, w := newLedger(t, memory.New(), marked), &watch{}
 				dies(t, l, 1, begins(t, newBank(), false))
 				r := newRunner(t, l, c.by, with(func(cfg *reconcile.Config) { cfg.Observe = w.observe }))
 				time.Sleep(5 * time.Minute)

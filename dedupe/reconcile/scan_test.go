@@ -20,28 +20,28 @@ import (
 func TestWhatNoListHolds(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		mode     dedupe.Mode
+		recovery dedupe.Recovery
 		leave    func(t *testing.T, l *dedupe.Ledger, b *bank)
 		want     store.State
 		troubled bool
 	}{
-		"in progress, reconcile": {dedupe.Reconcile, func(t *testing.T, l *dedupe.Ledger, b *bank) {
+		"in progress, at most once": {dedupe.AtMostOnce(), func(t *testing.T, l *dedupe.Ledger, b *bank) {
+			t.Helper()
+			dies(t, l, 1, begins(t, b, true))
+		}, store.StateUnknown, true},
+		"in progress, begun": {marked, func(t *testing.T, l *dedupe.Ledger, b *bank) {
 			t.Helper()
 			dies(t, l, 1, begins(t, b, true))
 		}, store.StateCompleted, false},
-		"in progress, begun": {dedupe.RerunUnlessBegun, func(t *testing.T, l *dedupe.Ledger, b *bank) {
-			t.Helper()
-			dies(t, l, 1, begins(t, b, true))
-		}, store.StateCompleted, false},
-		"in progress, nothing begun": {dedupe.RerunUnlessBegun, func(t *testing.T, l *dedupe.Ledger, _ *bank) {
+		"in progress, nothing begun": {marked, func(t *testing.T, l *dedupe.Ledger, _ *bank) {
 			t.Helper()
 			dies(t, l, 1, func(context.Context, *dedupe.Operation) {})
 		}, store.StateReleased, true},
-		"in progress, rerun": {dedupe.Rerun, func(t *testing.T, l *dedupe.Ledger, _ *bank) {
+		"in progress, rerun": {dedupe.AtLeastOnce(), func(t *testing.T, l *dedupe.Ledger, _ *bank) {
 			t.Helper()
 			dies(t, l, 1, func(context.Context, *dedupe.Operation) {})
 		}, store.StateReleased, true},
-		"released": {dedupe.Rerun, func(t *testing.T, l *dedupe.Ledger, _ *bank) {
+		"released": {dedupe.AtLeastOnce(), func(t *testing.T, l *dedupe.Ledger, _ *bank) {
 			t.Helper()
 			ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
@@ -52,9 +52,9 @@ func TestWhatNoListHolds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				l, b, w := newLedger(t, memory.New(), c.mode), newBank(), &watch{}
+				l, b, w := newLedger(t, memory.New(), c.recovery), newBank(), &watch{}
 				c.leave(t, l, b)
-				defer running(t, newRunner(t, l, reconcile.LookUp(b.lookUp),
+				defer running(t, newRunner(t, l, lookUp(b.lookUp),
 					with(func(c *reconcile.Config) { c.Observe = w.observe })))()
 				time.Sleep(20 * time.Hour)
 				if c.troubled && stateOf(t, l, 1) == store.StateReleased && w.of(reconcile.KindListed) != 0 {
@@ -93,14 +93,14 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 			sent.Add(1)
 			return nil
 		}
-		l, w := ledgerWith(t, memory.New(),
-			dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: outbox.SendFunc(send)}), &watch{}
+		l, w := ledgertest.NewLedger(t, memory.New(), dedupe.AtLeastOnce(),
+			dedupe.Config{Sender: outbox.SendFunc(send)}), &watch{}
 		ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, errors.Join(outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("one")}),
 					outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte("two")}))
 			})
-		defer running(t, newRunner(t, l, reconcile.LookUp(newBank().lookUp), with(func(c *reconcile.Config) {
+		defer running(t, newRunner(t, l, lookUp(newBank().lookUp), with(func(c *reconcile.Config) {
 			c.ScanEvery, c.Segments, c.Observe = 10*time.Second, 1, w.observe
 		})))()
 		time.Sleep(time.Minute)
@@ -119,31 +119,6 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 	})
 }
 
-// What the answer says to send goes out with it.
-func TestMessagesOfAnAnswer(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var got []dedupe.Outgoing
-		cfg := with(func(*reconcile.Config) {})
-		l := ledgerWith(t, memory.New(), dedupe.Config{
-			OnAbandoned: dedupe.Reconcile,
-			Sender: outbox.SendFunc(func(_ context.Context, d store.Dispatch) error {
-				got = append(got, d.Messages...)
-				return nil
-			}),
-		})
-		dies(t, l, 1, begins(t, newBank(), true))
-		by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-			return reconcile.CommittedUnseen(), q.Send(ctx, dedupe.Outgoing{To: "q", Body: []byte("paid")})
-		})
-		time.Sleep(5 * time.Minute)
-		c, err := newRunner(t, l, by, cfg).RunOnce(t.Context())
-		if err != nil || c.Completed != 1 || c.Dispatched != 1 || len(got) != 1 || string(got[0].Body) != "paid" {
-			t.Errorf("%+v, %v, sent %v; want completed and its message sent", c, err, got)
-		}
-	})
-}
-
 // A store that fails in any call is tried again, and ends nothing.
 func TestStoreOutage(t *testing.T) {
 	t.Parallel()
@@ -152,7 +127,7 @@ func TestStoreOutage(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				store, w, b := &counted{Store: memory.New()}, &watch{}, newBank()
-				l := newLedger(t, store, dedupe.Reconcile)
+				l := newLedger(t, store, marked)
 				for i := range 10 {
 					dies(t, l, i, begins(t, b, i < 5))
 				}
@@ -169,7 +144,7 @@ func TestStoreOutage(t *testing.T) {
 					}
 					return nil
 				})
-				defer running(t, newRunner(t, l, reconcile.LookUp(b.lookUp),
+				defer running(t, newRunner(t, l, lookUp(b.lookUp),
 					with(func(c *reconcile.Config) { c.Observe = w.observe })))()
 				time.Sleep(10 * time.Minute)
 				if w.of(reconcile.KindError) == 0 || w.of(reconcile.KindResolved) != 0 {
@@ -190,10 +165,10 @@ func TestStoreOutage(t *testing.T) {
 func TestStoreThatListsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b, w := newLedger(t, bare{memory.New()}, dedupe.Reconcile), newBank(), &watch{}
+		l, b, w := newLedger(t, bare{memory.New()}, marked), newBank(), &watch{}
 		dies(t, l, 1, begins(t, b, true))
 		time.Sleep(5 * time.Minute)
-		r := newRunner(t, l, reconcile.LookUp(b.lookUp), with(func(c *reconcile.Config) { c.Observe = w.observe }))
+		r := newRunner(t, l, lookUp(b.lookUp), with(func(c *reconcile.Config) { c.Observe = w.observe }))
 		if _, err := r.RunOnce(t.Context()); !errors.Is(err, dedupe.ErrSetup) {
 			t.Errorf("got %v, want %v", err, dedupe.ErrSetup)
 		}

@@ -46,12 +46,12 @@ func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				l, b := newLedger(t, memory.New(), dedupe.RerunUnlessBegun), newBank()
+				l, b := newLedger(t, memory.New(), marked), newBank()
 				var known atomic.Bool // read by the runner while this test goes on
 				r := newRunner(t, l,
-					reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
+					lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
 						if !known.Load() {
-							return reconcile.StillUnknown("closed"), nil
+							return "", false, errClosed
 						}
 						return b.lookUp(ctx, q)
 					}), settings)

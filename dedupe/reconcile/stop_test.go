@@ -28,19 +28,19 @@ func TestQuestionsAreDrained(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				l, b := newLedger(t, memory.New(), dedupe.Reconcile), newBank()
+				l, b := newLedger(t, memory.New(), marked), newBank()
 				for _, id := range []int{1, 2, 3} {
 					dies(t, l, id, begins(t, b, true))
 				}
 				time.Sleep(5 * time.Minute)
 				asked := make(chan dedupe.Key, 10)
-				by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-					asked <- q.Key()
+				by := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+					asked <- q.Operation
 					select {
 					case <-time.After(c.needs):
 						return b.lookUp(ctx, q)
 					case <-ctx.Done():
-						return reconcile.Answer{}, ctx.Err()
+						return "", false, ctx.Err()
 					}
 				})
 				stop := running(t, newRunner(t, l, by, with(func(cfg *reconcile.Config) {
@@ -64,7 +64,7 @@ func TestARunOnceThatIsStoppedSaysSo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store := &counted{Store: memory.New()}
-		l := newLedger(t, store, dedupe.Reconcile)
+		l := newLedger(t, store, marked)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		calls := 0
@@ -76,7 +76,7 @@ func TestARunOnceThatIsStoppedSaysSo(t *testing.T) {
 			}
 			return nil
 		})
-		r := newRunner(t, l, reconcile.LookUp(newBank().lookUp), with(func(c *reconcile.Config) { c.Segments = 4 }))
+		r := newRunner(t, l, lookUp(newBank().lookUp), with(func(c *reconcile.Config) { c.Segments = 4 }))
 		if _, err := r.RunOnce(ctx); !errors.Is(err, context.Canceled) {
 			t.Errorf("got %v after %d calls, want %v", err, calls, context.Canceled)
 		}
@@ -91,7 +91,7 @@ func TestAGoroutineThatEnds(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				records, b := &counted{Store: memory.New()}, newBank()
-				l := newLedger(t, records, dedupe.Reconcile)
+				l := newLedger(t, records, marked)
 				suspects(t, l, 1)
 				time.Sleep(5 * time.Minute)
 				var ended atomic.Bool // by whichever goroutine of the runner comes first
@@ -105,10 +105,10 @@ func TestAGoroutineThatEnds(t *testing.T) {
 					}
 					return nil
 				})
-				by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
+				by := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
 					if silent && where == "observe" {
 						silent = false
-						return reconcile.StillUnknown(""), nil
+						return "", false, errClosed
 					}
 					return b.lookUp(ctx, q)
 				})

@@ -2,7 +2,6 @@ package reconcile_test
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"maps"
 	"sync"
@@ -29,11 +28,10 @@ const stormOperations = 6
 // sends its one message, and ends completed.
 func TestStorms(t *testing.T) {
 	t.Parallel()
-	marked := []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile}
 	for name, k := range map[string]provider{
-		"voids":           {modes: marked, voids: true, pause: 7200},
-		"recognises":      {modes: append([]dedupe.Mode{dedupe.Rerun}, marked...), recognises: true, pause: 7200},
-		"is looked up at": {modes: marked, pause: int(settings.ProviderTimeout/time.Second) - 1},
+		"voids":           {voids: true, pause: 7200},
+		"recognises":      {recognises: true, pause: 7200},
+		"is looked up at": {pause: 29},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -46,18 +44,17 @@ func TestStorms(t *testing.T) {
 
 // provider is what one can do, and for how many seconds a worker may be paused between its last check and its effect.
 type provider struct {
-	modes             []dedupe.Mode
 	recognises, voids bool
 	pause             int
 }
 
 type storm struct {
-	t     *testing.T
-	kind  provider
-	mode  dedupe.Mode
-	dice  *dice
-	store *weather
-	bank  *bank
+	t        *testing.T
+	kind     provider
+	recovery dedupe.Recovery
+	dice     *dice
+	store    *weather
+	bank     *bank
 
 	mu   sync.Mutex
 	sent map[string]map[string]int // by operation and by message
@@ -66,15 +63,25 @@ type storm struct {
 func newStorm(t *testing.T, k provider, seed uint64) *storm {
 	t.Helper()
 	d := newDice(seed)
-	return &storm{
-		t: t, kind: k, mode: k.modes[d.n(len(k.modes))], dice: d,
+	s := &storm{
+		t: t, kind: k, dice: d,
 		store: &weather{Store: memory.New(), dice: d}, bank: newBank(), sent: map[string]map[string]int{},
 	}
+	s.recovery = reconcile.LookUp(settle, reconcile.Step(step, s.find))
+	switch {
+	case k.voids:
+		s.recovery = reconcile.Void(settle, reconcile.Step(step, s.find))
+	case k.recognises && seed%3 == 0:
+		s.recovery = dedupe.SameKey(dedupe.Forever)
+	case k.recognises && seed%3 == 1:
+		s.recovery = reconcile.LookUp(settle, reconcile.SameKey(step, dedupe.Forever))
+	}
+	return s
 }
 
 func (s *storm) blow(seed uint64) {
 	for range 2 {
-		defer running(s.t, newRunner(s.t, s.ledger(), s.reconciler(), with(func(c *reconcile.Config) {
+		defer running(s.t, newRunner(s.t, s.ledger(), s.recovery, with(func(c *reconcile.Config) {
 			c.ScanEvery, c.Segments, c.Every = time.Minute, 2, 20*time.Second
 		})))()
 	}
@@ -104,8 +111,8 @@ func (s *storm) check(seed uint64) {
 			state = s.deliver(l, id)
 		}
 		if got := s.sentOf(id); state != store.StateCompleted || len(got) != 1 {
-			s.t.Errorf("seed %d, %v: operation %d ends %v and sent %v, want it completed, and one message",
-				seed, s.mode, id, state, got)
+			s.t.Errorf("seed %d: operation %d ends %v and sent %v, want it completed, and one message",
+				seed, id, state, got)
 		}
 	}
 	paid := s.bank.payments()
@@ -113,12 +120,12 @@ func (s *storm) check(seed uint64) {
 		paid = len(s.bank.paid) // the same key again is no payment
 	}
 	if paid != stormOperations {
-		s.t.Errorf("seed %d, %v: %d payments of %d operations", seed, s.mode, paid, stormOperations)
+		s.t.Errorf("seed %d: %d payments of %d operations", seed, paid, stormOperations)
 	}
 }
 
 func (s *storm) ledger() *dedupe.Ledger {
-	return ledgerWith(s.t, s.store, dedupe.Config{OnAbandoned: s.mode, Sender: outbox.SendFunc(s.send)})
+	return ledgertest.NewLedger(s.t, s.store, s.recovery, dedupe.Config{Sender: outbox.SendFunc(s.send)})
 }
 
 // sentOf is what was sent for an operation, while runners still send for others.
@@ -145,24 +152,15 @@ func (s *storm) send(_ context.Context, d store.Dispatch) error {
 	return nil
 }
 
-func (s *storm) reconciler() reconcile.Reconciler {
-	ask := func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-		if s.dice.n(6) == 0 {
-			return reconcile.Answer{}, errDown
-		}
-		if err := q.Send(ctx, receipt); err != nil {
-			return reconcile.Answer{}, err
-		}
-		a := s.bank.answer(q, s.kind.voids)
-		if s.dice.n(4) == 0 {
-			time.Sleep(s.dice.seconds(25)) // and the answer is old when it comes
-		}
-		return a, nil
+func (s *storm) find(_ context.Context, q reconcile.Question) (string, bool, error) {
+	if s.dice.n(6) == 0 {
+		return "", false, errDown
 	}
-	if s.kind.voids {
-		return reconcile.Void(ask)
+	id, found, err := s.bank.answer(q, s.kind.voids)
+	if s.dice.n(4) == 0 {
+		time.Sleep(s.dice.seconds(25)) // and the answer is old when it comes
 	}
-	return reconcile.LookUp(ask)
+	return id, found, err
 }
 
 // deliver is one delivery of an operation's message.
@@ -200,26 +198,23 @@ func (s *storm) handler(die func()) ledgertest.Handler {
 		if fate == beforeMark {
 			time.Sleep(s.dice.seconds(200))
 		}
-		mark, err := op.Begin(ctx, step)
-		if err != nil {
-			return dedupe.Result{}, err
-		}
-		if fate == afterMark { // its request may be on its way all the same
-			die()
-		}
-		if fate <= pauses {
-			time.Sleep(s.dice.seconds(s.kind.pause))
-		}
-		if !s.bank.pay(mark.Key()) {
-			return dedupe.Result{}, dedupe.NotCommitted(errors.New("the key is void"))
-		}
-		switch fate {
-		case afterPayment:
-			die()
-			<-ctx.Done()
-		case noAnswer:
-			return dedupe.Result{}, errDown
-		}
-		return engine.JSONResult("paid"), nil
+		return inStep(func(ctx context.Context, key string) (string, error) {
+			if fate == afterMark { // its request may be on its way all the same
+				die()
+			}
+			if fate <= pauses {
+				time.Sleep(s.dice.seconds(s.kind.pause))
+			}
+			id, err := s.bank.charge(ctx, key)
+			switch {
+			case err != nil:
+			case fate == afterPayment:
+				die()
+				<-ctx.Done()
+			case fate == noAnswer:
+				return "", errDown
+			}
+			return id, err
+		})(ctx, op)
 	}
 }

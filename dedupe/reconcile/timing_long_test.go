@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
@@ -22,17 +21,17 @@ func TestBackOffAndGivingUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		records := memory.New()
-		l, w := newLedger(t, records, dedupe.Reconcile), &watch{}
+		l, w := newLedger(t, records, marked), &watch{}
 		dies(t, l, 1, begins(t, newBank(), false))
 		var at []time.Time
-		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+		by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
 			at = append(at, time.Now())
-			return reconcile.StillUnknown("nobody knows"), nil
+			return "", false, errClosed
 		})
 		cfg := with(func(c *reconcile.Config) { c.GiveUp, c.Every, c.Observe = 10, time.Second, w.observe })
 		var stops []func()
 		for range 3 {
-			r := newRunner(t, newLedger(t, records, dedupe.Reconcile), by, cfg)
+			r := newRunner(t, newLedger(t, records, marked), by, cfg)
 			stops = append(stops, running(t, r))
 		}
 		time.Sleep(48 * time.Hour)

@@ -20,33 +20,23 @@ func TestTheQuestionWaitsForTheSettleTime(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				l, start := newLedger(t, memory.New(), dedupe.Reconcile), time.Now()
+				l, start := newLedger(t, memory.New(), marked), time.Now()
 				var asked time.Duration // read when the runner has stopped
-				by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+				by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
 					asked = time.Since(start)
-					return reconcile.NotCommitted("none"), nil
+					return "", false, nil
 				})
-				// Begin at 0 s renews the lease to 60 s. A plain error later is the owner's last word.
-				op := claim(t, l, 1).Operation
-				gone := make(chan struct{})
-				if late == 0 {
-					close(gone)
-				}
 				r := newRunner(t, l, by, settings)
 				stop := running(t, r)
-				var want time.Duration
+				want := 120 * time.Second
 				if late == 0 {
-					want = 120 * time.Second
-					ledgertest.RunUntil(t.Context(), op,
-						func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
-							<-ctx.Done()
-							return dedupe.Result{}, ctx.Err()
-						}, gone)
+					dies(t, l, 1, begins(t, newBank(), false))
 				} else {
-					ledgertest.Run(t.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-						time.Sleep(late)
-						return dedupe.Result{}, context.DeadlineExceeded
-					})
+					ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
+						inStep(func(context.Context, string) (string, error) {
+							time.Sleep(late)
+							return "", errClosed
+						}))
 					// The lease was renewed last at 60 s, so that it ends at 120 s, later than the owner's word.
 					want = 180 * time.Second
 				}
@@ -68,11 +58,11 @@ func TestHint(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		records := &counted{Store: memory.New()}
-		l, b := newLedger(t, records, dedupe.Reconcile), newBank()
+		l, b := newLedger(t, records, marked), newBank()
 		dies(t, l, 1, begins(t, b, true))
 		time.Sleep(70 * time.Second)
 		claim(t, l, 1) // found abandoned
-		r := newRunner(t, l, reconcile.LookUp(b.lookUp),
+		r := newRunner(t, l, lookUp(b.lookUp),
 			with(func(c *reconcile.Config) { c.Every, c.ScanEvery = 24*time.Hour, reconcile.NeverScan }))
 		defer running(t, r)()
 		synctest.Wait() // the first reading of the list is over
@@ -99,15 +89,15 @@ func TestHint(t *testing.T) {
 func TestEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, b := newLedger(t, memory.New(), dedupe.Reconcile), newBank()
+		l, b := newLedger(t, memory.New(), marked), newBank()
 		dies(t, l, "answered", begins(t, b, true))
 		dies(t, l, "cancelled", begins(t, b, true))
 		asked := make(chan struct{}, 2)
-		by := reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
+		by := lookUp(func(ctx context.Context, q reconcile.Question) (string, bool, error) {
 			asked <- struct{}{}
 			<-ctx.Done()
-			if q.Key() == keyOf("cancelled") {
-				return reconcile.Answer{}, ctx.Err()
+			if q.Operation == keyOf("cancelled") {
+				return "", false, ctx.Err()
 			}
 			return b.lookUp(ctx, q)
 		})
@@ -128,14 +118,14 @@ func TestEnd(t *testing.T) {
 func TestHungQuestionsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l, w := newLedger(t, memory.New(), dedupe.Reconcile), &watch{}
+		l, w := newLedger(t, memory.New(), marked), &watch{}
 		for i := range 20 {
 			dies(t, l, i, begins(t, newBank(), false))
 		}
 		hang := make(chan struct{})
-		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+		by := lookUp(func(context.Context, reconcile.Question) (string, bool, error) {
 			<-hang
-			return reconcile.NotCommitted("late"), nil
+			return "", false, nil
 		})
 		r := newRunner(t, l, by, with(func(c *reconcile.Config) { c.Workers, c.Observe = 2, w.observe }))
 		time.Sleep(5 * time.Minute)

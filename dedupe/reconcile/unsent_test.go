@@ -32,8 +32,7 @@ func TestWhatCannotBeSent(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				w, records := &watch{}, memory.New()
-				l := ledgerWith(t, records, dedupe.Config{
-					OnAbandoned: dedupe.Rerun,
+				l := ledgertest.NewLedger(t, records, dedupe.AtLeastOnce(), dedupe.Config{
 					Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error {
 						return c.err
 					}),
@@ -46,7 +45,7 @@ func TestWhatCannotBeSent(t *testing.T) {
 					loseOutgoing(t, records, keyOf(1))
 				}
 				time.Sleep(5 * time.Minute)
-				r := newRunner(t, l, reconcile.LookUp(newBank().lookUp),
+				r := newRunner(t, l, lookUp(newBank().lookUp),
 					with(func(c *reconcile.Config) { c.ScanEvery, c.Observe = 10*time.Minute, w.observe }))
 				stop := running(t, r)
 				time.Sleep(10 * time.Hour)

@@ -32,6 +32,8 @@ type TakeOptions struct {
 	// Voids declares that the reconciler makes the provider refuse the downstream keys used so far.
 	// Take then raises the record's generation, and the reconciler must void the keys of every lower one.
 	Voids bool
+	// NoQuestion says that nobody can be asked. Take then only lists an abandoned record, and counts no question.
+	NoQuestion bool
 }
 
 // Take reserves a record whose outcome is unknown or whose lease has expired. Call it before you ask the provider:
@@ -51,7 +53,11 @@ func Take(ctx context.Context, l *Ledger, key store.Key, opts TakeOptions) (*Cas
 		return nil, &Error{Op: "take", Key: key, Err: err}
 	}
 	rec.Key = key
-	if rec, err = l.Apply(ctx, rec, rules.Take{Token: rand.Text(), For: opts.For, Voids: opts.Voids}); err != nil {
+	take := rules.Take{For: opts.For, Voids: opts.Voids}
+	if !opts.NoQuestion {
+		take.Token = rand.Text()
+	}
+	if rec, err = l.Apply(ctx, rec, take); err != nil {
 		return nil, err
 	}
 	if rec.State != store.StateUnknown {

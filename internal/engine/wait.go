@@ -1,28 +1,23 @@
 package engine
 
 import (
-	"time"
 	"context"
+	"time"
 
-	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/rules"
 )
 
-// ClaimWithin is [Ledger.Claim] for callers without a loop of their own.
-//
-// It repeats the claim while another attempt runs. atMost limits only the pauses, because a claim that is cut off may
-// still be written. If the outcome is unknown, it lets the recovery's finders ask the provider, and claims again.
-func (l *Ledger) ClaimWithin(ctx context.Context, req Request, atMost time.Duration) (Answer, error) {
-	a, err := l.claimWhenFree(ctx, req, atMost)
-	if finders := l.cfg.Plan.Finders; err == nil && a.Operation == nil && a.Fate() == FatePending && finders != nil {
-		if finders.AskIfDue(ctx, l, a.Record) {
-			return l.Claim(ctx, req)
-		}
-	}
-	return a, err
+// AskIfDue is for callers without a loop of their own. If a claim has met an unknown outcome, it lets the recovery's
+// finders ask the provider. It reports whether the record has changed, so that another claim makes sense.
+func (l *Ledger) AskIfDue(ctx context.Context, a *Answer) (changed bool) {
+	finders := l.cfg.Plan.Finders
+	return finders != nil && a.Operation == nil && a.Fate() == FatePending && finders.AskIfDue(ctx, l, a.Record)
 }
 
-func (l *Ledger) claimWhenFree(ctx context.Context, req Request, atMost time.Duration) (Answer, error) {
+// ClaimWithin is [Ledger.Claim], repeated while another attempt runs.
+// atMost limits only the pauses, because a claim that is cut off may still be written.
+func (l *Ledger) ClaimWithin(ctx context.Context, req Request, atMost time.Duration) (Answer, error) {
 	if atMost <= 0 {
 		return l.Claim(ctx, req)
 	}

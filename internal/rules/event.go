@@ -113,7 +113,7 @@ type Suspect struct {
 // Take gives a reconciler its own lease on an unknown or abandoned record, before it asks the provider. If the
 // operation may run again but no message has come for AttentionAfter, Take puts it on the attention list instead.
 type Take struct {
-	Token string
+	Token string // empty if nobody will be asked: the record is only listed
 	For   time.Duration
 	Voids bool // the reconciler makes the provider refuse the keys of older generations
 }

@@ -75,6 +75,9 @@ func (m *machine) takeAbandoned(e Take) Decision {
 // taken raises the generation now, not with the answer. The owner could release the record in between, and the next
 // attempt would then use a voided key.
 func (m *machine) taken(next *store.Record, e Take) *store.Record {
+	if e.Token == "" {
+		return next
+	}
 	if next.TakenBy != e.Token {
 		next.Questions++
 		if e.Voids {
