@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	records "github.com/claimonce/claimonce/store/memory"
 )
 
@@ -22,7 +23,7 @@ func TestAdoptingPageShowsCompiledCode(t *testing.T) {
 // The old consumer has paid "old", and the first lookup of each refund fails. Each message arrives twice.
 func TestLookupKeepsOldWorkFromRunningAgain(t *testing.T) {
 	t.Parallel()
-	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile} {
+	for mode, recovery := range ledgertest.ByMode {
 		synctest.Test(t, func(t *testing.T) {
 			provider := &referenceProvider{paid: map[string]int{"old": 1}, asked: map[string]bool{}}
 			q := memory.New(memory.Config{})
@@ -31,14 +32,13 @@ func TestLookupKeepsOldWorkFromRunningAgain(t *testing.T) {
 					Attributes: map[string]string{"Idempotency-Key": id}, Body: []byte(`{"Reference":"` + id + `"}`),
 				})
 			}
-			config := consumer.Config{OnAbandoned: mode, DownstreamMemory: dedupe.Forever, Workers: 1}
-			worker, err := consumer.New("refund", q.Source(), records.New(), refundUnlessPaid(provider), config)
-			if err != nil {
-				t.Fatal(err)
+			config := consumer.Config{
+				Operation: "refund", Source: q.Source(), Store: records.New(), Handler: refundUnlessPaid(provider),
+				Recovery: recovery, Workers: 1,
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 			defer cancel()
-			if err := worker.Run(ctx); err != nil {
+			if err := consumer.Run(ctx, config); err != nil {
 				t.Fatal(err)
 			}
 			left := q.Len() + len(q.DeadLetters())
@@ -51,6 +51,10 @@ func TestLookupKeepsOldWorkFromRunningAgain(t *testing.T) {
 
 func refundUnlessPaid(provider *referenceProvider) consumer.Handler {
 	return consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r struct{ Reference string }) (string, error) {
+		pay := func(_ context.Context, key string) (string, error) {
+			provider.paid[r.Reference]++
+			return key, nil
+		}
 		id, err := provider.FindRefund(ctx, r.Reference) // the reference that your old consumer sent
 		if err != nil {
 			return "", dedupe.NotCommitted(err)
@@ -58,12 +62,7 @@ func refundUnlessPaid(provider *referenceProvider) consumer.Handler {
 		if id != "" {
 			return id, nil // The record answers from now on.
 		}
-		step, err := op.Begin(ctx, "pay-back")
-		if err != nil {
-			return "", err
-		}
-		provider.paid[r.Reference]++
-		return step.Key(), nil
+		return dedupe.Step(ctx, op, "pay-back", pay)
 	})
 }
 

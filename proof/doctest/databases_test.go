@@ -46,7 +46,7 @@ func _(ctx context.Context, pool *pgxpool.Pool, logger *slog.Logger, sender stor
 	}
 	go store.RunSweeper(ctx, logger) // PostgreSQL has no TTL
 	ledger, err := dedupe.NewLedger(store, dedupe.Config{
-		OnAbandoned: dedupe.Rerun, Sender: sender, Logger: logger, // an SQS or Kafka sender
+		Sender: sender, Logger: logger, // an SQS or Kafka sender
 	})
 	if err != nil {
 		return err

@@ -2,7 +2,6 @@ package doctest_test
 
 import (
 	"context"
-	"errors"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -11,7 +10,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
 func newProviderClient() *http.Client {
@@ -21,14 +22,6 @@ func newProviderClient() *http.Client {
 		Transport: transport, Timeout: 30 * time.Second,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
-}
-
-func callProvider(client *http.Client, req *http.Request) (*http.Response, error) {
-	res, err := client.Do(req)
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
-		return nil, dedupe.Unavailable(err) // Only with this client: nothing was sent.
-	}
-	return res, err
 }
 
 // With net/http's usual client, each of these providers pays twice, or pays and then seems to be down.
@@ -45,24 +38,24 @@ func TestAdviceOnRefusedConnectionsNeverPaysTwice(t *testing.T) {
 		},
 	} {
 		var paid atomic.Int32
-		provider := httptest.NewUnstartedServer(nil)
-		provider.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		bank := httptest.NewUnstartedServer(nil)
+		bank.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/pay" {
 				paid.Add(1)
-				afterPaying(provider.Listener, w, r)
+				afterPaying(bank.Listener, w, r)
 			}
 		})
-		provider.Start()
+		bank.Start()
 		client := newProviderClient()
-		if err := postKeyed(t.Context(), client, provider.URL+"/earlier"); err != nil {
+		if err := postKeyed(t, client, bank.URL+"/earlier"); err != nil {
 			t.Fatal(err)
 		}
-		if err := postKeyed(t.Context(), client, provider.URL+"/pay"); paid.Load() != 1 || engine.AsksForRetry(err) {
+		if err := postKeyed(t, client, bank.URL+"/pay"); paid.Load() != 1 || engine.AsksForRetry(err) {
 			t.Errorf("a provider that %s: got %d payments and %v, want one and no retry", name, paid.Load(), err)
 		}
-		provider.Close()
+		bank.Close()
 	}
-	if err := postKeyed(t.Context(), newProviderClient(), deadHost); !engine.AsksForRetry(err) {
+	if err := postKeyed(t, newProviderClient(), deadHost); !engine.AsksForRetry(err) {
 		t.Errorf("a provider that is down: got %v, want Unavailable", err)
 	}
 }
@@ -70,15 +63,26 @@ func TestAdviceOnRefusedConnectionsNeverPaysTwice(t *testing.T) {
 // deadHost has a port that no test is given.
 const deadHost = "http://127.0.0.1:1"
 
-func postKeyed(ctx context.Context, client *http.Client, url string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, http.NoBody)
+// postKeyed makes one request in a step, and returns the step's error.
+func postKeyed(t *testing.T, client *http.Client, url string) (stepErr error) {
+	req, err := http.NewRequest(http.MethodPost, url, http.NoBody)
 	if err != nil {
-		return err
+		t.Fatal(err)
 	}
-	req.Header.Set("Idempotency-Key", "refund-77")
-	res, err := callProvider(client, req)
-	if err != nil {
-		return err
-	}
-	return res.Body.Close()
+	l := ledgertest.NewLedger(t, ledgertest.NewRegister(), dedupe.AtMostOnce(), dedupe.Config{})
+	ledgertest.InHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+		_, stepErr = dedupe.Step(ctx, op, "pay", func(ctx context.Context, key string) (string, error) {
+			req.Header.Set("Idempotency-Key", key)
+			resp, err := client.Do(req.WithContext(ctx))
+			if err == nil {
+				defer resp.Body.Close()
+			}
+			if err := provider.Error(ctx, resp, err); err != nil {
+				return "", err
+			}
+			return "re_1", nil
+		})
+		return stepErr
+	})
+	return stepErr
 }

@@ -3,7 +3,6 @@ package doctest_test
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"regexp"
 	"strings"
 	"sync"
@@ -65,37 +64,23 @@ func TestReadmeReconcilerPaysOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		provider := &silentProvider{paid: map[string]string{}}
-		config := consumer.Config{
-			OnAbandoned: dedupe.RerunUnlessBegun,
-			Reconciler: reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-				for _, key := range q.DownstreamKeys("pay-back") {
-					id, err := provider.FindRefund(ctx, key)
-					if err != nil {
-						return reconcile.Answer{}, err // Ask again later.
-					}
-					if id != "" {
-						return reconcile.CommittedJSON(id), nil // It was paid.
-					}
-				}
-				return reconcile.NotCommitted("no such refund"), nil // Run it again.
-			}),
-			Reconcile: reconcile.Config{
-				ProviderTimeout: 30 * time.Second, // The longest a request can need to take effect.
-				AskAfter:        2 * time.Minute,  // Counted from the end of the worker's claim.
-			},
-			Logger: slog.Default(),
+		find := func(ctx context.Context, q reconcile.Question) (id string, found bool, err error) {
+			id, err = provider.FindRefund(ctx, q.Key) // You write this. It returns "" if there is no such refund.
+			return id, id != "", err
 		}
-		config.Logger = nil
+		// Two minutes is the longest that a request can need to take effect.
+		recovery := reconcile.LookUp(2*time.Minute, reconcile.LastStep("refund", find))
+
 		q := memory.New(memory.Config{})
 		m := memory.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")}
 		q.Send(m, m)
-		worker, err := consumer.New("refund", q.Source(), records.New(), consumer.JSON(provider.refund), config)
-		if err != nil {
-			t.Fatal(err)
-		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		if err := worker.Run(ctx); err != nil {
+		err := consumer.Run(ctx, consumer.Config{
+			Operation: "refund", Source: q.Source(), Store: records.New(),
+			Handler: consumer.JSON(provider.refund), Recovery: recovery,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		if left := q.Len() + len(q.DeadLetters()); provider.requests != 2 || left != 0 {
@@ -113,16 +98,14 @@ type silentProvider struct {
 }
 
 func (p *silentProvider) refund(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
-	step, err := op.Begin(ctx, "pay-back")
-	if err != nil {
-		return "", err
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.requests++; p.requests > 1 {
-		p.paid[step.Key()] = "re_1"
-	}
-	return "", errors.New("timeout")
+	return dedupe.Step(ctx, op, "refund", func(_ context.Context, key string) (string, error) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.requests++; p.requests > 1 {
+			p.paid[key] = "re_1"
+		}
+		return "", errors.New("timeout")
+	})
 }
 
 func (p *silentProvider) FindRefund(_ context.Context, key string) (string, error) {
