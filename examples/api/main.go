@@ -33,14 +33,11 @@ func routes(store store.Store) (http.Handler, error) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /unprotected/payments", pay)
 
-	e, err := edge.New(store, edge.Config{
-		Tenant: account,                                      // Returns the authenticated account, or "".
-		Ledger: dedupe.Config{OnAbandoned: dedupe.Reconcile}, // After a crash or a 5xx, never run again blindly.
-	})
+	e, err := edge.New(store, edge.Config{Tenant: account}) // account returns the authenticated account, or "".
 	if err != nil {
 		return nil, err
 	}
-	mux.Handle("POST /payments", e.Once("pay", http.HandlerFunc(pay)))
+	mux.Handle("POST /payments", e.Once("pay", dedupe.AtMostOnce(), http.HandlerFunc(pay)))
 	return mux, nil
 }
 

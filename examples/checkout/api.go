@@ -23,8 +23,8 @@ type Order struct {
 
 // Payment is what the page gets.
 type Payment struct {
-	Status  string          `json:"status"` // pending, confirming, paid or failed
-	Receipt json.RawMessage `json:"receipt,omitempty"`
+	Status  string          `json:"status"`            // pending, confirming, paid or failed
+	Receipt json.RawMessage `json:"receipt,omitempty"` // the provider's id
 }
 
 type api struct {
@@ -50,7 +50,7 @@ func runAPI(ctx context.Context, env demo.Env) error {
 	go relay.Run(ctx)
 
 	a, mux := api{env.Queue, e.Ledger()}, http.NewServeMux()
-	mux.Handle("POST /payments", edge.JSON(e, operationAccept, http.StatusAccepted, a.accept))
+	mux.Handle("POST /payments", edge.JSON(e, operationAccept, dedupe.AtLeastOnce(), http.StatusAccepted, a.accept))
 	mux.HandleFunc("GET /payments/{key}", a.status)
 	return demo.Serve(ctx, mux)
 }
@@ -59,7 +59,6 @@ func newEdge(env demo.Env, records store.Store, sender store.Sender) (*edge.Edge
 	return edge.New(records, edge.Config{
 		Tenant: demo.Customer, // Use your own authentication.
 		Ledger: env.QuickLedger(dedupe.Config{
-			OnAbandoned:   dedupe.Rerun,
 			Transactional: true, // accept has no effect until its completion is stored.
 			Sender:        sender,
 			Logger:        env.Logger,

@@ -26,8 +26,12 @@ func TestOrderIsRefusedAfterACrashOfTheAPI(t *testing.T) {
 		}
 		const order = `{"item":"tea"}`
 		key := dedupe.Key{Tenant: "ann", Operation: operationAccept, ID: "order-1"}
-		crashed, requestErr := ledgertest.Engine(e.Ledger()).EdgeRequest(key, http.MethodPost, "/", []byte(order))
-		_, err = ledgertest.Engine(e.Ledger()).Claim(t.Context(), crashed)
+		ledger, err := ledgertest.Engine(e.Ledger()).With(dedupe.AtLeastOnce())
+		if err != nil {
+			t.Fatal(err)
+		}
+		crashed, requestErr := ledger.EdgeRequest(key, http.MethodPost, "/", []byte(order))
+		_, err = ledger.Claim(t.Context(), crashed)
 		if err := errors.Join(requestErr, err); err != nil {
 			t.Fatal(err)
 		}
@@ -35,7 +39,7 @@ func TestOrderIsRefusedAfterACrashOfTheAPI(t *testing.T) {
 
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", strings.NewReader(order))
 		r.Header = http.Header{"Cookie": {"checkout_customer=" + key.Tenant}, "Idempotency-Key": {key.ID}}
-		edge.JSON(e, operationAccept, http.StatusAccepted, api{}.accept).ServeHTTP(w, r)
+		edge.JSON(e, operationAccept, dedupe.AtLeastOnce(), http.StatusAccepted, api{}.accept).ServeHTTP(w, r)
 		if !strings.Contains(w.Body.String(), "unknown_item") {
 			t.Errorf("got %s, want unknown_item", w.Body)
 		}

@@ -81,13 +81,12 @@ func ledger(store store.Store, seal string, keys map[string][]byte) (*dedupe.Led
 	if err != nil {
 		return nil, err
 	}
-	return dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, Results: keeper})
+	return dedupe.NewLedger(store, dedupe.Config{Results: keeper})
 }
 
 func answer(ctx context.Context, out io.Writer, what string, l *dedupe.Ledger, key dedupe.Key) error {
-	reply, err := dedupe.Do(ctx, l, key, []byte("{}"), func(context.Context, *dedupe.Operation) (account, error) {
-		return account{IBAN: secret}, nil
-	})
+	open := func(context.Context, *dedupe.Operation) (account, error) { return account{IBAN: secret}, nil }
+	reply, err := dedupe.Do(ctx, l, key, []byte("{}"), dedupe.AtMostOnce(), open)
 	if err != nil {
 		return err
 	}

@@ -116,7 +116,9 @@ func TestUSR24_ConsumerWithANewFieldTakesOverFromTheLoop(t *testing.T) {
 			r.calls++
 			return "re_2", nil
 		})
-		w, err := consumer.New("refund", source, r.store, pay, consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+		w, err := consumer.New(consumer.Config{
+			Operation: "refund", Source: source, Store: r.store, Handler: pay, Recovery: dedupe.AtMostOnce(),
+		})
 		r.must(err)
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()

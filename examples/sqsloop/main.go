@@ -43,7 +43,7 @@ func run(args []string) error {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
-	ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, Logger: log})
+	ledger, err := dedupe.NewLedger(store, dedupe.Config{Logger: log})
 	if err != nil {
 		return err
 	}
@@ -55,8 +55,8 @@ func run(args []string) error {
 // payBack stands for the call to your provider. Send providerKey as the provider's idempotency key.
 //
 // Return dedupe.Permanent(err) if the provider declines, and dedupe.NotCommitted(err) if it surely did nothing.
-// Neither is sure if your client repeats requests by itself: see "Call the provider once" in docs/using.md.
-// Any other error, such as a timeout, marks the refund unknown. It then waits for a person or a reconciler.
+// Make one request, with ctx. If your client repeats requests by itself, neither error is sure.
+// Any other error, such as a timeout, marks the refund unknown. It then waits for a person.
 func payBack(_ context.Context, providerKey string, r refund) (string, error) {
 	fmt.Printf("paying back %d cents of %q\n", r.Cents, r.Charge)
 	return "re_" + providerKey, nil

@@ -39,13 +39,14 @@ func (l *loop) refund(ctx context.Context, m types.Message) (dedupe.Reply[string
 		return refused, errors.New("the body is not a refund") // The decoder's error could quote the body in the log.
 	}
 	key := dedupe.Key{Operation: "refund", ID: aws.ToString(m.MessageAttributes[keyAttribute].StringValue)}
-	return dedupe.Do(ctx, l.ledger, key, body, func(ctx context.Context, op *dedupe.Operation) (string, error) {
-		step, err := op.Begin(ctx, "pay-back")
-		if err != nil {
-			return "", err
-		}
-		return l.pay(ctx, step.Key(), r)
-	}, dedupe.CreatedAt(created), dedupe.MessageID(aws.ToString(m.MessageId)))
+	pay := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		return dedupe.Step(ctx, op, "pay-back", func(ctx context.Context, key string) (string, error) {
+			return l.pay(ctx, key, r)
+		})
+	}
+	// A person decides about an interrupted refund. If your provider accepts keys, use dedupe.SameKey.
+	return dedupe.Do(ctx, l.ledger, key, body, dedupe.AtMostOnce(), pay,
+		dedupe.CreatedAt(created), dedupe.MessageID(aws.ToString(m.MessageId)))
 }
 
 // createdAt is the earlier of the producer's time and the queue's. A redrive resets the queue's time.

@@ -57,7 +57,7 @@ func newRig(t *testing.T, suffix string) *rig {
 		}
 	}
 	var err error
-	r.ledger, err = dedupe.NewLedger(r.store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	r.ledger, err = dedupe.NewLedger(r.store, dedupe.Config{})
 	r.must(err)
 	return r
 }

@@ -16,8 +16,7 @@ function show({ status, receipt }) {
   $('#status').textContent = messages[status];
   $('#again').hidden = status !== 'paid' && status !== 'failed';
   if (!receipt) return;
-  $('#receipt').textContent = receipt.id;
-  $('#paid-at').textContent = new Date(receipt.paid_at).toLocaleString();
+  $('#receipt').textContent = receipt;
 }
 
 // The button stays enabled to show that a second click is harmless.

@@ -42,7 +42,7 @@ func (Env) QuickLedger(cfg dedupe.Config) dedupe.Config { return stage.QuickLedg
 // Quick shortens minutes to seconds, and applies the flag -guess. Leave it out of your own program.
 func (e Env) Quick(cfg consumer.Config) consumer.Config {
 	if e.guess {
-		cfg.OnAbandoned, cfg.DownstreamMemory = dedupe.Rerun, dedupe.Forever
+		cfg.Recovery = dedupe.AtLeastOnce()
 	}
 	return stage.Quick(cfg)
 }

@@ -29,7 +29,7 @@ type customers struct {
 
 type payment struct {
 	Status  string
-	Receipt struct{ ID string }
+	Receipt string
 }
 
 // visit pays in the background, after a delay.
@@ -44,7 +44,7 @@ func (c *customers) visit(ctx context.Context, delay time.Duration, key, card st
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.receipts[key] = append(c.receipts[key], p.Receipt.ID)
+		c.receipts[key] = append(c.receipts[key], p.Receipt)
 		if c.err == nil && ctx.Err() == nil {
 			c.err = err
 		}
