@@ -1,13 +1,10 @@
 // Package edge makes routes of a net/http server safe to retry. The client sends an Idempotency-Key header, the
 // handler runs once, and duplicates get the stored response. docs/http.md is the tutorial, and lists all problem codes.
 //
-//	e, err := edge.New(store, edge.Config{
-//		Tenant: account, // who is logged in
-//		Ledger: dedupe.Config{OnAbandoned: dedupe.Reconcile},
-//	})
+//	e, err := edge.New(store, edge.Config{Tenant: account}) // account says who is logged in.
 //
-//	mux.Handle("POST /refunds", authenticate(e.Once("refund", refunds)))
-//	mux.Handle("POST /payments", authenticate(edge.JSON(e, "pay", http.StatusCreated, pay)))
+//	mux.Handle("POST /refunds", authenticate(e.Once("refund", dedupe.AtMostOnce(), refunds)))
+//	mux.Handle("POST /payments", authenticate(edge.JSON(e, "pay", dedupe.SameKey(24*time.Hour), http.StatusCreated, pay)))
 //
 // [Edge.Once] protects any http.Handler. [JSON] takes the same function as consumer.JSON.
 // Authenticate and authorise before the edge: a replay skips everything behind it.
@@ -19,15 +16,18 @@
 //  3. The handler runs, and the edge renews the claim's lease. A client that hangs up does not cancel the handler.
 //  4. The edge records the outcome and sends the handler's outgoing messages. Only then does the client get a response.
 //
-// A first request costs two writes, plus one for each Begin and one for outgoing messages. A duplicate costs one
-// refused write. If the store is down, the answer is 503 and the handler does not run.
+// A first request costs two writes, plus one for each marked step and one for outgoing messages. A duplicate costs
+// one refused write. If the store is down, the answer is 503 and the handler does not run.
 //
 // The handler's context has the request's values, but not its deadline. Give your calls their own timeouts.
 //
 // # Unknown outcomes
 //
-// If a handler fails after it may have charged, duplicates get 409 outcome_pending until an operator or a reconciler
-// resolves the record. Pass [Edge.Ledger] to reconcile.New. The next retry gets the resolved result, or runs again.
+// If a handler fails after it may have charged, the route's [dedupe.Recovery] decides. Unless it allows another run,
+// duplicates get 409 outcome_pending until the record is resolved.
+//
+// Under reconcile.LookUp or Void, a retry asks the provider itself, once the lease and the time to settle have passed.
+// That question may take 30 s. If no retry comes, only a reconciler asks: pass [Edge.Ledger] to reconcile.New.
 //
 // # Standards
 //

@@ -32,6 +32,7 @@ type Config struct {
 	// MaxBody is the largest request body, in bytes. The edge holds it in memory. Default 1 MiB.
 	MaxBody int64
 	// StoreTimeout limits each of these: the claim, reading a stored response, sending messages. Default 10 s.
+	// It does not limit a finder.
 	StoreTimeout time.Duration
 	// ProblemBase links problems to your documentation: their type is this URL followed by their code.
 	// An example is "https://example.com/errors#". Default: the type is "about:blank".

@@ -13,7 +13,7 @@ import (
 )
 
 func ExampleJSON() {
-	e, err := edge.New(memory.New(), edge.Config{OneTenant: true, Ledger: dedupe.Config{OnAbandoned: dedupe.Reconcile}})
+	e, err := edge.New(memory.New(), edge.Config{OneTenant: true})
 	if err != nil {
 		panic(err)
 	}
@@ -22,7 +22,7 @@ func ExampleJSON() {
 		return "ch_1", nil
 	}
 	mux := http.NewServeMux()
-	mux.Handle("POST /payments", edge.JSON(e, "pay", http.StatusCreated, pay))
+	mux.Handle("POST /payments", edge.JSON(e, "pay", dedupe.AtMostOnce(), http.StatusCreated, pay))
 
 	for range 2 {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/payments", strings.NewReader("4200"))

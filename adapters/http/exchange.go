@@ -112,15 +112,14 @@ func (x *exchange) replay(ctx context.Context, rec store.Record) *problem {
 // respond sends the result of a completed or failed operation.
 func (x *exchange) respond(rec store.Record, res dedupe.Result) *problem {
 	switch {
+	case rec.State == store.StateFailed && rec.HalfDone(): // A 4xx would invite a new key.
+		return final(http.StatusInternalServerError, "half_done",
+			"The operation was given up after a part of it had taken effect. Do not repeat it with a new key.")
 	case rec.Result != nil && res.Omitted == "" && !res.Unavailable:
 		x.write(res)
 		return nil
 	case rec.State == store.StateCompleted:
 		return final(http.StatusOK, "result_omitted", "The operation took effect, but its response is not available.")
-	}
-	if rec.HalfDone() {
-		return final(http.StatusUnprocessableEntity, "operation_failed",
-			"The operation was given up after a part of it had taken effect. Do not repeat it with a new key.")
 	}
 	status := http.StatusUnprocessableEntity
 	if rec.Result != nil {

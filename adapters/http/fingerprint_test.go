@@ -22,7 +22,7 @@ func target(path, query string) edit {
 func TestPathAndQueryAreComparedByValue(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	for _, h := range []http.Handler{r.Once(say(200, "")), edge.JSON(r.Edge, "typed", 200, r.pay)} {
+	for _, h := range []http.Handler{r.Once(say(200, "")), edge.JSON(r.Edge, "typed", r.Recovery, 200, r.pay)} {
 		r.Connect(h)
 		r.Want("200", target("/a:b/c", "why=too+late&id=1&id=2"))
 		r.Want("200 replayed", target("/a%3ab/c", "id=1&id=2&why=too%20late"))

@@ -9,20 +9,26 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/httpstatus"
 	"github.com/claimonce/claimonce/internal/jsonvalue"
 	"github.com/claimonce/claimonce/store"
 )
 
 // JSON protects a function that consumer.JSON would take too. Its value is sent as JSON with the given 2xx status.
-// To choose status and headers for each response, return a [dedupe.Result]. A nil error completes the operation,
-// whatever that status is. See [Edge.Once] for operation. JSON panics if operation or status is invalid.
+// To choose status and headers for each response, return a [dedupe.Result]. A nil error completes the operation.
+// See [Edge.Once] for operation and recovery. JSON panics if one of them or status is invalid.
 //
-// A body that does not fit T gets 400, and a new key stays unused. The errors of f mean what they mean on a queue,
-// and clients never see their text:
+// If T has a method Labels() map[string]string, its labels are stored with the claim, for people and finders.
+// A body that does not fit T, or has more than 256 bytes of labels, gets 400. A new key then stays unused.
+//
+// The errors of f mean what they mean on a queue, and clients never see their text:
 //
 //   - [dedupe.Permanent] gives 422 operation_failed, to duplicates too. Use [Fail] to tell the client more.
 //   - [dedupe.NotCommitted] and [dedupe.Unavailable] give 503 not_committed. [dedupe.RetryAfter] sets Retry-After.
 //   - Other errors give 500 handler_failed if the recovery allows a rerun, and 409 outcome_pending if not.
+//
+// Once a [dedupe.Step] has finished, no answer says that nothing happened. Permanent and a result with a 307, 308 or
+// 4xx then give outcome_pending, and a person decides. If f has undone its steps, return a value that says so.
 func JSON[T, R any](
 	e *Edge, operation string, recovery dedupe.Recovery, status int,
 	f func(ctx context.Context, op *dedupe.Operation, v T) (R, error),
@@ -51,11 +57,24 @@ func JSON[T, R any](
 			} else if err == nil {
 				res = engine.JSONResult(value)
 				res.Status = cmp.Or(res.Status, status)
+				err = denial(op, res.Status)
 			}
 			return res, err
 		}, nil
 	}
 	return rt
+}
+
+// denial keeps a result from being recorded if its status would deny a finished step.
+func denial(op *engine.Operation, status int) error {
+	if status < 300 {
+		return nil
+	}
+	outcome := httpstatus.Read(status, nil, nil).Outcome
+	if outcome == httpstatus.Done || outcome == httpstatus.Unknown || !op.HalfDone() {
+		return nil
+	}
+	return dedupe.Permanent(statusError(status))
 }
 
 // refuseBody returns misfit if the key is unused. Otherwise the body may have fitted before a deployment, and a 400
@@ -79,7 +98,8 @@ func Request(ctx context.Context) *http.Request {
 }
 
 // Fail returns a [dedupe.Permanent] error that [JSON] sends as a problem, to duplicates too.
-// A status outside 4xx becomes 422. If an OnRejected callback returns it, the client gets only operation_failed.
+// A status outside 4xx becomes 422. If a step or an OnRejected callback returns it, the client gets only
+// operation_failed. So return it after the step, if the step's error matches [dedupe.ErrDeclined].
 //
 //	return Receipt{}, edge.Fail(http.StatusPaymentRequired, "card_declined", "The card has expired.")
 func Fail(status int, code, detail string) error {

@@ -17,13 +17,14 @@ type order struct{ Cents int }
 
 // typed serves a function that returns res and err.
 func (r *rig) typed(res any, err error) {
-	r.Connect(edge.JSON(r.Edge, "pay", 201, func(ctx context.Context, _ *dedupe.Operation, o order) (any, error) {
+	pay := func(ctx context.Context, _ *dedupe.Operation, o order) (any, error) {
 		r.Runs.Add(1)
 		if path := edge.Request(ctx).URL.Path; o.Cents != 4200 || path != "/payments" {
 			r.T.Errorf("got %v at %s, want the request", o, path)
 		}
 		return res, err
-	}))
+	}
+	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 201, pay))
 }
 
 func TestErrorsMeanWhatTheyMeanOnAQueue(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -17,15 +18,15 @@ import (
 // Many handlers take the end of their context for a hang-up. They return in silence, or answer 499.
 func TestInterruptedHandlerProvesNothing(t *testing.T) {
 	t.Parallel()
-	for _, end := range []steps{nil, {say(499, "")}} {
+	for _, end := range []steps{nil, {say(499, "")}, {say(400, "")}} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, memory.New())
+			r := newRig(t, memory.New()).under(dedupe.AtMostOnce())
 			loseLease := func(_ http.ResponseWriter, req *http.Request) {
 				r.StoreDown.Store(true)
 				<-req.Context().Done()
 				r.StoreDown.Store(false)
 			}
-			r.Connect(r.Once(append(steps{begin, loseLease}, end...)...))
+			r.Connect(r.Once(append(steps{loseLease}, end...)...))
 			r.Want(pending)
 			r.WantRecord(store.StateUnknown, 1)
 		})
@@ -34,10 +35,10 @@ func TestInterruptedHandlerProvesNothing(t *testing.T) {
 
 func TestOpenStepOutweighsAStatus(t *testing.T) {
 	t.Parallel()
-	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
-		for _, status := range []int{403, 408} {
-			r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.OnAbandoned = mode })
-			r.Connect(r.Once(begin, say(status, "")))
+	for _, recovery := range []dedupe.Recovery{ledgertest.Marked(), dedupe.AtMostOnce()} {
+		for _, status := range []int{200, 303, 402, 403, 408} {
+			r := newRig(t, memory.New()).under(recovery)
+			r.Connect(r.Once(loseAnswer, say(status, "")))
 			r.Want(pending)
 			r.Want(pending)
 			r.WantRecord(store.StateUnknown, 1)
@@ -73,7 +74,7 @@ func TestRetryOutlivesAChangeOfTheBodysType(t *testing.T) {
 		r := newRig(t, memory.New())
 		r.typed("ch_1", first)
 		r.Post()
-		r.Connect(edge.JSON(r.Edge, "pay", 201, stricter))
+		r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 201, stricter))
 		r.Want(want)
 	}
 }

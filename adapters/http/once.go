@@ -15,16 +15,19 @@ import (
 )
 
 // Once protects any handler. operation names the work, such as "refund", and must differ from every worker's operation.
-// Once panics if the name is invalid. The handler's response decides what is recorded:
+// recovery says what happens after a crash. A handler without a [dedupe.Step] needs AtMostOnce or AtLeastOnce.
+// Once panics if the name or the recovery is invalid. The handler's response decides what is recorded:
 //
 //   - 2xx and most 3xx complete the operation. Duplicates get the same response.
 //   - Most 4xx say that there was no effect. The operation fails for good, and duplicates get the same response.
-//   - 307, 308, 401, 403, 404, 405, 407, 408, 413, 421, 425 and 429 release the key, so a retry runs again. After Begin
-//     they count as a 5xx, so call Undone if the provider refused the step.
-//   - 5xx and panics prove nothing. The [dedupe.Mode] decides whether a retry runs again or the outcome is unknown.
+//   - 307, 308, 401, 403, 404, 405, 407, 408, 413, 421, 425 and 429 release the key, so a retry runs again.
+//   - 5xx and panics prove nothing. The recovery decides whether a retry runs again or the outcome is unknown.
 //     The same goes for 499, for any other 4xx that asks for a retry, and for a handler that writes no response.
 //
 // A 307, 308 or 4xx must mean that nothing was charged. After a payment, redirect with 303.
+//
+// Steps outweigh the response. After a step in doubt, it is dropped, even a 200. After a finished step, only a success
+// is passed on. The client gets outcome_pending or handler_failed instead.
 //
 // If the lease is lost, the handler's context ends. After that, anything but a success counts as a 5xx.
 //

@@ -55,7 +55,7 @@ func TestUnrecordedSuccessIsNotReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, memory.New())
 		outage := func(http.ResponseWriter, *http.Request) { r.StoreDown.Store(true) }
-		r.Connect(r.Once(begin, say(201, receipt), outage))
+		r.Connect(r.Once(charge, say(201, receipt), outage))
 		r.Want(pending)
 		r.StoreDown.Store(false)
 		time.Sleep(2 * time.Hour)
@@ -66,18 +66,13 @@ func TestUnrecordedSuccessIsNotReported(t *testing.T) {
 
 func TestReconciledOutcomeReachesTheClient(t *testing.T) {
 	t.Parallel()
-	for want, found := range map[string]reconcile.Answer{
-		"201 replayed":                  reconcile.CommittedJSON("ch_1"),
-		"202 replayed":                  reconcile.Committed(dedupe.Result{Status: 202}),
-		omitted:                         reconcile.CommittedUnseen(),
-		"201":                           reconcile.NotCommitted("no such charge"),
-		"422 operation_failed replayed": reconcile.Failed("a secret"),
-	} {
+	for found, want := range map[bool]string{true: "201 replayed", false: "201"} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, memory.New())
-			r.typed(nil, dedupe.Unknown(errDown))
+			r.Connect(r.Once(loseAnswer))
 			r.Want(pending)
-			r.reconcile(found)
+			r.reconcile(reconcile.Void(time.Minute, reconcile.LastStep("charge",
+				func(context.Context, reconcile.Question) (string, bool, error) { return "ch_1", found, nil })))
 			r.typed("ch_2", nil)
 			r.Want(want)
 		})
@@ -85,10 +80,9 @@ func TestReconciledOutcomeReachesTheClient(t *testing.T) {
 }
 
 // reconcile runs a reconciler with a ledger of its own, as another process would.
-func (r *rig) reconcile(found reconcile.Answer) {
-	ledger, ledgerErr := dedupe.NewLedger(r.Store, dedupe.Config{OnAbandoned: dedupe.Reconcile})
-	ask := reconcile.Void(func(context.Context, reconcile.Question) (reconcile.Answer, error) { return found, nil })
-	runner, err := reconcile.New(ledger, "pay", ask, reconcile.Config{ProviderTimeout: 1, AskAfter: time.Minute})
+func (r *rig) reconcile(recovery dedupe.Recovery) {
+	ledger, ledgerErr := dedupe.NewLedger(r.Store, dedupe.Config{})
+	runner, err := reconcile.New(ledger, "pay", recovery, reconcile.Config{})
 	if err := errors.Join(ledgerErr, err); err != nil {
 		r.T.Fatal(err)
 	}
@@ -99,16 +93,37 @@ func (r *rig) reconcile(found reconcile.Answer) {
 	}
 }
 
+func TestPersonsAnswerReachesTheClient(t *testing.T) {
+	t.Parallel()
+	for want, answer := range map[string]rules.Resolve{
+		"202 replayed":                  {To: store.StateCompleted, Result: &dedupe.Result{Status: 202}},
+		omitted:                         {To: store.StateCompleted},
+		"422 operation_failed replayed": {To: store.StateFailed, Reason: "a secret"},
+	} {
+		r := newRig(t, memory.New())
+		r.typed(nil, dedupe.Unknown(errDown))
+		r.Want(pending)
+		r.decide(answer)
+		r.Want(want)
+	}
+}
+
+// decide answers as a person.
+func (r *rig) decide(answer rules.Resolve) {
+	answer.Operator = "ann"
+	rec := ledgertest.LookedAt(r.T.Context(), r.Edge.Ledger(), r.Key())
+	if _, err := ledgertest.Engine(r.Edge.Ledger()).Apply(r.T.Context(), rec, answer); err != nil {
+		r.T.Fatal(err)
+	}
+}
+
 func TestOperatorReleasesARequestThatUsedUpItsAttempts(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.AttemptBound = 1 })
 	r.typed(nil, dedupe.Unknown(errDown))
 	r.Want(pending)
-	release := rules.Resolve{To: store.StateReleased, Operator: "ann"}
-	if _, err := ledgertest.Engine(r.Edge.Ledger()).Apply(t.Context(), r.WantRecord(store.StateUnknown, 1),
-		release); err != nil {
-		t.Fatal(err)
-	}
+	r.WantRecord(store.StateUnknown, 1)
+	r.decide(rules.Resolve{To: store.StateReleased})
 	r.typed("ch_1", nil)
 	r.Want("503 attempts_exhausted retry")
 	r.Want("201")
@@ -117,8 +132,8 @@ func TestOperatorReleasesARequestThatUsedUpItsAttempts(t *testing.T) {
 
 func TestStatusesInTheOtherModes(t *testing.T) {
 	t.Parallel()
-	for mode, after500 := range map[dedupe.Mode]string{dedupe.Rerun: "500 retry", dedupe.Reconcile: "500"} {
-		r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.OnAbandoned = mode })
+	for after500, recovery := range map[string]dedupe.Recovery{"500 retry": dedupe.AtLeastOnce(), "500": dedupe.AtMostOnce()} {
+		r := newRig(t, memory.New()).under(recovery)
 		r.Connect(r.Once(say(429, "")))
 		r.Want("429")
 		r.Connect(r.Once(say(500, "")))

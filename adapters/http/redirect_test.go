@@ -35,7 +35,7 @@ func noBody(r *http.Request) { r.Body = http.NoBody }
 
 func TestRedirectAdmitsNoOtherRequestAfterAPossibleEffect(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, memory.New(), mode(dedupe.Rerun))
+	r := newRig(t, memory.New()).under(dedupe.AtLeastOnce())
 	r.Connect(r.Once(say(500, "")))
 	r.Want("500 retry")
 	r.Connect(r.Once(say(308, "")))
@@ -62,20 +62,16 @@ func TestOnlyTheSameMethodAndBodyFollowARedirect(t *testing.T) {
 // A 422 at the new address would invite a new key for a payment that may have been made.
 func TestKeyFollowsARedirectAfterAPossibleEffect(t *testing.T) {
 	t.Parallel()
-	for _, redirect := range []steps{{say(307, "")}, {begin, say(307, "")}} {
-		r := newRig(t, memory.New(), mode(dedupe.Rerun), func(c *edge.Config) {
-			c.Ledger.DownstreamMemory = dedupe.Forever
-		})
-		r.Connect(r.Once(say(503, "")))
-		r.Want("503 retry")
-		providerKey := r.WantRecord(store.StateReleased, 1).DownstreamKey("charge", 0)
-		r.Connect(r.Once(redirect...))
-		r.Want("307")
-		r.Connect(r.Once(say(201, receipt)))
-		r.Want("201", target("/v2", ""))
-		if got := r.WantRecord(store.StateCompleted, 3).DownstreamKey("charge", 0); got != providerKey {
-			t.Errorf("got the downstream key %s, want %s", got, providerKey)
-		}
+	r := newRig(t, memory.New()).under(dedupe.SameKey(dedupe.Forever))
+	r.Connect(r.Once(loseAnswer))
+	r.Want(crashed)
+	providerKey := r.WantRecord(store.StateReleased, 1).DownstreamKey("charge", 0)
+	r.Connect(r.Once(say(307, "")))
+	r.Want("307")
+	r.Connect(r.Once(charge, say(201, receipt)))
+	r.Want("201", target("/v2", ""))
+	if got := r.WantRecord(store.StateCompleted, 3).DownstreamKey("charge", 0); got != providerKey {
+		t.Errorf("got the downstream key %s, want %s", got, providerKey)
 	}
 }
 

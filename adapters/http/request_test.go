@@ -38,7 +38,7 @@ func TestFingerprintCoversMethodPathQueryAndBody(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
 	takesAny := func(context.Context, *dedupe.Operation, any) (int, error) { return 1, nil }
-	typed := edge.JSON(r.Edge, "typed", 200, takesAny)
+	typed := edge.JSON(r.Edge, "typed", r.Recovery, 200, takesAny)
 	for _, h := range []http.Handler{r.Once(say(200, "")), typed} {
 		r.Connect(h)
 		r.Want("200")
@@ -90,7 +90,8 @@ func TestConsumedBodyOfUnknownLengthIsRefused(t *testing.T) {
 func TestEveryMethodThatChangesSomethingNeedsAKey(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	for _, h := range []http.Handler{r.Once(begin, enqueue, say(200, "")), edge.JSON(r.Edge, "typed", 200, r.pay)} {
+	typed := edge.JSON(r.Edge, "typed", r.Recovery, 200, r.pay)
+	for _, h := range []http.Handler{r.Once(charge, enqueue, say(200, "")), typed} {
 		r.Connect(h)
 		for _, name := range []string{"POST", "PATCH", "PUT", "DELETE", "PURGE"} {
 			r.Want("400 idempotency_key_missing", method(name), key())
@@ -116,7 +117,7 @@ func TestReadWithoutAKeyBypassesTheStore(t *testing.T) {
 func TestNewNamesEveryWrongSetting(t *testing.T) {
 	t.Parallel()
 	_, err := edge.New(nil, edge.Config{Wait: -1, MaxBody: -1, StoreTimeout: -1})
-	for _, want := range []string{"OneTenant", "Wait", "MaxBody", "StoreTimeout", "OnAbandoned", "store is nil"} {
+	for _, want := range []string{"OneTenant", "Wait", "MaxBody", "StoreTimeout", "store is nil"} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want it to mention %s", err, want)
 		}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/edgetest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -23,7 +24,8 @@ const (
 // Short names for the parts of a request and the steps of a handler.
 var (
 	header, key, method, body = edgetest.Header, edgetest.Key, edgetest.Method, edgetest.Body
-	begin, enqueue, crash     = edgetest.Begin, edgetest.Enqueue, edgetest.Crash
+	charge, loseAnswer        = edgetest.Charge, edgetest.LoseAnswer
+	enqueue, crash            = edgetest.Enqueue, edgetest.Crash
 	set, say, flush, events   = edgetest.Set, edgetest.Say, edgetest.Flush, edgetest.Events
 	kib, errDown              = edgetest.KiB, edgetest.ErrDown
 )
@@ -31,4 +33,10 @@ var (
 func newRig(t *testing.T, store store.Store, edits ...func(*edge.Config)) *rig {
 	t.Helper()
 	return &rig{edgetest.New(t, store, edits...)}
+}
+
+// under sets the recovery of the routes that the rig makes from now on.
+func (r *rig) under(recovery dedupe.Recovery) *rig {
+	r.Recovery = recovery
+	return r
 }

@@ -33,8 +33,9 @@ func (r *rig) deliver() *broker.Queue {
 	})
 	source := q.Source()
 	batch, receiveErr := source.Receive(r.T.Context(), 1)
-	worker, err := consumer.New("pay", source, r.Store, consumer.JSON(r.pay), consumer.Config{
-		OnAbandoned: dedupe.Rerun, Tenant: consumer.TenantAttribute("Account"),
+	worker, err := consumer.New(consumer.Config{
+		Operation: "pay", Source: source, Store: r.Store, Handler: consumer.JSON(r.pay),
+		Recovery: dedupe.AtLeastOnce(), Tenant: consumer.TenantAttribute("Account"),
 	})
 	if err := errors.Join(receiveErr, err); err != nil {
 		r.T.Fatal(err)
@@ -55,7 +56,7 @@ func (r *rig) deliver() *broker.Queue {
 func TestUSR27_WorkerRefusesAnEdgesRecord(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	r.Connect(edge.JSON(r.Edge, "pay", 202, r.pay))
+	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 202, r.pay))
 	r.Want("202")
 	dead := r.deliver().DeadLetters()
 	if len(dead) != 1 || dead[0].Letter.Reason != deadletter.SharedName ||
@@ -63,7 +64,8 @@ func TestUSR27_WorkerRefusesAnEdgesRecord(t *testing.T) {
 		t.Errorf("got the dead letters %+v, want one that says what to rename", dead)
 	}
 	ledger, rec := r.Edge.Ledger(), r.WantRecord(store.StateCompleted, 1)
-	a, err := ledgertest.Engine(ledger).Claim(t.Context(), engine.Request{Key: r.Key(), Digest: rec.Fingerprint})
+	worker := ledgertest.NewLedger(t, r.Store, r.Recovery, dedupe.Config{})
+	a, err := ledgertest.Engine(worker).Claim(t.Context(), engine.Request{Key: r.Key(), Digest: rec.Fingerprint})
 	if err = errors.Join(err, a.Err(r.Key())); !errors.Is(err, dedupe.ErrOtherRole) {
 		t.Errorf("with an equal fingerprint: got %v, want %v", err, dedupe.ErrOtherRole)
 	}
@@ -83,10 +85,10 @@ func TestUSR27_WorkerRefusesAnEdgesRecord(t *testing.T) {
 func TestUSR27_EdgeRefusesAWorkersRecord(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	r.Connect(edge.JSON(r.Edge, "accept", 202, r.pay))
+	r.Connect(edge.JSON(r.Edge, "accept", r.Recovery, 202, r.pay))
 	r.Want("202")
 	r.deliver()
-	r.Connect(edge.JSON(r.Edge, "pay", 202, r.pay))
+	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 202, r.pay))
 	r.Want("500 operation_name_shared")
 	r.WantRecord(store.StateCompleted, 2)
 }

@@ -49,14 +49,16 @@ func (x *exchange) run(ctx context.Context, op *engine.Operation, handler engine
 
 // unfinished answers a run that left the operation released or unknown.
 func (x *exchange) unfinished(ctx context.Context, r engine.Report) *problem {
-	if r.Event == (rules.Fail{}).Name() { // This attempt was declined, but an earlier one may have taken effect.
+	if r.Event == (rules.Fail{}).Name() { // It was declined, but an earlier attempt or step may have taken effect.
 		return outcomePending(0)
 	}
 	if status, ok := errors.AsType[statusError](r.HandlerErr); ok {
+		if status >= 500 && r.Record.HalfDone() { // Its text may say that nothing happened, as not_committed does.
+			return handlerFailed(0)
+		}
 		final4xx := status/100 == 4 && !x.response.meaning().Retry
 		// Such a status would tell the client that nothing happened.
-		if status < 500 && r.State == store.StateUnknown || final4xx && r.Record.MayHaveEffect ||
-			status < 500 && r.Record.HalfDone() {
+		if status < 500 && r.State == store.StateUnknown || final4xx && r.Record.MayHaveEffect || r.Record.HalfDone() {
 			return outcomePending(0)
 		}
 		header := x.response.written

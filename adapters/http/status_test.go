@@ -18,25 +18,21 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-func mode(m dedupe.Mode) func(*edge.Config) {
-	return func(c *edge.Config) { c.Ledger.OnAbandoned = m }
-}
-
 // Behind echo.WrapMiddleware, the router writes a handler's error after the edge has answered. Behind a short adapter
 // for gin, the handler writes to the router's own writer. In both cases the edge sees no response.
 func TestHandlerThatWroteNothingProvesNothing(t *testing.T) {
 	t.Parallel()
-	for m, want := range map[dedupe.Mode]string{dedupe.Rerun: crashed, dedupe.Reconcile: pending} {
-		r := newRig(t, memory.New(), mode(m))
+	for want, recovery := range map[string]dedupe.Recovery{crashed: dedupe.AtLeastOnce(), pending: dedupe.AtMostOnce()} {
+		r := newRig(t, memory.New()).under(recovery)
 		r.Connect(r.Once())
 		r.Want(want)
 		r.Want(want)
 		rec, err := r.Load(t.Context(), r.Key())
 		if err != nil || !rec.MayHaveEffect && rec.State != store.StateUnknown {
-			t.Errorf("%v: got %v and %v, want a record that allows for an effect", m, rec.State, err)
+			t.Errorf("%v: got %v and %v, want a record that allows for an effect", want, rec.State, err)
 		}
 		if !strings.Contains(r.Log.String(), "wrote no response") {
-			t.Errorf("%v: got the log %q, want the cause", m, &r.Log)
+			t.Errorf("%v: got the log %q, want the cause", want, &r.Log)
 		}
 	}
 }
@@ -52,7 +48,7 @@ func TestResponseThatAsksForARetryIsNoFailure(t *testing.T) {
 		{say(409, `{"code":"aborted"}`)},
 		{say(410, `{"code":"older_than_window"}`)},
 	} {
-		r := newRig(t, memory.New(), mode(dedupe.Reconcile))
+		r := newRig(t, memory.New()).under(dedupe.AtMostOnce())
 		r.Connect(r.Once(handler...))
 		r.Want(pending)
 		r.WantRecord(store.StateUnknown, 1)
@@ -69,8 +65,8 @@ func proxyTo(service http.Handler) http.HandlerFunc {
 func TestUnknownOutcomeSurvivesAGateway(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		service, gateway := newRig(t, memory.New()), newRig(t, memory.New(), mode(dedupe.Reconcile))
-		front := gateway.Once(proxyTo(service.Once(begin, say(408, ""))))
+		service, gateway := newRig(t, memory.New()), newRig(t, memory.New()).under(dedupe.AtMostOnce())
+		front := gateway.Once(proxyTo(service.Once(loseAnswer, say(408, ""))))
 		req, _ := http.NewRequest(http.MethodPost, "http://gateway.test/payments", strings.NewReader(payment))
 		req.Header = http.Header{"Account": {gateway.Tenant}, "Idempotency-Key": {gateway.Key().ID}}
 		resp, err := (&client.Transport{Base: edgetest.Direct{Handler: front}}).RoundTrip(req)
@@ -84,7 +80,7 @@ func TestUnknownOutcomeSurvivesAGateway(t *testing.T) {
 
 func TestRefusalDoesNotHideAnEarlierAttempt(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, memory.New(), mode(dedupe.Rerun))
+	r := newRig(t, memory.New()).under(dedupe.AtLeastOnce())
 	r.Connect(r.Once(say(500, "")))
 	r.Want("500 retry")
 	r.Connect(r.Once(say(404, ""))) // The first attempt may have deleted it.
@@ -110,7 +106,7 @@ func TestRequestsWithoutAnEffectNeedNoPerson(t *testing.T) {
 
 func TestRequestsThatMayHaveHadAnEffectNeedAPerson(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, memory.New(), mode(dedupe.Rerun), func(c *edge.Config) { c.Ledger.AttemptBound = 2 })
+	r := newRig(t, memory.New(), func(c *edge.Config) { c.Ledger.AttemptBound = 2 }).under(dedupe.AtLeastOnce())
 	r.Connect(r.Once(say(500, "")))
 	r.Post()
 	r.Connect(r.Once(say(429, "")))

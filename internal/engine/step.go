@@ -146,6 +146,13 @@ func (op *Operation) noteEnd(end store.Mark) store.Mark {
 	return markOf(rules.WithEnds(op.rec, op.ends), end.Step)
 }
 
+// HalfDone reports whether a step of this attempt or of an earlier one has taken effect.
+func (op *Operation) HalfDone() bool {
+	op.writing.mustLock()
+	defer op.writing.unlock()
+	return rules.WithEnds(op.rec, op.ends).HalfDone()
+}
+
 // markOf returns a step's mark. A step without one was not begun, and has no time.
 func markOf(rec *store.Record, step string) store.Mark {
 	for _, m := range rec.Marks {

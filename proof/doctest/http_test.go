@@ -45,27 +45,28 @@ func TestHTTPPageHasASectionForEachProblem(t *testing.T) {
 
 type Payment struct{ Cents int }
 
-var errDeclined = errors.New("declined")
-
-func _(e *edge.Edge, mux *http.ServeMux, charge func(context.Context, string, int) (string, error)) {
+func _(
+	e *edge.Edge, mux *http.ServeMux,
+	charge func(context.Context, string, int) (string, error), find func(context.Context, string) (string, bool, error),
+) {
 	pay := func(ctx context.Context, op *dedupe.Operation, p Payment) (string, error) {
-		step, err := op.Begin(ctx, "charge")
-		if err != nil {
-			return "", err
-		}
-		id, err := charge(ctx, step.Key(), p.Cents)
-		if errors.Is(err, errDeclined) {
+		id, err := dedupe.Step(ctx, op, "charge", func(ctx context.Context, key string) (string, error) {
+			return charge(ctx, key, p.Cents) // It returns dedupe.Permanent(err) if the card is declined.
+		})
+		if errors.Is(err, dedupe.ErrDeclined) {
 			return "", edge.Fail(http.StatusPaymentRequired, "card_declined", "Try another card.")
 		}
 		return id, err
 	}
-	mux.Handle("POST /payments", edge.JSON(e, "pay", http.StatusCreated, pay))
+	findCharge := func(ctx context.Context, q reconcile.Question) (id string, found bool, err error) {
+		return find(ctx, q.Key)
+	}
+	recovery := reconcile.LookUp(2*time.Minute, reconcile.LastStep("charge", findCharge))
+	mux.Handle("POST /payments", edge.JSON(e, "pay", recovery, http.StatusCreated, pay))
 }
 
-func _(ctx context.Context, e *edge.Edge, findCharge reconcile.LookUp) error {
-	runner, err := reconcile.New(e.Ledger(), "pay", findCharge, reconcile.Config{
-		ProviderTimeout: 30 * time.Second, AskAfter: 2 * time.Minute,
-	})
+func _(ctx context.Context, e *edge.Edge, recovery dedupe.Recovery) error {
+	runner, err := reconcile.New(e.Ledger(), "pay", recovery, reconcile.Config{})
 	if err != nil {
 		return err
 	}
@@ -84,5 +85,5 @@ func _(e *edge.Edge, mux *http.ServeMux, queueURL string) {
 			return id, outbox.Send(ctx, op, dedupe.Outgoing{To: queueURL, Key: op.Key().ID, Body: body})
 		})
 	}
-	mux.Handle("POST /payments", edge.JSON(e, "accept-payment", http.StatusAccepted, accept))
+	mux.Handle("POST /payments", edge.JSON(e, "accept-payment", dedupe.AtLeastOnce(), http.StatusAccepted, accept))
 }

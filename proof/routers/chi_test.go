@@ -8,6 +8,7 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/dedupe"
 )
 
 func TestEdgeUnderChi(t *testing.T) {
@@ -31,7 +32,7 @@ func TestEdgeUnderChi(t *testing.T) {
 			}
 		}
 		router := chi.NewRouter()
-		router.Method(http.MethodPost, "/payments/{order}", e.Once("pay", http.HandlerFunc(pay)))
+		router.Method(http.MethodPost, "/payments/{order}", e.Once("pay", dedupe.AtMostOnce(), http.HandlerFunc(pay)))
 		return router
 	})
 }

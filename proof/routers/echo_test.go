@@ -8,13 +8,14 @@ import (
 	"github.com/labstack/echo/v5"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/dedupe"
 )
 
-func onceEcho(e *edge.Edge, operation string, h echo.HandlerFunc) echo.HandlerFunc {
+func onceEcho(e *edge.Edge, operation string, recovery dedupe.Recovery, h echo.HandlerFunc) echo.HandlerFunc {
 	return func(c *echo.Context) error {
 		defer c.SetRequest(c.Request())
 		defer c.SetResponse(c.Response())
-		e.Once(operation, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		e.Once(operation, recovery, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			c.SetRequest(r)
 			c.SetResponse(echo.NewResponse(w, c.Logger()))
 			if err := h(c); err != nil {
@@ -47,7 +48,7 @@ func TestEdgeUnderEcho(t *testing.T) {
 			return nil
 		}
 		router := echo.New()
-		router.POST("/payments/:order", onceEcho(e, "pay", pay))
+		router.POST("/payments/:order", onceEcho(e, "pay", dedupe.AtMostOnce(), pay))
 		return router
 	})
 }

@@ -36,7 +36,7 @@ func newEdge(t *testing.T) *edge.Edge {
 	t.Helper()
 	e, err := edge.New(memory.New(), edge.Config{
 		OneTenant: true,
-		Ledger:    dedupe.Config{OnAbandoned: dedupe.Reconcile, Logger: slog.New(slog.DiscardHandler)},
+		Ledger:    dedupe.Config{Logger: slog.New(slog.DiscardHandler)},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -12,13 +12,16 @@ import (
 	"github.com/gin-gonic/gin"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/dedupe"
 )
 
-func onceGin(router *gin.Engine, e *edge.Edge, operation string, h gin.HandlerFunc) gin.HandlerFunc {
+func onceGin(
+	router *gin.Engine, e *edge.Edge, operation string, recovery dedupe.Recovery, h gin.HandlerFunc,
+) gin.HandlerFunc {
 	return func(c *gin.Context) {
 		writer, request := c.Writer, c.Request
 		defer func() { c.Writer, c.Request = writer, request }()
-		e.Once(operation, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		e.Once(operation, recovery, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			c.Writer, c.Request = gin.CreateTestContextOnly(w, router).Writer, r // Only this makes a gin writer.
 			if h(c); len(c.Errors) == 0 && c.Writer.Status() != http.StatusOK {
 				c.Writer.WriteHeaderNow() // gin delays a status without a body.
@@ -50,7 +53,7 @@ func TestEdgeUnderGin(t *testing.T) {
 			}
 		}
 		router := gin.New()
-		router.POST("/payments/:order", onceGin(router, e, "pay", pay))
+		router.POST("/payments/:order", onceGin(router, e, "pay", dedupe.AtMostOnce(), pay))
 		return router
 	})
 }
@@ -60,7 +63,7 @@ func TestGinStreamEndsCleanlyOnlyIfItIsRecorded(t *testing.T) {
 	t.Parallel()
 	router := gin.New()
 	router.Use(gin.RecoveryWithWriter(io.Discard))
-	router.POST("/:order", onceGin(router, newEdge(t), "pay", func(c *gin.Context) {
+	router.POST("/:order", onceGin(router, newEdge(t), "pay", dedupe.AtMostOnce(), func(c *gin.Context) {
 		c.Stream(func(io.Writer) bool {
 			c.SSEvent("done", "paid")
 			return false

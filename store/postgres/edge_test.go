@@ -38,13 +38,13 @@ func TestOnlyASuccessCommitsTheHandlersTransaction(t *testing.T) {
 	pgtest.Exec(t, pool, "CREATE TABLE payments (status int)")
 	store := postgres.New(pool)
 	e, err := edge.New(store, edge.Config{
-		OneTenant: true, StoreTimeout: time.Hour, Ledger: dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true},
+		OneTenant: true, StoreTimeout: time.Hour, Ledger: dedupe.Config{Transactional: true},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for status, later := range map[int]string{201: "201 replayed", 402: "402 replayed", 500: "500 retry"} {
-		r := &edgetest.Rig{T: t, Edge: e}
+		r := &edgetest.Rig{T: t, Edge: e, Recovery: dedupe.AtLeastOnce()}
 		r.Listen(r.Once(func(_ http.ResponseWriter, req *http.Request) {
 			if _, err := postgres.Tx(req.Context(), edge.Operation(req), func(tx pgx.Tx) (any, error) {
 				return tx.Exec(req.Context(), "INSERT INTO payments VALUES ($1)", status)

@@ -40,11 +40,11 @@ func Example() {
 }
 
 func flakyServer() *httptest.Server {
-	e, err := edge.New(memory.New(), edge.Config{OneTenant: true, Ledger: dedupe.Config{OnAbandoned: dedupe.Reconcile}})
+	e, err := edge.New(memory.New(), edge.Config{OneTenant: true})
 	if err != nil {
 		log.Fatal(err)
 	}
-	pay := edge.JSON(e, "pay", http.StatusCreated,
+	pay := edge.JSON(e, "pay", dedupe.AtMostOnce(), http.StatusCreated,
 		func(_ context.Context, _ *dedupe.Operation, p struct {
 			Cents int `json:"cents"`
 		},

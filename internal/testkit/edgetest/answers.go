@@ -41,12 +41,12 @@ const (
 )
 
 var outcomes = []outcome{
-	{"success", Steps{Begin, Say(201, Receipt)}, "201", "201 replayed", store.StateCompleted},
+	{"success", Steps{Charge, Say(201, Receipt)}, "201", "201 replayed", store.StateCompleted},
 	{"silence", nil, Crashed, "", store.StateReleased},
-	{"silence after Begin", Steps{Begin}, Pending, Pending, store.StateUnknown},
+	{"silence in doubt", Steps{LoseAnswer}, Pending, Pending, store.StateUnknown},
 	{"no UTF-8", Steps{latin1}, "200", "200 replayed", store.StateCompleted},
 	{"3xx", Steps{Say(300, Receipt)}, "300", "300 replayed", store.StateCompleted},
-	{"declined", Steps{Begin, Say(402, "declined")}, "402", "402 replayed", store.StateFailed},
+	{"declined", Steps{Decline, Say(402, "declined")}, "402", "402 replayed", store.StateFailed},
 	{"declined at length", Steps{Say(402, KiB(20))}, "402", "402 replayed", store.StateFailed},
 	{"declined, too large", Steps{Say(402, KiB(257))}, "402", "402 operation_failed replayed", store.StateFailed},
 	{"401", Steps{Say(401, "")}, "401", "", store.StateReleased},
@@ -57,14 +57,15 @@ var outcomes = []outcome{
 	{"429", Steps{Say(429, "")}, "429", "", store.StateReleased},
 	{"500", Steps{Say(500, "")}, "500 retry", "", store.StateReleased},
 	{"panic", Steps{Crash}, Crashed, "", store.StateReleased},
-	{"408 after Begin", Steps{Begin, Say(408, "")}, Pending, Pending, store.StateUnknown},
-	{"500 after Begin", Steps{Begin, Say(500, "")}, "500", Pending, store.StateUnknown},
-	{"panic after Begin", Steps{Begin, Say(201, ""), Crash}, Crashed, Pending, store.StateUnknown},
+	{"408 in doubt", Steps{LoseAnswer, Say(408, "")}, Pending, Pending, store.StateUnknown},
+	{"500 in doubt", Steps{LoseAnswer, Say(500, "")}, Pending, Pending, store.StateUnknown},
+	{"panic in doubt", Steps{LoseAnswer, Say(201, ""), Crash}, Crashed, Pending, store.StateUnknown},
+	{"402 after a charge", Steps{Charge, Say(402, "")}, Pending, "", store.StateReleased},
 	{"too large to store", Steps{Say(201, KiB(257))}, "201", Omitted, store.StateCompleted},
 	{"flushed", Steps{Say(201, Receipt), Flush}, "201", "201 replayed", store.StateCompleted},
 	{"streamed", Steps{Events, Say(201, "a"), Flush, Say(201, "b")}, "201", "201 replayed", store.StateCompleted},
-	{"panic after a flush", Steps{Begin, Flush, Crash}, Crashed, Pending, store.StateUnknown},
-	{"panic in a stream", Steps{Begin, Events, Flush, Crash}, "broken", Pending, store.StateUnknown},
+	{"panic after a flush", Steps{LoseAnswer, Flush, Crash}, Crashed, Pending, store.StateUnknown},
+	{"panic in a stream", Steps{LoseAnswer, Events, Flush, Crash}, "broken", Pending, store.StateUnknown},
 	{"hijacked", Steps{hijack}, "202", Omitted, store.StateCompleted},
 }
 
@@ -137,7 +138,7 @@ func testClientGone(r *Rig) {
 	defer hangUp()
 	noticed := make(chan struct{})
 	notice := sync.OnceFunc(func() { close(noticed) })
-	h := r.Once(func(http.ResponseWriter, *http.Request) { hangUp() }, r.WaitFor(noticed), Begin, Say(201, Receipt))
+	h := r.Once(func(http.ResponseWriter, *http.Request) { hangUp() }, r.WaitFor(noticed), Charge, Say(201, Receipt))
 	r.Listen(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		context.AfterFunc(req.Context(), notice)
 		h.ServeHTTP(w, req)

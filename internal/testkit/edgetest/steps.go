@@ -13,11 +13,20 @@ import (
 // Steps make a handler: see [Rig.Once].
 type Steps = []http.HandlerFunc
 
-// Begin makes a charge that gets no answer, and ignores that.
-func Begin(_ http.ResponseWriter, r *http.Request) {
-	_, _ = dedupe.Step(r.Context(), edge.Operation(r), "charge", func(context.Context, string) (string, error) {
-		return "", ErrDown
-	})
+// These handlers run the step "charge", and ignore how it ends.
+var (
+	Charge     = InStep("charge", nil)
+	LoseAnswer = InStep("charge", ErrDown)
+	Decline    = InStep("charge", dedupe.Permanent(ErrDown))
+)
+
+// InStep runs a dedupe.Step that ends with err.
+func InStep(name string, err error) http.HandlerFunc {
+	return func(_ http.ResponseWriter, r *http.Request) {
+		_, _ = dedupe.Step(r.Context(), edge.Operation(r), name, func(context.Context, string) (string, error) {
+			return "ch_1", err
+		})
+	}
 }
 
 // Enqueue adds an outgoing message.

@@ -1,0 +1,96 @@
+package edge_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// The finder needs twice the StoreTimeout.
+func TestRetryAsksTheProviderOnceSettleHasPassed(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		finder func(string, reconcile.FindFunc) reconcile.Finder
+		found  bool
+		want   string
+		runs   int32
+	}{
+		{reconcile.LastStep, true, "200 replayed", 1},
+		{reconcile.Step, true, "201", 2},
+		{reconcile.Step, false, "201", 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, memory.New(), func(c *edge.Config) { c.StoreTimeout, c.Ledger.Lease = 0, time.Minute })
+			questions := 0
+			find := func(ctx context.Context, _ reconcile.Question) (string, bool, error) {
+				questions++
+				time.Sleep(20 * time.Second)
+				r.Want(pending) // Another retry must not ask meanwhile.
+				return "ch_1", c.found, ctx.Err()
+			}
+			r.under(reconcile.LookUp(time.Hour, c.finder("charge", find))).Connect(r.Once(loseAnswer))
+			r.Want(pending)
+			time.Sleep(time.Hour + time.Minute)
+			if r.Want(pending); questions != 0 {
+				t.Errorf("got %d questions too early, want none", questions)
+			}
+
+			time.Sleep(6 * time.Second)
+			step := charge
+			if c.found {
+				step = loseAnswer // It must not run again.
+			}
+			r.Connect(r.Once(step, say(201, receipt)))
+			r.Want(c.want)
+			if r.WantRecord(store.StateCompleted, c.runs); questions != 1 {
+				t.Errorf("got %d questions, want one", questions)
+			}
+		})
+	}
+}
+
+type labelled struct{ Card string }
+
+func (l labelled) Labels() map[string]string { return map[string]string{"card": l.Card} }
+
+func TestLabelsComeFromTheBodysType(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 201, func(context.Context, *dedupe.Operation, labelled) (int, error) {
+		return 0, dedupe.Unknown(errDown)
+	}))
+	r.Want("400 body_malformed", body(fmt.Sprintf(`{"card":%q}`, kib(1))))
+	r.WantRecord(store.StateAbsent, 0)
+	r.Want(pending)
+	if got := r.WantRecord(store.StateUnknown, 0).Labels; got["card"] != "visa" {
+		t.Errorf("got the labels %v, want the card", got)
+	}
+}
+
+func TestEachRouteHasItsOwnRecovery(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New())
+	again := r.Edge.Once("mail", dedupe.AtLeastOnce(), say(500, ""))
+	once := r.Edge.Once("pay", dedupe.AtMostOnce(), say(500, ""))
+	r.Connect(again)
+	r.Want("500 retry")
+	r.Connect(once)
+	r.Want("500")
+	r.Want(pending)
+
+	defer func() {
+		if got := fmt.Sprint(recover()); !strings.Contains(got, "Recovery is required") {
+			t.Errorf("got %s, want a panic that asks for a recovery", got)
+		}
+	}()
+	r.Edge.Once("pay", dedupe.Recovery{}, say(200, ""))
+}

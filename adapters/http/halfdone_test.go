@@ -1,0 +1,109 @@
+package edge_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	edge "github.com/claimonce/claimonce/adapters/http"
+	"github.com/claimonce/claimonce/adapters/http/client"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/edgetest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+// A client that hears "no effect" after a finished step pays again, with a new key.
+
+func TestHandlersResponseCannotDenyAFinishedStep(t *testing.T) {
+	t.Parallel()
+	for _, recovery := range ledgertest.ByMode {
+		for status, want := range map[int]string{307: pending, 402: pending, 404: pending, 429: pending, 503: crashed} {
+			r := newRig(t, memory.New()).under(recovery)
+			r.Connect(r.Once(charge, say(status, "nothing was charged")))
+			r.Want(want)
+			if status < 500 {
+				r.Connect(r.Once(say(status, "nothing was charged"))) // This attempt does not come to the step.
+				r.Want(want)
+			}
+		}
+	}
+}
+
+// afterAHold serves a function that finishes one step, and then returns res and err.
+func (r *rig) afterAHold(res dedupe.Result, err error) {
+	pay := func(ctx context.Context, op *dedupe.Operation, _ order) (dedupe.Result, error) {
+		_, _ = dedupe.Step(ctx, op, "reserve", func(context.Context, string) (string, error) {
+			r.Runs.Add(1)
+			return "hold_1", nil
+		})
+		return res, err
+	}
+	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 201, pay))
+}
+
+func TestFunctionsReturnCannotDenyAFinishedStep(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		status int
+		err    error
+		want   string
+	}{
+		{0, dedupe.Unavailable(errDown), crashed},
+		{0, dedupe.NotCommitted(errDown), crashed},
+		{0, dedupe.Permanent(errDown), pending},
+		{0, edge.Fail(402, "declined", "No."), pending},
+		{402, nil, pending},
+		{429, nil, pending},
+	} {
+		for _, recovery := range ledgertest.ByMode {
+			r := newRig(t, memory.New()).under(recovery)
+			r.afterAHold(dedupe.Result{Status: c.status}, c.err)
+			r.Want(c.want)
+			r.Want(c.want)
+			r.afterAHold(dedupe.Result{Status: 303}, nil)
+			r.Want("303")
+			r.WantRecord(store.StateCompleted, 1)
+		}
+	}
+}
+
+func TestClientTakesNoHalfDoneOperationForAFailure(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, memory.New())
+		wantUnknown := func() {
+			t.Helper()
+			req, _ := http.NewRequest(http.MethodPost, "http://shop.test/payments", strings.NewReader(payment))
+			req.Header = http.Header{"Account": {r.Tenant}, "Idempotency-Key": {r.Key().ID}}
+			resp, err := (&client.Transport{Base: r.Client.Transport}).RoundTrip(req)
+			if !errors.Is(err, client.ErrUnknown) {
+				_ = resp.Body.Close()
+				t.Errorf("got %s, want ErrUnknown", resp.Status)
+			}
+		}
+		r.Connect(r.Once(charge, edgetest.InStep("ship", dedupe.Permanent(errDown)), say(402, "")))
+		wantUnknown()
+		r.decide(rules.Resolve{To: store.StateFailed})
+		r.Want("500 half_done replayed")
+		wantUnknown()
+	})
+}
+
+func TestSwallowedDoubtIsNoSuccessIfTheStepMayRunAgain(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, memory.New()).under(dedupe.SameKey(dedupe.Forever))
+	r.Connect(r.Once(loseAnswer, say(200, receipt)))
+	r.Want(crashed)
+	r.Connect(r.Once(edgetest.InStep("charge", dedupe.Unavailable(errDown)), say(200, receipt)))
+	r.Want(crashed)
+	r.Connect(r.Once(edgetest.Decline, say(402, "")))
+	r.Want(pending)
+	r.Connect(r.Once(charge, say(200, receipt)))
+	r.Want("200")
+}
