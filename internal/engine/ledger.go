@@ -19,7 +19,7 @@ type Ledger struct {
 	skew   store.SkewMeter // nil if the store has none
 	cfg    Config
 	digest *fingerprint.Digester
-	relays sync.Map // the operations of each working relay
+	relays *sync.Map // the operations of each working relay; shared with the copies that With makes
 }
 
 // Config holds a ledger's settings, with the defaults filled in. dedupe.Config explains and checks them.
@@ -47,7 +47,7 @@ func New(records store.Store, cfg Config) (*Ledger, error) {
 	if err = errors.Join(err, checkWrapper(records)); err != nil {
 		return nil, err
 	}
-	l := &Ledger{store: records, cfg: cfg, digest: digest}
+	l := &Ledger{store: records, cfg: cfg, digest: digest, relays: new(sync.Map)}
 	l.skew, _ = records.(store.SkewMeter)
 	return l, nil
 }
