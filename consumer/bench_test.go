@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -109,10 +110,10 @@ func byHand(ctx context.Context, src *endless, records store.Store, m *queue.Mes
 func BenchmarkMessage(b *testing.B) {
 	store := memory.New()
 	src := &endless{limit: b.N, acked: make(chan struct{}, 100), store: store}
-	w, err := consumer.New("pay", src, store,
+	w, err := workertest.New("pay", src, store,
 		consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) { return "ok", nil }),
-		// In RerunUnlessBegun it would warn each time that nothing was begun.
-		consumer.Config{OnAbandoned: dedupe.Rerun, Workers: 64})
+		// Under LookUp it would warn each time that no step has run.
+		consumer.Config{Recovery: dedupe.AtLeastOnce(), Workers: 64})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -138,12 +139,12 @@ func BenchmarkInFlight(b *testing.B) {
 		store := memory.New()
 		src := &endless{limit: messages, acked: make(chan struct{}, messages), store: store}
 		running, release := make(chan struct{}), make(chan struct{})
-		w, err := consumer.New("pay", src, store,
+		w, err := workertest.New("pay", src, store,
 			consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) {
 				running <- struct{}{}
 				<-release
 				return "ok", nil
-			}), consumer.Config{OnAbandoned: dedupe.Rerun, Workers: messages})
+			}), consumer.Config{Recovery: dedupe.AtLeastOnce(), Workers: messages})
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -19,7 +19,7 @@ import (
 
 func TestNewReportsAllProblemsAtOnce(t *testing.T) {
 	t.Parallel()
-	_, err := consumer.New("", nil, nil, consumer.Handler{}, consumer.Config{
+	_, err := workertest.New("", nil, nil, consumer.Handler{}, consumer.Config{
 		Workers: -1, Drain: -1,
 		Tenant: consumer.TenantAttribute(""), Ledger: dedupe.Config{Lease: -1, KeyCharacters: " "},
 		Advanced: consumer.Advanced{
@@ -31,10 +31,10 @@ func TestNewReportsAllProblemsAtOnce(t *testing.T) {
 		t.Fatal("everything was accepted")
 	}
 	for _, want := range []string{
-		"the operation name is empty", "the source is nil", "the store is nil", "the handler is empty",
+		"Operation is empty", "the source is nil", "the store is nil", "Handler is empty",
 		"Workers is -1", "Drain is", "BackoffMax (1m0s) is below Backoff (1h0m0s)",
 		"PendingBackoffMax (1h0m0s) is below", "PendingBound is", "Tenant is set to an empty name",
-		"OnAbandoned is required", "Lease is", "KeyCharacters",
+		"Recovery is required", "Lease is", "KeyCharacters",
 	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not say %q:\n%v", want, err)
@@ -56,13 +56,7 @@ func TestNewRefuses(t *testing.T) {
 		},
 		"operation no UTF-8": {"pay\xff", nil, "not valid UTF-8"},
 		"fixed tenant empty": {"pay", func(c *consumer.Config) { c.Tenant = consumer.FixedTenant("") }, "empty name"},
-		"no mode":            {"pay", func(c *consumer.Config) { c.OnAbandoned = 0 }, "RerunUnlessBegun"},
-		"two modes":          {"pay", func(c *consumer.Config) { c.Ledger.OnAbandoned = dedupe.Reconcile }, "differ"},
-		"two memories": {
-			"pay", func(c *consumer.Config) { c.DownstreamMemory, c.Ledger.DownstreamMemory = time.Hour, time.Minute },
-			"differ",
-		},
-		"negative pending": {"pay", func(c *consumer.Config) { c.PendingBackoff = -1 }, "PendingBackoff is"},
+		"negative pending":   {"pay", func(c *consumer.Config) { c.PendingBackoff = -1 }, "PendingBackoff is"},
 		"renewal too rare": {
 			"pay", func(c *consumer.Config) { c.Ledger.RenewEvery = 50 * time.Second }, "RenewEvery",
 		},
@@ -84,11 +78,11 @@ func TestNewRefuses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cfg := consumer.Config{OnAbandoned: dedupe.Rerun}
+			cfg := consumer.Config{Recovery: dedupe.AtLeastOnce()}
 			if c.change != nil {
 				c.change(&cfg)
 			}
-			_, err := consumer.New(c.operation, workertest.NewQueue(time.Second), workertest.NewStore(), noop(), cfg)
+			_, err := workertest.New(c.operation, workertest.NewQueue(time.Second), workertest.NewStore(), noop(), cfg)
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("New returned %v, want an error that says %q", err, c.want)
 			}
@@ -287,7 +281,7 @@ func TestKindsOfHandlers(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				r.Config.Ledger.Fingerprint.Volatile = c.volatile
-				w, err := consumer.New(operation, r.Queue, r.Store, c.handler(r), r.Config)
+				w, err := workertest.New(operation, r.Queue, r.Store, c.handler(r), r.Config)
 				if err != nil {
 					t.Fatal(err)
 				}

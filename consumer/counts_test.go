@@ -12,6 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -19,7 +20,7 @@ import (
 // First runs, replays and refusals are told apart in events.
 func TestEventsTellOutcomesApart(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned, r.Config.PendingBound = dedupe.RerunUnlessBegun, time.Minute
+		r.Config.Recovery, r.Config.PendingBound = ledgertest.Marked(), time.Minute
 		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			switch id := op.Key().ID; {
 			case strings.HasPrefix(id, "declined"):

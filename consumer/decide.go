@@ -55,8 +55,7 @@ func (j *job) afterRun(op *engine.Operation, r *engine.Report) (d queue.Disposal
 // pending lets a message wait until its unknown outcome is resolved.
 func (j *job) pending(rec store.Record, giveUp bool) queue.Disposal {
 	if giveUp || j.Message.Group != "" && j.c.cfg.PendingGroups == PendingSkip {
-		return deadLetter(deadletter.Pending,
-			"the outcome is unknown ("+rec.Reason+"); resolve the record, then move the message back to its queue")
+		return advisedLetter(deadletter.Pending, "the outcome is unknown ("+rec.Reason+")", &rec)
 	}
 	return worker.Nack(j.c.pendingDelay(rec))
 }
@@ -67,23 +66,4 @@ func (j *job) waitedEnough(rec store.Record) bool {
 		return false
 	}
 	return j.c.unknownFor(rec) >= j.c.cfg.PendingBound
-}
-
-// finalLetter words the dead letter for a final fate.
-func finalLetter(fate engine.Fate, rec *store.Record) queue.Disposal {
-	switch fate { //nolint:exhaustive // The other fates are not final.
-	case engine.FateDeclined:
-		return deadLetter(deadletter.Permanent, rec.Reason+"; "+deadletter.Advice(deadletter.Permanent))
-	case engine.FateExhausted:
-		return deadLetter(deadletter.Exhausted, rec.Reason+"; "+deadletter.Advice(deadletter.Exhausted))
-	case engine.FateKeyReuse:
-		return deadLetter(deadletter.KeyReuse, "the key was used for another request; send this one under a new key")
-	case engine.FateSharedName:
-		return deadLetter(deadletter.SharedName, deadletter.Advice(deadletter.SharedName))
-	}
-	return deadLetter(deadletter.Failed, rec.Reason)
-}
-
-func deadLetter(reason, detail string) queue.Disposal {
-	return queue.Disposal{Disposition: queue.DeadLettered, Reason: reason, Detail: detail}
 }

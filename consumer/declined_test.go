@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
 	records "github.com/claimonce/claimonce/store/memory"
 )
@@ -25,20 +26,15 @@ func TestDeclineAfterALookUpGoesToAPersonAtOnce(t *testing.T) {
 		q.Send(m)
 		time.AfterFunc(2*time.Hour, func() { q.Send(m) }) // A duplicate must not run before the person has decided.
 		pay := func(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
-			if _, err := op.Begin(ctx, "pay"); err != nil {
-				return "", err
-			}
-			if calls++; calls == 1 {
-				return "", context.DeadlineExceeded
-			}
-			return "", dedupe.Permanent(errors.New("declined"))
+			return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+				if calls++; calls == 1 {
+					return "", context.DeadlineExceeded
+				}
+				return "", dedupe.Permanent(errors.New("declined"))
+			})
 		}
-		worker, err := consumer.New("payout", q.Source(), records.New(), consumer.JSON(pay), consumer.Config{
-			OnAbandoned: dedupe.RerunUnlessBegun,
-			Reconciler: reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-				return reconcile.NotCommitted("no such payment"), nil
-			}),
-			Reconcile: reconcile.Config{ProviderTimeout: 30 * time.Second, AskAfter: 2 * time.Minute},
+		worker, err := workertest.New("payout", q.Source(), records.New(), consumer.JSON(pay), consumer.Config{
+			Recovery: reconcile.LookUp(2*time.Minute, reconcile.LastStep("pay", workertest.Finds(false, nil))),
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -20,7 +21,7 @@ import (
 func (r *rig) startFetching(fetch func() error) *workertest.Worker {
 	r.T.Helper()
 	decode := func(*queue.Message) (order, error) { return order{}, fetch() }
-	c, err := consumer.New(operation, r.Queue, r.Store, consumer.Decode(decode, r.Run), r.Config)
+	c, err := workertest.New(operation, r.Queue, r.Store, consumer.Decode(decode, r.Run), r.Config)
 	if err != nil {
 		r.T.Fatal(err)
 	}
@@ -28,14 +29,14 @@ func (r *rig) startFetching(fetch func() error) *workertest.Worker {
 }
 
 func TestUSR03_DecoderCanAskForARetry(t *testing.T) {
-	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile} {
+	for _, recovery := range ledgertest.ByMode {
 		for _, later := range []error{
 			dedupe.RetryAfter(context.DeadlineExceeded, 0),
 			dedupe.NotCommitted(errPlain),
 			fmt.Errorf("fetching: %w", dedupe.RetryAfter(errPlain, time.Minute)),
 		} {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned = mode
+				r.Config.Recovery = recovery
 				back := time.Now().Add(2 * time.Second)
 				r.Queue.Send(message("k", "s3://b/1"))
 				w := r.startFetching(func() error {

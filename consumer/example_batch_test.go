@@ -22,8 +22,9 @@ func ExampleConsumer_Handle() {
 		queue.Send(memory.Message{Attributes: map[string]string{"Idempotency-Key": key}, Body: []byte("4200")})
 	}
 	ctx, source := context.Background(), queue.Source()
-	worker, err := consumer.New("refund", source, records.New(), consumer.JSON(refund), consumer.Config{
-		OnAbandoned: dedupe.Rerun,
+	worker, err := consumer.New(consumer.Config{
+		Operation: "refund", Source: source, Store: records.New(),
+		Handler: consumer.JSON(refund), Recovery: dedupe.AtMostOnce(),
 	})
 	if err != nil {
 		log.Fatal(err)

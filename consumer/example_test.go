@@ -3,6 +3,7 @@ package consumer_test
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
@@ -32,16 +33,19 @@ func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	pay := func(ctx context.Context, op *dedupe.Operation, r refundRequest) (refundReceipt, error) {
-		step, err := op.Begin(ctx, "pay-back")
-		if err != nil {
-			return refundReceipt{}, err
-		}
-		fmt.Printf("paying %d back for %s, with a key of %d characters\n", r.Amount, r.Charge, len(step.Key()))
-		return refundReceipt{ID: "re_1"}, nil
+		id, err := dedupe.Step(ctx, op, "refund", func(_ context.Context, key string) (string, error) {
+			fmt.Printf("paying %d back for %s, with a key of %d characters\n", r.Amount, r.Charge, len(key))
+			return "re_1", nil
+		})
+		return refundReceipt{ID: id}, err
 	}
 	left := 2
-	w, err := consumer.New("refund", queue.Source(), records.New(), consumer.JSON(pay), consumer.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun,
+	err := consumer.Run(ctx, consumer.Config{
+		Operation: "refund",
+		Source:    queue.Source(),
+		Store:     records.New(),
+		Handler:   consumer.JSON(pay),
+		Recovery:  dedupe.SameKey(24 * time.Hour),
 		Observe: func(_ context.Context, e consumer.Event) {
 			fmt.Printf("%v, replayed: %v\n", e.Disposition, e.Replayed)
 			if left--; left == 0 {
@@ -50,10 +54,6 @@ func Example() {
 		},
 	})
 	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	if err := w.Run(ctx); err != nil {
 		fmt.Println(err)
 	}
 	// Output:

@@ -19,7 +19,7 @@ import (
 // deploy runs a worker with this handler for a second.
 func (r *rig) deploy(h consumer.Handler) {
 	r.T.Helper()
-	c, err := consumer.New(operation, r.Queue, r.Store, h, r.Config)
+	c, err := workertest.New(operation, r.Queue, r.Store, h, r.Config)
 	if err != nil {
 		r.T.Fatal(err)
 	}

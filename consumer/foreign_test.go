@@ -34,7 +34,7 @@ func TestUSR21_LedgerCopiesItsHeaders(t *testing.T) {
 		handle := func(context.Context, *dedupe.Operation, order) (dedupe.Result, error) {
 			return dedupe.Result{Headers: map[string]string{"X-Receipt": "1", "Set-Cookie": "session=1"}}, nil
 		}
-		c, err := consumer.New(operation, r.Queue, r.Store, consumer.JSON(handle), r.Config)
+		c, err := workertest.New(operation, r.Queue, r.Store, consumer.JSON(handle), r.Config)
 		if err != nil {
 			t.Fatal(err)
 		}

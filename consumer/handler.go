@@ -68,8 +68,8 @@ var errEmpty = errors.New("the message has no body, or an empty one; where that 
 
 // Decode makes a handler with your own decoder, which runs before the claim and must have no effects.
 //
-// An error from decode dead-letters the message as malformed. But if the operation is completed, running or unknown,
-// its record answers the message. So a duplicate does no harm after its payload was deleted.
+// An error from decode dead-letters the message as malformed. But if the operation is completed, running, unknown or
+// half done, its record answers the message. So a duplicate does no harm after its payload was deleted.
 //
 // If the decoder calls a service (S3, KMS, a schema registry), give the call a timeout and mark transient failures:
 //

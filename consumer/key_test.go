@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -29,7 +30,7 @@ func TestKEY14_MessageIDAsKeyOnlyByName(t *testing.T) {
 func TestMessageIDAsKeyExcludesAttributes(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.MessageIDAsKey, r.Config.OldKeyAttribute = true, "X-Idempotency-Key"
-		_, err := consumer.New("refund", r.Queue, r.Store, consumer.JSON(r.Run), r.Config)
+		_, err := workertest.New("refund", r.Queue, r.Store, consumer.JSON(r.Run), r.Config)
 		if err == nil || !strings.Contains(err.Error(), "MessageIDAsKey excludes") {
 			t.Errorf("got %v, want an error that names MessageIDAsKey", err)
 		}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -17,7 +19,7 @@ import (
 func TestDeadLetterTellsTheHistory(t *testing.T) {
 	for name, c := range map[string]struct {
 		end     error
-		steps   []string // begun
+		steps   []string // The last one ends with the error, and the others finish.
 		reason  string
 		state   store.State
 		open    string
@@ -40,28 +42,21 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 			errPlain,
 			[]string{"reserve", "charge"},
 			deadletter.Pending,
-			store.StateUnknown, "reserve,charge", 1, "resolve the record",
+			store.StateUnknown, "charge", 1, "resolve the record",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned, r.Config.Ledger.AttemptBound, r.Config.PendingBound = dedupe.RerunUnlessBegun, 3,
-					time.Hour
-				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-					for _, s := range c.steps {
-						if _, err := op.Begin(ctx, s); err != nil {
-							return "", err
-						}
-					}
-					return "", c.end
-				}
+				r.Config.Recovery = ledgertest.Marked()
+				r.Config.Ledger.AttemptBound, r.Config.PendingBound = 3, time.Hour
+				r.Handle = endsWith(c.end, c.steps...)
 				began := time.Now().UTC()
 				r.Queue.Send(message("k", `{"amount":1}`))
 				r.Work(3 * time.Hour)
 				d := r.WantDead("m-k", c.reason)
-				if d.State != c.state || !d.FirstAttemptAt.Equal(began) || d.Steps != c.open ||
+				if d.State != c.state || !d.FirstAttemptAt.Equal(began) || d.InDoubt != c.open ||
 					d.Attempts != c.tries || d.KeyHash != keyOf("k").Hash() {
-					t.Errorf("dead letter %+v, want state %s, first attempt at %s, steps %q, %d attempts",
+					t.Errorf("dead letter %+v, want state %s, first attempt at %s, the step %q in doubt, %d attempts",
 						d.Disposal, c.state, began, c.open, c.tries)
 				}
 				if !strings.Contains(d.Redrive, c.redrive) || !strings.Contains(d.Detail, errPlain.Error()) {
@@ -78,7 +73,9 @@ func TestDeadLetterOfARefusalSaysWhatToDo(t *testing.T) {
 		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 			return "", errors.New("not reached")
 		}
-		r.Store.Put(r.abandoned("k", dedupe.Rerun, 1))
+		other := r.abandoned("k", store.Rerun, 1)
+		other.Marks = []store.Mark{{Step: "reserve", State: store.StepFinished}, {Step: "charge"}}
+		r.Store.Put(other)
 		r.Queue.Send(queue.Message{ID: "keyless", Body: []byte(`{}`)}, message("k", `{"amount":2}`))
 		r.Work(time.Minute)
 		if d := r.WantDead("keyless", deadletter.MissingKey); d.State != store.StateAbsent ||
@@ -87,9 +84,27 @@ func TestDeadLetterOfARefusalSaysWhatToDo(t *testing.T) {
 		}
 		// Of another request's record nothing is told but its state.
 		d := r.WantDead("m-k", deadletter.KeyReuse)
-		if d.State != store.StateInProgress || d.Steps != "" ||
+		if d.State != store.StateInProgress || d.InDoubt != "" || d.Finished != "" ||
 			!d.FirstAttemptAt.IsZero() || !strings.Contains(d.Redrive, "new key") {
 			t.Errorf("dead letter %+v", d.Disposal)
 		}
 	})
+}
+
+// endsWith returns a handler whose last step returns end. Without steps, the handler itself returns end.
+func endsWith(end error, steps ...string) workertest.Handler {
+	return func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+		for i, name := range steps {
+			_, err := dedupe.Step(ctx, op, name, func(context.Context, string) (string, error) {
+				if i == len(steps)-1 {
+					return "", end
+				}
+				return "id", nil
+			})
+			if err != nil {
+				return "", err
+			}
+		}
+		return "", end
+	}
 }

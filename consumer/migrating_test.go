@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -15,7 +16,7 @@ func TestHandlerAsksTheFormerTable(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		former := map[string]string{"done": "COMPLETED", "lost": "INPROGRESS"}
 		paid := map[string]int{}
-		r.Config.OnAbandoned = dedupe.RerunUnlessBegun
+		r.Config.Recovery = ledgertest.Marked()
 		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			id := op.Key().ID
 			switch former[id] {
@@ -24,11 +25,10 @@ func TestHandlerAsksTheFormerTable(t *testing.T) {
 			case "INPROGRESS":
 				return "", dedupe.Unknown(errors.New("the function died in it"))
 			}
-			if _, err := op.Begin(ctx, "pay"); err != nil {
-				return "", err
-			}
-			paid[id]++
-			return "receipt", nil
+			return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+				paid[id]++
+				return "receipt", nil
+			})
 		}
 		r.Config.Workers = 1
 		for _, id := range []string{"done", "done", "lost", "new", "new"} {

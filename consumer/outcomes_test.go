@@ -37,7 +37,7 @@ func TestLIF05_WhatErrorsProve(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned = dedupe.Reconcile
+				r.Config.Recovery = dedupe.AtMostOnce()
 				r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 					if r.Ran("k") == 1 {
 						return "", c.err

@@ -12,6 +12,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -19,12 +20,12 @@ import (
 
 // LIF-15: five messages, the third panics with a nil dereference.
 func TestLIF15_PanicCostsItsMessageOnly(t *testing.T) {
-	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.Reconcile} {
-		t.Run(mode.String(), func(t *testing.T) {
+	for _, mode := range []string{"rerun", "reconcile"} {
+		t.Run(mode, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				var log page
 				r.Config.Logger = slog.New(slog.NewJSONHandler(&log, nil))
-				r.Config.OnAbandoned, r.Config.Workers, r.Config.Ledger.AttemptBound = mode, 3, 2
+				r.Config.Recovery, r.Config.Workers, r.Config.Ledger.AttemptBound = ledgertest.ByMode[mode], 3, 2
 				r.Handle = func(_ context.Context, op *dedupe.Operation, o order) (string, error) {
 					if op.Key().ID == "k3" {
 						var none *order
@@ -42,7 +43,7 @@ func TestLIF15_PanicCostsItsMessageOnly(t *testing.T) {
 					r.WantRuns(id, 1)
 					r.WantState(id, store.StateCompleted)
 				}
-				if mode == dedupe.Rerun {
+				if mode == "rerun" {
 					r.WantRuns("k3", 2)
 					r.WantDead("m-k3", deadletter.Exhausted)
 				} else {
@@ -62,7 +63,7 @@ func TestLIF15_PanicCostsItsMessageOnly(t *testing.T) {
 				for _, id := range []string{"k6", "k7", "k8"} { // every slot is free
 					r.WantRuns(id, 1)
 				}
-				if mode == dedupe.Rerun && (r.Queue.Count("extend") != extends || r.Store.CallsFor("k3") != lease) {
+				if mode == "rerun" && (r.Queue.Count("extend") != extends || r.Store.CallsFor("k3") != lease) {
 					t.Error("its heartbeats went on")
 				}
 				s := log.String()
@@ -110,7 +111,7 @@ func TestDecoderThatPanics(t *testing.T) {
 					}
 					return order{}, nil
 				}, r.Run)
-				c, err := consumer.New(operation, r.Queue, r.Store, h, r.Config)
+				c, err := workertest.New(operation, r.Queue, r.Store, h, r.Config)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -8,9 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -30,20 +28,19 @@ func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
 		t.Run(fmt.Sprintf("settle %v, %v each, %d unknown", c.settle, c.takes, c.unknown), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
 				var asked []time.Time
-				r.Config.OnAbandoned, r.Config.Ledger.Lease = dedupe.Reconcile, c.lease
-				r.Config.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: c.settle}
-				r.Config.Reconciler = reconcile.LookUp(
-					func(ctx context.Context, _ reconcile.Question) (reconcile.Answer, error) {
-						asked = append(asked, time.Now())
-						if err := wait(ctx, c.takes); err != nil {
-							return reconcile.Answer{}, err
-						}
-						if len(asked) <= c.unknown {
-							return reconcile.StillUnknown("not yet"), nil
-						}
-						return reconcile.CommittedJSON("found"), nil
-					})
-				r.Handle = workertest.Fails(errPlain)
+				find := func(ctx context.Context, _ reconcile.Question) (string, bool, error) {
+					asked = append(asked, time.Now())
+					if err := wait(ctx, c.takes); err != nil {
+						return "", false, err
+					}
+					if len(asked) <= c.unknown {
+						return "", false, errBroken
+					}
+					return "found", true, nil
+				}
+				r.Config.Ledger.Lease = c.lease
+				r.Config.Recovery = reconcile.LookUp(c.settle, reconcile.LastStep("pay", find))
+				r.Handle = workertest.InStep(workertest.Fails(errPlain))
 				r.Queue.Send(message("k", `{"amount":1}`))
 				r.Work(12 * time.Hour)
 				r.WantRuns("k", 1)
@@ -71,22 +68,12 @@ func TestPendingIsReceivedOnceForEachQuestion(t *testing.T) {
 // A redelivery that meets what a dead worker left tells the reconciler at once, however rarely that reads its list.
 func TestRedeliveryTellsTheReconciler(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		dead, err := dedupe.NewLedger(r.Store, dedupe.Config{OnAbandoned: dedupe.Reconcile})
-		if err != nil {
-			t.Fatal(err)
-		}
-		req, err := ledgertest.Engine(dead).Request(keyOf("k"), []byte(`{"amount":1}`))
-		if err == nil {
-			_, err = ledgertest.Engine(dead).Claim(t.Context(), req)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		r.Config.OnAbandoned, r.Config.Reconcile = dedupe.Reconcile, workertest.Reconciling()
-		r.Config.Reconcile.Every, r.Config.Reconcile.ScanEvery = 24*time.Hour, reconcile.NeverScan
-		r.Config.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-			return reconcile.CommittedJSON("found"), nil
-		})
+		dead := r.abandoned("k", store.RerunUnlessBegun, 1)
+		dead.ClaimedAt, dead.OwnerWroteAt, dead.LockedUntil = time.Now(), time.Now(), time.Now().Add(time.Minute)
+		dead.Marks = []store.Mark{{Step: "pay", At: dead.ClaimedAt, State: store.StepOpen}}
+		r.Store.Put(dead)
+		r.LookUp(workertest.Finds(true, nil))
+		r.Config.Reconciling.Every, r.Config.Reconciling.ScanEvery = 24*time.Hour, reconcile.NeverScan
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.Work(10 * time.Minute)
 		r.WantRuns("k", 0)
@@ -98,15 +85,13 @@ func TestRedeliveryTellsTheReconciler(t *testing.T) {
 // When the reconciler has given up, or does not come to ask, the message waits as it would without one.
 func TestPendingBacksOffWhereNobodyAsks(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned = dedupe.Reconcile
-		r.Config.Reconcile = workertest.Reconciling()
-		r.Config.Reconcile.GiveUp = 1
+		r.Config.Reconciling.GiveUp = 1
 		var asked atomic.Int32
-		r.Config.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
+		r.LookUp(func(context.Context, reconcile.Question) (string, bool, error) {
 			asked.Add(1)
-			return reconcile.StillUnknown("never"), nil
+			return "", false, errBroken
 		})
-		r.Handle = workertest.Fails(errPlain)
+		r.Handle = workertest.InStep(workertest.Fails(errPlain))
 		r.Queue.Send(message("k", `{"amount":1}`))
 		w := r.Start()
 		elapse(23 * time.Hour)
@@ -123,15 +108,14 @@ func TestPendingBacksOffWhereNobodyAsks(t *testing.T) {
 // The reconciler's work shows in the counts and in Health.
 func TestReconcilerInCountsAndHealth(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned, r.Config.Reconcile = dedupe.Reconcile, workertest.Reconciling()
 		release := make(chan struct{})
-		r.Config.Reconciler = reconcile.LookUp(func(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
-			if q.Key().ID == "hangs" {
+		r.LookUp(func(_ context.Context, q reconcile.Question) (string, bool, error) {
+			if q.Operation.ID == "hangs" {
 				<-release
 			}
-			return reconcile.CommittedJSON("found"), nil
+			return "found", true, nil
 		})
-		r.Handle = workertest.Fails(errPlain)
+		r.Handle = workertest.InStep(workertest.Fails(errPlain))
 		r.Queue.Send(message("k", `{"amount":1}`), message("hangs", `{"amount":1}`))
 		if h := r.Consumer().Health(); h.Reconciling {
 			t.Error("it runs before the start")
@@ -159,10 +143,7 @@ func TestReconcilerInCountsAndHealth(t *testing.T) {
 // What is completed costs the reconciler nothing: no read for a run that ended, nor for a duplicate of it.
 func TestFinishedOperationsCostTheReconcilerNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned, r.Config.Reconcile = dedupe.Reconcile, workertest.Reconciling()
-		r.Config.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-			return reconcile.NotCommitted("no payment"), nil
-		})
+		r.LookUp(workertest.Finds(false, nil))
 		copied := message("k", `{"amount":1}`)
 		copied.ID = "copy"
 		r.Queue.Send(message("k", `{"amount":1}`))

@@ -7,10 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -18,7 +16,7 @@ import (
 
 func TestPendingGoesBackUntilTheBoundThenIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned = dedupe.Reconcile
+		r.Config.Recovery = dedupe.AtMostOnce()
 		r.Handle = workertest.Fails(errPlain)
 		r.Queue.Send(message("k", `{"amount":1}`))
 		w := r.Start()
@@ -66,9 +64,9 @@ func (r *rig) pendingDelays() {
 
 func TestPendingIsListedBeforeItIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned = dedupe.Reconcile
+		r.Config.Recovery = dedupe.AtMostOnce()
 		r.Config.PendingBound = time.Nanosecond
-		r.Store.Put(r.abandoned("k", dedupe.Reconcile, 1))
+		r.Store.Put(r.abandoned("k", store.Reconcile, 1))
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.Work(time.Hour)
 		got := r.Queue.Journal.All()
@@ -84,24 +82,21 @@ func TestPendingIsListedBeforeItIsDeadLettered(t *testing.T) {
 // it took effect, run again where it did not.
 func TestLIF04_ReconcilerAnswersTheWaitingMessage(t *testing.T) {
 	for name, c := range map[string]struct {
-		answer reconcile.Answer
-		runs   int
+		found bool
+		runs  int
 	}{
-		"committed":     {reconcile.CommittedJSON("found"), 1},
-		"not committed": {reconcile.NotCommitted("the provider has none"), 2},
+		"committed":     {true, 1},
+		"not committed": {false, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned = dedupe.Reconcile
-				r.Config.Reconciler = reconcile.LookUp(
-					func(context.Context, reconcile.Question) (reconcile.Answer, error) { return c.answer, nil })
-				r.Config.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
-				r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
+				r.LookUp(workertest.Finds(c.found, nil))
+				r.Handle = workertest.InStep(func(context.Context, *dedupe.Operation, order) (string, error) {
 					if r.Ran("k") == 1 {
 						return "", errPlain
 					}
 					return "done", nil
-				}
+				})
 				r.Queue.Send(message("k", `{"amount":1}`))
 				w := r.Start()
 				elapse(time.Hour)
@@ -114,23 +109,5 @@ func TestLIF04_ReconcilerAnswersTheWaitingMessage(t *testing.T) {
 				}
 			})
 		})
-	}
-}
-
-func TestReconcilerInTheConfiguration(t *testing.T) {
-	t.Parallel()
-	by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-		return reconcile.Answer{}, nil
-	})
-	good := reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
-	for want, cfg := range map[string]consumer.Config{
-		"without a Reconciler": {Reconcile: good},
-		"AskAfter":             {Reconciler: by},
-	} {
-		cfg.OnAbandoned = dedupe.Reconcile
-		_, err := consumer.New(operation, workertest.NewQueue(time.Second), workertest.NewStore(), noop(), cfg)
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("New returned %v, want an error that says %q", err, want)
-		}
 	}
 }

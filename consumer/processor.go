@@ -83,7 +83,7 @@ func (j *job) Explain(d queue.Disposal) queue.Disposal {
 	d.KeyHash, d.Keep = j.KeyHash(), j.c.Attributes()
 	switch {
 	case d.Disposition == queue.DeadLettered:
-		j.history.Redrive = deadletter.Advice(d.Reason)
+		j.history.Redrive = advice(d.Reason, j.history)
 		j.history.Replayed = e.Replayed && !e.Unsent
 		d.History = j.history.String()
 	case e.Ran:

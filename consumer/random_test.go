@@ -115,9 +115,9 @@ func randomFaults(t *testing.T, seed uint64, groups int) {
 	}
 	w := &workertest.World{Dice: d, Effects: map[string]int{}}
 	start := func() *workertest.Worker {
-		c, err := consumer.New(operation, flakySource{queue.Source(), d},
+		c, err := workertest.New(operation, flakySource{queue.Source(), d},
 			flakyStore{records, d}, consumer.JSON(w.Handle), consumer.Config{
-				OnAbandoned: dedupe.Rerun, Workers: 4, Drain: 5 * time.Second,
+				Recovery: dedupe.AtLeastOnce(), Workers: 4, Drain: 5 * time.Second,
 				Ledger: dedupe.Config{AttemptBound: 1000, OutcomeTimeout: workertest.LongSettle},
 			})
 		if err != nil {

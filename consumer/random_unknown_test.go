@@ -45,14 +45,11 @@ func randomProvider(t *testing.T, seed uint64, groups int) {
 		queue.Send(m)
 	}
 	start := func() *workertest.Worker {
-		c, err := consumer.New(operation, flakySource{queue.Source(), b.dice},
+		c, err := workertest.New(operation, flakySource{queue.Source(), b.dice},
 			flakyStore{records, b.dice}, consumer.JSON(b.handle), consumer.Config{
-				OnAbandoned: dedupe.RerunUnlessBegun, Workers: 4,
+				Recovery: reconcile.LookUp(mostMoody, reconcile.Step("pay", b.find)), Workers: 4,
 				Drain: 5 * time.Second, Ledger: dedupe.Config{AttemptBound: 1000, Sender: outbox.SendFunc(b.send)},
-				Reconciler: reconcile.LookUp(b.find),
-				Reconcile: reconcile.Config{
-					ProviderTimeout: mostMoody, AskAfter: 2 * mostMoody, ScanEvery: 10 * time.Minute, Segments: 4,
-				},
+				Advanced: consumer.Advanced{Reconciling: reconcile.Config{ScanEvery: 10 * time.Minute, Segments: 4}},
 			})
 		if err != nil {
 			t.Fatal(err)
@@ -105,9 +102,10 @@ func (b *moody) handle(ctx context.Context, op *dedupe.Operation, _ order) (stri
 	if b.dice.Roll(0.2) {
 		return "", errPlain
 	}
-	if _, err := op.Begin(ctx, "pay"); err != nil {
-		return "", err
-	}
+	return workertest.InStep(b.pay)(ctx, op, order{})
+}
+
+func (b *moody) pay(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 	if b.dice.Roll(0.1) {
 		return "", errPlain // nothing arrived, but who knows
 	}
@@ -127,19 +125,13 @@ func (b *moody) handle(ctx context.Context, op *dedupe.Operation, _ order) (stri
 	return "paid", nil
 }
 
-func (b *moody) find(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
+func (b *moody) find(_ context.Context, q reconcile.Question) (string, bool, error) {
 	if b.dice.Roll(0.3) {
-		return reconcile.Answer{}, errBroken
-	}
-	if err := q.Send(ctx, reply); err != nil {
-		return reconcile.Answer{}, err
+		return "", false, errBroken
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.paid[q.Key().ID] > 0 {
-		return reconcile.CommittedJSON("paid"), nil
-	}
-	return reconcile.NotCommitted("no payment"), nil
+	return "paid", b.paid[q.Operation.ID] > 0, nil
 }
 
 func (b *moody) send(_ context.Context, d store.Dispatch) error {

@@ -1,7 +1,6 @@
 package consumer_test
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -33,14 +32,9 @@ func TestUSR16_ShortestBackoffsAddUpToAnHour(t *testing.T) {
 
 func TestRetriesEndWhenTheProviderForgetsTheKey(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.DownstreamMemory, r.Config.Ledger.DownstreamMemory = time.Minute, 0
+		r.Config.Recovery = dedupe.SameKey(time.Minute)
 		r.Config.Ledger.AttemptBound = 100
-		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-			if _, err := op.Begin(ctx, "pay"); err != nil {
-				return "", err
-			}
-			return "", errPlain
-		}
+		r.Handle = workertest.InStep(workertest.Fails(errPlain))
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.Work(10 * time.Minute)
 		if got := r.Ran("k"); got < 2 {

@@ -18,7 +18,7 @@ import (
 )
 
 // secretly is an abandoned record of the secret request.
-func (r *rig) secretly(mode dedupe.Mode, attempt int) store.Record {
+func (r *rig) secretly(mode store.Mode, attempt int) store.Record {
 	rec := r.abandoned(secretKey, mode, attempt)
 	req, err := ledgertest.Engine(r.Consumer().Ledger()).Request(rec.Key, []byte(workertest.Secret))
 	if err != nil {
@@ -41,19 +41,19 @@ func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 			time.AfterFunc(time.Minute, func() { r.Store.Fail(nil) })
 		}},
 		{"newer schema", func(r *rig) {
-			rec := r.abandoned(secretKey, dedupe.Rerun, 1)
+			rec := r.abandoned(secretKey, store.Rerun, 1)
 			rec.Schema++
 			r.Store.Put(rec)
 		}},
 		{"mismatch", func(r *rig) {
-			rec := r.abandoned(secretKey, dedupe.Rerun, 1)
+			rec := r.abandoned(secretKey, store.Rerun, 1)
 			rec.Fingerprint = strings.Repeat("x", 20)
 			r.Store.Put(rec)
 		}},
 		{"exhausted", func(r *rig) {
-			r.Store.Put(r.secretly(dedupe.Rerun, 9))
+			r.Store.Put(r.secretly(store.Rerun, 9))
 		}},
-		{"abandoned", func(r *rig) { r.Store.Put(r.secretly(dedupe.Reconcile, 1)) }},
+		{"abandoned", func(r *rig) { r.Store.Put(r.secretly(store.Reconcile, 1)) }},
 		{"lease lost", func(r *rig) {
 			r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 				rec := r.Store.Record(keyOf(secretKey))
@@ -77,7 +77,7 @@ func TestOPS08_NothingSecretLeaksOut(t *testing.T) {
 			}, nil)
 		}},
 		{"dead letter fails", func(r *rig) {
-			r.Store.Put(r.secretly(dedupe.Rerun, 9))
+			r.Store.Put(r.secretly(store.Rerun, 9))
 			r.Queue.Faults.DeadLetter = func(*queue.Message) error { return errBroken }
 		}},
 		{"extend, ack and nack fail", func(r *rig) {

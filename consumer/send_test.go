@@ -181,7 +181,7 @@ func TestOutgoingThatIsLostIsADeadLetter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var out workertest.PostOffice
 		r.Config.Ledger.Sender = outbox.SendFunc(out.Send)
-		rec := r.abandoned("k", dedupe.Rerun, 1)
+		rec := r.abandoned("k", store.Rerun, 1)
 		rec.State, rec.Outgoing, rec.Result = store.StateCompleted, 1, &dedupe.Result{}
 		r.Store.Put(rec)
 		r.Queue.Send(message("k", `{"amount":1}`))

@@ -17,13 +17,13 @@ func TestFunctionsThatAreNil(t *testing.T) {
 	t.Parallel()
 	var f func(context.Context, *dedupe.Operation, order) (string, error)
 	for name, h := range map[string]consumer.Handler{
-		"JSON": consumer.JSON(f), "Raw": consumer.Raw(nil),
+		"JSON": consumer.JSON(f), "Raw": consumer.Raw(nil), "Job": consumer.Job[order](nil),
 		"Decode, decoder": consumer.Decode(nil,
 			func(context.Context, *dedupe.Operation, order) (string, error) { return "", nil }),
 		"Decode, handler": consumer.Decode(func(*queue.Message) (order, error) { return order{}, nil }, f),
 	} {
-		_, err := consumer.New(operation, workertest.NewQueue(time.Second),
-			workertest.NewStore(), h, consumer.Config{OnAbandoned: dedupe.Rerun})
+		_, err := workertest.New(operation, workertest.NewQueue(time.Second),
+			workertest.NewStore(), h, consumer.Config{Recovery: dedupe.AtLeastOnce()})
 		if err == nil || !strings.Contains(err.Error(), "not nil") {
 			t.Errorf("%s: got %v, want the handler refused", name, err)
 		}
@@ -39,8 +39,8 @@ func TestSettingsWithoutMeasure(t *testing.T) {
 		"PendingBackoffMax": {Advanced: consumer.Advanced{PendingBackoffMax: huge}},
 		"PendingBound":      {Advanced: consumer.Advanced{PendingBound: huge}},
 	} {
-		cfg.OnAbandoned = dedupe.Rerun
-		_, err := consumer.New(operation, workertest.NewQueue(time.Second), workertest.NewStore(), noop(), cfg)
+		cfg.Recovery = dedupe.AtLeastOnce()
+		_, err := workertest.New(operation, workertest.NewQueue(time.Second), workertest.NewStore(), noop(), cfg)
 		if err == nil || !strings.Contains(err.Error(), name+" is") {
 			t.Errorf("%s: got %v", name, err)
 		}

@@ -9,6 +9,7 @@ import (
 	memqueue "github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -27,11 +28,11 @@ func TestSlowClockRunsNothingOlderThanTheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, records, runs := memqueue.New(memqueue.Config{Retention: 24 * time.Hour}), memory.New(), 0
 		work := func(s store.Store) {
-			c, err := consumer.New(operation, q.Source(), s,
+			c, err := workertest.New(operation, q.Source(), s,
 				consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) {
 					runs++
 					return "done", nil
-				}), consumer.Config{OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Window: 25 * time.Hour}})
+				}), consumer.Config{Recovery: dedupe.AtLeastOnce(), Ledger: dedupe.Config{Window: 25 * time.Hour}})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -106,7 +106,7 @@ func TestExhaustedAtTheReleaseIsDeadLettered(t *testing.T) {
 // A worker that dies in its last attempt leaves a record that a claim finds exhausted.
 func TestExhaustedAtTheClaimIsDeadLettered(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Store.Put(r.abandoned("k", dedupe.Rerun, 5))
+		r.Store.Put(r.abandoned("k", store.Rerun, 5))
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.Work(time.Minute)
 		r.WantRuns("k", 0)
@@ -121,7 +121,7 @@ func TestExhaustedAtTheClaimIsDeadLettered(t *testing.T) {
 }
 
 // abandoned is a record whose owner died an hour ago, of the request that message("…", `{"amount":1}`) makes.
-func (r *rig) abandoned(id string, mode dedupe.Mode, attempt int) store.Record {
+func (r *rig) abandoned(id string, mode store.Mode, attempt int) store.Record {
 	ago := time.Now().Add(-time.Hour).UTC()
 	return store.Record{
 		Schema: store.SchemaVersion, Key: keyOf(id), Fingerprint: r.digest(id),
@@ -192,7 +192,7 @@ func TestReleasedComesBackAfterABackoff(t *testing.T) {
 
 func TestNewerSchemaGoesBackAndStopsNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		rec := r.abandoned("newer", dedupe.Rerun, 1)
+		rec := r.abandoned("newer", store.Rerun, 1)
 		rec.Schema = store.SchemaVersion + 1
 		r.Store.Put(rec)
 		r.Queue.Send(message("newer", `{"amount":1}`))

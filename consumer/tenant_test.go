@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	records "github.com/claimonce/claimonce/store/memory"
 )
 
@@ -35,8 +36,8 @@ func TestAWorkerNeverMergesTenantsByDefault(t *testing.T) {
 				runs++
 				return runs, nil
 			}
-			c, err := consumer.New("charge", q.Source(), records.New(), consumer.JSON(charge), consumer.Config{
-				OnAbandoned: dedupe.Rerun, Tenant: tc.setting, Workers: 1,
+			c, err := workertest.New("charge", q.Source(), records.New(), consumer.JSON(charge), consumer.Config{
+				Recovery: dedupe.AtLeastOnce(), Tenant: tc.setting, Workers: 1,
 			})
 			if err != nil {
 				t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -69,7 +70,7 @@ func TestWrapperThatHidesAStoresSafeguardsIsRefused(t *testing.T) {
 		"nothing to hide":    {abstract{memory.New()}, ""},
 		"loop":               {loop, ""},
 	} {
-		_, err := dedupe.NewLedger(c.store, dedupe.Config{OnAbandoned: dedupe.Rerun})
+		_, err := dedupe.NewLedger(c.store, dedupe.Config{})
 		if (err != nil) != (c.want != "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}
@@ -83,7 +84,7 @@ func TestWrapperThatHidesTheLoggerIsReported(t *testing.T) {
 		r.Config.Logger, r.Config.Ledger.Sender = slog.New(slog.NewTextHandler(&log, nil)),
 			struct{ store.Sender }{&inheritor{}}
 		store := struct{ store.Store }{&inheritor{}}
-		if _, err := consumer.New(operation, r.Queue, store, consumer.JSON(r.Run), r.Config); err != nil {
+		if _, err := workertest.New(operation, r.Queue, store, consumer.JSON(r.Run), r.Config); err != nil {
 			t.Fatal(err)
 		}
 		if got := log.String(); strings.Count(got, "hides InheritLogger") != 2 {
@@ -105,7 +106,7 @@ func TestUSR23_StoreAndSenderInheritTheLogger(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		var store, sender inheritor
 		r.Config.Logger, r.Config.Ledger.Sender = slog.New(slog.NewTextHandler(t.Output(), nil)), &sender
-		if _, err := consumer.New(operation, r.Queue, &store, consumer.JSON(r.Run), r.Config); err != nil {
+		if _, err := workertest.New(operation, r.Queue, &store, consumer.JSON(r.Run), r.Config); err != nil {
 			t.Fatal(err)
 		}
 		if store.logger != r.Config.Logger || sender.logger != r.Config.Logger {

@@ -15,7 +15,7 @@ const (
 	HeaderDetail   = "Claimonce-Detail" // for people; at most 500 bytes
 	HeaderAttempts = "Claimonce-Attempts"
 	HeaderKeyHash  = "Claimonce-Key-Hash"
-	HeaderHistory  = "Claimonce-History" // JSON: state, first_attempt_at, steps and redrive, which says what to do
+	HeaderHistory  = "Claimonce-History" // JSON: state, first_attempt_at, finished, in_doubt and redrive (advice)
 	HeaderSource   = "Claimonce-Source"  // the original topic/partition/offset
 	HeaderSent     = "Claimonce-Sent"    // the original timestamp, as in 2026-01-31T12:00:00.000Z
 	HeaderGroup    = "Claimonce-Group"   // the consumer group that copied it

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
 
 func TestUSR23_KafkaInheritsTheLogger(t *testing.T) {
@@ -24,8 +25,8 @@ func TestUSR23_KafkaInheritsTheLogger(t *testing.T) {
 			t.Fatal(err)
 		}
 		var log strings.Builder
-		cfg := consumer.Config{OnAbandoned: dedupe.Rerun, Logger: slog.New(slog.NewTextHandler(&log, nil))}
-		w, err := consumer.New("job", src, newRegister(), consumer.Raw(nothing), cfg)
+		cfg := consumer.Config{Recovery: dedupe.AtLeastOnce(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		w, err := workertest.New("job", src, newRegister(), consumer.Raw(nothing), cfg)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -52,7 +53,7 @@ func TestWhatCannotBeRunIsDeadLetteredKAF05(t *testing.T) {
 			}
 			return nil
 		}
-		x.cfg.OnAbandoned = dedupe.Reconcile
+		x.cfg.Recovery = dedupe.AtMostOnce()
 		x.start()
 		none, empty := job("c", "none", 0), job("c", "empty", 0)
 		null, twice, differs := job("c", "null", 0), job("c", "twice", 0), job("c", "differs", 0)
@@ -142,8 +143,8 @@ func TestWindowMustOutliveTheTopicKAF07(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				w, err := consumer.New("job", src, newRegister(), consumer.Raw(nothing), consumer.Config{
-					OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Window: c.window},
+				w, err := workertest.New("job", src, newRegister(), consumer.Raw(nothing), consumer.Config{
+					Recovery: dedupe.AtLeastOnce(), Ledger: dedupe.Config{Window: c.window},
 				})
 				if err != nil {
 					t.Fatal(err)

@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -60,7 +61,7 @@ func newTeam(t *testing.T, partitions int32, opts ...kfake.Opt) *team {
 func teamOn(t *testing.T, b *broker, cfg kafka.Config) *team {
 	t.Helper()
 	x := &team{broker: b, t: t, store: newRegister(), kafka: cfg, effects: map[string]int{}}
-	x.cfg.OnAbandoned = dedupe.Rerun
+	x.cfg.Recovery = dedupe.AtLeastOnce()
 	x.handle = func(context.Context, *dedupe.Operation, *queue.Message) error { return nil }
 	t.Cleanup(func() {
 		for _, m := range x.members {
@@ -115,7 +116,7 @@ func (x *team) start() *member {
 		defer x.mu.Unlock()
 		x.events = append(x.events, e)
 	}
-	m.worker, err = consumer.New("job", m.source, mortal{x.store, m},
+	m.worker, err = workertest.New("job", m.source, mortal{x.store, m},
 		consumer.Raw(func(ctx context.Context, op *dedupe.Operation, msg *queue.Message) (dedupe.Result, error) {
 			if m.dead.Load() {
 				return dedupe.Result{}, errDead

@@ -24,7 +24,7 @@ const (
 	AttributeKeyHash  = "Claimonce-Key-Hash"
 	AttributeSource   = "Claimonce-Source"  // the queue's name
 	AttributeSent     = "Claimonce-Sent"    // when the message was first sent, as in 2026-01-31T12:00:00.000Z
-	AttributeHistory  = "Claimonce-History" // JSON: state, first_attempt_at, steps and redrive, which says what to do
+	AttributeHistory  = "Claimonce-History" // JSON: state, first_attempt_at, finished, in_doubt and redrive (advice)
 	AttributeAll      = "Claimonce-Dead-Letter"
 	AttributeStub     = "Claimonce-Stub" // marks a part of a message that could not be copied: "MESSAGE-ID 2/5"
 )

@@ -29,6 +29,7 @@ func Reasons() []string {
 }
 
 // Advice says what to do before a dead letter is moved back to its queue, and what happens then.
+// It does not know the record. If a step has finished, follow the advice in the dead letter itself.
 func Advice(reason string) string {
 	switch reason {
 	case Exhausted:
@@ -49,7 +50,7 @@ func Advice(reason string) string {
 		return "list the record's settings in Fingerprint.Previous, deploy, then move the message back"
 	case OlderThanWindow:
 		return "a redrive is refused again, because its record may have expired; make " +
-			"sure that it did not take effect, then send it anew"
+			"sure that no part of it took effect, then send it anew"
 	case OutgoingUnsent:
 		return "mend what keeps its outgoing messages from being sent, then move the message back " +
 			"to its queue: it is replayed and they are sent"

@@ -16,8 +16,10 @@ import (
 func Example() {
 	queue, records := memory.New(memory.Config{}), store.New()
 	refund := func(context.Context, *dedupe.Operation, map[string]int) (string, error) { return "", nil }
-	w, err := consumer.New("refund", queue.Source(), records,
-		consumer.JSON(refund), consumer.Config{OnAbandoned: dedupe.Reconcile})
+	w, err := consumer.New(consumer.Config{
+		Operation: "refund", Source: queue.Source(), Store: records,
+		Handler: consumer.JSON(refund), Recovery: dedupe.AtMostOnce(),
+	})
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -175,8 +175,8 @@ func (*manyGroups) Close(context.Context) error { return nil }
 func TestBlockedGroupsAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Handle = workertest.Fails(dedupe.RetryAfter(errPlain, time.Hour))
-		c, err := consumer.New(workertest.Operation, &manyGroups{n: 10_200}, memory.New(),
-			consumer.JSON(r.Run), consumer.Config{OnAbandoned: dedupe.Rerun})
+		c, err := workertest.New(workertest.Operation, &manyGroups{n: 10_200}, memory.New(),
+			consumer.JSON(r.Run), consumer.Config{Recovery: dedupe.AtLeastOnce()})
 		if err != nil {
 			t.Fatal(err)
 		}

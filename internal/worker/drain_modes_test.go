@@ -7,39 +7,32 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
 // LIF-12: in each mode, a stop interrupts the handler, and the next worker finishes the operation.
 func TestLIF12_StopInEachMode(t *testing.T) {
+	lookUp := reconcile.LookUp(10*time.Second, reconcile.LastStep("pay", workertest.Finds(true, nil)))
 	for name, c := range map[string]struct {
-		mode   dedupe.Mode
-		begins bool
-		state  store.State
-		runs   int // in all
+		recovery dedupe.Recovery
+		begins   bool
+		state    store.State
+		runs     int // in all
 	}{
-		"rerun":                {dedupe.Rerun, false, store.StateReleased, 2},
-		"rerun, nothing begun": {dedupe.RerunUnlessBegun, false, store.StateReleased, 2},
-		"rerun unless, begun":  {dedupe.RerunUnlessBegun, true, store.StateUnknown, 1},
-		"reconcile":            {dedupe.Reconcile, false, store.StateUnknown, 1},
-		"unknown, it says":     {dedupe.RerunUnlessBegun, true, store.StateUnknown, 1},
-		"not committed":        {dedupe.RerunUnlessBegun, true, store.StateReleased, 2},
+		"rerun":                {dedupe.AtLeastOnce(), false, store.StateReleased, 2},
+		"same key":             {dedupe.SameKey(24 * time.Hour), true, store.StateReleased, 2},
+		"rerun, nothing begun": {lookUp, false, store.StateReleased, 2},
+		"rerun unless, begun":  {lookUp, true, store.StateUnknown, 1},
+		"reconcile":            {dedupe.AtMostOnce(), false, store.StateUnknown, 1},
+		"unknown, it says":     {lookUp, true, store.StateUnknown, 1},
+		"not committed":        {lookUp, true, store.StateReleased, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned, r.Config.Ledger.AttemptBound = c.mode, 1
-				r.Config.Reconciler = reconcile.LookUp(
-					func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-						return reconcile.CommittedJSON("found"), nil
-					})
-				r.Config.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
-				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-					if c.begins {
-						if _, err := op.Begin(ctx, "charge"); err != nil {
-							return "", err
-						}
-					}
+				r.Config.Recovery, r.Config.Ledger.AttemptBound = c.recovery, 1
+				r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 					if r.Ran("k") > 1 {
 						return "done", nil
 					}
@@ -51,6 +44,9 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 						return "", dedupe.NotCommitted(ctx.Err())
 					}
 					return "", ctx.Err()
+				}
+				if c.begins {
+					r.Handle = workertest.InStep(r.Handle)
 				}
 				r.Queue.Send(message("k", `{"amount":1}`))
 				w := r.Start()
@@ -66,6 +62,10 @@ func TestLIF12_StopInEachMode(t *testing.T) {
 				}
 				r.Work(time.Hour)
 				r.WantRuns("k", c.runs)
+				if name == "reconcile" { // It asks nobody, so it waits for a person.
+					r.WantState("k", store.StateUnknown)
+					return
+				}
 				r.WantState("k", store.StateCompleted)
 				r.WantEmpty()
 			})

@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -165,10 +166,10 @@ func TestNothingStartsAfterTheStop(t *testing.T) {
 
 // A claim that is on its way at the stop is given back when it is answered.
 func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
-	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile} {
-		t.Run(mode.String(), func(t *testing.T) {
+	for mode, recovery := range ledgertest.ByMode {
+		t.Run(mode, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned = mode
+				r.Config.Recovery = recovery
 				r.Store.Takes = 4 * time.Second
 				r.Queue.Send(message("k", `{"amount":1}`))
 				w := r.Start()
@@ -246,14 +247,13 @@ func TestReconcilerDrainsNoLongerThanItsWorker(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Drain = 2 * time.Second
-		r.Config.Reconcile = reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute}
-		r.Handle = workertest.Fails(dedupe.Unknown(errPlain))
+		r.Handle = workertest.InStep(workertest.Fails(dedupe.Unknown(errPlain)))
 		asked := make(chan context.Context, 1)
-		ask := func(ctx context.Context, _ reconcile.Question) (reconcile.Answer, error) {
+		ask := func(ctx context.Context, _ reconcile.Question) (string, bool, error) {
 			asked <- ctx
-			return reconcile.Answer{}, wait(ctx, time.Hour)
+			return "", false, wait(ctx, time.Hour)
 		}
-		r.Config.Reconciler = reconcile.LookUp(ask)
+		r.LookUp(ask)
 		r.Queue.Send(message("k", `{}`))
 		w := r.Start()
 		question := <-asked
@@ -261,9 +261,9 @@ func TestReconcilerDrainsNoLongerThanItsWorker(t *testing.T) {
 			t.Error("the question outlives Run")
 		}
 
-		r.Config.Reconcile.Drain = time.Minute
-		_, err := consumer.New(workertest.Operation, r.Queue, r.Store, consumer.JSON(r.Run), r.Config)
-		if err == nil || !strings.Contains(err.Error(), "Reconcile.Drain (1m0s) is above Drain (2s)") {
+		r.Config.Reconciling.Drain = time.Minute
+		_, err := workertest.New(workertest.Operation, r.Queue, r.Store, consumer.JSON(r.Run), r.Config)
+		if err == nil || !strings.Contains(err.Error(), "Reconciling.Drain (1m0s) is above Drain (2s)") {
 			t.Errorf("got %v, want the longer drain refused", err)
 		}
 	})

@@ -226,7 +226,7 @@ func TestAnOutageIsNotTheHeadsTime(t *testing.T) {
 
 func TestPendingSkipIsForGroupsOnly(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned, r.Config.PendingGroups = dedupe.Reconcile, consumer.PendingSkip
+		r.Config.Recovery, r.Config.PendingGroups = dedupe.AtMostOnce(), consumer.PendingSkip
 		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if strings.HasPrefix(op.Key().ID, "bad") {
 				return "", errPlain
@@ -263,9 +263,9 @@ func TestPendingGroupsNames(t *testing.T) {
 			t.Errorf("got %q, want %q", p.String(), want)
 		}
 	}
-	_, err := consumer.New(workertest.Operation, workertest.NewQueue(time.Minute), memory.New(), consumer.Raw(nil),
+	_, err := workertest.New(workertest.Operation, workertest.NewQueue(time.Minute), memory.New(), consumer.Raw(nil),
 		consumer.Config{
-			OnAbandoned: dedupe.Rerun, Advanced: consumer.Advanced{PendingGroups: 7},
+			Recovery: dedupe.AtLeastOnce(), Advanced: consumer.Advanced{PendingGroups: 7},
 		})
 	if err == nil || !strings.Contains(err.Error(), "PendingBlock or PendingSkip") {
 		t.Errorf("got %v, want the choices named", err)

@@ -281,7 +281,7 @@ func TestHoldThatEndsDuringTheClaim(t *testing.T) {
 	for _, e := range []error{queue.ErrHandedOver, queue.ErrNotHeld} {
 		t.Run(e.Error(), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned = dedupe.Reconcile
+				r.Config.Recovery = dedupe.AtMostOnce()
 				r.Store.Takes = 12 * time.Second
 				r.Queue.Faults.Extend = func(*queue.Message) error { return fmt.Errorf("the queue: %w", e) }
 				r.Queue.Send(message("k", `{"amount":1}`))

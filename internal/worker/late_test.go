@@ -102,11 +102,11 @@ func TestDecoderMayWorkInPlace(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		rules := fingerprint.Config{Format: fingerprint.Raw}
 		work := func(id string, during func()) {
-			c, err := consumer.New(workertest.Operation, r.Queue, r.Store,
+			c, err := workertest.New(workertest.Operation, r.Queue, r.Store,
 				consumer.Decode(openInPlace, func(ctx context.Context, op *dedupe.Operation, _ string) (string, error) {
 					return r.Run(ctx, op, order{})
 				}), consumer.Config{
-					OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Fingerprint: rules},
+					Recovery: dedupe.AtLeastOnce(), Ledger: dedupe.Config{Fingerprint: rules},
 				})
 			if err != nil {
 				t.Fatal(err)

@@ -121,7 +121,7 @@ func TestOutageDuringCompletionOutlivesTheLossOfTheMessage(t *testing.T) {
 			}
 			return nil
 		}
-		r.Config.OnAbandoned = dedupe.Reconcile
+		r.Config.Recovery = dedupe.AtMostOnce()
 		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 			r.Store.Fail(errBroken)
 			lost.Store(true)

@@ -192,7 +192,7 @@ func TestRawHandlerMayWipeTheBodyOfAMessageThatRunsAgain(t *testing.T) {
 			_, err := r.Run(ctx, op, order{})
 			return dedupe.Result{}, err
 		}
-		c, err := consumer.New(workertest.Operation, r.Queue, r.Store, consumer.Raw(wipe), r.Config)
+		c, err := workertest.New(workertest.Operation, r.Queue, r.Store, consumer.Raw(wipe), r.Config)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -212,7 +213,7 @@ func (f fussy) WithAttrs([]slog.Attr) slog.Handler         { return f }
 // A logger that panics after a handler has returned leaves none that seems to run for ever.
 func TestPanickingLoggerLeavesNoHandler(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned = dedupe.RerunUnlessBegun // which warns of a handler that begins nothing
+		r.Config.Recovery = ledgertest.Marked() // which warns of a handler that begins nothing
 		r.Config.Logger = slog.New(fussy{slog.DiscardHandler})
 		r.Queue.Send(message("k", `{"amount":1}`))
 		w := r.Start()

@@ -95,7 +95,7 @@ func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
 // A source whose offset cannot pass a message recommends how long to wait for an unknown outcome.
 func TestSourceBoundsPending(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned = dedupe.Reconcile
+		r.Config.Recovery = dedupe.AtMostOnce()
 		r.Handle = workertest.Fails(context.DeadlineExceeded)
 		r.Source = departing{r.Queue}
 		r.Queue.Send(message("k", `{"amount":1}`))

@@ -58,13 +58,12 @@ func TestRefundWorker(t *testing.T) {
 		}
 		var paid atomic.Int32
 		pay := func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
-			if _, err := op.Begin(ctx, "pay-back"); err != nil {
-				return "", err
-			}
-			time.Sleep(90 * time.Second) // the provider; the visibility timeout is 30 s
-			paid.Add(1)
-			server.Inject(awstest.DropAnswer("PutItem").Once()) // hits the completion, or a renewal before it
-			return "re_1", nil
+			return dedupe.Step(ctx, op, "pay-back", func(context.Context, string) (string, error) {
+				time.Sleep(90 * time.Second) // the provider; the visibility timeout is 30 s
+				paid.Add(1)
+				server.Inject(awstest.DropAnswer("PutItem").Once()) // hits the completion, or a renewal before it
+				return "re_1", nil
+			})
 		}
 		source, err := adapter.New(queueClient, *queue.QueueUrl, adapter.Config{})
 		if err != nil {
@@ -74,8 +73,10 @@ func TestRefundWorker(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		worker, err := consumer.New("refund", source, store, consumer.JSON(pay),
-			consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+		worker, err := consumer.New(consumer.Config{
+			Operation: "refund", Source: source, Store: store,
+			Handler: consumer.JSON(pay), Recovery: dedupe.AtMostOnce(),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

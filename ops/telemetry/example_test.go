@@ -32,10 +32,14 @@ func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	refund := func(context.Context, *dedupe.Operation, int) (string, error) { return "re_1", nil }
 	config := tel.Consumer(consumer.Config{
-		OnAbandoned: dedupe.Reconcile,
-		Observe:     func(context.Context, consumer.Event) { stop() }, // Stop after one delivery.
+		Operation: "refund",
+		Source:    q.Source(),
+		Store:     records.New(),
+		Handler:   consumer.JSON(refund),
+		Recovery:  dedupe.AtMostOnce(),
+		Observe:   func(context.Context, consumer.Event) { stop() }, // Stop after one delivery.
 	})
-	worker, err := consumer.New("refund", q.Source(), records.New(), consumer.JSON(refund), config)
+	worker, err := consumer.New(config)
 	if err != nil {
 		log.Fatal(err)
 	}

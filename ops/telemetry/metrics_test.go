@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/ops/telemetry"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -97,7 +97,7 @@ func TestIncidents(t *testing.T) {
 				return "", dedupe.Unknown(errors.New("no answer"))
 			}
 			return "done", nil
-		}, consumer.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+		}, consumer.Config{Recovery: ledgertest.Marked()})
 		for kind, want := range map[string]float64{
 			"handler_panicked": 1, "outcome_unknown": 1,
 			"nothing_begun": 1, "lease_abandoned": 0,
@@ -121,11 +121,8 @@ func TestUnknownOutcomesAreCounted(t *testing.T) {
 			}
 			return "", dedupe.NotCommitted(errors.New("down"))
 		}, consumer.Config{
-			Ledger: dedupe.Config{AttemptBound: 5},
-			Reconciler: reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-				return reconcile.StillUnknown(""), nil
-			}),
-			Reconcile: reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute},
+			Ledger:   dedupe.Config{AttemptBound: 5},
+			Recovery: asksInVain(),
 		})
 		unknown, all := r.sum("claimonce.unknown.records"), r.sum("claimonce.attention.records")
 		if unknown != 1 || all != 2 {

@@ -20,6 +20,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/telemetry"
 	"github.com/claimonce/claimonce/queue"
@@ -109,7 +110,7 @@ func tellAll(ctx context.Context, cfg consumer.Config) {
 			Key: key, Event: "claim", Outcome: dedupe.OutcomeClaimed, StoreTime: time.Second, Err: err,
 		})
 	}
-	cfg.Reconcile.Observe(ctx, reconcile.Event{
+	cfg.Reconciling.Observe(ctx, reconcile.Event{
 		Kind: reconcile.KindResolved, Key: key, State: store.StateCompleted, Took: time.Second,
 	})
 }
@@ -118,15 +119,10 @@ func tellAll(ctx context.Context, cfg consumer.Config) {
 func watched(t *testing.T, tel *telemetry.Telemetry, registry *prometheus.Registry) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		never := func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-			return reconcile.StillUnknown(""), nil
-		}
-		w, err := consumer.New(operation, memsource.New(memsource.Config{}).Source(),
+		w, err := workertest.New(operation, memsource.New(memsource.Config{}).Source(),
 			memory.New(), consumer.JSON(done), tel.Consumer(consumer.Config{
-				OnAbandoned: dedupe.Rerun, Reconciler: reconcile.LookUp(never),
-				Reconcile: reconcile.Config{
-					ProviderTimeout: time.Second, AskAfter: time.Minute, ScanEvery: time.Minute, Segments: 1,
-				},
+				Recovery: asksInVain(),
+				Advanced: consumer.Advanced{Reconciling: reconcile.Config{ScanEvery: time.Minute, Segments: 1}},
 			}))
 		if err != nil {
 			t.Fatal(err)

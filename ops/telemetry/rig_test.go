@@ -15,6 +15,8 @@ import (
 	memsource "github.com/claimonce/claimonce/adapters/memory"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/ops/telemetry"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -73,10 +75,10 @@ type handler = func(ctx context.Context, op *dedupe.Operation, r refund) (string
 // work runs a worker for a time.
 func (r *rig) work(d time.Duration, h handler, cfg consumer.Config) {
 	r.t.Helper()
-	if cfg.OnAbandoned == 0 {
-		cfg.OnAbandoned = dedupe.Rerun
+	if cfg.Recovery == (dedupe.Recovery{}) {
+		cfg.Recovery = dedupe.AtLeastOnce()
 	}
-	w, err := consumer.New(operation, r.queue.Source(), r.store, consumer.JSON(h), r.Consumer(cfg))
+	w, err := workertest.New(operation, r.queue.Source(), r.store, consumer.JSON(h), r.Consumer(cfg))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -177,4 +179,9 @@ func (r *rig) spansOf(id string) (all []sdktrace.ReadOnlySpan) {
 		}
 	}
 	return all
+}
+
+// asksInVain makes a consumer run a reconciler, whose questions all fail.
+func asksInVain() dedupe.Recovery {
+	return reconcile.LookUp(time.Minute, reconcile.Step("pay", workertest.Finds(false, workertest.ErrBroken)))
 }

@@ -117,7 +117,7 @@ func TestSpansHoldNoSecrets(t *testing.T) {
 		r.queue.Send(message("secret-key", `{"amount":1}`))
 		r.work(100*time.Millisecond, func(context.Context, *dedupe.Operation, refund) (string, error) {
 			return "", dedupe.Permanent(errors.New("secret-card"))
-		}, consumer.Config{OnAbandoned: dedupe.Reconcile})
+		}, consumer.Config{Recovery: dedupe.AtMostOnce()})
 		s := r.spansOf("secret-key")
 		if len(s) == 0 || s[0].Status().Code != codes.Error || textOf(s[0], "error.type") != deadletter.Failed {
 			t.Fatalf("got %v, want one with the error %s", s, deadletter.Failed)
@@ -143,7 +143,7 @@ func TestSpansHoldNoSecrets(t *testing.T) {
 func TestDoIsLinkedToo(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, telemetry.Config{})
-	ledger, err := dedupe.NewLedger(r.store, r.Ledger(dedupe.Config{OnAbandoned: dedupe.Rerun}))
+	ledger, err := dedupe.NewLedger(r.store, r.Ledger(dedupe.Config{}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +152,7 @@ func TestDoIsLinkedToo(t *testing.T) {
 		ctx, span := r.tracer.Start(t.Context(), "request")
 		ids = append(ids, span.SpanContext().SpanID())
 		_, err := dedupe.Do(ctx, ledger, dedupe.Key{Operation: operation, ID: "k"}, []byte(`{"amount":1}`),
-			func(context.Context, *dedupe.Operation) (string, error) {
+			dedupe.AtLeastOnce(), func(context.Context, *dedupe.Operation) (string, error) {
 				return "done", nil
 			})
 		if err != nil {

@@ -18,7 +18,9 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/policytest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -55,7 +57,7 @@ func (r *rig) work(
 	if err != nil {
 		r.Fatal(err)
 	}
-	c, err := consumer.New("refund", source, store, consumer.JSON(handle), cfg)
+	c, err := workertest.New("refund", source, store, consumer.JSON(handle), cfg)
 	if err != nil {
 		r.Fatal(err)
 	}
@@ -75,14 +77,17 @@ func refund(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
 	if kind == "early" {
 		return "", dedupe.NotCommitted(errors.New("the provider is down"))
 	}
-	if _, err := op.Begin(ctx, "pay-back"); err != nil {
-		return "", err
+	_, err := dedupe.Step(ctx, op, "pay-back", func(context.Context, string) (string, error) { return pay(kind) })
+	if kind == "large" {
+		return noise(50_000), err
 	}
+	return "re_1", err
+}
+
+func pay(kind string) (string, error) {
 	switch kind {
 	case "slow":
 		time.Sleep(5 * time.Minute)
-	case "large":
-		return noise(50_000), nil
 	case "declined":
 		return "", dedupe.Permanent(errors.New("the account is closed"))
 	case "lost":
@@ -139,7 +144,7 @@ func TestPolicyOfTheWorker(t *testing.T) {
 			calls = append(calls, r.server.Calls()...)
 		}
 		marks := consumer.Config{
-			OnAbandoned: dedupe.RerunUnlessBegun, Advanced: consumer.Advanced{PendingBound: time.Minute},
+			Recovery: ledgertest.Marked(), Advanced: consumer.Advanced{PendingBound: time.Minute},
 		}
 		// Calls that take time let others gather behind them, as on a network.
 		r.server.Inject(awstest.Delay("", 5*time.Millisecond, 0))
@@ -155,7 +160,7 @@ func TestPolicyOfTheWorker(t *testing.T) {
 			record(url, dynamo.Config{SDKOnly: i == 2, ReadFirst: i == 3}, marks, refund, keys...)
 		}
 		record(standard, dynamo.Config{}, consumer.Config{
-			OnAbandoned: dedupe.Rerun, Ledger: dedupe.Config{Transactional: true},
+			Recovery: dedupe.AtLeastOnce(), Ledger: dedupe.Config{Transactional: true},
 		}, book, "first", "second", "first")
 		policytest.Compare(r.T, "worker", calls, named, *rewrite)
 	})
@@ -166,25 +171,22 @@ func TestPolicyOfTheReconciler(t *testing.T) {
 		url := policytest.MakeQueues(r.T, r.queues, "refunds")
 		r.send(url, "lost-1", "lost-2", "large-1", "plain-1")
 		r.work(url, r.store(dynamo.Config{}), consumer.Config{
-			OnAbandoned: dedupe.RerunUnlessBegun, Advanced: consumer.Advanced{PendingBound: time.Minute},
+			Recovery: ledgertest.Marked(), Advanced: consumer.Advanced{PendingBound: time.Minute},
 		}, refund)
 		r.server.ResetCalls()
 		store := r.store(dynamo.Config{})
 		if err := store.Check(r.Context()); err != nil {
 			r.Error(err)
 		}
-		ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+		ledger, err := dedupe.NewLedger(store, dedupe.Config{})
 		if err != nil {
 			r.Fatal(err)
 		}
-		by := reconcile.LookUp(func(_ context.Context, q reconcile.Question) (reconcile.Answer, error) {
-			if q.Key().ID == "lost-1" {
-				return reconcile.CommittedJSON("re_1"), nil
-			}
-			return reconcile.NotCommitted("the provider has none"), nil
-		})
-		runner, err := reconcile.New(ledger, "refund", by,
-			reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute})
+		find := func(_ context.Context, q reconcile.Question) (string, bool, error) {
+			return "re_1", q.Operation.ID == "lost-1", nil
+		}
+		by := reconcile.LookUp(time.Minute, reconcile.LastStep("pay-back", find))
+		runner, err := reconcile.New(ledger, "refund", by, reconcile.Config{})
 		if err != nil {
 			r.Fatal(err)
 		}

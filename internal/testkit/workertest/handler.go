@@ -27,3 +27,10 @@ func Blocks(d time.Duration) Handler {
 func Fails(err error) Handler {
 	return func(context.Context, *dedupe.Operation, Order) (string, error) { return "", err }
 }
+
+// InStep returns a handler that runs h as its only step, "pay".
+func InStep(h Handler) Handler {
+	return func(ctx context.Context, op *dedupe.Operation, o Order) (string, error) {
+		return dedupe.Step(ctx, op, "pay", func(ctx context.Context, _ string) (string, error) { return h(ctx, op, o) })
+	}
+}

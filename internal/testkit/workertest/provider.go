@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
@@ -92,4 +93,15 @@ func (w *World) Handle(ctx context.Context, op *dedupe.Operation, _ Order) (stri
 	defer w.mu.Unlock()
 	w.Effects[op.Key().ID]++
 	return "done", nil
+}
+
+// LookUp makes the worker ask find about the step of [InStep], 30 s after a lease has ended.
+func (r *Rig) LookUp(find reconcile.FindFunc) {
+	r.Config.Recovery = reconcile.LookUp(10*time.Second, reconcile.LastStep("pay", find)) // SkewMargin adds 20 s.
+	r.Config.Reconciling.Segments = 2                                                     // The table is small.
+}
+
+// Finds returns a finder that always gives the same answer.
+func Finds(found bool, err error) reconcile.FindFunc {
+	return func(context.Context, reconcile.Question) (string, bool, error) { return "found", found, err }
 }

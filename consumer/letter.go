@@ -1,0 +1,49 @@
+package consumer
+
+import (
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/history"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// finalLetter words the dead letter for a final fate.
+func finalLetter(fate engine.Fate, rec *store.Record) queue.Disposal {
+	switch {
+	case fate == engine.FateDeclined:
+		return advisedLetter(deadletter.Permanent, rec.Reason, rec)
+	case fate == engine.FateExhausted:
+		return advisedLetter(deadletter.Exhausted, rec.Reason, rec)
+	case fate == engine.FateKeyReuse:
+		return deadLetter(deadletter.KeyReuse, "the key was used for another request; send this one under a new key")
+	case fate == engine.FateSharedName:
+		return deadLetter(deadletter.SharedName, deadletter.Advice(deadletter.SharedName))
+	case rec.HalfDone():
+		return advisedLetter(deadletter.Failed, rec.Reason, rec)
+	}
+	return deadLetter(deadletter.Failed, rec.Reason)
+}
+
+// advisedLetter repeats the advice in the detail, because a source may have no room for the history.
+func advisedLetter(reason, cause string, rec *store.Record) queue.Disposal {
+	return deadLetter(reason, cause+"; "+advice(reason, history.Of(*rec)))
+}
+
+// advice is [deadletter.Advice], unless a step has finished. Whoever starts such an operation anew pays twice.
+func advice(reason string, h history.History) string {
+	next := deadletter.Advice(reason)
+	switch {
+	case h.Finished == "":
+		return next
+	case reason == deadletter.Exhausted:
+		next = "move the message back to its queue to go on with the rest"
+	case reason == deadletter.Permanent && h.InDoubt == "": // A redrive would meet the same decline.
+		next = "finish or reverse the operation by hand, then resolve the record"
+	}
+	return "half done (finished steps: " + h.Finished + "), so never resend it under another key; " + next
+}
+
+func deadLetter(reason, detail string) queue.Disposal {
+	return queue.Disposal{Disposition: queue.DeadLettered, Reason: reason, Detail: detail}
+}
