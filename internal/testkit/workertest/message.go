@@ -40,12 +40,13 @@ func parseHistory(text string) history.History {
 	var h struct {
 		history.History
 		State string
+		Doubt string    `json:"in_doubt"`
 		First time.Time `json:"first_attempt_at"`
 	}
 	if err := json.Unmarshal([]byte(text), &h); err != nil {
 		panic(err)
 	}
-	h.FirstAttemptAt = h.First
+	h.FirstAttemptAt, h.InDoubt = h.First, h.Doubt
 	for _, s := range []store.State{
 		store.StateInProgress, store.StateCompleted, store.StateFailed, store.StateReleased, store.StateUnknown,
 	} {
