@@ -77,7 +77,7 @@ func TestKEY04_HostileKeys(t *testing.T) {
 		"\n", "\x00", "\x1b", "\x7f", "\u0085", "\u009b", " ", "\u00a0",
 		"\u200b", "\u202e", "\u2060", "\u00ad", `"`, "'", "\xff", "\ufffd",
 	} {
-		_, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: store.Rerun, KeyCharacters: "." + extra})
+		_, err := dedupe.NewLedger(newRegister(), dedupe.Config{KeyCharacters: "." + extra})
 		if err == nil {
 			t.Errorf("KeyCharacters %q was accepted", extra)
 		}

@@ -2,7 +2,9 @@ package rules_test
 
 import (
 	"fmt"
+	"maps"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -89,6 +91,8 @@ func changed(field string, before, after store.Record, now time.Time) string {
 		return fmt.Sprintf("reply epoch %d", after.ReplyEpoch)
 	case "Marks":
 		return "marks " + marksOf(after)
+	case "Labels":
+		return orNone("labels", strings.Join(slices.Sorted(maps.Values(after.Labels)), " "))
 	case "Result":
 		return changedResult(after)
 	case "Reason":
@@ -221,8 +225,14 @@ func marksOf(r store.Record) string {
 	}
 	var names []string
 	for _, m := range r.Marks {
-		if m.Undone {
-			m.Step += " undone"
+		if m.State != store.StepOpen {
+			m.Step += " " + m.State.String()
+		}
+		if m.Text != "" {
+			m.Step += " (" + m.Text + ")"
+		}
+		if m.Epoch > 0 {
+			m.Step += fmt.Sprintf(" with key %d", m.Epoch+1)
 		}
 		names = append(names, m.Step)
 	}

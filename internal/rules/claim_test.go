@@ -46,7 +46,7 @@ func TestClaimGivenUp(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ln := &line{Register: newRegister()}
-				l := newLedger(t, ln, dedupe.Config{OnAbandoned: store.Rerun})
+				l := newLedger(t, ln, byMode["rerun"], dedupe.Config{})
 				req := request(t, l, key, bodyA)
 				if c.first.State != store.StateAbsent {
 					c.first.Fingerprint = req.Digest
@@ -97,7 +97,7 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 	})
 	reg := newRegister()
 	reg.Put(newer)
-	l := newLedger(t, reg, dedupe.Config{OnAbandoned: store.Rerun})
+	l := newLedger(t, reg, byMode["rerun"], dedupe.Config{})
 	_, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, bodyA))
 	_, terr := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 	_, rerr := decision.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
@@ -117,7 +117,7 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 
 func TestClockThatIsSetBackDamagesNoRecord(t *testing.T) {
 	t.Parallel()
-	limits := ledgertest.Engine(newLedger(t, records.New(), dedupe.Config{OnAbandoned: store.Reconcile})).Rules()
+	limits := ledgertest.Engine(newLedger(t, records.New(), byMode["reconcile"], dedupe.Config{})).Rules()
 	first := rules.Claim{Owner: "w", Fingerprint: "f", Mode: store.Reconcile}
 	rec := *limits.Step(&store.Record{Key: key}, first, noon).Next
 	rec.Revision = "r"
@@ -137,9 +137,7 @@ func TestFPR13_OtherRequestIsRefusedInEveryState(t *testing.T) {
 			continue
 		}
 		reg := newRegister()
-		l := newLedger(t, reg, dedupe.Config{
-			OnAbandoned: store.Rerun, AttemptBound: attemptBound, DownstreamMemory: s.memory,
-		})
+		l := newLedger(t, reg, rerunWithin(s.memory), dedupe.Config{AttemptBound: attemptBound})
 		rec.Fingerprint = request(t, l, key, bodyA).Digest
 		rec.Reason = "card 4111"
 		reg.Put(rec)
@@ -150,7 +148,7 @@ func TestFPR13_OtherRequestIsRefusedInEveryState(t *testing.T) {
 		}
 		r := a.Record
 		if r.Result != nil || r.Reason != "" || r.Fingerprint != "" ||
-			r.Owner != "" || r.Revision != "" || r.Marks != nil {
+			r.Owner != "" || r.Revision != "" || r.Marks != nil || r.Labels != nil {
 			t.Errorf("%s: a mismatch tells of the other request: %+v", s.name, r)
 		}
 		if !errors.Is(a.Err(key), dedupe.ErrKeyReuse) {

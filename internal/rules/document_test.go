@@ -50,6 +50,13 @@ func TestStateMachineDocument(t *testing.T) {
 	}
 	var b strings.Builder
 	b.Write(head)
+	b.WriteString("\n## Steps\n\nThese rows leave out times, tokens, modes and reasons.\n")
+	for _, topic := range stepTopics() {
+		fmt.Fprintf(&b, "\n### %s\n\n| rule | record | result |\n|---|---|---|\n", topic.name)
+		for _, c := range topic.cases {
+			fmt.Fprintf(&b, "| %s | %s | %s |\n", c.rule, stepsOf(c.rec), c.want)
+		}
+	}
 	b.WriteString("\n## Events\n\n| event | meaning |\n|---|---|\n")
 	for _, e := range tableEvents() {
 		fmt.Fprintf(&b, "| %s | %s |\n", e.name, e.about)

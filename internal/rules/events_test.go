@@ -45,33 +45,37 @@ func tableEvents() []namedEvent {
 	override := func(a rules.Action) rules.Override {
 		return rules.Override{Action: a, Operator: "ann", Reason: "looked", Resend: "ann", NewOwner: "ops"}
 	}
-	undone := []string{"charge", "mail"}
+	notBegun := []store.Mark{{Step: "charge", State: store.StepNotBegun}}
+	declined := []store.Mark{{Step: "charge", State: store.StepDeclined, Text: "no"}}
 	return []namedEvent{
 		{"claim", "a new claim for the same request, in mode reconcile", claim},
 		{"claim other", "a new claim for another request", other},
 		{"claim own", "the owner retries its claim after a lost response", own},
 		{"claim older", "a new claim whose digest under an older scheme is the stored one", older},
 		{"renew", "renewal by the owner", rules.Renew{Owner: "own"}},
-		{"renew undone", "renewal by the owner, all its steps undone", rules.Renew{Owner: "own", Undone: undone}},
+		{"renew not begun", "the same, and the step charge had no effect", rules.Renew{Owner: "own", Ends: notBegun}},
 		{"renew stranger", "renewal by a former owner", rules.Renew{Owner: "old"}},
-		{"begin", "Begin of a new step by the owner", rules.Begin{Owner: "own", Step: "ship"}},
-		{"begin again", "Begin of the step charge by the owner", rules.Begin{Owner: "own", Step: "charge"}},
-		{"begin stranger", "Begin by a former owner", rules.Begin{Owner: "old", Step: "charge"}},
+		{"begin", "the owner begins the step ship, and has replayed no step", rules.Begin{Owner: "own", Step: "ship"}},
+		{
+			"begin again", "the owner begins the step charge, and has replayed the step reserve",
+			rules.Begin{Owner: "own", Step: "charge", Seen: []string{"reserve"}},
+		},
+		{"begin stranger", "a former owner begins a step", rules.Begin{Owner: "old", Step: "charge"}},
 		{"complete", "completion by the owner", rules.Complete{Owner: "own", Result: res}},
 		{"complete stranger", "completion by a former owner", rules.Complete{Owner: "old", Result: res}},
 		{"fail", "Permanent, by the owner", rules.Fail{Owner: "own", Reason: "refused"}},
 		{
-			"fail undone", "Permanent, by the owner, all its steps undone",
-			rules.Fail{Owner: "own", Reason: "refused", Undone: undone},
+			"fail declined", "Permanent, by the owner, whose step charge was declined",
+			rules.Fail{Owner: "own", Reason: "refused", Ends: declined},
 		},
 		{"fail stranger", "Permanent, by a former owner", rules.Fail{Owner: "old", Reason: "refused"}},
 		{
 			"release error", "a plain error or panic of the owner's handler, another try in a minute",
 			release("own", rules.CausePlainError),
 		},
-		{"release undone", "the same, all its steps undone", func() rules.Release {
+		{"release not begun", "the same, and the step charge had no effect", func() rules.Release {
 			r := release("own", rules.CausePlainError)
-			r.Undone = undone
+			r.Ends = notBegun
 			return r
 		}()},
 		{"release not committed", "NotCommitted, by the owner", release("own", rules.CauseNotCommitted)},
@@ -143,9 +147,9 @@ var groups = map[string]string{
 	// No record but a completed one has messages to send.
 	"former owners": "renew stranger; begin stranger; fail stranger; release stranger; suspect stranger; " +
 		"dispatched; dispatched before; dispatched stranger",
-	"beats":    "renew; renew undone; begin; begin again",
-	"failures": "fail; fail undone",
-	"releases": "release error; release undone; release not committed; release drain; " +
+	"beats":    "renew; renew not begun; begin; begin again",
+	"failures": "fail; fail declined",
+	"releases": "release error; release not begun; release not committed; release drain; " +
 		"release drain not committed; release never started; release given up",
 	"takes": "take; take voids; take again",
 	"answers": "resolve completed; resolve released; resolve failed; resolve voided; " +

@@ -1,6 +1,11 @@
 package rules_test
 
-import "github.com/claimonce/claimonce/internal/testkit/ledgertest"
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+)
 
 type (
 	fault = ledgertest.Fault
@@ -28,3 +33,11 @@ var (
 	request        = ledgertest.Request
 	wantOutcome    = ledgertest.WantOutcome
 )
+
+// rerunWithin is the recovery of mode Rerun. A memory of 0 means for ever.
+func rerunWithin(memory time.Duration) dedupe.Recovery {
+	if memory == 0 {
+		return dedupe.AtLeastOnce()
+	}
+	return dedupe.SameKey(memory)
+}

@@ -1,6 +1,7 @@
 package rules_test
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"reflect"
 	"testing"
@@ -88,7 +89,7 @@ func play(t *testing.T, script []byte) {
 // anyEvent makes an event whose tokens are sometimes those of the record.
 func anyEvent(r *reader, rec store.Record) rules.Event {
 	owner := one(r, rec.Owner, rec.Owner, "stranger", "")
-	undone := one(r, nil, []string{"charge"}, []string{"charge", "mail"})
+	ends := anyEnds(r, rec)
 	res := &store.Result{Status: 200, Body: []byte("body"), Headers: map[string]string{"ETag": "1"}}
 	if r.pick(2) == 0 {
 		res.Outgoing = []store.Outgoing{{To: "mails", Body: []byte("paid"), Attributes: map[string]string{"a": "b"}}}
@@ -98,29 +99,30 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 		Owner: one(r, "o1", "o2", "o3", rec.Owner+"x"), Fingerprint: one(r, requestA, requestA, requestA, requestB),
 		Equivalent: one(r, nil, nil, []string{requestAOld}),
 		Mode:       one(r, store.Rerun, store.RerunUnlessBegun, store.Reconcile), Transactional: r.pick(4) == 0,
+		Labels: map[string]string{"amount": "12.00"},
 	}
 	switch r.pick(14) {
 	case 0, 1, 2:
 		return claim
 	case 3:
-		return rules.Renew{Owner: owner, Undone: undone}
+		return rules.Renew{Owner: owner, Ends: ends}
 	case 4:
-		return rules.Begin{Owner: owner, Step: one(r, "charge", "mail"), Undone: undone}
+		return rules.Begin{Owner: owner, Step: one(r, "charge", "mail"), Ends: ends, Seen: []string{"charge"}}
 	case 5:
-		return rules.Complete{Owner: owner, Result: one(r, res, nil), Undone: undone}
+		return rules.Complete{Owner: owner, Result: one(r, res, nil)}
 	case 6:
-		return rules.Fail{Owner: owner, Reason: "no", Undone: undone}
+		return rules.Fail{Owner: owner, Reason: "no", Ends: ends}
 	case 7, 8:
 		cause := one(r, rules.CausePlainError, rules.CauseNotCommitted, rules.CauseNeverStarted, rules.CauseGivenUp)
 		return rules.Release{
 			Owner: owner, Cause: cause, Reason: "no", Draining: r.pick(4) == 0,
-			Delay: one(r, 0, time.Minute, 1<<62), Undone: undone,
+			Delay: one(r, 0, time.Minute, 1<<62), Ends: ends,
 			Claim: one(r, nil, &claim), Expected: one(r, "", rec.Revision, "other"),
 		}
 	case 12:
 		return rules.Dispatched{Owner: owner, Epoch: one(r, rec.ReplyEpoch, rec.ReplyEpoch, 0)}
 	case 9:
-		return rules.Suspect{Owner: owner, Reason: "?", Draining: r.pick(4) == 0, Undone: undone}
+		return rules.Suspect{Owner: owner, Reason: "?", Draining: r.pick(4) == 0, Ends: ends}
 	case 10:
 		return rules.Take{
 			Token: one(r, "r1", "r2", rec.TakenBy), For: time.Minute + time.Nanosecond, Voids: r.pick(2) == 0,
@@ -129,6 +131,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 		return rules.Resolve{
 			Token: one(r, rec.TakenBy, "r9", ""), To: to, Result: res, Reason: "asked",
 			Voided: r.pick(2) == 0, Operator: one(r, "", "", "ann"), NewOwner: one(r, "ops", ""),
+			Happened: ends != nil && to == store.StateReleased, ID: "id",
 		}
 	}
 	return rules.Override{
@@ -137,11 +140,31 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 	}
 }
 
+// anyEnds returns no end, or that of the interrupted step if there is one. Steps run one at a time.
+func anyEnds(r *reader, rec store.Record) []store.Mark {
+	n := r.pick(18)
+	if n%3 == 0 {
+		return nil
+	}
+	end := []store.Mark{
+		{State: store.StepFinished, Text: "id"},
+		{State: store.StepFinished, Text: "another id"},
+		{State: store.StepDeclined, Text: "no"},
+		{State: store.StepNotBegun},
+		{State: store.StepNotBegun, Epoch: 1},
+		{State: store.StepOpen},
+	}[n/3]
+	mark, _ := rec.Interrupted()
+	end.Step = cmp.Or(mark.Step, []string{"charge", "mail"}[n%3-1])
+	return []store.Mark{end}
+}
+
 // spoil overwrites a record's slices and maps, to expose any code that shares them.
 func spoil(r store.Record) {
 	for i := range r.Marks {
 		r.Marks[i].Step = "spoilt"
 	}
+	clear(r.Labels)
 	if r.Result != nil {
 		for i := range r.Result.Body {
 			r.Result.Body[i] = '!'

@@ -59,6 +59,9 @@ func violations(limits rules.Rules, rec store.Record, ev rules.Event, d rules.De
 		must(at.Equal(at.Truncate(time.Millisecond)) && at.Location() == time.UTC,
 			"a time is not in UTC to the millisecond")
 	}
+	if !expired {
+		checkSteps(rec, ev, next, must)
+	}
 	if c, ok := ev.(rules.Claim); ok {
 		outcome, state := naiveClaim(limits, rec, c, now)
 		must(d.Outcome == outcome && next.State == state,
@@ -67,12 +70,41 @@ func violations(limits rules.Rules, rec store.Record, ev rules.Event, d rules.De
 	return wrong
 }
 
+// checkSteps checks what no event may do to the steps of a record that has not expired.
+func checkSteps(rec store.Record, ev rules.Event, next store.Record, must func(bool, string)) {
+	_, override := ev.(rules.Override)
+	answer, _ := ev.(rules.Resolve)
+	ended := next.State == store.StateCompleted || next.State == store.StateFailed
+	for _, m := range rec.Marks {
+		kept := slices.Contains(next.Marks, m)
+		must(m.State != store.StepFinished || kept || next.State == store.StateCompleted, "a finished step changes")
+		must(m.State != store.StepDeclined || kept || ended || override, "a declined step changes")
+	}
+	interrupted := 0
+	for _, m := range next.Marks {
+		if m.State == store.StepOpen || m.State == store.StepInDoubt {
+			interrupted++
+		}
+		must(m.State != store.StepInDoubt || next.MayHaveEffect, "a step is in doubt, but the record is not")
+		must(m.State != store.StepOpen || !ended && next.State != store.StateReleased, "a step outlasts its attempt")
+	}
+	must(interrupted <= 1, "two steps are interrupted")
+	if was, ok := rec.Interrupted(); ok && rec.MayHaveEffect && next.MayHaveEffect {
+		is, _ := next.Interrupted()
+		must(is.Epoch <= was.Epoch, "a step in doubt gets a new key")
+	}
+	must(next.State != store.StateFailed || rec.State == next.State || !next.HalfDone() || answer.Operator != "",
+		"a half-done operation fails without a person")
+	must(!ended || next.Labels == nil, "labels outlast the outcome")
+}
+
 func mayExpire(r store.Record) bool {
 	switch r.State {
 	case store.StateCompleted, store.StateFailed:
 		return r.Generation == 0 && !r.Undispatched()
 	case store.StateReleased:
-		return r.Generation == 0 && r.NeedsAttention&store.AttentionUnknown == 0
+		return r.Generation == 0 && r.NeedsAttention&store.AttentionUnknown == 0 &&
+			(!r.HalfDone() || r.AttentionAt.IsZero()) // A person has dismissed it.
 	}
 	return false
 }
@@ -123,7 +155,8 @@ func naiveClaim(limits rules.Rules, rec store.Record, c rules.Claim, now time.Ti
 		late(rec.FirstAttemptAt, limits.DownstreamMemory)
 	fits := rec.Fingerprint == c.Fingerprint || slices.Contains(c.Equivalent, rec.Fingerprint) ||
 		rec.State == store.StateReleased && rec.Fingerprint == ""
-	begun := slices.ContainsFunc(rec.Marks, func(m store.Mark) bool { return !m.Undone })
+	begun := slices.ContainsFunc(rec.Marks, func(m store.Mark) bool { return m.State == store.StepOpen })
+	hidden := rec.Mode == store.Rerun && (begun || len(rec.Marks) == 0 && !rec.Transactional)
 	switch {
 	case rec.State == store.StateAbsent:
 		return rules.OutcomeClaimed, store.StateInProgress
@@ -149,7 +182,7 @@ func naiveClaim(limits rules.Rules, rec store.Record, c rules.Claim, now time.Ti
 		return rules.OutcomeBusy, store.StateInProgress
 	case rec.Mode == store.Reconcile, rec.Mode == store.RerunUnlessBegun && begun:
 		return rules.OutcomePending, store.StateUnknown
-	case tooLate && (rec.MayHaveEffect || rec.Mode == store.Rerun && !rec.Transactional):
+	case tooLate && (rec.MayHaveEffect || hidden):
 		return rules.OutcomePending, store.StateUnknown
 	case rec.Attempt >= limits.AttemptBound:
 		return rules.OutcomeExhausted, store.StateReleased

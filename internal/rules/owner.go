@@ -194,4 +194,3 @@ func (m *machine) tombstone(e Claim, reason string) *store.Record {
 	next.FirstAttemptAt, next.LockedUntil = time.Time{}, time.Time{}
 	return m.toReleased(next, reason, 0)
 }
-

@@ -27,7 +27,7 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 				rules.Override{Action: rules.ActionDismiss, Operator: "ann", Reason: "seen"},
 			} {
 				reg := records.New()
-				l, err := dedupe.NewLedger(reg, dedupe.Config{OnAbandoned: store.Reconcile})
+				l, err := dedupe.NewLedger(reg, dedupe.Config{})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -18,7 +18,7 @@ func TestTakeRefusesWhatIsNotToBeReconciled(t *testing.T) {
 	t.Parallel()
 	for _, s := range startStates() {
 		reg := newRegister()
-		l := newLedger(t, reg, byMode["reconcile"])
+		l := newLedger(t, reg, byMode["reconcile"], dedupe.Config{})
 		if s.rec.State != store.StateAbsent {
 			reg.Put(atNow(s.rec))
 		}
@@ -41,11 +41,9 @@ func TestAskFrom(t *testing.T) {
 		"doubted in its lease": {50 * time.Second, 10 * time.Second, 80 * time.Second},
 		"doubted late":         {50 * time.Second, 70 * time.Second, 100 * time.Second},
 	} {
-		taken := engine.Case{
-			Record: with(unknown(store.Reconcile), func(r *store.Record) {
-				r.LockedUntil, r.OwnerWroteAt = in(c.locked), in(c.wrote)
-			}),
-		}
+		taken := with(unknown(store.Reconcile), func(r *store.Record) {
+			r.LockedUntil, r.OwnerWroteAt = in(c.locked), in(c.wrote)
+		})
 		if got := taken.AskFrom(30 * time.Second); !got.Equal(in(c.want)) {
 			t.Errorf("%s: got %v, want %v", name, got.Sub(noon), c.want)
 		}
@@ -55,11 +53,10 @@ func TestAskFrom(t *testing.T) {
 func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	t.Parallel()
 	var seen []dedupe.Observation
-	cfg := byMode["reconcile"]
-	cfg.Observe = func(_ context.Context, o dedupe.Observation) { seen = append(seen, o) }
+	cfg := dedupe.Config{Observe: func(_ context.Context, o dedupe.Observation) { seen = append(seen, o) }}
 	reg := newRegister()
 	reg.Put(atNow(unknown(store.Reconcile)))
-	l := newLedger(t, reg, cfg)
+	l := newLedger(t, reg, byMode["reconcile"], cfg)
 	ctx := t.Context()
 	for name, err := range map[string]error{
 		"resolve without who": second(decision.Resolve(ctx, l,

@@ -54,7 +54,7 @@ func TestEveryRefusalSaysWhy(t *testing.T) {
 		for name, decide := range decisions() {
 			synctest.Test(t, func(t *testing.T) {
 				reg := newRegister()
-				l := newLedger(t, reg, byMode["reconcile"])
+				l := newLedger(t, reg, byMode["reconcile"], dedupe.Config{})
 				seen := store.Record{Key: key}
 				if s.rec.State != store.StateAbsent {
 					seen = atNow(s.rec)
@@ -113,6 +113,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 		},
 		"forgotten before settled":  {unknown(store.Reconcile), "override: forget", "resolve it first"},
 		"dismissed before released": {unknown(store.Reconcile), "override: dismiss", "only a released record"},
+		"forgotten when half done":  {halfDone(), "override: forget", "use a new key"},
 		"no action":                 {released(), "override: invalid", "no such action"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -123,7 +124,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 					seen = atNow(seen)
 					reg.Put(seen)
 				}
-				err := decisions()[c.decide](t.Context(), newLedger(t, reg, byMode["reconcile"]), seen)
+				err := decisions()[c.decide](t.Context(), newLedger(t, reg, byMode["reconcile"], dedupe.Config{}), seen)
 				if !errors.Is(err, rules.ErrRefused) || !strings.Contains(fmt.Sprint(err), c.want) {
 					t.Errorf("got %v, want it to say %q", err, c.want)
 				}
@@ -135,7 +136,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 // A clock that is known to be off takes nothing, and says so.
 func TestTakeWithABadClockSaysSo(t *testing.T) {
 	t.Parallel()
-	ledgertest.InBubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	ledgertest.InBubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		claim(t, l, bodyA)
 		time.Sleep(time.Hour)
 		ln.Skew = time.Minute
@@ -156,7 +157,7 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			return c.Resolve(t.Context(), store.StateCompleted, res, "found")
+			return c.Resolve(t.Context(), rules.Resolve{To: store.StateCompleted, Result: res, Reason: "found"})
 		},
 		"operator": func(t *testing.T, l *dedupe.Ledger, res *store.Result) (store.Record, error) {
 			t.Helper()
@@ -166,8 +167,9 @@ func TestSettlementNeverFailsForSize(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ledgertest.InBubble(t, byMode["reconcile"], func(t *testing.T, ln *line, _ *dedupe.Ledger) {
-				l := newLedger(t, small{ln}, byMode["reconcile"])
+			synctest.Test(t, func(t *testing.T) {
+				ln := &line{Register: newRegister()}
+				l := newLedger(t, small{ln}, byMode["reconcile"], dedupe.Config{})
 				inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 				rec, err := resolve(t, l, &store.Result{Status: 201, Body: []byte(incompressible(1000))})
 				if err != nil || rec.State != store.StateCompleted || ln.Get(key).State != store.StateCompleted {

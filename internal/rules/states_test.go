@@ -47,8 +47,8 @@ func (s startState) rules() rules.Rules {
 // startStates lists every class of records that the rules tell apart, in the order of the document.
 func startStates() []startState {
 	begun := []store.Mark{{Step: "charge", At: ago(30 * time.Second)}}
-	begunTwice := append(begun[:1:1], store.Mark{Step: "mail", At: ago(20 * time.Second)})
-	closedOne := []store.Mark{{Step: "charge", At: ago(30 * time.Second), Undone: true}, begunTwice[1]}
+	notBegun := []store.Mark{{Step: "charge", At: ago(30 * time.Second), State: store.StepNotBegun}}
+	secondBegun := append(halfDone().Marks, begun...)
 	return []startState{
 		{name: "absent", rec: store.Record{Key: key}},
 		{name: "expired, was completed", rec: expire(completed())},
@@ -78,6 +78,7 @@ func startStates() []startState {
 			rec:  with(settledRelease(), attempt(attemptBound)),
 		},
 		{name: "released out of unknown by a void", rec: with(settledRelease(), generation(1))},
+		{name: "released, half done", rec: halfDone()},
 		{name: "released, exhausted", rec: with(released(), attempt(0), exhausted)},
 		{name: "released, fingerprint forgotten by an operator", rec: with(released(), forgotten)},
 		{name: "released, nobody came to run it", rec: with(released(), waitedUntil(skewMargin+time.Millisecond))},
@@ -104,12 +105,12 @@ func startStates() []startState {
 			rec:  with(running(store.RerunUnlessBegun), marks(begun), doubtful),
 		},
 		{
-			name: "in_progress, two steps begun, lease running",
-			rec:  with(running(store.RerunUnlessBegun), marks(begunTwice)),
+			name: "in_progress, half done, begun, lease running",
+			rec:  with(running(store.RerunUnlessBegun), marks(secondBegun)),
 		},
 		{
-			name: "in_progress, two steps begun, one of them undone, lease running",
-			rec:  with(running(store.RerunUnlessBegun), marks(closedOne)),
+			name: "in_progress, half done, lease running",
+			rec:  with(running(store.RerunUnlessBegun), marks(halfDone().Marks)),
 		},
 		{name: "in_progress, reconcile, lease running", rec: running(store.Reconcile)},
 
@@ -133,8 +134,8 @@ func startStates() []startState {
 		},
 		{name: "in_progress, nothing begun, lease over", rec: abandoned(store.RerunUnlessBegun)},
 		{
-			name: "in_progress, begun and undone, lease over",
-			rec:  with(abandoned(store.RerunUnlessBegun), marks(closedOne[:1])),
+			name: "in_progress, a step without effect, lease over",
+			rec:  with(abandoned(store.RerunUnlessBegun), marks(notBegun)),
 		},
 		{
 			name: "in_progress, nothing begun, last attempt, lease over",
@@ -153,7 +154,7 @@ func startStates() []startState {
 		},
 		{name: "unknown, begun, doubtful", rec: with(unknown(store.RerunUnlessBegun), marks(begun), doubtful)},
 		{name: "unknown, rerun, doubtful", rec: with(unknown(store.Rerun), doubtful)},
-		{name: "unknown, two steps begun", rec: with(unknown(store.RerunUnlessBegun), marks(begunTwice))},
+		{name: "unknown, half done, begun", rec: with(unknown(store.RerunUnlessBegun), marks(secondBegun))},
 		{
 			name: "unknown, reconcile, taken by a reconciler",
 			rec:  with(unknown(store.Reconcile), takenFor(10*time.Second)),
@@ -184,121 +185,4 @@ func startStates() []startState {
 		},
 		{name: "failed", rec: failed()},
 	}
-}
-
-func windowOf(d time.Duration) change { return func(r *store.Record) { r.Window = d } }
-
-type change func(*store.Record)
-
-func with(rec store.Record, changes ...change) store.Record {
-	rec = rec.Clone()
-	for _, c := range changes {
-		c(&rec)
-	}
-	return rec
-}
-
-// claimedBefore is what any record has in common whose first attempt was half an hour ago.
-func claimedBefore(mode store.Mode) store.Record {
-	at := ago(30 * time.Minute)
-	return store.Record{
-		Schema: store.SchemaVersion, Key: key, Fingerprint: requestA, Mode: mode,
-		Revision: "r1", Owner: "own", Fence: at.UnixMilli(), Attempt: 1, Window: window,
-		LockedUntil: at.Add(lease), OwnerWroteAt: at, FirstAttemptAt: at, CreatedAt: at, ClaimedAt: at,
-	}
-}
-
-func running(mode store.Mode) store.Record {
-	r := claimedBefore(mode)
-	r.State, r.OwnerWroteAt, r.LockedUntil = store.StateInProgress, ago(10*time.Second), in(50*time.Second)
-	return r
-}
-
-func abandoned(mode store.Mode) store.Record {
-	return with(running(mode), leaseEnded(skewMargin+time.Millisecond))
-}
-
-func released() store.Record {
-	r := claimedBefore(store.RerunUnlessBegun)
-	r.State, r.Reason, r.AttentionAt, r.ExpiresAt = store.StateReleased,
-		"boom", in(attentionAfter-time.Hour), in(window-time.Hour)
-	return r
-}
-
-func settledRelease() store.Record {
-	return with(released(), func(r *store.Record) {
-		r.Marks = []store.Mark{{Step: "charge", At: ago(40 * time.Minute)}}
-		r.Mode, r.NeedsAttention, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = store.Reconcile,
-			store.AttentionUnknown, ago(time.Hour), time.Time{}, time.Time{}
-	})
-}
-
-func unknown(mode store.Mode) store.Record {
-	r := claimedBefore(mode)
-	r.State, r.Reason, r.NeedsAttention, r.AttentionAt = store.StateUnknown,
-		"timed out", store.AttentionUnknown, ago(20*time.Minute)
-	return r
-}
-
-func completed() store.Record {
-	r := claimedBefore(store.RerunUnlessBegun)
-	r.State, r.Result, r.ExpiresAt = store.StateCompleted,
-		&store.Result{Status: 200, Body: []byte(`{"id":1}`)}, in(window-time.Hour)
-	return r
-}
-
-// sending carries one message; an override has raised the number that its id contains.
-func sending() store.Record {
-	return with(completed(), func(r *store.Record) {
-		r.ExpiresAt = time.Time{}
-		r.Result.Outgoing, r.Outgoing, r.ReplyEpoch = []store.Outgoing{
-			{To: "replies", ID: "m1", Body: []byte("paid"), Attributes: map[string]string{"a": "b"}},
-		}, 1, 1
-	})
-}
-
-func failed() store.Record {
-	r := claimedBefore(store.RerunUnlessBegun)
-	r.State, r.Reason, r.ExpiresAt = store.StateFailed, "declined", in(window-time.Hour)
-	return r
-}
-
-// expire gives the last moment at which the record counts as expired, margin included.
-func expire(r store.Record) store.Record { r.ExpiresAt = ago(skewMargin); return r }
-
-func doubtful(r *store.Record)      { r.MayHaveEffect = true }
-func transactional(r *store.Record) { r.Transactional = true }
-func forgotten(r *store.Record) {
-	r.ReplyEpoch++
-	r.Fingerprint, r.MayHaveEffect, r.FirstAttemptAt = "", true, time.Time{}
-}
-
-func exhausted(r *store.Record) {
-	r.NeedsAttention, r.AttentionAt = store.AttentionExhausted, ago(time.Hour)
-}
-
-func waitedUntil(before time.Duration) change {
-	return func(r *store.Record) { r.AttentionAt = ago(before) }
-}
-
-func attempt(n int) change { return func(r *store.Record) { r.Attempt = n } }
-func marks(ms []store.Mark) change {
-	return func(r *store.Record) { r.Marks = ms }
-}
-
-func tried(before time.Duration) change {
-	return func(r *store.Record) { r.FirstAttemptAt = ago(before) }
-}
-
-func leaseEnded(before time.Duration) change {
-	return func(r *store.Record) { r.LockedUntil, r.OwnerWroteAt = ago(before), ago(before+lease) }
-}
-
-// A record whose generation was raised never expires.
-func generation(n int) change {
-	return func(r *store.Record) { r.Generation, r.ExpiresAt = n, time.Time{} }
-}
-
-func takenFor(left time.Duration) change {
-	return func(r *store.Record) { r.TakenBy, r.TakenUntil, r.Questions = "rec", in(left), 1 }
 }

@@ -23,7 +23,8 @@ type cell struct {
 }
 
 func table() []row {
-	return slices.Concat(absentCells(), releasedCells(), runningCells(), abandonedCells(), settledCells())
+	return slices.Concat(absentCells(), releasedCells(), resolvedCells(), runningCells(),
+		abandonedCells(), interruptedCells(), unknownCells(), endedCells())
 }
 
 // expand gives the events of a cell.

@@ -3,9 +3,7 @@ package rules_test
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -30,12 +28,12 @@ type worker struct {
 
 // handlerRun is one claim and the run of its handler.
 type handlerRun struct {
-	steps   chan func(context.Context, *dedupe.Operation) (over bool, res store.Result, err error)
+	orders  chan []string
 	cancel  context.CancelCauseFunc
 	abandon chan struct{}
 	gone    atomic.Bool // the process is no more: nothing is heard of it
 	over    atomic.Bool // the handler returned
-	step    dedupe.Step
+	key     string      // of the latest step
 }
 
 func newWorker(w *world, name string) *worker {
@@ -48,7 +46,7 @@ func newWorker(w *world, name string) *worker {
 			w.say("people are told: %s", n)
 		}
 	}
-	p.ledger = newLedger(w.t, p.line, cfg)
+	p.ledger = newLedger(w.t, p.line, engine.NewRecovery(w.plan), cfg)
 	return p
 }
 
@@ -58,7 +56,7 @@ func (p *worker) command(verb string, args []string) {
 		p.claim(len(args) > 0 && args[0] == "other")
 	case "giveup": // the claim's context ends
 		p.run.cancel(context.Canceled)
-	case "begin", "undone", "pay", "return":
+	case "begin", "end", "pay", "return":
 		p.tell(verb, args)
 	case "crash":
 		p.crash()
@@ -116,7 +114,7 @@ func (p *worker) claim(other bool) {
 	}
 	ctx, cancel := context.WithCancelCause(context.Background())
 	run := &handlerRun{
-		steps:  make(chan func(context.Context, *dedupe.Operation) (bool, store.Result, error)),
+		orders: make(chan []string),
 		cancel: cancel, abandon: make(chan struct{}),
 	}
 	p.run, p.runs = run, append(p.runs, run)
@@ -155,7 +153,7 @@ func (p *worker) answer(ctx context.Context, run *handlerRun, a engine.Answer, s
 	switch a.Outcome {
 	case rules.OutcomeClaimed:
 		say("claimed, attempt %d", a.Operation.Attempt())
-		s := ledgertest.RunUntil(ctx, a.Operation, run.handle(say), run.abandon)
+		s := ledgertest.RunUntil(ctx, a.Operation, p.handle(run, say), run.abandon)
 		run.over.Store(true)
 		if s.Err != nil {
 			say("%s: %s", s.Event, result(s.Err, ""))
@@ -171,85 +169,13 @@ func (p *worker) answer(ctx context.Context, run *handlerRun, a engine.Answer, s
 	}
 }
 
-// handle is a handler that waits to be told. It ignores its context, as a handler in a blocking call does.
-func (r *handlerRun) handle(say func(string, ...any)) ledgertest.Handler {
-	return func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
-		stop := context.AfterFunc(ctx, func() {
-			if !r.over.Load() {
-				say("the handler is told to stop: %v", context.Cause(ctx))
-			}
-		})
-		defer stop()
-		for step := range r.steps {
-			if over, res, err := step(ctx, op); over {
-				r.over.Store(true)
-				return res, err
-			}
-		}
-		runtime.Goexit() // crashed
-		panic("unreachable")
-	}
-}
-
-// tell makes the handler do something.
-func (p *worker) tell(verb string, args []string) {
-	run := p.run
-	step := func(ctx context.Context, op *dedupe.Operation) (bool, store.Result, error) {
-		switch verb {
-		case "begin":
-			p.begin(ctx, run, op, args[0])
-		case "undone":
-			op.Undone(run.step)
-		case "pay":
-			p.say("%s", p.world.provider.pay(run.step.Key()))
-		case "return":
-			return p.returns(args)
-		}
-		return false, store.Result{}, nil
-	}
-	select {
-	case run.steps <- step:
-	default:
-		p.say("no handler waits to be told: %s", verb)
-	}
-}
-
-// begin goes on although the handler was told to stop: as handlers must not, but as a blocked one does.
-func (p *worker) begin(ctx context.Context, run *handlerRun, op *dedupe.Operation, name string) {
-	step, err := op.Begin(context.WithoutCancel(ctx), name)
-	if err != nil {
-		p.say("begin: %s", result(err, ""))
-		return
-	}
-	run.step = step
-	p.world.call(step.Key(), fmt.Sprintf("key %d", p.world.keyNumber()))
-	p.say("may perform %s under %s", step.Name(), p.world.name(step.Key(), "?"))
-}
-
-func (p *worker) returns(args []string) (bool, store.Result, error) {
-	err := errors.New("boom")
-	switch args[0] {
-	case "ok":
-		return true, store.Result{Status: 200}, nil
-	case "error":
-		return true, store.Result{}, err
-	case "not-committed":
-		return true, store.Result{}, dedupe.NotCommitted(err)
-	case "permanent":
-		return true, store.Result{}, dedupe.Permanent(err)
-	case "unknown":
-		return true, store.Result{}, dedupe.Unknown(err)
-	}
-	return true, store.Result{}, fmt.Errorf("no such return: %v", args)
-}
-
 // crash ends the process: nothing it sent is still on its way, and nothing is heard of it.
 func (p *worker) crash() {
 	p.line.Set(neverArrives)
 	for _, run := range p.runs {
 		if !run.gone.Swap(true) {
 			close(run.abandon)
-			close(run.steps)
+			close(run.orders)
 			run.cancel(context.Canceled)
 		}
 	}
@@ -267,19 +193,20 @@ func (p *worker) reconcile(verb string, args []string) {
 			p.taken = c
 		}
 	case "ask": // from when the provider's answer can be trusted
-		p.say("may ask from %s on", p.world.at(p.taken.AskFrom(p.world.duration(args[0]))))
+		p.say("may ask from %s on", p.world.at(p.taken.Record.AskFrom(p.world.duration(args[0]))))
 	case "void": // the provider never executes the keys of older generations
 		for _, k := range p.taken.Record.DownstreamKeys(args[0])[1:] {
 			p.world.provider.void[k] = true
 		}
 		p.say("voided, paid %d in all", p.world.provider.paid)
 	case "resolve":
-		state, _ := store.ParseState(args[0])
-		var res *store.Result
-		if state == store.StateCompleted {
-			res = &store.Result{Status: 299}
+		answer := rules.Resolve{To: store.StateReleased, Reason: "asked the provider"}
+		if args[0] == "happened" {
+			answer.Happened, answer.ID = true, "found"
+		} else if answer.To, _ = store.ParseState(args[0]); answer.To == store.StateCompleted {
+			answer.Result = &store.Result{Status: 299}
 		}
-		_, err := p.taken.Resolve(ctx, state, res, "asked the provider")
+		_, err := p.taken.Resolve(ctx, answer)
 		p.say("resolve: %s", result(err, "done"))
 	}
 }

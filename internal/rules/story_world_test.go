@@ -25,6 +25,7 @@ type world struct {
 	t        *testing.T
 	reg      *ledgertest.Register
 	cfg      dedupe.Config // of workers that appear from now on
+	plan     engine.Plan   // their recovery
 	start    time.Time
 	provider provider
 
@@ -69,7 +70,7 @@ func (w *world) worker(name string) *worker {
 	if p, ok := w.workers[name]; ok {
 		return p
 	}
-	if w.cfg.OnAbandoned == 0 {
+	if w.plan.Mode == 0 {
 		w.t.Fatal("say `config mode=…` first")
 	}
 	p := newWorker(w, name)
@@ -107,7 +108,7 @@ func (w *world) configure(args []string) {
 			if !ok {
 				w.t.Fatalf("mode %q", value)
 			}
-			w.cfg.OnAbandoned = mode
+			w.plan.Mode = mode
 		case "bound":
 			n, err := strconv.Atoi(value)
 			if err != nil {
@@ -117,7 +118,7 @@ func (w *world) configure(args []string) {
 		case "window":
 			w.cfg.Window = w.duration(value)
 		case "memory":
-			w.cfg.DownstreamMemory = w.duration(value)
+			w.plan.Memory = w.duration(value)
 		case "provider":
 			w.provider.recognises = value == "recognises"
 		default:
@@ -136,7 +137,7 @@ func (w *world) duration(s string) time.Duration {
 
 // operator decides by the ledger's calls for people.
 func (w *world) operator(what string) {
-	ledger := newLedger(w.t, w.reg, dedupe.Config{OnAbandoned: store.Reconcile, Window: window})
+	ledger := newLedger(w.t, w.reg, byMode["reconcile"], dedupe.Config{Window: window})
 	ctx := context.Background()
 	var err error
 	if state, ok := store.ParseState(what); ok {

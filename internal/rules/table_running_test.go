@@ -9,31 +9,28 @@ func runningCells() []row {
 				{"claim; claim older", "busy for 55s"},
 				{"claim other", "mismatch"},
 				{"claim own", "claimed"},
-				{"renew; renew undone", "applied → in_progress: lease +1m, heard now"},
+				{"renew", "applied → in_progress: lease +1m, heard now"},
+				{"renew not begun", "applied → in_progress: marks charge not_begun, lease +1m, heard now"},
 				{"former owners; given up, absence expected; given up, other revision", "lost"},
 				{"begin; begin again", "applied"},
 				{"complete", "applied → completed: result 201, heard now, expires +168h0m5s"},
 				{"complete stranger", "lost [effect by lost owner]"},
 				{"failures", "applied → failed: reason refused, heard now, expires +168h0m5s"},
 				{
-					"release error; release undone",
+					"release error",
 					"applied → released: reason busy, heard now, doubtful, listed +24h1m, expires +168h0m5s",
 				},
 				{
-					"release not committed",
+					"release not begun; release not committed",
 					"applied → released: reason busy, heard now, listed +24h1m, expires +168h0m5s",
 				},
 				{
-					"release drain not committed",
+					"release drain not committed; release never started; release given up",
 					"applied → released: attempt 0, reason busy, heard now, listed +24h1m, expires +168h0m5s",
 				},
 				{
 					"release drain",
 					"applied → released: attempt 0, reason busy, heard now, doubtful, listed +24h1m, expires +168h0m5s",
-				},
-				{
-					"release never started; release given up",
-					"applied → released: attempt 0, reason busy, heard now, listed +24h1m, expires +168h0m5s",
 				},
 				{"given up, revision expected", "applied → in_progress"},
 				{"suspect", "applied → unknown: reason reset, heard now, troubled unknown, listed now"},
@@ -47,14 +44,13 @@ func runningCells() []row {
 		{
 			name: "in_progress, rerun in a transaction, lease running", like: "in_progress, rerun, lease running",
 			cells: []cell{
-				{
-					"release error; release undone",
-					"applied → released: reason busy, heard now, listed +24h1m, expires +168h0m5s",
-				},
+				{"release error", "applied → released: reason busy, heard now, listed +24h1m, expires +168h0m5s"},
 				{
 					"release drain",
 					"applied → released: attempt 0, reason busy, heard now, listed +24h1m, expires +168h0m5s",
 				},
+				{"begin", "applied → in_progress: marks ship, lease +1m, heard now"},
+				{"begin again", "applied → in_progress: marks charge, lease +1m, heard now"},
 			},
 		},
 		{
@@ -62,19 +58,28 @@ func runningCells() []row {
 			cells: []cell{
 				{"complete", "applied → completed: result 201, heard now, not doubtful, expires +168h0m5s"},
 				{
-					"failures",
+					"fail",
 					"exhausted → released: attempt 0, reason refused (declined, " +
 						"but an earlier attempt may have taken effect), heard now, troubled exhausted, listed now, " +
 						"expires +168h0m5s",
 				},
 				{
-					"release error; release undone",
-					"applied → released: reason busy, heard now, listed +24h1m, expires +168h0m5s",
+					"fail declined",
+					"exhausted → released: attempt 0, marks charge in_doubt (no), reason refused (declined, " +
+						"but an earlier attempt may have taken effect), heard now, troubled exhausted, listed now, " +
+						"expires +168h0m5s",
+				},
+				{"release error", "applied → released: reason busy, heard now, listed +24h1m, expires +168h0m5s"},
+				{
+					"release not begun",
+					"applied → released: marks charge in_doubt, reason busy, heard now, listed +24h1m, " +
+						"expires +168h0m5s",
 				},
 				{
 					"release drain",
 					"applied → released: attempt 0, reason busy, heard now, listed +24h1m, expires +168h0m5s",
 				},
+				{"renew not begun", "applied → in_progress: marks charge in_doubt, lease +1m, heard now"},
 			},
 		},
 		{
@@ -88,26 +93,22 @@ func runningCells() []row {
 			name: "in_progress, rerun, last attempt, lease running", like: "in_progress, rerun, lease running",
 			cells: []cell{
 				{
-					"release error; release undone",
+					"release error",
 					"exhausted → released: attempt 0, reason busy, heard now, doubtful, troubled exhausted, " +
 						"listed now, expires +168h0m5s",
 				},
 				{
-					"release not committed",
+					"release not begun; release not committed",
 					"exhausted → released: attempt 0, reason busy, heard now, troubled exhausted, listed now, " +
 						"expires +168h0m5s",
 				},
 				{
-					"release drain not committed",
+					"release drain not committed; release never started; release given up",
 					"applied → released: attempt 2, reason busy, heard now, listed +24h1m, expires +168h0m5s",
 				},
 				{
 					"release drain",
 					"applied → released: attempt 2, reason busy, heard now, doubtful, listed +24h1m, expires +168h0m5s",
-				},
-				{
-					"release never started; release given up",
-					"applied → released: attempt 2, reason busy, heard now, listed +24h1m, expires +168h0m5s",
 				},
 				{
 					"suspect drain",
@@ -121,10 +122,7 @@ func runningCells() []row {
 				{"begin", "applied → in_progress: marks ship, lease +1m, heard now"},
 				{"begin again", "applied → in_progress: marks charge, lease +1m, heard now"},
 				{"complete", "applied → completed: result 201, heard now, expires +168h0m5s [nothing begun]"},
-				{
-					"release error; release undone",
-					"applied → released: reason busy, heard now, listed +24h1m, expires +168h0m5s",
-				},
+				{"release error", "applied → released: reason busy, heard now, listed +24h1m, expires +168h0m5s"},
 				{
 					"release drain",
 					"applied → released: attempt 0, reason busy, heard now, listed +24h1m, expires +168h0m5s",
@@ -134,16 +132,27 @@ func runningCells() []row {
 		{
 			name: "in_progress, begun, lease running", like: "in_progress, nothing begun, lease running",
 			cells: []cell{
-				{"renew undone", "applied → in_progress: marks charge undone, lease +1m, heard now"},
-				{"begin", "applied → in_progress: marks charge + ship, lease +1m, heard now"},
-				{"begin again", "repeated → in_progress: lease +1m, heard now"},
+				{"begin", "refused"},
+				{"begin again", "applied → in_progress: lease +1m, heard now"},
 				{"complete", "applied → completed: marks cleared, result 201, heard now, expires +168h0m5s"},
-				{"failures", "applied → failed: marks cleared, reason refused, heard now, expires +168h0m5s"},
-				{"release error", "applied → unknown: reason busy, heard now, troubled unknown, listed now"},
-				{"release drain", "applied → unknown: attempt 0, reason busy, heard now, troubled unknown, listed now"},
+				{"fail declined", "applied → failed: marks cleared, reason refused, heard now, expires +168h0m5s"},
+				{"fail", "applied → unknown: reason refused, heard now, troubled unknown, listed now"},
 				{
-					"release undone",
-					"applied → released: marks charge undone, reason busy, heard now, listed +24h1m, expires +168h0m5s",
+					"release error; release not committed",
+					"applied → unknown: reason busy, heard now, troubled unknown, listed now",
+				},
+				{
+					"release drain; release drain not committed",
+					"applied → unknown: attempt 0, reason busy, heard now, troubled unknown, listed now",
+				},
+				{
+					"release not begun",
+					"applied → released: marks cleared, reason busy, heard now, listed +24h1m, expires +168h0m5s",
+				},
+				{
+					"release never started; release given up",
+					"applied → released: attempt 0, marks cleared, reason busy, heard now, listed +24h1m, " +
+						"expires +168h0m5s",
 				},
 			},
 		},
@@ -155,53 +164,75 @@ func runningCells() []row {
 					"applied → completed: marks cleared, result 201, heard now, not doubtful, expires +168h0m5s",
 				},
 				{
-					"fail",
-					"applied → unknown: reason refused (declined, but an earlier attempt may have taken effect), " +
-						"heard now, troubled unknown and declined, listed now",
+					"fail declined",
+					"applied → unknown: marks charge in_doubt (no), reason refused (declined, " +
+						"but an earlier attempt may have taken effect), heard now, troubled unknown and declined, " +
+						"listed now",
 				},
+				{"renew not begun", "applied → in_progress: marks charge in_doubt, lease +1m, heard now"},
 				{
-					"fail undone",
-					"applied → unknown: marks charge undone, reason refused (declined, but an earlier " +
-						"attempt may have taken effect), heard now, troubled unknown and declined, listed now",
-				},
-			},
-		},
-		{
-			name: "in_progress, two steps begun, lease running", like: "in_progress, begun, lease running",
-			cells: []cell{
-				{"renew undone", "applied → in_progress: marks charge undone + mail undone, lease +1m, heard now"},
-				{"begin", "applied → in_progress: marks charge + mail + ship, lease +1m, heard now"},
-				{
-					"fail",
-					"applied → unknown: reason refused (declined, but an earlier step may have taken effect), " +
-						"heard now, troubled unknown, listed now",
-				},
-				{
-					"release undone",
-					"applied → released: marks charge undone + mail undone, reason busy, heard now, listed +24h1m, " +
+					"release not begun",
+					"applied → released: marks charge in_doubt, reason busy, heard now, listed +24h1m, " +
 						"expires +168h0m5s",
 				},
-				{"release not committed", "applied → unknown: reason busy, heard now, troubled unknown, listed now"},
 				{
-					"release drain not committed",
-					"applied → unknown: attempt 0, reason busy, heard now, troubled unknown, listed now",
+					"release never started; release given up",
+					"applied → released: attempt 0, marks charge in_doubt, reason busy, heard now, listed +24h1m, " +
+						"expires +168h0m5s",
 				},
 			},
 		},
 		{
-			name: "in_progress, two steps begun, one of them undone, lease running",
-			like: "in_progress, two steps begun, lease running",
+			name: "in_progress, half done, begun, lease running", like: "in_progress, begun, lease running",
 			cells: []cell{
-				{"begin", "applied → in_progress: marks charge undone + mail + ship, lease +1m, heard now"},
-				{"begin again", "repeated → in_progress: marks charge + mail, lease +1m, heard now"},
-				{"fail", "applied → failed: marks cleared, reason refused, heard now, expires +168h0m5s"},
 				{
-					"release not committed",
-					"applied → released: reason busy, heard now, listed +24h1m, expires +168h0m5s",
+					"renew not begun",
+					"applied → in_progress: marks reserve finished (h1) + charge not_begun, lease +1m, heard now",
 				},
 				{
-					"release drain not committed",
-					"applied → released: attempt 0, reason busy, heard now, listed +24h1m, expires +168h0m5s",
+					"release not begun",
+					"applied → released: marks reserve finished (h1), reason busy, heard now, listed +24h1m",
+				},
+				{
+					"fail declined",
+					"exhausted → released: attempt 0, marks reserve finished (h1) + charge declined (no), " +
+						"reason refused (declined, but an earlier step has taken effect), heard now, " +
+						"troubled exhausted, listed now",
+				},
+				{
+					"release never started; release given up",
+					"applied → released: attempt 0, marks reserve finished (h1), reason busy, heard now, listed +24h1m",
+				},
+			},
+		},
+		{
+			name: "in_progress, half done, lease running", like: "in_progress, nothing begun, lease running",
+			cells: []cell{
+				{"begin", "refused"},
+				{"begin again", "applied → in_progress: marks reserve finished (h1) + charge, lease +1m, heard now"},
+				{
+					"fail",
+					"exhausted → released: attempt 0, reason refused (declined, " +
+						"but an earlier step has taken effect), heard now, troubled exhausted, listed now",
+				},
+				{
+					"release error; release not begun; release not committed",
+					"applied → released: reason busy, heard now, listed +24h1m",
+				},
+				{
+					"release drain; release drain not committed; release never started; release given up",
+					"applied → released: attempt 0, reason busy, heard now, listed +24h1m",
+				},
+				{
+					"renew not begun",
+					"applied → in_progress: marks reserve finished (h1) + charge not_begun, lease +1m, heard now",
+				},
+				{"complete", "applied → completed: marks cleared, result 201, heard now, expires +168h0m5s"},
+				{
+					"fail declined",
+					"exhausted → released: attempt 0, marks reserve finished (h1) + charge declined (no), " +
+						"reason refused (declined, but an earlier step has taken effect), heard now, " +
+						"troubled exhausted, listed now",
 				},
 			},
 		},
@@ -209,9 +240,10 @@ func runningCells() []row {
 			name: "in_progress, reconcile, lease running", like: "in_progress, nothing begun, lease running",
 			cells: []cell{
 				{"complete", "applied → completed: result 201, heard now, expires +168h0m5s"},
+				{"release error", "applied → unknown: reason busy, heard now, troubled unknown, listed now"},
 				{
-					"release error; release undone",
-					"applied → unknown: reason busy, heard now, troubled unknown, listed now",
+					"release not begun",
+					"applied → unknown: marks charge not_begun, reason busy, heard now, troubled unknown, listed now",
 				},
 				{"release drain", "applied → unknown: attempt 0, reason busy, heard now, troubled unknown, listed now"},
 			},

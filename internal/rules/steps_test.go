@@ -1,0 +1,138 @@
+package rules_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A stepCase is one rule for steps. Its want leaves out the fields that [TestStepCells] already checks.
+type stepCase struct {
+	rule  string
+	rec   store.Record
+	event rules.Event
+	want  string
+}
+
+type stepTopic struct {
+	name  string
+	cases []stepCase
+}
+
+func stepTopics() []stepTopic {
+	return []stepTopic{
+		{"Beginning a step", beginCases()},
+		{"Ending a step", endCases()},
+		{"Half-done operations", halfDoneCases()},
+		{"Answers for a step", answerCases()},
+		{"Overrides", overrideCases()},
+		{"Labels", labelCases()},
+	}
+}
+
+func TestRulesForSteps(t *testing.T) {
+	t.Parallel()
+	limits := startState{}.rules()
+	for _, topic := range stepTopics() {
+		for _, c := range topic.cases {
+			d := limits.Step(&c.rec, c.event, noon)
+			if got := stepVerdict(c.rec, d); got != c.want {
+				t.Errorf("%s:\n got %s\nwant %s", c.rule, got, c.want)
+			}
+		}
+	}
+}
+
+// A failure may be remembered for a short time, but not one whose finished step would then run again.
+func TestHalfDoneFailureKeepsTheWholeWindow(t *testing.T) {
+	t.Parallel()
+	limits := startState{}.rules()
+	limits.FailedWindow = time.Hour
+	for want, rec := range map[time.Duration]store.Record{time.Hour: released(), window: halfDone()} {
+		got := limits.Step(&rec, byPerson(store.StateFailed), noon).Next.ExpiresAt.Sub(noon) - skewMargin
+		if got != want {
+			t.Errorf("%s: got a window of %v, want %v", stepsOf(rec), got, want)
+		}
+	}
+}
+
+// stepVerdict is [verdictOf] without times, tokens, modes and reasons. A refusal shows its first clause.
+func stepVerdict(before store.Record, d rules.Decision) string {
+	if d.Outcome == rules.OutcomeRefused {
+		why, _, _ := strings.Cut(strings.ReplaceAll(d.Why, ";", ","), ",")
+		return "refused: " + why
+	}
+	next := before
+	next.State, next.Marks, next.Labels = d.Next.State, d.Next.Marks, d.Next.Labels
+	next.Attempt, next.KeyEpoch, next.Generation = d.Next.Attempt, d.Next.KeyEpoch, d.Next.Generation
+	next.MayHaveEffect, next.NeedsAttention = d.Next.MayHaveEffect, d.Next.NeedsAttention
+	expires := d.Write && next.State == store.StateReleased && !d.Next.ExpiresAt.IsZero()
+	d.Next = &next
+	if expires {
+		return verdictOf(before, d, noon) + ", may expire"
+	}
+	return verdictOf(before, d, noon)
+}
+
+func stepsOf(rec store.Record) string {
+	parts := []string{rec.State.String(), rec.Mode.String()}
+	if rec.State == store.StateAbsent {
+		return parts[0]
+	}
+	if rec.MayHaveEffect {
+		parts = append(parts, "doubtful")
+	}
+	if n := len(rec.Marks); n > 3 {
+		parts = append(parts, fmt.Sprintf("%d steps", n))
+	} else if n > 0 {
+		parts = append(parts, "marks "+marksOf(rec))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// step reads a mark such as "pay open" or "pay finished p1".
+func step(text string) store.Mark {
+	words := append(strings.Fields(text), "")
+	state, ok := store.ParseStepState(words[1])
+	if !ok {
+		panic("no state in the mark " + text)
+	}
+	return store.Mark{Step: words[0], At: ago(time.Minute), State: state, Text: words[2]}
+}
+
+func steps(texts ...string) (all []store.Mark) {
+	for _, text := range texts {
+		all = append(all, step(text))
+	}
+	return all
+}
+
+// having returns the record with these marks. A step in doubt makes it doubtful.
+func having(rec store.Record, texts ...string) store.Record {
+	rec.Marks = steps(texts...)
+	rec.MayHaveEffect = slices.ContainsFunc(rec.Marks, func(m store.Mark) bool { return m.State == store.StepInDoubt })
+	if rec.HalfDone() {
+		rec.ExpiresAt = time.Time{}
+	}
+	return rec
+}
+
+// marked is a running record in the mode that marks every step.
+func marked(texts ...string) store.Record { return having(running(store.RerunUnlessBegun), texts...) }
+
+// asked is an unknown record that a reconciler has taken.
+func asked(texts ...string) store.Record {
+	return with(having(unknown(store.RerunUnlessBegun), texts...), takenFor(time.Minute))
+}
+
+func byPerson(to store.State) rules.Resolve {
+	return rules.Resolve{To: to, Operator: "ann", NewOwner: "ops"}
+}
+
+// held is the finished first step of most cases.
+const held = "hold finished h1"

@@ -1,0 +1,150 @@
+package rules_test
+
+import (
+	"strings"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+func answerCases() []stepCase {
+	happened := func(e rules.Resolve, id string) rules.Resolve {
+		e.Happened, e.ID = true, id
+		return e
+	}
+	notFound, no := rules.Resolve{Token: "rec", To: store.StateReleased}, byPerson(store.StateReleased)
+	voided := func(to store.State) rules.Resolve { return rules.Resolve{Token: "rec", To: to, Voided: true} }
+	paying := asked(held, "pay open")
+	refused := with(having(unknown(store.RerunUnlessBegun), "pay in_doubt no"), func(r *store.Record) {
+		r.NeedsAttention |= store.AttentionDeclined
+	})
+	const paid = "applied → released: attempt 0, marks hold finished (h1) + pay finished (p1)"
+	const noStep = "refused: no step was interrupted"
+	return []stepCase{
+		{
+			"A reconciler's \"happened\" finishes the step, and gives the attempt back",
+			paying, happened(notFound, "p1"), paid,
+		},
+		{"So does a person's", paying, happened(no, "p1"), paid},
+		{
+			"A person may also finish a step of a released record, which stays listed",
+			having(released(), held, "pay in_doubt"), happened(no, "p1"), paid + ", not doubtful, troubled unknown",
+		},
+		{"\"Happened\" needs an interrupted step", asked(held), happened(no, "p1"), noStep},
+		{"It cannot complete the operation", paying, happened(byPerson(store.StateCompleted), "p1"), noStep},
+		{
+			"The provider's id is limited", paying, happened(no, strings.Repeat("x", rules.MaxStepID+1)),
+			"refused: the provider's id is longer than 256 bytes",
+		},
+		{
+			"After a look-up, a step that was not found stays in doubt", paying, notFound,
+			"applied → released: marks hold finished (h1) + pay in_doubt, doubtful",
+		},
+		{
+			"After a void, it was not begun",
+			paying, voided(store.StateReleased), "applied → released: marks hold finished (h1)",
+		},
+		{
+			"A reconciler cannot fail a half-done operation",
+			paying, voided(store.StateFailed), "refused: a step has taken effect",
+		},
+		{
+			"A person can, and the finished steps stay", paying, byPerson(store.StateFailed),
+			"applied → failed: marks hold finished (h1), troubled no more",
+		},
+		{
+			"No reconciler takes a step that was refused after a doubt", refused,
+			rules.Take{Token: "new", For: time.Minute}, "refused: it was declined after an attempt in doubt",
+		},
+		{
+			"If a person says that it did not happen, the refusal becomes a decline", refused, no,
+			"applied → released: attempt 0, marks pay declined (no), not doubtful, troubled unknown",
+		},
+		{
+			"The same holds for a released record", having(released(), "pay in_doubt no"), no,
+			"applied → released: attempt 0, marks pay declined (no), not doubtful, troubled unknown",
+		},
+		{
+			"If a person says that it happened, the step is finished", refused, happened(no, "p1"),
+			"applied → released: attempt 0, marks pay finished (p1), not doubtful, troubled unknown",
+		},
+		{
+			"If nobody can be asked, a take only lists the record, and changes no key",
+			having(abandoned(store.RerunUnlessBegun), "pay open"), rules.Take{Voids: true},
+			"applied → unknown: troubled unknown [abandoned]",
+		},
+		{"A reconciler's answer never makes a decline", asked("pay in_doubt no"), notFound, "applied → released"},
+		{
+			"Without a refusal, a released record needs no such answer",
+			having(released(), "pay in_doubt"), no, "refused: it is released already",
+		},
+	}
+}
+
+func overrideCases() []stepCase {
+	release, forget := byOverride(rules.ActionRelease), byOverride(rules.ActionForget)
+	return []stepCase{
+		{
+			"A release keeps the finished steps",
+			having(released(), held), release, "applied → released: attempt 0, key epoch 1",
+		},
+		{
+			"It keeps the key of an interrupted step", asked(held, "pay open"), release,
+			"applied → released: attempt 0, marks hold finished (h1) + pay in_doubt, doubtful",
+		},
+		{
+			"It lets a declined last step run again", having(released(), held, "pay declined no"), release,
+			"applied → released: attempt 0, key epoch 1, marks hold finished (h1)",
+		},
+		{
+			"It keeps a decline that was compensated", having(released(), "pay declined no", "undo finished u1"),
+			release, "applied → released: attempt 0, key epoch 1",
+		},
+		{
+			"It keeps a decline whose compensation is in doubt", having(released(), "pay declined no", "undo in_doubt"),
+			release, "applied → released: attempt 0, may expire",
+		},
+		{
+			"A half-done operation cannot be forgotten",
+			having(released(), held), forget, "refused: a step has taken effect",
+		},
+		{"Not even after a person has failed it", having(failed(), held), forget, "refused: a step has taken effect"},
+		{
+			"Other steps are forgotten with the request", having(released(), "pay declined no", "undo in_doubt"),
+			forget, "applied → released: attempt 0, marks cleared, may expire",
+		},
+		{
+			"Only a dismissal lets a released, half-done record expire", having(released(), held),
+			byOverride(rules.ActionDismiss), "applied → released, may expire",
+		},
+	}
+}
+
+func labelCases() []stepCase {
+	amount := func(value string) map[string]string { return map[string]string{"amount": value} }
+	labelled := func(r *store.Record) { r.Labels = amount("12.00") }
+	waiting, runs := with(released(), labelled), with(marked(), labelled)
+	return []stepCase{
+		{
+			"A claim stores its labels",
+			store.Record{Key: key}, newClaim(amount("12.00")), "claimed → in_progress: attempt 1, labels 12.00",
+		},
+		{"A later claim replaces them", waiting, newClaim(amount("12")), "claimed → in_progress: attempt 2, labels 12"},
+		{"A claim without labels keeps them", waiting, newClaim(nil), "claimed → in_progress: attempt 2"},
+		{"An unknown record keeps them", runs, rules.Suspect{Owner: "own"}, "applied → unknown: troubled unknown"},
+		{
+			"A completion drops them",
+			with(running(store.Rerun), labelled), rules.Complete{Owner: "own"}, "applied → completed: no labels",
+		},
+		{"A failure drops them", runs, rules.Fail{Owner: "own"}, "applied → failed: no labels"},
+		{
+			"A forgotten request loses them", waiting, byOverride(rules.ActionForget),
+			"applied → released: attempt 0, key epoch 1, no labels, may expire",
+		},
+	}
+}
+
+func byOverride(a rules.Action) rules.Override {
+	return rules.Override{Action: a, Operator: "ann", NewOwner: "ops"}
+}

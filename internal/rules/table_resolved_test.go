@@ -1,0 +1,199 @@
+package rules_test
+
+// resolvedCells are the cells of released records that may need a person.
+func resolvedCells() []row {
+	return []row{
+		{
+			name: "released, attempt bound reached by settled attempts", like: "released",
+			cells: []cell{
+				{
+					"claim; claim own; claim older",
+					"exhausted → released: attempt 0, troubled exhausted and unknown, listed now",
+				},
+				{"suspect", "applied → unknown: reason reset, heard now, listed now [contradicted]"},
+				{"suspect drain", "applied → unknown: attempt 2, reason reset, heard now, listed now [contradicted]"},
+				{"override dismiss", "applied → released: troubled no more, listed never, expires +168h0m5s"},
+				{
+					"complete",
+					"applied → completed: result 201, no reason, heard now, troubled no more, listed never, " +
+						"expires +168h0m5s [contradicted]",
+				},
+				{
+					"operator completed",
+					"applied → completed: owner ops, result 201, no reason, troubled no more, listed never, " +
+						"expires +168h0m5s",
+				},
+				{
+					"operator failed",
+					"applied → failed: owner ops, reason looked, troubled no more, listed never, expires +168h0m5s",
+				},
+				{
+					"override release",
+					"applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, listed now",
+				},
+				{
+					"override forget",
+					"applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
+						"reason looked, listed now",
+				},
+			},
+		},
+		{
+			name: "released out of unknown by a void", like: "released, attempt bound reached by settled attempts",
+			cells: []cell{
+				{
+					"claim; claim older",
+					"claimed → in_progress: owner new, fence, attempt 2, no reason, lease +1m, heard now, " +
+						"first attempt now",
+				},
+				{
+					"claim own",
+					"claimed → in_progress: fence, attempt 2, no reason, lease +1m, heard now, first attempt now",
+				},
+				{
+					"complete",
+					"applied → completed: result 201, no reason, heard now, troubled no more, " +
+						"listed never [contradicted]",
+				},
+				{
+					"operator completed",
+					"applied → completed: owner ops, result 201, no reason, troubled no more, listed never",
+				},
+				{"operator failed", "applied → failed: owner ops, reason looked, troubled no more, listed never"},
+				{"override dismiss", "applied → released: troubled no more, listed never"},
+				{"suspect drain", "applied → unknown: attempt 0, reason reset, heard now, listed now [contradicted]"},
+			},
+		},
+		{
+			name: "released, half done", like: "released",
+			cells: []cell{
+				{
+					"claim; claim older",
+					"claimed → in_progress: mode reconcile, owner new, fence, attempt 2, no reason, lease +1m, " +
+						"heard now, listed never",
+				},
+				{
+					"claim own",
+					"claimed → in_progress: mode reconcile, fence, attempt 2, no reason, lease +1m, heard now, " +
+						"listed never",
+				},
+				{
+					"complete",
+					"applied → completed: marks cleared, no labels, result 201, no reason, heard now, listed never, " +
+						"expires +168h0m5s [contradicted]",
+				},
+				{"suspect", "applied → unknown: reason reset, heard now, troubled unknown, listed now [contradicted]"},
+				{
+					"suspect drain",
+					"applied → unknown: attempt 0, reason reset, heard now, troubled unknown, " +
+						"listed now [contradicted]",
+				},
+				{
+					"operator completed",
+					"applied → completed: owner ops, marks cleared, no labels, result 201, no reason, listed never, " +
+						"expires +168h0m5s",
+				},
+				{
+					"operator failed",
+					"applied → failed: owner ops, no labels, reason looked, listed never, expires +168h0m5s",
+				},
+				{
+					"override release",
+					"applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, " +
+						"listed +24h, first attempt never",
+				},
+				{"override forget", "refused"},
+			},
+		},
+		{
+			name: "released, exhausted", like: "released",
+			cells: []cell{
+				{
+					"claim; claim older",
+					"claimed → in_progress: mode reconcile, owner new, fence, attempt 1, no reason, lease +1m, " +
+						"heard now, expires never",
+				},
+				{
+					"claim own",
+					"claimed → in_progress: mode reconcile, fence, attempt 1, no reason, lease +1m, heard now, " +
+						"expires never",
+				},
+				{
+					"complete",
+					"applied → completed: result 201, no reason, heard now, troubled no more, listed never, " +
+						"expires +168h0m5s [contradicted]",
+				},
+				{
+					"suspect",
+					"applied → unknown: reason reset, heard now, troubled exhausted and unknown, listed now, " +
+						"expires never [contradicted]",
+				},
+				{
+					"suspect drain",
+					"applied → unknown: reason reset, heard now, troubled exhausted and unknown, listed now, " +
+						"expires never [contradicted]",
+				},
+				{
+					"operator completed",
+					"applied → completed: owner ops, result 201, no reason, troubled no more, listed never, " +
+						"expires +168h0m5s",
+				},
+				{
+					"operator failed",
+					"applied → failed: owner ops, reason looked, troubled no more, listed never, expires +168h0m5s",
+				},
+				{
+					"override release",
+					"applied → released: owner ops, key epoch 1, reply epoch 1, reason looked, listed now, " +
+						"first attempt never, expires +168h0m5s",
+				},
+				{
+					"override forget",
+					"applied → released: no fingerprint, owner ops, key epoch 1, reply epoch 1, reason looked, " +
+						"listed now, first attempt never, expires +168h0m5s",
+				},
+				{"override dismiss", "applied → released: troubled no more, listed never, expires +168h0m5s"},
+			},
+		},
+		{
+			name: "released, fingerprint forgotten by an operator",
+			like: "released, doubtful, first attempt longer ago than the provider's memory",
+			cells: []cell{
+				{
+					"claim",
+					"claimed → in_progress: fingerprint v1:a, mode reconcile, owner new, fence, attempt 2, " +
+						"no reason, lease +1m, heard now, listed never, first attempt now, expires never",
+				},
+				{
+					"claim other",
+					"claimed → in_progress: fingerprint v1:b, mode reconcile, owner new, fence, attempt 2, " +
+						"no reason, lease +1m, heard now, listed never, first attempt now, expires never",
+				},
+				{
+					"claim own",
+					"claimed → in_progress: fingerprint v1:a, mode reconcile, fence, attempt 2, no reason, " +
+						"lease +1m, heard now, listed never, first attempt now, expires never",
+				},
+				{
+					"claim older",
+					"claimed → in_progress: fingerprint v2:a, mode reconcile, owner new, fence, attempt 2, " +
+						"no reason, lease +1m, heard now, listed never, first attempt now, expires never",
+				},
+				{
+					"override release; override forget",
+					"applied → released: owner ops, attempt 0, reply epoch 2, reason looked, listed +24h, " +
+						"expires +168h0m5s",
+				},
+			},
+		},
+		{
+			name: "released, nobody came to run it", like: "released",
+			cells: []cell{
+				{"takes", "applied → released: troubled exhausted, listed now [nobody came]"},
+			},
+		},
+		{
+			name: "released, nobody came to run it, by less than the margin", like: "released",
+		},
+	}
+}

@@ -1,0 +1,178 @@
+package rules_test
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+func beginCases() []stepCase {
+	pay := rules.Begin{Owner: "own", Step: "pay"}
+	afterHold := rules.Begin{Owner: "own", Step: "pay", Ends: steps(held), Seen: []string{"hold"}}
+	replayed := rules.Begin{Owner: "own", Step: "pay", Seen: []string{"hold"}}
+	remembered := func(d time.Duration) rules.Begin { return rules.Begin{Owner: "own", Step: "pay", Memory: d} }
+	full := marked()
+	for i := range rules.MaxSteps {
+		full.Marks = append(full.Marks, step(fmt.Sprintf("pay.%d not_begun", i)))
+	}
+	const both = "applied → in_progress: marks hold finished (h1) + pay"
+	const forgotten = "refused: " + rules.ReasonForgotten
+	return []stepCase{
+		{"Beginning a step saves the end of the last one", marked("hold open"), afterHold, both},
+		{"Mode rerun does not mark its first step", running(store.Rerun), pay, "applied"},
+		{"Mode rerun saves the first step before the second", running(store.Rerun), afterHold, both},
+		{
+			"A transaction marks its first step, which is outside of it",
+			with(running(store.Rerun), transactional), pay, "applied → in_progress: marks pay",
+		},
+		{
+			"Mode rerun repeats a step in doubt without a write",
+			having(running(store.Rerun), "pay in_doubt"), pay, "applied",
+		},
+		{"Other modes open a step in doubt again", marked("pay in_doubt"), pay, "applied → in_progress: marks pay"},
+		{"A finished step never runs again", marked("pay finished p1"), pay, "refused: the step pay is finished"},
+		{"A declined step never runs again", marked("pay declined no"), pay, "refused: the step pay is declined"},
+		{"A step may follow a replayed one", marked(held), replayed, both},
+		{
+			"No step begins until the finished ones are replayed",
+			marked(held), pay, "refused: the step hold is finished",
+		},
+		{"The same holds for declined ones", marked("hold declined no"), pay, "refused: the step hold is declined"},
+		{"Steps run one at a time", marked("hold open"), replayed, "refused: the step hold may have taken effect"},
+		{
+			"A step in doubt must end first", marked("hold in_doubt"), replayed,
+			"refused: the step hold may have taken effect",
+		},
+		{
+			"A step without an effect may give way to another", marked("hold not_begun"), pay,
+			"applied → in_progress: marks hold not_begun + pay",
+		},
+		{"The number of steps is limited", full, pay, "refused: an operation has at most 32 steps"},
+		{
+			"A step in doubt runs again while the provider remembers its key",
+			marked("pay in_doubt"), remembered(time.Minute), "applied → in_progress: marks pay",
+		},
+		{"It is refused after that time", marked("pay in_doubt"), remembered(time.Minute - 1), forgotten},
+		{
+			"A doubt without a step is as old as the record",
+			with(marked(), doubtful), remembered(time.Minute), forgotten,
+		},
+		{
+			"Without a doubt, that time does not matter", marked("pay open"), remembered(time.Second),
+			"applied → in_progress",
+		},
+	}
+}
+
+func endCases() []stepCase {
+	renew := func(ends ...string) rules.Renew { return rules.Renew{Owner: "own", Ends: steps(ends...)} }
+	fail := func(ends ...string) rules.Fail { return rules.Fail{Owner: "own", Ends: steps(ends...)} }
+	newKey := rules.Release{Owner: "own", Cause: rules.CauseNotCommitted, Ends: steps("pay not_begun")}
+	newKey.Ends[0].Epoch = 1
+	again := with(marked("pay open"), doubtful)
+	job := rules.Fail{Owner: "own", Job: true}
+	return []stepCase{
+		{
+			"A renewal saves a finished step, which ends the doubt", again, renew("pay finished p1"),
+			"applied → in_progress: marks pay finished (p1), not doubtful",
+		},
+		{
+			"An end may come twice, and the first one counts",
+			marked(held), renew("hold not_begun"), "applied → in_progress",
+		},
+		{
+			"A renewal saves a decline", marked("pay open"), renew("pay declined no"),
+			"applied → in_progress: marks pay declined (no)",
+		},
+		{
+			"A declined first step fails the operation",
+			marked("pay open"), fail("pay declined no"), "applied → failed: marks cleared",
+		},
+		{
+			"A refusal after a doubt is no decline, and a person decides", again, fail("pay declined no"),
+			"applied → unknown: marks pay in_doubt (no), troubled unknown and declined",
+		},
+		{
+			"In mode rerun, a redrive may also try it again",
+			with(running(store.Rerun), doubtful), fail("pay declined no"),
+			"exhausted → released: attempt 0, marks pay in_doubt (no), troubled exhausted, may expire",
+		},
+		{
+			"The next attempt forgets such a refusal", having(released(), "pay in_doubt no"), newClaim(nil),
+			"claimed → in_progress: attempt 2, marks pay in_doubt",
+		},
+		{
+			"RetryWithNewKey changes only its own step's key", marked(held, "pay open"), newKey,
+			"applied → released: marks hold finished (h1) + pay not_begun with key 2",
+		},
+		{"A step in doubt keeps its key", again, newKey, "applied → released: marks pay in_doubt, may expire"},
+		{"Permanent cannot speak for an open step", marked("pay open"), fail(), "applied → unknown: troubled unknown"},
+		{
+			"Neither can NotCommitted", marked("pay open"), rules.Release{Owner: "own", Cause: rules.CauseNotCommitted},
+			"applied → unknown: troubled unknown",
+		},
+		{
+			"In mode rerun, a job fails even after a doubt",
+			with(running(store.Rerun), doubtful), job, "applied → failed: not doubtful",
+		},
+		{
+			"In mode reconcile, it does not", with(running(store.Reconcile), doubtful), job,
+			"applied → unknown: troubled unknown and declined",
+		},
+		{
+			"An unknown record learns how a step ended", having(unknown(store.Reconcile), "hold open"),
+			rules.Suspect{Owner: "own", Ends: steps(held)}, "applied → unknown: marks hold finished (h1)",
+		},
+	}
+}
+
+func halfDoneCases() []stepCase {
+	plain := func(owner string, ends ...string) rules.Release {
+		return rules.Release{Owner: owner, Cause: rules.CausePlainError, Ends: steps(ends...)}
+	}
+	accepted := with(marked(held), func(r *store.Record) { r.Role = store.RoleAccept })
+	return []stepCase{
+		{
+			"An error after a finished step leaves no doubt, and the record does not expire",
+			marked("hold open"), plain("own", held), "applied → released: marks hold finished (h1)",
+		},
+		{"The same holds in mode rerun", having(running(store.Rerun), held), plain("own"), "applied → released"},
+		{
+			"Mode reconcile also doubts the code between steps", having(running(store.Reconcile), held), plain("own"),
+			"applied → unknown: troubled unknown",
+		},
+		{"A half-done HTTP request uses up its attempts", accepted, plain("own"), "applied → released"},
+		{
+			"A crash between steps needs no question, and the next attempt keeps the steps",
+			having(abandoned(store.RerunUnlessBegun), held, "pay declined no"), newClaim(nil),
+			"claimed → in_progress: attempt 2 [abandoned]",
+		},
+		{
+			"In mode rerun, a crash in a step puts that step in doubt",
+			having(abandoned(store.Rerun), held, "pay open"), newClaim(nil),
+			"claimed → in_progress: attempt 2, marks hold finished (h1) + pay in_doubt, doubtful [abandoned]",
+		},
+		{
+			"Permanent after a finished step lists the operation", marked(held, "pay open"),
+			rules.Fail{Owner: "own", Ends: steps("pay declined no")},
+			"exhausted → released: attempt 0, marks hold finished (h1) + pay declined (no), troubled exhausted",
+		},
+		{
+			"The owner's finished step overrules an answer", having(released(), "hold in_doubt"), plain("own", held),
+			"applied → released: marks hold finished (h1), not doubtful, troubled unknown [contradicted]",
+		},
+		{
+			"It overrules a failure too", failed(), plain("own", held),
+			"applied → released: marks hold finished (h1), troubled unknown [contradicted]",
+		},
+		{"A late report of a known step changes nothing", having(released(), held), plain("own", held), "lost"},
+		{"Nor does it change a completed record", completed(), plain("own", held), "lost"},
+		{"A former owner's finished step is an incident", marked(), plain("old", held), "lost [effect by lost owner]"},
+	}
+}
+
+func newClaim(labels map[string]string) rules.Claim {
+	return rules.Claim{Owner: "new", Fingerprint: requestA, Mode: store.RerunUnlessBegun, Labels: labels}
+}

@@ -1,0 +1,272 @@
+package rules_test
+
+// unknownCells are the cells of unknown records.
+func unknownCells() []row {
+	return []row{
+		{
+			name: "unknown, begun",
+			cells: []cell{
+				{"claim; claim own; claim older", "pending"},
+				{"claim other", "mismatch"},
+				{"beats; former owners; given up, absence expected; given up, other revision", "lost"},
+				{
+					"complete",
+					"applied → completed: marks cleared, result 201, no reason, heard now, troubled no more, " +
+						"listed never, expires +168h0m5s",
+				},
+				{"complete stranger", "lost [effect by lost owner]"},
+				{
+					"fail declined",
+					"applied → failed: marks cleared, reason refused, heard now, troubled no more, listed never, " +
+						"expires +168h0m5s",
+				},
+				{
+					"fail; release error; release not committed; release drain; release drain not committed; " +
+						"suspect; suspect drain",
+					"repeated",
+				},
+				{"release not begun", "applied → released: marks cleared, reason busy, heard now, listed now"},
+				{
+					"release never started; release given up",
+					"applied → released: attempt 0, marks cleared, reason busy, heard now, listed now",
+				},
+				{"given up, revision expected", "applied → unknown"},
+				{"take", "applied → unknown: taken by new, taken until +1m, asked 1"},
+				{"take voids", "applied → unknown: generation 1, taken by new, taken until +1m, asked 1"},
+				{"take again", "applied → unknown: generation 1, taken by rec, taken until +1m, asked 1"},
+				{"answers; operator unknown; override forget; override dismiss", "refused"},
+				{
+					"operator completed",
+					"applied → completed: marks cleared, result 201, no reason, troubled no more, listed never, " +
+						"expires +168h0m5s",
+				},
+				{
+					"operator released",
+					"applied → released: marks charge in_doubt, reason looked, doubtful, listed now, " +
+						"first attempt never",
+				},
+				{
+					"operator failed",
+					"applied → failed: marks cleared, reason looked, troubled no more, listed never, expires +168h0m5s",
+				},
+				{
+					"override release",
+					"applied → released: owner ops, attempt 0, reply epoch 1, marks charge in_doubt, reason looked, " +
+						"doubtful, listed now, first attempt never",
+				},
+			},
+		},
+		{
+			name: "unknown, begun, claimed for a longer window than this ledger's", like: "unknown, begun",
+			cells: []cell{
+				{
+					"complete",
+					"applied → completed: marks cleared, result 201, no reason, heard now, troubled no more, " +
+						"listed never, expires +336h0m5s",
+				},
+				{
+					"fail declined",
+					"applied → failed: marks cleared, reason refused, heard now, troubled no more, listed never, " +
+						"expires +336h0m5s",
+				},
+				{
+					"operator completed",
+					"applied → completed: marks cleared, result 201, no reason, troubled no more, listed never, " +
+						"expires +336h0m5s",
+				},
+				{
+					"operator failed",
+					"applied → failed: marks cleared, reason looked, troubled no more, listed never, expires +336h0m5s",
+				},
+			},
+		},
+		{
+			name: "unknown, begun, doubtful", like: "unknown, begun",
+			cells: []cell{
+				{
+					"complete",
+					"applied → completed: marks cleared, result 201, no reason, heard now, not doubtful, " +
+						"troubled no more, listed never, expires +168h0m5s",
+				},
+				{
+					"fail declined",
+					"applied → unknown: marks charge in_doubt (no), reason refused (declined, " +
+						"but an earlier attempt may have taken effect), heard now, troubled unknown and declined, " +
+						"listed now",
+				},
+				{
+					"operator completed",
+					"applied → completed: marks cleared, result 201, no reason, not doubtful, troubled no more, " +
+						"listed never, expires +168h0m5s",
+				},
+				{
+					"operator released",
+					"applied → released: marks charge in_doubt, reason looked, listed now, first attempt never",
+				},
+				{
+					"operator failed",
+					"applied → failed: marks cleared, reason looked, not doubtful, troubled no more, listed never, " +
+						"expires +168h0m5s",
+				},
+				{
+					"override release",
+					"applied → released: owner ops, attempt 0, reply epoch 1, marks charge in_doubt, reason looked, " +
+						"listed now, first attempt never",
+				},
+				{"release not begun", "applied → released: marks charge in_doubt, reason busy, heard now, listed now"},
+				{
+					"release never started; release given up",
+					"applied → released: attempt 0, marks charge in_doubt, reason busy, heard now, listed now",
+				},
+			},
+		},
+		{
+			name: "unknown, rerun, doubtful", like: "unknown, begun",
+			cells: []cell{
+				{
+					"complete",
+					"applied → completed: result 201, no reason, heard now, not doubtful, troubled no more, " +
+						"listed never, expires +168h0m5s",
+				},
+				{
+					"fail",
+					"exhausted → released: attempt 0, reason refused (declined, " +
+						"but an earlier attempt may have taken effect), heard now, troubled exhausted and unknown, " +
+						"listed now",
+				},
+				{
+					"fail declined",
+					"exhausted → released: attempt 0, marks charge in_doubt (no), reason refused (declined, " +
+						"but an earlier attempt may have taken effect), heard now, troubled exhausted and unknown, " +
+						"listed now",
+				},
+				{"release error; release not committed", "applied → released: reason busy, heard now, listed now"},
+				{"release not begun", "applied → released: marks charge in_doubt, reason busy, heard now, listed now"},
+				{
+					"release drain; release drain not committed; release never started; release given up",
+					"applied → released: attempt 0, reason busy, heard now, listed now",
+				},
+				{
+					"operator completed",
+					"applied → completed: result 201, no reason, not doubtful, troubled no more, listed never, " +
+						"expires +168h0m5s",
+				},
+				{"operator released", "applied → released: reason looked, listed now, first attempt never"},
+				{
+					"operator failed",
+					"applied → failed: reason looked, not doubtful, troubled no more, listed never, expires +168h0m5s",
+				},
+				{
+					"override release",
+					"applied → released: owner ops, attempt 0, reply epoch 1, reason looked, listed now, " +
+						"first attempt never",
+				},
+			},
+		},
+		{
+			name: "unknown, half done, begun", like: "unknown, begun",
+			cells: []cell{
+				{
+					"release not begun",
+					"applied → released: marks reserve finished (h1), reason busy, heard now, listed now",
+				},
+				{
+					"fail declined",
+					"exhausted → released: attempt 0, marks reserve finished (h1) + charge declined (no), " +
+						"reason refused (declined, but an earlier step has taken effect), heard now, " +
+						"troubled exhausted and unknown, listed now",
+				},
+				{
+					"release never started; release given up",
+					"applied → released: attempt 0, marks reserve finished (h1), reason busy, heard now, listed now",
+				},
+				{
+					"operator released",
+					"applied → released: marks reserve finished (h1) + charge in_doubt, reason looked, doubtful, " +
+						"listed now, first attempt never",
+				},
+				{
+					"operator failed",
+					"applied → failed: marks reserve finished (h1), reason looked, troubled no more, listed never, " +
+						"expires +168h0m5s",
+				},
+				{
+					"override release",
+					"applied → released: owner ops, attempt 0, reply epoch 1, " +
+						"marks reserve finished (h1) + charge in_doubt, reason looked, doubtful, listed now, " +
+						"first attempt never",
+				},
+			},
+		},
+		{
+			name: "unknown, reconcile, taken by a reconciler", like: "unknown, begun",
+			cells: []cell{
+				{
+					"complete",
+					"applied → completed: result 201, no reason, heard now, no taken by, taken until never, " +
+						"asked no more, troubled no more, listed never, expires +168h0m5s",
+				},
+				{
+					"failures",
+					"applied → failed: reason refused, heard now, no taken by, taken until never, asked no more, " +
+						"troubled no more, listed never, expires +168h0m5s",
+				},
+				{"release not begun", "applied → unknown: marks charge not_begun, heard now"},
+				{
+					"release not committed",
+					"applied → released: reason busy, heard now, no taken by, taken until never, asked no more, " +
+						"listed now",
+				},
+				{
+					"release drain not committed; release never started; release given up",
+					"applied → released: attempt 0, reason busy, heard now, no taken by, taken until never, " +
+						"asked no more, listed now",
+				},
+				{"take; take voids", "refused"},
+				{"take again", "applied → unknown: taken until +1m"},
+				{
+					"resolve completed; operator completed",
+					"applied → completed: result 201, no reason, no taken by, taken until never, asked no more, " +
+						"troubled no more, listed never, expires +168h0m5s",
+				},
+				{
+					"resolve released",
+					"applied → released: reason asked, no taken by, taken until never, asked no more, doubtful, " +
+						"listed now, first attempt never",
+				},
+				{
+					"resolve voided",
+					"applied → released: reason asked, no taken by, taken until never, asked no more, listed now, " +
+						"first attempt never",
+				},
+				{
+					"resolve voided failed",
+					"applied → failed: reason asked, no taken by, taken until never, asked no more, " +
+						"troubled no more, listed never, expires +168h0m5s",
+				},
+				{
+					"operator released",
+					"applied → released: reason looked, no taken by, taken until never, asked no more, doubtful, " +
+						"listed now, first attempt never",
+				},
+				{
+					"operator failed",
+					"applied → failed: reason looked, no taken by, taken until never, asked no more, " +
+						"troubled no more, listed never, expires +168h0m5s",
+				},
+				{
+					"override release",
+					"applied → released: owner ops, attempt 0, reply epoch 1, reason looked, no taken by, " +
+						"taken until never, asked no more, doubtful, listed now, first attempt never",
+				},
+			},
+		},
+		{
+			name: "unknown, reconcile, the reconciler's lease over", like: "unknown, reconcile, taken by a reconciler",
+			cells: []cell{
+				{"take", "applied → unknown: taken by new, taken until +1m, asked 2"},
+				{"take voids", "applied → unknown: generation 1, taken by new, taken until +1m, asked 2"},
+			},
+		},
+	}
+}
