@@ -20,7 +20,7 @@ campaigns() { # ENDPOINT
   else
     fail 'campaign'
   fi
-  [ ${#args[@]} -gt 0 ] || check 'a campaign whose workers run every delivery finds double effects' planted
+  [ ${#args[@]} -gt 0 ] || check 'a campaign whose workers run every delivery finds double effects of each step' planted
 }
 
 campaign_servers() {
@@ -36,5 +36,6 @@ planted() {
     return 1
   fi
   printf '%s\n' "$output"
-  grep -qE 'campaign: [1-9][0-9]* double effects' <<<"$output"
+  grep -qE 'campaign: [1-9][0-9]* double effects' <<<"$output" &&
+    grep -qE 'double holds +[1-9]' <<<"$output" && grep -qE 'double payments +[1-9]' <<<"$output"
 }

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-
-	"github.com/claimonce/claimonce/store"
 )
 
 // A book holds the workers' reports. A worker killed between a write and its report leaves a gap, so the book is no
@@ -44,7 +42,7 @@ func (b *book) hear(line string) {
 }
 
 // settled counts unknown outcomes by how they were resolved, and lists them.
-func (b *book) settled(records map[string]store.State) (by map[string]int, list string) {
+func (b *book) settled(records map[string]ending) (by map[string]int, list string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	by = map[string]int{}
@@ -52,10 +50,10 @@ func (b *book) settled(records map[string]store.State) (by map[string]int, list 
 	for _, id := range slices.Sorted(maps.Keys(b.unknown)) {
 		d := b.unknown[id]
 		if d.by == "" { // the resolver was killed before it reported
-			d.by = "untold " + records[id].String()
+			d.by = "untold " + records[id].state.String()
 		}
 		by[d.by]++
-		fmt.Fprintf(&all, "%s: %s; now %v\n", id, strings.Join(d.story, ", "), records[id])
+		fmt.Fprintf(&all, "%s: %s; now %v\n", id, strings.Join(d.story, ", "), records[id].state)
 	}
 	return by, all.String()
 }

@@ -16,59 +16,60 @@ type business struct{ provider *psp.Client }
 
 type request struct {
 	Reference string      `json:"reference"`
+	Hold      string      `json:"hold"` // the reference of a first step that reserves the amount; may be empty
 	Amount    json.Number `json:"amount"`
 	Currency  string      `json:"currency"`
-	Before    int         `json:"before"` // ms of work before and after the provider call, where faults hurt most
+	Before    int         `json:"before"` // ms of work before and after each provider call, where faults hurt most
 	After     int         `json:"after"`
 }
 
-type receipt struct {
-	Payment string `json:"payment_id"`
+const (
+	stepHold = "hold" // also begins the reference of each hold, so that the journal tells the steps apart
+	stepPay  = "pay-back"
+)
+
+func (b business) refund(ctx context.Context, op *dedupe.Operation, r request) (string, error) {
+	if r.Hold != "" {
+		if _, err := b.step(ctx, op, stepHold, r.Hold, r); err != nil {
+			return "", err
+		}
+	}
+	return b.step(ctx, op, stepPay, r.Reference, r)
 }
 
-const stepPay = "pay-back"
-
-func (b business) refund(ctx context.Context, op *dedupe.Operation, r request) (receipt, error) {
-	step, err := op.Begin(ctx, stepPay)
-	if err != nil {
-		return receipt{}, err
-	}
-	pass(time.Duration(r.Before) * time.Millisecond)
-	// This handler misbehaves on purpose: it calls the provider even after losing its lease.
-	paid, err := b.provider.Pay(context.WithoutCancel(ctx), psp.Payment{
-		Key: step.Key(), Operation: op.Key().ID, Reference: r.Reference, Amount: r.Amount, Currency: r.Currency,
+func (b business) step(ctx context.Context, op *dedupe.Operation, name, reference string, r request) (string, error) {
+	id, err := dedupe.Step(ctx, op, name, func(ctx context.Context, key string) (string, error) {
+		pass(time.Duration(r.Before) * time.Millisecond)
+		// This step misbehaves on purpose: it calls the provider even after losing its lease.
+		paid, err := b.provider.Pay(context.WithoutCancel(ctx), psp.Payment{
+			Key: key, Operation: op.Key().ID, Reference: reference, Amount: r.Amount, Currency: r.Currency,
+		})
+		switch {
+		case errors.Is(err, psp.ErrDown), errors.Is(err, psp.ErrVoided):
+			return "", dedupe.NotCommitted(err)
+		case errors.Is(err, psp.ErrDeclined):
+			return "", dedupe.Permanent(err)
+		}
+		return paid.ID, err // After any other error, the reconciler finds out what happened.
 	})
-	switch {
-	case errors.Is(err, psp.ErrDown), errors.Is(err, psp.ErrVoided):
-		return receipt{}, dedupe.NotCommitted(err)
-	case errors.Is(err, psp.ErrDeclined):
-		return receipt{}, dedupe.Permanent(err)
-	case err != nil:
-		return receipt{}, err // nobody knows: the reconciler finds out
+	if err == nil {
+		pass(time.Duration(r.After) * time.Millisecond)
 	}
-	pass(time.Duration(r.After) * time.Millisecond)
-	return receipt{paid.ID}, nil
+	return id, err
 }
 
-func (b business) lookUp(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-	return settled(ctx, q, b.provider.Find, "the provider has not paid")
-}
-
-func (b business) void(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-	return settled(ctx, q, b.provider.Void, "the provider has not paid, and its keys are void")
-}
-
-func settled(
-	ctx context.Context, q reconcile.Question, ask func(context.Context, string) ([]psp.Receipt, error), nothing string,
-) (reconcile.Answer, error) {
-	for _, key := range q.DownstreamKeys(stepPay) {
-		paid, err := ask(ctx, key)
-		if err != nil {
-			return reconcile.Answer{}, err // asked again later
-		}
-		if len(paid) > 0 {
-			return reconcile.CommittedJSON(receipt{paid[0].ID}), nil
-		}
+// recovery finishes a hold that it finds, and completes the operation if it finds the payment.
+func (b business) recovery(provider psp.Kind) dedupe.Recovery {
+	recovery, ask := reconcile.LookUp, b.provider.Find
+	if provider == psp.Voids {
+		recovery, ask = reconcile.Void, b.provider.Void
 	}
-	return reconcile.NotCommitted(nothing), nil
+	find := func(ctx context.Context, q reconcile.Question) (id string, found bool, err error) {
+		paid, err := ask(ctx, q.Key)
+		if err != nil || len(paid) == 0 {
+			return "", false, err
+		}
+		return paid[0].ID, true, nil
+	}
+	return recovery(settle, reconcile.Step(stepHold, find), reconcile.LastStep(stepPay, find))
 }

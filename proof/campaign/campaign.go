@@ -52,7 +52,7 @@ func campaign(ctx context.Context, o options) (result, error) {
 	defer p.kafka.Close()
 
 	ledger, err := dedupe.NewLedger(s.store, dedupe.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun, Lease: lease, SkewMargin: skewMargin, OwnerMargin: time.Second,
+		Lease: lease, SkewMargin: skewMargin, OwnerMargin: time.Second,
 	})
 	if err != nil {
 		return result{}, err
@@ -104,7 +104,7 @@ func (s *scene) producer(ctx context.Context) (*producer, error) {
 	}
 	return &producer{
 		name: fmt.Sprintf("s%d", s.seed), queue: s.queue, sqs: awssqs.NewFromConfig(cfg),
-		kafka: client, rng: s.draw(5), declined: map[string]bool{},
+		kafka: client, rng: s.draw(5), orders: map[string]order{},
 	}, context.Cause(ctx)
 }
 

@@ -7,9 +7,10 @@
 //   - Producers resend unacknowledged messages, and send some once more later.
 //
 // A payment provider runs as its own process and pays as often as it is asked. Effects are counted from its journal.
+// A third of the operations have two steps, a hold and then the payment. Each step's effects are counted separately.
 //
 // Two flags cause double effects, to show that the campaign can fail. -planted lets workers run every delivery. -pause
-// 60s breaks the one assumption for a provider without keys: that no pause outlasts AskAfter.
+// 60s breaks the one assumption for a provider without keys: that no pause outlasts the settle time.
 //
 // make campaign starts the third-party servers and then this program. A seed fixes the random choices, but not the
 // timing of the processes.

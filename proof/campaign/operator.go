@@ -14,9 +14,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// operate plays an operator who checks the list now and then. If the provider cannot void keys, a refund that was once
-// unknown and is later declined needs a person, because an earlier request might still be paid. This operator knows the
-// customer's account and resolves such refunds as failed.
+// operate plays an operator who checks the list now and then. Two kinds of declined refund need a person:
+//   - It was unknown before, and the provider cannot void keys. An earlier request might still be paid.
+//   - Its hold was made, so it is half done.
+//
+// This operator knows the customer's account, and resolves such refunds as failed.
 func operate(ctx context.Context, ledger *dedupe.Ledger, b *book) {
 	for retry.Sleep(ctx, 5*time.Second) {
 		for page, first := "", true; first || page != ""; first = false {
@@ -26,12 +28,12 @@ func operate(ctx context.Context, ledger *dedupe.Ledger, b *book) {
 			}
 			for _, r := range list.Records {
 				rec, err := ledger.Load(ctx, r.Key)
-				if err != nil || rec.State != store.StateUnknown ||
-					!strings.Contains(rec.Reason, psp.ErrDeclined.Error()) {
+				waits := rec.State == store.StateUnknown || rec.State == store.StateReleased && rec.HalfDone()
+				if err != nil || !waits || !strings.Contains(rec.Reason, psp.ErrDeclined.Error()) {
 					continue
 				}
 				if _, err := decision.Resolve(ctx, ledger, rec, "the campaign's operator",
-					"declined", store.StateFailed, nil); err == nil {
+					"declined", store.StateFailed, nil); err == nil && rec.State == store.StateUnknown {
 					b.hear(fmt.Sprintf("%s %s operator failed", saysSettled, rec.Key.ID))
 				}
 			}

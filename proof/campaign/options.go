@@ -73,7 +73,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	if o.pause == 0 {
 		o.pause = 13 * time.Second
 		if o.provider == psp.Voids {
-			o.pause = 2 * settle
+			o.pause = 2 * askAfter
 		}
 	}
 	p.If(fs.NArg() > 0, "unexpected argument %q", fs.Arg(0))

@@ -32,6 +32,7 @@ func lines(all []result) []line {
 		out = append(out, line{what, sum})
 	}
 	add("operations", func(r result) int { return r.Operations })
+	add("… with two steps, a hold and the payment", func(r result) int { return r.TwoSteps })
 	add("messages sent", func(r result) int { return r.Messages })
 	add("operations sent over both SQS and Kafka", func(r result) int { return r.Both })
 	add("unanswered sends that producers retried", func(r result) int { return r.Retried })
@@ -52,9 +53,12 @@ func lines(all []result) []line {
 	add("connections to Kafka cut", func(r result) int { return r.Cuts })
 	add("… after swallowing answers", func(r result) int { return r.Mutes })
 	add("effects, by the provider's journal", func(r result) int { return r.Effects })
-	add("failed: declined, and no effect", func(r result) int { return r.Failed })
+	add("… holds", func(r result) int { return r.Holds })
+	add("failed: declined, and no payment", func(r result) int { return r.Failed })
 	add("unknown at some time", func(r result) int { return sum(r.Unknown) })
 	add("double effects", func(r result) int { return r.Double })
+	add("… double holds", func(r result) int { return r.DoubleHolds })
+	add("… double payments", func(r result) int { return r.Double - r.DoubleHolds })
 	add("lost operations", func(r result) int { return r.Lost })
 	add("records that contradict the provider", func(r result) int { return r.Contradicted + r.Strange })
 	return out

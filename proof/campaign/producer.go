@@ -34,9 +34,9 @@ type producer struct {
 	copies []message // to be resent later, as a restarted producer would
 
 	made                     int
-	declined                 map[string]bool
-	messages, again, retried int // retried: calls that brought no answer, sent again with the same keys
-	records                  int // of the messages, those to Kafka
+	orders                   map[string]order // by key
+	messages, again, retried int              // retried: calls that brought no answer, sent again with the same keys
+	records                  int              // of the messages, those to Kafka
 	both                     int
 	mu                       sync.Mutex // guards retried
 }
@@ -62,16 +62,19 @@ func (p *producer) word() string {
 func (p *producer) next(now time.Time) []message {
 	p.made++
 	m := message{key: p.key(p.made), kafka: p.rng.IntN(2) == 0}
-	word := p.word()
-	if word == "declined" {
-		p.declined[m.key] = true
+	hold, word := "", p.word()
+	o := order{twoSteps: p.rng.IntN(3) == 0, declined: word == "declined"}
+	if o.twoSteps {
+		first := p.word()
+		hold, o.holdDeclined = fmt.Sprintf("%s-%s-%s", stepHold, m.key, first), first == "declined"
 	}
+	p.orders[m.key] = o
 	before, after := 0, 0
 	if p.rng.IntN(4) == 0 {
 		before, after = p.rng.IntN(400), p.rng.IntN(400)
 	}
-	m.body = fmt.Sprintf(`{"reference":"%s-%s","amount":"%d.50","currency":"EUR","before":%d,"after":%d}`,
-		m.key, word, 1+p.rng.IntN(500), before, after)
+	m.body = fmt.Sprintf(`{"reference":"%s-%s","hold":%q,"amount":"%d.50","currency":"EUR","before":%d,"after":%d}`,
+		m.key, word, hold, 1+p.rng.IntN(500), before, after)
 	all := []message{m}
 	twin := m
 	switch n := p.rng.IntN(100); {

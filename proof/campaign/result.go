@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"os"
 	"time"
-
-	"github.com/claimonce/claimonce/store"
 )
 
 // A result is the outcome of one run, as stored in the -results file.
@@ -41,7 +39,7 @@ type result struct {
 }
 
 func (s *scene) count(
-	began time.Time, v Verdict, p *producer, c *crew, records map[string]store.State, written int64,
+	began time.Time, v Verdict, p *producer, c *crew, records map[string]ending, written int64,
 ) result {
 	r := result{
 		Seed: s.seed, Duration: s.duration, Trouble: s.options.trouble, Pause: s.pause, Own: s.own, Began: began.UTC(),

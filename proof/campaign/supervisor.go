@@ -160,7 +160,7 @@ func (c *crew) resume(m *member) {
 		if time.Since(m.since) >= shortest {
 			c.pauses++
 		}
-		m.paused, m.rested = false, time.Now().Add(settle) // two pauses must not add up to a longer one
+		m.paused, m.rested = false, time.Now().Add(askAfter) // two pauses must not add up to a longer one
 		_ = m.cmd.Process.Signal(syscall.SIGCONT)
 	}
 }

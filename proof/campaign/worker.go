@@ -57,7 +57,8 @@ const (
 	callTimeout = 2 * time.Second         // of a call to DynamoDB, repeats included
 	bankTimeout = 1500 * time.Millisecond // of the provider's client
 	bankHold    = 2 * time.Second
-	settle      = 18 * time.Second
+	settle      = 16 * time.Second
+	askAfter    = settle + skewMargin // counted from the end of a lease
 )
 
 func work(ctx context.Context, source string) error {
@@ -80,11 +81,12 @@ func work(ctx context.Context, source string) error {
 		return err
 	}
 	b := business{psp.NewClient(os.Getenv(byBank), bankTimeout, nil)}
-	var records store.Store = db
+	cfg := b.config(log)
+	cfg.Source, cfg.Store = queue, db
 	if os.Getenv(byPlanted) != "" {
-		records = forgetful{}
+		cfg.Store, cfg.Recovery = forgetful{}, dedupe.AtMostOnce() // Without records, a reconciler has nothing to do.
 	}
-	w, err := consumer.New(operation, queue, records, consumer.JSON(b.refund), b.config(log))
+	w, err := consumer.New(cfg)
 	if err != nil {
 		return errors.Join(err, queue.Close(ctx))
 	}
@@ -128,8 +130,9 @@ func through(cutter string) []kgo.Opt {
 }
 
 func (b business) config(log *slog.Logger) consumer.Config {
-	cfg := consumer.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun, Drain: 3 * time.Second, Workers: 16, Logger: log, Observe: delivered,
+	return consumer.Config{
+		Operation: operation, Handler: consumer.JSON(b.refund), Recovery: b.recovery(psp.Kind(os.Getenv(byProvider))),
+		Drain: 3 * time.Second, Workers: 16, Logger: log, Observe: delivered,
 		Ledger: dedupe.Config{
 			Lease: lease, RenewEvery: 1500 * time.Millisecond, OwnerMargin: time.Second,
 			SkewMargin: skewMargin, OutcomeTimeout: 5 * time.Second,
@@ -138,21 +141,13 @@ func (b business) config(log *slog.Logger) consumer.Config {
 		Advanced: consumer.Advanced{
 			Backoff: 200 * time.Millisecond, BackoffMax: 2 * time.Second,
 			PendingBackoff: time.Second, PendingBackoffMax: 5 * time.Second,
+			Reconciling: reconcile.Config{
+				Every: 8 * time.Second, AskTimeout: time.Second, Drain: time.Second,
+				Backoff: time.Second, BackoffMax: 30 * time.Second,
+				ScanEvery: 5 * time.Minute, ScanRate: 200, Segments: 16,
+			},
 		},
 	}
-	if os.Getenv(byPlanted) != "" {
-		return cfg // Without records, a reconciler has nothing to do.
-	}
-	cfg.Reconciler = reconcile.LookUp(b.lookUp)
-	if psp.Kind(os.Getenv(byProvider)) == psp.Voids {
-		cfg.Reconciler = reconcile.Void(b.void)
-	}
-	cfg.Reconcile = reconcile.Config{
-		ProviderTimeout: bankTimeout + bankHold, AskAfter: settle,
-		Every: 8 * time.Second, AskTimeout: time.Second, Drain: time.Second,
-		Backoff: time.Second, BackoffMax: 30 * time.Second, ScanEvery: 5 * time.Minute, ScanRate: 200, Segments: 16,
-	}
-	return cfg
 }
 
 // Workers report these events, one per line. Each line is a single write, so a kill never leaves half of one.
@@ -178,6 +173,8 @@ func decided(_ context.Context, o dedupe.Observation) {
 	case o.Err != nil || o.From == o.To:
 	case o.To == store.StateUnknown:
 		fmt.Fprintf(os.Stdout, "%s %s %s\n", saysUnknown, o.Key.ID, o.Event)
+	case o.From == store.StateUnknown && strings.HasPrefix(o.Reason, "half done"):
+		fmt.Fprintf(os.Stdout, "%s %s %s found\n", saysSettled, o.Key.ID, o.Event)
 	case o.From == store.StateUnknown:
 		fmt.Fprintf(os.Stdout, "%s %s %s %s\n", saysSettled, o.Key.ID, o.Event, o.To)
 	}
