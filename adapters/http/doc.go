@@ -4,7 +4,7 @@
 //	e, err := edge.New(store, edge.Config{Tenant: account}) // account says who is logged in.
 //
 //	mux.Handle("POST /refunds", authenticate(e.Once("refund", dedupe.AtMostOnce(), refunds)))
-//	mux.Handle("POST /payments", authenticate(edge.JSON(e, "pay", dedupe.SameKey(24*time.Hour), http.StatusCreated, pay)))
+//	mux.Handle("POST /payments", authenticate(edge.JSON(e, "pay", dedupe.AtMostOnce(), http.StatusCreated, pay)))
 //
 // [Edge.Once] protects any http.Handler. [JSON] takes the same function as consumer.JSON.
 // Authenticate and authorise before the edge: a replay skips everything behind it.

@@ -65,9 +65,8 @@ func (l labelled) Labels() map[string]string { return map[string]string{"card": 
 func TestLabelsComeFromTheBodysType(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, memory.New())
-	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 201, func(context.Context, *dedupe.Operation, labelled) (int, error) {
-		return 0, dedupe.Unknown(errDown)
-	}))
+	pay := func(context.Context, *dedupe.Operation, labelled) (int, error) { return 0, dedupe.Unknown(errDown) }
+	r.Connect(edge.JSON(r.Edge, "pay", r.Recovery, 201, pay))
 	r.Want("400 body_malformed", body(fmt.Sprintf(`{"card":%q}`, kib(1))))
 	r.WantRecord(store.StateAbsent, 0)
 	r.Want(pending)

@@ -132,7 +132,9 @@ func TestOperatorReleasesARequestThatUsedUpItsAttempts(t *testing.T) {
 
 func TestStatusesInTheOtherModes(t *testing.T) {
 	t.Parallel()
-	for after500, recovery := range map[string]dedupe.Recovery{"500 retry": dedupe.AtLeastOnce(), "500": dedupe.AtMostOnce()} {
+	for after500, recovery := range map[string]dedupe.Recovery{
+		"500 retry": dedupe.AtLeastOnce(), "500": dedupe.AtMostOnce(),
+	} {
 		r := newRig(t, memory.New()).under(recovery)
 		r.Connect(r.Once(say(429, "")))
 		r.Want("429")

@@ -22,7 +22,9 @@ import (
 // for gin, the handler writes to the router's own writer. In both cases the edge sees no response.
 func TestHandlerThatWroteNothingProvesNothing(t *testing.T) {
 	t.Parallel()
-	for want, recovery := range map[string]dedupe.Recovery{crashed: dedupe.AtLeastOnce(), pending: dedupe.AtMostOnce()} {
+	for want, recovery := range map[string]dedupe.Recovery{
+		crashed: dedupe.AtLeastOnce(), pending: dedupe.AtMostOnce(),
+	} {
 		r := newRig(t, memory.New()).under(recovery)
 		r.Connect(r.Once())
 		r.Want(want)

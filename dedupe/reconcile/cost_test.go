@@ -81,7 +81,8 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 			asked = time.Now()
 			return b.lookUp(ctx, q)
 		}
-		r := newRunner(t, newLedger(t, mine, marked), reconcile.LookUp(2*time.Minute, reconcile.Step(step, find)), settings)
+		by := reconcile.LookUp(2*time.Minute, reconcile.Step(step, find))
+		r := newRunner(t, newLedger(t, mine, marked), by, settings)
 		time.Sleep(4 * time.Minute)
 		stop := running(t, r)
 		r.Hint(keyOf(1))

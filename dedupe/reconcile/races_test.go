@@ -109,7 +109,8 @@ func TestVoidedKeysStayDead(t *testing.T) {
 		l, b := newLedger(t, memory.New(), marked), newBank()
 		var old string
 		dies(t, l, 1, func(ctx context.Context, op *dedupe.Operation) {
-			_, _ = dedupe.Step(context.WithoutCancel(ctx), op, step, func(_ context.Context, key string) (string, error) {
+			ctx = context.WithoutCancel(ctx)
+			_, _ = dedupe.Step(ctx, op, step, func(_ context.Context, key string) (string, error) {
 				old = key
 				return "", errClosed
 			})

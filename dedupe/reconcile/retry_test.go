@@ -17,7 +17,8 @@ func TestDoAsksOnlyOnceSettleHasPassed(t *testing.T) {
 		{"reserve", "", "found paid"}, {"transfer", "", "found"}, {"", "transfer", "paid paid"},
 	} {
 		withPayout(t, dedupe.Config{}, twoSteps, func(t *testing.T, p *payout) {
-			by := reconcile.LookUp(settle, reconcile.Step("reserve", p.lookUp), reconcile.LastStep("transfer", p.lookUp))
+			by := reconcile.LookUp(settle,
+				reconcile.Step("reserve", p.lookUp), reconcile.LastStep("transfer", p.lookUp))
 			p.lose, p.drop = c.lose, c.drop
 			p.wantPending(by)
 			time.Sleep(2 * time.Minute) // the lease, settle and the skew margin

@@ -86,7 +86,8 @@ func dies(t *testing.T, l *dedupe.Ledger, id any, handler func(ctx context.Conte
 func begins(t *testing.T, b *bank, pays bool) func(context.Context, *dedupe.Operation) {
 	t.Helper()
 	return func(ctx context.Context, op *dedupe.Operation) {
-		_, err := dedupe.Step(context.WithoutCancel(ctx), op, step, func(_ context.Context, key string) (string, error) {
+		ctx = context.WithoutCancel(ctx)
+		_, err := dedupe.Step(ctx, op, step, func(_ context.Context, key string) (string, error) {
 			if pays {
 				b.pay(key)
 			}

@@ -232,7 +232,9 @@ func TestAnswersThatSettleNothing(t *testing.T) {
 			reconcile.KindStillUnknown, "panicked: a string",
 		},
 		"an error": {
-			void(func(context.Context, reconcile.Question) (string, bool, error) { return "id", true, errors.New("503") }),
+			void(func(context.Context, reconcile.Question) (string, bool, error) {
+				return "id", true, errors.New("503")
+			}),
 			reconcile.KindStillUnknown, "503",
 		},
 	} {

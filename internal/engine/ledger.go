@@ -26,7 +26,7 @@ type Ledger struct {
 type Config struct {
 	rules.Rules
 
-	Plan Plan // zero in a ledger that cannot claim: see [Ledger.With]
+	Plan          Plan // zero in a ledger that cannot claim: see [Ledger.With]
 	Transactional bool
 	Fingerprint   fingerprint.Config
 	KeyCharacters string
