@@ -32,59 +32,69 @@ func newBank() *bank {
 
 const charge = "charge"
 
-// pay begins the step and performs it.
-func (b *bank) pay(ctx context.Context, op *dedupe.Operation) error {
-	step, err := op.Begin(ctx, charge)
-	if err != nil {
-		return err
-	}
-	return b.perform(op, step)
+// settle makes a reconciler wait for 30 s, with the ledger's margin.
+const settle = 25 * time.Second
+
+// inCharge runs f as the step "charge", whose id is "done".
+func inCharge(ctx context.Context, op *dedupe.Operation, f func(key string) error) (string, error) {
+	return dedupe.Step(ctx, op, charge, func(_ context.Context, key string) (string, error) { return "done", f(key) })
 }
 
-func (b *bank) perform(op *dedupe.Operation, step dedupe.Step) error {
+// chargeEnds runs the step "charge" without an effect. The step returns err.
+func chargeEnds(ctx context.Context, op *dedupe.Operation, err error) (string, error) {
+	return inCharge(ctx, op, func(string) error { return err })
+}
+
+// pay is a handler that pays in one step.
+func (b *bank) pay(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+	return inCharge(ctx, op, func(key string) error { return b.perform(op, key) })
+}
+
+// payThen pays, and calls then before the step ends.
+func (b *bank) payThen(ctx context.Context, op *dedupe.Operation, then func() error) (string, error) {
+	return inCharge(ctx, op, func(key string) error {
+		if err := b.perform(op, key); err != nil {
+			return err
+		}
+		return then()
+	})
+}
+
+func (b *bank) perform(op *dedupe.Operation, key string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.void[step.Key()] {
+	if b.void[key] {
 		return dedupe.NotCommitted(errors.New("the key is void"))
 	}
-	b.paid[step.Key()] = true
+	b.paid[key] = true
 	b.effects[op.Key().ID]++
 	return nil
 }
 
-func (b *bank) lookUp() reconcile.Reconciler {
-	return reconcile.LookUp(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-		return b.answer(ctx, q, false)
-	})
+func (b *bank) lookUp(settle time.Duration) dedupe.Recovery {
+	return reconcile.LookUp(settle, reconcile.LastStep(charge, b.finder(false)))
 }
 
-func (b *bank) voids() reconcile.Reconciler {
-	return reconcile.Void(func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-		return b.answer(ctx, q, true)
-	})
+func (b *bank) voids(settle time.Duration) dedupe.Recovery {
+	return reconcile.Void(settle, reconcile.LastStep(charge, b.finder(true)), reconcile.Step("another", b.finder(true)))
 }
 
-func (b *bank) answer(ctx context.Context, q reconcile.Question, void bool) (reconcile.Answer, error) {
-	b.mu.Lock()
-	b.asked[q.Key().ID]++
-	b.mu.Unlock()
-	if err := wait(ctx, b.takes); err != nil {
-		return reconcile.Answer{}, err
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.silent[q.Key().ID] {
-		return reconcile.StillUnknown("the bank has not booked it yet"), nil
-	}
-	for _, key := range q.DownstreamKeys(charge) {
-		if b.paid[key] {
-			return reconcile.CommittedJSON("found"), nil
+func (b *bank) finder(void bool) reconcile.FindFunc {
+	return func(ctx context.Context, q reconcile.Question) (id string, found bool, _ error) {
+		b.mu.Lock()
+		b.asked[q.Operation.ID]++
+		b.mu.Unlock()
+		if err := wait(ctx, b.takes); err != nil {
+			return "", false, err
 		}
-		if void {
-			b.void[key] = true
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if b.silent[q.Operation.ID] {
+			return "", false, errors.New("the bank has not booked it yet")
 		}
+		b.void[q.Key] = b.void[q.Key] || void
+		return "found", b.paid[q.Key], nil
 	}
-	return reconcile.NotCommitted("the bank has no payment"), nil
 }
 
 func (b *bank) silence(id string, on bool) {

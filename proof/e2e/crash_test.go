@@ -10,6 +10,7 @@ import (
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -50,27 +51,26 @@ func listed(t *testing.T, l *dedupe.Ledger) (keys []dedupe.Key) {
 // choice. Where it may not, its message is put aside with the reason, its record is listed, and after a redrive the
 // answer of the bank is its outcome.
 func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
-	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile} {
+	for _, mode := range []store.Mode{store.Rerun, store.RerunUnlessBegun, store.Reconcile} {
 		t.Run(mode.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				b, at := newBank(), make(chan struct{})
-				r.Config.OnAbandoned, r.Config.PendingBound = mode, time.Hour
+				r.Config.Recovery, r.Config.PendingBound = inMode(mode), time.Hour
 				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-					if err := b.pay(ctx, op); err != nil {
-						return "", err
-					}
-					if r.Ran("k") > 1 {
-						return "done", nil
-					}
-					<-at
-					return "", context.DeadlineExceeded
+					return b.payThen(ctx, op, func() error {
+						if r.Ran("k") > 1 {
+							return nil
+						}
+						<-at
+						return context.DeadlineExceeded
+					})
 				}
 				r.cloud.keyed("k", `{"amount":1}`)
 				defer r.killed(at, 1, 5*time.Second)()
 				w := r.Start()
 				elapse(2 * time.Hour)
 				w.Stop()
-				if mode == dedupe.Rerun { // at least once
+				if mode == store.Rerun { // at least once
 					r.WantRuns("k", 2)
 					b.wantEffects(t, "k", 2)
 					r.cloud.wantState(keyOf("k"), store.StateCompleted)
@@ -87,9 +87,16 @@ func TestLIF03_KilledHandlerInTheCloud(t *testing.T) {
 					t.Errorf("listed %v, want the unknown one", got)
 				}
 
-				r.Config.Reconciler, r.Config.Reconcile = b.lookUp(), reconciling()
+				r.Config.Recovery = b.lookUp(settle)
 				w = r.Start()
 				elapse(10 * time.Second)
+				if mode == store.Reconcile { // The record's own mode leaves it to a person.
+					seen := r.cloud.wantState(keyOf("k"), store.StateUnknown)
+					_, err := decision.Resolve(t.Context(), w.Ledger(), seen, "ann", "paid", store.StateCompleted, nil)
+					if err != nil {
+						t.Fatal(err)
+					}
+				}
 				r.cloud.wantState(keyOf("k"), store.StateCompleted)
 				r.cloud.redrive()
 				elapse(time.Minute)

@@ -32,24 +32,15 @@ func (c *crashes) all(f func(id string, paid, known bool)) {
 }
 
 func (c *crashes) handle(r *rig) func(context.Context, *dedupe.Operation, order) (string, error) {
-	return func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+	return func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
 		id := op.Key().ID
-		step, err := op.Begin(ctx, charge)
-		if err != nil {
-			return "", err
+		switch {
+		case r.Ran(id) > 1:
+			return c.bank.pay(ctx, op, o)
+		case id[0] == 'A':
+			return inCharge(ctx, op, func(string) error { <-c.at; return errPlain })
 		}
-		first := r.Ran(id) == 1
-		if first && id[0] == 'A' {
-			<-c.at
-			return "", errPlain
-		}
-		if err := c.bank.perform(op, step); err != nil {
-			return "", err
-		}
-		if first {
-			<-c.at
-		}
-		return "done", nil
+		return c.bank.payThen(ctx, op, func() error { <-c.at; return nil })
 	}
 }
 
@@ -76,51 +67,48 @@ func (s *settlements) of(id string) int {
 // LIF-04: crash points before and after the effect leave the same record. Two workers, each with a reconciler, meet
 // them at once, and later again.
 func TestLIF04_CrashPointsInTheCloud(t *testing.T) {
-	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
-		for _, voids := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%v, voids %v", mode, voids), func(t *testing.T) {
-				inCloud(t, func(t *testing.T, r *rig) {
-					c := &crashes{bank: newBank(), at: make(chan struct{}), n: 5}
-					told := &settlements{by: map[string]int{}}
-					r.Config.OnAbandoned, r.Config.Workers, r.Config.Reconcile = mode, 3*c.n, reconciling()
-					r.Config.Reconcile.Observe = told.observe
-					r.Config.Reconcile.Every, r.Config.Reconcile.BackoffMax = 30*time.Second, 5*time.Minute
-					// By the list both reconcilers know of a record before it is due; both read it before either has
-					// it, and one asks for a while.
-					r.Config.Reconcile.AskAfter = time.Minute
-					r.cloud.server.Inject(awstest.Delay("GetItem", 0, 50*time.Millisecond))
-					c.bank.takes = 3 * time.Second
-					r.Config.Reconciler = c.bank.lookUp()
-					if voids {
-						r.Config.Reconciler = c.bank.voids()
-					}
-					r.Handle = c.handle(r)
-					c.all(func(id string, _, known bool) {
-						r.cloud.keyed(id, `{"amount":1}`)
-						c.bank.silence(id, !known)
-					})
-					defer r.killed(c.at, 3*c.n, 5*time.Second)()
-
-					c.settle(t, r)
-					c.check(t, r, told)
-					questions := map[string]int{}
-					c.all(func(id string, _, known bool) { questions[id] = c.bank.questions(id) })
-					c.settle(t, r) // once more: what is settled stays as it is
-					c.check(t, r, told)
-					c.all(func(id string, _, known bool) {
-						if got := c.bank.questions(id); known && got != questions[id] {
-							t.Errorf("%s: asked %d times, then %d", id, questions[id], got)
-						}
-					})
-
-					c.all(func(id string, _, _ bool) { c.bank.silence(id, false) })
-					c.settle(t, r)
-					c.all(func(id string, paid, _ bool) { r.cloud.wantState(keyOf(id), store.StateCompleted) })
-					c.all(func(id string, _, _ bool) { c.bank.wantEffects(t, id, 1) })
-					r.cloud.wantEmpty()
+	for _, voids := range []bool{false, true} {
+		t.Run(fmt.Sprintf("voids %v", voids), func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				c := &crashes{bank: newBank(), at: make(chan struct{}), n: 5}
+				told := &settlements{by: map[string]int{}}
+				r.Config.Workers = 3 * c.n
+				r.Config.Reconciling.Observe = told.observe
+				r.Config.Reconciling.Every, r.Config.Reconciling.BackoffMax = 30*time.Second, 5*time.Minute
+				// By the list both reconcilers know of a record before it is due; both read it before either has
+				// it, and one asks for a while.
+				r.Config.Recovery = c.bank.lookUp(time.Minute)
+				if voids {
+					r.Config.Recovery = c.bank.voids(time.Minute)
+				}
+				r.cloud.server.Inject(awstest.Delay("GetItem", 0, 50*time.Millisecond))
+				c.bank.takes = time.Second // for each key, and every question under Void adds one
+				r.Handle = c.handle(r)
+				c.all(func(id string, _, known bool) {
+					r.cloud.keyed(id, `{"amount":1}`)
+					c.bank.silence(id, !known)
 				})
+				defer r.killed(c.at, 3*c.n, 5*time.Second)()
+
+				c.settle(t, r)
+				c.check(t, r, told)
+				questions := map[string]int{}
+				c.all(func(id string, _, known bool) { questions[id] = c.bank.questions(id) })
+				c.settle(t, r) // once more: what is settled stays as it is
+				c.check(t, r, told)
+				c.all(func(id string, _, known bool) {
+					if got := c.bank.questions(id); known && got != questions[id] {
+						t.Errorf("%s: asked %d times, then %d", id, questions[id], got)
+					}
+				})
+
+				c.all(func(id string, _, _ bool) { c.bank.silence(id, false) })
+				c.settle(t, r)
+				c.all(func(id string, paid, _ bool) { r.cloud.wantState(keyOf(id), store.StateCompleted) })
+				c.all(func(id string, _, _ bool) { c.bank.wantEffects(t, id, 1) })
+				r.cloud.wantEmpty()
 			})
-		}
+		})
 	}
 }
 

@@ -43,7 +43,7 @@ func startMortal(r *rig, handle func(context.Context, *dedupe.Operation, order) 
 		}()
 		return handle(ctx, op, o)
 	}
-	c, err := consumer.New(r.Operation, own.source(), own.records(), consumer.JSON(alive), r.Config)
+	c, err := workertest.New(r.Operation, own.source(), own.records(), consumer.JSON(alive), r.Config)
 	if err != nil {
 		r.T.Fatal(err)
 	}
@@ -57,8 +57,8 @@ func (m *mortal) kill() {
 	m.Cancel()
 }
 
-// Workers die at random, with claims and deletes in flight. Each group's effects stay in order. In mode Rerun, an
-// effect may repeat only if its worker died before recording it, and only before the group's next effect.
+// Workers die at random, with claims and deletes in flight. Each group's effects stay in order. Under AtLeastOnce,
+// an effect may repeat only if its worker died before recording it, and only before the group's next effect.
 func TestFIFORandomCrashes(t *testing.T) {
 	for seed := range seedtest.Range(t, 2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

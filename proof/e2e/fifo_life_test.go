@@ -85,17 +85,17 @@ func TestLIF11_FIFOStopWithTimeToFinish(t *testing.T) {
 // goes back at once: another worker has it within seconds, and what is behind it comes after it.
 func TestLIF11_FIFOStopWithoutTimeToFinish(t *testing.T) {
 	for _, c := range []struct {
-		mode  dedupe.Mode
+		mode  store.Mode
 		state store.State
 		order []string
 	}{
-		{dedupe.Rerun, store.StateReleased, []string{"a1", "a1", "a2"}},
-		{dedupe.RerunUnlessBegun, store.StateReleased, []string{"a1", "a1", "a2"}},
-		{dedupe.Reconcile, store.StateUnknown, []string{"a1"}},
+		{store.Rerun, store.StateReleased, []string{"a1", "a1", "a2"}},
+		{store.RerunUnlessBegun, store.StateReleased, []string{"a1", "a1", "a2"}},
+		{store.Reconcile, store.StateUnknown, []string{"a1"}},
 	} {
 		t.Run(c.mode.String(), func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned, r.Config.Drain = c.mode, time.Second
+				r.Config.Recovery, r.Config.Drain = inMode(c.mode), time.Second
 				r.cloud.access.WaitTime = time.Second // A stop waits for the poll.
 				var cause error
 				r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
@@ -115,7 +115,7 @@ func TestLIF11_FIFOStopWithoutTimeToFinish(t *testing.T) {
 					t.Errorf("the handler's context ended with %v, want ErrDraining", cause)
 				}
 				r.cloud.wantState(keyOf("a1"), c.state)
-				if n := w.Health().BlockedGroups; c.mode != dedupe.Reconcile && n != 0 {
+				if n := w.Health().BlockedGroups; c.mode != store.Reconcile && n != 0 {
 					t.Errorf("%d groups blocked by a stop", n)
 				}
 				other := r.Start()
@@ -134,7 +134,7 @@ func TestFIFOPendingGroups(t *testing.T) {
 	for _, choice := range []consumer.PendingGroups{consumer.PendingBlock, consumer.PendingSkip} {
 		t.Run(choice.String(), func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned, r.Config.PendingGroups = dedupe.Reconcile, choice
+				r.Config.Recovery, r.Config.PendingGroups = dedupe.AtMostOnce(), choice
 				r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if op.Key().ID == "a1" {
 						return "", errPlain

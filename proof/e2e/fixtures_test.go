@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"testing"
 
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -16,12 +18,19 @@ type (
 )
 
 var (
-	elapse      = workertest.Elapse
-	errPlain    = workertest.ErrPlain
-	keyOf       = workertest.KeyOf
-	reconciling = workertest.Reconciling
-	wait        = workertest.Wait
+	elapse   = workertest.Elapse
+	errPlain = workertest.ErrPlain
+	keyOf    = workertest.KeyOf
+	wait     = workertest.Wait
 )
+
+// inMode returns a recovery whose records have that mode. It asks no provider.
+func inMode(mode store.Mode) dedupe.Recovery {
+	return map[store.Mode]dedupe.Recovery{
+		store.Rerun: dedupe.AtLeastOnce(), store.RerunUnlessBegun: ledgertest.Marked(),
+		store.Reconcile: dedupe.AtMostOnce(),
+	}[mode]
+}
 
 // rig is the shared rig, with a cloud in place of its queue and its store.
 type rig struct {
@@ -33,6 +42,7 @@ type rig struct {
 func newRig(t *testing.T) *rig {
 	t.Helper()
 	r := &rig{Rig: workertest.NewRig(t)}
+	r.Config.Reconciling.Segments = 2 // The table is small.
 	r.Open = func() (queue.Source, store.Store) {
 		if r.cloud == nil {
 			return cmp.Or[queue.Source](r.Source, r.Queue), r.Store

@@ -18,34 +18,33 @@ import (
 // so it touches none of them, also where the worker is cut off for as long as its lease allows.
 func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 	for _, c := range []struct {
-		mode  dedupe.Mode
+		mode  store.Mode
 		pause time.Duration // without a call that gets through, each minute
 	}{
-		{dedupe.Rerun, 0},
-		{dedupe.RerunUnlessBegun, 0},
-		{dedupe.Reconcile, 0},
-		{dedupe.RerunUnlessBegun, 25 * time.Second},
-		{dedupe.Reconcile, 25 * time.Second},
+		{store.Rerun, 0},
+		{store.RerunUnlessBegun, 0},
+		{store.Reconcile, 0},
+		{store.RerunUnlessBegun, 25 * time.Second},
+		{store.Reconcile, 25 * time.Second},
 	} {
 		t.Run(fmt.Sprintf("%v, pauses of %v", c.mode, c.pause), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				const n = 5
 				b := newBank()
-				r.Config.OnAbandoned, r.Config.Reconciler, r.Config.Reconcile = c.mode, b.voids(), reconciling()
-				r.cloud.access.Visibility = 2 * time.Minute    // longer than the pauses too
-				r.Config.Reconcile.AskAfter = 16 * time.Second // hardly above what it must exceed
-				r.Config.Reconcile.Every = 15 * time.Second
-				r.Config.Reconcile.ScanEvery, r.Config.Reconcile.Segments = 15*time.Second, 1
-				r.Config.Reconcile.Observe = func(_ context.Context, e reconcile.Event) {
+				asking := b.voids(11 * time.Second) // short, so that the reconciler is eager
+				if r.Config.Recovery = inMode(c.mode); c.mode == store.RerunUnlessBegun {
+					r.Config.Recovery = asking
+				}
+				r.cloud.access.Visibility = 2 * time.Minute // longer than the pauses too
+				r.Config.Reconciling.Every = 15 * time.Second
+				r.Config.Reconciling.ScanEvery, r.Config.Reconciling.Segments = 15*time.Second, 1
+				r.Config.Reconciling.Observe = func(_ context.Context, e reconcile.Event) {
 					if e.Kind != reconcile.KindError { // what is cut off may say so
 						t.Errorf("the reconciler did %+v", e)
 					}
 				}
 				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-					if err := b.pay(ctx, op); err != nil {
-						return "", err
-					}
-					return "done", wait(ctx, 10*time.Minute)
+					return b.payThen(ctx, op, func() error { return wait(ctx, 10*time.Minute) })
 				}
 				for i := range n {
 					r.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
@@ -57,6 +56,9 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 					r.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
 				}
 				idle := r.Start()
+				if c.mode != store.RerunUnlessBegun { // These workers have no reconciler of their own.
+					defer r.reconcileBeside(idle.Ledger(), asking)()
+				}
 				for range 9 {
 					elapse(time.Minute - c.pause)
 					if c.pause > 0 {
@@ -86,4 +88,17 @@ func TestOPS11_HealthyLongJobInTheCloud(t *testing.T) {
 			})
 		})
 	}
+}
+
+// reconcileBeside starts a reconciler that belongs to no worker.
+func (r *rig) reconcileBeside(l *dedupe.Ledger, recovery dedupe.Recovery) (stop func()) {
+	r.T.Helper()
+	runner, err := reconcile.New(l, r.Operation, recovery, r.Config.Reconciling)
+	if err != nil {
+		r.T.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(r.T.Context())
+	done := make(chan error)
+	go func() { done <- runner.Run(ctx) }()
+	return func() { cancel(); <-done }
 }

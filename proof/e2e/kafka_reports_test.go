@@ -189,52 +189,38 @@ func TestKAF07_ForgottenPositionsAndAShortWindow(t *testing.T) {
 // LIF-04 on Kafka: a worker died before some effects and after others. The bank confirms the paid operations, and the
 // rest run once. Later records with the same Kafka key wait, even across a deployment. Other keys go on.
 func TestLIF04_CrashPointsOverKafka(t *testing.T) {
-	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
-		t.Run(mode.String(), func(t *testing.T) {
-			onTopic(t, func(t *testing.T, r *rig, k *topic) {
-				b := newBank()
-				r.Config.OnAbandoned, r.Config.Reconciler, r.Config.Reconcile = mode, b.lookUp(), reconciling()
-				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-					return "done", b.pay(ctx, op)
-				}
-				for _, id := range []string{"unpaid", "paid"} {
-					op := r.claimed(id)
-					step, err := op.Begin(t.Context(), charge)
-					if err == nil && id == "paid" {
-						err = b.perform(op, step)
-					}
-					if err != nil {
-						t.Fatal(err)
-					}
-				}
-				k.produce("one", "unpaid", "after-unpaid")
-				k.produce("two", "paid", "after-paid")
-				k.produce("three", "other")
-				w := k.start(r)
-				elapse(30 * time.Second)
-				w.Stop()
-				if got := r.Order(); !slices.Equal(got, []string{"other"}) {
-					t.Errorf("ran %q while the leases ran, want the other key only", got)
-				}
-				w = k.start(r)
-				elapse(30 * time.Minute)
-				w.Stop()
-				for id, runs := range map[string]int{
-					"unpaid": 1, "paid": 0, "after-unpaid": 1, "after-paid": 1, "other": 1,
-				} {
-					r.WantRuns(id, runs)
-					b.wantEffects(t, id, 1)
-					r.WantState(id, store.StateCompleted)
-				}
-				if got := r.Order(); slices.Index(got, "unpaid") > slices.Index(got, "after-unpaid") {
-					t.Errorf("ran %q, want a key's records in order", got)
-				}
-				if c := k.GroupInfo("g").Commits["work"][0]; c.Offset != 5 {
-					t.Errorf("%d is committed, want all", c.Offset)
-				}
-			})
-		})
-	}
+	onTopic(t, func(t *testing.T, r *rig, k *topic) {
+		b := newBank()
+		r.Config.Recovery, r.Handle = b.lookUp(settle), b.pay
+		// Nobody records how these steps end.
+		_, _ = chargeEnds(t.Context(), r.claimed("unpaid"), errPlain)
+		_, _ = b.payThen(t.Context(), r.claimed("paid"), func() error { return errPlain })
+		k.produce("one", "unpaid", "after-unpaid")
+		k.produce("two", "paid", "after-paid")
+		k.produce("three", "other")
+		w := k.start(r)
+		elapse(30 * time.Second)
+		w.Stop()
+		if got := r.Order(); !slices.Equal(got, []string{"other"}) {
+			t.Errorf("ran %q while the leases ran, want the other key only", got)
+		}
+		w = k.start(r)
+		elapse(30 * time.Minute)
+		w.Stop()
+		for id, runs := range map[string]int{
+			"unpaid": 1, "paid": 0, "after-unpaid": 1, "after-paid": 1, "other": 1,
+		} {
+			r.WantRuns(id, runs)
+			b.wantEffects(t, id, 1)
+			r.WantState(id, store.StateCompleted)
+		}
+		if got := r.Order(); slices.Index(got, "unpaid") > slices.Index(got, "after-unpaid") {
+			t.Errorf("ran %q, want a key's records in order", got)
+		}
+		if c := k.GroupInfo("g").Commits["work"][0]; c.Offset != 5 {
+			t.Errorf("%d is committed, want all", c.Offset)
+		}
+	})
 }
 
 // claimed is an operation that a worker claimed that is never heard of again.

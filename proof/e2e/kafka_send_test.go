@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memory"
@@ -110,8 +111,8 @@ func workFor(t *testing.T, name string, source queue.Source, records store.Store
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	var acked atomic.Int32
-	c, err := consumer.New(name, source, records, consumer.JSON(handle), consumer.Config{
-		OnAbandoned: dedupe.Rerun, Tenant: consumer.TenantAttribute("Tenant"),
+	c, err := workertest.New(name, source, records, consumer.JSON(handle), consumer.Config{
+		Recovery: dedupe.AtLeastOnce(), Tenant: consumer.TenantAttribute("Tenant"),
 		Observe: func(_ context.Context, e consumer.Event) {
 			if e.Disposition == queue.Acked {
 				acked.Add(1)

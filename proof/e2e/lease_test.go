@@ -64,7 +64,7 @@ func TestUSR04_HandlerLearnsWhyItsLeaseEnded(t *testing.T) {
 // Somebody takes the record for a stuck lock and deletes it.
 func TestUSR18_RecordDeletedWhileItRuns(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned = dedupe.Reconcile
+		r.Config.Recovery = dedupe.AtMostOnce()
 		r.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "paid", wait(ctx, 10*time.Second)
 		}

@@ -24,10 +24,11 @@ import (
 // LIF-01: a worker dies between claim and completion. Its record keeps others off for the lease, not for the window,
 // and the message is neither lost nor deleted meanwhile.
 func TestLIF01_KilledWorker(t *testing.T) {
-	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.Reconcile} {
+	for _, mode := range []store.Mode{store.Rerun, store.Reconcile} {
 		t.Run(mode.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned, r.Config.Ledger.Lease, r.Config.Ledger.Window = mode, 30*time.Second, 72*time.Hour
+				r.Config.Recovery = inMode(mode)
+				r.Config.Ledger.Lease, r.Config.Ledger.Window = 30*time.Second, 72*time.Hour
 				r.Config.AcceptShortWindow = "a test"
 				defer r.killedInRun(1, "k", 2*time.Second)()
 				r.WantRuns("k", 1)
@@ -40,7 +41,7 @@ func TestLIF01_KilledWorker(t *testing.T) {
 				}
 				elapse(3 * time.Minute)
 				w.Stop()
-				if mode == dedupe.Reconcile {
+				if mode == store.Reconcile {
 					r.WantRuns("k", 1)
 					r.cloud.wantState(keyOf("k"), store.StateUnknown)
 					if len(r.cloud.left()) != 1 || len(r.cloud.letters()) != 0 {
@@ -75,7 +76,7 @@ func TestKilledWorkerAfterALongRun(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				r.Config.OnAbandoned, r.Config.Ledger.Lease = dedupe.Rerun, c.lease
+				r.Config.Recovery, r.Config.Ledger.Lease = dedupe.AtLeastOnce(), c.lease
 				defer r.killedInRun(c.run, "k", 45*time.Minute)()
 				w := r.Start()
 				defer w.Stop()
@@ -120,29 +121,26 @@ func (r *rig) startPlugged() (*worker, *plug) {
 // the claim.
 func TestLIF02_PlainErrorAndNotCommitted(t *testing.T) {
 	for _, c := range []struct {
-		mode  dedupe.Mode
+		mode  store.Mode
 		err   error
 		state store.State
 		runs  int
 	}{
-		{dedupe.Rerun, errPlain, store.StateCompleted, 2},
-		{dedupe.Reconcile, errPlain, store.StateUnknown, 1},
-		{dedupe.RerunUnlessBegun, errPlain, store.StateUnknown, 1},
-		{dedupe.Reconcile, dedupe.NotCommitted(errPlain), store.StateCompleted, 2},
-		{dedupe.RerunUnlessBegun, fmt.Errorf("wrapped: %w", dedupe.NotCommitted(errPlain)), store.StateCompleted, 2},
+		{store.Rerun, errPlain, store.StateCompleted, 2},
+		{store.Reconcile, errPlain, store.StateUnknown, 1},
+		{store.RerunUnlessBegun, errPlain, store.StateUnknown, 1},
+		{store.Reconcile, dedupe.NotCommitted(errPlain), store.StateCompleted, 2},
+		{store.RerunUnlessBegun, fmt.Errorf("wrapped: %w", dedupe.NotCommitted(errPlain)), store.StateCompleted, 2},
 	} {
 		t.Run(fmt.Sprint(c.mode, c.state), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned = c.mode
+				r.Config.Recovery = inMode(c.mode)
 				r.Config.Ledger.Lease, r.Config.Ledger.Window = 40*time.Second, 20*24*time.Hour // two settings
 				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-					if _, err := op.Begin(ctx, "charge"); err != nil {
-						return "", err
-					}
 					if r.Ran("k") == 1 {
-						return "", c.err
+						return chargeEnds(ctx, op, c.err)
 					}
-					return "done", nil
+					return chargeEnds(ctx, op, nil)
 				}
 				r.cloud.keyed("k", `{"amount":1}`)
 				r.Work(10 * time.Minute)

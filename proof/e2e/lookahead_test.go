@@ -22,16 +22,13 @@ import (
 // For each kind of dead letter, the preview matches what a redrive really does.
 func TestRedriveForeseesWhatHappens(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned, r.Config.Ledger.AttemptBound, r.Config.PendingBound = dedupe.RerunUnlessBegun, 2,
-			time.Minute
+		r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.PendingBound = ledgertest.Marked(), 2, time.Minute
 		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			switch op.Key().ID {
 			case "declined":
 				return "", dedupe.Permanent(errors.New("no such account"))
 			case "unknown", "settled":
-				if _, err := op.Begin(ctx, "charge"); err != nil {
-					return "", err
-				}
+				return chargeEnds(ctx, op, errPlain)
 			case "reused":
 				return "done", nil
 			}

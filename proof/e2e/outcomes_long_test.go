@@ -63,68 +63,56 @@ func outcomes() map[string]outcome {
 
 // LIF-05 on SQS and DynamoDB: if an error leaves the outcome open, the bank is asked. Each due payment is made once.
 func TestLIF05_WhatErrorsProveInTheCloud(t *testing.T) {
-	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
-		t.Run(mode.String(), func(t *testing.T) {
-			inCloud(t, func(t *testing.T, r *rig) {
-				b, all := newBank(), outcomes()
-				r.Config.OnAbandoned, r.Config.Reconciler, r.Config.Reconcile = mode, b.lookUp(), reconciling()
-				r.Config.Reconcile.AskAfter = 10 * time.Minute
-				r.Config.Backoff, r.Config.BackoffMax = time.Second, time.Second
-				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-					o := all[op.Key().ID]
-					switch {
-					case r.Ran(op.Key().ID) > 1 || o.paid:
-						if err := b.pay(ctx, op); err != nil {
-							return "", err
-						}
-					default:
-						if _, err := op.Begin(ctx, charge); err != nil {
-							return "", err
-						}
-					}
-					if r.Ran(op.Key().ID) > 1 {
-						return "done", nil
-					}
-					return "", o.err
-				}
-				for id := range all {
-					r.cloud.keyed(id, `{"amount":1}`)
-				}
-				w := r.Start()
-				elapse(time.Minute)
-				for id := range all {
-					r.cloud.keyed(id, `{"amount":1}`) // delivered again
-				}
-				elapse(4 * time.Minute)
-				for id, o := range all {
-					r.WantRuns(id, o.runs)
-					r.cloud.wantState(keyOf(id), o.before)
-				}
-				elapse(3 * time.Hour)
-				w.Stop()
-				failed := 0
-				for id, o := range all {
-					if o.before == store.StateFailed {
-						failed++
-						b.wantEffects(t, id, 0)
-						r.cloud.wantState(keyOf(id), store.StateFailed)
-						continue
-					}
-					b.wantEffects(t, id, 1)
-					r.cloud.wantState(keyOf(id), store.StateCompleted)
-					if o.paid {
-						r.WantRuns(id, 1)
-					} else {
-						r.WantRuns(id, 2)
-					}
-				}
-				if got := len(r.cloud.left()); got != 0 {
-					t.Errorf("%d messages are left, want none", got)
-				}
-				if got := len(r.cloud.letters()); got != 2*failed {
-					t.Errorf("%d dead letters, want the %d failed ones and their copies", got, failed)
-				}
-			})
-		})
-	}
+	inCloud(t, func(t *testing.T, r *rig) {
+		b, all := newBank(), outcomes()
+		r.Config.Recovery = b.lookUp(10 * time.Minute)
+		r.Config.Backoff, r.Config.BackoffMax = time.Second, time.Second
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, req order) (string, error) {
+			o := all[op.Key().ID]
+			switch {
+			case r.Ran(op.Key().ID) > 1:
+				return b.pay(ctx, op, req)
+			case o.paid:
+				return b.payThen(ctx, op, func() error { return o.err })
+			}
+			return chargeEnds(ctx, op, o.err)
+		}
+		for id := range all {
+			r.cloud.keyed(id, `{"amount":1}`)
+		}
+		w := r.Start()
+		elapse(time.Minute)
+		for id := range all {
+			r.cloud.keyed(id, `{"amount":1}`) // delivered again
+		}
+		elapse(4 * time.Minute)
+		for id, o := range all {
+			r.WantRuns(id, o.runs)
+			r.cloud.wantState(keyOf(id), o.before)
+		}
+		elapse(3 * time.Hour)
+		w.Stop()
+		failed := 0
+		for id, o := range all {
+			if o.before == store.StateFailed {
+				failed++
+				b.wantEffects(t, id, 0)
+				r.cloud.wantState(keyOf(id), store.StateFailed)
+				continue
+			}
+			b.wantEffects(t, id, 1)
+			r.cloud.wantState(keyOf(id), store.StateCompleted)
+			if o.paid {
+				r.WantRuns(id, 1)
+			} else {
+				r.WantRuns(id, 2)
+			}
+		}
+		if got := len(r.cloud.left()); got != 0 {
+			t.Errorf("%d messages are left, want none", got)
+		}
+		if got := len(r.cloud.letters()); got != 2*failed {
+			t.Errorf("%d dead letters, want the %d failed ones and their copies", got, failed)
+		}
+	})
 }

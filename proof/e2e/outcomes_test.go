@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -18,7 +19,7 @@ import (
 // is replayed as failed, for as long as failures are remembered.
 func TestLIF07_TransientAndPermanentInTheCloud(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned, r.Config.Ledger.FailedWindow = dedupe.RerunUnlessBegun, time.Hour
+		r.Config.Recovery, r.Config.Ledger.FailedWindow = ledgertest.Marked(), time.Hour
 		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			switch {
 			case r.Ran(op.Key().ID) > 1:

@@ -51,10 +51,10 @@ func TestSQS02_RedeliveryWhileTheHandlerRuns(t *testing.T) {
 // SQS-20: a record in progress of a worker that died: while its lease runs the message is put back; then it is run
 // again, or its outcome is unknown. It is never deleted while its operation is unfinished.
 func TestSQS20_PendingRecordOfADeadWorker(t *testing.T) {
-	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile} {
+	for _, mode := range []store.Mode{store.Rerun, store.RerunUnlessBegun, store.Reconcile} {
 		t.Run(mode.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
-				r.Config.OnAbandoned = mode
+				r.Config.Recovery = inMode(mode)
 				die(t, r, "k")
 				id := r.cloud.keyed("k", `{"amount":1}`)
 				w := r.Start()
@@ -68,7 +68,7 @@ func TestSQS20_PendingRecordOfADeadWorker(t *testing.T) {
 				}
 				elapse(5 * time.Minute)
 				w.Stop()
-				if mode == dedupe.Reconcile {
+				if mode == store.Reconcile {
 					r.WantRuns("k", 0)
 					r.cloud.wantState(keyOf("k"), store.StateUnknown)
 					if len(r.cloud.left()) != 1 {

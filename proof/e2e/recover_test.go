@@ -1,14 +1,11 @@
 package e2e_test
 
 import (
-	"context"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
@@ -39,12 +36,9 @@ func TestDDB01_LostAnswersOfAnOperationThatSends(t *testing.T) {
 // is answered by it.
 func TestLIF01_KilledWorkerIsReconciled(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned = dedupe.Reconcile
-		r.Config.Reconciler = reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-			return reconcile.CommittedJSON("found"), nil
-		})
-		r.Config.Reconcile = reconcile.Config{ProviderTimeout: 10 * time.Second, AskAfter: 30 * time.Second}
-		die(t, r, "k")
+		b := newBank()
+		r.Config.Recovery = b.lookUp(settle)
+		_, _ = b.payThen(t.Context(), r.claimed("k"), func() error { return errPlain }) // Nobody records this end.
 		r.cloud.keyed("k", `{"amount":1}`)
 		r.Work(time.Hour)
 		r.WantRuns("k", 0)

@@ -24,25 +24,18 @@ import (
 func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		b := newBank()
-		r.Config.OnAbandoned, r.Config.Ledger.AttemptBound, r.Config.PendingBound = dedupe.RerunUnlessBegun, 3,
-			time.Hour
-		r.Config.Reconciler, r.Config.Reconcile = b.lookUp(), reconciling()
+		r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.PendingBound = b.lookUp(settle), 3, time.Hour
 		var mended atomic.Bool
-		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
 			switch id := op.Key().ID; {
-			case mended.Load() || id == "paid":
-				if err := b.pay(ctx, op); err != nil {
-					return "", err
-				}
-				if mended.Load() {
-					return "done", nil
-				}
+			case mended.Load():
+				return b.pay(ctx, op, o)
+			case id == "paid":
+				return b.payThen(ctx, op, func() error { return errPlain })
 			case id == "declined":
 				return "", dedupe.Permanent(errors.New("no such account"))
 			case id == "unpaid":
-				if _, err := op.Begin(ctx, charge); err != nil {
-					return "", err
-				}
+				return chargeEnds(ctx, op, errPlain)
 			}
 			return "", errPlain
 		}
@@ -113,9 +106,10 @@ func TestOPS01_RedriveOfWhatNobodyKnows(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
 		b := newBank()
 		b.silence("k", true)
-		r.Config.OnAbandoned, r.Config.PendingBound = dedupe.Reconcile, time.Hour
-		r.Config.Reconciler, r.Config.Reconcile = b.lookUp(), reconciling()
-		r.Handle = workertest.Fails(errPlain)
+		r.Config.Recovery, r.Config.PendingBound = b.lookUp(settle), time.Hour
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			return chargeEnds(ctx, op, errPlain)
+		}
 		r.cloud.keyed("k", `{"amount":1}`)
 		w := r.Start()
 		defer w.Stop()

@@ -50,7 +50,7 @@ func (r *rig) toldOf(key string) []consumer.Event {
 // LIF-12: twenty handlers that a shutdown cancels are no failures, with one attempt allowed, in each mode in which
 // nothing says that there was an effect: the next worker runs and completes all of them.
 func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
-	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun} {
+	for _, mode := range []store.Mode{store.Rerun, store.RerunUnlessBegun} {
 		for name, answer := range map[string]func(context.Context) error{
 			"its context's error": func(ctx context.Context) error { return ctx.Err() },
 			"the cause":           context.Cause,
@@ -59,15 +59,14 @@ func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
 			t.Run(mode.String()+", "+name, func(t *testing.T) {
 				inCloud(t, func(t *testing.T, r *rig) {
 					const n = 20
-					r.Config.OnAbandoned, r.Config.Ledger.AttemptBound, r.Config.Workers = mode, 1, n
+					r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.Workers = inMode(mode), 1, n
 					var again atomic.Bool
 					r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 						if again.Load() {
 							if op.Attempt() != 1 {
 								t.Errorf("attempt %d after the stop, want the first given back", op.Attempt())
 							}
-							_, err := op.Begin(ctx, "charge")
-							return "done", err
+							return chargeEnds(ctx, op, nil)
 						}
 						<-ctx.Done()
 						return "", answer(ctx)
@@ -130,7 +129,8 @@ func (r *rig) elsewhere(id string) (end func(error)) {
 // decision and after the window.
 func TestLIF20_NothingStaleIsServed(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned, r.Config.Ledger.Window, r.Config.AcceptShortWindow = dedupe.Reconcile, time.Hour, "a test"
+		r.Config.Recovery = dedupe.AtMostOnce()
+		r.Config.Ledger.Window, r.Config.AcceptShortWindow = time.Hour, "a test"
 		w := r.Start()
 		defer w.Stop()
 		key := keyOf("k")
@@ -193,7 +193,7 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 // own failed attempt, and nothing vanishes.
 func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *rig) {
-		r.Config.OnAbandoned, r.Config.Ledger.AttemptBound = dedupe.RerunUnlessBegun, 3
+		r.Config.Recovery, r.Config.Ledger.AttemptBound = ledgertest.Marked(), 3
 		r.Config.PendingBound = time.Hour
 		var mended atomic.Bool
 		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -201,13 +201,11 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 			if id == "declined" && !mended.Load() {
 				return "", dedupe.Permanent(errors.New("no such account"))
 			}
-			if id == "unknown" || mended.Load() {
-				if _, err := op.Begin(ctx, "charge"); err != nil {
-					return "", err
-				}
-			}
 			if mended.Load() {
-				return "done", nil
+				return chargeEnds(ctx, op, nil)
+			}
+			if id == "unknown" {
+				return chargeEnds(ctx, op, errPlain)
 			}
 			return "", errPlain
 		}

@@ -28,7 +28,7 @@ func (r *rig) returns(id string, body []byte) {
 	})
 	var counted workertest.Tally
 	r.Config.Observe = counted.Observe
-	c, err := consumer.New(workertest.Operation, r.cloud.source(), r.cloud.records(), h, r.Config)
+	c, err := workertest.New(workertest.Operation, r.cloud.source(), r.cloud.records(), h, r.Config)
 	if err != nil {
 		r.T.Fatal(err)
 	}

@@ -28,10 +28,9 @@ func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
 		r.Config.Logger = logger
 		r.cloud.access.Logger, r.Config.Ledger.Logger, r.Config.Ledger.KeyCharacters = logger, logger, "@."
 		b, d := newBank(), workertest.NewDice(1)
-		r.Config.OnAbandoned = dedupe.RerunUnlessBegun
-		r.Config.Reconciler, r.Config.Reconcile, r.Config.PendingBound = b.voids(), reconciling(), time.Hour
-		r.Config.Reconcile.Logger = logger
-		r.Config.Reconcile.Observe = func(_ context.Context, e reconcile.Event) {
+		r.Config.Recovery, r.Config.PendingBound = b.voids(settle), time.Hour
+		r.Config.Reconciling.Logger = logger
+		r.Config.Reconciling.Observe = func(_ context.Context, e reconcile.Event) {
 			fmt.Fprintf(&out, "reconciler %+v %#v\n", e, e)
 		}
 		r.Config.Observe = func(_ context.Context, e consumer.Event) { fmt.Fprintf(&out, "event %+v %#v\n", e, e) }
@@ -44,7 +43,7 @@ func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
 			}
 			return nil
 		})
-		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
 			switch {
 			case r.Ran(op.Key().ID) == 1 && op.Key().ID == workertest.SecretKey+"0":
 				panic(workertest.Secret + workertest.SecretKey)
@@ -54,7 +53,8 @@ func TestOPS08_NothingSecretLeaksOutOfTheCloud(t *testing.T) {
 			if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "q", Body: []byte(workertest.Secret)}); err != nil {
 				return "", err
 			}
-			return workertest.SecretCard, b.pay(ctx, op)
+			_, err := b.pay(ctx, op, o)
+			return workertest.SecretCard, err
 		}
 		w := r.Start()
 		elapse(time.Second)

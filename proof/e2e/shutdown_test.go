@@ -17,70 +17,62 @@ import (
 // run again blindly: the next worker's reconciler asks, and each message is answered, with no dead letter and no
 // attempt burned.
 func TestLIF12_ShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
-	for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
-		for name, paid := range map[string]func(i int) bool{
-			"all paid":  func(int) bool { return true },
-			"half paid": func(i int) bool { return i%2 == 0 },
-		} {
-			t.Run(mode.String()+", "+name, func(t *testing.T) {
-				inCloud(t, func(t *testing.T, r *rig) {
-					const n = 20
-					b := newBank()
-					r.Config.OnAbandoned, r.Config.Ledger.AttemptBound, r.Config.Workers = mode, 1, n
-					r.Config.Reconciler, r.Config.Reconcile = b.lookUp(), reconciling()
-					r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
-						again := r.Ran(op.Key().ID) > 1
-						if again || paid(o.Amount) {
-							if err := b.pay(ctx, op); err != nil {
-								return "", err
-							}
-						} else if _, err := op.Begin(ctx, charge); err != nil {
-							return "", err
-						}
-						if again {
-							return "done", nil
-						}
-						<-ctx.Done()
-						return "", ctx.Err()
+	for name, paid := range map[string]func(i int) bool{
+		"all paid":  func(int) bool { return true },
+		"half paid": func(i int) bool { return i%2 == 0 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				const n = 20
+				b := newBank()
+				r.Config.Recovery, r.Config.Ledger.AttemptBound, r.Config.Workers = b.lookUp(settle), 1, n
+				r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
+					cancelled := func() error { <-ctx.Done(); return ctx.Err() }
+					switch {
+					case r.Ran(op.Key().ID) > 1:
+						return b.pay(ctx, op, o)
+					case paid(o.Amount):
+						return b.payThen(ctx, op, cancelled)
 					}
-					ids := make([]string, n)
-					for i := range n {
-						ids[i] = r.cloud.keyed(fmt.Sprint("k", i), fmt.Sprintf(`{"amount":%d}`, i))
+					return inCharge(ctx, op, func(string) error { return cancelled() })
+				}
+				ids := make([]string, n)
+				for i := range n {
+					ids[i] = r.cloud.keyed(fmt.Sprint("k", i), fmt.Sprintf(`{"amount":%d}`, i))
+				}
+				w := r.Start()
+				elapse(10 * time.Second)
+				if got := w.Health().Running; got != n {
+					t.Fatalf("%d handlers run before the stop, want %d", got, n)
+				}
+				w.Stop()
+				for i := range n {
+					if rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateUnknown); rec.Attempt != 0 {
+						t.Errorf("%s: %d attempts are counted, want the one given back", rec.Key.ID, rec.Attempt)
 					}
-					w := r.Start()
-					elapse(10 * time.Second)
-					if got := w.Health().Running; got != n {
-						t.Fatalf("%d handlers run before the stop, want %d", got, n)
+				}
+				if len(r.cloud.letters()) != 0 || len(r.cloud.left()) != n {
+					t.Errorf("%d dead letters and %d messages after the stop, want none and %d",
+						len(r.cloud.letters()), len(r.cloud.left()), n)
+				}
+				r.Work(time.Hour)
+				for i := range n {
+					id, runs := fmt.Sprint("k", i), 2
+					if paid(i) {
+						runs = 1
 					}
-					w.Stop()
-					for i := range n {
-						if rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateUnknown); rec.Attempt != 0 {
-							t.Errorf("%s: %d attempts are counted, want the one given back", rec.Key.ID, rec.Attempt)
-						}
+					if rec := r.cloud.wantState(keyOf(id), store.StateCompleted); rec.Attempt != runs-1 {
+						t.Errorf("%s: %d attempts are counted, want %d", id, rec.Attempt, runs-1)
 					}
-					if len(r.cloud.letters()) != 0 || len(r.cloud.left()) != n {
-						t.Errorf("%d dead letters and %d messages after the stop, want none and %d",
-							len(r.cloud.letters()), len(r.cloud.left()), n)
+					r.WantRuns(id, runs)
+					b.wantEffects(t, id, 1)
+					es := r.Told(ids[i])
+					if last := es[len(es)-1]; last.Disposition != queue.Acked || last.Replayed != paid(i) {
+						t.Errorf("%s: told %+v, want it acked, by replay if it was paid", id, last)
 					}
-					r.Work(time.Hour)
-					for i := range n {
-						id, runs := fmt.Sprint("k", i), 2
-						if paid(i) {
-							runs = 1
-						}
-						if rec := r.cloud.wantState(keyOf(id), store.StateCompleted); rec.Attempt != runs-1 {
-							t.Errorf("%s: %d attempts are counted, want %d", id, rec.Attempt, runs-1)
-						}
-						r.WantRuns(id, runs)
-						b.wantEffects(t, id, 1)
-						es := r.Told(ids[i])
-						if last := es[len(es)-1]; last.Disposition != queue.Acked || last.Replayed != paid(i) {
-							t.Errorf("%s: told %+v, want it acked, by replay if it was paid", id, last)
-						}
-					}
-					r.cloud.wantEmpty()
-				})
+				}
+				r.cloud.wantEmpty()
 			})
-		}
+		})
 	}
 }

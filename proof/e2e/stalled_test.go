@@ -9,27 +9,25 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
-// wakings are what a worker may do that was stopped in its handler past its lease.
-func wakings(t *testing.T) map[string]func(context.Context, *dedupe.Operation) (string, error) {
-	says := func(err error) func(context.Context, *dedupe.Operation) (string, error) {
-		return func(context.Context, *dedupe.Operation) (string, error) { return "", err }
-	}
-	return map[string]func(context.Context, *dedupe.Operation) (string, error){
-		"returns its result": func(context.Context, *dedupe.Operation) (string, error) { return "RA", nil },
-		"not committed":      says(dedupe.NotCommitted(errPlain)),
-		"permanent":          says(dedupe.Permanent(errPlain)),
-		"unknown":            says(dedupe.Unknown(errPlain)),
-		"a plain error":      says(errPlain),
-		"begins once more": func(ctx context.Context, op *dedupe.Operation) (string, error) {
-			if _, err := op.Begin(context.WithoutCancel(ctx), "another"); !errors.Is(err, dedupe.ErrLeaseLost) {
-				t.Errorf("a late mark: %v, want it refused", err)
-			}
-			return "RA", nil
-		},
+// A waking is what a worker does that was stopped in its step past its lease.
+type waking struct {
+	err     error // ends the step
+	another bool  // A second step follows.
+}
+
+func wakings() map[string]waking {
+	return map[string]waking{
+		"returns its result": {},
+		"not committed":      {err: dedupe.NotCommitted(errPlain)},
+		"permanent":          {err: dedupe.Permanent(errPlain)},
+		"unknown":            {err: dedupe.Unknown(errPlain)},
+		"a plain error":      {err: errPlain},
+		"begins once more":   {another: true},
 	}
 }
 
@@ -38,23 +36,28 @@ func wakings(t *testing.T) map[string]func(context.Context, *dedupe.Operation) (
 type stalled struct {
 	bank  *bank
 	woken chan struct{}
-	wakes func(context.Context, *dedupe.Operation) (string, error)
+	wakes waking
 	takes time.Duration // B's run
 }
 
 func (s *stalled) handle(r *rig) func(context.Context, *dedupe.Operation, order) (string, error) {
 	return func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-		if r.Ran("k") == 1 {
-			if _, err := op.Begin(ctx, charge); err != nil {
-				return "", err
-			}
+		if r.Ran("k") > 1 {
+			_, err := s.bank.payThen(ctx, op, func() error { return wait(ctx, s.takes) })
+			return "RB", err
+		}
+		_, err := inCharge(ctx, op, func(string) error {
 			<-s.woken // ignores its context, as a stopped process does
-			return s.wakes(ctx, op)
+			return s.wakes.err
+		})
+		if s.wakes.another {
+			_, late := dedupe.Step(context.WithoutCancel(ctx), op, "another",
+				func(context.Context, string) (string, error) { return "late", nil })
+			if !errors.Is(late, dedupe.ErrLeaseLost) {
+				r.T.Errorf("a late step: %v, want it refused", late)
+			}
 		}
-		if err := s.bank.pay(ctx, op); err != nil {
-			return "", err
-		}
-		return "RB", wait(ctx, s.takes)
+		return "RA", err
 	}
 }
 
@@ -77,36 +80,34 @@ func (r *rig) wantLost(id string) {
 // LIF-18 with a reconciler: A is cut off past its lease, the bank has nothing, B runs and completes; then A wakes and
 // does its bookkeeping.
 func TestLIF18_StalledWorkerWakesAfterAReconciliation(t *testing.T) {
-	for name, wakes := range wakings(t) {
-		for _, mode := range []dedupe.Mode{dedupe.RerunUnlessBegun, dedupe.Reconcile} {
-			t.Run(mode.String()+", "+name, func(t *testing.T) {
-				inCloud(t, func(t *testing.T, r *rig) {
-					s := &stalled{newBank(), make(chan struct{}), wakes, 0}
-					r.Config.OnAbandoned, r.Config.Reconciler, r.Config.Reconcile = mode, s.bank.voids(), reconciling()
-					r.Handle = s.handle(r)
-					id := r.cloud.keyed("k", `{"amount":1}`)
-					a, plug := r.startPlugged()
-					elapse(time.Second)
-					plug.pull()
-					b := r.Start()
-					elapse(10 * time.Minute)
-					before := r.cloud.wantState(keyOf("k"), store.StateCompleted)
-					plug.put()
-					close(s.woken)
-					elapse(10 * time.Minute)
-					a.Stop()
-					b.Stop()
-					rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
-					if rec.Revision != before.Revision || rec.Result == nil || string(rec.Result.Body) != `"RB"` {
-						t.Errorf("record %+v, want it as B left it", rec)
-					}
-					r.wantLost(id)
-					r.WantRuns("k", 2)
-					s.bank.wantEffects(t, "k", 1)
-					r.cloud.wantEmpty()
-				})
+	for name, wakes := range wakings() {
+		t.Run(name, func(t *testing.T) {
+			inCloud(t, func(t *testing.T, r *rig) {
+				s := &stalled{newBank(), make(chan struct{}), wakes, 0}
+				r.Config.Recovery = s.bank.voids(settle)
+				r.Handle = s.handle(r)
+				id := r.cloud.keyed("k", `{"amount":1}`)
+				a, plug := r.startPlugged()
+				elapse(time.Second)
+				plug.pull()
+				b := r.Start()
+				elapse(10 * time.Minute)
+				before := r.cloud.wantState(keyOf("k"), store.StateCompleted)
+				plug.put()
+				close(s.woken)
+				elapse(10 * time.Minute)
+				a.Stop()
+				b.Stop()
+				rec := r.cloud.wantState(keyOf("k"), store.StateCompleted)
+				if rec.Revision != before.Revision || rec.Result == nil || string(rec.Result.Body) != `"RB"` {
+					t.Errorf("record %+v, want it as B left it", rec)
+				}
+				r.wantLost(id)
+				r.WantRuns("k", 2)
+				s.bank.wantEffects(t, "k", 1)
+				r.cloud.wantEmpty()
 			})
-		}
+		})
 	}
 }
 
@@ -114,14 +115,12 @@ func TestLIF18_StalledWorkerWakesAfterAReconciliation(t *testing.T) {
 // writes are refused, because its token is stale. The second attempt is unaffected, and the provider is not asked about
 // it.
 func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
-	for name, wakes := range wakings(t) {
+	for name, wakes := range wakings() {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				s := &stalled{newBank(), make(chan struct{}), wakes, 20 * time.Minute}
-				r.Config.OnAbandoned = dedupe.RerunUnlessBegun
-				r.Config.Reconciler, r.Config.Reconcile = s.bank.voids(), reconciling()
-				r.Config.Reconcile.Every, r.Config.Reconcile.ScanEvery, r.Config.Reconcile.Segments = time.Minute,
-					time.Minute, 1
+				r.Config.Recovery = s.bank.voids(settle)
+				r.Config.Reconciling = reconcile.Config{Every: time.Minute, ScanEvery: time.Minute, Segments: 1}
 				r.Handle = s.handle(r)
 				id := r.cloud.keyed("k", `{"amount":1}`)
 				first, plug := r.startPlugged()

@@ -42,7 +42,7 @@ func (r *rig) wantStart(t *testing.T, cfg dynamo.Config, code string, want error
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := consumer.New(workertest.Operation, r.cloud.source(), s, consumer.JSON(r.Run), r.Config)
+	c, err := workertest.New(workertest.Operation, r.cloud.source(), s, consumer.JSON(r.Run), r.Config)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/memory"
 )
@@ -37,8 +38,8 @@ func throughput(t *testing.T, workers int, handlerTime, deleteTime time.Duration
 			}
 			return true, nil
 		})
-		c, err := consumer.New("refund", r.cloud.source(), memory.New(), handler, consumer.Config{
-			OnAbandoned: dedupe.Rerun, Workers: workers, Logger: slog.New(slog.DiscardHandler),
+		c, err := workertest.New("refund", r.cloud.source(), memory.New(), handler, consumer.Config{
+			Recovery: dedupe.AtLeastOnce(), Workers: workers, Logger: slog.New(slog.DiscardHandler),
 		})
 		if err != nil {
 			t.Fatal(err)

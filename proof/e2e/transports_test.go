@@ -73,8 +73,8 @@ func (b *both) start(h consumer.Handler) (stop func()) {
 
 func (b *both) service(transport string, source queue.Source, h consumer.Handler) *worker {
 	b.t.Helper()
-	c, err := consumer.New(workertest.Operation, source, b.records(), h, consumer.Config{
-		OnAbandoned: dedupe.Reconcile,
+	c, err := workertest.New(workertest.Operation, source, b.records(), h, consumer.Config{
+		Recovery: dedupe.AtMostOnce(),
 		Observe: func(_ context.Context, e consumer.Event) {
 			b.mu.Lock()
 			defer b.mu.Unlock()

@@ -61,7 +61,7 @@ func TestUSR01_WorkerCutOffFromSQSKeepsTheGroupsOrder(t *testing.T) {
 		cut := *r.cloud
 		cut.use(hole{r.cloud.server.Client(), &out})
 		r.cloud.toGroup("g", "m1", "m2", "m3")
-		c, err := consumer.New(workertest.Operation, cut.source(), r.cloud.records(), consumer.JSON(r.Run), r.Config)
+		c, err := workertest.New(workertest.Operation, cut.source(), r.cloud.records(), consumer.JSON(r.Run), r.Config)
 		if err != nil {
 			t.Fatal(err)
 		}
