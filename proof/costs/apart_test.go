@@ -53,7 +53,8 @@ func (r *rig) withLedger(cfg dedupe.Config) {
 }
 
 func transactional(r *rig) {
-	r.withLedger(dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true})
+	r.recovery = dedupe.AtLeastOnce()
+	r.withLedger(dedupe.Config{Transactional: true})
 }
 
 func text(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
@@ -73,7 +74,7 @@ func books(_ context.Context, op *dedupe.Operation) (string, error) {
 // taken makes an entry that refuses the next.
 func (r *rig) taken() {
 	key := dedupe.Key{Operation: "refund", ID: "another"}
-	_, err := dedupe.Do(r.t.Context(), r.ledger, key, []byte("1"), books)
+	_, err := dedupe.Do(r.t.Context(), r.ledger, key, []byte("1"), r.recovery, books)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -103,8 +104,7 @@ func (s *shelf) Get(_ context.Context, id string) ([]byte, error) {
 
 func toBlobs(r *rig) {
 	r.withLedger(dedupe.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun,
-		Results:     keeper(r.t, results.Config{Blobs: &shelf{blobs: map[string][]byte{}}}),
+		Results: keeper(r.t, results.Config{Blobs: &shelf{blobs: map[string][]byte{}}}),
 	})
 }
 
@@ -113,18 +113,14 @@ func huge(context.Context, *dedupe.Operation) (string, error) { return incompres
 func settled(r *rig) {
 	for i := range 1000 {
 		key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: fmt.Sprintf("01JH%022d", i)}
-		if _, err := dedupe.Do(r.t.Context(), r.ledger, key, fmt.Append(nil, i), small); err != nil {
+		if _, err := dedupe.Do(r.t.Context(), r.ledger, key, fmt.Append(nil, i), r.recovery, small); err != nil {
 			r.t.Fatal(err)
 		}
 	}
 }
 
 func scans(r *rig) {
-	by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-		return reconcile.StillUnknown(""), nil
-	})
-	runner, err := reconcile.New(r.ledger, "refund", by,
-		reconcile.Config{ProviderTimeout: time.Second, AskAfter: time.Minute})
+	runner, err := reconcile.New(r.ledger, "refund", r.recovery, reconcile.Config{})
 	if err == nil {
 		_, err = runner.RunOnce(r.t.Context())
 	}

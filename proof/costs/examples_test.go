@@ -23,13 +23,13 @@ func TestWorkedExamples(t *testing.T) {
 		operations, duplicates float64
 		run, again             string
 	}{
-		"refunds, one `Begin`": {
-			1_000_000, 10_000, "the same with one `Begin`", "duplicate after completion",
+		"refunds, one step": {
+			1_000_000, 10_000, "the same with one step", "duplicate after completion",
 		},
 		"payouts, results of 10 KiB": {
 			100_000, 1_000, "operation with a result of 10 KiB", "duplicate of that, result read",
 		},
-		"events, no marks, small resu": {
+		"events, no steps, small resu": {
 			100_000_000, 30_000_000, "operation with a small result: claim, completion",
 			"duplicate after completion",
 		},

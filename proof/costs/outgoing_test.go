@@ -75,8 +75,9 @@ func (r *rig) receive(url string, deliveries int) (ran []string) {
 		ran = append(ran, op.Key().ID)
 		return "ok", nil
 	}
-	c, err := consumer.New("book", source, r.store, consumer.JSON(handle), consumer.Config{
-		OnAbandoned: dedupe.Rerun, Tenant: consumer.TenantAttribute("Tenant"),
+	c, err := consumer.New(consumer.Config{
+		Operation: "book", Source: source, Store: r.store, Handler: consumer.JSON(handle),
+		Recovery: dedupe.AtLeastOnce(), Tenant: consumer.TenantAttribute("Tenant"),
 		Observe: func(_ context.Context, e consumer.Event) {
 			mu.Lock()
 			defer mu.Unlock()

@@ -36,5 +36,5 @@ func (r *rig) withStore(cfg dynamo.Config) {
 	if r.store, err = dynamo.New(client, table, cfg); err != nil {
 		r.t.Fatal(err)
 	}
-	r.withLedger(dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	r.withLedger(dedupe.Config{})
 }

@@ -2,6 +2,7 @@ package costs_test
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -26,20 +27,24 @@ func recovery() []path {
 		},
 		{
 			"reconciler: empty attention list", runs(small),
-			asks(reconcile.StillUnknown("")),
+			asks(reconcile.Step, undecided),
 			cost{requests: 16, read: 8},
 		},
 		{
 			"the same with one record, still unknown", lostLongAgo,
-			asks(reconcile.StillUnknown("")),
+			asks(reconcile.Step, undecided),
 			cost{requests: 18, write: 1, read: 9},
 		},
 		{
-			"the same, resolved as completed", lostLongAgo, asks(reconcile.CommittedJSON("re_1")),
+			"the same, found and completed by `LastStep`", lostLongAgo, asks(reconcile.LastStep, found),
 			cost{requests: 19, write: 3, read: 9, index: 1},
 		},
 		{
-			"the same, resolved as not committed", lostLongAgo, asks(reconcile.NotCommitted("none")),
+			"the same, found and released for the next step", lostLongAgo, asks(reconcile.Step, found),
+			cost{requests: 19, write: 4, read: 9, index: 2},
+		},
+		{
+			"the same, not found", lostLongAgo, asks(reconcile.Step, notFound),
 			cost{requests: 19, write: 4, read: 9, index: 2},
 		},
 	}
@@ -53,9 +58,10 @@ func slow(context.Context, *dedupe.Operation) (string, error) {
 // dies is a claim of which nothing is heard again.
 func dies(r *rig) {
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "01JH0000000000000000000000"}
-	req, err := ledgertest.Engine(r.ledger).Request(key, []byte(`{"amount":1}`))
+	l := ledgertest.Engine(ledgertest.NewLedger(r.t, r.store, r.recovery, dedupe.Config{}))
+	req, err := l.Request(key, []byte(`{"amount":1}`))
 	if err == nil {
-		_, err = ledgertest.Engine(r.ledger).Claim(r.t.Context(), req)
+		_, err = l.Claim(r.t.Context(), req)
 	}
 	if err != nil {
 		r.t.Fatal(err)
@@ -68,15 +74,24 @@ func lostLongAgo(r *rig) {
 	time.Sleep(10 * time.Minute)
 }
 
+// lookUp asks find about the step "charge" and its rounds.
+func lookUp(finder func(string, reconcile.FindFunc) reconcile.Finder, find reconcile.FindFunc) dedupe.Recovery {
+	return reconcile.LookUp(time.Minute, finder("charge", find))
+}
+
+func undecided(context.Context, reconcile.Question) (string, bool, error) {
+	return "", false, errors.New("not booked yet")
+}
+
+func found(context.Context, reconcile.Question) (string, bool, error) { return providerID, true, nil }
+
+func notFound(context.Context, reconcile.Question) (string, bool, error) { return "", false, nil }
+
 // asks is one pass over the list.
-func asks(answer reconcile.Answer) func(*rig) {
+func asks(finder func(string, reconcile.FindFunc) reconcile.Finder, find reconcile.FindFunc) func(*rig) {
 	return func(r *rig) {
-		by := reconcile.LookUp(func(context.Context, reconcile.Question) (reconcile.Answer, error) {
-			return answer, nil
-		})
-		runner, err := reconcile.New(r.ledger, "refund", by, reconcile.Config{
-			ProviderTimeout: time.Second, AskAfter: time.Minute, ScanEvery: reconcile.NeverScan,
-		})
+		cfg := reconcile.Config{ScanEvery: reconcile.NeverScan}
+		runner, err := reconcile.New(r.ledger, "refund", lookUp(finder, find), cfg)
 		if err == nil {
 			_, err = runner.RunOnce(r.t.Context())
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
@@ -33,6 +34,8 @@ type rig struct {
 	queues         *awssqs.Client
 	store          *dynamo.Store
 	ledger         *dedupe.Ledger
+	recovery       dedupe.Recovery
+	labels         map[string]string
 	standard, fifo string // URLs
 	send           func(context.Context, store.Dispatch) error
 }
@@ -45,7 +48,7 @@ func inBubble(t *testing.T, f func(t *testing.T, r *rig)) {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
-	r := &rig{t: t, server: awstest.New(awstest.Config{})}
+	r := &rig{t: t, server: awstest.New(awstest.Config{}), recovery: lookUp(reconcile.Step, undecided)}
 	cfg := aws.Config{
 		Region: "eu-west-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: r.server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
@@ -76,8 +79,7 @@ func newRig(t *testing.T) *rig {
 	}
 	r.send = sender.Send
 	r.ledger, err = dedupe.NewLedger(r.store, dedupe.Config{
-		Results:     keeper(t, results.Config{}),
-		OnAbandoned: dedupe.RerunUnlessBegun,
+		Results: keeper(t, results.Config{}),
 		Sender: outbox.SendFunc(func(ctx context.Context, d store.Dispatch) error {
 			return r.send(ctx, d)
 		}),
@@ -104,7 +106,8 @@ type handler func(context.Context, *dedupe.Operation) (string, error)
 func (r *rig) do(amount int, fn handler) error {
 	r.t.Helper()
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "01JH0000000000000000000000"}
-	_, err := dedupe.Do(r.t.Context(), r.ledger, key, fmt.Appendf(nil, `{"amount":%d}`, amount), fn)
+	_, err := dedupe.Do(r.t.Context(), r.ledger, key, fmt.Appendf(nil, `{"amount":%d}`, amount), r.recovery, fn,
+		dedupe.Labels(r.labels))
 	return err
 }
 

@@ -20,12 +20,12 @@ type path struct {
 
 var errDeclined = errors.New("declined")
 
-func all() []path { return slices.Concat(paths(), apart(), recovery(), readFirst()) }
+func all() []path { return slices.Concat(paths(), steps(), apart(), recovery(), readFirst()) }
 
 func paths() []path {
 	return []path{
 		{"operation with a small result: claim, completion", nil, runs(small), cost{requests: 2, write: 2}},
-		{"the same with one `Begin`", nil, runs(marked), cost{requests: 3, write: 3}},
+		{"the same with one step", nil, runs(inSteps(1)), cost{requests: 3, write: 3}},
 		{"duplicate after completion", runs(small), runs(small), cost{requests: 1, write: 1}},
 		{"operation, and one duplicate while it runs", nil, func(r *rig) { r.busy() }, cost{requests: 3, write: 3}},
 		{"reused key", runs(small), func(r *rig) { _ = r.do(2, small) }, cost{requests: 1, write: 1}},
@@ -38,7 +38,7 @@ func paths() []path {
 			cost{requests: 3, write: 3},
 		},
 		{
-			"outcome unknown: claim, `Begin`, outcome, index entry",
+			"outcome unknown: claim, step, outcome, index entry",
 			nil, runs(lost),
 			cost{requests: 3, write: 4, index: 1},
 		},
@@ -66,11 +66,6 @@ func runs(fn handler) func(*rig) { return func(r *rig) { _ = r.do(1, fn) } }
 
 func small(context.Context, *dedupe.Operation) (string, error) { return "re_1", nil }
 
-func marked(ctx context.Context, op *dedupe.Operation) (string, error) {
-	_, err := op.Begin(ctx, "charge")
-	return "re_1", err
-}
-
 func declined(context.Context, *dedupe.Operation) (string, error) {
 	return "", dedupe.Permanent(errDeclined)
 }
@@ -80,10 +75,7 @@ func unreached(context.Context, *dedupe.Operation) (string, error) {
 }
 
 func lost(ctx context.Context, op *dedupe.Operation) (string, error) {
-	if _, err := op.Begin(ctx, "charge"); err != nil {
-		return "", err
-	}
-	return "", errDeclined
+	return dedupe.Step(ctx, op, "charge", func(context.Context, string) (string, error) { return "", errDeclined })
 }
 
 // busy runs a duplicate inside the first run.
