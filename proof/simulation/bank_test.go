@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -18,13 +19,12 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-const step = "pay"
-
 var errPlain = errors.New("something failed")
 
 // receipt is an operation's result.
 type receipt struct {
-	ID string `json:"id"`
+	ID   string `json:"id"`
+	Hold string `json:"hold,omitempty"` // of a payout
 }
 
 // payments is what really happened, by the provider's own books, or by the table that transactions write to.
@@ -34,7 +34,7 @@ func (s *simulation) payments(key string) (all []payment) {
 			if it["operation"] == key {
 				amount, _ := it["amount"].(json.Number)
 				n, _ := strconv.Atoi(amount.String())
-				all = append(all, payment{fmt.Sprint(it["id"]), n, time.Time{}})
+				all = append(all, payment{fmt.Sprint(it["id"]), n, time.Time{}, false})
 			}
 		}
 		return all
@@ -42,23 +42,23 @@ func (s *simulation) payments(key string) (all []payment) {
 	for _, r := range s.provider.Ledger() {
 		if r.Operation == key {
 			n, _ := strconv.Atoi(r.Amount.String())
-			all = append(all, payment{r.ID, n, r.PaidAt})
+			all = append(all, payment{r.ID, n, r.PaidAt, strings.Contains(r.Reference, release)})
 		}
 	}
 	return all
 }
 
 type payment struct {
-	id     string
-	amount int
-	at     time.Time // as far as the books say
+	id      string
+	amount  int
+	at      time.Time // as far as the books say
+	release bool      // It compensates a payout's hold.
 }
 
 func (p payment) String() string { return fmt.Sprintf("%s of %d", p.id, p.amount) }
 
 // handle is the application: it pays, if it gets that far.
 func (s *simulation) handle(p *process) func(context.Context, *dedupe.Operation, content) (receipt, error) {
-	client := psp.NewClient("http://provider.invalid", clientTimeout, link{p, psp.Wire(s.provider)})
 	return func(ctx context.Context, op *dedupe.Operation, req content) (receipt, error) {
 		key := op.Key().ID
 		h := &run{p, key, s.dice.about("run " + key)}
@@ -73,34 +73,52 @@ func (s *simulation) handle(p *process) func(context.Context, *dedupe.Operation,
 		if s.row.kind == "" {
 			return s.write(h, op, req)
 		}
-		mark, err := op.Begin(ctx, step)
-		if err != nil {
-			return receipt{}, err
+		if s.row.payout {
+			return h.payout(ctx, op, req)
 		}
-		if err := h.meets("between its check and its effect"); err != nil {
-			return receipt{}, err
-		}
-		if s.providerIsOut() {
-			s.note(p.name, key, "finds the provider unavailable")
-			return receipt{}, dedupe.Unavailable(psp.ErrDown)
-		}
-		// A process that was stopped after its last check does not look again.
-		got, err := client.Pay(context.WithoutCancel(ctx), psp.Payment{
-			Key: mark.Key(), Operation: key, Reference: key + " " + req.Fate,
-			Amount: json.Number(strconv.Itoa(req.Amount)),
-		})
-		s.note(p.name, key, "asked for a payment of %d: %q %v", req.Amount, got.ID, err)
-		s.paid(key)
-		switch {
-		case errors.Is(err, psp.ErrDeclined):
-			return receipt{}, dedupe.Permanent(err)
-		case errors.Is(err, psp.ErrDown), errors.Is(err, psp.ErrVoided):
-			return receipt{}, dedupe.NotCommitted(err)
-		case err != nil:
-			return receipt{}, err
-		}
-		return receipt{got.ID}, h.meets("after its effect")
+		id, err := h.step(ctx, op, pay, req)
+		return receipt{ID: id}, err
 	}
+}
+
+func (p *process) client() *psp.Client {
+	return psp.NewClient("http://provider.invalid", clientTimeout, link{p, psp.Wire(p.provider)})
+}
+
+// step makes one request to the provider, with trouble before it, after it, and after the step.
+func (r *run) step(ctx context.Context, op *dedupe.Operation, name string, req content) (string, error) {
+	id, err := dedupe.Step(ctx, op, name, func(ctx context.Context, key string) (string, error) {
+		if err := r.meets("between the check and the effect of " + name); err != nil {
+			return "", err
+		}
+		id, err := r.request(ctx, name, paymentOf(r.key, name, key, req))
+		if err != nil {
+			return "", err
+		}
+		return id, r.meets("after the effect of " + name)
+	})
+	if err != nil {
+		return "", err
+	}
+	return id, r.meets("after the step " + name)
+}
+
+func (r *run) request(ctx context.Context, step string, payment psp.Payment) (id string, _ error) {
+	if r.p.providerIsOut() {
+		r.p.note(r.p.name, r.key, "finds the provider unavailable")
+		return "", dedupe.Unavailable(psp.ErrDown)
+	}
+	// A process that was stopped after its last check does not look again.
+	got, err := r.p.client().Pay(context.WithoutCancel(ctx), payment)
+	r.p.note(r.p.name, r.key, "asked to %s %s: %q %v", step, payment.Amount, got.ID, err)
+	r.p.paid(r.key)
+	switch {
+	case errors.Is(err, psp.ErrDeclined):
+		return "", dedupe.Permanent(err)
+	case errors.Is(err, psp.ErrDown), errors.Is(err, psp.ErrVoided):
+		return "", dedupe.NotCommitted(err)
+	}
+	return got.ID, err
 }
 
 func (s *simulation) providerIsOut() bool {
@@ -121,7 +139,7 @@ func (s *simulation) write(h *run, op *dedupe.Operation, req content) (receipt, 
 	if err != nil {
 		return receipt{}, err
 	}
-	return receipt{id}, h.meets("before its completion")
+	return receipt{ID: id}, h.meets("before its completion")
 }
 
 // A run is one of a handler's.
@@ -158,33 +176,16 @@ func (r *run) meets(place string) error {
 	return r.p.awake()
 }
 
-// reconciler asks the provider's books.
-func (s *simulation) reconciler(p *process) reconcile.Reconciler {
-	client := psp.NewClient("http://provider.invalid", clientTimeout, link{p, psp.Wire(s.provider)})
-	ask := client.Find
-	if s.row.kind == psp.Voids {
-		ask = client.Void
-	}
-	answer := func(ctx context.Context, q reconcile.Question) (reconcile.Answer, error) {
-		if err := q.Send(ctx, dedupe.Outgoing{To: "replies", Body: []byte(q.Key().ID)}); err != nil {
-			return reconcile.Answer{}, err
+// finders ask the provider's books. They recognise a payment by its key, and by the amount in the record's labels.
+func (p *process) finders(ask func(context.Context, string) ([]psp.Receipt, error)) []reconcile.Finder {
+	find := func(ctx context.Context, q reconcile.Question) (id string, found bool, _ error) {
+		paid, err := ask(ctx, q.Key)
+		p.note(p.name, q.Operation.ID, "asks what became of %s: %d payments, %v", q.Step, len(paid), err)
+		if err != nil || len(paid) == 0 {
+			return "", false, err
 		}
-		var paid []psp.Receipt
-		for _, key := range q.DownstreamKeys(step) {
-			found, err := ask(ctx, key)
-			if err != nil {
-				return reconcile.Answer{}, err
-			}
-			paid = append(paid, found...)
-		}
-		s.note(p.name, q.Key().ID, "asks what became of it: %d payments", len(paid))
-		if len(paid) > 0 {
-			return reconcile.CommittedJSON(receipt{paid[0].ID}), nil
-		}
-		return reconcile.NotCommitted("the provider has no payment"), nil
+		return paid[0].ID, paid[0].Amount.String() == q.Label("amount"), nil
 	}
-	if s.row.kind == psp.Voids {
-		return reconcile.Void(answer)
-	}
-	return reconcile.LookUp(answer)
+	// None is a LastStep, because the handler sends a reply.
+	return []reconcile.Finder{reconcile.Step(reserve, find), reconcile.Step(pay, find), reconcile.Step(release, find)}
 }

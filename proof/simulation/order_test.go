@@ -4,9 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strconv"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 )
 
@@ -28,6 +28,14 @@ type content struct {
 	Amount int    `json:"amount"`
 	Fate   string `json:"fate"`
 }
+
+// Labels are stored with the claim.
+func (c content) Labels() map[string]string {
+	return map[string]string{"amount": strconv.Itoa(c.Amount)}
+}
+
+// declines reports whether the provider declines at least one request for the payment.
+func (o order) declines() bool { return o.fate == "declined" || o.fate == "poor" }
 
 func (o order) body() string {
 	b, _ := json.Marshal(content{o.amount, o.fate}) //nolint:errchkjson // a number and a text
@@ -56,7 +64,7 @@ const (
 // demands are drawn before anything happens.
 func demands(d *dice, r row, during time.Duration) (all []demand) {
 	fates := []string{"fine", "fine", "fine", "fine", "down", "lost", "late", "poor", "declined", "timeout"}
-	if r.mode == dedupe.Rerun && r.kind == psp.Plain { // it would pay again and again, and never hear of it
+	if r.recovery == atLeastOnce && r.kind == psp.Plain { // it would pay again and again, and never hear of it
 		fates = fates[:len(fates)-1]
 	}
 	for i := range operations {

@@ -38,37 +38,45 @@ func TestStormsFindWhatIsWrong(t *testing.T) {
 		want  string
 	}{
 		"a store without conditions": {
-			row: "reconcile, plain, nobody answers", want: "took effect more than once",
+			row: "AtMostOnce, plain", want: "took effect more than once",
 			plant: planted{store: func(s *clocked) store.Store { return unconditional{s} }},
 		},
 		"a consumer that acks what it has only received": {
-			row: "rerun, recognises", want: "was removed, though",
+			row: "SameKey, recognises", want: "was removed, though",
 			//nolint:forcetypeassert // as the row says
 			plant: planted{source: func(s queue.Source) queue.Source { return hasty{s.(*sqs.Source)} }},
 		},
 		"the same over Kafka": {
-			row: "rerun, recognises, over Kafka", want: "the position passed",
+			row: "SameKey, recognises, over Kafka", want: "the position passed",
 			//nolint:forcetypeassert // as the row says
 			plant: planted{source: func(s queue.Source) queue.Source { return hastier{s.(*kafka.Source)} }},
 		},
 		"a consumer that knows of no groups": {
-			row: "rerun, recognises, over a FIFO queue", want: "was sent before it in group",
+			row: "SameKey, recognises, over a FIFO queue", want: "was sent before it in group",
 			//nolint:forcetypeassert // as the row says
 			plant: planted{source: func(s queue.Source) queue.Source { return groupless{s.(*sqs.Source)} }},
 		},
 		"a store that mixes up results": {
-			row: "rerun, recognises", want: "completed with a result that is not its effect's",
+			row: "SameKey, recognises", want: "completed with a result that is not its effect's",
 			plant: planted{store: func(s *clocked) store.Store { return mixing{s} }},
 		},
 		"a store that takes one request for another": {
-			row: "rerun, recognises", want: "was removed, though",
+			row: "SameKey, recognises", want: "was removed, though",
 			plant: planted{store: func(s *clocked) store.Store { return agreeable{s} }},
 		},
+		"a store that forgets finished steps": {
+			row: "LookUp, plain, payout", want: "reserved more than once",
+			plant: planted{store: func(s *clocked) store.Store { return forgetful{s} }},
+		},
+		"a store that takes a doubt for a decline": {
+			row: "LookUp, plain, payout, over Kafka", want: "released a hold without a decline",
+			plant: planted{store: func(s *clocked) store.Store { return hopeless{s} }},
+		},
 		"at least once taken for once": {
-			row: "rerun, plain", want: "took effect more than once", bend: func(r *row) { r.once = true },
+			row: "AtLeastOnce, plain", want: "took effect more than once", bend: func(r *row) { r.once = true },
 		},
 		"pauses longer than the settle time, and a provider that only looks up": {
-			row: "reconcile, plain, looks up", want: "took effect more than once",
+			row: "LookUp, plain", want: "took effect more than once",
 			bend: func(r *row) { r.pause = anyPause }, first: 5,
 		},
 	} {
@@ -164,4 +172,29 @@ func (s agreeable) Swap(
 		rec.Fingerprint = next.Fingerprint
 	}
 	return rec, err
+}
+
+// forgetful drops the marks of a released record.
+type forgetful struct{ *clocked }
+
+func (s forgetful) Swap(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	if next.State == store.StateReleased {
+		next.Marks = nil
+	}
+	return s.clocked.Swap(ctx, key, expect, next)
+}
+
+// hopeless stores a payment that was not found as declined.
+type hopeless struct{ *clocked }
+
+func (s hopeless) Swap(
+	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
+) (store.Record, error) {
+	if step, ok := next.Interrupted(); ok && step.Step == pay && next.State == store.StateReleased {
+		next = next.Clone()
+		next.Marks[1].State, next.Marks[1].Text = store.StepDeclined, "declined"
+	}
+	return s.clocked.Swap(ctx, key, expect, next)
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -90,7 +92,7 @@ func (s *simulation) moves(d demand) bool {
 		return rec.Undispatched()
 	case store.StateUnknown:
 		// A decline in doubt waits for a person, so no reconciler asks about it.
-		return s.row.asks && rec.Questions < 30 && rec.NeedsAttention&store.AttentionDeclined == 0
+		return s.row.asks() && rec.Questions < 30 && rec.NeedsAttention&store.AttentionDeclined == 0
 	default:
 		return false
 	}
@@ -99,7 +101,7 @@ func (s *simulation) moves(d demand) bool {
 // stranded: the last run died with a copy of a message that is a dead letter already, and no reconciler is there to
 // find the record. It goes on when an operator brings the dead letter back.
 func (s *simulation) stranded(rec store.Record) bool {
-	return !s.row.asks && time.Since(rec.LockedUntil) > 10*time.Minute && s.transport.left() == 0 &&
+	return !s.row.asks() && time.Since(rec.LockedUntil) > 10*time.Minute && s.transport.left() == 0 &&
 		slices.ContainsFunc(s.transport.letters(), func(l letter) bool { return l.key == rec.Key.ID })
 }
 
@@ -131,16 +133,20 @@ func (s *simulation) check(all []demand, last bool) {
 		bad(s.row.once && len(paid) > 1, "took effect more than once")
 		bad(len(paid) > 1 && slices.ContainsFunc(paid, func(p payment) bool { return p.amount != paid[0].amount }),
 			"two requests took effect under one key")
+		if s.row.payout {
+			s.checkPayout(d, rec)
+		}
 		switch rec.State {
 		case store.StateCompleted:
-			bad(!slices.ContainsFunc(paid, func(p payment) bool { return p.id == s.result(rec) }),
-				"completed with a result that is not its effect's: "+s.result(rec))
+			bad(!slices.ContainsFunc(paid, func(p payment) bool { return p.id == s.result(rec).ID }),
+				"completed with a result that is not its effect's: "+s.result(rec).ID)
 			bad(len(s.repliesOf(d.key)) != 1, "completed, and did not send its one reply")
 		case store.StateFailed:
 			bad(len(paid) > 0, "failed after an effect")
 		case store.StateUnknown, store.StateReleased:
 			bad(!listed[d.key], "open, and on nobody's list")
-			bad(last && s.row.ends() && d.fate != "declined" && d.fate != "poor", "never settled")
+			forgotten := s.row.kind == psp.Forgets && rec.Reason == rules.ReasonForgotten // A person decides.
+			bad(last && s.row.ends() && !d.declines() && !forgotten, "never settled")
 		default:
 			bad(last || !s.stranded(rec), "lost")
 		}
@@ -164,12 +170,11 @@ func (s *simulation) listed() map[string]bool {
 	}
 }
 
-func (s *simulation) result(rec store.Record) string {
-	var r receipt
+func (s *simulation) result(rec store.Record) (r receipt) {
 	if rec.Result == nil || json.Unmarshal(rec.Result.Body, &r) != nil {
-		return "none"
+		return receipt{ID: "none"}
 	}
-	return r.ID
+	return r
 }
 
 func (s *simulation) repliesOf(key string) map[string]bool {

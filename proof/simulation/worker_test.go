@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -49,7 +50,7 @@ func (s *simulation) start() *process {
 	if s.planted.source != nil {
 		src = s.planted.source(src)
 	}
-	p.consumer, err = consumer.New(operationName, src, store, consumer.JSON(s.handle(p)), s.settings(p))
+	p.consumer, err = consumer.New(s.settings(p, src, store))
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -65,26 +66,33 @@ func (s *simulation) start() *process {
 	return p
 }
 
-func (s *simulation) settings(p *process) consumer.Config {
-	cfg := consumer.Config{
-		OnAbandoned: s.row.mode, Workers: 4, Observe: s.observe(p),
+func (s *simulation) settings(p *process, source queue.Source, records store.Store) consumer.Config {
+	return consumer.Config{
+		Operation: operationName, Source: source, Store: records, Handler: consumer.JSON(s.handle(p)),
+		Recovery: p.recovery(), Workers: 4, Observe: s.observe(p),
 		Ledger: dedupe.Config{
-			AttemptBound: s.bound, Transactional: s.row.kind == "", DownstreamMemory: dedupe.Forever,
-			Sender: outbox.SendFunc(s.reply(p)),
+			AttemptBound: s.bound, Transactional: s.row.kind == "", Sender: outbox.SendFunc(s.reply(p)),
 		},
-		Advanced: consumer.Advanced{PendingBound: 30 * time.Minute},
+		Advanced: consumer.Advanced{
+			PendingBound: 30 * time.Minute,
+			Reconciling:  reconcile.Config{Every: 20 * time.Minute, ScanEvery: time.Hour, Segments: 2},
+		},
 	}
-	if s.row.kind == psp.Forgets {
-		cfg.Ledger.DownstreamMemory = memory / 2
+}
+
+func (p *process) recovery() dedupe.Recovery {
+	remembers := dedupe.Forever
+	if p.row.kind == psp.Forgets {
+		remembers = memory / 2
 	}
-	if s.row.asks {
-		cfg.Reconciler = s.reconciler(p)
-		cfg.Reconcile = reconcile.Config{
-			ProviderTimeout: providerTimeout, AskAfter: settle,
-			Every: 20 * time.Minute, ScanEvery: time.Hour, Segments: 2,
-		}
-	}
-	return cfg
+	return map[string]dedupe.Recovery{
+		atLeastOnce: dedupe.AtLeastOnce(),
+		atMostOnce:  dedupe.AtMostOnce(),
+		sameKey:     dedupe.SameKey(remembers),
+		lookUp:      reconcile.LookUp(settle, p.finders(p.client().Find)...),
+		void:        reconcile.Void(settle, p.finders(p.client().Void)...),
+		unasked:     ledgertest.Marked(),
+	}[p.row.recovery]
 }
 
 // reply is where operations send that they took effect.
