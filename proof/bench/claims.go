@@ -140,7 +140,7 @@ func (t *filled) measure(ctx context.Context, operations, workers int) error {
 	if err != nil {
 		return err
 	}
-	ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Rerun})
+	ledger, err := dedupe.NewLedger(store, dedupe.Config{})
 	if err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func median(of []float64) float64 {
 }
 
 func once(ctx context.Context, ledger *dedupe.Ledger, key dedupe.Key) error {
-	reply, err := dedupe.Do(ctx, ledger, key, []byte(`{"charge":"ch_1","amount":100}`),
+	reply, err := dedupe.Do(ctx, ledger, key, []byte(`{"charge":"ch_1","amount":100}`), dedupe.AtLeastOnce(),
 		func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 			return dedupe.Result{Body: []byte(`{"id":"re_1"}`)}, nil
 		})

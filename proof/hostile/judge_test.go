@@ -84,8 +84,9 @@ func (j *judge) work(t *testing.T, transport string, source queue.Source, store 
 		j.run(op)
 		return r.N, nil
 	})
-	c, err := consumer.New(operation, source, store, handler, consumer.Config{
-		OnAbandoned: dedupe.Rerun, Tenant: consumer.TenantAttribute(tenantName), Observe: j.observe,
+	c, err := consumer.New(consumer.Config{
+		Operation: operation, Source: source, Store: store, Handler: handler,
+		Recovery: dedupe.AtLeastOnce(), Tenant: consumer.TenantAttribute(tenantName), Observe: j.observe,
 	})
 	if err != nil {
 		t.Fatal(err)

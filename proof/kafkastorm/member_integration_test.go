@@ -50,7 +50,6 @@ func TestMain(m *testing.M) {
 }
 
 func member(ctx context.Context, protocol string) error {
-	store := dynamo.Table(table)
 	name := os.Getenv(byName)
 	cfg := kafka.Config{
 		Brokers: strings.Split(os.Getenv(byBrokers), ","), Group: name,
@@ -68,9 +67,10 @@ func member(ctx context.Context, protocol string) error {
 	if err != nil {
 		return err
 	}
-	w, err := consumer.New("storm", src, store, consumer.Raw(pay), consumer.Config{
-		OnAbandoned: dedupe.Rerun, Logger: cfg.Logger,
-		Ledger: dedupe.Config{Lease: lease, RenewEvery: lease / 3, DownstreamMemory: dedupe.Forever},
+	w, err := consumer.New(consumer.Config{
+		Operation: "storm", Source: src, Store: dynamo.Table(table), Handler: consumer.Raw(pay),
+		Recovery: dedupe.SameKey(dedupe.Forever), Logger: cfg.Logger,
+		Ledger: dedupe.Config{Lease: lease, RenewEvery: lease / 3},
 	})
 	if err != nil {
 		return err
@@ -78,25 +78,28 @@ func member(ctx context.Context, protocol string) error {
 	return w.Run(ctx)
 }
 
-// pay tells the bank when it begins and when it has paid.
 func pay(ctx context.Context, op *dedupe.Operation, _ *queue.Message) (dedupe.Result, error) {
-	step, err := op.Begin(ctx, "pay")
-	if err != nil {
-		return dedupe.Result{}, err
-	}
+	_, err := dedupe.Step(ctx, op, "pay", func(ctx context.Context, key string) (string, error) {
+		return "paid", callBank(ctx, op, key)
+	})
+	return dedupe.Result{}, err
+}
+
+// callBank tells the bank when a payment begins and when it is made.
+func callBank(ctx context.Context, op *dedupe.Operation, key string) error {
 	for _, path := range []string{"/begin", "/pay"} {
-		q := url.Values{"id": {op.Key().ID}, "key": {step.Key()}, "process": {strconv.Itoa(os.Getpid())}}
+		q := url.Values{"id": {op.Key().ID}, "key": {key}, "process": {strconv.Itoa(os.Getpid())}}
 		req, err := http.NewRequestWithContext(context.WithoutCancel(ctx),
 			http.MethodPost, os.Getenv(byBank)+path+"?"+q.Encode(), nil)
 		if err != nil {
-			return dedupe.Result{}, err
+			return err
 		}
 		resp, err := http.DefaultClient.Do(req)
 		if err != nil {
-			return dedupe.Result{}, err
+			return err
 		}
 		_ = resp.Body.Close()
 		<-time.After(20 * time.Millisecond)
 	}
-	return dedupe.Result{}, nil
+	return nil
 }

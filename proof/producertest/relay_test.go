@@ -81,7 +81,7 @@ func TestSilentDestinationDoesNotStarveTheRelay(t *testing.T) {
 
 func TestNewRelayListsEveryProblem(t *testing.T) {
 	t.Parallel()
-	l, err := dedupe.NewLedger(struct{ store.Store }{}, dedupe.Config{OnAbandoned: dedupe.Rerun})
+	l, err := dedupe.NewLedger(struct{ store.Store }{}, dedupe.Config{})
 	wantErr(t, err, nil)
 	_, err = outbox.NewRelay(l, outbox.RelayConfig{Every: -1})
 	for _, want := range []string{"cannot list", "Sender", "Operations", "Every"} {

@@ -50,9 +50,7 @@ func (b *broker) send(_ context.Context, d store.Dispatch) error {
 
 func (db database) ledger(t *testing.T, send outbox.SendFunc) *dedupe.Ledger {
 	t.Helper()
-	l, err := dedupe.NewLedger(db.store, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: send})
-	wantErr(t, err, nil)
-	return l
+	return ledgertest.NewLedger(t, db.store, dedupe.AtLeastOnce(), dedupe.Config{Sender: send})
 }
 
 func (db database) want(t *testing.T, b *broker, rows, messages int) {
@@ -99,7 +97,7 @@ func producesOnce(t *testing.T, db database) {
 
 	shared := dedupe.Key{Operation: "pay-out", ID: "1"} // USR-27: a worker has this record.
 	work := func(context.Context, *dedupe.Operation) (int, error) { return 0, nil }
-	_, err := dedupe.Do(t.Context(), l, shared, payout.Body, work)
+	_, err := dedupe.Do(t.Context(), l, shared, payout.Body, dedupe.AtLeastOnce(), work)
 	wantErr(t, cmp.Or(err, db.produce(l, shared, payout, true)), dedupe.ErrOtherRole)
 
 	// A key that an operator has made the ledger forget sends a new message, here a large one.

@@ -56,7 +56,8 @@ func TestStoreIsKilled(t *testing.T) {
 		}
 	}
 	cfg := consumer.Config{
-		Observe: count, OnAbandoned: dedupe.Rerun, Workers: 8,
+		Operation: "pay", Source: q.source, Store: unchecked{records}, Handler: consumer.Raw(ran.handle),
+		Observe: count, Recovery: dedupe.AtLeastOnce(), Workers: 8,
 		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		// A claim that was written, and whose answer was lost with the server, holds its key for so long.
 		Ledger: dedupe.Config{
@@ -64,7 +65,7 @@ func TestStoreIsKilled(t *testing.T) {
 			OwnerMargin: 3 * time.Second, SkewMargin: 2 * time.Second,
 		},
 	}
-	w, err := consumer.New("pay", q.source, unchecked{records}, consumer.Raw(ran.handle), cfg)
+	w, err := consumer.New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

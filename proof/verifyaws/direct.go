@@ -38,16 +38,17 @@ func directWrites(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Rerun})
+	ledger, err := dedupe.NewLedger(store, dedupe.Config{})
 	if err != nil {
 		return err
 	}
 	key, runs := dedupe.Key{Operation: "verify", ID: "direct"}, 0
+	count := func(context.Context, *dedupe.Operation) (int, error) {
+		runs++
+		return runs, nil
+	}
 	for range 2 {
-		got, err := dedupe.Do(ctx, ledger, key, []byte(`{}`), func(context.Context, *dedupe.Operation) (int, error) {
-			runs++
-			return runs, nil
-		})
+		got, err := dedupe.Do(ctx, ledger, key, []byte(`{}`), dedupe.AtLeastOnce(), count)
 		if err != nil {
 			return err
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/proof/bench/task"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -67,7 +68,7 @@ func Worker(ctx context.Context, arg string, in io.Reader, out io.Writer) error 
 	return errors.Join(errors.Join(ended...), err, lines.Encode(line{Sum: &sum}))
 }
 
-// consumers: one for each transport, each with a mode and a way to write records of its own.
+// consumers: one for each transport, each with a recovery and a way to write records of its own.
 func (w work) consumers(l *ledger) ([]*consumer.Consumer, error) {
 	cfg := w.Queue.AWS()
 	// Dead letters are part of the load, so hide the warnings about them.
@@ -93,14 +94,10 @@ func (w work) consumers(l *ledger) ([]*consumer.Consumer, error) {
 	if err != nil {
 		return nil, err
 	}
-	refund := consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r Request) (string, error) {
-		if _, err := op.Begin(ctx, "pay"); err != nil {
-			return "", err
-		}
-		return l.run(op, r)
-	})
-	first, err := consumer.New("refund", queue, one, refund, consumer.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun, Logger: logger,
+	first, err := consumer.New(consumer.Config{
+		Operation: "refund", Source: queue, Store: one, Handler: consumer.JSON(l.inStep),
+		Recovery: reconcile.LookUp(time.Minute, reconcile.Step("pay", cannotTell)), Logger: logger,
+		Advanced: consumer.Advanced{Reconciling: reconcile.Config{ScanEvery: reconcile.NeverScan}},
 	})
 	if err != nil {
 		return nil, err
@@ -108,8 +105,9 @@ func (w work) consumers(l *ledger) ([]*consumer.Consumer, error) {
 	payout := consumer.JSON(func(_ context.Context, op *dedupe.Operation, r Request) (string, error) {
 		return l.run(op, r)
 	})
-	second, err := consumer.New("payout", topic, bySDK, payout, consumer.Config{
-		OnAbandoned: dedupe.Rerun, Logger: logger, Ledger: dedupe.Config{DownstreamMemory: dedupe.Forever},
+	second, err := consumer.New(consumer.Config{
+		Operation: "payout", Source: topic, Store: bySDK, Handler: payout,
+		Recovery: dedupe.AtLeastOnce(), Logger: logger,
 	})
 	return []*consumer.Consumer{first, second}, err
 }
@@ -120,6 +118,20 @@ type ledger struct {
 	sum   Sum
 	plant int
 	kept  [][]byte
+}
+
+// inStep is run as a step. Some answers are too long for its id.
+func (l *ledger) inStep(ctx context.Context, op *dedupe.Operation, r Request) (answer string, err error) {
+	_, err = dedupe.Step(ctx, op, "pay", func(context.Context, string) (_ string, err error) {
+		answer, err = l.run(op, r)
+		return "paid", err
+	})
+	return answer, err
+}
+
+// cannotTell is never called, because the load interrupts no step.
+func cannotTell(context.Context, reconcile.Question) (id string, found bool, err error) {
+	return "", false, errors.New("the soak keeps no books by key")
 }
 
 func (l *ledger) run(op *dedupe.Operation, r Request) (string, error) {

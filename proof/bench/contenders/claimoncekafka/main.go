@@ -35,8 +35,9 @@ func run(ctx context.Context, t task.Task, lap *task.Lap) error {
 	handler := consumer.JSON(func(_ context.Context, _ *dedupe.Operation, r task.Refund) (task.Receipt, error) {
 		return lap.Handle(r)
 	})
-	c, err := consumer.New("refund", topic, memory.New(), handler, consumer.Config{
-		OnAbandoned: dedupe.Rerun, Workers: t.Workers, Logger: logger,
+	c, err := consumer.New(consumer.Config{
+		Operation: "refund", Source: topic, Store: memory.New(), Handler: handler,
+		Recovery: dedupe.AtLeastOnce(), Workers: t.Workers, Logger: logger,
 	})
 	if err != nil {
 		return err

@@ -38,13 +38,13 @@ func withFiber(l net.Listener, h handler) error {
 	return app.Listener(l, fiber.ListenConfig{DisableStartupMessage: true})
 }
 
-// Mode Reconcile needs no help from the handler, so all servers run the same one.
+// AtMostOnce needs no help from the handler, so all servers run the same one.
 func withClaimonce(l net.Listener, h handler) error {
 	e, err := edge.New(memory.New(), edge.Config{OneTenant: true, Ledger: dedupe.Config{
-		OnAbandoned: dedupe.Reconcile, Lease: lease, SkewMargin: 2 * lease, Logger: slog.New(slog.DiscardHandler),
+		Lease: lease, SkewMargin: 2 * lease, Logger: slog.New(slog.DiscardHandler),
 	}})
 	if err != nil {
 		return err
 	}
-	return (&http.Server{Handler: e.Once("pay", h), ReadTimeout: time.Minute}).Serve(l)
+	return (&http.Server{Handler: e.Once("pay", dedupe.AtMostOnce(), h), ReadTimeout: time.Minute}).Serve(l)
 }
