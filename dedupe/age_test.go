@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
 // An operation older than the window is refused, because the record of its first run may have expired.
 func TestDoRefusesWhatIsOlderThanTheWindow(t *testing.T) {
 	t.Parallel()
-	cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, Window: time.Hour, SkewMargin: 5 * time.Second}
+	cfg := dedupe.Config{Window: time.Hour, SkewMargin: 5 * time.Second}
 	oldest := time.Hour - 10*time.Second
 	for name, c := range map[string]struct {
 		age     time.Duration
@@ -25,8 +26,8 @@ func TestDoRefusesWhatIsOlderThanTheWindow(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				reg := newRegister()
-				l := newLedger(t, reg, cfg)
-				_, err := dedupe.Do(t.Context(), l, key, hundred,
+				l := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
+				_, err := ledgertest.Do(t.Context(), l, key, hundred,
 					give(receipt{"r1"}, nil), dedupe.CreatedAt(time.Now().Add(-c.age)))
 				if errors.Is(err, dedupe.ErrOlderThanWindow) != c.refused || !c.refused && err != nil {
 					t.Errorf("got %v; want it refused: %v", err, c.refused)
@@ -42,8 +43,8 @@ func TestDoRefusesWhatIsOlderThanTheWindow(t *testing.T) {
 // A time that was never set must not make an operation young for ever.
 func TestDoRefusesATimeThatWasNeverSet(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, newRegister(), byMode["rerun"])
-	_, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t), dedupe.CreatedAt(time.Time{}))
+	l := newLedger(t, newRegister(), byMode["rerun"], dedupe.Config{})
+	_, err := ledgertest.Do(t.Context(), l, key, hundred, neverRun(t), dedupe.CreatedAt(time.Time{}))
 	if !errors.Is(err, dedupe.ErrOlderThanWindow) {
 		t.Errorf("got %v, want %v", err, dedupe.ErrOlderThanWindow)
 	}

@@ -12,9 +12,9 @@ import (
 
 func TestUSR10_OutgoingKeysFollowKeyCharacters(t *testing.T) {
 	t.Parallel()
-	cfg := new(postOffice).Config(dedupe.Rerun)
+	cfg := new(postOffice).Config()
 	cfg.KeyCharacters = "/"
-	inHandler(t, newLedger(t, newRegister(), cfg), func(ctx context.Context, op *dedupe.Operation) error {
+	inHandler(t, newLedger(t, newRegister(), dedupe.AtLeastOnce(), cfg), func(ctx context.Context, op *dedupe.Operation) error {
 		for id, want := range map[string]error{"order/17": nil, "order#17": dedupe.ErrMalformedKey} {
 			if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "mails", Key: id}); !errors.Is(err, want) {
 				t.Errorf("%s: got %v, want %v", id, err, want)
@@ -28,7 +28,7 @@ func TestUSR10_KeyCharactersIsSuggestedOnlyWhereItHelps(t *testing.T) {
 	t.Parallel()
 	for _, r := range "/ä\x00\x1b\ufffd\u202e\" " {
 		refusal := dedupe.Key{Operation: "refund", ID: "a" + string(r)}.Validate("")
-		_, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, KeyCharacters: string(r)})
+		_, err := dedupe.NewLedger(newRegister(), dedupe.Config{KeyCharacters: string(r)})
 		if strings.Contains(refusal.Error(), "KeyCharacters") != (err == nil) {
 			t.Errorf("got the hint %q, and %v from the setting; want them to agree", refusal, err)
 		}

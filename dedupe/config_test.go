@@ -18,29 +18,12 @@ func TestConfigDefaults(t *testing.T) {
 		Window: 29 * 24 * time.Hour, Lease: time.Minute, SkewMargin: 5 * time.Second,
 		AttemptBound: 25, AttentionAfter: 24 * time.Hour,
 	}
-	l, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
+	l, err := dedupe.NewLedger(newRegister(), dedupe.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := ledgertest.Engine(l).Rules(); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
-	}
-}
-
-// The mode is required, and its error explains what there is to choose.
-func TestConfigExplainsTheModes(t *testing.T) {
-	t.Parallel()
-	_, err := dedupe.NewLedger(newRegister(), dedupe.Config{})
-	if err == nil {
-		t.Fatal("a ledger without a mode was built")
-	}
-	for _, word := range []string{"OnAbandoned", "Rerun ", "RerunUnlessBegun", "Reconcile", "Begin", "idempotent"} {
-		if !strings.Contains(err.Error(), word) {
-			t.Errorf("the error does not say %q: %v", word, err)
-		}
-	}
-	if _, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: 17}); err == nil {
-		t.Error("an invalid mode was accepted")
 	}
 }
 
@@ -50,7 +33,7 @@ func TestConfigReportsEveryProblem(t *testing.T) {
 	_, err := dedupe.NewLedger(nil, dedupe.Config{
 		Window: -1, Lease: -1, RenewEvery: -1, OwnerMargin: -1,
 		SkewMargin: time.Second, AttemptBound: -1, AttentionAfter: -1,
-		DownstreamMemory: -1, OutcomeTimeout: -1, MaxResult: -1,
+		OutcomeTimeout: -1, MaxResult: -1,
 		ReplayHeaders: []string{"set-cookie", "Keep-Alive"}, KeyCharacters: "\n",
 		Fingerprint: fingerprint.Config{Format: 9},
 	})
@@ -58,9 +41,9 @@ func TestConfigReportsEveryProblem(t *testing.T) {
 		t.Fatal("a ledger was built")
 	}
 	for _, name := range []string{
-		"store is nil", "OnAbandoned", "Window is", "Lease is", "RenewEvery is",
+		"store is nil", "Window is", "Lease is", "RenewEvery is",
 		"OwnerMargin is", "SkewMargin is", "AttemptBound", "AttentionAfter",
-		"DownstreamMemory", "OutcomeTimeout", "MaxResult", "set-cookie", "Keep-Alive", "KeyCharacters", "fingerprint",
+		"OutcomeTimeout", "MaxResult", "set-cookie", "Keep-Alive", "KeyCharacters", "fingerprint",
 	} {
 		if !strings.Contains(err.Error(), name) {
 			t.Errorf("the error does not mention %q: %v", name, err)
@@ -94,7 +77,6 @@ func TestOPS11_ConfigRelations(t *testing.T) {
 		"smallest skew margin":            {dedupe.Config{SkewMargin: 2 * time.Second}, true},
 		"lease so small that no renewals": {dedupe.Config{Lease: 2}, false},
 	} {
-		c.cfg.OnAbandoned = dedupe.Rerun
 		if _, err := dedupe.NewLedger(newRegister(), c.cfg); (err == nil) != c.ok {
 			t.Errorf("%s: got %v, want ok %v", name, err, c.ok)
 		}
@@ -108,9 +90,14 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 			t.Errorf("state %d: %q does not parse", s, s)
 		}
 	}
-	for m := dedupe.Rerun; m <= dedupe.Reconcile; m++ {
+	for m := store.Rerun; m <= store.Reconcile; m++ {
 		if got, ok := store.ParseMode(m.String()); !ok || got != m {
 			t.Errorf("mode %d: %q does not parse", m, m)
+		}
+	}
+	for s := store.StepOpen; s <= store.StepDeclined; s++ {
+		if got, ok := store.ParseStepState(s.String()); !ok || got != s {
+			t.Errorf("step state %d: %q does not parse", s, s)
 		}
 	}
 	for _, bad := range []string{"", "invalid", "Completed", "IN_PROGRESS"} {
@@ -122,7 +109,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 		}
 	}
 	names := []string{
-		(store.StateUnknown + 1).String(), (dedupe.Reconcile + 1).String(),
+		(store.StateUnknown + 1).String(), (store.Reconcile + 1).String(),
 		dedupe.Outcome(0).String(), dedupe.Outcome(99).String(),
 		rules.Cause(0).String(), rules.Action(0).String(),
 	}

@@ -36,16 +36,16 @@ func neverRun(t *testing.T) func(context.Context, *dedupe.Operation) (receipt, e
 
 func TestDoRunsOnceAndReplays(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, newRegister(), byMode["rerun"])
-	first, err := dedupe.Do(t.Context(), l, key, hundred, give(receipt{"r1"}, nil))
+	l := newLedger(t, newRegister(), byMode["rerun"], dedupe.Config{})
+	first, err := ledgertest.Do(t.Context(), l, key, hundred, give(receipt{"r1"}, nil))
 	if err != nil || first.Replayed || first.Value.ID != "r1" {
 		t.Fatalf("got %+v, %v", first, err)
 	}
-	again, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t))
+	again, err := ledgertest.Do(t.Context(), l, key, hundred, neverRun(t))
 	if err != nil || !again.Replayed || again.Omitted || again.Value.ID != "r1" {
 		t.Fatalf("got %+v, %v; want the stored receipt", again, err)
 	}
-	v, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t))
+	v, err := ledgertest.Do(t.Context(), l, key, hundred, neverRun(t))
 	if err != nil || v.Value.ID != "r1" {
 		t.Fatalf("got %+v, %v; want the stored receipt", v, err)
 	}
@@ -57,7 +57,7 @@ func TestDoErrors(t *testing.T) {
 	boom := errors.New("boom")
 	synctest.Test(t, func(t *testing.T) {
 		do := func(l *dedupe.Ledger, amount int, err error) error {
-			_, err = dedupe.Do(t.Context(), l, key, fmt.Appendf(nil, `{"amount":%d}`, amount), give(receipt{"r1"}, err))
+			_, err = ledgertest.Do(t.Context(), l, key, fmt.Appendf(nil, `{"amount":%d}`, amount), give(receipt{"r1"}, err))
 			return err
 		}
 		want := func(what string, err error, targets ...error) {
@@ -71,10 +71,10 @@ func TestDoErrors(t *testing.T) {
 				t.Errorf("%s: got %T, want an *Error", what, err)
 			}
 		}
-		cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, AttemptBound: 2}
+		cfg := dedupe.Config{AttemptBound: 2}
 
 		reg := newRegister()
-		l := newLedger(t, reg, cfg)
+		l := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
 		a, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, `{"amount":100}`))
 		if err != nil {
 			t.Fatal(err)
@@ -88,12 +88,12 @@ func TestDoErrors(t *testing.T) {
 		ledgertest.Run(t.Context(), a.Operation, ledgertest.Returning(dedupe.Unknown(boom)))
 		want("pending", do(l, 100, nil), dedupe.ErrOutcomePending)
 
-		l = newLedger(t, newRegister(), cfg)
+		l = newLedger(t, newRegister(), dedupe.AtLeastOnce(), cfg)
 		want("error", do(l, 100, boom), boom)
 		want("second error", do(l, 100, boom), boom, dedupe.ErrExhausted)
 		want("permanent, doubtful", do(l, 100, dedupe.Permanent(boom)), boom, dedupe.ErrExhausted)
 
-		l = newLedger(t, newRegister(), cfg)
+		l = newLedger(t, newRegister(), dedupe.AtLeastOnce(), cfg)
 		want("permanent", do(l, 100, dedupe.Permanent(boom)), boom, dedupe.ErrFailed)
 		err = do(l, 100, nil)
 		want("failed", err, dedupe.ErrFailed)
@@ -101,25 +101,25 @@ func TestDoErrors(t *testing.T) {
 			t.Errorf("failed: got %v, want the stored reason", err)
 		}
 
-		l = newLedger(t, newRegister(), cfg)
+		l = newLedger(t, newRegister(), dedupe.AtLeastOnce(), cfg)
 		want("unknown", do(l, 100, dedupe.Unknown(boom)), boom, dedupe.ErrOutcomePending)
 
-		l = newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, AttemptBound: 1})
+		l = newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{AttemptBound: 1})
 		claim(t, l, `{"amount":100}`)
 		time.Sleep(66 * time.Second)
 		want("exhausted", do(l, 100, nil), dedupe.ErrExhausted)
 
 		missing, malformed := key, key
 		missing.ID, malformed.ID = "", "a b"
-		_, err = dedupe.Do(t.Context(), l, missing, []byte(`{"amount":0}`), neverRun(t))
+		_, err = ledgertest.Do(t.Context(), l, missing, []byte(`{"amount":0}`), neverRun(t))
 		want("no key", err, dedupe.ErrMissingKey)
-		_, err = dedupe.Do(t.Context(), l, malformed, []byte(`{"amount":0}`), neverRun(t))
+		_, err = ledgertest.Do(t.Context(), l, malformed, []byte(`{"amount":0}`), neverRun(t))
 		want("bad key", err, dedupe.ErrMalformedKey)
-		_, err = dedupe.Do(t.Context(), l, key, []byte("{"), neverRun(t))
+		_, err = ledgertest.Do(t.Context(), l, key, []byte("{"), neverRun(t))
 		want("request that is no JSON", err, fingerprint.ErrMalformed)
-		_, err = dedupe.Do(t.Context(), l, key, []byte("NaN"), neverRun(t))
+		_, err = ledgertest.Do(t.Context(), l, key, []byte("NaN"), neverRun(t))
 		want("request that is no JSON", err, fingerprint.ErrMalformed)
-		_, err = dedupe.Do(t.Context(), l, key, []byte(`{"a":1,"a":2}`), neverRun(t))
+		_, err = ledgertest.Do(t.Context(), l, key, []byte(`{"a":1,"a":2}`), neverRun(t))
 		want("ambiguous request", err, fingerprint.ErrMalformed)
 	})
 }
@@ -127,11 +127,11 @@ func TestDoErrors(t *testing.T) {
 // If the effect happened but was not recorded, or another worker took over, Do reports neither success nor failure.
 func TestDoWithoutAnOutcome(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		others := newLedger(t, ln.Register, byMode["rerun"])
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		others := newLedger(t, ln.Register, byMode["rerun"], dedupe.Config{})
 		takenOver := func(err error) error {
 			ln.Put(store.Record{Key: key})
-			_, err = dedupe.Do(t.Context(), l, key, hundred,
+			_, err = ledgertest.Do(t.Context(), l, key, hundred,
 				func(ctx context.Context, _ *dedupe.Operation) (receipt, error) {
 					ln.Set(ledgertest.NeverArrives)
 					<-ctx.Done()
@@ -157,7 +157,7 @@ func TestDoWithoutAnOutcome(t *testing.T) {
 // A value that cannot be encoded or stored is left out of the replay; it never makes the completion fail.
 func TestDoOmitsWhatCannotBeStored(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 20})
+	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{MaxResult: 20})
 	check := func(first, again dedupe.Reply[any], err1, err2 error) {
 		t.Helper()
 		if err1 != nil || first.Omitted || first.Value == nil {
@@ -171,8 +171,8 @@ func TestDoOmitsWhatCannotBeStored(t *testing.T) {
 		k := key
 		k.ID += string(rune('a' + i))
 		f := func(context.Context, *dedupe.Operation) (any, error) { return v, nil }
-		first, err1 := dedupe.Do(t.Context(), l, k, hundred, f)
-		again, err2 := dedupe.Do(t.Context(), l, k, hundred, f)
+		first, err1 := ledgertest.Do(t.Context(), l, k, hundred, f)
+		again, err2 := ledgertest.Do(t.Context(), l, k, hundred, f)
 		check(first, again, err1, err2)
 	}
 }
@@ -184,13 +184,13 @@ func TestDoReplaysWithoutABody(t *testing.T) {
 		"none": nil, "status only": {Status: 200}, "omitted": {Omitted: store.OmittedTooLarge},
 	} {
 		reg := newRegister()
-		l := newLedger(t, reg, byMode["reconcile"])
+		l := newLedger(t, reg, byMode["reconcile"], dedupe.Config{})
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 		if _, err := decision.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
 			"ann", "looked", store.StateCompleted, res); err != nil {
 			t.Fatal(err)
 		}
-		reply, err := dedupe.Do(t.Context(), l, key, []byte(bodyA), neverRun(t))
+		reply, err := ledgertest.Do(t.Context(), l, key, []byte(bodyA), neverRun(t))
 		if err != nil || !reply.Replayed || !reply.Omitted {
 			t.Errorf("%s: got %+v, %v; want a replay without a value", name, reply, err)
 		}
@@ -200,14 +200,14 @@ func TestDoReplaysWithoutABody(t *testing.T) {
 // A handler that returns a Result controls what is stored and replayed.
 func TestDoWithAResult(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, newRegister(), byMode["rerun"])
+	l := newLedger(t, newRegister(), byMode["rerun"], dedupe.Config{})
 	f := func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 		return dedupe.Result{
 			Status: 201, ContentType: "text/plain", Body: []byte("hi"), Headers: map[string]string{"Location": "/1"},
 		}, nil
 	}
 	for range 2 {
-		reply, err := dedupe.Do(t.Context(), l, key, hundred, f)
+		reply, err := ledgertest.Do(t.Context(), l, key, hundred, f)
 		res := reply.Value
 		if err != nil || res.Status != 201 || string(res.Body) != "hi" ||
 			res.Headers["Location"] != "/1" || res.ContentType != "text/plain" {

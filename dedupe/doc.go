@@ -1,12 +1,11 @@
 // Package dedupe makes an operation, such as a refund, take effect once however often it is requested.
 //
-//	reply, err := dedupe.Do(ctx, ledger, key, body, func(ctx context.Context, op *dedupe.Operation) (Receipt, error) {
-//		step, err := op.Begin(ctx, "refund") // marks that the effect comes next
-//		if err != nil {
-//			return Receipt{}, err
-//		}
-//		return provider.Refund(ctx, request, step.Key())
-//	})
+//	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+//		return dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
+//			return bank.Refund(ctx, key, request) // Every retry has the same key.
+//		})
+//	}
+//	reply, err := dedupe.Do(ctx, ledger, key, body, dedupe.SameKey(24*time.Hour), refund)
 //
 // Package consumer does the same for each message of a queue.
 //
@@ -33,23 +32,24 @@
 // # Why a crash after the effect does not pay twice
 //
 // Suppose the provider pays, and the worker dies before it records that. The lease expires and the request comes again.
-// The record's [Mode] decides what happens next. In mode [RerunUnlessBegun]:
+// The [Recovery] decides what happens next. Under reconcile.LookUp:
 //
-//  1. [Operation.Begin] stored a mark before the handler called the provider.
+//  1. [Step] stored a mark before it called the provider.
 //  2. The next claim finds that mark. It makes the record unknown and does not run the handler.
-//  3. A reconciler asks the provider about step.Key(), hears "paid", and completes the record.
+//  3. A finder asks the provider about the step's key, and hears "paid". The step is now finished.
+//  4. The handler runs again. Step returns the stored id, and does not call the provider.
 //
-// Without a mark, no effect was begun, so the handler runs again. If the first worker was only paused, its Begin now
-// fails, because it is no longer the owner.
+// Without a mark, no effect was begun, so the handler runs again. If the first worker was only paused, its Step now
+// refuses, because it is no longer the owner.
 //
-// Mode [Reconcile] needs no marks and always asks. Mode [Rerun] runs the handler again with the same step.Key(), and
-// relies on the provider to recognise that key. docs/guarantees.md says what each mode assumes about providers,
-// clocks and long pauses.
+// [AtMostOnce] asks a person instead. [SameKey] runs the step again, and relies on the provider to recognise its key.
+// docs/guarantees.md says what each recovery assumes about providers, clocks and long pauses.
 //
 // # Related packages
 //
-// Package reconcile asks providers, and package operator carries out people's decisions. Package results stores
-// large or encrypted results, and package outbox sends messages after a completion.
+// Package provider turns the end of an HTTP call into a step's error. Package reconcile asks providers, and package
+// operator carries out people's decisions. Package results stores large or encrypted results, and package outbox sends
+// messages after a completion.
 //
 // Everything here is safe for concurrent use unless it says otherwise.
 package dedupe

@@ -5,28 +5,28 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	records "github.com/claimonce/claimonce/store/memory"
 )
 
-// The error that a handler returns after Begin decides whether a retry calls the provider again.
+// The error that a step returns decides whether a retry calls the provider again.
 func Example_errors() {
-	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	payTwice := func(order string, failure error) {
 		key, calls := dedupe.Key{Tenant: "acme", Operation: "charge", ID: order}, 0
 		charge := func(ctx context.Context, op *dedupe.Operation) (string, error) {
-			if _, err := op.Begin(ctx, "charge"); err != nil {
-				return "", err
-			}
-			calls++
-			return "", failure
+return dedupe.Step(ctx, op, "charge", func(context.Context, string) (string, error) {
+calls++
+return "", failure
+})
 		}
 		for range 2 {
-			_, err = dedupe.Do(context.Background(), ledger, key, []byte(`{"cents":4200}`), charge)
+			_, err = dedupe.Do(context.Background(), ledger, key, []byte(`{"cents":4200}`), dedupe.AtMostOnce(), charge)
 		}
 		fmt.Printf("%s: calls=%d failed=%t unknown=%t\n",
 			order, calls, errors.Is(err, dedupe.ErrFailed), errors.Is(err, dedupe.ErrOutcomePending))
@@ -42,29 +42,25 @@ func Example_errors() {
 }
 
 // Every attempt gets the same key for the provider, which can then recognise the retry.
-func ExampleOperation_Begin() {
-	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{
-		OnAbandoned:      dedupe.Rerun,
-		DownstreamMemory: dedupe.Forever, // how long your provider remembers a key
-	})
+func ExampleSameKey() {
+	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	paid := map[string]bool{} // the provider's books
 	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
-		step, err := op.Begin(ctx, "pay-back")
-		if err != nil {
-			return "", err
-		}
-		if paid[step.Key()] {
+return dedupe.Step(ctx, op, "pay-back", func(_ context.Context, key string) (string, error) {
+		if paid[key] {
 			return "re_1", nil
 		}
-		paid[step.Key()] = true
+		paid[key] = true
 		return "", errors.New("the provider paid, but its answer was lost")
+})
 	}
+	recovery := dedupe.SameKey(24 * time.Hour) // how long your provider remembers a key
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "order-17"}
 	for range 2 {
-		reply, err := dedupe.Do(context.Background(), ledger, key, []byte(`{"cents":4200}`), refund)
+		reply, err := dedupe.Do(context.Background(), ledger, key, []byte(`{"cents":4200}`), recovery, refund)
 		fmt.Printf("receipt=%q ok=%t payments=%d\n", reply.Value, err == nil, len(paid))
 	}
 	// Output:

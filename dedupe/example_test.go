@@ -11,21 +11,21 @@ import (
 
 // Without a queue: one call that takes effect once for a key, however often it is made.
 func ExampleDo() {
-	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{})
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
 	key := dedupe.Key{Tenant: "acme", Operation: "payout", ID: "order-4711"}
 	pay := func(ctx context.Context, op *dedupe.Operation) (string, error) {
-		if _, err := op.Begin(ctx, "transfer"); err != nil {
-			return "", err
-		}
-		fmt.Println("paying")
-		return "po_1", nil
+return dedupe.Step(ctx, op, "transfer", func(context.Context, string) (string, error) {
+fmt.Println("paying")
+return "po_1", nil
+})
 	}
 	for _, amount := range []int{42, 42, 43} {
-		reply, err := dedupe.Do(context.Background(), ledger, key, fmt.Appendf(nil, `{"amount":%d}`, amount), pay)
+request := fmt.Appendf(nil, `{"amount":%d}`, amount)
+reply, err := dedupe.Do(context.Background(), ledger, key, request, dedupe.AtMostOnce(), pay)
 		fmt.Println(amount, reply.Value, errors.Is(err, dedupe.ErrKeyReuse))
 	}
 	// Output:
@@ -33,4 +33,41 @@ func ExampleDo() {
 	// 42 po_1 false
 	// 42 po_1 false
 	// 43  true
+}
+
+// The bank is down for the first call, and declines the second. The hold is made once, and then released.
+func ExampleStep() {
+	ledger, err := dedupe.NewLedger(records.New(), dedupe.Config{})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	call := func(name string, answer error) func(context.Context, string) (string, error) {
+		return func(context.Context, string) (string, error) {
+			fmt.Println(name, answer)
+			return name + "_1", answer
+		}
+	}
+	for _, bank := range []error{dedupe.Unavailable(errors.New("down")), dedupe.Permanent(errors.New("no account"))} {
+		payout := func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			if _, err := dedupe.Step(ctx, op, "reserve", call("reserve", nil)); err != nil {
+				return "", err
+			}
+			id, err := dedupe.Step(ctx, op, "transfer", call("transfer", bank))
+			if errors.Is(err, dedupe.ErrDeclined) {
+				return dedupe.Step(ctx, op, "release", call("release", nil))
+			}
+			return id, err
+		}
+		key := dedupe.Key{Operation: "payout", ID: "p-1"}
+		reply, _ := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtMostOnce(), payout)
+		fmt.Println("done:", reply.Next == dedupe.NextDelete)
+	}
+	// Output:
+	// reserve <nil>
+	// transfer down
+	// done: false
+	// transfer no account
+	// release <nil>
+	// done: true
 }

@@ -20,18 +20,17 @@ func TestVerdictOfAnInnerOperationIsNotTheOuters(t *testing.T) {
 		"not committed": dedupe.NotCommitted, "permanent": dedupe.Permanent,
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+			bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				inner := dedupe.Key{Operation: "mail", ID: "inner"}
-				_, err := dedupe.Do(t.Context(), l, key, hundred,
+				_, err := ledgertest.Do(t.Context(), l, key, hundred,
 					func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
-						if _, err := op.Begin(ctx, "charge"); err != nil {
-							return receipt{}, err
-						}
-						_, err := dedupe.Do(ctx, l, inner, []byte(`{"amount":1}`),
+return ledgertest.InStep(ctx, op, "charge", func(ctx context.Context, _ string) (receipt, error) {
+						_, err := ledgertest.Do(ctx, l, inner, []byte(`{"amount":1}`),
 							func(context.Context, *dedupe.Operation) (receipt, error) {
 								return receipt{}, verdict(errors.New("mail server says no"))
 							})
 						return receipt{}, err
+})
 					})
 				if !errors.Is(err, dedupe.ErrOutcomePending) {
 					t.Errorf("got %v, want the outer outcome to be pending", err)
@@ -58,18 +57,19 @@ func TestResultWhoseEncodingPanicsIsOmitted(t *testing.T) {
 
 // An operator's decision is refused if the record has changed since the operator read it.
 func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
-	ledgertest.InBubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	ledgertest.InBubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		ctx := t.Context()
 		charge := func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
-			_, err := op.Begin(ctx, "charge")
-			return receipt{}, errors.Join(err, errors.New("no answer"))
+return ledgertest.InStep(ctx, op, "charge", func(context.Context, string) (receipt, error) {
+return receipt{}, errors.New("no answer")
+})
 		}
-		_, _ = dedupe.Do(ctx, l, key, hundred, charge)
+		_, _ = ledgertest.Do(ctx, l, key, hundred, charge)
 		old := lookedAt(ctx, l, key)
 		if _, err := decision.Resolve(ctx, l, old, "ann", "looked", store.StateReleased, nil); err != nil {
 			t.Fatal(err)
 		}
-		_, _ = dedupe.Do(ctx, l, key, hundred, charge) // unknown again, and this time it may have charged
+		_, _ = ledgertest.Do(ctx, l, key, hundred, charge) // unknown again, and this time it may have charged
 		for name, err := range map[string]error{
 			"resolve": second(decision.Resolve(ctx, l, old, "bob", "looked yesterday", store.StateReleased, nil)),
 			"override": second(decision.Override(ctx, l, old, rules.Override{

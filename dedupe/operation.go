@@ -24,12 +24,12 @@ func (op *Operation) Fence() int64 { return op.engine().Fence() }
 // f gets an error that wraps [store.ErrRejected]. It returns the error that counts as the handler's, such as
 // Permanent(err).
 //
-// Without f, or if f returns nil, the rejection is a plain error, and mode [Rerun] retries the operation.
+// Without f, or if f returns nil, the rejection is a plain error, and [AtLeastOnce] retries the operation.
 // If an existing item should count as success, use a write without a condition.
 func (op *Operation) OnRejected(f func(err error) error) { op.engine().OnRejected(f) }
 
 // CompleteWith makes the completion part of a transaction. It is for stores: handlers call dynamo.Together or
-// postgres.Tx.
+// postgres.Tx. Inside a [Step] it returns an error.
 //
 // It calls join at once, under a lock, so join must not use op. join gets the ledger's store and the transaction
 // so far (nil at first), and returns the transaction to use. If the handler fails, the transaction is discarded.

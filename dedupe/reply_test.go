@@ -19,7 +19,7 @@ import (
 // wantNext calls Do with a handler that returns err.
 func wantNext(t *testing.T, l *dedupe.Ledger, err error, want dedupe.Next) dedupe.Reply[receipt] {
 	t.Helper()
-	reply, err := dedupe.Do(t.Context(), l, key, hundred, give(receipt{"r1"}, err))
+	reply, err := ledgertest.Do(t.Context(), l, key, hundred, give(receipt{"r1"}, err))
 	if reply.Next != want || want == dedupe.NextRetry && reply.RetryAfter <= 0 {
 		t.Errorf("got %+v, %v; want Next %d, and a wait before a retry", reply, err, want)
 	}
@@ -42,8 +42,8 @@ func TestUSR24_DoSaysWhatBecomesOfTheMessage(t *testing.T) {
 		"lost value of an inner Do": {&engine.Error{Err: dedupe.ErrNoResult}, retry, dead},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, AttemptBound: 2}
-			bubble(t, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+			cfg := dedupe.Config{AttemptBound: 2}
+			bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 				wantNext(t, l, c.err, c.first)
 				wantNext(t, l, c.err, c.second)
 			})
@@ -53,7 +53,7 @@ func TestUSR24_DoSaysWhatBecomesOfTheMessage(t *testing.T) {
 
 func TestUSR24_DoSaysHowLongToWait(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		wantWait := func(err error, want time.Duration) {
 			t.Helper()
 			if got := wantNext(t, l, err, dedupe.NextRetry).RetryAfter; got != want {
@@ -77,12 +77,12 @@ func TestUSR24_MessageStaysUntilItsRepliesAreSent(t *testing.T) {
 	t.Parallel()
 	down := errors.New("down")
 	sender := outbox.SendFunc(func(context.Context, store.Dispatch) error { return down })
-	bubble(t, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: sender},
+	bubble(t, dedupe.AtLeastOnce(), dedupe.Config{Sender: sender},
 		func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			send := func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
 				return receipt{}, outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
 			}
-			if reply, err := dedupe.Do(t.Context(), l, key, hundred, send); reply.Next != dedupe.NextRetry {
+			if reply, err := ledgertest.Do(t.Context(), l, key, hundred, send); reply.Next != dedupe.NextRetry {
 				t.Errorf("got %+v, %v; want a retry", reply, err)
 			}
 			wantNext(t, l, nil, dedupe.NextRetry)
@@ -93,7 +93,7 @@ func TestUSR24_MessageStaysUntilItsRepliesAreSent(t *testing.T) {
 
 func TestUSR24_DefaultWindowOutlastsSQS(t *testing.T) {
 	t.Parallel()
-	bubble(t, dedupe.Config{OnAbandoned: dedupe.Rerun}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+	bubble(t, dedupe.AtLeastOnce(), dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 		wantNext(t, l, nil, dedupe.NextDelete)
 		time.Sleep(28 * 24 * time.Hour)
 		if !wantNext(t, l, nil, dedupe.NextDelete).Replayed {
@@ -105,13 +105,13 @@ func TestUSR24_DefaultWindowOutlastsSQS(t *testing.T) {
 func TestUSR24_PaidWithoutAUsableResultIsDeleted(t *testing.T) {
 	t.Parallel()
 	for body, want := range map[string]error{"": nil, `{"id":7}`: dedupe.ErrNoResult, `{} {}`: dedupe.ErrNoResult} {
-		bubble(t, byMode["reconcile"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
+		bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			wantNext(t, l, errors.New("timeout"), dedupe.NextRetry)
 			seen, res := lookedAt(t.Context(), l, key), &dedupe.Result{Body: []byte(body)}
 			if _, err := decision.Resolve(t.Context(), l, seen, "ann", "paid", store.StateCompleted, res); err != nil {
 				t.Fatal(err)
 			}
-			reply, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t))
+			reply, err := ledgertest.Do(t.Context(), l, key, hundred, neverRun(t))
 			if !errors.Is(err, want) || !reply.Omitted || reply.Next != dedupe.NextDelete {
 				t.Errorf("result %q: got %+v, %v; want Omitted, NextDelete and %v", body, reply, err, want)
 			}
@@ -124,10 +124,10 @@ func TestUSR09_DoTellsRequestsApartOrRefusesThem(t *testing.T) {
 	for format, want := range map[fingerprint.Format]error{
 		fingerprint.JSON: fingerprint.ErrMalformed, fingerprint.Raw: dedupe.ErrKeyReuse,
 	} {
-		cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, Fingerprint: fingerprint.Config{Format: format}}
-		bubble(t, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
-			_, _ = dedupe.Do(t.Context(), l, key, []byte("\"a\xff\""), give(receipt{}, nil))
-			reply, err := dedupe.Do(t.Context(), l, key, []byte("\"a\xfe\""), neverRun(t))
+		cfg := dedupe.Config{Fingerprint: fingerprint.Config{Format: format}}
+		bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+			_, _ = ledgertest.Do(t.Context(), l, key, []byte("\"a\xff\""), give(receipt{}, nil))
+			reply, err := ledgertest.Do(t.Context(), l, key, []byte("\"a\xfe\""), neverRun(t))
 			if !errors.Is(err, want) || reply.Next != dedupe.NextDeadLetter {
 				t.Errorf("got %+v, %v; want NextDeadLetter and %v", reply, err, want)
 			}
@@ -139,9 +139,9 @@ func TestUSR02_ReplayedNumberIsExact(t *testing.T) {
 	t.Parallel()
 	const id = json.Number("1234567890123456789")
 	pay := func(context.Context, *dedupe.Operation) (map[string]any, error) { return map[string]any{"id": id}, nil }
-	bubble(t, byMode["rerun"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 		for range 2 {
-			if reply, err := dedupe.Do(t.Context(), l, key, hundred, pay); err != nil || reply.Value["id"] != id {
+			if reply, err := ledgertest.Do(t.Context(), l, key, hundred, pay); err != nil || reply.Value["id"] != id {
 				t.Errorf("got %+v, %v; want %s", reply, err, id)
 			}
 		}
@@ -150,7 +150,7 @@ func TestUSR02_ReplayedNumberIsExact(t *testing.T) {
 
 func TestUSR17_DoTellsAReplayedFailure(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 		for _, want := range []bool{false, true} {
 			got := wantNext(t, l, dedupe.Permanent(errors.New("declined")), dedupe.NextDeadLetter).Replayed
 			if got != want {
@@ -162,10 +162,10 @@ func TestUSR17_DoTellsAReplayedFailure(t *testing.T) {
 
 func TestUSR17_ExhaustedMessageIsAnsweredFromItsRecord(t *testing.T) {
 	t.Parallel()
-	bubble(t, dedupe.Config{OnAbandoned: dedupe.Rerun, AttemptBound: 1}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+	bubble(t, dedupe.AtLeastOnce(), dedupe.Config{AttemptBound: 1}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 		fail := give(receipt{}, errors.New("boom"))
 		for i, id := range []string{"first", "first", "redriven"} {
-			reply, err := dedupe.Do(t.Context(), l, key, hundred, fail, dedupe.MessageID(id))
+			reply, err := ledgertest.Do(t.Context(), l, key, hundred, fail, dedupe.MessageID(id))
 			if reply.Replayed != (i == 1) || reply.Next != dedupe.NextDeadLetter {
 				t.Errorf("call %d: got %+v, %v; want a dead letter, replayed only for the redelivery", i, reply, err)
 			}

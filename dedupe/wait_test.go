@@ -9,17 +9,18 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 )
 
 // besideAWinner gives a ledger in which another call runs its handler for a while.
 func besideAWinner(t *testing.T, runs time.Duration, werr error) *dedupe.Ledger {
 	t.Helper()
-	l := newLedger(t, newRegister(), byMode["rerun"])
+	l := newLedger(t, newRegister(), byMode["rerun"], dedupe.Config{})
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
 	ctx := context.WithoutCancel(t.Context())
 	wg.Go(func() {
-		_, err := dedupe.Do(ctx, l, key, hundred, func(context.Context, *dedupe.Operation) (receipt, error) {
+		_, err := ledgertest.Do(ctx, l, key, hundred, func(context.Context, *dedupe.Operation) (receipt, error) {
 			time.Sleep(runs)
 			return receipt{"winner"}, werr
 		})
@@ -35,7 +36,7 @@ func TestLoserWaitsForTheWinnersResult(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := besideAWinner(t, 990*time.Millisecond, nil)
-		reply, err := dedupe.Do(t.Context(), l, key, hundred, neverRun(t), dedupe.Wait(0))
+		reply, err := ledgertest.Do(t.Context(), l, key, hundred, neverRun(t), dedupe.Wait(0))
 		if err != nil || !reply.Replayed || reply.Value.ID != "winner" {
 			t.Errorf("got %+v, %v; want the winner's result", reply, err)
 		}
@@ -47,7 +48,7 @@ func TestLoserThatWaitsRunsWhatWasReleased(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := besideAWinner(t, 500*time.Millisecond, dedupe.NotCommitted(errors.New("busy")))
-		reply, err := dedupe.Do(t.Context(), l, key, hundred, give(receipt{"loser"}, nil), dedupe.Wait(0))
+		reply, err := ledgertest.Do(t.Context(), l, key, hundred, give(receipt{"loser"}, nil), dedupe.Wait(0))
 		if err != nil || reply.Replayed || reply.Value.ID != "loser" {
 			t.Errorf("got %+v, %v; want a run of its own", reply, err)
 		}
@@ -73,7 +74,7 @@ func TestLoserNeverWaitsForLongerThanItSaid(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 				defer cancel()
 				start := time.Now()
-				_, err := dedupe.Do(ctx, l, key, hundred, neverRun(t), c.opts...)
+				_, err := ledgertest.Do(ctx, l, key, hundred, neverRun(t), c.opts...)
 				if took := time.Since(start); !errors.Is(err, dedupe.ErrInProgress) || took != c.want {
 					t.Errorf("got %v after %v, want %v after %v", err, took, dedupe.ErrInProgress, c.want)
 				}

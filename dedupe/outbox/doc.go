@@ -3,7 +3,7 @@
 // Set [dedupe.Config].Sender, which is Ledger.Sender in a consumer's or an edge's settings.
 // Then call [Send] in the handler:
 //
-//	cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: sender}
+//	cfg := dedupe.Config{Sender: sender}
 //
 //	err := outbox.Send(ctx, op, dedupe.Outgoing{To: "receipts", Body: receipt})
 //

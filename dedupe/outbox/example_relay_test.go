@@ -18,7 +18,7 @@ func ExampleRelay() {
 		_, err := fmt.Fprintln(os.Stdout, "sent to", d.Messages[0].To)
 		return err
 	})
-	ledger, err := dedupe.NewLedger(records, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: sender})
+	ledger, err := dedupe.NewLedger(records, dedupe.Config{Sender: sender})
 	if err != nil {
 		log.Fatal(err)
 	}

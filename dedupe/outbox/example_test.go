@@ -17,7 +17,7 @@ func Example() {
 		fmt.Printf("to %s: %s\n", d.Messages[0].To, d.Messages[0].Body)
 		return nil
 	})
-	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: sender})
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{Sender: sender})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -26,7 +26,8 @@ func Example() {
 	}
 	key := dedupe.Key{Operation: "refund", ID: "refund-17"}
 	for range 2 {
-		if _, err := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), refund); err != nil {
+		_, err := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtLeastOnce(), refund)
+if err != nil {
 			log.Fatal(err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -19,12 +20,14 @@ func keysOf(t *testing.T, l *dedupe.Ledger, request string, to ...string) map[st
 	t.Helper()
 	keys := map[string]string{}
 	handler := func(ctx context.Context, op *dedupe.Operation) (int, error) {
-		step, err := op.Begin(ctx, "step")
-		keys["step"] = step.Key()
+		_, err := dedupe.Step(ctx, op, "step", func(_ context.Context, key string) (string, error) {
+			keys["step"] = key
+			return "id", nil
+		})
 		sendingTo(t, to...)(op)
 		return 0, err
 	}
-	_, err := dedupe.Do(t.Context(), l, key, []byte(request), handler)
+	_, err := ledgertest.Do(t.Context(), l, key, []byte(request), handler)
 	rec, loadErr := l.Load(t.Context(), key)
 	if err := errors.Join(err, loadErr); err != nil {
 		t.Fatal(err)
@@ -38,7 +41,7 @@ func keysOf(t *testing.T, l *dedupe.Ledger, request string, to ...string) map[st
 // emptyLedger stands for a store that has lost the record, in a failover or a restore.
 func emptyLedger(t *testing.T) *dedupe.Ledger {
 	t.Helper()
-	return newLedger(t, newRegister(), (&postOffice{}).Config(dedupe.Rerun))
+	return newLedger(t, newRegister(), dedupe.AtLeastOnce(), (&postOffice{}).Config())
 }
 
 func TestSameWorkHasTheSameKeysAfterItsRecordIsLost(t *testing.T) {

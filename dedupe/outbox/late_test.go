@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -19,7 +20,7 @@ func TestUnsentMessagesDoNotExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		office, reg := &postOffice{}, newRegister()
-		l := newLedger(t, reg, office.Config(dedupe.Rerun))
+		l := newLedger(t, reg, dedupe.AtLeastOnce(), office.Config())
 		rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 		time.Sleep(30 * 24 * time.Hour)
 		a := claim(t, l, bodyA)
@@ -37,7 +38,7 @@ func TestLateOwnersMessagesAreSent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		office, reg := &postOffice{}, newRegister()
-		l := newLedger(t, reg, office.Config(dedupe.Reconcile))
+		l := newLedger(t, reg, dedupe.AtMostOnce(), office.Config())
 		s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
 			func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				sendingTo(t, "mails")(op)
@@ -46,8 +47,9 @@ func TestLateOwnersMessagesAreSent(t *testing.T) {
 				reg.Put(rec) // as if it had been paused
 				c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 				if err == nil {
-					_, err = c.Resolve(t.Context(), store.StateCompleted,
-						&dedupe.Result{Body: []byte("found")}, "found")
+					_, err = c.Resolve(t.Context(), rules.Resolve{
+						To: store.StateCompleted, Result: &dedupe.Result{Body: []byte("found")}, Reason: "found",
+					})
 				}
 				return dedupe.Result{Body: []byte("own")}, err
 			})
@@ -76,7 +78,7 @@ func TestSendAfterTheHandlerReturnedIsRefused(t *testing.T) {
 	}
 	for _, outcome := range []error{nil, errors.New("boom")} {
 		store := onOutcome{newRegister(), func() { sendLate("during the write") }}
-		l := newLedger(t, store, (&postOffice{}).Config(dedupe.Rerun))
+		l := newLedger(t, store, dedupe.AtLeastOnce(), (&postOffice{}).Config())
 		inHandler(t, l, func(_ context.Context, own *dedupe.Operation) error {
 			op = own
 			return outcome

@@ -7,8 +7,6 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
@@ -24,7 +22,7 @@ import (
 func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
-	l := newLedger(t, reg, office.Config(dedupe.Rerun))
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), office.Config())
 	rec := completing(t, l, dedupe.Result{Status: 201}, sendingTo(t, "mails", "books"))
 	if len(office.Sent) != 0 || !rec.Undispatched() || rec.Outgoing != 2 {
 		t.Fatalf("sent %d before anybody asked; the record says %d to send", len(office.Sent), rec.Outgoing)
@@ -62,7 +60,7 @@ func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
 func TestMessagesAreSentAgainWithTheSameIDs(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{Fail: []error{errStore}}, newRegister()
-	l := newLedger(t, reg, office.Config(dedupe.Rerun))
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), office.Config())
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); !errors.Is(err, errStore) ||
 		!reg.Get(key).Undispatched() {
@@ -85,7 +83,7 @@ func TestMessagesAreSentAgainWithTheSameIDs(t *testing.T) {
 func TestMessagesOfAnOverrideAreNew(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
-	l := newLedger(t, reg, office.Config(dedupe.Rerun))
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), office.Config())
 	before := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	_, err := decision.Override(t.Context(), l, before, rules.Override{
 		Action: rules.ActionRelease, Operator: "ann", Reason: "lost", Resend: "ann",
@@ -118,7 +116,7 @@ func TestMessagesOfAnOverrideAreNew(t *testing.T) {
 func TestNothingIsSentOfAFailedHandler(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
-	l := newLedger(t, reg, office.Config(dedupe.Rerun))
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), office.Config())
 	for _, herr := range []error{errors.New("boom"), dedupe.Permanent(errors.New("no"))} {
 		s := inHandler(t, l, func(_ context.Context, op *dedupe.Operation) error {
 			sendingTo(t, "mails")(op)
@@ -148,7 +146,7 @@ func TestMalformedMessages(t *testing.T) {
 			"send where it is",
 		},
 	} {
-		l := newLedger(t, newRegister(), (&postOffice{}).Config(dedupe.Rerun))
+		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), (&postOffice{}).Config())
 		inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 			if err := outbox.Send(ctx, op, c.o); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%s: got %v, want %q", name, err, c.want)
@@ -156,7 +154,7 @@ func TestMalformedMessages(t *testing.T) {
 			return nil
 		})
 	}
-	l := newLedger(t, newRegister(), (&postOffice{}).Config(dedupe.Rerun))
+	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), (&postOffice{}).Config())
 	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 		half := dedupe.Outgoing{To: "q", Body: random(engine.MaxBytes * 3 / 5)}
 		err := errors.Join(outbox.Send(ctx, op, half), outbox.Send(ctx, op, half))
@@ -176,7 +174,7 @@ func TestMalformedMessages(t *testing.T) {
 		}
 		return nil
 	})
-	nobody := newLedger(t, newRegister(), byMode["rerun"])
+	nobody := newLedger(t, newRegister(), byMode["rerun"], dedupe.Config{})
 	inHandler(t, nobody, func(ctx context.Context, op *dedupe.Operation) error {
 		if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "q"}); !errors.Is(err, dedupe.ErrSetup) {
 			t.Errorf("without a sender: got %v", err)
@@ -189,9 +187,9 @@ func TestMalformedMessages(t *testing.T) {
 func TestMessagesAreSealed(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
-	cfg := office.Config(dedupe.Rerun)
+	cfg := office.Config()
 	cfg.Results = keeper(t, results.Config{Codec: xor{}})
-	l := newLedger(t, reg, cfg)
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	if strings.Contains(string(reg.Get(key).Result.Outgoing[0].Body), "paid") {
 		t.Error("the record holds the body as it is")
@@ -206,10 +204,10 @@ func TestMessagesAreSealed(t *testing.T) {
 func TestDoSends(t *testing.T) {
 	t.Parallel()
 	office := &postOffice{Fail: []error{errStore}}
-	l := newLedger(t, newRegister(), office.Config(dedupe.Rerun))
+	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), office.Config())
 	runs := 0
 	do := func() (dedupe.Reply[string], error) {
-		return dedupe.Do(t.Context(), l, key, []byte(`"pay"`),
+		return ledgertest.Do(t.Context(), l, key, []byte(`"pay"`),
 			func(_ context.Context, op *dedupe.Operation) (string, error) {
 				runs++
 				sendingTo(t, "mails")(op)
@@ -228,35 +226,11 @@ func TestDoSends(t *testing.T) {
 	}
 }
 
-// What a reconciler finds to have happened may send too.
-func TestAReconcilersAnswerSends(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		office, reg := &postOffice{}, newRegister()
-		l := newLedger(t, reg, office.Config(dedupe.Reconcile))
-		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := c.Send(t.Context(), dedupe.Outgoing{To: "mails", Body: []byte("paid")}); err != nil {
-			t.Fatal(err)
-		}
-		rec, err := c.Resolve(t.Context(), store.StateCompleted, nil, "found")
-		if err != nil || !rec.Undispatched() {
-			t.Fatalf("%v, unsent %v", err, rec.Undispatched())
-		}
-		if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, true); err != nil || len(office.Sent) != 1 {
-			t.Errorf("%v, sent %d", err, len(office.Sent))
-		}
-	})
-}
-
 // Messages that the store no longer finds were not sent, and nobody may believe so.
 func TestMessagesThatAreGoneAreNotSent(t *testing.T) {
 	t.Parallel()
 	office, reg := &postOffice{}, newRegister()
-	l := newLedger(t, reg, office.Config(dedupe.Rerun))
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), office.Config())
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	rec.Result.Outgoing = nil
 	_, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, true)
@@ -269,7 +243,7 @@ func TestMessagesThatAreGoneAreNotSent(t *testing.T) {
 func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 	t.Parallel()
 	p, reg := &picky{}, newRegister()
-	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: p})
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{Sender: p})
 	rec := completing(t, l, dedupe.Result{}, func(op *dedupe.Operation) {
 		for _, to := range []string{"nowhere", "panics"} {
 			if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: to, Body: []byte("paid")}); err == nil {
@@ -293,9 +267,8 @@ func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 func TestSenderPanics(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
-	l := newLedger(t, reg, dedupe.Config{
-		OnAbandoned: dedupe.Rerun,
-		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { panic("boom") }),
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{
+		Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error { panic("boom") }),
 	})
 	rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); err == nil || !reg.Get(key).Undispatched() {
@@ -303,47 +276,28 @@ func TestSenderPanics(t *testing.T) {
 	}
 }
 
-// A person's or a reconciler's answer may bring messages in its result: they are stored to be sent, and malformed ones
-// refused.
+// A person's answer may bring messages in its result: they are stored to be sent, and malformed ones refused.
 func TestOutgoingOfAnAnswersResult(t *testing.T) {
 	t.Parallel()
-	for name, settle := range map[string]func(context.Context, *dedupe.Ledger, *dedupe.Result) (store.Record, error){
-		"a person": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (store.Record, error) {
-			return decision.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "found it", store.StateCompleted, res)
-		},
-		"a reconciler": func(ctx context.Context, l *dedupe.Ledger, res *dedupe.Result) (store.Record, error) {
-			c, err := engine.Take(ctx, ledgertest.Engine(l), key, engine.TakeOptions{For: time.Millisecond})
-			if err != nil {
-				return store.Record{}, err
-			}
-			return c.Resolve(ctx, store.StateCompleted, res, "found it")
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				office, reg := &postOffice{}, newRegister()
-				l := newLedger(t, reg, office.Config(dedupe.Reconcile))
-				inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-				if _, err := settle(t.Context(), l,
-					&dedupe.Result{Outgoing: []dedupe.Outgoing{{Body: []byte("to nobody")}}}); err == nil ||
-					reg.Get(key).State != store.StateUnknown {
-					t.Errorf("a message to nobody was taken: %v, %v", err, reg.Get(key).State)
-				}
-				time.Sleep(time.Minute)
-				rec, err := settle(t.Context(), l, &dedupe.Result{
-					Body: []byte("1"), Outgoing: []dedupe.Outgoing{{To: "mails", Body: []byte("paid")}},
-				})
-				if err != nil || !rec.Undispatched() {
-					t.Fatalf("%v, unsent %v", err, rec.Undispatched())
-				}
-				_, err = ledgertest.Engine(l).Dispatch(t.Context(), rec, true)
-				if err != nil || len(office.Sent) != 1 || string(office.Sent[0].Messages[0].Body) != "paid" ||
-					office.Sent[0].Messages[0].ID == "" {
-					t.Errorf("%v, sent %+v", err, office.Sent)
-				}
-			})
-		})
+	office, reg := &postOffice{}, newRegister()
+	l := newLedger(t, reg, dedupe.AtMostOnce(), office.Config())
+	inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
+	answer := func(o dedupe.Outgoing) (store.Record, error) {
+		return decision.Resolve(t.Context(), l, reg.Get(key), "ann", "found it", store.StateCompleted,
+			&dedupe.Result{Body: []byte("1"), Outgoing: []dedupe.Outgoing{o}})
+	}
+	_, err := answer(dedupe.Outgoing{Body: []byte("to nobody")})
+	if err == nil || reg.Get(key).State != store.StateUnknown {
+		t.Errorf("a message to nobody was taken: %v, %v", err, reg.Get(key).State)
+	}
+	rec, err := answer(dedupe.Outgoing{To: "mails", Body: []byte("paid")})
+	if err != nil || !rec.Undispatched() {
+		t.Fatalf("%v, unsent %v", err, rec.Undispatched())
+	}
+	_, err = ledgertest.Engine(l).Dispatch(t.Context(), rec, true)
+	if err != nil || len(office.Sent) != 1 || string(office.Sent[0].Messages[0].Body) != "paid" ||
+		office.Sent[0].Messages[0].ID == "" {
+		t.Errorf("%v, sent %+v", err, office.Sent)
 	}
 }
 
@@ -352,9 +306,9 @@ func TestOutgoingInAHandlersResultIsTold(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	office, reg := &postOffice{}, newRegister()
-	cfg := office.Config(dedupe.Rerun)
+	cfg := office.Config()
 	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	l := newLedger(t, reg, cfg)
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
 	rec := completing(t, l, dedupe.Result{Outgoing: []dedupe.Outgoing{{To: "mails"}}}, sendingTo(t, "books"))
 	if rec.Outgoing != 1 || !strings.Contains(log.String(), "outbox.Send") {
 		t.Errorf("%d to send, logged %q; want the one that was given to Send, and the other told",

@@ -35,7 +35,7 @@ func newShop(t *testing.T) *shop {
 	t.Helper()
 	store := memory.New()
 	s := &shop{Store: store, Lister: store, got: map[string][]time.Time{}}
-	s.ledger = newLedger(t, s, dedupe.Config{OnAbandoned: dedupe.Rerun, Sender: outbox.SendFunc(s.send)})
+	s.ledger = newLedger(t, s, dedupe.AtLeastOnce(), dedupe.Config{Sender: outbox.SendFunc(s.send)})
 	var err error
 	if s.relay, err = outbox.NewRelay(s.ledger, outbox.RelayConfig{Operations: []string{"ship"}}); err != nil {
 		t.Fatal(err)

@@ -79,14 +79,14 @@ func TestSEC04_NilBodiesSurviveSealing(t *testing.T) {
 
 func TestSEC04_OlderRecordsNeedAcceptUnsealed(t *testing.T) {
 	t.Parallel()
-	reg, cfg := newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{})}
-	rec := completing(t, newLedger(t, reg, cfg), dedupe.Result{Body: make([]byte, 5000)})
+	reg, cfg := newRegister(), dedupe.Config{Results: keeper(t, results.Config{})}
+	rec := completing(t, newLedger(t, reg, dedupe.AtLeastOnce(), cfg), dedupe.Result{Body: make([]byte, 5000)})
 	cfg.Results = keeper(t, results.Config{Codec: xor{}})
-	if _, err := newLedger(t, reg, cfg).Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) {
+	if _, err := newLedger(t, reg, dedupe.AtLeastOnce(), cfg).Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) {
 		t.Errorf("got %v, want ErrSetup", err)
 	}
 	cfg.Results = keeper(t, results.Config{Codec: xor{}, AcceptUnsealed: true})
-	if res := replayedResult(t, newLedger(t, reg, cfg), rec); len(res.Body) != 5000 {
+	if res := replayedResult(t, newLedger(t, reg, dedupe.AtLeastOnce(), cfg), rec); len(res.Body) != 5000 {
 		t.Errorf("got %d bytes, want 5000", len(res.Body))
 	}
 }
@@ -95,10 +95,10 @@ func TestLedgerWithoutKeeperHandsOutNothingEncoded(t *testing.T) {
 	t.Parallel()
 	for name, settings := range map[string]results.Config{"compressed": {}, "sealed": {Codec: xor{}}} {
 		office, reg, body := &postOffice{}, newRegister(), make([]byte, 5000)
-		cfg := office.Config(dedupe.Rerun)
-		bare := newLedger(t, reg, cfg)
+		cfg := office.Config()
+		bare := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
 		cfg.Results = keeper(t, settings)
-		rec := completing(t, newLedger(t, reg, cfg), dedupe.Result{Body: body}, func(op *dedupe.Operation) {
+		rec := completing(t, newLedger(t, reg, dedupe.AtLeastOnce(), cfg), dedupe.Result{Body: body}, func(op *dedupe.Operation) {
 			if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: "mails", Body: body}); err != nil {
 				t.Error(err)
 			}
@@ -117,9 +117,9 @@ func TestLedgerWithoutKeeperHandsOutNothingEncoded(t *testing.T) {
 // This Keeper's Keep panics.
 func TestFaultyKeeperStoresNothingInClear(t *testing.T) {
 	t.Parallel()
-	cfg := (&postOffice{}).Config(dedupe.Rerun)
+	cfg := (&postOffice{}).Config()
 	cfg.Results = struct{ engine.Keeper }{}
-	l := newLedger(t, newRegister(), cfg)
+	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), cfg)
 	rec := completing(t, l, dedupe.Result{Body: []byte("secret")}, func(*dedupe.Operation) {})
 	if rec.Result.Omitted != store.OmittedNotKept || rec.Result.Body != nil {
 		t.Errorf("got %+v, want the body left out", rec.Result)

@@ -4,7 +4,7 @@
 // does more:
 //
 //	keeper, err := results.New(results.Config{Blobs: bucket, Codec: codec})
-//	ledger, err := dedupe.NewLedger(store, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper})
+//	ledger, err := dedupe.NewLedger(store, dedupe.Config{Results: keeper})
 //
 // # How a body is stored
 //

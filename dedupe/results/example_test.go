@@ -22,7 +22,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper})
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{Results: keeper})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func Example() {
 	}
 	key := dedupe.Key{Operation: "export", ID: "report-17"}
 	for range 2 {
-		reply, err := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), export)
+		reply, err := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtLeastOnce(), export)
 		fmt.Println(reply.Value, err)
 	}
 	// Output:

@@ -113,13 +113,13 @@ func (k *keeping) regenerate(ctx context.Context, rec store.Record) (res dedupe.
 }
 
 // Replay sets what duplicates of the operation get. It is for handlers that do not return a [dedupe.Result].
-// Call it before the handler returns.
+// Call it before the handler returns, and outside steps: a later attempt skips a finished step.
 func Replay(op *dedupe.Operation, r store.Replay) {
-	_ = (*engine.Operation)(op).Amend(func(_ store.Record, res *dedupe.Result) { res.Replay = r })
+	(*engine.Operation)(op).Restrict(func(res *dedupe.Result) { res.Replay = r })
 }
 
 // ValidUntil sets when the operation's result expires. Later duplicates get a regenerated result, or no body.
-// Call it before the handler returns.
+// Call it before the handler returns, and outside steps: a later attempt skips a finished step.
 func ValidUntil(op *dedupe.Operation, t time.Time) {
-	_ = (*engine.Operation)(op).Amend(func(_ store.Record, res *dedupe.Result) { res.ValidUntil = t })
+	(*engine.Operation)(op).Restrict(func(res *dedupe.Result) { res.ValidUntil = t })
 }

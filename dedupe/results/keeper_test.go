@@ -30,12 +30,12 @@ func TestResultsComeBackAsTheyWere(t *testing.T) {
 				t.Parallel()
 				b, reg := newBlobs(), newRegister()
 				cfg := dedupe.Config{
-					OnAbandoned: dedupe.Rerun, MaxResult: 2000, Results: keeper(t, results.Config{Blobs: b}),
+					MaxResult: 2000, Results: keeper(t, results.Config{Blobs: b}),
 				}
 				if sealed {
 					cfg.Results = keeper(t, results.Config{Blobs: b, Codec: xor{}})
 				}
-				l := newLedger(t, reg, cfg)
+				l := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
 				rec := completing(t, l, dedupe.Result{
 					Status: 201, ContentType: "text/plain", Headers: map[string]string{"Location": "/1"}, Body: body,
 				})
@@ -93,9 +93,9 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c.cfg.OnAbandoned, c.cfg.MaxResult = dedupe.Rerun, 2000
+				c.cfg.MaxResult = 2000
 				reg := newRegister()
-				l := newLedger(t, reg, c.cfg)
+				l := newLedger(t, reg, dedupe.AtLeastOnce(), c.cfg)
 				rec := completing(t, l, dedupe.Result{Status: 201, Body: c.body})
 				got := replayedResult(t, l, rec)
 				if got.Omitted != c.want || got.Status != 201 ||
@@ -113,8 +113,8 @@ func TestBlobPutIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBlobs()
 		b.Fail = []error{errStore, errStore}
-		l := newLedger(t, newRegister(), dedupe.Config{
-			OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
+		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{
+			MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
 		})
 		body := []byte(incompressible(1000))
 		rec := completing(t, l, dedupe.Result{Body: body})
@@ -162,8 +162,8 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 				mended := time.AfterFunc(c.down, func() { b.SetDown(nil) })
 				defer mended.Stop()
 				// OutcomeTimeout as a consumer has it.
-				l := newLedger(t, newRegister(), dedupe.Config{
-					OnAbandoned: dedupe.Rerun, MaxResult: 100,
+				l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{
+					MaxResult: 100,
 					Results: keeper(t, results.Config{Blobs: b}), OutcomeTimeout: 5 * time.Second,
 				})
 				ctx, stop := context.WithCancel(t.Context())
@@ -193,11 +193,11 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 func TestBlobTrouble(t *testing.T) {
 	t.Parallel()
 	b := newBlobs()
-	cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})}
+	cfg := dedupe.Config{MaxResult: 100, Results: keeper(t, results.Config{Blobs: b})}
 	reg := newRegister()
-	l := newLedger(t, reg, cfg)
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
 	rec := completing(t, l, dedupe.Result{Status: 201, Body: []byte(incompressible(1000))})
-	if _, err := newLedger(t, reg, byMode["rerun"]).Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) {
+	if _, err := newLedger(t, reg, byMode["rerun"], dedupe.Config{}).Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) {
 		t.Errorf("without a blob store: got %v, want that it is missing", err)
 	}
 	b.Down = errStore
@@ -213,7 +213,7 @@ func TestBlobTrouble(t *testing.T) {
 	if got := replayedResult(t, l, rec); !got.Unavailable || len(got.Body) > 0 {
 		t.Errorf("gone: got %+v, want unavailable", got)
 	}
-	reply, err := dedupe.Do(t.Context(), l, key, []byte(`"x"`),
+	reply, err := ledgertest.Do(t.Context(), l, key, []byte(`"x"`),
 		func(context.Context, *dedupe.Operation) (string, error) { return "", nil })
 	_ = reply
 	if !errors.Is(err, dedupe.ErrKeyReuse) {
@@ -226,11 +226,11 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
 	rec := completing(t,
-		newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: xor{}})}),
+		newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{Results: keeper(t, results.Config{Codec: xor{}})}),
 		dedupe.Result{Body: []byte("secret")})
 	for name, codec := range map[string]results.Codec{"none": nil, "another": panicking{}} {
-		l := newLedger(t, reg, dedupe.Config{
-			OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: codec}),
+		l := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{
+			Results: keeper(t, results.Config{Codec: codec}),
 		})
 		_, err := l.Result(t.Context(), rec)
 		if !errors.Is(err, dedupe.ErrSetup) || !strings.Contains(fmt.Sprint(err), `"xor"`) {
@@ -241,11 +241,11 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 		t.Error("a codec called gzip is accepted")
 	}
 	rec.Result.Encoding, rec.Result.Size = "gzip", 4
-	compressing := dedupe.Config{OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{})}
-	if _, err := newLedger(t, reg, compressing).Result(t.Context(), rec); err == nil {
+	compressing := dedupe.Config{Results: keeper(t, results.Config{})}
+	if _, err := newLedger(t, reg, dedupe.AtLeastOnce(), compressing).Result(t.Context(), rec); err == nil {
 		t.Error("what is no gzip is replayed")
 	}
-	l := newLedger(t, newRegister(), compressing)
+	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), compressing)
 	rec = completing(t, l, dedupe.Result{Body: make([]byte, 5000)})
 	for _, size := range []int{4999, 5001} {
 		rec.Result.Size = size
@@ -299,8 +299,8 @@ func TestLIF22_ReplayPolicies(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				reg := newRegister()
-				l := newLedger(t, reg, dedupe.Config{
-					OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Regenerate: c.regenerate}),
+				l := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{
+					Results: keeper(t, results.Config{Regenerate: c.regenerate}),
 				})
 				completing(t, l, dedupe.Result{Status: 201, Body: []byte("url")}, c.set)
 				if stored := len(reg.Get(key).Result.Body) > 0; stored != c.stored {
@@ -336,8 +336,8 @@ func TestRegenerateFails(t *testing.T) {
 		"error": func(context.Context, store.Record) (dedupe.Result, error) { return dedupe.Result{}, errStore },
 		"panic": func(context.Context, store.Record) (dedupe.Result, error) { panic("boom") },
 	} {
-		l := newLedger(t, newRegister(), dedupe.Config{
-			OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Regenerate: f}),
+		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{
+			Results: keeper(t, results.Config{Regenerate: f}),
 		})
 		rec := completing(t, l, dedupe.Result{Body: []byte("url")}, replay(store.ReplayRegenerated))
 		if _, err := l.Result(t.Context(), rec); err == nil {

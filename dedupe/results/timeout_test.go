@@ -14,6 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -35,9 +36,9 @@ func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
 			t.Run(what+" "+name, func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					cfg.OnAbandoned, cfg.Logger = dedupe.Rerun, slog.New(slog.DiscardHandler)
+					cfg.Logger = slog.New(slog.DiscardHandler)
 					reg := newRegister()
-					l := newLedger(t, reg, cfg)
+					l := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
 					began := time.Now()
 					rec := completing(t, l, dedupe.Result{Status: 201, Body: []byte("a body of more than ten bytes")})
 					took := time.Since(began)
@@ -68,8 +69,8 @@ func TestWhatHangsIsBounded(t *testing.T) {
 			<-answers
 			return nil
 		})
-		l := newLedger(t, newRegister(), dedupe.Config{
-			OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Blobs: hangs}),
+		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{
+			Results:   keeper(t, results.Config{Blobs: hangs}),
 			MaxResult: 10, Logger: slog.New(slog.DiscardHandler),
 		})
 		omitted := func(id, body string) string {
@@ -112,8 +113,8 @@ func TestAnswerSurvivesWhatKeepsResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hangs := shelfFunc(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 		reg := newRegister()
-		l := newLedger(t, reg, dedupe.Config{
-			OnAbandoned: dedupe.Reconcile, Results: keeper(t, results.Config{Blobs: hangs}),
+		l := newLedger(t, reg, dedupe.AtMostOnce(), dedupe.Config{
+			Results:   keeper(t, results.Config{Blobs: hangs}),
 			MaxResult: 10, Logger: slog.New(slog.DiscardHandler),
 		})
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
@@ -123,8 +124,9 @@ func TestAnswerSurvivesWhatKeepsResults(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		_, err = c.Resolve(ctx, store.StateCompleted,
-			&dedupe.Result{Body: []byte("a body of more than ten bytes")}, "found")
+		_, err = c.Resolve(ctx, rules.Resolve{
+			To: store.StateCompleted, Result: &dedupe.Result{Body: []byte("a body of more than ten bytes")}, Reason: "found",
+		})
 		if err != nil {
 			t.Error(err)
 		}

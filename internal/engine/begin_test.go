@@ -10,28 +10,35 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
 
-func begin(ctx context.Context, t *testing.T, op *dedupe.Operation, name string) dedupe.Step {
-	t.Helper()
-	step, err := op.Begin(ctx, name)
-	if err != nil {
-		t.Errorf("begin %s: %v", name, err)
-	}
-	return step
+// step runs a step whose effect returns end. The key is empty unless the effect ran.
+func step(ctx context.Context, op *dedupe.Operation, name string, end error) (key string, err error) {
+	_, err = dedupe.Step(ctx, op, name, func(_ context.Context, k string) (string, error) {
+		key = k
+		return "id", end
+	})
+	return key, err
 }
+
+// finishStep runs a step that succeeds, on an operation whose lease nobody renews.
+func finishStep(ctx context.Context, op *engine.Operation, name string) (key string, err error) {
+	return step(ctx, (*dedupe.Operation)(op), name, nil)
+}
+
+var errNotNow = dedupe.NotCommitted(errors.New("not now"))
 
 func TestBeginIsTheSameStepAgain(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-			first := begin(ctx, t, op, "charge")
+			first, _ := step(ctx, op, "charge", errNotNow)
 			time.Sleep(10 * time.Second)
-			again := begin(ctx, t, op, "charge")
-			if first != again || first.Name() != "charge" || first.Key() == "" {
-				t.Errorf("got %v, then %v; want the same step", first, again)
+			if again, _ := step(ctx, op, "charge", nil); first != again || first == "" {
+				t.Errorf("got %q, then %q; want the same key", first, again)
 			}
 			rec := ln.Get(key)
 			if len(rec.Marks) != 1 || !rec.LockedUntil.Equal(rec.OwnerWroteAt.Add(time.Minute)) ||
@@ -43,30 +50,30 @@ func TestBeginIsTheSameStepAgain(t *testing.T) {
 	})
 }
 
-// Begin fails if the lease can no longer be trusted by the time the store answers.
+// A step does not run if the lease can no longer be trusted by the time the store answers.
 func TestBeginNeedsTheLease(t *testing.T) {
 	t.Parallel()
-	for name, cut := range map[string]func(ln *line, op *dedupe.Operation){
-		"lease over before the call": func(ln *line, _ *dedupe.Operation) {
+	for name, cut := range map[string]func(ln *line){
+		"lease over before the call": func(ln *line) {
 			ln.Set(neverArrives)
 			time.Sleep(56 * time.Second)
 			ln.Set(noFault)
 			ln.Slow = 56 * time.Second
 		},
-		"answer after the lease": func(ln *line, _ *dedupe.Operation) { ln.Slow = 56 * time.Second },
-		"repeated after the lease": func(ln *line, _ *dedupe.Operation) {
+		"answer after the lease": func(ln *line) { ln.Slow = 56 * time.Second },
+		"repeated after the lease": func(ln *line) {
 			ln.Fail(loseAnswer)
 			ln.Slow = 56 * time.Second
 		},
-		"answers lost": func(ln *line, _ *dedupe.Operation) { ln.Fail(loseAnswer, loseAnswer, loseAnswer) },
+		"answers lost": func(ln *line) { ln.Fail(loseAnswer, loseAnswer, loseAnswer) },
 	} {
 		for _, mode := range []string{"marked", "reconcile"} {
 			t.Run(name+", "+mode, func(t *testing.T) {
-				bubble(t, byMode[mode], func(t *testing.T, ln *line, l *dedupe.Ledger) {
-					op := claim(t, l, bodyA).Operation // no renewals beside it
-					cut(ln, (*dedupe.Operation)(op))
-					if step, err := op.Begin(t.Context(), "charge"); err == nil || step != "" {
-						t.Errorf("got step %q, %v; want an error and no key", step, err)
+				bubble(t, byMode[mode], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+					op := claim(t, l, bodyA).Operation
+					cut(ln)
+					if key, err := finishStep(t.Context(), op, "charge"); err == nil || key != "" {
+						t.Errorf("got the key %q, %v; want an error and no effect", key, err)
 					}
 				})
 			})
@@ -76,106 +83,85 @@ func TestBeginNeedsTheLease(t *testing.T) {
 
 func TestBeginInRerunCostsNoCall(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		op := claim(t, l, bodyA).Operation
-		ln.Calls()
-		begin(t.Context(), t, (*dedupe.Operation)(op), "charge")
-		if loads, swaps := ln.Calls(); loads+swaps != 0 {
-			t.Errorf("%d calls, want none", loads+swaps)
-		}
-		time.Sleep(55 * time.Second)
-		if _, err := op.Begin(t.Context(), "charge"); !errors.Is(err, dedupe.ErrLeaseExpired) {
-			t.Errorf("after the trust window: got %v, want %v", err, dedupe.ErrLeaseExpired)
-		}
-	})
-}
-
-func TestBeginRefusesBadSteps(t *testing.T) {
-	t.Parallel()
-	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		op := claim(t, l, bodyA).Operation
-		for _, name := range []string{"", "a b", strings.Repeat("x", 65), "köln", "a\nb"} {
-			if _, err := op.Begin(t.Context(), name); err == nil {
-				t.Errorf("step %q was accepted", name)
+	for wait, want := range map[time.Duration]error{0: nil, 55 * time.Second: dedupe.ErrLeaseExpired} {
+		bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+			op := claim(t, l, bodyA).Operation
+			ln.Calls()
+			time.Sleep(wait)
+			key, err := finishStep(t.Context(), op, "charge")
+			if loads, swaps := ln.Calls(); loads+swaps != 0 || !errors.Is(err, want) || (key == "") != (want != nil) {
+				t.Errorf("after %v: got %d calls, the key %q and %v; want no call and %v",
+					wait, loads+swaps, key, err, want)
 			}
-		}
-		for i := range 32 {
-			begin(t.Context(), t, (*dedupe.Operation)(op), fmt.Sprintf("step.%d", i))
-		}
-		if _, err := op.Begin(t.Context(), "one-more"); err == nil {
-			t.Error("a 33rd step was accepted: records must stay small")
-		}
-		begin(t.Context(), t, (*dedupe.Operation)(op), "step.7") // begun before, so no further mark
-		if n := len(ln.Get(key).Marks); n != 32 {
-			t.Errorf("%d marks, want 32", n)
-		}
-	})
-}
-
-// The next write of any kind records an undone step. Beginning the step again reopens it.
-func TestUndone(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		last func(ctx context.Context, t *testing.T, op *dedupe.Operation)
-		err  error
-		want store.State
-	}{
-		"undone, then an error":  {nil, errors.New("boom"), store.StateReleased},
-		"undone, then Permanent": {nil, dedupe.Permanent(errors.New("boom")), store.StateFailed},
-		"undone, a renewal, then error": {
-			func(context.Context, *testing.T, *dedupe.Operation) { time.Sleep(time.Minute) },
-			errors.New("boom"), store.StateReleased,
-		},
-		"begun again, then an error":    {beginAgain(0), errors.New("boom"), store.StateUnknown},
-		"begun again, a renewal, error": {beginAgain(time.Minute), errors.New("boom"), store.StateUnknown},
-		"begun again, and not committed": {
-			beginAgain(time.Minute), dedupe.NotCommitted(errors.New("boom")), store.StateReleased,
-		},
-		"begun again, then success":       {beginAgain(time.Minute), nil, store.StateCompleted},
-		"another is open, then an error":  {beginOther, errors.New("boom"), store.StateUnknown},
-		"another is open, not committed":  {beginOther, dedupe.NotCommitted(errors.New("boom")), store.StateReleased},
-		"another is open, then Permanent": {beginOther, dedupe.Permanent(errors.New("boom")), store.StateFailed},
-	} {
-		t.Run(name, func(t *testing.T) {
-			bubble(t, byMode["marked"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
-				s := inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-					op.Undone(begin(ctx, t, op, "charge"))
-					if c.last != nil {
-						c.last(ctx, t, op)
-					}
-					return c.err
-				})
-				if s.State != c.want {
-					t.Errorf("got %v, want %v", s.State, c.want)
-				}
-			})
 		})
 	}
 }
 
-func beginAgain(wait time.Duration) func(context.Context, *testing.T, *dedupe.Operation) {
-	return func(ctx context.Context, t *testing.T, op *dedupe.Operation) {
-		begin(ctx, t, op, "charge")
-		time.Sleep(wait)
+func TestBeginRefusesBadNames(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"", "a b", strings.Repeat("x", 65), "köln", "a\nb"} {
+		op := claim(t, newLedger(t, newRegister(), byMode["marked"], dedupe.Config{}), bodyA).Operation
+		if key, err := finishStep(t.Context(), op, name); key != "" || !errors.Is(err, dedupe.ErrSetup) {
+			t.Errorf("%q: got the key %q and %v, want ErrSetup", name, key, err)
+		}
 	}
 }
 
-func beginOther(ctx context.Context, t *testing.T, op *dedupe.Operation) { begin(ctx, t, op, "mail") }
+// The next write of any kind records that a step was not begun. Running the step again reopens it.
+func TestStepThatWasNotBegun(t *testing.T) {
+	t.Parallel()
+	boom := errors.New("boom")
+	for name, c := range map[string]struct {
+		next     string
+		end, err error
+		want     store.State
+	}{
+		"then an error":         {"", nil, boom, store.StateReleased},
+		"then Permanent":        {"", nil, dedupe.Permanent(boom), store.StateFailed},
+		"again, in doubt":       {"charge", boom, errNotNow, store.StateUnknown},
+		"again, not begun":      {"charge", errNotNow, boom, store.StateReleased},
+		"again, finished":       {"charge", nil, nil, store.StateCompleted},
+		"another one in doubt":  {"mail", boom, errNotNow, store.StateUnknown},
+		"another one not begun": {"mail", errNotNow, boom, store.StateReleased},
+		"another one declined":  {"mail", dedupe.Permanent(boom), dedupe.Permanent(boom), store.StateFailed},
+	} {
+		for _, wait := range []time.Duration{0, time.Minute} { // Renewals fall into the longer wait.
+			bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+				s := inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+					_, _ = step(ctx, op, "charge", errNotNow)
+					if c.next != "" {
+						_, _ = dedupe.Step(ctx, op, c.next, func(context.Context, string) (string, error) {
+							time.Sleep(wait)
+							return "id", c.end
+						})
+					}
+					time.Sleep(wait)
+					return c.err
+				})
+				if s.State != c.want {
+					t.Errorf("%s, with waits of %v: got %v, want %v", name, wait, s.State, c.want)
+				}
+			})
+		}
+	}
+}
 
 // All methods are safe beside the renewals and each other. Run with -race.
 func TestOperationIsSafeForConcurrentUse(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 		s := inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 			var wg sync.WaitGroup
+			var turn sync.Mutex
 			for i := range 8 {
 				wg.Go(func() {
 					for range 30 {
-						step := begin(ctx, t, op, fmt.Sprintf("step-%d", i))
-						if op.Key() != key || op.Attempt() != 1 || op.Fence() == 0 {
+						turn.Lock()
+						key, _ := step(ctx, op, fmt.Sprintf("step-%d", i), errNotNow)
+						turn.Unlock()
+						if key == "" || op.Key() != ledgertest.Key || op.Attempt() != 1 || op.Fence() == 0 {
 							t.Error("the operation changed while it ran")
 						}
-						op.Undone(step)
 						time.Sleep(time.Second)
 					}
 				})
@@ -192,34 +178,37 @@ func TestOperationIsSafeForConcurrentUse(t *testing.T) {
 // After the handler returned, a goroutine that it left behind may begin nothing.
 func TestBeginAfterTheRun(t *testing.T) {
 	t.Parallel()
-	for mode, cfg := range byMode {
-		t.Run(mode, func(t *testing.T) {
-			bubble(t, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
-				op := claim(t, l, bodyA).Operation
-				ledgertest.Run(t.Context(), op, returning(nil))
-				if _, err := op.Begin(t.Context(), "charge"); !errors.Is(err, dedupe.ErrLeaseLost) {
-					t.Errorf("got %v, want %v", err, dedupe.ErrLeaseLost)
-				}
-			})
+	for mode, recovery := range byMode {
+		bubble(t, recovery, dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+			op := claim(t, l, bodyA).Operation
+			ledgertest.Run(t.Context(), op, returning(nil))
+			key, err := finishStep(t.Context(), op, "charge")
+			if key != "" || err == nil || !strings.Contains(err.Error(), "the run has ended") {
+				t.Errorf("%s: got the key %q and %v, want a refusal", mode, key, err)
+			}
 		})
 	}
 }
 
+// A failed write may have stored its mark, but no effect followed. The step before it stays finished.
 func TestFailedBeginClosesOnlyAMarkThatItAdded(t *testing.T) {
 	t.Parallel()
-	for earlier, want := range map[bool]store.State{false: store.StateReleased, true: store.StateUnknown} {
-		bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
-			inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-				if earlier {
-					begin(ctx, t, op, "charge")
+	for _, earlier := range []bool{false, true} {
+		for _, f := range []fault{loseAnswer, neverArrives} {
+			bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+				inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+					if earlier {
+						_, _ = step(ctx, op, "reserve", nil)
+					}
+					ln.Fail(f, f, f)
+					_, err := step(ctx, op, "charge", nil)
+					return err
+				})
+				rec := ln.Get(key)
+				if rec.State != store.StateReleased || rec.MayHaveEffect || rec.HalfDone() != earlier {
+					t.Errorf("an earlier step: %t: got %v with %v, want released", earlier, rec.State, rec.Marks)
 				}
-				ln.Fail(loseAnswer, loseAnswer, loseAnswer)
-				_, err := op.Begin(ctx, "charge")
-				return err
 			})
-			if got := ln.Get(key).State; got != want {
-				t.Errorf("begun earlier: %v: got state %v, want %v", earlier, got, want)
-			}
-		})
+		}
 	}
 }

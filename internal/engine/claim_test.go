@@ -31,7 +31,7 @@ func TestCallsPerClaim(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		reg := newRegister()
-		l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun, AttemptBound: 1})
+		l := newLedger(t, reg, ledgertest.Marked(), dedupe.Config{AttemptBound: 1})
 		calls := func(what string, loads, swaps int) {
 			t.Helper()
 			if gotLoads, gotSwaps := reg.Calls(); gotLoads != loads || gotSwaps != swaps {
@@ -44,7 +44,7 @@ func TestCallsPerClaim(t *testing.T) {
 		calls("busy", 0, 1)
 		wantOutcome(t, claim(t, l, bodyB), dedupe.OutcomeMismatch)
 		calls("mismatch", 0, 1)
-		_, _ = a.Operation.Begin(t.Context(), "charge")
+		_, _ = step(t.Context(), (*dedupe.Operation)(a.Operation), "charge", errNotNow)
 		calls("mark", 0, 1)
 		ledgertest.Run(t.Context(), a.Operation, returning(dedupe.NotCommitted(errors.New("no"))))
 		calls("release that exhausts", 0, 1)
@@ -79,7 +79,7 @@ func TestDDB01_OwnWriteIsNoRival(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ln := &line{Register: newRegister()}
-				l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Rerun})
+				l := newLedger(t, ln, dedupe.AtLeastOnce(), dedupe.Config{})
 				ln.Fail(faults...)
 				a := claim(t, l, bodyA)
 				wantOutcome(t, a, dedupe.OutcomeClaimed)
@@ -106,7 +106,7 @@ func TestClaimGivenUpSinceItsContextEnded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ln := &line{Register: newRegister()}
-		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+		l := newLedger(t, ln, dedupe.AtMostOnce(), dedupe.Config{})
 		ctx, cancel := context.WithCancel(t.Context())
 		ln.Fail(loseAnswer)
 		ln.Before = func(store.Record) { cancel() }
@@ -125,7 +125,7 @@ func TestClaimGivenUpInBoundedTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ln := &line{Register: newRegister()}
 		ln.Set(ledgertest.Hangs)
-		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+		l := newLedger(t, ln, dedupe.AtMostOnce(), dedupe.Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		started := time.Now()
@@ -142,7 +142,7 @@ func TestClaimGivenUpInBoundedTime(t *testing.T) {
 func TestClaimRefusesBadRequests(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
-	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun})
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{})
 	good := request(t, l, key, bodyA)
 	missing, malformed, undigested := good, good, good
 	missing.Key.ID = ""
@@ -177,9 +177,9 @@ func TestSkewAboveTheMarginStopsTakeovers(t *testing.T) {
 	for _, ahead := range []time.Duration{time.Minute, -time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			reg := newRegister()
-			good, skewed := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun}),
+			good, skewed := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{}),
 				&line{Register: reg, Skew: ahead}
-			bad := newLedger(t, skewed, dedupe.Config{OnAbandoned: dedupe.Rerun})
+			bad := newLedger(t, skewed, dedupe.AtLeastOnce(), dedupe.Config{})
 			claim(t, good, bodyA)
 			time.Sleep(4 * time.Minute)
 			a := claim(t, bad, bodyA)
@@ -211,7 +211,7 @@ func TestLoad(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ln := &line{Register: newRegister()}
-		l := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Rerun, Window: time.Hour})
+		l := newLedger(t, ln, dedupe.AtLeastOnce(), dedupe.Config{Window: time.Hour})
 		want := func(state store.State) {
 			t.Helper()
 			rec, err := l.Load(t.Context(), key)

@@ -10,9 +10,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Amend adds to the result that is stored if the handler succeeds. Packages outbox and results are built on it.
+// Amend adds to the result that is stored if the handler succeeds. Package outbox is built on it.
 //
-// It calls edit at once with the claimed record and the additions so far. edit may set Outgoing, Replay and ValidUntil.
+// It calls edit at once with the claimed record and the additions so far. edit may set Outgoing.
 // It runs under a lock, so it must not call Step, Amend, CompleteWith or OnRejected.
 // Inside a step, or once the handler has returned, Amend returns an error and does not call edit.
 func (op *Operation) Amend(edit func(rec store.Record, additions *store.Result)) error {
@@ -26,6 +26,15 @@ func (op *Operation) Amend(edit func(rec store.Record, additions *store.Result))
 	}
 	edit(*op.claim, op.additions)
 	return nil
+}
+
+// Restrict lets edit set Replay and ValidUntil of the result. Unlike [Operation.Amend], it also works inside a step,
+// because a refusal would store a result that must not be stored.
+func (op *Operation) Restrict(edit func(additions *store.Result)) {
+	op.mu.Lock()
+	defer op.mu.Unlock()
+	op.additions = cmp.Or(op.additions, &store.Result{})
+	edit(op.additions)
 }
 
 var errEnded = errors.New("the run has ended: make this call before the handler returns")

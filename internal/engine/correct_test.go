@@ -52,11 +52,11 @@ func TestUSR20_HarmfulCorrectionsAreRefused(t *testing.T) {
 		"too large":          {body: "more than ten bytes"},
 	} {
 		reg := newRegister()
-		worker := newLedger(t, reg, dedupe.Config{
-			OnAbandoned: dedupe.Rerun, Results: keeper(t, results.Config{Codec: c.codec}),
+		worker := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{
+			Results: keeper(t, results.Config{Codec: c.codec}),
 		})
 		rec := completing(t, worker, dedupe.Result{Body: []byte("wrong"), Replay: c.replay})
-		other := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 10})
+		other := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{MaxResult: 10})
 		_, err := decision.Override(t.Context(), other, rec, correction(c.body))
 		if err == nil || reg.Get(key).Revision != rec.Revision {
 			t.Errorf("%s: got %v, want an error and no write", name, err)

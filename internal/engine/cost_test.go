@@ -15,14 +15,9 @@ import (
 // BenchmarkOperation measures fingerprint, claim, one step and completion.
 func BenchmarkOperation(b *testing.B) {
 	records, ctx, body := memstore.New(), b.Context(), []byte(bodyA)
-	l, err := dedupe.NewLedger(records, dedupe.Config{
-		OnAbandoned: dedupe.Rerun, Window: 7 * 24 * time.Hour, DownstreamMemory: dedupe.Forever,
-	})
-	if err != nil {
-		b.Fatal(err)
-	}
+	l := newLedger(b, records, dedupe.SameKey(dedupe.Forever), dedupe.Config{Window: 7 * 24 * time.Hour})
 	handler := func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-		_, err := op.Begin(ctx, "pay")
+		_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "id", nil })
 		return dedupe.Result{Body: body}, err
 	}
 	opts := engine.Conditions{Grace: ctx}

@@ -28,7 +28,7 @@ func TestUSR05_RecordWithoutARequiredFieldIsDamaged(t *testing.T) {
 	t.Parallel()
 	for _, field := range []string{"LockedUntil", "Owner", "Fingerprint", "Mode", "Revision", "FirstAttemptAt"} {
 		db := records.New()
-		l := newLedger(t, db, dedupe.Config{OnAbandoned: dedupe.Rerun})
+		l := newLedger(t, db, dedupe.AtLeastOnce(), dedupe.Config{})
 		rec := claimKey(t, l, key, `{}`).Record
 		reflect.ValueOf(&rec).Elem().FieldByName(field).SetZero()
 		replaceRecord(t, db, rec)
@@ -53,7 +53,7 @@ func TestImpossibleTimeIsDamage(t *testing.T) {
 	} {
 		for _, millis := range values {
 			db := records.New()
-			l := newLedger(t, db, dedupe.Config{OnAbandoned: dedupe.Rerun})
+			l := newLedger(t, db, dedupe.AtLeastOnce(), dedupe.Config{})
 			rec := claimKey(t, l, key, `{}`).Record
 			reflect.ValueOf(&rec).Elem().FieldByName(field).Set(reflect.ValueOf(time.UnixMilli(millis)))
 			replaceRecord(t, db, rec)
@@ -73,19 +73,21 @@ func TestUSR18_OwnerRestoresALostRecord(t *testing.T) {
 			for _, runs := range []time.Duration{0, 5 * time.Minute} {
 				synctest.Test(t, func(t *testing.T) {
 					db := records.New()
-					l := newLedger(t, db, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+					l := newLedger(t, db, ledgertest.Marked(), dedupe.Config{})
 					_, first := attemptWith(t, l, no)
 					a := claimKey(t, l, key, `{}`)
 					backups := map[string]store.Record{"before its mark": a.Record, "before its claim": first.Record}
 					ledgertest.Run(t.Context(), a.Operation,
 						func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-							_, err := op.Begin(ctx, "pay")
-							db.Delete(key)
-							if backup, ok := backups[loss]; ok {
-								replaceRecord(t, db, backup)
-							}
-							time.Sleep(runs)
-							return dedupe.Result{}, errors.Join(err, ctx.Err(), herr)
+							_, err := dedupe.Step(ctx, op, "pay", func(ctx context.Context, _ string) (string, error) {
+								db.Delete(key)
+								if backup, ok := backups[loss]; ok {
+									replaceRecord(t, db, backup)
+								}
+								time.Sleep(runs)
+								return "id", errors.Join(ctx.Err(), herr)
+							})
+							return dedupe.Result{}, err
 						})
 					if got := lookedAt(t.Context(), l, key).State; got != want {
 						t.Errorf("%s, then %v more: got %v, want %v", loss, runs, got, want)
@@ -104,11 +106,11 @@ func TestUSR18_OwnerYieldsToAPossibleSuccessor(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			store := records.New()
-			l := newLedger(t, store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+			l := newLedger(t, store, ledgertest.Marked(), dedupe.Config{})
 			op := claimKey(t, l, key, `{}`).Operation
 			store.Delete(key)
 			meanwhile(t, l)
-			if _, err := op.Begin(t.Context(), "pay"); !errors.Is(err, dedupe.ErrLeaseLost) {
+			if _, err := finishStep(t.Context(), op, "pay"); !errors.Is(err, dedupe.ErrLeaseLost) {
 				t.Errorf("%s: got %v, want ErrLeaseLost", name, err)
 			}
 		})

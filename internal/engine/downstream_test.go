@@ -15,20 +15,22 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// attemptWith runs one attempt that begins the steps and returns herr. It gives the downstream key of the last step.
-func attemptWith(t *testing.T, l *dedupe.Ledger, herr error, steps ...string) (string, engine.Report) {
+// attemptWith runs one attempt, in which the last of the steps, or else the handler, returns herr.
+// It gives the key of the last step that ran.
+func attemptWith(t *testing.T, l *dedupe.Ledger, herr error, steps ...string) (downstream string, _ engine.Report) {
 	t.Helper()
-	var step dedupe.Step
 	handler := func(ctx context.Context, op *dedupe.Operation) (res dedupe.Result, err error) {
-		for _, name := range steps {
-			if step, err = op.Begin(ctx, name); err != nil {
-				return res, err
-			}
+		if len(steps) == 0 {
+			return res, herr
 		}
-		return res, herr
+		for _, name := range steps[:len(steps)-1] {
+			_, _ = step(ctx, op, name, nil)
+		}
+		downstream, err = step(ctx, op, steps[len(steps)-1], herr)
+		return res, err
 	}
 	s := ledgertest.Run(t.Context(), claimKey(t, l, key, `{}`).Operation, handler)
-	return step.Key(), s
+	return downstream, s
 }
 
 func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
@@ -47,7 +49,7 @@ func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 		"timed out, released":  {no, rules.ActionRelease, false},
 		"timed out, forgotten": {no, rules.ActionForget, false},
 	} {
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
+		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
 		first, s := attemptWith(t, l, c.first, "pay")
 		override := rules.Override{Action: c.action, Operator: "ann", Reason: "mended", Resend: "ann"}
 		if _, err := decision.Override(t.Context(), l, s.Record, override); err != nil {
@@ -76,10 +78,10 @@ func TestUSR15_RetryWithNewKey(t *testing.T) {
 		"each refusal":          {[]error{stored, stored}, "pay", 3},
 		"not asked for":         {[]error{dedupe.NotCommitted(no)}, "pay", 1},
 		"after a doubt":         {[]error{no, stored}, "pay", 1},
-		"after another step":    {[]error{stored}, "reserve pay", 1},
+		"after another step":    {[]error{stored}, "reserve pay", 2},
 		"joined with a timeout": {[]error{errors.Join(stored, context.DeadlineExceeded)}, "pay", 1},
 	} {
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
+		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
 		keys := map[string]bool{}
 		for _, herr := range append(c.attempts, nil) {
 			downstream, _ := attemptWith(t, l, herr, strings.Fields(c.steps)...)
@@ -91,34 +93,22 @@ func TestUSR15_RetryWithNewKey(t *testing.T) {
 	}
 }
 
-func TestUSR29_RerunGivesNoKeyWithoutDownstreamMemory(t *testing.T) {
-	t.Parallel()
-	l, err := dedupe.NewLedger(newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
-	if err != nil {
-		t.Fatal(err)
-	}
-	downstream, s := attemptWith(t, l, nil, "pay")
-	if downstream != "" || s.State != store.StateReleased {
-		t.Errorf("got the key %q and the state %v, want no key and released", downstream, s.State)
-	}
-	if !errors.Is(s.HandlerErr, dedupe.ErrSetup) || !strings.Contains(s.HandlerErr.Error(), "set DownstreamMemory") {
-		t.Errorf("got %v, want an error that names the setting", s.HandlerErr)
-	}
-}
-
 // The first step took effect and the second was refused. New keys would repeat the first.
 func TestUSR15_KeysStayAfterAPartialEffect(t *testing.T) {
 	t.Parallel()
 	no := errors.New("no")
 	for _, herr := range []error{dedupe.Permanent(no), dedupe.NotCommitted(no)} {
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
+		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
 		_, s := attemptWith(t, l, herr, "charge", "payout")
 		if s.State != store.StateReleased {
 			t.Fatalf("got %v, want released: failed would mean that nothing took effect", s.State)
 		}
-		attemptWith(t, l, dedupe.RetryWithNewKey(no), "charge")
-		if got, _ := attemptWith(t, l, nil, "charge"); got != s.Record.DownstreamKey("charge", 0) {
+		attemptWith(t, l, dedupe.RetryWithNewKey(no), "charge", "payout")
+		if got := lookedAt(t.Context(), l, key).DownstreamKey("charge", 0); got != s.Record.DownstreamKey("charge", 0) {
 			t.Error("the charge has a new key, want the one under which it took effect")
+		}
+		if again, _ := attemptWith(t, l, nil, "charge"); again != "" {
+			t.Error("the charge ran again")
 		}
 	}
 }
@@ -127,8 +117,8 @@ func TestUSR15_KeysStayAfterAPartialEffect(t *testing.T) {
 func TestReleaseAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
 	t.Parallel()
 	refused := dedupe.NotCommitted(errors.New("the balance is too low"))
-	for _, mode := range []dedupe.Mode{dedupe.Rerun, dedupe.RerunUnlessBegun, dedupe.Reconcile} {
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: mode, AttemptBound: 1})
+	for mode, recovery := range byMode {
+		l := newLedger(t, newRegister(), recovery, dedupe.Config{AttemptBound: 1})
 		first, _ := attemptWith(t, l, refused, "pay")
 		redriven, s := attemptWith(t, l, refused, "pay")
 		if redriven != first {

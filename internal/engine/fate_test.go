@@ -14,16 +14,16 @@ func TestDoDeadLettersADeclineInDoubt(t *testing.T) {
 	t.Parallel()
 	records := ledgertest.NewRegister()
 	for i, step := range []struct {
-		mode dedupe.Mode
-		err  error
-		want dedupe.Next
+		recovery dedupe.Recovery
+		err      error
+		want     dedupe.Next
 	}{
-		{dedupe.Rerun, errors.New("timeout"), dedupe.NextRetry},
-		{dedupe.Reconcile, dedupe.Permanent(errors.New("declined")), dedupe.NextDeadLetter},
-		{dedupe.Reconcile, nil, dedupe.NextDeadLetter}, // a redelivery
+		{dedupe.AtLeastOnce(), errors.New("timeout"), dedupe.NextRetry},
+		{dedupe.AtMostOnce(), dedupe.Permanent(errors.New("declined")), dedupe.NextDeadLetter},
+		{dedupe.AtMostOnce(), nil, dedupe.NextDeadLetter}, // a redelivery
 	} {
-		l := ledgertest.NewLedger(t, records, dedupe.Config{OnAbandoned: step.mode})
-		reply, err := dedupe.Do(t.Context(), l, ledgertest.Key, []byte(ledgertest.Body),
+		l := ledgertest.NewLedger(t, records, step.recovery, dedupe.Config{})
+		reply, err := ledgertest.Do(t.Context(), l, ledgertest.Key, []byte(ledgertest.Body),
 			func(context.Context, *dedupe.Operation) (string, error) { return "", step.err })
 		if reply.Next != step.want || errors.Is(err, dedupe.ErrOutcomePending) != (i > 0) {
 			t.Errorf("call %d: got Next %d and %v, want Next %d", i, reply.Next, err, step.want)

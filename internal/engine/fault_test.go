@@ -23,14 +23,14 @@ func TestStoreThatPanics(t *testing.T) {
 			t.Parallel()
 			var log strings.Builder
 			var told []string
-			cfg := byMode["marked"]
+			var cfg dedupe.Config
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			cfg.Observe = func(_ context.Context, o dedupe.Observation) {
 				if o.Err != nil {
 					told = append(told, o.Event)
 				}
 			}
-			bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+			bubble(t, byMode["marked"], cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				var broken atomic.Bool
 				ln.Before = func(store.Record) {
 					if broken.Load() {
@@ -44,7 +44,7 @@ func TestStoreThatPanics(t *testing.T) {
 						broken.Store(true)
 						switch at {
 						case "begin":
-							_, beginErr = op.Begin(ctx, "charge")
+							_, beginErr = step(ctx, op, "charge", nil)
 						case "renew":
 							time.Sleep(30 * time.Second) // a renewal is due in between
 						}
@@ -53,7 +53,7 @@ func TestStoreThatPanics(t *testing.T) {
 					})
 				wantPanicTold(t, at, s, told, log.String())
 				if at == "begin" && beginErr == nil {
-					t.Error("got no error from Begin, want one")
+					t.Error("got no error from the step, want one")
 				}
 				if rec := ln.Get(key); rec.State != s.State {
 					t.Errorf("the record is %v, and the settlement says %v", rec.State, s.State)
@@ -65,13 +65,17 @@ func TestStoreThatPanics(t *testing.T) {
 
 func wantPanicTold(t *testing.T, at string, s engine.Report, told []string, log string) {
 	t.Helper()
-	want := store.StateCompleted
-	if at == "complete" {
+	want, event := store.StateCompleted, "complete"
+	switch at {
+	case "complete":
 		want = store.StateInProgress
+	case "begin": // The step did not run, so the handler's nil does not count.
+		want, event = store.StateReleased, "release"
 	}
 	written := s.Err == nil
-	if s.State != want || s.HandlerErr != nil || s.Event != "complete" || written != (at != "complete") {
-		t.Errorf("settlement %+v, want the handler's nil and %v", s, want)
+	if s.State != want || s.Event != event ||
+		(s.HandlerErr != nil) != (at == "begin") || written != (at != "complete") {
+		t.Errorf("got %+v, want %v", s, want)
 	}
 	var other *engine.Error
 	if at == "complete" && (!errors.As(s.Err, &other) || !strings.Contains(s.Err.Error(), "the store panicked")) {
@@ -88,7 +92,7 @@ func wantPanicTold(t *testing.T, at string, s engine.Report, told []string, log 
 // A write that made the store panic is not retried, because the retry would panic too.
 func TestCompletionThatPanicsReturnsAtOnce(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		a := claim(t, l, bodyA)
 		ln.Before = func(store.Record) { panic("a nil map") }
 		started := time.Now()

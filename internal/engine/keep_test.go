@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -36,8 +37,8 @@ func TestResultsLeftOutAreLogged(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var said bytes.Buffer
-			c.cfg.OnAbandoned, c.cfg.Logger = dedupe.Rerun, slog.New(slog.NewTextHandler(&said, nil))
-			completing(t, newLedger(t, bounded{&line{Register: newRegister()}}, c.cfg),
+			c.cfg.Logger = slog.New(slog.NewTextHandler(&said, nil))
+			completing(t, newLedger(t, bounded{&line{Register: newRegister()}}, dedupe.AtLeastOnce(), c.cfg),
 				dedupe.Result{Body: []byte(c.body)})
 			got := strings.Count(said.String(), "left out")
 			if got != min(len(c.want), 1) || !strings.Contains(said.String(), c.want) {
@@ -51,8 +52,8 @@ func TestResultsLeftOutAreLogged(t *testing.T) {
 func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 	t.Parallel()
 	b, reg := newBlobs(), newRegister()
-	l := newLedger(t, reg, dedupe.Config{
-		OnAbandoned: dedupe.Rerun, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{
+		MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
 	})
 	ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
 		func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
@@ -74,7 +75,7 @@ func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 func TestLIF07_FailedWindow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun, FailedWindow: time.Hour})
+		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{FailedWindow: time.Hour})
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error {
 			return dedupe.Permanent(errors.New("declined"))
 		})
@@ -86,7 +87,7 @@ func TestLIF07_FailedWindow(t *testing.T) {
 		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeReplay)
 	})
 	_, err := dedupe.NewLedger(newRegister(), dedupe.Config{
-		OnAbandoned: dedupe.Rerun, Window: time.Hour, FailedWindow: 2 * time.Hour,
+		Window: time.Hour, FailedWindow: 2 * time.Hour,
 	})
 	if err == nil {
 		t.Error("a FailedWindow longer than Window is accepted")
@@ -98,22 +99,24 @@ func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b, ln := newBlobs(), &line{Register: newRegister()}
-		l := newLedger(t, ln, dedupe.Config{
-			OnAbandoned: dedupe.Reconcile, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
+		l := newLedger(t, ln, dedupe.AtMostOnce(), dedupe.Config{
+			MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
 		})
 		op := claim(t, l, bodyA).Operation
 		ln.Set(neverArrives)
 		done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{Body: random(1000)}, nil)
 		time.Sleep(2 * time.Minute)
-		other := newLedger(t, ln.Register, dedupe.Config{
-			OnAbandoned: dedupe.Reconcile, MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
+		other := newLedger(t, ln.Register, dedupe.AtMostOnce(), dedupe.Config{
+			MaxResult: 100, Results: keeper(t, results.Config{Blobs: b}),
 		})
 		c, err := engine.Take(t.Context(), ledgertest.Engine(other), key, engine.TakeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		answer := random(1000)
-		rec, err := c.Resolve(t.Context(), store.StateCompleted, &dedupe.Result{Body: answer}, "found")
+		rec, err := c.Resolve(t.Context(), rules.Resolve{
+			To: store.StateCompleted, Result: &dedupe.Result{Body: answer}, Reason: "found",
+		})
 		if err != nil || rec.Result.Blob == "" ||
 			!bytes.Equal(replayedResult(t, other, rec).Body, answer) || len(b.Data) != 2 {
 			t.Errorf("%v, stored %+v, %d blobs", err, rec.Result, len(b.Data))

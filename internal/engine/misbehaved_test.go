@@ -29,7 +29,7 @@ func (e *nilError) Error() string { return e.text }
 func TestHandlerReturnsATypedNil(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
-	s := inHandler(t, newLedger(t, reg, byMode["rerun"]), func(context.Context, *dedupe.Operation) error {
+	s := inHandler(t, newLedger(t, reg, byMode["rerun"], dedupe.Config{}), func(context.Context, *dedupe.Operation) error {
 		var e *nilError
 		return e //nolint:nilness // what is tested
 	})
@@ -43,11 +43,10 @@ func TestTypedNilThatWraps(t *testing.T) {
 	t.Parallel()
 	var none *url.Error
 	cfg := dedupe.Config{
-		OnAbandoned: dedupe.Rerun,
-		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { return none }),
+		Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error { return none }),
 	}
 	reg := newRegister()
-	l := newLedger(t, reg, cfg)
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
 	s := inHandler(t, l, func(context.Context, *dedupe.Operation) error { return none })
 	if s.State != store.StateReleased || !strings.Contains(reg.Get(key).Reason, "url.Error") {
 		t.Errorf("got %v, reason %q; want released, with the error's type", s.State, reg.Get(key).Reason)
@@ -67,11 +66,11 @@ func TestReasonsOfAnswersAreCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		long := strings.Repeat("é", 210_000)
 		reg := newRegister()
-		l := newLedger(t, reg, byMode["reconcile"])
+		l := newLedger(t, reg, byMode["reconcile"], dedupe.Config{})
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 		if err == nil {
-			_, err = c.Resolve(t.Context(), store.StateReleased, nil, long)
+			_, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateReleased, Reason: long})
 		}
 		if n := len(reg.Get(key).Reason); err != nil || n == 0 || n > 200 {
 			t.Errorf("%v, a reason of %d bytes", err, n)
@@ -92,8 +91,8 @@ func TestReasonsOfAnswersAreCut(t *testing.T) {
 func TestObserversAreIndependent(t *testing.T) {
 	t.Parallel()
 	var heard int
-	l := newLedger(t, newRegister(), dedupe.Config{
-		OnAbandoned: dedupe.Rerun, Logger: slog.New(slog.DiscardHandler),
+	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{
+		Logger: slog.New(slog.DiscardHandler),
 		Observe: dedupe.Observers(
 			func(context.Context, dedupe.Observation) { panic("boom") },
 			func(context.Context, dedupe.Observation) { runtime.Goexit() },
@@ -112,7 +111,7 @@ func TestFirstClaimOfAWrongClock(t *testing.T) {
 	for _, off := range []time.Duration{-time.Hour, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			ln := &line{Register: newRegister()}
-			l := newLedger(t, ln, byMode["reconcile"])
+			l := newLedger(t, ln, byMode["reconcile"], dedupe.Config{})
 			a := claim(t, l, bodyA)
 			ln.Mu.Lock()
 			ln.Skew = off // known from now on
@@ -137,17 +136,16 @@ func TestDurationsWithoutMeasure(t *testing.T) {
 		"Window": {Window: huge}, "FailedWindow": {Window: huge, FailedWindow: huge - 1},
 		"Lease": {Lease: huge, Window: huge}, "OwnerMargin": {OwnerMargin: huge},
 		"SkewMargin": {SkewMargin: huge}, "AttentionAfter": {AttentionAfter: huge},
-		"DownstreamMemory": {DownstreamMemory: huge}, "OutcomeTimeout": {OutcomeTimeout: huge},
-		"RenewEvery": {RenewEvery: huge},
+		"OutcomeTimeout": {OutcomeTimeout: huge},
+		"RenewEvery":     {RenewEvery: huge},
 	} {
-		cfg.OnAbandoned = dedupe.Rerun
 		_, err := dedupe.NewLedger(newRegister(), cfg)
 		if err == nil || !strings.Contains(err.Error(), name+" is") || !strings.Contains(err.Error(), "years") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
 	_, err := dedupe.NewLedger(newRegister(), dedupe.Config{
-		OnAbandoned: dedupe.Rerun, Window: 50 * 365 * 24 * time.Hour,
+		Window: 50 * 365 * 24 * time.Hour,
 	})
 	if err != nil {
 		t.Errorf("fifty years are refused: %v", err)

@@ -21,10 +21,10 @@ import (
 func TestObserveThatEndsItsGoroutine(t *testing.T) {
 	t.Parallel()
 	said := &collector{}
-	cfg := byMode["rerun"]
+	var cfg dedupe.Config
 	cfg.Logger = slog.New(slog.NewTextHandler(said, nil))
 	cfg.Observe = func(context.Context, dedupe.Observation) { runtime.Goexit() }
-	bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		settled := make(chan engine.Report, 1)
 		op := claim(t, l, bodyA).Operation
 		go func() { settled <- ledgertest.Run(t.Context(), op, lasting(5*time.Minute)) }()
@@ -48,14 +48,14 @@ func TestObserveIsWaitedFor(t *testing.T) {
 	t.Parallel()
 	type name struct{}
 	var seen atomic.Int32
-	cfg := byMode["rerun"]
+	var cfg dedupe.Config
 	cfg.Observe = func(ctx context.Context, _ dedupe.Observation) {
 		time.Sleep(time.Second)
 		if ctx.Value(name{}) == "caller" {
 			seen.Add(1)
 		}
 	}
-	bubble(t, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+	bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 		_, err := ledgertest.Engine(l).Claim(context.WithValue(t.Context(), name{}, "caller"),
 			request(t, l, key, bodyA))
 		if err != nil || seen.Load() != 1 {
@@ -70,13 +70,13 @@ func TestRenewalThatTheLedgerCancelsIsNoStoreError(t *testing.T) {
 	const renewEvery = 20 * time.Second
 	for runs, want := range map[time.Duration]int32{renewEvery + time.Second: 0, 2*renewEvery + time.Second: 1} {
 		var failures atomic.Int32
-		cfg := byMode["rerun"]
+		var cfg dedupe.Config
 		cfg.Observe = func(_ context.Context, o dedupe.Observation) {
 			if o.Err != nil {
 				failures.Add(1)
 			}
 		}
-		bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 			op := claim(t, l, bodyA).Operation
 			ln.Fail(ledgertest.Hangs)
 			if s := ledgertest.Run(t.Context(), op, lasting(runs)); s.State != store.StateCompleted {
@@ -110,9 +110,9 @@ func (m *misconfigured) Swap(
 // A setup error needs a person, so a claim is not retried. An outcome is retried slowly until the setup is fixed.
 func TestDDB13_ErrorOfTheSetUpIsNotRepeatedAtOnce(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, _ *dedupe.Ledger) {
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, _ *dedupe.Ledger) {
 		m := &misconfigured{line: ln}
-		l := newLedger(t, m, byMode["rerun"])
+		l := newLedger(t, m, byMode["rerun"], dedupe.Config{})
 		m.broken.Store(true)
 		_, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, bodyA))
 		if !errors.Is(err, dedupe.ErrSetup) || m.calls.Load() != 2 {
@@ -141,7 +141,7 @@ type tracing struct{}
 func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 	t.Parallel()
 	var seen []dedupe.Observation
-	cfg := byMode["rerun"]
+	var cfg dedupe.Config
 	cfg.Trace = func(ctx context.Context) string {
 		name, _ := ctx.Value(tracing{}).(string)
 		if name == "panic" {
@@ -150,7 +150,7 @@ func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 		return name
 	}
 	cfg.Observe = func(_ context.Context, o dedupe.Observation) { seen = append(seen, o) }
-	bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		under := func(name string) context.Context { return context.WithValue(t.Context(), tracing{}, name) }
 		a, err := ledgertest.Engine(l).Claim(under("first"), request(t, l, key, bodyA))
 		if err != nil {
@@ -192,10 +192,10 @@ func (s slow) Swap(
 func TestObservationSaysHowLongTheStoreTook(t *testing.T) {
 	t.Parallel()
 	var seen []dedupe.Observation
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, _ *dedupe.Ledger) {
-		cfg := byMode["rerun"]
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, _ *dedupe.Ledger) {
+		var cfg dedupe.Config
 		cfg.Observe = func(_ context.Context, o dedupe.Observation) { seen = append(seen, o) }
-		l := newLedger(t, slow{ln}, cfg)
+		l := newLedger(t, slow{ln}, dedupe.AtLeastOnce(), cfg)
 		claim(t, l, bodyA)
 		claim(t, l, bodyA)
 		for i, want := range []dedupe.Outcome{dedupe.OutcomeClaimed, dedupe.OutcomeBusy} {

@@ -16,7 +16,7 @@ import (
 // The answer is bound to the write that took the record: any change in between makes it void.
 func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 		if err != nil || c.Record.TakenUntil.Sub(c.Record.OwnerWroteAt) != time.Minute {
@@ -25,7 +25,7 @@ func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
 		changed := ln.Get(key)
 		changed.Revision = "another"
 		ln.Put(changed)
-		if _, err := c.Resolve(t.Context(), store.StateReleased, nil, "asked"); !errors.Is(err, store.ErrConflict) {
+		if _, err := c.Resolve(t.Context(), rules.Resolve{To: store.StateReleased, Reason: "asked"}); !errors.Is(err, store.ErrConflict) {
 			t.Errorf("got %v, want %v", err, store.ErrConflict)
 		}
 		if rec := ln.Get(key); rec.State != store.StateUnknown {
@@ -37,7 +37,7 @@ func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
 // Answers lost on their way are recognised.
 func TestReconcileWithLostAnswers(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 		ln.Fail(loseAnswer)
 		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{Voids: true})
@@ -45,7 +45,7 @@ func TestReconcileWithLostAnswers(t *testing.T) {
 			t.Fatalf("take: got %+v, %v; want generation 1", c, err)
 		}
 		ln.Fail(loseAnswer)
-		rec, err := c.Resolve(t.Context(), store.StateFailed, nil, "voided")
+		rec, err := c.Resolve(t.Context(), rules.Resolve{To: store.StateFailed, Reason: "voided"})
 		if err != nil || rec.State != store.StateFailed {
 			t.Fatalf("resolve: got %v, %v; want failed", rec.State, err)
 		}
@@ -55,11 +55,11 @@ func TestReconcileWithLostAnswers(t *testing.T) {
 // A failed write is not observed as a decision. Otherwise it could be counted twice, or without having happened.
 func TestObservationOfAFailedWrite(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, _ *dedupe.Ledger) {
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, _ *dedupe.Ledger) {
 		var seen []dedupe.Observation
-		cfg := byMode["rerun"]
+		var cfg dedupe.Config
 		cfg.Observe = func(_ context.Context, o dedupe.Observation) { seen = append(seen, o) }
-		l := newLedger(t, ln, cfg)
+		l := newLedger(t, ln, dedupe.AtLeastOnce(), cfg)
 		ln.Set(neverArrives)
 		_, err := ledgertest.Engine(l).Claim(t.Context(), request(t, l, key, bodyA))
 		if !errors.Is(err, errStore) {
@@ -79,9 +79,9 @@ func TestObservationOfAFailedWrite(t *testing.T) {
 // A callback that panics must not end a worker.
 func TestObserveThatPanics(t *testing.T) {
 	t.Parallel()
-	cfg := byMode["rerun"]
+	var cfg dedupe.Config
 	cfg.Observe = func(context.Context, dedupe.Observation) { panic("no") }
-	bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, lasting(time.Minute))
 		if s.State != store.StateCompleted || ln.Get(key).State != store.StateCompleted {
 			t.Errorf("got %v, want completed", s.State)
@@ -92,7 +92,7 @@ func TestObserveThatPanics(t *testing.T) {
 // Anybody can read the owner's token from a record. Apply must not let them act as the owner.
 func TestApplyRefusesAnOwnersEvents(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
+	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 		seen := claim(t, l, bodyA).Record
 		_, err := ledgertest.Engine(l).Apply(t.Context(), seen,
 			rules.Release{Owner: seen.Owner, Cause: rules.CauseNotCommitted})

@@ -28,8 +28,8 @@ func lasting(d time.Duration) ledgertest.Handler {
 
 func TestLeaseIsRenewedForTenMinutes(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
-		other := newLedger(t, ln.Register, byMode["reconcile"])
+	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+		other := newLedger(t, ln.Register, byMode["reconcile"], dedupe.Config{})
 		a := claim(t, l, bodyA)
 		done := make(chan engine.Report, 1)
 		go func() { done <- ledgertest.Run(t.Context(), a.Operation, lasting(10*time.Minute)) }()
@@ -52,18 +52,18 @@ func TestLeaseIsRenewedForTenMinutes(t *testing.T) {
 func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 	t.Parallel()
 	for name, cfg := range map[string]dedupe.Config{
-		"defaults": {OnAbandoned: dedupe.Rerun},
+		"defaults": {},
 		"long lease": {
-			OnAbandoned: dedupe.Rerun, Lease: 20 * time.Minute, OwnerMargin: time.Second, SkewMargin: 2 * time.Second,
+			Lease: 20 * time.Minute, OwnerMargin: time.Second, SkewMargin: 2 * time.Second,
 		},
 		"long and few": {
-			OnAbandoned: dedupe.Rerun, Lease: time.Hour, RenewEvery: 19 * time.Minute,
+			Lease: time.Hour, RenewEvery: 19 * time.Minute,
 			OwnerMargin: time.Millisecond, SkewMargin: 2 * time.Second,
 		},
 	} {
 		for kind, f := range map[string]fault{"refused": neverArrives, "hangs": ledgertest.Hangs} {
 			t.Run(name+", "+kind, func(t *testing.T) {
-				bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+				bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 					a := claim(t, l, bodyA)
 					lease := ledgertest.Engine(l).Rules().Lease
 					ln.Set(f)
@@ -100,7 +100,7 @@ func TestRenewalGoesOnAfterErrors(t *testing.T) {
 		"lost": {neverArrives, neverArrives}, "answers lost": {loseAnswer, loseAnswer},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+			bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				a := claim(t, l, bodyA)
 				ln.Fail(faults...)
 				s := ledgertest.Run(t.Context(), a.Operation, lasting(5*time.Minute))
@@ -115,7 +115,7 @@ func TestRenewalGoesOnAfterErrors(t *testing.T) {
 // Renewals go on while a handler that was told to stop winds down, so that nobody starts beside it.
 func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		a := claim(t, l, bodyA)
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(time.Second, func() { cancel(dedupe.ErrDraining) })
@@ -136,16 +136,16 @@ func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
 
 func TestLIF18_LateWorkerCannotOverwrite(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		var lost atomic.Int32
-		cfg := byMode["rerun"]
+		var cfg dedupe.Config
 		cfg.Observe = func(_ context.Context, o dedupe.Observation) {
 			if o.Note&dedupe.NoteEffectByLostOwner != 0 {
 				lost.Add(1)
 			}
 		}
 		slow := &line{Register: ln.Register}
-		first := claim(t, newLedger(t, slow, cfg), bodyA).Operation
+		first := claim(t, newLedger(t, slow, dedupe.AtLeastOnce(), cfg), bodyA).Operation
 		release, done := make(chan struct{}), make(chan engine.Report, 1)
 		go func() {
 			done <- ledgertest.Run(t.Context(), first, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
@@ -180,7 +180,7 @@ func TestLIF18_LateWorkerCannotOverwrite(t *testing.T) {
 // The token is made for each claim, so that a stalled attempt does not pass for its own successor on the same worker.
 func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		first := claim(t, l, bodyA).Operation
 		release := make(chan struct{})
 		done := make(chan engine.Report, 1)
@@ -189,7 +189,7 @@ func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
 			done <- ledgertest.Run(t.Context(), first,
 				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 					<-release
-					_, err := op.Begin(ctx, "charge")
+					_, err := step(ctx, op, "charge", nil)
 					if !errors.Is(err, dedupe.ErrLeaseExpired) && !errors.Is(err, context.Canceled) {
 						t.Errorf("begin of the stalled attempt: got %v, want it refused", err)
 					}
@@ -197,7 +197,7 @@ func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
 				})
 		}()
 		time.Sleep(66 * time.Second)
-		same := newLedger(t, ln.Register, byMode["rerun"]) // another line, so that the stalled one stays cut
+		same := ledgertest.Twin(t, l, ln.Register) // another line, so that the stalled one stays cut
 		second := claim(t, same, bodyA).Operation
 		ln.Set(noFault)
 		close(release)
@@ -218,15 +218,15 @@ func TestDDB20_SameWorkerIsAnotherOwner(t *testing.T) {
 func TestLIF01_KilledWorkerBlocksForALeaseOnly(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		cfg  dedupe.Config
-		want dedupe.Outcome
+		recovery dedupe.Recovery
+		want     dedupe.Outcome
 	}{
 		"rerun": {byMode["rerun"], dedupe.OutcomeClaimed}, "nothing begun": {byMode["marked"], dedupe.OutcomeClaimed},
 		"reconcile": {byMode["reconcile"], dedupe.OutcomePending},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c.cfg.Lease, c.cfg.Window = 30*time.Second, 72*time.Hour
-			bubble(t, c.cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+			cfg := dedupe.Config{Lease: 30 * time.Second, Window: 72 * time.Hour}
+			bubble(t, c.recovery, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 				claim(t, l, bodyA)
 				time.Sleep(10 * time.Second)
 				a := claim(t, l, bodyA)
@@ -256,7 +256,7 @@ func TestHandlerThatDoesNotReturn(t *testing.T) {
 			"rerun": store.StateReleased, "marked": store.StateReleased, "reconcile": store.StateUnknown,
 		} {
 			t.Run(name+", "+mode, func(t *testing.T) {
-				bubble(t, byMode[mode], func(t *testing.T, _ *line, l *dedupe.Ledger) {
+				bubble(t, byMode[mode], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 					s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, handler)
 					if _, ok := errors.AsType[*dedupe.PanicError](s.HandlerErr); !ok {
 						t.Errorf("got %v, want a *PanicError", s.HandlerErr)
@@ -273,7 +273,7 @@ func TestHandlerThatDoesNotReturn(t *testing.T) {
 // A run whose context is over before it starts is given back too: a worker that stops must not use up attempts.
 func TestNotStartedSinceTheContextIsOver(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		a := claim(t, l, bodyA)
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(dedupe.ErrDraining)
@@ -287,15 +287,17 @@ func TestNotStartedSinceTheContextIsOver(t *testing.T) {
 // A handler may run another operation inside. That the inner one was never started says nothing of the outer one.
 func TestInnerOperationNeverStarted(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["marked"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		inner := key
 		inner.ID = "inner"
 		slow := &line{Register: ln.Register, Slow: 56 * time.Second}
-		innerLedger := newLedger(t, slow, byMode["marked"])
+		innerLedger := newLedger(t, slow, byMode["marked"], dedupe.Config{})
 		s := inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-			begin(ctx, t, op, "charge")
-			_, err := dedupe.Do(ctx, innerLedger, inner, []byte("1"),
-				func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
+			_, err := dedupe.Step(ctx, op, "charge", func(ctx context.Context, _ string) (string, error) {
+				_, err := ledgertest.Do(ctx, innerLedger, inner, []byte("1"),
+					func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
+				return "", err
+			})
 			if !errors.Is(err, dedupe.ErrLeaseExpired) {
 				t.Errorf("the inner operation: got %v, want %v", err, dedupe.ErrLeaseExpired)
 			}

@@ -18,7 +18,7 @@ import (
 func TestKEY06_TenantsDoNotMeet(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
-	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	l := newLedger(t, reg, ledgertest.Marked(), dedupe.Config{})
 	other := key
 	other.Tenant = "globex"
 	finish(t, l, key, bodyA)
@@ -35,7 +35,7 @@ func TestKEY06_TenantsDoNotMeet(t *testing.T) {
 
 func TestKEY08_OneEventForSeveralOperations(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	l := newLedger(t, newRegister(), ledgertest.Marked(), dedupe.Config{})
 	charge, mail := key, key
 	charge.Operation, mail.Operation = "charge", "mail"
 	a := claimKey(t, l, mail, bodyA)
@@ -48,7 +48,7 @@ func TestKEY08_OneEventForSeveralOperations(t *testing.T) {
 // Another delivery of one intent carries the same key; what else differs about the message does not count.
 func TestKEY14_RepublishedIntentIsADuplicate(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	l := newLedger(t, newRegister(), ledgertest.Marked(), dedupe.Config{})
 	finish(t, l, key, bodyA)
 	wantOutcome(t, claim(t, l, ` { "amount" : 1e2 } `), dedupe.OutcomeReplay)
 	keyless := key
@@ -64,12 +64,11 @@ func TestFPR16_VolatileFieldsDoNotCount(t *testing.T) {
 	first := `{"amount":1,"sent_at":"10:00","items":[{"id":1,"updated":1}]}`
 	again := `{"amount":1,"sent_at":"10:05","items":[{"id":1,"updated":2}]}`
 	changed := `{"amount":2,"sent_at":"10:00","items":[{"id":1,"updated":1}]}`
-	strict := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.Rerun})
+	strict := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
 	finish(t, strict, key, first)
 	wantOutcome(t, claim(t, strict, again), dedupe.OutcomeMismatch)
 
-	l := newLedger(t, newRegister(), dedupe.Config{
-		OnAbandoned: dedupe.Rerun,
+	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{
 		Fingerprint: fingerprint.Config{Volatile: []string{"/sent_at", "/items/*/updated", "/nothing"}},
 	})
 	finish(t, l, key, first)
@@ -79,8 +78,8 @@ func TestFPR16_VolatileFieldsDoNotCount(t *testing.T) {
 
 func TestFPR17_OnlyThePayloadCounts(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, newRegister(), dedupe.Config{
-		OnAbandoned: dedupe.Rerun, Fingerprint: fingerprint.Config{Select: "/payload"},
+	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{
+		Fingerprint: fingerprint.Config{Select: "/payload"},
 	})
 	finish(t, l, key, `{"id":1,"payload":{"amount":1}}`)
 	wantOutcome(t, claim(t, l, `{"id":2,"payload":{"amount":1}}`), dedupe.OutcomeReplay)
@@ -93,7 +92,7 @@ func TestFPR17_OnlyThePayloadCounts(t *testing.T) {
 // A corrected request under the same key is refused loudly, and there is a way forward, once.
 func TestFPR19_CorrectedRequestHasAWayIn(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, newRegister(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	l := newLedger(t, newRegister(), ledgertest.Marked(), dedupe.Config{})
 	finish(t, l, key, bodyA)
 	wantOutcome(t, claim(t, l, bodyB), dedupe.OutcomeMismatch)
 	_, err := decision.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{
@@ -117,11 +116,11 @@ func TestOlderSchemesAreStillRecognised(t *testing.T) {
 		reg := newRegister()
 		older := fingerprint.Config{Version: "1"}
 		newer := fingerprint.Config{Version: "2", Volatile: []string{"/sent_at"}, Previous: []fingerprint.Config{older}}
-		before := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Fingerprint: older})
-		after := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, Fingerprint: newer})
+		before := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{Fingerprint: older})
+		after := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{Fingerprint: newer})
 		a := claim(t, before, bodyA)
 		stored := reg.Get(key).Fingerprint
-		step, err := a.Operation.Begin(t.Context(), "charge")
+		first, err := finishStep(t.Context(), a.Operation, "charge")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -129,9 +128,9 @@ func TestOlderSchemesAreStillRecognised(t *testing.T) {
 		wantOutcome(t, claim(t, after, bodyB), dedupe.OutcomeMismatch)
 		b := claim(t, after, bodyA)
 		wantOutcome(t, b, dedupe.OutcomeClaimed)
-		again, err := b.Operation.Begin(t.Context(), "charge")
-		if err != nil || again != step || reg.Get(key).Fingerprint != stored {
-			t.Errorf("the downstream key changed with the rules: %v %v, %v", step, again, err)
+		again, err := finishStep(t.Context(), b.Operation, "charge")
+		if err != nil || again != first || reg.Get(key).Fingerprint != stored {
+			t.Errorf("the downstream key changed with the rules: %v %v, %v", first, again, err)
 		}
 
 		// The other way round, in a rolling deploy: the older worker cannot tell, and must not guess.

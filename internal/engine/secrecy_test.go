@@ -29,10 +29,10 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 	body := `{"card":` + card + `,"card_text":"` + card + `"}`
 	said := &collector{}
 	cfg := dedupe.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun, AttemptBound: 2, KeyCharacters: "@.",
+		AttemptBound: 2, KeyCharacters: "@.",
 		Logger: slog.New(slog.NewJSONHandler(said, &slog.HandlerOptions{Level: slog.LevelDebug, AddSource: true})),
 	}
-	bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["marked"], cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		ctx := t.Context()
 		add := func(err error) {
 			t.Helper()
@@ -45,7 +45,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		if got := fmt.Sprintf("%s", request(t, l, secret, body)); strings.Contains(got, card) {
 			t.Errorf("got %s, want a request to print without its body", got)
 		}
-		strict := newLedger(t, ln, dedupe.Config{OnAbandoned: dedupe.Rerun})
+		strict := newLedger(t, ln, dedupe.AtLeastOnce(), dedupe.Config{})
 		add(strict.ValidateKey(secret))
 		_, err := ledgertest.Engine(strict).Claim(ctx, engine.Request{Key: secret, Digest: "x"})
 		add(err)
@@ -53,7 +53,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(err)
 		_, err = ledgertest.Engine(l).Request(secret, []byte(body+card))
 		add(err)
-		_, err = dedupe.Do(ctx, l, secret, []byte(body+card),
+		_, err = ledgertest.Do(ctx, l, secret, []byte(body+card),
 			func(context.Context, *dedupe.Operation) (int, error) { return 0, nil })
 		add(err)
 
@@ -71,8 +71,8 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		}
 
 		// A panic, a bad step, a lost lease, an exhausted operation.
-		_, err = op.Begin(ctx, card+" "+secretID)
-		_ = err // a step's name is the application's own word
+		_, err = finishStep(ctx, op, card+" "+secretID)
+		add(err)
 		s := ledgertest.Run(ctx, op,
 			func(context.Context, *dedupe.Operation) (dedupe.Result, error) { panic(body) })
 		add(s.HandlerErr)
@@ -81,7 +81,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		time.Sleep(66 * time.Second)
 		ln.Set(noFault)
 		add(claimKey(t, l, secret, body).Err(secret))
-		_, err = op.Begin(ctx, "charge")
+		_, err = finishStep(ctx, op, "charge")
 		add(err)
 		s = ledgertest.Run(ctx, op, returning(nil))
 		add(s.Err)
@@ -94,15 +94,15 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		add(err)
 		_, err = decision.Override(ctx, l, lookedAt(ctx, l, secret), rules.Override{})
 		add(err)
-		_, err = dedupe.Do(ctx, l, secret, []byte(body),
+		_, err = ledgertest.Do(ctx, l, secret, []byte(body),
 			func(context.Context, *dedupe.Operation) (json.Number, error) { return card, nil })
 		if err != nil {
 			t.Error(err)
 		}
-		_, err = dedupe.Do(ctx, l, secret, []byte(body),
+		_, err = ledgertest.Do(ctx, l, secret, []byte(body),
 			func(context.Context, *dedupe.Operation) (int8, error) { return 0, nil })
 		add(err)
-		_, err = dedupe.Do(ctx, l, secret, []byte(body),
+		_, err = ledgertest.Do(ctx, l, secret, []byte(body),
 			func(context.Context, *dedupe.Operation) ([]bool, error) { return nil, nil })
 		add(err)
 		ln.Skew = time.Hour

@@ -21,7 +21,7 @@ func TestDispatchedIsWrittenOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			office := &postOffice{}
-			bubble(t, office.Config(dedupe.Rerun), func(t *testing.T, ln *line, l *dedupe.Ledger) {
+			bubble(t, dedupe.AtLeastOnce(), office.Config(), func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				rec := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 				ln.Fail(f)
 				if _, err := ledgertest.Engine(l).Dispatch(t.Context(), rec, false); err != nil ||
@@ -45,7 +45,7 @@ func TestMessagesOutliveALargeResult(t *testing.T) {
 	t.Parallel()
 	office := &postOffice{}
 	ln := &line{Register: newRegister()}
-	l := newLedger(t, bounded{ln}, office.Config(dedupe.Rerun))
+	l := newLedger(t, bounded{ln}, dedupe.AtLeastOnce(), office.Config())
 	rec := completing(t, l, dedupe.Result{Status: 201, Body: []byte(incompressible(3000))}, sendingTo(t, "mails"))
 	if rec.Result.Omitted != store.OmittedTooLarge || !rec.Undispatched() {
 		t.Fatalf("got %+v, %d to send", rec.Result, rec.Outgoing)
@@ -55,19 +55,16 @@ func TestMessagesOutliveALargeResult(t *testing.T) {
 	}
 }
 
-// A reconciler that has looked at a record need not read it again; nobody sends for one without a sender.
+// A reconciler that has looked at a record need not read it again.
 func TestTakeOfASeenRecord(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
-	l := newLedger(t, reg, byMode["reconcile"])
+	l := newLedger(t, reg, byMode["reconcile"], dedupe.Config{})
 	inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 	seen := lookedAt(t.Context(), l, key)
 	reg.Calls()
-	c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{Seen: &seen})
+	_, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{Seen: &seen})
 	if loads, swaps := reg.Calls(); err != nil || loads != 0 || swaps != 1 {
 		t.Errorf("%v after %d reads and %d writes, want one write", err, loads, swaps)
-	}
-	if err := c.Send(t.Context(), dedupe.Outgoing{To: "q"}); !errors.Is(err, dedupe.ErrSetup) {
-		t.Errorf("without a sender: got %v", err)
 	}
 }

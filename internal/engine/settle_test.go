@@ -31,7 +31,7 @@ func TestCompletionOutlivesALongOutage(t *testing.T) {
 	t.Parallel()
 	for name, f := range map[string]fault{"refused": neverArrives, "answers lost": loseAnswer} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+			bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 				op := claim(t, l, bodyA).Operation
 				ln.Set(f)
 				done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{Status: 201}, nil)
@@ -52,7 +52,7 @@ func TestCompletionOutlivesALongOutage(t *testing.T) {
 // The write of an outcome is retried until the runtime's own context ends.
 func TestCompletionIsWrittenOnTheRuntimesContext(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		work, stop := context.WithCancel(t.Context())
 		settle, over := context.WithCancel(t.Context())
 		op := claim(t, l, bodyA).Operation
@@ -81,9 +81,9 @@ func TestCompletionIsWrittenOnTheRuntimesContext(t *testing.T) {
 // The lease is still renewed while the completion is retried, so other workers cannot take the operation over.
 func TestLeaseIsRenewedWhileTheCompletionCannotLand(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, others *dedupe.Ledger) {
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, others *dedupe.Ledger) {
 		var mended atomic.Bool
-		l := newLedger(t, refusing{ln.Register, store.StateCompleted, &mended}, byMode["rerun"])
+		l := newLedger(t, refusing{ln.Register, store.StateCompleted, &mended}, byMode["rerun"], dedupe.Config{})
 		done := finishing(t.Context(), (*dedupe.Operation)(claim(t, l, bodyA).Operation), dedupe.Result{}, nil)
 		for range 10 {
 			time.Sleep(30 * time.Second)
@@ -116,7 +116,7 @@ func (r refusing) Swap(
 // At shutdown the outcome is retried for a while. Then the run returns without releasing the key.
 func TestSettlingEndsAWhileAfterTheContext(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["rerun"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		op := claim(t, l, bodyA).Operation
 		ctx, cancel := context.WithCancel(t.Context())
 		ln.Set(neverArrives)
@@ -155,11 +155,11 @@ func TestOutcomeWhoseAnswersAreLostIsRecognised(t *testing.T) {
 	} {
 		for _, outage := range []time.Duration{time.Second, 10 * time.Minute} {
 			t.Run(fmt.Sprintf("%s, %v", name, outage), func(t *testing.T) {
-				cfg := byMode[c.mode]
+				recovery, cfg := byMode[c.mode], dedupe.Config{}
 				if c.mode == "bound" {
-					cfg = dedupe.Config{OnAbandoned: dedupe.Rerun, AttemptBound: 1}
+					recovery, cfg.AttemptBound = dedupe.AtLeastOnce(), 1
 				}
-				bubble(t, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
+				bubble(t, recovery, cfg, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 					op := claim(t, l, bodyA).Operation
 					ln.Set(loseAnswer)
 					done := finishing(t.Context(), (*dedupe.Operation)(op), dedupe.Result{}, c.err)
@@ -187,9 +187,9 @@ func TestResultTooLargeForTheStore(t *testing.T) {
 		"body above the config's": {Status: 200, Body: []byte(incompressible(4000))},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := dedupe.Config{OnAbandoned: dedupe.Rerun, MaxResult: 2000}
+			cfg := dedupe.Config{MaxResult: 2000}
 			ln := &line{Register: newRegister()}
-			l := newLedger(t, bounded{ln}, cfg)
+			l := newLedger(t, bounded{ln}, dedupe.AtLeastOnce(), cfg)
 			s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 					return res, nil
@@ -220,7 +220,7 @@ func (b bounded) Swap(
 func TestStoredHeaders(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
-	l := newLedger(t, reg, dedupe.Config{OnAbandoned: dedupe.Rerun, ReplayHeaders: []string{"x-receipt"}})
+	l := newLedger(t, reg, dedupe.AtLeastOnce(), dedupe.Config{ReplayHeaders: []string{"x-receipt"}})
 	headers := map[string]string{
 		"location": "/1", "X-Receipt": "7", "Set-Cookie": "sid=1", "Date": "now", "X-Other": "1",
 	}
@@ -241,7 +241,7 @@ func TestReasonIsCut(t *testing.T) {
 		"a" + strings.Repeat("ä", 500), "a" + strings.Repeat("\xffb", 500), strings.Repeat("x", 201),
 	} {
 		reg := newRegister()
-		l := newLedger(t, reg, byMode["rerun"])
+		l := newLedger(t, reg, byMode["rerun"], dedupe.Config{})
 		ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, returning(errors.New(text)))
 		if got := reg.Get(key).Reason; len(got) > 200 || len(got) < 199 || !utf8.ValidString(got) {
 			t.Errorf("stored a reason of %d bytes, valid %v", len(got), utf8.ValidString(got))

@@ -38,8 +38,8 @@ func (op *Operation) whyNotEnterLocked(name string) string {
 	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-."
 	switch s, plan := &op.steps, &op.ledger.cfg.Plan; {
 	case name == "" || len(name) > maxStepName || strings.Trim(name, allowed) != "":
-		return fmt.Sprintf("step name %q: use 1 to %d characters of A-Z a-z 0-9 _ - . "+
-			"and the same name on every attempt", name, maxStepName)
+		return fmt.Sprintf("name the step with 1 to %d characters of A-Z a-z 0-9 _ - . "+
+			"and use the same name on every attempt", maxStepName) // The wrong name may hold a customer's data.
 	case s.running != "":
 		return fmt.Sprintf("the step %s began before %s had returned; run steps one after the other", name, s.running)
 	case slices.Contains(s.seen, name):
@@ -75,7 +75,7 @@ func (op *Operation) end(returned error) error {
 	op.mu.Unlock()
 	if running != "" {
 		op.noteEnd(store.Mark{Step: running, State: store.StepOpen})
-		stop = fmt.Errorf("the handler ended before its step %s had returned", running)
+		stop = fmt.Errorf("the step %s has not returned: it panicked, or the handler did not wait for it", running)
 	}
 	if stop == nil {
 		return returned

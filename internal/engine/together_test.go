@@ -118,7 +118,7 @@ func together(op *dedupe.Operation, e entry) error {
 	})
 }
 
-var byTransaction = dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true}
+var byTransaction = dedupe.Config{Transactional: true}
 
 // posting is a handler that books one entry with its completion.
 func posting(accounts ...string) ledgertest.Handler {
@@ -136,7 +136,7 @@ func inBooks(t *testing.T, f func(t *testing.T, b *books, l *dedupe.Ledger)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBooks()
-		f(t, b, newLedger(t, b, byTransaction))
+		f(t, b, newLedger(t, b, dedupe.AtLeastOnce(), byTransaction))
 	})
 }
 
@@ -227,7 +227,7 @@ func TestTogetherLeavesNoDoubt(t *testing.T) {
 	for _, transactional := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBooks()
-			l := newLedger(t, b, dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: transactional})
+			l := newLedger(t, b, dedupe.AtLeastOnce(), dedupe.Config{Transactional: transactional})
 			claim(t, l, bodyA)
 			time.Sleep(2 * time.Minute)
 			s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation,
@@ -252,11 +252,11 @@ func TestTogetherNeedsAStoreThatCan(t *testing.T) {
 			})
 		return err
 	}
-	if err := try(newLedger(t, newRegister(), byTransaction)); !errors.Is(err, dedupe.ErrSetup) {
+	if err := try(newLedger(t, newRegister(), dedupe.AtLeastOnce(), byTransaction)); !errors.Is(err, dedupe.ErrSetup) {
 		t.Errorf("got %v, want that the store cannot", err)
 	}
-	b := newBooks()
-	if _, err := dedupe.NewLedger(b, dedupe.Config{OnAbandoned: dedupe.Reconcile, Transactional: true}); err == nil {
-		t.Error("Transactional in mode reconcile is accepted")
+	l := ledgertest.Engine(newLedger(t, newBooks(), dedupe.AtLeastOnce(), byTransaction))
+	if _, err := l.With(dedupe.AtMostOnce()); err == nil {
+		t.Error("Transactional under AtMostOnce is accepted")
 	}
 }

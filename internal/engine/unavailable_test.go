@@ -29,8 +29,8 @@ func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 	}{
 		"one step":          {"marked", 1, out, options{}, "released 0 unavailable"},
 		"wrapped":           {"reconcile", 0, fmt.Errorf("pay: %w", out), options{}, "released 0 unavailable"},
-		"two steps":         {"marked", 2, out, options{}, "unknown 1 unavailable"},
-		"two steps, rerun":  {"rerun", 2, out, options{}, "released 0 unavailable effect"},
+		"two steps":         {"marked", 2, out, options{}, "released 0 unavailable half done"},
+		"two steps, rerun":  {"rerun", 2, out, options{}, "released 0 unavailable half done"},
 		"timeout":           {"marked", 1, dedupe.Unavailable(timeout), options{}, "unknown 1 unavailable"},
 		"cut answer":        {"marked", 1, dedupe.Unavailable(io.EOF), options{}, "unknown 1 unavailable"},
 		"timeout, rerun":    {"rerun", 1, dedupe.Unavailable(timeout), options{}, "released 0 unavailable effect"},
@@ -43,17 +43,17 @@ func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 		"revoked":           {"marked", 0, plain, options{Revoked: true}, "released 0"},
 		"not revoked":       {"marked", 0, plain, options{Revoked: false}, "released 1"},
 	} {
-		cfg := byMode[c.mode]
-		cfg.DownstreamMemory = dedupe.Forever
-		bubble(t, cfg, func(t *testing.T, _ *line, l *dedupe.Ledger) {
+		bubble(t, byMode[c.mode], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			r := ledgertest.RunWith(t.Context(), claim(t, l, bodyA).Operation,
 				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-					for _, step := range []string{"a", "b"}[:c.steps] {
-						if _, err := op.Begin(ctx, step); err != nil {
-							t.Error(err)
-						}
+					err := c.err
+					if c.steps == 2 {
+						_, _ = step(ctx, op, "a", nil)
 					}
-					return dedupe.Result{}, c.err
+					if c.steps > 0 {
+						_, err = step(ctx, op, "b", c.err)
+					}
+					return dedupe.Result{}, err
 				}, c.opts)
 			got := fmt.Sprint(r.State, r.Record.Attempt)
 			if r.Unavailable {
@@ -61,6 +61,9 @@ func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 			}
 			if r.Record.MayHaveEffect {
 				got += " effect"
+			}
+			if r.Record.HalfDone() {
+				got += " half done"
 			}
 			if got != c.want || engine.AsksForRetry(c.err) != r.Unavailable {
 				t.Errorf("%s: got %q, want %q; asks for a retry: %v", name, got, c.want, engine.AsksForRetry(c.err))
@@ -83,7 +86,7 @@ func TestHandlerOnTheCallersGoroutine(t *testing.T) {
 		"exit":   {runtime.Goexit, "exited released"},
 		"both":   {func() { defer func() { panic("no") }(); runtime.Goexit() }, "exited released"},
 	} {
-		bubble(t, byMode["rerun"], func(t *testing.T, _ *line, l *dedupe.Ledger) {
+		bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			op, got := claim(t, l, bodyA).Operation, make(chan string)
 			go func() {
 				how, r := "exited ", engine.Report{}
@@ -107,7 +110,7 @@ func TestHandlerOnTheCallersGoroutine(t *testing.T) {
 
 func TestAbandonedHandlerLosesItsLeaseButNotItsOutcome(t *testing.T) {
 	t.Parallel()
-	bubble(t, byMode["reconcile"], func(t *testing.T, ln *line, l *dedupe.Ledger) {
+	bubble(t, byMode["reconcile"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		abandon := make(chan struct{})
 		op := claim(t, l, bodyA).Operation
 		ctx, _ := op.Start(t.Context(), abandon)

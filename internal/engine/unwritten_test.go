@@ -21,8 +21,8 @@ func TestUnwrittenOutcomeIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		ln := &line{Register: newRegister()}
-		l := newLedger(t, ln, dedupe.Config{
-			OnAbandoned: dedupe.Rerun, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		l := newLedger(t, ln, dedupe.AtLeastOnce(), dedupe.Config{
+			Logger: slog.New(slog.NewTextHandler(&log, nil)),
 		})
 		op := claim(t, l, bodyA).Operation
 		ln.Set(neverArrives)
@@ -53,8 +53,8 @@ func TestOneFailedTryIsNotTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		ln := &line{Register: newRegister()}
-		l := newLedger(t, ln, dedupe.Config{
-			OnAbandoned: dedupe.Rerun, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		l := newLedger(t, ln, dedupe.AtLeastOnce(), dedupe.Config{
+			Logger: slog.New(slog.NewTextHandler(&log, nil)),
 		})
 		op := claim(t, l, bodyA).Operation
 		ln.Fail(loseAnswer)

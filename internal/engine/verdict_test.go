@@ -99,15 +99,17 @@ func TestVerdicts(t *testing.T) {
 			for mode, want := range map[string]store.State{
 				"rerun": c.rerun, "marked": c.marked, "begun": c.begun, "reconcile": c.recon,
 			} {
-				cfg := byMode[strings.Replace(mode, "begun", "marked", 1)]
-				s := inHandler(t, newLedger(t, newRegister(), cfg),
+				recovery := byMode[strings.Replace(mode, "begun", "marked", 1)]
+				s := inHandler(t, newLedger(t, newRegister(), recovery, dedupe.Config{}),
 					func(ctx context.Context, op *dedupe.Operation) error {
 						if mode == "begun" {
-							begin(ctx, t, op, "charge")
+							_, err := step(ctx, op, "charge", c.err)
+							return err
 						}
 						return c.err
 					})
-				if s.State != want || s.Err != nil || !errors.Is(s.HandlerErr, c.err) {
+				kept := errors.Is(s.HandlerErr, c.err) || mode == "begun" && errors.Is(s.HandlerErr, dedupe.ErrDeclined)
+				if s.State != want || s.Err != nil || !kept {
 					t.Errorf("%s: got %v, %v; want %v", mode, s.State, s.Err, want)
 				}
 			}
@@ -132,7 +134,7 @@ func TestRetryAfterIsADelay(t *testing.T) {
 		{boom, 0},
 	} {
 		reg := newRegister()
-		s := ledgertest.Run(t.Context(), claim(t, newLedger(t, reg, byMode["rerun"]), bodyA).Operation,
+		s := ledgertest.Run(t.Context(), claim(t, newLedger(t, reg, byMode["rerun"], dedupe.Config{}), bodyA).Operation,
 			returning(c.err))
 		rec := reg.Get(key)
 		if listed := rec.AttentionAt.Sub(rec.OwnerWroteAt); s.Delay != c.want || listed != 24*time.Hour+c.want {
@@ -152,17 +154,17 @@ func TestRetryAfterIsADelay(t *testing.T) {
 // The lease and the window are two settings, and an error after a possible effect never frees the key by itself.
 func TestLIF02_ErrorAfterAnEffectKeepsTheRecord(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, newRegister(), byMode["marked"])
+	l := newLedger(t, newRegister(), byMode["marked"], dedupe.Config{})
 	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-		begin(ctx, t, op, "charge")
-		return errors.New("lost the connection")
+		_, err := step(ctx, op, "charge", errors.New("lost the connection"))
+		return err
 	})
 	wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomePending)
 
-	l = newLedger(t, newRegister(), byMode["marked"])
+	l = newLedger(t, newRegister(), byMode["marked"], dedupe.Config{})
 	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-		begin(ctx, t, op, "charge")
-		return dedupe.NotCommitted(errors.New("connection refused"))
+		_, err := step(ctx, op, "charge", dedupe.NotCommitted(errors.New("connection refused")))
+		return err
 	})
 	wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeClaimed)
 }

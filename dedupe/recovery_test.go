@@ -1,0 +1,121 @@
+package dedupe_test
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+)
+
+// The recovery is required, and its error explains what there is to choose.
+func TestMissingRecoveryExplainsTheChoices(t *testing.T) {
+	t.Parallel()
+	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
+	_, err := dedupe.Do(t.Context(), l, key, hundred, dedupe.Recovery{}, neverRun(t))
+	for _, word := range []string{"Recovery", "AtLeastOnce", "AtMostOnce", "SameKey", "LookUp"} {
+		wantMisuse(t, err, word)
+	}
+}
+
+func TestUSR29_SameKeyNeedsTheProvidersMemory(t *testing.T) {
+	t.Parallel()
+	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
+	for _, memory := range []time.Duration{0, -1, dedupe.Forever + 1} {
+		_, err := dedupe.Do(t.Context(), l, key, hundred, dedupe.SameKey(memory), neverRun(t))
+		wantMisuse(t, err, "how long the provider remembers a key")
+	}
+}
+
+func TestLabelsAreStoredUntilTheOutcome(t *testing.T) {
+	t.Parallel()
+	labels := map[string]string{"account": strings.Repeat("7", 237), "amount": "12 €"} // 256 bytes
+	for _, last := range []string{"", "decline"} {
+		inEachWorld(t, func(t *testing.T, w *world) {
+			w.faults["pay"] = []string{"down", last}
+			_, _ = w.deliver(w.steps("pay"), dedupe.Labels(labels))
+			if got := w.record().Labels; !maps.Equal(got, labels) {
+				t.Errorf("got the labels %q, want %q", got, labels)
+			}
+			w.finish(w.steps("pay"))
+			if rec := w.record(); rec.Labels != nil || rec.Marks != nil {
+				t.Errorf("the %v record keeps the labels %q and the steps %v", rec.State, rec.Labels, rec.Marks)
+			}
+		})
+	}
+}
+
+func TestMalformedLabelsAreRefusedBeforeTheClaim(t *testing.T) {
+	t.Parallel()
+	for _, labels := range []map[string]string{
+		{"a": "secret" + strings.Repeat("7", 250)}, {"": "secret"}, {"a": "secret\n"}, {"a": "secret\xff"},
+		{"\x1b[2J": "secret"},
+	} {
+		inEachWorld(t, func(t *testing.T, w *world) {
+			reply, err := w.deliver(w.steps("pay"), dedupe.Labels(labels))
+			if reply.Next != dedupe.NextDeadLetter || err == nil || strings.Contains(err.Error(), "secret") {
+				t.Errorf("%q: got %+v, %v; want a dead letter, and an error without the value", labels, reply, err)
+			}
+			w.wantEnd("", "absent")
+		}, "LookUp")
+	}
+}
+
+// Without the label, the finder searches the wrong account.
+func TestNotFoundCountsOnlyWithTheLabelsThatTheFinderAskedFor(t *testing.T) {
+	t.Parallel()
+	for label, end := range map[string]string{"account": "completed", "iban": "listed"} {
+		inEachWorld(t, func(_ *testing.T, w *world) {
+			w.recovery = reconcile.LookUp(time.Minute,
+				reconcile.Step("pay", func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+					if q.Label("account") != "17" {
+						return "", false, nil
+					}
+					return w.find(ctx, q)
+				}))
+			w.faults["pay"] = []string{"timeout"}
+			for range 3 {
+				_, _ = w.deliver(w.steps("pay"), dedupe.Labels(map[string]string{label: "17"}))
+			}
+			w.wantEnd("pay", end)
+		}, "LookUp")
+	}
+}
+
+// Each question of Void starts a new generation of keys, even if it gets no answer.
+func TestVoidAsksAboutEveryKeyOfTheStep(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(_ *testing.T, w *world) {
+		questions := 0
+		w.recovery = reconcile.Void(time.Minute,
+			reconcile.Step("pay", func(ctx context.Context, q reconcile.Question) (string, bool, error) {
+				if questions++; questions == 1 {
+					return "", false, errors.New("no answer")
+				}
+				return w.find(ctx, q)
+			}))
+		w.faults["pay"] = []string{"timeout"}
+		w.finish(w.steps("pay"))
+		w.wantEnd("pay", "completed")
+	}, "Void")
+}
+
+func TestDoAsksTheProviderOnlyAfterTheWait(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.recovery = reconcile.LookUp(15*time.Minute, reconcile.LastStep("pay", w.find))
+		w.faults["pay"] = []string{"crash"}
+		_, _ = w.deliver(w.steps("pay"))
+		if _, err := w.deliver(w.steps("pay")); !errors.Is(err, dedupe.ErrOutcomePending) {
+			t.Errorf("after 10 minutes: got %v, want ErrOutcomePending", err)
+		}
+		if reply, err := w.deliver(w.steps("pay")); !reply.Replayed || reply.Value != "id-pay" {
+			t.Errorf("after 20 minutes: got %+v, %v; want the finder's id", reply, err)
+		}
+		w.wantEnd("pay", "completed")
+	}, "LookUp")
+}

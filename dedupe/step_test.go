@@ -1,0 +1,212 @@
+package dedupe_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestFinishedStepNeverRunsAgain(t *testing.T) {
+	t.Parallel()
+	for _, fault := range []string{"down", "lost", "timeout", "panic", "crash"} {
+		t.Run(fault, func(t *testing.T) {
+			inEachWorld(t, func(t *testing.T, w *world) {
+				w.faults["pay"] = []string{fault}
+				if got := w.finish(w.steps("reserve", "pay", "release")).Value; got != "id-reserve id-pay id-release" {
+					t.Errorf("got the ids %q, want those of all three steps", got)
+				}
+				w.wantEnd("reserve pay release", "completed")
+				if slices.Contains(w.requests[1:], "reserve") {
+					t.Errorf("got the requests %q, want one to reserve", w.requests)
+				}
+			})
+		})
+	}
+}
+
+func compensating(w *world) payout {
+	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		ids, err := w.steps("reserve", "pay")(ctx, op)
+		if !errors.Is(err, dedupe.ErrDeclined) {
+			return ids, err
+		}
+		if err.Error() != errNoFunds.Error() || errors.Is(err, errNoFunds) {
+			w.t.Errorf("got the decline %#v, want only its text, which every attempt can get", err)
+		}
+		return w.step(ctx, op, "release")
+	}
+}
+
+// The provider would accept a second request, but the hold may be released by then.
+func TestDeclinedStepNeverRunsAgain(t *testing.T) {
+	t.Parallel()
+	for _, fault := range []string{"", "down", "timeout", "crash"} {
+		inEachWorld(t, func(_ *testing.T, w *world) {
+			w.faults["pay"], w.faults["release"] = []string{"decline"}, []string{fault}
+			w.finish(compensating(w))
+			w.wantEnd("reserve release", "completed")
+		})
+	}
+}
+
+func TestDeclineAfterADoubtIsNotCompensated(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(_ *testing.T, w *world) {
+		w.faults["pay"] = []string{"lost", "decline"}
+		w.finish(compensating(w))
+		if w.plan.Name == "Void" { // The first request can no longer take effect.
+			w.wantEnd("reserve release", "completed")
+			return
+		}
+		w.wantEnd("reserve", "listed")
+		w.answer(w.record()) // A person confirms that nothing was paid, so the decline counts.
+		w.finish(compensating(w))
+		w.wantRequests("reserve pay pay release")
+		w.wantEnd("reserve release", "completed")
+	})
+}
+
+// A finished step ends the doubt about it, so the next step's decline is a decline.
+func TestDoubtBelongsToOneStep(t *testing.T) {
+	t.Parallel()
+	for _, fault := range []string{"lost", "crash"} {
+		inEachWorld(t, func(_ *testing.T, w *world) {
+			w.faults["reserve"], w.faults["pay"] = []string{fault}, []string{"decline"}
+			w.finish(compensating(w))
+			w.wantEnd("reserve release", "completed")
+		})
+	}
+}
+
+func TestDeclineFailsTheOperationOnlyIfNothingTookEffect(t *testing.T) {
+	t.Parallel()
+	for steps, end := range map[string]string{"pay": "failed", "reserve pay": "listed"} {
+		inEachWorld(t, func(t *testing.T, w *world) {
+			w.faults["pay"] = []string{"decline"}
+			for range 2 {
+				reply, err := w.deliver(w.steps(strings.Fields(steps)...))
+				if reply.Next != dedupe.NextDeadLetter || errors.Is(err, dedupe.ErrFailed) != (end == "failed") {
+					t.Errorf("%s: got %+v, %v; want a dead letter that is %s", steps, reply, err, end)
+				}
+				w.wantRequests(steps)
+				if end == "listed" {
+					time.Sleep(40 * 24 * time.Hour) // A half-done operation outlives the window.
+				}
+			}
+			w.wantEnd(strings.TrimSpace(strings.TrimSuffix(steps, "pay")), end)
+		})
+	}
+}
+
+func TestRetryWithNewKeyChangesOnlyItsStepsKey(t *testing.T) {
+	t.Parallel()
+	for _, handler := range []func(*world) payout{
+		careless["retry loop"], func(w *world) payout { return w.steps("pay") },
+	} {
+		inEachWorld(t, func(t *testing.T, w *world) {
+			w.faults["pay"] = []string{"new key", "new key", "timeout"}
+			w.finish(func(ctx context.Context, op *dedupe.Operation) (string, error) {
+				_, _ = w.step(ctx, op, "reserve")
+				return handler(w)(ctx, op)
+			})
+			w.wantEnd("reserve pay", "completed")
+			if keys := slices.Compact(w.keys); len(keys) != 4 || keys[1] == keys[3] {
+				t.Errorf("got the keys %q, want one to reserve and three to pay", keys)
+			}
+		})
+	}
+}
+
+// The owner was cut off, and a person said that its step had not happened. Then the step takes effect after all.
+func TestLateOwnerSavesItsFinishedStep(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(_ *testing.T, w *world) {
+		_, _ = w.deliver(func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			_, _ = dedupe.Step(ctx, op, "reserve", func(_ context.Context, key string) (string, error) {
+				w.line.Set(ledgertest.NeverArrives)
+				time.Sleep(10 * time.Minute)
+				w.answer(w.record())
+				w.line.Set(ledgertest.NoFault)
+				return w.request("reserve", key)
+			})
+			return w.step(context.WithoutCancel(ctx), op, "pay")
+		})
+		w.wantRequests("reserve")
+		w.finish(w.steps("reserve", "pay"))
+		w.wantRequests("reserve pay")
+		w.wantEnd("reserve pay", "completed")
+	})
+}
+
+func TestStepFoundAfterTheLastAttemptCompletes(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(_ *testing.T, w *world) {
+		w.faults["pay"] = []string{"lost", "lost", "lost", "timeout"}
+		w.finish(w.steps("pay", "release"))
+		w.wantEnd("pay release", "completed")
+	}, "AtMostOnce", "LookUp", "Void")
+}
+
+func TestSameKeyStopsWhenTheProviderMayHaveForgotten(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.faults["pay"] = []string{"timeout"}
+		_, _ = w.deliver(w.steps("reserve", "pay"))
+		time.Sleep(24 * time.Hour)
+		_, err := w.deliver(w.steps("reserve", "pay"))
+		if mark, _ := w.record().Interrupted(); !errors.Is(err, dedupe.ErrOutcomePending) || mark.Step != "pay" {
+			t.Errorf("got %v and the interrupted step %q, want pay to wait for a person", err, mark.Step)
+		}
+		w.wantRequests("reserve pay")
+	}, "SameKey")
+}
+
+func TestAtMostOnceProtectsAHandlerWithoutSteps(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(_ *testing.T, w *world) {
+		w.faults["pay"] = []string{"timeout"}
+		for range 3 {
+			_, _ = w.deliver(func(context.Context, *dedupe.Operation) (string, error) { return w.request("pay", "") })
+		}
+		w.wantEnd("pay", "listed")
+	}, "AtMostOnce")
+}
+
+func TestEachFurtherStepCostsOneWrite(t *testing.T) {
+	t.Parallel()
+	for n := 1; n <= 3; n++ {
+		inEachWorld(t, func(t *testing.T, w *world) {
+			want := 2 + n // The claim and the completion are the other two.
+			if w.plan.Mode == store.Rerun {
+				want--
+			}
+			_, _ = w.deliver(w.steps([]string{"reserve", "pay", "release"}[:n]...))
+			if loads, swaps := w.line.Calls(); loads != 0 || swaps != want {
+				t.Errorf("%d steps: got %d reads and %d writes, want 0 and %d", n, loads, swaps, want)
+			}
+		})
+	}
+}
+
+func TestReplayedStepCostsNoCall(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		w.faults["pay"] = []string{"down"}
+		_, _ = w.deliver(w.steps("reserve", "pay"))
+		w.finish(func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			w.line.Calls()
+			id, err := w.step(ctx, op, "reserve")
+			if loads, swaps := w.line.Calls(); loads+swaps != 0 || id != "id-reserve" {
+				t.Errorf("got %q after %d calls, want the stored id and no call", id, loads+swaps)
+			}
+			return id, err
+		})
+	})
+}

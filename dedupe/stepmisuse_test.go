@@ -1,0 +1,139 @@
+package dedupe_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/store"
+)
+
+// ignoringErrors runs the steps, and always reports success.
+func ignoringErrors(w *world, names ...string) payout {
+	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		for _, name := range names {
+			_, _ = w.step(ctx, op, name)
+		}
+		return "", nil
+	}
+}
+
+func TestMisuseIsRefusedBeforeTheEffectAndCannotBeSwallowed(t *testing.T) {
+	t.Parallel()
+	var rounds []string
+	for i := range 40 {
+		rounds = append(rounds, fmt.Sprint("pay.", i))
+	}
+	for advice, c := range map[string]struct{ steps, effects []string }{
+		"name the rounds pay.0": {[]string{"pay", "pay", "debit"}, []string{"pay"}},
+		"at most 32 steps":      {rounds, rounds[:32]},
+		"1 to 64 characters":    {[]string{"pay", "pay back", "debit"}, []string{"pay"}},
+	} {
+		t.Run(advice, func(t *testing.T) {
+			inEachWorld(t, func(t *testing.T, w *world) {
+				_, err := w.deliver(ignoringErrors(w, c.steps...))
+				wantMisuse(t, err, advice)
+				w.finish(ignoringErrors(w, c.steps...))
+				w.wantRequests(strings.Join(c.effects, " "))
+				w.wantEnd(strings.Join(c.effects, " "), "listed")
+			})
+		})
+	}
+}
+
+func TestStepWithoutAFinderIsRefused(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		_, err := w.deliver(ignoringErrors(w, "mail", "pay"))
+		wantMisuse(t, err, "mail has no finder")
+		w.wantEnd("", "released")
+	}, "LookUp", "Void")
+}
+
+func TestStepNeedsAnOperation(t *testing.T) {
+	t.Parallel()
+	_, err := dedupe.Step(t.Context(), nil, "pay", nil)
+	wantMisuse(t, err, "call it in a handler")
+}
+
+// A deployment changes the handler between two attempts. Changing it back lets the operation go on.
+func TestRenamedOrMovedStepIsRefused(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ fault, steps string }{
+		"a finished step is renamed":    {"down", "debit pay"},
+		"a finished step is moved":      {"down", "pay reserve"},
+		"a finished step is removed":    {"down", "pay"},
+		"a step comes first":            {"down", "debit reserve pay"},
+		"an interrupted one is renamed": {"timeout", "reserve debit"},
+		"a crashed one is renamed":      {"crash", "reserve debit"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inEachWorld(t, func(t *testing.T, w *world) {
+				w.faults["pay"] = []string{c.fault}
+				_, _ = w.deliver(w.steps("reserve", "pay"))
+				w.finish(ignoringErrors(w, strings.Fields(c.steps)...))
+				w.wantRequests("reserve pay")
+				if rec := w.record(); !strings.Contains(rec.Reason, "change it back") && w.plan.Name != "AtMostOnce" {
+					t.Errorf("got the reason %q, want the advice to change it back", rec.Reason)
+				}
+				w.finish(w.steps("reserve", "pay"))
+				w.wantEnd("reserve pay", "completed")
+			})
+		})
+	}
+}
+
+func TestNestedStepIsRefused(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		_, err := w.deliver(func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return dedupe.Step(ctx, op, "reserve", func(ctx context.Context, key string) (string, error) {
+				_, _ = w.step(ctx, op, "pay")
+				return w.request("reserve", key)
+			})
+		})
+		wantMisuse(t, err, "pay began before reserve had returned")
+		w.finish(w.steps("reserve", "pay"))
+		w.wantRequests("reserve pay")
+	})
+}
+
+// A later attempt skips a finished step, and would complete without the message or the writes.
+func TestSendAndTransactionAreRefusedInsideAStep(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		_, err := w.deliver(func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			id, err := dedupe.Step(ctx, op, "pay", func(ctx context.Context, key string) (string, error) {
+				wantMisuse(t, outbox.Send(ctx, op, dedupe.Outgoing{To: "inside"}), "after the step pay")
+				wantMisuse(t, op.CompleteWith(nil), "after the step pay")
+				return w.request("pay", key)
+			})
+			return id, errors.Join(err, outbox.Send(ctx, op, dedupe.Outgoing{To: "after"}))
+		})
+		if sent := w.office.Sent; err != nil || len(sent) != 1 || len(sent[0].Messages) != 1 {
+			t.Errorf("got %v and sent %+v, want only the message after the step", err, sent)
+		}
+	})
+}
+
+// results.Replay returns no error, so a refusal would silently store a secret.
+func TestReplayCanBeForbiddenInsideAStep(t *testing.T) {
+	t.Parallel()
+	inEachWorld(t, func(t *testing.T, w *world) {
+		_, err := w.deliver(func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			_, err := dedupe.Step(ctx, op, "pay", func(_ context.Context, key string) (string, error) {
+				results.Replay(op, store.ReplayNever)
+				return w.request("pay", key)
+			})
+			return "a secret", err
+		})
+		if body := w.record().Result.Body; err != nil || len(body) > 0 {
+			t.Errorf("got %v and the stored body %q, want none", err, body)
+		}
+	}, "SameKey")
+}
