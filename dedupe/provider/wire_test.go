@@ -1,0 +1,195 @@
+package provider_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/provider"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A bank is a real server. The path of a request says what it does, such as /pay/504.
+type bank struct {
+	*httptest.Server
+
+	payments atomic.Int32
+	refuses  atomic.Bool // new connections
+}
+
+func newBank(t *testing.T, protocol int) *bank {
+	t.Helper()
+	b := &bank{}
+	b.Server = httptest.NewUnstartedServer(b)
+	b.EnableHTTP2 = protocol == 2
+	b.StartTLS()
+	t.Cleanup(b.Close)
+	b.Client().Transport.(*http.Transport).DialContext = b.dial
+	// net/http repeats a request only on a connection that it has used before.
+	resp, err := b.post(t.Context(), "200") //nolint:bodyclose // post has closed it.
+	if err != nil || resp.ProtoMajor != protocol {
+		t.Fatalf("got %v, %v; want HTTP/%d", resp, err, protocol)
+	}
+	return b
+}
+
+// dial refuses by itself, because another test may get the port of a closed server.
+func (b *bank) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	switch {
+	case strings.HasPrefix(address, "silent"):
+		return nil, &net.OpError{Op: "dial", Err: context.DeadlineExceeded}
+	case strings.HasPrefix(address, "hanging"):
+		return nil, context.DeadlineExceeded // This is what net/http reports if the context ends during a dial.
+	case strings.HasPrefix(address, "dead"), b.refuses.Load():
+		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+	}
+	return new(net.Dialer).DialContext(ctx, network, address)
+}
+
+func (b *bank) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	for word := range strings.SplitSeq(r.URL.Path[1:], "/") {
+		switch word {
+		case "pay":
+			b.payments.Add(1)
+		case "die":
+			b.refuses.Store(true)
+			b.CloseClientConnections()
+			panic(http.ErrAbortHandler)
+		case "303":
+			http.Redirect(w, r, "https://dead.test/receipt", http.StatusSeeOther)
+		case "307":
+			http.Redirect(w, r, "/402", http.StatusTemporaryRedirect)
+		default:
+			status, _ := strconv.Atoi(word)
+			w.WriteHeader(status)
+		}
+	}
+}
+
+// post calls a path of the bank, or a host that ends in .test.
+func (b *bank) post(ctx context.Context, target string) (*http.Response, error) {
+	url := b.URL + "/" + target
+	if strings.HasSuffix(target, ".test") {
+		url = "https://" + target
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader("4200"))
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Idempotency-Key", "k")
+	resp, err := b.Client().Do(req)
+	if err == nil {
+		_, _ = io.Copy(io.Discard, resp.Body)
+		_ = resp.Body.Close()
+	}
+	return resp, err
+}
+
+// calls makes the calls one after the other, as an SDK with retries does, and returns the end of the last.
+func (b *bank) calls(ctx context.Context, targets string) (resp *http.Response, err error) {
+	for target := range strings.FieldsSeq(targets) {
+		resp, err = b.post(ctx, target)
+	}
+	return resp, err
+}
+
+// byHand trusts the last error, as a user's own code might.
+func byHand(_ context.Context, resp *http.Response, err error) error {
+	switch {
+	case err != nil:
+		return dedupe.NotCommitted(err)
+	case resp.StatusCode == http.StatusTooManyRequests:
+		return dedupe.Unavailable(errors.New("slow down"))
+	}
+	return dedupe.Permanent(errors.New("declined"))
+}
+
+func onBothProtocols(t *testing.T, name string, f func(t *testing.T, b *bank)) {
+	t.Helper()
+	for _, protocol := range []int{1, 2} {
+		t.Run(name+", HTTP "+strconv.Itoa(protocol), func(t *testing.T) {
+			t.Parallel()
+			f(t, newBank(t, protocol))
+		})
+	}
+}
+
+func TestErrorProvesNothingAfterAnEarlierRequest(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		calls string
+		want  store.State
+	}{
+		"refused":                       {"dead.test", notBegun},
+		"refused three times":           {"dead.test dead.test dead.test", notBegun},
+		"the dial times out":            {"silent.test", notBegun},
+		"the context ends in the dial":  {"hanging.test", notBegun},
+		"declined":                      {"402", declined},
+		"refused, then declined":        {"dead.test 402", declined},
+		"throttled":                     {"429", notBegun},
+		"pays and dies":                 {"pay/die", inDoubt},
+		"pays and dies, then refused":   {"pay/die 200", inDoubt},
+		"pays, 504, then 429":           {"pay/504 429", inDoubt},
+		"pays, 504, then refused":       {"pay/504 dead.test", inDoubt},
+		"pays, then 303 to a dead host": {"pay/303", inDoubt},
+		"pays, then declined":           {"pay/200 402", inDoubt},
+		"a token comes first":           {"200 402", inDoubt},
+		"a 307 comes first":             {"307", inDoubt},
+		"a 429 comes first":             {"429 402", inDoubt},
+	} {
+		for how, judge := range map[string]func(context.Context, *http.Response, error) error{
+			"provider.Error": provider.Error, "by hand": byHand,
+		} {
+			onBothProtocols(t, name+", "+how, func(t *testing.T, b *bank) {
+				r := inStep(t, func(ctx context.Context) error {
+					resp, err := b.calls(ctx, c.calls) //nolint:bodyclose // post has closed it.
+					return judge(ctx, resp, err)
+				})
+				if paid := b.payments.Load(); r.State != c.want || (paid > 0) != strings.Contains(c.calls, "pay") {
+					t.Errorf("got %v (%s) after %d payments, want %v", r.State, r.Record.Reason, paid, c.want)
+				}
+				if how == "provider.Error" && c.want == notBegun && !r.Unavailable {
+					t.Errorf("got %v, want it to be Unavailable", r.HandlerErr)
+				}
+			})
+		}
+	}
+}
+
+func TestReasonCountsTheRequests(t *testing.T) {
+	t.Parallel()
+	onBothProtocols(t, "a token and a decline", func(t *testing.T, b *bank) {
+		r := inStep(t, func(ctx context.Context) error {
+			resp, err := b.calls(ctx, "200 402") //nolint:bodyclose // post has closed it.
+			return provider.Error(ctx, resp, err)
+		})
+		if !strings.Contains(r.Record.Reason, "2 requests") {
+			t.Errorf("got the reason %q, want the number of requests", r.Record.Reason)
+		}
+	})
+}
+
+func TestNothingIsKnownIfTheClientDropsTheContext(t *testing.T) {
+	t.Parallel()
+	for _, calls := range []string{"pay/504 429", "pay/504 402", "pay/504 dead.test"} {
+		onBothProtocols(t, calls, func(t *testing.T, b *bank) {
+			r := inStep(t, func(ctx context.Context) error {
+				resp, err := b.calls(t.Context(), calls) //nolint:bodyclose // post has closed it.
+				return provider.Error(ctx, resp, err)
+			})
+			if r.State != inDoubt {
+				t.Errorf("got %v, want %v", r.State, inDoubt)
+			}
+		})
+	}
+}
