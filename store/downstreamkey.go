@@ -11,8 +11,7 @@ const downstreamScheme = "claimonce downstream key 1"
 
 // DownstreamKey returns the idempotency key to give to a provider. It is the same for every attempt and worker. It
 // depends on tenant, operation, key, request, step, generation and both epochs. It has the form of a UUID (version 8,
-// RFC
-// 9562 section 5.8), which providers accept.
+// RFC 9562 section 5.8), which providers accept.
 func (r Record) DownstreamKey(step string, generation int) string {
 	text := make([]byte, 0, 512) // This usually avoids an allocation.
 	for _, part := range [...]string{downstreamScheme, r.Key.Tenant, r.Key.Operation, r.Key.ID, r.Fingerprint, step} {

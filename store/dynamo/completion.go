@@ -14,7 +14,7 @@ import (
 // Together commits the application's writes in one transaction with the operation's completion. Call it in the
 // handler, once or several times. If the handler returns an error, nothing is written.
 //
-// If these writes are the handler's only effect, set [dedupe.Config].Transactional. Mode [store.Rerun] is then
+// If these writes are the handler's only effect, set [dedupe.Config].Transactional. [dedupe.AtLeastOnce] is then
 // exactly once, whatever the timing.
 //
 // The error wraps [store.ErrSetup] if the ledger's store is not a [Transactor]. DynamoDB judges the writes only

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/memory"
@@ -17,7 +18,7 @@ func TestTogetherCommitsTheWritesOfAllCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTill(t)
 		sell := func(store store.Store) error {
-			_, err := dedupe.Do(t.Context(), newLedger(t, store, dedupe.Config{}), keyOf(t), []byte(`{}`),
+			_, err := ledgertest.Do(t.Context(), newLedger(t, store, dedupe.Config{}), keyOf(t), []byte(`{}`),
 				func(_ context.Context, op *dedupe.Operation) (string, error) {
 					return "sold", errors.Join(dynamo.Together(op, r.add("a")), dynamo.Together(op, r.add("b")))
 				})

@@ -15,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -254,7 +255,7 @@ func TestDDB13_ErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 					t.Errorf("Swap: got %v, want an error that is no conflict; of the set-up: %v", err, c.setup)
 				}
 				l, key, runs := newLedger(t, s, dedupe.Config{}), keyOf(t), 0
-				_, err = dedupe.Do(t.Context(), l, key, []byte("1"),
+				_, err = ledgertest.Do(t.Context(), l, key, []byte("1"),
 					func(context.Context, *dedupe.Operation) (int, error) {
 						runs++
 						return 1, nil

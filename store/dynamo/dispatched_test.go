@@ -13,7 +13,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -48,17 +48,12 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 		"in a transaction": func(t *testing.T, r till, l *dedupe.Ledger, key store.Key) store.Record {
 			return runs(t, l, key, func(op *dedupe.Operation) error { return dynamo.Together(op, r.add("s-1")) })
 		},
-		"by a reconciler": func(t *testing.T, _ till, l *dedupe.Ledger, key store.Key) store.Record {
+		"by a person": func(t *testing.T, _ till, l *dedupe.Ledger, key store.Key) store.Record {
 			run(t, (*dedupe.Operation)(want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation), store.Result{},
 				dedupe.Unknown(errPlain))
-			c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
-			if err == nil {
-				err = c.Send(t.Context(), reply)
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			rec, err := c.Resolve(t.Context(), store.StateCompleted, &large, "")
+			answer := &store.Result{Body: large.Body, Outgoing: []store.Outgoing{reply}}
+			seen := ledgertest.LookedAt(t.Context(), l, key)
+			rec, err := decision.Resolve(t.Context(), l, seen, "ann", "found it", store.StateCompleted, answer)
 			if err != nil {
 				t.Fatal(err)
 			}

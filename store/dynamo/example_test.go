@@ -22,7 +22,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	ledger, err := dedupe.NewLedger(records, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+	ledger, err := dedupe.NewLedger(records, dedupe.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func Example() {
 	}
 	key := store.Key{Operation: "refund", ID: "order-17"}
 	for range 2 {
-		reply, err := dedupe.Do(ctx, ledger, key, []byte(`{"cents":4200}`), refund)
+		reply, err := dedupe.Do(ctx, ledger, key, []byte(`{"cents":4200}`), dedupe.AtMostOnce(), refund)
 		if err != nil {
 			log.Fatal(err)
 		}

@@ -216,13 +216,13 @@ func TestDDB20_StalledAttemptIsRefusedByItsSuccessor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		l, key := newLedger(t, r.store, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun}), keyOf(t)
+		l, key := ledgertest.NewLedger(t, r.store, ledgertest.Marked(), dedupe.Config{}), keyOf(t)
 		first := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
 		pass(2 * time.Minute)
 		second := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
 		before := r.load(t, key)
-		if _, err := first.Begin(t.Context(), "charge"); !errors.Is(err, dedupe.ErrLeaseLost) {
-			t.Errorf("its Begin: %v, want lease lost", err)
+		if _, err := first.Step(t.Context(), "charge", charge); !errors.Is(err, dedupe.ErrLeaseLost) {
+			t.Errorf("its step: %v, want lease lost", err)
 		}
 		for name, herr := range map[string]error{
 			"completion": nil, "failure": dedupe.Permanent(errPlain), "release": dedupe.NotCommitted(errPlain),

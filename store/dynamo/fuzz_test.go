@@ -38,7 +38,11 @@ func FuzzRoundTrip(f *testing.F) {
 			Mode: store.Mode(mode % 4), Fence: fence, Attempt: attempt,
 			Generation: attempt / 2, ReplyEpoch: -attempt / 2, Transactional: has,
 			MayHaveEffect: !has, NeedsAttention: store.Attention(state),
-			Marks: []store.Mark{{Step: header, At: time.UnixMilli(millis).UTC(), Undone: has}, {Step: owner}},
+			Marks: []store.Mark{
+				{Step: header, At: time.UnixMilli(millis).UTC(), State: store.StepState(state % 5), Text: reason},
+				{Step: owner, Epoch: attempt},
+			},
+			Labels: map[string]string{header: reason},
 		}
 		for _, at := range []*time.Time{
 			&rec.LockedUntil, &rec.OwnerWroteAt, &rec.TakenUntil, &rec.AttentionAt,

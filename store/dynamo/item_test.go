@@ -134,6 +134,12 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 		"marks of text": {
 			"marks", &types.AttributeValueMemberL{Value: []types.AttributeValue{text("x")}}, "marks",
 		},
+		"step in no known state": {
+			"marks", &types.AttributeValueMemberL{Value: []types.AttributeValue{
+				&types.AttributeValueMemberM{Value: dynamo.Item{"state": text("paused")}},
+			}}, "marks",
+		},
+		"labels as text": {"labels", text("17"), "labels"},
 		"result as text": {"result", text("ok"), "result"},
 		"status as text": {
 			"result", &types.AttributeValueMemberM{Value: dynamo.Item{"status": text("200")}}, "result.status",

@@ -173,14 +173,14 @@ func contend(t *testing.T, holder, contender *dedupe.Ledger) (taken bool) {
 func TestDDB08_ANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		mode    store.Mode
-		begun   bool
-		outcome dedupe.Outcome
+		recovery dedupe.Recovery
+		begun    bool
+		outcome  dedupe.Outcome
 	}{
-		"rerun":                             {store.Rerun, false, dedupe.OutcomeClaimed},
-		"rerun unless begun, nothing begun": {store.RerunUnlessBegun, false, dedupe.OutcomeClaimed},
-		"rerun unless begun, begun":         {store.RerunUnlessBegun, true, dedupe.OutcomePending},
-		"reconcile":                         {store.Reconcile, false, dedupe.OutcomePending},
+		"rerun":                             {dedupe.AtLeastOnce(), false, dedupe.OutcomeClaimed},
+		"rerun unless begun, nothing begun": {ledgertest.Marked(), false, dedupe.OutcomeClaimed},
+		"rerun unless begun, begun":         {ledgertest.Marked(), true, dedupe.OutcomePending},
+		"reconcile":                         {dedupe.AtMostOnce(), false, dedupe.OutcomePending},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -188,8 +188,8 @@ func TestDDB08_ANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 				const lease, margin = 30 * time.Second, 2 * time.Second
 				r, key := newRig(t), keyOf(t)
 				process := func() *dedupe.Ledger {
-					return newLedger(t, r.again(t),
-						dedupe.Config{OnAbandoned: c.mode, Lease: lease, SkewMargin: margin})
+					return ledgertest.NewLedger(t, r.again(t), c.recovery,
+						dedupe.Config{Lease: lease, SkewMargin: margin})
 				}
 				op := want(t, process(), key, `{}`, dedupe.OutcomeClaimed).Operation
 				if c.begun {

@@ -17,14 +17,7 @@ import (
 
 func newLedger(t *testing.T, s store.Store, cfg dedupe.Config) *dedupe.Ledger {
 	t.Helper()
-	if cfg.OnAbandoned == 0 {
-		cfg.OnAbandoned = store.Rerun
-	}
-	l, err := dedupe.NewLedger(s, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
+	return ledgertest.NewLedger(t, s, dedupe.AtLeastOnce(), cfg)
 }
 
 func request(t *testing.T, l *dedupe.Ledger, key store.Key, body string) engine.Request {
@@ -136,7 +129,7 @@ func checkFreshProcess(t *testing.T, e env) {
 	const first, second = `{"amount":10}`, `{"amount":11}`
 	fresh := func(t *testing.T) *dedupe.Ledger {
 		t.Helper()
-		return newLedger(t, e.again(t), dedupe.Config{OnAbandoned: dedupe.Reconcile})
+		return ledgertest.NewLedger(t, e.again(t), dedupe.AtMostOnce(), dedupe.Config{})
 	}
 	for name, c := range map[string]struct {
 		settle  func(*testing.T, *dedupe.Operation)

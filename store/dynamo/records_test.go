@@ -20,7 +20,10 @@ func fullRecord() store.Record {
 		Mode: store.RerunUnlessBegun, Transactional: true,
 		Revision: "rev-AAAAAAAAAAAAAAAAAA", Owner: "own-AAAAAAAAAAAAAAAAAA",
 		Fence: 1_796_126_400_123, Attempt: 3, Generation: 2, ReplyEpoch: 4,
-		Marks: []store.Mark{{Step: "charge", At: noon}, {Step: "mail", At: noon.Add(time.Second), Undone: true}},
+		Marks: []store.Mark{
+			{Step: "charge", At: noon},
+			{Step: "mail", At: noon.Add(time.Second), State: store.StepNotBegun},
+		},
 		Result: &store.Result{
 			Status: 201, ContentType: "application/json", Headers: map[string]string{"ETag": `"1"`, "Location": "/r/1"},
 			Body: []byte(`{"id":1}`),
@@ -90,9 +93,23 @@ func samples() map[string]store.Record {
 	empty := completed.Clone()
 	empty.Result = &store.Result{Headers: map[string]string{}}
 	return map[string]store.Record{
-		"full": fullRecord(), "claimed": claimed, "windowed": windowed,
+		"steps": halfDone(claimed),
+		"full":  fullRecord(), "claimed": claimed, "windowed": windowed,
 		"completed": completed, "omitted": omitted, "failed": failed, "released": released,
 		"large": large, "no_tenant": noTenant, "odd_result": odd, "empty_result": empty,
 		"sending": sending, "sending_much": sendingMuch,
 	}
+}
+
+// halfDone adds labels, and a step in each state.
+func halfDone(rec store.Record) store.Record {
+	rec.Labels = map[string]string{"account": "17", "amount": "12 €"}
+	rec.Marks = []store.Mark{
+		{Step: "reserve", At: noon, State: store.StepFinished, Text: "hold_1"},
+		{Step: "transfer", At: noon, State: store.StepDeclined, Text: "no account", Epoch: 2},
+		{Step: "backup", At: noon, State: store.StepNotBegun, Epoch: 1},
+		{Step: "release", At: noon, State: store.StepInDoubt},
+		{Step: "mail", At: noon},
+	}
+	return rec
 }

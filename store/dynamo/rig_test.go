@@ -97,11 +97,13 @@ func (r rig) silent(t *testing.T) *dynamo.Store {
 	return s
 }
 
-// begun runs an operation that stops after its effect began: the process is gone.
+func charge(context.Context, string) (string, error) { return "ch_1", nil }
+
+// begun runs a step, and never writes its end: the process is gone.
 func begun(t *testing.T, op *dedupe.Operation, step string) {
 	t.Helper()
-	if _, err := op.Begin(t.Context(), step); err != nil {
-		t.Fatalf("Begin: %v", err)
+	if _, err := dedupe.Step(t.Context(), op, step, charge); err != nil {
+		t.Fatalf("Step: %v", err)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -218,7 +219,7 @@ func TestDDB22_MissingTableMidRunIsSaidAndOver(t *testing.T) {
 		r := newRig(t)
 		l, key, ran := newLedger(t, r.store, dedupe.Config{}), keyOf(t), 0
 		attempt := func() error {
-			_, err := dedupe.Do(t.Context(), l, key, []byte("1"),
+			_, err := ledgertest.Do(t.Context(), l, key, []byte("1"),
 				func(context.Context, *dedupe.Operation) (int, error) {
 					ran++
 					return 1, nil

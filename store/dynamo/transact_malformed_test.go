@@ -34,7 +34,7 @@ func TestDDB13_MalformedWriteIsRejected(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				r := newRig(t)
-				l, key := newLedger(t, r.store, dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true}), keyOf(t)
+				l, key := newLedger(t, r.store, dedupe.Config{Transactional: true}), keyOf(t)
 				op := want(t, l, key, `{}`, dedupe.OutcomeClaimed).Operation
 				start := time.Now()
 				set := ledgertest.Run(t.Context(), op,

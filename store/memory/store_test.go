@@ -54,7 +54,7 @@ func TestAllGivesCopies(t *testing.T) {
 	t.Parallel()
 	s := filled(t, "k-1")
 	for rec := range s.All() {
-		rec.Marks[0].Undone = true
+		rec.Marks[0].State = store.StepFinished
 		rec.Result.Body[0] = 'X'
 		rec.Result.Headers["ETag"] = "2"
 	}

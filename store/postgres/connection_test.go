@@ -60,7 +60,6 @@ func TestStoreKeepsItsTableUnderAnotherSearchPath(t *testing.T) {
 	b, customer, sent := newBank(t), newBank(t), 0
 	elsewhere := "SET search_path = " + pgtest.Value[string](t, customer.pool, `SHOW search_path`)
 	ledger, err := dedupe.NewLedger(b.store, dedupe.Config{
-		OnAbandoned: dedupe.Rerun,
 		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { sent++; return nil }),
 	})
 	wantErr(t, err, nil)
@@ -94,7 +93,6 @@ func TestSendTxRefusesAnotherDatabase(t *testing.T) {
 		c.ConnConfig.Database = "template1"
 	})
 	ledger, err := dedupe.NewLedger(b.store, dedupe.Config{
-		OnAbandoned: dedupe.Rerun,
 		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { return nil }),
 	})
 	wantErr(t, err, nil)
@@ -111,21 +109,21 @@ func TestSendTxRefusesAnotherDatabase(t *testing.T) {
 func TestWaitForAConnectionEnds(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		cfg         dedupe.Config
+recovery dedupe.Recovery
+transactional bool
 		want        store.State
 		unavailable bool
 	}{
-		"no other effect":  {dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true}, store.StateReleased, true},
-		"after a provider": {dedupe.Config{OnAbandoned: dedupe.Reconcile}, store.StateUnknown, false},
+		"no other effect":  {dedupe.AtLeastOnce(), true, store.StateReleased, true},
+		"after a provider": {dedupe.AtMostOnce(), false, store.StateUnknown, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := newBank(t, twoConnections)
-			ledger, err := dedupe.NewLedger(b.store, c.cfg)
-			wantErr(t, err, nil)
+ledger := ledgertest.NewLedger(t, b.store, c.recovery, dedupe.Config{Transactional: c.transactional})
 			wait := func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
-				if !c.cfg.Transactional {
-					_, _ = op.Begin(ctx, "pay")
+				if !c.transactional {
+					_, _ = new(payer).payInStep(ctx, op)
 				}
 				_, err := bookWithPgx(b, succeed)(ctx, op)
 				return store.Result{}, err

@@ -23,7 +23,7 @@ func ExampleTx() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	ledger, err := dedupe.NewLedger(records, dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true})
+	ledger, err := dedupe.NewLedger(records, dedupe.Config{Transactional: true})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -34,7 +34,8 @@ func ExampleTx() {
 		})
 	}
 	for range 2 { // Both calls get the same id, and one row is inserted.
-		reply, err := dedupe.Do(ctx, ledger, store.Key{Operation: "book", ID: "entry-1"}, []byte(`{}`), book)
+key := store.Key{Operation: "book", ID: "entry-1"}
+		reply, err := dedupe.Do(ctx, ledger, key, []byte(`{}`), dedupe.AtLeastOnce(), book)
 		log.Println(reply.Value, err)
 	}
 }

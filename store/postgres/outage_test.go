@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
@@ -22,11 +23,11 @@ type outage struct {
 	observer bank
 }
 
-func newOutage(t *testing.T, cfg dedupe.Config) outage {
+func newOutage(t *testing.T, recovery dedupe.Recovery, cfg dedupe.Config) outage {
 	t.Helper()
 	pair := pooltest.NewPair(t)
 	o := outage{Pair: pair, observer: bankOn(t, pooltest.Connect(t, pair.Primary))}
-	o.bank = process(t, pooltest.Connect(t, pair.Primary), cfg)
+	o.bank = process(t, pooltest.Connect(t, pair.Primary), recovery, cfg)
 	return o
 }
 
@@ -54,7 +55,7 @@ func (o outage) endAfterOutcome(t *testing.T, run func()) {
 
 func TestResultIsKeptAfterARenewalThatTheStandbyMissed(t *testing.T) {
 	t.Parallel()
-	o, provider := newOutage(t, dedupe.Config{OnAbandoned: dedupe.Reconcile, RenewEvery: time.Second}), payer{}
+	o, provider := newOutage(t, dedupe.AtMostOnce(), dedupe.Config{RenewEvery: time.Second}), payer{}
 	revision := func() string {
 		return pgtest.Value[string](t, o.observer.pool, `SELECT record ->> 'revision' FROM claimonce_records`)
 	}
@@ -74,13 +75,12 @@ func TestResultIsKeptAfterARenewalThatTheStandbyMissed(t *testing.T) {
 
 func TestStepRunsAgainAfterABeginThatTheStandbyMissed(t *testing.T) {
 	t.Parallel()
-	o, provider := newOutage(t, dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun}), payer{}
+	o, provider := newOutage(t, ledgertest.Marked(), dedupe.Config{}), payer{}
 	o.endAfterOutcome(t, func() {
 		_, _ = o.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 			o.Cut()
 			defer o.Repeat(pooltest.Cancel)()
-			_, err := op.Begin(ctx, "pay")
-			return 0, err
+			return provider.payInStep(ctx, op)
 		})
 	})
 	if _, err := o.do(t, key, provider.pay); err != nil || provider.payments != 1 {
@@ -90,12 +90,12 @@ func TestStepRunsAgainAfterABeginThatTheStandbyMissed(t *testing.T) {
 
 func TestClaimIsGivenUpWhileManyCallsWaitForTheStandby(t *testing.T) {
 	t.Parallel()
-	o, provider := newOutage(t, dedupe.Config{OnAbandoned: dedupe.Reconcile}), payer{}
+	o, provider := newOutage(t, dedupe.AtMostOnce(), dedupe.Config{}), payer{}
 	o.Cut()
 	ctx, leave := context.WithCancel(t.Context())
 	defer leave()
 	var first, others sync.WaitGroup
-	first.Go(func() { _, _ = dedupe.Do(ctx, o.ledger, key, []byte(`{}`), provider.pay) })
+	first.Go(func() { _, _ = ledgertest.Do(ctx, o.ledger, key, []byte(`{}`), provider.pay) })
 	o.await(t, `count(*) = 1`)
 	for i := range 40 {
 		others.Go(func() { _, _ = o.do(t, numbered(i), new(payer).pay) })

@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
@@ -35,7 +36,7 @@ const insertEntry = `INSERT INTO entries (key) VALUES ($1) RETURNING id`
 
 var key = store.Key{Tenant: "acme", Operation: "book", ID: "entry-1"}
 
-var transactional = dedupe.Config{OnAbandoned: dedupe.Rerun, Transactional: true, AttemptBound: 100}
+var transactional = dedupe.Config{Transactional: true, AttemptBound: 100}
 
 func newBank(t *testing.T, edits ...func(*pgxpool.Config)) bank {
 	t.Helper()
@@ -47,15 +48,13 @@ func bankOn(t *testing.T, pool *pgxpool.Pool) bank {
 	pgtest.Exec(t, pool, postgres.Schema+`CREATE TABLE entries (id bigserial PRIMARY KEY, key text NOT NULL)`)
 	records, err := postgres.Open(t.Context(), pool)
 	wantErr(t, err, nil)
-	ledger, err := dedupe.NewLedger(records, transactional)
-	wantErr(t, err, nil)
-	return bank{pool, records, ledger}
+	return bank{pool, records, ledgertest.NewLedger(t, records, dedupe.AtLeastOnce(), transactional)}
 }
 
 type handler = func(context.Context, *dedupe.Operation) (int64, error)
 
 func (b bank) do(t *testing.T, key store.Key, h handler) (int64, error) {
-	reply, err := dedupe.Do(t.Context(), b.ledger, key, []byte(`{}`), h)
+	reply, err := ledgertest.Do(t.Context(), b.ledger, key, []byte(`{}`), h)
 	return reply.Value, err
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/retry"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
@@ -32,21 +33,23 @@ func (p *payer) pay(context.Context, *dedupe.Operation) (int64, error) {
 	return 1, nil
 }
 
+func (p *payer) payInStep(ctx context.Context, op *dedupe.Operation) (int64, error) {
+	return ledgertest.InStep(ctx, op, "pay", func(context.Context, string) (int64, error) { return p.pay(ctx, op) })
+}
+
 // process returns the bank as another process sees it. Its ledger soon gives up on an outcome that it cannot write.
-func process(t *testing.T, pool *pgxpool.Pool, cfg dedupe.Config) bank {
+func process(t *testing.T, pool *pgxpool.Pool, recovery dedupe.Recovery, cfg dedupe.Config) bank {
 	t.Helper()
 	cfg.OutcomeTimeout, cfg.Logger = time.Second, slog.New(slog.DiscardHandler)
 	store := postgres.New(pool)
-	ledger, err := dedupe.NewLedger(store, cfg)
-	wantErr(t, err, nil)
-	return bank{pool, store, ledger}
+	return bank{pool, store, ledgertest.NewLedger(t, store, recovery, cfg)}
 }
 
 // try is do for a caller that stops waiting.
 func (b bank) try(t *testing.T, patience time.Duration, h handler) error {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	_, err := dedupe.Do(ctx, b.ledger, key, []byte(`{}`), h)
+	_, err := ledgertest.Do(ctx, b.ledger, key, []byte(`{}`), h)
 	return err
 }
 
@@ -65,7 +68,10 @@ func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pair, provider, cfg := pooltest.NewPair(t), payer{}, dedupe.Config{OnAbandoned: dedupe.Reconcile}
+			pair, provider := pooltest.NewPair(t), payer{}
+			at := func(address string) bank {
+				return process(t, pooltest.Connect(t, address), dedupe.AtMostOnce(), dedupe.Config{})
+			}
 			address := pair.Primary + c.settings
 			if c.pooler {
 				address = pgtest.Bouncer(t, address)
@@ -73,12 +79,12 @@ func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
 			bankOn(t, pooltest.Connect(t, pair.Primary))
 			pair.Cut()
 			pair.Repeat(c.interrupt)
-			if process(t, pooltest.Connect(t, address), cfg).try(t, 15*time.Second, provider.pay) == nil {
+			if at(address).try(t, 15*time.Second, provider.pay) == nil {
 				t.Error("got a success without the standby")
 			}
 			pair.Until(`SELECT count(*) = 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'`) // No session leaks.
 			pair.Promote()
-			_, err := process(t, pooltest.Connect(t, pair.Standby), cfg).do(t, key, provider.pay)
+			_, err := at(pair.Standby).do(t, key, provider.pay)
 			if err != nil || provider.payments != 1 {
 				t.Errorf("got %d payments and error %v, want 1 payment", provider.payments, err)
 			}
@@ -89,20 +95,21 @@ func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
 func TestBeginWaitsForTheStandby(t *testing.T) {
 	t.Parallel()
 	pair := pooltest.NewPair(t)
-	b := process(t, bankOn(t, pooltest.Connect(t, pair.Primary)).pool, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+	b := process(t, bankOn(t, pooltest.Connect(t, pair.Primary)).pool, dedupe.AtMostOnce(), dedupe.Config{})
+	var provider payer
 	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		pair.Cut()
 		stop := pair.Repeat(pooltest.Cancel)
 		short, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
-		if _, err := op.Begin(short, "pay"); err == nil {
+		if _, err := provider.payInStep(short, op); err == nil || provider.payments > 0 {
 			t.Error("the step may begin, although the standby lacks its mark")
 		}
 		stop()
 		pair.Reconnect()
 		return 1, nil
 	})
-	wantErr(t, err, nil)
+	wantErr(t, err, dedupe.ErrOutcomePending) // The step did not run, so the handler's success does not count.
 }
 
 func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
@@ -111,13 +118,13 @@ func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
 		t.Parallel()
 		pair := pooltest.NewPair(t)
 		first := bankOn(t, pooltest.Connect(t, pair.Primary))
-		b := process(t, first.pool, transactional)
+		b := process(t, first.pool, dedupe.AtLeastOnce(), transactional)
 		stop := pair.Repeat(pooltest.Cancel)
 		ctx, leave := context.WithCancel(t.Context())
 		defer leave()
 		result := make(chan error, 1)
 		go func() {
-			_, err := dedupe.Do(ctx, b.ledger, key, []byte(`{}`), book(b, func() error { pair.Cut(); return nil }))
+			_, err := ledgertest.Do(ctx, b.ledger, key, []byte(`{}`), book(b, func() error { pair.Cut(); return nil }))
 			result <- err
 		}()
 		pair.Until(`SELECT count(*) = 1 FROM entries`)
@@ -140,9 +147,8 @@ func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
 func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
 	t.Parallel()
 	pair, sent, message := pooltest.NewPair(t), 0, store.Outgoing{To: "entries"}
-	b := process(t, bankOn(t, pooltest.Connect(t, pair.Primary)).pool, dedupe.Config{
-		OnAbandoned: dedupe.Rerun,
-		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { sent++; return nil }),
+	b := process(t, bankOn(t, pooltest.Connect(t, pair.Primary)).pool, dedupe.AtLeastOnce(), dedupe.Config{
+		Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error { sent++; return nil }),
 	})
 	send := func(tx pgx.Tx) error { return postgres.SendTx(t.Context(), b.ledger, tx, key, message) }
 	pair.Cut()
@@ -202,7 +208,7 @@ func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
 			return nil
 		}
 	})
-	b := process(t, pool, dedupe.Config{OnAbandoned: dedupe.Reconcile})
+	b := process(t, pool, dedupe.AtMostOnce(), dedupe.Config{})
 	_, err := b.do(t, key, func(context.Context, *dedupe.Operation) (int64, error) {
 		if pgtest.Value[int](t, standby, `SELECT count(*) FROM claimonce_records`) != 1 {
 			t.Error("the handler runs, although the new primary lacks its claim")

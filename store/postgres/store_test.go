@@ -84,6 +84,7 @@ func TestDamagedRecordNeverLooksAbsent(t *testing.T) {
 	for _, damage := range []string{
 		`'null'`, `'[]'`, `record - 'state'`, `record - 'revision'`, `record || '{"state":"secret"}'`,
 		`record || '{"attempt":"secret"}'`, `record || '{"marks":[1]}'`, `record || '{"expires_at":{}}'`,
+		`record || '{"marks":[{"state":"secret"}]}'`, `record || '{"labels":["secret"]}'`,
 		`record || '{"reason":"base64:secret!"}'`, `record || '{"result":{"headers":{"secret":1}}}'`,
 	} {
 		b.put(t, store.Record{Key: key, State: store.StateCompleted})

@@ -16,7 +16,7 @@ import (
 // outgoing messages. If f or the handler fails or panics, or another worker has taken over, it is rolled back.
 // Call Tx once, as the handler's last step. f must not keep the transaction. If f ends it, the outcome is unknown.
 //
-// If these writes are the handler's only effect, set [dedupe.Config].Transactional. Mode [store.Rerun] is then
+// If these writes are the handler's only effect, set [dedupe.Config].Transactional. [dedupe.AtLeastOnce] is then
 // exactly once, whatever the timing.
 //
 // The transaction is READ COMMITTED and takes a connection of the store's pool. Tx waits while all connections but one

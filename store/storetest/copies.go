@@ -23,6 +23,7 @@ func spoil(rec store.Record) {
 	for i := range rec.Marks {
 		rec.Marks[i] = store.Mark{Step: "spoiled"}
 	}
+	clear(rec.Labels)
 	if rec.Result == nil {
 		return
 	}
@@ -65,7 +66,7 @@ func copiesIn(p *probe) {
 		h.stored(what+" was changed by its caller after it was written", want.Key, want)
 
 		given = next(want)
-		given.Marks, given.Result = want.Clone().Marks, want.Clone().Result
+		given.Marks, given.Labels, given.Result = want.Clone().Marks, want.Clone().Labels, want.Clone().Result
 		_, _ = h.Swap(p.ctx, given.Key, store.AtRevision(newRevision()), given)
 		spoil(given)
 		h.stored(what+" was changed by its caller after another was refused", want.Key, want)

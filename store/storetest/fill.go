@@ -46,6 +46,9 @@ func (f *filler) fill(path string, v reflect.Value, only string) {
 	case store.Mode:
 		v.Set(reflect.ValueOf(store.RerunUnlessBegun))
 		return
+	case store.StepState:
+ v.Set(reflect.ValueOf(store.StepFinished))
+return
 	case store.Attention:
 		v.Set(reflect.ValueOf(store.AttentionExhausted | store.AttentionUnknown))
 		return

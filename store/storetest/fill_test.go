@@ -65,7 +65,7 @@ func TestEachFieldIsFilledAlone(t *testing.T) {
 	t.Parallel()
 	got := storetest.FieldsOf[store.Record]()
 	for _, want := range []string{
-		"Fingerprint", "Marks.Step", "Marks.At", "Marks.Undone",
+		"Fingerprint", "Marks.Step", "Marks.At", "Marks.State", "Marks.Text", "Marks.Epoch", "Labels",
 		"Result.Headers", "Result.Body", "ExpiresAt", "NeedsAttention",
 	} {
 		if !slices.Contains(got, want) {
@@ -94,8 +94,8 @@ func TestDifferencesNameTheField(t *testing.T) {
 		}
 	}
 	got := want.Clone()
-	got.Marks[1].Undone = false
-	if d, want := storetest.Diff(got, want), "Marks[1].Undone: got false, want true"; d != want {
+	got.Marks[1].State = store.StepOpen
+	if d, want := storetest.Diff(got, want), "Marks[1].State: got open, want finished"; d != want {
 		t.Errorf("got difference %q, want %q", d, want)
 	}
 	if d := storetest.Diff(store.Record{}, want); !strings.HasPrefix(d, "got none, want the record of revision") {

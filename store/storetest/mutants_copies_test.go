@@ -22,6 +22,11 @@ func copyMutants() map[string]breakage {
 		c.Marks = rec.Marks
 		return c
 	}
+	keepLabels := func(rec store.Record) store.Record {
+		c := rec.Clone()
+		c.Labels = rec.Labels
+		return c
+	}
 	keepResult := func(rec store.Record) store.Record {
 		c := rec.Clone()
 		c.Result = rec.Result
@@ -46,7 +51,7 @@ func copyMutants() map[string]breakage {
 			}),
 	}
 	for what, keep := range map[string]func(store.Record) store.Record{
-		"body": keepBody, "headers": keepHeaders, "marks": keepMarks, "result": keepResult,
+		"body": keepBody, "headers": keepHeaders, "marks": keepMarks, "labels": keepLabels, "result": keepResult,
 	} {
 		list["keeps the "+what+" that it is given"] = bareOf("copies what it is given", func(b *bare) { b.in = keep })
 		list["keeps the "+what+" that it returns"] = bareOf("copies what it returns", func(b *bare) { b.out = keep })

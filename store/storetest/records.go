@@ -28,6 +28,7 @@ func completed(key store.Key, expires time.Time) store.Record {
 		{Step: "charge", At: noon()},
 		{Step: "mail", At: noon().Add(time.Millisecond), State: store.StepFinished, Text: "m_1", Epoch: 2},
 	}
+	rec.Labels = map[string]string{"amount": "12.00"}
 	rec.Result = &store.Result{
 		Status: 201, ContentType: "application/json",
 		Headers: map[string]string{"ETag": `"1"`, "Location": "/refunds/1"},
