@@ -14,7 +14,8 @@ func TestUSR10_OutgoingKeysFollowKeyCharacters(t *testing.T) {
 	t.Parallel()
 	cfg := new(postOffice).Config()
 	cfg.KeyCharacters = "/"
-	inHandler(t, newLedger(t, newRegister(), dedupe.AtLeastOnce(), cfg), func(ctx context.Context, op *dedupe.Operation) error {
+	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), cfg)
+	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 		for id, want := range map[string]error{"order/17": nil, "order#17": dedupe.ErrMalformedKey} {
 			if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "mails", Key: id}); !errors.Is(err, want) {
 				t.Errorf("%s: got %v, want %v", id, err, want)

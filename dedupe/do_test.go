@@ -57,7 +57,8 @@ func TestDoErrors(t *testing.T) {
 	boom := errors.New("boom")
 	synctest.Test(t, func(t *testing.T) {
 		do := func(l *dedupe.Ledger, amount int, err error) error {
-			_, err = ledgertest.Do(t.Context(), l, key, fmt.Appendf(nil, `{"amount":%d}`, amount), give(receipt{"r1"}, err))
+			request := fmt.Appendf(nil, `{"amount":%d}`, amount)
+			_, err = ledgertest.Do(t.Context(), l, key, request, give(receipt{"r1"}, err))
 			return err
 		}
 		want := func(what string, err error, targets ...error) {

@@ -98,6 +98,10 @@ func (b *bank) post(ctx context.Context, target string) (*http.Response, error) 
 // calls makes the calls one after the other, as an SDK with retries does, and returns the end of the last.
 func (b *bank) calls(ctx context.Context, targets string) (resp *http.Response, err error) {
 	for target := range strings.FieldsSeq(targets) {
+		if target == "reconnect" {
+			b.Client().CloseIdleConnections()
+			continue
+		}
 		resp, err = b.post(ctx, target)
 	}
 	return resp, err
@@ -136,6 +140,7 @@ func TestErrorProvesNothingAfterAnEarlierRequest(t *testing.T) {
 		"the context ends in the dial":  {"hanging.test", notBegun},
 		"declined":                      {"402", declined},
 		"refused, then declined":        {"dead.test 402", declined},
+		"declined on a new connection":  {"reconnect 402", declined},
 		"throttled":                     {"429", notBegun},
 		"pays and dies":                 {"pay/die", inDoubt},
 		"pays and dies, then refused":   {"pay/die 200", inDoubt},

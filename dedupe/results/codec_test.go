@@ -82,7 +82,8 @@ func TestSEC04_OlderRecordsNeedAcceptUnsealed(t *testing.T) {
 	reg, cfg := newRegister(), dedupe.Config{Results: keeper(t, results.Config{})}
 	rec := completing(t, newLedger(t, reg, dedupe.AtLeastOnce(), cfg), dedupe.Result{Body: make([]byte, 5000)})
 	cfg.Results = keeper(t, results.Config{Codec: xor{}})
-	if _, err := newLedger(t, reg, dedupe.AtLeastOnce(), cfg).Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) {
+	other := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
+	if _, err := other.Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) {
 		t.Errorf("got %v, want ErrSetup", err)
 	}
 	cfg.Results = keeper(t, results.Config{Codec: xor{}, AcceptUnsealed: true})
@@ -98,7 +99,8 @@ func TestLedgerWithoutKeeperHandsOutNothingEncoded(t *testing.T) {
 		cfg := office.Config()
 		bare := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
 		cfg.Results = keeper(t, settings)
-		rec := completing(t, newLedger(t, reg, dedupe.AtLeastOnce(), cfg), dedupe.Result{Body: body}, func(op *dedupe.Operation) {
+		writer := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
+		rec := completing(t, writer, dedupe.Result{Body: body}, func(op *dedupe.Operation) {
 			if err := outbox.Send(t.Context(), op, dedupe.Outgoing{To: "mails", Body: body}); err != nil {
 				t.Error(err)
 			}

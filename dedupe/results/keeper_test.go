@@ -164,7 +164,7 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 				// OutcomeTimeout as a consumer has it.
 				l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{
 					MaxResult: 100,
-					Results: keeper(t, results.Config{Blobs: b}), OutcomeTimeout: 5 * time.Second,
+					Results:   keeper(t, results.Config{Blobs: b}), OutcomeTimeout: 5 * time.Second,
 				})
 				ctx, stop := context.WithCancel(t.Context())
 				defer stop()
@@ -197,7 +197,8 @@ func TestBlobTrouble(t *testing.T) {
 	reg := newRegister()
 	l := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
 	rec := completing(t, l, dedupe.Result{Status: 201, Body: []byte(incompressible(1000))})
-	if _, err := newLedger(t, reg, byMode["rerun"], dedupe.Config{}).Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) {
+	plain := newLedger(t, reg, byMode["rerun"], dedupe.Config{})
+	if _, err := plain.Result(t.Context(), rec); !errors.Is(err, dedupe.ErrSetup) {
 		t.Errorf("without a blob store: got %v, want that it is missing", err)
 	}
 	b.Down = errStore

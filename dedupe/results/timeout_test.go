@@ -125,7 +125,7 @@ func TestAnswerSurvivesWhatKeepsResults(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		_, err = c.Resolve(ctx, rules.Resolve{
-			To: store.StateCompleted, Result: &dedupe.Result{Body: []byte("a body of more than ten bytes")}, Reason: "found",
+			To: store.StateCompleted, Result: &dedupe.Result{Body: []byte("a body of more than ten bytes")},
 		})
 		if err != nil {
 			t.Error(err)

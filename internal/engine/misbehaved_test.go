@@ -29,7 +29,8 @@ func (e *nilError) Error() string { return e.text }
 func TestHandlerReturnsATypedNil(t *testing.T) {
 	t.Parallel()
 	reg := newRegister()
-	s := inHandler(t, newLedger(t, reg, byMode["rerun"], dedupe.Config{}), func(context.Context, *dedupe.Operation) error {
+	l := newLedger(t, reg, byMode["rerun"], dedupe.Config{})
+	s := inHandler(t, l, func(context.Context, *dedupe.Operation) error {
 		var e *nilError
 		return e //nolint:nilness // what is tested
 	})

@@ -25,7 +25,8 @@ func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
 		changed := ln.Get(key)
 		changed.Revision = "another"
 		ln.Put(changed)
-		if _, err := c.Resolve(t.Context(), rules.Resolve{To: store.StateReleased, Reason: "asked"}); !errors.Is(err, store.ErrConflict) {
+		_, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateReleased, Reason: "asked"})
+		if !errors.Is(err, store.ErrConflict) {
 			t.Errorf("got %v, want %v", err, store.ErrConflict)
 		}
 		if rec := ln.Get(key); rec.State != store.StateUnknown {

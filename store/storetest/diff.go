@@ -61,6 +61,8 @@ func short(v reflect.Value) string {
 			s = "no bytes"
 		}
 		return fmt.Sprintf("%s (%d bytes)", s, len(x))
+	case store.StepState:
+		return x.String()
 	case map[string]string:
 		if x == nil {
 			return "no map"
