@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/ops/operator"
@@ -12,9 +11,12 @@ import (
 // printAdvice prints each choice as a command that the user can copy.
 func (a *app) printAdvice(rec store.Record) {
 	advice := a.desk.Advise(rec)
-	fmt.Fprintf(a.out, "\n%s\n", strings.Join(advice.Text, "\n"))
+	fmt.Fprintln(a.out)
+	for _, sentence := range advice.Text {
+		fmt.Fprintln(a.out, sanitize(sentence))
+	}
 	for _, c := range advice.Choices {
-		fmt.Fprintf(a.out, "\n%s:\n  %s\n", c.When, a.commandFor(rec, c.Verb))
+		fmt.Fprintf(a.out, "\n%s:\n  %s\n", sanitize(c.When), a.commandFor(rec, c.Verb))
 	}
 }
 
@@ -28,7 +30,13 @@ func (a *app) commandFor(rec store.Record, verb operator.Verb) string {
 		return command + "\n  (on Kafka with --brokers, --topic and --dead-letters instead of --queue)"
 	}
 	command := fmt.Sprintf("claimonce %s %s --reason '…'", verb, shellID(rec.Key))
-	if plan, err := a.desk.Plan(rec, operator.Decision{Verb: verb}); err == nil && plan.NeedsResend {
+	step, _ := rec.Interrupted()
+	switch plan, _ := a.desk.Plan(rec, operator.Decision{Verb: verb}); { // The command itself reports a refusal.
+	case verb == operator.VerbFinishStep:
+		command += " --step " + shellQuote(step.Step) + " --provider-id '…'"
+	case plan.NeedsSkipSteps:
+		command += " --skip-steps"
+	case plan.NeedsResend:
 		command += " --resend 'who sends it'"
 	}
 	return command

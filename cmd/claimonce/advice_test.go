@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -33,7 +34,7 @@ func TestARetryNeedsNoPerson(t *testing.T) {
 		r.leave("order-1", false, errors.New("still down"))
 		r.wantSays(list, underWay)
 		r.wantSays(inspect, "will be retried automatically. There is nothing to do")
-		_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{}), keyOf("order-1"), []byte("1"),
+		_, err := ledgertest.Do(t.Context(), r.ledger(dedupe.Config{}), keyOf("order-1"), []byte("1"),
 			func(context.Context, *dedupe.Operation) (int, error) {
 				r.wantSays(list, underWay)
 				r.wantSays(list+" --json", `"under_way":true`)
@@ -107,7 +108,7 @@ func TestAResultFromEchoIsShownAsItIs(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("order-1", true, errReset)
 		r.input = "{\"ID\":\"re_9\",\n\t\"n\":1}\n"
-		r.does("resolve order-1 -o refund -t acme --reason paid --result - --yes", 0)
+		r.does("resolve order-1 -o refund -t acme --skip-steps --reason paid --result - --yes", 0)
 		r.wantSays("inspect order-1 -o refund -t acme --result", "{\"ID\":\"re_9\",  \"n\":1}\n")
 	})
 }

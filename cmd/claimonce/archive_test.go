@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -26,7 +27,7 @@ func TestArchiveCopiesBeforeItRemoves(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = dedupe.Do(t.Context(), r.ledger(dedupe.Config{Results: compressing}), keyOf("big"), []byte("1"),
+		_, err = ledgertest.Do(t.Context(), r.ledger(dedupe.Config{Results: compressing}), keyOf("big"), []byte("1"),
 			func(context.Context, *dedupe.Operation) (string, error) { return big, nil })
 		if err != nil {
 			t.Fatal(err)
@@ -69,7 +70,7 @@ func TestArchiveCopiesBeforeItRemoves(t *testing.T) {
 func TestArchiveStripsWhatNeverExpires(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "archive")
 	onCall(t, func(t *testing.T, r *rig) {
-		l := r.ledger(dedupe.Config{OnAbandoned: dedupe.Reconcile})
+		l := r.ledger(dedupe.Config{})
 		for id, size := range map[string]int{"small": 10, "large": 5000} {
 			r.leave(id, true, errReset)
 			c, err := engine.Take(t.Context(), ledgertest.Engine(l), keyOf(id),
@@ -77,7 +78,8 @@ func TestArchiveStripsWhatNeverExpires(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = c.Resolve(t.Context(), store.StateCompleted, &dedupe.Result{Status: 200, Body: noise(size)}, "")
+			res := &dedupe.Result{Status: 200, Body: noise(size)}
+			_, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateCompleted, Result: res})
 			if err != nil {
 				t.Fatal(err)
 			}

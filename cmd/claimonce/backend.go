@@ -68,8 +68,7 @@ func (a *app) connect(ctx context.Context) (err error) {
 	}
 	// Each record carries its own window, which the default would often lengthen.
 	const leastWindow = 7 * 24 * time.Hour
-	// This ledger never claims, so its mode does not matter.
-	ledger, err := dedupe.NewLedger(a.store, dedupe.Config{OnAbandoned: dedupe.Reconcile, Window: leastWindow})
+	ledger, err := dedupe.NewLedger(a.store, dedupe.Config{Window: leastWindow})
 	a.desk.Desk = &operator.Desk{Ledger: ledger, Archive: a.audit}
 	return err
 }

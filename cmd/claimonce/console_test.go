@@ -105,10 +105,10 @@ func TestConsoleAndCommandLineDecideAlike(t *testing.T) {
 func (r *rig) wantSameDecisions() {
 	r.t.Helper()
 	r.leave("typed", true, errReset)
-	r.does("resolve typed -o refund -t acme --reason ticket~4711 --yes", 0)
+	r.does("resolve typed -o refund -t acme --skip-steps --reason ticket~4711 --yes", 0)
 	r.leave("clicked", true, errReset)
 	r.console("--decide", func(b consoletest.Page) {
-		b.Get("").Press("It took effect").Press("Mark as completed", "reason=ticket 4711").Reads("Done")
+		b.Get("").Press(consoletest.AllDone).Press("Mark as completed", "reason=ticket 4711").Reads("Done")
 		b.Get("decisions").Reads("ann", "ticket 4711")
 		b.Get("search?q=4:acme6:refundclicked").Reads("It took effect.", "ticket 4711")
 	})

@@ -34,6 +34,9 @@ func (a *app) decision(cmd *cobra.Command, dec *operator.Decision) *cobra.Comman
 		if !strings.HasPrefix(rec.Revision, *revision) {
 			return fmt.Errorf("%w; look again with claimonce inspect %s", operator.ErrChanged, shellID(rec.Key))
 		}
+		if err := checkStep(cmd, rec); err != nil {
+			return err
+		}
 		dec.Revision = rec.Revision
 		return a.decide(ctx, rec, *dec, c)
 	})
@@ -48,6 +51,9 @@ func (a *app) decide(ctx context.Context, rec store.Record, dec operator.Decisio
 	case plan.NeedsSecondEffect && !dec.SecondEffect:
 		return refused("it took effect at %s, and a release would repeat that. If you want this, add --second-effect",
 			timestamp(a.now(), rec.ClaimedAt))
+	case plan.NeedsSkipSteps && !dec.SkipSteps:
+		return refused("resolve completes the whole operation, and skips all further steps. If you want this, add " +
+			"--skip-steps. If only the interrupted step took effect, use claimonce finish-step")
 	case plan.NeedsResend && dec.Resend == "":
 		return usage("nothing runs it by itself: say who sends it again, for example --resend 'the shop'")
 	case !a.asJSON:
@@ -78,8 +84,16 @@ func (a *app) printPlan(p operator.Plan) {
 		if rec.Reason != "" {
 			line("  last reason", rec.Reason)
 		}
-		for _, step := range rec.OpenMarks() {
-			line("  begun", step)
+		if len(rec.Labels) > 0 {
+			line("  labels", labelsText(rec.Labels))
+		}
+		after := a.desk.Steps(p.After)
+		for i, step := range a.desk.Steps(rec) {
+			text := step.Step + ": " + stepStatus(step)
+			if step.Interrupted && i < len(after) && !after[i].Interrupted {
+				text += " → " + stepStatus(after[i])
+			}
+			line("  step", text)
 		}
 		line("  afterwards", p.Then)
 		if p.Redelivery > 0 {
@@ -91,7 +105,7 @@ func (a *app) printPlan(p operator.Plan) {
 		}
 	})
 	if p.Warning != "" {
-		fmt.Fprintln(a.out, "  "+p.Warning)
+		fmt.Fprintln(a.out, "  "+sanitize(p.Warning))
 	}
 }
 

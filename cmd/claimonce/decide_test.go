@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -18,12 +19,11 @@ func keyOf(id string) dedupe.Key { return dedupe.Key{Tenant: "acme", Operation: 
 // leave runs an operation that ends with an error, after it began a charge if it is to be unknown.
 func (r *rig) leave(id string, begin bool, fails error) {
 	r.t.Helper()
-	_, err := dedupe.Do(r.t.Context(), r.ledger(dedupe.Config{}), keyOf(id), []byte("1"),
+	_, err := ledgertest.Do(r.t.Context(), r.ledger(dedupe.Config{}), keyOf(id), []byte("1"),
 		func(ctx context.Context, op *dedupe.Operation) (int, error) {
 			if begin {
-				if _, err := op.Begin(ctx, "charge"); err != nil {
-					return 0, err
-				}
+				return ledgertest.InStep(ctx, op, "charge",
+					func(context.Context, string) (int, error) { return 1, fails })
 			}
 			return 1, fails
 		})
@@ -44,9 +44,13 @@ func TestAnUnknownOutcomeIsFoundUnderstoodAndResolved(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		r.does("list --attention", 0)
 		r.does("inspect 4:acme6:refundorder-17", 0)
-		r.does("resolve 4:acme6:refundorder-17 --reason re~91~is~in~the~provider's~list", 0)
+		const paid = "finish-step 4:acme6:refundorder-17 --step charge --provider-id re_91 --reason it's~listed"
+		r.does(paid, 0)
 		r.wantState(keyOf("order-17"), store.StateUnknown)
-		r.does("resolve 4:acme6:refundorder-17 --reason re~91~is~in~the~provider's~list --yes", 0)
+		r.does(paid+" --yes", 0)
+		r.does("list --attention", 0)
+		r.does("inspect 4:acme6:refundorder-17", 0)
+		r.leave("order-17", true, nil) // its message comes again
 		r.wantState(keyOf("order-17"), store.StateCompleted)
 		r.does("release order-18 -o refund -t acme --reason not~in~its~list --yes", 0)
 		r.wantState(keyOf("order-18"), store.StateReleased)

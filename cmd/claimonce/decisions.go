@@ -64,6 +64,9 @@ func entryLine(e audit.Entry) string {
 	if e.Outcome == audit.OutcomeIntended {
 		words = append(words, audit.OutcomeIntended)
 	}
+	if e.Answer != "" {
+		words = append(words, "step "+e.Step+": "+e.Answer, e.ProviderID)
+	}
 	words = append(words, e.Notes...)
 	words = append(words, e.Caller)
 	if e.Operator != "" {

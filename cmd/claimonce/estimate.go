@@ -24,7 +24,7 @@ transfer. Prices vary, so look yours up.`,
 	f := cmd.Flags()
 	numberVar(f, &l.Rate, "rate", 0, "`operations` per second, on average (required)")
 	numberVar(f, &l.Duplicates, "duplicates", 0.01, "`number` of duplicates per operation")
-	f.IntVar(&l.Steps, "steps", 1, "`number` of Begin calls per operation")
+	f.IntVar(&l.Steps, "steps", 1, "`number` of steps per operation; one less under SameKey and AtLeastOnce")
 	f.IntVar(&l.Messages, "messages", 0, "`number` of messages that each operation sends")
 	f.IntVar(&l.Result, "result-size", 100, "`bytes` of a result, after compression")
 	durationVar(f, &l.Window, "window", "how long results are kept")

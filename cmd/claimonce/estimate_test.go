@@ -27,8 +27,9 @@ func TestEstimateIsWhatIsBilled(t *testing.T) {
 			}
 			s := ledgertest.Run(t.Context(), a.Operation,
 				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-					_, err := op.Begin(ctx, "charge")
-					return dedupe.Result{Body: noise(size)}, err
+					return ledgertest.InStep(ctx, op, "charge", func(context.Context, string) (dedupe.Result, error) {
+						return dedupe.Result{Body: noise(size)}, nil
+					})
 				})
 			if s.Err != nil {
 				t.Fatal(s.Err)

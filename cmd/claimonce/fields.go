@@ -2,10 +2,13 @@ package main
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -32,6 +35,7 @@ func (f fields) record(v view) {
 	f.text("role", v.Role)
 	f.text("tenant", v.Tenant)
 	f.text("key", v.Key)
+	f.text("labels", labelsText(v.Labels))
 	f.text("hash in logs", v.KeyHash)
 	f.text("fingerprint", v.Fingerprint)
 	f.text("state", v.State)
@@ -61,11 +65,10 @@ func (f fields) attempts(v view) {
 		f.line("attempts", strconv.Itoa(v.Attempt))
 	}
 	for _, s := range v.Steps {
-		begun := s.Step + " at " + timestamp(f.now, s.At)
-		if s.Undone {
-			begun += ", later undone"
-		}
-		f.line("begun", begun)
+		f.line("step", s.Step+": "+s.status)
+		f.time("  begun", s.At)
+		f.text("  provider's id", s.ProviderID)
+		f.text("  refusal", s.Refusal)
 		for _, key := range s.Keys {
 			f.line("  provider's key", key)
 		}
@@ -77,4 +80,20 @@ func (f fields) attempts(v view) {
 	if v.State == store.StateInProgress.String() || v.State == store.StateUnknown.String() {
 		f.time("lease until", v.LockedUntil)
 	}
+}
+
+// labelsText quotes names and values, so that a value cannot pose as another label.
+func labelsText(labels map[string]string) string {
+	var pairs []string
+	for _, name := range slices.Sorted(maps.Keys(labels)) {
+		pairs = append(pairs, shellQuote(name)+"="+shellQuote(labels[name]))
+	}
+	return strings.Join(pairs, " ")
+}
+
+func stepStatus(s oncall.Step) string {
+	if s.State == store.StepFinished {
+		return s.Status + " with the id " + shellQuote(s.ProviderID)
+	}
+	return s.Status
 }

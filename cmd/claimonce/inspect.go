@@ -13,8 +13,8 @@ import (
 func (a *app) inspect() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "inspect KEY", Short: "Show one operation and what you can do about it",
-		Long: `inspect shows an operation's record, the keys that the provider knows it by, and what you can do. It
-costs one read.
+		Long: `inspect shows an operation's record, its labels, and what you can do. For each step it shows whether it
+is finished, declined or in doubt, with the provider's id and keys. It costs one read.
 
 KEY is the whole id that "list" shows, or the operation's key with --operation and --tenant. If you
 have only a hash from a log or a dead letter, write hash:af23161d126f788c. inspect looks for it on

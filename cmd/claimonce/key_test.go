@@ -23,7 +23,7 @@ func TestAnOperationIsFoundByTheHashInALog(t *testing.T) {
 			{"inspect " + done + " --scan", 0, "done"},
 			{"inspect hash:0 --scan", exitNothing, "nothing is stored"},
 			{"table create --audit-table trail", 0, "created"},
-			{"resolve " + lost + " --reason paid --audit-table trail --yes", 0, "done"},
+			{"resolve " + lost + " --skip-steps --reason paid --audit-table trail --yes", 0, "done"},
 			{"inspect " + lost + " --scan --audit-table trail", 0, "resolve  unknown → completed  by ann:  paid"},
 			{"inspect " + lost + " --scan --audit-table trail --json", 0, `"history":[{`},
 		} {

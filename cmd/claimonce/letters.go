@@ -39,6 +39,9 @@ func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
 	case l.Fate == oncall.FateFailed:
 		v.Why = "it failed permanently (" + l.Record.Reason + "); to run it anyway, add --failed"
 	}
+	if l.Fate == oncall.FateFailed && l.Record.HalfDone() {
+		v.Why += "; it is half done, and its finished steps don't run again"
+	}
 	return v
 }
 

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -64,15 +65,18 @@ func (a *app) printList(recs []store.Record, more bool) error {
 		fmt.Fprintln(a.out, "nothing found")
 		return nil
 	}
+	labelled := slices.ContainsFunc(recs, func(rec store.Record) bool { return len(rec.Labels) > 0 })
 	columns(a.out, func(line func(...string)) {
-		line("WAITING", "STATE", "OPERATION", "TENANT", "WHY", "ID")
-		for _, rec := range recs {
-			why := truncate(rec.Reason, 50)
-			if c := a.desk.Advise(rec).Cause; c == oncall.CauseRetrying || c == oncall.CauseAbandoned {
-				why = strings.ToLower(c.String()) // The stored reason is about an earlier attempt.
+		row := func(labels string, cells ...string) {
+			if labelled {
+				cells = slices.Insert(cells, len(cells)-1, labels)
 			}
-			waiting := age(a.now(), decision.WaitingSince(rec))
-			line(waiting, rec.State.String(), rec.Key.Operation, rec.Key.Tenant, why, shellID(rec.Key))
+			line(cells...)
+		}
+		row("LABELS", "WAITING", "STATE", "OPERATION", "TENANT", "WHY", "ID")
+		for _, rec := range recs {
+			row(labelsText(rec.Labels), age(a.now(), decision.WaitingSince(rec)), rec.State.String(),
+				rec.Key.Operation, rec.Key.Tenant, a.whyListed(rec), shellID(rec.Key))
 		}
 	})
 	if more {
@@ -80,4 +84,15 @@ func (a *app) printList(recs []store.Record, more bool) error {
 	}
 	fmt.Fprintln(a.out, "\nFor details and next steps: claimonce inspect ID")
 	return nil
+}
+
+func (a *app) whyListed(rec store.Record) string {
+	why, cause := rec.Reason, a.desk.Advise(rec).Cause
+	if cause == oncall.CauseRetrying || cause == oncall.CauseAbandoned || cause == oncall.CauseHalfDone {
+		why = strings.ToLower(cause.String()) // The stored reason is about an earlier attempt.
+	}
+	if rec.HalfDone() && !strings.HasPrefix(why, "half done") {
+		why = strings.TrimSuffix("half done; "+why, "; ")
+	}
+	return truncate(why, 50)
 }

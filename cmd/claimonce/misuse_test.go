@@ -76,7 +76,7 @@ func TestMistakesAreExplained(t *testing.T) {
 func TestNoDecisionWithoutATrail(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("lost", true, errReset)
-		const line = "resolve lost -o refund -t acme --reason paid --yes"
+		const line = "resolve lost -o refund -t acme --skip-steps --reason paid --yes"
 		r.does(line+" --audit-table none", exitFailed)
 		r.wantState(keyOf("lost"), store.StateUnknown)
 		delete(r.env, "XDG_STATE_HOME")

@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/deadletter"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
@@ -35,7 +36,7 @@ func TestPostgresDecidesNothingWithoutATrail(t *testing.T) {
 	r, pool := onPostgres(t, pgtest.URL)
 	r.leave("lost", true, errReset)
 	pgtest.Exec(t, pool, `DROP TABLE claimonce_audit`)
-	for _, line := range []string{"table check", "resolve lost -o refund -t acme --reason paid --yes"} {
+	for _, line := range []string{"table check", "resolve lost -o refund -t acme --skip-steps --reason paid --yes"} {
 		if out := r.does(line, exitFailed); !strings.Contains(out, "claimonce table create") {
 			t.Errorf("%s: got %q, want it to say how to create the table", line, out)
 		}
@@ -108,7 +109,8 @@ func TestPostgresRedrivesByTheRecord(t *testing.T) {
 	r, _ := onPostgres(t, pgtest.URL)
 	client, brokers := openTopics(r, "refunds", "refunds.dead")
 	for id, err := range map[string]error{"lost": dedupe.Unknown(errReset), "declined": dedupe.Permanent(errReset)} {
-		_, _ = dedupe.Do(t.Context(), r.ledger(dedupe.Config{}), dedupe.Key{Operation: "refund", ID: id}, []byte("1"),
+		key := dedupe.Key{Operation: "refund", ID: id}
+		_, _ = ledgertest.Do(t.Context(), r.ledger(dedupe.Config{}), key, []byte("1"),
 			func(context.Context, *dedupe.Operation) (int, error) { return 0, err })
 		r.produceDeadLetter(client, id, deadletter.Exhausted)
 	}

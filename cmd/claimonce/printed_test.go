@@ -19,7 +19,7 @@ var (
 	codeSpan    = regexp.MustCompile("`((?:go run \\./cmd/)?claimonce [^`]+)`")
 	commandLine = regexp.MustCompile(`^(?:.*\| )?(?:go run \./cmd/)?claimonce [a-z].*`)
 	usageLine   = regexp.MustCompile(`\[flags\]$`)
-	bareName    = regexp.MustCompile(`^claimonce [a-z]+( [a-z]+)?$`)
+	bareName    = regexp.MustCompile(`^claimonce [a-z-]+( [a-z]+)?$`)
 )
 
 // printed are the commands that a page tells its reader to type. Between backticks a command without arguments is a

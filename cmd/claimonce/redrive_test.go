@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/internal/testkit/stage"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -73,8 +74,9 @@ func (s *shop) work(d time.Duration) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	c, err := consumer.New("refund", source, store, consumer.JSON(s.refund), consumer.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun, Tenant: consumer.FixedTenant("acme"),
+	c, err := consumer.New(consumer.Config{
+		Operation: "refund", Source: source, Store: store, Handler: consumer.JSON(s.refund),
+		Recovery: ledgertest.Marked(), Tenant: consumer.FixedTenant("acme"),
 		Ledger:   dedupe.Config{AttemptBound: 5},
 		Advanced: consumer.Advanced{PendingBound: time.Minute},
 	})
@@ -97,10 +99,7 @@ func (s *shop) refund(ctx context.Context, op *dedupe.Operation, _ int) (string,
 	case id == "order-declined" && s.down:
 		return "", dedupe.Permanent(errors.New("the account is closed"))
 	case id == "order-lost":
-		if _, err := op.Begin(ctx, "pay-back"); err != nil {
-			return "", err
-		}
-		return "", errReset
+		return dedupe.Step(ctx, op, "pay-back", func(context.Context, string) (string, error) { return "", errReset })
 	case s.down:
 		return "", errors.New("the provider is down")
 	}

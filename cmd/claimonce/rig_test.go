@@ -23,6 +23,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -155,15 +156,8 @@ func (r *rig) ledger(cfg dedupe.Config) *dedupe.Ledger {
 			r.t.Fatal(err)
 		}
 	}
-	if cfg.OnAbandoned == 0 {
-		cfg.OnAbandoned = dedupe.RerunUnlessBegun
-	}
 	cfg.Fingerprint.Secret = r.secret
-	l, err := dedupe.NewLedger(store, cfg)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	return l
+	return ledgertest.NewLedger(r.t, store, ledgertest.Marked(), cfg)
 }
 
 func (r *rig) wantState(key dedupe.Key, want store.State) store.Record {

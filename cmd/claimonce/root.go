@@ -48,7 +48,9 @@ Exit codes:
 		commands []*cobra.Command
 	}{
 		{"Investigate", []*cobra.Command{a.console(), a.list(), a.inspect(), a.decisions(), a.tail(), a.doctor()}},
-		{"Decide", []*cobra.Command{a.resolve(), a.release(), a.fail(), a.forget(), a.dismiss(), a.redrive()}},
+		{"Decide", []*cobra.Command{
+			a.finishStep(), a.resolve(), a.release(), a.fail(), a.forget(), a.dismiss(), a.redrive(),
+		}},
 		{"Maintain", []*cobra.Command{a.tables(), a.purge(), a.archive(), a.estimate()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
@@ -38,7 +39,7 @@ func TestALongRunGoesOnWhereItStopped(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "archive")
 	onCall(t, func(t *testing.T, r *rig) {
 		for i := range 8 { // a page is a megabyte
-			_, err := dedupe.Do(t.Context(), r.ledger(dedupe.Config{MaxResult: 350 << 10}),
+			_, err := ledgertest.Do(t.Context(), r.ledger(dedupe.Config{MaxResult: 350 << 10}),
 				keyOf(fmt.Sprint("k", i)), []byte("1"),
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 					return dedupe.Result{Body: noise(300 << 10)}, nil

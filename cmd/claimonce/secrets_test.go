@@ -21,7 +21,8 @@ func TestSEC03_OnlyKeyedFingerprintsLeaveTheStore(t *testing.T) {
 		onCall(t, func(t *testing.T, r *rig) {
 			r.secret = secret
 			r.leave("k", true, errReset)
-			r.does("resolve k -o refund -t acme --reason paid --yes --audit-file "+filepath.Join(dir, "trail"), 0)
+			r.does("resolve k -o refund -t acme --skip-steps --reason paid --yes --audit-file "+
+				filepath.Join(dir, "trail"), 0)
 			r.does("archive --to "+filepath.Join(dir, "archive"), 0)
 			outputs := []string{r.does("inspect k -o refund -t acme", 0), r.does("list --state completed --json", 0)}
 			for _, name := range []string{"trail", "archive"} {

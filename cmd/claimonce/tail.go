@@ -100,6 +100,7 @@ func (a *app) printChange(ctx context.Context, key dedupe.Key, what string) {
 		return
 	}
 	if a.asJSON {
+		rec.Labels = nil           // This output often goes into a log.
 		_ = a.print(a.viewOf(rec)) // It fails only if the reader has gone.
 		return
 	}

@@ -40,7 +40,7 @@ func TestTailTellsWhatChanges(t *testing.T) {
 func TestTailReadsATrail(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("k", true, errReset)
-		r.does("resolve k -o refund -t acme --reason paid --yes", 0)
+		r.does("resolve k -o refund -t acme --skip-steps --reason paid --yes", 0)
 		trail, err := os.ReadFile(filepath.Join(r.env["XDG_STATE_HOME"], "claimonce", "audit.jsonl"))
 		if err != nil {
 			t.Fatal(err)

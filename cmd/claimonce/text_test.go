@@ -29,6 +29,10 @@ func TestSEC05_ATenantCannotSteerTheTerminal(t *testing.T) {
 		r.leave("k", true, errReset)
 		rec := r.wantState(keyOf("k"), store.StateUnknown)
 		rec.Key.Tenant, rec.Reason, rec.Marks[0].Step = hostile, hostile, hostile
+		rec.Labels = map[string]string{hostile: hostile}
+		rec.Marks = append(rec.Marks, store.Mark{
+			Step: hostile + "2", At: rec.ClaimedAt, State: store.StepFinished, Text: hostile,
+		})
 		records, err := dynamo.New(dynamodb.NewFromConfig(r.aws()), "claimonce", dynamo.Config{})
 		if err != nil {
 			t.Fatal(err)

@@ -30,8 +30,9 @@ func (r *rig) poseAsAWS(request *http.Request) (*http.Response, error) {
 func TestSEC06_EveryChangeIsAuditedFirst(t *testing.T) {
 	archive := filepath.Join(t.TempDir(), "archive")
 	for command, args := range map[string]string{
-		"resolve": "lost -o refund -t acme --yes", "redrive": "-o refund -t acme --queue refunds --yes",
-		"purge": "--yes", "archive": "--remove --to " + archive,
+		"resolve": "lost -o refund -t acme --skip-steps --yes",
+		"redrive": "-o refund -t acme --queue refunds --yes",
+		"purge":   "--yes", "archive": "--remove --to " + archive,
 	} {
 		onCall(t, func(t *testing.T, r *rig) {
 			r.leave("expired", false, nil)

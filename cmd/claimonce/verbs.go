@@ -15,18 +15,22 @@ func (a *app) resolve() *cobra.Command {
 	const jsonType = "application/json"
 	dec, res := &operator.Decision{Verb: operator.VerbResolve}, &dedupe.Result{}
 	cmd := a.decision(&cobra.Command{
-		Short: "Record that an operation took effect",
-		Long: `resolve marks an operation as completed. Use it when the provider shows that it took effect. Its
-messages then count as duplicates.
+		Short: "Record that a whole operation is done",
+		Long: `resolve marks a whole operation as completed. Use it when the provider shows that all of it took
+effect. Its messages then count as duplicates, and its handler never runs again.
+
+If the handler may have steps left, resolve needs --skip-steps. To answer only for the interrupted
+step and let the handler go on, use finish-step.
 
 --result sets the result that duplicates get. If the operation is completed already, --result
 corrects the stored result, and nothing runs again. Leave --result out if your consumer has a Codec:
 this program cannot seal, and the consumer refuses an unsealed result.`,
-		Example: `  claimonce resolve 4:acme6:refundorder-17 --reason 'refund re_91 is in their list'
+		Example: `  claimonce resolve 4:acme6:refundorder-17 --reason 're_91 is in their list' --skip-steps
   echo '{"id":"re_91"}' | claimonce resolve order-17 -o refund -t acme --reason 're_91' --result - --yes`,
 	}, dec)
 	file := cmd.Flags().String("result", "", "`file` with the operation's result, or - for standard input")
 	cmd.Flags().StringVar(&res.ContentType, "content-type", jsonType, "`type` of the result")
+	cmd.Flags().BoolVar(&dec.SkipSteps, "skip-steps", false, "complete it although further steps then never run")
 	cmd.Flags().IntVar(&res.Status, "status", 0, "status `code` of the result, if it has one")
 	cmd.PreRunE = func(*cobra.Command, []string) (err error) {
 		switch *file {
@@ -49,10 +53,15 @@ this program cannot seal, and the consumer refuses an unsealed result.`,
 func (a *app) release() *cobra.Command {
 	dec := &operator.Decision{Verb: operator.VerbRelease}
 	cmd := a.decision(&cobra.Command{
-		Short: "Record that an operation had no effect and may run again",
-		Long: `release lets an operation run again. First check at the provider that it did not take effect and
-that no request is still in flight. It runs when its message next arrives: from the queue, from a
-redrive or from its producer. It gets new provider keys unless an earlier attempt is in doubt.`,
+		Short: "Let an operation run again, from its first unfinished step",
+		Long: `release lets an operation run again. First check at the provider that the interrupted step did not
+take effect and that no request is still in flight. Without such a step, check the whole operation.
+
+It runs when its message next arrives: from the queue, from a redrive or from its producer. Finished
+steps don't run again. It gets new provider keys unless an earlier attempt is in doubt.
+
+If the provider refused the step after a doubt, release makes that refusal a decline. The step then
+does not run again, and the handler may compensate.`,
 		Example: `  claimonce release 4:acme6:refundorder-17 --reason 'not in their list, an hour after the timeout'`,
 	}, dec)
 	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the message again (required if the outcome is known)")
@@ -62,10 +71,12 @@ redrive or from its producer. It gets new provider keys unless an earlier attemp
 
 func (a *app) fail() *cobra.Command {
 	return a.decision(&cobra.Command{
-		Short: "Record that an operation had no effect and must never run",
-		Long: `fail marks an operation as failed. First check at the provider that it did not take effect and that
-no request is still in flight. Its messages go to the dead-letter queue with your reason. A client
-may then pay under a new key, and the same key can run again once the record has expired.`,
+		Short: "Record that an operation must never run again",
+		Long: `fail marks an operation as failed. First check at the provider that nothing took effect beyond its
+finished steps, and that no request is still in flight. fail does not undo finished steps.
+
+Its messages go to the dead-letter queue with your reason. A client may then pay under a new key, and
+the same key can run again once the record has expired. Both repeat the finished steps.`,
 		Example: `  claimonce fail 4:acme6:refundorder-17 --reason 'the account is closed; paid by cheque'`,
 	}, &operator.Decision{Verb: operator.VerbFail})
 }
@@ -76,7 +87,7 @@ func (a *app) forget() *cobra.Command {
 		Short: "Free a key for a corrected request",
 		Long: `forget lets a corrected request use the key of a completed, failed or released operation. Normally a
 different request with the same key is refused. If the outcome is unknown, use resolve, release or
-fail first.`,
+fail first. forget refuses a half-done operation: send the corrected request under a new key.`,
 		Example: `  claimonce forget 4:acme6:refundorder-17 --reason 'wrong amount' --resend 'the shop, corrected'`,
 		PreRunE: func(*cobra.Command, []string) error {
 			if dec.Resend == "" {
@@ -94,7 +105,7 @@ func (a *app) dismiss() *cobra.Command {
 		Short: "Take an unwanted operation off the attention list",
 		Long: `dismiss takes a released operation off the attention list and lets its record expire. For a
 completed operation, it drops the unsent outgoing messages. If the outcome is unknown, use resolve,
-release or fail first.`,
+release or fail first. dismiss does not undo finished steps, and they can repeat after the expiry.`,
 		Example: `  claimonce dismiss 4:acme6:refundorder-17 --reason 'the customer withdrew the order'`,
 	}, &operator.Decision{Verb: operator.VerbDismiss})
 }

@@ -21,6 +21,8 @@ type view struct {
 	Role      string `json:"role,omitempty"`
 	Reason    string `json:"reason,omitempty"`
 
+	Labels map[string]string `json:"labels,omitempty"`
+
 	Fingerprint string `json:"fingerprint,omitempty"` // if it was made with a secret, or with inspect --result
 
 	Exhausted   bool      `json:"exhausted,omitempty"`   // its attempts are used up, or no message came
@@ -28,9 +30,10 @@ type view struct {
 	AttentionAt time.Time `json:"attention_at,omitzero"`
 	UnderWay    bool      `json:"under_way,omitempty"` // still listed, but running again or about to
 
-	Mode          string     `json:"on_abandoned,omitempty"`
+	Mode          string     `json:"mode,omitempty"`
 	Attempt       int        `json:"attempt,omitempty"`
-	MayHaveEffect bool       `json:"may_have_effect,omitempty"`
+	MayHaveEffect bool       `json:"may_have_effect,omitempty"` // an earlier attempt is in doubt
+	HalfDone      bool       `json:"half_done,omitempty"`       // a step took effect
 	Steps         []stepView `json:"steps,omitempty"`
 
 	CreatedAt      time.Time `json:"created_at,omitzero"`
@@ -50,11 +53,15 @@ type view struct {
 }
 
 type stepView struct {
-	Step   string    `json:"step"`
-	At     time.Time `json:"at"`
-	Undone bool      `json:"undone,omitempty"`
+	Step       string    `json:"step"`
+	At         time.Time `json:"at"`
+	State      string    `json:"state"` // open, in_doubt, not_begun, finished or declined
+	ProviderID string    `json:"provider_id,omitempty"`
+	Refusal    string    `json:"refusal,omitempty"`
 	// Keys that the provider may know the effect by, the newest first.
 	Keys []string `json:"downstream_keys"`
+
+	status string // in words
 }
 
 type resultView struct {
@@ -68,7 +75,7 @@ func (a *app) viewOf(rec store.Record) view {
 	v := view{
 		ID: rec.Key.StoreID(), Tenant: rec.Key.Tenant, Operation: rec.Key.Operation, Key: rec.Key.ID,
 		KeyHash: rec.Key.Hash(), Role: string(rec.Role), UnderWay: a.desk.Advise(rec).Cause == oncall.CauseRetrying,
-		State: rec.State.String(), Reason: rec.Reason,
+		State: rec.State.String(), Reason: rec.Reason, Labels: rec.Labels, HalfDone: rec.HalfDone(),
 		Exhausted:  rec.NeedsAttention&store.AttentionExhausted != 0,
 		WasUnknown: rec.NeedsAttention&store.AttentionUnknown != 0, AttentionAt: rec.AttentionAt,
 		Attempt: rec.Attempt, MayHaveEffect: rec.MayHaveEffect, CreatedAt: rec.CreatedAt,
@@ -82,8 +89,11 @@ func (a *app) viewOf(rec store.Record) view {
 	if rec.Mode != 0 {
 		v.Mode = rec.Mode.String()
 	}
-	for _, m := range rec.Marks {
-		v.Steps = append(v.Steps, stepView{m.Step, m.At, m.Undone, rec.DownstreamKeys(m.Step)})
+	for _, s := range a.desk.Steps(rec) {
+		v.Steps = append(v.Steps, stepView{
+			Step: s.Step, At: s.At, State: s.State.String(), ProviderID: s.ProviderID, Refusal: s.Refusal, Keys: s.Keys,
+			status: s.Status,
+		})
 	}
 	if r := rec.Result; r != nil {
 		v.Result = &resultView{Status: r.Status, ContentType: r.ContentType, Missing: r.Omitted}

@@ -96,9 +96,10 @@ func begin(ctx context.Context, p *provider) (*night, error) {
 func (n *night) work(ctx context.Context, client *awssqs.Client, url string, trouble chan<- string) error {
 	source := sqs.Queue(url, sqs.Config{WaitTime: time.Second}) // A short poll lets the demo end soon.
 	store := dynamo.Table(table)
-	w, err := consumer.New("refund", source, store, consumer.JSON(n.provider.refund), consumer.Config{
-		OnAbandoned: dedupe.RerunUnlessBegun,
-		Ledger:      dedupe.Config{AttemptBound: 2, Observe: n.audit},
+	w, err := consumer.New(consumer.Config{
+		Operation: "refund", Source: source, Store: store, Handler: consumer.JSON(n.provider.refund),
+		Recovery: dedupe.AtMostOnce(),
+		Ledger:   dedupe.Config{AttemptBound: 2, Observe: n.audit},
 		Observe: func(_ context.Context, e consumer.Event) {
 			if e.Disposition != queue.Nacked || e.Key.ID == answerLost || e.Key.ID == requestLost {
 				select {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -30,31 +31,43 @@ type provider struct {
 	paid []payment
 }
 
-type payment struct{ order, key string }
+type payment struct{ id, order, key string }
 
 type refund struct {
 	Amount string `json:"amount"`
 }
 
-// refund is the worker's handler.
+// Labels are shown to the person on call.
+func (r refund) Labels() map[string]string { return map[string]string{"amount": r.Amount + " EUR"} }
+
+// refund is the worker's handler. It writes a credit note, and then pays.
 func (p *provider) refund(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
-	id, outage := op.Key().ID, !p.up.Load()
-	if outage && (id == refused || id == alsoRefused) {
-		return "", errors.New("the provider is down")
+	order, outage := op.Key().ID, !p.up.Load()
+	if outage && (order == refused || order == alsoRefused) {
+		return "", dedupe.NotCommitted(errors.New("the provider is down"))
 	}
-	step, err := op.Begin(ctx, "pay-back")
+	_, err := dedupe.Step(ctx, op, "credit-note", func(context.Context, string) (string, error) {
+		return "cn_" + strings.TrimPrefix(order, "order-"), nil
+	})
 	if err != nil {
 		return "", err
 	}
+	return dedupe.Step(ctx, op, "pay-back", func(_ context.Context, key string) (string, error) {
+		return p.pay(order, key, outage)
+	})
+}
+
+func (p *provider) pay(order, key string, outage bool) (id string, _ error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !outage || id != requestLost {
-		p.paid = append(p.paid, payment{id, step.Key()})
+	id = "re_" + strings.TrimPrefix(order, "order-")
+	if !outage || order != requestLost {
+		p.paid = append(p.paid, payment{id, order, key})
 	}
-	if outage && id != smooth {
+	if outage && order != smooth {
 		return "", errors.New("no answer from the provider")
 	}
-	return "paid", nil
+	return id, nil
 }
 
 // ServeHTTP shows the provider's dashboard.
@@ -62,8 +75,8 @@ func (p *provider) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	fmt.Fprint(w, "Pretend Payments is up. No request is in flight. These are all the refunds that we have paid:\n\n")
-	for i, payment := range p.paid {
-		fmt.Fprintf(w, "re_%d  12.00 EUR  %s  key %s\n", i+1, payment.order, payment.key)
+	for _, payment := range p.paid {
+		fmt.Fprintf(w, "%s  12.00 EUR  %s  key %s\n", payment.id, payment.order, payment.key)
 	}
 }
 

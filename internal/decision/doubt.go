@@ -16,7 +16,7 @@ func inDoubt(rec store.Record) bool {
 // CanPayAgain is false if the operation stays completed, because only a completion stops every repeat.
 // A failure does not: it expires, and it tells a client to use a new key.
 func CanPayAgain(before, after store.Record) bool {
-	return after.State != store.StateCompleted && (inDoubt(before) || Finished(before))
+	return after.State != store.StateCompleted && (inDoubt(before) || before.HalfDone() || Finished(before))
 }
 
 // queueTime is how long a redriven message is assumed to wait for a worker, at most.
@@ -36,13 +36,13 @@ func ReleasedInDoubt(rec store.Record) bool {
 	return rec.MayHaveEffect && !rec.FirstAttemptAt.IsZero()
 }
 
-// ReleasedWithoutEffect reports whether the operation may run again, and no attempt has had an effect.
-func ReleasedWithoutEffect(rec store.Record) bool {
+// ReleasedWithoutDoubt reports whether the operation may run again, and has had no effect beyond its finished steps.
+func ReleasedWithoutDoubt(rec store.Record) bool {
 	return rec.State == store.StateReleased && !rec.MayHaveEffect
 }
 
 // OutcomeKnown reports whether the record leaves no doubt about an effect.
-func OutcomeKnown(rec store.Record) bool { return Finished(rec) || ReleasedWithoutEffect(rec) }
+func OutcomeKnown(rec store.Record) bool { return Finished(rec) || ReleasedWithoutDoubt(rec) }
 
 // Finished reports whether the operation has ended for good.
 func Finished(rec store.Record) bool {

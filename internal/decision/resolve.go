@@ -23,10 +23,14 @@ var (
 func Resolve(
 	ctx context.Context, l *dedupe.Ledger, seen store.Record, who, reason string, to store.State, res *dedupe.Result,
 ) (store.Record, error) {
-	e := rules.Resolve{To: to, Reason: reason, Operator: who, NewOwner: rand.Text()}
+	return resolve(ctx, l, seen, rules.Resolve{To: to, Result: res, Reason: reason, Operator: who})
+}
+
+func resolve(ctx context.Context, l *dedupe.Ledger, seen store.Record, e rules.Resolve) (store.Record, error) {
+	e.NewOwner = rand.Text()
 	err := errAnonymous
-	if who != "" && reason != "" {
-		e.Result, err = keepAnswer(ctx, (*engine.Ledger)(l), seen, e.NewOwner, res)
+	if e.Operator != "" && e.Reason != "" {
+		e.Result, err = keepAnswer(ctx, (*engine.Ledger)(l), seen, e.NewOwner, e.Result)
 	}
 	if err != nil {
 		return store.Record{}, &engine.Error{Op: e.Name(), Key: seen.Key, Err: err}

@@ -49,14 +49,16 @@ func Write(
 	cfg := l.Config()
 	cfg.Observe = func(ctx context.Context, o engine.Observation) {
 		o.Reason = reason // The ledger has shortened it for the record.
-		unaudited = auditOutcome(ctx, trail, dedupe.Observation(o))
+		e := audit.EntryOf(dedupe.Observation(o))
+		noteAnswer(&e, rec, ev)
+		unaudited = auditOutcome(ctx, trail, e)
 	}
 	ledger, err := engine.New(l.Store(), cfg)
 	if err != nil {
 		return rec, err
 	}
 	if e, ok := ev.(rules.Resolve); ok {
-		rec, err = Resolve(ctx, (*dedupe.Ledger)(ledger), rec, e.Operator, e.Reason, e.To, e.Result)
+		rec, err = resolve(ctx, (*dedupe.Ledger)(ledger), rec, e)
 	} else {
 		o, _ := ev.(rules.Override)
 		rec, err = Override(ctx, (*dedupe.Ledger)(ledger), rec, o)
@@ -65,10 +67,9 @@ func Write(
 }
 
 // auditOutcome keeps trying after the caller has gone, because the record is already written.
-func auditOutcome(ctx context.Context, trail audit.Sink, o dedupe.Observation) error {
+func auditOutcome(ctx context.Context, trail audit.Sink, e audit.Entry) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CallTimeout)
 	defer cancel()
-	e := audit.EntryOf(o)
 	e.ID = outcomeID + rand.Text()
 	for {
 		err := trail.Append(ctx, []audit.Entry{e})

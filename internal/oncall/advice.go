@@ -38,18 +38,17 @@ func (d Desk) Advise(rec store.Record) Advice {
 	case store.StateCompleted:
 		a.completed(rec)
 	case store.StateFailed:
-		a.say("It failed without an effect.", decision.ThenFailed, "You can still let it run.")
-		if decision.HasMessage(rec) {
-			a.offer(operator.VerbRedrive, "Its message is a dead letter", decision.ThenRedriven)
-		}
-		a.offer(operator.VerbRelease, "Somebody will send it again", decision.ThenReleased)
+		a.failed(rec)
 	case store.StateAbsent:
 		a.say("Nothing is stored under this key.")
 	}
 	return a
 }
 
-func (a *Advice) say(sentences ...string) { a.Text = append(a.Text, sentences...) }
+// say leaves out empty sentences.
+func (a *Advice) say(sentences ...string) {
+	a.Text = append(a.Text, slices.DeleteFunc(sentences, func(s string) bool { return s == "" })...)
+}
 
 func (a *Advice) offer(verb operator.Verb, when, then string) {
 	a.Choices = append(a.Choices, Choice{verb, when, then})
@@ -60,7 +59,8 @@ func (a *Advice) unknown(rec store.Record) {
 	if rec.NeedsAttention&store.AttentionDeclined != 0 {
 		who = "a person"
 	}
-	a.say("Nobody knows whether it took effect.", "It waits until "+who+" resolves it.")
+	a.say("Nobody knows whether "+inQuestion(rec)+" took effect.", decision.HalfDone(rec))
+	a.say("It waits until " + who + " resolves it.")
 	if rec.MayHaveEffect {
 		a.say("It was released before and ran again. The earlier attempt may still take effect.")
 	}
@@ -72,7 +72,7 @@ func (a *Advice) unknown(rec store.Record) {
 
 func (a *Advice) inProgress(rec store.Record, takeover time.Time) {
 	if a.Cause == CauseAbandoned {
-		a.say("Its worker is gone.", "The next delivery or a reconciler normally takes over.")
+		a.say("Its worker is gone.", decision.HalfDone(rec), "The next delivery or a reconciler normally takes over.")
 		a.askProvider(rec)
 		return
 	}
@@ -80,49 +80,70 @@ func (a *Advice) inProgress(rec store.Record, takeover time.Time) {
 		"If that worker has died, another can take over after "+takeover.UTC().Format(time.RFC3339)+".")
 }
 
-func (a *Advice) askProvider(rec store.Record) {
-	if _, ok := rec.Interrupted(); ok {
-		a.say("To resolve it yourself, look it up at the provider by the provider's key.")
-	} else {
-		a.say("To resolve it yourself, ask the provider what happened.")
-	}
-	a.offer(operator.VerbResolve, "It took effect", decision.ThenCompleted)
-	a.offer(operator.VerbRelease, "It had no effect and should run again", decision.ThenReleased)
-	a.offer(operator.VerbFail, "It had no effect and must never run", decision.ThenFailed)
-}
-
 func (a *Advice) released(rec store.Record) {
-	switch {
-	case rec.Fingerprint == "":
-		a.say("An operator freed the key.", decision.ThenForgotten)
-	case !decision.HasMessage(rec):
-		a.say("It runs again when its HTTP client repeats the request.")
-	case a.Cause == CauseRetrying:
-		a.say("Its last attempt failed, and it will be retried automatically. " + nothingToDo)
-	case a.Cause == CauseExhausted:
-		a.say("It is no longer retried, but it may run again.", "If its message was just redriven, wait.",
-			"Otherwise fix the cause, then redrive the message or have its producer send it again.")
-	case a.Cause == CauseReleased:
-		a.say("It runs again when its message arrives.", "If it was released just now, wait: that can take an hour.",
-			"Otherwise redrive the message or have its producer send it again.")
-	default:
-		a.say("It runs again when its message arrives.", nothingToDo)
+	inDoubt := a.Cause.NeedsPerson() && decision.ReleasedInDoubt(rec)
+	if inDoubt {
+		a.say("An earlier attempt may have taken effect.", "Ask the provider first.")
+		a.offerAnswers(rec)
 	}
+	a.say(decision.HalfDone(rec))
+	a.say(whenItRuns(rec, a.Cause)...)
 	if !a.Cause.NeedsPerson() {
 		return
-	}
-	if decision.ReleasedInDoubt(rec) {
-		a.Text = slices.Insert(a.Text, 0, "An earlier attempt may have taken effect.", "Ask the provider first.")
-		a.offer(operator.VerbResolve, "It took effect", decision.ThenCompleted)
-		a.offer(operator.VerbFail, "It had no effect and must never run", decision.ThenFailed)
 	}
 	if decision.HasMessage(rec) {
 		a.offer(operator.VerbRedrive, "Its message is a dead letter", decision.ThenRedriven)
 	}
-	if decision.ReleasedWithoutEffect(rec) && !rec.FirstAttemptAt.IsZero() { // It has run since its last release.
-		a.offer(operator.VerbRelease, "The provider repeats an old refusal", decision.ThenNewKeys)
+	if decision.ReleasedWithoutDoubt(rec) && !rec.FirstAttemptAt.IsZero() { // It has run since its last release.
+		a.offer(operator.VerbRelease, "The provider repeats an old refusal", decision.ThenReleased(rec))
 	}
-	a.offer(operator.VerbDismiss, "Nobody needs it any more", decision.ThenDismissed)
+	switch {
+	case !rec.HalfDone():
+		a.offer(operator.VerbDismiss, "Nobody needs it any more", decision.ThenDismissed)
+	case !inDoubt:
+		a.offer(operator.VerbFail, "It must stop here, half done or compensated", decision.ThenFailed)
+		a.offerCompletion(rec)
+	}
+}
+
+func whenItRuns(rec store.Record, cause Cause) []string {
+	switch {
+	case rec.Fingerprint == "":
+		return []string{"An operator freed the key.", decision.ThenForgotten}
+	case !decision.HasMessage(rec):
+		return []string{"It runs again when its HTTP client repeats the request."}
+	case cause == CauseRetrying:
+		return []string{"Its last attempt failed, and it will be retried automatically. " + nothingToDo}
+	case cause == CauseExhausted:
+		return []string{
+			"It is no longer retried, but it may run again.", "If its message was just redriven, wait.",
+			"Otherwise fix the cause, then redrive the message or have its producer send it again.",
+		}
+	case cause == CauseHalfDone:
+		return []string{
+			"The handler goes on when its message arrives, which can take an hour.",
+			"If the message is a dead letter, redrive it. If it is gone, have its producer send it again.",
+		}
+	case cause == CauseReleased:
+		return []string{
+			"It runs again when its message arrives.", "If it was released just now, wait: that can take an hour.",
+			"Otherwise redrive the message or have its producer send it again.",
+		}
+	}
+	return []string{"It runs again when its message arrives.", nothingToDo}
+}
+
+func (a *Advice) failed(rec store.Record) {
+	if rec.HalfDone() {
+		a.say("It failed after a step had taken effect.", decision.HalfDone(rec))
+	} else {
+		a.say("It failed without an effect.")
+	}
+	a.say(decision.ThenFailed, "You can still let it run.")
+	if decision.HasMessage(rec) {
+		a.offer(operator.VerbRedrive, "Its message is a dead letter", decision.ThenRedriven)
+	}
+	a.offer(operator.VerbRelease, "Somebody will send it again", decision.ThenReleased(rec))
 }
 
 func (a *Advice) completed(rec store.Record) {

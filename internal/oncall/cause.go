@@ -3,6 +3,7 @@ package oncall
 import (
 	"time"
 
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -14,6 +15,7 @@ type Cause uint8
 const (
 	CauseUnknown   Cause = iota // Nobody knows whether it took effect.
 	CauseAbandoned              // Its worker's lease has ended without an outcome.
+	CauseHalfDone               // A step took effect, a doubt is answered, and the rest waits for a delivery.
 	CauseExhausted              // Its attempts are used up, or no message came for the next one.
 	CauseUnsent                 // It took effect, but its outgoing messages are not sent.
 	CauseReleased               // It may run again, but its message may be a dead letter.
@@ -25,8 +27,8 @@ const (
 // String returns a heading for the cause.
 func (c Cause) String() string {
 	return [...]string{
-		"Outcome unknown", "Worker gone", "Attempts exhausted", "Messages not sent", "Waiting for its message",
-		"The reconciler is asking", "Running again", "Nothing to do",
+		"Outcome unknown", "Worker gone", "Half done: redrive it", "Attempts exhausted", "Messages not sent",
+		"Waiting for its message", "The reconciler is asking", "Running again", "Nothing to do",
 	}[min(c, CauseNone)]
 }
 
@@ -51,6 +53,8 @@ func causeOf(rec store.Record, rules rules.Rules, now time.Time) Cause {
 		return CauseNone
 	case running, betweenAttempts(rec) && waited <= rules.AttentionAfter:
 		return CauseRetrying
+	case rec.HalfDone() && rec.FirstAttemptAt.IsZero() && decision.HasMessage(rec): // It has not run since the answer.
+		return CauseHalfDone
 	case rec.NeedsAttention&store.AttentionExhausted != 0:
 		return CauseExhausted
 	}

@@ -32,7 +32,7 @@ type Redrive struct {
 	Keep   []string     // the attributes that the redriven copy needs
 
 	// CanPayAgain means that the record does not rule out a second effect if the letter goes back. That is so unless
-	// the operation is completed, had no effect, or was released by a person or a reconciler and has not run since.
+	// the operation is completed, has no doubt, or was released by a person or a reconciler and has not run since.
 	CanPayAgain bool
 }
 
@@ -54,6 +54,9 @@ func PreviewRedrive(ctx context.Context, c operator.Consumer, m *queue.Message) 
 	}
 	r.Record, r.CanPayAgain = rec, decision.RedriveCanPayAgain(rec, (*engine.Ledger)(c.Ledger()).Now())
 	r.Fate, r.Why = fateOf(m.DeadFor, rec, r.CanPayAgain)
+	if rec.HalfDone() {
+		r.Why += "; it is half done, and its finished steps don't run again"
+	}
 	return r, nil
 }
 
@@ -71,7 +74,8 @@ func fateOf(reason string, rec store.Record, canPayAgain bool) (Fate, string) {
 	case reason == deadletter.MalformedBody:
 		return FateRefused, deadletter.Advice(reason)
 	case rec.State == store.StateUnknown:
-		return FateStays, "nobody knows whether it took effect: " + deadletter.Advice(deadletter.Pending)
+		return FateStays, "nobody knows whether " + inQuestion(rec) + " took effect: " +
+			deadletter.Advice(deadletter.Pending)
 	case rec.State == store.StateFailed:
 		return FateFailed, "it failed permanently: " + deadletter.Advice(deadletter.Failed)
 	case rec.State == store.StateCompleted && rec.Undispatched():

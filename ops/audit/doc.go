@@ -3,10 +3,7 @@
 //
 //	file, err := audit.OpenFile("audit.jsonl", audit.FileConfig{})
 //	trail, err := audit.New(file, audit.Config{Logger: logger})
-//	ledger, err := dedupe.NewLedger(store, dedupe.Config{
-//		OnAbandoned: dedupe.RerunUnlessBegun,
-//		Observe:     trail.Observe,
-//	})
+//	ledger, err := dedupe.NewLedger(store, dedupe.Config{Observe: trail.Observe})
 //	…
 //	err = trail.Close(ctx) // after the workers have ended
 //
@@ -20,8 +17,9 @@
 //   - every incident
 //   - every outcome whose write failed and may or may not have been stored
 //
-// Set [Config.Everything] to add unsuccessful claims, renewals and step marks. The trail never holds payloads, results
-// or error texts. Keys are hashed unless [Config.RawKeys] is set. Hashing does not protect short or guessable keys.
+// Set [Config.Everything] to add unsuccessful claims, renewals and step marks. The trail never holds payloads, labels,
+// results or error texts. Keys are hashed unless [Config.RawKeys] is set. Hashing does not protect short or guessable
+// keys.
 //
 // # What it costs the worker
 //

@@ -19,6 +19,13 @@ const EventDropped = "dropped"
 // If the action writes a record, a second entry says how the write ended.
 const OutcomeIntended = "intended"
 
+// The values of [Entry].Answer.
+const (
+	AnswerFinished = "finished"  // The step took effect.
+	AnswerNoEffect = "no_effect" // It had no effect.
+	AnswerDeclined = "declined"  // It had no effect, so the provider's refusal counts.
+)
+
 // An Entry is one line of a trail. States, outcomes and events have the names that package dedupe gives them. Fields
 // that do not apply are empty. [JSONLines] and [File] write entries as JSON.
 type Entry struct {
@@ -48,6 +55,12 @@ type Entry struct {
 	Caller   string `json:"caller,omitempty"` // the operator's ARN or PostgreSQL role; set by the command line
 	Reason   string `json:"reason,omitempty"`
 	Resend   string `json:"resend,omitempty"`
+
+	// Step is the interrupted step, in a person's entries. The entry with the outcome also has the person's Answer
+	// for that step, and the ProviderID that came with AnswerFinished.
+	Step       string `json:"step,omitempty"`
+	Answer     string `json:"answer,omitempty"`
+	ProviderID string `json:"provider_id,omitempty"`
 
 	// Error says why a write may or may not have been stored. To then equals From. The values are conflict, setup,
 	// too_large, rejected, newer_schema, timeout, canceled, and store for any other cause. The error's text is left out

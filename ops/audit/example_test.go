@@ -60,12 +60,12 @@ func ExampleOpenFile() {
 // refund runs one operation and ends the trail.
 func refund(trail *audit.Trail) {
 	ctx := context.Background()
-	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.Rerun, Observe: trail.Observe})
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{Observe: trail.Observe})
 	if err != nil {
 		panic(err)
 	}
 	key := dedupe.Key{Operation: "refund", ID: "K1"}
-	_, err = dedupe.Do(ctx, ledger, key, []byte("1"),
+	_, err = dedupe.Do(ctx, ledger, key, []byte("1"), dedupe.AtLeastOnce(),
 		func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
 	if err != nil {
 		panic(err)

@@ -51,6 +51,9 @@ func (e Entry) attrs() []slog.Attr {
 	as.text("caller", e.Caller)
 	as.text("reason", e.Reason)
 	as.text("resend", e.Resend)
+	as.text("step", e.Step)
+	as.text("answer", e.Answer)
+	as.text("provider_id", e.ProviderID)
 	as.text("error", e.Error)
 	as.number("dropped", e.Dropped)
 	if !e.DroppedSince.IsZero() {

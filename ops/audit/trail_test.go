@@ -47,7 +47,7 @@ func start(t *testing.T, sink audit.Sink, cfg audit.Config) *audit.Trail {
 
 func ledger(t *testing.T, trail *audit.Trail) *dedupe.Ledger {
 	t.Helper()
-	l, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.Rerun, Observe: trail.Observe})
+	l, err := dedupe.NewLedger(memory.New(), dedupe.Config{Observe: trail.Observe})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ func ledger(t *testing.T, trail *audit.Trail) *dedupe.Ledger {
 func run(t *testing.T, l *dedupe.Ledger, id string) {
 	t.Helper()
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: id}
-	_, err := dedupe.Do(t.Context(), l, key, []byte("1"),
+	_, err := dedupe.Do(t.Context(), l, key, []byte("1"), dedupe.AtLeastOnce(),
 		func(context.Context, *dedupe.Operation) (int, error) { return 1, nil })
 	if err != nil {
 		t.Fatal(err)

@@ -31,8 +31,8 @@ type Config struct {
 	// Hosts are the names that browsers reach the console by, on any port. Other names are answered with 421.
 	// Hosts needs Who. Default: localhost and loopback addresses.
 	Hosts []string
-	// SecondPerson turns each decision or redrive that can pay again into a proposal. Another person with the right
-	// Decide must approve it within an hour. SecondPerson needs Who.
+	// SecondPerson turns each decision or redrive that can pay again or skip a step into a proposal. Another person
+	// with the right Decide must approve it within an hour. SecondPerson needs Who.
 	SecondPerson bool
 	// Links returns links for an operation's page: to the provider, logs or a trace. It is called concurrently.
 	Links func(store.Record) []Link

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
@@ -33,8 +34,14 @@ func (c *Console) decide(ctx context.Context, v visit) (page, error) {
 
 // planDecision costs one read for each row.
 func (c *Console) planDecision(ctx context.Context, v visit) (confirmation, error) {
-	f := confirmation{Path: "decide", Verb: v.field("verb"), Reason: v.field("reason"), Resend: v.field("resend")}
+	f := confirmation{
+		Path: "decide", Verb: v.field("verb"), Reason: v.field("reason"), Resend: v.field("resend"),
+		ProviderID: v.field("provider-id"), NoProviderID: v.field("no-provider-id") != "",
+	}
 	items, err := v.items()
+	if f.NeedsID = f.Verb == string(operator.VerbFinishStep); f.NeedsID && len(items) > 1 {
+		return f, statusError{http.StatusBadRequest, "Each step has its own id, so answer for one at a time."}
+	}
 	for _, item := range items {
 		revision, id, _ := strings.Cut(item, " ")
 		switch rec, err := c.load(ctx, id); {
@@ -59,12 +66,14 @@ func (c *Console) addDecision(f *confirmation, rec store.Record) {
 		f.Skipped = append(f.Skipped, skipped(rec.Key, "It does not allow this. "+strings.Join(advice.Text, " ")))
 		return
 	}
-	choice, proposed := advice.Choices[i], c.cfg.SecondPerson && plan.CanPayAgain
-	f.Title, f.Button, f.NeedsResend = choice.When, buttonFor(dec.Verb), f.NeedsResend || plan.NeedsResend
+	choice, proposed := advice.Choices[i], c.cfg.SecondPerson && (plan.CanPayAgain || plan.NeedsSkipSteps)
+	f.Title, f.Button, f.NeedsResend = choice.When, buttonFor(dec.Verb, rec), f.NeedsResend || plan.NeedsResend
+	dec.SkipSteps = plan.NeedsSkipSteps // The words of the choice say so.
+	dec.ProviderID, dec.NoProviderID = f.ProviderID, f.NoProviderID
 	f.warn(plan.Warning)
 	if proposed {
 		f.Button = "Propose"
-		f.warn("This can pay again, so a second person must approve it.")
+		f.warn("This can pay again or skip a step, so a second person must approve it.")
 	}
 	do := func(ctx context.Context, by operator.Actor) outcome {
 		if dec.By = by; proposed {
@@ -75,8 +84,14 @@ func (c *Console) addDecision(f *confirmation, rec store.Record) {
 	f.Ready = append(f.Ready, step{itemOf(rec), rec, plan.After, plan.Then, do})
 }
 
-func buttonFor(verb operator.Verb) string {
-	words := map[string]string{"resolve": "Mark as completed", "release": "Let it run again", "fail": "Mark as failed"}
+func buttonFor(verb operator.Verb, rec store.Record) string {
+	words := map[string]string{
+		"finish-step": "Mark the step as finished", "resolve": "Mark as completed", "release": "Let it run again",
+		"fail": "Mark as failed",
+	}
+	if decision.Refused(rec) {
+		words["release"] = "Mark the step as declined"
+	}
 	return cmp.Or(words[string(verb)], sentence(string(verb)))
 }
 

@@ -16,7 +16,12 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-const runAgain = "It had no effect and should run again"
+// The choices for a refund that [consoletest.World.Unknown] has stored.
+const (
+	runAgain = "The step “pay-back” had no effect and should run again"
+	neverRun = "The step “pay-back” had no effect and must never run"
+	allDone  = consoletest.AllDone
+)
 
 func TestTheChoicesAreThoseOfPackageOperator(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
@@ -26,7 +31,7 @@ func TestTheChoicesAreThoseOfPackageOperator(t *testing.T) {
 			consoletest.Must(t, err)
 			p.Click(choice.When).Has(plan.Then, plan.Warning)
 		}
-		p.Click("It took effect").Press("Mark as completed", "reason=paid")
+		p.Click(allDone).Press("Mark as completed", "reason=paid")
 		form := fullForm(w)
 		form.Set("verb", "forget")
 		form.Set("resend", "me")
@@ -55,7 +60,7 @@ func TestTheStoryHasAttemptsAndPeople(t *testing.T) {
 
 func TestADecisionNeedsAReasonAndAnAuditEntry(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
-		p := w.Open(operation("order-17")).Click("It took effect").
+		p := w.Open(operation("order-17")).Click(allDone).
 			Press("Mark as completed", "reason= ").Has("Give a reason")
 		w.Trail.Before = func(audit.Entry) error { return consoletest.ErrDown }
 		p.Press("Mark as completed", "reason=paid").Has("Error", "the server is down")
@@ -86,7 +91,7 @@ func TestAChangedRecordIsNotDecided(t *testing.T) {
 
 func TestOfTwoPeopleOneWritesAndTheOtherSeesWho(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
-		ann := w.Open(operation("order-17")).Click("It took effect")
+		ann := w.Open(operation("order-17")).Click(allDone)
 		w.Console, _ = console.New(w.Config)
 		bob := w.Open(operation("order-17")).As("bob").Click(runAgain)
 		// Ann decides after Bob's console has checked the revision, just before it writes.
@@ -102,7 +107,7 @@ func TestOfTwoPeopleOneWritesAndTheOtherSeesWho(t *testing.T) {
 
 func TestManyPeopleAtOneConsoleCauseOneWrite(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
-		preview := w.Open(operation("order-17")).Click("It took effect")
+		preview := w.Open(operation("order-17")).Click(allDone)
 		var people sync.WaitGroup
 		var told atomic.Int64
 		for range 8 {
@@ -123,7 +128,7 @@ func TestABulkDecisionTouchesOnlyTheRowsThatWereSeen(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		pass(time.Second)
 		w.Unknown("a", "b", "changed")
-		p := w.Open("").Press("It took effect")
+		p := w.Open("").Press(allDone)
 		w.Unknown("late")
 		p = p.Press("Do the first one, then ask again", "reason=listed").Has("1 done", "3 left")
 		w.WantState(store.StateUnknown, "a", "b", "changed")
@@ -149,7 +154,7 @@ func TestAwkwardKeysCanBeOpenedAndDecided(t *testing.T) {
 			p := w.Open("").Click(id)
 			consoletest.Equal(t, "path", p.URL.Path, "/operation")
 			consoletest.Equal(t, "injected markup", strings.Contains(p.Body, "<img>"), false)
-			p.Click("It took effect").Press("Mark as completed", "reason=paid")
+			p.Click(allDone).Press("Mark as completed", "reason=paid")
 			w.WantState(store.StateCompleted, id)
 		}
 	})
@@ -159,7 +164,7 @@ func TestAwkwardKeysCanBeOpenedAndDecided(t *testing.T) {
 func TestALongReasonIsAuditedWhole(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		reason := strings.Repeat("paid", 100)
-		w.Open("").Press("It took effect").Press("Mark as completed", "reason="+reason).
+		w.Open("").Press(allDone).Press("Mark as completed", "reason="+reason).
 			Click("Decisions").Lacks("no outcome is recorded").Has(reason)
 	})
 }

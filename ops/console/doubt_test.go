@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/console"
@@ -20,7 +19,7 @@ func exhausted(r *store.Record) {
 // inDoubt is the record that mode Rerun leaves after a timeout and then a decline.
 func inDoubt(r *store.Record) {
 	exhausted(r)
-	r.Mode, r.MayHaveEffect = dedupe.Rerun, true
+	r.Mode, r.MayHaveEffect = store.Rerun, true
 }
 
 func previewRedrive(w *world) consoletest.Page { return look(w).Press("Preview the redrive") }
@@ -33,7 +32,7 @@ func wantSent(t *testing.T, w *world, want string) {
 // A failure expires, and it tells an HTTP client to use a new key.
 func TestFailingAnUnknownOutcomeNeedsASecondPerson(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
-		p := w.Open(operation("order-17")).Click("It had no effect and must never run").Has("under a new key").
+		p := w.Open(operation("order-17")).Click(neverRun).Has("under a new key").
 			Press("Propose", "reason=closed").Has("Proposed")
 		w.WantState(store.StateUnknown, "order-17")
 		p.As("bob").Click("order-17").Has("Proposed to mark it as failed").Press("Approve").Has("Done")
@@ -44,7 +43,7 @@ func TestFailingAnUnknownOutcomeNeedsASecondPerson(t *testing.T) {
 func TestDismissingADoubtNeedsASecondPerson(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Edit("order-17", inDoubt)
-		w.Open(operation("order-17")).Has("may have taken effect", "It took effect").
+		w.Open(operation("order-17")).Has("may have taken effect", allDone).
 			Click("Nobody needs it any more").Has("may have taken effect").Press("Propose", "reason=old")
 		consoletest.Equal(t, "writes", w.Store.Writes.Load(), 0)
 		w.Edit("order-17", func(r *store.Record) { r.MayHaveEffect = false })
@@ -60,7 +59,7 @@ func TestARedriveThatCanPayAgainNeedsASecondPerson(t *testing.T) {
 			r.ExpiresAt = time.Now().Add(-time.Hour)
 		},
 		"last run has no outcome": func(r *store.Record) {
-			r.State, r.Mode, r.LockedUntil = store.StateInProgress, dedupe.Rerun, time.Now().Add(-time.Hour)
+			r.State, r.Mode, r.LockedUntil = store.StateInProgress, store.Rerun, time.Now().Add(-time.Hour)
 			r.ClaimedAt = r.LockedUntil.Add(-time.Minute)
 		},
 		"its record expires soon": func(r *store.Record) {

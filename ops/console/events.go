@@ -52,10 +52,13 @@ func describe(e audit.Entry) label {
 			eventViewResult: "Viewed the stored result", eventReject: "Rejected a proposal",
 			eventPropose + "release": "Proposed to let it run again", "redrive": "Started a redrive",
 			eventPropose + "fail": "Proposed to mark it as failed", eventPropose + "redrive": "Proposed a redrive",
-			eventPropose + "dismiss": "Proposed to dismiss it",
+			eventPropose + "dismiss": "Proposed to dismiss it", eventPropose + "resolve": "Proposed to complete it",
+			eventPropose + "finish-step": "Proposed that the step “" + e.Step + "” took effect",
 		}[e.Event], "Started “"+e.Event+"”; no outcome is recorded"), ""}
 	case e.Operator != "" && e.Outcome != dedupe.OutcomeApplied.String():
 		return label{"Refused by the rules", ""}
+	case e.Answer != "":
+		return label{"Decided: " + describeAnswer(e, state), state.Tone}
 	case e.Operator != "" && e.From == e.To:
 		return label{"Dismissed or corrected it", ""}
 	case e.Operator != "" || e.Event == "resolve":
@@ -63,6 +66,17 @@ func describe(e audit.Entry) label {
 	default:
 		return label{describeWork(e), state.Tone}
 	}
+}
+
+func describeAnswer(e audit.Entry, state label) string {
+	step := "the step “" + e.Step + "” "
+	switch e.Answer {
+	case audit.AnswerFinished:
+		return step + "took effect (" + cmp.Or(e.ProviderID, "no id") + ")"
+	case audit.AnswerDeclined:
+		return step + "is declined"
+	}
+	return step + "had no effect · " + strings.ToLower(state.Text)
 }
 
 // describeWork words what a worker or a reconciler did.

@@ -15,7 +15,7 @@ import (
 )
 
 func ExampleNew() {
-	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.RerunUnlessBegun})
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}

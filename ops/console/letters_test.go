@@ -14,7 +14,7 @@ import (
 func look(w *world) consoletest.Page { return w.Open("letters").Press("Look at up to 50") }
 
 func fail(w *world) consoletest.Page {
-	return w.Open(operation("order-17")).Click("It had no effect and must never run").
+	return w.Open(operation("order-17")).Click(neverRun).
 		Press("Mark as failed", "reason=account closed")
 }
 

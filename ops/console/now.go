@@ -25,9 +25,10 @@ type nowPage struct {
 
 type verdict struct{ Tone, Text, Detail string }
 
-// A group holds the rows that have one cause.
+// A group holds rows that have one cause and the same choices.
 type group struct {
 	label
+	Step    string // the interrupted step of all its rows, if they need a person
 	Hint    string
 	Urgent  bool
 	Rows    []row
@@ -70,11 +71,26 @@ func (c *Console) groupRows(rows []row) (groups []group) {
 		groups = append(groups, unread)
 	}
 	for _, cause := range slices.Sorted(maps.Keys(byCause)) {
-		g := group{label: label{Text: cause.String()}, Hint: hintFor(cause), Rows: byCause[cause]}
-		if g.Urgent = cause.NeedsPerson(); g.Urgent {
-			g.Tone, g.Choices = toneWarn, c.desk.Advise(g.Rows[0].Record).Choices
+		groups = append(groups, c.splitByChoices(cause, byCause[cause])...)
+	}
+	return groups
+}
+
+// splitByChoices makes sure that a group's buttons are true of each of its rows.
+func (c *Console) splitByChoices(cause oncall.Cause, rows []row) (groups []group) {
+	for _, r := range rows {
+		g := group{label: label{Text: cause.String()}, Hint: hintFor(cause), Urgent: cause.NeedsPerson()}
+		if g.Urgent {
+			step, _ := r.Interrupted()
+			g.Tone, g.Step, g.Choices = toneWarn, step.Step, c.desk.Advise(r.Record).Choices
 		}
-		groups = append(groups, g)
+		i := slices.IndexFunc(groups, func(h group) bool {
+			return h.Step == g.Step && slices.Equal(h.Choices, g.Choices)
+		})
+		if i < 0 {
+			i, groups = len(groups), append(groups, g)
+		}
+		groups[i].Rows = append(groups[i].Rows, r)
 	}
 	return groups
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
@@ -14,6 +15,8 @@ type operationPage struct {
 	store.Record
 	Advice   oncall.Advice
 	Ask      bool // Only the provider knows the outcome.
+	Steps    []oncall.Step
+	Open     *oncall.Step // the interrupted step
 	Story    story
 	Links    []Link
 	Proposal *proposal
@@ -60,9 +63,12 @@ func (c *Console) showResult(ctx context.Context, v visit) (page, error) {
 
 func (c *Console) operationPage(ctx context.Context, rec store.Record, shown *dedupe.Result) page {
 	o := operationPage{Record: rec, Advice: c.desk.Advise(rec), Story: c.storyOf(ctx, rec), Shown: shown}
-	o.Ask = slices.ContainsFunc(o.Advice.Choices, func(c oncall.Choice) bool {
-		return c.Verb == operator.VerbResolve
-	})
+	o.Ask = len(o.Advice.Choices) > 0 && (rec.State == store.StateUnknown || rec.State == store.StateInProgress ||
+		decision.ReleasedInDoubt(rec))
+	o.Steps = c.desk.Steps(rec)
+	if i := slices.IndexFunc(o.Steps, func(s oncall.Step) bool { return s.Interrupted }); i >= 0 {
+		o.Open = &o.Steps[i]
+	}
 	if c.cfg.Links != nil {
 		o.Links = c.cfg.Links(rec)
 	}

@@ -50,7 +50,7 @@ func TestAnOutdatedProposalCannotBeApproved(t *testing.T) {
 func TestFailingFirstDoesNotAvoidTheSecondPerson(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		w.Queue.Add("order-17")
-		w.Open(operation("order-17")).Click("It had no effect and must never run").Press("Propose", "reason=closed").
+		w.Open(operation("order-17")).Click(neverRun).Press("Propose", "reason=closed").
 			As("bob").Click("order-17").Press("Approve").Click("order-17").Click("Somebody will send it again").
 			Press("Propose", "reason=retry").Has("Say who sends").Press("Propose", "resend=me").Has("Proposed")
 		previewRedrive(w).Press("Propose", "reason=retry").Has("Proposed")

@@ -54,7 +54,8 @@ func serveAsset(w http.ResponseWriter, r *http.Request) {
 func parsePages() (*template.Template, error) {
 	return template.New("").Funcs(template.FuncMap{
 		"ago": ago, "span": span, "number": number[int], "depth": number[int64], "sentence": sentence,
-		"state": stateLabel, "item": itemOf, "link": linkTo, "since": time.Since, "until": time.Until,
+		"state": stateLabel, "step": stepLabel, "item": itemOf, "link": linkTo,
+		"since": time.Since, "until": time.Until,
 		"seconds": func(d time.Duration) int { return int(d.Seconds()) },
 	}).ParseFS(files, "pages/*.html")
 }

@@ -52,8 +52,10 @@ func sharedQueue(t *testing.T) (*world, *awstest.Server) {
 	consoletest.Must(t, err)
 	handler := consumer.JSON(func(context.Context, *dedupe.Operation, struct{}) (string, error) { return "", nil })
 	return consoletest.New(t, func(c *console.Config) {
-		worker, err := consumer.New("refund", source, ledgertest.Engine(c.Desk.Ledger).Store(), handler,
-			consumer.Config{OnAbandoned: dedupe.Reconcile, Tenant: consumer.TenantAttribute("Tenant")})
+		worker, err := consumer.New(consumer.Config{
+			Operation: "refund", Source: source, Store: ledgertest.Engine(c.Desk.Ledger).Store(), Handler: handler,
+			Recovery: dedupe.AtMostOnce(), Tenant: consumer.TenantAttribute("Tenant"),
+		})
 		consoletest.Must(t, err)
 		c.Scope.Tenant, c.Hosts = "acme", []string{"localhost"}
 		c.Desk.Queues = map[string]operator.Queue{

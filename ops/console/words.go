@@ -32,10 +32,17 @@ func stateLabel(s store.State) label {
 	}[s]
 }
 
+func stepLabel(s oncall.Step) label {
+	tones := map[string]string{"finished": toneGood, "declined": toneBad, "in doubt": toneWarn, "running": toneInfo}
+	return label{sentence(s.Status), tones[s.Status]}
+}
+
 func hintFor(cause oncall.Cause) string {
 	switch cause {
 	case oncall.CauseUnknown, oncall.CauseAbandoned:
 		return "Open each one, and ask the provider whether it took effect."
+	case oncall.CauseHalfDone:
+		return "A step took effect, and the rest runs at the next delivery. Redrive the message if it is a dead letter."
 	case oncall.CauseExhausted:
 		return "Fix the cause, then redrive the dead letter."
 	case oncall.CauseUnsent:

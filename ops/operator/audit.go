@@ -38,6 +38,9 @@ func (d *Desk) Announce(ctx context.Context, by Actor, event string, rec store.R
 		Key: rec.Key, Event: event, From: rec.State, To: rec.State, Operator: by.Name, Reason: by.Reason,
 	})
 	e.ID, e.Outcome = decision.AnnouncementID+rand.Text(), audit.OutcomeIntended
+	if step, ok := rec.Interrupted(); ok {
+		e.Step = step.Step
+	}
 	// A dead letter can name any tenant, and the entry must still fit.
 	e.Tenant = strings.ToValidUTF8(e.Tenant[:min(len(e.Tenant), store.MaxScopeLength)], "")
 	if rec.Key.ID == "" {

@@ -18,9 +18,11 @@ type Verb string
 
 // The verbs.
 const (
-	VerbResolve Verb = "resolve" // The operation took effect.
-	VerbRelease Verb = "release" // It may run again.
-	VerbFail    Verb = "fail"    // It had no effect and must never run.
+	VerbFinishStep Verb = "finish-step" // The interrupted step took effect, and the handler may go on.
+
+	VerbResolve Verb = "resolve" // The whole operation is done, and its handler never runs again.
+	VerbRelease Verb = "release" // It had no effect beyond its finished steps, and may run again.
+	VerbFail    Verb = "fail"    // It had no effect beyond its finished steps, and must never run.
 	VerbForget  Verb = "forget"  // A different request may use its key.
 	VerbDismiss Verb = "dismiss" // Nobody needs to watch it, or to send its outgoing messages.
 	VerbRedrive Verb = "redrive" // Its dead letter goes back. Only the console and the command line do that.
@@ -34,6 +36,13 @@ type Decision struct {
 
 	Resend       string // who sends the message again, if the plan NeedsResend
 	SecondEffect bool   // the person wants the effect twice, if the plan NeedsSecondEffect
+	SkipSteps    bool   // the person wants no further step to run, if the plan NeedsSkipSteps
+
+	// ProviderID is what the step would have returned, for [VerbFinishStep]. It has at most 256 bytes.
+	// The handler and its later steps get it, so an empty one needs NoProviderID.
+	ProviderID   string
+	NoProviderID bool
+
 	// Result is what duplicates get after [VerbResolve]. It is optional. For a completed record it is a correction.
 	Result *dedupe.Result
 }
@@ -69,6 +78,11 @@ func (dec Decision) check(p Plan) error {
 		return fmt.Errorf("%w: give the revision of the record that was shown", ErrIncomplete)
 	case p.NeedsSecondEffect && !dec.SecondEffect:
 		return fmt.Errorf("%w: it took effect already; confirm that you want a second effect", ErrIncomplete)
+	case p.NeedsSkipSteps && !dec.SkipSteps:
+		return fmt.Errorf("%w: this skips all further steps; set SkipSteps, or answer for one step with VerbFinishStep",
+			ErrIncomplete)
+	case dec.Verb == VerbFinishStep && blank(dec.ProviderID) != dec.NoProviderID:
+		return fmt.Errorf("%w: set either ProviderID or NoProviderID, because later steps get that id", ErrIncomplete)
 	case p.NeedsResend && blank(dec.Resend):
 		return fmt.Errorf("%w: say who sends the message again", ErrIncomplete)
 	}
@@ -79,11 +93,15 @@ func blank(s string) bool { return strings.TrimSpace(s) == "" }
 
 // event translates the decision for the rules. They refuse the empty Override that an unknown verb gives.
 func (dec Decision) event(rec store.Record) rules.Event {
-	resolve := func(to store.State, res *dedupe.Result) rules.Event {
+	resolve := func(to store.State, res *dedupe.Result) rules.Resolve {
 		return rules.Resolve{To: to, Result: res, Operator: dec.By.Name, Reason: dec.By.Reason}
 	}
 	o := rules.Override{Operator: dec.By.Name, Reason: dec.By.Reason, Resend: dec.Resend}
 	switch dec.Verb {
+	case VerbFinishStep:
+		e := resolve(store.StateReleased, nil)
+		e.Happened, e.ID = true, dec.ProviderID
+		return e
 	case VerbResolve:
 		if dec.Result == nil || rec.State != store.StateCompleted {
 			return resolve(store.StateCompleted, dec.Result)

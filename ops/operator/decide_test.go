@@ -137,7 +137,7 @@ func TestAResultCanFollowItsResolution(t *testing.T) {
 	for _, res := range []*dedupe.Result{nil, {ContentType: "application/json", Body: []byte(`"re_91"`)}} {
 		resolve := operator.Decision{Verb: operator.VerbResolve, By: ann, Revision: rec.Revision, Result: res}
 		rec = must(desk.Decide(t.Context(), rec, resolve))
-		got := must(dedupe.Do(t.Context(), desk.Ledger, key, []byte(`{}`),
+		got := must(dedupe.Do(t.Context(), desk.Ledger, key, []byte(`{}`), dedupe.AtMostOnce(),
 			func(context.Context, *dedupe.Operation) (string, error) { return "paid twice", nil }))
 		if !got.Replayed || got.Omitted != (res == nil) || res != nil && got.Value != "re_91" {
 			t.Errorf("with the result %v, a duplicate got %+v", res, got)

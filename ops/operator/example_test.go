@@ -13,16 +13,19 @@ import (
 	"github.com/claimonce/claimonce/store/memory"
 )
 
-// Ann finds an unknown refund and resolves it. Bob saw the same record, but decides too late.
+// Ann finds an unknown refund and answers for its step. Bob saw the same record, but decides too late.
 func Example() {
 	ctx, key := context.Background(), dedupe.Key{Operation: "refund", ID: "order-17"}
-	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{OnAbandoned: dedupe.Reconcile})
+	ledger, err := dedupe.NewLedger(memory.New(), dedupe.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
-	_, _ = dedupe.Do(ctx, ledger, key, []byte(`{}`), func(context.Context, *dedupe.Operation) (string, error) {
-		return "", errors.New("the provider timed out")
-	})
+	_, _ = dedupe.Do(ctx, ledger, key, []byte(`{}`), dedupe.AtMostOnce(),
+		func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) {
+				return "", errors.New("the provider timed out")
+			})
+		})
 
 	desk := &operator.Desk{Ledger: ledger, Trail: &audit.Memory{}}
 	waiting, _, err := desk.List(ctx, operator.Filter{})
@@ -33,14 +36,16 @@ func Example() {
 	fmt.Println(seen.State)
 
 	ann := operator.Actor{Name: "ann", Reason: "the provider shows it"}
-	rec, err := desk.Decide(ctx, seen, operator.Decision{Verb: operator.VerbResolve, By: ann, Revision: seen.Revision})
-	fmt.Println(rec.State, err)
+	rec, err := desk.Decide(ctx, seen, operator.Decision{
+		Verb: operator.VerbFinishStep, ProviderID: "re_91", By: ann, Revision: seen.Revision,
+	})
+	fmt.Println(rec.State, rec.HalfDone(), err) // The next delivery completes it.
 
 	bob := operator.Actor{Name: "bob", Reason: "I cannot find it"}
 	_, err = desk.Decide(ctx, seen, operator.Decision{Verb: operator.VerbRelease, By: bob, Revision: seen.Revision})
 	fmt.Println("too late:", errors.Is(err, store.ErrConflict))
 	// Output:
 	// unknown
-	// completed <nil>
+	// released true <nil>
 	// too late: true
 }

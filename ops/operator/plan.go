@@ -2,6 +2,7 @@ package operator
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -17,11 +18,13 @@ type Plan struct {
 	Warning       string // what to consider first; may be empty
 
 	// CanPayAgain means that the operation may have taken effect, and can run again after this decision, now or later.
-	// A failed record counts too, because a person may have declared that failure.
+	// A finished step counts as an effect. A failed record counts too,
+	// because a person may have declared that failure.
 	CanPayAgain bool
 
 	NeedsResend       bool // the message is gone, so the decision must say who sends it again
 	NeedsSecondEffect bool // the operation took effect, so the decision must confirm a second effect
+	NeedsSkipSteps    bool // the handler may have steps left, so the decision must confirm that they never run
 
 	// Redelivery estimates the longest wait for the message, unless it is a dead letter. It is 0 if none is expected.
 	Redelivery time.Duration
@@ -45,11 +48,15 @@ func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 		return Plan{}, err
 	}
 	p := Plan{
-		Before: rec, After: next, Then: consequence(dec.Verb, rec), Warning: warning(dec, rec),
+		Before: rec, After: next, Then: consequence(dec.Verb, rec),
+		Warning:     strings.TrimSpace(stepsWarning(dec.Verb, rec) + " " + warning(dec, rec)),
 		CanPayAgain: decision.CanPayAgain(rec, next), NeedsResend: dec.Verb == VerbForget,
+		NeedsSkipSteps: dec.Verb == VerbResolve && decision.MayHaveStepsLeft(rec),
 	}
 	if dec.Verb == VerbRelease {
 		p.NeedsResend, p.NeedsSecondEffect = decision.OutcomeKnown(rec), rec.State == store.StateCompleted
+	}
+	if dec.Verb == VerbRelease || dec.Verb == VerbFinishStep {
 		p.Redelivery = redelivery(rec, d.ledger().Now())
 	}
 	return p, nil
@@ -59,38 +66,11 @@ func consequence(verb Verb, rec store.Record) string {
 	if verb == VerbDismiss && rec.Undispatched() {
 		return decision.ThenDropped
 	}
-	if verb == VerbRelease && decision.ReleasedWithoutEffect(rec) {
-		return decision.ThenNewKeys
-	}
 	return map[Verb]string{
-		VerbResolve: decision.ThenCompleted, VerbRelease: decision.ThenReleased, VerbFail: decision.ThenFailed,
-		VerbForget: decision.ThenForgotten, VerbDismiss: decision.ThenDismissed, VerbRedrive: decision.ThenRedriven,
+		VerbFinishStep: decision.ThenFinished, VerbResolve: decision.ThenResolved(rec),
+		VerbRelease: decision.ThenReleased(rec), VerbFail: decision.ThenFailed, VerbForget: decision.ThenForgotten,
+		VerbDismiss: decision.ThenDismissed, VerbRedrive: decision.ThenRedriven,
 	}[verb]
-}
-
-func warning(dec Decision, rec store.Record) string {
-	switch verb := dec.Verb; {
-	case verb == VerbRelease && decision.ReleasedWithoutEffect(rec):
-		return "Its handler reported that no attempt had an effect. If that is wrong, new keys cause a second one."
-	case verb == VerbRelease && !decision.Finished(rec):
-		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
-	case verb == VerbFail:
-		return "Make sure that no request to the provider is still in flight. It could still take effect. " +
-			"A client may now pay under a new key, and this key can run again once its record has expired."
-	case verb == VerbDismiss && rec.MayHaveEffect:
-		return "An earlier attempt may have taken effect. Once the record has expired, nothing shows that."
-	case verb == VerbResolve && dec.Result == nil:
-		return "Duplicates get no result, and the handler's outgoing messages are not sent."
-	case rec.State == store.StateFailed:
-		return "A failed operation runs again with new provider keys. Make sure that it had no effect."
-	case rec.State != store.StateCompleted:
-		return ""
-	case verb == VerbResolve:
-		return "This replaces the stored result and drops its headers."
-	case verb == VerbDismiss:
-		return fmt.Sprintf("This drops its unsent messages (%d).", rec.Outgoing)
-	}
-	return "IT TOOK EFFECT ALREADY. The next run causes a second effect."
 }
 
 // redelivery assumes a consumer's default back-off: a message waits as long again as it has waited so far.

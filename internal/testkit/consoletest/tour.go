@@ -29,7 +29,7 @@ func Tour(t *testing.T, prefix string, mount func(http.Handler) http.Handler) {
 		see(p.Get(prefix), "1 operation needs you")
 		see(p.Click("order-17"), w.Record("order-17").DownstreamKeys("pay-back")[0])
 		see(p.Press("Dark"), "<h1>order-17")
-		see(p.Click("It took effect"), "Unknown", "Afterwards", "Completed")
+		see(p.Click(AllDone), "Unknown", "Afterwards", "Completed")
 		see(p.Press("Mark as completed", "reason=re_91"), "Done")
 		see(p.Click("Now"), "1 dead letter needs you")
 		see(p.Click("Review").Press("Look at up to 50"), "order-18", "It runs again")

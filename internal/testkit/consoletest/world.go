@@ -20,6 +20,9 @@ import (
 // All is every right.
 const All = console.See | console.SeeResults | console.Decide | console.Redrive
 
+// AllDone is the choice that completes an operation with steps.
+const AllDone = "The whole operation is done, so skip any further steps"
+
 // ErrDown is the error of a part that a test has broken.
 var ErrDown = errors.New("the server is down")
 

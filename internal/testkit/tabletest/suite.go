@@ -45,6 +45,7 @@ func whole(t *testing.T, table Table) {
 	e.Time, e.Duration = e.Time.Add(123456789), time.Minute
 	e.Notes, e.From, e.To = []string{"abandoned"}, "in_progress", "unknown"
 	e.Operator, e.Reason = "kim\x00", "späte Zahlung\x00"
+	e.Step, e.Answer, e.ProviderID = "transfer", audit.AnswerFinished, "tr_91"
 	Append(t, table, e)
 	if got, err := table.History(t.Context(), Key(1)); err != nil || !reflect.DeepEqual(got, []audit.Entry{e}) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, e)

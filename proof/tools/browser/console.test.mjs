@@ -26,12 +26,15 @@ async function resolve(page, order) {
   await link(page, order).click();
   await see(page, order, order);
   const provider = await link(page, "provider's dashboard").getAttribute('href');
-  const paid = (await (await fetch(provider)).text()).includes(await page.locator('.copy code').textContent());
-  const choice = paid ? 'It took effect' : 'should run again';
+  const key = await page.locator('.copy code').textContent();
+  const paid = (await (await fetch(provider)).text()).split('\n').find((line) => line.includes(key));
+  const choice = paid ? '“pay-back” took effect' : 'should run again';
   await link(page, choice).click();
   await see(page, choice, 'preview');
+  assert.ok(await page.getByText('12.00 EUR').isVisible());
+  if (paid) await page.getByLabel("The provider's id").fill(paid.split(' ')[0]);
   await page.getByLabel('Reason').fill('checked on the dashboard');
-  await button(page, paid ? 'Mark as completed' : 'Let it run again').click();
+  await button(page, paid ? 'Mark the step as finished' : 'Let it run again').click();
   await see(page, 'Done', 'report');
   await link(page, 'See what else needs you').click();
   return provider;

@@ -10,7 +10,7 @@ import (
 type Load struct {
 	Rate       float64 // operations per second
 	Duplicates float64 // per operation
-	Steps      int     // Begin calls per operation
+	Steps      int     // per operation, if they cost a write
 	Messages   int     // outgoing messages per operation
 	Result     int     // bytes, after compression
 	Window     time.Duration

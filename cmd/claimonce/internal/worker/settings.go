@@ -37,7 +37,7 @@ func (s *Settings) HasBroker() bool {
 func (s *Settings) Check() error {
 	switch {
 	case s.Operation == "":
-		return errors.New("set --operation to the name that the worker passes to consumer.New")
+		return errors.New("set --operation to the Operation in the worker's consumer.Config")
 	case s.Queue == "" && s.Kafka.Topic == "":
 		return errors.New("set --queue for SQS, or --brokers, --topic and --dead-letters for Kafka")
 	case s.Queue == "":
@@ -50,8 +50,12 @@ func (s *Settings) Check() error {
 
 // Consumer builds the worker's consumer.
 func (s *Settings) Consumer(source queue.Source, store store.Store) (*consumer.Consumer, error) {
+	never := func(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
+		return dedupe.Result{}, nil
+	}
 	cfg := consumer.Config{
-		OnAbandoned: dedupe.Reconcile, KeyAttribute: s.KeyAttribute, Ledger: s.Ledger,
+		Operation: s.Operation, Source: source, Store: store, Handler: consumer.Raw(never),
+		Recovery: dedupe.AtMostOnce(), KeyAttribute: s.KeyAttribute, Ledger: s.Ledger,
 		Advanced: consumer.Advanced{OldKeyAttribute: s.OldKeyAttribute, CreatedAtAttribute: s.CreatedAtAttribute},
 	}
 	switch {
@@ -60,10 +64,7 @@ func (s *Settings) Consumer(source queue.Source, store store.Store) (*consumer.C
 	case s.Tenant != "":
 		cfg.Tenant = consumer.FixedTenant(s.Tenant)
 	}
-	never := func(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
-		return dedupe.Result{}, nil
-	}
-	return consumer.New(s.Operation, source, store, consumer.Raw(never), cfg)
+	return consumer.New(cfg)
 }
 
 // OpenQueue finds the worker's queue or topic and its dead letters. It leaves nothing to close.

@@ -1,0 +1,110 @@
+package console_test
+
+import (
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/ledgertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+const (
+	transferred = "The step “transfer” took effect"
+	finishStep  = "Mark the step as finished"
+	noID        = "no-provider-id=" // Press ticks every box, and this clears the tick.
+)
+
+// interrupt stores the payout p-1, whose hold has finished and whose transfer is in doubt.
+func interrupt(t *testing.T, w *world, recovery dedupe.Recovery) consoletest.Payout {
+	t.Helper()
+	p := consoletest.Payout{Ledger: w.Config.Desk.Ledger, Key: consoletest.Key("p-1"), Recovery: recovery}
+	consoletest.Equal(t, "calls", p.Deliver(t.Context(), consoletest.ErrDown), "reserve() transfer(reserve_1)")
+	return p
+}
+
+func TestAPersonFinishesAStepAndTheHandlerGoesOn(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		payout := interrupt(t, w, ledgertest.Marked())
+		rec := w.Record("p-1")
+		p := w.Open("").Has("step “transfer”", "p-1", "12.50", "Half done").Click("p-1").Has(
+			"12.50 <b>EUR", "“reserve” took effect", "reserve_1", rec.DownstreamKey("reserve", 0), "Finished",
+			"In doubt", rec.DownstreamKey("transfer", 0))
+		consoletest.Equal(t, "injected markup", strings.Contains(p.Body, "<b>"), false)
+		p = p.Click(transferred).Has("12.50")
+		p.Press(finishStep, "reason=listed", noID).Has("Either give")
+		p.Press(finishStep, "reason=listed", "provider-id=tr_9").Has("Either give")
+		p.Press(finishStep, "reason=listed", noID, "provider-id="+strings.Repeat("9", 257)).Has("too long")
+		w.WantState(store.StateUnknown, "p-1")
+		p.Press(finishStep, "reason=listed", noID, "provider-id= tr_9 ").Has("Done").
+			Click("Now").Has("Half done: redrive it", "p-1").
+			Click("p-1").Lacks("no effect").Has("tr_9", "Decided: the step “transfer” took effect (tr_9)")
+		w.Queue.Add("p-1")
+		look(w).Has("12.50", "It can go back", "half done")
+		consoletest.Equal(t, "calls", payout.Deliver(t.Context(), nil), "notify(tr_9)")
+		w.WantState(store.StateCompleted, "p-1")
+		entries, err := w.Trail.History(t.Context(), payout.Key)
+		consoletest.Must(t, err)
+		consoletest.Equal(t, "labels in the trail", strings.Contains(fmt.Sprint(entries), "EUR"), false)
+	})
+}
+
+func TestAReleaseMakesARefusalADecline(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		payout := interrupt(t, w, dedupe.SameKey(dedupe.Forever))
+		payout.Deliver(t.Context(), dedupe.Permanent(consoletest.ErrDown))
+		w.Open(operation("p-1")).Has("The provider refused it", "In doubt", transferred).
+			Click("The step “transfer” had no effect, so its refusal stands").Has("may compensate").
+			Press("Mark the step as declined", "reason=not listed").
+			Click("p-1").Has("Declined", "Decided: the step “transfer” is declined")
+		consoletest.Equal(t, "calls", payout.Deliver(t.Context(), nil), "unreserve(reserve_1)")
+	})
+}
+
+func TestEveryAnswerForAHalfDoneOperationNeedsASecondPerson(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		payout := interrupt(t, w, ledgertest.Marked())
+		propose := func(choice string) consoletest.Page {
+			return w.Open(operation("p-1")).Click(choice).Press("Propose", "reason=looked").As("bob").Click("p-1")
+		}
+		propose(allDone).Has("is skipped")
+		propose("The step “transfer” had no effect and should run again")
+		propose("The step “transfer” had no effect and must never run").Has("Nothing undoes that")
+		p := propose(transferred).Has("an empty id", "Proposed that the step “transfer” took effect")
+		w.WantState(store.StateUnknown, "p-1")
+		p.Press("Approve").Has("Done")
+		propose("It must stop here, half done or compensated")
+		consoletest.Equal(t, "calls", payout.Deliver(t.Context(), nil), "notify()")
+	}, secondPerson)
+}
+
+func TestAFailedHalfDoneOperationShowsItsEffect(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		payout := interrupt(t, w, ledgertest.Marked())
+		key := w.Record("p-1").DownstreamKey("reserve", 0)
+		w.Open(operation("p-1")).Click("The step “transfer” had no effect and must never run").
+			Press("Mark as failed", "reason=closed").
+			Click("p-1").Lacks("without an effect").Has("“reserve” took effect", "reserve_1").
+			Click("Somebody will send it again").Lacks("no effect").Has("nobody has undone it").
+			Press("Let it run again", "reason=open", "resend=me").Click("p-1").Has(key)
+		consoletest.Equal(t, "calls", payout.Deliver(t.Context(), nil), "transfer(reserve_1) notify(transfer_1)")
+	})
+}
+
+func TestABulkDecisionAnswersForOneStepAndGivesNoID(t *testing.T) {
+	scene(t, func(t *testing.T, w *world) {
+		interrupt(t, w, ledgertest.Marked())
+		p := w.Open("").Lacks(transferred)
+		form := url.Values{"verb": {"finish-step"}, "reason": {"all"}, "provider-id": {"tr_9"}}
+		for _, id := range []string{"p-1", "order-17"} {
+			form.Add("item", w.Record(id).Revision+" "+consoletest.Key(id).StoreID())
+		}
+		p.Send("POST", "decide", form).Has("one at a time")
+		p.Press(runAgain).Press("Let it run again", "reason=not listed")
+		w.WantState(store.StateReleased, "order-17")
+		w.WantState(store.StateUnknown, "p-1")
+	})
+}

@@ -1,0 +1,54 @@
+package operator_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/ops/operator"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memory"
+)
+
+func TestNoAnswerSkipsAStepOrGivesAnEmptyIDByAccident(t *testing.T) {
+	t.Parallel()
+	const finish, incomplete = operator.VerbFinishStep, "incomplete"
+	for i, c := range []struct {
+		dec  operator.Decision
+		want string // the calls of the next delivery
+	}{
+		{operator.Decision{Verb: finish, ProviderID: "tr_9"}, "notify(tr_9)"},
+		{operator.Decision{Verb: finish, NoProviderID: true}, "notify()"},
+		{operator.Decision{Verb: finish}, incomplete},
+		{operator.Decision{Verb: finish, ProviderID: "tr_9", NoProviderID: true}, incomplete},
+		{operator.Decision{Verb: operator.VerbResolve}, incomplete},
+		{operator.Decision{Verb: operator.VerbResolve, SkipSteps: true}, ""},
+		{operator.Decision{Verb: operator.VerbRelease}, "transfer(reserve_1) notify(transfer_1)"},
+	} {
+		d, _ := newDesk(nil)
+		d.Ledger = must(dedupe.NewLedger(memory.New(), dedupe.Config{})) // The handler needs a second attempt.
+		payout := consoletest.Payout{Ledger: d.Ledger, Key: consoletest.Key("p-1"), Recovery: dedupe.AtMostOnce()}
+		payout.Deliver(t.Context(), errDown)
+		rec := must(d.Load(t.Context(), payout.Key))
+		c.dec.By, c.dec.Revision = ann, rec.Revision
+		_, err := d.Decide(t.Context(), rec, c.dec)
+		got := payout.Deliver(t.Context(), nil)
+		if errors.Is(err, operator.ErrIncomplete) {
+			got, err = got+incomplete, nil
+		}
+		if got != c.want || err != nil {
+			t.Errorf("case %d: got %q, %v, want %q", i, got, err, c.want)
+		}
+	}
+}
+
+// SameKey does not mark the first step, so its crash looks like that of a handler without steps.
+func TestCompletingAnUnmarkedRerunCanSkipSteps(t *testing.T) {
+	t.Parallel()
+	d, rec := newDesk(errDown)
+	rec.Mode = store.Rerun
+	if !must(d.Plan(rec, operator.Decision{Verb: operator.VerbResolve})).NeedsSkipSteps {
+		t.Error("got a plan without NeedsSkipSteps")
+	}
+}

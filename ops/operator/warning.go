@@ -1,0 +1,56 @@
+package operator
+
+import (
+	"fmt"
+
+	"github.com/claimonce/claimonce/internal/decision"
+	"github.com/claimonce/claimonce/store"
+)
+
+// stepsWarning says what a decision means for the steps that have finished, and for those that have not run.
+func stepsWarning(verb Verb, rec store.Record) string {
+	switch halfDone := decision.HalfDone(rec); {
+	case verb == VerbResolve && decision.MayHaveStepsLeft(rec):
+		return "Make sure that every step of the handler took effect, or was done by hand."
+	case halfDone == "":
+		return ""
+	case verb == VerbFail:
+		return halfDone + " Nothing undoes that, and a new key repeats it."
+	case verb == VerbDismiss:
+		return halfDone + " Once the record has expired, nothing shows that, and it can repeat."
+	case verb == VerbRelease:
+		return halfDone + " The handler builds on that, so make sure that nobody has undone it."
+	}
+	return ""
+}
+
+func warning(dec Decision, rec store.Record) string {
+	noEffect := "no effect"
+	if rec.HalfDone() {
+		noEffect = "no further effect"
+	}
+	switch verb := dec.Verb; {
+	case verb == VerbFinishStep:
+		return "Later steps get the id that you give, and you cannot correct it. Code outside steps runs again."
+	case verb == VerbRelease && decision.ReleasedWithoutDoubt(rec):
+		return "The record says that it had " + noEffect + ". If that is wrong, new keys cause a second one."
+	case verb == VerbRelease && !decision.Finished(rec):
+		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
+	case verb == VerbFail:
+		return "Make sure that no request to the provider is still in flight. It could still take effect. " +
+			"A client may now pay under a new key, and this key can run again once its record has expired."
+	case verb == VerbDismiss && rec.MayHaveEffect:
+		return "An earlier attempt may have taken effect. Once the record has expired, nothing shows that."
+	case verb == VerbResolve && dec.Result == nil:
+		return "Duplicates get no result, and the handler's outgoing messages are not sent."
+	case rec.State == store.StateFailed:
+		return "A failed operation runs again with new provider keys. Make sure that it had " + noEffect + "."
+	case rec.State != store.StateCompleted:
+		return ""
+	case verb == VerbResolve:
+		return "This replaces the stored result and drops its headers."
+	case verb == VerbDismiss:
+		return fmt.Sprintf("This drops its unsent messages (%d).", rec.Outgoing)
+	}
+	return "IT TOOK EFFECT ALREADY. The next run causes a second effect."
+}
