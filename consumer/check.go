@@ -39,8 +39,8 @@ func (c *Consumer) checkWindow(ctx context.Context, sourceErr error) error {
 		return nil
 	}
 	longest, err := ask(ctx)
-	if err != nil && sourceErr != nil && err.Error() == sourceErr.Error() {
-		return nil // The source's own check has reported it.
+	if err != nil && sourceErr != nil {
+		return nil // The source's own check has already failed, and says why.
 	}
 	if err != nil {
 		return fmt.Errorf("asking how long messages can come back: %w", err)

@@ -1,0 +1,113 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer/deadletter"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// wantHalfDone checks that advice and detail name the finished steps, and don't invite anybody to start anew.
+func wantHalfDone(t *testing.T, d workertest.DeadLetter, finished, advice string) {
+	t.Helper()
+	if d.Finished != finished {
+		t.Errorf("got the finished steps %q, want %q", d.Finished, finished)
+	}
+	for _, text := range []string{d.Redrive, d.Detail} {
+		for _, part := range []string{"finished steps: " + finished, "never resend it", advice} {
+			if !strings.Contains(text, part) {
+				t.Errorf("got %q, want it to say %q", text, part)
+			}
+		}
+		for _, part := range []string{"no effect", "not take effect", "run it again", "new key", "anew"} {
+			if strings.Contains(text, part) {
+				t.Errorf("got %q, want it without %q", text, part)
+			}
+		}
+	}
+}
+
+func TestDeadLetterNamesTheFinishedSteps(t *testing.T) {
+	t.Parallel()
+	lookUp := reconcile.LookUp(time.Minute, reconcile.Step("pay", workertest.Finds(false, errBroken)))
+	sameKey := dedupe.SameKey(24 * time.Hour)
+	for name, c := range map[string]struct {
+		recovery                dedupe.Recovery
+		end                     error
+		reason, inDoubt, advice string
+	}{
+		"exhausted":          {lookUp, dedupe.NotCommitted(errPlain), deadletter.Exhausted, "", "go on with the rest"},
+		"exhausted in doubt": {sameKey, errPlain, deadletter.Exhausted, "pay.2", "go on with the rest"},
+		"declined":           {lookUp, dedupe.Permanent(errPlain), deadletter.Permanent, "", "by hand"},
+		"declined, same key": {sameKey, dedupe.Permanent(errPlain), deadletter.Permanent, "", "by hand"},
+		"unknown":            {lookUp, errPlain, deadletter.Pending, "pay.2", "resolve the record"},
+		"left to a person":   {dedupe.AtMostOnce(), errPlain, deadletter.Pending, "pay.2", "resolve the record"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inBubble(t, func(t *testing.T, r *rig) {
+				r.Config.Recovery, r.Config.PendingBound = c.recovery, time.Minute
+				r.Handle = endsWith(c.end, "pay.0", "pay.1", "pay.2")
+				r.Queue.Send(message("k", `{"amount":1}`))
+				r.Work(time.Hour)
+				d := r.WantDead("m-k", c.reason)
+				wantHalfDone(t, d, "pay.0,pay.1", c.advice)
+				if d.InDoubt != c.inDoubt || !strings.Contains(d.Detail, errPlain.Error()) {
+					t.Errorf("got %+v, want the cause, and the step %q in doubt", d.Disposal, c.inDoubt)
+				}
+			})
+		})
+	}
+}
+
+// "Correct the producer" would make somebody send the payout again.
+func TestDeadLetterOfALostPayloadNamesTheFinishedSteps(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		r.Handle = endsWith(dedupe.NotCommitted(errPlain), "reserve", "transfer")
+		r.Queue.Send(message("k", "s3://b/1"))
+		w := r.startFetching(func() error {
+			if r.Ran("k") > 0 {
+				return errors.New("NoSuchKey")
+			}
+			return nil
+		})
+		elapse(time.Hour)
+		w.Stop()
+		wantHalfDone(t, r.WantDead("m-k", deadletter.Exhausted), "reserve", "go on with the rest")
+	})
+}
+
+func TestRedriveGoesOnAfterTheFinishedSteps(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r *rig) {
+		holds, bank := 0, dedupe.NotCommitted(errPlain)
+		r.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
+			_, err := dedupe.Step(ctx, op, "reserve", func(context.Context, string) (string, error) {
+				holds++
+				return "hold", nil
+			})
+			if err != nil {
+				return "", err
+			}
+			return endsWith(bank, "transfer")(ctx, op, o)
+		}
+		r.Queue.Send(message("k", `{"amount":1}`))
+		r.Work(time.Hour)
+		r.WantDead("m-k", deadletter.Exhausted)
+		bank = nil
+		r.Queue.Redrive()
+		r.Work(time.Hour)
+		r.WantState("k", store.StateCompleted)
+		if holds != 1 {
+			t.Errorf("got %d holds, want 1", holds)
+		}
+	})
+}
