@@ -49,16 +49,17 @@ need_venv() {
   touch "$path/complete"
 }
 
-dynalite_path() {
-  printf '%s/dynalite/%s' "$CACHE" "$(sha256sum proof/tools/dynalite/package-lock.json | cut -c 1-16)"
+# npm_path NAME is where the lock file in proof/tools/NAME is installed. It changes with that file.
+npm_path() {
+  printf '%s/%s/%s' "$CACHE" "$1" "$(sha256sum "proof/tools/$1/package-lock.json" | cut -c 1-16)"
 }
 
-need_dynalite() {
+need_npm() {
   local path
-  path=$(dynalite_path)
+  path=$(npm_path "$1")
   [ -e "$path/complete" ] && return 0
   mkdir -p "$path" || return 1
-  cp proof/tools/dynalite/package.json proof/tools/dynalite/package-lock.json "$path/" || return 1
+  cp "proof/tools/$1/package.json" "proof/tools/$1/package-lock.json" "$path/" || return 1
   npm_ci "$path" || return 1
   touch "$path/complete"
 }

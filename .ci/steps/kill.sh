@@ -5,8 +5,8 @@ step_kill() {
   case " ${STEPS[*]} " in *' kill '*' proof '*) compute_proof ;; esac # the next steps wait most of the time
   kill_points awstest ''
   with_server ministack kill_points ministack
-  check 'install dynalite' need_dynalite || return
-  CLAIMONCE_DYNALITE="$(dynalite_path)/node_modules/dynalite/cli.js" \
+  check 'install dynalite' need_npm dynalite || return
+  CLAIMONCE_DYNALITE="$(npm_path dynalite)/node_modules/dynalite/cli.js" \
     tests 'a store that is killed under its worker' -- go test -json -count=1 -timeout 10m -tags kill ./proof/storekill
 }
 

@@ -1,55 +1,49 @@
-// Command payout pays each requested payout once, in mode Reconcile. After a crash or a failed call, the reconciler
-// voids the provider's keys before anything runs again. Each completed payout sends a message.
+// Command payout plays payouts through crashes, timeouts and declines. It needs only Go.
 //
-// Without flags, everything runs in this process. examples/provider runs the provider separately.
+//	go run ./examples/payout         tells the stories of six payouts
+//	go run ./examples/payout -json   plays 500 random payouts
+//
+// Both end with one line of counts, and fail if an effect was repeated or lost.
+// The code to copy is in the folder pay. The files here play the queues, the providers and the person on call.
 package main
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
 	"io"
-	"time"
-
-	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/examples/internal/rows"
-	"github.com/claimonce/claimonce/internal/testkit/psp"
-	"github.com/claimonce/claimonce/internal/testkit/stage"
-	"github.com/claimonce/claimonce/store/dynamo"
+	"log"
+	"math/rand/v2"
+	"os"
 )
 
-func main() { stage.Main(operation, run) }
-
-// operation is part of every record's key. Never derive it from a queue's name.
-const operation = "payout"
-
-// worker builds the consumer, as your own program would. The stage supplies the addresses and the demo's settings.
-func worker(ctx context.Context, s *stage.Stage) (*consumer.Consumer, error) {
-	queue := sqs.Queue(s.Queue, sqs.Config{WaitTime: time.Second}) // A short poll lets the demo end soon.
-	store := dynamo.Table(s.Table)
-	sender, err := sqs.OpenSender(ctx, sqs.SenderConfig{})
-	if err != nil {
-		return nil, err
+func main() {
+	counts := flag.Bool("json", false, "play 500 random payouts, and print only the counts")
+	seed := flag.Uint64("seed", 1, "chooses the faults of -json")
+	flag.Parse()
+	if err := run(context.Background(), *counts, *seed, os.Stdout); err != nil {
+		log.Fatal(err)
 	}
-	own, err := rows.Open[Receipt](ctx, s.Own)
-	if err != nil {
-		return nil, err
-	}
-	p := payouts{provider: s.Provider, replies: s.Replies, rows: own}
-	cfg := consumer.Config{
-		OnAbandoned: dedupe.Reconcile,
-		Reconciler:  reconcile.Void(p.ask),
-		Reconcile:   reconcile.Config{ProviderTimeout: stage.ProviderTimeout, AskAfter: 6 * time.Second},
-		Ledger:      dedupe.Config{Sender: sender},
-	}
-	parts := stage.Rehearse(s, queue, store, p.handle, cfg)
-	return consumer.New(operation, parts.Queue, parts.Store, consumer.JSON(parts.Handler), parts.Config)
 }
 
-func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	return stage.Example{
-		Name: operation, Mode: dedupe.Reconcile, Worker: worker,
-		Provider: psp.Voids, Messages: stage.Payments(),
-	}.Run(ctx, args, stdout, stderr)
+func run(ctx context.Context, counts bool, seed uint64, out io.Writer) error {
+	scripts, story := stories(), out
+	if counts {
+		scripts, story = randomScripts(500, seed), io.Discard
+	}
+	r, err := play(ctx, scripts, story)
+	if err != nil {
+		return err
+	}
+	return errors.Join(json.NewEncoder(out).Encode(r), r.verdict())
+}
+
+func randomScripts(n int, seed uint64) (scripts []script) {
+	r := rand.New(rand.NewPCG(seed, 0))
+	for i := range n {
+		scripts = append(scripts, randomScript(fmt.Sprintf("payout-%d", i+1), r))
+	}
+	return scripts
 }

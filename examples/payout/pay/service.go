@@ -1,0 +1,104 @@
+// Package pay sends payouts through a wallet and a bank that both ignore idempotency keys. Copy this folder, and
+// implement [Wallet] and [Bank]. docs/payouts.md explains it.
+//
+// A payout is two operations with one key. The first reserves the money and orders the transfer. The second books the
+// transfer's end, as soon as a webhook or a poll learns of it.
+package pay
+
+import (
+	"context"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// The names of the two operations. They are part of every key, so never change them.
+const (
+	PayoutOperation = "payout"
+	EndOperation    = "payout-end"
+)
+
+// A Service holds the handlers, the finders and the webhook.
+type Service struct {
+	Wallet Wallet
+	Bank   Bank
+
+	// WatchQueue is the URL of the queue for watch messages. It must keep messages for 14 days, and deliver each at
+	// least 50 times.
+	WatchQueue string
+	// Settle is the longest time that a request can need to take effect and to show up in Find.
+	Settle time.Duration
+	// FirstPause is the pause after the first poll. It doubles up to 12 hours.
+	FirstPause time.Duration
+}
+
+// PayoutWorker configures the consumer of payouts. The sender delivers its watch messages.
+func (s *Service) PayoutWorker(payouts queue.Source, records store.Store, sender store.Sender) consumer.Config {
+	cfg := consumer.Config{
+		Operation: PayoutOperation,
+		Source:    payouts,
+		Store:     records,
+		Handler:   consumer.JSON(s.payout),
+		Recovery:  s.recovery(),
+	}
+	cfg.Ledger.Sender = sender
+	return cfg
+}
+
+// WatchWorker configures the consumer of watch messages.
+func (s *Service) WatchWorker(watches queue.Source, records store.Store) consumer.Config {
+	return consumer.Config{
+		Operation: EndOperation,
+		Source:    watches,
+		Store:     records,
+		Handler:   consumer.JSON(s.poll),
+		Recovery:  s.recovery(),
+	}
+}
+
+// A Wallet keeps the customers' balances. Each change stores its key as a reference, and returns its own id.
+//
+// A change makes one request and never repeats it. Its error is marked as package dedupe/provider does it.
+type Wallet interface {
+	Reserve(ctx context.Context, key string, p Payout) (hold string, err error)
+	Capture(ctx context.Context, key, hold string) (id string, err error)
+	Release(ctx context.Context, key, hold string) (id string, err error)
+	// Find looks for the change with this key. It returns an error unless it is sure.
+	Find(ctx context.Context, account, key string) (id string, found bool, err error)
+}
+
+// A Bank moves the money. Transfer and Find follow the same rules as the methods of a [Wallet].
+type Bank interface {
+	// Transfer returns as soon as the bank has accepted the order.
+	Transfer(ctx context.Context, key string, o Order) (id string, err error)
+	Find(ctx context.Context, account, key string) (id string, found bool, err error)
+	Get(ctx context.Context, id string) (Transfer, error)
+}
+
+// An Order asks the bank for a transfer. The bank keeps PayoutKey and Hold as the transfer's metadata.
+type Order struct {
+	Payout
+
+	PayoutKey string
+	Hold      string
+}
+
+// A Transfer is an order that the bank has accepted.
+type Transfer struct {
+	Order
+
+	ID     string
+	Status Status
+}
+
+// A Status says where a transfer stands.
+type Status string
+
+// A transfer is pending until it is paid or has failed.
+const (
+	Pending Status = "pending"
+	Paid    Status = "paid"
+	Failed  Status = "failed"
+)

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"math/rand/v2"
+
+	"github.com/claimonce/claimonce/examples/payout/pay"
+)
+
+// A script says what happens to one payout. The zero value is a payout that is paid, with one webhook.
+type script struct {
+	name    string // of the payout's key and of its account
+	end     end
+	webhook webhook
+	search  search
+	faults  map[call]fault // each strikes once
+}
+
+// A call is a request that can fail. The first four are the steps, and have their names.
+type call string
+
+const (
+	reserve   call = "reserve"
+	transfer  call = "transfer"
+	capture   call = "capture"
+	release   call = "release"
+	sendWatch call = "watch"
+)
+
+type fault string
+
+const (
+	crashBefore fault = "the process dies before the request leaves"
+	crashAfter  fault = "the process dies before it reads the answer"
+	lostRequest fault = "timeout, the request is lost"
+	lostAnswer  fault = "timeout, the answer is lost"
+)
+
+// An end is what the bank does with the transfer.
+type end int
+
+const (
+	pays end = iota
+	declines
+	failsLater
+)
+
+func (e end) status() pay.Status {
+	if e == pays {
+		return pay.Paid
+	}
+	return pay.Failed
+}
+
+type webhook int
+
+const (
+	once  webhook = iota
+	early         // before the bank has answered the order
+	twice
+	never
+)
+
+// A search says how the providers answer finders.
+type search int
+
+const (
+	works search = iota
+	down         // A person must look the step up.
+	blind        // It wrongly finds nothing. Tests use it to show that double effects are counted.
+)
+
+// stories are the payouts of a run without flags.
+func stories() []script {
+	return []script{
+		{name: "early-webhook", webhook: early},
+		{name: "two-webhooks", webhook: twice},
+		{name: "declined", end: declines},
+		{name: "fails-later", end: failsLater},
+		{name: "crash-no-webhook", webhook: never, faults: faultAt(transfer, crashAfter)},
+		{name: "search-is-down", search: down, faults: faultAt(transfer, lostAnswer)},
+	}
+}
+
+func faultAt(c call, f fault) map[call]fault {
+	faults := map[call]fault{}
+	faults[c] = f
+	return faults
+}
+
+// randomScript gives about half of the operations a fault.
+func randomScript(name string, r *rand.Rand) script {
+	s := script{
+		name:    name,
+		end:     pick(r, pays, pays, pays, pays, declines, failsLater),
+		webhook: pick(r, once, early, twice, never),
+		search:  pick(r, works, works, works, works, down),
+		faults:  map[call]fault{},
+	}
+	first, second := []call{reserve, transfer, transfer, sendWatch}, capture
+	if s.end != pays {
+		second = release
+	}
+	if s.end == declines { // There is no second operation, and the first one releases the hold.
+		first, second = []call{reserve, transfer, release}, ""
+	}
+	for _, c := range []call{pick(r, first...), second} {
+		if f := pick(r, crashBefore, crashAfter, lostRequest, lostAnswer); c != "" && r.IntN(2) == 0 {
+			s.faults[c] = f
+		}
+	}
+	return s
+}
+
+func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }

@@ -1,0 +1,137 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/examples/payout/pay"
+	"github.com/claimonce/claimonce/queue"
+	memstore "github.com/claimonce/claimonce/store/memory"
+)
+
+// These times are short, so that the demonstration ends soon. In production, keep the library's defaults.
+const (
+	lease        = 3 * time.Second
+	skew         = 2 * time.Second
+	settle       = time.Second
+	firstPause   = time.Second
+	pendingFor   = 2 * time.Second // how long the bank needs for a transfer
+	longestDelay = 2 * time.Second // of a message that a worker hands back
+	patience     = 3 * time.Minute // after which unfinished payouts count as lost
+)
+
+// processes is how many workers serve each queue.
+const processes = 3
+
+// A world is everything that survives a crash.
+type world struct {
+	books            *books
+	records          *memstore.Store
+	payouts, watches *memory.Queue
+	redrives         atomic.Int64 // of the payouts' dead letters
+
+	ctx     context.Context //nolint:containedctx // A webhook outlives the request that caused it.
+	fail    context.CancelCauseFunc
+	running sync.WaitGroup
+}
+
+var errOver = errors.New("the play is over")
+
+// play sends each payout twice, and runs workers until no message is left.
+func play(ctx context.Context, scripts []script, story io.Writer) (report, error) {
+	queues := memory.Config{Visibility: lease}
+	w := &world{
+		books: newBooks(scripts, story), records: memstore.New(),
+		payouts: memory.New(queues), watches: memory.New(queues),
+	}
+	w.ctx, w.fail = context.WithCancelCause(ctx)
+	for i, s := range scripts {
+		body, _ := json.Marshal(pay.Payout{Account: s.name, Cents: int64(1000 + i)})
+		w.payouts.Send(message(s.name, body), message(s.name, body))
+	}
+	for range processes {
+		w.running.Go(func() { w.supervise((*process).payoutWorker) })
+		w.running.Go(func() { w.supervise((*process).watchWorker) })
+	}
+	w.running.Go(func() { w.fail(w.playPerson(w.ctx)) })
+	for !w.idle() && time.Since(w.books.began) < patience {
+		if !sleep(w.ctx, time.Second/4) {
+			break
+		}
+	}
+	w.fail(errOver)
+	w.running.Wait()
+	if err := context.Cause(w.ctx); !errors.Is(err, errOver) {
+		return report{}, err
+	}
+	return w.report(), nil
+}
+
+// idle reports whether no message is left. It reads in this order, so that it misses no message on its way.
+func (w *world) idle() bool {
+	redrives := int(w.redrives.Load())
+	return w.payouts.Len() == 0 && len(w.payouts.DeadLetters()) == redrives && w.watches.Len() == 0
+}
+
+// supervise runs a worker, and starts a new one after each crash.
+func (w *world) supervise(configure func(*process) consumer.Config) {
+	for w.ctx.Err() == nil {
+		ctx, stop := context.WithCancel(w.ctx)
+		p := &process{world: w, stop: stop}
+		w.running.Go(func() {
+			if err := consumer.Run(ctx, hurried(configure(p))); err != nil && ctx.Err() == nil {
+				w.fail(err)
+			}
+		})
+		<-ctx.Done()
+	}
+}
+
+func (p *process) payoutWorker() consumer.Config {
+	source, records := mortalSource{p.payouts.Source(), &p.dead}, mortalStore{p.records, &p.dead}
+	return p.service().PayoutWorker(source, records, outbox.SendFunc(p.send))
+}
+
+func (p *process) watchWorker() consumer.Config {
+	return p.service().WatchWorker(mortalSource{p.watches.Source(), &p.dead}, mortalStore{p.records, &p.dead})
+}
+
+func hurried(cfg consumer.Config) consumer.Config {
+	cfg.Workers = 1 // A crash then interrupts only the payout whose script asks for it.
+	cfg.Drain, cfg.PendingBackoff = time.Second, time.Second
+	cfg.Ledger = hurriedLedger(cfg.Ledger)
+	cfg.Reconciling = reconcile.Config{
+		Every: time.Second, AskTimeout: time.Second, Backoff: time.Second, GiveUp: giveUp,
+		ScanEvery: reconcile.NeverScan,
+	}
+	return cfg
+}
+
+func hurriedLedger(cfg dedupe.Config) dedupe.Config {
+	cfg.Lease, cfg.SkewMargin, cfg.OutcomeTimeout = lease, skew, time.Second/10
+	return cfg
+}
+
+func message(key string, body []byte) memory.Message {
+	return memory.Message{Attributes: map[string]string{queue.DefaultKeyAttribute: key}, Body: body}
+}
+
+// sleep reports whether the time has passed before ctx ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"sync"
+	"testing"
+)
+
+// A fault replaces the answer to one request. pass leads to the mock.
+type fault func(w http.ResponseWriter, r *http.Request, pass http.Handler)
+
+func loseRequest(http.ResponseWriter, *http.Request, http.Handler) { panic(http.ErrAbortHandler) }
+
+func loseAnswer(_ http.ResponseWriter, r *http.Request, pass http.Handler) {
+	pass.ServeHTTP(httptest.NewRecorder(), r)
+	panic(http.ErrAbortHandler)
+}
+
+func refuse(status int, kind string) fault {
+	return func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		http.Error(w, `{"error":{"type":"`+kind+`"}}`, status)
+	}
+}
+
+func payThen(f fault) fault {
+	return func(w http.ResponseWriter, r *http.Request, pass http.Handler) {
+		pass.ServeHTTP(httptest.NewRecorder(), r)
+		f(w, r, pass)
+	}
+}
+
+// A proxy applies the faults of each charge to its refund requests, in order.
+type proxy struct {
+	mu       sync.Mutex
+	faults   map[string][]fault
+	requests map[string]int
+}
+
+// start returns the proxy's URL.
+func (p *proxy) start(t *testing.T, mock string) string {
+	t.Helper()
+	target, err := url.Parse(mock)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pass := httputil.NewSingleHostReverseProxy(target)
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if f := p.next(r); f != nil {
+			f(w, r, pass)
+			return
+		}
+		pass.ServeHTTP(w, r)
+	}))
+	server.Config.SetKeepAlivesEnabled(false) // Otherwise net/http may repeat a request, and hide the fault.
+	server.Start()
+	t.Cleanup(server.Close)
+	return server.URL
+}
+
+func (p *proxy) next(r *http.Request) fault {
+	if r.Method != http.MethodPost {
+		return nil
+	}
+	body, _ := io.ReadAll(r.Body)
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	form, _ := url.ParseQuery(string(body))
+	charge := form.Get("charge")
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.requests[charge]++; p.requests[charge] > len(p.faults[charge]) {
+		return nil
+	}
+	return p.faults[charge][p.requests[charge]-1]
+}
+
+func (p *proxy) count(charge string) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.requests[charge]
+}

@@ -1,0 +1,94 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/stripe/stripe-go/v85"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/provider"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+)
+
+// A Refund is the body of a message.
+type Refund struct {
+	Charge string `json:"charge"`
+	Cents  int64  `json:"cents"`
+}
+
+// Labels are stored with the claim. People and the finder see them.
+func (r Refund) Labels() map[string]string {
+	return map[string]string{"charge": r.Charge, "cents": strconv.FormatInt(r.Cents, 10)}
+}
+
+// keyField names the metadata that holds the step's key. Stripe cannot be asked for an idempotency key itself.
+const keyField = "claimonce_key"
+
+type refunds struct{ client *stripe.Client }
+
+func newRefunds(secret, url string) refunds {
+	return refunds{stripe.NewClient(secret, stripe.WithBackends(stripe.NewBackendsWithConfig(&stripe.BackendConfig{
+		URL:               &url,
+		HTTPClient:        &http.Client{Timeout: 30 * time.Second},
+		MaxNetworkRetries: stripe.Int64(0), // After a retry inside the step, no error proves that nothing happened.
+		LeveledLogger:     &stripe.LeveledLogger{Level: stripe.LevelNull},
+	})))}
+}
+
+// handle returns the refund's id, once Stripe has accepted the refund.
+func (r refunds) handle(ctx context.Context, op *dedupe.Operation, req Refund) (string, error) {
+	return dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
+		params := &stripe.RefundCreateParams{
+			Charge: &req.Charge, Amount: &req.Cents, Metadata: map[string]string{keyField: key},
+		}
+		params.SetIdempotencyKey(key)
+		refund, err := r.client.V1Refunds.Create(ctx, params)
+		if err != nil {
+			return "", stepError(ctx, err)
+		}
+		return refund.ID, nil
+	})
+}
+
+// stepError says what Stripe's error proves. See https://docs.stripe.com/error-low-level.
+func stepError(ctx context.Context, err error) error {
+	e, answered := errors.AsType[*stripe.Error](err)
+	if !answered {
+		return provider.StatusError(ctx, 0, nil, err)
+	}
+	if e.Type == stripe.ErrorTypeIdempotency {
+		return err // This status 400 is no decline: another request has used the key, and may have paid.
+	}
+	var header http.Header
+	if e.LastResponse != nil {
+		header = e.LastResponse.Header
+	}
+	statuses := provider.Table{}
+	if e.Code == stripe.ErrorCodeResourceMissing { // The charge does not exist.
+		statuses[http.StatusNotFound] = dedupe.Permanent
+	}
+	return statuses.StatusError(ctx, e.HTTPStatusCode, header, err)
+}
+
+// recovery asks Stripe about an interrupted refund. LastStep fits, because handle does nothing after the step.
+func (r refunds) recovery(settle time.Duration) dedupe.Recovery {
+	return reconcile.LookUp(settle, reconcile.LastStep("refund", r.find))
+}
+
+// find reads all pages of the charge's refunds. Never use Stripe's search in a finder: it can lag by an hour.
+func (r refunds) find(ctx context.Context, q reconcile.Question) (id string, found bool, err error) {
+	params := &stripe.RefundListParams{Charge: new(q.Label("charge"))}
+	for refund, err := range r.client.V1Refunds.List(ctx, params).All(ctx) {
+		if err != nil {
+			return "", false, err
+		}
+		if refund.Metadata[keyField] == q.Key {
+			return refund.ID, true, nil
+		}
+	}
+	return "", false, nil
+}

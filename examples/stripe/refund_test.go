@@ -1,0 +1,153 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stripe/stripe-go/v85"
+
+	"github.com/claimonce/claimonce/adapters/memory"
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
+	memstore "github.com/claimonce/claimonce/store/memory"
+)
+
+const secret = "sk_test_mock"
+
+// The mock remembers keys, so one refund alone would not show that the finder works. The count of requests does.
+var cases = []struct {
+	name     string
+	faults   []fault
+	cents    int64
+	others   int // refunds that the charge gets after the first fault; a page of the list holds 10
+	requests int
+	want     store.State
+}{
+	{"no fault", nil, 100, 0, 1, store.StateCompleted},
+	{"more than the charge", nil, 9999, 0, 1, store.StateFailed},
+	{"no such charge", nil, 100, 0, 1, store.StateFailed},
+	{"rate limit", []fault{refuse(429, "invalid_request_error")}, 100, 0, 2, store.StateCompleted},
+	{"lost request", []fault{loseRequest}, 100, 1, 2, store.StateCompleted},
+	{"lost answer", []fault{loseAnswer}, 100, 0, 1, store.StateCompleted},
+	{"lost answer among many refunds", []fault{loseAnswer}, 100, 25, 1, store.StateCompleted},
+	{"lost request, then lost answer", []fault{loseRequest, loseAnswer}, 100, 0, 2, store.StateCompleted},
+	{"paid, but 500", []fault{payThen(refuse(500, "api_error"))}, 100, 0, 1, store.StateCompleted},
+	{"paid, but the key is taken", []fault{payThen(refuse(400, "idempotency_error"))}, 100, 0, 1, store.StateCompleted},
+}
+
+func TestEachRefundIsMadeOnce(t *testing.T) {
+	mock := os.Getenv("CLAIMONCE_STRIPE_ENDPOINT")
+	if mock == "" && os.Getenv("CI") == "true" {
+		t.Fatal("CLAIMONCE_STRIPE_ENDPOINT is not set")
+	} else if mock == "" {
+		t.Skip("it needs stripe-stateful-mock: run bash .ci/run stripe")
+	}
+	direct, q := newRefunds(secret, mock).client, memory.New(memory.Config{})
+	p, charges := &proxy{faults: map[string][]fault{}, requests: map[string]int{}}, map[string]string{}
+	for _, c := range cases {
+		charge := "ch_missing"
+		if c.name != "no such charge" {
+			charge = newCharge(t, direct)
+		}
+		charges[c.name], p.faults[charge] = charge, slices.Clone(c.faults)
+		if c.others > 0 {
+			p.faults[charge][0] = func(w http.ResponseWriter, r *http.Request, pass http.Handler) {
+				defer addRefunds(t, direct, charge, c.others)
+				c.faults[0](w, r, pass)
+			}
+		}
+		m := memory.Message{
+			Attributes: map[string]string{"Idempotency-Key": charge},
+			Body:       fmt.Appendf(nil, `{"charge":%q,"cents":%d}`, charge, c.cents),
+		}
+		q.Send(m, m)
+	}
+	ledger := work(t, newRefunds(secret, p.start(t, mock)), q)
+	for _, c := range cases {
+		charge := charges[c.name]
+		rec, err := ledger.Load(t.Context(), dedupe.Key{Operation: "refund", ID: charge})
+		if err != nil || rec.State != c.want || p.count(charge) != c.requests {
+			t.Errorf("%s: got %v (%s, %v) after %d requests, want %v after %d",
+				c.name, rec.State, rec.Reason, err, p.count(charge), c.want, c.requests)
+		}
+		var want []string
+		if rec.State == store.StateCompleted {
+			want = []string{string(rec.Result.Body)}
+		}
+		if got := refundsOf(t, direct, charge, c.cents); !slices.Equal(got, want) {
+			t.Errorf("%s: got the refunds %v, want %v", c.name, got, want)
+		}
+	}
+}
+
+// work runs a worker with short waits until the queue is empty.
+func work(t *testing.T, r refunds, q *memory.Queue) *dedupe.Ledger {
+	t.Helper()
+	ctx, stop := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer stop()
+	worker, err := consumer.New(consumer.Config{
+		Operation: "refund", Source: q.Source(), Store: memstore.New(),
+		Handler: consumer.JSON(r.handle), Recovery: r.recovery(time.Second),
+		Ledger: dedupe.Config{Lease: 5 * time.Second, SkewMargin: 2 * time.Second},
+		Observe: func(context.Context, consumer.Event) {
+			if q.Len() == 0 {
+				stop()
+			}
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := worker.Run(ctx); err != nil {
+		t.Fatal(err)
+	}
+	return worker.Ledger()
+}
+
+// newCharge makes a charge of 42 dollars.
+func newCharge(t *testing.T, client *stripe.Client) string {
+	t.Helper()
+	charge, err := client.V1Charges.Create(t.Context(), &stripe.ChargeCreateParams{
+		Amount: stripe.Int64(4200), Currency: new("usd"),
+		Source: &stripe.PaymentSourceSourceParams{Token: new("tok_visa")},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return charge.ID
+}
+
+// addRefunds makes n refunds of one cent each, under other keys.
+func addRefunds(t *testing.T, client *stripe.Client, charge string, n int) {
+	t.Helper()
+	for i := range n {
+		_, err := client.V1Refunds.Create(t.Context(), &stripe.RefundCreateParams{
+			Charge: &charge, Amount: stripe.Int64(1), Metadata: map[string]string{keyField: strconv.Itoa(i)},
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// refundsOf returns the ids of a charge's refunds of this amount, as JSON.
+func refundsOf(t *testing.T, client *stripe.Client, charge string, cents int64) (ids []string) {
+	t.Helper()
+	list := client.V1Refunds.List(t.Context(), &stripe.RefundListParams{Charge: &charge})
+	for refund, err := range list.All(t.Context()) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if refund.Amount == cents {
+			ids = append(ids, strconv.Quote(refund.ID))
+		}
+	}
+	return ids
+}
