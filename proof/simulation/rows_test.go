@@ -7,7 +7,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/psp"
 )
 
-// A row is a line of docs/guarantees.md, "By mode and provider".
+// A row is a line of docs/guarantees.md, "By recovery and provider".
 type row struct {
 	name     string
 	recovery string
