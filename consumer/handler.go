@@ -75,7 +75,7 @@ var errEmpty = errors.New("the message has no body, or an empty one; where that 
 //
 //	return v, dedupe.RetryAfter(err, 0) // 0: the usual back-off
 //
-// This counts as a failed attempt without effect, in every mode. [dedupe.NotCommitted] does the same.
+// This counts as a failed attempt without effect, under any Recovery. [dedupe.NotCommitted] does the same.
 //
 // The fingerprint covers the body's bytes, or its JSON value if Fingerprint in [Config].Ledger sets Volatile or Select.
 func Decode[T, R any](

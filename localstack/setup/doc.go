@@ -11,7 +11,7 @@
 // claimonce.env in the current folder.
 //
 // With -topic, setup also creates an SNS topic, allows it to send to the queue, and subscribes the queue. Without -raw,
-// messages arrive in an SNS envelope, and the worker needs sqs.Config{Envelope: sqs.SNS}.
+// messages arrive in an SNS envelope, and the worker needs sqs.Queue(url, sqs.SNS).
 //
 // # The queue's settings
 //
