@@ -83,7 +83,8 @@ func TestUSR24_LoopNeverRepeatsAnUnknownRefund(t *testing.T) {
 		r.must(err)
 		desk := operator.Desk{Ledger: r.ledger, Trail: &audit.Memory{}}
 		_, err = desk.Decide(t.Context(), rec, operator.Decision{
-			Verb: operator.VerbResolve, By: operator.Actor{Name: "ann", Reason: "paid"}, Revision: rec.Revision,
+			Verb: operator.VerbFinishStep, By: operator.Actor{Name: "ann", Reason: "paid"}, Revision: rec.Revision,
+			ProviderID: "re_1",
 		})
 		r.must(err)
 		r.send("k", body)
