@@ -9,7 +9,8 @@ import (
 // A Lister is a [Store] that can find records without their keys. Reconcilers and operators need one.
 //
 // The simplest Lister reads a page of all records and returns those that [Query.Finds]. Unless Whole is set, it leaves
-// out their results. A large store needs indexes for the two lists.
+// out their results. Finds ignores segments, so it returns nothing unless Segment is 0.
+// A large store needs indexes for the two lists.
 type Lister interface {
 	// List returns one page of the records that q finds, of all tenants and operations, in any order. Any page may be
 	// short or empty. A page may lag behind recent writes, so load a record before you act on it.

@@ -36,9 +36,9 @@ type Result struct {
 	Unavailable bool
 }
 
-// Values of [Result].Omitted: why a completed operation has no stored body. [Ledger.Result] names three more.
+// Values of [Result].Omitted: why a completed operation has no stored body. dedupe.Ledger.Result names three more.
 const (
-	OmittedTooLarge     = "too_large"     // the body exceeds Config.MaxResult or the store's limit
+	OmittedTooLarge     = "too_large"     // the body exceeds the ledger's MaxResult or the store's limit
 	OmittedNotEncodable = "not_encodable" // the handler's value cannot be encoded as JSON
 	OmittedNotKept      = "not_kept"      // the Keeper failed
 	OmittedNotKnown     = "not_known"     // a reconciler or an operator resolved the operation without a result

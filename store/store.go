@@ -31,6 +31,7 @@ type Store interface {
 	// Load returns the record, or the zero Record and nil if nothing is stored.
 	Load(ctx context.Context, key Key) (Record, error)
 	// Swap is one conditional write. If key is not next.Key, it writes nothing and fails, but not with a conflict.
+	// Callers read current only after [ErrConflict].
 	Swap(ctx context.Context, key Key, expect Expect, next Record) (current Record, err error)
 }
 

@@ -1,6 +1,6 @@
 package adaptertest
 
-// A Promise is one guarantee of [queue.Source] or of its optional interfaces.
+// A Promise is one guarantee of [queue.Source].
 type Promise struct {
 	Name     string // short and stable; the key in [Rig.Known]
 	Sentence string // the guarantee in words

@@ -18,9 +18,9 @@ type Rig struct {
 	New func(ctx context.Context) (*Queue, error)
 
 	// Visibility is how long a received message stays hidden, and so how soon a dead worker's messages return. The
-	// checks need at least one second, or three on real time.
+	// checks need at least one second, or three on real time. It is required even if the broker has no such timeout.
 	Visibility time.Duration
-	// Grain is the unit in which the broker counts delays.
+	// Grain is the unit in which the broker counts delays. It is required.
 	Grain time.Duration
 	// FakeTime makes [Run] check each promise in a testing/synctest bubble, where messages must arrive on time.
 	FakeTime bool
@@ -70,6 +70,7 @@ type Queue struct {
 	GroupOf func(sent string) string
 	// Crash cuts a source off from the broker, as if its process had died.
 	// If Crash is nil, the suite just stops using the source, and skips crashes in the middle of a call.
+	// A broker without a visibility timeout needs it, because nothing else brings the messages back.
 	Crash func(ctx context.Context, s queue.Source) error
 	// Revoke makes the broker take a held message back early, as a rebalance does. It may be nil.
 	Revoke func(ctx context.Context, m *queue.Message) error
