@@ -218,7 +218,7 @@ groups:
           sum by (job, claimonce_operation) (increase(claimonce_incidents_total{claimonce_kind="nothing_begun"}[1h])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: A handler completes without Begin
+          summary: A handler completes without a step
           description: "A crash of {{ $labels.claimonce_operation }} can repeat effects that have no mark."
           runbook_url: docs/operations.md#claimonceeffectswithoutmarks
       - alert: ClaimonceGroupBlocked
