@@ -13,13 +13,15 @@ type Step func(r rules.Rules, rec store.Record, ev rules.Event, now time.Time) r
 // A book numbers the shapes of records and caches Step's decisions about them. Step is pure, so one call per case is
 // enough. That makes millions of states cheap.
 type book struct {
-	step   Step
-	rules  rules.Rules
-	events [verbs]rules.Event
+	step          Step
+	rules         rules.Rules
+	mode          store.Mode
+	transactional bool
+	events        [progresses][verbs]rules.Event
 
 	ids     map[shape]uint16
 	shapes  []shape
-	answers [][]answer
+	answers [][progresses][]answer
 	laters  [][spans]uint16
 	fates   []uint8 // see stranded
 }
@@ -28,6 +30,7 @@ type book struct {
 type answer struct {
 	known   bool
 	write   bool
+	newKeys bool // the write changes the keys of all steps
 	outcome rules.Outcome
 	owner   party
 	next    uint16
@@ -58,10 +61,7 @@ const (
 func (s skew) ahead() time.Duration { return [skews]time.Duration{0, margin, 4 * tick}[s] }
 
 func newBook(step Step, r rules.Rules, mode store.Mode, transactional bool) *book {
-	b := &book{step: step, rules: r, ids: map[shape]uint16{}}
-	for v := claim; v < verbs; v++ {
-		b.events[v] = v.event(mode, transactional)
-	}
+	b := &book{step: step, rules: r, mode: mode, transactional: transactional, ids: map[shape]uint16{}}
 	b.number(shape{}.plain())
 	return b
 }
@@ -82,7 +82,7 @@ func (b *book) number(s shape) uint16 {
 		id = uint16(len(b.shapes)) //nolint:gosec // see above
 		b.ids[s] = id
 		b.shapes = append(b.shapes, s)
-		b.answers = append(b.answers, make([]answer, int(verbs)*int(skews)*2))
+		b.answers = append(b.answers, [progresses][]answer{})
 		b.laters = append(b.laters, [spans]uint16{})
 		b.fates = append(b.fates, 0)
 	}
@@ -91,34 +91,51 @@ func (b *book) number(s shape) uint16 {
 
 // ask returns Step's decision. owns says whether the caller owns the record.
 func (b *book) ask(id uint16, v verb, owns bool, s skew) answer {
+	return b.askAt(progress{}, id, v, owns, s)
+}
+
+// askAt is ask for a worker that has come so far with its steps.
+func (b *book) askAt(p progress, id uint16, v verb, owns bool, s skew) answer {
+	page := b.answers[id][p.code()]
+	if page == nil {
+		page = make([]answer, int(verbs)*int(skews)*2)
+		b.answers[id][p.code()] = page
+	}
 	at := (int(v)*int(skews) + int(s)) * 2
 	if owns {
 		at++
 	}
-	a := b.answers[id][at]
-	if !a.known {
-		a = b.decide(id, v, owns, s)
-		b.answers[id][at] = a
+	if !page[at].known {
+		page[at] = b.decide(id, occasion{v, p, b.event(v, p), owns, s})
 	}
-	return a
+	return page[at]
 }
 
-func (b *book) decide(id uint16, v verb, owns bool, s skew) answer {
+// An occasion is an event, and who causes it.
+type occasion struct {
+	verb     verb
+	progress progress
+	event    rules.Event
+	owns     bool
+	clock    skew
+}
+
+func (b *book) decide(id uint16, o occasion) answer {
 	owner := theirs
-	if owns {
+	if o.owns {
 		owner = mine
 	}
 	rec := b.shapes[id].record(owner)
-	d := b.step(b.rules, rec, b.events[v], now().Add(s.ahead()))
-	a := answer{known: true, write: d.Write, outcome: d.Outcome, next: id, broken: b.brokenBy(rec, v, owns, s, d)}
+	d := b.step(b.rules, rec, o.event, now().Add(o.clock.ahead()))
+	a := answer{known: true, write: d.Write, outcome: d.Outcome, next: id, broken: b.brokenBy(rec, o, d)}
 	if !d.Write {
 		return a
 	}
-	a.next = b.number(shapeOf(*d.Next))
+	a.next, a.newKeys = b.number(shapeOf(*d.Next)), d.Next.KeyEpoch > rec.KeyEpoch
 	switch {
 	case d.Next.Owner == nobody:
 		a.owner = nobodys
-	case d.Next.Owner == mine && !owns:
+	case d.Next.Owner == mine && !o.owns:
 		a.owner = callers
 	}
 	return a

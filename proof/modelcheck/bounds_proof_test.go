@@ -19,8 +19,17 @@ func bounds(r row) []modelcheck.World {
 	if r.breaks != 0 {
 		return []modelcheck.World{r.world(errs)}
 	}
-	life = r.world(life)
-	life.Clock = 0                                 // nothing is promised of a window's end by a clock that is wrong
-	life.Pause = min(life.Pause, modelcheck.Short) // a person knows no more than a reconciler that looks up
-	return []modelcheck.World{r.world(crowd), r.world(errs), life}
+	return append(payouts(r), r.world(crowd), r.world(errs), r.withPeople(life))
+}
+
+// payouts are three more worlds for each row that protects steps: rival workers, a failing store, and people.
+func payouts(r row) []modelcheck.World {
+	if r.beside&modelcheck.Once != 0 || r.psp == modelcheck.Transaction {
+		return nil
+	}
+	return []modelcheck.World{
+		r.world(payout(2, 2, faults{Crashes: 1, BadRequests: 1, Errors: 1, Takes: 1})),
+		r.world(payout(2, 1, faults{Crashes: 1, LostCalls: 1, Errors: 1, Takes: 1, FastOnes: true})),
+		r.withPeople(payout(1, 3, faults{Crashes: 1, BadRequests: 1, Errors: 1, Takes: 1, People: 1, Windows: 1})),
+	}
 }

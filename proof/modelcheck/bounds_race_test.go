@@ -13,5 +13,5 @@ func bounds(r row) []modelcheck.World {
 	if r.breaks == 0 {
 		w.LostCalls = 0
 	}
-	return []modelcheck.World{r.world(w)}
+	return append(r.smallPayout(), r.world(w))
 }

@@ -6,4 +6,4 @@ import "github.com/claimonce/claimonce/proof/modelcheck"
 
 const ledgerTroubles = 2 // at a time
 
-func bounds(r row) []modelcheck.World { return []modelcheck.World{r.world(small(r.mode, r.psp))} }
+func bounds(r row) []modelcheck.World { return append(r.smallPayout(), r.world(small(r.mode, r.psp))) }

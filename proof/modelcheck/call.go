@@ -75,7 +75,7 @@ func (m *model) notAnswered(s *state, i int) {
 	w := &s.workers[i]
 	switch {
 	case w.doing == begin:
-		m.goesOn(s, i, plainError, "gives up waiting for Begin")
+		m.returns(s, i, plainError, notBegun, "gives up waiting for Begin")
 		return
 	case w.doing != claim:
 		return // an outcome is tried until it lands, is refused, or the process ends
@@ -88,11 +88,10 @@ func (m *model) notAnswered(s *state, i int) {
 	}
 	n := *s
 	a := m.put(&n, v, i, right)
-	n.workers[i].ends()
+	n.workers[i].leaves()
 	m.tell(told(i, v, a, right), n)
 	n = *s
-	n.spent.giveUps = 1
-	n.workers[i].ends()
+	n.workers[i].leaves()
 	m.tell(deed{who: int8(i), does: "gives up its claim, and cannot say so"}, n) //nolint:gosec // one of three
 }
 
@@ -100,31 +99,38 @@ func (m *model) notAnswered(s *state, i int) {
 func (m *model) hears(s *state, i int, a answer, c skew) {
 	w := &s.workers[i]
 	d := told(i, w.doing, a, c)
-	applied := a.outcome == rules.OutcomeApplied || a.outcome == rules.OutcomeRepeated
 	switch {
 	case w.doing == begin:
-		m.begun(s, i, a, applied)
+		if m.begun(s, i, a); a.outcome == rules.OutcomeRefused {
+			d.broken |= NoneStranded // This handler is correct, so it could never go on.
+		}
 	case w.doing == claim && a.outcome == rules.OutcomeClaimed:
 		m.claimed(s, i)
 	case w.doing == claim && a.outcome == rules.OutcomePending && w.owns:
 		w.calls(neverStarted) // a reconciler found it abandoned before it knew that it had won
 	default:
-		w.ends()
+		w.leaves()
 	}
 	m.tell(d, *s)
 }
 
-func (m *model) begun(s *state, i int, a answer, applied bool) {
+func (m *model) begun(s *state, i int, a answer) {
 	w := &s.workers[i]
+	applied := a.outcome == rules.OutcomeApplied
 	if applied && a.write {
-		w.trust = min(w.trust, w.tried)
+		w.trust, w.unsaved = min(w.trust, w.tried), false
 	}
 	if !applied || w.trust >= trusted { // answered too late: another may have been told that nothing was begun
 		w.calls(plainError)
+		w.end = notBegun
 		return
 	}
 	w.at, w.doing, w.tried, w.wrote = acting, nothing, 0, false
-	w.generation = m.shape(s).generation
+	w.key = m.shape(s).key(w.step)
+	if m.Payout { // The ledger asks the rules what a refusal means, with the record that it wrote last.
+		refused := m.book.askAt(progress{step: w.step, end: declined}, s.record, renew, true, right)
+		w.mayDecline = m.book.shapes[refused.next].mark(w.step).state == store.StepDeclined
+	}
 }
 
 // arrivals delivers the calls that were in flight when worker i stopped waiting.
@@ -141,10 +147,11 @@ func (m *model) arrivals(s *state, i int) {
 		}
 		m.tell(deed{who: theNetwork, does: "a claim arrives late"}, n)
 	}
-	if w.late != 0 {
+	if w.late {
 		n := *s
-		n.psp.execute(m.Provider, w.late-1)
-		n.workers[i].late, n.workers[i].lateFor = 0, 0
+		n.psp[w.lateStep].execute(m.Provider, w.lateKey)
+		l := &n.workers[i]
+		l.late, l.lateStep, l.lateKey, l.lateFor = false, 0, 0, 0
 		m.tell(deed{who: theProvider, does: "executes a request that came late"}, n)
 	}
 }

@@ -13,6 +13,7 @@ const (
 	claim
 	renew
 	begin
+	beginRenamed
 	complete
 	fail
 	plainError
@@ -27,10 +28,12 @@ const (
 	take
 	takeVoids
 	resolveCompleted
+	resolveHappened
 	resolveReleased
 	resolveFailed
 	voidReleased
 	operatorCompleted
+	operatorHappened
 	operatorReleased
 	operatorFailed
 	overrideRelease
@@ -41,13 +44,15 @@ const (
 
 func (v verb) String() string {
 	return [verbs]string{
-		"nothing", "claim", "renew", "Begin", "complete", "fail (Permanent)", "release (plain error)",
-		"release (plain error while stopping)",
+		"nothing", "claim", "renew", "begin", "begin (renamed)", "complete", "fail (Permanent)",
+		"release (plain error)", "release (plain error while stopping)",
 		"release (NotCommitted)", "release (never started)", "suspect (Unknown)", "release (given up)",
 		"release (given up)", "release (given up)", "",
-		"take", "take (voids)", "resolve: completed", "resolve: released", "resolve: failed",
+		"take", "take (voids)", "resolve: completed", "resolve: the step happened",
+		"resolve: released", "resolve: failed",
 		"resolve after a void: released",
-		"operator: completed", "operator: released", "operator: failed", "operator's release", "operator's forget",
+		"operator: completed", "operator: the step happened",
+		"operator: released", "operator: failed", "operator's release", "operator's forget",
 		"operator's dismiss",
 	}[v]
 }
@@ -55,10 +60,19 @@ func (v verb) String() string {
 // byPeople says whether a person decides.
 func (v verb) byPeople() bool { return v >= operatorCompleted }
 
-// event returns the verb's event. The caller always has the same token; the record decides whether it is the owner.
-func (v verb) event(mode store.Mode, transactional bool) rules.Event {
-	c := rules.Claim{Owner: mine, Fingerprint: request, Mode: mode, Transactional: transactional}
-	release := func(cause rules.Cause) rules.Release { return rules.Release{Owner: mine, Cause: cause} }
+func (b *book) event(v verb, p progress) rules.Event {
+	all := &b.events[p.code()]
+	if all[claim] == nil {
+		*all = b.eventsAt(p)
+	}
+	return all[v]
+}
+
+// eventsAt returns each verb's event. The caller always has the same token; the record decides whether it is the owner.
+func (b *book) eventsAt(p progress) [verbs]rules.Event {
+	c := rules.Claim{Owner: mine, Fingerprint: request, Mode: b.mode, Transactional: b.transactional}
+	ends := p.ends()
+	release := func(cause rules.Cause) rules.Release { return rules.Release{Owner: mine, Cause: cause, Ends: ends} }
 	givenUp := func(expected string) rules.Release {
 		return rules.Release{Owner: mine, Cause: rules.CauseGivenUp, Claim: &c, Expected: expected}
 	}
@@ -71,13 +85,22 @@ func (v verb) event(mode store.Mode, transactional bool) rules.Event {
 	override := func(a rules.Action) rules.Override {
 		return rules.Override{Action: a, Operator: "ann", Resend: "ann", NewOwner: nobody}
 	}
+	happened := func(e rules.Resolve) rules.Resolve {
+		e.Happened, e.ID = true, text
+		return e
+	}
 	return [verbs]rules.Event{
-		claim: c, renew: rules.Renew{Owner: mine}, begin: rules.Begin{Owner: mine, Step: step},
-		complete: rules.Complete{Owner: mine, Result: &store.Result{Status: 200}}, fail: rules.Fail{Owner: mine},
-		plainError:   release(rules.CausePlainError),
-		drained:      rules.Release{Owner: mine, Cause: rules.CausePlainError, Draining: true},
-		notCommitted: release(rules.CauseNotCommitted), neverStarted: release(rules.CauseNeverStarted),
-		suspect: rules.Suspect{Owner: mine},
+		claim: c, renew: rules.Renew{Owner: mine, Ends: ends},
+		begin:            rules.Begin{Owner: mine, Step: p.step.String(), Ends: ends, Seen: stepNames()[:p.step]},
+		beginRenamed:     rules.Begin{Owner: mine, Step: renamed.String(), Seen: stepNames()[:p.step]},
+		complete:         rules.Complete{Owner: mine, Result: &store.Result{Status: 200}},
+		fail:             rules.Fail{Owner: mine, Ends: ends},
+		resolveHappened:  happened(resolve(store.StateReleased, false)),
+		operatorHappened: happened(operator(store.StateReleased)),
+		plainError:       release(rules.CausePlainError),
+		drained:          rules.Release{Owner: mine, Cause: rules.CausePlainError, Draining: true, Ends: ends},
+		notCommitted:     release(rules.CauseNotCommitted), neverStarted: release(rules.CauseNeverStarted),
+		suspect: rules.Suspect{Owner: mine, Ends: ends},
 		giveUp:  givenUp(""), giveUpKnown: givenUp(current), giveUpBefore: givenUp("r0"),
 		take:             rules.Take{Token: mine, For: answering},
 		takeVoids:        rules.Take{Token: mine, For: answering, Voids: true},
@@ -87,5 +110,5 @@ func (v verb) event(mode store.Mode, transactional bool) rules.Event {
 		operatorFailed:  operator(store.StateFailed),
 		overrideRelease: override(rules.ActionRelease), overrideForget: override(rules.ActionForget),
 		dismiss: override(rules.ActionDismiss),
-	}[v]
+	}
 }

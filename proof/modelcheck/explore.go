@@ -9,7 +9,7 @@ import (
 
 // A Result is what a search found.
 type Result struct {
-	States int             // different ones
+	States int             // that were explored
 	Depth  int             // steps to the last of them
 	Broken map[Promise]int // the fewest steps that break each promise
 	Shapes int             // of records
@@ -31,24 +31,25 @@ func Search(w World, step Step, until Promise) Result {
 	level, next := []state{start}, []state(nil)
 	m.tell = func(d deed, s state) {
 		s.sorted()
-		if !seen.add(s.hash()) {
+		if !seen.visit(&s) {
 			r.note(d.broken)
 			return
 		}
 		r.note(d.broken | m.broken(&s))
 		next = append(next, s)
+		r.States++
 	}
 	for ; len(level) > 0 && (w.Steps == 0 || r.Depth < w.Steps); r.Depth++ {
 		for i := range level {
 			m.moves(&level[i])
 			if until != 0 && r.All()&until == until {
-				r.States, r.Shapes = seen.n, len(m.book.shapes)
+				r.Shapes = len(m.book.shapes)
 				return r
 			}
 		}
 		level, next = next, level[:0]
 	}
-	r.States, r.Shapes, r.Full = seen.n, len(m.book.shapes), true
+	r.Shapes, r.Full = len(m.book.shapes), true
 	return r
 }
 
@@ -66,36 +67,4 @@ func (r Result) All() (p Promise) {
 		p |= one
 	}
 	return p
-}
-
-// A set of hashes, a quarter to three quarters full.
-type set struct {
-	slots []uint64
-	n     int
-}
-
-func newSet() *set { return &set{slots: make([]uint64, 1<<12)} }
-
-// add reports whether h is new.
-func (s *set) add(h uint64) bool {
-	if s.n*4 > len(s.slots)*3 {
-		old := s.slots
-		s.slots, s.n = make([]uint64, 2*len(old)), 0
-		for _, h := range old {
-			if h != 0 {
-				s.add(h)
-			}
-		}
-	}
-	last := uint64(len(s.slots)) - 1
-	for at := h & last; ; at = (at + 1) & last {
-		switch s.slots[at] {
-		case h:
-			return false
-		case 0:
-			s.slots[at] = h
-			s.n++
-			return true
-		}
-	}
 }

@@ -37,8 +37,9 @@ func Compare(seed uint64, steps int) string {
 				continue
 			}
 			owns := owned && r.IntN(2) == 0
-			d := b.rules.Step(new(asOwnedBy(whole, owns)), b.events[v], now().Add(s.ahead()))
-			a := b.ask(id, v, owns, s)
+			p := anyProgress(r)
+			d := b.rules.Step(new(asOwnedBy(whole, owns)), b.event(v, p), now().Add(s.ahead()))
+			a := b.askAt(p, id, v, owns, s)
 			did = fmt.Sprintf("%v (owner: %v, %v ahead)", v, owns, s.ahead())
 			if a.outcome != d.Outcome || a.write != d.Write {
 				return fmt.Sprintf("step %d, %s on %v: the shape says %v, the record %v",
@@ -56,6 +57,14 @@ func Compare(seed uint64, steps int) string {
 		}
 	}
 	return ""
+}
+
+func anyProgress(r *rand.Rand) progress {
+	if r.IntN(2) == 0 {
+		return progress{}
+	}
+	step := stepID(r.IntN(stepCount))
+	return progress{step: step, end: ending(r.IntN(int(endings))), unsaved: step > reserve && r.IntN(2) == 0}
 }
 
 func asOwnedBy(rec store.Record, owns bool) store.Record {
@@ -95,4 +104,26 @@ func (s shape) seen() shape {
 		s.locked, s.wrote = unset, unset
 	}
 	return s
+}
+
+// Situations counts the states that a search explores, whatever faults and deliveries they have left.
+func Situations(w World, skip bool) int {
+	m := newModel(w, Real)
+	seen, situations := newSet(), newSet()
+	queue := []state{m.start()}
+	m.tell = func(_ deed, s state) {
+		if s.sorted(); skip && !seen.visit(&s) || !skip && !seen.add(s.hash()) {
+			return
+		}
+		queue = append(queue, s)
+		s.spent, s.workers[0].left, s.workers[1].left, s.workers[2].left = budget{}, 0, 0, 0
+		s.sorted()
+		situations.add(s.hash())
+	}
+	for len(queue) > 0 {
+		s := queue[0]
+		queue = queue[1:]
+		m.moves(&s)
+	}
+	return situations.n
 }

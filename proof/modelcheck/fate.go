@@ -8,19 +8,14 @@ import (
 // broken says which promises a state breaks.
 func (m *model) broken(s *state) (p Promise) {
 	x := m.shape(s)
-	key := uint8(1) << x.generation
-	claimable := m.book.ask(s.record, claim, false, right).outcome == rules.OutcomeClaimed
-	recognised := s.psp.known&key != 0
-	if s.psp.effects > s.psp.wanted {
-		p |= Once
+	for step := range renamed {
+		if s.psp[step] != (account{}) {
+			p |= m.brokenAt(s, step)
+		}
 	}
-	nothingRuns := x.state == store.StateAbsent || x.state == store.StateReleased
-	if s.psp.effects >= s.psp.wanted && !s.over &&
-		(x.state == store.StateFailed || nothingRuns && claimable && !recognised) {
-		p |= NoFalseNothing
-	}
-	if nothingRuns && s.psp.void&key != 0 {
-		p |= LiveKey
+	undone := s.psp[transfer].effects > 0 && s.psp[releaseHold].effects > 0
+	if undone || m.Payout && x.state == store.StateCompleted && m.counts(s) && !m.done(s) {
+		p |= Whole
 	}
 	if m.book.stranded(s.record) {
 		p |= NoneStranded
@@ -31,6 +26,34 @@ func (m *model) broken(s *state) (p Promise) {
 	}
 	if trusting > 1 {
 		p |= OneRuns
+	}
+	return p
+}
+
+// brokenAt checks the promises about one step.
+func (m *model) brokenAt(s *state, step stepID) (p Promise) {
+	x, at := m.shape(s), s.psp[step]
+	key := x.key(step).bit()
+	nothingRuns := x.state == store.StateAbsent || x.state == store.StateReleased
+	if at.effects > 1 {
+		p |= Once
+	}
+	if nothingRuns && at.void&key != 0 {
+		p |= LiveKey
+	}
+	if at.effects == 0 || s.over {
+		return p
+	}
+	next := m.book.ask(s.record, claim, false, right)
+	claimable := next.outcome == rules.OutcomeClaimed
+	denied := x.state == store.StateFailed || x.mark(step).state == store.StepDeclined
+	if m.unrecorded(s, step) && (denied || nothingRuns && claimable && at.known&key == 0) {
+		p |= NoFalseNothing
+	}
+	unmarked := m.Mode == store.Rerun && !x.marks[0].set // This mode does not mark the first step.
+	if m.Payout && claimable && !unmarked &&
+		m.book.askAt(progress{step: step}, next.next, beginRenamed, true, right).outcome == rules.OutcomeApplied {
+		p |= NoRename
 	}
 	return p
 }

@@ -2,8 +2,8 @@ package modelcheck_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -37,15 +37,21 @@ func TestLedgerUnderEveryFault(t *testing.T) {
 		{"reconcile, plain, looks up", store.Reconcile, modelcheck.Plain},
 		{"reconcile, voids", store.Reconcile, modelcheck.Voids},
 	} {
-		runs := everyScript(ledgerTroubles, func(c *chooser) bool {
-			l := live(t, r.mode, r.psp, c)
-			if rec := l.store.rec; l.effects != 1 || rec.State != store.StateCompleted {
-				t.Errorf("%s, choices %v: %d effects, and the record says %v\n%s",
-					r.name, c.script, l.effects, rec.State, l.log.String())
+		for _, s := range []script{oneStep, twoSteps, declinedTransfer} {
+			troubles := ledgerTroubles
+			if s != oneStep { // A payout has more calls, so each further trouble costs more.
+				troubles--
 			}
-			return !t.Failed()
-		})
-		report(t, fmt.Sprintf("%11d  lives of an operation with the real ledger, %s: once each\n", runs, r.name))
+			runs := everyScript(troubles, func(c *chooser) bool {
+				l := live(t, r.mode, r.psp, s, c)
+				if rec := l.store.rec; !maps.Equal(l.effects, s.effects()) || rec.State != store.StateCompleted {
+					t.Errorf("%s, %s, choices %v: the effects are %v, and the record says %v\n%s",
+						r.name, s, c.script, l.effects, rec.State, l.log.String())
+				}
+				return !t.Failed()
+			})
+			report(t, fmt.Sprintf("%11d  lives of %s with the real ledger, %s: once each\n", runs, s, r.name))
+		}
 	}
 }
 
@@ -54,7 +60,7 @@ func TestLedgerWithoutPromise(t *testing.T) {
 	t.Parallel()
 	twice := ""
 	everyScript(1, func(c *chooser) bool {
-		if l := live(t, store.Rerun, modelcheck.Plain, c); l.effects > 1 {
+		if l := live(t, store.Rerun, modelcheck.Plain, oneStep, c); l.effects["charge"] > 1 {
 			twice = l.log.String()
 		}
 		return twice == ""
@@ -65,9 +71,12 @@ func TestLedgerWithoutPromise(t *testing.T) {
 	t.Log("\n" + twice)
 }
 
-func live(t *testing.T, mode store.Mode, psp modelcheck.Provider, c *chooser) *life {
+func live(t *testing.T, mode store.Mode, psp modelcheck.Provider, s script, c *chooser) *life {
 	t.Helper()
-	l := &life{mode: mode, psp: psp, choice: c, store: &register{}, known: map[string]bool{}, void: map[string]bool{}}
+	l := &life{
+		mode: mode, psp: psp, script: s, choice: c, store: &register{},
+		known: map[string]bool{}, void: map[string]bool{}, effects: map[string]int{},
+	}
 	synctest.Test(t, func(*testing.T) {
 		l.began = time.Now()
 		l.rules = ledgertest.Engine(l.ledger(&process{life: l})).Rules()
@@ -77,11 +86,15 @@ func live(t *testing.T, mode store.Mode, psp modelcheck.Provider, c *chooser) *l
 }
 
 func (l *life) ledger(p *process) *dedupe.Ledger {
-	ledger, err := dedupe.NewLedger(p, dedupe.Config{OnAbandoned: l.mode, DownstreamMemory: dedupe.Forever})
+	ledger, err := dedupe.NewLedger(p, dedupe.Config{})
 	if err != nil {
 		panic(err)
 	}
-	return ledger
+	with, err := ledgertest.Engine(ledger).With(engine.NewRecovery(engine.Plan{Mode: l.mode}))
+	if err != nil {
+		panic(err)
+	}
+	return (*dedupe.Ledger)(with)
 }
 
 // lead delivers the message until the operation is done, as a queue does.
@@ -93,6 +106,7 @@ func (l *life) lead() {
 		}
 		time.Sleep(l.rules.Lease + settle)
 		l.reconcile()
+		l.confirmDecline()
 	}
 }
 
@@ -117,73 +131,6 @@ func (l *life) deliver() {
 		return
 	}
 	ledgertest.Run(ctx, a.Operation, func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
-		return l.handle(ctx, p, op)
+		return store.Result{Status: 200}, l.handle(ctx, p, op)
 	})
-}
-
-var errTimeout = errors.New("time-out")
-
-func (l *life) handle(ctx context.Context, p *process, op *dedupe.Operation) (store.Result, error) {
-	step, err := op.Begin(ctx, "charge")
-	if err != nil {
-		return store.Result{}, err
-	}
-	if !p.reaches() {
-		return store.Result{}, errCut
-	}
-	answers := 5 // the last one is not for a plain provider: nothing is promised there of a pause after the last check
-	if l.psp == modelcheck.Plain {
-		answers = 4
-	}
-	switch l.choice.pick(answers) {
-	case 1:
-		l.pay(p, step.Key())
-		return store.Result{}, errTimeout
-	case 2:
-		return store.Result{}, errTimeout
-	case 3:
-		return store.Result{}, dedupe.NotCommitted(errors.New("try again"))
-	case 4:
-		p.standsStill(askedBefore)
-	}
-	if !l.pay(p, step.Key()) {
-		return store.Result{}, dedupe.NotCommitted(errors.New("the key is void"))
-	}
-	return store.Result{Status: 200}, nil
-}
-
-// pay is false if the key is void.
-func (l *life) pay(p *process, key string) bool {
-	l.say(p, "pays")
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.void[key] {
-		return false
-	}
-	if l.psp != modelcheck.Recognises || !l.known[key] {
-		l.effects++
-	}
-	l.known[key] = true
-	return true
-}
-
-// reconcile settles what is unknown by looking at the provider.
-func (l *life) reconcile() {
-	ctx := context.Background()
-	ledger := l.ledger(&process{life: l, name: "reconciler", end: func() {}})
-	c, err := engine.Take(ctx, ledgertest.Engine(ledger), key,
-		engine.TakeOptions{Voids: l.psp == modelcheck.Voids})
-	if err != nil || ledgertest.Engine(ledger).Now().Before(c.AskFrom(settle)) {
-		return
-	}
-	if l.psp == modelcheck.Voids {
-		for _, older := range c.Record.DownstreamKeys("charge")[1:] {
-			l.void[older] = true
-		}
-	}
-	to, result := store.StateReleased, (*store.Result)(nil)
-	if l.effects > 0 {
-		to, result = store.StateCompleted, &store.Result{Status: 200}
-	}
-	_, _ = c.Resolve(ctx, to, result, "looked") // a conflict is an answer that came too late
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -151,11 +152,13 @@ func (p *process) standsStill(trouble int) {
 	p.life.say(p, "goes on")
 }
 
-// renews: the write changes nothing but the lease.
+// renews reports whether the write is a renewal: it begins no step, and records no outcome.
 func (l *life) renews(next store.Record) bool {
 	now, _ := l.store.Load(context.Background(), next.Key)
-	return now.State == store.StateInProgress && next.State == now.State &&
-		next.Owner == now.Owner && len(next.Marks) == len(now.Marks)
+	begins := slices.ContainsFunc(next.Marks, func(m store.Mark) bool {
+		return m.State == store.StepOpen && !slices.Contains(now.Marks, m)
+	})
+	return now.State == store.StateInProgress && next.State == now.State && next.Owner == now.Owner && !begins
 }
 
 func (l *life) say(p *process, what string) {
@@ -168,6 +171,7 @@ func (l *life) say(p *process, what string) {
 type life struct {
 	mode   store.Mode
 	psp    modelcheck.Provider
+	script script
 	choice *chooser
 	store  *register
 	rules  rules.Rules
@@ -179,5 +183,5 @@ type life struct {
 	depth   int
 	known   map[string]bool // keys that were executed
 	void    map[string]bool // and those that never will be
-	effects int
+	effects map[string]int  // by step
 }

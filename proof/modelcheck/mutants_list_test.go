@@ -1,6 +1,7 @@
 package modelcheck_test
 
 import (
+	"slices"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/rules"
@@ -15,7 +16,8 @@ type (
 )
 
 func mutants() []mutant {
-	return append(claimMutants(), append(ownerMutants(), settlingMutants()...)...)
+	return slices.Concat(claimMutants(), ownerMutants(), settlingMutants(),
+		finishedMutants(), stepMutants(), answerMutants())
 }
 
 func claimMutants() []mutant {

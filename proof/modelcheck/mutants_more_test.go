@@ -41,9 +41,9 @@ func ownerMutants() []mutant {
 		{
 			name: "a plain error releases what was begun", breaks: modelcheck.Once,
 			mode: store.RerunUnlessBegun, psp: modelcheck.Plain,
-			before: func(_ *limits, _ *record, ev *event, _ *time.Time) {
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if r, ok := (*ev).(rules.Release); ok {
-					r.Cause = rules.CauseNotCommitted
+					r.Ends, rec.Marks = nil, nil
 					*ev = r
 				}
 			},

@@ -17,6 +17,7 @@ type mutant struct {
 	mode   store.Mode
 	psp    modelcheck.Provider
 	with   func(*modelcheck.World) // more than small gives
+	payout *faults                 // a payout with only these faults, in place of small
 	before func(r *rules.Rules, rec *store.Record, ev *rules.Event, now *time.Time)
 	after  func(rec store.Record, ev rules.Event, now time.Time, d *rules.Decision)
 }
@@ -38,6 +39,10 @@ func (m mutant) step(r rules.Rules, rec store.Record, ev rules.Event, now time.T
 
 func (m mutant) world() modelcheck.World {
 	w := small(m.mode, m.psp)
+	if m.payout != nil {
+		w = payout(1, 3, *m.payout)
+		w.Mode, w.Provider = m.mode, m.psp
+	}
 	if m.with != nil {
 		m.with(&w)
 	}

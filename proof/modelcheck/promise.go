@@ -13,16 +13,17 @@ type Promise uint16
 
 // The promises.
 const (
-	// Once: an operation has at most one effect.
+	// Once: each step has at most one effect.
 	Once Promise = 1 << iota
-	// NoFalseNothing: after an effect, the record never says failed. It allows another run only if the provider would
-	// recognise the repeat.
+	// NoFalseNothing: after an effect, the record never says failed or declined, unless a person fails a half-done
+	// operation. It allows another run of the step only if the provider would recognise the repeat.
 	NoFalseNothing
 	// CompletedStays: within its window, only an operator's override changes a completed record.
 	CompletedStays
 	// FenceRises: each claim's fence exceeds all earlier ones.
 	FenceRises
 	// NoneStranded: every record can be resolved, and is listed if no message comes for it.
+	// A correct handler is never refused a step, and runs again after an answer that its step happened.
 	NoneStranded
 	// AckedFinished: a message is acked only when its operation took effect.
 	AckedFinished
@@ -36,6 +37,10 @@ const (
 	LiveKey
 	// OneRuns: two workers never trust their leases at once, if their clocks differ by at most the margin.
 	OneRuns
+	// Whole: a completed payout has a transfer or a released hold, and no payout has both.
+	Whole
+	// NoRename: a handler that has renamed a marked step cannot repeat its effect.
+	NoRename
 	promises
 )
 
@@ -49,7 +54,7 @@ func (p Promise) String() string {
 		"the fence rises", "none is stranded unseen",
 		"acked only when finished", "former owners change nothing", "the owner is heard", "one request per key",
 		"no dead key runs again",
-		"one worker at a time",
+		"one worker at a time", "a transfer or its compensation", "no renamed step runs again",
 	}
 	var broken []string
 	for i, name := range names {
@@ -61,7 +66,8 @@ func (p Promise) String() string {
 }
 
 // brokenBy checks a single decision. [model.broken] checks the promises that need the whole state.
-func (b *book) brokenBy(rec store.Record, v verb, owns bool, s skew, d rules.Decision) (p Promise) {
+func (b *book) brokenBy(rec store.Record, o occasion, d rules.Decision) (p Promise) {
+	v, owns, s := o.verb, o.owns, o.clock
 	// Expiry is judged by a correct clock.
 	counts := rec.State != store.StateAbsent && (rec.ExpiresAt.IsZero() || rec.ExpiresAt.After(now()))
 	byOwner := v > claim && v < lastOfOwner && v != giveUp && v != giveUpKnown && v != giveUpBefore
@@ -79,12 +85,32 @@ func (b *book) brokenBy(rec store.Record, v verb, owns bool, s skew, d rules.Dec
 	add(v == complete && d.Outcome != rules.OutcomeLost && d.Next.State != store.StateCompleted, AckedFinished)
 	must := d.Outcome == rules.OutcomeExhausted || d.Next.State == store.StateUnknown
 	add(d.Write && must && (d.Next.NeedsAttention == 0 || d.Next.AttentionAt.IsZero()), NoneStranded)
-	add(d.Write && !b.fenceRises(rec, v, s, counts), FenceRises)
+	add(d.Write && !b.fenceRises(rec, o, counts), FenceRises)
+	if counts && s != broken {
+		p |= b.brokenForSteps(rec, o, d)
+	}
 	if v == claim && counts && rec.Fingerprint != "" && s != broken {
-		c, _ := b.events[claim].(rules.Claim)
+		c, _ := o.event.(rules.Claim)
 		c.Fingerprint = other
-		o := b.step(b.rules, rec, c, now().Add(s.ahead()))
-		add(o.Write || o.Outcome != rules.OutcomeMismatch, OneRequest)
+		reuse := b.step(b.rules, rec, c, now().Add(s.ahead()))
+		add(reuse.Write || reuse.Outcome != rules.OutcomeMismatch, OneRequest)
+	}
+	return p
+}
+
+// brokenForSteps checks what a single decision does with finished steps.
+func (b *book) brokenForSteps(rec store.Record, o occasion, d rules.Decision) (p Promise) {
+	next := shapeOf(*d.Next)
+	if d.Write && next.state == store.StateFailed && rec.State != next.state && next.halfDone() && !o.verb.byPeople() {
+		p |= NoFalseNothing
+	}
+	reports := o.owns && o.verb >= fail && o.verb <= suspect && next.state != store.StateCompleted
+	if reports && o.progress.unsaved && o.progress.step == transfer && !next.mark(reserve).finished() {
+		p |= OwnerHeard
+	}
+	if d.Write && (o.verb == resolveHappened || o.verb == operatorHappened) && next.state == store.StateReleased &&
+		b.step(b.rules, *d.Next, b.event(claim, progress{}), now()).Outcome != rules.OutcomeClaimed {
+		p |= NoneStranded
 	}
 	return p
 }
@@ -95,21 +121,22 @@ func openOrReleased(s store.State) bool {
 
 // fenceRises tries the fences that the record can have. Shapes omit the fence, so it also checks that nothing else
 // depends on it.
-func (b *book) fenceRises(rec store.Record, v verb, s skew, counts bool) bool {
+func (b *book) fenceRises(rec store.Record, o occasion, counts bool) bool {
+	v, s := o.verb, o.clock
 	latest := now()
 	if !counts {
 		latest = now().Add(-window + 2*margin) // its last claim came before its outcome
 	}
-	if rec.State == store.StateAbsent || s == broken {
+	// Payouts have many shapes, so only their claims are tried.
+	if rec.State == store.StateAbsent || s == broken || rec.HalfDone() && v != claim {
 		return true
 	}
-	plain := b.step(b.rules, rec, b.events[v], now().Add(s.ahead()))
+	plain := shapeOf(*b.step(b.rules, rec, o.event, now().Add(s.ahead())).Next)
 	for _, before := range []time.Duration{day, tick, 0, -margin, -margin - time.Millisecond} {
 		rec.Fence = latest.Add(-before).UnixMilli()
-		d := b.step(b.rules, rec, b.events[v], now().Add(s.ahead()))
+		d := b.step(b.rules, rec, o.event, now().Add(s.ahead()))
 		claimed := v == claim && d.Next.State == store.StateInProgress
-		if d.Next.Fence < rec.Fence || claimed && d.Next.Fence == rec.Fence ||
-			shapeOf(*d.Next) != shapeOf(*plain.Next) {
+		if d.Next.Fence < rec.Fence || claimed && d.Next.Fence == rec.Fence || shapeOf(*d.Next) != plain {
 			return false
 		}
 	}

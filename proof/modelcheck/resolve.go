@@ -19,19 +19,26 @@ func (m *model) reconcile(s *state, j int) {
 		if !a.current {
 			return // the record changed since it was taken: the answer is void
 		}
-		verbs := []verb{resolveReleased}
-		if a.yes {
-			verbs = []verb{resolveCompleted}
-		} else if m.Provider == Voids {
-			verbs = []verb{voidReleased, resolveFailed}
-		}
-		for _, v := range verbs {
+		for _, v := range m.verdicts(a) {
 			n := *s
 			said := m.put(&n, v, -1, right)
 			n.asking[j] = asker{}
 			m.tell(deed{who: theReconciler, verb: v, result: said.outcome, broken: said.broken}, n)
 		}
 	}
+}
+
+// verdicts returns the answers that a reconciler may give.
+func (m *model) verdicts(a *asker) []verb {
+	switch {
+	case a.yes && !m.Payout: // as a LastStep does
+		return []verb{resolveCompleted}
+	case a.yes:
+		return []verb{resolveHappened}
+	case m.Provider == Voids:
+		return []verb{voidReleased, resolveFailed}
+	}
+	return []verb{resolveReleased}
 }
 
 func (m *model) takes(s *state, j int) {
@@ -50,8 +57,9 @@ func (m *model) takes(s *state, j int) {
 		}
 		n.spent.takes++
 		n.spent.clocks += one(c == broken)
-		if m.shape(&n).state == store.StateUnknown {
-			n.asking[j] = asker{at: taken, current: true, below: m.shape(&n).generation}
+		x := m.shape(&n)
+		if step, named := x.interrupted(); x.state == store.StateUnknown && (named || !m.Payout) {
+			n.asking[j] = asker{at: taken, current: true, step: step, below: x.key(step)}
 		}
 		m.tell(deed{who: theReconciler, verb: v, result: said.outcome, clock: c, broken: said.broken}, n)
 	}
@@ -67,11 +75,11 @@ func (m *model) asks(s *state, j int) {
 		n.spent.clocks += one(c == broken)
 		does := "asks the provider"
 		if m.Provider == Voids {
-			n.psp.void |= 1<<a.below - 1
+			n.psp[a.step].void |= a.below.older()
 			does = "voids the older keys at the provider"
 		}
 		b := &n.asking[j]
-		b.at, b.yes = answered, s.psp.effects >= s.psp.wanted
+		b.at, b.yes = answered, s.psp[a.step].effects > 0
 		if b.yes {
 			does += ": it took effect"
 		} else {
@@ -79,35 +87,5 @@ func (m *model) asks(s *state, j int) {
 		}
 		m.tell(deed{who: theReconciler, does: does, clock: c}, n)
 		return // the first clock that may ask is enough
-	}
-}
-
-// operate tries an operator's moves: an override, or a truthful answer after waiting as a reconciler does.
-func (m *model) operate(s *state) {
-	if s.spent.people == m.People {
-		return
-	}
-	shape := m.shape(s)
-	done := s.psp.effects >= s.psp.wanted
-	decides := func(wanted uint8, verbs ...verb) {
-		for _, v := range verbs {
-			n := *s
-			if said := m.put(&n, v, -1, right); said.write {
-				n.spent.people++
-				n.psp.wanted = wanted
-				m.tell(deed{who: theOperator, verb: v, result: said.outcome, broken: said.broken}, n)
-			}
-		}
-	}
-	waited := m.book.mayAsk(s.record, right) && (shape.state != store.StateReleased || !s.underWay())
-	switch {
-	case waited && done:
-		decides(s.psp.wanted, operatorCompleted)
-	case waited:
-		decides(s.psp.wanted, operatorReleased, operatorFailed)
-	}
-	if s.quiet() { // An override beside a running worker is at the operator's own risk.
-		decides(s.psp.effects+1, overrideRelease, overrideForget)
-		decides(s.psp.wanted, dismiss)
 	}
 }

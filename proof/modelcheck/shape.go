@@ -19,7 +19,7 @@ type shape struct {
 	trouble       store.Attention
 	attempt       uint8
 	generation    uint8
-	begun, undone bool
+	marks
 
 	locked, wrote, takenUntil, attention, first, expires instant
 }
@@ -28,7 +28,6 @@ const (
 	keyOf   = "k"
 	request = "v1:a"
 	other   = "v1:b"
-	step    = "charge"
 	mine    = "mine"   // the caller's token
 	theirs  = "theirs" // anybody else's
 	current = "r1"     // the revision that is stored
@@ -50,10 +49,7 @@ func (s shape) record(owner string) store.Record {
 	if s.taken {
 		rec.TakenBy = theirs
 	}
-	if s.begun {
-		rec.Marks = []store.Mark{{Step: step, At: now(), Undone: s.undone}}
-	}
-	rec.MayHaveEffect, rec.NeedsAttention = s.doubtful, s.trouble
+	rec.Marks, rec.MayHaveEffect, rec.NeedsAttention = s.stored(), s.doubtful, s.trouble
 	rec.Attempt, rec.Generation, rec.Window, rec.Fence = int(s.attempt), int(s.generation), window, 1
 	rec.LockedUntil, rec.OwnerWroteAt, rec.TakenUntil = s.locked.time(), s.wrote.time(), s.takenUntil.time()
 	rec.AttentionAt, rec.FirstAttemptAt, rec.ExpiresAt = s.attention.time(), s.first.time(), s.expires.time()
@@ -66,11 +62,10 @@ func shapeOf(rec store.Record) shape {
 		forgotten: rec.Fingerprint == "", unknownResult: rec.State == store.StateCompleted && rec.Result == nil,
 		taken: rec.TakenBy != "", doubtful: rec.MayHaveEffect, trouble: rec.NeedsAttention,
 		attempt: uint8(rec.Attempt), generation: uint8(rec.Generation), //nolint:gosec // the search bounds both
-		begun:  len(rec.Marks) > 0,
+		marks:  marksOf(&rec),
 		locked: since(rec.LockedUntil), wrote: since(rec.OwnerWroteAt), takenUntil: since(rec.TakenUntil),
 		attention: since(rec.AttentionAt), first: since(rec.FirstAttemptAt), expires: since(rec.ExpiresAt),
 	}
-	s.undone = s.begun && rec.Marks[0].Undone
 	return s.plain()
 }
 
@@ -123,6 +118,7 @@ func (s shape) plain() shape {
 
 // ended reports whether the record may be forgotten after its window.
 func (s *shape) ended() bool {
+	dismissed := s.attention == unset
 	return s.state == store.StateCompleted || s.state == store.StateFailed ||
-		s.state == store.StateReleased && s.trouble&store.AttentionUnknown == 0
+		s.state == store.StateReleased && s.trouble&store.AttentionUnknown == 0 && (dismissed || !s.halfDone())
 }

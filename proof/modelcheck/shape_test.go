@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/proof/modelcheck"
+	"github.com/claimonce/claimonce/store"
 )
 
 // The seeds stay fixed in the second tier too. Rare other histories show a known imprecision of the model:
@@ -15,6 +16,17 @@ func TestShapesKeepWhatCounts(t *testing.T) {
 	for seed := range uint64(3000) {
 		if parted := modelcheck.Compare(seed, 60); parted != "" {
 			t.Fatalf("seed %d: %s", seed, parted)
+		}
+	}
+}
+
+func TestSkippedStatesHideNothing(t *testing.T) {
+	t.Parallel()
+	people := payout(1, 2, faults{BadRequests: 1, Errors: 1, People: 1, Windows: 1, Takes: 1, Clock: 1})
+	people.Mode, people.Provider = store.RerunUnlessBegun, modelcheck.Voids
+	for _, w := range []modelcheck.World{small(store.Reconcile, modelcheck.Recognises), people} {
+		if got, want := modelcheck.Situations(w, true), modelcheck.Situations(w, false); got != want {
+			t.Errorf("%+v: got %d situations, want %d", w, got, want)
 		}
 	}
 }

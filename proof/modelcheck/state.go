@@ -32,9 +32,14 @@ type worker struct {
 	trust uint8 // ticks since it first sent its last confirmed write
 	tried uint8 // ticks since its present call was first sent
 
-	generation uint8 // of the downstream key in hand
-	late       uint8 // a request that the provider may still execute: 1 + the generation of its key
-	lateFor    uint8 // ticks that it has been on its way
+	progress
+	key        keyID // the downstream key in hand
+	mayDecline bool  // the rules would take a refusal of this step as a decline
+
+	late     bool // the provider may still execute a request
+	lateStep stepID
+	lateKey  keyID
+	lateFor  uint8 // ticks that it has been on its way
 
 	claimed  uint16 // the record that a claim in flight will write, unless another write comes first
 	expected bool   // that claim expects the record as it is, and not its absence
@@ -50,27 +55,22 @@ const (
 
 type asker struct {
 	at      uint8
-	yes     bool  // the provider knows of an effect
-	current bool  // its own write is still the last one
-	below   uint8 // the generation whose older keys it voids
-}
-
-// A provider counts the effects.
-type provider struct {
-	effects uint8 // of the present operation
-	wanted  uint8 // one, and one more for each override of a person who wants it run again
-	known   uint8 // generations of keys that were executed and are recognised
-	void    uint8 // generations that are refused for ever
+	yes     bool   // the provider knows of an effect
+	current bool   // its own write is still the last one
+	step    stepID // that it asks about
+	below   keyID  // it voids the keys of older generations
 }
 
 // A budget counts the faults of each kind so far.
-type budget struct{ crashes, calls, requests, errors, takes, people, windows, clocks, giveUps uint8 }
+type budget struct{ crashes, calls, requests, errors, takes, people, windows, clocks uint8 }
 
 // sorted merges states that differ only in the order of workers, and returns the new order.
 func (s *state) sorted() (order [3]uint8) {
 	order = [3]uint8{0, 1, 2}
+	codes := [3]uint64{s.workers[0].code(), s.workers[1].code(), s.workers[2].code()}
 	swap := func(i, j int) {
-		if s.workers[i].code() > s.workers[j].code() {
+		if codes[i] > codes[j] {
+			codes[i], codes[j] = codes[j], codes[i]
 			s.workers[i], s.workers[j] = s.workers[j], s.workers[i]
 			order[i], order[j] = order[j], order[i]
 		}
@@ -89,12 +89,13 @@ func (w *worker) code() uint64 {
 	c := uint64(w.claimed)<<2 | uint64(w.at)
 	c = c<<5 | uint64(w.doing)
 	c = c<<9 | uint64(w.left)<<6 | uint64(w.trust)<<3 | uint64(w.tried)
-	c = c<<8 | uint64(w.generation)<<5 | uint64(w.late)<<2 | uint64(w.lateFor)
+	c = c<<10 | uint64(w.progress.code())<<4 | uint64(w.key)<<1 | bit(w.mayDecline)
+	c = c<<8 | bit(w.late)<<7 | uint64(w.lateStep)<<5 | uint64(w.lateKey)<<2 | uint64(w.lateFor)
 	return c<<4 | bit(w.owns)<<3 | bit(w.wrote)<<2 | bit(w.expected)<<1 | bit(w.orphaned)
 }
 
 func (a *asker) code() uint64 {
-	return uint64(a.below)<<4 | uint64(a.at)<<2 | bit(a.yes)<<1 | bit(a.current)
+	return uint64(a.step)<<7 | uint64(a.below)<<4 | uint64(a.at)<<2 | bit(a.yes)<<1 | bit(a.current)
 }
 
 func bit(b bool) uint64 { return uint64(one(b)) }
@@ -107,7 +108,7 @@ func one(b bool) uint8 {
 	return 0
 }
 
-// hash tells states apart. The chance of any collision among fifty million states is below one in ten thousand.
+// hash tells states apart. The chance that a search of five million states confuses two is below 1 in 10,000.
 func (s *state) hash() uint64 {
 	h := uint64(0x9e3779b97f4a7c15)
 	mix := func(word uint64) {
@@ -120,10 +121,11 @@ func (s *state) hash() uint64 {
 	for i := range s.workers {
 		mix(s.workers[i].code())
 	}
-	mix(uint64(s.record)<<32 | s.asking[0].code()<<16 | s.asking[1].code()<<8 | bit(s.over))
-	p, b := s.psp, s.spent
-	mix(word(p.effects, p.wanted, p.known, p.void, b.crashes, b.calls, b.requests, b.errors))
-	mix(word(b.takes, b.people, b.windows, b.clocks, b.giveUps))
+	mix(uint64(s.record)<<32 | s.asking[0].code()<<20 | s.asking[1].code()<<8 | bit(s.over))
+	p, b := &s.psp, s.spent
+	effects := p[0].effects<<4 | p[1].effects<<2 | p[2].effects
+	mix(word(effects, p[0].known, p[0].void, p[1].known, p[1].void, p[2].known, p[2].void, b.crashes))
+	mix(word(b.calls, b.requests, b.errors, b.takes, b.people, b.windows, b.clocks))
 	return max(h, 1)
 }
 
@@ -153,9 +155,9 @@ func (s *state) ownedBy(i int) {
 	}
 }
 
-// ends finishes a delivery or kills the process. Calls in flight stay in flight.
-func (w *worker) ends() {
-	rest := worker{left: w.left, late: w.late, lateFor: w.lateFor}
+// leaves finishes a delivery or kills the process. Calls in flight stay in flight.
+func (w *worker) leaves() {
+	rest := worker{left: w.left, late: w.late, lateStep: w.lateStep, lateKey: w.lateKey, lateFor: w.lateFor}
 	if w.claimed != 0 {
 		rest.claimed, rest.expected, rest.orphaned = w.claimed, w.expected, true
 	}
@@ -163,7 +165,7 @@ func (w *worker) ends() {
 }
 
 func (s *state) quiet() bool {
-	busy := func(w worker) bool { return w.at != idle || w.claimed != 0 || w.late != 0 }
+	busy := func(w worker) bool { return w.at != idle || w.claimed != 0 || w.late }
 	return !slices.ContainsFunc(s.workers[:], busy) &&
 		s.asking[0].at == free && s.asking[1].at == free
 }

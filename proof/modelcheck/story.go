@@ -19,7 +19,7 @@ func Story(w World, step Step, p Promise) (story string, steps int) {
 	last, at := int32(-1), int32(0)
 	m.tell = func(d deed, s state) {
 		s.sorted()
-		isNew := seen.add(s.hash())
+		isNew := seen.visit(&s)
 		if !isNew && d.broken&p == 0 {
 			return
 		}
@@ -92,8 +92,10 @@ func (m *model) sentence(d deed, names [3]int, before, after *state) string {
 	if before.record != after.record && d.who != theTime {
 		text += "  [" + m.shape(after).String() + "]"
 	}
-	if after.psp.effects > before.psp.effects {
-		text += fmt.Sprintf("  (effect %d)", after.psp.effects)
+	for step := range renamed {
+		if n := after.psp[step].effects; n > before.psp[step].effects {
+			text += fmt.Sprintf("  (effect %d of %v)", n, step)
+		}
 	}
 	return text
 }
@@ -107,7 +109,9 @@ func (s shape) String() string {
 		}
 	}
 	add(s.attempt > 0, fmt.Sprintf("attempt %d", s.attempt))
-	add(s.begun && !s.undone, "begun")
+	for _, m := range s.stored() {
+		add(true, m.Step+" "+m.State.String())
+	}
 	add(s.doubtful, "doubtful")
 	add(s.trouble != 0, "listed")
 	add(s.generation > 0, fmt.Sprintf("generation %d", s.generation))

@@ -27,6 +27,14 @@ func (r row) world(w modelcheck.World) modelcheck.World {
 	return w
 }
 
+// withPeople is world for a search in which people decide, or the window ends.
+func (r row) withPeople(w modelcheck.World) modelcheck.World {
+	w = r.world(w)
+	w.Clock = 0                              // nothing is promised of a window's end by a clock that is wrong
+	w.Pause = min(w.Pause, modelcheck.Short) // a person knows no more than a reconciler that looks up
+	return w
+}
+
 func table() []row {
 	twice := modelcheck.Once | modelcheck.NoFalseNothing
 	rows := []row{
@@ -77,4 +85,13 @@ func small(mode store.Mode, p modelcheck.Provider) modelcheck.World {
 		Mode: mode, Provider: p, Workers: 2, Deliveries: 2, Attempts: 2,
 		Crashes: 1, LostCalls: 1, BadRequests: 1, Reconcilers: 1, Takes: 1,
 	}
+}
+
+// faults are the budgets of a world, without its workers.
+type faults = modelcheck.World
+
+// payout is a world whose handler has two steps and a compensation.
+func payout(workers, deliveries uint8, w faults) modelcheck.World {
+	w.Payout, w.Workers, w.Deliveries, w.Attempts, w.Reconcilers = true, workers, deliveries, 2, w.Takes
+	return w
 }

@@ -8,7 +8,10 @@ func (m *model) pass(s *state) {
 		n := *s
 		// After the window, old messages are refused, so any message is a new operation.
 		if n.over = false; s.over && m.shape(s).ended() {
-			n.psp = provider{wanted: 1}
+			n.psp = provider{}
+			if m.shape(s).halfDone() { // A new operation must not inherit the old one's steps.
+				n.deleted()
+			}
 		}
 		m.lapse(&n, aTick, 1)
 		m.tell(deed{who: theTime, does: "half a lease passes"}, n)
@@ -16,8 +19,8 @@ func (m *model) pass(s *state) {
 	if m.Pause == Any || !s.underWay() {
 		n := *s
 		m.lapse(&n, aDay, trusted+1)
-		if m.Provider == Forgets {
-			n.psp.known = 0
+		for step := 0; m.Provider == Forgets && step < stepCount; step++ {
+			n.psp[step].known = 0
 		}
 		if n != *s && !s.over {
 			m.tell(deed{who: theTime, does: "a day passes"}, n)
@@ -33,11 +36,15 @@ func (m *model) pass(s *state) {
 	}
 	if expires <= 0 && !s.over {
 		n := *s
-		n.rewritten()
-		n.record = absent
-		n.ownedBy(-1)
+		n.deleted()
 		m.tell(deed{who: theStore, does: "deletes what has expired"}, n)
 	}
+}
+
+func (s *state) deleted() {
+	s.rewritten()
+	s.record = absent
+	s.ownedBy(-1)
 }
 
 func (m *model) lapse(s *state, p span, ticks uint8) {
@@ -51,7 +58,7 @@ func (m *model) lapse(s *state, p span, ticks uint8) {
 			w.tried = min(w.tried+ticks, trusted)
 			w.trust = min(w.trust+ticks, trusted+one(m.Pause == Short))
 		}
-		if w.late != 0 && m.Pause != Any {
+		if w.late && m.Pause != Any {
 			w.lateFor += ticks
 		}
 	}
@@ -61,13 +68,13 @@ func (m *model) lapse(s *state, p span, ticks uint8) {
 func (m *model) mayTick(s *state) bool {
 	latest := [...]uint8{Timely: trusted - 1, Short: trusted}
 	return m.Pause == Any || !slices.ContainsFunc(s.workers[:], func(w worker) bool {
-		return w.at == acting && w.trust >= latest[m.Pause] || w.late != 0 && w.lateFor > 0
+		return w.at == acting && w.trust >= latest[m.Pause] || w.late && w.lateFor > 0
 	})
 }
 
 // underWay reports whether an effect or a claim may still land.
 func (s *state) underWay() bool {
 	return slices.ContainsFunc(s.workers[:], func(w worker) bool {
-		return w.at == acting || w.late != 0 || w.claimed != 0
+		return w.at == acting || w.late || w.claimed != 0
 	})
 }

@@ -1,7 +1,5 @@
 package modelcheck
 
-import "github.com/claimonce/claimonce/store"
-
 // work tries the next moves of worker i.
 func (m *model) work(s *state, i int) {
 	w := &s.workers[i]
@@ -27,7 +25,7 @@ func (m *model) work(s *state, i int) {
 	if s.spent.crashes < m.Crashes {
 		n := *s
 		n.spent.crashes++
-		n.workers[i].ends()
+		n.workers[i].leaves()
 		m.tell(deed{who: int8(i), does: "dies"}, n) //nolint:gosec // one of three
 	}
 	m.renewal(s, i)
@@ -37,7 +35,7 @@ func (m *model) work(s *state, i int) {
 func (w *worker) calls(v verb) {
 	w.at, w.doing, w.tried, w.wrote = calling, v, 0, false
 	if !w.needsTrust() {
-		w.trust, w.generation = 0, 0
+		w.trust, w.key, w.mayDecline = 0, 0, false
 	}
 }
 
@@ -76,10 +74,15 @@ func told(i int, v verb, a answer, c skew) deed {
 	return deed{who: int8(i), verb: v, result: a.outcome, clock: c, broken: a.broken} //nolint:gosec // one of three
 }
 
-// beforeEffect tries the moves of a handler that has had no effect yet.
+// beforeEffect tries the moves of a handler before a step.
 func (m *model) beforeEffect(s *state, i int) {
 	n := *s
-	m.callsNow(&n, i, begin)
+	if m.Provider != Transaction {
+		m.callsNow(&n, i, begin)
+	} else if n.workers[i].trust < trusted {
+		n.workers[i].at = acting
+		m.tell(deed{who: int8(i), does: "opens its transaction"}, n) //nolint:gosec // one of three
+	}
 	if s.workers[i].trust >= trusted { // its context has ended
 		n = *s
 		m.callsNow(&n, i, plainError)
@@ -95,64 +98,22 @@ func (m *model) beforeEffect(s *state, i int) {
 	}
 }
 
-// effect is a request to the provider.
-func (m *model) effect(s *state, i int) {
-	w := &s.workers[i]
-	done := *s
-	if !done.psp.execute(m.Provider, w.generation) {
-		m.goesOn(s, i, notCommitted, "is refused by the provider, since its key is void")
-		return
-	}
-	m.goesOn(&done, i, complete, "has its effect")
-	if s.spent.errors < m.Errors && s.psp.known&(1<<w.generation) == 0 {
-		declined := *s
-		declined.spent.errors++
-		m.goesOn(&declined, i, fail, "is declined by the provider")
-		m.goesOn(&declined, i, notCommitted, "is declined by the provider")
-	}
-	if s.spent.requests == m.BadRequests {
-		return
-	}
-	done.spent.requests++
-	m.goesOn(&done, i, plainError, "has its effect, and sees a time-out")
-	m.goesOn(&done, i, suspect, "has its effect, and sees a time-out")
-	lost := *s
-	lost.spent.requests++
-	m.goesOn(&lost, i, plainError, "loses its request, and sees a time-out")
-	if w.late == 0 {
-		lost.workers[i].late, lost.workers[i].lateFor = 1+w.generation, 0
-		m.goesOn(&lost, i, plainError, "sees a time-out while its request is on its way")
-		m.goesOn(&lost, i, suspect, "sees a time-out while its request is on its way")
-	}
-}
-
-// execute is false if the key is void.
-func (p *provider) execute(kind Provider, generation uint8) bool {
-	key := uint8(1) << generation
-	switch {
-	case p.void&key != 0:
-		return false
-	case p.known&key != 0:
-		return true
-	case kind == Recognises || kind == Forgets:
-		p.known |= key
-	}
-	p.effects = min(p.effects+1, p.wanted+1)
-	return true
-}
-
 // claimed starts a winning worker's handler, if its lease can still be trusted.
 func (m *model) claimed(s *state, i int) {
 	w := &s.workers[i]
-	w.trust, w.generation = w.tried, m.shape(s).generation
+	w.trust = w.tried
+	v, step := m.replay(m.shape(s))
 	switch {
 	case w.trust >= trusted:
 		w.calls(neverStarted)
 		return
-	case m.Mode == store.Reconcile && m.Provider == Plain:
-		w.at = acting // such handlers keep no marks
+	case v != begin:
+		w.calls(v)
+		return
+	case m.isJob() && m.Provider != Transaction:
+		w.at = acting
 	default:
-		w.at = running
+		w.at, w.step = running, step
 	}
 	w.doing, w.tried, w.wrote = nothing, 0, false
 }

@@ -23,7 +23,7 @@ type Pause uint8
 // Pauses.
 const (
 	Timely Pause = iota // it acts while it may trust its lease, or is dead
-	Short               // it may be late, by less than a reconciler's AskAfter
+	Short               // it may be late, by less than a reconciler's settle time
 	Any
 )
 
@@ -33,6 +33,7 @@ type World struct {
 	Provider Provider
 	Pause    Pause
 	FastOnes bool // clocks may be fast by the margin
+	Payout   bool // the handler has two steps, and a third that compensates a decline
 
 	Workers, Deliveries uint8
 	Attempts            int // the bound
@@ -56,7 +57,7 @@ func newModel(w World, step Step) *model {
 }
 
 func (m *model) start() state {
-	s := state{psp: provider{wanted: 1}}
+	s := state{}
 	for i := range m.Workers {
 		s.workers[i].left = m.Deliveries
 	}
@@ -104,10 +105,14 @@ func (m *model) moves(s *state) {
 
 // put applies Step's decision to the current record.
 func (m *model) put(s *state, v verb, i int, c skew) answer {
-	a := m.book.ask(s.record, v, i >= 0 && s.workers[i].owns, c)
+	var by worker
+	if i >= 0 {
+		by = s.workers[i]
+	}
+	a := m.book.askAt(by.progress, s.record, v, by.owns, c)
 	if a.write {
 		if v == complete && m.Provider == Transaction {
-			s.psp.execute(Transaction, 0)
+			s.psp[reserve].execute(Transaction, 0)
 		}
 		m.store(s, a.next, a.owner, i)
 	}

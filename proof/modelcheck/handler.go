@@ -1,0 +1,115 @@
+package modelcheck
+
+import "github.com/claimonce/claimonce/store"
+
+// A stepID names a step. A payout reserves money and transfers it. If the bank declines, it releases the hold.
+// Other handlers have only the first step, or none.
+type stepID uint8
+
+const (
+	reserve stepID = iota
+	transfer
+	releaseHold
+	renamed // no handler has it: see [NoRename]
+)
+
+const stepCount = int(renamed)
+
+func stepNames() []string { return []string{"reserve", "transfer", "release", "renamed"} }
+
+func (i stepID) String() string { return stepNames()[i] }
+
+// An ending says how a step's request ended.
+type ending uint8
+
+const (
+	notEnded ending = iota
+	finished
+	declined
+	notBegun
+	newKey // not begun, and the provider remembers the refusal
+	timedOut
+	endings
+)
+
+// A progress is what a worker tells the store about its steps.
+// It keeps an end after a renewal has saved it, as a worker does whose renewal got no answer.
+type progress struct {
+	step    stepID
+	end     ending
+	unsaved bool // the previous step ended in this attempt, and no Begin has saved that
+}
+
+const progresses = stepCount * int(endings) * 2
+
+func (p progress) code() uint8 { return (uint8(p.step)*uint8(endings)+uint8(p.end))*2 + one(p.unsaved) }
+
+// ends returns the Ends of the worker's events.
+func (p progress) ends() (ends []store.Mark) {
+	if p.unsaved {
+		ends = progress{step: p.step - 1, end: [...]ending{transfer: finished, releaseHold: declined}[p.step]}.ends()
+	}
+	if p.end == notEnded {
+		return ends
+	}
+	end := [endings]store.Mark{
+		finished: {State: store.StepFinished, Text: text}, declined: {State: store.StepDeclined, Text: text},
+		notBegun: {State: store.StepNotBegun}, newKey: {State: store.StepNotBegun, Epoch: 1},
+		timedOut: {State: store.StepOpen},
+	}[p.end]
+	end.Step = p.step.String()
+	return append(ends, end)
+}
+
+// follows is the handler: after a step has finished or was declined, it begins the next one or returns.
+func (m *model) follows(step stepID, end ending) verb {
+	switch {
+	case m.Payout && (step == reserve && end == finished || step == transfer && end == declined):
+		return begin
+	case end == finished:
+		return complete
+	}
+	return fail
+}
+
+// replay skips the steps whose ends are stored. It returns the handler's next call, and the step that it is at.
+func (m *model) replay(x *shape) (verb, stepID) {
+	for step := reserve; ; step++ {
+		end := finished
+		if state := x.mark(step).state; state == store.StepDeclined {
+			end = declined
+		} else if state != store.StepFinished {
+			return begin, step
+		}
+		if v := m.follows(step, end); v != begin {
+			return v, step
+		}
+	}
+}
+
+// stepEnds goes on after the step of worker i has finished or was declined.
+func (m *model) stepEnds(s *state, i int, end ending, does string) {
+	w := &s.workers[i]
+	if v := m.follows(w.step, end); v != begin {
+		m.returns(s, i, v, end, does)
+		return
+	}
+	n := *s
+	next := &n.workers[i]
+	next.at, next.progress, next.key, next.mayDecline = running, progress{step: w.step + 1, unsaved: true}, 0, false
+	m.tell(deed{who: int8(i), does: does}, n) //nolint:gosec // one of three
+}
+
+// returns ends the step of worker i, and its handler.
+func (m *model) returns(s *state, i int, v verb, end ending, does string) {
+	n := *s
+	if !m.isJob() {
+		n.workers[i].end = end
+	}
+	m.goesOn(&n, i, v, does)
+}
+
+// isJob reports whether the handler has its effect without a step.
+func (m *model) isJob() bool {
+	return m.Provider == Transaction || !m.Payout && m.Mode == store.Reconcile && m.Provider == Plain
+}

@@ -1,0 +1,159 @@
+package modelcheck_test
+
+import (
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/proof/modelcheck"
+	"github.com/claimonce/claimonce/store"
+)
+
+// finishedMutants break the rules that keep a finished step from running again, or from being denied.
+func finishedMutants() []mutant {
+	return plainPayouts([]mutant{
+		{
+			name: "a finished step is not stored", breaks: modelcheck.Once, payout: &faults{Errors: 1},
+			after: func(_ record, _ event, _ time.Time, d *rules.Decision) { dropMarks(d, store.StepFinished) },
+		},
+		{
+			name: "a new attempt drops finished steps", breaks: modelcheck.Once, payout: &faults{Errors: 1},
+			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
+				if is[rules.Claim](ev) {
+					dropMarks(d, store.StepFinished)
+				}
+			},
+		},
+		{
+			name: "Permanent fails a half-done operation", breaks: modelcheck.NoFalseNothing,
+			payout: &faults{Errors: 1},
+			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
+				if is[rules.Fail](ev) && d.Write && d.Next.HalfDone() {
+					d.Next.State = store.StateFailed
+				}
+			},
+		},
+		{
+			name: "a half-done record expires while it is released", breaks: modelcheck.Once,
+			payout: &faults{Errors: 1, Windows: 1},
+			after: func(_ record, _ event, now time.Time, d *rules.Decision) {
+				if d.Write && d.Next.State == store.StateReleased && d.Next.HalfDone() {
+					d.Next.ExpiresAt = now.Add(8 * 24 * time.Hour)
+				}
+			},
+		},
+		{
+			name: "a step that finished late is not stored", breaks: modelcheck.OwnerHeard,
+			payout: &faults{Takes: 1, Pause: modelcheck.Any},
+			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
+				if is[rules.Release](ev) && rec.State == store.StateReleased {
+					*d = rules.Decision{Next: &rec, Outcome: rules.OutcomeLost}
+				}
+			},
+		},
+		{
+			name: "a new step begins before the finished ones are replayed", breaks: modelcheck.NoRename,
+			payout: &faults{Errors: 1},
+			before: func(_ *limits, _ *record, ev *event, _ *time.Time) {
+				if b, ok := (*ev).(rules.Begin); ok {
+					b.Seen = []string{"reserve", "transfer", "release"}
+					*ev = b
+				}
+			},
+		},
+	})
+}
+
+// stepMutants break the rules for declines and doubts.
+func stepMutants() []mutant {
+	return plainPayouts([]mutant{
+		{
+			name: "a decline is not stored", breaks: modelcheck.NoneStranded,
+			payout: &faults{Errors: 1, BadRequests: 1, Takes: 1},
+			after: func(_ record, ev event, _ time.Time, d *rules.Decision) {
+				if is[rules.Begin](ev) {
+					dropMarks(d, store.StepDeclined)
+				}
+			},
+		},
+		{
+			name: "mode Rerun saves no step before the next one", breaks: modelcheck.Whole,
+			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{Errors: 1, Crashes: 1},
+			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
+				if is[rules.Begin](ev) && d.Outcome != rules.OutcomeLost {
+					*d = rules.Decision{Next: &rec, Outcome: rules.OutcomeApplied}
+				}
+			},
+		},
+		{
+			name: "a crash in a later step leaves no doubt", breaks: modelcheck.NoFalseNothing,
+			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{Errors: 1, Crashes: 1},
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if is[rules.Claim](*ev) && rec.HalfDone() {
+					rec.Marks = without(rec.Marks, store.StepOpen)
+				}
+			},
+		},
+		{
+			name: "a refusal after a doubt is a decline", breaks: modelcheck.Whole,
+			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{Errors: 1, BadRequests: 1},
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if slices.ContainsFunc(endsOf(*ev), func(m store.Mark) bool { return m.State == store.StepDeclined }) {
+					rec.MayHaveEffect = false
+				}
+			},
+		},
+		{
+			name: "a step gets a new key after a doubt", breaks: modelcheck.Once,
+			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{Errors: 1, BadRequests: 1},
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if slices.ContainsFunc(endsOf(*ev), func(m store.Mark) bool { return m.Epoch > 0 }) {
+					rec.MayHaveEffect = false
+				}
+			},
+		},
+		{
+			name: "a new step begins while another is in doubt", breaks: modelcheck.NoRename,
+			mode: store.Rerun, psp: modelcheck.Recognises, payout: &faults{BadRequests: 1},
+			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
+				if is[rules.Begin](*ev) {
+					rec.Marks = without(rec.Marks, store.StepInDoubt)
+				}
+			},
+		},
+	})
+}
+
+// plainPayouts gives the mutants that name no mode a provider that ignores keys.
+func plainPayouts(all []mutant) []mutant {
+	for i := range all {
+		if all[i].mode == 0 {
+			all[i].mode, all[i].psp = store.RerunUnlessBegun, modelcheck.Plain
+		}
+	}
+	return all
+}
+
+func without(marks []store.Mark, state store.StepState) []store.Mark {
+	return slices.DeleteFunc(slices.Clone(marks), func(m store.Mark) bool { return m.State == state })
+}
+
+func dropMarks(d *rules.Decision, state store.StepState) {
+	if d.Write {
+		d.Next.Marks = without(d.Next.Marks, state)
+	}
+}
+
+// endsOf returns the ends of the events that save a refusal first.
+func endsOf(ev event) []store.Mark {
+	switch e := ev.(type) {
+	case rules.Renew:
+		return e.Ends
+	case rules.Begin:
+		return e.Ends
+	case rules.Release:
+		return e.Ends
+	default:
+		return nil
+	}
+}
