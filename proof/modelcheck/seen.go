@@ -5,24 +5,24 @@ package modelcheck
 // It need not if it has seen the same state with one more fault or delivery to spare. Everything that can follow this
 // state can follow that one too. TestSkippedStatesHideNothing checks this.
 func (s *set) visit(next *state) bool {
-	if !s.add(next.hash()) {
+	rest := next.hashWithoutBudget()
+	if !s.add(next.spent.hash(rest)) {
 		return false
 	}
-	richer := *next
-	b := &richer.spent
+	b := next.spent
 	for _, spent := range [...]*uint8{
 		&b.crashes, &b.calls, &b.requests, &b.errors, &b.takes, &b.people, &b.windows, &b.clocks,
 	} {
 		if *spent == 0 {
 			continue
 		}
-		if *spent--; s.has(richer.hash()) {
+		if *spent--; s.has(b.hash(rest)) {
 			return false
 		}
 		*spent++
 	}
 	for i := range next.workers {
-		richer = *next
+		richer := *next
 		richer.workers[i].left++
 		if richer.sorted(); s.has(richer.hash()) {
 			return false

@@ -1,6 +1,9 @@
 package modelcheck
 
-import "slices"
+import (
+	"encoding/binary"
+	"slices"
+)
 
 // A state is the whole world: the record, the workers, the reconcilers and the provider.
 type state struct {
@@ -109,31 +112,30 @@ func one(b bool) uint8 {
 }
 
 // hash tells states apart. The chance that a search of five million states confuses two is below 1 in 10,000.
-func (s *state) hash() uint64 {
+func (s *state) hash() uint64 { return s.spent.hash(s.hashWithoutBudget()) }
+
+func (s *state) hashWithoutBudget() uint64 {
 	h := uint64(0x9e3779b97f4a7c15)
-	mix := func(word uint64) {
-		h ^= word
-		h *= 0xff51afd7ed558ccd
-		h ^= h >> 32
-		h *= 0xc4ceb9fe1a85ec53
-		h ^= h >> 29
-	}
 	for i := range s.workers {
-		mix(s.workers[i].code())
+		h = mix(h, s.workers[i].code())
 	}
-	mix(uint64(s.record)<<32 | s.asking[0].code()<<20 | s.asking[1].code()<<8 | bit(s.over))
-	p, b := &s.psp, s.spent
-	effects := p[0].effects<<4 | p[1].effects<<2 | p[2].effects
-	mix(word(effects, p[0].known, p[0].void, p[1].known, p[1].void, p[2].known, p[2].void, b.crashes))
-	mix(word(b.calls, b.requests, b.errors, b.takes, b.people, b.windows, b.clocks))
-	return max(h, 1)
+	h = mix(h, uint64(s.record)<<32|s.asking[0].code()<<20|s.asking[1].code()<<8|bit(s.over))
+	var accounts uint64
+	for _, a := range s.psp {
+		accounts = accounts<<18 | uint64(a.effects)<<16 | uint64(a.known)<<8 | uint64(a.void)
+	}
+	return mix(h, accounts)
 }
 
-func word(parts ...uint8) (w uint64) {
-	for _, p := range parts {
-		w = w<<8 | uint64(p)
-	}
-	return w
+func (b *budget) hash(rest uint64) uint64 {
+	all := [...]uint8{b.crashes, b.calls, b.requests, b.errors, b.takes, b.people, b.windows, b.clocks}
+	return max(mix(rest, binary.LittleEndian.Uint64(all[:])), 1)
+}
+
+func mix(h, word uint64) uint64 {
+	h = (h ^ word) * 0xff51afd7ed558ccd
+	h = (h ^ h>>32) * 0xc4ceb9fe1a85ec53
+	return h ^ h>>29
 }
 
 // rewritten gives the record a new revision, so that writes in flight fail.

@@ -109,6 +109,9 @@ func (m *model) put(s *state, v verb, i int, c skew) answer {
 	if i >= 0 {
 		by = s.workers[i]
 	}
+	if v == renew && !m.Payout {
+		by.progress = progress{} // Saving an end here would add many states, and the payouts cover it.
+	}
 	a := m.book.askAt(by.progress, s.record, v, by.owns, c)
 	if a.write {
 		if v == complete && m.Provider == Transaction {
