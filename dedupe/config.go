@@ -113,7 +113,6 @@ func (c Config) forEngine() engine.Config {
 	return e
 }
 
-
 // validate reports every problem at once.
 func (c Config) validate() error {
 	var p setting.Problems
@@ -124,7 +123,7 @@ func (c Config) validate() error {
 	p.Duration("SkewMargin", c.SkewMargin)
 	p.Duration("OutcomeTimeout", c.OutcomeTimeout)
 	p.Duration("AttentionAfter", c.AttentionAfter)
-	p.Duration("FailedWindow", cmp.Or(c.FailedWindow, Forever))         // optional
+	p.Duration("FailedWindow", cmp.Or(c.FailedWindow, Forever)) // optional
 	p.If(c.AttemptBound < 0, "AttemptBound is %d; it must be positive (0 means the default)", c.AttemptBound)
 	p.If(c.MaxResult < 0, "MaxResult is %d; it must be positive (0 means the default)", c.MaxResult)
 	p.If(c.SkewMargin < 2*time.Second, "SkewMargin is %v; two healthy clocks can differ by 2s", c.SkewMargin)

@@ -32,6 +32,8 @@ var (
 	ErrOlderThanWindow = rules.ErrOlderThanWindow
 	// ErrDeclined: the provider refused a [Step] for good, so the handler may compensate its earlier steps.
 	ErrDeclined = engine.ErrDeclined
+	// ErrSkipped: an earlier attempt fell back from this [Step] to another, so the handler must do so again.
+	ErrSkipped = engine.ErrSkipped
 	// ErrRefused: the record's state does not allow the call.
 	ErrRefused = rules.ErrRefused
 	// ErrSetup: a person must fix something, such as a missing table, queue or permission.
@@ -53,6 +55,7 @@ var (
 type InProgressError = engine.InProgressError
 
 // A FailedError matches [ErrFailed]. Its field Reason is the stored failure.
+// Its field HalfDone says that a person has failed the operation although a step had taken effect.
 type FailedError = engine.FailedError
 
 // A PanicError stands for a handler's panic. Its fields are the panic's Value and the goroutine's Stack.

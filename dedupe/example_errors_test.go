@@ -20,10 +20,10 @@ func Example_errors() {
 	payTwice := func(order string, failure error) {
 		key, calls := dedupe.Key{Tenant: "acme", Operation: "charge", ID: order}, 0
 		charge := func(ctx context.Context, op *dedupe.Operation) (string, error) {
-return dedupe.Step(ctx, op, "charge", func(context.Context, string) (string, error) {
-calls++
-return "", failure
-})
+			return dedupe.Step(ctx, op, "charge", func(context.Context, string) (string, error) {
+				calls++
+				return "", failure
+			})
 		}
 		for range 2 {
 			_, err = dedupe.Do(context.Background(), ledger, key, []byte(`{"cents":4200}`), dedupe.AtMostOnce(), charge)
@@ -49,13 +49,13 @@ func ExampleSameKey() {
 	}
 	paid := map[string]bool{} // the provider's books
 	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
-return dedupe.Step(ctx, op, "pay-back", func(_ context.Context, key string) (string, error) {
-		if paid[key] {
-			return "re_1", nil
-		}
-		paid[key] = true
-		return "", errors.New("the provider paid, but its answer was lost")
-})
+		return dedupe.Step(ctx, op, "pay-back", func(_ context.Context, key string) (string, error) {
+			if paid[key] {
+				return "re_1", nil
+			}
+			paid[key] = true
+			return "", errors.New("the provider paid, but its answer was lost")
+		})
 	}
 	recovery := dedupe.SameKey(24 * time.Hour) // how long your provider remembers a key
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "order-17"}

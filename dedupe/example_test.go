@@ -18,14 +18,14 @@ func ExampleDo() {
 	}
 	key := dedupe.Key{Tenant: "acme", Operation: "payout", ID: "order-4711"}
 	pay := func(ctx context.Context, op *dedupe.Operation) (string, error) {
-return dedupe.Step(ctx, op, "transfer", func(context.Context, string) (string, error) {
-fmt.Println("paying")
-return "po_1", nil
-})
+		return dedupe.Step(ctx, op, "transfer", func(context.Context, string) (string, error) {
+			fmt.Println("paying")
+			return "po_1", nil
+		})
 	}
 	for _, amount := range []int{42, 42, 43} {
-request := fmt.Appendf(nil, `{"amount":%d}`, amount)
-reply, err := dedupe.Do(context.Background(), ledger, key, request, dedupe.AtMostOnce(), pay)
+		request := fmt.Appendf(nil, `{"amount":%d}`, amount)
+		reply, err := dedupe.Do(context.Background(), ledger, key, request, dedupe.AtMostOnce(), pay)
 		fmt.Println(amount, reply.Value, errors.Is(err, dedupe.ErrKeyReuse))
 	}
 	// Output:

@@ -24,13 +24,13 @@ func TestVerdictOfAnInnerOperationIsNotTheOuters(t *testing.T) {
 				inner := dedupe.Key{Operation: "mail", ID: "inner"}
 				_, err := ledgertest.Do(t.Context(), l, key, hundred,
 					func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
-return ledgertest.InStep(ctx, op, "charge", func(ctx context.Context, _ string) (receipt, error) {
-						_, err := ledgertest.Do(ctx, l, inner, []byte(`{"amount":1}`),
-							func(context.Context, *dedupe.Operation) (receipt, error) {
-								return receipt{}, verdict(errors.New("mail server says no"))
-							})
-						return receipt{}, err
-})
+						return ledgertest.InStep(ctx, op, "charge", func(ctx context.Context, _ string) (receipt, error) {
+							_, err := ledgertest.Do(ctx, l, inner, []byte(`{"amount":1}`),
+								func(context.Context, *dedupe.Operation) (receipt, error) {
+									return receipt{}, verdict(errors.New("mail server says no"))
+								})
+							return receipt{}, err
+						})
 					})
 				if !errors.Is(err, dedupe.ErrOutcomePending) {
 					t.Errorf("got %v, want the outer outcome to be pending", err)
@@ -60,9 +60,9 @@ func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
 	ledgertest.InBubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *line, l *dedupe.Ledger) {
 		ctx := t.Context()
 		charge := func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
-return ledgertest.InStep(ctx, op, "charge", func(context.Context, string) (receipt, error) {
-return receipt{}, errors.New("no answer")
-})
+			return ledgertest.InStep(ctx, op, "charge", func(context.Context, string) (receipt, error) {
+				return receipt{}, errors.New("no answer")
+			})
 		}
 		_, _ = ledgertest.Do(ctx, l, key, hundred, charge)
 		old := lookedAt(ctx, l, key)

@@ -1,7 +1,6 @@
 package dedupe
 
 import (
-
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
 )

@@ -1,11 +1,11 @@
 package dedupe
 
 import (
-	"time"
 	"fmt"
+	"time"
 
-	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Recovery says what happens if a worker dies during an effect, or if a handler returns a plain error.

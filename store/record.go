@@ -1,8 +1,8 @@
 package store
 
 import (
-	"maps"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
 )
@@ -23,21 +23,21 @@ type Record struct {
 	RedirectedTo  string // digest of the request after a 307 or 308; until it arrives, of its method and body
 	Role          Role   // of the request that Fingerprint belongs to
 	State         State
-	Mode          Mode   // of the last claim; it decides whether an abandoned run is repeated
-	Transactional bool   // the last run commits its effect together with the completion
-	Revision      string // random and new with every write
-	Owner         string // the token of the last claim; survives release and resolution
-	Fence         int64  // rises with every claim, even after expiry; for downstream systems
-	Attempt       int    // the number of claims that count towards the attempt bound
-	Trace         string // the trace of the last claim, so that duplicates can link to it
-	Generation    int    // part of downstream keys; raised by a reconciler that voids the older ones
-	KeyEpoch      int    // part of downstream keys; raised for a new run after a known outcome
-	ExhaustedBy   string // the message that used up the attempts: its redelivery does not run again
-	ReplyEpoch    int    // tells the runs apart when messages are marked as sent; raised by a release or forget
-	Marks         []Mark // the steps, in the order in which they were first begun
-	Labels map[string]string // plain text that describes the request; dropped with the outcome
-	Result        *Result // of a completed operation, or an HTTP route's answer for a failure
-	Reason        string  // the stored failure, or why it was released or is unknown
+	Mode          Mode              // of the last claim; it decides whether an abandoned run is repeated
+	Transactional bool              // the last run commits its effect together with the completion
+	Revision      string            // random and new with every write
+	Owner         string            // the token of the last claim; survives release and resolution
+	Fence         int64             // rises with every claim, even after expiry; for downstream systems
+	Attempt       int               // the number of claims that count towards the attempt bound
+	Trace         string            // the trace of the last claim, so that duplicates can link to it
+	Generation    int               // part of downstream keys; raised by a reconciler that voids the older ones
+	KeyEpoch      int               // part of downstream keys; raised for a new run after a known outcome
+	ExhaustedBy   string            // the message that used up the attempts: its redelivery does not run again
+	ReplyEpoch    int               // tells the runs apart when messages are sent; raised by a release or forget
+	Marks         []Mark            // the steps, in the order in which they were first begun
+	Labels        map[string]string // plain text that describes the request; dropped with the outcome
+	Result        *Result           // of a completed operation, or an HTTP route's answer for a failure
+	Reason        string            // the stored failure, or why it was released or is unknown
 
 	LockedUntil  time.Time // the end of the owner's lease
 	OwnerWroteAt time.Time // the owner's last write: see [Record.AskFrom]
@@ -55,9 +55,11 @@ type Record struct {
 
 	// FirstAttemptAt is when the current series of attempts began. A reconciler's or operator's release ends a series.
 	FirstAttemptAt time.Time
-	CreatedAt      time.Time
-	ClaimedAt      time.Time
-	ExpiresAt      time.Time // rounded up to whole seconds, as DynamoDB's TTL needs
+	// KeyExpiresAt is when the provider may forget the key that protects an attempt in doubt. Zero means never.
+	KeyExpiresAt time.Time
+	CreatedAt    time.Time
+	ClaimedAt    time.Time
+	ExpiresAt    time.Time // rounded up to whole seconds, as DynamoDB's TTL needs
 }
 
 // Clone returns a deep copy.

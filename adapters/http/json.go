@@ -65,13 +65,13 @@ func JSON[T, R any](
 	return rt
 }
 
-// denial keeps a result from being recorded if its status would deny a finished step.
+// denial keeps a result from being recorded if its status would deny a step that has, or may have, finished.
 func denial(op *engine.Operation, status int) error {
 	if status < 300 {
 		return nil
 	}
 	outcome := httpstatus.Read(status, nil, nil).Outcome
-	if outcome == httpstatus.Done || outcome == httpstatus.Unknown || !op.HalfDone() {
+	if outcome == httpstatus.Done || outcome == httpstatus.Unknown || !op.MayHaveEffect() {
 		return nil
 	}
 	return dedupe.Permanent(statusError(status))

@@ -27,7 +27,7 @@ func Example() {
 	key := dedupe.Key{Operation: "refund", ID: "refund-17"}
 	for range 2 {
 		_, err := dedupe.Do(context.Background(), ledger, key, []byte(`{}`), dedupe.AtLeastOnce(), refund)
-if err != nil {
+		if err != nil {
 			log.Fatal(err)
 		}
 	}

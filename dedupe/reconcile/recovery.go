@@ -65,16 +65,17 @@ func (all *finders) of(step string) (Finder, bool) {
 }
 
 // Covers implements [engine.Finders].
-func (all *finders) Covers(step string) (memory time.Duration, ok bool) {
+func (all *finders) Covers(step string) (last, ok bool) {
 	f, ok := all.of(step)
-	return f.memory, ok
+	return f.last, ok
 }
 
 // canAsk reports whether a finder can answer for a record. Otherwise a person must.
 func (all *finders) canAsk(rec store.Record, now time.Time) bool {
 	mark, interrupted := rec.Interrupted()
 	f, ok := all.of(mark.Step)
-	forgotten := f.memory > 0 && now.After(mark.At.Add(f.memory))
+	// After a Void, the step would get another key.
+	forgotten := f.memory > 0 && (now.After(mark.At.Add(f.memory)) || rec.Generation > 0)
 	// Under another recovery, an effect outside the steps may be the one in doubt.
 	return interrupted && ok && !forgotten && rec.Mode == store.RerunUnlessBegun &&
 		rec.NeedsAttention&store.AttentionDeclined == 0
@@ -86,6 +87,7 @@ func (all *finders) ask(ctx context.Context, rec store.Record) (rules.Resolve, e
 	f, _ := all.of(mark.Step)
 	answer := rules.Resolve{To: store.StateReleased, Reason: "the step " + mark.Step + " runs again with the same key"}
 	if f.find == nil {
+		answer.KeyExpiresAt = mark.At.Add(f.memory)
 		return answer, nil
 	}
 	keys := rec.DownstreamKeys(mark.Step)

@@ -158,7 +158,7 @@ func (a Answer) Err(key store.Key) error {
 			err = ErrOtherRole
 		}
 	case rules.OutcomeFailed:
-		err = &FailedError{Reason: a.Record.Reason}
+		err = &FailedError{Reason: a.Record.Reason, HalfDone: a.Record.HalfDone()}
 	case rules.OutcomeExhausted:
 		err = ErrExhausted
 	default:

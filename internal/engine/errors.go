@@ -60,11 +60,18 @@ func (e *InProgressError) Is(target error) bool { return target == ErrInProgress
 
 // FailedError is the stored failure of an operation. It matches [ErrFailed].
 type FailedError struct {
-	Reason string
+	Reason   string
+	HalfDone bool // a person has failed it although a step had taken effect
 }
 
 // Error implements error.
-func (e *FailedError) Error() string { return fmt.Sprintf("%v: %s", ErrFailed, e.Reason) }
+func (e *FailedError) Error() string {
+	if e.HalfDone {
+		return fmt.Sprintf("%v after a step had taken effect, so never repeat it with a new key: %s", ErrFailed,
+			e.Reason)
+	}
+	return fmt.Sprintf("%v: %s", ErrFailed, e.Reason)
+}
 
 // Is matches [ErrFailed].
 func (e *FailedError) Is(target error) bool { return target == ErrFailed }

@@ -65,8 +65,6 @@ func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func
 	switch {
 	case err != nil:
 		return err
-	case w.Why == rules.ReasonForgotten:
-		return errForgotten
 	case w.Outcome == rules.OutcomeRefused:
 		return &misuseError{w.Why}
 	case w.Outcome != rules.OutcomeApplied:

@@ -24,8 +24,8 @@ type Plan struct {
 
 // Finders ask providers about interrupted steps. Package reconcile makes them.
 type Finders interface {
-	// Covers reports whether the step has a finder. memory is set if the step relies on its key alone.
-	Covers(step string) (memory time.Duration, ok bool)
+	// Covers reports whether the step has a finder. last says that finding it completes the operation.
+	Covers(step string) (last, ok bool)
 	// AskIfDue asks once about an unknown record, unless that is too early or somebody else is asking.
 	// It reports whether the record has changed.
 	AskIfDue(ctx context.Context, l *Ledger, rec store.Record) (changed bool)

@@ -40,7 +40,8 @@ func (s *Report) Failure(key store.Key) error {
 	case s.HandlerErr == nil:
 		return nil
 	case s.State == store.StateFailed:
-		return wrap(fmt.Errorf("%w: %w", &FailedError{Reason: s.Record.Reason}, s.HandlerErr))
+		failed := &FailedError{Reason: s.Record.Reason, HalfDone: s.Record.HalfDone()}
+		return wrap(fmt.Errorf("%w: %w", failed, s.HandlerErr))
 	case s.State == store.StateUnknown:
 		return wrap(fmt.Errorf("%w: %w", ErrOutcomePending, s.HandlerErr))
 	case s.Outcome == rules.OutcomeExhausted:

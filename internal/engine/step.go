@@ -18,9 +18,10 @@ type Effect = func(ctx context.Context, key string) (id string, err error)
 
 // stepsRun is what one attempt has done with its steps.
 type stepsRun struct {
-	running string
-	seen    []string // finished or declined, now or by a replay
-	stop    error    // ends the attempt: later steps refuse, and it replaces the handler's return
+	running  string
+	seen     []string // finished or declined, now or by a replay
+	finished string   // the latest of those that took effect
+	stop     error    // ends the attempt: later steps refuse, and it replaces the handler's return
 }
 
 // Step is dedupe.Step.
@@ -39,7 +40,7 @@ func (op *Operation) Step(ctx context.Context, name string, effect Effect) (id s
 			return "", err
 		}
 	}
-	op.leaveStep(name, nil)
+	op.endStep(mark)
 	if mark.State == store.StepDeclined {
 		return "", Permanent(&declinedError{mark.Text}) // The first attempt sees what every later one will see.
 	}
@@ -56,9 +57,6 @@ func (op *Operation) begin(ctx context.Context, step string, seen []string) (key
 	}
 	defer op.writing.unlock()
 	ev := rules.Begin{Owner: op.owner, Step: step, Ends: op.ends, Seen: seen}
-	if finders := op.ledger.cfg.Plan.Finders; finders != nil {
-		ev.Memory, _ = finders.Covers(step)
-	}
 	if err := op.extendLease(ctx, ev, retrying(ctx, claimTries)); err != nil {
 		return "", err
 	}
@@ -69,27 +67,22 @@ func (op *Operation) begin(ctx context.Context, step string, seen []string) (key
 	return op.rec.DownstreamKey(step, op.rec.Generation), nil
 }
 
-var errForgotten = errors.New(rules.ReasonForgotten)
-
 // notBegun ends a step whose effect must not be performed. earlier is the step's mark at the time of the claim.
 func (op *Operation) notBegun(ctx context.Context, earlier store.Mark, err error) error {
 	_, refused := errors.AsType[*misuseError](err)
-	if errors.Is(err, errForgotten) {
-		op.leaveStep("", Unknown(err))
-		return op.wrap("step", err)
-	}
 	err = op.wrap("step", err)
 	switch {
 	case refused && earlier.State == store.StepNotBegun && !earlier.At.IsZero():
 		// An earlier attempt fell back from this step to another. The handler may do so again.
-		op.leaveStep("", nil)
-		return err
+		op.leaveStep(nil)
+		return op.wrap("step", fmt.Errorf("%w: an earlier attempt went on from %s to another step",
+			ErrSkipped, earlier.Step))
 	case refused:
 		op.log().ErrorContext(ctx, "a step was refused", "err", err)
 	default: // The mark may have landed, but no effect will follow it.
 		op.noteEnd(store.Mark{Step: earlier.Step, State: store.StepNotBegun})
 	}
-	op.leaveStep("", err)
+	op.leaveStep(err)
 	return err
 }
 
@@ -98,6 +91,10 @@ func (op *Operation) notBegun(ctx context.Context, earlier store.Mark, err error
 func (op *Operation) perform(ctx context.Context, name, key string, effect Effect) (store.Mark, error) {
 	ctx, tap := wiretap.Watch(ctx)
 	id, err := effect(ctx, key)
+	if doubt := tap.Doubt(); err == nil && doubt != "" && op.claim.Mode != store.Rerun {
+		op.log().WarnContext(ctx, "a step may have taken effect twice: make one request in a step, "+
+			"and turn off your client's retries", "step", name, "why", doubt)
+	}
 	end, err := judge(id, guard.Readable(err), tap)
 	end.Step = name
 	mark := op.noteEnd(end)
@@ -105,11 +102,11 @@ func (op *Operation) perform(ctx context.Context, name, key string, effect Effec
 	case store.StepFinished, store.StepDeclined:
 		return mark, nil
 	case store.StepNotBegun:
-		op.leaveStep("", nil)
+		op.leaveStep(nil)
 		return mark, err
 	case store.StepOpen, store.StepInDoubt:
 	}
-	op.leaveStep("", err)
+	op.leaveStep(err)
 	return mark, &doubtError{err}
 }
 
@@ -146,11 +143,12 @@ func (op *Operation) noteEnd(end store.Mark) store.Mark {
 	return markOf(rules.WithEnds(op.rec, op.ends), end.Step)
 }
 
-// HalfDone reports whether a step of this attempt or of an earlier one has taken effect.
-func (op *Operation) HalfDone() bool {
+// MayHaveEffect reports whether a step has finished, or an earlier attempt is still in doubt.
+func (op *Operation) MayHaveEffect() bool {
 	op.writing.mustLock()
 	defer op.writing.unlock()
-	return rules.WithEnds(op.rec, op.ends).HalfDone()
+	rec := rules.WithEnds(op.rec, op.ends)
+	return rec.HalfDone() || rec.MayHaveEffect
 }
 
 // markOf returns a step's mark. A step without one was not begun, and has no time.

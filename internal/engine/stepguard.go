@@ -49,20 +49,32 @@ func (op *Operation) whyNotEnterLocked(name string) string {
 		if _, ok := plan.Finders.Covers(name); !ok {
 			return fmt.Sprintf("the step %s has no finder; add a reconcile.Step to reconcile.%s", name, plan.Name)
 		}
+		if last, _ := plan.Finders.Covers(s.finished); last {
+			return fmt.Sprintf("the step %s follows %s, so give the latter a reconcile.Step in place of LastStep",
+				name, s.finished)
+		}
 	}
 	return ""
 }
 
-// leaveStep frees the attempt for the next step, unless stop ends it. ended names a finished or declined step.
-func (op *Operation) leaveStep(ended string, stop error) {
+// endStep frees the attempt for the next step, after one that is finished or declined.
+func (op *Operation) endStep(mark store.Mark) {
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	s := &op.steps
-	if s.running = ""; ended != "" {
-		s.seen = append(s.seen, ended)
+	s.running, s.seen = "", append(s.seen, mark.Step)
+	if mark.State == store.StepFinished {
+		s.finished = mark.Step
 	}
+}
+
+// leaveStep frees the attempt after any other step, unless stop ends it.
+func (op *Operation) leaveStep(stop error) {
+	op.mu.Lock()
+	defer op.mu.Unlock()
+	op.steps.running = ""
 	if stop != nil {
-		s.stop = stop // A doubt outweighs a misuse that happened meanwhile.
+		op.steps.stop = stop // A doubt outweighs a misuse that happened meanwhile.
 	}
 }
 
@@ -72,6 +84,9 @@ func (op *Operation) end(returned error) error {
 	op.mu.Lock()
 	op.ended = true
 	running, stop := op.steps.running, op.steps.stop
+	if stop == nil && returned == nil {
+		stop = op.skippedLocked()
+	}
 	op.mu.Unlock()
 	if running != "" {
 		op.noteEnd(store.Mark{Step: running, State: store.StepOpen})
@@ -90,6 +105,18 @@ func (op *Operation) end(returned error) error {
 	return stop
 }
 
+// skippedLocked refuses a success that leaves out a step that has, or may have, taken effect. The completion would
+// erase the only trace of it. A balance check that sees an earlier attempt's debit is the usual cause.
+func (op *Operation) skippedLocked() error {
+	for _, m := range op.claim.Marks {
+		if (m.State == store.StepFinished || m.State == store.StepInDoubt) && !slices.Contains(op.steps.seen, m.Step) {
+			return op.wrap("step", &misuseError{"the handler succeeded without the step " + m.Step +
+				", which an earlier attempt has begun; call that step in every attempt, and make checks inside it"})
+		}
+	}
+	return nil
+}
+
 // A misuseError says what a programmer must change. It is a plain error, so a rollback lets the operation go on.
 type misuseError struct{ why string }
 
@@ -98,6 +125,9 @@ func (e *misuseError) Is(target error) bool { return target == store.ErrSetup }
 
 // ErrDeclined is matched by the error of a declined step.
 var ErrDeclined = errors.New("the step was declined")
+
+// ErrSkipped is matched by the error of a step that an earlier attempt has passed over.
+var ErrSkipped = errors.New("the step is skipped")
 
 type declinedError struct{ text string }
 

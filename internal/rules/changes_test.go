@@ -136,6 +136,8 @@ func changedTime(field string, after store.Record, now time.Time) string {
 		name, t = "listed", after.AttentionAt
 	case "FirstAttemptAt":
 		name, t = "first attempt", after.FirstAttemptAt
+	case "KeyExpiresAt":
+		name, t = "key expires", after.KeyExpiresAt
 	case "ExpiresAt":
 		name, t = "expires", after.ExpiresAt
 	default:

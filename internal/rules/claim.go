@@ -35,7 +35,7 @@ func (m *machine) fresh(e Claim) *store.Record {
 		Mode: e.Mode, Transactional: e.Transactional, Trace: e.Trace, Labels: maps.Clone(e.Labels),
 		Owner: e.Owner, Fence: m.now.UnixMilli(), Attempt: 1, Window: m.Window.Truncate(time.Millisecond),
 		LockedUntil: m.after(m.Lease), OwnerWroteAt: m.now,
-		FirstAttemptAt: m.now, CreatedAt: m.now, ClaimedAt: m.now,
+		FirstAttemptAt: m.now, KeyExpiresAt: m.keyExpiry(m.now), CreatedAt: m.now, ClaimedAt: m.now,
 	}
 }
 
@@ -44,7 +44,7 @@ func (m *machine) claimReleased(e Claim) Decision {
 	case e.MessageID != "" && e.MessageID == m.rec.ExhaustedBy:
 		return m.stay(OutcomeExhausted)
 	case m.providerForgot(m.rec.MayHaveEffect):
-		return m.write(m.toUnknown(clone(m.rec), ReasonForgotten), OutcomePending)
+		return m.write(m.toUnknown(clone(m.rec), reasonForgotten), OutcomePending)
 	case m.rec.Attempt >= m.AttemptBound:
 		// Resolving gives no attempt back. Otherwise a poisoned message could crash workers for ever.
 		return m.write(m.exhausted(clone(m.rec), m.rec.Reason), OutcomeExhausted)
@@ -70,15 +70,15 @@ func (m *machine) claimInProgress(e Claim) Decision {
 // claimAbandoned decides what follows a crash. Unless a rerun is safe, the record becomes unknown and nothing runs.
 func (m *machine) claimAbandoned(e Claim) Decision {
 	if !rerunAllowed(m.rec) {
-		return m.write(m.toUnknown(clone(m.rec), ReasonAbandoned), OutcomePending)
+		return m.write(m.toUnknown(clone(m.rec), reasonAbandoned), OutcomePending)
 	}
 	left := clone(m.rec)
 	left.MayHaveEffect = left.MayHaveEffect || hidesEffects(left)
 	switch {
 	case m.providerForgot(left.MayHaveEffect):
-		return m.write(m.toUnknown(left, ReasonForgotten), OutcomePending)
+		return m.write(m.toUnknown(left, reasonForgotten), OutcomePending)
 	case left.Attempt >= m.AttemptBound:
-		return m.write(m.exhausted(left, ReasonAbandoned), OutcomeExhausted)
+		return m.write(m.exhausted(left, reasonAbandoned), OutcomeExhausted)
 	}
 	return m.write(m.nextAttempt(left, e), OutcomeClaimed)
 }
@@ -105,6 +105,9 @@ func (m *machine) nextAttempt(next *store.Record, e Claim) *store.Record {
 	if next.FirstAttemptAt.IsZero() {
 		next.FirstAttemptAt = m.now
 	}
+	if !next.MayHaveEffect || next.KeyExpiresAt.IsZero() {
+		next.KeyExpiresAt = m.keyExpiry(next.FirstAttemptAt)
+	}
 	next.ExpiresAt = time.Time{}
 	if next.NeedsAttention == 0 {
 		next.AttentionAt = time.Time{}
@@ -114,6 +117,6 @@ func (m *machine) nextAttempt(next *store.Record, e Claim) *store.Record {
 
 // Reasons that the rules themselves write into a record.
 const (
-	ReasonAbandoned = "lease passed without an outcome"
-	ReasonForgotten = "the provider may have forgotten an earlier attempt"
+	reasonAbandoned = "lease passed without an outcome"
+	reasonForgotten = "the provider may have forgotten an earlier attempt"
 )

@@ -46,8 +46,6 @@ type Begin struct {
 	Step  string
 	Ends  []store.Mark
 	Seen  []string // the finished and declined steps whose ends this attempt's handler has got
-	// Memory is how long the provider remembers this step's key, if only that key protects it. 0 means no limit.
-	Memory time.Duration
 }
 
 // Complete records that the operation took effect.
@@ -127,9 +125,11 @@ type Resolve struct {
 	Happened bool
 	ID       string
 	Reason   string
-	Voided   bool   // the provider now refuses the older downstream keys
-	Operator string // who, if a person decides
-	NewOwner string // replaces the owner token if an operator resolves a released record
+	// KeyExpiresAt is set if nobody was asked, so that only the step's key protects its next attempt.
+	KeyExpiresAt time.Time
+	Voided       bool   // the provider now refuses the older downstream keys
+	Operator     string // who, if a person decides
+	NewOwner     string // replaces the owner token if an operator resolves a released record
 }
 
 // Action is what an operator's [Override] does.

@@ -152,7 +152,7 @@ func naiveClaim(limits rules.Rules, rec store.Record, c rules.Claim, now time.Ti
 	now = now.Truncate(time.Millisecond)
 	late := func(t time.Time, by time.Duration) bool { return now.Sub(t) > by }
 	tooLate := limits.DownstreamMemory != 0 && !rec.FirstAttemptAt.IsZero() &&
-		late(rec.FirstAttemptAt, limits.DownstreamMemory)
+		late(rec.FirstAttemptAt, limits.DownstreamMemory) || !rec.KeyExpiresAt.IsZero() && late(rec.KeyExpiresAt, 0)
 	fits := rec.Fingerprint == c.Fingerprint || slices.Contains(c.Equivalent, rec.Fingerprint) ||
 		rec.State == store.StateReleased && rec.Fingerprint == ""
 	begun := slices.ContainsFunc(rec.Marks, func(m store.Mark) bool { return m.State == store.StepOpen })

@@ -68,6 +68,9 @@ func (m *machine) overridden(next *store.Record, e Override) Decision {
 	}
 	next.MayHaveEffect = !noEffect
 	next.Owner, next.Attempt, next.FirstAttemptAt = e.NewOwner, 0, time.Time{}
+	if e.Action == ActionRelease { // A forget says nothing about the doubt, so its date stays.
+		next.KeyExpiresAt = time.Time{}
+	}
 	closeSteps(next)
 	if last := len(next.Marks) - 1; noEffect && last >= 0 && next.Marks[last].State == store.StepDeclined {
 		next.Marks[last].State, next.Marks[last].Text = store.StepNotBegun, "" // Nothing has compensated it yet.

@@ -65,7 +65,7 @@ func (m *machine) knowsMore(res *store.Result) bool {
 func notKnown(res *store.Result) bool { return res == nil || res.Omitted == store.OmittedNotKnown }
 
 func (m *machine) fail(e Fail) Decision {
-	if m.rec.State == store.StateFailed && m.owns(e.Owner) {
+	if m.rec.State == store.StateFailed && m.owns(e.Owner) && !hasNews(m.rec, e.Ends) {
 		return m.stay(OutcomeRepeated)
 	}
 	if !m.reportable(e.Owner) {

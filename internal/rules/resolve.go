@@ -60,11 +60,11 @@ func (m *machine) takeAbandoned(e Take) Decision {
 	switch {
 	case !rerunAllowed(next):
 		// Once the record is unknown, the owner's late Begin is refused.
-		d = m.write(m.taken(m.toUnknown(next, ReasonAbandoned), e), OutcomeApplied)
+		d = m.write(m.taken(m.toUnknown(next, reasonAbandoned), e), OutcomeApplied)
 	case m.now.After(next.LockedUntil.Add(m.SkewMargin + m.AttentionAfter)):
 		// The operation may run again, but its message seems to be gone. A person must look.
 		next.MayHaveEffect = next.MayHaveEffect || hidesEffects(next)
-		d = m.write(m.exhausted(next, ReasonAbandoned), OutcomeApplied)
+		d = m.write(m.exhausted(next, reasonAbandoned), OutcomeApplied)
 	default:
 		return m.refuse("its lease is over, and the next delivery of its message will run it again")
 	}
@@ -140,6 +140,6 @@ func (m *machine) resumed(next *store.Record, e Resolve) *store.Record {
 		next.MayHaveEffect = !e.Voided || byOperator
 	}
 	next.NeedsAttention |= store.AttentionUnknown
-	next.FirstAttemptAt = time.Time{}
+	next.FirstAttemptAt, next.KeyExpiresAt = time.Time{}, e.KeyExpiresAt.UTC().Truncate(time.Millisecond)
 	return m.toReleased(next, e.Reason, 0)
 }

@@ -135,12 +135,6 @@ func (m *machine) after(ds ...time.Duration) time.Time {
 	return t.Truncate(time.Millisecond)
 }
 
-// providerForgot reports whether the provider may have forgotten the key of an attempt that may have had an effect.
-func (m *machine) providerForgot(mayHaveEffect bool) bool {
-	return m.DownstreamMemory > 0 && mayHaveEffect && !m.rec.FirstAttemptAt.IsZero() &&
-		m.now.After(m.rec.FirstAttemptAt.Add(m.DownstreamMemory))
-}
-
 func clone(r *store.Record) *store.Record {
 	c := new(store.Record)
 	store.CopyRecord(c, r)

@@ -44,10 +44,7 @@ func (m *machine) begin(e Begin) Decision {
 	if mark.State == store.StepNotBegun {
 		mark.At = oldest(next, m.now)
 	}
-	switch {
-	case next.MayHaveEffect && e.Memory > 0 && m.now.After(mark.At.Add(e.Memory)):
-		return m.refuse(ReasonForgotten)
-	case mark.State == store.StepInDoubt && next.Mode == store.Rerun && len(e.Ends) == 0:
+	if mark.State == store.StepInDoubt && next.Mode == store.Rerun && len(e.Ends) == 0 {
 		return m.stay(OutcomeApplied) // The record already says that this step may have taken effect.
 	}
 	mark.State = store.StepOpen
@@ -117,13 +114,9 @@ func oldest(rec *store.Record, t time.Time) time.Time {
 
 // reportedLate answers an owner who may no longer record an outcome. A step that it finished must not run again.
 func (m *machine) reportedLate(owner string, ends []store.Mark) Decision {
-	news := slices.ContainsFunc(ends, func(end store.Mark) bool {
-		i := markIndex(m.rec.Marks, end.Step)
-		return end.State == store.StepFinished && (i < 0 || m.rec.Marks[i].State != store.StepFinished)
-	})
 	d := m.stay(OutcomeLost)
 	switch {
-	case !news, m.owns(owner) && m.rec.State == store.StateCompleted:
+	case !hasNews(m.rec, ends), m.owns(owner) && m.rec.State == store.StateCompleted:
 	case m.absent() || !m.owns(owner):
 		d.Note = NoteEffectByLostOwner
 	default: // Somebody has answered differently, but nobody has claimed the record since. The owner knows better.
@@ -133,6 +126,14 @@ func (m *machine) reportedLate(owner string, ends []store.Mark) Decision {
 		d.Note = NoteContradicted
 	}
 	return d
+}
+
+// hasNews reports whether an owner has finished a step that the record does not show as finished.
+func hasNews(rec *store.Record, ends []store.Mark) bool {
+	return slices.ContainsFunc(ends, func(end store.Mark) bool {
+		i := markIndex(rec.Marks, end.Step)
+		return end.State == store.StepFinished && (i < 0 || rec.Marks[i].State != store.StepFinished)
+	})
 }
 
 // closeSteps ends an attempt's steps, once MayHaveEffect is decided.

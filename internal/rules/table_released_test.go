@@ -113,18 +113,29 @@ func releasedCells() []row {
 				{
 					"claim; claim older",
 					"claimed → in_progress: mode reconcile, owner new, fence, attempt 2, no reason, lease +1m, " +
-						"heard now, listed never, expires never",
+						"heard now, listed never, key expires now, expires never",
 				},
 				{
 					"claim own",
 					"claimed → in_progress: mode reconcile, fence, attempt 2, no reason, lease +1m, heard now, " +
-						"listed never, expires never",
+						"listed never, key expires now, expires never",
 				},
 			},
 		},
 		{
 			name: "released, not doubtful, first attempt longer ago than the provider's memory", like: "released",
-			cells: []cell{},
+			cells: []cell{
+				{
+					"claim; claim older",
+					"claimed → in_progress: mode reconcile, owner new, fence, attempt 2, no reason, lease +1m, " +
+						"heard now, listed never, key expires -1h, expires never",
+				},
+				{
+					"claim own",
+					"claimed → in_progress: mode reconcile, fence, attempt 2, no reason, lease +1m, heard now, " +
+						"listed never, key expires -1h, expires never",
+				},
+			},
 		},
 		{
 			name: "released, doubtful, first attempt long ago, the provider's memory not configured",

@@ -2,6 +2,7 @@ package rules_test
 
 import (
 	"fmt"
+	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/rules"
@@ -12,13 +13,12 @@ func beginCases() []stepCase {
 	pay := rules.Begin{Owner: "own", Step: "pay"}
 	afterHold := rules.Begin{Owner: "own", Step: "pay", Ends: steps(held), Seen: []string{"hold"}}
 	replayed := rules.Begin{Owner: "own", Step: "pay", Seen: []string{"hold"}}
-	remembered := func(d time.Duration) rules.Begin { return rules.Begin{Owner: "own", Step: "pay", Memory: d} }
+	expired := func(d time.Duration) change { return func(r *store.Record) { r.KeyExpiresAt = ago(d) } }
 	full := marked()
 	for i := range rules.MaxSteps {
 		full.Marks = append(full.Marks, step(fmt.Sprintf("pay.%d not_begun", i)))
 	}
 	const both = "applied → in_progress: marks hold finished (h1) + pay"
-	const forgotten = "refused: " + rules.ReasonForgotten
 	return []stepCase{
 		{"Beginning a step saves the end of the last one", marked("hold open"), afterHold, both},
 		{"Mode rerun does not mark its first step", running(store.Rerun), pay, "applied"},
@@ -52,15 +52,15 @@ func beginCases() []stepCase {
 		{"The number of steps is limited", full, pay, "refused: an operation has at most 32 steps"},
 		{
 			"A step in doubt runs again while the provider remembers its key",
-			marked("pay in_doubt"), remembered(time.Minute), "applied → in_progress: marks pay",
+			with(marked("pay in_doubt"), expired(0)), pay, "applied → in_progress: marks pay",
 		},
-		{"It is refused after that time", marked("pay in_doubt"), remembered(time.Minute - 1), forgotten},
+		{"It is refused after that time", with(marked("pay in_doubt"), expired(time.Millisecond)), pay, "lost"},
 		{
-			"A doubt without a step is as old as the record",
-			with(marked(), doubtful), remembered(time.Minute), forgotten,
+			"That also holds for a doubt without a step",
+			with(marked(), doubtful, expired(time.Millisecond)), pay, "lost",
 		},
 		{
-			"Without a doubt, that time does not matter", marked("pay open"), remembered(time.Second),
+			"Without a doubt, that time does not matter", with(marked("pay open"), expired(time.Hour)), pay,
 			"applied → in_progress",
 		},
 	}
@@ -175,4 +175,13 @@ func halfDoneCases() []stepCase {
 
 func newClaim(labels map[string]string) rules.Claim {
 	return rules.Claim{Owner: "new", Fingerprint: requestA, Mode: store.RerunUnlessBegun, Labels: labels}
+}
+
+func TestStepThatInheritsADoubtIsAsOldAsItsRecord(t *testing.T) {
+	t.Parallel()
+	rec := with(marked(), doubtful)
+	d := rules.Rules{Lease: time.Minute}.Step(&rec, rules.Begin{Owner: "own", Step: "pay"}, noon)
+	if mark, _ := d.Next.Interrupted(); !mark.At.Equal(rec.CreatedAt) {
+		t.Errorf("got the date %v, want %v", mark.At, rec.CreatedAt)
+	}
 }

@@ -44,6 +44,7 @@ func (m *machine) toCompleted(next *store.Record, res *store.Result) *store.Reco
 		next.Result, next.Outgoing = res.Clone(), len(res.Outgoing)
 	}
 	next.MayHaveEffect, next.NeedsAttention, next.AttentionAt = false, 0, time.Time{}
+	next.KeyExpiresAt = time.Time{}
 	next.ExpiresAt = m.expiry(next)
 	if next.Undispatched() {
 		next.ExpiresAt = time.Time{} // Unsent messages must not expire.
@@ -58,6 +59,7 @@ func (m *machine) toFailed(next *store.Record, reason string) *store.Record {
 	next = withoutResult(leaveState(next))
 	next.State, next.Reason, next.Labels = store.StateFailed, reason, nil
 	next.MayHaveEffect, next.NeedsAttention, next.AttentionAt = false, 0, time.Time{}
+	next.KeyExpiresAt = time.Time{}
 	if closeSteps(next); !next.HalfDone() { // A person may fail a half-done operation. Its steps must not be forgotten.
 		next.Marks = nil
 	}

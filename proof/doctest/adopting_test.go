@@ -55,14 +55,16 @@ func refundUnlessPaid(provider *referenceProvider) consumer.Handler {
 			provider.paid[r.Reference]++
 			return key, nil
 		}
-		id, err := provider.FindRefund(ctx, r.Reference) // the reference that your old consumer sent
+		old, err := provider.FindRefund(ctx, r.Reference) // the reference that your old consumer sent
 		if err != nil {
 			return "", dedupe.NotCommitted(err)
 		}
-		if id != "" {
-			return id, nil // The record answers from now on.
-		}
-		return dedupe.Step(ctx, op, "pay-back", pay)
+		return dedupe.Step(ctx, op, "pay-back", func(ctx context.Context, key string) (string, error) {
+			if old != "" {
+				return old, nil // The record answers from now on.
+			}
+			return pay(ctx, key)
+		})
 	})
 }
 

@@ -145,7 +145,8 @@ func decode(key store.Key, it item) (rec store.Record, err error) {
 		Window:        time.Duration(d.number(attrWindow)) * time.Millisecond,
 		MayHaveEffect: d.flag(attrDoubtful), NeedsAttention: d.troubled(),
 		AttentionAt: d.millis(attrAttentionAt), FirstAttemptAt: d.millis(attrFirstAttempt),
-		CreatedAt: d.millis(attrCreatedAt), ClaimedAt: d.millis(attrClaimedAt), ExpiresAt: d.expiry(),
+		KeyExpiresAt: d.millis(attrKeyExpiresAt),
+		CreatedAt:    d.millis(attrCreatedAt), ClaimedAt: d.millis(attrClaimedAt), ExpiresAt: d.expiry(),
 	}
 	rec.Result = d.result()
 	if d.err != nil {

@@ -52,6 +52,7 @@ const (
 	attrTroubled      = "troubled"       // N, the bits of store.Attention
 	attrAttentionAt   = "attention_at"   // N, the sort key of the attention index
 	attrFirstAttempt  = "first_attempt_at"
+	attrKeyExpiresAt  = "key_expires_at"
 	attrCreatedAt     = "created_at"
 	attrClaimedAt     = "claimed_at"
 	attrExpiresAt     = "expires_at" // N, whole seconds since 1970: the table's TTL attribute
@@ -173,6 +174,7 @@ func encode(rec *store.Record) (item, error) {
 	e.number(attrTroubled, int64(rec.NeedsAttention))
 	e.millis(attrAttentionAt, rec.AttentionAt)
 	e.millis(attrFirstAttempt, rec.FirstAttemptAt)
+	e.millis(attrKeyExpiresAt, rec.KeyExpiresAt)
 	e.millis(attrCreatedAt, rec.CreatedAt)
 	e.millis(attrClaimedAt, rec.ClaimedAt)
 	if rec.NeedsAttention != 0 {
