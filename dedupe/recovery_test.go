@@ -52,7 +52,10 @@ func TestLabelsAreStoredUntilTheOutcome(t *testing.T) {
 func TestMalformedLabelsAreRefusedBeforeTheClaim(t *testing.T) {
 	t.Parallel()
 	for _, labels := range []map[string]string{
-		{"a": "secret" + strings.Repeat("7", 250)}, {"": "secret"}, {"a": "secret\n"}, {"a": "secret\xff"},
+		{"a": "secret" + strings.Repeat("7", 250)},
+		{"": "secret"},
+		{"a": "secret\n"},
+		{"a": "secret\xff"},
 		{"\x1b[2J": "secret"},
 	} {
 		inEachWorld(t, func(t *testing.T, w *world) {

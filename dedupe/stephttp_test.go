@@ -1,15 +1,14 @@
 package dedupe_test
 
 import (
+	"bytes"
 	"context"
 	"log/slog"
-	"strings"
-	"testing"
-
-	"bytes"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync/atomic"
+	"testing"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
@@ -20,8 +19,10 @@ import (
 func TestEdgeStoresNo402WhileAStepIsInDoubt(t *testing.T) {
 	t.Parallel()
 	inEachWorld(t, func(t *testing.T, w *world) {
-		e, err := edge.New(w.line, edge.Config{OneTenant: true,
-			Ledger: dedupe.Config{Logger: slog.New(slog.DiscardHandler)}})
+		e, err := edge.New(w.line, edge.Config{
+			OneTenant: true,
+			Ledger:    dedupe.Config{Logger: slog.New(slog.DiscardHandler)},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -20,8 +20,10 @@ func TestLateOwnersFinishedStepOverrulesAPersonsFail(t *testing.T) {
 			if _, err := dedupe.Step(ctx, op, "pay", func(_ context.Context, key string) (string, error) {
 				w.line.Set(ledgertest.NeverArrives) // The process is paused.
 				time.Sleep(time.Hour)
-				if err := w.decide(rules.Resolve{To: store.StateFailed, Operator: "ann", Reason: "not there",
-					NewOwner: "ann"}); err != nil {
+				if err := w.decide(rules.Resolve{
+					To: store.StateFailed, Operator: "ann", Reason: "not there",
+					NewOwner: "ann",
+				}); err != nil {
 					t.Error(err)
 				}
 				w.line.Set(ledgertest.NoFault)
@@ -48,8 +50,10 @@ func TestPersonReleasesAStepWhoseKeyIsForgotten(t *testing.T) {
 			if w.record().State == store.StateCompleted {
 				break
 			}
-			var ev rules.Event = rules.Resolve{To: store.StateReleased, Operator: "ann", Reason: "not there",
-				NewOwner: "ann"}
+			var ev rules.Event = rules.Resolve{
+				To: store.StateReleased, Operator: "ann", Reason: "not there",
+				NewOwner: "ann",
+			}
 			if i%2 == 1 {
 				ev = rules.Override{Action: rules.ActionRelease, Operator: "ann", Reason: "not there", NewOwner: "ann"}
 			}
@@ -69,8 +73,10 @@ func TestForgetKeepsTheProvidersMemory(t *testing.T) {
 		_, _ = w.deliver(w.steps("pay"))
 		time.Sleep(3 * day)
 		w.plan.Mode = store.Reconcile // The provider no longer knows the key.
-		forget := rules.Override{Action: rules.ActionForget, Operator: "ann", Reason: "tidy",
-			NewOwner: "ann"}
+		forget := rules.Override{
+			Action: rules.ActionForget, Operator: "ann", Reason: "tidy",
+			NewOwner: "ann",
+		}
 		if err := w.decide(forget); err != nil {
 			t.Fatal(err)
 		}
@@ -84,8 +90,10 @@ func TestDoTellsAHalfDoneFailure(t *testing.T) {
 	inEachWorld(t, func(t *testing.T, w *world) {
 		w.faults["pay"] = []string{"decline"}
 		_, _ = w.deliver(w.steps("debit", "pay"))
-		if err := w.decide(rules.Resolve{To: store.StateFailed, Operator: "ann", Reason: "stop",
-			NewOwner: "ann"}); err != nil {
+		if err := w.decide(rules.Resolve{
+			To: store.StateFailed, Operator: "ann", Reason: "stop",
+			NewOwner: "ann",
+		}); err != nil {
 			t.Fatal(err)
 		}
 		_, err := w.deliver(w.steps("debit", "pay"))

@@ -2,11 +2,11 @@ package engine
 
 import (
 	"errors"
-	"strings"
+	"fmt"
 	"reflect"
+	"strings"
 	"unicode"
 	"unicode/utf8"
-	"fmt"
 )
 
 // maxLabels keeps the record of two steps within one write unit of DynamoDB.

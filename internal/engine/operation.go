@@ -21,7 +21,7 @@ type Operation struct {
 	key         store.Key
 	owner       string
 	messageID   string
-	job bool
+	job         bool
 	unaddressed func(*store.Record) string // set only for an HTTP request
 	claim       *store.Record              // the record at the time of the claim
 	claimedAt   time.Time
@@ -38,12 +38,12 @@ type Operation struct {
 	// It guards the fields below it.
 	writing writeLock
 	rec     *store.Record
-	tokens  tokens // left over from the claim
-	ends []store.Mark // what has become of the steps since the last write
-	wroteAt time.Time // when the last successful write was first sent, by this machine's clock
+	tokens  tokens       // left over from the claim
+	ends    []store.Mark // what has become of the steps since the last write
+	wroteAt time.Time    // when the last successful write was first sent, by this machine's clock
 
 	mu         sync.Mutex // guards the fields below it
-	steps stepsRun
+	steps      stepsRun
 	additions  *store.Result
 	tx         store.Transaction
 	ended      bool // the handler has returned, or was abandoned
@@ -70,7 +70,6 @@ func (op *Operation) Fence() int64 { return op.claim.Fence }
 
 // Ledger is the ledger that runs the operation.
 func (op *Operation) Ledger() *Ledger { return op.ledger }
-
 
 // errStorePanicked is not retried: the same call would panic again.
 var errStorePanicked = errors.New("the store panicked")

@@ -21,7 +21,7 @@ type Request struct {
 	Job bool
 
 	labels map[string]string
-	role store.Role
+	role   store.Role
 	// These recompute the digest if the stored record uses another scheme.
 	digester       *fingerprint.Digester
 	method, target string

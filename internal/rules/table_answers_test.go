@@ -55,7 +55,8 @@ func answerCases() []stepCase {
 		},
 		{
 			"No reconciler takes a step that was refused after a doubt", refused,
-			rules.Take{Token: "new", For: time.Minute}, "refused: it was declined after an attempt in doubt",
+			rules.Take{Token: "new", For: time.Minute},
+			"refused: it was declined after an attempt in doubt",
 		},
 		{
 			"If a person says that it did not happen, the refusal becomes a decline", refused, no,
@@ -71,7 +72,8 @@ func answerCases() []stepCase {
 		},
 		{
 			"If nobody can be asked, a take only lists the record, and changes no key",
-			having(abandoned(store.RerunUnlessBegun), "pay open"), rules.Take{Voids: true},
+			having(abandoned(store.RerunUnlessBegun), "pay open"),
+			rules.Take{Voids: true},
 			"applied → unknown: troubled unknown [abandoned]",
 		},
 		{"A reconciler's answer never makes a decline", asked("pay in_doubt no"), notFound, "applied → released"},
@@ -128,14 +130,17 @@ func labelCases() []stepCase {
 	return []stepCase{
 		{
 			"A claim stores its labels",
-			store.Record{Key: key}, newClaim(amount("12.00")), "claimed → in_progress: attempt 1, labels 12.00",
+			store.Record{Key: key},
+			newClaim(amount("12.00")), "claimed → in_progress: attempt 1, labels 12.00",
 		},
 		{"A later claim replaces them", waiting, newClaim(amount("12")), "claimed → in_progress: attempt 2, labels 12"},
 		{"A claim without labels keeps them", waiting, newClaim(nil), "claimed → in_progress: attempt 2"},
 		{"An unknown record keeps them", runs, rules.Suspect{Owner: "own"}, "applied → unknown: troubled unknown"},
 		{
 			"A completion drops them",
-			with(running(store.Rerun), labelled), rules.Complete{Owner: "own"}, "applied → completed: no labels",
+			with(running(store.Rerun), labelled),
+			rules.Complete{Owner: "own"},
+			"applied → completed: no labels",
 		},
 		{"A failure drops them", runs, rules.Fail{Owner: "own"}, "applied → failed: no labels"},
 		{

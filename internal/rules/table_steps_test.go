@@ -110,7 +110,8 @@ func endCases() []stepCase {
 		{"A step in doubt keeps its key", again, newKey, "applied → released: marks pay in_doubt, may expire"},
 		{"Permanent cannot speak for an open step", marked("pay open"), fail(), "applied → unknown: troubled unknown"},
 		{
-			"Neither can NotCommitted", marked("pay open"), rules.Release{Owner: "own", Cause: rules.CauseNotCommitted},
+			"Neither can NotCommitted", marked("pay open"),
+			rules.Release{Owner: "own", Cause: rules.CauseNotCommitted},
 			"applied → unknown: troubled unknown",
 		},
 		{
@@ -123,7 +124,8 @@ func endCases() []stepCase {
 		},
 		{
 			"An unknown record learns how a step ended", having(unknown(store.Reconcile), "hold open"),
-			rules.Suspect{Owner: "own", Ends: steps(held)}, "applied → unknown: marks hold finished (h1)",
+			rules.Suspect{Owner: "own", Ends: steps(held)},
+			"applied → unknown: marks hold finished (h1)",
 		},
 	}
 }

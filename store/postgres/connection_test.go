@@ -60,7 +60,7 @@ func TestStoreKeepsItsTableUnderAnotherSearchPath(t *testing.T) {
 	b, customer, sent := newBank(t), newBank(t), 0
 	elsewhere := "SET search_path = " + pgtest.Value[string](t, customer.pool, `SHOW search_path`)
 	ledger, err := dedupe.NewLedger(b.store, dedupe.Config{
-		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { sent++; return nil }),
+		Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error { sent++; return nil }),
 	})
 	wantErr(t, err, nil)
 	wantErr(t, pgx.BeginFunc(t.Context(), customer.pool, func(tx pgx.Tx) error {
@@ -93,7 +93,7 @@ func TestSendTxRefusesAnotherDatabase(t *testing.T) {
 		c.ConnConfig.Database = "template1"
 	})
 	ledger, err := dedupe.NewLedger(b.store, dedupe.Config{
-		Sender:      outbox.SendFunc(func(context.Context, store.Dispatch) error { return nil }),
+		Sender: outbox.SendFunc(func(context.Context, store.Dispatch) error { return nil }),
 	})
 	wantErr(t, err, nil)
 	wantErr(t, pgx.BeginFunc(t.Context(), other, func(tx pgx.Tx) error {
@@ -109,10 +109,10 @@ func TestSendTxRefusesAnotherDatabase(t *testing.T) {
 func TestWaitForAConnectionEnds(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-recovery dedupe.Recovery
-transactional bool
-		want        store.State
-		unavailable bool
+		recovery      dedupe.Recovery
+		transactional bool
+		want          store.State
+		unavailable   bool
 	}{
 		"no other effect":  {dedupe.AtLeastOnce(), true, store.StateReleased, true},
 		"after a provider": {dedupe.AtMostOnce(), false, store.StateUnknown, false},
@@ -120,7 +120,7 @@ transactional bool
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := newBank(t, twoConnections)
-ledger := ledgertest.NewLedger(t, b.store, c.recovery, dedupe.Config{Transactional: c.transactional})
+			ledger := ledgertest.NewLedger(t, b.store, c.recovery, dedupe.Config{Transactional: c.transactional})
 			wait := func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
 				if !c.transactional {
 					_, _ = new(payer).payInStep(ctx, op)

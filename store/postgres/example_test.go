@@ -34,7 +34,7 @@ func ExampleTx() {
 		})
 	}
 	for range 2 { // Both calls get the same id, and one row is inserted.
-key := store.Key{Operation: "book", ID: "entry-1"}
+		key := store.Key{Operation: "book", ID: "entry-1"}
 		reply, err := dedupe.Do(ctx, ledger, key, []byte(`{}`), dedupe.AtLeastOnce(), book)
 		log.Println(reply.Value, err)
 	}

@@ -47,8 +47,8 @@ func (f *filler) fill(path string, v reflect.Value, only string) {
 		v.Set(reflect.ValueOf(store.RerunUnlessBegun))
 		return
 	case store.StepState:
- v.Set(reflect.ValueOf(store.StepFinished))
-return
+		v.Set(reflect.ValueOf(store.StepFinished))
+		return
 	case store.Attention:
 		v.Set(reflect.ValueOf(store.AttentionExhausted | store.AttentionUnknown))
 		return
