@@ -44,7 +44,7 @@ func (m *machine) claimReleased(e Claim) Decision {
 	case e.MessageID != "" && e.MessageID == m.rec.ExhaustedBy:
 		return m.stay(OutcomeExhausted)
 	case m.providerForgot(m.rec.MayHaveEffect):
-		return m.write(m.toUnknown(clone(m.rec), reasonForgotten), OutcomePending)
+		return m.write(m.toUnknown(clone(m.rec), ReasonForgotten), OutcomePending)
 	case m.rec.Attempt >= m.AttemptBound:
 		// Resolving gives no attempt back. Otherwise a poisoned message could crash workers for ever.
 		return m.write(m.exhausted(clone(m.rec), m.rec.Reason), OutcomeExhausted)
@@ -76,7 +76,7 @@ func (m *machine) claimAbandoned(e Claim) Decision {
 	left.MayHaveEffect = left.MayHaveEffect || hidesEffects(left)
 	switch {
 	case m.providerForgot(left.MayHaveEffect):
-		return m.write(m.toUnknown(left, reasonForgotten), OutcomePending)
+		return m.write(m.toUnknown(left, ReasonForgotten), OutcomePending)
 	case left.Attempt >= m.AttemptBound:
 		return m.write(m.exhausted(left, reasonAbandoned), OutcomeExhausted)
 	}
@@ -118,5 +118,5 @@ func (m *machine) nextAttempt(next *store.Record, e Claim) *store.Record {
 // Reasons that the rules themselves write into a record.
 const (
 	reasonAbandoned = "lease passed without an outcome"
-	reasonForgotten = "the provider may have forgotten an earlier attempt"
+	ReasonForgotten = "the provider may have forgotten an earlier attempt"
 )
