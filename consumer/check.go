@@ -40,7 +40,7 @@ func (c *Consumer) checkWindow(ctx context.Context, sourceErr error) error {
 	}
 	longest, err := ask(ctx)
 	if err != nil && sourceErr != nil {
-		return nil // The source's own check has already failed, and says why.
+		return nil //nolint:nilerr // The source's own check has already failed, and says why.
 	}
 	if err != nil {
 		return fmt.Errorf("asking how long messages can come back: %w", err)

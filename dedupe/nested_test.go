@@ -24,7 +24,7 @@ func TestVerdictOfAnInnerOperationIsNotTheOuters(t *testing.T) {
 				inner := dedupe.Key{Operation: "mail", ID: "inner"}
 				_, err := ledgertest.Do(t.Context(), l, key, hundred,
 					func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
-						return ledgertest.InStep(ctx, op, "charge", func(ctx context.Context, _ string) (receipt, error) {
+						return ledgertest.InStep(ctx, op, "pay", func(ctx context.Context, _ string) (receipt, error) {
 							_, err := ledgertest.Do(ctx, l, inner, []byte(`{"amount":1}`),
 								func(context.Context, *dedupe.Operation) (receipt, error) {
 									return receipt{}, verdict(errors.New("mail server says no"))

@@ -12,7 +12,6 @@ import (
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -36,7 +35,7 @@ func TestEdgeStoresNo402WhileAStepIsInDoubt(t *testing.T) {
 				return dedupe.Result{}, err
 			})
 		for range 2 {
-			r, got := httptest.NewRequest("POST", "/pay", strings.NewReader("{}")), httptest.NewRecorder()
+			r, got := httptest.NewRequest(http.MethodPost, "/pay", strings.NewReader("{}")), httptest.NewRecorder()
 			r.Header.Set("Idempotency-Key", "k-1234567890123456")
 			r.Header.Set("Content-Type", "application/json")
 			if h.ServeHTTP(got, r); got.Code == 402 {
@@ -51,30 +50,26 @@ func TestRetryInsideAStepIsLogged(t *testing.T) {
 	var paid atomic.Int32
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if paid.Add(1) == 1 {
-			w.WriteHeader(504)
+			w.WriteHeader(http.StatusGatewayTimeout)
 		}
 	}))
 	defer s.Close()
 	var log bytes.Buffer
 	rec := once(t, &log, func(ctx context.Context, _ string) (string, error) {
-		resp, err := post(ctx, s)
-		if err == nil && resp.StatusCode >= 500 { // as a retrying client does
-			resp, err = post(ctx, s)
+		for { // as a retrying client does
+			req, _ := http.NewRequestWithContext(ctx, http.MethodPost, s.URL, http.NoBody)
+			resp, err := s.Client().Do(req)
+			if err != nil {
+				return "", err
+			}
+			if _ = resp.Body.Close(); resp.StatusCode == http.StatusOK {
+				return "id", nil
+			}
 		}
-		return "id", provider.Error(ctx, resp, err)
 	})
 	if paid.Load() != 2 || !strings.Contains(log.String(), "twice") {
 		t.Errorf("paid %d times under AtMostOnce; the record is %s and nothing was logged", paid.Load(), rec.State)
 	}
-}
-
-func post(ctx context.Context, s *httptest.Server) (*http.Response, error) {
-	req, _ := http.NewRequestWithContext(ctx, "POST", s.URL, strings.NewReader("100"))
-	resp, err := s.Client().Do(req)
-	if err == nil {
-		_ = resp.Body.Close()
-	}
-	return resp, err
 }
 
 func once(t *testing.T, log *bytes.Buffer, effect func(context.Context, string) (string, error)) store.Record {

@@ -95,16 +95,15 @@ func Operation(r *http.Request) *dedupe.Operation {
 
 // verdict translates a response into the error that a queue's handler would return.
 func verdict(outcome httpstatus.Outcome, err error) error {
-	if outcome == httpstatus.Redirected {
-		err = fmt.Errorf("%w: %w", err, sentinel.ErrRedirected)
-	}
-	switch {
-	case outcome == httpstatus.Done:
+	switch outcome { //nolint:exhaustive // The others release the key.
+	case httpstatus.Done:
 		return nil
-	case outcome == httpstatus.Declined:
+	case httpstatus.Declined:
 		return dedupe.Permanent(err)
-	case outcome == httpstatus.Unknown:
+	case httpstatus.Unknown:
 		return err
+	case httpstatus.Redirected:
+		err = fmt.Errorf("%w: %w", err, sentinel.ErrRedirected)
 	}
 	return dedupe.NotCommitted(err)
 }

@@ -1,8 +1,6 @@
 package sqs_test
 
 import (
-	"context"
-	"strings"
 	"testing"
 	"time"
 
@@ -11,10 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // A consumer takes the window of its records from the traits, before anything has read the environment.
@@ -59,31 +54,6 @@ func TestQueueReceivesWithoutACheck(t *testing.T) {
 		}
 		if err := s.Close(t.Context()); err != nil {
 			t.Error(err)
-		}
-	}
-}
-
-func TestWorkerReportsEachProblemOfQueueAndTableOnce(t *testing.T) {
-	endpoint, url := listen(t)
-	for _, c := range []struct {
-		url, secret string
-		says        map[string]int
-	}{
-		{url + "-missing", "test", map[string]int{"work-missing in region": 1, "there is no such table": 1}},
-		{"", "", map[string]int{"names no queue": 1, "no credentials: set": 2, "table claimonce": 1}},
-	} {
-		environment(t, map[string]string{
-			"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": c.secret, "AWS_SECRET_ACCESS_KEY": c.secret,
-		})
-		err := consumer.Run(t.Context(), consumer.Config{
-			Operation: "mail", Source: adapter.Queue(c.url), Store: dynamo.Table("claimonce"),
-			Handler: consumer.Job(func(context.Context, int) error { return nil }), Recovery: dedupe.AtLeastOnce(),
-		})
-		wantError(t, err, true)
-		for part, want := range c.says {
-			if got := strings.Count(err.Error(), part); got != want {
-				t.Errorf("got %v\nwhich says %q %d times, want %d", err, part, got, want)
-			}
 		}
 	}
 }

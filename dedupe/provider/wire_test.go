@@ -102,7 +102,7 @@ func (b *bank) calls(ctx context.Context, targets string) (resp *http.Response, 
 			b.Client().CloseIdleConnections()
 			continue
 		}
-		resp, err = b.post(ctx, target)
+		resp, err = b.post(ctx, target) //nolint:bodyclose // post has closed it.
 	}
 	return resp, err
 }

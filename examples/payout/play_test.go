@@ -27,8 +27,9 @@ func playOne(t *testing.T, s script) string {
 
 func wantInOrder(t *testing.T, story string, events ...string) {
 	t.Helper()
-	rest, found := story, false
+	rest := story
 	for _, e := range events {
+		var found bool
 		if _, rest, found = strings.Cut(rest, e); !found {
 			t.Fatalf("got this story, want %q in that order:\n%s", events, story)
 		}

@@ -82,7 +82,7 @@ func stories() []script {
 }
 
 func faultAt(c call, f fault) map[call]fault {
-	faults := map[call]fault{}
+	faults := make(map[call]fault)
 	faults[c] = f
 	return faults
 }
@@ -94,7 +94,7 @@ func randomScript(name string, r *rand.Rand) script {
 		end:     pick(r, pays, pays, pays, pays, declines, failsLater),
 		webhook: pick(r, once, early, twice, never),
 		search:  pick(r, works, works, works, works, down),
-		faults:  map[call]fault{},
+		faults:  make(map[call]fault),
 	}
 	first, second := []call{reserve, transfer, transfer, sendWatch}, capture
 	if s.end != pays {

@@ -48,6 +48,8 @@ type world struct {
 var errOver = errors.New("the play is over")
 
 // play sends each payout twice, and runs workers until no message is left.
+//
+//nolint:contextcheck // The world holds ctx.
 func play(ctx context.Context, scripts []script, story io.Writer) (report, error) {
 	queues := memory.Config{Visibility: lease}
 	w := &world{

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
 )
@@ -115,7 +115,7 @@ func (c *Console) carryOut(ctx context.Context, v visit, f confirmation) page {
 		f.Problem = "Say who sends the message again."
 	case f.NeedsID && (f.ProviderID == "") != f.NoProviderID:
 		f.Problem = "Either give the provider's id, or tick the box to go on without one."
-	case len(f.ProviderID) > rules.MaxStepID:
+	case len(f.ProviderID) > oncall.MaxProviderID:
 		f.Problem = "The provider's id is too long. Give only the id."
 	case all && v.field("count") != strconv.Itoa(len(f.Ready)+len(f.Skipped)):
 		f.Problem = "To do all at once, type the number of rows."

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
@@ -89,7 +88,7 @@ func buttonFor(verb operator.Verb, rec store.Record) string {
 		"finish-step": "Mark the step as finished", "resolve": "Mark as completed", "release": "Let it run again",
 		"fail": "Mark as failed",
 	}
-	if decision.Refused(rec) {
+	if oncall.Refused(rec) {
 		words["release"] = "Mark the step as declined"
 	}
 	return cmp.Or(words[string(verb)], sentence(string(verb)))

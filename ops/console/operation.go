@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/decision"
 	"github.com/claimonce/claimonce/internal/oncall"
 	"github.com/claimonce/claimonce/ops/operator"
 	"github.com/claimonce/claimonce/store"
@@ -64,7 +63,7 @@ func (c *Console) showResult(ctx context.Context, v visit) (page, error) {
 func (c *Console) operationPage(ctx context.Context, rec store.Record, shown *dedupe.Result) page {
 	o := operationPage{Record: rec, Advice: c.desk.Advise(rec), Story: c.storyOf(ctx, rec), Shown: shown}
 	o.Ask = len(o.Advice.Choices) > 0 && (rec.State == store.StateUnknown || rec.State == store.StateInProgress ||
-		decision.ReleasedInDoubt(rec))
+		oncall.ReleasedInDoubt(rec))
 	o.Steps = c.desk.Steps(rec)
 	if i := slices.IndexFunc(o.Steps, func(s oncall.Step) bool { return s.Interrupted }); i >= 0 {
 		o.Open = &o.Steps[i]

@@ -98,7 +98,10 @@ func (r *rig) reconcileBeside(l *dedupe.Ledger, recovery dedupe.Recovery) (stop 
 		r.T.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(r.T.Context())
-	done := make(chan error)
-	go func() { done <- runner.Run(ctx) }()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		_ = runner.Run(ctx) // It always returns nil.
+	}()
 	return func() { cancel(); <-done }
 }

@@ -92,12 +92,13 @@ func (m *model) sentence(d deed, names [3]int, before, after *state) string {
 	if before.record != after.record && d.who != theTime {
 		text += "  [" + m.shape(after).String() + "]"
 	}
+	parts := []string{text}
 	for step := range renamed {
 		if n := after.psp[step].effects; n > before.psp[step].effects {
-			text += fmt.Sprintf("  (effect %d of %v)", n, step)
+			parts = append(parts, fmt.Sprintf("(effect %d of %v)", n, step))
 		}
 	}
-	return text
+	return strings.Join(parts, "  ")
 }
 
 // String describes the shape for a story.
