@@ -30,7 +30,7 @@ type effect struct {
 }
 
 func newBooks(scripts []script, story io.Writer) *books {
-	b := &books{scripts: map[string]script{}, faults: map[string]make(map[call]fault), story: story, began: time.Now()}
+	b := &books{scripts: map[string]script{}, faults: map[string]map[call]fault{}, story: story, began: time.Now()}
 	for _, s := range scripts {
 		b.scripts[s.name], b.faults[s.name] = s, maps.Clone(s.faults)
 	}
@@ -70,7 +70,7 @@ func (b *books) byKey(account, key string) (e effect, found bool) {
 func (b *books) counts() map[string]map[call]int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	counts := map[string]make(map[call]int)
+	counts := map[string]map[call]int{}
 	for account := range b.scripts {
 		counts[account] = make(map[call]int)
 	}
