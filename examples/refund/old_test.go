@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -48,6 +50,26 @@ func TestOldDuplicateIsFound(t *testing.T) {
 		row, _, err := work.rows.Find(t.Context(), key)
 		if want := (Receipt{Refund: paid[0].ID, Key: key.ID}); err != nil || row != want {
 			t.Errorf("got the row %+v, %v; want %+v", row, err, want)
+		}
+	})
+}
+
+// The first attempt writes its row, but the answer to that write is lost.
+func TestRetryThatFindsItsOwnRowCompletes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		rig := exampletest.New(t, dedupe.Config{})
+		work := refunds{rig.Provider, rows.Table[Receipt]{Client: rig.DynamoDB, Name: exampletest.OwnTable}}
+		key := dedupe.Key{Operation: operation, ID: "order-1"}
+		for _, lost := range []error{context.DeadlineExceeded, nil} {
+			_, err := dedupe.Do(t.Context(), rig.Ledger, key, []byte("{}"), work.recovery(time.Minute),
+				func(ctx context.Context, op *dedupe.Operation) (Receipt, error) {
+					receipt, err := work.handle(ctx, op, Refund{Reference: "inv-1", Amount: "12.50", Currency: "EUR"})
+					return receipt, cmp.Or(err, lost)
+				})
+			if paid := len(rig.Charges()); !errors.Is(err, lost) || paid != 1 {
+				t.Errorf("got %v and %d charges, want %v and 1", err, paid, lost)
+			}
 		}
 	})
 }

@@ -41,12 +41,14 @@ type refunds struct {
 }
 
 func (r refunds) handle(ctx context.Context, op *dedupe.Operation, req Refund) (Receipt, error) {
-	if old, found, err := r.rows.Find(ctx, op.Key()); err != nil {
+	old, found, err := r.rows.Find(ctx, op.Key())
+	if err != nil {
 		return Receipt{}, dedupe.NotCommitted(err)
-	} else if found {
-		return old, nil // a duplicate whose record has expired
 	}
 	id, err := dedupe.Step(ctx, op, stepPay, func(ctx context.Context, key string) (string, error) {
+		if found { // It is a duplicate whose record has expired.
+			return old.Refund, nil
+		}
 		paid, err := r.provider.Pay(ctx, psp.Payment{
 			Key: key, Operation: op.Key().ID, Reference: req.Reference, Amount: req.Amount, Currency: req.Currency,
 		})
