@@ -55,7 +55,7 @@ func TestReleaseSaysWhenItRuns(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("order-1", true, errReset)
 		time.Sleep(20 * time.Minute)
-		r.wantSays("release order-1 -o refund -t acme --reason x --yes", "comes back by itself within about 22m")
+		r.wantSays("release order-1 -o refund -t acme --reason x --yes", "if still queued, comes back within about 22m")
 		r.wantSays("inspect order-1 -o refund -t acme", "If it was released just now, wait", "on Kafka with --brokers")
 	})
 }

@@ -97,7 +97,7 @@ func (a *app) printPlan(p operator.Plan) {
 		}
 		line("  afterwards", p.Then)
 		if p.Redelivery > 0 {
-			line("  its message", "comes back by itself within about "+roughly(p.Redelivery))
+			line("  its message", "if still queued, comes back within about "+roughly(p.Redelivery))
 			line("  if a dead letter", redriveCommand(rec.Key))
 		}
 		if !p.After.ExpiresAt.IsZero() {

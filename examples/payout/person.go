@@ -58,11 +58,11 @@ func (w *world) answer(ctx context.Context, desk *operator.Desk, rec store.Recor
 			d.Verb, d.ProviderID, d.By.Reason = operator.VerbFinishStep, e.id, "the provider's statement has it"
 		}
 	}
+	w.books.tell(account, "person: looks for the %s; %s", step.Step, d.By.Reason)
 	_, err := desk.Decide(ctx, rec, d)
 	if errors.Is(err, store.ErrConflict) { // A finder was faster.
 		return nil
 	}
-	w.books.tell(account, "person: looks for the %s; %s", step.Step, d.By.Reason)
 	return err
 }
 
