@@ -76,7 +76,7 @@ func (b *bank) lookUp(settle time.Duration) dedupe.Recovery {
 }
 
 func (b *bank) voids(settle time.Duration) dedupe.Recovery {
-	return reconcile.Void(settle, reconcile.LastStep(charge, b.finder(true)), reconcile.Step("another", b.finder(true)))
+	return reconcile.Void(settle, reconcile.LastStep(charge, b.finder(true)))
 }
 
 func (b *bank) finder(void bool) reconcile.FindFunc {

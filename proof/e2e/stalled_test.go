@@ -40,6 +40,13 @@ type stalled struct {
 	takes time.Duration // B's run
 }
 
+func (s *stalled) recovery() dedupe.Recovery {
+	if find := s.bank.finder(true); s.wakes.another {
+		return reconcile.Void(settle, reconcile.Step(charge, find), reconcile.Step("another", find))
+	}
+	return s.bank.voids(settle)
+}
+
 func (s *stalled) handle(r *rig) func(context.Context, *dedupe.Operation, order) (string, error) {
 	return func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 		if r.Ran("k") > 1 {
@@ -84,7 +91,7 @@ func TestLIF18_StalledWorkerWakesAfterAReconciliation(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				s := &stalled{newBank(), make(chan struct{}), wakes, 0}
-				r.Config.Recovery = s.bank.voids(settle)
+				r.Config.Recovery = s.recovery()
 				r.Handle = s.handle(r)
 				id := r.cloud.keyed("k", `{"amount":1}`)
 				a, plug := r.startPlugged()
@@ -119,7 +126,7 @@ func TestDDB20_StalledAttemptOfTheSameWorker(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *rig) {
 				s := &stalled{newBank(), make(chan struct{}), wakes, 20 * time.Minute}
-				r.Config.Recovery = s.bank.voids(settle)
+				r.Config.Recovery = s.recovery()
 				r.Config.Reconciling = reconcile.Config{Every: time.Minute, ScanEvery: time.Minute, Segments: 1}
 				r.Handle = s.handle(r)
 				id := r.cloud.keyed("k", `{"amount":1}`)
