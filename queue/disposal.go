@@ -1,6 +1,10 @@
 package queue
 
-import "time"
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/internal/enum"
+)
 
 // A Disposition is the way in which a delivery ends.
 type Disposition uint8
@@ -20,11 +24,7 @@ const (
 
 // String returns the name that logs and metrics use.
 func (d Disposition) String() string {
-	names := [...]string{"invalid", "acked", "nacked", "dead-lettered", "abandoned"}
-	if int(d) < len(names) {
-		return names[d]
-	}
-	return names[0]
+	return enum.Name(d-1, "acked", "nacked", "dead-lettered", "abandoned")
 }
 
 // A Disposal tells a source how to end a delivery.

@@ -70,16 +70,17 @@ func (op *Operation) begin(ctx context.Context, step string, seen []string) (key
 // notBegun ends a step whose effect must not be performed. earlier is the step's mark at the time of the claim.
 func (op *Operation) notBegun(ctx context.Context, earlier store.Mark, err error) error {
 	_, refused := errors.AsType[*misuseError](err)
-	err = op.wrap("step", err)
-	switch {
-	case refused && earlier.State == store.StepNotBegun && !earlier.At.IsZero():
+	triedEarlier := earlier.State == store.StepNotBegun && !earlier.At.IsZero() // A step without a mark has no time.
+	if refused && triedEarlier {
 		// An earlier attempt fell back from this step to another. The handler may do so again.
 		op.leaveStep(nil)
 		return op.wrap("step", fmt.Errorf("%w: an earlier attempt went on from %s to another step",
 			ErrSkipped, earlier.Step))
-	case refused:
+	}
+	err = op.wrap("step", err)
+	if refused {
 		op.log().ErrorContext(ctx, "a step was refused", "err", err)
-	default: // The mark may have landed, but no effect will follow it.
+	} else { // The mark may have landed, but no effect will follow it.
 		op.noteEnd(store.Mark{Step: earlier.Step, State: store.StepNotBegun})
 	}
 	op.leaveStep(err)

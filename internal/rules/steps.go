@@ -38,7 +38,8 @@ func (m *machine) begin(e Begin) Decision {
 	next.LockedUntil = m.after(m.Lease)
 	i := markIndex(next.Marks, e.Step)
 	if i < 0 {
-		i, next.Marks = len(next.Marks), append(next.Marks, store.Mark{Step: e.Step, State: store.StepNotBegun})
+		i = len(next.Marks)
+		next.Marks = append(next.Marks, store.Mark{Step: e.Step, State: store.StepNotBegun})
 	}
 	mark := &next.Marks[i]
 	if mark.State == store.StepNotBegun {
@@ -87,7 +88,8 @@ func WithEnds(rec *store.Record, ends []store.Mark) *store.Record {
 		i := markIndex(next.Marks, end.Step)
 		if i < 0 {
 			unmarked := store.Mark{Step: end.Step, At: oldest(next, next.ClaimedAt), State: store.StepNotBegun}
-			i, next.Marks = len(next.Marks), append(next.Marks, unmarked)
+			i = len(next.Marks)
+			next.Marks = append(next.Marks, unmarked)
 		}
 		mark, doubtful := &next.Marks[i], interrupted(next)
 		switch {
