@@ -27,7 +27,7 @@
 //
 //	the record says         the message is
 //	completed               acked, after its outgoing messages were sent
-//	released for a retry    nacked with a back-off; the record counts the attempts, not the broker
+//	retryable               nacked with a back-off; the record counts the attempts, not the broker
 //	in progress elsewhere   nacked until that lease may have ended
 //	unknown                 nacked until the outcome is resolved, and dead-lettered after PendingBound
 //	failed or exhausted     dead-lettered

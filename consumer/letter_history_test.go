@@ -28,16 +28,16 @@ func TestDeadLetterTellsTheHistory(t *testing.T) {
 		redrive string
 	}{
 		"failed": {
-			dedupe.Permanent(errPlain), nil, deadletter.Failed, store.StateFailed, "", 1, "release the record first",
+			dedupe.Permanent(errPlain), nil, deadletter.Failed, store.StateFailed, "", 1, "allow a retry first",
 		},
 		"exhausted": {
-			errPlain, nil, deadletter.Exhausted, store.StateReleased, "", 3, "back to its queue to run it again",
+			errPlain, nil, deadletter.Exhausted, store.StateRetryable, "", 3, "back to its queue to run it again",
 		},
 		"not committed": {
 			dedupe.NotCommitted(errPlain),
 			[]string{"charge"},
 			deadletter.Exhausted,
-			store.StateReleased, "", 3, "to run it again",
+			store.StateRetryable, "", 3, "to run it again",
 		},
 		"unknown": {
 			errPlain,

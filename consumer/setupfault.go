@@ -40,7 +40,7 @@ func (j *job) watchSetup(r *engine.Report, d *queue.Disposal) {
 	if f == nil {
 		return
 	}
-	if d.Disposition == queue.Nacked && r.State == store.StateReleased && !j.Interrupted() {
+	if d.Disposition == queue.Nacked && r.State == store.StateRetryable && !j.Interrupted() {
 		// The attempt was not counted, so the usual delay would not grow. A day takes about 60 deliveries.
 		d.Delay = max(d.Delay, min(f.Age, 30*time.Minute))
 	}

@@ -90,10 +90,10 @@ func TestExhaustedAtTheReleaseIsDeadLettered(t *testing.T) {
 			t.Errorf("dead letter %+v, want three attempts, the cause and how to redrive", d.Disposal)
 		}
 		rec := r.Store.Record(keyOf("k"))
-		if rec.State != store.StateReleased || rec.NeedsAttention&store.AttentionExhausted == 0 || rec.Attempt != 0 {
-			t.Errorf("record %+v, want it released, listed as exhausted, and at attempt 0", rec)
+		if rec.State != store.StateRetryable || rec.NeedsAttention&store.AttentionExhausted == 0 || rec.Attempt != 0 {
+			t.Errorf("record %+v, want it retryable, listed as exhausted, and at attempt 0", rec)
 		}
-		want := []string{"run k", "store released k", "dead m-k attempts_exhausted"}
+		want := []string{"run k", "store retryable k", "dead m-k attempts_exhausted"}
 		if got := r.Queue.Journal.All(); !slices.Equal(got[len(got)-len(want):], want) {
 			t.Errorf("got the calls %q, want them to end with %q", got, want)
 		}
@@ -152,7 +152,7 @@ func TestPermanentWhileDoubtfulHasAReasonOfItsOwn(t *testing.T) {
 		r.Queue.Send(message("k", `{"amount":1}`))
 		r.Work(time.Hour)
 		r.WantRuns("k", 2)
-		r.WantState("k", store.StateReleased)
+		r.WantState("k", store.StateRetryable)
 		if d := r.WantDead("m-k", deadletter.Permanent); !strings.Contains(d.Detail, "card declined") {
 			t.Errorf("dead letter %+v, want the cause", d.Disposal)
 		}
@@ -160,7 +160,7 @@ func TestPermanentWhileDoubtfulHasAReasonOfItsOwn(t *testing.T) {
 }
 
 // The back-off doubles up to its bound. Jitter spreads fifty messages over the upper half of each delay.
-func TestReleasedComesBackAfterABackoff(t *testing.T) {
+func TestRetryableComesBackAfterABackoff(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *rig) {
 		r.Config.Backoff, r.Config.BackoffMax = 8*time.Second, 20*time.Second
 		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {

@@ -110,7 +110,7 @@ func TestNamesOfStatesAndModes(t *testing.T) {
 	for c := rules.CausePlainError; c <= rules.CauseGivenUp; c++ {
 		seen[c.String()] = true
 	}
-	for a := rules.ActionRelease; a <= rules.ActionCorrect; a++ {
+	for a := rules.ActionAllowRetry; a <= rules.ActionCorrect; a++ {
 		seen[a.String()] = true
 	}
 	if len(seen) != 11+4+4 {

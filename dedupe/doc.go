@@ -26,7 +26,7 @@
 //	in_progress  a worker has claimed the key             must come back later
 //	completed    the handler succeeded                    gets the stored result
 //	failed       the handler returned Permanent(err)      gets the stored failure
-//	released     the attempt ended and may be repeated    runs, up to the attempt bound
+//	retryable    the attempt ended and may be repeated    runs, up to the attempt bound
 //	unknown      the effect may or may not have happened  must wait for a reconciler or a person
 //
 // The record also holds the request's fingerprint. A different request with the same key is refused.

@@ -67,14 +67,14 @@ func TestOperatorDecidesOnWhatWasSeen(t *testing.T) {
 		}
 		_, _ = ledgertest.Do(ctx, l, key, hundred, charge)
 		old := lookedAt(ctx, l, key)
-		if _, err := decision.Resolve(ctx, l, old, "ann", "looked", store.StateReleased, nil); err != nil {
+		if _, err := decision.Resolve(ctx, l, old, "ann", "looked", store.StateRetryable, nil); err != nil {
 			t.Fatal(err)
 		}
 		_, _ = ledgertest.Do(ctx, l, key, hundred, charge) // unknown again, and this time it may have charged
 		for name, err := range map[string]error{
-			"resolve": second(decision.Resolve(ctx, l, old, "bob", "looked yesterday", store.StateReleased, nil)),
+			"resolve": second(decision.Resolve(ctx, l, old, "bob", "looked yesterday", store.StateRetryable, nil)),
 			"override": second(decision.Override(ctx, l, old, rules.Override{
-				Action: rules.ActionRelease, Operator: "bob", Reason: "old", Resend: "bob",
+				Action: rules.ActionAllowRetry, Operator: "bob", Reason: "old", Resend: "bob",
 			})),
 		} {
 			if !errors.Is(err, store.ErrConflict) {

@@ -112,6 +112,6 @@ const (
 	NoteEffectByLostOwner = rules.NoteEffectByLostOwner
 	// NoteNothingBegun means that a handler under reconcile.LookUp or Void completed without a step.
 	NoteNothingBegun = rules.NoteNothingBegun
-	// NoteForsaken means that no message came to run a released operation again.
+	// NoteForsaken means that no message came to run a retryable operation again.
 	NoteForsaken = rules.NoteForsaken
 )

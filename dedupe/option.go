@@ -32,7 +32,7 @@ func CreatedAt(t time.Time) Option { return func(o *callOptions) { o.created = &
 // Wait makes Do wait for a running attempt before it returns [ErrInProgress]. Zero means one second, and a negative
 // value means no wait.
 //
-// If that attempt completes, Do returns its result. If it is released, Do runs fn, although under [AtLeastOnce] the
+// If that attempt completes, Do returns its result. If it ends retryable, Do runs fn, although under [AtLeastOnce] the
 // attempt may have had its effect. Do polls with a back-off from 100 ms, and each poll costs a claim.
 func Wait(atMost time.Duration) Option {
 	return func(o *callOptions) { o.wait = cmp.Or(atMost, time.Second) }

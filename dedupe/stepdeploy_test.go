@@ -37,7 +37,7 @@ func TestAnotherRecoveryKeepsTheProvidersMemory(t *testing.T) {
 				w.recovery = before
 				w.faults["pay"] = []string{"timeout", "down"}
 				_, _ = w.deliver(w.steps("pay"))
-				if name == "SameKey finder to SameKey" { // The reconciler releases it, and no message comes.
+				if name == "SameKey finder to SameKey" { // The reconciler makes it retryable, and no message comes.
 					if err := w.reconcile(); err != nil {
 						t.Fatal(err)
 					}

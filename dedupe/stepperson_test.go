@@ -39,7 +39,7 @@ func TestLateOwnersFinishedStepOverrulesAPersonsFail(t *testing.T) {
 	}, "AtMostOnce", "LookUp", "SameKey")
 }
 
-func TestPersonReleasesAStepWhoseKeyIsForgotten(t *testing.T) {
+func TestPersonAllowsARetryOfAStepWhoseKeyIsForgotten(t *testing.T) {
 	t.Parallel()
 	inEachWorld(t, func(t *testing.T, w *world) {
 		w.recovery = reconcile.LookUp(time.Minute, reconcile.SameKey("pay", day))
@@ -51,11 +51,11 @@ func TestPersonReleasesAStepWhoseKeyIsForgotten(t *testing.T) {
 				break
 			}
 			var ev rules.Event = rules.Resolve{
-				To: store.StateReleased, Operator: "ann", Reason: "not there",
+				To: store.StateRetryable, Operator: "ann", Reason: "not there",
 				NewOwner: "ann",
 			}
 			if i%2 == 1 {
-				ev = rules.Override{Action: rules.ActionRelease, Operator: "ann", Reason: "not there", NewOwner: "ann"}
+				ev = rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "not there", NewOwner: "ann"}
 			}
 			if err := w.decide(ev); err != nil {
 				t.Fatal(err)

@@ -182,7 +182,7 @@ func (w *world) finish(h payout) dedupe.Reply[string] {
 
 // answer tells the truth about the interrupted step, as a person would.
 func (w *world) answer(rec store.Record) {
-	answer := rules.Resolve{To: store.StateReleased, Operator: "ann", Reason: "looked", NewOwner: "ann"}
+	answer := rules.Resolve{To: store.StateRetryable, Operator: "ann", Reason: "looked", NewOwner: "ann"}
 	if mark, ok := rec.Interrupted(); ok {
 		answer.ID, answer.Happened, _ = w.find(w.t.Context(), reconcile.Question{Key: rec.DownstreamKey(mark.Step, 0)})
 	}

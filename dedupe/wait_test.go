@@ -44,7 +44,7 @@ func TestLoserWaitsForTheWinnersResult(t *testing.T) {
 }
 
 // An attempt that had no effect leaves the operation to whoever waits.
-func TestLoserThatWaitsRunsWhatWasReleased(t *testing.T) {
+func TestLoserThatWaitsRunsWhatWasRetryable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := besideAWinner(t, 500*time.Millisecond, dedupe.NotCommitted(errors.New("busy")))

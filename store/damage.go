@@ -43,7 +43,7 @@ func validateTimes(r *Record, open bool) error {
 	switch {
 	case open && (endsBeforeClaim || inAnotherUnit(r.LockedUntil)):
 		wrong = "locked_until"
-	case (open || r.State == StateReleased) && inAnotherUnit(r.FirstAttemptAt):
+	case (open || r.State == StateRetryable) && inAnotherUnit(r.FirstAttemptAt):
 		wrong = "first_attempt_at"
 	default:
 		return nil

@@ -39,7 +39,7 @@ type Query struct {
 
 	// A reconciler's scan finds the records that meet any of these conditions. A zero value finds none.
 	LockedBefore time.Time // in progress, with LockedUntil before this time
-	WaitingSince time.Time // released, not on the attention list, with AttentionAt set and before this time
+	WaitingSince time.Time // retryable, not on the attention list, with AttentionAt set and before this time
 	Undispatched bool      // see [Record.Undispatched]
 
 	// Segment limits that scan to one of Of parts of the store, counted from 0. If Of is 0, there is one part.
@@ -61,7 +61,7 @@ func (q Query) Finds(rec Record) bool {
 	switch rec.State {
 	case StateInProgress:
 		return rec.LockedUntil.Before(q.LockedBefore)
-	case StateReleased:
+	case StateRetryable:
 		return rec.NeedsAttention == 0 && !rec.AttentionAt.IsZero() && rec.AttentionAt.Before(q.WaitingSince)
 	case StateCompleted:
 		return q.Undispatched && rec.Undispatched()

@@ -9,7 +9,7 @@ type State uint8
 const (
 	StateAbsent     State = iota // nothing stored: the zero value
 	StateInProgress              // claimed; the owner is presumed alive until LockedUntil
-	StateReleased                // not running; the same request may claim it again
+	StateRetryable               // not running; the same request may claim it again
 	StateCompleted               // took effect; the result is replayed
 	StateFailed                  // ended for good without an effect; the failure is replayed
 	StateUnknown                 // the effect may have happened; a reconciler or a person must find out
@@ -17,7 +17,7 @@ const (
 
 // String gives the state's name as documented and stored.
 func (s State) String() string {
-	return enum.Name(s, "absent", "in_progress", "released", "completed", "failed", "unknown")
+	return enum.Name(s, "absent", "in_progress", "retryable", "completed", "failed", "unknown")
 }
 
 // ParseState is the inverse of [State.String]; ok is false for anything else.

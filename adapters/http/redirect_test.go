@@ -65,7 +65,7 @@ func TestKeyFollowsARedirectAfterAPossibleEffect(t *testing.T) {
 	r := newRig(t, memory.New()).under(dedupe.SameKey(dedupe.Forever))
 	r.Connect(r.Once(loseAnswer))
 	r.Want(crashed)
-	providerKey := r.WantRecord(store.StateReleased, 1).DownstreamKey("charge", 0)
+	providerKey := r.WantRecord(store.StateRetryable, 1).DownstreamKey("charge", 0)
 	r.Connect(r.Once(say(307, "")))
 	r.Want("307")
 	r.Connect(r.Once(charge, say(201, receipt)))

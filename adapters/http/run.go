@@ -48,7 +48,7 @@ func (x *exchange) run(ctx context.Context, op *engine.Operation, handler engine
 	return x.respond(r.Record, res)
 }
 
-// unfinished answers a run that left the operation released or unknown.
+// unfinished answers a run that left the operation retryable or unknown.
 func (x *exchange) unfinished(ctx context.Context, r engine.Report) *problem {
 	if r.Event == (rules.Fail{}).Name() { // It was declined, but an earlier attempt or step may have taken effect.
 		return outcomePending(0)
@@ -63,7 +63,7 @@ func (x *exchange) unfinished(ctx context.Context, r engine.Report) *problem {
 			return outcomePending(0)
 		}
 		header := x.response.written
-		if status >= 500 && r.State == store.StateReleased && header.Get("Retry-After") == "" {
+		if status >= 500 && r.State == store.StateRetryable && header.Get("Retry-After") == "" {
 			header.Set("Retry-After", "1")
 		}
 		x.response.send()

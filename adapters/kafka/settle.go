@@ -125,7 +125,7 @@ func (s *Source) park(r *record, m *queue.Message, d queue.Disposal) error {
 	s.takeBack(r, returned)
 	due := time.Now().Add(max(d.Delay, 0))
 	// Only the delay after a failed attempt is committed. Other early deliveries run no handler.
-	if d.Delay > 0 && d.Reason == store.StateReleased.String() {
+	if d.Delay > 0 && d.Reason == store.StateRetryable.String() {
 		r.part.delays, r.part.dirty = r.part.delays.With(r.offset, due), true
 	}
 	if r.isBatch() {

@@ -52,12 +52,12 @@ func TestARetryNeedsNoPerson(t *testing.T) {
 }
 
 // A person who lets an operation run again hears when that will be.
-func TestReleaseSaysWhenItRuns(t *testing.T) {
+func TestAllowRetrySaysWhenItRuns(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("order-1", true, errReset)
 		time.Sleep(20 * time.Minute)
-		r.wantSays("release order-1 -o refund -t acme --reason x --yes", "if still queued, comes back within about 22m")
-		r.wantSays("inspect order-1 -o refund -t acme", "If it was released just now, wait", "on Kafka with --brokers")
+		r.wantSays("allow-retry order-1 -o refund -t acme --reason x --yes", "if still queued, comes back within about 22m")
+		r.wantSays("inspect order-1 -o refund -t acme", "If a retry was allowed just now, wait", "on Kafka with --brokers")
 	})
 }
 
@@ -75,27 +75,27 @@ func TestASecondDeclineIsExplained(t *testing.T) {
 				"--reason open --yes", "new downstream keys")
 		s.work(time.Minute)
 		s.wantState(keyOf("order-declined"), store.StateFailed)
-		s.does("release order-declined -o refund -t acme --reason x --resend me --yes", 0)
+		s.does("allow-retry order-declined -o refund -t acme --reason x --resend me --yes", 0)
 		s.leave("order-declined", true, errReset)
-		s.does("release order-declined -o refund -t acme --reason x --yes", 0)
+		s.does("allow-retry order-declined -o refund -t acme --reason x --yes", 0)
 		s.send("order-declined")
 		s.work(time.Minute)
 		s.wantState(keyOf("order-declined"), store.StateUnknown)
 		s.wantSays("list --attention", "the account is closed (declined")
 		s.wantSays("inspect order-declined -o refund -t acme",
-			"(declined, but an earlier attempt may have taken effect)", "It was released before and ran again",
+			"(declined, but an earlier attempt may have taken effect)", "A retry was allowed before, and it ran again",
 			"until a person resolves it")
 		s.does("fail order-declined -o refund -t acme --reason unpaid --yes", 0)
 		s.wantState(keyOf("order-declined"), store.StateFailed)
 	})
 }
 
-// A release begins a new series of attempts, but the count continues. Attempt 2 must not be shown as the first.
+// An allowed retry begins a new series of attempts, but the count continues. Attempt 2 must not be shown as the first.
 func TestInspectNamesNoSecondAttemptTheFirst(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("order-1", true, errReset)
 		r.wantSays("inspect order-1 -o refund -t acme", "attempts          1", "first claim")
-		r.does("release order-1 -o refund -t acme --reason x --yes", 0)
+		r.does("allow-retry order-1 -o refund -t acme --reason x --yes", 0)
 		time.Sleep(time.Minute)
 		r.leave("order-1", true, errReset)
 		out := r.does("inspect order-1 -o refund -t acme", 0)

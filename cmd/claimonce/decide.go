@@ -51,7 +51,7 @@ func (a *app) decide(ctx context.Context, rec store.Record, dec operator.Decisio
 	case err != nil:
 		return err
 	case plan.NeedsSecondEffect && !dec.SecondEffect:
-		return refused("it took effect at %s, and a release would repeat that. If you want this, add --second-effect",
+		return refused("it took effect at %s, and a retry would repeat that. If you want this, add --second-effect",
 			timestamp(a.now(), rec.ClaimedAt))
 	case plan.NeedsSkipSteps && !dec.SkipSteps:
 		return refused("resolve completes the whole operation, and skips all further steps. If you want this, add " +

@@ -52,8 +52,8 @@ func TestAnUnknownOutcomeIsFoundUnderstoodAndResolved(t *testing.T) {
 		r.does("inspect 4:acme6:refundorder-17", 0)
 		r.leave("order-17", true, nil) // its message comes again
 		r.wantState(keyOf("order-17"), store.StateCompleted)
-		r.does("release order-18 -o refund -t acme --reason not~in~its~list --yes", 0)
-		r.wantState(keyOf("order-18"), store.StateReleased)
+		r.does("allow-retry order-18 -o refund -t acme --reason not~in~its~list --yes", 0)
+		r.wantState(keyOf("order-18"), store.StateRetryable)
 		r.leave("order-18", true, nil) // its message comes again
 		r.does("list --attention", 0)
 		r.does("inspect 4:acme6:refundorder-18", 0)

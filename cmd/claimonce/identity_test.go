@@ -166,7 +166,7 @@ func TestARedriveKeepsTheFirstMessageID(t *testing.T) {
 		s.wantSays("redrive --yes "+onSQS, "its record was not found")
 		s.work(time.Hour) // Now the worker writes the letter.
 		s.down = false
-		s.wantSays("redrive --yes "+onSQS, first, "released")
+		s.wantSays("redrive --yes "+onSQS, first, "retryable")
 		s.work(time.Minute)
 		s.wantState(keyOf(first), store.StateCompleted)
 		consoletest.Equal(t, "operations that ran", len(s.runs), 1)

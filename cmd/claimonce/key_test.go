@@ -43,9 +43,9 @@ func TestAKeyCannotPoseAsAnotherOperation(t *testing.T) {
 		for _, id := range []string{victim.StoreID(), "hash:" + victim.Hash()} {
 			r.does("inspect --scan "+id, exitNothing)
 			r.leave(id, true, errReset)
-			r.does("release -t acme --reason unpaid --yes "+id, exitUsage)
+			r.does("allow-retry -t acme --reason unpaid --yes "+id, exitUsage)
 			r.wantSays("inspect -t acme --json --operation= "+id, `"id":"`+victim.StoreID())
-			r.does("release -t acme --reason unpaid --yes "+keyOf(id).StoreID(), 0)
+			r.does("allow-retry -t acme --reason unpaid --yes "+keyOf(id).StoreID(), 0)
 		}
 		r.wantState(victim, store.StateUnknown)
 		r.env["CLAIMONCE_OPERATION"] = "payout" // A default operation does not get in the way of a whole id.

@@ -29,7 +29,7 @@ state it scans the table until it has found --limit operations, at half a read u
   claimonce list --state in_progress --older-than 1h`,
 	}
 	var filter operator.Filter
-	f, states := cmd.Flags(), []string{"unknown", "in_progress", "released", "failed", "completed"}
+	f, states := cmd.Flags(), []string{"unknown", "in_progress", "retryable", "failed", "completed"}
 	a.scopeFlags(cmd, &filter.Scope)
 	attention := f.Bool("attention", false, "list the operations that need a person")
 	state := f.String("state", "", "list the operations in this `state`: "+strings.Join(states, ", "))

@@ -17,9 +17,9 @@ func TestListByState(t *testing.T) {
 		r.leave("new", false, dedupe.NotCommitted(errReset))
 		r.leave("done", false, nil)
 		for line, want := range map[string]string{
-			"--state released":                    "old new",
-			"--state released --older-than 1d":    "old",
-			"--state released --limit 1":          "?",
+			"--state retryable":                   "old new",
+			"--state retryable --older-than 1d":   "old",
+			"--state retryable --limit 1":         "?",
 			"--state unknown":                     "lost",
 			"--state unknown --older-than 3d":     "",
 			"--state completed":                   "done",
@@ -51,7 +51,7 @@ func TestListByState(t *testing.T) {
 				}
 			}
 		}
-		if out := r.does("list --state released --limit 1", 0); !strings.Contains(out, "there are more") {
+		if out := r.does("list --state retryable --limit 1", 0); !strings.Contains(out, "there are more") {
 			t.Errorf("got %q, want it to say that there are more", out)
 		}
 	})
@@ -61,7 +61,7 @@ func TestTheAttentionListStartsWithUnknownOutcomes(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		for _, id := range []string{"old-1", "old-2"} {
 			r.leave(id, true, errReset)
-			r.does("release "+id+" -o refund -t acme --reason unpaid --yes", 0)
+			r.does("allow-retry "+id+" -o refund -t acme --reason unpaid --yes", 0)
 		}
 		time.Sleep(time.Hour)
 		r.leave("lost", true, errReset)

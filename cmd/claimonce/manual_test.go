@@ -91,7 +91,7 @@ func block(text string) string {
 func TestEveryCommandExplainsItself(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		for _, name := range []string{
-			"list", "inspect", "finish-step", "resolve", "release", "fail", "forget", "dismiss", "redrive",
+			"list", "inspect", "finish-step", "resolve", "allow-retry", "fail", "forget", "dismiss", "redrive",
 			"purge", "archive", "estimate", "tail", "doctor", "table create", "table check", "console", "decisions",
 		} {
 			out := r.does(name+" --help", 0)

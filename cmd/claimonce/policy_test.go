@@ -66,9 +66,9 @@ func TestPolicyOfTheOperator(t *testing.T) {
 		does("inspect 4:acme6:refundpaid", 0)
 		does("finish-step paid --step charge --provider-id re_91"+of, 0)
 		does("resolve paid --skip-steps"+of, 0)
-		does("release unpaid"+of, 0)
+		does("allow-retry unpaid"+of, 0)
 		does("fail closed"+of, 0)
-		does("release old"+of, 0)
+		does("allow-retry old"+of, 0)
 		does("dismiss old"+of, 0)
 		does("forget closed --resend ann"+of, 0)
 		does("doctor -o refund --queue refunds --sample --probe 1m", exitFailed) // no worker answers

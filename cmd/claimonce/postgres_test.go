@@ -83,7 +83,7 @@ func archivesAndPurges(t *testing.T, newURL func(testing.TB) string) {
 	old := time.Now().AddDate(0, -2, 0)
 	for id, rec := range map[string]store.Record{
 		"completed": {State: store.StateCompleted, ExpiresAt: old},
-		"released":  {State: store.StateReleased, ExpiresAt: old},
+		"retryable": {State: store.StateRetryable, ExpiresAt: old},
 		"voided":    {State: store.StateCompleted, Generation: 1, Result: &dedupe.Result{Body: []byte("1")}},
 	} {
 		rec.Schema, rec.Key, rec.Revision, rec.ClaimedAt = store.SchemaVersion, keyOf(id), "1", old
@@ -118,14 +118,14 @@ func TestPostgresRedrivesByTheRecord(t *testing.T) {
 		if loadErr != nil {
 			t.Fatal(loadErr)
 		}
-		// Only a letter that a worker wrote for the record's last run may release it.
+		// Only a letter that a worker wrote for the record's last run may allow a retry.
 		identity := kgo.RecordHeader{Key: "Claimonce-Identity", Value: []byte(letterid.Of(key, rec.Owner).String())}
 		r.produceDeadLetter(client, id, deadletter.Exhausted, identity)
 	}
 	r.does("redrive -o refund --failed --reason reopened --yes --limit 2 --idle 5m "+
 		"--topic refunds --dead-letters refunds.dead --brokers "+brokers, exitRefused)
 	r.wantState(dedupe.Key{Operation: "refund", ID: "lost"}, store.StateUnknown)
-	r.wantState(dedupe.Key{Operation: "refund", ID: "declined"}, store.StateReleased)
+	r.wantState(dedupe.Key{Operation: "refund", ID: "declined"}, store.StateRetryable)
 	r.wantRedriven(client, "declined")
 	r.wantSays("decisions", "reopened")
 }

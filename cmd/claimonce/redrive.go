@@ -39,7 +39,7 @@ A letter that a worker wrote names its record. If SQS moved the letter, redrive 
 Idempotency-Key and Tenant (or --tenant), and the message's id. If it finds no record, it says so.
 
 A dead letter stays if its outcome is unknown (resolve it first), or if it would be refused again,
-for example for a missing key. Correct the worker, then add --refused. --failed releases a record
+for example for a missing key. Correct the worker, then add --refused. --failed allows a retry
 only for a letter that a worker wrote.
 
 Give keys to redrive only those operations. You can interrupt redrive and run it again at any time.
@@ -57,7 +57,7 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 	f.StringSliceVar(&r.Reasons, "only", nil, "only these `reasons`, as in attempts_exhausted,outcome_pending")
 	_ = cmd.RegisterFlagCompletionFunc("only",
 		cobra.FixedCompletions(reasons.All(), cobra.ShellCompDirectiveNoFileComp))
-	f.BoolVar(&r.include.Failed, "failed", false, "also release and send back failed operations")
+	f.BoolVar(&r.include.Failed, "failed", false, "also send back failed operations, and allow their retry")
 	f.BoolVar(&r.include.Refused, "refused", false, "also send back messages that the worker refused, once it is fixed")
 	f.IntVar(&r.Limit, "limit", 1000, "handle at most this many dead letters")
 	f.DurationVar(&r.Idle, "idle", 5*time.Second, "stop receiving when no dead letter has arrived for this long")
@@ -83,7 +83,7 @@ On SQS, give --queue; its redrive policy names the dead-letter queue. On Kafka, 
 func (r *redriveFlags) check() error {
 	switch {
 	case r.include.Failed && strings.TrimSpace(r.by.Reason) == "":
-		return usage("--failed releases records: say why with --reason")
+		return usage("--failed allows retries: say why with --reason")
 	case r.Limit < 1 || r.Limit > 100_000:
 		return usage("--limit is %d; it must be from 1 to 100,000", r.Limit)
 	case r.Idle < time.Second:

@@ -52,7 +52,7 @@ Exit codes:
 	}{
 		{"Investigate", []*cobra.Command{a.console(), a.list(), a.inspect(), a.decisions(), a.tail(), a.doctor()}},
 		{"Decide", []*cobra.Command{
-			a.finishStep(), a.resolve(), a.release(), a.fail(), a.forget(), a.dismiss(), a.redrive(),
+			a.finishStep(), a.resolve(), a.allowRetry(), a.fail(), a.forget(), a.dismiss(), a.redrive(),
 		}},
 		{"Maintain", []*cobra.Command{a.tables(), a.purge(), a.archive(), a.estimate(), a.send()}},
 	} {

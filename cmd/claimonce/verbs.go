@@ -50,22 +50,22 @@ this program cannot seal, and the consumer refuses an unsealed result.`,
 	return cmd
 }
 
-func (a *app) release() *cobra.Command {
-	dec := &operator.Decision{Verb: operator.VerbRelease}
+func (a *app) allowRetry() *cobra.Command {
+	dec := &operator.Decision{Verb: operator.VerbAllowRetry}
 	cmd := a.decision(&cobra.Command{
 		Short: "Let an operation run again, from its first unfinished step",
-		Long: `release lets an operation run again. First check at the provider that the interrupted step did not
+		Long: `allow-retry lets an operation run again. First check at the provider that the interrupted step did not
 take effect and that no request is still in flight. Without such a step, check the whole operation.
 
 It runs when its message next arrives: from the queue, from a redrive or from its producer. Finished
 steps don't run again. It gets new provider keys unless an earlier attempt is in doubt.
 
-If the provider refused the step after a doubt, release makes that refusal a decline. The step then
+If the provider refused the step after a doubt, allow-retry makes that refusal a decline. The step then
 does not run again, and the handler may compensate.`,
-		Example: `  claimonce release 4:acme6:refundorder-17 --reason 'not in their list, an hour after the timeout'`,
+		Example: `  claimonce allow-retry 4:acme6:refundorder-17 --reason 'not in their list, an hour after the timeout'`,
 	}, dec)
 	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the message again (required if the outcome is known)")
-	cmd.Flags().BoolVar(&dec.SecondEffect, "second-effect", false, "release a completed operation and repeat it")
+	cmd.Flags().BoolVar(&dec.SecondEffect, "second-effect", false, "allow a retry of a completed operation, which repeats its effect")
 	return cmd
 }
 
@@ -85,8 +85,8 @@ func (a *app) forget() *cobra.Command {
 	dec := &operator.Decision{Verb: operator.VerbForget}
 	cmd := a.decision(&cobra.Command{
 		Short: "Free a key for a corrected request",
-		Long: `forget lets a corrected request use the key of a completed, failed or released operation. Normally a
-different request with the same key is refused. If the outcome is unknown, use resolve, release or
+		Long: `forget lets a corrected request use the key of a completed, failed or retryable operation. Normally a
+different request with the same key is refused. If the outcome is unknown, use resolve, allow-retry or
 fail first. forget refuses a half-done operation, because its finished steps would run again.`,
 		Example: `  claimonce forget 4:acme6:refundorder-17 --reason 'wrong amount' --resend 'the shop, corrected'`,
 		PreRunE: func(*cobra.Command, []string) error {
@@ -103,9 +103,9 @@ fail first. forget refuses a half-done operation, because its finished steps wou
 func (a *app) dismiss() *cobra.Command {
 	return a.decision(&cobra.Command{
 		Short: "Take an unwanted operation off the attention list",
-		Long: `dismiss takes a released operation off the attention list and lets its record expire. For a
+		Long: `dismiss takes a retryable operation off the attention list and lets its record expire. For a
 completed operation, it drops the unsent outgoing messages. If the outcome is unknown, use resolve,
-release or fail first. dismiss does not undo finished steps, and they can repeat after the expiry.`,
+allow-retry or fail first. dismiss does not undo finished steps, and they can repeat after the expiry.`,
 		Example: `  claimonce dismiss 4:acme6:refundorder-17 --reason 'the customer withdrew the order'`,
 	}, &operator.Decision{Verb: operator.VerbDismiss})
 }

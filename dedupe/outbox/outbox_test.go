@@ -86,13 +86,13 @@ func TestMessagesOfAnOverrideAreNew(t *testing.T) {
 	l := newLedger(t, reg, dedupe.AtLeastOnce(), office.Config())
 	before := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	_, err := decision.Override(t.Context(), l, before, rules.Override{
-		Action: rules.ActionRelease, Operator: "ann", Reason: "lost", Resend: "ann",
+		Action: rules.ActionAllowRetry, Operator: "ann", Reason: "lost", Resend: "ann",
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if rec := reg.Get(key); rec.Outgoing != 0 || rec.Result != nil {
-		t.Errorf("released with %d messages", rec.Outgoing)
+		t.Errorf("retryable with %d messages", rec.Outgoing)
 	}
 	after := completing(t, l, dedupe.Result{}, sendingTo(t, "mails"))
 	if _, err := ledgertest.Engine(l).Dispatch(t.Context(), before, true); err != nil {

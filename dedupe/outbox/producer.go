@@ -62,7 +62,7 @@ func Stage(
 		if err := seen.Validate(); err != nil {
 			return err
 		}
-		expect = store.AtRevision(seen.Revision) // An operator may have released the key.
+		expect = store.AtRevision(seen.Revision) // An operator may have allowed a retry.
 	}
 }
 

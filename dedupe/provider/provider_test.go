@@ -19,7 +19,7 @@ import (
 const (
 	paid     = store.StateCompleted
 	declined = store.StateFailed
-	notBegun = store.StateReleased
+	notBegun = store.StateRetryable
 	inDoubt  = store.StateUnknown
 )
 

@@ -23,7 +23,7 @@ func TestLookingAgainInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, b, w := newLedger(t, memory.New(), marked), newBank(), &watch{}
 		dies(t, l, "taken", begins(t, b, true))
-		ledgertest.Run(t.Context(), claim(t, l, "released").Operation,
+		ledgertest.Run(t.Context(), claim(t, l, "retryable").Operation,
 			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, dedupe.NotCommitted(errors.New("busy"))
 			})
@@ -37,7 +37,7 @@ func TestLookingAgainInTime(t *testing.T) {
 		}))
 		defer running(t, r)()
 		r.Hint(keyOf("taken"))
-		r.Hint(keyOf("released"))
+		r.Hint(keyOf("retryable"))
 		time.Sleep(time.Minute)
 		if got := stateOf(t, l, "taken"); got != store.StateCompleted {
 			t.Errorf("taken by another: %v, want completed as soon as it was free", got)

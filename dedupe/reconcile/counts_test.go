@@ -10,7 +10,7 @@ import (
 
 // counts are the totals of a runner's events.
 type counts struct {
-	Completed, Found, Released  int64 // the kinds of KindResolved
+	Completed, Found, Retryable int64 // the kinds of KindResolved
 	StillUnknown, Hung, HungNow int64 // each is a part of the one before
 	Discarded, GivenUp, Listed  int64
 	Dispatched, NotSent, Errors int64
@@ -48,7 +48,7 @@ func (r *runner) countsFrom(first int) (c counts, next int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	of := map[reconcile.Kind]*int64{
-		reconcile.KindResolved: &c.Released, reconcile.KindStillUnknown: &c.StillUnknown, reconcile.KindHung: &c.Hung,
+		reconcile.KindResolved: &c.Retryable, reconcile.KindStillUnknown: &c.StillUnknown, reconcile.KindHung: &c.Hung,
 		reconcile.KindDiscarded: &c.Discarded, reconcile.KindGivenUp: &c.GivenUp, reconcile.KindListed: &c.Listed,
 		reconcile.KindDispatched: &c.Dispatched, reconcile.KindNotSent: &c.NotSent, reconcile.KindError: &c.Errors,
 		reconcile.KindScanLate: new(int64),

@@ -38,8 +38,8 @@ func TestDamagedRecordIsReportedOnceAndResolvedAfterItsRepair(t *testing.T) {
 			if n != 1 || strings.Count(log.String(), "must repair") != 1 {
 				t.Errorf("%v: got %d warnings, want one that asks for a repair:\n%.300s", state, n, log.String())
 			}
-			if got := stateOf(t, l, 1); got != store.StateReleased {
-				t.Errorf("%v: got %v after the repair, want released", state, got)
+			if got := stateOf(t, l, 1); got != store.StateRetryable {
+				t.Errorf("%v: got %v after the repair, want retryable", state, got)
 			}
 		})
 	}

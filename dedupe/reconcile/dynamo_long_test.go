@@ -47,7 +47,7 @@ func TestLIF04_ThreeRunnersOverOneTable(t *testing.T) {
 			stop()
 		}
 		for i := range 40 {
-			want := map[bool]store.State{true: store.StateCompleted, false: store.StateReleased}[i%2 == 0]
+			want := map[bool]store.State{true: store.StateCompleted, false: store.StateRetryable}[i%2 == 0]
 			if got := stateOf(t, l, i); got != want {
 				t.Errorf("operation %d is %v, want %v", i, got, want)
 			}

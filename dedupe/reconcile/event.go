@@ -31,7 +31,7 @@ type Event struct {
 	Kind      Kind
 	Key       dedupe.Key
 	State     store.State   // of the record afterwards, as far as it is known
-	Found     bool          // the provider has the interrupted step; if State is released, the operation is half done
+	Found     bool          // the provider has the interrupted step; if State is retryable, the operation is half done
 	Questions int           // how often it was asked about, this time included
 	Took      time.Duration // how long the question or the scan took
 	Err       error         // may come from a finder and quote a payload

@@ -34,8 +34,8 @@ func TestAQuestionThatHangsIsNotPutAgain(t *testing.T) {
 			time.Sleep(time.Hour)
 			suspects(t, l, i)
 			time.Sleep(10 * time.Minute)
-			if got := stateOf(t, l, i); got != store.StateReleased {
-				t.Fatalf("%v after %d h, want released: %+v", got, i, r.Counts())
+			if got := stateOf(t, l, i); got != store.StateRetryable {
+				t.Fatalf("%v after %d h, want retryable: %+v", got, i, r.Counts())
 			}
 		}
 		if n := r.Counts().HungNow; n != 1 || asked.Load() != 1 {
@@ -43,8 +43,8 @@ func TestAQuestionThatHangsIsNotPutAgain(t *testing.T) {
 		}
 		close(hang)
 		time.Sleep(2 * time.Hour)
-		if got := stateOf(t, l, "hangs"); got != store.StateReleased || asked.Load() != 2 {
-			t.Errorf("%v after %d questions, want released by a second one", got, asked.Load())
+		if got := stateOf(t, l, "hangs"); got != store.StateRetryable || asked.Load() != 2 {
+			t.Errorf("%v after %d questions, want retryable by a second one", got, asked.Load())
 		}
 	})
 }

@@ -14,7 +14,7 @@ func (r *Runner) log(ctx context.Context, e Event) {
 	switch e.Kind {
 	case KindResolved:
 		text = "an unknown outcome was resolved"
-		if e.Found && e.State == store.StateReleased {
+		if e.Found && e.State == store.StateRetryable {
 			text += ": the step took effect, and the next delivery does the rest"
 		}
 	case KindDispatched:

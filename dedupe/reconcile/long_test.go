@@ -42,8 +42,8 @@ func TestWhatComesBackFromPeople(t *testing.T) {
 		l, b := newLedger(t, memory.New(), marked), newBank()
 		suspects(t, l, 1)
 		rec, err := l.Load(t.Context(), keyOf(1))
-		if err == nil { // released, and still on the list
-			_, err = decision.Resolve(t.Context(), l, rec, "ann", "it is not there", store.StateReleased, nil)
+		if err == nil { // retryable, and still on the list
+			_, err = decision.Resolve(t.Context(), l, rec, "ann", "it is not there", store.StateRetryable, nil)
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -32,12 +32,12 @@ func TestOPS12_WhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
 			return nil
 		})
 		r := newRunner(t, l, lookUp(b.lookUp), settings)
-		if c, _ := r.RunOnce(ctx); c.Released != 0 {
+		if c, _ := r.RunOnce(ctx); c.Retryable != 0 {
 			t.Fatalf("%+v, want none settled", c)
 		}
 		store.failing(func(string) error { return nil })
-		if c, err := r.RunOnce(t.Context()); err != nil || c.Released != 1 {
-			t.Errorf("%+v, %v; want one released", c, err)
+		if c, err := r.RunOnce(t.Context()); err != nil || c.Retryable != 1 {
+			t.Errorf("%+v, %v; want one retryable", c, err)
 		}
 	})
 }
@@ -65,8 +65,8 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 		stop := running(t, newRunner(t, newLedger(t, mine, marked), lookUp(b.lookUp), settings))
 		time.Sleep(3 * time.Minute)
 		stop()
-		if got := stateOf(t, l, 1); !taken || got != store.StateReleased {
-			t.Errorf("%v (taken by another: %t), want released", got, taken)
+		if got := stateOf(t, l, 1); !taken || got != store.StateRetryable {
+			t.Errorf("%v (taken by another: %t), want retryable", got, taken)
 		}
 	})
 }
@@ -123,8 +123,8 @@ func TestSendingEnds(t *testing.T) {
 		time.Sleep(time.Second)
 		suspects(t, l, 2)
 		time.Sleep(5 * time.Minute)
-		if got := stateOf(t, l, 2); got != store.StateReleased {
-			t.Errorf("another record is %v, want released meanwhile", got)
+		if got := stateOf(t, l, 2); got != store.StateRetryable {
+			t.Errorf("another record is %v, want retryable meanwhile", got)
 		}
 	})
 }

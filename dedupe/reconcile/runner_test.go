@@ -40,8 +40,8 @@ func TestLIF04_CrashBeforeAndAfterTheEffect(t *testing.T) {
 					defer running(t, newRunner(t, l, by(b), settings))()
 				}
 				time.Sleep(2 * time.Minute)
-				if got := stateOf(t, l, "before"); got != store.StateReleased {
-					t.Errorf("before the effect: %v, want released", got)
+				if got := stateOf(t, l, "before"); got != store.StateRetryable {
+					t.Errorf("before the effect: %v, want retryable", got)
 				}
 				rec, _ := l.Load(t.Context(), keyOf("after"))
 				if rec.State != store.StateCompleted || string(rec.Result.Body) != `"found"` {
@@ -180,7 +180,7 @@ func TestOPS12_AfterAnOutage(t *testing.T) {
 		r := newRunner(t, l, ask, with(func(c *config) { c.ScanRate = 100 }))
 		time.Sleep(10 * time.Minute)
 		first, err := r.RunOnce(stopped)
-		if err == nil || first.Completed+first.Released >= 499 {
+		if err == nil || first.Completed+first.Retryable >= 499 {
 			t.Errorf("stopped: %+v, %v", first, err)
 		}
 		time.Sleep(2 * time.Minute)
@@ -191,8 +191,8 @@ func TestOPS12_AfterAnOutage(t *testing.T) {
 		if done := first.Completed + second.Completed; done != 299 {
 			t.Errorf("%d completed, want 299: %+v, then %+v", done, first, second)
 		}
-		if free := first.Released + second.Released; free != 200 {
-			t.Errorf("%d released, want 200", free)
+		if free := first.Retryable + second.Retryable; free != 200 {
+			t.Errorf("%d retryable, want 200", free)
 		}
 		if got := stateOf(t, l, 7); got != store.StateUnknown || first.Hung+second.Hung == 0 {
 			t.Errorf("the one whose question hangs is %v, %+v; want unknown and told", got, second)

@@ -36,18 +36,18 @@ func TestWhatNoListHolds(t *testing.T) {
 		"in progress, nothing begun": {marked, func(t *testing.T, l *dedupe.Ledger, _ *bank) {
 			t.Helper()
 			dies(t, l, 1, func(context.Context, *dedupe.Operation) {})
-		}, store.StateReleased, true},
+		}, store.StateRetryable, true},
 		"in progress, rerun": {dedupe.AtLeastOnce(), func(t *testing.T, l *dedupe.Ledger, _ *bank) {
 			t.Helper()
 			dies(t, l, 1, func(context.Context, *dedupe.Operation) {})
-		}, store.StateReleased, true},
-		"released": {dedupe.AtLeastOnce(), func(t *testing.T, l *dedupe.Ledger, _ *bank) {
+		}, store.StateRetryable, true},
+		"retryable": {dedupe.AtLeastOnce(), func(t *testing.T, l *dedupe.Ledger, _ *bank) {
 			t.Helper()
 			ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 					return dedupe.Result{}, errors.New("boom")
 				})
-		}, store.StateReleased, true},
+		}, store.StateRetryable, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -57,7 +57,7 @@ func TestWhatNoListHolds(t *testing.T) {
 				defer running(t, newRunner(t, l, lookUp(b.lookUp),
 					with(func(c *config) { c.Observe = w.observe })))()
 				time.Sleep(20 * time.Hour)
-				if c.troubled && stateOf(t, l, 1) == store.StateReleased && w.of(reconcile.KindListed) != 0 {
+				if c.troubled && stateOf(t, l, 1) == store.StateRetryable && w.of(reconcile.KindListed) != 0 {
 					t.Errorf("listed before AttentionAfter had passed")
 				}
 				time.Sleep(10 * time.Hour)

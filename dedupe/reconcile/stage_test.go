@@ -21,7 +21,7 @@ func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
 	t.Parallel()
 	for name, earlier := range map[string]func(*testing.T, *dedupe.Ledger, *runner){
 		// As when the scan finds a worker that stalls, which then gives its operation back.
-		"released, to be looked at in a day": func(t *testing.T, l *dedupe.Ledger, r *runner) {
+		"retryable, to be looked at in a day": func(t *testing.T, l *dedupe.Ledger, r *runner) {
 			t.Helper()
 			ledgertest.Run(t.Context(), claim(t, l, 1).Operation,
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
@@ -36,7 +36,7 @@ func TestAnEarlierPlanDelaysNoQuestion(t *testing.T) {
 			time.Sleep(6 * time.Hour)
 			rec, err := l.Load(t.Context(), keyOf(1))
 			if err == nil {
-				_, err = decision.Resolve(t.Context(), l, rec, "ann", "the bank says no", store.StateReleased, nil)
+				_, err = decision.Resolve(t.Context(), l, rec, "ann", "the bank says no", store.StateRetryable, nil)
 			}
 			if err != nil {
 				t.Fatal(err)

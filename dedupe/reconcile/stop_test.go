@@ -122,8 +122,8 @@ func TestAGoroutineThatEnds(t *testing.T) {
 				})))
 				time.Sleep(10 * time.Minute)
 				stop()
-				if got := stateOf(t, l, 1); got != store.StateReleased || !ended.Load() {
-					t.Errorf("%v (ended: %t), want released", got, ended.Load())
+				if got := stateOf(t, l, 1); got != store.StateRetryable || !ended.Load() {
+					t.Errorf("%v (ended: %t), want retryable", got, ended.Load())
 				}
 			})
 		})

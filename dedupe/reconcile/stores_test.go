@@ -84,7 +84,7 @@ const listedRecords = 12_500
 func (s longList) Load(_ context.Context, key dedupe.Key) (store.Record, error) {
 	s.loads.Add(1)
 	return store.Record{
-		Schema: store.SchemaVersion, Key: key, State: store.StateReleased,
+		Schema: store.SchemaVersion, Key: key, State: store.StateRetryable,
 		NeedsAttention: store.AttentionExhausted, AttentionAt: s.at,
 	}, nil
 }

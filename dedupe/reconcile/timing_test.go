@@ -137,7 +137,7 @@ func TestHungQuestionsAreBounded(t *testing.T) {
 		}
 		close(hang)
 		synctest.Wait()
-		if c := r.Counts(); c.HungNow != 0 || c.Released != 0 {
+		if c := r.Counts(); c.HungNow != 0 || c.Retryable != 0 {
 			t.Errorf("%+v, want none that hangs, and no late answer taken", c)
 		}
 	})

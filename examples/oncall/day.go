@@ -25,8 +25,8 @@ func healthyDay(now time.Time) (entries []audit.Entry) {
 		case luck < 3:
 			entries = append(entries, attempt(e, "fail", "failed", "declined", "the card has expired")...)
 		case luck < 9:
-			entries = append(entries, attempt(e, "release", "released", "not_begun", "429 Too Many Requests")...)
-			e.Time, e.To = e.Time.Add(5*time.Second), "released"
+			entries = append(entries, attempt(e, "release", "retryable", "not_begun", "429 Too Many Requests")...)
+			e.Time, e.To = e.Time.Add(5*time.Second), "retryable"
 			fallthrough
 		default:
 			entries = append(entries, attempt(e, "complete", "completed", "finished", "")...)

@@ -50,7 +50,7 @@ func (w *world) answer(ctx context.Context, desk *operator.Desk, rec store.Recor
 	step, _ := rec.Interrupted()
 	account := rec.Labels["account"]
 	d := operator.Decision{
-		Verb: operator.VerbRelease, Revision: rec.Revision,
+		Verb: operator.VerbAllowRetry, Revision: rec.Revision,
 		By: operator.Actor{Name: "on call", Reason: "the provider's statement does not have it"},
 	}
 	for _, key := range rec.DownstreamKeys(step.Step) {

@@ -27,22 +27,22 @@ func RedriveCanPayAgain(rec store.Record, now time.Time) bool {
 	if rec.State == store.StateCompleted {
 		return !rec.ExpiresAt.IsZero() && rec.ExpiresAt.Before(now.Add(queueTime))
 	}
-	return rec.State != store.StateReleased || ReleasedInDoubt(rec)
+	return rec.State != store.StateRetryable || RetryableInDoubt(rec)
 }
 
-// ReleasedInDoubt reports whether a released record has a doubt that nobody has answered. A person's or a reconciler's
-// release is such an answer. It clears FirstAttemptAt until the operation runs again.
-func ReleasedInDoubt(rec store.Record) bool {
+// RetryableInDoubt reports whether a retryable record has a doubt that nobody has answered. A person or a reconciler
+// answers it by allowing a retry. That clears FirstAttemptAt until the operation runs again.
+func RetryableInDoubt(rec store.Record) bool {
 	return rec.MayHaveEffect && !rec.FirstAttemptAt.IsZero()
 }
 
-// ReleasedWithoutDoubt reports whether the operation may run again, and has had no effect beyond its finished steps.
-func ReleasedWithoutDoubt(rec store.Record) bool {
-	return rec.State == store.StateReleased && !rec.MayHaveEffect
+// RetryableWithoutDoubt reports whether the operation may run again, and has had no effect beyond its finished steps.
+func RetryableWithoutDoubt(rec store.Record) bool {
+	return rec.State == store.StateRetryable && !rec.MayHaveEffect
 }
 
 // OutcomeKnown reports whether the record leaves no doubt about an effect.
-func OutcomeKnown(rec store.Record) bool { return Finished(rec) || ReleasedWithoutDoubt(rec) }
+func OutcomeKnown(rec store.Record) bool { return Finished(rec) || RetryableWithoutDoubt(rec) }
 
 // Finished reports whether the operation has ended for good.
 func Finished(rec store.Record) bool {

@@ -18,8 +18,8 @@ var (
 	errNoResend  = errors.New("say in Resend who sends the message again: nothing else will run it")
 )
 
-// Resolve records the outcome of an operation that is unknown, abandoned or released. It costs one write.
-// to is StateCompleted, StateFailed or StateReleased. res may be nil; its Outgoing messages are stored to be sent.
+// Resolve records the outcome of an operation that is unknown, abandoned or retryable. It costs one write.
+// to is StateCompleted, StateFailed or StateRetryable. res may be nil; its Outgoing messages are stored to be sent.
 func Resolve(
 	ctx context.Context, l *dedupe.Ledger, seen store.Record, who, reason string, to store.State, res *dedupe.Result,
 ) (store.Record, error) {
@@ -38,8 +38,8 @@ func resolve(ctx context.Context, l *dedupe.Ledger, seen store.Record, e rules.R
 	return (*engine.Ledger)(l).Apply(ctx, seen, e)
 }
 
-// Override releases, forgets, dismisses or corrects a record. It costs one write.
-// Operator and Reason are required. A release or a forget also needs Resend.
+// Override allows a retry, or forgets, dismisses or corrects a record. It costs one write.
+// Operator and Reason are required. Allow-retry and forget also need Resend.
 func Override(ctx context.Context, l *dedupe.Ledger, seen store.Record, o rules.Override) (store.Record, error) {
 	o.NewOwner = rand.Text()
 	var err error

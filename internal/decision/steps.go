@@ -16,7 +16,7 @@ func MayHaveStepsLeft(rec store.Record) bool {
 }
 
 // Refused reports whether the provider has refused the interrupted step after a doubt.
-// A person's release then makes that refusal a decline.
+// A person who allows a retry then makes that refusal a decline.
 func Refused(rec store.Record) bool {
 	step, _ := rec.Interrupted()
 	return step.Text != ""
@@ -49,7 +49,7 @@ func noteAnswer(e *audit.Entry, before store.Record, ev rules.Event) {
 	e.Step, e.Answer = step.Step, audited.NoEffect
 	if answer.Happened {
 		e.Answer, e.ProviderID = audited.Finished, strings.ToValidUTF8(answer.ID, "")
-	} else if answer.To == store.StateReleased && Refused(before) {
+	} else if answer.To == store.StateRetryable && Refused(before) {
 		e.Answer = audited.Declined
 	}
 }

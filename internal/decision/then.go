@@ -22,13 +22,13 @@ func ThenResolved(rec store.Record) string {
 	return ThenCompleted
 }
 
-// ThenReleased is the consequence of a release.
-func ThenReleased(rec store.Record) string {
+// ThenRetryable is the consequence of allowing a retry.
+func ThenRetryable(rec store.Record) string {
 	then := "The next message or request with this key runs."
 	switch {
 	case Refused(rec):
 		return "The step counts as declined. At the next delivery the handler gets the refusal, and may compensate."
-	case ReleasedWithoutDoubt(rec):
+	case RetryableWithoutDoubt(rec):
 		then = "The next message or request with this key runs with new provider keys."
 	}
 	if rec.HalfDone() {

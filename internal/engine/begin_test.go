@@ -116,13 +116,13 @@ func TestStepThatWasNotBegun(t *testing.T) {
 		end, err error
 		want     store.State
 	}{
-		"then an error":         {"", nil, boom, store.StateReleased},
+		"then an error":         {"", nil, boom, store.StateRetryable},
 		"then Permanent":        {"", nil, dedupe.Permanent(boom), store.StateFailed},
 		"again, in doubt":       {"charge", boom, errNotNow, store.StateUnknown},
-		"again, not begun":      {"charge", errNotNow, boom, store.StateReleased},
+		"again, not begun":      {"charge", errNotNow, boom, store.StateRetryable},
 		"again, finished":       {"charge", nil, nil, store.StateCompleted},
 		"another one in doubt":  {"mail", boom, errNotNow, store.StateUnknown},
-		"another one not begun": {"mail", errNotNow, boom, store.StateReleased},
+		"another one not begun": {"mail", errNotNow, boom, store.StateRetryable},
 		"another one declined":  {"mail", dedupe.Permanent(boom), dedupe.Permanent(boom), store.StateFailed},
 	} {
 		for _, wait := range []time.Duration{0, time.Minute} { // Renewals fall into the longer wait.
@@ -206,8 +206,8 @@ func TestFailedBeginClosesOnlyAMarkThatItAdded(t *testing.T) {
 					return err
 				})
 				rec := ln.Get(key)
-				if rec.State != store.StateReleased || rec.MayHaveEffect || rec.HalfDone() != earlier {
-					t.Errorf("an earlier step: %t: got %v with %v, want released", earlier, rec.State, rec.Marks)
+				if rec.State != store.StateRetryable || rec.MayHaveEffect || rec.HalfDone() != earlier {
+					t.Errorf("an earlier step: %t: got %v with %v, want retryable", earlier, rec.State, rec.Marks)
 				}
 			})
 		}

@@ -49,7 +49,7 @@ func TestCallsPerClaim(t *testing.T) {
 		ledgertest.Run(t.Context(), a.Operation, returning(dedupe.NotCommitted(errors.New("no"))))
 		calls("release that exhausts", 0, 1)
 		a = claim(t, l, bodyA)
-		calls("claim of a released record", 0, 2)
+		calls("claim of a retryable record", 0, 2)
 		ledgertest.Run(t.Context(), a.Operation, returning(nil))
 		calls("completion", 0, 1)
 		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeReplay)
@@ -113,8 +113,8 @@ func TestClaimGivenUpSinceItsContextEnded(t *testing.T) {
 		if _, err := ledgertest.Engine(l).Claim(ctx, request(t, l, key, bodyA)); err == nil {
 			t.Fatal("a claim succeeded after its context had ended")
 		}
-		if rec := ln.Get(key); rec.State != store.StateReleased || rec.Attempt != 0 {
-			t.Errorf("the record is %v with attempt %d; want released, 0", rec.State, rec.Attempt)
+		if rec := ln.Get(key); rec.State != store.StateRetryable || rec.Attempt != 0 {
+			t.Errorf("the record is %v with attempt %d; want retryable, 0", rec.State, rec.Attempt)
 		}
 	})
 }

@@ -41,13 +41,13 @@ func TestUSR15_OverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 		action rules.Action
 		newKey bool
 	}{
-		"completed, released":  {nil, rules.ActionRelease, true},
-		"completed, forgotten": {nil, rules.ActionForget, true},
-		"declined, released":   {dedupe.Permanent(no), rules.ActionRelease, true},
-		"declined, forgotten":  {dedupe.Permanent(no), rules.ActionForget, true},
-		"unknown, released":    {dedupe.Unknown(no), rules.ActionRelease, false},
-		"timed out, released":  {no, rules.ActionRelease, false},
-		"timed out, forgotten": {no, rules.ActionForget, false},
+		"completed, retry allowed": {nil, rules.ActionAllowRetry, true},
+		"completed, forgotten":     {nil, rules.ActionForget, true},
+		"declined, retry allowed":  {dedupe.Permanent(no), rules.ActionAllowRetry, true},
+		"declined, forgotten":      {dedupe.Permanent(no), rules.ActionForget, true},
+		"unknown, retry allowed":   {dedupe.Unknown(no), rules.ActionAllowRetry, false},
+		"timed out, retry allowed": {no, rules.ActionAllowRetry, false},
+		"timed out, forgotten":     {no, rules.ActionForget, false},
 	} {
 		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
 		first, s := attemptWith(t, l, c.first, "pay")
@@ -100,8 +100,8 @@ func TestUSR15_KeysStayAfterAPartialEffect(t *testing.T) {
 	for _, herr := range []error{dedupe.Permanent(no), dedupe.NotCommitted(no)} {
 		l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), dedupe.Config{})
 		_, s := attemptWith(t, l, herr, "charge", "payout")
-		if s.State != store.StateReleased {
-			t.Fatalf("got %v, want released: failed would mean that nothing took effect", s.State)
+		if s.State != store.StateRetryable {
+			t.Fatalf("got %v, want retryable: failed would mean that nothing took effect", s.State)
 		}
 		attemptWith(t, l, dedupe.RetryWithNewKey(no), "charge", "payout")
 		if got := lookedAt(t.Context(), l, key).DownstreamKey("charge", 0); got != s.Record.DownstreamKey("charge", 0) {
@@ -113,8 +113,8 @@ func TestUSR15_KeysStayAfterAPartialEffect(t *testing.T) {
 	}
 }
 
-// A provider may keep its refusals under their keys. If every attempt was refused, a person's release starts anew.
-func TestReleaseAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
+// A provider may keep its refusals under their keys. If every attempt was refused, an allowed retry starts anew.
+func TestAllowRetryAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
 	t.Parallel()
 	refused := dedupe.NotCommitted(errors.New("the balance is too low"))
 	for mode, recovery := range byMode {
@@ -124,13 +124,13 @@ func TestReleaseAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
 		if redriven != first {
 			t.Errorf("%v: a redrive got a new key, want the old one", mode)
 		}
-		override := rules.Override{Action: rules.ActionRelease, Operator: "ann", Reason: "funded", Resend: "ann"}
+		override := rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "funded", Resend: "ann"}
 		rec, err := decision.Override(t.Context(), l, s.Record, override)
 		if err != nil || rec.MayHaveEffect {
-			t.Errorf("%v: got %v and the doubt %t, want a release without doubt", mode, err, rec.MayHaveEffect)
+			t.Errorf("%v: got %v and the doubt %t, want retryable without doubt", mode, err, rec.MayHaveEffect)
 		}
-		if released, _ := attemptWith(t, l, nil, "pay"); released == first {
-			t.Errorf("%v: the run after the release has the key that the provider refused", mode)
+		if retried, _ := attemptWith(t, l, nil, "pay"); retried == first {
+			t.Errorf("%v: the allowed retry has the key that the provider refused", mode)
 		}
 	}
 }

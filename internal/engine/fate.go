@@ -11,7 +11,7 @@ type Fate uint8
 
 // The fates. The zero value keeps the message.
 const (
-	FateRetry      Fate = iota // the attempt was released, so the message must come back
+	FateRetry      Fate = iota // the record is retryable, so the message must come back
 	FateBusy                   // another attempt is running
 	FatePending                // the outcome is unknown, and a reconciler may find it out
 	FateUnrecorded             // the outcome was not recorded, or another worker owns the operation now
@@ -66,7 +66,7 @@ func (r *Report) Fate() Fate {
 		return FateFailed
 	case r.State == store.StateUnknown:
 		return fateOfUnknown(&r.Record)
-	case r.State == store.StateReleased:
+	case r.State == store.StateRetryable:
 		return FateRetry
 	}
 	return FateUnrecorded

@@ -70,7 +70,7 @@ func wantPanicTold(t *testing.T, at string, s engine.Report, told []string, log 
 	case "complete":
 		want = store.StateInProgress
 	case "begin": // The step did not run, so the handler's nil does not count.
-		want, event = store.StateReleased, "release"
+		want, event = store.StateRetryable, "release"
 	}
 	written := s.Err == nil
 	if s.State != want || s.Event != event ||

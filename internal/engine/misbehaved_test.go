@@ -34,8 +34,8 @@ func TestHandlerReturnsATypedNil(t *testing.T) {
 		var e *nilError
 		return e //nolint:nilness // what is tested
 	})
-	if s.State != store.StateReleased || !strings.Contains(reg.Get(key).Reason, "nilError") {
-		t.Errorf("got %v, reason %q; want released, with the error's type", s.State, reg.Get(key).Reason)
+	if s.State != store.StateRetryable || !strings.Contains(reg.Get(key).Reason, "nilError") {
+		t.Errorf("got %v, reason %q; want retryable, with the error's type", s.State, reg.Get(key).Reason)
 	}
 }
 
@@ -49,8 +49,8 @@ func TestTypedNilThatWraps(t *testing.T) {
 	reg := newRegister()
 	l := newLedger(t, reg, dedupe.AtLeastOnce(), cfg)
 	s := inHandler(t, l, func(context.Context, *dedupe.Operation) error { return none })
-	if s.State != store.StateReleased || !strings.Contains(reg.Get(key).Reason, "url.Error") {
-		t.Errorf("got %v, reason %q; want released, with the error's type", s.State, reg.Get(key).Reason)
+	if s.State != store.StateRetryable || !strings.Contains(reg.Get(key).Reason, "url.Error") {
+		t.Errorf("got %v, reason %q; want retryable, with the error's type", s.State, reg.Get(key).Reason)
 	}
 	s = inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
 		return outbox.Send(ctx, op, dedupe.Outgoing{To: "replies"})
@@ -71,13 +71,13 @@ func TestReasonsOfAnswersAreCut(t *testing.T) {
 		inHandler(t, l, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 		c, err := engine.Take(t.Context(), ledgertest.Engine(l), key, engine.TakeOptions{})
 		if err == nil {
-			_, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateReleased, Reason: long})
+			_, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateRetryable, Reason: long})
 		}
 		if n := len(reg.Get(key).Reason); err != nil || n == 0 || n > 200 {
 			t.Errorf("%v, a reason of %d bytes", err, n)
 		}
 		_, err = decision.Override(t.Context(), l, reg.Get(key), rules.Override{
-			Action: rules.ActionRelease, Operator: "ann", Reason: long, Resend: "ann",
+			Action: rules.ActionAllowRetry, Operator: "ann", Reason: long, Resend: "ann",
 		})
 		if err != nil {
 			t.Error(err)

@@ -25,7 +25,7 @@ func TestResolveNeedsTheRecordAsItWasTaken(t *testing.T) {
 		changed := ln.Get(key)
 		changed.Revision = "another"
 		ln.Put(changed)
-		_, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateReleased, Reason: "asked"})
+		_, err = c.Resolve(t.Context(), rules.Resolve{To: store.StateRetryable, Reason: "asked"})
 		if !errors.Is(err, store.ErrConflict) {
 			t.Errorf("got %v, want %v", err, store.ErrConflict)
 		}

@@ -123,8 +123,8 @@ func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
 		}()
 		time.Sleep(2 * time.Minute)
 		wantOutcome(t, claim(t, l, bodyA), dedupe.OutcomeBusy)
-		if s := <-done; s.State != store.StateReleased || s.Record.Attempt != 0 {
-			t.Errorf("got %v with attempt %d; want released, uncounted", s.State, s.Record.Attempt)
+		if s := <-done; s.State != store.StateRetryable || s.Record.Attempt != 0 {
+			t.Errorf("got %v with attempt %d; want retryable, uncounted", s.State, s.Record.Attempt)
 		}
 	})
 }
@@ -248,7 +248,7 @@ func TestHandlerThatDoesNotReturn(t *testing.T) {
 		},
 	} {
 		for mode, want := range map[string]store.State{
-			"rerun": store.StateReleased, "marked": store.StateReleased, "reconcile": store.StateUnknown,
+			"rerun": store.StateRetryable, "marked": store.StateRetryable, "reconcile": store.StateUnknown,
 		} {
 			t.Run(name+", "+mode, func(t *testing.T) {
 				bubble(t, byMode[mode], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
@@ -273,8 +273,8 @@ func TestNotStartedSinceTheContextIsOver(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(dedupe.ErrDraining)
 		s := ledgertest.Run(ctx, a.Operation, returning(nil))
-		if s.State != store.StateReleased || ln.Get(key).Attempt != 0 || !errors.Is(s.HandlerErr, dedupe.ErrDraining) {
-			t.Errorf("got %v, attempt %d, %v; want released, uncounted", s.State, ln.Get(key).Attempt, s.HandlerErr)
+		if s.State != store.StateRetryable || ln.Get(key).Attempt != 0 || !errors.Is(s.HandlerErr, dedupe.ErrDraining) {
+			t.Errorf("got %v, attempt %d, %v; want retryable, uncounted", s.State, ln.Get(key).Attempt, s.HandlerErr)
 		}
 	})
 }

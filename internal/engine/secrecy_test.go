@@ -89,7 +89,7 @@ func TestOPS08_NoKeyAndNoPayloadInErrorsAndLogs(t *testing.T) {
 		// Reconcilers, operators, a replay that does not fit.
 		_, err = engine.Take(ctx, ledgertest.Engine(l), secret, engine.TakeOptions{})
 		add(err)
-		_, err = decision.Resolve(ctx, l, lookedAt(ctx, l, secret), "ann", "looked", store.StateReleased, nil)
+		_, err = decision.Resolve(ctx, l, lookedAt(ctx, l, secret), "ann", "looked", store.StateRetryable, nil)
 		add(err)
 		_, err = decision.Override(ctx, l, lookedAt(ctx, l, secret), rules.Override{})
 		add(err)

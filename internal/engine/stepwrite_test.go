@@ -35,8 +35,8 @@ func TestStoreOutageBeforeAStepCostsNoAttempt(t *testing.T) {
 			_, err := step(ctx, op, "charge", nil)
 			return err
 		})
-		if r.State != store.StateReleased || r.Record.Attempt != 0 {
-			t.Errorf("got %v after %d attempts, want released after none", r.State, r.Record.Attempt)
+		if r.State != store.StateRetryable || r.Record.Attempt != 0 {
+			t.Errorf("got %v after %d attempts, want retryable after none", r.State, r.Record.Attempt)
 		}
 	})
 }

@@ -20,9 +20,9 @@ func TestTogetherRejected(t *testing.T) {
 		b.closed["fees"] = true
 		s := ledgertest.Run(t.Context(), claim(t, l, bodyA).Operation, posting("cash", "fees"))
 		rec := b.Get(key)
-		if s.State != store.StateReleased || s.Event != "release" ||
+		if s.State != store.StateRetryable || s.Event != "release" ||
 			!errors.Is(s.HandlerErr, store.ErrRejected) || rec.MayHaveEffect {
-			t.Fatalf("got %v by %s, %v, doubtful %v; want released without a doubt",
+			t.Fatalf("got %v by %s, %v, doubtful %v; want retryable without a doubt",
 				s.State, s.Event, s.HandlerErr, rec.MayHaveEffect)
 		}
 		if b.balance("cash") != 0 || b.commits != 1 {
@@ -69,8 +69,8 @@ func TestTogetherRejectedIsNeverDone(t *testing.T) {
 						op.OnRejected(f)
 						return posting("cash")(ctx, op)
 					})
-				if s.State != store.StateReleased || !errors.Is(s.HandlerErr, store.ErrRejected) {
-					t.Errorf("got %v, %v; want released", s.State, s.HandlerErr)
+				if s.State != store.StateRetryable || !errors.Is(s.HandlerErr, store.ErrRejected) {
+					t.Errorf("got %v, %v; want retryable", s.State, s.HandlerErr)
 				}
 			})
 		})
@@ -82,7 +82,7 @@ func TestTogetherLandsAfterARejection(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
 		b.Before = func(next store.Record) {
-			if next.State == store.StateReleased {
+			if next.State == store.StateRetryable {
 				b.mu.Lock()
 				b.closed["cash"] = false
 				b.mu.Unlock()
@@ -132,9 +132,9 @@ func TestTogetherWhoseSetUpNeverComes(t *testing.T) {
 		op := claim(t, l, bodyA).Operation
 		s := ledgertest.RunWith(t.Context(), op, posting("cash"),
 			engine.Conditions{Unwritten: func(err error) { told = append(told, err) }})
-		if s.State != store.StateReleased || !errors.Is(s.HandlerErr, store.ErrRejected) ||
+		if s.State != store.StateRetryable || !errors.Is(s.HandlerErr, store.ErrRejected) ||
 			!errors.Is(s.HandlerErr, dedupe.ErrSetup) || s.Record.MayHaveEffect {
-			t.Errorf("got %v by %s, %v; want released, with the reason", s.State, s.Event, s.HandlerErr)
+			t.Errorf("got %v by %s, %v; want retryable, with the reason", s.State, s.Event, s.HandlerErr)
 		}
 		if took := time.Since(began); took < time.Minute || took > 2*time.Minute {
 			t.Errorf("given up after %v, want a lease", took)

@@ -178,7 +178,7 @@ func TestTogetherCommitsOnce(t *testing.T) {
 }
 
 // After a lost response, another owner's record does not prove that nothing was committed. The run counts as lost, and
-// is neither released nor repeated.
+// is neither given back nor repeated.
 func TestTogetherLostToAnotherIsNoRelease(t *testing.T) {
 	t.Parallel()
 	inBooks(t, func(t *testing.T, b *books, l *dedupe.Ledger) {
@@ -192,13 +192,13 @@ func TestTogetherLostToAnotherIsNoRelease(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		_, err := decision.Override(t.Context(), l, b.Get(key), rules.Override{
-			Action: rules.ActionRelease, Operator: "ann", Reason: "test", Resend: "ann",
+			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "test", Resend: "ann",
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		s := <-done
-		if s.Outcome != dedupe.OutcomeLost || b.Get(key).State != store.StateReleased || b.Get(key).Attempt != 0 {
+		if s.Outcome != dedupe.OutcomeLost || b.Get(key).State != store.StateRetryable || b.Get(key).Attempt != 0 {
 			t.Errorf("got %v, record %v; want lost and the record as the operator left it", s.Outcome, b.Get(key).State)
 		}
 	})
@@ -234,7 +234,7 @@ func TestTogetherLeavesNoDoubt(t *testing.T) {
 				func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 					return dedupe.Result{}, dedupe.Permanent(errors.New("declined"))
 				})
-			want := map[bool]store.State{true: store.StateFailed, false: store.StateReleased}[transactional]
+			want := map[bool]store.State{true: store.StateFailed, false: store.StateRetryable}[transactional]
 			if s.State != want {
 				t.Errorf("transactional %v: got %v, want %v", transactional, s.State, want)
 			}

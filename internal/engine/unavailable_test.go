@@ -27,21 +27,21 @@ func TestUSR16_AnOutageCostsNoAttempt(t *testing.T) {
 		opts  options
 		want  string
 	}{
-		"one step":          {"marked", 1, out, options{}, "released 0 unavailable"},
-		"wrapped":           {"reconcile", 0, fmt.Errorf("pay: %w", out), options{}, "released 0 unavailable"},
-		"two steps":         {"marked", 2, out, options{}, "released 0 unavailable half done"},
-		"two steps, rerun":  {"rerun", 2, out, options{}, "released 0 unavailable half done"},
+		"one step":          {"marked", 1, out, options{}, "retryable 0 unavailable"},
+		"wrapped":           {"reconcile", 0, fmt.Errorf("pay: %w", out), options{}, "retryable 0 unavailable"},
+		"two steps":         {"marked", 2, out, options{}, "retryable 0 unavailable half done"},
+		"two steps, rerun":  {"rerun", 2, out, options{}, "retryable 0 unavailable half done"},
 		"timeout":           {"marked", 1, dedupe.Unavailable(timeout), options{}, "unknown 1 unavailable"},
 		"cut answer":        {"marked", 1, dedupe.Unavailable(io.EOF), options{}, "unknown 1 unavailable"},
-		"timeout, rerun":    {"rerun", 1, dedupe.Unavailable(timeout), options{}, "released 0 unavailable effect"},
-		"joined, rerun":     {"rerun", 1, errors.Join(timeout, out), options{}, "released 0 unavailable effect"},
+		"timeout, rerun":    {"rerun", 1, dedupe.Unavailable(timeout), options{}, "retryable 0 unavailable effect"},
+		"joined, rerun":     {"rerun", 1, errors.Join(timeout, out), options{}, "retryable 0 unavailable effect"},
 		"permanent":         {"marked", 1, dedupe.Permanent(out), options{}, "failed 1"},
-		"another operation": {"marked", 0, &engine.Error{Err: out}, options{}, "released 1"},
-		"provider up":       {"marked", 1, out, options{ProviderUp: true}, "released 1 unavailable"},
-		"probe":             {"marked", 0, plain, options{Probe: true}, "released 0"},
+		"another operation": {"marked", 0, &engine.Error{Err: out}, options{}, "retryable 1"},
+		"provider up":       {"marked", 1, out, options{ProviderUp: true}, "retryable 1 unavailable"},
+		"probe":             {"marked", 0, plain, options{Probe: true}, "retryable 0"},
 		"probe, unknown":    {"marked", 1, plain, options{Probe: true}, "unknown 1"},
-		"revoked":           {"marked", 0, plain, options{Revoked: true}, "released 0"},
-		"not revoked":       {"marked", 0, plain, options{Revoked: false}, "released 1"},
+		"revoked":           {"marked", 0, plain, options{Revoked: true}, "retryable 0"},
+		"not revoked":       {"marked", 0, plain, options{Revoked: false}, "retryable 1"},
 	} {
 		bubble(t, byMode[c.mode], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			r := ledgertest.RunWith(t.Context(), claim(t, l, bodyA).Operation,
@@ -82,9 +82,9 @@ func TestHandlerOnTheCallersGoroutine(t *testing.T) {
 		want string
 	}{
 		"return": {func() {}, "returned completed"},
-		"panic":  {func() { panic("no") }, "returned released"},
-		"exit":   {runtime.Goexit, "exited released"},
-		"both":   {func() { defer func() { panic("no") }(); runtime.Goexit() }, "exited released"},
+		"panic":  {func() { panic("no") }, "returned retryable"},
+		"exit":   {runtime.Goexit, "exited retryable"},
+		"both":   {func() { defer func() { panic("no") }(); runtime.Goexit() }, "exited retryable"},
 	} {
 		bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *line, l *dedupe.Ledger) {
 			op, got := claim(t, l, bodyA).Operation, make(chan string)

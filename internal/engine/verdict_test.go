@@ -24,27 +24,27 @@ func TestVerdicts(t *testing.T) {
 		rerun, marked, begun, recon store.State
 	}{
 		"plain": {
-			boom, store.StateReleased, store.StateReleased, store.StateUnknown, store.StateUnknown,
+			boom, store.StateRetryable, store.StateRetryable, store.StateUnknown, store.StateUnknown,
 		},
 		"deadline": {
-			context.DeadlineExceeded, store.StateReleased,
-			store.StateReleased, store.StateUnknown, store.StateUnknown,
+			context.DeadlineExceeded, store.StateRetryable,
+			store.StateRetryable, store.StateUnknown, store.StateUnknown,
 		},
 		"cancelled": {
-			wrap(context.Canceled), store.StateReleased,
-			store.StateReleased, store.StateUnknown, store.StateUnknown,
+			wrap(context.Canceled), store.StateRetryable,
+			store.StateRetryable, store.StateUnknown, store.StateUnknown,
 		},
 		"not committed": {
-			dedupe.NotCommitted(boom), store.StateReleased,
-			store.StateReleased, store.StateReleased, store.StateReleased,
+			dedupe.NotCommitted(boom), store.StateRetryable,
+			store.StateRetryable, store.StateRetryable, store.StateRetryable,
 		},
 		"not committed, wrapped": {
-			wrap(dedupe.NotCommitted(boom)), store.StateReleased,
-			store.StateReleased, store.StateReleased, store.StateReleased,
+			wrap(dedupe.NotCommitted(boom)), store.StateRetryable,
+			store.StateRetryable, store.StateRetryable, store.StateRetryable,
 		},
 		"not committed, joined": {
-			errors.Join(boom, dedupe.NotCommitted(boom)), store.StateReleased,
-			store.StateReleased, store.StateReleased, store.StateReleased,
+			errors.Join(boom, dedupe.NotCommitted(boom)), store.StateRetryable,
+			store.StateRetryable, store.StateRetryable, store.StateRetryable,
 		},
 		"permanent": {
 			dedupe.Permanent(boom), store.StateFailed, store.StateFailed, store.StateFailed, store.StateFailed,
@@ -71,27 +71,27 @@ func TestVerdicts(t *testing.T) {
 		// Of two tries the first timed out, and only the second is known to have had no effect.
 		"a time-out joined to a not committed": {
 			errors.Join(wrap(context.DeadlineExceeded), dedupe.NotCommitted(boom)),
-			store.StateReleased, store.StateReleased, store.StateUnknown, store.StateUnknown,
+			store.StateRetryable, store.StateRetryable, store.StateUnknown, store.StateUnknown,
 		},
 		"a reset joined to a permanent": {
 			fmt.Errorf("%w, then %w", &net.OpError{Op: "read", Err: errors.New("reset")}, dedupe.Permanent(boom)),
-			store.StateReleased, store.StateReleased, store.StateUnknown, store.StateUnknown,
+			store.StateRetryable, store.StateRetryable, store.StateUnknown, store.StateUnknown,
 		},
 		"no connection joined to a permanent": {
 			errors.Join(&net.OpError{Op: "dial", Err: errors.New("refused")}, dedupe.Permanent(boom)),
 			store.StateFailed, store.StateFailed, store.StateFailed, store.StateFailed,
 		},
 		"a time-out in a not committed": {
-			dedupe.NotCommitted(errors.Join(boom, context.DeadlineExceeded)), store.StateReleased,
-			store.StateReleased, store.StateReleased, store.StateReleased,
+			dedupe.NotCommitted(errors.Join(boom, context.DeadlineExceeded)), store.StateRetryable,
+			store.StateRetryable, store.StateRetryable, store.StateRetryable,
 		},
 		"retry after, plain": {
-			dedupe.RetryAfter(boom, time.Hour), store.StateReleased,
-			store.StateReleased, store.StateUnknown, store.StateUnknown,
+			dedupe.RetryAfter(boom, time.Hour), store.StateRetryable,
+			store.StateRetryable, store.StateUnknown, store.StateUnknown,
 		},
 		"retry after, not committed": {
-			dedupe.RetryAfter(dedupe.NotCommitted(boom), time.Hour), store.StateReleased,
-			store.StateReleased, store.StateReleased, store.StateReleased,
+			dedupe.RetryAfter(dedupe.NotCommitted(boom), time.Hour), store.StateRetryable,
+			store.StateRetryable, store.StateRetryable, store.StateRetryable,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -33,8 +33,8 @@ func (d Desk) Advise(rec store.Record) Advice {
 		a.unknown(rec)
 	case store.StateInProgress:
 		a.inProgress(rec, rec.LockedUntil.Add(d.ledger().Rules().SkewMargin))
-	case store.StateReleased:
-		a.released(rec)
+	case store.StateRetryable:
+		a.retryable(rec)
 	case store.StateCompleted:
 		a.completed(rec)
 	case store.StateFailed:
@@ -62,7 +62,7 @@ func (a *Advice) unknown(rec store.Record) {
 	a.say("Nobody knows whether "+inQuestion(rec)+" took effect.", decision.HalfDone(rec))
 	a.say("It waits until " + who + " resolves it.")
 	if rec.MayHaveEffect {
-		a.say("It was released before and ran again. The earlier attempt may still take effect.")
+		a.say("A retry was allowed before, and it ran again. The earlier attempt may still take effect.")
 	}
 	if !rec.TakenUntil.IsZero() {
 		a.say("A reconciler has taken it up, and may resolve it before you do.")
@@ -80,8 +80,8 @@ func (a *Advice) inProgress(rec store.Record, takeover time.Time) {
 		"If that worker has died, another can take over after "+takeover.UTC().Format(time.RFC3339)+".")
 }
 
-func (a *Advice) released(rec store.Record) {
-	inDoubt := a.Cause.NeedsPerson() && decision.ReleasedInDoubt(rec)
+func (a *Advice) retryable(rec store.Record) {
+	inDoubt := a.Cause.NeedsPerson() && decision.RetryableInDoubt(rec)
 	if inDoubt {
 		a.say("An earlier attempt may have taken effect.", "Ask the provider first.")
 		a.offerAnswers(rec)
@@ -94,9 +94,9 @@ func (a *Advice) released(rec store.Record) {
 	if decision.HasMessage(rec) {
 		a.offer(VerbRedrive, "Its message is a dead letter", decision.ThenRedriven)
 	}
-	if decision.ReleasedWithoutDoubt(rec) && !rec.FirstAttemptAt.IsZero() { // It has run since its last release.
-		a.offer(operator.VerbRelease, "The provider says it replays a cached error (a repeat is no proof)",
-			decision.ThenReleased(rec))
+	if decision.RetryableWithoutDoubt(rec) && !rec.FirstAttemptAt.IsZero() { // It has run since a retry was allowed.
+		a.offer(operator.VerbAllowRetry, "The provider says it replays a cached error (a repeat is no proof)",
+			decision.ThenRetryable(rec))
 	}
 	switch {
 	case !rec.HalfDone():
@@ -125,9 +125,9 @@ func whenItRuns(rec store.Record, cause Cause) []string {
 			"The handler goes on when its message arrives, which can take an hour.",
 			"If the message is a dead letter, redrive it. If it is gone, have its producer send it again.",
 		}
-	case cause == CauseReleased:
+	case cause == CauseRetryable:
 		return []string{
-			"It runs again when its message arrives.", "If it was released just now, wait: that can take an hour.",
+			"It runs again when its message arrives.", "If a retry was allowed just now, wait: that can take an hour.",
 			"Otherwise redrive the message or have its producer send it again.",
 		}
 	}
@@ -144,7 +144,7 @@ func (a *Advice) failed(rec store.Record) {
 	if decision.HasMessage(rec) {
 		a.offer(VerbRedrive, "Its message is a dead letter", decision.ThenRedriven)
 	}
-	a.offer(operator.VerbRelease, "Somebody will send it again", decision.ThenReleased(rec))
+	a.offer(operator.VerbAllowRetry, "Somebody will send it again", decision.ThenRetryable(rec))
 }
 
 func (a *Advice) completed(rec store.Record) {

@@ -15,7 +15,7 @@ import (
 func TestAdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const answers = "[resolve release fail]"
+		const answers = "[resolve allow-retry fail]"
 		past, soon := time.Now().Add(-2*time.Hour), time.Now().Add(time.Minute)
 		declined, harmless := dedupe.Permanent(errDown), dedupe.NotCommitted(errDown)
 		forget := operator.Decision{Verb: operator.VerbForget}
@@ -35,11 +35,11 @@ func TestAdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 				errDown, func() { r.State, r.ClaimedAt, r.LockedUntil = store.StateInProgress, past, past },
 				oncall.CauseAbandoned, answers,
 			},
-			{harmless, func() {}, oncall.CauseExhausted, "[redrive release dismiss]"},
-			{harmless, func() { r.Role = store.RoleAccept }, oncall.CauseExhausted, "[release dismiss]"},
+			{harmless, func() {}, oncall.CauseExhausted, "[redrive allow-retry dismiss]"},
+			{harmless, func() { r.Role = store.RoleAccept }, oncall.CauseExhausted, "[allow-retry dismiss]"},
 			{harmless, func() { r = must(d.Plan(r, forget)).After }, oncall.CauseExhausted, "[redrive dismiss]"},
-			{declined, func() {}, oncall.CauseNone, "[redrive release]"},
-			{declined, func() { r.Role = store.RoleAccept }, oncall.CauseNone, "[release]"},
+			{declined, func() {}, oncall.CauseNone, "[redrive allow-retry]"},
+			{declined, func() { r.Role = store.RoleAccept }, oncall.CauseNone, "[allow-retry]"},
 			{nil, func() {}, oncall.CauseNone, "[]"},
 			{nil, func() { r.Outgoing = 1 }, oncall.CauseUnsent, "[dismiss]"},
 		} {

@@ -42,9 +42,9 @@ func (a *Advice) offerAnswers(rec store.Record) {
 	}
 	switch {
 	case decision.Refused(rec):
-		a.offer(operator.VerbRelease, subject+" had no effect, so its refusal stands", decision.ThenReleased(rec))
-	case rec.State != store.StateReleased:
-		a.offer(operator.VerbRelease, subject+" had no effect and should run again", decision.ThenReleased(rec))
+		a.offer(operator.VerbAllowRetry, subject+" had no effect, so its refusal stands", decision.ThenRetryable(rec))
+	case rec.State != store.StateRetryable:
+		a.offer(operator.VerbAllowRetry, subject+" had no effect and should run again", decision.ThenRetryable(rec))
 	}
 	a.offer(operator.VerbFail, subject+" had no effect and must never run", decision.ThenFailed)
 	if interrupted {

@@ -32,7 +32,7 @@ type Batch struct {
 
 // Include adds letters to a redrive that would otherwise stay.
 type Include struct {
-	Failed  bool // [FateFailed]: release the record first. This needs a reason and can pay again.
+	Failed  bool // [FateFailed]: allow a retry first. This needs a reason and can pay again.
 	Refused bool // [FateRefused]: the worker has been fixed
 }
 
@@ -60,13 +60,13 @@ func (b *Batch) Redrive(ctx context.Context, l Letter, by operator.Actor, in Inc
 	}
 	rec, err := b.reload(ctx, l)
 	if err == nil && l.Fate == FateFailed && rec.State == store.StateFailed {
-		// The release comes before the send, or the message would meet the stored failure again.
-		release := rules.Override{
-			Action: rules.ActionRelease, Operator: by.Name, Reason: by.Reason, Resend: by.Name + ", by redrive",
+		// The retry is allowed before the send, or the message would meet the stored failure again.
+		allow := rules.Override{
+			Action: rules.ActionAllowRetry, Operator: by.Name, Reason: by.Reason, Resend: by.Name + ", by redrive",
 		}
-		_, err = decision.Write(ctx, b.desk.ledger(), b.desk.Trail, rec, release, by.Reason)
+		_, err = decision.Write(ctx, b.desk.ledger(), b.desk.Trail, rec, allow, by.Reason)
 	}
-	if _, released := errors.AsType[*operator.UnauditedError](err); err != nil && !released {
+	if _, allowed := errors.AsType[*operator.UnauditedError](err); err != nil && !allowed {
 		return err
 	}
 	return cmp.Or(b.route.Send(ctx, forRedrive(l.Message)), err)

@@ -18,7 +18,7 @@ const (
 	CauseHalfDone               // A step took effect, a doubt is answered, and the rest waits for a delivery.
 	CauseExhausted              // Its attempts are used up, or no message came for the next one.
 	CauseUnsent                 // It took effect, but its outgoing messages are not sent.
-	CauseReleased               // It may run again, but its message may be a dead letter.
+	CauseRetryable              // It may run again, but its message may be a dead letter.
 	CauseAsking                 // It became unknown within the last hour, and a reconciler has taken it.
 	CauseRetrying               // It is on the attention list, but runs again or is about to.
 	CauseNone                   // It is running normally, or has ended.
@@ -50,10 +50,10 @@ func causeOf(rec store.Record, rules rules.Rules, now time.Time) Cause {
 	case rec.NeedsAttention&store.AttentionExhausted != 0:
 		return CauseExhausted
 	}
-	return CauseReleased
+	return CauseRetryable
 }
 
-// betweenAttempts reports whether the record's own worker released it for a retry. An exhausted record has no counted
+// betweenAttempts reports whether the record's own worker gave it back for a retry. An exhausted record has no counted
 // attempts, and a resolved one was last written by somebody else.
 func betweenAttempts(rec store.Record) bool {
 	return rec.Attempt > 0 && !rec.FirstAttemptAt.IsZero() && rec.AttentionAt.Equal(rec.OwnerWroteAt)

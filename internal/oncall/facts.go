@@ -14,5 +14,5 @@ const MaxProviderID = rules.MaxStepID
 // Refused is [decision.Refused].
 func Refused(rec store.Record) bool { return decision.Refused(rec) }
 
-// ReleasedInDoubt is [decision.ReleasedInDoubt].
-func ReleasedInDoubt(rec store.Record) bool { return decision.ReleasedInDoubt(rec) }
+// RetryableInDoubt is [decision.RetryableInDoubt].
+func RetryableInDoubt(rec store.Record) bool { return decision.RetryableInDoubt(rec) }

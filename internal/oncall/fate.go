@@ -22,7 +22,7 @@ const (
 	FateStays    Fate = iota // Moving it back would not help. Why says what to do first.
 	FateRuns                 // Its operation would run again.
 	FateAnswered             // Its operation is done or under way, so the record would answer it.
-	FateFailed               // It would fail again from its record, unless the record is released first.
+	FateFailed               // It would fail again from its record, unless a retry is allowed first.
 	FateRefused              // It would be refused again, unless the worker has changed. That is harmless.
 )
 
@@ -38,7 +38,7 @@ type Letter struct {
 	NoEffect bool
 
 	// CanPayAgain means that the record does not rule out a second effect if the letter goes back. That is so unless
-	// the operation is completed, has no doubt, or was released by a person or a reconciler and has not run since.
+	// the operation is completed, has no doubt, or has not run since a person or a reconciler allowed a retry.
 	CanPayAgain bool
 	Unreadable  bool // The record is damaged or of a newer schema. The letter stays, and Record holds only the key.
 	// Proven means that a worker wrote the letter for Record's last run. Any other letter may be somebody else's.
@@ -88,7 +88,7 @@ func (l Letter) fate(lead lead, now time.Time) (Fate, string) {
 		return FateStays, reasons.Advice(reason)
 	case rec.State == store.StateFailed && !l.Proven: // A producer could name somebody else's record.
 		return FateStays, "this record has failed, but no worker wrote this letter for that run; " +
-			"make sure that they belong together, then release the record and look again"
+			"make sure that they belong together, then allow a retry and look again"
 	case rec.State == store.StateAbsent && lead.guessed:
 		return FateRuns, "no worker wrote this letter, and its record was not found; " +
 			"the worker finds the record if there is one, and otherwise runs it"

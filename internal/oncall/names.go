@@ -11,7 +11,7 @@ import (
 // StateName is the stored name of a state, as words.
 func StateName(s store.State) string { return strings.ReplaceAll(s.String(), "_", " ") }
 
-// Status is the name of a record's state, followed by the cause if that says more: "released, attempts exhausted".
+// Status is the name of a record's state, followed by the cause if that says more: "retryable, attempts exhausted".
 func (d Desk) Status(rec store.Record) string {
 	return StateName(rec.State) + [...]string{
 		CauseUnknown:   "",
@@ -19,7 +19,7 @@ func (d Desk) Status(rec store.Record) string {
 		CauseHalfDone:  ", half done: redrive it",
 		CauseExhausted: ", attempts exhausted",
 		CauseUnsent:    ", messages not sent",
-		CauseReleased:  ", waiting for its message",
+		CauseRetryable: ", waiting for its message",
 		CauseAsking:    ", reconciler asking",
 		CauseRetrying:  ", running again",
 		CauseNone:      "",

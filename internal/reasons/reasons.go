@@ -22,7 +22,7 @@ func Advice(reason string) string {
 	case deadletter.Permanent:
 		return "ask the provider, and resolve the record before you move the message back"
 	case deadletter.Failed:
-		return "release the record first, then move the message back: " +
+		return "allow a retry first, then move the message back: " +
 			"claimonce redrive --failed does both"
 	case deadletter.Pending:
 		return "resolve the record, then move the message back to its queue"

@@ -15,7 +15,7 @@ import (
 	records "github.com/claimonce/claimonce/store/memory"
 )
 
-// An unanswered claim is released. Even if its write lands, nobody waits for a handler that never started.
+// An unanswered claim is given back. Even if its write lands, nobody waits for a handler that never started.
 func TestClaimGivenUp(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -24,13 +24,13 @@ func TestClaimGivenUp(t *testing.T) {
 		faults []fault
 		state  store.State
 	}{
-		{"landed", store.Record{}, []fault{loseAnswer, loseAnswer, loseAnswer}, store.StateReleased},
-		{"not landed", store.Record{}, []fault{neverArrives, neverArrives, neverArrives}, store.StateReleased},
-		{"delayed", store.Record{}, []fault{delayed, delayed, delayed}, store.StateReleased},
+		{"landed", store.Record{}, []fault{loseAnswer, loseAnswer, loseAnswer}, store.StateRetryable},
+		{"not landed", store.Record{}, []fault{neverArrives, neverArrives, neverArrives}, store.StateRetryable},
+		{"delayed", store.Record{}, []fault{delayed, delayed, delayed}, store.StateRetryable},
 		{
-			"delayed, of a released record", released(),
+			"delayed, of a retryable record", retryable(),
 			[]fault{noFault, delayed, delayed, delayed},
-			store.StateReleased,
+			store.StateRetryable,
 		},
 		{
 			"delayed takeover", abandoned(store.Rerun),
@@ -40,7 +40,7 @@ func TestClaimGivenUp(t *testing.T) {
 		{
 			"landed takeover", abandoned(store.Rerun),
 			[]fault{noFault, loseAnswer, loseAnswer, loseAnswer},
-			store.StateReleased,
+			store.StateRetryable,
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -103,7 +103,7 @@ func TestClaimLeavesNewerRecordsAlone(t *testing.T) {
 	_, rerr := decision.Resolve(t.Context(), l, lookedAt(t.Context(), l, key),
 		"ann", "looked", store.StateCompleted, nil)
 	_, oerr := decision.Override(t.Context(), l, lookedAt(t.Context(), l, key), rules.Override{
-		Action: rules.ActionRelease, Operator: "ann", Reason: "looked", Resend: "ann",
+		Action: rules.ActionAllowRetry, Operator: "ann", Reason: "looked", Resend: "ann",
 	})
 	for what, err := range map[string]error{"claim": err, "take": terr, "resolve": rerr, "override": oerr} {
 		if !errors.Is(err, store.ErrNewerSchema) {

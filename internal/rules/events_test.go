@@ -109,18 +109,18 @@ func tableEvents() []namedEvent {
 			rules.Take{Token: "rec", For: time.Minute, Voids: true},
 		},
 		{"resolve completed", "the leasing reconciler: committed", reconciler(store.StateCompleted, false)},
-		{"resolve released", "the same: not committed", reconciler(store.StateReleased, false)},
+		{"resolve retryable", "the same: not committed", reconciler(store.StateRetryable, false)},
 		{"resolve failed", "the same: failed, without a void", reconciler(store.StateFailed, false)},
-		{"resolve voided", "the same, after a void: not committed", reconciler(store.StateReleased, true)},
+		{"resolve voided", "the same, after a void: not committed", reconciler(store.StateRetryable, true)},
 		{"resolve voided failed", "the same, after a void: failed", reconciler(store.StateFailed, true)},
 		{"resolve unknown", "the same: no verdict", reconciler(store.StateUnknown, true)},
 		{
 			"resolve stranger", "a reconciler without the lease: not committed",
-			rules.Resolve{Token: "old", To: store.StateReleased, Voided: true},
+			rules.Resolve{Token: "old", To: store.StateRetryable, Voided: true},
 		},
-		{"resolve nobody", "no reconciler and no operator", rules.Resolve{To: store.StateReleased, Voided: true}},
+		{"resolve nobody", "no reconciler and no operator", rules.Resolve{To: store.StateRetryable, Voided: true}},
 		{"operator completed", "an operator: committed", operator(store.StateCompleted)},
-		{"operator released", "an operator: not committed", operator(store.StateReleased)},
+		{"operator retryable", "an operator: not committed", operator(store.StateRetryable)},
 		{"operator failed", "an operator: failed", operator(store.StateFailed)},
 		{"operator unknown", "an operator: no verdict", operator(store.StateUnknown)},
 		{"dispatched", "the messages of the owner's run were sent", rules.Dispatched{Owner: "own", Epoch: 1}},
@@ -129,7 +129,7 @@ func tableEvents() []namedEvent {
 			"dispatched stranger", "the messages of a former owner's run were sent",
 			rules.Dispatched{Owner: "old", Epoch: 1},
 		},
-		{"override release", "an operator lets it run again, whatever the record says", override(rules.ActionRelease)},
+		{"override allow-retry", "an operator lets it run again, whatever the record says", override(rules.ActionAllowRetry)},
 		{"override forget", "an operator lets another request use the key", override(rules.ActionForget)},
 		{"override dismiss", "an operator takes it off the list", override(rules.ActionDismiss)},
 	}
@@ -152,8 +152,8 @@ var groups = map[string]string{
 	"releases": "release error; release not begun; release not committed; release drain; " +
 		"release drain not committed; release never started; release given up",
 	"takes": "take; take voids; take again",
-	"answers": "resolve completed; resolve released; resolve failed; resolve voided; " +
+	"answers": "resolve completed; resolve retryable; resolve failed; resolve voided; " +
 		"resolve voided failed; resolve unknown; resolve stranger; resolve nobody",
-	"operator's answers": "operator completed; operator released; operator failed; operator unknown",
-	"overrides":          "override release; override forget; override dismiss",
+	"operator's answers": "operator completed; operator retryable; operator failed; operator unknown",
+	"overrides":          "override allow-retry; override forget; override dismiss",
 }

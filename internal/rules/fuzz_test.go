@@ -94,7 +94,7 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 	if r.pick(2) == 0 {
 		res.Outgoing = []store.Outgoing{{To: "mails", Body: []byte("paid"), Attributes: map[string]string{"a": "b"}}}
 	}
-	to := one(r, store.StateCompleted, store.StateReleased, store.StateFailed, store.StateUnknown)
+	to := one(r, store.StateCompleted, store.StateRetryable, store.StateFailed, store.StateUnknown)
 	claim := rules.Claim{
 		Owner: one(r, "o1", "o2", "o3", rec.Owner+"x"), Fingerprint: one(r, requestA, requestA, requestA, requestB),
 		Equivalent: one(r, nil, nil, []string{requestAOld}),
@@ -131,11 +131,11 @@ func anyEvent(r *reader, rec store.Record) rules.Event {
 		return rules.Resolve{
 			Token: one(r, taker(rec.TakenBy), "r9", ""), To: to, Result: res, Reason: "asked",
 			Voided: r.pick(2) == 0, Operator: one(r, "", "", "ann"), NewOwner: one(r, "ops", ""),
-			Happened: ends != nil && to == store.StateReleased, ID: "id",
+			Happened: ends != nil && to == store.StateRetryable, ID: "id",
 		}
 	}
 	return rules.Override{
-		Action:   one(r, rules.ActionRelease, rules.ActionForget, rules.ActionDismiss),
+		Action:   one(r, rules.ActionAllowRetry, rules.ActionForget, rules.ActionDismiss),
 		Operator: "ann", Reason: "looked", NewOwner: one(r, "ops", ""),
 	}
 }

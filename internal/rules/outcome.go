@@ -39,6 +39,6 @@ const (
 	NoteEffectByLostOwner
 	// NoteNothingBegun means that a handler in mode RerunUnlessBegun completed without a step.
 	NoteNothingBegun
-	// NoteForsaken means that no message came to run a released operation again.
+	// NoteForsaken means that no message came to run a retryable operation again.
 	NoteForsaken
 )

@@ -14,7 +14,7 @@ func (m *machine) override(e Override) Decision {
 		return m.refuse(whyAbsent)
 	case m.rec.State == store.StateInProgress && !m.leaseOver():
 		return m.refuseUntil(m.rec.LockedUntil, whyAlive)
-	case e.Action == ActionRelease:
+	case e.Action == ActionAllowRetry:
 		return m.overridden(next, e)
 	case e.Action == ActionCorrect:
 		return m.correct(e)
@@ -27,11 +27,11 @@ func (m *machine) override(e Override) Decision {
 		return m.overridden(next, e)
 	case e.Action == ActionDismiss && m.rec.Undispatched(): // The messages were sent by hand, or are unwanted.
 		return m.write(m.sent(next), OutcomeApplied)
-	case e.Action == ActionDismiss && m.rec.State == store.StateReleased:
+	case e.Action == ActionDismiss && m.rec.State == store.StateRetryable:
 		next.NeedsAttention, next.AttentionAt, next.ExpiresAt = 0, time.Time{}, m.expiry(next)
 		return m.write(next, OutcomeApplied)
 	case e.Action == ActionDismiss:
-		return m.refuse("only a released record or unsent messages can be dismissed; resolve an unknown outcome")
+		return m.refuse("only a retryable record or unsent messages can be dismissed; resolve an unknown outcome")
 	}
 	return m.refuse("there is no such action")
 }
@@ -61,14 +61,14 @@ func (m *machine) overridden(next *store.Record, e Override) Decision {
 	if m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress {
 		next.NeedsAttention |= store.AttentionUnknown
 	}
-	noEffect := m.rec.State == store.StateFailed || m.rec.State == store.StateReleased && !m.rec.MayHaveEffect
+	noEffect := m.rec.State == store.StateFailed || m.rec.State == store.StateRetryable && !m.rec.MayHaveEffect
 	if noEffect || m.rec.State == store.StateCompleted {
 		// The provider would answer the old keys from memory. After a doubt, that memory prevents a second effect.
 		next.KeyEpoch++
 	}
 	next.MayHaveEffect = !noEffect
 	next.Owner, next.Attempt, next.FirstAttemptAt = e.NewOwner, 0, time.Time{}
-	if e.Action == ActionRelease { // A forget says nothing about the doubt, so its date stays.
+	if e.Action == ActionAllowRetry { // A forget says nothing about the doubt, so its date stays.
 		next.KeyExpiresAt = time.Time{}
 	}
 	closeSteps(next)
@@ -76,7 +76,7 @@ func (m *machine) overridden(next *store.Record, e Override) Decision {
 		next.Marks[last].State, next.Marks[last].Text = store.StepNotBegun, "" // Nothing has compensated it yet.
 	}
 	next.ReplyEpoch++
-	return m.write(m.toReleased(next, e.Reason, 0), OutcomeApplied)
+	return m.write(m.toRetryable(next, e.Reason, 0), OutcomeApplied)
 }
 
 func (m *machine) sent(next *store.Record) *store.Record {

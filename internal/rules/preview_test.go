@@ -21,8 +21,8 @@ func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
 		for _, s := range startStates() {
 			for _, ev := range []rules.Event{
 				rules.Resolve{To: store.StateCompleted, Operator: "ann", Reason: "seen"},
-				rules.Resolve{To: store.StateReleased, Operator: "ann", Reason: "seen"},
-				rules.Override{Action: rules.ActionRelease, Operator: "ann", Reason: "seen", Resend: "ann"},
+				rules.Resolve{To: store.StateRetryable, Operator: "ann", Reason: "seen"},
+				rules.Override{Action: rules.ActionAllowRetry, Operator: "ann", Reason: "seen", Resend: "ann"},
 				rules.Override{Action: rules.ActionForget, Operator: "ann", Reason: "seen", Resend: "ann"},
 				rules.Override{Action: rules.ActionDismiss, Operator: "ann", Reason: "seen"},
 			} {

@@ -60,17 +60,17 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	ctx := t.Context()
 	for name, err := range map[string]error{
 		"resolve without who": second(decision.Resolve(ctx, l,
-			lookedAt(ctx, l, key), "", "looked", store.StateReleased, nil)),
+			lookedAt(ctx, l, key), "", "looked", store.StateRetryable, nil)),
 		"resolve without why": second(decision.Resolve(ctx, l,
-			lookedAt(ctx, l, key), "ann", "", store.StateReleased, nil)),
+			lookedAt(ctx, l, key), "ann", "", store.StateRetryable, nil)),
 		"override without who": second(decision.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
-			Action: rules.ActionRelease, Reason: "looked", Resend: "ann",
+			Action: rules.ActionAllowRetry, Reason: "looked", Resend: "ann",
 		})),
 		"override without why": second(decision.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
-			Action: rules.ActionRelease, Operator: "ann", Resend: "ann",
+			Action: rules.ActionAllowRetry, Operator: "ann", Resend: "ann",
 		})),
 		"override without resend": second(decision.Override(ctx, l, lookedAt(ctx, l, key), rules.Override{
-			Action: rules.ActionRelease, Operator: "ann", Reason: "looked",
+			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "looked",
 		})),
 	} {
 		if err == nil || errors.Is(err, rules.ErrRefused) {
@@ -81,7 +81,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 		t.Errorf("%d writes and %d observations of incomplete decisions", swaps, len(seen))
 	}
 	if _, err := decision.Resolve(ctx, l, lookedAt(ctx, l, key),
-		"ann", "phoned", store.StateReleased, nil); err != nil {
+		"ann", "phoned", store.StateRetryable, nil); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := decision.Override(ctx, l, lookedAt(ctx, l, key),
@@ -96,7 +96,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 		seen[1].Operator != "bob" || seen[2].Resend != "eve" {
 		t.Errorf("observed %+v; want who, why, and who sends again", seen)
 	}
-	err := second(decision.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "again", store.StateReleased, nil))
+	err := second(decision.Resolve(ctx, l, lookedAt(ctx, l, key), "ann", "again", store.StateRetryable, nil))
 	if !errors.Is(err, rules.ErrRefused) || seen[3].Outcome != rules.OutcomeRefused || seen[3].Err != nil {
 		t.Errorf("a refusal is an outcome, not a failure of the store: %+v", seen[3])
 	}

@@ -42,23 +42,23 @@ func abandoned(mode store.Mode) store.Record {
 	return with(running(mode), leaseEnded(skewMargin+time.Millisecond))
 }
 
-func released() store.Record {
+func retryable() store.Record {
 	r := claimedBefore(store.RerunUnlessBegun)
-	r.State, r.Reason, r.AttentionAt, r.ExpiresAt = store.StateReleased,
+	r.State, r.Reason, r.AttentionAt, r.ExpiresAt = store.StateRetryable,
 		"boom", in(attentionAfter-time.Hour), in(window-time.Hour)
 	return r
 }
 
 // halfDone has finished the step reserve.
 func halfDone() store.Record {
-	r := released()
+	r := retryable()
 	r.Marks = []store.Mark{{Step: "reserve", At: ago(time.Minute), State: store.StepFinished, Text: "h1"}}
 	r.Labels, r.ExpiresAt = map[string]string{"amount": "12.00"}, time.Time{}
 	return r
 }
 
-func settledRelease() store.Record {
-	return with(released(), func(r *store.Record) {
+func settledRetryable() store.Record {
+	return with(retryable(), func(r *store.Record) {
 		r.Mode, r.NeedsAttention, r.AttentionAt, r.FirstAttemptAt, r.ExpiresAt = store.Reconcile,
 			store.AttentionUnknown, ago(time.Hour), time.Time{}, time.Time{}
 	})

@@ -29,14 +29,14 @@ func decisions() map[string]func(context.Context, *dedupe.Ledger, store.Record) 
 		},
 	}
 	for _, to := range []store.State{
-		store.StateCompleted, store.StateFailed, store.StateReleased, store.StateUnknown,
+		store.StateCompleted, store.StateFailed, store.StateRetryable, store.StateUnknown,
 	} {
 		m["resolve to "+to.String()] = func(ctx context.Context, l *dedupe.Ledger, seen store.Record) error {
 			return second(decision.Resolve(ctx, l, seen, "ann", "looked", to, nil))
 		}
 	}
 	for _, action := range []rules.Action{
-		rules.ActionRelease, rules.ActionForget, rules.ActionDismiss, rules.Action(9),
+		rules.ActionAllowRetry, rules.ActionForget, rules.ActionDismiss, rules.Action(9),
 	} {
 		m["override: "+action.String()] = func(ctx context.Context, l *dedupe.Ledger, seen store.Record) error {
 			return second(decision.Override(ctx, l, seen, rules.Override{
@@ -101,21 +101,21 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 		"another reconciler's": {taken, "take", "another reconciler has it until 2000-01-01T00:01:05Z"},
 		"alive":                {inProgress(running), "take", "presumed alive until 2000-01-01T00:00:15Z"},
 		"alive, by a person": {
-			inProgress(running), "override: release", "presumed alive until 2000-01-01T00:00:15Z",
+			inProgress(running), "override: allow-retry", "presumed alive until 2000-01-01T00:00:15Z",
 		},
 		"may run again":     {inProgress(over), "take", "the next delivery of its message"},
-		"released":          {released(), "take", "waits for its message until"},
-		"released, listed":  {with(released(), exhausted), "take", "send its message again"},
-		"released again":    {released(), "resolve to released", "released already"},
+		"retryable":         {retryable(), "take", "waits for its message until"},
+		"retryable, listed": {with(retryable(), exhausted), "take", "send its message again"},
+		"retryable again":   {retryable(), "resolve to retryable", "retryable already"},
 		"settled":           {completed(), "take", "its outcome is known"},
-		"settled, answered": {completed(), "resolve to failed", "with Override, as claimonce release does"},
+		"settled, answered": {completed(), "resolve to failed", "with Override, as claimonce allow-retry does"},
 		"no answer": {
-			unknown(store.Reconcile), "resolve to unknown", "completed, failed or released, not unknown",
+			unknown(store.Reconcile), "resolve to unknown", "completed, failed or retryable, not unknown",
 		},
-		"forgotten before settled":  {unknown(store.Reconcile), "override: forget", "resolve it first"},
-		"dismissed before released": {unknown(store.Reconcile), "override: dismiss", "only a released record"},
-		"forgotten when half done":  {halfDone(), "override: forget", "a step has taken effect"},
-		"no action":                 {released(), "override: invalid", "no such action"},
+		"forgotten before settled":   {unknown(store.Reconcile), "override: forget", "resolve it first"},
+		"dismissed before retryable": {unknown(store.Reconcile), "override: dismiss", "only a retryable record"},
+		"forgotten when half done":   {halfDone(), "override: forget", "a step has taken effect"},
+		"no action":                  {retryable(), "override: invalid", "no such action"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

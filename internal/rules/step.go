@@ -12,7 +12,7 @@ type Rules struct {
 	Lease            time.Duration // how long an owner is presumed alive after its last write
 	SkewMargin       time.Duration // how far two clocks may differ
 	AttemptBound     int           // attempts before an operation is exhausted
-	AttentionAfter   time.Duration // how long a released record waits before it is on the attention list
+	AttentionAfter   time.Duration // how long a retryable record waits before it is on the attention list
 	DownstreamMemory time.Duration // how long the provider recognises a downstream key; 0: rule off
 }
 

@@ -23,7 +23,7 @@ type cell struct {
 }
 
 func table() []row {
-	return slices.Concat(absentCells(), releasedCells(), resolvedCells(), runningCells(),
+	return slices.Concat(absentCells(), retryableCells(), resolvedCells(), runningCells(),
 		abandonedCells(), interruptedCells(), unknownCells(), endedCells())
 }
 

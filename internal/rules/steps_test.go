@@ -58,7 +58,7 @@ func stepVerdict(before store.Record, d rules.Decision) string {
 	next.State, next.Marks, next.Labels = d.Next.State, d.Next.Marks, d.Next.Labels
 	next.Attempt, next.KeyEpoch, next.Generation = d.Next.Attempt, d.Next.KeyEpoch, d.Next.Generation
 	next.MayHaveEffect, next.NeedsAttention = d.Next.MayHaveEffect, d.Next.NeedsAttention
-	expires := d.Write && next.State == store.StateReleased && !d.Next.ExpiresAt.IsZero()
+	expires := d.Write && next.State == store.StateRetryable && !d.Next.ExpiresAt.IsZero()
 	d.Next = &next
 	if expires {
 		return verdictOf(before, d, noon) + ", may expire"

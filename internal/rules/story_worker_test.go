@@ -200,7 +200,7 @@ func (p *worker) reconcile(verb string, args []string) {
 		}
 		p.say("voided, paid %d in all", p.world.provider.paid)
 	case "resolve":
-		answer := rules.Resolve{To: store.StateReleased, Reason: "asked the provider"}
+		answer := rules.Resolve{To: store.StateRetryable, Reason: "asked the provider"}
 		if args[0] == "happened" {
 			answer.Happened, answer.ID = true, "found"
 		} else if answer.To, _ = store.ParseState(args[0]); answer.To == store.StateCompleted {

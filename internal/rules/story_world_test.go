@@ -144,7 +144,7 @@ func (w *world) operator(what string) {
 		_, err = decision.Resolve(ctx, ledger, lookedAt(ctx, ledger, key), "ann", "looked at the provider", state, nil)
 	} else {
 		action := map[string]rules.Action{
-			"release": rules.ActionRelease, "forget": rules.ActionForget, "dismiss": rules.ActionDismiss,
+			"allow-retry": rules.ActionAllowRetry, "forget": rules.ActionForget, "dismiss": rules.ActionDismiss,
 		}[what]
 		_, err = decision.Override(ctx, ledger, lookedAt(ctx, ledger, key), rules.Override{
 			Action: action, Operator: "ann", Reason: "looked", Resend: "ann",

@@ -34,7 +34,7 @@ func absentCells() []row {
 				{"complete; complete stranger", "lost [effect by lost owner]"},
 				{
 					"given up, absence expected",
-					"applied → released: fingerprint v1:a, mode reconcile, owner lost, fence, reason given up, " +
+					"applied → retryable: fingerprint v1:a, mode reconcile, owner lost, fence, reason given up, " +
 						"heard now, window 168h, listed +24h, new record, expires +168h0m5s",
 				},
 				{"takes; answers; operator's answers; overrides", "refused"},
@@ -68,7 +68,7 @@ func absentCells() []row {
 				{"complete stranger", "lost [effect by lost owner]"},
 				{
 					"given up, absence expected",
-					"applied → released: mode reconcile, owner lost, fence, attempt 0, no result, reason given up, " +
+					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, no result, reason given up, " +
 						"lease never, heard now, listed +24h, first attempt never, new record, expires +168h0m5s",
 				},
 				{"given up, revision expected", "applied → completed"},
@@ -102,14 +102,14 @@ func absentCells() []row {
 				{"failures", "repeated"},
 				{
 					"given up, absence expected",
-					"applied → released: mode reconcile, owner lost, fence, attempt 0, reason given up, lease never, " +
+					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, reason given up, lease never, " +
 						"heard now, listed +24h, first attempt never, new record, expires +168h0m5s",
 				},
 				{"given up, revision expected", "applied → failed"},
 			},
 		},
 		{
-			name: "expired, was released", like: "expired, was completed",
+			name: "expired, was retryable", like: "expired, was completed",
 			cells: []cell{
 				{
 					"claim",
@@ -134,10 +134,10 @@ func absentCells() []row {
 				{"complete", "lost [effect by lost owner]"},
 				{
 					"given up, absence expected",
-					"applied → released: mode reconcile, owner lost, fence, attempt 0, reason given up, lease never, " +
+					"applied → retryable: mode reconcile, owner lost, fence, attempt 0, reason given up, lease never, " +
 						"heard now, listed +24h, first attempt never, new record, expires +168h0m5s",
 				},
-				{"given up, revision expected", "applied → released"},
+				{"given up, revision expected", "applied → retryable"},
 			},
 		},
 	}

@@ -13,13 +13,13 @@ func answerCases() []stepCase {
 		e.Happened, e.ID = true, id
 		return e
 	}
-	notFound, no := rules.Resolve{Token: "rec", To: store.StateReleased}, byPerson(store.StateReleased)
+	notFound, no := rules.Resolve{Token: "rec", To: store.StateRetryable}, byPerson(store.StateRetryable)
 	voided := func(to store.State) rules.Resolve { return rules.Resolve{Token: "rec", To: to, Voided: true} }
 	paying := asked(held, "pay open")
 	refused := with(having(unknown(store.RerunUnlessBegun), "pay in_doubt no"), func(r *store.Record) {
 		r.NeedsAttention |= store.AttentionDeclined
 	})
-	const paid = "applied → released: attempt 0, marks hold finished (h1) + pay finished (p1)"
+	const paid = "applied → retryable: attempt 0, marks hold finished (h1) + pay finished (p1)"
 	const noStep = "refused: no step was interrupted"
 	return []stepCase{
 		{
@@ -28,8 +28,8 @@ func answerCases() []stepCase {
 		},
 		{"So does a person's", paying, happened(no, "p1"), paid},
 		{
-			"A person may also finish a step of a released record, which stays listed",
-			having(released(), held, "pay in_doubt"), happened(no, "p1"), paid + ", not doubtful, troubled unknown",
+			"A person may also finish a step of a retryable record, which stays listed",
+			having(retryable(), held, "pay in_doubt"), happened(no, "p1"), paid + ", not doubtful, troubled unknown",
 		},
 		{"\"Happened\" needs an interrupted step", asked(held), happened(no, "p1"), noStep},
 		{"It cannot complete the operation", paying, happened(byPerson(store.StateCompleted), "p1"), noStep},
@@ -39,11 +39,11 @@ func answerCases() []stepCase {
 		},
 		{
 			"After a look-up, a step that was not found stays in doubt", paying, notFound,
-			"applied → released: marks hold finished (h1) + pay in_doubt, doubtful",
+			"applied → retryable: marks hold finished (h1) + pay in_doubt, doubtful",
 		},
 		{
 			"After a void, it was not begun",
-			paying, voided(store.StateReleased), "applied → released: marks hold finished (h1)",
+			paying, voided(store.StateRetryable), "applied → retryable: marks hold finished (h1)",
 		},
 		{
 			"A reconciler cannot fail a half-done operation",
@@ -60,15 +60,15 @@ func answerCases() []stepCase {
 		},
 		{
 			"If a person says that it did not happen, the refusal becomes a decline", refused, no,
-			"applied → released: attempt 0, marks pay declined (no), not doubtful, troubled unknown",
+			"applied → retryable: attempt 0, marks pay declined (no), not doubtful, troubled unknown",
 		},
 		{
-			"The same holds for a released record", having(released(), "pay in_doubt no"), no,
-			"applied → released: attempt 0, marks pay declined (no), not doubtful, troubled unknown",
+			"The same holds for a retryable record", having(retryable(), "pay in_doubt no"), no,
+			"applied → retryable: attempt 0, marks pay declined (no), not doubtful, troubled unknown",
 		},
 		{
 			"If a person says that it happened, the step is finished", refused, happened(no, "p1"),
-			"applied → released: attempt 0, marks pay finished (p1), not doubtful, troubled unknown",
+			"applied → retryable: attempt 0, marks pay finished (p1), not doubtful, troubled unknown",
 		},
 		{
 			"If nobody can be asked, a take only lists the record, and changes no key",
@@ -76,49 +76,49 @@ func answerCases() []stepCase {
 			rules.Take{Voids: true},
 			"applied → unknown: troubled unknown [abandoned]",
 		},
-		{"A reconciler's answer never makes a decline", asked("pay in_doubt no"), notFound, "applied → released"},
+		{"A reconciler's answer never makes a decline", asked("pay in_doubt no"), notFound, "applied → retryable"},
 		{
-			"Without a refusal, a released record needs no such answer",
-			having(released(), "pay in_doubt"), no, "refused: it is released already",
+			"Without a refusal, a retryable record needs no such answer",
+			having(retryable(), "pay in_doubt"), no, "refused: it is retryable already",
 		},
 	}
 }
 
 func overrideCases() []stepCase {
-	release, forget := byOverride(rules.ActionRelease), byOverride(rules.ActionForget)
+	allowRetry, forget := byOverride(rules.ActionAllowRetry), byOverride(rules.ActionForget)
 	return []stepCase{
 		{
-			"A release keeps the finished steps",
-			having(released(), held), release, "applied → released: attempt 0, key epoch 1",
+			"An allowed retry keeps the finished steps",
+			having(retryable(), held), allowRetry, "applied → retryable: attempt 0, key epoch 1",
 		},
 		{
-			"It keeps the key of an interrupted step", asked(held, "pay open"), release,
-			"applied → released: attempt 0, marks hold finished (h1) + pay in_doubt, doubtful",
+			"It keeps the key of an interrupted step", asked(held, "pay open"), allowRetry,
+			"applied → retryable: attempt 0, marks hold finished (h1) + pay in_doubt, doubtful",
 		},
 		{
-			"It lets a declined last step run again", having(released(), held, "pay declined no"), release,
-			"applied → released: attempt 0, key epoch 1, marks hold finished (h1)",
+			"It lets a declined last step run again", having(retryable(), held, "pay declined no"), allowRetry,
+			"applied → retryable: attempt 0, key epoch 1, marks hold finished (h1)",
 		},
 		{
-			"It keeps a decline that was compensated", having(released(), "pay declined no", "undo finished u1"),
-			release, "applied → released: attempt 0, key epoch 1",
+			"It keeps a decline that was compensated", having(retryable(), "pay declined no", "undo finished u1"),
+			allowRetry, "applied → retryable: attempt 0, key epoch 1",
 		},
 		{
-			"It keeps a decline whose compensation is in doubt", having(released(), "pay declined no", "undo in_doubt"),
-			release, "applied → released: attempt 0, may expire",
+			"It keeps a decline whose compensation is in doubt", having(retryable(), "pay declined no", "undo in_doubt"),
+			allowRetry, "applied → retryable: attempt 0, may expire",
 		},
 		{
 			"A half-done operation cannot be forgotten",
-			having(released(), held), forget, "refused: a step has taken effect",
+			having(retryable(), held), forget, "refused: a step has taken effect",
 		},
 		{"Not even after a person has failed it", having(failed(), held), forget, "refused: a step has taken effect"},
 		{
-			"Other steps are forgotten with the request", having(released(), "pay declined no", "undo in_doubt"),
-			forget, "applied → released: attempt 0, marks cleared, may expire",
+			"Other steps are forgotten with the request", having(retryable(), "pay declined no", "undo in_doubt"),
+			forget, "applied → retryable: attempt 0, marks cleared, may expire",
 		},
 		{
-			"Only a dismissal lets a released, half-done record expire", having(released(), held),
-			byOverride(rules.ActionDismiss), "applied → released, may expire",
+			"Only a dismissal lets a retryable, half-done record expire", having(retryable(), held),
+			byOverride(rules.ActionDismiss), "applied → retryable, may expire",
 		},
 	}
 }
@@ -126,7 +126,7 @@ func overrideCases() []stepCase {
 func labelCases() []stepCase {
 	amount := func(value string) map[string]string { return map[string]string{"amount": value} }
 	labelled := func(r *store.Record) { r.Labels = amount("12.00") }
-	waiting, runs := with(released(), labelled), with(marked(), labelled)
+	waiting, runs := with(retryable(), labelled), with(marked(), labelled)
 	return []stepCase{
 		{
 			"A claim stores its labels",
@@ -145,7 +145,7 @@ func labelCases() []stepCase {
 		{"A failure drops them", runs, rules.Fail{Owner: "own"}, "applied → failed: no labels"},
 		{
 			"A forgotten request loses them", waiting, byOverride(rules.ActionForget),
-			"applied → released: attempt 0, key epoch 1, no labels, may expire",
+			"applied → retryable: attempt 0, key epoch 1, no labels, may expire",
 		},
 	}
 }

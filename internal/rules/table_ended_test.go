@@ -21,13 +21,13 @@ func endedCells() []row {
 				{"given up, revision expected", "applied → completed"},
 				{"takes; answers; operator's answers; override dismiss", "refused"},
 				{
-					"override release",
-					"applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason looked, " +
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason looked, " +
 						"doubtful, listed +24h, first attempt never, expires +168h0m5s",
 				},
 				{
 					"override forget",
-					"applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
+					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
 						"no result, reason looked, doubtful, listed +24h, first attempt never, expires +168h0m5s",
 				},
 			},
@@ -42,13 +42,13 @@ func endedCells() []row {
 				{"dispatched before", "lost"},
 				{"override dismiss", "applied → completed: sent now, expires +168h0m5s"},
 				{
-					"override release",
-					"applied → released: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason looked, " +
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason looked, " +
 						"none to send, doubtful, listed +24h, first attempt never, expires +168h0m5s",
 				},
 				{
 					"override forget",
-					"applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 2, " +
+					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 2, " +
 						"no result, reason looked, none to send, doubtful, listed +24h, first attempt never, " +
 						"expires +168h0m5s",
 				},
@@ -60,13 +60,13 @@ func endedCells() []row {
 				{"dispatched", "repeated"},
 				{"override dismiss", "refused"},
 				{
-					"override release",
-					"applied → released: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason looked, " +
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 2, no result, reason looked, " +
 						"none to send, sent never, doubtful, listed +24h, first attempt never, expires +168h0m5s",
 				},
 				{
 					"override forget",
-					"applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 2, " +
+					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 2, " +
 						"no result, reason looked, none to send, sent never, doubtful, listed +24h, " +
 						"first attempt never, expires +168h0m5s",
 				},
@@ -82,13 +82,13 @@ func endedCells() []row {
 			name: "completed, generation raised", like: "completed",
 			cells: []cell{
 				{
-					"override release",
-					"applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason looked, " +
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, no result, reason looked, " +
 						"doubtful, listed +24h, first attempt never",
 				},
 				{
 					"override forget",
-					"applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
+					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
 						"no result, reason looked, doubtful, listed +24h, first attempt never",
 				},
 			},
@@ -102,13 +102,13 @@ func endedCells() []row {
 				{"dispatched before", "lost"},
 				{"given up, revision expected", "applied → failed"},
 				{
-					"override release",
-					"applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, " +
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, " +
 						"listed +24h, first attempt never, expires +168h0m5s",
 				},
 				{
 					"override forget",
-					"applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
+					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
 						"reason looked, listed +24h, first attempt never, expires +168h0m5s",
 				},
 			},

@@ -25,10 +25,10 @@ func unknownCells() []row {
 						"suspect; suspect drain",
 					"repeated",
 				},
-				{"release not begun", "applied → released: marks cleared, reason busy, heard now, listed now"},
+				{"release not begun", "applied → retryable: marks cleared, reason busy, heard now, listed now"},
 				{
 					"release never started; release given up",
-					"applied → released: attempt 0, marks cleared, reason busy, heard now, listed now",
+					"applied → retryable: attempt 0, marks cleared, reason busy, heard now, listed now",
 				},
 				{"given up, revision expected", "applied → unknown"},
 				{"take", "applied → unknown: taken by new, taken until +1m, asked 1"},
@@ -41,8 +41,8 @@ func unknownCells() []row {
 						"expires +168h0m5s",
 				},
 				{
-					"operator released",
-					"applied → released: marks charge in_doubt, reason looked, doubtful, listed now, " +
+					"operator retryable",
+					"applied → retryable: marks charge in_doubt, reason looked, doubtful, listed now, " +
 						"first attempt never",
 				},
 				{
@@ -50,8 +50,8 @@ func unknownCells() []row {
 					"applied → failed: marks cleared, reason looked, troubled no more, listed never, expires +168h0m5s",
 				},
 				{
-					"override release",
-					"applied → released: owner ops, attempt 0, reply epoch 1, marks charge in_doubt, reason looked, " +
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, reply epoch 1, marks charge in_doubt, reason looked, " +
 						"doubtful, listed now, first attempt never",
 				},
 			},
@@ -100,8 +100,8 @@ func unknownCells() []row {
 						"listed never, expires +168h0m5s",
 				},
 				{
-					"operator released",
-					"applied → released: marks charge in_doubt, reason looked, listed now, first attempt never",
+					"operator retryable",
+					"applied → retryable: marks charge in_doubt, reason looked, listed now, first attempt never",
 				},
 				{
 					"operator failed",
@@ -109,14 +109,14 @@ func unknownCells() []row {
 						"expires +168h0m5s",
 				},
 				{
-					"override release",
-					"applied → released: owner ops, attempt 0, reply epoch 1, marks charge in_doubt, reason looked, " +
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, reply epoch 1, marks charge in_doubt, reason looked, " +
 						"listed now, first attempt never",
 				},
-				{"release not begun", "applied → released: marks charge in_doubt, reason busy, heard now, listed now"},
+				{"release not begun", "applied → retryable: marks charge in_doubt, reason busy, heard now, listed now"},
 				{
 					"release never started; release given up",
-					"applied → released: attempt 0, marks charge in_doubt, reason busy, heard now, listed now",
+					"applied → retryable: attempt 0, marks charge in_doubt, reason busy, heard now, listed now",
 				},
 			},
 		},
@@ -130,35 +130,35 @@ func unknownCells() []row {
 				},
 				{
 					"fail",
-					"exhausted → released: attempt 0, reason refused (declined, " +
+					"exhausted → retryable: attempt 0, reason refused (declined, " +
 						"but an earlier attempt may have taken effect), heard now, troubled exhausted and unknown, " +
 						"listed now",
 				},
 				{
 					"fail declined",
-					"exhausted → released: attempt 0, marks charge in_doubt (no), reason refused (declined, " +
+					"exhausted → retryable: attempt 0, marks charge in_doubt (no), reason refused (declined, " +
 						"but an earlier attempt may have taken effect), heard now, troubled exhausted and unknown, " +
 						"listed now",
 				},
-				{"release error; release not committed", "applied → released: reason busy, heard now, listed now"},
-				{"release not begun", "applied → released: marks charge in_doubt, reason busy, heard now, listed now"},
+				{"release error; release not committed", "applied → retryable: reason busy, heard now, listed now"},
+				{"release not begun", "applied → retryable: marks charge in_doubt, reason busy, heard now, listed now"},
 				{
 					"release drain; release drain not committed; release never started; release given up",
-					"applied → released: attempt 0, reason busy, heard now, listed now",
+					"applied → retryable: attempt 0, reason busy, heard now, listed now",
 				},
 				{
 					"operator completed",
 					"applied → completed: result 201, no reason, not doubtful, troubled no more, listed never, " +
 						"expires +168h0m5s",
 				},
-				{"operator released", "applied → released: reason looked, listed now, first attempt never"},
+				{"operator retryable", "applied → retryable: reason looked, listed now, first attempt never"},
 				{
 					"operator failed",
 					"applied → failed: reason looked, not doubtful, troubled no more, listed never, expires +168h0m5s",
 				},
 				{
-					"override release",
-					"applied → released: owner ops, attempt 0, reply epoch 1, reason looked, listed now, " +
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, reply epoch 1, reason looked, listed now, " +
 						"first attempt never",
 				},
 			},
@@ -168,21 +168,21 @@ func unknownCells() []row {
 			cells: []cell{
 				{
 					"release not begun",
-					"applied → released: marks reserve finished (h1), reason busy, heard now, listed now",
+					"applied → retryable: marks reserve finished (h1), reason busy, heard now, listed now",
 				},
 				{
 					"fail declined",
-					"exhausted → released: attempt 0, marks reserve finished (h1) + charge declined (no), " +
+					"exhausted → retryable: attempt 0, marks reserve finished (h1) + charge declined (no), " +
 						"reason refused (declined, but an earlier step has taken effect), heard now, " +
 						"troubled exhausted and unknown, listed now",
 				},
 				{
 					"release never started; release given up",
-					"applied → released: attempt 0, marks reserve finished (h1), reason busy, heard now, listed now",
+					"applied → retryable: attempt 0, marks reserve finished (h1), reason busy, heard now, listed now",
 				},
 				{
-					"operator released",
-					"applied → released: marks reserve finished (h1) + charge in_doubt, reason looked, doubtful, " +
+					"operator retryable",
+					"applied → retryable: marks reserve finished (h1) + charge in_doubt, reason looked, doubtful, " +
 						"listed now, first attempt never",
 				},
 				{
@@ -191,8 +191,8 @@ func unknownCells() []row {
 						"expires +168h0m5s",
 				},
 				{
-					"override release",
-					"applied → released: owner ops, attempt 0, reply epoch 1, " +
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, reply epoch 1, " +
 						"marks reserve finished (h1) + charge in_doubt, reason looked, doubtful, listed now, " +
 						"first attempt never",
 				},
@@ -214,12 +214,12 @@ func unknownCells() []row {
 				{"release not begun", "applied → unknown: marks charge not_begun, heard now"},
 				{
 					"release not committed",
-					"applied → released: reason busy, heard now, no taken by, taken until never, asked no more, " +
+					"applied → retryable: reason busy, heard now, no taken by, taken until never, asked no more, " +
 						"listed now",
 				},
 				{
 					"release drain not committed; release never started; release given up",
-					"applied → released: attempt 0, reason busy, heard now, no taken by, taken until never, " +
+					"applied → retryable: attempt 0, reason busy, heard now, no taken by, taken until never, " +
 						"asked no more, listed now",
 				},
 				{"take; take voids", "refused"},
@@ -230,13 +230,13 @@ func unknownCells() []row {
 						"troubled no more, listed never, expires +168h0m5s",
 				},
 				{
-					"resolve released",
-					"applied → released: reason asked, no taken by, taken until never, asked no more, doubtful, " +
+					"resolve retryable",
+					"applied → retryable: reason asked, no taken by, taken until never, asked no more, doubtful, " +
 						"listed now, first attempt never",
 				},
 				{
 					"resolve voided",
-					"applied → released: reason asked, no taken by, taken until never, asked no more, listed now, " +
+					"applied → retryable: reason asked, no taken by, taken until never, asked no more, listed now, " +
 						"first attempt never",
 				},
 				{
@@ -245,8 +245,8 @@ func unknownCells() []row {
 						"troubled no more, listed never, expires +168h0m5s",
 				},
 				{
-					"operator released",
-					"applied → released: reason looked, no taken by, taken until never, asked no more, doubtful, " +
+					"operator retryable",
+					"applied → retryable: reason looked, no taken by, taken until never, asked no more, doubtful, " +
 						"listed now, first attempt never",
 				},
 				{
@@ -255,8 +255,8 @@ func unknownCells() []row {
 						"troubled no more, listed never, expires +168h0m5s",
 				},
 				{
-					"override release",
-					"applied → released: owner ops, attempt 0, reply epoch 1, reason looked, no taken by, " +
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, reply epoch 1, reason looked, no taken by, " +
 						"taken until never, asked no more, doubtful, listed now, first attempt never",
 				},
 			},

@@ -175,8 +175,8 @@ func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
 				w.Stop()
 				r.WantRuns("k", 0)
 				rec := r.Store.Record(keyOf("k"))
-				if rec.State != store.StateReleased || rec.Attempt != 0 || rec.MayHaveEffect {
-					t.Errorf("record %+v, want it released, uncounted and not doubtful", rec)
+				if rec.State != store.StateRetryable || rec.Attempt != 0 || rec.MayHaveEffect {
+					t.Errorf("record %+v, want it retryable, uncounted and not doubtful", rec)
 				}
 				if e := r.First("m-k"); e.Disposition != queue.Nacked || e.Delay != 0 || e.Ran {
 					t.Errorf("told %+v, want it handed back at once, not run", e)

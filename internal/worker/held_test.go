@@ -292,7 +292,7 @@ func TestHoldThatEndsDuringTheClaim(t *testing.T) {
 				r.Store.Mu.Unlock()
 				elapse(15 * time.Second)
 				r.WantRuns("k", 0)
-				r.WantState("k", store.StateReleased)
+				r.WantState("k", store.StateRetryable)
 				w.Stop()
 			})
 		})

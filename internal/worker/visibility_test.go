@@ -144,8 +144,8 @@ func TestRevocationCostsNoAttempt(t *testing.T) {
 			t.Fatalf("%d runs, want more than the attempt bound", n)
 		}
 		rec := workertest.Seen(t, r.Consumer().Ledger(), keyOf("k"))
-		if rec.State != store.StateReleased || rec.Attempt != 0 || rec.NeedsAttention != 0 {
-			t.Errorf("the record is %v after attempt %d, troubled %d; want released with no attempt counted",
+		if rec.State != store.StateRetryable || rec.Attempt != 0 || rec.NeedsAttention != 0 {
+			t.Errorf("the record is %v after attempt %d, troubled %d; want retryable with no attempt counted",
 				rec.State, rec.Attempt, rec.NeedsAttention)
 		}
 		if n := int(src.left.Load()); n < 7 {

@@ -80,7 +80,7 @@ type Step struct {
 	State string    `json:"state"` // a [store.StepState]; open means that nobody knows how it ended
 }
 
-// IsOutcome reports whether the operation became completed, failed, released or unknown with this entry.
+// IsOutcome reports whether the operation became completed, failed, retryable or unknown with this entry.
 func (e Entry) IsOutcome() bool { return e.From != e.To && e.To != store.StateInProgress.String() }
 
 // maxText limits free text, in bytes, so that an entry fits into every sink.

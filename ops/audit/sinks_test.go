@@ -121,7 +121,7 @@ func TestAnOperatorsDecisionIsInTheTrailAndRawKeysOnlyIfWanted(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := rules.Override{Action: rules.ActionRelease, Operator: "kim", Reason: "paid back", Resend: "ops"}
+		o := rules.Override{Action: rules.ActionAllowRetry, Operator: "kim", Reason: "paid back", Resend: "ops"}
 		if _, err := decision.Override(t.Context(), l, rec, o); err != nil {
 			t.Fatal(err)
 		}
@@ -130,7 +130,7 @@ func TestAnOperatorsDecisionIsInTheTrailAndRawKeysOnlyIfWanted(t *testing.T) {
 		}
 		last := sink.entries[len(sink.entries)-1]
 		if last.Operator != "kim" || last.Reason != "paid back" ||
-			last.From != "completed" || last.To != "released" || last.Key != "K1" {
+			last.From != "completed" || last.To != "retryable" || last.Key != "K1" {
 			t.Errorf("got %+v", last)
 		}
 	})

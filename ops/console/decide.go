@@ -85,11 +85,11 @@ func (c *Console) addDecision(f *confirmation, rec store.Record) {
 
 func buttonFor(verb operator.Verb, rec store.Record) string {
 	words := map[string]string{
-		"finish-step": "Mark the step as finished", "resolve": "Mark as completed", "release": "Let it run again",
+		"finish-step": "Mark the step as finished", "resolve": "Mark as completed", "allow-retry": "Let it run again",
 		"fail": "Mark as failed",
 	}
 	if oncall.Refused(rec) {
-		words["release"] = "Mark the step as declined"
+		words["allow-retry"] = "Mark the step as declined"
 	}
 	return cmp.Or(words[string(verb)], sentence(string(verb)))
 }

@@ -13,7 +13,7 @@ import (
 
 // exhausted is the record of an operation that used up its attempts without an effect.
 func exhausted(r *store.Record) {
-	r.State, r.NeedsAttention, r.Attempt, r.Marks = store.StateReleased, store.AttentionExhausted, 0, nil
+	r.State, r.NeedsAttention, r.Attempt, r.Marks = store.StateRetryable, store.AttentionExhausted, 0, nil
 }
 
 // inDoubt is the record that mode Rerun leaves after a timeout and then a decline.

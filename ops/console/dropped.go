@@ -18,7 +18,7 @@ func droppedSteps(rec store.Record, events []event) []oncall.Step {
 		case slices.ContainsFunc(rec.Marks, func(m store.Mark) bool { return m.Step == s.Step }):
 			return true
 		case s.Status == oncall.NoEffect:
-			return rec.State != store.StateReleased || rec.MayHaveEffect
+			return rec.State != store.StateRetryable || rec.MayHaveEffect
 		}
 		return !over || s.Status == "in doubt"
 	})

@@ -51,7 +51,7 @@ func describe(e audit.Entry) label {
 	case e.Outcome == audited.Intended:
 		return label{cmp.Or(map[string]string{
 			eventViewResult: "Viewed the stored result", eventReject: "Rejected a proposal",
-			eventPropose + "release": "Proposed to let it run again", "redrive": "Started a redrive",
+			eventPropose + "allow-retry": "Proposed to let it run again", "redrive": "Started a redrive",
 			eventPropose + "fail": "Proposed to mark it as failed", eventPropose + "redrive": "Proposed a redrive",
 			eventPropose + "dismiss": "Proposed to dismiss it", eventPropose + "resolve": "Proposed to complete it",
 			eventViewBody:                "Viewed a dead letter's body",
@@ -90,7 +90,7 @@ func describeWork(e audit.Entry) string {
 	if e.From != e.To {
 		text = cmp.Or(map[string]string{
 			"in_progress": "A worker claimed it", "completed": "It took effect", "failed": "It failed for good",
-			"released": "It did not succeed, and was released", "unknown": "Its outcome became unknown",
+			"retryable": "It did not succeed, and may run again", "unknown": "Its outcome became unknown",
 		}[e.To], text)
 	}
 	parts := []string{text}

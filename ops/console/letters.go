@@ -22,7 +22,7 @@ type queueLetters struct {
 	FIFO     bool
 }
 
-// include treats a failed operation's redrive as the decision that it contains: it releases the record.
+// include treats a failed operation's redrive as the decision that it contains: it allows a retry.
 func (c *Console) include(p Person) oncall.Include {
 	return oncall.Include{Failed: p.may(Decide), Refused: true}
 }

@@ -51,7 +51,7 @@ func TestRedrivingAFailureNeedsTheRightToDecide(t *testing.T) {
 		forged.Press("Redrive", "reason=reopened").Has("Skipped")
 		w.WantState(store.StateFailed, "order-17")
 		p.Press("Redrive", "reason=reopened").Has("Done")
-		w.WantState(store.StateReleased, "order-17")
+		w.WantState(store.StateRetryable, "order-17")
 	})
 }
 

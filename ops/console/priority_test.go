@@ -23,7 +23,7 @@ func TestAnUnknownOutcomeComesBeforeAnyNumberOfOlderRecords(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		addOlder(w, 300)
 		w.Store.Loads.Store(0)
-		w.Open("").Has("301 operations are waiting", "<h2>Unknown", "order-17", "Released, attempts exhausted")
+		w.Open("").Has("301 operations are waiting", "<h2>Unknown", "order-17", "Retryable, attempts exhausted")
 		consoletest.Equal(t, "loads", w.Store.Loads.Load(), 100)
 		wantUntouched(t, w)
 	})

@@ -12,7 +12,7 @@ import (
 
 func secondPerson(c *console.Config) { c.SecondPerson = true }
 
-// propose lets ann propose a release, and returns the page on which bob can answer.
+// propose lets ann propose a retry, and returns the page on which bob can answer.
 func propose(w *world) consoletest.Page {
 	return w.Open(operation("order-17")).Click(runAgain).Press("Propose", "reason=not listed").Has("Proposed").
 		As("bob").Click("Now").Has("Waiting for a second person").Click("order-17")
@@ -27,7 +27,7 @@ func TestPayingAgainNeedsASecondPerson(t *testing.T) {
 		w.Trail.Before = nil
 		w.WantState(store.StateUnknown, "order-17")
 		p.Press("Approve").Has("Done").Click("Decisions").Has("Decided", "bob", "proposed by ann: not listed")
-		w.WantState(store.StateReleased, "order-17")
+		w.WantState(store.StateRetryable, "order-17")
 	}, secondPerson)
 }
 

@@ -77,8 +77,8 @@ func (c *Console) addRedrive(f *confirmation, who Person, t *tray, l letter) {
 	s := step{Item: l.Item, Before: l.Record, Then: l.Why}
 	s.do = func(ctx context.Context, by operator.Actor) outcome { return c.sendBack(ctx, t, l, by, c.include(who)) }
 	if l.Fate == oncall.FateFailed {
-		s.Then = "its record is released, and it runs again"
-		plan, _ := c.desk.Plan(l.Record, operator.Decision{Verb: operator.VerbRelease}) // The write checks again.
+		s.Then = "its record becomes retryable, and it runs again"
+		plan, _ := c.desk.Plan(l.Record, operator.Decision{Verb: operator.VerbAllowRetry}) // The write checks again.
 		f.warn(plan.Warning)
 	}
 	f.Harmless = f.Harmless && l.Harmless()

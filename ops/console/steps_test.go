@@ -41,7 +41,7 @@ func TestAPersonFinishesAStepAndTheHandlerGoesOn(t *testing.T) {
 		p.Press(finishStep, "reason=listed", noID, "provider-id="+strings.Repeat("9", 257)).Has("too long")
 		w.WantState(store.StateUnknown, "p-1")
 		p.Press(finishStep, "reason=listed", noID, "provider-id= tr_9 ").Has("Done").
-			Click("Now").Has("Released, half done: redrive it", "p-1").
+			Click("Now").Has("Retryable, half done: redrive it", "p-1").
 			Click("p-1").Lacks("no effect").Has("tr_9", "Decided: the step “transfer” took effect (tr_9)")
 		w.Queue.Add("p-1")
 		look(w).Has("12.50", "It can go back", "half done")
@@ -53,7 +53,7 @@ func TestAPersonFinishesAStepAndTheHandlerGoesOn(t *testing.T) {
 	})
 }
 
-func TestAReleaseMakesARefusalADecline(t *testing.T) {
+func TestAnAllowedRetryMakesARefusalADecline(t *testing.T) {
 	scene(t, func(t *testing.T, w *world) {
 		payout := interrupt(t, w, dedupe.SameKey(dedupe.Forever))
 		payout.Deliver(t.Context(), dedupe.Permanent(consoletest.ErrDown))
@@ -105,7 +105,7 @@ func TestABulkDecisionAnswersForOneStepAndGivesNoID(t *testing.T) {
 		}
 		p.Send("POST", "decide", form).Has("one at a time")
 		p.Press(runAgain).Press("Let it run again", "reason=not listed")
-		w.WantState(store.StateReleased, "order-17")
+		w.WantState(store.StateRetryable, "order-17")
 		w.WantState(store.StateUnknown, "p-1")
 	})
 }

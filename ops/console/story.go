@@ -117,7 +117,7 @@ func (s *story) arrange() {
 	attempt := "Last attempt"
 	for i, e := range s.Events {
 		if e.beginsAttempt() {
-			s.Attempts++ // An entry's own count starts again after a release.
+			s.Attempts++ // An entry's own count starts again when a retry is allowed.
 			attempt = "Attempt " + number(s.Attempts)
 		}
 		title := cmp.Or(e.Operator, attempt)

@@ -25,7 +25,7 @@ type label struct{ Text, Tone string }
 
 func stateLabel(s store.State) label {
 	return label{sentence(oncall.StateName(s)), map[store.State]string{
-		store.StateInProgress: toneInfo, store.StateReleased: toneRedo, store.StateCompleted: toneGood,
+		store.StateInProgress: toneInfo, store.StateRetryable: toneRedo, store.StateCompleted: toneGood,
 		store.StateFailed: toneBad, store.StateUnknown: toneWarn, store.StateAbsent: "",
 	}[s]}
 }
@@ -54,7 +54,7 @@ func hintFor(cause oncall.Cause) string {
 		return "Fix the cause, then redrive the dead letter."
 	case oncall.CauseUnsent:
 		return "Check that a relay runs and can reach the broker."
-	case oncall.CauseReleased:
+	case oncall.CauseRetryable:
 		return "Wait for the message, or redrive it if it is a dead letter."
 	case oncall.CauseAsking, oncall.CauseRetrying, oncall.CauseNone:
 	}

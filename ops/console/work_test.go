@@ -118,7 +118,7 @@ func TestAStoryHasEachAttemptAndOutlivesTheRecord(t *testing.T) {
 		}
 		p := w.Open("work").Has("An earlier attempt: bank").Lacks("<code>Details")
 		p.Get("work?q=12.50").Has("payout-1").Lacks("hash:")
-		p.Get("work?state=released").Has("payout-1").Get("work?state=failed").Lacks("payout-1")
+		p.Get("work?state=retryable").Has("payout-1").Get("work?state=failed").Lacks("payout-1")
 		p.Click("payout-1").Has("Hash in logs").Lacks("set Details").Has(story...)
 		w.Store.Delete(key)
 		p.Click("payout-1").Has("the store has none").Has(story...)

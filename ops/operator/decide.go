@@ -19,11 +19,11 @@ type Verb string
 const (
 	VerbFinishStep Verb = "finish-step" // The interrupted step took effect, and the handler may go on.
 
-	VerbResolve Verb = "resolve" // The whole operation is done, and its handler never runs again.
-	VerbRelease Verb = "release" // It had no effect beyond its finished steps, and may run again.
-	VerbFail    Verb = "fail"    // It had no effect beyond its finished steps, and must never run.
-	VerbForget  Verb = "forget"  // A different request may use its key.
-	VerbDismiss Verb = "dismiss" // Nobody needs to watch it, or to send its outgoing messages.
+	VerbResolve    Verb = "resolve"     // The whole operation is done, and its handler never runs again.
+	VerbAllowRetry Verb = "allow-retry" // It had no effect beyond its finished steps, and may run again.
+	VerbFail       Verb = "fail"        // It had no effect beyond its finished steps, and must never run.
+	VerbForget     Verb = "forget"      // A different request may use its key.
+	VerbDismiss    Verb = "dismiss"     // Nobody needs to watch it, or to send its outgoing messages.
 )
 
 // An Actor says who acts, and why.
@@ -104,7 +104,7 @@ func (dec Decision) event(rec store.Record) rules.Event {
 	o := rules.Override{Operator: dec.By.Name, Reason: dec.By.Reason, Resend: dec.Resend}
 	switch dec.Verb {
 	case VerbFinishStep:
-		e := resolve(store.StateReleased, nil)
+		e := resolve(store.StateRetryable, nil)
 		e.Happened, e.ID = true, dec.ProviderID
 		return e
 	case VerbResolve:
@@ -115,11 +115,11 @@ func (dec Decision) event(rec store.Record) rules.Event {
 		if rec.Result != nil {
 			o.Result.Status = cmp.Or(o.Result.Status, rec.Result.Status)
 		}
-	case VerbRelease:
+	case VerbAllowRetry:
 		if !decision.OutcomeKnown(rec) {
-			return resolve(store.StateReleased, nil)
+			return resolve(store.StateRetryable, nil)
 		}
-		o.Action = rules.ActionRelease
+		o.Action = rules.ActionAllowRetry
 	case VerbFail:
 		return resolve(store.StateFailed, nil)
 	case VerbForget:

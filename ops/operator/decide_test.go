@@ -56,7 +56,7 @@ func TestEachSafeguardStopsASecondPayment(t *testing.T) {
 		var rec store.Record
 		d, rec = newDesk(nil)
 		dec = operator.Decision{
-			Verb: operator.VerbRelease, By: ann, Revision: rec.Revision, Resend: "the shop", SecondEffect: true,
+			Verb: operator.VerbAllowRetry, By: ann, Revision: rec.Revision, Resend: "the shop", SecondEffect: true,
 		}
 		c.spoil()
 		if _, err := d.Decide(t.Context(), rec, dec); !errors.Is(err, c.want) {
@@ -100,16 +100,16 @@ func TestEveryDecisionThatAllowsARunCanPayAgain(t *testing.T) {
 		doubt   bool
 		want    string
 	}{
-		{nil, false, "[release forget]"},
-		{errDown, false, "[release fail]"},
-		{dedupe.Permanent(errDown), false, "[release forget]"},
+		{nil, false, "[allow-retry forget]"},
+		{errDown, false, "[allow-retry fail]"},
+		{dedupe.Permanent(errDown), false, "[allow-retry forget]"},
 		{dedupe.NotCommitted(errDown), false, "[]"},
 		{dedupe.NotCommitted(errDown), true, "[fail forget dismiss]"},
 	} {
 		d, rec := newDesk(c.outcome)
 		rec.MayHaveEffect = c.doubt
 		var got []operator.Verb
-		for _, verb := range []operator.Verb{"resolve", "release", "fail", "forget", "dismiss"} {
+		for _, verb := range []operator.Verb{"resolve", "allow-retry", "fail", "forget", "dismiss"} {
 			if plan, _ := d.Plan(rec, operator.Decision{Verb: verb}); plan.CanPayAgain {
 				got = append(got, verb)
 			}
@@ -120,15 +120,15 @@ func TestEveryDecisionThatAllowsARunCanPayAgain(t *testing.T) {
 	}
 }
 
-// To fail an operation and then release it gives up the provider's protection against a second effect.
+// To fail an operation and then allow a retry gives up the provider's protection against a second effect.
 func TestEachStepTowardsASecondEffectWarns(t *testing.T) {
 	t.Parallel()
 	desk, rec := newDesk(errDown)
-	wantWarning(t, desk, rec, operator.VerbRelease, "in flight")
+	wantWarning(t, desk, rec, operator.VerbAllowRetry, "in flight")
 	wantWarning(t, desk, rec, operator.VerbFail, "in flight")
 	fail := operator.Decision{Verb: operator.VerbFail, By: ann, Revision: rec.Revision}
 	rec = must(desk.Decide(t.Context(), rec, fail))
-	wantWarning(t, desk, rec, operator.VerbRelease, "new provider keys")
+	wantWarning(t, desk, rec, operator.VerbAllowRetry, "new provider keys")
 	wantWarning(t, desk, rec, operator.VerbForget, "new provider keys")
 }
 
@@ -154,16 +154,16 @@ func wantWarning(t *testing.T, desk *operator.Desk, rec store.Record, verb opera
 	}
 }
 
-func TestReleaseGivesNewKeysOnlyIfNoAttemptHadAnEffect(t *testing.T) {
+func TestAllowRetryGivesNewKeysOnlyIfNoAttemptHadAnEffect(t *testing.T) {
 	t.Parallel()
 	d, rec := newDesk(dedupe.NotCommitted(errDown))
-	release := operator.Decision{Verb: operator.VerbRelease, By: ann, Revision: rec.Revision, Resend: "ann"}
+	allow := operator.Decision{Verb: operator.VerbAllowRetry, By: ann, Revision: rec.Revision, Resend: "ann"}
 	doubtful := rec
 	doubtful.MayHaveEffect = true
-	if _, err := d.Plan(doubtful, release); !errors.Is(err, dedupe.ErrRefused) {
+	if _, err := d.Plan(doubtful, allow); !errors.Is(err, dedupe.ErrRefused) {
 		t.Errorf("in doubt: got %v, want a refusal", err)
 	}
-	after, err := d.Decide(t.Context(), rec, release)
+	after, err := d.Decide(t.Context(), rec, allow)
 	if err != nil || after.DownstreamKey("pay", 0) == rec.DownstreamKey("pay", 0) {
 		t.Errorf("got %v and the key epoch %d, want a new key", err, after.KeyEpoch)
 	}

@@ -42,10 +42,10 @@ func Example() {
 	fmt.Println(rec.State, rec.HalfDone(), err) // The next delivery completes it.
 
 	bob := operator.Actor{Name: "bob", Reason: "I cannot find it"}
-	_, err = desk.Decide(ctx, seen, operator.Decision{Verb: operator.VerbRelease, By: bob, Revision: seen.Revision})
+	_, err = desk.Decide(ctx, seen, operator.Decision{Verb: operator.VerbAllowRetry, By: bob, Revision: seen.Revision})
 	fmt.Println("too late:", errors.Is(err, store.ErrConflict))
 	// Output:
 	// unknown
-	// released true <nil>
+	// retryable true <nil>
 	// too late: true
 }

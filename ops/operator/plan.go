@@ -40,7 +40,7 @@ func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 	ev := dec.event(rec)
 	if _, ok := ev.(rules.Resolve); ok && decision.Finished(rec) {
 		return Plan{}, fmt.Errorf("%w %s: its outcome is known; to correct a completed operation, resolve it with "+
-			"a result; only release or forget lets it run again",
+			"a result; only allow-retry or forget lets it run again",
 			dedupe.ErrRefused, rec.State)
 	}
 	next, err := decision.Preview(d.Ledger, rec, ev)
@@ -53,10 +53,10 @@ func (d *Desk) Plan(rec store.Record, dec Decision) (Plan, error) {
 		CanPayAgain: decision.CanPayAgain(rec, next), NeedsResend: dec.Verb == VerbForget,
 		NeedsSkipSteps: dec.Verb == VerbResolve && decision.MayHaveStepsLeft(rec),
 	}
-	if dec.Verb == VerbRelease {
+	if dec.Verb == VerbAllowRetry {
 		p.NeedsResend, p.NeedsSecondEffect = decision.OutcomeKnown(rec), rec.State == store.StateCompleted
 	}
-	if dec.Verb == VerbRelease || dec.Verb == VerbFinishStep {
+	if dec.Verb == VerbAllowRetry || dec.Verb == VerbFinishStep {
 		p.Redelivery = redelivery(rec, d.ledger().Now())
 	}
 	return p, nil
@@ -68,7 +68,7 @@ func consequence(verb Verb, rec store.Record) string {
 	}
 	return map[Verb]string{
 		VerbFinishStep: decision.ThenFinished, VerbResolve: decision.ThenResolved(rec),
-		VerbRelease: decision.ThenReleased(rec), VerbFail: decision.ThenFailed, VerbForget: decision.ThenForgotten,
+		VerbAllowRetry: decision.ThenRetryable(rec), VerbFail: decision.ThenFailed, VerbForget: decision.ThenForgotten,
 		VerbDismiss: decision.ThenDismissed,
 	}[verb]
 }

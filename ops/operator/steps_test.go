@@ -24,7 +24,7 @@ func TestNoAnswerSkipsAStepOrGivesAnEmptyIDByAccident(t *testing.T) {
 		{operator.Decision{Verb: finish, ProviderID: "tr_9", NoProviderID: true}, incomplete},
 		{operator.Decision{Verb: operator.VerbResolve}, incomplete},
 		{operator.Decision{Verb: operator.VerbResolve, SkipSteps: true}, ""},
-		{operator.Decision{Verb: operator.VerbRelease}, "transfer(reserve_1) notify(transfer_1)"},
+		{operator.Decision{Verb: operator.VerbAllowRetry}, "transfer(reserve_1) notify(transfer_1)"},
 	} {
 		d, _ := newDesk(nil)
 		d.Ledger = must(dedupe.NewLedger(memory.New(), dedupe.Config{})) // The handler needs a second attempt.

@@ -18,7 +18,7 @@ func stepsWarning(verb Verb, rec store.Record) string {
 		return halfDone + " Nothing undoes that, and a new key repeats it."
 	case verb == VerbDismiss:
 		return halfDone + " Once the record has expired, nothing shows that, and it can repeat."
-	case verb == VerbRelease:
+	case verb == VerbAllowRetry:
 		return halfDone + " The handler builds on that, so make sure that nobody has undone it."
 	}
 	return ""
@@ -32,9 +32,9 @@ func warning(dec Decision, rec store.Record) string {
 	switch verb := dec.Verb; {
 	case verb == VerbFinishStep:
 		return "Later steps get the id that you give, and you cannot correct it. Code outside steps runs again."
-	case verb == VerbRelease && decision.ReleasedWithoutDoubt(rec):
+	case verb == VerbAllowRetry && decision.RetryableWithoutDoubt(rec):
 		return "The record says that it had " + noEffect + ". If that is wrong, new keys cause a second one."
-	case verb == VerbRelease && !decision.Finished(rec):
+	case verb == VerbAllowRetry && !decision.Finished(rec):
 		return "Make sure that no request to the provider is still in flight. It could cause a second effect."
 	case verb == VerbFail:
 		return "Make sure that no request to the provider is still in flight. It could still take effect. " +

@@ -28,7 +28,7 @@ func operate(ctx context.Context, ledger *dedupe.Ledger, b *book) {
 			}
 			for _, r := range list.Records {
 				rec, err := ledger.Load(ctx, r.Key)
-				waits := rec.State == store.StateUnknown || rec.State == store.StateReleased && rec.HalfDone()
+				waits := rec.State == store.StateUnknown || rec.State == store.StateRetryable && rec.HalfDone()
 				if err != nil || !waits || !strings.Contains(rec.Reason, psp.ErrDeclined.Error()) {
 					continue
 				}

@@ -88,8 +88,8 @@ func TestLIF11_FIFOStopWithoutTimeToFinish(t *testing.T) {
 		state store.State
 		order []string
 	}{
-		{store.Rerun, store.StateReleased, []string{"a1", "a1", "a2"}},
-		{store.RerunUnlessBegun, store.StateReleased, []string{"a1", "a1", "a2"}},
+		{store.Rerun, store.StateRetryable, []string{"a1", "a1", "a2"}},
+		{store.RerunUnlessBegun, store.StateRetryable, []string{"a1", "a1", "a2"}},
 		{store.Reconcile, store.StateUnknown, []string{"a1"}},
 	} {
 		t.Run(c.mode.String(), func(t *testing.T) {

@@ -69,7 +69,7 @@ func TestOPS01_RedriveWithAReconciler(t *testing.T) {
 		r.cloud.wantState(keyOf("settled"), store.StateCompleted)
 		_, err := decision.Override(t.Context(), w.Ledger(), workertest.Seen(t, w.Ledger(), keyOf("declined")),
 			rules.Override{
-				Action: rules.ActionRelease, Operator: "ops", Reason: "the account was opened", Resend: "ops",
+				Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened", Resend: "ops",
 			})
 		if err != nil {
 			t.Fatal(err)

@@ -81,7 +81,7 @@ func TestLIF12_ShutdownIsNoFailureInTheCloud(t *testing.T) {
 					}
 					w.Stop()
 					for i := range n {
-						rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateReleased)
+						rec := r.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateRetryable)
 						if rec.Attempt != 0 || rec.NeedsAttention != 0 {
 							t.Errorf(
 								"record %s at attempt %d, troubled %b: want the attempt given back and nobody alarmed",
@@ -152,11 +152,11 @@ func TestLIF20_NothingStaleIsServed(t *testing.T) {
 		elapse(2 * time.Minute) // the copy that met it in progress comes back
 		r.cloud.wantEmpty()
 
-		decide(rules.Override{Action: rules.ActionRelease})
-		step("released by an operator", dedupe.OutcomeClaimed, queue.Acked, 1)
+		decide(rules.Override{Action: rules.ActionAllowRetry})
+		step("retry allowed by an operator", dedupe.OutcomeClaimed, queue.Acked, 1)
 		step("completed here", dedupe.OutcomeReplay, queue.Acked, 1)
 
-		decide(rules.Override{Action: rules.ActionRelease})
+		decide(rules.Override{Action: rules.ActionAllowRetry})
 		end = r.elsewhere("k")
 		end(errPlain)
 		r.cloud.wantState(key, store.StateUnknown)
@@ -217,7 +217,7 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 			t.Fatalf("dead letters %v, want two exhausted, one failed, one pending", reasons)
 		}
 		r.WantRuns("exhausted", 3)
-		rec := r.cloud.wantState(keyOf("exhausted"), store.StateReleased)
+		rec := r.cloud.wantState(keyOf("exhausted"), store.StateRetryable)
 		if rec.NeedsAttention&store.AttentionExhausted == 0 {
 			t.Error("the exhausted one is not on the operators' list")
 		}
@@ -257,7 +257,7 @@ func TestOPS01_RedriveAfterTheFaultIsMended(t *testing.T) {
 
 		l := w.Ledger()
 		if _, err := decision.Override(t.Context(), l, workertest.Seen(t, l, keyOf("declined")), rules.Override{
-			Action: rules.ActionRelease, Operator: "ops", Reason: "the account was opened", Resend: "ops",
+			Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened", Resend: "ops",
 		}); err != nil {
 			t.Fatal(err)
 		}

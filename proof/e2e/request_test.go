@@ -36,12 +36,12 @@ func TestFPR13_KeyReusedForAnotherRequest(t *testing.T) {
 		{"failed", store.StateFailed, func(context.Context, *dedupe.Operation, order) (string, error) {
 			return "", dedupe.Permanent(errors.New("declined"))
 		}},
-		{"released", store.StateReleased, func(context.Context, *dedupe.Operation, order) (string, error) {
+		{"retryable", store.StateRetryable, func(context.Context, *dedupe.Operation, order) (string, error) {
 			return "", dedupe.RetryAfter(errPlain, time.Hour)
 		}},
 	} {
 		for _, bodies := range [][]string{{same, other}, {other, same}} {
-			if c.state == store.StateReleased {
+			if c.state == store.StateRetryable {
 				bodies = []string{other} // the same request may run again
 			}
 			t.Run(fmt.Sprintf("%s, then %s", c.name, bodies[0]), func(t *testing.T) {

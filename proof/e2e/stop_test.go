@@ -121,7 +121,7 @@ func TestLIF11_StopWhereTheQueueAllowsOneReceive(t *testing.T) {
 				w = r.Start()
 				elapse(time.Minute)
 				if runs == 2 {
-					rec := r.cloud.wantState(keyOf("k"), store.StateReleased)
+					rec := r.cloud.wantState(keyOf("k"), store.StateRetryable)
 					if rec.Attempt != 0 || rec.NeedsAttention != 0 || len(r.cloud.letters()) != 1 {
 						t.Errorf("record %+v and %d dead letters, want no attempt counted and the queue's own letter",
 							rec, len(r.cloud.letters()))

@@ -126,7 +126,7 @@ func endOf(rec store.Record) ending {
 		return failed
 	case rec.State == store.StateUnknown && rec.NeedsAttention&store.AttentionDeclined != 0:
 		return undecided
-	case rec.State == store.StateReleased && rec.NeedsAttention&store.AttentionExhausted != 0 && rec.HalfDone():
+	case rec.State == store.StateRetryable && rec.NeedsAttention&store.AttentionExhausted != 0 && rec.HalfDone():
 		return halfDone
 	}
 	return ""

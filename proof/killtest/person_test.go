@@ -24,7 +24,7 @@ func (w *world) answer(ctx context.Context, t *testing.T, rec store.Record) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer := rules.Resolve{To: store.StateReleased, Operator: "on call", Reason: "looked it up", NewOwner: "on call"}
+	answer := rules.Resolve{To: store.StateRetryable, Operator: "on call", Reason: "looked it up", NewOwner: "on call"}
 	switch {
 	case len(paid) > 0 && named:
 		answer.Happened, answer.ID = true, paid[0].ID

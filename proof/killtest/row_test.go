@@ -58,7 +58,7 @@ const (
 	completed ending = "completed"
 	failed    ending = "failed"    // and its message is a dead letter
 	undecided ending = "unknown"   // and on the operators' list, its message a dead letter
-	halfDone  ending = "half done" // the same, but the record is released
+	halfDone  ending = "half done" // the same, but the record is retryable
 )
 
 // env is the value of [killpoint.Env] for a kill.

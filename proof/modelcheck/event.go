@@ -29,14 +29,14 @@ const (
 	takeVoids
 	resolveCompleted
 	resolveHappened
-	resolveReleased
+	resolveRetryable
 	resolveFailed
-	voidReleased
+	voidRetryable
 	operatorCompleted
 	operatorHappened
-	operatorReleased
+	operatorRetryable
 	operatorFailed
-	overrideRelease
+	overrideAllowRetry
 	overrideForget
 	dismiss
 	verbs
@@ -49,10 +49,10 @@ func (v verb) String() string {
 		"release (NotCommitted)", "release (never started)", "suspect (Unknown)", "release (given up)",
 		"release (given up)", "release (given up)", "",
 		"take", "take (voids)", "resolve: completed", "resolve: the step happened",
-		"resolve: released", "resolve: failed",
-		"resolve after a void: released",
+		"resolve: retryable", "resolve: failed",
+		"resolve after a void: retryable",
 		"operator: completed", "operator: the step happened",
-		"operator: released", "operator: failed", "operator's release", "operator's forget",
+		"operator: retryable", "operator: failed", "operator's allow-retry", "operator's forget",
 		"operator's dismiss",
 	}[v]
 }
@@ -95,8 +95,8 @@ func (b *book) eventsAt(p progress) [verbs]rules.Event {
 		beginRenamed:     rules.Begin{Owner: mine, Step: renamed.String(), Seen: stepNames()[:p.step]},
 		complete:         rules.Complete{Owner: mine, Result: &store.Result{Status: 200}},
 		fail:             rules.Fail{Owner: mine, Ends: ends},
-		resolveHappened:  happened(resolve(store.StateReleased, false)),
-		operatorHappened: happened(operator(store.StateReleased)),
+		resolveHappened:  happened(resolve(store.StateRetryable, false)),
+		operatorHappened: happened(operator(store.StateRetryable)),
 		plainError:       release(rules.CausePlainError),
 		drained:          rules.Release{Owner: mine, Cause: rules.CausePlainError, Draining: true, Ends: ends},
 		notCommitted:     release(rules.CauseNotCommitted), neverStarted: release(rules.CauseNeverStarted),
@@ -104,11 +104,11 @@ func (b *book) eventsAt(p progress) [verbs]rules.Event {
 		giveUp:  givenUp(""), giveUpKnown: givenUp(current), giveUpBefore: givenUp("r0"),
 		take:             rules.Take{Token: mine, For: answering},
 		takeVoids:        rules.Take{Token: mine, For: answering, Voids: true},
-		resolveCompleted: resolve(store.StateCompleted, false), resolveReleased: resolve(store.StateReleased, false),
-		resolveFailed: resolve(store.StateFailed, true), voidReleased: resolve(store.StateReleased, true),
-		operatorCompleted: operator(store.StateCompleted), operatorReleased: operator(store.StateReleased),
-		operatorFailed:  operator(store.StateFailed),
-		overrideRelease: override(rules.ActionRelease), overrideForget: override(rules.ActionForget),
+		resolveCompleted: resolve(store.StateCompleted, false), resolveRetryable: resolve(store.StateRetryable, false),
+		resolveFailed: resolve(store.StateFailed, true), voidRetryable: resolve(store.StateRetryable, true),
+		operatorCompleted: operator(store.StateCompleted), operatorRetryable: operator(store.StateRetryable),
+		operatorFailed:     operator(store.StateFailed),
+		overrideAllowRetry: override(rules.ActionAllowRetry), overrideForget: override(rules.ActionForget),
 		dismiss: override(rules.ActionDismiss),
 	}
 }

@@ -34,7 +34,7 @@ func (m *model) broken(s *state) (p Promise) {
 func (m *model) brokenAt(s *state, step stepID) (p Promise) {
 	x, at := m.shape(s), s.psp[step]
 	key := x.key(step).bit()
-	nothingRuns := x.state == store.StateAbsent || x.state == store.StateReleased
+	nothingRuns := x.state == store.StateAbsent || x.state == store.StateRetryable
 	if at.effects > 1 {
 		p |= Once
 	}
@@ -72,7 +72,7 @@ func (b *book) stranded(id uint16) bool {
 
 func (b *book) isStranded(id uint16) bool {
 	s := b.shapes[id]
-	dismissed := s.state == store.StateReleased && s.attention == unset
+	dismissed := s.state == store.StateRetryable && s.attention == unset
 	expires := s.expires < instant(window) // nothing that could run it is left
 	if s.state == store.StateAbsent || s.state == store.StateCompleted || s.state == store.StateFailed ||
 		dismissed || expires && s.ended() {

@@ -103,7 +103,7 @@ func (l *life) reconcile() {
 			l.void[older] = true
 		}
 	}
-	answer := rules.Resolve{To: store.StateReleased, Reason: "looked", Happened: l.effects[mark.Step] > 0}
+	answer := rules.Resolve{To: store.StateRetryable, Reason: "looked", Happened: l.effects[mark.Step] > 0}
 	if answer.Happened && l.script == oneStep { // as a LastStep does
 		answer = rules.Resolve{To: store.StateCompleted, Result: &store.Result{Status: 200}}
 	}
@@ -116,6 +116,6 @@ func (l *life) confirmDecline() {
 	rec, _ := l.store.Load(ctx, key)
 	if mark, _ := rec.Interrupted(); mark.Text != "" {
 		ledger := ledgertest.Engine(l.ledger(&process{life: l, name: "operator", end: func() {}}))
-		_, _ = ledger.Apply(ctx, rec, rules.Resolve{To: store.StateReleased, Operator: "ann", Reason: "looked"})
+		_, _ = ledger.Apply(ctx, rec, rules.Resolve{To: store.StateRetryable, Operator: "ann", Reason: "looked"})
 	}
 }

@@ -55,8 +55,8 @@ func halfDoneMutants() []mutant {
 	}
 	return []mutant{
 		{
-			name: "a person's release drops finished steps", breaks: modelcheck.Once,
-			payout: &faults{Errors: 1, People: 1}, before: overrides(rules.ActionRelease),
+			name: "a person's allow-retry drops finished steps", breaks: modelcheck.Once,
+			payout: &faults{Errors: 1, People: 1}, before: overrides(rules.ActionAllowRetry),
 		},
 		{
 			name: "a person may forget a half-done operation", breaks: modelcheck.Once,

@@ -37,7 +37,7 @@ func claimMutants() []mutant {
 			mode: store.Reconcile, psp: modelcheck.Plain,
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
 				if is[rules.Claim](*ev) && rec.State == store.StateUnknown {
-					rec.State = store.StateReleased
+					rec.State = store.StateRetryable
 				}
 			},
 		},
@@ -61,10 +61,10 @@ func claimMutants() []mutant {
 			},
 		},
 		{
-			name:   "another request may use a key that was released",
+			name:   "another request may use a retryable key",
 			breaks: modelcheck.OneRequest, mode: store.Rerun, psp: modelcheck.Recognises,
 			before: func(_ *limits, rec *record, ev *event, _ *time.Time) {
-				if rec.State == store.StateReleased {
+				if rec.State == store.StateRetryable {
 					rec.Fingerprint = ""
 				}
 			},

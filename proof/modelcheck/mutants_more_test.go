@@ -63,7 +63,7 @@ func ownerMutants() []mutant {
 			breaks: modelcheck.OwnerHeard, mode: store.Reconcile, psp: modelcheck.Plain,
 			with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
-				if is[rules.Complete](ev) && rec.State == store.StateReleased {
+				if is[rules.Complete](ev) && rec.State == store.StateRetryable {
 					*d = rules.Decision{Next: &rec, Outcome: rules.OutcomeLost}
 				}
 			},
@@ -131,7 +131,7 @@ func settlingMutants() []mutant {
 			mode: store.Reconcile, psp: modelcheck.Recognises,
 			with: func(w *modelcheck.World) { w.Pause = modelcheck.Any },
 			after: func(rec record, ev event, now time.Time, d *rules.Decision) {
-				if r, ok := ev.(rules.Resolve); ok && d.Write && r.To == store.StateReleased && r.Operator == "" {
+				if r, ok := ev.(rules.Resolve); ok && d.Write && r.To == store.StateRetryable && r.Operator == "" {
 					d.Next.State, d.Next.AttentionAt = store.StateFailed, time.Time{}
 				}
 			},

@@ -34,10 +34,10 @@ func finishedMutants() []mutant {
 			},
 		},
 		{
-			name: "a half-done record expires while it is released", breaks: modelcheck.Once,
+			name: "a half-done record expires while it is retryable", breaks: modelcheck.Once,
 			payout: &faults{Errors: 1, Windows: 1},
 			after: func(_ record, _ event, now time.Time, d *rules.Decision) {
-				if d.Write && d.Next.State == store.StateReleased && d.Next.HalfDone() {
+				if d.Write && d.Next.State == store.StateRetryable && d.Next.HalfDone() {
 					d.Next.ExpiresAt = now.Add(8 * 24 * time.Hour)
 				}
 			},
@@ -46,7 +46,7 @@ func finishedMutants() []mutant {
 			name: "a step that finished late is not stored", breaks: modelcheck.OwnerHeard,
 			payout: &faults{Takes: 1, Pause: modelcheck.Any},
 			after: func(rec record, ev event, _ time.Time, d *rules.Decision) {
-				if is[rules.Release](ev) && rec.State == store.StateReleased {
+				if is[rules.Release](ev) && rec.State == store.StateRetryable {
 					*d = rules.Decision{Next: &rec, Outcome: rules.OutcomeLost}
 				}
 			},

@@ -9,11 +9,11 @@ func (m *model) operate(s *state) {
 	}
 	x := m.shape(s)
 	unrecorded := m.unrecorded(s, reserve) || m.unrecorded(s, transfer) || m.unrecorded(s, releaseHold)
-	if m.book.mayAsk(s.record, right) && (x.state != store.StateReleased || !s.underWay()) {
+	if m.book.mayAsk(s.record, right) && (x.state != store.StateRetryable || !s.underWay()) {
 		if m.done(s) {
 			m.decides(s, operatorCompleted)
 		} else if !unrecorded {
-			m.decides(s, operatorReleased, operatorFailed)
+			m.decides(s, operatorRetryable, operatorFailed)
 		}
 		if step, ok := x.interrupted(); ok && m.Payout && m.unrecorded(s, step) {
 			m.decides(s, operatorHappened)
@@ -32,7 +32,7 @@ func (m *model) operate(s *state) {
 			again.psp[step].effects = 0 // The operator wants it to run again. A finished step must not.
 		}
 	}
-	m.decides(&again, overrideRelease, overrideForget)
+	m.decides(&again, overrideAllowRetry, overrideForget)
 }
 
 func (m *model) decides(s *state, verbs ...verb) {

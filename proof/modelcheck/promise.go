@@ -77,7 +77,7 @@ func (b *book) brokenBy(rec store.Record, o occasion, d rules.Decision) (p Promi
 		d.Next.State != store.StateCompleted, CompletedStays)
 	add(byOwner && !owns && d.Write, OwnersOnly)
 	add(owns && counts && d.Outcome == rules.OutcomeLost &&
-		(v == complete || v == suspect && openOrReleased(rec.State)), OwnerHeard)
+		(v == complete || v == suspect && openOrRetryable(rec.State)), OwnerHeard)
 	add(d.Outcome == rules.OutcomeReplay && rec.State != store.StateCompleted, AckedFinished)
 	add(v == complete && d.Outcome != rules.OutcomeLost && d.Next.State != store.StateCompleted, AckedFinished)
 	must := d.Outcome == rules.OutcomeExhausted || d.Next.State == store.StateUnknown
@@ -105,15 +105,15 @@ func (b *book) brokenForSteps(rec store.Record, o occasion, d rules.Decision) (p
 	if reports && o.progress.unsaved && o.progress.step == transfer && !next.mark(reserve).finished() {
 		p |= OwnerHeard
 	}
-	if d.Write && (o.verb == resolveHappened || o.verb == operatorHappened) && next.state == store.StateReleased &&
+	if d.Write && (o.verb == resolveHappened || o.verb == operatorHappened) && next.state == store.StateRetryable &&
 		b.step(b.rules, *d.Next, b.event(claim, progress{}), now()).Outcome != rules.OutcomeClaimed {
 		p |= NoneStranded
 	}
 	return p
 }
 
-func openOrReleased(s store.State) bool {
-	return s == store.StateInProgress || s == store.StateUnknown || s == store.StateReleased
+func openOrRetryable(s store.State) bool {
+	return s == store.StateInProgress || s == store.StateUnknown || s == store.StateRetryable
 }
 
 // fenceRises tries the fences that the record can have. Shapes omit the fence, so it also checks that nothing else

@@ -36,9 +36,9 @@ func (m *model) verdicts(a *asker) []verb {
 	case a.yes:
 		return []verb{resolveHappened}
 	case m.Provider == Voids:
-		return []verb{voidReleased, resolveFailed}
+		return []verb{voidRetryable, resolveFailed}
 	}
-	return []verb{resolveReleased}
+	return []verb{resolveRetryable}
 }
 
 func (m *model) takes(s *state, j int) {

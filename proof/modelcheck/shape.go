@@ -88,10 +88,10 @@ func (s shape) plain() shape {
 	if s.state == store.StateAbsent {
 		return shape{locked: unset, wrote: unset, takenUntil: unset, attention: unset, first: unset, expires: unset}
 	}
-	if s.ended() && s.state != store.StateReleased {
+	if s.ended() && s.state != store.StateRetryable {
 		s.locked, s.wrote = unset, unset
 	}
-	if s.state == store.StateReleased && s.first == unset {
+	if s.state == store.StateRetryable && s.first == unset {
 		// Only a late doubt makes it unknown, and counts from itself.
 		if s.wrote = unset; s.locked < 0 {
 			s.locked = unset
@@ -127,5 +127,5 @@ func (s shape) plain() shape {
 func (s *shape) ended() bool {
 	dismissed := s.attention == unset
 	return s.state == store.StateCompleted || s.state == store.StateFailed ||
-		s.state == store.StateReleased && s.trouble&store.AttentionUnknown == 0 && (dismissed || !s.halfDone())
+		s.state == store.StateRetryable && s.trouble&store.AttentionUnknown == 0 && (dismissed || !s.halfDone())
 }

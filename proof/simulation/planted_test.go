@@ -174,13 +174,13 @@ func (s agreeable) Swap(
 	return rec, err
 }
 
-// forgetful drops the marks of a released record.
+// forgetful drops the marks of a retryable record.
 type forgetful struct{ *clocked }
 
 func (s forgetful) Swap(
 	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
 ) (store.Record, error) {
-	if next.State == store.StateReleased {
+	if next.State == store.StateRetryable {
 		next.Marks = nil
 	}
 	return s.clocked.Swap(ctx, key, expect, next)
@@ -192,7 +192,7 @@ type hopeless struct{ *clocked }
 func (s hopeless) Swap(
 	ctx context.Context, key dedupe.Key, expect store.Expect, next store.Record,
 ) (store.Record, error) {
-	if step, ok := next.Interrupted(); ok && step.Step == pay && next.State == store.StateReleased {
+	if step, ok := next.Interrupted(); ok && step.Step == pay && next.State == store.StateRetryable {
 		next = next.Clone()
 		next.Marks[1].State, next.Marks[1].Text = store.StepDeclined, "declined"
 	}

@@ -143,7 +143,7 @@ func (s *simulation) check(all []demand, last bool) {
 			bad(len(s.repliesOf(d.key)) != 1, "completed, and did not send its one reply")
 		case store.StateFailed:
 			bad(len(paid) > 0, "failed after an effect")
-		case store.StateUnknown, store.StateReleased:
+		case store.StateUnknown, store.StateRetryable:
 			bad(!listed[d.key], "open, and on nobody's list")
 			forgotten := s.row.kind == psp.Forgets && rec.Reason == rules.ReasonForgotten // A person decides.
 			bad(last && s.row.ends() && !d.declines() && !forgotten, "never settled")

@@ -52,7 +52,7 @@ func TestGoldenItemsOfSchema1(t *testing.T) {
 
 func TestUnsetFieldsAreLeftOut(t *testing.T) {
 	t.Parallel()
-	record := mustEncode(t, store.Record{Key: store.Key{Operation: "o", ID: "k"}, State: store.StateReleased})
+	record := mustEncode(t, store.Record{Key: store.Key{Operation: "o", ID: "k"}, State: store.StateRetryable})
 	got := slices.Sorted(maps.Keys(record))
 	if want := []string{"id", "key", "operation", "schema", "state"}; !slices.Equal(got, want) {
 		t.Errorf("got attributes %q, want %q", got, want)

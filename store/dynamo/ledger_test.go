@@ -149,7 +149,7 @@ func checkFreshProcess(t *testing.T, e env) {
 			t.Helper()
 			run(t, op, store.Result{}, dedupe.Unknown(errors.New("timeout")))
 		}, dedupe.OutcomePending},
-		"released": {func(t *testing.T, op *dedupe.Operation) {
+		"retryable": {func(t *testing.T, op *dedupe.Operation) {
 			t.Helper()
 			run(t, op, store.Result{}, dedupe.NotCommitted(errors.New("refused")))
 		}, dedupe.OutcomeClaimed},

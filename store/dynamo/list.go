@@ -183,7 +183,7 @@ func filterOf(q store.Query) condition {
 		c.values[":locked"] = numberValue(millisUp(q.LockedBefore))
 	}
 	if !q.WaitingSince.IsZero() {
-		add(store.StateReleased, "released",
+		add(store.StateRetryable, "retryable",
 			"attribute_not_exists("+attrTroubled+") AND "+attrAttentionAt+" < :waiting")
 		c.values[":waiting"] = numberValue(millisUp(q.WaitingSince))
 	}

@@ -45,7 +45,7 @@ func many(rnd *rand.Rand, n int) []store.Record {
 		return at.Add(time.Duration(rnd.IntN(5)-2) * time.Millisecond)
 	}
 	for i := range recs {
-		rec := samples()[[]string{"claimed", "completed", "large", "released", "failed", "full"}[rnd.IntN(6)]]
+		rec := samples()[[]string{"claimed", "completed", "large", "retryable", "failed", "full"}[rnd.IntN(6)]]
 		rec.Key.ID = fmt.Sprintf("k-%04d", i)
 		rec.LockedUntil, rec.AttentionAt = some(noon), some(noon)
 		rec.Outgoing, rec.DispatchedAt = rnd.IntN(3), some(noon)

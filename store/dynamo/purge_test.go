@@ -29,7 +29,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 		for _, q := range []store.Query{
 			{},
 			{Limit: 7},
-			{States: []store.State{store.StateReleased}},
+			{States: []store.State{store.StateRetryable}},
 			{States: []store.State{store.StateCompleted, store.StateFailed}, Limit: 50},
 			{ClaimedBefore: noon},
 			{ClaimedBefore: noon.Add(-365 * 24 * time.Hour)},

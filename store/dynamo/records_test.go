@@ -55,9 +55,9 @@ func samples() map[string]store.Record {
 	omitted.Result = &store.Result{Omitted: omit.TooLarge}
 	failed := completed.Clone()
 	failed.State, failed.Result, failed.Reason = store.StateFailed, nil, "declined: \xffbytes"
-	released := claimed.Clone()
-	released.State, released.Reason, released.Attempt = store.StateReleased, "timeout", 2
-	released.AttentionAt, released.ExpiresAt = noon.Add(24*time.Hour), seconds(noon).Add(time.Hour)
+	retryable := claimed.Clone()
+	retryable.State, retryable.Reason, retryable.Attempt = store.StateRetryable, "timeout", 2
+	retryable.AttentionAt, retryable.ExpiresAt = noon.Add(24*time.Hour), seconds(noon).Add(time.Hour)
 	large := completed.Clone()
 	large.Result = &store.Result{
 		Status: 200, ContentType: "text/plain", Headers: map[string]string{"ETag": "x"},
@@ -96,7 +96,7 @@ func samples() map[string]store.Record {
 	return map[string]store.Record{
 		"steps": halfDone(claimed),
 		"full":  fullRecord(), "claimed": claimed, "windowed": windowed,
-		"completed": completed, "omitted": omitted, "failed": failed, "released": released,
+		"completed": completed, "omitted": omitted, "failed": failed, "retryable": retryable,
 		"large": large, "no_tenant": noTenant, "odd_result": odd, "empty_result": empty,
 		"sending": sending, "sending_much": sendingMuch,
 	}

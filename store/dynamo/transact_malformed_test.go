@@ -41,9 +41,9 @@ func TestDDB13_MalformedWriteIsRejected(t *testing.T) {
 					func(_ context.Context, op *dedupe.Operation) (store.Result, error) {
 						return store.Result{}, dynamo.Together(op, w)
 					})
-				if set.State != store.StateReleased || set.Err != nil ||
+				if set.State != store.StateRetryable || set.Err != nil ||
 					set.HandlerErr == nil || !strings.Contains(set.HandlerErr.Error(), "write") {
-					t.Errorf("got %v, %v, %v; want it released with the reason", set.State, set.Err, set.HandlerErr)
+					t.Errorf("got %v, %v, %v; want it retryable with the reason", set.State, set.Err, set.HandlerErr)
 				}
 				if took := time.Since(start); took > 10*time.Second {
 					t.Errorf("it took %v", took)

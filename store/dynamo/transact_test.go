@@ -249,10 +249,10 @@ func TestDDB13_RefusalOfAnotherWriteIsNoConflict(t *testing.T) {
 		if n := r.count(t, "s-2"); n != "0" {
 			t.Errorf("counted %s, want nothing written", n)
 		}
-		// The claim is still there, so that it can be released.
-		released := sample(t, "released")
-		released.Revision = "rev-R"
-		r.put(t, expect, released)
+		// The claim is still there, so that it can be given back.
+		retryable := sample(t, "retryable")
+		retryable.Revision = "rev-R"
+		r.put(t, expect, retryable)
 		if _, err := r.swapWith(t, expect, next, r.add("s-2")); !errors.Is(err, store.ErrConflict) {
 			t.Errorf("a transaction that comes after the release: %v, want a conflict", err)
 		}

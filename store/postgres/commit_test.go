@@ -102,8 +102,8 @@ func TestOnlyARefusedWriteFailsForGood(t *testing.T) {
 	for atCommit, want := range map[string]store.State{
 		`RAISE 'overdrawn'`:       store.StateFailed,
 		`RAISE unique_violation`:  store.StateFailed,
-		`RAISE deadlock_detected`: store.StateReleased,
-		`PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(60)`: store.StateReleased,
+		`RAISE deadlock_detected`: store.StateRetryable,
+		`PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(60)`: store.StateRetryable,
 	} {
 		b := newBank(t)
 		b.atCommit(t, atCommit)

@@ -114,7 +114,7 @@ func TestWaitForAConnectionEnds(t *testing.T) {
 		want          store.State
 		unavailable   bool
 	}{
-		"no other effect":  {dedupe.AtLeastOnce(), true, store.StateReleased, true},
+		"no other effect":  {dedupe.AtLeastOnce(), true, store.StateRetryable, true},
 		"after a provider": {dedupe.AtMostOnce(), false, store.StateUnknown, false},
 	} {
 		t.Run(name, func(t *testing.T) {

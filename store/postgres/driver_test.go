@@ -92,7 +92,7 @@ func TestOwnCommitIsNoticedWithAnyDriver(t *testing.T) {
 	t.Parallel()
 	for statement, want := range map[string]store.State{
 		`INSERT INTO entries (key) VALUES (''); COMMIT`: store.StateUnknown,
-		`SELECT 1/0`: store.StateReleased,
+		`SELECT 1/0`: store.StateRetryable,
 	} {
 		if got := newBank(t).execWith(t, withoutCode, statement); got != want {
 			t.Errorf("%s: got %v, want %v", statement, got, want)

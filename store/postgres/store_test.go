@@ -69,7 +69,7 @@ func TestStoredFormIsReadableAndStable(t *testing.T) {
 	stored, err := os.ReadFile("../../proof/compat/v0.1/postgres.json")
 	wantErr(t, err, nil)
 	b := newBank(t)
-	b.put(t, store.Record{Key: key, State: store.StateReleased})
+	b.put(t, store.Record{Key: key, State: store.StateRetryable})
 	pgtest.Exec(t, b.pool, `UPDATE claimonce_records SET record = $1`, stored)
 	rec, err := b.store.Load(t.Context(), key)
 	wantErr(t, err, nil)

@@ -55,7 +55,7 @@ func states(p *probe) {
 	}
 	for trouble := range store.Attention(4) {
 		rec := claimed(newKey())
-		rec.State, rec.NeedsAttention, rec.AttentionAt = store.StateReleased, trouble, noon().Add(time.Hour)
+		rec.State, rec.NeedsAttention, rec.AttentionAt = store.StateRetryable, trouble, noon().Add(time.Hour)
 		p.trip(fmt.Sprint("attention flags ", trouble), hs, rec)
 		rec.Key = newKey()
 		rec.AttentionAt = time.Time{}

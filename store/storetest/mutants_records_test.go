@@ -30,9 +30,9 @@ func fieldMutants() map[string]breakage {
 				rec.NeedsAttention = 0
 			}
 		}),
-		"unknown is stored as released": storing("states", func(rec *store.Record) {
+		"unknown is stored as retryable": storing("states", func(rec *store.Record) {
 			if rec.State == store.StateUnknown {
-				rec.State = store.StateReleased
+				rec.State = store.StateRetryable
 			}
 		}),
 		"numbers are floats":   storing("numbers", func(rec *store.Record) { rec.Fence = int64(float64(rec.Fence)) }),

@@ -178,9 +178,9 @@ func expiryMutants() map[string]breakage {
 			_, ok := e.Revision()
 			return !ok && stored.ExpiresAt.IsZero() || e.Met(stored)
 		}),
-		"released records count as absent": judging("no expiry", func(e store.Expect, stored store.Record) bool {
+		"retryable records count as absent": judging("no expiry", func(e store.Expect, stored store.Record) bool {
 			_, ok := e.Revision()
-			return !ok && stored.State == store.StateReleased || e.Met(stored)
+			return !ok && stored.State == store.StateRetryable || e.Met(stored)
 		}),
 		"load hides what has expired": broken("expired is shown", func(m *mutant) {
 			m.load = func(ctx context.Context, key store.Key) (store.Record, error) {

@@ -40,6 +40,6 @@ func completed(key store.Key, expires time.Time) store.Record {
 // next returns a record that another worker could write over rec.
 func next(rec store.Record) store.Record {
 	n := claimed(rec.Key)
-	n.State, n.Reason, n.Attempt = store.StateReleased, "timeout", 2
+	n.State, n.Reason, n.Attempt = store.StateRetryable, "timeout", 2
 	return n
 }

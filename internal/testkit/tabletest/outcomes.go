@@ -19,7 +19,7 @@ func WantOutcomes(t *testing.T, table interface {
 	for i := range list {
 		e := &list[i]
 		e.Time = time.Now().UTC().Truncate(time.Hour).Add(time.Duration(i/3-100) * time.Second) // Some times are equal.
-		e.From, e.To = "released", []string{"in_progress", "completed", "released", "unknown"}[i%4]
+		e.From, e.To = "retryable", []string{"in_progress", "completed", "retryable", "unknown"}[i%4]
 		if e.Reason = "\x00"; i%2 == 1 {
 			outcomes = append(outcomes, *e)
 		}

@@ -48,7 +48,7 @@ func parseHistory(text string) history.History {
 	}
 	h.FirstAttemptAt, h.InDoubt = h.First, h.Doubt
 	for _, s := range []store.State{
-		store.StateInProgress, store.StateCompleted, store.StateFailed, store.StateReleased, store.StateUnknown,
+		store.StateInProgress, store.StateCompleted, store.StateFailed, store.StateRetryable, store.StateUnknown,
 	} {
 		if s.String() == h.State {
 			h.History.State = s

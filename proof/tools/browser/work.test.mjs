@@ -31,8 +31,8 @@ test('work', async (t) => {
       await see(page, 'Work', 'day');
       assert.ok((await page.locator('.bars .good').count()) > 40);
 
-      await link(page, /^Released/).click();
-      await page.getByText('These had the outcome “released”').waitFor();
+      await link(page, /^Retryable/).click();
+      await page.getByText('These had the outcome “retryable”').waitFor();
       await page.getByLabel('Key, label or error').fill('429 too many');
       await Promise.all([page.waitForEvent('load'), page.getByRole('button', { name: 'Filter' }).click()]);
       await page.locator('.work .open').first().click();

@@ -5,7 +5,7 @@ CREATE TABLE IF NOT EXISTS claimonce_audit (
     key_hash text NOT NULL,
     event    text NOT NULL,
     operator text,
-    outcome  text, -- completed, failed, released or unknown, if the operation became so with this entry
+    outcome  text, -- completed, failed, retryable or unknown, if the operation became so with this entry
     entry    json NOT NULL, -- the whole entry; jsonb would refuse a reason that holds \u0000
     PRIMARY KEY (time, id)
 );

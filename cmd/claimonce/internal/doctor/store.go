@@ -25,7 +25,7 @@ func (c *checkup) records(ctx context.Context, ledger *dedupe.Ledger) {
 		return
 	}
 	never := store.Record{
-		Schema: store.SchemaVersion, Key: key, State: store.StateReleased, Revision: "claimonce-doctor",
+		Schema: store.SchemaVersion, Key: key, State: store.StateRetryable, Revision: "claimonce-doctor",
 	}
 	_, err := c.Store.Swap(ctx, key, store.AtRevision("none"), never)
 	if !c.deniedRecords(err) && !errors.Is(err, store.ErrConflict) {

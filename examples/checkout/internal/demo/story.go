@@ -78,9 +78,9 @@ func (n narrator) observe(ctx context.Context, o dedupe.Observation) {
 	case o.To == store.StateFailed:
 		tell("bad", "Failed", "The bank has declined. Every retry gets this answer.")
 	case answered:
-		tell("info", "Released", "The reconciler has found no charge at the bank, so a new attempt is safe.")
+		tell("info", "Retryable", "The reconciler has found no charge at the bank, so a new attempt is safe.")
 	default:
-		tell("info", "Released", "Nothing was charged, so a new attempt is safe.")
+		tell("info", "Retryable", "Nothing was charged, so a new attempt is safe.")
 	}
 	if o.Event == "take" && o.To == store.StateUnknown && o.Outcome == dedupe.OutcomeApplied {
 		tell("warn", "Unknown, reconciler asking", "The reconciler looks the key up at the bank.")

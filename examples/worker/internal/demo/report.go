@@ -51,7 +51,7 @@ func summarise(ctx context.Context, ledger *dedupe.Ledger, watch *tracker, provi
 			s.Unknown++
 		case store.StateInProgress:
 			s.InFlight++
-		case store.StateAbsent, store.StateReleased:
+		case store.StateAbsent, store.StateRetryable:
 		}
 	}
 	s.Effects, s.DoubleEffects = provider.Effects(ids)

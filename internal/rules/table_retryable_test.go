@@ -1,10 +1,10 @@
 package rules_test
 
-// releasedCells are the cells of released records.
-func releasedCells() []row {
+// retryableCells are the cells of retryable records.
+func retryableCells() []row {
 	return []row{
 		{
-			name: "released",
+			name: "retryable",
 			cells: []cell{
 				{
 					"claim; claim older",
@@ -27,7 +27,7 @@ func releasedCells() []row {
 						"expires +168h0m5s [contradicted]",
 				},
 				{"complete stranger", "lost [effect by lost owner]"},
-				{"given up, revision expected", "applied → released"},
+				{"given up, revision expected", "applied → retryable"},
 				{
 					"suspect",
 					"applied → unknown: reason reset, heard now, troubled unknown, listed now, " +
@@ -38,27 +38,27 @@ func releasedCells() []row {
 					"applied → unknown: attempt 0, reason reset, heard now, troubled unknown, listed now, " +
 						"expires never [contradicted]",
 				},
-				{"takes; answers; operator released; operator unknown", "refused"},
+				{"takes; answers; operator retryable; operator unknown", "refused"},
 				{
 					"operator completed",
 					"applied → completed: owner ops, result 201, no reason, listed never, expires +168h0m5s",
 				},
 				{"operator failed", "applied → failed: owner ops, reason looked, listed never, expires +168h0m5s"},
 				{
-					"override release",
-					"applied → released: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, " +
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, key epoch 1, reply epoch 1, reason looked, " +
 						"listed +24h, first attempt never, expires +168h0m5s",
 				},
 				{
 					"override forget",
-					"applied → released: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
+					"applied → retryable: no fingerprint, owner ops, attempt 0, key epoch 1, reply epoch 1, " +
 						"reason looked, listed +24h, first attempt never, expires +168h0m5s",
 				},
-				{"override dismiss", "applied → released: listed never, expires +168h0m5s"},
+				{"override dismiss", "applied → retryable: listed never, expires +168h0m5s"},
 			},
 		},
 		{
-			name: "released, claimed for a shorter window than this ledger's", like: "released",
+			name: "retryable, claimed for a shorter window than this ledger's", like: "retryable",
 			cells: []cell{
 				{
 					"claim; claim older",
@@ -73,7 +73,7 @@ func releasedCells() []row {
 			},
 		},
 		{
-			name: "released, doubtful, first attempt longer ago than the provider's memory", like: "released",
+			name: "retryable, doubtful, first attempt longer ago than the provider's memory", like: "retryable",
 			cells: []cell{
 				{
 					"claim; claim own; claim older",
@@ -95,20 +95,20 @@ func releasedCells() []row {
 					"applied → failed: owner ops, reason looked, not doubtful, listed never, expires +168h0m5s",
 				},
 				{
-					"override release",
-					"applied → released: owner ops, attempt 0, reply epoch 1, reason looked, listed +24h, " +
+					"override allow-retry",
+					"applied → retryable: owner ops, attempt 0, reply epoch 1, reason looked, listed +24h, " +
 						"first attempt never, expires +168h0m5s",
 				},
 				{
 					"override forget",
-					"applied → released: no fingerprint, owner ops, attempt 0, reply epoch 1, reason looked, " +
+					"applied → retryable: no fingerprint, owner ops, attempt 0, reply epoch 1, reason looked, " +
 						"listed +24h, first attempt never, expires +168h0m5s",
 				},
 			},
 		},
 		{
-			name: "released, doubtful, first attempt within the provider's memory",
-			like: "released, doubtful, first attempt longer ago than the provider's memory",
+			name: "retryable, doubtful, first attempt within the provider's memory",
+			like: "retryable, doubtful, first attempt longer ago than the provider's memory",
 			cells: []cell{
 				{
 					"claim; claim older",
@@ -123,7 +123,7 @@ func releasedCells() []row {
 			},
 		},
 		{
-			name: "released, not doubtful, first attempt longer ago than the provider's memory", like: "released",
+			name: "retryable, not doubtful, first attempt longer ago than the provider's memory", like: "retryable",
 			cells: []cell{
 				{
 					"claim; claim older",
@@ -138,8 +138,8 @@ func releasedCells() []row {
 			},
 		},
 		{
-			name: "released, doubtful, first attempt long ago, the provider's memory not configured",
-			like: "released, doubtful, first attempt longer ago than the provider's memory",
+			name: "retryable, doubtful, first attempt long ago, the provider's memory not configured",
+			like: "retryable, doubtful, first attempt longer ago than the provider's memory",
 			cells: []cell{
 				{
 					"claim; claim older",
