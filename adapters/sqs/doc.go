@@ -22,6 +22,8 @@
 // counts can still jump, so attempts are never counted by them. If too many messages are in flight, a standard queue
 // may answer OverLimit and a FIFO queue returns nothing. The consumer then asks again later.
 //
+// With GODEBUG=fips140=only, Go forbids MD5. The source and the sender then turn off the SDK's MD5 check of messages.
+//
 // # FIFO queues
 //
 // If the queue's name ends with .fifo, MessageGroupId becomes [queue.Message].Group. A group's next message starts

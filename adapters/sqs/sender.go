@@ -9,9 +9,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/internal/awsenv"
-	"github.com/claimonce/claimonce/internal/awshttp"
 	"github.com/claimonce/claimonce/internal/guard"
 	"github.com/claimonce/claimonce/internal/latelog"
+	"github.com/claimonce/claimonce/internal/sqsclient"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -77,7 +77,7 @@ func (s *Sender) connect(ctx context.Context) error {
 }
 
 func (s *Sender) use(client *sqs.Client) {
-	s.client = sqs.New(client.Options(), func(o *sqs.Options) { o.HTTPClient = awshttp.Wrap(o.HTTPClient) })
+	s.client = sqs.New(client.Options(), sqsclient.Options)
 }
 
 // CheckSetup verifies the SDK's environment. A missing queue shows only with its first message.

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
+	"github.com/claimonce/claimonce/internal/sqsclient"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -51,7 +52,7 @@ also the record's key.`,
 		if err != nil {
 			return err
 		}
-		w := worker.Settings{SQS: sqs.NewFromConfig(cfg)}
+		w := worker.Settings{SQS: sqs.NewFromConfig(cfg, sqsclient.Options)}
 		url, err := w.QueueURL(cmd.Context(), *name)
 		if err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/worker"
+	"github.com/claimonce/claimonce/internal/sqsclient"
 )
 
 // workerFlags adds the flags that name the worker's operation and its queue or topic.
@@ -43,7 +44,7 @@ func (a *app) connectWorker(ctx context.Context, w *worker.Settings) error {
 	}
 	cfg, err := a.aws(ctx, "SQS")
 	if err == nil {
-		w.SQS = awssqs.NewFromConfig(cfg)
+		w.SQS = awssqs.NewFromConfig(cfg, sqsclient.Options)
 	}
 	return err
 }

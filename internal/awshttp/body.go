@@ -6,24 +6,11 @@ import (
 	"slices"
 )
 
-// Body returns a request or response body that [ReadAll] and [Client] need not copy.
-func Body(b []byte) io.ReadCloser { return &inMemory{*bytes.NewBuffer(b)} }
-
-type inMemory struct{ bytes.Buffer }
-
-func (*inMemory) Close() error { return nil }
-
 // largestBody: DynamoDB and SQS send less. A header alone must not make us allocate more.
 const largestBody = 16 << 20
 
-// ReadAll reads and closes a body, which may be nil. size is the expected length in bytes, or -1.
-func ReadAll(body io.ReadCloser, size int64) ([]byte, error) {
-	switch body := body.(type) {
-	case nil:
-		return nil, nil
-	case *inMemory:
-		return body.Bytes(), nil
-	}
+// readAll reads and closes a body. size is the expected length in bytes, or -1.
+func readAll(body io.ReadCloser, size int64) ([]byte, error) {
 	b := make([]byte, 0, min(max(size, 0), largestBody)+1) // One more byte lets Read report the end.
 	for {
 		n, err := body.Read(b[len(b):cap(b)])

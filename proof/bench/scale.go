@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/proof/bench/report"
 )
 
-// scale runs claimonce, the hand-written loop and the floor over SQS with one thing changed at a time.
+// scale runs claimonce and the hand-written loop over SQS with one thing changed at a time.
 func scale(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("scale", flag.ContinueOnError)
 	rounds := flags.Int("rounds", 3, "how often each runs; the medians count")
@@ -87,7 +87,7 @@ func (s *scaling) plan(workers int, latency time.Duration) contest.Plan {
 
 func (s *scaling) series(ctx context.Context, of report.Series, xs []int, plan func(int) contest.Plan) {
 	for _, x := range xs {
-		own := contest.Select(contest.Own(), "sqs loop,sqs claimonce$,sqs floor$")
+		own := contest.Select(contest.Own(), "sqs loop,sqs claimonce$")
 		figures, failed := s.hall.Rounds(ctx, own, s.Rounds, func(contest.Contender) contest.Plan {
 			return plan(x)
 		}, os.Stderr)

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/awshttp"
 	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/storetest"
 )
@@ -23,7 +22,7 @@ func TestHistoriesShowMistakesOfTheWritePath(t *testing.T) {
 				return nil, err
 			}
 			body = bytes.Replace(body, []byte("revision = :revision"), []byte("id <> :revision"), 1)
-			req.Body, req.ContentLength = awshttp.Body(body), int64(len(body))
+			req.Body, req.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 			return base.Do(req)
 		},
 		"a refusal is taken for success": func(base *http.Client, req *http.Request) (*http.Response, error) {

@@ -47,7 +47,7 @@ func expect(t *testing.T, what string, got []string, want string) {
 func TestFileKeepsFigures(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "figures.txt")
-	want := guard.Figures{"SQS claimonce, SDK only: calls": 0.394, "a: b": 2}
+	want := guard.Figures{"Kafka claimonce, no order: calls": 0.394, "a: b": 2}
 	if err := want.Write(file); err != nil {
 		t.Fatal(err)
 	}

@@ -19,10 +19,7 @@ func ratios(figures []contest.Figures) string {
 	}
 	var b strings.Builder
 	b.WriteString("\n| claimonce against | CPU a message | messages/s |\n|---|--:|--:|\n")
-	for _, name := range []string{
-		"loop by hand", "Benthos, completion by hand", "Watermill, completion by hand",
-		"floor", "floor with signer", "claimonce, SDK only",
-	} {
+	for _, name := range []string{"loop by hand", "Benthos, completion by hand", "Watermill, completion by hand"} {
 		if other, ok := byName[name]; ok {
 			fmt.Fprintf(&b, "| %s | %.2f | %.2f |\n", name, own.CPU/other.CPU, own.Throughput/other.Throughput)
 		}

@@ -1,0 +1,19 @@
+// Package sqsclient holds the options that each of our SQS clients needs.
+package sqsclient
+
+import (
+	"crypto/fips140"
+
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/internal/awshttp"
+)
+
+// Options gives a client the HTTP client of package awshttp, and lets it work in FIPS mode.
+func Options(o *sqs.Options) {
+	o.HTTPClient = awshttp.Wrap(o.HTTPClient)
+	// The SDK checks the MD5 of each message that it sends or receives. With GODEBUG=fips140=only, MD5 panics.
+	if fips140.Enforced() {
+		o.DisableMessageChecksumValidation = true
+	}
+}
