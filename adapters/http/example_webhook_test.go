@@ -4,10 +4,12 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"log"
 	"net/http"
 	"os"
+	"time"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
@@ -30,9 +32,16 @@ func ExampleWebhookConfig() {
 	ship := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }
 	mux, store := http.NewServeMux(), memory.New()
 
+	createdAt := func(_ *http.Request, body []byte) (time.Time, error) {
+		var event struct {
+			Created time.Time `json:"created"`
+		}
+		err := json.Unmarshal(body, &event)
+		return event.Created, err
+	}
 	e, err := edge.New(store, edge.Config{
 		OneTenant: true,
-		Webhook:   &edge.WebhookConfig{Verify: verify, Key: edge.KeyField("/id")},
+		Webhook:   &edge.WebhookConfig{Verify: verify, Key: edge.KeyField("/id"), CreatedAt: createdAt},
 	})
 	if err != nil {
 		log.Fatal(err)

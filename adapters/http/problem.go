@@ -44,6 +44,10 @@ func keyMalformed(detail string) *problem {
 	return final(http.StatusBadRequest, "idempotency_key_malformed", detail)
 }
 
+func createdAtMalformed(detail string) *problem {
+	return final(http.StatusBadRequest, "created_at_malformed", detail)
+}
+
 func badBody(err error) *problem {
 	if e, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		return final(http.StatusRequestEntityTooLarge, "body_too_large", fmt.Sprintf("Send at most %d bytes.", e.Limit))

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/jsonvalue"
@@ -23,6 +24,12 @@ type WebhookConfig struct {
 	Verify func(r *http.Request, body []byte) error
 	// Key says where the event's id is. It is required. Don't name the id of an object that has several events.
 	Key Key
+	// CreatedAt returns when the event happened. It is required, because it stops an event that is sent again after its
+	// record has expired. That event gets 410 older_than_window. An error or a zero time gives 400.
+	//
+	// Take a signed time that every redelivery shares, not the time of sending. If the sender gives no such time,
+	// return time.Now(). An event that is sent again after Ledger.Window then runs again.
+	CreatedAt func(r *http.Request, body []byte) (time.Time, error)
 	// Compare returns the data that a redelivery must share with the first delivery, or it gets 422.
 	// A []byte is compared as it is, and any other value as its JSON.
 	// Default: nothing is compared, because senders change counters and timestamps when they retry.
@@ -68,10 +75,11 @@ func (w *WebhookConfig) problems() error {
 	p.If(w.Verify == nil, "Webhook.Verify is nil; check the signature there, or a forged request can use up a key")
 	p.If(w.Key.read == nil, "Webhook.Key is empty; set it to edge.KeyField or edge.KeyFunc")
 	p.If(w.Key.problem != nil, "Webhook.Key: %w", w.Key.problem)
+	p.If(w.CreatedAt == nil, "Webhook.CreatedAt is nil; return the event's time there, or a late event runs again")
 	return errors.Join(p...)
 }
 
-// admitWebhook returns the body of a request that is signed and has a key.
+// admitWebhook returns the body of a request that is signed, has a key and is not too old.
 func (x *exchange) admitWebhook(ctx context.Context) ([]byte, *problem) {
 	body, err := x.readBody()
 	if err != nil {
@@ -95,6 +103,13 @@ func (x *exchange) admitWebhook(ctx context.Context) ([]byte, *problem) {
 	}
 	if err != nil {
 		return nil, keyMalformed(err.Error())
+	}
+	created, err := x.cfg.Webhook.CreatedAt(x.rewound(body), body)
+	if err != nil || created.IsZero() { // The error may quote the body.
+		return nil, createdAtMalformed("The event's time cannot be read.")
+	}
+	if p := x.checkCreatedAt(created); p != nil {
+		return nil, p
 	}
 	return body, nil
 }

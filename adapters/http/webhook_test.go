@@ -8,6 +8,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	edge "github.com/claimonce/claimonce/adapters/http"
 	"github.com/claimonce/claimonce/dedupe"
@@ -20,6 +22,8 @@ func signed(r *http.Request, _ []byte) error {
 	}
 	return nil
 }
+
+func justNow(*http.Request, []byte) (time.Time, error) { return time.Now(), nil }
 
 // deliver sends "METHOD signature body" lines to a handler that fails on "down". It returns statuses and runs.
 func deliver(t *testing.T, webhook *edge.WebhookConfig, lines ...string) (statuses string, runs int) {
@@ -47,7 +51,7 @@ func deliver(t *testing.T, webhook *edge.WebhookConfig, lines ...string) (status
 
 func TestWebhookRunsOnceAlthoughItsRedeliveriesDiffer(t *testing.T) {
 	t.Parallel()
-	got, runs := deliver(t, &edge.WebhookConfig{Verify: signed, Key: edge.KeyField("/id")},
+	got, runs := deliver(t, &edge.WebhookConfig{Verify: signed, Key: edge.KeyField("/id"), CreatedAt: justNow},
 		`POST bad {"id":"evt 1"}`, // A forged request must not use up the key.
 		`GET bad {"id":"evt 1"}`,
 		`POST good {"id":"evt 1","try":"down"}`,
@@ -64,20 +68,69 @@ func TestWebhookRunsOnceAlthoughItsRedeliveriesDiffer(t *testing.T) {
 func TestWebhookComparesWhatTheApplicationChooses(t *testing.T) {
 	t.Parallel()
 	got, runs := deliver(t, &edge.WebhookConfig{
-		Verify:  signed,
-		Key:     edge.KeyFunc(func(_ *http.Request, body []byte) (string, error) { return string(body[:1]), nil }),
-		Compare: func(_ *http.Request, body []byte) (any, error) { return body[1:2], nil },
+		Verify:    signed,
+		CreatedAt: justNow,
+		Key:       edge.KeyFunc(func(_ *http.Request, body []byte) (string, error) { return string(body[:1]), nil }),
+		Compare:   func(_ *http.Request, body []byte) (any, error) { return body[1:2], nil },
 	}, "POST good #ax", "POST good #ay", "POST good #bx", "POST good  ax")
 	if want := "204 204 422 400"; got != want || runs != 1 {
 		t.Errorf("got %s with %d runs, want %s with one", got, runs, want)
 	}
 }
 
-func TestWebhookNeedsASignatureCheckAndAKey(t *testing.T) {
+func TestWebhookNeedsASignatureCheckAKeyAndATime(t *testing.T) {
 	t.Parallel()
 	_, err := edge.New(memory.New(), edge.Config{OneTenant: true, Webhook: &edge.WebhookConfig{}})
-	if text := fmt.Sprint(err); !strings.Contains(text, "Webhook.Verify") || !strings.Contains(text, "Webhook.Key") {
-		t.Errorf("got %v, want both problems", err)
+	for _, want := range []string{"Webhook.Verify", "Webhook.Key", "Webhook.CreatedAt"} {
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want a problem with %s", err, want)
+		}
+	}
+}
+
+func TestWebhookThatIsSentAgainAfterTheWindowDoesNotRunAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const window = 7 * 24 * time.Hour
+		happened := time.Now()
+		e, err := edge.New(memory.New(), edge.Config{
+			OneTenant: true,
+			Ledger:    dedupe.Config{Window: window},
+			Webhook: &edge.WebhookConfig{
+				Verify:    signed,
+				Key:       edge.KeyField("/id"),
+				CreatedAt: func(*http.Request, []byte) (time.Time, error) { return happened, nil },
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		runs := 0
+		h := e.Once("event", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			runs++
+			w.WriteHeader(http.StatusNoContent)
+		}))
+		for _, want := range []int{http.StatusNoContent, http.StatusGone} {
+			w, body := httptest.NewRecorder(), strings.NewReader(`{"id":"evt-1"}`)
+			h.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/?signature=good", body))
+			if w.Code != want || runs != 1 {
+				t.Errorf("got status %d after %d runs, want %d after one", w.Code, runs, want)
+			}
+			<-time.After(10 * window)
+		}
+	})
+}
+
+func TestWebhookWithoutAReadableTimeDoesNotRun(t *testing.T) {
+	t.Parallel()
+	for name, createdAt := range map[string]func(*http.Request, []byte) (time.Time, error){
+		"zero time": func(*http.Request, []byte) (time.Time, error) { return time.Time{}, nil },
+		"error":     func(*http.Request, []byte) (time.Time, error) { return time.Now(), errors.New("no time") },
+	} {
+		webhook := &edge.WebhookConfig{Verify: signed, Key: edge.KeyField("/id"), CreatedAt: createdAt}
+		if got, runs := deliver(t, webhook, `POST good {"id":"evt-1"}`); got != "400" || runs != 0 {
+			t.Errorf("%s: got %s with %d runs, want 400 with none", name, got, runs)
+		}
 	}
 }
 
@@ -94,9 +147,10 @@ func TestEachFunctionOfAWebhookCanReadTheBody(t *testing.T) {
 	e, err := edge.New(memory.New(), edge.Config{
 		Tenant: func(r *http.Request) string { return r.FormValue("account") },
 		Webhook: &edge.WebhookConfig{
-			Verify:  func(r *http.Request, _ []byte) error { return read(r) },
-			Key:     edge.KeyFunc(func(r *http.Request, _ []byte) (string, error) { return "7", read(r) }),
-			Compare: func(r *http.Request, _ []byte) (any, error) { return "", read(r) },
+			Verify:    func(r *http.Request, _ []byte) error { return read(r) },
+			Key:       edge.KeyFunc(func(r *http.Request, _ []byte) (string, error) { return "7", read(r) }),
+			CreatedAt: func(r *http.Request, _ []byte) (time.Time, error) { return time.Now(), read(r) },
+			Compare:   func(r *http.Request, _ []byte) (any, error) { return "", read(r) },
 		},
 	})
 	if err != nil {

@@ -26,6 +26,7 @@ type effect struct {
 	id, key, account string
 	call             call
 	order            pay.Order // of a transfer
+	createdAt        time.Time
 	endsAt           time.Time // of a transfer
 }
 
@@ -41,6 +42,7 @@ func newBooks(scripts []script, story io.Writer) *books {
 func (b *books) add(e effect) string {
 	b.mu.Lock()
 	e.id = fmt.Sprintf("%s-%d", e.call, len(b.effects)+1)
+	e.createdAt = time.Now()
 	b.effects = append(b.effects, e)
 	b.mu.Unlock()
 	b.tell(e.account, "%s: done as %s", e.call, e.id)

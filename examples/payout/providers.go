@@ -58,7 +58,7 @@ func (p providers) Get(_ context.Context, id string) (pay.Transfer, error) {
 	if !found || e.call != transfer {
 		return pay.Transfer{}, dedupe.Permanent(fmt.Errorf("there is no transfer %q", id))
 	}
-	t := pay.Transfer{Order: e.order, ID: id, Status: p.books.scripts[e.account].end.status()}
+	t := pay.Transfer{Order: e.order, ID: id, Status: p.books.scripts[e.account].end.status(), CreatedAt: e.createdAt}
 	if time.Now().Before(e.endsAt) {
 		t.Status = pay.Pending
 	}

@@ -93,13 +93,17 @@ func (d *delivery) pay(ctx context.Context, op *dedupe.Operation) (string, error
 
 func (d *delivery) viaHTTP(t *testing.T) {
 	signed := func(*http.Request, []byte) error { return nil }
+	justNow := func(*http.Request, []byte) (time.Time, error) { return time.Now(), nil }
 	e, err := edge.New(d.records, edge.Config{
 		Ledger: d.ledger(), Tenant: func(r *http.Request) string { return r.Header.Get("Tenant") },
 		Webhook: map[string]*edge.WebhookConfig{
-			"webhook": {Verify: signed, Key: edge.KeyField("/id")},
+			"webhook": {Verify: signed, Key: edge.KeyField("/id"), CreatedAt: justNow},
 			"webhook with Compare": {
-				Verify: signed, Compare: func(_ *http.Request, body []byte) (any, error) { return body, nil },
-				Key: edge.KeyFunc(func(r *http.Request, _ []byte) (string, error) { return r.Header.Get("Id"), nil }),
+				Verify: signed, CreatedAt: justNow,
+				Compare: func(_ *http.Request, body []byte) (any, error) { return body, nil },
+				Key: edge.KeyFunc(func(r *http.Request, _ []byte) (string, error) {
+					return r.Header.Get("Id"), nil
+				}),
 			},
 		}[d.Settings],
 	})

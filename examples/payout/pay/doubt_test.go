@@ -32,7 +32,7 @@ func (d *doubter) Transfer(context.Context, string, pay.Order) (string, error) {
 }
 
 func (d *doubter) Get(_ context.Context, id string) (pay.Transfer, error) {
-	return pay.Transfer{Order: pay.Order{Hold: "holds/1"}, ID: id, Status: pay.Status(id)}, nil
+	return pay.Transfer{Order: pay.Order{Hold: "holds/1"}, ID: id, Status: pay.Status(id), CreatedAt: bubbleStart}, nil
 }
 
 func TestFailedTransfersWebhookLeavesTheHoldToThePaidOne(t *testing.T) {

@@ -38,7 +38,7 @@ func (k *keeper) Get(context.Context, string) (pay.Transfer, error) { return k.k
 // payOut runs one payout, its watch message and its webhook, and wants these effects.
 func payOut(t *testing.T, key consumer.Key, body string, end pay.Status, want ...string) {
 	t.Helper()
-	k := &keeper{kept: pay.Transfer{ID: "tr-1", Status: end}}
+	k := &keeper{kept: pay.Transfer{ID: "tr-1", Status: end, CreatedAt: bubbleStart}}
 	s := &pay.Service{Wallet: k, Bank: k, Settle: 2 * time.Minute, WatchQueue: "watches"}
 	cfg, w := s.PayoutWorker(nil, nil, nil), consumertest.New(t)
 	cfg.Key = key

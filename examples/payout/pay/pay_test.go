@@ -25,6 +25,9 @@ import (
 
 const day = 24 * time.Hour
 
+// bubbleStart is the time at which each synctest bubble starts.
+var bubbleStart = time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC)
+
 // stub is a wallet that works, and a bank that takes no orders. It has one transfer, which is pending until paidAt.
 type stub struct {
 	pay.Wallet
@@ -50,6 +53,7 @@ func (s *stub) Transfer(context.Context, string, pay.Order) (string, error) {
 
 func (s *stub) Get(context.Context, string) (pay.Transfer, error) {
 	t := pay.Transfer{ID: "tr-1", Status: pay.Paid, Order: pay.Order{Hold: "h", Payout: pay.Payout{Account: "a"}}}
+	t.CreatedAt = bubbleStart
 	if time.Now().Before(s.paidAt) {
 		t.Status = pay.Pending
 		return t, s.getErr

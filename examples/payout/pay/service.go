@@ -8,6 +8,7 @@ package pay
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
@@ -96,6 +97,18 @@ type Transfer struct {
 
 	ID     string
 	Status Status
+	// CreatedAt is when the bank accepted the order. It must never change, because it tells whether the record of an
+	// earlier capture may have expired.
+	CreatedAt time.Time
+}
+
+// transfer asks the bank for a transfer, and refuses one whose age is not known.
+func (s *Service) transfer(ctx context.Context, id string) (Transfer, error) {
+	t, err := s.Bank.Get(ctx, id)
+	if err == nil && t.CreatedAt.IsZero() {
+		return Transfer{}, errors.New("the transfer has no creation time: set CreatedAt in Bank.Get")
+	}
+	return t, err
 }
 
 // A Status says where a transfer stands.

@@ -3,6 +3,7 @@ package pay
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"time"
 
@@ -26,13 +27,25 @@ func (w Watch) Labels() map[string]string {
 	return map[string]string{"account": w.Account, "hold": w.Hold, "transfer": w.Transfer}
 }
 
+// oldestCapture is the age of the oldest transfer that a poll captures. It must be less than the ledger's window.
+//
+// The age of the watch message proves nothing: a payout can wait for a person for weeks before it sends that message.
+// By then a webhook may have captured the hold, and the record of that capture may have expired.
+const oldestCapture = 28 * 24 * time.Hour
+
+var errMayBeCaptured = errors.New("the transfer is paid, but so old that an earlier capture may be forgotten: " +
+	"look the hold up in the wallet, and capture it by hand if it is still open")
+
 // poll is the handler of watch messages. Each poll uses one of the operation's 25 attempts.
 // If the transfer is neither paid nor failed after the last one, the payout is listed for a person.
 func (s *Service) poll(ctx context.Context, op *dedupe.Operation, w Watch) (Status, error) {
 	if w.Declined {
 		return s.book(ctx, op, Transfer{Order: Order{Hold: w.Hold}, Status: Failed})
 	}
-	t, err := s.Bank.Get(ctx, w.Transfer)
+	t, err := s.transfer(ctx, w.Transfer)
+	if err == nil && t.Status == Paid && time.Since(t.CreatedAt) > oldestCapture {
+		return "", dedupe.Permanent(errMayBeCaptured)
+	}
 	if err == nil && (t.Status == Paid || t.Status == Failed) {
 		return s.book(ctx, op, t)
 	}

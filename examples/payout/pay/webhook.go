@@ -3,6 +3,7 @@ package pay
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -26,20 +27,28 @@ func (s *Service) Webhook(ledger *dedupe.Ledger, logger *slog.Logger) http.Handl
 		// If the bank hangs up, the booking goes on. A cancelled step would be in doubt.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 30*time.Second)
 		defer cancel()
-		if err := s.notified(ctx, ledger, notice.Transfer); err != nil {
+		err = s.notified(ctx, ledger, notice.Transfer)
+		switch {
+		case errors.Is(err, dedupe.ErrOlderThanWindow):
+			// A retry cannot help. If the hold is still open, its payout is on the attention list or is a dead letter.
+			logger.WarnContext(ctx, "a webhook is too old to be booked; check that the wallet has captured its hold",
+				"transfer", notice.Transfer)
+			w.WriteHeader(http.StatusNoContent)
+		case err != nil:
 			logger.WarnContext(ctx, "a webhook was not booked; its retry or a poll will do that", "err", err)
 			http.Error(w, "try again later", http.StatusServiceUnavailable)
-			return
+		default:
+			w.WriteHeader(http.StatusNoContent)
 		}
-		w.WriteHeader(http.StatusNoContent)
 	})
 }
 
-// notified takes only the id from a notice, and asks the bank for the rest. So an old or forged notice books nothing.
+// notified takes only the id from a notice, and asks the bank for the rest. So a forged notice books nothing.
+// The transfer's creation time stops a notice that comes after the record of the capture has expired.
 //
 // It never releases a hold: beside a failed transfer, another attempt of the same payout may have paid.
 func (s *Service) notified(ctx context.Context, ledger *dedupe.Ledger, id string) error {
-	t, err := s.Bank.Get(ctx, id)
+	t, err := s.transfer(ctx, id)
 	if err != nil {
 		return fmt.Errorf("asking the bank: %w", err)
 	}
@@ -50,6 +59,6 @@ func (s *Service) notified(ctx context.Context, ledger *dedupe.Ledger, id string
 	key := dedupe.Key{Operation: EndOperation, ID: w.Key()}
 	_, err = dedupe.Do(ctx, ledger, key, []byte("null"), s.recovery(),
 		func(ctx context.Context, op *dedupe.Operation) (Status, error) { return s.book(ctx, op, t) },
-		dedupe.Labels(w.Labels()))
+		dedupe.Labels(w.Labels()), dedupe.CreatedAt(t.CreatedAt))
 	return err
 }
