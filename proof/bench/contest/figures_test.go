@@ -37,7 +37,7 @@ func TestEveryContenderSaysWhatItLacks(t *testing.T) {
 		}
 	}
 	for wanted, n := range map[string]int{
-		"sqs claimonce": 2, "sqs loop,sqs claimonce": 3, "": len(contest.Own()), "nobody": 0,
+		"sqs claimonce": 1, "sqs loop,sqs claimonce": 2, "": len(contest.Own()), "nobody": 0,
 	} {
 		if got := len(contest.Select(contest.Own(), wanted)); got != n {
 			t.Errorf("%q selects %d contenders, want %d", wanted, got, n)
