@@ -15,14 +15,19 @@ func TestUSR10_OutgoingKeysFollowKeyCharacters(t *testing.T) {
 	cfg := new(postOffice).Config()
 	cfg.KeyCharacters = "/"
 	l := newLedger(t, newRegister(), dedupe.AtLeastOnce(), cfg)
-	inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
-		for id, want := range map[string]error{"order/17": nil, "order#17": dedupe.ErrMalformedKey} {
-			if err := outbox.Send(ctx, op, dedupe.Outgoing{To: "mails", Key: id}); !errors.Is(err, want) {
-				t.Errorf("%s: got %v, want %v", id, err, want)
-			}
-		}
-		return nil
+	report := inHandler(t, l, func(ctx context.Context, op *dedupe.Operation) error {
+		return errors.Join(
+			outbox.Send(ctx, op, dedupe.Outgoing{To: "mails", Key: "order/17"}),
+			outbox.Send(ctx, op, dedupe.Outgoing{To: "mails", Key: "order#17"}),
+		)
 	})
+	if report.Record.Outgoing != 2 {
+		t.Fatalf("got %d messages, want 2", report.Record.Outgoing)
+	}
+	sent := report.Record.Result.Outgoing
+	if sent[0].Key != "order/17" || !strings.HasPrefix(sent[1].Key, "order_17.sha256-") {
+		t.Errorf("got the keys %s and %s, want only the second respelled", sent[0].Key, sent[1].Key)
+	}
 }
 
 func TestUSR10_KeyCharactersIsSuggestedOnlyWhereItHelps(t *testing.T) {

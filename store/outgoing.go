@@ -6,8 +6,10 @@ import "time"
 type Outgoing struct {
 	// To is the destination: a queue's URL for SQS, a topic for Kafka.
 	To string
-	// Key is the message's idempotency key. If it uses Config.KeyCharacters, the receiver must allow them too.
-	// A key from a KeyField or a KeyFunc may hold characters that are refused here, so pass on only its digest.
+	// Key is the message's idempotency key. Any text works, such as the operation's own key. If a worker would refuse
+	// it, it is sent in another spelling that ends in a digest. Different keys stay different.
+	// Config.KeyCharacters are sent as they are, so the receiver must allow them too.
+	//
 	// Default: ID. Like a step's key, it stays the same for the same work, even if the record is lost. It changes if an
 	// operator lets a completed operation run again.
 	Key string

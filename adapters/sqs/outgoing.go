@@ -1,7 +1,10 @@
 package sqs
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -56,8 +59,6 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 	p.If(len(o.Body) == 0, "the body is empty, which SQS refuses")
 	p.If(!textOK(string(o.Body)),
 		"the body has characters that SQS rejects; encode it, for example as base64")
-	p.If(o.Group != "" && !isGroup(o.Group),
-		"Group must have up to 128 letters, digits and ASCII marks, without spaces")
 	p.If(len(o.Attributes) > maxAttributes-len(reservedBySender()),
 		"it has %d attributes; SQS takes %d, of which %d are the sender's: put them into the body",
 		len(o.Attributes), maxAttributes, len(reservedBySender()))
@@ -67,7 +68,6 @@ func (s *Sender) check(o dedupe.Outgoing) error {
 		why := badName(name)
 		p.If(why != "", "the attribute's name %q %s", name, why)
 		p.If(s.isReserved(name), "the attribute %s is set by the sender", name)
-		p.If(v == "", "the attribute %s is empty, which SQS refuses: leave it out", name)
 		p.If(!textOK(v), "the attribute %s has characters that SQS rejects", name)
 	}
 	const limit = largestMessage - ownRoom - letterRoom
@@ -91,7 +91,21 @@ func (s *Sender) isReserved(name string) bool {
 
 const stringType = "String"
 
+// respelled changes what SQS would refuse, where another spelling means the same. Customers choose these texts, and a
+// handler usually sends after its effect. A refusal would leave the operation half done.
+func respelled(o dedupe.Outgoing) dedupe.Outgoing {
+	if o.Group != "" && !isGroup(o.Group) {
+		o.Group = fmt.Sprintf("%x", sha256.Sum256([]byte(o.Group)))
+	}
+	// Of the characters that SQS rejects, valid JSON can hold only these two, and only inside a string.
+	if bytes.ContainsAny(o.Body, "\ufffe\uffff") && json.Valid(o.Body) {
+		o.Body = []byte(strings.NewReplacer("\ufffe", `\ufffe`, "\uffff", `\uffff`).Replace(string(o.Body)))
+	}
+	return o
+}
+
 func (s *Sender) post(d store.Dispatch, o dedupe.Outgoing) (post, error) {
+	o = respelled(o)
 	if err := s.check(o); err != nil {
 		return post{}, err
 	}
@@ -102,7 +116,7 @@ func (s *Sender) post(d store.Dispatch, o dedupe.Outgoing) (post, error) {
 	}
 	attrs := map[string]types.MessageAttributeValue{}
 	set := func(name, v string) {
-		if v != "" {
+		if v != "" { // SQS refuses an empty value.
 			attrs[name] = types.MessageAttributeValue{DataType: aws.String(stringType), StringValue: &v}
 		}
 	}

@@ -31,7 +31,7 @@ import (
 // If operations have tenants, the receiver must set [consumer.TenantAttribute]("Tenant").
 // Otherwise it takes equal keys of two tenants for duplicates.
 //
-// That leaves room for five attributes of your own.
+// That leaves room for five attributes of your own. An empty one is left out, because SQS would refuse it.
 //
 // # Duplicates
 //
@@ -43,6 +43,7 @@ import (
 // Messages go to a standard queue in batches. Within a FIFO group, each message waits until SQS has accepted the
 // previous one. A failed message is sent again later, with all that follow it.
 // Without a [dedupe.Outgoing].Group, only messages with the same tenant and key share a group.
+// A Group that SQS would refuse, such as one with a space, is sent as its SHA-256.
 //
 // # Cost
 //

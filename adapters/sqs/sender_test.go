@@ -192,6 +192,31 @@ func TestSenderGivesEachTenantsKeyItsOwnGroup(t *testing.T) {
 	})
 }
 
+// A handler sends after its effect, so a customer's name must not make SQS refuse the message.
+func TestSenderTakesTextsThatCustomersChoose(t *testing.T) {
+	t.Parallel()
+	inFIFO(t, func(t *testing.T, r *rig) {
+		long := strings.Repeat("g", 200)
+		for n, group := range []string{"Müller & Co", "Müller & Co", long + "1", long + "2"} {
+			o := outgoing(r.queue, n)
+			o.Group = group
+			o.Attributes = map[string]string{"Note": ""}
+			o.Body = fmt.Appendf(nil, "\"%d\uffff\"", n)
+			if err := r.sender().Send(t.Context(), dispatch(o)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		groups := map[string][]string{}
+		for _, m := range r.inFIFO() {
+			groups[m.Group] = append(groups[m.Group], m.Body)
+		}
+		got := slices.SortedFunc(maps.Values(groups), slices.Compare)
+		if want := `[["0\uffff" "1\uffff"] ["2\uffff"] ["3\uffff"]]`; fmt.Sprint(got) != want {
+			t.Errorf("got the groups %v, want %s", got, want)
+		}
+	})
+}
+
 // Package outbox withholds a Sender's error text, unless the error says that it may be logged.
 func TestSendersAdviceMayBeLogged(t *testing.T) {
 	t.Parallel()
@@ -216,19 +241,17 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 		"another region": func(o *dedupe.Outgoing) {
 			o.To = "https://sqs.us-east-2.amazonaws.com/123456789012/replies"
 		},
-		"no body":            func(o *dedupe.Outgoing) { o.Body = nil },
-		"binary body":        func(o *dedupe.Outgoing) { o.Body = []byte{0xff} },
-		"control character":  func(o *dedupe.Outgoing) { o.Body = []byte("\x00") },
-		"no room to spare":   func(o *dedupe.Outgoing) { o.Body = []byte(strings.Repeat("x", 1<<20-8<<10)) },
-		"too large":          func(o *dedupe.Outgoing) { o.Body = make([]byte, 1<<20) },
-		"too many":           func(o *dedupe.Outgoing) { o.Attributes = six },
-		"reserved":           func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"idempotency-key": "v"} },
-		"of dead letters":    func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"Claimonce-Sent": "v"} },
-		"name of AWS":        func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"AWS.x": "v"} },
-		"name with a blank":  func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"a b": "v"} },
-		"empty value":        func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"a": ""} },
-		"value of no text":   func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"a": "\x01"} },
-		"group with a blank": func(o *dedupe.Outgoing) { o.Group = "a b" },
+		"no body":           func(o *dedupe.Outgoing) { o.Body = nil },
+		"binary body":       func(o *dedupe.Outgoing) { o.Body = []byte{0xff} },
+		"control character": func(o *dedupe.Outgoing) { o.Body = []byte("\x00") },
+		"no room to spare":  func(o *dedupe.Outgoing) { o.Body = []byte(strings.Repeat("x", 1<<20-8<<10)) },
+		"too large":         func(o *dedupe.Outgoing) { o.Body = make([]byte, 1<<20) },
+		"too many":          func(o *dedupe.Outgoing) { o.Attributes = six },
+		"reserved":          func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"idempotency-key": "v"} },
+		"of dead letters":   func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"Claimonce-Sent": "v"} },
+		"name of AWS":       func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"AWS.x": "v"} },
+		"name with a blank": func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"a b": "v"} },
+		"value of no text":  func(o *dedupe.Outgoing) { o.Attributes = map[string]string{"a": "\x01"} },
 	} {
 		bad := outgoing(r.queue, 1)
 		change(&bad)

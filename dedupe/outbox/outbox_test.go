@@ -137,7 +137,6 @@ func TestMalformedMessages(t *testing.T) {
 		want string
 	}{
 		"nowhere": {dedupe.Outgoing{}, "no destination"},
-		"bad key": {dedupe.Outgoing{To: "q", Key: "a b"}, "own key"},
 		"too large": {
 			dedupe.Outgoing{To: "q", Body: []byte(incompressible(engine.MaxBytes * 2))}, "send where it is",
 		},

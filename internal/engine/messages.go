@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/guard"
+	"github.com/claimonce/claimonce/internal/keytext"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -26,6 +28,7 @@ func (l *Ledger) Append(
 ) ([]store.Outgoing, error) {
 	all := slices.Clip(list)
 	for _, o := range messages {
+		o.Key = l.outgoingKey(o.Key)
 		if err := l.checkMessage(rec.Key, o); err != nil {
 			return list, err
 		}
@@ -50,16 +53,21 @@ func (l *Ledger) Append(
 	return all, nil
 }
 
+// outgoingKey refuses no key, because a handler usually sends after its effect, and no retry would change the key.
+// A blank key counts as none. Otherwise the receiver would take all such messages for one.
+func (l *Ledger) outgoingKey(id string) string {
+	if errors.Is(l.ValidateKey(store.Key{ID: id}), store.ErrMissingKey) {
+		return ""
+	}
+	return keytext.Outgoing(id, l.cfg.KeyCharacters)
+}
+
 func (l *Ledger) checkMessage(key store.Key, o store.Outgoing) (err error) {
 	switch {
 	case l.cfg.Sender == nil:
 		return Misconfigured("nobody would send the message: set the ledger's Config.Sender")
 	case o.To == "":
 		return &misuseError{"the message names no destination in To"}
-	case o.Key != "":
-		if err := l.ValidateKey(store.Key{Operation: key.Operation, ID: o.Key}); err != nil {
-			return fmt.Errorf("leave the message's own key empty, or use a digest, which any receiver takes: %w", err)
-		}
 	}
 	d := store.Dispatch{Key: key, Messages: []store.Outgoing{cloneMessage(o)}}
 	if fault := guard.Call(func() { err = guard.Readable(l.cfg.Sender.Check(d)) }); fault != nil {

@@ -22,12 +22,36 @@ const Characters = "/@+=%,~"
 func Key(parts ...string) string {
 	escaped := make([]string, len(parts))
 	for i, part := range parts {
-		escaped[i] = escape(part, func(r rune) bool {
-			return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' ||
-				strings.ContainsRune(".:_-/@+=", r)
-		})
+		escaped[i] = escape(part, func(r rune) bool { return isUsual(r) || strings.ContainsRune("/@+=", r) })
 	}
 	return shorten(strings.Join(escaped, ","), store.MaxKeyLength)
+}
+
+// digestMark stands before the digest at the end of a key that [Outgoing] has respelled.
+const digestMark = ".sha256-"
+
+// Outgoing spells the key of an outgoing message so that its receiver accepts it. A key that is valid with the extra
+// characters stays as it is. Any other gets _ for each unusual character, and ends in a digest of the whole id.
+//
+// An id that already has such an end is respelled too. Otherwise a customer could choose another message's key.
+func Outgoing(id, extra string) string {
+	end := digestMark + digest(id)
+	respelled := len(id) >= len(end) && strings.HasPrefix(id[len(id)-len(end):], digestMark)
+	if !respelled && (store.Key{Operation: "any", ID: id}).Validate(extra) == nil {
+		return id
+	}
+	readable := strings.Map(func(r rune) rune {
+		if isUsual(r) {
+			return r
+		}
+		return '_'
+	}, id)
+	return readable[:min(len(readable), store.MaxKeyLength-len(end))] + end
+}
+
+// isUsual reports whether every worker accepts r in a key.
+func isUsual(r rune) bool {
+	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune(".:_-", r)
 }
 
 // Tenant encodes a tenant, which may hold more characters than a key.
@@ -59,9 +83,13 @@ func shorten(s string, limit int) string {
 	if len(s) <= limit {
 		return s
 	}
-	sum := sha256.Sum256([]byte(s))
-	end := "~" + base64.RawURLEncoding.EncodeToString(sum[:])
+	end := "~" + digest(s)
 	return strings.ToValidUTF8(s[:limit-len(end)], "") + end
+}
+
+func digest(s string) string {
+	sum := sha256.Sum256([]byte(s))
+	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
 // Fields returns a function that makes a key of the fields that the JSON Pointers name.

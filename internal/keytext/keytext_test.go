@@ -12,13 +12,17 @@ import (
 func TestEncodingIsPinned(t *testing.T) {
 	long := strings.Repeat("a", 300)
 	for got, want := range map[string]string{
-		keytext.Key("re_17.a:b-c"):         "re_17.a:b-c",
-		keytext.Key("jo+1@example.com/x="): "jo+1@example.com/x=",
-		keytext.Key("a b,%~\xff"):          "a%20b%2C%25%7E%FF",
-		keytext.Key("eu", "Müller"):        "eu,M%C3%BCller",
-		keytext.Key(long):                  long[:211] + "~mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA",
-		keytext.Tenant("Müller & Co\n"):    "Müller & Co%0A",
-		keytext.Tenant(long):               long[:84] + "~mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA",
+		keytext.Key("re_17.a:b-c"):          "re_17.a:b-c",
+		keytext.Key("jo+1@example.com/x="):  "jo+1@example.com/x=",
+		keytext.Key("a b,%~\xff"):           "a%20b%2C%25%7E%FF",
+		keytext.Key("eu", "Müller"):         "eu,M%C3%BCller",
+		keytext.Key(long):                   long[:211] + "~mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA",
+		keytext.Tenant("Müller & Co\n"):     "Müller & Co%0A",
+		keytext.Outgoing("re_17.a:b-c", ""): "re_17.a:b-c",
+		keytext.Outgoing("a/b", "/"):        "a/b",
+		keytext.Outgoing("a/b", ""):         "a_b.sha256-wUzdwDP2S53qgOpnXPKAoBXmclFgkKViZ4EVPcaP6hE",
+		keytext.Outgoing(long, ""):          long[:204] + ".sha256-mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA",
+		keytext.Tenant(long):                long[:84] + "~mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA",
 	} {
 		if got != want {
 			t.Errorf("got %s, want %s", got, want)
@@ -45,6 +49,26 @@ func FuzzDifferentIDsStayDifferentAndValid(f *testing.F) {
 		}
 		if (one.Tenant == keytext.Tenant(c)) != (a == c) || (one.ID == keytext.Key(c, d)) != (a == c && b == d) {
 			t.Errorf("%q, %q and %q, %q are not told apart", a, b, c, d)
+		}
+	})
+}
+
+func FuzzOutgoingKeysStayDifferentAndValid(f *testing.F) {
+	long := strings.Repeat("é", 300)
+	f.Add("a@b", "a_b")
+	f.Add("a@b", "a/b")
+	f.Add("a b", "a%20b")
+	f.Add("\xff", "\ufffd")
+	f.Add(long+"a", long+"b")
+	f.Add("a@b", keytext.Outgoing("a@b", ""))
+	f.Add(long, keytext.Outgoing(long, ""))
+	f.Fuzz(func(t *testing.T, a, b string) {
+		key := store.Key{Operation: "o", ID: keytext.Outgoing(a, "")}
+		if err := key.Validate(""); err != nil {
+			t.Error(err)
+		}
+		if (key.ID == keytext.Outgoing(b, "")) != (a == b) {
+			t.Errorf("%q and %q are not told apart", a, b)
 		}
 	})
 }
