@@ -56,8 +56,10 @@ func TestAllowRetrySaysWhenItRuns(t *testing.T) {
 	onCall(t, func(t *testing.T, r *rig) {
 		r.leave("order-1", true, errReset)
 		time.Sleep(20 * time.Minute)
-		r.wantSays("allow-retry order-1 -o refund -t acme --reason x --yes", "if still queued, comes back within about 22m")
-		r.wantSays("inspect order-1 -o refund -t acme", "If a retry was allowed just now, wait", "on Kafka with --brokers")
+		r.wantSays("allow-retry order-1 -o refund -t acme --reason x --yes",
+			"if still queued, comes back within about 22m")
+		r.wantSays("inspect order-1 -o refund -t acme",
+			"If a retry was allowed just now, wait", "on Kafka with --brokers")
 	})
 }
 

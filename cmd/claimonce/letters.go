@@ -38,7 +38,7 @@ func viewOfLetter(l oncall.Letter, in oncall.Include) letterView {
 	case l.Fate == oncall.FateRefused && v.Goes && strings.Contains(l.Why, "--refused"):
 		v.Why = "the worker checks it again, and runs it if the cause is mended"
 	case l.Fate == oncall.FateFailed && v.Goes && l.NoEffect:
-		v.Why = "it failed without an effect; a retry is allowed, and runs again with new downstream keys"
+		v.Why = "it failed without an effect; it becomes retryable, then runs again with new downstream keys"
 	case l.Fate == oncall.FateFailed && v.Goes:
 		v.Why = "its failed record becomes retryable, then it runs again with new downstream keys"
 	case l.Fate == oncall.FateFailed:

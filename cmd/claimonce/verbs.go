@@ -54,18 +54,19 @@ func (a *app) allowRetry() *cobra.Command {
 	dec := &operator.Decision{Verb: operator.VerbAllowRetry}
 	cmd := a.decision(&cobra.Command{
 		Short: "Let an operation run again, from its first unfinished step",
-		Long: `allow-retry lets an operation run again. First check at the provider that the interrupted step did not
-take effect and that no request is still in flight. Without such a step, check the whole operation.
+		Long: `allow-retry lets an operation run again. First check at the provider that the interrupted step
+did not take effect and that no request is still in flight. Without such a step, check the whole
+operation.
 
 It runs when its message next arrives: from the queue, from a redrive or from its producer. Finished
 steps don't run again. It gets new provider keys unless an earlier attempt is in doubt.
 
-If the provider refused the step after a doubt, allow-retry makes that refusal a decline. The step then
-does not run again, and the handler may compensate.`,
-		Example: `  claimonce allow-retry 4:acme6:refundorder-17 --reason 'not in their list, an hour after the timeout'`,
+If the provider refused the step after a doubt, allow-retry makes that refusal a decline. The step
+then does not run again, and the handler may compensate.`,
+		Example: `  claimonce allow-retry 4:acme6:refundorder-17 --reason 'not in their list after an hour'`,
 	}, dec)
 	cmd.Flags().StringVar(&dec.Resend, "resend", "", "`who` sends the message again (required if the outcome is known)")
-	cmd.Flags().BoolVar(&dec.SecondEffect, "second-effect", false, "allow a retry of a completed operation, which repeats its effect")
+	cmd.Flags().BoolVar(&dec.SecondEffect, "second-effect", false, "let a completed operation take effect again")
 	return cmd
 }
 

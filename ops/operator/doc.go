@@ -19,9 +19,10 @@
 //	decision.By = operator.Actor{Name: "ann", Reason: "paid, see ticket 4711"}
 //	rec, err = desk.Decide(ctx, rec, decision)
 //
-// Answer for the step that [store.Record.Interrupted] returns: [VerbFinishStep] if it took effect, and [VerbAllowRetry] if
-// it did not. The handler goes on at the next delivery. If the provider refused the step after a doubt, allow-retry
-// makes that refusal a decline. [VerbResolve] completes the whole operation, and skips all further steps.
+// Answer for the step that [store.Record.Interrupted] returns: [VerbFinishStep] if it took effect, and
+// [VerbAllowRetry] if it did not. The handler goes on at the next delivery. If the provider refused the step after a
+// doubt, allowing a retry makes that refusal a decline. [VerbResolve] completes the whole operation, and skips all
+// further steps.
 //
 // [Desk.Decide] stores an audit entry before it writes the record. If the trail is down, nothing is decided.
 // If the record has changed, the error wraps [store.ErrConflict]. If the rules forbid the decision, for example
